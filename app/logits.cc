@@ -69,7 +69,7 @@ class LogitsCommand : public Command {
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens, ParseTokenIds(tokens_));
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> positions, Positions(tokens.size()));
-    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(flags_));
     if (guesses_ > 0) return RunGuesses(tokens, positions);
     if (!draft_.path.empty()) return InvalidArgument("--draft needs --guesses");
     return reference_ ? RunReference(tokens, positions) : RunFast(tokens, positions);

@@ -70,7 +70,7 @@ class PerplexityCommand : public Command {
     OpenNeeds needs;
     needs.max_rows = kRows;
     needs.max_logits_rows = kPerplexityRows;
-    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(flags_));
     needs.reads_all_logits = true;
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;

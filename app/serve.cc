@@ -99,7 +99,8 @@ class ServeCommand : public Command {
   std::vector<std::string> usual_options() const override {
     return {"--host",      "--port",      "--api-key",           "--ctx",
             "--kv-memory", "--kv-type",   "--kv-disk",           "--threads",
-            "--device",    "--max-batch", "--served-model-name", "--draft"};
+            "--device",    "--max-batch", "--served-model-name", "--draft",
+            "--fast"};
   }
   std::string surplus_usage() const override { return " [MODEL...]"; }
 

@@ -115,7 +115,7 @@ class BenchModelCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    KV_RETURN_IF_ERROR(FetchModelToLoad(&flags_, flags_.models_dir));
+    KV_RETURN_IF_ERROR(FetchModelToLoad(flags_));
     if (!compared_types_.empty()) return RunKvTypes();
     if (guessing_) return RunGuessing();
     if (!draft_.path.empty()) return InvalidArgument("--draft needs --guessing");

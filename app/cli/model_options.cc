@@ -90,6 +90,9 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
       .Add("--pooling", &flags.pooling,
            "Refuse a model whose embeddings are pooled otherwise: last, mean or cls")
       .Type("NAME");
+  options.AddFlag("--fast", &flags.fast,
+                  "Faster prefill in 8-bit arithmetic: KV of type r8, and weights of type R8 for "
+                  "safetensors; an explicit type wins");
   AddDevice(options, &flags.device);
   options
       .Add("--threads", &flags.threads,
@@ -128,10 +131,10 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
       .Group("KV cache");
   options
       .Add("--kv-type", &flags.kv_type,
-           "KV cache quantization: f16, r8 (fastest), int8, int4, or a mix such as k=int8,v=int4")
+           "KV cache quantization: f16 (default), r8 (fastest), int8, int4, or a mix such as "
+           "k=int8,v=int4")
       .Type("TYPE")
       .Check(KvTypeProblem)
-      .ShowDefault()
       .Group("KV cache");
   options.Add("--kv-evict", &flags.kv_evict, "Eviction policy of the KV cache: lru, lfu or gdsf")
       .Type("NAME")

@@ -29,6 +29,10 @@ namespace {
 // How long the hub may be silent before a model that is in the cache is used without asking.
 constexpr std::chrono::milliseconds kHubPatience{10'000};
 
+std::string TypeFor(WithoutType without_type) {
+  return without_type == WithoutType::kFast ? "R8" : kDefaultFolderType;
+}
+
 bool PathExists(const std::string& path) {
   std::error_code error;
   return std::filesystem::exists(std::filesystem::symlink_status(path, error));
@@ -200,11 +204,12 @@ StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, 
   if (!IsFolder(path)) return model;
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
   if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
+  const std::string type = TypeFor(without_type);
   if (!quiet) {
-    PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n",
-               kDefaultFolderType, options.url, StoredType(path));
+    PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n", type,
+               options.url, StoredType(path));
   }
-  return InType(path, name.repo, kDefaultFolderType, options.folder, quiet);
+  return InType(path, name.repo, type, options.folder, quiet);
 }
 
 // The file of hf:OWNER/REPO[@REVISION]/FILE, if huggingface_hub has downloaded all of it.
@@ -271,9 +276,9 @@ StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& 
 }
 
 StatusOr<ModelPath> OutlineRepo(const RepoName& name, const FetchOptions& options,
-                                ModelOutline& outline) {
+                                WithoutType without_type, ModelOutline& outline) {
   if (FindRepoDownload(name, options.folder)) return ModelPath();
-  const std::string type = name.type.empty() ? kDefaultFolderType : name.type;
+  const std::string type = name.type.empty() ? TypeFor(without_type) : name.type;
   const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
   const std::string chosen = name.type.empty() ? UsualTypeOf(cache) : name.type;
   const StatusOr<std::string> cached = FindCachedModel(cache, chosen);
@@ -308,7 +313,7 @@ StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
 }
 
 StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& models_dir,
-                                 ModelOutline& outline) {
+                                 WithoutType without_type, ModelOutline& outline) {
   FetchOptions options;
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
@@ -322,7 +327,8 @@ StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& mo
     return OutlineInType(folder, folder, "", InCapitals(typed.substr(colon + 1)), options.folder,
                          outline);
   }
-  if (const auto name = ParseRepoName(typed)) return OutlineRepo(*name, options, outline);
+  if (const auto name = ParseRepoName(typed))
+    return OutlineRepo(*name, options, without_type, outline);
   return LooksLikeUrl(typed) ? OutlineUrl(options, outline) : ModelPath();
 }
 
@@ -391,27 +397,37 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   return add_companions(/*may_download=*/*path != pulled);
 }
 
-StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir) {
+StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir,
+                                     WithoutType without_type) {
   if (typed.empty() || PathExists(typed)) return OutlinedModel();
   StatusOr<std::unique_ptr<ModelOutline>> outline = ModelOutline::Create();
   if (!outline.ok()) return OutlinedModel();
   CatchInterrupts();
-  StatusOr<ModelPath> model = OutlineTyped(WithoutHubPage(typed), models_dir, **outline);
+  StatusOr<ModelPath> model =
+      OutlineTyped(WithoutHubPage(typed), models_dir, without_type, **outline);
   if (model.status().code() == StatusCode::kCancelled) return model.status();
   if (!model.ok() || model->path.empty()) return OutlinedModel();
   model->typed = ShownName(typed);
   return OutlinedModel{*std::move(outline), *std::move(model)};
 }
 
-Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with) {
-  KV_ASSIGN_OR_RETURN(OutlinedModel outlined, OutlineModel(model->path, models_dir));
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with,
+                        WithoutType without_type) {
+  KV_ASSIGN_OR_RETURN(OutlinedModel outlined, OutlineModel(model->path, models_dir, without_type));
   if (outlined.outline != nullptr) {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
                         ModelSource::Open(outlined.model));
     KV_RETURN_IF_ERROR(source->Explain(CheckLoadable(*source)));
     outlined.outline.reset();
   }
-  return FetchModel(model, models_dir, WithoutType::kQuantized, with);
+  return FetchModel(model, models_dir, without_type, with);
+}
+
+Status FetchModelToLoad(ModelFlags& model, Companions with) {
+  if (!model.uses_fast_types()) return FetchModelToLoad(&model, model.models_dir, with);
+  // Unlike a repository, a folder without a type would be loaded as it is.
+  if (IsFolder(model.path)) model.path += ":" + TypeFor(WithoutType::kFast);
+  return FetchModelToLoad(&model, model.models_dir, with, WithoutType::kFast);
 }
 
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
@@ -447,7 +463,8 @@ std::string NameOfModel(const std::string& typed, const std::string& path) {
   std::string name = WithoutHubPage(typed);
   if (typed != path && ParseRepoName(name) && !IsFolder(typed.substr(0, typed.rfind(':'))))
     return name;
-  const std::string folder = typed == path ? path : typed.substr(0, typed.rfind(':'));
+  const std::string folder =
+      typed == path || IsFolder(typed) ? typed : typed.substr(0, typed.rfind(':'));
   if (!IsFolder(folder)) return std::filesystem::path(path).stem();
   std::error_code error;
   const std::filesystem::path whole =
@@ -458,8 +475,7 @@ std::string NameOfModel(const std::string& typed, const std::string& path) {
 Status FetchWithEncoder(ModelFlags& model, bool with_head) {
   EncoderFlags& encoder = model.encoder_flags;
   const bool is_named = !encoder.path.empty();
-  KV_RETURN_IF_ERROR(
-      FetchModelToLoad(&model, model.models_dir, {!encoder.off && !is_named, with_head}));
+  KV_RETURN_IF_ERROR(FetchModelToLoad(model, {!encoder.off && !is_named, with_head}));
   if (encoder.off || !is_named) return OkStatus();
   ModelPath named = {encoder.path, ""};
   KV_RETURN_IF_ERROR(

@@ -22,7 +22,7 @@ void AddModelPath(Options& options, std::string* path, std::string* models_dir);
 void AddModelsDir(Options& options, std::string* models_dir);
 
 // What a repository of safetensors gives if its name has no type.
-enum class WithoutType : uint8_t { kQuantized, kOriginal };
+enum class WithoutType : uint8_t { kQuantized, kFast, kOriginal };
 
 // The files of a repository to fetch with its model. If that fails, the log says so.
 struct Companions {
@@ -42,11 +42,15 @@ struct OutlinedModel {
   ModelPath model;
 };
 // Downloads only settings and headers, and quantizes nothing. Fails only with kCancelled.
-StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir);
+StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir,
+                                     WithoutType without_type = WithoutType::kQuantized);
 
 // FetchModel for a model that is to be loaded. One that Kvasir cannot run, or that is too large for
 // this machine, is refused before it is downloaded or quantized.
-Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with = {});
+Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with = {},
+                        WithoutType without_type = WithoutType::kQuantized);
+// The same for the main model of a command, whose type may follow from --fast.
+Status FetchModelToLoad(ModelFlags& model, Companions with = {});
 
 // FetchModel for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names
 // one part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options`

@@ -49,7 +49,7 @@ Status EraseSavedKv(const ParentLink& link) {
   KV_ASSIGN_OR_RETURN(const auto source, ModelSource::Open(flags));
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(source->gguf(), flags.context_tokens));
-  KV_ASSIGN_OR_RETURN(const KvTypes types, ParseKvTypes(flags.kv_type));
+  KV_ASSIGN_OR_RETURN(const KvTypes types, flags.kv_types());
   const KvLayout layout = KvLayoutFor(config, LoadedModelOptions().block_tokens, types);
   KV_RETURN_IF_ERROR(layout.Validate());
   KV_RETURN_IF_ERROR(stores.CheckSizes(layout));

@@ -13,6 +13,7 @@
 #include "engine/assembly.h"
 #include "io/log.h"
 #include "io/signals.h"
+#include "model/config/kv_support.h"
 #include "server/kept_pins.h"
 #include "server/shelf_link.h"
 
@@ -29,6 +30,14 @@ constexpr std::chrono::seconds kCloseStores{10};
 
 bool HasEnded(const auto& future) {
   return future.wait_for(std::chrono::seconds(0)) == std::future_status::ready;
+}
+
+// Whether r8 would have shortened a prefill that has happened.
+bool WouldGainFromFast(LoadedModel& model) {
+  return model.cpu_runner() != nullptr &&
+         model.cpu_runner()->prefill_times().attention_dominated() &&
+         model.kv().layout().types == KvTypes{} &&
+         UncoveredAttention(model.config(), KvType::kR8).empty();
 }
 
 }  // namespace
@@ -178,7 +187,17 @@ void Server::Run(FileWatch& files) {
     Announce(fmt::format("routers that use the same etcd find this server as {}", url));
   }
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
-  while (!SignalWithin(FileWatch::kTurn)) files.Poll();
+  bool knows_fast = config_.model.fast;
+  while (!SignalWithin(FileWatch::kTurn)) {
+    files.Poll();
+    if (knows_fast || !WouldGainFromFast(*opened_.model)) continue;
+    knows_fast = true;
+    LogLine(
+        fmt::format("attention took over a third of a long prefill of {}; --fast{} computes it "
+                    "faster, in 8 bits",
+                    config_.served_names.front(),
+                    config_.model.kv_type.empty() ? "" : " in place of --kv-type"));
+  }
   service_->BeginDrain();
   if (media_ != nullptr) media_->Stop();
   announcement.reset();

@@ -197,7 +197,7 @@ class QuantizeTest(TinyModelTest):
 
     def test_bad_input(self):
         out = self.at("out.gguf")
-        self.fails("quantize", self.model, out, "Q3", says="the types are F16, Q8_0, Q6_K")
+        self.fails("quantize", self.model, out, "Q3", says="the types are F16, Q8_0, R8, Q6_K")
         self.fails("quantize", self.at("none.gguf"), out, "Q8_0", says="none.gguf: cannot open the file")
         self.fails("quantize", self.model, self.at("no/out.gguf"), "Q8_0", says="out.gguf: cannot be written")
         self.fails("quantize", self.model, self.folder, "Q8_0", says="is not a regular file")

@@ -33,7 +33,7 @@ from together_models import FAMILIES, write_models
 CHOICES = {"shape": ["single", "router", "router", "models", "nested"], "model": [*FAMILIES, "recurrent", "looped"], "kv": ["f16", "int8", "int4", "r8"],
            "strategy": ["paged"] * 5 + ["shared", "dynamic", "static"], "memory": ["ample", "tight", "tight"],
            "store": ["disk", "redis", "nodes", "disk+redis"], "draft": ["off", "head", "head", "model"], "sealed": ["no", "yes"],
-           "step": ["512", "48", "100"], "wait": ["2000", "2000", "0"], "ahead": ["off", "on", "on", "on"]}
+           "step": ["512", "48", "100"], "wait": ["2000", "2000", "0"], "ahead": ["off", "on", "on", "on"], "weights": ["original", "original", "R8"]}
 UPSETS = ["kill", "term", "pause", "hup", "pause-store", "full"]
 
 
@@ -105,7 +105,7 @@ class Fleet(contextlib.ExitStack):
 
     def serve(self, names, *words):
         return self.run(BINARY, "serve", *(MODELS / name for name in names), "--port", "PORT", "-t", 1, "--ctx", CONTEXT,
-                        "--kv-type", self.setup["kv"], "--api-key-file", "keys", *words)
+                        "--kv-type", self.setup["kv"], "--api-key-file", "keys", *["--fast"] * (self.setup["weights"] == "R8"), *words)
 
     def start(self):
         s = self.setup

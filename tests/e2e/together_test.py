@@ -16,9 +16,9 @@ class TogetherTest(unittest.TestCase):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=looped",
                                         "draft=model", "conversations=6", "rounds=1"]))
 
-    def test_r8_kv_survives_handovers_and_wrong_drafts(self):
+    def test_r8_kv_and_weights_survive_handovers_and_wrong_drafts(self):
         self.assertFalse(together.main(["--seeds", "5", "--set", "shape=router", "store=nodes", "strategy=paged", "model=recurrent",
-                                        "kv=r8", "draft=model", "conversations=6", "rounds=1"]))
+                                        "kv=r8", "weights=R8", "draft=model", "conversations=6", "rounds=1"]))
 
     def test_sparse_attention_and_ngrams_survive_handovers_and_wrong_drafts(self):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=sparse",

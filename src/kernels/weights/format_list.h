@@ -1,10 +1,9 @@
 // The list of weight formats, as plain data.
 //
-// KVASIR_WEIGHT_FORMATS lists all formats but R8, which has kernels of its own (kernels/rotated).
-// The layouts of repacked weights, the GPU's kernels, the names
-// that tools accept and the tensor types of GGUF files are derived from it. The kernels of every
-// instruction set include this file, so it must not define functions that they could compile
-// (kernels/matmul/layout.h says why).
+// KVASIR_WEIGHT_FORMATS lists all formats but R8, which has kernels of its own (kernels/rotated). The
+// layouts of repacked weights, the GPU's kernels, the names that tools accept and the tensor types of
+// GGUF files are derived from it. The kernels of every instruction set include this file, so it must
+// not define functions that they could compile (kernels/matmul/layout.h says why).
 #ifndef KVASIR_KERNELS_WEIGHTS_FORMAT_LIST_H_
 #define KVASIR_KERNELS_WEIGHTS_FORMAT_LIST_H_
 

@@ -1,10 +1,10 @@
 // CpuExperts: computes the Experts parts of a model (model/layers/experts.h).
 //
 // Three phases, which all experts share: the router, gate and up, then down. R8 adds one before down,
-// which rotates its input. For gate and up a
-// worker copies the rows of a group (cpu/expert_groups.h) into its own cache. For down it takes
-// some columns of all experts, and adds their results in the order of the experts. So no sum
-// crosses workers, and a row's bits do not depend on the other rows. Thread: as CpuStep.
+// which rotates its input. For gate and up a worker copies the rows of a group (cpu/expert_groups.h)
+// into its own cache. For down it takes some columns of all experts, and adds their results in the
+// order of the experts. So no sum crosses workers, and a row's bits do not depend on the other rows.
+// Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_EXPERTS_H_
 #define KVASIR_MODEL_CPU_EXPERTS_H_
 

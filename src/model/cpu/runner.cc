@@ -1,5 +1,6 @@
 #include "model/cpu/runner.h"
 
+#include <algorithm>
 #include <utility>
 #include <variant>
 
@@ -102,6 +103,12 @@ Status CpuModelRunner::CheckImages() const {
 void CpuModelRunner::Run(const Batch& batch) {
   CheckBatch(batch, config_, kv_layout(), limits());
   const bool reports_other_rows = head_.ReportsOtherRows(batch);
+  const auto longest = std::ranges::max_element(
+      batch.sequences, {}, [](const BatchSequence& one) { return one.tokens.size(); });
+  const bool times_prefill = profile_ == nullptr && longest != batch.sequences.end() &&
+                             longest->tokens.size() >= PrefillTimes::kMinChunkTokens;
+  StepProfile prefill;
+  step_.set_profile(times_prefill ? &prefill : profile_);
   step_.Begin(batch, /*keeps_rows=*/reports_other_rows);
   if (step_.rows() == 0) return;
   states_.Plan();
@@ -113,6 +120,9 @@ void CpuModelRunner::Run(const Batch& batch) {
   weights_.CheckIntact();
   last_step_ = step_.End();
   totals_ += last_step_;
+  if (!times_prefill) return;
+  step_.set_profile(nullptr);
+  prefill_times_.Add(longest->start, static_cast<uint32_t>(longest->tokens.size()), prefill);
 }
 
 void CpuModelRunner::KeepFirstKv(const Batch& batch) {

@@ -24,6 +24,7 @@
 #include "model/cpu/key_index.h"
 #include "model/cpu/layer_embedding.h"
 #include "model/cpu/ngram_table.h"
+#include "model/cpu/prefill_times.h"
 #include "model/cpu/recurrent.h"
 #include "model/cpu/relative.h"
 #include "model/cpu/state_staging.h"
@@ -86,7 +87,8 @@ class CpuModelRunner : public ModelRunner {
   // Counts of the last Run.
   const StepCounters& last_step() const { return last_step_; }
   // From now on every Run adds its times to `profile`; null (as at first) ends that.
-  void set_profile(StepProfile* profile) { step_.set_profile(profile); }
+  void set_profile(StepProfile* profile) { profile_ = profile; }
+  const PrefillTimes& prefill_times() const { return prefill_times_; }
 
  private:
   CpuModelRunner(ModelConfig config, const Weights& weights, std::shared_ptr<KvMemory> kv,
@@ -127,6 +129,8 @@ class CpuModelRunner : public ModelRunner {
   CpuLayerEmbedding layer_embedding_;
   CpuHead head_;
   StepCounters last_step_;
+  StepProfile* profile_ = nullptr;
+  PrefillTimes prefill_times_;
 };
 
 }  // namespace kvasir

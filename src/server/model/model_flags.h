@@ -31,7 +31,8 @@ struct ModelSettings {
   std::string cache_weights;     // A folder; empty: repacked weights are not kept.
   std::string available_memory;  // Empty: it is measured.
   std::string kv_memory;
-  std::string kv_type = "f16";
+  bool fast = false;
+  std::string kv_type;  // Empty: as `fast` says.
   std::string kv_evict = "gdsf";
   std::string kv_strategy = "paged";
   std::string pooling;
@@ -40,6 +41,11 @@ struct ModelSettings {
   // The size of --available-memory, or else `measured`.
   uint64_t StatedBytesOr(uint64_t measured) const {
     return ParseByteSize(available_memory).value_or(measured);
+  }
+  // A GPU has neither of the types that --fast chooses.
+  bool uses_fast_types() const { return fast && device == "cpu"; }
+  StatusOr<KvTypes> kv_types() const {
+    return ParseKvTypes(!kv_type.empty() ? kv_type : uses_fast_types() ? "r8" : "f16");
   }
   KvStrategy strategy() const {
     return KvStrategyFromName(kv_strategy).value_or(KvStrategy::kPaged);

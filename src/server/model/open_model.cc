@@ -42,7 +42,7 @@ StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeed
   options.limits.max_sequences = needs.max_sequences;
   options.limits.max_rows = needs.max_rows;
   options.limits.max_logits_rows = std::max(needs.max_logits_rows, needs.max_sequences);
-  KV_ASSIGN_OR_RETURN(options.kv_types, ParseKvTypes(flags.kv_type));
+  KV_ASSIGN_OR_RETURN(options.kv_types, flags.kv_types());
   if (!flags.kv_memory.empty()) {
     KV_ASSIGN_OR_RETURN(options.kv_bytes, ParseByteSize(flags.kv_memory));
     if (flags.device != "gpu") {
@@ -68,6 +68,14 @@ void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
   if (kind.empty()) return;
   LogLine(fmt::format("KV type {} does not cover {} attention, so this model keeps f16",
                       KvTypeName(type), kind));
+}
+
+void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
+  if (!flags.fast || weights.LayersMultiply(InputForm::kRotated)) return;
+  LogLine(flags.uses_fast_types()
+              ? "--fast: the weights are not R8; that needs unquantized safetensors without a "
+                ":TYPE, and widths that are multiples of 64"
+              : "--fast has no effect, because a GPU computes neither r8 nor R8");
 }
 
 // Plan, then Load. The model works without its own draft head and its encoder, so their problems are
@@ -135,6 +143,7 @@ class ModelOpener {
     if (opened_.model == nullptr) KV_RETURN_IF_ERROR(LoadModel(options_));
     SayLoading();
     WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
+    WarnOfUnusedFastTypes(flags_, opened_.model->weights());
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
     if (!no_head_.ok())

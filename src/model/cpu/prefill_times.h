@@ -1,0 +1,48 @@
+// PrefillTimes: notices a long prefill that spends over a third of its time in attention.
+//
+// Thread: one thread calls Add; any thread may call attention_dominated.
+#ifndef KVASIR_MODEL_CPU_PREFILL_TIMES_H_
+#define KVASIR_MODEL_CPU_PREFILL_TIMES_H_
+
+#include <atomic>
+#include <cstdint>
+
+#include "model/step_counters.h"
+
+namespace kvasir {
+
+class PrefillTimes {
+ public:
+  static constexpr uint32_t kMinChunkTokens = 32;  // Shorter chunks may be draft tokens.
+  static constexpr uint32_t kLongTokens = 4096;
+
+  // A step whose longest chunk has `tokens` tokens from position `start` on.
+  void Add(uint32_t start, uint32_t tokens, const StepProfile& step) {
+    if (start < prompt_.end) prompt_ = {};  // Another prompt has begun.
+    const StepProfile::Ticks& attention = step.phases[static_cast<size_t>(StepPhase::kAttention)];
+    prompt_.end = start + tokens;
+    prompt_.tokens += tokens;
+    prompt_.attention_ticks += attention.work + attention.wait;
+    prompt_.ticks += step.total();
+    if (prompt_.tokens >= kLongTokens && 3 * prompt_.attention_ticks > prompt_.ticks) {
+      attention_dominated_ = true;
+    }
+  }
+
+  bool attention_dominated() const { return attention_dominated_; }
+
+ private:
+  struct Prompt {
+    uint32_t end = 0;
+    uint32_t tokens = 0;
+    uint64_t attention_ticks = 0;
+    uint64_t ticks = 0;
+  };
+
+  Prompt prompt_;
+  std::atomic<bool> attention_dominated_ = false;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_MODEL_CPU_PREFILL_TIMES_H_
