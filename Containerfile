@@ -13,9 +13,9 @@ RUN for part in program libraries licenses; do \
 FROM ${BASE}
 COPY --from=build /image /
 RUN install -d -o 10001 -g 10001 /cache /data
-# The user and the folders are those of packaging/kubernetes. Models and KV go to /cache.
+# The user and the folders are those of packaging/kubernetes. Models, KV and stored responses go to /cache.
 USER 10001:10001
-ENV XDG_CACHE_HOME=/cache KVASIR_HOST=::
+ENV XDG_CACHE_HOME=/cache XDG_STATE_HOME=/cache/state KVASIR_HOST=::
 EXPOSE 8080
 ENTRYPOINT ["kvasir"]
 CMD ["--help"]

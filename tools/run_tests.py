@@ -36,7 +36,7 @@ COMMANDS = ("check", "lint", "compile")
 # `./dev test deep`: other builds and tools, the gates, drills, benchmarks, and scripts that try limits or take long.
 DEEP = re.compile(r"(asan|tsan|lint|compile|arm|gpu)/.*|release/(gate/.*|ptx|avx512|simulation)|compat/(arithmetic|images)"
                   r"|e2e/(.*_(drills|faults|link)|bench_.*|together|shapes|responses_(fleet|durability)|repair.*|page|route|handover|monitoring|secrets|runner|tarball|gpu|perplexity"
-                  r"|.*limits|server_(cases|hostile)|dns|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
+                  r"|.*limits|server_(cases|hostile)|dns|postgres|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
 PACKAGES = {
     r"(e2e|compat|clients|current|soak|kubernetes)/.*": "models redis etcd network",
@@ -45,6 +45,7 @@ PACKAGES = {
     r"agents/.*": "models network",
     r"\w+/cluster": "etcd",
     r"e2e/(page|route)": "browser",
+    r"e2e/postgres": "postgres",
     r"e2e/monitoring": "monitoring",
     r"lint/.*|e2e/runner": "lint clang" + " arm" * (platform.machine() == "x86_64"),
     r"arm/cycles": "cycles",

@@ -190,6 +190,13 @@ void AddStoreOptions(Options& options, StoreFlags& flags) {
       .Type("URL[,URL...]")
       .Group(group);
   options
+      .Add("--responses", &flags.responses,
+           "Keep stored responses apart from KV: in this directory, or in PostgreSQL "
+           "(postgresql://USER@HOST/DATABASE). A size after a comma sets their quota (1G)")
+      .Type("DIR|URL[,SIZE]")
+      .NotEmpty()
+      .Group(group);
+  options
       .Add("--placement", &flags.placement,
            "Sharding of blocks over several stores: consistent (default), hash or range")
       .Type("NAME")

@@ -18,6 +18,7 @@
 #include "io/text_file.h"
 #include "server/flags/option_values.h"
 #include "server/model/model_flags.h"
+#include "server/response_places.h"
 #include "store/memory_store.h"
 #include "store/records/old_blocks.h"
 #include "store/redis/redis_connection.h"
@@ -30,12 +31,6 @@ namespace {
 // More would delay the start, because all of it is locked then; and other programs cannot have it.
 constexpr uint64_t kMaxAutoHostBytes = uint64_t{16} << 30;
 
-// $XDG_CACHE_HOME/kvasir/kv or ~/.cache/kvasir/kv; empty if neither is set.
-std::string DefaultDirectory() {
-  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
-  return cache.empty() ? cache : cache + "/kvasir/kv";
-}
-
 // For memory that KV passes through: with a GPU, page-locked memory.
 AllocateMemory AllocatorFor(gpu::Device* gpu) {
   if (gpu == nullptr) return BlockBuffer::Allocate;
@@ -47,6 +42,11 @@ AllocateMemory AllocatorFor(gpu::Device* gpu) {
 }
 
 }  // namespace
+
+std::string DefaultKvDirectory() {
+  const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
+  return cache.empty() ? cache : cache + "/kvasir/kv";
+}
 
 std::vector<std::string> SplitUrls(const std::string& text) {
   std::vector<std::string> urls;
@@ -164,7 +164,7 @@ StoreMap StoreOpener::FixedMap() const {
   return map;
 }
 
-StatusOr<RecordStore::Options> StoreOpener::RecordOptions() {
+StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_parent) {
   KV_RETURN_IF_ERROR(ReadSecrets());
   RecordStore::Options options;
   options.log = LogLine;
@@ -172,33 +172,14 @@ StatusOr<RecordStore::Options> StoreOpener::RecordOptions() {
   if (remote.has_value()) {
     KV_ASSIGN_OR_RETURN(options.remote, RemoteRecordOptions());
   }
-  if (disk == "off") return options;
-  DiskStore::Options folder;
-  if (disk == "auto") {
-    folder.directory = DefaultDirectory();
-    if (!DiskStore::MakeDirectory(folder).ok() || ::access(folder.directory.c_str(), W_OK) != 0) {
-      if (!remote.has_value())
-        LogLine(
-            fmt::format("warning: stored responses last only until a restart, because {} cannot be "
-                        "written; give --kv-disk DIR",
-                        folder.directory));
-      return options;
-    }
-  } else {
-    KV_ASSIGN_OR_RETURN(folder, ParseDirectory("--kv-disk", disk));
-    if (!DiskStore::MakeDirectory(folder).ok()) return options;  // Prepare ends the start.
-  }
-  options.local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
-  return options;
-}
-
-StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_parent) {
-  KV_ASSIGN_OR_RETURN(RecordStore::Options records, RecordOptions());
-  records.reports_old_blocks = for_parent;
-  return std::make_shared<ResponseShelf>(std::make_unique<RecordStore>(std::move(records)));
+  options.reports_old_blocks = for_parent;
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<RecordKeeper> keeper, OpenResponseKeeper(*this, options));
+  return std::make_shared<ResponseShelf>(std::move(keeper));
 }
 
 bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
+  if (responses.has_value() || other.responses.has_value())
+    return responses == other.responses && key_file == other.key_file;
   return disk.substr(0, disk.rfind(',')) == other.disk.substr(0, other.disk.rfind(',')) &&
          remote == other.remote && key_file == other.key_file;
 }
@@ -301,7 +282,7 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
                              OpenedStores* opened) const {
   const bool wanted = disk != "auto";
   DiskStore::Options options;
-  options.directory = DefaultDirectory();
+  options.directory = DefaultKvDirectory();
   if (wanted) {
     KV_ASSIGN_OR_RETURN(options, ParseDirectory("--kv-disk", disk));
   }

@@ -29,6 +29,9 @@ namespace kvasir {
 inline constexpr const char* kPrimaryReplica = "primary-replica";
 inline constexpr const char* kMultiPrimary = "multi-primary";
 
+// $XDG_CACHE_HOME/kvasir/kv or ~/.cache/kvasir/kv; empty if neither is set.
+std::string DefaultKvDirectory();
+
 // Reads "DIRECTORY" or "DIRECTORY,SIZE", the value of `option`.
 StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::string& text);
 
@@ -57,6 +60,7 @@ struct StoreFlags {
   std::string host_memory = "auto";
   std::string disk = "auto";
   std::optional<std::string> remote;
+  std::optional<std::string> responses;  // May contain a password.
   EtcdFlags etcd;
   StoreLoginFlags login;
   std::optional<std::string> placement;
@@ -94,7 +98,7 @@ class StoreOpener : public StoreFlags {
   // The same without a cache, for erasing.
   StatusOr<OpenedStores> Open(const KvLayout& layout, gpu::Device* gpu, bool evict_by_uses,
                               size_t buffer_bytes);
-  // Needs no Prepare, and does not use the network.
+  // Needs no Prepare.
   // REQUIRES: signals are blocked.
   StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent);
 
@@ -104,7 +108,6 @@ class StoreOpener : public StoreFlags {
   Status ReadSecrets();
   bool discovers_stores() const;
   StoreMap FixedMap() const;
-  StatusOr<RecordStore::Options> RecordOptions();
   StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
   Status CheckHostMemory(const std::string& device) const;
   Status CheckUrls() const;

@@ -50,6 +50,7 @@ class RecordDatabase {
   // Overwrites the text of a record with zeros, in transactions that need little space.
   Status Shred(std::string_view name);
   void FillReserve();
+  bool IsUnused() const;  // True while nothing was ever written.
 
   // Why the last read or the last write has failed; empty if neither has.
   const std::string& problem() const {
@@ -57,7 +58,6 @@ class RecordDatabase {
   }
 
  private:
-  bool IsUnused() const;
   Status Open();
   void Close();
   Status LastError() const;

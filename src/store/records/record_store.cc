@@ -22,7 +22,7 @@ RecordQuery TombstonesFor(const std::vector<Record>& records) {
   return {{}, {names.begin(), names.end()}};
 }
 
-// Takes a step of each erasure. They all go to the same places, so one list of failures is enough.
+// Takes a step of each erasure. The last list of failures is enough to make the client retry.
 RecordResult ContinueErasures(std::vector<std::shared_ptr<RecordErasure>> erasures,
                               RecordResult result, TimeUs now) {
   std::erase_if(erasures, [&](const auto& erasure) {
@@ -115,6 +115,11 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   record.stamp = std::max(now, result.cleared_at + 1);  // The clearing server's clock may be ahead.
   record.expires_at = record.stamp + kTombstoneLifeUs;
   std::vector<std::shared_ptr<RecordErasure>> erasures;
+  const auto erase = [&](const Record& tombstone, bool is_new) {
+    erasures.push_back(BeginErasure(tombstone, is_new));
+    if (!former_.IsUnused())
+      erasures.push_back(std::make_shared<RecordErasure>(former_places_, tombstone, is_new));
+  };
   if (request.kind == kGet) {
     for (size_t i = 0; i < request.ids.size(); ++i) {
       if (auto text = Read(query.texts[i], &view)) result.texts[request.ids[i]] = *std::move(text);
@@ -132,13 +137,12 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
       record.stamp = text.stamp;
       record.expires_at = std::max(record.expires_at, text.expires_at);
     }
-    erasures.push_back(
-        BeginErasure(view.tombstones.emplace(record.name, record).first->second, /*is_new=*/false));
+    erase(view.tombstones.emplace(record.name, record).first->second, /*is_new=*/false);
   } else {
     record.stamp = std::min(record.stamp, request.ordered_at);
     for (size_t i = 0; i < (request.kind == kClearOwner ? 2 : 1); ++i) {
       record.name = clears[clears.size() - 2 + i];  // The scope, and then the owner.
-      erasures.push_back(BeginErasure(record, /*is_new=*/record.stamp >= now));
+      erase(record, /*is_new=*/record.stamp >= now);
     }
   }
   return ContinueErasures(std::move(erasures), std::move(result), now);
@@ -146,7 +150,7 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
 
 void RecordStore::Look(const RecordQuery& query, View* view) {
   view->asked.insert(query.tombstones.begin(), query.tombstones.end());
-  for (RecordTable* table : {local_.get(), cache_.get()}) {
+  for (RecordTable* table : {local_.get(), &former_, cache_.get()}) {
     StatusOr<std::vector<Record>> found = table->Find(query);
     if (found.ok()) {
       view->Add(*std::move(found), now_);
@@ -234,8 +238,10 @@ RecordStore::Failures RecordStore::Put(Record record, const std::string& text,
 RecordStore::Failures RecordStore::Renew(const std::vector<std::string>& names, TimeUs expires_at) {
   Failures failures = outbox_.empty() ? Failures() : remote_.Renew(names, expires_at, now_);
   cache_->Renew(names, expires_at, now_).IgnoreError();
-  if (const Status status = local_->Renew(names, expires_at, now_); !status.ok())
-    failures.push_back(LocalFailure(status));
+  for (RecordTable* table : {local_.get(), &former_}) {
+    if (const Status status = table->Renew(names, expires_at, now_); !status.ok())
+      failures.push_back(LocalFailure(status));
+  }
   return failures;
 }
 
@@ -253,6 +259,22 @@ bool RecordStore::RepeatErasure(const Record& tombstone) {
   if (!erasure->Step(now_)) return erasure->is_complete();
   repeated_.push_back(erasure);
   return false;
+}
+
+// Also moves the records that wait there for a remote store to the local table. True if more is to do.
+bool RecordStore::TendFormer() {
+  if (former_.IsUnused()) return false;
+  std::vector<Record> moved;
+  for (const std::string& outbox : former_.Outboxes()) {
+    int64_t cursor = 0;
+    for (const Record& listed : former_.List(outbox, 1, &cursor).value_or(std::vector<Record>())) {
+      const std::vector<Record> whole =
+          listed.is_tombstone() ? std::vector{listed}
+                                : former_.Find({{listed.name}, {}}).value_or(std::vector<Record>());
+      if (!whole.empty() && local_->Merge(whole.front(), outbox).ok()) moved.push_back(listed);
+    }
+  }
+  return (!moved.empty() && former_.MarkSent(moved).ok()) || former_.Tend(now_);
 }
 
 // Takes over what waits for an earlier value of --kv-remote. Servers with different stores may share
@@ -276,6 +298,7 @@ void RecordStore::AdoptOutboxes() {
 
 RecordNumbers RecordStore::numbers() const {
   RecordNumbers numbers = local_->numbers();
+  if (numbers.problem.empty() && !former_.IsUnused()) numbers.problem = former_.numbers().problem;
   if (numbers.problem.empty())
     numbers.problem = remote_problem_.empty() ? outbox_problem_ : remote_problem_;
   numbers.corrupt_count = corrupt_count_;
@@ -285,12 +308,13 @@ RecordNumbers RecordStore::numbers() const {
 bool RecordStore::Tend(TimeUs now) {
   now_ = now;
   if (options_.reports_old_blocks && !old_blocks_until_.has_value()) {
-    const std::string& directory = options_.local.directory;
+    const std::string& directory =
+        (options_.former.directory.empty() ? options_.local : options_.former).directory;
     old_blocks_until_ = !outbox_.empty()    ? OldBlocksUntil(remote_, codec_, now)
                         : directory.empty() ? 0
                                             : OldBlocksUntil(directory);
   }
-  const bool has_more = local_->Tend(now) || cache_->Tend(now);
+  const bool has_more = local_->Tend(now) || cache_->Tend(now) || TendFormer();
   log_.Note(local_->numbers(), now);
   if (has_more || outbox_.empty()) return has_more;
   if (!outbox_lock_.has_value()) AdoptOutboxes();

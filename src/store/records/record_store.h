@@ -33,6 +33,8 @@ class RecordStore final : public RecordKeeper {
     std::optional<BlockCodec::Key> key;
     bool reports_old_blocks = false;                   // In RecordResult.
     std::function<void(const std::string& line)> log;  // Needed with a remote store.
+    // Where `local` used to be. Its texts are read, renewed and erased, but none are added.
+    RecordTable::Options former = {};
   };
 
   explicit RecordStore(const Options& options);
@@ -56,6 +58,7 @@ class RecordStore final : public RecordKeeper {
   Failures Renew(const std::vector<std::string>& names, TimeUs expires_at);
   std::shared_ptr<RecordErasure> BeginErasure(const Record& tombstone, bool is_new);
   bool RepeatErasure(const Record& tombstone);
+  bool TendFormer();
   void AdoptOutboxes();
   bool SendOutbox();
   void AuditCache();
@@ -68,6 +71,9 @@ class RecordStore final : public RecordKeeper {
   const std::shared_ptr<RecordTable> cache_;
   RemoteRecords remote_;
   const RecordErasure::Places places_{*local_, *cache_, remote_, options_.local.directory, outbox_};
+  RecordTable former_{options_.former};
+  const RecordErasure::Places former_places_{former_, *cache_, remote_, options_.former.directory,
+                                             ""};
   std::optional<Descriptor> outbox_lock_;
   std::map<std::string, std::weak_ptr<RecordErasure>> erasures_;  // Those under way, by name.
   std::vector<std::shared_ptr<RecordErasure>> repeated_;  // Those of them that Tend continues.

@@ -70,6 +70,7 @@ class RecordTable {
   // at once if it returns true.
   bool Tend(TimeUs now);
   RecordNumbers numbers() const;  // Never waits.
+  bool IsUnused() const { return database_.IsUnused(); }
 
  private:
   using enum RecordDatabase::Purpose;

@@ -1,0 +1,129 @@
+#include "server/response_places.h"
+
+#include <unistd.h>
+
+#include <cctype>
+#include <cstdlib>
+#include <filesystem>
+#include <string>
+#include <utility>
+
+#include "io/home_path.h"
+#include "server/flags/option_values.h"
+#include "store/postgres/postgres_records.h"
+
+namespace kvasir {
+namespace {
+
+// Empty if no variable names one. systemd sets STATE_DIRECTORY, as a list.
+std::string ResponseStateFolder() {
+  const char* const of_unit = std::getenv("STATE_DIRECTORY");
+  if (of_unit != nullptr && *of_unit == '/' && std::getenv("XDG_STATE_HOME") == nullptr) {
+    const std::string folders = of_unit;
+    return folders.substr(0, folders.find(':')) + "/responses";
+  }
+  const std::string state = UserFolder("XDG_STATE_HOME", ".local/state");
+  return state.empty() ? state : state + "/kvasir/responses";
+}
+
+Status MakeWritableFolder(const std::string& directory) {
+  DiskStore::Options folder;
+  folder.directory = directory;
+  KV_RETURN_IF_ERROR(DiskStore::MakeDirectory(folder));
+  if (::access(directory.c_str(), W_OK) == 0) return OkStatus();
+  return InvalidArgument("{} is not writable; change its owner, or name another", directory);
+}
+
+// Sets the tables that --kv-disk implies. Cleaners delete cache folders, so `auto` avoids them.
+Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options) {
+  if (flags.disk == "off") return OkStatus();
+  if (flags.disk != "auto") {
+    KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseDirectory("--kv-disk", flags.disk));
+    if (DiskStore::MakeDirectory(folder).ok())  // Otherwise StoreOpener::Prepare ends the start.
+      options->local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
+    return OkStatus();
+  }
+  const std::string state = ResponseStateFolder(), cache = DefaultKvDirectory();
+  const bool has_cache = MakeWritableFolder(cache).ok();
+  if (MakeWritableFolder(state).ok()) {
+    options->local = {state, RecordQuotaBeside(0)};
+    if (has_cache) options->former = {cache, RecordQuotaBeside(0)};
+    return OkStatus();
+  }
+  if (has_cache) options->local = {cache, RecordQuotaBeside(0)};
+  if (flags.remote.has_value() || flags.responses.has_value()) return OkStatus();
+  options->log(fmt::format(
+      "warning: stored responses {}, because {}; give --responses DIR",
+      has_cache ? "stay in the cache folder " + cache : "last only until a restart",
+      state.empty() ? "neither HOME nor XDG_STATE_HOME is set" : state + " cannot be written"));
+  return OkStatus();
+}
+
+// `usual` has the places without --responses. Searching a remote store would delay the start.
+void LogResponsesLeft(const RecordStore::Options& usual, const std::string& chosen) {
+  constexpr const char* kAdvice =
+      "with --responses they are neither read nor erased (docs/RESPONSES.md says how to erase "
+      "them)";
+  for (const RecordTable::Options& table : {usual.local, usual.former}) {
+    if (std::error_code ignored; std::filesystem::equivalent(table.directory, chosen, ignored))
+      continue;
+    const StatusOr<int64_t> room = RecordTable(table).RoomFor("");
+    if (!room.ok() || std::cmp_less(*room, table.max_bytes))
+      usual.log(
+          fmt::format("warning: stored responses remain in {}; {}", table.directory, kAdvice));
+  }
+  if (!usual.remote.name.empty())
+    usual.log(fmt::format("if stored responses remain in {}, then {}", usual.remote.name, kAdvice));
+}
+
+StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseDatabase(std::string url,
+                                                             const RecordStore::Options& usual) {
+  PostgresRecords::Options options;
+  // A comma may also separate hosts, but no host is a number with a unit.
+  const size_t comma = url.rfind(',');
+  if (comma != std::string::npos && std::isalpha(static_cast<unsigned char>(url.back())) != 0) {
+    options.max_bytes = ParseByteSize(url.substr(comma + 1)).value_or(0);
+    if (options.max_bytes != 0) url.erase(comma);
+  }
+  KV_ASSIGN_OR_RETURN(options.address, PostgresAddress(url));
+  options.url = std::move(url);
+  if (const std::string outbox = usual.local.directory + "/postgresql";
+      !usual.local.directory.empty() && MakeWritableFolder(outbox).ok())
+    options.outbox.directory = outbox;
+  options.key = usual.key;
+  options.log = usual.log;
+  auto records = std::make_unique<PostgresRecords>(std::move(options));
+  KV_RETURN_IF_ERROR(records->CheckAccess());
+  LogResponsesLeft(usual, "");
+  return records;
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
+                                                           RecordStore::Options options) {
+  KV_RETURN_IF_ERROR(ChooseLocalTables(flags, &options));
+  if (!flags.responses.has_value()) return std::make_unique<RecordStore>(options);
+  const std::string& place = *flags.responses;
+  if (IsPostgresUrl(place)) {
+    StatusOr<std::unique_ptr<RecordKeeper>> keeper = OpenResponseDatabase(place, options);
+    if (!keeper.ok()) return WithPrefix(keeper.status(), "--responses");
+    return keeper;
+  }
+  // The value is not shown, because it may be a mistyped address with a password.
+  if (place.find('/') == std::string::npos || place.find_first_of(":=@") < place.find('/')) {
+    return InvalidArgument(
+        "--responses must be a directory with a slash, such as ./responses, or a URL such as "
+        "postgresql://USER@HOST/DATABASE");
+  }
+  KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseDirectory("--responses", place));
+  KV_RETURN_IF_ERROR(WithPrefix(MakeWritableFolder(folder.directory), "--responses"));
+  LogResponsesLeft(options, folder.directory);
+  options.local = {folder.directory,
+                   folder.max_bytes != 0 ? folder.max_bytes : RecordQuotaBeside(0)};
+  options.former = {};
+  options.remote = {};
+  return std::make_unique<RecordStore>(options);
+}
+
+}  // namespace kvasir

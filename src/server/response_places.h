@@ -1,0 +1,20 @@
+// Chooses where a server keeps stored responses: in `--responses`, or else beside its KV.
+// Thread: the one that starts the server.
+#ifndef KVASIR_SERVER_RESPONSE_PLACES_H_
+#define KVASIR_SERVER_RESPONSE_PLACES_H_
+
+#include <memory>
+
+#include "base/status.h"
+#include "server/store_flags.h"
+#include "store/records/record_store.h"
+
+namespace kvasir {
+
+// `options` has all but the local tables. Logs where responses stay behind, or will not last.
+StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
+                                                           RecordStore::Options options);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_RESPONSE_PLACES_H_
