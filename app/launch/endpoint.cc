@@ -8,6 +8,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/control_characters.h"
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "cli/output.h"
@@ -131,7 +132,8 @@ StatusOr<OfferedModel> AwaitModel(const Endpoint& endpoint, const std::string& n
   const ModelState state = ReadModelState(list, entry);
   OfferedModel model = {entry["id"].get<std::string>(), state.context_tokens};
   if (!state.is_loaded || model.context_tokens == 0) {
-    PrintError("waiting for {} to load {}\n", endpoint.url, DumpJson(model.name));
+    PrintError("waiting for {} to load {}\n", endpoint.url,
+               WithEscapedControls(DumpJson(model.name)));
     KV_ASSIGN_OR_RETURN(model.context_tokens, AwaitContextTokens(endpoint, model.name));
     KV_ASSIGN_OR_RETURN(const Json later_list, AskEndpoint(endpoint, "/v1/models", ""));
     KV_ASSIGN_OR_RETURN(entry, ChooseEntry(endpoint.url, later_list, model.name));
