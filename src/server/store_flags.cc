@@ -261,7 +261,8 @@ Status StoreOpener::CheckHostMemory(const std::string& device) const {
 Status StoreOpener::OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate,
                                    bool evict_by_uses, OpenedStores* opened) const {
   const bool wanted = host_memory != "auto";
-  uint64_t bytes = std::min(AvailableMemoryBytes() / 4, kMaxAutoHostBytes);
+  const uint64_t available = ParseByteSize(available_memory).value_or(AvailableMemoryBytes());
+  uint64_t bytes = std::min(available / 4, kMaxAutoHostBytes);
   if (wanted) {
     KV_ASSIGN_OR_RETURN(bytes, ParseByteSize(host_memory));
   }

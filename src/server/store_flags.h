@@ -69,6 +69,7 @@ struct StoreFlags {
   std::optional<std::string> key_file;
   std::optional<BlockCodec::Key> key;  // From ReadKey.
   uint32_t wait_ms = 0;
+  std::string available_memory;  // As in ModelSettings.
 
   bool has_stores(const std::string& device) const {
     return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");

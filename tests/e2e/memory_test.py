@@ -138,6 +138,10 @@ class ReadingsTest(MemoryCase):
         for size in ("0", "much"):
             self.assertIn("--available-memory", self.under([], *command, size, code=2).stderr)
 
+    def test_host_memory_is_a_quarter_of_a_stated_size(self):
+        with LimitedServer([], self.tiny("llama"), "--device", "simulated", "--available-memory", "400M") as server:
+            server.wait_for_output("KV is kept in 100 MiB of this machine's memory")
+
     def test_an_integrated_gpu_takes_at_most_half_of_the_available_memory_for_kv(self):
         with LimitedServer(self.machine(300 << 10), self.tiny("llama"), "--device", "simulated", "--max-batch", 256) as server:
             self.assertIn(server.metrics()["kvasir_kv_limit_bytes"] // (1 << 20), range(100, 150))
