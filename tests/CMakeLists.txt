@@ -36,6 +36,7 @@ kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kv
   WITHOUT asan tsan)
 target_link_options(simulation_test PRIVATE
   LINKER:--wrap=_ZNSt6chrono3_V212steady_clock3nowEv,--wrap=_ZNSt6chrono3_V212system_clock3nowEv)
+target_include_directories(simulation_test PRIVATE ${CMAKE_SOURCE_DIR})
 kvasir_compile_folders(simulation_test)
 
 # The GPU's kernels in an interpreter of PTX. Builds with sanitizers have no PTX.

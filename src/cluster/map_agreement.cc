@@ -65,7 +65,8 @@ std::optional<MapAgreement::Swap> MapAgreement::Plan(const EtcdEntries& entries,
   // If the swap fails, tries again after the same time.
   wrong_since_ = now;
   wake_at_ = now + kCollectChanges;
-  if (next.epoch != current.epoch) NoteTerms(current, unix_now, &next);
+  if (next.nodes != current.nodes || next.leaving != current.leaving)
+    NoteTerms(current, unix_now, &next);
   return Swap{revision, std::move(next)};
 }
 

@@ -265,6 +265,7 @@ class ModelsTest(FleetTest):
         redis = self.enterContext(Redis("--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"))
         server = self.server(self.models["blue"], "--kv-remote", f"redis://127.0.0.1:{redis.port}")
         first = server.post("/v1/responses", {"input": "Hi"})["id"]
+        server.post("/v1/responses", {"input": "Hi", "previous_response_id": first})  # Its hourly renewal rewrites it.
 
         def reads_of(*request):
             slowlog = ["redis-cli", "-p", str(redis.port), "slowlog"]

@@ -1,4 +1,4 @@
-#include "clients.h"
+#include "tests/simulation/clients.h"
 
 #include <algorithm>
 #include <cstring>

@@ -9,9 +9,9 @@
 #include <string>
 #include <vector>
 
-#include "model.h"
 #include "route/roster.h"
-#include "world.h"
+#include "tests/simulation/model.h"
+#include "tests/simulation/world.h"
 
 namespace kvasir {
 

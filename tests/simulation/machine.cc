@@ -1,4 +1,4 @@
-#include "machine.h"
+#include "tests/simulation/machine.h"
 
 #include <sqlite3.h>
 

@@ -5,7 +5,7 @@
 #include <cstdint>
 #include <string>
 
-#include "machine.h"
+#include "tests/simulation/machine.h"
 
 namespace kvasir {
 

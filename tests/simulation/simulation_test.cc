@@ -5,7 +5,7 @@
 #include <algorithm>
 
 #include "base/rng.h"
-#include "clients.h"
+#include "tests/simulation/clients.h"
 
 namespace kvasir {
 namespace {
@@ -123,7 +123,7 @@ class Scenario {
     if (world_.map().epoch != first_epoch_ || world_.map().nodes.size() < 2 ||
         !HasSuccessor(node) || !std::exchange(may_destroy_, false))
       return;
-    node.runs = false;
+    node.runs = node.crashes = false;
     has_lost_a_node_ |= node.is_gone = world_.OneIn(2);
     world_.Log((node.is_gone ? "destroy " : "wipe ") + node.address);
     clients_.Wipe(node);

@@ -15,9 +15,9 @@
 #include <vector>
 
 #include "cluster/map_agreement.h"
-#include "machine.h"
 #include "store/records/record_store.h"
 #include "store/repair/mover.h"
+#include "tests/simulation/machine.h"
 
 namespace kvasir {
 

@@ -19,7 +19,7 @@
 //                                 LEAVING: the node is draining.
 //   REC.RENEW "expiry names"      RecordTable::Renew. Nothing separates the names.
 //   REC.SWEEP name                RecordTable::Sweep; 1 or 0.
-//   REC.EPOCH 0                   The epoch of the latest map with which a node has come or gone.
+//   REC.EPOCH 0                   The epoch of the node's map; 0 if it has none.
 //   REC.TEXT name                 The record with that text, or nil. TRYAGAIN: it is withheld.
 //   REC.TOMBSTONE name            The tombstone of that name, or nil.
 //

@@ -102,7 +102,7 @@ StatusOr<std::string> RecordService::ListTombstones(std::string_view cursor) {
 }
 
 StatusOr<std::string> RecordService::Run(const std::string& command, const std::string& argument) {
-  if (command == "REC.EPOCH") return fmt::format(":{}\r\n", standing_.changed_epoch);
+  if (command == "REC.EPOCH") return fmt::format(":{}\r\n", standing_.epoch);
   if (command == "REC.RENEW") return Renew(argument);
   if (command == "REC.TOMBSTONES") return ListTombstones(argument);
   if (command == "REC.MERGE" || command == "REC.HAS") {

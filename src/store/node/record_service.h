@@ -17,7 +17,6 @@ class RecordService {
   // The node's place in its cluster, as its Mover knows it.
   struct Standing {
     uint64_t epoch = 0;
-    uint64_t changed_epoch = 0;  // The latest map with which a node has come or gone.
     bool is_leaving = false;
     uint64_t current_epoch = 0;  // It has every tombstone that was confirmed up to this map.
     TimeUs withholds_before =

@@ -9,6 +9,13 @@
 
 namespace kvasir {
 
+void RemoteRecords::Member::NoteRead(const Record& record) {
+  constexpr size_t kMaxExpiries = 1 << 14;
+  if (record.is_tombstone() || peer->is_node()) return;
+  if (expiries.size() == kMaxExpiries) expiries.clear();
+  expiries[record.name] = record.expires_at;
+}
+
 // Returns a failure if the map is empty.
 std::vector<UnconfirmedDrop> RemoteRecords::FollowMap(TimeUs now) {
   map_ = options_.map();
@@ -70,7 +77,7 @@ RemoteRecords::Found RemoteRecords::Find(const RecordQuery& query, TimeUs now) {
   std::vector<Record> notes;
   std::map<std::string, std::string> errors;  // By address.
   auto call = calls.begin();
-  for (const auto& [address, member] : members_) {
+  for (auto& [address, member] : members_) {
     bool takes_texts = member.is_in_force();
     for (size_t i = 0; call != calls.end() && call->peer == member.peer.get(); ++i, ++call) {
       if (call->failed()) {
@@ -79,13 +86,14 @@ RemoteRecords::Found RemoteRecords::Find(const RecordQuery& query, TimeUs now) {
       } else if (i == names.size()) {
         // A former member's address may belong to another cluster by now.
         if (member.is_in_force())
-          changed_epoch_ = std::max(changed_epoch_, static_cast<uint64_t>(call->reply.number));
+          nodes_epoch_ = std::max(nodes_epoch_, static_cast<uint64_t>(call->reply.number));
       } else if (call->reply.type != RespReply::Type::kNothing) {
         std::optional<Record> record = Record::Decode(std::exchange(call->reply.text, {}));
         // An unreadable header counts like any other corrupt text.
         if (i < query.texts.size() && (!record.has_value() || record->name != names[i]))
           record = {names[i], "", "", "", 0, now + 1, "?"};
         if (!record.has_value()) continue;
+        member.NoteRead(*record);
         (i < wanted_count ? found.records : notes).push_back(*std::move(record));
         found.holders.resize(found.records.size(), address);
       }
@@ -153,7 +161,12 @@ std::vector<UnconfirmedDrop> RemoteRecords::Renew(const std::vector<std::string>
                                                   TimeUs expires_at, TimeUs now) {
   std::vector<UnconfirmedDrop> failures = FollowMap(now);
   for (const auto& [address, member] : members_) {
-    const Status status = RenewRecordsAt(*member.peer, names, expires_at, now);
+    std::vector<std::string> due;
+    for (const std::string& name : names) {
+      const auto known = member.expiries.find(name);
+      if (known == member.expiries.end() || known->second < expires_at) due.push_back(name);
+    }
+    const Status status = RenewRecordsAt(*member.peer, due, expires_at, now);
     if (!status.ok() && member.IsMissed(now))
       failures.push_back({address, std::string(MessageOf(status))});
   }

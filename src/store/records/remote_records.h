@@ -70,19 +70,22 @@ class RemoteRecords {
     TimeUs missed_until = 0;  // kNever while it is in force.
     uint64_t last_epoch = 0;  // The latest known map in which it was in force.
     bool has_note = false;    // As of the last Find.
+    // The expiries of the texts that were lately read from Redis, so that a renewal need not read them.
+    std::map<std::string, TimeUs> expiries = {};
 
+    void NoteRead(const Record& record);
     bool is_in_force() const { return missed_until == kNever; }
     bool IsMissed(TimeUs now) const { return is_in_force() || (now < missed_until && !has_note); }
   };
 
   std::vector<UnconfirmedDrop> FollowMap(TimeUs now);
   void ReadNotes(const std::vector<Record>& records);
-  bool has_old_map() const { return map_.epoch < changed_epoch_; }
+  bool has_old_map() const { return map_.epoch < nodes_epoch_; }
 
   const Options options_;
   const bool has_etcd_ = options_.name.starts_with("etcd");
   StoreMap map_;
-  uint64_t changed_epoch_ = 0;  // The latest reply to REC.EPOCH.
+  uint64_t nodes_epoch_ = 0;  // The latest reply to REC.EPOCH.
   std::string problem_;
   std::map<std::string, Member> members_;  // By address.
 };

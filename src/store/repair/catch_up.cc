@@ -12,10 +12,6 @@ void CatchUp::NoteMap(const StoreMap& map, TimeUs now) {
   is_listed_ = is_in_force_ || has_self(map.leaving);
   if (is_listed_) standing_.is_leaving = !is_in_force_;
   standing_.epoch = map.epoch;
-  for (const auto& [address, term] : map.terms) {
-    standing_.changed_epoch =
-        std::max({standing_.changed_epoch, term.first_epoch, term.last_epoch + 1});
-  }
   // A new term shows an absence even if this node has seen none of the maps without it.
   const uint64_t first_epoch =
       map.terms.contains(address_) ? map.terms.at(address_).first_epoch : 0;
