@@ -6,6 +6,7 @@ import http.client
 import itertools
 import pathlib
 import signal
+import sqlite3
 import threading
 import unittest
 
@@ -93,7 +94,7 @@ class PostgresTest(FleetTest):
                 active.append(turn(server, active[-1], "ann"))
             self.assertEqual(len({status(server, each, who="ann") for each in idle}), 1)
         self.assertEqual((status(server, idle[0], who="ann"), status(server, bens, who="ben")), (404, 200))
-        self.assertEqual(server.metrics()["kvasir_responses_displaced_total"], 42 - self.text_count())
+        self.assertIn(f"kvasir_responses_displaced_total {42 - self.text_count()}\n", server.request("GET", "/metrics", headers=key("ann"))[2])
         too_large = [{"role": "user", "content": "Hi", "id": "x" * 50_000}]
         self.assertFalse(turn(server, who="ann", input=too_large)["store"])
         self.assertEqual({status(server, each, who="ann") for each in active}, {200})
@@ -136,8 +137,11 @@ class PostgresTest(FleetTest):
         late = self.server("--responses", self.url)
         self.postgres.start()
         wait_until(lambda: status(other, kept) == status(late, kept) == 200, "the reconnections")
+        # The clear is now an hour old, and lies between two responses of its salt.
+        self.sql("UPDATE kvasir_responses SET stamp = stamp - interval '2 hours'")
+        with contextlib.closing(sqlite3.connect(f"{self.folder}/disk/postgresql/responses.db", isolation_level=None)) as outbox:
+            outbox.execute("UPDATE records SET stamp = stamp - 3600000000")
         newer = turn(other, cache_salt="s")
-        self.sql("UPDATE kvasir_responses SET stamp = stamp + interval '1 hour' WHERE stamp = (SELECT max(stamp) FROM kvasir_responses)")
         self.server("--responses", self.url, disk="disk")
         wait_until(lambda: status(other, deleted) == status(other, cleared, query="?cache_salt=s") == 404, "the erasures")
         self.assertEqual((status(other, kept), status(other, newer, query="?cache_salt=s")), (200, 200))
@@ -177,7 +181,8 @@ class PostgresTest(FleetTest):
             clients = [pool.submit(client) for _ in range(4)]
             try:
                 for party, start in [*zip(parties, starts, strict=True), (self.postgres, self.postgres.start), (None, None)]:
-                    wait_until(lambda goal=len(deleted) + 5: len(deleted) >= goal or any(each.done() for each in clients), "load")  # noqa: B008
+                    goal = len(deleted) + 5
+                    wait_until(lambda goal=goal: len(deleted) >= goal or any(each.done() for each in clients), "load")
                     if party:
                         party.kill()
                         start()
