@@ -5,6 +5,8 @@
 
 #include <algorithm>
 
+#include "io/log.h"
+
 namespace kvasir {
 namespace {
 
@@ -99,9 +101,10 @@ StatusOr<OriginPolicy> OriginPolicy::Create(std::string_view origins) {
     std::string example(origin);
     std::ranges::replace(example, '*', '1');
     if (origin != "*" && example != origin && !FitsPattern(origin, example)) {
-      return InvalidArgument(
-          "--cors-origin {}: write * as in SCHEME://*, SCHEME://*.DOMAIN or SCHEME://HOST:*",
-          origin);
+      LogLine(
+          fmt::format("warning: --cors-origin {} matches no page; write * as in SCHEME://*, "
+                      "SCHEME://*.DOMAIN or SCHEME://HOST:*",
+                      origin));
     }
     policy.origins_.emplace_back(origin);
   }

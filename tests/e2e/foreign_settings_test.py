@@ -48,8 +48,14 @@ class ForeignSettingsTest(FleetTest, ProgramTest):
             for origin in f"{allowed} {refused}".split():
                 status, headers, _ = server.request("GET", "/v1/models", None, {"Origin": origin})
                 self.assertEqual((status, headers["Access-Control-Allow-Origin"]), (200, origin) if origin in allowed.split() else (403, None))
-        for pattern in ("*.a.example", "https://*a.example", "https://a.*", "*://a.example"):
-            self.fails("serve", self.models["red"], "--port", "0", "--cors-origin", pattern, says=f"--cors-origin {pattern}")
+
+    def test_a_misplaced_wildcard_gets_a_warning_and_allows_nothing(self):
+        patterns = ["*.a.example", "https://*a.example", "https://a.*", "*://a.example", "https://a.example/*"]
+        server = self.server("--cors-origin", ",".join([*patterns, "https://b.example"]))
+        for host, status in {"b.example": 200, "a.example": 403, "x.a.example": 403, "xa.example": 403}.items():
+            self.assertEqual(server.request("GET", "/v1/models", None, {"Origin": f"https://{host}"})[0], status)
+        for pattern in patterns:
+            self.assertIn(f"--cors-origin {pattern} matches no page", server.log_text())
 
     def test_logs_and_errors_have_no_control_characters(self):
         name = "é\x9b2J\x1b[2J\x7f\u202e\r\nforged"
