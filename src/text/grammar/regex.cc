@@ -1,6 +1,7 @@
 #include "text/grammar/regex.h"
 
 #include <cctype>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -206,6 +207,7 @@ class RegexParser {
   StatusOr<CharacterSet> ParseClass() {
     const bool negated = Next("^");
     negated_ = negated;
+    class_letters_.clear();
     std::vector<CharacterSet::Range> ranges;
     while (!Next("]")) {
       if (at_ >= text_.size()) return Wrong("'[' without ']'");
@@ -239,13 +241,16 @@ class RegexParser {
     if (at_ >= text_.size()) return Wrong("'\\' at the end");
     const char letter = text_[at_++];
     if (const std::optional<CharacterSet> set = ClassOfLetter(letter)) {
+      const auto opposite = static_cast<char>(letter ^ ('a' ^ 'A'));
+      // [\w\W] is any character, even one that the two languages put on different sides.
+      if (in_class && class_letters_.contains(opposite)) return CharacterSet::All();
+      class_letters_.insert(letter);
       // In a negated class, \d must also cover characters that are digits in only one language.
-      return negated_ != is_wide()
-                 ? CharacterSet::All().Without(*ClassOfLetter(letter ^ ('a' ^ 'A')))
-                 : *set;
+      return negated_ != is_wide() ? CharacterSet::All().Without(*ClassOfLetter(opposite)) : *set;
     }
     const auto one = [](uint32_t character) { return CharacterSet{{character, character}}; };
-    constexpr std::string_view kLetters = "tnrfv0", kMeanings = {"\t\n\r\f\v\0", 6};
+    if (letter == '0') return one(ParseOctal());
+    constexpr std::string_view kLetters = "tnrfv", kMeanings = "\t\n\r\f\v";
     const size_t known = kLetters.find(letter);
     if (known != std::string_view::npos) return one(static_cast<uint8_t>(kMeanings[known]));
     if (letter == 'b' && in_class) return one('\b');
@@ -260,12 +265,24 @@ class RegexParser {
     return one(static_cast<uint8_t>(letter));
   }
 
+  // Up to two octal digits after \0 belong to the escape, as in \033.
+  uint32_t ParseOctal() {
+    uint32_t character = 0;
+    for (const char digit : text_.substr(at_, 2)) {
+      if (digit < '0' || digit > '7') break;
+      character = 8 * character + static_cast<uint32_t>(digit - '0');
+      ++at_;
+    }
+    return character;
+  }
+
   std::string_view text_;
   RegexUse use_;
   GrammarBuilder::Spelling spelling_;
   GrammarBuilder& builder_;
   size_t at_ = 0;
-  bool negated_ = false;  // Reading a negated class.
+  bool negated_ = false;          // Reading a negated class.
+  std::set<char> class_letters_;  // Of the escapes such as \d since the last class began.
 };
 
 }  // namespace

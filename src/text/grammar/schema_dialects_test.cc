@@ -151,6 +151,30 @@ TEST(SchemaDialects, FormsThatLibrariesWriteAreEnforced) {
               {R"({"b":1,"a":1})"}, {R"({"b":1})"});
 }
 
+TEST(SchemaDialects, ABranchMayBeNamedBeforeThePropertiesThatItSelects) {
+  ExpectTexts(R"({"properties": {"radius": {}, "shape": {}, "side": {}}, "required": ["shape"],
+      "oneOf": [{"properties": {"shape": {"const": "circle"}}, "required": ["radius"]},
+                {"properties": {"shape": {"const": "square"}}, "required": ["side"]}]})",
+              {R"({"shape":"circle","radius":5})", R"({"radius":5,"shape":"circle"})"},
+              {R"({"shape":"circle"})", R"({"shape":"square","radius":5})"});
+  ExpectTexts(R"({"anyOf": [{"properties": {"a": {}, "b": {}}, "required": ["a", "b"]}]})",
+              {R"({"a":1,"b":1})"}, {R"({"b":1,"a":1})"});
+}
+
+TEST(SchemaDialects, AnUnknownFormatImpliesNoType) {
+  ExpectTexts(R"({"format": "int64"})", {"1", R"("1")"}, {});
+  ExpectTexts(R"({"format": "date"})", {R"("2024-02-29")"}, {"1"});
+}
+
+TEST(SchemaDialects, AClassWithItsOppositeIsAnyCharacter) {
+  ExpectTexts(R"({"pattern": "^[\\w\\W][\\S\\s][\\d\\D]$"})", {"\"é\u3000😀\""}, {R"("ab")"});
+  ExpectTexts(R"({"pattern": "^[\\w][\\W]\\w$"})", {R"("a-a")"}, {R"("aaa")", R"("a--")"});
+}
+
+TEST(SchemaDialects, PatternsHaveOctalEscapes) {
+  ExpectTexts(R"({"pattern": "^a\\0401$"})", {R"("a 1")"}, {R"("a\u0000401")"});
+}
+
 TEST(SchemaDialects, KeywordsThatLookMisspelledAreNamed) {
   const auto found = json_schema::FindMisspellings(*jinja::ParseJson(R"({
       "requried": [], "x-type": 1, "title": "", "note": "", "id": "", "default": {"tpye": 1},

@@ -5,6 +5,8 @@
 #include <iterator>
 #include <utility>
 
+#include "text/grammar/string_formats.h"
+
 namespace kvasir::json_schema {
 namespace {
 
@@ -34,6 +36,26 @@ StatusOr<uint8_t> NamedTypes(const Located& located, const Value& type) {
     types |= known;
   }
   return types;
+}
+
+// An unknown format, such as "int64", is an annotation, so it does not suggest a string.
+uint8_t DescribedTypes(std::string_view keyword, const Value& given) {
+  const bool is_format = keyword == "format" && given.is(Kind::kString);
+  if (is_format && FindStringFormat(given.view()) == nullptr) return kNoType;
+  return TypesOfKeyword(keyword);
+}
+
+// Whether the schema `flat[index]`, which requires `name`, is a branch that only selects among
+// properties listed outside it, as {"required": ["a"]} does. Those may come in any order: otherwise
+// a model that begins with the property that names its branch would be forced into another branch.
+bool SelectsProperty(const Together& flat, size_t index, const Properties& properties,
+                     std::string_view name) {
+  if (!flat[index].is_branch) return false;
+  const Value* const own = Find(*flat[index].schema, "properties");
+  if (own == nullptr) return true;
+  const auto listed = properties.listed_by.find(name);
+  return !Find(*own, name) && listed != properties.listed_by.end() &&
+         listed->second.front() < index;
 }
 
 Status NarrowByKeywords(const Located& located, bool is_low, NumberRange* range) {
@@ -266,8 +288,8 @@ StatusOr<uint8_t> SchemaReader::TypesOf(const Together& flat, bool implied) cons
   bool given = false;
   for (const Located& located : flat) {
     if (!located.schema->is(Kind::kDict)) return kNoType;
-    for (const auto& entry : located.schema->dict().entries) {
-      if (located.origin == Origin::kSchema) described |= TypesOfKeyword(entry.first.view());
+    for (const auto& [key, value] : located.schema->dict().entries) {
+      if (located.origin == Origin::kSchema) described |= DescribedTypes(key.view(), value);
     }
     // Values of other types satisfy these keywords, and so violate their negation.
     if (FindNegated(located, "pattern")) types &= kString;
@@ -381,14 +403,14 @@ StatusOr<Properties> SchemaReader::PropertiesOf(const Together& flat) const {
       properties.listed_by[entry.first.view()].push_back(i);
     }
   }
-  for (const Located& located : flat) {
-    // A branch such as {"required": ["a"]} selects among properties that the schema calls optional.
-    const bool selects = located.is_branch && !Find(*located.schema, "properties");
+  for (size_t i = 0; i < flat.size(); ++i) {
+    const Located& located = flat[i];
     for (const Value& name : ListOf(*located.schema, "required")) {
       if (!name.is(Kind::kString)) return Wrong(located.At("required"), "must have strings only");
       KV_RETURN_IF_ERROR(add(located, name.view()));
       Occurrence& occurrence =
           properties.required.try_emplace(name.view(), Occurrence::kOnce).first->second;
+      const bool selects = SelectsProperty(flat, i, properties, name.view());
       if (located.origin == Origin::kSchema && !selects) occurrence = Occurrence::kInOrder;
     }
   }
