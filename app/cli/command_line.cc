@@ -644,13 +644,25 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
   return ParsedCommandLine{std::move(command), ""};
 }
 
+// Errors quote misplaced arguments, and a URL among them may have a password.
+Status WithoutPasswords(const Status& status) {
+  std::string text(MessageOf(status));
+  if (const size_t at = text.find("password="); at != std::string::npos)
+    text = text.substr(0, at) + "password=...";
+  const size_t scheme_end = text.find("://"), login_end = text.rfind('@');
+  if (login_end != std::string::npos && scheme_end < login_end)
+    text.replace(scheme_end, login_end - scheme_end, "://...");
+  return MakeStatus(status.code(), text);
+}
+
 }  // namespace
 
 StatusOr<ParsedCommandLine> ParseCommandLine(const Args& args) {
   CommandTree tree;
   Args notes;
-  KV_ASSIGN_OR_RETURN(ParsedCommandLine parsed, ParseWithTree(tree, args, &notes));
-  if (parsed.command == nullptr) return parsed;
+  StatusOr<ParsedCommandLine> parsed = ParseWithTree(tree, args, &notes);
+  if (!parsed.ok()) return WithoutPasswords(parsed.status());
+  if (parsed->command == nullptr) return parsed;
   for (const std::string& note : notes) LogLine(note);
   for (const std::string& warning : tree.warnings()) LogLine(warning);
   return parsed;

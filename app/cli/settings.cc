@@ -45,7 +45,7 @@ class ValueReader {
     }
     SkipBlank();
     if (!rest_.empty() && rest_.front() != '#' && rest_.front() != ';') {
-      return InvalidArgument("unexpected '{}' after the value", rest_);
+      return InvalidArgument("unexpected text after the value; check its quotes");
     }
     return values;
   }
@@ -104,8 +104,11 @@ class ValueReader {
 
 StatusOr<Setting> ParseLine(std::string_view line) {
   const size_t equals = line.find('=');
-  if (equals == std::string_view::npos) {
-    return InvalidArgument("'{}' is neither 'key = value' nor '[command]'", line);
+  // Only the first word is shown, because the rest may be a secret.
+  if (equals == std::string_view::npos || line.find(':') < equals) {
+    return InvalidArgument(
+        "the line that begins with '{}' is neither 'key = value' nor '[command]'",
+        line.substr(0, line.find_first_of(" \t:")));
   }
   Setting setting;
   setting.name = LowerCase(WithoutBlanks(line.substr(0, equals)));
