@@ -34,6 +34,10 @@ Status MakeWritableFolder(const std::string& directory) {
   return InvalidArgument("{} is not writable; change its owner, or name another", directory);
 }
 
+bool HasResponseTable(const std::string& directory) {
+  return !directory.empty() && ::access((directory + "/responses.db").c_str(), R_OK) == 0;
+}
+
 // Sets the tables that --kv-disk implies. Cleaners delete cache folders, so `auto` avoids them.
 Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options) {
   if (flags.disk == "off") return OkStatus();
@@ -47,10 +51,16 @@ Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options)
   const bool has_cache = MakeWritableFolder(cache).ok();
   if (MakeWritableFolder(state).ok()) {
     options->local = {state, RecordQuotaBeside(0)};
-    if (has_cache) options->former = {cache, RecordQuotaBeside(0)};
+    if (has_cache || HasResponseTable(cache)) options->former = {cache, RecordQuotaBeside(0)};
     return OkStatus();
   }
   if (has_cache) options->local = {cache, RecordQuotaBeside(0)};
+  // The responses in a read-only folder must not seem deleted, and then return.
+  if (HasResponseTable(state)) {
+    options->former = {state, RecordQuotaBeside(0)};
+  } else if (!has_cache && HasResponseTable(cache)) {
+    options->former = {cache, RecordQuotaBeside(0)};
+  }
   if (flags.remote.has_value() || flags.responses.has_value()) return OkStatus();
   options->log(fmt::format(
       "warning: stored responses {}, because {}; give --responses DIR",
@@ -111,7 +121,9 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& fla
     return keeper;
   }
   // The value is not shown, because it may be a mistyped address with a password.
-  if (place.find('/') == std::string::npos || place.find_first_of(":=@") < place.find('/')) {
+  const size_t slash = place.find('/');
+  if (slash == std::string::npos || place.find_first_of(":=@") < slash ||
+      (place.starts_with("postgres") && place.find("//") == slash)) {
     return InvalidArgument(
         "--responses must be a directory with a slash, such as ./responses, or a URL such as "
         "postgresql://USER@HOST/DATABASE");

@@ -61,6 +61,8 @@ std::vector<std::string> SplitUrls(const std::string& text) {
 }
 
 StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::string& text) {
+  if (SchemeOf(text).starts_with("postgres"))
+    return InvalidArgument("{} takes a directory; give a database to `serve --responses`", option);
   DiskStore::Options options;
   const size_t comma = text.rfind(',');
   options.directory = text.substr(0, comma);

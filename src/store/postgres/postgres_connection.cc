@@ -8,6 +8,7 @@
 #include <cstdlib>
 #include <map>
 #include <memory>
+#include <utility>
 
 #include "io/url.h"
 
@@ -15,6 +16,14 @@ namespace kvasir {
 namespace {
 
 constexpr int kPostgresSilenceMs = 5'000;
+constexpr std::array<std::pair<const char*, const char*>, 7> kPostgresAddressVariables = {
+    {{"host", "PGHOST"},
+     {"hostaddr", "PGHOSTADDR"},
+     {"port", "PGPORT"},
+     {"dbname", "PGDATABASE"},
+     {"user", "PGUSER"},
+     {"service", "PGSERVICE"},
+     {"options", "PGOPTIONS"}}};
 
 // Calls a function of libpq with the URL and with defaults, which the URL and the variables override.
 // A standby is never chosen by default, because it may lack a response that was acknowledged.
@@ -75,11 +84,8 @@ StatusOr<std::string> PostgresAddress(const std::string& url) {
     if (each->val != nullptr) parts[each->keyword] = each->val;
   }
   PQconninfoFree(options);
-  std::string address =
-      fmt::format("postgresql://{}{}{}/{}", parts["host"], parts["port"].empty() ? "" : ":",
-                  parts["port"], parts["dbname"]);
   // A password that is not encoded spills into the other parts, which error messages show.
-  if (!parsed || address.find_first_of("@=") != std::string::npos ||
+  if (!parsed || (parts["host"] + parts["dbname"]).find_first_of("@=") != std::string::npos ||
       parts["user"].find('?') != std::string::npos ||
       parts["port"].find_first_not_of("0123456789,") != std::string::npos) {
     return InvalidArgument(
@@ -87,7 +93,18 @@ StatusOr<std::string> PostgresAddress(const std::string& url) {
         "has a parameter that libpq does not know; in a password, write @ as %40, / as %2F and % "
         "as %25");
   }
-  return address;
+  // Waiting erasures are filed under the address, so it must tell databases apart.
+  for (const auto& [name, variable] : kPostgresAddressVariables) {
+    const char* const value = std::getenv(variable);
+    if (value != nullptr && parts[name].empty()) parts[name] = value;
+  }
+  std::string query;
+  for (const char* name : {"hostaddr", "service", "options"}) {
+    if (!parts[name].empty())
+      query += fmt::format("{}{}={}", query.empty() ? '?' : '&', name, parts[name]);
+  }
+  return fmt::format("postgresql://{}{}{}/{}{}", parts["host"], parts["port"].empty() ? "" : ":",
+                     parts["port"], parts[parts["dbname"].empty() ? "user" : "dbname"], query);
 }
 
 Status PostgresConnection::Open() {
@@ -107,7 +124,9 @@ Status PostgresConnection::Open() {
 void PostgresConnection::Close() { PQfinish(std::exchange(connection_, nullptr)); }
 
 bool PostgresConnection::IsServerUp() const {
-  return WithPostgresSettings(PQpingParams, url_) == PQPING_OK;
+  // libpq makes no attempt with an invalid setting. That is no outage, and Open reports it.
+  const PGPing answer = WithPostgresSettings(PQpingParams, url_);
+  return answer == PQPING_OK || answer == PQPING_NO_ATTEMPT;
 }
 
 StatusOr<PostgresConnection::Rows> PostgresConnection::Run(const char* sql, Values values) {

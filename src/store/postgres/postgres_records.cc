@@ -24,6 +24,14 @@ uint64_t SqlNumber(const std::string& digits) { return std::strtoull(digits.c_st
 }  // namespace
 
 Status PostgresRecords::CheckAccess() {
+  // They are not adopted, because a clear must never reach another database.
+  if (std::ranges::any_of(outbox_.Outboxes(),
+                          [&](const auto& name) { return name != outbox_name_; })) {
+    options_.log(
+        fmt::format("warning: erasures in {} wait for another database address or --store-key; if "
+                    "they are meant for {}, repeat them",
+                    options_.outbox.directory, options_.address));
+  }
   if (!connection_.IsServerUp()) return OkStatus();
   const Status status = Connect();
   if (status.ok()) return status;

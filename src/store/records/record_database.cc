@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <filesystem>
 
 #include "io/descriptor.h"
 
@@ -97,7 +98,8 @@ Status RecordDatabase::Open() {
   const bool on_disk = !directory_.empty();
   const std::string path = on_disk ? directory_ + kRecordsFile : ":memory:";
   if (on_disk) {  // SQLite would create a file that all users can read.
-    ::mkdir(directory_.c_str(), 0700);
+    std::error_code ignored;
+    if (std::filesystem::create_directories(directory_, ignored)) ::chmod(directory_.c_str(), 0700);
     const Descriptor created(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   }
   const auto execute = [this](const char* sql) {
