@@ -22,6 +22,13 @@ std::string NumaProblem(const std::string& text) {
   return "must be auto, off, isolate, distribute or numactl, is " + text;
 }
 
+// No model runs in less than a mebibyte, so such a size most likely lacks its unit.
+std::string AvailableMemoryProblem(const std::string& text) {
+  constexpr uint64_t kMinBytes = uint64_t{1} << 20;
+  if (ParseByteSize(text).value_or(kMinBytes) >= kMinBytes) return ByteSizeProblem(text);
+  return "'" + text + "' is less than 1M; write a number and M, G or T, such as 24G";
+}
+
 std::string KvTypeProblem(const std::string& text) {
   if (ParseKvTypes(text).ok()) return {};
   return "must be r8, f16, int8 or int4, or two of the last three like k=int8,v=int4, is " + text;
@@ -79,7 +86,7 @@ void AddAvailableMemory(Options& options, std::string* size) {
       .Add("--available-memory", size,
            "Memory to plan with, such as 24G (default: what the machine and its limits leave)")
       .Type("SIZE")
-      .Check(ByteSizeProblem)
+      .Check(AvailableMemoryProblem)
       .Group("Machine");
 }
 

@@ -135,7 +135,7 @@ class ReadingsTest(MemoryCase):
     def test_a_wrong_stated_size_is_reported(self):
         command = ("logits", self.tiny("llama"), "--tokens", "5", "--available-memory")
         self.assertIn("2G is more than the 1024 MiB", self.under(self.machine(100), *command, "2G").stderr)
-        for size in ("0", "much"):
+        for size in ("0", "much", "24", "24000"):
             self.assertIn("--available-memory", self.under([], *command, size, code=2).stderr)
 
     def test_host_memory_is_a_quarter_of_a_stated_size(self):
