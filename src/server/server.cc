@@ -171,7 +171,7 @@ void Server::WarnOfShortContext() const {
       "allow the model's whole context, {}. If this is enough, --ctx {} removes this warning\n",
       !config_.model.kv_memory.empty() ? "--kv-memory " + config_.model.kv_memory
       : model.gpu() != nullptr         ? "what the GPU has left"
-      : parent_ != nullptr             ? "this model's share"
+      : parent_ != nullptr             ? "the share of " + config_.served_names.front()
                                        : "its part of the memory plan",
       Counted(model.context_tokens(), "token"), model.AdviceFor(model.config().context_length),
       model.context_tokens());
