@@ -3,6 +3,7 @@
 #include <openssl/err.h>
 #include <openssl/ssl.h>
 
+#include <algorithm>
 #include <cstring>
 #include <ctime>
 
@@ -18,6 +19,12 @@ Status TlsFileError(const std::string& file, const char* wanted) {
     return InvalidArgument("{}: {}", file, std::strerror(ERR_GET_REASON(error)));
   }
   return InvalidArgument("{}: is not a PEM file with {}", file, wanted);
+}
+
+int64_t CertificateExpiry(const X509* certificate) {
+  std::tm end = {};
+  ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &end);
+  return ::timegm(&end);
 }
 
 }  // namespace
@@ -68,9 +75,13 @@ StatusOr<TlsContext> TlsContext::ForServer(const std::string& certificate_file,
 }
 
 int64_t TlsContext::expires_at() const {
-  std::tm end = {};
-  ASN1_TIME_to_tm(X509_get0_notAfter(SSL_CTX_get0_certificate(context_.get())), &end);
-  return ::timegm(&end);
+  int64_t earliest = CertificateExpiry(SSL_CTX_get0_certificate(context_.get()));
+  // Clients refuse a certificate as soon as one of its issuers has expired.
+  STACK_OF(X509)* issuers = nullptr;
+  SSL_CTX_get0_chain_certs(context_.get(), &issuers);
+  for (int i = 0; i < sk_X509_num(issuers); ++i)
+    earliest = std::min(earliest, CertificateExpiry(sk_X509_value(issuers, i)));
+  return earliest;
 }
 
 TlsSession TlsContext::NewSession(int socket) const {

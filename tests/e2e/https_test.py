@@ -26,6 +26,11 @@ class HttpsTest(FleetTest):
         return subprocess.run(["curl", "-s", "--noproxy", "*", "--cacert", self.certificate, *options, url_of(server) + path],
                               capture_output=True, text=True, check=False)
 
+    def assert_expires_with(self, certificate, door):
+        end = subprocess.check_output(["openssl", "x509", "-enddate", "-noout", "-in", certificate], text=True)
+        self.assertIn(f"\nkvasir_http_certificate_expiry_timestamp_seconds {ssl.cert_time_to_seconds(end.strip().split('=')[1])}\n",
+                      self.curl(door, "/metrics").stdout)
+
     def test_whole_and_streamed_replies_of_a_server_a_parent_and_a_router(self):
         server = self.server(*self.tls)
         for door in (server, self.server(self.models["blue"], *self.tls),
@@ -38,9 +43,7 @@ class HttpsTest(FleetTest):
                 reply = api.responses.create(model="red", input="Hi", metadata=metadata, stream=stream)
                 reply = list(reply)[-1].response if stream else reply
                 self.assertEqual((reply.output_text, reply.metadata), (ANSWERS["red"], metadata))
-            end = subprocess.check_output(["openssl", "x509", "-enddate", "-noout", "-in", self.certificate], text=True)
-            self.assertIn(f"\nkvasir_http_certificate_expiry_timestamp_seconds {ssl.cert_time_to_seconds(end.strip().split('=')[1])}\n",
-                          self.curl(door, "/metrics").stdout)
+            self.assert_expires_with(self.certificate, door)
             # Only the end of the connection ends this reply.
             old = self.curl(door, "/v1/completions", "--http1.0", "--tls-max", "1.2", "--json", '{"prompt": "a", "stream": true}')
             self.assertEqual((old.returncode, old.stdout[-14:]), (0, "data: [DONE]\n\n"))
@@ -63,16 +66,22 @@ class HttpsTest(FleetTest):
         shutil.copy(self.certificate, authority)
         wait_until(lambda: routers[0].request("GET", "/ready")[0] == 200, "the new authority")
 
-    def test_an_intermediate_authority_is_trusted_without_its_root(self):
-        def issue(name, issuer):
-            files = f"{self.folder}/{name}.crt", f"{self.folder}/{name}.key"
-            subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", f"/O={name}", "-addext",
-                            f"subjectAltName=DNS:{name}", "-CA", issuer[0], "-CAkey", issuer[1], "-out", files[0], "-keyout", files[1]],
-                           check=True, capture_output=True)
-            return files
+    def issue(self, name, issuer):
+        files = f"{self.folder}/{name}.crt", f"{self.folder}/{name}.key"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", f"/O={name}", "-addext",
+                        f"subjectAltName=DNS:{name}", "-CA", issuer[0], "-CAkey", issuer[1], "-out", files[0], "-keyout", files[1]],
+                       check=True, capture_output=True)
+        return files
 
-        middle, sibling = (issue(name, (self.certificate, self.key)) for name in ("middle", "sibling"))
-        certificate, key = issue("localhost", middle)
+    def test_the_expiry_is_that_of_an_issuer_that_ends_first(self):
+        certificate, key = self.issue("localhost", (self.certificate, self.key))  # It lasts 30 days, and its issuer two.
+        chain = pathlib.Path(certificate)
+        chain.write_text(chain.read_text() + pathlib.Path(self.certificate).read_text())
+        self.assert_expires_with(self.certificate, self.server("--tls-cert", certificate, "--tls-key", key))
+
+    def test_an_intermediate_authority_is_trusted_without_its_root(self):
+        middle, sibling = (self.issue(name, (self.certificate, self.key)) for name in ("middle", "sibling"))
+        certificate, key = self.issue("localhost", middle)
         server = self.server("--tls-cert", certificate, "--tls-key", key)
         self.router(url_of(server), "--server-ca", middle[0]).complete("a", max_tokens=1)
         other = self.router(url_of(server), "--server-ca", sibling[0])
