@@ -156,6 +156,8 @@ def observe_states():
     with Server(model, "--threads", 1, "--ctx", 256, "--draft", model) as server:
         replies = [server.request("POST", "/v1/completions", {"prompt": prompt, "max_tokens": 2, "kvasir": True})
                    for prompt in ("abcd" * 20, "abcd" * 6 + "e" * 20)]
+        # A request is counted after its reply.
+        wait_until(lambda: "request_success_total{" in server.request("GET", "/metrics")[2], "the count of a request")
         return {"states: POST /v1/completions": surface_of_reply(*replies[1]),
                 "states: GET /v1/kv": surface_of_reply(*server.request("GET", "/v1/kv")),
                 "states: metrics": surface_of_metrics(server.request("GET", "/metrics")[2])}
