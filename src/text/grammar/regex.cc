@@ -282,7 +282,7 @@ class RegexParser {
   GrammarBuilder& builder_;
   size_t at_ = 0;
   bool negated_ = false;          // Reading a negated class.
-  std::set<char> class_letters_;  // Of the escapes such as \d since the last class began.
+  std::set<char> class_letters_;  // The letters of escapes such as \d in the current class.
 };
 
 }  // namespace
