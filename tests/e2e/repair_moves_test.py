@@ -3,6 +3,7 @@
 import os
 import random
 import signal
+import subprocess
 import time
 import unittest
 from collections import Counter
@@ -21,6 +22,16 @@ def fill(node, count, size=4096):
 def record(name, client, text):
     scope, now = digest(client)[:32], time.time_ns() // 1000
     return "REC.MERGE", f"KVREC1 {name} {scope} {scope} {scope} {now} {now + 10**11} {'text' if text else 'tombstone'}\n{text}"
+
+
+def settle_and_catch_up(nodes):
+    """A node withholds moved blocks until it is current. If a peer dies before any node is, that takes ten minutes."""
+    def is_current(node):
+        said = subprocess.check_output(["redis-cli", "-p", str(node.port), "REC.TOMBSTONES", "0"])
+        _, epoch, current_epoch, *_ = said.split()
+        return epoch == current_epoch
+    nodes.settle()
+    wait_until(lambda: all(map(is_current, nodes.live)), "current nodes")
 
 
 class History:
@@ -83,6 +94,7 @@ class MovesTest(unittest.TestCase):
                 for _ in range(3):
                     history.join()
                 nodes.change_map(copies=2, partitioner=["consistent", "hash", "range"][seed % 3])
+                settle_and_catch_up(nodes)
                 events = [history.join, history.kill, history.drain] + [history.come_back, history.kill, history.drain] * (seed % 2)
                 history.random.shuffle(events)
                 for event in [*events, history.come_back]:
@@ -90,7 +102,7 @@ class MovesTest(unittest.TestCase):
                     history.clear()
                     history.write()
                     event()
-                    nodes.settle()
+                    settle_and_catch_up(nodes)
                     copies = Counter(key for node in nodes.live for key in held(node, [*history.live, *history.erased]))
                     self.assertEqual([key for key in history.live if copies[key] < 2], [], event.__name__)
                     self.assertEqual(history.erased & set(copies), set(), event.__name__)
