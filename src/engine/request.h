@@ -18,8 +18,8 @@
 #include "engine/sampling/sampler.h"
 #include "engine/scheduler/sequence.h"
 #include "engine/stores/store_skips.h"
-#include "engine/vector_pool.h"
 #include "kv/block_hash.h"
+#include "model/vector_pool.h"
 #include "store/block_store.h"
 
 namespace kvasir {

@@ -9,8 +9,8 @@
 #include <vector>
 
 #include "base/ids.h"
-#include "engine/vector_pool.h"
 #include "gguf/file.h"
+#include "model/vector_pool.h"
 #include "text/tokenizer/tokenizer.h"
 
 namespace kvasir {

@@ -1,6 +1,6 @@
 // VectorPool: joins the hidden states of a text's tokens into one vector. A value.
-#ifndef KVASIR_ENGINE_VECTOR_POOL_H_
-#define KVASIR_ENGINE_VECTOR_POOL_H_
+#ifndef KVASIR_MODEL_VECTOR_POOL_H_
+#define KVASIR_MODEL_VECTOR_POOL_H_
 
 #include <cstdint>
 #include <span>
@@ -26,4 +26,4 @@ class VectorPool {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_VECTOR_POOL_H_
+#endif  // KVASIR_MODEL_VECTOR_POOL_H_

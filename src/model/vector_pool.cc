@@ -1,4 +1,4 @@
-#include "engine/vector_pool.h"
+#include "model/vector_pool.h"
 
 #include <algorithm>
 
