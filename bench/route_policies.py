@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares the router's policies on public traces: the table of docs/ROUTING.md, and docs/route-policies.svg.
+"""Compares the router's policies on public traces: the table of docs/dev/ROUTER.md, and docs/route-policies.svg.
 
     bench/route_policies.py KVASIR FOLDER
 

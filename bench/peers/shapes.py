@@ -290,13 +290,8 @@ def made_up_tokenizer(size: int) -> dict[str, Any]:
             "token_type": types + [1] * (size - len(types)), "unknown_token_id": 0, "bos_token_id": 1, "eos_token_id": 2}
 
 
-def write(name: str, path: pathlib.Path, long: bool = False) -> None:
-    model = SHAPES[name]()
-    # A prompt skips the last layer's attention. For long texts, one more layer therefore follows the one with full
-    # attention; Gemma's shape always has it. Short texts get none, because a peer's batches were slower with it.
-    if long and name in PERIODS and model.architecture != "gemma4":
-        model.layers.append(model.layers[0])
-        model.settings.get("attention.compress_ratios", []).append(0)
+def outline(model: Model) -> tuple[bytes, Tensors]:
+    """The header of the model's file, and the tensors that follow it."""
     width = model.settings["embedding_length"]
     # Small logits keep sampled tokens varied. With a tied head, Gemma would otherwise repeat its last one.
     tensors = model.others | norms(width, "output_norm", mean=0.1) | weights(
@@ -309,9 +304,20 @@ def write(name: str, path: pathlib.Path, long: bool = False) -> None:
     fields = [field("general.architecture", model.architecture),
               *(field(f"{model.architecture}.{key}", value) for key, value in settings.items()),
               *(field(f"tokenizer.ggml.{key}", value) for key, value in made_up_tokenizer(model.vocabulary).items())]
+    return gguf_file.header(fields, [(key, one.dims, one.type.number, one.size()) for key, one in tensors.items()]), tensors
+
+
+def write(name: str, path: pathlib.Path, long: bool = False) -> None:
+    model = SHAPES[name]()
+    # A prompt skips the last layer's attention. For long texts, one more layer therefore follows the one with full
+    # attention; Gemma's shape always has it. Short texts get none, because a peer's batches were slower with it.
+    if long and name in PERIODS and model.architecture != "gemma4":
+        model.layers.append(model.layers[0])
+        model.settings.get("attention.compress_ratios", []).append(0)
+    header, tensors = outline(model)
     source = random.Random(1)
     with path.open("wb") as file:
-        file.write(gguf_file.header(fields, [(key, one.dims, one.type.number, one.size()) for key, one in tensors.items()]))
+        file.write(header)
         for key, tensor in tensors.items():
             data = tensor.data(source)
             if key in ("token_embd.weight", "output.weight"):

@@ -1,4 +1,4 @@
-"""Every valid value can be written, unless a rule in docs/TEXT.md excludes it. hypothesis-jsonschema makes the values."""
+"""Every valid value can be written, unless a rule in docs/dev/TEXT_DESIGN.md excludes it. hypothesis-jsonschema makes the values."""
 
 import json
 import os
