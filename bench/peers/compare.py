@@ -233,6 +233,12 @@ def earlier_results(path: pathlib.Path | None) -> report.Results:
     raise ValueError(f"{path} is not from an earlier run; name another file")
 
 
+def check_writable(*paths: pathlib.Path | None) -> None:
+    for path in paths:
+        if path and (path.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK)):
+            raise ValueError(f"cannot write {path}; name a file in a folder that exists")
+
+
 def check(options: argparse.Namespace) -> None:
     """Also makes paths absolute, and fills in the defaults that depend on other options."""
     advice = f"; give a GGUF file or one of {', '.join(NAMES)}"
@@ -251,9 +257,7 @@ def check(options: argparse.Namespace) -> None:
     for depth, deeper in itertools.pairwise(sorted(options.depths)):
         if "long" in options.parts and (end := depth + 513 * options.rounds) >= deeper:
             raise ValueError(f"each round adds 513 tokens, so the next of --depths after {depth} must be more than {end}")
-    for path in (options.json, options.chart):
-        if path and (path.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK)):
-            raise ValueError(f"cannot write {path}; name a file in a folder that exists")
+    check_writable(options.json, options.chart)
     options.earlier = earlier_results(options.json)
     options.llama = dict(map(peer_command, options.llama))
     if not options.llama and shutil.which("llama-server"):

@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 Request = dict[str, Any]  # The body of a completion or of a chat.
 PRIVATE = {"DO_NOT_TRACK": "1", "VLLM_NO_USAGE_STATS": "1", "OPENVINO_TELEMETRY_OPTOUT": "1", "HF_HUB_OFFLINE": "1",
            "VLLM_HOST_IP": "127.0.0.1", "VLLM_LOOPBACK_IP": "127.0.0.1", "GLOO_SOCKET_IFNAME": "lo"}
-PATIENCE_S = 1200  # vLLM compiles the model at its start.
+PATIENCE_S = 3600  # vLLM compiles the model at its start, and long prompts take many minutes.
 
 
 class Engine:
@@ -62,10 +62,14 @@ class Engine:
         self.folder.cleanup()
 
 
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        return int(probe.getsockname()[1])
+
+
 class Server(Engine):
     def __init__(self, command: list[object], variables: dict[str, str] | None = None) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
+        port = free_port()
         self.url = f"http://127.0.0.1:{port}"
         self.first_token_s: list[float] = []  # Of each streamed request.
         self.http = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -87,24 +91,46 @@ class Server(Engine):
         self.first_token_s.append(next(with_text, events[-1][0]) - begin)
         return events[-1][1]
 
-    def length(self, request: Request) -> int:
-        path = "/v1/chat/completions" if "messages" in request else "/v1/completions"
-        body = json.dumps({"model": "model", "ignore_eos": True, **request}).encode()
+    def post(self, path: str, request: Request) -> Any:
+        """The reply, or a stream's last event."""
+        body = json.dumps(request).encode()
         begin = time.monotonic()
         try:
             with self.http.open(urllib.request.Request(self.url + path, body, {"Content-Type": "application/json"}),
                                 timeout=PATIENCE_S) as reply:
-                answer = self.last_event(reply, begin) if request.get("stream") else json.load(reply)
-            self.timings = answer.get("timings", {})
-            return int(answer["usage"]["completion_tokens"])
+                return self.last_event(reply, begin) if request.get("stream") else json.load(reply)
         except urllib.error.HTTPError as error:
             self.fail(f"answered {error.code}: {error.read()[:500]!r}")
         except OSError as error:
             self.fail(f"did not answer ({error}); compare without it")
 
+    def answer(self, request: Request) -> Any:
+        path = "/v1/chat/completions" if "messages" in request else "/v1/completions"
+        return self.post(path, {"model": "model", "ignore_eos": True, **request})
+
+    def length(self, request: Request) -> int:
+        answer = self.answer(request)
+        self.timings = answer.get("timings", {})
+        return int(answer["usage"]["completion_tokens"])
+
     def lengths(self, requests: list[Request], at_once: int) -> list[int]:
         with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
             return list(pool.map(self.length, requests))
+
+
+class Node(Engine):
+    """A storage node of Kvasir."""
+
+    def __init__(self, program: str, memory_bytes: int) -> None:
+        self.port = free_port()
+        super().__init__([program, "store", "--listen", f"127.0.0.1:{self.port}", "--memory", memory_bytes])
+
+    def wait(self) -> None:
+        while self.process.poll() is None:
+            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.port)):
+                return
+            time.sleep(0.1)
+        self.fail("did not start")
 
 
 def kvasir(program: str, model: str, threads: int, draft: str | None, context: int) -> Server:

@@ -1,0 +1,70 @@
+"""The table and the picture of cache.py."""
+
+import html
+import statistics
+
+Figures = dict[str, dict[str, float]]  # "seconds" and "computed" of each row of a case, in one round.
+Runs = dict[str, dict[str, list[Figures]]]  # The rounds, by case and engine.
+
+OURS = {"Kvasir": "#0f8a5f", "Kvasir --fast": "#5cc49c"}
+PEER_COLOUR = "#8b95a3"
+
+
+def rows(runs: Runs, figure: str) -> dict[str, dict[str, list[float]]]:
+    """Each round's figure, by row and engine."""
+    found: dict[str, dict[str, list[float]]] = {}
+    for by_engine in runs.values():
+        for engine in names(runs):
+            for figures in by_engine.get(engine, []):
+                for row, values in figures.items():
+                    found.setdefault(row, {}).setdefault(engine, []).append(values[figure])
+    return found
+
+
+def names(runs: Runs) -> list[str]:
+    measured = {name for by_engine in runs.values() for name, rounds in by_engine.items() if rounds}
+    return sorted(measured, key=lambda name: (name not in OURS, name))
+
+
+def shown(value: float, figure: str) -> str:
+    digits = 0 if figure == "computed" or value >= 10 else 1 if value >= 1 else 2
+    return f"{value:,.{digits}f}"
+
+
+def cell(values: list[float], figure: str) -> str:
+    if not values:
+        return "not run"
+    median, low, high = (shown(value, figure) for value in (statistics.median(values), min(values), max(values)))
+    return median if low == high else f"{median} [{low}, {high}]"
+
+
+def table(runs: Runs) -> str:
+    lines, engines = [], names(runs)
+    for figure, title in (("seconds", "seconds"), ("computed", "prompt tokens computed")):
+        lines += ["", f"| {title} | {' | '.join(engines)} |", "|---" * (len(engines) + 1) + "|"]
+        lines += [f"| {row} | {' | '.join(cell(values.get(engine, []), figure) for engine in engines)} |"
+                  for row, values in rows(runs, figure).items()]
+    return "\n".join(lines[1:])
+
+
+def chart(runs: Runs, title: str) -> str:
+    """SVG: a panel for each row, with a bar for each engine's median. Each panel has a linear scale of its own."""
+    panels, computed = rows(runs, "seconds"), rows(runs, "computed")
+    panel_height = 36 + 19 * len(names(runs))
+    height = 62 + panel_height * ((len(panels) + 1) // 2)
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="840" height="{height}" viewBox="0 0 840 {height}" '
+             'font-family="sans-serif" font-size="13" fill="#1c2430"><rect width="100%" height="100%" fill="#fff"/>',
+             f'<text x="12" y="22" font-size="15" font-weight="600">{html.escape(title)}</text>',
+             '<text x="12" y="41" fill="#66707e">Shorter is better; each panel has its own scale. '
+             'In parentheses: prompt tokens computed.</text>']
+    for number, (row, by_engine) in enumerate(panels.items()):
+        x, top = 12 + 416 * (number % 2), 72 + panel_height * (number // 2)
+        medians = {engine: statistics.median(values) for engine, values in by_engine.items()}
+        parts.append(f'<text x="{x}" y="{top}" font-weight="600">{html.escape(row)}</text>')
+        for place, (engine, seconds) in enumerate(medians.items()):
+            y, width = top + 20 + 19 * place, max(1, round(180 * seconds / max(medians.values())))
+            parts.append(f'<text x="{x}" y="{y}">{html.escape(engine)}</text>'
+                         f'<rect x="{x + 104}" y="{y - 11}" width="{width}" height="14" fill="{OURS.get(engine, PEER_COLOUR)}"/>'
+                         f'<text x="{x + 110 + width}" y="{y}">{shown(seconds, "seconds")} s '
+                         f'<tspan fill="#66707e">({statistics.median(computed[row][engine]):,.0f})</tspan></text>')
+    return "\n".join([*parts, "</svg>\n"])
