@@ -62,7 +62,7 @@ def chart(runs: Runs, title: str) -> str:
         medians = {engine: statistics.median(values) for engine, values in by_engine.items()}
         parts.append(f'<text x="{x}" y="{top}" font-weight="600">{html.escape(row)}</text>')
         for place, (engine, seconds) in enumerate(medians.items()):
-            y, width = top + 20 + 19 * place, max(1, round(180 * seconds / max(medians.values())))
+            y, width = top + 20 + 19 * place, max(1, round(165 * seconds / max(medians.values())))
             parts.append(f'<text x="{x}" y="{y}">{html.escape(engine)}</text>'
                          f'<rect x="{x + 104}" y="{y - 11}" width="{width}" height="14" fill="{OURS.get(engine, PEER_COLOUR)}"/>'
                          f'<text x="{x + 110 + width}" y="{y}">{shown(seconds, "seconds")} s '
