@@ -53,6 +53,10 @@ void GgufMetadata::String(std::string_view key, std::string_view value) {
   values_[std::string(key)] = ScalarBytes(GgufType::kString, value);
 }
 
+void GgufMetadata::Bytes(std::string_view key, const std::vector<uint8_t>& values) {
+  values_[std::string(key)] = ArrayBytes(GgufType::kUint8, values);
+}
+
 void GgufMetadata::Ints(std::string_view key, const std::vector<int32_t>& values) {
   values_[std::string(key)] = ArrayBytes(GgufType::kInt32, values);
 }

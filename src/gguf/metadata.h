@@ -18,6 +18,7 @@ class GgufMetadata {
   void Float(std::string_view key, double value);  // Rounded to float32.
   void Bool(std::string_view key, bool value);
   void String(std::string_view key, std::string_view value);
+  void Bytes(std::string_view key, const std::vector<uint8_t>& values);
   void Ints(std::string_view key, const std::vector<int32_t>& values);
   void Longs(std::string_view key, const std::vector<uint64_t>& values);
   void Floats(std::string_view key, const std::vector<float>& values);

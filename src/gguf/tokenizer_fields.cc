@@ -1,5 +1,6 @@
 #include "gguf/tokenizer_fields.h"
 
+#include <algorithm>
 #include <string>
 
 #include "gguf/quoted_text.h"
@@ -126,6 +127,14 @@ Status ReadOwnKeys(const GgufFile& file, TokenizerFields& fields) {
   KV_ASSIGN_OR_RETURN(fields.whole_ids, ReadIds(file, "whole", count));
   KV_ASSIGN_OR_RETURN(fields.lstrip_ids, ReadIds(file, "lstrip", count));
   KV_ASSIGN_OR_RETURN(fields.rstrip_ids, ReadIds(file, "rstrip", count));
+  KV_ASSIGN_OR_RETURN(fields.separating_ids, ReadIds(file, "separating", count));
+  KV_ASSIGN_OR_RETURN(fields.has_segments, file.GetBoolOr("tokenizer.kvasir.segments", false));
+  KV_ASSIGN_OR_RETURN(const GgufStrings steps, file.GetStrings("tokenizer.kvasir.normalizers"));
+  fields.normalizers = steps.ToVector();
+  if (file.FindBool("tokenizer.kvasir.lowercase_first") == true &&
+      std::ranges::count(fields.normalizers, "lowercase") == 0) {
+    fields.normalizers.insert(fields.normalizers.begin(), "lowercase");
+  }
   return OkStatus();
 }
 
@@ -151,6 +160,10 @@ StatusOr<TokenizerFields> ReadTokenizerFields(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(fields.remove_extra_whitespaces, ReadFlag(file, "remove_extra_whitespaces"));
   if (file.FindEntry("tokenizer.chat_template") != nullptr) {
     KV_ASSIGN_OR_RETURN(fields.chat_template, file.GetString("tokenizer.chat_template"));
+  }
+  if (const auto* map =
+          fields.model == "t5" ? file.FindEntry(Key("precompiled_charsmap")) : nullptr) {
+    fields.charsmap = {reinterpret_cast<const char*>(map->bytes.data()), map->bytes.size()};
   }
   KV_RETURN_IF_ERROR(ReadOwnKeys(file, fields));
   RepairTokenizerFields(file, fields);

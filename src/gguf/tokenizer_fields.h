@@ -32,6 +32,9 @@ enum class TokenKind : uint8_t {
 // The value of tokenizer.ggml.pre for expressions that have no name.
 inline constexpr std::string_view kOwnPretokenizer = "kvasir-expressions";
 
+inline constexpr std::string_view kVisibleSpace = "\xE2\x96\x81";  // U+2581.
+inline constexpr uint32_t kMaxWordPieceCharacters = 100;           // A longer word is unknown.
+
 struct TokenizerFields {
   std::string model;  // "gpt2" (byte-level BPE), "llama" (SentencePiece with scores), ...
   std::string pre;    // The pre-tokenizer: "smollm", "default", ...; empty: the file names none.
@@ -39,6 +42,7 @@ struct TokenizerFields {
   std::vector<float> scores;             // One per token, or empty.
   std::vector<TokenKind> kinds;          // One per token, or empty: all are normal.
   std::vector<std::string_view> merges;  // "left right", best first; may be empty.
+  std::string_view charsmap;             // SentencePiece's table for the normalizer "charsmap".
 
   // Token ids, each below tokens.size().
   std::optional<uint32_t> bos, eos, eot, eom, unk, pad;
@@ -58,6 +62,9 @@ struct TokenizerFields {
   std::vector<uint32_t> whole_ids;  // Normal tokens that are also recognised by their spelling.
   // Tokens that swallow the white space before them, and after them.
   std::vector<uint32_t> lstrip_ids, rstrip_ids;
+  std::vector<std::string_view> normalizers;  // The names of a Normalizer's steps.
+  std::vector<uint32_t> separating_ids;       // These two describe pairs of texts; see TextFrame.
+  bool has_segments = false;
 };
 
 // What converters lose or get wrong is put right (tokenizer_repairs.h).

@@ -49,6 +49,37 @@ void RepairPhi3Markers(const GgufFile& file, TokenizerFields& fields) {
   }
 }
 
+// Converters keep neither the normalizer nor the post-processor of BERT and its relatives.
+void RepairEncoder(const GgufFile& file, TokenizerFields& fields) {
+  const std::string_view architecture = file.FindString("general.architecture").value_or("");
+  if (architecture.find("bert") == std::string_view::npos && fields.model != "bert") return;
+  // A file that names no such token has one of the usual spellings.
+  const auto mend = [&](std::optional<uint32_t>& id, std::string_view key, auto... spellings) {
+    const auto named = file.GetUint(fmt::format("tokenizer.ggml.{}_token_id", key));
+    if (named.ok() && *named < fields.tokens.size()) id = *named;
+    for (const char* text : {spellings...}) id = id ? id : IdOfSpelling(fields, text);
+  };
+  mend(fields.bos, "cls", "[CLS]", "<s>");
+  mend(fields.eos, "seperator", "[SEP]", "</s>");
+  mend(fields.unk, "unknown", "[UNK]", "<unk>");
+  fields.add_bos = fields.add_eos = true;
+  const bool is_like_roberta = fields.eos == IdOfSpelling(fields, "</s>");
+  if (fields.eos) fields.separating_ids.assign(is_like_roberta ? 2 : 1, *fields.eos);
+  fields.has_segments = !is_like_roberta;
+  fields.nfc = fields.pre == "modern-bert";
+  std::vector<std::string_view>& steps = fields.normalizers;
+  if (!fields.charsmap.empty()) steps.emplace_back("charsmap");
+  if (fields.model == "t5" && fields.remove_extra_whitespaces != false) steps.emplace_back("words");
+  if (fields.model != "bert") return;
+  // Older files do not say whether they are cased, but their vocabulary shows it.
+  const std::string prefix = "tokenizer.ggml.normalizer.";
+  const bool lowers =
+      file.FindBool(prefix + "lowercase").value_or(!IdOfSpelling(fields, "\u2581A"));
+  steps = {"clean_text", "handle_chinese_chars"};
+  if (file.FindBool(prefix + "strip_accents").value_or(lowers)) steps.emplace_back("strip_accents");
+  if (lowers) steps.emplace_back("lowercase");
+}
+
 }  // namespace
 
 void RepairTokenizerFields(const GgufFile& file, TokenizerFields& fields) {
@@ -59,6 +90,7 @@ void RepairTokenizerFields(const GgufFile& file, TokenizerFields& fields) {
   if (std::ranges::any_of(file.entries(), is_own)) return;
   RepairEndTokens(file, fields);
   RepairPhi3Markers(file, fields);
+  RepairEncoder(file, fields);
   // The first files of Gemma 4 say false, because its template writes the token. Other text needs
   // it too.
   if (fields.model == "gemma4" && fields.bos.has_value()) fields.add_bos = true;

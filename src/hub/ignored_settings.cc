@@ -112,7 +112,8 @@ std::set<std::string> IgnoredInConfig(const HubConfig& config) {
 // Transformers applies these on top of tokenizer.json.
 std::set<std::string> IgnoredForTokenizer(const TextFiles& files, const GgufFile& view) {
   const auto file = files.find("tokenizer_config.json");
-  if (file == files.end()) return {};
+  const auto model = view.FindString("tokenizer.ggml.model");
+  if (file == files.end() || model == "bert" || model == "t5") return {};
   const StatusOr<HubConfig> settings = HubConfig::Parse(file->first, file->second);
   if (!settings.ok()) return {};
   std::set<std::string> names;

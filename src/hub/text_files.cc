@@ -1,8 +1,11 @@
 #include "hub/text_files.h"
 
+#include <absl/strings/ascii.h>
+
 #include <algorithm>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <sstream>
 #include <string>
 #include <utility>
 #include <vector>
@@ -11,6 +14,7 @@
 #include "hub/generation_settings.h"
 #include "hub/ranked_tokens.h"
 #include "hub/tokenizer_json.h"
+#include "model/config/model_config.h"
 
 namespace kvasir {
 namespace {
@@ -21,12 +25,56 @@ StatusOr<HubConfig> ParseOptional(const TextFiles& files, std::string_view name)
   return HubConfig::Parse(name, found == files.end() ? "{}" : found->second);
 }
 
+// A token is named by its text, or by an object with its content.
+std::string TokenText(const HubConfig& names, std::string_view key) {
+  return names.Find(key)->is_object() ? names.Child(key).Text("content") : names.Text(key);
+}
+
+// The tokenizer.json that Transformers makes of BERT's vocab.txt, which has a token on each line.
+std::string RewriteVocabTxt(std::string_view text, const HubConfig& settings) {
+  const std::string type = settings.Text("tokenizer_class", "BertTokenizer");
+  const bool is_mpnet = type.starts_with("MPNetTokenizer");
+  constexpr std::string_view kAdvice = "needs the model's tokenizer.json";
+  if (!is_mpnet && type.find("BertTokenizer") == std::string::npos)
+    settings.Refuse("tokenizer_class", kAdvice);
+  if (!settings.Flag("do_basic_tokenize", true)) settings.Refuse("do_basic_tokenize", kAdvice);
+  if (!settings.Texts("never_split").empty()) settings.Refuse("never_split", kAdvice);
+  SortedJson json, vocab = SortedJson::object();
+  std::istringstream lines{std::string(text)};
+  uint32_t id = 0;
+  for (std::string line; id <= kMaxVocab && std::getline(lines, line); ++id) {
+    vocab[line.substr(0, line.find('\r'))] = id;
+  }
+  for (const std::string role : {"cls", "sep", "unk", "pad", "mask"}) {
+    const std::string key = role + "_token", usual = "[" + absl::AsciiStrToUpper(role) + "]";
+    const std::string token = settings.Has(key) ? TokenText(settings, key) : usual;
+    if (!vocab.contains(token)) continue;
+    json["added_tokens"].push_back({{"id", vocab[token]}, {"content", token}, {"special", true}});
+    json["post_processor"][role] = {token, vocab[token]};
+    json["model"][key] = token;
+  }
+  const bool lowers = settings.Flag("do_lower_case", true);
+  json["normalizer"] = {{"type", "BertNormalizer"},
+                        {"lowercase", lowers},
+                        {"strip_accents", settings.Flag("strip_accents", lowers)},
+                        {"handle_chinese_chars", settings.Flag("tokenize_chinese_chars", true)}};
+  json["pre_tokenizer"]["type"] = "BertPreTokenizer";
+  json["post_processor"]["type"] = is_mpnet ? "RobertaProcessing" : "BertProcessing";
+  json["model"].update({{"type", "WordPiece"}, {"vocab", std::move(vocab)}});
+  return DumpSortedJson(json);
+}
+
 StatusOr<FolderVocabulary> WriteVocabulary(const TextFiles& files, const HubConfig& settings,
                                            const FolderModel& model, uint64_t token_count,
                                            GgufMetadata& keys) {
   const std::string& architecture = model.keys.architecture;
   if (const auto own = files.find("tokenizer.json"); own != files.end()) {
     return WriteTokenizerKeys(own->second, token_count, architecture, keys, &settings);
+  }
+  if (const auto list = files.find("vocab.txt"); list != files.end()) {
+    const std::string json = RewriteVocabTxt(list->second, settings);
+    KV_RETURN_IF_ERROR(settings.status());
+    return WriteTokenizerKeys(json, token_count, architecture, keys, &settings, list->first);
   }
   const bool is_tekken = files.contains("tekken.json");
   const std::string_view name = is_tekken ? "tekken.json" : "tiktoken.model";
@@ -41,12 +89,10 @@ StatusOr<FolderVocabulary> WriteVocabulary(const TextFiles& files, const HubConf
   return WriteTokenizerKeys(tokenizer.json, token_count, architecture, keys, &settings, name);
 }
 
-// The token that `key` names, by its text or by an object with its content.
 std::optional<uint32_t> NamedToken(const HubConfig& names, std::string_view key,
                                    const FolderVocabulary& vocabulary) {
   if (!names.Has(key)) return std::nullopt;
-  const std::string text =
-      names.Find(key)->is_object() ? names.Child(key).Text("content") : names.Text(key);
+  const std::string text = TokenText(names, key);
   const auto found = std::find(vocabulary.tokens.begin(), vocabulary.tokens.end(), text);
   if (found == vocabulary.tokens.end()) return std::nullopt;
   return static_cast<uint32_t>(found - vocabulary.tokens.begin());
@@ -119,12 +165,16 @@ std::optional<std::string> TemplateIn(const HubConfig& file) {
 Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
                      GgufMetadata& keys) {
   KV_ASSIGN_OR_RETURN(const HubConfig settings, ParseOptional(files, "tokenizer_config.json"));
-  KV_ASSIGN_OR_RETURN(const FolderVocabulary vocabulary,
-                      WriteVocabulary(files, settings, model, token_count, keys));
   KV_ASSIGN_OR_RETURN(const HubConfig special, ParseOptional(files, "special_tokens_map.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig generation, ParseOptional(files, "generation_config.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig for_images, ParseOptional(files, "chat_template.json"));
   const HubConfig names = settings.WithDefaults(special);
+  KV_ASSIGN_OR_RETURN(const FolderVocabulary vocabulary,
+                      WriteVocabulary(files, names, model, token_count, keys));
+  if (vocabulary.is_for_encoder) {
+    if (vocabulary.frames_pairs || !model.classifies) return settings.status();
+    return Unimplemented("tokenizer.json: key 'post_processor.pair' is not BERT's or RoBERTa's");
+  }
   WriteBeginToken(names, model.config, vocabulary, keys);
   WriteAppendedTokens(names, vocabulary, keys);
   WriteEndTokens(names, generation, model, vocabulary, keys);

@@ -15,7 +15,7 @@ namespace kvasir {
 
 // A folder needs one of these, and the first that it has counts.
 inline constexpr std::string_view kTokenizerFileNames[] = {"tokenizer.json", "tekken.json",
-                                                           "tiktoken.model"};
+                                                           "tiktoken.model", "vocab.txt"};
 // It may have any of these.
 inline constexpr std::string_view kTextFileNames[] = {
     "tokenizer_config.json", "special_tokens_map.json", "generation_config.json",

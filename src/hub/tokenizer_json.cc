@@ -45,18 +45,21 @@ class TokenizerWriter {
 
   FolderVocabulary Write(std::string_view architecture, const HubConfig* settings) {
     CheckModel();
-    steps_ = ReadTokenizerSteps(tokenizer_);
-    ReadVocabulary();
+    if (type_ == "BPE") steps_ = ReadTokenizerSteps(tokenizer_);
+    type_ == "Unigram" ? ReadScoredVocabulary() : ReadVocabulary();
     ReadAddedTokens(settings);
     ReadTemplate();
+    if (type_ != "BPE" || architecture.find("bert") != std::string_view::npos) WriteFrame();
     if (!tokenizer_.status().ok()) return {};
-    if (is_byte_level()) {
+    if (type_ != "BPE") {
+      WritePieceModel();
+    } else if (is_byte_level()) {
       WritePretokenizer(steps_.expressions, model_.Flag("ignore_merges", false), tokenizer_, keys_);
     } else {
       WriteCharacterModel(architecture);
     }
     if (steps_.nfc) keys_.Bool("tokenizer.kvasir.nfc", true);
-    WriteMerges();
+    if (type_ == "BPE") WriteMerges();
     WriteTokens();
     return std::move(vocabulary_);
   }
@@ -64,9 +67,13 @@ class TokenizerWriter {
  private:
   bool is_byte_level() const { return steps_.is_byte_level; }
 
-  void CheckModel() const {
+  void CheckModel() {
     if (!tokenizer_.Has("model")) tokenizer_.Fail("model", "is missing");
-    if (model_.Text("type", "BPE") != "BPE") model_.Refuse("type", "is not supported, only BPE");
+    // Older files leave the type to be inferred.
+    const char* inferred = model_.Has("max_input_chars_per_word") ? "WordPiece" : "BPE";
+    type_ = model_.Text("type", model_.Has("unk_id") ? "Unigram" : inferred);
+    if (type_ == "WordPiece" || type_ == "Unigram") return;
+    if (type_ != "BPE") model_.Refuse("type", "is not supported, only BPE, WordPiece and Unigram");
     if (model_.Number("dropout", 0) != 0) model_.Refuse("dropout");
     for (const std::string_view affix : {"continuing_subword_prefix", "end_of_word_suffix"}) {
       if (!model_.Text(affix, "").empty()) model_.Refuse(affix);
@@ -84,10 +91,31 @@ class TokenizerWriter {
                                        "the {} rows of the model's embedding",
                                        Quoted(at.key(), 40), kinds_.size()));
       }
-      vocabulary_.tokens[id] = at.key();
-      kinds_[id] = TokenKind::kNormal;
-      ids_[at.key()] = static_cast<uint32_t>(id);
+      AddPiece(at.key(), static_cast<uint32_t>(id));
     }
+  }
+
+  void ReadScoredVocabulary() {
+    const SortedJson* list = model_.Find("vocab");
+    if (list == nullptr || !list->is_array() || list->size() > kinds_.size()) {
+      return model_.Fail("vocab", fmt::format("is not a list of at most {} tokens", kinds_.size()));
+    }
+    std::vector<float> scores(kinds_.size());
+    for (uint32_t id = 0; id < list->size(); ++id) {
+      const SortedJson& pair = (*list)[id];
+      if (!pair.is_array() || pair.size() != 2 || !pair[0].is_string() || !pair[1].is_number()) {
+        return model_.Fail("vocab", fmt::format("has no token and score at index {}", id));
+      }
+      AddPiece(pair[0].get_ref<const std::string&>(), id);
+      scores[id] = pair[1].get<float>();
+    }
+    keys_.Floats("tokenizer.ggml.scores", scores);
+  }
+
+  void AddPiece(const std::string& text, uint32_t id) {
+    vocabulary_.tokens[id] = text;
+    kinds_[id] = TokenKind::kNormal;
+    ids_[text] = id;
   }
 
   void ReadAddedTokens(const HubConfig* settings) {
@@ -126,6 +154,8 @@ class TokenizerWriter {
     vocabulary_.tokens[id] = text;
     if (added.Flag("special", false) || LooksLikeControl(text)) {
       kinds_[id] = TokenKind::kControl;
+    } else if (type_ != "BPE" && added.Flag("normalized", false)) {
+      added.Refuse("normalized", fmt::format("is not supported (token {})", Quoted(text, 40)));
     } else if (is_byte_level() || added.Flag("normalized", false) ||
                text.find(kVisibleSpace) == std::string::npos) {
       kinds_[id] = TokenKind::kUserDefined;
@@ -143,8 +173,15 @@ class TokenizerWriter {
     for (const HubConfig& step : StepsOf(tokenizer_, "post_processor", "processors")) {
       const std::string type = step.Text("type");
       if (type == "ByteLevel") continue;  // It only changes offsets.
-      if (type != "TemplateProcessing") step.Refuse("type");
       vocabulary_.has_template = true;
+      if (type == "BertProcessing" || type == "RobertaProcessing") {
+        vocabulary_.bos = IdInPair(step, "cls");
+        vocabulary_.appended = {IdInPair(step, "sep")};
+        has_segments_ = type == "BertProcessing";
+        separating_.assign(has_segments_ ? 1 : 2, vocabulary_.appended[0]);
+        continue;
+      }
+      if (type != "TemplateProcessing") step.Refuse("type");
       bool after_text = false;
       for (const HubConfig& piece : step.Children("single")) {
         if (!piece.Has("SpecialToken")) {
@@ -164,6 +201,70 @@ class TokenizerWriter {
           return step.Refuse("single", "has several tokens before the text");
         vocabulary_.bos = static_cast<uint32_t>(found - tokens.begin());
       }
+    }
+  }
+
+  // The id in a value such as ["[CLS]", 101].
+  int32_t IdInPair(const HubConfig& step, std::string_view key) const {
+    const SortedJson* pair = step.Find(key);
+    const SortedJson id = pair != nullptr && pair->size() == 2 ? pair->back() : SortedJson();
+    if (id.is_number_unsigned() && id < kinds_.size()) return id.get<int32_t>();
+    step.Fail(key, "names an unknown token");
+    return 0;
+  }
+
+  // Accepts the pairs of BERT and RoBERTa, where one or two closing tokens separate the texts.
+  void ReadPair(const HubConfig& step, int32_t opening, int32_t closing) {
+    std::string form;
+    for (const HubConfig& piece : step.Children("pair")) {
+      const HubConfig item = piece.Child("SpecialToken|Sequence");
+      const std::string id = item.Text("id");
+      form += id == vocabulary_.tokens[closing]   ? "]"
+              : id == vocabulary_.tokens[opening] ? "["
+                                                  : id;
+      if (item.Count("type_id", 0) != 0) form += std::to_string(item.Count("type_id"));
+    }
+    if (form == "[A]B]" || form == "[A]B1]1") separating_ = {closing};
+    if (form == "[A]]B]" || form == "[A]]B1]1") separating_ = {closing, closing};
+    if (form.ends_with('1')) has_segments_ = true;
+  }
+
+  void WriteFrame() {
+    if (!vocabulary_.bos || vocabulary_.appended.size() != 1 || vocabulary_.appended[0] < 0) {
+      return tokenizer_.Refuse("post_processor", "must put one token before a text and one after");
+    }
+    for (const HubConfig& step : StepsOf(tokenizer_, "post_processor", "processors")) {
+      ReadPair(step, *vocabulary_.bos, vocabulary_.appended[0]);
+    }
+    vocabulary_.is_for_encoder = true;
+    vocabulary_.frames_pairs = !separating_.empty();
+    keys_.Uint("tokenizer.ggml.bos_token_id", *vocabulary_.bos);
+    keys_.Uint("tokenizer.ggml.eos_token_id", vocabulary_.appended[0]);
+    keys_.Bool("tokenizer.ggml.add_bos_token", true);
+    keys_.Bool("tokenizer.ggml.add_eos_token", true);
+    keys_.Ints("tokenizer.kvasir.separating_token_ids", separating_);
+    keys_.Bool("tokenizer.kvasir.segments", has_segments_);
+  }
+
+  void WritePieceModel() {
+    const bool is_unigram = type_ == "Unigram";
+    WritePieceSteps(tokenizer_, is_unigram, keys_);
+    if (model_.Flag("byte_fallback", false)) model_.Refuse("byte_fallback");
+    constexpr std::string_view kPrefix = "continuing_subword_prefix",
+                               kMax = "max_input_chars_per_word";
+    if (model_.Text(kPrefix, "##") != "##") model_.Refuse(kPrefix);
+    if (model_.Size(kMax, kMaxWordPieceCharacters) != kMaxWordPieceCharacters) model_.Refuse(kMax);
+    const auto unknown = is_unigram ? model_.Count("unk_id") : Find(model_.Text("unk_token"));
+    if (!unknown || *unknown >= kinds_.size())
+      return model_.Fail("unk_token|unk_id", "is no token");
+    kinds_[*unknown] = TokenKind::kUnknown;
+    keys_.Uint("tokenizer.ggml.unknown_token_id", *unknown);
+    // GGUF marks the WordPiece tokens that begin a word, instead of those that continue one.
+    for (size_t id = 0; id < kinds_.size() && !is_unigram; ++id) {
+      std::string& text = vocabulary_.tokens[id];
+      if (kinds_[id] != TokenKind::kNormal || text.empty() || text.starts_with("##\u2581"))
+        continue;
+      text.starts_with("##") ? text.erase(0, 2) : text.insert(0, kVisibleSpace);
     }
   }
 
@@ -229,12 +330,14 @@ class TokenizerWriter {
   const HubConfig& tokenizer_;
   const HubConfig model_;
   GgufMetadata& keys_;
+  std::string type_;
   TokenizerSteps steps_;
   FolderVocabulary vocabulary_;
   std::vector<TokenKind> kinds_;
   std::unordered_map<std::string_view, uint32_t> ids_;  // model.vocab; views into the JSON.
   std::unordered_set<std::string> added_;
-  std::vector<int32_t> whole_, lstrip_, rstrip_;
+  std::vector<int32_t> whole_, lstrip_, rstrip_, separating_;
+  bool has_segments_ = false;
 };
 
 }  // namespace

@@ -1,8 +1,8 @@
 // Translates a tokenizer.json into the tokenizer keys of a GGUF file (gguf/tokenizer_fields.h).
 //
-// Two kinds are known: byte-level BPE with expressions that word_pattern.h compiles, and BPE over
-// characters with U+2581 for spaces, as converted from SentencePiece. Any step that Kvasir would
-// apply differently than the `tokenizers` package is refused. Thread: pure function.
+// It knows WordPiece, Unigram, byte-level BPE with expressions that word_pattern.h compiles, and BPE
+// over characters with U+2581 for spaces. Any step that Kvasir would apply differently than the
+// `tokenizers` package is refused. Thread: pure function.
 #ifndef KVASIR_HUB_TOKENIZER_JSON_H_
 #define KVASIR_HUB_TOKENIZER_JSON_H_
 
@@ -24,6 +24,8 @@ struct FolderVocabulary {
   bool has_template = false;        // The post-processor says which tokens surround a text.
   std::optional<uint32_t> bos;      // The token that it puts in front.
   std::vector<int32_t> appended;    // Those that it puts after the text; -1 for an unknown one.
+  bool is_for_encoder = false;  // The keys of its TextFrame are written, and it needs no others.
+  bool frames_pairs = false;
 };
 
 // Writes exactly `token_count` tokens, the rows of the embedding: unused ones fill the gaps, and

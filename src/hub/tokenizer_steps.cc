@@ -1,5 +1,6 @@
 #include "hub/tokenizer_steps.h"
 
+#include <absl/strings/escaping.h>
 #include <fmt/format.h>
 
 #include "gguf/quoted_text.h"
@@ -101,6 +102,32 @@ class StepReader {
   bool shows_spaces_ = false;
 };
 
+// Appends the names that text/tokenizer/normalizer.h has for `step`.
+void AddNormalizer(const HubConfig& step, std::vector<std::string>& names, GgufMetadata& keys) {
+  const std::string type = step.Text("type"), content = step.Text("content", "");
+  const auto add_if_set = [&](const char* flag, bool fallback) {
+    if (step.Flag(flag, fallback)) names.emplace_back(flag);
+  };
+  if (type == "BertNormalizer") {
+    for (const char* flag : {"clean_text", "handle_chinese_chars"}) add_if_set(flag, true);
+    add_if_set("strip_accents", step.Flag("lowercase", true));
+    add_if_set("lowercase", true);
+  } else if (type == "Lowercase") {
+    names.emplace_back("lowercase");
+  } else if (type == "Strip") {
+    for (const char* flag : {"strip_left", "strip_right"}) add_if_set(flag, true);
+  } else if (type == "Replace" && step.Child("pattern").Text("Regex", "") == " {2,}" &&
+             (content == " " || content == kVisibleSpace)) {
+    names.emplace_back(content == " " ? "squeeze" : "squeeze_visible");
+  } else if (std::string map; type == "Precompiled" &&
+                              absl::Base64Unescape(step.Text("precompiled_charsmap"), &map)) {
+    keys.Bytes("tokenizer.ggml.precompiled_charsmap", {map.begin(), map.end()});
+    names.emplace_back("charsmap");
+  } else {
+    step.Refuse("type", "is not supported in this form");
+  }
+}
+
 }  // namespace
 
 std::vector<HubConfig> StepsOf(const HubConfig& tokenizer, std::string_view key,
@@ -125,6 +152,31 @@ void WritePretokenizer(const std::vector<std::string>& expressions, bool whole_w
   keys.String("tokenizer.ggml.pre", name.empty() ? kOwnPretokenizer : name);
   keys.Bool("tokenizer.kvasir.whole_words_first", whole_words_first);
   if (name.empty()) keys.Strings("tokenizer.kvasir.expressions", expressions);
+}
+
+void WritePieceSteps(const HubConfig& tokenizer, bool is_unigram, GgufMetadata& keys) {
+  std::vector<std::string> names;
+  for (const HubConfig& step : StepsOf(tokenizer, "normalizer", "normalizers")) {
+    AddNormalizer(step, names, keys);
+  }
+  const std::vector<HubConfig> steps = StepsOf(tokenizer, "pre_tokenizer", "pretokenizers");
+  if (steps.empty()) return tokenizer.Fail("pre_tokenizer", "is missing");
+  const HubConfig& last = steps.back();
+  if (last.Text("type") != (is_unigram ? "Metaspace" : "BertPreTokenizer")) last.Refuse("type");
+  for (size_t i = 0; i + 1 < steps.size(); ++i) {
+    if (steps[i].Text("type") != "WhitespaceSplit") steps[i].Refuse("type");
+  }
+  if (is_unigram) {
+    if (steps.size() > 1) names.emplace_back("words");
+    if (last.Text("replacement") != kVisibleSpace) last.Refuse("replacement");
+    if (last.Text("prepend_scheme", "always") != "always") last.Refuse("prepend_scheme");
+    for (const char* flag : {"split", "add_prefix_space"}) {
+      if (!last.Flag(flag, true)) last.Refuse(flag, "must be true");
+    }
+    keys.Bool("tokenizer.ggml.add_space_prefix", true);
+  }
+  keys.String("tokenizer.ggml.model", is_unigram ? "t5" : "bert");
+  keys.Strings("tokenizer.kvasir.normalizers", names);
 }
 
 TokenizerSteps ReadTokenizerSteps(const HubConfig& tokenizer) {

@@ -1,4 +1,4 @@
-// The steps that a tokenizer.json applies before BPE: its normalizer and its pre-tokenizer.
+// The steps that a tokenizer.json applies before its model: its normalizer and its pre-tokenizer.
 #ifndef KVASIR_HUB_TOKENIZER_STEPS_H_
 #define KVASIR_HUB_TOKENIZER_STEPS_H_
 
@@ -10,8 +10,6 @@
 #include "hub/config.h"
 
 namespace kvasir {
-
-inline constexpr std::string_view kVisibleSpace = "\xE2\x96\x81";  // U+2581.
 
 struct TokenizerSteps {
   bool nfc = false;
@@ -28,6 +26,9 @@ TokenizerSteps ReadTokenizerSteps(const HubConfig& tokenizer);
 // error in tokenizer.status().
 void WritePretokenizer(const std::vector<std::string>& expressions, bool whole_words_first,
                        const HubConfig& tokenizer, GgufMetadata& keys);
+
+// The keys of the steps before Unigram or WordPiece. Errors go into tokenizer.status().
+void WritePieceSteps(const HubConfig& tokenizer, bool is_unigram, GgufMetadata& keys);
 
 // The steps under `key`: none, one, or those that a "Sequence" lists under `list`.
 std::vector<HubConfig> StepsOf(const HubConfig& tokenizer, std::string_view key,

@@ -264,7 +264,7 @@ class Folder(ProgramTest):
         split = {"type": "Split", "pattern": {"Regex": "(?<=a)b"}, "behavior": "Isolated"}
         steps = {"type": "Sequence", "pretokenizers": [split, family_folder.tokenizer()["pre_tokenizer"]]}
         wrong: list[tuple[Settings, str]] = [
-            ({"model": {"type": "Unigram"}}, "only BPE"), ({"normalizer": {"type": "NFKC"}}, "'NFKC'"),
+            ({"model": {"type": "WordLevel"}}, "only BPE"), ({"normalizer": {"type": "NFKC"}}, "'NFKC'"),
             ({"pre_tokenizer": steps}, "byte 0: a group other than"),
             ({"model": {"vocab": {"a": 64}, "merges": []}}, "the 64 rows"),
             ({"model": {"vocab": {"a": 5}, "merges": ["a a"]}}, "at index 0")]

@@ -85,7 +85,7 @@ TEST_P(TokenizerGolden, DecodesWhatItEncoded) {
     Rng rng(seed);
     std::string text = RandomText(&rng, 20);
     const std::vector<TokenId> tokens = tokenizer_->Encode(text);
-    if (!tokenizer_->encodes_all_bytes()) {
+    if (tokenizer_->vocabulary().model() == TokenizerModel::kByteLevelBpe) {
       // What is lost is exactly the bytes that have no token of their own.
       std::erase_if(text, [this](char c) {
         return tokenizer_->Decode(tokenizer_->Encode({&c, 1}, {.add_bos = false})).empty();

@@ -132,11 +132,11 @@ TEST(TokenizerRules, DecodeUndoesEncode) {
   std::vector<std::unique_ptr<Tokenizer>> tokenizers;
   for (const Json& rule : Golden()["byte_level"]) {
     tokenizers.push_back(ByteLevelSource(rule, rule["pre"]).Create().value());
-    ASSERT_TRUE(tokenizers.back()->encodes_all_bytes());
   }
   for (const Json& rule : Golden()["sentence_piece"]) {
     auto tokenizer = SentencePieceSource(rule).Create().value();
-    if (tokenizer->encodes_all_bytes()) tokenizers.push_back(std::move(tokenizer));
+    if (!tokenizer->Find("<0x00>") || tokenizer->vocabulary().remove_extra_whitespaces()) continue;
+    tokenizers.push_back(std::move(tokenizer));
   }
   ASSERT_GE(tokenizers.size(), 16u);
   for (const uint64_t seed : TestSeeds(200)) {

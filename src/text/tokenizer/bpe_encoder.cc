@@ -1,6 +1,5 @@
 #include "text/tokenizer/bpe_encoder.h"
 
-#include <algorithm>
 #include <string>
 
 #include "text/tokenizer/bpe_bytes.h"
@@ -57,10 +56,6 @@ Status BpeEncoder::ReadBytes(const Vocabulary& vocabulary) {
   }
   if (any) return OkStatus();
   return InvalidArgument("tokenizer.ggml.tokens has no token for a single byte");
-}
-
-bool BpeEncoder::covers_all_bytes() const {
-  return std::none_of(byte_ids_.begin(), byte_ids_.end(), [](int32_t id) { return id < 0; });
 }
 
 void BpeEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const {

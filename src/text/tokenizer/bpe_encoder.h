@@ -33,9 +33,6 @@ class BpeEncoder final : public RunEncoder {
 
   void Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const override;
 
-  // Whether every byte has a token, so that any byte string round-trips.
-  bool covers_all_bytes() const;
-
  private:
   BpeEncoder() = default;
   Status ReadBytes(const Vocabulary& vocabulary);

@@ -19,9 +19,9 @@ constexpr uint32_t kBeforeHangulTails = 0x11A7;
 
 int CombiningClass(int32_t c) { return utf8proc_get_property(c)->combining_class; }
 
-// Orders the marks of decomposed characters, composes them and moves them to `out`. utf8proc's own
-// ordering takes quadratic time.
-void Compose(std::vector<int32_t>& characters, std::string& out) {
+// Orders the marks of decomposed characters, composes them if `form` says so and moves them to
+// `out`. utf8proc's own ordering takes quadratic time.
+void Compose(std::vector<int32_t>& characters, utf8proc_option_t form, std::string& out) {
   const auto is_starter = [](int32_t c) { return CombiningClass(c) == 0; };
   for (auto at = characters.begin(); at != characters.end();) {
     const auto marks = std::find_if_not(at, characters.end(), is_starter);
@@ -31,7 +31,7 @@ void Compose(std::vector<int32_t>& characters, std::string& out) {
                      [](int32_t a, int32_t b) { return CombiningClass(a) < CombiningClass(b); });
   }
   const utf8proc_ssize_t count = utf8proc_normalize_utf32(
-      characters.data(), static_cast<utf8proc_ssize_t>(characters.size()), kNfcOptions);
+      characters.data(), static_cast<utf8proc_ssize_t>(characters.size()), form);
   for (utf8proc_ssize_t i = 0; i < count; ++i) {
     utf8proc_uint8_t bytes[4];
     out.append(bytes, bytes + utf8proc_encode_char(characters[i], bytes));
@@ -39,19 +39,17 @@ void Compose(std::vector<int32_t>& characters, std::string& out) {
   characters.clear();
 }
 
-}  // namespace
-
-std::string Nfc(std::string_view text) {
-  if (std::all_of(text.begin(), text.end(),
-                  [](char c) { return static_cast<uint8_t>(c) < 0xCC; })) {
-    return std::string(text);  // 0xCC begins kFirstCombining.
-  }
+// A text whose bytes are all below `first_affected` is already normalized.
+std::string Normalized(std::string_view text, utf8proc_option_t form, uint8_t first_affected) {
+  const auto is_affected = [&](uint8_t byte) { return byte >= first_affected; };
+  if (std::ranges::none_of(text, is_affected)) return std::string(text);
   std::string out;
   std::vector<int32_t> pending;
   for (size_t offset = 0; offset < text.size();) {
     const Utf8Char character = DecodeUtf8(text, offset);
     const uint32_t c = character.code_point;
-    if (!character.valid || c < kFirstCombining || c == kBeforeHangulTails) Compose(pending, out);
+    if (!character.valid || c < kFirstCombining || c == kBeforeHangulTails)
+      Compose(pending, form, out);
     if (character.valid) {
       int32_t parts[4];  // The longest canonical decomposition.
       const utf8proc_ssize_t count = utf8proc_decompose_char(
@@ -63,8 +61,14 @@ std::string Nfc(std::string_view text) {
     }
     offset += character.length;
   }
-  Compose(pending, out);
+  Compose(pending, form, out);
   return out;
 }
+
+}  // namespace
+
+// 0xCC begins kFirstCombining.
+std::string Nfc(std::string_view text) { return Normalized(text, kNfcOptions, 0xCC); }
+std::string Nfd(std::string_view text) { return Normalized(text, UTF8PROC_DECOMPOSE, 0x80); }
 
 }  // namespace kvasir

@@ -10,6 +10,7 @@ namespace kvasir {
 
 // Bytes that are not UTF-8 stay as they are. O(n log n), also for a long run of combining marks.
 std::string Nfc(std::string_view text);
+std::string Nfd(std::string_view text);  // Form D, which takes "é" apart.
 
 }  // namespace kvasir
 

@@ -1,5 +1,5 @@
 // RunEncoder: encodes a stretch of text that has no control or user-defined tokens in it. Each
-// model of tokenizers has its implementation: BpeEncoder and SpmEncoder.
+// model of tokenizers has its implementation: BpeEncoder, SpmEncoder and PieceEncoder.
 //
 // Thread: implementations are immutable after creation; the scratch belongs to one call at a time.
 #ifndef KVASIR_TEXT_TOKENIZER_RUN_ENCODER_H_

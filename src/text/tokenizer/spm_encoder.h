@@ -36,9 +36,6 @@ class SpmEncoder final : public RunEncoder {
 
   void Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const override;
 
-  // False only without byte tokens.
-  bool covers_all_bytes() const { return unknown_id_ < 0; }
-
  private:
   static constexpr size_t kJoinBits = 1u << 20;  // 128 KiB: fits the second-level cache.
 

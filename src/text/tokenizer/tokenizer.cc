@@ -8,11 +8,11 @@
 #include "base/check.h"
 #include "gguf/tokenizer_repairs.h"
 #include "text/tokenizer/bpe_encoder.h"
-#include "text/tokenizer/nfc.h"
+#include "text/tokenizer/normalizer.h"
+#include "text/tokenizer/piece_encoder.h"
 #include "text/tokenizer/special_tokens.h"
 #include "text/tokenizer/spm_encoder.h"
 #include "text/tokenizer/word_pattern.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -21,16 +21,20 @@ namespace {
 // belongs and without the spaces that the model does not want.
 class RunSink {
  public:
-  RunSink(const RunEncoder& encoder, const Vocabulary& vocabulary, const StopCheck& stop,
-          std::vector<TokenId>* out)
-      : encoder_(encoder), vocabulary_(vocabulary), scratch_(stop), out_(out) {}
+  RunSink(const Normalizer& normalizer, const RunEncoder& encoder, const Vocabulary& vocabulary,
+          const StopCheck& stop, std::vector<TokenId>* out)
+      : normalizer_(normalizer),
+        encoder_(encoder),
+        vocabulary_(vocabulary),
+        scratch_(stop),
+        out_(out) {}
 
   bool stopped() const { return scratch_.stopped(); }
 
   // `ends`: a control token or the end of the text follows.
   void Text(std::string_view run, bool ends) {
-    if (vocabulary_.nfc()) run = composed_ = Nfc(run);
-    if (vocabulary_.by_merges()) {
+    if (!normalizer_.empty()) run = normalized_ = normalizer_.Apply(run);
+    if (vocabulary_.by_merges() || vocabulary_.model() == TokenizerModel::kUnigram) {
       spaced_.clear();
       AppendWithSpaces(run, &spaced_);
       run = spaced_;
@@ -70,51 +74,36 @@ class RunSink {
     if (ends && !squeezed_.empty() && squeezed_.back() == ' ') squeezed_.pop_back();
   }
 
+  const Normalizer& normalizer_;
   const RunEncoder& encoder_;
   const Vocabulary& vocabulary_;
   bool prefix_due_ = vocabulary_.add_space_prefix();  // The next text begins a stretch.
   bool stretch_begun_ = false;
-  std::string composed_;
+  std::string normalized_;
   std::string spaced_;
   std::string squeezed_;
   BpeMerge scratch_;
   std::vector<TokenId>* out_;
 };
 
-// The bytes of white space at the beginning of `text`.
-size_t LeadingSpaceBytes(std::string_view text) {
-  size_t bytes = 0;
-  while (bytes < text.size()) {
-    const Utf8Char character = DecodeUtf8(text, bytes);
-    if (!character.valid || !IsUnicodeSpace(character.code_point)) break;
-    bytes += character.length;
-  }
-  return bytes;
-}
-
-std::string_view WithoutTrailingSpace(std::string_view text) {
-  size_t end = 0;
-  for (size_t at = LeadingSpaceBytes(text); at < text.size();
-       at += LeadingSpaceBytes(text.substr(at))) {
-    end = ++at;
-  }
-  return text.substr(0, end);
-}
-
 }  // namespace
 
-class Tokenizer::Parts {
- public:
-  Parts(const Vocabulary& vocabulary, const TokenizerFields& fields)
-      : specials(vocabulary, fields) {}
+struct Tokenizer::Parts {
+  Parts(const Vocabulary& words, const TokenizerFields& fields) : specials(words, fields) {}
   SpecialTokens specials;
+  Normalizer normalizer;
   std::unique_ptr<RunEncoder> encoder;
   std::once_flag trie_begun;
   std::optional<TokenTrie> trie;
 };
 
 Tokenizer::Tokenizer(Vocabulary vocabulary, const TokenizerFields& fields)
-    : vocabulary_(std::move(vocabulary)), parts_(std::make_unique<Parts>(vocabulary_, fields)) {}
+    : vocabulary_(std::move(vocabulary)), parts_(std::make_unique<Parts>(vocabulary_, fields)) {
+  if (adds_bos()) frame_.opening = {*bos()};
+  if (adds_eos()) frame_.closing = {*eos()};
+  for (const uint32_t id : fields.separating_ids) frame_.separating.push_back(TokenId(id));
+  frame_.has_segments = fields.has_segments;
+}
 
 Tokenizer::~Tokenizer() = default;
 
@@ -123,20 +112,15 @@ StatusOr<std::unique_ptr<Tokenizer>> Tokenizer::Create(const TokenizerFields& fi
   // The parts point into the vocabulary, which therefore has its final address first.
   std::unique_ptr<Tokenizer> tokenizer(new Tokenizer(std::move(vocabulary), fields));
   const Vocabulary& words = tokenizer->vocabulary_;
+  Parts& parts = *tokenizer->parts_;
   if (words.model() == TokenizerModel::kByteLevelBpe) {
-    KV_ASSIGN_OR_RETURN(std::unique_ptr<BpeEncoder> encoder, BpeEncoder::Create(words, fields));
-    tokenizer->encodes_all_bytes_ = encoder->covers_all_bytes();
-    tokenizer->parts_->encoder = std::move(encoder);
+    KV_ASSIGN_OR_RETURN(parts.encoder, BpeEncoder::Create(words, fields));
+  } else if (words.model() == TokenizerModel::kSentencePieceBpe) {
+    KV_ASSIGN_OR_RETURN(parts.encoder, SpmEncoder::Create(&words, fields));
   } else {
-    KV_ASSIGN_OR_RETURN(std::unique_ptr<SpmEncoder> encoder, SpmEncoder::Create(&words, fields));
-    tokenizer->encodes_all_bytes_ =
-        encoder->covers_all_bytes() && !words.remove_extra_whitespaces();
-    tokenizer->parts_->encoder = std::move(encoder);
+    KV_ASSIGN_OR_RETURN(parts.encoder, PieceEncoder::Create(words, fields));
   }
-  if (words.nfc() || words.by_merges() || !fields.lstrip_ids.empty() ||
-      !fields.rstrip_ids.empty()) {
-    tokenizer->encodes_all_bytes_ = false;
-  }
+  KV_ASSIGN_OR_RETURN(parts.normalizer, Normalizer::Create(fields));
   tokenizer->FindEndOfGeneration(fields);
   return tokenizer;
 }
@@ -192,7 +176,7 @@ Status Tokenizer::EncodeText(std::string_view text, std::span<const TracedText::
                              const StopCheck& stop, std::vector<TokenId>* out) const {
   KV_CHECK_LE(text.size(), kMaxTextBytes);
   const SpecialTokens& specials = parts_->specials;
-  RunSink sink(*parts_->encoder, vocabulary_, stop, out);
+  RunSink sink(parts_->normalizer, *parts_->encoder, vocabulary_, stop, out);
   out->reserve(out->size() + text.size() / 4);
   size_t plain_begin = 0;
   size_t run = 0;  // The one that holds text[offset].

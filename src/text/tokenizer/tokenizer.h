@@ -4,8 +4,8 @@
 // are recognised only in text that the caller trusts. User-defined tokens are ordinary text that is
 // one token, and are recognised everywhere.
 //
-// Any bytes can be encoded. If encodes_all_bytes(), decoding returns them exactly, invalid UTF-8
-// too. Callers that must refuse invalid UTF-8 call ValidateUtf8 first.
+// Any bytes can be encoded. Decoding returns them exactly, invalid UTF-8 too, unless the model
+// normalizes text or lacks tokens for some bytes. To refuse invalid UTF-8, call ValidateUtf8 first.
 //
 // Thread: immutable after Create; any number of threads may encode at once.
 // Cost:   linear in the bytes of the text, whatever the text; 8 bytes of working memory per token of
@@ -38,6 +38,14 @@ struct EncodeOptions {
 
 struct DecodeOptions {
   bool special = false;  // Control tokens appear as their text; otherwise they yield nothing.
+};
+
+// The control tokens that an encoder expects around a text or a pair of texts. BERT's pair is
+// "[CLS] first [SEP] second [SEP]".
+struct TextFrame {
+  std::vector<TokenId> opening, separating, closing;
+  // The second text of a pair and the closing token are segment 1. All other tokens are segment 0.
+  bool has_segments = false;
 };
 
 class Tokenizer {
@@ -87,21 +95,18 @@ class Tokenizer {
   std::optional<TokenId> eos() const { return vocabulary_.eos(); }
   std::optional<TokenId> eot() const { return vocabulary_.eot(); }
   std::optional<TokenId> unk() const { return vocabulary_.unk(); }
-  std::optional<TokenId> pad() const { return vocabulary_.pad(); }
   bool adds_bos() const { return vocabulary_.add_bos(); }
   // The model wants EOS after a text. Encode does not add it, because the model continues a prompt.
   bool adds_eos() const { return vocabulary_.add_eos(); }
+  const TextFrame& frame() const { return frame_; }
   // Each stretch of text between control tokens is encoded with a space in front.
   bool adds_space_prefix() const { return vocabulary_.add_space_prefix(); }
-  // Whether decoding returns exactly the encoded bytes. False if the vocabulary lacks tokens for
-  // some bytes (they are lost), or if the model drops spaces or normalizes text.
-  bool encodes_all_bytes() const { return encodes_all_bytes_; }
   const Vocabulary& vocabulary() const { return vocabulary_; }
   // The tokens by their bytes. The first call builds it, which takes some 100 ms for 262,144 tokens.
   const TokenTrie& trie() const;
 
  private:
-  class Parts;  // What only the .cc needs.
+  struct Parts;  // What only the .cc needs.
 
   Tokenizer(Vocabulary vocabulary, const TokenizerFields& fields);
   void FindEndOfGeneration(const TokenizerFields& fields);
@@ -111,8 +116,8 @@ class Tokenizer {
 
   Vocabulary vocabulary_;
   std::unique_ptr<Parts> parts_;
+  TextFrame frame_;
   std::vector<TokenId> end_of_generation_;  // Sorted.
-  bool encodes_all_bytes_ = false;
 };
 
 }  // namespace kvasir

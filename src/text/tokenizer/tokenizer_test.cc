@@ -58,9 +58,7 @@ TEST(ByteLevelBpe, BytesWithoutATokenAreLost) {
     if (v.fields().tokens[i] == "q") v.fields().tokens[i] = "not q";
   }
   const auto t = v.Create();
-  EXPECT_FALSE(t->encodes_all_bytes());
   EXPECT_EQ(t->Decode(t->Encode("a quick hello")), "a uick hello");
-  EXPECT_TRUE(SmallBpeVocabulary().Create()->encodes_all_bytes());
 }
 
 TEST(SentencePiece, MergesByScore) {
@@ -88,7 +86,6 @@ TEST(SentencePiece, WithoutByteTokensTheUnknownTokenStandsIn) {
     if (kind == TokenKind::kByte) kind = TokenKind::kNormal;
   }
   const auto t = v.Create();
-  EXPECT_FALSE(t->encodes_all_bytes());
   EXPECT_THAT(Texts(*t, t->Encode("a\xE2\x82\xAC")), ElementsAre("<s>", "a", "<unk>"));
 }
 

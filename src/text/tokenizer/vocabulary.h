@@ -20,7 +20,7 @@
 
 namespace kvasir {
 
-enum class TokenizerModel : uint8_t { kByteLevelBpe, kSentencePieceBpe };
+enum class TokenizerModel : uint8_t { kByteLevelBpe, kSentencePieceBpe, kWordPiece, kUnigram };
 
 // Where a space is put in front of text. The last three are those of tokenizer.json.
 enum class SpacePrefix : uint8_t {
@@ -83,14 +83,12 @@ class Vocabulary {
   std::optional<TokenId> eot() const { return eot_; }
   std::optional<TokenId> eom() const { return eom_; }  // Ends a message that calls a tool.
   std::optional<TokenId> unk() const { return unk_; }
-  std::optional<TokenId> pad() const { return pad_; }
   bool add_bos() const { return add_bos_; }  // Implies bos().
   bool add_eos() const { return add_eos_; }  // Implies eos().
   SpacePrefix space_prefix() const { return space_prefix_; }
   bool add_space_prefix() const { return space_prefix_ != SpacePrefix::kNone; }
   // A SentencePiece vocabulary that follows its list of merges instead of its scores.
   bool by_merges() const { return by_merges_; }
-  bool nfc() const { return nfc_; }  // Text is normalized before it is encoded.
   // Several spaces count as one, and spaces at either end of a stretch of text are dropped.
   bool remove_extra_whitespaces() const { return remove_extra_whitespaces_; }
 
@@ -116,12 +114,11 @@ class Vocabulary {
   Arena bytes_;
   std::vector<TokenKind> kinds_;  // [size]
   TextIndex by_text_;
-  std::optional<TokenId> bos_, eos_, eot_, eom_, unk_, pad_;
+  std::optional<TokenId> bos_, eos_, eot_, eom_, unk_;
   bool add_bos_ = false;
   bool add_eos_ = false;
   SpacePrefix space_prefix_ = SpacePrefix::kNone;
   bool by_merges_ = false;
-  bool nfc_ = false;
   bool remove_extra_whitespaces_ = false;
 };
 

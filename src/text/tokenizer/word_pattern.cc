@@ -65,6 +65,25 @@ bool IsUnicodeSpace(uint32_t code_point) {
   return IsAsciiSpace(code_point) || IsWhiteSpace(code_point);
 }
 
+size_t LeadingSpaceBytes(std::string_view text) {
+  size_t bytes = 0;
+  while (bytes < text.size()) {
+    const Utf8Char character = DecodeUtf8(text, bytes);
+    if (!character.valid || !IsUnicodeSpace(character.code_point)) break;
+    bytes += character.length;
+  }
+  return bytes;
+}
+
+std::string_view WithoutTrailingSpace(std::string_view text) {
+  size_t end = 0;
+  for (size_t at = LeadingSpaceBytes(text); at < text.size();
+       at += LeadingSpaceBytes(text.substr(at))) {
+    end = ++at;
+  }
+  return text.substr(0, end);
+}
+
 size_t WordPattern::Before(std::string_view text, size_t offset) const {
   const size_t last = offset - 1;
   if (alphabet_ == Alphabet::kBytes || !IsContinuation(text[last])) return last;

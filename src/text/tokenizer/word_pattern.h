@@ -34,6 +34,9 @@ namespace kvasir {
 
 // Unicode's White_Space.
 bool IsUnicodeSpace(uint32_t code_point);
+// The bytes of white space at the beginning of `text`.
+size_t LeadingSpaceBytes(std::string_view text);
+std::string_view WithoutTrailingSpace(std::string_view text);
 
 class WordPattern {
  public:
