@@ -86,6 +86,7 @@ class QuantizeCommand : public Command {
     options.Add("--check", &check_, "Print the perplexity of this text before and after")
         .Type("FILE")
         .CommandLineOnly();
+    AddLora(options, in_);
     AddModelsDir(options, &flags_.models_dir);
     options.AddFlag("--force", &force_, "Replace OUT if it exists");
     options.AddFlag("--allow-requantize", &allow_requantize_,

@@ -264,7 +264,7 @@ class ServeCommand : public Command {
     const ModelPath& files = fetched.model;
     if (!std::filesystem::exists(files.path)) return ModelSource::Open(files).status();
     // The child looks a name up again, which may have a newer version by then. It downloads nothing.
-    if (typed.find("://") != std::string::npos && files.quantized_from.empty())
+    if (typed.find("://") != typed.npos && files.quantized_from.empty() && own.model.lora.empty())
       own.model.path = files.path;
     own.served_names = fetched.served_names;
     parent_.models_keep_responses |= !own.stores.SharesRecordsWith(config_.stores);

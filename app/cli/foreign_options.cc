@@ -223,7 +223,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--offline", "set HF_HUB_OFFLINE=1"),
     Lacking("--tokenizer", "the tokenizer comes from the model's own file or folder"),
     Lacking("--lora --lora-* --enable-lora --max-lora-rank --control-vector",
-            "merge the adapter into the model first"),
+            "name a PEFT adapter's folder as the model, which merges it into its base"),
     Lacking("-mm --mmproj --mmproj-*", "only serve and run accept images, with --mmproj"),
     Lacking("--image-min-tokens --mm-* --limit-mm-per-prompt",
             "--image-max-tokens limits an image, and --no-mmproj leaves images out"),

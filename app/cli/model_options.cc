@@ -93,6 +93,7 @@ void AddAvailableMemory(Options& options, std::string* size) {
 void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context,
                      const char* context_help) {
   AddModelPath(options, &flags.path, &flags.models_dir);
+  AddLora(options, flags);
   options
       .Add("--pooling", &flags.pooling,
            "Refuse a model whose embeddings are pooled otherwise: last, mean or cls")

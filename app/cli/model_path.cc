@@ -10,13 +10,17 @@
 #include "base/worker_team.h"
 #include "cli/output.h"
 #include "engine/text_model.h"
+#include "gguf/quoted_text.h"
+#include "hub/adapted_folder.h"
 #include "hub/kept_models.h"
 #include "hub/local_models.h"
+#include "hub/lora.h"
 #include "hub/quantize.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
 #include "io/mapped_parts.h"
 #include "io/terminal.h"
+#include "io/text_file.h"
 #include "model/config/model_config.h"
 #include "model/draft/head_file.h"
 #include "pull_progress.h"
@@ -41,6 +45,17 @@ bool PathExists(const std::string& path) {
 bool IsFolder(const std::string& path) {
   std::error_code error;
   return std::filesystem::is_directory(path, error);
+}
+
+// A URL may have a secret in its query.
+std::string ShownName(const std::string& typed) { return typed.substr(0, typed.find('?')); }
+
+// Takes FOLDER:TYPE and OWNER/REPO:TYPE apart. Other text has an empty type.
+std::pair<std::string, std::string> SplitType(const std::string& typed) {
+  const std::string name = typed.substr(0, typed.rfind(':'));
+  const bool has_type = ParseRepoName(name) || (IsFolder(name) && !LooksLikeUrl(typed));
+  if (name == typed || PathExists(typed) || !has_type) return {typed, ""};
+  return {name, InCapitals(typed.substr(name.size() + 1))};
 }
 
 StatusOr<FetchResult> PullFile(FetchOptions options, bool quiet) {
@@ -194,14 +209,44 @@ StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool qu
   return cached;
 }
 
-StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
+// Gets an adapter and its base, and returns their adapted folder. An empty `base` means the one that
+// the adapter names.
+StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
+                                  const FetchOptions& options, bool quiet, Companions with) {
+  const auto pull = [&](const std::string& typed) -> StatusOr<ModelPath> {
+    if (IsFolder(typed)) return ModelPath{typed, ""};
+    std::optional<RepoName> name = ParseRepoName(typed);
+    if (!name || !name->type.empty()) return NotFound("is no folder or repository of safetensors");
+    name->type = kSafetensorsType;
+    return PullRepo(*name, options, quiet, with);
+  };
+  KV_ASSIGN_OR_RETURN(const ModelPath own, pull(adapter));
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(own.path + "/" + kAdapterConfigFile));
+  KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text));
+  if (base.empty()) {
+    base = config.Text("base_model_name_or_path", "");
+    if (config.Has("revision") && !IsFolder(base)) base += "@" + config.Text("revision");
+  }
+  const StatusOr<ModelPath> found = pull(base);
+  auto path =
+      found.ok() ? LinkAdaptedFolder(found->path, own.path, options.folder) : found.status();
+  if (path.ok() || absl::IsCancelled(path.status()) || absl::IsInternal(path.status())) return path;
+  return InvalidArgument("its base {}: {}; name the unquantized base, as in BASE --lora ADAPTER",
+                         Quoted(ShownName(base), 200), MessageOf(path.status()));
+}
+
+StatusOr<ModelPath> PullName(RepoName name, const FetchOptions& options, bool quiet,
                              WithoutType without_type, Companions with) {
   if (!options.sha256.empty() || !options.name.empty()) {
     return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
   }
   KV_ASSIGN_OR_RETURN(const ModelPath model, PullRepo(name, options, quiet, with));
-  const std::string& path = model.path;
+  std::string path = model.path;
   if (!IsFolder(path)) return model;
+  if (IsAdapter(path)) {
+    KV_ASSIGN_OR_RETURN(path, PullAdapted(path, "", options, quiet, with));
+    name.repo.clear();  // Its files are not those of one repository.
+  }
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
   if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
   const std::string type = TypeFor(without_type);
@@ -265,6 +310,7 @@ Status AdviseOnModelName(const std::string& typed) {
 StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& kept_folder,
                                   const std::string& repo, const std::string& type,
                                   const std::string& models_folder, ModelOutline& outline) {
+  if (IsAdapter(folder)) return ModelPath();
   const bool is_whole = folder == kept_folder;
   if (IsStoredType(folder, type)) return ModelPath{is_whole ? "" : folder, ""};
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
@@ -321,12 +367,8 @@ StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& mo
   options.idle_timeout = kHubPatience;
   options.progress = [](const FetchProgress&) { return !Interrupted().load(); };
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
-  const size_t colon = typed.rfind(':');
-  const std::string folder = typed.substr(0, colon);
-  if (!LooksLikeUrl(typed) && colon != std::string::npos && IsFolder(folder)) {
-    return OutlineInType(folder, folder, "", InCapitals(typed.substr(colon + 1)), options.folder,
-                         outline);
-  }
+  if (const auto [folder, type] = SplitType(typed); IsFolder(folder))
+    return OutlineInType(folder, folder, "", type, options.folder, outline);
   if (const auto name = ParseRepoName(typed))
     return OutlineRepo(*name, options, without_type, outline);
   return LooksLikeUrl(typed) ? OutlineUrl(options, outline) : ModelPath();
@@ -340,10 +382,11 @@ Status CheckLoadable(const ModelSource& source) {
   return CheckRoomFor(source);
 }
 
-// A URL may have a secret in its query.
-std::string ShownName(const std::string& typed) { return typed.substr(0, typed.find('?')); }
-
 }  // namespace
+
+void AddLora(Options& options, ModelPath& model) {
+  options.Add("--lora", &model.lora, "Folder or repository of a LoRA adapter to merge").Type("DIR");
+}
 
 void AddModelsDir(Options& options, std::string* models_dir) {
   options
@@ -371,19 +414,29 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
     if (!file) file = OriginOfDownload(*path, ModelsFolder(models_dir));
     return file ? AddCompanionsOfFile(*file, may_download, with, model) : OkStatus();
   };
-  if (PathExists(*path)) return add_companions(/*may_download=*/false);
+  auto [name, type] = SplitType(typed);
+  const std::vector<std::string> lora = model->lora;
+  if (lora.size() > 1) return InvalidArgument("--lora takes one adapter; serve each as a model");
+  const bool is_adapted = !lora.empty() || IsAdapter(name);
+  if (PathExists(*path) && !is_adapted) return add_companions(/*may_download=*/false);
   const std::string shown = ShownName(*path);
   FetchOptions options;
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
   options.may_rename = true;
-  const size_t colon = typed.rfind(':');
   const std::string pulled = options.folder + "/" + typed;
-  if (!LooksLikeUrl(typed) && colon != std::string::npos && IsFolder(typed.substr(0, colon))) {
+  if (is_adapted || (name != typed && IsFolder(name))) {
     CatchInterrupts();
-    KV_ASSIGN_OR_RETURN(*model,
-                        InType(typed.substr(0, colon), "", InCapitals(typed.substr(colon + 1)),
-                               options.folder, /*quiet=*/false));
+    if (is_adapted) {
+      KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+      const std::string adapter = lora.empty() ? name : WithoutHubPage(lora[0]);
+      const auto both = PullAdapted(adapter, lora.empty() ? "" : name, options, false, with);
+      KV_RETURN_IF_ERROR(WithPrefix(both.status(), ShownName(adapter)));
+      const bool is_original = IsFolder(name) || without_type == WithoutType::kOriginal;
+      if (type.empty()) type = is_original ? StoredType(*both) : TypeFor(without_type);
+      name = *both;
+    }
+    KV_ASSIGN_OR_RETURN(*model, InType(name, "", type, options.folder, /*quiet=*/false));
   } else if (const std::optional<std::string> cached = FileInHubCache(typed)) {
     *path = *cached;
   } else if (LooksLikeUrl(typed) || ParseRepoName(typed)) {
@@ -463,8 +516,7 @@ std::string NameOfModel(const std::string& typed, const std::string& path) {
   std::string name = WithoutHubPage(typed);
   if (typed != path && ParseRepoName(name) && !IsFolder(typed.substr(0, typed.rfind(':'))))
     return name;
-  const std::string folder =
-      typed == path || IsFolder(typed) ? typed : typed.substr(0, typed.rfind(':'));
+  const std::string folder = SplitType(typed).first;
   if (!IsFolder(folder)) return std::filesystem::path(path).stem();
   std::error_code error;
   const std::filesystem::path whole =

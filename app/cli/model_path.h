@@ -20,6 +20,7 @@ namespace kvasir {
 // file and the environment can set it.
 void AddModelPath(Options& options, std::string* path, std::string* models_dir);
 void AddModelsDir(Options& options, std::string* models_dir);
+void AddLora(Options& options, ModelPath& model);
 
 // What a repository of safetensors gives if its name has no type.
 enum class WithoutType : uint8_t { kQuantized, kFast, kOriginal };

@@ -8,6 +8,7 @@
 #include <tuple>
 #include <vector>
 
+#include "hub/kept_models.h"
 #include "hub/repo_name.h"
 #include "io/mapped_parts.h"
 
@@ -37,14 +38,12 @@ bool MentionsMtp(const std::string& path) {
 }
 
 void AddFilesOf(const std::filesystem::path& folder, std::map<std::string, uint64_t>& files) {
-  std::error_code error;
-  for (std::filesystem::directory_iterator it(folder / ".", error), end; !error && it != end;
-       it.increment(error)) {
-    const std::string name = FileNameInCapitals(it->path());
+  for (const std::filesystem::path& path : EntriesOf(folder / ".")) {
+    const std::string name = FileNameInCapitals(path);
     if (name.starts_with('.') || !name.ends_with(".GGUF")) continue;
     std::error_code no_file;
-    const uint64_t bytes = it->file_size(no_file);
-    if (!no_file) files[folder / it->path().filename()] = bytes;
+    const uint64_t bytes = std::filesystem::file_size(path, no_file);
+    if (!no_file) files[folder / path.filename()] = bytes;
   }
 }
 

@@ -24,9 +24,6 @@ GgufTensor TensorOfShape(std::string_view name, WeightFormat format,
 
 }  // namespace
 
-FolderView::FolderView() = default;
-FolderView::~FolderView() = default;
-
 StatusOr<std::unique_ptr<FolderView>> FolderView::Create(
     const GgufMetadata& metadata, const std::map<std::string, std::vector<float>>& vectors,
     const std::map<std::string, TensorView>& views, uint64_t file_bytes,

@@ -31,14 +31,13 @@ class FolderView {
       const GgufMetadata& metadata, const std::map<std::string, std::vector<float>>& vectors,
       const std::map<std::string, TensorView>& views, uint64_t file_bytes,
       const TensorView::Release& release = {});
-  ~FolderView();
 
   const GgufFile& gguf() const { return *gguf_; }
   const ConvertedTensors& converted() const { return converted_; }
   void KeepOnlyMetadata() { converted_.Clear(); }
 
  private:
-  FolderView();
+  FolderView() = default;
 
   std::string header_;
   std::map<std::string, std::vector<float>> vectors_;

@@ -8,6 +8,7 @@
 #include <span>
 #include <utility>
 
+#include "hub/adapted_folder.h"
 #include "hub/kept_models.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
@@ -155,6 +156,7 @@ class LocalSearch {
     // In its own type, so that no request fills the disk with a copy of another program's download.
     const StatusOr<std::string> folder = FindCachedModel(snapshots, std::string(kSafetensorsType));
     if (!folder.ok() || std::ranges::count(models_, text, &LocalModel::name) > 0) return;
+    if (IsAdapter(*folder)) return;  // Its base may be missing.
     name.type = StoredType(*folder);
     AddName(text + ":" + name.type, name, snapshots);
   }

@@ -16,12 +16,15 @@
 #include "gguf/quoted_text.h"
 #include "gguf/tokenizer_fields.h"
 #include "gguf/vector_keys.h"
+#include "hub/adapted_folder.h"
 #include "hub/converted_tensors.h"
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
 #include "hub/file_pieces.h"
 #include "hub/folder_view.h"
 #include "hub/ignored_settings.h"
+#include "hub/kept_models.h"
+#include "hub/lora.h"
 #include "hub/safetensors.h"
 #include "hub/tensor_decoders.h"
 #include "hub/text_files.h"
@@ -40,11 +43,9 @@ constexpr const char* kIndexFile = "model.safetensors.index.json";
 Status MissingFile(const std::string& folder, std::string_view missing) {
   std::string gguf;
   bool has_pickle = false;
-  std::error_code error;
-  for (std::filesystem::directory_iterator at(folder, error), end; !error && at != end;
-       at.increment(error)) {
-    const std::string name = at->path().filename();
-    if (name.ends_with(".gguf") && (gguf.empty() || name < gguf)) gguf = name;
+  for (const std::filesystem::path& path : EntriesOf(folder)) {
+    const std::string name = path.filename();
+    if (name.ends_with(".gguf") && gguf.empty()) gguf = name;
     has_pickle = has_pickle || name.starts_with("pytorch_model");
   }
   std::string advice = "a model's folder has config.json, tokenizer.json and safetensors files";
@@ -55,7 +56,11 @@ Status MissingFile(const std::string& folder, std::string_view missing) {
 }
 
 // Some folders store a tied head a second time. Its beginning shows whether it is such a copy.
-bool IsCopyOf(const TensorView& head, const TensorView& embedding) {
+bool IsCopyOf(const TensorView& head, const TensorView& embedding,
+              const std::vector<Safetensor>& all) {
+  for (const auto& one : all) {  // An adapter may have changed only the last rows.
+    if (one.adapted && one.adapted->shape() == head.shape()) return false;
+  }
   if (head.shape() != embedding.shape() || head.format() != embedding.format()) return false;
   constexpr uint64_t kComparedBytes = uint64_t{1} << 20;
   std::vector<std::byte> of_head(std::min(kComparedBytes, head.byte_count()));
@@ -180,7 +185,7 @@ ModelSource::ModelSource() = default;
 ModelSource::~ModelSource() = default;
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path) {
-  return Open(path, path);
+  return Open(path, AdapterOf(path).empty() ? path : AdapterOf(path));
 }
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path,
@@ -269,7 +274,7 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model)
 }
 
 StatusOr<std::optional<std::string_view>> ModelSource::MapFile(const std::string& name) {
-  const std::filesystem::path path = std::filesystem::path(path_) / name;
+  const std::filesystem::path path = FileOfFolder(path_, name);
   std::error_code error;
   // A link whose target is gone is an error, not an absent file.
   if (std::filesystem::symlink_status(path, error).type() ==
@@ -281,7 +286,23 @@ StatusOr<std::optional<std::string_view>> ModelSource::MapFile(const std::string
   return std::optional(std::string_view(reinterpret_cast<const char*>(bytes.data()), bytes.size()));
 }
 
-StatusOr<std::vector<Safetensor>> ModelSource::MapWeights() {
+StatusOr<std::vector<Safetensor>> ModelSource::MapWeights(bool is_tied) {
+  KV_ASSIGN_OR_RETURN(std::vector<Safetensor> tensors, MapBaseWeights());
+  if (AdapterOf(path_).empty()) {
+    if (std::error_code error; std::filesystem::exists(path_ + "/" + kAdapterConfigFile, error))
+      warnings_.emplace_back("the adapter beside the model's weights is applied only with --lora");
+    return tensors;
+  }
+  KV_ASSIGN_OR_RETURN(const auto config, MapFile(kAdapterConfigFile));
+  // The last file names the repacked weights, which adapters of one base must not share.
+  KV_ASSIGN_OR_RETURN(const auto weights, MapFile(kAdapterWeightsFile));
+  if (!weights) return NotFound("has no {}; save the adapter as safetensors", kAdapterWeightsFile);
+  KV_ASSIGN_OR_RETURN(const auto own, ReadSafetensors(kAdapterWeightsFile, files_.back().bytes()));
+  KV_RETURN_IF_ERROR(MergeLora(config.value_or(""), own, is_tied, tensors));
+  return tensors;
+}
+
+StatusOr<std::vector<Safetensor>> ModelSource::MapBaseWeights() {
   KV_ASSIGN_OR_RETURN(const auto whole, MapFile(kWeightsFile));
   if (whole.has_value()) return ReadSafetensors(kWeightsFile, files_.back().bytes());
   KV_ASSIGN_OR_RETURN(const auto index, MapFile(kIndexFile));
@@ -326,7 +347,8 @@ Status ModelSource::OpenFolder() {
   if (!config_json.has_value()) return MissingFile(path_, "config.json");
   KV_ASSIGN_OR_RETURN(FolderModel model, ReadFolderModel(*config_json));
 
-  KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights());
+  const bool is_tied = model.config.Flag("tie_word_embeddings", true);
+  KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights(is_tied));
   std::swap(files_.front(), files_.back());
   TensorTable table(tensors, LayerCountOf(model.config), model.weights.fp8);
   WarnOfUnusedLayers(model.config, table, warnings_);
@@ -336,7 +358,6 @@ Status ModelSource::OpenFolder() {
     model.family->read_constants(model.config, table, model.keys);
   }
   if (model.classifies) table.Model("score.weight", kClassifierTensor);
-  const bool is_tied = model.config.Flag("tie_word_embeddings", true);
   KV_RETURN_IF_ERROR(model.config.status());
   KV_ASSIGN_OR_RETURN(auto views, table.Finish());
   skipped_tensor_count_ = table.skipped_count();
@@ -355,7 +376,7 @@ Status ModelSource::OpenFolder() {
     }
     metadata.Bool(kHeadlessKey, true);
   }
-  if (head != views.end() && is_tied && IsCopyOf(head->second, embedding->second)) {
+  if (head != views.end() && is_tied && IsCopyOf(head->second, embedding->second, tensors)) {
     views.erase(head);
     ++skipped_tensor_count_;
   }
@@ -451,6 +472,8 @@ Status ModelSource::OpenMtpOfFolder() {
 
 Status ModelSource::Explain(const Status& status) const {
   if (status.ok()) return status;
+  if (gguf_->FindString("general.type") == "adapter")
+    return Unimplemented("{}: is a GGUF adapter; use the folders of adapter and base", shown_);
   return WithPrefix(is_folder() ? WithoutOffset(status) : WithNoteOnOllama(status, path_, &*gguf_),
                     shown_);
 }
@@ -463,7 +486,7 @@ void ModelSource::Connect(WeightsLoadOptions& options) const {
   options.table.request = [this](const GgufTensor& tensor, uint64_t offset, size_t size) {
     const TensorView* view = converted().FindUnprepared(tensor.name);
     if (view == nullptr) return RequestPages(tensor.bytes.subspan(offset, size));
-    view->VisitSources(offset, size, RequestPages);
+    view->ReadStored(offset, size, nullptr, RequestPages);
   };
   options.table.read = [this](const GgufTensor& tensor, uint64_t offset,
                               std::span<std::byte> buffer) -> std::span<const std::byte> {

@@ -39,6 +39,7 @@ struct ModelPath {
   std::string typed = {};    // What the user wrote, if that is not `path`.
   std::string encoder = {};  // The mmproj file of the model's repository, if it was fetched.
   std::string head = {};     // The same for its MTP head.
+  std::vector<std::string> lora = {};  // The values of --lora, until the model is fetched.
 
   const std::string& shown() const { return typed.empty() ? path : typed; }
 };
@@ -94,7 +95,8 @@ class ModelSource {
   StatusOr<std::optional<std::string_view>> MapFile(const std::string& name);
   // An absent file is like an empty object.
   StatusOr<HubConfig> ReadSettings(std::string_view name);
-  StatusOr<std::vector<Safetensor>> MapWeights();
+  StatusOr<std::vector<Safetensor>> MapWeights(bool is_tied = false);  // With the adapter, if any.
+  StatusOr<std::vector<Safetensor>> MapBaseWeights();
 
   std::string path_;
   std::string shown_;

@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "hub/adapted_folder.h"
 #include "hub/kept_models.h"
 #include "hub/model_source.h"
 #include "hub/repo_files.h"
@@ -49,6 +50,11 @@ std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo) {
   }
   return fmt::format("{} {} {} {}.{}\n", name, content.string(), file.st_size, file.st_ctim.tv_sec,
                      file.st_ctim.tv_nsec);
+}
+
+std::vector<std::filesystem::path> AdapterFilesOf(const std::string& folder) {
+  if (AdapterOf(folder).empty()) return {};
+  return {FileOfFolder(folder, kAdapterConfigFile), FileOfFolder(folder, kAdapterWeightsFile)};
 }
 
 bool IsWholeCopy(const std::string& path) {
@@ -92,7 +98,9 @@ std::string FolderInLine(const std::string& line) {
 QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string& folder,
                              const std::string& repo, std::string type)
     : type_(std::move(type)), is_repo_(!repo.empty()) {
-  std::string all, weights;
+  std::string all, weights, adapter;
+  // An adapter counts as a setting, so the copy of a retrained one replaces the earlier copy.
+  for (const auto& path : AdapterFilesOf(folder)) adapter += FactsOfFile(path, is_repo_);
   for (const std::filesystem::path& path : EntriesOf(folder)) {
     const bool has_weights = path.extension() == ".safetensors";
     if (!has_weights && std::ranges::count(kFingerprintedFiles, path.filename().native()) == 0)
@@ -106,19 +114,13 @@ QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string
   folder_ = whole;
   home_ = models_folder + "/quantized/" +
           (is_repo_ ? CacheFolderOfRepo(repo) : whole.filename().string());
-  new_path_ = fmt::format("{}/{}-{}.gguf", home_, type_, Fingerprint(all));
+  new_path_ = fmt::format("{}/{}-{}.gguf", home_, type_, Fingerprint(all + adapter));
   weights_ = Fingerprint(weights + ReadText(folder + "/model.safetensors.index.json").value_or(""));
-  version_ = weights_ + " " + Fingerprint(ReadText(folder + "/config.json").value_or(""));
+  version_ = weights_ + " " + Fingerprint(ReadText(folder + "/config.json").value_or("") + adapter);
 }
 
 bool QuantizedCopy::IsOfType(const std::string& path) const {
-  return path.ends_with(".gguf") &&
-         std::filesystem::path(path).filename().native().starts_with(type_ + "-");
-}
-
-bool QuantizedCopy::IsNoted(const std::string& copy) const {
-  return std::ranges::any_of(
-      NotedSources(copy), [this](const std::string& line) { return line.starts_with(version_); });
+  return path.ends_with(".gguf") && path.substr(path.rfind('/') + 1).starts_with(type_ + "-");
 }
 
 // Lines of release 0.4.0 lack the content, without which a chmod would cause a new copy.
@@ -138,8 +140,9 @@ bool QuantizedCopy::IsReplaced(const std::string& copy) const {
 }
 
 std::string QuantizedCopy::Path() const {
+  const auto is_own = [this](const std::string& line) { return line.starts_with(version_); };
   for (const std::filesystem::path& copy : EntriesOf(home_)) {
-    if (IsOfType(copy) && IsNoted(copy)) return copy;
+    if (IsOfType(copy) && std::ranges::any_of(NotedSources(copy), is_own)) return copy;
   }
   return new_path_;
 }
@@ -150,12 +153,15 @@ std::string QuantizedCopy::HashContent() const {
   if (is_repo_) return "";
   std::string sums;
   std::vector<char> buffer(size_t{1} << 20);
+  std::vector<std::filesystem::path> paths = AdapterFilesOf(folder_);
   for (const std::filesystem::path& path : EntriesOf(folder_)) {
     const std::string name = path.filename();
-    if (path.extension() != ".safetensors" && name != "config.json" &&
-        !name.ends_with(".index.json"))
-      continue;
-    sums += name;
+    if (path.extension() == ".safetensors" || name == "config.json" ||
+        name.ends_with(".index.json"))
+      paths.push_back(path);
+  }
+  for (const std::filesystem::path& path : paths) {
+    sums += path.filename();
     for (std::ifstream file(path); !file.eof();) {
       if (!file.read(buffer.data(), std::ssize(buffer)) && !file.eof()) return "";
       sums += Fingerprint({buffer.data(), static_cast<size_t>(file.gcount())});

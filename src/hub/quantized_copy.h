@@ -1,6 +1,6 @@
 // QuantizedCopy: the file in which Kvasir keeps a hub folder in one type.
 //
-// Only its tensors are used, and they depend only on the folder's weights and config.json. A note beside
+// Only its tensors are used, and they depend only on the folder's weights, adapter and config.json. A note beside
 // the file lists the versions of these that are known to give its tensors. An unknown version with unknown
 // content is quantized, and the result is dropped if an earlier copy has the same tensors.
 // Several processes may ask for a copy at once. Thread: any.
@@ -35,7 +35,6 @@ class QuantizedCopy {
 
  private:
   bool IsOfType(const std::string& path) const;
-  bool IsNoted(const std::string& copy) const;
   bool NeedsNote(const std::string& copy) const;
   std::string HashContent() const;
   std::string FindByContent(std::string* content) const;

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/byte_size.h"
+#include "hub/adapted_folder.h"
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
 #include "hub/file_pieces.h"
@@ -181,6 +182,15 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
   }
   const bool has_safetensors = repo.files().contains("model.safetensors") ||
                                repo.files().contains("model.safetensors.index.json");
+  if (!has_safetensors && repo.files().contains(kAdapterConfigFile) &&
+      (choices.empty() || type == kSafetensorsType)) {
+    for (const auto& [path, file] : repo.files()) {
+      if (IsVectorFile(path) ||
+          fnmatch("*.@(json|jinja)", path.c_str(), FNM_EXTMATCH | FNM_PATHNAME) == 0)
+        KV_RETURN_IF_ERROR(repo.Get(path).status());
+    }
+    return RepoModel{"", {kAdapterWeightsFile}};
+  }
   if (type == kSafetensorsType) return ChooseSafetensors(repo, "");
   if (has_safetensors &&
       (choices.empty() || type.empty() || type == "BF16" || FindQuantizeType(type) != nullptr)) {

@@ -9,6 +9,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <map>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -25,12 +26,15 @@ inline constexpr size_t kMaxShards = 1024;
 inline constexpr std::string_view kReadableFolderAdvice =
     "use a GGUF file of this model, or its folder in BF16, F16, F32, FP8 or MXFP4";
 
+class TensorView;
+
 struct Safetensor {
   std::string name;
   std::string type;                    // As the file spells it: "BF16", "I64".
   std::optional<WeightFormat> format;  // For F32, F16 and BF16.
   std::vector<uint64_t> shape;         // The last dimension is contiguous; each is below 2^31.
   std::span<const std::byte> bytes;    // In the file. Its size is checked for those, U8 and FP8.
+  std::shared_ptr<const TensorView> adapted = {};  // If set, views show this instead (lora.h).
 };
 
 // The tensors in the order of their data. Errors begin with `name`.

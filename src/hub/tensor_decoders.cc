@@ -7,6 +7,7 @@
 #include <cmath>
 #include <cstring>
 #include <memory>
+#include <mutex>
 #include <optional>
 #include <utility>
 #include <vector>
@@ -20,6 +21,7 @@ namespace kvasir {
 namespace {
 
 using ByteSpan = std::span<const std::byte>;
+using Release = TensorView::Release;
 
 uint64_t PartsOf(uint64_t size, uint64_t part) { return (size + part - 1) / part; }
 
@@ -105,8 +107,7 @@ class Fp8Decoder final : public TensorView::Decoder {
     }
   }
 
-  void ReleaseSources(uint64_t first, uint64_t end,
-                      const TensorView::Release& release) const override {
+  void ReleaseSources(uint64_t first, uint64_t end, const Release& release) const override {
     release(values_.subspan(first, end - first));
     // Within one row of blocks, a later value can have an earlier scale.
     const auto [low, high] = std::minmax({grid_.IndexAt(first), grid_.IndexAt(end - 1)});
@@ -140,72 +141,51 @@ class Fp8Decoder final : public TensorView::Decoder {
 };
 
 // A folder has neighbours in one byte. GGUF has value i with value i + 16, behind the exponent.
-class Mxfp4Decoder final : public TensorView::Decoder {
- public:
-  static constexpr uint64_t kCodeBytes = 16;
-
-  Mxfp4Decoder(ByteSpan codes, ByteSpan exponents) : codes_(codes), exponents_(exponents) {}
-
-  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
-    for (; count > 0; --count, first += step) {
-      const std::byte* pairs = &codes_[first * kCodeBytes];
-      *out++ = exponents_[first];
-      for (uint64_t i = 0; i < kCodeBytes / 2; ++i) {
-        const std::byte low = pairs[i];
-        const std::byte high = pairs[i + kCodeBytes / 2];
-        *out++ = (low & std::byte{0x0F}) | high << 4;
-        *out++ = low >> 4 | (high & std::byte{0xF0});
-      }
-    }
+void WriteMxfp4Block(const std::byte* pairs, const std::byte* exponent, std::byte*& out) {
+  *out++ = *exponent;
+  for (uint64_t i = 0; i < 8; ++i) {
+    *out++ = (pairs[i] & std::byte{0x0F}) | pairs[i + 8] << 4;
+    *out++ = pairs[i] >> 4 | (pairs[i + 8] & std::byte{0xF0});
   }
-
-  void ReleaseSources(uint64_t first, uint64_t end,
-                      const TensorView::Release& release) const override {
-    release(codes_.subspan(first * kCodeBytes, (end - first) * kCodeBytes));
-    release(exponents_.subspan(first, end - first));
-  }
-
- private:
-  const ByteSpan codes_;
-  const ByteSpan exponents_;
-};
+}
 
 // A folder has neighbours in one byte. GGUF has value i with value i + 8.
-class Nvfp4Decoder final : public TensorView::Decoder {
- public:
-  static constexpr uint64_t kCodeBytes = 32, kScaleBytes = 4;
-
-  Nvfp4Decoder(ByteSpan codes, ByteSpan scales) : codes_(codes), scales_(scales) {}
-
-  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
-    constexpr float kTensorScale = 1;
-    for (; count > 0; --count, first += step) {
-      std::memcpy(out, &kTensorScale, sizeof(float));
-      out += sizeof(float);
-      const std::byte* scales = &scales_[first * kScaleBytes];
-      const std::byte* pairs = &codes_[first * kCodeBytes];
-      for (uint64_t i = 0; i < kScaleBytes; ++i) *out++ = scales[i] & std::byte{0x7F};
-      for (uint64_t group = 0; group < kScaleBytes; ++group, pairs += 8) {
-        // The sign of a scale moves to its codes.
-        const std::byte signs = scales[group] < std::byte{0x80} ? std::byte{0} : std::byte{0x88};
-        for (uint64_t i = 0; i < 4; ++i) {
-          *out++ = ((pairs[i] & std::byte{0x0F}) | pairs[i + 4] << 4) ^ signs;
-          *out++ = (pairs[i] >> 4 | (pairs[i + 4] & std::byte{0xF0})) ^ signs;
-        }
-      }
+void WriteNvfp4Block(const std::byte* pairs, const std::byte* scales, std::byte*& out) {
+  constexpr float kTensorScale = 1;
+  out = std::copy_n(reinterpret_cast<const std::byte*>(&kTensorScale), sizeof(float), out);
+  for (uint64_t i = 0; i < 4; ++i) *out++ = scales[i] & std::byte{0x7F};
+  for (uint64_t group = 0; group < 4; ++group, pairs += 8) {
+    // The sign of a scale moves to its codes.
+    const std::byte signs = scales[group] < std::byte{0x80} ? std::byte{0} : std::byte{0x88};
+    for (uint64_t i = 0; i < 4; ++i) {
+      *out++ = ((pairs[i] & std::byte{0x0F}) | pairs[i + 4] << 4) ^ signs;
+      *out++ = (pairs[i] >> 4 | (pairs[i + 4] & std::byte{0xF0})) ^ signs;
     }
   }
+}
 
-  void ReleaseSources(uint64_t first, uint64_t end,
-                      const TensorView::Release& release) const override {
+template <auto kWriteBlock, uint64_t kCodes, uint64_t kScales>
+class Fp4Decoder final : public TensorView::Decoder {
+ public:
+  static constexpr uint64_t kCodeBytes = kCodes, kScaleBytes = kScales;
+
+  Fp4Decoder(ByteSpan codes, ByteSpan scales) : codes_(codes), scales_(scales) {}
+
+  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
+    for (; count > 0; --count, first += step)
+      kWriteBlock(&codes_[first * kCodeBytes], &scales_[first * kScaleBytes], out);
+  }
+
+  void ReleaseSources(uint64_t first, uint64_t end, const Release& release) const override {
     release(codes_.subspan(first * kCodeBytes, (end - first) * kCodeBytes));
     release(scales_.subspan(first * kScaleBytes, (end - first) * kScaleBytes));
   }
 
  private:
-  const ByteSpan codes_;
-  const ByteSpan scales_;
+  const ByteSpan codes_, scales_;
 };
+using Mxfp4Decoder = Fp4Decoder<WriteMxfp4Block, 16, 1>;
+using Nvfp4Decoder = Fp4Decoder<WriteNvfp4Block, 32, 4>;
 
 class NarrowDecoder final : public TensorView::Decoder {
  public:
@@ -236,8 +216,7 @@ class NarrowDecoder final : public TensorView::Decoder {
     }
   }
 
-  void ReleaseSources(uint64_t first, uint64_t end,
-                      const TensorView::Release& release) const override {
+  void ReleaseSources(uint64_t first, uint64_t end, const Release& release) const override {
     release(Blocks(first / parts_, PartsOf(end, parts_)));
   }
 
@@ -252,7 +231,57 @@ class NarrowDecoder final : public TensorView::Decoder {
   const uint64_t parts_;  // Wide blocks that one narrow block becomes.
 };
 
+class LowRankDecoder final : public TensorView::Decoder {
+ public:
+  LowRankDecoder(TensorView base, TensorView left, TensorView right, float scale)
+      : base_(std::move(base)), left_(std::move(left)), right_(std::move(right)), scale_(scale) {}
+
+  void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
+    // Many models are opened only for their settings, so the constructor reads nothing.
+    std::call_once(once_, [this] { right_values_ = Floats(right_, 0, right_.value_count()); });
+    const uint64_t rank = right_.shape()[0], cols = right_.shape()[1];
+    for (uint64_t done = 0, length = 0; done < count; done += length, first += length * step) {
+      length = step == 1 ? std::min(count - done, cols - first % cols) : 1;
+      const std::vector<float> left = Floats(left_, first / cols * rank, rank);
+      std::vector<float> values = Floats(base_, first, length), sums(length);
+      for (uint64_t r = 0; r < rank; ++r)
+        AddScaled(sums, left[r], {&right_values_[r * cols + first % cols], length});
+      AddScaled(values, scale_, sums);
+      std::memcpy(out + done * sizeof(float), values.data(), length * sizeof(float));
+    }
+  }
+
+  void ReleaseSources(uint64_t first, uint64_t end, const Release& release) const override {
+    base_.ReadStored(first * sizeof(float), (end - first) * sizeof(float), nullptr, release);
+  }
+
+ private:
+  static std::vector<float> Floats(const TensorView& view, uint64_t first, uint64_t count) {
+    std::vector<float> values(count);
+    view.Read(first * sizeof(float), std::as_writable_bytes(std::span(values)), {});
+    return values;
+  }
+
+  const TensorView base_, left_, right_;
+  const float scale_;
+  mutable std::once_flag once_;
+  mutable std::vector<float> right_values_;
+};
+
 }  // namespace
+
+TensorView LowRankView(const TensorView& base, const TensorView& left, const TensorView& right,
+                       float scale) {
+  for (const TensorView* view : {&base, &left, &right}) {
+    if (!view->problem().empty()) return *view;
+    if (view->shape().size() != 2) return TensorView::Refused("only matrices can be adapted");
+  }
+  if (left.shape()[1] != right.shape()[0] ||
+      base.shape() != std::vector{left.shape()[0], right.shape()[1]})
+    return TensorView::Refused("its shape does not fit; was it trained on this base?");
+  return {std::make_shared<LowRankDecoder>(base.Float32(), left.Float32(), right.Float32(), scale),
+          WeightFormat::kF32, base.shape()};
+}
 
 bool IsFp8(const Safetensor& tensor) {
   return tensor.type == "F8_E4M3" || tensor.type == "F8_E5M2";

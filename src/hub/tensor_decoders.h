@@ -35,6 +35,10 @@ TensorView Mxfp4View(const Safetensor& codes, const Safetensor& exponents);
 // The scale of each expert is not applied.
 TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales);
 
+// base + scale * left * right in float32. The sum over the rank is taken in order.
+TensorView LowRankView(const TensorView& base, const TensorView& left, const TensorView& right,
+                       float scale);
+
 // Blocks of tensor.format. `scales` is null, or NVFP4's tensor of one scale, or of one for each expert.
 // REQUIRES: tensor.narrow is set, and its bytes are still the file's.
 TensorView WidenedView(const GgufTensor& tensor, const GgufTensor* scales = nullptr);

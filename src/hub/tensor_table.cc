@@ -230,13 +230,12 @@ TensorView TensorTable::ViewOf(const std::string& name, const Safetensor& tensor
   return TensorView::Refused(fmt::format("its scales, {}, are missing", Quoted(spellings[0])));
 }
 
-void TensorTable::Apply(const std::string& from, const std::string& to,
-                        const TensorChange& change) {
+void TensorTable::Model(std::string_view from, std::string_view to, const TensorChange& change) {
   for (const char* ending : {"", ".weight", ".bias"}) {
-    std::optional<TensorView> view = Take(from + ending);
+    const std::string source = std::string(from) + ending, name = std::string(to) + ending;
+    std::optional<TensorView> view = Take(source);
     if (!view.has_value()) continue;
     if (change && view->problem().empty()) view = change(*view);
-    const std::string name = to + ending;
     if (view->problem().empty() && !IsMatrix(name, view->value_count() / view->shape().back())) {
       view = view->Float32();
     }
@@ -245,20 +244,16 @@ void TensorTable::Apply(const std::string& from, const std::string& to,
       problem = "it has too many dimensions";
     if (problem.empty() && views_.count(name) > 0) problem = "another tensor has the same role";
     if (!problem.empty()) {
-      status_.Update(InvalidArgument("tensor {}: {}", Quoted(from + ending), problem));
+      status_.Update(InvalidArgument("tensor {}: {}", Quoted(source), problem));
       continue;
     }
     views_.emplace(name, *std::move(view));
   }
 }
 
-void TensorTable::Model(std::string_view from, std::string_view to, const TensorChange& change) {
-  Apply(std::string(from), std::string(to), change);
-}
-
 void TensorTable::Layer(uint32_t layer, std::string_view from, std::string_view to,
                         const TensorChange& change) {
-  Apply(fmt::format("layers.{}.{}", layer, from), fmt::format("blk.{}.{}", layer, to), change);
+  Model(fmt::format("layers.{}.{}", layer, from), fmt::format("blk.{}.{}", layer, to), change);
 }
 
 void TensorTable::Layers(std::string_view from, std::string_view to, const TensorChange& change) {

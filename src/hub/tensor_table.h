@@ -79,7 +79,6 @@ class TensorTable {
   };
 
   TensorView ViewOf(const std::string& name, const Safetensor& tensor);
-  void Apply(const std::string& from, const std::string& to, const TensorChange& change);
 
   std::map<std::string, Source> sources_;
   std::map<std::string, TensorView> views_;

@@ -13,7 +13,9 @@ namespace kvasir {
 
 TensorView::TensorView(const Safetensor& tensor) : shape_(tensor.shape) {
   if (shape_.empty()) shape_ = {1};
-  if (!tensor.format.has_value()) {
+  if (tensor.adapted) {
+    *this = *tensor.adapted;
+  } else if (!tensor.format.has_value()) {
     problem_ =
         fmt::format("its type {} is not supported; {}", Quoted(tensor.type), kReadableFolderAdvice);
   } else if (tensor.bytes.empty()) {
@@ -34,7 +36,6 @@ TensorView::TensorView(std::shared_ptr<const Decoder> decoder, WeightFormat form
 
 TensorView TensorView::Refused(std::string problem) {
   TensorView view;
-  view.shape_ = {1};
   view.problem_ = std::move(problem);
   return view;
 }
@@ -63,13 +64,10 @@ bool TensorView::HasOwnAxes() const {
 }
 
 TensorView TensorView::Failed(const std::string& why) const {
-  TensorView failed;
+  static constexpr char kText[] = "its shape [{}] {}; does config.json belong to these weights?";
+  TensorView failed =
+      Refused(!problem_.empty() ? problem_ : fmt::format(kText, fmt::join(shape_, ", "), why));
   failed.shape_ = shape_;
-  failed.problem_ =
-      !problem_.empty()
-          ? problem_
-          : fmt::format("its shape [{}] {}; does config.json belong to these weights?",
-                        fmt::join(shape_, ", "), why);
   return failed;
 }
 
@@ -164,7 +162,7 @@ std::span<const std::byte> TensorView::InPlace() const {
   return {begin, byte_count()};
 }
 
-void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, std::byte* out,
+void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, std::byte*& out,
                            const Release& release) const {
   const size_t bytes = TraitsOf(stored_).block_bytes;
   // The innermost axis of several values is copied in runs.
@@ -179,6 +177,10 @@ void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, s
       offset += rest % piece.axes[i].size * piece.axes[i].stride;
     }
     const uint64_t length = std::min(end - first, run.size - first % run.size);
+    low = std::min(low, offset);
+    high = std::max(high, offset + (length - 1) * run.stride + bytes);
+    first += length;
+    if (out == nullptr) continue;
     const std::byte* from = piece.decoder ? nullptr : piece.tensor + offset;
     if (piece.decoder) {
       piece.decoder->Decode(offset / bytes, run.stride / bytes, length, out);
@@ -189,55 +191,35 @@ void TensorView::ReadPiece(const Piece& piece, uint64_t first, uint64_t count, s
     } else {
       for (uint64_t i = 0; i < length; ++i) std::memcpy(out + i * 4, from + i * run.stride, 4);
     }
-    low = std::min(low, offset);
-    high = std::max(high, offset + (length - 1) * run.stride + bytes);
     out += length * bytes;
-    first += length;
   }
   if (!release) return;
   if (piece.decoder) return piece.decoder->ReleaseSources(low / bytes, high / bytes, release);
   release({piece.tensor + low, high - low});
 }
 
-void TensorView::VisitSources(uint64_t offset, uint64_t size, const Release& visit) const {
-  const size_t bytes = TraitsOf(stored_).block_bytes;
+void TensorView::ReadStored(uint64_t offset, uint64_t bytes, std::byte* out,
+                            const Release& release) const {
   uint64_t skipped = offset / TraitsOf(format()).block_bytes;
-  uint64_t left = size / TraitsOf(format()).block_bytes;
+  uint64_t left = bytes / TraitsOf(format()).block_bytes;
   for (auto piece = pieces_.begin(); left > 0; ++piece) {
-    const uint64_t values = piece->axes[0].size * piece->axes[0].stride / bytes;
-    const uint64_t first = piece->begin / bytes + skipped;
-    const uint64_t taken = std::min(values - std::min(skipped, values), left);
-    skipped -= std::min(skipped, values);
+    uint64_t size = 1;
+    for (const Axis& axis : piece->axes) size *= axis.size;
+    const uint64_t first = std::min(skipped, size);
+    const uint64_t taken = std::min(size - first, left);
+    if (taken > 0) ReadPiece(*piece, first, taken, out, release);
+    skipped -= first;
     left -= taken;
-    if (taken == 0) continue;
-    if (piece->decoder) {
-      piece->decoder->ReleaseSources(first, first + taken, visit);
-    } else {
-      visit({piece->tensor + first * bytes, taken * bytes});
-    }
   }
 }
 
 void TensorView::Read(uint64_t offset, std::span<std::byte> out, const Release& release) const {
   KV_CHECK(problem_.empty());
   KV_CHECK_LE(offset + out.size(), byte_count());
-  const size_t stored_bytes = TraitsOf(stored_).block_bytes;
-  const uint64_t count = out.size() / TraitsOf(format()).block_bytes;
-  std::vector<std::byte> unmapped(map_ ? count * stored_bytes : 0);
-  std::byte* const to = map_ ? unmapped.data() : out.data();
-  uint64_t skipped = offset / TraitsOf(format()).block_bytes;
-  uint64_t done = 0;
-  for (const Piece& piece : pieces_) {
-    uint64_t size = 1;
-    for (const Axis& axis : piece.axes) size *= axis.size;
-    const uint64_t first = std::min(skipped, size);
-    const uint64_t taken = std::min(size - first, count - done);
-    if (taken > 0) ReadPiece(piece, first, taken, to + done * stored_bytes, release);
-    skipped -= first;
-    done += taken;
-  }
-  if (!map_) return;
-  std::vector<float> values(count);
+  if (!map_) return ReadStored(offset, out.size(), out.data(), release);
+  std::vector<float> values(out.size() / sizeof(float));
+  std::vector<std::byte> unmapped(values.size() * TraitsOf(stored_).block_bytes);
+  ReadStored(offset, out.size(), unmapped.data(), release);
   DequantizeRow(stored_, unmapped, values);
   for (float& value : values) value = map_(value);
   std::memcpy(out.data(), values.data(), out.size());

@@ -65,9 +65,8 @@ class TensorView {
   // Fills `out` with the view's bytes from `offset` on, both in whole values. Calls `release` with the
   // parts of files that it has read. REQUIRES: no problem; the range lies within byte_count().
   void Read(uint64_t offset, std::span<std::byte> out, const Release& release) const;
-  // Calls `visit` with the parts of files that Read would read. REQUIRES: as Read; the view is not
-  // reordered, but may be joined.
-  void VisitSources(uint64_t offset, uint64_t size, const Release& visit) const;
+  // As Read, but before Map. If `out` is null, it only calls `release`.
+  void ReadStored(uint64_t offset, uint64_t bytes, std::byte* out, const Release& release) const;
 
  private:
   struct Axis {
@@ -86,12 +85,12 @@ class TensorView {
   void SetContiguous();
   bool IsContiguous() const;
   bool HasOwnAxes() const;
-  void ReadPiece(const Piece& piece, uint64_t first, uint64_t count, std::byte* out,
+  void ReadPiece(const Piece& piece, uint64_t first, uint64_t count, std::byte*& out,
                  const Release& release) const;
 
   std::string problem_;
   WeightFormat stored_ = WeightFormat::kF32;
-  Shape shape_;
+  Shape shape_ = {1};
   std::vector<Piece> pieces_;  // Their values, one piece after the other, are the view's.
   std::function<float(float)> map_;
 };

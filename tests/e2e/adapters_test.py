@@ -1,0 +1,186 @@
+"""LoRA adapters as models. PEFT's unmerged model is the judge: tools/make_adapters.py has recorded its logits."""
+import json
+import os
+import shutil
+import unittest
+from unittest import mock
+
+import adapter_folder
+import families_test
+import family_folder
+import gguf_file
+import hub_names_test
+from adapter_folder import tensors_of, write_adapter
+from families_test import FAST_KL, divergence
+from server_harness import Server
+
+CASES = json.loads(adapter_folder.GOLDEN.read_text())
+LLAMA = CASES["llama"]
+Q_PROJ = "base_model.model.model.layers.0.self_attn.q_proj"
+
+
+class AdapterTest(families_test.FamilyTest):
+    def setUp(self):
+        super().setUp()
+        self.hub = hub_names_test.Hub()
+        self.addCleanup(self.hub.close)
+        self.enterContext(mock.patch.dict(os.environ, HF_ENDPOINT=self.hub.url("/"), HF_HUB_CACHE=str(self.work / "hub"),
+                                          HF_HUB_OFFLINE="0", no_proxy="*"))
+        self.kept = "--models-dir", str(self.work / "models")
+        self.base = self.base_of(LLAMA)
+        self.adapter = write_adapter(LLAMA, self.work / "tuned", self.base)
+
+    def base_of(self, case):
+        folder = self.work / case["family"]
+        return folder if folder.exists() else family_folder.write_folder(adapter_folder.family(case["family"]), folder)
+
+    def logits(self, model, family=LLAMA, *options):
+        return super().logits(model, family, *self.kept, "--threads", "1", *map(str, options))
+
+    def refused(self, says, *args):
+        self.fails("logits", *map(str, args or [self.adapter]), "--tokens", "5", *self.kept, says=says)
+
+    def publish(self, name, folder, revision="main"):
+        self.hub.repos[name, revision] = {file.name: file.read_bytes() for file in folder.iterdir()}
+
+    def test_logits_are_those_of_peft_and_far_from_the_base(self):
+        for name, case in CASES.items():
+            with self.subTest(name):
+                adapter = write_adapter(case, self.work / f"{name}-tuned", self.base_of(case))
+                self.agrees(adapter, case)
+                self.assertLess(divergence(case["logits"], self.logits(adapter, case)), FAST_KL)
+                if not name.startswith("grown"):
+                    self.assertGreater(divergence(case["logits"], self.logits(self.base_of(case), case)), 100 * FAST_KL)
+
+    def test_a_head_that_differs_only_in_its_last_row_is_not_tied(self):
+        shape = [4200, 128]
+        rows = family_folder.bfloat16("rows", shape, -128, 127, -8)
+        write_adapter(LLAMA, self.adapter, self.base_of(CASES["tied_head"]),
+                      {"model.embed_tokens.weight": (shape, rows), "lm_head.weight": (shape, rows[:-256] + bytes(256))})
+        self.assertEqual(self.logits(self.adapter, LLAMA, "--top", shape[0])[0][-1], 0)
+
+    def test_all_ways_to_name_and_quantize_it_give_the_same_bits(self):
+        self.assertEqual(self.logits(self.base, LLAMA, "--lora", self.adapter, "--isa", "scalar"), self.logits(self.adapter))
+        out = self.work / "out.gguf"
+        for kind, args in ("Q8_0", [self.adapter]), ("R8", [self.base, "--lora", self.adapter]):
+            self.works("quantize", *map(str, args), str(out), kind, "--force", *self.kept)
+            expected = self.logits(out)
+            self.assertLess(divergence(LLAMA["logits"], expected), divergence(LLAMA["logits"], self.logits(self.base)) / 50)
+            self.assertEqual(self.logits(f"{self.adapter}:{kind}"), expected)
+            self.assertEqual(self.logits(f"{self.base}:{kind}", LLAMA, "--lora", self.adapter), expected)
+        self.assertEqual(self.logits(self.adapter, LLAMA, "--fast"), self.logits(out, LLAMA, "--fast"))
+
+    def test_repositories(self):
+        exact, quantized = self.logits(self.adapter), self.logits(f"{self.adapter}:Q8_0")
+        self.publish("o/base", self.base, "v1")
+        self.publish("o/tuned", write_adapter(LLAMA, self.adapter, "o/base", revision="v1"))
+        for os.environ["HF_HUB_OFFLINE"] in "01":
+            self.assertEqual(self.logits("o/tuned"), quantized)
+            self.assertEqual(self.logits("o/tuned:F32"), exact)
+            self.assertEqual(self.logits(self.adapter), exact)
+            self.assertEqual(self.logits("o/base@v1", LLAMA, "--lora", "o/tuned"), quantized)
+            self.assertEqual(self.logits("o/base@v1:F32", LLAMA, "--lora", self.adapter), exact)
+        self.assertIn(b"o/tuned:Q8_0", self.works("list", *self.kept).stdout)
+
+    def test_no_cache_outlives_a_change_of_the_adapter_or_the_base(self):
+        weights = self.base / "model.safetensors"
+        seen, out = [], self.work / "out.gguf"
+        for change in (lambda: None,
+                       lambda: write_adapter(LLAMA, self.adapter, self.base, tensors_of(LLAMA, "again")),
+                       lambda: (self.adapter / "adapter_config.json").write_text(
+                           (self.adapter / "adapter_config.json").read_text().replace('"lora_alpha": 10', '"lora_alpha": 11')),
+                       lambda: weights.write_bytes(weights.read_bytes()[:-64] + bytes(64))):
+            self.assertLessEqual(len(list(self.work.glob("models/quantized/*/*.gguf"))), 1)
+            change()
+            self.assertNotIn(fresh := self.logits(self.adapter), seen)
+            seen.append(fresh)
+            self.assertEqual(self.logits(self.adapter, LLAMA, "--cache-weights", self.work / "packed"), fresh)
+            self.works("quantize", str(self.adapter), str(out), "Q8_0", "--force", *self.kept)
+            self.assertEqual(self.logits(f"{self.adapter}:Q8_0"), self.logits(out))
+        (self.adapter / "adapter_model.safetensors").chmod(0o600)
+        self.assertNotIn(b"quantizing", self.works("inspect", f"{self.adapter}:Q8_0", *self.kept).stderr)
+
+    def test_models_that_share_a_disk_find_only_their_own_blocks(self):
+        other = write_adapter(LLAMA, self.work / "other", self.base, tensors_of(LLAMA, "other"))
+
+        def hits(*args, names=("tuned", "other", "llama")):
+            with Server(*args, *self.kept, "--kv-disk", self.work / "kv", "--cache-weights", self.work / "packed",
+                        "--threads", 1, "--kv-memory", "16M") as server:
+                replies = [server.complete(LLAMA["tokens"] * 30, model=name, max_tokens=1) for name in names]
+                server.terminate()
+                server.process.wait()
+            return [reply["usage"]["prompt_tokens_details"]["cached_tokens"] > 0 for reply in replies]
+
+        self.assertEqual(hits(self.adapter, other, self.base, names=["tuned"]), [False])
+        self.assertEqual(hits(self.base, "--lora", self.adapter, "--sleep-idle-seconds", 600, names=["llama"]), [True])
+        self.assertEqual(hits(self.adapter, other, self.base), [True, False, False])
+        self.assertEqual(len(list(self.work.glob("packed/*.weights"))), 3)
+        write_adapter(LLAMA, self.adapter, self.base, tensors_of(LLAMA, "again"))
+        self.assertEqual(hits(self.adapter, other, self.base), [False, True, True])
+
+    def test_its_own_tokenizer_and_template_take_precedence(self):
+        def key(name):
+            self.works("quantize", str(self.adapter), str(self.work / "out.gguf"), "F16", "--force", *self.kept)
+            return repr(gguf_file.read(self.work / "out.gguf")[0]["tokenizer." + name])
+
+        (self.adapter / "tokenizer_config.json").write_text("{}")
+        (self.adapter / "config.json").write_text('{"quantization_config": {"load_in_4bit": true}}')
+        for folder in self.base, self.adapter:
+            for name in "tokenizer_config.json", "chat_template.jinja":
+                text = f"{folder.name}/{name}"
+                (folder / name).write_text(text if name.endswith("jinja") else json.dumps({"chat_template": text}))
+                self.assertIn(text, key("chat_template"))
+        (self.adapter / "tokenizer.json").write_text((self.base / "tokenizer.json").read_text().replace("<pad>", "<own>"))
+        self.assertIn("<own>", key("ggml.tokens"))
+
+    def test_a_folder_with_its_own_weights_stays_that_model(self):
+        plain = self.logits(self.base)
+        shutil.copytree(self.adapter, self.base, dirs_exist_ok=True)
+        self.assertEqual(self.logits(self.base), plain)
+        self.assertIn(b"--lora", self.works("logits", str(self.base), "--tokens", "5").stderr)
+        self.assertEqual(self.logits(self.base, LLAMA, "--lora", self.base), self.logits(self.adapter))
+
+    def test_settings_that_cannot_be_merged_are_refused_by_name(self):
+        for key, value in [("use_dora", True), ("alora_invocation_tokens", [1]), ("target_parameters", ["x"]), ("lora_bias", True),
+                           ("trainable_token_indices", [0]), ("layer_replication", [[0, 2]]), ("peft_type", "IA3"), ("new", 0),
+                           ("lora_alpha", "x"), *(("alpha_pattern", bad) for bad in ({"(": 1}, {"q_proj": None}, [1])),
+                           *(("init_lora_weights", name) for name in ("pissa_niter_4", "olora", "loftq", "lora_ga"))]:
+            write_adapter(LLAMA, self.adapter, self.base, **{key: value})
+            self.refused(key)
+        self.agrees(write_adapter(LLAMA, self.adapter, self.base, a=None, b=False, c=[], init_lora_weights="gaussian"), LLAMA)
+
+    def test_every_tensor_must_fit(self):
+        def pair(module, a, b):
+            return {f"{module}.lora_{name}.weight": (shape, family_folder.bfloat16("", shape, 0, 1, 0))
+                    for name, shape in (("A", a), ("B", b)) if shape}
+
+        for says, tensors in [("no tensors", {}), ("other factor", pair(Q_PROJ, None, [128, 4])),
+                              ("matches no", tensors_of(LLAMA) | pair(Q_PROJ.replace("0", "3"), [4, 128], [128, 4])),
+                              ("shape", pair(Q_PROJ, [4, 64], [128, 4])), ("shape", pair(Q_PROJ, [4, 128], [128, 5])),
+                              ("no values", pair(Q_PROJ, [0, 128], [128, 0])), ("matrices", pair(Q_PROJ, [4], [128, 4])),
+                              ("shape", {"model.norm.weight": ([1], bytes(2))}),
+                              ("magnitude", {Q_PROJ + ".lora_magnitude_vector": ([1], bytes(2))})]:
+            write_adapter(LLAMA, self.adapter, self.base, tensors)
+            self.refused([says, str(self.adapter)])
+        (self.adapter / "adapter_model.safetensors").rename(self.adapter / "adapter_model.bin")
+        self.refused("as safetensors")
+
+    def test_bases_and_files_that_cannot_be_used(self):
+        file = self.work / "a.gguf"
+        file.write_bytes(gguf_file.file_bytes({"general.architecture": (gguf_file.STRING, "llama"),
+                                               "general.type": (gguf_file.STRING, "adapter")}, {}))
+        self.refused("folders", file)
+        self.refused("folder", self.base, "--lora", file)
+        self.refused("unquantized base", file, "--lora", self.adapter)
+        self.refused("adapter itself", self.adapter, "--lora", self.adapter)
+        self.refused("one adapter", self.base, "--lora", self.adapter, "--lora", self.adapter)
+        for base in self.work / "trainer", "o/absent", "":
+            self.refused("--lora", write_adapter(LLAMA, self.work / "lost", base))
+        config = json.loads((self.base / "config.json").read_text())
+        for method in "bitsandbytes", "FP8":
+            (self.base / "config.json").write_text(json.dumps(config | {"quantization_config": {"quant_method": method}}))
+            self.refused([method, "--lora"])
+
+
+if __name__ == "__main__":
+    unittest.main()
