@@ -21,7 +21,7 @@
 #include "io/mapped_parts.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
-#include "model/config/model_config.h"
+#include "model/config/encoders.h"
 #include "model/draft/head_file.h"
 #include "pull_progress.h"
 #include "server/model/encoder_flags.h"
@@ -33,8 +33,8 @@ namespace {
 // How long the hub may be silent before a model that is in the cache is used without asking.
 constexpr std::chrono::milliseconds kHubPatience{10'000};
 
-std::string TypeFor(WithoutType without_type) {
-  return without_type == WithoutType::kFast ? "R8" : kDefaultFolderType;
+std::string TypeFor(WithoutType without_type, const std::string& folder) {
+  return without_type == WithoutType::kFast ? "R8" : DefaultFolderType(folder);
 }
 
 bool PathExists(const std::string& path) {
@@ -249,7 +249,7 @@ StatusOr<ModelPath> PullName(RepoName name, const FetchOptions& options, bool qu
   }
   if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
   if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
-  const std::string type = TypeFor(without_type);
+  const std::string type = TypeFor(without_type, path);
   if (!quiet) {
     PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n", type,
                options.url, StoredType(path));
@@ -324,20 +324,21 @@ StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& 
 StatusOr<ModelPath> OutlineRepo(const RepoName& name, const FetchOptions& options,
                                 WithoutType without_type, ModelOutline& outline) {
   if (FindRepoDownload(name, options.folder)) return ModelPath();
-  const std::string type = name.type.empty() ? TypeFor(without_type) : name.type;
+  const auto in_type = [&](const std::string& folder, const std::string& kept_folder) {
+    const std::string type = name.type.empty() ? TypeFor(without_type, folder) : name.type;
+    return OutlineInType(folder, kept_folder, name.repo, type, options.folder, outline);
+  };
   const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
   const std::string chosen = name.type.empty() ? UsualTypeOf(cache) : name.type;
   const StatusOr<std::string> cached = FindCachedModel(cache, chosen);
-  if (cached.ok() && IsFolder(*cached)) {
-    return OutlineInType(*cached, *cached, name.repo, type, options.folder, outline);
-  }
+  if (cached.ok() && IsFolder(*cached)) return in_type(*cached, *cached);
   // Without a type, the hub may have a better choice than the cache.
   if (cached.ok() && !chosen.empty()) return ModelPath();
   KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, /*quiet=*/true));
   KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, name.type));
   KV_RETURN_IF_ERROR(repo.Outline(model.weights, outline));
   if (!model.file.empty()) return ModelPath{outline.folder() + "/" + model.file, ""};
-  return OutlineInType(outline.folder(), "", name.repo, type, options.folder, outline);
+  return in_type(outline.folder(), "");
 }
 
 StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
@@ -377,7 +378,7 @@ StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& mo
 // What loading would find before it reads the weights.
 Status CheckLoadable(const ModelSource& source) {
   if (DraftHeadFile::IsAloneIn(source.gguf())) return OkStatus();  // Its model will judge it.
-  KV_RETURN_IF_ERROR(ReadModelConfig(source.gguf()).status());
+  KV_RETURN_IF_ERROR(CheckModel(source.gguf()));
   KV_RETURN_IF_ERROR(TextModel::Load(source.gguf()).status());
   return CheckRoomFor(source);
 }
@@ -433,7 +434,7 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
       const auto both = PullAdapted(adapter, lora.empty() ? "" : name, options, false, with);
       KV_RETURN_IF_ERROR(WithPrefix(both.status(), ShownName(adapter)));
       const bool is_original = IsFolder(name) || without_type == WithoutType::kOriginal;
-      if (type.empty()) type = is_original ? StoredType(*both) : TypeFor(without_type);
+      if (type.empty()) type = is_original ? StoredType(*both) : TypeFor(without_type, *both);
       name = *both;
     }
     KV_ASSIGN_OR_RETURN(*model, InType(name, "", type, options.folder, /*quiet=*/false));
@@ -479,7 +480,7 @@ Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Compani
 Status FetchModelToLoad(ModelFlags& model, Companions with) {
   if (!model.uses_fast_types()) return FetchModelToLoad(&model, model.models_dir, with);
   // Unlike a repository, a folder without a type would be loaded as it is.
-  if (IsFolder(model.path)) model.path += ":" + TypeFor(WithoutType::kFast);
+  if (IsFolder(model.path)) model.path += ":" + TypeFor(WithoutType::kFast, model.path);
   return FetchModelToLoad(&model, model.models_dir, with, WithoutType::kFast);
 }
 

@@ -32,6 +32,13 @@ inline constexpr std::string_view kVectorProblemKey = "kvasir.vectors.problem";
 // True if the model has no output matrix, not even a tied one.
 inline constexpr std::string_view kHeadlessKey = "kvasir.vectors.only";
 
+// These are for encoders. The named prompts are a list of each name followed by its text.
+inline constexpr std::string_view kNamedPromptsKey = "kvasir.vectors.prompts";
+inline constexpr std::string_view kMaxTextTokensKey = "kvasir.vectors.max_tokens";
+inline constexpr std::string_view kMultiLabelKey = "kvasir.vectors.multi_label";
+// The name of a matrix of the head follows it, such as "cls" or "dense_2".
+inline constexpr std::string_view kHeadActivationKey = "kvasir.vectors.activation.";
+
 }  // namespace kvasir
 
 #endif  // KVASIR_GGUF_VECTOR_KEYS_H_

@@ -19,6 +19,7 @@ namespace kvasir {
 // In alphabetical order: X(Llama) stands for kLlamaFolder.
 // clang-format off
 #define KVASIR_HUB_FAMILIES(X) \
+  X(Bert) \
   X(DeepSeek) \
   X(Gemma2) \
   X(Gemma3) \
@@ -38,8 +39,11 @@ namespace kvasir {
   X(Mistral) \
   X(Mistral4) \
   X(Mixtral) \
+  X(ModernBert) \
+  X(MpNet) \
   X(MuseGlimmer) \
   X(Nemotron) \
+  X(NomicBert) \
   X(Olmo2) \
   X(Olmo3) \
   X(Phi3) \
@@ -85,7 +89,8 @@ bool ReadTask(const HubConfig& config) {
   bool classifies = false;
   for (const std::string& name : config.Texts("architectures")) {
     const SortedJson* labels = config.Find("id2label");
-    if (name.ends_with("SequenceClassification") && (labels == nullptr || labels->size() <= 2)) {
+    if (name.ends_with("SequenceClassification") &&
+        (labels == nullptr || labels->size() <= 2 || IsEncoderConfig(config))) {
       classifies = true;
     } else if (name.ends_with("Classification") || name.ends_with("QuestionAnswering") ||
                name == "D1Model") {

@@ -81,7 +81,7 @@ void WriteLongRope(const HubConfig& rope, uint32_t context, uint32_t dim, Family
 }  // namespace
 
 uint32_t LayerCountOf(const HubConfig& config) {
-  constexpr std::string_view kKey = "num_hidden_layers";
+  constexpr std::string_view kKey = "num_hidden_layers|n_layers|n_layer";
   const auto listed = static_cast<uint32_t>(config.Texts(kLayerTypesKey).size());
   const uint32_t count = listed == 0 ? config.Size(kKey) : config.Size(kKey, listed);
   if (count > kMaxLayers) config.Refuse(kKey, fmt::format("is more than {}", kMaxLayers));

@@ -6,6 +6,7 @@
 
 #include "gguf/quoted_text.h"
 #include "hub/repo_name.h"
+#include "model/config/encoders.h"
 
 namespace kvasir {
 namespace {
@@ -20,7 +21,7 @@ WeightFormat DtypeOf(const HubConfig& config, const HubConfig& text) {
     if (*type == "float16") return WeightFormat::kF16;
     if (*type == "float32") return WeightFormat::kF32;
   }
-  return WeightFormat::kBF16;
+  return IsEncoderConfig(config) ? WeightFormat::kF32 : WeightFormat::kBF16;
 }
 
 void ReadBlockSize(const HubConfig& config, std::string_view key, Fp8Settings& fp8) {
@@ -72,9 +73,16 @@ std::string ReadMethod(const HubConfig& settings, FolderWeights& weights) {
 
 }  // namespace
 
+bool IsEncoderConfig(const HubConfig& config) {
+  const std::string type = config.Text("model_type", "");
+  const bool is_gemma = type == "gemma2" || type.starts_with("gemma3");
+  return is_gemma ? config.Flag("use_bidirectional_attention", false) : IsEncoder(type);
+}
+
 FolderWeights ReadFolderWeights(const HubConfig& config) {
   const HubConfig text = config.Child("text_config");
   FolderWeights weights;
+  if (IsEncoderConfig(config)) weights.default_type = "R8";
   weights.fp8.format = DtypeOf(config, text);
   for (const HubConfig* object : {&config, &text}) {
     if (!object->Has(kQuantizationKey)) continue;

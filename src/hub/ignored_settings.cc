@@ -10,10 +10,11 @@
 
 #include "gguf/quoted_text.h"
 #include "gguf/tokenizer_fields.h"
-#include "hub/family_keys.h"
+#include "hub/family.h"
 #include "hub/generation_settings.h"
 #include "model/config/architecture.h"
-#include "model/config/model_config.h"
+#include "model/config/encoders.h"
+#include "model/encoder/text_settings.h"
 
 namespace kvasir {
 namespace {
@@ -45,6 +46,13 @@ constexpr const char* kHarmlessSettings[] = {
     "rope_theta", "partial_rotary_factor", "rotary_dim", "num_dense_layers", "n_shared_experts",
     "mamba_d_*", "mamba_n_*", "mamba_expand", "block_ffn_dim_multiplier", "block_multiple_of"};
 
+// In encoders, these concern training, repeat another setting, or show in the tensors.
+constexpr const char* kHarmlessEncoderSettings[] = {
+    "*_bias", "*flash_attn", "fused_*", "summary_*", "sparse_pred*", "pooler_*", "sbert_*", "n_*",
+    "sentence_transformers", "finetuning_task", "directionality", "output_past", "tie_weights_",
+    "sinusoidal_pos_embds", "*_num_buckets", "position_embedding_type", "pad_vocab_size_multiple",
+    "dense_seq_output", "use_xentropy", "rotary_scaling_factor", "reference_compile", "num_labels"};
+
 constexpr const char* kHarmlessKeys[] = {
     // Notes on the file and on how it was made, and Kvasir's own keys.
     "general.*", "split.*", "quantize.*", "*.quantize_version", "*.quantized_??", "*.convert_type",
@@ -57,7 +65,7 @@ constexpr const char* kHarmlessKeys[] = {
     "*.pooling_type", "*.classifier.*", "*.vision.*", "*.audio.*", "*.mm.*",
     "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon", "granite*.rope.*",
     "granite*.ssm.*", "*.ple.image_token_id", "*.ple.seed", "*.ple.vocab_base",
-    "*.ple.vocab_divisor", "*.ple.row_count", "*.ple.row_dimension", "qwen4exp.nextn_*",
+    "*.ple.vocab_divisor", "*.ple.row_count", "*.ple.row_dimension", "qwen4exp.nextn_*", "*_feat_*",
     "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*",
     "tokenizer.ggml.suppress_tokens", "tokenizer.huggingface.json", "tokenizer.kvasir.*"};
 // clang-format on
@@ -100,6 +108,7 @@ std::set<std::string> IgnoredInConfig(const HubConfig& config) {
           MatchesAny(kHarmlessSettings, key) || value == assumed.value(key, SortedJson())) {
         continue;
       }
+      if (IsEncoderConfig(config) && MatchesAny(kHarmlessEncoderSettings, key)) continue;
       // MiniMax has 1 for each layer with full attention.
       if (key == "attn_type_list" && value == SortedJson(value.size(), 1)) continue;
       if (key == "sliding_window" && !config.Flag("use_sliding_window", true)) continue;
@@ -148,12 +157,18 @@ void RefuseIgnoredSettings(const HubConfig& config) {
 
 Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings) {
   // After an error, many keys are unread.
-  if (!ReadModelConfig(file).ok()) return OkStatus();
-  const Architecture& architecture = *FindArchitecture(*file.FindString("general.architecture"));
-  const std::string prefix = fmt::format("{}.", architecture.name);
+  if (!CheckModel(file).ok()) return OkStatus();
+  const std::string_view family = *file.FindString("general.architecture");
+  const bool refuses_unknown = IsTextEncoder(file) || FindArchitecture(family)->refuses_unknown;
+  const std::string prefix = fmt::format("{}.", family);
+  if (family == "gemma-embedding" && file.FindTensor("dense_2.weight") == nullptr) {
+    warnings.emplace_back(
+        "the file lacks EmbeddingGemma's Dense tensors, so its embeddings differ from the "
+        "model's; use another file or the original repository");
+  }
   std::set<std::string> names;
   for (const std::string_view key : file.KeysUnreadBy([](const GgufFile& watched) {
-         (void)ReadModelConfig(watched);
+         (void)CheckModel(watched);
          (void)ReadTokenizerFields(watched);
        })) {
     const GgufEntry& entry = *file.FindEntry(key);
@@ -161,7 +176,7 @@ Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warning
     const bool is_sampler =
         key == "general.sampling.mirostat" || key == "general.sampling.sequence";
     if (!is_off && (is_sampler || !MatchesAny(kHarmlessKeys, std::string(key)))) {
-      if (architecture.refuses_unknown && key.starts_with(prefix)) {
+      if (refuses_unknown && key.starts_with(prefix)) {
         return Unimplemented(
             "metadata key {} is unknown and may change the answers; use another file or the "
             "model's folder (at offset {})",

@@ -179,6 +179,10 @@ std::string StoredType(const std::string& folder) {
                                                     : weights.quantized_type);
 }
 
+std::string DefaultFolderType(const std::string& folder) {
+  return std::string(WeightsOfFolder(folder).default_type);
+}
+
 bool IsStoredType(const std::string& folder, const std::string& type) {
   return type == StoredType(folder) || type == TraitsOf(WeightsOfFolder(folder).fp8.format).name;
 }

@@ -46,6 +46,7 @@ inline constexpr const char* kRepackedSuffix = ":REPACKED";
 std::string StoredType(const std::string& folder);
 // Whether `type` means the folder as it is: its StoredType, or the type of its unquantized tensors.
 bool IsStoredType(const std::string& folder, const std::string& type);
+std::string DefaultFolderType(const std::string& folder);  // For a repository without a type.
 
 // "F32, F16, ...": the types that Kvasir can quantize to.
 std::string QuantizeTypeNames();

@@ -127,7 +127,7 @@ class LocalSearch {
     const StatusOr<std::string> path =
         name.type.empty() ? usual : FindCachedModel(snapshots, name.type);
     if (!path.ok()) return;
-    const std::string type = name.type.empty() ? kDefaultFolderType : name.type;
+    const std::string type = name.type.empty() ? DefaultFolderType(*path) : name.type;
     LocalModel model = {text, ParseRepoName(text) ? text : "hf:" + text,
                         IsLanguageGguf(*path) ? WithCachedCompanions(*path, snapshots)
                                               : FilesInType(*path, name.repo, type)};

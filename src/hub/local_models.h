@@ -11,8 +11,6 @@
 
 namespace kvasir {
 
-inline constexpr const char* kDefaultFolderType = "Q8_0";
-
 struct LocalModel {
   std::string name;
   std::string argument;                   // As MODEL of a command.

@@ -364,11 +364,15 @@ Status ModelSource::OpenFolder() {
   const auto embedding = views.find(std::string(kEmbeddingTensor));
   const auto head = views.find(std::string(kOwnHeadTensor));
   if (embedding == views.end()) return InvalidArgument("tensor 'embed_tokens.weight' is missing");
-  if (model.classifies && !views.contains(std::string(kClassifierTensor))) {
+  GgufMetadata metadata = model.Metadata();
+  const bool is_encoder = IsEncoderConfig(model.config);
+  if (is_encoder) {
+    const auto read_bytes = [this](const std::string& name) { return MapFile(name); };
+    KV_RETURN_IF_ERROR(AddEncoderModules(read_text, read_bytes, model, metadata, views));
+  } else if (model.classifies && !views.contains(std::string(kClassifierTensor))) {
     return InvalidArgument("tensor 'score.weight' is missing, which a model that classifies has");
   }
-  GgufMetadata metadata = model.Metadata();
-  const bool pools = WriteVectorKeys(read_text, model, metadata);
+  const bool pools = is_encoder || WriteVectorKeys(read_text, model, metadata);
   if (head == views.end() && !is_tied) {
     if (!pools && !model.classifies && !IsSavedWithoutHead(model.config, tensors)) {
       return InvalidArgument(

@@ -9,6 +9,7 @@
 #include "gguf/tokenizer_fields.h"
 #include "kernels/weights/encoder.h"
 #include "model/config/assistant.h"
+#include "model/config/encoders.h"
 #include "model/config/model_config.h"
 #include "text/tokenizer/tokenizer.h"
 
@@ -127,7 +128,7 @@ class TensorWriter {
 };
 
 Status CheckUsable(const GgufFile& gguf) {
-  if (!IsAssistant(gguf)) KV_RETURN_IF_ERROR(ReadModelConfig(gguf).status());
+  if (!IsAssistant(gguf)) KV_RETURN_IF_ERROR(CheckModel(gguf));
   KV_ASSIGN_OR_RETURN(const TokenizerFields fields, ReadTokenizerFields(gguf));
   return Tokenizer::Create(fields).status();
 }

@@ -52,9 +52,14 @@ std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo) {
                      file.st_ctim.tv_nsec);
 }
 
-std::vector<std::filesystem::path> AdapterFilesOf(const std::string& folder) {
-  if (AdapterOf(folder).empty()) return {};
-  return {FileOfFolder(folder, kAdapterConfigFile), FileOfFolder(folder, kAdapterWeightsFile)};
+std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder) {
+  std::vector<std::filesystem::path> paths;
+  if (!AdapterOf(folder).empty())
+    paths = {FileOfFolder(folder, kAdapterConfigFile), FileOfFolder(folder, kAdapterWeightsFile)};
+  for (const std::filesystem::path& path : EntriesOf(folder)) {
+    if (path.native().ends_with("_Dense")) paths.push_back(path / "model.safetensors");
+  }
+  return paths;
 }
 
 bool IsWholeCopy(const std::string& path) {
@@ -100,7 +105,7 @@ QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string
     : type_(std::move(type)), is_repo_(!repo.empty()) {
   std::string all, weights, adapter;
   // An adapter counts as a setting, so the copy of a retrained one replaces the earlier copy.
-  for (const auto& path : AdapterFilesOf(folder)) adapter += FactsOfFile(path, is_repo_);
+  for (const auto& path : AddedWeightsOf(folder)) adapter += FactsOfFile(path, is_repo_);
   for (const std::filesystem::path& path : EntriesOf(folder)) {
     const bool has_weights = path.extension() == ".safetensors";
     if (!has_weights && std::ranges::count(kFingerprintedFiles, path.filename().native()) == 0)
@@ -153,7 +158,7 @@ std::string QuantizedCopy::HashContent() const {
   if (is_repo_) return "";
   std::string sums;
   std::vector<char> buffer(size_t{1} << 20);
-  std::vector<std::filesystem::path> paths = AdapterFilesOf(folder_);
+  std::vector<std::filesystem::path> paths = AddedWeightsOf(folder_);
   for (const std::filesystem::path& path : EntriesOf(folder_)) {
     const std::string name = path.filename();
     if (path.extension() == ".safetensors" || name == "config.json" ||

@@ -13,6 +13,7 @@
 #include "hub/model_outline.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
+#include "model/config/encoders.h"
 
 namespace kvasir {
 namespace {
@@ -112,7 +113,10 @@ StatusOr<RepoFiles> RepoFiles::AtHub(const RepoName& name, const FetchOptions& o
   const std::string api = "/api/models/" + name.repo;
   KV_ASSIGN_OR_RETURN(HubPage page,
                       AskHub(api + "/revision/" + WithEncodedSlashes(name.revision), options));
-  repo.commit_ = TextAt(ReadHubAnswer(page.text), "sha");
+  const Json about = ReadHubAnswer(page.text);
+  repo.commit_ = TextAt(about, "sha");
+  repo.has_encoder_gguf_ =
+      about.contains("gguf") && IsEncoder(TextAt(about["gguf"], "architecture"));
   if (!IsCommit(repo.commit_)) {
     return InvalidArgument("{} does not answer like a model hub; check HF_ENDPOINT and your proxy",
                            options.hub.endpoint);

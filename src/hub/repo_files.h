@@ -45,6 +45,7 @@ class RepoFiles {
                                                   const std::string& cache);
 
   const std::map<std::string, File>& files() const { return files_; }  // By path.
+  bool has_encoder_gguf() const { return has_encoder_gguf_; }  // False if the hub was not asked.
   std::string folder() const { return root_ + "/snapshots/" + commit_; }
 
   // Downloads the file unless it is there, and returns its path, which is in folder().
@@ -72,6 +73,7 @@ class RepoFiles {
   std::string root_;
   std::string commit_;
   std::map<std::string, File> files_;
+  bool has_encoder_gguf_ = false;
   FetchOptions options_;
   Downloader download_;  // Empty for InCache.
 };

@@ -174,6 +174,11 @@ StatusOr<RepoModel> ChooseSafetensors(const RepoFiles& repo, const std::string& 
 StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type) {
   const std::string gguf_type = type.empty() ? std::string(kDefaultGgufType) : type;
   const std::vector<GgufChoice> choices = WithoutDrafts(GgufChoices(repo), repo);
+  // Four bits are too few for an encoder.
+  for (const char* fine : {"Q8_0", "F16", "BF16", "F32"}) {
+    if (type.empty() && repo.has_encoder_gguf() && !ChoicesOfType(choices, fine).empty())
+      return ChooseRepoModel(repo, fine);
+  }
   const std::vector<GgufChoice> found = ChoicesOfType(choices, gguf_type);
   if (found.size() == 1) return GgufParts(found[0].path);
   if (found.size() > 1) {

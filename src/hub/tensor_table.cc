@@ -60,7 +60,8 @@ constexpr std::string_view kPrefixesBesideText[] = {
 
 std::string_view WithoutWrappers(std::string_view name) {
   for (const std::string_view wrapper :
-       {"model.", "language_model.", "text_model.", "llm.", "model.", "backbone."}) {
+       {"model.", "language_model.", "text_model.", "llm.", "model.", "backbone.", "bert.",
+        "distilbert.", "roberta.", "mpnet.", "nomic_bert."}) {
     if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
   }
   return name;

@@ -1,6 +1,6 @@
 // TensorTable: gives the tensors of a folder the names, shapes and orders that they have in GGUF.
 //
-// Names on the folder's side lack the prefixes "model.", "language_model." and "backbone.". A rule for
+// Names on the folder's side lack prefixes such as "model.", "language_model." and "bert.". A rule for
 // "a.b" also covers "a.b.weight" and "a.b.bias", and keeps that ending. A rule whose tensor is absent
 // does nothing. After a family's rules, Finish applies the usual names to the tensors that no rule
 // has used. Tensors that are no matrices (IsMatrix in quantize_plan.h) become float32.

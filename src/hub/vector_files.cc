@@ -1,5 +1,7 @@
 #include "hub/vector_files.h"
 
+#include <absl/strings/ascii.h>
+
 #include <algorithm>
 #include <nlohmann/json.hpp>
 #include <utility>
@@ -47,6 +49,7 @@ class VectorFiles {
   }
 
   bool pools() const { return pools_; }
+  const auto& dense_paths() const { return dense_paths_; }
 
  private:
   StatusOr<HubConfig> Parse(const std::string& name) const {
@@ -58,23 +61,69 @@ class VectorFiles {
     return HubConfig::Parse(name, *text);
   }
 
+  StatusOr<HubConfig> ParseOptional(const std::string& name) const {
+    KV_ASSIGN_OR_RETURN(const auto text, read_(name));
+    return HubConfig::Parse(name, text.value_or("{}"));
+  }
+
   Status WritePrompt() {
-    KV_ASSIGN_OR_RETURN(const auto text, read_(kPromptsFile));
-    KV_ASSIGN_OR_RETURN(const HubConfig file, HubConfig::Parse(kPromptsFile, text.value_or("{}")));
-    if (!file.Has("default_prompt_name")) return OkStatus();
+    KV_ASSIGN_OR_RETURN(const HubConfig file, ParseOptional(kPromptsFile));
+    if (is_encoder_) {
+      const HubConfig prompts = file.Child("prompts");
+      std::vector<std::string> named;
+      for (const auto& item : prompts.json().items()) {
+        named.insert(named.end(), {item.key(), prompts.Text(item.key(), "")});
+        has_prompt_ |= !named.back().empty();
+      }
+      if (!named.empty()) keys_.Strings(kNamedPromptsKey, named);
+      if (file.Has("truncate_dim")) file.Refuse("truncate_dim");
+    }
+    if (!file.Has("default_prompt_name")) return file.status();
     const std::string prompt = file.Child("prompts").Text(file.Text("default_prompt_name"), "");
-    has_prompt_ = !prompt.empty();
-    if (has_prompt_) keys_.String(kDefaultPromptKey, prompt);
+    has_prompt_ |= !prompt.empty();
+    if (!prompt.empty()) keys_.String(kDefaultPromptKey, prompt);
     return file.status();
   }
 
   Status WriteInputForm() {
-    KV_ASSIGN_OR_RETURN(const auto text, read_(kInputFile));
-    KV_ASSIGN_OR_RETURN(const HubConfig file, HubConfig::Parse(kInputFile, text.value_or("{}")));
+    KV_ASSIGN_OR_RETURN(const HubConfig file, ParseOptional(kInputFile));
+    if (is_encoder_) return WriteEncoderInput(file);
     if (file.Flag("do_lower_case", false)) file.Refuse("do_lower_case");
     if (file.Child("modality_config").Has("message")) {
       const HubConfig options = file.Child("processing_kwargs").Child("chat_template");
       keys_.Bool(kMessagesKey, options.Flag("add_generation_prompt", false));
+    }
+    return file.status();
+  }
+
+  Status WriteEncoderInput(const HubConfig& file) {
+    KV_ASSIGN_OR_RETURN(const HubConfig tokenizer, ParseOptional("tokenizer_config.json"));
+    // A tokenizer without a limit has 1e30.
+    const double limit = std::clamp(tokenizer.Number("model_max_length", 1e30), 1.0, 1e6);
+    keys_.Uint(kMaxTextTokensKey, file.Size("max_seq_length", static_cast<uint32_t>(limit)));
+    if (file.Flag("do_lower_case", false)) keys_.Bool("tokenizer.kvasir.lowercase_first", true);
+    const std::string task = file.Text("transformer_task", "feature-extraction");
+    if (task != "feature-extraction" && task != "sequence-classification")
+      file.Refuse("transformer_task");
+    if (file.Child("modality_config").Has("message")) file.Refuse("modality_config");
+    for (const auto& [key, value] : file.json().items()) {
+      const bool is_harmless = key == "module_output_name" || key == "unpad_inputs";
+      if (!file.WasAsked(key) && !is_harmless && !value.empty()) file.Refuse(key);
+    }
+    return file.status();
+  }
+
+  Status WriteDense(const std::string& folder) {
+    KV_ASSIGN_OR_RETURN(const HubConfig file, Parse(folder + "/config.json"));
+    // The activation is a class, such as torch.nn.modules.activation.Tanh.
+    std::string name = file.Text("activation_function", "Tanh");
+    for (char& c : name.erase(0, name.rfind('.') + 1)) c = absl::ascii_tolower(c);
+    const std::string module = fmt::format("dense_{}", dense_paths_.size() + 2);
+    keys_.String(std::string(kHeadActivationKey) + module, name);
+    dense_paths_[module] = folder + "/model.safetensors";
+    if (file.Flag("use_residual", false)) file.Refuse("use_residual");
+    for (const char* key : {"module_input_name", "module_output_name"}) {
+      if (file.Text(key, "sentence_embedding") != "sentence_embedding") file.Refuse(key);
     }
     return file.status();
   }
@@ -88,12 +137,19 @@ class VectorFiles {
       KV_RETURN_IF_ERROR(file.status());
       if (type.ends_with(".Pooling")) {
         KV_RETURN_IF_ERROR(WritePooling(config));
-      } else if (type.ends_with(".LogitScore")) {
+      } else if (type.ends_with(".LogitScore") && !is_encoder_) {
         KV_RETURN_IF_ERROR(WriteScoreTokens(config));
-      } else if (!type.ends_with(".Transformer") && !type.ends_with(".Normalize") &&
-                 !type.ends_with(".Dropout")) {
+      } else if (type.ends_with(".Dense") && is_encoder_ && dense_may_follow_) {
+        KV_RETURN_IF_ERROR(WriteDense(module.Text("path")));
+      } else if (type.ends_with(".Normalize")) {
+        dense_may_follow_ = false;
+      } else if (!type.ends_with(".Transformer") && !type.ends_with(".Dropout")) {
         return Unimplemented("{}: the module {} is not supported", kModulesFile, Quoted(type));
       }
+    }
+    if (is_encoder_ && !pools_ && !model_.classifies) {
+      return Unimplemented("{}: has no Pooling module; embeddings per token are not supported",
+                           kModulesFile);
     }
     return file.status();
   }
@@ -111,6 +167,7 @@ class VectorFiles {
     if (mode == std::end(kPoolingModes)) {
       return Unimplemented("{}: the mode {} is not supported", name, Quoted(chosen));
     }
+    dense_may_follow_ = chosen != "mean_sqrt_len_tokens";
     if (mode->type == PoolingType::kNone) {
       keys_.String(kOwnPoolingKey, mode->name);
     } else {
@@ -134,6 +191,10 @@ class VectorFiles {
   const ReadFolderText& read_;
   const FolderModel& model_;
   GgufMetadata& keys_;
+  const bool is_encoder_ = IsEncoderConfig(model_.config);
+  std::map<std::string, std::string> dense_paths_;  // By the module's name in GGUF.
+  bool dense_may_follow_ =
+      false;  // The vector is pooled, and Kvasir would compute its true length.
   bool has_prompt_ = false;
   bool pools_ = false;
 };
@@ -157,7 +218,7 @@ bool IsVectorFile(std::string_view path) {
   if (path == kModulesFile || path == kPromptsFile || path == kInputFile) return true;
   const size_t slash = path.find('/');
   return slash != std::string_view::npos && slash > 0 && path.front() != '.' &&
-         path.substr(slash) == "/config.json";
+         (path.substr(slash) == "/config.json" || path.ends_with("_Dense/model.safetensors"));
 }
 
 bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys) {
@@ -177,6 +238,38 @@ bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufM
   }
   if (!status.ok()) keys.String(kVectorProblemKey, MessageOf(status));
   return files.pools();
+}
+
+Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_bytes,
+                         const FolderModel& model, GgufMetadata& keys,
+                         std::map<std::string, TensorView>& views) {
+  VectorFiles files(read, model, keys);
+  KV_RETURN_IF_ERROR(files.Write());
+  for (const auto& [module, path] : files.dense_paths()) {
+    KV_ASSIGN_OR_RETURN(const auto bytes, read_bytes(path));
+    if (!bytes) return NotFound("{} is missing; save the model as safetensors", Quoted(path));
+    KV_ASSIGN_OR_RETURN(const auto own, ReadSafetensors(path, std::as_bytes(std::span(*bytes))));
+    TensorTable table(own, 0);
+    table.Model("linear", module);
+    KV_ASSIGN_OR_RETURN(auto more, table.Finish());
+    views.merge(more);
+  }
+  const HubConfig& config = model.config;
+  keys.Uint("tokenizer.ggml.token_type_count", config.Count("type_vocab_size", 1));
+  keys.Bool(kMultiLabelKey, config.Text("problem_type", "") == "multi_label_classification");
+  if (config.Has("classifier_activation") && model.keys.architecture == "modern-bert") {
+    keys.String(std::string(kHeadActivationKey) + "cls", config.Text("classifier_activation"));
+  }
+  if (!model.classifies || files.pools()) {
+    std::erase_if(views, [](const auto& view) { return view.first.starts_with("cls."); });
+  } else {
+    const HubConfig named = config.Child("id2label");
+    std::vector<std::string> labels(named.json().size());
+    for (size_t i = 0; i < labels.size(); ++i) labels[i] = named.Text(std::to_string(i));
+    keys.Strings(model.keys.architecture + std::string(kLabelsKey), labels);
+    keys.Uint(model.keys.architecture + std::string(kPoolingTypeKey), Index(PoolingType::kRank));
+  }
+  return config.status();
 }
 
 }  // namespace kvasir

@@ -25,6 +25,11 @@ using ReadFolderText = std::function<StatusOr<std::optional<std::string_view>>(c
 // supported becomes a key as well, because it must not keep the model from generating.
 bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys);
 
+// The same for an encoder, whose Dense modules join `views`. What is not supported is an error here.
+Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_bytes,
+                         const FolderModel& model, GgufMetadata& keys,
+                         std::map<std::string, TensorView>& views);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_HUB_VECTOR_FILES_H_

@@ -282,7 +282,7 @@ class NamesTest(ProgramTest):
         self.assertLessEqual(set(pooling), set(self.hub.sent))
 
     def test_an_unsupported_model_is_refused_before_its_weights(self):
-        self.hub.repos["o/folder", "main"] = tiny_folder(model_type="bert")
+        self.hub.repos["o/folder", "main"] = tiny_folder(model_type="albert")
         self.refused("o/folder", ["o/folder", "bert"])
         self.assertEqual(self.hub.sent, ["config.json"])
 
@@ -382,7 +382,7 @@ class NamesTest(ProgramTest):
             return [(model["id"], model["max_model_len"]) for model in server.request("GET", "/v1/models")[2]["data"]]
 
         self.hub.repos["o/r", "main"] = {f"m-{kind}.gguf": self.content(f"o/folder:{kind}") for kind in ("Q8_0", "Q4_0")}
-        self.hub.repos["o/bert", "main"] = tiny_folder(model_type="bert")
+        self.hub.repos["o/bert", "main"] = tiny_folder(model_type="albert")
         self.works("rm", "o/folder", env=self.env)
         self.pull("o/r:Q4_0")
         with ModelServer("--all", "--threads", 1, "--kv-disk", "off", env=self.env) as server:

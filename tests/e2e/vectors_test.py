@@ -98,10 +98,10 @@ class EmbeddingsTest(VectorsTest):
             self.assertIn(says, self.refusal(server, EMBEDDINGS, {"input": "a"}))
             self.assertEqual(server.complete("a", max_tokens=1)["usage"]["completion_tokens"], 1)
 
-    def test_encoders_are_refused_with_an_alternative(self):
+    def test_other_families_of_encoders_are_refused_with_an_alternative(self):
         path = self.work / "encoder.gguf"
-        path.write_bytes(gguf_file.file_bytes({"general.architecture": [gguf_file.STRING, "nomic-bert"]}, {}))
-        config = {"model_type": "xlm-roberta", "architectures": ["XLMRobertaForSequenceClassification"]}
+        path.write_bytes(gguf_file.file_bytes({"general.architecture": [gguf_file.STRING, "nomic-bert-moe"]}, {}))
+        config = {"model_type": "deberta-v2", "architectures": ["DebertaV2ForSequenceClassification"]}
         for model in (str(path), self.folder({"config.json": config})):
             self.fails("serve", model, "--port", "0", says=("is an encoder", "Qwen3-Embedding"))
 

@@ -19,7 +19,7 @@
 #include "engine/images/chat_images.h"
 #include "engine/sampling/sampler.h"
 #include "engine/scheduler/sequence.h"
-#include "model/vector_pool.h"
+#include "engine/vector_settings.h"
 #include "text/chat/chat_template.h"
 #include "text/chat/text_mark.h"
 #include "text/grammar/grammar_cache.h"

@@ -1,4 +1,4 @@
-// Gemma 2 and the text part of Gemma 3. All their norms multiply by 1 + w.
+// Gemma 2, the text part of Gemma 3, and EmbeddingGemma. All their norms multiply by 1 + w.
 #include "hub/family.h"
 
 namespace kvasir {
@@ -24,14 +24,13 @@ void GemmaKeys(const HubConfig& config, uint32_t largest_layers, uint32_t period
   if (config.Number("query_pre_attn_scalar") != divisor) {
     config.Refuse("query_pre_attn_scalar", fmt::format("is not supported, only {}", divisor));
   }
-  for (const std::string_view key : {"use_bidirectional_attention", "attention_bias"}) {
-    if (config.Flag(key, false)) config.Refuse(key);
-  }
+  if (config.Flag("attention_bias", false)) config.Refuse("attention_bias");
 }
 
 void Gemma2Keys(const HubConfig& config, FamilyKeys& keys) {
   keys.architecture = "gemma2";
   GemmaKeys(config, 46, 2, keys);
+  if (IsEncoderConfig(config)) config.Refuse("use_bidirectional_attention");
   for (const std::string_view cap : {"attn_logit_softcapping", "final_logit_softcapping"}) {
     if (!config.Has(cap)) config.Refuse(cap, "is null, but Gemma 2 needs its cap");
     keys.Float(cap, config.Number(cap));
@@ -39,7 +38,7 @@ void Gemma2Keys(const HubConfig& config, FamilyKeys& keys) {
 }
 
 void Gemma3Keys(const HubConfig& config, FamilyKeys& keys) {
-  keys.architecture = "gemma3";
+  keys.architecture = IsEncoderConfig(config) ? "gemma-embedding" : "gemma3";
   GemmaKeys(config, 62, 6, keys);
   const HubConfig local = RopeOf(config, "sliding_attention");
   if (local.Text("rope_type", "default") != "default") local.Refuse("rope_type");

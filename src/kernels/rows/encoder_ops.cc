@@ -17,6 +17,8 @@ void LayerNorm(std::span<const float> x, std::span<const float> weight, float ep
 
 void Activate(EncoderActivation function, std::span<float> x) {
   const RowOpsTable& ops = ActiveRowOps();
+  if (function == EncoderActivation::kTanh) return ops.soft_cap(x.data(), 1, x.size());
+  if (function == EncoderActivation::kRelu) return Clamp(x, 0, __builtin_inff(), x);
   const auto apply = function == EncoderActivation::kGeluTanh ? ops.gelu_tanh
                      : function == EncoderActivation::kGelu   ? ops.gelu
                                                               : ops.silu;
@@ -32,5 +34,7 @@ void Clamp(std::span<const float> x, float low, float high, std::span<float> out
   KV_CHECK_EQ(x.size(), out.size());
   ActiveRowOps().clamp(x.data(), low, high, out.data(), x.size());
 }
+
+void AttendInText(const TextTile& tile) { ActiveRowOps().attend_in_text(tile); }
 
 }  // namespace kvasir

@@ -310,6 +310,8 @@ size_t CollectEqual(const float* x, size_t count, float threshold, size_t limit,
   return Collect(x, count, limit, out, [t](V v) { return Equal(t, v); });
 }
 
+#include "kernels/rows/text_attention.inl"
+
 constexpr RowOpsTable kTable = {
     .rms_norm = RmsNormRow,
     .inverse_rms = InverseRms,
@@ -334,6 +336,7 @@ constexpr RowOpsTable kTable = {
     .silu = SiluRow,
     .multiply = MultiplyRow,
     .clamp = ClampRow,
+    .attend_in_text = AttendTextTile,
     .arg_max = ArgMaxOf,
     .maximum = MaximumOf,
     .sum_exp = SumExpOf,

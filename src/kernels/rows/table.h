@@ -9,6 +9,8 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "kernels/rows/encoder_ops.h"
+
 namespace kvasir {
 
 struct RowOpsTable {
@@ -37,6 +39,7 @@ struct RowOpsTable {
   void (*silu)(float* x, size_t count);
   void (*multiply)(float* x, const float* y, size_t count);
   void (*clamp)(const float* x, float low, float high, float* out, size_t count);
+  void (*attend_in_text)(const TextTile& tile);
 
   size_t (*arg_max)(const float* x, size_t count);
   float (*maximum)(const float* x, size_t count);  // NaN counts as -infinity.

@@ -1,15 +1,17 @@
-// Encoders such as BERT, which users try for embeddings, and what to tell them.
+// Recognizes text encoders by name, including the families that model/encoder does not support.
 #ifndef KVASIR_MODEL_CONFIG_ENCODERS_H_
 #define KVASIR_MODEL_CONFIG_ENCODERS_H_
 
 #include <algorithm>
 #include <string_view>
 
+#include "gguf/file.h"
+
 namespace kvasir {
 
 inline constexpr std::string_view kEncoderRefusal =
-    "is an encoder with bidirectional attention, and Kvasir computes only decoders; use one such "
-    "as Qwen/Qwen3-Embedding-0.6B or Qwen/Qwen3-Reranker-0.6B";
+    "is an encoder of an unsupported family; use one of BERT, DistilBERT, RoBERTa, XLM-R, MPNet, "
+    "nomic-bert, ModernBERT or EmbeddingGemma, or a decoder such as Qwen/Qwen3-Embedding-0.6B";
 
 // `name` is a folder's model_type or a GGUF file's architecture.
 inline bool IsEncoder(std::string_view name) {
@@ -18,6 +20,9 @@ inline bool IsEncoder(std::string_view name) {
                                           "new",           "t5encoder",       "xlm"};
   return name.find("bert") != std::string_view::npos || std::ranges::count(kOthers, name) > 0;
 }
+
+// The status of ReadTextEncoderSettings or of ReadModelConfig, whichever applies.
+Status CheckModel(const GgufFile& file);
 
 }  // namespace kvasir
 

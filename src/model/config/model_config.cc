@@ -8,6 +8,7 @@
 #include "model/config/architecture.h"
 #include "model/config/assistant.h"
 #include "model/config/encoders.h"
+#include "model/encoder/text_settings.h"
 
 namespace kvasir {
 namespace {
@@ -25,6 +26,11 @@ StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetString("general.architecture"));
   if (IsAssistant(file)) {
     return InvalidArgument("this is an assistant of Gemma 4; give it to its model with --draft");
+  }
+  if (IsTextEncoder(file)) {
+    return InvalidArgument(
+        "this is an encoder, which cannot generate text; `kvasir serve` offers it at "
+        "/v1/embeddings, /v1/rerank or /classify");
   }
   const Architecture* architecture = FindArchitecture(name);
   if (architecture == nullptr && IsEncoder(name)) {
@@ -296,6 +302,11 @@ bool AllPartsAddPlainly(const ModelConfig& config) {
     return std::all_of(layer.parts.begin(), layer.parts.end(),
                        [](const Part& part) { return part.adds_plainly(); });
   });
+}
+
+Status CheckModel(const GgufFile& file) {
+  return IsTextEncoder(file) ? ReadTextEncoderSettings(file).status()
+                             : ReadModelConfig(file).status();
 }
 
 }  // namespace kvasir

@@ -90,6 +90,10 @@ WeightFormat FittingFormat(WeightFormat wanted, uint64_t cols) {
 
 bool IsMatrix(std::string_view name, uint64_t rows) {
   if (name.ends_with(".ple_conv1d.weight")) return true;  // The converter writes it as F16.
+  // A text encoder's small tables and Dense modules cost little time.
+  if (name.starts_with("position_embd.") || name.starts_with("token_types.") ||
+      name.starts_with("dense_"))
+    return false;
   // A router's rounding would change the choice of experts. Convolutions have rows of 3 or 4 values.
   // A classifier has only two rows.
   constexpr std::string_view kFloatNames[] = {

@@ -14,8 +14,8 @@
 
 #include "base/status.h"
 #include "base/worker_team.h"
+#include "model/encoder/encoder_weights.h"
 #include "model/vision/encoder_config.h"
-#include "model/vision/encoder_weights.h"
 #include "model/vision/image_encoder.h"
 
 namespace kvasir {

@@ -2,176 +2,15 @@
 
 #include <algorithm>
 #include <cmath>
-#include <cstring>
 #include <optional>
-#include <utility>
 
 #include "gguf/quoted_text.h"
+#include "model/encoder/reader.h"
 
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kMaxEncoderWidth = 1 << 16;
 constexpr uint32_t kMaxImageSide = 4096;
-
-// Appends steps to a configuration, and checks their tensors against the width of the rows so far.
-// A problem does not stop the caller, so that a family reads like a table. status() has the first.
-class EncoderReader {
- public:
-  EncoderReader(const GgufFile& file, EncoderConfig& config) : file_(file), config_(config) {}
-
-  const Status& status() const { return status_; }
-  void Fail(const Status& status) { status_.Update(status); }
-  const GgufFile& file() const { return file_; }
-  bool Has(const std::string& tensor) const { return file_.FindTensor(tensor) != nullptr; }
-
-  // A number from 1 to `most`.
-  uint32_t Size(std::string_view key, uint32_t most, std::optional<uint32_t> fallback = {}) {
-    const StatusOr<uint64_t> value =
-        fallback ? file_.GetUintOr(key, *fallback) : file_.GetUint(key);
-    if (value.ok() && *value >= 1 && *value <= most) return static_cast<uint32_t>(*value);
-    Fail(value.ok() ? InvalidArgument("{} is {}, but must be 1 to {}", key, *value, most)
-                    : value.status());
-    return 1;
-  }
-
-  double Positive(std::string_view key, double fallback) {
-    const StatusOr<double> value = file_.GetFloatOr(key, fallback);
-    if (value.ok() && *value > 0 && std::isfinite(*value)) return *value;
-    Fail(InvalidArgument("{} must be a positive number", key));
-    return fallback;
-  }
-
-  std::array<float, 3> Colour(std::string_view key) {
-    const StatusOr<GgufNumbers> values = file_.GetNumbers(key);
-    std::array<float, 3> colour = {1, 1, 1};
-    if (!values.ok() || values->size() != colour.size()) {
-      Fail(InvalidArgument("{} must be three numbers", key));
-      return colour;
-    }
-    for (size_t i = 0; i < colour.size(); ++i) colour[i] = static_cast<float>(values->Float(i));
-    return colour;
-  }
-
-  // Begins a list of steps for rows of this width.
-  EncoderReader& From(uint32_t width) {
-    begin_ = static_cast<uint32_t>(config_.steps.size());
-    width_ = width;
-    return *this;
-  }
-  // Ends the list. `width` is what its rows must have by then; 0: any.
-  EncoderSteps To(uint32_t width) {
-    if (width != 0 && width != width_) {
-      Fail(InvalidArgument("tensor {} gives {} values instead of {}", Quoted(last_matrix_), width_,
-                           width));
-    }
-    return {begin_, static_cast<uint32_t>(config_.steps.size())};
-  }
-  uint32_t width() const { return width_; }
-  EncoderStep& last() { return config_.steps.back(); }
-
-  // The rows of the tensor are `part_count` matrices, of which the step uses one.
-  EncoderReader& Linear(const std::string& name, uint32_t part = 0, uint32_t part_count = 1) {
-    last_matrix_ = name + ".weight";
-    const GgufTensor* tensor = file_.FindTensor(last_matrix_);
-    const uint64_t count = tensor == nullptr ? 1 : tensor->dims[tensor->dim_count - 1];
-    const uint32_t rows = static_cast<uint32_t>(std::min<uint64_t>(count, kMaxEncoderWidth));
-    EncoderStep& step = Add(EncoderOp::kLinear, std::max(rows / part_count, 1u));
-    step.first_row = part * step.width;
-    step.weight = Matrix(last_matrix_, step.width * part_count, step.in_width);
-    if (Has(name + ".bias")) step.bias = Vector(name + ".bias", rows);
-    step.input = BoundsOf(name + ".input");
-    step.output = BoundsOf(name + ".output");
-    return *this;
-  }
-
-  EncoderReader& TransposedLinear(const std::string& name, uint32_t width) {
-    EncoderStep& step = Add(EncoderOp::kLinear, width);
-    step.transposed = true;
-    last_matrix_ = step.weight = Matrix(name + ".weight", step.in_width, width);
-    return *this;
-  }
-
-  // Without a name, the norm has no weight. `group` is 0 for whole rows.
-  EncoderReader& Norm(EncoderOp op, const std::string& name, double eps, uint32_t group = 0) {
-    EncoderStep& step = Add(op, width_);
-    step.number = static_cast<float>(eps);
-    step.group = group == 0 ? width_ : group;
-    if (!name.empty()) step.weight = Vector(name + ".weight", step.group);
-    if (op == EncoderOp::kLayerNorm) step.bias = Vector(name + ".bias", step.group);
-    return *this;
-  }
-
-  EncoderReader& Apply(EncoderActivation function) {
-    Add(EncoderOp::kActivation, width_).activation = function;
-    return *this;
-  }
-
-  EncoderReader& Standardize(const std::string& bias, const std::string& weight) {
-    EncoderStep& step = Add(EncoderOp::kStandardize, width_);
-    step.bias = Vector(bias, width_);
-    step.weight = Vector(weight, width_);
-    return *this;
-  }
-
-  EncoderReader& Positions(EncoderOp op) {
-    const std::string name = "v.position_embd.weight";
-    const GgufTensor* tensor = file_.FindTensor(name);
-    const uint64_t rows = std::min<uint64_t>(tensor ? tensor->rows() : 0, kMaxEncoderWidth);
-    const bool is_grid = op == EncoderOp::kGridPositions;
-    EncoderStep& step = Add(op, width_);
-    step.group = std::max(1u, static_cast<uint32_t>(is_grid ? std::sqrt(rows) : rows * 0.5));
-    step.weight = Matrix(name, step.group * (is_grid ? step.group : 2), width_);
-    return *this;
-  }
-
-  EncoderReader& Merge(EncoderOp op, double factor = 0) {
-    const uint32_t count = op == EncoderOp::kSum ? 1 : config_.patches_per_row();
-    Add(op, width_ * count).number = static_cast<float>(factor);
-    return *this;
-  }
-
-  // These return the name. A convolution's rows may have several dimensions.
-  std::string Matrix(const std::string& name, uint32_t rows, uint32_t cols) {
-    const GgufTensor* tensor = file_.FindTensor(name);
-    if (tensor == nullptr) {
-      Fail(InvalidArgument("tensor {} is missing", Quoted(name)));
-    } else if (tensor->rows() * tensor->cols() != uint64_t{rows} * cols ||
-               (tensor->cols() != cols && tensor->dims[3] != rows)) {
-      Fail(InvalidArgument("tensor {} has {} rows of {} values instead of {} of {}", Quoted(name),
-                           tensor->rows(), tensor->cols(), rows, cols));
-    }
-    return name;
-  }
-  std::string Vector(const std::string& name, uint32_t size) { return Matrix(name, 1, size); }
-
- private:
-  EncoderStep& Add(EncoderOp op, uint32_t width) {
-    EncoderStep& step = config_.steps.emplace_back();
-    step.op = op;
-    step.in_width = std::exchange(width_, width);
-    step.width = width;
-    return step;
-  }
-
-  EncoderStep::Bounds BoundsOf(const std::string& name) {
-    EncoderStep::Bounds bounds;
-    for (const auto& [ending, bound] : {std::pair{"_min", &bounds.low}, {"_max", &bounds.high}}) {
-      const GgufTensor* tensor = file_.FindTensor(name + ending);
-      if (tensor == nullptr) continue;
-      Vector(name + ending, 1);
-      if (status_.ok()) DequantizeRow(tensor->format, tensor->bytes, {bound, 1});
-    }
-    return bounds;
-  }
-
-  const GgufFile& file_;
-  EncoderConfig& config_;
-  Status status_;
-  uint32_t begin_ = 0;
-  uint32_t width_ = 0;
-  std::string last_matrix_;
-};
 
 // How the layers of a family differ, apart from the tensors that they have.
 struct LayerStyle {
@@ -259,7 +98,7 @@ void ReadSmolVlm(EncoderReader& in, const ModelConfig& /*text*/, EncoderConfig& 
   ImageSettings& images = config.images;
   config.merge = ScaleFactorOf(in, 2);
   ReadSiglip(in, config);
-  in.Merge(EncoderOp::kJoin).Linear("mm.model.fc");
+  in.Merge(EncoderOp::kJoin, config.patches_per_row()).Linear("mm.model.fc");
   images.sizing = ImageSizing::kTiles;
   images.filter = ResizeFilter::kLanczos;
   images.max_side = in.Size("clip.vision.preproc_image_size", kMaxImageSide, 4 * images.side);
@@ -271,7 +110,7 @@ void ReadGemma3Encoder(EncoderReader& in, const ModelConfig& text, EncoderConfig
   ImageSettings& images = config.images;
   config.merge = ScaleFactorOf(in, 4);
   ReadSiglip(in, config);
-  in.Merge(EncoderOp::kSum, 1.0 / config.patches_per_row())
+  in.Merge(EncoderOp::kSum, config.patches_per_row(), 1.0 / config.patches_per_row())
       .Norm(EncoderOp::kRmsNorm, "mm.soft_emb_norm", EpsilonOf(in))
       .TransposedLinear("mm.input_projection", text.d_model);
   images.sizing = ImageSizing::kSquare;
@@ -294,11 +133,15 @@ void ReadQwenEncoder(EncoderReader& in, const ModelConfig& text, EncoderConfig& 
   for (size_t i = 0; i < config.layers.size(); ++i) {
     const std::string at = fmt::format("v.deepstack.{}.", i);
     if (!in.Has(at + "fc1.weight")) continue;
-    in.From(config.width).Merge(EncoderOp::kJoin).Norm(style.norm, at + "norm", style.eps);
+    in.From(config.width)
+        .Merge(EncoderOp::kJoin, config.patches_per_row())
+        .Norm(style.norm, at + "norm", style.eps);
     in.Linear(at + "fc1").Apply(EncoderActivation::kGelu).Linear(at + "fc2");
     config.layers[i].deepstack = in.To(text.d_model);
   }
-  in.From(config.width).Norm(style.norm, "v.post_ln", style.eps).Merge(EncoderOp::kJoin);
+  in.From(config.width)
+      .Norm(style.norm, "v.post_ln", style.eps)
+      .Merge(EncoderOp::kJoin, config.patches_per_row());
   in.Linear("mm.0").Apply(EncoderActivation::kGelu).Linear("mm.2");
   config.images.sizing = ImageSizing::kWithinRows;
   config.images.min_rows = 64;
@@ -332,7 +175,9 @@ void ReadGemma4Encoder(EncoderReader& in, const ModelConfig& /*text*/, EncoderCo
   ReadEncoderLayers(
       in, config,
       {.norm = EncoderOp::kRmsNorm, .eps = eps, .has_gate = true, .norms_everything = true});
-  in.From(config.width).Merge(EncoderOp::kSum, std::sqrt(config.width) / config.patches_per_row());
+  in.From(config.width)
+      .Merge(EncoderOp::kSum, config.patches_per_row(),
+             std::sqrt(config.width) / config.patches_per_row());
   if (in.Has("v.std_bias")) in.Standardize("v.std_bias", "v.std_scale");
   in.Norm(EncoderOp::kRmsNorm, "", eps).Linear("mm.input_projection");
 }
@@ -361,7 +206,7 @@ void ReadPixtral(EncoderReader& in, const ModelConfig& text, EncoderConfig& conf
   in.From(config.width);
   if (config.merge > 1 || in.Has("mm.patch_merger.weight")) {
     in.Norm(style.norm, "mm.input_norm", text.norm_eps);
-    in.Merge(EncoderOp::kInterleave).Linear("mm.patch_merger");
+    in.Merge(EncoderOp::kInterleave, config.patches_per_row()).Linear("mm.patch_merger");
   }
   in.Linear("mm.1").Apply(EncoderActivation::kGelu).Linear("mm.2");
   ImageSettings& images = config.images;

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "kernels/attention/attention.h"
-#include "kernels/rows/encoder_ops.h"
 #include "kernels/rows/row_ops.h"
 #include "model/scratch_layout.h"
 
@@ -24,19 +23,13 @@ size_t LayOutWork(const EncoderConfig& config, uint32_t rows, EncoderWork& work)
   const size_t patches = size_t{rows} * config.patches_per_row();
   const uint32_t run = static_cast<uint32_t>(std::min<size_t>(kMaxRunItems, patches));
   size_t floats = size_t{std::min(kMaxRunItems, rows)} * config.patches_per_row() * config.width;
-  uint32_t widest = 0;
-  for (const EncoderStep& step : config.steps) {
-    widest = std::max(widest, PaddedWidth(std::max(step.in_width, step.width)));
-  }
-  floats = std::max(floats, size_t{run} * widest);
   ScratchLayout layout(work.memory.data(), 64);
   work.x = layout.Take<float>(patches * config.width);
   work.kv_blocks.resize(config.layers.empty() ? 0 : (patches + kChunkTokens - 1) / kChunkTokens);
   for (std::byte*& block : work.kv_blocks) {
     block = layout.Take<std::byte>(2 * config.head_count * HeadBlockBytes(config));
   }
-  for (float*& buffer : work.buffers) buffer = layout.Take<float>(floats);
-  work.quantized = layout.Take<std::byte>(ActivationBytes(run, widest));
+  work.buffers.LayOut(config, run, floats, layout);
   return layout.used();
 }
 
@@ -56,25 +49,20 @@ void TabulateTurns(const EncoderConfig& config, EncoderWork& work) {
   }
 }
 
-struct PieceRows {
-  float* values = nullptr;
-  uint32_t count = 0;
-  uint32_t width = 0;
-
-  size_t stride() const { return PaddedWidth(width); }
-  std::span<float> operator[](size_t row) const { return {values + row * stride(), width}; }
-};
-
 // One worker's view of a piece. All workers make the same calls, so their members stay equal.
 class PieceWorker {
  public:
   PieceWorker(const EncoderWork& work, uint32_t first, WorkerTeam& team)
-      : work_(work), config_(*work.config), first_(first), team_(team), buffers_(work.buffers) {}
+      : work_(work),
+        config_(*work.config),
+        first_(first),
+        team_(team),
+        runner_(config_, *work.weights, work.buffers, &team) {}
 
   void Stem(uint32_t count) {
     const uint32_t side = config_.patch;
-    const PieceRows patches = {buffers_[0], count, 3 * side * side};
-    ForRows(count, [&](uint32_t r) {
+    const EncoderRows patches = runner_.Buffer(0, count, 3 * side * side);
+    runner_.ForEach(count, [&](uint32_t r) {
       const Place place = PlaceOf(r);
       float* out = patches[r].data();
       for (size_t channel = 0; channel < 3; ++channel) {
@@ -85,14 +73,15 @@ class PieceWorker {
         }
       }
     });
-    const PieceRows embedded = Run(config_.stem, patches, 1);
-    ForRows(count, [&](uint32_t r) { std::ranges::copy(embedded[r], X(count)[r].begin()); });
+    const EncoderRows embedded = RunWithPlaces(config_.stem, patches, 1);
+    runner_.ForEach(count,
+                    [&](uint32_t r) { std::ranges::copy(embedded[r], X(count)[r].begin()); });
   }
 
   void Keys(const EncoderLayer& layer, uint32_t count) {
-    const PieceRows normed = Run(layer.attention_norm, X(count), 0);
-    const PieceRows keys = Run(layer.key, normed, 1);
-    const PieceRows values = Run(layer.value, normed, 2);
+    const EncoderRows normed = runner_.Run(layer.attention_norm, X(count), 0);
+    const EncoderRows keys = runner_.Run(layer.key, normed, 1);
+    const EncoderRows values = runner_.Run(layer.value, normed, 2);
     const size_t bytes = HeadBlockBytes(config_);
     const uint32_t dim = config_.head_dim();
     const uint32_t stored = StoredHeadDim(config_);
@@ -116,33 +105,23 @@ class PieceWorker {
   }
 
   void Rest(const EncoderLayer& layer, uint32_t count) {
-    const PieceRows x = X(count);
-    const PieceRows heads = Run(layer.query, Run(layer.attention_norm, x, 0), 1);
+    const EncoderRows x = X(count);
+    const EncoderRows heads = runner_.Run(layer.query, runner_.Run(layer.attention_norm, x, 0), 1);
     const uint32_t tiles = (count + kMaxAttentionRows - 1) / kMaxAttentionRows;
     team_.For(config_.head_count * tiles, 1, [&](uint32_t unit, uint32_t /*end*/) {
       const uint32_t tile = unit % tiles;
       AttendInPlace(heads, unit / tiles, count * tile / tiles, count * (tile + 1) / tiles);
     });
-    const PieceRows attended = Run(layer.attention_out, heads, 0);
-    ForRows(count, [&](uint32_t r) { Add(x[r], attended[r]); });
-
-    const PieceRows normed = Run(layer.ffn_norm, x, 0);
-    const PieceRows hidden = Run(layer.up, normed, 1);
-    if (!layer.gate.empty()) {
-      const PieceRows gate = Run(layer.gate, normed, 2);
-      ForRows(count, [&](uint32_t r) { Multiply(hidden[r], gate[r]); });
-    }
-    const PieceRows fed = Run(layer.down, hidden, 0);
-    ForRows(count, [&](uint32_t r) { Add(x[r], fed[r]); });
+    runner_.FinishLayer(layer, heads, x);
   }
 
   void Rows(EncoderSteps steps, uint32_t vector, uint32_t count) {
     const uint32_t patches = config_.patches_per_row();
-    const PieceRows x = {work_.x + size_t{first_} * patches * config_.width, count * patches,
-                         config_.width};
-    const PieceRows rows = Run(steps, x, 0);
+    const EncoderRows x = {work_.x + size_t{first_} * patches * config_.width, count * patches,
+                           config_.width};
+    const EncoderRows rows = RunWithPlaces(steps, x, 0);
     const size_t row_floats = work_.rows.size() / work_.shape.rows();
-    ForRows(count, [&](uint32_t r) {
+    runner_.ForEach(count, [&](uint32_t r) {
       const size_t breaks = work_.shape.line_breaks ? (first_ + r) / work_.shape.columns : 0;
       std::ranges::copy(rows[r],
                         &work_.rows[(first_ + r + breaks) * row_floats + vector * rows.width]);
@@ -155,14 +134,7 @@ class PieceWorker {
     size_t column;
   };
 
-  template <typename Body>
-  void ForRows(uint32_t count, Body body) {
-    team_.For(count, 4, [&](uint32_t begin, uint32_t end) {
-      for (uint32_t r = begin; r < end; ++r) body(r);
-    });
-  }
-
-  PieceRows X(uint32_t count) const {
+  EncoderRows X(uint32_t count) const {
     return {work_.x + size_t{first_} * config_.width, count, config_.width};
   }
 
@@ -199,7 +171,7 @@ class PieceWorker {
 
   // Replaces one head's queries by its results. The patches are given to the kernel as the heads of
   // a single token, which all see the same keys.
-  void AttendInPlace(const PieceRows& heads, size_t head, uint32_t begin, uint32_t end) const {
+  void AttendInPlace(const EncoderRows& heads, size_t head, uint32_t begin, uint32_t end) const {
     const uint32_t dim = config_.head_dim();
     const uint32_t stored = StoredHeadDim(config_);
     alignas(64) float rows[kMaxAttentionRows * kMaxEncoderHeadDim];
@@ -229,70 +201,27 @@ class PieceWorker {
     }
   }
 
-  // Leaves the result in buffers_[target], and `in` as it is. The last buffer is a spare one.
-  // REQUIRES: `in` lies in another buffer, or in x.
-  PieceRows Run(EncoderSteps steps, PieceRows in, size_t target) {
+  // As StepRunner::Run, but also for the steps that depend on the places of the patches.
+  EncoderRows RunWithPlaces(EncoderSteps steps, EncoderRows in, size_t target) {
     for (uint32_t i = steps.begin; i < steps.end; ++i) {
       const EncoderStep& step = config_.steps[i];
-      const bool merges = step.op >= EncoderOp::kJoin;
-      const bool is_own = in.values == buffers_[target];
-      if (is_own && (merges || step.op == EncoderOp::kLinear)) {
-        std::swap(buffers_[target], buffers_.back());
-      }
-      const PieceRows out = {buffers_[target], in.count / (merges ? config_.patches_per_row() : 1),
-                             step.width};
-      if (step.op == EncoderOp::kLinear) {
-        Linear(step, work_.weights->step(i), in, out);
-      } else if (merges) {
-        ForRows(out.count, [&](uint32_t r) { Merge(step, in, r, out[r]); });
+      if (step.op >= EncoderOp::kJoin) {
+        const uint32_t count = in.count / config_.patches_per_row();
+        const EncoderRows out = runner_.Buffer(target, count, step.width, in.values);
+        runner_.ForEach(count, [&](uint32_t r) { Merge(step, in, r, out[r]); });
+        in = out;
+      } else if (step.op >= EncoderOp::kGridPositions) {
+        const std::span<const float> table = work_.weights->step(i).weight;
+        runner_.ForEach(in.count, [&](uint32_t r) { AddPosition(step, table, PlaceOf(r), in[r]); });
       } else {
-        ForRows(out.count, [&](uint32_t r) {
-          if (!is_own) std::ranges::copy(in[r], out[r].begin());
-          Change(step, work_.weights->step(i), r, out[r]);
-        });
+        in = runner_.Run({i, i + 1}, in, target);
       }
-      in = out;
     }
     return in;
   }
 
-  void Linear(const EncoderStep& step, const EncoderWeights::Step& weights, const PieceRows& in,
-              const PieceRows& out) {
-    const PackedMatrix& matrix = weights.matrix;
-    const bool is_quantized = IsQuantized(matrix.format);
-    const bool clamps = step.input != EncoderStep::Bounds();
-    const PieceRows input = {clamps ? buffers_.back() : in.values, in.count, in.width};
-    const Activations all =
-        Activations{in.count, matrix.cols, input.values, work_.quantized}.OnlyFor(matrix);
-    if (clamps || is_quantized || matrix.cols != in.width) {
-      ForRows(in.count, [&](uint32_t r) {
-        if (clamps) Clamp(in[r], step.input.low, step.input.high, input[r]);
-        const std::span<float> padded(input[r].data(), matrix.cols);
-        std::fill(padded.begin() + in.width, padded.end(), 0.0f);
-        if (is_quantized) QuantizeRow(padded, r, all);
-      });
-    }
-    // Floats are multiplied in blocks of rows that stay in the second-level cache.
-    const uint32_t block_rows = is_quantized ? in.count : matrix.cols > 1280 ? 24 : 48;
-    const uint32_t blocks = (in.count + block_rows - 1) / block_rows;
-    team_.For(blocks * matrix.panel_count(), 2, [&](uint32_t begin, uint32_t end) {
-      ForRowBlocks(
-          matrix.panel_count(), begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
-            const uint32_t row = block * block_rows;
-            const Activations some = {std::min(block_rows, in.count - row), matrix.cols,
-                                      input[row].data(), all.quantized, all.rotated};
-            MatMulPanels(matrix, some, from, to, Store::kAssign, out[row].data(), out.stride());
-          });
-    });
-    if (weights.bias.empty() && step.output == EncoderStep::Bounds()) return;
-    ForRows(out.count, [&](uint32_t r) {
-      if (!weights.bias.empty()) Add(out[r], weights.bias);
-      if (step.output != EncoderStep::Bounds())
-        Clamp(out[r], step.output.low, step.output.high, out[r]);
-    });
-  }
-
-  void Merge(const EncoderStep& step, const PieceRows& in, uint32_t r, std::span<float> out) const {
+  void Merge(const EncoderStep& step, const EncoderRows& in, uint32_t r,
+             std::span<float> out) const {
     const size_t count = config_.patches_per_row();
     if (step.op == EncoderOp::kSum) std::ranges::fill(out, 0.0f);
     for (size_t p = 0; p < count; ++p) {
@@ -304,28 +233,6 @@ class PieceWorker {
       } else {
         for (size_t c = 0; c < patch.size(); ++c) out[c * count + p] = patch[c];
       }
-    }
-  }
-
-  // The steps that change row `r` in place.
-  void Change(const EncoderStep& step, const EncoderWeights::Step& weights, uint32_t r,
-              std::span<float> row) const {
-    if (step.op == EncoderOp::kLayerNorm) {
-      LayerNorm(row, weights.weight, step.number, row);
-      Add(row, weights.bias);
-    } else if (step.op == EncoderOp::kRmsNorm) {
-      for (size_t at = 0; at < row.size(); at += step.group) {
-        const std::span<float> part = row.subspan(at, step.group);
-        weights.weight.empty() ? RmsNormUnweighted(part, step.number)
-                               : RmsNorm(part, weights.weight, step.number, part);
-      }
-    } else if (step.op == EncoderOp::kActivation) {
-      Activate(step.activation, row);
-    } else if (step.op == EncoderOp::kStandardize) {
-      AddScaled(row, -1.0f, weights.bias);
-      Multiply(row, weights.weight);
-    } else {
-      AddPosition(step, weights.weight, PlaceOf(r), row);
     }
   }
 
@@ -355,7 +262,7 @@ class PieceWorker {
   const EncoderConfig& config_;
   const uint32_t first_;
   WorkerTeam& team_;
-  std::array<float*, 4> buffers_;
+  StepRunner runner_;
 };
 
 }  // namespace

@@ -1,7 +1,6 @@
 // The arithmetic of CpuImageEncoder: one phase for a run of patches, computed by a team.
 //
-// Every step is a loop over rows or over panels of a matrix that the workers share, followed by a
-// barrier. Attention is that of the text model, with every query at the last position.
+// Attention is that of the text model, with every query at the last position.
 #ifndef KVASIR_MODEL_VISION_ENCODER_PIECE_H_
 #define KVASIR_MODEL_VISION_ENCODER_PIECE_H_
 
@@ -14,8 +13,8 @@
 #include "base/huge_buffer.h"
 #include "base/status.h"
 #include "base/worker_team.h"
+#include "model/encoder/step_runner.h"
 #include "model/vision/encoder_config.h"
-#include "model/vision/encoder_weights.h"
 #include "model/vision/unit_shape.h"
 
 namespace kvasir {
@@ -45,10 +44,9 @@ struct EncoderWork {
   std::span<float> rows;
 
   HugeBuffer memory;
-  float* x = nullptr;                  // [patches][width]
-  std::vector<std::byte*> kv_blocks;   // kChunkTokens patches each: [head][keys, values]
-  std::array<float*, 4> buffers = {};  // Each holds a run at its widest.
-  std::byte* quantized = nullptr;
+  float* x = nullptr;                 // [patches][width]
+  std::vector<std::byte*> kv_blocks;  // kChunkTokens patches each: [head][keys, values]
+  StepBuffers buffers;
 
   std::array<std::array<float, 256>, 3> pixel_values = {};  // By channel and byte.
   // For RoPE's first and second axis: [place on the axis][cosines, sines][head_dim / 4]

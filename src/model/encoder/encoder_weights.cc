@@ -1,4 +1,4 @@
-#include "model/vision/encoder_weights.h"
+#include "model/encoder/encoder_weights.h"
 
 #include <algorithm>
 #include <bit>
@@ -14,7 +14,7 @@ namespace {
 
 using StepWeights = EncoderWeights::Step;
 
-std::vector<StepWeights> LayOutEncoder(const GgufFile& file, const EncoderConfig& config,
+std::vector<StepWeights> LayOutEncoder(const GgufFile& file, const EncoderProgram& config,
                                        bool quantize, ScratchLayout& memory) {
   const auto floats = [&](size_t count) {
     float* const values = memory.Take<float>(count);
@@ -113,14 +113,14 @@ std::vector<BlockHash> PackLinear(const EncoderStep& step, const OpenTensor& wei
 
 }  // namespace
 
-size_t EncoderWeights::PackedBytes(const GgufFile& file, const EncoderConfig& config,
+size_t EncoderWeights::PackedBytes(const GgufFile& file, const EncoderProgram& config,
                                    bool quantize) {
   ScratchLayout measure(nullptr, 64);
   LayOutEncoder(file, config, quantize, measure);
   return measure.used();
 }
 
-StatusOr<EncoderWeights> EncoderWeights::Load(const GgufFile& file, const EncoderConfig& config,
+StatusOr<EncoderWeights> EncoderWeights::Load(const GgufFile& file, const EncoderProgram& config,
                                               const EncoderOptions& options, WorkerTeam& team) {
   EncoderWeights all;
   KV_ASSIGN_OR_RETURN(all.buffer_,

@@ -2,8 +2,8 @@
 //
 // Rows of matrices are filled up with zeros to a multiple of 32. Nothing refers to the file afterwards.
 // Thread: immutable after Load.
-#ifndef KVASIR_MODEL_VISION_ENCODER_WEIGHTS_H_
-#define KVASIR_MODEL_VISION_ENCODER_WEIGHTS_H_
+#ifndef KVASIR_MODEL_ENCODER_ENCODER_WEIGHTS_H_
+#define KVASIR_MODEL_ENCODER_ENCODER_WEIGHTS_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -15,7 +15,7 @@
 #include "base/worker_team.h"
 #include "gguf/file.h"
 #include "kernels/matmul/matmul.h"
-#include "model/vision/encoder_config.h"
+#include "model/encoder/program.h"
 #include "model/weights.h"
 
 namespace kvasir {
@@ -39,13 +39,13 @@ class EncoderWeights {
   };
 
   // kResourceExhausted if the memory cannot be had. REQUIRES: `config` was read from `file`.
-  static StatusOr<EncoderWeights> Load(const GgufFile& file, const EncoderConfig& config,
+  static StatusOr<EncoderWeights> Load(const GgufFile& file, const EncoderProgram& config,
                                        const EncoderOptions& options, WorkerTeam& team);
 
   // Bytes of the buffer that Load would allocate.
-  static size_t PackedBytes(const GgufFile& file, const EncoderConfig& config, bool quantize);
+  static size_t PackedBytes(const GgufFile& file, const EncoderProgram& config, bool quantize);
 
-  const Step& step(uint32_t index) const { return steps_[index]; }  // As EncoderConfig::steps.
+  const Step& step(uint32_t index) const { return steps_[index]; }  // As EncoderProgram::steps.
 
   // Covers the values that are computed with, and what each step does with them.
   const Digest& digest() const { return digest_; }
@@ -60,4 +60,4 @@ class EncoderWeights {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_MODEL_VISION_ENCODER_WEIGHTS_H_
+#endif  // KVASIR_MODEL_ENCODER_ENCODER_WEIGHTS_H_

@@ -1,0 +1,241 @@
+#include "model/encoder/text_settings.h"
+
+#include <set>
+
+#include "base/ids.h"
+#include "gguf/vector_keys.h"
+#include "model/encoder/reader.h"
+
+namespace kvasir {
+namespace {
+
+struct TextFamily {
+  std::string_view name;
+  std::string_view activation;
+  double rope_base = 0;        // 0: it has a table of positions, and no gate.
+  uint32_t window_period = 0;  // One in so many layers has no window. 0: none has one.
+};
+
+// GGUF files of DistilBERT, RoBERTa and XLM-R are called "bert" too.
+constexpr TextFamily kTextFamilies[] = {{"bert", "gelu"},
+                                        {"mpnet", "gelu"},
+                                        {"nomic-bert", "silu", 1e3},
+                                        {"modern-bert", "gelu", 16e4, 3},
+                                        {"gemma-embedding", "gelu_new", 1e6, 6}};
+
+const TextFamily* TextFamilyOf(const GgufFile& file) {
+  const std::string_view name = file.FindString("general.architecture").value_or("");
+  return std::ranges::find(kTextFamilies, name, &TextFamily::name);
+}
+
+class TextFamilyReader {
+ public:
+  TextFamilyReader(const GgufFile& file, TextEncoderSettings& settings)
+      : file_(file), settings_(settings), program_(settings.program) {}
+
+  Status Read() {
+    KV_RETURN_IF_ERROR(ReadSizes());
+    ReadStem();
+    const uint32_t count = in_.Size(Key(".block_count"), 256);
+    for (uint32_t i = 0; i < count; ++i) program_.layers.push_back(ReadLayer(i, i + 1 == count));
+    KV_RETURN_IF_ERROR(ReadHead());
+    std::set<std::string_view> used;
+    for (const EncoderStep& step : program_.steps) used.insert({step.weight, step.bias});
+    for (const GgufTensor& tensor : file_.tensors()) {
+      // An embedder may still have parts of the head with which it was trained.
+      if (used.contains(tensor.name) || tensor.name.starts_with("cls.")) continue;
+      in_.Fail(Unimplemented("tensor {} is not supported in this encoder", Quoted(tensor.name)));
+    }
+    KV_ASSIGN_OR_RETURN(const GgufStrings prompts, file_.GetStrings(kNamedPromptsKey));
+    const std::vector<std::string_view> texts = prompts.ToVector();
+    for (size_t i = 1; i < texts.size(); i += 2) settings_.prompts.emplace(texts[i - 1], texts[i]);
+    return in_.status();
+  }
+
+ private:
+  std::string Key(std::string_view ending) const { return std::string(family_.name) += ending; }
+  uint32_t RowsOf(std::string_view name) const {
+    const GgufTensor* tensor = file_.FindTensor(name);
+    return static_cast<uint32_t>(std::min<uint64_t>(tensor ? tensor->rows() : 1, 1 << 22));
+  }
+
+  EncoderReader& NormIf(bool has_it, const std::string& name, uint32_t group = 0) {
+    const EncoderOp op = is_gemma_ ? EncoderOp::kRmsNorm : EncoderOp::kLayerNorm;
+    return has_it ? in_.Norm(op, name, eps_, group) : in_;
+  }
+
+  EncoderReader& ApplyNamed(const std::string& key, std::string_view fallback) {
+    const std::string_view name = file_.FindString(key).value_or(fallback);
+    if (name == "gelu") return in_.Apply(EncoderActivation::kGelu);
+    if (name == "gelu_new" || name == "gelu_pytorch_tanh")
+      return in_.Apply(EncoderActivation::kGeluTanh);
+    if (name == "silu" || name == "swish") return in_.Apply(EncoderActivation::kSilu);
+    if (name == "tanh") return in_.Apply(EncoderActivation::kTanh);
+    if (name == "relu") return in_.Apply(EncoderActivation::kRelu);
+    if (name != "identity")
+      in_.Fail(Unimplemented("the activation {} is not supported", Quoted(name)));
+    return in_;
+  }
+
+  Status ReadSizes() {
+    program_.width = in_.Size(Key(".embedding_length"), kMaxEncoderWidth);
+    const uint32_t heads = program_.head_count = in_.Size(Key(".attention.head_count"), 256);
+    program_.kv_head_count = in_.Size(Key(".attention.head_count_kv"), heads, heads);
+    const uint32_t dim =
+        in_.Size(Key(".attention.key_length"), kMaxTextHeadDim, program_.width / heads);
+    program_.head_dim = dim;
+    eps_ = in_.Positive(Key(".attention.layer_norm_rms_epsilon"),
+                        in_.Positive(Key(".attention.layer_norm_epsilon"), 1e-12));
+    settings_.max_tokens = std::min(in_.Size(Key(".context_length"), 1 << 20),
+                                    in_.Size(kMaxTextTokensKey, UINT32_MAX, UINT32_MAX));
+    // Beyond this length, nomic-bert needs a RoPE that depends on the length of the text.
+    if (family_.name == "nomic-bert") settings_.max_tokens = std::min(settings_.max_tokens, 2048u);
+    if (has_rope_) program_.rope_bases = {in_.Positive(Key(".rope.freq_base"), family_.rope_base)};
+    if (family_.window_period != 0) {
+      program_.rope_bases.push_back(in_.Positive(Key(".rope.freq_base_swa"), 1e4));
+      program_.window_radius = in_.Size(Key(".attention.sliding_window"), 1 << 16) / 2;
+    }
+    const auto refuse_if = [&](bool is_wrong, std::string_view key) {
+      if (is_wrong) in_.Fail(Unimplemented("the value of {} is not supported", Quoted(Key(key))));
+    };
+    const uint32_t turned = in_.Size(Key(".rope.dimension_count"), dim, dim);
+    const auto scaling = file_.FindString(Key(".rope.scaling.type"));
+    refuse_if(has_rope_ && (turned != dim || dim % 2 != 0), ".rope.dimension_count");
+    refuse_if(has_rope_ && std::ranges::min(program_.rope_bases) < 1, ".rope.freq_base");
+    refuse_if(scaling.has_value() && scaling != "none", ".rope.scaling.type");
+    refuse_if(heads % program_.kv_head_count != 0, ".attention.head_count_kv");
+    refuse_if(file_.FindBool(Key(".attention.causal")) == true, ".attention.causal");
+    return in_.status();
+  }
+
+  void ReadStem() {
+    const uint32_t width = program_.width;
+    const auto table = [&](const std::string& name, EncoderOp op = EncoderOp::kTable) {
+      return in_.From(width).Table(op, name, RowsOf(name)).To(0);
+    };
+    program_.tokens = table("token_embd.weight", EncoderOp::kLinear);
+    settings_.vocab_size = in_.width();
+    if (is_gemma_) program_.token_scale = std::sqrt(static_cast<float>(width));
+    if (!has_rope_) {
+      program_.positions = table("position_embd.weight");
+      settings_.max_tokens = std::min(settings_.max_tokens, in_.last().group);
+    }
+    if (file_.FindUint("tokenizer.ggml.token_type_count") > 1u || in_.Has("token_types.weight")) {
+      program_.segments = table("token_types.weight");
+    }
+    in_.From(program_.head_count);
+    if (family_.name == "mpnet") in_.Table(EncoderOp::kTable, "rel_bias.weight", 32);
+    program_.distances = in_.To(0);
+    in_.From(width);
+    program_.stem = NormIf(!is_gemma_, "token_embd_norm").To(width);
+  }
+
+  bool IsWindowed(uint32_t layer) {
+    if (family_.window_period == 0) return false;
+    const std::string key = Key(".attention.sliding_window_pattern");
+    const StatusOr<GgufNumbers> listed = file_.GetNumbers(key);
+    if (listed.ok() && layer < listed->size()) return listed->Int(layer) != 0;
+    return (is_gemma_ ? layer + 1 : layer) % in_.Size(key, 256, family_.window_period) != 0;
+  }
+
+  EncoderLayer ReadLayer(uint32_t index, bool is_last) {
+    const std::string at = fmt::format("blk.{}.", index);
+    const uint32_t width = program_.width, dim = program_.head_dim;
+    const auto norm = [&](bool has_it, const std::string& name) {
+      in_.From(width);
+      return NormIf(has_it, name).To(width);
+    };
+    const auto heads = [&](const std::string& name, uint32_t part, uint32_t count) {
+      in_.From(width);
+      in_.Has(at + "attn_qkv.weight") ? in_.Linear(at + "attn_qkv", part, 3) : in_.Linear(name);
+      in_.last().shares_input = part > 0;
+      return NormIf(is_gemma_ && part < 2, name + "_norm", dim).To(count * dim);
+    };
+    EncoderLayer layer;
+    layer.is_windowed = IsWindowed(index);
+    // ModernBERT's first layer has the norm of the stem instead.
+    layer.attention_norm = norm(is_gemma_ || (is_modern_ && index > 0), at + "attn_norm");
+    layer.query = heads(at + "attn_q", 0, program_.head_count);
+    layer.key = heads(at + "attn_k", 1, program_.kv_head_count);
+    layer.value = heads(at + "attn_v", 2, program_.kv_head_count);
+    in_.From(program_.head_count * dim).Linear(at + "attn_output");
+    layer.attention_out = NormIf(is_gemma_, at + "post_attention_norm").To(width);
+    const bool norms_sums = !is_modern_ && !is_gemma_;
+    layer.attention_sum = norm(norms_sums, at + "attn_output_norm");
+
+    layer.ffn_norm = norm(!norms_sums, at + "ffn_norm");
+    const uint32_t parts = is_modern_ ? 2 : 1;  // Its gate is the first half of the same tensor.
+    const uint32_t hidden = in_.From(width).Linear(at + "ffn_up", parts - 1, parts).width();
+    if (has_rope_) {
+      layer.up = in_.To(hidden);
+      in_.From(width).Linear(at + (is_modern_ ? "ffn_up" : "ffn_gate"), 0, parts);
+      in_.last().shares_input = true;
+    }
+    ApplyNamed(Key(".hidden_activation"), family_.activation);
+    (has_rope_ ? layer.gate : layer.up) = in_.To(hidden);
+    in_.From(hidden).Linear(at + "ffn_down");
+    layer.down = NormIf(is_gemma_, at + "post_ffw_norm").To(width);
+    layer.ffn_sum =
+        norms_sums ? norm(true, at + "layer_output_norm") : norm(is_last, "output_norm");
+    return layer;
+  }
+
+  Status ReadHead() {
+    const auto key_of = [](const std::string& name) {
+      return std::string(kHeadActivationKey) + name;
+    };
+    in_.From(program_.width);
+    for (int i = 2;; ++i) {
+      const std::string name = fmt::format("dense_{}", i);
+      if (!in_.Has(name + ".weight") && file_.FindEntry(key_of(name)) == nullptr) break;
+      in_.Linear(name);
+      ApplyNamed(key_of(name), "identity");
+    }
+    if (file_.FindTensor(kClassifierTensor) != nullptr ||
+        file_.FindUint(Key(kPoolingTypeKey)) == Index(PoolingType::kRank)) {
+      if (!in_.Has("cls.weight")) {
+        in_.Fail(InvalidArgument(
+            "the pooler (tensor 'cls.weight') is missing, so scores would be wrong; "
+            "some converters drop it, so use the model's original repository"));
+      }
+      const bool is_distilbert = family_.name == "bert" && program_.segments.empty();
+      in_.Linear("cls");
+      ApplyNamed(key_of("cls"), is_modern_ ? "gelu" : is_distilbert ? "relu" : "tanh");
+      const uint32_t count = NormIf(is_modern_, "cls.norm").Linear("cls.output").width();
+      // ModernBERT's released classifiers take the mean, and early files do not say so.
+      const uint32_t pooling = in_.Size(Key(".classifier.pooling_type"), 2, is_modern_ ? 1 : 2);
+      program_.pooling = pooling == Index(PoolingType::kMean) ? Pooling::kMean : Pooling::kFirst;
+      settings_.kind = count == 1 ? EncoderKind::kReranker : EncoderKind::kClassifier;
+      settings_.is_multi_label = file_.FindBool(kMultiLabelKey).value_or(false);
+      KV_ASSIGN_OR_RETURN(const GgufStrings named, file_.GetStrings(Key(kLabelsKey)));
+      settings_.labels.assign(named.begin(), named.end());
+      for (uint32_t i = 0; named.size() == 0 && i < count; ++i)
+        settings_.labels.push_back(fmt::format("LABEL_{}", i));
+    }
+    program_.head = in_.To(static_cast<uint32_t>(settings_.labels.size()));
+    settings_.result_width = in_.width();
+    return OkStatus();
+  }
+
+  const GgufFile& file_;
+  TextEncoderSettings& settings_;
+  TextProgram& program_;
+  const TextFamily& family_ = *TextFamilyOf(file_);
+  const bool has_rope_ = family_.rope_base != 0;
+  const bool is_modern_ = family_.name == "modern-bert";
+  const bool is_gemma_ = family_.name == "gemma-embedding";
+  EncoderReader in_{file_, program_, /*needs_norm_bias=*/!is_modern_};
+  double eps_ = 0;
+};
+
+}  // namespace
+
+bool IsTextEncoder(const GgufFile& file) { return TextFamilyOf(file) != std::end(kTextFamilies); }
+
+StatusOr<TextEncoderSettings> ReadTextEncoderSettings(const GgufFile& file) {
+  TextEncoderSettings settings;
+  KV_RETURN_IF_ERROR(TextFamilyReader(file, settings).Read());
+  return settings;
+}
+
+}  // namespace kvasir
