@@ -118,7 +118,7 @@ class InspectCommand : public Command {
         report.template_problem = MessageOf(parsed.status());
       }
     }
-    if (report.config.has_value()) AddMemoryPlan(source, report);
+    if (report.has_model()) AddMemoryPlan(source, report);
     return report;
   }
 

@@ -53,7 +53,7 @@ Status PrepareToServe(ServerConfig& config) {
   return OkStatus();
 }
 
-void SayServerIsReady(const ServerConfig& config, Server& server) {
+void SayDecoderIsReady(const ServerConfig& config, Server& server) {
   LoadedModel& model = *server.opened().model;
   Announce(
       fmt::format("kvasir: ready on {} (context {}, KV memory {} of {}, {} bytes a token, {}; {})",
@@ -71,20 +71,41 @@ void SayServerIsReady(const ServerConfig& config, Server& server) {
   if (!server.stores().places.empty()) {
     Announce(fmt::format("KV is kept in {}", server.stores().places));
   }
-  const bool chat = server.service().model()->chat_template.has_value();
+}
+
+// The path and body of a request that the model can answer.
+std::pair<const char*, const char*> ExampleFor(const ServedModel& model) {
+  if (model.chat_template.has_value()) {
+    return {"/v1/chat/completions",
+            R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"};
+  }
+  if (model.encoder == nullptr)
+    return {"/v1/completions", R"({"prompt": "Once upon a time", "max_tokens": 50})"};
+  const bool ranks = model.encoder->kind == EncoderKind::kReranker;
+  return {kEncoderPaths[Index(model.encoder->kind)],
+          ranks ? R"({"query": "cold", "documents": ["fire", "ice"]})" : R"({"input": "Hello"})"};
+}
+
+void SayServerIsReady(const ServerConfig& config, Server& server) {
+  const std::optional<OpenedEncoder>& encoder = server.opened().encoder;
+  if (encoder.has_value()) {
+    Announce(fmt::format("kvasir: ready on {} (encoder, context {} tokens, no KV cache; {})",
+                         server.http().url(), encoder->context_tokens,
+                         Counted(encoder->team->worker_count(), "thread")));
+    Announce("memory plan: " + server.opened().plan.Text());
+  } else {
+    SayDecoderIsReady(config, server);
+  }
   if (IsLogJson()) return;
   // Browsers refuse the addresses that stand for all, and a container often lacks IPv6.
   const std::string address =
       config.host == "::" || config.host == "0.0.0.0"
           ? fmt::format("{}://127.0.0.1:{}", server.http().scheme(), server.http().port())
           : server.http().url();
-  Write(stdout,
-        fmt::format("try it:\n  curl {}/v1/{} -H 'Content-Type: application/json'{} -d '{}'\n",
-                    address, chat ? "chat/completions" : "completions",
-                    !server.service().keys().empty() ? " -H \"Authorization: Bearer $KEY\"" : "",
-                    chat ? R"({"messages": [{"role": "user", "content": "Why is the sky blue?"}]})"
-                         : R"({"prompt": "Once upon a time", "max_tokens": 50})"));
-  if (!config.no_page) PrintOut("or open {} in a browser\n", address);
+  const auto [path, body] = ExampleFor(*server.service().model());
+  PrintOut("try it:\n  curl {}{} -H 'Content-Type: application/json'{} -d '{}'\n", address, path,
+           !server.service().keys().empty() ? " -H \"Authorization: Bearer $KEY\"" : "", body);
+  if (!config.no_page && !encoder) PrintOut("or open {} in a browser\n", address);
   std::fflush(stdout);
 }
 
@@ -125,9 +146,9 @@ class ServeCommand : public Command {
     options.AddFlag("--sort-tools", &config_.sort_tools,
                     "Sort the tools in a prompt and their keys, for clients that shuffle them");
     options
-        .Add(
-            "--truncation", &config_.truncation,
-            "With auto, a chat that exceeds the context loses its oldest turns (default: disabled)")
+        .Add("--truncation", &config_.truncation,
+             "With auto, a chat that exceeds the context loses its oldest turns, and an encoder's "
+             "text its end (default: disabled)")
         .Type("auto|disabled")
         .Check([](const std::string& word) {
           return word == "auto" || word == "disabled"

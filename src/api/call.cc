@@ -56,6 +56,13 @@ std::optional<ApiError> ApiCall::Hold(size_t bytes) const {
   return ErrorOfHold(*refusal);
 }
 
+ApiError ApiCall::WrongModel() const {
+  if (model->encoder == nullptr)
+    return BadField("model", "{} needs an encoder, but this model is a decoder", route.path);
+  return BadField("model", "This model is an encoder for {}, and cannot serve this request to {}",
+                  kEncoderPaths[Index(model->encoder->kind)], route.path);
+}
+
 void ApiCall::EndFetchUse() const {
   if (fetch_use != nullptr) fetch_use->End({});
 }

@@ -66,6 +66,9 @@ struct ApiCall {
   // HttpExchange::Hold, with the refusal as an error of the API.
   std::optional<ApiError> Hold(size_t bytes) const;
 
+  // 400, because the model cannot serve the route.
+  ApiError WrongModel() const;
+
   void EndFetchUse() const;
 
   // Replies with 200.

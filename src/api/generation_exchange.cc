@@ -288,7 +288,7 @@ void GenerationExchange::Advance() {
       self->call_.exchange->Post([self, index] { self->OnEvents(index); });
     };
     StatusOr<Engine::Submitted> submitted =
-        call_.model->engine->Submit(RequestFor(index), std::move(waker));
+        call_.model->any_engine().Submit(RequestFor(index), std::move(waker));
     if (!submitted.ok()) return OnRefused(index, submitted.status());
     if (index == 0) last_block_ = submitted->last_block;
     if (!group_.has_value()) group_ = submitted->id;
@@ -405,7 +405,8 @@ void GenerationExchange::ObserveToken(size_t index, const TokenEvent& event) {
 
 void GenerationExchange::Write(size_t index, TokenEvent&& event) {
   if (event.of_prompt) return writer_->AddPosition(index, std::move(event));
-  if (has_documents_) return writer_->AddVector(index, std::move(event.vector));
+  // A decoder has a part for each document, and an encoder has one part with a choice for each.
+  if (has_documents_) return writer_->AddVector(index + event.choice, std::move(event.vector));
   Part& part = parts_[index];
   if (event.start.has_value() && explain_ && parameters_.stream && parts_.size() == 1) {
     // The reader of a stream need not wait for its end to see what was reused.
@@ -460,7 +461,7 @@ bool GenerationExchange::HoldMemory() {
 
 void GenerationExchange::CancelAll() {
   for (const Part& part : parts_) {
-    if (part.stream != nullptr) call_.model->engine->Cancel(part.id);
+    if (part.stream != nullptr) call_.model->any_engine().Cancel(part.id);
   }
 }
 
@@ -575,7 +576,8 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.prompt_tokens = total.prompt_tokens;
   explanation.cached_tokens = total.cached_tokens;
   explanation.stored_tokens = total.stored_tokens;
-  if (call_.model->engine->has_states()) explanation.stateless_tokens = total.stateless_tokens;
+  if (call_.model->engine != nullptr && call_.model->engine->has_states())
+    explanation.stateless_tokens = total.stateless_tokens;
   explanation.store_skips = total.store_skips;
   explanation.image_tokens = total.image_tokens;
   explanation.lost = LossOf(total);

@@ -31,25 +31,26 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol, kImages},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/infill", HandleInfill, &kInfillProtocol},
-    {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol},
-    {"POST", "/v1/rerank", HandleRerank, &kOpenAiProtocol},
-    {"POST", "/v2/rerank", HandleRerank, &kOpenAiProtocol},
-    {"POST", "/rerank", HandleRerank, &kOpenAiProtocol},
-    {"POST", "/v1/reranking", HandleRerank, &kOpenAiProtocol},
-    {"POST", "/reranking", HandleRerank, &kOpenAiProtocol},
+    {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol, kEncoders},
+    {"POST", "/classify", HandleClassify, &kOpenAiProtocol, kEncoders},
+    {"POST", "/v1/rerank", HandleRerank, &kOpenAiProtocol, kEncoders},
+    {"POST", "/v2/rerank", HandleRerank, &kOpenAiProtocol, kEncoders},
+    {"POST", "/rerank", HandleRerank, &kOpenAiProtocol, kEncoders},
+    {"POST", "/v1/reranking", HandleRerank, &kOpenAiProtocol, kEncoders},
+    {"POST", "/reranking", HandleRerank, &kOpenAiProtocol, kEncoders},
     {"GET", "/v1/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", HandleModel, &kOpenAiProtocol, kWhileLoading},
     // For clients whose base URL lacks "/v1".
     {"POST", "/chat/completions", HandleChat, &kOpenAiProtocol, kImages},
     {"POST", "/completions", HandleCompletion, &kOpenAiProtocol},
-    {"POST", "/embeddings", HandleEmbeddings, &kOpenAiProtocol},
+    {"POST", "/embeddings", HandleEmbeddings, &kOpenAiProtocol, kEncoders},
     {"POST", "/responses", HandleResponse, &kResponsesProtocol, kImages},
     {"GET", "/responses/{id}", HandleGetResponse, &kResponsesProtocol, kWhileLoading},
     {"DELETE", "/responses/{id}", HandleDeleteResponse, &kResponsesProtocol, kWhileLoading},
     {"GET", "/models", HandleModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
-    {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol},
-    {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol},
-    {"POST", "/detokenize", HandleDetokenize, &kOpenAiProtocol},
+    {"POST", "/tokenize", HandleTokenize, &kOpenAiProtocol, kEncoders},
+    {"GET", "/tokenizer_info", HandleTokenizerInfo, &kOpenAiProtocol, kEncoders},
+    {"POST", "/detokenize", HandleDetokenize, &kOpenAiProtocol, kEncoders},
     {"POST", "/apply-template", HandleApplyTemplate, &kOpenAiProtocol},
     {"GET", "/metrics", HandleMetrics, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/kv", HandleKvList, &kOpenAiProtocol, kNotLogged},
@@ -57,7 +58,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/kv/find", HandleKvFind, &kOpenAiProtocol, kNotLogged | kImages},
     {"POST", "/v1/kv/pin", HandleKvPin, &kOpenAiProtocol, kImages},
     {"POST", "/v1/kv/unpin", HandleKvUnpin, &kOpenAiProtocol, kImages},
-    {"POST", "/v1/kv/clear", HandleKvClear, &kOpenAiProtocol},
+    {"POST", "/v1/kv/clear", HandleKvClear, &kOpenAiProtocol, kEncoders},
     // Probes send no key, and these replies say nothing about any request.
     {"GET", "/health", HandleHealth, &kOpenAiProtocol, kNoKey | kNotLogged},
     {"GET", "/v1/health", HandleHealth, &kOpenAiProtocol, kNoKey | kNotLogged},
@@ -105,6 +106,8 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (call.model == nullptr && !route.has(kWhileLoading)) {
     return call.Fail(NotAvailable("The model is being loaded"));
   }
+  if ((route.traits & (kNoKey | kWhileLoading | kEncoders)) == 0 && call.model->encoder != nullptr)
+    return call.Fail(call.WrongModel());
   call.local_time = service.LocalTime();
   if (const std::optional<ApiError> error = ReadBegunAnswer(&call)) return call.Fail(*error);
   const std::optional<ApiError> too_large = call.CheckBodyBytes(0);

@@ -28,6 +28,7 @@ struct ApiRoute {
     kNotLogged = 4,     // Called every few seconds; lines about it would hide the other requests.
     kPage = 8,          // Exists only if the page is switched on.
     kImages = 16,       // The body may be larger by its images. MakePrompt checks the rest.
+    kEncoders = 32,     // A text encoder serves it too, as it does those with the first two traits.
   };
 
   const char* method;

@@ -31,11 +31,17 @@ namespace kvasir {
 class MediaFetcher;
 class NextTurns;
 
+// By EncoderKind: the "task" in GET /v1/models, and the route for it.
+inline constexpr const char* kEncoderTasks[] = {"embed", "rerank", "classify"};
+inline constexpr const char* kEncoderPaths[] = {"/v1/embeddings", "/v1/rerank", "/classify"};
+
 struct ServedModel {
   const TextModel* text = nullptr;
   std::optional<ChatTemplate> chat_template;  // nullopt: chat is refused.
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
-  Engine* engine = nullptr;
+  Engine* engine = nullptr;  // Null for a text encoder, which has the next two instead.
+  RequestEngine* encoder_engine = nullptr;
+  const TextEncoderSettings* encoder = nullptr;
   NextTurns* next_turns = nullptr;  // Null: the server does not read ahead.
   MediaFetcher* media = nullptr;    // Null: the server fetches no images.
   const Clock* clock = nullptr;     // The engine's; deadlines are on it.
@@ -60,6 +66,7 @@ struct ServedModel {
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
   std::shared_ptr<KnownImages> known_images = std::make_shared<KnownImages>();
 
+  RequestEngine& any_engine() const { return engine != nullptr ? *engine : *encoder_engine; }
   bool sees_images() const {
     return chat_template.has_value() && ShowsImages(*chat_template, text->images());
   }

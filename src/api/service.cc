@@ -57,7 +57,7 @@ HttpHeaders ApiService::LoadHeaders() const {
   const std::shared_ptr<const ServedModel> served = model();
   HttpHeaders headers = {{kSetupField, setup_tag_}};
   if (served == nullptr) return headers;
-  const TimeUs pending_us = served->engine->snapshot().scheduler.pending_us;
+  const TimeUs pending_us = served->any_engine().snapshot().scheduler.pending_us;
   headers.Add(kPendingField, fmt::format("{}", pending_us / 1000));
   return headers;
 }
@@ -94,9 +94,9 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
   std::optional<EngineSnapshot> engine;
   std::vector<StoreState> stores;
   if (const std::shared_ptr<const ServedModel> served = model()) {
-    engine = served->engine->snapshot();
+    engine = served->any_engine().snapshot();
     engine->unsaved_values += responses_->unsaved_count();
-    stores = StatesOf(*served->engine);
+    stores = StatesOf(served->engine);
   }
   PrometheusText more;
   metrics_.keys().AppendTo("kvasir_api_key", only_key, &more);

@@ -140,11 +140,8 @@ Status Engine::RemoveValue(const ValueKey& key, size_t bytes) {
   return Send([this, key, bytes](TimeUs now) { values_.Remove(key, bytes); });
 }
 
-// Why the mailbox took nothing.
-Status Engine::Refusal() const {
-  if (mailbox_.closed()) {
-    return MakeStatus(StatusCode::kUnavailable, "the server is shutting down");
-  }
+Status RequestEngine::Refusal(bool is_closed) {
+  if (is_closed) return MakeStatus(StatusCode::kUnavailable, "the server is shutting down");
   return ResourceExhausted("the engine has too many commands waiting; try again later");
 }
 

@@ -92,7 +92,28 @@ struct EngineSnapshot {
   LockWaits lock_waits;  // How long the engine thread waited for locks.
 };
 
-class Engine {
+// The part of Engine that EncoderEngine has too. Engine describes the methods.
+class RequestEngine {
+ public:
+  struct Submitted {
+    RequestId id{};
+    std::shared_ptr<TokenStream> stream;
+    // The name of the prompt's last full block, if other requests will be able to find it.
+    std::optional<BlockHash> last_block;
+  };
+  virtual ~RequestEngine() = default;
+  virtual StatusOr<Submitted> Submit(GenerateRequest request, std::function<void()> waker) = 0;
+  virtual void Cancel(RequestId id) = 0;
+  virtual EngineSnapshot snapshot() const = 0;
+  virtual void Run() = 0;
+  virtual void Stop(bool drain) = 0;
+  virtual void CutDrain() = 0;
+
+ protected:
+  static Status Refusal(bool is_closed);  // Why a mailbox took nothing.
+};
+
+class Engine final : public RequestEngine {
  public:
   struct Options {
     SchedulerOptions scheduler;
@@ -116,20 +137,14 @@ class Engine {
   Engine(const Options& options, ModelRunner& runner, KvCache& kv, const Tokenizer& tokenizer,
          const Clock& clock);
 
-  struct Submitted {
-    RequestId id{};
-    std::shared_ptr<TokenStream> stream;
-    // The name of the prompt's last full block, if other requests will be able to find it.
-    std::optional<BlockHash> last_block;
-  };
   // Sends a request to the engine; gives it its id and names the blocks of its prompt. Whether it
   // is accepted is the stream's first message. kResourceExhausted if too many commands wait,
   // kUnavailable if the engine stops.
-  StatusOr<Submitted> Submit(GenerateRequest request, std::function<void()> waker);
+  StatusOr<Submitted> Submit(GenerateRequest request, std::function<void()> waker) override;
 
   // Ends a request within one step; its stream still gets its end. Ids that have ended are ignored.
   // Waits while too many commands wait: a cancel must not be lost.
-  void Cancel(RequestId id) { Send(Cancellation{id, /*when_saved=*/false}); }
+  void Cancel(RequestId id) override { Send(Cancellation{id, /*when_saved=*/false}); }
   // The same, but its end waits for the stores as with GenerateRequest::ends_when_saved.
   void CancelWhenSaved(RequestId id) { Send(Cancellation{id, /*when_saved=*/true}); }
 
@@ -169,19 +184,19 @@ class Engine {
   }
 
   // As of the end of the last step. Neither waits for the engine nor makes it wait.
-  EngineSnapshot snapshot() const { return snapshot_.Read(); }
+  EngineSnapshot snapshot() const override { return snapshot_.Read(); }
 
   // Works until Stop, then ends the remaining requests with kShutDown.
-  void Run();
+  void Run() override;
   // One turn. False if there was nothing to do.
   bool RunOnce();
   // When RunOnce should be called again at the latest, if there was nothing to do and no command
   // comes.
   TimeUs NextWakeUp() const;
   // Refuses new work. Run returns when nothing is left (drain), or after the current step.
-  void Stop(bool drain);
+  void Stop(bool drain) override;
   // Ends the requests after the current step, but saves the KV as a drain does.
-  void CutDrain();
+  void CutDrain() override;
 
  private:
   struct NewRequest {
@@ -198,7 +213,7 @@ class Engine {
   Status Identify(GenerateRequest& request);
   Status Send(ValueCommand command);
   void Send(Cancellation cancellation);
-  Status Refusal() const;
+  Status Refusal() const { return RequestEngine::Refusal(mailbox_.closed()); }
   void TakeCommands(bool wait);
   void Take(NewRequest submitted);
   void Take(Question question);

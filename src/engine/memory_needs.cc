@@ -5,6 +5,7 @@
 
 #include "engine/kv_size.h"
 #include "model/draft/head_file.h"
+#include "model/encoder/text_encoder.h"
 #include "store/block_codec.h"
 
 namespace kvasir {
@@ -43,6 +44,12 @@ uint64_t DraftModelBytes(const GgufFile& file, const LoadedModelOptions& options
 
 StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
                                    const LoadedModelOptions& options) {
+  if (IsTextEncoder(file)) {
+    KV_ASSIGN_OR_RETURN(const TextEncoderSettings encoder, ReadTextEncoderSettings(file));
+    KV_ASSIGN_OR_RETURN(const size_t bytes, TextEncoder::BytesFor(file, options.thread_count));
+    const uint64_t working_bytes = kProgramBytes + encoder.vocab_size * kVocabularyBytesPerToken;
+    return MemoryNeeds{.weight_bytes = bytes, .working_bytes = working_bytes};
+  }
   KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadModelConfig(file, options.context_tokens));
   const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
   KV_RETURN_IF_ERROR(layout.Validate());

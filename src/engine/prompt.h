@@ -35,6 +35,11 @@ struct Prompt {
   PromptPlaces places = {};
   // In order, within `tokens` and without overlap. A placeholder token outside them is only text.
   std::vector<PromptImage> images = {};
+  struct Text {
+    uint32_t token_count = 0;
+    uint32_t second_segment = UINT32_MAX;  // As in EncoderText.
+  };
+  std::vector<Text> texts = {};  // For a text encoder, `tokens` is a series of independent texts.
 };
 
 // The name of a unit's content. `encoder` is ImageSettings::digest. Decoders that disagree about a

@@ -5,6 +5,7 @@
 
 #include "gguf/quoted_text.h"
 #include "gguf/vector_keys.h"
+#include "model/encoder/text_settings.h"
 
 namespace kvasir {
 namespace {
@@ -81,6 +82,7 @@ VectorSettings ReadVectorSettings(const GgufFile& file, const Tokenizer& tokeniz
   const bool is_qwen3 = architecture == "qwen3" && tokenizer.Find("<|im_start|>").has_value();
   settings.rerank_template =
       file.FindString(kRerankTemplateKey).value_or(is_qwen3 ? kQwen3RerankTemplate : "");
+  if (IsTextEncoder(file)) settings.pooling = Pooling::kMean;
   Status status = ReadPooling(file, architecture, &settings);
   status.Update(ReadRelevantLabel(file, architecture, &settings));
   status.Update(ReadVectorTokens(file, tokenizer, &settings));

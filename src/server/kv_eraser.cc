@@ -47,6 +47,7 @@ Status EraseSavedKv(const ParentLink& link) {
   StoreOpener stores(link.config.stores);
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
   KV_ASSIGN_OR_RETURN(const auto source, ModelSource::Open(flags));
+  if (IsTextEncoder(source->gguf())) return OkStatus();
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(source->gguf(), flags.context_tokens));
   KV_ASSIGN_OR_RETURN(const KvTypes types, flags.kv_types());

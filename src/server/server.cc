@@ -11,6 +11,7 @@
 #include "cluster/announcement.h"
 #include "cluster/engine_list.h"
 #include "engine/assembly.h"
+#include "engine/encoder_engine.h"
 #include "io/log.h"
 #include "io/signals.h"
 #include "model/config/kv_support.h"
@@ -70,29 +71,29 @@ Status Server::Listen(const ClientAccess& access) {
 Status Server::Load() {
   const auto served = std::make_shared<ServedModel>();
   // The threads here are noexcept, so that a lack of memory ends the process where it happens.
-  auto loader = std::async(std::launch::async, [&]() noexcept {
-    const Status loaded = LoadEngine();
-    return loaded.ok() ? Describe(served.get()) : loaded;
-  });
+  auto loader = std::async(std::launch::async, [&]() noexcept { return LoadEngine(served.get()); });
   while (!HasEnded(loader)) {
     if (!SignalWithin(kPoll)) continue;
     PrintError("kvasir: stopped while loading\n");
     ::_exit(kExitOk);  // No request has been accepted yet.
   }
   KV_RETURN_IF_ERROR(loader.get());
+  served->fingerprint =
+      fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   if (served->sees_images() && !config_.http.request_memory.has_value())
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
   const auto owner_count = static_cast<uint32_t>(service_->keys().size());
-  if (parent_ != nullptr) RestorePins(*engine_, opened_.model->kv(), clock_, owner_count);
+  if (parent_ != nullptr && opened_.model != nullptr)
+    RestorePins(*served->engine, opened_.model->kv(), clock_, owner_count);
   service_->SetReady(served);
-  WarnOfShortContext();
+  if (opened_.model != nullptr) WarnOfShortContext();
   if (parent_ == nullptr) return OkStatus();
   LogLine(fmt::format("memory plan of {}: {}", config_.served_names.front(), opened_.plan.Text()));
   parent_->SayReady(opened_.plan);
   return OkStatus();
 }
 
-Status Server::LoadEngine() {
+Status Server::LoadEngine(ServedModel* served) {
   const ModelFlags& flags = config_.model;
   opener_.available_memory = flags.available_memory;
   KV_RETURN_IF_ERROR(opener_.Prepare(flags.device, flags.strategy()));
@@ -108,21 +109,39 @@ Status Server::LoadEngine() {
     };
   }
   KV_ASSIGN_OR_RETURN(opened_, OpenModel(flags, needs));
-  LoadedModel& model = *opened_.model;
-  KV_ASSIGN_OR_RETURN(stores_, opener_.Open(model.kv(), model.gpu(), flags.kv_evict == "lfu",
-                                            opened_.plan.buffer_bytes));
-  engine_ = AssembleEngine(model, opened_.plan, config_.Scheduling(), stores_.pointers(),
-                           stores_.buffers, clock_);
+  served->truncates = config_.truncation == "auto";
+  served->clock = &clock_;
+  return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
+}
+
+Status Server::ServeEncoder(ServedModel* served) {
+  const OpenedEncoder& encoder = *opened_.encoder;
+  engine_ = std::make_unique<EncoderEngine>(*encoder.model, *encoder.team, clock_);
+  served->encoder_engine = engine_.get();
+  served->encoder = &encoder.model->settings();
+  served->text = encoder.text.get();
+  served->root = [weights = ToHex(DigestOf(encoder.model->digest()))](const std::string& salt) {
+    return DigestOf(std::as_bytes(std::span<const char>(weights + salt)));
+  };
+  served->vocab_size = served->encoder->vocab_size;
+  served->embedding_size = served->encoder->result_width;
+  served->context_tokens = encoder.context_tokens;
   return OkStatus();
 }
 
-Status Server::Describe(ServedModel* served) {
+Status Server::ServeDecoder(ServedModel* served) {
   LoadedModel& model = *opened_.model;
+  KV_ASSIGN_OR_RETURN(stores_,
+                      opener_.Open(model.kv(), model.gpu(), config_.model.kv_evict == "lfu",
+                                   opened_.plan.buffer_bytes));
+  auto engine = AssembleEngine(model, opened_.plan, config_.Scheduling(), stores_.pointers(),
+                               stores_.buffers, clock_);
+  served->engine = engine.get();
+  engine_ = std::move(engine);
   const TextModel& text = model.text();
   served->text = &text;
   served->relevance = model.relevance();
   served->sort_tools = config_.sort_tools;
-  served->truncates = config_.truncation == "auto";
   const auto hosts =
       MediaFetcher::ParseHosts(fmt::to_string(fmt::join(config_.media_domains, ",")));
   if (hosts.ok()) media_ = std::make_unique<MediaFetcher>(*hosts);  // Otherwise the list is empty.
@@ -141,8 +160,6 @@ Status Server::Describe(ServedModel* served) {
   if (text.images() != nullptr && !served->sees_images()) {
     LogLine("the chat template writes no marker for images, so the model gets a note instead");
   }
-  served->engine = engine_.get();
-  served->clock = &clock_;
   served->owners = stores_.owners;
   served->store_key = stores_.key_digest;
   served->remote_store = stores_.remote;
@@ -155,8 +172,6 @@ Status Server::Describe(ServedModel* served) {
   }
   KV_ASSIGN_OR_RETURN(served->sampling, config_.sampling.Defaults(text.sampling()));
   served->block_tokens = model.kv().layout().block_tokens;
-  served->fingerprint =
-      fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(model.Root("")).substr(0, 8));
   if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>(*served);
   served->next_turns = next_turns_.get();
   return OkStatus();
@@ -188,7 +203,7 @@ void Server::Run(FileWatch& files) {
     Announce(fmt::format("routers that use the same etcd find this server as {}", url));
   }
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
-  bool knows_fast = config_.model.fast;
+  bool knows_fast = config_.model.fast || opened_.model == nullptr;
   while (!SignalWithin(FileWatch::kTurn)) {
     files.Poll();
     if (knows_fast || !WouldGainFromFast(*opened_.model)) continue;
@@ -247,7 +262,7 @@ void Server::FlushReplies() {
 }
 
 void Server::Close() {
-  if (parent_ != nullptr) SavePins(opened_.model->kv());
+  if (parent_ != nullptr && opened_.model != nullptr) SavePins(opened_.model->kv());
   // On another thread, because a disk may hang.
   const auto closer = std::async(std::launch::async, [this]() noexcept {
     service_->responses().Close();

@@ -36,8 +36,9 @@ class Server {
   const OpenedStores& stores() const { return stores_; }
 
  private:
-  Status LoadEngine();
-  Status Describe(ServedModel* served);
+  Status LoadEngine(ServedModel* served);
+  Status ServeEncoder(ServedModel* served);
+  Status ServeDecoder(ServedModel* served);
   void WarnOfShortContext() const;
   [[noreturn]] void EndAtOnce();
   void FlushReplies();
@@ -51,7 +52,7 @@ class Server {
   std::optional<ApiService> service_;
   OpenedModel opened_;
   OpenedStores stores_;
-  std::unique_ptr<Engine> engine_;
+  std::unique_ptr<RequestEngine> engine_;
   std::unique_ptr<NextTurns> next_turns_;  // Null with --read-ahead off.
   std::unique_ptr<MediaFetcher> media_;    // Null without --allowed-media-domains.
   std::unique_ptr<HttpServer> http_;       // Last, because its handlers use the others.

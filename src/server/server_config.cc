@@ -82,6 +82,7 @@ OpenNeeds ServerConfig::Needs(bool has_parent) const {
   needs.max_sequences = max_batch;
   needs.held_prefixes = StoreLoader::kMaxLoading;
   needs.max_logits_rows = Scheduling().max_logits_rows;
+  needs.takes_text_encoder = true;
   needs.max_rows = max_batch_tokens;
   needs.has_stores = stores.has_stores(model.device);
   needs.working_bytes = uint64_t{24} << 20;  // HTTP threads, and what the heap keeps of requests.

@@ -9,6 +9,7 @@ import sys
 import tempfile
 import unittest
 
+import encoder_cases
 from cli_harness import ROOT, wait_until
 from server_harness import Server
 
@@ -75,6 +76,14 @@ class PackageTest(unittest.TestCase):
         self.assertEqual(ask(), 0)
         # On a busy machine, a server may rightly prefer computing to waiting for the disk.
         wait_until(lambda: ask() > 1000, "a restart that finds the KV on the disk")
+
+    def embeds(self, program, root):
+        """`program` runs in `root`, and serves an encoder there."""
+        encoder_cases.write_tiny(f"{root}/encoder")
+        with InstalledServer([*program, *SERVE, "/encoder"], {**ENVIRONMENT, "HOME": "/tmp"}) as server:
+            plain, accented, other = encoder_cases.embed(server, ["a e", "A É", "b"])
+        self.assertEqual(plain, accented)
+        self.assertNotEqual(plain, other)
 
     def has_documents(self, prefix):
         """The documents are there and their links lead somewhere, and so do those of the list of licences."""

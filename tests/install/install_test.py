@@ -49,6 +49,7 @@ class BareSystemTest(PackageTest):
 
     def serves(self, program):
         self.serves_and_remembers([*inside(self.root, USER), program, *SERVE, "/model.gguf"], HOME="/tmp")
+        self.embeds([*inside(self.root, USER), program], self.root)
 
     def test_the_tarball(self):
         self.run_inside("tar", "-xf", self.copy_in("*.tar.gz"), "-C", "/usr/local", "--strip-components=1")

@@ -489,6 +489,10 @@ void HandleKvClear(const ApiCall& call) {
   if (error.has_value()) return pending->Fail(*error);
   const auto clearing = std::make_shared<KvClearing>();
   clearing->all_salts = request.all_salts;
+  const auto reply = [clearing, pending](const Json& not_reached) {
+    ReplyWhenDropped(*pending, clearing, not_reached);
+  };
+  if (call.model->engine == nullptr) return ClearResponses(*pending, request, reply);
   clearing->roots =
       request.all_salts ? AllRootsOf(call) : std::vector{RootFor(*pending, request.cache_salt)};
   std::sort(clearing->roots.begin(), clearing->roots.end());
@@ -505,14 +509,12 @@ void HandleKvClear(const ApiCall& call) {
         }
         return !next.has_value();
       },
-      [clearing, pending, request] {
+      [clearing, pending, request, reply] {
         for (const BlockHash& root : clearing->roots) {
           pending->model->engine->DropStored(root);
         }
         clearing->dropped_at = pending->model->clock->Now();
-        ClearResponses(*pending, request, [clearing, pending](const Json& not_reached) {
-          ReplyWhenDropped(*pending, clearing, not_reached);
-        });
+        ClearResponses(*pending, request, reply);
       });
 }
 

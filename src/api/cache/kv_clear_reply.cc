@@ -16,11 +16,11 @@ namespace {
 constexpr TimeUs kMaxDropWaitUs = 2'000'000;
 constexpr std::chrono::milliseconds kDropPollTime{5};
 
-Json PlacesNotReached(const Engine& engine, const BlockHash& root) {
+Json PlacesNotReached(const Engine* engine, const BlockHash& root) {
   Json places = Json::array();
   const std::vector<StoreState> states = StatesOf(engine);
   for (size_t i = 0; i < states.size(); ++i) {
-    for (const UnconfirmedDrop& drop : engine.stores()[i]->UnconfirmedDrops(root)) {
+    for (const UnconfirmedDrop& drop : engine->stores()[i]->UnconfirmedDrops(root)) {
       places.push_back({{"store", states[i].kind},
                         {"address", drop.address},
                         {"reason", drop.reason.empty() ? "it is still at work" : drop.reason},
@@ -35,7 +35,7 @@ Json PlacesNotReached(const Engine& engine, const BlockHash& root) {
 // Removes the roots that all stores have confirmed.
 void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
                       const Json& with_responses) {
-  const Engine& engine = *call.model->engine;
+  const Engine* engine = call.model->engine;
   std::vector<BlockHash>& roots = clearing->roots;
   while (!roots.empty() && PlacesNotReached(engine, roots.back()).empty()) roots.pop_back();
   if (!roots.empty() && call.model->clock->Now() < clearing->dropped_at + kMaxDropWaitUs) {

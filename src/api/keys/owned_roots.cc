@@ -37,7 +37,7 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
 void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const BlockHash& root) {
   // A router sends the client's id as the salt of requests that have none.
   const std::string client_id = RouterClientOf(call.request()).id;
-  if (cache_salt == client_id) return;
+  if (cache_salt == client_id || call.model->engine == nullptr) return;
   if (const auto forgotten =
           call.model->owners->Add(root, OwnerOfClient(call, client_id), call.tenant)) {
     RemoveFromMemory(*call.model->engine, *forgotten);

@@ -72,6 +72,7 @@ std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>*
   if (error.has_value()) return error;
   *with_pieces = request.with_pieces;
   if (request.chat.has_value()) {
+    if (call.model->encoder != nullptr) return call.WrongModel();
     request.chat->chat.stop = call.stop_check();
     RenderedChat chat;
     error = MakePrompt(call, *request.chat, PromptUse::kTokens, std::nullopt, &chat);
@@ -82,6 +83,8 @@ std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>*
       request.text, {request.parse_special, request.add_special}, call.stop_check());
   if (!encoded.ok()) return ErrorFromStatus(encoded.status());
   *tokens = *std::move(encoded);
+  if (call.model->encoder == nullptr || !request.add_special) return std::nullopt;
+  for (const TokenId id : call.model->text->tokenizer().frame().closing) tokens->push_back(id);
   return std::nullopt;
 }
 

@@ -51,6 +51,7 @@ struct SchemaContext {
   bool sees_images = false;
   const FetchedImages* fetched = nullptr;  // nullptr: nothing was fetched.
   bool truncates = false;                  // For requests without "truncation".
+  bool is_encoder = false;
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;

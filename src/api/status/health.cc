@@ -11,7 +11,7 @@ void HandleHealth(const ApiCall& call) {
   const bool has_key = call.service.TenantOf(call.request()).has_value();
   // A store that fails costs time and no answer, so the server is well without it.
   Json json = {{"status", "ok"}};
-  for (const StoreState& store : StatesOf(*call.model->engine)) {
+  for (const StoreState& store : StatesOf(call.model->engine)) {
     json["stores"][std::string(store.kind)] = HealthOfStore(store.problem, has_key);
   }
   if (const std::string problem = call.service.responses().numbers().problem; !problem.empty())

@@ -390,9 +390,10 @@ std::string_view NameOf(BlockStore::Kind kind) {
 
 }  // namespace
 
-std::vector<StoreState> StatesOf(const Engine& engine) {
+std::vector<StoreState> StatesOf(const Engine* engine) {
   std::vector<StoreState> states;
-  for (const BlockStore* store : engine.stores()) {
+  if (engine == nullptr) return states;
+  for (const BlockStore* store : engine->stores()) {
     states.push_back({NameOf(store->kind()), store->problem(), store->members()});
     states.back().missed_copies = store->numbers().missed_copies;
     std::vector<StoreMember>& members = states.back().members;
@@ -511,7 +512,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
     out.Sample(losses_[cause].tokens, {{"cause", std::string(kLossWords[cause].name)}});
   }
   out.Begin("kvasir_api_adjusted_requests_total", MetricType::kCounter,
-            "Chats of which a part was left out or simplified for the model");
+            "Requests of which a part was left out or simplified for the model");
   for (size_t kind = 0; kind < adjusted_.size(); ++kind) {
     out.Sample(adjusted_[kind], {{"kind", std::string(Adjustments::kNames[kind])}});
   }

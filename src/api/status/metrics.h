@@ -57,7 +57,7 @@ struct StoreState {
   std::vector<StoreMember> members;  // At least one; without address if the store has no parts.
   uint64_t missed_copies = 0;
 };
-std::vector<StoreState> StatesOf(const Engine& engine);
+std::vector<StoreState> StatesOf(const Engine* engine);  // Empty for null.
 
 class ApiMetrics {
  public:

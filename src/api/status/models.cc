@@ -21,6 +21,8 @@ Json ModelJson(const ApiCall& call, const std::string& id) {
     json["max_model_len"] = call.model->context_tokens;
     json["architecture"] = ArchitectureJson(call.model->sees_images());
     json["status"]["value"] = "loaded";
+    if (const auto* encoder = call.model->encoder)
+      json["task"] = kEncoderTasks[Index(encoder->kind)];
   } else if (call.request().headers.Find(kRouterField) == nullptr) {
     json["status"]["value"] = "loading";  // To a router it would mean that requests may wait here.
   }

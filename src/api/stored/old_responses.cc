@@ -32,6 +32,7 @@ Status RemoteStoreStatus(const Engine& engine) {
 
 void FindOldResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
                      TimeUs cleared_at, std::function<void(StatusOr<std::string>)> then) {
+  if (call.model->engine == nullptr) return call.exchange->Post([then] { then(std::string()); });
   Engine& engine = *call.model->engine;
   ValueKey key = {
       call.model->root(call.service.SaltOf(call.tenant, cache_salt)), {}, /*removable=*/true};

@@ -9,6 +9,7 @@
 #include "api/handlers.h"
 #include "api/protocols/openai/embedding_reply.h"
 #include "api/protocols/openai/schema.h"
+#include "api/vectors/encoder_texts.h"
 #include "api/vectors/framed_prompts.h"
 
 namespace kvasir {
@@ -75,18 +76,22 @@ void HandleEmbeddings(const ApiCall& call) {
       ParseEmbeddingRequest(call.exchange->TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
+  const TextEncoderSettings* const encoder = call.model->encoder;
+  if (encoder && encoder->kind != EncoderKind::kEmbedder) return call.Fail(call.WrongModel());
   const VectorSettings& settings = call.model->text->vectors();
   if (!settings.problem.empty()) {
     return call.Fail(BadField("model", "{}: {}", kCannotEmbed, settings.problem));
   }
   request.generation.max_tokens = 0;
   request.generation.pooling = settings.pooling.value_or(Pooling::kLast);
-  Generation generation =
-      BeginGeneration(call, std::move(request.generation), request.inputs.size());
-  error = FillEmbeddingPrompts(call, std::move(request.inputs), request.add_special, &generation);
+  const size_t count = request.inputs.size();
+  Generation generation = BeginGeneration(call, std::move(request.generation), count);
+  error = encoder ? FillEncoderTexts(call, request, &generation)
+                  : FillEmbeddingPrompts(call, std::move(request.inputs), request.add_special,
+                                         &generation);
   if (error.has_value()) return call.Fail(*error);
-  auto writer = std::make_unique<EmbeddingsWriter>(
-      generation.model_name, request.form, generation.prompts.size(), call.model->embedding_size);
+  auto writer = std::make_unique<EmbeddingsWriter>(generation.model_name, request.form, count,
+                                                   call.model->embedding_size);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 

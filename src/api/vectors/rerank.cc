@@ -1,7 +1,7 @@
 // POST /v1/rerank: how well each of many documents answers a query.
 //
-// Each document has a prompt of its own, which asks for the last hidden state. All begin with the
-// query, so the engine computes that for the first and the others find it in the cache.
+// For a decoder, each document has a prompt of its own, which asks for the last hidden state. All
+// begin with the query, so the engine computes that once and then finds it in the cache.
 #include "api/protocols/rerank/rerank.h"
 
 #include <algorithm>
@@ -11,6 +11,7 @@
 
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/vectors/encoder_texts.h"
 #include "api/vectors/framed_prompts.h"
 
 namespace kvasir {
@@ -55,15 +56,17 @@ void HandleRerank(const ApiCall& call) {
   if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
   const StatusOr<RelevanceHead>& head = call.model->relevance;
-  if (!head.ok()) return call.Fail(RefusedField("model", kCannotRank, head.status()));
+  const TextEncoderSettings* const encoder = call.model->encoder;
+  if (encoder && encoder->kind != EncoderKind::kReranker) return call.Fail(call.WrongModel());
+  if (!encoder && !head.ok()) return call.Fail(RefusedField("model", kCannotRank, head.status()));
   request.generation.max_tokens = 0;
   request.generation.pooling = Pooling::kLast;
   Generation generation =
       BeginGeneration(call, std::move(request.generation), request.documents.size());
-  error = FillRerankPrompts(call, request, &generation);
+  error = (encoder ? FillEncoderPairs : FillRerankPrompts)(call, request, &generation);
   if (error.has_value()) return call.Fail(*error);
-  auto writer =
-      std::make_unique<RerankWriter>(generation, *head, request.form, std::move(request.documents));
+  auto writer = std::make_unique<RerankWriter>(generation, encoder ? nullptr : &*head, request.form,
+                                               std::move(request.documents));
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 

@@ -91,7 +91,11 @@ StatusOr<ModelReport> BuildModelReport(const GgufFile& file) {
     report.tensor_bytes += total.bytes;
     report.parameter_count += total.values;
   }
-  if (!file.tensors().empty()) {
+  if (!file.tensors().empty() && IsTextEncoder(file)) {
+    const StatusOr<TextEncoderSettings> settings = ReadTextEncoderSettings(file);
+    if (settings.ok()) report.text_encoder = *settings;
+    report.model_problem = MessageOf(settings.status());
+  } else if (!file.tensors().empty()) {
     StatusOr<ModelConfig> config = ReadModelConfig(file);
     if (config.ok()) {
       for (const std::string_view unused : UnusedTensors(file, *config)) {

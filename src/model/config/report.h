@@ -16,6 +16,7 @@
 #include "gguf/file.h"
 #include "kernels/attention/stored_kv.h"
 #include "model/config/model_config.h"
+#include "model/encoder/text_settings.h"
 
 namespace kvasir {
 
@@ -77,6 +78,7 @@ struct ModelReport {
   uint64_t alignment = 0;
   std::vector<FormatTotal> formats;   // By bytes, largest first; formats that occur.
   std::optional<ModelConfig> config;  // nullopt: a vocabulary-only file, or `model_problem`.
+  std::optional<TextEncoderSettings> text_encoder;  // In place of `config`.
   std::optional<TokenizerReport> tokenizer;
   std::optional<std::string> chat_template;
   // How the template expects the arguments of tool calls, in a word or two; empty: unknown. The caller
@@ -97,9 +99,10 @@ struct ModelReport {
   std::string tokenizer_problem;
   std::string template_problem;
 
+  bool has_model() const { return config.has_value() || text_encoder.has_value(); }
   // Whether `kvasir run` and `serve` can use the file. They do not need a template.
   bool is_runnable() const {
-    return config.has_value() && tokenizer.has_value() && tokenizer_problem.empty();
+    return has_model() && tokenizer.has_value() && tokenizer_problem.empty();
   }
 };
 

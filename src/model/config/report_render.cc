@@ -224,10 +224,11 @@ std::string VerdictText(bool is_there, const std::string& problem, std::string_v
 // Whether this build can use the file, the most important reason first.
 void AddVerdicts(const ModelReport& report, Lines& lines) {
   lines.Gap();
-  lines.Add("usable: model", VerdictText(report.config.has_value(), report.model_problem,
+  lines.Add("usable: model", VerdictText(report.has_model(), report.model_problem,
                                          "no: a vocabulary-only file has no tensors"));
   lines.Add("usable: tokenizer", VerdictText(report.tokenizer.has_value(), report.tokenizer_problem,
                                              "no: there is none in the file"));
+  if (report.text_encoder.has_value()) return;
   lines.Add("usable: template",
             VerdictText(report.chat_template.has_value(), report.template_problem,
                         "none in the file: chat needs --chat-template"));
@@ -361,6 +362,10 @@ std::string RenderText(const ModelReport& report) {
     }
   }
   if (report.config.has_value()) AddConfig(*report.config, lines);
+  if (const auto& text = report.text_encoder) {
+    const auto width = Counted(text->result_width, text->labels.empty() ? "dimension" : "label");
+    lines.Add("encoder", fmt::format("{}, at most {} tokens", width, text->max_tokens));
+  }
   if (report.tokenizer.has_value()) AddTokenizer(*report.tokenizer, lines);
   if (const std::optional<EncoderReport>& encoder = report.encoder) {
     lines.Add("images", fmt::format("{} encoder, {}, {} bytes of memory, at most {} tokens each",
@@ -396,6 +401,8 @@ std::string RenderJson(const ModelReport& report) {
     kv_bytes = KvJson(*report.config, KvBytesPerToken);
     window_kv_bytes = KvJson(*report.config, WindowKvBytesPerToken);
     state_bytes = StateLayoutOf(*report.config).bytes;
+  } else if (const auto& text = report.text_encoder) {
+    config = {{"context_length", text->max_tokens}, {"result_width", text->result_width}};
   }
   Json images = nullptr;
   if (const std::optional<EncoderReport>& encoder = report.encoder) {
@@ -408,7 +415,7 @@ std::string RenderJson(const ModelReport& report) {
   }
   Json support = {
       {"runnable", report.is_runnable()},
-      {"model", VerdictJson(report.config.has_value(), report.model_problem)},
+      {"model", VerdictJson(report.has_model(), report.model_problem)},
       {"tokenizer", VerdictJson(report.tokenizer.has_value(), report.tokenizer_problem)},
       {"chat_template", VerdictJson(report.chat_template.has_value(), report.template_problem)}};
   const Json json = {{"architecture", report.architecture},

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "api/served_model.h"
 #include "base/byte_size.h"
 #include "base/machine_share.h"
 #include "engine/kv_size.h"
@@ -90,6 +91,11 @@ class ModelOpener {
   StatusOr<MemoryPlan> Plan() {
     KV_RETURN_IF_ERROR(CheckLayout(source_.gguf(), options_, needs_));
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
+    if (is_text_encoder()) {
+      if (!needs_.takes_text_encoder) return Explain(ReadModelConfig(source_.gguf()).status());
+      KV_RETURN_IF_ERROR(Explain(Divide()));
+      return opened_.plan;
+    }
     KV_RETURN_IF_ERROR(WithPrefix(FindDraft(), "--draft"));
     StatusOr<std::optional<EncoderPlan>> encoder =
         PlanEncoder(flags_.encoder_flags, flags_, source_);
@@ -115,6 +121,10 @@ class ModelOpener {
 
   // In place of Plan and Load. If there is no plan, the context is the one that was asked for.
   StatusOr<ExpectedModel> Expect() {
+    if (is_text_encoder()) {
+      KV_ASSIGN_OR_RETURN(const auto settings, ReadTextEncoderSettings(source_.gguf()));
+      return ExpectedModel{ContextOf(settings), false, kEncoderTasks[Index(settings.kind)]};
+    }
     KV_ASSIGN_OR_RETURN(const ModelConfig config,
                         ReadModelConfig(source_.gguf(), options_.context_tokens));
     const uint32_t asked =
@@ -130,6 +140,10 @@ class ModelOpener {
 
   // The result lacks its `source`.
   StatusOr<OpenedModel> Load() {
+    if (is_text_encoder()) {
+      KV_RETURN_IF_ERROR(Explain(LoadTextEncoder(opened_.encoder.emplace())));
+      return std::move(opened_);
+    }
     options_.kv_bytes_cap = opened_.plan.kv_bytes;
     MemoryPlan& plan = opened_.plan;
     const uint64_t fixed_bytes = plan.working_bytes + plan.buffer_bytes + plan.draft_bytes;
@@ -160,13 +174,19 @@ class ModelOpener {
   }
 
  private:
+  bool is_text_encoder() const { return IsTextEncoder(source_.gguf()); }
+  // A larger --ctx is no error, because it may be meant for a chat model beside the encoder.
+  uint32_t ContextOf(const TextEncoderSettings& encoder) const {
+    const uint32_t asked = options_.context_tokens;
+    return asked == 0 ? encoder.max_tokens : std::min(asked, encoder.max_tokens);
+  }
   bool names_draft() const { return !needs_.draft.path.empty(); }
   Status Explain(const Status& status) const { return source_.Explain(WithAddressLimit(status)); }
 
   Status StartWorkers() {
     // glibc would reserve 64 MiB of addresses for each thread that allocates.
     if (options_.limited_addresses) mallopt(M_ARENA_MAX, 1);
-    if (flags_.threads == 0) {
+    if (flags_.threads == 0 && !is_text_encoder()) {
       options_.thread_count = ThreadCountFor(WeightCountOf(source_.gguf()), options_.thread_count);
     }
     KV_ASSIGN_OR_RETURN(options_.team, StartTeam(flags_, options_.thread_count));
@@ -270,6 +290,20 @@ class ModelOpener {
     if (!model.ok()) return Explain(model.status());
     opened_.model = *std::move(model);
     return CheckPooling(flags_, opened_.model->text().vectors());
+  }
+
+  Status LoadTextEncoder(OpenedEncoder& out) {
+    KV_RETURN_IF_ERROR(CheckRoomFor(source_));
+    KV_ASSIGN_OR_RETURN(out.text, TextModel::Load(source_.gguf()));
+    KV_RETURN_IF_ERROR(CheckPooling(flags_, out.text->vectors()));
+    SayLoading();
+    if (options_.gpu.has_value()) LogLine("--device has no effect: encoders run on the CPU");
+    source_.Connect(options_.loading);
+    out.team = options_.team;
+    KV_ASSIGN_OR_RETURN(out.model, TextEncoder::Load(source_.gguf(), options_.loading, *out.team));
+    out.context_tokens = ContextOf(out.model->settings());
+    if (out.text->tokenizer().vocab_size() <= out.model->settings().vocab_size) return OkStatus();
+    return InvalidArgument("the tokenizer has more tokens than the embedding has rows");
   }
 
   Status LoadDraft() {

@@ -11,15 +11,24 @@
 #include "base/status.h"
 #include "engine/loaded_model.h"
 #include "engine/memory_plan.h"
+#include "model/encoder/text_encoder.h"
 #include "server/model/model_flags.h"
 
 namespace kvasir {
+
+struct OpenedEncoder {
+  std::shared_ptr<WorkerTeam> team;
+  std::unique_ptr<TextModel> text;
+  std::unique_ptr<TextEncoder> model;
+  uint32_t context_tokens = 0;
+};
 
 // A model and the file it was read from.
 struct OpenedModel {
   std::unique_ptr<ModelSource> source;
   std::unique_ptr<ModelSource> draft_source;  // Null without a draft model.
   std::unique_ptr<LoadedModel> model;
+  std::optional<OpenedEncoder> encoder;  // A text encoder, in place of `model`.
   MemoryPlan plan;
 };
 
@@ -35,6 +44,7 @@ struct OpenNeeds {
   uint64_t image_request_bytes = 0;  // In addition, if the model gets its encoder.
   uint64_t working_bytes = 0;        // The command's own.
   bool has_stores = false;
+  bool takes_text_encoder = false;
   uint32_t thread_count = 0;      // Threads that start after the loading, besides those of stores.
   ModelPath draft;                // A draft model on this machine; without a path: none.
   bool own_head = false;          // Without that, the model's draft head is loaded if it has one.
@@ -60,6 +70,7 @@ StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
 struct ExpectedModel {
   uint32_t context_tokens = 0;
   bool has_encoder = false;
+  std::string task = {};  // One of kEncoderTasks for a text encoder; otherwise empty.
 };
 // What OpenModel would give now, without reading weights. A GPU's memory is not considered.
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs);

@@ -1,7 +1,9 @@
 #include "api/protocols/openai/embedding_reply.h"
 
+#include <absl/strings/escaping.h>
+#include <fmt/compile.h>
+
 #include <algorithm>
-#include <bit>
 #include <cmath>
 #include <nlohmann/json.hpp>
 #include <utility>
@@ -13,25 +15,6 @@ namespace {
 
 // About what a number takes in the text of a reply. In memory it takes less.
 constexpr size_t kNumberBytes = 13;
-
-std::string Base64Of(std::span<const float> numbers) {
-  constexpr char kDigits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-  std::string bytes;
-  for (const float number : numbers) {
-    const uint32_t bits = std::bit_cast<uint32_t>(number);
-    for (int shift = 0; shift < 32; shift += 8) bytes += static_cast<char>(bits >> shift);
-  }
-  std::string out;
-  for (size_t i = 0; i < bytes.size(); i += 3) {
-    uint32_t group = 0;
-    for (size_t j = i; j < i + 3; ++j) {
-      group = group << 8 | (j < bytes.size() ? static_cast<uint8_t>(bytes[j]) : 0u);
-    }
-    for (int digit = 3; digit >= 0; --digit) out += kDigits[group >> (6 * digit) & 63];
-  }
-  const size_t padding = (3 - bytes.size() % 3) % 3;
-  return out.replace(out.size() - padding, padding, padding, '=');
-}
 
 }  // namespace
 
@@ -54,12 +37,14 @@ std::string FormatEmbeddings(const std::string& model, const EmbeddingForm& form
     if (i > 0) text += ',';
     text += fmt::format("{{\"object\":\"embedding\",\"index\":{},\"embedding\":", i);
     if (form.base64) {
-      text += '"' + Base64Of(embedding) + '"';
+      const auto* const bytes = reinterpret_cast<const char*>(embedding.data());
+      text += '"' + absl::Base64Escape({bytes, embedding.size() * sizeof(float)}) + '"';
     } else {
-      for (size_t j = 0; j < embedding.size(); ++j) {
-        text += fmt::format("{}{}", j == 0 ? '[' : ',', embedding[j]);
-      }
-      text += ']';
+      text += '[';
+      char digits[32];
+      for (const float number : embedding)
+        text.append(digits, fmt::format_to(digits, FMT_COMPILE("{},"), number) - digits);
+      text.back() = ']';
     }
     text += '}';
   }

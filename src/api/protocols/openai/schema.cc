@@ -234,7 +234,11 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   ReadDelivery(fields, {}, &out->generation);
   ReadReplyOptions(fields, &out->generation);
   if (out->generation.stream) fields.Fail(BadField("stream", "Embeddings cannot be streamed"));
-  if (!fields.ReadPrompts("input", context.vocab_size, kMaxEmbeddingInputs, &out->inputs)) {
+  if (context.is_encoder) fields.ReadString("prompt_name", kMaxNameBytes, &out->prompt_name);
+  if (context.is_encoder) fields.ReadBool("use_activation", &out->use_activation);
+  // FillEncoderTexts has better advice about the ids of another tokenizer.
+  const uint32_t vocab_size = context.is_encoder ? INT32_MAX : context.vocab_size;
+  if (!fields.ReadPrompts("input", vocab_size, kMaxEmbeddingInputs, &out->inputs)) {
     fields.Fail(BadField("input", "'input' is missing"));
   }
   std::string format;

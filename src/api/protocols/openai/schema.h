@@ -39,6 +39,8 @@ struct EmbeddingRequest {
   std::vector<PromptInput> inputs;  // At least one.
   bool add_special = true;          // Texts get BOS and the appended tokens of the model.
   EmbeddingForm form;
+  std::string prompt_name;  // Only encoders read these two; the second is for /classify.
+  bool use_activation = true;
 };
 
 struct TokenizeRequest {

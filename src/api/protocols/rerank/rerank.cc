@@ -83,7 +83,7 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
   return fields.error();
 }
 
-RerankWriter::RerankWriter(const Generation& generation, const RelevanceHead& head,
+RerankWriter::RerankWriter(const Generation& generation, const RelevanceHead* head,
                            const RerankForm& form, std::vector<std::string> documents)
     : model_(generation.model_name),
       random_(generation.random),
@@ -97,7 +97,7 @@ RerankWriter::RerankWriter(const Generation& generation, const RelevanceHead& he
 }
 
 void RerankWriter::AddVector(size_t prompt, std::vector<double>&& vector) {
-  const double log_odds = head_.LogOdds(vector);
+  const double log_odds = head_ != nullptr ? head_->LogOdds(vector) : vector.front();
   // A damaged file may give NaN, which has no place in an order.
   log_odds_[prompt] = std::isnan(log_odds) ? -HUGE_VAL : log_odds;
 }

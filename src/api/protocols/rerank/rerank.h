@@ -42,8 +42,8 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
 
 class RerankWriter : public ReplyWriter {
  public:
-  // `head` must outlive the writer.
-  RerankWriter(const Generation& generation, const RelevanceHead& head, const RerankForm& form,
+  // `head` must outlive the writer. If it is null, each vector is one logit.
+  RerankWriter(const Generation& generation, const RelevanceHead* head, const RerankForm& form,
                std::vector<std::string> documents);
 
   void AddVector(size_t prompt, std::vector<double>&& vector) override;
@@ -54,7 +54,7 @@ class RerankWriter : public ReplyWriter {
  private:
   const std::string model_;
   const uint64_t random_;
-  const RelevanceHead& head_;
+  const RelevanceHead* head_;
   const RerankForm form_;
   std::vector<std::string> documents_;  // Empty unless the reply shows them.
   std::vector<double> log_odds_;        // By document.
