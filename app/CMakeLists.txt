@@ -4,7 +4,7 @@ if(app_sources)
   add_executable(kvasir ${app_sources})
   set_target_properties(kvasir PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
   target_link_libraries(kvasir PRIVATE kvasir_sim kvasir_server kvasir_route kvasir_api kvasir_cluster kvasir_engine kvasir_hub kvasir_http kvasir_io PkgConfig::EDIT
-    PkgConfig::XXHASH)
+    kvasir_gateway PkgConfig::XXHASH)
   target_include_directories(kvasir PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
   target_compile_definitions(kvasir PRIVATE KVASIR_VERSION="${PROJECT_VERSION}")
   kvasir_use_headers(kvasir product)

@@ -18,7 +18,9 @@
 #include "cli/network_options.h"
 #include "cli/output.h"
 #include "cluster/saved_map.h"
+#include "gateway/gateway.h"
 #include "http/server.h"
+#include "io/file_limit.h"
 #include "io/file_watch.h"
 #include "io/signals.h"
 #include "server/flags/option_values.h"
@@ -173,6 +175,13 @@ class StoreCommand : public Command {
         .Type("lru|lfu")
         .Check(EvictionProblem)
         .ShowDefault();
+    options.Add("--disk-writes-per-day", &writes_a_day_, "Daily cap, in sizes of --disk; 0: none")
+        .Type("N")
+        .Range(0, 10'000)
+        .ShowDefault();
+    options.Add("--redis-port", &redis_port_, "Also serve Redis clients on this port")
+        .Type("N")
+        .Range(1, 65535);
     metrics_port_.Register(options);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
     options.Add("--max-connections", &max_connections_, "Maximum servers connected at a time")
@@ -203,8 +212,9 @@ class StoreCommand : public Command {
     }
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<NodeServer> server,
                         NodeServer::Open(node, std::move(disk)));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<Gateway> gateway, OpenGateway(node, *server));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> metrics,
-                        ServeMetrics(node, files, *server));
+                        ServeMetrics(node, files, *server, gateway.get()));
     if (!server->is_loopback() && node.door.passwords.get().empty()) {
       PrintError(
           "kvasir: warning: every machine that reaches {} can read, replace and delete the KV. "
@@ -283,6 +293,7 @@ class StoreCommand : public Command {
   StatusOr<std::unique_ptr<DiskStore>> OpenNodeDisk() const {
     KV_ASSIGN_OR_RETURN(DiskStore::Options options, ParseDirectory("--disk", *disk_));
     options.evict_by_uses = eviction_ == "lfu";
+    options.writes_a_day = writes_a_day_;
     options.log = LogLine;
     StatusOr<std::unique_ptr<DiskStore>> disk =
         DiskStore::Open(std::move(options), BlockCodec::ForNode());
@@ -290,10 +301,21 @@ class StoreCommand : public Command {
     return disk;
   }
 
+  StatusOr<std::unique_ptr<Gateway>> OpenGateway(const NodeServer::Options& options,
+                                                 NodeServer& node) const {
+    if (redis_port_ == 0) return nullptr;
+    if (options.in_cluster)
+      return InvalidArgument("--redis-port is for a single node; use `kvasir gateway`");
+    RaiseFileLimit();
+    auto listener = Listener::Open({options.listen.host, static_cast<uint16_t>(redis_port_)});
+    if (!listener.ok()) return WithPrefix(listener.status(), "--redis-port");
+    return std::make_unique<Gateway>(*std::move(listener), options.door, ValuesInside(node));
+  }
+
   // nullptr: there is no --metrics-port.
   StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const NodeServer::Options& options,
-                                                     const FileWatch& files,
-                                                     const NodeServer& node) const {
+                                                     const FileWatch& files, const NodeServer& node,
+                                                     Gateway* gateway) const {
     std::vector<HttpRoute> routes;
     routes.push_back({"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
                         // With a disk that fails, the node still keeps KV in memory.
@@ -304,8 +326,9 @@ class StoreCommand : public Command {
                           json["responses"] = records.problem;
                         exchange->Reply(200, "application/json", DumpJson(json));
                       }});
-    const auto source = [&node, &options, this](const auto& done) {
-      done(NodeMetrics(node, moves_.get(), options.door, disk_.has_value()));
+    const auto source = [&node, &options, gateway, this](const auto& done) {
+      done(NodeMetrics(node, moves_.get(), options.door, disk_.has_value()) +
+           (gateway == nullptr ? "" : gateway->Metrics()));
     };
     return metrics_port_.Serve(options.listen.host, files, source, std::move(routes));
   }
@@ -314,6 +337,8 @@ class StoreCommand : public Command {
   std::string memory_ = "1G";
   std::optional<std::string> disk_;
   std::string eviction_ = "lru";
+  uint32_t writes_a_day_ = WriteBudget::kUsualWritesADay;
+  uint32_t redis_port_ = 0;
   MetricsPort metrics_port_;
   bool log_json_ = false;
   uint32_t max_connections_ = 1024;

@@ -32,7 +32,7 @@ kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden
 
 # Storage nodes and servers under random faults. A program of its own, since it replaces the clocks.
 file(GLOB simulation_sources CONFIGURE_DEPENDS simulation/*.cc)
-kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kvasir_route PkgConfig::SQLITE
+kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kvasir_gateway kvasir_route PkgConfig::SQLITE
   WITHOUT asan tsan)
 target_link_options(simulation_test PRIVATE
   LINKER:--wrap=_ZNSt6chrono3_V212steady_clock3nowEv,--wrap=_ZNSt6chrono3_V212system_clock3nowEv)

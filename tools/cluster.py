@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Starts two Kvasir servers behind a router. They share their KV through storage nodes. Prints requests to try.
 
-    tools/cluster.py KVASIR MODEL            three `kvasir store` nodes, coordinated by etcd
+    tools/cluster.py KVASIR MODEL            three `kvasir store` nodes, coordinated by etcd, and a gateway
     tools/cluster.py KVASIR MODEL --redis    a Redis Cluster of six servers
 
 Everything runs on this machine, on free ports, and ends with Ctrl-C or SIGTERM.
@@ -91,8 +91,8 @@ class Processes:
 
 
 def start_nodes(processes, kvasir):
-    """Starts etcd and the storage nodes. Returns what `--kv-remote` needs, and a line for the user."""
-    client, peer, *ports = free_ports(2 + NODES)
+    """Starts etcd, the storage nodes and a gateway. Returns what `--kv-remote` needs, and a line for the user."""
+    client, peer, gateway, *ports = free_ports(3 + NODES)
     processes.start("etcd", [
         "etcd", "--data-dir", "etcd", "--listen-client-urls", f"http://127.0.0.1:{client}",
         "--advertise-client-urls", f"http://127.0.0.1:{client}", "--listen-peer-urls", f"http://127.0.0.1:{peer}",
@@ -106,9 +106,12 @@ def start_nodes(processes, kvasir):
             "--etcd", etcd])
     for port in ports:
         processes.wait_for(f"store-{port}", "keeping KV at ")
+    processes.start("gateway", [kvasir, "gateway", etcd, "--listen", f"127.0.0.1:{gateway}", "--copies", "2"])
+    processes.wait_for("gateway", "serving Redis clients")
     kills = "".join(f"  kill -9 {child.pid}  # node://127.0.0.1:{name.removeprefix('store-')}\n"
                     for name, child in processes.children if name.startswith("store-"))
-    return etcd, (f"See what the storage nodes keep:\n\n  {kvasir} cluster status --etcd {etcd}\n\n"
+    return etcd, (f"Use the storage nodes from any Redis client:\n\n  redis-cli -p {gateway} set token_1 value_1\n\n"
+                  f"See what the storage nodes keep:\n\n  {kvasir} cluster status --etcd {etcd}\n\n"
                   f"Kill one of them. The servers still answer:\n\n{kills}")
 
 
@@ -155,7 +158,7 @@ def main(kvasir, model, redis):
     with tempfile.TemporaryDirectory(prefix="kvasir-cluster-") as folder:
         processes = Processes(folder)
         try:
-            stores = f"{REDIS_SERVERS} Redis servers" if redis else f"etcd, {NODES} storage nodes"
+            stores = f"{REDIS_SERVERS} Redis servers" if redis else f"etcd, {NODES} storage nodes, a gateway"
             print(f"starting {stores}, 2 Kvasir servers and a router; their logs are in {folder}", flush=True)
             remote, hint = start_redis(processes) if redis else start_nodes(processes, kvasir)
             ports = free_ports(2)

@@ -35,7 +35,7 @@ FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
 # `./dev test deep`: other builds and tools, the gates, drills, benchmarks, and scripts that try limits or take long.
 DEEP = re.compile(r"(asan|tsan|lint|compile|arm|gpu)/.*|release/(gate/.*|ptx|avx512|simulation)|compat/(arithmetic|images)"
-                  r"|e2e/(.*_(drills|faults|link)|bench_.*|together|shapes|responses_(fleet|durability)|repair.*|page|route|handover|monitoring|secrets|runner|tarball|gpu|perplexity"
+                  r"|e2e/(.*_(drills|faults|link)|bench_.*|together|shapes|responses_(fleet|durability)|repair.*|gateway|page|route|handover|monitoring|secrets|runner|tarball|gpu|perplexity"
                   r"|.*limits|server_(cases|hostile)|dns|postgres|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
 PACKAGES = {
@@ -43,6 +43,7 @@ PACKAGES = {
     r"release/(golden/.*|gate/.*|ptx|allocation)|gpu/.*|arm/same_bits": "models",
     r"\w+/store|rdma/.*": "redis",
     r"agents/.*": "models network",
+    r"vllm/.*": "models etcd vllm",
     r"\w+/cluster": "etcd",
     r"e2e/(page|route)": "browser",
     r"e2e/postgres": "postgres",

@@ -56,6 +56,7 @@ std::unique_ptr<Command> MakeLaunchCommand();
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();
 std::unique_ptr<Command> MakeStoreCommand();
+std::unique_ptr<Command> MakeGatewayCommand();
 std::unique_ptr<Command> MakeClusterStatusCommand();
 std::unique_ptr<Command> MakeClusterDrainCommand();
 std::unique_ptr<Command> MakeTraceCommand();

@@ -464,9 +464,10 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
     settings.push_back(std::move(setting));
   }
   for (Setting& setting : EnvironmentSettings(app)) settings.push_back(std::move(setting));
-  // Processes cannot share a port, and this shared setting has always been the node's.
+  // Processes cannot share a port, and these shared settings have always been the node's.
   std::erase_if(settings, [&path](const Setting& setting) {
-    return setting.name == "metrics-port" && setting.section.empty() && path.front() != "store";
+    return (setting.name == "metrics-port" || setting.name == "listen") &&
+           setting.section.empty() && path.front() != "store";
   });
 
   const std::vector<std::string> given = GivenOptions(located.command, args, sections);

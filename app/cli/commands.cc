@@ -11,6 +11,7 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeRouteCommand());
   commands.push_back(MakeSimCommand());
   commands.push_back(MakeStoreCommand());
+  commands.push_back(MakeGatewayCommand());
   commands.push_back(MakeClusterStatusCommand());
   commands.push_back(MakeClusterDrainCommand());
   commands.push_back(MakeTraceCommand());

@@ -51,6 +51,26 @@ void AddEtcdTls(Options& options, EtcdFlags& flags, const char* group) {
       .Group(group);
 }
 
+void AddOwnCertificate(Options& options, StoreLoginFlags& flags, const char* group) {
+  options.Add("--tls-cert", &flags.certificate_file, "Accept only TLS, with this certificate")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+  options.Add("--tls-key", &flags.key_file, "Private key of --tls-cert")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+}
+
+void AddStoreKey(Options& options, StoreFlags& flags, const char* group) {
+  options
+      .Add("--store-key", &flags.key_file,
+           "Encrypt offloaded KV with the key in this file (openssl rand -hex 32)")
+      .Type("FILE")
+      .NotEmpty()
+      .Group(group);
+}
+
 }  // namespace
 
 void AddHttpOptions(Options& options, HttpFlags& flags, const char* group) {
@@ -123,20 +143,20 @@ void AddNodeLogin(Options& options, StoreLoginFlags& flags, const char* group) {
   AddPasswordOptions(
       options, flags, group,
       "File with the password that clients must give; during a change it has two lines");
-  options.Add("--tls-cert", &flags.certificate_file, "Accept only TLS, with this certificate")
-      .Type("FILE")
-      .NotEmpty()
-      .Group(group);
-  options.Add("--tls-key", &flags.key_file, "Private key of --tls-cert")
-      .Type("FILE")
-      .NotEmpty()
-      .Group(group);
+  AddOwnCertificate(options, flags, group);
   options
       .Add("--store-ca", &flags.peer_ca_file,
            "CA of the other nodes' certificates (default: trust those in --tls-cert)")
       .Type("FILE")
       .NotEmpty()
       .Group(group);
+}
+
+void AddGatewayAccess(Options& options, StoreLoginFlags& door, StoreFlags& nodes) {
+  AddOwnCertificate(options, door, "Access");
+  AddClientLogin(options, nodes.login, "Access");
+  AddStoreKey(options, nodes, "Access");
+  AddEtcdTls(options, nodes.etcd, "Access");
 }
 
 void AddRdma(Options& options, StoreLoginFlags& flags, const char* group) {
@@ -155,12 +175,7 @@ void AddDiskOptions(Options& options, StoreFlags& flags) {
       .Type("auto|off|DIR[,SIZE]")
       .ShowDefault()
       .Group(kStoreGroup);
-  options
-      .Add("--store-key", &flags.key_file,
-           "Encrypt offloaded KV with the key in this file (openssl rand -hex 32)")
-      .Type("FILE")
-      .NotEmpty()
-      .Group(kStoreGroup);
+  AddStoreKey(options, flags, kStoreGroup);
   options
       .Add("--store-wait-ms", &flags.wait_ms,
            "Wait for saved KV up to this much longer than computing it would take")

@@ -1,4 +1,4 @@
-// Turns the name of a host into addresses that sockets accept.
+// Turns the name of a host into addresses that sockets accept, and listens at one.
 // Thread: any.
 #ifndef KVASIR_IO_SOCKET_ADDRESS_H_
 #define KVASIR_IO_SOCKET_ADDRESS_H_
@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "io/descriptor.h"
 #include "io/url.h"
 
 namespace kvasir {
@@ -23,6 +24,16 @@ struct SocketAddress {
 // Returns at least one TCP address, in the order that the system prefers. May wait for seconds.
 // An error is kUnavailable, and its message does not name the host.
 StatusOr<std::vector<SocketAddress>> ResolveHost(const ServerAddress& address);
+
+// A TCP port whose sockets do not block.
+struct Listener {
+  static StatusOr<Listener> Open(const ServerAddress& address);  // Port 0: any free one.
+  int Accept() const;                                            // A socket, or -1 with errno.
+
+  std::unique_ptr<Descriptor> descriptor;
+  uint16_t port = 0;
+  bool is_loopback = false;  // Only this machine can connect.
+};
 
 }  // namespace kvasir
 

@@ -102,6 +102,8 @@ class StoreOpener : public StoreFlags {
   // Needs no Prepare.
   // REQUIRES: signals are blocked.
   StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent);
+  // How blocking calls reach the stores of --kv-remote. REQUIRES: Prepare has succeeded.
+  StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
 
  private:
   using OpenMap = std::function<StatusOr<std::unique_ptr<MapSource>>()>;
@@ -109,7 +111,6 @@ class StoreOpener : public StoreFlags {
   Status ReadSecrets();
   bool discovers_stores() const;
   StoreMap FixedMap() const;
-  StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
   Status CheckHostMemory(const std::string& device) const;
   Status CheckUrls() const;
   Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,

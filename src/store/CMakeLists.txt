@@ -2,4 +2,5 @@
 # The simulation tries fewer seeds if it is compiled with a sanitizer.
 kvasir_module(store ONE_UNIT SANITIZE_TESTS DEPS base io kv LIBS OpenSSL::SSL OpenSSL::Crypto PkgConfig::XXHASH PkgConfig::SQLITE
   PkgConfig::PQ
-  RELEASE_ONLY Placement.GivesEachNodeItsShareWhateverTheirOrder Records.OnlyTheKeyWithTheMostTombstonesLosesAny)
+  RELEASE_ONLY Placement.GivesEachNodeItsShareWhateverTheirOrder Records.OnlyTheKeyWithTheMostTombstonesLosesAny
+  TombstonesTest.TheWritesOfGatewaysDisplaceNoClear)

@@ -60,6 +60,14 @@ BlockCodec BlockCodec::ForNode() {
   return codec;
 }
 
+BlockCodec BlockCodec::ForValue(size_t sealed_bytes, const std::optional<Key>& key) {
+  BlockCodec codec;
+  codec.types_.k = codec.types_.v = {};
+  codec.block_bytes_[codec.group_count_++] = sealed_bytes - kHeaderBytes;
+  if (key.has_value()) codec.keys_ = Keys{{}, *key};
+  return codec;
+}
+
 StatusOr<BlockCodec::Key> BlockCodec::ParseKey(std::string_view text) {
   const size_t end = text.find_last_not_of(" \t\r\n");
   text = text.substr(0, end == std::string_view::npos ? 0 : end + 1);

@@ -49,6 +49,8 @@ class BlockCodec {
   // they are, and `group` is the length of the block's bytes. Seal does nothing. Open checks
   // everything except authentication tags, because a node has no key.
   static BlockCodec ForNode();
+  // For one value of a gateway, as group 0. It encrypts with `key` itself.
+  static BlockCodec ForValue(size_t sealed_bytes, const std::optional<Key>& key);
 
   // What a key file contains: 64 hexadecimal digits.
   static StatusOr<Key> ParseKey(std::string_view text);

@@ -297,6 +297,7 @@ class ClusterTest(unittest.TestCase):
             status = subprocess.run(shlex.split(re.search(r"^  (.* cluster status .*)$", text, re.M).group(1)),
                                     capture_output=True, text=True, check=True).stdout
             self.assertEqual(len(re.findall(r"127\.0\.0\.1:\d+", status)), 3, status)
+            self.assertEqual(subprocess.check_output(re.search(r"redis-cli .*", text)[0].split()), b"OK\n")
             kills = re.findall(r"^  kill -9 (\d+)", text, re.M)
             self.assertEqual(len(kills), 3, text)
             for pid in kills:

@@ -40,7 +40,8 @@ std::string NodeCommands(std::string_view bytes, size_t piece,
       const auto next = reader.NextCommand(limits);
       if (!next.ok()) return seen + "wrong";
       if (const std::optional<RespCommand>& command = *next; command.has_value()) {
-        KV_CHECK(!command->words.empty() && command->words.size() <= RespReader::kMaxWords);
+        KV_CHECK(!command->words.empty() || (limits.in_parts && command->value_bytes > 0));
+        KV_CHECK_LE(command->words.size(), RespReader::kMaxWords);
         KV_CHECK_LE(command->value_bytes, limits.value_bytes);
         size_t text_bytes = 0;
         for (const std::string& word : command->words) text_bytes += word.size();
@@ -70,8 +71,10 @@ std::string NodeCommands(std::string_view bytes, size_t piece,
 KVASIR_FUZZ_TARGET(node) {
   if (size < 2) return;
   const std::string_view bytes(reinterpret_cast<const char*>(data) + 2, size - 2);
-  for (const size_t value_bytes : {size_t{0}, size_t{8192}}) {
-    const kvasir::RespReader::CommandLimits limits = {(size_t{data[1]} + 1) * 32, value_bytes};
+  for (const auto& [value_bytes, in_parts] :
+       {std::pair{0U, false}, {8192U, false}, {8192U, true}}) {
+    const kvasir::RespReader::CommandLimits limits = {(size_t{data[1]} + 1) * 32, value_bytes,
+                                                      in_parts};
     const std::string whole = kvasir::NodeCommands(bytes, SIZE_MAX, limits);
     KV_CHECK(kvasir::NodeCommands(bytes, std::max<size_t>(1, data[0]), limits) == whole);
     KV_CHECK(kvasir::NodeCommands(bytes, 1, limits) == whole);

@@ -6,6 +6,7 @@
 
 #include "base/rng.h"
 #include "tests/simulation/clients.h"
+#include "tests/simulation/gateways.h"
 
 namespace kvasir {
 namespace {
@@ -59,6 +60,7 @@ class Scenario {
         Toggle(node.runs = true, "runs: " + node.address);
       } else {
         world_.OneIn(2) ? world_.Turn(node) : clients_.SendAny();
+        gateways_.SendAny();
       }
       is_nested = false;
     };
@@ -74,6 +76,7 @@ class Scenario {
       } else {
         clients_.SendAny();
       }
+      if (world_.OneIn(2)) gateways_.SendAny();
     }
     world_.between_messages = [] {};
   }
@@ -127,6 +130,7 @@ class Scenario {
     has_lost_a_node_ |= node.is_gone = world_.OneIn(2);
     world_.Log((node.is_gone ? "destroy " : "wipe ") + node.address);
     clients_.Wipe(node);
+    gateways_.NoteWipe(node);
   }
 
   // As an operator does after `kvasir cluster drain --wait`.
@@ -159,6 +163,7 @@ class Scenario {
     }
     std::ranges::for_each(world_.servers, mend);
     if (world_.OneIn(3)) clients_.ReadAll(/*is_calm=*/false);
+    if (world_.OneIn(2)) gateways_.ReadAll(/*is_calm=*/false);
     // Corruption is found by the hourly audit. Everything else is repaired even beside a crash loop.
     if (!clients_.has_corrupted && !Await([this] { return !clients_.LacksCopies(); }))
       clients_.Report("copies are not restored");
@@ -169,13 +174,17 @@ class Scenario {
     if (!Await([this] { return IsSettled(); })) clients_.Report("repair does not end");
     if (!Await([this] { return !clients_.AwaitsErasures(); }))
       clients_.Report("an erased text stays on a disk");
-    if (has_lost_a_node_ || clients_.LacksCopies() || clients_.LacksBlocks()) {
+    if (has_lost_a_node_ || clients_.LacksCopies() || clients_.LacksBlocks() ||
+        gateways_.LacksCopies()) {
       Skip(60 * kMinute);
       if (!Await([this] { return !clients_.LacksCopies() && !clients_.LacksBlocks(); }))
         clients_.Report("the audit does not restore copies");
+      if (!Await([this] { return !gateways_.LacksCopies(); }))
+        clients_.Report("a value lacks copies");
     }
     clients_.ReadAll(/*is_calm=*/true);
     clients_.ReadUnknown();
+    gateways_.ReadAll(/*is_calm=*/true);
   }
 
   bool IsSettled() const {
@@ -245,6 +254,7 @@ class Scenario {
 
   World world_;
   Clients clients_{world_};
+  Gateways gateways_{world_, clients_};
   std::vector<Fault> faults_;
   uint64_t first_epoch_ = 0;
   bool may_destroy_ = false;

@@ -30,7 +30,7 @@ std::string RefusalOfOldNode(const RespPeer::Call& call) {
   static const std::set<std::string> known = {"REC.TEXT", "REC.TOMBSTONE", "REC.MERGE", "REC.HAS",
                                               "REC.ROOM"};
   const std::string& name = call.words[0];
-  if (name.starts_with("REC.") && !known.contains(name))
+  if ((name.starts_with("REC.") && !known.contains(name)) || name == "KV.HAS" || name == "KV.PUT")
     return "ERR unknown command '" + name + "', or wrong arguments for it";
   const std::string& last = call.value != nullptr ? *call.value : call.words.back();
   return last.starts_with("KVREC2") ? "ERR the value is not a record of version 1" : "";
@@ -248,6 +248,8 @@ RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call
            static_cast<uint8_t>(bytes[0]);
   if (prints_ && call.value != nullptr && call.words[0] == "REC.MERGE")
     fmt::print("{:15}{} to {}: {:.60} {}", "", from.address, to, *call.value, bytes);
+  if (bytes[0] == '+') after_ok(from, node, call);
+  if (call.place != nullptr && bytes == kRespOk) return {RespReply::Type::kPlaced, "", 0, {}};
   for (std::string_view rest = bytes;;) {
     const std::array<iovec, 2> spaces = reader_.Space();
     const iovec& space = spaces[spaces[0].iov_len > 0 ? 0 : 1];
@@ -283,6 +285,10 @@ std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
     std::copy_n(value.begin(), arriving.place.size(), arriving.place.begin());
     reply = arriving.finish(SteadyClock().Now());
   }
+  if (reply.deferred != nullptr) reply = reply.deferred(SteadyClock().Now()).value();
+  if (call.place != nullptr && reply.block != nullptr && reply.block->buffer.has_value())
+    std::ranges::copy(reply.block->buffer->bytes().first(reply.block->bytes),
+                      call.place->bytes().begin());
   if (reply.finding != nullptr) return "+" + reply.finding->held + "\r\n";
   if (reply.block != nullptr) return reply.block->buffer.has_value() ? kRespOk : kRespNil;
   return reply.record != nullptr ? reply.record->resp : reply.text;

@@ -75,6 +75,7 @@ class World {
   void Turn(NodeProcess& node);
   RecordResult Run(ServerProcess& server, const RecordRequest& request);
   RespReply Send(Process& from, const std::string& to, const RespPeer::Call& call);
+  RespPeer::Open NetworkOf(Process& from);
 
   const StoreMap& map() const { return agreement_.map(); }
   static bool IsIn(const StoreMap& map, const NodeProcess& node);
@@ -99,6 +100,8 @@ class World {
   std::deque<ServerProcess> servers;
   bool loses_messages = false;
   std::function<void()> between_messages = [] {};
+  std::function<void(const Process& from, const NodeProcess& to, const RespPeer::Call&)> after_ok =
+      [](auto&&...) {};
   uint64_t digest = 0;  // Covers every logged line and the order of all messages.
 
  private:
@@ -106,7 +109,6 @@ class World {
 
   void TurnEtcd();
   bool FollowEtcd(Process& process);
-  RespPeer::Open NetworkOf(Process& from);
   std::string Answer(NodeProcess& node, const RespPeer::Call& call);
 
   const bool prints_;

@@ -15,7 +15,6 @@
 
 #include "base/status.h"
 #include "io/descriptor.h"
-#include "store/block_codec.h"
 
 namespace kvasir {
 namespace {
@@ -142,12 +141,6 @@ bool DiskFiles::AnyBlock(const BlockHash& stored_root,
     if (name.has_value() && test(*name)) return true;
   }
   return false;
-}
-
-std::optional<uint64_t> DiskFiles::SealedBytes(const Entry& block) const {
-  std::array<std::byte, BlockCodec::kHeaderBytes> header;
-  if (!ReadStart(block, header)) return std::nullopt;
-  return BlockCodec::SealedBytesOf(header);
 }
 
 std::optional<size_t> DiskFiles::Read(const Entry& block, std::span<std::byte> pages) {

@@ -41,8 +41,6 @@ class DiskFiles {
   bool Exists(const Entry& block) const;
   void Remove(const Entry& block) const;
   void SetStamp(const Entry& block) const;
-  // The length that the block's header states; nullopt if there is no such block.
-  std::optional<uint64_t> SealedBytes(const Entry& block) const;
   // Reads the start of a block through the page cache. False if it has fewer bytes.
   bool ReadStart(const Entry& block, std::span<std::byte> start) const;
   // Whether `test` is true for the name of a block of that root.

@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <deque>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -35,10 +36,12 @@ class DiskQueue {
     StoreOffer offer;
     bool dropped = false;  // Only the queue uses it.
   };
-  using Job = std::variant<StoreErase, StoreFind, BlockRead, std::shared_ptr<Writing>>;
+  using Question = std::function<void()>;
+  using Job = std::variant<StoreErase, StoreFind, Question, BlockRead, std::shared_ptr<Writing>>;
 
   void Add(StoreErase erase) { erases_.push_back(std::move(erase)); }
   void Add(StoreFind find);
+  void Add(Question question) { finds_.emplace_back(std::move(question)); }
   void Add(StoreLoad load);
   void Add(StoreOffer offer);
   std::optional<Job> Next();
@@ -58,7 +61,7 @@ class DiskQueue {
  private:
   bool writes_allowed_ = false;
   std::deque<StoreErase> erases_;
-  std::deque<StoreFind> finds_;
+  std::deque<Job> finds_;
   std::deque<std::shared_ptr<Reading>> readings_;
   std::deque<StoreOffer> offers_;
   std::vector<std::shared_ptr<Writing>> writings_;

@@ -117,10 +117,9 @@ void DiskStore::Erase(const BlockHash& stored_root, const BlockHash& stored_name
   files_.Remove(change.entry);
 }
 
-std::optional<uint64_t> DiskStore::SealedBytes(const BlockHash& stored_root,
-                                               const BlockHash& stored_name) const {
-  if (drops_.IsHidden(stored_root)) return std::nullopt;
-  return files_.SealedBytes({stored_name, stored_root});
+bool DiskStore::Contains(const BlockHash& stored_root, const BlockHash& stored_name) const {
+  if (drops_.IsHidden(stored_root)) return false;
+  return was_read() ? index_.Contains(stored_name) : files_.Exists({stored_name, stored_root});
 }
 
 std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
@@ -318,6 +317,7 @@ bool DiskStore::MayWrite(uint64_t bytes) {
   const bool writable = index_.journal() != nullptr;
   const uint64_t limit_bytes = space_.limit_bytes();
   MutexLock lock(mutex_);
+  offered_bytes_ = std::min(bytes, limit_bytes);
   if (writable && budget_.Allows(bytes, limit_bytes, SteadyNow())) return true;
   ++numbers_.dropped_blocks;
   return false;
@@ -414,7 +414,8 @@ void DiskStore::ReportRoom(bool disk_has_room) {
   bool has_room_again = false;
   {
     MutexLock lock(mutex_);
-    reason = budget_.WhyNoRoom(codec_.largest_sealed_bytes(), limit_bytes);
+    reason =
+        budget_.WhyNoRoom(std::max(codec_.largest_sealed_bytes(), offered_bytes_), limit_bytes);
     has_room_again = disk_has_room && budget_.NoteFreeSpace();
   }
   const bool lacked_room = std::exchange(lacked_room_, !reason.empty());

@@ -50,6 +50,7 @@ class DiskStore final : public BlockStore {
     // Called with a line when writing begins to fail, and when it works again. Any thread.
     std::function<void(const std::string& line)> log;
     std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();
+    uint32_t writes_a_day = WriteBudget::kUsualWritesADay;
   };
 
   // Creates the directory. An error says why it cannot be used.
@@ -71,13 +72,13 @@ class DiskStore final : public BlockStore {
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
+  // Runs `question` on one of the threads that read files.
+  void Ask(DiskQueue::Question question) { mailbox_.Post(std::move(question)); }
   // Drops the offers of a block, and waits for a write that has begun.
   void CancelWrites(const BlockHash& name);
-  // These three take names as the codec gives them, and wait for the file system.
+  // These three take names as the codec gives them, and may wait for the file system.
   void Erase(const BlockHash& stored_root, const BlockHash& stored_name);
-  // The length that the block's header states; nullopt if there is no such block.
-  std::optional<uint64_t> SealedBytes(const BlockHash& stored_root,
-                                      const BlockHash& stored_name) const;
+  bool Contains(const BlockHash& stored_root, const BlockHash& stored_name) const;
   std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
 
   const std::shared_ptr<RootOwners>& owners() const { return options_.owners; }
@@ -102,6 +103,7 @@ class DiskStore final : public BlockStore {
   void Work();
   void Do(const StoreErase& erase);
   void Do(const StoreFind& find);
+  static void Do(const DiskQueue::Question& question) { question(); }
   void Do(const DiskQueue::BlockRead& job);
   void Do(const std::shared_ptr<DiskQueue::Writing>& writing);
   bool Holds(const DiskIndex::Entry& block, std::vector<DiskChange>* changes);
@@ -140,7 +142,9 @@ class DiskStore final : public BlockStore {
   CondVar keeper_woken_;  // Also when the directory has been read.
   bool keeper_wanted_ KV_GUARDED_BY(mutex_) = false;
   bool was_read_ KV_GUARDED_BY(mutex_) = false;
-  WriteBudget budget_ KV_GUARDED_BY(mutex_);
+  WriteBudget budget_ KV_GUARDED_BY(mutex_){options_.writes_a_day};
+  uint64_t offered_bytes_ KV_GUARDED_BY(mutex_) =
+      0;  // The last block's. A node's codec has no size.
   std::string problem_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 

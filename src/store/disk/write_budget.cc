@@ -7,14 +7,14 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kDayUs = 86'400'000'000;
-constexpr uint64_t kWritesADay = 10;  // Multiples of the directory's limit.
 
 }  // namespace
 
-std::string_view WriteBudget::WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const {
+std::string WriteBudget::WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const {
   if (bytes > limit_bytes) return "the disk has too little free space";
-  if (today_.written_bytes + bytes > kWritesADay * limit_bytes) {
-    return "the limit for today is reached, ten times the directory's size limit";
+  if (writes_a_day_ != 0 && today_.written_bytes + bytes > writes_a_day_ * limit_bytes) {
+    return "the limit for today is reached, " + std::to_string(writes_a_day_) +
+           " times the directory's size limit";
   }
   return {};
 }

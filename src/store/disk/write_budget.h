@@ -1,13 +1,13 @@
 // WriteBudget: decides whether a DiskStore may write a block now.
 //
-// To spare the drive, all processes together write at most ten times the directory's size limit in a
-// day. After a write has failed, none is tried for a growing pause.
+// To spare the drive, all processes together write only a multiple of the directory's size limit in
+// a day. After a write has failed, none is tried for a growing pause.
 // Thread: a value; it reads no clock.
 #ifndef KVASIR_STORE_DISK_WRITE_BUDGET_H_
 #define KVASIR_STORE_DISK_WRITE_BUDGET_H_
 
 #include <cstdint>
-#include <string_view>
+#include <string>
 
 #include "base/clock.h"
 #include "base/growing_pause.h"
@@ -17,8 +17,12 @@ namespace kvasir {
 
 class WriteBudget {
  public:
+  static constexpr uint32_t kUsualWritesADay = 10;
+
+  explicit WriteBudget(uint32_t writes_a_day = kUsualWritesADay) : writes_a_day_(writes_a_day) {}
+
   // Why a block of `bytes` has no room in a directory of `limit_bytes`; empty if it has.
-  std::string_view WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const;
+  std::string WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const;
   bool Allows(uint64_t bytes, uint64_t limit_bytes, TimeUs now) const {
     return !pause_.Lasts(now) && WhyNoRoom(bytes, limit_bytes).empty();
   }
@@ -35,6 +39,7 @@ class WriteBudget {
   DiskJournal::Day Today(TimeUs wall_now);
 
  private:
+  uint32_t writes_a_day_;  // That multiple; 0: no limit.
   DiskJournal::Day today_;
   GrowingPause pause_{1'000'000, 60'000'000};
   bool disk_was_full_ = false;  // At the last write.

@@ -19,6 +19,12 @@ struct BlockLabel {
 
   uint64_t run = 0;       // The first eight bytes of its run's stored name; 0: unknown.
   TimeUs written_at = 0;  // The Unix time at which a server stored it; 0: before every tombstone.
+  // A gateway labels its values itself, and only they have these two.
+  TimeUs expires_at = 0;  // Unix time, or kNever.
+  uint64_t copies = 0;    // 0: as many as the map says.
+
+  bool is_value() const { return expires_at != 0; }
+  bool HasExpired(TimeUs now) const { return is_value() && expires_at <= now; }
 
   static BlockLabel Read(std::span<const std::byte> header) {
     BlockLabel label;

@@ -4,14 +4,16 @@
 #include <array>
 #include <utility>
 
+#include "base/replaceable.h"
 #include "store/records/record.h"
 
 namespace kvasir {
 namespace {
 
-// Both are shorter than the silence after which a server gives a node up.
+// These are shorter than the silence after which a server gives a node up.
 constexpr TimeUs kFindOnDisk = 1'500'000;  // Then the reply lists only blocks in memory.
 constexpr TimeUs kLoadFromDisk = 1'500'000;
+constexpr TimeUs kAwaitDiskUs = 3'000'000;
 constexpr size_t kWritingShare = 8;  // Up to 1 / kWritingShare of the memory waits for the disk.
 constexpr TimeUs kServesUs = 1'000'000;  // After a load.
 constexpr TimeUs kJoiningUs = 10'000'000;
@@ -32,7 +34,7 @@ NodeBlocks::NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in
       writing_bytes_(std::make_shared<std::atomic<size_t>>(0)),
       in_cluster_(in_cluster),
       started_at_(UnixTimeUs()),
-      tombstones_(in_cluster && disk_ != nullptr ? disk_->files().directory() : "") {}
+      tombstones_(disk_ != nullptr ? disk_->files().directory() : "") {}
 
 NodeNumbers NodeBlocks::numbers() const {
   NodeNumbers numbers = totals_;
@@ -64,10 +66,38 @@ std::shared_ptr<const NodeBlocks::Finding> NodeBlocks::Find(const BlockHash& roo
   return finding;
 }
 
-std::optional<size_t> NodeBlocks::SizeOf(const NodeKey& key) const {
-  if (IsWithheld(key)) return std::nullopt;
-  const std::optional<size_t> bytes = table_.SizeOf(key.name);
-  return bytes.has_value() || disk_ == nullptr ? bytes : disk_->SealedBytes(key.root, key.name);
+bool NodeBlocks::Contains(const NodeKey& key) const {
+  return !IsWithheld(key) &&
+         (table_.Contains(key.name) || (disk_ != nullptr && disk_->Contains(key.root, key.name)));
+}
+
+void NodeBlocks::Use(const NodeKey& key, TimeUs now) {
+  table_.Use(key.name, now);
+  if (disk_ != nullptr) disk_->Find({.root = key.root, .names = {key.name}});
+}
+
+NodeBlocks::Polled<NodeBlocks::Header> NodeBlocks::HeaderOf(const NodeKey& key, TimeUs now) {
+  const Replaceable<std::optional<Header>> on_disk;
+  if (table_.Contains(key.name) || disk_ == nullptr || !disk_->Contains(key.root, key.name)) {
+    on_disk.Set(Header());
+  } else {
+    disk_->Ask([&files = disk_->files(), key, on_disk] {
+      std::array<std::byte, BlockCodec::kHeaderBytes> page{};
+      files.ReadStart({key.name, key.root}, page);
+      on_disk.Set(Header{BlockCodec::SealedBytesOf(page).value_or(0), BlockLabel::Read(page)});
+    });
+  }
+  return [this, key, on_disk, until = now + kAwaitDiskUs](TimeUs later) -> std::optional<Header> {
+    if (on_disk.version() == 0 && later < until) return std::nullopt;
+    Header header = on_disk.get().value_or(Header());
+    // Memory comes last, because a value may have been replaced meanwhile.
+    const size_t bytes = table_.SizeOf(key.name).value_or(0);
+    if (const auto held = table_.Get(key.name, bytes))
+      header = {bytes, BlockLabel::Read(held->bytes())};
+    if (header.label.written_at < withholds_before_ || header.label.HasExpired(UnixTimeUs()))
+      header.bytes = 0;
+    return header;
+  };
 }
 
 std::shared_ptr<const NodeBlocks::Transfer> NodeBlocks::Get(const NodeKey& key, size_t bytes,
@@ -78,6 +108,10 @@ std::shared_ptr<const NodeBlocks::Transfer> NodeBlocks::Get(const NodeKey& key, 
   transfer->buffer = table_.Get(key.name, bytes);
   if (transfer->buffer.has_value() || disk_ == nullptr || bytes <= BlockCodec::kHeaderBytes) {
     return transfer;
+  }
+  // A gateway asks again for a value that takes longer to read than one reply may wait.
+  for (const auto& [ticket, reading] : readings_) {
+    if (reading->key == key && reading->bytes == bytes && !reading->dropped) return reading;
   }
   std::optional<BlockBuffer> buffer = table_.Allocate(bytes);
   if (!buffer.has_value()) return transfer;
@@ -98,9 +132,10 @@ void NodeBlocks::Follow(const std::shared_ptr<Transfer>& transfer) {
   arriving_.push_back(transfer);
 }
 
-std::shared_ptr<NodeBlocks::Transfer> NodeBlocks::BeginSet(const NodeKey& key, size_t bytes) {
-  auto transfer = std::make_shared<Transfer>(Transfer{key, bytes});
-  if (table_.SizeOf(key.name) != bytes) transfer->buffer = table_.Allocate(bytes);
+std::shared_ptr<NodeBlocks::Transfer> NodeBlocks::BeginSet(const NodeKey& key, size_t bytes,
+                                                           bool replaces) {
+  auto transfer = std::make_shared<Transfer>(Transfer{key, bytes, replaces});
+  if (replaces || table_.SizeOf(key.name) != bytes) transfer->buffer = table_.Allocate(bytes);
   Follow(transfer);
   return transfer;
 }
@@ -108,7 +143,8 @@ std::shared_ptr<NodeBlocks::Transfer> NodeBlocks::BeginSet(const NodeKey& key, s
 NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
                                       const Origin& origin) {
   const auto& [root, name] = transfer.key;
-  if (!transfer.buffer.has_value() && table_.SizeOf(name) == transfer.bytes) return Stored::kYes;
+  if (!transfer.buffer.has_value() && !transfer.replaces && table_.SizeOf(name) == transfer.bytes)
+    return Stored::kYes;
   const bool wanted = transfer.buffer.has_value() && !transfer.dropped;
   if (!wanted || transfer.bytes <= BlockCodec::kHeaderBytes ||
       !codec_.Open(name, NodeGroupOf(transfer.bytes),
@@ -117,6 +153,12 @@ NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
     return wanted ? Stored::kDamaged : Stored::kNo;
   }
   const std::span<std::byte> header = transfer.buffer->bytes();
+  if (BlockLabel::Read(header).is_value()) {
+    totals_.repaired_blocks += origin.moved ? 1 : 0;
+    Put(transfer.key, *transfer.buffer, used_at);
+    return Stored::kYes;
+  }
+  if (transfer.replaces) Erase(transfer.key);
   const TimeUs erased_at = ErasedAt(transfer.key);
   if (origin.moved) {
     if (BlockLabel::Read(header).written_at <= erased_at) return Stored::kNo;
@@ -133,6 +175,31 @@ NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
   totals_.stored_bytes += transfer.bytes;
   WriteToDisk();
   return Stored::kYes;
+}
+
+void NodeBlocks::Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at) {
+  const auto header = sealed.bytes().first<BlockCodec::kHeaderBytes>();
+  const TimeUs stamp = BlockLabel::Read(header).written_at;
+  last_write_.reset();
+  if (stamp <= ErasedAt(key)) return;
+  Erase(key);
+  // Even a new key needs it: an absent node may have an earlier value, which outlives this one.
+  tombstones_.Add({key, stamp - 1});
+  const size_t bytes = BlockCodec::SealedBytesOf(header).value_or(0);
+  const DiskIndex::Entry entry = {key.name, key.root, bytes, used_at, 1};
+  table_.Insert(entry, sealed.Share());
+  ++totals_.stored_blocks;
+  totals_.stored_bytes += bytes;
+  // A disk that hangs must neither pin all memory nor delay every writer.
+  if (!overdue_write_.expired()) return unwritten_.push_back(entry);
+  if (disk_ != nullptr) OfferToDisk(entry);
+}
+
+NodeBlocks::Polled<bool> NodeBlocks::AwaitWrite(TimeUs now) {
+  return [this, write = last_write_, until = now + kAwaitDiskUs](TimeUs later) {
+    if (later >= until) overdue_write_ = write;
+    return write.expired() || later >= until ? std::optional(true) : std::nullopt;
+  };
 }
 
 void NodeBlocks::Erase(const NodeKey& key) {
@@ -200,8 +267,9 @@ bool NodeBlocks::RepeatClear(const BlockHash& root, TimeUs age_us) {
 // The blocks go first, so that a crash in between leaves none under a known tombstone.
 bool NodeBlocks::Bury(const Tombstone& tombstone) {
   const NodeKey& key = tombstone.key;
-  if (!in_cluster_ || tombstone.at <= tombstones_.TimeOf(key)) return true;
+  if (tombstone.at <= tombstones_.TimeOf(key)) return true;
   if (key.name == BlockHash()) {
+    if (!in_cluster_) return true;
     if (!EraseCleared(tombstone)) return false;
   } else if (WrittenAt(key) <= tombstone.at) {
     Erase(key);
@@ -333,6 +401,7 @@ void NodeBlocks::OfferToDisk(const DiskIndex::Entry& entry) {
         *writing -= written->bytes().size();
         delete written;
       });
+  last_write_ = owner;
   disk_->Offer({entry.root, entry.name, entry.name, 0, NodeGroupOf(entry.bytes), entry.stamp,
                 BlockBuffer(buffer->bytes(), owner)});
 }

@@ -13,6 +13,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -62,10 +63,18 @@ class NodeBlocks {
   struct Transfer {
     NodeKey key;
     size_t bytes = 0;
+    bool replaces = false;
     std::optional<BlockBuffer> buffer = std::nullopt;
     TimeUs wait_to = 0;    // The disk may fill `buffer` until then.
     bool dropped = false;  // Its root was dropped meanwhile.
   };
+  struct Header {
+    size_t bytes = 0;  // The sealed block's; 0: it is missing, withheld or expired.
+    BlockLabel label = {};
+  };
+  // The caller polls it on this thread, until the disk has answered or is given up.
+  template <typename Result>
+  using Polled = std::function<std::optional<Result>(TimeUs now)>;
   enum class Stored : uint8_t { kYes, kNo, kDamaged };
   struct Origin {
     bool repair = false;
@@ -81,18 +90,24 @@ class NodeBlocks {
   };
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory.
-  // Only a node `in_cluster` labels its blocks and keeps tombstones.
+  // Only a node `in_cluster` labels its blocks and keeps their tombstones.
   NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster);
 
   std::shared_ptr<const Finding> Find(const BlockHash& root, std::vector<BlockHash> names,
                                       TimeUs now);
-  std::optional<size_t> SizeOf(const NodeKey& key) const;
+  bool Contains(const NodeKey& key) const;
+  void Use(const NodeKey& key, TimeUs now);
+  Polled<Header> HeaderOf(const NodeKey& key, TimeUs now);
   // The result gets no buffer if there is no such block of that size.
   std::shared_ptr<const Transfer> Get(const NodeKey& key, size_t bytes, TimeUs now);
 
-  // The result has a buffer for the block, unless the node has the block already or no memory.
-  std::shared_ptr<Transfer> BeginSet(const NodeKey& key, size_t bytes);
+  // The result has a buffer for the block, unless the node has no memory, or keeps the copy that it has.
+  std::shared_ptr<Transfer> BeginSet(const NodeKey& key, size_t bytes, bool replaces = false);
   Stored EndSet(const Transfer& transfer, TimeUs used_at, const Origin& origin);
+  // Stores a gateway's value, unless a later write is known. REQUIRES: it is sound and labelled.
+  void Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at);
+  // Ends when the disk has the value of the last Put, so that writers cannot outrun the disk.
+  Polled<bool> AwaitWrite(TimeUs now);
 
   void Erase(const NodeKey& key);
   // False: the disk has failed to delete the blocks, and tries again.
@@ -155,7 +170,8 @@ class NodeBlocks {
   // Bytes of blocks that the disk has not written yet. Shared with their buffers.
   const std::shared_ptr<std::atomic<size_t>> writing_bytes_;
   std::deque<DiskIndex::Entry> unwritten_;
-  std::vector<std::weak_ptr<Transfer>> arriving_;  // For DropRoot.
+  std::weak_ptr<const void> last_write_, overdue_write_;  // They expire when the disk is done.
+  std::vector<std::weak_ptr<Transfer>> arriving_;         // For DropRoot.
   uint64_t next_ticket_ = 1;
   std::unordered_map<uint64_t, std::shared_ptr<Finding>> findings_;  // By ticket.
   std::unordered_map<uint64_t, std::shared_ptr<Transfer>> readings_;

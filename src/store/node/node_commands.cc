@@ -40,15 +40,23 @@ NodeBlocks::Origin OriginOf(std::string_view kind) {
           WordAsNumber<uint64_t>(kind.substr(kind.find(':') + 1)).value_or(0)};
 }
 
-// The name comes from the client, and a line end in it would begin another reply.
-std::string UnknownCommand(std::string_view name) {
-  std::string shown(name.substr(0, 32));
-  std::replace_if(
-      shown.begin(), shown.end(), [](unsigned char c) { return std::isgraph(c) == 0; }, '?');
-  return fmt::format("-ERR unknown command '{}', or wrong arguments for it\r\n", shown);
+}  // namespace
+
+std::string ShownWord(std::string_view word) {
+  std::string shown(word.substr(0, 32));
+  std::ranges::replace_if(
+      shown, [](unsigned char c) { return std::isgraph(c) == 0; }, '?');
+  return shown;
 }
 
-}  // namespace
+std::string UnknownCommand(std::string_view name) {
+  return fmt::format("-ERR unknown command '{}', or wrong arguments for it\r\n", ShownWord(name));
+}
+
+std::string UpperCaseWord(std::string word) {
+  for (char& c : word) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
+  return word;
+}
 
 TimeUs NodeReply::wait_to() const {
   if (record != nullptr) return record->ready.load() ? 0 : kNever;
@@ -77,13 +85,17 @@ std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const
                      .bytes = kRecordReplyBytes};
   }
   if (name == "KV.FIND") return Find(words);
-  if (name == "KV.GET" && words.size() == 4) {
+  if (name == "KV.HAS" && words.size() == 2) return AnswerForKeys(name, words);
+  if (name == "KV.GET" && (words.size() == 4 || words.size() == 5)) {
     const std::optional<NodeKey> key = NodeKey::Parse(words[1]);
     const size_t bytes = WordAsNumber(words[2]).value_or(0);
     const std::optional<uint32_t> ms = WordAsNumber(words[3]);
     if (!key.has_value() || bytes == 0 || bytes > kMaxNodeBlockBytes || !ms.has_value()) {
       return std::nullopt;
     }
+    // The file of a later value may have another size, and would then be deleted as damaged.
+    const bool is_old = words.size() == 5 && ParseRecordTime(words[4]) <= blocks_.ErasedAt(*key);
+    if (is_old && blocks_.table().SizeOf(key->name) != bytes) return NodeReply{kRespNil};
     return NodeReply{.block = blocks_.Get(*key, bytes, now_), .send_by = now_ + TimeUs{*ms} * 1000};
   }
   if (name == "KV.DROP") {
@@ -154,7 +166,7 @@ std::optional<NodeReply> NodeCommands::AnswerPerson(std::string_view name, const
   }
   if (name == "INFO") return NodeReply{EncodeRespString(NodeSummary(blocks_))};
   if (name == "DBSIZE") return NodeReply{fmt::format(":{}\r\n", NodeBlockCount(blocks_))};
-  if (name == "SET") return NodeReply{"-ERR a node keeps only sealed blocks of KV\r\n"};
+  if (name == "SET") return NodeReply{"-ERR a node keeps only sealed blocks; see --redis-port\r\n"};
   if (count < 2) return std::nullopt;
   if (name == "SCAN") return NodeReply{ScanNode(blocks_.table(), words)};
   const bool takes_many = name == "EXISTS" || name == "TOUCH" || name == "UNLINK" || name == "DEL";
@@ -168,38 +180,58 @@ NodeReply NodeCommands::AnswerForKeys(std::string_view name, const Words& words)
   for (size_t i = 1; i < words.size(); ++i) {
     const std::optional<NodeKey> key = NodeKey::Parse(words[i]);
     if (!key.has_value()) return {kWrongKey};
-    const size_t bytes = blocks_.SizeOf(*key).value_or(0);
-    if (name == "GET") return {.block = blocks_.Get(*key, bytes, now_)};
-    if (name == "STRLEN") return {fmt::format(":{}\r\n", bytes)};
-    if (name == "TYPE") return {bytes > 0 ? "+string\r\n" : "+none\r\n"};
-    if (name == "TOUCH") blocks_.Find(key->root, {key->name}, now_);
+    if (name == "GET" || name == "STRLEN" || name == "KV.HAS") return AnswerFromHeader(name, *key);
+    const bool is_held = blocks_.Contains(*key);
+    if (name == "TYPE") return {is_held ? "+string\r\n" : "+none\r\n"};
+    if (name == "TOUCH" || name == "EXISTS") blocks_.Use(*key, now_);
     if (name == "UNLINK" || name == "DEL") blocks_.Delete(*key);
-    held += bytes > 0 ? 1 : 0;
+    held += is_held ? 1 : 0;
   }
   return {fmt::format(":{}\r\n", held)};
+}
+
+NodeReply NodeCommands::AnswerFromHeader(std::string_view name, const NodeKey& key) {
+  return {.deferred = [&blocks = blocks_, key, verb = std::string(name),
+                       poll = blocks_.HeaderOf(key, now_)](TimeUs now) -> std::optional<NodeReply> {
+    const std::optional<NodeBlocks::Header> header = poll(now);
+    if (!header.has_value()) return std::nullopt;
+    if (verb == "STRLEN") return NodeReply{fmt::format(":{}\r\n", header->bytes)};
+    if (header->bytes > 0) blocks.Use(key, now);
+    if (verb == "GET") return NodeReply{.block = blocks.Get(key, header->bytes, now)};
+    return NodeReply{fmt::format("+{} {} {} {}\r\n", header->bytes, header->label.written_at,
+                                 blocks.ErasedAt(key), blocks.table().limit_bytes())};
+  }};
+}
+
+NodeReply NodeCommands::ConfirmPut(TimeUs now) {
+  return {.deferred = [poll = blocks_.AwaitWrite(now)](TimeUs later) {
+    return poll(later).has_value() ? std::optional(NodeReply{kRespOk}) : std::nullopt;
+  }};
 }
 
 // A block is received straight into the node's memory. Unknown values are thrown away.
 NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCommand& command) {
   const Words& words = command.words;
-  const bool is_own = name == "KV.SET" && words.size() == 4;
-  const bool is_set = is_own || (name == "SET" && words.size() == 2);
+  const bool is_own = name == "KV.SET" && words.size() == 4, is_put = name == "KV.PUT";
+  const bool is_set = is_own || ((is_put || name == "SET") && words.size() == 2);
   const std::optional<NodeKey> key = is_set ? NodeKey::Parse(words[1]) : std::nullopt;
   Value arriving;
   if (key.has_value()) {
-    const auto transfer = blocks_.BeginSet(*key, command.value_bytes);
+    const auto transfer = blocks_.BeginSet(*key, command.value_bytes, /*replaces=*/!is_own);
     if (transfer->buffer.has_value()) {
       arriving.place = transfer->buffer->bytes().first(command.value_bytes);
     }
     const TimeUs age = is_own ? TimeUs{WordAsNumber(words[2]).value_or(0)} * 1000 : 0;
-    arriving.finish = [this, transfer, age, origin = OriginOf(is_own ? words[3] : "")](TimeUs now) {
+    arriving.finish = [=, this, origin = OriginOf(is_own ? words[3] : "")](TimeUs now) {
       const NodeBlocks::Stored stored = blocks_.EndSet(*transfer, now - age, origin);
       if (stored == NodeBlocks::Stored::kDamaged) {
         return NodeReply{"-ERR the value is not the sealed block of that name\r\n"};
       }
-      return NodeReply{stored == NodeBlocks::Stored::kYes ? kRespOk : kRespNil};
+      if (stored == NodeBlocks::Stored::kNo) return NodeReply{kRespNil};
+      return is_put ? ConfirmPut(now) : NodeReply{kRespOk};
     };
-  } else if (RecordService::Knows(name) && words.size() == 1) {
+  } else if (RecordService::Knows(name) && words.size() == 1 &&
+             command.value_bytes <= kMaxRecordBytes) {
     const auto value = std::make_shared<std::string>(command.value_bytes, '\0');
     arriving.place = std::as_writable_bytes(std::span(*value));
     arriving.finish = [this, value, verb = std::string(name), bytes = value->size()](TimeUs) {

@@ -21,14 +21,20 @@ namespace kvasir {
 inline constexpr const char* kRespOk = "+OK\r\n";
 inline constexpr const char* kRespNil = "$-1\r\n";
 
+// A client's word for an error message: short, and without a line end, which would begin a reply.
+std::string ShownWord(std::string_view word);
+std::string UnknownCommand(std::string_view name);  // The encoded error.
+std::string UpperCaseWord(std::string word);
+
 // A text, or an answer for which the disk may still be working.
 struct NodeReply {
   std::string text = {};
   std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
   std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
   std::shared_ptr<const NodeRecords::Answer> record = nullptr;
-  TimeUs send_by = kNever;  // A later block is of no use.
-  size_t bytes = 0;         // The memory that it holds.
+  TimeUs send_by = kNever;                           // A later block is of no use.
+  size_t bytes = 0;                                  // The memory that it holds.
+  NodeBlocks::Polled<NodeReply> deferred = nullptr;  // Gives the reply. Later commands must wait.
 
   TimeUs wait_to() const;
 };
@@ -51,12 +57,14 @@ class NodeCommands {
   // `name` is the first word in upper case.
   NodeReply Answer(std::string_view name, const Words& words, TimeUs now);
   Value BeginValue(std::string_view name, const RespCommand& command);
+  NodeReply ConfirmPut(TimeUs now);
 
  private:
   std::optional<NodeReply> AnswerServer(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerNode(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerPerson(std::string_view name, const Words& words);
   NodeReply Find(const Words& words);
+  NodeReply AnswerFromHeader(std::string_view name, const NodeKey& key);
   NodeReply AnswerForKeys(std::string_view name, const Words& words);
 
   NodeBlocks& blocks_;

@@ -36,6 +36,7 @@
 //   REC.ROOM name                 RecordTable::RoomFor.
 //   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, tombstones...]; see RecordService::Standing.
 //
+// Gateways add KV.HAS and KV.PUT (docs/dev/WIRE.md).
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,
 // EXISTS, TOUCH, TYPE, STRLEN, GET, SET, UNLINK and DEL. Replies come in the order of the commands.
 // Thread: any.
@@ -56,8 +57,8 @@ namespace kvasir {
 inline constexpr uint16_t kNodePort = 7400;
 inline constexpr std::string_view kNodeProtocolVersion = "4";
 
-// The longest sealed block. Those of the largest models have 10 MiB.
-inline constexpr size_t kMaxNodeBlockBytes = size_t{64} << 20;
+// The longest sealed block: a gateway's value. Those of the largest models have 10 MiB.
+inline constexpr size_t kMaxNodeBlockBytes = size_t{513} << 20;
 inline constexpr size_t kMaxNodeFindNames = 16384;  // In one KV.FIND.
 // A client begins to send another block only while fewer bytes of its blocks await their replies.
 inline constexpr size_t kMaxUnansweredBytes = size_t{32} << 20;

@@ -20,8 +20,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "io/descriptor.h"
-#include "io/url.h"
+#include "io/socket_address.h"
 #include "store/disk/disk_store.h"
 #include "store/node/node_blocks.h"
 #include "store/node/node_session.h"
@@ -48,9 +47,9 @@ class NodeServer final : public NodeStorage {
   // Closes all connections, and writes what the disk has not written yet.
   ~NodeServer() override;
 
-  uint16_t port() const { return port_; }
+  uint16_t port() const { return listener_.port; }
   // Whether only this machine can connect.
-  bool is_loopback() const { return is_loopback_; }
+  bool is_loopback() const { return listener_.is_loopback; }
   NodeNumbers numbers() const;
   RecordNumbers record_numbers() const { return records_.numbers(); }
   // What keeps blocks from being saved on the disk; empty: nothing.
@@ -66,7 +65,7 @@ class NodeServer final : public NodeStorage {
     TimeUs due_at = 0;
   };
 
-  NodeServer(const Options& options, std::unique_ptr<Descriptor> listener, BlockMemory memory,
+  NodeServer(const Options& options, Listener listener, BlockMemory memory,
              std::unique_ptr<DiskStore> disk);
 
   void Run();
@@ -77,9 +76,7 @@ class NodeServer final : public NodeStorage {
 
   const NodeDoor door_;
   const Descriptor wake_;  // An eventfd.
-  const std::unique_ptr<Descriptor> listener_;
-  uint16_t port_ = 0;
-  bool is_loopback_ = false;
+  const Listener listener_;
   std::atomic<bool> stopping_{false};
 
   // Only the node's thread uses these.

@@ -1,7 +1,6 @@
 #include "store/node/node_session.h"
 
 #include <algorithm>
-#include <cctype>
 #include <utility>
 
 #include "store/node/node_protocol.h"
@@ -19,11 +18,6 @@ constexpr size_t kMaxQueuedBytes = size_t{16} << 20;
 constexpr size_t kMaxLinkBytes = size_t{1} << 20;  // Beyond it, late blocks can still be left out.
 // Reads in one call of Work, so that one busy client does not hold up the others.
 constexpr int kSessionReadsAtOnce = 32;
-
-std::string UpperCaseWord(std::string word) {
-  for (char& c : word) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-  return word;
-}
 
 }  // namespace
 
@@ -55,12 +49,13 @@ bool NodeSession::awaits_disk() const {
 }
 
 bool NodeSession::is_backed_up() const {
-  return quitting_ || replies_.size() >= kMaxQueuedReplies ||
+  return quitting_ || deferred_ != nullptr || replies_.size() >= kMaxQueuedReplies ||
          reply_bytes_ >= std::min<size_t>(kMaxQueuedBytes, blocks_.table().limit_bytes() / 8);
 }
 
 TimeUs NodeSession::AddEvents(std::vector<pollfd>* events) {
   if (!link_.AddEvents(!is_backed_up(), events) || more_to_do_) return 0;
+  if (deferred_ != nullptr) return now_ + kDiskTurn;
   return awaits_disk() ? std::min(give_up_at_, replies_.front().wait_to()) : give_up_at_;
 }
 
@@ -86,6 +81,7 @@ bool NodeSession::Work(TimeUs now) {
 
 Status NodeSession::Serve() {
   more_to_do_ = false;
+  if (deferred_ != nullptr) Queue({.deferred = std::exchange(deferred_, nullptr)});
   for (int i = 0; i < kSessionReadsAtOnce; ++i) {
     KV_ASSIGN_OR_RETURN(const bool needs_bytes, TakeCommands());
     KV_RETURN_IF_ERROR(Send());
@@ -180,6 +176,11 @@ void NodeSession::StartRdma(const std::string& address) {
 }
 
 void NodeSession::Queue(NodeReply reply) {
+  if (reply.deferred != nullptr) {
+    if (std::optional<NodeReply> ready = reply.deferred(now_)) return Queue(*std::move(ready));
+    deferred_ = std::move(reply.deferred);
+    return;
+  }
   reply.bytes += reply.text.size() + (reply.block == nullptr ? 0 : reply.block->bytes);
   reply_bytes_ += reply.bytes;
   replies_.push_back(std::move(reply));

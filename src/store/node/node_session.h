@@ -28,6 +28,8 @@
 
 namespace kvasir {
 
+inline constexpr TimeUs kDiskTurn = 200;  // Between two polls of the disk.
+
 // What a node demands of its clients, and offers them.
 struct NodeDoor {
   Replaceable<std::vector<std::string>> passwords;  // None: every client is let in.
@@ -74,6 +76,7 @@ class NodeSession {
   std::deque<NodeReply> replies_;
   size_t reply_bytes_ = 0;
   NodeCommands::Value value_;
+  NodeBlocks::Polled<NodeReply> deferred_;
   RespLink link_;
 
   TimeUs now_;

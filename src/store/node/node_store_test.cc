@@ -71,6 +71,17 @@ TEST(RdmaSettingsTest, OnlyRdmaIsLeftOfTheVariables) {
   EXPECT_EQ(chosen("rxe0", "tcp", "mlx5_0:1"), "rc on rxe0:1; tcp");
 }
 
+TEST(TombstonesTest, TheWritesOfGatewaysDisplaceNoClear) {
+  Tombstones tombstones("");
+  const BlockHash root = NumberedName(1);
+  tombstones.Add({{root, {}}, 1});
+  for (uint32_t i = 1; i <= Tombstones::kMaxCount + 1; ++i)
+    tombstones.Add({{root, NumberedName(i)}, i + 1});
+  EXPECT_EQ(tombstones.TimeOf({root, {}}), 1);
+  EXPECT_EQ(tombstones.TimeOf({root, NumberedName(1)}), -1);
+  EXPECT_EQ(tombstones.TimeOf({root, NumberedName(2)}), 3);
+}
+
 // Against a list that is searched for the block that goes first.
 TEST(NodeTableTest, EvictsInOrder) {
   constexpr size_t kBytes = 10'000, kRoom = 3 * BlockBuffers::kPageBytes;
@@ -309,7 +320,7 @@ TEST_F(NodeStoreTest, AClientThatBreaksARuleLosesItsConnection) {
                                           "*1\r\n:5\r\n",
                                           "*1\r\n$-1\r\n",
                                           "*1\r\n$4\r\nPINGxx",
-                                          "*2\r\n$3\r\nSET\r\n$67108865\r\n",
+                                          "*2\r\n$3\r\nSET\r\n$537919489\r\n",
                                           "*3\r\n$3\r\nSET\r\n$4097\r\n",
                                           "*2\r\n$4\r\nPING\r\n@5000\r\n",
                                           "POST / HTTP/1.1\r\n\r\nPING\r\n",

@@ -8,6 +8,7 @@
 namespace kvasir {
 
 std::optional<BlockBuffer> NodeTable::Allocate(size_t bytes) {
+  if (bytes > memory_.bytes()) return std::nullopt;
   std::optional<BlockBuffer> buffer = memory_.Take(bytes);
   // The memory of an evicted block that is being sent or written is not free yet, and free ranges
   // may be too short. After a while more evictions would only empty the table.

@@ -33,24 +33,25 @@ TimeUs Tombstones::TimeOf(const NodeKey& key) const {
 void Tombstones::Add(const Tombstone& tombstone) {
   if (!Insert(tombstone) || path_.empty()) return;
   std::ofstream(path_, std::ios::app) << '\n' << tombstone.Text();
-  if (++line_count_ > 2 * kMaxCount) Compact();
+  if (++line_count_ > numbers_.size() + kMaxCount) Compact();
 }
 
 bool Tombstones::Insert(const Tombstone& tombstone) {
   if (tombstone.at <= TimeOf(tombstone.key)) return false;
-  const auto forget = [this](uint64_t number) {
+  auto& by_time = tombstone.key.name == BlockHash() ? roots_by_time_ : blocks_by_time_;
+  const auto forget = [&](uint64_t number) {
     const Tombstone old = by_number_.extract(number).mapped();
     numbers_.erase(old.key);
-    by_time_.erase({old.at, number});
+    by_time.erase({old.at, number});
   };
   if (numbers_.contains(tombstone.key)) forget(numbers_.at(tombstone.key));
-  if (numbers_.size() == kMaxCount) {
-    if (tombstone.at <= by_time_.begin()->first) return false;
-    forget(by_time_.begin()->second);
+  if (by_time.size() == kMaxCount) {
+    if (tombstone.at <= by_time.begin()->first) return false;
+    forget(by_time.begin()->second);
   }
   numbers_[tombstone.key] = ++last_number_;
   by_number_[last_number_] = tombstone;
-  by_time_.emplace(tombstone.at, last_number_);
+  by_time.emplace(tombstone.at, last_number_);
   return true;
 }
 
@@ -63,10 +64,9 @@ void Tombstones::Compact() {
 }
 
 std::vector<std::string> Tombstones::After(uint64_t* cursor) const {
-  constexpr size_t kPage = 256;
   std::vector<std::string> texts;
   for (auto each = by_number_.upper_bound(*cursor);
-       each != by_number_.end() && texts.size() < kPage; ++each) {
+       each != by_number_.end() && texts.size() < kPageCount; ++each) {
     texts.push_back(each->second.Text());
     *cursor = each->first;
   }

@@ -22,6 +22,7 @@ constexpr TimeUs kReopenPause = 500'000;
 constexpr TimeUs kLookUpTick = 2'000;
 // Reads in one call of Work, so that one busy server does not hold up the others.
 constexpr int kReadsAtOnce = 64;
+constexpr size_t kMaxKeptBytes = size_t{64} << 20;       // The longest stored response.
 constexpr size_t kMaxUnreadRdmaBytes = size_t{1} << 30;  // More than a server has buffers.
 constexpr std::array<std::byte, 16384> kRdmaProbe = {};
 
@@ -166,7 +167,7 @@ Status RedisConnection::Connect(TimeUs now) {
 }
 
 Status RedisConnection::Greet(TimeUs now) {
-  if (keeps_large_values_) link_->reader().KeepLargeValues(kMaxNodeBlockBytes);
+  if (keeps_large_values_) link_->reader().KeepLargeValues(kMaxKeptBytes);
   if (url_.tls || access_.tls) {
     std::optional<TlsContext> tls = access_.certificates.get();
     if (!tls.has_value()) {

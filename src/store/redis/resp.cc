@@ -12,6 +12,7 @@ namespace {
 
 constexpr size_t kFirstBufferBytes = size_t{64} << 10;
 constexpr size_t kBytesAfterValue = size_t{4} << 10;
+constexpr int kWordsInPart = 8;   // They fit into the first buffer.
 constexpr int kMaxRespDepth = 8;  // CLUSTER SLOTS needs four.
 
 enum class RespProgress : uint8_t { kDone, kIncomplete, kWrong };
@@ -109,7 +110,7 @@ bool RespReader::BeginsValue(std::string_view rest, std::span<std::byte> place) 
   if (!beside && bytes != place.size() && bytes <= kMaxTextBytes) return false;
   begin_ = end_ - rest.size();
   BeginValue(bytes, beside);
-  if (bytes <= max_kept_bytes_) kept_.resize(bytes);
+  if (bytes <= max_kept_bytes_ && bytes != place.size()) kept_.resize(bytes);
   PlaceValue(kept_.empty() ? place : std::as_writable_bytes(std::span(kept_)));
   return true;
 }
@@ -151,8 +152,8 @@ StatusOr<std::optional<RespCommand>> RespReader::NextCommand(const CommandLimits
   while (begin_ < end_ && (buffer_[begin_] == '\r' || buffer_[begin_] == '\n')) ++begin_;
   // Bytes beyond the limit are not looked at, so the result does not depend on what has arrived.
   const std::string_view rest(buffer_.data() + begin_, std::min(end_ - begin_, limits.text_bytes));
-  KV_ASSIGN_OR_RETURN(std::optional<RespCommand> command, rest.starts_with('*')
-                                                              ? TakeArray(rest, limits.value_bytes)
+  KV_ASSIGN_OR_RETURN(std::optional<RespCommand> command, words_left_ > 0 || rest.starts_with('*')
+                                                              ? TakeArray(rest, limits)
                                                               : TakeTypedLine(rest));
   if (!command.has_value() && rest.size() == limits.text_bytes) {
     return InvalidArgument("a command has more than {} bytes", limits.text_bytes);
@@ -161,23 +162,26 @@ StatusOr<std::optional<RespCommand>> RespReader::NextCommand(const CommandLimits
 }
 
 StatusOr<std::optional<RespCommand>> RespReader::TakeArray(std::string_view rest,
-                                                           size_t max_value_bytes) {
+                                                           const CommandLimits& limits) {
   std::string_view line;
-  if (TakeRespLine(&rest, &line) != RespProgress::kDone) return std::optional<RespCommand>();
-  const int64_t count = RespNumber(line).value_or(0);
-  if (count < 1 || count > int64_t{kMaxWords}) {
+  int64_t count = words_left_;
+  if (count == 0) {
+    if (TakeRespLine(&rest, &line) != RespProgress::kDone) return std::optional<RespCommand>();
+    count = RespNumber(line).value_or(0);
+  }
+  if (count < 1 || (count > int64_t{kMaxWords} && !limits.in_parts)) {
     return InvalidArgument("a command must have from 1 to {} words", kMaxWords);
   }
   std::vector<std::string_view> words;  // Nothing is copied until the command is complete.
   size_t value_bytes = 0;
-  for (int64_t i = 0; i < count; ++i) {
+  for (int64_t i = 0; i < count && (i < kWordsInPart || !limits.in_parts); ++i) {
     if (TakeRespLine(&rest, &line) != RespProgress::kDone) return std::optional<RespCommand>();
     const bool beside = beside_allowed_ && line.starts_with('@');
     const int64_t length = beside || line.starts_with('$') ? RespNumber(line).value_or(-1) : -1;
     if (length < (beside ? 1 : 0)) return InvalidArgument("the words of a command must be strings");
     const auto bytes = static_cast<size_t>(length);
     if (beside || bytes > kMaxWordBytes) {
-      if (i == 0 || i + 1 < count || bytes > max_value_bytes) {
+      if ((!limits.in_parts && (i == 0 || i + 1 < count)) || bytes > limits.value_bytes) {
         return InvalidArgument("a word of {} bytes is too long", bytes);
       }
       value_bytes = bytes;
@@ -190,7 +194,8 @@ StatusOr<std::optional<RespCommand>> RespReader::TakeArray(std::string_view rest
     rest.remove_prefix(bytes + 2);
   }
   begin_ = static_cast<size_t>(rest.data() - buffer_.data());
-  return std::optional(RespCommand{{words.begin(), words.end()}, value_bytes});
+  words_left_ = count - std::ssize(words) - (value_bytes > 0 ? 1 : 0);
+  return std::optional(RespCommand{{words.begin(), words.end()}, value_bytes, words_left_ > 0});
 }
 
 StatusOr<std::optional<RespCommand>> RespReader::TakeTypedLine(std::string_view rest) {

@@ -51,11 +51,12 @@ struct RespReply {
 struct RespCommand {
   std::vector<std::string> words;  // The command's name and its arguments; at least one.
   size_t value_bytes = 0;          // Not 0: a large value follows as the last argument.
+  bool continues = false;          // Another part follows (CommandLimits::in_parts).
 };
 
 class RespReader {
  public:
-  static constexpr size_t kMaxValueBytes = size_t{512} << 20;  // Redis itself allows no more.
+  static constexpr size_t kMaxValueBytes = size_t{513} << 20;  // Redis's limit, and a header.
   static constexpr size_t kMaxTextBytes = size_t{16} << 10;    // Longer strings are large values.
   static constexpr size_t kMaxReplyBytes = size_t{1} << 20;    // For all other replies.
 
@@ -65,6 +66,8 @@ class RespReader {
   struct CommandLimits {
     size_t text_bytes = 0;  // The whole command without its value.
     size_t value_bytes = 0;
+    // Lifts the two limits above: a command comes in parts, of zero to eight words and a value.
+    bool in_parts = false;
   };
 
   RespReader();
@@ -96,18 +99,20 @@ class RespReader {
   void Received(size_t bytes);
 
   // Whether bytes have arrived that belong to no complete reply or command.
-  bool in_reply() const { return in_value_ || begin_ < end_; }
+  bool in_reply() const { return in_value_ || words_left_ > 0 || begin_ < end_; }
 
  private:
   bool BeginsValue(std::string_view rest, std::span<std::byte> place);
   void BeginValue(size_t bytes, bool beside);
   StatusOr<std::optional<RespReply>> TakeValue();
-  StatusOr<std::optional<RespCommand>> TakeArray(std::string_view rest, size_t max_value_bytes);
+  StatusOr<std::optional<RespCommand>> TakeArray(std::string_view rest,
+                                                 const CommandLimits& limits);
   StatusOr<std::optional<RespCommand>> TakeTypedLine(std::string_view rest);
 
   std::vector<char> buffer_;
   size_t begin_ = 0;  // What has arrived and is not parsed yet: [begin_, end_) of buffer_.
   size_t end_ = 0;
+  int64_t words_left_ = 0;  // For the next parts of a command.
 
   // The large value that is arriving. Next leaves none of its bytes in buffer_.
   bool in_value_ = false;

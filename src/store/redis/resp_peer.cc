@@ -64,6 +64,8 @@ void SendCall(RedisConnection& connection, RespPeer::Call& call) {
     command.value = call.block->bytes();
     command.value_owner = call.block;
   }
+  if (call.place != nullptr)
+    command.place = std::make_shared<std::span<std::byte>>(call.place->bytes());
   for (const std::string& word : call.last_words) command.after_value += EncodeRespString(word);
   connection.Send(std::move(command), /*urgent=*/true);
 }

@@ -17,6 +17,12 @@
 
 namespace kvasir {
 
+// Shares the memory of `pages` as a buffer of that size, as calls take it.
+inline std::shared_ptr<const BlockBuffer> ExactBuffer(const BlockBuffer& pages, size_t bytes) {
+  return std::make_shared<BlockBuffer>(std::span(pages.bytes().data(), bytes),
+                                       std::make_shared<BlockBuffer>(pages.Share()));
+}
+
 class RespPeer {
  public:
   struct Call {
@@ -27,6 +33,7 @@ class RespPeer {
     ServerAddress server = {};                           // Without a host: any of the peer's.
     RespReply reply = {};                                // An error also if there was no reply.
     std::shared_ptr<const BlockBuffer> block = nullptr;  // In place of `value`.
+    std::shared_ptr<const BlockBuffer> place = nullptr;  // Gets a reply of exactly its size.
 
     bool failed() const { return reply.type == RespReply::Type::kError; }
   };

@@ -190,9 +190,12 @@ class BlockPass {
     if (block.label.run != 0)
       std::memcpy(place.bytes.data(), &block.label.run, sizeof(block.label.run));
     CopyFacts facts = pass_.FactsOf(place, /*stays=*/block.label.run == 0);
+    if (block.label.copies != 0) facts.copies = static_cast<uint32_t>(block.label.copies);
     for (size_t node = 0; node < stocks.size(); ++node) {
+      const bool takes_it = pass_.nodes[node].takes_values || !block.label.is_value();
       if (const auto& stock = stocks[node])
-        facts.states[node] = StateOf(block, stock->held[index], *stock);
+        facts.states[node] =
+            takes_it ? StateOf(block, stock->held[index], *stock) : CopyState::kFull;
     }
     return PlanCopies(facts);
   }
@@ -209,7 +212,7 @@ class BlockPass {
       const bool is_fresh =
           block.label.written_at > now - kFreshUs && block.label.written_at <= now;
       if (block.bytes == 0 || (is_fresh && !pass_.drains())) continue;
-      if (block.label.written_at <= block.erased_at) {
+      if (block.label.written_at <= block.erased_at || block.label.HasExpired(now)) {
         Erase(block);
         continue;
       }
@@ -228,10 +231,14 @@ class BlockPass {
     return done;
   }
 
-  // The file goes first, so that the node's thread need not wait for it.
+  // The file goes first, so that the node's thread need not wait for it. A value, however, may have been
+  // replaced meanwhile, which shows in a later tombstone.
   void Erase(const Block& block) {
-    if (disk_ != nullptr) disk_->files().Remove({block.key.name, block.key.root});
-    pass_.server.WithBlocks([&](NodeBlocks& blocks) { blocks.Erase(block.key); });
+    const bool is_value = block.label.is_value();
+    if (disk_ != nullptr && !is_value) disk_->files().Remove({block.key.name, block.key.root});
+    pass_.server.WithBlocks([&](NodeBlocks& blocks) {
+      if (!is_value || ErasedAt(blocks, block) == block.erased_at) blocks.Erase(block.key);
+    });
   }
 
   // [copy] Exactly its bytes; nullptr if it is gone. Reading from the disk evicts nothing.
@@ -240,10 +247,7 @@ class BlockPass {
     pass_.server.WithBlocks([&](NodeBlocks& blocks) {
       for (size_t i = 0; i < copies.size(); ++i) {
         auto buffer = blocks.table().Get(copies[i].block->key.name, copies[i].block->bytes);
-        if (!buffer.has_value()) continue;
-        const auto whole = std::make_shared<const BlockBuffer>(*std::move(buffer));
-        sealed[i] =
-            std::make_shared<BlockBuffer>(whole->bytes().first(copies[i].block->bytes), whole);
+        if (buffer.has_value()) sealed[i] = ExactBuffer(*buffer, copies[i].block->bytes);
       }
     });
     for (size_t i = 0; i < copies.size(); ++i) {

@@ -116,11 +116,13 @@ bool Mover::FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch) {
     RespPeer::Run({&call, 1});
     // A node of 0.4.0 sends its tombstones in its passes instead.
     if (IsFromOldNode(call)) {
+      peer.takes_values = false;
       *current_epoch = map_.epoch;
       return true;
     }
     const std::vector<RespReply>& words = call.reply.elements;
     if (words.size() < kHeadWords) return false;
+    peer.takes_values = true;
     *current_epoch = static_cast<uint64_t>(ParseRecordTime(words[2].text).value_or(0));
     if (words.size() == kHeadWords)
       return std::cmp_greater_equal(ParseRecordTime(words[1].text).value_or(0), map_.epoch);
@@ -146,12 +148,14 @@ bool Mover::FetchTombstonesOf(Peer& peer) {
     if (!reply.ok() || reply->elements.size() < 2) return peer.is_old;
     peer.start = reply->elements[0].text;
     peer.cursor = reply->elements[1].text;
-    for (const RespReply& element : std::span(reply->elements).subspan(2)) {
-      if (const std::optional<Tombstone> tombstone = Tombstone::Parse(element.text)) {
-        server_.WithBlocks([&](NodeBlocks& blocks) { blocks.Bury(*tombstone); });
+    const std::span<const RespReply> page = std::span(reply->elements).subspan(2);
+    server_.WithBlocks([&](NodeBlocks& blocks) {
+      for (const RespReply& element : page) {
+        if (const auto tombstone = Tombstone::Parse(element.text)) blocks.Bury(*tombstone);
       }
-    }
-    if (reply->elements.size() == 2) return true;
+    });
+    // While gateways write, no page is empty.
+    if (page.size() < Tombstones::kPageCount) return true;
   }
   return false;
 }
@@ -171,7 +175,7 @@ void Mover::HandOverTombstones(Pass& pass) {
       RespPeer::Run(calls);
       if (calls.back().failed()) pass.Fail(node, calls.back().reply.text);
     }
-  } while (!texts.empty() && pass.proceed(0));
+  } while (texts.size() == Tombstones::kPageCount && pass.proceed(0));
 }
 
 void Mover::PassIfDue() {
@@ -188,7 +192,7 @@ void Mover::PassIfDue() {
     pass.nodes.push_back({address});
     if (address == options_.address) continue;
     const Peer& peer = peers_.at(address);
-    pass.nodes.back() = {address, peer.link.get(), peer.is_old};
+    pass.nodes.back() = {address, peer.link.get(), peer.is_old, peer.takes_values};
     if (!peer.problem.empty()) pass.Fail(pass.nodes.size() - 1, peer.problem);
   }
   bool goes_on = true;
@@ -199,7 +203,8 @@ void Mover::PassIfDue() {
     numbers_.unvisited_blocks = pass.unvisited_blocks;
     return goes_on;
   };
-  if (pass.drains()) HandOverTombstones(pass);
+  // Before this node deletes a value, the others must drop earlier ones that would pass for copies.
+  if (pass.drains() || *mode == Pass::Mode::kTrim) HandOverTombstones(pass);
   // Beside a node in a crash loop, long passes never end. Then each continues the one before it.
   if (!pass.is_overdue) record_cursor_ = 0;
   const bool is_whole = record_cursor_ == 0;

@@ -59,6 +59,7 @@ class Mover {
     std::string cursor = "0";
     std::string record_cursor = "0";  // As in REC.TOMBSTONES.
     bool is_old = false;
+    bool takes_values = false;
     std::string problem = {};
   };
 

@@ -1,0 +1,1 @@
+kvasir_module(gateway DEPS base io kv store)

@@ -1,0 +1,271 @@
+"""`kvasir gateway` and `kvasir store --redis-port`. A real Redis judges the commands."""
+
+import random
+import re
+import signal
+import socketserver
+import ssl
+import subprocess
+import threading
+import types
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cli_harness import ProgramTest, clean_environment, freeze, make_certificate, process_file, wait_until
+from cluster_faults_test import Process
+from gateway_harness import MIB, NIL, OK, Client, Gateways, encoded, metric
+from ports import free_port
+from repair_harness import call, digest, held, set_command
+
+
+def value(seed, size):
+    return (random.Random(seed).randbytes(min(size, 100_003)) * (size // 100_003 + 1))[:size]
+
+
+class GatewayTest(ProgramTest):
+    def setUp(self):
+        self.all = self.enterContext(Gateways())
+
+    def both_kinds(self, memory="16M", disk=True):
+        self.all.add(memory, disk, joins=False)
+        return self.all.gateway(), self.all.inside("--memory", memory, *["--disk", "./inside,2G"] * disk)
+
+    def revive(self, node, gateway):
+        """Restarts a node, and waits until the gateway has reached it."""
+        node.kill()
+        node.start()
+        client = self.all.client(gateway)
+        wait_until(lambda: client("EXISTS", "none") == b":0"
+                   and (node is gateway or metric(gateway, f'gateway_node_up{{node="{node.url}"}}')), "the node's return")
+
+    def files(self, node):
+        return list(Path(self.all.folder, str(node.port)).glob("*/" + "?" * 64))
+
+    def fill(self, client, seed=0):
+        wanted = {key: NIL if (key + seed) % 3 == 0 else value(key + seed, 20_000 + key % 2 * seed) for key in range(60)}
+        for key, data in wanted.items():
+            self.assertIn(client("DEL", key) if data == NIL else client("SET", key, data), (OK, b":0", b":1"))
+        return wanted
+
+    def verify(self, client, wanted):
+        self.assertEqual([key for key, data in wanted.items() if client("GET", key) != data], [])
+
+    def test_a_random_pipeline_gets_the_replies_of_redis(self):
+        port, rng = free_port(), random.Random(1)
+        redis = Process(self.all.folder, "redis", ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""], "Ready to")
+        redis.port = port
+        self.addCleanup(redis.kill)
+        keys = [b"", b"a", b"{x} \r\n\0\xff", b"k" * 5000]
+        commands = [["CLIENT", "SETNAME", "test"], ["SELECT", 0], ["EXISTS", *range(1500)]]
+        for seed in range(400):
+            key, data = rng.choice(keys), value(seed, rng.choice([0, 1, 4095, 4096, 4097, 16385, MIB]))
+            commands.append(rng.choice([
+                ["SET", key, data], ["set", key, data, "ex", 9999], ["SET", key, data, "PX", 10**15], ["SET", key, data, "EX", 0],
+                ["GET", key], ["get", key], ["GET", key], ["EXISTS", *rng.choices(keys, k=11)], ["DEL", key], ["UNLINK", key, "a"],
+                ["PING", key]]))
+        servers = [redis, *self.both_kinds("256M")]
+        for version in (2, 3):
+            replies = []
+            for client in map(self.all.client, servers):
+                hello = client("HELLO", version)
+                self.assertEqual(hello[hello.index(b"proto") + 1], b":%d" % version)
+                client.socket.sendall(b"".join(encoded(*command) for command in commands))  # Before it reads anything.
+                replies.append([client.read() for _ in commands])
+            self.assertEqual([index for index, each in enumerate(zip(*replies)) if len(set(each)) > 1], [])
+
+    def test_errors_name_their_cause_and_keep_the_connection(self):
+        for server in self.both_kinds():
+            client = self.all.client(server)
+            self.assertEqual(subprocess.check_output(["redis-cli", "-p", str(server.port), "set", "k", "kept"]), b"OK\n")
+            for says, *words in ((b"FLUSHALL", "FLUSHALL"), (b"KV.DROP", "KV.DROP", digest(1)), (b"NX", "SET", "k", bytes(MIB), "NX"),
+                                 (b"MSET", "MSET", "k", bytes(MIB), "l", bytes(MIB)), (b"CLIENT.KILL", "CLIENT", "KILL"),
+                                 (b"GET", "GET"), (b"SELECT", "SELECT", 1), (b"NOPROTO", "HELLO", 4), (b"A??B", "a\r\nb"),
+                                 (b"--memory|limit", "SET", "k", bytes(17 * MIB))):
+                self.assertRegex(client(*words), b"^-.*(%s)" % says.replace(b"?", rb"\?"))
+                self.assertEqual(client("GET", "k"), b"kept")
+            self.assertEqual(client("SET", "k", "short", "PX", 1), OK)
+            wait_until(lambda: client("GET", "k") == NIL, "the expiry")
+            self.assertEqual(server.kill(signal.SIGTERM), 0)
+
+    def test_the_largest_value_comes_back_and_a_larger_one_is_refused_before_it_is_sent(self):
+        self.all.add("600M", disk=False, joins=False)
+        gateway = self.all.gateway()
+        client, data = self.all.client(gateway), value(0, 512 * MIB)
+        client.socket.sendall(b"PING\r\n*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % len(data))
+        client.socket.sendall(data)
+        client.socket.sendall(b"\r\n")
+        self.assertEqual([client.read(), client.read()], [b"+PONG", OK])
+        self.assertTrue(client("GET", "k") == data)
+        client.socket.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$%d\r\n" % (len(data) + 1))
+        self.assertIn(b"the limit is 512 MiB", client.read())
+        self.assertLess(int(re.search(r"VmHWM:\s*(\d+)", process_file(gateway.process.pid, "status"))[1]), 600 * 1024)
+
+    def test_eight_clients_keep_five_times_the_memory_across_a_kill(self):
+        gateway, inside = self.both_kinds()
+        for server, node in ((gateway, self.all.live[0]), (inside, inside)):
+            with ThreadPoolExecutor(8) as pool:
+                self.assertEqual(set(pool.map(lambda key: self.all.client(server)("SET", key, value(key, 3 * MIB)), range(27))), {OK})
+                self.revive(node, server)
+                self.assertTrue(all(pool.map(lambda key: self.all.client(server)("GET", key) == value(key, 3 * MIB), range(27))))
+
+    def test_writers_of_one_key_read_whole_values(self):
+        for _ in range(3):
+            self.all.add(joins=False)
+        gateways = [self.all.gateway("--copies", 2) for _ in range(2)]
+        values = [value(seed, 50_000 + seed % 3) for seed in range(8)]
+
+        def work(number):
+            client = self.all.client(gateways[number % 2])
+            return all(client("SET", "k", values[number]) == OK and client("GET", "k") in values for _ in range(30))
+        with ThreadPoolExecutor(8) as pool:
+            self.assertTrue(all(pool.map(work, range(8))))
+
+    def test_reads_count_as_uses(self):
+        for client in map(self.all.client, self.both_kinds(disk=False)):
+            for key in range(40):
+                client("SET", key, bytes(MIB))
+                client("GET", 0)
+                client("EXISTS", 1)
+            self.assertEqual([client("EXISTS", key) for key in range(3)], [b":1", b":1", b":0"])
+
+    def test_a_node_replaces_a_block_and_reads_its_size_from_the_disk(self):
+        node, key = self.all.add(joins=False), f"{digest(1)}:{digest(2)}"
+        block = set_command(key, 1, size=5024)[-1]
+        call(node, ("SET", key, block), ("SET", key, other := block[:-5] + b"other"))
+        node.kill(signal.SIGTERM)
+        node.start()
+        client = self.all.client(node)
+        client.socket.sendall(b"".join(encoded(verb, key) for verb in ("EXISTS", "STRLEN", "GET")))
+        self.assertEqual([client.read() for _ in range(3)], [b":1", b":9120", other])
+
+    def test_a_listed_node_that_was_away_brings_no_earlier_value_back(self):
+        first, second, third = [self.all.add(joins=False) for _ in range(3)]
+        gateway = self.all.gateway("--copies", 2)
+        writer, reader = self.all.client(gateway), self.all.client(other := self.all.gateway())
+        self.fill(writer)
+        freeze(first.process)
+        wanted = self.fill(writer, seed=1)
+        self.assertEqual(metric(gateway, f'gateway_node_up{{node="{first.url}"}}'), 0)
+        for node in (first, second, third):
+            node.kill()
+        self.revive(first, other)
+        self.revive(second, other)
+        self.verify(reader, wanted)
+        second.kill()  # The reads have repaired the first node.
+        self.verify(reader, wanted)
+
+    def test_a_cluster_keeps_the_copies_of_values_and_its_own_setting(self):
+        nodes = [self.all.add() for _ in range(3)]
+        self.all.settle()
+        client = self.all.client(self.all.gateway("--copies", 2, url=self.all.etcd.url))
+        self.fill(client)
+        wanted = self.fill(client, seed=1)
+        self.all.drain(nodes[0])
+        self.all.settle()
+        self.assertEqual([len(self.files(node)) for node in nodes[1:]], [40, 40])
+        self.assertEqual(self.all.status()["copies"], 1)
+        self.all.kill(nodes[1])
+        self.verify(client, wanted)
+
+    def test_namespaces_keys_and_blocks_are_apart(self):
+        node, block = self.all.add(joins=False), f"{digest(1)}:{digest(2)}"
+        call(node, set_command(block, 1))
+        Path(self.all.folder, "key").write_text(digest(3))
+        clients = [self.all.client(self.all.gateway(*options)) for options in ([], ["--namespace", "b"], ["--store-key", "key"])]
+        for number, client in enumerate(clients):
+            self.assertEqual([client("GET", block), client("DEL", block), client("SET", block, f"text {number}")], [NIL, b":0", OK])
+        self.assertEqual([client("GET", block) for client in clients], [b"text 0", b"text 1", b"text 2"])
+        self.assertEqual(held(node, [block]), {block})
+        self.assertCountEqual(re.findall(rb"text \d", b"".join(map(Path.read_bytes, self.files(node)))), [b"text 0", b"text 1"])
+
+    def test_a_damaged_copy_is_replaced_or_missing(self):
+        nodes = [self.all.add(joins=False) for _ in range(2)]
+        Path(self.all.folder, "key").write_text(digest(3))
+        for options in ([], ["--store-key", "key"]):
+            client = self.all.client(gateway := self.all.gateway("--copies", 2, *options))
+            wanted = self.fill(client)
+            for damaged in (nodes[:1], nodes):
+                for node in damaged:
+                    node.kill()
+                    for path in self.files(node):
+                        path.write_bytes(path.read_bytes()[:5000] + b"damaged" + path.read_bytes()[5007:])
+                    self.revive(node, gateway)
+                self.verify(client, dict.fromkeys(wanted, NIL) if damaged == nodes else wanted)
+
+    def test_errors_for_the_resp_client_are_as_long_as_good_replies(self):
+        node = self.all.add(joins=False)
+        gateway = self.all.gateway()
+        asker, getter, other = [self.all.client(gateway) for _ in range(3)]
+        self.assertEqual([asker("SET", "k", bytes(MIB)), asker("EXISTS", "k"), other("DEL", "k")], [OK, b":1", b":1"])
+        self.assertRegex(getter("GET", "k"), rb"^-.{7}$")
+        self.assertEqual(getter("GET", "k"), NIL)
+        node.kill()
+        self.assertEqual([asker("SET", "k", bytes(MIB)), asker("EXISTS", "k"), asker("DEL", "k")], [b"-NO", b"-N", b"-N"])
+        other("HELLO", 3)
+        self.assertIn(b"%d cannot be used" % node.port, other("SET", "k", "v"))
+        self.assertEqual(metric(gateway, "gateway_failed_commands_total"), 5)
+        node.start()
+        wait_until(lambda: asker("SET", "k", "v") == OK, "the node's return")
+
+    def test_an_old_node_is_named_and_gets_no_value(self):
+        seen = set()
+
+        class OldNode(socketserver.StreamRequestHandler):
+            def handle(self):
+                self.input, self.read = self.rfile, types.MethodType(Client.read, self)
+                while words := self.read():
+                    seen.add(words[0])
+                    self.wfile.write(b"+OK\r\n" if words[0] == b"KV.HELLO" else b"-ERR unknown command '%s'\r\n" % words[0])
+        old = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", 0), OldNode))
+        old.daemon_threads = True
+        threading.Thread(target=old.serve_forever).start()
+        self.addCleanup(old.shutdown)
+        url = f"node://127.0.0.1:{old.server_address[1]}"
+        gateway = self.all.gateway(url=f"{url},{self.all.add(joins=False).url}")
+        client = self.all.client(gateway)
+        self.verify(client, self.fill(client))
+        self.assertEqual(gateway.text().count(f"{url} is too old"), 1)
+        self.assertEqual(seen, {b"KV.HELLO", b"KV.HAS"})
+
+    def test_password_and_tls(self):
+        certificate, key = make_certificate(self.all.folder, "localhost")
+        password = Path(self.all.folder, "password")
+        password.write_text("old")
+        options = self.all.node_options = ["--store-password-file", "password", "--tls-cert", certificate, "--tls-key", key]
+        self.all.add(joins=False)
+        tls = ssl.create_default_context(cafile=certificate)
+        clients = [self.all.client(each, tls) for each in (self.all.gateway(*options, "--store-ca", certificate), self.all.inside(*options))]
+        for client in clients:
+            self.assertIn(b"-WRONGPASS", client("AUTH", "wrong"))
+            for words in (["SET", "k", bytes(MIB)], ["SET", "k", "v"], ["GET", "k"], ["DEL", "k"], ["HELLO", 3], ["INFO"]):
+                self.assertIn(b"-NOAUTH", client(*words))
+            self.assertIn(b"proto", client("HELLO", 3, "AUTH", "default", "old", "SETNAME", "test"))
+            self.assertEqual(client("SET", "k", value(0, MIB)), OK)
+        password.write_text("new")
+        for client in clients:
+            wait_until(lambda: b"-NOAUTH" in client("PING"), "the new password")
+            self.assertEqual(client("AUTH", "new"), OK)
+            wait_until(lambda: client("GET", "k") == value(0, MIB), "the node's new password")
+
+    def test_the_daily_cap_on_writes(self):
+        for cap, written in ((2, 7), (0, 50)):
+            node = self.all.inside("--memory", "16M", "--disk", f"./{cap},4M", "--disk-writes-per-day", cap)
+            client = self.all.client(node)
+            self.assertEqual({client("SET", key, bytes(MIB)) for key in range(50)}, {OK})
+            wait_until(lambda: metric(node, "node_disk_written_bytes_total") == written * (MIB + 8192), "the writes")
+            wait_until(lambda: ("limit for today" in node.text()) == (cap != 0), "the message")
+
+    def test_wrong_options(self):
+        node = self.all.add(joins=False)
+        self.fails("gateway", says="URL")
+        self.fails("gateway", node.url.replace("node", "redis"), says="node://HOST:PORT")
+        self.fails("gateway", node.url, "--listen", f"127.0.0.1:{node.port}", says="--listen")
+        # The variable is the node's, so its wrong value is not even read.
+        self.fails("gateway", node.url, "--copies", "2", says="--copies 2", env=clean_environment(KVASIR_LISTEN="no:port"))
+        self.fails("store", "--listen", f"127.0.0.1:{free_port()}", "--redis-port", str(free_port()), "--etcd", self.all.etcd.url,
+                   says="kvasir gateway")
+
+
+if __name__ == "__main__":
+    unittest.main()
