@@ -105,7 +105,7 @@ class InspectCommand : public Command {
     if (report.tokenizer.has_value()) {
       const auto text = TextModel::Load(gguf);
       if (text.ok()) {
-        AddDefaults(**text, *report.tokenizer);
+        if (!report.text_encoder.has_value()) AddDefaults(**text, *report.tokenizer);
       } else {
         report.tokenizer_problem = MessageOf(text.status());
       }

@@ -8,7 +8,6 @@
 // lanes advance in turns and share the work equally, so a search never waits for a whole batch of
 // documents. Within a lane, priority decides, and then fair queueing by key, client and request.
 // Thread: Run and RunOnce by one thread; everything else by any.
-// Source: Golestani, "A self-clocked fair queueing scheme for broadband applications", 1994.
 #ifndef KVASIR_ENGINE_ENCODER_ENGINE_H_
 #define KVASIR_ENGINE_ENCODER_ENGINE_H_
 

@@ -108,6 +108,13 @@ class TinyTest(unittest.TestCase):
         entry, = self.server.request("GET", "/v1/models")[2]["data"]
         self.assertEqual((entry["task"], entry["max_model_len"]), ("embed", TINY_LIMIT))
 
+    def test_memory_does_not_grow_with_the_number_of_texts(self):
+        peaks = []
+        for batch in range(150):
+            embed(self.server, [f"a {batch}{text}" for text in range(1000)], dimensions=1)
+            peaks.append(self.server.memory_bytes())
+        self.assertLess(peaks[-1] - peaks[20], 6 << 20)
+
     def test_a_key_pays_for_its_tokens(self):
         keys = pathlib.Path(self.folder, "keys")
         keys.write_text("secret tokens-per-minute=1\n")
