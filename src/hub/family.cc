@@ -40,7 +40,6 @@ namespace kvasir {
   X(Mistral4) \
   X(Mixtral) \
   X(ModernBert) \
-  X(MpNet) \
   X(MuseGlimmer) \
   X(Nemotron) \
   X(NomicBert) \

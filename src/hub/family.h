@@ -19,7 +19,7 @@ namespace kvasir {
 
 struct HubFamily {
   // Values of model_type. For a model with images, both the outer one and that of its text_config.
-  std::array<std::string_view, 4> model_types;
+  std::array<std::string_view, 5> model_types;
   // A JSON object with the values that Transformers assumes for absent keys.
   std::string_view defaults = "{}";
   // Sets keys.architecture and the keys. `config` is the text_config, if there is one.

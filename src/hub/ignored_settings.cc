@@ -66,7 +66,7 @@ constexpr const char* kHarmlessKeys[] = {
     "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon", "granite*.rope.*",
     "granite*.ssm.*", "*.ple.image_token_id", "*.ple.seed", "*.ple.vocab_base",
     "*.ple.vocab_divisor", "*.ple.row_count", "*.ple.row_dimension", "qwen4exp.nextn_*", "*_feat_*",
-    "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*",
+    "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*", "*.add_sep_token",
     "tokenizer.ggml.suppress_tokens", "tokenizer.huggingface.json", "tokenizer.kvasir.*"};
 // clang-format on
 

@@ -174,17 +174,6 @@ StatusOr<RepoModel> ChooseSafetensors(const RepoFiles& repo, const std::string& 
 StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type) {
   const std::string gguf_type = type.empty() ? std::string(kDefaultGgufType) : type;
   const std::vector<GgufChoice> choices = WithoutDrafts(GgufChoices(repo), repo);
-  // Four bits are too few for an encoder.
-  for (const char* fine : {"Q8_0", "F16", "BF16", "F32"}) {
-    if (type.empty() && repo.has_encoder_gguf() && !ChoicesOfType(choices, fine).empty())
-      return ChooseRepoModel(repo, fine);
-  }
-  const std::vector<GgufChoice> found = ChoicesOfType(choices, gguf_type);
-  if (found.size() == 1) return GgufParts(found[0].path);
-  if (found.size() > 1) {
-    return InvalidArgument("several files have the type {}; name one as hf:OWNER/REPO/FILE: {}",
-                           gguf_type, ShowChoices(found, &GgufChoice::path));
-  }
   const bool has_safetensors = repo.files().contains("model.safetensors") ||
                                repo.files().contains("model.safetensors.index.json");
   if (!has_safetensors && repo.files().contains(kAdapterConfigFile) &&
@@ -195,6 +184,18 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
         KV_RETURN_IF_ERROR(repo.Get(path).status());
     }
     return RepoModel{"", {kAdapterWeightsFile}};
+  }
+  // Four bits are too few for an encoder.
+  if (type.empty() && repo.has_encoder_gguf()) {
+    if (has_safetensors) return ChooseSafetensors(repo, "");
+    for (const char* fine : {"Q8_0", "F16", "BF16", "F32"})
+      if (!ChoicesOfType(choices, fine).empty()) return ChooseRepoModel(repo, fine);
+  }
+  const std::vector<GgufChoice> found = ChoicesOfType(choices, gguf_type);
+  if (found.size() == 1) return GgufParts(found[0].path);
+  if (found.size() > 1) {
+    return InvalidArgument("several files have the type {}; name one as hf:OWNER/REPO/FILE: {}",
+                           gguf_type, ShowChoices(found, &GgufChoice::path));
   }
   if (type == kSafetensorsType) return ChooseSafetensors(repo, "");
   if (has_safetensors &&

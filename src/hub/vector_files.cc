@@ -52,22 +52,17 @@ class VectorFiles {
   const auto& dense_paths() const { return dense_paths_; }
 
  private:
-  StatusOr<HubConfig> Parse(const std::string& name) const {
-    if (!IsVectorFile(name))
+  StatusOr<HubConfig> Parse(const std::string& name, bool required = true) const {
+    if (required && !IsVectorFile(name))
       return InvalidArgument("{}: {} is no file of a module", kModulesFile, Quoted(name));
     KV_ASSIGN_OR_RETURN(const auto text, read_(name));
-    if (!text.has_value())
+    if (required && !text.has_value())
       return NotFound("{} is missing; is the download complete?", Quoted(name));
-    return HubConfig::Parse(name, *text);
-  }
-
-  StatusOr<HubConfig> ParseOptional(const std::string& name) const {
-    KV_ASSIGN_OR_RETURN(const auto text, read_(name));
     return HubConfig::Parse(name, text.value_or("{}"));
   }
 
   Status WritePrompt() {
-    KV_ASSIGN_OR_RETURN(const HubConfig file, ParseOptional(kPromptsFile));
+    KV_ASSIGN_OR_RETURN(const HubConfig file, Parse(kPromptsFile, /*required=*/false));
     if (is_encoder_) {
       const HubConfig prompts = file.Child("prompts");
       std::vector<std::string> named;
@@ -86,7 +81,7 @@ class VectorFiles {
   }
 
   Status WriteInputForm() {
-    KV_ASSIGN_OR_RETURN(const HubConfig file, ParseOptional(kInputFile));
+    KV_ASSIGN_OR_RETURN(const HubConfig file, Parse(kInputFile, /*required=*/false));
     if (is_encoder_) return WriteEncoderInput(file);
     if (file.Flag("do_lower_case", false)) file.Refuse("do_lower_case");
     if (file.Child("modality_config").Has("message")) {
@@ -97,7 +92,8 @@ class VectorFiles {
   }
 
   Status WriteEncoderInput(const HubConfig& file) {
-    KV_ASSIGN_OR_RETURN(const HubConfig tokenizer, ParseOptional("tokenizer_config.json"));
+    KV_ASSIGN_OR_RETURN(const HubConfig tokenizer,
+                        Parse("tokenizer_config.json", /*required=*/false));
     // A tokenizer without a limit has 1e30.
     const double limit = std::clamp(tokenizer.Number("model_max_length", 1e30), 1.0, 1e6);
     keys_.Uint(kMaxTextTokensKey, file.Size("max_seq_length", static_cast<uint32_t>(limit)));
@@ -199,17 +195,17 @@ class VectorFiles {
   bool pools_ = false;
 };
 
-// The names of a classifier's two rows, if the folder has them.
-void WriteLabels(const FolderModel& model, GgufMetadata& keys) {
-  std::vector<std::string> labels = {"LABEL_0", "LABEL_1"};
-  if (const SortedJson* named = model.config.Find("id2label")) {
-    if (named->size() != labels.size()) return;
-    for (size_t i = 0; i < labels.size(); ++i) {
-      const auto label = named->find(std::to_string(i));
-      if (label != named->end() && label->is_string()) labels[i] = label->get<std::string>();
-    }
+// Transformers leaves out the names of the labels if there are two unnamed ones.
+void WriteClassifier(const FolderModel& model, GgufMetadata& keys) {
+  const HubConfig named = model.config.Child("id2label");
+  std::vector<std::string> labels(named.json().empty() ? 2 : named.json().size());
+  for (size_t i = 0; i < labels.size(); ++i) {
+    const SortedJson* label = named.Find(std::to_string(i));
+    labels[i] =
+        label && label->is_string() ? label->get<std::string>() : fmt::format("LABEL_{}", i);
   }
   keys.Strings(model.keys.architecture + std::string(kLabelsKey), labels);
+  keys.Uint(model.keys.architecture + std::string(kPoolingTypeKey), Index(PoolingType::kRank));
 }
 
 }  // namespace
@@ -222,10 +218,7 @@ bool IsVectorFile(std::string_view path) {
 }
 
 bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys) {
-  if (model.classifies) {
-    keys.Uint(model.keys.architecture + std::string(kPoolingTypeKey), Index(PoolingType::kRank));
-    WriteLabels(model, keys);
-  }
+  if (model.classifies) WriteClassifier(model, keys);
   VectorFiles files(read, model, keys);
   Status status = files.Write();
   const auto says = [&](std::string_view key, bool value) {
@@ -257,17 +250,10 @@ Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_
   const HubConfig& config = model.config;
   keys.Uint("tokenizer.ggml.token_type_count", config.Count("type_vocab_size", 1));
   keys.Bool(kMultiLabelKey, config.Text("problem_type", "") == "multi_label_classification");
-  if (config.Has("classifier_activation") && model.keys.architecture == "modern-bert") {
-    keys.String(std::string(kHeadActivationKey) + "cls", config.Text("classifier_activation"));
-  }
   if (!model.classifies || files.pools()) {
     std::erase_if(views, [](const auto& view) { return view.first.starts_with("cls."); });
   } else {
-    const HubConfig named = config.Child("id2label");
-    std::vector<std::string> labels(named.json().size());
-    for (size_t i = 0; i < labels.size(); ++i) labels[i] = named.Text(std::to_string(i));
-    keys.Strings(model.keys.architecture + std::string(kLabelsKey), labels);
-    keys.Uint(model.keys.architecture + std::string(kPoolingTypeKey), Index(PoolingType::kRank));
+    WriteClassifier(model, keys);
   }
   return config.status();
 }

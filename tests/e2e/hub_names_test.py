@@ -16,6 +16,7 @@ import tempfile
 import unittest
 import urllib.parse
 
+import encoder_folders
 from cli_harness import BINARY, ProgramTest, clean_environment, kvasir
 from pull_test import Server
 from server_harness import Server as ModelServer
@@ -98,6 +99,7 @@ class Hub(Server):
         super().__init__(self.answer)
         self.http.RequestHandlerClass = type("Handler", (self.http.RequestHandlerClass,),
                                              {"do_HEAD": self.http.RequestHandlerClass.do_GET})
+        self.about = {}
         self.repos, self.sent, self.meddle = {}, [], lambda handler, file: False
 
     def answer(self, handler, _):
@@ -115,7 +117,7 @@ class Hub(Server):
             return
         commit, files = found[0]
         if kind == "revision":
-            handler.serve(json.dumps({"id": repo, "sha": commit}).encode())
+            handler.serve(json.dumps({"id": repo, "sha": commit, **self.about}).encode())
         elif kind == "tree":
             start = int(urllib.parse.parse_qs(url.query).get("cursor", [0])[0])
             entries = [entry(*file) for file in files.items()]
@@ -280,6 +282,17 @@ class NamesTest(ProgramTest):
         self.hub.repos["o/folder", "main"] |= pooling
         self.pull("o/folder:BF16")
         self.assertLessEqual(set(pooling), set(self.hub.sent))
+
+    def test_an_encoder_gets_eight_bits_or_more(self):
+        self.hub.about = {"gguf": {"architecture": "bert"}}
+        self.hub.repos["o/r", "main"] = {"m-Q4_K_M.gguf": gguf(1), "m-Q6_K.gguf": gguf(2), "m-F16.gguf": gguf(4)}
+        self.assertEqual([self.content(name) for name in ("o/gguf", "o/r", "o/r:Q4_K_M")], [gguf(2), gguf(4), gguf(1)])
+        weights = encoder_folders.weights(json.loads(encoder_folders.GOLDEN.read_text())["distilbert"]["shapes"])
+        files = encoder_folders.MODELS["distilbert"] | {"model.safetensors": weights, "m-Q4_K_M.gguf": gguf(1)}
+        self.hub.repos["o/e", "main"] = {name: data if isinstance(data, bytes) else json.dumps(data).encode()
+                                         for name, data in files.items()}
+        self.assertRegex(self.pull("o/e"), r"/R8-\w+\.gguf$")
+        self.assertIn("2_Dense/model.safetensors", self.hub.sent)
 
     def test_an_unsupported_model_is_refused_before_its_weights(self):
         self.hub.repos["o/folder", "main"] = tiny_folder(model_type="albert")

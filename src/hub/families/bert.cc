@@ -61,8 +61,7 @@ void SharedBertKeys(const HubConfig& config, std::string_view activation, Family
   keys.Float("attention.layer_norm_epsilon",
              config.Number("norm_eps|layer_norm_eps|layer_norm_epsilon", 1e-12));
   keys.Bool("attention.causal", false);
-  keys.String("hidden_activation",
-              config.Text("hidden_activation|activation|hidden_act", activation));
+  if (config.Has(activation)) keys.String("hidden_activation", config.Text(activation));
   const SortedJson fixed = ReadSortedJson(kFixedBertSettings);
   for (const auto& [key, value] : fixed.items()) {
     if (config.Has(key) && *config.Find(key) != value) config.Refuse(key);
@@ -81,23 +80,24 @@ void BertKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.architecture = config.Text("model_type") == "mpnet" ? "mpnet" : "bert";
   constexpr std::string_view kPositions = "position_embedding_type";
   if (config.Text(kPositions, "absolute") != "absolute") config.Refuse(kPositions);
-  SharedBertKeys(config, "gelu", keys);
+  SharedBertKeys(config, "activation|hidden_act", keys);
 }
 
 void NomicBertKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.architecture = "nomic-bert";
-  SharedBertKeys(config, "silu", keys);
+  SharedBertKeys(config, "hidden_act", keys);
   keys.Float("rope.freq_base",
              PlainRopeBase(config, "full_attention", config.Number("rotary_emb_base", 1e3)));
 }
 
 void ModernBertKeys(const HubConfig& config, FamilyKeys& keys) {
   keys.architecture = "modern-bert";
-  SharedBertKeys(config, "gelu", keys);
+  SharedBertKeys(config, "hidden_activation|hidden_act", keys);
   const double base = PlainRopeBase(config, "full_attention", config.Number("global_rope_theta"));
   keys.Float("rope.freq_base", base);
   keys.Float("rope.freq_base_swa",
              PlainRopeBase(config, "sliding_attention", config.Number("local_rope_theta", base)));
+  keys.String("classifier.activation", config.Text("classifier_activation", "gelu"));
   keys.Uint("attention.sliding_window", config.Size("local_attention", 128));
   keys.Uint("attention.sliding_window_pattern", config.Size("global_attn_every_n_layers", 3));
   const auto windowed = LayersOfType(config, {"sliding_attention"}, {"full_attention"});
@@ -139,8 +139,7 @@ void BertTensors(const HubConfig& config, TensorTable& table) {
 }  // namespace
 
 extern const HubFamily kBertFolder = {
-    {"bert", "distilbert", "roberta", "xlm-roberta"}, "{}", BertKeys, BertTensors};
-extern const HubFamily kMpNetFolder = {{"mpnet"}, "{}", BertKeys, BertTensors};
+    {"bert", "distilbert", "roberta", "xlm-roberta", "mpnet"}, "{}", BertKeys, BertTensors};
 extern const HubFamily kNomicBertFolder = {
     {"nomic_bert"}, R"({"max_position_embeddings": 2048})", NomicBertKeys, BertTensors};
 extern const HubFamily kModernBertFolder = {

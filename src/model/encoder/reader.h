@@ -122,9 +122,8 @@ class EncoderReader {
     const GgufTensor* tensor = file_.FindTensor(name);
     const uint64_t rows = std::min<uint64_t>(tensor ? tensor->rows() : 0, kMaxEncoderWidth);
     const bool is_grid = op == EncoderOp::kGridPositions;
-    EncoderStep& step = Add(op, width_);
-    step.group = std::max(1u, static_cast<uint32_t>(is_grid ? std::sqrt(rows) : rows * 0.5));
-    step.weight = Matrix(name, step.group * (is_grid ? step.group : 2), width_);
+    const auto side = std::max(1u, static_cast<uint32_t>(is_grid ? std::sqrt(rows) : rows * 0.5));
+    Table(op, name, side * (is_grid ? side : 2)).last().group = side;
     return *this;
   }
 

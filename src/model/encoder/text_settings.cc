@@ -9,25 +9,6 @@
 namespace kvasir {
 namespace {
 
-struct TextFamily {
-  std::string_view name;
-  std::string_view activation;
-  double rope_base = 0;        // 0: it has a table of positions, and no gate.
-  uint32_t window_period = 0;  // One in so many layers has no window. 0: none has one.
-};
-
-// GGUF files of DistilBERT, RoBERTa and XLM-R are called "bert" too.
-constexpr TextFamily kTextFamilies[] = {{"bert", "gelu"},
-                                        {"mpnet", "gelu"},
-                                        {"nomic-bert", "silu", 1e3},
-                                        {"modern-bert", "gelu", 16e4, 3},
-                                        {"gemma-embedding", "gelu_new", 1e6, 6}};
-
-const TextFamily* TextFamilyOf(const GgufFile& file) {
-  const std::string_view name = file.FindString("general.architecture").value_or("");
-  return std::ranges::find(kTextFamilies, name, &TextFamily::name);
-}
-
 class TextFamilyReader {
  public:
   TextFamilyReader(const GgufFile& file, TextEncoderSettings& settings)
@@ -53,7 +34,7 @@ class TextFamilyReader {
   }
 
  private:
-  std::string Key(std::string_view ending) const { return std::string(family_.name) += ending; }
+  std::string Key(std::string_view ending) const { return std::string(family_) += ending; }
   uint32_t RowsOf(std::string_view name) const {
     const GgufTensor* tensor = file_.FindTensor(name);
     return static_cast<uint32_t>(std::min<uint64_t>(tensor ? tensor->rows() : 1, 1 << 22));
@@ -81,17 +62,16 @@ class TextFamilyReader {
     program_.width = in_.Size(Key(".embedding_length"), kMaxEncoderWidth);
     const uint32_t heads = program_.head_count = in_.Size(Key(".attention.head_count"), 256);
     program_.kv_head_count = in_.Size(Key(".attention.head_count_kv"), heads, heads);
-    const uint32_t dim =
-        in_.Size(Key(".attention.key_length"), kMaxTextHeadDim, program_.width / heads);
-    program_.head_dim = dim;
+    uint32_t& dim = program_.head_dim;
+    dim = in_.Size(Key(".attention.key_length"), kMaxTextHeadDim, program_.width / heads);
     eps_ = in_.Positive(Key(".attention.layer_norm_rms_epsilon"),
                         in_.Positive(Key(".attention.layer_norm_epsilon"), 1e-12));
     settings_.max_tokens = std::min(in_.Size(Key(".context_length"), 1 << 20),
                                     in_.Size(kMaxTextTokensKey, UINT32_MAX, UINT32_MAX));
     // Beyond this length, nomic-bert needs a RoPE that depends on the length of the text.
-    if (family_.name == "nomic-bert") settings_.max_tokens = std::min(settings_.max_tokens, 2048u);
-    if (has_rope_) program_.rope_bases = {in_.Positive(Key(".rope.freq_base"), family_.rope_base)};
-    if (family_.window_period != 0) {
+    if (is_nomic_) settings_.max_tokens = std::min(settings_.max_tokens, 2048u);
+    if (has_rope_) program_.rope_bases = {in_.Positive(Key(".rope.freq_base"), 0)};
+    if (is_modern_ || is_gemma_) {
       program_.rope_bases.push_back(in_.Positive(Key(".rope.freq_base_swa"), 1e4));
       program_.window_radius = in_.Size(Key(".attention.sliding_window"), 1 << 16) / 2;
     }
@@ -104,7 +84,6 @@ class TextFamilyReader {
     refuse_if(has_rope_ && std::ranges::min(program_.rope_bases) < 1, ".rope.freq_base");
     refuse_if(scaling.has_value() && scaling != "none", ".rope.scaling.type");
     refuse_if(heads % program_.kv_head_count != 0, ".attention.head_count_kv");
-    refuse_if(file_.FindBool(Key(".attention.causal")) == true, ".attention.causal");
     return in_.status();
   }
 
@@ -124,18 +103,17 @@ class TextFamilyReader {
       program_.segments = table("token_types.weight");
     }
     in_.From(program_.head_count);
-    if (family_.name == "mpnet") in_.Table(EncoderOp::kTable, "rel_bias.weight", 32);
+    if (family_ == "mpnet") in_.Table(EncoderOp::kTable, "rel_bias.weight", 32);
     program_.distances = in_.To(0);
     in_.From(width);
     program_.stem = NormIf(!is_gemma_, "token_embd_norm").To(width);
   }
 
   bool IsWindowed(uint32_t layer) {
-    if (family_.window_period == 0) return false;
     const std::string key = Key(".attention.sliding_window_pattern");
     const StatusOr<GgufNumbers> listed = file_.GetNumbers(key);
     if (listed.ok() && layer < listed->size()) return listed->Int(layer) != 0;
-    return (is_gemma_ ? layer + 1 : layer) % in_.Size(key, 256, family_.window_period) != 0;
+    return (is_gemma_ ? layer + 1 : layer) % in_.Size(key, 256, is_gemma_ ? 6 : 3) != 0;
   }
 
   EncoderLayer ReadLayer(uint32_t index, bool is_last) {
@@ -152,7 +130,7 @@ class TextFamilyReader {
       return NormIf(is_gemma_ && part < 2, name + "_norm", dim).To(count * dim);
     };
     EncoderLayer layer;
-    layer.is_windowed = IsWindowed(index);
+    layer.is_windowed = (is_modern_ || is_gemma_) && IsWindowed(index);
     // ModernBERT's first layer has the norm of the stem instead.
     layer.attention_norm = norm(is_gemma_ || (is_modern_ && index > 0), at + "attn_norm");
     layer.query = heads(at + "attn_q", 0, program_.head_count);
@@ -171,7 +149,7 @@ class TextFamilyReader {
       in_.From(width).Linear(at + (is_modern_ ? "ffn_up" : "ffn_gate"), 0, parts);
       in_.last().shares_input = true;
     }
-    ApplyNamed(Key(".hidden_activation"), family_.activation);
+    ApplyNamed(Key(".hidden_activation"), is_gemma_ ? "gelu_new" : is_nomic_ ? "silu" : "gelu");
     (has_rope_ ? layer.gate : layer.up) = in_.To(hidden);
     in_.From(hidden).Linear(at + "ffn_down");
     layer.down = NormIf(is_gemma_, at + "post_ffw_norm").To(width);
@@ -181,15 +159,13 @@ class TextFamilyReader {
   }
 
   Status ReadHead() {
-    const auto key_of = [](const std::string& name) {
-      return std::string(kHeadActivationKey) + name;
-    };
+    const std::string activation_of(kHeadActivationKey);
     in_.From(program_.width);
     for (int i = 2;; ++i) {
       const std::string name = fmt::format("dense_{}", i);
-      if (!in_.Has(name + ".weight") && file_.FindEntry(key_of(name)) == nullptr) break;
+      if (!in_.Has(name + ".weight") && file_.FindEntry(activation_of + name) == nullptr) break;
       in_.Linear(name);
-      ApplyNamed(key_of(name), "identity");
+      ApplyNamed(activation_of + name, "identity");
     }
     if (file_.FindTensor(kClassifierTensor) != nullptr ||
         file_.FindUint(Key(kPoolingTypeKey)) == Index(PoolingType::kRank)) {
@@ -198,9 +174,9 @@ class TextFamilyReader {
             "the pooler (tensor 'cls.weight') is missing, so scores would be wrong; "
             "some converters drop it, so use the model's original repository"));
       }
-      const bool is_distilbert = family_.name == "bert" && program_.segments.empty();
+      const bool has_relu = family_ == "bert" && program_.segments.empty();  // DistilBERT
       in_.Linear("cls");
-      ApplyNamed(key_of("cls"), is_modern_ ? "gelu" : is_distilbert ? "relu" : "tanh");
+      ApplyNamed(Key(".classifier.activation"), is_modern_ ? "gelu" : has_relu ? "relu" : "tanh");
       const uint32_t count = NormIf(is_modern_, "cls.norm").Linear("cls.output").width();
       // ModernBERT's released classifiers take the mean, and early files do not say so.
       const uint32_t pooling = in_.Size(Key(".classifier.pooling_type"), 2, is_modern_ ? 1 : 2);
@@ -220,17 +196,22 @@ class TextFamilyReader {
   const GgufFile& file_;
   TextEncoderSettings& settings_;
   TextProgram& program_;
-  const TextFamily& family_ = *TextFamilyOf(file_);
-  const bool has_rope_ = family_.rope_base != 0;
-  const bool is_modern_ = family_.name == "modern-bert";
-  const bool is_gemma_ = family_.name == "gemma-embedding";
+  const std::string_view family_ = *file_.FindString("general.architecture");
+  const bool is_nomic_ = family_ == "nomic-bert";
+  const bool is_modern_ = family_ == "modern-bert";
+  const bool is_gemma_ = family_ == "gemma-embedding";
+  const bool has_rope_ = is_nomic_ || is_modern_ || is_gemma_;  // These also have a gate.
   EncoderReader in_{file_, program_, /*needs_norm_bias=*/!is_modern_};
   double eps_ = 0;
 };
 
 }  // namespace
 
-bool IsTextEncoder(const GgufFile& file) { return TextFamilyOf(file) != std::end(kTextFamilies); }
+bool IsTextEncoder(const GgufFile& file) {
+  // Files of DistilBERT, RoBERTa and XLM-R are called "bert" too.
+  const auto families = {"bert", "mpnet", "nomic-bert", "modern-bert", "gemma-embedding"};
+  return std::ranges::count(families, file.FindString("general.architecture").value_or("")) > 0;
+}
 
 StatusOr<TextEncoderSettings> ReadTextEncoderSettings(const GgufFile& file) {
   TextEncoderSettings settings;

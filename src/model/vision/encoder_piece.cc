@@ -5,7 +5,6 @@
 
 #include "kernels/attention/attention.h"
 #include "kernels/rows/row_ops.h"
-#include "model/scratch_layout.h"
 
 namespace kvasir {
 namespace {
@@ -20,11 +19,11 @@ size_t HeadBlockBytes(const EncoderConfig& config) {
 
 // Returns the bytes that the memory of `work` has.
 size_t LayOutWork(const EncoderConfig& config, uint32_t rows, EncoderWork& work) {
-  const size_t patches = size_t{rows} * config.patches_per_row();
-  const uint32_t run = static_cast<uint32_t>(std::min<size_t>(kMaxRunItems, patches));
+  const uint32_t patches = rows * config.patches_per_row();
+  const uint32_t run = std::min(kMaxRunItems, patches);
   size_t floats = size_t{std::min(kMaxRunItems, rows)} * config.patches_per_row() * config.width;
   ScratchLayout layout(work.memory.data(), 64);
-  work.x = layout.Take<float>(patches * config.width);
+  work.x = {layout.Take<float>(size_t{patches} * config.width), patches, config.width};
   work.kv_blocks.resize(config.layers.empty() ? 0 : (patches + kChunkTokens - 1) / kChunkTokens);
   for (std::byte*& block : work.kv_blocks) {
     block = layout.Take<std::byte>(2 * config.head_count * HeadBlockBytes(config));
@@ -117,8 +116,7 @@ class PieceWorker {
 
   void Rows(EncoderSteps steps, uint32_t vector, uint32_t count) {
     const uint32_t patches = config_.patches_per_row();
-    const EncoderRows x = {work_.x + size_t{first_} * patches * config_.width, count * patches,
-                           config_.width};
+    const EncoderRows x = work_.x.Part(size_t{first_} * patches, count * patches);
     const EncoderRows rows = RunWithPlaces(steps, x, 0);
     const size_t row_floats = work_.rows.size() / work_.shape.rows();
     runner_.ForEach(count, [&](uint32_t r) {
@@ -134,9 +132,7 @@ class PieceWorker {
     size_t column;
   };
 
-  EncoderRows X(uint32_t count) const {
-    return {work_.x + size_t{first_} * config_.width, count, config_.width};
-  }
+  EncoderRows X(uint32_t count) const { return work_.x.Part(first_, count); }
 
   // Where patch `r` of the piece lies among the patches.
   Place PlaceOf(uint32_t r) const {

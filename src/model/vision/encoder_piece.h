@@ -44,7 +44,7 @@ struct EncoderWork {
   std::span<float> rows;
 
   HugeBuffer memory;
-  float* x = nullptr;                 // [patches][width]
+  EncoderRows x;
   std::vector<std::byte*> kv_blocks;  // kChunkTokens patches each: [head][keys, values]
   StepBuffers buffers;
 
