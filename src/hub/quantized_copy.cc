@@ -53,12 +53,12 @@ std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo) {
 }
 
 std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder) {
-  std::vector<std::filesystem::path> paths;
-  if (!AdapterOf(folder).empty())
-    paths = {FileOfFolder(folder, kAdapterConfigFile), FileOfFolder(folder, kAdapterWeightsFile)};
-  for (const std::filesystem::path& path : EntriesOf(folder)) {
+  const std::filesystem::path own = AdapterOf(folder);
+  std::vector<std::filesystem::path> paths, entries = EntriesOf(folder);
+  std::ranges::copy(EntriesOf(own), std::back_inserter(entries));
+  if (!own.empty()) paths = {own / kAdapterConfigFile, own / kAdapterWeightsFile};
+  for (const std::filesystem::path& path : entries)
     if (path.native().ends_with("_Dense")) paths.push_back(path / "model.safetensors");
-  }
   return paths;
 }
 

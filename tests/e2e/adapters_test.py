@@ -99,6 +99,9 @@ class AdapterTest(families_test.FamilyTest):
             self.assertEqual(self.logits(f"{self.adapter}:Q8_0"), self.logits(out))
         (self.adapter / "adapter_model.safetensors").chmod(0o600)
         self.assertNotIn(b"quantizing", self.works("inspect", f"{self.adapter}:Q8_0", *self.kept).stderr)
+        (self.adapter / "2_Dense").mkdir()  # sentence-transformers saves this module beside the adapter.
+        (self.adapter / "2_Dense" / "model.safetensors").write_bytes(family_folder.safetensors({}))
+        self.assertIn(b"quantizing", self.works("inspect", f"{self.adapter}:Q8_0", *self.kept).stderr)
 
     def test_models_that_share_a_disk_find_only_their_own_blocks(self):
         other = write_adapter(LLAMA, self.work / "other", self.base, tensors_of(LLAMA, "other"))
