@@ -23,6 +23,7 @@ void HandleDeleteResponse(const ApiCall& call);
 void HandleUnservedResponsePath(const ApiCall& call);
 void HandleCompletion(const ApiCall& call);
 void HandleInfill(const ApiCall& call);
+void HandleDecision(const ApiCall& call);
 void HandleModels(const ApiCall& call);
 void HandleModel(const ApiCall& call);
 void HandleTokenize(const ApiCall& call);

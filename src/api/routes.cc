@@ -29,6 +29,8 @@ constexpr ApiRoute kRoutes[] = {
     {"GET", "/v1/responses", HandleUnservedResponsePath, &kResponsesProtocol},
     {"POST", "/v1/messages", HandleChat, &kMessagesProtocol, kImages},
     {"POST", "/v1/messages/count_tokens", HandleCountTokens, &kMessagesProtocol, kImages},
+    {"POST", "/v1/decisions", HandleDecision, &kOpenAiProtocol, kImages},
+    {"POST", "/v1/systemone", HandleDecision, &kOpenAiProtocol, kImages},
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/infill", HandleInfill, &kInfillProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol, kEncoders},

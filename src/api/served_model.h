@@ -39,6 +39,7 @@ struct ServedModel {
   const TextModel* text = nullptr;
   std::optional<ChatTemplate> chat_template;  // nullopt: chat is refused.
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
+  StatusOr<DecisionHead> decisions = InvalidArgument("it is no chat model");
   Engine* engine = nullptr;  // Null for a text encoder, which has the next two instead.
   RequestEngine* encoder_engine = nullptr;
   const TextEncoderSettings* encoder = nullptr;

@@ -99,6 +99,8 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   model->weights_ = std::make_unique<Weights>(std::move(weights));
   model->relevance_ = RelevanceHead::Load(model->file_, model->config_, *model->weights_,
                                           options.loading, model->text_->vectors());
+  model->decisions_ =
+      LoadDecisionHead(model->file_, model->config_, *model->weights_, model->text_->tokenizer());
   if (model->gpu_ != nullptr) {
     KV_ASSIGN_OR_RETURN(model->gpu_weights_,
                         GpuModelRunner::SendWeights(*model->weights_, *model->gpu_));

@@ -105,6 +105,7 @@ class LoadedModel {
   const Weights& weights() const { return *weights_; }
   // The error says why the model cannot rank documents.
   const StatusOr<RelevanceHead>& relevance() const { return relevance_; }
+  const StatusOr<DecisionHead>& decisions() const { return decisions_; }
   WorkerTeam& team() { return *team_; }
   ModelRunner& runner();  // With a draft head, that is head().
   // The model's own runner, if it computes on the CPU; otherwise null.
@@ -151,6 +152,7 @@ class LoadedModel {
   std::shared_ptr<WorkerTeam> team_;
   std::unique_ptr<Weights> weights_;
   StatusOr<RelevanceHead> relevance_;
+  StatusOr<DecisionHead> decisions_;
   std::unique_ptr<gpu::Device> gpu_;
   gpu::Device::Memory gpu_weights_;
   std::unique_ptr<ModelRunner> runner_;  // Refers to weights_, team_ and gpu_.

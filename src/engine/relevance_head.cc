@@ -1,11 +1,12 @@
 #include "engine/relevance_head.h"
 
+#include <algorithm>
 #include <cmath>
 #include <numeric>
 #include <utility>
 
 #include "base/check.h"
-#include "gguf/vector_keys.h"
+#include "gguf/quoted_text.h"
 
 namespace kvasir {
 
@@ -36,23 +37,66 @@ StatusOr<RelevanceHead> RelevanceHead::Load(const GgufFile& file, const ModelCon
     return InvalidArgument("it has neither a classifier nor the tokens 'yes' and 'no'");
   }
   for (const TokenId token : settings.score_tokens) {
-    const auto row = static_cast<uint32_t>(Index(token));
-    if (row >= config.vocab_size) return InvalidArgument("its token {} has no logit", row);
-    UnpackRow(weights.head(), row, head.rows_.emplace_back(config.d_model));
-    if (head.rows_.size() == 2) break;
+    if (head.rows_.size() == 2 || head.Add(config, weights, token)) continue;
+    return InvalidArgument("its token {} has no logit", Index(token));
   }
-  head.scale_ = config.logit_scale;
-  head.cap_ = config.logit_cap;
   return head;
 }
 
+bool RelevanceHead::Add(const ModelConfig& config, const Weights& weights, TokenId token) {
+  const auto row = static_cast<uint32_t>(Index(token));
+  if (row >= config.vocab_size) return false;
+  UnpackRow(weights.head(), row, rows_.emplace_back(config.d_model));
+  scale_ = config.logit_scale;
+  cap_ = config.logit_cap;
+  return true;
+}
+
+double RelevanceHead::Logit(size_t row, std::span<const double> hidden) const {
+  KV_CHECK_EQ(rows_[row].size(), hidden.size());
+  const double sum = std::inner_product(rows_[row].begin(), rows_[row].end(), hidden.begin(), 0.0);
+  return cap_ == 0.0 ? scale_ * sum : cap_ * std::tanh(scale_ * sum / cap_);
+}
+
 double RelevanceHead::LogOdds(std::span<const double> hidden) const {
-  const auto logit = [&](const std::vector<float>& row) {
-    KV_CHECK_EQ(row.size(), hidden.size());
-    const double value = scale_ * std::inner_product(row.begin(), row.end(), hidden.begin(), 0.0);
-    return cap_ == 0.0 ? value : cap_ * std::tanh(value / cap_);
-  };
-  return logit(rows_.front()) - (rows_.size() > 1 ? logit(rows_.back()) : 0.0);
+  return Logit(0, hidden) - (rows_.size() > 1 ? Logit(1, hidden) : 0.0);
+}
+
+StatusOr<DecisionHead> LoadDecisionHead(const GgufFile& file, const ModelConfig& config,
+                                        const Weights& weights, const Tokenizer& tokenizer) {
+  const std::string architecture(file.FindString("general.architecture").value_or(""));
+  if (const auto type = file.FindString(architecture + ".decision.type"))
+    return Unimplemented("its decision type {} is not supported; use a chat model", Quoted(*type));
+  if (const auto why = file.FindString(kDecisionProblemKey)) return InvalidArgument("{}", *why);
+  if (file.FindBool(kHeadlessKey).value_or(false)) return InvalidArgument("{}", kNoHeadRefusal);
+  const bool by_bytes = tokenizer.vocabulary().model() == TokenizerModel::kByteLevelBpe;
+  const char* const space = by_bytes ? "\u0120" : "\u2581";  // As the vocabulary spells it.
+  DecisionHead heads;
+  for (size_t type = 0; type < heads.size(); ++type) {
+    auto& [names, bare, spaced, temperature] = heads[type];
+    const std::string prefix = fmt::format("{}{}", kDecisionKeys, kQuestionTypes[type]);
+    temperature = file.FindFloat(prefix + ".temperature").value_or(1.0);
+    if (!(temperature > 0)) return InvalidArgument("its temperatures must be above 0");
+    KV_ASSIGN_OR_RETURN(const GgufStrings own, file.GetStrings(prefix + ".labels"));
+    for (const std::string_view name : own.ToVector()) {
+      const std::vector<TokenId> tokens = tokenizer.Encode(name, {.add_bos = false});
+      if (tokens.size() != 1 || tokens[0] == tokenizer.unk() ||
+          std::ranges::count(names, name) > 0 || !bare.Add(config, weights, tokens[0]))
+        return InvalidArgument("its label {} is not one token, or occurs twice", Quoted(name));
+      names.emplace_back(name);
+    }
+    spaced = bare;  // A model's own labels are the tokens that it was trained with.
+    if (!names.empty()) continue;
+    for (char letter = 'A'; letter <= 'Z'; ++letter) names.emplace_back(1, letter);
+    if (type == Index(QuestionType::kPredicate)) names = {"Yes", "No"};
+    for (RelevanceHead* head : {&bare, &spaced}) {
+      for (const std::string& name : names) {
+        const std::optional<TokenId> token = tokenizer.Find(head == &bare ? name : space + name);
+        if (!token.has_value() || !head->Add(config, weights, *token)) break;
+      }
+    }
+  }
+  return heads;
 }
 
 }  // namespace kvasir

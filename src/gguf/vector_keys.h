@@ -3,6 +3,7 @@
 #ifndef KVASIR_GGUF_VECTOR_KEYS_H_
 #define KVASIR_GGUF_VECTOR_KEYS_H_
 
+#include <array>
 #include <cstdint>
 #include <string_view>
 
@@ -38,6 +39,12 @@ inline constexpr std::string_view kMaxTextTokensKey = "kvasir.vectors.max_tokens
 inline constexpr std::string_view kMultiLabelKey = "kvasir.vectors.multi_label";
 // The name of a matrix of the head follows it, such as "cls" or "dense_2".
 inline constexpr std::string_view kHeadActivationKey = "kvasir.vectors.activation.";
+
+// The settings of decision.json. A type and ".labels" or ".temperature" follow kDecisionKeys.
+enum class QuestionType : uint8_t { kPredicate, kChoice, kScore };
+inline constexpr std::array<std::string_view, 3> kQuestionTypes = {"noul", "choice", "score"};
+inline constexpr std::string_view kDecisionKeys = "kvasir.decision.";
+inline constexpr std::string_view kDecisionProblemKey = "kvasir.decision.problem";
 
 }  // namespace kvasir
 

@@ -336,7 +336,7 @@ Status ModelSource::OpenFolder() {
   std::deque<std::string> decoded;
   const auto read_text = [&](const std::string& name) -> StatusOr<std::optional<std::string_view>> {
     KV_ASSIGN_OR_RETURN(const auto bytes, MapFile(name));
-    if (!bytes.has_value()) return bytes;
+    if (!bytes.has_value() || name.ends_with(".pt")) return bytes;
     // Transformers reads a template with unified line ends, too.
     StatusOr<std::string> text = DecodeText(
         std::string(*bytes), name.ends_with(".jinja") ? LineEnds::kUnify : LineEnds::kKeep);

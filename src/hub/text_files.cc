@@ -160,6 +160,24 @@ std::optional<std::string> TemplateIn(const HubConfig& file) {
   return std::nullopt;
 }
 
+Status WriteDecisionKeys(const TextFiles& files, GgufMetadata& keys) {
+  const auto* const marks = std::ranges::find(kTextFileNames, "decision.json") + 1;
+  for (const std::string_view own : std::span(marks, std::end(kTextFileNames))) {
+    if (files.contains(own)) return Unimplemented("its {} is not supported; use a chat model", own);
+  }
+  KV_ASSIGN_OR_RETURN(const HubConfig file, ParseOptional(files, "decision.json"));
+  if (file.Has("chat_template|adapter")) file.Refuse("chat_template|adapter");
+  const HubConfig labels = file.Child("labels"), temperature = file.Child("temperature");
+  for (const std::string_view type : kQuestionTypes) {
+    const std::string prefix = fmt::format("{}{}", kDecisionKeys, type);
+    if (labels.Has(type)) keys.Strings(prefix + ".labels", labels.Texts(type));
+    if (temperature.Has(type)) keys.Float(prefix + ".temperature", temperature.Number(type));
+  }
+  const std::vector<std::string> order = file.Texts("noul_options");
+  if (!order.empty() && order.front() != "true") file.Refuse("noul_options");
+  return file.status();
+}
+
 }  // namespace
 
 Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
@@ -187,6 +205,8 @@ Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t 
     chat_template = own->second;
   if (chat_template.has_value()) keys.String("tokenizer.chat_template", *chat_template);
   WriteSampling(generation, keys);
+  const Status decides = WriteDecisionKeys(files, keys);  // The model can generate regardless.
+  if (!decides.ok()) keys.String(kDecisionProblemKey, MessageOf(decides));
   for (const HubConfig* file : {&settings, &generation, &for_images, &model.config}) {
     KV_RETURN_IF_ERROR(file->status());
   }

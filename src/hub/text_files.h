@@ -19,7 +19,10 @@ inline constexpr std::string_view kTokenizerFileNames[] = {"tokenizer.json", "te
 // It may have any of these.
 inline constexpr std::string_view kTextFileNames[] = {
     "tokenizer_config.json", "special_tokens_map.json", "generation_config.json",
-    "chat_template.jinja", "chat_template.json"};
+    "chat_template.jinja", "chat_template.json", "decision.json",
+    // All that follow mark decision models with a prompt or a head of their own.
+    "decision_template.jinja", "decision_config.json", "judge_config.json",
+    "joint_head_config.json", "lev_release.json", "schema_config.json", "head.pt"};
 
 using TextFiles = std::map<std::string_view, std::string_view>;  // Contents by name.
 

@@ -58,7 +58,7 @@ Checkpoints::Place Checkpoints::PlaceAt(const Sequence& sequence, uint32_t token
   const uint32_t border = tokens / kUnitTokens;
   const Place marked = border < sequence.places.size() ? sequence.places[border] : Place::kNone;
   const Place place = std::max(marked, tokens % distance_ == 0 ? Place::kSpare : Place::kNone);
-  return sequence.continued || place == Place::kShared ? place : Place::kNone;
+  return sequence.continued || place >= Place::kShared ? place : Place::kNone;
 }
 
 StatePlace Checkpoints::PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) const {
@@ -106,6 +106,9 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
   if (before_end > places.header_tokens) Mark(sequence, before_end, Place::kEnd);
   sequence.next_tokens =
       places.header_tokens == 0 ? before_end : std::min(places.header_tokens, StateBorder(tokens));
+  // A document's mark is where its next questions begin. That state may evict a chat's, or each
+  // question would compute the document again.
+  if (!places.continued) sequence.next_tokens = places.transient ? places.marks[0] : 0;
   Mark(sequence, sequence.next_tokens, Place::kNext);
   if (const std::optional<KvDivergence> fork = FindDivergence(tree_, prompt)) {
     NoteFork(id, fork->at);
@@ -206,7 +209,7 @@ void Checkpoints::ReserveCheckpoints(Sequence& sequence) {
         Uncache(sequence.slot);
         sequence.to[k - 1] = std::exchange(sequence.to.back(), sequence.slot);
       } else if (sequence.continued ? place >= kShared || victim.protected_at == 0
-                                    : victim.place <= kSpare) {
+                                    : place == kNext || victim.place <= kSpare) {
         sequence.to[k - 1] = TakeSlot();
         --slots;
       }
@@ -343,7 +346,7 @@ void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Plac
   }
   const Cached before = cached_[Index(tree_.block(node, group_))];
   if (!sequence.continued) {
-    const uint32_t worth = kSpareWorth + (place == Place::kShared ? 1 : 0);
+    const uint32_t worth = kSpareWorth + (place >= Place::kShared ? 1 : 0);
     if (before.worth <= worth) Rank(node, {Place::kSpare, worth});
     return;
   }

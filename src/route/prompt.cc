@@ -170,13 +170,14 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
     if (found != json.end()) AppendText(*found, &text);
   }
   size_t recognised = 0;
-  for (const char* key : {"messages", "prompt", "input", "query"}) {
+  for (const char* key : {"messages", "prompt", "input", "query", "state"}) {
     const auto found = json.find(key);
     if (found != json.end()) recognised = AppendPrompt(*found, &text);
   }
   for (const char* key : {"documents", "texts"}) {  // To be ranked, each after the query.
     if (json.contains("query") && json.contains(key)) AppendText(json[key], &text);
   }
+  if (json.contains("questions")) AppendText(json["questions"], &text);
   // An editor's requests differ in all that follows the other files.
   if (json.contains("input_prefix")) recognised = std::min(text.size(), kRecognisedBytes);
   std::string root(client);

@@ -141,6 +141,7 @@ Status Server::ServeDecoder(ServedModel* served) {
   const TextModel& text = model.text();
   served->text = &text;
   served->relevance = model.relevance();
+  served->decisions = model.decisions();
   served->sort_tools = config_.sort_tools;
   const auto hosts =
       MediaFetcher::ParseHosts(fmt::to_string(fmt::join(config_.media_domains, ",")));

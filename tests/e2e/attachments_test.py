@@ -91,6 +91,12 @@ class AttachmentsTest(ProgramTest):
         self.assertIn(says, part["reason"])
         self.assertIn("was here", self.server.post("/apply-template", {"messages": messages})["prompt"])
 
+    def test_a_decision_sees_a_linked_image(self):
+        question = {"type": "choice", "instructions": QUESTION, "choices": [{"value": "a"}, {"value": "b"}]}
+        linked, inline = (self.server.post("/v1/decisions", {"input": asking(image(address)), "questions": [question]})["answers"]
+                          for address in (self.web.url, "data:image/png;base64," + BASE64))
+        self.assertEqual(linked, inline)
+
     def test_all_spellings_give_the_same_image(self):
         texts = [BASE64, base64.encodebytes(FILE).decode(), base64.urlsafe_b64encode(FILE).decode().rstrip("="), urllib.parse.quote(BASE64), url(FILE)]
         heads = ["", "data:image/jpg;base64,", " DATA:image/png;BASE64,", "data:;base64;name=a.png, ", "data:image/png,"]

@@ -96,12 +96,12 @@ class ImageFetch : public std::enable_shared_from_this<ImageFetch> {
 
 }  // namespace
 
-bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&)) {
+bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&), ChatRequest* parsed) {
   if (call.fetched != nullptr || call.model->media == nullptr || !call.model->sees_images())
     return false;
   // Only the protocol knows which strings are images. The handler reports what is wrong with the body.
-  ChatRequest request;
-  if (call.route.protocol->read(call.body(), call.schema_context(), &request).has_value() ||
+  ChatRequest own, &request = parsed == nullptr ? own : *parsed;
+  if ((parsed == nullptr && call.route.protocol->read(call.body(), call.schema_context(), &own)) ||
       request.prompt.unfetched_urls.empty())
     return false;
   std::make_shared<ImageFetch>(call, handler, std::move(request.prompt.unfetched_urls),

@@ -11,7 +11,9 @@ namespace kvasir {
 
 // False if there is nothing to fetch. Otherwise it takes over the call, and later passes it to
 // `handler` with ApiCall::fetched. A file that cannot be fetched does not fail the request.
-bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&));
+// Without `parsed`, the route's protocol reads the body.
+bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&),
+                      ChatRequest* parsed = nullptr);
 
 }  // namespace kvasir
 

@@ -227,6 +227,11 @@ std::optional<ApiError> ReadPart(const std::string& path, const Value& part,
       return WrongMember(fmt::format("{}.{}", path, member), text, "a string");
     }
     out->emplace_back(text->view());
+  } else if (type == "input_json") {
+    const Value* const data = FindMember(part, "data");
+    const StatusOr<std::string> json = data ? ShownJson(*data) : InvalidArgument("it has no data");
+    if (!json.ok()) return RefusedField(path, path, json.status());
+    out->push_back(*json);
   } else if (std::optional<std::string> media = writer.Media(part)) {
     out->push_back(*std::move(media));
   } else if (type.ends_with("_tool_use") || type.ends_with("_tool_result") ||

@@ -26,7 +26,7 @@ SamplingOptions RecommendedSampling(const GgufFile& file) {
   SamplingOptions sampling = UsualSampling();
   bool recommends = false;
   const auto take = [&]<typename Number>(const char* name, double low, double high, Number* out) {
-    const std::string key = std::string("general.sampling.") + name;
+    const std::string key = fmt::format("general.sampling.{}", name);
     std::optional<double> value = file.FindFloat(key);
     if (const std::optional<uint64_t> whole = file.FindUint(key))
       value = static_cast<double>(*whole);

@@ -100,12 +100,13 @@ bool IsMarkedAsBegun(const jinja::Value& messages) {
 
 }  // namespace
 
-void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out) {
+void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out,
+                    const jinja::Value* messages) {
   ChatInput& chat = out->chat;
   out->sees_images = context.sees_images;
   out->fetched = context.fetched;
   ReadDeferredTools(fields.body(), out);
-  const jinja::Value* const messages = fields.ReadArray("messages");
+  if (messages == nullptr) messages = fields.ReadArray("messages");
   if (messages == nullptr) {
     return fields.Fail(BadField("messages", "'messages' is missing; an array is expected"));
   }

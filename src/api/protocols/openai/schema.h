@@ -72,8 +72,9 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
 std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
                                                   const SchemaContext& context, std::string* model,
                                                   ChatPromptInput* out);
-// The same for a body that is parsed already. An error goes into `fields`.
-void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out);
+// The same for a parsed body, or for other `messages` than its own. An error goes into `fields`.
+void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out,
+                    const jinja::Value* messages = nullptr);
 
 }  // namespace kvasir
 

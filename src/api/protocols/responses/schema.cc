@@ -281,6 +281,22 @@ void RefuseState(RequestFields& fields) {
 
 }  // namespace
 
+Value ReadResponsesPrompt(RequestFields& fields, const SchemaContext& context,
+                          ChatPromptInput* out) {
+  fields.Fail(ReadResponsesTools(fields.body(), out));
+  fields.Accept("tools");
+  out->sees_images = context.sees_images;
+  out->fetched = context.fetched;
+  const ResponseHistory none;
+  Value stored;
+  fields.Fail(ReadInput(fields, context.history ? *context.history : none, out, &stored));
+  ReadToolChoice(fields, out);
+  ReadTemplateVariables(fields, out);
+  ReadHistoryFields(fields, context, out);
+  if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, out);
+  return stored;
+}
+
 std::optional<ApiError> ParseResponsesRequest(std::string_view body, const SchemaContext& context,
                                               ChatRequest* out) {
   constexpr FieldNames kNames = {.max_tokens = "max_output_tokens",
@@ -289,14 +305,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
                                  .checks_extensions = false};
   RequestFields fields(body);
   RefuseState(fields);
-  fields.Fail(ReadResponsesTools(fields.body(), &out->prompt));
-  fields.Accept("tools");
-  out->prompt.sees_images = context.sees_images;
-  out->prompt.fetched = context.fetched;
-  const ResponseHistory none;
-  Value stored;
-  fields.Fail(ReadInput(fields, context.history == nullptr ? none : *context.history, &out->prompt,
-                        &stored));
+  const Value stored = ReadResponsesPrompt(fields, context, &out->prompt);
   bool store = true;
   fields.Try([&] { fields.ReadBool("store", &store); });
   ReadGenerationFields(fields, kNames, context, &out->generation);
@@ -304,11 +313,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   bool prewarm = false;
   fields.ReadBoolIn("prompt_cache_options", "prewarm", &prewarm);
   if (prewarm) out->generation.max_tokens = 0;
-  ReadToolChoice(fields, &out->prompt);
-  ReadTemplateVariables(fields, &out->prompt);
-  ReadHistoryFields(fields, context, &out->prompt);
   if (fields.error().has_value()) return fields.error();
-  SteadyPrompt(context.sort_tools, &out->prompt);
   out->prompt.cache_marks = ReadCacheMarks(fields.body());
   const jinja::ValueList& messages = out->prompt.chat.messages.items();
   if (!messages.empty() && StringMember(messages.back(), "role") == "assistant" &&

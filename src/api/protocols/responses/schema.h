@@ -9,13 +9,16 @@
 #include <optional>
 #include <string_view>
 
-#include "api/error.h"
 #include "api/protocols/chat_request.h"
+#include "api/protocols/request_fields.h"
 
 namespace kvasir {
 
 std::optional<ApiError> ParseResponsesRequest(std::string_view body, const SchemaContext& context,
                                               ChatRequest* out);
+// Only its prompt. Returns the first line of the response's record. An error goes into `fields`.
+jinja::Value ReadResponsesPrompt(RequestFields& fields, const SchemaContext& context,
+                                 ChatPromptInput* out);
 
 }  // namespace kvasir
 
