@@ -52,6 +52,7 @@ void RepairPhi3Markers(const GgufFile& file, TokenizerFields& fields) {
 // Converters keep neither the normalizer nor the post-processor of BERT and its relatives.
 void RepairEncoder(const GgufFile& file, TokenizerFields& fields) {
   const std::string_view architecture = file.FindString("general.architecture").value_or("");
+  if (architecture == "gemma-embedding") fields.normalizers = {"plain_spaces"};
   if (architecture.find("bert") == std::string_view::npos && fields.model != "bert") return;
   // A file that names no such token has one of the usual spellings.
   const auto mend = [&](std::optional<uint32_t>& id, std::string_view key, auto... spellings) {

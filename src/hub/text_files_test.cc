@@ -103,6 +103,17 @@ TEST_F(EncoderTokenizers, AListOfTokensIsEnough) {
   EXPECT_THAT(Load({{"vocab.txt", ""}}).ToString(), ::testing::HasSubstr("has no tokens"));
 }
 
+TEST_F(EncoderTokenizers, AConvertedEmbeddingGemmaReadsAVisibleSpaceAsASpace) {
+  keys_.String("general.architecture", "gemma-embedding");
+  keys_.String("tokenizer.ggml.model", "llama");
+  keys_.Strings("tokenizer.ggml.tokens", {"<unk>", "▁", "a"});
+  keys_.Floats("tokenizer.ggml.scores", {0, 0, 0});
+  keys_.Ints("tokenizer.ggml.token_type", {2, 1, 1});
+  keys_.Uint("tokenizer.ggml.unknown_token_id", 0);
+  ASSERT_EQ(Reload(), OkStatus());
+  EXPECT_EQ(Plain("a▁a"), Plain("a a"));
+}
+
 TEST_F(EncoderTokenizers, AFolderMayAskForLowercase) {
   ASSERT_EQ(LoadJson(File("roberta")), OkStatus());
   const std::vector<TokenId> expected = Plain("hello é");

@@ -1,42 +1,22 @@
 #include "text/tokenizer/bpe_bytes.h"
 
-#include <array>
-
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kAlphabetEnd = 0x100 + 68;
-
-constexpr bool SpellsItself(uint32_t byte) {
-  return (byte >= 0x21 && byte <= 0x7E) || (byte >= 0xA1 && byte <= 0xAC) || byte >= 0xAE;
+// The bytes that do not spell themselves are 00 to 20, 7F to A0, and AD.
+uint32_t SpellingOfByte(uint8_t byte) {
+  if (byte <= 0x20) return byte + 0x100;
+  if (byte >= 0x7F && byte <= 0xA0) return byte + 0xA2;
+  return byte == 0xAD ? 0x143 : byte;
 }
-
-struct ByteAlphabet {
-  std::array<uint16_t, 256> code_point_of{};
-  std::array<int16_t, kAlphabetEnd> byte_of{};  // -1: not in the alphabet.
-};
-
-constexpr ByteAlphabet MakeAlphabet() {
-  ByteAlphabet alphabet;
-  for (int16_t& byte : alphabet.byte_of) byte = -1;
-  uint32_t next = 0x100;
-  for (uint32_t byte = 0; byte < 256; ++byte) {
-    const uint32_t code_point = SpellsItself(byte) ? byte : next++;
-    alphabet.code_point_of[byte] = static_cast<uint16_t>(code_point);
-    alphabet.byte_of[code_point] = static_cast<int16_t>(byte);
-  }
-  return alphabet;
-}
-
-constexpr ByteAlphabet kAlphabet = MakeAlphabet();
 
 }  // namespace
 
 std::string BpeTextOfByte(uint8_t byte) {
   std::string text;
-  AppendUtf8(kAlphabet.code_point_of[byte], &text);
+  AppendUtf8(SpellingOfByte(byte), &text);
   return text;
 }
 
@@ -44,12 +24,13 @@ bool AppendBytesOfBpeText(std::string_view text, std::string* out) {
   const size_t before = out->size();
   for (size_t i = 0; i < text.size();) {
     const Utf8Char character = DecodeUtf8(text, i);
-    if (!character.valid || character.code_point >= kAlphabetEnd ||
-        kAlphabet.byte_of[character.code_point] < 0) {
+    const uint32_t c = character.code_point;
+    const auto byte = static_cast<uint8_t>(c <= 0x120 ? c : c == 0x143 ? 0xAD : c - 0xA2);
+    if (SpellingOfByte(byte) != c) {
       out->resize(before);
       return false;
     }
-    out->push_back(static_cast<char>(kAlphabet.byte_of[character.code_point]));
+    out->push_back(static_cast<char>(byte));
     i += character.length;
   }
   return true;

@@ -1,5 +1,7 @@
 #include "text/tokenizer/bpe_pretokenizer.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <map>
 
@@ -204,14 +206,9 @@ std::string_view NameOfPretokenizer(const PretokenizerRule& rule) {
 }
 
 std::string KnownPretokenizerRules() {
-  std::string out;
-  for (const Family& family : Families()) {
-    for (const std::string_view name : family.names) {
-      if (!out.empty()) out += ", ";
-      out += name;
-    }
-  }
-  return out;
+  std::vector<std::string_view> names;
+  for (const Family& family : Families()) std::ranges::copy(family.names, back_inserter(names));
+  return fmt::to_string(fmt::join(names, ", "));
 }
 
 WordCutter::WordCutter(const PretokenizerRule* rule, std::string_view text)

@@ -32,10 +32,7 @@ void Compose(std::vector<int32_t>& characters, utf8proc_option_t form, std::stri
   }
   const utf8proc_ssize_t count = utf8proc_normalize_utf32(
       characters.data(), static_cast<utf8proc_ssize_t>(characters.size()), form);
-  for (utf8proc_ssize_t i = 0; i < count; ++i) {
-    utf8proc_uint8_t bytes[4];
-    out.append(bytes, bytes + utf8proc_encode_char(characters[i], bytes));
-  }
+  for (utf8proc_ssize_t i = 0; i < count; ++i) AppendUtf8(characters[i], &out);
   characters.clear();
 }
 

@@ -51,6 +51,8 @@ void WriteLowercase(int32_t c, std::string* out) {
   if (c == 0x130) out->append("\u0307");  // Only "İ" becomes two characters.
 }
 
+void WritePlainSpace(int32_t c, std::string* out) { AppendUtf8(c == 0x2581 ? ' ' : c, out); }
+
 // Replaces each run of several spaces.
 std::string SqueezeSpaces(std::string_view text, std::string_view replacement) {
   std::string out;
@@ -164,6 +166,7 @@ StatusOr<Normalizer> Normalizer::Create(const TokenizerFields& fields) {
       {"strip_right", [](auto text) { return std::string(WithoutTrailingSpace(text)); }},
       {"squeeze", [](auto text) { return SqueezeSpaces(text, " "); }},
       {"squeeze_visible", [](auto text) { return SqueezeSpaces(text, kVisibleSpace); }},
+      {"plain_spaces", MapCharacters<WritePlainSpace>},
       {"words", SeparateWords}};
   Normalizer normalizer;
   if (!fields.normalizers.empty()) normalizer.steps_.emplace_back(RepairUtf8);

@@ -111,11 +111,8 @@ Status Vocabulary::ReadSettings(const TokenizerFields& fields) {
   eom_ = AsTokenId(fields.eom);
   unk_ = AsTokenId(fields.unk);
   const bool sentence_piece = model_ == TokenizerModel::kSentencePieceBpe;
-  bool wants_bos = sentence_piece;
-  if (!sentence_piece) {
-    const PretokenizerRule* const rule = FindPretokenizerRule(fields.pre);
-    wants_bos = rule != nullptr && rule->adds_bos;
-  }
+  const PretokenizerRule* const rule = sentence_piece ? nullptr : FindPretokenizerRule(fields.pre);
+  const bool wants_bos = sentence_piece || (rule != nullptr && rule->adds_bos);
   add_bos_ = fields.add_bos.value_or(wants_bos && bos_.has_value());
   add_eos_ = fields.add_eos.value_or(false);
   if (model_ != TokenizerModel::kByteLevelBpe) {
@@ -163,7 +160,6 @@ Status Vocabulary::DeriveBytes() {
 }
 
 std::optional<TokenId> Vocabulary::Find(std::string_view text) const {
-  if (text.empty()) return std::nullopt;
   const int32_t id = by_text_.Find(text, [this](int32_t other) { return texts_.View(other); });
   if (id < 0) return std::nullopt;
   return TokenId{id};

@@ -40,10 +40,7 @@ bool IsContinuation(char c) { return (static_cast<uint8_t>(c) & 0xC0) == 0x80; }
 
 // \S at `offset`; an ill-formed byte is no white space.
 bool IsWordCharacter(std::string_view text, size_t offset) {
-  const uint8_t first = static_cast<uint8_t>(text[offset]);
-  if (first < 0x80) return !(first == ' ' || (first >= '\t' && first <= '\r'));
-  const Utf8Char character = DecodeUtf8(text, offset);
-  return !character.valid || !IsWhiteSpace(character.code_point);
+  return !IsUnicodeSpace(DecodeUtf8(text, offset).code_point);
 }
 
 constexpr size_t kMaxBranches = 32;       // The bits of firsts_.
