@@ -311,7 +311,7 @@ StatusOr<std::string> AskModelName(const LoadTarget& target) {
   const SortedJson& models = Member(json, "data");
   std::string name;
   for (size_t i = 0; models.is_array() && i < models.size(); ++i) {
-    if (AppendText(Member(models[i], "id"), &name)) return name;
+    if (!models[i].contains("task") && AppendText(Member(models[i], "id"), &name)) return name;
   }
   return MakeStatus(
       StatusCode::kUnavailable,

@@ -69,7 +69,7 @@ StatusOr<Json> ChooseEntry(const std::string& url, const Json& list, const std::
   std::vector<Json> entries;
   std::string names;
   for (const Json& entry : MemberOrNull(list, "data")) {
-    if (!MemberOrNull(entry, "id").is_string()) continue;
+    if (!MemberOrNull(entry, "id").is_string() || entry.contains("task")) continue;
     entries.push_back(entry);
     names += (names.empty() ? "" : ", ") + DumpJson(entry["id"]);
   }

@@ -52,7 +52,7 @@ std::vector<uint32_t> Starters(const AttemptHistory& history, const Situation& s
     return {};
   }
   const auto engines = EnginesThat(situation, history.tried, [&](const EngineView& view) {
-    return view.may_know_key &&
+    return view.may_know_key && view.has_default_model &&
            (view.is_untried || view.context_tokens >= history.min_context_tokens);
   });
   if (situation.home.has_value() && std::ranges::count(engines, *situation.home) > 0)

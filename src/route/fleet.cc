@@ -25,7 +25,8 @@ bool IsRefusedConnection(const Status& status) {
 }
 
 ModelState& Fleet::Traits::Of(std::string_view model) {
-  const auto found = std::ranges::find(models, model, &ModelState::name);
+  auto found = std::ranges::find(models, model, &ModelState::name);
+  if (found == models.end()) found = std::ranges::find(models, "", &ModelState::task);
   return found != models.end() ? *found : models.front();
 }
 
@@ -68,6 +69,16 @@ void Fleet::Forget(uint32_t number) {
   roster_.SetModels(number, std::nullopt);
   engines_[number].traits = {};
   if (engines_[number].load_due_at != kNever) engines_[number].load_due_at = 0;
+}
+
+std::optional<std::string> Fleet::FirstModel(const std::string& task) const {
+  std::optional<std::string> name;
+  for (uint32_t number = 0; number < size(); ++number) {
+    if (!engines_[number].first_models.contains(task)) continue;
+    name = engines_[number].first_models.at(task);
+    if (state(number).listed) break;
+  }
+  return name;
 }
 
 KeyArrangement Fleet::KeysOf(uint32_t number) const {

@@ -9,6 +9,7 @@
 #include <chrono>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -55,7 +56,7 @@ class Fleet {
     std::string accepted_key;  // For the router's own questions, if the list names no key.
     std::vector<ModelState> models = std::vector<ModelState>(1);  // Never empty.
 
-    ModelState& Of(std::string_view model);  // The first one stands for unknown names.
+    ModelState& Of(std::string_view model);  // The first chat model stands for unknown names.
     // Notes that a request makes the engine load the model. False if that is not necessary.
     bool Wake(std::string_view model);
   };
@@ -70,6 +71,9 @@ class Fleet {
     EngineAddress address;
     Traits traits;
     Counts counts;
+    // The first model of each task in its last list. It outlasts the traits, so that a failed
+    // embedder's requests do not go to another model, whose embeddings would not be comparable.
+    std::map<std::string, std::string> first_models;
     TimeUs heard_at = 0;           // When it last sent a part of an answer.
     TimeUs silent_since = kNever;  // The start of the first health check in a row without a reply.
     uint32_t silent_checks = 0;
@@ -89,6 +93,9 @@ class Fleet {
   void SetKeys(std::vector<KeyEntry> keys) { options_.api_keys = std::move(keys); }
   // Drops the models and traits of an engine, because it may be another program now.
   void Forget(uint32_t number);
+
+  // The first model of a task. Engines that have left the list come last.
+  std::optional<std::string> FirstModel(const std::string& task) const;
 
   KeyArrangement KeysOf(uint32_t number) const;
   // The key that an engine gets on behalf of a client with `client_key`.

@@ -119,6 +119,8 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
   const Json whole = models.empty() ? Json() : ReadJson(list.reply);
   traits.models.assign(std::max<size_t>(1, models.size()), {});
   for (size_t i = 0; i < models.size(); ++i) traits.models[i] = ReadModelState(whole, models[i]);
+  auto& firsts = fleet_.engine(engine).first_models = {};
+  for (const ModelState& model : traits.models) firsts.emplace(model.task, model.name);
   WarnOfDifferences(engine);
   if (traits.is_kvasir || AreOwnedBy(models, "vllm")) {
     traits.cache_salt = Fleet::Traits::Salt::kHonoured;

@@ -52,7 +52,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                             });
     }
     if (all_->host_ == nullptr) return Resolve();
-    const std::optional<uint32_t> named = all_->host_->Find(request_.model);
+    const std::optional<uint32_t> named =
+        all_->host_->Find(request_.model, TaskOfPath(http().path));
     if (!named.has_value()) return Fail(ModelNotFound(Excerpt(request_.model)));
     const bool has_only_hash =
         request_.Has(kOnOneEngine) && request_.model.empty() && request_.route.prompt.size == 0;
@@ -156,6 +157,21 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                          });
   }
 
+  // A request without a model is for the first encoder of its task, or else for any chat model.
+  void ChooseDefaultModel() {
+    default_task_ = TaskOfPath(http().path);
+    if (!default_task_->empty()) request_.model = fleet_.FirstModel(*default_task_).value_or("");
+    if (request_.model.empty()) default_task_ = "";
+    if (!fleet_.FirstModel(*default_task_)) default_task_.reset();
+  }
+
+  // The body stays as it is, so the engine must make the same choice.
+  bool HasDefaultModel(const Fleet::Engine& engine) const {
+    if (!default_task_ || engine.first_models.empty()) return true;
+    return engine.first_models.contains(*default_task_) &&
+           (default_task_->empty() || engine.first_models.at(*default_task_) == request_.model);
+  }
+
   Situation Survey() const {
     Situation situation = {fleet_.roster(), request_.model, fleet_.Now()};
     situation.home = all_->homes_.Find(request_.response_id);
@@ -169,6 +185,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
            .may_know_key =
                !visible_.has_value() || (known.traits.checks_keys && known.address.key.empty() &&
                                          std::ranges::count(*visible_, engine) > 0),
+           .has_default_model = HasDefaultModel(known),
            .answers_alike = model.profile.answers == answer_.frames.answers(),
            .in_flight = fleet_.in_flight(engine),
            .context_tokens = model.context_tokens,
@@ -194,6 +211,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (TimeUs& ends_at = history_.search.ends_at; answer_.frames.possible()) {
       ends_at = std::min(ends_at, fleet_.Now() + fleet_.options().hang_timeout.count() * 1000);
     }
+    if (request_.model.empty()) ChooseDefaultModel();
     Decision decision = Decide(history_, Survey());
     is_waiting_ = decision.step == kWait;
     if (decision.step == kSend) {
@@ -233,6 +251,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   void Start(const std::vector<uint32_t>& engines) {
+    if (!fleet_.engine(engines.front()).traits.Of(request_.model).task.empty()) {
+      request_.route.prompt.chunks.clear();  // Encoders cache nothing, so only the load counts.
+      request_.route.prompt.conversation = number_;
+    }
     const EngineChooser::Choice choice =
         fleet_.chooser().Choose(request_.route.prompt, engines, fleet_.Now());
     const TimeUs limit = request_.routed->is_below_share ? 0 : all_->first_token_limit_us_;
@@ -342,6 +364,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   std::shared_ptr<ModelTicket> ticket_;  // At a parent, like the next.
   std::vector<uint32_t> models_left_;    // These may have the block that the request names.
   std::optional<std::vector<uint32_t>> visible_;  // To the client's key, once an engine refused it.
+  std::optional<std::string> default_task_;       // Set if the router has chosen the model.
 
   AttemptHistory history_;
   std::weak_ptr<Attempt> attempt_;

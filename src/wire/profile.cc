@@ -47,6 +47,11 @@ std::string HealthOfStore(const std::string& problem, bool has_key) {
   return has_key ? problem : "fails; ask with an API key to see why";
 }
 
+std::string TaskOfPath(std::string_view path) {
+  if (path.ends_with("/rerank") || path.ends_with("/reranking")) return "rerank";
+  return path.ends_with("/embeddings") ? "embed" : path == "/classify" ? "classify" : "";
+}
+
 Json ArchitectureJson(bool sees_images) {
   return {
       {"input_modalities", sees_images ? Json::array({"text", "image"}) : Json::array({"text"})},
@@ -57,6 +62,7 @@ ModelState ReadModelState(const Json& list, const Json& entry) {
   const Json tokens = entry.value("max_model_len", Json()), status = entry.value("status", Json());
   ModelState model;
   model.name = ProfileText(entry, "id");
+  model.task = ProfileText(entry, "task");
   model.context_tokens = tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
   if (const Json kinds = entry.value("architecture", Json()); kinds.contains("input_modalities")) {
     for (const Json& kind : kinds["input_modalities"]) model.sees_images |= kind == "image";

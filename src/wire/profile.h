@@ -35,6 +35,7 @@ std::string HealthOfStore(const std::string& problem, bool has_key);
 
 struct ModelState {
   std::string name;
+  std::string task;  // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
   uint64_t context_tokens = 0;  // 0: not known.
   bool sees_images = false;
   bool is_loaded = true;
@@ -44,6 +45,9 @@ struct ModelState {
   bool is_untried = false;  // Its parent has never loaded it, and so lacks its profile.
   ServerProfile profile;
 };
+
+// The ModelState::task of the models that a route prefers.
+std::string TaskOfPath(std::string_view path);
 
 // The member "architecture" of an entry, as llama-server has it.
 Json ArchitectureJson(bool sees_images);

@@ -250,7 +250,7 @@ function showModel() {
 }
 
 async function findModels() {
-  const models = (await getJson('v1/models'))?.data || [];
+  const models = ((await getJson('v1/models'))?.data || []).filter(({ task }) => !task);  // Encoders cannot chat.
   states = new Map(models.filter(({ status }) => status).map(({ id, status }) => [id, status.value]));
   offerModels(models);
   showModel();

@@ -43,6 +43,7 @@ void ModelHost::Offer(HostedModel offer) {
     model = models_.insert(model, Model());
   }
   model->offer = std::move(offer);
+  model->is_encoder = !model->offer.preview.task.empty();
   if (model->state != State::kAsleep) return;
   model->shown.context_tokens = model->offer.preview.context_tokens;
   model->shown.sees_images = model->offer.preview.sees_images;
@@ -67,19 +68,29 @@ bool ModelHost::Lists(std::string_view name) const {
   });
 }
 
-std::optional<uint32_t> ModelHost::Find(std::string_view name) const {
+std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view task) const {
+  const auto usual = std::ranges::max_element(models_, {}, [task](const Model& model) {
+    return std::tuple(model.is_offered(), model.offer.preview.task == task, !model.is_encoder);
+  });
+  if (name.empty() && usual->is_offered()) return usual - models_.begin();
   const auto alias = aliases_.find(name);
   if (alias != aliases_.end() && !Lists(name)) name = alias->second;
   std::vector<uint32_t> with_type;
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
     if (!models_[engine].is_offered()) continue;
     const std::vector<std::string>& names = models_[engine].offer.names;
-    if (name.empty() || std::ranges::count(names, name) > 0) return engine;
+    if (std::ranges::count(names, name) > 0) return engine;
     if (names.front().substr(0, names.front().rfind(':')) == name) with_type.push_back(engine);
   }
   const bool is_unknown = with_type.empty() && alias == aliases_.end();
-  if (is_unknown && (models_.size() == 1 || first_takes_unknown_names_) && models_[0].is_offered())
-    return 0;
+  // Encoders that --all finds do not take the unknown names away from a single chat model.
+  const auto counts = [](const Model& one) {
+    return !one.is_encoder || one.offer.found_at.empty();
+  };
+  const auto first = models_.size() == 1 ? usual : std::ranges::find_if(models_, counts);
+  const bool is_single = std::ranges::count_if(models_, counts) <= 1 || first_takes_unknown_names_;
+  if (is_unknown && is_single && first != models_.end() && first->is_offered())
+    return first - models_.begin();
   if (with_type.size() != 1) return std::nullopt;
   return with_type.front();
 }
@@ -97,7 +108,7 @@ std::vector<uint32_t> ModelHost::EnginesWithKv() const {
   std::erase_if(engines, [this](uint32_t engine) {
     struct stat pins = {};
     if (models_[engine].is_offered()) ::fstat(offer(engine).descriptors->pins.get(), &pins);
-    return models_[engine].state == State::kAsleep && pins.st_size == 0;
+    return models_[engine].is_encoder || (is_asleep(engine) && pins.st_size == 0);
   });
   return engines;
 }
@@ -328,7 +339,7 @@ Json ModelHost::Entries(bool for_router) const {
   uint64_t bytes = 0, running = 0;
   for (const Model& model : models_) {
     bytes += model.state != State::kAsleep ? model.bytes : 0;
-    running += model.state != State::kAsleep ? 1 : 0;
+    running += model.state != State::kAsleep && !model.is_encoder ? 1 : 0;
   }
   Json entries = Json::array();
   for (const Model& model : models_) {
@@ -338,7 +349,8 @@ Json ModelHost::Entries(bool for_router) const {
                              : is_loading                 ? "loading"
                                                           : "unloaded"}};
     if (model.state == State::kAsleep && !model.problem.empty()) status["failed"] = true;
-    if (for_router && model.problem.empty() && running < limits_.max_running &&
+    if (for_router && model.problem.empty() &&
+        (model.is_encoder || running < limits_.max_running) &&
         bytes + model.bytes <= limits_.memory_bytes)
       status["fits"] = true;
     for (const std::string& id : model.offer.names) {
@@ -350,6 +362,7 @@ Json ModelHost::Entries(bool for_router) const {
                          {"status", status}});
       if (const uint64_t tokens = model.shown.context_tokens)
         entries.back()["max_model_len"] = tokens;
+      if (model.is_encoder) entries.back()["task"] = model.offer.preview.task;
       if (for_router) entries.back()["kvasir"] = ProfileJson(model.shown.profile);
     }
   }

@@ -33,7 +33,8 @@ namespace kvasir {
 struct ModelPreview {
   uint64_t context_tokens = 0;  // 0: not known.
   bool sees_images = false;
-  bool is_gone = false;  // Its files are. It is offered only as long as it stays loaded.
+  std::string task = {};  // As in ModelState.
+  bool is_gone = false;   // Its files are. It is offered only as long as it stays loaded.
 };
 
 // The descriptors that outlast a model's sleep. The host closes them once the model is deleted.
@@ -80,9 +81,9 @@ class ModelHost {
   using Aliases = std::map<std::string, std::string, std::less<>>;
   void SetAliases(Aliases aliases) { aliases_ = std::move(aliases); }
 
-  // The first model stands for an empty name, and a single one for every name. OWNER/REPO stands for
-  // OWNER/REPO:TYPE if only one type is offered.
-  std::optional<uint32_t> Find(std::string_view name) const;
+  // An empty name stands for the first model of `task`, or else the first chat model. A single model
+  // stands for every name. OWNER/REPO stands for OWNER/REPO:TYPE if only one type is offered.
+  std::optional<uint32_t> Find(std::string_view name, std::string_view task = "") const;
   bool Lists(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
   const HostedModel& offer(uint32_t engine) const { return models_[engine].offer; }

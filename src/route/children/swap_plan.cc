@@ -34,22 +34,27 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
     if (model.state >= kLoading) running.push_back(engine);
   }
   if (plan.wanted.has_value() && models[*plan.wanted].state == kMeasured) {
-    uint64_t bytes = models[*plan.wanted].bytes;
+    const SwapModel& wanted = models[*plan.wanted];
+    uint64_t bytes = wanted.bytes;
+    uint32_t places = limits.max_running - (wanted.is_encoder ? 0 : 1);
     // Those that should stay come first. The order of busy ones does not change while they close.
     const auto rank = [&](uint32_t engine) {
       const SwapModel& model = models[engine];
       const bool busy = is_busy[engine];
-      return std::tuple(model.state != kStopping, busy, busy ? model.admitted_at : model.used_at,
-                        engine);
+      return std::tuple(model.state != kStopping, wanted.is_encoder && !model.is_encoder, busy,
+                        busy ? model.admitted_at : model.used_at, engine);
     };
     std::sort(running.begin(), running.end(),
               [&](uint32_t a, uint32_t b) { return rank(a) > rank(b); });
     plan.may_load = true;
-    for (size_t i = 0; i < running.size(); ++i) {
-      bytes += models[running[i]].bytes;
-      plan.may_load = bytes <= limits.memory_bytes && i + 1 < limits.max_running;
-      closes[running[i]] = !plan.may_load;
-      if (!plan.may_load && !is_busy[running[i]]) plan.displaced.push_back(running[i]);
+    for (const uint32_t engine : running) {
+      const SwapModel& model = models[engine];
+      closes[engine] =
+          bytes + model.bytes > limits.memory_bytes || (!model.is_encoder && places == 0);
+      if (!model.is_encoder) places = closes[engine] ? 0 : places - 1;
+      if (!closes[engine]) bytes += model.bytes;
+      plan.may_load &= !closes[engine];
+      if (closes[engine] && !is_busy[engine]) plan.displaced.push_back(engine);
     }
   }
   for (size_t i = 0; i < tickets.size(); ++i) {

@@ -18,8 +18,8 @@
 namespace kvasir {
 
 struct SwapLimits {
-  uint64_t memory_bytes = 0;  // For all servers together.
-  uint32_t max_running = UINT32_MAX;
+  uint64_t memory_bytes = 0;          // For all servers together.
+  uint32_t max_running = UINT32_MAX;  // Text encoders do not count.
   TimeUs sleep_after_us = kNever;
 };
 
@@ -39,6 +39,7 @@ struct SwapModel {
   TimeUs used_at = 0;
   TimeUs admitted_at = 0;
   TimeUs changed_at = 0;
+  bool is_encoder = false;  // It displaces other encoders first, and chat models only if it must.
 };
 
 struct SwapTicket {

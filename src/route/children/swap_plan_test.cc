@@ -19,6 +19,19 @@ TEST(SwapPlan, IdleModelsSleepFirstAndBusyOnesOnlyClose) {
   EXPECT_EQ(busy.admitted, (std::vector{true, true, false, false, true}));
 }
 
+TEST(SwapPlan, AnEncoderUnloadsNoChatModelThatFitsBesideIt) {
+  std::vector<SwapModel> models = {{kReady, 6, 1}, {kReady, 2, 2}, {kMeasured, 2}};
+  models[1].is_encoder = models[2].is_encoder = true;
+  const auto displaced = [&](uint64_t bytes) {
+    return PlanSwaps({bytes, /*max_running=*/1}, models, std::vector<SwapTicket>{{2}}, 0).displaced;
+  };
+  EXPECT_TRUE(displaced(10).empty());
+  EXPECT_EQ(displaced(8), std::vector{1U});  // Although the chat model has been idle for longer.
+  EXPECT_EQ(displaced(7), std::vector{0U});
+  models[2].is_encoder = false;
+  EXPECT_EQ(displaced(10), std::vector{0U});
+}
+
 TEST(SwapPlan, AStartThatHangsBlocksNoOther) {
   const std::vector<SwapModel> models = {{kMeasuring}, {kMeasured}};
   const std::vector<SwapTicket> tickets = {{0}, {1}};

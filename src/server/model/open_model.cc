@@ -123,8 +123,11 @@ class ModelOpener {
   StatusOr<ExpectedModel> Expect() {
     if (is_text_encoder()) {
       KV_ASSIGN_OR_RETURN(const auto settings, ReadTextEncoderSettings(source_.gguf()));
-      return ExpectedModel{ContextOf(settings), false, kEncoderTasks[Index(settings.kind)]};
+      KV_RETURN_IF_ERROR(Divide());
+      return ExpectedModel{ContextOf(settings), false, kEncoderTasks[Index(settings.kind)],
+                           opened_.plan.total_bytes()};
     }
+    options_.thread_count = 1;  // Plan() starts the workers.
     KV_ASSIGN_OR_RETURN(const ModelConfig config,
                         ReadModelConfig(source_.gguf(), options_.context_tokens));
     const uint32_t asked =
@@ -135,7 +138,8 @@ class ModelOpener {
         SizeKv(OptionsWithEncoder(), config,
                KvLayoutFor(config, options_.block_tokens, options_.kv_types));
     return ExpectedModel{size.ok() ? size->context_tokens : asked,
-                         size.ok() && encoder_.has_value()};
+                         size.ok() && encoder_.has_value(), "",
+                         size.ok() ? opened_.plan.total_bytes() : 0};
   }
 
   // The result lacks its `source`.
@@ -242,7 +246,8 @@ class ModelOpener {
     if (needs_.reads_all_logits) memory.sketch_bytes = 0;
     if (!needs_.has_stores) memory.least_buffer_bytes = memory.buffer_bytes = 0;
     memory.working_bytes += needs_.working_bytes;
-    memory.request_bytes = needs_.request_bytes;
+    // An encoder's requests fit into what its parent keeps back, and must crowd out no chat model.
+    if (!is_text_encoder() || !needs_.shared_room) memory.request_bytes = needs_.request_bytes;
     memory.image_request_bytes = needs_.image_request_bytes;
     memory.stack_bytes =
         ThreadStackBytes() * (needs_.thread_count + (needs_.has_stores ? kStoreThreadCount : 0));

@@ -71,6 +71,7 @@ struct ExpectedModel {
   uint32_t context_tokens = 0;
   bool has_encoder = false;
   std::string task = {};  // One of kEncoderTasks for a text encoder; otherwise empty.
+  uint64_t plan_bytes = 0;
 };
 // What OpenModel would give now, without reading weights. A GPU's memory is not considered.
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs);

@@ -14,7 +14,7 @@
 
 #include "hub/quantized_copy.h"
 #include "io/log.h"
-#include "model/config/model_config.h"
+#include "model/config/encoders.h"
 #include "server/packed.h"
 #include "text/utf8.h"
 
@@ -59,11 +59,10 @@ std::string StampOfModel(const LocalModel& model) {
 }
 
 // A model that cannot be read says why when a request names it.
-ModelPreview Preview(const ParentLink& link, const ModelPath& files) {
+ExpectedModel Preview(const ParentLink& link, const ModelPath& files) {
   ServerConfig config = link.config;
   ModelFlags& flags = config.model;
   static_cast<ModelPath&>(flags) = files;
-  flags.threads = 1;
   // These two may be names, which only the child resolves.
   std::error_code error;
   const bool names_encoder = !flags.encoder_flags.off && !flags.encoder_flags.path.empty();
@@ -72,8 +71,18 @@ ModelPreview Preview(const ParentLink& link, const ModelPath& files) {
   }
   OpenNeeds needs = config.Needs(/*has_parent=*/true);
   needs.shared_room = link.room();
-  const ExpectedModel model = ExpectModel(flags, needs).value_or(ExpectedModel());
-  return {model.context_tokens, model.has_encoder || names_encoder};
+  ExpectedModel model = ExpectModel(flags, needs).value_or(ExpectedModel());
+  model.has_encoder |= names_encoder;
+  return model;
+}
+
+// Takes `bytes` from a chat model's memory, unless it would then not fit, or lose its vision.
+void LeaveRoom(uint64_t bytes, const ModelPath& files, ParentLink& link) {
+  ParentLink smaller = link;
+  smaller.memory_bytes -= std::min(bytes, link.memory_bytes);
+  const ExpectedModel model = Preview(smaller, files);
+  if (model.plan_bytes == 0 || model.plan_bytes > smaller.memory_bytes) return;
+  if (model.has_encoder || !Preview(link, files).has_encoder) link = std::move(smaller);
 }
 
 }  // namespace
@@ -111,23 +120,42 @@ StatusOr<HostedModel> ModelCatalog::OfferOf(Entry& entry) {
                         ParseEngineAddress(fmt::format("http://127.0.0.1:{}", link.config.port)));
     entry.descriptors = descriptors;
   }
-  // Once only: a smaller share could shorten a context that clients have read.
-  if (entry.offer.instructions.empty()) {
-    const auto count = std::ranges::count_if(
-        entries_, [](const Entry& one) { return !one.offer.preview.is_gone; });
-    link.sharers = std::clamp(static_cast<uint32_t>(count), 1U,
-                              std::min(options_.limits.max_running, kMaxSharers));
-  }
   entry.offer.instructions = PackMessage(link);
-  if (!is_gone) entry.offer.preview = Preview(link, entry.files);
+  if (!is_gone) {
+    const ExpectedModel model = Preview(link, entry.files);
+    entry.offer.preview = {model.context_tokens, model.has_encoder, model.task};
+  }
   entry.held_copy = is_gone ? nullptr : QuantizedCopy::Hold(link.config.model.path);
   HostedModel offer = entry.offer;
   offer.descriptors = descriptors;
   return offer;
 }
 
+// Only for new entries: a smaller share could shorten a context that clients have read.
+void ModelCatalog::DivideMemory() {
+  uint32_t chat_count = 0;
+  uint64_t encoder_bytes = 0;  // The plans of the text encoders that the operator has named.
+  for (Entry& entry : entries_) {
+    const bool is_named = entry.offer.found_at.empty();
+    if (entry.offer.instructions.empty() && (is_named || chat_count < kMaxSharers)) {
+      const ExpectedModel model = Preview(entry.link, entry.files);
+      entry.offer.preview.task = model.task;
+      if (is_named && !model.task.empty()) encoder_bytes += model.plan_bytes;
+    }
+    chat_count += !entry.offer.preview.is_gone && entry.offer.preview.task.empty() ? 1 : 0;
+  }
+  const uint32_t sharers =
+      std::clamp(chat_count, 1U, std::min(options_.limits.max_running, kMaxSharers));
+  for (Entry& entry : entries_) {
+    if (!entry.offer.instructions.empty() || !entry.offer.preview.task.empty()) continue;
+    entry.link.sharers = sharers;
+    if (encoder_bytes > 0) LeaveRoom(encoder_bytes, entry.files, entry.link);
+  }
+}
+
 ModelCatalog::Changes ModelCatalog::Update() {
   if (options_.search) Search();
+  DivideMemory();
   Changes changes = {{}, aliases_};
   for (Entry& entry : entries_) {
     // Offer it again if the last offer failed, or if the host released it while its file was absent.
@@ -187,7 +215,7 @@ Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
       !std::filesystem::is_directory(model.files.path, error)) {
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model.files));
     if (IsAccessory(source->gguf())) return OkStatus();
-    KV_RETURN_IF_ERROR(source->Explain(ReadModelConfig(source->gguf()).status()));
+    KV_RETURN_IF_ERROR(source->Explain(CheckModel(source->gguf())));
   }
   if (!found.entry.has_value()) {
     KV_ASSIGN_OR_RETURN(ServerConfig config, options_.configure(model));

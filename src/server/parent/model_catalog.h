@@ -58,6 +58,7 @@ class ModelCatalog {
   };
 
   StatusOr<HostedModel> OfferOf(Entry& entry);
+  void DivideMemory();
   void Search();
   Status Examine(const LocalModel& model, Found& found);
   void Withdraw(Found& found);

@@ -31,7 +31,7 @@ void ModelWatch::BeforeRequest(const HttpRequest& request, const GoOn& go_on) {
   std::string name = ReadBodyFields(request.body).value_or(BodyFields()).model;
   if (name.empty()) name = QueryValue(request.query, "model");
   // A sleeping model's files may be gone. Polling, as for metrics, must not wake the disk.
-  const std::optional<uint32_t> engine = host_.Find(name);
+  const std::optional<uint32_t> engine = host_.Find(name, TaskOfPath(request.path));
   const bool may_load = request.method == "POST" && engine.has_value() && host_.is_asleep(*engine);
   !may_load && (name.empty() || host_.Lists(name)) ? go_on() : Await(go_on);
 }
