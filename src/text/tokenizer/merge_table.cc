@@ -1,5 +1,6 @@
 #include "text/tokenizer/merge_table.h"
 
+#include <bit>
 #include <optional>
 #include <string>
 
@@ -10,10 +11,8 @@ namespace kvasir {
 StatusOr<MergeTable> MergeTable::Read(const Vocabulary& vocabulary,
                                       std::span<const std::string_view> merges) {
   MergeTable table;
-  size_t capacity = 16;
-  while (capacity < 2 * merges.size()) capacity *= 2;
-  table.slots_.resize(capacity);
-  table.mask_ = capacity - 1;
+  table.slots_.resize(std::bit_ceil(2 * merges.size()));
+  table.mask_ = table.slots_.size() - 1;
 
   std::string merged;
   for (size_t rank = 0; rank < merges.size(); ++rank) {

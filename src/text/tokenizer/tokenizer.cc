@@ -39,20 +39,14 @@ class RunSink {
       AppendWithSpaces(run, &spaced_);
       run = spaced_;
     }
-    if (vocabulary_.remove_extra_whitespaces()) {
-      Squeeze(run, ends);
-      run = squeezed_;
-    }
+    if (vocabulary_.remove_extra_whitespaces()) run = Squeezed(run, ends);
     if (run.empty()) return;
     stretch_begun_ = true;
     const SpacePrefix prefix = vocabulary_.space_prefix();
     const bool has_own =
         run[0] == ' ' && (prefix == SpacePrefix::kAlways || prefix == SpacePrefix::kFirst);
-    if (std::exchange(prefix_due_, false) && !has_own) {
-      encoder_.Encode(std::string(" ").append(run), &scratch_, out_);
-    } else {
-      encoder_.Encode(run, &scratch_, out_);
-    }
+    if (std::exchange(prefix_due_, false) && !has_own) run = spaced_ = std::string(" ").append(run);
+    encoder_.Encode(run, &scratch_, out_);
   }
   void Special(const SpecialTokens::Match& match) {
     const SpacePrefix prefix = vocabulary_.space_prefix();
@@ -65,13 +59,14 @@ class RunSink {
   }
 
  private:
-  void Squeeze(std::string_view run, bool ends) {
+  std::string_view Squeezed(std::string_view run, bool ends) {
     squeezed_.clear();
     for (const char c : run) {
       const bool is_first = squeezed_.empty() ? !stretch_begun_ : squeezed_.back() == ' ';
       if (c != ' ' || !is_first) squeezed_.push_back(c);
     }
     if (ends && !squeezed_.empty() && squeezed_.back() == ' ') squeezed_.pop_back();
+    return squeezed_;
   }
 
   const Normalizer& normalizer_;

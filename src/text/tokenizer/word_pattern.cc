@@ -14,11 +14,6 @@ namespace {
 
 constexpr size_t kNoMatch = ~size_t{0};
 
-bool IsWhiteSpace(uint32_t c) {
-  return c == 0x85 || c == 0xA0 || c == 0x1680 || (c >= 0x2000 && c <= 0x200A) || c == 0x2028 ||
-         c == 0x2029 || c == 0x202F || c == 0x205F || c == 0x3000;
-}
-
 // The script Han in Unicode 16.
 constexpr std::pair<uint32_t, uint32_t> kHanRanges[] = {
     {0x2E80, 0x2E99},   {0x2E9B, 0x2EF3},   {0x2F00, 0x2FD5},   {0x3005, 0x3005},
@@ -38,11 +33,6 @@ bool IsInRanges(std::span<const std::pair<uint32_t, uint32_t>> ranges, uint32_t 
 
 bool IsContinuation(char c) { return (static_cast<uint8_t>(c) & 0xC0) == 0x80; }
 
-// \S at `offset`; an ill-formed byte is no white space.
-bool IsWordCharacter(std::string_view text, size_t offset) {
-  return !IsUnicodeSpace(DecodeUtf8(text, offset).code_point);
-}
-
 constexpr size_t kMaxBranches = 32;       // The bits of firsts_.
 constexpr ptrdiff_t kMaxRepetitions = 6;  // In one alternative; each multiplies the backtracking.
 
@@ -54,12 +44,12 @@ uint32_t CategoryOf(uint32_t c) {
   return static_cast<uint32_t>(utf8proc_category(static_cast<utf8proc_int32_t>(c)));
 }
 
-bool IsAsciiSpace(uint32_t c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
-
 }  // namespace
 
-bool IsUnicodeSpace(uint32_t code_point) {
-  return IsAsciiSpace(code_point) || IsWhiteSpace(code_point);
+bool IsUnicodeSpace(uint32_t c) {
+  if (c < 0x80) return c == ' ' || (c >= '\t' && c <= '\r');
+  return c == 0x85 || c == 0xA0 || c == 0x1680 || (c >= 0x2000 && c <= 0x200A) || c == 0x2028 ||
+         c == 0x2029 || c == 0x202F || c == 0x205F || c == 0x3000;
 }
 
 size_t LeadingSpaceBytes(std::string_view text) {
@@ -92,7 +82,7 @@ size_t WordPattern::Before(std::string_view text, size_t offset) const {
 }
 
 bool WordPattern::CharSet::Has(uint32_t code_point) const {
-  bool inside = (white_space && IsWhiteSpace(code_point)) ||
+  bool inside = (white_space && IsUnicodeSpace(code_point)) ||
                 (categories != 0 &&
                  (categories >> utf8proc_category(static_cast<utf8proc_int32_t>(code_point)) & 1));
   inside = inside || IsInRanges(ranges, code_point);
@@ -153,7 +143,7 @@ class WordPattern::Parser {
     }
     set.ranges.resize(kept);
     for (uint32_t c = 0; c < 128; ++c) {
-      bool inside = (set.categories >> CategoryOf(c) & 1) || (set.white_space && IsAsciiSpace(c));
+      bool inside = (set.categories >> CategoryOf(c) & 1) || (set.white_space && IsUnicodeSpace(c));
       for (const auto& [first, last] : set.ranges) inside = inside || (first <= c && c <= last);
       if (inside != set.negated) set.ascii[c / 64] |= uint64_t{1} << (c % 64);
     }
@@ -454,7 +444,8 @@ size_t WordPattern::Step(const CharSet& set, std::string_view text, size_t offse
 
 bool WordPattern::Ends(const Branch& branch, std::string_view text, size_t offset) const {
   if (branch.ending == Ending::kAny || offset == text.size()) return true;
-  return branch.ending == Ending::kLineEnd ? text[offset] == '\n' : !IsWordCharacter(text, offset);
+  return branch.ending == Ending::kLineEnd ? text[offset] == '\n'
+                                           : IsUnicodeSpace(DecodeUtf8(text, offset).code_point);
 }
 
 size_t WordPattern::MatchItems(const Branch& branch, size_t index, std::string_view text,
