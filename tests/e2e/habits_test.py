@@ -109,7 +109,7 @@ class OptionsTest(ProgramTest):
             # Only other commands lack these.
             for_chats = name in ("--chat-template-kwargs", "--reasoning-budget", "-rea", "--no-mmproj", "-mm")
             command = ["perplexity", "--file", "no-such-file"] if for_chats else ["serve", "--max-batch", "999"]
-            command = ["tokenize"] if name == "--pooling" else command
+            command = ["tokenize"] if name in ("--pooling", "--lora") else command
             result = subprocess.run([BINARY, *command, "--model", MODEL, f"{name}=7"],
                                     capture_output=True, text=True, env=clean_environment(), check=False, timeout=20)
             self.assertRegex(result.stderr, f"{name} (has no effect|is not supported): ")
