@@ -49,6 +49,14 @@ class ModelsTest(FleetTest):
     def copy(self, name):
         return shutil.copy(self.models["red"], os.path.join(self.folder, name + ".gguf"))
 
+    def test_a_small_model_stays_beside_a_large_one_if_it_keeps_its_context(self):
+        for name in ANSWERS:
+            server = self.parent("--available-memory", "4G", config=f"[model {name}]\nkv-memory = 3G\n")
+            self.assertEqual([ask(server, each) for each in [*ANSWERS] * 2], [*ANSWERS.values()] * 2)
+            self.assertEqual(states_of(server), {"red": "loaded", "blue": "loaded"})
+            self.assertEqual([model["max_model_len"] for model in server.request("GET", "/v1/models")[2]["data"]], [8192, 8192])
+            self.assertNotIn("unloading", server.log_text())
+
     def test_models_load_on_demand_and_the_least_recently_used_one_leaves(self):
         server = self.parent("--models-max", 2, more=[self.copy("third")], config="[model blue]\nctx = 512\n")
         self.assertEqual(states_of(server), {"red": "unloaded", "blue": "unloaded", "third": "unloaded"})

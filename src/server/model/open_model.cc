@@ -139,7 +139,7 @@ class ModelOpener {
                KvLayoutFor(config, options_.block_tokens, options_.kv_types));
     return ExpectedModel{size.ok() ? size->context_tokens : asked,
                          size.ok() && encoder_.has_value(), "",
-                         size.ok() ? opened_.plan.total_bytes() : 0};
+                         size.ok() ? opened_.plan.total_bytes() : 0, opened_.plan.maps_experts};
   }
 
   // The result lacks its `source`.

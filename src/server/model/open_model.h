@@ -72,6 +72,7 @@ struct ExpectedModel {
   bool has_encoder = false;
   std::string task = {};  // One of kEncoderTasks for a text encoder; otherwise empty.
   uint64_t plan_bytes = 0;
+  bool maps_experts = false;
 };
 // What OpenModel would give now, without reading weights. A GPU's memory is not considered.
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs);

@@ -76,13 +76,16 @@ ExpectedModel Preview(const ParentLink& link, const ModelPath& files) {
   return model;
 }
 
-// Takes `bytes` from a chat model's memory, unless it would then not fit, or lose its vision.
-void LeaveRoom(uint64_t bytes, const ModelPath& files, ParentLink& link) {
+// Takes `bytes` from a chat model's memory, unless it would then not fit, lose its vision, or read
+// its experts from the disk.
+void LeaveRoom(uint64_t bytes, bool keeps_context, const ModelPath& files, ParentLink& link) {
   ParentLink smaller = link;
   smaller.memory_bytes -= std::min(bytes, link.memory_bytes);
-  const ExpectedModel model = Preview(smaller, files);
-  if (model.plan_bytes == 0 || model.plan_bytes > smaller.memory_bytes) return;
-  if (model.has_encoder || !Preview(link, files).has_encoder) link = std::move(smaller);
+  const ExpectedModel before = Preview(link, files), after = Preview(smaller, files);
+  if (after.plan_bytes == 0 || after.plan_bytes > smaller.memory_bytes) return;
+  if (keeps_context && after.context_tokens < before.context_tokens) return;
+  if (after.has_encoder == before.has_encoder && after.maps_experts == before.maps_experts)
+    link = std::move(smaller);
 }
 
 }  // namespace
@@ -146,10 +149,20 @@ void ModelCatalog::DivideMemory() {
   }
   const uint32_t sharers =
       std::clamp(chat_count, 1U, std::min(options_.limits.max_running, kMaxSharers));
+  std::multimap<uint64_t, Entry*, std::greater<>> named_by_plan;
   for (Entry& entry : entries_) {
     if (!entry.offer.instructions.empty() || !entry.offer.preview.task.empty()) continue;
     entry.link.sharers = sharers;
-    if (encoder_bytes > 0) LeaveRoom(encoder_bytes, entry.files, entry.link);
+    if (encoder_bytes > 0)
+      LeaveRoom(encoder_bytes, /*keeps_context=*/false, entry.files, entry.link);
+    if (sharers > 1 && entry.offer.found_at.empty())
+      named_by_plan.emplace(Preview(entry.link, entry.files).plan_bytes, &entry);
+  }
+  // A model that would unload the largest one plans within what that one leaves.
+  for (const auto& [bytes, entry] : named_by_plan) {
+    const auto& [largest_bytes, largest] = *named_by_plan.begin();
+    if (entry != largest && largest_bytes + bytes > entry->link.memory_bytes)
+      LeaveRoom(largest_bytes, /*keeps_context=*/true, entry->files, entry->link);
   }
 }
 
