@@ -67,6 +67,21 @@ class DurabilityTest(FleetTest):
         nodes.wait()
         return nodes, *nodes.live
 
+    def test_a_writer_that_reaches_no_node_serves_nothing_that_was_erased(self):
+        nodes, node = self.cluster(1)
+        writer, other = (self.server("--kv-remote", nodes.etcd.url) for _ in range(2))
+        deleted, kept = create(writer, 1), create(writer, 1)
+        writer.process.send_signal(signal.SIGSTOP)  # So its cache cannot learn of the deletion.
+        try:
+            self.assertEqual(statuses(other, deleted, "DELETE"), {200})
+            nodes.kill(node)
+        finally:
+            writer.process.send_signal(signal.SIGCONT)
+        self.assertEqual(statuses(writer, deleted + kept), {503})
+        nodes.restart(node)
+        wait_until(lambda: statuses(writer, kept) == {200}, "the node")
+        self.assertEqual(statuses(writer, deleted), {404})
+
     def test_a_drained_node_confirms_nothing_to_a_server_without_etcd(self):
         nodes, first = self.cluster(1)
         link = self.enterContext(Link(int(nodes.etcd.server.split(":")[1]), 1e10, 0))

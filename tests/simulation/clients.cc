@@ -46,12 +46,11 @@ bool Clients::CanServe(const ServerProcess& server) const {
 }
 
 // The assumption about partitions: the server reaches no tombstone, and a copy's holder cannot know that
-// there may be one. That holder is the writer, or a node that has not noticed its absence.
+// there may be one. That holder is a node that has not noticed its absence, or one of 0.4.0.
 bool Clients::MayMissErasures(const ServerProcess& server, const Response& response) const {
   const RecordQuery query = {
       {}, {response.name, codec_.Name("scope", std::to_string(response.client))}};
-  bool has_source =
-      world_.has_nodes && (&server == &world_.servers[response.writer] || response.has_waited);
+  bool has_source = false;
   for (const NodeProcess& node : world_.nodes) {
     if (!World::Reaches(server, node)) continue;
     has_source |= node.is_unaware || world_.has_old_nodes;
@@ -157,7 +156,6 @@ void Clients::Create(bool continues) {
   const size_t clears_before = clear_count_;
   if (!world_.Run(server, request).failures.empty()) return;
   response.stored_at = response.last_used_at = response.renewed_at = World::now();
-  response.has_waited = server.drive->SoundUntil(response.name) > 0;
   response.may_be_lost = world_.has_small_quotas;
   if (clear_count_ != clears_before || World::now() < clear_reaches_until_[response.client])
     response.state = kUncertain;

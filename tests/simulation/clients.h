@@ -41,7 +41,6 @@ class Clients {
     std::string name = {};  // Its record's.
     size_t client = 0;
     uint32_t writer = 0;
-    bool has_waited = false;  // In its writer's outbox.
     bool has_lost_copy = false;
     Response* previous = nullptr;
   };

@@ -195,6 +195,8 @@ std::optional<std::string> RecordStore::Read(const std::string& name, View* view
     RepeatErasure(*tombstone);
     return "";
   }
+  // No node confirms this server's own copy, and one that has not answered may have its tombstone.
+  if (remote_.has_etcd() && holders.empty() && !view->failures.empty()) return std::nullopt;
   best->checksum = ChecksumOf(*best);
   for (const std::string& holder : corrupt_holders) remote_.Replace(*best, holder, now_);
   if (view->failures.empty() && holders.size() + corrupt_holders.size() < view->possible_copies)

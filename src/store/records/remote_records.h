@@ -63,6 +63,7 @@ class RemoteRecords {
   // What is wrong with the map, or with a member in force; empty if nothing is. It asks the members
   // only if one has failed.
   std::string FindProblem(TimeUs now);
+  bool has_etcd() const { return has_etcd_; }
 
  private:
   struct Member {
