@@ -88,6 +88,14 @@ class GatewayTest(ProgramTest):
             wait_until(lambda: client("GET", "k") == NIL, "the expiry")
             self.assertEqual(server.kill(signal.SIGTERM), 0)
 
+    def test_a_typed_line_stores_no_quotes(self):
+        for server in self.both_kinds(disk=False):
+            for value_typed, reply in ((b"plain", OK), (b'"text"', b"-ERR for quotes"), (b"'text'", b"-ERR for quotes")):
+                client = self.all.client(server)
+                client.socket.sendall(b"SET k %s\r\n" % value_typed)
+                self.assertIn(reply, client.read())
+            self.assertEqual(self.all.client(server)("GET", "k"), b"plain")
+
     def test_the_largest_value_comes_back_and_a_larger_one_is_refused_before_it_is_sent(self):
         self.all.add("600M", disk=False, joins=False)
         gateway = self.all.gateway()

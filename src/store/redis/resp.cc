@@ -207,6 +207,8 @@ StatusOr<std::optional<RespCommand>> RespReader::TakeTypedLine(std::string_view 
   }
   if (line.size() == kMaxWordBytes) return InvalidArgument("a line is too long");
   if (end == std::string_view::npos) return std::optional<RespCommand>();
+  // Redis would remove them.
+  if (line.find_first_of("\"'") != line.npos) return InvalidArgument("for quotes, use redis-cli");
   RespCommand command;
   constexpr std::string_view kBlanks = " \t\r";
   for (size_t at = line.find_first_not_of(kBlanks); at != std::string_view::npos;) {
