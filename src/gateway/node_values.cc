@@ -51,7 +51,7 @@ Status NodeValues::Set(const NodeKey& key, const Sealed& sealed, TimeUs expires_
   std::memcpy(&label.run, key.name.bytes.data(), sizeof(label.run));
   survey.holders.clear();
   const size_t copies = Spread(key, sealed, label, survey, pause);
-  if (copies == 0) return ResourceExhausted("no node has room for the value; see their --memory");
+  if (copies == 0) return ResourceExhausted("no node took the value; see their --memory and logs");
   missed_copies_ += survey.copies - copies;
   // If there may be an earlier value, every node becomes a witness against it.
   if (survey.stamp > 0 || !survey.problem.empty())
@@ -96,6 +96,8 @@ StatusOr<NodeValues::Survey> NodeValues::Ask(const NodeKey& key) {
       return !node.starts_with("node://") || !ParseStoreUrl(node).ok();
     });
     std::erase_if(is_up_, [&](const auto& up) { return std::ranges::count(nodes, up.first) == 0; });
+    if (const std::string why = nodes.empty() ? options_.nodes.map_problem() : ""; !why.empty())
+      return Internal("{}", why);
   }
   if (nodes.empty()) return Internal("{} lists no storage node", options_.nodes.name);
   Survey survey;

@@ -96,6 +96,10 @@ class GatewayTest(ProgramTest):
                 self.assertIn(reply, client.read())
             self.assertEqual(self.all.client(server)("GET", "k"), b"plain")
 
+    def test_an_error_tells_an_empty_cluster_from_an_etcd_that_is_down(self):
+        for url, says in ((self.all.etcd.url, b"lists no storage node"), (f"etcd://127.0.0.1:{free_port()}", b"Connection refused")):
+            self.assertIn(says, self.all.client(self.all.gateway(url=url))("GET", "k"))
+
     def test_the_largest_value_comes_back_and_a_larger_one_is_refused_before_it_is_sent(self):
         self.all.add("600M", disk=False, joins=False)
         gateway = self.all.gateway()
