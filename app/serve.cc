@@ -267,6 +267,8 @@ class ServeCommand : public Command {
           "[model MODEL] in the configuration file",
           named[1]);
     }
+    if (!config_.model.lora.empty() && (named.size() > 1 || parent_.offers_all))
+      return InvalidArgument("--lora would change every model; name the adapter as a model");
     if (config_.stores.etcd.url.has_value()) {
       return InvalidArgument(
           "--etcd announces only a server whose model is always loaded; give the router this "

@@ -143,6 +143,11 @@ class AdapterTest(families_test.FamilyTest):
         self.assertIn(b"--lora", self.works("logits", str(self.base), "--tokens", "5").stderr)
         self.assertEqual(self.logits(self.base, LLAMA, "--lora", self.base), self.logits(self.adapter))
 
+    def test_the_option_is_refused_for_several_models(self):
+        other = shutil.copytree(self.base, self.work / "other")
+        for more in other, "--all":
+            self.fails("serve", *map(str, [self.base, more, "--lora", self.adapter]), "--port", "0", *self.kept, says="every model")
+
     def test_settings_that_cannot_be_merged_are_refused_by_name(self):
         for key, value in [("use_dora", True), ("alora_invocation_tokens", [1]), ("target_parameters", ["x"]), ("lora_bias", True),
                            ("trainable_token_indices", [0]), ("layer_replication", [[0, 2]]), ("peft_type", "IA3"), ("new", 0),
