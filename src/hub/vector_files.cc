@@ -97,6 +97,8 @@ class VectorFiles {
     // A tokenizer without a limit has 1e30.
     const double limit = std::clamp(tokenizer.Number("model_max_length", 1e30), 1.0, 1e6);
     keys_.Uint(kMaxTextTokensKey, file.Size("max_seq_length", static_cast<uint32_t>(limit)));
+    if (tokenizer.Text("truncation_side", "right") != "right") tokenizer.Refuse("truncation_side");
+    KV_RETURN_IF_ERROR(tokenizer.status());
     if (file.Flag("do_lower_case", false)) keys_.Bool("tokenizer.kvasir.lowercase_first", true);
     const std::string task = file.Text("transformer_task", "feature-extraction");
     if (task != "feature-extraction" && task != "sequence-classification")

@@ -100,6 +100,7 @@ class EncoderFamiliesTest(ProgramTest):
                 ("bert", {"modules.json": modules()}, "per token"),
                 ("bert", {"sentence_bert_config.json": {"transformer_task": "fill-mask"}}, "fill-mask"),
                 ("bert", {"sentence_bert_config.json": {"query_length": 32}}, "query_length"),
+                ("bert", {"tokenizer_config.json": {"truncation_side": "left"}}, "truncation_side"),
                 ("bert", {"model.safetensors": made.weights(shapes | {"linear.weight": [8, 64]})}, "linear.weight"),
                 ("mpnet", prompts | {"1_Pooling/config.json": {"include_prompt": False}}, "include_prompt"),
                 ("distilbert", {"2_Dense/config.json": {"activation_function": "torch.nn.Softplus"}}, "softplus"),
