@@ -14,6 +14,7 @@
 #include "model/config/model_digest.h"
 #include "model/config/report.h"
 #include "model/reference/forward.h"
+#include "model/testing/whole_digest.h"
 #include "tests/fuzz/fuzz_target.h"
 
 namespace kvasir {

@@ -164,10 +164,6 @@ uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
 void WriteKv(std::span<const float> k, std::span<const float> v, std::byte* block, size_t k_offset,
              size_t v_offset, uint32_t slot);
 
-// The definition, in double, dense and without chunks, over the same stored values.
-// out is [row_count][group][value_dim].
-void AttentionReference(const AttentionTile& tile, double* out);
-
 }  // namespace kvasir
 
 #endif  // KVASIR_KERNELS_ATTENTION_ATTENTION_H_

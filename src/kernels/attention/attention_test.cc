@@ -19,6 +19,7 @@
 #include "base/rng.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/simd/isa.h"
+#include "kernels/testing/reference_attention.h"
 
 namespace kvasir {
 namespace {

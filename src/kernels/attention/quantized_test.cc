@@ -14,6 +14,7 @@
 #include "base/rng.h"
 #include "kernels/attention/attention.h"
 #include "kernels/simd/isa.h"
+#include "kernels/testing/reference_attention.h"
 
 namespace kvasir {
 namespace {

@@ -8,7 +8,6 @@
 
 #include "base/check.h"
 #include "kernels/matmul/layout.h"
-#include "kernels/matmul/pack.h"
 #include "kernels/rotated/rotated.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/block.h"
@@ -67,50 +66,6 @@ RecordPlace RecordsOf(const matmul::TileSplit& split, uint32_t row, uint32_t col
   const size_t tile_records = size_t{first_row} * (cols / kBlockValues);
   return {(tile_records + row - first_row) * matmul::kRecordBytes,
           size_t{TileRows(split, tile)} * matmul::kRecordBytes};
-}
-
-// Activation row `row` as the products see it: exact values of codes times scales, or the floats.
-std::vector<double> ActivationRow(const Activations& x, uint32_t row, InputForm form) {
-  if (form == InputForm::kRotated) {
-    std::vector<float> floats(x.cols);
-    rotated::ActivationRow(RotatedOf(x), row, floats);
-    return {floats.begin(), floats.end()};
-  }
-  std::vector<double> values(x.cols);
-  if (form == InputForm::kFloats) {
-    for (uint32_t c = 0; c < x.cols; ++c) values[c] = x.values[size_t{row} * x.cols + c];
-    return values;
-  }
-  const RecordPlace place = RecordsOf(SplitOf(x.rows), row, x.cols);
-  const std::byte* record = x.quantized + place.offset;
-  for (uint32_t c = 0; c < x.cols; c += kBlockValues, record += place.step) {
-    float scale = 0;
-    std::memcpy(&scale, record + matmul::kSlotScale, 4);
-    for (uint32_t i = 0; i < kBlockValues; ++i) {
-      values[c + i] = double{scale} * static_cast<int8_t>(record[i]);
-    }
-  }
-  return values;
-}
-
-// Weight row `row` as the products see it. Blocks are not rounded to float as UnpackRow's are.
-std::vector<double> WeightRow(const PackedMatrix& w, uint32_t row) {
-  std::vector<double> values(w.cols);
-  if (InputFormOf(w.format) != InputForm::kBlocks) {
-    std::vector<float> floats(w.cols);
-    UnpackRow(w, row, floats);
-    values.assign(floats.begin(), floats.end());
-    return values;
-  }
-  for (uint32_t c = 0; c < w.cols; c += kBlockValues) {
-    const WeightBlock block = ReadPackedBlock(w, row, c / kBlockValues);
-    const BlockScales scales = ScalesOf(w.format, block);
-    for (uint32_t i = 0; i < kBlockValues; ++i) {
-      values[c + i] = double{scales.scale[i / 16]} * CodeValue(TraitsOf(w.format), block.q[i]) +
-                      double{scales.min[i / 16]};
-    }
-  }
-  return values;
 }
 
 // Activations of a row block take five eighths of the second-level cache. The rest is for the weights
@@ -279,20 +234,27 @@ uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers) {
   return std::clamp(share / 8 / matmul::kStreams, 1u, 16u) * matmul::kStreams;
 }
 
-void MatMulReference(const PackedMatrix& w, const Activations& x, double* out, size_t out_stride) {
-  KV_CHECK_EQ(x.cols, w.cols);
-  std::vector<std::vector<double>> rows;
-  for (uint32_t r = 0; r < x.rows; ++r) {
-    rows.push_back(ActivationRow(x, r, InputFormOf(w.format)));
+std::vector<double> ActivationRow(const Activations& x, uint32_t row, InputForm form) {
+  if (form == InputForm::kRotated) {
+    std::vector<float> floats(x.cols);
+    rotated::ActivationRow(RotatedOf(x), row, floats);
+    return {floats.begin(), floats.end()};
   }
-  for (uint32_t o = 0; o < w.rows; ++o) {
-    const std::vector<double> weights = WeightRow(w, o);
-    for (uint32_t r = 0; r < x.rows; ++r) {
-      double sum = 0;
-      for (uint32_t c = 0; c < w.cols; ++c) sum += weights[c] * rows[r][c];
-      out[size_t{r} * out_stride + o] = sum;
+  std::vector<double> values(x.cols);
+  if (form == InputForm::kFloats) {
+    for (uint32_t c = 0; c < x.cols; ++c) values[c] = x.values[size_t{row} * x.cols + c];
+    return values;
+  }
+  const RecordPlace place = RecordsOf(SplitOf(x.rows), row, x.cols);
+  const std::byte* record = x.quantized + place.offset;
+  for (uint32_t c = 0; c < x.cols; c += kBlockValues, record += place.step) {
+    float scale = 0;
+    std::memcpy(&scale, record + matmul::kSlotScale, 4);
+    for (uint32_t i = 0; i < kBlockValues; ++i) {
+      values[c + i] = double{scale} * static_cast<int8_t>(record[i]);
     }
   }
+  return values;
 }
 
 }  // namespace kvasir

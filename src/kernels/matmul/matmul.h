@@ -17,6 +17,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <span>
+#include <vector>
 
 #include "kernels/weights/format.h"
 
@@ -148,9 +149,8 @@ uint32_t MinPanelGrain(uint32_t rows);
 // result is a multiple of MinPanelGrain.
 uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers);
 
-// The definition of the product, for tests: sums in double of the exact weights and the quantized
-// activations (float activations for F32, F16 and BF16).
-void MatMulReference(const PackedMatrix& w, const Activations& x, double* out, size_t out_stride);
+// For tests: row `row` as the products see it: exact values of codes times scales, or the floats.
+std::vector<double> ActivationRow(const Activations& x, uint32_t row, InputForm form);
 
 }  // namespace kvasir
 

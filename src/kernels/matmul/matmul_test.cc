@@ -13,8 +13,10 @@
 
 #include "base/rng.h"
 #include "kernels/matmul/layout.h"
+#include "kernels/matmul/pack.h"
 #include "kernels/rows/row_ops.h"
 #include "kernels/simd/isa.h"
+#include "kernels/weights/block.h"
 #include "kernels/weights/random_file_for_test.h"
 
 namespace kvasir {
@@ -92,12 +94,45 @@ std::vector<float> MultiplyByRowBlocks(const PackedMatrix& w, const float* x, ui
   return out;
 }
 
+// Weight row `row` as the products see it. Blocks are not rounded to float as UnpackRow's are.
+std::vector<double> WeightRow(const PackedMatrix& w, uint32_t row) {
+  std::vector<double> values(w.cols);
+  if (InputFormOf(w.format) != InputForm::kBlocks) {
+    std::vector<float> floats(w.cols);
+    UnpackRow(w, row, floats);
+    values.assign(floats.begin(), floats.end());
+    return values;
+  }
+  for (uint32_t c = 0; c < w.cols; c += kBlockValues) {
+    const WeightBlock block = ReadPackedBlock(w, row, c / kBlockValues);
+    const BlockScales scales = ScalesOf(w.format, block);
+    for (uint32_t i = 0; i < kBlockValues; ++i) {
+      values[c + i] = double{scales.scale[i / 16]} * CodeValue(TraitsOf(w.format), block.q[i]) +
+                      double{scales.min[i / 16]};
+    }
+  }
+  return values;
+}
+
+// The definition of the product: sums in double of the exact weights and the quantized activations
+// (float activations for F32, F16 and BF16).
 std::vector<double> MultiplyReference(const PackedMatrix& w, const float* x, uint32_t rows) {
   AlignedBytes quantized(ActivationBytes(rows, w.cols));
   const Activations activations = Activations{rows, w.cols, x, quantized.data()}.OnlyFor(w);
   for (uint32_t r = 0; r < rows; ++r) QuantizeRow({x + size_t{r} * w.cols, w.cols}, r, activations);
   std::vector<double> out(size_t{rows} * w.rows);
-  MatMulReference(w, activations, out.data(), w.rows);
+  std::vector<std::vector<double>> inputs;
+  for (uint32_t r = 0; r < rows; ++r) {
+    inputs.push_back(ActivationRow(activations, r, InputFormOf(w.format)));
+  }
+  for (uint32_t o = 0; o < w.rows; ++o) {
+    const std::vector<double> weights = WeightRow(w, o);
+    for (uint32_t r = 0; r < rows; ++r) {
+      double sum = 0;
+      for (uint32_t c = 0; c < w.cols; ++c) sum += weights[c] * inputs[r][c];
+      out[size_t{r} * w.rows + o] = sum;
+    }
+  }
   return out;
 }
 

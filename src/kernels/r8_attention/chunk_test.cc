@@ -14,6 +14,7 @@
 #include "kernels/attention/head_spread.h"
 #include "kernels/attention/r8_rounding.h"
 #include "kernels/simd/isa.h"
+#include "kernels/testing/reference_attention.h"
 
 namespace kvasir {
 namespace {

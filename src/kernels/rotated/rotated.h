@@ -34,7 +34,7 @@ void UnpackRow(const std::byte* panel, uint32_t row, std::span<float> out);
 
 void RotateColumns(std::span<const float> values, uint32_t row, uint32_t first_col, const Input& x);
 void GatherRows(const Input& from, std::span<const uint32_t> rows, Record* to);
-// A row of x, rotated back: the values that products see. For MatMulReference.
+// A row of x, rotated back: the values that products see. For tests.
 void ActivationRow(const Input& x, uint32_t row, std::span<float> out);
 
 // If args.x has no records, they are made from `values` [rows][cols].

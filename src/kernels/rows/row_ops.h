@@ -20,8 +20,6 @@ namespace kvasir {
 inline constexpr double kRmsNormMaxRelError = 1e-5;
 void RmsNorm(std::span<const float> x, std::span<const float> weight, float eps,
              std::span<float> out);
-void RmsNormReference(std::span<const float> x, std::span<const float> weight, float eps,
-                      std::span<double> out);
 
 // The same in place, with weights of 1.
 void RmsNormUnweighted(std::span<float> x, float eps);
@@ -37,8 +35,6 @@ void SigmoidGate(std::span<float> x, std::span<const float> gate);
 enum class RopePairing : uint32_t { kInterleaved, kHalves };
 void Rope(std::span<float> head, std::span<const float> cosine, std::span<const float> sine,
           RopePairing pairing);
-void RopeReference(std::span<double> head, std::span<const double> cosine,
-                   std::span<const double> sine, RopePairing pairing);
 
 // base^(-2i / (2 * out.size())) for i in [0, out.size()): the angle that pair i turns by from one
 // position to the next. Slow (extended precision): call it once for a model.
@@ -61,8 +57,6 @@ constexpr bool HasGate(Activation activation) { return activation != Activation:
 void GatedActivation(Activation activation, std::span<const float> gate, std::span<const float> up,
                      std::span<float> out);
 double ActivationReference(Activation activation, double gate, double up);
-void GatedActivationReference(Activation activation, std::span<const float> gate,
-                              std::span<const float> up, std::span<double> out);
 
 // x[c] *= factor;  x[c] += y[c];  x[c] += factor * y[c], rounded once.
 void Scale(std::span<float> x, float factor);

@@ -15,6 +15,7 @@
 #include <string>
 #include <vector>
 
+#include "base/check.h"
 #include "base/rng.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/table.h"
@@ -22,6 +23,35 @@
 
 namespace kvasir {
 namespace {
+
+// The slow twins: the definitions in double precision.
+void RmsNormReference(std::span<const float> x, std::span<const float> weight, float eps,
+                      std::span<double> out) {
+  KV_CHECK_EQ(weight.size(), x.size());
+  KV_CHECK_EQ(out.size(), x.size());
+  double squares = 0;
+  for (const float v : x) squares += static_cast<double>(v) * v;
+  const double root = std::sqrt(squares / static_cast<double>(x.size()) + eps);
+  for (size_t c = 0; c < x.size(); ++c) out[c] = static_cast<double>(x[c]) / root * weight[c];
+}
+
+void RopeReference(std::span<double> head, std::span<const double> cosine,
+                   std::span<const double> sine, RopePairing pairing) {
+  const size_t pairs = head.size() / 2;
+  for (size_t i = 0; i < pairs; ++i) {
+    const bool interleaved = pairing == RopePairing::kInterleaved;
+    double& a = head[interleaved ? 2 * i : i];
+    double& b = head[interleaved ? 2 * i + 1 : i + pairs];
+    const double x = a;
+    a = x * cosine[i] - b * sine[i];
+    b = x * sine[i] + b * cosine[i];
+  }
+}
+
+void GatedActivationReference(Activation activation, std::span<const float> gate,
+                              std::span<const float> up, std::span<double> out) {
+  for (size_t c = 0; c < out.size(); ++c) out[c] = ActivationReference(activation, gate[c], up[c]);
+}
 
 constexpr float kInf = std::numeric_limits<float>::infinity();
 constexpr float kNan = std::numeric_limits<float>::quiet_NaN();

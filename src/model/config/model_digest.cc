@@ -3,11 +3,9 @@
 #include <openssl/evp.h>
 
 #include <algorithm>
-#include <atomic>
 #include <cstring>
 #include <memory>
 #include <string_view>
-#include <thread>
 
 #include "base/check.h"
 #include "kernels/weights/narrow_formats.h"
@@ -116,20 +114,6 @@ Digest ModelDigester::Root() const {
     }
   }
   return sha.Finish();
-}
-
-Digest ModelDigest(const GgufFile& file, int thread_count) {
-  KV_CHECK_GE(thread_count, 1);
-  ModelDigester digester(file);
-  std::atomic<uint32_t> next{0};
-  const auto work = [&] {
-    for (uint32_t i = next++; i < digester.leaf_count(); i = next++) digester.HashLeaf(i);
-  };
-  std::vector<std::thread> threads;
-  for (int i = 1; i < thread_count; ++i) threads.emplace_back(work);
-  work();
-  for (std::thread& thread : threads) thread.join();
-  return digester.Root();
 }
 
 std::string HexText(const Digest& digest) {

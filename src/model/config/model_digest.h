@@ -1,4 +1,4 @@
-// ModelDigest: the identity of a model's tensors, on which the name of every KV block depends.
+// The model digest: the identity of a model's tensors, on which the name of every KV block depends.
 //
 // SHA-256 over a list of leaves: each leaf is at most kLeafBytes of one tensor's data, and the root
 // hashes, in file order, every tensor's name, type and shape with its leaves' digests. So it can be
@@ -57,10 +57,6 @@ class ModelDigester {
   std::vector<Digest> digests_;
   std::vector<uint8_t> hashed_;  // Not vector<bool>: threads write neighbours.
 };
-
-// Computes the whole digest, on `thread_count` threads of its own. About 1.5 GB/s a thread with SHA
-// instructions. REQUIRES: thread_count >= 1.
-Digest ModelDigest(const GgufFile& file, int thread_count = 1);
 
 std::string HexText(const Digest& digest);  // 64 lower-case characters.
 

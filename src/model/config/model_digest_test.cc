@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "gguf/tiny_model_for_test.h"
+#include "model/testing/whole_digest.h"
 
 namespace kvasir {
 namespace {

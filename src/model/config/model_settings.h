@@ -26,7 +26,7 @@ inline constexpr std::string_view kLayerSettings[] = {"window", "rope_base", "ro
 bool IsUniform(const ModelConfig& config);
 
 // All settings as one line of text that is the same on every machine. It is in the root of the
-// names of KV blocks, beside the ModelDigest, so a model's text must never change. Uniform models
+// names of KV blocks, beside the model digest, so a model's text must never change. Uniform models
 // have a short form with fixed fields; the others list each part with its settings.
 std::string CanonicalText(const ModelConfig& config);
 

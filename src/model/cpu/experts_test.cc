@@ -10,6 +10,7 @@
 #include "model/gpu/support.h"
 #include "model/hybrid_for_test.h"
 #include "model/reference/forward.h"
+#include "model/testing/whole_digest.h"
 
 namespace kvasir {
 namespace {

@@ -18,7 +18,7 @@
 #include "gguf/writer_for_test.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/encoder.h"
-#include "model/vision/reference_encoder.h"
+#include "model/testing/reference_encoder.h"
 
 namespace kvasir {
 namespace {

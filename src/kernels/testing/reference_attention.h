@@ -1,4 +1,7 @@
 // The slow twin of kernels/attention/attention.h: softmax(scale q K^T) V over the visible tokens, in double.
+#ifndef KVASIR_KERNELS_TESTING_REFERENCE_ATTENTION_H_
+#define KVASIR_KERNELS_TESTING_REFERENCE_ATTENTION_H_
+
 #include <algorithm>
 #include <cmath>
 #include <vector>
@@ -7,16 +10,17 @@
 #include "kernels/attention/attention.h"
 
 namespace kvasir {
-namespace {
+namespace attention_reference {
 
-const std::byte* UnitAt(const AttentionTile& tile, const AttentionRow& row, size_t offset,
-                        size_t unit_bytes, uint32_t position) {
+inline const std::byte* UnitAt(const AttentionTile& tile, const AttentionRow& row, size_t offset,
+                               size_t unit_bytes, uint32_t position) {
   const std::byte* block = row.blocks[position / tile.block_tokens];
   KV_CHECK(block != nullptr);
   return block + offset + position % tile.block_tokens / kUnitTokens * unit_bytes;
 }
 
-double KeyAt(const AttentionTile& tile, uint32_t row_index, uint32_t position, uint32_t channel) {
+inline double KeyAt(const AttentionTile& tile, uint32_t row_index, uint32_t position,
+                    uint32_t channel) {
   const AttentionRow& row = tile.rows[row_index];
   const uint32_t place = position % kUnitTokens;
   if (IsStaged(tile.k_type) && position / kUnitTokens == row.position / kUnitTokens) {
@@ -27,14 +31,14 @@ double KeyAt(const AttentionTile& tile, uint32_t row_index, uint32_t position, u
                  place, channel);
 }
 
-double ValueAt(const AttentionTile& tile, const AttentionRow& row, uint32_t position,
-               uint32_t channel) {
+inline double ValueAt(const AttentionTile& tile, const AttentionRow& row, uint32_t position,
+                      uint32_t channel) {
   const size_t unit_bytes = VUnitBytes(tile.v_type, tile.head_dim);
   return StoredV(tile.v_type, tile.head_dim, UnitAt(tile, row, tile.v_offset, unit_bytes, position),
                  position % kUnitTokens, channel);
 }
 
-void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, double* out) {
+inline void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, double* out) {
   const float* const q = tile.q[row_index] + size_t{head} * tile.head_dim;
   const AttentionRow& row = tile.rows[row_index];
   const uint32_t position = row.position;
@@ -68,14 +72,19 @@ void AttendRow(const AttentionTile& tile, uint32_t row_index, uint32_t head, dou
   }
 }
 
-}  // namespace
+}  // namespace attention_reference
 
-void AttentionReference(const AttentionTile& tile, double* out) {
+// The definition, in double, dense and without chunks, over the same stored values.
+// out is [row_count][group][value_dim].
+inline void AttentionReference(const AttentionTile& tile, double* out) {
   for (uint32_t i = 0; i < tile.row_count; ++i) {
     for (uint32_t g = 0; g < tile.group; ++g) {
-      AttendRow(tile, i, g, out + (size_t{i} * tile.group + g) * tile.value_dim());
+      attention_reference::AttendRow(tile, i, g,
+                                     out + (size_t{i} * tile.group + g) * tile.value_dim());
     }
   }
 }
 
 }  // namespace kvasir
+
+#endif  // KVASIR_KERNELS_TESTING_REFERENCE_ATTENTION_H_

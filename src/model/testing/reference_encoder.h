@@ -1,17 +1,28 @@
-#include "model/vision/reference_encoder.h"
+// The slow twin of CpuImageEncoder: the same steps in double precision, straight from the file.
+//
+// It has no pieces, no padding and no rounding of keys, and it calls no fast kernel.
+// Thread: pure function.
+#ifndef KVASIR_MODEL_TESTING_REFERENCE_ENCODER_H_
+#define KVASIR_MODEL_TESTING_REFERENCE_ENCODER_H_
 
 #include <algorithm>
 #include <cmath>
+#include <cstdint>
 #include <functional>
 #include <numbers>
 #include <numeric>
+#include <span>
 #include <string>
 #include <utility>
+#include <vector>
+
+#include "gguf/file.h"
+#include "model/vision/encoder_config.h"
+#include "model/vision/unit_shape.h"
 
 namespace kvasir {
-namespace {
 
-double ActivationInDouble(EncoderActivation function, double x) {
+inline double ActivationInDouble(EncoderActivation function, double x) {
   if (function == EncoderActivation::kSilu) return x / (1 + std::exp(-x));
   if (function == EncoderActivation::kGelu) return x / 2 * (1 + std::erf(x / std::sqrt(2.0)));
   return x / 2 * (1 + std::tanh(std::sqrt(2 / std::numbers::pi) * (x + 0.044715 * x * x * x)));
@@ -227,13 +238,15 @@ class ReferenceEncoder {
   const size_t columns_;
 };
 
-}  // namespace
-
-std::vector<std::vector<double>> EncodeImageReference(const GgufFile& file,
-                                                      const EncoderConfig& config,
-                                                      const UnitShape& shape,
-                                                      std::span<const uint8_t> pixels) {
+// Returns [shape.encoded_rows()][config.row_floats()], without the rows between lines.
+// REQUIRES: `config` was read from `file`, whose tensors can be read; otherwise as ImageEncoder::Start.
+inline std::vector<std::vector<double>> EncodeImageReference(const GgufFile& file,
+                                                             const EncoderConfig& config,
+                                                             const UnitShape& shape,
+                                                             std::span<const uint8_t> pixels) {
   return ReferenceEncoder(file, config, shape).Encode(pixels);
 }
 
 }  // namespace kvasir
+
+#endif  // KVASIR_MODEL_TESTING_REFERENCE_ENCODER_H_
