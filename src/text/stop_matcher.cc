@@ -121,12 +121,4 @@ std::string_view StopMatcher::Flush() {
   return Release(buffer_.size());
 }
 
-void StopMatcher::Reset() {
-  buffer_.clear();
-  hidden_.clear();
-  released_ = 0;
-  state_ = 0;
-  matched_.reset();
-}
-
 }  // namespace kvasir

@@ -48,9 +48,6 @@ class StopMatcher {
   // match.
   std::string_view Flush();
 
-  // Back to the beginning of a text.
-  void Reset();
-
   size_t held_bytes() const { return buffer_.size() - released_; }
 
  private:

@@ -70,10 +70,10 @@ TEST(StopMatcher, ReleasesWhatWasNoStop) {
   EXPECT_EQ(m.Feed("ab").emit, "abc") << "abc is clear now, ab may begin one";
   EXPECT_EQ(m.Flush(), "ab");
   EXPECT_EQ(m.Flush(), "");
-  m.Reset();
+  m = Make({"abcd"});
   EXPECT_EQ(m.Feed("abc").emit, "");
   EXPECT_EQ(m.Feed("d").matched, 0u);
-  m.Reset();
+  m = Make({"abcd"});
   EXPECT_EQ(m.Feed("q").emit, "q");
 }
 

@@ -76,8 +76,6 @@ class Drafter {
   // At most `most` tokens. REQUIRES: `known` as in the last Update.
   void Propose(std::span<const TokenId> known, uint32_t most, Draft* draft) const;
 
-  uint32_t match_length() const { return source_ == 0 ? 0 : match_length_; }
-
  private:
   static constexpr uint32_t kLongestGram = 4;
   static constexpr uint32_t kShortestGram = 2;

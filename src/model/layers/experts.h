@@ -112,9 +112,6 @@ struct Experts {
   bool scales_results() const { return down_scales || beside_dense; }
   // The shared expert has the number after the routed ones.
   uint32_t shared_expert() const { return routing.count; }
-  uint32_t WidthOf(uint32_t expert) const {
-    return expert == shared_expert() ? shared_width : width;
-  }
   // The sum of the widths of the experts that compute one token.
   uint64_t active_width() const { return uint64_t{routing.used} * width + shared_width; }
   Matrices MatricesOf(uint32_t expert, uint32_t d_model) const;

@@ -42,7 +42,6 @@ class JsonText {
   Piece number() const { return number_; }          // Any number.
   Piece integer() const { return integer_; }        // Any integer.
   Piece value() const { return value_; }            // Any value.
-  Piece character() const { return character_; }    // Any character in a string of JSON.
 
   Piece Quoted(Piece inside);
   Piece Quoted(const Notation::Quoting& quoting, Piece inside);

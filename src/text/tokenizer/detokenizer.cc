@@ -45,11 +45,4 @@ std::string_view Detokenizer::Finish() {
   return out_;
 }
 
-void Detokenizer::Reset(DetokenizerOptions options) {
-  options_ = std::move(options);
-  stretch_starts_ = options_.starts_text;
-  held_.clear();
-  out_.clear();
-}
-
 }  // namespace kvasir

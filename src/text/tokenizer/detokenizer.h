@@ -37,9 +37,6 @@ class Detokenizer {
   // What is held back, as U+FFFD; empty most of the time. The next Append begins a new stream.
   std::string_view Finish();
 
-  // Back to the state after construction, with other options.
-  void Reset(DetokenizerOptions options);
-
  private:
   const Tokenizer* tokenizer_;
   DetokenizerOptions options_;

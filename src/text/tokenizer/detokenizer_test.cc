@@ -93,7 +93,7 @@ TEST(DetokenizerProperty, PiecesEqualTheWholeDecode) {
       const std::string whole = RepairUtf8(t->Decode(tokens, {.special = special}));
       ASSERT_EQ(StreamAll(&d, tokens), whole);
       ASSERT_EQ(StreamAll(&d, tokens), whole) << "Finish begins anew";
-      d.Reset({.special = !special, .starts_text = true});
+      d = Detokenizer(t.get(), {.special = !special, .starts_text = true});
       ASSERT_EQ(StreamAll(&d, tokens), RepairUtf8(t->Decode(tokens, {.special = !special})));
     }
   }

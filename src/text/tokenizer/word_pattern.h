@@ -76,8 +76,6 @@ class WordPattern {
   // True for two spellings of one expression, such as with "\n" and with a line feed.
   bool operator==(const WordPattern&) const = default;
 
-  size_t alternatives() const { return branches_.size(); }
-
  private:
   class Parser;
 
