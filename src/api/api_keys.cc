@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <map>
-#include <span>
 #include <string_view>
 
 #include "base/check.h"
@@ -10,10 +9,6 @@
 
 namespace kvasir {
 namespace {
-
-BlockHash DigestOfText(std::string_view text) {
-  return DigestOf(std::as_bytes(std::span<const char>(text.data(), text.size())));
-}
 
 // Equal in a time that does not depend on where they differ.
 bool EqualInConstantTime(const BlockHash& a, const BlockHash& b) {

@@ -24,6 +24,13 @@ SortedJson ReadSortedJson(std::string_view text);
 // The offset of the byte at which `text` stops being JSON; text.size() if it ends too early.
 std::optional<size_t> FindJsonError(std::string_view text);
 
+// The text of a member; empty if it is no string, or `object` is no object or lacks it.
+template <typename AnyJson>
+std::string TextMember(const AnyJson& object, const char* name) {
+  const auto member = object.find(name);
+  return member != object.end() && member->is_string() ? member->template get<std::string>() : "";
+}
+
 // Prints one line, or several if `indent` is given. Bytes that are not UTF-8 become U+FFFD.
 std::string DumpJson(const Json& json, int indent = -1);
 std::string DumpSortedJson(const SortedJson& json);

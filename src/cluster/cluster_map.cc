@@ -29,11 +29,6 @@ std::optional<uint64_t> NumberField(const Json& object, const char* name, uint64
   return number <= max ? std::optional(number) : std::nullopt;
 }
 
-std::string TextField(const Json& object, const char* name) {
-  const auto field = object.find(name);
-  return field != object.end() && field->is_string() ? field->get<std::string>() : std::string();
-}
-
 Json NodesToJson(const std::vector<StoreMap::Node>& nodes) {
   Json list = Json::array();
   for (const StoreMap::Node& node : nodes) {
@@ -48,7 +43,7 @@ bool ReadNodes(const Json& object, const char* name, std::vector<StoreMap::Node>
   for (const Json& item : *list) {
     if (!item.is_object()) return false;
     const std::optional<uint64_t> weight = NumberField(item, "weight", kMaxWeight);
-    StoreMap::Node node = {TextField(item, "address"), static_cast<uint32_t>(weight.value_or(0))};
+    StoreMap::Node node = {TextMember(item, "address"), static_cast<uint32_t>(weight.value_or(0))};
     if (!weight.has_value() || !IsStoreAddress(node.address)) return false;
     nodes->push_back(std::move(node));
   }
@@ -80,7 +75,7 @@ std::optional<StoreMap> MapFromJson(std::string_view text) {
   if (!json.is_object()) return std::nullopt;
   const std::optional<uint64_t> epoch = NumberField(json, "epoch", kMaxEpoch);
   const std::optional<uint64_t> copies = NumberField(json, "copies", kMaxCopies);
-  const auto partitioner = PartitionerFromName(TextField(json, "partitioner"));
+  const auto partitioner = PartitionerFromName(TextMember(json, "partitioner"));
   if (epoch.value_or(0) == 0 || copies.value_or(0) == 0 || !partitioner.has_value()) {
     return std::nullopt;
   }
@@ -91,7 +86,7 @@ std::optional<StoreMap> MapFromJson(std::string_view text) {
   }
   // The other fields are optional.
   map.previous_partitioner =
-      PartitionerFromName(TextField(json, "previous_partitioner")).value_or(map.partitioner);
+      PartitionerFromName(TextMember(json, "previous_partitioner")).value_or(map.partitioner);
   if (!ReadNodes(json, "leaving", &map.leaving)) map.leaving.clear();
   const Json terms = json.value("terms", Json());
   for (const auto& [address, term] : terms.items()) {
@@ -115,7 +110,7 @@ std::optional<ClusterNode> NodeFromJson(std::string_view address, std::string_vi
   if (!weight.has_value()) return std::nullopt;
   const auto draining = json.find("draining");
   return ClusterNode{std::string(address), static_cast<uint32_t>(*weight),
-                     TextField(json, "control"), draining != json.end() && *draining == true};
+                     TextMember(json, "control"), draining != json.end() && *draining == true};
 }
 
 ClusterState ReadClusterState(const EtcdEntries& entries) {

@@ -9,18 +9,12 @@
 
 #include "base/byte_size.h"
 #include "base/check.h"
+#include "base/rng.h"
 
 namespace kvasir {
 namespace {
 
 TimeUs Us(std::chrono::milliseconds duration) { return duration.count() * 1000; }
-
-// A bijection of 64 bits (splitmix64's finalizer): ids look random and never repeat.
-uint64_t Mix(uint64_t x) {
-  x = (x ^ (x >> 30)) * 0xbf58476d1ce4e5b9u;
-  x = (x ^ (x >> 27)) * 0x94d049bb133111ebu;
-  return x ^ (x >> 31);
-}
 
 // Control characters become spaces, so that no value can end its line early.
 void AppendField(std::string_view name, std::string_view value, std::string* out) {
@@ -378,7 +372,7 @@ HttpRequest HttpConnection::BeginReply() {
     request_id_ = *id;
   } else {
     request_id_ =
-        fmt::format("req-{:016x}", Mix(service_->request_id_seed + service_->next_request++));
+        fmt::format("req-{:016x}", Mix64(service_->request_id_seed + service_->next_request++));
   }
   cors_fields_ = service_->origins.ReplyFields(request.headers);
   method_ = request.method;

@@ -16,6 +16,8 @@
 #include <boost/beast/http/status.hpp>
 #include <utility>
 
+#include "base/strings.h"
+
 namespace kvasir {
 namespace {
 
@@ -28,13 +30,6 @@ constexpr size_t kMaxErrorBytes = 16 << 20;  // An error's body goes into memory
 
 std::string_view View(BeastView text) { return {text.data(), text.size()}; }
 
-int HexValue(char c) {
-  if (c >= '0' && c <= '9') return c - '0';
-  if (c >= 'a' && c <= 'f') return c - 'a' + 10;
-  if (c >= 'A' && c <= 'F') return c - 'A' + 10;
-  return -1;
-}
-
 // nullopt: a '%' without two hexadecimal digits, or a control character in the result.
 std::optional<std::string> PercentDecode(std::string_view text) {
   std::string out;
@@ -43,9 +38,9 @@ std::optional<std::string> PercentDecode(std::string_view text) {
     char c = text[i];
     if (c == '%') {
       if (i + 2 >= text.size()) return std::nullopt;
-      const int high = HexValue(text[i + 1]), low = HexValue(text[i + 2]);
-      if (high < 0 || low < 0) return std::nullopt;
-      c = static_cast<char>(high * 16 + low);
+      const std::optional<uint8_t> code = ParseNumber<uint8_t>(text.substr(i + 1, 2), 16);
+      if (!code.has_value()) return std::nullopt;
+      c = static_cast<char>(*code);
       i += 2;
     }
     const auto byte = static_cast<unsigned char>(c);

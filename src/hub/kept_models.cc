@@ -7,6 +7,7 @@
 #include <map>
 #include <utility>
 
+#include "base/strings.h"
 #include "hub/folder_weights.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_files.h"
@@ -187,13 +188,7 @@ bool IsStoredType(const std::string& folder, const std::string& type) {
   return type == StoredType(folder) || type == TraitsOf(WeightsOfFolder(folder).fp8.format).name;
 }
 
-std::string QuantizeTypeNames() {
-  std::string names;
-  for (const QuantizeType& known : QuantizeTypes()) {
-    names += fmt::format("{}{}", names.empty() ? "" : ", ", known.name);
-  }
-  return names;
-}
+std::string QuantizeTypeNames() { return JoinTexts(QuantizeTypes(), ", ", &QuantizeType::name); }
 
 Status CheckFolderType(const std::string& folder, const std::string& type) {
   if (IsStoredType(folder, type) || FindQuantizeType(type) != nullptr) return OkStatus();

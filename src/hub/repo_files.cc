@@ -29,11 +29,6 @@ bool IsHash(std::string_view text, size_t digits) {
 
 Json ReadHubAnswer(const std::string& text) { return HasSaneShape(text) ? ReadJson(text) : Json(); }
 
-std::string TextAt(const Json& object, const char* key) {
-  const auto found = object.find(key);
-  return found != object.end() && found->is_string() ? found->get<std::string>() : "";
-}
-
 Status MakeParentOf(const std::filesystem::path& path) {
   std::error_code error;
   std::filesystem::create_directories(path.parent_path(), error);
@@ -114,9 +109,9 @@ StatusOr<RepoFiles> RepoFiles::AtHub(const RepoName& name, const FetchOptions& o
   KV_ASSIGN_OR_RETURN(HubPage page,
                       AskHub(api + "/revision/" + WithEncodedSlashes(name.revision), options));
   const Json about = ReadHubAnswer(page.text);
-  repo.commit_ = TextAt(about, "sha");
+  repo.commit_ = TextMember(about, "sha");
   repo.has_encoder_gguf_ =
-      about.contains("gguf") && IsEncoder(TextAt(about["gguf"], "architecture"));
+      about.contains("gguf") && IsEncoder(TextMember(about["gguf"], "architecture"));
   if (!IsCommit(repo.commit_)) {
     return InvalidArgument("{} does not answer like a model hub; check HF_ENDPOINT and your proxy",
                            options.hub.endpoint);
@@ -141,13 +136,13 @@ Status RepoFiles::AddPage(const std::string& text) {
   const Json list = ReadHubAnswer(text);
   if (!list.is_array()) return InvalidArgument("the hub's list of its files cannot be read");
   for (const Json& entry : list) {
-    const std::string path = TextAt(entry, "path");
+    const std::string path = TextMember(entry, "path");
     const auto size = entry.find("size");
-    if (TextAt(entry, "type") != "file" || !IsPlainRepoPath(path)) continue;
+    if (TextMember(entry, "type") != "file" || !IsPlainRepoPath(path)) continue;
     if (size == entry.end() || !size->is_number_unsigned()) continue;
     const auto large = entry.find("lfs");
     const bool is_large = large != entry.end() && large->is_object();
-    const std::string hash = TextAt(is_large ? *large : entry, "oid");
+    const std::string hash = TextMember(is_large ? *large : entry, "oid");
     const bool is_shown = IsHash(hash, is_large ? kSha256Digits : kSha1Digits);
     files_[path] = {is_shown ? hash : "", size->get<uint64_t>()};
   }

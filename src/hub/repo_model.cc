@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/byte_size.h"
+#include "base/strings.h"
 #include "hub/adapted_folder.h"
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
@@ -118,12 +119,9 @@ std::vector<GgufChoice> ChoicesOfType(const std::vector<GgufChoice>& choices,
 }
 
 std::string ShowChoices(const std::vector<GgufChoice>& choices, std::string GgufChoice::*what) {
-  std::string text;
-  for (const GgufChoice& choice : choices) {
-    text +=
-        fmt::format("{}{} ({})", text.empty() ? "" : ", ", choice.*what, ShownBytes(choice.bytes));
-  }
-  return text;
+  return JoinTexts(choices, ", ", [what](const GgufChoice& choice) {
+    return fmt::format("{} ({})", choice.*what, ShownBytes(choice.bytes));
+  });
 }
 
 RepoModel GgufParts(const std::string& first) {

@@ -10,7 +10,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <charconv>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -24,6 +23,7 @@
 #include "base/check.h"
 #include "base/counted.h"
 #include "base/growing_pause.h"
+#include "base/strings.h"
 #include "io/curl_handle.h"
 #include "io/mapped_file.h"
 #include "io/whole_file.h"
@@ -61,13 +61,6 @@ Status FileError(std::string_view what, const std::string& path, int error) {
   return Error(code, "{}: {}: {}", path, what, std::strerror(error));
 }
 
-std::optional<uint64_t> ParseNumber(std::string_view text) {
-  uint64_t value = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
-  if (text.empty() || error != std::errc() || end != text.data() + text.size()) return {};
-  return value;
-}
-
 bool EndsInGguf(std::string_view name) {
   return name.size() > 5 && strncasecmp(name.data() + name.size() - 5, ".gguf", 5) == 0;
 }
@@ -103,7 +96,7 @@ std::optional<Record> ReadRecord(const std::string& path) {
   while (file >> key >> std::ws && std::getline(file, value)) {
     if (key == "url") record.url = value;
     if (key == "version") record.version = value;
-    if (key == "length") record.length = ParseNumber(value);
+    if (key == "length") record.length = ParseNumber<uint64_t>(value);
   }
   return record;
 }
@@ -648,7 +641,7 @@ int Fetcher::OnProgress() {
 Status Fetcher::CheckHead() {
   long code = 0;
   curl_easy_getinfo(curl_.get(), CURLINFO_RESPONSE_CODE, &code);
-  Record now = {origin_, Header("ETag"), ParseNumber(Header("Content-Length"))};
+  Record now = {origin_, Header("ETag"), ParseNumber<uint64_t>(Header("Content-Length"))};
   if (!now.version.starts_with('"')) now.version = Header("Last-Modified");
   if (piece_.count > 0 && (code == 200 || code == 206)) return CheckPiece(code, now);
   if ((received_ > 0 || range_bytes_ > 0) && code == 206)
@@ -906,8 +899,7 @@ std::string SafeFileName(std::string_view name) {
 }
 
 std::string DispositionFileName(std::string_view header) {
-  std::string lower(header);
-  for (char& c : lower) c = static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
+  const std::string lower = LowerCase(header);
   // filename*=UTF-8''a%20b.gguf goes before filename="a b.gguf".
   if (const size_t at = lower.find("filename*="); at != std::string::npos) {
     const std::string_view value = header.substr(at, header.find(';', at) - at);

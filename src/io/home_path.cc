@@ -8,11 +8,6 @@
 namespace kvasir {
 namespace {
 
-std::string VariableOrEmpty(const char* name) {
-  const char* value = std::getenv(name);
-  return value == nullptr ? "" : value;
-}
-
 // Empty if there is no such user.
 std::string HomeOf(const std::string& user) {
   std::array<char, 16384> strings{};
@@ -24,10 +19,18 @@ std::string HomeOf(const std::string& user) {
 
 }  // namespace
 
+std::string FirstVariable(std::initializer_list<const char*> names, std::string otherwise) {
+  for (const char* name : names) {
+    const char* value = std::getenv(name);
+    if (value != nullptr && *value != '\0') return value;
+  }
+  return otherwise;
+}
+
 StatusOr<std::string> ExpandHome(std::string_view path) {
   if (!path.starts_with('~')) return std::string(path);
   const std::string user(path.substr(1, path.find('/') - 1));
-  const std::string home = user.empty() ? VariableOrEmpty("HOME") : HomeOf(user);
+  const std::string home = user.empty() ? FirstVariable({"HOME"}) : HomeOf(user);
   if (!home.empty()) return home + std::string(path.substr(1 + user.size()));
   if (!user.empty()) return std::string(path);
   return InvalidArgument("{}: ~ has no meaning because HOME is not set; write the whole path",
@@ -35,7 +38,7 @@ StatusOr<std::string> ExpandHome(std::string_view path) {
 }
 
 std::string UserFolder(const char* variable, std::string_view below_home) {
-  const std::string given = VariableOrEmpty(variable);
+  const std::string given = FirstVariable({variable});
   return ExpandHome(given.empty() ? fmt::format("~/{}", below_home) : given).value_or("");
 }
 

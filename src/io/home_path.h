@@ -1,16 +1,20 @@
-// Paths in the user's home folder.
+// Paths in the user's home folder, and the environment variables that name such places.
 //
 // A shell expands ~ only at the start of an unquoted word. Paths from settings files, variables and
 // --option=~/x arrive unexpanded. Thread: any, while no thread changes the environment.
 #ifndef KVASIR_IO_HOME_PATH_H_
 #define KVASIR_IO_HOME_PATH_H_
 
+#include <initializer_list>
 #include <string>
 #include <string_view>
 
 #include "base/status.h"
 
 namespace kvasir {
+
+// The first of these environment variables that is not empty, or else `otherwise`.
+std::string FirstVariable(std::initializer_list<const char*> names, std::string otherwise = "");
 
 // Replaces a leading ~ or ~USER by that home folder. Other paths stay as they are, and so does the
 // name of a user who does not exist. kInvalidArgument: the path needs a home, and there is none.

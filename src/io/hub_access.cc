@@ -4,8 +4,6 @@
 
 #include <algorithm>
 #include <charconv>
-#include <cstdlib>
-#include <initializer_list>
 
 #include "io/home_path.h"
 #include "io/text_file.h"
@@ -14,15 +12,6 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kMaxTokenFileBytes = 4096;
-
-// The first of these variables that is not empty, or else `otherwise`.
-std::string FirstVariable(std::initializer_list<const char*> names, std::string otherwise = "") {
-  for (const char* name : names) {
-    const char* value = std::getenv(name);
-    if (value != nullptr && *value != '\0') return value;
-  }
-  return otherwise;
-}
 
 bool MeansYes(const std::string& value) {
   const auto words = {"1", "on", "yes", "true"};

@@ -3,8 +3,9 @@
 #include <curl/curl.h>
 
 #include <algorithm>
-#include <charconv>
 #include <memory>
+
+#include "base/strings.h"
 
 namespace kvasir {
 namespace {
@@ -145,9 +146,8 @@ std::optional<ServerAddress> ParseServerAddress(std::string_view text, uint16_t 
   address.port = default_port;
   const size_t colon = text.ends_with(']') ? std::string_view::npos : text.rfind(':');
   if (colon != std::string_view::npos) {
-    const char* const end = text.data() + text.size();
-    const auto [stop, error] = std::from_chars(text.data() + colon + 1, end, address.port);
-    if (error != std::errc() || stop != end || address.port == 0) return std::nullopt;
+    address.port = ParseNumber<uint16_t>(text.substr(colon + 1)).value_or(0);
+    if (address.port == 0) return std::nullopt;
   }
   std::string_view host = text.substr(0, colon);
   if (host.starts_with('[') && host.ends_with(']')) host = host.substr(1, host.size() - 2);

@@ -105,6 +105,9 @@ std::vector<BlockHash> HashBlocks(const BlockHash& root, std::span<const TokenId
 
 // SHA-256 of raw bytes, for model_digest.
 BlockHash DigestOf(std::span<const std::byte> bytes);
+inline BlockHash DigestOfText(std::string_view text) {
+  return DigestOf(std::as_bytes(std::span(text)));
+}
 
 }  // namespace kvasir
 

@@ -87,11 +87,6 @@ void AppendTools(const SortedJson& tools, std::string* text) {
   for (const std::string& tool : texts) *text += tool;
 }
 
-std::string StringOf(const SortedJson& json, const char* key) {
-  const auto found = json.find(key);
-  return found != json.end() && found->is_string() ? found->get<std::string>() : std::string();
-}
-
 // Appends a prompt, and returns the length of `text` up to where its conversation is recognised.
 size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   const size_t begin = text->size();
@@ -101,7 +96,7 @@ size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   } else {
     for (const SortedJson& message : prompt) {
       AppendText(message, text);
-      const bool of_user = message.is_object() && StringOf(message, "role") == "user";
+      const bool of_user = message.is_object() && TextMember(message, "role") == "user";
       if (of_user && recognised == 0) recognised = text->size();
     }
   }
@@ -181,7 +176,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
   // An editor's requests differ in all that follows the other files.
   if (json.contains("input_prefix")) recognised = std::min(text.size(), kRecognisedBytes);
   std::string root(client);
-  root += kEndOfString + StringOf(json, "model") + kEndOfString + StringOf(json, "cache_salt");
+  root += kEndOfString + TextMember(json, "model") + kEndOfString + TextMember(json, "cache_salt");
   const uint64_t seed = XXH3_64bits(root.data(), root.size());
   request.prompt = NameChunks(text, seed);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);

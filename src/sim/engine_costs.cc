@@ -1,12 +1,12 @@
 #include "sim/engine_costs.h"
 
 #include <algorithm>
-#include <charconv>
 #include <nlohmann/json.hpp>
 #include <optional>
 
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "base/strings.h"
 
 namespace kvasir {
 namespace {
@@ -30,9 +30,7 @@ constexpr double kReachedMacs = 0.5;
 
 template <typename Table>
 std::string NamesOf(const Table& table) {
-  std::string names;
-  for (const auto& entry : table) names += (names.empty() ? "" : ", ") + std::string(entry.name);
-  return names;
+  return JoinTexts(table, ", ", [](const auto& entry) { return entry.name; });
 }
 
 template <typename Table>
@@ -160,10 +158,8 @@ StatusOr<EngineCosts> EstimatedCosts(std::string_view name) {
   uint32_t count = 1;
   const size_t times = name.find('x');
   if (times != std::string_view::npos && times > 0 && name.front() >= '1' && name.front() <= '9') {
-    const auto parsed = std::from_chars(name.data(), name.data() + times, count);
-    if (parsed.ec != std::errc() || parsed.ptr != name.data() + times || count > 1024) {
-      return unknown();
-    }
+    count = ParseNumber<uint32_t>(name.substr(0, times)).value_or(0);
+    if (count == 0 || count > 1024) return unknown();
     name.remove_prefix(times + 1);
   }
   const size_t colon = name.find(':');

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <array>
-#include <cctype>
 #include <cmath>
 #include <nlohmann/json.hpp>
 #include <numeric>
@@ -11,6 +10,7 @@
 
 #include "base/counted.h"
 #include "base/json.h"
+#include "base/strings.h"
 #include "sim/trace_table.h"
 #include "text/jinja/json.h"
 
@@ -28,15 +28,6 @@ constexpr std::array<const char*, kTraceFieldCount> kTraceFieldNames = {
     "timestamp", "input_length", "output_length", "hash_ids"};
 // The members of one request; null: absent.
 using TraceFields = std::array<const SortedJson*, kTraceFieldCount>;
-
-// "Input Length" -> "inputlength".
-std::string BareName(std::string_view name) {
-  std::string bare;
-  for (const unsigned char c : name) {
-    if (std::isalnum(c) != 0) bare.push_back(static_cast<char>(std::tolower(c)));
-  }
-  return bare;
-}
 
 std::optional<TraceField> FieldNamed(std::string_view name) {
   constexpr std::pair<std::string_view, TraceField> kNames[] = {{"timestamp", kTimestamp},

@@ -2,17 +2,11 @@
 
 #include <algorithm>
 #include <cctype>
-#include <span>
 
 #include "kv/block_hash.h"
 #include "wire/frames.h"
 
 namespace kvasir {
-namespace {
-
-BlockHash DigestOfText(std::string_view text) { return DigestOf(std::as_bytes(std::span(text))); }
-
-}  // namespace
 
 std::string ClientMark(std::string_view key, std::string_view cache_salt) {
   // With the lengths in front, no mark can be extended to the mark of a longer salt.

@@ -3,24 +3,21 @@
 #include <nlohmann/json.hpp>
 #include <utility>
 
+#include "base/json.h"
+
 namespace kvasir {
 namespace {
 
-std::string ProfileText(const Json& object, const char* name) {
-  const auto member = object.find(name);
-  return member != object.end() && member->is_string() ? member->get<std::string>() : "";
-}
-
 ServerProfile ReadProfile(const Json& json) {
-  ServerProfile profile = {ProfileText(json, "weights"),
-                           ProfileText(json, "answers"),
-                           ProfileText(json, "store_key"),
-                           ProfileText(json, "remote_store"),
+  ServerProfile profile = {TextMember(json, "weights"),
+                           TextMember(json, "answers"),
+                           TextMember(json, "store_key"),
+                           TextMember(json, "remote_store"),
                            {}};
   if (!json.contains("stores")) return profile;
   for (const Json& store : json["stores"]) {
-    profile.stores.push_back({ProfileText(store, "kind"), ProfileText(store, "address"),
-                              ProfileText(store, "state") == "ok", ProfileText(store, "problem")});
+    profile.stores.push_back({TextMember(store, "kind"), TextMember(store, "address"),
+                              TextMember(store, "state") == "ok", TextMember(store, "problem")});
   }
   return profile;
 }
@@ -61,14 +58,14 @@ Json ArchitectureJson(bool sees_images) {
 ModelState ReadModelState(const Json& list, const Json& entry) {
   const Json tokens = entry.value("max_model_len", Json()), status = entry.value("status", Json());
   ModelState model;
-  model.name = ProfileText(entry, "id");
-  model.task = ProfileText(entry, "task");
+  model.name = TextMember(entry, "id");
+  model.task = TextMember(entry, "task");
   model.context_tokens = tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
   if (const Json kinds = entry.value("architecture", Json()); kinds.contains("input_modalities")) {
     for (const Json& kind : kinds["input_modalities"]) model.sees_images |= kind == "image";
   }
-  model.sleeps = ProfileText(status, "value") == "unloaded";
-  model.is_loaded = !model.sleeps && ProfileText(status, "value") != "loading";
+  model.sleeps = TextMember(status, "value") == "unloaded";
+  model.is_loaded = !model.sleeps && TextMember(status, "value") != "loading";
   model.needs_swap = model.sleeps && !status.contains("fits");
   model.profile = ReadProfile(entry.value("kvasir", list.value("kvasir", Json())));
   model.has_parent = entry.contains("kvasir");

@@ -1,21 +1,14 @@
 #include "api/cache/kv_schema.h"
 
-#include <charconv>
 #include <utility>
 
+#include "base/strings.h"
 #include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
 constexpr size_t kMaxKvNameBytes = 1024;
-
-int HexDigit(char c) {
-  if (c >= '0' && c <= '9') return c - '0';
-  if (c >= 'a' && c <= 'f') return c - 'a' + 10;
-  if (c >= 'A' && c <= 'F') return c - 'A' + 10;
-  return -1;
-}
 
 // nullopt for a '%' without two digits.
 std::optional<std::string> DecodedQueryPart(std::string_view text) {
@@ -25,33 +18,25 @@ std::optional<std::string> DecodedQueryPart(std::string_view text) {
       out.push_back(text[i] == '+' ? ' ' : text[i]);
       continue;
     }
-    const int high = i + 2 < text.size() ? HexDigit(text[i + 1]) : -1;
-    const int low = i + 2 < text.size() ? HexDigit(text[i + 2]) : -1;
-    if (high < 0 || low < 0) return std::nullopt;
-    out.push_back(static_cast<char>(high * 16 + low));
+    if (i + 2 >= text.size()) return std::nullopt;
+    const std::optional<uint8_t> byte = ParseNumber<uint8_t>(text.substr(i + 1, 2), 16);
+    if (!byte.has_value()) return std::nullopt;
+    out.push_back(static_cast<char>(*byte));
     i += 2;
   }
   return out;
 }
 
-// The whole text as a number.
-std::optional<uint64_t> NumberOf(std::string_view text, int base) {
-  uint64_t number = 0;
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number, base);
-  if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
-  return number;
-}
-
 std::optional<ApiError> ReadListField(std::string_view name, const std::string& value,
                                       KvListRequest* out) {
   if (name == "limit") {
-    const std::optional<uint64_t> limit = NumberOf(value, 10);
+    const std::optional<uint64_t> limit = ParseNumber<uint64_t>(value);
     if (!limit.has_value() || *limit < 1 || *limit > kMostKvEntries) {
       return BadField(name, "'limit' must be a whole number from 1 to {}", kMostKvEntries);
     }
     out->limit = static_cast<uint32_t>(*limit);
   } else if (name == "cursor") {
-    const std::optional<uint64_t> at = NumberOf(value, 16);
+    const std::optional<uint64_t> at = ParseNumber<uint64_t>(value, 16);
     if (!at.has_value()) {
       return BadField(name, "'cursor' must be the 'next_cursor' of the page before");
     }

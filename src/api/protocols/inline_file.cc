@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <utility>
 
+#include "base/strings.h"
 #include "image/decode.h"
 #include "io/text_file.h"
 #include "io/url.h"
@@ -16,16 +17,12 @@
 namespace kvasir {
 namespace {
 
-std::string LowerAscii(std::string_view text) {
-  return absl::AsciiStrToLower({text.data(), text.size()});
-}
-
 enum class CodePage : uint8_t { kUnknown, kWestern, kOther };
 
 CodePage DeclaredCodePage(std::string_view url) {
   constexpr size_t kMaxHeadBytes = 512;
   constexpr std::string_view kKey = "charset=";
-  const std::string head = LowerAscii(url.substr(0, std::min(url.find(','), kMaxHeadBytes)));
+  const std::string head = LowerCase(url.substr(0, std::min(url.find(','), kMaxHeadBytes)));
   const size_t at = head.find(kKey);
   if (at == std::string::npos) return CodePage::kUnknown;
   std::string name = head.substr(0, head.find(';', at)).substr(at + kKey.size());
@@ -70,10 +67,10 @@ std::optional<std::string> TextOfNarrowFile(std::string_view bytes, CodePage pag
 std::optional<std::string> BytesOfInlineFile(std::string_view text) {
   bool says_base64 = true;
   // Libraries put a head before a text that may have one already.
-  for (text = TrimLeft(text); LowerAscii(text.substr(0, 5)) == "data:";) {
+  for (text = TrimLeft(text); LowerCase(text.substr(0, 5)) == "data:";) {
     const size_t comma = text.find(',');
     if (comma == std::string_view::npos) return std::nullopt;
-    says_base64 = LowerAscii(text.substr(0, comma)).find("base64") != std::string::npos;
+    says_base64 = LowerCase(text.substr(0, comma)).find("base64") != std::string::npos;
     text = TrimLeft(text.substr(comma + 1));
   }
   std::string plain = PercentDecoded(text), bytes;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <string_view>
 
+#include "base/strings.h"
 #include "gguf/quoted_text.h"
 #include "gguf/vector_keys.h"
 #include "model/config/architecture.h"
@@ -13,14 +14,7 @@
 namespace kvasir {
 namespace {
 
-std::string KnownArchitectures() {
-  std::string names;
-  for (const Architecture* architecture : Architectures()) {
-    if (!names.empty()) names += ", ";
-    names += architecture->name;
-  }
-  return names;
-}
+std::string KnownArchitectures() { return JoinTexts(Architectures(), ", ", &Architecture::name); }
 
 StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(const std::string_view name, file.GetString("general.architecture"));

@@ -5,12 +5,12 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
-#include <charconv>
 #include <cstring>
 #include <thread>
 #include <utility>
 
 #include "base/check.h"
+#include "base/strings.h"
 #include "store/node/node_protocol.h"
 
 namespace kvasir {
@@ -28,11 +28,8 @@ constexpr std::array<std::byte, 16384> kRdmaProbe = {};
 
 // The number of the database that a URL's path names; nullopt if the path is not a number.
 std::optional<uint32_t> DatabaseOf(const Url& url) {
-  if (url.path == "/") return 0;
-  uint32_t number = 0;
-  const char* end = url.path.data() + url.path.size();
-  const auto [stop, error] = std::from_chars(url.path.data() + 1, end, number);
-  return error == std::errc() && stop == end ? std::optional(number) : std::nullopt;
+  if (url.path.size() <= 1) return 0;
+  return ParseNumber<uint32_t>(url.path.substr(1));
 }
 
 }  // namespace

@@ -1,11 +1,11 @@
 #include "store/redis/resp.h"
 
 #include <algorithm>
-#include <charconv>
 #include <cstring>
 #include <utility>
 
 #include "base/check.h"
+#include "base/strings.h"
 
 namespace kvasir {
 namespace {
@@ -28,11 +28,7 @@ RespProgress TakeRespLine(std::string_view* rest, std::string_view* line) {
 
 // A number, as a line that begins with the type's character has it.
 std::optional<int64_t> RespNumber(std::string_view line) {
-  int64_t number = 0;
-  const char* end = line.data() + line.size();
-  const auto [stop, error] = std::from_chars(line.data() + 1, end, number);
-  if (error != std::errc() || stop != end) return std::nullopt;
-  return number;
+  return ParseNumber<int64_t>(line.substr(1));
 }
 
 // Takes a reply off `rest`. Unless the result is kDone, `rest` and `reply` mean nothing afterwards.

@@ -1,10 +1,10 @@
 #include "text/grammar/schema_keywords.h"
 
 #include <algorithm>
-#include <cctype>
 #include <unordered_set>
 
 #include "base/status.h"
+#include "base/strings.h"
 #include "text/edit_distance.h"
 
 namespace kvasir::json_schema {
@@ -69,27 +69,18 @@ const Keyword* FindKeyword(std::string_view name) {
   return found == std::end(kKeywords) ? nullptr : found;
 }
 
-// Makes max_length and maxLength equal.
-std::string LowerCaseLetters(std::string_view name) {
-  std::string letters;
-  for (const unsigned char c : name) {
-    if (std::isalnum(c)) letters += static_cast<char>(std::tolower(c));
-  }
-  return letters;
-}
-
 // Empty if `unknown` resembles no keyword, or has the prefix of a deliberate extension.
 std::string_view ResembledKeyword(std::string_view unknown) {
   constexpr size_t kMaxKeywordBytes = 32;
   const auto is_plain = [](char c) { return c >= ' ' && c <= '~' && c != ','; };
   if (unknown.size() > kMaxKeywordBytes || !std::ranges::all_of(unknown, is_plain)) return "";
   if (unknown.starts_with("x-") || unknown.starts_with('_')) return "";
-  const std::string typed = LowerCaseLetters(unknown);
+  const std::string typed = BareName(unknown);
   if (typed == "min" || typed == "max") return typed == "min" ? "minimum" : "maximum";
   std::string_view nearest;
   int max_distance = std::min(2, static_cast<int>(typed.size() + 1) / 4);
   for (const Keyword& keyword : kKeywords) {
-    const int distance = EditDistance(typed, LowerCaseLetters(keyword.name));
+    const int distance = EditDistance(typed, BareName(keyword.name));
     if (distance > max_distance || (distance > 0 && keyword.name.size() < 4)) continue;
     nearest = keyword.name;
     max_distance = distance - 1;

@@ -4,6 +4,7 @@
 #include <cmath>
 #include <cstdlib>
 
+#include "base/strings.h"
 #include "text/jinja/filters.h"
 #include "text/jinja/json.h"
 #include "text/jinja/unicode.h"
@@ -93,10 +94,7 @@ std::optional<int64_t> ParseInt(std::string_view text, int base) {
   if (base == 0) base = 10;
   if (digits.empty() || digits[0] == '-' || digits[0] == '+') return std::nullopt;
   if (negative) digits.insert(digits.begin(), '-');
-  int64_t value = 0;
-  const auto parsed = std::from_chars(digits.data(), digits.data() + digits.size(), value, base);
-  if (parsed.ec != std::errc() || parsed.ptr != digits.data() + digits.size()) return std::nullopt;
-  return value;
+  return ParseNumber<int64_t>(digits, base);
 }
 
 StatusOr<Value> TruncateFloat(double value, const Value& fallback) {

@@ -1,6 +1,7 @@
 // The tests behind `is`.
 #include <algorithm>
 
+#include "base/strings.h"
 #include "text/jinja/filters.h"
 #include "text/jinja/strings.h"
 
@@ -131,12 +132,7 @@ const Test* FindTest(std::string_view name) {
 
 bool IsTestName(std::string_view name) { return FindTest(name) != nullptr; }
 
-std::string KnownTests() {
-  std::string known;
-  for (const Test& test : kTests)
-    known += fmt::format("{}{}", known.empty() ? "" : ", ", test.name);
-  return known;
-}
+std::string KnownTests() { return JoinTexts(kTests, ", ", &Test::name); }
 
 }  // namespace
 
