@@ -38,16 +38,14 @@ class LogitsCommand : public Command {
     AddModelOptions(options, flags_);
     options.Add("--tokens", &tokens_, "Token ids to compute, such as 1,2,3")
         .Type("IDS")
-        .Check(TokenIdsProblem)
+        .Check(ParseProblem<ParseTokenIds>)
         .Required();
     options
         .Add("--positions", &positions_,
              "Positions whose logits to print, such as 0,2, or all (default: the last)")
         .Type("LIST")
         .Check([](const std::string& text) {
-          const StatusOr<std::vector<int64_t>> numbers = ParseIntegers(text);
-          return text == "all" || numbers.ok() ? std::string()
-                                               : std::string(MessageOf(numbers.status()));
+          return text == "all" ? std::string() : ParseProblem<ParseIntegers>(text);
         });
     options.Add("--top", &top_, "How many logits of each position, largest first")
         .Type("N")

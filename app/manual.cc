@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/strings.h"
 #include "cli/command.h"
 #include "cli/command_line.h"
 #include "cli/output.h"
@@ -36,10 +37,8 @@ std::string ForRoff(std::string_view text) {
 }
 
 std::string ManEntry(const OptionHelp& option) {
-  std::string head;
-  for (const std::string& name : option.names) {
-    head += fmt::format("{}\\fB{}\\fR", head.empty() ? "" : ", ", ForRoff(name));
-  }
+  const std::string head = JoinTexts(
+      option.names, ", ", [](const std::string& name) { return "\\fB" + ForRoff(name) + "\\fR"; });
   return fmt::format(
       ".TP\n{} \\fI{}\\fR\n{}{}\n", head, ForRoff(option.value), ForRoff(option.description),
       option.default_value.empty() ? "" : ForRoff(" (default: " + option.default_value + ")"));

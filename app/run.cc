@@ -55,7 +55,7 @@ class RunCommand : public Command {
         .Group("Prompt");
     prompt_option("--prompt-tokens", &prompt_tokens_, "IDS",
                   "The prompt as token ids, such as 1,2,3; used as they are")
-        .Check(TokenIdsProblem);
+        .Check(ParseProblem<ParseTokenIds>);
     options
         .Add("--image", &image_paths_,
              "Put this PNG, JPEG, WebP or GIF file before the prompt; may be repeated")

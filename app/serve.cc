@@ -160,9 +160,7 @@ class ServeCommand : public Command {
              "Fetch image URLs from these hosts (default: none)")
         .Type("HOST[:PORT]")
         .ManyValues()
-        .Check([](const std::string& list) {
-          return std::string(MessageOf(MediaFetcher::ParseHosts(list).status()));
-        });
+        .Check(ParseProblem<MediaFetcher::ParseHosts>);
     AddThinkingOptions(options, config_.thinking);
     AddReadAhead(options, &config_.read_ahead);
     options
@@ -385,7 +383,7 @@ class ServeCommand : public Command {
         .Add("--max-body", &config_.max_body,
              "Largest request body (default: 16M, or 64M with its images)")
         .Type("SIZE")
-        .Check(ByteSizeProblem)
+        .Check(ParseProblem<ParseByteSize>)
         .Group(group);
     options
         .Add("--max-connections", &config_.max_connections,

@@ -51,11 +51,6 @@ StatusOr<std::vector<uint64_t>> ParseAmounts(std::string_view text) {
   return std::vector<uint64_t>(numbers.begin(), numbers.end());
 }
 
-std::string AmountsProblem(const std::string& text) {
-  const StatusOr<std::vector<uint64_t>> parsed = ParseAmounts(text);
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
-}
-
 // "3M", "1.5M"
 std::string Millions(uint64_t tokens) {
   return fmt::format("{:g}M", static_cast<double>(tokens) * 1e-6);
@@ -89,7 +84,7 @@ class SimCommand : public Command {
         .ShowDefault();
     options.Add("--engine-count", &engine_counts_, "Number of engines")
         .Type("LIST")
-        .Check(CountsProblem)
+        .Check(ParseProblem<ParseCounts>)
         .ShowDefault();
     options.Add("--slow-engine", &slowdown_, "The first engine takes X times as long as the others")
         .Type("X")
@@ -113,10 +108,13 @@ class SimCommand : public Command {
     options
         .Add("--router-count", &router_counts_, "Number of routers, which do not know each other")
         .Type("LIST")
-        .Check(CountsProblem)
+        .Check(ParseProblem<ParseCounts>)
         .ShowDefault();
     const auto tokens = [&options](const char* name, std::string* value, const char* description) {
-      options.Add(name, value, description).Type("LIST").Check(AmountsProblem).ShowDefault();
+      options.Add(name, value, description)
+          .Type("LIST")
+          .Check(ParseProblem<ParseAmounts>)
+          .ShowDefault();
     };
     tokens("--kv-tokens", &kv_tokens_, "KV capacity of each server's memory, in tokens");
     tokens("--disk-tokens", &disk_tokens_, "KV capacity of each server's disk, in tokens; 0: none");

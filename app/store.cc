@@ -162,7 +162,7 @@ class StoreCommand : public Command {
         .ShowDefault();
     options.Add("--memory", &memory_, "Memory for KV")
         .Type("SIZE")
-        .Check(ByteSizeProblem)
+        .Check(ParseProblem<ParseByteSize>)
         .ShowDefault();
     options
         .Add("--disk", &disk_,

@@ -9,15 +9,11 @@
 #include "cli/model_path.h"
 #include "cli/output.h"
 #include "io/text_file.h"
+#include "server/flags/option_values.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
 namespace {
-
-std::string TimeProblem(const std::string& text) {
-  const StatusOr<std::tm> time = ParseIsoTime(text);
-  return time.ok() ? std::string() : std::string(MessageOf(time.status()));
-}
 
 class TemplateCommand : public Command {
  public:
@@ -36,7 +32,7 @@ class TemplateCommand : public Command {
         .Type("FILE");
     options.Add("--now", &now_, "The time for strftime_now, as 2026-01-02T03:04:05 (default: now)")
         .Type("TIME")
-        .Check(TimeProblem);
+        .Check(ParseProblem<ParseIsoTime>);
     options.AddFlag("--no-generation-prompt", &no_generation_prompt_,
                     "Do not open the next assistant message");
   }

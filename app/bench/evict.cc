@@ -1,6 +1,5 @@
 // kvasir bench evict: what each eviction policy would have saved on a trace of requests.
 #include <algorithm>
-#include <charconv>
 #include <limits>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -13,6 +12,7 @@
 #include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
+#include "base/strings.h"
 #include "bench/trace_file.h"
 #include "cli/command.h"
 #include "cli/output.h"
@@ -31,10 +31,9 @@ StatusOr<std::vector<uint64_t>> ParseCapacities(std::string_view text) {
   std::vector<uint64_t> capacities;
   for (const std::string_view item : SplitList(text)) {
     uint64_t blocks = kEndless;
-    const char* const end = item.data() + item.size();
     if (item != "inf") {
-      const auto parsed = std::from_chars(item.data(), end, blocks);
-      if (parsed.ec != std::errc() || parsed.ptr != end || blocks == 0 || blocks > kMaxKvBlocks) {
+      blocks = ParseNumber<uint64_t>(item).value_or(0);
+      if (blocks == 0 || blocks > kMaxKvBlocks) {
         return InvalidArgument("'{}' is not a capacity: blocks from 1 to {}, or inf", item,
                                kMaxKvBlocks);
       }
@@ -45,11 +44,6 @@ StatusOr<std::vector<uint64_t>> ParseCapacities(std::string_view text) {
     capacities.push_back(blocks);
   }
   return capacities;
-}
-
-std::string CapacitiesProblem(const std::string& text) {
-  const StatusOr<std::vector<uint64_t>> parsed = ParseCapacities(text);
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
 }
 
 struct NamedPolicy {
@@ -72,11 +66,6 @@ StatusOr<std::vector<NamedPolicy>> ParsePolicies(std::string_view text) {
     policies.push_back({std::string(item), evict});
   }
   return policies;
-}
-
-std::string PoliciesProblem(const std::string& text) {
-  const StatusOr<std::vector<NamedPolicy>> parsed = ParsePolicies(text);
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
 }
 
 // Numbers the blocks in order of appearance, because their ids may not fit a TokenId. The numbers
@@ -119,13 +108,13 @@ class BenchEvictCommand : public Command {
         .Required();
     options.Add("--capacities", &capacities_, "Sizes of the cache in blocks; inf is unlimited")
         .Type("LIST")
-        .Check(CapacitiesProblem)
+        .Check(ParseProblem<ParseCapacities>)
         .ShowDefault();
     options
         .Add("--policies", &policies_,
              "lru, lfu, gdsf; belady knows the future and shows what is possible")
         .Type("LIST")
-        .Check(PoliciesProblem)
+        .Check(ParseProblem<ParsePolicies>)
         .ShowDefault();
     options
         .Add("--double-depth", &double_depth_,

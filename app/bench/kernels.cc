@@ -5,7 +5,6 @@
 // gone through in turn, as a model's layers are: more than the second-level cache by default, more
 // than the last one when --memory says so.
 #include <algorithm>
-#include <charconv>
 #include <cstring>
 #include <nlohmann/json.hpp>
 #include <string>
@@ -14,6 +13,7 @@
 #include "base/huge_buffer.h"
 #include "base/json.h"
 #include "base/rng.h"
+#include "base/strings.h"
 #include "bench/gpu_limits.h"
 #include "bench/kernels_rows.h"
 #include "bench/machine_limits.h"
@@ -54,26 +54,20 @@ StatusOr<std::vector<WeightFormat>> ParseFormats(std::string_view text) {
   return formats;
 }
 
-std::string FormatsProblem(const std::string& text) {
-  const StatusOr<std::vector<WeightFormat>> parsed = ParseFormats(text);
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
-}
-
 // "1536x576": outputs by inputs.
 StatusOr<std::vector<Shape>> ParseShapes(std::string_view text) {
   std::vector<Shape> shapes;
   for (const std::string_view item : SplitList(text)) {
+    const size_t times = item.find('x');
     Shape shape;
-    const char* const end = item.data() + item.size();
-    const auto first = std::from_chars(item.data(), end, shape.out_rows);
-    bool good = first.ec == std::errc() && first.ptr != end && *first.ptr == 'x';
-    if (good) {
-      const auto second = std::from_chars(first.ptr + 1, end, shape.cols);
-      good = second.ec == std::errc() && second.ptr == end && shape.out_rows > 0 &&
-             shape.out_rows <= kMaxSide && shape.cols > 0 && shape.cols <= kMaxSide &&
-             uint64_t{shape.out_rows} * shape.cols <= kMaxValues &&
-             shape.cols % kActivationBlock == 0;
+    if (times != std::string_view::npos) {
+      shape.out_rows = ParseNumber<uint32_t>(item.substr(0, times)).value_or(0);
+      shape.cols = ParseNumber<uint32_t>(item.substr(times + 1)).value_or(0);
     }
+    const bool good = shape.out_rows > 0 && shape.out_rows <= kMaxSide && shape.cols > 0 &&
+                      shape.cols <= kMaxSide &&
+                      uint64_t{shape.out_rows} * shape.cols <= kMaxValues &&
+                      shape.cols % kActivationBlock == 0;
     if (!good) {
       return InvalidArgument(
           "'{}' is not a shape; write OUTPUTSxINPUTS such as 1536x576, inputs a multiple of {}, "
@@ -83,11 +77,6 @@ StatusOr<std::vector<Shape>> ParseShapes(std::string_view text) {
     shapes.push_back(shape);
   }
   return shapes;
-}
-
-std::string ShapesProblem(const std::string& text) {
-  const StatusOr<std::vector<Shape>> parsed = ParseShapes(text);
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
 }
 
 std::string KernelsProblem(const std::string& text) {
@@ -236,21 +225,21 @@ class BenchKernelsCommand : public Command {
         .ShowDefault();
     options.Add("--format", &formats_, "Weight formats, such as Q4_1,Q8_0")
         .Type("LIST")
-        .Check(FormatsProblem)
+        .Check(ParseProblem<ParseFormats>)
         .ShowDefault();
     options.Add("--shape", &shapes_, "Outputs by inputs, such as 1536x576,576x1536")
         .Type("LIST")
-        .Check(ShapesProblem)
+        .Check(ParseProblem<ParseShapes>)
         .ShowDefault();
     options.Add("--rows", &rows_, "Activation rows, such as 1,8,512")
         .Type("LIST")
-        .Check(CountsProblem)
+        .Check(ParseProblem<ParseCounts>)
         .ShowDefault();
     options
         .Add("--memory", &memory_,
              "Weights to go through in turn; with 1G they do not fit into the processor's caches")
         .Type("SIZE")
-        .Check(ByteSizeProblem)
+        .Check(ParseProblem<ParseByteSize>)
         .ShowDefault();
     options.Add("-r,--repeat", &repeats_, "Repetitions; medians are reported")
         .Type("N")

@@ -57,11 +57,6 @@ StatusOr<std::vector<KvTypes>> ParseKvTypeList(const std::string& text) {
   return all;
 }
 
-std::string KvTypeListProblem(const std::string& text) {
-  const auto parsed = ParseKvTypeList(text);
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
-}
-
 StatusOr<std::vector<KvTypeSpeed>> CompareKvTypes(LoadedModel& model,
                                                   std::span<const KvTypes> types,
                                                   const KvTypeLoad& load) {

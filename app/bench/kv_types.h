@@ -31,7 +31,6 @@ struct KvTypeLoad {
 // Parses a list such as "f16,int8,int4". If an entry has different types for K and V, semicolons
 // separate the entries: "f16;k=int8,v=int4".
 StatusOr<std::vector<KvTypes>> ParseKvTypeList(const std::string& text);
-std::string KvTypeListProblem(const std::string& text);
 
 // In the order of `types`. kResourceExhausted when the memory for all of them cannot be had.
 StatusOr<std::vector<KvTypeSpeed>> CompareKvTypes(LoadedModel& model,

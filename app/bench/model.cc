@@ -78,7 +78,7 @@ class BenchModelCommand : public Command {
         .ShowDefault();
     options.Add("-b,--batch", &batches_, "Batch sizes, such as 1,8,32")
         .Type("LIST")
-        .Check(CountsProblem)
+        .Check(ParseProblem<ParseCounts>)
         .ShowDefault();
     options.Add("--context", &context_, "Tokens in each sequence before decoding")
         .Type("N")
@@ -102,7 +102,7 @@ class BenchModelCommand : public Command {
         .Add("--kv-types", &compared_types_,
              "Only compare decoding with these KV types, such as f16,int8,int4")
         .Type("LIST")
-        .Check(KvTypeListProblem);
+        .Check(ParseProblem<ParseKvTypeList>);
     options.AddFlag("--guessing", &guessing_,
                     "Only measure speculative decoding: verifying 1 to 16 tokens, and drafting "
                     "with an MTP head");

@@ -59,7 +59,7 @@ class BenchPlacementCommand : public Command {
   void Register(Options& options) override {
     options.Add("--stores", &stores_, "Numbers of stores")
         .Type("LIST")
-        .Check(CountsProblem)
+        .Check(ParseProblem<ParseCounts>)
         .ShowDefault();
     options.Add("--runs", &runs_, "Runs of 16 blocks to place")
         .Type("N")

@@ -118,11 +118,11 @@ class BenchStoreCommand : public Command {
         .Type("URL[,URL...]");
     options.Add("--block", &block_, "Size of a KV block; 360K is SmolLM2's, 2M that of an 8B model")
         .Type("SIZE")
-        .Check(ByteSizeProblem)
+        .Check(ParseProblem<ParseByteSize>)
         .ShowDefault();
     options.Add("--size", &size_, "Size of the store; about twice as much KV is written")
         .Type("SIZE")
-        .Check(ByteSizeProblem)
+        .Check(ParseProblem<ParseByteSize>)
         .ShowDefault();
     options.Add("-r,--rounds", &rounds_, "Rounds; each measures the disk itself and the store")
         .Type("N")

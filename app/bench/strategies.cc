@@ -11,6 +11,7 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
+#include "base/strings.h"
 #include "bench/kv_types.h"
 #include "bench/strategies_report.h"
 #include "cli/command.h"
@@ -30,14 +31,7 @@ constexpr uint32_t kMaxClients = 1024;
 constexpr uint32_t kMaxStrategyTokens = 1'000'000;
 constexpr uint64_t kDefaultSeed = 1;
 
-std::string StrategyNames() {
-  std::string names;
-  for (const KvStrategy strategy : kAllKvStrategies) {
-    if (!names.empty()) names += ",";
-    names += KvStrategyName(strategy);
-  }
-  return names;
-}
+std::string StrategyNames() { return JoinTexts(kAllKvStrategies, ",", KvStrategyName); }
 
 StatusOr<std::vector<KvStrategy>> ParseStrategies(const std::string& text) {
   std::vector<KvStrategy> strategies;
@@ -63,14 +57,6 @@ StatusOr<std::vector<KvTypes>> ParseDistinctKvTypes(const std::string& text) {
   }
   return all;
 }
-
-template <typename T>
-std::string ProblemOf(const StatusOr<T>& parsed) {
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
-}
-
-std::string StrategiesProblem(const std::string& text) { return ProblemOf(ParseStrategies(text)); }
-std::string TypesProblem(const std::string& text) { return ProblemOf(ParseDistinctKvTypes(text)); }
 
 std::string LoadProblem(const std::string& text) {
   if (StrategyScenarioNamed(text).has_value()) return {};
@@ -104,7 +90,7 @@ class BenchStrategiesCommand : public Command {
     AddModelPath(options, &flags_.path, &flags_.models_dir);
     options.Add("--budget", &budget_, "KV memory that each strategy gets")
         .Type("SIZE")
-        .Check(ByteSizeProblem)
+        .Check(ParseProblem<ParseByteSize>)
         .ShowDefault();
     options.Add("--ctx", &run_.context_tokens, "Context length in tokens")
         .Type("N")
@@ -116,12 +102,12 @@ class BenchStrategiesCommand : public Command {
         .ShowDefault();
     options.Add("--strategies", &strategies_, "KV strategies to compare")
         .Type("LIST")
-        .Check(StrategiesProblem)
+        .Check(ParseProblem<ParseStrategies>)
         .ShowDefault();
     options
         .Add("--kv-types", &kv_types_, "KV types to compare, such as f16,int8 or f16;k=int8,v=int4")
         .Type("LIST")
-        .Check(TypesProblem)
+        .Check(ParseProblem<ParseDistinctKvTypes>)
         .ShowDefault();
     options.Add("--kv-evict", &evict_, "Eviction policy (gdsf)").Type("NAME").Check(KvEvictProblem);
     options.AddFlag("--json", &json_, "Print one JSON object");

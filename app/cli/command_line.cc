@@ -11,6 +11,7 @@
 #include <utility>
 
 #include "api/retired.h"
+#include "base/strings.h"
 #include "cli/foreign_options.h"
 #include "cli/foreign_variables.h"
 #include "cli/help.h"
@@ -25,15 +26,6 @@ namespace {
 using Args = std::vector<std::string>;
 
 constexpr const char* kVersion = "kvasir " KVASIR_VERSION;
-
-std::string Join(const std::vector<std::string>& words, std::string_view delimiter = " ") {
-  std::string text;
-  for (const std::string& word : words) {
-    if (!text.empty()) text += delimiter;
-    text += word;
-  }
-  return text;
-}
 
 // The parser with every command registered. A fresh one is built for each parse, since CLI11 keeps
 // what it has seen.
@@ -215,15 +207,16 @@ StatusOr<std::optional<Located>> Locate(CommandTree& tree, const Args& args) {
     const std::vector<std::string> next = NextWords(tree, words);
     words.push_back(arg);
     if (std::find(next.begin(), next.end(), arg) == next.end()) {
-      return InvalidArgument("unknown command '{}'{}", Join(words), DidYouMean(arg, next));
+      return InvalidArgument("unknown command '{}'{}", JoinTexts(words, " "),
+                             DidYouMean(arg, next));
     }
     for (size_t i = 0; i < tree.size(); ++i) {
       if (tree.path(i) == words) return std::optional<Located>(Located{i, at + 1});
     }
   }
-  const std::string so_far = words.empty() ? "kvasir" : "kvasir " + Join(words);
+  const std::string so_far = words.empty() ? "kvasir" : "kvasir " + JoinTexts(words, " ");
   return InvalidArgument("no command given; `{} --help` lists them ({})", so_far,
-                         Join(NextWords(tree, words), ", "));
+                         JoinTexts(NextWords(tree, words), ", "));
 }
 
 bool Settable(const CLI::Option& option) {
@@ -285,7 +278,7 @@ Status CheckSettingNames(CommandTree& tree, const std::vector<Setting>& settings
     std::vector<std::string> sections;
     std::vector<std::string> names;
     for (size_t i = 0; i < tree.size(); ++i) {
-      sections.push_back(Join(tree.path(i)));
+      sections.push_back(JoinTexts(tree.path(i), " "));
       const std::string section = IsForOneModel(setting) ? "serve" : setting.section;
       if (!section.empty() && section != sections.back()) continue;
       if (IsForOneModel(setting)) KV_RETURN_IF_ERROR(CheckForOneModel(tree.app(i), setting));
@@ -313,7 +306,7 @@ Status CheckSettingValue(const std::vector<std::string>& path, const Args& setti
   CommandTree tree;
   const auto refuse = [&setting](const CLI::ParseError& error) {
     return InvalidArgument("{}: {} = {} is refused ({})", setting.source, setting.name,
-                           Join(setting.values, ", "), error.what());
+                           JoinTexts(setting.values, ", "), error.what());
   };
   try {
     tree.root().parse(args);
@@ -348,10 +341,6 @@ std::vector<std::string> GivenOptions(size_t command, const Args& args, ModelSec
   return given;
 }
 
-bool Contains(const std::vector<std::string>& names, const std::string& name) {
-  return std::find(names.begin(), names.end(), name) != names.end();
-}
-
 // Empty if no file is named.
 StatusOr<std::string> ConfigPathGiven(const Args& args) {
   std::optional<std::string> path;
@@ -361,8 +350,7 @@ StatusOr<std::string> ConfigPathGiven(const Args& args) {
   }
   // The file that was meant may have the keys of a server.
   if (path == "") return InvalidArgument("--config is empty; is a shell variable not set?");
-  const char* variable = std::getenv("KVASIR_CONFIG");
-  return ExpandHome(path.value_or(variable == nullptr ? "" : variable));
+  return ExpandHome(path.value_or(FirstVariable({"KVASIR_CONFIG"})));
 }
 
 StatusOr<std::vector<Setting>> FileSettings(const Args& args) {
@@ -458,7 +446,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
     if (IsForOneModel(setting)) sections->settings.push_back(setting);
     if (IsForOneModel(setting) && path.front() == "serve") WarnIfCut(tree, app, setting);
     const CLI::Option* option = FindSettable(app, setting.name);
-    const bool ours = setting.section.empty() || setting.section == Join(path);
+    const bool ours = setting.section.empty() || setting.section == JoinTexts(path, " ");
     if (!ours || option == nullptr) continue;  // Another command's.
     setting.name = option->get_lnames().front();
     settings.push_back(std::move(setting));
@@ -478,7 +466,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
     const bool overridden =
         std::any_of(settings.begin() + static_cast<ptrdiff_t>(i) + 1, settings.end(),
                     [&](const Setting& later) { return later.name == settings[i].name; });
-    if (overridden || Contains(given, settings[i].name)) continue;
+    if (overridden || std::ranges::count(given, settings[i].name) > 0) continue;
     WarnIfCut(tree, app, settings[i]);
     if (NamesModels(app, settings[i].name) && !setting_args.empty()) {
       setting_args = settings[i].values;
@@ -528,7 +516,7 @@ StatusOr<Args> Translate(CommandTree& tree, const Located& located, Args* args) 
   StatusOr<TranslatedOptions> translated = TranslateForeignOptions(options, own);
   if (!translated.ok()) {
     if (std::any_of(options.begin(), options.end(), IsHelpOrVersion)) return Args();
-    return WithPrefix(translated.status(), Join(tree.path(located.command)));
+    return WithPrefix(translated.status(), JoinTexts(tree.path(located.command), " "));
   }
   args->resize(located.options_at);
   args->insert(args->end(), translated->args.begin(), translated->args.end());
@@ -544,7 +532,7 @@ StatusOr<Args> SurplusWords(CommandTree& tree, size_t command) {
     if (word->size() < 2 || word->front() != '-') continue;
     const std::string option = word->substr(0, word->find('='));
     const bool passes_on = tree.command(command).passes_arguments_on();
-    return InvalidArgument("{}: unknown option {}{}{}", Join(tree.path(command)), option,
+    return InvalidArgument("{}: unknown option {}{}{}", JoinTexts(tree.path(command), " "), option,
                            passes_on ? "; options to pass on come after --" : "",
                            OptionHint(option, app));
   }
@@ -594,7 +582,7 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
   ModelSections sections;
   std::string name = "kvasir";
   if (located.has_value()) {
-    name = Join(tree.path(located->command));
+    name = JoinTexts(tree.path(located->command), " ");
     const auto options = args.begin() + static_cast<ptrdiff_t>(located->options_at);
     if (std::none_of(options, args.end(), IsHelpOrVersion)) {
       KV_ASSIGN_OR_RETURN(const Args settings,
@@ -717,7 +705,7 @@ std::vector<CommandHelp> DescribeCommands() {
   std::vector<CommandHelp> commands;
   for (size_t i = 0; i < tree.size(); ++i) {
     CommandHelp& command = commands.emplace_back();
-    command.name = Join(tree.path(i));
+    command.name = JoinTexts(tree.path(i), " ");
     command.description = tree.app(i).get_description();
     for (const CLI::Option* option : tree.app(i).get_options()) {
       if (option->get_group().empty()) continue;  // Retired.

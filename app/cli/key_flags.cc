@@ -8,23 +8,15 @@
 #include <string_view>
 #include <utility>
 
+#include "base/strings.h"
 #include "cli/output.h"
 #include "cli/text_input.h"
 
 namespace kvasir {
 namespace {
 
-// "API_Key" -> "apikey".
-std::string LettersOf(std::string_view text) {
-  std::string letters;
-  for (const unsigned char c : text) {
-    if (std::isalnum(c) != 0) letters.push_back(static_cast<char>(std::tolower(c)));
-  }
-  return letters;
-}
-
 bool IsNameForKeys(std::string_view text) {
-  std::string name = LettersOf(text);
+  std::string name = BareName(text);
   if (name.ends_with('s')) name.pop_back();
   for (const std::string_view owner : {"kvasir", "openai", "api", "access", "secret"}) {
     if (name.starts_with(owner) && name != owner) name.erase(0, owner.size());
@@ -49,7 +41,7 @@ bool IsPlaceholder(std::string_view line) {
   constexpr std::string_view kOfVariables = "$%{}()_ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
   const bool is_variable = (line.starts_with('$') || line.starts_with('%')) &&
                            line.find_first_not_of(kOfVariables) == line.npos;
-  const std::string word = LettersOf(line);
+  const std::string word = BareName(line);
   return is_variable || line.starts_with("${") || line.starts_with("sep=") || word == "null" ||
          word == "none" || word == "undefined" || word == "nan" || word == "na";
 }
@@ -73,7 +65,7 @@ const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_hea
     return "looks like a comment; begin comments with #";
   }
   if (line.starts_with("\xE2\x80")) return "begins with a typographic character; remove it";
-  if (LettersOf(line).empty() || line.front() == '[' || line.front() == '{') {
+  if (BareName(line).empty() || line.front() == '[' || line.front() == '{') {
     return "does not look like a key; write one key in each line, and # before other lines";
   }
   if (const size_t end = line.find_first_of("=:"); end != line.npos) {
@@ -177,7 +169,7 @@ Status CheckNoKeyVariable() {
           "KVASIR_CONFIG is empty and no key is given, so anyone could use the server; name a "
           "file, or remove the variable");
     }
-    const std::string letters = LettersOf(name);
+    const std::string letters = BareName(name);
     if (!letters.starts_with("kvasirapikey") && !letters.starts_with("kvasirkey")) continue;
     return InvalidArgument(
         "{} is {}, so anyone could use the server; set KVASIR_API_KEY or KVASIR_API_KEY_FILE, or "

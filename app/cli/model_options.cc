@@ -1,5 +1,6 @@
 #include "cli/model_options.h"
 
+#include "base/strings.h"
 #include "cli/model_path.h"
 #include "kernels/simd/isa.h"
 #include "model/vision/encoder_config.h"
@@ -25,7 +26,9 @@ std::string NumaProblem(const std::string& text) {
 // No model runs in less than a mebibyte, so such a size most likely lacks its unit.
 std::string AvailableMemoryProblem(const std::string& text) {
   constexpr uint64_t kMinBytes = uint64_t{1} << 20;
-  if (ParseByteSize(text).value_or(kMinBytes) >= kMinBytes) return ByteSizeProblem(text);
+  if (ParseByteSize(text).value_or(kMinBytes) >= kMinBytes) {
+    return ParseProblem<ParseByteSize>(text);
+  }
   return "'" + text + "' is less than 1M; write a number and M, G or T, such as 24G";
 }
 
@@ -36,12 +39,8 @@ std::string KvTypeProblem(const std::string& text) {
 
 std::string StrategyProblem(const std::string& text) {
   if (KvStrategyFromName(text).has_value()) return "";
-  std::string names;
-  for (const KvStrategy strategy : kAllKvStrategies) {
-    names += names.empty() ? "" : ", ";
-    names += KvStrategyName(strategy);
-  }
-  return "'" + text + "' is unknown; the strategies are " + names;
+  return "'" + text + "' is unknown; the strategies are " +
+         JoinTexts(kAllKvStrategies, ", ", KvStrategyName);
 }
 
 std::string SpeculationProblem(const std::string& text) {
@@ -135,7 +134,7 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
            "KV cache size, such as 512M or 2G (default: what the contexts need, if it fits beside "
            "the weights, and at most half of the free memory)")
       .Type("SIZE")
-      .Check(ByteSizeProblem)
+      .Check(ParseProblem<ParseByteSize>)
       .Group("KV cache");
   options
       .Add("--kv-type", &flags.kv_type,
@@ -259,7 +258,7 @@ void AddSamplingOptions(Options& options, SamplingFlags& flags) {
   AddSamplingDefaults(options, flags);
   options.Add("--logit-bias", &flags.logit_bias, "Add BIAS to a token's logit; repeatable")
       .Type("TOKEN:BIAS")
-      .Check(LogitBiasProblem)
+      .Check(ParseProblem<ParseLogitBias>)
       .Group("Sampling");
   options.Add("--seed", &flags.seed, "The same seed gives the same answer (default: random)")
       .Type("N")

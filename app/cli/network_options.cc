@@ -19,7 +19,7 @@ std::string ReplicationProblem(const std::string& text) {
 }
 
 std::string HostMemoryProblem(const std::string& text) {
-  return text == "auto" || text == "off" ? std::string() : ByteSizeProblem(text);
+  return text == "auto" || text == "off" ? std::string() : ParseProblem<ParseByteSize>(text);
 }
 
 void AddPasswordOptions(Options& options, StoreLoginFlags& flags, const char* group,
@@ -85,7 +85,7 @@ void AddHttpOptions(Options& options, HttpFlags& flags, const char* group) {
                "Memory for the requests and replies of all clients; further ones get 429 (default: "
                "8 times the largest body, at least 256M; 512M for a router or a vision model)")
           .Type("SIZE")
-          .Check(ByteSizeProblem);
+          .Check(ParseProblem<ParseByteSize>);
   if (*group == '\0') return;
   origin.Group(group);
   memory.Group(group);

@@ -3,11 +3,10 @@
 #include <fmt/core.h>
 
 #include <CLI/CLI.hpp>
-#include <charconv>
 #include <limits>
 #include <string_view>
-#include <system_error>
 
+#include "base/strings.h"
 #include "io/home_path.h"
 
 namespace kvasir {
@@ -16,10 +15,7 @@ namespace {
 // CLI11 reads "-1" into an unsigned number, and what is too large into the largest.
 template <typename Unsigned>
 std::string UnsignedProblem(const std::string& text) {
-  Unsigned value = 0;
-  const char* end = text.data() + text.size();
-  const auto [stop, error] = std::from_chars(text.data(), end, value);
-  if (error == std::errc() && stop == end) return {};
+  if (ParseNumber<Unsigned>(text).has_value()) return {};
   return "must be a whole number from 0 to " +
          std::to_string(std::numeric_limits<Unsigned>::max()) + ", is " + text;
 }
@@ -126,9 +122,7 @@ OptionHandle Options::Add(const char* names, uint32_t* value, const char* descri
 }
 
 OptionHandle Options::Add(const char* names, float* value, const char* description) {
-  CLI::Option* option = app_->add_option(names, *value, description);
-  option->check(NumberProblem);
-  return OptionHandle(option);
+  return OptionHandle(app_->add_option(names, *value, description)->check(NumberProblem));
 }
 
 OptionHandle Options::Add(const char* names, std::optional<std::string>* value,
@@ -146,9 +140,7 @@ OptionHandle Options::Add(const char* names, std::optional<uint32_t>* value,
 }
 
 OptionHandle Options::Add(const char* names, std::optional<float>* value, const char* description) {
-  CLI::Option* option = app_->add_option(names, *value, description);
-  option->check(NumberProblem);
-  return OptionHandle(option);
+  return OptionHandle(app_->add_option(names, *value, description)->check(NumberProblem));
 }
 
 OptionHandle Options::Add(const char* names, std::optional<uint64_t>* value,

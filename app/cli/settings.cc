@@ -4,6 +4,7 @@
 #include <cctype>
 #include <filesystem>
 
+#include "base/strings.h"
 #include "io/home_path.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
@@ -12,12 +13,6 @@ namespace kvasir {
 namespace {
 
 constexpr std::string_view kBlank = " \t\r";
-
-std::string LowerCase(std::string_view text) {
-  std::string lower;
-  for (const unsigned char c : text) lower.push_back(static_cast<char>(std::tolower(c)));
-  return lower;
-}
 
 // Reads the text after '=': one value or a list of values.
 class ValueReader {
@@ -212,9 +207,8 @@ StatusOr<std::vector<Setting>> ReadSettingsFile(const std::string& path) {
       !std::filesystem::is_regular_file(status) && path != "/dev/null") {
     return InvalidArgument("{}: the configuration file must be a regular file", path);
   }
-  const StatusOr<std::string> text = ReadText(path);
-  if (!text.ok()) return text.status();
-  return ParseSettings(*text, path);
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
+  return ParseSettings(text, path);
 }
 
 std::string DefaultSettingsPath() {

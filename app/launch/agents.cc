@@ -12,24 +12,16 @@
 
 #include "base/check.h"
 #include "base/json.h"
+#include "io/home_path.h"
 
 namespace kvasir {
 namespace {
 
-// The value of the first of these variables that has one.
-std::string FirstValueOf(const std::vector<const char*>& variables) {
-  for (const char* variable : variables) {
-    const char* value = std::getenv(variable);
-    if (value != nullptr && *value != '\0') return value;
-  }
-  return "";
-}
-
 // Agents would send even their requests for this machine to the user's proxy.
 void ExemptFromProxy(const std::string& host, AgentSettings* settings) {
-  const std::string proxy = FirstValueOf(
+  const std::string proxy = FirstVariable(
       {"http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"});
-  std::string hosts = FirstValueOf({"no_proxy", "NO_PROXY"});
+  std::string hosts = FirstVariable({"no_proxy", "NO_PROXY"});
   if (proxy.empty() || hosts == "*") return;
   hosts += (hosts.empty() ? "" : ",") + host;
   for (const char* name : {"no_proxy", "NO_PROXY"}) settings->variables.emplace_back(name, hosts);
@@ -150,7 +142,7 @@ std::string VibePatternFor(std::string_view name) {
 }
 
 std::string DisabledVibeTools() {
-  Json tools = ReadJson(FirstValueOf({"VIBE_DISABLED_TOOLS"}));
+  Json tools = ReadJson(FirstVariable({"VIBE_DISABLED_TOOLS"}));
   if (!tools.is_array()) tools = Json::array();
   tools.push_back("web_search");
   return DumpJson(tools);

@@ -8,6 +8,7 @@
 
 #include "base/control_characters.h"
 #include "base/json.h"
+#include "base/strings.h"
 #include "cli/command.h"
 #include "cli/output.h"
 #include "launch/agents.h"
@@ -17,11 +18,7 @@
 namespace kvasir {
 namespace {
 
-std::string AgentNames() {
-  std::string names;
-  for (const Agent& agent : KnownAgents()) names += (names.empty() ? "" : ", ") + agent.program;
-  return names;
-}
+std::string AgentNames() { return JoinTexts(KnownAgents(), ", ", &Agent::program); }
 
 StatusOr<Agent> AgentCalled(const std::string& name) {
   for (const Agent& agent : KnownAgents()) {

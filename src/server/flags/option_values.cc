@@ -1,10 +1,10 @@
 #include "server/flags/option_values.h"
 
-#include <charconv>
 #include <cmath>
 #include <limits>
 #include <optional>
 
+#include "base/strings.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
@@ -15,19 +15,6 @@ std::string_view TrimValue(std::string_view text) {
   const size_t begin = text.find_first_not_of(kBlank);
   if (begin == std::string_view::npos) return {};
   return text.substr(begin, text.find_last_not_of(kBlank) - begin + 1);
-}
-
-template <typename Value>
-std::string Problem(const StatusOr<Value>& parsed) {
-  return parsed.ok() ? std::string() : std::string(MessageOf(parsed.status()));
-}
-
-template <typename Number>
-std::optional<Number> ParseNumber(std::string_view text) {
-  Number value{};
-  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
-  if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
-  return value;
 }
 
 }  // namespace
@@ -56,8 +43,6 @@ StatusOr<uint64_t> ParseByteSize(std::string_view text) {
   }
   return static_cast<uint64_t>(bytes);
 }
-
-std::string ByteSizeProblem(const std::string& text) { return Problem(ParseByteSize(text)); }
 
 StatusOr<std::vector<int64_t>> ParseIntegers(std::string_view text) {
   std::vector<int64_t> numbers;
@@ -89,8 +74,6 @@ StatusOr<std::vector<TokenId>> ParseTokenIds(std::string_view text) {
   return ids;
 }
 
-std::string TokenIdsProblem(const std::string& text) { return Problem(ParseTokenIds(text)); }
-
 StatusOr<std::vector<uint32_t>> ParseCounts(std::string_view text) {
   KV_ASSIGN_OR_RETURN(const std::vector<int64_t> numbers, ParseIntegers(text));
   std::vector<uint32_t> counts;
@@ -104,8 +87,6 @@ StatusOr<std::vector<uint32_t>> ParseCounts(std::string_view text) {
   return counts;
 }
 
-std::string CountsProblem(const std::string& text) { return Problem(ParseCounts(text)); }
-
 StatusOr<std::pair<TokenId, float>> ParseLogitBias(std::string_view text) {
   const size_t colon = text.find(':');
   const std::optional<int32_t> id = ParseNumber<int32_t>(TrimValue(text.substr(0, colon)));
@@ -116,8 +97,6 @@ StatusOr<std::pair<TokenId, float>> ParseLogitBias(std::string_view text) {
   }
   return std::pair{TokenId{*id}, *bias};
 }
-
-std::string LogitBiasProblem(const std::string& text) { return Problem(ParseLogitBias(text)); }
 
 std::string IsaProblem(const std::string& text) {
   const std::optional<Isa> isa = IsaFromName(text);

@@ -1,6 +1,4 @@
 // Option values that are more than a number or a name: sizes, lists of ids, biases.
-//
-// Each Parse function has a *Problem twin in the form that CLI11's checks want: empty when fine.
 #ifndef KVASIR_SERVER_FLAGS_OPTION_VALUES_H_
 #define KVASIR_SERVER_FLAGS_OPTION_VALUES_H_
 
@@ -15,9 +13,14 @@
 
 namespace kvasir {
 
+// Why `Parse` refuses the text, in the form that CLI11's checks want: empty when fine.
+template <auto Parse>
+std::string ParseProblem(const std::string& text) {
+  return std::string(MessageOf(Parse(text).status()));
+}
+
 // "1048576", "512K", "1.5G", "2GiB", "100MB": powers of 1024 in every spelling. At least 1 byte.
 StatusOr<uint64_t> ParseByteSize(std::string_view text);
-std::string ByteSizeProblem(const std::string& text);
 
 // Splits "a,b,c" into views of `text`. A text with n commas has n + 1 parts.
 std::vector<std::string_view> SplitList(std::string_view text);
@@ -27,15 +30,12 @@ StatusOr<std::vector<int64_t>> ParseIntegers(std::string_view text);
 
 // Token ids: integers that fit an id; whether the vocabulary has them is checked later.
 StatusOr<std::vector<TokenId>> ParseTokenIds(std::string_view text);
-std::string TokenIdsProblem(const std::string& text);
 
 // Counts in [1, 2^31).
 StatusOr<std::vector<uint32_t>> ParseCounts(std::string_view text);
-std::string CountsProblem(const std::string& text);
 
 // "ID:BIAS"; BIAS may be -inf.
 StatusOr<std::pair<TokenId, float>> ParseLogitBias(std::string_view text);
-std::string LogitBiasProblem(const std::string& text);
 
 // The name of an instruction set that this CPU supports.
 std::string IsaProblem(const std::string& text);

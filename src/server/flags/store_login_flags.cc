@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "io/home_path.h"
 #include "io/log.h"
 #include "io/text_file.h"
 #include "io/tls_context.h"
@@ -13,11 +14,6 @@
 
 namespace kvasir {
 namespace {
-
-std::string_view UcxVariable(const char* name) {
-  const char* const value = std::getenv(name);
-  return value == nullptr ? "" : value;
-}
 
 // An empty variable counts as not set, which here would switch a protection off.
 Status CheckNotEmptyVariable(const char* name) {
@@ -92,7 +88,7 @@ Status StoreLoginFlags::ReadControlCertificate(ControlLogin* login) const {
 // device that cannot be used is no error.
 StatusOr<std::shared_ptr<Rdma>> StoreLoginFlags::OpenRdma() const {
   const RdmaSettings settings =
-      ChooseRdma(rdma_device, UcxVariable("UCX_TLS"), UcxVariable("UCX_NET_DEVICES"));
+      ChooseRdma(rdma_device, FirstVariable({"UCX_TLS"}), FirstVariable({"UCX_NET_DEVICES"}));
   StatusOr<std::shared_ptr<Rdma>> rdma = std::shared_ptr<Rdma>();
   if (!settings.transports.empty()) {
     const Status status = CheckRdmaDevices(settings.devices);

@@ -93,8 +93,7 @@ StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thr
 
 std::string ModelsFolder(const std::string& models_dir) {
   if (!models_dir.empty()) return models_dir;
-  const char* home = std::getenv("HOME");
-  std::string usual = fmt::format("{}/.cache/kvasir/models", home && *home ? home : ".");
+  std::string usual = FirstVariable({"HOME"}, ".") + "/.cache/kvasir/models";
   // Releases that ignored XDG_CACHE_HOME have left their downloads in the usual folder.
   const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
   const std::string chosen = cache + "/kvasir/models";
