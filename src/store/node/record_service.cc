@@ -73,7 +73,10 @@ StatusOr<std::string> RecordService::Merge(const Record& record) {
       "-LEAVING the node is draining, and has left the cluster map\r\n";
   if (standing_.is_leaving && !record.is_tombstone()) return kLeaving;
   KV_ASSIGN_OR_RETURN(const TimeUs survivor, table_.Merge(record));
-  if (!record.is_tombstone() && Withholds(record.name)) later_texts_.insert(record.name);
+  // An older text has waited in an outbox, and may have been erased meanwhile.
+  if (!record.is_tombstone() && Withholds(record.name) &&
+      record.stamp >= standing_.withholds_before)
+    later_texts_.insert(record.name);
   return standing_.is_leaving ? kLeaving : fmt::format(":{}\r\n", survivor);
 }
 
