@@ -12,7 +12,7 @@ import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-from cli_harness import clean_environment, gguf_file, kvasir, wait_until
+from cli_harness import SMOLLM2, clean_environment, gguf_file, kvasir, need, wait_until
 from kv_remote_test import Redis
 from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server, Stream
@@ -56,6 +56,17 @@ class ModelsTest(FleetTest):
             self.assertEqual(states_of(server), {"red": "loaded", "blue": "loaded"})
             self.assertEqual([model["max_model_len"] for model in server.request("GET", "/v1/models")[2]["data"]], [8192, 8192])
             self.assertNotIn("unloading", server.log_text())
+
+    def test_the_context_that_is_listed_before_a_load_is_the_one_after_it(self):
+        need(SMOLLM2)
+        with Server(SMOLLM2, self.models["red"], "--available-memory", "380M", "--threads", 4, "--kv-disk", "off") as server:
+            def context():
+                return server.request("GET", "/v1/models")[2]["data"][0]["max_model_len"]
+
+            before = context()
+            self.assertLess(before, 8192)
+            self.assertEqual(server.post("/tokenize", {"content": "Hi"})["max_model_len"], before)
+            self.assertEqual(context(), before)
 
     def test_models_load_on_demand_and_the_least_recently_used_one_leaves(self):
         server = self.parent("--models-max", 2, more=[self.copy("third")], config="[model blue]\nctx = 512\n")

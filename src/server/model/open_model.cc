@@ -127,7 +127,6 @@ class ModelOpener {
       return ExpectedModel{ContextOf(settings), false, kEncoderTasks[Index(settings.kind)],
                            opened_.plan.total_bytes()};
     }
-    options_.thread_count = 1;  // Plan() starts the workers.
     KV_ASSIGN_OR_RETURN(const ModelConfig config,
                         ReadModelConfig(source_.gguf(), options_.context_tokens));
     const uint32_t asked =
@@ -356,7 +355,10 @@ StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs) {
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags));
-  return ModelOpener(flags, needs, *source, std::move(options)).Expect();
+  // The plan starts the workers, because scratch memory depends on them. They need no placement.
+  ModelFlags unplaced = flags;
+  unplaced.numa = "off";
+  return ModelOpener(unplaced, needs, *source, std::move(options)).Expect();
 }
 
 void PrintWarnings(const ModelSource& source) {
