@@ -51,7 +51,7 @@ class ModelsTest(FleetTest):
 
     def test_a_small_model_stays_beside_a_large_one_if_it_keeps_its_context(self):
         for name in ANSWERS:
-            server = self.parent("--available-memory", "4G", config=f"[model {name}]\nkv-memory = 3G\n")
+            server = self.parent("--available-memory", "4G", config=f"[model {name}]\nkv-memory = 3150M\n")
             self.assertEqual([ask(server, each) for each in [*ANSWERS] * 2], [*ANSWERS.values()] * 2)
             self.assertEqual(states_of(server), {"red": "loaded", "blue": "loaded"})
             self.assertEqual([model["max_model_len"] for model in server.request("GET", "/v1/models")[2]["data"]], [8192, 8192])
