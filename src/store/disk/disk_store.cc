@@ -87,7 +87,11 @@ void DiskStore::Load(StoreLoad load) {
 }
 
 void DiskStore::DropRoot(const BlockHash& root) {
-  mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
+  {
+    // A write that has left the queue must reach the index before its root is erased there.
+    MutexLock lock(write_end_mutex_);
+    mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
+  }
   const BlockHash stored_root = codec_.StoredRoot(root);
   drops_.Add(stored_root);
   for (const BlockHash& owned : files_.RootsOf(stored_root, /*tidy=*/true)) drops_.Add(owned);

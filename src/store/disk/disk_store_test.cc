@@ -338,6 +338,7 @@ TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {
     EXPECT_FALSE(fs::exists(FileOf(1, 0).parent_path()) &&
                  !fs::is_empty(FileOf(1, 0).parent_path()))
         << "round " << round;
+    EXPECT_EQ(store->numbers().blocks, 0u) << "round " << round;
     EXPECT_EQ(Load(*store, 1, 6), 0u);
   }
 }
