@@ -78,6 +78,7 @@ class HttpServer::Core : public std::enable_shared_from_this<HttpServer::Core> {
   asio::io_context& loop() { return io_; }
   const Options& options() const { return service_->options; }
   MemoryBudget& memory() { return service_->memory; }
+  void DropRoutes() { service_->router = HttpRouter(); }  // REQUIRES: Stop.
 
   void PostTo(const Strand& strand, std::function<void()> function) KV_EXCLUDES(mutex_);
   void Forget(uint64_t id) KV_EXCLUDES(mutex_);
@@ -513,7 +514,11 @@ StatusOr<std::unique_ptr<HttpServer>> HttpServer::Create(Options options,
 }
 
 HttpServer::HttpServer(std::shared_ptr<Core> core) : core_(std::move(core)) {}
-HttpServer::~HttpServer() { Stop(); }
+HttpServer::~HttpServer() {
+  Stop();
+  // An exchange may keep the core alive on a thread that a handler owns, which cannot join itself.
+  core_->DropRoutes();
+}
 
 uint16_t HttpServer::port() const { return core_->endpoint().port(); }
 std::string HttpServer::address() const { return ToText(core_->endpoint()); }

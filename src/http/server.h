@@ -228,7 +228,7 @@ class HttpServer {
   // origin, no threads, or limits that are too small for any request.
   static StatusOr<std::unique_ptr<HttpServer>> Create(Options options,
                                                       std::vector<HttpRoute> routes);
-  ~HttpServer();  // Stop.
+  ~HttpServer();  // Stops, and destroys the handlers on this thread.
 
   uint16_t port() const;
   std::string address() const;  // "127.0.0.1:8080", "[::1]:8080".

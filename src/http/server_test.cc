@@ -415,6 +415,20 @@ TEST_F(HttpServerTest, StopTellsAndExchangesOutliveTheServer) {
   exchange->Reply(200, "text/plain", "nobody hears");
 }
 
+TEST_F(HttpServerTest, AnExchangeThatOutlivesTheServerKeepsNoHandlerAlive) {
+  const auto held = std::make_shared<int>(0);
+  server = HttpServer::Create(
+               {}, {{"GET", "/wait", [this, held](const auto& one) { waiting.Put(one); }}})
+               .value();
+  server->Start();
+  RawClientForTest client = Connect();
+  client.Send(kWait);
+  const auto exchange = waiting.Take();
+  ASSERT_NE(exchange, nullptr);
+  server.reset();
+  EXPECT_EQ(held.use_count(), 1);
+}
+
 TEST_F(HttpServerTest, StopWhileOthersPost) {
   Start();
   RawClientForTest client = Connect();
