@@ -23,9 +23,10 @@ namespace kvasir {
 namespace {
 
 constexpr std::string_view kUsage =
-    R"(usage: ./dev bench cores MODEL.gguf TEAM... STEP... [--rounds=7] [--phases] [--threads]
+    R"(usage: ./dev bench cores MODEL.gguf TEAM... STEP... [--rounds=7] [--r8] [--phases] [--threads]
   TEAM       cores, such as 64, or fast and half-speed cores, such as 8+16
   STEP       SEQUENCESxTOKENS@CONTEXT, such as 16x1@520 (decode) or 1x512@0 (prefill)
+  --r8       uses that KV type instead of f16
   --phases   lists the phases of each step
   --threads  also runs each team as real threads, and reports the prediction's error
 )";
@@ -45,6 +46,7 @@ struct Arguments {
   std::vector<TeamShape> teams = {{"1", 1}};  // One worker gives the limit.
   std::vector<StepShape> steps;
   uint32_t rounds = 7;
+  KvTypes kv_types;
   bool phases = false;
   bool threads = false;
 };
@@ -72,6 +74,8 @@ StatusOr<Arguments> ParseArguments(std::span<char*> words) {
   for (const std::string_view word : words) {
     if (word == "--phases") {
       arguments.phases = true;
+    } else if (word == "--r8") {
+      arguments.kv_types = {KvType::kR8, KvType::kR8};
     } else if (word == "--threads") {
       arguments.threads = true;
     } else if (Matches(word, "--rounds=#", n) && n[0] > 0) {
@@ -94,13 +98,13 @@ StatusOr<Arguments> ParseArguments(std::span<char*> words) {
   return arguments;
 }
 
-// A batch behind KV and states of zeros. It asks for all hidden states, which keeps the last layer
+// A batch behind constant KV and states. It asks for all hidden states, which keeps the last layer
 // as expensive as the others.
 class Workload {
  public:
-  Workload(const ModelConfig& config, const StepShape& shape)
+  Workload(const ModelConfig& config, const StepShape& shape, KvTypes types)
       : memory_(std::make_shared<KvMemory>(
-            PlainMemory(config, shape.sequences, shape.context + shape.tokens))),
+            PlainMemory(config, shape.sequences, shape.context + shape.tokens, 16, types))),
         tokens_(size_t{shape.sequences} * shape.tokens),
         hidden_(tokens_.size() * config.d_model) {
     for (uint32_t i = 0; i < tokens_.size(); ++i) {
@@ -114,7 +118,7 @@ class Workload {
       const PlainKv& kv = kvs_.emplace_back(*memory_, s, end);
       for (uint32_t g = 0; g < layout.group_count(); ++g) {
         for (const BlockId id : kv.blocks()) {
-          std::memset(memory_->block(g, id), 0, layout.block_bytes(g));
+          std::memset(memory_->block(g, id), 0x3c, layout.block_bytes(g));  // No scale is 0.
         }
       }
       BatchSequence& sequence = batch_.sequences.emplace_back();
@@ -197,7 +201,7 @@ Status Predict(const ModelConfig& config, const Weights& weights, const StepShap
     return InvalidArgument("{}: the model's context is {} tokens", step.name,
                            config.context_length);
   }
-  Workload workload(config, step);
+  Workload workload(config, step, arguments.kv_types);
   const StepLimits limits = {step.sequences * step.tokens, step.sequences, 1};
   std::vector<Trial> trials;
   for (const TeamShape& shape : arguments.teams) {

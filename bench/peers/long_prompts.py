@@ -3,9 +3,10 @@
 
     bench/peers/long_prompts.py "f16=/path/kvasir serve /path/M.gguf --ctx 17000 --kv-disk off --speculate off" "r8=..."
 
-The servers run one at a time, in alternating rounds. Each prefills the whole prompt, decodes behind it, and then
-decodes for many clients that share its first half. Printed are tokens/s and the ratios to the first server, as the
-median with the lowest and highest round.
+All servers are loaded at once, and take turns. A long prefill takes minutes, in which a shared machine changes its speed,
+so the prompt grows by 2,000 tokens a turn, and the times are added. The other cases have --rounds turns: a prompt of 512
+tokens, decode behind the long prompt, and decode for many clients that share its first half (Kvasir only).
+Printed are tokens/s and the ratios to the first server, with the lowest and highest turn.
 """
 
 import argparse
@@ -14,44 +15,74 @@ import functools
 import random
 import shlex
 import statistics
+from collections.abc import Callable
 
 import compare
 import engines
 import report
+from engines import Engine
+
+PIECE_TOKENS = 2000
 
 
-def measure(command: str, options: argparse.Namespace, turn: int) -> dict[str, float]:
-    text = compare.random_tokens(random.Random(turn), options.tokens)
-    with contextlib.closing(engines.Server([*shlex.split(command)])) as server:
-        compare.warm_up(server)
-        figures = {"prefill": compare.prompt_speed(server, [], text), "decode": compare.answer_speed(server, [[*text, 1000]], 48)}
-        if options.clients > 0:
-            prefix = text[:len(text) // 2]
-            compare.prompt_speed(server, [], prefix)  # Windows and recurrent layers may have to compute it again.
-            figures["shared prefix"] = compare.answer_speed(server, [[*prefix, 1000 + i] for i in range(options.clients)], 24)
-    return figures
+def spread(values: list[float], average: Callable[[list[float]], float] = statistics.median) -> str:
+    return f"{average(values):.2f} [{min(values):.2f}, {max(values):.2f}]"
 
 
-def spread(values: list[float]) -> str:
-    return f"{statistics.median(values):.2f} [{min(values):.2f}, {max(values):.2f}]"
+def measure(ready: dict[str, Engine], ours: set[str], options: argparse.Namespace) -> report.Results:
+    text = compare.random_tokens(random.Random(0), options.tokens)
+    results: report.Results = {}
+
+    def run(case: str, speed: Callable[[Engine, int], float], turns: int, servers: dict[str, Engine]) -> None:
+        def one(engine: Engine, turn: int) -> dict[str, float]:
+            return {case: speed(engine, turn)}
+
+        compare.take_turns({name: functools.partial(one, engine) for name, engine in servers.items()}, turns, results)
+
+    def short(engine: Engine, turn: int) -> float:
+        return compare.prompt_speed(engine, [], compare.random_tokens(random.Random(turn + 1), 512))
+
+    def piece(engine: Engine, turn: int) -> float:
+        return compare.prompt_speed(engine, text[:turn * PIECE_TOKENS], text[turn * PIECE_TOKENS:(turn + 1) * PIECE_TOKENS])
+
+    def decode(engine: Engine, turn: int) -> float:
+        return compare.answer_speed(engine, [[*text, 1000 + turn]], 32)
+
+    def shared(engine: Engine, turn: int) -> float:
+        prefix = text[:len(text) // 2]
+        compare.prompt_speed(engine, [], prefix)  # Windows and recurrent layers may have to compute it again.
+        return compare.answer_speed(engine, [[*prefix, 1000 + turn * options.clients + i] for i in range(options.clients)], 16)
+
+    run("short prefill", short, options.rounds, ready)
+    run("long prefill", piece, options.tokens // PIECE_TOKENS, ready)
+    run("decode", decode, options.rounds, ready)
+    if options.clients > 0:
+        run("shared prefix", shared, options.rounds, {name: engine for name, engine in ready.items() if name in ours})
+    return results
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("servers", nargs="+", metavar="NAME=COMMAND", help="with absolute paths, and without host and port")
-    parser.add_argument("--tokens", type=int, default=16000, help="the prompt's length (16000)")
+    parser.add_argument("--tokens", type=int, default=16000, help=f"the prompt's length, a multiple of {PIECE_TOKENS} (16000)")
     parser.add_argument("--clients", type=int, default=16, help="behind the shared prefix (16); 0 leaves that case out")
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     if not all("=" in server for server in options.servers):
         parser.error("give each server as NAME=COMMAND")
-    commands = dict(server.split("=", 1) for server in options.servers)
-    results: report.Results = {}
-    compare.take_turns({name: functools.partial(measure, command, options) for name, command in commands.items()}, options.rounds, results)
+    if options.tokens <= 0 or options.tokens % PIECE_TOKENS:
+        parser.error(f"--tokens must be a positive multiple of {PIECE_TOKENS}")
+    commands = {name: shlex.split(command) for name, command in (server.split("=", 1) for server in options.servers)}
+    with contextlib.ExitStack() as stack:
+        ready = compare.started({name: functools.partial(engines.Server, [*words]) for name, words in commands.items()}, stack)
+        results = measure(ready, {name for name, words in commands.items() if "serve" in words}, options)
     for case, by_server in results.items():
+        average = statistics.harmonic_mean if case == "long prefill" else statistics.median
         first = next(iter(by_server.values()))
         for name, speeds in by_server.items():
-            print(f"{case}, {name}: {spread(speeds)} tokens/s, ratio {spread([a / b for a, b in zip(speeds, first)])}")
+            ratios = [a / b for a, b in zip(speeds, first, strict=True)]
+            ratio = average(speeds) / average(first) if case == "long prefill" else statistics.median(ratios)
+            print(f"{case}, {name}: {spread(speeds, average)} tokens/s, ratio {ratio:.2f} [{min(ratios):.2f}, {max(ratios):.2f}]")
 
 
 if __name__ == "__main__":
