@@ -45,7 +45,7 @@ class FastTest(ProgramTest):
         for model in (file, f"{self.folder}:BF16", "o/tiny:Q4_0"):
             result = self.logits(model, "--fast")
             self.assertEqual(result.stdout, self.logits(model, "--kv-type", "r8").stdout)
-            self.assertRegex(result.stderr, rb"--fast: the weights of \S*tiny\S* are not R8")
+            self.assertRegex(result.stderr, rb"--fast: the weights of \S*tiny\S* are not R8, so it affects only KV")
 
     def test_a_gpu_starts_without_both(self):
         result = self.logits("o/tiny", "--fast", "--device", "simulated")

@@ -74,8 +74,9 @@ void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
 void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
   if (!flags.fast || weights.LayersMultiply(InputForm::kRotated)) return;
   LogLine(flags.uses_fast_types()
-              ? fmt::format("--fast: the weights of {} are not R8; that needs unquantized "
-                            "safetensors without a :TYPE, and widths that are multiples of 64",
+              ? fmt::format("--fast: the weights of {} are not R8, so it affects only KV. R8 needs "
+                            "unquantized safetensors without a :TYPE, and widths that are "
+                            "multiples of 64",
                             flags.shown())
               : "--fast has no effect, because a GPU computes neither r8 nor R8");
 }
