@@ -77,10 +77,10 @@ class PackageTest(unittest.TestCase):
         # On a busy machine, a server may rightly prefer computing to waiting for the disk.
         wait_until(lambda: ask() > 1000, "a restart that finds the KV on the disk")
 
-    def embeds(self, program, root):
-        """`program` runs in `root`, and serves an encoder there."""
-        encoder_cases.write_tiny(f"{root}/encoder")
-        with InstalledServer([*program, *SERVE, "/encoder"], {**ENVIRONMENT, "HOME": "/tmp"}) as server:
+    def embeds(self, program, folder, root=""):
+        """`program` runs in `root`, and serves an encoder that is written to `folder` there."""
+        encoder_cases.write_tiny(root + folder)
+        with InstalledServer([*program, *SERVE, folder], {**ENVIRONMENT, "HOME": "/tmp"}) as server:
             plain, accented, other = encoder_cases.embed(server, ["a e", "A É", "b"])
         self.assertEqual(plain, accented)
         self.assertNotEqual(plain, other)

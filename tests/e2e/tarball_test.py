@@ -47,7 +47,7 @@ class TarballTest(PackageTest):
         self.serves_and_remembers([*self.kvasir(), *SERVE, "/model.gguf"], HOME="/user")
 
     def test_it_serves_an_encoder(self):
-        self.embeds(self.kvasir(), self.root)
+        self.embeds(self.kvasir(), "/encoder", self.root)
 
     def test_it_is_small_and_complete(self):
         self.assertLess(os.path.getsize(self.tarball), 25_000_000)

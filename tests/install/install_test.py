@@ -49,7 +49,7 @@ class BareSystemTest(PackageTest):
 
     def serves(self, program):
         self.serves_and_remembers([*inside(self.root, USER), program, *SERVE, "/model.gguf"], HOME="/tmp")
-        self.embeds([*inside(self.root, USER), program], self.root)
+        self.embeds([*inside(self.root, USER), program], "/encoder", self.root)
 
     def test_the_tarball(self):
         self.run_inside("tar", "-xf", self.copy_in("*.tar.gz"), "-C", "/usr/local", "--strip-components=1")
@@ -141,6 +141,7 @@ class SourceTest(PackageTest):
         output_of(*self.install, env={**os.environ, "KVASIR_WERROR": warnings})  # So that ccache has the objects.
         self.write_model(f"{self.folder}/model.gguf")
         self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
+        self.embeds([f"{self.folder}/bin/kvasir"], f"{self.folder}/encoder")
 
     def test_pip_names_all_packages_that_are_missing(self):
         done = subprocess.run(self.install, capture_output=True, text=True, check=False,
