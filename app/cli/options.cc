@@ -69,7 +69,8 @@ OptionHandle& OptionHandle::Range(double low, double high) {
     double value = 0.0;
     const bool number = CLI::detail::lexical_cast(text, value);
     if (number && value >= low && value <= high) return std::string();
-    return fmt::format("must be from {:.15g} to {:.15g}, is {}", low, high, text);
+    return fmt::format("must be {}from {:.15g} to {:.15g}, is {}", number ? "" : "a plain number ",
+                       low, high, text);
   };
   option_->transform(CLI::Validator(problem, ""));
   return *this;
