@@ -225,9 +225,12 @@ def read_options() -> tuple[argparse.Namespace, dict[str, Contender], Runs]:
         compare.check_writable(options.json, options.chart)
         options.kvasir = compare.program(options.kvasir)
         options.text = [compare.existing(path, "; name a text with --text") for path in options.text]
-        if os.path.exists(options.model):
-            options.model = os.path.abspath(options.model)
-        return options, contenders(options), earlier_runs(options)
+        if os.path.exists(options.model) or options.model.endswith(".gguf"):
+            options.model = os.path.abspath(compare.existing(options.model))
+        runs = earlier_runs(options)
+        if options.rounds == 0 and not cache_report.names(runs):
+            raise ValueError("--rounds 0 has no saved rounds to report; name the file of an earlier run with --json")
+        return options, contenders(options), runs
     except (OSError, ValueError) as error:
         parser.error(str(error))
 
