@@ -50,7 +50,10 @@ run dense "" dense
 run auto "" small
 run off "" small --numa off
 run cached "" small --numa distribute --cache-weights /tmp/weights
+# Without mbind, the weights cannot be exempt from the kernel's balancing, which moves them on a timer.
+echo 0 >/proc/sys/kernel/numa_balancing
 run forbidden forbid_policies small
+echo 1 >/proc/sys/kernel/numa_balancing
 run uneven "numactl --physcpubind 0-2 --membind 0,1" small --numa numactl
 run isolate "" small --numa isolate
 run one_node "numactl --cpunodebind 1" small
