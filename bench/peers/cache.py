@@ -5,8 +5,8 @@ All engines get the same tokens of real text, decode greedily, and run one at a 
 
   prompt  time to first token (TTFT) of 8,000 tokens: cold, again, after a restart, and on a second server
   burst   16 clients arrive together with a cold prefix of 4,000 tokens and 32 of their own; each gets 32 tokens
-  agents  8 agents take 4 turns each, in rotation, with KV memory for 4 of them. Each begins with 1,000 tokens of its
-          own; a turn gets 16 tokens, and the next one adds 128 tokens of the text in their place
+  agents  8 agents take 4 turns each, in rotation, with KV memory for 4 of them. Each begins with 500 tokens of its
+          own; a turn gets 8 tokens, and the next one adds 64 tokens of the text in their place
 
 Starting a server is not timed, and the page cache stays warm. The engines:
 
@@ -128,7 +128,7 @@ def burst_case(contender: Contender, work: Workload, folder: str) -> Figures:
 
 
 def agents_case(contender: Contender, work: Workload, folder: str) -> Figures:
-    first, step, length = work.size(1000), work.size(128), work.size(16)
+    first, step, length = work.size(500), work.size(64), work.size(8)
     last = first + step * (TURN_COUNT - 1)
     prompts = [work.text(agent * last, first + step * turn) for turn in range(TURN_COUNT) for agent in range(AGENT_COUNT)]
     with running(contender, Setup(folder, context_for(last + length), max_contexts=AGENT_COUNT // 2)) as server:

@@ -17,20 +17,20 @@ class BenchCacheTest(unittest.TestCase):
 
         def bench(*options, code=0):
             done = subprocess.run([sys.executable, f"{ROOT}/bench/peers/cache.py", small_model(), "--kvasir", BINARY, "--only", "Kvasir",
-                                   "--text", f"{ROOT}/LICENSE", "--scale", "0.025", "--rounds", "1", "--threads", "1",
+                                   "--text", f"{ROOT}/LICENSE", "--scale", "0.05", "--rounds", "1", "--threads", "1",
                                    "--json", folder / "runs.json", *options], env=clean_environment(), capture_output=True, text=True)
             self.assertEqual(done.returncode, code, done.stderr)
             return {case: rounds.get("Kvasir") for case, rounds in json.loads((folder / "runs.json").read_text())["runs"].items()}
 
         first = bench("--cases", "prompt")
-        # Memory has all but the last token, and a store has the whole blocks.
-        self.assertEqual([row["computed"] for row in first["prompt"][0].values()], [200, 1, 200 % 16, 200 % 16])
+        # Memory has all but the last token, and a store has the whole blocks before it.
+        self.assertEqual([row["computed"] for row in first["prompt"][0].values()], [400, 1, 16, 16])
         self.assertIsNone(first["burst"])
 
         second = bench("--chart", folder / "cache.svg")
         self.assertEqual(second["prompt"], first["prompt"])
         (burst,), (agents,) = second["burst"][0].values(), second["agents"][0].values()
-        self.assertIn(burst["computed"], range(100, 100 + 16 * 16))
+        self.assertIn(burst["computed"], range(200, 200 + 16 * 16))
         self.assertIn(agents["computed"], range(8 * 25, 8 * 34 + 1))
         self.assertEqual(len(ElementTree.parse(folder / "cache.svg").findall("{*}rect[@x]")), 6)
         self.assertEqual(bench("--scale", "0.5", code=2), second)
