@@ -48,21 +48,22 @@ def table(runs: Runs) -> str:
 
 
 def chart(runs: Runs, title: str) -> str:
-    """SVG: a panel for each row, with a bar for each engine's median. Each panel has a linear scale of its own."""
+    """SVG: a panel for each row, with a bar for each engine's median. All bars have the same linear scale."""
     panels, computed = rows(runs, "seconds"), rows(runs, "computed")
+    longest = max(statistics.median(values) for by_engine in panels.values() for values in by_engine.values())
     panel_height = 36 + 19 * len(names(runs))
     height = 62 + panel_height * ((len(panels) + 1) // 2)
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="840" height="{height}" viewBox="0 0 840 {height}" '
              'font-family="sans-serif" font-size="13" fill="#1c2430"><rect width="100%" height="100%" fill="#fff"/>',
              f'<text x="12" y="22" font-size="15" font-weight="600">{html.escape(title)}</text>',
-             '<text x="12" y="41" fill="#66707e">Shorter is better; each panel has its own scale. '
+             '<text x="12" y="41" fill="#66707e">Shorter is better. TTFT is time to first token. '
              'In parentheses: prompt tokens computed.</text>']
     for number, (row, by_engine) in enumerate(panels.items()):
         x, top = 12 + 416 * (number % 2), 72 + panel_height * (number // 2)
         medians = {engine: statistics.median(values) for engine, values in by_engine.items()}
         parts.append(f'<text x="{x}" y="{top}" font-weight="600">{html.escape(row)}</text>')
         for place, (engine, seconds) in enumerate(medians.items()):
-            y, width = top + 20 + 19 * place, max(1, round(165 * seconds / max(medians.values())))
+            y, width = top + 20 + 19 * place, max(1, round(165 * seconds / longest))
             parts.append(f'<text x="{x}" y="{y}">{html.escape(engine)}</text>'
                          f'<rect x="{x + 104}" y="{y - 11}" width="{width}" height="14" fill="{OURS.get(engine, PEER_COLOUR)}"/>'
                          f'<text x="{x + 110 + width}" y="{y}">{shown(seconds, "seconds")} s '
