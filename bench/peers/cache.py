@@ -6,7 +6,7 @@ All engines get the same tokens of real text, decode greedily, and run one at a 
   prompt  time to first token (TTFT) of 8,000 tokens: cold, again, after a restart, and on a second server
   burst   16 clients arrive together with a cold prefix of 4,000 tokens and 32 of their own; each gets 32 tokens
   agents  8 agents take 4 turns each, in rotation, with KV memory for 4 of them. Each begins with 500 tokens of its
-          own; a turn gets 8 tokens, and the next one adds 64 tokens of the text in their place
+          own; each turn decodes 8 tokens, which the next prompt replaces with 64 more of the text
 
 Starting a server is not timed, and the page cache stays warm. The engines:
 
