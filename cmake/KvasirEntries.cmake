@@ -29,9 +29,7 @@ endfunction()
 # kvasir_build_entry(PRESET FOLDER TARGET): the fixture build/PRESET/TARGET.
 function(kvasir_build_entry preset folder target)
   set(name build/${preset}/${target})
-  # These two together are shorter than asan. In turn, they fill its gaps for longer.
-  string(REGEX REPLACE "^(arm|tsan)$" arm_and_tsan lock ${preset})
-  kvasir_background_entry(${name} ${lock}_build ninja -C ${folder} --quiet -j ${KVASIR_CORES} ${target})
+  kvasir_background_entry(${name} ${preset}_build ninja -C ${folder} --quiet -j ${KVASIR_CORES} ${target})
   set_tests_properties(${name} PROPERTIES FIXTURES_SETUP ${name})
   if(KVASIR_SANITIZE)  # It takes parts of the release build: see PLAIN_IN_TSAN and kvasir_plain_objects().
     set_tests_properties(${name} PROPERTIES FIXTURES_REQUIRED build/release/kvasir)

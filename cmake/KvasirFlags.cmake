@@ -82,10 +82,10 @@ if(KVASIR_SANITIZE)
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})
   if(KVASIR_SANITIZE MATCHES "undefined")
-    # The address sanitizer finds most of what `null` and `object-size` find. Without them the build takes a
-    # fifth less time.
+    # The address sanitizer finds most of what `null`, `object-size` and `pointer-overflow` find. Without them the
+    # build takes a third less time. The fuzzer keeps the last one.
     target_compile_options(kvasir_flags INTERFACE -fno-sanitize-recover=undefined
-      -fno-sanitize=null,object-size)
+      -fno-sanitize=null,object-size $<$<NOT:$<BOOL:${KVASIR_FUZZ}>>:-fno-sanitize=pointer-overflow>)
   endif()
   if(KVASIR_SANITIZE MATCHES "address" AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
     add_link_options(-static-libasan -static-libubsan)  # The shared one spends a fifth of a test on thread-local storage.

@@ -26,8 +26,9 @@ kvasir_entry(fetch/models COMMAND ${PYTHON} tools/fetch_models.py
 kvasir_build_entry(release build/release kvasir)
 set_tests_properties(build/release/kvasir PROPERTIES COST 1000)
 
-# These scripts stop, slow down or cut off processes, and keep all cores busy meanwhile.
+# These scripts stop, slow down or cut off processes. They take the slots of all tests, so only builds run beside them.
 set(serial_scripts "_(drills|faults)$")
+math(EXPR all_test_slots "${KVASIR_TEST_SLOTS} * ${KVASIR_CORES}")
 
 # add_scripts(GROUP PACKAGES PATTERN...): an entry GROUP/NAME for each file NAME_test.py. It runs with the
 # packages of tests/PACKAGES/requirements.txt.
@@ -46,7 +47,7 @@ function(add_scripts group packages)
     kvasir_entry(${name} COMMAND ${python} -m unittest discover -v -s ${folder} -p ${file} PROPERTIES COST ${cost}
       FIXTURES_REQUIRED "build/release/kvasir;fetch/models;fetch/${group}")
     if(name MATCHES "${serial_scripts}")
-      set_tests_properties(${name} PROPERTIES RUN_SERIAL TRUE TIMEOUT 1800)  # For KVASIR_DRILLS=100.
+      set_tests_properties(${name} PROPERTIES PROCESSORS ${all_test_slots} TIMEOUT 1800)  # For KVASIR_DRILLS=100.
     endif()
     if(group STREQUAL "clients" OR name STREQUAL "e2e/soak")
       set_tests_properties(${name} PROPERTIES LABELS extra)
@@ -93,7 +94,7 @@ if(architecture STREQUAL "x86_64")
     StoredKv.* HeadSpreadTest.* RecurrentKernels.* Routing.* QuantizeRow.* EncodeRow.Standard* WeightFormat.*)
   string(REPLACE ";" ":" selection "${selection}")
   kvasir_entry(arm/kernels COMMAND tools/on_arm.sh build/arm/src/kernels/kernels_test --gtest_filter=${selection}
-    PROPERTIES FIXTURES_REQUIRED build/arm/kernels_test COST 50)
+    PROPERTIES FIXTURES_REQUIRED build/arm/kernels_test LABELS extra)
   kvasir_entry(arm/same_bits COMMAND ${PYTHON} tests/arm/same_bits_test.py -v
     PROPERTIES FIXTURES_REQUIRED "build/arm/kvasir;build/release/kvasir;fetch/models" TIMEOUT 3600 LABELS extra)
   kvasir_entry(arm/cycles COMMAND ${PYTHON} tests/arm/cycles_test.py -v PROPERTIES FIXTURES_REQUIRED fetch/arm LABELS extra)

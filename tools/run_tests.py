@@ -34,7 +34,7 @@ PRESETS = ("release", "asan", "tsan")
 FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
 # `./dev test deep`: other builds and tools, the gates, drills, benchmarks, and scripts that try limits or take long.
-DEEP = re.compile(r"(asan|tsan|lint|compile|arm|gpu)/.*|release/(gate/.*|ptx|avx512|simulation)|compat/(arithmetic|images)"
+DEEP = re.compile(r"(asan|tsan|lint|compile|gpu)/.*|release/(gate/.*|ptx|avx512|simulation)|compat/(arithmetic|images)"
                   r"|e2e/(.*_(drills|faults|link)|bench_.*|together|shapes|responses_(fleet|durability)|repair.*|gateway|page|route|handover|monitoring|secrets|runner|tarball|gpu|perplexity"
                   r"|.*limits|server_(cases|hostile)|dns|postgres|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.

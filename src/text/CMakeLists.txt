@@ -3,5 +3,6 @@ kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC PkgC
   WITHOUT tsan
   RELEASE_ONLY ChatTemplateLimits.* *.LongRunsTakeLinearTime *.AgreesWithPcre2OnEveryCharacter
     *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory Cost.* *.WorkGrowsLinearly*
-    GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*)
+    GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*
+    *.RandomSchemasAllowExactly* *.TextWithoutToolsIsUnchanged *.EverySyntaxKeepsValidValues)
 kvasir_optimize_folders(-O1 chat)

@@ -10,7 +10,7 @@
 
 #include <cstdint>
 
-// NOLINTBEGIN(bugprone-reserved-identifier): the names are Intel's.
+// NOLINTBEGIN(clang-diagnostic-reserved-*): the names are Intel's.
 
 // Without inlining, the kernels compile in a fraction of the time.
 #define always_inline unused
@@ -180,6 +180,6 @@ inline int _mm512_reduce_add_epi32(A a) {
 }  // namespace
 }  // namespace kvasir
 
-// NOLINTEND(bugprone-reserved-identifier)
+// NOLINTEND(clang-diagnostic-reserved-*)
 
 #endif  // KVASIR_TESTS_AVX512_ON_AVX2_H_

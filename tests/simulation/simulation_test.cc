@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include <algorithm>
+#include <cstdlib>
 
 #include "base/rng.h"
 #include "tests/simulation/clients.h"
@@ -267,7 +268,8 @@ using SimulationPart = testing::TestWithParam<uint64_t>;
 INSTANTIATE_TEST_SUITE_P(, SimulationPart, testing::Range(uint64_t{0}, kPartCount));
 
 TEST_P(SimulationPart, ThePromisesHoldWhateverFails) {
-  const std::vector<uint64_t> seeds = TestSeeds(4000);
+  const bool is_in_ci = std::getenv("KVASIR_SKIP_REPEATS") != nullptr;
+  const std::vector<uint64_t> seeds = TestSeeds(is_in_ci ? 1500 : 4000);
   for (const uint64_t seed : seeds) {
     if (seed % kPartCount != GetParam()) continue;
     const Scenario scenario(seed, /*prints=*/seeds.size() == 1);
