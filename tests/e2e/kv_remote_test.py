@@ -197,7 +197,7 @@ class KvRemoteTest(unittest.TestCase):
             cluster.communicate(timeout=120)
         self.assertEqual(cluster.returncode, 0)
         folder = re.search(r"kvasir-cluster-\w+", text).group()
-        self.assertNotIn(folder, subprocess.run(["ps", "axww"], capture_output=True, text=True, check=True).stdout)
+        self.assertNotIn(folder, subprocess.run(["ps", "axww"], capture_output=True, errors="replace", check=True).stdout)
 
 
 if __name__ == "__main__":

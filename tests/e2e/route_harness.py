@@ -28,8 +28,8 @@ def children_of(server):
     found = {}
     for folder in pathlib.Path("/proc").glob("[0-9]*"):
         try:
-            parent = int((folder / "stat").read_text().rsplit(")", 1)[1].split()[1])
-            words = (folder / "cmdline").read_text().split("\0")[:-1]
+            parent = int((folder / "stat").read_text(errors="replace").rsplit(")", 1)[1].split()[1])
+            words = (folder / "cmdline").read_text(errors="replace").split("\0")[:-1]
         except OSError:
             continue
         if parent == server.process.pid and len(words) == 3:
