@@ -222,6 +222,35 @@ TEST_F(ChooserTest, AChatMovesAwayFromAShortQueueOnlyIfAStoreHasItsKv) {
   EXPECT_FALSE(stays(/*shares_store=*/true));
 }
 
+TEST_F(ChooserTest, MetricsThatCountAFinishedPromptDoNotDriveItsNextTurnAway) {
+  uint64_t tag = 0;
+  for (const bool stream : {false, true}) {
+    for (const bool are_late : {false, true}) {
+      SCOPED_TRACE(testing::Message() << "stream " << stream << ", late " << are_late);
+      const RoutePrompt prompt = Prompt(++tag, 40);
+      EngineChooser::Call first = Send(prompt, stream);
+      const auto read_metrics = [&] {
+        chooser_.OnLoad(first.engine, {1, 0, 10 * kSecond, false}, /*own=*/1, now_);
+      };
+      now_ += 2 * kSecond;
+      if (!are_late) read_metrics();
+      if (stream) chooser_.OnAnswer(&first, now_);
+      chooser_.OnEnd(first, {}, now_);
+      if (are_late) read_metrics();
+      EXPECT_EQ(chooser_.numbers(first.engine, now_).pending_us, 0);
+      EXPECT_EQ(chooser_.Choose(prompt, all_, now_).engine, first.engine);
+    }
+  }
+}
+
+TEST_F(ChooserTest, ThePromptsOfOtherClientsStillCountWhenAnOwnRequestEnds) {
+  const EngineChooser::Call call = Send(Prompt(1, 40), /*stream=*/false);
+  now_ += 2 * kSecond;
+  chooser_.OnLoad(call.engine, {2, 0, 10 * kSecond, false}, /*own=*/1, now_);
+  chooser_.OnEnd(call, {}, now_);
+  EXPECT_EQ(chooser_.numbers(call.engine, now_).pending_us, 10 * kSecond);
+}
+
 TEST_F(ChooserTest, WholeRepliesShowTheSpeed) {
   const std::vector<uint32_t> one = {0};
   const auto send = [&](uint64_t tag) {

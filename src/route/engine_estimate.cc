@@ -53,6 +53,7 @@ TimeUs EngineEstimate::OnAnswer(uint64_t number, TimeUs sent_at, TimeUs now) {
     if (!reports_) free_at_ = std::min(free_at_, now + sent_later);
     unanswered_.erase(found);
     queued_.erase(number);
+    ForgetOwnLoad();
   }
   const TimeUs begun = std::max(sent_at, last_answer_at_);
   last_answer_at_ = now;
@@ -66,7 +67,13 @@ void EngineEstimate::OnEnd(uint64_t number, TimeUs now) {
   if (const auto ended = queued_.extract(number)) Withdraw(number, ended.mapped(), now);
 }
 
+// Metrics that showed only this router's requests are outdated once one of their prompts is read.
+void EngineEstimate::ForgetOwnLoad() {
+  if (foreign_ == 0) free_of_all_at_ = 0;
+}
+
 void EngineEstimate::Withdraw(uint64_t number, const Queued& ended, TimeUs now) {
+  ForgetOwnLoad();
   const TimeUs left_us = std::clamp<TimeUs>(std::min(ended.due, free_at_) - now, 0, ended.work_us);
   free_at_ -= left_us;
   free_of_all_at_ -= std::min(free_of_all_at_, left_us);
@@ -116,6 +123,7 @@ void EngineEstimate::OnLoad(const EngineLoad& load, uint32_t own, TimeUs prompt_
   const uint32_t waiting = std::min(foreign_, load.waiting);
   if (load.pending_us.has_value()) {
     free_of_all_at_ = now + *load.pending_us;
+    if (queued_.empty()) ForgetOwnLoad();  // An answer has overtaken these metrics.
   } else {
     // A queue that is there each time does not shrink in between.
     const TimeUs queue_us = waiting * prompt_us + EngineLoad::kIntervalUs;

@@ -96,6 +96,7 @@ class EngineEstimate {
   };
 
   void AdvanceSharedClock(TimeUs now);
+  void ForgetOwnLoad();
   void Withdraw(uint64_t number, const Queued& ended, TimeUs now);
 
   uint32_t in_flight_ = 0;
