@@ -225,6 +225,8 @@ def read_options() -> tuple[argparse.Namespace, dict[str, Contender], Runs]:
         compare.check_writable(options.json, options.chart)
         options.kvasir = compare.program(options.kvasir)
         options.text = [compare.existing(path, "; name a text with --text") for path in options.text]
+        if folders := list(filter(os.path.isdir, options.text)):
+            raise ValueError(f"--text {folders[0]} is a folder; name the files in it")
         if os.path.exists(options.model) or options.model.endswith(".gguf"):
             options.model = os.path.abspath(compare.existing(options.model))
         runs = earlier_runs(options)

@@ -56,7 +56,7 @@ def chart(runs: Runs, title: str) -> str:
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="840" height="{height}" viewBox="0 0 840 {height}" '
              'font-family="sans-serif" font-size="13" fill="#1c2430"><rect width="100%" height="100%" fill="#fff"/>',
              f'<text x="12" y="22" font-size="15" font-weight="600">{html.escape(title)}</text>',
-             '<text x="12" y="41" fill="#66707e">Shorter is better. TTFT is time to first token. '
+             '<text x="12" y="41" fill="#66707e">Shorter is better. TTFT is time to first token; other bars show total time. '
              'In parentheses: prompt tokens computed.</text>']
     for number, (row, by_engine) in enumerate(panels.items()):
         x, top = 12 + 416 * (number % 2), 72 + panel_height * (number // 2)

@@ -34,6 +34,7 @@ class BenchCacheTest(unittest.TestCase):
         self.assertIn(agents["computed"], range(8 * 25, 8 * 34 + 1))
         self.assertEqual(len(ElementTree.parse(folder / "cache.svg").findall("{*}rect[@x]")), 6)
         self.assertEqual(bench("--scale", "0.5", code=2), second)
+        self.assertEqual(bench("--text", folder, "--json", folder / "new.json", code=2), second)
         self.assertEqual(bench("--rounds", "0", "--json", folder / "misspelled.json", code=2), second)
 
 
