@@ -82,8 +82,8 @@ if(KVASIR_SANITIZE)
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})
   if(KVASIR_SANITIZE MATCHES "undefined")
-    # The address sanitizer finds most of what `null`, `object-size` and `pointer-overflow` find. Without them the
-    # build takes a third less time. The fuzzer keeps the last one.
+    # The address sanitizer finds most of what `null`, `object-size` and `pointer-overflow` find. The first two cost a fifth
+    # of the build time, and the last about a tenth, so only the fuzzer has it.
     target_compile_options(kvasir_flags INTERFACE -fno-sanitize-recover=undefined
       -fno-sanitize=null,object-size $<$<NOT:$<BOOL:${KVASIR_FUZZ}>>:-fno-sanitize=pointer-overflow>)
   endif()

@@ -67,7 +67,7 @@ void EngineEstimate::OnEnd(uint64_t number, TimeUs now) {
   if (const auto ended = queued_.extract(number)) Withdraw(number, ended.mapped(), now);
 }
 
-// Metrics that showed only this router's requests are outdated once one of their prompts is read.
+// If the metrics showed only this router's requests, they are stale once one finishes prefill.
 void EngineEstimate::ForgetOwnLoad() {
   if (foreign_ == 0) free_of_all_at_ = 0;
 }
@@ -123,7 +123,7 @@ void EngineEstimate::OnLoad(const EngineLoad& load, uint32_t own, TimeUs prompt_
   const uint32_t waiting = std::min(foreign_, load.waiting);
   if (load.pending_us.has_value()) {
     free_of_all_at_ = now + *load.pending_us;
-    if (queued_.empty()) ForgetOwnLoad();  // An answer has overtaken these metrics.
+    if (queued_.empty()) ForgetOwnLoad();  // The prefill ended after these metrics were taken.
   } else {
     // A queue that is there each time does not shrink in between.
     const TimeUs queue_us = waiting * prompt_us + EngineLoad::kIntervalUs;

@@ -12,6 +12,7 @@
 // - An answer is late. The engine is expected to need as much more time as the answer is already
 //   late, so that an engine that hangs gets no more requests.
 // - The engine's metrics show prompts that other clients have sent. They count until the next metrics.
+//   Without other clients, they count only until one of this router's prompts finishes prefill.
 // Streamed answers show the speed directly: reading a prompt begins when it is sent, or when the answer
 // before it begins, if that is later. For whole replies, the engine's time is divided evenly among the
 // requests that it has at each moment. Sizes are those of RoutePrompt, in bytes of text.

@@ -17,7 +17,8 @@ else()
   if(TEST release/corpus)  # Without a sanitizer it finds little.
     set_tests_properties(release/corpus PROPERTIES LABELS extra)
   endif()
-  if(TEST build/asan/corpus_test)  # It needs most libraries, so its build keeps all cores busy. Built first, it ends no run alone.
+  # Built first: it needs most libraries, which then compile in parallel instead of one test's at a time.
+  if(TEST build/asan/corpus_test)
     set_tests_properties(build/asan/corpus_test PROPERTIES COST 200)
   endif()
   target_include_directories(corpus_test PRIVATE ${CMAKE_SOURCE_DIR})
