@@ -7,6 +7,7 @@
 
 #include "api/protocols/messages/schema.h"
 #include "api/protocols/openai/chat_messages.h"
+#include "api/protocols/openai/embedding_request.h"
 #include "api/protocols/openai/schema.h"
 #include "api/protocols/responses/schema.h"
 #include "base/check.h"

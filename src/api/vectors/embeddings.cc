@@ -8,7 +8,7 @@
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
 #include "api/protocols/openai/embedding_reply.h"
-#include "api/protocols/openai/schema.h"
+#include "api/protocols/openai/embedding_request.h"
 #include "api/vectors/encoder_texts.h"
 #include "api/vectors/framed_prompts.h"
 

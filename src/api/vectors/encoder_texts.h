@@ -4,7 +4,7 @@
 #define KVASIR_API_VECTORS_ENCODER_TEXTS_H_
 
 #include "api/call.h"
-#include "api/protocols/openai/schema.h"
+#include "api/protocols/openai/embedding_request.h"
 #include "api/protocols/rerank/rerank.h"
 
 namespace kvasir {

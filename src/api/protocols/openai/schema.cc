@@ -48,24 +48,6 @@ void RefuseUnsupported(RequestFields& fields) {
   }
 }
 
-// What the reply shows besides the answers.
-void ReadReplyOptions(RequestFields& fields, GenerationParameters* out) {
-  fields.ReadBoolIn("stream_options", "include_usage", &out->include_usage);
-  fields.ReadBoolIn("stream_options", "continuous_usage_stats", &out->continuous_usage);
-  if (fields.Has("stream_options") && !out->stream) {
-    fields.Fail(
-        BadField("stream_options", "'stream_options' is only allowed with \"stream\": true"));
-  }
-  fields.ReadBool("return_tokens_as_token_ids", &out->return_tokens_as_token_ids);
-  fields.ReadBool("return_token_ids", &out->return_token_ids);
-  fields.ReadBool("kvasir", &out->explain);
-  int64_t top = 0;
-  if (!fields.ReadInteger("prompt_logprobs", 0, kMaxTopLogprobs, &top)) return;
-  out->prompt_logprobs = static_cast<uint32_t>(top);
-  out->scores_prompt = true;
-  if (out->stream) fields.Fail(BadField("prompt_logprobs", "'prompt_logprobs' cannot be streamed"));
-}
-
 void ReadChoiceCount(RequestFields& fields, GenerationParameters* out) {
   int64_t integer = 0;
   if (fields.ReadInteger("n", 1, kMaxChoices, &integer)) {
@@ -229,35 +211,21 @@ std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
   return fields.error();
 }
 
-std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const SchemaContext& context,
-                                              EmbeddingRequest* out) {
-  RequestFields fields(body);
-  ReadDelivery(fields, {}, &out->generation);
-  ReadReplyOptions(fields, &out->generation);
-  if (out->generation.stream) fields.Fail(BadField("stream", "Embeddings cannot be streamed"));
-  if (context.is_encoder) fields.ReadString("prompt_name", kMaxNameBytes, &out->prompt_name);
-  if (context.is_encoder) fields.ReadBool("use_activation", &out->use_activation);
-  // FillEncoderTexts has better advice about the ids of another tokenizer.
-  const uint32_t vocab_size = context.is_encoder ? INT32_MAX : context.vocab_size;
-  if (!fields.ReadPrompts("input", vocab_size, kMaxEmbeddingInputs, &out->inputs)) {
-    fields.Fail(BadField("input", "'input' is missing"));
+void ReadReplyOptions(RequestFields& fields, GenerationParameters* out) {
+  fields.ReadBoolIn("stream_options", "include_usage", &out->include_usage);
+  fields.ReadBoolIn("stream_options", "continuous_usage_stats", &out->continuous_usage);
+  if (fields.Has("stream_options") && !out->stream) {
+    fields.Fail(
+        BadField("stream_options", "'stream_options' is only allowed with \"stream\": true"));
   }
-  std::string format;
-  if (fields.ReadString("encoding_format", kMaxNameBytes, &format)) {
-    out->form.base64 = format == "base64";
-    if (format != "base64" && format != "float") {
-      fields.Fail(BadField("encoding_format",
-                           "'encoding_format' is '{}', must be \"float\" or \"base64\"", format));
-    }
-  }
-  int64_t dimensions = 0;
-  if (fields.ReadInteger("dimensions", 1, context.embedding_size, &dimensions)) {
-    out->form.dimensions = static_cast<uint32_t>(dimensions);
-  }
-  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
-  fields.Try([&] { ReadPromptLimit(fields, &out->generation); });
-  out->generation.ignored = fields.Ignored();
-  return fields.error();
+  fields.ReadBool("return_tokens_as_token_ids", &out->return_tokens_as_token_ids);
+  fields.ReadBool("return_token_ids", &out->return_token_ids);
+  fields.ReadBool("kvasir", &out->explain);
+  int64_t top = 0;
+  if (!fields.ReadInteger("prompt_logprobs", 0, kMaxTopLogprobs, &top)) return;
+  out->prompt_logprobs = static_cast<uint32_t>(top);
+  out->scores_prompt = true;
+  if (out->stream) fields.Fail(BadField("prompt_logprobs", "'prompt_logprobs' cannot be streamed"));
 }
 
 }  // namespace kvasir

@@ -16,14 +16,12 @@
 
 #include "api/error.h"
 #include "api/protocols/chat_request.h"
-#include "api/protocols/openai/embedding_reply.h"
 #include "api/protocols/request_fields.h"
 
 namespace kvasir {
 
 inline constexpr uint32_t kMaxChoices = 128;
 inline constexpr size_t kMaxPrompts = 256;
-inline constexpr size_t kMaxEmbeddingInputs = 2048;
 inline constexpr uint32_t kMaxTopLogprobs = 20;
 
 struct CompletionRequest {
@@ -32,15 +30,6 @@ struct CompletionRequest {
   bool parse_special = true;         // Control tokens written in string prompts are control tokens.
   bool add_special = true;           // String prompts get BOS, if the model has it.
   std::string suffix;  // Not empty: each answer is the text between its prompt and this.
-};
-
-struct EmbeddingRequest {
-  GenerationParameters generation;
-  std::vector<PromptInput> inputs;  // At least one.
-  bool add_special = true;          // Texts get BOS and the appended tokens of the model.
-  EmbeddingForm form;
-  std::string prompt_name;  // Only encoders read these two; the second is for /classify.
-  bool use_activation = true;
 };
 
 struct TokenizeRequest {
@@ -66,8 +55,6 @@ std::optional<ApiError> ParseTokenizeRequest(std::string_view body, const Schema
                                              TokenizeRequest* out);
 std::optional<ApiError> ParseDetokenizeRequest(std::string_view body, const SchemaContext& context,
                                                DetokenizeRequest* out);
-std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const SchemaContext& context,
-                                              EmbeddingRequest* out);
 // The fields of a chat request that make its prompt; the others are ignored.
 std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
                                                   const SchemaContext& context, std::string* model,
@@ -75,6 +62,8 @@ std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
 // The same for a parsed body, or for other `messages` than its own. An error goes into `fields`.
 void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out,
                     const jinja::Value* messages = nullptr);
+// What the reply shows besides the answers. REQUIRES: `out->stream` has been read.
+void ReadReplyOptions(RequestFields& fields, GenerationParameters* out);
 
 }  // namespace kvasir
 

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "api/protocols/generation_fields.h"
-#include "api/protocols/openai/schema.h"
+#include "api/protocols/openai/embedding_request.h"
 #include "api/protocols/request_fields.h"
 #include "api/protocols/shared_fields.h"
 #include "base/json.h"
