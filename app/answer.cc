@@ -92,7 +92,12 @@ Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, Stor
   scheduler.store_wait_us = stores.wait_us();
   engine_ =
       AssembleEngine(model(), opened_.plan, scheduler, stores_.pointers(), stores_.buffers, clock_);
-  prediction_.request.root = model().Root(/*tenant_salt=*/"");
+  const RootOfSalt root = [this](const std::string& salt) { return model().Root(salt); };
+  prediction_.request.root = root("");
+  // The KV belongs to the clients of a server without keys. One root never fills the table.
+  std::ignore =
+      stores_.owners->AddClient(root(""), "", NameOfModel(flags.shown(), flags.path), root,
+                                /*tenant=*/0);
   return OkStatus();
 }
 

@@ -189,6 +189,13 @@ void AddStoreOptions(Options& options, StoreFlags& flags) {
   const char* group = kStoreGroup;
   AddDiskOptions(options, flags);
   options
+      .Add("--disk-writes-per-day", &flags.disk_writes_per_day,
+           "Write at most N times the size of --kv-disk a day; 0: no limit")
+      .Type("N")
+      .Range(0, 10'000)
+      .ShowDefault()
+      .Group(group);
+  options
       .Add("--kv-host-memory", &flags.host_memory,
            "With --device gpu: offload KV to this much host memory: auto (a quarter of what is "
            "free, at most 16G), off, or a size")

@@ -154,7 +154,7 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (!refusal.has_value()) refusal = self->BeginBookmarks();
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
-  if (!self->parameters_.no_store) NoteUseOfSalt(call, self->parameters_.cache_salt, self->root_);
+  if (!self->parameters_.no_store) NoteUseOfRoot(call, self->root_);
   if (self->parameters_.stream) headers.Add(kPromptTokensField, std::to_string(expected.prompt));
   if (!self->HoldMemory()) return;
   call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {

@@ -47,7 +47,8 @@ struct ServedModel {
   MediaFetcher* media = nullptr;    // Null: the server fetches no images.
   const Clock* clock = nullptr;     // The engine's; deadlines are on it.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.
-  std::function<BlockHash(const std::string& salt)> root;
+  RootOfSalt root;
+  std::vector<RootOfSalt> other_kv_types;  // The same for the KV types that are not in use.
   std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // Shared with the stores.
   uint32_t vocab_size = 0;                                              // Rows of logits.
   uint32_t embedding_size = 0;  // Numbers in a hidden state.

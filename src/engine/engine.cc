@@ -230,10 +230,6 @@ void Engine::StopTransfers(const BlockHash& root, TimeUs now) {
   if (draft_.has_value()) draft_->Clear(root);
 }
 
-void Engine::DropStored(const BlockHash& root) {
-  for (BlockStore* store : stores()) store->DropRoot(root);
-}
-
 bool Engine::RunOnce() {
   const TimeUs turn = clock_.Now();
   const uint64_t submitted = scheduler_.counters().submitted;

@@ -173,8 +173,6 @@ class Engine final : public RequestEngine {
   // until a request asks for it or computes it again. The draft model forgets it too, and so
   // does the cache of images' rows.
   void StopTransfers(const BlockHash& root, TimeUs now);
-  // Asks the stores to drop all blocks under a root, and does not wait for them.
-  void DropStored(const BlockHash& root);
   // The stores, in the order of Options::stores.
   const std::vector<BlockStore*>& stores() const { return stores_.stores(); }
   // These two never change.

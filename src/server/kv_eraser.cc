@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "api/cache/kv_clear_reply.h"
 #include "base/json.h"
 #include "engine/loaded_model.h"
 #include "hub/source_digest.h"
@@ -27,20 +28,25 @@ Digest KeptDigest(const ModelSource& source) {
   return kept.digest;
 }
 
-void AwaitDrop(BlockStore& store, const BlockHash& root, TimeUs deadline) {
-  while (!store.UnconfirmedDrops(root).empty() && SteadyClock().Now() < deadline) {
-    std::this_thread::sleep_for(std::chrono::milliseconds(5));
-  }
-  for (const UnconfirmedDrop& drop : store.UnconfirmedDrops(root)) {
-    ParentLink::SayMissed(
-        DumpJson({{"store", store.kind() == BlockStore::Kind::kRemote ? "remote" : "disk"},
-                  {"address", drop.address},
-                  {"reason", drop.reason.empty() ? "it is still at work" : drop.reason},
-                  {"will_retry", false}}));
-  }
-}
-
 }  // namespace
+
+std::vector<RootOfSalt> RootsOfOtherKvTypes(const Digest& digest, const ModelConfig& config,
+                                            const KvLayout& layout) {
+  std::vector<RootOfSalt> roots;
+  const auto shared_config = std::make_shared<const ModelConfig>(config);
+  const auto add = [&](KvTypes types) {
+    const KvLayout other = KvLayoutFor(config, layout.block_tokens, types);
+    if (types == layout.types || !other.Validate().ok()) return;
+    roots.emplace_back([digest, shared_config, other](const std::string& salt) {
+      return KvRootOf(digest, *shared_config, other, salt);
+    });
+  };
+  add({KvType::kR8, KvType::kR8});
+  for (const KvType k : kMixableKvTypes) {
+    for (const KvType v : kMixableKvTypes) add({k, v});
+  }
+  return roots;
+}
 
 Status EraseSavedKv(const ParentLink& link) {
   const ModelFlags& flags = link.config.model;
@@ -57,13 +63,19 @@ Status EraseSavedKv(const ParentLink& link) {
   const Digest digest = KeptDigest(*source);
   KV_ASSIGN_OR_RETURN(OpenedStores opened,
                       stores.Open(layout, nullptr, flags.kv_evict == "lfu", /*buffer_bytes=*/0));
-  for (const std::string& salt : link.erased_salts) {
-    for (const auto& store : opened.stores) store->DropRoot(KvRootOf(digest, config, layout, salt));
+  const KvClearOrder order = link.clear.value_or(KvClearOrder());
+  const RootOfSalt root = [&](const std::string& salt) {
+    return KvRootOf(digest, config, layout, salt);
+  };
+  KvErasure erasure(opened.pointers(), order.Roots(root),
+                    order.OldRoots(RootsOfOtherKvTypes(digest, config, layout)),
+                    SteadyClock().Now(), kErasePatienceUs);
+  while (!erasure.Poll(SteadyClock().Now())) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
   }
-  const TimeUs deadline = SteadyClock().Now() + kErasePatienceUs;
-  for (const std::string& salt : link.erased_salts) {
-    for (const auto& store : opened.stores)
-      AwaitDrop(*store, KvRootOf(digest, config, layout, salt), deadline);
+  for (Json& place : PlacesAsJson(erasure.NotReached())) {
+    place["will_retry"] = false;  // This process ends now.
+    ParentLink::SayMissed(DumpJson(place));
   }
   opened.Close();
   return OkStatus();

@@ -2,9 +2,16 @@
 #ifndef KVASIR_SERVER_KV_ERASER_H_
 #define KVASIR_SERVER_KV_ERASER_H_
 
+#include <vector>
+
+#include "engine/loaded_model.h"
 #include "server/parent_link.h"
 
 namespace kvasir {
+
+// The roots that the model has with each KV type but that of `layout`.
+std::vector<RootOfSalt> RootsOfOtherKvTypes(const Digest& digest, const ModelConfig& config,
+                                            const KvLayout& layout);
 
 // Tells the parent each store that has not confirmed it. Blocks are named after the weights' digest, so
 // the first call reads the model's files. The parent keeps the result, in the place of kPinsFile.

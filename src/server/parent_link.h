@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "engine/memory_plan.h"
 #include "server/server_config.h"
+#include "store/kv_erasure.h"
 
 namespace kvasir {
 
@@ -22,7 +23,7 @@ struct ParentLink {
   uint32_t sharers = 1;       // So many of them should fit at a time.
   uint16_t shelf_port = 0;    // For LinkToShelf. 0: the server keeps its own responses.
   bool has_keys = false;
-  std::vector<std::string> erased_salts = {};  // Not empty: the process only erases their KV.
+  std::optional<KvClearOrder> clear = {};  // If set, the process only erases this KV.
 
   // nullopt unless this process is such a server. From now on it ends with its parent, and downloads
   // nothing. REQUIRES: no other thread runs yet.

@@ -16,6 +16,7 @@
 #include "io/signals.h"
 #include "model/config/kv_support.h"
 #include "server/kept_pins.h"
+#include "server/kv_eraser.h"
 #include "server/shelf_link.h"
 
 namespace kvasir {
@@ -165,6 +166,8 @@ Status Server::ServeDecoder(ServedModel* served) {
   served->store_key = stores_.key_digest;
   served->remote_store = stores_.remote;
   served->root = [&model](const std::string& salt) { return model.Root(salt); };
+  served->other_kv_types =
+      RootsOfOtherKvTypes(model.weights().digest(), model.config(), model.kv().layout());
   served->vocab_size = model.config().vocab_size;
   served->embedding_size = model.config().d_model;
   served->context_tokens = model.context_tokens();

@@ -125,7 +125,7 @@ TEST(PackedMessage, AChildGetsSettingsOfEveryKindAndNoDamagedOnes) {
   link.config.sampling.temperature = 0.1f;
   link.config.thinking.template_variables = {"{}", "", "x"};
   link.config.host.clear();
-  link.erased_salts = {"last"};
+  link.clear = KvClearOrder{"salt", true, "last"};
   const std::string bytes = PackMessage(link);
   const ParentLink got = UnpackMessage<ParentLink>(bytes).value();
   EXPECT_EQ(got.config.model.path, link.config.model.path);
@@ -136,7 +136,7 @@ TEST(PackedMessage, AChildGetsSettingsOfEveryKindAndNoDamagedOnes) {
   EXPECT_EQ(got.config.sampling.top_k, std::nullopt);
   EXPECT_EQ(got.config.thinking.template_variables, link.config.thinking.template_variables);
   EXPECT_EQ(got.config.host, "");
-  EXPECT_EQ(got.erased_salts, link.erased_salts);
+  EXPECT_EQ(got.clear.value_or(KvClearOrder()).model, "last");
   for (size_t size = 0; size < bytes.size(); ++size)
     EXPECT_FALSE(UnpackMessage<ParentLink>(bytes.substr(0, size)).has_value()) << size;
   EXPECT_FALSE(UnpackMessage<ParentLink>(bytes + "x").has_value());
@@ -299,7 +299,7 @@ TEST_F(ServerTest, DeletedModelsLeaveNoDescriptorsOrMetricsAndCanComeBack) {
 // A parent starts its own program as a child, and here that is this test.
 int main(int argc, char** argv) {
   if (const auto link = kvasir::ParentLink::OfThisProcess())
-    return (link->erased_salts.empty() ? RunChild(*link) : EraseSavedKv(*link)).ok() ? 0 : 1;
+    return (!link->clear.has_value() ? RunChild(*link) : EraseSavedKv(*link)).ok() ? 0 : 1;
   ::testing::InitGoogleTest(&argc, argv);
   return RUN_ALL_TESTS();
 }

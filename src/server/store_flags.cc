@@ -292,6 +292,7 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   options.evict_by_uses = evict_by_uses;
   options.log = LogLine;
   options.owners = opened->owners;
+  options.writes_a_day = disk_writes_per_day;
   if (options.directory.empty()) {
     LogLine(
         "KV is not saved on the disk: neither HOME nor XDG_CACHE_HOME is set; give --kv-disk DIR, "

@@ -59,6 +59,7 @@ struct OpenedStores {
 struct StoreFlags {
   std::string host_memory = "auto";
   std::string disk = "auto";
+  uint32_t disk_writes_per_day = WriteBudget::kUsualWritesADay;
   std::optional<std::string> remote;
   std::optional<std::string> responses;  // May contain a password.
   EtcdFlags etcd;

@@ -11,6 +11,7 @@
 #ifndef KVASIR_STORE_BLOCK_STORE_H_
 #define KVASIR_STORE_BLOCK_STORE_H_
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -154,6 +155,16 @@ struct UnconfirmedDrop {
   bool will_retry = true;
 };
 
+// The search of one place for blocks under ownerless roots (root_owners.h).
+struct OwnerlessSearch {
+  enum class Result : uint8_t { kRunning, kNone, kSome, kFailed };
+
+  explicit OwnerlessSearch(std::string place) : address(std::move(place)) {}
+
+  const std::string address;  // Or directory.
+  std::atomic<Result> result{Result::kRunning};
+};
+
 // One of the stores that a store consists of.
 struct StoreMember {
   std::string address;
@@ -184,6 +195,8 @@ class BlockStore {
   virtual void DropRoot(const BlockHash& root) = 0;
   // The places that have not yet confirmed the last DropRoot of this root.
   virtual std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const { return {}; }
+  // Begins a search in each place that outlives this process.
+  virtual std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() { return {}; }
   // Whether the store has ever failed, so that it may lack blocks that it was offered. If it pauses
   // between two attempts to connect, this also ends the pause.
   virtual bool Recover() { return false; }

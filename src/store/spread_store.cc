@@ -590,6 +590,16 @@ std::vector<UnconfirmedDrop> SpreadStore::UnconfirmedDrops(const BlockHash& root
   return all;
 }
 
+std::vector<std::shared_ptr<const OwnerlessSearch>> SpreadStore::SearchOwnerless() {
+  MutexLock lock(mutex_);
+  std::vector<std::shared_ptr<const OwnerlessSearch>> all;
+  for (const auto& [address, owned] : stores_) {
+    if (owned.has_left) continue;
+    for (auto& search : owned.store->SearchOwnerless()) all.push_back(std::move(search));
+  }
+  return all;
+}
+
 std::vector<StoreMember> SpreadStore::members() const {
   std::vector<StoreMember> members;
   MutexLock lock(mutex_);

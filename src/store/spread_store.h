@@ -80,6 +80,8 @@ class SpreadStore final : public BlockStore {
   void DropRoot(const BlockHash& root) override KV_EXCLUDES(mutex_);
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override
       KV_EXCLUDES(mutex_);
+  std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override
+      KV_EXCLUDES(mutex_);
   StoreNumbers numbers() const override KV_EXCLUDES(mutex_);
   bool Recover() override;
   std::string problem() const override KV_EXCLUDES(mutex_);

@@ -83,6 +83,15 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
   return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
 }
 
+std::vector<std::shared_ptr<const OwnerlessSearch>> ThreadedStore::SearchOwnerless() {
+  MutexLock lock(mutex_);
+  if (next_search_ == nullptr) {
+    next_search_ = std::make_shared<OwnerlessSearch>(WithoutLogin(options_.url));
+  }
+  eventfd_write(wake_.get(), 1);
+  return {next_search_};
+}
+
 bool ThreadedStore::Recover() {
   hurries_.store(true);
   eventfd_write(wake_.get(), 1);
@@ -117,6 +126,7 @@ void ThreadedStore::Run() {
       running_drop_ = drops_.First();
       if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root), running_drop_->at);
     }
+    if (running_search_ == nullptr) TakeSearches();
     if (hurries_.exchange(false)) EndPauses();
     const Condition condition = Turn(now);
     new_replies_.Stamp(clock.Now());
@@ -128,9 +138,31 @@ void ThreadedStore::Run() {
   Leave();
 }
 
+void ThreadedStore::TakeSearches() {
+  {
+    MutexLock lock(mutex_);
+    running_search_ = std::exchange(next_search_, nullptr);
+  }
+  if (running_search_ != nullptr) BeginSearch();
+}
+
+void ThreadedStore::EndSearch(OwnerlessSearch::Result result) {
+  running_search_->result.store(result);
+  running_search_ = nullptr;
+  eventfd_write(wake_.get(), 1);  // Another search may be waiting.
+}
+
+bool ThreadedStore::IsBeingDropped(const BlockHash& root) const {
+  if (drops_.count() == 0) return false;
+  const auto waits = [this](const BlockHash& each) {
+    return drops_.Contains(codec_.StoredRoot(each));
+  };
+  return waits(root) || std::ranges::any_of(owners().OwnersOf(root), waits);
+}
+
 void ThreadedStore::Deliver(Message message, TimeUs now) {
   const BlockHash root = std::visit([](const auto& each) { return each.root; }, message);
-  if (drops_.count() == 0 || !drops_.Contains(codec_.StoredRoot(root))) {
+  if (!IsBeingDropped(root)) {
     return std::visit([&](auto& each) { Take(std::move(each), now); }, message);
   }
   if (const StoreFind* find = std::get_if<StoreFind>(&message)) {

@@ -3,8 +3,9 @@
 // Callers leave their requests in the mailbox. One thread of low priority passes them to the subclass,
 // which speaks the protocol, and publishes its replies, totals and problem after each turn.
 //
-// Invariant: from DropRoot until the other side has confirmed it, nothing under that root is found,
-//            loaded or offered here. The order is repeated as long as it fails.
+// Invariant: from DropRoot until the other side has confirmed it, nothing under that root or the
+//            roots that it owns is found, loaded or offered here. The order is repeated as long
+//            as it fails.
 // Thread:    as store/block_store.h says. The virtual methods of the subclass run on the store's
 //            thread, so its constructor must end with Start and its destructor begin with Stop.
 #ifndef KVASIR_STORE_THREADED_STORE_H_
@@ -42,6 +43,7 @@ class ThreadedStore : public BlockStore {
   void Poll(StoreReplies* replies) final { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) final;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const final;
+  std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() final;
   bool Recover() final;
   StoreNumbers numbers() const final;
   std::string problem() const final;
@@ -76,6 +78,8 @@ class ThreadedStore : public BlockStore {
   // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
   // One drop runs at a time.
   virtual void BeginDrop(const BlockHash& stored_root, TimeUs at) = 0;
+  // Calls EndSearch once, now or later. One search runs at a time.
+  virtual void BeginSearch() = 0;
   // Does all that can be done without waiting.
   virtual Condition Turn(TimeUs now) = 0;
   // Adds the descriptors to wait for, and returns the time of the next turn if none gets ready.
@@ -87,6 +91,7 @@ class ThreadedStore : public BlockStore {
 
   // `refusal` is what a server has said against the drop; empty if none was reached.
   void EndDrop(bool confirmed, std::string refusal = "");
+  void EndSearch(OwnerlessSearch::Result result);
   // The running drop has found a root that its own root owns. False if the order is not kept.
   bool DropOwned(const BlockHash& stored_root);
   const RootOwners& owners() const { return *options_.owners; }
@@ -105,6 +110,8 @@ class ThreadedStore : public BlockStore {
 
   void Post(Message message);
   void Run();
+  void TakeSearches();
+  bool IsBeingDropped(const BlockHash& root) const;
   void Deliver(Message message, TimeUs now);
   void Publish(Condition condition);
   void LogChange() KV_EXCLUDES(mutex_);
@@ -120,6 +127,7 @@ class ThreadedStore : public BlockStore {
   std::optional<PendingDrops::Order> running_drop_;
   GrowingPause drop_pause_{100'000, 4'000'000};
   std::string drop_refusal_;
+  std::shared_ptr<OwnerlessSearch> running_search_;
 
   mutable Mutex mutex_;
   CondVar published_;
@@ -129,6 +137,7 @@ class ThreadedStore : public BlockStore {
   bool problem_logged_ KV_GUARDED_BY(mutex_) = false;
   bool refusal_logged_ KV_GUARDED_BY(mutex_) = false;
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
+  std::shared_ptr<OwnerlessSearch> next_search_ KV_GUARDED_BY(mutex_);  // Its callers share it.
 
   std::thread thread_;
 };

@@ -488,32 +488,33 @@ void HandleKvClear(const ApiCall& call) {
   if (!error.has_value()) error = call.service.CheckModelName(request.model);
   if (error.has_value()) return pending->Fail(*error);
   const auto clearing = std::make_shared<KvClearing>();
-  clearing->all_salts = request.all_salts;
+  const std::string& name = call.service.options().served_names.front();
+  clearing->order =
+      ClearOrderOf(call, request.cache_salt, request.all_salts, request.model.empty() ? "" : name);
   const auto reply = [clearing, pending](const Json& not_reached) {
     ReplyWhenDropped(*pending, clearing, not_reached);
   };
   if (call.model->engine == nullptr) return ClearResponses(*pending, request, reply);
-  clearing->roots =
-      request.all_salts ? AllRootsOf(call) : std::vector{RootFor(*pending, request.cache_salt)};
-  std::sort(clearing->roots.begin(), clearing->roots.end());
+  const auto roots =
+      std::make_shared<const std::vector<BlockHash>>(RootsToClear(*call.model, clearing->order));
   AskThen(
       pending,
-      [clearing, engine = call.model->engine, next = std::optional(KvCursor())](
+      [clearing, roots, engine = call.model->engine, next = std::optional(KvCursor())](
           KvCache& cache, TimeUs now) mutable {
         const bool first = next->at == 0;
-        const KvCleared page = cache.listing().Clear(clearing->roots, *next, kClearBlocks);
+        const KvCleared page = cache.listing().Clear(*roots, *next, kClearBlocks);
         clearing->blocks += page.blocks;
         next = page.next;
         if (first || !next.has_value()) {
-          for (const BlockHash& root : clearing->roots) engine->StopTransfers(root, now);
+          for (const BlockHash& root : *roots) engine->StopTransfers(root, now);
         }
         return !next.has_value();
       },
-      [clearing, pending, request, reply] {
-        for (const BlockHash& root : clearing->roots) {
-          pending->model->engine->DropStored(root);
-        }
-        clearing->dropped_at = pending->model->clock->Now();
+      [clearing, roots, pending, request, reply] {
+        const ServedModel& model = *pending->model;
+        clearing->erasure.emplace(model.engine->stores(), *roots,
+                                  clearing->order.OldRoots(model.other_kv_types),
+                                  model.clock->Now(), kMaxDropWaitUs);
         ClearResponses(*pending, request, reply);
       });
 }

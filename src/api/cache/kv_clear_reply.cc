@@ -6,48 +6,34 @@
 #include <utility>
 #include <vector>
 
-#include "api/status/metrics.h"
 #include "base/json.h"
-#include "engine/engine.h"
 
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kMaxDropWaitUs = 2'000'000;
 constexpr std::chrono::milliseconds kDropPollTime{5};
-
-Json PlacesNotReached(const Engine* engine, const BlockHash& root) {
-  Json places = Json::array();
-  const std::vector<StoreState> states = StatesOf(engine);
-  for (size_t i = 0; i < states.size(); ++i) {
-    for (const UnconfirmedDrop& drop : engine->stores()[i]->UnconfirmedDrops(root)) {
-      places.push_back({{"store", states[i].kind},
-                        {"address", drop.address},
-                        {"reason", drop.reason.empty() ? "it is still at work" : drop.reason},
-                        {"will_retry", drop.will_retry}});
-    }
-  }
-  return places;
-}
 
 }  // namespace
 
-// Removes the roots that all stores have confirmed.
+Json PlacesAsJson(const std::vector<KvErasure::Place>& places) {
+  Json list = Json::array();
+  for (const auto& [kind, drop] : places) {
+    list.push_back({{"store", kind == BlockStore::Kind::kRemote ? "remote" : "disk"},
+                    {"address", drop.address},
+                    {"reason", drop.reason},
+                    {"will_retry", drop.will_retry}});
+  }
+  return list;
+}
+
 void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
                       const Json& with_responses) {
-  const Engine* engine = call.model->engine;
-  std::vector<BlockHash>& roots = clearing->roots;
-  while (!roots.empty() && PlacesNotReached(engine, roots.back()).empty()) roots.pop_back();
-  if (!roots.empty() && call.model->clock->Now() < clearing->dropped_at + kMaxDropWaitUs) {
+  std::optional<KvErasure>& erasure = clearing->erasure;
+  if (erasure.has_value() && !erasure->Poll(call.model->clock->Now())) {
     return call.exchange->OnDeadline(kDropPollTime,
                                      [=] { ReplyWhenDropped(call, clearing, with_responses); });
   }
-  Json places = Json::array();
-  for (const BlockHash& root : roots) {
-    for (const Json& place : PlacesNotReached(engine, root)) {
-      if (std::find(places.begin(), places.end(), place) == places.end()) places.push_back(place);
-    }
-  }
+  Json places = erasure.has_value() ? PlacesAsJson(erasure->NotReached()) : Json::array();
   for (const Json& place : with_responses) {
     const auto is_same = [&place](const Json& other) {
       return other["address"] == place["address"];
@@ -60,7 +46,7 @@ void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& cl
     }
   }
   Json reply = {{"object", "kv.clear"}, {"blocks", clearing->blocks}, {"not_reached", places}};
-  if (clearing->all_salts) reply["all_salts"] = true;
+  if (clearing->order.all_salts) reply["all_salts"] = true;
   call.Reply(DumpJson(reply));
 }
 

@@ -5,23 +5,28 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <vector>
 
 #include "api/call.h"
 #include "base/json.h"
-#include "kv/block_hash.h"
+#include "store/kv_erasure.h"
 
 namespace kvasir {
 
 struct KvClearing {
-  std::vector<BlockHash> roots;
-  bool all_salts = false;
-  uint64_t blocks = 0;    // Removed from the KV memory.
-  TimeUs dropped_at = 0;  // When the stores were told, on the model's clock.
+  KvClearOrder order;
+  uint64_t blocks = 0;               // Removed from the KV memory.
+  std::optional<KvErasure> erasure;  // nullopt: the model has no KV.
 };
 
-// Replies when all stores have confirmed that they have dropped the roots, or after two seconds with
-// the names of those that have not. `with_responses` are the places that may still have responses.
+inline constexpr TimeUs kMaxDropWaitUs = 2'000'000;
+
+// The entries of "not_reached" for these places.
+Json PlacesAsJson(const std::vector<KvErasure::Place>& places);
+
+// Replies when the erasure has ended, with the names of the stores that have not confirmed it.
+// `with_responses` are the places that may still have responses.
 void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
                       const Json& with_responses);
 

@@ -1,5 +1,6 @@
 #include "api/keys/owned_roots.h"
 
+#include <algorithm>
 #include <optional>
 
 #include "engine/engine.h"
@@ -7,14 +8,9 @@
 namespace kvasir {
 namespace {
 
-// Stores keep notes under this name, so it must stay the same in all releases. No salt of a request
-// begins with these letters.
-std::string SaltOfOwner(const ApiCall& call, const std::string& client_id) {
-  return "owner " + call.service.SaltOf(call.tenant, client_id);
-}
-
-BlockHash OwnerOfClient(const ApiCall& call, const std::string& client_id) {
-  return call.model->root(SaltOfOwner(call, client_id));
+// A router sends the client's id as the salt of requests that have none.
+std::string SaltOfClient(const ApiCall& call) {
+  return call.service.SaltOf(call.tenant, RouterClientOf(call.request()).id);
 }
 
 void RemoveFromMemory(Engine& engine, const BlockHash& root) {
@@ -34,30 +30,32 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
 
 }  // namespace
 
-void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const BlockHash& root) {
-  // A router sends the client's id as the salt of requests that have none.
-  const std::string client_id = RouterClientOf(call.request()).id;
-  if (cache_salt == client_id || call.model->engine == nullptr) return;
+void NoteUseOfRoot(const ApiCall& call, const BlockHash& root) {
+  const ServedModel& model = *call.model;
+  if (model.engine == nullptr) return;
+  const std::string& name = call.service.options().served_names.front();
   if (const auto forgotten =
-          call.model->owners->Add(root, OwnerOfClient(call, client_id), call.tenant)) {
-    RemoveFromMemory(*call.model->engine, *forgotten);
+          model.owners->AddClient(root, SaltOfClient(call), name, model.root, call.tenant)) {
+    RemoveFromMemory(*model.engine, *forgotten);
   }
 }
 
-std::vector<BlockHash> AllRootsOf(const ApiCall& call) {
-  const std::string client_id = RouterClientOf(call.request()).id;
-  const BlockHash owner = OwnerOfClient(call, client_id);
-  std::vector<BlockHash> roots = call.model->owners->RootsOf(owner);
-  roots.push_back(call.model->root(call.service.SaltOf(call.tenant, client_id)));
-  roots.push_back(owner);
-  return roots;
+KvClearOrder ClearOrderOf(const ApiCall& call, const std::string& cache_salt, bool all_salts,
+                          const std::string& model) {
+  if (!all_salts) return {call.service.SaltOf(call.tenant, cache_salt)};
+  return {SaltOfClient(call), /*all_salts=*/true, model};
 }
 
-std::vector<std::string> SaltsToDrop(const ApiCall& call, const std::string& cache_salt,
-                                     bool all_salts) {
-  if (!all_salts) return {call.service.SaltOf(call.tenant, cache_salt)};
-  const std::string client_id = RouterClientOf(call.request()).id;
-  return {call.service.SaltOf(call.tenant, client_id), SaltOfOwner(call, client_id)};
+std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order) {
+  std::vector<BlockHash> roots = order.Roots(model.root);
+  if (order.all_salts) {
+    for (const BlockHash& root : model.owners->RootsOf(OwnerInModel(order.salt, order.model))) {
+      roots.push_back(root);
+    }
+  }
+  std::ranges::sort(roots);
+  roots.erase(std::unique(roots.begin(), roots.end()), roots.end());
+  return roots;
 }
 
 }  // namespace kvasir

@@ -8,19 +8,20 @@
 
 #include "api/call.h"
 #include "kv/block_hash.h"
+#include "store/kv_erasure.h"
 
 namespace kvasir {
 
 // To be called before anything is kept under `root`, the root of the call's `cache_salt`.
-void NoteUseOfSalt(const ApiCall& call, const std::string& cache_salt, const BlockHash& root);
+void NoteUseOfRoot(const ApiCall& call, const BlockHash& root);
 
-// The roots to clear: the client's root without a salt, those that this process knows, and
-// their owner, by which the stores find the others.
-std::vector<BlockHash> AllRootsOf(const ApiCall& call);
+// What stores must drop for a clear. `model` is the first name of the model that the request names,
+// or empty. This needs no model.
+KvClearOrder ClearOrderOf(const ApiCall& call, const std::string& cache_salt, bool all_salts,
+                          const std::string& model);
 
-// The salts of the roots that stores must drop for a clear. This needs no model.
-std::vector<std::string> SaltsToDrop(const ApiCall& call, const std::string& cache_salt,
-                                     bool all_salts);
+// The order's roots, with those that this process knows as owned by them. Sorted.
+std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order);
 
 }  // namespace kvasir
 

@@ -72,7 +72,7 @@ void ChildClears::Erase(const Order& order, ParentLink link, ChildDescriptors* d
   const StoreFlags& stores = link.config.stores;
   if (!FindsBlocksOfOthers(link.config.model.strategy()) || !stores.has_stores("cpu"))
     return order.done({{"blocks", 0}, {"not_reached", Json::array()}});
-  link.erased_salts = order.salts;
+  link.clear = order.clear;
   if (descriptors == nullptr)
     return FailOrder(order,
                      "its files are deleted; restore them, so that its saved KV can be found");

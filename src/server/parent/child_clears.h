@@ -25,7 +25,7 @@ class ChildClears {
     uint32_t engine = 0;
     uint32_t tenant = 0;
     HttpClientRequest request;
-    std::vector<std::string> salts;
+    KvClearOrder clear;
     std::function<void(const Json& reply)> done;  // It gets "blocks" and "not_reached".
     bool was_sent = false;
     std::shared_ptr<ModelTicket> ticket = nullptr;

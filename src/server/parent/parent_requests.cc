@@ -89,7 +89,7 @@ void ParentRequests::Clear(const ApiCall& call) {
     sent.headers.Add(kClearTimeField, *time);
   for (const uint32_t engine : engines) {
     clears_.Add({engine, call.tenant, sent,
-                 SaltsToDrop(call, request.cache_salt, request.all_salts),
+                 ClearOrderOf(call, request.cache_salt, request.all_salts, request.model),
                  std::bind_front(add, host_->name(engine))});
   }
 }

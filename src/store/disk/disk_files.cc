@@ -11,6 +11,7 @@
 #include <ctime>
 #include <memory>
 #include <random>
+#include <set>
 #include <string_view>
 
 #include "base/status.h"
@@ -25,6 +26,8 @@ constexpr const char* kUnfinished = "writing-";
 constexpr const char* kDropped = "dropped-";
 constexpr std::string_view kOwnerNotes = "owner-";
 constexpr std::string_view kOwnerNote = "of-";
+// Another process may remove a new folder as empty, before its first file is there.
+constexpr int kMaxFolderAttempts = 3;
 
 // The argument of futimens that sets only the modification time.
 std::array<timespec, 2> FileTimes(TimeUs stamp) {
@@ -40,6 +43,19 @@ bool IsAbandoned(int folder, const char* name) {
   struct stat status {};
   return ::fstatat(folder, name, &status, AT_SYMLINK_NOFOLLOW) == 0 &&
          status.st_ctime + kAbandonedSeconds < ::time(nullptr);
+}
+
+// The names in a folder that consist of `prefix` and a hash.
+std::vector<BlockHash> HashesIn(const std::string& path, std::string_view prefix) {
+  std::vector<BlockHash> hashes;
+  const Folder folder(::opendir(path.c_str()));
+  if (folder == nullptr) return hashes;
+  while (const dirent* file = ::readdir(folder.get())) {
+    const std::string_view name = file->d_name;
+    if (!name.starts_with(prefix)) continue;
+    if (const auto hash = BlockHashFromHex(name.substr(prefix.size()))) hashes.push_back(*hash);
+  }
+  return hashes;
 }
 
 // Adds the blocks of one root to the index. `no_writers`: no process is writing a block.
@@ -184,9 +200,9 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
   }
   const int direct = direct_.load() ? O_DIRECT : 0;
   int error = write(direct);
-  if (error == ENOENT) {  // The first block of its root, or the directory was removed.
+  for (int attempt = 0; error == ENOENT && attempt < kMaxFolderAttempts; ++attempt) {
     ::mkdir(directory_.c_str(), 0700);
-    ::mkdir(folder.c_str(), 0700);
+    MakeFolder(block.root);
     error = write(direct);
   }
   if (error == EINVAL && direct != 0) {
@@ -201,45 +217,58 @@ std::string DiskFiles::NotesOf(const BlockHash& stored_owner) const {
   return fmt::format("{}/{}{}", directory_, kOwnerNotes, ToHex(stored_owner));
 }
 
+std::string DiskFiles::NotePath(const BlockHash& stored_root, const BlockHash& stored_owner) const {
+  return fmt::format("{}/{}{}", NotesOf(stored_owner), kOwnerNote, ToHex(stored_root));
+}
+
+void DiskFiles::MakeFolder(const BlockHash& stored_root) const {
+  ::mkdir(FolderOf(stored_root).c_str(), 0700);
+}
+
+bool DiskFiles::HasFolder(const BlockHash& stored_root) const {
+  return ::access(FolderOf(stored_root).c_str(), F_OK) == 0 || errno != ENOENT;
+}
+
 int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const {
-  const std::string folder = NotesOf(stored_owner);
-  const std::string path = fmt::format("{}/{}{}", folder, kOwnerNote, ToHex(stored_root));
-  if (::access(path.c_str(), F_OK) == 0 || ::access(FolderOf(stored_root).c_str(), F_OK) != 0) {
-    return 0;
+  const std::string path = NotePath(stored_root, stored_owner);
+  if (::access(path.c_str(), F_OK) == 0 || !HasFolder(stored_root)) return 0;
+  int error = ENOENT;
+  for (int attempt = 0; error == ENOENT && attempt < kMaxFolderAttempts; ++attempt) {
+    ::mkdir(NotesOf(stored_owner).c_str(), 0700);
+    const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
+    error = file.get() < 0 ? errno : 0;
   }
-  ::mkdir(folder.c_str(), 0700);
-  const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
-  return file.get() < 0 ? errno : 0;
+  return error;
 }
 
-std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner, bool tidy) const {
-  std::vector<BlockHash> roots;
-  const Folder notes(::opendir(NotesOf(stored_owner).c_str()));
-  if (notes == nullptr) return roots;
-  while (const dirent* note = ::readdir(notes.get())) {
-    if (!std::string_view(note->d_name).starts_with(kOwnerNote)) continue;
-    const std::optional<BlockHash> root = BlockHashFromHex(note->d_name + kOwnerNote.size());
-    if (!root.has_value()) continue;
-    if (tidy && ::access(FolderOf(*root).c_str(), F_OK) != 0 && errno == ENOENT) {
-      ::unlinkat(::dirfd(notes.get()), note->d_name, 0);
-    } else {
-      roots.push_back(*root);
-    }
-  }
-  return roots;
+std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner) const {
+  return HashesIn(NotesOf(stored_owner), kOwnerNote);
 }
 
-std::map<BlockHash, BlockHash> DiskFiles::OwnersByRoot() const {
-  std::map<BlockHash, BlockHash> owners;
-  const Folder top(::opendir(directory_.c_str()));
-  if (top == nullptr) return owners;
-  while (const dirent* folder = ::readdir(top.get())) {
-    if (!std::string_view(folder->d_name).starts_with(kOwnerNotes)) continue;
-    const std::optional<BlockHash> owner = BlockHashFromHex(folder->d_name + kOwnerNotes.size());
-    if (!owner.has_value()) continue;
-    for (const BlockHash& root : RootsOf(*owner, /*tidy=*/false)) owners[root] = *owner;
+std::map<BlockHash, std::vector<BlockHash>> DiskFiles::OwnersByRoot() const {
+  std::map<BlockHash, std::vector<BlockHash>> owners;
+  for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
+    for (const BlockHash& root : RootsOf(owner)) owners[root].push_back(owner);
   }
   return owners;
+}
+
+std::vector<BlockHash> DiskFiles::Roots() const { return HashesIn(directory_, ""); }
+
+size_t DiskFiles::Tidy() const {
+  std::set<BlockHash> kept;
+  for (const BlockHash& root : Roots()) {
+    if (::rmdir(FolderOf(root).c_str()) != 0) kept.insert(root);
+  }
+  for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
+    for (const BlockHash& root : RootsOf(owner)) {
+      if (kept.contains(root) || HasFolder(root)) continue;
+      ::unlink(NotePath(root, owner).c_str());
+      NoteOwner(root, owner);  // A writer may have made the folder meanwhile, and seen the note.
+    }
+    ::rmdir(NotesOf(owner).c_str());
+  }
+  return kept.size();
 }
 
 std::vector<std::string> DiskFiles::List(bool alone, DiskIndex* index) const {
@@ -253,9 +282,6 @@ std::vector<std::string> DiskFiles::List(bool alone, DiskIndex* index) const {
     } else if (std::string_view(folder->d_name).starts_with(kDropped) &&
                (alone || IsAbandoned(::dirfd(top.get()), folder->d_name))) {
       dropped.push_back(path);
-    } else if (alone && std::string_view(folder->d_name).starts_with(kOwnerNotes)) {
-      const std::optional<BlockHash> owner = BlockHashFromHex(folder->d_name + kOwnerNotes.size());
-      if (owner.has_value() && RootsOf(*owner, /*tidy=*/true).empty()) ::rmdir(path.c_str());
     }
   }
   return dropped;

@@ -53,11 +53,15 @@ class DiskFiles {
   int Write(const Entry& block, std::span<const std::byte> pages,
             const std::optional<Entry>& evicted);
 
-  // Notes the owner of a root, if the root has a folder. Returns 0 or the errno.
+  void MakeFolder(const BlockHash& stored_root) const;
+  // Notes an owner of a root, if the root has a folder. Returns 0 or the errno.
   int NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const;
-  // The roots that are noted for an owner. With `tidy`, removes the notes of those without a folder.
-  std::vector<BlockHash> RootsOf(const BlockHash& stored_owner, bool tidy) const;
-  std::map<BlockHash, BlockHash> OwnersByRoot() const;
+  std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
+  std::map<BlockHash, std::vector<BlockHash>> OwnersByRoot() const;
+  // The roots that have a folder.
+  std::vector<BlockHash> Roots() const;
+  // Removes empty folders, and the notes of roots without a folder. Returns how many roots are left.
+  size_t Tidy() const;
 
   // Adds all blocks to `index`, and deletes abandoned unfinished files. Returns the abandoned
   // dropped folders. With `alone` set, no process is at work here, so all of these are abandoned.
@@ -66,6 +70,8 @@ class DiskFiles {
  private:
   std::string PathOf(const Entry& block) const;
   std::string NotesOf(const BlockHash& stored_owner) const;
+  std::string NotePath(const BlockHash& stored_root, const BlockHash& stored_owner) const;
+  bool HasFolder(const BlockHash& stored_root) const;
 
   const std::string directory_;
   std::atomic<bool> direct_{true};  // Until the file system refuses O_DIRECT.

@@ -5,6 +5,7 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <chrono>
 #include <filesystem>
@@ -20,6 +21,8 @@ constexpr int kWorkers = 8;
 constexpr int kNiceness = 10;
 constexpr std::chrono::seconds kKeeperTurn{1};
 constexpr uint32_t kReadEveryTurns = 10;  // By a process that cannot write.
+// Tidying visits every root, so its pause grows by one turn for each so many.
+constexpr size_t kTidiedRootsInTurn = 1000;
 // A use updates the time of the block's file only if that time is older by more than this.
 constexpr TimeUs kRememberUseUs = 600'000'000;
 
@@ -94,18 +97,38 @@ void DiskStore::DropRoot(const BlockHash& root) {
   }
   const BlockHash stored_root = codec_.StoredRoot(root);
   drops_.Add(stored_root);
-  for (const BlockHash& owned : files_.RootsOf(stored_root, /*tidy=*/true)) drops_.Add(owned);
+  for (const BlockHash& owned : RootsOf(stored_root)) drops_.Add(owned);
+  untidy_.store(true);
   WakeKeeper();
 }
 
 std::vector<BlockHash> DiskStore::RootsOf(const BlockHash& stored_owner) const {
-  return files_.RootsOf(stored_owner, /*tidy=*/false);
+  return files_.RootsOf(stored_owner);
 }
 
-int DiskStore::NoteOwner(const BlockHash& root) const {
-  const std::optional<BlockHash> owner = options_.owners->OwnerOf(root);
-  if (!owner.has_value()) return 0;
-  return files_.NoteOwner(codec_.StoredRoot(root), codec_.StoredRoot(*owner));
+int DiskStore::NoteOwners(const BlockHash& root) const {
+  for (const BlockHash& owner : options_.owners->OwnersOf(root)) {
+    if (const int error = files_.NoteOwner(codec_.StoredRoot(root), codec_.StoredRoot(owner))) {
+      return error;
+    }
+  }
+  return 0;
+}
+
+std::vector<std::shared_ptr<const OwnerlessSearch>> DiskStore::SearchOwnerless() {
+  const auto search = std::make_shared<OwnerlessSearch>(options_.directory);
+  Ask([this, search] {
+    std::vector<BlockHash> roots = files_.Roots();
+    const auto any = [](const BlockHash&) { return true; };
+    std::erase_if(roots, [&](const BlockHash& root) { return !files_.AnyBlock(root, any); });
+    // The notes are listed last, because they are written before their blocks.
+    auto owners = files_.OwnersByRoot();
+    const bool found = std::ranges::any_of(roots, [&](const BlockHash& root) {
+      return IsOwnerless(owners[root].size()) && files_.AnyBlock(root, any);
+    });
+    search->result.store(found ? OwnerlessSearch::Result::kSome : OwnerlessSearch::Result::kNone);
+  });
+  return {search};
 }
 
 void DiskStore::CancelWrites(const BlockHash& name) {
@@ -216,7 +239,7 @@ void DiskStore::Do(const StoreFind& find) {
     }
   }
   index_.Tell(changes);
-  if (!found.groups.empty()) NoteOwner(find.root);  // An earlier release may have saved them.
+  if (!found.groups.empty()) NoteOwners(find.root);  // An earlier release may have saved them.
   if (find.ticket == 0) return;
   replies.Stamp(SteadyNow());
   mailbox_.Reply(&replies);
@@ -294,9 +317,11 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
   if (writes) {
     const std::optional<DiskIndex::Entry> evicted = space_.Reserve(entry);
     offer.Sealed(codec_);
+    files_.MakeFolder(entry.root);
+    NoteOwners(offer.root);
     error = files_.Write(entry, pages, evicted);
-    // A block without its note would escape a clear.
-    if (error == 0 && (error = NoteOwner(offer.root)) != 0) files_.Remove(entry);
+    // A block without its notes would escape a clear, and the empty folder may have lost them.
+    if (error == 0 && (error = NoteOwners(offer.root)) != 0) files_.Remove(entry);
   }
   MutexLock ending(write_end_mutex_);
   write_ended_.NotifyAll();
@@ -347,11 +372,13 @@ void DiskStore::Keep() {
     }
     const bool disk_has_room = space_.Measure();
     if (journal != nullptr) {
+      if (turn == 0 || journal->IsShared()) WarnOfShrinking(journal->IsShared());
       space_.EvictToLimit();
       ReportRoom(disk_has_room);
       RememberToday(*journal);
     }
     if (turn == 0) AllowWrites();
+    if (journal != nullptr) Tidy(turn);
     drops_.DeleteFolders();
     const std::string failure = drops_.problem();
     const bool is_new = failure != std::exchange(logged_drop_problem, failure);
@@ -409,6 +436,28 @@ void DiskStore::ReadDirectory(bool alone) {
     if (index_.journal() != nullptr) drops_.Adopt(std::move(folder));
   }
   index_.EndListing(std::move(listed));
+}
+
+// Servers with equal limits also exceed them for a moment, but only by a little.
+void DiskStore::WarnOfShrinking(bool is_shared) {
+  const uint64_t bytes = index_.bytes();
+  const uint64_t limit_bytes = space_.limit_bytes();
+  const uint64_t margin_bytes = limit_bytes / 8 + kWorkers * codec_.largest_sealed_bytes();
+  if (bytes <= limit_bytes + margin_bytes || !options_.log) return;
+  if (std::exchange(warned_of_shrinking_, true)) return;
+  options_.log(fmt::format(
+      "warning: {} holds {} of KV, but this process allows {}, so it evicts the rest now{}",
+      options_.directory, ShownBytes(bytes), ShownBytes(limit_bytes),
+      is_shared ? ". Other processes use this directory too; give all the same size" : ""));
+}
+
+// Removes what evicted and dropped roots have left.
+void DiskStore::Tidy(uint32_t turn) {
+  if (turn < next_tidy_turn_) return;
+  const uint64_t evictions = space_.evicted_blocks();
+  const bool has_evicted = std::exchange(tidied_evictions_, evictions) != evictions;
+  if (!untidy_.exchange(false) && !has_evicted) return;
+  next_tidy_turn_ = turn + static_cast<uint32_t>(files_.Tidy() / kTidiedRootsInTurn);
 }
 
 // Makes a lack of room the store's problem, for as long as it lasts.

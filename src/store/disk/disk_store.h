@@ -16,6 +16,7 @@
 #ifndef KVASIR_STORE_DISK_DISK_STORE_H_
 #define KVASIR_STORE_DISK_DISK_STORE_H_
 
+#include <atomic>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -68,6 +69,7 @@ class DiskStore final : public BlockStore {
   void Poll(StoreReplies* replies) override { mailbox_.Poll(replies); }
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
+  std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override;
   bool Recover() override { return numbers().dropped_blocks > 0 && problem().empty(); }
   StoreNumbers numbers() const override;
   std::string problem() const override;
@@ -82,8 +84,8 @@ class DiskStore final : public BlockStore {
   std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
 
   const std::shared_ptr<RootOwners>& owners() const { return options_.owners; }
-  // Writes the note of a root that has an owner and blocks here. Returns 0 or the errno.
-  int NoteOwner(const BlockHash& root) const;
+  // Writes the notes of a root that has owners and a folder here. Returns 0 or the errno.
+  int NoteOwners(const BlockHash& root) const;
 
   // For a node that copies its blocks to others. The index is empty until was_read().
   const DiskFiles& files() const { return files_; }
@@ -116,6 +118,8 @@ class DiskStore final : public BlockStore {
   bool WaitForNextTurn();
   std::shared_ptr<DiskJournal> OpenJournal();
   void ReadDirectory(bool alone);
+  void WarnOfShrinking(bool is_shared);
+  void Tidy(uint32_t turn);
   void ReportRoom(bool disk_has_room);
   void RememberToday(const DiskJournal& journal);
 
@@ -134,9 +138,14 @@ class DiskStore final : public BlockStore {
   Mutex write_end_mutex_;
   CondVar write_ended_;
 
-  // Only the keeper uses these two.
+  // Only the keeper uses these.
   DiskJournal::Day remembered_;  // What the lock file says.
   bool lacked_room_ = false;     // It has reported that as the problem.
+  bool warned_of_shrinking_ = false;
+  uint64_t tidied_evictions_ = 0;  // The count of evicted blocks at the last Tidy.
+  uint32_t next_tidy_turn_ = 0;
+
+  std::atomic<bool> untidy_{true};  // Notes may have lost their folders.
 
   mutable Mutex mutex_;   // No other lock is taken while it is held.
   CondVar keeper_woken_;  // Also when the directory has been read.

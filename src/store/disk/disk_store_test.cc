@@ -43,6 +43,7 @@ class DiskStoreTest : public ::testing::Test {
     DiskStore::Options options;
     options.directory = folder_;
     options.max_bytes = max_blocks * FileBytes();
+    options.owners = owners_;
     options.log = [this](const std::string& line) { log_ += line + "\n"; };
     auto store = DiskStore::Open(options, codec_);
     EXPECT_TRUE(store.ok()) << MessageOf(store.status());
@@ -76,8 +77,8 @@ class DiskStoreTest : public ::testing::Test {
     }
     const BlockHash name = Name(prefix, index);
     Fill(buffer->bytes(), name, group);
-    store.Offer(
-        {Root(), Name(prefix, index / 16 * 16), name, index, group, used_at, *std::move(buffer)});
+    store.Offer({offered_root_, Name(prefix, index / 16 * 16), name, index, group, used_at,
+                 *std::move(buffer)});
   }
 
   // Until everything that was offered is stored or dropped.
@@ -148,6 +149,8 @@ class DiskStoreTest : public ::testing::Test {
   const BlockCodec codec_{DiskLayout(), std::nullopt};
   std::string folder_;
   std::shared_ptr<BlockBuffers> buffers_;
+  const std::shared_ptr<RootOwners> owners_ = std::make_shared<RootOwners>();
+  BlockHash offered_root_ = Root();
   std::string log_;
 };
 
@@ -207,6 +210,34 @@ TEST_F(DiskStoreTest, TheEndOfAnOldPrefixIsEvictedFirst) {
   EXPECT_EQ(Load(*store, 1, 10), 6u);
   EXPECT_EQ(Load(*store, 2, 10), 5u);
   EXPECT_EQ(Load(*store, 3, 10), 9u);
+}
+
+TEST_F(DiskStoreTest, AnEvictedRootLeavesNeitherFolderNorNotes) {
+  const auto store = Open(2);
+  for (int number = 1; number <= 20; ++number) {
+    offered_root_ = Root(number);
+    ASSERT_FALSE(owners_->Add(offered_root_, Root(100 + number), 0));
+    ASSERT_FALSE(owners_->Add(offered_root_, Root(100), 0));
+    Offer(*store, number, 0, 0, number);
+    Settle();
+  }
+  // The lock, two roots, their own owners and the common one.
+  for (int i = 0; std::distance(fs::directory_iterator(folder_), {}) != 6; ++i) {
+    ASSERT_LT(i, 6000) << "folders stay";
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+  }
+  EXPECT_EQ(store->RootsOf(Root(120)), std::vector{Root(20)});
+  EXPECT_EQ(store->numbers().dropped_blocks, 0u);
+}
+
+TEST_F(DiskStoreTest, WarnsBeforeItShrinksADirectoryThatOthersUse) {
+  const auto large = Open(100);
+  for (uint32_t i = 0; i < 40; ++i) Offer(*large, 1, i);
+  Settle();
+  Open(40).reset();
+  EXPECT_EQ(log_, "");
+  Open(10).reset();
+  EXPECT_NE(log_.find("give all the same size"), std::string::npos) << log_;
 }
 
 TEST_F(DiskStoreTest, SeveralProcessesWriteWithinOneLimit) {

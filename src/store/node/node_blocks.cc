@@ -212,9 +212,9 @@ void NodeBlocks::Erase(const NodeKey& key) {
 }
 
 void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {
-  const bool is_new = owners_->OwnerOf(root) != owner;
+  const bool is_new = std::ranges::count(owners_->OwnersOf(root), owner) == 0;
   if (const auto forgotten = owners_->Add(root, owner, /*tenant=*/0)) EraseFromMemory(*forgotten);
-  if (is_new && disk_ != nullptr) disk_->NoteOwner(root);
+  if (is_new && disk_ != nullptr) disk_->NoteOwners(root);
 }
 
 void NodeBlocks::EraseFromMemory(const BlockHash& root) {
@@ -233,7 +233,7 @@ bool NodeBlocks::DropRoot(const BlockHash& root) {
   }
   if (disk_ == nullptr) return true;
   for (const BlockHash& owned : disk_->RootsOf(root)) {
-    if (!owners_->OwnerOf(owned).has_value()) EraseFromMemory(owned);
+    if (std::ranges::count(owners_->OwnersOf(owned), root) == 0) EraseFromMemory(owned);
   }
   disk_->DropRoot(root);
   const std::vector<UnconfirmedDrop> drops = disk_->UnconfirmedDrops(root);
@@ -317,9 +317,11 @@ TimeUs NodeBlocks::WrittenAt(const NodeKey& key) const {
 }
 
 TimeUs NodeBlocks::ErasedAt(const NodeKey& key) const {
-  const BlockHash owner = owners_->OwnerOf(key.root).value_or(key.root);
-  return std::max({tombstones_.TimeOf(key), tombstones_.TimeOf({key.root, {}}),
-                   tombstones_.TimeOf({owner, {}})});
+  TimeUs at = std::max(tombstones_.TimeOf(key), tombstones_.TimeOf({key.root, {}}));
+  for (const BlockHash& owner : owners_->OwnersOf(key.root)) {
+    at = std::max(at, tombstones_.TimeOf({owner, {}}));
+  }
+  return at;
 }
 
 std::optional<NodeBlocks::Stock> NodeBlocks::StockOf(uint64_t epoch,

@@ -111,6 +111,7 @@ std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const
     blocks_.Own(*owner, *root);
     return NodeReply{kRespOk};
   }
+  if (name == "KV.OWNERLESS") return NodeReply{HoldsOwnerlessKv(blocks_) ? ":1\r\n" : ":0\r\n"};
   if (name != "KV.MISSED" || !WordAsNumber(words[1]).has_value()) return std::nullopt;
   blocks_.totals().missed_copies += WordAsNumber(words[1]).value_or(0);
   return NodeReply{kRespOk};

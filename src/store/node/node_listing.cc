@@ -4,8 +4,11 @@
 #include <strings.h>
 
 #include <algorithm>
+#include <array>
 #include <charconv>
 #include <cstdlib>
+#include <map>
+#include <set>
 
 #include "store/redis/resp.h"
 
@@ -27,6 +30,32 @@ uint64_t CursorOf(const BlockHash& name) {
 uint64_t NodeBlockCount(const NodeBlocks& blocks) {
   return std::max(blocks.table().blocks(),
                   blocks.disk() == nullptr ? 0 : blocks.disk()->numbers().blocks);
+}
+
+bool HoldsOwnerlessKv(const NodeBlocks& blocks) {
+  const DiskStore* const disk = blocks.disk();
+  std::map<BlockHash, std::vector<BlockHash>> noted;
+  if (disk != nullptr) noted = disk->files().OwnersByRoot();
+  std::set<BlockHash> seen;
+  const auto is_suspect = [&](const BlockHash& root) {
+    return seen.insert(root).second && IsOwnerless(noted[root].size()) &&
+           IsOwnerless(blocks.owners().OwnersOf(root).size());
+  };
+  for (const DiskIndex::Entry& entry : blocks.table().List({}, blocks.table().blocks())) {
+    if (!is_suspect(entry.root)) continue;
+    const std::optional<BlockBuffer> block = blocks.table().Get(entry.name, entry.bytes);
+    if (block.has_value() && !BlockLabel::Read(block->bytes()).is_value()) return true;
+  }
+  if (disk == nullptr) return false;
+  for (const BlockHash& root : disk->files().Roots()) {
+    std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
+    const auto read = [&](const BlockHash& name) {
+      return disk->files().ReadStart({name, root}, start);
+    };
+    if (!is_suspect(root) || !disk->files().AnyBlock(root, read)) continue;
+    if (!BlockLabel::Read(start).is_value()) return true;
+  }
+  return false;
 }
 
 std::string NodeSummary(const NodeBlocks& blocks) {

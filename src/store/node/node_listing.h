@@ -1,4 +1,4 @@
-// What a storage node shows to people who inspect it with redis-cli. Thread: the node's.
+// What a storage node says of its contents, mostly to people with redis-cli. Thread: the node's.
 #ifndef KVASIR_STORE_NODE_NODE_LISTING_H_
 #define KVASIR_STORE_NODE_NODE_LISTING_H_
 
@@ -15,6 +15,8 @@ namespace kvasir {
 std::string NodeSummary(const NodeBlocks& blocks);
 // The answer to DBSIZE. With a disk, the blocks in memory are on the disk too.
 uint64_t NodeBlockCount(const NodeBlocks& blocks);
+// The answer to KV.OWNERLESS. It reads one header for each ownerless root.
+bool HoldsOwnerlessKv(const NodeBlocks& blocks);
 // The encoded reply to SCAN CURSOR [MATCH PATTERN] [COUNT N], which lists the blocks in memory.
 // REQUIRES: at least two words.
 std::string ScanNode(const NodeTable& table, const std::vector<std::string>& words);

@@ -247,7 +247,7 @@ void RedisStore::EndQuestion(Finding* finding) {
   if (--finding->awaited > 0) return;
   std::vector<uint8_t>& groups = finding->found.groups;
   while (!groups.empty() && groups.back() == 0) groups.pop_back();
-  if (!groups.empty()) NoteOwner(finding->root);
+  if (!groups.empty()) NoteOwners(finding->root);
   if (finding->found.ticket != 0) new_replies_.found.push_back(std::move(finding->found));
 }
 
@@ -330,7 +330,7 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
     ++totals_.dropped_blocks;
     return;
   }
-  NoteOwner(offer.root);
+  NoteOwners(offer.root);
   const auto kept = std::make_shared<StoreOffer>(std::move(offer));
   const std::span<const std::byte> sealed = kept->Sealed(codec_);
   RedisCommand command;
@@ -380,15 +380,17 @@ void RedisStore::Take(const StoreErase& erase, TimeUs now) {
   }
 }
 
+void RedisStore::NoteOwners(const BlockHash& root) {
+  for (const BlockHash& owner : owners().OwnersOf(root)) {
+    NoteOwner(ToHex(codec_.StoredRoot(root)), ToHex(codec_.StoredRoot(owner)));
+  }
+}
+
 // Urgent, so that the note arrives before its blocks.
-void RedisStore::NoteOwner(const BlockHash& root) {
-  const std::optional<BlockHash> owner = owners().OwnerOf(root);
-  if (!owner.has_value()) return;
-  const std::string owned = ToHex(codec_.StoredRoot(root)), by = ToHex(codec_.StoredRoot(*owner));
-  if (is_node_) return Send(owners_[0], PlainCommand({"KV.OWN", by, owned}), /*urgent=*/true);
-  const std::string key =
-      fmt::format("{}{}}}:{}{}{}", kKeyPrefix, owned.substr(0, kShortNameDigits),
-                  by.substr(0, kShortNameDigits), kOwnsMark, owned);
+void RedisStore::NoteOwner(const std::string& root, const std::string& owner) {
+  if (is_node_) return Send(owners_[0], PlainCommand({"KV.OWN", owner, root}), /*urgent=*/true);
+  const std::string key = fmt::format("{}{}}}:{}{}{}", kKeyPrefix, root.substr(0, kShortNameDigits),
+                                      owner.substr(0, kShortNameDigits), kOwnsMark, root);
   std::vector<std::string> words = {"SET", key, "1"};
   Node* const node = OwnerOf(key);
   if (node != nullptr && node->connection.may_expire()) {
@@ -558,6 +560,65 @@ void RedisStore::SendForSweep(const ServerAddress& address,
   ++sweep_.awaited;
   const auto node = nodes_.find(address);
   Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
+}
+
+// --- searching for ownerless roots ------------------------------------------------------------------
+
+void RedisStore::BeginSearch() {
+  using Result = OwnerlessSearch::Result;
+  if (!is_node_) {
+    search_ = {};
+    return SearchMasters();
+  }
+  RedisCommand command = PlainCommand({"KV.OWNERLESS", "0"});
+  command.done = [this](const RespReply& reply) {
+    if (reply.type != RespReply::Type::kNumber) return EndSearch(Result::kFailed);
+    EndSearch(reply.number == 0 ? Result::kNone : Result::kSome);
+  };
+  Send(owners_[0], std::move(command), /*urgent=*/false);
+}
+
+void RedisStore::SearchMasters() {
+  for (const auto& [address, node] : nodes_) {
+    if (node.is_master) SearchPage(address, "0");
+  }
+  if (search_.awaited == 0) EndSearch(OwnerlessSearch::Result::kFailed);
+}
+
+void RedisStore::SearchPage(const ServerAddress& address, const std::string& cursor) {
+  const std::string pattern =
+      fmt::format("{}*{}*", kKeyPrefix, search_.lists_notes ? kOwnsMark : "");
+  RedisCommand command = PlainCommand({"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"});
+  command.done = [this, address](const RespReply& reply) {
+    using Result = OwnerlessSearch::Result;
+    search_.failed |= reply.elements.size() != 2 || map_old_;
+    if (!search_.failed) {
+      for (const RespReply& key : reply.elements[1].elements) CountKey(key.text);
+      if (reply.elements[0].text != "0") SearchPage(address, reply.elements[0].text);
+    }
+    if (--search_.awaited > 0) return;
+    if (search_.failed) return EndSearch(Result::kFailed);
+    if (!std::exchange(search_.lists_notes, true)) return SearchMasters();
+    const auto is_ownerless = [](const auto& root) { return IsOwnerless(root.second); };
+    EndSearch(std::ranges::any_of(search_.note_counts, is_ownerless) ? Result::kSome
+                                                                     : Result::kNone);
+  };
+  ++search_.awaited;
+  const auto node = nodes_.find(address);
+  Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
+}
+
+void RedisStore::CountKey(std::string_view key) {
+  constexpr size_t kRootAt = kKeyPrefix.size() + kShortNameDigits + 2;
+  constexpr size_t kNameAt = kRootAt + kShortNameDigits + 1;
+  if (key.size() <= kNameAt) return;
+  if (search_.lists_notes) {
+    const auto root =
+        search_.note_counts.find(std::string(key.substr(kKeyPrefix.size(), kShortNameDigits)));
+    if (root != search_.note_counts.end()) ++root->second;
+  } else if (BlockHashFromHex(key.substr(kNameAt)).has_value()) {
+    search_.note_counts.try_emplace(std::string(key.substr(kRootAt, kShortNameDigits)));
+  }
 }
 
 }  // namespace kvasir

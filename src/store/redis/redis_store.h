@@ -8,7 +8,7 @@
 // run's first block, and ROOT the root's, both cut to 16 digits. Redis hashes only the part in
 // braces, so a run is on one server of a cluster. Every command has one key, so it also works while
 // the key's slot is moving. The servers evict by themselves by any policy but noeviction: a key expires
-// 30 days after its last use. A root with an owner (store/root_owners.h) also has the key
+// 30 days after its last use. For each of its owners (store/root_owners.h), a root has the key
 //
 //   kvasir:{ROOT}:OWNER:owns-ROOT
 //
@@ -85,6 +85,15 @@ class RedisStore final : public ThreadedStore {
     std::string refusal;
   };
 
+  // The search for ownerless roots on all masters. It lists the blocks and then their notes, because
+  // a note is written before its block.
+  struct Search {
+    std::map<std::string, size_t> note_counts;  // By the short name of a root with blocks.
+    bool lists_notes = false;
+    size_t awaited = 0;  // Replies.
+    bool failed = false;
+  };
+
   RedisStore(const RemoteStoreOptions& options, const BlockCodec& codec, const Url& url);
 
   // Everything below runs on the store's thread.
@@ -110,7 +119,8 @@ class RedisStore final : public ThreadedStore {
   void ReturnLoad(const std::shared_ptr<Loading>& loading);
   void EndSet(const std::string& key, size_t bytes, const RespReply& reply);
 
-  void NoteOwner(const BlockHash& root);
+  void NoteOwners(const BlockHash& root);
+  void NoteOwner(const std::string& root, const std::string& owner);
   std::string KeyStart(const BlockHash& root, const BlockHash& run) const;
   Node* NodeAt(const ServerAddress& address);
   Node* OwnerOf(std::string_view key) const;
@@ -122,6 +132,10 @@ class RedisStore final : public ThreadedStore {
   void Scan(const ServerAddress& address, const std::string& cursor);
   void SendForSweep(const ServerAddress& address, const std::vector<std::string>& arguments,
                     const std::function<bool(const RespReply& reply)>& take);
+  void BeginSearch() override;
+  void SearchMasters();
+  void SearchPage(const ServerAddress& address, const std::string& cursor);
+  void CountKey(std::string_view key);
 
   const Url url_;
   const StoreAccess access_;
@@ -133,6 +147,7 @@ class RedisStore final : public ThreadedStore {
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
   Sweep sweep_;
+  Search search_;
   bool told_clears_of_others_ = false;
   bool told_of_no_expiry_ = false;
 

@@ -53,7 +53,7 @@ class BlockPass {
     TimeUs age_us = 0;
     size_t bytes = 0;  // 0: it is gone.
     BlockLabel label = {};
-    std::optional<BlockHash> owner = {};
+    std::vector<BlockHash> owners = {};
     TimeUs erased_at = 0;
   };
   struct Copy {
@@ -92,8 +92,8 @@ class BlockPass {
       for (const Entry& entry : entries) {
         Block& block = batch.emplace_back(Block{{entry.root, entry.name}, now - entry.stamp});
         const auto noted = noted_owners_.find(entry.root);
-        block.owner =
-            noted != noted_owners_.end() ? noted->second : blocks.owners().OwnerOf(entry.root);
+        block.owners =
+            noted != noted_owners_.end() ? noted->second : blocks.owners().OwnersOf(entry.root);
         block.erased_at = ErasedAt(blocks, block);
         if (const auto buffer = blocks.table().Get(entry.name, entry.bytes)) {
           block.bytes = entry.bytes;
@@ -112,8 +112,11 @@ class BlockPass {
   }
 
   static TimeUs ErasedAt(const NodeBlocks& blocks, const Block& block) {
-    return std::max(blocks.ErasedAt(block.key),
-                    blocks.tombstones().TimeOf({block.owner.value_or(block.key.root), {}}));
+    TimeUs at = blocks.ErasedAt(block.key);
+    for (const BlockHash& owner : block.owners) {
+      at = std::max(at, blocks.tombstones().TimeOf({owner, {}}));
+    }
+    return at;
   }
 
   // If the block was evicted meanwhile, its file has another one now.
@@ -268,8 +271,8 @@ class BlockPass {
       const Block& block = *copies[i].block;
       RespPeer* const peer = pass_.nodes[copies[i].node].peer;
       // Before each block, since the node may restart at any time.
-      if (block.owner.has_value())
-        calls.push_back({peer, {"KV.OWN", ToHex(*block.owner), ToHex(block.key.root)}});
+      for (const BlockHash& owner : block.owners)
+        calls.push_back({peer, {"KV.OWN", ToHex(owner), ToHex(block.key.root)}});
       const TimeUs age_ms = std::clamp<TimeUs>(block.age_us / 1000, 0, UINT32_MAX);
       calls.push_back({.peer = peer,
                        .words = {"KV.SET", block.key.Text(), std::to_string(age_ms), "MOVE"},
@@ -300,7 +303,7 @@ class BlockPass {
 
   Pass& pass_;
   const DiskStore* const disk_;
-  std::map<BlockHash, BlockHash> noted_owners_;
+  std::map<BlockHash, std::vector<BlockHash>> noted_owners_;
   size_t batch_blocks_ = kBatchBlocks;
   bool gentle_ = false;
 };

@@ -1,0 +1,107 @@
+#include "store/kv_erasure.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+using Finding = OwnerlessSearch::Result;
+
+const char* ReasonOf(Finding finding) {
+  if (finding == Finding::kSome) {
+    return "it holds KV that a release before 0.6.0 has saved, whose key is unknown; to be sure, "
+           "empty this store once";
+  }
+  if (finding == Finding::kRunning) {
+    return "it is still searching for KV that a release before 0.6.0 has saved; repeat the clear";
+  }
+  return "it could not be searched for KV that a release before 0.6.0 has saved; upgrade it, or "
+         "repeat the clear";
+}
+
+}  // namespace
+
+std::vector<BlockHash> KvClearOrder::Roots(const RootOfSalt& root) const {
+  if (!all_salts) return {root(salt)};
+  return {root(salt), OwnerInFormat(salt, root), OwnerInModel(salt, model)};
+}
+
+std::vector<BlockHash> KvClearOrder::OldRoots(std::span<const RootOfSalt> other_kv_types) const {
+  std::vector<BlockHash> roots;
+  if (!all_salts) return roots;
+  for (const RootOfSalt& root : other_kv_types) {
+    roots.push_back(root(salt));
+    roots.push_back(OwnerInFormat(salt, root));
+  }
+  return roots;
+}
+
+KvErasure::KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
+                     std::vector<BlockHash> old_roots, TimeUs now, TimeUs patience_us)
+    : old_roots_(std::move(old_roots)),
+      half_time_(now + patience_us / 2),
+      deadline_(now + patience_us) {
+  for (BlockStore* store : stores) {
+    for (const BlockHash& root : roots) store->DropRoot(root);
+    progress_.push_back({store, roots});
+  }
+}
+
+bool KvErasure::Poll(TimeUs now) {
+  bool all_ended = true;
+  for (Progress& progress : progress_) all_ended &= Advance(progress, now);
+  return all_ended || now >= deadline_;
+}
+
+// Returns whether the store has done its part.
+bool KvErasure::Advance(Progress& progress, TimeUs now) const {
+  BlockStore& store = *progress.store;
+  std::vector<BlockHash>& roots = progress.unconfirmed;
+  while (!roots.empty() && store.UnconfirmedDrops(roots.back()).empty()) roots.pop_back();
+  if (old_roots_.empty()) return roots.empty();
+  if (roots.empty() && !std::exchange(progress.has_searched, true)) {
+    progress.searches = store.SearchOwnerless();
+  }
+  bool has_ended = roots.empty();
+  bool has_doubt = false;
+  for (const auto& search : progress.searches) {
+    const Finding finding = search->result.load();
+    has_ended &= finding != Finding::kRunning;
+    has_doubt |= finding != Finding::kNone;
+  }
+  if (progress.has_dropped_old || (has_ended && !has_doubt)) return has_ended;
+  // A slow store gets the old roots early, so that its other members confirm them in time.
+  if (!has_ended && now < half_time_) return false;
+  for (const BlockHash& root : old_roots_) store.DropRoot(root);
+  roots.insert(roots.end(), old_roots_.begin(), old_roots_.end());
+  progress.searches.clear();
+  progress.has_searched = false;
+  progress.has_dropped_old = true;
+  return false;
+}
+
+std::vector<KvErasure::Place> KvErasure::NotReached() const {
+  std::vector<Place> places;
+  const auto add = [&places](BlockStore::Kind kind, UnconfirmedDrop drop) {
+    if (drop.reason.empty()) drop.reason = "it is still at work";
+    const auto is_same = [&drop](const Place& place) {
+      return place.drop.address == drop.address && place.drop.will_retry == drop.will_retry;
+    };
+    if (std::ranges::none_of(places, is_same)) places.push_back({kind, std::move(drop)});
+  };
+  for (const Progress& progress : progress_) {
+    const BlockStore::Kind kind = progress.store->kind();
+    for (const BlockHash& root : progress.unconfirmed) {
+      for (UnconfirmedDrop& drop : progress.store->UnconfirmedDrops(root))
+        add(kind, std::move(drop));
+    }
+    for (const auto& search : progress.searches) {
+      const Finding finding = search->result.load();
+      if (finding != Finding::kNone) add(kind, {search->address, ReasonOf(finding), false});
+    }
+  }
+  return places;
+}
+
+}  // namespace kvasir

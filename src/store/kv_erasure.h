@@ -1,0 +1,70 @@
+// KvErasure: one clear of saved KV, from the order until every store has answered.
+//
+// A clear of all salts drops the client's owners (root_owners.h). KV that a release before 0.6.0 has
+// saved lacks the owners that span models, so each store is then searched for such KV. If it has some,
+// or cannot say, the client's roots in the model's other KV types are dropped too, and the search is
+// repeated. What it still finds is reported.
+// Thread: one at a time. It reads no clock.
+#ifndef KVASIR_STORE_KV_ERASURE_H_
+#define KVASIR_STORE_KV_ERASURE_H_
+
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "base/clock.h"
+#include "kv/block_hash.h"
+#include "store/block_store.h"
+#include "store/root_owners.h"
+
+namespace kvasir {
+
+struct KvClearOrder {
+  std::string salt;  // With `all_salts`, that of the client's requests without a cache_salt.
+  bool all_salts = false;
+  std::string model = {};  // With `all_salts`, the only model whose KV goes. Empty: every model.
+
+  // The roots and owners to drop, apart from the roots that only a process's RootOwners knows.
+  std::vector<BlockHash> Roots(const RootOfSalt& root) const;
+  // What KV without an owner may be under. Empty unless `all_salts` is set.
+  std::vector<BlockHash> OldRoots(std::span<const RootOfSalt> other_kv_types) const;
+};
+
+class KvErasure {
+ public:
+  struct Place {
+    BlockStore::Kind kind;
+    UnconfirmedDrop drop;
+  };
+
+  // Drops `roots`. The stores must outlive this object. Without `old_roots`, no store is searched.
+  KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
+            std::vector<BlockHash> old_roots, TimeUs now, TimeUs patience_us);
+
+  // Takes the next steps. True if all stores have answered, or the patience has ended.
+  bool Poll(TimeUs now);
+  // The places that may still have some of the KV, each with a reason.
+  std::vector<Place> NotReached() const;
+
+ private:
+  struct Progress {
+    BlockStore* store = nullptr;
+    std::vector<BlockHash> unconfirmed;
+    std::vector<std::shared_ptr<const OwnerlessSearch>> searches = {};
+    bool has_searched = false;  // Since the last drop.
+    bool has_dropped_old = false;
+  };
+
+  bool Advance(Progress& progress, TimeUs now) const;
+
+  std::vector<Progress> progress_;
+  const std::vector<BlockHash> old_roots_;
+  const TimeUs half_time_;
+  const TimeUs deadline_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_KV_ERASURE_H_
