@@ -63,7 +63,7 @@ class GatewayCommand : public Command {
     Announce(fmt::format("kvasir {}: serving Redis clients at {}, from {}", KVASIR_VERSION,
                          address->Text(), values_.nodes.name));
     for (uint64_t turn = 0; !SignalWithin(FileWatch::kTurn); ++turn) {
-      if (turn % kTurnsBetweenChecks == 0) gateway.CheckNodes();
+      gateway.ProbeNodes(/*all=*/turn % kTurnsBetweenChecks == 0);
       files.Poll();
     }
     if (metrics != nullptr) metrics->Stop();

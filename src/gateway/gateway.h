@@ -45,7 +45,7 @@ class Gateway {
   Gateway(Listener listener, const NodeDoor& door, const NodeValues::Options& values)
       : listener_(std::move(listener)), shared_{NodeValues(values), door} {}
 
-  void CheckNodes() { shared_.values.SizeOf({}).IgnoreError(); }  // For the log and the metrics.
+  void ProbeNodes(bool all) { shared_.values.Probe(all); }
   std::string Metrics();
 
  private:

@@ -82,25 +82,42 @@ StatusOr<std::optional<size_t>> NodeValues::Delete(const NodeKey& key) {
   return survey.holders.empty() ? std::nullopt : std::optional(survey.bytes - kOverheadBytes);
 }
 
-StatusOr<NodeValues::Survey> NodeValues::Ask(const NodeKey& key) {
+void NodeValues::Probe(bool all) {
+  is_probed_ = true;
   StoreMap map;
+  Addresses nodes = NodesOf({}, &map).value_or(Addresses());
+  if (!all) std::erase_if(nodes, [this](const std::string& node) { return !HasFailed(node); });
+  const std::vector<RespPeer::Call> calls = Send({nullptr, {"KV.HAS", NodeKey().Text()}}, nodes);
+  for (size_t i = 0; i < nodes.size(); ++i) NoteHealth(nodes[i], calls[i]);
+}
+
+// The key's owners in their order, and then the draining nodes.
+StatusOr<NodeValues::Addresses> NodeValues::NodesOf(const NodeKey& key, StoreMap* map) {
+  MutexLock lock(mutex_);
+  *map = options_.nodes.map();
   Addresses nodes;
-  {
-    MutexLock lock(mutex_);
-    map = options_.nodes.map();
-    for (const uint32_t owner : Placement(map.partitioner, map.nodes).Owners(key.name, UINT32_MAX))
-      nodes.push_back(map.nodes[owner].address);
-    for (const StoreMap::Node& node : map.leaving) nodes.push_back(node.address);
-    // Entries that were written by hand may name other stores.
-    std::erase_if(nodes, [](const std::string& node) {
-      return !node.starts_with("node://") || !ParseStoreUrl(node).ok();
-    });
-    std::erase_if(is_up_, [&](const auto& up) { return std::ranges::count(nodes, up.first) == 0; });
-    if (const std::string why = nodes.empty() ? options_.nodes.map_problem() : ""; !why.empty())
-      return Internal("{}", why);
-  }
-  if (nodes.empty()) return Internal("{} lists no storage node", options_.nodes.name);
+  for (const uint32_t owner : Placement(map->partitioner, map->nodes).Owners(key.name, UINT32_MAX))
+    nodes.push_back(map->nodes[owner].address);
+  for (const StoreMap::Node& node : map->leaving) nodes.push_back(node.address);
+  // Entries that were written by hand may name other stores.
+  std::erase_if(nodes, [](const std::string& node) {
+    return !node.starts_with("node://") || !ParseStoreUrl(node).ok();
+  });
+  std::erase_if(is_up_, [&](const auto& up) { return std::ranges::count(nodes, up.first) == 0; });
+  if (!nodes.empty()) return nodes;
+  if (const std::string why = options_.nodes.map_problem(); !why.empty())
+    return Internal("{}", why);
+  return Internal("{} lists no storage node", options_.nodes.name);
+}
+
+StatusOr<NodeValues::Survey> NodeValues::Ask(const NodeKey& key, bool asks_failed) {
+  StoreMap map;
+  KV_ASSIGN_OR_RETURN(Addresses nodes, NodesOf(key, &map));
+  const size_t left_out = std::erase_if(nodes, [&](const std::string& node) {
+    return is_probed_ && !asks_failed && HasFailed(node);
+  });
   Survey survey;
+  if (left_out > 0) survey.problem = "a storage node has failed";
   survey.copies = options_.copies != 0 ? options_.copies : map.copies;
   const std::vector<RespPeer::Call> calls = Send({nullptr, {"KV.HAS", key.Text()}}, nodes);
   for (size_t i = 0; i < nodes.size(); ++i) {
@@ -124,8 +141,10 @@ StatusOr<NodeValues::Survey> NodeValues::Ask(const NodeKey& key) {
     if (survey.holders.empty()) survey.bytes = bytes;
     if (stamp == survey.stamp && bytes == survey.bytes) survey.holders.push_back(nodes[i]);
   }
-  if (survey.answering.empty()) return Internal("{}", survey.problem);
-  return survey;
+  if (!survey.answering.empty()) return survey;
+  // The operation would fail, and a node may have returned since the last probe.
+  if (left_out > 0) return Ask(key, /*asks_failed=*/true);
+  return Internal("{}", survey.problem);
 }
 
 // Nodes answer at different moments: one may show the tombstone of a value that another has yet to show.
@@ -219,6 +238,12 @@ std::vector<RespPeer::Call> NodeValues::Send(const RespPeer::Call& call, const A
   idle_peers_.push_back(std::move(peers));
   peers_returned_.NotifyOne();
   return calls;
+}
+
+bool NodeValues::HasFailed(const std::string& node) {
+  MutexLock lock(mutex_);
+  const auto found = is_up_.find(node);
+  return found != is_up_.end() && !found->second;
 }
 
 // Returns the node's problem, if it has one, and logs each change.

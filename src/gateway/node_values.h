@@ -1,7 +1,7 @@
 // NodeValues: a gateway's keys and values, as blocks on storage nodes (docs/dev/WIRE.md).
 //
-// Invariant: every operation first asks all nodes. So a write gets a later stamp than any that they
-//            know, and a read takes only the latest one.
+// Invariant: every operation first asks all working nodes. So a write gets a later stamp than any
+//            that they know, and a read takes only the latest one.
 // Thread:    any. Calls wait for the nodes, and SIGPIPE must be blocked.
 #ifndef KVASIR_GATEWAY_NODE_VALUES_H_
 #define KVASIR_GATEWAY_NODE_VALUES_H_
@@ -43,6 +43,10 @@ class NodeValues {
   StatusOr<Sealed> Get(const NodeKey& key, const Pause& pause);
   StatusOr<std::optional<size_t>> Delete(const NodeKey& key);  // Returns what SizeOf did.
 
+  // Asks the failed nodes, or `all`, whether they work. From the first call on, operations leave
+  // failed nodes out, so the caller must repeat it often.
+  void Probe(bool all);
+
   void AppendMetrics(PrometheusText* text);
 
  private:
@@ -59,19 +63,22 @@ class NodeValues {
     std::string problem;    // Why a node has not answered.
   };
 
-  StatusOr<Survey> Ask(const NodeKey& key);
+  StatusOr<Addresses> NodesOf(const NodeKey& key, StoreMap* map);
+  StatusOr<Survey> Ask(const NodeKey& key, bool asks_failed = false);
   StatusOr<Survey> Find(const NodeKey& key);
   size_t Spread(const NodeKey& key, const Sealed& sealed, const BlockLabel& label,
                 const Survey& survey, const Pause& pause);
   StatusOr<Sealed> Load(const NodeKey& key, Survey survey, const Pause& pause);
   bool Bury(const NodeKey& key, TimeUs at, const Addresses& nodes);
   std::vector<RespPeer::Call> Send(const RespPeer::Call& call, const Addresses& nodes);
+  bool HasFailed(const std::string& node);
   std::string NoteHealth(const std::string& node, const RespPeer::Call& call);
 
   const Options options_;
   const BlockCodec::Key root_, name_key_;
   std::optional<BlockCodec::Key> value_key_;
   std::atomic<uint64_t> missed_copies_ = 0, damaged_copies_ = 0;
+  std::atomic<bool> is_probed_ = false;
 
   Mutex mutex_;  // Also for the functions in Options::nodes.
   CondVar peers_returned_;

@@ -39,6 +39,14 @@ class GatewayTest(ProgramTest):
         wait_until(lambda: client("EXISTS", "none") == b":0"
                    and (node is gateway or metric(gateway, f'gateway_node_up{{node="{node.url}"}}')), "the node's return")
 
+    def stand_in(self, handler):
+        """Returns the URL of a node that `handler` plays."""
+        server = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", 0), handler))
+        server.daemon_threads = True
+        threading.Thread(target=server.serve_forever).start()
+        self.addCleanup(server.shutdown)
+        return f"node://127.0.0.1:{server.server_address[1]}"
+
     def files(self, node):
         return list(Path(self.all.folder, str(node.port)).glob("*/" + "?" * 64))
 
@@ -229,16 +237,41 @@ class GatewayTest(ProgramTest):
                 while words := self.read():
                     seen.add(words[0])
                     self.wfile.write(b"+OK\r\n" if words[0] == b"KV.HELLO" else b"-ERR unknown command '%s'\r\n" % words[0])
-        old = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", 0), OldNode))
-        old.daemon_threads = True
-        threading.Thread(target=old.serve_forever).start()
-        self.addCleanup(old.shutdown)
-        url = f"node://127.0.0.1:{old.server_address[1]}"
+        url = self.stand_in(OldNode)
         gateway = self.all.gateway(url=f"{url},{self.all.add(joins=False).url}")
         client = self.all.client(gateway)
         self.verify(client, self.fill(client))
         self.assertEqual(gateway.text().count(f"{url} is too old"), 1)
         self.assertEqual(seen, {b"KV.HELLO", b"KV.HAS"})
+
+    def test_a_failed_node_is_probed_but_gets_no_commands(self):
+        asked, works = [], threading.Event()
+
+        class FailingNode(socketserver.StreamRequestHandler):
+            def handle(self):
+                self.input, self.read = self.rfile, types.MethodType(Client.read, self)
+                while words := self.read():
+                    asked.append(words[1])
+                    self.wfile.write(b"+0 0 -1 0\r\n" if words[0] == b"KV.HELLO" or works.is_set() else b"-ERR broken\r\n")
+        url = self.stand_in(FailingNode)
+        gateway = self.all.gateway(url=f"{url},{self.all.add(joins=False).url}")
+        client, up = self.all.client(gateway), f'gateway_node_up{{node="{url}"}}'
+        wait_until(lambda: "broken" in gateway.text(), "the first probe")
+        probes = set(asked)
+        self.verify(client, self.fill(client))
+        self.assertEqual([set(asked), metric(gateway, up)], [probes, 0])
+        works.set()
+        wait_until(lambda: metric(gateway, up) == 1, "the next probe")
+        self.assertEqual(client("GET", "none"), NIL)
+        self.assertEqual(len(set(asked) - probes), 1)
+
+    def test_the_only_node_is_used_as_soon_as_it_is_back(self):
+        node = self.all.add(joins=False)
+        client = self.all.client(self.all.gateway())
+        node.kill()
+        self.assertEqual(client("SET", "k", "v"), b"-NO")
+        node.start()
+        self.assertEqual(client("SET", "k", "v"), OK)
 
     def test_password_and_tls(self):
         certificate, key = make_certificate(self.all.folder, "localhost")
