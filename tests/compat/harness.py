@@ -12,7 +12,10 @@ from typing import Any
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "e2e"), str(HERE.parent.parent / "tools")]
 
+import adapter_folder  # noqa: E402
 import cli_harness as cli  # noqa: E402
+import decision_folders  # noqa: E402
+import encoder_folders  # noqa: E402
 import family_folder  # noqa: E402
 import gguf_file  # noqa: E402
 import hybrid_model  # noqa: E402
@@ -27,10 +30,12 @@ from cluster_test import Etcd  # noqa: E402
 from kv_node_test import Node  # noqa: E402
 from kv_remote_test import Redis  # noqa: E402
 from ports import free_port  # noqa: E402
+from postgres_harness import Postgres  # noqa: E402
 from server_harness import Router, Server, is_idle  # noqa: E402
 
-__all__ = ["Etcd", "Node", "Process", "Redis", "Router", "Server", "cli", "family_folder", "free_port", "gguf", "gguf_file",
-           "hybrid_model", "image_folder", "is_idle", "narrow_files", "quantized_folders", "vector_folders", "wait_until"]
+__all__ = ["Etcd", "Node", "Postgres", "Process", "Redis", "Router", "Server", "adapter_folder", "cli", "decision_folders",
+           "encoder_folders", "family_folder", "free_port", "gguf", "gguf_file", "hybrid_model", "image_folder", "is_idle",
+           "narrow_files", "quantized_folders", "vector_folders", "wait_until"]
 
 
 def records(part):

@@ -8,7 +8,8 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 
-from harness import Node, Redis, Server, cli
+import resp
+from harness import Node, Process, Redis, Server, cli, free_port
 
 STORE_KEY = "0123456789abcdef" * 4
 FORMS = ("plain", "encrypted")
@@ -81,6 +82,19 @@ def redis_store(contents: Contents) -> Iterator[Store]:
 
 
 STORES = {"disk": disk_store, "node": node_store, "redis": redis_store}
+
+
+@contextlib.contextmanager
+def gateway(nodes: list[str], *options: str) -> Iterator[Callable[[list[str]], object]]:
+    """Yields a function that sends a command to a gateway over the nodes with these URLs."""
+    port = free_port()
+    command = [cli.BINARY, "gateway", ",".join(nodes), "--listen", f"127.0.0.1:{port}", *options]
+    process = Process(cli.HOME.name, f"gateway-{port}", command, "serving Redis")
+    try:
+        with resp.connected(port) as ask:
+            yield ask
+    finally:
+        process.kill()
 
 
 def stop(server: Server) -> None:

@@ -12,7 +12,7 @@ import os
 import pathlib
 import struct
 
-from harness import HERE, cli, family_folder, gguf, gguf_file, hybrid_model, image_folder
+from harness import HERE, cli, encoder_folders, family_folder, gguf, gguf_file, hybrid_model, image_folder, vector_folders
 
 VOCABULARY = 48
 F32, F16, BF16, Q8_0, MXFP4, NVFP4 = 0, 1, 30, 8, 39, 40
@@ -145,6 +145,13 @@ def hybrid_path(architecture):
 def vision_path(name: str) -> str:
     """Returns the path of the hub folder of a family in tests/golden/images."""
     return str(image_folder.write_folder(image_folder.load(name), pathlib.Path(cli.HOME.name, f"vision_{name}")))
+
+
+@functools.cache
+def encoder_path(name: str) -> str:
+    """Returns the path of the hub folder of a text encoder in tests/golden/encoders.json."""
+    weights = encoder_folders.weights(json.loads(encoder_folders.GOLDEN.read_text())[name]["shapes"])
+    return vector_folders.write(encoder_folders.MODELS[name] | {"model.safetensors": weights}, pathlib.Path(cli.HOME.name, f"encoder_{name}"))
 
 
 @functools.cache
