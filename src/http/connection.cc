@@ -10,6 +10,7 @@
 #include "base/byte_size.h"
 #include "base/check.h"
 #include "base/rng.h"
+#include "http/content_coding.h"
 
 namespace kvasir {
 namespace {
@@ -315,12 +316,13 @@ HttpHeaders HttpConnection::AllowOf(const HttpRouter::Match& match) {
 // The end of the request is known, so the connection stays open even if the request has an error.
 void HttpConnection::Dispatch() {
   HttpRouter::Match match;
-  const auto error = Objection(&match);
+  std::optional<HttpError> error = Objection(&match);
   const bool preflight = !error && IsPreflight(match);
   const bool keep_alive = parser_.keep_alive();
   request_bytes_ = parser_.held_bytes();
   HttpRequest request = BeginReply();
   keep_alive_ = keep_alive && !draining_;
+  if (!error && !preflight) error = Decompress(&request);
   if (error) {
     ReplyError(*error, AllowOf(match), /*close=*/false);
   } else if (preflight) {
@@ -334,6 +336,18 @@ void HttpConnection::Dispatch() {
     if (request.body.size() > kLargeBodyBytes) return WaitForTurn(*match.route, std::move(request));
     Handle(*match.route, std::move(request));
   }
+}
+
+std::optional<HttpError> HttpConnection::Decompress(HttpRequest* request) {
+  BodyCoding coding;
+  if (auto error = MeasureBody(*request, service_->options.max_body_bytes, &coding)) return error;
+  if (coding.kind == BodyCoding::Kind::kNone) return std::nullopt;
+  // While it is decoded, the body is in memory in both forms.
+  if (auto error = Hold(coding.decoded_bytes)) return error;
+  request_bytes_ -= request->body.capacity();
+  DecodeBody(coding, request);
+  request_bytes_ += std::exchange(handler_bytes_, 0);
+  return Charge();
 }
 
 void HttpConnection::WaitForTurn(const HttpRoute& route, HttpRequest request) {
@@ -584,6 +598,7 @@ void HttpConnection::ReplyError(const HttpError& error, HttpHeaders headers, boo
   }
   if (close) keep_alive_ = false;
   if (error.status == 429 || error.status == 503) headers.Add("Retry-After", "1");
+  if (error.status == 415) headers.Add("Accept-Encoding", std::string(kAcceptedCodings));
   const auto& own_body = service_->options.error_body;
   const std::string body =
       (own_body ? own_body(path_, error) : std::nullopt).value_or(ErrorJson(error));

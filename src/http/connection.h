@@ -144,6 +144,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   void Receive();
   void BodyBegins();
   void Dispatch();
+  std::optional<HttpError> Decompress(HttpRequest* request);
   void WaitForTurn(const HttpRoute& route, HttpRequest request);
   void TakeTurn(const HttpRoute& route);
   void EndTurn();

@@ -85,7 +85,7 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
   if (!fields.has_value()) {
     const std::string* type = http.headers.Find("Content-Type");
     if (body.empty() || (type != nullptr && type->starts_with("multipart/"))) return std::nullopt;
-    return BadField("", "The request body must be a JSON object, in UTF-8 and not compressed");
+    return BadField("", "The request body must be a JSON object, in UTF-8");
   }
   const std::optional<std::string>& salt = fields->cache_salt;
   if (!salt.has_value()) return BadField("cache_salt", "'cache_salt' must be a string");
