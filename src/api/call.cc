@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "api/handlers.h"
 #include "base/clock.h"
 #include "wire/frames.h"
 
@@ -36,6 +37,7 @@ StopCheck ApiCall::stop_check(std::optional<double> timeout_s) const {
 SchemaContext ApiCall::schema_context() const {
   SchemaContext context = model->schema_context();
   context.stop_check = [this](std::optional<double> timeout_s) { return stop_check(timeout_s); };
+  context.only_counts = route.handler == HandleCountTokens;
   context.history = history;
   context.fetched = fetched.get();
   return context;

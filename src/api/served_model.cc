@@ -65,6 +65,16 @@ bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parame
   std::vector<TokenId>& tokens = prompt->tokens;
   int64_t dropped = std::ssize(tokens) - kept;
   if (kept <= 0 || dropped <= 0) return false;
+  prompt->places = {};
+  if (parameters.keeps_prompt_start) {
+    while (!prompt->images.empty() && prompt->images.back().end() > kept) {
+      kept = std::min<int64_t>(kept, prompt->images.back().offset);
+      prompt->images.pop_back();
+    }
+    tokens.resize(kept);
+    tokens.shrink_to_fit();
+    return true;
+  }
   const Tokenizer& tokenizer = model.text->tokenizer();
   const bool keeps_first = kept > 1 && tokenizer.adds_bos() && tokens.front() == tokenizer.bos();
   const int first = keeps_first ? 1 : 0;
@@ -80,7 +90,6 @@ bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parame
   prompt->images = std::move(images);
   tokens.erase(tokens.begin() + first, tokens.begin() + first + dropped);
   tokens.shrink_to_fit();
-  prompt->places = {};
   return true;
 }
 

@@ -160,6 +160,33 @@ class FieldsTest(unittest.TestCase):
         for path in PATHS:
             self.assertEqual(answer(self.server, path, long, truncate_prompt_tokens=-1), answer(self.server, asked=long[60 - 256:]))
 
+    def test_truncation_side_chooses_the_end_that_is_cut(self):
+        self.assertEqual(self.everywhere(truncate_prompt_tokens=8, truncation_side="right"), answer(self.server, asked=TEXT[:8]))
+        self.assertEqual(self.everywhere(truncate_prompt_tokens=8, truncation_side="left"), answer(self.server, asked=TEXT[-8:]))
+        self.assertEqual(self.everywhere(truncation_side="right"), self.everywhere())
+        status, _, reply = self.server.request("POST", COMPLETIONS, body_of(COMPLETIONS, truncate_prompt_tokens=8, truncation_side="end"))
+        self.assertEqual((status, reply["error"]["param"]), (400, "truncation_side"))
+
+    def test_control_tokens_are_shown_on_request(self):
+        fields = {"logit_bias": [[260, 99]], "max_tokens": 2, "skip_special_tokens": False}
+        self.assertEqual(self.everywhere(**fields), QWEN[3] * 2)
+        self.assertEqual(answer(self.server, **fields | {"skip_special_tokens": True}), "")
+        self.assertEqual(self.everywhere(**fields, guided_choice=["a"]), "a")
+
+    def test_the_last_format_of_a_history_holds_also_in_a_stored_one(self):
+        def update(value):
+            form = {"type": "text"} if value is None else {"type": "json_schema", "name": "n", "schema": {"const": value}}
+            return {"type": "configuration_update", "text": {"format": form}}
+
+        question = {"role": "user", "content": TEXT}
+        first = self.server.post(RESPONSES, body_of(RESPONSES, [update(1), question, update(2)], text=update(3)["text"]))
+        self.assertEqual(text_in(RESPONSES, first).strip(), "2")
+        self.assertEqual(answer(self.server, RESPONSES, previous_response_id=first["id"]).strip(), "2")
+        self.assertTrue(answer(self.server, RESPONSES, [update(1), update(None), question], text=update(3)["text"]).isalpha())
+        status, _, reply = self.server.request("POST", RESPONSES, {"input": [question, {**update(1), "text": {"format": {"type": "xml"}}}]})
+        self.assertEqual(status, 400)
+        self.assertIn("configuration_update", reply["error"]["message"])
+
     def test_a_wrong_value_that_was_never_refused_is_ignored_and_named(self):
         plain = self.everywhere()
         anywhere = [("dry_base", 0), ("dry_sequence_breakers", '["a"]'), ("dry_sequence_breakers", ["a" * 99]),

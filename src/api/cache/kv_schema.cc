@@ -69,7 +69,7 @@ std::optional<ApiError> ParseKvListRequest(std::string_view query, KvListRequest
 
 std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const SchemaContext& context,
                                              KvPrefixRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "prompt");
   fields.ReadString("model", kMaxKvNameBytes, &out->model);
   fields.ReadString("cache_salt", kMaxKvNameBytes, &out->cache_salt);
   double seconds = 0;

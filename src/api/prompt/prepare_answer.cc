@@ -148,7 +148,11 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
     if (!status.ok()) return RefusedField("tools", "'tools'", status);
   }
   const Tokenizer& tokenizer = model.text->tokenizer();
-  sequence.shown_control_tokens = ControlTokensOf(out->format, !out->tools.empty(), tokenizer);
+  // With markers or a grammar, "skip_special_tokens" has no say: the answer must still be parsed.
+  std::vector<TokenId> markers = ControlTokensOf(out->format, !out->tools.empty(), tokenizer);
+  if (!markers.empty() || sequence.grammar != nullptr) {
+    sequence.shown_control_tokens = std::move(markers);
+  }
   if (out->format.thoughts.open.empty()) return std::nullopt;
   sequence.thoughts = ThoughtTracker(out->format, tokenizer,
                                      {.prompt_end = out->prompt_end,

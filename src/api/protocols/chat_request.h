@@ -52,6 +52,7 @@ struct SchemaContext {
   const FetchedImages* fetched = nullptr;  // nullptr: nothing was fetched.
   bool truncates = false;                  // For requests without "truncation".
   bool is_encoder = false;
+  bool only_counts = false;  // The request goes to /v1/messages/count_tokens.
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
@@ -66,7 +67,8 @@ struct GenerationParameters {
   bool fit_max_tokens = false;         // A max_tokens beyond the context is lowered, not refused.
   // Only so many of a prompt's last tokens are read. 0: all. -1: as many as leave room for the answer.
   int64_t truncate_prompt_tokens = 0;
-  SequenceOptions sequence;  // Without max_new_tokens, which needs the prompt's length.
+  bool keeps_prompt_start = false;  // Its first tokens are read instead.
+  SequenceOptions sequence;         // Without max_new_tokens, which needs the prompt's length.
   // Set if sequence.grammar is that of a JSON Schema.
   std::optional<jinja::Value> answer_schema;
   // Not empty: the grammar comes from this field of another protocol. It is ignored if it does not go
@@ -120,6 +122,8 @@ struct ChatPromptInput {
   bool truncates = false;
   std::optional<uint32_t> answer_tokens;  // The request's limit, for which truncation leaves room.
   jinja::Value shown_messages;            // MakePrompt sets it: chat.messages after truncation.
+  // The last item of the history that sets the format of later answers, or none.
+  jinja::Value format_update = jinja::Value::None();
   ToolChoice tool_choice;
   ToolAliases aliases;
   Adjustments adjustments;

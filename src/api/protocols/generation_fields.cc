@@ -46,6 +46,26 @@ class GenerationReader {
 
   void ReadTruncation() {
     Extension("truncate_prompt_tokens", [this](const char*) { ReadPromptLimit(fields_, &out_); });
+    constexpr const char* kSide = "truncation_side";
+    if (fields_.IsOff(kSide) || out_.truncate_prompt_tokens == 0) return fields_.Accept(kSide);
+    std::string side;
+    if (fields_.ReadString(kSide, kMaxNameBytes, &side) && side != "left" && side != "right") {
+      fields_.Fail(BadField(kSide, R"('{}' is '{}', must be "left" or "right")", kSide, side));
+    }
+    out_.keeps_prompt_start = side == "right";
+  }
+
+  // REQUIRES: the grammar has been read. To a grammar, a control token that is shown would be text.
+  void ReadShownTokens() {
+    bool skips = true;
+    fields_.Try([&] { fields_.ReadBool("skip_special_tokens", &skips); });
+    const Tokenizer* const tokenizer = context_.tokenizer;
+    if (skips || tokenizer == nullptr || out_.sequence.grammar != nullptr) return;
+    for (size_t i = 0; i < tokenizer->vocab_size(); ++i) {
+      const TokenId id{static_cast<int32_t>(i)};
+      const bool ends = tokenizer->IsEndOfGeneration(id) && !out_.sequence.ignore_eos;
+      if (tokenizer->IsControl(id) && !ends) out_.sequence.shown_control_tokens.push_back(id);
+    }
   }
 
   void ReadEnds() {
@@ -210,6 +230,7 @@ void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
   reader.ReadCuts();
   reader.ReadPenalties();
   ReadAnswerGrammar(fields, names.format, context, out);
+  reader.ReadShownTokens();
 }
 
 void ReadPromptLimit(RequestFields& fields, GenerationParameters* out) {

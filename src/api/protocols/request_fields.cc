@@ -2,6 +2,7 @@
 
 #include <cmath>
 
+#include "api/protocols/field_rules.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -77,6 +78,25 @@ RequestFields::RequestFields(std::string_view body) {
   }
 }
 
+RequestFields::RequestFields(std::string_view body, std::string_view kind) : RequestFields(body) {
+  rules_ = &FieldRules::Of(kind);
+  for (const FieldRefusal& refusal : rules_->refusals()) {
+    const Value* const value = Peek(refusal.path);
+    if (value == nullptr) continue;
+    if (refusal.Refuses(*value)) Fail(UnsupportedField(refusal.path, refusal.what));
+    // A value that asks for nothing is honoured, unless the table calls the field harmless.
+    const std::string_view outermost =
+        std::string_view(refusal.path).substr(0, refusal.path.find('.'));
+    if (rules_->WhyHarmless(outermost).empty()) Accept(refusal.path);
+  }
+}
+
+RequestFields RequestFields::Within(Value object) {
+  RequestFields fields("{}");
+  fields.body_ = std::move(object);
+  return fields;
+}
+
 void RequestFields::Fail(std::optional<ApiError> error) {
   if (!error_.has_value()) error_ = std::move(error);
 }
@@ -120,9 +140,11 @@ void RequestFields::AddIgnored(const Value& object, const std::string& path,
     const std::string name = path + std::string(key.view().substr(0, kMaxIgnoredNameBytes));
     if (!whole && entered && value.is(Kind::kDict)) {
       AddIgnored(value, name + ".", out);
-    } else {
-      out->push_back({name, std::string(whole ? reason : "this endpoint does not know the field")});
+      continue;
     }
+    if (!whole) reason = rules_ == nullptr ? std::string_view() : rules_->WhyHarmless(name);
+    if (reason.empty()) reason = "this endpoint does not know the field";
+    out->push_back({name, std::string(reason)});
   }
 }
 

@@ -34,11 +34,17 @@ struct PromptInput {
   bool is_tokens = false;
 };
 
+class FieldRules;
+
 class RequestFields {
  public:
   // A body that is not a JSON object, or one that ParseJson refuses, gives an object without fields
   // whose error() says why.
   explicit RequestFields(std::string_view body);
+  // Also refuses what the table of decisions (field_table.h) refuses in this kind of request.
+  RequestFields(std::string_view body, std::string_view kind);
+  // An object inside another request. REQUIRES: it is an object.
+  static RequestFields Within(jinja::Value object);
 
   const jinja::Value& body() const { return body_; }
   const std::optional<ApiError>& error() const { return error_; }
@@ -99,6 +105,7 @@ class RequestFields {
   const jinja::Value* FindUnlessFailed(std::string_view name) const;
 
   jinja::Value body_;
+  const FieldRules* rules_ = nullptr;
   std::optional<ApiError> error_;
   mutable std::vector<Mark> marks_;
 };

@@ -213,7 +213,7 @@ Value AnswerTo(const Question& question, std::span<const double> p, bool system_
 
 std::optional<ApiError> ParseDecisionRequest(std::string_view body, const SchemaContext& context,
                                              const DecisionHead& head, DecisionRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "decisions");
   for (const char* name : {"stream", "assets", "previous_response_id"}) {
     if (!fields.IsOff(name)) fields.Fail(UnsupportedField(name, "this field in a decision"));
   }

@@ -104,7 +104,7 @@ constinit const Protocol kInfillProtocol = {
 
 std::optional<ApiError> ParseInfillRequest(std::string_view body, const SchemaContext& context,
                                            InfillRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "infill");
   ReadGenerationFields(fields, {.least_max_tokens = 0}, context, &out->generation);
   out->generation.fit_max_tokens = true;
   out->generation.explain = true;  // The explanation has the times for "timings".

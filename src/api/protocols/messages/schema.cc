@@ -242,7 +242,8 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
                                  .format = FormatField::kOutputConfig,
                                  .checks_extensions = false};
   const std::optional<std::string> shallow = WithDeepInputsAsText(body);
-  RequestFields fields(shallow.has_value() ? *shallow : body);
+  RequestFields fields(shallow.has_value() ? *shallow : body,
+                       context.only_counts ? "count_tokens" : "messages");
   out->prompt.sees_images = context.sees_images;
   out->prompt.fetched = context.fetched;
   ReadDeferredTools(fields.body(), &out->prompt);

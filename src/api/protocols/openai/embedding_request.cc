@@ -8,7 +8,7 @@ namespace kvasir {
 
 std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const SchemaContext& context,
                                               EmbeddingRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "embeddings");
   ReadDelivery(fields, {}, &out->generation);
   ReadReplyOptions(fields, &out->generation);
   if (out->generation.stream) fields.Fail(BadField("stream", "Embeddings cannot be streamed"));

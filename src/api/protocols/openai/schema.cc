@@ -14,40 +14,6 @@ namespace {
 
 constexpr size_t kMaxFieldBytes = size_t{1} << 30;
 
-// Unsupported fields that would change the answer. They are accepted if they are off.
-struct Unsupported {
-  const char* name;
-  const char* what;
-};
-constexpr Unsupported kUnsupported[] = {
-    {"audio", "audio output"},
-    {"web_search_options", "web search"},
-    {"functions", "this older form of 'tools'"},
-    {"function_call", "this older form of 'tool_choice'"},
-    {"use_beam_search", "beam search"},
-    {"bad_words", "a list of banned words"},
-    {"allowed_token_ids", "a list of allowed tokens"},
-    {"logits_processors", "code in a request"},
-    {"include_stop_str_in_output", "keeping the stop string in the answer"},
-    {"mirostat", "Mirostat sampling"},
-    {"dynatemp_range", "a dynamic temperature"},
-    {"lora", "adapters"},
-};
-
-void RefuseUnsupported(RequestFields& fields) {
-  for (const Unsupported& field : kUnsupported) {
-    if (!fields.IsOff(field.name)) fields.Fail(UnsupportedField(field.name, field.what));
-  }
-  if (!fields.IsOff("modalities")) {
-    std::vector<std::string> modalities;
-    fields.ReadStrings("modalities", 8, &modalities);
-    for (const std::string& modality : modalities) {
-      if (modality == "text") continue;
-      fields.Fail(UnsupportedField("modalities", fmt::format("the modality '{}'", modality)));
-    }
-  }
-}
-
 void ReadChoiceCount(RequestFields& fields, GenerationParameters* out) {
   int64_t integer = 0;
   if (fields.ReadInteger("n", 1, kMaxChoices, &integer)) {
@@ -62,7 +28,6 @@ void ReadChoiceCount(RequestFields& fields, GenerationParameters* out) {
 // The fields that chat and plain completions have in common.
 void ReadGeneration(RequestFields& fields, const FieldNames& names, const SchemaContext& context,
                     GenerationParameters* out) {
-  RefuseUnsupported(fields);
   ReadGenerationFields(fields, names, context, out);
   ReadReplyOptions(fields, out);
   ReadChoiceCount(fields, out);
@@ -121,15 +86,9 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
 
 std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaContext& context,
                                          ChatRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "chat");
   ReadGeneration(fields, {.newer_max_tokens = "max_completion_tokens"}, context, &out->generation);
   out->generation.fit_max_tokens = true;
-  if (!fields.IsOff("echo")) {
-    fields.Fail(UnsupportedField("echo", "repeating messages (POST /v1/completions repeats)"));
-  }
-  if (!fields.IsOff("suffix")) {
-    fields.Fail(UnsupportedField("suffix", "text before a suffix in a chat (use /v1/completions)"));
-  }
   ReadChatPrompt(fields, context, &out->prompt);
   fields.ReadBool("logprobs", &out->generation.want_logprobs);
   int64_t top = 0;
@@ -145,7 +104,7 @@ std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaCont
 
 std::optional<ApiError> ParseCompletionRequest(std::string_view body, const SchemaContext& context,
                                                CompletionRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "completions");
   ReadGeneration(fields, {.least_max_tokens = 0}, context, &out->generation);
   if (!fields.ReadPrompts("prompt", context.vocab_size, kMaxPrompts, &out->prompts)) {
     fields.Fail(BadField("prompt", "'prompt' is missing"));
@@ -170,7 +129,7 @@ std::optional<ApiError> ParseCompletionRequest(std::string_view body, const Sche
 
 std::optional<ApiError> ParseTokenizeRequest(std::string_view body, const SchemaContext& context,
                                              TokenizeRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "prompt");
   fields.ReadString("model", kMaxNameBytes, &out->model);
   if (fields.Has("messages") && (fields.Has("content") || fields.Has("prompt"))) {
     fields.Fail(BadField("messages", "'messages' and a text exclude each other"));
@@ -205,7 +164,7 @@ std::optional<ApiError> ParseDetokenizeRequest(std::string_view body, const Sche
 std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
                                                   const SchemaContext& context, std::string* model,
                                                   ChatPromptInput* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "prompt");
   fields.ReadString("model", kMaxNameBytes, model);
   ReadChatPrompt(fields, context, out);
   return fields.error();

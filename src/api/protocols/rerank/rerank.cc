@@ -53,7 +53,7 @@ void ReadRerankForm(RequestFields& fields, RerankForm* out) {
 }  // namespace
 
 std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest* out) {
-  RequestFields fields(body);
+  RequestFields fields(body, "rerank");
   ReadDelivery(fields, {}, &out->generation);
   if (out->generation.stream) fields.Fail(BadField("stream", "A ranking cannot be streamed"));
   if (!fields.ReadString("query", SIZE_MAX, &out->query)) {

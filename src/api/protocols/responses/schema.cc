@@ -45,6 +45,11 @@ class InputItems {
                          &BeginResult(item).texts);
     }
     if (type == "reasoning") return AddReasoning(item);
+    const Value* const text = FindMember(item, "text");
+    if (type == "configuration_update" && text != nullptr &&
+        FindMember(*text, "format") != nullptr) {
+      prompt_.format_update = item;
+    }
     if (type == "agent_message") return AddAgentMessage(path, item);
     if (AddOther(path, type, item)) return std::nullopt;
     return UnsupportedField(path + ".type", fmt::format("an item of the type '{}'", type));
@@ -267,16 +272,20 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHis
   return std::nullopt;
 }
 
-void RefuseState(RequestFields& fields) {
-  constexpr std::pair<const char*, const char*> kRefused[] = {
-      {"conversation", "a stored conversation (send it in 'input')"},
-      {"prompt", "a stored prompt"},
-      {"background", "answering in the background"},
-      {"top_logprobs", "log-probabilities in responses (use /v1/chat/completions)"},
-  };
-  for (const auto& [name, what] : kRefused) {
-    if (!fields.IsOff(name)) fields.Fail(UnsupportedField(name, what));
-  }
+// The format of the last "configuration_update" replaces the request's own.
+void ReadFormatUpdate(RequestFields& fields, const SchemaContext& context, ChatRequest* out) {
+  if (fields.error().has_value() || out->prompt.format_update.is(Kind::kNone)) return;
+  GenerationParameters& generation = out->generation;
+  generation.sequence.grammar = nullptr;
+  generation.answer_schema.reset();
+  generation.foreign_format.clear();
+  RequestFields update = RequestFields::Within(out->prompt.format_update);
+  ReadAnswerGrammar(update, FormatField::kText, context, &generation);
+  if (!update.error().has_value()) return;
+  ApiError error = *update.error();
+  error.message.insert(0, "In the last 'configuration_update' with a format: ");
+  error.param = "input";
+  fields.Fail(std::move(error));
 }
 
 }  // namespace
@@ -303,12 +312,12 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
                                  .stop = nullptr,
                                  .format = FormatField::kText,
                                  .checks_extensions = false};
-  RequestFields fields(body);
-  RefuseState(fields);
+  RequestFields fields(body, "responses");
   const Value stored = ReadResponsesPrompt(fields, context, &out->prompt);
   bool store = true;
   fields.Try([&] { fields.ReadBool("store", &store); });
   ReadGenerationFields(fields, kNames, context, &out->generation);
+  ReadFormatUpdate(fields, context, out);
   out->generation.fit_max_tokens = true;
   bool prewarm = false;
   fields.ReadBoolIn("prompt_cache_options", "prewarm", &prewarm);
