@@ -125,6 +125,14 @@ Status ReadOwnKeys(const GgufFile& file, TokenizerFields& fields) {
   const uint64_t count = fields.tokens.size();
   KV_ASSIGN_OR_RETURN(fields.end_ids, ReadIds(file, "end", count));
   KV_ASSIGN_OR_RETURN(fields.whole_ids, ReadIds(file, "whole", count));
+  KV_ASSIGN_OR_RETURN(fields.normalized_ids, ReadIds(file, "normalized", count));
+  KV_ASSIGN_OR_RETURN(const GgufStrings texts,
+                      file.GetStrings("tokenizer.kvasir.normalized_tokens"));
+  fields.normalized_texts = texts.ToVector();
+  if (texts.size() != fields.normalized_ids.size()) {
+    return InvalidArgument("metadata key 'tokenizer.kvasir.normalized_tokens': {} texts for {} ids",
+                           texts.size(), fields.normalized_ids.size());
+  }
   KV_ASSIGN_OR_RETURN(fields.lstrip_ids, ReadIds(file, "lstrip", count));
   KV_ASSIGN_OR_RETURN(fields.rstrip_ids, ReadIds(file, "rstrip", count));
   KV_ASSIGN_OR_RETURN(fields.separating_ids, ReadIds(file, "separating", count));

@@ -60,6 +60,9 @@ struct TokenizerFields {
   std::string space_prefix;               // "every", "always" or "first"; see SpacePrefix.
   std::vector<uint32_t> end_ids;          // They end an answer, as eos does.
   std::vector<uint32_t> whole_ids;  // Normal tokens that are also recognised by their spelling.
+  // Added tokens that are recognised after normalizing, and the text that each was added as.
+  std::vector<uint32_t> normalized_ids;
+  std::vector<std::string_view> normalized_texts;
   // Tokens that swallow the white space before them, and after them.
   std::vector<uint32_t> lstrip_ids, rstrip_ids;
   std::vector<std::string_view> normalizers;  // The names of a Normalizer's steps.

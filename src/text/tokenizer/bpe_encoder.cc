@@ -1,5 +1,6 @@
 #include "text/tokenizer/bpe_encoder.h"
 
+#include <algorithm>
 #include <string>
 
 #include "text/tokenizer/bpe_bytes.h"
@@ -32,6 +33,11 @@ StatusOr<std::unique_ptr<BpeEncoder>> BpeEncoder::Create(const Vocabulary& vocab
   KV_ASSIGN_OR_RETURN(encoder->merges_, MergeTable::Read(vocabulary, fields.merges));
   encoder->whole_words_first_ = fields.whole_words_first.value_or(encoder->rule_.whole_words_first);
   if (encoder->whole_words_first_) encoder->IndexWords(vocabulary);
+  for (int32_t id = 0; vocabulary.IsValid(TokenId{id}); ++id) {
+    if (vocabulary.kind(TokenId{id}) != TokenKind::kNormal) continue;
+    const size_t bytes = vocabulary.bytes(TokenId{id}).size();
+    encoder->max_token_bytes_ = std::max(encoder->max_token_bytes_, bytes);
+  }
   return encoder;
 }
 
@@ -72,6 +78,24 @@ void BpeEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<Tok
     }
     EncodeWord(word, scratch, out);
   }
+}
+
+bool BpeEncoder::Separates(std::string_view before, std::string_view after) const {
+  for (const WordPattern& pass : rule_.passes) {
+    if (pass.MayJoin(before, after)) return false;
+    // Two characters outside all matches stay together for the next pass.
+    if (pass.AlwaysMatches(before) || pass.AlwaysMatches(after)) return true;
+  }
+  return false;
+}
+
+bool BpeEncoder::IsInOneWord(std::string_view text) const {
+  std::string_view word;
+  if (!WordCutter(&rule_, text).Next(&word) || word.size() < text.size()) return false;
+  // A match that began earlier must not end inside. The first character may be a word's space.
+  text.remove_prefix(DecodeUtf8(text, 0).length);
+  return std::ranges::all_of(
+      rule_.passes, [text](const WordPattern& pass) { return pass.RepeatsAllOrNone(text); });
 }
 
 void BpeEncoder::EncodeWord(std::string_view word, BpeMerge* scratch,

@@ -32,12 +32,15 @@ class BpeEncoder final : public RunEncoder {
                                                       const TokenizerFields& fields);
 
   void Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const override;
+  bool Separates(std::string_view before, std::string_view after) const override;
+  bool IsInOneWord(std::string_view text) const override;
+  void EncodeWord(std::string_view word, BpeMerge* scratch,
+                  std::vector<TokenId>* out) const override;
 
  private:
   BpeEncoder() = default;
   Status ReadBytes(const Vocabulary& vocabulary);
   void IndexWords(const Vocabulary& vocabulary);
-  void EncodeWord(std::string_view word, BpeMerge* scratch, std::vector<TokenId>* out) const;
 
   PretokenizerRule rule_;
   bool whole_words_first_ = false;

@@ -63,18 +63,6 @@ std::string SqueezeSpaces(std::string_view text, std::string_view replacement) {
   return out.append(text);
 }
 
-// Leaves one space before each word, unless the word begins with a visible one.
-std::string SeparateWords(std::string_view text) {
-  std::string out;
-  while (!text.empty()) {
-    const size_t spaces = LeadingSpaceBytes(text);
-    if (spaces == 0) out.push_back(text[0]);
-    text.remove_prefix(std::max<size_t>(spaces, 1));
-    if (spaces > 0 && !text.empty() && !text.starts_with(kVisibleSpace)) out.push_back(' ');
-  }
-  return out;
-}
-
 // SentencePiece's table of replacements. It holds the size of a double-array trie (Aoe 1989), the
 // trie's units of 32 bits, and the replacements, each of which ends with a zero byte.
 class CharacterMap {
@@ -166,11 +154,14 @@ StatusOr<Normalizer> Normalizer::Create(const TokenizerFields& fields) {
       {"strip_right", [](auto text) { return std::string(WithoutTrailingSpace(text)); }},
       {"squeeze", [](auto text) { return SqueezeSpaces(text, " "); }},
       {"squeeze_visible", [](auto text) { return SqueezeSpaces(text, kVisibleSpace); }},
-      {"plain_spaces", MapCharacters<WritePlainSpace>},
-      {"words", SeparateWords}};
+      {"plain_spaces", MapCharacters<WritePlainSpace>}};
   Normalizer normalizer;
   if (!fields.normalizers.empty()) normalizer.steps_.emplace_back(RepairUtf8);
   for (const std::string_view name : fields.normalizers) {
+    if (name == "words") {
+      normalizer.separates_words_ = true;
+      continue;
+    }
     const auto step = unused.extract(name);
     if (!step) return InvalidArgument("the normalizer {} is unknown or repeated", Quoted(name));
     normalizer.steps_.push_back(std::move(step.mapped()));
@@ -179,7 +170,19 @@ StatusOr<Normalizer> Normalizer::Create(const TokenizerFields& fields) {
   return normalizer;
 }
 
+std::string Normalizer::SeparateWords(std::string_view text) {
+  std::string out;
+  while (!text.empty()) {
+    const size_t spaces = LeadingSpaceBytes(text);
+    if (spaces == 0) out.push_back(text[0]);
+    text.remove_prefix(std::max<size_t>(spaces, 1));
+    if (spaces > 0 && !text.empty() && !text.starts_with(kVisibleSpace)) out.push_back(' ');
+  }
+  return out;
+}
+
 std::string Normalizer::Apply(std::string_view text) const {
+  if (steps_.empty()) return std::string(text);
   std::string out;
   for (const auto& step : steps_) text = out = step(text);
   return out;

@@ -21,11 +21,18 @@ class Normalizer {
   static StatusOr<Normalizer> Create(const TokenizerFields& fields);
 
   bool empty() const { return steps_.empty(); }
-  // Bytes that are not UTF-8 become U+FFFD, unless NFC is the only step. REQUIRES: !empty().
+  // Bytes that are not UTF-8 become U+FFFD, unless NFC is the only step.
   std::string Apply(std::string_view text) const;
+
+  // The step "words" stands for a pre-tokenizer, so it follows the search for added tokens. It is
+  // no part of Apply.
+  bool separates_words() const { return separates_words_; }
+  // Leaves one space before each word, unless the word begins with a visible one.
+  static std::string SeparateWords(std::string_view text);
 
  private:
   std::vector<std::function<std::string(std::string_view)>> steps_;
+  bool separates_words_ = false;
 };
 
 }  // namespace kvasir

@@ -50,6 +50,7 @@ StatusOr<std::unique_ptr<PieceEncoder>> PieceEncoder::Create(const Vocabulary& v
     if (piece.size() > kMaxPieceBytes) {
       return InvalidArgument("tokenizer.ggml.tokens[{}] has over {} bytes", id, kMaxPieceBytes);
     }
+    encoder->max_token_bytes_ = std::max(encoder->max_token_bytes_, piece.size());
     encoder->index_.Insert(piece, id, bytes_of);
     for (size_t end = 0; end < piece.size(); end += DecodeUtf8(piece, end).length) {
       encoder->continues_[HashText(piece.substr(0, end)) % kContinuesBits] = true;
@@ -77,9 +78,9 @@ void PieceEncoder::ForEachPiece(std::string_view text, const Found& found) const
 void PieceEncoder::Encode(std::string_view run, BpeMerge* scratch,
                           std::vector<TokenId>* out) const {
   while (!run.empty() && !scratch->stopped()) {
-    if (vocabulary_.model() == TokenizerModel::kUnigram) {
+    if (is_unigram()) {
       const std::string_view word = run.substr(0, run.find(' ', 1));
-      AppendBestPieces(word, scratch, out);
+      EncodeWord(word, scratch, out);
       run.remove_prefix(word.size());
       continue;
     }
@@ -93,6 +94,11 @@ void PieceEncoder::Encode(std::string_view run, BpeMerge* scratch,
     run.remove_prefix(bytes);
     scratch->Spend(bytes);
   }
+}
+
+bool PieceEncoder::Separates(std::string_view before, std::string_view after) const {
+  if (is_unigram()) return after == " ";
+  return MeasureBertWord(std::string(before).append(after)).second < 2;
 }
 
 void PieceEncoder::AppendLongestPieces(std::string_view word, std::vector<TokenId>* out) const {
@@ -109,9 +115,9 @@ void PieceEncoder::AppendLongestPieces(std::string_view word, std::vector<TokenI
   }
 }
 
-// The Viterbi algorithm. Among paths with equal scores, the one with the longest last piece wins.
-void PieceEncoder::AppendBestPieces(std::string_view word, BpeMerge* scratch,
-                                    std::vector<TokenId>* out) const {
+// Unigram's Viterbi algorithm. Among paths with equal scores, the one with the longest last piece wins.
+void PieceEncoder::EncodeWord(std::string_view word, BpeMerge* scratch,
+                              std::vector<TokenId>* out) const {
   constexpr int32_t kUnreached = INT32_MIN;
   // The last piece of the best path to each offset, or the negated bytes of an unknown character.
   std::vector<int32_t> last(word.size() + 1, kUnreached);

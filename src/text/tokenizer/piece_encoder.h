@@ -22,14 +22,18 @@ class PieceEncoder final : public RunEncoder {
                                                         const TokenizerFields& fields);
 
   void Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const override;
+  bool Separates(std::string_view before, std::string_view after) const override;
+  bool IsInOneWord(std::string_view /*text*/) const override { return is_unigram(); }
+  void EncodeWord(std::string_view word, BpeMerge* scratch,
+                  std::vector<TokenId>* out) const override;
 
  private:
   explicit PieceEncoder(const Vocabulary& vocabulary) : vocabulary_(vocabulary) {}
+  bool is_unigram() const { return vocabulary_.model() == TokenizerModel::kUnigram; }
   // Calls found(id, bytes) for each piece that `text` begins with, the shortest first.
   template <typename Found>
   void ForEachPiece(std::string_view text, const Found& found) const;
   void AppendLongestPieces(std::string_view word, std::vector<TokenId>* out) const;
-  void AppendBestPieces(std::string_view word, BpeMerge* scratch, std::vector<TokenId>* out) const;
 
   const Vocabulary& vocabulary_;
   TextIndex index_{vocabulary_.size()};  // The pieces by their bytes.

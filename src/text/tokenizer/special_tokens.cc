@@ -1,26 +1,49 @@
 #include "text/tokenizer/special_tokens.h"
 
 #include <algorithm>
+#include <set>
 
 namespace kvasir {
+namespace {
+
+using IdSet = std::set<int64_t>;
+
+IdSet SetOf(const std::vector<uint32_t>& ids) { return {ids.begin(), ids.end()}; }
+
+}  // namespace
 
 SpecialTokens::SpecialTokens(const Vocabulary& vocabulary, const TokenizerFields& fields) {
-  const auto marked = [&](const std::vector<uint32_t>& ids) {
-    std::vector<bool> marks(vocabulary.size());
-    for (const uint32_t id : ids) marks[id] = true;
-    return marks;
-  };
-  const std::vector<bool> whole = marked(fields.whole_ids);
-  const std::vector<bool> lstrip = marked(fields.lstrip_ids);
-  const std::vector<bool> rstrip = marked(fields.rstrip_ids);
+  const IdSet whole = SetOf(fields.whole_ids);
+  const IdSet normalized = SetOf(fields.normalized_ids);
   const int32_t size = static_cast<int32_t>(vocabulary.size());
   for (int32_t id = 0; id < size; ++id) {
     const TokenKind kind = vocabulary.kind(TokenId{id});
     const bool control = kind == TokenKind::kControl || kind == TokenKind::kUnknown;
-    if (!control && kind != TokenKind::kUserDefined && !whole[id]) continue;
+    if (!control && kind != TokenKind::kUserDefined && !whole.contains(id)) continue;
+    if (normalized.contains(id)) continue;
     const std::string_view bytes =
-        whole[id] ? vocabulary.text(TokenId{id}) : vocabulary.bytes(TokenId{id});
-    if (!bytes.empty()) entries_.push_back({bytes, id, control, lstrip[id], rstrip[id]});
+        whole.contains(id) ? vocabulary.text(TokenId{id}) : vocabulary.bytes(TokenId{id});
+    entries_.push_back({bytes, id, control});
+  }
+  Arrange(fields);
+}
+
+SpecialTokens::SpecialTokens(std::span<const std::string> spellings,
+                             const TokenizerFields& fields) {
+  for (size_t i = 0; i < spellings.size(); ++i) {
+    entries_.push_back({spellings[i], static_cast<int32_t>(fields.normalized_ids[i]), false});
+  }
+  Arrange(fields);
+}
+
+void SpecialTokens::Arrange(const TokenizerFields& fields) {
+  std::erase_if(entries_, [](const Entry& entry) { return entry.bytes.empty(); });
+  const IdSet lstrip = SetOf(fields.lstrip_ids);
+  const IdSet rstrip = SetOf(fields.rstrip_ids);
+  for (Entry& entry : entries_) {
+    entry.lstrip = lstrip.contains(entry.id);
+    entry.rstrip = rstrip.contains(entry.id);
+    max_bytes_ = std::max(max_bytes_, entry.bytes.size());
   }
   std::sort(entries_.begin(), entries_.end(), [](const Entry& a, const Entry& b) {
     if (const int order = a.bytes.compare(b.bytes); order != 0) return order < 0;
@@ -62,6 +85,13 @@ SpecialTokens::Match SpecialTokens::LongestMatch(std::string_view text, size_t o
              static_cast<uint32_t>(high - entries_.begin())};
   }
   return best;
+}
+
+bool SpecialTokens::MatchesAcross(std::string_view text, size_t offset) const {
+  for (size_t back = 1; back < max_bytes_ && back <= offset; ++back) {
+    if (LongestMatch(text, offset - back, text.size()).length > back) return true;
+  }
+  return false;
 }
 
 }  // namespace kvasir

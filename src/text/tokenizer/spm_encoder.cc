@@ -131,6 +131,15 @@ void SpmEncoder::Encode(std::string_view run, BpeMerge* scratch, std::vector<Tok
   if (begin < run.size()) EncodePiece(run.substr(begin), run_begin, scratch, out);
 }
 
+bool SpmEncoder::Separates(std::string_view before, std::string_view after) const {
+  return !MayJoin(SymbolAt(before, 0).code_point, SymbolAt(after, 0).code_point);
+}
+
+void SpmEncoder::EncodeWord(std::string_view word, BpeMerge* scratch,
+                            std::vector<TokenId>* out) const {
+  EncodePiece(word, out->size(), scratch, out);
+}
+
 void SpmEncoder::EncodePiece(std::string_view piece, size_t run_begin, BpeMerge* scratch,
                              std::vector<TokenId>* out) const {
   const auto first = [this, piece](uint32_t offset) {

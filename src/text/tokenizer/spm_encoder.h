@@ -35,6 +35,10 @@ class SpmEncoder final : public RunEncoder {
                                                       const TokenizerFields& fields);
 
   void Encode(std::string_view run, BpeMerge* scratch, std::vector<TokenId>* out) const override;
+  bool Separates(std::string_view before, std::string_view after) const override;
+  bool IsInOneWord(std::string_view /*text*/) const override { return true; }
+  void EncodeWord(std::string_view word, BpeMerge* scratch,
+                  std::vector<TokenId>* out) const override;
 
  private:
   static constexpr size_t kJoinBits = 1u << 20;  // 128 KiB: fits the second-level cache.
@@ -67,7 +71,6 @@ class SpmEncoder final : public RunEncoder {
   std::vector<uint64_t> joins_;          // [kJoinBits / 64]
   std::array<int32_t, 256> byte_ids_{};  // All -1 when the vocabulary has no byte tokens.
   int32_t unknown_id_ = -1;              // Used only without byte tokens.
-  size_t max_token_bytes_ = 0;
 };
 
 }  // namespace kvasir

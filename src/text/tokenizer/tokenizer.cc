@@ -12,53 +12,131 @@
 #include "text/tokenizer/piece_encoder.h"
 #include "text/tokenizer/special_tokens.h"
 #include "text/tokenizer/spm_encoder.h"
+#include "text/tokenizer/text_window.h"
 #include "text/tokenizer/word_pattern.h"
 
 namespace kvasir {
-namespace {
 
-// Sends stretches of plain text to the run encoder, with the model's space in front where it
-// belongs and without the spaces that the model does not want.
-class RunSink {
+struct Tokenizer::Parts {
+  Parts(const Vocabulary& words, const TokenizerFields& fields) : specials(words, fields) {}
+  SpecialTokens specials;
+  Normalizer normalizer;
+  std::vector<std::string> normalized_spellings;
+  std::optional<SpecialTokens> normalized_specials;  // Points into normalized_spellings.
+  std::unique_ptr<RunEncoder> encoder;
+  std::once_flag trie_begun;
+  std::optional<TokenTrie> trie;
+};
+
+// Encodes one text. It sends the stretches between special tokens to the run encoder, with the
+// model's space in front where it belongs and without the spaces that the model does not want.
+class Tokenizer::Pass {
  public:
-  RunSink(const Normalizer& normalizer, const RunEncoder& encoder, const Vocabulary& vocabulary,
-          const StopCheck& stop, std::vector<TokenId>* out)
-      : normalizer_(normalizer),
-        encoder_(encoder),
-        vocabulary_(vocabulary),
-        scratch_(stop),
-        out_(out) {}
+  using Runs = std::span<const TracedText::Run>;
 
-  bool stopped() const { return scratch_.stopped(); }
+  Pass(const Tokenizer& tokenizer, const StopCheck& stop, std::vector<TokenId>* out)
+      : parts_(*tokenizer.parts_), vocabulary_(tokenizer.vocabulary_), scratch_(stop), out_(out) {}
 
-  // `ends`: a control token or the end of the text follows.
-  void Text(std::string_view run, bool ends) {
-    if (!normalizer_.empty()) run = normalized_ = normalizer_.Apply(run);
+  // Appends the tokens of `text`, which `runs` cover.
+  Status Whole(std::string_view text, Runs runs) { return Encode({text, true, false}, runs); }
+
+  // Appends the certain tokens of a window (text_window.h).
+  Status Window(std::string_view window, Runs runs, KeptEnd kept, size_t spare_bytes) {
+    kept_ = kept;
+    spare_bytes_ = spare_bytes;
+    if (kept == KeptEnd::kEnd) prefix_due_ = false;
+    return Encode({window, true, true}, runs);
+  }
+
+ private:
+  struct Stretch {
+    std::string_view text;
+    bool ends;  // A control token or the end of the text follows.
+    bool open;  // It touches the open edge of a window.
+  };
+
+  Status Encode(Stretch all, Runs runs) {
+    KV_CHECK_LE(all.text.size(), kMaxTextBytes);
+    out_->reserve(out_->size() + all.text.size() / 4);
+    Split(all, runs, parts_.specials, [this](Stretch stretch) { Normalize(stretch); });
+    if (scratch_.stopped()) return MakeStatus(StatusCode::kCancelled, "tokenizing was stopped");
+    return OkStatus();
+  }
+
+  // Emits the special tokens of `all`, and gives `take` the stretches around them.
+  template <typename Take>
+  void Split(Stretch all, Runs runs, const SpecialTokens& specials, const Take& take) {
+    const std::string_view text = all.text;
+    size_t plain_begin = 0;
+    size_t run = 0;  // The one that holds text[offset].
+    for (size_t offset = 0; offset < text.size() && !scratch_.stopped();) {
+      if (!specials.MayStart(text[offset])) {
+        ++offset;
+        continue;
+      }
+      while (runs[run].end <= offset) ++run;
+      const SpecialTokens::Match match =
+          specials.LongestMatch(text, offset, runs[run].trusted ? runs[run].end : offset);
+      if (match.id < 0) {
+        ++offset;
+        continue;
+      }
+      const std::string_view plain = text.substr(plain_begin, offset - plain_begin);
+      const bool open = all.open && kept_ == KeptEnd::kEnd && plain_begin == 0;
+      take({match.lstrip ? WithoutTrailingSpace(plain) : plain, match.control, open});
+      Special(match);
+      offset += match.length;
+      if (match.rstrip) offset += LeadingSpaceBytes(text.substr(offset));
+      plain_begin = offset;
+    }
+    const bool open = all.open && (kept_ == KeptEnd::kStart || plain_begin == 0);
+    if (!scratch_.stopped()) take({text.substr(plain_begin), all.ends, open});
+  }
+
+  void Normalize(Stretch stretch) {
+    std::string_view& text = stretch.text;
+    if (!parts_.normalizer.empty()) text = normalized_ = parts_.normalizer.Apply(text);
+    if (stretch.open) text = WithoutOpenEdge(text, kept_);
+    if (!parts_.normalized_specials.has_value()) return Text(stretch);
+    const SpecialTokens& specials = *parts_.normalized_specials;
+    if (stretch.open) {
+      const size_t bytes = text.size() - std::min(text.size(), specials.max_bytes());
+      text = WindowOf(text, bytes, kept_, specials);
+    }
+    const TracedText::Run all{text.size(), false};
+    Split(stretch, std::span(&all, 1), specials, [this](Stretch plain) { Text(plain); });
+  }
+
+  void Text(Stretch stretch) {
+    std::string_view run = stretch.text;
+    if (parts_.normalizer.separates_words()) run = words_ = Normalizer::SeparateWords(run);
     if (vocabulary_.by_merges() || vocabulary_.model() == TokenizerModel::kUnigram) {
       spaced_.clear();
       AppendWithSpaces(run, &spaced_);
       run = spaced_;
     }
-    if (vocabulary_.remove_extra_whitespaces()) run = Squeezed(run, ends);
+    if (vocabulary_.remove_extra_whitespaces()) run = Squeezed(run, stretch.ends);
     if (run.empty()) return;
     stretch_begun_ = true;
     const SpacePrefix prefix = vocabulary_.space_prefix();
     const bool has_own =
         run[0] == ' ' && (prefix == SpacePrefix::kAlways || prefix == SpacePrefix::kFirst);
     if (std::exchange(prefix_due_, false) && !has_own) run = spaced_ = std::string(" ").append(run);
-    encoder_.Encode(run, &scratch_, out_);
+    if (stretch.open)
+      return EncodeWindow(run, kept_, *parts_.encoder, spare_bytes_, &scratch_, out_);
+    parts_.encoder->Encode(run, &scratch_, out_);
   }
+
   void Special(const SpecialTokens::Match& match) {
     const SpacePrefix prefix = vocabulary_.space_prefix();
     // For SentencePiece, a user-defined token is a part of the text around it.
     const bool is_text = !match.control && prefix == SpacePrefix::kAfterControl;
-    if (is_text && prefix_due_) encoder_.Encode(" ", &scratch_, out_);
+    if (is_text && prefix_due_) parts_.encoder->Encode(" ", &scratch_, out_);
     out_->push_back(TokenId{match.id});
     prefix_due_ = !is_text && prefix != SpacePrefix::kNone && prefix != SpacePrefix::kFirst;
     stretch_begun_ = !match.control;
   }
 
- private:
   std::string_view Squeezed(std::string_view run, bool ends) {
     squeezed_.clear();
     for (const char c : run) {
@@ -69,27 +147,18 @@ class RunSink {
     return squeezed_;
   }
 
-  const Normalizer& normalizer_;
-  const RunEncoder& encoder_;
+  const Parts& parts_;
   const Vocabulary& vocabulary_;
+  KeptEnd kept_ = KeptEnd::kStart;
+  size_t spare_bytes_ = 0;
   bool prefix_due_ = vocabulary_.add_space_prefix();  // The next text begins a stretch.
   bool stretch_begun_ = false;
   std::string normalized_;
+  std::string words_;
   std::string spaced_;
   std::string squeezed_;
   BpeMerge scratch_;
   std::vector<TokenId>* out_;
-};
-
-}  // namespace
-
-struct Tokenizer::Parts {
-  Parts(const Vocabulary& words, const TokenizerFields& fields) : specials(words, fields) {}
-  SpecialTokens specials;
-  Normalizer normalizer;
-  std::unique_ptr<RunEncoder> encoder;
-  std::once_flag trie_begun;
-  std::optional<TokenTrie> trie;
 };
 
 Tokenizer::Tokenizer(Vocabulary vocabulary, const TokenizerFields& fields)
@@ -116,6 +185,11 @@ StatusOr<std::unique_ptr<Tokenizer>> Tokenizer::Create(const TokenizerFields& fi
     KV_ASSIGN_OR_RETURN(parts.encoder, PieceEncoder::Create(words, fields));
   }
   KV_ASSIGN_OR_RETURN(parts.normalizer, Normalizer::Create(fields));
+  for (const std::string_view text : fields.normalized_texts) {
+    parts.normalized_spellings.push_back(parts.normalizer.Apply(text));
+  }
+  if (!fields.normalized_ids.empty())
+    parts.normalized_specials.emplace(parts.normalized_spellings, fields);
   tokenizer->FindEndOfGeneration(fields);
   return tokenizer;
 }
@@ -152,7 +226,7 @@ StatusOr<std::vector<TokenId>> Tokenizer::Encode(std::string_view text, EncodeOp
   std::vector<TokenId> out;
   if (options.add_bos && adds_bos()) out.push_back(*bos());
   const TracedText::Run all{text.size(), options.parse_special};
-  KV_RETURN_IF_ERROR(EncodeText(text, std::span(&all, 1), stop, &out));
+  KV_RETURN_IF_ERROR(Pass(*this, stop, &out).Whole(text, std::span(&all, 1)));
   return out;
 }
 
@@ -161,41 +235,32 @@ StatusOr<std::vector<TokenId>> Tokenizer::EncodePrompt(const TracedText& prompt,
   std::vector<TokenId> out;
   if (add_bos && adds_bos()) out.push_back(*bos());
   const size_t before = out.size();
-  KV_RETURN_IF_ERROR(EncodeText(prompt.view(), prompt.runs(), stop, &out));
+  KV_RETURN_IF_ERROR(Pass(*this, stop, &out).Whole(prompt.view(), prompt.runs()));
   const bool doubled = before > 0 && out.size() > before && out[before] == *bos();
   if (doubled) out.erase(out.begin());
   return out;
 }
 
-Status Tokenizer::EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
-                             const StopCheck& stop, std::vector<TokenId>* out) const {
-  KV_CHECK_LE(text.size(), kMaxTextBytes);
-  const SpecialTokens& specials = parts_->specials;
-  RunSink sink(parts_->normalizer, *parts_->encoder, vocabulary_, stop, out);
-  out->reserve(out->size() + text.size() / 4);
-  size_t plain_begin = 0;
-  size_t run = 0;  // The one that holds text[offset].
-  for (size_t offset = 0; offset < text.size() && !sink.stopped();) {
-    if (!specials.MayStart(text[offset])) {
-      ++offset;
-      continue;
-    }
-    while (runs[run].end <= offset) ++run;
-    const SpecialTokens::Match match =
-        specials.LongestMatch(text, offset, runs[run].trusted ? runs[run].end : offset);
-    if (match.id < 0) {
-      ++offset;
-      continue;
-    }
-    const std::string_view plain = text.substr(plain_begin, offset - plain_begin);
-    sink.Text(match.lstrip ? WithoutTrailingSpace(plain) : plain, match.control);
-    sink.Special(match);
-    offset += match.length;
-    if (match.rstrip) offset += LeadingSpaceBytes(text.substr(offset));
-    plain_begin = offset;
+StatusOr<std::vector<TokenId>> Tokenizer::EncodeUpTo(std::string_view text, bool parse_special,
+                                                     TokenLimit limit,
+                                                     const StopCheck& stop) const {
+  std::vector<TokenId> out;
+  const TracedText::Run all{text.size(), parse_special};
+  const Pass::Runs runs(&all, 1);
+  // A token of prose has about four bytes. Windows that fail cost less than the whole text together.
+  size_t bytes = 1024 + 6 * std::min(limit.max_tokens, text.size());
+  for (; out.size() < limit.max_tokens && bytes <= text.size() / 3; bytes *= 4) {
+    out.clear();
+    const std::string_view window = WindowOf(text, bytes, limit.kept, parts_->specials);
+    KV_RETURN_IF_ERROR(Pass(*this, stop, &out).Window(window, runs, limit.kept, text.size() / 3));
   }
-  if (!sink.stopped()) sink.Text(text.substr(plain_begin), true);
-  return sink.stopped() ? MakeStatus(StatusCode::kCancelled, "tokenizing was stopped") : OkStatus();
+  if (out.size() < limit.max_tokens) {
+    out.clear();
+    KV_RETURN_IF_ERROR(Pass(*this, stop, &out).Whole(text, runs));
+  }
+  const auto count = static_cast<ptrdiff_t>(std::min(out.size(), limit.max_tokens));
+  const auto first = limit.kept == KeptEnd::kStart ? out.begin() : out.end() - count;
+  return std::vector<TokenId>(first, first + count);
 }
 
 std::string Tokenizer::Decode(std::span<const TokenId> tokens, DecodeOptions options) const {

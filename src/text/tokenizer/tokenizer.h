@@ -36,6 +36,14 @@ struct EncodeOptions {
   bool add_bos = true;         // BOS in front if the model asks for it (adds_bos()).
 };
 
+// The end of a text that stays when it is cut. Truncation side "left" keeps kEnd.
+enum class KeptEnd : uint8_t { kStart, kEnd };
+
+struct TokenLimit {
+  size_t max_tokens = SIZE_MAX;
+  KeptEnd kept = KeptEnd::kStart;
+};
+
 struct DecodeOptions {
   bool special = false;  // Control tokens appear as their text; otherwise they yield nothing.
 };
@@ -74,6 +82,12 @@ class Tokenizer {
   StatusOr<std::vector<TokenId>> EncodePrompt(const TracedText& prompt, bool add_bos,
                                               const StopCheck& stop) const;
 
+  // The first or last limit.max_tokens tokens of Encode(text) without BOS, or all if there are
+  // fewer. To learn whether a text is too long, ask for one token more than fits.
+  // Cost: that of the tokens returned, unless they depend on distant text (text_window.h).
+  StatusOr<std::vector<TokenId>> EncodeUpTo(std::string_view text, bool parse_special,
+                                            TokenLimit limit, const StopCheck& stop) const;
+
   // The bytes of a whole text. Undoes Encode: the space that the model's rule put in front is taken
   // off again. Pieces of a text cannot be decoded apart and joined; for that there is Detokenizer.
   std::string Decode(std::span<const TokenId> tokens, DecodeOptions options = {}) const;
@@ -107,12 +121,10 @@ class Tokenizer {
 
  private:
   struct Parts;  // What only the .cc needs.
+  class Pass;
 
   Tokenizer(Vocabulary vocabulary, const TokenizerFields& fields);
   void FindEndOfGeneration(const TokenizerFields& fields);
-  // Appends the tokens of `text`, which `runs` cover.
-  Status EncodeText(std::string_view text, std::span<const TracedText::Run> runs,
-                    const StopCheck& stop, std::vector<TokenId>* out) const;
 
   Vocabulary vocabulary_;
   std::unique_ptr<Parts> parts_;

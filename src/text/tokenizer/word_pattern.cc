@@ -522,4 +522,40 @@ WordPattern::Match WordPattern::Find(std::string_view text, size_t offset,
   return {text.size(), text.size()};
 }
 
+bool WordPattern::MayJoin(std::string_view before, std::string_view after) const {
+  if (alphabet_ == Alphabet::kBytes) return true;
+  for (const Branch& branch : branches_) {
+    bool follows = false;  // Whether `before` may be the character before the next item.
+    for (const Item& item : branch.items) {
+      const bool holds = Holds(item, before);
+      if (holds && branch.ending != Ending::kAny) return true;
+      if ((follows || (holds && item.max > 1)) && Holds(item, after)) return true;
+      follows = holds || (follows && item.min == 0);
+    }
+    for (const std::vector<Item>& tail : branch.tails) {
+      for (size_t i = 0; i < tail.size(); ++i) {
+        if ((i == 0 ? follows : Holds(tail[i - 1], before)) && Holds(tail[i], after)) return true;
+      }
+    }
+  }
+  return false;
+}
+
+bool WordPattern::AlwaysMatches(std::string_view character) const {
+  return std::ranges::any_of(branches_, [&](const Branch& branch) {
+    return branch.ending == Ending::kAny && MatchItems(branch, 0, character, 0) == character.size();
+  });
+}
+
+bool WordPattern::RepeatsAllOrNone(std::string_view text) const {
+  for (const Branch& branch : branches_) {
+    for (const Item& item : branch.items) {
+      for (size_t at = 0; item.max > 1 && at < text.size(); at += DecodeUtf8(text, at).length) {
+        if (Holds(item, text.substr(at)) != Holds(item, text)) return false;
+      }
+    }
+  }
+  return true;
+}
+
 }  // namespace kvasir

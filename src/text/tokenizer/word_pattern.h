@@ -73,6 +73,13 @@ class WordPattern {
   // The first match that begins at or after `offset`. $ matches at the end of the text or of a line.
   Match Find(std::string_view text, size_t offset, Hopeless* hopeless) const;
 
+  // False only if no match holds the character `before` and then holds or looks at `after`.
+  bool MayJoin(std::string_view before, std::string_view after) const;
+  // True only if `character` is a part of a match wherever it stands.
+  bool AlwaysMatches(std::string_view character) const;
+  // Whether each class that repeats holds either all characters of `text` or none.
+  bool RepeatsAllOrNone(std::string_view text) const;
+
   // True for two spellings of one expression, such as with "\n" and with a line feed.
   bool operator==(const WordPattern&) const = default;
 
@@ -103,6 +110,10 @@ class WordPattern {
   size_t AddTail(const Branch& branch, std::string_view text, size_t offset) const;
   // Length of the character at `offset` if `set` holds it, else 0.
   size_t Step(const CharSet& set, std::string_view text, size_t offset) const;
+
+  bool Holds(const Item& item, std::string_view character) const {
+    return Step(sets_[item.set], character, 0) > 0;
+  }
 
   // Where the character before `offset` begins. REQUIRES: 0 < offset, where a character ends.
   size_t Before(std::string_view text, size_t offset) const;
