@@ -93,7 +93,7 @@ void ArgumentTypes::Add(const jinja::Value* schema) {
     const jinja::Value* const reference = json_schema::Find(*schema, keyword);
     if (reference == nullptr || !reference->is(jinja::Kind::kString)) continue;
     step_count_ += reference->view().size();
-    Add(document_->references.Resolve(reference->view()).value_or(nullptr));
+    Add(document_->references.Resolve(*schema, keyword).value_or(nullptr));
   }
   for (const std::string_view keyword : {"then", "else"}) Add(json_schema::Find(*schema, keyword));
   for (const std::string_view keyword : json_schema::kDependencies) {

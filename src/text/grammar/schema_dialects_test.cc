@@ -108,6 +108,58 @@ TEST(SchemaDialects, ReferencesMayNameIdsAndAnchors) {
   EXPECT_EQ(SchemaError(R"({"$ref": "#n"})"), "#/$ref names '#n', which is missing");
 }
 
+TEST(SchemaDialects, AnIdBeginsAScope) {
+  ExpectTexts(R"({"anyOf": [{"type": "integer"}, {"$id": "urn:a", "anyOf": [{"type": "string"},
+                  {"type": "array", "items": {"$ref": "#"}}]}]})",
+              {"1", R"([["a"]])"}, {"[1]"});
+  for (const std::string_view schema : {
+           R"({"$defs": {"n": {"const": 2}},
+               "items": {"$id": "a", "$defs": {"n": {"const": 1}}, "$ref": "#/$defs/n"}})",
+           R"({"$defs": {"a": {"$id": "a", "$anchor": "n", "const": 2},
+               "default": {"$anchor": "n", "const": 1}}, "items": {"$ref": "#n"}})",
+           R"({"$id": "http://h/x/root", "$defs": {"a": {"$id": "n", "const": 2},
+               "b": {"$id": "/y/n", "const": 1}}, "items": {"$id": "../y/list", "$ref": "n"}})",
+           R"({"$schema": "http://json-schema.org/draft-04/schema#", "n": {"const": 2},
+               "items": {"id": "a", "n": {"const": 1}, "allOf": [{"$ref": "#/n"}]}})",
+           R"({"$schema": "http://json-schema.org/draft-07/schema#", "n": {"const": 1},
+               "items": {"$id": "a", "n": {"const": 2}, "$ref": "#/n"}})",
+           // This $id is only a label.
+           R"({"$defs": {"n": {"const": 1}}, "items": {"$id": "a", "$ref": "#/$defs/n"}})"}) {
+    ExpectTexts(schema, {"[1,1]"}, {"[2]"});
+  }
+  ExpectTexts(R"({"type": "array", "maxItems": 1, "items": {"$ref": "#/n"}, "n": {"enum": [1, 2]},
+                  "not": {"$id": "a", "items": {"$ref": "#/n"}, "n": {"const": 2}}})",
+              {"[1]"}, {"[2]"});
+}
+
+TEST(SchemaDialects, TheOutermostDynamicAnchorCounts) {
+  const std::string list = R"("list": {"$id": "list", "items": {"$dynamicRef": "#n"},
+                                       "$defs": {"any": {"$dynamicAnchor": "n"}}})";
+  ExpectTexts(
+      R"({"$ref": "list", "$defs": {"n": {"$dynamicAnchor": "n", "const": 1}, )" + list + "}}",
+      {"[1]"}, {"[2]"});
+  ExpectTexts(R"({"$recursiveAnchor": true, "maxItems": 1, "$ref": "a", "$defs": {"a": {"$id": "a",
+                  "$recursiveAnchor": true, "type": "array", "items": {"$recursiveRef": "#"}}}})",
+              {"[[[]]]"}, {"[[[],[]]]"});
+  EXPECT_EQ(SchemaError(R"({"$ref": "ones", "$defs": {"ones": {"$id": "ones", "$ref": "list",
+                            "$defs": {"n": {"$dynamicAnchor": "n", "const": 1}}}, )" +
+                        list + "}}"),
+            "list/items/$dynamicRef is not supported: '#n' has several targets; use $ref");
+}
+
+TEST(SchemaDialects, ANestedObjectWithEmptyPropertiesIsFreeForm) {
+  const std::string free = R"({"type": "object", "properties": {}, "required": []})";
+  for (const std::string& schema :
+       {R"({"items": )" + free + "}", R"({"items": {"anyOf": [{"type": "null"}, )" + free + "]}}",
+        R"({"items": {"$ref": "#/$defs/a"}, "$defs": {"a": )" + free + "}}"}) {
+    ExpectTexts(schema, {"[{}]", R"([{"a":{"b":1},"c":2}])"}, {"[1]"});
+  }
+  ExpectTexts(free, {"{}"}, {R"({"a":1})"});
+  ExpectTexts(R"({"$ref": "#/$defs/a", "$defs": {"a": )" + free + "}}", {"{}"}, {R"({"a":1})"});
+  ExpectTexts(R"({"items": {"properties": {}, "additionalProperties": false}})", {"[{}]"},
+              {R"([{"a":1}])"});
+}
+
 TEST(SchemaDialects, NotesAndFormatsOfAllDraftsAreKnown) {
   ExpectTexts(
       R"({"type": "string", "format": "byte", "contentEncoding": "base64", "contentMediaType": "image/png",

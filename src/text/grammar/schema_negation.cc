@@ -82,8 +82,9 @@ class Negation {
   bool Same(const Value* a, const Value* b) const {
     if (!reader_.budget().Spend(1) || a == nullptr || b == nullptr || a->weight() != b->weight())
       return false;
-    return a == b || (reader_.budget().Spend(static_cast<uint64_t>(a->weight())) &&
-                      jinja::Equals(*a, *b) && KeyOf(*a) == KeyOf(*b));
+    return a == b ||
+           (reader_.budget().Spend(static_cast<uint64_t>(a->weight())) && jinja::Equals(*a, *b) &&
+            KeyOf(*a) == KeyOf(*b) && reader_.references().ReferAlike(*a, *b));
   }
   // Whether the flat list has this keyword of `schema` too, so that no value violates it.
   bool IsShared(const Value& schema, std::string_view keyword) const {

@@ -241,8 +241,7 @@ Status SchemaReader::Add(const Located& located, int depth, Flattening* state) {
   for (const std::string_view keyword : kReferences) {
     const Value* const reference = Find(schema, keyword);
     if (reference == nullptr) continue;
-    if (!reference->is(Kind::kString)) return Wrong(located.At(keyword), "must be a string");
-    const StatusOr<const Value*> target = references_.Resolve(reference->view());
+    const StatusOr<const Value*> target = references_.Resolve(schema, keyword);
     if (!target.ok()) return Wrong(located.At(keyword), MessageOf(target.status()));
     state->refers = true;
     const std::string_view path =
@@ -387,7 +386,9 @@ StatusOr<Properties> SchemaReader::PropertiesOf(const Together& flat) const {
     closed = closed || (others != nullptr && IsFalse(*others) && !has_patterns);
     if (flat[i].origin == Origin::kCondition) continue;
     open = open || (others != nullptr && !IsFalse(*others));
-    listed = listed || has_patterns || Find(schema, "properties");
+    listed = listed || has_patterns || !EntriesOf(schema, "properties").empty();
+    // At the root, "properties": {} is a tool without arguments. Inside, it is a free-form object.
+    listed = listed || (flat.front().schema == &references_.root() && Find(schema, "properties"));
     patterned = patterned || has_patterns;
   }
   properties.any_name = !closed && (open || !listed);

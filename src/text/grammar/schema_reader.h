@@ -31,8 +31,6 @@
 namespace kvasir::json_schema {
 
 inline constexpr int kMaxReferences = 64;  // That lead to one another without any text between.
-// Within one document the dynamic references of drafts 2019 and 2020 are plain ones.
-inline constexpr std::string_view kReferences[] = {"$ref", "$recursiveRef", "$dynamicRef"};
 
 inline constexpr std::string_view kDependencies[] = {"dependencies", "dependentRequired",
                                                      "dependentSchemas"};
@@ -129,6 +127,7 @@ class SchemaReader {
       : references_(root), patterns_(budget), budget_(*budget) {}
 
   WorkBudget& budget() const { return budget_; }
+  SchemaReferences& references() { return references_; }
   PatternSearch& patterns() { return patterns_; }
 
   // These make {name: value}, a list, and a schema for `types`, with integers if it has fractions.
