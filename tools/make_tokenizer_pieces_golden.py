@@ -61,6 +61,26 @@ def form(model: Settings, normalizers: list[Settings], cuts: list[Settings], fra
             "pre_tokenizer": {"type": "Sequence", "pretokenizers": cuts}}
 
 
+def with_words(settings: Settings) -> Settings:
+    """Adds tokens as add_tokens does, which are matched after normalizing."""
+    tokenizer = tokenizers.Tokenizer.from_str(json.dumps(settings))
+    tokenizer.add_tokens(["HELLO", "thebee", "ee", "É'", "ﬁ", "中文", tokenizers.AddedToken("12", lstrip=True)])
+    return settings | {"added_tokens": json.loads(tokenizer.to_str())["added_tokens"]}
+
+
+def mmbert(texts: list[str]) -> Settings:
+    """BPE over characters, whose merges would cross spaces. It has no closing token, as Granite's."""
+    learner = tokenizers.Tokenizer(tokenizers.models.BPE(unk_token="<unk>", byte_fallback=True))
+    spaces = {"type": "Replace", "pattern": {"String": " "}, "content": "▁"}
+    first = ["<unk>", "<s>", "</s>", *(f"<0x{byte:02X}>" for byte in range(256))]
+    learner.train_from_iterator([text.replace(" ", "▁") for text in texts],
+                                tokenizers.trainers.BpeTrainer(vocab_size=400, special_tokens=first, show_progress=False))
+    cuts = [{"type": "Metaspace", "replacement": "▁", "prepend_scheme": "always", "split": True}]
+    template = tokenizers.processors.TemplateProcessing("<s> $A", "<s> $A <s>:1 $B:1", [("<s>", 1)])
+    settings = form(json.loads(learner.to_str())["model"], [spaces], cuts, "BertProcessing")
+    return settings | {"post_processor": json.loads(template.__getstate__())}
+
+
 def forms(texts: list[str]) -> dict[str, Settings]:
     words = trained(tokenizers.BertWordPieceTokenizer(lowercase=False),
                     texts + [text.lower() for text in texts], 200, ["[UNK]", "[CLS]", "[SEP]"])
@@ -74,7 +94,7 @@ def forms(texts: list[str]) -> dict[str, Settings]:
     squeeze = {"type": "Replace", "pattern": {"Regex": " {2,}"}, "content": " "}
     strip = {"type": "Strip", "strip_left": True, "strip_right": True}
     twice = "<s> $A </s> </s> $B </s>"
-    return {
+    plain = {
         "uncased": form(words, [bert], marks, "[CLS] $A [SEP] $B:1 [SEP]:1"),
         "cased": form(words, [bert | {"lowercase": False}], marks, "BertProcessing"),
         "only lowercase": form(words, [raw], marks, "RobertaProcessing"),
@@ -83,7 +103,9 @@ def forms(texts: list[str]) -> dict[str, Settings]:
         "stripped": form(pieces, [{"type": "Lowercase"}, table, strip, squeeze | {"content": "▁"}], spaces, twice),
         "roberta": form(merges, [], byte_level, "RobertaProcessing"),
         "modernbert": form(merges, [{"type": "NFC"}], byte_level, "<s> $A </s> $B </s>"),
+        "mmbert": mmbert(texts),
     }
+    return plain | {f"{name} with words": with_words(plain[name]) for name in ("uncased", "xlm-r", "stripped", "modernbert")}
 
 
 def main() -> None:

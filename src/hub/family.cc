@@ -69,6 +69,15 @@ constexpr size_t kMaxConfigBytes = size_t{4} << 20;
 
 // nullptr, and an error in config.status(), if there is none.
 const HubFamily* HubFamilyOf(const HubConfig& config) {
+  if (!config.Has("model_type")) {
+    config.Fail(
+        "model_type",
+        config.Has("auto_map")
+            ? "is missing, so only the model's own Python code can run it; use a model of a "
+              "supported family, such as the reranker cross-encoder/ms-marco-MiniLM-L6-v2"
+            : "is missing; add the model's type in Transformers, such as \"bert\"");
+    return nullptr;
+  }
   const std::string type = config.Text("model_type");
   std::set<std::string_view> known;
   for (const HubFamily* family : kHubFamilies) {

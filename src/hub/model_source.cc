@@ -25,6 +25,7 @@
 #include "hub/ignored_settings.h"
 #include "hub/kept_models.h"
 #include "hub/lora.h"
+#include "hub/repo_model.h"
 #include "hub/safetensors.h"
 #include "hub/tensor_decoders.h"
 #include "hub/text_files.h"
@@ -49,7 +50,7 @@ Status MissingFile(const std::string& folder, std::string_view missing) {
     has_pickle = has_pickle || name.starts_with("pytorch_model");
   }
   std::string advice = "a model's folder has config.json, tokenizer.json and safetensors files";
-  if (has_pickle) advice = "PyTorch's files cannot be read, save the model as safetensors";
+  if (has_pickle) advice = kPickleAdvice;
   if (missing == "tokenizer.json") advice = "save the tokenizer with Transformers, which writes it";
   if (!gguf.empty()) advice = fmt::format("to use a GGUF file, name it, such as {}", Quoted(gguf));
   return InvalidArgument("is a directory without {}; {}", missing, advice);

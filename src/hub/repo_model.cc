@@ -213,6 +213,10 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
     return NotFound("no file has the type {}; write one of these after a colon: {}", gguf_type,
                     ShowChoices(choices, &GgufChoice::type));
   }
+  if (repo.files().contains("pytorch_model.bin") ||
+      repo.files().contains("pytorch_model.bin.index.json")) {
+    return Unimplemented("it has neither a GGUF file nor model.safetensors; {}", kPickleAdvice);
+  }
   return Unimplemented(
       "it has neither a GGUF file nor model.safetensors; choose another repository");
 }

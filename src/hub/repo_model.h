@@ -19,6 +19,11 @@
 
 namespace kvasir {
 
+inline constexpr std::string_view kPickleAdvice =
+    "pytorch_model.bin cannot be read, so save the model as safetensors and serve that folder: in "
+    "Python, SentenceTransformer(MODEL).save(FOLDER) for an embedder, "
+    "CrossEncoder(MODEL).save(FOLDER) for a reranker, or else Transformers' save_pretrained";
+
 inline constexpr std::string_view kDefaultGgufType = "Q4_K_M";
 // As a type, it chooses the folder even if there are GGUF files.
 inline constexpr std::string_view kSafetensorsType = "safetensors";

@@ -53,11 +53,7 @@ std::string RewriteVocabTxt(std::string_view text, const HubConfig& settings) {
     json["post_processor"][role] = {token, vocab[token]};
     json["model"][key] = token;
   }
-  const bool lowers = settings.Flag("do_lower_case", true);
-  json["normalizer"] = {{"type", "BertNormalizer"},
-                        {"lowercase", lowers},
-                        {"strip_accents", settings.Flag("strip_accents", lowers)},
-                        {"handle_chinese_chars", settings.Flag("tokenize_chinese_chars", true)}};
+  json["normalizer"]["type"] = "BertNormalizer";  // It takes its flags from the settings.
   json["pre_tokenizer"]["type"] = "BertPreTokenizer";
   json["post_processor"]["type"] = is_mpnet ? "RobertaProcessing" : "BertProcessing";
   json["model"].update({{"type", "WordPiece"}, {"vocab", std::move(vocab)}});

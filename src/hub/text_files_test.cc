@@ -18,13 +18,13 @@ class EncoderTokenizers : public ::testing::Test {
  protected:
   SortedJson File(const std::string& name) const { return golden_["cases"][name]["file"]; }
 
-  Status Load(const TextFiles& files) {
+  Status Load(const TextFiles& files, bool classifies = false) {
     const HubConfig empty = HubConfig::Parse("config.json", "{}").value();
-    FolderModel model = {nullptr, empty, empty, {}, {}, /*classifies=*/true};
+    FolderModel model = {nullptr, empty, empty, {}, {}, classifies};
     model.keys.architecture = "bert";
     keys_ = {};
     keys_.String("general.architecture", "bert");
-    KV_RETURN_IF_ERROR(WriteTextKeys(files, model, 300, keys_));
+    KV_RETURN_IF_ERROR(WriteTextKeys(files, model, 500, keys_));
     return Reload();
   }
   Status LoadJson(const SortedJson& file) { return Load({{"tokenizer.json", file.dump()}}); }
@@ -55,6 +55,7 @@ class EncoderTokenizers : public ::testing::Test {
       const std::string text = golden_["texts"][i];
       EXPECT_EQ(Joined({opening, Plain(text), closing}), expected["ids"][i]) << "text " << i;
     }
+    if (closing.empty()) return;  // It takes no pairs.
     EXPECT_EQ(Joined({opening, Plain("the"), separating, Plain("bee"), closing}), expected["pair"]);
     EXPECT_EQ(has_segments, expected["segments"].back() == 1);
   }
@@ -103,6 +104,42 @@ TEST_F(EncoderTokenizers, AListOfTokensIsEnough) {
   EXPECT_THAT(Load({{"vocab.txt", ""}}).ToString(), ::testing::HasSubstr("has no tokens"));
 }
 
+TEST_F(EncoderTokenizers, BertsClassesTakeTheirFlagsFromTheSettings) {
+  const auto load = [&](const std::string& name, std::string_view settings) {
+    const std::string file = File(name).dump();
+    return Load({{"tokenizer.json", file}, {"tokenizer_config.json", settings}});
+  };
+  ASSERT_EQ(load("cased", R"({"do_lower_case": true})"), OkStatus());
+  ExpectIdsOf("uncased");
+  ASSERT_EQ(load("cased", R"({"tokenizer_class": "DistilBertTokenizerFast"})"), OkStatus());
+  ExpectIdsOf("uncased");
+  ASSERT_EQ(load("uncased", R"({"do_lower_case": false, "strip_accents": null})"), OkStatus());
+  ExpectIdsOf("cased");
+  ASSERT_EQ(
+      load("cased", R"({"tokenizer_class": "PreTrainedTokenizerFast", "do_lower_case": true})"),
+      OkStatus());
+  ExpectIdsOf("cased");
+}
+
+TEST_F(EncoderTokenizers, KeepEitherEndOfALongText) {
+  std::string text;
+  while (text.size() < 30000) text += golden_["texts"][0].get<std::string>();
+  for (const auto& item : golden_["cases"].items()) {
+    ASSERT_EQ(LoadJson(File(item.key())), OkStatus());
+    const std::vector<TokenId> whole = Plain(text);
+    for (int count = 1; count < 1500; count += 97) {
+      TokenLimit limit = {static_cast<size_t>(count), KeptEnd::kStart};
+      ASSERT_EQ(*tokenizer_->EncodeUpTo(text, false, limit, {}),
+                std::vector(whole.begin(), whole.begin() + count))
+          << item.key();
+      limit.kept = KeptEnd::kEnd;
+      ASSERT_EQ(*tokenizer_->EncodeUpTo(text, false, limit, {}),
+                std::vector(whole.end() - count, whole.end()))
+          << item.key();
+    }
+  }
+}
+
 TEST_F(EncoderTokenizers, AConvertedEmbeddingGemmaReadsAVisibleSpaceAsASpace) {
   keys_.String("general.architecture", "gemma-embedding");
   keys_.String("tokenizer.ggml.model", "llama");
@@ -133,7 +170,7 @@ TEST_F(EncoderTokenizers, TextNeverBecomesAControlToken) {
 }
 
 TEST_F(EncoderTokenizers, OtherSettingsAreRefusedByName) {
-  const SortedJson added = {{"id", 299}, {"content", "wasp"}, {"normalized", true}};
+  const SortedJson added = {{"id", 299}, {"content", "wasp"}, {"single_word", true}};
   const std::tuple<const char*, const char*, SortedJson, const char*> changes[] = {
       {"cased", "/model/continuing_subword_prefix", "@@", "continuing_subword_prefix"},
       {"cased", "/model/max_input_chars_per_word", 7, "max_input_chars_per_word"},
@@ -141,11 +178,11 @@ TEST_F(EncoderTokenizers, OtherSettingsAreRefusedByName) {
       {"cased", "/normalizer/normalizers/0/type", "NFKD", "NFKD"},
       {"cased", "/pre_tokenizer/pretokenizers/0/type", "Digits", "Digits"},
       {"cased", "/post_processor", nullptr, "post_processor"},
-      {"cased", "/post_processor/sep/1", 300, "post_processor.sep"},
-      {"cased", "/added_tokens/3", added, "wasp"},
+      {"cased", "/post_processor/sep/1", 500, "post_processor.sep"},
+      {"cased", "/added_tokens/3", added, "single_word"},
       {"uncased", "/post_processor/pair/3/Sequence/type_id", 2, "post_processor.pair"},
       {"xlm-r", "/model/byte_fallback", true, "byte_fallback"},
-      {"xlm-r", "/model/unk_id", 300, "unk_id"},
+      {"xlm-r", "/model/unk_id", 500, "unk_id"},
       {"xlm-r", "/model/vocab/9", "x", "index 9"},
       {"xlm-r", "/model/vocab/9/0", std::string(512, 'x'), "tokens[9]"},
       {"xlm-r", "/pre_tokenizer/pretokenizers/1/prepend_scheme", "never", "prepend_scheme"},
@@ -153,7 +190,8 @@ TEST_F(EncoderTokenizers, OtherSettingsAreRefusedByName) {
   for (const auto& [name, path, value, says] : changes) {
     SortedJson file = File(name);
     file[SortedJson::json_pointer(path)] = value;
-    EXPECT_THAT(LoadJson(file).ToString(), ::testing::HasSubstr(says));
+    const Status status = Load({{"tokenizer.json", file.dump()}}, /*classifies=*/true);
+    EXPECT_THAT(status.ToString(), ::testing::HasSubstr(says));
   }
 }
 

@@ -52,7 +52,7 @@ class TokenizerWriter {
     if (type_ != "BPE" || architecture.find("bert") != std::string_view::npos) WriteFrame();
     if (!tokenizer_.status().ok()) return {};
     if (type_ != "BPE") {
-      WritePieceModel();
+      WritePieceModel(settings);
     } else if (is_byte_level()) {
       WritePretokenizer(steps_.expressions, model_.Flag("ignore_merges", false), tokenizer_, keys_);
     } else {
@@ -133,6 +133,9 @@ class TokenizerWriter {
     if (!whole_.empty()) keys_.Ints("tokenizer.kvasir.whole_token_ids", whole_);
     if (!lstrip_.empty()) keys_.Ints("tokenizer.kvasir.lstrip_token_ids", lstrip_);
     if (!rstrip_.empty()) keys_.Ints("tokenizer.kvasir.rstrip_token_ids", rstrip_);
+    if (normalized_ids_.empty()) return;
+    keys_.Ints("tokenizer.kvasir.normalized_token_ids", normalized_ids_);
+    keys_.Strings("tokenizer.kvasir.normalized_tokens", normalized_texts_);
   }
 
   // Transformers also adds the tokens that only tokenizer_config.json lists.
@@ -155,7 +158,9 @@ class TokenizerWriter {
     if (added.Flag("special", false) || LooksLikeControl(text)) {
       kinds_[id] = TokenKind::kControl;
     } else if (type_ != "BPE" && added.Flag("normalized", false)) {
-      added.Refuse("normalized", fmt::format("is not supported (token {})", Quoted(text, 40)));
+      // In WordPiece, a user-defined "ing" would have the same spelling as the piece "##ing".
+      const bool is_piece = type_ == "WordPiece" || Find(text).has_value();
+      kinds_[id] = is_piece ? TokenKind::kNormal : TokenKind::kUserDefined;
     } else if (is_byte_level() || added.Flag("normalized", false) ||
                text.find(kVisibleSpace) == std::string::npos) {
       kinds_[id] = TokenKind::kUserDefined;
@@ -163,6 +168,12 @@ class TokenizerWriter {
       // Gemma's runs of U+2581 match that character only. Spaces reach them through merges.
       kinds_[id] = TokenKind::kNormal;
       whole_.push_back(static_cast<int32_t>(id));
+    }
+    // BPE's visible spaces are matched as the spaces of the original text.
+    if (kinds_[id] != TokenKind::kControl && added.Flag("normalized", false) &&
+        (type_ != "BPE" || text.find(kVisibleSpace) == std::string::npos)) {
+      normalized_ids_.push_back(static_cast<int32_t>(id));
+      normalized_texts_.push_back(text);
     }
     if (added.Flag("lstrip", false)) lstrip_.push_back(static_cast<int32_t>(id));
     if (added.Flag("rstrip", false)) rstrip_.push_back(static_cast<int32_t>(id));
@@ -230,25 +241,27 @@ class TokenizerWriter {
   }
 
   void WriteFrame() {
-    if (!vocabulary_.bos || vocabulary_.appended.size() != 1 || vocabulary_.appended[0] < 0) {
-      return tokenizer_.Refuse("post_processor", "must put one token before a text and one after");
+    const std::vector<int32_t>& closing = vocabulary_.appended;
+    if (!vocabulary_.bos || closing.size() > 1 || (!closing.empty() && closing[0] < 0)) {
+      return tokenizer_.Refuse("post_processor",
+                               "must put one token before a text and at most one after");
     }
     for (const HubConfig& step : StepsOf(tokenizer_, "post_processor", "processors")) {
-      ReadPair(step, *vocabulary_.bos, vocabulary_.appended[0]);
+      if (!closing.empty()) ReadPair(step, *vocabulary_.bos, closing[0]);
     }
     vocabulary_.is_for_encoder = true;
     vocabulary_.frames_pairs = !separating_.empty();
     keys_.Uint("tokenizer.ggml.bos_token_id", *vocabulary_.bos);
-    keys_.Uint("tokenizer.ggml.eos_token_id", vocabulary_.appended[0]);
+    if (!closing.empty()) keys_.Uint("tokenizer.ggml.eos_token_id", closing[0]);
     keys_.Bool("tokenizer.ggml.add_bos_token", true);
-    keys_.Bool("tokenizer.ggml.add_eos_token", true);
+    keys_.Bool("tokenizer.ggml.add_eos_token", !closing.empty());
     keys_.Ints("tokenizer.kvasir.separating_token_ids", separating_);
     keys_.Bool("tokenizer.kvasir.segments", has_segments_);
   }
 
-  void WritePieceModel() {
+  void WritePieceModel(const HubConfig* settings) {
     const bool is_unigram = type_ == "Unigram";
-    WritePieceSteps(tokenizer_, is_unigram, keys_);
+    WritePieceSteps(tokenizer_, settings, is_unigram, keys_);
     if (model_.Flag("byte_fallback", false)) model_.Refuse("byte_fallback");
     constexpr std::string_view kPrefix = "continuing_subword_prefix",
                                kMax = "max_input_chars_per_word";
@@ -300,6 +313,8 @@ class TokenizerWriter {
         return model_.Fail("merges",
                            fmt::format("has no two tokens that form a third at index {}", i));
       }
+      // Without the merges across the start of a word, the text needs no cut there.
+      if (steps_.splits_at_spaces && right.starts_with(kVisibleSpace)) continue;
       scores[*ids[2]] = std::max(scores[*ids[2]], -static_cast<float>(i));
       // Added tokens and spaces are gone from a text before it is merged.
       const bool applies = text.find(' ') == std::string::npos &&
@@ -336,7 +351,8 @@ class TokenizerWriter {
   std::vector<TokenKind> kinds_;
   std::unordered_map<std::string_view, uint32_t> ids_;  // model.vocab; views into the JSON.
   std::unordered_set<std::string> added_;
-  std::vector<int32_t> whole_, lstrip_, rstrip_, separating_;
+  std::vector<int32_t> whole_, lstrip_, rstrip_, separating_, normalized_ids_;
+  std::vector<std::string> normalized_texts_;
   bool has_segments_ = false;
 };
 

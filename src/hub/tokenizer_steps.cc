@@ -3,6 +3,8 @@
 #include <absl/strings/escaping.h>
 #include <fmt/format.h>
 
+#include <algorithm>
+
 #include "gguf/quoted_text.h"
 #include "gguf/tokenizer_fields.h"
 #include "text/tokenizer/bpe_pretokenizer.h"
@@ -90,7 +92,7 @@ class StepReader {
 
   void Metaspace(const HubConfig& step) {
     if (step.Text("replacement") != kVisibleSpace) step.Refuse("replacement");
-    if (step.Flag("split", true)) step.Refuse("split", "must be false");
+    if (step.Flag("split", true)) steps_.splits_at_spaces = true;
     shows_spaces_ = true;
     const std::string scheme = step.Text("prepend_scheme", "always");
     if (scheme == "never" || !step.Flag("add_prefix_space", true)) return;
@@ -102,16 +104,31 @@ class StepReader {
   bool shows_spaces_ = false;
 };
 
+// BERT's tokenizer classes in Transformers set the normalizer's flags from tokenizer_config.json.
+bool OverridesBertNormalizer(const HubConfig* settings) {
+  if (settings == nullptr) return false;
+  const std::string type = settings->Text("tokenizer_class", "");
+  if (type.empty()) return settings->Has("do_lower_case|strip_accents|tokenize_chinese_chars");
+  return type.find("BertTokenizer") != std::string::npos || type.starts_with("MPNetTokenizer") ||
+         type.starts_with("ElectraTokenizer");
+}
+
 // Appends the names that text/tokenizer/normalizer.h has for `step`.
-void AddNormalizer(const HubConfig& step, std::vector<std::string>& names, GgufMetadata& keys) {
+void AddNormalizer(const HubConfig& step, const HubConfig* settings,
+                   std::vector<std::string>& names, GgufMetadata& keys) {
   const std::string type = step.Text("type"), content = step.Text("content", "");
   const auto add_if_set = [&](const char* flag, bool fallback) {
     if (step.Flag(flag, fallback)) names.emplace_back(flag);
   };
   if (type == "BertNormalizer") {
-    for (const char* flag : {"clean_text", "handle_chinese_chars"}) add_if_set(flag, true);
-    add_if_set("strip_accents", step.Flag("lowercase", true));
-    add_if_set("lowercase", true);
+    const bool overrides = OverridesBertNormalizer(settings);
+    const HubConfig& flags = overrides ? *settings : step;
+    const bool lowers = flags.Flag(overrides ? "do_lower_case" : "lowercase", true);
+    add_if_set("clean_text", true);
+    if (flags.Flag(overrides ? "tokenize_chinese_chars" : "handle_chinese_chars", true))
+      names.emplace_back("handle_chinese_chars");
+    if (flags.Flag("strip_accents", lowers)) names.emplace_back("strip_accents");
+    if (lowers) names.emplace_back("lowercase");
   } else if (type == "Lowercase") {
     names.emplace_back("lowercase");
   } else if (type == "Strip") {
@@ -154,11 +171,15 @@ void WritePretokenizer(const std::vector<std::string>& expressions, bool whole_w
   if (name.empty()) keys.Strings("tokenizer.kvasir.expressions", expressions);
 }
 
-void WritePieceSteps(const HubConfig& tokenizer, bool is_unigram, GgufMetadata& keys) {
+void WritePieceSteps(const HubConfig& tokenizer, const HubConfig* settings, bool is_unigram,
+                     GgufMetadata& keys) {
   std::vector<std::string> names;
   for (const HubConfig& step : StepsOf(tokenizer, "normalizer", "normalizers")) {
-    AddNormalizer(step, names, keys);
+    AddNormalizer(step, settings, names, keys);
   }
+  // Sentence Transformers saves a Lowercase step in front of BERT's normalizer, which may have one.
+  if (std::ranges::count(names, "lowercase") == 2)
+    names.erase(std::ranges::find(names, "lowercase"));
   const std::vector<HubConfig> steps = StepsOf(tokenizer, "pre_tokenizer", "pretokenizers");
   if (steps.empty()) return tokenizer.Fail("pre_tokenizer", "is missing");
   const HubConfig& last = steps.back();

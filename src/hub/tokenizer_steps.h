@@ -15,6 +15,7 @@ struct TokenizerSteps {
   bool nfc = false;
   bool is_byte_level = false;            // Otherwise BPE over characters, with visible spaces.
   std::vector<std::string> expressions;  // They cut the text into words.
+  bool splits_at_spaces = false;         // Over characters, each visible space begins a word.
   // The value of tokenizer.kvasir.space_prefix, or empty if no space is put in front.
   std::string space_prefix;
 };
@@ -28,7 +29,9 @@ void WritePretokenizer(const std::vector<std::string>& expressions, bool whole_w
                        const HubConfig& tokenizer, GgufMetadata& keys);
 
 // The keys of the steps before Unigram or WordPiece. Errors go into tokenizer.status().
-void WritePieceSteps(const HubConfig& tokenizer, bool is_unigram, GgufMetadata& keys);
+// `settings`, the tokenizer_config.json, may be null.
+void WritePieceSteps(const HubConfig& tokenizer, const HubConfig* settings, bool is_unigram,
+                     GgufMetadata& keys);
 
 // The steps under `key`: none, one, or those that a "Sequence" lists under `list`.
 std::vector<HubConfig> StepsOf(const HubConfig& tokenizer, std::string_view key,

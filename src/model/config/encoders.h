@@ -11,14 +11,15 @@ namespace kvasir {
 
 inline constexpr std::string_view kEncoderRefusal =
     "is an encoder of an unsupported family; use one of BERT, DistilBERT, RoBERTa, XLM-R, MPNet, "
-    "nomic-bert, ModernBERT or EmbeddingGemma, or a decoder such as Qwen/Qwen3-Embedding-0.6B";
+    "nomic-bert, ModernBERT or EmbeddingGemma 300M, or a decoder such as Qwen/Qwen3-Embedding-0.6B";
 
 // `name` is a folder's model_type or a GGUF file's architecture.
 inline bool IsEncoder(std::string_view name) {
   constexpr std::string_view kOthers[] = {"electra",       "gemma-embedding", "gte",
                                           "llama_bidirec", "llama-embed",     "mpnet",
                                           "new",           "t5encoder",       "xlm"};
-  return name.find("bert") != std::string_view::npos || std::ranges::count(kOthers, name) > 0;
+  return name.find("bert") != std::string_view::npos || name.starts_with("embedding_gemma") ||
+         std::ranges::count(kOthers, name) > 0;
 }
 
 // The status of ReadTextEncoderSettings or of ReadModelConfig, whichever applies.
