@@ -316,13 +316,12 @@ HttpHeaders HttpConnection::AllowOf(const HttpRouter::Match& match) {
 // The end of the request is known, so the connection stays open even if the request has an error.
 void HttpConnection::Dispatch() {
   HttpRouter::Match match;
-  std::optional<HttpError> error = Objection(&match);
+  const auto error = Objection(&match);
   const bool preflight = !error && IsPreflight(match);
   const bool keep_alive = parser_.keep_alive();
   request_bytes_ = parser_.held_bytes();
   HttpRequest request = BeginReply();
   keep_alive_ = keep_alive && !draining_;
-  if (!error && !preflight) error = Decompress(&request);
   if (error) {
     ReplyError(*error, AllowOf(match), /*close=*/false);
   } else if (preflight) {
@@ -333,7 +332,9 @@ void HttpConnection::Dispatch() {
     request.received_us = Now();
     request.path_parameter = std::move(match.parameter);
     request.foreign_host = service_->origins.HasForeignHost(request.headers);
-    if (request.body.size() > kLargeBodyBytes) return WaitForTurn(*match.route, std::move(request));
+    // A compressed body waits as it is, in the queue for its decoded size.
+    const size_t bytes = DecodedBytesUpTo(kLargestBodyBytes, request);
+    if (bytes > kLargeBodyBytes) return WaitForTurn(*match.route, std::move(request), bytes);
     Handle(*match.route, std::move(request));
   }
 }
@@ -350,8 +351,8 @@ std::optional<HttpError> HttpConnection::Decompress(HttpRequest* request) {
   return Charge();
 }
 
-void HttpConnection::WaitForTurn(const HttpRoute& route, HttpRequest request) {
-  const bool largest = request.body.size() > kLargestBodyBytes;
+void HttpConnection::WaitForTurn(const HttpRoute& route, HttpRequest request, size_t body_bytes) {
+  const bool largest = body_bytes > kLargestBodyBytes;
   turns_ = largest ? &service_->largest_bodies : &service_->large_bodies;
   waiting_ = std::move(request);
   turns_->Join(this, [self = shared_from_this(), &route] {
@@ -372,6 +373,10 @@ void HttpConnection::EndTurn() {
 }
 
 void HttpConnection::Handle(const HttpRoute& route, HttpRequest request) {
+  if (const std::optional<HttpError> error = Decompress(&request)) {
+    ReplyError(*error, {}, /*close=*/false);
+    return Pump();
+  }
   ++service_->requests;
   handled_at_ = Now();
   route.handler(std::make_shared<HttpExchange>(std::move(request), shared_from_this()));

@@ -145,7 +145,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   void BodyBegins();
   void Dispatch();
   std::optional<HttpError> Decompress(HttpRequest* request);
-  void WaitForTurn(const HttpRoute& route, HttpRequest request);
+  void WaitForTurn(const HttpRoute& route, HttpRequest request, size_t body_bytes);
   void TakeTurn(const HttpRoute& route);
   void EndTurn();
   void Handle(const HttpRoute& route, HttpRequest request);

@@ -125,6 +125,12 @@ std::optional<HttpError> MeasureBody(const HttpRequest& request, size_t max_byte
                    fmt::format("The decoded body is larger than {} bytes.", max_bytes)};
 }
 
+size_t DecodedBytesUpTo(size_t max_bytes, const HttpRequest& request) {
+  BodyCoding coding;
+  if (request.body.size() <= max_bytes) MeasureBody(request, max_bytes, &coding);
+  return std::max(request.body.size(), coding.decoded_bytes);
+}
+
 void DecodeBody(const BodyCoding& coding, HttpRequest* request) {
   if (coding.kind == BodyCoding::Kind::kNone) return;
   std::string body;

@@ -28,6 +28,10 @@ struct BodyCoding {
 // Fails with 415 for another coding, 400 for damaged data, and 413 beyond `max_bytes`.
 std::optional<HttpError> MeasureBody(const HttpRequest& request, size_t max_bytes, BodyCoding* out);
 
+// The larger of the body's sizes as sent and as decoded, or some size above `max_bytes`. The work is
+// bounded by `max_bytes`. Errors are left to MeasureBody.
+size_t DecodedBytesUpTo(size_t max_bytes, const HttpRequest& request);
+
 // Makes `request` one that was sent uncompressed. REQUIRES: `coding` is from MeasureBody.
 void DecodeBody(const BodyCoding& coding, HttpRequest* request);
 

@@ -116,6 +116,23 @@ TEST_F(HttpBudgetTest, BodiesShareOneBudgetAndLeaveRoomForSmallerOnes) {
   EXPECT_THAT(UploadLater(kMiB, 0), StartsWith("HTTP/1.1 200"));
 }
 
+TEST_F(HttpBudgetTest, ACompressedBodyWaitsForItsTurnWithoutItsDecodedSize) {
+  // A frame of zstd with a window of 128 KiB, whose 16 blocks each repeat 'x' that often.
+  std::string frame("\x28\xb5\x2f\xfd\x00\x38", 6);
+  for (int left = 15; left >= 0; --left) frame += {left == 0 ? '\x03' : '\x02', '\0', '\x10', 'x'};
+  for (int i = 0; i < 20; ++i) {
+    Connect()->OnBytes(fmt::format(
+        "POST /take HTTP/1.1\r\nHost: h\r\nContent-Encoding: zstd\r\nContent-Length: {}\r\n\r\n{}",
+        frame.size(), frame));
+  }
+  EXPECT_TRUE(handled.empty());
+  EXPECT_EQ(service->memory.used_bytes(), 0u);
+  for (const Client& client : clients) {
+    client->Settle();
+    EXPECT_THAT(client->TakeSent(), StartsWith("HTTP/1.1 200"));
+  }
+}
+
 TEST_F(HttpBudgetTest, ASenderThatLagsGivesWayOnlyWhenItsMemoryIsNeeded) {
   for (int i = 0; i < 7; ++i) Upload(Connect(), 2 * kMiB, 1);
   EXPECT_THAT(UploadLater(2 * kMiB, 2 * HttpConnection::kLagUs), StartsWith("HTTP/1.1 200"));
