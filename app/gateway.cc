@@ -11,7 +11,6 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kGatewayMemoryBytes = size_t{1} << 30;  // For the values in transit.
 constexpr uint64_t kTurnsBetweenChecks = 8;
 
 class GatewayCommand : public Command {
@@ -53,8 +52,8 @@ class GatewayCommand : public Command {
     if (!listener->is_loopback && door.passwords.get().empty())
       LogLine("warning: every machine that reaches " + listen_ +
               " can read, replace and delete the values. Give --store-password-file");
-    Gateway gateway(*std::move(listener), door, values_);
-    const auto source = [&gateway](const auto& done) { done(gateway.Metrics()); };
+    KV_ASSIGN_OR_RETURN(const auto gateway, Gateway::Open(*std::move(listener), door, {values_}));
+    const auto source = [&gateway](const auto& done) { done(gateway->Metrics()); };
     KV_ASSIGN_OR_RETURN(const auto metrics, metrics_port_.Serve(address->host, files, source));
     ControlLogin unused;
     door_.WatchNode(files, &unused, nullptr);
@@ -63,7 +62,7 @@ class GatewayCommand : public Command {
     Announce(fmt::format("kvasir {}: serving Redis clients at {}, from {}", KVASIR_VERSION,
                          address->Text(), values_.nodes.name));
     for (uint64_t turn = 0; !SignalWithin(FileWatch::kTurn); ++turn) {
-      gateway.ProbeNodes(/*all=*/turn % kTurnsBetweenChecks == 0);
+      gateway->ProbeNodes(/*all=*/turn % kTurnsBetweenChecks == 0);
       files.Poll();
     }
     if (metrics != nullptr) metrics->Stop();
@@ -81,8 +80,6 @@ class GatewayCommand : public Command {
     if (!has_etcd && values_.copies != 0) nodes_.copies = values_.copies;
     KV_RETURN_IF_ERROR(nodes_.Prepare("cpu", KvStrategy::kPaged));
     KV_ASSIGN_OR_RETURN(values_.nodes, nodes_.RemoteRecordOptions());
-    KV_ASSIGN_OR_RETURN(BlockMemory memory, BlockMemory::Create(kGatewayMemoryBytes));
-    values_.allocate = std::bind_front(&BlockMemory::Take, memory);
     values_.key = nodes_.key;
     return OkStatus();
   }

@@ -309,7 +309,7 @@ class StoreCommand : public Command {
     RaiseFileLimit();
     auto listener = Listener::Open({options.listen.host, static_cast<uint16_t>(redis_port_)});
     if (!listener.ok()) return WithPrefix(listener.status(), "--redis-port");
-    return std::make_unique<Gateway>(*std::move(listener), options.door, ValuesInside(node));
+    return Gateway::Open(*std::move(listener), options.door, GatewayInside(node));
   }
 
   // nullptr: there is no --metrics-port.

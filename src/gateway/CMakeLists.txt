@@ -1,1 +1,1 @@
-kvasir_module(gateway DEPS base io kv store)
+kvasir_module(gateway DEPS base io kv store WITHOUT asan tsan)

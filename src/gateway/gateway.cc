@@ -4,6 +4,19 @@
 
 namespace kvasir {
 
+StatusOr<std::unique_ptr<Gateway>> Gateway::Open(Listener listener, const NodeDoor& door,
+                                                 Options options) {
+  KV_ASSIGN_OR_RETURN(const auto memory, TransitMemory::Create(options.transit_bytes));
+  options.values.allocate = [memory](size_t bytes) {
+    return memory->Take(bytes, SteadyClock().Now());
+  };
+  const auto refusal_count = [memory, in_node = options.node_refusal_count] {
+    return memory->refusal_count() + in_node();
+  };
+  return std::unique_ptr<Gateway>(
+      new Gateway(std::move(listener), door, options.values, refusal_count));
+}
+
 void Gateway::Run(const std::stop_token& stop) {
   constexpr int kTurnMs = 100;
   while (!stop.stop_requested()) {
@@ -51,6 +64,7 @@ std::string Gateway::Metrics() {
   count("failed_commands", "Reads and writes that got an error", shared_.failures);
   count("refused_logins", "Logins with a wrong password", shared_.refused_logins);
   count("closed_connections", "Clients that broke a rule or a limit", shared_.closed_connections);
+  count("slow_clients", "Times that a slow client lost its memory to others", shared_.slow_clients);
   shared_.values.AppendMetrics(&text);
   return text.Take();
 }

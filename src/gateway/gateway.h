@@ -9,12 +9,19 @@
 #include "base/lru_cache.h"
 #include "gateway/client_link.h"
 #include "gateway/node_values.h"
+#include "gateway/transit_memory.h"
 #include "store/node/node_server.h"
 
 namespace kvasir {
 
 class Gateway {
  public:
+  struct Options {
+    NodeValues::Options values;  // Without `allocate`.
+    size_t transit_bytes = size_t{1} << 30;
+    // Inside a node, unread replies hold the node's memory. This counts how often it had no room.
+    std::function<uint64_t()> node_refusal_count = [] { return uint64_t{0}; };
+  };
   // What EXISTS has told a client that cannot take a miss afterwards (session.cc).
   struct Promise {
     size_t bytes = 0;
@@ -24,8 +31,9 @@ class Gateway {
   struct Shared {
     NodeValues values;
     const NodeDoor door;
+    const std::function<uint64_t()> refusal_count;  // As in ClientLink::Holdings.
     std::atomic<uint64_t> hits = 0, misses = 0, sent_bytes = 0, stored_bytes = 0, failures = 0,
-                          refused_logins = 0, closed_connections = 0;
+                          refused_logins = 0, closed_connections = 0, slow_clients = 0;
     std::atomic<TimeUs> may_log_at = 0;
     Mutex mutex = {};
     LruCache<BlockHash, Promise> promises KV_GUARDED_BY(mutex){size_t{1} << 16};
@@ -42,13 +50,17 @@ class Gateway {
     }
   };
 
-  Gateway(Listener listener, const NodeDoor& door, const NodeValues::Options& values)
-      : listener_(std::move(listener)), shared_{NodeValues(values), door} {}
+  static StatusOr<std::unique_ptr<Gateway>> Open(Listener listener, const NodeDoor& door,
+                                                 Options options);
 
   void ProbeNodes(bool all) { shared_.values.Probe(all); }
   std::string Metrics();
 
  private:
+  Gateway(Listener listener, const NodeDoor& door, const NodeValues::Options& values,
+          const std::function<uint64_t()>& refusal_count)
+      : listener_(std::move(listener)), shared_{NodeValues(values), door, refusal_count} {}
+
   void Run(const std::stop_token& stop);
   void Admit(int socket);
 
@@ -59,8 +71,8 @@ class Gateway {
   std::jthread thread_{[this](const std::stop_token& stop) { Run(stop); }};
 };
 
-void ServeRedisClient(Gateway::Client& client);      // Until the connection ends.
-NodeValues::Options ValuesInside(NodeServer& node);  // For a gateway in the node's process.
+void ServeRedisClient(Gateway::Client& client);    // Until the connection ends.
+Gateway::Options GatewayInside(NodeServer& node);  // For a gateway in the node's process.
 
 }  // namespace kvasir
 

@@ -3,14 +3,15 @@
 namespace kvasir {
 namespace {
 
-// Carries calls to the node of this process. Values are not copied: they lie in the node's memory.
+// Carries calls to the node of this process. Replies are not copied: they lie in the node's memory.
 class InsidePeer final : public RespPeer {
  public:
   explicit InsidePeer(NodeStorage& node) : RespPeer({}, {}), node_(node) {}
 
  private:
   void Exchange(std::span<Call> calls) override {
-    Call& call = calls.front();  // There is only one node.
+    Call& call = calls.front();                                // There is only one node.
+    if (call.block != nullptr && !CopyIntoNode(call)) return;  // The reply is nil.
     std::optional<NodeReply> reply;
     for (bool is_ready = false; !is_ready;) {
       if (reply.has_value()) std::this_thread::sleep_for(std::chrono::microseconds(kDiskTurn));
@@ -27,6 +28,19 @@ class InsidePeer final : public RespPeer {
       call.reply = {RespReply::Type::kText, reply->text.substr(1), 0, {}};
   }
 
+  // A value gets the node's memory only once it has arrived, because that evicts other values.
+  bool CopyIntoNode(Call& call) {
+    const std::span<const std::byte> block = call.block->bytes();
+    std::optional<BlockBuffer> pages;
+    node_.WithBlocks([&](NodeBlocks& blocks) {
+      pages.swap(blocks.BeginSet({}, block.size(), /*replaces=*/true)->buffer);
+    });
+    if (!pages.has_value()) return false;
+    std::memcpy(pages->bytes().data(), block.data(), block.size());
+    call.block = ExactBuffer(*pages, block.size());
+    return true;
+  }
+
   static NodeReply Begin(const Call& call, NodeBlocks& blocks, TimeUs now) {
     NodeCommands commands(blocks, nullptr);
     if (call.block == nullptr) return commands.Answer(call.words[0], call.words, now);
@@ -40,21 +54,23 @@ class InsidePeer final : public RespPeer {
 
 }  // namespace
 
-NodeValues::Options ValuesInside(NodeServer& node) {
-  NodeValues::Options options;
-  options.nodes.map = [] { return StoreMap{.nodes = {{"node://localhost"}}, .previous = {}}; };
-  options.nodes.url_of = std::identity();
-  options.nodes.open_peer = [&node](auto&&...) { return std::make_unique<InsidePeer>(node); };
-  options.allocate = [&node](size_t bytes) {
-    std::optional<BlockBuffer> buffer;
-    node.WithBlocks([&](NodeBlocks& blocks) {
-      buffer.swap(blocks.BeginSet({}, bytes, /*replaces=*/true)->buffer);
-    });
-    return buffer;
+Gateway::Options GatewayInside(NodeServer& node) {
+  constexpr size_t kQueuedWordBytes = size_t{4} << 20;  // Beside a transaction's largest value.
+  const size_t memory_bytes = node.numbers().limit_bytes;
+  Gateway::Options options;
+  NodeValues::Options& values = options.values;
+  values.nodes.map = [] { return StoreMap{.nodes = {{"node://localhost"}}, .previous = {}}; };
+  values.nodes.url_of = std::identity();
+  values.nodes.open_peer = [&node](auto&&...) { return std::make_unique<InsidePeer>(node); };
+  values.max_value_bytes =
+      std::min(values.max_value_bytes, memory_bytes - 2 * BlockBuffers::kPageBytes);
+  values.is_inside_node = true;
+  options.transit_bytes = std::min(options.transit_bytes, memory_bytes + kQueuedWordBytes);
+  options.node_refusal_count = [&node] {
+    uint64_t count = 0;
+    node.WithBlocks([&count](NodeBlocks& blocks) { count = blocks.table().refusal_count(); });
+    return count;
   };
-  const size_t room_bytes = node.numbers().limit_bytes - 2 * BlockBuffers::kPageBytes;
-  options.max_value_bytes = std::min(options.max_value_bytes, room_bytes);
-  options.is_inside_node = true;
   return options;
 }
 

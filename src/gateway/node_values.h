@@ -35,6 +35,7 @@ class NodeValues {
 
   NodeKey KeyOf(std::string_view key) const;
   static std::span<std::byte> ValueIn(const Sealed& sealed);
+  size_t max_value_bytes() const { return options_.max_value_bytes; }
   StatusOr<Sealed> Allocate(size_t value_bytes, const Pause& pause) const;
 
   // These four fail if no node answers or confirms. nullopt or nullptr: there was no value.

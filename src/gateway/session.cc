@@ -3,38 +3,37 @@
 // LMCache's `resp` client reads exactly as many bytes as a good reply's first line has, and hangs on
 // nil. So a connection is *terse* until it sends something that this client never does: its errors
 // have that length, and a value that vanishes after EXISTS is an error too.
+#include "base/byte_size.h"
+#include "gateway/command_queue.h"
+#include "gateway/command_words.h"
 #include "gateway/gateway.h"
 
 namespace kvasir {
 namespace {
 
 constexpr size_t kMaxCommandBytes = size_t{1} << 20;
+constexpr size_t kQueueChunkBytes = size_t{64} << 10;
 constexpr int kMaxRefusedLogins = 8;
 constexpr TimeUs kPatienceUs = 15'000'000;  // Longer than a stalled client keeps its memory.
 constexpr TimeUs kLogPauseUs = 10'000'000;
 constexpr const char* kNoLogin = "-NOAUTH a password is needed\r\n";
 constexpr const char* kWrongLogin = "-WRONGPASS the password is wrong\r\n";
-
-// Reads the words after SET's value.
-StatusOr<TimeUs> ExpiryOf(std::span<const std::string> words) {
-  if (words.empty()) return kNever;
-  const std::string unit = UpperCaseWord(words[0]);
-  if (const size_t end = unit == "EX" || unit == "PX" ? 2 : 0; words.size() > end)
-    return InvalidArgument("SET takes one EX or PX, and no option '{}'", ShownWord(words[end]));
-  const TimeUs us = unit == "EX" ? 1'000'000 : 1000;
-  const TimeUs count = ParseRecordTime(words.back()).value_or(0);
-  if (count == 0) return InvalidArgument("invalid expire time in 'set' command");
-  return UnixTimeUs() + std::min(count, kNever / 2 / us) * us;
-}
+constexpr const char* kDiscarded = "-EXECABORT Transaction discarded because of";
+constexpr const char* kTooSlow = "the client is too slow, and others need its memory";
 
 class GatewaySession {
  public:
-  explicit GatewaySession(Gateway::Client& client) : client_(client) {}
+  explicit GatewaySession(Gateway::Client& client) : client_(client) {
+    link_.set_holdings(
+        {[this] { return HeldBytes(); }, [this] { GiveWay(); }, shared_.refusal_count});
+  }
 
   void Run() {
     Status status;
     while (status.ok() && !quits_) status = Serve();
     value_ = nullptr;
+    transaction_.reset();
+    if (status.code() == StatusCode::kResourceExhausted) NoteSlowClient();
     if (!status.ok() && status.code() != StatusCode::kInternal) ++shared_.closed_connections;
     if (status.code() == StatusCode::kInvalidArgument)
       link_.Put(fmt::format("-ERR {}\r\n", MessageOf(status)));
@@ -44,6 +43,10 @@ class GatewaySession {
 
  private:
   using Promise = Gateway::Promise;
+  struct Transaction {
+    CommandQueue queue;
+    std::string error = {};  // EXEC's reply. If there is one, the queue stays empty.
+  };
 
   // Reads and answers one command.
   Status Serve() {
@@ -59,7 +62,8 @@ class GatewaySession {
       is_terse_ &= !continues;
       if (part.value_bytes > 0) KV_RETURN_IF_ERROR(ReadLargeWord(part.value_bytes));
     }
-    if (!is_refused_) Answer();
+    if (!is_refused_) Dispatch();
+    if (is_refused_) Abort(" previous errors.");
     value_ = nullptr;
     if (refusal_count_ >= kMaxRefusedLogins) return InvalidArgument("too many attempts");
     return link_.Drain(/*all=*/false);
@@ -67,26 +71,61 @@ class GatewaySession {
 
   // A refusal is sent before the word arrives, and keeps the connection.
   Status ReadLargeWord(size_t bytes) {
-    const bool is_value = words_.size() == 2 && UpperCaseWord(words_[0]) == "SET";
+    const bool is_value = !words_.empty() && words_.size() == ValueIndexOf(CommandNameOf(words_));
+    is_terse_ &= !is_value || words_.size() == ValueIndexOf("SET");
     if (!Admit(is_value ? 0 : bytes)) return link_.ReadValue({});
     std::string& word = words_.emplace_back(is_value ? 0 : bytes, '\0');
     if (!is_value) return link_.ReadValue(std::as_writable_bytes(std::span(word)));
+    const TimeUs began = SteadyClock().Now();
     if (!client_.is_logged_in()) {
-      is_refused_ = true;
-      link_.Put(kNoLogin);
-    } else if (const auto sealed = values_.Allocate(bytes, Patience()); sealed.ok()) {
-      return link_.ReadValue(NodeValues::ValueIn(value_ = *sealed));
-    } else {
-      Refuse(sealed.status(), "NO");
+      Reject(kNoLogin);
+    } else if (!transaction_.has_value() || transaction_->error.empty()) {
+      value_ = AllocateOrRefuse(bytes);
     }
-    return link_.ReadValue({});
+    link_.Hurry(SteadyClock().Now() - began);
+    return link_.ReadValue(value_ == nullptr ? std::span<std::byte>()
+                                             : NodeValues::ValueIn(value_));
+  }
+
+  NodeValues::Sealed AllocateOrRefuse(size_t bytes) {
+    const size_t queued_bytes = transaction_.has_value() ? transaction_->queue.held_bytes() : 0;
+    const size_t max_bytes = values_.max_value_bytes() + kMaxCommandBytes;
+    const StatusOr<NodeValues::Sealed> sealed =
+        queued_bytes > 0 && queued_bytes + bytes > max_bytes
+            ? InvalidArgument("the limit is {} for a transaction; split it", ShownBytes(max_bytes))
+            : values_.Allocate(bytes, Patience());
+    if (!sealed.ok()) Refuse(sealed.status(), "NO");
+    return sealed.value_or(nullptr);
+  }
+
+  // The memory whose release depends on the client. A command that runs does not.
+  size_t HeldBytes() const {
+    if (is_running_) return 0;
+    if (executed_.has_value()) return executed_->held_bytes();
+    return (value_ == nullptr ? 0 : value_->bytes().size()) +
+           (transaction_.has_value() ? transaction_->queue.held_bytes() : 0);
+  }
+
+  void GiveWay() {
+    if (executed_.has_value())
+      return link_.Abandon(ResourceExhausted("{}", kTooSlow)).IgnoreError();
+    NoteSlowClient();
+    Abort(fmt::format(": {}", kTooSlow));
+    if (value_ == nullptr) return;
+    link_.DropValue();
+    Refuse(ResourceExhausted("{}", kTooSlow), "NO");
+  }
+
+  void NoteSlowClient() {
+    ++shared_.slow_clients;
+    Log("a slow client has lost its transfer, because others need its memory");
   }
 
   bool Admit(size_t word_bytes) {
     text_bytes_ += sizeof(std::string) + word_bytes;
     if (is_refused_ || text_bytes_ <= kMaxCommandBytes) return !is_refused_;
     const std::string name = words_.empty() ? "" : ShownWord(words_[0]);
-    Refuse(InvalidArgument("'{}' is too long; only SET's value may exceed 1 MiB", name), "");
+    Refuse(InvalidArgument("'{}' is too long; only a value may exceed 1 MiB", name), "");
     return false;
   }
 
@@ -96,39 +135,113 @@ class GatewaySession {
     value_ = nullptr;
     link_.Put(is_terse_ && !terse.empty() ? fmt::format("-{}\r\n", terse)
                                           : fmt::format("-ERR {}\r\n", MessageOf(reason)));
-    ++shared_.failures;
-    if (SteadyClock().Now() < shared_.may_log_at) return;
-    shared_.may_log_at = SteadyClock().Now() + kLogPauseUs;
-    LogLine(fmt::format("a command has failed: {}", MessageOf(reason)));
+    NoteFailure(reason);
   }
 
-  void Answer() {
-    const std::string name = UpperCaseWord(words_[0]);
-    const size_t count = words_.size();
+  void NoteFailure(const Status& reason) {
+    ++shared_.failures;
+    Log(fmt::format("a command has failed: {}", MessageOf(reason)));
+  }
+
+  void Log(const std::string& line) {
+    if (SteadyClock().Now() < shared_.may_log_at) return;
+    shared_.may_log_at = SteadyClock().Now() + kLogPauseUs;
+    LogLine(line);
+  }
+
+  // Like Refuse, for a client's mistake. A rejected EXEC ends its transaction.
+  void Reject(std::string_view reply) {
+    is_refused_ = true;
+    if (CommandNameOf(words_) != "EXEC") return link_.Put(reply);
+    transaction_.reset();
+    link_.Put(fmt::format("{}: {}", kDiscarded, reply.substr(1)));
+  }
+
+  void Abort(std::string_view cause) {
+    if (!transaction_.has_value() || !transaction_->error.empty()) return;
+    transaction_ = Transaction{{}, fmt::format("{}{}\r\n", kDiscarded, cause)};
+  }
+
+  // Rejects, queues or runs the command.
+  void Dispatch() {
+    const std::string name = CommandNameOf(words_);
     const bool takes_keys = name == "EXISTS" || name == "DEL" || name == "UNLINK";
-    is_terse_ &= name == "AUTH" || (name == "SET" ? count == 3 : takes_keys || name == "GET");
+    is_terse_ &=
+        name == "AUTH" || (name == "SET" ? words_.size() == 3 : takes_keys || name == "GET");
     if (name != "AUTH" && name != "HELLO" && name != "QUIT" && !client_.is_logged_in())
-      return link_.Put(kNoLogin);
-    if (name == "GET" && count == 2) return Get();
-    if (takes_keys && count >= 2) return Count(/*deletes=*/name != "EXISTS");
-    if (name != "SET" || count < 3) return link_.Put(AnswerHandshake(name));
-    const Status status = Set();
-    return status.ok() ? link_.Put(kRespOk) : Refuse(status, "NO");
+      return Reject(kNoLogin);
+    if (!IsServedCommand(name, words_.size())) return Reject(UnknownCommand(name));
+    if (name == "MULTI") return Multi();
+    if (name == "EXEC" || name == "DISCARD") return EndTransaction(name);
+    if (transaction_.has_value() && name != "QUIT") return Enqueue();
+    Answer(name);
+  }
+
+  void Multi() {
+    if (transaction_.has_value()) return link_.Put("-ERR MULTI calls can not be nested\r\n");
+    transaction_ = Transaction();
+    link_.Put(kRespOk);
+  }
+
+  void Enqueue() {
+    // Redis would run it, so the other commands must not run without it.
+    if (HasUnservedOption(words_)) return Refuse(ExpiryOf(words_).status(), "");
+    CommandQueue& queue = transaction_->queue;
+    if (transaction_->error.empty()) queue.Push(words_, std::exchange(value_, nullptr));
+    if (queue.loose_bytes() >= kQueueChunkBytes) {
+      NodeValues::Sealed chunk = AllocateOrRefuse(queue.loose_bytes());
+      if (chunk == nullptr) return;
+      // The transaction may have given way meanwhile.
+      if (transaction_->error.empty()) queue.FillChunk(std::move(chunk));
+    }
+    link_.Put("+QUEUED\r\n");
+  }
+
+  // After EXEC all commands run, even if their replies can no longer be sent.
+  void EndTransaction(const std::string& name) {
+    std::optional<Transaction> ended = std::exchange(transaction_, std::nullopt);
+    if (!ended.has_value()) return link_.Put(fmt::format("-ERR {} without MULTI\r\n", name));
+    if (name == "DISCARD") return link_.Put(kRespOk);
+    if (!ended->error.empty()) return link_.Put(ended->error);
+    link_.Put(fmt::format("*{}\r\n", ended->queue.size()));
+    executed_ = std::move(ended->queue);
+    while (executed_->size() > 0) {
+      executed_->Pop(&words_, &value_);
+      Answer(CommandNameOf(words_));
+      link_.Drain(/*all=*/false).IgnoreError();
+    }
+    executed_.reset();
+  }
+
+  void Answer(const std::string& name) {
+    is_running_ = true;
+    if (name == "GET") {
+      Get();
+    } else if (name == "MGET") {
+      GetMany();
+    } else if (name == "EXISTS" || name == "DEL" || name == "UNLINK") {
+      Count(/*deletes=*/name != "EXISTS");
+    } else if (ValueIndexOf(name) == 0) {
+      link_.Put(AnswerHandshake(name));
+    } else if (const Status status = Set(words_[ValueIndexOf(name)]); status.ok()) {
+      link_.Put(kRespOk);
+    } else {
+      Refuse(status, "NO");
+    }
+    value_ = nullptr;
+    is_running_ = false;
   }
 
   std::string AnswerHandshake(const std::string& name) {
     const size_t count = words_.size();
-    const std::string second = count > 1 ? UpperCaseWord(ShownWord(words_[1])) : "";
     quits_ = name == "QUIT";
-    if (quits_ || (name == "SELECT" && second == "0")) return kRespOk;
-    if (name == "CLIENT" && (second == "SETINFO" || second == "SETNAME")) return kRespOk;
     if (name == "HELLO") return Hello();
-    if (name == "AUTH" && (count == 2 || count == 3))
+    if (name == "AUTH")
       return LogIn(count == 3 ? words_[1] : "default", words_.back()) ? kRespOk : kWrongLogin;
     if (name == "PING" && count == 1) return "+PONG\r\n";
-    if ((name == "PING" || name == "ECHO") && count == 2) return EncodeRespString(words_[1]);
+    if (name == "PING" || name == "ECHO") return EncodeRespString(words_[1]);
     if (name == "INFO") return EncodeRespString("redis_version:7.0.0\r\nrole:master\r\n");
-    return UnknownCommand(name == "CLIENT" || name == "SELECT" ? name + "|" + second : name);
+    return kRespOk;
   }
 
   // HELLO [VERSION [AUTH USER PASSWORD] [SETNAME NAME]]
@@ -160,11 +273,11 @@ class GatewaySession {
     return false;
   }
 
-  Status Set() {
-    KV_ASSIGN_OR_RETURN(const TimeUs expires_at, ExpiryOf(std::span(words_).subspan(3)));
+  Status Set(const std::string& small_value) {
+    KV_ASSIGN_OR_RETURN(const TimeUs expires_at, ExpiryOf(words_));
     if (value_ == nullptr) {
-      KV_ASSIGN_OR_RETURN(value_, values_.Allocate(words_[2].size(), Patience()));
-      std::ranges::copy(std::as_bytes(std::span(words_[2])), NodeValues::ValueIn(value_).begin());
+      KV_ASSIGN_OR_RETURN(value_, values_.Allocate(small_value.size(), Patience()));
+      std::ranges::copy(std::as_bytes(std::span(small_value)), NodeValues::ValueIn(value_).begin());
     }
     KV_RETURN_IF_ERROR(values_.Set(values_.KeyOf(words_[1]), value_, expires_at, Patience()));
     shared_.stored_bytes += NodeValues::ValueIn(value_).size();
@@ -175,16 +288,31 @@ class GatewaySession {
     const NodeKey key = values_.KeyOf(words_[1]);
     StatusOr<NodeValues::Sealed> sealed = values_.Get(key, Patience());
     const Promise promise = ChangePromise(key, [](Promise& own) { own.count -= own.count > 0; });
-    if (sealed.ok() && *sealed != nullptr) {
-      ++shared_.hits;
-      shared_.sent_bytes += NodeValues::ValueIn(*sealed).size();
-      return link_.PutValue(NodeValues::ValueIn(*sealed), *sealed);
-    }
+    if (sealed.ok() && (*sealed != nullptr || promise.count == 0)) return PutValue(*sealed);
     ++shared_.misses;
-    if (sealed.ok() && promise.count == 0) return link_.Put(is_resp3_ ? "_\r\n" : kRespNil);
     const size_t digits = promise.asker.expired() ? 0 : std::to_string(promise.bytes).size();
     Refuse(sealed.ok() ? NotFound("a value has vanished between EXISTS and GET") : sealed.status(),
            std::string_view("NOT FOUND").substr(0, digits));
+  }
+
+  // Values are sent as they are loaded. Once the reply has begun, a failure can only be a miss:
+  // clients would take an error within it for a value.
+  void GetMany() {
+    for (size_t at = 1; at < words_.size(); ++at) {
+      if (at > 1 && !link_.Drain(/*all=*/false).ok()) return;
+      const auto sealed = values_.Get(values_.KeyOf(words_[at]), Patience());
+      if (at == 1 && !sealed.ok()) return Refuse(sealed.status(), "");
+      if (at == 1) link_.Put(fmt::format("*{}\r\n", words_.size() - 1));
+      if (!sealed.ok()) NoteFailure(sealed.status());
+      PutValue(sealed.value_or(nullptr));
+    }
+  }
+
+  void PutValue(const NodeValues::Sealed& sealed) {
+    ++(sealed == nullptr ? shared_.misses : shared_.hits);
+    if (sealed == nullptr) return link_.Put(is_resp3_ ? "_\r\n" : kRespNil);
+    shared_.sent_bytes += NodeValues::ValueIn(sealed).size();
+    link_.PutValue(NodeValues::ValueIn(sealed), sealed);
   }
 
   void Count(bool deletes) {
@@ -221,8 +349,12 @@ class GatewaySession {
   NodeValues::Pause Patience() {
     return [this, until = SteadyClock().Now() + kPatienceUs,
             pause = GrowingPause(1000, 32'000)]() mutable {
-      return link_.Pump(/*reading=*/false, static_cast<int>(pause.Next() / 1000)).ok() &&
-             SteadyClock().Now() < until;
+      const auto ms = static_cast<int>(pause.Next() / 1000);
+      if (!link_.Pump(/*reading=*/false, ms).ok()) {
+        if (!executed_.has_value()) return false;
+        std::this_thread::sleep_for(std::chrono::milliseconds(ms));
+      }
+      return SteadyClock().Now() < until;
     };
   }
 
@@ -232,13 +364,16 @@ class GatewaySession {
   ClientLink& link_ = client_.link;
   const std::shared_ptr<const void> identity_ = std::make_shared<char>();
   int refusal_count_ = 0;
+  std::optional<Transaction> transaction_;  // Between MULTI and EXEC.
+  std::optional<CommandQueue> executed_;    // During EXEC.
   bool is_terse_ = true, is_resp3_ = false, quits_ = false;
 
-  // The current command. SET's value has an empty word if it is large.
+  // The current command. Its value has an empty word if it is large.
   std::vector<std::string> words_;
   NodeValues::Sealed value_;
   size_t text_bytes_ = 0;
   bool is_refused_ = false;  // It has its reply, and its rest is thrown away.
+  bool is_running_ = false;
 };
 
 }  // namespace

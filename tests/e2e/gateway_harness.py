@@ -40,6 +40,10 @@ class Client:
             return [self.read() for _ in range(int(line[1:]) * (2 if line.startswith(b"%") else 1))]
         return line
 
+    def begin_set(self, key, size, sent):
+        """Announces a value of `size` zeros, and sends some. With 16 MiB, this returns only once the server reads the value."""
+        self.socket.sendall(b"*3" + encoded("SET", key)[2:] + b"$%d\r\n" % size + bytes(sent))
+
     def __call__(self, *words):
         self.socket.sendall(encoded(*words))
         return self.read()

@@ -2,6 +2,7 @@
 
 import random
 import re
+import select
 import signal
 import socketserver
 import ssl
@@ -12,6 +13,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import redis
 from cli_harness import ProgramTest, clean_environment, freeze, make_certificate, process_file, wait_until
 from cluster_faults_test import Process
 from gateway_harness import MIB, NIL, OK, Client, Gateways, encoded, metric
@@ -59,11 +61,15 @@ class GatewayTest(ProgramTest):
     def verify(self, client, wanted):
         self.assertEqual([key for key, data in wanted.items() if client("GET", key) != data], [])
 
+    def real_redis(self):
+        port = free_port()
+        server = Process(self.all.folder, "redis", ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""], "Ready to")
+        server.port = port
+        self.addCleanup(server.kill)
+        return server
+
     def test_a_random_pipeline_gets_the_replies_of_redis(self):
-        port, rng = free_port(), random.Random(1)
-        redis = Process(self.all.folder, "redis", ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""], "Ready to")
-        redis.port = port
-        self.addCleanup(redis.kill)
+        rng = random.Random(1)
         keys = [b"", b"a", b"{x} \r\n\0\xff", b"k" * 5000]
         commands = [["CLIENT", "SETNAME", "test"], ["SELECT", 0], ["EXISTS", *range(1500)]]
         for seed in range(400):
@@ -72,7 +78,7 @@ class GatewayTest(ProgramTest):
                 ["SET", key, data], ["set", key, data, "ex", 9999], ["SET", key, data, "PX", 10**15], ["SET", key, data, "EX", 0],
                 ["GET", key], ["get", key], ["GET", key], ["EXISTS", *rng.choices(keys, k=11)], ["DEL", key], ["UNLINK", key, "a"],
                 ["PING", key]]))
-        servers = [redis, *self.both_kinds("256M")]
+        servers = [self.real_redis(), *self.both_kinds("256M")]
         for version in (2, 3):
             replies = []
             for client in map(self.all.client, servers):
@@ -81,6 +87,115 @@ class GatewayTest(ProgramTest):
                 client.socket.sendall(b"".join(encoded(*command) for command in commands))  # Before it reads anything.
                 replies.append([client.read() for _ in commands])
             self.assertEqual([index for index, each in enumerate(zip(*replies)) if len(set(each)) > 1], [])
+
+    def test_random_transactions_get_the_replies_of_redis(self):
+        rng, keys, commands = random.Random(2), ["a", "b", "k" * 40_000], []
+        for seed in range(900):
+            key, data = rng.choice(keys), value(seed, rng.choice([0, 1, 4096, 4097, 70_000]))
+            usual = [["MULTI"], ["multi"], ["EXEC"], ["SET", key, data], ["SETEX", key, 9999, data], ["psetex", key, 10**9, data],
+                     ["GET", key], ["MGET", *rng.choices(keys, k=3), "none"], ["DEL", key], ["EXISTS", *keys], ["PING"], ["SELECT", 0]]
+            rare = [["DISCARD"], ["NOSUCH", data], ["GET"], ["MGET"], ["SETEX", key, data], ["MULTI", 1], ["EXEC", 1],
+                    ["SETEX", key, 0, data], ["PSETEX", key, -1, data], ["SETEX", key, "x", data], ["SET", key, data, "EX"]]
+            commands.append(rng.choice(usual * 5 + rare))
+        commands += [["EXEC"], ["MGET", *keys]]
+
+        def without_wording(reply):
+            return re.sub(rb"(unknown command|wrong number of arguments).*", b"", reply).replace(b"of: ERR", b"of:") \
+                if isinstance(reply, bytes) and reply.startswith((b"-ERR ", b"-EXECABORT ")) else reply
+        servers = [self.real_redis(), *self.both_kinds("64M", disk=False)]
+        for version in (2, 3):
+            replies = []
+            for client in map(self.all.client, servers):
+                client("HELLO", version)
+                replies.append([without_wording(client(*command)) for command in commands])
+            self.assertIn(b"-EXECABORT Transaction discarded because of previous errors.", replies[0])
+            self.assertEqual([index for index, (judge, *own) in enumerate(zip(*replies)) if own != [judge] * 2], [])
+
+    def test_the_default_pipeline_of_redis_py(self):
+        for server in self.both_kinds(disk=False):
+            client = self.enterContext(redis.Redis("127.0.0.1", server.port, socket_timeout=120))
+            client.set("a", 1)
+            self.assertEqual(client.pipeline().set("p", 1).delete("a").execute(), [True, 1])
+            for unserved in (lambda pipe: pipe.incr("n"), lambda pipe: pipe.set("n", 1, nx=True), lambda pipe: pipe.select(1)):
+                self.assertRaises(redis.ResponseError, unserved(client.pipeline().set("a", 2).delete("p")).execute)
+                self.assertEqual(client.mget("a", "p"), [None, b"1"])
+            client.pipeline().execute_command("SETEX", "long", 1000, "v").psetex("short", 1, bytes(MIB)).execute()
+            wait_until(lambda client=client: client.mget("long", "short") == [b"v", None], "the expiry")
+
+    def test_a_transaction_runs_whole_after_exec_and_not_at_all_without(self):
+        for server in self.both_kinds(disk=False):
+            other, unfinished, gone = [self.all.client(server) for _ in range(3)]
+            other("SET", "large", bytes(4 * MIB))
+            self.assertEqual([unfinished("MULTI"), unfinished("SET", "never", 1)], [OK, b"+QUEUED"])
+            unfinished.close()
+            for words in (["MULTI"], *[["GET", "large"]] * 20, ["SET", "last", 1]):
+                gone(*words)
+            gone.socket.sendall(encoded("EXEC"))
+            gone.close()
+            wait_until(lambda other=other: other("MGET", "never", "last") == [NIL, b"1"], "the transaction's end")
+
+    def test_a_transaction_of_large_values_or_many_words_is_bounded(self):
+        client = self.all.client(self.all.inside("--memory", "16M"))
+        for words, count in ((["SET", "k", bytes(MIB)], 20), (["SET", "k", bytes(4000)], 5000)):
+            client.socket.sendall(encoded("MULTI") + encoded(*words) * count)
+            errors = {client.read() for _ in range(1 + count)} - {OK, b"+QUEUED"}
+            self.assertRegex(b"".join(errors), b"^-ERR the limit is .* for a transaction; split it$")
+            self.assertIn(b"-EXECABORT", client("EXEC"))
+            self.assertEqual(client("GET", "k"), NIL)
+
+    def test_an_unfinished_value_evicts_nothing(self):
+        inside = self.all.inside("--memory", "64M")
+        client, sender = self.all.client(inside), self.all.client(inside)
+        self.assertEqual({client("SET", key, bytes(MIB // 2)) for key in range(100)}, {OK})
+        sender.begin_set("large", 63 * MIB, sent=32 * MIB)
+        self.assertEqual(client("EXISTS", *range(100)), b":100")
+        sender.socket.sendall(bytes(31 * MIB) + b"\r\n")
+        self.assertEqual(sender.read(), OK)
+
+    def test_slow_senders_give_way_and_stay_connected(self):
+        for server, sizes in zip(self.both_kinds("64M", disk=False), ([512 * MIB - 8192] * 2, [63 * MIB])):
+            client, senders = self.all.client(server), [self.all.client(server) for _ in sizes]
+            for sender, size in zip(senders, sizes):
+                sender("HELLO", 3)
+                sender.begin_set("slow", size, sent=16 * MIB)
+            self.assertEqual([client("SET", "k", "v"), client("GET", "k"), metric(server, "gateway_slow_clients_total")], [OK, b"v", 0])
+            self.assertEqual([client("SET", "k", bytes(8 * MIB)), client("GET", "k") == bytes(8 * MIB)], [OK, True])
+            index = [each.socket for each in senders].index(select.select([each.socket for each in senders], [], [])[0][0])
+            self.assertIn(b"too slow", senders[index].read())
+            senders[index].socket.sendall(bytes(sizes[index] - 16 * MIB))
+            senders[index].socket.sendall(b"\r\n")
+            self.assertEqual(senders[index]("EXISTS", "slow"), b":0")
+
+    def test_an_idle_transaction_gives_way(self):
+        inside = self.all.inside("--memory", "16M")
+        idle, client = self.all.client(inside), self.all.client(inside)
+        self.assertEqual([idle("MULTI"), idle("SET", "idle", bytes(15 * MIB)), client("SET", "k", bytes(8 * MIB))], [OK, b"+QUEUED", OK])
+        self.assertEqual(idle("DEL", "k"), b"+QUEUED")
+        self.assertRegex(idle("EXEC"), b"^-EXECABORT .*too slow")
+        self.assertEqual([idle("EXISTS", "idle"), idle("EXISTS", "k")], [b":0", b":1"])
+
+    def test_a_transaction_whose_replies_are_unread_gives_way_and_ends(self):
+        inside = self.all.inside("--memory", "32M")
+        slow, client = self.all.client(inside), self.all.client(inside)
+        for words in (["MULTI"], ["SET", "first", 1], *[["ECHO", bytes(MIB // 2)]] * 60, ["SET", "last", 1]):
+            slow(*words)
+        slow.socket.sendall(encoded("EXEC"))
+        wait_until(lambda: client("GET", "first") == b"1", "the transaction's start")
+        self.assertEqual(client("SET", "k", bytes(24 * MIB)), OK)
+        wait_until(lambda: client("GET", "last") == b"1" and metric(inside, "gateway_slow_clients_total") == 1, "the transaction's end")
+
+    def test_slow_readers_give_way(self):
+        for server, reader_count in zip(self.both_kinds("64M", disk=False), (17, 1)):
+            client = self.all.client(server)
+            self.assertEqual(client("SET", "large", bytes(60 * MIB)), OK)
+            readers = [self.all.client(server).socket for _ in range(reader_count)]
+            for reader in readers:
+                reader.sendall(encoded("GET", "large"))
+            while metric(server, "gateway_hits_total") < reader_count:
+                for reader in select.select(readers, [], [])[0]:
+                    reader.recv(4096)  # Too much for a stall.
+            self.assertEqual(client("SET", "k", bytes(8 * MIB)), OK)
+            wait_until(lambda server=server: metric(server, "gateway_slow_clients_total") > 0, "the count")
 
     def test_errors_name_their_cause_and_keep_the_connection(self):
         for server in self.both_kinds():
@@ -225,6 +340,7 @@ class GatewayTest(ProgramTest):
         other("HELLO", 3)
         self.assertIn(b"%d cannot be used" % node.port, other("SET", "k", "v"))
         self.assertEqual(metric(gateway, "gateway_failed_commands_total"), 5)
+        self.assertIn(b"cannot be used", other("MGET", "k", "l"))
         node.start()
         wait_until(lambda: asker("SET", "k", "v") == OK, "the node's return")
 

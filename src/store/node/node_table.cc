@@ -22,6 +22,7 @@ std::optional<BlockBuffer> NodeTable::Allocate(size_t bytes) {
     held_.erase(victim->name);
     buffer = memory_.Take(bytes);
   }
+  if (!buffer.has_value()) ++refusal_count_;
   return buffer;
 }
 

@@ -50,6 +50,7 @@ class NodeTable {
   uint64_t limit_bytes() const { return memory_.bytes(); }
   uint64_t free_bytes() const { return memory_.free_bytes(); }
   uint64_t evicted_blocks() const { return evicted_blocks_; }
+  uint64_t refusal_count() const { return refusal_count_; }  // Allocate has found no room.
 
  private:
   struct Held {
@@ -62,6 +63,7 @@ class NodeTable {
   DiskIndex index_;
   std::map<BlockHash, Held> held_;  // The blocks in the index.
   uint64_t evicted_blocks_ = 0;
+  uint64_t refusal_count_ = 0;
 };
 
 }  // namespace kvasir

@@ -72,6 +72,11 @@ size_t RespLink::unsent_bytes() const {
   return output_bytes_ + (rdma_ == nullptr ? 0 : rdma_->unsent_bytes());
 }
 
+void RespLink::DropUnsent() {
+  output_.clear();
+  output_bytes_ = 0;
+}
+
 StatusOr<size_t> RespLink::Flush() {
   const size_t before = unsent_bytes();
   awaits_room_ = false;

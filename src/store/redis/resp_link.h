@@ -40,6 +40,7 @@ class RespLink {
   // Puts a string of RESP without copying it. `owner` keeps it alive until it is sent.
   void PutValue(std::span<const std::byte> value, std::shared_ptr<const void> owner);
   size_t unsent_bytes() const;
+  void DropUnsent();  // Frees what was put. Nothing may be sent afterwards.
   // Sends as much as the network takes now, and returns how many bytes that were.
   StatusOr<size_t> Flush();
 
