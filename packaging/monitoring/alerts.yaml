@@ -63,7 +63,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Data on the node {{ $labels.instance }} lacks a copy. See kvasir cluster status."}
       - alert: KvasirResponsesFail
-        expr: kvasir_responses_up == 0
+        expr: avg_over_time(kvasir_responses_up[5m]) < 0.7
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot store, read or erase some responses. Its GET /health says why."}

@@ -1,4 +1,4 @@
-"""A real PostgreSQL server in a temporary folder, with a password and TLS."""
+"""A real PostgreSQL server in a temporary folder, with a password and TLS, and PgBouncer in front of it."""
 
 import contextlib
 import glob
@@ -6,6 +6,7 @@ import os
 import pathlib
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import urllib.parse
@@ -64,9 +65,41 @@ class Postgres:
         self.signal_all(signal.SIGKILL)
         self.process.wait()
 
-    def url(self, database, password=PASSWORD):
-        return f"postgresql://kvasir:{urllib.parse.quote(password, safe='')}@127.0.0.1:{self.port}/{database}"
+    def url(self, database, password=PASSWORD, port=None):
+        return f"postgresql://kvasir:{urllib.parse.quote(password, safe='')}@127.0.0.1:{port or self.port}/{database}"
+
+    def command(self, program, *args):
+        return [self.programs / program, "-h", self.folder, "-p", str(self.port), "-U", "admin", *args]
 
     def sql(self, database, statement):
-        return subprocess.check_output([self.programs / "psql", "-XAtq", "-h", self.folder, "-p", str(self.port),
-                                        "-U", "admin", "-c", statement, database], text=True).strip()
+        return subprocess.check_output(self.command("psql", "-XAtq", "-c", statement, database), text=True).strip()
+
+    @contextlib.contextmanager
+    def transaction(self, database, statements):
+        """Keeps its locks and its snapshot until the block ends, and then commits."""
+        with subprocess.Popen(self.command("psql", "-XAtq", "-v", "ON_ERROR_STOP=1", database), stdin=subprocess.PIPE,
+                              stdout=subprocess.PIPE, text=True) as psql:
+            print(f"BEGIN ISOLATION LEVEL REPEATABLE READ; {statements}; SELECT 'begun';", file=psql.stdin, flush=True)
+            assert "begun\n" in psql.stdout
+            yield
+            psql.communicate("COMMIT;")
+
+    @contextlib.contextmanager
+    def pooler(self):
+        """Yields the port of a PgBouncer whose clients share one connection, a transaction at a time."""
+        port = free_port()
+        pathlib.Path(self.folder, "users.txt").write_text(f'"kvasir" "{PASSWORD}"\n')
+        pathlib.Path(self.folder, "pooler.ini").write_text(
+            f"[databases]\n* = host=127.0.0.1 port={self.port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
+            "unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = users.txt\npool_mode = transaction\n"
+            "default_pool_size = 1\nserver_login_retry = 0.2\n")
+
+        def listens():
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) == 0
+        with subprocess.Popen([shutil.which("pgbouncer") or "/usr/sbin/pgbouncer", "pooler.ini"], **self.as_owner) as process:
+            try:
+                wait_until(listens, "PgBouncer")
+                yield port
+            finally:
+                process.kill()

@@ -7,6 +7,7 @@ import itertools
 import pathlib
 import signal
 import sqlite3
+import subprocess
 import threading
 import unittest
 
@@ -45,9 +46,24 @@ class PostgresTest(FleetTest):
         return self.postgres.sql(self.database, statement)
 
     def text_count(self):
-        self.assertEqual(self.sql("SELECT bytes, (SELECT sum(bytes) FROM kvasir_shares) FROM kvasir_store EXCEPT SELECT coalesce(n, 0), n "
-                                  "FROM (SELECT sum(512 + coalesce(length(sealed), 0)) n FROM kvasir_responses) sums"), "")
+        self.assertEqual(self.sql("SELECT kvasir_bytes(), coalesce(sum(bytes), 0), coalesce(sum(tombstones), 0) FROM kvasir_shares EXCEPT "
+                                  "SELECT n, n, m FROM (SELECT coalesce(sum(512 + length(sealed)), 0) n, count(*) - count(sealed) m "
+                                  "FROM kvasir_responses) sums"), "")
         return int(self.sql("SELECT count(sealed) FROM kvasir_responses"))
+
+    def copy_rows(self, count, order):
+        self.sql(f"INSERT INTO kvasir_responses SELECT md5(name || n), scope, owner, account, model, used_at - n, sealed, stamp "
+                 f"FROM (SELECT * FROM kvasir_responses ORDER BY {order} LIMIT 1) one, generate_series(1, {count}) n")
+
+    def dump(self, *options):
+        return subprocess.check_output(self.postgres.command("pg_dump", *options, self.database))
+
+    def restore(self, script, *options):
+        subprocess.run(self.postgres.command("psql", "-Xq", "-v", "ON_ERROR_STOP=1", *options, self.database), input=script,
+                       stdout=subprocess.DEVNULL, check=True)
+
+    def quota(self):
+        return int(self.sql("SELECT max_bytes FROM kvasir_store"))
 
     def wait_for_health(self, server, up):
         self.assertEqual(server.wait_for_metric("kvasir_responses_up", lambda value: value == up), up)
@@ -72,11 +88,12 @@ class PostgresTest(FleetTest):
         secret.write_text("ab" * 32)
         server = self.server(self.models["blue"], "--responses", self.url, "--api-key", "ann", "--api-key", "ben", "--store-key", secret)
         plain, blue, bens = turn(server, who="ann"), turn(server, who="ann", model="blue"), turn(server, who="ben")
-        salted = [turn(server, who="ann", cache_salt="s") for _ in range(110)]  # More than one batch of a clear.
+        salted = [turn(server, who="ann", cache_salt="s") for _ in range(2)]
+        self.copy_rows(1108, "stamp DESC")  # More than one batch of a clear.
         self.assertEqual(self.sql("SELECT count(*) FROM kvasir_responses WHERE position('Quillfeather' IN sealed) > 0"), "0")
         self.assertEqual({status(server, plain, method, "ben") for method in ("GET", "DELETE")}, {404})
         self.assertEqual([status(server, salted[0], who="ann", query=query) for query in ("", "?cache_salt=s")], [404, 200])
-        for clear, left in (({"model": "blue"}, 112), ({}, 111), ({"all_salts": True}, 1)):
+        for clear, left in (({"model": "blue"}, 1112), ({}, 1111), ({"all_salts": True}, 1)):
             self.assertEqual(server.post("/v1/kv/clear", clear, key("ann"))["not_reached"], [])
             self.assertEqual((self.text_count(), status(server, blue, who="ann")), (left, 404))
         self.assertEqual((status(server, bens, who="ben"), status(server, turn(server, who="ann"), who="ann")), (200, 200))
@@ -109,6 +126,197 @@ class PostgresTest(FleetTest):
         self.assertEqual(status(server, idle), 404)
         self.assertEqual(server.wait_for_metric("kvasir_responses_expired_total", bool), 1)
         self.assertEqual(self.text_count(), 4)
+
+    def test_a_turn_rewrites_two_rows_and_an_abandoned_branch_expires_alone(self):
+        server, chain = self.server("--responses", self.url), [None]
+        for _ in range(20):
+            chain.append(turn(server, chain[-1], input="Hi"))
+        versions = "SELECT name || xmin FROM kvasir_responses"
+        before = set(self.sql(versions).split())
+        chain.append(turn(server, chain[-1], input="Hi"))
+        self.assertEqual(len(before - set(self.sql(versions).split())), 2)
+        age = "UPDATE kvasir_responses SET expires_at = expires_at - interval '20 days'"
+        self.sql(age)
+        branch = turn(server, turn(server, chain[10]))
+        self.sql(age)
+        self.assertEqual(server.wait_for_metric("kvasir_responses_expired_total", bool), 11)
+        self.assertEqual([status(server, each) for each in (*chain[1:], branch)], [200] * 10 + [404] * 11 + [200])
+        # The earlier turns take over the expiry of those that are deleted, also several at once.
+        self.sql("DELETE FROM kvasir_responses WHERE kept_by IS NULL")
+        self.sql(age)
+        self.assertEqual(server.wait_for_metric("kvasir_responses_expired_total", lambda count: count > 11), 21)
+        self.assertEqual(self.text_count(), 0)
+
+    def test_a_text_that_has_lost_its_keeper_expires_again(self):
+        server = self.server("--responses", self.url)
+        turn(server)
+        self.sql("UPDATE kvasir_responses SET kept_by = repeat('f', 32), expires_at = 'infinity'")
+        wait_until(lambda: self.sql("SELECT expires_at < now() + interval '31 days' FROM kvasir_responses") == "t", "the repair")
+
+    def test_tombstones_displace_no_text_and_have_their_own_bound(self):
+        server = self.server("--responses", self.url + ",20K", "--api-key", "ann", "--api-key", "ben")
+        kept, deleted = turn(server, who="ann"), turn(server, who="ben")
+        self.assertEqual(status(server, deleted, "DELETE", "ben"), 200)
+        for number in range(45):
+            server.post("/v1/kv/clear", {"cache_salt": str(number)}, key("ann"))
+        self.assertEqual((turn(server, who="ann")["store"], status(server, kept, who="ann")), (True, 200))
+        # The count is raised instead of the rows, which would take seconds.
+        self.sql("UPDATE kvasir_store SET tombstones = tombstones + 131072 - 36")
+        wait_until(lambda: "kvasir_responses_dropped_tombstones_total 10\n" in server.request("GET", "/metrics", headers=key("ann"))[2], "the bound")
+        self.assertEqual(self.sql("SELECT count(*) FROM kvasir_responses WHERE sealed IS NULL GROUP BY owner ORDER BY 1").split(), ["1", "35"])
+
+    def test_a_quota_below_the_bytes_in_use_waits_for_an_hour(self):
+        server = self.server("--responses", self.url + ",1M")
+        first, *_ = [turn(server) for _ in range(10)]
+        typo = self.server("--responses", self.url + ",5K")
+        for each in (server, typo):
+            wait_until(lambda each=each: "quota will fall" in each.log_text(), "the warning")
+        self.assertEqual((turn(typo)["store"], self.text_count(), self.quota()), (True, 11, 1 << 20))
+        self.server("--responses", self.url + ",1M")
+        self.assertEqual(self.sql("SELECT count(next_at) FROM kvasir_store"), "0")
+        self.sql("UPDATE kvasir_store SET max_bytes = 5000")  # As a server of 0.5.0 does.
+        self.assertEqual(self.sql("SELECT max_bytes, round(extract(epoch FROM next_at - now()) / 3600) FROM kvasir_store"), "1048576|1")
+        self.sql("UPDATE kvasir_store SET next_at = next_at - interval '1 hour'")
+        wait_until(lambda: self.quota() == 5000, "the new quota")
+        self.assertEqual((turn(server)["store"], status(server, first)), (True, 404))
+
+    def test_a_dump_restores_beside_a_running_server(self):
+        server = self.server("--responses", self.url + ",50M")
+        first, deleted = turn(server), turn(server)
+        last = turn(server, turn(server, first))
+        self.assertEqual(status(server, deleted, "DELETE"), 200)
+        before_triggers, rest = self.dump("--section=pre-data", "--section=data"), self.dump("--section=post-data")
+        whole, rows, responses = self.dump("--clean", "--if-exists"), self.dump("-a"), self.dump("-a", "-t", "kvasir_responses")
+
+        def check_restored():
+            wait_until(lambda: status(server, first) != 503, "the restored tables")
+            self.assertEqual([status(server, each) for each in (first, last, deleted)], [200, 200, 404])
+            self.assertEqual((self.text_count(), self.quota(), turn(server, last)["store"], self.text_count()), (3, 50 << 20, True, 4))
+
+        def drop_database():
+            self.postgres.sql("postgres", f"DROP DATABASE {self.database} WITH (FORCE)")
+            self.postgres.sql("postgres", f"CREATE DATABASE {self.database} OWNER kvasir")
+
+        drop_database()
+        wait_until(lambda: "tables are gone" in str(server.request("GET", "/health")[2]), "the report")
+        self.assertEqual((status(server, first), turn(server)["store"], self.sql(r"\dt")), (503, False, ""))
+        self.restore(before_triggers)
+        wait_until(lambda: "incomplete" in str(server.request("GET", "/health")[2]), "the report")
+        self.assertEqual((status(server, first), status(self.server("--responses", self.url), first)), (503, 503))
+        self.restore(rest)
+        check_restored()
+        for emptied, script in (("responses", responses), ("responses", rows), ("responses, kvasir_shares, kvasir_store", rows)):
+            self.sql(f"TRUNCATE kvasir_{emptied}")
+            self.restore(script)
+            check_restored()
+        for script in (whole, rows):
+            drop_database()
+            self.server("--responses", self.url)  # It creates the tables.
+            self.restore(script, "-1")
+            check_restored()
+
+    def test_an_operator_deletes_rows_of_another_schema_with_one_update_of_the_sums(self):
+        self.sql("CREATE SCHEMA own AUTHORIZATION kvasir")
+        server = self.server("--responses", self.url + "?options=-csearch_path%3Down")
+        turn(server)
+        self.sql("INSERT INTO own.kvasir_responses SELECT n, scope, owner, account, model, used_at, sealed "
+                 "FROM own.kvasir_responses, generate_series(1, 2000) n")
+        changes = self.sql("BEGIN; DELETE FROM own.kvasir_responses WHERE length(name) < 32; "
+                           "SELECT sum(n_tup_ins + n_tup_upd) FROM pg_stat_xact_user_tables; COMMIT")
+        self.sql(f"ALTER DATABASE {self.database} SET search_path = own")
+        self.assertEqual((changes, self.text_count()), ("1", 1))
+
+    def test_writes_leave_no_versions_of_the_counter_for_an_open_snapshot(self):
+        self.server("--responses", self.url).kill()
+        with self.postgres.transaction(self.database, "SELECT FROM kvasir_responses"):
+            before = self.sql("SELECT ctid FROM kvasir_store")
+            self.sql("SELECT kvasir_put(n::text, 's', 'o', 'a', 'm', n, 'P') FROM generate_series(1, 100) n")
+            self.assertEqual((self.sql("SELECT ctid FROM kvasir_store"), self.text_count()), (before, 100))
+
+    def test_any_server_obeys_and_finishes_a_clear_that_another_has_begun(self):
+        server = self.server("--responses", self.url)
+        cleared, other = turn(server), turn(server, cache_salt="s")
+        self.copy_rows(2500, "stamp")
+        self.sql("WITH old AS (DELETE FROM kvasir_responses WHERE used_at IN (SELECT max(used_at) FROM kvasir_responses GROUP BY scope) "
+                 "RETURNING *) INSERT INTO kvasir_responses TABLE old")  # The real responses are now swept last.
+        server.kill()
+        # A server of 0.5.0 takes the first step, and is gone.
+        self.assertEqual(self.sql("SELECT kvasir_erase(scope, scope, owner, account, '', 0, scope, 0) IS NULL "
+                                  "FROM (SELECT * FROM kvasir_responses ORDER BY stamp LIMIT 1) first"), "t")
+        with self.postgres.transaction(self.database, "SELECT FROM kvasir_store FOR UPDATE"):
+            server = self.server("--responses", self.url)
+            self.assertEqual((status(server, cleared), self.text_count()), (404, 1502))
+        wait_until(lambda: self.text_count() == 1, "the sweep")
+        self.assertEqual(status(server, other, query="?cache_salt=s"), 200)
+
+    def test_a_server_hides_what_its_waiting_erasures_cover_also_after_a_restart(self):
+        server, other = self.server("--responses", self.url, disk="disk"), self.server("--responses", self.url)
+        kept, deleted, cleared = turn(server), turn(server), turn(server, cache_salt="s")
+        self.sql("ALTER TABLE kvasir_responses ADD CONSTRAINT refuses CHECK (sealed IS NOT NULL)")
+        self.assertEqual(status(server, deleted, "DELETE"), 503)
+        [place] = server.post("/v1/kv/clear", {"cache_salt": "s"})["not_reached"]
+        self.assertEqual((place["store"], place["address"], place["will_retry"]), ("remote", "postgresql://" + self.url.split("@")[1], True))
+        newer = turn(other, cache_salt="s")
+
+        def statuses(each):
+            return [status(each, kept), status(each, deleted), *(status(each, one, query="?cache_salt=s") for one in (cleared, newer))]
+        self.assertEqual(statuses(server), [200, 404, 404, 200])
+        server.kill()
+        self.assertEqual((statuses(self.server("--responses", self.url, disk="disk")), self.text_count()), ([200, 404, 404, 200], 4))
+        self.sql("ALTER TABLE kvasir_responses DROP CONSTRAINT refuses")
+        wait_until(lambda: statuses(other) == [200, 404, 404, 200], "the erasures")
+
+    def test_erasing_needs_no_room(self):
+        server = self.server("--responses", self.url)
+        deleted, cleared = turn(server), turn(server, turn(server, turn(server)))
+        self.copy_rows(1500, "stamp")
+        wait_until(lambda: self.sql("SELECT max(batch) FROM kvasir_shares") == "0", "the sums")
+        self.sql("CREATE FUNCTION is_full() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';"
+                 "CREATE TRIGGER is_full BEFORE INSERT OR UPDATE ON kvasir_responses FOR EACH ROW EXECUTE FUNCTION is_full();"
+                 "CREATE TRIGGER is_full BEFORE INSERT ON kvasir_shares FOR EACH ROW EXECUTE FUNCTION is_full()")
+        self.assertEqual((turn(server)["store"], status(server, deleted, "DELETE"), self.text_count()), (False, 200, 1503))
+        self.assertEqual((server.post("/v1/kv/clear", {})["not_reached"], status(server, cleared), self.text_count()), ([], 404, 0))
+        self.assertEqual([server.metrics()[f"kvasir_responses_{name}"] for name in ("up", "dropped_tombstones_total")], [0, 2])
+
+    def test_only_a_write_ends_a_failure_of_writes(self):
+        server = self.server("--responses", self.url)
+        kept = turn(server)
+
+        def name_standby(name):
+            self.postgres.sql("postgres", f"ALTER SYSTEM SET synchronous_standby_names = '{name}'")
+            self.postgres.sql("postgres", "SELECT pg_reload_conf()")
+        self.addCleanup(name_standby, "")
+        name_standby("absent")
+        wait_until(lambda: not turn(server, cache_salt="s")["store"], "a write without an answer")
+        for _ in range(3):
+            self.assertEqual((status(server, kept), server.metrics()["kvasir_responses_up"], turn(server)["store"]), (200, 0, False))
+        self.assertNotIn("stored again", server.log_text())
+        stored_count = self.text_count()
+        name_standby("")
+        self.wait_for_health(server, 1)
+        self.assertEqual(self.text_count(), stored_count)  # The write that waited for the standby was erased.
+
+    def test_a_pooler_keeps_no_setting_and_needs_none(self):
+        self.sql(f"ALTER DATABASE {self.database} SET default_transaction_isolation = serializable")
+        url = self.postgres.url(self.database, port=self.enterContext(self.postgres.pooler()))
+        servers = self.server("--responses", url), self.server("--responses", self.url)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            self.assertEqual({each["store"] for each in pool.map(lambda server: turn(server, turn(server)), servers * 10)}, {True})
+        settings = subprocess.check_output([self.postgres.programs / "psql", "-XAt", url, "-c", "SHOW statement_timeout",
+                                            "-c", "SHOW lock_timeout", "-c", "SHOW transaction_isolation"], text=True)
+        self.assertEqual((settings.split(), self.text_count()), (["0", "0", "serializable"], 40))
+        for wrong, message in ((url.replace("Moon", "Sun"), b"authentication failed"), (url + "x", b"does not exist")):
+            self.assertIn(message, kvasir("serve", self.models["red"], "--port", "0", "--responses", wrong).stderr)
+
+    def test_a_server_starts_while_the_database_is_read_only_or_has_no_free_connection(self):
+        for fault, repair in (("SET default_transaction_read_only = on", "RESET ALL"), ("CONNECTION LIMIT 0", "CONNECTION LIMIT -1"),
+                              ("ALLOW_CONNECTIONS false", "ALLOW_CONNECTIONS true")):
+            self.postgres.sql("postgres", f"ALTER DATABASE {self.database} {fault}")
+            with self.subTest(fault), self.server("--responses", self.url) as server:
+                self.assertEqual((turn(server)["store"], server.metrics()["kvasir_responses_up"]), (False, 0))
+                self.postgres.sql("postgres", f"ALTER DATABASE {self.database} {repair}")
+                self.wait_for_health(server, 1)
+                self.assertTrue(turn(server)["store"])
 
     def test_a_corrupt_row_and_a_refused_write_are_reported(self):
         server = self.server("--responses", self.url)
@@ -212,6 +420,8 @@ class PostgresTest(FleetTest):
                                (self.postgres.url(self.database, "Sesame"), "password authentication failed"),
                                (f"postgresql://{host}/x?user=kvasir&password=Sesame", "password authentication failed"),
                                (self.postgres.url("postgres"), "permission denied"), (self.url + "?colour=red", "does not know"),
+                               (self.url + "?options=-ccolour%3Dred", "colour"), (self.url + "?sslmode=verify-full", "certificate"),
+                               (self.url + "?connect_timeout=soon", "soon"), (f"postgresql://kvasir@{host}/x", "no password"),
                                *((f"postgresql://kvasir:{password}@{host}/x", "%40") for password in ("a@Sesame", "1/Sesame", "%Sesame")),
                                *((text, "must be a directory") for text in (f"mysql://a:Sesame@{host}/x", "host=/tmp password=Sesame"))]:
             with self.subTest(value):

@@ -3,6 +3,7 @@
 #include <libpq-fe.h>
 #include <poll.h>
 
+#include <algorithm>
 #include <array>
 #include <cctype>
 #include <cstdlib>
@@ -24,6 +25,17 @@ constexpr std::array<std::pair<const char*, const char*>, 7> kPostgresAddressVar
      {"user", "PGUSER"},
      {"service", "PGSERVICE"},
      {"options", "PGOPTIONS"}}};
+
+// libpq has no code for a failed connection, so its message must tell.
+constexpr auto kPostgresMistakes = std::to_array<std::string_view>(
+    {// PostgreSQL's SQLSTATE: the login, the database, a privilege, or a setting in `options`.
+     ":  28", ":  3D000", ":  42", ":  22023", ":  55P02",
+     // PgBouncer, which has one SQLSTATE for all errors.
+     "authentication failed", "no such user", "no such database", "does not exist",
+     "login rejected", "unsupported startup parameter", "SSL required",
+     // libpq itself.
+     "no password supplied", "certificate", "private key", "does not support SSL",
+     "channel binding", "invalid integer value", "invalid port number"});
 
 // Calls a function of libpq with the URL and with defaults, which the URL and the variables override.
 // A standby is never chosen by default, because it may lack a response that was acknowledged.
@@ -62,10 +74,12 @@ Status StatusOfResult(const PGresult* result, const PGconn* connection) {
   const char* const message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
   if (state == nullptr || message == nullptr) return BrokenConnection(connection);
   const std::string_view code = state;
-  return PostgresError(code.starts_with("57P") || code.starts_with("08") ? StatusCode::kUnavailable
-                       : code == "57014" ? StatusCode::kDeadlineExceeded
-                       : code == "53400" ? StatusCode::kResourceExhausted
-                                         : StatusCode::kInternal,
+  using enum StatusCode;
+  return PostgresError(code.starts_with("57P") || code.starts_with("08") ? kUnavailable
+                       : code == "57014" || code == "55P03"              ? kAborted
+                       : code == "53400"                                 ? kResourceExhausted
+                       : code == "42501" || code == "3F000"              ? kPermissionDenied
+                                                                         : kInternal,
                        message);
 }
 
@@ -114,22 +128,37 @@ Status PostgresConnection::Open() {
     return BrokenConnection(connection_);
   PQsetNoticeProcessor(
       connection_, [](void*, const char*) {}, nullptr);
-  // The server gives up when this side does, so abandoned statements do not pile up behind a lock.
-  return Run("SELECT set_config('statement_timeout', $1, false), "
-             "set_config('default_transaction_isolation', 'read committed', false)",
-             {kPostgresSilenceMs})
-      .status();
+  return PQenterPipelineMode(connection_) == 1 ? OkStatus() : BrokenConnection(connection_);
 }
 
 void PostgresConnection::Close() { PQfinish(std::exchange(connection_, nullptr)); }
 
-bool PostgresConnection::IsServerUp() const {
-  // libpq makes no attempt with an invalid setting. That is no outage, and Open reports it.
-  const PGPing answer = WithPostgresSettings(PQpingParams, url_);
-  return answer == PQPING_OK || answer == PQPING_NO_ATTEMPT;
+bool PostgresConnection::IsMisconfigured() {
+  const auto says = [this](std::string_view part) {
+    return std::string_view(PQerrorMessage(connection_)).find(part) != std::string_view::npos;
+  };
+  if (says("timeout expired")) return false;
+  // libpq makes no attempt with an invalid setting.
+  if (WithPostgresSettings(PQpingParams, url_) == PQPING_NO_ATTEMPT) return true;
+  PQsetErrorVerbosity(connection_, PQERRORS_VERBOSE);  // Adds the SQLSTATE, in any language.
+  PQreset(connection_);
+  // With `sslmode=prefer`, one attempt may be refused, while the other finds no free connection.
+  return !says(":  53300") && std::ranges::any_of(kPostgresMistakes, says);
 }
 
-StatusOr<PostgresConnection::Rows> PostgresConnection::Run(const char* sql, Values values) {
+// The statements of a pipeline form one transaction, and take one round trip.
+StatusOr<PostgresConnection::Rows> PostgresConnection::Run(const char* sql, Values values,
+                                                           Limits limits) {
+  const bool is_sent = Send("SET transaction_isolation = 'read committed'", {}) &&
+                       Send(
+                           "SELECT WHERE set_config('statement_timeout', $1, true) || "
+                           "set_config('lock_timeout', $2, true) IS NULL",
+                           {limits.statement_ms, limits.lock_ms}) &&
+                       Send(sql, values) && PQpipelineSync(connection_) == 1;
+  return is_sent ? Receive() : BrokenConnection(connection_);
+}
+
+bool PostgresConnection::Send(const char* sql, Values values) {
   std::vector<std::string> digits(values.size());
   std::vector<const char*> starts;
   std::vector<int> sizes, is_binary;
@@ -142,9 +171,8 @@ StatusOr<PostgresConnection::Rows> PostgresConnection::Run(const char* sql, Valu
     sizes.push_back(static_cast<int>(bytes.size()));
     is_binary.push_back(number == nullptr ? 1 : 0);
   }
-  const int sent = PQsendQueryParams(connection_, sql, static_cast<int>(values.size()), nullptr,
-                                     starts.data(), sizes.data(), is_binary.data(), 1);
-  return sent == 1 ? Receive() : BrokenConnection(connection_);
+  return PQsendQueryParams(connection_, sql, static_cast<int>(values.size()), nullptr,
+                           starts.data(), sizes.data(), is_binary.data(), 1) == 1;
 }
 
 // The rows arrive before the commit, so they count only once the server is ready again.
@@ -154,8 +182,12 @@ StatusOr<PostgresConnection::Rows> PostgresConnection::Receive() {
   while (true) {
     KV_RETURN_IF_ERROR(AwaitResult());
     const std::unique_ptr<PGresult, void (*)(PGresult*)> result(PQgetResult(connection_), PQclear);
-    if (result == nullptr) break;
+    if (result == nullptr && PQstatus(connection_) != CONNECTION_OK)
+      return BrokenConnection(connection_);
+    if (result == nullptr) continue;  // One statement has ended.
+    if (PQresultStatus(result.get()) == PGRES_PIPELINE_SYNC) break;
     status.Update(StatusOfResult(result.get(), connection_));
+    if (status.code() == StatusCode::kUnavailable) return status;
     for (int row = 0; row < PQntuples(result.get()); ++row) {
       rows.emplace_back();
       for (int column = 0; column < PQnfields(result.get()); ++column) {
@@ -164,7 +196,6 @@ StatusOr<PostgresConnection::Rows> PostgresConnection::Receive() {
       }
     }
   }
-  if (PQtransactionStatus(connection_) != PQTRANS_IDLE) return BrokenConnection(connection_);
   KV_RETURN_IF_ERROR(status);
   return rows;
 }

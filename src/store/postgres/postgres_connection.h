@@ -34,20 +34,31 @@ class PostgresConnection {
   PostgresConnection(const PostgresConnection&) = delete;
   PostgresConnection& operator=(const PostgresConnection&) = delete;
 
+  // How long a statement may take, and wait for each lock; 0 sets no limit. The database gives up
+  // before this side does, so abandoned statements do not pile up behind a lock.
+  struct Limits {
+    int64_t statement_ms;
+    int64_t lock_ms;
+  };
+  static constexpr Limits kUsualLimits = {4'500, 0};
+
   Status Open();  // After a failure, the caller must Close.
   void Close();
   bool is_open() const { return connection_ != nullptr; }
-  // Whether a server accepts connections, though perhaps not this login.
-  bool IsServerUp() const;
+  // Whether Open has failed for a wrong login, database or setting, and not for an outage.
+  // It may connect once more. REQUIRES: Open has just failed.
+  bool IsMisconfigured();
 
-  // Runs one statement as one transaction.
+  // Runs one statement as one transaction. It leaves no setting behind, so poolers may lie between.
   // kUnavailable: the connection broke. kDeadlineExceeded: the server is silent. In both cases the
-  // statement may have been committed, and the caller must Close.
-  // kResourceExhausted: the statement raised `configuration_limit_exceeded`.
+  // statement may have been committed, and the caller must Close. With other errors it had no effect.
+  // kAborted: it has reached a limit. kResourceExhausted: it raised `configuration_limit_exceeded`.
+  // kPermissionDenied: the role lacks a privilege, or a schema.
   // REQUIRES: is_open(); string parameters and all result columns are `text` or `bytea`.
-  StatusOr<Rows> Run(const char* sql, Values values = {});
+  StatusOr<Rows> Run(const char* sql, Values values = {}, Limits limits = kUsualLimits);
 
  private:
+  bool Send(const char* sql, Values values);
   StatusOr<Rows> Receive();
   Status AwaitResult();
 

@@ -8,12 +8,22 @@
 #include <map>
 
 #include "base/byte_size.h"
-#include "store/postgres/postgres_schema.h"
 
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kRefusalLastsUs = 300'000'000;
+// A text under a clear that is still being swept reads like a tombstone.
+constexpr const char* kSelectResponses = R"sql(
+SELECT name, owner, model, kvasir_us(stamp)::text, CASE WHEN NOT EXISTS (
+    SELECT FROM kvasir_responses clear
+    WHERE clears IN (r.scope, r.owner) AND model IN ('', r.model) AND stamp >= r.stamp) THEN sealed END
+FROM kvasir_responses r
+WHERE (SELECT kvasir_now()) > 0 AND name = ANY (string_to_array($1, ',')) AND expires_at > now())sql";
+
+constexpr const char* kTendResponses = R"sql(
+SELECT expired::text, dropped_tombstones::text, has_more::text, kvasir_bytes()::text, max_bytes::text,
+  next_max_bytes::text, ceil(extract(epoch FROM next_at - now()) / 60)::text
+FROM kvasir_tend(), kvasir_store)sql";
 
 std::string SqlList(const std::vector<std::string>& names) {
   return fmt::format("{}", fmt::join(names, ","));
@@ -25,24 +35,23 @@ uint64_t SqlNumber(const std::string& digits) { return std::strtoull(digits.c_st
 
 Status PostgresRecords::CheckAccess() {
   // They are not adopted, because a clear must never reach another database.
-  if (std::ranges::any_of(outbox_.Outboxes(),
-                          [&](const auto& name) { return name != outbox_name_; })) {
+  if (waiting_.HasOtherOutboxes()) {
     options_.log(
         fmt::format("warning: erasures in {} wait for another database address or --store-key; if "
                     "they are meant for {}, repeat them",
                     options_.outbox.directory, options_.address));
   }
-  if (!connection_.IsServerUp()) return OkStatus();
-  const Status status = Connect();
-  if (status.ok()) return status;
-  connection_.Close();
-  if (status.code() == StatusCode::kDeadlineExceeded || !connection_.IsServerUp())
-    return OkStatus();
-  return WithPrefix(status, options_.address);
+  KV_RETURN_IF_ERROR(database_.CheckAccess());
+  if (!database_.problem().empty()) return OkStatus();
+  const Status status = SetQuota();
+  return absl::IsPermissionDenied(status) ? status : OkStatus();
 }
+
+void PostgresRecords::SetTime(TimeUs now) { steady_minus_unix_ = SteadyClock().Now() - now; }
 
 RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
+  SetTime(now);
   Record record = {"", codec_.Name("scope", request.scope), codec_.Name("owner", request.owner),
                    codec_.Name("account", request.account)};
   if (!request.model.empty()) record.model = codec_.Name("model", request.model);
@@ -56,20 +65,24 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
     status = Get(record, request.ids, &result);
   } else if (request.kind == kPut) {
     record.name = names.front();
-    status = Put(std::move(record), request.text, used_at);
+    status = Put(std::move(record), request.text, used_at, &result);
   } else if (request.kind == kRenew) {
-    status =
-        Query("SELECT FROM kvasir_renew(string_to_array($1, ','), $2)", {SqlList(names), used_at})
-            .status();
+    status = database_
+                 .Write("SELECT FROM kvasir_renew(string_to_array($1, ','), $2)",
+                        {SqlList(names), used_at})
+                 .status();
   } else {
     const std::vector<std::string> clears = record.ClearNames();
     if (request.kind != kDelete) names = {clears[clears.size() - 2]};
     if (request.kind == kClearOwner) names.push_back(clears.back());
     record.stamp = std::min(now, request.ordered_at);
     record.expires_at = now + kTombstoneLifeUs;
-    std::vector<Record> tombstones;
-    for (const std::string& name : names) tombstones.emplace_back(record).name = name;
-    return Erase(std::move(tombstones), now);
+    std::vector<Erasure> erasures;
+    for (const std::string& name : names) {
+      record.name = name;
+      erasures.push_back({record});
+    }
+    return Erase(std::move(erasures), now);
   }
   if (!status.ok()) result.failures = {{options_.address, std::string(MessageOf(status)), false}};
   return result;
@@ -78,21 +91,29 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
 Status PostgresRecords::Get(const Record& client, const std::vector<std::string>& ids,
                             RecordResult* result) {
   std::vector<std::string> names = client.ClearNames();
+  for (const std::string& name : names) {
+    KV_ASSIGN_OR_RETURN(const TimeUs stamp, WaitingStamp(name));
+    result->cleared_at = std::max(result->cleared_at, stamp);
+  }
   std::map<std::string, std::string> id_of;
   for (const std::string& id : ids)
     id_of[names.emplace_back(codec_.Name("text", client.scope + id))] = id;
-  KV_ASSIGN_OR_RETURN(
-      Rows rows,
-      Query("SELECT name, owner, sealed, (extract(epoch FROM stamp) * 1e6)::bigint::text "
-            "FROM kvasir_responses WHERE name = ANY (string_to_array($1, ',')) AND expires_at > "
-            "now()",
-            {SqlList(names)}));
+  KV_ASSIGN_OR_RETURN(Rows rows, database_.Query(kSelectResponses, {SqlList(names)}));
   Status status;
   for (std::vector<std::string>& row : rows) {
-    const Record found = {row[0], client.scope, row[1], client.account, 0, 0, std::move(row[2])};
+    const Record found = {row[0], client.scope,      row[1], client.account, 0,
+                          0,      std::move(row[4]), row[2]};
+    const TimeUs stamp = ParseRecordTime(row[3]).value_or(0);
     if (!id_of.contains(found.name)) {
-      result->cleared_at = std::max(result->cleared_at, ParseRecordTime(row[3]).value_or(0));
-    } else if (std::optional<std::string> text = found.is_tombstone() ? "" : codec_.Open(found)) {
+      result->cleared_at = std::max(result->cleared_at, stamp);
+      continue;
+    }
+    bool is_erased = found.is_tombstone() || waiting_.Find(found.name) != nullptr;
+    for (const std::string& name : found.ClearNames()) {
+      KV_ASSIGN_OR_RETURN(const TimeUs cleared_at, WaitingStamp(name));
+      is_erased |= cleared_at > 0 && stamp <= cleared_at;
+    }
+    if (std::optional<std::string> text = is_erased ? "" : codec_.Open(found)) {
       result->texts[id_of[found.name]] = *std::move(text);
     } else {
       ++numbers_.corrupt_count;
@@ -103,80 +124,135 @@ Status PostgresRecords::Get(const Record& client, const std::vector<std::string>
   return status;
 }
 
-// The text is sealed with the stamp 0, because the database assigns the real one.
-Status PostgresRecords::Put(Record record, const std::string& text, TimeUs used_at) {
+// The stamp of the waiting clear with this name; 0 if there is none.
+StatusOr<TimeUs> PostgresRecords::WaitingStamp(const std::string& name) {
+  Erasure* const erasure = waiting_.Find(name);
+  return erasure == nullptr ? 0 : DatabaseStamp(erasure);
+}
+
+// The text is sealed with the stamp 0, as 0.5.0 expects.
+Status PostgresRecords::Put(Record record, const std::string& text, TimeUs used_at,
+                            RecordResult* result) {
   if (text.size() + RecordTable::kRowBytes > kMaxRecordBytes)
     return ResourceExhausted("it is larger than {}", ShownBytes(kMaxRecordBytes));
   codec_.Seal(text, &record);
-  KV_ASSIGN_OR_RETURN(const Rows rows,
-                      Query("SELECT kvasir_put($1, $2, $3, $4, $5, $6, $7)::text",
-                            {record.name, record.scope, record.owner, record.account, record.model,
-                             used_at, record.sealed}));
-  for (const auto& row : rows) numbers_.displaced_count += SqlNumber(row[0]);
-  refused_until_ = 0;
+  probe_bytes_ = std::min<int64_t>(std::ssize(record.sealed), 256 << 10);
+  KV_RETURN_IF_ERROR(SetQuota());
+  KV_ASSIGN_OR_RETURN(const TimeUs stamp, database_.TimeAt(SteadyClock().Now(), /*tries=*/1));
+  const StatusOr<Rows> rows = database_.Write(
+      "SELECT kvasir_add($1, $2, $3, $4, $5, $6, $7, $8, string_to_array($9, ','))::text",
+      {record.name, record.scope, record.owner, record.account, record.model, used_at,
+       record.sealed, stamp, SqlList(record.ClearNames())});
+  result->may_be_stored =
+      absl::IsUnavailable(rows.status()) || absl::IsDeadlineExceeded(rows.status());
+  KV_RETURN_IF_ERROR(rows.status());
+  numbers_.displaced_count += SqlNumber(rows->front().front());
+  database_.NoteStored();
   return OkStatus();
 }
 
-RecordResult PostgresRecords::Erase(std::vector<Record> tombstones, TimeUs now) {
-  const StatusOr<bool> done = EraseSome(tombstones.back(), now);
-  if (!done.ok()) {
-    bool will_retry = true;
-    for (const Record& each : tombstones) will_retry &= outbox_.Merge(each, outbox_name_).ok();
-    return {.failures = {{options_.address, std::string(MessageOf(done.status())), will_retry}}};
+// What this step leaves is saved at once, because the caller may stop waiting before the next one.
+RecordResult PostgresRecords::Erase(std::vector<Erasure> erasures, TimeUs now) {
+  SetTime(now);
+  StatusOr<bool> done = EraseSome(&erasures.back());
+  while (done.value_or(false)) {
+    waiting_.Remove(erasures.back().tombstone);
+    erasures.pop_back();
+    if (erasures.empty()) return {};
+    done = EraseSome(&erasures.back());
   }
-  if (*done) tombstones.pop_back();
-  if (tombstones.empty()) return {};
-  return {.resume = std::bind_front(&PostgresRecords::Erase, this, std::move(tombstones))};
+  bool is_saved = true;
+  for (const Erasure& erasure : erasures) is_saved &= waiting_.Add(erasure);
+  RecordResult result;
+  if (!done.ok() || !is_saved)
+    result.failures = {{options_.address, std::string(MessageOf(done.status())), is_saved}};
+  if (done.ok())
+    result.resume = std::bind_front(&PostgresRecords::Erase, this, std::move(erasures));
+  return result;
 }
 
-// True once no text is left. The database gets the clear's age, so the two clocks need not agree.
-StatusOr<bool> PostgresRecords::EraseSome(const Record& tombstone, TimeUs now) {
+// A clear's stamp decides which texts stay, so one slow round trip must not shift it.
+StatusOr<TimeUs> PostgresRecords::DatabaseStamp(Erasure* erasure) {
+  const Record& tombstone = erasure->tombstone;
+  if (!erasure->database_stamp.has_value()) {
+    const TimeUs moment = std::min(tombstone.stamp + steady_minus_unix_, SteadyClock().Now());
+    KV_ASSIGN_OR_RETURN(erasure->database_stamp,
+                        database_.TimeAt(moment, tombstone.cleared().empty() ? 1 : 4));
+  }
+  return *erasure->database_stamp;
+}
+
+// True once no text is left.
+StatusOr<bool> PostgresRecords::EraseSome(Erasure* erasure) {
+  const Record& tombstone = erasure->tombstone;
+  KV_ASSIGN_OR_RETURN(const TimeUs stamp, DatabaseStamp(erasure));
   KV_ASSIGN_OR_RETURN(
       const Rows rows,
-      Query(
-          "SELECT n::text FROM kvasir_erase($1, $2, $3, $4, $5, $6, $7, $8) n WHERE n IS NOT NULL",
-          {tombstone.name, tombstone.scope, tombstone.owner, tombstone.account, tombstone.model,
-           now, tombstone.cleared(), std::max<TimeUs>(now - tombstone.stamp, 0)}));
-  for (const auto& row : rows) numbers_.displaced_count += SqlNumber(row[0]);
-  return !rows.empty();
-}
-
-std::optional<Record> PostgresRecords::WaitingErasure() {
-  int64_t cursor = 0;
-  const StatusOr<std::vector<Record>> waiting = outbox_.List(outbox_name_, 1, &cursor);
-  if (!waiting.ok() || waiting->empty()) return std::nullopt;
-  return waiting->front();
+      database_.Write("SELECT is_done::text, has_tombstone::text "
+                      "FROM kvasir_remove($1, $2, $3, $4, $5, $6, $7)",
+                      {tombstone.name, tombstone.scope, tombstone.owner, tombstone.account,
+                       tombstone.model, tombstone.cleared(), stamp}));
+  const bool is_done = rows[0][0] == "true";
+  if (is_done && rows[0][1] != "true") ++numbers_.dropped_tombstone_count;
+  return is_done;
 }
 
 // True if it made progress.
-bool PostgresRecords::RepeatErasure(TimeUs now) {
-  const std::optional<Record> tombstone = WaitingErasure();
-  if (!tombstone.has_value()) return false;
-  const StatusOr<bool> done = EraseSome(*tombstone, now);
-  return done.ok() && (!*done || outbox_.MarkSent({*tombstone}).ok());
+bool PostgresRecords::RepeatErasure() {
+  Erasure* const erasure = waiting_.First();
+  if (erasure == nullptr) return false;
+  const StatusOr<bool> done = EraseSome(erasure);
+  return done.ok() && (!*done || waiting_.Remove(Record(erasure->tombstone)));
+}
+
+Status PostgresRecords::SetQuota() {
+  if (!must_set_quota_) return OkStatus();
+  const StatusOr<Rows> rows = database_.Write(
+      "UPDATE kvasir_store SET max_bytes = $1 WHERE max_bytes <> $1 OR next_at IS NOT NULL",
+      {static_cast<int64_t>(options_.max_bytes)});
+  must_set_quota_ = !rows.ok();
+  return rows.status();
+}
+
+// True if more is to do.
+bool PostgresRecords::TendDatabase() {
+  if (!database_.Query("SELECT FROM kvasir_now()").ok()) return false;
+  const StatusOr<Rows> rows = database_.Write(kTendResponses, {});
+  if (!rows.ok() || rows->empty()) return false;
+  const std::vector<std::string>& row = rows->front();
+  numbers_.expired_count += SqlNumber(row[0]);
+  numbers_.dropped_tombstone_count += SqlNumber(row[1]);
+  numbers_.bytes = SqlNumber(row[3]);
+  numbers_.limit_bytes = SqlNumber(row[4]);
+  const uint64_t next_quota = SqlNumber(row[5]);
+  if (next_quota != 0 && next_quota != warned_quota_) {
+    options_.log(fmt::format(
+        "warning: stored responses use {}, and their quota will fall from {} to {} in {} min, "
+        "which "
+        "erases conversations; to cancel that, start a server with a larger size in --responses",
+        ShownBytes(numbers_.bytes), ShownBytes(numbers_.limit_bytes), ShownBytes(next_quota),
+        row[6]));
+  }
+  warned_quota_ = next_quota;
+  // Without this probe, a server that gets no further response would report the failure for ever.
+  if (SetQuota().ok() && database_.refuses_writes() && waiting_.First() == nullptr &&
+      database_.Write("SELECT FROM kvasir_probe($1)", {probe_bytes_}).ok())
+    database_.NoteStored();
+  return row[2] == "true";
 }
 
 bool PostgresRecords::Tend(TimeUs now) {
-  // Connecting takes time, which would make a waiting clear seem younger than it is.
-  const bool was_open = connection_.is_open();
-  if (was_open && RepeatErasure(now)) return true;
-  const uint64_t expired_before = numbers_.expired_count;
-  for (const auto& row : Query("SELECT kvasir_expire()::text, bytes::text, max_bytes::text "
-                               "FROM kvasir_store")
-                             .value_or(Rows())) {
-    numbers_.expired_count += SqlNumber(row[0]);
-    numbers_.bytes = SqlNumber(row[1]);
-    numbers_.limit_bytes = SqlNumber(row[2]);
-  }
-  log_.Note(numbers_, now);
-  return outbox_.Tend(now) || numbers_.expired_count > expired_before ||
-         (!was_open && connection_.is_open());
+  SetTime(now);
+  const bool has_more = RepeatErasure() || TendDatabase();
+  log_.Note(numbers(), now);
+  return waiting_.Tend(now) || has_more;
 }
 
-void PostgresRecords::Flush(TimeUs /*now*/) {
-  pause_.Reset();
-  for (bool more = true; more;) more = RepeatErasure(UnixTimeUs());
-  if (options_.outbox.directory.empty() && WaitingErasure().has_value()) {
+void PostgresRecords::Flush(TimeUs now) {
+  SetTime(now);
+  database_.EndPause();
+  for (bool more = true; more;) more = RepeatErasure();
+  if (options_.outbox.directory.empty() && waiting_.First() != nullptr) {
     options_.log(
         fmt::format("some deletions have not reached {}, and are lost without --kv-disk; "
                     "repeat them after the next start",
@@ -184,52 +260,10 @@ void PostgresRecords::Flush(TimeUs /*now*/) {
   }
 }
 
-StatusOr<PostgresRecords::Rows> PostgresRecords::Query(const char* sql,
-                                                       PostgresConnection::Values values) {
-  const SteadyClock clock;
-  StatusOr<Rows> rows = MakeStatus(StatusCode::kUnavailable, numbers_.problem);
-  if (pause_.Lasts(clock.Now())) return rows;
-  if (connection_.is_open()) rows = connection_.Run(sql, values);
-  // The connection may have broken long ago. All statements can be repeated.
-  Status connected;
-  if (rows.status().code() == StatusCode::kUnavailable) {
-    connected = Connect();
-    rows = connected.ok() ? connection_.Run(sql, values) : connected;
-  }
-  if (rows.ok() || rows.status().code() == StatusCode::kResourceExhausted) {
-    pause_.Reset();
-    if (clock.Now() >= refused_until_) numbers_.problem.clear();
-    return rows;
-  }
-  connection_.Close();  // The next one may reach a new primary, or create dropped tables again.
-  if (connected.ok() && rows.status().code() == StatusCode::kInternal) {
-    // Reads may still work, as on a full disk, and must not hide that writes fail.
-    refused_until_ = clock.Now() + kRefusalLastsUs;
-  } else {
-    pause_.Begin(clock.Now());
-  }
-  const Status status = WithPrefix(rows.status(), options_.address);
-  numbers_.problem = MessageOf(status);
-  return status;
-}
-
-Status PostgresRecords::Connect() {
-  KV_RETURN_IF_ERROR(connection_.Open());
-  KV_RETURN_IF_ERROR(
-      WithPrefix(connection_.Run(kPostgresSchema).status(), "cannot create Kvasir's tables"));
-  KV_ASSIGN_OR_RETURN(const Rows version,
-                      connection_.Run("SELECT version::text FROM kvasir_store"));
-  if (version != Rows{{"1"}}) {
-    return Unimplemented(
-        "kvasir_store does not have schema version 1; upgrade Kvasir, or use another database");
-  }
-  if (!must_set_quota_) return OkStatus();
-  KV_RETURN_IF_ERROR(
-      connection_
-          .Run("UPDATE kvasir_store SET max_bytes = $1", {static_cast<int64_t>(options_.max_bytes)})
-          .status());
-  must_set_quota_ = false;
-  return OkStatus();
+RecordNumbers PostgresRecords::numbers() const {
+  RecordNumbers numbers = numbers_;
+  numbers.problem = database_.problem();
+  return numbers;
 }
 
 }  // namespace kvasir

@@ -1,8 +1,8 @@
 // PostgresRecords: stored responses in a PostgreSQL database, which any number of servers share.
 //
-// The database's transactions decide (postgres_schema.h). No text is cached or queued here, so an
-// acknowledged text is committed, and an outage is a failure, never a miss. Only erasures that failed
-// wait in a local table, and are repeated.
+// The database's transactions decide (postgres_functions.h). No text is cached or queued here, so an
+// acknowledged text is committed, and an outage is a failure, never a miss. Only unfinished erasures
+// wait here. They are repeated, and hide their texts meanwhile.
 // Thread: as RecordKeeper.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_RECORDS_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_RECORDS_H_
@@ -13,11 +13,10 @@
 #include <utility>
 #include <vector>
 
-#include "base/growing_pause.h"
-#include "store/postgres/postgres_connection.h"
+#include "store/postgres/postgres_database.h"
+#include "store/postgres/waiting_erasures.h"
 #include "store/records/record_codec.h"
 #include "store/records/record_keeper.h"
-#include "store/records/record_table.h"
 
 namespace kvasir {
 
@@ -34,38 +33,39 @@ class PostgresRecords final : public RecordKeeper {
 
   explicit PostgresRecords(Options options) : options_(std::move(options)) {}
 
-  // Fails if the database is up but refuses the login or the schema. An outage is no error.
+  // Fails for a wrong login, database, setting or privilege. An outage is no error.
   Status CheckAccess();
 
   RecordResult Run(const RecordRequest& request, TimeUs now) override;
   bool Tend(TimeUs now) override;
   void Flush(TimeUs now) override;
-  RecordNumbers numbers() const override { return numbers_; }
+  RecordNumbers numbers() const override;
+  std::string address() const override { return options_.address; }
   bool is_shared() const override { return true; }
 
  private:
-  using Rows = PostgresConnection::Rows;
+  using Erasure = WaitingErasures::Erasure;
+  using Rows = PostgresDatabase::Rows;
 
   Status Get(const Record& client, const std::vector<std::string>& ids, RecordResult* result);
-  Status Put(Record record, const std::string& text, TimeUs used_at);
-  RecordResult Erase(std::vector<Record> tombstones, TimeUs now);
-  StatusOr<bool> EraseSome(const Record& tombstone, TimeUs now);
-  std::optional<Record> WaitingErasure();
-  bool RepeatErasure(TimeUs now);
-
-  StatusOr<Rows> Query(const char* sql, PostgresConnection::Values values = {});
-  Status Connect();
+  StatusOr<TimeUs> WaitingStamp(const std::string& name);
+  Status Put(Record record, const std::string& text, TimeUs used_at, RecordResult* result);
+  RecordResult Erase(std::vector<Erasure> erasures, TimeUs now);
+  StatusOr<TimeUs> DatabaseStamp(Erasure* erasure);
+  StatusOr<bool> EraseSome(Erasure* erasure);
+  bool RepeatErasure();
+  Status SetQuota();
+  bool TendDatabase();
+  void SetTime(TimeUs now);
 
   const Options options_;
   const RecordCodec codec_{options_.key};
-  const std::string outbox_name_ = codec_.Name("outbox", options_.address);
-  RecordTable outbox_{options_.outbox};
-  PostgresConnection connection_{options_.url};
+  WaitingErasures waiting_{options_.outbox, codec_.Name("outbox", options_.address)};
+  PostgresDatabase database_{options_.url, options_.address};
   bool must_set_quota_ = options_.max_bytes != 0;
-
-  // After a failure to reach the database, requests fail at once for a while.
-  GrowingPause pause_{100'000, 2'000'000};
-  TimeUs refused_until_ = 0;  // A refused statement counts as a problem until then.
+  uint64_t warned_quota_ = 0;     // The lower quota that waits for its hour.
+  int64_t probe_bytes_ = 0;       // The size of the last text, up to a limit.
+  TimeUs steady_minus_unix_ = 0;  // As of the current call.
   RecordNumbers numbers_;
   RecordLog log_{options_.log};
 };

@@ -1,142 +1,165 @@
-// The tables and functions in which PostgreSQL keeps stored responses. See docs/dev/RECORDS.md.
+// The tables in which PostgreSQL keeps stored responses, and the triggers that keep their sums.
+// See docs/dev/RECORDS.md.
 //
-// Each write is one call of a function. So it takes one round trip, and a server that freezes holds
-// no lock. Each function first locks the only row of `kvasir_store`, which orders all writes: the
-// quota is exact, and deadlocks are impossible. Reads take no lock.
-// Stamps and expiry follow the database's clock, so a server with a wrong clock erases nothing.
+// Servers of 0.5.0 use the same tables, and `pg_restore --clean` drops the objects in its dumps by
+// name. So no object of 0.5.0 is renamed, and no table or view is added.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 
 namespace kvasir {
 
-// Creates what is missing. The advisory lock, "kvasir" in ASCII, orders servers that start together.
-inline constexpr const char* kPostgresSchema = R"sql(DO $schema$ BEGIN
+// Whether the tables exist, and whether they have been migrated.
+inline constexpr const char* kPostgresState = R"sql(
+SELECT (to_regclass('kvasir_store') IS NOT NULL)::text, EXISTS (
+  SELECT FROM pg_attribute WHERE attrelid = to_regclass('kvasir_store') AND attname = 'batch')::text)sql";
+
+// The body of a DO block with the variable `may_create`. It creates the tables as 0.5.0 had them, and
+// migrates them. The advisory lock, "kvasir" in ASCII, orders servers that start together.
+inline constexpr const char* kPostgresTables = R"sql(
 PERFORM pg_advisory_xact_lock(x'6b7661736972'::bigint);
-IF EXISTS (SELECT FROM pg_tables
-           WHERE tablename = 'kvasir_store' AND schemaname = ANY (current_schemas(false))) THEN
-  RETURN;
+SET LOCAL lock_timeout = '500ms';  -- Other servers' reads queue behind a migration that waits.
+IF may_create AND NOT EXISTS (SELECT FROM pg_tables
+    WHERE tablename = 'kvasir_store' AND schemaname = ANY (current_schemas(false))) THEN
+  CREATE TABLE kvasir_store (version int PRIMARY KEY, max_bytes bigint NOT NULL, bytes bigint NOT NULL);
+  INSERT INTO kvasir_store VALUES (1, 1 << 30, 0);
+  CREATE TABLE kvasir_shares (account text, owner text, bytes bigint NOT NULL, PRIMARY KEY (account, owner));
+  CREATE TABLE kvasir_responses (
+    name text PRIMARY KEY, scope text NOT NULL, owner text NOT NULL, account text NOT NULL,
+    model text NOT NULL, used_at bigint NOT NULL,
+    sealed bytea,  -- NULL in a tombstone.
+    stamp timestamptz NOT NULL DEFAULT clock_timestamp(),
+    expires_at timestamptz NOT NULL DEFAULT now() + interval '720 hours');
+  CREATE INDEX ON kvasir_responses (scope);
+  CREATE INDEX ON kvasir_responses (expires_at);
+ELSE
+  IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass('kvasir_store') AND attname = 'batch') THEN
+    RETURN;
+  END IF;
+  LOCK kvasir_store, kvasir_responses, kvasir_shares;
+  -- These fail in the middle of a restore, which creates the triggers last.
+  DROP TRIGGER reset ON kvasir_responses;
+  DROP TRIGGER charge ON kvasir_responses;
+  DROP INDEX kvasir_responses_owner_used_at_idx;
+  PERFORM set_config('search_path', relnamespace::regnamespace::text, true)
+    FROM pg_class WHERE oid = 'kvasir_store'::regclass;
 END IF;
 
-CREATE TABLE kvasir_store (version int PRIMARY KEY, max_bytes bigint NOT NULL, bytes bigint NOT NULL);
-INSERT INTO kvasir_store VALUES (1, 1 << 30, 0);
-CREATE TABLE kvasir_shares (account text, owner text, bytes bigint NOT NULL, PRIMARY KEY (account, owner));
-CREATE TABLE kvasir_responses (
-  name text PRIMARY KEY, scope text NOT NULL, owner text NOT NULL, account text NOT NULL,
-  model text NOT NULL, used_at bigint NOT NULL,
-  sealed bytea,  -- NULL in a tombstone.
-  stamp timestamptz NOT NULL DEFAULT clock_timestamp(),
-  expires_at timestamptz NOT NULL DEFAULT now() + interval '720 hours');
-CREATE INDEX ON kvasir_responses (scope);
-CREATE INDEX ON kvasir_responses (owner, used_at);
-CREATE INDEX ON kvasir_responses (expires_at);
+ALTER TABLE kvasir_store
+  ADD tombstones bigint NOT NULL DEFAULT 0,  -- Like `bytes`, without the open batch.
+  ADD batch bigint NOT NULL DEFAULT 1,       -- The open batch of kvasir_shares.
+  ADD next_max_bytes bigint,                 -- A lower quota, which waits until `next_at`.
+  ADD next_at timestamptz;
+-- Batch 0 has each owner's sums, and the open batch has their changes in the last second or so.
+-- Half of each page stays free, so that a row can be updated on a full disk.
+TRUNCATE kvasir_shares;
+ALTER TABLE kvasir_shares
+  ADD tombstones bigint NOT NULL DEFAULT 0, ADD batch bigint NOT NULL DEFAULT 0,
+  DROP CONSTRAINT kvasir_shares_pkey, ADD PRIMARY KEY (batch, account, owner), SET (fillfactor = 50);
+ALTER TABLE kvasir_responses
+  ADD kept_by text,  -- A later text of the conversation. This one then has no expiry of its own.
+  ADD clears text;   -- In a tombstone: the scope or owner whose texts are still being deleted.
+CREATE INDEX kvasir_responses_owner_used_at_idx ON kvasir_responses (owner, used_at) WHERE sealed IS NOT NULL;
+CREATE INDEX kvasir_responses_tombstones_idx ON kvasir_responses (owner, used_at) WHERE sealed IS NULL;
+CREATE INDEX ON kvasir_responses (kept_by) WHERE kept_by IS NOT NULL;
+CREATE INDEX ON kvasir_responses (clears) WHERE clears IS NOT NULL;
 
--- Keeps the sums right, also when an operator deletes rows.
-CREATE OR REPLACE FUNCTION kvasir_charge() RETURNS trigger LANGUAGE plpgsql AS $$
-DECLARE
-  r kvasir_responses := coalesce(NEW, OLD);
-  change bigint := 512 + coalesce(octet_length(r.sealed), 0);
+-- Computes the sums from the rows.
+CREATE OR REPLACE FUNCTION kvasir_recount() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
+  PERFORM FROM kvasir_store FOR UPDATE;
+  SET LOCAL kvasir.counting = on;
+  DELETE FROM kvasir_shares;
+  INSERT INTO kvasir_shares
+    SELECT account, owner, coalesce(sum(512 + octet_length(sealed)), 0), count(*) - count(sealed)
+    FROM kvasir_responses GROUP BY account, owner;
+  UPDATE kvasir_store SET (bytes, tombstones) =
+    (SELECT coalesce(sum(bytes), 0), coalesce(sum(tombstones), 0) FROM kvasir_shares);
+  SET LOCAL kvasir.counting = off;
+END $$;
+PERFORM kvasir_recount();
+
+-- An open snapshot keeps the rows of all earlier batches, and only the index avoids them.
+CREATE OR REPLACE FUNCTION kvasir_bytes() RETURNS bigint LANGUAGE plpgsql
+SET enable_seqscan = off SET jit = off AS $$
+BEGIN
+  RETURN (SELECT bytes + (SELECT coalesce(sum(bytes), 0) FROM kvasir_shares WHERE batch = store.batch)
+          FROM kvasir_store store);
+END $$;
+
+-- Keeps the sums right, also when an operator deletes or restores rows, with any search path.
+CREATE OR REPLACE FUNCTION kvasir_charge() RETURNS trigger LANGUAGE plpgsql SET search_path = '' AS $$
+DECLARE
+  sign int := CASE TG_OP WHEN 'DELETE' THEN -1 ELSE 1 END;
+  open_batch bigint;
+  change record;
+BEGIN
+  PERFORM set_config('search_path', quote_ident(TG_TABLE_SCHEMA), true);
   IF TG_OP = 'TRUNCATE' THEN
-    UPDATE kvasir_store SET bytes = 0;
-    DELETE FROM kvasir_shares;
+    PERFORM kvasir_recount();
     RETURN NULL;
   END IF;
-  IF TG_OP = 'DELETE' THEN change := -change; END IF;
-  UPDATE kvasir_store SET bytes = bytes + change;
-  INSERT INTO kvasir_shares AS s VALUES (r.account, r.owner, change)
-    ON CONFLICT (account, owner) DO UPDATE SET bytes = s.bytes + change;
-  DELETE FROM kvasir_shares WHERE account = r.account AND owner = r.owner AND bytes = 0;
+  IF NOT EXISTS (SELECT FROM changed) THEN RETURN NULL; END IF;
+  IF TG_OP = 'DELETE' THEN
+    BEGIN  -- EXECUTE plans for the number of rows. kvasir_tend finds the texts that this misses.
+      EXECUTE 'UPDATE kvasir_responses r SET kept_by = c.kept_by, used_at = c.used_at, expires_at = c.expires_at
+               FROM changed c WHERE r.kept_by = c.name';
+    EXCEPTION WHEN disk_full THEN NULL;
+    END;
+  END IF;
+  SELECT batch INTO open_batch FROM kvasir_store FOR UPDATE;  -- A restore may bring that row later.
+  FOR change IN SELECT account, owner, sign * coalesce(sum(512 + octet_length(sealed)), 0) AS bytes,
+      sign * (count(*) - count(sealed)) AS tombstones FROM changed GROUP BY account, owner LOOP
+    BEGIN
+      INSERT INTO kvasir_shares AS s
+        VALUES (change.account, change.owner, change.bytes, change.tombstones, coalesce(open_batch, 0))
+        ON CONFLICT (batch, account, owner)
+        DO UPDATE SET bytes = s.bytes + change.bytes, tombstones = s.tombstones + change.tombstones;
+    EXCEPTION WHEN disk_full THEN
+      UPDATE kvasir_shares SET bytes = bytes + change.bytes, tombstones = tombstones + change.tombstones
+        WHERE (batch, account, owner) = (0, change.account, change.owner);
+      IF NOT FOUND THEN RAISE; END IF;
+      UPDATE kvasir_store SET bytes = bytes + change.bytes, tombstones = tombstones + change.tombstones;
+    END;
+  END LOOP;
   RETURN NULL;
 END $$;
-CREATE TRIGGER charge AFTER INSERT OR DELETE ON kvasir_responses FOR EACH ROW EXECUTE FUNCTION kvasir_charge();
+CREATE TRIGGER charge AFTER INSERT ON kvasir_responses REFERENCING NEW TABLE AS changed EXECUTE FUNCTION kvasir_charge();
+CREATE TRIGGER refund AFTER DELETE ON kvasir_responses REFERENCING OLD TABLE AS changed EXECUTE FUNCTION kvasir_charge();
 CREATE TRIGGER reset AFTER TRUNCATE ON kvasir_responses EXECUTE FUNCTION kvasir_charge();
 
--- Displaces the least recently used conversations of the largest owner in the largest account.
--- Returns the number of responses. A lowered quota is reached in steps of 1 MiB, to keep calls short.
-CREATE OR REPLACE FUNCTION kvasir_displace(bytes_before bigint) RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE
-  victim text;
-  row_count bigint := 1;
-  displaced bigint := 0;
+-- A restore of only rows brings sums that the triggers above have counted already. Only its quota is new.
+CREATE OR REPLACE FUNCTION kvasir_restore() RETURNS trigger LANGUAGE plpgsql SET search_path = '' AS $$
 BEGIN
-  WHILE row_count > 0 AND (SELECT bytes > greatest(max_bytes, bytes_before - (1 << 20)) FROM kvasir_store) LOOP
-    SELECT owner INTO victim FROM kvasir_shares
-      ORDER BY sum(bytes) OVER (PARTITION BY account) DESC, bytes DESC LIMIT 1;
-    WITH gone AS (
-      DELETE FROM kvasir_responses
-      WHERE owner = victim AND used_at = (SELECT min(used_at) FROM kvasir_responses WHERE owner = victim)
-      RETURNING sealed IS NOT NULL AS is_text)
-    SELECT count(*), displaced + count(*) FILTER (WHERE is_text) INTO row_count, displaced FROM gone;
-  END LOOP;
-  RETURN displaced;
-END $$;
-
--- A name keeps its first text. If the new text is itself displaced, the error brings the others back.
-CREATE OR REPLACE FUNCTION kvasir_put(_name text, _scope text, _owner text, _account text, _model text,
-                                      _used_at bigint, _sealed bytea) RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE
-  store kvasir_store;
-  displaced bigint;
-BEGIN
-  SELECT * INTO store FROM kvasir_store FOR UPDATE;
-  IF EXISTS (SELECT FROM kvasir_responses WHERE name = _name AND sealed IS NULL) THEN
-    RAISE configuration_limit_exceeded USING MESSAGE = 'its id was deleted';
-  END IF;
-  INSERT INTO kvasir_responses VALUES (_name, _scope, _owner, _account, _model, _used_at, _sealed)
-    ON CONFLICT DO NOTHING;
-  displaced := kvasir_displace(store.bytes);
-  IF NOT EXISTS (SELECT FROM kvasir_responses WHERE name = _name) THEN
-    RAISE configuration_limit_exceeded USING MESSAGE = format(
-      'it does not fit its key''s share of the %s for stored responses', pg_size_pretty(store.max_bytes));
-  END IF;
-  RETURN displaced;
-END $$;
-
--- It does not wait for the disk: the turn's own response follows, and its commit flushes both.
-CREATE OR REPLACE FUNCTION kvasir_renew(names text[], _used_at bigint) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-  SET LOCAL synchronous_commit = off;
-  PERFORM FROM kvasir_store FOR UPDATE;
-  UPDATE kvasir_responses SET used_at = greatest(used_at, _used_at), expires_at = DEFAULT
-    WHERE name = ANY (names) AND sealed IS NOT NULL AND expires_at > now();
-END $$;
-
--- Erases the text `_name`, or some texts that the scope or owner `cleared` had `age_us` ago.
--- Returns NULL while more may remain, and then the number of responses that the tombstone displaced.
-CREATE OR REPLACE FUNCTION kvasir_erase(_name text, _scope text, _owner text, _account text, _model text,
-    _used_at bigint, cleared text, age_us bigint) RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE
-  ordered_at timestamptz := now() - age_us * interval '1 microsecond';
-  bytes_before bigint;
-  earlier timestamptz;
-BEGIN
-  SELECT bytes INTO bytes_before FROM kvasir_store FOR UPDATE;
-  DELETE FROM kvasir_responses WHERE name = ANY (ARRAY(
-    SELECT name FROM kvasir_responses WHERE cleared <> '' AND (scope = cleared OR owner = cleared)
-      AND _model IN ('', model) AND stamp <= ordered_at AND sealed IS NOT NULL LIMIT 100));
+  PERFORM set_config('search_path', quote_ident(TG_TABLE_SCHEMA), true);
+  IF TG_TABLE_NAME = 'kvasir_shares' THEN RETURN NULL; END IF;
+  UPDATE kvasir_store SET max_bytes = NEW.max_bytes;
   IF FOUND THEN RETURN NULL; END IF;
-  DELETE FROM kvasir_responses WHERE name = _name RETURNING stamp INTO earlier;
-  INSERT INTO kvasir_responses
-    VALUES (_name, _scope, _owner, _account, _model, _used_at, NULL, greatest(earlier, ordered_at));
-  RETURN kvasir_displace(bytes_before);
+  NEW.batch := (SELECT greatest(max(batch), 1) FROM kvasir_shares);
+  SELECT coalesce(sum(bytes), 0), coalesce(sum(tombstones), 0) INTO NEW.bytes, NEW.tombstones
+    FROM kvasir_shares WHERE batch = 0;
+  RETURN NEW;
 END $$;
+CREATE TRIGGER restore BEFORE INSERT ON kvasir_store FOR EACH ROW EXECUTE FUNCTION kvasir_restore();
+CREATE TRIGGER restore BEFORE INSERT ON kvasir_shares FOR EACH ROW
+  WHEN (pg_trigger_depth() = 0 AND current_setting('kvasir.counting', true) IS DISTINCT FROM 'on')
+  EXECUTE FUNCTION kvasir_restore();
 
--- Deletes some expired rows, and returns the number of responses among them.
-CREATE OR REPLACE FUNCTION kvasir_expire() RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE
-  expired bigint := 0;
+-- A quota that would displace responses waits for an hour, and any other quota cancels it.
+CREATE OR REPLACE FUNCTION kvasir_delay_quota() RETURNS trigger LANGUAGE plpgsql SET search_path = '' AS $$
 BEGIN
-  IF (SELECT min(expires_at) FROM kvasir_responses) <= now() THEN
-    PERFORM FROM kvasir_store FOR UPDATE;
-    WITH gone AS (
-      DELETE FROM kvasir_responses WHERE name = ANY (ARRAY(
-        SELECT name FROM kvasir_responses WHERE expires_at <= now() ORDER BY expires_at LIMIT 100))
-      RETURNING sealed IS NOT NULL AS is_text)
-    SELECT count(*) FILTER (WHERE is_text) INTO expired FROM gone;
+  PERFORM set_config('search_path', quote_ident(TG_TABLE_SCHEMA), true);
+  NEW.next_at := CASE NEW.max_bytes WHEN OLD.next_max_bytes THEN OLD.next_at ELSE now() + interval '1 hour' END;
+  IF NEW.max_bytes < least(OLD.max_bytes, kvasir_bytes()) AND NEW.next_at > now() THEN
+    NEW.next_max_bytes := NEW.max_bytes;
+    NEW.max_bytes := OLD.max_bytes;
+  ELSE
+    NEW.next_max_bytes := NULL;
+    NEW.next_at := NULL;
   END IF;
-  RETURN expired;
+  RETURN NEW;
 END $$;
-END $schema$)sql";
+CREATE TRIGGER quota BEFORE UPDATE OF max_bytes ON kvasir_store FOR EACH ROW EXECUTE FUNCTION kvasir_delay_quota();
+)sql";
 
 }  // namespace kvasir
 

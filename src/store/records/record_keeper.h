@@ -1,4 +1,5 @@
 // RecordKeeper: keeps the texts of clients by id. It is a RecordStore, or a link to that of another process.
+// docs/dev/ERASING.md says what its results promise.
 // Thread: one, which must have SIGPIPE blocked. Calls wait for disk and network.
 #ifndef KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
 #define KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
@@ -31,6 +32,7 @@ struct RecordRequest {
   // Texts expire 30 days after that time, and those with the same time are displaced together.
   TimeUs used_at = 0;            // 0: now.
   std::string previous_id = {};  // For kPut: the text that this one continues.
+  TimeUs deadline = kNever;      // The caller gives up then, so a clear must leave later texts.
 };
 
 struct RecordResult {
@@ -41,8 +43,9 @@ struct RecordResult {
   std::vector<UnconfirmedDrop> failures = {};
   bool may_have_old_blocks = false;  // See store/records/old_blocks.h.
   bool is_shared = false;            // ResponseShelf sets it from RecordKeeper::is_shared.
-  // If set, the request is not finished, and the other fields mean nothing. Call it for the next
-  // step; other requests may run in between.
+  bool may_be_stored = false;        // A put has failed, but its text may still reach the store.
+  // If set, the request is not finished. Call it for the next step; other requests may run in between.
+  // Without `failures`, the erasure already survives a restart. The other fields mean nothing.
   std::function<RecordResult(TimeUs now)> resume = nullptr;
 };
 
@@ -57,6 +60,8 @@ class RecordKeeper {
   // Saves what it can before the process ends.
   virtual void Flush(TimeUs now) {}
   virtual RecordNumbers numbers() const { return {}; }  // Never waits.
+  // The URL without its login, or the directory. Any thread may call it.
+  virtual std::string address() const { return ""; }
   // Whether servers on other machines find the same texts.
   virtual bool is_shared() const { return false; }
 };

@@ -1,0 +1,59 @@
+// PostgresDatabase: Kvasir's tables behind a connection that may break. It reconnects, creates or
+// migrates the tables, reads the database's clock, and knows what is failing.
+//
+// Invariant: once it has seen the tables, it never creates them, because a restore may be under way.
+// Thread:    one at a time; calls wait for the network.
+#ifndef KVASIR_STORE_POSTGRES_POSTGRES_DATABASE_H_
+#define KVASIR_STORE_POSTGRES_POSTGRES_DATABASE_H_
+
+#include <string>
+#include <utility>
+
+#include "base/clock.h"
+#include "base/growing_pause.h"
+#include "store/postgres/postgres_connection.h"
+
+namespace kvasir {
+
+class PostgresDatabase {
+ public:
+  using Rows = PostgresConnection::Rows;
+  using Values = PostgresConnection::Values;
+
+  // `address` is from PostgresAddress, and begins each error message.
+  PostgresDatabase(std::string url, std::string address)
+      : address_(std::move(address)), connection_(std::move(url)) {}
+
+  // Fails for a wrong login, database, setting or privilege. An outage is no error.
+  Status CheckAccess();
+
+  // For a statement that may run twice, or late. After an error, it tries a new connection.
+  StatusOr<Rows> Query(const char* sql, Values values = {});
+  // Sends the statement once. Its errors are those of PostgresConnection::Run.
+  StatusOr<Rows> Write(const char* sql, Values values);
+  // The database's time at a `moment` of the steady clock. It is never too early, and too late by at
+  // most the shortest round trip of `tries`.
+  StatusOr<TimeUs> TimeAt(TimeUs moment, int tries);
+
+  // Reads and deletions work on a full disk, so only a stored text ends a failure of writes.
+  void NoteStored() { write_problem_.clear(); }
+  bool refuses_writes() const { return !write_problem_.empty(); }
+  const std::string& problem() const { return problem_.empty() ? write_problem_ : problem_; }
+  void EndPause() { pause_.Reset(); }
+
+ private:
+  Status PrepareTables();
+  Status Fail(const Status& status, std::string* problem);
+
+  const std::string address_;
+  PostgresConnection connection_;
+  bool may_create_ = true;
+  // After a failure to reach the database, requests fail at once for a while.
+  GrowingPause pause_{100'000, 2'000'000};
+  std::string problem_;
+  std::string write_problem_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STORE_POSTGRES_POSTGRES_DATABASE_H_
