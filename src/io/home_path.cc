@@ -38,8 +38,9 @@ StatusOr<std::string> ExpandHome(std::string_view path) {
 }
 
 std::string UserFolder(const char* variable, std::string_view below_home) {
-  const std::string given = FirstVariable({variable});
-  return ExpandHome(given.empty() ? fmt::format("~/{}", below_home) : given).value_or("");
+  const std::string given = ExpandHome(FirstVariable({variable})).value_or("");
+  if (given.starts_with('/')) return given;
+  return ExpandHome(fmt::format("~/{}", below_home)).value_or("");
 }
 
 }  // namespace kvasir

@@ -21,7 +21,7 @@ std::string FirstVariable(std::initializer_list<const char*> names, std::string 
 StatusOr<std::string> ExpandHome(std::string_view path);
 
 // The folder in `variable`, such as XDG_CACHE_HOME, or else `below_home` in $HOME. Empty if neither
-// variable is set.
+// variable is set. A relative path counts as none, as the XDG specification demands.
 std::string UserFolder(const char* variable, std::string_view below_home);
 
 }  // namespace kvasir

@@ -18,7 +18,8 @@ namespace {
 // Empty if no variable names one. systemd sets STATE_DIRECTORY, as a list.
 std::string ResponseStateFolder() {
   const char* const of_unit = std::getenv("STATE_DIRECTORY");
-  if (of_unit != nullptr && *of_unit == '/' && std::getenv("XDG_STATE_HOME") == nullptr) {
+  if (of_unit != nullptr && *of_unit == '/' &&
+      !ExpandHome(FirstVariable({"XDG_STATE_HOME"})).value_or("").starts_with('/')) {
     const std::string folders = of_unit;
     return folders.substr(0, folders.find(':')) + "/responses";
   }
@@ -52,6 +53,10 @@ Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options)
   if (MakeWritableFolder(state).ok()) {
     options->local = {state, RecordQuotaBeside(0)};
     if (has_cache || HasResponseTable(cache)) options->former = {cache, RecordQuotaBeside(0)};
+    // Release 0.5.0 followed a relative path.
+    const std::string given = FirstVariable({"XDG_STATE_HOME"}, "/");
+    if (!given.starts_with('/') && HasResponseTable(given + "/kvasir/responses"))
+      options->former = {given + "/kvasir/responses", RecordQuotaBeside(0)};
     return OkStatus();
   }
   if (has_cache) options->local = {cache, RecordQuotaBeside(0)};
@@ -98,7 +103,8 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseDatabase(std::string url,
   KV_ASSIGN_OR_RETURN(options.address, PostgresAddress(url));
   options.url = std::move(url);
   if (const std::string outbox = usual.local.directory + "/postgresql";
-      !usual.local.directory.empty() && MakeWritableFolder(outbox).ok())
+      !usual.local.directory.empty() &&
+      (MakeWritableFolder(outbox).ok() || HasResponseTable(outbox)))
     options.outbox.directory = outbox;
   options.key = usual.key;
   options.log = usual.log;

@@ -1,5 +1,6 @@
 """The folders of stored responses: the state folder, the cache folder of earlier releases, and --responses."""
 
+import os
 import pathlib
 import shutil
 import unittest
@@ -33,6 +34,12 @@ class ResponsePlacesTest(FleetTest):
     def test_a_service_uses_its_state_directory(self):
         turn(self.automatic(XDG_STATE_HOME=None, STATE_DIRECTORY=f"{self.folder}/unit:/elsewhere"))
         self.assertEqual(self.holders(), {"unit/responses"})
+
+    def test_a_relative_state_folder_gets_no_responses_but_keeps_its_old_ones(self):
+        old = turn(self.automatic())
+        relative = self.automatic(XDG_STATE_HOME=os.path.relpath(f"{self.folder}/state"), HOME=f"{self.folder}/home")
+        self.assertEqual((turn(relative)["store"], status(relative, old, "DELETE")), (True, 200))
+        self.assertEqual(self.holders(), {f"home/.local/{STATE}"})
 
     def test_the_cache_folder_is_still_read_and_erased(self):
         for others in ([], [self.models["blue"]]):
