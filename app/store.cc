@@ -109,6 +109,8 @@ std::string NodeMetrics(const NodeServer& server, const MoverNumbers& moves, con
                now.disk.dropped_blocks + now.not_written_blocks);
   text.Counter("kvasir_node_disk_evicted_blocks_total", "Blocks evicted from the disk",
                now.disk.evicted_blocks);
+  text.Counter("kvasir_node_disk_refused_changes_total",
+               "Values, deletions and clears that the disk could not record", now.refused_changes);
   text.Gauge("kvasir_node_disk_up", "1 if the disk works", server.problem().empty() ? 1 : 0);
   return text.Take();
 }

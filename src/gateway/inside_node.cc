@@ -26,6 +26,8 @@ class InsidePeer final : public RespPeer {
     }
     if (reply->text.starts_with('+'))
       call.reply = {RespReply::Type::kText, reply->text.substr(1), 0, {}};
+    if (reply->text.starts_with('-'))
+      call.reply = {RespReply::Type::kError, reply->text.substr(1), 0, {}};
   }
 
   // A value gets the node's memory only once it has arrived, because that evicts other values.
@@ -45,7 +47,8 @@ class InsidePeer final : public RespPeer {
     NodeCommands commands(blocks, nullptr);
     if (call.block == nullptr) return commands.Answer(call.words[0], call.words, now);
     const size_t bytes = BlockBuffers::WholePages(call.block->bytes().size());
-    blocks.Put(*NodeKey::Parse(call.words[1]), *ExactBuffer(*call.block, bytes), now);
+    if (!blocks.Put(*NodeKey::Parse(call.words[1]), *ExactBuffer(*call.block, bytes), now))
+      return {kRespDiskFails};
     return commands.ConfirmPut(now);
   }
 

@@ -96,6 +96,8 @@ NodeBlocks::Polled<NodeBlocks::Header> NodeBlocks::HeaderOf(const NodeKey& key, 
       header = {bytes, BlockLabel::Read(held->bytes())};
     if (header.label.written_at < withholds_before_ || header.label.HasExpired(UnixTimeUs()))
       header.bytes = 0;
+    // The file of an earlier value stays while its folder is read-only.
+    if (header.label.is_value() && header.label.written_at <= ErasedAt(key)) header.bytes = 0;
     return header;
   };
 }
@@ -154,11 +156,11 @@ NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
   }
   const std::span<std::byte> header = transfer.buffer->bytes();
   if (BlockLabel::Read(header).is_value()) {
+    if (!Put(transfer.key, *transfer.buffer, used_at)) return Stored::kDiskFails;
     totals_.repaired_blocks += origin.moved ? 1 : 0;
-    Put(transfer.key, *transfer.buffer, used_at);
     return Stored::kYes;
   }
-  if (transfer.replaces) Erase(transfer.key);
+  if (transfer.replaces && !Confirm(Erase(transfer.key))) return Stored::kDiskFails;
   const TimeUs erased_at = ErasedAt(transfer.key);
   if (origin.moved) {
     if (BlockLabel::Read(header).written_at <= erased_at) return Stored::kNo;
@@ -177,22 +179,35 @@ NodeBlocks::Stored NodeBlocks::EndSet(const Transfer& transfer, TimeUs used_at,
   return Stored::kYes;
 }
 
-void NodeBlocks::Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at) {
+bool NodeBlocks::Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at) {
   const auto header = sealed.bytes().first<BlockCodec::kHeaderBytes>();
   const TimeUs stamp = BlockLabel::Read(header).written_at;
   last_write_.reset();
-  if (stamp <= ErasedAt(key)) return;
-  Erase(key);
+  if (stamp <= ErasedAt(key)) return Confirm();
+  const Status erasure = Erase(key);
   // Even a new key needs it: an absent node may have an earlier value, which outlives this one.
   tombstones_.Add({key, stamp - 1});
+  if (!Confirm(erasure)) return false;
   const size_t bytes = BlockCodec::SealedBytesOf(header).value_or(0);
   const DiskIndex::Entry entry = {key.name, key.root, bytes, used_at, 1};
   table_.Insert(entry, sealed.Share());
   ++totals_.stored_blocks;
   totals_.stored_bytes += bytes;
   // A disk that hangs must neither pin all memory nor delay every writer.
-  if (!overdue_write_.expired()) return unwritten_.push_back(entry);
-  if (disk_ != nullptr) OfferToDisk(entry);
+  if (!overdue_write_.expired()) {
+    unwritten_.push_back(entry);
+  } else if (disk_ != nullptr) {
+    OfferToDisk(entry);
+  }
+  return true;
+}
+
+// Ends a change. True if its `erasure` has succeeded and all tombstones are saved.
+bool NodeBlocks::Confirm(Status erasure) {
+  erasure.Update(tombstones_.Save());
+  totals_.refused_changes += erasure.ok() ? 0U : 1U;
+  totals_.change_problem = MessageOf(erasure);
+  return erasure.ok();
 }
 
 NodeBlocks::Polled<bool> NodeBlocks::AwaitWrite(TimeUs now) {
@@ -202,13 +217,15 @@ NodeBlocks::Polled<bool> NodeBlocks::AwaitWrite(TimeUs now) {
   };
 }
 
-void NodeBlocks::Erase(const NodeKey& key) {
+Status NodeBlocks::Erase(const NodeKey& key) {
   table_.Erase(key.name);
-  if (disk_ == nullptr) return;
+  if (disk_ == nullptr) return OkStatus();
   // A load or a write that is under way would bring the block back.
   for (const auto& [ticket, transfer] : readings_) transfer->dropped |= transfer->key == key;
   disk_->CancelWrites(key.name);
   disk_->Erase(key.root, key.name);
+  if (!disk_->files().Exists({key.name, key.root})) return OkStatus();
+  return Internal("cannot delete files in {}", disk_->files().FolderOf(key.root));
 }
 
 void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {
@@ -241,9 +258,10 @@ bool NodeBlocks::DropRoot(const BlockHash& root) {
                      [](const UnconfirmedDrop& drop) { return drop.reason.empty(); });
 }
 
-void NodeBlocks::Delete(const NodeKey& key) {
-  Erase(key);
+bool NodeBlocks::Delete(const NodeKey& key) {
+  const Status erasure = Erase(key);
   if (in_cluster_ && key.name != BlockHash()) tombstones_.Add({key, UnixTimeUs()});
+  return Confirm(erasure);
 }
 
 bool NodeBlocks::Clear(const BlockHash& root, std::optional<TimeUs> age_us) {
@@ -256,26 +274,27 @@ bool NodeBlocks::Clear(const BlockHash& root, std::optional<TimeUs> age_us) {
   const bool is_repeated =
       !age_us.has_value() && totals_.stored_blocks == 0 && at < started_at_ + kJoiningUs;
   if (!is_repeated) tombstones_.Add({{root, {}}, at});
-  return true;
+  return Confirm();
 }
 
 bool NodeBlocks::RepeatClear(const BlockHash& root, TimeUs age_us) {
   const Tombstone clear = {{root, {}}, UnixTimeUs() - age_us};
-  return clear.at <= tombstones_.TimeOf(clear.key) + kUsualJitterUs || Bury(clear);
+  return clear.at <= tombstones_.TimeOf(clear.key) + kUsualJitterUs ? Confirm() : Bury(clear);
 }
 
 // The blocks go first, so that a crash in between leaves none under a known tombstone.
 bool NodeBlocks::Bury(const Tombstone& tombstone) {
   const NodeKey& key = tombstone.key;
-  if (tombstone.at <= tombstones_.TimeOf(key)) return true;
+  if (tombstone.at <= tombstones_.TimeOf(key)) return Confirm();
+  Status erasure;
   if (key.name == BlockHash()) {
     if (!in_cluster_) return true;
     if (!EraseCleared(tombstone)) return false;
   } else if (WrittenAt(key) <= tombstone.at) {
-    Erase(key);
+    erasure = Erase(key);
   }
   tombstones_.Add(tombstone);
-  return true;
+  return Confirm(erasure);
 }
 
 // A node that has missed a clear drops whole roots, which is much faster than reading all labels.
@@ -294,14 +313,14 @@ bool NodeBlocks::EraseCleared(const Tombstone& clear) {
       return was_missed;
     });
   }
+  bool dropped = true;
   for (const DiskIndex::Entry& block : covered) {
     if (was_missed) {
       stale_roots.insert(block.root);
     } else {
-      Erase({block.root, block.name});
+      dropped &= Erase({block.root, block.name}).ok();
     }
   }
-  bool dropped = true;
   for (const BlockHash& root : stale_roots) dropped &= DropRoot(root);
   return dropped;
 }

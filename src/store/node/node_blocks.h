@@ -5,7 +5,9 @@
 // share it. Blocks that were evicted from memory are read from the disk again.
 //
 // Find and Get do not wait for the disk. They return an object that is ready now, or after a later Turn.
-// Thread: one; any may call disk().
+// Invariant: a change succeeds only if a restart cannot undo it: the earlier block's file is gone,
+//            and the tombstone is saved. A change that fails may still hide the earlier block.
+// Thread:    one; any may call disk().
 #ifndef KVASIR_STORE_NODE_NODE_BLOCKS_H_
 #define KVASIR_STORE_NODE_NODE_BLOCKS_H_
 
@@ -22,6 +24,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/status.h"
 #include "store/block_codec.h"
 #include "store/disk/disk_store.h"
 #include "store/node/block_label.h"
@@ -50,6 +53,8 @@ struct NodeNumbers {
   uint64_t not_written_blocks = 0;  // Evicted from memory before the disk took them.
   uint64_t closed_connections = 0;  // Because the client broke a rule or did not read.
   uint64_t refused_logins = 0;
+  uint64_t refused_changes = 0;  // The disk could not record them.
+  std::string change_problem;    // Why the last change was refused; empty if it was not.
   StoreNumbers disk;
 };
 
@@ -75,7 +80,7 @@ class NodeBlocks {
   // The caller polls it on this thread, until the disk has answered or is given up.
   template <typename Result>
   using Polled = std::function<std::optional<Result>(TimeUs now)>;
-  enum class Stored : uint8_t { kYes, kNo, kDamaged };
+  enum class Stored : uint8_t { kYes, kNo, kDamaged, kDiskFails };
   struct Origin {
     bool repair = false;
     bool moved = false;  // It comes from another node, and keeps its label.
@@ -104,24 +109,27 @@ class NodeBlocks {
   // The result has a buffer for the block, unless the node has no memory, or keeps the copy that it has.
   std::shared_ptr<Transfer> BeginSet(const NodeKey& key, size_t bytes, bool replaces = false);
   Stored EndSet(const Transfer& transfer, TimeUs used_at, const Origin& origin);
-  // Stores a gateway's value, unless a later write is known. REQUIRES: it is sound and labelled.
-  void Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at);
+  // Stores a gateway's value, unless a later write is known. False: the disk fails.
+  // REQUIRES: it is sound and labelled.
+  bool Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at);
   // Ends when the disk has the value of the last Put, so that writers cannot outrun the disk.
   Polled<bool> AwaitWrite(TimeUs now);
 
-  void Erase(const NodeKey& key);
+  Status Erase(const NodeKey& key);  // Fails if the block's file stays.
   // False: the disk has failed to delete the blocks, and tries again.
   bool DropRoot(const BlockHash& root);
   void Own(const BlockHash& owner, const BlockHash& root);
 
-  // The next four also keep a tombstone. They may read the disk, and fail like DropRoot.
-  void Delete(const NodeKey& key);
+  // The next four also keep a tombstone. They may read and write the disk, and are false if it fails.
+  bool Delete(const NodeKey& key);
   // For a clear that a client asked for `age_us` ago. Servers of 0.3.0 tell no age.
   bool Clear(const BlockHash& root, std::optional<TimeUs> age_us);
   // For a clear that the node may know already.
   bool RepeatClear(const BlockHash& root, TimeUs age_us);
   // Erases what the tombstone covers, and perhaps other blocks of the same roots.
   bool Bury(const Tombstone& tombstone);
+  // Saves the tombstones that the disk has refused so far.
+  Status SaveTombstones() { return tombstones_.Save(); }
   // The time of the latest tombstone of the block, its root or its owner; -1: there is none.
   TimeUs ErasedAt(const NodeKey& key) const;
   const Tombstones& tombstones() const { return tombstones_; }
@@ -151,6 +159,7 @@ class NodeBlocks {
   NodeNumbers numbers() const;  // Without those of the disk.
 
  private:
+  bool Confirm(Status erasure = OkStatus());
   void EraseFromMemory(const BlockHash& root);
   void Follow(const std::shared_ptr<Transfer>& transfer);
   void TakeFromDisk(StoreLoad load, TimeUs now);

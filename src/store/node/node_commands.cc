@@ -102,8 +102,7 @@ std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const
     const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
     if (!root.has_value()) return std::nullopt;
     const auto age_us = words.size() > 2 ? ParseRecordTime(words[2]) : std::nullopt;
-    return NodeReply{blocks_.Clear(*root, age_us) ? kRespOk
-                                                  : "-ERR its disk fails; see its log\r\n"};
+    return NodeReply{blocks_.Clear(*root, age_us) ? kRespOk : kRespDiskFails};
   }
   if (name == "KV.OWN" && words.size() == 3) {
     const auto owner = BlockHashFromHex(words[1]), root = BlockHashFromHex(words[2]);
@@ -129,8 +128,7 @@ std::optional<NodeReply> NodeCommands::AnswerNode(std::string_view name, const W
   if (name == "KV.BURY" && words.size() == 2) {
     const std::optional<Tombstone> tombstone = Tombstone::Parse(words[1]);
     if (!tombstone.has_value()) return std::nullopt;
-    blocks_.Bury(*tombstone);
-    return NodeReply{kRespOk};
+    return NodeReply{blocks_.Bury(*tombstone) ? kRespOk : kRespDiskFails};
   }
   if (name == "KV.CLEARED" && words.size() == 3) {
     const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
@@ -178,6 +176,7 @@ std::optional<NodeReply> NodeCommands::AnswerPerson(std::string_view name, const
 
 NodeReply NodeCommands::AnswerForKeys(std::string_view name, const Words& words) {
   size_t held = 0;
+  bool has_failed = false;
   for (size_t i = 1; i < words.size(); ++i) {
     const std::optional<NodeKey> key = NodeKey::Parse(words[i]);
     if (!key.has_value()) return {kWrongKey};
@@ -185,10 +184,10 @@ NodeReply NodeCommands::AnswerForKeys(std::string_view name, const Words& words)
     const bool is_held = blocks_.Contains(*key);
     if (name == "TYPE") return {is_held ? "+string\r\n" : "+none\r\n"};
     if (name == "TOUCH" || name == "EXISTS") blocks_.Use(*key, now_);
-    if (name == "UNLINK" || name == "DEL") blocks_.Delete(*key);
+    if (name == "UNLINK" || name == "DEL") has_failed |= !blocks_.Delete(*key);
     held += is_held ? 1 : 0;
   }
-  return {fmt::format(":{}\r\n", held)};
+  return {has_failed ? kRespDiskFails : fmt::format(":{}\r\n", held)};
 }
 
 NodeReply NodeCommands::AnswerFromHeader(std::string_view name, const NodeKey& key) {
@@ -228,6 +227,7 @@ NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCo
       if (stored == NodeBlocks::Stored::kDamaged) {
         return NodeReply{"-ERR the value is not the sealed block of that name\r\n"};
       }
+      if (stored == NodeBlocks::Stored::kDiskFails) return NodeReply{kRespDiskFails};
       if (stored == NodeBlocks::Stored::kNo) return NodeReply{kRespNil};
       return is_put ? ConfirmPut(now) : NodeReply{kRespOk};
     };

@@ -20,6 +20,7 @@ namespace kvasir {
 
 inline constexpr const char* kRespOk = "+OK\r\n";
 inline constexpr const char* kRespNil = "$-1\r\n";
+inline constexpr const char* kRespDiskFails = "-ERR its disk fails; see its log\r\n";
 
 // A client's word for an error message: short, and without a line end, which would begin a reply.
 std::string ShownWord(std::string_view word);

@@ -18,6 +18,7 @@ constexpr ptrdiff_t kMaxGuests = 256;  // Connections that have not logged in.
 constexpr int kAcceptsAtOnce = 16;
 constexpr TimeUs kAcceptPause = 100'000;  // While the process has no descriptor left.
 constexpr TimeUs kServerTurn = 1'000'000;
+constexpr TimeUs kLogRefusalsEvery = 60'000'000;
 
 }  // namespace
 
@@ -34,6 +35,7 @@ StatusOr<std::unique_ptr<NodeServer>> NodeServer::Open(const Options& options,
 NodeServer::NodeServer(const Options& options, Listener listener, BlockMemory memory,
                        std::unique_ptr<DiskStore> disk)
     : door_(options.door),
+      log_(options.log),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       listener_(std::move(listener)),
       blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk),
@@ -61,7 +63,10 @@ NodeNumbers NodeServer::numbers() const {
 }
 
 std::string NodeServer::problem() const {
-  return blocks_.disk() == nullptr ? "" : blocks_.disk()->problem();
+  if (blocks_.disk() == nullptr) return "";
+  if (std::string problem = blocks_.disk()->problem(); !problem.empty()) return problem;
+  MutexLock lock(mutex_);
+  return numbers_.change_problem;
 }
 
 void NodeServer::WithBlocks(const std::function<void(NodeBlocks&)>& job) {
@@ -102,6 +107,7 @@ void NodeServer::Run() {
       return due && !client.session->Work(now);
     });
     RunJobs();
+    LogRefusals(now);
     Publish();
     WaitForEvents();
   }
@@ -152,6 +158,16 @@ void NodeServer::WaitForEvents() {
   for (size_t i = 1; i < events.size(); ++i) {
     if (events[i].revents != 0) *due_of_event[i] = 0;
   }
+}
+
+void NodeServer::LogRefusals(TimeUs now) {
+  const NodeNumbers& totals = blocks_.totals();
+  if (totals.change_problem.empty() || totals.refused_changes == logged_refusals_) return;
+  if (log_ == nullptr || now < log_at_) return;
+  log_("values, deletions and clears are refused until the disk is writable: " +
+       totals.change_problem);
+  logged_refusals_ = totals.refused_changes;
+  log_at_ = now + kLogRefusalsEvery;
 }
 
 void NodeServer::Publish() {

@@ -71,10 +71,12 @@ class NodeServer final : public NodeStorage {
   void Run();
   void Accept(TimeUs now);
   void WaitForEvents();
+  void LogRefusals(TimeUs now);
   void Publish();
   void RunJobs();
 
   const NodeDoor door_;
+  const std::function<void(const std::string& line)> log_;
   const Descriptor wake_;  // An eventfd.
   const Listener listener_;
   std::atomic<bool> stopping_{false};
@@ -84,6 +86,8 @@ class NodeServer final : public NodeStorage {
   NodeRecords records_;
   std::vector<Client> clients_;  // The oldest first.
   TimeUs accept_at_ = 0;         // When to accept connections; kNever: when poll says so.
+  uint64_t logged_refusals_ = 0;
+  TimeUs log_at_ = 0;
 
   mutable Mutex mutex_;
   NodeNumbers numbers_ KV_GUARDED_BY(mutex_);

@@ -1,6 +1,7 @@
 #include <arpa/inet.h>
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <malloc.h>
 #include <netinet/in.h>
 #include <sys/socket.h>
 
@@ -80,6 +81,59 @@ TEST(TombstonesTest, TheWritesOfGatewaysDisplaceNoClear) {
   EXPECT_EQ(tombstones.TimeOf({root, {}}), 1);
   EXPECT_EQ(tombstones.TimeOf({root, NumberedName(1)}), -1);
   EXPECT_EQ(tombstones.TimeOf({root, NumberedName(2)}), 3);
+}
+
+// Against a map. The file has the form of 0.5.0, with a torn line.
+TEST(TombstonesTest, ARestartFindsWhatWasSavedOnceTheDiskWorksAgain) {
+  const std::string folder = testing::TempDir() + "tombstones-" + std::to_string(getpid());
+  const std::string path = folder + "/tombstones";
+  std::filesystem::create_directory(folder);
+  const auto key = [](uint64_t number) {
+    return NodeKey{NumberedName(1), NumberedName(static_cast<uint32_t>(number) + 1)};
+  };
+  std::ofstream(path) << '\n' << key(0).Text() << "@7\n" << key(1).Text().substr(0, 99);
+  std::map<NodeKey, TimeUs> model = {{key(0), 7}};
+  Rng rng(1);
+  for (int restart = 0; restart < 3; ++restart) {
+    Tombstones tombstones(folder);
+    for (const auto& [each, at] : model) EXPECT_EQ(tombstones.TimeOf(each), at);
+    std::filesystem::rename(folder, folder + "-away");
+    for (int i = 0; i < 500; ++i) {
+      const Tombstone tombstone = {key(rng.Below(900)), static_cast<TimeUs>(rng.Below(99))};
+      tombstones.Add(tombstone);
+      model[tombstone.key] = std::max(model[tombstone.key], tombstone.at);
+    }
+    EXPECT_THAT(std::string(MessageOf(tombstones.Save())), HasSubstr("cannot write " + path));
+    std::filesystem::rename(folder + "-away", folder);
+    EXPECT_TRUE(tombstones.Save().ok());
+  }
+  std::filesystem::remove_all(folder);
+}
+
+TEST(TombstonesTest, AFullWindowHasTheStatedSize) {
+  const std::string folder = testing::TempDir() + "window-" + std::to_string(getpid());
+  std::filesystem::create_directory(folder);
+  constexpr uint32_t kCount = 2 * Tombstones::kMaxCount + 10;
+  constexpr TimeUs kNow = 1'800'000'000'000'000;
+  const auto key = [](uint32_t number) {
+    return NodeKey{NumberedName(1), DigestOf(std::as_bytes(std::span(&number, 1)))};
+  };
+  const size_t heap_before = mallinfo2().uordblks;
+  {
+    Tombstones tombstones(folder);
+    for (uint32_t i = 0; i < kCount; ++i) {
+      tombstones.Add({key(i), kNow + i});
+      if (i % 1024 == 0 || i >= kCount - 10) {
+        ASSERT_TRUE(tombstones.Save().ok());
+      }
+    }
+    EXPECT_LT(mallinfo2().uordblks - heap_before, size_t{30} << 20);
+  }
+  EXPECT_LT(std::filesystem::file_size(folder + "/tombstones"), size_t{38} << 20);
+  const Tombstones restarted(folder);
+  for (const uint32_t age : {1U, uint32_t{Tombstones::kMaxCount}})
+    EXPECT_EQ(restarted.TimeOf(key(kCount - age)), kNow + kCount - age);
+  std::filesystem::remove_all(folder);
 }
 
 // Against a list that is searched for the block that goes first.

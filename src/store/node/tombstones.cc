@@ -1,11 +1,74 @@
 #include "store/node/tombstones.h"
 
-#include <filesystem>
-#include <fstream>
+#include <absl/container/btree_set.h>
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
 
+#include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <deque>
+#include <fstream>
+#include <system_error>
+#include <utility>
+
+#include "io/descriptor.h"
 #include "store/records/record.h"
 
 namespace kvasir {
+namespace {
+
+// Tops up the space behind the end of a file, from at most a sixteenth of the free space.
+// Unlike a DiskReserve, this space outlasts the process, and no other writer can take it.
+void ReserveBehindEnd(int file) {
+  constexpr int64_t kMaxBytes = 4 << 20;
+  struct stat status {};
+  if (::fstat(file, &status) != 0 || status.st_blocks * 512 - status.st_size >= kMaxBytes / 2)
+    return;
+  struct statvfs disk {};
+  if (::fstatvfs(file, &disk) != 0) return;
+  const auto share = static_cast<int64_t>(disk.f_bavail * disk.f_frsize / 16);
+  ::fallocate(file, FALLOC_FL_KEEP_SIZE, status.st_size, std::min(share, kMaxBytes));
+}
+
+// The line end comes first, so that a torn line does not spoil the next.
+std::string LineOf(const Tombstone& tombstone) { return '\n' + tombstone.Text(); }
+
+}  // namespace
+
+// Each tombstone is stored once, and B-trees order pointers to it: about 112 bytes in all.
+struct Tombstones::Table {
+  struct Row : Tombstone {
+    uint64_t number = 0;  // Counts the calls of Add.
+  };
+  struct ByKey {
+    bool operator()(const Row* a, const Row* b) const { return a->key < b->key; }
+  };
+  struct ByNumber {
+    bool operator()(const Row* a, const Row* b) const { return a->number < b->number; }
+  };
+  struct ByTime {
+    bool operator()(const Row* a, const Row* b) const {
+      return std::pair(a->at, a->number) < std::pair(b->at, b->number);
+    }
+  };
+
+  Row* Find(const NodeKey& key) const {
+    Row wanted = {{key}};
+    const auto found = by_key.find(&wanted);
+    return found == by_key.end() ? nullptr : *found;
+  }
+  auto FirstAfter(uint64_t number) const {
+    Row wanted = {{}, number};
+    return by_number.upper_bound(&wanted);
+  }
+
+  std::deque<Row> rows;
+  absl::btree_set<Row*, ByKey> by_key;
+  absl::btree_set<Row*, ByNumber> by_number;
+  absl::btree_set<Row*, ByTime> roots_by_time, blocks_by_time;
+};
 
 std::optional<Tombstone> Tombstone::Parse(std::string_view text) {
   const size_t mark = text.find('@');
@@ -16,59 +79,86 @@ std::optional<Tombstone> Tombstone::Parse(std::string_view text) {
 }
 
 Tombstones::Tombstones(const std::string& directory)
-    : path_(directory.empty() ? "" : directory + "/tombstones") {
+    : path_(directory.empty() ? "" : directory + "/tombstones"), table_(std::make_unique<Table>()) {
+  if (path_.empty()) return;
   std::ifstream file(path_);
   for (std::string line; std::getline(file, line); ++line_count_) {
-    if (const auto tombstone = Tombstone::Parse(line)) Insert(*tombstone);
+    if (const auto tombstone = Tombstone::Parse(line)) Add(*tombstone);
   }
+  saved_number_ = last_number_;
+  Append().IgnoreError();  // This only fills the reserve.
 }
+
+Tombstones::~Tombstones() = default;
 
 TimeUs Tombstones::TimeOf(const NodeKey& key) const {
-  const auto found = numbers_.find(key);
-  return found == numbers_.end() ? -1 : by_number_.at(found->second).at;
+  const Table::Row* const row = table_->Find(key);
+  return row == nullptr ? -1 : row->at;
 }
 
-// A line that cannot be written is learned from the other nodes after a restart. The line end comes
-// first, so that a torn line does not spoil the next.
 void Tombstones::Add(const Tombstone& tombstone) {
-  if (!Insert(tombstone) || path_.empty()) return;
-  std::ofstream(path_, std::ios::app) << '\n' << tombstone.Text();
-  if (++line_count_ > numbers_.size() + kMaxCount) Compact();
-}
-
-bool Tombstones::Insert(const Tombstone& tombstone) {
-  if (tombstone.at <= TimeOf(tombstone.key)) return false;
-  auto& by_time = tombstone.key.name == BlockHash() ? roots_by_time_ : blocks_by_time_;
-  const auto forget = [&](uint64_t number) {
-    const Tombstone old = by_number_.extract(number).mapped();
-    numbers_.erase(old.key);
-    by_time.erase({old.at, number});
-  };
-  if (numbers_.contains(tombstone.key)) forget(numbers_.at(tombstone.key));
-  if (by_time.size() == kMaxCount) {
-    if (tombstone.at <= by_time.begin()->first) return false;
-    forget(by_time.begin()->second);
+  auto& by_time =
+      tombstone.key.name == BlockHash() ? table_->roots_by_time : table_->blocks_by_time;
+  // It takes the row of its key, or else that of the earliest tombstone if there is no room.
+  Table::Row* row = table_->Find(tombstone.key);
+  if (row == nullptr && by_time.size() == kMaxCount) row = *by_time.begin();
+  if (row == nullptr) {
+    row = &table_->rows.emplace_back();
+  } else {
+    if (tombstone.at <= row->at) return;
+    table_->by_key.erase(row);
+    table_->by_number.erase(row);
+    by_time.erase(row);
   }
-  numbers_[tombstone.key] = ++last_number_;
-  by_number_[last_number_] = tombstone;
-  by_time.emplace(tombstone.at, last_number_);
-  return true;
+  *row = {tombstone, ++last_number_};
+  table_->by_key.insert(row);
+  table_->by_number.insert(row);
+  by_time.insert(row);
 }
 
+Status Tombstones::Save() {
+  if (path_.empty() || saved_number_ == last_number_) return OkStatus();
+  if (line_count_ > table_->rows.size() + kMaxCount) Compact();
+  return Append();
+}
+
+Status Tombstones::Append() {
+  const auto failure = [this](int error) {
+    return Internal("cannot write {}: {}", path_, std::generic_category().message(error));
+  };
+  const Descriptor file(::open(path_.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
+  if (file.get() < 0) return failure(errno);
+  for (auto row = table_->FirstAfter(saved_number_); row != table_->by_number.end(); ++row) {
+    const std::string line = LineOf(**row);
+    const ssize_t written = ::write(file.get(), line.data(), line.size());
+    if (written != std::ssize(line)) return failure(written < 0 ? errno : ENOSPC);
+    saved_number_ = (*row)->number;
+    ++line_count_;
+  }
+  ReserveBehindEnd(file.get());
+  return OkStatus();
+}
+
+// If the disk has no room for a second file, the first one grows until the next try.
 void Tombstones::Compact() {
-  std::ofstream file(path_ + ".new");
-  for (const auto& [number, tombstone] : by_number_) file << '\n' << tombstone.Text();
-  std::error_code ignored;
-  if (file.flush()) std::filesystem::rename(path_ + ".new", path_, ignored);
-  line_count_ = by_number_.size();
+  const std::string new_path = path_ + ".new";
+  std::ofstream file(new_path);
+  for (const Table::Row* row : table_->by_number) file << LineOf(*row);
+  file.close();
+  if (file.good() && std::rename(new_path.c_str(), path_.c_str()) == 0) {
+    saved_number_ = last_number_;
+  } else {
+    std::remove(new_path.c_str());
+  }
+  line_count_ = table_->rows.size();
 }
 
 std::vector<std::string> Tombstones::After(uint64_t* cursor) const {
   std::vector<std::string> texts;
-  for (auto each = by_number_.upper_bound(*cursor);
-       each != by_number_.end() && texts.size() < kPageCount; ++each) {
-    texts.push_back(each->second.Text());
-    *cursor = each->first;
+  for (auto row = table_->FirstAfter(*cursor);
+       row != table_->by_number.end() && texts.size() < kPageCount; ++row) {
+    texts.push_back((*row)->Text());
+    *cursor = (*row)->number;
   }
   return texts;
 }

@@ -3,21 +3,21 @@
 // A tombstone covers the blocks that were written until its time (store/node/block_label.h). Of two
 // for one key the later wins, so nodes can exchange them in any order.
 // Invariant: it has the latest kMaxCount for roots and as many for blocks, so a gateway's writes
-//            displace no clear. With a directory, each is a line of DIRECTORY/tombstones.
+//            displace no clear. Each saved one is a line of DIRECTORY/tombstones. Space behind the
+//            file's end is allocated in advance, so that lines can be added on a full disk.
 // Thread:    one.
 #ifndef KVASIR_STORE_NODE_TOMBSTONES_H_
 #define KVASIR_STORE_NODE_TOMBSTONES_H_
 
 #include <cstdint>
-#include <map>
+#include <memory>
 #include <optional>
-#include <set>
 #include <string>
 #include <string_view>
-#include <utility>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/status.h"
 #include "store/node/node_protocol.h"
 
 namespace kvasir {
@@ -36,22 +36,26 @@ class Tombstones {
   static constexpr size_t kPageCount = 256;
 
   explicit Tombstones(const std::string& directory);  // Empty: in memory only.
+  ~Tombstones();
 
   TimeUs TimeOf(const NodeKey& key) const;  // -1: there is none.
-  void Add(const Tombstone& tombstone);
+  void Add(const Tombstone& tombstone);     // It takes effect at once, but only in memory.
+  // Succeeds if all tombstones now survive a restart, or if there is no directory.
+  Status Save();
   // The next kPageCount texts that were added after `cursor`, which starts at 0 and is advanced.
   std::vector<std::string> After(uint64_t* cursor) const;
 
  private:
-  bool Insert(const Tombstone& tombstone);
+  struct Table;
+
+  Status Append();
   void Compact();
 
   const std::string path_;
+  const std::unique_ptr<Table> table_;
   size_t line_count_ = 0;
   uint64_t last_number_ = 0;
-  std::map<uint64_t, Tombstone> by_number_;
-  std::map<NodeKey, uint64_t> numbers_;
-  std::set<std::pair<TimeUs, uint64_t>> roots_by_time_, blocks_by_time_;
+  uint64_t saved_number_ = 0;  // The file lacks the tombstones with higher numbers.
 };
 
 }  // namespace kvasir

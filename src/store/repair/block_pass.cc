@@ -240,7 +240,8 @@ class BlockPass {
     const bool is_value = block.label.is_value();
     if (disk_ != nullptr && !is_value) disk_->files().Remove({block.key.name, block.key.root});
     pass_.server.WithBlocks([&](NodeBlocks& blocks) {
-      if (!is_value || ErasedAt(blocks, block) == block.erased_at) blocks.Erase(block.key);
+      if (!is_value || ErasedAt(blocks, block) == block.erased_at)
+        blocks.Erase(block.key).IgnoreError();
     });
   }
 

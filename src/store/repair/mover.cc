@@ -74,6 +74,8 @@ bool Mover::FetchTombstones() {
     if (has_all) round.current_epoch = std::max(round.current_epoch, current_epoch);
     same &= peer.start == start && !(had_failed && peer.problem.empty());
   }
+  // A node that counts as current must still have these tombstones after a restart.
+  if (!SaveTombstones()) round = {.current_epoch = 0, .has_all_peers = false, .drained = {}};
   if (catch_up_.is_behind()) {
     round.drained = DrainedNodes();
     catch_up_.NoteRound(map_, round, UnixTimeUs());
@@ -149,15 +151,31 @@ bool Mover::FetchTombstonesOf(Peer& peer) {
     peer.start = reply->elements[0].text;
     peer.cursor = reply->elements[1].text;
     const std::span<const RespReply> page = std::span(reply->elements).subspan(2);
-    server_.WithBlocks([&](NodeBlocks& blocks) {
-      for (const RespReply& element : page) {
-        if (const auto tombstone = Tombstone::Parse(element.text)) blocks.Bury(*tombstone);
-      }
-    });
+    std::vector<Tombstone> tombstones;
+    for (const RespReply& element : page) {
+      if (const auto tombstone = Tombstone::Parse(element.text)) tombstones.push_back(*tombstone);
+    }
+    Bury(tombstones);
     // While gateways write, no page is empty.
     if (page.size() < Tombstones::kPageCount) return true;
   }
   return false;
+}
+
+void Mover::Bury(std::span<const Tombstone> tombstones) {
+  server_.WithBlocks([&](NodeBlocks& blocks) {
+    for (const Tombstone& each : tombstones) {
+      if (!blocks.Bury(each) && each.key.name == BlockHash()) failed_clears_.push_back(each);
+    }
+  });
+}
+
+// Repeats what the disk has refused. True if it now has all fetched tombstones.
+bool Mover::SaveTombstones() {
+  Bury(std::exchange(failed_clears_, {}));
+  Status status;
+  server_.WithBlocks([&](NodeBlocks& blocks) { status = blocks.SaveTombstones(); });
+  return status.ok() && failed_clears_.empty();
 }
 
 // A drained node may be stopped before the others have fetched them.
@@ -173,7 +191,8 @@ void Mover::HandOverTombstones(Pass& pass) {
       for (const std::string& text : texts)
         calls.push_back({pass.nodes[node].peer, {"KV.BURY", text}});
       RespPeer::Run(calls);
-      if (calls.back().failed()) pass.Fail(node, calls.back().reply.text);
+      const auto failed = std::ranges::find_if(calls, &RespPeer::Call::failed);
+      if (failed != calls.end()) pass.Fail(node, failed->reply.text);
     }
   } while (texts.size() == Tombstones::kPageCount && pass.proceed(0));
 }

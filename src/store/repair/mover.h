@@ -10,8 +10,10 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <span>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "base/growing_pause.h"
 #include "base/mutex.h"
@@ -66,6 +68,8 @@ class Mover {
   bool FetchTombstones();
   bool FetchTombstonesOf(Peer& peer);
   bool FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch);
+  void Bury(std::span<const Tombstone> tombstones);
+  bool SaveTombstones();
   std::set<std::string> DrainedNodes();
   void PublishStanding();
   void HandOverTombstones(Pass& pass);
@@ -77,7 +81,8 @@ class Mover {
   const std::function<bool(TimeUs pause)> wait_;
 
   StoreMap map_;
-  std::map<std::string, Peer> peers_;  // By address.
+  std::map<std::string, Peer> peers_;     // By address.
+  std::vector<Tombstone> failed_clears_;  // Fetched, but the disk has kept their blocks.
   PassSchedule schedule_;
   CatchUp catch_up_{options_.address, options_.current_epoch, UnixTimeUs()};
   TimeUs fetch_at_ = 0;
