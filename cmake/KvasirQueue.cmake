@@ -11,6 +11,7 @@ endforeach()
 foreach(check layers limits docs)
   kvasir_entry(check/${check} COMMAND ${PYTHON} tools/check_${check}.py PROPERTIES COST 1000)
 endforeach()
+kvasir_entry(check/patches COMMAND ${PYTHON} tests/simulation/planted_bugs.py --check PROPERTIES COST 1000)
 kvasir_entry(check/format COMMAND ./dev format --check PROPERTIES COST 1000)
 
 foreach(linter ruff mypy shellcheck)
@@ -111,6 +112,9 @@ kvasir_entry(current/store COMMAND tools/with_programs.sh valkey-server --
   PROPERTIES FIXTURES_REQUIRED build/release/store_test LABELS extra)
 kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- build/release/src/cluster/cluster_test
   PROPERTIES FIXTURES_REQUIRED build/release/cluster_test LABELS extra)
+
+kvasir_entry(planted/bugs COMMAND ${PYTHON} tests/simulation/planted_bugs.py
+  PROPERTIES FIXTURES_REQUIRED build/release/simulation_test TIMEOUT 2400 LABELS extra)
 
 kvasir_entry(soak/handovers COMMAND env KVASIR_HANDOVERS=200
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/handover_test.py -v DrillTest

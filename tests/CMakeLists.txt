@@ -30,12 +30,18 @@ kvasir_compile_folders(gate_test)
 kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden_model
   MODELS WITHOUT asan tsan)
 
-# Storage nodes and servers under random faults. A program of its own, since it replaces the clocks.
+# Storage nodes and servers under random faults. A program of its own, since it replaces clocks, threads and
+# the calls that change files.
 file(GLOB simulation_sources CONFIGURE_DEPENDS simulation/*.cc)
 kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kvasir_gateway kvasir_route PkgConfig::SQLITE
   WITHOUT asan tsan)
-target_link_options(simulation_test PRIVATE
-  LINKER:--wrap=_ZNSt6chrono3_V212steady_clock3nowEv,--wrap=_ZNSt6chrono3_V212system_clock3nowEv)
+foreach(symbol _ZNSt6chrono3_V212steady_clock3nowEv _ZNSt6chrono3_V212system_clock3nowEv
+    _ZNSt6thread15_M_start_threadESt10unique_ptrINS_6_StateESt14default_deleteIS1_EEPFvvE _ZNSt6thread4joinEv
+    _ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE pthread_cond_clockwait
+    _ZNSt18condition_variable10notify_oneEv _ZNSt18condition_variable10notify_allEv
+    open write pwrite mkdir rename unlink fallocate setpriority)
+  target_link_options(simulation_test PRIVATE LINKER:--wrap=${symbol})
+endforeach()
 target_include_directories(simulation_test PRIVATE ${CMAKE_SOURCE_DIR})
 kvasir_compile_folders(simulation_test)
 

@@ -314,6 +314,7 @@ void Clients::Wipe(NodeProcess& node) {
   }
   node.drive->Wipe();
   node.blocks.reset();
+  node.block_disk.Wipe();
   node.saved_map = {};
   for (Response* response : held) NoteDestroyedCopy(*response);
 }
@@ -345,7 +346,7 @@ bool Clients::LacksCopies() const {
 bool Clients::LacksBlocks() const {
   return std::ranges::any_of(blocks_, [&](const Block& block) {
     const auto count = std::ranges::count_if(world_.nodes, [&](const NodeProcess& node) {
-      return !node.is_gone && node.blocks->table().Contains(block.key.name);
+      return !node.is_gone && node.Holds(block.key.name);
     });
     return block.state == kStored && count > 0 &&
            std::cmp_less(count, std::min<size_t>(world_.copies, world_.map().nodes.size()));

@@ -11,18 +11,23 @@ NodeValues::Pause FewTries() {
 
 }  // namespace
 
+NodeValues::Options OptionsOfGateway(World& world, ServerProcess& server) {
+  NodeValues::Options options;
+  options.nodes.map = [&server] { return server.map; };
+  options.nodes.url_of = std::identity();
+  options.nodes.open_peer = world.NetworkOf(server);
+  options.allocate = [](size_t bytes) {
+    const auto memory = std::make_shared<std::vector<std::byte>>(bytes);
+    return BlockBuffer(*memory, memory);
+  };
+  options.log = [](const std::string&) {};
+  options.key = world.key;
+  return options;
+}
+
 Gateways::Gateways(World& world, Clients& reports) : world_(world), reports_(reports) {
   for (ServerProcess& server : world.servers) {
-    NodeValues::Options options;
-    options.nodes.map = [&server] { return server.map; };
-    options.nodes.url_of = std::identity();
-    options.nodes.open_peer = world.NetworkOf(server);
-    options.allocate = [](size_t bytes) {
-      const auto memory = std::make_shared<std::vector<std::byte>>(bytes);
-      return BlockBuffer(*memory, memory);
-    };
-    options.log = [](const std::string&) {};
-    options.key = world.key;
+    NodeValues::Options options = OptionsOfGateway(world, server);
     options.copies = copies_[gateways_.size()];
     gateways_.emplace_back(options);
   }
@@ -70,6 +75,8 @@ void Gateways::Change(size_t gateway, size_t key, bool deletes) {
     write.is_acknowledged = values.Set(name, sealed, write.expires_at, FewTries()).ok();
   }
   in_flight_[&server] = nullptr;
+  if (write.is_acknowledged && write.confirmers.empty())
+    reports_.Report("a change was acknowledged that no node has confirmed");
   // The assumptions that a gateway knows of drains, and that a drained node has an upgraded successor.
   write.may_be_lost = server.map.epoch != world_.map().epoch || world_.has_old_nodes;
   for (const Write& earlier : writes_[key]) {
@@ -112,7 +119,8 @@ void Gateways::ReadAll(bool is_calm) {
 
 // The write whose value the nodes must have; nullptr if there is none.
 const Gateways::Write* Gateways::KeptValue(size_t key) const {
-  if (writes_[key].empty()) return nullptr;
+  // The assumption that a value which is only in memory meets no restart.
+  if (writes_[key].empty() || world_.has_lost_unwritten) return nullptr;
   const Write& last = writes_[key].back();
   const bool is_kept = last.is_acknowledged && !last.value.empty() && last.expires_at == kNever &&
                        !last.may_be_lost && last.replaced.size() + 1 == writes_[key].size();
@@ -134,9 +142,8 @@ bool Gateways::LacksCopies() const {
     const Write* const kept = KeptValue(key);
     if (kept == nullptr) continue;
     const BlockHash name = gateways_[0].KeyOf(std::to_string(key)).name;
-    const auto count = std::ranges::count_if(world_.nodes, [&](const NodeProcess& node) {
-      return !node.is_gone && node.blocks->table().Contains(name);
-    });
+    const auto count = std::ranges::count_if(
+        world_.nodes, [&](const NodeProcess& node) { return !node.is_gone && node.Holds(name); });
     if (std::cmp_less(count, std::min(kept->copies, world_.map().nodes.size()))) return true;
   }
   return false;

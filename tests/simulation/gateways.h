@@ -12,6 +12,8 @@
 
 namespace kvasir {
 
+NodeValues::Options OptionsOfGateway(World& world, ServerProcess& server);
+
 class Gateways {
  public:
   Gateways(World& world, Clients& reports);

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <utility>
 
 #include "base/clock.h"
 #include "store/records/record_table.h"
@@ -12,6 +13,8 @@
 namespace kvasir {
 
 inline constexpr TimeUs kSecond = 1'000'000, kMinute = 60 * kSecond, kDay = 1440 * kMinute;
+
+class BlockDisk;
 
 // The linker redirects the clocks of std::chrono to the one that is in use, so no code can miss it.
 struct MachineClock {
@@ -33,6 +36,7 @@ struct MachineClock {
   TimeUs skew = 0;    // Added to the time of day.
   TimeUs waited = 0;  // Added to the steady clock.
   int use_count = 0;
+  const BlockDisk* disk = nullptr;  // The machine's calls that change files go there.
 };
 
 // A real RecordTable in memory, which outlives its process as committed transactions do.

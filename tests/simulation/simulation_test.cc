@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include <algorithm>
+#include <array>
 #include <cstdlib>
 
 #include "base/rng.h"
@@ -45,6 +46,7 @@ class Scenario {
     kDrain,
     kCrashLoop,
     kFillDisk,
+    kBreakBlockDisk,
     kCorrupt,
     kDestroy,
     kFaultCount,
@@ -115,11 +117,21 @@ class Scenario {
         return;
       case kFillDisk:
         return Toggle(node.drive->is_full, "is full: " + node.address);
+      case kBreakBlockDisk:
+        return BreakBlockDisk(node);
       case kCorrupt:
         return clients_.Corrupt(node);
       default:
         return Destroy(node);
     }
+  }
+
+  void BreakBlockDisk(NodeProcess& node) {
+    constexpr std::array kNames = {"works", "is full", "is full without a reserve",
+                                   "has read-only folders", "is read-only"};
+    const size_t fault = world_.Below(kNames.size());
+    node.block_disk.fault = static_cast<BlockDisk::Fault>(fault);
+    world_.Log(fmt::format("the disk of blocks {}: {}", kNames[fault], node.address));
   }
 
   // The assumption that each tombstone survives on some disk: no other node has left the map.
@@ -160,6 +172,7 @@ class Scenario {
     StopDrainedNodes();
     for (NodeProcess& node : world_.nodes) {
       node.runs &= !node.drains;
+      node.block_disk.fault = BlockDisk::Fault::kNone;
       if (!node.is_gone) mend(node);
     }
     std::ranges::for_each(world_.servers, mend);

@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "store/node/node_commands.h"
+#include "tests/simulation/threads.h"
 
 namespace kvasir {
 namespace {
@@ -13,16 +14,12 @@ constexpr TimeUs kFirstTime = 20'000 * kDay;
 
 RespReply ErrorReply(std::string text) { return {RespReply::Type::kError, std::move(text), 0, {}}; }
 
-// Stands for the disk from which a restarted node reads its blocks and tombstones.
-void Restore(const NodeBlocks& from, NodeBlocks& to) {
-  for (const DiskIndex::Entry& entry : from.table().List({}, 1000)) {
-    const auto transfer = to.BeginSet({entry.root, entry.name}, entry.bytes);
-    std::ranges::copy(from.table().Get(entry.name, entry.bytes)->bytes(),
-                      transfer->buffer->bytes().begin());
-    to.EndSet(*transfer, entry.stamp, {.moved = true});
-  }
-  uint64_t cursor = 0;
-  for (const std::string& text : from.tombstones().After(&cursor)) to.Bury(*Tombstone::Parse(text));
+// Lets the node's disk finish its work.
+void AwaitDisk(NodeProcess& node) {
+  do {
+    RunThreads();
+    node.blocks->Turn(SteadyClock().Now());
+  } while (node.blocks->is_writing());
 }
 
 // What a node of 0.4.0 says to a command that came later; empty if it knows the command.
@@ -63,12 +60,14 @@ class World::Peer final : public RespPeer {
   const std::string to_;
 };
 
-World::World(uint64_t seed, bool prints) : random_(seed), prints_(prints) {
+World::World(uint64_t seed, bool prints, std::optional<Layout> layout)
+    : random_(seed), layout_(layout), prints_(prints) {
   MachineClock::true_time = kFirstTime;
   reader_.KeepLargeValues(kMaxRecordBytes);
   Log(fmt::format("copies {}, small quotas {}, skew {}, store key {}", copies, has_small_quotas,
                   has_skew, key.has_value()));
-  for (size_t count = has_nodes ? 1 + Below(3) : 0; count > 0; --count) AddNode();
+  const size_t node_count = layout.has_value() ? layout->node_count : 1 + Below(3);
+  while (has_nodes && nodes.size() < node_count) AddNode();
   for (const char* name : {"server0", "server1"}) {
     ServerProcess& server = servers.emplace_back();
     server.address = name;
@@ -91,6 +90,7 @@ RespPeer::Open World::NetworkOf(Process& from) {
 NodeProcess& World::AddNode() {
   NodeProcess& node = nodes.emplace_back();
   node.address = fmt::format("node://n{}:1", nodes.size() - 1);
+  node.clock.disk = &node.block_disk;
   node.is_old = has_old_nodes && OneIn(2);
   node.drive = RecordDisk::Take(has_small_quotas && !OneIn(4) ? 2500 : kMemoryRecordsBytes);
   Start(node);
@@ -106,11 +106,12 @@ void World::Start(NodeProcess& node) {
     const std::shared_ptr<std::byte[]> memory(new std::byte[bytes]);
     return BlockBuffer({memory.get(), bytes}, memory);
   };
-  const auto before = std::exchange(
-      node.blocks,
+  has_lost_unwritten |= node.blocks != nullptr && node.disk()->numbers().dropped_blocks > 0;
+  node.blocks.reset();
+  node.blocks =
       std::make_unique<NodeBlocks>(NodeTable(*BlockMemory::Create(120 << 10, allocate), false),
-                                   nullptr, /*in_cluster=*/true));
-  if (before != nullptr) Restore(*before, *node.blocks);
+                                   node.block_disk.Open(), /*in_cluster=*/true);
+  AwaitDisk(node);
   node.records = std::make_unique<RecordService>(*node.drive->table,
                                                  RecordService::Options{.in_cluster = true});
   const auto wait = [this, &node](TimeUs pause) {
@@ -190,12 +191,16 @@ void World::Turn(NodeProcess& node) {
     node.is_unaware = true;
     node.mover->Adopt(node.map = node.saved_map);
   }
-  if (node.saved_map.epoch != node.map.epoch &&
+  // Saving the map needs a new file.
+  if (node.saved_map.epoch != node.map.epoch && node.block_disk.fault == BlockDisk::Fault::kNone &&
       node.mover->numbers().current_epoch == node.map.epoch)
     node.saved_map = node.map;
-  if (now() >= node.tend_at) node.tend_at = now() + 10 * node.records->Tend();
-  if (SteadyClock().Now() < node.mover->due_at()) return;
-  node.mover->Turn();
+  if (now() >= node.tend_at) {
+    node.tend_at = now() + 10 * node.records->Tend();
+    WakeSleepingThreads(node.clock);
+  }
+  if (SteadyClock().Now() >= node.mover->due_at()) node.mover->Turn();
+  AwaitDisk(node);
 }
 
 void World::Pass(TimeUs duration) {
@@ -285,7 +290,9 @@ std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
     std::copy_n(value.begin(), arriving.place.size(), arriving.place.begin());
     reply = arriving.finish(SteadyClock().Now());
   }
+  AwaitDisk(node);
   if (reply.deferred != nullptr) reply = reply.deferred(SteadyClock().Now()).value();
+  AwaitDisk(node);
   if (call.place != nullptr && reply.block != nullptr && reply.block->buffer.has_value())
     std::ranges::copy(reply.block->buffer->bytes().first(reply.block->bytes),
                       call.place->bytes().begin());

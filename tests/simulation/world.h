@@ -17,6 +17,7 @@
 #include "cluster/map_agreement.h"
 #include "store/records/record_store.h"
 #include "store/repair/mover.h"
+#include "tests/simulation/block_disk.h"
 #include "tests/simulation/machine.h"
 
 namespace kvasir {
@@ -37,8 +38,12 @@ struct Process {
 struct NodeProcess final : Process, NodeStorage {
   void WithBlocks(const std::function<void(NodeBlocks&)>& job) override { job(*blocks); }
   void WithRecords(const std::function<void(RecordService&)>& job) override { job(*records); }
-  const DiskStore* disk() const override { return nullptr; }
+  const DiskStore* disk() const override { return blocks->disk(); }
+  bool Holds(const BlockHash& name) const {
+    return blocks->table().Contains(name) || disk()->index().Contains(name);
+  }
 
+  BlockDisk block_disk;
   std::unique_ptr<NodeBlocks> blocks;
   std::unique_ptr<RecordService> records;
   std::unique_ptr<Mover> mover;
@@ -59,7 +64,14 @@ class World {
  public:
   static constexpr TimeUs kMaxSkew = 2 * kSecond;
 
-  World(uint64_t seed, bool prints);
+  // A plain set-up for a directed test.
+  struct Layout {
+    size_t node_count = 0;
+    uint32_t copies = 0;
+  };
+
+  World(uint64_t seed, bool prints, std::optional<Layout> layout = std::nullopt);
+  explicit World(Layout layout) : World(/*seed=*/1, /*prints=*/false, layout) {}
   ~World() { MachineClock::true_time = 0; }  // GoogleTest reads this clock too.
 
   size_t Below(size_t count) { return random_() % count; }
@@ -84,21 +96,25 @@ class World {
   }
 
  private:
+  bool Varies(size_t one_in) { return !layout_.has_value() && OneIn(one_in); }
+
   std::mt19937_64 random_;
+  const std::optional<Layout> layout_;
 
  public:
   // The seed's set-up.
-  const bool has_nodes = !OneIn(12);  // Otherwise each server keeps its own responses.
-  const uint32_t copies = OneIn(4) ? 1 : OneIn(6) ? 3 : 2;
-  const bool has_small_quotas = OneIn(5);
-  const bool has_old_nodes = OneIn(8);
-  const bool has_skew = OneIn(3);
+  const bool has_nodes = !Varies(12);  // Otherwise each server keeps its own responses.
+  const uint32_t copies = layout_.has_value() ? layout_->copies : OneIn(4) ? 1 : OneIn(6) ? 3 : 2;
+  const bool has_small_quotas = Varies(5);
+  const bool has_old_nodes = Varies(8);
+  const bool has_skew = Varies(3);
   const std::optional<BlockCodec::Key> key =
-      OneIn(2) ? std::optional(BlockCodec::Key{1}) : std::nullopt;
+      Varies(2) ? std::optional(BlockCodec::Key{1}) : std::nullopt;
 
   std::deque<NodeProcess> nodes;
   std::deque<ServerProcess> servers;
   bool loses_messages = false;
+  bool has_lost_unwritten = false;  // A node has restarted after its disk had refused a block.
   std::function<void()> between_messages = [] {};
   std::function<void(const Process& from, const NodeProcess& to, const RespPeer::Call&)> after_ok =
       [](auto&&...) {};

@@ -1,0 +1,204 @@
+// Directed tests of the safeguards that others mask under random faults (docs/dev/SIMULATION.md).
+#include <gtest/gtest.h>
+
+#include <algorithm>
+
+#include "tests/simulation/gateways.h"
+
+namespace kvasir {
+namespace {
+
+// Three nodes. The first server writes one response and one value.
+class Directed : public testing::Test {
+ protected:
+  explicit Directed(uint32_t copies = 3)
+      : world_(World::Layout{.node_count = 3, .copies = copies}) {
+    world_.Pass(20 * kSecond);
+    EXPECT_TRUE(Set("old").ok());
+    EXPECT_TRUE(Request(RecordRequest::Kind::kPut).failures.empty());
+  }
+
+  Status Set(std::string_view value) {
+    const NodeValues::Sealed sealed = *gateway_.Allocate(value.size(), GiveUp);
+    std::ranges::copy(std::as_bytes(std::span(value)), NodeValues::ValueIn(sealed).begin());
+    return gateway_.Set(key_, sealed, kNever, GiveUp);
+  }
+  RecordResult Request(RecordRequest::Kind kind) {
+    RecordRequest request = {kind, "client", "client", "client", {"id"}};
+    request.text = "text";
+    return world_.Run(server_, request);
+  }
+  void EraseBoth() {
+    EXPECT_TRUE(gateway_.Delete(key_).ok());
+    EXPECT_TRUE(Request(RecordRequest::Kind::kDelete).failures.empty());
+  }
+  RespReply Ask(NodeProcess& node, std::vector<std::string> words) {
+    return world_.Send(node, node.address, {nullptr, std::move(words)});
+  }
+  RespReply ClearAt(NodeProcess& node) { return Ask(node, {"KV.DROP", ToHex(key_.root), "0"}); }
+
+  bool ServesValue(NodeProcess& node) {
+    return !Ask(node, {"KV.HAS", key_.Text()}).text.starts_with("0 ");
+  }
+  bool ServesResponse(NodeProcess& node) {
+    return Ask(node, {"REC.TEXT", name_}).type == RespReply::Type::kText;
+  }
+  bool HasTombstoneOfResponse(NodeProcess& node) {
+    return Ask(node, {"REC.TOMBSTONE", name_}).type == RespReply::Type::kText;
+  }
+
+  // Neither node can call the other.
+  void Separate(NodeProcess& node) {
+    for (NodeProcess& other : world_.nodes) {
+      if (&other == &node) continue;
+      other.cut_from.insert(node.address);
+      node.cut_from.insert(other.address);
+    }
+  }
+  void StopFirst() {
+    first_.runs = false;
+    world_.Pass(20 * kSecond);
+    EXPECT_FALSE(World::IsIn(server_.map, first_));
+  }
+  // The first node returns and fetches tombstones once. No pass sends it any.
+  void ReturnAndFetch() {
+    for (NodeProcess& other : world_.nodes) {
+      if (&other != &first_) other.cut_from = {first_.address};
+    }
+    server_.cut_from = {first_.address};
+    world_.Start(first_);
+    const MachineClock::Use is_busy(first_.clock);
+    world_.Pass(20 * kSecond);
+    first_.mover->Adopt(world_.map());
+  }
+  bool IsCurrent(const NodeProcess& node) const {
+    return node.mover->numbers().current_epoch == world_.map().epoch;
+  }
+
+  static bool GiveUp() { return false; }
+
+  World world_;
+  ServerProcess& server_ = world_.servers[0];
+  NodeProcess& first_ = world_.nodes[0];
+  NodeValues gateway_{OptionsOfGateway(world_, server_)};
+  const NodeKey key_ = gateway_.KeyOf("key");
+  const RecordCodec codec_{std::nullopt};
+  const std::string name_ = codec_.Name("text", codec_.Name("scope", "client") + "id");
+};
+
+class DirectedOneCopy : public Directed {
+ protected:
+  DirectedOneCopy() : Directed(/*copies=*/1) {}
+
+  // The node that has the value, among those that the server reaches.
+  std::string Holder() {
+    for (NodeProcess& node : world_.nodes) {
+      if (World::Reaches(server_, node) && ServesValue(node)) return node.address;
+    }
+    return "";
+  }
+};
+
+TEST_F(DirectedOneCopy, ANodeThatGetsNoCopyWitnessesAgainstTheEarlierValue) {
+  server_.cut_from = {Holder()};
+  ASSERT_TRUE(Set("new").ok());
+  server_.cut_from = {Holder()};
+  ASSERT_NE(Holder(), "");
+  EXPECT_EQ(gateway_.Get(key_, GiveUp).value(), nullptr);
+}
+
+TEST_F(Directed, ANodeWithholdsItsDataAfterARestartUntilItHasCaughtUp) {
+  ASSERT_TRUE(ServesValue(first_) && ServesResponse(first_));
+  StopFirst();
+  EraseBoth();
+  Separate(first_);
+  world_.Start(first_);
+  world_.Pass(20 * kSecond);
+  EXPECT_FALSE(ServesValue(first_));
+  EXPECT_FALSE(ServesResponse(first_));
+}
+
+TEST_F(Directed, ARunningNodeWithholdsItsDataOnceItLearnsOfItsAbsence) {
+  Separate(first_);
+  server_.cut_from = {first_.address};
+  first_.has_etcd = false;
+  world_.Pass(20 * kSecond);
+  EraseBoth();
+  ASSERT_TRUE(ServesValue(first_));
+  ASSERT_TRUE(ServesResponse(first_));
+  first_.has_etcd = true;
+  world_.Pass(20 * kSecond);
+  EXPECT_FALSE(ServesValue(first_));
+  EXPECT_FALSE(ServesResponse(first_));
+}
+
+TEST_F(Directed, ANodeObeysTheTombstonesThatItFetchesBeforeItServesAgain) {
+  StopFirst();
+  EraseBoth();
+  ReturnAndFetch();
+  ASSERT_TRUE(IsCurrent(first_));
+  EXPECT_FALSE(ServesValue(first_));
+  EXPECT_FALSE(ServesResponse(first_));
+}
+
+TEST_F(Directed, ANodeIsNotCurrentUntilItsDiskHasTheFetchedTombstones) {
+  const TimeUs stamp = World::now();
+  StopFirst();
+  EraseBoth();
+  first_.block_disk.fault = BlockDisk::Fault::kReserveSpent;
+  ReturnAndFetch();
+  EXPECT_FALSE(IsCurrent(first_));
+  first_.block_disk.fault = BlockDisk::Fault::kNone;
+  world_.Pass(20 * kSecond);
+  EXPECT_TRUE(IsCurrent(first_));
+  world_.Start(first_);
+  EXPECT_GT(first_.blocks->ErasedAt(key_), stamp);
+}
+
+TEST_F(Directed, ANodeRepeatsAFetchedClearThatItsDiskHasRefused) {
+  StopFirst();
+  ASSERT_EQ(ClearAt(world_.nodes[1]).text, "OK");
+  first_.block_disk.fault = BlockDisk::Fault::kReadOnlyFolders;
+  ReturnAndFetch();
+  EXPECT_FALSE(IsCurrent(first_));
+  first_.block_disk.fault = BlockDisk::Fault::kNone;
+  world_.Pass(20 * kSecond);
+  EXPECT_TRUE(IsCurrent(first_));
+  EXPECT_GT(first_.blocks->tombstones().TimeOf({key_.root, {}}), 0);
+}
+
+TEST_F(Directed, ADrainingNodeHandsOverTombstonesThatNoOtherHasFetched) {
+  // The others get neither erasure, and cannot fetch them.
+  for (NodeProcess& other : world_.nodes) {
+    if (&other == &first_) continue;
+    other.cut_from = {first_.address};
+    server_.cut_from.insert(other.address);
+  }
+  ASSERT_TRUE(gateway_.Delete(key_).ok());
+  Request(RecordRequest::Kind::kDelete);
+  ASSERT_TRUE(HasTombstoneOfResponse(first_));
+  first_.drains = true;
+  world_.Pass(kMinute);
+  ASSERT_EQ(first_.mover->numbers().settled_epoch, world_.map().epoch);
+  EXPECT_FALSE(ServesValue(world_.nodes[1]));
+  EXPECT_TRUE(HasTombstoneOfResponse(world_.nodes[1]));
+}
+
+TEST_F(Directed, NoChangeIsConfirmedWhileTheEarlierFileOrNoTombstoneWouldStay) {
+  using enum BlockDisk::Fault;
+  for (const BlockDisk::Fault fault : {kReadOnlyFolders, kReadOnly, kReserveSpent}) {
+    SCOPED_TRACE(static_cast<int>(fault));
+    for (NodeProcess& node : world_.nodes) node.block_disk.fault = fault;
+    EXPECT_FALSE(Set("new").ok());
+    EXPECT_FALSE(gateway_.Delete(key_).ok());
+    EXPECT_EQ(Ask(first_, {"DEL", key_.Text()}).type, RespReply::Type::kError);
+  }
+  EXPECT_EQ(ClearAt(first_).type, RespReply::Type::kError);
+  for (NodeProcess& node : world_.nodes) node.block_disk.fault = kFull;
+  EXPECT_TRUE(Set("new").ok());
+  EXPECT_TRUE(gateway_.Delete(key_).ok());
+  EXPECT_EQ(ClearAt(first_).text, "OK");
+}
+
+}  // namespace
+}  // namespace kvasir
