@@ -213,21 +213,21 @@ StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool qu
 // the adapter names.
 StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
                                   const FetchOptions& options, bool quiet, Companions with) {
-  const auto pull = [&](const std::string& typed) -> StatusOr<ModelPath> {
+  const auto pull = [&](const std::string& typed, bool needs_owner) -> StatusOr<ModelPath> {
     if (IsFolder(typed)) return ModelPath{typed, ""};
-    std::optional<RepoName> name = ParseRepoName(typed);
+    std::optional<RepoName> name = ParseRepoName(typed, needs_owner);
     if (!name || !name->type.empty()) return NotFound("is no folder or repository of safetensors");
     name->type = kSafetensorsType;
     return PullRepo(*name, options, quiet, with);
   };
-  KV_ASSIGN_OR_RETURN(const ModelPath own, pull(adapter));
+  KV_ASSIGN_OR_RETURN(const ModelPath own, pull(adapter, /*needs_owner=*/true));
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(own.path + "/" + kAdapterConfigFile));
   KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text));
   if (base.empty()) {
     base = config.Text("base_model_name_or_path", "");
     if (config.Has("revision") && !IsFolder(base)) base += "@" + config.Text("revision");
   }
-  const StatusOr<ModelPath> found = pull(base);
+  const StatusOr<ModelPath> found = pull(base, /*needs_owner=*/PathExists(base));
   auto path =
       found.ok() ? LinkAdaptedFolder(found->path, own.path, options.folder) : found.status();
   if (path.ok() || absl::IsCancelled(path.status()) || absl::IsInternal(path.status())) return path;

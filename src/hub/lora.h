@@ -1,10 +1,11 @@
 // Merges a LoRA adapter of PEFT into the tensors of a hub folder, before they are renamed or
 // reordered. A matrix W becomes W + scale * B * A in float32, with the same bits on every machine.
-// Thread: pure functions. Source: Hu et al., "LoRA" (arXiv 2106.09685).
+// Thread: any. Sources: Hu et al., "LoRA" (arXiv 2106.09685); Liu et al., "DoRA" (2402.09353).
 #ifndef KVASIR_HUB_LORA_H_
 #define KVASIR_HUB_LORA_H_
 
 #include "hub/config.h"
+#include "hub/family.h"
 #include "hub/safetensors.h"
 
 namespace kvasir {
@@ -12,10 +13,14 @@ namespace kvasir {
 // Reads the text of adapter_config.json, and refuses settings that a merge cannot follow.
 StatusOr<HubConfig> ParseLoraConfig(std::string_view text);
 
-// Sets Safetensor::adapted in `base`. Fails unless each tensor of `adapter` is used. If the adapter
-// changes a tied embedding or head, the two become separate tensors.
-Status MergeLora(std::string_view text, const std::vector<Safetensor>& adapter, bool is_tied,
+// Sets Safetensor::adapted in `base`. Fails unless each tensor of `saved` is used. If the adapter
+// changes a tied embedding or head, the two become separate tensors. A new classifier is appended.
+Status MergeLora(std::string_view text, const std::vector<Safetensor>& saved, bool is_tied,
                  std::vector<Safetensor>& base);
+
+// Gives `model` the labels of a classifier that the adapter in this folder has added or resized.
+Status AdoptClassifier(const std::string& adapter, const std::vector<Safetensor>& merged,
+                       FolderModel& model);
 
 }  // namespace kvasir
 

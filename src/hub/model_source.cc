@@ -335,7 +335,12 @@ StatusOr<std::vector<Safetensor>> ModelSource::MapBaseWeights() {
 
 Status ModelSource::OpenFolder() {
   std::deque<std::string> decoded;
+  const std::string adapter = AdapterOf(path_);
+  bool has_new_classifier = false;  // It takes the place of the base's pooling and prompts.
   const auto read_text = [&](const std::string& name) -> StatusOr<std::optional<std::string_view>> {
+    if (has_new_classifier && IsVectorFile(name) &&
+        FileOfFolder(path_, name) != adapter + "/" + name)
+      return std::nullopt;
     KV_ASSIGN_OR_RETURN(const auto bytes, MapFile(name));
     if (!bytes.has_value() || name.ends_with(".pt")) return bytes;
     // Transformers reads a template with unified line ends, too.
@@ -351,6 +356,9 @@ Status ModelSource::OpenFolder() {
   const bool is_tied = model.config.Flag("tie_word_embeddings", true);
   KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> tensors, MapWeights(is_tied));
   std::swap(files_.front(), files_.back());
+  const bool base_classifies = model.classifies;
+  KV_RETURN_IF_ERROR(AdoptClassifier(adapter, tensors, model));
+  has_new_classifier = model.classifies != base_classifies;
   TensorTable table(tensors, LayerCountOf(model.config), model.weights.fp8);
   WarnOfUnusedLayers(model.config, table, warnings_);
   has_mtp_folder_ = !MtpLayerOf(tensors).empty();

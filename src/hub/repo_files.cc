@@ -1,5 +1,6 @@
 #include "hub/repo_files.h"
 
+#include <absl/strings/str_replace.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -264,7 +265,7 @@ void RepoFiles::SetUsualType(const std::string& type) const {
 }
 
 std::string CacheFolderOfRepo(const std::string& repo) {
-  return std::string(kRepoFolderPrefix) + std::string(repo).replace(repo.find('/'), 1, "--");
+  return std::string(kRepoFolderPrefix) + absl::StrReplaceAll(repo, {{"/", "--"}});
 }
 
 std::string RepoOfCacheFolder(const std::string& folder) {

@@ -40,7 +40,7 @@ bool BeginsLikeType(std::string_view word) {
 
 }  // namespace
 
-std::optional<RepoName> ParseRepoName(std::string_view text) {
+std::optional<RepoName> ParseRepoName(std::string_view text, bool needs_owner) {
   const bool is_marked = text.starts_with("hf:");
   if (is_marked) text.remove_prefix(text.starts_with("hf://") ? 5 : 3);
   RepoName name;
@@ -56,7 +56,8 @@ std::optional<RepoName> ParseRepoName(std::string_view text) {
     text = text.substr(0, at);
   }
   const size_t slash = text.find('/');
-  if (slash == std::string_view::npos || (!is_marked && LooksLikeFile(text))) return {};
+  if ((needs_owner && slash == std::string_view::npos) || (!is_marked && LooksLikeFile(text)))
+    return {};
   if (!IsRepoWord(text.substr(0, slash)) || !IsRepoWord(text.substr(slash + 1))) return {};
   name.repo = text;
   return name;

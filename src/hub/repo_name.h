@@ -18,7 +18,8 @@ struct RepoName {
 
 // Returns nullopt for text that is no such name, or that looks like a file, such as x/y.gguf.
 // "hf:" in front says that it is a name, whatever it ends with.
-std::optional<RepoName> ParseRepoName(std::string_view text);
+// The hub's oldest models also have names without an owner, such as bert-base-uncased.
+std::optional<RepoName> ParseRepoName(std::string_view text, bool needs_owner = true);
 
 // Whether a name that a hub has sent can be used below a folder, and in a URL.
 bool IsPlainRepoPath(std::string_view path);

@@ -6,6 +6,8 @@
 #include <array>
 #include <cmath>
 #include <cstring>
+#include <functional>
+#include <map>
 #include <memory>
 #include <mutex>
 #include <optional>
@@ -231,22 +233,35 @@ class NarrowDecoder final : public TensorView::Decoder {
   const uint64_t parts_;  // Wide blocks that one narrow block becomes.
 };
 
-class LowRankDecoder final : public TensorView::Decoder {
+std::vector<float> FloatsOf(const TensorView& view, uint64_t first, uint64_t count) {
+  std::vector<float> values(count);
+  view.Read(first * sizeof(float), std::as_writable_bytes(std::span(values)), {});
+  return values;
+}
+
+// The float32 values of a matrix, changed in runs that lie within one row.
+class EditDecoder final : public TensorView::Decoder {
  public:
-  LowRankDecoder(TensorView base, TensorView left, TensorView right, float scale)
-      : base_(std::move(base)), left_(std::move(left)), right_(std::move(right)), scale_(scale) {}
+  using Prepare = std::function<std::vector<float>()>;
+  using Edit = std::function<void(std::span<const float> prepared, uint64_t row, uint64_t col,
+                                  std::span<float> values)>;
+
+  static TensorView View(const TensorView& base, Prepare prepare, Edit edit) {
+    return {std::make_shared<EditDecoder>(base.Float32(), std::move(prepare), std::move(edit)),
+            WeightFormat::kF32, base.shape()};
+  }
+
+  EditDecoder(TensorView base, Prepare prepare, Edit edit)
+      : base_(std::move(base)), prepare_(std::move(prepare)), edit_(std::move(edit)) {}
 
   void Decode(uint64_t first, uint64_t step, uint64_t count, std::byte* out) const override {
     // Many models are opened only for their settings, so the constructor reads nothing.
-    std::call_once(once_, [this] { right_values_ = Floats(right_, 0, right_.value_count()); });
-    const uint64_t rank = right_.shape()[0], cols = right_.shape()[1];
+    std::call_once(once_, [this] { prepared_ = prepare_(); });
+    const uint64_t cols = base_.shape().back();
     for (uint64_t done = 0, length = 0; done < count; done += length, first += length * step) {
       length = step == 1 ? std::min(count - done, cols - first % cols) : 1;
-      const std::vector<float> left = Floats(left_, first / cols * rank, rank);
-      std::vector<float> values = Floats(base_, first, length), sums(length);
-      for (uint64_t r = 0; r < rank; ++r)
-        AddScaled(sums, left[r], {&right_values_[r * cols + first % cols], length});
-      AddScaled(values, scale_, sums);
+      std::vector<float> values = FloatsOf(base_, first, length);
+      edit_(prepared_, first / cols, first % cols, values);
       std::memcpy(out + done * sizeof(float), values.data(), length * sizeof(float));
     }
   }
@@ -256,17 +271,35 @@ class LowRankDecoder final : public TensorView::Decoder {
   }
 
  private:
-  static std::vector<float> Floats(const TensorView& view, uint64_t first, uint64_t count) {
-    std::vector<float> values(count);
-    view.Read(first * sizeof(float), std::as_writable_bytes(std::span(values)), {});
-    return values;
-  }
-
-  const TensorView base_, left_, right_;
-  const float scale_;
+  const TensorView base_;
+  const Prepare prepare_;
+  const Edit edit_;
   mutable std::once_flag once_;
-  mutable std::vector<float> right_values_;
+  mutable std::vector<float> prepared_;
 };
+
+EditDecoder::Prepare ReaderOf(const TensorView& view) {
+  return [floats = view.Float32()] { return FloatsOf(floats, 0, floats.value_count()); };
+}
+
+// The factors that give the rows or columns of a float32 matrix these lengths.
+std::vector<float> FactorsFor(const TensorView& matrix, size_t axis, std::vector<float> lengths) {
+  const uint64_t cols = matrix.shape()[1];
+  std::vector<double> squares(lengths.size());
+  for (uint64_t row = 0; row < matrix.shape()[0]; ++row) {
+    const std::vector<float> values = FloatsOf(matrix, row * cols, cols);
+    // The square of a float is exact in double, so a fused multiply-add gives the same bits.
+    for (uint64_t col = 0; col < cols; ++col)
+      squares[axis == 0 ? row : col] += double{values[col]} * values[col];
+  }
+  for (size_t i = 0; i < lengths.size(); ++i)
+    lengths[i] = squares[i] == 0 ? 0 : static_cast<float>(lengths[i] / std::sqrt(squares[i]));
+  return lengths;
+}
+
+TensorView Misfit() {
+  return TensorView::Refused("its shape does not fit; was it trained on this base?");
+}
 
 }  // namespace
 
@@ -276,11 +309,63 @@ TensorView LowRankView(const TensorView& base, const TensorView& left, const Ten
     if (!view->problem().empty()) return *view;
     if (view->shape().size() != 2) return TensorView::Refused("only matrices can be adapted");
   }
-  if (left.shape()[1] != right.shape()[0] ||
-      base.shape() != std::vector{left.shape()[0], right.shape()[1]})
-    return TensorView::Refused("its shape does not fit; was it trained on this base?");
-  return {std::make_shared<LowRankDecoder>(base.Float32(), left.Float32(), right.Float32(), scale),
-          WeightFormat::kF32, base.shape()};
+  const uint64_t rank = right.shape()[0], cols = right.shape()[1];
+  if (left.shape()[1] != rank || base.shape() != std::vector{left.shape()[0], cols})
+    return Misfit();
+  const auto add = [=, floats = left.Float32()](std::span<const float> right_values, uint64_t row,
+                                                uint64_t col, std::span<float> values) {
+    const std::vector<float> factors = FloatsOf(floats, row * rank, rank);
+    std::vector<float> sums(values.size());
+    for (uint64_t r = 0; r < rank; ++r)
+      AddScaled(sums, factors[r], right_values.subspan(r * cols + col, values.size()));
+    AddScaled(values, scale, sums);
+  };
+  return EditDecoder::View(base, ReaderOf(right), add);
+}
+
+TensorView SumView(const TensorView& base, const TensorView& added, float scale) {
+  for (const TensorView* view : {&base, &added}) {
+    if (!view->problem().empty()) return *view;
+  }
+  if (base.shape().size() != 1 || added.shape() != base.shape()) return Misfit();
+  const auto add = [scale](std::span<const float> all, uint64_t, uint64_t col,
+                           std::span<float> values) {
+    AddScaled(values, scale, all.subspan(col, values.size()));
+  };
+  return EditDecoder::View(base, ReaderOf(added), add);
+}
+
+TensorView RescaledView(const TensorView& base, size_t axis, const TensorView& lengths) {
+  for (const TensorView* view : {&base, &lengths}) {
+    if (!view->problem().empty()) return *view;
+  }
+  if (base.shape().size() != 2 || lengths.value_count() != base.shape()[axis]) return Misfit();
+  const auto prepare = [=] { return FactorsFor(base.Float32(), axis, ReaderOf(lengths)()); };
+  const auto rescale = [axis](std::span<const float> factors, uint64_t row, uint64_t col,
+                              std::span<float> values) {
+    for (size_t i = 0; i < values.size(); ++i) values[i] *= factors[axis == 0 ? row : col + i];
+  };
+  return EditDecoder::View(base, prepare, rescale);
+}
+
+TensorView ReplacedRowsView(const TensorView& base, const std::vector<int32_t>& places,
+                            const TensorView& rows) {
+  for (const TensorView* view : {&base, &rows}) {
+    if (!view->problem().empty()) return *view;
+  }
+  const uint64_t cols = base.shape().back();
+  if (base.shape().size() != 2 || rows.shape() != TensorView::Shape{places.size(), cols})
+    return Misfit();
+  std::map<uint64_t, uint64_t> start_by_row;
+  for (size_t i = 0; i < places.size(); ++i) start_by_row[places[i]] = i * cols;
+  if (start_by_row.rbegin()->first >= base.shape()[0])
+    return TensorView::Refused("it trains a token beyond the vocabulary; save the embeddings too");
+  const auto replace = [start_by_row](std::span<const float> all, uint64_t row, uint64_t col,
+                                      std::span<float> values) {
+    if (const auto found = start_by_row.find(row); found != start_by_row.end())
+      std::ranges::copy(all.subspan(found->second + col, values.size()), values.begin());
+  };
+  return EditDecoder::View(base, ReaderOf(rows), replace);
 }
 
 bool IsFp8(const Safetensor& tensor) {

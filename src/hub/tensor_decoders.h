@@ -6,6 +6,7 @@
 #define KVASIR_HUB_TENSOR_DECODERS_H_
 
 #include <cstdint>
+#include <vector>
 
 #include "gguf/file.h"
 #include "hub/safetensors.h"
@@ -38,6 +39,14 @@ TensorView Nvfp4View(const Safetensor& codes, const Safetensor& scales);
 // base + scale * left * right in float32. The sum over the rank is taken in order.
 TensorView LowRankView(const TensorView& base, const TensorView& left, const TensorView& right,
                        float scale);
+// base + scale * added in float32, for two vectors.
+TensorView SumView(const TensorView& base, const TensorView& added, float scale);
+// A matrix in float32 whose rows (axis 0) or columns (axis 1) are scaled to these Euclidean lengths.
+// Its first read passes over the whole matrix.
+TensorView RescaledView(const TensorView& base, size_t axis, const TensorView& lengths);
+// A matrix in float32 that has rows[i] as its row places[i].
+TensorView ReplacedRowsView(const TensorView& base, const std::vector<int32_t>& places,
+                            const TensorView& rows);
 
 // Blocks of tensor.format. `scales` is null, or NVFP4's tensor of one scale, or of one for each expert.
 // REQUIRES: tensor.narrow is set, and its bytes are still the file's.

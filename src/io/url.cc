@@ -64,7 +64,9 @@ bool LooksLikeUrl(std::string_view text) {
 }
 
 size_t EndOfRepository(std::string_view text) {
-  size_t end = text.find('/', text.find('/') + 1);
+  size_t end = text.find('/');
+  const bool has_owner = text.find('@') >= end;  // REPO@REVISION has none.
+  if (has_owner) end = text.find('/', end + 1);
   if (end != std::string_view::npos && text.substr(0, end).ends_with("@refs")) {
     end = text.find('/', end + 1);
     if (end != std::string_view::npos) end = text.find('/', end + 1);

@@ -1,13 +1,24 @@
 """Builds the random adapters of tests/golden/adapters.json without packages. tools/make_adapters.py uses it too."""
 import json
 
+import encoder_folders
 import family_folder
+import vector_folders
 
 GOLDEN = family_folder.GOLDEN.parent / "adapters.json"
+CLASSIFIERS = GOLDEN.with_name("classifier-adapters.json")
 
 
 def family(name):
     return json.loads((family_folder.GOLDEN / f"{name}.json").read_text())
+
+
+def write_classifier_base(name, folder):
+    """The base of a classifier is a text encoder of tests/golden/encoders.json, or a decoder."""
+    if name == "decoder":
+        return vector_folders.write(vector_folders.RERANKERS["causal"], folder)
+    weights = encoder_folders.weights(json.loads(encoder_folders.GOLDEN.read_text())[name]["shapes"])
+    return vector_folders.write(encoder_folders.MODELS[name] | {"model.safetensors": weights}, folder)
 
 
 def tensors_of(case, seed=""):
@@ -15,7 +26,8 @@ def tensors_of(case, seed=""):
     tensors = {}
     for name, (shape, _) in family_folder.tensors_of({"tensors": [[*row, 0, 0, 0] for row in case["tensors"]]}).items():
         source, is_transposed = case["same"].get(name, (name, False))
-        data = family_folder.bfloat16(seed + source, shape, -128, 127, -10 if ".lora_" in name else -8)
+        values = (60, 160, -7) if "magnitude" in name else (-128, 127, -10 if ".lora_" in name else -8)
+        data = family_folder.bfloat16(seed + source, shape, *values)
         if is_transposed:
             data = b"".join(memoryview(data).cast("H")[row::shape[0]].tobytes() for row in range(shape[0]))
         tensors[name] = shape, data

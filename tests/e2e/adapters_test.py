@@ -1,11 +1,13 @@
 """LoRA adapters as models. PEFT's unmerged model is the judge: tools/make_adapters.py has recorded its logits."""
 import json
 import os
+import re
 import shutil
 import unittest
 from unittest import mock
 
 import adapter_folder
+import encoder_folders
 import families_test
 import family_folder
 import gguf_file
@@ -15,14 +17,38 @@ from families_test import FAST_KL, divergence
 from server_harness import Server
 
 CASES = json.loads(adapter_folder.GOLDEN.read_text())
+CLASSIFIERS = json.loads(adapter_folder.CLASSIFIERS.read_text())
 LLAMA = CASES["llama"]
 Q_PROJ = "base_model.model.model.layers.0.self_attn.q_proj"
+
+
+def named(tensors, name):
+    """As in the state of a model whose adapter has this name."""
+    def renamed(key):
+        key = re.sub(r"\.(lora_[AB]|lora_embedding_[AB]|trainable_tokens_delta)\b", rf".\1.{name}", key)
+        key = key.replace("magnitude_vector", f"magnitude_vector.{name}.weight")
+        return key.replace("norm.weight", f"norm.modules_to_save.{name}.weight")
+
+    return {renamed(key): tensor for key, tensor in tensors.items()}
+
+
+class HubWithOldName(hub_names_test.Hub):
+    """Redirects "base" to "o/base", as the hub does for its first models."""
+
+    def answer(self, handler, *more):
+        moved = re.sub(r"^(/api/models)?/base/", r"\1/o/base/", handler.path)
+        if moved == handler.path:
+            return super().answer(handler, *more)
+        handler.send_response(307)
+        handler.send_header("Location", moved)
+        handler.send_header("Content-Length", "0")
+        return handler.end_headers()
 
 
 class AdapterTest(families_test.FamilyTest):
     def setUp(self):
         super().setUp()
-        self.hub = hub_names_test.Hub()
+        self.hub = HubWithOldName()
         self.addCleanup(self.hub.close)
         self.enterContext(mock.patch.dict(os.environ, HF_ENDPOINT=self.hub.url("/"), HF_HUB_CACHE=str(self.work / "hub"),
                                           HF_HUB_OFFLINE="0", no_proxy="*"))
@@ -51,6 +77,58 @@ class AdapterTest(families_test.FamilyTest):
                 self.assertLess(divergence(case["logits"], self.logits(adapter, case)), FAST_KL)
                 if not name.startswith("grown"):
                     self.assertGreater(divergence(case["logits"], self.logits(self.base_of(case), case)), 100 * FAST_KL)
+
+    def test_trainers_notes_and_names_change_no_bit(self):
+        notes = {"unsloth_training_method": "qlora", "unsloth_load_in_4bit": True, "transformers_version": "5.0", "_commit_hash": "a",
+                 "fan_in_fan_out": True, "corda_config": {"corda_method": "ipm"}}
+        for name, own_name in ("biases", "default"), ("dora", "sql"), ("dora_embedding", "default"), ("tokens", "a"):
+            with self.subTest(name):
+                case = CASES[name]
+                plain = self.logits(write_adapter(case, self.adapter, self.base_of(case)), case)
+                tensors = {"_orig_mod." + key.replace(".self_attn", "._checkpoint_wrapped_module.self_attn"): tensor
+                           for key, tensor in named(tensors_of(case), own_name).items()}
+                self.assertEqual(self.logits(write_adapter(case, self.adapter, self.base_of(case), tensors, **notes), case), plain)
+
+    def test_trained_tokens_and_magnitudes_must_fit(self):
+        case = CASES["tokens"]
+        for tokens, says in ([1, 2, 3], "shape"), ([1, 10**6], "beyond the vocabulary"), ([1, -1], "lm_head"), (None, "does not list"):
+            indices = case["config"]["trainable_token_indices"] | {"lm_head": tokens}
+            self.refused(says, write_adapter(case, self.adapter, self.base, trainable_token_indices=indices))
+        short = tensors_of(CASES["dora"]) | {Q_PROJ + ".lora_magnitude_vector": ([1], bytes(2))}
+        self.refused("shape", write_adapter(CASES["dora"], self.adapter, self.base, short))
+
+    def classifier(self, name, tensors=None):
+        case = CLASSIFIERS[name]
+        return write_adapter(case, self.work / name, adapter_folder.write_classifier_base(case["base"], self.work / f"{name}-base"), tensors)
+
+    def classify(self, model):
+        with Server(model, *self.kept, "--threads", 1) as server:
+            return server.post("/classify", {"input": encoder_folders.TEXTS, "use_activation": False})["data"]
+
+    def test_classifiers_have_the_logits_of_peft(self):
+        for name, case in CLASSIFIERS.items():
+            with self.subTest(name):
+                if name != "decoder":
+                    rows = [item["probs"] for item in self.classify(self.classifier(name))]
+                else:
+                    with Server(self.classifier(name), *self.kept, "--threads", 1, "--kv-memory", "16M") as server:
+                        reply = server.post("/v1/rerank", {"query": encoder_folders.QUERY, "documents": encoder_folders.TEXTS, "use_activation": False})
+                    rows = [[item["relevance_score"]] for item in sorted(reply["results"], key=lambda item: item["index"])]
+                for row, wanted in zip(rows, case["logits"], strict=True):
+                    self.assertLess(max(abs(a - b) for a, b in zip(row, wanted, strict=True)), 2e-3 if name == "decoder" else 2e-5)
+
+    def test_a_classifier_takes_the_names_of_its_labels_from_its_own_folder(self):
+        folder = self.classifier("bert")
+        best = [row.index(max(row)) for row in CLASSIFIERS["bert"]["logits"]]
+        self.assertEqual([item["label"] for item in self.classify(f"{folder}:Q8_0")], [f"LABEL_{i}" for i in best])
+        (folder / "config.json").write_text(json.dumps({"id2label": dict(enumerate("xyz"))}))
+        self.assertEqual([item["label"] for item in self.classify(f"{folder}:Q8_0")], ["xyz"[i] for i in best])
+
+    def test_an_incomplete_or_unusable_classifier_is_refused(self):
+        for name, lacks in ("distilbert", "pre_classifier"), ("modernbert", ".head."):
+            tensors = {key: tensor for key, tensor in tensors_of(CLASSIFIERS[name]).items() if lacks not in key}
+            self.fails("serve", str(self.classifier(name, tensors)), "--port", "0", *self.kept, says="is missing")
+        self.refused("3 labels", self.classifier("decoder", {"base_model.model.score.weight": ([3, 64], bytes(384))}))
 
     def test_a_head_that_differs_only_in_its_last_row_is_not_tied(self):
         shape = [4200, 128]
@@ -81,6 +159,14 @@ class AdapterTest(families_test.FamilyTest):
             self.assertEqual(self.logits("o/base@v1", LLAMA, "--lora", "o/tuned"), quantized)
             self.assertEqual(self.logits("o/base@v1:F32", LLAMA, "--lora", self.adapter), exact)
         self.assertIn(b"o/tuned:Q8_0", self.works("list", *self.kept).stdout)
+
+    def test_a_base_may_have_no_owner(self):
+        exact = self.logits(self.adapter)
+        self.publish("o/base", self.base)
+        write_adapter(LLAMA, self.adapter, "base")
+        for os.environ["HF_HUB_OFFLINE"] in "01":
+            self.assertEqual(self.logits(self.adapter), exact)
+        self.assertTrue((self.work / "hub" / "models--base").is_dir())  # As huggingface_hub names it.
 
     def test_no_cache_outlives_a_change_of_the_adapter_or_the_base(self):
         weights = self.base / "model.safetensors"
@@ -149,8 +235,8 @@ class AdapterTest(families_test.FamilyTest):
             self.fails("serve", *map(str, [self.base, more, "--lora", self.adapter]), "--port", "0", *self.kept, says="every model")
 
     def test_settings_that_cannot_be_merged_are_refused_by_name(self):
-        for key, value in [("use_dora", True), ("alora_invocation_tokens", [1]), ("target_parameters", ["x"]), ("lora_bias", True),
-                           ("trainable_token_indices", [0]), ("layer_replication", [[0, 2]]), ("peft_type", "IA3"), ("new", 0),
+        for key, value in [("use_dora", True), ("alora_invocation_tokens", [1]), ("target_parameters", ["x"]), ("task_type", "TOKEN_CLS"),
+                           ("unsloth_mlx_lora_module_scales", {"a": 2}), ("layer_replication", [[0, 2]]), ("peft_type", "IA3"), ("new", 0),
                            ("lora_alpha", "x"), *(("alpha_pattern", bad) for bad in ({"(": 1}, {"q_proj": None}, [1])),
                            *(("init_lora_weights", name) for name in ("pissa_niter_4", "olora", "loftq", "lora_ga"))]:
             write_adapter(LLAMA, self.adapter, self.base, **{key: value})
@@ -167,7 +253,12 @@ class AdapterTest(families_test.FamilyTest):
                               ("shape", pair(Q_PROJ, [4, 64], [128, 4])), ("shape", pair(Q_PROJ, [4, 128], [128, 5])),
                               ("no values", pair(Q_PROJ, [0, 128], [128, 0])), ("matrices", pair(Q_PROJ, [4], [128, 4])),
                               ("shape", {"model.norm.weight": ([1], bytes(2))}),
-                              ("magnitude", {Q_PROJ + ".lora_magnitude_vector": ([1], bytes(2))})]:
+                              ("magnitude", {Q_PROJ + ".lora_magnitude_vector": ([1], bytes(2))}),
+                              ("use_dora", tensors_of(CASES["dora"])), ("SEQ_CLS", {"score.weight": ([1, 128], bytes(256))}),
+                              ("lora_bias", tensors_of(LLAMA) | {Q_PROJ + ".lora_B.bias": ([128], bytes(256))}),
+                              ("trainable_token_indices", tensors_of(CASES["tokens"])),
+                              ("several adapters", named(tensors_of(LLAMA), "one") | named(tensors_of(LLAMA), "two")),
+                              ("twice", tensors_of(LLAMA) | named(tensors_of(LLAMA), "default"))]:
             write_adapter(LLAMA, self.adapter, self.base, tensors)
             self.refused([says, str(self.adapter)])
         (self.adapter / "adapter_model.safetensors").rename(self.adapter / "adapter_model.bin")
