@@ -9,6 +9,40 @@
 #include "gguf/quoted_text.h"
 
 namespace kvasir {
+namespace {
+
+constexpr size_t kMaxChoices = 255;  // In both protocols.
+
+// The candidates for labels after A to Z. Small letters come late, since they resemble the capitals.
+std::vector<std::string> FurtherLabels() {
+  std::vector<std::string> names;
+  for (char first = 'A'; first <= 'Z'; ++first) {
+    for (char second = 'A'; second <= 'Z'; ++second) names.push_back({first, second});
+  }
+  for (const char c : std::string_view("abcdefghijklmnopqrstuvwxyz0123456789"))
+    names.emplace_back(1, c);
+  return names;
+}
+
+// Appends those that are one token in each spelling that has all labels so far.
+void AddFurtherLabels(const ModelConfig& config, const Weights& weights, const Tokenizer& tokenizer,
+                      const std::string& space, DecisionLabels& labels) {
+  const bool with_bare = labels.bare.row_count() == labels.names.size();
+  const bool with_space = labels.spaced.row_count() == labels.names.size();
+  const auto has_logit = [&](std::optional<TokenId> token) {
+    return token.has_value() && static_cast<uint32_t>(Index(*token)) < config.vocab_size;
+  };
+  for (const std::string& name : FurtherLabels()) {
+    if (labels.names.size() == kMaxChoices) break;
+    const auto bare = tokenizer.Find(name), spaced = tokenizer.Find(space + name);
+    if ((with_bare && !has_logit(bare)) || (with_space && !has_logit(spaced))) continue;
+    if (with_bare) labels.bare.Add(config, weights, *bare);
+    if (with_space) labels.spaced.Add(config, weights, *spaced);
+    labels.names.push_back(name);
+  }
+}
+
+}  // namespace
 
 StatusOr<RelevanceHead> RelevanceHead::Load(const GgufFile& file, const ModelConfig& config,
                                             const Weights& weights,
@@ -95,6 +129,8 @@ StatusOr<DecisionHead> LoadDecisionHead(const GgufFile& file, const ModelConfig&
         if (!token.has_value() || !head->Add(config, weights, *token)) break;
       }
     }
+    if (type == Index(QuestionType::kChoice))
+      AddFurtherLabels(config, weights, tokenizer, space, heads[type]);
   }
   return heads;
 }

@@ -2,6 +2,7 @@
 import json
 import math
 import pathlib
+import string
 import tempfile
 import unittest
 
@@ -134,6 +135,42 @@ class AnswersTest(DecisionsTest):
         for state in (messages, {"messages": messages}):
             self.assert_reads(server, ask(server, state, CHOICE, chat_template_kwargs={"enable_thinking": True}), prompt)
 
+    def test_a_state_that_a_chat_would_not_show_whole_is_json(self):
+        server = self.serve(MODELS["llama"])
+        hello, call = {"role": "assistant", "content": "Hello"}, {"function": {"name": "f", "arguments": "{}"}}
+        for last in (hello | {"rating": "good"}, hello | {"resolved": False}, hello | {"name": "Ann"}, hello | {"role": "model"},
+                     {"role": "user", "content": "a", "reasoning": "b"}, hello | {"tool_calls": [call | {"status": "failed"}]},
+                     hello | {"tool_calls": ["f"]}, *(hello | {"content": content} for content in (
+                         {"subject": "Invoice"}, 7, ["a", "b"], [{"type": "order", "id": 7}], [{"type": "text", "text": "a", "mood": "b"}]))):
+            messages = [{"role": "user", "content": "Hi"}, last]
+            for state in (messages, {"messages": messages}):
+                with self.subTest(state=state):
+                    self.assertEqual(ask(server, state, CHOICE)["answers"], ask(server, json.dumps(state), CHOICE)["answers"])
+        dumped = hello | {"refusal": None, "annotations": [], "audio": None, "parsed": None}  # As the openai package writes it.
+        self.assertEqual(*(ask(server, [{"role": "user", "content": "Hi"}, last], CHOICE)["answers"] for last in (hello, dumped)))
+
+    def test_further_members_follow_messages_with_images(self):
+        server = self.serve(image_folder.write_folder(image_folder.load("qwen3_5"), self.work / "sees"))
+        [message] = image_folder.messages([[64, 64], "abc"])
+        reply = ask(server, [message | {"rating": "good"}], CHOICE, kvasir=True)
+        worded = {"q": CHOICE["q"] | {"instructions": '{"messages[0].rating": "good"}\n\nWhich?'}}
+        self.assertEqual((reply["answers"], reply["kvasir"]["image_tokens"]["encoded"]), (ask(server, [message], worded)["answers"], 64))
+
+    def test_labels_after_z_are_those_of_a_written_out_prompt(self):
+        server = self.serve(small_model())
+        options = [str(i) for i in range(255)]
+        answer = ask(server, "a", {"q": CHOICE["q"] | {"criteria": dict.fromkeys(options)}})["answers"]["q"]
+        self.assertEqual(list(answer["probabilities"]), options)
+        self.assertAlmostEqual(sum(answer["probabilities"].values()), 1)
+        server = self.serve(MODELS["llama"])  # It has no token of two capitals.
+        labels, options = string.ascii_uppercase + "abcd", options[:30]
+        p = ask(server, "a", {"q": CHOICE["q"] | {"criteria": dict.fromkeys(options)}})["answers"]["q"]["probabilities"]
+        lines = "".join(f"{label}. {option}\n" for label, option in zip(labels, options, strict=True))
+        text = f"a\n\nWhich?\n{lines}Answer with the label of the option that fits best (A to d) only."
+        a, d = (server.chat(text, max_tokens=1, logprobs=True, logit_bias=[[label, 100]], chat_template_kwargs={"enable_thinking": False})
+                ["choices"][0]["logprobs"]["content"][0]["logprob"] for label in "Ad")
+        self.assertAlmostEqual(math.log(p["29"] / p["0"]), d - a, delta=1e-3)
+
     def test_a_prompt_has_the_tokens_of_its_whole_text(self):
         (self.work / "template").write_text("{% for m in messages %}{{ m.content }}\n{% endfor %}")
         need(GEMMA)
@@ -234,9 +271,10 @@ class LimitsTest(DecisionsTest):
         server = self.serve(MODELS["llama"])
         image = image_folder.messages([[8, 8]])
         for questions, says in (([], "1 to 400"), ([PREDICATE] * 401, "1 to 400"), ({}, "array"), ([7], "questions[0].type must be predicate"),
-                                ([choice("a")], "2 to 26 choices"), ([choice(*map(str, range(27)))], "2 to 26 choices"),
+                                ([choice("a")], "2 to 62 choices"), ([choice(*map(str, range(63)))], "2 to 62 choices"),
                                 ([choice("a", "a")], "choices[1].value is not unique"), ([choice("a", 1)], "a string or a boolean"),
                                 ([PREDICATE | {"type": "score"}], "2 to 26 levels"), ([PREDICATE | {"name": 1}], "questions[0].name"),
+                                ([PREDICATE | {"instructions": " "}], "no words"),
                                 ([{"type": "predicate"}], "instructions"), ([PREDICATE | {"instructions": "a" * 4096}], "4096"),
                                 ([PREDICATE | {"instructions": image[0]["content"]}], "images belong in 'input'")):
             self.assert_refused(server, says, input="a", questions=questions)
@@ -244,7 +282,9 @@ class LimitsTest(DecisionsTest):
                             ("a" * 4096, "4096"), ("a" * 200_000, "at most 335 questions")):
             self.assert_refused(server, says, input=given, questions=[PREDICATE] * 400)
         for question, says in (({"type": "predicate"}, "questions.q.type must be noul"), ({"type": "choice"}, "criteria is missing"),
-                               ({"type": "score", "criteria": {}}, "an array"), ({"type": "noul", "criteria": {"yes": "a"}}, '"true"')):
+                               ({"type": "score", "criteria": {}}, "an array"), ({"type": "noul", "criteria": {"yes": "a"}}, '"true"'),
+                               ({"type": "noul"}, "q.instructions is missing"), ({"type": "noul", "question": "Spam?"}, "'question'"),
+                               ({"type": "choice", "prompt": "Which?", "criteria": {"a": None}}, "'prompt'")):
             self.assert_refused(server, says, state="a", questions={"q": question})
         for field in ("stream", "assets", "previous_response_id", "images"):
             self.assert_refused(server, field, state="a", questions=CHOICE, **{field: True})

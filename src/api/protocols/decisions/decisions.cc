@@ -6,11 +6,13 @@
 #include <cmath>
 
 #include "api/protocols/content_parts.h"
+#include "api/protocols/decisions/transcript.h"
 #include "api/protocols/openai/schema.h"
 #include "api/protocols/responses/history.h"
 #include "api/protocols/responses/schema.h"
 #include "api/protocols/shared_fields.h"
 #include "text/chat/tool_prompt.h"
+#include "text/marker.h"
 
 namespace kvasir {
 namespace {
@@ -113,6 +115,22 @@ std::string OptionLines(const Question& question, std::span<const std::string> l
                      are_letters ? "letter" : "label", noun, labels[0], labels.back());
 }
 
+// Options alone can be a question. Then any other member is taken for misspelled instructions.
+std::optional<ApiError> CheckWords(const Value& given, bool system_one, const Question& question) {
+  const auto is_blank = [](const std::string& text) { return Trim(text).empty(); };
+  if (!is_blank(question.text)) return std::nullopt;
+  const std::string path = question.path + ".instructions";
+  for (const auto& [key, value] : given.dict().entries) {
+    const std::string_view name = key.view();
+    if (system_one && !value.is(Kind::kNone) && name != "type" && name != "criteria" &&
+        name != "instructions")
+      return BadField(path, "{} is missing or empty, and the model would not read '{}'", path,
+                      name);
+  }
+  if (!std::ranges::all_of(question.options, is_blank)) return std::nullopt;
+  return BadField(path, "{} is missing or empty, so the question has no words", path);
+}
+
 std::optional<ApiError> ReadQuestion(const Value& given, bool system_one, const DecisionHead& head,
                                      Question* out) {
   const auto& types = system_one ? kQuestionTypes : kOpenAiTypes;
@@ -129,14 +147,10 @@ std::optional<ApiError> ReadQuestion(const Value& given, bool system_one, const 
     return BadField(out->path, "{} must have {} to {} {} with this model, not {}", out->path, least,
                     labels.size(), out->type == QuestionType::kScore ? "levels" : "choices", count);
   }
+  if (auto error = CheckWords(given, system_one, *out)) return error;
   out->temperature = head[type].temperature;
   out->text += OptionLines(*out, labels.first(count));
   return std::nullopt;
-}
-
-bool IsChatMessage(const Value& item) {
-  return std::ranges::count(kKnownRoles, StringMember(item, "role")) > 0 &&
-         (FindMember(item, "content") != nullptr || FindMember(item, "tool_calls") != nullptr);
 }
 
 // Whether a message or a tool has a member that only chat completions know.
@@ -153,13 +167,17 @@ void ReadDecisionInput(RequestFields& fields, const SchemaContext& context, Deci
   const bool wraps = input->is(Kind::kDict) && input->dict().entries.size() == 1;
   const auto listed = wraps ? ArrayMember(*input, "messages") : ArrayMember(fields.body(), field);
   jinja::ValueList messages(listed.begin(), listed.end());
-  if (out->system_one && !std::ranges::all_of(messages, IsChatMessage)) messages.clear();
+  const std::optional<Value> rest = out->system_one ? RestOfTranscript(messages) : Value::None();
+  if (!rest.has_value()) messages.clear();
+  const bool has_rest = rest.has_value() && !rest->is(Kind::kNone);
   const bool is_text = messages.empty();
   const bool of_chats = out->system_one || std::ranges::any_of(messages, IsOnlyOfChats) ||
                         std::ranges::any_of(ArrayMember(fields.body(), "tools"), IsOnlyOfChats);
   const Value user = Value::Dict({{"role", UntrustedString("user")}});
   if (of_chats) {
-    const StatusOr<std::string> text = is_text ? ShownJson(*input) : "";
+    const StatusOr<std::string> text = is_text    ? ShownJson(*input)
+                                       : has_rest ? ShownJson(*rest)
+                                                  : "";
     Value& last = messages.emplace_back(user.With("content", UntrustedString(text.value_or(""))));
     const Value* const images = fields.ReadArray("images");
     if (images != nullptr && last.is(Kind::kDict)) last = last.With("images", *images);
@@ -173,7 +191,8 @@ void ReadDecisionInput(RequestFields& fields, const SchemaContext& context, Deci
   if (fields.error().has_value() || out->prompt.chat.messages.is(Kind::kNone)) return;
   messages = out->prompt.chat.messages.items();
   if (!of_chats && !is_text) messages.push_back(user);
-  auto text = std::string(StringMember(messages.back(), "content")) + (is_text ? "\n\n" : "");
+  auto text = std::string(StringMember(messages.back(), "content"));
+  if (is_text || has_rest) text += "\n\n";
   messages.back() = user.With("content", UntrustedString(text.append(kQuestionSlot)));
   out->prompt.chat.messages = Value::Sequence(std::move(messages));
   // A conversation keeps its setting, which many templates write into the system prompt.
