@@ -27,8 +27,9 @@ class ParentShelf final : public RecordKeeper {
     if (reply.ok() && reply->status == 200) {
       if (auto result = UnpackMessage<RecordResult>(reply->body)) return *std::move(result);
     }
-    return {.failures = {
-                {"", reply.ok() ? reply->body : std::string(MessageOf(reply.status())), false}}};
+    return {.failures = {{"", reply.ok() ? reply->body : std::string(MessageOf(reply.status())),
+                          false}},
+            .may_be_stored = request.kind == RecordRequest::Kind::kPut && !reply.ok()};
   }
 
  private:

@@ -1,5 +1,6 @@
 #include "api/stored/response_shelf.h"
 
+#include <algorithm>
 #include <atomic>
 #include <chrono>
 #include <utility>
@@ -7,6 +8,48 @@
 #include "store/records/record_store.h"
 
 namespace kvasir {
+namespace {
+
+constexpr std::chrono::seconds kShelfPatience{12};  // Less than a router waits for a clear.
+
+// The caller of one request. It gets the keeper's result, or else what is known at its deadline.
+// Thread: End and GiveUp on the exchange's strand, and the others on the keeper's thread.
+class ShelfCaller {
+ public:
+  ShelfCaller(RecordRequest::Kind kind, std::function<void(RecordResult)> then)
+      : kind_(kind), then_(std::move(then)) {}
+
+  // False if the request must not run. An erasure runs even if its caller has given up.
+  bool Begin() {
+    has_begun_ = true;  // Either GiveUp sees this, or the next line sees its flag.
+    return !has_ended_ ||
+           (kind_ != RecordRequest::Kind::kGet && kind_ != RecordRequest::Kind::kPut);
+  }
+  void set_saved(bool is_saved) { is_saved_ = is_saved; }
+
+  void End(RecordResult result) {
+    if (!has_ended_.exchange(true)) std::exchange(then_, nullptr)(std::move(result));
+  }
+
+  void GiveUp(const std::string& address) {
+    if (has_ended_.exchange(true)) return;
+    const bool is_saved = is_saved_;
+    const char* const reason = is_saved ? "the responses are still being deleted"
+                                        : "the store of responses does not answer";
+    std::exchange(then_,
+                  nullptr)({.failures = {{address, reason, /*will_retry=*/is_saved}},
+                            .may_be_stored = kind_ == RecordRequest::Kind::kPut && has_begun_});
+  }
+
+ private:
+  const RecordRequest::Kind kind_;
+  std::function<void(RecordResult)> then_;
+  std::atomic<bool> has_begun_{false};
+  std::atomic<bool> is_saved_{false};  // The erasure survives a restart.
+  std::atomic<bool> has_ended_{false};
+};
+
+}  // namespace
 
 ResponseShelf::ResponseShelf()
     : ResponseShelf(std::make_unique<RecordStore>(RecordStore::Options())) {}
@@ -20,32 +63,19 @@ ResponseShelf::ResponseShelf(std::unique_ptr<RecordKeeper> keeper)
 
 void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordRequest request,
                         std::function<void(RecordResult)> then) {
-  constexpr std::chrono::seconds kPatience{12};  // Less than a router waits for a clear.
-  struct Caller {
-    RecordRequest request;
-    std::function<void(RecordResult)> then;  // Only the strand uses it.
-    std::atomic<bool> ended{false};
-
-    void End(RecordResult result) {
-      if (!ended.exchange(true)) std::exchange(then, nullptr)(std::move(result));
-    }
-  };
-  // An erasure runs even if its caller has given up.
-  const bool must_run =
-      request.kind != RecordRequest::Kind::kGet && request.kind != RecordRequest::Kind::kPut;
   const std::string owner = request.owner;
-  auto caller = std::make_shared<Caller>();
-  caller->request = std::move(request);
-  caller->then = std::move(then);
-  exchange->OnDeadline(kPatience, [caller, must_run] {
-    caller->End(
-        {.failures = {{"", "the store of responses does not answer", /*will_retry=*/must_run}}});
-  });
+  request.deadline = UnixTimeUs() + std::chrono::microseconds(kShelfPatience).count();
+  const auto caller = std::make_shared<ShelfCaller>(request.kind, std::move(then));
+  exchange->OnDeadline(kShelfPatience,
+                       [caller, address = keeper_->address()] { caller->GiveUp(address); });
   Job job;
-  job.step = [this, caller, must_run](TimeUs now) {
-    return caller->ended.load() && !must_run
-               ? RecordResult()
-               : keeper_->Run(std::exchange(caller->request, {}), now);
+  job.step = [this, caller, request = std::move(request)](TimeUs now) mutable -> RecordResult {
+    if (!caller->Begin()) return {};
+    if (now > request.deadline) request.ordered_at = std::min(request.ordered_at, request.deadline);
+    return keeper_->Run(request, now);
+  };
+  job.on_pause = [caller](const RecordResult& result) {
+    caller->set_saved(result.failures.empty());
   };
   // The strand must release the exchange, because its destructor may call OnEnd.
   job.end = [held = exchange, caller](RecordResult result) mutable {
@@ -78,7 +108,9 @@ void ResponseShelf::TakeTurn(const std::string& owner) {
   RecordResult result = job.step(UnixTimeUs());
   numbers_.Set(keeper_->numbers());
   if (result.resume != nullptr) {
-    queue->second.push_back({std::move(result.resume), std::move(job.end)});
+    job.on_pause(result);
+    job.step = std::move(result.resume);
+    queue->second.push_back(std::move(job));
   } else {
     result.is_shared |= keeper_->is_shared();
     job.end(std::move(result));

@@ -1,5 +1,6 @@
 #include "api/stored/responses.h"
 
+#include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -58,6 +59,25 @@ void TellAbsence(const ApiCall& call, const RecordResult& lookup, const std::str
 void FailAsUnknown(const ApiCall& call, const std::string& id) {
   jinja::ValueList items, ids;
   call.Fail(ResponseHistory().Continue(id, &items, &ids).value_or(ApiError()));
+}
+
+// Logs and counts a failure.
+void PutResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
+                 std::string record, std::function<void(const RecordResult&)> then) {
+  RecordRequest request = ShelfRequest(call, cache_salt, RecordRequest::Kind::kPut, {id});
+  request.text = std::move(record);
+  request.used_at = call.renewed_at;
+  request.previous_id = call.previous_id;
+  call.service.responses().Run(
+      call.exchange, std::move(request),
+      [call, then = std::move(then)](const RecordResult& result) {
+        for (const UnconfirmedDrop& failure : result.failures) {
+          call.service.options().warn(fmt::format("the response to {} was not stored: {}",
+                                                  call.request().request_id, failure.reason));
+        }
+        if (!result.failures.empty()) call.service.responses().CountUnsaved();
+        then(result);
+      });
 }
 
 // Fetches some responses of one client, from the shelf or else in the format of release 0.3.0.
@@ -125,7 +145,7 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
   // A child copies the response to the shelf, for the other models. A single server does not, so
   // that a deletion by a server of release 0.3.0 still holds.
   void TakeOld(const std::string& id, const StatusOr<std::string>& record) {
-    const auto done = [self = shared_from_this()](bool /*stored*/) {
+    const auto done = [self = shared_from_this()](const RecordResult& /*copied*/) {
       --self->awaited_;
       self->Advance();
     };
@@ -136,9 +156,9 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
     } else {
       Add(id, *record);
       if (!call_.service.options().parent_pass.empty())
-        return StoreResponse(call_, salt_, id, *record, done);
+        return PutResponse(call_, salt_, id, *record, done);
     }
-    done(false);
+    done({});
   }
 
   void Miss() {
@@ -285,9 +305,13 @@ void DeleteResponse(const NamedResponse& named) {
         const auto reply = [named, result](const auto&...) {
           const int status = HttpStatusOf(named.presence, result);
           if (status == 404) return named.FailAsMissing();
-          if (status != 200)
-            return named.call.Fail(StoreUnavailable(
-                result.failures.empty() ? named.doubt : result.failures.front().reason));
+          if (status != 200) {
+            std::string reason =
+                result.failures.empty() ? named.doubt : result.failures.front().reason;
+            if (!std::ranges::all_of(result.failures, &UnconfirmedDrop::will_retry))
+              reason += "; the deletion was not saved, so repeat it";
+            return named.call.Fail(StoreUnavailable(reason));
+          }
           named.call.Reply(
               fmt::format(R"({{"id":"{}","object":"response","deleted":true}})", named.id));
         };
@@ -347,19 +371,15 @@ void HandleDeleteResponse(const ApiCall& call) { WithNamedResponse(call, DeleteR
 
 void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
                    std::string record, std::function<void(bool stored)> then) {
-  RecordRequest request = ShelfRequest(call, cache_salt, RecordRequest::Kind::kPut, {id});
-  request.text = std::move(record);
-  request.used_at = call.renewed_at;
-  request.previous_id = call.previous_id;
-  call.service.responses().Run(
-      call.exchange, std::move(request),
-      [call, then = std::move(then)](const RecordResult& result) {
-        for (const UnconfirmedDrop& failure : result.failures) {
-          call.service.options().warn(fmt::format("the response to {} was not stored: {}",
-                                                  call.request().request_id, failure.reason));
-        }
-        if (!result.failures.empty()) call.service.responses().CountUnsaved();
-        then(result.failures.empty());
+  PutResponse(
+      call, cache_salt, id, std::move(record),
+      [call, cache_salt, id, then = std::move(then)](const RecordResult& result) {
+        // A router that has left may have handed the answer over, and another server stores the same id.
+        if (!result.may_be_stored || !call.exchange->connected() || call.exchange->Abandoned())
+          return then(result.failures.empty());
+        call.service.responses().Run(
+            call.exchange, ShelfRequest(call, cache_salt, RecordRequest::Kind::kDelete, {id}),
+            [then](const RecordResult& /*deleted*/) { then(false); });
       });
 }
 

@@ -10,7 +10,7 @@
 
 namespace kvasir {
 
-// Logs a failure.
+// Logs a failure. A text that may still reach the store is deleted before `then` gets false.
 void StoreResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
                    std::string record, std::function<void(bool stored)> then);
 

@@ -41,8 +41,20 @@ void AddRedisText(RespPeer& peer, const Record& text, const char* condition, Tim
                     {condition, "EX", seconds}});
 }
 
+// Redis itself compares the stamps, or a command that arrives late would undo a later clear.
 Status SetRedisTombstone(RespPeer& peer, const Record& tombstone, TimeUs now) {
+  constexpr const char* kKeepLatest =
+      "local stamp = string.match(redis.call('GET', KEYS[1]) or '', '^%S+ %S+ %S+ %S+ %S+ (%d+) ') "
+      "if stamp and tonumber(stamp) >= tonumber(ARGV[3]) then return 0 end "
+      "return redis.call('SET', KEYS[1], ARGV[1], 'EX', ARGV[2])";
   const std::string key = RedisRecordKey(tombstone.name, "tombstone");
+  RespPeer::Call call = {&peer,
+                         {"EVAL", kKeepLatest, "1", key, tombstone.Encode(),
+                          SecondsLeft(tombstone, now), std::to_string(tombstone.stamp)}};
+  RespPeer::Run({&call, 1});
+  if (!call.failed()) return OkStatus();
+  if (call.server.host.empty()) return Internal("{}", call.reply.text);  // It has not replied.
+  // Scripts may be forbidden.
   KV_ASSIGN_OR_RETURN(const RespReply held, peer.Ask({"GET", key}));
   const std::optional<Record> earlier = Record::Decode(held.text);
   if (earlier.has_value() && earlier->stamp >= tombstone.stamp) return OkStatus();

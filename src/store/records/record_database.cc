@@ -58,6 +58,22 @@ CREATE {0} TRIGGER IF NOT EXISTS recharge AFTER UPDATE OF bytes ON records BEGIN
   UPDATE shares SET bytes = bytes + new.bytes - old.bytes WHERE parent = ''
     OR (parent = 'all' AND name = old.account) OR (parent = old.account AND name = old.owner);
 END)";
+// See record_renewal.h. Earlier releases ignore these, but the triggers also follow their deletions.
+constexpr std::string_view kConversationTables = R"(
+SAVEPOINT adding;
+CREATE {0} TABLE IF NOT EXISTS conversations(id INTEGER PRIMARY KEY, renewed_until);
+CREATE {0} TABLE IF NOT EXISTS turns(id INTEGER PRIMARY KEY, conversation INTEGER);
+CREATE INDEX IF NOT EXISTS by_conversation ON turns(conversation);
+CREATE {0} VIEW IF NOT EXISTS renewed AS SELECT turns.id AS id, conversation, renewed_until
+  FROM turns JOIN conversations ON conversations.id = conversation;
+CREATE {0} TRIGGER IF NOT EXISTS forget_turn AFTER DELETE ON records BEGIN
+  DELETE FROM turns WHERE id = old.id;
+END;
+CREATE {0} TRIGGER IF NOT EXISTS forget_conversation AFTER DELETE ON turns BEGIN
+  DELETE FROM conversations WHERE id = old.conversation
+    AND NOT EXISTS (SELECT 1 FROM turns WHERE conversation = old.conversation);
+END;
+RELEASE adding)";
 constexpr const char* kAddedIndexes = R"(
 CREATE INDEX IF NOT EXISTS tombstones ON records(is_tombstone) WHERE is_tombstone = 1;
 CREATE INDEX IF NOT EXISTS by_use ON records(owner, is_tombstone, expires_at);
@@ -72,6 +88,11 @@ int64_t RecordDatabase::Row::Number(int column) const {
 std::string RecordDatabase::Row::Bytes(int column) const {
   const auto* const data = static_cast<const char*>(sqlite3_column_blob(statement, column));
   return {data, data + sqlite3_column_bytes(statement, column)};
+}
+
+bool RecordDatabase::ProbeWrite() {
+  return write_problem_.empty() ||
+         Transact(Purpose::kErase, [this] { return Do("PRAGMA user_version = 1"); }).ok();
 }
 
 void RecordDatabase::FillReserve() {
@@ -116,11 +137,15 @@ Status RecordDatabase::Open() {
     KV_ASSIGN_OR_RETURN(const int64_t version, Run("PRAGMA user_version"));
     if (version > 1) return Unimplemented("{} is of a later release of Kvasir", path);
     if (version == 0) KV_RETURN_IF_ERROR(execute(kTableSchema));
-    // A file of 0.4.0 must also open on a full or read-only disk. The next start tries again.
+    // An earlier release's file must also open on a full or read-only disk. The next start tries again.
     if (!execute(fmt::format(kAddedTables, "").c_str()).ok())
-      return execute(fmt::format(kAddedTables, "TEMP").c_str());
+      KV_RETURN_IF_ERROR(execute(fmt::format(kAddedTables, "TEMP").c_str()));
     execute(kAddedIndexes).IgnoreError();
-    return OkStatus();
+    const bool is_added = execute(fmt::format(kConversationTables, "").c_str()).ok();
+    keeps_conversations_ = is_added && on_disk;
+    if (is_added) return OkStatus();
+    execute("ROLLBACK").IgnoreError();
+    return execute(fmt::format(kConversationTables, "TEMP").c_str());
   }();
   if (!status.ok()) Close();
   return status;
@@ -136,6 +161,8 @@ Status RecordDatabase::Transact(Purpose purpose, const std::function<Status()>& 
   std::string& problem = reads ? read_problem_ : write_problem_;
   problem.clear();
   if (reads && IsUnused()) return OkStatus();
+  // SQLite has opened the file only for reading if its disk was read-only then.
+  if (!reads && database_ != nullptr && sqlite3_db_readonly(database_, "main") == 1) Close();
   Status status;
   do {
     status = Open();

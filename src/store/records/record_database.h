@@ -49,7 +49,11 @@ class RecordDatabase {
   StatusOr<int64_t> Read(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
   // Overwrites the text of a record with zeros, in transactions that need little space.
   Status Shred(std::string_view name);
+  // If the last write has failed, tries one that changes nothing. False if that fails too.
+  bool ProbeWrite();
   void FillReserve();
+  // Whether the tables of record_renewal.h are on disk. Otherwise they are to stay empty.
+  bool keeps_conversations() const { return keeps_conversations_; }
   bool IsUnused() const;  // True while nothing was ever written.
 
   // Why the last read or the last write has failed; empty if neither has.
@@ -65,6 +69,7 @@ class RecordDatabase {
   const std::string directory_;
   DiskReserve reserve_;
   sqlite3* database_ = nullptr;
+  bool keeps_conversations_ = false;
   std::map<const char*, sqlite3_stmt*> statements_;
   std::string read_problem_;
   std::string write_problem_;

@@ -5,18 +5,22 @@
 
 namespace kvasir {
 
-RecordErasure::RecordErasure(const Places& places, Record tombstone, bool is_new)
-    : places_(places), tombstone_(std::move(tombstone)), may_repeat_(is_new) {
+RecordErasure::RecordErasure(const Places& places, Record tombstone, std::optional<TimeUs> deadline)
+    : places_(places), tombstone_(std::move(tombstone)), deadline_(deadline) {
   Begin();
 }
 
 void RecordErasure::Begin() {
   const StatusOr<TimeUs> local = places_.local.Merge(tombstone_, places_.outbox);
   local_status_ = local.status();
-  is_kept_ = local.ok();
+  is_saved_ = local.ok();
   is_delivered_ = places_.outbox.empty();
-  survivor_ =
-      std::max(local.value_or(0), is_delivered_ ? 0 : places_.cache.Merge(tombstone_).value_or(0));
+  survivor_ = local.value_or(0);
+  if (!is_delivered_ || !is_saved_) {
+    const StatusOr<TimeUs> cached =
+        places_.cache.Merge(tombstone_, is_saved_ ? "" : places_.unsaved);
+    survivor_ = std::max(survivor_, cached.value_or(0));
+  }
   delivery_ = {};
 }
 
@@ -26,19 +30,28 @@ bool RecordErasure::Step(TimeUs now) {
   local_status_.Update(has_more.status());
   if (!is_delivered_ || has_more.value_or(false)) return true;
 
-  RemoteRecords::Merged& merged = delivery_.result;
-  const TimeUs survivor = std::max(survivor_, merged.survivor);
-  if (std::exchange(may_repeat_, false) && survivor > tombstone_.stamp) {
-    tombstone_.stamp = survivor;
-    tombstone_.expires_at = survivor + kTombstoneLifeUs;
-    Begin();
-    return true;
+  if (const std::optional<TimeUs> deadline = std::exchange(deadline_, std::nullopt)) {
+    TimeUs survivor = std::max(survivor_, delivery_.result.survivor);
+    if (now > *deadline) survivor = std::min(survivor, *deadline);
+    if (survivor > tombstone_.stamp) {
+      tombstone_.stamp = survivor;
+      tombstone_.expires_at = survivor + kTombstoneLifeUs;
+      Begin();
+      return true;
+    }
   }
+  End();
+  return false;
+}
+
+void RecordErasure::End() {
+  RemoteRecords::Merged& merged = delivery_.result;
+  if ((is_saved_ || merged.complete) && !places_.unsaved.empty() && !places_.cache.IsUnused())
+    places_.cache.MarkSent({tombstone_}).IgnoreError();
   merged.complete = merged.complete && places_.local.MarkSent({tombstone_}).ok();
   if (!local_status_.ok())
     merged.failures.push_back({places_.directory, std::string(MessageOf(local_status_))});
-  for (UnconfirmedDrop& failure : merged.failures) failure.will_retry = is_kept_;
-  return false;
+  for (UnconfirmedDrop& failure : merged.failures) failure.will_retry = is_saved_;
 }
 
 }  // namespace kvasir

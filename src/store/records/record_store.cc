@@ -22,16 +22,22 @@ RecordQuery TombstonesFor(const std::vector<Record>& records) {
   return {{}, {names.begin(), names.end()}};
 }
 
-// Takes a step of each erasure. The last list of failures is enough to make the client retry.
+// Takes a step of each erasure. One list of failures is enough, if it promises no more than the others.
 RecordResult ContinueErasures(std::vector<std::shared_ptr<RecordErasure>> erasures,
                               RecordResult result, TimeUs now) {
   std::erase_if(erasures, [&](const auto& erasure) {
     if (erasure->Step(now)) return false;
-    if (!erasure->failures().empty()) result.failures = erasure->failures();
+    if (!erasure->failures().empty() && (result.failures.empty() || !erasure->is_saved()))
+      result.failures = erasure->failures();
     return true;
   });
   if (erasures.empty()) return result;
-  return {.resume = std::bind_front(ContinueErasures, std::move(erasures), std::move(result))};
+  RecordResult unfinished;
+  if (!std::ranges::all_of(erasures, &RecordErasure::is_saved) ||
+      !std::ranges::all_of(result.failures, &UnconfirmedDrop::will_retry))
+    unfinished.failures = {{"", "the erasure could not be saved", /*will_retry=*/false}};
+  unfinished.resume = std::bind_front(ContinueErasures, std::move(erasures), std::move(result));
+  return unfinished;
 }
 
 }  // namespace
@@ -47,6 +53,7 @@ struct RecordStore::View {
   std::set<std::string> asked;               // For these tombstones.
   Failures failures;
   size_t possible_copies = 0;
+  bool lacks_outbox = false;  // The local table cannot be read, and erasures may wait there.
 
   void Add(std::vector<Record> records, TimeUs now, std::vector<std::string> holders = {}) {
     holders.resize(records.size());
@@ -116,9 +123,10 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   record.expires_at = record.stamp + kTombstoneLifeUs;
   std::vector<std::shared_ptr<RecordErasure>> erasures;
   const auto erase = [&](const Record& tombstone, bool is_new) {
-    erasures.push_back(BeginErasure(tombstone, is_new));
+    const std::optional<TimeUs> deadline = is_new ? std::optional(request.deadline) : std::nullopt;
+    erasures.push_back(BeginErasure(tombstone, deadline));
     if (!former_.IsUnused())
-      erasures.push_back(std::make_shared<RecordErasure>(former_places_, tombstone, is_new));
+      erasures.push_back(std::make_shared<RecordErasure>(former_places_, tombstone, deadline));
   };
   if (request.kind == kGet) {
     for (size_t i = 0; i < request.ids.size(); ++i) {
@@ -127,7 +135,7 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
     result.failures = std::move(view.failures);
   } else if (request.kind == kPut) {
     record.expires_at = expires_at;
-    result.failures = Put(std::move(record), request.text, query.texts.back(), view);
+    return Put(std::move(record), request.text, query.texts.back(), view);
   } else if (request.kind == kDelete) {
     // With these fields, the tombstone leads to the text's index key in Redis.
     for (const Record& text : view.texts[record.name]) {
@@ -156,6 +164,7 @@ void RecordStore::Look(const RecordQuery& query, View* view) {
       view->Add(*std::move(found), now_);
     } else {
       view->failures.push_back(LocalFailure(found.status()));
+      view->lacks_outbox |= table == local_.get() && !outbox_.empty();
     }
   }
   if (outbox_.empty()) return;
@@ -192,9 +201,10 @@ std::optional<std::string> RecordStore::Read(const std::string& name, View* view
   const std::vector<std::string> clears = best->ClearNames();
   if (!view->asked.contains(clears.back())) Look({{}, clears}, view);
   if (const Record* const tombstone = view->TombstoneOf(*best)) {
-    RepeatErasure(*tombstone);
+    if (!outbox_.empty()) RepeatErasure(*tombstone);
     return "";
   }
+  if (view->lacks_outbox) return std::nullopt;
   // No node confirms this server's own copy, and one that has not answered may have its tombstone.
   if (remote_.has_etcd() && holders.empty() && !view->failures.empty()) return std::nullopt;
   best->checksum = ChecksumOf(*best);
@@ -204,12 +214,13 @@ std::optional<std::string> RecordStore::Read(const std::string& name, View* view
   return text;
 }
 
-RecordStore::Failures RecordStore::Put(Record record, const std::string& text,
-                                       const std::string& previous, const View& view) {
-  if (view.tombstones.contains(record.name)) return {{"", "its id was deleted", false}};
+RecordResult RecordStore::Put(Record record, const std::string& text, const std::string& previous,
+                              const View& view) {
+  if (view.tombstones.contains(record.name))
+    return {.failures = {{"", "its id was deleted", false}}};
   if (view.texts.contains(record.name)) return {};  // An answer that was handed over may end twice.
   if (text.size() + RecordTable::kRowBytes > kMaxRecordBytes) {
-    return {{"", "it is larger than " + ShownBytes(kMaxRecordBytes), false}};
+    return {.failures = {{"", "it is larger than " + ShownBytes(kMaxRecordBytes), false}}};
   }
   codec_.Seal(text, &record);
   record.checksum = ChecksumOf(record);
@@ -219,22 +230,28 @@ RecordStore::Failures RecordStore::Put(Record record, const std::string& text,
     for (const View::Copy& copy : view.texts.at(previous)) preferred.push_back(copy.holder);
   }
   RemoteRecords::Merged merged;
-  if (!outbox_.empty()) merged = remote_.Store(record, preferred, now_);
+  if (!outbox_.empty()) merged = SendText(record, preferred);
+  if (merged.complete) return {};
+  const Status status = local_->Merge(record, outbox_).status();
+  if (status.ok() || merged.copies > 0) return {};
+  return {.failures = {LocalFailure(status)}, .may_be_stored = !merged.failures.empty()};
+}
+
+RemoteRecords::Merged RecordStore::SendText(const Record& text,
+                                            const std::vector<std::string>& preferred) {
+  RemoteRecords::Merged merged = remote_.Store(text, preferred, now_);
   if (merged.complete) {
     outbox_problem_.clear();
-    cache_->Merge(record).IgnoreError();
-    return {};
-  }
-  if (!merged.failures.empty() && outbox_problem_.empty()) {
+    local_->EndStoreProblem();
+    cache_->Merge(text).IgnoreError();
+  } else if (!merged.failures.empty() && outbox_problem_.empty()) {
     outbox_problem_ =
         fmt::format("stored responses wait in {} for {}: {}",
                     options_.local.directory.empty() ? "memory" : options_.local.directory,
                     merged.failures.front().address, merged.failures.front().reason);
     options_.log(outbox_problem_);
   }
-  const Status status = local_->Merge(record, outbox_).status();
-  if (status.ok() || merged.copies > 0) return {};
-  return {LocalFailure(status)};
+  return merged;
 }
 
 RecordStore::Failures RecordStore::Renew(const std::vector<std::string>& names, TimeUs expires_at) {
@@ -247,9 +264,10 @@ RecordStore::Failures RecordStore::Renew(const std::vector<std::string>& names, 
   return failures;
 }
 
-std::shared_ptr<RecordErasure> RecordStore::BeginErasure(const Record& tombstone, bool is_new) {
+std::shared_ptr<RecordErasure> RecordStore::BeginErasure(const Record& tombstone,
+                                                         std::optional<TimeUs> deadline) {
   std::erase_if(erasures_, [](const auto& each) { return each.second.expired(); });
-  auto erasure = std::make_shared<RecordErasure>(places_, tombstone, is_new);
+  auto erasure = std::make_shared<RecordErasure>(places_, tombstone, deadline);
   erasures_[tombstone.name] = erasure;
   return erasure;
 }
@@ -257,10 +275,33 @@ std::shared_ptr<RecordErasure> RecordStore::BeginErasure(const Record& tombstone
 // For a tombstone that some place has missed. True if its first step has completed it.
 bool RecordStore::RepeatErasure(const Record& tombstone) {
   if (!erasures_[tombstone.name].expired()) return false;
-  const std::shared_ptr<RecordErasure> erasure = BeginErasure(tombstone, /*is_new=*/false);
+  const std::shared_ptr<RecordErasure> erasure = BeginErasure(tombstone, /*deadline=*/std::nullopt);
   if (!erasure->Step(now_)) return erasure->is_complete();
   repeated_.push_back(erasure);
   return false;
+}
+
+// False if none is under way.
+bool RecordStore::StepRepeatedErasure() {
+  if (repeated_.empty()) return false;
+  if (!repeated_.back()->Step(now_)) repeated_.pop_back();
+  return true;
+}
+
+// Tries the oldest erasure that waits only in memory. True if more is to do at once.
+bool RecordStore::RepeatUnsavedErasure() {
+  const auto oldest = [this] {
+    int64_t cursor = 0;
+    return cache_->List(kUnsaved, 1, &cursor).value_or(std::vector<Record>());
+  };
+  const std::vector<Record> waiting = oldest();
+  if (waiting.empty()) unsaved_pause_.Reset();
+  if (waiting.empty() || unsaved_pause_.Lasts(now_)) return false;
+  RepeatErasure(waiting.front());
+  const std::vector<Record> left = oldest();
+  if (left.empty() || left.front().name != waiting.front().name) return true;
+  unsaved_pause_.Begin(now_);
+  return !repeated_.empty();
 }
 
 // Also moves the records that wait there for a remote store to the local table. True if more is to do.
@@ -277,6 +318,16 @@ bool RecordStore::TendFormer() {
     }
   }
   return (!moved.empty() && former_.MarkSent(moved).ok()) || former_.Tend(now_);
+}
+
+// While the remote store works, no text is written here, so nothing else would end a past failure.
+void RecordStore::ProbeOutbox() {
+  if (probe_pause_.Lasts(now_)) return;
+  if (local_->ProbeWrite()) {
+    probe_pause_.Reset();
+  } else {
+    probe_pause_.Begin(now_);
+  }
 }
 
 // Takes over what waits for an earlier value of --kv-remote. Servers with different stores may share
@@ -318,7 +369,9 @@ bool RecordStore::Tend(TimeUs now) {
   }
   const bool has_more = local_->Tend(now) || cache_->Tend(now) || TendFormer();
   log_.Note(local_->numbers(), now);
-  if (has_more || outbox_.empty()) return has_more;
+  if (has_more || StepRepeatedErasure() || RepeatUnsavedErasure()) return true;
+  if (outbox_.empty()) return false;
+  ProbeOutbox();
   if (!outbox_lock_.has_value()) AdoptOutboxes();
   if (SendOutbox()) return true;
   AuditCache();
@@ -327,12 +380,20 @@ bool RecordStore::Tend(TimeUs now) {
 }
 
 void RecordStore::Flush(TimeUs now) {
-  if (outbox_.empty()) return;
   now_ = now;
   outbox_cursor_ = 0;
   outbox_pause_.Reset();
-  for (bool more = true; more;) more = SendOutbox();
+  unsaved_pause_.Reset();
+  for (bool more = true; more;)
+    more = StepRepeatedErasure() || RepeatUnsavedErasure() || (!outbox_.empty() && SendOutbox());
   int64_t cursor = 0;
+  if (options_.log && !cache_->List(kUnsaved, 1, &cursor).value_or(std::vector<Record>()).empty()) {
+    options_.log(
+        fmt::format("some deletions could not be saved in {}; repeat them after the next start",
+                    options_.local.directory));
+  }
+  if (outbox_.empty()) return;
+  cursor = 0;
   if (options_.local.directory.empty() &&
       !local_->List(outbox_, 1, &cursor).value_or(std::vector<Record>()).empty()) {
     options_.log(fmt::format(
@@ -343,14 +404,9 @@ void RecordStore::Flush(TimeUs now) {
 
 // Sends one batch. True if the next one should follow at once.
 bool RecordStore::SendOutbox() {
-  if (!repeated_.empty()) {
-    if (!repeated_.back()->Step(now_)) repeated_.pop_back();
-    return true;
-  }
   const std::vector<Record> batch =
       local_->List(outbox_, kOutboxBatch, &outbox_cursor_).value_or(std::vector<Record>());
   if (batch.empty()) {
-    outbox_problem_.clear();
     outbox_pause_.Reset();
     return false;
   }
@@ -368,9 +424,7 @@ bool RecordStore::SendOutbox() {
       sent.push_back(record);
     } else if (!pauses && view.possible_copies > 0) {
       for (const Record& text : local_->Find({{record.name}, {}}).value_or(std::vector<Record>())) {
-        if (!remote_.Store(text, {}, now_).complete) continue;
-        cache_->Merge(text).IgnoreError();
-        sent.push_back(record);
+        if (SendText(text, {}).complete) sent.push_back(record);
       }
     }
   }

@@ -45,20 +45,29 @@ class RecordStore final : public RecordKeeper {
   bool Tend(TimeUs now) override;
   void Flush(TimeUs now) override;
   RecordNumbers numbers() const override;
+  std::string address() const override {
+    return outbox_.empty() ? options_.local.directory : options_.remote.name;
+  }
   bool is_shared() const override { return !outbox_.empty(); }
 
  private:
   struct View;
+  static constexpr const char* kUnsaved = "unsaved";  // As in RecordErasure::Places.
   using Failures = std::vector<UnconfirmedDrop>;
 
   void Look(const RecordQuery& query, View* view);
   std::optional<std::string> Read(const std::string& name, View* view);
-  Failures Put(Record record, const std::string& text, const std::string& previous,
-               const View& view);
+  RecordResult Put(Record record, const std::string& text, const std::string& previous,
+                   const View& view);
+  RemoteRecords::Merged SendText(const Record& text, const std::vector<std::string>& preferred);
   Failures Renew(const std::vector<std::string>& names, TimeUs expires_at);
-  std::shared_ptr<RecordErasure> BeginErasure(const Record& tombstone, bool is_new);
+  std::shared_ptr<RecordErasure> BeginErasure(const Record& tombstone,
+                                              std::optional<TimeUs> deadline);
   bool RepeatErasure(const Record& tombstone);
+  bool StepRepeatedErasure();
+  bool RepeatUnsavedErasure();
   bool TendFormer();
+  void ProbeOutbox();
   void AdoptOutboxes();
   bool SendOutbox();
   void AuditCache();
@@ -70,7 +79,8 @@ class RecordStore final : public RecordKeeper {
   const std::shared_ptr<RecordTable> local_;
   const std::shared_ptr<RecordTable> cache_;
   RemoteRecords remote_;
-  const RecordErasure::Places places_{*local_, *cache_, remote_, options_.local.directory, outbox_};
+  const RecordErasure::Places places_{*local_, *cache_, remote_, options_.local.directory,
+                                      outbox_, kUnsaved};
   RecordTable former_{options_.former};
   const RecordErasure::Places former_places_{former_, *cache_, remote_, options_.former.directory,
                                              ""};
@@ -83,8 +93,10 @@ class RecordStore final : public RecordKeeper {
   int64_t cache_cursor_ = 0;
   int64_t outbox_cursor_ = 0;
   GrowingPause outbox_pause_{1'000'000, 60'000'000};
+  GrowingPause unsaved_pause_{1'000'000, 60'000'000};
+  GrowingPause probe_pause_{1'000'000, 60'000'000};
   size_t down_count_ = 0;       // Members that failed when the outbox was last tried.
-  std::string outbox_problem_;  // Why texts wait.
+  std::string outbox_problem_;  // Why texts wait. Only a text that gets all its copies ends it.
   std::string remote_problem_;
   uint64_t corrupt_count_ = 0;
   RecordLog log_{options_.log};

@@ -4,6 +4,7 @@
 
 #include "base/byte_size.h"
 #include "store/records/record_codec.h"
+#include "store/records/record_renewal.h"
 
 namespace kvasir {
 namespace {
@@ -47,6 +48,16 @@ constexpr std::string_view kRenewText =
     "UPDATE records SET expires_at = ?2 WHERE name = ?1 AND is_tombstone = 0 AND expires_at < ?2 "
     "AND expires_at > ?3";
 
+// These two copy the expiry of their conversations into the texts that are next to be displaced, or to expire.
+constexpr std::string_view kCatchUpOwner = R"(
+UPDATE records SET expires_at = (SELECT renewed_until FROM renewed WHERE id = records.id)
+WHERE owner = ? AND is_tombstone = 0 AND expires_at = ?
+  AND expires_at < (SELECT renewed_until FROM renewed WHERE id = records.id) RETURNING 1)";
+constexpr std::string_view kCatchUpDue = R"(
+UPDATE records SET expires_at = (SELECT renewed_until FROM renewed WHERE id = records.id)
+WHERE id IN (SELECT id FROM records WHERE expires_at BETWEEN ? AND ? AND id NOT IN unfinished LIMIT 128)
+  AND expires_at < (SELECT renewed_until FROM renewed WHERE id = records.id) RETURNING 1)";
+
 Record RecordOfRow(const RecordRow& row) {
   return {row.Bytes(1),  row.Bytes(2), row.Bytes(3), row.Bytes(4), row.Number(5),
           row.Number(6), row.Bytes(8), row.Bytes(7), row.Number(9)};
@@ -63,8 +74,12 @@ StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbo
   if (!record.is_tombstone()) {
     if (SoundnessOf(record) == Soundness::kCorrupt) return InvalidArgument("the record is corrupt");
     uint64_t displaced_count = 0;
-    KV_RETURN_IF_ERROR(
-        database_.Transact(kStore, [&] { return MergeText(record, outbox, &displaced_count); }));
+    const int64_t id_before = last_id_;
+    const Status status =
+        database_.Transact(kStore, [&] { return MergeText(record, outbox, &displaced_count); });
+    if (!status.ok() && !absl::IsResourceExhausted(status)) store_problem_ = MessageOf(status);
+    KV_RETURN_IF_ERROR(status);
+    if (last_id_ != id_before) EndStoreProblem();
     numbers_.displaced_count += displaced_count;
     return 0;
   }
@@ -146,7 +161,8 @@ Status RecordTable::Displace(const Record& added, uint64_t* count) {
         const TimeUs earliest,
         database_.Run("SELECT min(expires_at) FROM records WHERE owner = ? AND is_tombstone = 0",
                       {owner}));
-    int64_t changed = 0;
+    KV_ASSIGN_OR_RETURN(int64_t changed, database_.Run(kCatchUpOwner, {owner, earliest}));
+    if (changed != 0) continue;
     if (earliest != 0 && (owner != added.owner || earliest < added.expires_at)) {
       KV_ASSIGN_OR_RETURN(
           changed, database_.Run("DELETE FROM records WHERE owner = ? AND is_tombstone = 0 AND "
@@ -219,6 +235,8 @@ Status RecordTable::Renew(const std::vector<std::string>& names, TimeUs expires_
   KV_ASSIGN_OR_RETURN(const int64_t bytes, database_.Read(kUsedBytes));
   if (bytes == 0) return OkStatus();
   return database_.Transact(kStore, [&] {
+    if (database_.keeps_conversations())
+      return RenewConversation(database_, names, expires_at, now);
     for (const std::string& name : names)
       KV_RETURN_IF_ERROR(database_.Do(kRenewText, {name, expires_at, now}));
     return OkStatus();
@@ -228,7 +246,8 @@ Status RecordTable::Renew(const std::vector<std::string>& names, TimeUs expires_
 StatusOr<std::optional<Record>> RecordTable::Held(const std::string& name, bool is_tombstone) {
   std::optional<Record> held;
   KV_RETURN_IF_ERROR(database_.Do(
-      "SELECT id, name, scope, owner, account, stamp, expires_at, model, sealed, "
+      "SELECT id, name, scope, owner, account, stamp, max(expires_at, ifnull("
+      "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, sealed, "
       "(SELECT checksum FROM checksums WHERE id = records.id) FROM records WHERE name = ? AND "
       "is_tombstone = ?",
       {name, is_tombstone ? 1 : 0}, [&](const RecordRow& row) { held = RecordOfRow(row); }));
@@ -270,7 +289,8 @@ StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox, int64_t
   std::vector<Record> found;
   KV_ASSIGN_OR_RETURN(
       const int64_t last,
-      database_.Read("SELECT id, name, scope, owner, account, stamp, expires_at, model, "
+      database_.Read("SELECT id, name, scope, owner, account, stamp, max(expires_at, ifnull("
+                     "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, "
                      "iif(is_tombstone, '', '?'), 0 "
                      "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT ?",
                      {outbox, std::exchange(*cursor, 0), count},
@@ -335,7 +355,18 @@ StatusOr<bool> RecordTable::Expire(TimeUs now) {
       overdue == 0 ? std::nullopt : std::optional(std::min(now, overdue_since_.value_or(now)));
   const TimeUs from = now - overdue_since_.value_or(now) < kDistrustClockUs ? now - kOverdueUs : 0;
   KV_ASSIGN_OR_RETURN(const int64_t due, database_.Read(kExpired, {from, now}));
-  return due == 0 ? false : DeleteBatch(kExpired, {from, now}, &numbers_.expired_count);
+  if (due == 0) return false;
+  StatusOr<int64_t> caught_up;
+  KV_RETURN_IF_ERROR(database_.Transact(kErase, [&] {
+    caught_up = database_.Run(kCatchUpDue, {from, now});
+    return caught_up.status();
+  }));
+  if (*caught_up != 0) return true;
+  return DeleteBatch(
+      "SELECT id, bytes, name, is_tombstone FROM records WHERE expires_at BETWEEN ?1 AND ?2 AND id "
+      "NOT IN unfinished AND NOT EXISTS (SELECT 1 FROM renewed WHERE id = records.id AND "
+      "renewed_until > ?2) LIMIT 128",
+      {from, now}, &numbers_.expired_count);
 }
 
 // True if it has dropped some.
@@ -381,7 +412,7 @@ bool RecordTable::Tend(TimeUs now) {
 
 RecordNumbers RecordTable::numbers() const {
   RecordNumbers numbers = numbers_;
-  numbers.problem = database_.problem();
+  numbers.problem = database_.problem().empty() ? store_problem_ : database_.problem();
   numbers.limit_bytes = options_.max_bytes;
   return numbers;
 }

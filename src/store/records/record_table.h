@@ -46,7 +46,8 @@ class RecordTable {
   Status MergeTombstones(std::span<const Record> tombstones);
   // Deletes a batch of the texts under the tombstone of this name. True if more may be left.
   StatusOr<bool> Sweep(const std::string& name);
-  // Postpones the expiry of those texts that are there and have not expired.
+  // Postpones the expiry of those texts that are there and have not expired. On disk, it writes
+  // the same few pages for any length of conversation (record_renewal.h).
   Status Renew(const std::vector<std::string>& names, TimeUs expires_at, TimeUs now);
 
   // Also returns expired records that Expire has not removed yet.
@@ -70,6 +71,9 @@ class RecordTable {
   // at once if it returns true.
   bool Tend(TimeUs now);
   RecordNumbers numbers() const;  // Never waits.
+  // A text that could not be stored is a problem until another is stored, here or, with this, elsewhere.
+  void EndStoreProblem() { store_problem_.clear(); }
+  bool ProbeWrite() { return database_.ProbeWrite(); }
   bool IsUnused() const { return database_.IsUnused(); }
 
  private:
@@ -88,6 +92,7 @@ class RecordTable {
   const Options options_;
   RecordDatabase database_{options_.directory};
   RecordNumbers numbers_;
+  std::string store_problem_;
   int64_t last_id_ = 0;
   TimeUs tidied_at_ = 0;
   std::optional<TimeUs> overdue_since_;

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <numeric>
 #include <random>
 #include <set>
 
@@ -154,6 +155,141 @@ TEST(Records, AFullDiskQuotaSpendsTheReserve) {
   std::filesystem::remove_all(folder);
 }
 
+class RecordsOnDisk : public testing::Test {
+ protected:
+  void SetUp() override { ASSERT_NE(::mkdtemp(folder_.data()), nullptr); }
+  void TearDown() override {
+    sqlite3_vfs* const system = sqlite3_vfs_find(nullptr);
+    system->xSetSystemCall(system, "pwrite64", nullptr);
+    std::filesystem::remove_all(folder_);
+  }
+
+  // From now on, SQLite's writes are counted, and fail while `refuses_writes` is set.
+  static void WatchWrites() {
+    refuses_writes = false;
+    const auto write = +[](int file, const void* bytes, size_t count, off_t at) -> ssize_t {
+      written_bytes += count;
+      if (!refuses_writes) return ::pwrite(file, bytes, count, at);
+      errno = EROFS;
+      return -1;
+    };
+    sqlite3_vfs* const system = sqlite3_vfs_find(nullptr);
+    system->xSetSystemCall(system, "pwrite64", reinterpret_cast<sqlite3_syscall_ptr>(write));
+  }
+
+  // Runs a statement as another process would, and returns the first number of its result.
+  int64_t Sql(const char* sql) const {
+    sqlite3* database = nullptr;
+    sqlite3_open((folder_ + "/responses.db").c_str(), &database);
+    int64_t number = 0;
+    const auto take = +[](void* to, int /*count*/, char** values, char** /*names*/) {
+      *static_cast<int64_t*>(to) = std::stoll(values[0]);
+      return 0;
+    };
+    EXPECT_EQ(sqlite3_exec(database, sql, take, &number, nullptr), SQLITE_OK) << sql;
+    sqlite3_close(database);
+    return number;
+  }
+
+  static inline size_t written_bytes = 0;
+  static inline bool refuses_writes = false;
+  // In memory if possible, because these tests would mostly wait for fsync.
+  std::string folder_ =
+      (::access("/dev/shm", W_OK) == 0 ? "/dev/shm/" : testing::TempDir()) + "records-XXXXXX";
+};
+
+TEST_F(RecordsOnDisk, ATurnWritesNoMoreInALongConversation) {
+  RecordTable table({folder_});
+  WatchWrites();
+  std::vector<std::string> history;
+  std::vector<size_t> bytes;
+  for (int turn = 0; turn < 300; ++turn) {
+    written_bytes = 0;
+    ASSERT_TRUE(table.Renew(history, turn + 1000, turn).ok());
+    ASSERT_TRUE(table.Merge(TextRecord(turn, 0, 0, turn)).ok());
+    history.push_back(Digits(turn));
+    bytes.push_back(written_bytes);
+  }
+  // The indexes gain a level, and sometimes split a page.
+  EXPECT_LT(std::reduce(bytes.end() - 20, bytes.end()),
+            std::reduce(bytes.begin() + 10, bytes.begin() + 30) * 3 / 2);
+  EXPECT_EQ(RecordTable({folder_}).Find({{Digits(0)}, {}})->at(0).expires_at, 1299);
+}
+
+// The judge is the table in memory, which rewrites every text that it renews.
+TEST_F(RecordsOnDisk, BranchingConversationsExpireAndAreDisplacedAsInMemory) {
+  for (const uint64_t quota : {uint64_t{25'000}, uint64_t{1'000'000}}) {
+    std::filesystem::remove_all(folder_);
+    RecordTable disk({folder_, quota}), memory({"", quota});
+    std::mt19937 random(1);
+    std::vector<std::vector<std::string>> chains = {{}};
+    RecordQuery all;
+    for (int turn = 0; turn < 150; ++turn) {
+      const TimeUs now = TimeUs{40} * turn;
+      const size_t back = random() % std::min<size_t>(chains.size(), random() % 4 == 0 ? 30 : 3);
+      std::vector<std::string> chain = chains[random() % 8 == 0 ? 0 : chains.size() - 1 - back];
+      Record deletion = TextRecord(static_cast<int>(random() % 400), 0, 0, now);
+      deletion.sealed.clear();
+      std::vector<std::vector<std::string>> held;
+      all.texts.push_back(Digits(turn));
+      for (RecordTable* table : {&disk, &memory}) {
+        ASSERT_TRUE(table->Renew(chain, now + 1000, now).ok());
+        table->Merge(TextRecord(turn, 0, 0, now)).IgnoreError();
+        ASSERT_TRUE(table->Merge(deletion).ok());
+        for (bool more = true; more;) more = table->Expire(now).value();
+        held.emplace_back();
+        const std::vector<Record> found = table->Find(all).value();
+        for (const Record& text : found)
+          held.back().push_back(fmt::format("{} {}", text.name, text.expires_at));
+      }
+      ASSERT_EQ(held[0], held[1]) << "turn " << turn;
+      chain.push_back(Digits(turn));
+      chains.push_back(chain);
+    }
+    EXPECT_GT(disk.numbers().displaced_count + disk.numbers().expired_count, 50);
+    EXPECT_GT(Sql("SELECT count(*) FROM conversations"), 0);
+    EXPECT_EQ(Sql("DELETE FROM records; SELECT count(*) FROM conversations"), 0);
+  }
+}
+
+TEST_F(RecordsOnDisk, AnEarlierReleaseFindsAnExpiryThatIsAtMostAWeekBehind) {
+  constexpr TimeUs kDay = 86'400'000'000;
+  RecordTable table({folder_});
+  ASSERT_TRUE(table.Merge(TextRecord(0, 0, 0, 30 * kDay)).ok());
+  for (TimeUs day = 1; day < 40; ++day) {
+    ASSERT_TRUE(table.Renew({Digits(0)}, (day + 30) * kDay, day * kDay).ok());
+    EXPECT_GE(Sql("SELECT expires_at FROM records"), (day + 23) * kDay);
+  }
+}
+
+TEST_F(RecordsOnDisk, AnEarlierReleasesFileOpensWhileNothingCanBeWritten) {
+  ASSERT_TRUE(RecordTable({folder_}).Merge(TextRecord(0, 0, 0, 0)).ok());
+  Sql("DROP TRIGGER forget_turn; DROP VIEW renewed; DROP TABLE turns; DROP TABLE conversations");
+  WatchWrites();
+  refuses_writes = true;
+  RecordTable table({folder_});
+  EXPECT_EQ(HeldTexts(table), std::set{0});
+  refuses_writes = false;
+  ASSERT_TRUE(table.Renew({Digits(0)}, 2000, 1).ok());
+  EXPECT_EQ(RecordTable({folder_}).Find({{Digits(0)}, {}})->at(0).expires_at, 2000);
+}
+
+TEST_F(RecordsOnDisk, OnlyAStoredTextEndsTheProblemOfOneThatFailed) {
+  RecordTable table({folder_});
+  Record first = TextRecord(0, 0, 0, 0);
+  ASSERT_TRUE(table.Merge(first).ok());
+  WatchWrites();
+  refuses_writes = true;
+  ASSERT_FALSE(table.Merge(TextRecord(1, 0, 0, 1)).ok());
+  refuses_writes = false;
+  ASSERT_TRUE(table.Renew({Digits(0)}, 2000, 1).ok() && table.Merge(first).ok());
+  first.sealed.clear();
+  ASSERT_TRUE(table.Merge(first).ok());
+  EXPECT_NE(table.numbers().problem, "");
+  ASSERT_TRUE(table.Merge(TextRecord(2, 0, 0, 2)).ok());
+  EXPECT_EQ(table.numbers().problem, "");
+}
+
 class RecordStoreTest : public testing::Test {
  protected:
   using enum RecordRequest::Kind;
@@ -182,6 +318,17 @@ TEST_F(RecordStoreTest, AClearErasesExactlyTheEarlierTextsEvenIfClocksDisagree) 
   ASSERT_TRUE(Do(kPut, {"before"}, 900) && Do(kClearOwner, {}, 500) && Do(kPut, {"after"}, 100));
   EXPECT_EQ(Get("before", 1000), "");
   EXPECT_EQ(Get("after", 1000), "first");
+}
+
+TEST_F(RecordStoreTest, AClearLeavesWhatWasStoredAfterItsCallerGaveUp) {
+  for (int id = 0; id < 600; ++id) ASSERT_TRUE(Do(kPut, {std::to_string(id)}, 1));
+  ASSERT_TRUE(Do(kPut, {"later"}, 20));  // By another server, while the clear's first step hangs.
+  RecordRequest clear = {kClearScope, "key", "client", "salt"};
+  clear.deadline = 10;
+  RecordResult result = store_.Run(clear, 5);
+  while (result.resume != nullptr) result = result.resume(30);
+  EXPECT_EQ(Get("599", 31), "");
+  EXPECT_EQ(Get("later", 31), "first");
 }
 
 TEST_F(RecordStoreTest, ARenewalRevivesNothing) {

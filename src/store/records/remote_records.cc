@@ -148,6 +148,7 @@ RemoteRecords::Merged RemoteRecords::Store(const Record& text,
     merged.complete = merged.copies == std::min<size_t>(map_.copies, owners.size());
   }
   merged.complete &= !has_old_map();
+  if (merged.complete) erasure_problem_.clear();
   return merged;
 }
 
@@ -202,13 +203,17 @@ bool RemoteRecords::Deliver(const Record& tombstone, TimeUs now, Delivery* deliv
     merged.complete &= !member.IsMissed(now);
     if (member.is_in_force()) merged.failures.push_back({address, std::string(MessageOf(status))});
   }
+  erasure_problem_.clear();
+  for (const UnconfirmedDrop& failure : merged.failures)
+    erasure_problem_ = fmt::format("{}: {}", failure.address, failure.reason);
   return false;
 }
 
 std::string RemoteRecords::FindProblem(TimeUs now) {
   FollowMap(now);
   if (!problem_.empty()) Find({{}, {std::string(kRecordNameDigits, '0')}}, now);
-  return problem_.empty() ? options_.map_problem() : problem_;
+  const std::string problem = problem_.empty() ? options_.map_problem() : problem_;
+  return problem.empty() ? erasure_problem_ : problem;
 }
 
 bool RemoteRecords::IsEmpty(TimeUs now) {

@@ -88,6 +88,7 @@ class RemoteRecords {
   StoreMap map_;
   uint64_t nodes_epoch_ = 0;  // The latest reply to REC.EPOCH.
   std::string problem_;
+  std::string erasure_problem_;  // Why the last tombstone was refused, until a write succeeds.
   std::map<std::string, Member> members_;  // By address.
 };
 
