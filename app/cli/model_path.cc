@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <chrono>
 #include <filesystem>
+#include <functional>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -85,23 +86,60 @@ StatusOr<std::string> PullUrl(FetchOptions options, bool quiet) {
   return named;
 }
 
-// The folder in this type. It is quantized only the first time.
+// The file of FILE:R8; empty if the text has another form.
+std::string FileToConvert(const std::string& typed, const std::string& models_folder) {
+  const size_t colon = typed.rfind(':');
+  if (colon == std::string::npos || InCapitals(typed.substr(colon)) != ":R8" || PathExists(typed))
+    return "";
+  std::string file = typed.substr(0, colon);
+  if (!PathExists(file) && file.find('/') == std::string::npos) file = models_folder + "/" + file;
+  return PathExists(file) && !IsFolder(file) ? file : "";
+}
+
+// Returns the copy's path. `quantize` writes it, but only the first time.
+StatusOr<std::string> GetCopy(
+    const QuantizedCopy& copy, bool quiet,
+    const std::function<Status(const std::string& path, const QuantizeProgress&)>& quantize) {
+  return copy.Get([&](const std::string& path) {
+    if (!quiet) PrintError("quantizing to {}\n", path);
+    ProgressBar bar("quantizing");
+    return quantize(path, [&](double share) {
+      if (!quiet) bar.Update(share);
+      return !Interrupted().load();
+    });
+  });
+}
+
 StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
                            const std::string& type, const std::string& models_folder, bool quiet) {
   if (IsStoredType(folder, type)) return ModelPath{folder, ""};
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
-  const auto write = [&](const std::string& path) {
-    if (!quiet) PrintError("quantizing to {}\n", path);
-    ProgressBar bar("quantizing");
-    return QuantizeModel(folder, *FindQuantizeType(type), path, WorkerTeam::UsableCores(),
-                         [&](double share) {
-                           if (!quiet) bar.Update(share);
-                           return !Interrupted().load();
-                         });
+  const auto quantize = [&](const std::string& path, const QuantizeProgress& go_on) {
+    return QuantizeModel(folder, *FindQuantizeType(type), path, WorkerTeam::UsableCores(), go_on);
   };
   KV_ASSIGN_OR_RETURN(const std::string path,
-                      QuantizedCopy(models_folder, folder, repo, type).Get(write));
+                      GetCopy(QuantizedCopy(models_folder, folder, repo, type), quiet, quantize));
   return ModelPath{path, folder};
+}
+
+// The GGUF file `model` in R8, with the companions of the original.
+StatusOr<ModelPath> InR8(ModelPath model, const std::string& repo, const std::string& models_folder,
+                         bool quiet) {
+  const std::string file = model.path;
+  KV_ASSIGN_OR_RETURN(const bool is_converted, IsFileInR8(file));
+  if (is_converted) return model;
+  const auto beside = [&file](Companion kind) {
+    const FoundCompanion found = FindCompanionBeside(kind, file);
+    return found.is_certain ? found.path : "";
+  };
+  if (model.encoder.empty()) model.encoder = beside(Companion::kEncoder);
+  if (model.head.empty()) model.head = beside(Companion::kHead);
+  const auto convert = [&file](const std::string& path, const QuantizeProgress& go_on) {
+    return ConvertFileToR8(file, path, WorkerTeam::UsableCores(), go_on);
+  };
+  KV_ASSIGN_OR_RETURN(model.path,
+                      GetCopy(QuantizedCopy(models_folder, file, repo, "R8"), quiet, convert));
+  return model;
 }
 
 StatusOr<RepoFiles> AskForFiles(const RepoName& name, FetchOptions options, bool quiet) {
@@ -242,7 +280,8 @@ StatusOr<ModelPath> PullName(RepoName name, const FetchOptions& options, bool qu
   }
   KV_ASSIGN_OR_RETURN(const ModelPath model, PullRepo(name, options, quiet, with));
   std::string path = model.path;
-  if (!IsFolder(path)) return model;
+  if (!IsFolder(path))
+    return name.type == "R8" ? InR8(model, name.repo, options.folder, quiet) : model;
   if (IsAdapter(path)) {
     KV_ASSIGN_OR_RETURN(path, PullAdapted(path, "", options, quiet, with));
     name.repo.clear();  // Its files are not those of one repository.
@@ -293,9 +332,8 @@ Status AdviseOnModelName(const std::string& typed) {
   const size_t colon = typed.rfind(':');
   if (colon != std::string::npos && PathExists(typed.substr(0, colon))) {
     return InvalidArgument(
-        "{}: a file has its type already; leave out {}, or write another file with `kvasir "
-        "quantize "
-        "IN OUT TYPE`",
+        "{}: a file has its type already, and is converted only with :R8; leave out {}, or write "
+        "another file with `kvasir quantize IN OUT TYPE`",
         typed, typed.substr(colon));
   }
   if (!ParseRepoName(typed.ends_with('/') ? typed + "x" : "x/" + typed)) return OkStatus();
@@ -409,6 +447,15 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
                   Companions with) {
   std::string* const path = &model->path;
   if (path->empty()) return OkStatus();
+  if (const std::string file = FileToConvert(*path, ModelsFolder(models_dir));
+      !file.empty() && model->lora.empty()) {
+    const std::string shown = std::exchange(*path, file);
+    KV_RETURN_IF_ERROR(FetchModel(model, models_dir, without_type, with));
+    CatchInterrupts();
+    KV_ASSIGN_OR_RETURN(*model, InR8(*model, "", ModelsFolder(models_dir), /*quiet=*/false));
+    model->typed = shown;
+    return OkStatus();
+  }
   const std::string typed = WithoutHubPage(*path);
   const auto add_companions = [&](bool may_download) {
     std::optional<RepoFile> file = RepoFileAt(typed);
@@ -518,7 +565,10 @@ std::string NameOfModel(const std::string& typed, const std::string& path) {
   if (typed != path && ParseRepoName(name) && !IsFolder(typed.substr(0, typed.rfind(':'))))
     return name;
   const std::string folder = SplitType(typed).first;
-  if (!IsFolder(folder)) return std::filesystem::path(path).stem();
+  if (!IsFolder(folder)) {
+    const bool is_converted = typed != path && InCapitals(typed).ends_with(":R8");
+    return std::filesystem::path(is_converted ? typed.substr(0, typed.rfind(':')) : path).stem();
+  }
   std::error_code error;
   const std::filesystem::path whole =
       (std::filesystem::absolute(folder, error) / "").lexically_normal();

@@ -68,6 +68,9 @@ class LocalSearch {
     if (kept.name == place.filename()) return AddFile(kept.name, place);
     // A quantized folder's settings, encoder and MTP layer are only in the folder.
     const std::string folder = QuantizedCopy::FolderOf(place);
+    if (std::error_code error; std::filesystem::is_regular_file(folder, error)) {
+      return Add({kept.name, folder + ":R8", {place, ""}});
+    }
     if (std::error_code error;
         folder.empty() || !std::filesystem::exists(folder + "/config.json", error)) {
       return Add({kept.name, place, {place, ""}});

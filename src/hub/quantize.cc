@@ -133,6 +133,15 @@ Status CheckUsable(const GgufFile& gguf) {
   return Tokenizer::Create(fields).status();
 }
 
+Status WriteModel(const ModelSource& model, std::span<const PlannedTensor> plan,
+                  const QuantizeType& type, const std::string& out, int thread_count,
+                  const QuantizeProgress& go_on) {
+  const GgufOutput layout = LayOutGguf(model.gguf(), plan, type.file_type);
+  KV_ASSIGN_OR_RETURN(WholeFile target,
+                      WholeFile::Create(out, layout.file_bytes, WholeFile::Existing::kReplace));
+  return WriteQuantized(model, plan, layout, target, thread_count, go_on).status();
+}
+
 }  // namespace
 
 StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
@@ -177,10 +186,37 @@ Status QuantizeModel(const std::string& source, const QuantizeType& type, const 
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> model, ModelSource::Open(source));
   KV_ASSIGN_OR_RETURN(const std::vector<PlannedTensor> plan,
                       PlanQuantization(*model, type, /*allow_requantize=*/false));
-  const GgufOutput layout = LayOutGguf(model->gguf(), plan, type.file_type);
-  KV_ASSIGN_OR_RETURN(WholeFile target,
-                      WholeFile::Create(out, layout.file_bytes, WholeFile::Existing::kReplace));
-  return WriteQuantized(*model, plan, layout, target, thread_count, go_on).status();
+  return WriteModel(*model, plan, type, out, thread_count, go_on);
+}
+
+// Models that were trained in MXFP4 have it in files of every type. Those tensors stay as they are.
+StatusOr<bool> IsFileInR8(const std::string& source) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> model, ModelSource::Open(source));
+  const auto& tensors = model->gguf().tensors();
+  if (std::ranges::count(tensors, WeightFormat::kR8, &GgufTensor::format) > 0) return true;
+  for (const GgufTensor& tensor : tensors) {
+    const bool fits = !IsQuantized(tensor.format) || tensor.format == WeightFormat::kQ8_0 ||
+                      tensor.format == WeightFormat::kMXFP4;
+    if (fits && !tensor.narrow) continue;
+    return model->Explain(InvalidArgument(
+        "its {} weights would only grow in R8; leave out :R8, or use a file in Q8_0, F16 or BF16",
+        tensor.narrow ? tensor.narrow->name : TraitsOf(tensor.format).name));
+  }
+  KV_RETURN_IF_ERROR(model->Explain(CheckUsable(model->gguf())));
+  return false;
+}
+
+Status ConvertFileToR8(const std::string& source, const std::string& out, int thread_count,
+                       const QuantizeProgress& go_on) {
+  const QuantizeType& type = *FindQuantizeType("R8");
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> model, ModelSource::Open(source));
+  KV_ASSIGN_OR_RETURN(std::vector<PlannedTensor> plan,
+                      PlanQuantization(*model, type, /*allow_requantize=*/true));
+  for (PlannedTensor& planned : plan) {
+    const WeightFormat format = planned.tensor->format;
+    if (format == WeightFormat::kMXFP4) planned = {planned.tensor, format};
+  }
+  return WriteModel(*model, plan, type, out, thread_count, go_on);
 }
 
 Status QuantizeHead(const ModelSource& head, const ModelSource& model, const QuantizeType& type,

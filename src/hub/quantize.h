@@ -52,6 +52,13 @@ StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
 Status QuantizeModel(const std::string& source, const QuantizeType& type, const std::string& out,
                      int thread_count, const QuantizeProgress& go_on);
 
+// Whether a GGUF file has R8 weights already. An error if it cannot be converted to R8, because it is
+// no model that runs, or because its type is smaller and would only grow.
+StatusOr<bool> IsFileInR8(const std::string& source);
+// As QuantizeModel, but also converts Q8_0. REQUIRES: IsFileInR8 has given false.
+Status ConvertFileToR8(const std::string& source, const std::string& out, int thread_count,
+                       const QuantizeProgress& go_on);
+
 // Writes an MTP head as a file of its own. In the model's file it would change the digest, and so the
 // names of all blocks. A quantized `type` gives Q8_0, as loading does. kAlreadyExists: `out` is a file
 // that this function has not written.

@@ -18,6 +18,7 @@
 #include "hub/kept_models.h"
 #include "hub/model_source.h"
 #include "hub/repo_files.h"
+#include "io/mapped_parts.h"
 #include "io/read_faults.h"
 #include "io/text_file.h"
 
@@ -62,6 +63,17 @@ std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder) {
   return paths;
 }
 
+// All parts of a GGUF file.
+std::vector<std::filesystem::path> PartsOf(const std::string& file) {
+  const std::optional<PartName> part = ReadPartName(file);
+  if (!part.has_value()) return {file};
+  std::vector<std::filesystem::path> paths;
+  for (uint32_t number = 1; number <= std::min(part->count, kMaxFileParts); ++number) {
+    paths.emplace_back(NameOfPart(*part, number));
+  }
+  return paths;
+}
+
 bool IsWholeCopy(const std::string& path) {
   MarkRebuildable(path);
   const Status status = ModelSource::Open(path).status();
@@ -103,7 +115,13 @@ std::string FolderInLine(const std::string& line) {
 QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string& folder,
                              const std::string& repo, std::string type)
     : type_(std::move(type)), is_repo_(!repo.empty()) {
+  std::error_code error;
+  is_file_ = std::filesystem::is_regular_file(folder, error);
   std::string all, weights, adapter;
+  if (is_file_) {
+    for (const auto& path : PartsOf(folder)) weights += FactsOfFile(path, is_repo_);
+    all = weights;
+  }
   // An adapter counts as a setting, so the copy of a retrained one replaces the earlier copy.
   for (const auto& path : AddedWeightsOf(folder)) adapter += FactsOfFile(path, is_repo_);
   for (const std::filesystem::path& path : EntriesOf(folder)) {
@@ -114,8 +132,10 @@ QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string
     all += facts;
     if (has_weights) weights += facts;
   }
-  std::error_code error;
-  const std::filesystem::path whole = std::filesystem::canonical(folder, error);
+  // The other parts and the companions of a file lie beside its link.
+  const std::filesystem::path whole =
+      is_file_ ? std::filesystem::absolute(folder, error).lexically_normal()
+               : std::filesystem::canonical(folder, error);
   folder_ = whole;
   home_ = models_folder + "/quantized/" +
           (is_repo_ ? CacheFolderOfRepo(repo) : whole.filename().string());
@@ -140,7 +160,7 @@ bool QuantizedCopy::NeedsNote(const std::string& copy) const {
 bool QuantizedCopy::IsReplaced(const std::string& copy) const {
   const std::vector<std::string> lines = NotedSources(copy);
   const auto is_own = [this](const std::string& line) { return FolderInLine(line) == folder_; };
-  return !is_repo_ && !lines.empty() && lines.back().starts_with(weights_) &&
+  return !is_repo_ && !lines.empty() && (is_file_ || lines.back().starts_with(weights_)) &&
          std::ranges::all_of(lines, is_own) && !IsHeldCopy(copy);
 }
 
@@ -158,7 +178,7 @@ std::string QuantizedCopy::HashContent() const {
   if (is_repo_) return "";
   std::string sums;
   std::vector<char> buffer(size_t{1} << 20);
-  std::vector<std::filesystem::path> paths = AddedWeightsOf(folder_);
+  std::vector<std::filesystem::path> paths = is_file_ ? PartsOf(folder_) : AddedWeightsOf(folder_);
   for (const std::filesystem::path& path : EntriesOf(folder_)) {
     const std::string name = path.filename();
     if (path.extension() == ".safetensors" || name == "config.json" ||
@@ -190,7 +210,7 @@ std::string QuantizedCopy::Deduplicate(const std::string& written) const {
   std::error_code error;
   for (const std::filesystem::path& copy : EntriesOf(home_)) {
     if (!IsOfType(copy) || copy == written) continue;
-    const bool is_same = HaveSameTensors(written, copy);
+    const bool is_same = !is_file_ && HaveSameTensors(written, copy);
     if (!is_same && !IsReplaced(copy)) continue;
     const std::string surplus = is_same ? written : copy.string();
     std::filesystem::remove(surplus, error);

@@ -1,8 +1,9 @@
-// QuantizedCopy: the file in which Kvasir keeps a hub folder in one type.
+// QuantizedCopy: the file in which Kvasir keeps a hub folder, or a GGUF file, in one type.
 //
 // Only its tensors are used, and they depend only on the folder's weights, adapter and config.json. A note beside
 // the file lists the versions of these that are known to give its tensors. An unknown version with unknown
 // content is quantized, and the result is dropped if an earlier copy has the same tensors.
+// The copy of a GGUF file is used whole, with its metadata, so every change of that file replaces it.
 // Several processes may ask for a copy at once. Thread: any.
 #ifndef KVASIR_HUB_QUANTIZED_COPY_H_
 #define KVASIR_HUB_QUANTIZED_COPY_H_
@@ -18,7 +19,7 @@ namespace kvasir {
 
 class QuantizedCopy {
  public:
-  // `repo` is OWNER/REPO, or empty for a folder of the user's.
+  // `repo` is OWNER/REPO, or empty for a folder of the user's. `folder` may be a GGUF file.
   QuantizedCopy(const std::string& models_folder, const std::string& folder,
                 const std::string& repo, std::string type);
 
@@ -43,6 +44,7 @@ class QuantizedCopy {
 
   std::string type_;
   bool is_repo_;
+  bool is_file_;
   std::string folder_;
   std::string home_;      // The folder of the copies.
   std::string new_path_;  // For a copy that is written now.

@@ -200,6 +200,13 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
       (choices.empty() || type.empty() || type == "BF16" || FindQuantizeType(type) != nullptr)) {
     return ChooseSafetensors(repo, type);
   }
+  for (const char* fine : {"Q8_0", "BF16", "F16"}) {
+    if (type == "R8" && !ChoicesOfType(choices, fine).empty()) return ChooseRepoModel(repo, fine);
+  }
+  if (!choices.empty() && type == "R8") {
+    return NotFound("R8 is made from a file in Q8_0, F16 or BF16; write one of these instead: {}",
+                    ShowChoices(choices, &GgufChoice::type));
+  }
   if (!choices.empty() && type.empty()) {
     const std::string next_best = NextBestType(choices);
     if (!next_best.empty()) return ChooseRepoModel(repo, next_best);

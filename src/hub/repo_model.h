@@ -35,7 +35,8 @@ struct RepoModel {
 
 // Gets all files of the model but its weights. Without a type it chooses Q4_K_M, then safetensors, then
 // Q8_0, then the smallest file with at least four bits a weight, then the largest. Q1 and Q2 go
-// before floats if no type lies between them. If no file has the type, the error lists the choices.
+// before floats if no type lies between them. For R8 it chooses safetensors, or else the file
+// to convert. If no file has the type, the error lists the choices.
 StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type);
 
 // Also gets the weights, and returns the path of a GGUF file or of a folder.

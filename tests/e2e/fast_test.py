@@ -6,7 +6,7 @@ import tempfile
 import unittest
 
 import family_folder
-from cli_harness import ProgramTest, clean_environment
+from cli_harness import ProgramTest, clean_environment, kvasir
 from hub_names_test import Hub, tiny_folder
 from server_harness import Server
 
@@ -16,7 +16,7 @@ class FastTest(ProgramTest):
         self.home = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.folder = self.home / "tiny"
         self.folder.mkdir()
-        hub = Hub()
+        self.hub = hub = Hub()
         self.addCleanup(hub.close)
         hub.repos = {("o/tiny", "main"): tiny_folder()}
         for name, content in tiny_folder().items():
@@ -46,6 +46,46 @@ class FastTest(ProgramTest):
             result = self.logits(model, "--fast")
             self.assertEqual(result.stdout, self.logits(model, "--kv-type", "r8").stdout)
             self.assertRegex(result.stderr, rb"--fast: the weights of \S*tiny\S* are not R8, so it affects only KV")
+
+    def file(self, name, kind, *options, source=None):
+        self.works("quantize", str(source or self.folder), str(self.home / name), kind, *options)
+        return self.home / name
+
+    def test_a_gguf_file_is_converted_to_r8_once_as_quantize_does(self):
+        for kind in ("Q8_0", "F16", "BF16"):
+            file = self.file(f"m-{kind}.gguf", kind)
+            by_hand = self.file(f"{kind}-R8.gguf", "R8", "--allow-requantize", source=file)
+            expected = self.logits(by_hand).stdout
+            self.assertNotEqual(self.logits(file).stdout, expected)
+            self.hub.repos[f"o/{kind}", "main"] = {file.name: file.read_bytes(), "m-Q4_K_M.gguf": b"GGUF"}
+            for model in (f"{file}:r8", f"o/{kind}:R8"):
+                first, second = self.logits(model), self.logits(model)
+                self.assertEqual([first.stdout, second.stdout], [expected] * 2)
+                self.assertEqual([b"quantizing" in result.stderr for result in (first, second)], [True, False])
+        self.assertNotIn(b"quantizing", self.logits(f"{by_hand}:R8").stderr)
+        self.assertIn(b"m-Q8_0.gguf:R8", self.works("list", env=self.env).stdout)
+        with Server(f"{file}:R8", env=self.env) as server:
+            self.assertEqual(server.complete([1, 2], max_tokens=1)["model"], "m-BF16")
+
+    def test_the_copy_of_a_gguf_file_follows_its_content_and_settings(self):
+        file = self.file("m.gguf", "Q8_0")
+        before = self.logits(f"{file}:R8").stdout
+        file.chmod(0o600)
+        self.assertNotIn(b"quantizing", self.logits(f"{file}:R8").stderr)
+        (self.folder / "config.json").write_bytes(tiny_folder(rope_theta=50.0)["config.json"])
+        file.unlink()
+        self.assertNotEqual(self.logits(f"{self.file('m.gguf', 'Q8_0')}:R8").stdout, before)
+        self.assertEqual(len(list(self.home.rglob("R8-*.gguf"))), 1)
+
+    def test_smaller_types_are_not_converted(self):
+        file = self.file("m-Q4_0.gguf", "Q4_0")
+        self.hub.repos["o/small", "main"] = {file.name: file.read_bytes()}
+        for model, words in ((f"{file}:R8", b"Q4_0 weights would only grow"), ("o/small:R8", b"Q8_0, F16 or BF16"),
+                             (f"{file}:Q8_0", b"only with :R8")):
+            result = kvasir("logits", model, "--tokens", "5", env=self.env)
+            self.assertNotEqual(result.returncode, 0)
+            self.assertIn(words, result.stderr)
+        self.assertEqual(list(self.home.rglob("R8-*")), [])
 
     def test_a_gpu_starts_without_both(self):
         result = self.logits("o/tiny", "--fast", "--device", "simulated")

@@ -73,12 +73,13 @@ void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
 
 void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
   if (!flags.fast || weights.LayersMultiply(InputForm::kRotated)) return;
-  LogLine(flags.uses_fast_types()
-              ? fmt::format("--fast: the weights of {} are not R8, so it affects only KV. R8 needs "
-                            "unquantized safetensors without a :TYPE, and widths that are "
-                            "multiples of 64",
-                            flags.shown())
-              : "--fast has no effect, because a GPU computes neither r8 nor R8");
+  LogLine(
+      flags.uses_fast_types()
+          ? fmt::format("--fast: the weights of {} are not R8, so it affects only KV. Write :R8 "
+                        "after a model in safetensors, Q8_0, F16 or BF16 to convert it; its "
+                        "widths must be multiples of 64",
+                        flags.shown())
+          : "--fast has no effect, because a GPU computes neither r8 nor R8");
 }
 
 // Plan, then Load. The model works without its own draft head and its encoder, so their problems are
