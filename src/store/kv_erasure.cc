@@ -10,8 +10,8 @@ using Finding = OwnerlessSearch::Result;
 
 const char* ReasonOf(Finding finding) {
   if (finding == Finding::kSome) {
-    return "it holds KV that a release before 0.6.0 has saved, whose key is unknown; to be sure, "
-           "empty this store once";
+    return "it holds KV that a release before 0.6.0 has saved, whose key is unknown; see "
+           "\"Clearing older KV\" in UPGRADING.md";
   }
   if (finding == Finding::kRunning) {
     return "it is still searching for KV that a release before 0.6.0 has saved; repeat the clear";

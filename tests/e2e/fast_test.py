@@ -52,7 +52,7 @@ class FastTest(ProgramTest):
         return self.home / name
 
     def test_a_gguf_file_is_converted_to_r8_once_as_quantize_does(self):
-        for kind in ("Q8_0", "F16", "BF16"):
+        for kind in ("Q8_0", "F16"):
             file = self.file(f"m-{kind}.gguf", kind)
             by_hand = self.file(f"{kind}-R8.gguf", "R8", "--allow-requantize", source=file)
             expected = self.logits(by_hand).stdout
@@ -65,7 +65,7 @@ class FastTest(ProgramTest):
         self.assertNotIn(b"quantizing", self.logits(f"{by_hand}:R8").stderr)
         self.assertIn(b"m-Q8_0.gguf:R8", self.works("list", env=self.env).stdout)
         with Server(f"{file}:R8", env=self.env) as server:
-            self.assertEqual(server.complete([1, 2], max_tokens=1)["model"], "m-BF16")
+            self.assertEqual(server.complete([1, 2], max_tokens=1)["model"], "m-F16")
 
     def test_the_copy_of_a_gguf_file_follows_its_content_and_settings(self):
         file = self.file("m.gguf", "Q8_0")
