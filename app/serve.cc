@@ -147,8 +147,9 @@ class ServeCommand : public Command {
                     "Sort the tools in a prompt and their keys, for clients that shuffle them");
     options
         .Add("--truncation", &config_.truncation,
-             "With auto, a chat that exceeds the context loses its oldest turns, and an encoder's "
-             "text its end (default: disabled)")
+             "With auto, a chat that exceeds the context loses its oldest turns, and a text to "
+             "embed, rank or "
+             "classify is cut (default: disabled)")
         .Type("auto|disabled")
         .Check([](const std::string& word) {
           return word == "auto" || word == "disabled"

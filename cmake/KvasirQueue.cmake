@@ -68,6 +68,9 @@ kvasir_entry(agents/sessions COMMAND tools/with_programs.sh python=3.12 -- env K
 kvasir_entry(vllm/lmcache COMMAND env PIP_NO_DEPS=1 tools/python_with.sh tests/vllm/requirements.txt tests/vllm/lmcache_test.py -v
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
 
+kvasir_entry(sentence_transformers/settings COMMAND tools/python_with.sh tests/sentence_transformers/requirements.txt
+  tests/sentence_transformers/settings_test.py -v PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
+
 kvasir_entry(rdma/soft_roce COMMAND ${PYTHON} -m unittest discover -v -s tests/rdma -p soft_roce_test.py
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 kvasir_entry(numa/two_nodes COMMAND ${PYTHON} tests/numa/two_nodes_test.py -v

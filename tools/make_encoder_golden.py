@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes tests/golden/encoders.json: what the models of tests/e2e/encoder_folders.py compute in float64.
 
-sentence-transformers computes the embeddings, and Transformers the logits.
+sentence-transformers computes the models that have its modules, and Transformers the others.
 
 usage: make_encoder_golden.py
 needs the packages torch, transformers 5 and sentence-transformers 6; nothing is downloaded
@@ -33,7 +33,10 @@ def record(files: made.Files, work: pathlib.Path) -> dict[str, Any]:
     shapes = {re.sub(r"\.[01]\.", ".*.", name) if name.replace(".1.", ".0.") in saved else name: list(tensor.shape)
               for name, tensor in saved.items()}
     write({"model.safetensors": made.weights(shapes)}, work / "model")
-    if embeds:
+    if "3_LayerNorm/config.json" in files:
+        ranker = sentence_transformers.CrossEncoder(folder, model_kwargs={"dtype": torch.float64}, activation_fn=torch.nn.Identity())
+        results = ranker.double().predict([(made.QUERY, text) for text in made.TEXTS], batch_size=1)[:, None]
+    elif embeds:
         embedder = sentence_transformers.SentenceTransformer(folder, model_kwargs={"dtype": torch.float64})
         results = embedder.double().encode(made.TEXTS, batch_size=1)
     else:

@@ -13,6 +13,7 @@ namespace kvasir {
 void HandleChat(const ApiCall& call);
 void HandleClassify(const ApiCall& call);
 void HandleEmbeddings(const ApiCall& call);
+void HandleInfo(const ApiCall& call);
 void HandleRerank(const ApiCall& call);
 void HandleCountTokens(const ApiCall& call);
 void HandleInputTokens(const ApiCall& call);

@@ -34,6 +34,8 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/v1/completions", HandleCompletion, &kOpenAiProtocol},
     {"POST", "/infill", HandleInfill, &kInfillProtocol},
     {"POST", "/v1/embeddings", HandleEmbeddings, &kOpenAiProtocol, kEncoders},
+    {"POST", "/embed", HandleEmbeddings, &kOpenAiProtocol, kEncoders},
+    {"GET", "/info", HandleInfo, &kOpenAiProtocol, kEncoders | kNotLogged},
     {"POST", "/classify", HandleClassify, &kOpenAiProtocol, kEncoders},
     {"POST", "/v1/rerank", HandleRerank, &kOpenAiProtocol, kEncoders},
     {"POST", "/v2/rerank", HandleRerank, &kOpenAiProtocol, kEncoders},

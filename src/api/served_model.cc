@@ -17,7 +17,6 @@ SchemaContext ServedModel::schema_context() const {
   context.tokenizer = &text->tokenizer();
   context.sort_tools = sort_tools;
   context.truncates = truncates;
-  context.is_encoder = encoder != nullptr;
   context.developer_is_system =
       !chat_template.has_value() || chat_template->source().find("developer") == std::string::npos;
   context.grammars = grammars.get();

@@ -100,16 +100,19 @@ void EncoderEngine::StartBatch(Lane& lane, TimeUs now) {
   std::vector<EncoderText> batch;
   while (const std::shared_ptr<Request> request = NextInLine(lane, now)) {
     const Prompt& prompt = request->want.prompt;
-    const auto [count, second_segment] = prompt.texts[request->next];
+    const auto [count, second_segment, unpooled_tokens] = prompt.texts[request->next];
     if (!batch.empty() && lane.tokens + count > encoder_.batch_tokens()) break;
     RequestSummary& summary = request->summary;
-    batch.push_back(
-        {{&prompt.tokens[summary.prompt_tokens], count}, second_segment, request->want.pooling});
+    batch.push_back({{&prompt.tokens[summary.prompt_tokens], count},
+                     second_segment,
+                     request->want.pooling,
+                     unpooled_tokens});
     if (request->next == 0) summary.queue_us = std::max<TimeUs>(0, now - request->waits_since);
     summary.prompt_tokens += count;
     request->started_at = std::min(request->started_at, now);
     request->waits_since = now;
-    lane.texts.emplace_back(request, request->next++);
+    lane.texts.emplace_back(request, request->next);
+    ++request->next;
     lane.tokens += count;
     lane.virtual_time = std::max(lane.virtual_time, request->due);
     if (request->waits()) QueueNextText(*request);
@@ -142,8 +145,10 @@ void EncoderEngine::FinishBatch(Lane& lane) {
   lane.job.reset();
   ++latest_.scheduler.steps;
   latest_.scheduler.step_rows.Add(lane.tokens);
-  latest_.scheduler.computed_tokens += latest_.last_step_rows = lane.tokens;
-  latest_.times.model_us += latest_.last_step_us = lane.elapsed_us;
+  latest_.scheduler.computed_tokens += lane.tokens;
+  latest_.times.model_us += lane.elapsed_us;
+  latest_.last_step_rows = lane.tokens;
+  latest_.last_step_us = lane.elapsed_us;
 }
 
 // Only the first end of a request counts.

@@ -37,9 +37,11 @@ struct Prompt {
   std::vector<PromptImage> images = {};
   struct Text {
     uint32_t token_count = 0;
-    uint32_t second_segment = UINT32_MAX;  // As in EncoderText.
+    uint32_t second_segment = UINT32_MAX;  // These two are as in EncoderText.
+    uint32_t unpooled_tokens = 0;
   };
-  std::vector<Text> texts = {};  // For a text encoder, `tokens` is a series of independent texts.
+  // For a text encoder, `tokens` is a series of independent texts. A decoder that embeds has one.
+  std::vector<Text> texts = {};
 };
 
 // The name of a unit's content. `encoder` is ImageSettings::digest. Decoders that disagree about a

@@ -1,5 +1,7 @@
 #include "engine/text_model.h"
 
+#include <algorithm>
+
 #include "engine/sampling/recommended_sampling.h"
 #include "gguf/tokenizer_fields.h"
 
@@ -20,6 +22,12 @@ StatusOr<std::unique_ptr<TextModel>> TextModel::Load(const GgufFile& file) {
   text->sampling_ = RecommendedSampling(file);
   text->infill_ = FindInfillMarks(file, *text->tokenizer_);
   text->vectors_ = ReadVectorSettings(file, *text->tokenizer_);
+  if (text->vectors_.lowercases) {
+    TokenizerFields lowering = fields;
+    if (std::ranges::count(lowering.normalizers, "lowercase") == 0)
+      lowering.normalizers.insert(lowering.normalizers.begin(), "lowercase");
+    KV_ASSIGN_OR_RETURN(text->lowering_tokenizer_, Tokenizer::Create(lowering));
+  }
   text->bos_text_ = TextOf(*text->tokenizer_, text->tokenizer_->bos());
   text->eos_text_ = TextOf(*text->tokenizer_, text->tokenizer_->eos());
   return text;

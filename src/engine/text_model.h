@@ -26,6 +26,10 @@ class TextModel {
   static StatusOr<std::unique_ptr<TextModel>> Load(const GgufFile& file);
 
   const Tokenizer& tokenizer() const { return *tokenizer_; }
+  // For texts to embed or rank. It differs if the model lowercases only those.
+  const Tokenizer& vector_tokenizer() const {
+    return lowering_tokenizer_ != nullptr ? *lowering_tokenizer_ : *tokenizer_;
+  }
 
   // The Jinja source in the file; nullopt: the model has no chat template.
   const std::optional<std::string>& chat_template() const { return chat_template_; }
@@ -50,6 +54,7 @@ class TextModel {
   TextModel() = default;
 
   std::unique_ptr<Tokenizer> tokenizer_;
+  std::unique_ptr<Tokenizer> lowering_tokenizer_;
   std::optional<std::string> chat_template_;
   std::string bos_text_;
   std::string eos_text_;

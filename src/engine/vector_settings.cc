@@ -33,6 +33,11 @@ StatusOr<std::vector<TokenId>> ReadTokenList(const GgufFile& file, std::string_v
   return tokens;
 }
 
+uint32_t ReadCount(const GgufFile& file, std::string_view key, uint32_t fallback) {
+  const uint64_t count = file.FindUint(key).value_or(fallback);
+  return static_cast<uint32_t>(std::min<uint64_t>(count, UINT32_MAX));
+}
+
 Status ReadPooling(const GgufFile& file, const std::string& architecture, VectorSettings* out) {
   const std::string key = architecture + std::string(kPoolingTypeKey);
   const uint64_t type = file.FindUint(key).value_or(0);
@@ -45,6 +50,21 @@ Status ReadPooling(const GgufFile& file, const std::string& architecture, Vector
   const std::optional<std::string_view> own = file.FindString(kOwnPoolingKey);
   if (own == "weightedmean") out->pooling = Pooling::kWeightedMean;
   if (own == "max") out->pooling = Pooling::kMax;
+  out->divides_by_root = own == "mean_sqrt_len_tokens";
+  out->pools_prompt = file.FindBool(kPoolsPromptKey).value_or(true);
+  out->normalizes = file.FindBool(kNormalizesKey).value_or(false);
+  out->dimensions = ReadCount(file, kDimensionsKey, 0);
+  return OkStatus();
+}
+
+Status ReadTextSettings(const GgufFile& file, VectorSettings* out) {
+  out->prompt = file.FindString(kDefaultPromptKey).value_or("");
+  out->max_tokens = ReadCount(file, kMaxTextTokensKey, UINT32_MAX);
+  out->cuts_left = file.FindBool(kCutsLeftKey).value_or(false);
+  out->lowercases = file.FindBool(kLowercaseKey).value_or(false);
+  KV_ASSIGN_OR_RETURN(const GgufStrings prompts, file.GetStrings(kNamedPromptsKey));
+  const std::vector<std::string_view> texts = prompts.ToVector();
+  for (size_t i = 1; i < texts.size(); i += 2) out->prompts.emplace(texts[i - 1], texts[i]);
   return OkStatus();
 }
 
@@ -74,7 +94,6 @@ Status ReadVectorTokens(const GgufFile& file, const Tokenizer& tokenizer, Vector
 VectorSettings ReadVectorSettings(const GgufFile& file, const Tokenizer& tokenizer) {
   const std::string architecture(file.FindString("general.architecture").value_or(""));
   VectorSettings settings;
-  settings.prompt = file.FindString(kDefaultPromptKey).value_or("");
   settings.problem = file.FindString(kVectorProblemKey).value_or("");
   settings.has_head = !file.FindBool(kHeadlessKey).value_or(false);
   settings.as_messages = file.FindBool(kMessagesKey).has_value();
@@ -84,6 +103,7 @@ VectorSettings ReadVectorSettings(const GgufFile& file, const Tokenizer& tokeniz
       file.FindString(kRerankTemplateKey).value_or(is_qwen3 ? kQwen3RerankTemplate : "");
   if (IsTextEncoder(file)) settings.pooling = Pooling::kMean;
   Status status = ReadPooling(file, architecture, &settings);
+  status.Update(ReadTextSettings(file, &settings));
   status.Update(ReadRelevantLabel(file, architecture, &settings));
   status.Update(ReadVectorTokens(file, tokenizer, &settings));
   if (!status.ok()) settings.problem = MessageOf(status);

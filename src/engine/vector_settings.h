@@ -3,6 +3,7 @@
 #define KVASIR_ENGINE_VECTOR_SETTINGS_H_
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -27,6 +28,15 @@ struct VectorSettings {
   bool has_head = true;            // Otherwise the model cannot generate.
   bool as_messages = false;        // Texts go through the chat template and get no appended tokens,
   bool with_header = false;        // but perhaps the header of an answer.
+
+  std::map<std::string, std::string> prompts;  // By name. Each may replace `prompt`.
+  bool pools_prompt = true;                    // Otherwise pooling begins behind the prompt.
+  uint32_t dimensions = 0;                     // An embedding keeps so many numbers; 0: all.
+  uint32_t max_tokens = UINT32_MAX;            // The folder's limit for one text.
+  bool cuts_left = false;                      // A long text loses its beginning.
+  bool lowercases = false;                     // See TextModel::vector_tokenizer.
+  bool normalizes = false;                     // Even an embedding's true length is 1.
+  bool divides_by_root = false;  // Its true length is that of sum / sqrt(count), not of the mean.
 
   // The tokens whose logits mean "relevant" and "not relevant". The second or both may be missing.
   std::vector<TokenId> score_tokens;

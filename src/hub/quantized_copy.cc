@@ -58,8 +58,10 @@ std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder) {
   std::vector<std::filesystem::path> paths, entries = EntriesOf(folder);
   std::ranges::copy(EntriesOf(own), std::back_inserter(entries));
   if (!own.empty()) paths = {own / kAdapterConfigFile, own / kAdapterWeightsFile};
-  for (const std::filesystem::path& path : entries)
-    if (path.native().ends_with("_Dense")) paths.push_back(path / "model.safetensors");
+  for (const std::filesystem::path& path : entries) {
+    if (path.native().ends_with("_Dense") || path.native().ends_with("_LayerNorm"))
+      paths.push_back(path / "model.safetensors");
+  }
   return paths;
 }
 

@@ -58,6 +58,7 @@ class TokenizerWriter {
     } else {
       WriteCharacterModel(architecture);
     }
+    if (steps_.lowercases) keys_.Bool("tokenizer.kvasir.lowercase_first", true);
     if (steps_.nfc) keys_.Bool("tokenizer.kvasir.nfc", true);
     if (type_ == "BPE") WriteMerges();
     WriteTokens();

@@ -33,6 +33,8 @@ class StepReader {
     const std::string type = step.Text("type");
     if (type == "NFC") {
       steps_.nfc = true;
+    } else if (type == "Lowercase" && !steps_.nfc) {
+      steps_.lowercases = true;
     } else if (type == "Prepend" && step.Text("prepend") == kVisibleSpace &&
                steps_.space_prefix.empty()) {
       steps_.space_prefix = "every";

@@ -12,6 +12,7 @@
 namespace kvasir {
 
 struct TokenizerSteps {
+  bool lowercases = false;  // This comes first. sentence-transformers saves do_lower_case so.
   bool nfc = false;
   bool is_byte_level = false;            // Otherwise BPE over characters, with visible spaces.
   std::vector<std::string> expressions;  // They cut the text into words.

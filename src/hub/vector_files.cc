@@ -25,7 +25,7 @@ struct PoolingMode {
   PoolingType type;       // kNone: GGUF has none.
 };
 
-// Vectors are scaled to length 1, so the two means are the same.
+// The two means have the same direction.
 constexpr PoolingMode kPoolingModes[] = {
     {"mean", "pooling_mode_mean_tokens", PoolingType::kMean},
     {"mean_sqrt_len_tokens", "pooling_mode_mean_sqrt_len_tokens", PoolingType::kMean},
@@ -34,22 +34,39 @@ constexpr PoolingMode kPoolingModes[] = {
     {"weightedmean", "pooling_mode_weightedmean_tokens", PoolingType::kNone},
     {"max", "pooling_mode_max_tokens", PoolingType::kNone}};
 
+// These keys of sentence_bert_config.json, and of the objects in it, change no result.
+constexpr std::string_view kHarmlessInputSettings[] = {
+    "modality_config", "module_output_name", "unpad_inputs",       "padding_side",
+    "padding",         "trust_remote_code",  "attn_implementation"};
+
 class VectorFiles {
  public:
-  VectorFiles(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys)
-      : read_(read), model_(model), keys_(keys) {}
+  VectorFiles(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
+              std::vector<std::string>& warnings)
+      : read_(read), model_(model), keys_(keys), warnings_(warnings) {}
 
+  // The modules come first, because pools() must be right even after an error in another file.
   Status Write() {
-    KV_RETURN_IF_ERROR(WritePrompt());
-    KV_RETURN_IF_ERROR(WriteInputForm());
     KV_ASSIGN_OR_RETURN(const auto modules, read_(kModulesFile));
-    if (modules.has_value()) return WriteModules(*modules);
     KV_ASSIGN_OR_RETURN(const auto pooling, read_(kUsualPoolingFile));
-    return pooling.has_value() ? WritePooling(kUsualPoolingFile) : OkStatus();
+    if (modules.has_value()) {
+      KV_RETURN_IF_ERROR(WriteModules(*modules));
+    } else if (pooling.has_value()) {
+      KV_RETURN_IF_ERROR(WritePooling(kUsualPoolingFile));
+    }
+    KV_RETURN_IF_ERROR(WritePrompts());
+    KV_ASSIGN_OR_RETURN(const HubConfig input, Parse(kInputFile, /*required=*/false));
+    // The limit in a chat model's tokenizer is not meant for embeddings.
+    if (is_encoder_ || modules.has_value() || pools_ || !input.json().empty())
+      KV_RETURN_IF_ERROR(WriteLimit(input));
+    WriteInputForm(input);
+    NoteUnread(input);
+    return input.status();
   }
 
   bool pools() const { return pools_; }
-  const auto& dense_paths() const { return dense_paths_; }
+  bool scores() const { return scores_; }
+  const auto& module_paths() const { return module_paths_; }
 
  private:
   StatusOr<HubConfig> Parse(const std::string& name, bool required = true) const {
@@ -61,54 +78,74 @@ class VectorFiles {
     return HubConfig::Parse(name, text.value_or("{}"));
   }
 
-  Status WritePrompt() {
+  Status WritePrompts() {
     KV_ASSIGN_OR_RETURN(const HubConfig file, Parse(kPromptsFile, /*required=*/false));
-    if (is_encoder_) {
-      const HubConfig prompts = file.Child("prompts");
-      std::vector<std::string> named;
-      for (const auto& item : prompts.json().items()) {
-        named.insert(named.end(), {item.key(), prompts.Text(item.key(), "")});
-        has_prompt_ |= !named.back().empty();
-      }
-      if (!named.empty()) keys_.Strings(kNamedPromptsKey, named);
-      if (file.Has("truncate_dim")) file.Refuse("truncate_dim");
-    }
-    if (!file.Has("default_prompt_name")) return file.status();
-    const std::string prompt = file.Child("prompts").Text(file.Text("default_prompt_name"), "");
-    has_prompt_ |= !prompt.empty();
+    const HubConfig prompts = file.Child("prompts");
+    std::vector<std::string> named;
+    for (const auto& item : prompts.json().items())
+      named.insert(named.end(), {item.key(), prompts.Text(item.key(), "")});
+    if (!named.empty()) keys_.Strings(kNamedPromptsKey, named);
+    if (file.Has("truncate_dim")) keys_.Uint(kDimensionsKey, file.Size("truncate_dim"));
+    const std::string name = file.Text("default_prompt_name", "");
+    if (name.empty()) return file.status();
+    const std::string prompt = prompts.Text(name, "");
     if (!prompt.empty()) keys_.String(kDefaultPromptKey, prompt);
-    return file.status();
-  }
-
-  Status WriteInputForm() {
-    KV_ASSIGN_OR_RETURN(const HubConfig file, Parse(kInputFile, /*required=*/false));
-    if (is_encoder_) return WriteEncoderInput(file);
-    if (file.Flag("do_lower_case", false)) file.Refuse("do_lower_case");
-    if (file.Child("modality_config").Has("message")) {
-      const HubConfig options = file.Child("processing_kwargs").Child("chat_template");
-      keys_.Bool(kMessagesKey, options.Flag("add_generation_prompt", false));
+    // These two always exist, and are empty unless the file has them.
+    if (!prompts.Has(name) && name != "query" && name != "document") {
+      warnings_.push_back(fmt::format(
+          "{}: default_prompt_name is {}, which is none of its prompts, so texts get no prompt",
+          kPromptsFile, Quoted(name)));
     }
     return file.status();
   }
 
-  Status WriteEncoderInput(const HubConfig& file) {
+  // Each later place overrides the earlier ones.
+  Status WriteLimit(const HubConfig& input) {
     KV_ASSIGN_OR_RETURN(const HubConfig tokenizer,
                         Parse("tokenizer_config.json", /*required=*/false));
-    // A tokenizer without a limit has 1e30.
-    const double limit = std::clamp(tokenizer.Number("model_max_length", 1e30), 1.0, 1e6);
-    keys_.Uint(kMaxTextTokensKey, file.Size("max_seq_length", static_cast<uint32_t>(limit)));
-    if (tokenizer.Text("truncation_side", "right") != "right") tokenizer.Refuse("truncation_side");
-    KV_RETURN_IF_ERROR(tokenizer.status());
-    if (file.Flag("do_lower_case", false)) keys_.Bool("tokenizer.kvasir.lowercase_first", true);
-    const std::string task = file.Text("transformer_task", "feature-extraction");
-    if (task != "feature-extraction" && task != "sequence-classification")
-      file.Refuse("transformer_task");
-    if (file.Child("modality_config").Has("message")) file.Refuse("modality_config");
-    for (const auto& [key, value] : file.json().items()) {
-      const bool is_harmless = key == "module_output_name" || key == "unpad_inputs";
-      if (!file.WasAsked(key) && !is_harmless && !value.empty()) file.Refuse(key);
+    const HubConfig arguments = input.Child("processor_kwargs|tokenizer_args");
+    const HubConfig call = input.Child("processing_kwargs");
+    double limit = tokenizer.Number("model_max_length", 1e30);  // This stands for no limit.
+    limit = input.Number("max_seq_length", limit);
+    limit = arguments.Number("model_max_length", limit);
+    limit =
+        call.Child("text").Number("max_length", call.Child("common").Number("max_length", limit));
+    if (limit >= 1 && limit <= INT32_MAX)
+      keys_.Uint(kMaxTextTokensKey, static_cast<uint32_t>(limit));
+    const HubConfig& sided = arguments.Has("truncation_side") ? arguments : tokenizer;
+    const std::string side = sided.Text("truncation_side", "right");
+    if (side != "left" && side != "right") sided.Fail("truncation_side", "is not left or right");
+    if (side == "left") keys_.Bool(kCutsLeftKey, true);
+    return tokenizer.status();
+  }
+
+  void WriteInputForm(const HubConfig& input) {
+    if (input.Flag("do_lower_case", false))
+      keys_.Bool(is_encoder_ ? "tokenizer.kvasir.lowercase_first" : kLowercaseKey, true);
+    const std::string task = input.Text("transformer_task", "feature-extraction");
+    if (is_encoder_ && task != "feature-extraction" && task != "sequence-classification")
+      input.Refuse("transformer_task");
+    const HubConfig chat = input.Child("processing_kwargs").Child("chat_template");
+    const bool has_header = chat.Flag("add_generation_prompt", false);
+    if (!input.Child("modality_config").Has("message")) return;
+    if (is_encoder_) input.Refuse("modality_config");
+    keys_.Bool(kMessagesKey, has_header);
+  }
+
+  // An encoder is refused for a setting that nothing has read. A decoder has other uses.
+  void NoteUnread(const HubConfig& object) {
+    for (const auto& [key, value] : object.json().items()) {
+      if (value.empty() || std::ranges::count(kHarmlessInputSettings, key) > 0) continue;
+      if (value.is_object()) {
+        NoteUnread(object.Child(key));
+      } else if (is_encoder_ && !object.WasAsked(key)) {
+        object.Refuse(key);
+      } else if (!object.WasAsked(key)) {
+        warnings_.push_back(fmt::format(
+            "{} has {}, which Kvasir ignores; vectors may differ from sentence-transformers'",
+            kInputFile, Quoted(key)));
+      }
     }
-    return file.status();
   }
 
   Status WriteDense(const std::string& folder) {
@@ -116,15 +153,21 @@ class VectorFiles {
     // The activation is a class, such as torch.nn.modules.activation.Tanh.
     std::string name = file.Text("activation_function", "Tanh");
     for (char& c : name.erase(0, name.rfind('.') + 1)) c = absl::ascii_tolower(c);
-    const std::string module = fmt::format("dense_{}", dense_paths_.size() + 2);
+    ++dense_number_;
+    const std::string module = fmt::format("dense_{}", dense_number_);
     keys_.String(std::string(kHeadActivationKey) + module, name);
-    dense_paths_[module] = folder + "/model.safetensors";
+    module_paths_[module] = folder + "/model.safetensors";
     if (file.Flag("use_residual", false)) file.Refuse("use_residual");
-    for (const char* key : {"module_input_name", "module_output_name"}) {
-      if (file.Text(key, "sentence_embedding") != "sentence_embedding") file.Refuse(key);
-    }
+    constexpr std::string_view kUsual = "sentence_embedding";
+    if (file.Text("module_input_name", kUsual) != kUsual) file.Refuse("module_input_name");
+    const std::string output = file.Text("module_output_name", kUsual);
+    scores_ = output == "scores";
+    if (!scores_ && output != kUsual) file.Refuse("module_output_name");
+    dense_may_follow_ = !scores_;
     return file.status();
   }
+
+  std::string NextNorm() const { return fmt::format("dense_{}_norm", dense_number_); }
 
   Status WriteModules(std::string_view list) {
     KV_ASSIGN_OR_RETURN(const HubConfig file,
@@ -139,7 +182,11 @@ class VectorFiles {
         KV_RETURN_IF_ERROR(WriteScoreTokens(config));
       } else if (type.ends_with(".Dense") && is_encoder_ && dense_may_follow_) {
         KV_RETURN_IF_ERROR(WriteDense(module.Text("path")));
+      } else if (type.ends_with(".LayerNorm") && is_encoder_ && dense_may_follow_ &&
+                 !module_paths_.contains(NextNorm())) {
+        module_paths_[NextNorm()] = module.Text("path") + "/model.safetensors";
       } else if (type.ends_with(".Normalize")) {
+        keys_.Bool(kNormalizesKey, true);
         dense_may_follow_ = false;
       } else if (!type.ends_with(".Transformer") && !type.ends_with(".Dropout")) {
         return Unimplemented("{}: the module {} is not supported", kModulesFile, Quoted(type));
@@ -166,14 +213,12 @@ class VectorFiles {
       return Unimplemented("{}: the mode {} is not supported", name, Quoted(chosen));
     }
     dense_may_follow_ = chosen != "mean_sqrt_len_tokens";
-    if (mode->type == PoolingType::kNone) {
+    if (mode->type == PoolingType::kNone || !dense_may_follow_)
       keys_.String(kOwnPoolingKey, mode->name);
-    } else {
+    if (mode->type != PoolingType::kNone) {
       keys_.Uint(model_.keys.architecture + std::string(kPoolingTypeKey), Index(mode->type));
     }
-    if (has_prompt_ && mode->type != PoolingType::kLast && !file.Flag("include_prompt", true)) {
-      file.Refuse("include_prompt");
-    }
+    if (!file.Flag("include_prompt", true)) keys_.Bool(kPoolsPromptKey, false);
     return file.status();
   }
 
@@ -189,13 +234,37 @@ class VectorFiles {
   const ReadFolderText& read_;
   const FolderModel& model_;
   GgufMetadata& keys_;
+  std::vector<std::string>& warnings_;
   const bool is_encoder_ = IsEncoderConfig(model_.config);
-  std::map<std::string, std::string> dense_paths_;  // By the module's name in GGUF.
-  bool dense_may_follow_ =
-      false;  // The vector is pooled, and Kvasir would compute its true length.
-  bool has_prompt_ = false;
+  std::map<std::string, std::string> module_paths_;  // Files of tensors, by their name in GGUF.
+  uint32_t dense_number_ = 1;                        // That of the last module; Pooling has 1.
+  bool dense_may_follow_ = false;  // The vector is pooled, and the encoder has its true length.
   bool pools_ = false;
+  bool scores_ = false;  // The last Dense module gives logits.
 };
+
+// Only its own code tells which attention such a model has. That of gte-Qwen2 is bidirectional.
+Status CheckAttention(const HubConfig& config, bool pools, std::vector<std::string>& warnings) {
+  const auto says = [&](std::string_view key, bool value) {
+    const SortedJson* found = config.Find(key);
+    return found != nullptr && *found == value;
+  };
+  if (says("is_causal", false) || says("use_bidirectional_attention", true)) {
+    return Unimplemented(
+        "config.json: the model has bidirectional attention, which Kvasir does not support");
+  }
+  const SortedJson* classes = config.Find("auto_map");
+  if (!pools || says("is_causal", true) || classes == nullptr || !classes->contains("AutoModel"))
+    return OkStatus();
+  const std::string code = DumpSortedJson(classes->at("AutoModel"));
+  const std::string doubt =
+      "config.json: auto_map names the model's own code, which may have bidirectional attention. "
+      "Kvasir's is causal, so embeddings may be wrong; if the model's is too, add \"is_causal\": "
+      "true";
+  warnings.push_back(doubt);
+  const bool is_known = code.find("modeling_qwen.Qwen2Model") != std::string::npos;
+  return is_known ? Unimplemented("{}", doubt) : OkStatus();
+}
 
 // Transformers leaves out the names of the labels if there are two unnamed ones.
 void WriteClassifier(const FolderModel& model, GgufMetadata& keys) {
@@ -216,36 +285,33 @@ bool IsVectorFile(std::string_view path) {
   if (path == kModulesFile || path == kPromptsFile || path == kInputFile) return true;
   const size_t slash = path.find('/');
   return slash != std::string_view::npos && slash > 0 && path.front() != '.' &&
-         (path.substr(slash) == "/config.json" || path.ends_with("_Dense/model.safetensors"));
+         (path.substr(slash) == "/config.json" || path.ends_with("_Dense/model.safetensors") ||
+          path.ends_with("_LayerNorm/model.safetensors"));
 }
 
-bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys) {
+bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
+                     std::vector<std::string>& warnings) {
   if (model.classifies) WriteClassifier(model, keys);
-  VectorFiles files(read, model, keys);
-  Status status = files.Write();
-  const auto says = [&](std::string_view key, bool value) {
-    const SortedJson* found = model.config.Find(key);
-    return found != nullptr && *found == value;
-  };
-  if (says("is_causal", false) || says("use_bidirectional_attention", true)) {
-    status = Unimplemented(
-        "config.json: the model has bidirectional attention, which Kvasir does not support");
-  }
+  VectorFiles files(read, model, keys, warnings);
+  const Status written = files.Write();
+  Status status = CheckAttention(model.config, files.pools(), warnings);
+  status.Update(written);
   if (!status.ok()) keys.String(kVectorProblemKey, MessageOf(status));
   return files.pools();
 }
 
 Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_bytes,
-                         const FolderModel& model, GgufMetadata& keys,
-                         std::map<std::string, TensorView>& views) {
-  VectorFiles files(read, model, keys);
+                         FolderModel& model, GgufMetadata& keys,
+                         std::map<std::string, TensorView>& views,
+                         std::vector<std::string>& warnings) {
+  VectorFiles files(read, model, keys, warnings);
   KV_RETURN_IF_ERROR(files.Write());
-  for (const auto& [module, path] : files.dense_paths()) {
+  for (const auto& [module, path] : files.module_paths()) {
     KV_ASSIGN_OR_RETURN(const auto bytes, read_bytes(path));
     if (!bytes) return NotFound("{} is missing; save the model as safetensors", Quoted(path));
     KV_ASSIGN_OR_RETURN(const auto own, ReadSafetensors(path, std::as_bytes(std::span(*bytes))));
     TensorTable table(own, 0);
-    table.Model("linear", module);
+    table.Model(module.ends_with("_norm") ? "norm" : "linear", module);
     KV_ASSIGN_OR_RETURN(auto more, table.Finish());
     views.merge(more);
   }
@@ -256,6 +322,10 @@ Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_
     std::erase_if(views, [](const auto& view) { return view.first.starts_with("cls."); });
   } else {
     WriteClassifier(model, keys);
+  }
+  if (files.scores()) {
+    keys.Bool(kDenseScoresKey, true);
+    model.classifies = true;
   }
   return config.status();
 }

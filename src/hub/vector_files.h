@@ -8,6 +8,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "gguf/metadata.h"
@@ -23,12 +24,15 @@ using ReadFolderText = std::function<StatusOr<std::optional<std::string_view>>(c
 
 // Returns whether the files describe a model for embeddings. What is wrong with them or is not
 // supported becomes a key as well, because it must not keep the model from generating.
-bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys);
+bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
+                     std::vector<std::string>& warnings);
 
-// The same for an encoder, whose Dense modules join `views`. What is not supported is an error here.
+// The same for an encoder, whose Dense and LayerNorm modules join `views`. If they give scores, the
+// model classifies. What is not supported is an error here.
 Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_bytes,
-                         const FolderModel& model, GgufMetadata& keys,
-                         std::map<std::string, TensorView>& views);
+                         FolderModel& model, GgufMetadata& keys,
+                         std::map<std::string, TensorView>& views,
+                         std::vector<std::string>& warnings);
 
 }  // namespace kvasir
 

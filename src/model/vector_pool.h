@@ -4,7 +4,6 @@
 
 #include <cstdint>
 #include <span>
-#include <utility>
 #include <vector>
 
 namespace kvasir {
@@ -14,14 +13,16 @@ enum class Pooling : uint8_t { kLast, kFirst, kMean, kWeightedMean, kMax };
 
 class VectorPool {
  public:
-  // Takes the hidden state of the next token. kLast needs only the last one.
-  void Add(Pooling pooling, std::span<const float> hidden);
-  // A mean is not divided: only its direction counts. Empty if nothing was added.
-  std::vector<double> Take() { return std::move(vector_); }
+  // Takes the hidden state of the next token. kLast needs only the last one. The first
+  // `skipped_count` tokens are left out, but still count for the weights of the others.
+  void Add(Pooling pooling, std::span<const float> hidden, uint32_t skipped_count);
+  // Empty if nothing was pooled.
+  std::vector<double> Take();
 
  private:
   std::vector<double> vector_;
   uint32_t count_ = 0;
+  double weights_ = 0;  // Their sum, for a mean.
 };
 
 }  // namespace kvasir

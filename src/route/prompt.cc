@@ -165,7 +165,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client) {
     if (found != json.end()) AppendText(*found, &text);
   }
   size_t recognised = 0;
-  for (const char* key : {"messages", "prompt", "input", "query", "state"}) {
+  for (const char* key : {"messages", "prompt", "inputs", "input", "query", "state"}) {
     const auto found = json.find(key);
     if (found != json.end()) recognised = AppendPrompt(*found, &text);
   }

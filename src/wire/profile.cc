@@ -46,7 +46,8 @@ std::string HealthOfStore(const std::string& problem, bool has_key) {
 
 std::string TaskOfPath(std::string_view path) {
   if (path.ends_with("/rerank") || path.ends_with("/reranking")) return "rerank";
-  return path.ends_with("/embeddings") ? "embed" : path == "/classify" ? "classify" : "";
+  if (path.ends_with("/embeddings") || path == "/embed" || path == "/info") return "embed";
+  return path == "/classify" ? "classify" : "";
 }
 
 Json ArchitectureJson(bool sees_images) {

@@ -30,6 +30,11 @@ def embed(server, texts, **fields):
     return [item["embedding"] for item in server.post("/v1/embeddings", {"input": texts, **fields})["data"]]
 
 
+def scores(server, query, documents, **fields):
+    results = server.post("/v1/rerank", {"query": query, "documents": documents, **fields})["results"]
+    return [result["relevance_score"] for result in sorted(results, key=lambda result: result["index"])]
+
+
 def write_tiny(path, labels=(), **settings):
     """Its words are the letters, and the embedding of "z" is NaN."""
     words, width = ["[PAD]", "[UNK]", "[CLS]", "[SEP]", "[MASK]", *string.ascii_lowercase], 64

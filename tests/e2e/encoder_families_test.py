@@ -67,7 +67,7 @@ class EncoderFamiliesTest(ProgramTest):
 
     def test_bits_depend_on_neither_batch_nor_threads_nor_instruction_set(self):
         for name, kind in (("mpnet", ":R8"), ("bert reranker", ":Q8_0"), ("modernbert", ":R8"), ("bert with odd sizes", ""),
-                           ("embeddinggemma", ":R8")):
+                           ("embeddinggemma", ":R8"), ("ettin reranker", ":R8")):
             with self.subTest(name):
                 model = self.folder(name) + kind
                 with self.serve(model, KVASIR_ISA="scalar") as server:
@@ -86,7 +86,6 @@ class EncoderFamiliesTest(ProgramTest):
 
     def test_what_is_not_supported_is_refused_by_name(self):
         shapes = GOLDEN["bert"]["shapes"]
-        prompts = {"config_sentence_transformers.json": {"prompts": {"query": "q "}}}
         for name, changes, says in (
                 ("bert", {"config.json": {"position_embedding_type": "alibi"}}, "position_embedding_type"),
                 ("bert", {"config.json": {"is_decoder": True}}, "is_decoder"),
@@ -100,9 +99,9 @@ class EncoderFamiliesTest(ProgramTest):
                 ("bert", {"modules.json": modules()}, "per token"),
                 ("bert", {"sentence_bert_config.json": {"transformer_task": "fill-mask"}}, "fill-mask"),
                 ("bert", {"sentence_bert_config.json": {"query_length": 32}}, "query_length"),
-                ("bert", {"tokenizer_config.json": {"truncation_side": "left"}}, "truncation_side"),
+                ("bert", {"tokenizer_config.json": {"truncation_side": "both"}}, "truncation_side"),
                 ("bert", {"model.safetensors": made.weights(shapes | {"linear.weight": [8, 64]})}, "linear.weight"),
-                ("mpnet", prompts | {"1_Pooling/config.json": {"include_prompt": False}}, "include_prompt"),
+                ("bert", {"modules.json": modules("LayerNorm", "Pooling")}, "LayerNorm"),
                 ("distilbert", {"2_Dense/config.json": {"activation_function": "torch.nn.Softplus"}}, "softplus"),
                 ("distilbert", {"2_Dense/config.json": {"use_residual": True}}, "use_residual"),
                 ("nomic-bert", {"config.json": {"moe_every_n_layers": 2}}, "moe_every_n_layers"),

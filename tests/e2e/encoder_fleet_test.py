@@ -4,7 +4,7 @@ import os
 import shutil
 
 from cli_harness import clean_environment, kvasir, wait_until
-from encoder_cases import EMBEDDER, released, write_tiny
+from encoder_cases import EMBEDDER, embed, released, write_tiny
 from models_test import states_of
 from route_harness import FleetTest
 from server_harness import Server
@@ -32,6 +32,9 @@ class EncoderFleetTest(FleetTest):
     def assert_defaults(self, server):
         for name, request in [*REQUESTS.items()] * 3:
             self.assertEqual(server.post(*request)["model"], name)
+        self.assertEqual(server.post("/embed", {"inputs": "a b"}), embed(server, "a b"))
+        self.assertEqual(server.request("GET", "/info")[2]["model_id"], "embedder")
+        self.assertEqual(list(server.request("GET", "/info?model=reranker")[2]["model_type"]), ["reranker"])
 
     def test_each_route_has_its_first_model_and_encoders_take_no_place(self):
         encoders = [self.encoder(name) for name in ("classifier", "reranker", "embedder", "second")]

@@ -58,6 +58,22 @@ def embedder(model_type: str, pooling: str, *activations: str, **config: Any) ->
     return files
 
 
+def scorer(model_type: str, pooling: str, **config: Any) -> Files:
+    """A reranker whose head is a list of modules, like that of the ettin rerankers."""
+    files = encoder(model_type, **config)
+    files["config_sentence_transformers.json"] = {"model_type": "CrossEncoder"}
+    files["modules.json"] = modules("Pooling", "Dense", "LayerNorm", "Dense")
+    files["1_Pooling/config.json"] = {"word_embedding_dimension": 64, "pooling_mode": pooling}
+    files["2_Dense/config.json"] = {"in_features": 64, "out_features": 48, "bias": False, "activation_function": "torch.nn.GELU"}
+    files["2_Dense/model.safetensors"] = weights({"linear.weight": [48, 64]})
+    files["3_LayerNorm/config.json"] = {"dimension": 48}
+    files["3_LayerNorm/model.safetensors"] = weights({"norm.weight": [48], "norm.bias": [48]})
+    files["4_Dense/config.json"] = {"in_features": 48, "out_features": 1, "activation_function": "torch.nn.Identity",
+                                    "module_output_name": "scores"}
+    files["4_Dense/model.safetensors"] = weights({"linear.weight": [1, 48], "linear.bias": [1]})
+    return files
+
+
 def classifier(model_type: str, name: str, labels: str, **config: Any) -> Files:
     return encoder(model_type, architectures=[name + "ForSequenceClassification"], id2label=dict(enumerate(labels)), **config)
 
@@ -78,6 +94,8 @@ MODELS = {
     "modernbert": embedder("modernbert", "cls", **MODERN),
     "modernbert reranker": classifier("modernbert", "ModernBert", "a", **MODERN, classifier_pooling="mean", classifier_activation="silu",
                                       norm_bias=True, mlp_bias=True, attention_bias=True),
+    "ettin reranker": scorer("modernbert", "cls", **MODERN),
+    "ettin's mean reranker": scorer("modernbert", "mean", **MODERN),
     "embeddinggemma": embedder("gemma3_text", "mean", "Identity", "Identity", use_bidirectional_attention=True, sliding_window=20,
                                layer_types=["sliding_attention", "full_attention"], num_attention_heads=4, num_key_value_heads=2),
 }

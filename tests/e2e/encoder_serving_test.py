@@ -9,16 +9,11 @@ import unittest
 import encoder_cases as cases
 import openai
 from cli_harness import kvasir
-from encoder_cases import CLOSING, OPENING, TINY_LIMIT, embed
+from encoder_cases import CLOSING, OPENING, TINY_LIMIT, embed, scores
 from server_harness import Server, Stream
 
 GOLDEN = json.loads(cases.GOLDEN.read_text())
 ONE_THREAD = ("--threads", "1")
-
-
-def scores(server, query, documents, **fields):
-    results = server.post("/v1/rerank", {"query": query, "documents": documents, **fields})["results"]
-    return [result["relevance_score"] for result in sorted(results, key=lambda result: result["index"])]
 
 
 class ReleasedTest(unittest.TestCase):
@@ -91,7 +86,7 @@ class TinyTest(unittest.TestCase):
         self.assertEqual(len(embed(self.server, ["a", "b c d e f g h"])), 2)
 
     def test_other_routes_say_what_the_model_is_for(self):
-        body = {"input": "a", "query": "a", "documents": ["b"], "messages": [{"role": "user", "content": "a"}]}
+        body = {"input": "a", "query": "a", "texts": ["b"], "messages": [{"role": "user", "content": "a"}]}
         for path in ("/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/infill", "/rerank",
                      "/classify", "/apply-template", "/tokenize", "/v1/kv/find", "/v1/kv/pin", "/v1/kv"):
             self.assertIn("an encoder for /v1/embeddings", self.refusal(path, None if path == "/v1/kv" else body))

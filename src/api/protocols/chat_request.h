@@ -51,8 +51,7 @@ struct SchemaContext {
   bool sees_images = false;
   const FetchedImages* fetched = nullptr;  // nullptr: nothing was fetched.
   bool truncates = false;                  // For requests without "truncation".
-  bool is_encoder = false;
-  bool only_counts = false;  // The request goes to /v1/messages/count_tokens.
+  bool only_counts = false;                // The request goes to /v1/messages/count_tokens.
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;

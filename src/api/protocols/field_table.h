@@ -269,13 +269,15 @@ reader refuses
 
 [embeddings]
 read
-  model input dimensions encoding_format user
+  model input dimensions encoding_format user normalize use_activation add_special_tokens
+  truncate_prompt_tokens truncation_side
 refused: this form of vectors
   embed_dtype!=float32 endianness=big embd_normalize!=2
 
 [rerank]
 read
   model query documents top_n return_documents rank_fields max_tokens_per_doc priority
+  use_activation truncate_prompt_tokens truncation_side
 refused: finding the relevant spans of a document
   relevant_spans.mode!=disabled
 refused: a limit for the query alone

@@ -5,7 +5,7 @@
 
 #include "api/generation_exchange.h"
 #include "api/handlers.h"
-#include "api/vectors/encoder_texts.h"
+#include "api/vectors/text_packer.h"
 
 namespace kvasir {
 namespace {
@@ -60,9 +60,9 @@ void HandleClassify(const ApiCall& call) {
       ParseEmbeddingRequest(call.exchange->TakeBody(), call.schema_context(), &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
-  request.generation.pooling = Pooling::kFirst;
-  Generation generation = BeginGeneration(call, request.generation, 1);
-  if (const auto wrong = FillEncoderTexts(call, request, &generation)) return call.Fail(*wrong);
+  request.generation.pooling = call.model->text->vectors().pooling;
+  Generation generation = BeginGeneration(call, request.generation, 0);
+  if (const auto wrong = PackTexts(call, request, &generation)) return call.Fail(*wrong);
   auto writer = std::make_unique<ClassifyWriter>(generation, *encoder, request.use_activation);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }

@@ -14,6 +14,9 @@ constexpr std::string_view kDocumentMark = "{document}";
 constexpr std::string_view kInstructionMark = "<Instruct>: ";
 // Stands in for a document, to show where the template puts it.
 constexpr std::string_view kProbeDocument = "~document~of~the~probe~";
+// A shortened document has so many tokens more than are kept, since those at its ends may join the
+// template's text.
+constexpr size_t kSpareTokens = 64;
 
 bool NamesRole(std::string_view source, std::string_view role) {
   return source.find(fmt::format("\"{}\"", role)) != std::string_view::npos ||
@@ -67,12 +70,14 @@ StatusOr<FramedPrompts> FramedPrompts::ForRanking(const ServedModel& model, std:
   return prompts;
 }
 
-StatusOr<FramedPrompts> FramedPrompts::ForEmbedding(const ServedModel& model, StopCheck stop) {
+StatusOr<FramedPrompts> FramedPrompts::ForEmbedding(const ServedModel& model,
+                                                    std::string_view prompt, StopCheck stop) {
   if (!model.chat_template.has_value()) {
     return InvalidArgument(
         "it embeds messages, but has no chat template; give --chat-template FILE");
   }
   FramedPrompts prompts(model, std::nullopt, std::move(stop));
+  prompts.instruction_ = prompt;
   KV_RETURN_IF_ERROR(prompts.Measure());
   return prompts;
 }
@@ -90,38 +95,82 @@ Status FramedPrompts::Measure() {
   return OkStatus();
 }
 
-StatusOr<Prompt> FramedPrompts::For(std::string_view document, uint32_t max_tokens,
-                                    uint32_t max_document_tokens) const {
-  KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
-  Prompt prompt;
-  std::vector<TokenId>& tokens = prompt.tokens;
-  KV_ASSIGN_OR_RETURN(tokens, Encode(text, /*is_beginning=*/true));
-  const auto shared_count = [&] {
-    return static_cast<uint32_t>(std::ranges::mismatch(tokens, shared_).in1 - tokens.begin());
-  };
-  const size_t frame_tokens = shared_count() + closing_tokens_;
-  if (max_document_tokens > 0) {
-    max_tokens =
-        static_cast<uint32_t>(std::min<size_t>(max_tokens, frame_tokens + max_document_tokens));
+StatusOr<FramedPrompts::Framed> FramedPrompts::For(std::string_view document,
+                                                   const TextLimit& limit,
+                                                   uint32_t max_document_tokens) const {
+  size_t needed = limit.counted_tokens();
+  if (max_document_tokens > 0) needed = std::min<size_t>(needed, max_document_tokens);
+  KV_ASSIGN_OR_RETURN(const std::string_view part,
+                      Shorten(document, {needed + kSpareTokens, limit.kept}));
+  Framed framed;
+  std::vector<TokenId>& tokens = framed.prompt.tokens;
+  KV_ASSIGN_OR_RETURN(tokens, TokensOf(part));
+  // The template may have trimmed the part.
+  if (part.size() < document.size() && tokens.size() <= shared_.size() + closing_tokens_ + needed) {
+    KV_ASSIGN_OR_RETURN(tokens, TokensOf(document));
   }
-  if (tokens.size() > max_tokens) {
-    if (max_tokens <= closing_tokens_ && query_.has_value()) {
+  const size_t opening = limit.kept == KeptEnd::kStart ? SharedCount(tokens) : shared_.size();
+  const size_t frame_tokens = opening + closing_tokens_;
+  framed.whole_tokens = tokens.size();
+  if (max_document_tokens > 0)
+    framed.whole_tokens = std::min(framed.whole_tokens, frame_tokens + max_document_tokens);
+  framed.is_cut = framed.whole_tokens > limit.tokens;
+  if (framed.is_cut && limit.cuts && query_.has_value() && !limit.is_folders) {
+    if (limit.tokens <= closing_tokens_) {
       return InvalidArgument("'truncate_prompt_tokens' is {}, but the template alone ends with {}",
-                             max_tokens, closing_tokens_);
+                             limit.tokens, closing_tokens_);
     }
-    if (max_tokens <= frame_tokens && query_.has_value()) {
+    if (limit.tokens <= frame_tokens) {
       return InvalidArgument(
           "the query and the template take {} tokens, so a limit of {} leaves none for the "
-          "document; "
-          "shorten the query, or raise 'truncate_prompt_tokens' or the context",
-          frame_tokens, max_tokens);
+          "document; shorten the query, or raise 'truncate_prompt_tokens' or the context",
+          frame_tokens, limit.tokens);
     }
-    const auto closing = static_cast<ptrdiff_t>(std::min<size_t>(closing_tokens_, max_tokens));
-    tokens.erase(tokens.begin() + max_tokens - closing, tokens.end() - closing);
-    tokens.shrink_to_fit();
   }
-  prompt.places.system_tokens = shared_count();
-  return prompt;
+  Cut(std::min<size_t>(framed.whole_tokens, limit.tokens), limit.kept, tokens);
+  framed.prompt.places.system_tokens = SharedCount(tokens);
+  framed.prompt.texts = {{.token_count = static_cast<uint32_t>(tokens.size())}};
+  return framed;
+}
+
+// One end of a long document, which has the same `limit` of tokens there. This saves rendering and
+// tokenizing the rest.
+StatusOr<std::string_view> FramedPrompts::Shorten(std::string_view document,
+                                                  TokenLimit limit) const {
+  size_t bytes = 8 * limit.max_tokens;
+  if (is_formatted_ || bytes > document.size() / 4) return document;
+  const Tokenizer& tokenizer = model_->text->vector_tokenizer();
+  KV_ASSIGN_OR_RETURN(const auto wanted, tokenizer.EncodeUpTo(document, false, limit, stop_));
+  for (; wanted.size() == limit.max_tokens && bytes <= document.size() / 4; bytes *= 4) {
+    const bool keeps_start = limit.kept == KeptEnd::kStart;
+    size_t edge = keeps_start ? bytes : document.size() - bytes;
+    while (edge > 0 && (document[edge] & 0xC0) == 0x80) --edge;  // It is inside a character.
+    const std::string_view part = keeps_start ? document.substr(0, edge) : document.substr(edge);
+    KV_ASSIGN_OR_RETURN(const auto found, tokenizer.EncodeUpTo(part, false, limit, stop_));
+    if (found == wanted) return part;
+  }
+  return document;
+}
+
+StatusOr<std::vector<TokenId>> FramedPrompts::TokensOf(std::string_view document) const {
+  KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
+  return Encode(text, /*is_beginning=*/true);
+}
+
+uint32_t FramedPrompts::SharedCount(const std::vector<TokenId>& tokens) const {
+  return static_cast<uint32_t>(std::ranges::mismatch(tokens, shared_).in1 - tokens.begin());
+}
+
+void FramedPrompts::Cut(size_t count, KeptEnd kept, std::vector<TokenId>& tokens) const {
+  if (tokens.size() <= count) return;
+  const size_t closing = std::min(closing_tokens_, count);
+  if (kept == KeptEnd::kStart) {
+    tokens.erase(tokens.begin() + count - closing, tokens.end() - closing);
+    return;
+  }
+  const size_t opening = query_.has_value() ? std::min(shared_.size(), count - closing) : 0;
+  tokens.erase(tokens.begin(), tokens.end() - count);
+  std::copy_n(shared_.begin(), opening, tokens.begin());
 }
 
 StatusOr<TracedText> FramedPrompts::Render(std::string_view document) const {
@@ -183,7 +232,7 @@ StatusOr<std::vector<TokenId>> FramedPrompts::Encode(const TracedText& text,
                                                      bool is_beginning) const {
   // sentence-transformers leaves even the first token to the template.
   const bool add_bos = is_beginning && !(by_messages_ && settings_->as_messages);
-  return model_->text->tokenizer().EncodePrompt(text, add_bos, stop_);
+  return model_->text->vector_tokenizer().EncodePrompt(text, add_bos, stop_);
 }
 
 }  // namespace kvasir

@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "api/served_model.h"
+#include "api/vectors/text_limit.h"
 #include "base/stop_check.h"
 #include "engine/prompt.h"
 
@@ -24,18 +25,28 @@ class FramedPrompts {
   static StatusOr<FramedPrompts> ForRanking(const ServedModel& model, std::string_view query,
                                             const std::optional<std::string>& instruction,
                                             StopCheck stop);
-  // For a model that embeds a text as a user's message.
-  static StatusOr<FramedPrompts> ForEmbedding(const ServedModel& model, StopCheck stop);
+  // For a model that embeds a text as a user's message. `prompt` is the system's.
+  static StatusOr<FramedPrompts> ForEmbedding(const ServedModel& model, std::string_view prompt,
+                                              StopCheck stop);
 
-  // The document loses its end if the prompt has more than `max_tokens`, or it has more than
-  // `max_document_tokens` (0: no limit). The template's text after it always stays. A ranking fails
-  // if nothing of the document would be left.
-  StatusOr<Prompt> For(std::string_view document, uint32_t max_tokens,
-                       uint32_t max_document_tokens = 0) const;
+  struct Framed {
+    Prompt prompt;
+    bool is_cut = false;      // It has exceeded the limit,
+    size_t whole_tokens = 0;  // with so many tokens. They are counted up to limit.counted_tokens().
+  };
+  // Cuts the document to `max_document_tokens` (0: no limit), and the prompt to `limit`. The
+  // template's text after the document always stays, and in a ranking also that before it. A ranking
+  // fails if nothing of the document would be left, unless the limit is the folder's.
+  StatusOr<Framed> For(std::string_view document, const TextLimit& limit,
+                       uint32_t max_document_tokens) const;
 
  private:
   FramedPrompts(const ServedModel& model, std::optional<std::string_view> query, StopCheck stop);
   Status Measure();
+  StatusOr<std::string_view> Shorten(std::string_view document, TokenLimit limit) const;
+  StatusOr<std::vector<TokenId>> TokensOf(std::string_view document) const;
+  void Cut(size_t count, KeptEnd kept, std::vector<TokenId>& tokens) const;
+  uint32_t SharedCount(const std::vector<TokenId>& tokens) const;
   StatusOr<TracedText> Render(std::string_view document) const;
   StatusOr<TracedText> RenderMessages(std::string_view document) const;
   StatusOr<std::vector<TokenId>> Encode(const TracedText& text, bool is_beginning) const;

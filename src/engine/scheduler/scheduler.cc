@@ -331,7 +331,9 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
   for (size_t i = 0; i < scores.size(); ++i) {
     if (plan_.scores[i].want_hidden) {
       ActiveRequest& request = *requests_.at(plan_.scores[i].request);
-      request.pool.Add(request.want.pooling, scores[i].hidden);
+      const std::vector<Prompt::Text>& texts = request.want.prompt.texts;
+      request.pool.Add(request.want.pooling, scores[i].hidden,
+                       texts.empty() ? 0 : texts.front().unpooled_tokens);
       continue;
     }
     TokenEvent event;

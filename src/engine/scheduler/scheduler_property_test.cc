@@ -372,6 +372,7 @@ class Harness {
       const std::vector<float> row = runner_->Logits(tokens.first(count));
       for (size_t i = 0; i < sum.size(); ++i) sum[i] += double{row[i]};
     }
+    for (double& value : sum) value /= static_cast<double>(tokens.size() + 1 - first);
     return sum;
   }
 

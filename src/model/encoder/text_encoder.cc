@@ -81,12 +81,14 @@ StatusOr<std::unique_ptr<TextJob>> TextEncoder::Start(std::span<const EncoderTex
   bool needs_all_rows = false;
   for (const EncoderText& text : texts) {
     const auto size = static_cast<uint32_t>(text.tokens.size());
-    KV_CHECK(size > 0 && size <= settings_.max_tokens);
+    KV_CHECK(size <= settings_.max_tokens && text.unpooled_tokens < size);
     const Pooling pooling = settings_.program.pooling.value_or(text.pooling);
-    needs_all_rows |= pooling != Pooling::kFirst;
-    job->texts_.push_back({rows, size, text.second_segment, pooling});
+    needs_all_rows |= pooling != Pooling::kFirst || text.unpooled_tokens > 0;
+    job->texts_.push_back({rows, size, text.second_segment, text.unpooled_tokens, pooling});
     job->tokens_.insert(job->tokens_.end(), text.tokens.begin(), text.tokens.end());
-    job->text_of_.resize(rows += size, count++);
+    rows += size;
+    job->text_of_.resize(rows, count);
+    ++count;
   }
   // If only first tokens are pooled, their rows alone finish the last layer.
   job->first_pooled_phase_ = 2 * settings_.program.layers.size() - (needs_all_rows ? 0 : 1);
@@ -233,12 +235,10 @@ void TextJob::Attend(bool is_windowed, uint32_t head, uint32_t row, const Encode
 void TextJob::Pool(uint32_t index) const {
   const Text& text = texts_[index];
   VectorPool pool;
-  for (uint32_t r = 0; r < text.size; ++r) pool.Add(text.pooling, x_[text.first_row + r]);
-  // The steps of a head need the true mean, not only its direction.
-  double divisor = text.pooling == Pooling::kMean ? text.size : 1;
-  if (text.pooling == Pooling::kWeightedMean) divisor = text.size * (text.size + 1.0) / 2;
+  for (uint32_t r = 0; r < text.size; ++r)
+    pool.Add(text.pooling, x_[text.first_row + r], text.unpooled_tokens);
   std::ranges::transform(pool.Take(), pooled_[index].begin(),
-                         [&](double sum) { return static_cast<float>(sum / divisor); });
+                         [](double value) { return static_cast<float>(value); });
 }
 
 }  // namespace kvasir

@@ -23,6 +23,7 @@ struct EncoderText {
   std::span<const TokenId> tokens;       // With the special tokens.
   uint32_t second_segment = UINT32_MAX;  // The index at which the document of a pair begins.
   Pooling pooling = Pooling::kMean;      // A classifier has its own.
+  uint32_t unpooled_tokens = 0;          // Pooling begins behind so many, which are fewer than all.
 };
 
 // A batch in progress. Jobs may advance in any order, and may be dropped at any time.
@@ -37,7 +38,7 @@ class TextJob {
  private:
   friend class TextEncoder;
   struct Text {
-    uint32_t first_row, size, second_segment;
+    uint32_t first_row, size, second_segment, unpooled_tokens;
     Pooling pooling;
   };
 

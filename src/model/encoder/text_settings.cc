@@ -27,9 +27,6 @@ class TextFamilyReader {
       if (used.contains(tensor.name) || tensor.name.starts_with("cls.")) continue;
       in_.Fail(Unimplemented("tensor {} is not supported in this encoder", Quoted(tensor.name)));
     }
-    KV_ASSIGN_OR_RETURN(const GgufStrings prompts, file_.GetStrings(kNamedPromptsKey));
-    const std::vector<std::string_view> texts = prompts.ToVector();
-    for (size_t i = 1; i < texts.size(); i += 2) settings_.prompts.emplace(texts[i - 1], texts[i]);
     return in_.status();
   }
 
@@ -158,29 +155,43 @@ class TextFamilyReader {
     return layer;
   }
 
-  Status ReadHead() {
-    const std::string activation_of(kHeadActivationKey);
-    in_.From(program_.width);
-    for (int i = 2;; ++i) {
+  // The modules of sentence-transformers. Pooling has the number 1, and a norm may follow each.
+  void ReadDenseModules() {
+    for (int i = 1;; ++i) {
       const std::string name = fmt::format("dense_{}", i);
-      if (!in_.Has(name + ".weight") && file_.FindEntry(activation_of + name) == nullptr) break;
-      in_.Linear(name);
-      ApplyNamed(activation_of + name, "identity");
-    }
-    if (file_.FindTensor(kClassifierTensor) != nullptr ||
-        file_.FindUint(Key(kPoolingTypeKey)) == Index(PoolingType::kRank)) {
-      if (!in_.Has("cls.weight")) {
-        in_.Fail(InvalidArgument(
-            "the pooler (tensor 'cls.weight') is missing, so scores would be wrong; "
-            "some converters drop it, so use the model's original repository"));
+      const std::string activation = std::string(kHeadActivationKey) + name;
+      if (i > 1) {
+        if (!in_.Has(name + ".weight") && file_.FindEntry(activation) == nullptr) return;
+        in_.Linear(name);
+        ApplyNamed(activation, "identity");
       }
-      const bool has_relu = family_ == "bert" && program_.segments.empty();  // DistilBERT
-      in_.Linear("cls");
-      ApplyNamed(Key(".classifier.activation"), is_modern_ ? "gelu" : has_relu ? "relu" : "tanh");
-      const uint32_t count = NormIf(is_modern_, "cls.norm").Linear("cls.output").width();
-      // ModernBERT's released classifiers take the mean, and early files do not say so.
-      const uint32_t pooling = in_.Size(Key(".classifier.pooling_type"), 2, is_modern_ ? 1 : 2);
-      program_.pooling = pooling == Index(PoolingType::kMean) ? Pooling::kMean : Pooling::kFirst;
+      if (in_.Has(name + "_norm.weight")) in_.Norm(EncoderOp::kLayerNorm, name + "_norm", 1e-5);
+    }
+  }
+
+  void ReadClassifier() {
+    if (!in_.Has("cls.weight")) {
+      in_.Fail(
+          InvalidArgument("the pooler (tensor 'cls.weight') is missing, so scores would be wrong; "
+                          "some converters drop it, so use the model's original repository"));
+    }
+    const bool has_relu = family_ == "bert" && program_.segments.empty();  // DistilBERT
+    in_.Linear("cls");
+    ApplyNamed(Key(".classifier.activation"), is_modern_ ? "gelu" : has_relu ? "relu" : "tanh");
+    NormIf(is_modern_, "cls.norm").Linear("cls.output");
+    // ModernBERT's released classifiers take the mean, and early files do not say so.
+    const uint32_t pooling = in_.Size(Key(".classifier.pooling_type"), 2, is_modern_ ? 1 : 2);
+    program_.pooling = pooling == Index(PoolingType::kMean) ? Pooling::kMean : Pooling::kFirst;
+  }
+
+  Status ReadHead() {
+    in_.From(program_.width);
+    ReadDenseModules();
+    const bool has_classifier = file_.FindTensor(kClassifierTensor) != nullptr ||
+                                file_.FindUint(Key(kPoolingTypeKey)) == Index(PoolingType::kRank);
+    if (has_classifier) ReadClassifier();
+    if (has_classifier || file_.FindBool(kDenseScoresKey) == true) {
+      const uint32_t count = in_.width();
       settings_.kind = count == 1 ? EncoderKind::kReranker : EncoderKind::kClassifier;
       settings_.is_multi_label = file_.FindBool(kMultiLabelKey).value_or(false);
       KV_ASSIGN_OR_RETURN(const GgufStrings named, file_.GetStrings(Key(kLabelsKey)));

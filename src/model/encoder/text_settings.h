@@ -3,7 +3,6 @@
 #define KVASIR_MODEL_ENCODER_TEXT_SETTINGS_H_
 
 #include <cstdint>
-#include <map>
 #include <string>
 #include <vector>
 
@@ -19,7 +18,7 @@ struct TextProgram : EncoderProgram {
   EncoderSteps tokens, positions, segments;  // One step each. The last two may be empty.
   EncoderSteps distances;                    // MPNet's bias of scores: [32 buckets][head_count]
   EncoderSteps head;
-  std::optional<Pooling> pooling;  // Set for classifiers.
+  std::optional<Pooling> pooling;  // Set for the classifiers of Transformers.
   float token_scale = 1;
   uint32_t width = 0;
   uint32_t head_count = 0, kv_head_count = 0, head_dim = 0;
@@ -37,7 +36,6 @@ struct TextEncoderSettings {
   uint32_t result_width = 0;        // The dimensions of an embedding, or the number of labels.
   std::vector<std::string> labels;  // Empty for an embedder.
   bool is_multi_label = false;      // Logits become probabilities by sigmoid instead of softmax.
-  std::map<std::string, std::string> prompts;  // sentence-transformers' prompts by name.
   TextProgram program;
 };
 

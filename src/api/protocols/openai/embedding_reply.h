@@ -1,4 +1,4 @@
-// Embeddings: hidden states of the model, pooled into one vector of length 1 for each text.
+// Embeddings: hidden states of the model, pooled into one vector for each text.
 //
 // Thread: pure functions; a writer, one at a time.
 // Source: OpenAI API reference, "Create embeddings".
@@ -17,6 +17,16 @@ namespace kvasir {
 struct EmbeddingForm {
   uint32_t dimensions = 0;  // Keep so many numbers of each vector; 0: all.
   bool base64 = false;      // The bytes of float32 numbers, least significant first.
+  bool normalizes = true;   // Otherwise each vector has the length that the model gives it.
+  bool is_list = false;     // TEI's form: the request has "inputs", and the reply only the vectors.
+
+  const char* field() const { return is_list ? "inputs" : "input"; }
+};
+
+// How the model scales its pooled vectors.
+struct OwnLengths {
+  bool are_one = false;
+  std::vector<double> factors = {};  // Otherwise by these, one for each input; empty: not at all.
 };
 
 // The vector in the direction of `pooled` with `dimensions` numbers (0: all) and the length 1.
@@ -30,7 +40,8 @@ std::string FormatEmbeddings(const std::string& model, const EmbeddingForm& form
 class EmbeddingsWriter : public ReplyWriter {
  public:
   // `width` is the number of values in a hidden state.
-  EmbeddingsWriter(std::string model, const EmbeddingForm& form, size_t input_count, size_t width);
+  EmbeddingsWriter(std::string model, const EmbeddingForm& form, OwnLengths lengths,
+                   size_t input_count, size_t width);
 
   void AddVector(size_t prompt, std::vector<double>&& vector) override;
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
@@ -40,6 +51,7 @@ class EmbeddingsWriter : public ReplyWriter {
  private:
   const std::string model_;
   const EmbeddingForm form_;
+  const OwnLengths lengths_;
   const size_t bytes_;
   std::vector<std::vector<double>> vectors_;  // By input.
   std::optional<Explanation> explanation_;

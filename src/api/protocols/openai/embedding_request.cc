@@ -12,12 +12,23 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   ReadDelivery(fields, {}, &out->generation);
   ReadReplyOptions(fields, &out->generation);
   if (out->generation.stream) fields.Fail(BadField("stream", "Embeddings cannot be streamed"));
-  if (context.is_encoder) fields.ReadString("prompt_name", kMaxNameBytes, &out->prompt_name);
-  if (context.is_encoder) fields.ReadBool("use_activation", &out->use_activation);
-  // FillEncoderTexts has better advice about the ids of another tokenizer.
-  const uint32_t vocab_size = context.is_encoder ? INT32_MAX : context.vocab_size;
-  if (!fields.ReadPrompts("input", vocab_size, kMaxEmbeddingInputs, &out->inputs)) {
-    fields.Fail(BadField("input", "'input' is missing"));
+  ReadTextOptions(fields, &out->texts);
+  for (const char* name : {"input_type", "task"}) {
+    if (!out->role.empty() || !out->texts.prompt_name.empty()) {
+      fields.Ignore(name, "another field chooses the prompt");
+      continue;
+    }
+    fields.Try([&] { fields.ReadString(name, kMaxNameBytes, &out->role); });
+    out->role_field = name;
+  }
+  // To vLLM, an embedding's activation is its normalization.
+  fields.ReadBool("use_activation", &out->use_activation);
+  out->form.normalizes = out->use_activation;
+  fields.ReadBool("normalize", &out->form.normalizes);
+  // PackTexts checks the ids, since it has advice about those of another tokenizer.
+  const char* const input = out->form.field();
+  if (!fields.ReadPrompts(input, INT32_MAX, kMaxEmbeddingInputs, &out->inputs)) {
+    fields.Fail(BadField(input, "'{}' is missing", input));
   }
   std::string format;
   if (fields.ReadString("encoding_format", kMaxNameBytes, &format)) {
@@ -31,7 +42,7 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   if (fields.ReadInteger("dimensions", 1, context.embedding_size, &dimensions)) {
     out->form.dimensions = static_cast<uint32_t>(dimensions);
   }
-  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
+  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->texts.add_special); });
   fields.Try([&] { ReadPromptLimit(fields, &out->generation); });
   out->generation.ignored = fields.Ignored();
   return fields.error();

@@ -1,7 +1,7 @@
 // Request bodies for embeddings and classification, as typed values.
 //
 // Thread: pure functions.
-// Source: OpenAI API reference, "Create embeddings".
+// Source: OpenAI API reference, "Create embeddings"; the OpenAPI file of Text Embeddings Inference.
 #ifndef KVASIR_API_PROTOCOLS_OPENAI_EMBEDDING_REQUEST_H_
 #define KVASIR_API_PROTOCOLS_OPENAI_EMBEDDING_REQUEST_H_
 
@@ -14,6 +14,7 @@
 #include "api/protocols/chat_request.h"
 #include "api/protocols/openai/embedding_reply.h"
 #include "api/protocols/request_fields.h"
+#include "api/protocols/text_options.h"
 
 namespace kvasir {
 
@@ -22,9 +23,10 @@ inline constexpr size_t kMaxEmbeddingInputs = 2048;
 struct EmbeddingRequest {
   GenerationParameters generation;
   std::vector<PromptInput> inputs;  // At least one.
-  bool add_special = true;          // Texts get BOS and the appended tokens of the model.
-  EmbeddingForm form;
-  std::string prompt_name;  // Only encoders read these two; the second is for /classify.
+  TextOptions texts;
+  std::string role;  // What the texts are for, such as "query". Empty if a prompt is named.
+  const char* role_field = "";
+  EmbeddingForm form;  // Its is_list must be set before parsing.
   bool use_activation = true;
 };
 

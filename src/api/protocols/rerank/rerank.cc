@@ -4,6 +4,7 @@
 #include <cmath>
 #include <nlohmann/json.hpp>
 #include <numeric>
+#include <set>
 #include <utility>
 
 #include "api/protocols/generation_fields.h"
@@ -19,23 +20,47 @@ namespace {
 constexpr size_t kMaxRepeatedBytes = size_t{64} << 20;
 // About what a result takes in the reply, without its document.
 constexpr size_t kResultBytes = 80;
+constexpr size_t kMaxRankFields = 64;
 
-// Each is a string, or an object with a "text".
-void ReadDocuments(RequestFields& fields, const char* name, std::vector<std::string>* out) {
+// The members that an object has of those in `names`, one on each line. nullopt if it has none.
+std::optional<std::string> JoinedMembers(const jinja::Value& object,
+                                         const std::vector<std::string>& names) {
+  std::vector<std::string> texts;
+  for (const std::string& name : names) {
+    if (const jinja::Value* member = FindMember(object, name))
+      texts.push_back(jinja::ToText(*member).bytes());
+  }
+  if (texts.empty()) return std::nullopt;
+  return fmt::to_string(fmt::join(texts, "\n"));
+}
+
+// Each is a string, or an object with a "text" or with the members that "rank_fields" names.
+void ReadDocuments(RequestFields& fields, const char* name, RerankRequest* out) {
   const jinja::Value* list = fields.ReadArray(name);
   if (list == nullptr) return fields.Fail(BadField(name, "'{}' is missing", name));
   if (list->items().empty() || list->items().size() > kMaxEmbeddingInputs) {
     return fields.Fail(BadField(name, "'{}' has {} entries, must have 1 to {}", name,
                                 list->items().size(), kMaxEmbeddingInputs));
   }
+  std::vector<std::string> ranked;
+  if (!fields.IsOff("rank_fields")) fields.ReadStrings("rank_fields", kMaxRankFields, &ranked);
+  if (std::set(ranked.begin(), ranked.end()).size() < ranked.size())
+    return fields.Fail(BadField("rank_fields", "'rank_fields' names a member twice"));
   for (const jinja::Value& item : list->items()) {
-    const jinja::Value* text = item.is(jinja::Kind::kDict) ? FindMember(item, "text") : &item;
-    if (text == nullptr || !text->is(jinja::Kind::kString)) {
-      const std::string path = fmt::format("{}[{}]", name, out->size());
-      return fields.Fail(
-          BadField(path, "'{}' must be a string, or an object whose \"text\" is one", path));
+    const bool is_object = item.is(jinja::Kind::kDict);
+    const jinja::Value* member = is_object ? FindMember(item, "text") : &item;
+    std::optional<std::string> text;
+    if (member != nullptr && member->is(jinja::Kind::kString)) text = member->view();
+    const bool has_fields = is_object && !ranked.empty();
+    std::optional<std::string> document = has_fields ? JoinedMembers(item, ranked) : text;
+    if (!document.has_value()) {
+      const std::string path = fmt::format("{}[{}]", name, out->documents.size());
+      return fields.Fail(BadField(
+          path, "'{}' must be a string, or an object {}", path,
+          ranked.empty() ? "whose \"text\" is one" : "with a member that 'rank_fields' names"));
     }
-    out->emplace_back(text->view());
+    if (!ranked.empty()) out->shown.push_back(text.value_or(*document));
+    out->documents.push_back(*std::move(document));
   }
 }
 
@@ -46,8 +71,9 @@ void ReadRerankForm(RequestFields& fields, RerankForm* out) {
   fields.ReadBool("use_activation", &out->probabilities);
   if (bool raw = false; fields.ReadBool("raw_scores", &raw)) out->probabilities = !raw;
   int64_t count = 0;
-  if (fields.ReadInteger("top_n", 0, INT32_MAX, &count))
-    out->top_count = static_cast<size_t>(count);
+  fields.Try([&] { fields.ReadInteger("top_k", 0, INT32_MAX, &count); });
+  fields.ReadInteger("top_n", 0, INT32_MAX, &count);
+  out->top_count = static_cast<size_t>(count);
 }
 
 }  // namespace
@@ -60,16 +86,17 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
     fields.Fail(BadField("query", "'query' is missing"));
   }
   ReadRerankForm(fields, &out->form);
-  ReadDocuments(fields, out->form.field(), &out->documents);
+  ReadDocuments(fields, out->form.field(), out);
   for (const char* name : {"chat_template_kwargs.instruction", "instruction"}) {
     if (std::string text; fields.ReadString(name, SIZE_MAX, &text))
       out->instruction = std::move(text);
   }
-  if (bool cuts = false; fields.ReadBool("truncate", &cuts) && cuts) {
-    out->generation.truncate_prompt_tokens = -1;
-  }
+  // Here, unlike in embeddings, a value of another type has always been an error.
+  if (bool unused = false; !fields.IsString("truncate")) fields.ReadBool("truncate", &unused);
+  ReadTextOptions(fields, &out->texts);
   if (int64_t count = 0; fields.ReadInteger("max_tokens_per_doc", -1, INT64_MAX, &count)) {
     out->max_document_tokens = count > 0 && count <= INT32_MAX ? static_cast<uint32_t>(count) : 0;
+    if (count > 0) out->texts.cuts = out->texts.cuts.value_or(true);
   }
   fields.ReadBool("kvasir", &out->generation.explain);
   ReadPromptLimit(fields, &out->generation);

@@ -14,6 +14,7 @@
 #include "api/error.h"
 #include "api/generation.h"
 #include "api/protocols/reply_writer.h"
+#include "api/protocols/text_options.h"
 #include "engine/relevance_head.h"
 
 namespace kvasir {
@@ -32,8 +33,10 @@ struct RerankRequest {
   GenerationParameters generation;
   std::string query;
   std::vector<std::string> documents;  // At least one.
+  std::vector<std::string> shown;      // Not empty: the reply has these in their place.
   std::optional<std::string> instruction;
   uint32_t max_document_tokens = 0;  // 0: no limit.
+  TextOptions texts;
   RerankForm form;
 };
 

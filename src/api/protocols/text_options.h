@@ -1,0 +1,27 @@
+// TextOptions: how the texts of a request for embeddings, labels or ranks become tokens. A value.
+#ifndef KVASIR_API_PROTOCOLS_TEXT_OPTIONS_H_
+#define KVASIR_API_PROTOCOLS_TEXT_OPTIONS_H_
+
+#include <optional>
+#include <string>
+
+#include "api/protocols/request_fields.h"
+
+namespace kvasir {
+
+// Where a member is empty, the server and the model decide.
+struct TextOptions {
+  bool add_special = true;    // A text gets the model's opening and closing tokens.
+  bool parse_special = true;  // Special tokens written in it are such tokens, except in a template.
+  std::string prompt_name;
+  std::optional<bool> cuts;  // A text over the limit is cut, and not refused.
+  std::optional<bool> cuts_left;
+};
+
+// Reads all but `add_special`, in the spellings of vLLM, TEI, Cohere and NVIDIA. An error is left in
+// `fields`.
+void ReadTextOptions(RequestFields& fields, TextOptions* out);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROTOCOLS_TEXT_OPTIONS_H_
