@@ -6,8 +6,9 @@ import urllib.request
 from typing import Any
 
 import tiny_models
-from harness import Router, Server, bearer, cli, free_port, image_folder, vector_folders, wait_until
+from harness import Node, Router, Server, bearer, cli, decision_folders, free_port, image_folder, vector_folders, wait_until
 from surface_names import paths_in, surface_of_log, surface_of_metrics, surface_of_reply
+from stores import gateway
 
 Surface = dict[str, set[str]]
 SMALL = ("--threads", 1, "--ctx", 512, "--kv-memory", "16M")
@@ -25,6 +26,10 @@ FIELDS = {"n_predict": 2, "truncate_prompt_tokens": 4, "typical_p": 0.5, "top_n_
           "guided_choice": ["a"], "cache_salt": "a", "no_store": True, "no_such_field": 1}
 RERANK_FIELDS = ("query", "documents", "top_n", "instruction", "truncate_prompt_tokens", "return_documents",
                  "use_activation", "raw_scores", "return_text", "truncate", "max_tokens_per_doc")
+EMBEDDING_FIELDS = ("add_special_tokens", "dimensions", "encoding_format", "prompt_name", "truncate_prompt_tokens", "priority")
+CLASSIFY_FIELDS = ("add_special_tokens", "use_activation", "truncate_prompt_tokens")
+GATEWAY_COMMANDS = ("HELLO 2", "PING", "ECHO a", "INFO", "SELECT 0", "CLIENT SETNAME a", "CLIENT SETINFO LIB-NAME a", "SET a b",
+                    "SET a b EX 100", "SET a b PX 100000", "GET a", "EXISTS a b", "DEL a b", "UNLINK a", "QUIT")
 
 
 def ask(server: Server, path: str, body: Any = None, headers: dict[str, str] | None = None) -> set[str]:
@@ -66,6 +71,35 @@ def observe_reranking() -> Surface:
                 "POST /rerank texts": ask(server, "/rerank", {"query": "a", "texts": ["b"], "return_text": True}),
                 "POST /rerank reads": {field for field in RERANK_FIELDS
                                        if server.request("POST", "/rerank", {**body, field: [[None]]})[0] == 400}}
+
+
+def observe_encoders() -> Surface:
+    surface = {}
+    for name, path, fields in (("bert", "/v1/embeddings", EMBEDDING_FIELDS), ("mpnet classifier", "/classify", CLASSIFY_FIELDS)):
+        with Server(tiny_models.encoder_path(name), "--threads", 1) as server:
+            surface[f"encoder: POST {path}"] = ask(server, path, {"input": "a"})
+            surface[f"encoder: POST {path} reads"] = {field for field in fields
+                                                      if server.request("POST", path, {"input": "a", field: [[None]]})[0] == 400}
+            surface[f"encoder: GET /v1/models of {name}"] = ask(server, "/v1/models")
+    return surface
+
+
+def observe_decisions() -> Surface:
+    model = vector_folders.write(decision_folders.MODELS["llama"], pathlib.Path(cli.HOME.name, "decider"))
+    questions = [{"type": "predicate", "name": "a", "instructions": "Is it?"},
+                 {"type": "choice", "instructions": "Which?", "choices": [{"value": "a"}, {"value": "b"}]},
+                 {"type": "score", "instructions": "How much?", "levels": [{"label": "a"}, {"label": "b"}]}]
+    with Server(model, *SMALL) as server:
+        return {"POST /v1/decisions": ask(server, "/v1/decisions", {"input": "a", "questions": questions}),
+                "POST /v1/systemone": ask(server, "/v1/systemone", {"state": "a", "questions": decision_folders.QUESTIONS})}
+
+
+def observe_gateway() -> Surface:
+    port = free_port()
+    with Node() as node, gateway([f"node://127.0.0.1:{node.port}"], "--metrics-port", str(port)) as send:
+        commands = {words for words in GATEWAY_COMMANDS if not str(send(words.split())).startswith("-")}
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=300) as page:
+            return {"gateway commands": commands, "gateway metrics": surface_of_metrics(page.read().decode())}
 
 
 def observe_images() -> Surface:
@@ -114,4 +148,4 @@ def observe_commands() -> Surface:
 
 def observe() -> Surface:
     return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
-            | observe_commands())
+            | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway())

@@ -44,7 +44,7 @@ REQUEST_FIELDS = """model messages prompt input instructions system max_tokens m
     reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation
     previous_response_id store suffix""".split()
 VALUES = {
-    "serve --kv-type": "f16 int8 int4 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
+    "serve --kv-type": "f16 int8 int4 r8 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
     "serve --placement": "consistent hash range", "serve --replication": "primary-replica multi-primary",
     "serve --isa": "scalar", "serve --device": "cpu gpu simulated", "serve --prefill-chunk": "auto 64",
@@ -54,7 +54,7 @@ VALUES = {
     "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay agent",
     "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
     "serve --truncation": "auto disabled", "serve --numa": "auto off distribute isolate numactl",
-    "bench kernels --kernels": "products attention rows"}
+    "serve --pooling": "last mean cls", "bench kernels --kernels": "products attention rows"}
 LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
 REPORTS = {
     "run": "MODEL --threads 1 --ctx 256 -p Hello --json", "inspect": "MODEL --json", "sim": "--trace TRACE --json -",
