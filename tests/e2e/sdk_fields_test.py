@@ -52,7 +52,6 @@ SHOWN_ELSEWHERE = {
     r"<clear_thinking_\d+>\.keep|^reasoning\.context$": "long_sessions_test.py",
     r"\.namespace$|\.defer_loading$": "agents_test.py",
     r"\.disable_parallel_tool_use$": "surfaces_test.py",
-    r"^rank_fields$": "vectors_test.py",
 }
 
 
