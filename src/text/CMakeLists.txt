@@ -4,5 +4,6 @@ kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC PkgC
   RELEASE_ONLY ChatTemplateLimits.* *.LongRunsTakeLinearTime *.AgreesWithPcre2OnEveryCharacter
     *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory Cost.* *.WorkGrowsLinearly*
     GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*
-    *.RandomSchemasAllowExactly* *.TextWithoutToolsIsUnchanged *.EverySyntaxKeepsValidValues)
+    *.RandomSchemasAllowExactly* *.TextWithoutToolsIsUnchanged *.EverySyntaxKeepsValidValues
+    TextWindow.KeepsTheTokensOfTheWholeText)
 kvasir_optimize_folders(-O1 chat)
