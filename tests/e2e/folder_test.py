@@ -225,6 +225,9 @@ class Folder(ProgramTest):
         wrong: list[tuple[Settings, str]] = [
             ({"model_type": "gpt2"}, "'model_type': 'gpt2' is not supported, only "),
             ({"quantization_config": {"quant_method": "awq"}}, "with 'awq', which cannot be read; use a GGUF file"),
+            ({"model_type": None}, "'model_type' is missing; add the model's type"),
+            ({"model_type": None, "auto_map": {"AutoModel": "own.Model"}}, "own Python code can run it; use a model"),
+            *(({"model_type": name}, "is an encoder of an unsupported family; use") for name in ("gte", "new", "embedding_gemma2")),
             ({"hidden_size": None}, "'hidden_size' is missing"),
             ({"num_attention_heads": 0}, "must be at least 1"),
             ({"num_hidden_layers": "3"}, "is not a whole number"),

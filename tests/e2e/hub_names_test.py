@@ -299,6 +299,11 @@ class NamesTest(ProgramTest):
         self.refused("o/folder", ["o/folder", "bert"])
         self.assertEqual(self.hub.sent, ["config.json"])
 
+    def test_pickled_weights_are_refused_with_a_way_to_convert_them(self):
+        self.hub.repos["o/folder", "main"] = {"config.json": tiny_folder()["config.json"], "pytorch_model.bin": b"x"}
+        self.refused("o/folder", ["pytorch_model.bin", "SentenceTransformer(MODEL).save(FOLDER)"])
+        self.assertNotIn("pytorch_model.bin", self.hub.sent)
+
     def test_paths_never_reach_the_network(self):
         for path in ("o/gguf.gguf", "o/x.GGUF", "./o/gguf", "o/gguf/x", "o/", "o/model.safetensors"):
             self.fails("inspect", path, env=self.env, says=path)

@@ -142,7 +142,9 @@ void SchemaReferences::ReadOnce() {
   if (!resources_.empty()) return;
   draft_ = TextOf(root_, "$schema").substr(0, 64);
   resources_.push_back({&root_, ""});
-  Read(root_, &resources_.front());
+  unread_.emplace_back(&root_, &resources_.front());
+  for (; !unread_.empty(); unread_.pop_front())
+    Read(*unread_.front().first, unread_.front().second);
 }
 
 void SchemaReferences::Read(const jinja::Value& value, Resource* resource) {
@@ -158,12 +160,15 @@ void SchemaReferences::Read(const jinja::Value& value, Resource* resource) {
   resource = AddNames(value, resource);
   for (const auto& [key, member] : value.dict().entries) {
     const std::string_view keyword = key.view();
+    if (std::ranges::count(kValues, keyword) > 0) continue;
     if (std::ranges::count(kByName, keyword) > 0) {
       for (const auto& entry : EntriesOf(value, keyword)) Read(entry.second, resource);
     } else if (std::ranges::count(kReferences, keyword) > 0) {
       if (resource != &resources_.front()) by_reference_.emplace(value.object(), resource);
-    } else if (std::ranges::count(kValues, keyword) == 0) {
+    } else if (Restricts(keyword) || keyword == "allOf") {
       Read(member, resource);
+    } else {
+      unread_.emplace_back(&member, resource);
     }
   }
 }

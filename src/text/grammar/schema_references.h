@@ -14,6 +14,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
 
 #include "base/status.h"
 #include "text/jinja/value.h"
@@ -62,6 +63,8 @@ class SchemaReferences {
   std::unordered_map<std::string_view, size_t> dynamic_anchor_counts_;
   Names all_ids_;
   Names all_anchors_;
+  // The values of unknown keywords. They are read last, so that the names of real schemas win.
+  std::deque<std::pair<const jinja::Value*, Resource*>> unread_;
   std::string_view draft_;  // The root's $schema.
 };
 
