@@ -124,6 +124,9 @@ kvasir_entry(soak/handovers COMMAND env KVASIR_HANDOVERS=200
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)
 kvasir_entry(soak/together COMMAND tools/python_with.sh tests/e2e/requirements.txt tests/e2e/together.py --seeds 1-40
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)
+kvasir_entry(soak/contract COMMAND env KVASIR_CONTRACT_SEEDS=1-40
+  tools/python_with.sh tests/e2e/requirements.txt tests/e2e/contract_test.py -v -k seeds
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
 kvasir_entry(soak/repair COMMAND env KVASIR_REPAIR_SEEDS=1-18
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/repair_moves_test.py -v -k random_events
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)

@@ -36,7 +36,7 @@ COMMANDS = ("check", "lint", "compile")
 # `./dev test deep`: other builds and tools, the gates, drills, benchmarks, and scripts that try limits or take long.
 DEEP = re.compile(r"(asan|tsan|lint|compile|gpu)/.*|release/(gate/.*|ptx|avx512|simulation)|compat/(arithmetic|images|postgres)"
                   r"|e2e/(.*_(drills|faults|link)|bench_.*|together|shapes|responses_(fleet|durability)|repair.*|gateway.*|page|route|handover|monitoring|secrets|runner|tarball|gpu|perplexity"
-                  r"|.*limits|server_(cases|hostile)|dns|postgres|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
+                  r"|.*limits|server_(cases|hostile)|dns|postgres|contract|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
 PACKAGES = {
     r"(e2e|compat|clients|current|soak|kubernetes)/.*": "models redis etcd network",
@@ -46,7 +46,7 @@ PACKAGES = {
     r"vllm/.*": "models etcd vllm",
     r"\w+/cluster": "etcd",
     r"e2e/(page|route)": "browser",
-    r"(e2e|compat)/postgres": "postgres",
+    r"(e2e|compat)/postgres|\w+/contract": "postgres",
     r"e2e/monitoring": "monitoring",
     r"lint/.*|e2e/runner": "lint clang" + " arm" * (platform.machine() == "x86_64"),
     r"arm/cycles": "cycles",
