@@ -13,7 +13,7 @@ import tempfile
 import unittest
 
 import resp
-from harness import Etcd, Process, bearer, cli, entries, free_port, packed, postdating_environment, unpacked, wait_until
+from harness import Etcd, Process, bearer, cli, free_port, packed, postdating_environment, records, unpacked, wait_until
 from old_node import OldNode
 from responses_test import ALICE, BOB, serve
 from stores import read_files, stop, write_files
@@ -34,7 +34,9 @@ class Cluster(contextlib.ExitStack):
 
     def add_node(self, files=None, host="127.0.0.1"):
         folder, port = self.enter_context(tempfile.TemporaryDirectory()), free_port()
-        write_files(f"{folder}/kv", files or {})
+        # Under another address, the node would count as one that was away.
+        write_files(f"{folder}/kv", {name: re.sub(rb"node://[\d.:]+", f"node://{host}:{port}".encode(), data) if name == "cluster-map" else data
+                                     for name, data in (files or {}).items()})
         node = Process(folder, "node", [cli.BINARY, "store", "--listen", f"127.0.0.1:{port}", "--advertise", host, "--memory", "16M",
                                         "--disk", f"{folder}/kv,1G", "--etcd", self.etcd.url], "keeping KV at ")
         self.callback(node.kill)
@@ -141,6 +143,8 @@ def meaning_of(command, reply):
             return held.replace("w", "1"), room > 0
         case "KV.TOMBSTONES", [str(), str(), *tombstones]:
             return all(re.fullmatch(r"\$\w{64}:\w{64}@\d+", text) for text in tombstones)
+        case "REC.TOMBSTONES", [str(), str(), str(), *tombstones]:
+            return all(text.startswith("$KVREC1 ") for text in tombstones)
         case "REC.ROOM", int(room):
             return room > 0
         case "KV.GET", str(block):
@@ -152,9 +156,13 @@ def is_busy(reply):
     return str(reply).startswith("-TRYAGAIN")
 
 
-class NodesTest(unittest.TestCase):
+class TodaysNodeTest(unittest.TestCase):
+    """The record of 0.5.0 has records of version 2, and a node's copy of the cluster map."""
+
+    RELEASE = "23c1876"
+
     def setUp(self):
-        [entry] = entries("nodes", "cluster")
+        entry = records("nodes")[self.RELEASE]["cluster"]
         self.files = unpacked(entry.pop("folder"))
         self.record = json.loads(unpacked(entry)["traffic"])
         self.blocks = {key: block for _, key, _, _, block in sent(self.record["from a node"], "KV.SET")}
@@ -174,10 +182,6 @@ class NodesTest(unittest.TestCase):
         self.assertEqual({key: ask(["GET", key])[1:] for key in self.blocks}, self.blocks)
         self.assertLessEqual(self.tombstones, block_tombstones(ask))
 
-    def test_the_model_replies_as_the_recorded_node_did(self):
-        for exchanges in ("from servers", "from a node", "refusals"):
-            self.replay(exchanges, OldNode())
-
     def test_a_node_opens_the_recorded_folder(self):
         with Cluster() as cluster:
             node = cluster.add_node(self.files)
@@ -188,6 +192,7 @@ class NodesTest(unittest.TestCase):
     def test_a_node_answers_recorded_servers(self):
         with Cluster() as cluster:
             node = cluster.add_node()
+            wait_until(lambda: node.ask(["REC.EPOCH", "0"]) == node.epoch, "the node's map")
             self.replay("from servers", node.ask)
             self.check_serves(cluster)
             for key, block in self.blocks.items():
@@ -196,9 +201,24 @@ class NodesTest(unittest.TestCase):
     def test_a_node_takes_over_from_a_recorded_node(self):
         with Cluster() as cluster:
             node = cluster.add_node()
+            # Since 0.5.0, a new node fetches the tombstones of responses itself, which the relay does not see.
+            if sent(self.record["from a node"], "REC.TOMBSTONES"):
+                for command in sent(self.record["from servers"], "REC.MERGE"):
+                    if " tombstone" in command[1].partition("\n")[0]:
+                        self.assertEqual(node.ask(command), 0)
             self.replay("from a node", node.ask, node.epoch)
             self.check_serves(cluster)
             self.check_has_labels_and_tombstones(node.ask)
+
+
+class OldNodeTest(TodaysNodeTest):
+    """Repeats those tests with the record of 0.4.0, whose node OldNode imitates."""
+
+    RELEASE = "f92707a"
+
+    def test_the_model_replies_as_the_recorded_node_did(self):
+        for exchanges in ("from servers", "from a node", "refusals"):
+            self.replay(exchanges, OldNode())
 
     def test_a_node_drains_to_an_old_node_and_learns_its_tombstones(self):
         with Cluster() as cluster:
