@@ -46,7 +46,8 @@ class PostgresTest(FleetTest):
         return self.postgres.sql(self.database, statement)
 
     def text_count(self):
-        self.assertEqual(self.sql("SELECT kvasir_bytes(), coalesce(sum(bytes), 0), coalesce(sum(tombstones), 0) FROM kvasir_shares EXCEPT "
+        self.assertEqual(self.sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; "
+                                  "SELECT kvasir_bytes(), coalesce(sum(bytes), 0), coalesce(sum(tombstones), 0) FROM kvasir_shares EXCEPT "
                                   "SELECT n, n, m FROM (SELECT coalesce(sum(512 + length(sealed)), 0) n, count(*) - count(sealed) m "
                                   "FROM kvasir_responses) sums"), "")
         return int(self.sql("SELECT count(sealed) FROM kvasir_responses"))
@@ -185,7 +186,7 @@ class PostgresTest(FleetTest):
         first, deleted = turn(server), turn(server)
         last = turn(server, turn(server, first))
         self.assertEqual(status(server, deleted, "DELETE"), 200)
-        before_triggers, rest = self.dump("--section=pre-data", "--section=data"), self.dump("--section=post-data")
+        before_triggers, rest, schema = self.dump("--section=pre-data", "--section=data"), self.dump("--section=post-data"), self.dump("-s")
         whole, rows, responses = self.dump("--clean", "--if-exists"), self.dump("-a"), self.dump("-a", "-t", "kvasir_responses")
 
         def check_restored():
@@ -209,6 +210,12 @@ class PostgresTest(FleetTest):
             self.sql(f"TRUNCATE kvasir_{emptied}")
             self.restore(script)
             check_restored()
+        drop_database()
+        self.restore(schema)
+        wait_until(lambda: "is empty" in str(server.request("GET", "/health")[2]), "the report")
+        self.assertEqual(status(server, first), 503)
+        self.restore(rows)
+        check_restored()
         for script in (whole, rows):
             drop_database()
             self.server("--responses", self.url)  # It creates the tables.
@@ -265,6 +272,22 @@ class PostgresTest(FleetTest):
         self.assertEqual((statuses(self.server("--responses", self.url, disk="disk")), self.text_count()), ([200, 404, 404, 200], 4))
         self.sql("ALTER TABLE kvasir_responses DROP CONSTRAINT refuses")
         wait_until(lambda: statuses(other) == [200, 404, 404, 200], "the erasures")
+
+    def test_a_late_statement_keeps_its_place_in_the_order(self):
+        server = self.server("--responses", self.url)
+        earlier = turn(server)
+        stamp = self.sql("SELECT kvasir_now()")
+        later = turn(server)
+        scope = self.sql("SELECT min(scope) FROM kvasir_responses")
+        self.sql(f"SELECT kvasir_remove('{scope}', '{scope}', 'o', 'a', '', '{scope}', {stamp})")
+        self.assertEqual((status(server, earlier), status(server, later)), (404, 200))
+        # A text is refused under a later clear, and without one after its server's patience.
+        for age, clears, reason in (("0", scope, "deleted or cleared"), ("6000000", "", "too late")):
+            self.sql(f"UPDATE kvasir_responses SET stamp = now() + interval '1 hour' WHERE name = '{scope}'")
+            add = f"SELECT kvasir_add('n', '{scope}', 'o', 'a', 'm', 0, 'P', kvasir_now() - {age}, '{{{clears}}}')"
+            self.assertIn(reason, subprocess.run(self.postgres.command("psql", "-Xc", add, self.database), capture_output=True, text=True,
+                                                 check=False).stderr)
+        self.assertEqual(self.text_count(), 1)
 
     def test_erasing_needs_no_room(self):
         server = self.server("--responses", self.url)

@@ -25,19 +25,23 @@ Status PostgresDatabase::CheckAccess() {
 
 Status PostgresDatabase::PrepareTables() {
   KV_ASSIGN_OR_RETURN(const Rows state, connection_.Run(kPostgresState));
-  const bool exists = state[0][0] == "true";
-  if (exists) {
-    may_create_ = false;
-    KV_ASSIGN_OR_RETURN(const Rows others,
-                        connection_.Run("SELECT FROM kvasir_store WHERE version <> 1"));
-    if (!others.empty()) {
-      return Unimplemented(
-          "kvasir_store does not have schema version 1; upgrade Kvasir, or use another database");
-    }
-  } else if (!may_create_) {
+  if (state[0][0] != "true") {
+    if (may_create_) return InstallSchema();
     return Internal("Kvasir's tables are gone; restore them, or restart a server to begin anew");
   }
-  if (state[0][1] == "true") return OkStatus();
+  may_create_ = false;
+  KV_ASSIGN_OR_RETURN(const Rows version,
+                      connection_.Run("SELECT version::text FROM kvasir_store"));
+  if (!version.empty() && version != Rows{{"1"}}) {
+    return Unimplemented(
+        "kvasir_store does not have schema version 1; upgrade Kvasir, or use another database");
+  }
+  // Empty tables are migrated too, because the triggers of 0.5.0 refuse a dump's rows.
+  if (state[0][1] != "true") KV_RETURN_IF_ERROR(InstallSchema());
+  return version.empty() ? Internal("kvasir_store is empty; finish its restore") : OkStatus();
+}
+
+Status PostgresDatabase::InstallSchema() {
   const std::string block =
       fmt::format("DO $schema$ DECLARE may_create boolean := {}; BEGIN {}{} END $schema$",
                   may_create_, kPostgresTables, kPostgresFunctions);
@@ -45,10 +49,10 @@ Status PostgresDatabase::PrepareTables() {
   const Status status =
       connection_.Run(block.c_str(), {}, {.statement_ms = 0, .lock_ms = 4'000}).status();
   if (status.ok()) may_create_ = false;
-  if (exists && absl::IsPermissionDenied(status))
+  if (may_create_) return WithPrefix(status, "cannot create Kvasir's tables");
+  if (absl::IsPermissionDenied(status))
     return WithPrefix(status, "start one server as the owner of Kvasir's tables, to migrate them");
-  return WithPrefix(status,
-                    exists ? "cannot migrate Kvasir's tables" : "cannot create Kvasir's tables");
+  return WithPrefix(status, "cannot migrate Kvasir's tables");
 }
 
 StatusOr<PostgresDatabase::Rows> PostgresDatabase::Query(const char* sql, Values values) {

@@ -43,6 +43,7 @@ class PostgresDatabase {
 
  private:
   Status PrepareTables();
+  Status InstallSchema();
   Status Fail(const Status& status, std::string* problem);
 
   const std::string address_;

@@ -102,13 +102,15 @@ BEGIN
   RETURN displaced;
 END $$;
 
--- Fails if a text of this size could not be stored. It leaves nothing.
-CREATE OR REPLACE FUNCTION kvasir_probe(size int) RETURNS void LANGUAGE plpgsql AS $$
+-- Fails if such a text could not be stored, and leaves nothing. On a full disk, only some pages of an
+-- index have room, so it needs the text's names.
+CREATE OR REPLACE FUNCTION kvasir_probe(_name text, _scope text, _owner text, _account text, size int)
+RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM kvasir_lock();
-  INSERT INTO kvasir_responses SELECT 'probe', '', '', '', '', 0, string_agg(sha256(int4send(n)), '')
-    FROM generate_series(0, size / 32) n;
-  DELETE FROM kvasir_responses WHERE name = 'probe';
+  INSERT INTO kvasir_responses SELECT _name || '?', _scope, _owner, _account, _name, kvasir_now(),
+    string_agg(sha256(int4send(n)), '') FROM generate_series(0, size / 32) n;
+  DELETE FROM kvasir_responses WHERE name = _name || '?';
 END $$;
 
 -- The latest text gets the new times, and keeps the others. Those that one of `names` keeps already
@@ -178,7 +180,7 @@ BEGIN
   PERFORM kvasir_now();
   SET LOCAL synchronous_commit = off;
   SELECT 0, 0, false INTO expired, dropped_tombstones, has_more;
-  SELECT * INTO store FROM kvasir_store;
+  SELECT * INTO STRICT store FROM kvasir_store;
   -- A full disk or a partial restore can leave a text without its keeper. Names are random, so this
   -- samples all of them in time.
   orphans := ARRAY(SELECT name FROM (

@@ -135,6 +135,7 @@ Status PostgresRecords::Put(Record record, const std::string& text, TimeUs used_
                             RecordResult* result) {
   if (text.size() + RecordTable::kRowBytes > kMaxRecordBytes)
     return ResourceExhausted("it is larger than {}", ShownBytes(kMaxRecordBytes));
+  probe_ = record;
   codec_.Seal(text, &record);
   probe_bytes_ = std::min<int64_t>(std::ssize(record.sealed), 256 << 10);
   KV_RETURN_IF_ERROR(SetQuota());
@@ -234,11 +235,16 @@ bool PostgresRecords::TendDatabase() {
         row[6]));
   }
   warned_quota_ = next_quota;
-  // Without this probe, a server that gets no further response would report the failure for ever.
-  if (SetQuota().ok() && database_.refuses_writes() && waiting_.First() == nullptr &&
-      database_.Write("SELECT FROM kvasir_probe($1)", {probe_bytes_}).ok())
-    database_.NoteStored();
+  if (SetQuota().ok() && database_.refuses_writes() && waiting_.First() == nullptr) ProbeWrites();
   return row[2] == "true";
+}
+
+// Without this, a server that gets no further response would report a failure for ever.
+void PostgresRecords::ProbeWrites() {
+  const StatusOr<Rows> rows =
+      database_.Write("SELECT FROM kvasir_probe($1, $2, $3, $4, $5)",
+                      {probe_.name, probe_.scope, probe_.owner, probe_.account, probe_bytes_});
+  if (rows.ok()) database_.NoteStored();
 }
 
 bool PostgresRecords::Tend(TimeUs now) {

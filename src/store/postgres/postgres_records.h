@@ -56,6 +56,7 @@ class PostgresRecords final : public RecordKeeper {
   bool RepeatErasure();
   Status SetQuota();
   bool TendDatabase();
+  void ProbeWrites();
   void SetTime(TimeUs now);
 
   const Options options_;
@@ -64,7 +65,8 @@ class PostgresRecords final : public RecordKeeper {
   PostgresDatabase database_{options_.url, options_.address};
   bool must_set_quota_ = options_.max_bytes != 0;
   uint64_t warned_quota_ = 0;     // The lower quota that waits for its hour.
-  int64_t probe_bytes_ = 0;       // The size of the last text, up to a limit.
+  Record probe_;                  // The names of the last text.
+  int64_t probe_bytes_ = 0;       // Its size, up to a limit.
   TimeUs steady_minus_unix_ = 0;  // As of the current call.
   RecordNumbers numbers_;
   RecordLog log_{options_.log};
