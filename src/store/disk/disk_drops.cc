@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <cstdio>
 #include <filesystem>
+#include <iterator>
 #include <system_error>
 #include <utility>
 
@@ -12,10 +13,11 @@
 
 namespace kvasir {
 
-void DiskDrops::Add(const BlockHash& root) {
+void DiskDrops::Add(const BlockHash& root, const std::optional<BlockHash>& owner) {
   {
     MutexLock lock(mutex_);
     Rename(root, &drops_[root]);
+    if (owner.has_value()) owned_.emplace(*owner, root);
   }
   const DiskChange change = {DiskChange::Kind::kRootErased, {{}, root}};
   index_.Tell({&change, 1});
@@ -60,6 +62,8 @@ void DiskDrops::DeleteFolders() {
   MutexLock lock(mutex_);
   std::erase_if(
       drops_, [](const auto& each) { return each.second.renamed && each.second.folders.empty(); });
+  for (auto pair = owned_.begin(); pair != owned_.end();)
+    pair = drops_.contains(pair->second) ? std::next(pair) : owned_.erase(pair);
 }
 
 bool DiskDrops::IsHidden(const BlockHash& root) const {
@@ -70,7 +74,12 @@ bool DiskDrops::IsHidden(const BlockHash& root) const {
 
 std::vector<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const {
   MutexLock lock(mutex_);
-  const auto drop = drops_.find(root);
+  auto drop = drops_.find(root);
+  // A drop that has failed is reported rather than one that is under way.
+  for (auto pair = owned_.lower_bound({root, {}}); pair != owned_.end() && pair->first == root;
+       ++pair) {
+    if (drop == drops_.end() || drop->second.error.empty()) drop = drops_.find(pair->second);
+  }
   if (drop == drops_.end()) return {};
   return {{files_.directory(), drop->second.error}};
 }

@@ -9,7 +9,10 @@
 
 #include <cstddef>
 #include <map>
+#include <optional>
+#include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/mutex.h"
@@ -24,7 +27,8 @@ class DiskDrops {
   // The references must outlive it.
   DiskDrops(DiskFiles& files, SharedIndex& index) : files_(files), index_(index) {}
 
-  void Add(const BlockHash& root);
+  // The drop of `owner` stays unconfirmed until the files of `root` are deleted too.
+  void Add(const BlockHash& root, const std::optional<BlockHash>& owner = std::nullopt);
   // Takes over a dropped folder that another process has left.
   void Adopt(std::string folder);
   void DeleteFolders();
@@ -51,6 +55,8 @@ class DiskDrops {
   mutable Mutex mutex_;  // Taken before the index's.
   // By root. Adopted folders are under the empty name.
   std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);
+  // Owner and root, for roots in `drops_`. The notes on the disk may go before the files do.
+  std::set<std::pair<BlockHash, BlockHash>> owned_ KV_GUARDED_BY(mutex_);
 };
 
 }  // namespace kvasir

@@ -97,7 +97,7 @@ void DiskStore::DropRoot(const BlockHash& root) {
   }
   const BlockHash stored_root = codec_.StoredRoot(root);
   drops_.Add(stored_root);
-  for (const BlockHash& owned : RootsOf(stored_root)) drops_.Add(owned);
+  for (const BlockHash& owned : RootsOf(stored_root)) drops_.Add(owned, stored_root);
   untidy_.store(true);
   WakeKeeper();
 }
@@ -150,11 +150,7 @@ bool DiskStore::Contains(const BlockHash& stored_root, const BlockHash& stored_n
 }
 
 std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
-  const BlockHash stored_root = codec_.StoredRoot(root);
-  for (const BlockHash& owned : RootsOf(stored_root)) {
-    if (auto places = drops_.Unconfirmed(owned); !places.empty()) return places;
-  }
-  return drops_.Unconfirmed(stored_root);
+  return drops_.Unconfirmed(codec_.StoredRoot(root));
 }
 
 StoreNumbers DiskStore::numbers() const {
