@@ -68,8 +68,7 @@ Status EraseSavedKv(const ParentLink& link) {
     return KvRootOf(digest, config, layout, salt);
   };
   KvErasure erasure(opened.pointers(), order.Roots(root),
-                    order.OldRoots(RootsOfOtherKvTypes(digest, config, layout)),
-                    SteadyClock().Now(), kErasePatienceUs);
+                    order.OldRoots(RootsOfOtherKvTypes(digest, config, layout)), kErasePatienceUs);
   while (!erasure.Poll(SteadyClock().Now())) {
     std::this_thread::sleep_for(std::chrono::milliseconds(5));
   }

@@ -38,10 +38,8 @@ std::vector<BlockHash> KvClearOrder::OldRoots(std::span<const RootOfSalt> other_
 }
 
 KvErasure::KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
-                     std::vector<BlockHash> old_roots, TimeUs now, TimeUs patience_us)
-    : old_roots_(std::move(old_roots)),
-      half_time_(now + patience_us / 2),
-      deadline_(now + patience_us) {
+                     std::vector<BlockHash> old_roots, TimeUs patience_us)
+    : old_roots_(std::move(old_roots)), patience_us_(patience_us) {
   for (BlockStore* store : stores) {
     for (const BlockHash& root : roots) store->DropRoot(root);
     progress_.push_back({store, roots});
@@ -49,13 +47,15 @@ KvErasure::KvErasure(std::span<BlockStore* const> stores, const std::vector<Bloc
 }
 
 bool KvErasure::Poll(TimeUs now) {
+  if (!first_poll_at_.has_value()) first_poll_at_ = now;
+  const TimeUs waited_us = now - *first_poll_at_;
   bool all_ended = true;
-  for (Progress& progress : progress_) all_ended &= Advance(progress, now);
-  return all_ended || now >= deadline_;
+  for (Progress& progress : progress_) all_ended &= Advance(progress, waited_us);
+  return all_ended || waited_us >= patience_us_;
 }
 
 // Returns whether the store has done its part.
-bool KvErasure::Advance(Progress& progress, TimeUs now) const {
+bool KvErasure::Advance(Progress& progress, TimeUs waited_us) const {
   BlockStore& store = *progress.store;
   std::vector<BlockHash>& roots = progress.unconfirmed;
   while (!roots.empty() && store.UnconfirmedDrops(roots.back()).empty()) roots.pop_back();
@@ -72,7 +72,7 @@ bool KvErasure::Advance(Progress& progress, TimeUs now) const {
   }
   if (progress.has_dropped_old || (has_ended && !has_doubt)) return has_ended;
   // A slow store gets the old roots early, so that its other members confirm them in time.
-  if (!has_ended && now < half_time_) return false;
+  if (!has_ended && waited_us < patience_us_ / 2) return false;
   for (const BlockHash& root : old_roots_) store.DropRoot(root);
   roots.insert(roots.end(), old_roots_.begin(), old_roots_.end());
   progress.searches.clear();

@@ -10,6 +10,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
@@ -41,9 +42,10 @@ class KvErasure {
 
   // Drops `roots`. The stores must outlive this object. Without `old_roots`, no store is searched.
   KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
-            std::vector<BlockHash> old_roots, TimeUs now, TimeUs patience_us);
+            std::vector<BlockHash> old_roots, TimeUs patience_us);
 
-  // Takes the next steps. True if all stores have answered, or the patience has ended.
+  // Takes the next steps. True if all stores have answered, or the patience has ended. The patience
+  // counts from the first call, because no search begins before it.
   bool Poll(TimeUs now);
   // The places that may still have some of the KV, each with a reason.
   std::vector<Place> NotReached() const;
@@ -57,12 +59,12 @@ class KvErasure {
     bool has_dropped_old = false;
   };
 
-  bool Advance(Progress& progress, TimeUs now) const;
+  bool Advance(Progress& progress, TimeUs waited_us) const;
 
   std::vector<Progress> progress_;
   const std::vector<BlockHash> old_roots_;
-  const TimeUs half_time_;
-  const TimeUs deadline_;
+  const TimeUs patience_us_;
+  std::optional<TimeUs> first_poll_at_;
 };
 
 }  // namespace kvasir

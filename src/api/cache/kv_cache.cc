@@ -513,8 +513,7 @@ void HandleKvClear(const ApiCall& call) {
       [clearing, roots, pending, request, reply] {
         const ServedModel& model = *pending->model;
         clearing->erasure.emplace(model.engine->stores(), *roots,
-                                  clearing->order.OldRoots(model.other_kv_types),
-                                  model.clock->Now(), kMaxDropWaitUs);
+                                  clearing->order.OldRoots(model.other_kv_types), kMaxDropWaitUs);
         ClearResponses(*pending, request, reply);
       });
 }
