@@ -3,9 +3,11 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <chrono>
 #include <span>
 #include <thread>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -20,6 +22,9 @@ namespace {
 struct SavedPin {
   KvPinEntry pin;
   size_t token_count = 0;
+  // Without them, a clear of all salts would not find the restored KV.
+  size_t root_owner_count = 0;
+  std::array<BlockHash, RootOwners::kMaxOwnersOfRoot> root_owners = {};
 };
 
 template <typename T>
@@ -49,7 +54,7 @@ void FillCache(Engine& engine, const BlockHash& root, std::vector<TokenId> token
 
 }  // namespace
 
-void SavePins(KvCache& cache) {
+void SavePins(KvCache& cache, const RootOwners& root_owners) {
   for (const KvPinEntry& pin : cache.pins().List()) {
     const std::vector<TokenId> tokens = cache.listing().Prefix(pin.root, pin.hash);
     const std::vector<BlockHash> of_text =
@@ -57,7 +62,9 @@ void SavePins(KvCache& cache) {
     const std::vector<BlockHash> names = cache.listing().Names(pin.root, pin.hash);
     const bool is_text =
         of_text.size() <= names.size() && std::equal(of_text.begin(), of_text.end(), names.begin());
-    const SavedPin saved = {pin, tokens.size()};
+    const std::vector<BlockHash> owners = root_owners.OwnersOf(pin.root);
+    SavedPin saved = {pin, tokens.size(), owners.size()};
+    std::ranges::copy(owners, saved.root_owners.begin());
     if (!is_text || !WriteToPinsFile(std::span(&saved, 1)) || !WriteToPinsFile(std::span(tokens))) {
       LogLine(fmt::format("the pin {} ends, because {}", ToHex(pin.hash),
                           is_text ? "it cannot be saved" : "it has images"));
@@ -65,13 +72,17 @@ void SavePins(KvCache& cache) {
   }
 }
 
-void RestorePins(Engine& engine, KvCache& cache, const Clock& clock, uint32_t owner_count) {
+void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners, const Clock& clock,
+                 uint32_t owner_count) {
   ::lseek(kPinsFile, 0, SEEK_SET);
   for (SavedPin saved; ReadFromPinsFile(std::span(&saved, 1));) {
     const KvPinEntry& pin = saved.pin;
     std::vector<TokenId> tokens(saved.token_count);
     if (!ReadFromPinsFile(std::span(tokens))) break;
     if (pin.until <= clock.Now() || tokens.empty()) continue;
+    // These roots were in one table before the sleep, so they fit.
+    for (const BlockHash& owner : std::span(saved.root_owners).first(saved.root_owner_count))
+      std::ignore = root_owners.Add(pin.root, owner, /*tenant=*/pin.owner);
     FillCache(engine, pin.root, std::move(tokens));
     const KvPinTerms terms = {pin.until, pin.owner, std::max(owner_count, pin.owner + 1)};
     if (cache.pins().Pin(pin.root, pin.hash, terms).outcome != KvPinOutcome::kPinned) {

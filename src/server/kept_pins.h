@@ -8,12 +8,14 @@
 #include "base/clock.h"
 #include "engine/engine.h"
 #include "kv/kv_cache.h"
+#include "store/root_owners.h"
 
 namespace kvasir {
 
-void SavePins(KvCache& cache);
+void SavePins(KvCache& cache, const RootOwners& root_owners);
 // Loads or computes the KV of each saved pin, and pins it again. `owner_count` is as in KvPinTerms.
-void RestorePins(Engine& engine, KvCache& cache, const Clock& clock, uint32_t owner_count);
+void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners, const Clock& clock,
+                 uint32_t owner_count);
 
 }  // namespace kvasir
 

@@ -85,7 +85,7 @@ Status Server::Load() {
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
   const auto owner_count = static_cast<uint32_t>(service_->keys().size());
   if (parent_ != nullptr && opened_.model != nullptr)
-    RestorePins(*served->engine, opened_.model->kv(), clock_, owner_count);
+    RestorePins(*served->engine, opened_.model->kv(), *stores_.owners, clock_, owner_count);
   service_->SetReady(served);
   if (opened_.model != nullptr) WarnOfShortContext();
   if (parent_ == nullptr) return OkStatus();
@@ -266,7 +266,8 @@ void Server::FlushReplies() {
 }
 
 void Server::Close() {
-  if (parent_ != nullptr && opened_.model != nullptr) SavePins(opened_.model->kv());
+  if (parent_ != nullptr && opened_.model != nullptr)
+    SavePins(opened_.model->kv(), *stores_.owners);
   // On another thread, because a disk may hang.
   const auto closer = std::async(std::launch::async, [this]() noexcept {
     service_->responses().Close();
