@@ -24,9 +24,8 @@ class ClientLink {
   };
 
   ClientLink(int socket, const std::optional<TlsContext>& tls);  // Takes over the socket.
-  void set_holdings(Holdings holdings) {
-    holdings_ = std::move(holdings);
-  }  // Before any other call.
+  // REQUIRES: it is the first call.
+  void set_holdings(Holdings holdings) { holdings_ = std::move(holdings); }
 
   StatusOr<RespCommand> ReadPart();              // As with RespReader::CommandLimits::in_parts.
   Status ReadValue(std::span<std::byte> place);  // Empty: it is thrown away.

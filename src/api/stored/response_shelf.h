@@ -25,9 +25,9 @@ class ResponseShelf {
   explicit ResponseShelf(std::unique_ptr<RecordKeeper> keeper);
   ~ResponseShelf() { Close(); }
 
-  // Calls `then` once, later, on the exchange's strand: with a failure if the keeper hangs. That
-  // promises a retry only if the keeper has saved the erasure. Replaces
-  // the exchange's OnDeadline. REQUIRES: called on that strand.
+  // Calls `then` once, later, on the exchange's strand: with a failure if the keeper hangs. The
+  // failure promises a retry only if the keeper has saved the erasure. Replaces the exchange's
+  // OnDeadline. REQUIRES: called on that strand.
   void Run(const std::shared_ptr<HttpExchange>& exchange, RecordRequest request,
            std::function<void(RecordResult)> then);
   // Runs a request whose result is not needed, before the later ones of the same client.
@@ -49,8 +49,8 @@ class ResponseShelf {
   struct Job {
     std::function<RecordResult(TimeUs now)> step;
     std::function<void(RecordResult)> end;
-    std::function<void(const RecordResult&)> on_pause = [](const RecordResult&) {
-    };  // Between steps.
+    // Called between two steps.
+    std::function<void(const RecordResult&)> on_pause = [](const RecordResult&) {};
   };
 
   void Queue(const std::string& owner, Job job);
