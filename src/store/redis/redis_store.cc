@@ -593,31 +593,32 @@ void RedisStore::SearchPage(const ServerAddress& address, const std::string& cur
     using Result = OwnerlessSearch::Result;
     search_.failed |= reply.elements.size() != 2 || map_old_;
     if (!search_.failed) {
-      for (const RespReply& key : reply.elements[1].elements) CountKey(key.text);
+      for (const RespReply& key : reply.elements[1].elements) NoteFoundKey(key.text);
       if (reply.elements[0].text != "0") SearchPage(address, reply.elements[0].text);
     }
     if (--search_.awaited > 0) return;
     if (search_.failed) return EndSearch(Result::kFailed);
     if (!std::exchange(search_.lists_notes, true)) return SearchMasters();
-    const auto is_ownerless = [](const auto& root) { return IsOwnerless(root.second); };
-    EndSearch(std::ranges::any_of(search_.note_counts, is_ownerless) ? Result::kSome
-                                                                     : Result::kNone);
+    const auto is_ownerless = [](const auto& root) { return IsOwnerless(root.second.size()); };
+    EndSearch(std::ranges::any_of(search_.owners, is_ownerless) ? Result::kSome : Result::kNone);
   };
   ++search_.awaited;
   const auto node = nodes_.find(address);
   Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
 }
 
-void RedisStore::CountKey(std::string_view key) {
-  constexpr size_t kRootAt = kKeyPrefix.size() + kShortNameDigits + 2;
-  constexpr size_t kNameAt = kRootAt + kShortNameDigits + 1;
+void RedisStore::NoteFoundKey(std::string_view key) {
+  constexpr size_t kMiddleAt = kKeyPrefix.size() + kShortNameDigits + 2;
+  constexpr size_t kNameAt = kMiddleAt + kShortNameDigits + 1;
   if (key.size() <= kNameAt) return;
+  // A block's root, or a note's owner.
+  const std::string_view middle = key.substr(kMiddleAt, kShortNameDigits);
   if (search_.lists_notes) {
     const auto root =
-        search_.note_counts.find(std::string(key.substr(kKeyPrefix.size(), kShortNameDigits)));
-    if (root != search_.note_counts.end()) ++root->second;
+        search_.owners.find(std::string(key.substr(kKeyPrefix.size(), kShortNameDigits)));
+    if (root != search_.owners.end()) root->second.emplace(middle);
   } else if (BlockHashFromHex(key.substr(kNameAt)).has_value()) {
-    search_.note_counts.try_emplace(std::string(key.substr(kRootAt, kShortNameDigits)));
+    search_.owners.try_emplace(std::string(middle));
   }
 }
 

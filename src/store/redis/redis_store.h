@@ -27,6 +27,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -88,7 +89,8 @@ class RedisStore final : public ThreadedStore {
   // The search for ownerless roots on all masters. It lists the blocks and then their notes, because
   // a note is written before its block.
   struct Search {
-    std::map<std::string, size_t> note_counts;  // By the short name of a root with blocks.
+    // By the short name of a root with blocks. They are sets, because SCAN may repeat a key.
+    std::map<std::string, std::set<std::string>> owners;
     bool lists_notes = false;
     size_t awaited = 0;  // Replies.
     bool failed = false;
@@ -135,7 +137,7 @@ class RedisStore final : public ThreadedStore {
   void BeginSearch() override;
   void SearchMasters();
   void SearchPage(const ServerAddress& address, const std::string& cursor);
-  void CountKey(std::string_view key);
+  void NoteFoundKey(std::string_view key);
 
   const Url url_;
   const StoreAccess access_;
