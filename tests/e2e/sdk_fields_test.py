@@ -52,6 +52,7 @@ SHOWN_ELSEWHERE = {
     r"<clear_thinking_\d+>\.keep|^reasoning\.context$": "long_sessions_test.py",
     r"\.namespace$|\.defer_loading$": "agents_test.py",
     r"\.disable_parallel_tool_use$": "surfaces_test.py",
+    r"^messages\.clear_at$": "messages_test.cc",
 }
 
 

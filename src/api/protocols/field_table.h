@@ -203,7 +203,7 @@ harmless: hosted tools are left out, because agents offer them in every request
 [messages count_tokens]
 read
   max_tokens stop_sequences metadata.user_id system system<text>.text messages.role messages.content
-  output_config.effort output_config.format<json_schema>.schema
+  messages.clear_at output_config.effort output_config.format<json_schema>.schema
   thinking<enabled,disabled,adaptive,between_tools> thinking<enabled>.budget_tokens
   context_management.edits<clear_thinking_20251015>.keep.*
   *.content<text>.text <thinking>.thinking <tool_use>: id name input
@@ -239,7 +239,7 @@ harmless: it is a hint
   thinking: display block_binding.prefix_mismatch_behavior
   tools<custom>: allowed_callers eager_input_streaming input_examples
 harmless: it is part of a history, which is never refused
-  messages.clear_at messages.output_config.effort <image>.transformations.oversized_image
+  messages.output_config.effort <image>.transformations.oversized_image
   <tool_use>.caller.* <tool_use,tool_result>.toolset_name <text,document>.citations.*
   <thinking>.signature <redacted_thinking>.data <image,document>: source.media_type source<file>.*
 harmless: the history is never compacted; one that is too long gets 400

@@ -46,6 +46,22 @@ TEST(MessagesSchema, BlocksBecomeMessages) {
       {"role": "user", "content": "thanks"}])");
 }
 
+TEST(MessagesSchema, ASystemMessageIsClearedAtTheNextMessageOfTheUser) {
+  const auto shown = [](const std::string& clear_at, const std::string& later) {
+    const ChatRequest chat = ChatOfMessages(fmt::format(
+        R"({{"messages": [{{"role": "user", "content": "hi"}},
+            {{"role": "system", "content": "It is noon", "clear_at": "{}"}}{}]}})",
+        clear_at, later));
+    return jinja::ToText(chat.prompt.chat.messages).view().find("noon") != std::string::npos;
+  };
+  const std::string answer = R"(, {"role": "assistant", "content": "Well"})";
+  const std::string next_turn = answer + R"(, {"role": "user", "content": "and?"})";
+  EXPECT_TRUE(shown("next_user_message", ""));
+  EXPECT_TRUE(shown("next_user_message", answer));
+  EXPECT_FALSE(shown("next_user_message", next_turn));
+  EXPECT_TRUE(shown("never", next_turn));
+}
+
 TEST(MessagesSchema, ToolsAndChoices) {
   const auto with = [](const std::string& fields) {
     return ChatOfMessages(R"({"messages": [{"role": "user", "content": "hi"}],

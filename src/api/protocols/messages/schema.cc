@@ -114,6 +114,12 @@ bool IsEmptyAnswer(const Turn& turn) {
          turn.calls.empty();
 }
 
+// Whether a system message is hidden once the user has sent a later message.
+bool LastsOneTurn(const Value& message) {
+  return StringMember(message, "role") == "system" &&
+         StringMember(message, "clear_at") == "next_user_message";
+}
+
 void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
   std::vector<Turn> turns;
   if (const Value* const system = fields.ReadValue("system")) {
@@ -125,7 +131,12 @@ void ReadConversation(RequestFields& fields, ChatPromptInput* out) {
       messages->items().empty()) {
     return fields.Fail(BadField("messages", "'messages' must be an array of at least one message"));
   }
+  size_t last_of_user = 0;
   for (size_t i = 0; i < messages->items().size(); ++i) {
+    if (StringMember(messages->items()[i], "role") == "user") last_of_user = i;
+  }
+  for (size_t i = 0; i < messages->items().size(); ++i) {
+    if (i < last_of_user && LastsOneTurn(messages->items()[i])) continue;
     const std::string at = fmt::format("messages[{}]", i);
     fields.Fail(ReadMessage(at, messages->items()[i], out, &turns));
     if (fields.error().has_value()) return;
