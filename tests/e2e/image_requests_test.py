@@ -137,6 +137,19 @@ class ImageRequestsTest(ProgramTest):
         screenshot = [{"type": "computer_call_output", "call_id": "c", "output": {**picture, "type": "computer_screenshot"}}]
         self.assertEqual(self.server.post("/v1/responses/input_tokens", {"input": screenshot})["input_tokens"] // 72, 1)
 
+    def test_an_image_that_must_not_be_scaled_down_is_refused_if_it_does_not_fit(self):
+        def count(size, *choices):
+            source = {"type": "base64", "media_type": "image/png", "data": base64.b64encode(blank(*size)).decode()}
+            blocks = [{"type": "image", "source": source, "transformations": {"oversized_image": each}} for each in choices]
+            status, _, reply = self.server.request("POST", "/v1/messages/count_tokens", {"messages": [{"role": "user", "content": blocks}]})
+            return status, reply
+
+        self.assertEqual(count((SIZE[0] + 1, SIZE[1]), "error")[0], 200)
+        self.assertEqual(count((4000, 4000), "downsize")[0], 200)
+        status, reply = count((4000, 4000), "downsize", "error")
+        self.assertEqual(status, 400)
+        self.assertIn("messages[0].content[1]: the image has 4000 x 4000 pixels", reply["error"]["message"])
+
     def test_the_cache_is_searched_and_pinned_by_pixels(self):
         messages, other = ([user(saved(noise(seed=seed)), QUESTION)] for seed in (2, 3))
         self.server.chat(messages, max_tokens=1)

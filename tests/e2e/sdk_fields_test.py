@@ -48,7 +48,7 @@ TEMPLATE = """{{ tools | tojson if tools }}{{ reasoning_effort }}{{ enable_think
 {%- endfor %}<|end|>{% endfor %}"""
 # The effect of these shows only with another model or history. The tests on the right have one.
 SHOWN_ELSEWHERE = {
-    r"image_url(\.url)?$|<image>\.source<": "image_requests_test.py, attachments_test.py",
+    r"image_url(\.url)?$|<image>\.source<|\.oversized_image$": "image_requests_test.py, attachments_test.py",
     r"<clear_thinking_\d+>\.keep|^reasoning\.context$": "long_sessions_test.py",
     r"\.namespace$|\.defer_loading$": "agents_test.py",
     r"\.disable_parallel_tool_use$": "surfaces_test.py",

@@ -91,9 +91,10 @@ class PartWriter {
   }
 
   // `file` is a string whose base64 begins at `offset`. It took `sent_bytes` of the body.
-  std::string AddImage(const Value& file, size_t offset, size_t sent_bytes) {
+  std::string AddImage(const Value& file, size_t offset, size_t sent_bytes, bool must_fit) {
     prompt_.image_bytes += sent_bytes;
-    return prompt_.sees_images ? prompt_.images.Add({path_, file, offset}) : UnseenImage("");
+    return prompt_.sees_images ? prompt_.images.Add({path_, file, offset, must_fit})
+                               : UnseenImage("");
   }
 
   std::string Picture(const Value& part) {
@@ -105,18 +106,21 @@ class PartWriter {
     const Value* const source = FindMember(part, "source");
     const bool is_declared =
         offset > 0 || (file == FindMember(source == nullptr ? part : *source, "data") && !has(':'));
+    const Value* const changes = FindMember(part, "transformations");
+    const bool must_fit =
+        changes != nullptr && StringMember(*changes, "oversized_image") == "error";
     // The usual spellings share the request's text, and are decoded only if the file is new.
     if (!is_declared || std::ranges::any_of(std::string_view("%-_:"), has)) {
       const std::string bytes = BytesOfInlineFile(text).value_or("");
       if (HasImageSignature(bytes))
-        return AddImage(UntrustedString(absl::Base64Escape(bytes)), 0, text.size());
+        return AddImage(UntrustedString(absl::Base64Escape(bytes)), 0, text.size(), must_fit);
     }
-    if (is_declared) return AddImage(*file, offset, text.size());
+    if (is_declared) return AddImage(*file, offset, text.size(), must_fit);
     return SchemeOf(text).empty() ? UnseenImage("it is no PNG, JPEG, WebP or GIF file in base64")
-                                  : LinkedPicture(Trim(text));
+                                  : LinkedPicture(Trim(text), must_fit);
   }
 
-  std::string LinkedPicture(std::string_view url) {
+  std::string LinkedPicture(std::string_view url, bool must_fit) {
     if (prompt_.fetched == nullptr) {
       prompt_.unfetched_urls.emplace_back(url);
       return UnseenImage("URLs are fetched only with --allowed-media-domains; send it in base64");
@@ -125,7 +129,7 @@ class PartWriter {
     if (found == prompt_.fetched->by_url.end()) return UnseenImage("the request has too many URLs");
     if (!found->second.ok())
       return UnseenImage(fmt::format("it was not fetched: {}", MessageOf(found->second.status())));
-    return AddImage(*found->second, 0, 0);
+    return AddImage(*found->second, 0, 0, must_fit);
   }
 
   // The first reference to a deferred tool defines it.

@@ -210,6 +210,7 @@ read
   <tool_result>: tool_use_id content is_error status
   <document>: title context source<text>.data source<content>.content
   <image,document>: source<base64>.data source<url>.url
+  <image>.transformations.oversized_image
   <search_result,tool_reference,browser_state,container_upload,compaction,fallback>.*
   <tool_addition,tool_removal,mcp_tool_listing,mcp_tool_use,mcp_tool_result,server_tool_use>.*
   <web_search_tool_result,web_fetch_tool_result,tool_search_tool_result,advisor_tool_result>.*
@@ -239,7 +240,7 @@ harmless: it is a hint
   thinking: display block_binding.prefix_mismatch_behavior
   tools<custom>: allowed_callers eager_input_streaming input_examples
 harmless: it is part of a history, which is never refused
-  messages.output_config.effort <image>.transformations.oversized_image
+  messages.output_config.effort
   <tool_use>.caller.* <tool_use,tool_result>.toolset_name <text,document>.citations.*
   <thinking>.signature <redacted_thinking>.data <image,document>: source.media_type source<file>.*
 harmless: the history is never compacted; one that is too long gets 400

@@ -21,7 +21,8 @@ std::string ChatImages::Add(ImageFile file) {
   const std::string_view base64 = file.text.view().substr(file.base64_at);
   std::string& id = ids_[file.text.shared()];
   if (id.empty()) id = ToHex(DigestOf(std::as_bytes(std::span(base64))));
-  if (!files_.contains(id)) files_[id] = std::move(file);
+  const ImageFile* const earlier = Find(id);
+  if (earlier == nullptr || (file.must_fit && !earlier->must_fit)) files_[id] = std::move(file);
   return ImageMark(id);
 }
 

@@ -20,6 +20,7 @@ struct ImageFile {
   std::string path;   // Names it in errors: "messages[0].content[1]".
   jinja::Value text;  // A string that ends with the file in base64. The request shares it.
   size_t base64_at = 0;
+  bool must_fit = false;  // It is refused if the model would scale it down.
 
   // nullopt: the text is not base64.
   std::optional<std::string> Bytes() const;

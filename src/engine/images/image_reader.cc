@@ -22,6 +22,13 @@ size_t BytesOfUnits(const ImageLayout& layout) {
   return bytes;
 }
 
+// Rounding a side to whole rows does not count.
+bool IsScaledDown(const ImageSettings& settings, ImageSize size) {
+  const ImageSize scaled = ScaledSize(settings, size);
+  const int lost = std::max(size.width - scaled.width, size.height - scaled.height);
+  return lost > static_cast<int>(settings.row_pixels / 2);
+}
+
 }  // namespace
 
 // The units of the file that was decoded last. Thread: any.
@@ -92,7 +99,14 @@ StatusOr<ImageReader::Picture*> ImageReader::Open(std::string_view id) {
     picture.known.size = header->size;
     picture.decoding_bytes = bytes->size() + header->decoding_bytes;
   }
-  picture.layout = LayOutImage(settings_, picture.known.size);
+  const ImageSize size = picture.known.size;
+  if (file.must_fit && IsScaledDown(settings_, size)) {
+    const ImageSize scaled = ScaledSize(settings_, size);
+    return Refuse(file, fmt::format("has {} x {} pixels, but this model sees at most {} x {}; "
+                                    "scale it down, or leave out 'oversized_image'",
+                                    size.width, size.height, scaled.width, scaled.height));
+  }
+  picture.layout = LayOutImage(settings_, size);
   return &pictures_.emplace(id, std::move(picture)).first->second;
 }
 

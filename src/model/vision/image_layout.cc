@@ -121,6 +121,12 @@ ImageLayout LayOutImage(const ImageSettings& settings, ImageSize size) {
   return layout;
 }
 
+ImageSize ScaledSize(const ImageSettings& settings, ImageSize size) {
+  if (settings.sizing == ImageSizing::kTiles) return TilingOf(settings, size).scaled;
+  const UnitShape shape = ShapeOfWhole(settings, size);
+  return {static_cast<int>(shape.width), static_cast<int>(shape.height)};
+}
+
 std::vector<Image> CutIntoUnits(const ImageSettings& settings, const Image& picture) {
   std::vector<Image> units;
   if (settings.sizing != ImageSizing::kTiles) {

@@ -57,6 +57,9 @@ struct ImageLayout {
 // Every size has a layout. REQUIRES: it is not empty.
 ImageLayout LayOutImage(const ImageSettings& settings, ImageSize size);
 
+// The size in which the model sees a picture. REQUIRES: it is not empty.
+ImageSize ScaledSize(const ImageSettings& settings, ImageSize size);
+
 // The pixels of each unit of LayOutImage(settings, picture.size).
 std::vector<Image> CutIntoUnits(const ImageSettings& settings, const Image& picture);
 
