@@ -148,8 +148,7 @@ class ServeCommand : public Command {
     options
         .Add("--truncation", &config_.truncation,
              "With auto, a chat that exceeds the context loses its oldest turns, and a text to "
-             "embed, rank or "
-             "classify is cut (default: disabled)")
+             "embed, rank or classify is cut (default: disabled)")
         .Type("auto|disabled")
         .Check([](const std::string& word) {
           return word == "auto" || word == "disabled"

@@ -28,7 +28,7 @@ using PieceSink = std::function<bool(std::string_view)>;
 
 HttpError Undecodable(std::string_view coding, std::string_view why) {
   return {400, "undecodable_body",
-          fmt::format("The body is not valid {}, as Content-Encoding says: {}.", coding, why)};
+          fmt::format("The body is not valid {}: {}. Check its Content-Encoding.", coding, why)};
 }
 
 std::optional<HttpError> DecodeGzip(std::string_view body, const PieceSink& sink) {

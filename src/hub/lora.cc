@@ -191,7 +191,7 @@ struct LoraMerger {
     TensorView sum = LowRankView(TensorView(*target), left, right, scale);
     const Safetensor* const lengths = Find(module + std::string(kMagnitudes));
     if ((lengths != nullptr) != config.Flag("use_dora", false))
-      return InvalidArgument("needs a magnitude vector exactly if use_dora is set");
+      return InvalidArgument("must have a magnitude vector if use_dora is set, and none otherwise");
     if (lengths != nullptr) sum = RescaledView(sum, output_axis, TensorView(*lengths));
     KV_RETURN_IF_ERROR(Replace(key, sum));
     const Safetensor* const bias = Find(module + ".lora_B.bias");
