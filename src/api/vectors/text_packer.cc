@@ -56,7 +56,9 @@ class TextPacker {
   // sentence-transformers counts those of the prompt alone, without a special token at their end.
   uint32_t UnpooledTokens(const std::string& prompt) {
     const VectorSettings& settings = model_.text->vectors();
-    if (settings.pools_prompt || prompt.empty() || settings.pooling == Pooling::kLast) return 0;
+    if (settings.pools_prompt || prompt.empty() ||
+        settings.pooling.value_or(Pooling::kLast) == Pooling::kLast)
+      return 0;
     std::vector<TokenId> tokens = Encode(prompt, limit_.tokens);
     const TextFrame frame = FrameOfTexts();
     tokens.insert(tokens.begin(), frame.opening.begin(), frame.opening.end());

@@ -165,8 +165,11 @@ RecordResult PostgresRecords::Erase(std::vector<Erasure> erasures, TimeUs now) {
   bool is_saved = true;
   for (const Erasure& erasure : erasures) is_saved &= waiting_.Add(erasure);
   RecordResult result;
-  if (!done.ok() || !is_saved)
+  if (!done.ok()) {
     result.failures = {{options_.address, std::string(MessageOf(done.status())), is_saved}};
+  } else if (!is_saved) {
+    result.failures = {{options_.address, "the rest of the erasure could not be saved", false}};
+  }
   if (done.ok())
     result.resume = std::bind_front(&PostgresRecords::Erase, this, std::move(erasures));
   return result;
