@@ -107,6 +107,33 @@ TEST_F(DirectedOneCopy, ANodeThatGetsNoCopyWitnessesAgainstTheEarlierValue) {
   EXPECT_EQ(gateway_.Get(key_, GiveUp).value(), nullptr);
 }
 
+TEST_F(Directed, ALateCopyOfAnEarlierValueReplacesNothing) {
+  const std::string before = Ask(first_, {"KV.HAS", key_.Text()}).text;
+  const auto copy = std::make_shared<std::string>(std::stoul(before), '\0');
+  const std::span<std::byte> bytes = std::as_writable_bytes(std::span(*copy));
+  std::ranges::copy(
+      first_.blocks->table().Get(key_.name, bytes.size())->bytes().first(bytes.size()),
+      bytes.begin());
+  BlockLabel label = BlockLabel::Read(bytes);
+  label.written_at -= kSecond;
+  label.Write(bytes);
+  ASSERT_EQ(world_.Send(server_, first_.address, {nullptr, {"KV.PUT", key_.Text()}, copy}).text,
+            "OK");
+  EXPECT_EQ(Ask(first_, {"KV.HAS", key_.Text()}).text, before);
+}
+
+TEST_F(Directed, AGatewayWhoseClockIsBehindStillReplacesTheValue) {
+  const MachineClock::Use use(server_.clock);
+  server_.clock.skew = -World::kMaxSkew;
+  ASSERT_TRUE(Set("longer").ok());
+  EXPECT_EQ(gateway_.SizeOf(key_).value(), 6U);
+}
+
+TEST_F(Directed, ADeletionOfAResponseFailsIfANodeCannotRecordIt) {
+  first_.drive->is_full = true;
+  EXPECT_FALSE(Request(RecordRequest::Kind::kDelete).failures.empty());
+}
+
 TEST_F(Directed, ANodeWithholdsItsDataAfterARestartUntilItHasCaughtUp) {
   ASSERT_TRUE(ServesValue(first_) && ServesResponse(first_));
   StopFirst();

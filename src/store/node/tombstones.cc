@@ -145,10 +145,10 @@ void Tombstones::Compact() {
   std::ofstream file(new_path);
   for (const Table::Row* row : table_->by_number) file << LineOf(*row);
   file.close();
-  if (file.good() && std::rename(new_path.c_str(), path_.c_str()) == 0) {
+  if (file.good() && ::rename(new_path.c_str(), path_.c_str()) == 0) {
     saved_number_ = last_number_;
   } else {
-    std::remove(new_path.c_str());
+    ::unlink(new_path.c_str());
   }
   line_count_ = table_->rows.size();
 }
