@@ -27,7 +27,6 @@ FILLER, FILLER_COUNT = "f111e700", 4000  # How their names begin.
 class Store(contextlib.ExitStack):
     ports = ()
     has_outbox = False  # Responses wait at their server while it fails.
-    reads_while_blocked = True
     shared_disk = None  # If set, the servers have no disks of their own.
 
     def renew(self):
@@ -131,7 +130,6 @@ class NodeStore(Tables):
 
 class RedisStore(Store):
     has_outbox = True
-    reads_while_blocked = False  # A server's greeting contains a write.
 
     def open(self):
         self.redis = self.enter_context(Redis("--appendonly", "yes", "--appendfsync", "no"))

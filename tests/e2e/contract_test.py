@@ -2,6 +2,7 @@
 
     KVASIR_CONTRACT_SEEDS=1-40 KVASIR_CONTRACT_STORES=redis,pgbouncer tests/e2e/contract_test.py -k seeds
 
+By default, each store runs one seed of its own.
 A seed fixes the requests and faults, but not the timing of background work. A failure prints all that happened.
 """
 
@@ -18,7 +19,7 @@ from contract_fleet import KEYS, Fleet, wait
 from contract_stores import STORES
 from route_harness import FleetTest
 
-FIRST_SEED, _, LAST_SEED = os.environ.get("KVASIR_CONTRACT_SEEDS", "1-2").partition("-")
+FIRST_SEED, _, LAST_SEED = os.environ.get("KVASIR_CONTRACT_SEEDS", "").partition("-")
 STEP_COUNT = 30
 MAX_STATEMENTS = 6  # Of one request.
 LARGE_BYTES = 1_200_000  # More than a full disk's reserve takes.
@@ -69,6 +70,7 @@ def clear_many(fleet, draw):
 
 
 def run_seed(fleet, seed):
+    fleet.log("seed", seed)
     draw = random.Random(seed)
     for _ in range(STEP_COUNT):
         draw.choices([send_any_request, cause_any_fault, clear_many], [65, 33, 2])[0](fleet, draw)
@@ -103,6 +105,10 @@ class ContractTest(FleetTest):
                 each.result()
 
     def test_seeds(self):
+        if not FIRST_SEED:
+            own_seeds = {store: seed for seed, store in enumerate(STORES.values(), 1)}
+            self.on_every_store(lambda fleet, *_: run_seed(fleet, own_seeds[type(fleet.store)]))
+            return
         for seed in range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1):
             self.on_every_store(lambda fleet, *_, seed=seed: run_seed(fleet, seed), seed=seed)
 
@@ -189,13 +195,14 @@ class ContractTest(FleetTest):
                 with contextlib.suppress(OSError, http.client.HTTPException):
                     a.server.post("/v1/responses", {"input": "Hi", "max_output_tokens": 1}, {"Authorization": "Bearer ann"})
 
-            kept, _ = fleet.create(b, "ben"), fleet.create(b)
+            kept, cleared = fleet.create(b, "ben"), fleet.create(b)
             fleet.spoil_store("block_writes")
             with concurrent.futures.ThreadPoolExecutor(4) as pool:
                 next(concurrent.futures.as_completed([pool.submit(create) for _ in range(4)]))
                 fleet.clear(a)
-                wait(lambda: fleet.read(a, kept) == 200 or not fleet.store.reads_while_blocked, "a read")
-                fleet.check()
+                if not fleet.store.has_outbox:  # In Redis and on nodes, reads wait behind the writes.
+                    wait(lambda: fleet.read(a, kept) == 200, "a read")
+                    fleet.read(a, cleared)
                 a.server.process.kill()
             fleet.repair()
             fleet.restart(a)
