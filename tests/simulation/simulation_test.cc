@@ -130,8 +130,23 @@ class Scenario {
     constexpr std::array kNames = {"works", "is full", "is full without a reserve",
                                    "has read-only folders", "is read-only"};
     const size_t fault = world_.Below(kNames.size());
-    node.block_disk.fault = static_cast<BlockDisk::Fault>(fault);
-    world_.Log(fmt::format("the disk of blocks {}: {}", kNames[fault], node.address));
+    // Otherwise the tombstones of the other nodes would hide most of what this one forgets.
+    const bool hits_all = world_.OneIn(3);
+    std::vector<NodeProcess*> hit;
+    for (NodeProcess& each : world_.nodes) {
+      if (&each != &node && !hits_all) continue;
+      hit.push_back(&each);
+      each.block_disk.fault = static_cast<BlockDisk::Fault>(fault);
+      world_.Log(fmt::format("the disk of blocks {}: {}", kNames[fault], each.address));
+    }
+    if (world_.OneIn(2)) return;
+    // Only a restart shows what a disk has failed to record.
+    for (int count = 0; count < 4; ++count) gateways_.SendAny();
+    for (NodeProcess* each : hit) {
+      if (each->runs) world_.Start(*each);
+    }
+    world_.Pass(7 * kSecond);
+    gateways_.ReadAll(/*is_calm=*/false);
   }
 
   // The assumption that each tombstone survives on some disk: no other node has left the map.
