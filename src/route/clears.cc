@@ -70,13 +70,20 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
     if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
-    if (fleet_.roster().MatchOf(order.model) == EngineRoster::Match::kAny) resolved.model.clear();
-    // A wrong name must not clear all models of a server that has several.
-    for (uint32_t engine = 0; engine < fleet_.size() && resolved.model != order.model; ++engine) {
+    const bool is_unknown =
+        !order.model.empty() && fleet_.roster().MatchOf(order.model) == EngineRoster::Match::kAny;
+    if (is_unknown) resolved.model.clear();
+    // A wrong name must not clear all models of a server that has several, or of a shared store.
+    for (uint32_t engine = 0; engine < fleet_.size() && is_unknown; ++engine) {
       const Fleet::Traits& traits = fleet_.engine(engine).traits;
-      if (!fleet_.state(engine).listed || !traits.is_kvasir || traits.models.size() == 1) continue;
-      return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
+      const EngineRoster::Engine& state = fleet_.state(engine);
+      if (!state.listed || !traits.is_kvasir) continue;
+      if (traits.models.size() != 1)
+        return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
+      if (order.all_salts && state.models.has_value() && !state.models->empty())
+        resolved.model = state.models->front();
     }
+    if (order.all_salts && is_unknown && resolved.model.empty()) resolved.model = order.model;
     SendToAll(resolved, exchange);
   });
 }

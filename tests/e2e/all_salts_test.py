@@ -58,9 +58,11 @@ class AllSaltsTest(FleetTest):
                 self.fill(store, model="blue")
                 with self.started(store, *KEYS, "--kv-type", "int8") as server:
                     self.assertEqual(self.clear(server, "alice", model="red"), [])
+                    self.assertEqual(self.clear(self.router(server.url), "alice", model="another name"), [])
                     self.assertEqual((self.left(store), self.left(store, model="blue")), (BOBS, ALL))
                     self.assertEqual(self.clear(server, "alice"), [])
                 self.assertEqual(self.left(store, model="blue"), BOBS)
+        self.assertEqual(len(redis.cli("keys", "*:owns-*").split()), 2 * 2 * 3)  # Bob's models, salts and owners.
 
     def test_kv_without_owners_is_erased_in_other_kv_types_and_otherwise_reported(self):
         redis = self.enterContext(Redis())

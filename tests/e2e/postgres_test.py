@@ -435,6 +435,13 @@ class PostgresTest(FleetTest):
         with Server(self.models["red"], "--kv-memory", "32M", env=env) as server:
             self.assertEqual((turn(server)["store"], self.text_count()), (True, 1))
 
+    def test_a_role_that_cannot_write_ends_the_start(self):
+        self.server("--responses", self.url).kill()
+        self.sql("REVOKE INSERT ON kvasir_responses FROM kvasir")
+        done = kvasir("serve", self.models["red"], "--port", "0", "--responses", self.url)
+        self.assertNotEqual(done.returncode, 0)
+        self.assertIn(b"INSERT on kvasir_responses", done.stderr)
+
     def test_mistakes_end_the_start_and_never_show_the_password(self):
         self.server("--responses", self.url).kill()
         self.sql("UPDATE kvasir_store SET version = 2")

@@ -10,11 +10,28 @@
 
 namespace kvasir {
 
+namespace {
+
+Status CheckPrivileges(PostgresConnection& connection) {
+  KV_ASSIGN_OR_RETURN(const PostgresConnection::Rows missing, connection.Run(R"sql(
+SELECT privilege, name FROM unnest('{kvasir_responses,kvasir_shares,kvasir_store}'::text[]) name,
+  unnest('{SELECT,INSERT,UPDATE,DELETE}'::text[]) privilege
+WHERE NOT has_table_privilege(name, privilege)
+  AND NOT (name = 'kvasir_store' AND privilege IN ('INSERT', 'DELETE')))sql"));
+  if (missing.empty()) return OkStatus();
+  return MakeStatus(
+      StatusCode::kPermissionDenied,
+      fmt::format("the role lacks the privilege {} on {}; grant it", missing[0][0], missing[0][1]));
+}
+
+}  // namespace
+
 Status PostgresDatabase::CheckAccess() {
   Status status = connection_.Open();
   bool is_mistake = !status.ok() && connection_.IsMisconfigured();
   if (status.ok()) {
     status = PrepareTables();
+    if (status.ok()) status = CheckPrivileges(connection_);
     is_mistake = absl::IsPermissionDenied(status) || absl::IsUnimplemented(status);
   }
   if (status.ok()) return status;

@@ -515,8 +515,7 @@ void RedisStore::BeginDrop(const BlockHash& stored_root, TimeUs at) {
         url_.server(), {"KV.DROP", ToHex(stored_root), AgeWord(at)},
         [](const RespReply& reply) { return reply.type == RespReply::Type::kText; });
   }
-  sweep_.pattern =
-      fmt::format("{}*}}:{}:*", kKeyPrefix, ToHex(stored_root).substr(0, kShortNameDigits));
+  sweep_.root = ToHex(stored_root).substr(0, kShortNameDigits);
   for (const auto& [address, node] : nodes_) {
     if (node.is_master) Scan(address, "0");
   }
@@ -527,7 +526,13 @@ void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
   const auto take = [this, address](const RespReply& reply) {
     if (reply.elements.size() != 2) return false;
     for (const RespReply& key : reply.elements[1].elements) {
-      if (const size_t mark = key.text.find(kOwnsMark); mark != std::string::npos) {
+      const size_t mark = key.text.find(kOwnsMark);
+      const bool is_note = mark != std::string::npos;
+      // The root's own notes go too. Otherwise blocks that 0.5.0 saves later would seem to be owned.
+      const bool is_own_note =
+          is_note && key.text.starts_with(fmt::format("{}{}", kKeyPrefix, sweep_.root));
+      if (!is_own_note && key.text.find("}:" + sweep_.root + ":") == std::string::npos) continue;
+      if (is_note && !is_own_note) {
         const auto owned = BlockHashFromHex(key.text.substr(mark + kOwnsMark.size()));
         if (owned.has_value() && !DropOwned(*owned))
           continue;  // The note stays for the next clear.
@@ -539,7 +544,8 @@ void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
     if (reply.elements[0].text != "0") Scan(address, reply.elements[0].text);
     return true;
   };
-  SendForSweep(address, {"SCAN", cursor, "MATCH", sweep_.pattern, "COUNT", "1000"}, take);
+  const std::string pattern = fmt::format("{}*{}*", kKeyPrefix, sweep_.root);
+  SendForSweep(address, {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"}, take);
 }
 
 // `take` returns whether the reply is good. The last reply of a sweep ends the drop.

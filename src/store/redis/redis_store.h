@@ -80,7 +80,7 @@ class RedisStore final : public ThreadedStore {
   };
   // The search for the keys of a dropped root on all masters.
   struct Sweep {
-    std::string pattern;
+    std::string root;    // Its short name.
     size_t awaited = 0;  // Replies.
     bool failed = false;
     std::string refusal;
