@@ -61,6 +61,7 @@ Status ReadTextSettings(const GgufFile& file, VectorSettings* out) {
   out->prompt = file.FindString(kDefaultPromptKey).value_or("");
   out->max_tokens = ReadCount(file, kMaxTextTokensKey, UINT32_MAX);
   out->cuts_left = file.FindBool(kCutsLeftKey).value_or(false);
+  out->parses_special = file.FindBool("kvasir.vectors.parse_special").value_or(true);
   out->lowercases = file.FindBool(kLowercaseKey).value_or(false);
   KV_ASSIGN_OR_RETURN(const GgufStrings prompts, file.GetStrings(kNamedPromptsKey));
   const std::vector<std::string_view> texts = prompts.ToVector();

@@ -34,6 +34,7 @@ struct VectorSettings {
   uint32_t dimensions = 0;                     // An embedding keeps so many numbers; 0: all.
   uint32_t max_tokens = UINT32_MAX;            // The folder's limit for one text.
   bool cuts_left = false;                      // A long text loses its beginning.
+  bool parses_special = true;                  // The default of a request's parse_special.
   bool lowercases = false;                     // See TextModel::vector_tokenizer.
   bool normalizes = false;                     // Even an embedding's true length is 1.
   bool divides_by_root = false;  // Its true length is that of sum / sqrt(count), not of the mean.

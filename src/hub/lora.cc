@@ -331,7 +331,7 @@ Status AdoptClassifier(const std::string& adapter, const std::vector<Safetensor>
   const HubConfig names = own.Child("id2label");
   SortedJson config = model.whole.json();
   config["architectures"] = SortedJson::array({"ForSequenceClassification"});
-  config["problem_type"] = own.Text("problem_type", "");
+  if (IsEncoderConfig(model.config)) config["problem_type"] = own.Text("problem_type", "");
   config["id2label"] = SortedJson::object();
   for (uint64_t i = 0; i < count; ++i) {
     const std::string id = std::to_string(i);

@@ -39,6 +39,15 @@ constexpr std::string_view kHarmlessInputSettings[] = {
     "modality_config", "module_output_name", "unpad_inputs",       "padding_side",
     "padding",         "trust_remote_code",  "attn_implementation"};
 
+// The paths in that file that are applied, besides the tokenizer's length and side.
+constexpr std::string_view kAppliedInputSettings[] = {
+    "max_seq_length",
+    "do_lower_case",
+    "transformer_task",
+    "processing_kwargs.text.max_length",
+    "processing_kwargs.common.max_length",
+    "processing_kwargs.chat_template.add_generation_prompt"};
+
 class VectorFiles {
  public:
   VectorFiles(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
@@ -56,11 +65,15 @@ class VectorFiles {
     }
     KV_RETURN_IF_ERROR(WritePrompts());
     KV_ASSIGN_OR_RETURN(const HubConfig input, Parse(kInputFile, /*required=*/false));
+    KV_ASSIGN_OR_RETURN(const HubConfig tokenizer,
+                        Parse("tokenizer_config.json", /*required=*/false));
+    const SortedJson* splits = tokenizer.Find("split_special_tokens");
+    if (splits != nullptr && *splits == true) keys_.Bool("kvasir.vectors.parse_special", false);
     // The limit in a chat model's tokenizer is not meant for embeddings.
     if (is_encoder_ || modules.has_value() || pools_ || !input.json().empty())
-      KV_RETURN_IF_ERROR(WriteLimit(input));
+      KV_RETURN_IF_ERROR(WriteLimit(input, tokenizer));
     WriteInputForm(input);
-    NoteUnread(input);
+    NoteUnread(input, "", input.Has("processor_kwargs") ? "processor_kwargs." : "tokenizer_args.");
     return input.status();
   }
 
@@ -100,9 +113,7 @@ class VectorFiles {
   }
 
   // Each later place overrides the earlier ones.
-  Status WriteLimit(const HubConfig& input) {
-    KV_ASSIGN_OR_RETURN(const HubConfig tokenizer,
-                        Parse("tokenizer_config.json", /*required=*/false));
+  Status WriteLimit(const HubConfig& input, const HubConfig& tokenizer) {
     const HubConfig arguments = input.Child("processor_kwargs|tokenizer_args");
     const HubConfig call = input.Child("processing_kwargs");
     double limit = tokenizer.Number("model_max_length", 1e30);  // This stands for no limit.
@@ -133,17 +144,21 @@ class VectorFiles {
   }
 
   // An encoder is refused for a setting that nothing has read. A decoder has other uses.
-  void NoteUnread(const HubConfig& object) {
+  // `path` leads to the object, and `arguments` to the tokenizer's arguments that count.
+  void NoteUnread(const HubConfig& object, const std::string& path, std::string_view arguments) {
     for (const auto& [key, value] : object.json().items()) {
       if (value.empty() || std::ranges::count(kHarmlessInputSettings, key) > 0) continue;
+      if (path == arguments && (key == "model_max_length" || key == "truncation_side")) continue;
+      const std::string name = path + key;
+      if (std::ranges::count(kAppliedInputSettings, name) > 0) continue;
       if (value.is_object()) {
-        NoteUnread(object.Child(key));
-      } else if (is_encoder_ && !object.WasAsked(key)) {
+        NoteUnread(object.Child(key), name + ".", arguments);
+      } else if (is_encoder_) {
         object.Refuse(key);
-      } else if (!object.WasAsked(key)) {
+      } else {
         warnings_.push_back(fmt::format(
             "{} has {}, which Kvasir ignores; vectors may differ from sentence-transformers'",
-            kInputFile, Quoted(key)));
+            kInputFile, Quoted(name)));
       }
     }
   }

@@ -149,6 +149,16 @@ class AnswersTest(DecisionsTest):
         dumped = hello | {"refusal": None, "annotations": [], "audio": None, "parsed": None}  # As the openai package writes it.
         self.assertEqual(*(ask(server, [{"role": "user", "content": "Hi"}, last], CHOICE)["answers"] for last in (hello, dumped)))
 
+    def test_what_a_template_may_drop_follows_the_chat(self):
+        server = self.serve(MODELS["llama"])
+        user, hello = {"role": "user", "content": "Hi"}, {"role": "assistant", "content": "Hello"}
+        for last, name in ((hello, "reasoning"), ({"role": "tool", "content": "7"}, "tool_call_id")):
+            worded = {"q": CHOICE["q"] | {"instructions": json.dumps({f"messages[1].{name}": "good"}) + "\n\nWhich?"}}
+            self.assertEqual(ask(server, [user, last | {name: "good"}], CHOICE)["answers"], ask(server, [user, last], worded)["answers"])
+        worded = PREDICATE | {"instructions": '{"input[0].name": "Ann"}\n\n' + PREDICATE["instructions"]}
+        self.assertEqual(*(server.post(DECISIONS, {"input": [message], "questions": [question]})["answers"]
+                           for message, question in ((user | {"name": "Ann"}, PREDICATE), (user, worded))))
+
     def test_further_members_follow_messages_with_images(self):
         server = self.serve(image_folder.write_folder(image_folder.load("qwen3_5"), self.work / "sees"))
         [message] = image_folder.messages([[64, 64], "abc"])
@@ -284,6 +294,7 @@ class LimitsTest(DecisionsTest):
         for question, says in (({"type": "predicate"}, "questions.q.type must be noul"), ({"type": "choice"}, "criteria is missing"),
                                ({"type": "score", "criteria": {}}, "an array"), ({"type": "noul", "criteria": {"yes": "a"}}, '"true"'),
                                ({"type": "noul"}, "q.instructions is missing"), ({"type": "noul", "question": "Spam?"}, "'question'"),
+                               ({"type": "noul", "instructions": {}}, "no words"),
                                ({"type": "choice", "prompt": "Which?", "criteria": {"a": None}}, "'prompt'")):
             self.assert_refused(server, says, state="a", questions={"q": question})
         for field in ("stream", "assets", "previous_response_id", "images"):

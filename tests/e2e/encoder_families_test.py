@@ -99,6 +99,7 @@ class EncoderFamiliesTest(ProgramTest):
                 ("bert", {"modules.json": modules()}, "per token"),
                 ("bert", {"sentence_bert_config.json": {"transformer_task": "fill-mask"}}, "fill-mask"),
                 ("bert", {"sentence_bert_config.json": {"query_length": 32}}, "query_length"),
+                ("bert", {"sentence_bert_config.json": {"tokenizer_args": {"do_lower_case": False}}}, "tokenizer_args.do_lower_case"),
                 ("bert", {"tokenizer_config.json": {"truncation_side": "both"}}, "truncation_side"),
                 ("bert", {"model.safetensors": made.weights(shapes | {"linear.weight": [8, 64]})}, "linear.weight"),
                 ("bert", {"modules.json": modules("LayerNorm", "Pooling")}, "LayerNorm"),

@@ -101,7 +101,7 @@ def expression(path):
 def is_inside_whole(kind, path):
     """Whether one decision covers an object around this field with all its members."""
     outer = path.rpartition(".")[0]
-    wholes = [row.path.removesuffix(".*") for row in rows_of(kind) if row.path.endswith(".*") or (row.decision == "refused" and not row.condition)]
+    wholes = [row.path.removesuffix(".*") for row in rows_of(kind) if row.path.endswith(".*") or (row.decision == "refused" and not row.condition.startswith("="))]
     return bool(outer) and (is_inside_whole(kind, outer) or any(expression(whole).fullmatch(outer) for whole in wholes))
 
 
@@ -255,6 +255,9 @@ class ServerTest(unittest.TestCase):
                 listed = [int(word) if word.isdigit() else word for word in row.condition.lstrip("!=").split(",")]
                 wrong, right = ([1, True, "x", ["x"], {"x": 1}], [False, 0, "", [], {}]) if not row.condition else (
                     (["x", 7], listed) if row.condition.startswith("!") else (listed + [["x", *listed]], ["x", ["x"]]))
+                if (kind, row.path) == ("chat", "web_search_options"):  # An empty object asks for a search.
+                    right.remove({})
+                    wrong.append({})
                 with self.subTest(kind=kind, path=row.path):
                     for value in wrong:
                         status, reply = self.send(kind, nested(row.path, value))
@@ -263,6 +266,12 @@ class ServerTest(unittest.TestCase):
                     results = {self.result(kind, fields) if kind not in ("infill", "prompt") else self.send(kind, fields)[0]
                                for fields in [{}, *(nested(row.path, value) for value in [None, *right])]}
                     self.assertEqual(len(results), 1, results)
+
+    def test_lists_of_tokens_and_calls_in_the_older_form_are_refused(self):
+        for kind in ("responses", "messages"):
+            for fields in ({"allowed_token_ids": [97]}, {"bad_words": ["a"]}):
+                self.assertEqual(self.send(kind, fields)[0], 400, (kind, fields))
+        self.assertEqual([self.send("chat", {"function_call": value})[0] for value in ("none", {"name": "a"})], [200, 400])
 
     def test_the_reply_tells_a_harmless_field_from_an_unknown_one(self):
         reply = self.send("messages", {"service_tier": "auto", "cache_control": {"type": "ephemeral"}, "novelty": 1, "mcp_servers": []})[1]

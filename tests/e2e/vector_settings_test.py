@@ -57,6 +57,7 @@ class EmbeddingsTest(FolderTest):
                     ({"input_type": "document"}, "b", "p: b"), ({"input_type": "clustering"}, "b", "c: b"),
                     ({"input_type": "classification"}, "b", "b"), ({"task": 7}, "b", "b"), ({"input_type": "passage"}, "p: b", "p: b"),
                     ({"input_type": "query"}, "p: b", "p: b"), ({"input_type": "query"}, "Task: z Query: b", "Task: z Query: b"),
+                    ({"input_type": "passage"}, "P: b", "P: b"), ({"input_type": "passage"}, " p: b", " p: b"),
                     ({"input_type": "query", "prompt_name": "passage"}, "p: b", "p: p: b")):
                 self.assertEqual(embed(server, text, **fields), embed(server, wanted), (fields, text))
             reply = server.post("/v1/embeddings", {"input": "b", "task": "code", "kvasir": True})
@@ -77,6 +78,25 @@ class EmbeddingsTest(FolderTest):
             self.assertEqual([count(server, mark), count(server, mark, parse_special=False)], [around + 1, around + len(mark)])
         server = self.serve(made.EMBEDDERS["message"])
         self.assertEqual(count(server, "<|im_end|>", parse_special=True), count(server, "x" * 10))
+
+    def test_split_special_tokens_is_the_default_of_parse_special(self):
+        for (files, _, around), mark in zip(embedders(), ("[SEP]", "<|im_end|>"), strict=True):
+            server = self.serve(files | {"tokenizer_config.json": files.get("tokenizer_config.json", {}) | {"split_special_tokens": True}})
+            counts = [server.post("/v1/embeddings", {"input": mark} | more)["usage"]["prompt_tokens"] for more in ({}, {"parse_special": True})]
+            self.assertEqual(counts, [around + len(mark), around + 1])
+
+    def test_a_decoders_arguments_that_are_not_applied_are_named(self):
+        for name in ("tokenizer_args", "processor_kwargs", "model_args"):
+            settings = {INPUT: {"do_lower_case": False, name: {"do_lower_case": False}}}
+            server = self.serve(made.EMBEDDERS["last"] | settings)
+            embed(server, "a")
+            self.assertIn(f"{name}.do_lower_case", server.log_text())
+
+    def test_every_model_has_the_prompts_query_and_document(self):
+        server = self.serve(made.EMBEDDERS["last"])
+        for name in ("query", "document"):
+            self.assertEqual(embed(server, "a", prompt_name=name), embed(server, "a"))
+        self.assertIn("has no prompts", self.refusal(server, {"input": "a", "prompt_name": "other"}))
 
     def test_a_long_text_loses_the_end_that_the_request_names(self):
         for files, gap, around in embedders():
@@ -157,7 +177,8 @@ class RerankTest(FolderTest):
         for server in (self.encoder(), self.serve(made.RERANKERS["causal"], "--ctx", 512)):
             wanted = server.post("/v1/rerank", body | {"documents": ["b c " * 150], "truncate": True})["results"]
             self.assertEqual(server.post("/v2/rerank", body)["results"], wanted)
-            self.assertEqual(server.post("/v1/rerank", body | {"max_tokens_per_doc": 4096})["results"], wanted)
+            for fields in ({"max_tokens_per_doc": 4096}, {"max_chunks_per_doc": 10}, {"rank_fields": ["text"]}):
+                self.assertEqual(server.post("/v1/rerank", body | fields)["results"], wanted)
             for path, fields in (("/v1/rerank", {}), ("/v2/rerank", {"truncate": False})):
                 self.assertIn("maximum context length", self.refusal(server, body | fields, path))
             self.assertIn("reranker", server.request("GET", "/info")[2]["model_type"])

@@ -43,11 +43,9 @@ refused: output other than text
 refused: web search
   web_search_options
 refused: this older form of 'tools' and 'tool_choice'
-  functions function_call
+  functions function_call!=none
 refused: beam search
   use_beam_search
-refused: a list of allowed or banned tokens other than 'logit_bias'
-  bad_words allowed_token_ids
 refused: code in a request
   logits_processors
 refused: a prompt of embeddings
@@ -60,6 +58,10 @@ refused: a structural tag
   structural_tag
 harmless: it only affects beam search, spacing of control tokens, or vLLM's own plugins
   length_penalty early_stopping spaces_between_special_tokens vllm_xargs kv_transfer_params
+
+[chat completions responses messages]
+refused: a list of allowed or banned tokens other than 'logit_bias'
+  bad_words allowed_token_ids
 
 [chat completions responses]
 refused: keeping the stop string in the answer
@@ -278,13 +280,13 @@ refused: this form of vectors
 [rerank]
 read
   model query documents top_n return_documents rank_fields max_tokens_per_doc priority
-  use_activation truncate_prompt_tokens truncation_side
+  use_activation truncate_prompt_tokens truncation_side max_chunks_per_doc
 refused: finding the relevant spans of a document
   relevant_spans.mode!=disabled
 refused: a limit for the query alone
   max_tokens_per_query
-harmless: a document is scored in one piece, and no spans are returned
-  max_chunks_per_doc relevant_spans.threshold relevant_spans.max_spans
+harmless: no spans are returned
+  relevant_spans.threshold relevant_spans.max_spans
 )";
 
 }  // namespace kvasir

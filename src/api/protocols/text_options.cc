@@ -35,7 +35,7 @@ void ReadTruncate(RequestFields& fields, TextOptions* out) {
 }  // namespace
 
 void ReadTextOptions(RequestFields& fields, TextOptions* out) {
-  fields.ReadBool("parse_special", &out->parse_special);
+  if (bool parses = false; fields.ReadBool("parse_special", &parses)) out->parse_special = parses;
   fields.ReadString("prompt_name", kMaxNameBytes, &out->prompt_name);
   fields.Try([&] { ReadTruncate(fields, out); });
   for (const char* name : {"truncation_direction", "truncation_side"}) {

@@ -11,8 +11,9 @@ namespace kvasir {
 
 // Where a member is empty, the server and the model decide.
 struct TextOptions {
-  bool add_special = true;    // A text gets the model's opening and closing tokens.
-  bool parse_special = true;  // Special tokens written in it are such tokens, except in a template.
+  bool add_special = true;  // A text gets the model's opening and closing tokens.
+  // Special tokens written in it are such tokens, except in a template.
+  std::optional<bool> parse_special;
   std::string prompt_name;
   std::optional<bool> cuts;  // A text over the limit is cut, and not refused.
   std::optional<bool> cuts_left;

@@ -1,5 +1,6 @@
 #include "api/vectors/prompt_choice.h"
 
+#include <absl/strings/ascii.h>
 #include <absl/strings/match.h>
 #include <fmt/format.h>
 
@@ -33,6 +34,13 @@ const std::string* FindPrompt(const VectorSettings& settings, RoleNames names) {
   return nullptr;
 }
 
+// ASCII case and leading whitespace do not count. No text has a blank prefix.
+bool HasPrefix(const std::string& text, const std::string& prefix) {
+  const auto wanted = absl::StripLeadingAsciiWhitespace(prefix);
+  return !wanted.empty() &&
+         absl::StartsWithIgnoreCase(absl::StripLeadingAsciiWhitespace(text), wanted);
+}
+
 }  // namespace
 
 std::optional<ApiError> PromptChoice::ChooseByName(const std::string& name) {
@@ -40,6 +48,17 @@ std::optional<ApiError> PromptChoice::ChooseByName(const std::string& name) {
   if (const auto found = settings_.prompts.find(name); found != settings_.prompts.end()) {
     prompt_ = found->second;
     return std::nullopt;
+  }
+  // In sentence-transformers these two always exist, and are empty unless the folder has them.
+  if (name == "query" || name == "document") {
+    prompt_.clear();
+    return std::nullopt;
+  }
+  if (settings_.prompts.empty()) {
+    return BadField("prompt_name",
+                    "'prompt_name' is '{}', but this model has no prompts; leave it out, or write "
+                    "the prompt into the text",
+                    name);
   }
   std::vector<std::string_view> names;
   for (const auto& [known, prompt] : settings_.prompts) names.push_back(known);
@@ -74,12 +93,12 @@ bool PromptChoice::GoesBefore(std::string* text) const {
     text->erase(0, prompt_.size());
     return true;
   }
+  if (HasPrefix(*text, prompt_)) return false;
   // A label such as "Instruct:" begins the client's own wording of the prompt.
   const size_t colon = prompt_.find(':');
-  if (colon != std::string::npos && text->starts_with(prompt_.substr(0, colon + 1))) return false;
-  return std::ranges::none_of(settings_.prompts, [&](const auto& named) {
-    return !named.second.empty() && text->starts_with(named.second);
-  });
+  if (colon != std::string::npos && HasPrefix(*text, prompt_.substr(0, colon + 1))) return false;
+  return std::ranges::none_of(settings_.prompts,
+                              [&](const auto& named) { return HasPrefix(*text, named.second); });
 }
 
 }  // namespace kvasir

@@ -46,8 +46,9 @@ class TextPacker {
   // At most `count` tokens, from the end that a cut keeps.
   std::vector<TokenId> Encode(std::string_view text, size_t count) {
     if (!GoesOn()) return {};
-    auto tokens = model_.text->vector_tokenizer().EncodeUpTo(text, options_.parse_special,
-                                                             {count, limit_.kept}, stop_);
+    const bool parses = options_.parse_special.value_or(model_.text->vectors().parses_special);
+    auto tokens =
+        model_.text->vector_tokenizer().EncodeUpTo(text, parses, {count, limit_.kept}, stop_);
     if (!tokens.ok()) error_ = ErrorFromStatus(tokens.status());
     return std::move(tokens).value_or(std::vector<TokenId>());
   }
@@ -287,7 +288,9 @@ std::optional<ApiError> PackPairs(const ApiCall& call, const RerankRequest& requ
   }
   if (auto error = CheckTextLength(model, request.query, 0, "query")) return error;
   std::optional<std::string> instruction = request.instruction;
-  if (!instruction.has_value() && !request.texts.prompt_name.empty()) instruction = choice.prompt();
+  if (!instruction.has_value() && !request.texts.prompt_name.empty() &&
+      model.text->vectors().prompts.contains(request.texts.prompt_name))
+    instruction = choice.prompt();
   const auto prompts = FramedPrompts::ForRanking(model, request.query, instruction, packer.stop());
   if (!prompts.ok()) return RefusedField("model", kCannotRank, prompts.status());
   for (const std::string& document : request.documents) {

@@ -139,7 +139,8 @@ std::optional<ApiError> ReadQuestion(const Value& given, bool system_one, const 
     return BadField(out->path, "{}.type must be {}, choice or score", out->path, types[0]);
   out->type = static_cast<QuestionType>(type);
   out->options.resize(out->type == QuestionType::kPredicate ? 2 : 0);
-  out->text = Wording(FindMember(given, "instructions"));
+  const Value* const instructions = FindMember(given, "instructions");
+  if (instructions != nullptr && IsTruthy(*instructions)) out->text = Wording(instructions);
   if (auto error = (system_one ? ReadCriteria : ReadOpenAiQuestion)(given, out)) return error;
   const std::span labels(head[type].names);
   const size_t least = system_one ? 1 : 2, count = out->options.size();
@@ -167,7 +168,8 @@ void ReadDecisionInput(RequestFields& fields, const SchemaContext& context, Deci
   const bool wraps = input->is(Kind::kDict) && input->dict().entries.size() == 1;
   const auto listed = wraps ? ArrayMember(*input, "messages") : ArrayMember(fields.body(), field);
   jinja::ValueList messages(listed.begin(), listed.end());
-  const std::optional<Value> rest = out->system_one ? RestOfTranscript(messages) : Value::None();
+  const std::optional<Value> rest =
+      out->system_one ? RestOfTranscript(messages) : RestOfInput(messages);
   if (!rest.has_value()) messages.clear();
   const bool has_rest = rest.has_value() && !rest->is(Kind::kNone);
   const bool is_text = messages.empty();
@@ -190,7 +192,11 @@ void ReadDecisionInput(RequestFields& fields, const SchemaContext& context, Deci
   }
   if (fields.error().has_value() || out->prompt.chat.messages.is(Kind::kNone)) return;
   messages = out->prompt.chat.messages.items();
-  if (!of_chats && !is_text) messages.push_back(user);
+  if (!of_chats && !is_text) {
+    const StatusOr<std::string> shown = has_rest ? ShownJson(*rest) : "";
+    if (!shown.ok()) return fields.Fail(BadField(field, "'{}' is too large", field));
+    messages.push_back(user.With("content", UntrustedString(*shown)));
+  }
   auto text = std::string(StringMember(messages.back(), "content"));
   if (is_text || has_rest) text += "\n\n";
   messages.back() = user.With("content", UntrustedString(text.append(kQuestionSlot)));

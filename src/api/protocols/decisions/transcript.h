@@ -9,10 +9,13 @@
 
 namespace kvasir {
 
-// Returns None if the items are messages with only the members that a chat shows. Returns nullopt if
-// they must be shown as JSON. JSON cannot show images and files, so messages with those stay a chat,
-// and the result is an object with their further members by path.
+// Returns nullopt if the items must be shown as JSON. Otherwise they are a chat, and the result is an
+// object with what it may not show, by path, or None if it shows all. JSON cannot show images and
+// files, so messages with those stay a chat even if they have further members.
 std::optional<jinja::Value> RestOfTranscript(const jinja::ValueList& items);
+
+// The same for the input of /v1/decisions, which is always a chat.
+jinja::Value RestOfInput(const jinja::ValueList& items);
 
 }  // namespace kvasir
 

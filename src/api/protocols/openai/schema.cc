@@ -87,6 +87,10 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
 std::optional<ApiError> ParseChatRequest(std::string_view body, const SchemaContext& context,
                                          ChatRequest* out) {
   RequestFields fields(body, "chat");
+  // The table lets an empty object pass, but this one asks for a search with default options.
+  const jinja::Value* const search = fields.ReadValue("web_search_options");
+  if (search != nullptr && search->is(jinja::Kind::kDict))
+    fields.Fail(UnsupportedField("web_search_options", "web search"));
   ReadGeneration(fields, {.newer_max_tokens = "max_completion_tokens"}, context, &out->generation);
   out->generation.fit_max_tokens = true;
   ReadChatPrompt(fields, context, &out->prompt);

@@ -98,6 +98,10 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
     out->max_document_tokens = count > 0 && count <= INT32_MAX ? static_cast<uint32_t>(count) : 0;
     if (count > 0) out->texts.cuts = out->texts.cuts.value_or(true);
   }
+  // These two mark a client of Cohere's first API, which cuts long documents.
+  if (!fields.IsOff("max_chunks_per_doc") || !fields.IsOff("rank_fields"))
+    out->texts.cuts = out->texts.cuts.value_or(true);
+  fields.Accept("max_chunks_per_doc");
   fields.ReadBool("kvasir", &out->generation.explain);
   ReadPromptLimit(fields, &out->generation);
   out->generation.ignored = fields.Ignored();
