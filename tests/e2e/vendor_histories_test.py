@@ -113,7 +113,10 @@ class VendorHistories(unittest.TestCase):
                         *options) as server:
                 for item, prompt in zip(items, prompts(server, path, items), strict=True):
                     with self.subTest(template=template, item=item):
-                        self.assertEqual(words(json.dumps(item)) - words(prompt), set())
+                        sent = words(json.dumps(item))
+                        # A message of the user follows each item. That clears a text, but not a tool's definition.
+                        is_cleared = item.get("clear_at") == "next_user_message" and '"definition"' not in json.dumps(item)
+                        self.assertEqual(sent - words(prompt), sent if is_cleared else set())
 
     def test_chat(self):
         self.check(CHAT, samples(openai.types.chat.ChatCompletionMessageParam))
@@ -123,7 +126,8 @@ class VendorHistories(unittest.TestCase):
 
     def test_messages(self):
         # Anthropic's type allows a message that has only a role, but its API does not.
-        self.check(MESSAGES, [item for item in samples(anthropic.types.beta.BetaMessageParam) if len(item) > 1])
+        items = [item for item in samples(anthropic.types.beta.BetaMessageParam) if len(item) > 1]
+        self.check(MESSAGES, items + [item | {"clear_at": "never"} for item in items if item.get("clear_at") == "next_user_message"])
 
 
 if __name__ == "__main__":
