@@ -114,8 +114,7 @@ class VendorHistories(unittest.TestCase):
                 for item, prompt in zip(items, prompts(server, path, items), strict=True):
                     with self.subTest(template=template, item=item):
                         sent = words(json.dumps(item))
-                        # A message of the user follows each item. That clears a text, but not a tool's definition.
-                        is_cleared = item.get("clear_at") == "next_user_message" and '"definition"' not in json.dumps(item)
+                        is_cleared = item.get("clear_at") == "next_user_message"  # A user's message follows each item.
                         self.assertEqual(sent - words(prompt), sent if is_cleared else set())
 
     def test_chat(self):
@@ -127,7 +126,10 @@ class VendorHistories(unittest.TestCase):
     def test_messages(self):
         # Anthropic's type allows a message that has only a role, but its API does not.
         items = [item for item in samples(anthropic.types.beta.BetaMessageParam) if len(item) > 1]
-        self.check(MESSAGES, items + [item | {"clear_at": "never"} for item in items if item.get("clear_at") == "next_user_message"])
+        cleared = [item for item in items if item.get("clear_at") == "next_user_message"]
+        lasting = [item | {"clear_at": "never"} if item in cleared else item for item in items]
+        # A function that a cleared message has added stays among the tools.
+        self.check(MESSAGES, lasting + [item for item in cleared if "input_schema" not in json.dumps(item)])
 
 
 if __name__ == "__main__":
