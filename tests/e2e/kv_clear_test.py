@@ -173,7 +173,7 @@ class ClearTest(FleetTest):
         [missed] = self.clear(self.router(server.url))
         self.assertEqual((missed["server"], missed["store"], missed["address"]), (server.url, "remote", url))
         wait_until(lambda: "NOPERM" in server.request("GET", "/health")[2]["stores"]["remote"], "the problem")
-        self.assertEqual(len(redis.data_keys()), WHOLE // 16)
+        self.assertEqual(len(redis.data_keys()), WHOLE // 16 + 3)  # The blocks, and the notes of three owners.
         self.assertEqual(self.found(server, PROMPT), NOWHERE)
         redis.cli("ACL", "SETUSER", "default", "+unlink")
         wait_until(lambda: server.request("GET", "/health")[2]["stores"]["remote"] == "ok", "the late clear")
