@@ -144,7 +144,8 @@ class KvRemoteTest(unittest.TestCase):
             args = ["--kv-remote", urls, "--copies", "2"]
 
             def keys():
-                return [redis.cli("keys", "*").split() for redis in (a, b, c)]
+                """The blocks. Each server that has one also has the notes of its owners."""
+                return [[key for key in redis.data_keys() if ":owns-" not in key] for redis in (a, b, c)]
 
             with Server(small_model(), *args) as one, Server(small_model(), *args) as two:
                 wanted = {number: ask(one, story(number))[0] for number in (11, 12)}

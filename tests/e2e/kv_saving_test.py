@@ -65,7 +65,8 @@ class KvSavingTest(unittest.TestCase):
         server.process.wait()
         redis.cli("config", "resetstat")
         ask(self.serve_from([f"redis://127.0.0.1:{redis.port}"]), story(2, 20) + " Why?")
-        self.assertNotIn("cmdstat_set:", redis.cli("info", "commandstats"))
+        received = int(redis.cli("info", "stats").partition("total_net_input_bytes:")[2].split()[0])
+        self.assertLess(received, max(int(redis.cli("strlen", key)) for key in redis.data_keys()))  # Not one block.
 
     def test_two_distant_stores_are_used(self):
         links = [self.stack.enter_context(Link(self.stack.enter_context(Redis()).port, 1e10, 0.03)) for _ in range(2)]
