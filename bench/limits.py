@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """What each endpoint costs at the usual size, at ten times that, and at the largest size, under a cap of 2 GiB.
 
-    bench/limits.py MODEL.gguf [--kvasir build/release/kvasir] [--only WORD]
+    bench/limits.py MODEL [--kvasir build/release/kvasir] [--only WORD]
 
 Starts a server and a router, each with `ulimit -v 2097152`, and prints a Markdown table. A cell has the processor time of
 the process and the growth of its resident memory, and the status if it is not 200. Requests below 100 KB are sent once
 before, so that their prompt is cached and prefill is left out. Then crowds of clients come at once.
+An embedding or reranking encoder as MODEL gets rows of its own, and no crowds. Encoders have no cache, so these rows include
+the model's work. Where that would take minutes, the largest size is extrapolated from the column before it.
 The exit code is 1 if a process ends, or does not answer afterwards.
 """
 
@@ -27,7 +29,9 @@ MAX_ROUTER_BODY = (64 << 20) - 200
 MAX_VALUES = 2_000_000 - 20
 MAX_OBJECTS = 1_000_000 - 20  # Keys, strings, arrays and objects.
 SENTENCE = "The quick brown fox jumps over the lazy dog, and nobody knows why. "
-CHAT = "/v1/chat/completions"
+CHAT, EMBED, RERANK = "/v1/chat/completions", "/v1/embeddings", "/v1/rerank"
+MAX_TEXTS = 2048
+LONG_TEXT = 8000  # Bytes. MAX_TEXTS of them fill a body, and each exceeds 512 tokens.
 
 
 class Process(http_client.Process):
@@ -49,14 +53,15 @@ class Process(http_client.Process):
                 pass
             return reply.status
 
-    def measure(self, path: str, body: bytes | None) -> str:
+    def measure(self, path: str, body: bytes | None) -> tuple[float, str]:
+        """The processor's milliseconds, and the cell."""
         if body is None or len(body) < 100_000:
             self.ask(path, body)
         (self.proc / "clear_refs").write_text("5")  # The peak starts anew.
         resident, before = self.mib("VmRSS"), self.processor_ms()
         status = self.ask(path, body)
         ms, mib = self.processor_ms() - before, max(0.0, self.mib("VmHWM") - resident)
-        return f"{ms:,.{int(ms < 10)}f} ms, {mib:.0f} MiB" + ("" if status == 200 else f" ({status})")
+        return ms, f"{ms:,.{int(ms < 10)}f} ms, {mib:.0f} MiB" + ("" if status == 200 else f" ({status})")
 
 
 @dataclasses.dataclass
@@ -67,6 +72,7 @@ class Case:
     largest: int
     body: Callable[[int], object] | None  # None: a GET request with the size in its path.
     routed: bool = False
+    extrapolated: bool = False
 
     def request(self, size: int) -> tuple[str, bytes | None]:
         if self.body is None:
@@ -113,7 +119,7 @@ CASES = [
     Case("/v1/responses", "messages", 10, MAX_TURNS, lambda n: {"input": turns(n), "max_output_tokens": 1}),
     Case("/v1/messages", "messages", 10, MAX_TURNS, lambda n: {"messages": turns(n), "max_tokens": 1}),
     Case("/v1/messages/count_tokens", "bytes of text", 1000, MAX_BODY, chat),
-    Case("/v1/embeddings", "texts", 16, 2048, lambda n: {"input": ["Hi"] * n}),
+    Case(EMBED, "texts", 16, MAX_TEXTS, lambda n: {"input": ["Hi"] * n}),
     Case("/tokenize", "bytes of text", 1000, MAX_BODY, lambda n: {"content": prose(n)}),
     Case("/tokenize", "letters of one word", 1000, MAX_BODY, lambda n: {"content": "a" * n}),
     Case("/tokenize", "digits, with pieces", 1000, 5_000_000, lambda n: {"content": "1" * n, "with_pieces": True}),
@@ -132,15 +138,60 @@ CASES = [
 ]
 
 
-def print_table(server: Process, router: Process, only: str) -> None:
+def texts(inputs: object, **fields: object) -> dict[str, object]:
+    return {"input": inputs, "truncate": True, **fields}
+
+
+def pairs(query: str, documents: list[str], **fields: object) -> dict[str, object]:
+    return {"query": query, "documents": documents, "truncate": True, **fields}
+
+
+EMBEDDER_CASES = [
+    Case(EMBED, "short texts", 16, MAX_TEXTS, lambda n: texts(["Hi"] * n)),
+    Case(EMBED, "long texts, cut", 8, MAX_TEXTS, lambda n: texts([prose(LONG_TEXT)] * n), extrapolated=True),
+    Case(EMBED, "long texts, cut to 4 tokens", 16, MAX_TEXTS, lambda n: texts([prose(LONG_TEXT)] * n, truncate_prompt_tokens=4)),
+    Case(EMBED, "bytes of text, refused", 1000, MAX_BODY, lambda n: texts(prose(n), truncate=False)),
+    Case(EMBED, "bytes of text, cut", 1000, MAX_BODY, lambda n: texts(prose(n))),
+    Case(EMBED, "bytes of text, cut on the left", 1000, MAX_BODY, lambda n: texts(prose(n), truncation_side="left")),
+    Case(EMBED, "letters of one word", 1000, MAX_BODY, lambda n: texts("a" * n)),
+    Case(EMBED, "spaces before a word", 1000, MAX_BODY, lambda n: texts(" " * n + "a")),
+    Case(EMBED, "pairs of accents on one letter", 100, MAX_BODY // 12, lambda n: texts("a" + "\u0301\u0316" * n)),
+]
+RERANKER_CASES = [
+    Case(RERANK, "short documents", 16, MAX_TEXTS, lambda n: pairs("Hi", ["Hi"] * n)),
+    Case(RERANK, "long documents, cut", 4, MAX_TEXTS, lambda n: pairs("Hi", [prose(LONG_TEXT)] * n), extrapolated=True),
+    Case(RERANK, "long documents and a longer query, cut to 6 tokens", 16, MAX_TEXTS,
+         lambda n: pairs(prose(4 * LONG_TEXT), [prose(LONG_TEXT)] * n, truncate_prompt_tokens=6)),
+    Case(RERANK, "bytes of a document, cut", 1000, MAX_BODY, lambda n: pairs("Hi", [prose(n)])),
+    Case(RERANK, "bytes of the query and of a document, cut", 1000, MAX_BODY // 2, lambda n: pairs(prose(n), [prose(n)])),
+    Case(RERANK, "commas in the query and in a document, cut", 1000, MAX_BODY // 2, lambda n: pairs("," * n, ["," * n])),
+    Case(RERANK, "spaces before a query, whose document has commas", 1000, MAX_BODY // 2 - 500,
+         lambda n: pairs(" " * n + "," * 1000, ["," * n])),
+]
+
+
+def cases_for(server: Process) -> list[Case]:
+    """Those whose first request the model answers."""
+    for cases in (CASES, EMBEDDER_CASES, RERANKER_CASES):
+        if server.ask(*cases[0].request(1)) == 200:
+            return cases
+    raise SystemExit("the model can neither chat, embed nor rerank")
+
+
+def print_table(server: Process, router: Process, cases: list[Case], only: str) -> None:
     print("| endpoint | input | usual size | largest size | usual | ten times | largest |\n" + "|---" * 7 + "|")
-    for case in CASES:
+    for case in cases:
         name = f"{'router: ' if case.routed else ''}`{case.path.split('?')[0]}`"
         if only not in f"{name} {case.unit}":
             continue
         process = router if case.routed else server
-        cells = [process.measure(*case.request(size)) for size in (case.usual, 10 * case.usual, case.largest)]
-        print(f"| {name} | {case.unit} | {case.usual:,} | {case.largest:,} | {' | '.join(cells)} |", flush=True)
+        _, usual = process.measure(*case.request(case.usual))
+        ms, tenfold = process.measure(*case.request(10 * case.usual))
+        if case.extrapolated:
+            largest = f"about {ms * case.largest / (10 * case.usual) / 1000:,.0f} s"
+        else:
+            _, largest = process.measure(*case.request(case.largest))
+        print(f"| {name} | {case.unit} | {case.usual:,} | {case.largest:,} | {usual} | {tenfold} | {largest} |", flush=True)
 
 
 def statuses(found: list[int]) -> str:
@@ -188,8 +239,9 @@ def main() -> None:
     try:
         processes["router"] = router = Process(options.kvasir, "route", f"http://127.0.0.1:{server.port}")
         print(f"Address space at the start: server {server.mib('VmSize'):,.0f} MiB, router {router.mib('VmSize'):,.0f} MiB\n")
-        print_table(server, router, options.only)
-        if options.only in "crowds":
+        cases = cases_for(server)
+        print_table(server, router, cases, options.only)
+        if cases is CASES and options.only in "crowds":
             print("\n| process | crowd | statuses | largest address space so far |\n" + "|---" * 4 + "|")
             for name, process in processes.items():
                 print_crowds(name, process)
