@@ -21,7 +21,8 @@ list(APPEND page_files ${libraries_file})
 # The page loads these only for a PDF or a formula.
 find_path(KVASIR_PDF_JS pdf.worker.js PATHS /usr/share/javascript/pdf/build REQUIRED)
 find_path(KVASIR_KATEX katex.min.css PATHS /usr/share/javascript/katex REQUIRED)
-file(GLOB fonts ${KVASIR_KATEX}/fonts/*.woff2)
+find_path(KVASIR_KATEX_FONTS KaTeX_Main-Regular.woff2 PATHS ${KVASIR_KATEX}/fonts REQUIRED)
+file(GLOB fonts ${KVASIR_KATEX_FONTS}/*.woff2)
 list(APPEND page_files ${KVASIR_PDF_JS}/pdf.js ${KVASIR_PDF_JS}/pdf.worker.js ${KVASIR_KATEX}/katex.js
   ${KVASIR_KATEX}/katex.min.css ${fonts})
 
