@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import unittest
+import urllib.request
 
 import encoder_cases
 from cli_harness import ROOT, wait_until
@@ -85,6 +86,24 @@ class PackageTest(unittest.TestCase):
         self.assertEqual(plain, accented)
         self.assertNotEqual(plain, other)
 
+    def shows_the_page(self, command):
+        """The command starts a server, whose page has all its files. The libraries equal those of this system."""
+        def get(path):
+            with urllib.request.urlopen(f"http://127.0.0.1:{server.port}/{path}") as reply:
+                return reply.read()
+
+        with InstalledServer(command, {**ENVIRONMENT, "HOME": "/tmp"}) as server:
+            parts = re.findall(r'(?:src|href)="(page/[^"]+)"', get("").decode())
+            self.assertIn("page/libraries.js", parts)
+            for path in parts:
+                self.assertTrue(get(path), path)
+            fonts = re.findall(r"url\((fonts/[^)]+\.woff2)\)", get("page/katex.min.css").decode())
+            self.assertIn("fonts/KaTeX_Main-Regular.woff2", fonts)
+            for folder, names in (("pdf/build", ["pdf.js", "pdf.worker.js"]), ("katex", ["katex.js", "katex.min.css", *fonts])):
+                for name in names:
+                    with open(f"/usr/share/javascript/{folder}/{name}", "rb") as file:
+                        self.assertTrue(get(f"page/{name}") == file.read(), name)
+
     def has_documents(self, prefix):
         """The documents are there and their links lead somewhere, and so do those of the list of licences."""
         top = os.path.join(prefix, "share", "doc", "kvasir")
@@ -92,7 +111,8 @@ class PackageTest(unittest.TestCase):
             with open(f"{top}/{page}", encoding="utf-8") as file:
                 for target in re.findall(r"\]\(([\w./-]+)[)#]", file.read()):
                     self.assertTrue(os.path.exists(os.path.join(top, os.path.dirname(page), target)), (page, target))
-        for name in ("libcli11-dev.txt", "nlohmann-json3-dev.txt", "libcurl4-openssl-dev.txt", "common-licenses/Apache-2.0"):
+        for name in ("libcli11-dev.txt", "nlohmann-json3-dev.txt", "libcurl4-openssl-dev.txt", "libjs-pdf.txt", "libjs-katex.txt",
+                     "fonts-katex.txt", "common-licenses/Apache-2.0"):
             self.assertGreater(os.path.getsize(f"{top}/licenses/{name}"), 500, name)
 
     def has_licences_of(self, prefix, libraries):

@@ -49,6 +49,10 @@ class TarballTest(PackageTest):
     def test_it_serves_an_encoder(self):
         self.embeds(self.kvasir(), "/encoder", self.root)
 
+    def test_it_serves_the_page_with_its_libraries(self):
+        self.write_model(f"{self.root}/model.gguf")
+        self.shows_the_page([*self.kvasir(), *SERVE, "/model.gguf"])
+
     def test_it_is_small_and_complete(self):
         self.assertLess(os.path.getsize(self.tarball), 25_000_000)
         self.has_documents(self.prefix)
