@@ -5,6 +5,8 @@ cmake_host_system_information(RESULT KVASIR_CORES QUERY NUMBER_OF_LOGICAL_CORES)
 # A test takes this many of CTest's slots, and a build takes one. tools/run_tests.py offers the slots of one test for
 # each core, and three more. So builds never keep a test waiting.
 set(KVASIR_TEST_SLOTS 4)
+# Goes before a test program, and removes the user's variables. Scripts do that themselves.
+set(KVASIR_PLAIN ${KVASIR_ROOT}/tools/plain_environment.py)
 
 # kvasir_entry(NAME COMMAND word... [PROPERTIES name value...])
 #

@@ -111,7 +111,7 @@ function(kvasir_test name)
     list(APPEND environment GTEST_FILTER=string_append:-${left_out})
   endif()
   string(REGEX REPLACE "(.*)_test$" "${preset}/\\1" entry ${name})
-  set(arguments COMMAND ${CMAKE_CURRENT_BINARY_DIR}/${name} PROPERTIES)
+  set(arguments COMMAND ${KVASIR_PLAIN} ${CMAKE_CURRENT_BINARY_DIR}/${name} PROPERTIES)
   if(NOT ARG_SHARDS)
     kvasir_entry(${entry} ${arguments} COST 20
       FIXTURES_REQUIRED "${fixtures}" ENVIRONMENT_MODIFICATION "${environment}")

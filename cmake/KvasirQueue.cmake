@@ -101,7 +101,7 @@ if(architecture STREQUAL "x86_64")
   set(selection SameBits* *.NonFinite* *.ExtremeValues/* *.UnpackRow* *.*AtTheEnds *.*DoNotLeak* *.*Half*
     StoredKv.* HeadSpreadTest.* RecurrentKernels.* Routing.* QuantizeRow.* EncodeRow.Standard* WeightFormat.*)
   string(REPLACE ";" ":" selection "${selection}")
-  kvasir_entry(arm/kernels COMMAND tools/on_arm.sh build/arm/src/kernels/kernels_test --gtest_filter=${selection}
+  kvasir_entry(arm/kernels COMMAND ${KVASIR_PLAIN} tools/on_arm.sh build/arm/src/kernels/kernels_test --gtest_filter=${selection}
     PROPERTIES FIXTURES_REQUIRED build/arm/kernels_test LABELS extra)
   kvasir_entry(arm/same_bits COMMAND ${PYTHON} tests/arm/same_bits_test.py -v
     PROPERTIES FIXTURES_REQUIRED "build/arm/kvasir;build/release/kvasir;fetch/models" TIMEOUT 3600 LABELS extra)
@@ -120,9 +120,9 @@ foreach(server garage minio-server)
     PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 endforeach()
 kvasir_entry(current/store COMMAND tools/with_programs.sh valkey-server --
-  env KVASIR_TEST_REDIS=valkey-server build/release/src/store/store_test
+  env KVASIR_TEST_REDIS=valkey-server ${KVASIR_PLAIN} build/release/src/store/store_test
   PROPERTIES FIXTURES_REQUIRED build/release/store_test LABELS extra)
-kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- build/release/src/cluster/cluster_test
+kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- ${KVASIR_PLAIN} build/release/src/cluster/cluster_test
   PROPERTIES FIXTURES_REQUIRED build/release/cluster_test LABELS extra)
 
 kvasir_entry(planted/bugs COMMAND ${PYTHON} tests/simulation/planted_bugs.py

@@ -177,9 +177,11 @@ def run_queue(folder: Path, entries: list[str], environment: dict[str, str]) -> 
 
 
 def test_environment(names: list[str], options: list[str]) -> dict[str, str]:
-    environment = {"KVASIR_MODELS_DIR": os.path.expanduser("~/.cache/kvasir/models"), **os.environ,
+    # Python reads its variables before tools/plain_environment.py can remove them. Builds and downloads need the others.
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
+    environment = {"KVASIR_MODELS_DIR": os.path.expanduser("~/.cache/kvasir/models"), **inherited,
                    "KVASIR_REQUIRE_MODELS": "1", "KVASIR_BINARY": str(BUILD / "release" / "kvasir"),
-                   "PYTHONDONTWRITEBYTECODE": "1"}
+                   "PYTHONDONTWRITEBYTECODE": "1", "PYTHONUNBUFFERED": "1"}
     environment.pop("KVASIR_REWRITE", None)
     if names in ([], ["deep"]):
         environment["KVASIR_SKIP_REPEATS"] = "1"

@@ -19,10 +19,8 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 from cli_harness import HOME, clean_environment, wait_until
 from ports import free_port
 
-os.environ.setdefault("XDG_CACHE_HOME", os.path.expanduser("~/.cache"))  # Downloaded models are still found.
+os.environ["XDG_CACHE_HOME"] = os.path.expanduser("~/.cache")  # Downloaded models are still found.
 PROGRAMS = pathlib.Path("~/.cache/kvasir/programs").expanduser()  # tools/with_programs.sh installs them there.
-for variable in [name for name in os.environ if name.startswith("AWS_") or name.lower().endswith("_proxy")]:
-    del os.environ[variable]
 os.environ.update(HOME=HOME.name, AWS_EC2_METADATA_DISABLED="true")
 
 import boto3  # noqa: E402

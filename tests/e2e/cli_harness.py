@@ -15,6 +15,9 @@ import unittest
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.append(os.path.join(ROOT, "tools"))
 import gguf_file  # noqa: E402
+import plain_environment  # noqa: E402
+
+plain_environment.enter()  # So a script sets variables of its own after it has imported this file.
 
 BINARY = (os.environ.get("KVASIR_BINARY") or os.environ.get("KVASIR_BIN")
           or os.path.join(ROOT, "build", "release", "kvasir"))
@@ -26,7 +29,7 @@ HOME = tempfile.TemporaryDirectory()  # Empty, and gone with this process.
 
 
 def clean_environment(**extra):
-    """The environment without the caller's own settings, so that they cannot leak into a test."""
+    """For a Kvasir under test. It has none of the tests' own settings either."""
     environment = {k: v for k, v in os.environ.items() if not k.startswith("KVASIR_")}
     environment["XDG_CONFIG_HOME"] = HOME.name
     environment["XDG_STATE_HOME"] = HOME.name

@@ -12,7 +12,7 @@ import unittest
 
 A, AAAA, SRV, NO_SUCH_NAME = 1, 28, 33, 3
 DOMAIN = "svc.test"  # Names without it are found through the search list, as in a pod.
-INSIDE = "IN_PRIVATE_NETWORK" in os.environ
+INSIDE = "KVASIR_TEST_INSIDE" in os.environ
 GATEWAY = "10.77.0.1"
 
 
@@ -33,7 +33,7 @@ def in_private_network(test):
             name = f"{type(case).__name__}.{test.__name__}"
             run = subprocess.run([*unshare, "sh", "-c", script, settings.name, sys.executable,
                                   sys.modules[test.__module__].__file__, name], check=False, text=True, timeout=600,
-                                 env={**os.environ, "IN_PRIVATE_NETWORK": "1"}, stdout=subprocess.PIPE,
+                                 env={**os.environ, "KVASIR_TEST_INSIDE": "1"}, stdout=subprocess.PIPE,
                                  stderr=subprocess.STDOUT)
         case.assertEqual(run.returncode, 0, run.stdout)
 

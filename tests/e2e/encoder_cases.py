@@ -6,6 +6,8 @@ import random
 import string
 import struct
 
+import hub_download
+
 EMBEDDER = "sentence-transformers/all-MiniLM-L6-v2"
 RERANKER = "cross-encoder/ms-marco-MiniLM-L6-v2"
 GOLDEN = pathlib.Path(__file__).parents[1] / "golden" / "released-encoders.json"
@@ -20,10 +22,8 @@ TINY_LIMIT = 64
 
 def released(name):
     """The folder of a repository, which is downloaded once."""
-    import huggingface_hub
-
-    return huggingface_hub.snapshot_download(name, cache_dir=pathlib.Path.home() / ".cache/kvasir/encoders",
-                                             allow_patterns=["*.json", "vocab.txt", "model.safetensors"])
+    return hub_download.snapshot(name, cache_dir=str(pathlib.Path.home() / ".cache/kvasir/encoders"),
+                                 allow_patterns=["*.json", "vocab.txt", "model.safetensors"])
 
 
 def embed(server, texts, **fields):

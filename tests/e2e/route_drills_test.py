@@ -18,7 +18,7 @@ from server_harness import Router, Server  # noqa: E402
 
 ANSWER = " ".join(f"The {number}th ship is called number {number * 7919}." for number in range(1, 40))
 GREETING = "Good morning to you all."
-CLIENTS = int(os.environ.get("CLIENTS") or 300)  # How many connect at once.
+CLIENTS = int(os.environ.get("KVASIR_TEST_CLIENTS") or 300)  # How many connect at once.
 TIMEOUT_S = 100 + CLIENTS / 10
 
 

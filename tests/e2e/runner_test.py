@@ -12,6 +12,7 @@ from pathlib import Path
 from unittest import mock
 
 from cli_harness import ROOT, wait_until
+from plain_environment import USERS_ENVIRONMENT
 
 sys.path.insert(0, os.path.join(ROOT, "tools"))
 import run_tests
@@ -177,7 +178,8 @@ class LintTest(unittest.TestCase):
         return path
 
     def lint(self, *arguments):
-        done = subprocess.run([sys.executable, "tools/lint.py", *arguments], cwd=self.root, capture_output=True, text=True)
+        done = subprocess.run([sys.executable, "tools/lint.py", *arguments], cwd=self.root, capture_output=True, text=True,
+                              env=USERS_ENVIRONMENT)
         return done.returncode, done.stdout + done.stderr
 
     def test_older_files_are_left_out_and_tests_need_no_annotations(self):

@@ -16,6 +16,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(
 from cli_harness import ROOT, Terminal  # noqa: E402
 from kv_node_test import free_port  # noqa: E402
 from package_harness import ENVIRONMENT, SERVE, InstalledServer, PackageTest, inside, output_of  # noqa: E402
+from plain_environment import USERS_ENVIRONMENT  # noqa: E402
 
 USER = "--userspec=61234:61234"  # Like a dynamic user of systemd, it has no entry in /etc/passwd.
 
@@ -30,7 +31,7 @@ def bare_system():
     folder = os.path.expanduser("~/.cache/kvasir/bookworm")
     if not os.path.exists(folder):
         shutil.rmtree(folder + ".part", ignore_errors=True)
-        output_of("debootstrap", "--variant=minbase", "bookworm", folder + ".part")
+        output_of("debootstrap", "--variant=minbase", "bookworm", folder + ".part", env=USERS_ENVIRONMENT)
         os.rename(folder + ".part", folder)
     return folder
 
@@ -42,7 +43,7 @@ class BareSystemTest(PackageTest):
         self.write_model(f"{self.root}/model.gguf")
 
     def run_inside(self, *command):
-        return output_of(*inside(self.root), *command, env={**os.environ, **ENVIRONMENT, "TMPDIR": "/tmp"})
+        return output_of(*inside(self.root), *command, env={**USERS_ENVIRONMENT, **ENVIRONMENT, "TMPDIR": "/tmp"})
 
     def copy_in(self, pattern):
         return shutil.copy(package(pattern), self.root).removeprefix(self.root)
@@ -50,6 +51,7 @@ class BareSystemTest(PackageTest):
     def serves(self, program):
         self.serves_and_remembers([*inside(self.root, USER), program, *SERVE, "/model.gguf"], HOME="/tmp")
         self.embeds([*inside(self.root, USER), program], "/encoder", self.root)
+        self.shows_the_page([*inside(self.root, USER), program, *SERVE, "/model.gguf"])
 
     def test_the_tarball(self):
         self.run_inside("tar", "-xf", self.copy_in("*.tar.gz"), "-C", "/usr/local", "--strip-components=1")
@@ -138,16 +140,20 @@ class SourceTest(PackageTest):
     def test_pip_builds_the_last_commit(self):
         with open(f"{ROOT}/build/package/CMakeCache.txt", encoding="utf-8") as file:
             warnings = re.search(r"^KVASIR_WERROR:\w+=(.*)", file.read(), re.M)[1]
-        output_of(*self.install, env={**os.environ, "KVASIR_WERROR": warnings})  # So that ccache has the objects.
+        output_of(*self.install, env={**USERS_ENVIRONMENT, "KVASIR_WERROR": warnings})  # So that ccache has the objects.
         self.write_model(f"{self.folder}/model.gguf")
         self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
         self.embeds([f"{self.folder}/bin/kvasir"], f"{self.folder}/encoder")
+        self.shows_the_page([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"])
+        self.has_documents(*glob.glob(f"{self.folder}/lib/*/site-packages/kvasir"))
 
     def test_pip_names_all_packages_that_are_missing(self):
         done = subprocess.run(self.install, capture_output=True, text=True, check=False,
-                              env={**os.environ, "DPKG_ADMINDIR": f"{bare_system()}/var/lib/dpkg"})
+                              env={**USERS_ENVIRONMENT, "DPKG_ADMINDIR": f"{bare_system()}/var/lib/dpkg"})
         self.assertNotEqual(done.returncode, 0)
         self.assertRegex(done.stderr, r"apt-get install --no-install-recommends g\+\+ .*libabsl-dev .*libboost1\.8\d-dev ")
+        for name in ("libpugixml-dev", "libzstd-dev", "libjs-pdf", "libjs-katex", "fonts-katex"):
+            self.assertIn(name, done.stderr)
 
 
 class OptimizationTest(unittest.TestCase):

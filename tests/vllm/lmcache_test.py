@@ -12,6 +12,8 @@ import urllib.request
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "e2e"))
+import cli_harness  # noqa: F401  (clears the environment, so it comes first)
+
 os.environ.update(DO_NOT_TRACK="1", VLLM_NO_USAGE_STATS="1", LMCACHE_TRACK_USAGE="false", OMP_NUM_THREADS="1",
                   VLLM_HOST_IP="127.0.0.1", GLOO_SOCKET_IFNAME="lo", VLLM_CPU_OMP_THREADS_BIND="nobind",
                   VLLM_ENABLE_V1_MULTIPROCESSING="0")
@@ -21,7 +23,7 @@ import redis
 import torch
 from cluster_faults_test import wait_for
 from gateway_harness import MIB, Gateways, metric
-from huggingface_hub import snapshot_download
+from hub_download import snapshot
 from lmcache.utils import CacheEngineKey
 from lmcache.v1.config import LMCacheEngineConfig
 from lmcache.v1.metadata import LMCacheMetadata
@@ -127,7 +129,7 @@ def answer_of_new_engine(model, gateway):
 
 class VllmTest(unittest.TestCase):
     def test_kv_outlives_vllm_lmcache_and_one_of_three_nodes(self):
-        model = snapshot_download("HuggingFaceTB/SmolLM2-135M-Instruct", allow_patterns=["config.json", "tokenizer*", "model.safetensors"])
+        model = snapshot("HuggingFaceTB/SmolLM2-135M-Instruct", allow_patterns=["config.json", "tokenizer*", "model.safetensors"])
         servers = self.enterContext(Gateways())
         nodes = [servers.add("256M") for _ in range(3)]
         servers.settle()
