@@ -12,8 +12,7 @@ import os
 import statistics
 import time
 
-from company import Server
-from http_client import open_reply, request
+from http_client import Process, open_reply, request
 
 
 def token_times(port):
@@ -47,7 +46,9 @@ def main():
     parser.add_argument("--rounds", type=int, default=3)
     options = parser.parse_args()
     os.environ.update(KVASIR_SPECULATE="off", KVASIR_KV_DISK="off")
-    server = Server(options, sorted(os.sched_getaffinity(0))[:2])
+    cores = sorted(os.sched_getaffinity(0))[:2]
+    server = Process(options.kvasir, "serve", options.model, "--threads", str(len(cores)),
+                     preexec_fn=lambda: os.sched_setaffinity(0, cores))
     try:
         for _ in range(options.rounds):
             one_round(server.port, options.prompt)

@@ -12,9 +12,10 @@ import asyncio
 import multiprocessing
 import re
 import resource
-import subprocess
 import sys
 import time
+
+from http_client import Process
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n"
 
@@ -78,21 +79,19 @@ def main():
     receiver, sender = multiprocessing.Pipe(False)
     engine = multiprocessing.Process(target=serve, args=(arguments.streams, sender), daemon=True)
     engine.start()
-    router = subprocess.Popen([arguments.binary, "route", f"http://127.0.0.1:{receiver.recv()}", "--port", "0"],
-                              stdout=subprocess.PIPE, text=True)
+    router = Process(arguments.binary, "route", f"http://127.0.0.1:{receiver.recv()}")
     try:
-        port = int(re.search(r"http://127\.0\.0\.1:(\d+)", router.stdout.readline()).group(1))
         start = time.monotonic()
-        complete = asyncio.run(measure(arguments.streams, port))
+        complete = asyncio.run(measure(arguments.streams, router.port))
         seconds = time.monotonic() - start
-        with open(f"/proc/{router.pid}/status", encoding="ascii") as status:
+        with open(f"/proc/{router.process.pid}/status", encoding="ascii") as status:
             peak = int(re.search(r"VmHWM:\s+(\d+) kB", status.read()).group(1)) / 1024
         print(f"{complete} of {arguments.streams} streams complete after {seconds:.1f} s; the router needed "
               f"{peak:.0f} MiB")
         return 0 if complete == arguments.streams else 1
     finally:
-        router.kill()
-        router.wait()
+        router.process.kill()
+        router.process.wait()
         engine.terminate()
 
 
