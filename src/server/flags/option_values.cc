@@ -46,17 +46,14 @@ StatusOr<uint64_t> ParseByteSize(std::string_view text) {
 
 StatusOr<std::vector<int64_t>> ParseIntegers(std::string_view text) {
   std::vector<int64_t> numbers;
-  size_t begin = 0;
-  while (begin <= text.size()) {
-    const size_t comma = std::min(text.find(',', begin), text.size());
-    const std::string_view item = TrimValue(text.substr(begin, comma - begin));
+  for (const std::string_view part : SplitList(text)) {
+    const std::string_view item = TrimValue(part);
     const std::optional<int64_t> number = ParseNumber<int64_t>(item);
     if (!number.has_value()) {
       return InvalidArgument("item {} of the list is '{}', not a whole number", numbers.size() + 1,
                              item);
     }
     numbers.push_back(*number);
-    begin = comma + 1;
   }
   return numbers;
 }
