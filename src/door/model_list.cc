@@ -24,6 +24,15 @@ Json WithAnthropicFields(Json entry) {
   return entry;
 }
 
+// A parent's entry has the defaults that a model last ran with. Its next start follows the card.
+void AddMembersOfCard(Json& entry) {
+  const Json card = entry.value(kCardMember, Json());
+  const bool sleeps = TextMember(entry.value("status", Json()), "value") == "unloaded";
+  for (const char* name : {"default_sampling", "decoder_task"}) {
+    if (card.contains(name) && (sleeps || !entry.contains(name))) entry[name] = card[name];
+  }
+}
+
 }  // namespace
 
 bool IsOfAnthropicClient(const HttpRequest& request) {
@@ -32,6 +41,7 @@ bool IsOfAnthropicClient(const HttpRequest& request) {
 
 std::string FormatModel(const HttpRequest& request, const Json& entry) {
   Json shown = IsOfAnthropicClient(request) ? WithAnthropicFields(entry) : entry;
+  AddMembersOfCard(shown);
   shown.erase(kCardMember);
   return DumpJson(shown);
 }
@@ -39,8 +49,9 @@ std::string FormatModel(const HttpRequest& request, const Json& entry) {
 std::string FormatModelList(const HttpRequest& request, const Json& entries, const Json* profile) {
   Json list = {{"object", "list"}, {"data", entries}};
   if (profile != nullptr) list["kvasir"] = *profile;
-  if (request.headers.Find(kRouterField) == nullptr) {
-    for (Json& entry : list["data"]) entry.erase(kCardMember);
+  for (Json& entry : list["data"]) {
+    AddMembersOfCard(entry);
+    if (request.headers.Find(kRouterField) == nullptr) entry.erase(kCardMember);
   }
   if (!IsOfAnthropicClient(request)) return DumpJson(list);
   for (Json& entry : list["data"]) entry = WithAnthropicFields(entry);

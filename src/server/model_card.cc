@@ -3,13 +3,17 @@
 #include <sys/stat.h>
 
 #include <algorithm>
+#include <cmath>
 #include <map>
 #include <nlohmann/json.hpp>
 
 #include "base/json.h"
+#include "engine/sampling/recommended_sampling.h"
 #include "gguf/vector_keys.h"
+#include "model/config/model_config.h"
 #include "model/config/quantize_plan.h"
 #include "model/encoder/text_settings.h"
+#include "protocol/ollama/schema.h"
 #include "text/infill.h"
 
 namespace kvasir {
@@ -27,10 +31,28 @@ std::string_view QuantizationOf(const GgufFile& file) {
   return kWeightFormats[static_cast<size_t>(most->first)].name;
 }
 
+// "embed" or "rerank" if the file is made for that; otherwise empty.
+std::string_view VectorTaskOf(const GgufFile& file, const std::string& family) {
+  const uint64_t pooling = file.FindUint(family + std::string(kPoolingTypeKey)).value_or(0);
+  if (pooling == Index(PoolingType::kRank)) return "rerank";
+  const bool pools = pooling > 0 || file.FindString(kOwnPoolingKey).has_value();
+  return pools || file.FindBool(kHeadlessKey) == true ? "embed" : "";
+}
+
+// The fields that a request may leave out, with the values that it then gets.
+Json DefaultSampling(const ServedModel& model) {
+  const auto rounded = [](float value) { return std::round(double{value} * 1e6) / 1e6; };
+  Json json = {{"temperature", rounded(model.sampling.temperature)},
+               {"top_p", rounded(model.sampling.top_p)},
+               {"top_k", model.sampling.top_k},
+               {"min_p", rounded(model.sampling.min_p)}};
+  if (model.max_tokens.has_value()) json["max_tokens"] = *model.max_tokens;
+  return json;
+}
+
 Json CapabilitiesOf(const GgufFile& file, const std::string& family,
                     const std::optional<ChatTemplate>& chat_template) {
-  if (IsTextEncoder(file) || file.FindUint(family + std::string(kPoolingTypeKey)) > 0U)
-    return Json::array({"embedding"});
+  if (IsTextEncoder(file) || !VectorTaskOf(file, family).empty()) return Json::array({"embedding"});
   Json capabilities = Json::array({"completion"});
   if (HasInfillMarks(file)) capabilities.push_back("insert");
   if (!chat_template.has_value()) return capabilities;
@@ -43,7 +65,8 @@ Json CapabilitiesOf(const GgufFile& file, const std::string& family,
 }  // namespace
 
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
-                   const ModelPreset& preset) {
+                   const ServerConfig& config) {
+  const ModelPreset& preset = config.preset;
   const GgufFile& file = source.gguf();
   const std::string family(file.FindString("general.architecture").value_or(""));
   uint64_t parameter_count = 0;
@@ -60,7 +83,29 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
   if (preset.is_ollamas()) card["digest"] = preset.digest;
   if (!preset.system.empty()) card["system"] = preset.system;
   if (!preset.parameters.empty()) card["parameters"] = ReadJson(preset.parameters);
+  if (IsTextEncoder(file)) return DumpJson(card);
+  // An embedder with an output matrix of its own, such as GritLM, also chats.
+  const std::string_view task = VectorTaskOf(file, family);
+  if (!task.empty() && file.FindTensor(kOwnHeadTensor) == nullptr) card["decoder_task"] = task;
+  if (ServedModel model; SetRequestDefaults(config, RecommendedSampling(file), &model).ok())
+    card["default_sampling"] = DefaultSampling(model);
   return DumpJson(card);
+}
+
+Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,
+                          ServedModel* served) {
+  const ModelPreset& preset = config.preset;
+  KV_ASSIGN_OR_RETURN(const GenerationParameters ollamas,
+                      ReadOllamaParameters(preset.parameters, recommended));
+  KV_ASSIGN_OR_RETURN(served->ollama_sampling, config.sampling.Defaults(ollamas.sequence.sampling));
+  KV_ASSIGN_OR_RETURN(served->sampling, config.sampling.Defaults(recommended));
+  if (preset.is_ollamas()) served->sampling = served->ollama_sampling;
+  served->has_seed = ollamas.seed_given;
+  served->stops = ollamas.sequence.stops;
+  served->system = preset.system;
+  served->max_tokens = ollamas.max_tokens;
+  if (config.n_predict > 0) served->max_tokens = static_cast<uint32_t>(config.n_predict);
+  return OkStatus();
 }
 
 }  // namespace kvasir

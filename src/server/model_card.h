@@ -1,20 +1,25 @@
-// A model's card: what Ollama's clients ask about it beyond its entry in GET /v1/models, as a JSON
-// object for door/ollama_routes.h. Thread: any.
+// A model's card: what clients are told about it without its weights, as a JSON object for
+// door/model_list.h and door/ollama_routes.h. Thread: any.
 #ifndef KVASIR_SERVER_MODEL_CARD_H_
 #define KVASIR_SERVER_MODEL_CARD_H_
 
 #include <optional>
 #include <string>
 
-#include "hub/local_models.h"
+#include "api/served_model.h"
 #include "hub/model_source.h"
+#include "server/server_config.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
 
 // Reads no weights.
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
-                   const ModelPreset& preset);
+                   const ServerConfig& config);
+
+// For what requests do not say. The command's options come before the model's own settings.
+Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,
+                          ServedModel* served);
 
 }  // namespace kvasir
 

@@ -16,9 +16,9 @@
 #include "io/log.h"
 #include "io/signals.h"
 #include "model/config/kv_support.h"
-#include "protocol/ollama/schema.h"
 #include "server/kept_pins.h"
 #include "server/kv_eraser.h"
+#include "server/model/weight_cache.h"
 #include "server/model_card.h"
 #include "server/shelf_link.h"
 
@@ -45,27 +45,13 @@ bool WouldGainFromFast(LoadedModel& model) {
          UncoveredAttention(model.config(), KvType::kR8).empty();
 }
 
-// For what requests do not say. The command's options come before the model's own settings.
-Status SetRequestDefaults(const ServerConfig& config, ServedModel* served) {
-  const ModelPreset& preset = config.preset;
-  const SamplingOptions& recommended = served->text->sampling();
-  KV_ASSIGN_OR_RETURN(const GenerationParameters ollamas,
-                      ReadOllamaParameters(preset.parameters, recommended));
-  KV_ASSIGN_OR_RETURN(served->ollama_sampling, config.sampling.Defaults(ollamas.sequence.sampling));
-  KV_ASSIGN_OR_RETURN(served->sampling, config.sampling.Defaults(recommended));
-  if (preset.is_ollamas()) served->sampling = served->ollama_sampling;
-  served->has_seed = ollamas.seed_given;
-  served->stops = ollamas.sequence.stops;
-  served->system = preset.system;
-  served->max_tokens = ollamas.max_tokens;
-  if (config.n_predict > 0) served->max_tokens = static_cast<uint32_t>(config.n_predict);
-  if (preset.is_ollamas() && config.template_source.empty()) {
-    LogLine(fmt::format("{}: Ollama's Go template is not used; {}", config.served_names.front(),
-                        served->chat_template.has_value()
-                            ? "prompts follow the Jinja template in the GGUF file"
-                            : "chats need a Jinja template, so give one as --chat-template"));
-  }
-  return OkStatus();
+// Mapped experts come from a repacked copy, and Kvasir copies none of Ollama's models unasked.
+Status CheckCopyIsAllowed(const ServerConfig& config, const MemoryPlan& plan) {
+  if (!plan.maps_experts || !config.preset.is_ollamas() || NamesWeightFolder(config.model))
+    return OkStatus();
+  return ResourceExhausted(
+      "it does not fit into the available memory, and Kvasir does not copy Ollama's models "
+      "unasked; --cache-weights DIR allows a copy in DIR, from which the experts are read");
 }
 
 }  // namespace
@@ -105,8 +91,7 @@ Status Server::Load() {
     ::_exit(kExitOk);  // No request has been accepted yet.
   }
   KV_RETURN_IF_ERROR(loader.get());
-  if (parent_ == nullptr)
-    served->card = CardOf(*opened_.source, served->chat_template, config_.preset);
+  served->card = CardOf(*opened_.source, served->chat_template, config_);
   served->fingerprint =
       fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   if (served->sees_images() && !config_.http.request_memory.has_value())
@@ -131,7 +116,10 @@ Status Server::LoadEngine(ServedModel* served) {
   needs.check_layout = [this](const KvLayout& layout) { return opener_.CheckSizes(layout); };
   if (parent_ != nullptr) {
     needs.shared_room = parent_->room();
-    needs.reserve = [this](const MemoryPlan& plan) { return parent_->Reserve(plan); };
+    needs.reserve = [this](const MemoryPlan& plan) -> Status {
+      KV_RETURN_IF_ERROR(CheckCopyIsAllowed(config_, plan));
+      return parent_->Reserve(plan);
+    };
   } else {  // Scripts take the address in this line for the server's, so a child must not print it.
     needs.on_loading = [&] {
       Announce(fmt::format("kvasir {}: listening on {}, loading {}", KVASIR_VERSION, http_->url(),
@@ -203,7 +191,13 @@ Status Server::ServeDecoder(ServedModel* served) {
   if (model.memory_limits_context()) {
     served->unlimited_context_tokens = model.config().context_length;
   }
-  KV_RETURN_IF_ERROR(SetRequestDefaults(config_, served));
+  KV_RETURN_IF_ERROR(SetRequestDefaults(config_, text.sampling(), served));
+  if (config_.preset.is_ollamas() && own_source.empty()) {
+    LogLine(fmt::format("{}: Ollama's Go template is not used; {}", config_.served_names.front(),
+                        served->chat_template.has_value()
+                            ? "prompts follow the Jinja template in the GGUF file"
+                            : "chats need a Jinja template, so give one as --chat-template"));
+  }
   served->block_tokens = model.kv().layout().block_tokens;
   if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>(*served);
   served->next_turns = next_turns_.get();

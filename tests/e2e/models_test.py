@@ -261,7 +261,7 @@ class ModelsTest(FleetTest):
         self.assertEqual((children_of(server), before["architecture"]["input_modalities"]), ({}, ["text"]))
         ask(server, "red")
         after = server.request("GET", "/v1/models/red")[2]
-        self.assertIn("temperature", after.pop("default_sampling"))  # Only a loaded model tells it.
+        self.assertIn("temperature", before["default_sampling"])
         self.assertEqual(after, before | {"status": {"value": "loaded"}})
         self.assertIn("has room for only", server.log_text())
 

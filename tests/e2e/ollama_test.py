@@ -12,6 +12,7 @@ import sys
 import unittest
 
 import encoder_folders
+import family_folder
 import fields_test
 import image_folder
 import ollama
@@ -256,6 +257,24 @@ class StoreTest(OllamaCase):
         self.assertGreaterEqual(second["kvasir"]["cached_tokens"]["disk"], 96)
         self.assertEqual(files(), before)
 
+    def test_experts_that_do_not_fit_are_copied_only_on_request(self):
+        store, own, copies = WORK / "large", WORK / "own", WORK / "copies"
+        folder = family_folder.write_folder(json.loads((family_folder.GOLDEN / "qwen3_moe.json").read_text()), WORK / "moe")
+        self.assertEqual(kvasir("quantize", str(folder), f"{folder}.gguf", "F16").returncode, 0)
+        add_model(store, "moe:latest", model=pathlib.Path(f"{folder}.gguf").read_bytes())
+        # The model is tiny, so the scratch memory of large steps must crowd out its experts.
+        options = ("--available-memory", "64M", "--max-batch-tokens", 16384, "--ctx", 64, "--kv-disk", "off", "--models-dir", own)
+        body = {"model": "moe", "prompt": [1, 2, 3], "max_tokens": 2, "ignore_eos": True}
+        with serve_store(store, *options) as server:
+            self.assertRegex(server.request("POST", "/v1/completions", body)[2]["error"]["message"], "does not fit.*--cache-weights DIR")
+        self.assertEqual(list(own.glob("repacked/*")), [])
+        with serve_store(store, *options, "--cache-weights", copies) as server:
+            self.assertEqual(server.post("/v1/completions", body)["usage"]["completion_tokens"], 2)
+            self.assertIn(f"experts are mapped from {copies}", server.log_text())
+        with serve_store(store, *(store / "blobs").iterdir(), "--served-model-name", "moe:latest", *options) as server:
+            server.post("/v1/completions", body)  # The user has named this file.
+            self.assertIn(f"experts are mapped from {own}", server.log_text())
+
     def test_a_model_that_cannot_be_served_says_why(self):
         for name, (_, says) in self.broken.items():
             for path in ("/api/show", "/api/chat"):
@@ -282,6 +301,9 @@ class StoreTest(OllamaCase):
             # The second time, the model is still loaded. A byte is a token.
             self.assertEqual(self.client.chat("late", user("Hi"), options={"num_predict": 1}).prompt_eval_count, len(system + "Hi"))
         self.client.chat("late", keep_alive=0)
+        wait_until(lambda: "late:latest" not in self.loaded(), "the model to sleep")
+        add_model(self.store, "late:latest", model=add_blob(self.store, self.weights), params=b'{"top_k": 3}')
+        self.assertEqual(self.server.request("GET", "/v1/models/late:latest")[2]["default_sampling"]["top_k"], 3)
         path.unlink()
         wait_until(lambda: "late:latest" not in [model.model for model in self.client.list().models], "its process to end")
         self.refused(self.server, "/api/show", {"model": "late"}, "kvasir pull", 404)

@@ -11,6 +11,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import image_folder  # noqa: E402
+import vector_folders  # noqa: E402
 from browser import Browser  # noqa: E402
 from cli_harness import SMOLLM2, need, small_model, wait_until  # noqa: E402
 from encoder_cases import write_tiny  # noqa: E402
@@ -512,12 +513,31 @@ class ScriptedPageTest(FleetTest):
         server = self.server(embedder, "--temp", 0.3, "--top-k", 7, "--n-predict", 50)
         browser.open(server.url + "/")
         browser.wait(f"{can_ask} && document.getElementById('encoders').innerText.startsWith('embedder')")
-        ask(browser, "Hi")
-        browser.wait(f"{LINES}.length === 1 && {IDLE}")
         self.click("#show-settings")
         browser.wait("['temperature', 'top_k', 'max_tokens', 'seed'].map((name) => document.getElementsByName(name)[0].placeholder)"
                      ".join() === '0.3,7,50,random'")
+        self.assertEqual(children_of(server), {})
         self.assertEqual(browser.problems, [])
+
+    def test_decoders_that_only_embed_or_rank_are_offered_no_chat(self):
+        pooled = {name: content for name, content in vector_folders.EMBEDDERS["last"].items() if "Pooling" in name or "modules" in name}
+        rerankers = vector_folders.RERANKERS
+        models = {"weighted": vector_folders.EMBEDDERS["weighted"], "tied": rerankers["tied"] | pooled, "ranks": rerankers["one_label"],
+                  "causal": rerankers["causal"], "both": rerankers["causal"] | pooled}
+        folders = [vector_folders.write(files, pathlib.Path(self.folder, name)) for name, files in models.items()]
+        browser = self.browser
+        with Server(folders[0], "--threads", 1, "--kv-memory", "4M") as server:
+            status, _, reply = server.request("POST", "/v1/chat/completions", {"messages": [{"role": "user", "content": "Hi"}]})
+            self.assertEqual(status, 400)
+            self.assertIn("no output matrix", reply["error"]["message"])
+            self.assertEqual(server.post("/api/show", {"model": "weighted"})["capabilities"], ["embedding"])
+            browser.open(server.url + "/")
+            browser.wait("!document.getElementById('ask').checkVisibility() && document.body.innerText.includes('no chat model')")
+        with Server(*folders, "--threads", 1, "--kv-memory", "4M") as server:
+            browser.open(server.url + "/")
+            browser.wait("[...document.querySelectorAll('#model option')].map((option) => option.value).join() === 'causal,both'")
+            self.assertEqual([(text.split()[0], text.split()[-1]) for text in self.texts("#encoders li")],
+                             [("weighted", "/v1/embeddings"), ("tied", "/v1/embeddings"), ("ranks", "/v1/rerank")])
 
 
 class SeveralModelsPageTest(FleetTest):

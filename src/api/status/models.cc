@@ -1,5 +1,4 @@
 // GET /v1/models, /v1/models/{id}; GET /metrics; GET /v1/requests.
-#include <cmath>
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
@@ -12,17 +11,6 @@
 
 namespace kvasir {
 namespace {
-
-// The fields that a request may leave out, with the values that it then gets.
-Json DefaultSampling(const ServedModel& model) {
-  const auto rounded = [](float value) { return std::round(double{value} * 1e6) / 1e6; };
-  Json json = {{"temperature", rounded(model.sampling.temperature)},
-               {"top_p", rounded(model.sampling.top_p)},
-               {"top_k", model.sampling.top_k},
-               {"min_p", rounded(model.sampling.min_p)}};
-  if (model.max_tokens.has_value()) json["max_tokens"] = *model.max_tokens;
-  return json;
-}
 
 Json ModelJson(const ApiCall& call, const std::string& id) {
   Json json;
@@ -37,7 +25,6 @@ Json ModelJson(const ApiCall& call, const std::string& id) {
     if (!call.model->card.empty()) json[kCardMember] = ReadJson(call.model->card);
     if (const auto* encoder = call.model->encoder)
       json["task"] = kEncoderTasks[Index(encoder->kind)];
-    if (call.model->encoder == nullptr) json["default_sampling"] = DefaultSampling(*call.model);
   } else if (call.request().headers.Find(kRouterField) == nullptr) {
     json["status"]["value"] = "loading";  // To a router it would mean that requests may wait here.
   }

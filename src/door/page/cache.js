@@ -295,7 +295,7 @@ async function refresh() {
   panel.dataset.problem = isLoaded ? '' : sleeps ? `The model loads with ${canChat() ? 'your next message' : 'its next request'}.` : 'The model is being loaded.';
   if (!isLoaded && view.hosted()) return 1000;  // A look at its cache would wake it.
   showNow(metrics);
-  if (!canChat()) return 3000;  // Encoders have no KV.
+  if (!canChat()) return 3000;  // There are no chats to show.
   showPlaces(metrics);
   await showLosses(metrics);
   const busy = view.reading() || metrics.get('kvasir_engine_running_sequences') > 0;

@@ -15,7 +15,8 @@ function labelOf({ id, max_model_len: tokens, architecture, status }) {
 
 const ENCODER_USES = { embed: 'Embeddings at /v1/embeddings', rerank: 'Reranking at /v1/rerank', classify: 'Labels at /classify' };
 let models = [];  // Those that can chat.
-let encoders = [];
+let encoders = [];  // The others, including decoders that only embed or rank.
+const taskOf = (entry) => entry.task ?? entry.decoder_task;
 
 export const canChat = () => models.length > 0 || !encoders.length;
 export const firstEncoder = () => encoders[0]?.id;
@@ -23,11 +24,11 @@ export const firstEncoder = () => encoders[0]?.id;
 function showEncoders() {
   $('encoders').parentElement.hidden = !encoders.length;
   $('encoders').replaceChildren(...encoders.map((encoder) =>
-    make('li', '', labelOf(encoder), make('div', 'dim', ENCODER_USES[encoder.task] ?? encoder.task))));
+    make('li', '', labelOf(encoder), make('div', 'dim', ENCODER_USES[taskOf(encoder)] ?? taskOf(encoder)))));
   document.body.classList.toggle('no-chat', !canChat());
 }
 
-// An empty field shows what the server would choose. It knows that once it has loaded the model.
+// An empty field shows what the server would choose.
 function showDefaults() {
   const defaults = models.find(({ id }) => id === form.elements.model.value)?.default_sampling;
   for (const field of fields.filter(({ type }) => type === 'number')) {
@@ -37,8 +38,8 @@ function showDefaults() {
 
 // `entries` are those of GET /v1/models; the first that can chat is the default.
 export function offerModels(entries) {
-  models = entries.filter(({ task }) => !task);
-  encoders = entries.filter(({ task }) => task);
+  models = entries.filter((entry) => !taskOf(entry));
+  encoders = entries.filter(taskOf);
   const chosen = form.elements.model.value;  // The dialog may be open.
   form.elements.model.replaceChildren(...models.map((model) => new Option(labelOf(model), model.id, false, model.id === chosen)));
   form.elements.model.parentElement.hidden = models.length < 2;

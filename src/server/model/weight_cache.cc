@@ -37,10 +37,6 @@ FoundWeights WriteAndMap(WeightFile& file, const WeightsLoadOptions& loading) {
   return Internal("the repacked file changed right after it was written");
 }
 
-bool NamesWeightFolder(const ModelFlags& flags) {
-  return !flags.cache_weights.empty() && flags.cache_weights != "off";
-}
-
 std::string WeightFilePath(const ModelSource& source, const ModelFlags& flags) {
   const std::string& first = source.files()[0].path();
   return NamesWeightFolder(flags) ? CachedWeightsPath(flags.cache_weights, first)
@@ -154,6 +150,10 @@ struct WeightSupply {
 };
 
 }  // namespace
+
+bool NamesWeightFolder(const ModelFlags& flags) {
+  return !flags.cache_weights.empty() && flags.cache_weights != "off";
+}
 
 void UseWeightFile(const ModelSource& source, const ModelFlags& flags, bool maps_experts,
                    WeightsLoadOptions& loading) {

@@ -8,6 +8,9 @@
 
 namespace kvasir {
 
+// Whether the user has given --cache-weights DIR.
+bool NamesWeightFolder(const ModelFlags& flags);
+
 // Sets loading.repacked. With `maps_experts`, with --cache-weights DIR, and by default for the copies that
 // Kvasir has quantized, it uses a file, and writes it if needed.
 // It refuses weights that cannot fit. Damage that is found later ends the process.

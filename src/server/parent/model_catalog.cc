@@ -99,8 +99,7 @@ ExpectedModel Preview(const ParentLink& link, const ModelPath& files, std::strin
   OpenNeeds needs = config.Needs(/*has_parent=*/true);
   needs.shared_room = link.room();
   ExpectedModel model = ExpectModel(flags, needs, **source).value_or(ExpectedModel());
-  if (card != nullptr)
-    *card = CardOf(**source, ChatTemplateOf(config, (*source)->gguf()), config.preset);
+  if (card != nullptr) *card = CardOf(**source, ChatTemplateOf(config, (*source)->gguf()), config);
   model.has_encoder |= names_encoder;
   return model;
 }
