@@ -43,6 +43,7 @@ PACKAGES = {
     r"release/(golden/.*|gate/.*|ptx|allocation)|(gpu|bucket)/.*|arm/same_bits": "models",
     r"\w+/store|rdma/.*": "redis",
     r"(agents|ollama)/.*": "models network",
+    r"open_webui/.*": "models network browser",
     r"vllm/.*": "models etcd vllm",
     r"\w+/cluster": "etcd",
     r"e2e/(page|route)": "browser",
