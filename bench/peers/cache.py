@@ -3,18 +3,19 @@
 
 All engines get the same tokens of real text, decode greedily, and run one at a time. The cases:
 
-  prompt  time to first token (TTFT) of 8,000 tokens: cold, again, after a restart, and on a second server
+  prompt  time to first token (TTFT) of 8,000 tokens: cold, again, after a restart, on a second server, and from
+          starting the program. Only the first round has the cold prefill; the others use its KV
   burst   16 clients arrive together with a cold prefix of 4,000 tokens and 32 of their own; each gets 32 tokens
   agents  8 agents take 4 turns each, in rotation, with KV memory for 4 of them. Each begins with 500 tokens of its
           own; each turn decodes 8 tokens, which the next prompt replaces with 64 more of the text
 
-Starting a server is not timed, and the page cache stays warm. The engines:
+Starting a server is timed only in that one row, and the page cache stays warm. The engines:
 
   Kvasir        has its defaults: Q8_0, n-gram speculation and a disk cache. The second server loads from a storage node
                 over loopback TCP. The run fails if caching changes a log-probability in `prompt`.
-  llama-server  has the same Q8_0 weights. This script saves its slot, untimed, and restores it from a local file for the
-                restart and the second server, timed. `burst` gets one slot, so that the prefix is computed once. `agents`
-                gets four, and keeps its prompt cache in RAM on top of them; the option --cache-ram 0 takes that away.
+  llama-server  has the same Q8_0 weights. This script saves its slot, untimed, and restores it from a local file in each
+                new server, timed. `burst` gets one slot, so that the prefix is computed once. `agents` gets four, and
+                keeps its prompt cache in RAM on top of them; the option --cache-ram 0 takes that away.
   vLLM          has the original weights and prefix caching, but no KV connector, so its KV ends with the process.
 
 With --json, each engine's case is saved when it ends, and the next run measures only what is missing.
@@ -24,6 +25,7 @@ import argparse
 import concurrent.futures
 import contextlib
 import dataclasses
+import functools
 import json
 import os
 import pathlib
@@ -33,7 +35,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
 import cache_report
@@ -44,6 +46,7 @@ from engines import Server
 
 TEXTS = [f"/usr/share/common-licenses/{name}" for name in ("GPL-3", "GFDL-1.3", "MPL-2.0", "Apache-2.0")]
 AGENT_COUNT, TURN_COUNT = 8, 4
+Rounds = Generator[Figures, None, None]  # Measures one more round each time.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -90,13 +93,13 @@ def since(begin: float, replies: list[Any]) -> dict[str, float]:
     return {"seconds": time.monotonic() - begin, "computed": sum(map(computed, replies))}
 
 
-def prompt_case(contender: Contender, work: Workload, folder: str) -> Figures:
+def prompt_rounds(contender: Contender, work: Workload) -> Rounds:
     prompt = work.text(0, work.size(8000))
-    setup = Setup(folder, context_for(len(prompt) + 1))
-    figures, answers = {}, []
+    figures: Figures = {}
+    answers = []
 
-    def measure(row: str, server: Server, restores: bool = False) -> None:
-        begin = time.monotonic()
+    def measure(row: str, server: Server, restores: bool = False, begin: float | None = None) -> None:
+        begin = begin or time.monotonic()
         if restores:
             contender.restore(server)
         reply = ask(server, prompt, 1, **({"logprobs": 5} if contender.is_exact else {}))
@@ -105,16 +108,23 @@ def prompt_case(contender: Contender, work: Workload, folder: str) -> Figures:
         if contender.is_exact and answers[-1] != answers[0]:
             server.fail(f"answered {answers[-1]} {row}, but {answers[0]} at first")
 
-    with contender.shared_store(len(prompt)) as node:
+    with tempfile.TemporaryDirectory() as folder, contender.shared_store(len(prompt)) as node:
+        setup = Setup(folder, context_for(len(prompt) + 1))
         with running(contender, dataclasses.replace(setup, node=node)) as server:
             measure("cold", server)
-            measure("again", server)
             contender.save(server)
-        with running(contender, setup) as server:
-            measure("after a restart", server, restores=True)
-        with running(contender, dataclasses.replace(setup, node=node, is_second=True)) as server:
-            measure("on a second server", server, restores=True)
-    return figures
+        while True:
+            with running(contender, setup) as server:
+                measure("after a restart", server, restores=True)
+                measure("again", server)
+            with running(contender, dataclasses.replace(setup, node=node, is_second=True)) as server:
+                measure("on a second server", server, restores=True)
+            begin = time.monotonic()
+            with contextlib.closing(contender.start(setup)) as server:
+                server.wait()
+                measure("from starting the program", server, restores=True, begin=begin)
+            yield dict(figures)
+            figures.clear()
 
 
 def burst_case(contender: Contender, work: Workload, folder: str) -> Figures:
@@ -137,7 +147,16 @@ def agents_case(contender: Contender, work: Workload, folder: str) -> Figures:
         return {f"{AGENT_COUNT} agents in turns, KV memory for {AGENT_COUNT // 2}": since(begin, replies)}
 
 
-CASES = {"prompt": prompt_case, "burst": burst_case, "agents": agents_case}
+def from_nothing(case: Callable[[Contender, Workload, str], Figures], contender: Contender, work: Workload) -> Rounds:
+    while True:
+        with tempfile.TemporaryDirectory() as folder:
+            figures = case(contender, work, folder)
+        yield figures
+
+
+CASES: dict[str, Callable[[Contender, Workload], Rounds]] = {
+    "prompt": prompt_rounds, "burst": functools.partial(from_nothing, burst_case),
+    "agents": functools.partial(from_nothing, agents_case)}
 
 
 def contenders(options: argparse.Namespace) -> dict[str, Contender]:
@@ -246,11 +265,12 @@ def measure_missing(options: argparse.Namespace, chosen: dict[str, Contender], r
                for name in list(chosen)[::-1 if turn % 2 else 1] if len(runs[case].get(name, [])) <= turn]
     if not missing:
         return
-    with tempfile.TemporaryDirectory() as models:
+    with tempfile.TemporaryDirectory() as models, contextlib.ExitStack() as stack:
         work = prepare(options, models, any(isinstance(chosen[name], LlamaServer) for _, name in missing))
+        rounds = {(case, name): stack.enter_context(contextlib.closing(CASES[case](chosen[name], work)))
+                  for case, name in set(missing)}
         for case, name in missing:
-            with tempfile.TemporaryDirectory() as folder:
-                figures = CASES[case](chosen[name], work, folder)
+            figures = next(rounds[case, name])
             runs[case].setdefault(name, []).append(figures)
             if options.json:
                 save(options, runs)

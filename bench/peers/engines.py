@@ -80,7 +80,7 @@ class Server(Engine):
         while self.process.poll() is None and time.monotonic() < deadline:
             if is_up(self.url):
                 return
-            time.sleep(0.5)
+            time.sleep(0.01)  # cache.py times the start.
         self.fail("did not start")
 
     def last_event(self, lines: Iterable[bytes], begin: float) -> Any:
