@@ -72,6 +72,7 @@ def context_for(tokens: int) -> int:
 def running(contender: Contender, setup: Setup) -> Iterator[Server]:
     with contextlib.closing(contender.start(setup)) as server:
         compare.warm_up(server)
+        time.sleep(1)  # Kvasir touches its KV memory while it is idle, and llama-server before it is ready.
         yield server
 
 
