@@ -88,7 +88,8 @@ def check_text(path, text, problems):
 
 
 def check_figures(readme: str, problems: list[str]) -> None:
-    """The README only repeats figures: neighbouring cells with numbers must be neighbours in the benchmarks too."""
+    """The README only repeats figures: neighbouring cells with numbers must be neighbours in the benchmarks too,
+    and a time in seconds must begin a cell there."""
     benchmarks = ""
     if os.path.exists(path := os.path.join(ROOT, "docs", "BENCHMARKS.md")):
         with open(path, encoding="utf-8") as file:
@@ -97,6 +98,9 @@ def check_figures(readme: str, problems: list[str]) -> None:
         figures = re.search(r"(\| [\d.,]+ )+\|", line)
         if figures and figures[0] not in benchmarks:
             problems.append(f"README.md:{number}: the benchmarks have no row with {figures[0]}")
+        for seconds in re.findall(r"(\d[\d.,]*) s\b", line):
+            if f"| {seconds} " not in benchmarks:
+                problems.append(f"README.md:{number}: the benchmarks have no cell with {seconds} seconds")
 
 
 def main():

@@ -133,6 +133,8 @@ class Tree(unittest.TestCase):
         self.assertEqual(self.check("docs"), "")
         self.write("README.md", "\n| 8 bits | prefill of 512 tokens | 36 | 6.2 | 1,031 |\n")
         self.assertIn("README.md:2: the benchmarks have no row", self.check("docs"))
+        self.write("README.md", "It takes 6.1 s warm, 1.7 s cold and 36 s at worst.\n")
+        self.assertEqual(self.check("docs").splitlines(), ["README.md:1: the benchmarks have no cell with 1.7 seconds"])
 
     def test_docs_in_subfolders_and_anchors(self):
         page = "docs/" + "dev/A.md"

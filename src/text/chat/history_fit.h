@@ -3,7 +3,7 @@
 // An agent sends its history again with every request, so a history that is refused once ends the
 // conversation. Only what the template cannot show is changed (shown_by_template.h). A message is
 // rewritten from itself and its neighbours, so the beginning of a prompt stays the same when the
-// conversation goes on. docs/TEXT.md lists the changes.
+// conversation goes on. docs/dev/TEXT_DESIGN.md lists the changes.
 //
 // `messages` is a list of objects, each with a string "role". Thread: pure functions. Cost: linear.
 #ifndef KVASIR_TEXT_CHAT_HISTORY_FIT_H_
