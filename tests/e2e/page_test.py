@@ -289,6 +289,13 @@ class PageTest(unittest.TestCase):
         server, browser = self.start(limit=1500)
         ask(browser, "Count to a thousand.")
         browser.wait("document.querySelector('.assistant .text').textContent.length > 20")
+        browser.run("""const abort = AbortController.prototype.abort;
+            AbortController.prototype.abort = function () { window.aborted = true; abort.call(this); };""")
+        for opener in ("#show-saved", ".user button"):  # Escape closes a dialog or an edit, and nothing else.
+            browser.run(f"document.querySelector({opener!r}).click()")
+            browser.press("Escape")
+            browser.wait("!document.querySelector('dialog[open], article textarea')")
+            self.assertIsNone(browser.run("window.aborted"))
         browser.press("Escape")
         browser.wait(IDLE)
         self.assertEqual(server.wait_for_metric("kvasir_engine_running_sequences", lambda n: n == 0), 0)
@@ -472,7 +479,14 @@ class ScriptedPageTest(FleetTest):
         self.assertEqual([[message["content"].removeprefix("File a.txt:\nQuill\n\n").strip() for message in version]
                           for version in (exported["messages"], *exported["other_versions"])],
                          [["First", "One", "Second", "Two"], ["Other", red], ["First", red]])
+        self.assertEqual(exported["title"], "<i>Garden")
         server.post("/v1/chat/completions", exported | {"max_tokens": 1})
+
+        self.click("#saved button", "Delete")
+        self.assertEqual(browser.run("localStorage.length"), 0)
+        self.click("#saved button", "Undo")
+        browser.open(server.url + "/?restored")
+        self.assertEqual((self.texts("article > .text"), self.texts(".versions")), (["First", "One", "Second", "Two"], ["‹1/2›"] * 2))
         self.stays_here(browser, server)
 
     def test_pdfs_and_formulas_load_their_libraries_only_when_needed(self):
@@ -500,6 +514,24 @@ class ScriptedPageTest(FleetTest):
         self.assertEqual(self.texts(".formula :is(a, img, [id], [href])"), [])
         self.assertEqual(self.texts(".formula:not(:has(*))"), [r"$\edef\a{x}\a$"])
         self.assertIsNone(browser.run("window.bad"))
+        self.stays_here(browser, server)
+
+    def test_a_question_waits_when_its_file_turns_out_to_lack_text(self):
+        server, browser = self.server(), self.browser
+        browser.open(server.url + "/")
+        half = list(pdf_of("", "BT /F 12 Tf 20 150 Td (Tea) Tj ET", ""))
+        browser.run(f"""{{const dropped = new DataTransfer();
+            dropped.items.add(new File([], 'empty.txt'));
+            dropped.items.add(new File([new Uint8Array({half})], 'half.pdf'));
+            document.dispatchEvent(new DragEvent('drop', {{dataTransfer: dropped}}));
+            document.getElementById('text').value = 'What is there?';
+            document.getElementById('ask').requestSubmit();}}""")
+        browser.wait("document.getElementById('text').value === 'What is there?'")
+        self.assertRegex("\n".join(self.texts("#unread div")), r"^empty.txt is empty.\nhalf.pdf is attached without .* no text: 1, 3\.")
+        self.assertEqual(self.texts("article"), [])
+        self.click("#send")
+        browser.wait(f"{LINES}.length === 1 && {IDLE}")
+        self.assertEqual((self.texts(".file pre"), self.texts(".user > .text")), (["Tea"], ["What is there?"]))
         self.stays_here(browser, server)
 
     def test_encoders_are_named_and_settings_show_the_defaults(self):

@@ -69,28 +69,34 @@ async function textOf(file) {
   return { name: file.name, text };
 }
 
+const report = (file, problem) => $('unread').append(make('div', '', `${file.name} ${problem}`));
+
 async function read(file) {
-  if (await isPdf(file)) return { name: file.name, text: await textOfPdf(file) };
+  if (await isPdf(file)) return { name: file.name, text: await textOfPdf(file, (problem) => report(file, problem)) };
   return /^image\/(?!svg)/.test(file.type) ? urlOf(file) : textOf(file).catch(() => urlOf(file));
 }
 
 function add(files) {
   $('unread').textContent = '';
   for (const file of files) {
+    if (!file.size) {
+      report(file, 'is empty.');
+      continue;
+    }
     reading = reading.then(() => read(file)).then((attached) => {
       waiting.push(attached);
       showWaiting();
-    }, (error) => {
-      const problem = error instanceof PdfProblem ? error.message
-        : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB.';
-      $('unread').append(make('div', '', `${file.name} ${problem}`));
-    });
+    }, (error) => report(file, error instanceof PdfProblem ? error.message
+      : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB.'));
   }
 }
 
-// Takes {pictures, files} for a message, as soon as all have been read.
+// Takes {pictures, files} for a message, as soon as all have been read. Gives null if a problem shows meanwhile,
+// because the user has not seen it yet.
 export async function takeAttachments() {
+  const seen = $('unread').lastChild;
   await reading;
+  if ($('unread').lastChild && $('unread').lastChild !== seen) return null;
   const taken = waiting.splice(0);
   $('unread').textContent = '';
   showWaiting();

@@ -155,8 +155,10 @@ function edit(element, index) {
     answerFrom(index + 1);
   };
   field.onkeydown = (event) => {
-    if (event.key === 'Escape') close();
     if (isSubmit(event)) submit();
+    if (event.key !== 'Escape') return;
+    event.preventDefault();  // A running answer goes on.
+    close();
   };
   const accept = button('Send', submit);
   accept.className = 'primary';
@@ -254,7 +256,12 @@ const isSubmit = (event) =>
   event.key === 'Enter' && !event.shiftKey && !event.isComposing && !onPhone();
 
 async function ask(question) {
-  const { pictures, files } = await takeAttachments();
+  const attachments = await takeAttachments();
+  if (!attachments) {
+    text.value = question + text.value;
+    return fit();
+  }
+  const { pictures, files } = attachments;
   if (!question.trim() && !pictures.length && !files.length) return;
   if (!chat.messages.length) chat.title = question.trim() || files[0]?.name || 'A picture';
   chat.messages.push({ role: 'user', content: question.trim(), pictures, files });
@@ -308,7 +315,8 @@ $('ask').onsubmit = (event) => {
   fit();
 };
 document.onkeydown = (event) => {
-  if (event.key === 'Escape' && running) stop();
+  const closesOther = document.querySelector('dialog[open]') || event.defaultPrevented;
+  if (event.key === 'Escape' && running && !closesOther) stop();
 };
 $('new').onclick = () => openChat(newChat(chat.settings));
 $('show-saved').onclick = () => showSaved(openChat, () => {

@@ -81,10 +81,10 @@ export function requestOf({ settings: { system, ...fields }, messages }) {
   return { ...fields, messages: sent };
 }
 
-// The request of the shown version, and the messages of the others.
+// The request of the shown version, the messages of the others, and a title that the user has chosen.
 function exportOf(chat) {
   const others = otherVersions(chat.messages).map((messages) => requestOf({ ...chat, messages }).messages);
-  return { ...requestOf(chat), ...(others.length && { other_versions: others }) };
+  return { ...(chat.renamed && { title: chat.title }), ...requestOf(chat), ...(others.length && { other_versions: others }) };
 }
 
 // Whether each word is in the chat's title, or in a message or file of any version.
@@ -126,7 +126,16 @@ function download(name, value) {
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
-// Opens the dialog. `open` gets the chat that was chosen, `changed` each one that was renamed or deleted.
+function offerUndo(chat, open, changed) {
+  $('saved').prepend(make('li', '', make('span', 'name dim', `Deleted: ${chat.title}`), button('Undo', () => {
+    delete chat.deleted;
+    save(chat);
+    changed(chat);
+    showSaved(open, changed);
+  })));
+}
+
+// Opens the dialog. `open` gets the chat that was chosen, `changed` each one that was renamed, deleted or restored.
 export function showSaved(open, changed) {
   if (!$('saved-dialog').open) $('search').value = '';
   $('search').oninput = () => showSaved(open, changed);
@@ -143,6 +152,7 @@ export function showSaved(open, changed) {
         remove(chat);
         changed(chat);
         showSaved(open, changed);
+        offerUndo(chat, open, changed);
       }));
   });
   $('saved').replaceChildren(...(rows.length ? rows : [make('li', 'dim', chats.length ? 'No chat has these words.' : 'None yet.')]));
