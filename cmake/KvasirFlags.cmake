@@ -81,6 +81,9 @@ if(KVASIR_SANITIZE)
   target_compile_options(kvasir_flags INTERFACE -Og
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})
+  if(KVASIR_WERROR)  # In CI, stack traces name only functions: line tables cost about a seventh of the build time.
+    target_compile_options(kvasir_flags INTERFACE -g0)
+  endif()
   if(KVASIR_SANITIZE MATCHES "undefined")
     # The address sanitizer finds most of what `null`, `object-size` and `pointer-overflow` find. The first two cost a fifth
     # of the build time, and the last about a tenth, so only the fuzzer has it.

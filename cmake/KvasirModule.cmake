@@ -40,6 +40,9 @@ function(kvasir_module name)
   if(NOT name STREQUAL "kernels")
     kvasir_use_headers(kvasir_${name} product)
   endif()
+  if(name MATCHES "^(io|http|bucket|gateway|cluster|hub|wire|protocol|door|api|route|server)$")
+    kvasir_check_by_calls(kvasir_${name})  # The tests spend little time in these modules.
+  endif()
   set(unit "")
   if(ARG_ONE_UNIT)
     set(unit src_${name})
@@ -83,9 +86,7 @@ function(kvasir_test name)
   target_link_libraries(${name} PRIVATE kvasir_flags ${ARG_LIBS} GTest::gtest GTest::gmock GTest::gtest_main)
   # -Og: tests are compiled more often than run, and what they test has its own flags.
   target_compile_options(${name} PRIVATE -Og -Wno-maybe-uninitialized)
-  if(KVASIR_SANITIZE MATCHES "address")  # Checks that are calls compile faster than inline ones.
-    target_compile_options(${name} PRIVATE --param=asan-instrumentation-with-call-threshold=0)
-  endif()
+  kvasir_check_by_calls(${name})
   kvasir_use_headers(${name} test)
   file(RELATIVE_PATH folder ${CMAKE_SOURCE_DIR} ${CMAKE_CURRENT_SOURCE_DIR})
   target_compile_definitions(${name} PRIVATE
@@ -123,6 +124,13 @@ function(kvasir_test name)
       ENVIRONMENT "GTEST_TOTAL_SHARDS=${ARG_SHARDS};GTEST_SHARD_INDEX=${index}"
       FIXTURES_REQUIRED "${fixtures}" ENVIRONMENT_MODIFICATION "${environment}")
   endforeach()
+endfunction()
+
+# kvasir_check_by_calls(TARGET): the address sanitizer's checks become calls, which compile faster and run more slowly.
+function(kvasir_check_by_calls target)
+  if(KVASIR_SANITIZE MATCHES "address" AND CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+    target_compile_options(${target} PRIVATE --param=asan-instrumentation-with-call-threshold=0)
+  endif()
 endfunction()
 
 # kvasir_compile_folders(TARGET [UNIT])

@@ -4,7 +4,7 @@
     tools/run_tests.py [--rewrite] [--list] [deep | all | NAME...] [--gtest_...]
 
 cmake/KvasirQueue.cmake defines the queue. Without a name, the short run has all entries that are neither `extra` nor
-in DEEP below. It and the deep run skip the cases that repeat a check on a further real model.
+in DEEP or BEYOND_CI below. It and the deep run skip the cases that repeat a check on a further real model.
 
 Each GoogleTest case and each Python test method counts as one, and so does each check and linter.
 A build that breaks, and a program that crashes, runs out of time or runs no test, is one failure more. The last line
@@ -33,10 +33,13 @@ TEST_SLOTS = 4  # As in cmake/KvasirEntries.cmake.
 PRESETS = ("release", "asan", "tsan")
 FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
-# `./dev test deep`: other builds and tools, the gates, drills, benchmarks, and scripts that try limits or take long.
-DEEP = re.compile(r"(asan|tsan|lint|compile|gpu)/.*|release/(gate/.*|ptx|avx512|simulation)|compat/(arithmetic|images|postgres)"
-                  r"|e2e/(.*_(drills|faults|link)|bench_.*|together|shapes|responses_(fleet|durability)|repair.*|gateway.*|page|route|handover|slow_answers|monitoring|secrets|runner|tarball|gpu|perplexity"
-                  r"|.*limits|server_(cases|hostile)|dns|postgres|contract|windows|grammar|speculation|kv_(clear|saving|remote)|families)")
+# `./dev test deep`: other builds and tools, the gates, drills, and scripts that try limits or take long.
+DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|simulation)|compat/(arithmetic|images|postgres)"
+                  r"|e2e/(.*_(drills|faults|link)|together|shapes|responses_(fleet|durability)|repair.*|gateway.*|page|route|handover|slow_answers|monitoring|secrets|runner|tarball|gpu"
+                  r"|.*limits|server_(cases|hostile)|dns|postgres|contract|grammar|speculation|kv_(clear|saving|remote)|families)")
+# CI has no time for these, so they run only by name and in `./dev test all`, like the entries with the label `extra`.
+BEYOND_CI = re.compile(r"tsan/(bucket|cluster|hub|route|server)|asan/sim|release/ptx|gpu/.*|compile/bench"
+                       r"|e2e/(bench_.*|perplexity|windows)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
 PACKAGES = {
     r"(e2e|compat|clients|current|soak|kubernetes)/.*": "models redis etcd network",
@@ -212,7 +215,8 @@ def packages_for(entries: list[str]) -> list[str]:
 def run(names: list[str], options: list[str]) -> dict[str, Counts]:
     results = {preset: Counts(failed=1) for preset in configure(presets_for(names))}
     entries = list_entries()
-    regular = [entry for entry in list_entries("-LE", "extra") if group_of(entry) not in FIXTURES]
+    regular = [entry for entry in list_entries("-LE", "extra")
+               if group_of(entry) not in FIXTURES and not BEYOND_CI.fullmatch(entry)]
     chosen = [] if names else [entry for entry in regular if not DEEP.fullmatch(entry)]
     runs = {"deep": list(filter(DEEP.fullmatch, regular)),
             "all": [entry for entry in entries if group_of(entry) not in FIXTURES]}

@@ -1,3 +1,3 @@
-# A simulation has one thread. The cases that are left out repeat others for further models or loads.
+# A simulation has one thread. The cases that are left out repeat others for further sizes of models.
 kvasir_module(sim DEPS base kv model text gguf store engine route LIBS absl::time
-  WITHOUT tsan RELEASE_ONLY Sizes/*/8B Sizes/*/135M *.ClientsThatWaitForTheirAnswers*)
+  WITHOUT tsan RELEASE_ONLY Sizes/*/8B Sizes/*/135M)

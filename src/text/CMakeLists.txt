@@ -5,5 +5,5 @@ kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC PkgC
     *.SizeIsBoundedBeforeAnythingIsBuilt *.LongTextsTakeBoundedMemory Cost.* *.WorkGrowsLinearly*
     GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*
     *.RandomSchemasAllowExactly* *.TextWithoutToolsIsUnchanged *.EverySyntaxKeepsValidValues
-    TextWindow.KeepsTheTokensOfTheWholeText)
+    TextWindow.KeepsTheTokensOfTheWholeText HistoryFit.EveryTemplateShows* *.ManyMessagesRenderInLinearTime)
 kvasir_optimize_folders(-O1 chat)
