@@ -6,10 +6,10 @@ set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 if(NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE RelWithDebInfo)
 endif()
-# -g1: line tables for stack traces; full debug information doubles the build time on two cores.
-set(CMAKE_CXX_FLAGS_RELWITHDEBINFO "-O2 -g1")
-# The two types differ only in kvasir_optimize(), so they share most objects in ccache.
-set(CMAKE_CXX_FLAGS_RELEASE "-O2 -g1")
+# Stack traces name only functions. Line tables (CXXFLAGS=-g1) cost build time, and packages are stripped.
+set(CMAKE_CXX_FLAGS_RELWITHDEBINFO -O2)
+# The two types differ only in kvasir_optimize() and kvasir_cold_unit(), so they share many objects in ccache.
+set(CMAKE_CXX_FLAGS_RELEASE -O2)
 if(NOT CMAKE_BUILD_TYPE STREQUAL "Release" AND NOT KVASIR_SANITIZE)
   set(KVASIR_QUICK_BUILD ON)
 endif()
@@ -39,10 +39,13 @@ else()
   set(architecture_flags -fsigned-char -Wno-psabi)
 endif()
 # -ffp-contract=off: a result must not depend on which multiply-adds the compiler chooses to fuse.
+# -fno-exceptions: cleaning up after exceptions that nothing catches costs a tenth of the build time. One that a library
+# throws still reaches the handler in app/main.cc. A file that catches needs -fexceptions, or a target with KVASIR_CATCHES.
 target_compile_options(kvasir_plain_flags INTERFACE
   -Wall -Wextra -Wshadow -Wnon-virtual-dtor -Woverloaded-virtual -Wno-unused-parameter
   -Werror=unused-result -Werror=return-type
   ${architecture_flags} -ffp-contract=off -fno-math-errno
+  $<$<NOT:$<BOOL:$<TARGET_PROPERTY:KVASIR_CATCHES>>>:-fno-exceptions>
   -ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)
 # The tests compile for Arm at -O1 only. A false warning that needs -O2 must not stop the build on an Arm machine.
 if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64"))
@@ -81,8 +84,8 @@ if(KVASIR_SANITIZE)
   target_compile_options(kvasir_flags INTERFACE -Og
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})
-  if(KVASIR_WERROR)  # In CI, stack traces name only functions: line tables cost about a seventh of the build time.
-    target_compile_options(kvasir_flags INTERFACE -g0)
+  if(NOT KVASIR_WERROR)  # In CI, stack traces name only functions: line tables cost about a seventh of the build time.
+    target_compile_options(kvasir_flags INTERFACE -g1)
   endif()
   if(KVASIR_SANITIZE MATCHES "undefined")
     # The address sanitizer finds most of what `null`, `object-size` and `pointer-overflow` find. The first two cost a fifth

@@ -104,6 +104,9 @@ function(kvasir_test name)
   # The options that the user has set come last, and so they win.
   set(environment ASAN_OPTIONS=string_prepend:detect_stack_use_after_return=1:strict_string_checks=1:
     UBSAN_OPTIONS=string_prepend:print_stacktrace=1: TSAN_OPTIONS=string_prepend:second_deadlock_stack=1:)
+  if(KVASIR_WERROR)  # In CI, each allocation records only four frames. With fewer than two, no leak is reported.
+    list(APPEND environment ASAN_OPTIONS=string_prepend:malloc_context_size=4:)
+  endif()
   if(KVASIR_SANITIZE STREQUAL "thread")
     list(APPEND ARG_RELEASE_ONLY ${ARG_ONE_THREAD})
   endif()
@@ -172,6 +175,8 @@ endfunction()
 function(kvasir_optimize target level)
   if(KVASIR_QUICK_BUILD)
     target_compile_options(${target} PRIVATE ${level})
+    list(GET level 0 level)
+    set_target_properties(${target} PROPERTIES KVASIR_LEVEL ${level})
   endif()
 endfunction()
 
@@ -184,6 +189,36 @@ function(kvasir_optimize_folders level)
     if(KVASIR_QUICK_BUILD)
       set_source_files_properties(${unit} PROPERTIES COMPILE_OPTIONS "${level};-Wno-maybe-uninitialized")
     endif()
+  endforeach()
+endfunction()
+
+# kvasir_cold_unit(PATTERN...): compiles these files of the calling module as one unit with -Og, except for packages.
+# They must have no loop over tokens, weights or blocks.
+function(kvasir_cold_unit)
+  if(NOT KVASIR_QUICK_BUILD)
+    return()
+  endif()
+  cmake_path(GET CMAKE_CURRENT_SOURCE_DIR FILENAME module)
+  file(GLOB sources ${ARGV})
+  list(FILTER sources EXCLUDE REGEX "_test\\.cc$")
+  list(FILTER sources INCLUDE REGEX "\\.cc$")
+  set_property(SOURCE ${sources} PROPERTY UNITY_GROUP src_${module}_cold)
+  kvasir_optimize_folders(-Og cold)
+endfunction()
+
+# kvasir_link_fast_code_first(TARGET MODULE...): the linker keeps the first copy of a template that several units have
+# compiled. So the most optimized units of these modules come first, before the target's own.
+function(kvasir_link_fast_code_first target)
+  if(NOT KVASIR_QUICK_BUILD)
+    return()
+  endif()
+  foreach(wanted level-NOTFOUND -O1)
+    foreach(module ${ARGN})
+      get_target_property(level kvasir_${module} KVASIR_LEVEL)
+      if(level STREQUAL wanted)
+        target_link_options(${target} PRIVATE "$<FILTER:$<TARGET_OBJECTS:kvasir_${module}>,EXCLUDE,_cold_cxx>")
+      endif()
+    endforeach()
   endforeach()
 endfunction()
 

@@ -7,6 +7,10 @@
 #define KVASIR_CMAKE_PRECOMPILED_JSON_H_
 
 #include <nlohmann/json_fwd.hpp>
+#include <stdexcept>
+
+// A misuse of the library ends the program. Without exceptions, the library would not say why.
+#define JSON_THROW_USER(error) std::__throw_logic_error(#error)
 
 #if NLOHMANN_JSON_VERSION_MINOR == 11 && NLOHMANN_JSON_VERSION_PATCH == 2 && !defined(__clang__)
 #define _json(...)    \

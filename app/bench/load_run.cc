@@ -6,10 +6,10 @@
 #include <algorithm>
 #include <chrono>
 #include <cstdio>
-#include <system_error>
 #include <utility>
 
 #include "base/check.h"
+#include "base/start_thread.h"
 #include "bench/ideal_reuse.h"
 #include "bench/load_dialogue.h"
 #include "cli/output.h"
@@ -113,10 +113,9 @@ LoadResult LoadRun::Run() {
 
 void LoadRun::SpawnIfNeeded() {
   if (idle_ > 0 || threads_.size() >= pace_.concurrency) return;
-  try {
-    threads_.emplace_back([this] { Work(); });
+  if (TryStartThread([this] { Work(); }, threads_)) {
     ++working_;
-  } catch (const std::system_error&) {
+  } else {
     // The threads that exist go on alone, and the latencies show it.
     KV_CHECK(!threads_.empty());
   }

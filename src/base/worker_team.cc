@@ -5,11 +5,11 @@
 #include <algorithm>
 #include <chrono>
 #include <ctime>
-#include <system_error>
 #include <utility>
 
 #include "base/check.h"
 #include "base/machine_share.h"
+#include "base/start_thread.h"
 
 namespace kvasir {
 namespace {
@@ -105,11 +105,7 @@ WorkerTeam::WorkerTeam(int worker_count) : WorkerTeam(worker_count, NotStarted{}
 bool WorkerTeam::StartThreads() {
   threads_.reserve(static_cast<size_t>(worker_count_ - 1));
   for (int worker = 1; worker < worker_count_; ++worker) {
-    try {
-      threads_.emplace_back([this, worker] { WorkerMain(worker); });
-    } catch (const std::system_error&) {
-      return false;
-    }
+    if (!TryStartThread([this, worker] { WorkerMain(worker); }, threads_)) return false;
   }
   return true;
 }

@@ -17,7 +17,7 @@ endforeach()
 add_custom_target(generated_headers DEPENDS ${generated})  # tools/lint.py needs them without a build.
 add_library(kvasir_protocols STATIC ${generated})
 add_dependencies(kvasir_protocols generated_headers)
-target_compile_options(kvasir_protocols PRIVATE -w $<$<NOT:$<CONFIG:Release>>:-O0> -g0)
+target_compile_options(kvasir_protocols PRIVATE -w $<$<NOT:$<CONFIG:Release>>:-O0> -fno-exceptions)
 set_target_properties(kvasir_protocols PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0 CXX_CLANG_TIDY "")
 target_include_directories(kvasir_protocols SYSTEM INTERFACE ${CMAKE_CURRENT_BINARY_DIR})
 target_link_libraries(kvasir_protocols PUBLIC ${GRPC_LIBRARIES})

@@ -1,3 +1,4 @@
 # The only threads are those of WorkerTeam.
 kvasir_module(hub DEPS base io kernels gguf text model LIBS PkgConfig::XXHASH)
-kvasir_optimize_folders(-Og families)
+kvasir_cold_unit(families/* companions.* config.* encoder_folder.* family* generation_settings.* ignored_settings.* kept_*
+  local_models.* model_outline.* model_source.* ollama_store.* quantized_copy.* repo_* saved_settings.* vector_files.*)

@@ -1,6 +1,7 @@
 # The cases that are left out are long.
 kvasir_module(model ONE_UNIT PLAIN_IN_TSAN DEPS base kernels gpu gguf image kv LIBS OpenSSL::Crypto
   RELEASE_ONLY AttentionPlanProperty.* ReferenceForward.AgreesWithOneTokenAtATime *.BitsDependOnNeither*)
+kvasir_cold_unit(config/*)
 
 add_library(kvasir_fake_runner STATIC EXCLUDE_FROM_ALL testing/fake_runner.cc)
 target_link_libraries(kvasir_fake_runner PUBLIC kvasir_model)

@@ -3,10 +3,10 @@
 #include <algorithm>
 #include <atomic>
 #include <cstring>
-#include <system_error>
 #include <thread>
 
 #include "base/check.h"
+#include "base/start_thread.h"
 #include "kernels/weights/format.h"
 
 namespace kvasir {
@@ -70,11 +70,8 @@ void ForEachOnThreads(size_t count, int threads, const std::function<void(size_t
   };
   std::vector<std::thread> others;
   for (size_t t = 1; t < std::min(count, static_cast<size_t>(threads)); ++t) {
-    try {
-      others.emplace_back(work);
-    } catch (const std::system_error&) {
-      break;  // The system grants no more; those that run share the work.
-    }
+    // If the system grants no more, those that run share the work.
+    if (!TryStartThread(work, others)) break;
   }
   work();
   for (std::thread& thread : others) thread.join();

@@ -181,12 +181,16 @@ StatusOr<SchemaCompiler::Place> SchemaCompiler::InnerPlace(const Together& schem
   return inner;
 }
 
+// g++ 12 takes the empty optional in the swap for uninitialized memory.
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wmaybe-uninitialized"
 StatusOr<Piece> SchemaCompiler::CompileAt(Place place, const Together& schemas) {
   std::swap(place_, place);
   StatusOr<Piece> piece = Compile(schemas);
   place_ = std::move(place);
   return piece;
 }
+#pragma GCC diagnostic pop
 
 StatusOr<Piece> SchemaCompiler::CompileMember(Piece key, const StatusOr<Place>& place,
                                               const Together& schemas) {
