@@ -3,7 +3,7 @@
 # ones only turned into vector instructions, by -O3.
 function(kvasir_instruction_set name architecture)
   file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/${name}.cc)
-  if(CMAKE_SYSTEM_PROCESSOR STREQUAL architecture)
+  if(CMAKE_SYSTEM_PROCESSOR STREQUAL architecture AND NOT name IN_LIST left_out)
     set_source_files_properties(${sources} PROPERTIES COMPILE_OPTIONS "-O3;${ARGN}")
     set(vector_sources ${vector_sources} ${sources} PARENT_SCOPE)
   else()
@@ -15,6 +15,21 @@ endfunction()
 # src/model run the portable ones under the address sanitizer.
 kvasir_module(kernels DEPS base
   WITHOUT asan tsan)
+
+# kvasir_needs_feature(NAME FEATURE): without KVASIR_ALL_ISAS, leaves out a set unless /proc/cpuinfo lists the feature.
+function(kvasir_needs_feature name feature)
+  if(KVASIR_ALL_ISAS OR NOT CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+    return()
+  endif()
+  file(STRINGS /proc/cpuinfo found REGEX " ${feature}( |$)" LIMIT_COUNT 1)
+  if(NOT found)
+    set(left_out ${left_out} ${name} PARENT_SCOPE)
+    string(TOUPPER KVASIR_WITHOUT_${name} macro)
+    set_property(SOURCE simd/isa.cc simd/left_out.cc APPEND PROPERTY COMPILE_DEFINITIONS ${macro})
+  endif()
+endfunction()
+kvasir_needs_feature(avx_vnni avx_vnni)
+kvasir_needs_feature(avx512 avx512_vnni)
 
 kvasir_instruction_set(avx2 x86_64 -mavx2 -mfma -mf16c)
 kvasir_instruction_set(avx_vnni x86_64 -mavx2 -mfma -mf16c -mavxvnni)

@@ -19,7 +19,18 @@ namespace {
 constexpr std::string_view kIsaNames[] = {"scalar", "avx2", "avx_vnni",
                                           "avx512", "neon", "i8mm"};  // By Isa.
 
-// A set that this build has kernels for, and whether the processor runs them.
+// Whether a first build has left out the set's kernels, because its processor lacked the set.
+bool IsLeftOut(Isa isa) {
+#ifdef KVASIR_WITHOUT_AVX_VNNI
+  if (isa == Isa::kAvxVnni) return true;
+#endif
+#ifdef KVASIR_WITHOUT_AVX512
+  if (isa == Isa::kAvx512) return true;
+#endif
+  return false;
+}
+
+// A set that this architecture has kernels for, and whether the processor runs them.
 struct BuiltIsa {
   Isa isa;
   bool runs;
@@ -93,7 +104,15 @@ std::string IsaNames() {
 std::vector<Isa> SupportedIsas() {
   std::vector<Isa> isas;
   for (const BuiltIsa& built : BuiltIsas()) {
-    if (built.runs) isas.push_back(built.isa);
+    if (built.runs && !IsLeftOut(built.isa)) isas.push_back(built.isa);
+  }
+  return isas;
+}
+
+std::vector<Isa> LeftOutIsas() {
+  std::vector<Isa> isas;
+  for (const BuiltIsa& built : BuiltIsas()) {
+    if (built.runs && IsLeftOut(built.isa)) isas.push_back(built.isa);
   }
   return isas;
 }

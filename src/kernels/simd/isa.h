@@ -32,6 +32,10 @@ std::string IsaNames();
 // The sets this CPU can run, slowest first; kScalar is always there.
 std::vector<Isa> SupportedIsas();
 
+// The sets that this CPU has, but that a first build on another CPU has left out; slowest first.
+// SupportedIsas() lacks them.
+std::vector<Isa> LeftOutIsas();
+
 // The set in use: the best supported one, or the one named by the environment variable KVASIR_ISA
 // if it is known and supported.
 Isa ActiveIsa();

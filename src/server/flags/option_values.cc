@@ -101,6 +101,9 @@ std::string IsaProblem(const std::string& text) {
   for (const Isa supported : SupportedIsas()) {
     if (supported == *isa) return {};
   }
+  for (const Isa left_out : LeftOutIsas()) {
+    if (left_out == *isa) return "'" + text + "' is not in this build; run `./dev build`";
+  }
   return "'" + text + "' is not supported by this CPU";
 }
 

@@ -59,6 +59,12 @@ StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
   if (!flags.isa.empty()) {
     const std::optional<Isa> isa = IsaFromName(flags.isa);
     if (isa.has_value()) SetActiveIsa(*isa);  // The option's check has seen that it runs here.
+  } else if (const std::vector<Isa> left_out = LeftOutIsas();
+             !left_out.empty() && left_out.back() > SupportedIsas().back()) {
+    LogLine(fmt::format(
+        "this kvasir was built without {}, the best instruction set of this CPU, and uses {}; "
+        "`./dev build` adds it",
+        IsaName(left_out.back()), IsaName(ActiveIsa())));
   }
   return flags.threads > 0 ? flags.threads : std::min(WorkerTeam::UsableCores(), kMaxThreads);
 }
