@@ -106,17 +106,28 @@ def count(entry: str, succeeded: bool, output: str, filtered: bool) -> Counts:
     return counts if succeeded or counts.failed else counts._replace(failed=1)
 
 
+def costs_of(outputs: dict[str, str]) -> Counter[str]:
+    """The processor seconds that tools/leave_no_process.sh printed for each entry."""
+    return Counter({entry: round(sum(float(seconds.replace(",", ".")) for seconds in times))
+                    for entry, output in outputs.items()
+                    for times in re.findall(r"processor time: (\S+) s user, (\S+) s system", output)[-1:]})
+
+
 def cost_lines(outputs: dict[str, str]) -> list[str]:
-    """The processor time that tools/leave_no_process.sh printed for each entry, by folder, most first."""
+    """The processor time of each entry, by folder, most first."""
     folders: dict[str, Counter[str]] = defaultdict(Counter)
-    for entry, output in outputs.items():
+    for entry, seconds in costs_of(outputs).items():
         folder, _, name = entry.rpartition("/")
-        for times in re.findall(r"processor time: (\S+) s user, (\S+) s system", output)[-1:]:
-            folders[folder][name] = round(sum(float(seconds.replace(",", ".")) for seconds in times))
+        folders[folder][name] = seconds
     return ["processor seconds:", *(
         textwrap.fill(", ".join(f"{name}={seconds}" for name, seconds in costs.most_common()), 120,
                       initial_indent=f"{costs.total():6} {folder}: ", subsequent_indent=" " * 9)
         for folder, costs in sorted(folders.items(), key=lambda item: -item[1].total()))]
+
+
+def costliest_lines(outputs: dict[str, str]) -> list[str]:
+    return ["the costliest entries, in processor seconds:",
+            *(f"{seconds:6} {entry}" for entry, seconds in costs_of(outputs).most_common(10))]
 
 
 def skip_lines(outputs: dict[str, str]) -> list[str]:
@@ -173,7 +184,7 @@ def run_queue(folder: Path, entries: list[str], environment: dict[str, str]) -> 
         entry = case.attrib["name"]
         outputs[entry] = case.findtext("system-out", "")
         results[entry] = count(entry, case.get("status") == "run", outputs[entry], filtered)
-    print(*cost_lines(outputs), *skip_lines(outputs), sep="\n")
+    print(*cost_lines(outputs), *skip_lines(outputs), *costliest_lines(outputs), sep="\n")
     if not any(map(any, results.values())) and filtered:
         print(f"no test matches --gtest_filter={environment['GTEST_FILTER']}")
         return dict.fromkeys(entries, Counts(failed=1))

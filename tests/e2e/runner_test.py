@@ -111,6 +111,11 @@ class SummaryTest(unittest.TestCase):
         outputs = {"e2e/a": said(99, 0) + said(1.2, 0.9), "e2e/b": said("7,0", "1,0"), "build/asan/kv": said(30, 1)}
         self.assertEqual(run_tests.cost_lines(outputs)[1:], ["    31 build/asan: kv=31", "    10 e2e: b=8, a=2"])
 
+    def test_the_ten_costliest_entries_are_named(self):
+        outputs = {f"e2e/{seconds}": f"processor time: {seconds} s user, 0 s system\n" for seconds in range(12)}
+        self.assertEqual([line.split() for line in run_tests.costliest_lines(outputs)[1:]],
+                         [[str(seconds), f"e2e/{seconds}"] for seconds in range(11, 1, -1)])
+
     def test_skipped_cases_are_counted_by_their_reason(self):
         outputs = {"release/a": "a.cc:1: Skipped\nno avx512\n" * 2, "e2e/b": "test (b.T.test) ... skipped 'no avx512'\n"}
         self.assertEqual(run_tests.skip_lines(outputs), ["skipped 3: no avx512 (e2e/b, release/a)"])
