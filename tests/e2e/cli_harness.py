@@ -1,6 +1,5 @@
 """What the end-to-end tests of the program share: running it, the models, broken files, a terminal."""
 
-import functools
 import os
 import pty
 import re
@@ -14,6 +13,7 @@ import unittest
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.append(os.path.join(ROOT, "tools"))
+import cut_models  # noqa: E402
 import gguf_file  # noqa: E402
 import plain_environment  # noqa: E402
 
@@ -48,13 +48,18 @@ def kvasir(*args, stdin=b"", env=None, timeout=120):
                           env=env or clean_environment(), check=False)
 
 
+def pause_since(start):
+    """Sleeps between two polls. Polls cost processor time, so a wait that has been long polls less often."""
+    time.sleep(min(0.2, max(0.01, (time.monotonic() - start) / 10)))
+
+
 def wait_until(condition, what, limit_s=120):
     """Returns the first true value of condition(). The limit only ends a test that would hang."""
-    deadline = time.monotonic() + limit_s
+    start = time.monotonic()
     while not (value := condition()):
-        if time.monotonic() > deadline:
+        if time.monotonic() > start + limit_s:
             raise AssertionError(f"waited in vain for {what}")
-        time.sleep(0.01)
+        pause_since(start)
     return value
 
 
@@ -98,6 +103,9 @@ HELP = {}  # By command: what its --help prints.
 
 def flags_without_help(args, text):
     """The options named in `text` that the command of `args` does not have, and that `args` does not hold either."""
+    named = set(re.findall(r"(?<![\w-])--[a-z][a-z-]*[a-z]", text)) - {arg.split("=")[0] for arg in args if isinstance(arg, str)}
+    if not named:
+        return set()
     command = ()
     for count in (2, 1):
         words = args[:count]
@@ -109,9 +117,7 @@ def flags_without_help(args, text):
             break
     if not command:
         return set()
-    given = {arg.split("=")[0] for arg in args}
-    return set(re.findall(r"(?<![\w-])--[a-z][a-z-]*[a-z]", text)) - given - set(
-        re.findall(r"--[a-z][a-z-]*[a-z]", HELP[command]))
+    return named - set(re.findall(r"--[a-z][a-z-]*[a-z]", HELP[command]))
 
 
 class ProgramTest(unittest.TestCase):
@@ -139,10 +145,9 @@ class ProgramTest(unittest.TestCase):
         return result
 
 
-SMALL_SHARE = 5  # The small model has one of so many layers of SmolLM2, and needs as much less KV.
+SMALL_SHARE = 30 // cut_models.LAYERS  # The small and the slim model need this much less KV than SmolLM2.
 
 
-@functools.cache
 def small_model():
     """SmolLM2 without its last 24 layers, which computes a prompt in a fifth of the time.
 
@@ -150,14 +155,19 @@ def small_model():
     compare log-probabilities too.
     """
     need(SMOLLM2)
-    keys, tensors = gguf_file.read(SMOLLM2)
-    keys["llama.block_count"][1] //= SMALL_SHARE
-    tensors = {name: tensor for name, tensor in tensors.items()
-               if not name.startswith("blk.") or int(name.split(".")[1]) < keys["llama.block_count"][1]}
-    path = os.path.join(HOME.name, "small.gguf")
-    with open(path, "wb") as file:
-        file.write(gguf_file.file_bytes(keys, tensors))
-    return path
+    return cut_models.path_of("small", SMOLLM2, cut_models.drop_layers)
+
+
+def slim_model():
+    """The small model with a ninth of its width and as much KV. Use it unless a test needs a slow model."""
+    need(SMOLLM2)
+    return cut_models.path_of("slim", SMOLLM2, cut_models.drop_layers_and_channels)
+
+
+def slim_gemma():
+    """Gemma, cut like the slim model. Five of its six layers have a window of 512 tokens."""
+    need(GEMMA)
+    return cut_models.path_of("slim-gemma", GEMMA, cut_models.drop_layers_and_channels)
 
 
 gguf_string = gguf_file.string

@@ -10,7 +10,7 @@ import tempfile
 import threading
 import unittest
 
-from cli_harness import BINARY, GEMMA, SMOLLM2, clean_environment, need, small_model, wait_until
+from cli_harness import BINARY, SMOLLM2, clean_environment, need, slim_gemma, slim_model, small_model, wait_until
 from server_harness import Server
 
 
@@ -45,7 +45,7 @@ class KvDiskTest(unittest.TestCase):
         self.folder = os.path.join(folder.name, "kv")
 
     def serve(self, *args, model=None):
-        return Server(model or small_model(), "--kv-disk", self.folder, *args)
+        return Server(model or slim_model(), "--kv-disk", self.folder, *args)
 
     def files(self):
         return [os.path.join(root, name) for root, _, names in os.walk(self.folder) for name in names if name != "lock"]
@@ -78,28 +78,28 @@ class KvDiskTest(unittest.TestCase):
         self.assertEqual(stat.S_IMODE(os.stat(self.folder).st_mode), 0o700)
 
     def test_windows_of_gemma_are_restored_too(self):
-        need(GEMMA)
         prompt = story(2, 80)  # Longer than the window of 512 tokens.
-        with self.serve(model=GEMMA) as server:
+        with self.serve(model=slim_gemma()) as server:
             first, _ = ask(server, prompt)
             server.terminate()
             server.process.wait(30)
-        with self.serve(model=GEMMA) as server:
+        with self.serve(model=slim_gemma()) as server:
             again, cached = ask(server, prompt)
             self.assertEqual(again, first)
             self.assertGreater(cached["disk"], 900)
 
     def test_killed_at_any_moment(self):
         rng = random.Random(5)
-        with Server(small_model()) as plain:
+        model = small_model()  # The slim one would often finish before the kill.
+        with Server(model) as plain:
             wanted = {number: ask(plain, story(number, 25))[0] for number in range(4)}
-            saved = ask(plain, story(9))[0]
-        with self.serve() as server:
-            ask(server, story(9))
-            wait_saved(server, "disk", story(9))
+            saved = ask(plain, story(9, 25))[0]
+        with self.serve(model=model) as server:
+            ask(server, story(9, 25))
+            wait_saved(server, "disk", story(9, 25))
             server.process.kill()
         for _ in range(int(os.environ.get("KVASIR_DRILLS", "4"))):
-            with self.serve() as server:
+            with self.serve(model=model) as server:
                 answers = []
 
                 def client(number, server=server, answers=answers):
@@ -119,10 +119,10 @@ class KvDiskTest(unittest.TestCase):
                     thread.join()
             for number, answer, _ in answers:
                 self.assertEqual(answer, wanted[number])
-        with self.serve() as server:
+        with self.serve(model=model) as server:
             for number in range(4):
                 self.assertEqual(ask(server, story(number, 25))[0], wanted[number])
-            answer, cached = ask(server, story(9))
+            answer, cached = ask(server, story(9, 25))
             self.assertEqual(answer, saved)
             self.assertGreater(cached["disk"], 200, "what was saved before the first kill")
 

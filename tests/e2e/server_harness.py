@@ -12,7 +12,7 @@ import tempfile
 import time
 import urllib.request
 
-from cli_harness import BINARY, clean_environment, wait_until
+from cli_harness import BINARY, clean_environment, pause_since, wait_until
 
 START_TIMEOUT_S = 120
 WAIT_LIMIT_S = 120  # It only ends a test that would hang.
@@ -106,12 +106,12 @@ class Server:
                 for line in text.splitlines() if line and not line.startswith("#")}
 
     def wait_for_metric(self, name, wanted, timeout=WAIT_LIMIT_S):
-        deadline = time.monotonic() + timeout
+        start = time.monotonic()
         while True:
             value = self.metrics()[name]
-            if wanted(value) or time.monotonic() > deadline:
+            if wanted(value) or time.monotonic() > start + timeout:
                 return value
-            time.sleep(0.01)
+            pause_since(start)
 
     def memory_bytes(self):
         with open(f"/proc/{self.process.pid}/status", encoding="ascii") as file:
