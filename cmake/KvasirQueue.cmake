@@ -45,7 +45,7 @@ function(add_scripts group packages)
     string(REGEX REPLACE "(.*)_test\\.py$" "${group}/\\1" name ${file})
     file(SIZE ${script} bytes)  # A script with more text tends to run longer.
     math(EXPR cost "1 + ${bytes} / 1000")
-    kvasir_entry(${name} COMMAND ${python} -m unittest discover -v -s ${folder} -p ${file} PROPERTIES COST ${cost}
+    kvasir_entry(${name} COMMAND ${python} tools/run_script.py ${folder} ${file} PROPERTIES COST ${cost}
       FIXTURES_REQUIRED "build/release/kvasir;fetch/models;fetch/${group}")
     if(name MATCHES "${serial_scripts}")
       set_tests_properties(${name} PROPERTIES PROCESSORS ${all_test_slots} TIMEOUT 1800)  # For KVASIR_DRILLS=100.
