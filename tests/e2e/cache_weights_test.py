@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import unittest
 
-from cli_harness import BINARY, SMOLLM2, kvasir, need
+from cli_harness import BINARY, kvasir, slim_model
 
 
 def flip_a_bit(path, offset):
@@ -20,9 +20,8 @@ def flip_a_bit(path, offset):
 
 class CacheWeightsTest(unittest.TestCase):
     def setUp(self):
-        need(SMOLLM2)
         folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.model = shutil.copy(SMOLLM2, folder / "model.gguf")
+        self.model = shutil.copy(slim_model(), folder / "model.gguf")
         self.cache = folder / "new" / "weights"
         self.command = ["logits", str(self.model), "--tokens", "504,6376,314", "--top", "8"]
 
@@ -48,7 +47,7 @@ class CacheWeightsTest(unittest.TestCase):
         expected = self.cached_logits()
         (kept,) = self.cache.iterdir()
         good = kept.read_bytes()
-        for damage, place in ((flip_a_bit, 50_000_000), (flip_a_bit, len(good) - 20), (os.truncate, 4096), (os.truncate, 7)):
+        for damage, place in ((flip_a_bit, len(good) // 2), (flip_a_bit, len(good) - 20), (os.truncate, 4096), (os.truncate, 7)):
             damage(kept, place)
             self.assertEqual(self.cached_logits(), expected)
             self.assertTrue(kept.read_bytes() == good, place)

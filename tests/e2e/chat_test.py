@@ -12,8 +12,8 @@ import termios
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import (GEMMA, SMOLLM2, ProgramTest, Terminal, clean_environment, kvasir, need,  # noqa: E402
-                         process_file, wait_until)
+from cli_harness import (SMOLLM2, ProgramTest, Terminal, clean_environment, kvasir, need,  # noqa: E402
+                         process_file, slim_gemma, slim_model, wait_until)
 
 STATUS = r"\[(\d+) prompt tokens? \((\d+) reused\), (\d+) generated, [\d.]+ tokens/s[^\]]*\]"
 
@@ -24,9 +24,9 @@ class ChatTest(ProgramTest):
         self.folder = tempfile.TemporaryDirectory()
         self.addCleanup(self.folder.cleanup)
 
-    def open(self, *args):
+    def open(self, *args, model=None):
         environment = clean_environment(TERM="xterm", XDG_STATE_HOME=self.folder.name)
-        terminal = Terminal("chat", SMOLLM2, "--temp", "0", *args, env=environment)
+        terminal = Terminal("chat", model or slim_model(), "--temp", "0", *args, env=environment)
         self.addCleanup(terminal.close)
         terminal.read_until("/help")
         terminal.read_until("> ")
@@ -40,7 +40,7 @@ class ChatTest(ProgramTest):
         return [int(n) for n in re.search(STATUS, shown).groups()], shown
 
     def test_turns_reuse_what_came_before(self):
-        terminal = self.open("-n", "24")
+        terminal = self.open("-n", "24", model=SMOLLM2)
         (first_prompt, reused, generated), _ = self.turn(terminal, "What is the capital of France?")
         self.assertEqual(reused, 0)
         (second_prompt, reused, _), _ = self.turn(terminal, "And of Italy?")
@@ -56,7 +56,7 @@ class ChatTest(ProgramTest):
 
     def test_lines_are_broken_at_blanks(self):
         whole = self.works("chat", SMOLLM2, "--temp", "0", "-n", "30", stdin="Describe the sea.\n").stdout.decode()
-        terminal = self.open("-n", "30")
+        terminal = self.open("-n", "30", model=SMOLLM2)
         fcntl.ioctl(terminal.descriptor, termios.TIOCSWINSZ, struct.pack("4H", 24, 30, 0, 0))
         shown = self.turn(terminal, "Describe the sea.")[1].rpartition("the sea.\r\n")[2].partition("\033[2m")[0]
         self.assertEqual(shown.split(), whole.split())
@@ -75,7 +75,7 @@ class ChatTest(ProgramTest):
             self.assertEqual(continued.read(), unbroken.read())
 
     def test_interrupt_stops_the_answer_and_clears_the_line(self):
-        terminal = self.open("--logit-bias", "2:-inf")  # Without its end token, the answer waits for Ctrl-C.
+        terminal = self.open("--logit-bias", "2:-inf", model=SMOLLM2)  # Without its end token, the answer waits for Ctrl-C.
         terminal.type("Write a very long story about a fox.\r")
         terminal.read_until(r"fox\.\r\n.*\w{3}")  # The echo, then the answer.
         terminal.type("\x03")
@@ -118,7 +118,8 @@ class ChatTest(ProgramTest):
 
     def test_impatience_does_not_end_the_conversation(self):
         # The answer stops after the present step, so that step must last much longer than three Ctrl-C take.
-        terminal = self.open("--system", "word " * 30, "--isa", "scalar", "--threads", "1", "--logit-bias", "2:-inf")
+        terminal = self.open("--system", "word " * 30, "--isa", "scalar", "--threads", "1", "--logit-bias", "2:-inf",
+                             model=SMOLLM2)
         terminal.type("Hello\r")
         terminal.read_until("Hello\r\n")
 
@@ -139,7 +140,7 @@ class ChatTest(ProgramTest):
 
     def test_a_message_that_begins_with_a_slash(self):
         script = "//help\n"
-        result = self.works("chat", SMOLLM2, "--temp", "0", "-n", "8", stdin=script)
+        result = self.works("chat", slim_model(), "--temp", "0", "-n", "8", stdin=script)
         self.assertRegex(result.stderr.decode(), rf"\A{STATUS}\n\Z")
 
     def test_what_is_typed_during_an_answer_is_not_lost(self):
@@ -180,7 +181,7 @@ class ChatTest(ProgramTest):
 
     def test_a_script_on_a_pipe(self):
         script = "What is the capital of France?\nAnd of Italy?\n/quit\nnever read\n"
-        result = self.works("chat", SMOLLM2, "--temp", "0", "-n", "24", stdin=script)
+        result = self.works("chat", slim_model(), "--temp", "0", "-n", "24", stdin=script)
         self.assertNotIn(b"\x1b", result.stdout + result.stderr)
         self.assertGreaterEqual(len(result.stdout.splitlines()), 2)
         self.assertNotIn(b"> ", result.stdout)
@@ -189,21 +190,21 @@ class ChatTest(ProgramTest):
     def test_triple_quotes_make_one_message(self):
         saved = os.path.join(self.folder.name, "chat.json")
         script = f'/set system """Be\nbrief."""\n"""\n/quit\n\n  b\\\n"""\n"""one"""\n/save {saved}\n'
-        self.works("chat", SMOLLM2, "-n", "1", stdin=script)
+        self.works("chat", slim_model(), "-n", "1", stdin=script)
         with open(saved, encoding="utf-8") as file:
             texts = [message["content"] for message in json.load(file) if message["role"] != "assistant"]
         self.assertEqual(texts, ["Be\nbrief.", "/quit\n\n  b\\", "one"])
 
     def test_set_does_what_the_options_do(self):
-        expected = self.works("chat", SMOLLM2, "--temp", "1.5", "--seed", "7", "-n", "6", stdin="Hi\n").stdout
+        expected = self.works("chat", slim_model(), "--temp", "1.5", "--seed", "7", "-n", "6", stdin="Hi\n").stdout
         script = "/set parameter temperature 1.5\n/set seed 7\n/set num_predict 6\n/set top_p 9\n/set size 1\n/set seed\nHi\n"
-        result = self.works("chat", SMOLLM2, "--temp", "0", "-n", "2", stdin=script)
+        result = self.works("chat", slim_model(), "--temp", "0", "-n", "2", stdin=script)
         self.assertEqual(result.stdout, expected)
         self.assertEqual(result.stderr.count(b"kvasir: /set: "), 3)
 
     def test_a_full_context_says_what_helps(self):
         script = "Hello\n" + "word " * 100 + "\n"
-        result = kvasir("chat", SMOLLM2, "--temp", "0", "--ctx", "64", stdin="Tell a long story.\n" + script)
+        result = kvasir("chat", slim_model(), "--temp", "0", "--ctx", "64", stdin="Tell a long story.\n" + script)
         self.assertEqual(result.returncode, 1)
         notes = result.stderr.decode().splitlines()
         self.assertIn("the context of 64 is full: give --ctx 128 (the model's context is 8192); /reset starts over",
@@ -212,8 +213,7 @@ class ChatTest(ProgramTest):
                                     r"shorten the message, or give --ctx \d{3} \(")
 
     def test_a_model_without_template(self):
-        need(GEMMA)
-        self.fails("chat", GEMMA, says="chat template")
+        self.fails("chat", slim_gemma(), says="chat template")
 
 
 if __name__ == "__main__":

@@ -11,7 +11,7 @@ import family_folder
 import image_folder
 import openai
 import vector_folders
-from cli_harness import GEMMA, ProgramTest, need, small_model
+from cli_harness import ProgramTest, slim_gemma, slim_model
 from decision_folders import HEADER, MODELS, QUESTIONS, STATES, TURNS
 from server_harness import Router, Server, words
 
@@ -167,7 +167,7 @@ class AnswersTest(DecisionsTest):
         self.assertEqual((reply["answers"], reply["kvasir"]["image_tokens"]["encoded"]), (ask(server, [message], worded)["answers"], 64))
 
     def test_labels_after_z_are_those_of_a_written_out_prompt(self):
-        server = self.serve(small_model())
+        server = self.serve(slim_model())
         options = [str(i) for i in range(255)]
         answer = ask(server, "a", {"q": CHOICE["q"] | {"criteria": dict.fromkeys(options)}})["answers"]["q"]
         self.assertEqual(list(answer["probabilities"]), options)
@@ -183,8 +183,7 @@ class AnswersTest(DecisionsTest):
 
     def test_a_prompt_has_the_tokens_of_its_whole_text(self):
         (self.work / "template").write_text("{% for m in messages %}{{ m.content }}\n{% endfor %}")
-        need(GEMMA)
-        for model in (small_model(), GEMMA):
+        for model in (slim_model(), slim_gemma()):
             server = self.serve(model, "--chat-template", self.work / "template")
             for end, start in (("", "\n"), ("It ends.", " "), ("a" + "\n" * 301, "\n\n"), ("=" * 333, "~"), ("—" * 99 + " ", "~question")):
                 count = ask(server, end, {"q": CHOICE["q"] | {"instructions": start + "Which?"}})["usage"]["input_tokens"]

@@ -9,7 +9,7 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import family_folder
-from cli_harness import ProgramTest, small_model
+from cli_harness import ProgramTest, slim_model
 from server_harness import Server
 
 PROMPT = ",".join(str(3 + i * i % 59) for i in range(40))
@@ -61,7 +61,7 @@ class DraftTest(ProgramTest):
             self.assertGreater(self.answer(model, "--speculate", "ngram", option, model)["accepted_draft_tokens"], 50)
 
     def test_a_server_gives_the_same_replies_and_hits_within_its_memory(self):
-        model = small_model()
+        model = slim_model()
         prompt = "The committee met on Tuesday to review the proposal for the new harbour bridge. " * 3
         schema = {"type": "object", "properties": {"name": {"type": "string"}}, "required": ["name"]}
         bodies = [{"logprobs": 2},

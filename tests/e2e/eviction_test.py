@@ -5,7 +5,7 @@ import sys
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMALL_SHARE, small_model  # noqa: E402
+from cli_harness import SMALL_SHARE, slim_model  # noqa: E402
 from server_harness import Server, words  # noqa: E402
 
 
@@ -13,7 +13,7 @@ class EvictionTest(unittest.TestCase):
     def answers(self, rule, strategy):
         """Prompts of which some come back, in memory for about four of them."""
         memory = 24 * 2**20 // SMALL_SHARE
-        with Server(small_model(), "--kv-evict", rule, "--kv-strategy", strategy, "--kv-memory", memory,
+        with Server(slim_model(), "--kv-evict", rule, "--kv-strategy", strategy, "--kv-memory", memory,
                     "--ctx", 512) as server:
             choices = []
             for name in [1, 2, 3, 1, 4, 5, 1, 6, 2, 1]:

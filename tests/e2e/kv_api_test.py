@@ -8,21 +8,22 @@ import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMALL_SHARE, SMOLLM2, need, small_model, wait_until  # noqa: E402
+from cli_harness import SMALL_SHARE, SMOLLM2, need, slim_model, small_model, wait_until  # noqa: E402
 from server_harness import Server, words  # noqa: E402
 
 BLOCK = 16
-SMALL_MEMORY = ("--kv-memory", 16 * 2**20 // SMALL_SHARE)  # About 700 tokens of the small model.
+SMALL_MEMORY = ("--kv-memory", 16 * 2**20 // SMALL_SHARE)  # About 700 tokens of the slim model.
 ALPHA = {"Authorization": "Bearer alpha"}
 BETA = {"Authorization": "Bearer beta"}
 
 
 class KvApiTest(unittest.TestCase):
     ARGS = ()
+    model = staticmethod(slim_model)
 
     @classmethod
     def setUpClass(cls):
-        cls.server = Server(small_model(), *cls.ARGS)
+        cls.server = Server(cls.model(), *cls.ARGS)
 
     @classmethod
     def tearDownClass(cls):
@@ -330,6 +331,7 @@ class StartOfASmallMemoryTest(unittest.TestCase):
 
 class ShowTextTest(KvApiTest):
     ARGS = ("--kv-memory", "32M", "--max-batch", "2", "--kv-show-text")
+    model = staticmethod(small_model)  # Its answer lasts long enough to be seen running.
 
     def test_texts_and_the_end_of_the_server(self):
         prompt = words("shown", 25)

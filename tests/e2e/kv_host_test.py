@@ -2,7 +2,7 @@
 
 import unittest
 
-from cli_harness import small_model
+from cli_harness import slim_model
 from server_harness import Server
 
 PROMPT, OTHER = list(range(1000, 1033)), list(range(2000, 2033))
@@ -16,7 +16,7 @@ def ask(server, prompt):
 class KvHostTest(unittest.TestCase):
     def test_an_evicted_prompt_comes_back_from_host_memory(self):
         # The GPU has room for 4 blocks of 16 tokens.
-        with Server(small_model(), "--device", "simulated", "--kv-memory", "288K", "--max-batch", 1, "--kv-disk", "off",
+        with Server(slim_model(), "--device", "simulated", "--kv-memory", "288K", "--max-batch", 1, "--kv-disk", "off",
                     "--kv-host-memory", "16M") as server:
             first, cached = ask(server, PROMPT)
             self.assertEqual(cached, {"memory": 0, "host": 0, "disk": 0, "remote": 0})

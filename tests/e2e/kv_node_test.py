@@ -10,7 +10,7 @@ import tempfile
 import unittest
 import urllib.request
 
-from cli_harness import BINARY, clean_environment, freeze, small_model, wait_until
+from cli_harness import BINARY, clean_environment, freeze, slim_model, wait_until
 from kv_disk_test import ask, story
 from ports import free_port
 from server_harness import Server
@@ -70,7 +70,7 @@ def check_outages_are_logged_once(test, server):
 
 class KvNodeTest(unittest.TestCase):
     def serve(self, node, *args):
-        return Server(small_model(), "--kv-remote", f"node://127.0.0.1:{node.port}", *args)
+        return Server(slim_model(), "--kv-remote", f"node://127.0.0.1:{node.port}", *args)
 
     def wait_up(self, server, up):
         self.assertEqual(server.wait_for_metric('kvasir_store_up{store="remote"}', lambda value: value == up, 60), up)

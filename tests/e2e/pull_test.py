@@ -21,7 +21,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import (BINARY, SMOLLM2, ProgramTest, clean_environment, kvasir, make_certificate,  # noqa: E402
-                         need, wait_until)
+                         need, slim_model, wait_until)
 
 BODY = b"GGUF" + random.Random(7).randbytes(300_000)
 SUM = hashlib.sha256(BODY).hexdigest()
@@ -600,16 +600,15 @@ class PullTest(ProgramTest):
             self.refused(f"http://127.0.0.1:{nobody.getsockname()[1]}/m.gguf", code=1, says="refused")
 
     def test_run_and_inspect_pull_what_is_missing(self):
-        need(SMOLLM2)
-        with open(SMOLLM2, "rb") as file:
+        with open(slim_model(), "rb") as file:
             model = file.read()
-        server = self.server(lambda h, n: h.serve(body=model, cut=50_000_000 if n == 0 else None))
+        server = self.server(lambda h, n: h.serve(body=model, cut=len(model) // 2 if n == 0 else None))
         command = ("run", server.url("/smol.gguf"), "-p", "Say hello.", "-n", "3")
         first = self.works(*command, env=self.env)
-        self.assertEqual(os.path.getsize(self.path("smol.gguf")), len(model))
+        self.assertTrue(self.content("smol.gguf") == model)
         again = self.works(*command, env=self.env)
         self.assertEqual(first.stdout, again.stdout)
-        self.assertEqual(first.stdout, self.works("run", SMOLLM2, *command[2:]).stdout)
+        self.assertEqual(first.stdout, self.works("run", slim_model(), *command[2:]).stdout)
         self.assertIn(b"smol", self.works("inspect", server.url("/smol.gguf"), env=self.env).stdout.lower())
         self.assertEqual(len(server.seen), 2)
 
@@ -640,8 +639,7 @@ class PullTest(ProgramTest):
         self.assertEqual(len(server.seen), 4)
 
     def test_serve_pulls_what_is_missing(self):
-        need(SMOLLM2)
-        with open(SMOLLM2, "rb") as file:
+        with open(slim_model(), "rb") as file:
             model = file.read()
         server = self.server(lambda h, n: h.serve(body=model))
         for _ in range(2):

@@ -12,7 +12,7 @@ import unittest
 import openai
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, GEMMA, ROOT, SMOLLM2, clean_environment, need, wait_until  # noqa: E402
+from cli_harness import BINARY, ROOT, SMOLLM2, clean_environment, need, slim_gemma, wait_until  # noqa: E402
 from server_harness import Server, Stream  # noqa: E402
 
 MODEL = "SmolLM2-135M-Instruct.Q4_1"
@@ -415,11 +415,8 @@ class KeysTest(ServerTest):
 class GemmaTest(unittest.TestCase):
     """A model with BOS and without a chat template."""
 
-    def setUp(self):
-        need(GEMMA)
-
     def test_bos_is_scored_and_not_shown(self):
-        with Server(GEMMA, "--kv-memory", "128M") as server:
+        with Server(slim_gemma(), "--kv-memory", "128M") as server:
             choice = server.complete("Hello world", max_tokens=0, echo=True, logprobs=1)["choices"][0]
             self.assertEqual(choice["text"], "Hello world")
             self.assertEqual(choice["logprobs"]["tokens"], ["<bos>", "Hello", " world"])
@@ -435,13 +432,14 @@ class GemmaTest(unittest.TestCase):
             file.write("{{ bos_token }}{% for m in messages %}{{ m.role }}: {{ m.content }}\n{% endfor %}"
                        "{% if add_generation_prompt %}assistant:{% endif %}")
             file.flush()
-            with Server(GEMMA, "--kv-memory", "128M", "--chat-template", file.name) as server:
+            with Server(slim_gemma(), "--kv-memory", "128M", "--chat-template", file.name) as server:
                 prompt = server.post("/apply-template", {"messages": SKY})["prompt"]
                 self.assertEqual(prompt, "<bos>user: Why is the sky blue?\nassistant:")
                 chat = server.chat(SKY, max_tokens=8)
                 same = server.complete("user: Why is the sky blue?\nassistant:", max_tokens=8)
                 self.assertEqual(chat["choices"][0]["message"]["content"], same["choices"][0]["text"])
                 self.assertEqual(chat["usage"]["prompt_tokens"], same["usage"]["prompt_tokens"])
+                self.assertEqual(same["usage"]["prompt_tokens_details"]["cached_tokens"], same["usage"]["prompt_tokens"] - 1)
 
 
 class UnitFileTest(unittest.TestCase):

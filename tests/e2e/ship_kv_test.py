@@ -14,7 +14,7 @@ from contextlib import chdir
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
 import hybrid_model
-from cli_harness import ROOT, clean_environment, small_model
+from cli_harness import ROOT, clean_environment, slim_model
 from server_harness import WAIT_LIMIT_S, Server, words
 
 GUIDE = pathlib.Path(ROOT, "docs/guides/SHIP_KV.md").read_text()
@@ -74,7 +74,7 @@ class ShipKvTest(unittest.TestCase):
             self.assertEqual(server.request("GET", f"/v1/responses/{response['id']}")[0], 404)
 
     def test_the_document_arrives_without_other_chats_or_responses(self):
-        self.follow_the_guide(small_model())
+        self.follow_the_guide(slim_model())
 
     def test_a_recurrent_state_arrives_with_it(self):
         hybrid_model.write(self.model, "qwen35", large_states=True)

@@ -8,7 +8,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from bench_evict_test import lru, small_trace  # noqa: E402
-from cli_harness import SMOLLM2, ProgramTest, need  # noqa: E402
+from cli_harness import ProgramTest, slim_model  # noqa: E402
 
 FAST = ["--engine", "1000xh200:llama-8b"]  # Computing takes next to no time: only the cache matters.
 
@@ -57,14 +57,13 @@ class SimTest(ProgramTest):
         self.assertIn("<svg", page)
 
     def test_an_engine_is_described_by_a_measurement(self):
-        need(SMOLLM2)
-        measured = self.works("bench", "model", SMOLLM2, "-p", "64", "-n", "2", "-b", "1,4", "-r", "1", "--json")
+        measured = self.works("bench", "model", slim_model(), "-p", "64", "-n", "2", "-b", "1,4", "-r", "1", "--threads", "1", "--json")
         with open(self.page, "wb") as file:
             file.write(measured.stdout)
         result = json.loads(self.works("sim", "--trace", self.trace, "--engine", self.page, "--json", "-").stdout)
         self.assertFalse(result["estimated"])
-        # 30 layers of 3 heads with 64 keys and values of 2 bytes each.
-        self.assertAlmostEqual(result["variants"][0]["kv_memory_gb"], 3e6 * 30 * 3 * 64 * 2 * 2 / 1e9)
+        # 6 layers of 3 heads with 64 keys and values of 2 bytes each.
+        self.assertAlmostEqual(result["variants"][0]["kv_memory_gb"], 3e6 * 6 * 3 * 64 * 2 * 2 / 1e9)
 
     def test_bad_traces_name_the_line(self):
         good = '{"timestamp": 0, "input_length": 600, "output_length": 1, "hash_ids": [1, 2]}\n'

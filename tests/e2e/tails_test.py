@@ -5,7 +5,7 @@ import pathlib
 import tempfile
 import unittest
 
-from cli_harness import ProgramTest, small_model, wait_until
+from cli_harness import ProgramTest, slim_model, wait_until
 from kv_clear_test import block_files
 from kv_node_test import Node
 from kv_remote_test import Redis
@@ -35,7 +35,7 @@ class TailsTest(ProgramTest):
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def serve(self, *options):
-        return self.enterContext(Server(small_model(), "--threads", 1, "--kv-memory", "16M", *options))
+        return self.enterContext(Server(slim_model(), "--threads", 1, "--kv-memory", "16M", *options))
 
     def check(self, place, count_blocks, *options):
         first = self.serve(*options)
@@ -96,7 +96,7 @@ class TailsTest(ProgramTest):
     def test_a_repeated_run_computes_one_token(self):
         for words in (40, 45):
             (self.folder / "document").write_text(" word" * words)
-            first, again = (json.loads(self.works("run", small_model(), "-f", str(self.folder / "document"), "Why?", "-n", "20",
+            first, again = (json.loads(self.works("run", slim_model(), "-f", str(self.folder / "document"), "Why?", "-n", "20",
                                                   "--temp", "0", "--json", "--kv-disk", str(self.folder / "kv")).stdout)
                             for _ in range(2))
             self.assertEqual((again["tokens"], again["cached_tokens"]), (first["tokens"], first["prompt_tokens"] - 1))

@@ -8,7 +8,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMOLLM2, ProgramTest, kvasir, need  # noqa: E402
+from cli_harness import ProgramTest, kvasir, slim_model  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 BLOCK = 512
@@ -22,13 +22,12 @@ class TraceTest(ProgramTest):
             return self.works("trace", file.name).stdout.decode()
 
     def test_equal_ids_mean_equal_prompts(self):
-        need(SMOLLM2)
         tokens = random.Random(3).choices(range(1000, 9000), k=600)
         # (prompt, who may share its KV, answers)
         requests = [(tokens, "", 1), (tokens[:BLOCK] + [5, 6], "", 1), (tokens[:BLOCK], "", 1), (tokens, "", 2),
                     (tokens[1:30], "", 1), (tokens[:30], "", 1), (tokens[:30], "other", 1), (tokens[:30], "nobody", 1),
                     (tokens[:30], "nobody else", 1)]
-        with Server(SMOLLM2, "--kv-memory", "128M", "--log-trace") as server:
+        with Server(slim_model(), "--kv-memory", "128M", "--log-trace") as server:
             server.complete("xylophone event=trace", max_tokens=1, user='{"event":"trace",')
             for prompt, owner, answers in requests:
                 server.complete(prompt, max_tokens=3, ignore_eos=True, n=answers, no_store="nobody" in owner,

@@ -9,7 +9,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import small_model, wait_until  # noqa: E402
+from cli_harness import slim_model, wait_until  # noqa: E402
 from kv_node_test import Node  # noqa: E402
 from server_harness import Router, Server  # noqa: E402
 
@@ -26,7 +26,7 @@ def listed(process, **headers):
 class WithoutKeysTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.server = cls.enterClassContext(Server(small_model(), *SMALL))
+        cls.server = cls.enterClassContext(Server(slim_model(), *SMALL))
         cls.router = cls.enterClassContext(Router(cls.server.url))
         cls.server.complete(SECRET, max_tokens=1)
 
@@ -88,7 +88,7 @@ class WithKeysTest(unittest.TestCase):
         with contextlib.ExitStack() as stack:
             node = stack.enter_context(Node())
             address = f"127.0.0.1:{node.port}"
-            server = stack.enter_context(Server(small_model(), *SMALL, "--api-key", "k", "--kv-remote", f"node://{address}"))
+            server = stack.enter_context(Server(slim_model(), *SMALL, "--api-key", "k", "--kv-remote", f"node://{address}"))
             node.kill()
             server.post("/v1/completions", {"prompt": SECRET, "max_tokens": 1}, key)
             wait_until(lambda: address in json.dumps(server.request("GET", "/health", None, key)[2]), "the store to fail")
