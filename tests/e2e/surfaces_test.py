@@ -1,5 +1,6 @@
 """The server's other protocols with their real clients, and the fields that users of vLLM know."""
 
+import functools
 import json
 import os
 import sys
@@ -12,7 +13,7 @@ import openai
 from pydantic import BaseModel
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import ROOT, SMOLLM2, need  # noqa: E402
+from cli_harness import ROOT, SMOLLM2, need, wait_until  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 sys.path.insert(0, os.path.join(ROOT, "tools"))
@@ -23,21 +24,21 @@ GREEDY = {"temperature": 0}  # Anthropic's client has no argument for it.
 SKY = [{"role": "user", "content": "Why is the sky blue?"}]
 
 
+@functools.cache
+def shared_server():
+    need(SMOLLM2)
+    return unittest.enterModuleContext(Server(SMOLLM2, "--kv-memory", "128M", "--api-key", "secret"))
+
+
 class SurfacesTest(unittest.TestCase):
-    """One server, which asks for a key, for all tests of a class."""
+    """One server, which asks for a key, for all these tests."""
 
     @classmethod
     def setUpClass(cls):
-        need(SMOLLM2)
-        cls.server = Server(SMOLLM2, "--kv-memory", "128M", "--api-key", "secret")
-        cls.anthropic = anthropic.Anthropic(base_url=cls.server.url, api_key="secret", max_retries=0, timeout=300)
-        cls.openai = openai.OpenAI(base_url=cls.server.url + "/v1", api_key="secret", max_retries=0, timeout=300)
-
-    @classmethod
-    def tearDownClass(cls):
-        cls.anthropic.close()
-        cls.openai.close()
-        cls.server.kill()
+        cls.server = shared_server()
+        options = {"api_key": "secret", "max_retries": 0, "timeout": 300}
+        cls.anthropic = cls.enterClassContext(anthropic.Anthropic(base_url=cls.server.url, **options))
+        cls.openai = cls.enterClassContext(openai.OpenAI(base_url=cls.server.url + "/v1", **options))
 
     def chat(self, messages, **fields):
         """What chat completions say: every protocol must say the same."""
@@ -276,8 +277,12 @@ class VllmTest(SurfacesTest):
         self.assertIn("im_start", about["chat_template"])
 
     def test_metrics_of_vllms_dashboard(self):
+        def metrics():
+            return self.server.request("GET", "/metrics", headers={"Authorization": "Bearer secret"})[2]
+
         self.chat(SKY, max_tokens=3)
-        _, _, text = self.server.request("GET", "/metrics", headers={"Authorization": "Bearer secret"})
+        wait_until(lambda: "\nvllm:request_success_total{" in metrics(), "the count, which follows the reply")
+        text = metrics()
         label = f'{{model_name="{MODEL}"'
         for name in ("e2e_request_latency_seconds", "inter_token_latency_seconds", "request_time_per_output_token_seconds",
                      "time_to_first_token_seconds", "request_prompt_tokens", "request_generation_tokens"):
