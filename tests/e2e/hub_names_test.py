@@ -1,5 +1,6 @@
 """Models by name: OWNER/REPO[:TYPE], `list` and `rm`, against an imitated hub. huggingface_hub judges the cache."""
 
+import functools
 import glob
 import hashlib
 import json
@@ -26,10 +27,9 @@ def gguf(seed):
     return b"GGUF" + random.Random(seed).randbytes(50_000)
 
 
-def tiny_folder(seed=1, **settings):
-    """The files of a Llama with one layer, in two shards, whose tokens are bytes."""
-    shown = [*range(33, 127), *range(161, 173), *range(174, 256)]
-    tokens = [chr(code) for code in [*shown, *range(256, 512 - len(shown))]]
+@functools.cache
+def tiny_shards(seed):
+    """(the files, the file of each tensor)"""
     shapes = {"embed_tokens": [256, 64], "norm": [64], "layers.0.input_layernorm": [64],
               "layers.0.post_attention_layernorm": [64]}
     shapes |= {f"layers.0.self_attn.{name}_proj": [64, 64] for name in "qkvo"}
@@ -47,6 +47,14 @@ def tiny_folder(seed=1, **settings):
         text = json.dumps(header).encode()
         text += b" " * (-len(text) % 8)
         files[name] = struct.pack("<Q", len(text)) + text + data
+    return files, places
+
+
+def tiny_folder(seed=1, **settings):
+    """The files of a Llama with one layer, in two shards, whose tokens are bytes."""
+    shown = [*range(33, 127), *range(161, 173), *range(174, 256)]
+    tokens = [chr(code) for code in [*shown, *range(256, 512 - len(shown))]]
+    files, places = tiny_shards(seed)
     texts = {
         "model.safetensors.index.json": {"weight_map": places},
         "config.json": {"model_type": "llama", "hidden_size": 64, "intermediate_size": 64, "num_hidden_layers": 1,

@@ -25,7 +25,8 @@ def stop(store):
 
 class StoredResponsesTest(FleetTest):
     def api(self, server, who="any"):
-        return self.enterContext(openai.OpenAI(base_url=server.url + "/v1", api_key=who, max_retries=0)).responses
+        http = openai.DefaultHttpxClient(verify=False)  # No TLS is used, and reading the trusted certificates is slow.
+        return self.enterContext(openai.OpenAI(base_url=server.url + "/v1", api_key=who, max_retries=0, http_client=http)).responses
 
     @staticmethod
     def talk(api, questions, previous=None, **fields):
