@@ -28,7 +28,8 @@ using Args = std::vector<std::string>;
 constexpr const char* kVersion = "kvasir " KVASIR_VERSION;
 
 // The parser with every command registered. A fresh one is built for each parse, since CLI11 keeps
-// what it has seen.
+// what it has seen. A command gets its options when they are first needed, because adding those of
+// all commands takes milliseconds.
 class CommandTree {
  public:
   CommandTree() : root_("Run and serve large language models on CPUs", "kvasir") {
@@ -46,14 +47,32 @@ class CommandTree {
       apps_.push_back(AddCommand(*command));
       Child(root_, command->path().front())->group(HelpGroupOf(command->path().front()));
     }
+    has_options_.resize(commands_.size());
   }
 
   // Only `command`, which stays with the caller.
-  explicit CommandTree(Command& command) { apps_.push_back(AddCommand(command)); }
+  explicit CommandTree(Command& command) {
+    apps_.push_back(AddCommand(command));
+    AddOptions(*apps_.back(), command);
+    has_options_.push_back(true);
+  }
+
+  // `stack` has the first argument last. Throws what CLI11 throws.
+  void Parse(Args stack) {
+    for (size_t i = 0; i < commands_.size(); ++i) {
+      if (std::ranges::count(stack, apps_[i]->get_name()) > 0) app(i);
+    }
+    root_.parse(stack);
+  }
+
+  CLI::App& app(size_t i) {
+    if (!has_options_[i]) AddOptions(*apps_[i], *commands_[i]);
+    has_options_[i] = true;
+    return *apps_[i];
+  }
 
   CLI::App& root() { return root_; }
   size_t size() const { return commands_.size(); }
-  CLI::App& app(size_t i) { return *apps_[i]; }
   std::vector<std::string> path(size_t i) const { return commands_[i]->path(); }
   const Command& command(size_t i) const { return *commands_[i]; }
   std::unique_ptr<Command> Take(size_t i) { return std::move(commands_[i]); }
@@ -80,7 +99,7 @@ class CommandTree {
     return nullptr;
   }
 
-  CLI::App* AddCommand(Command& command) {
+  CLI::App* AddCommand(const Command& command) {
     const std::vector<std::string> path = command.path();
     CLI::App* parent = &root_;
     for (size_t depth = 0; depth + 1 < path.size(); ++depth) {
@@ -94,18 +113,20 @@ class CommandTree {
       }
       parent = next;
     }
-    CLI::App* app = parent->add_subcommand(path.back(), command.description());
-    AddCommonFlags(*app, &command);
-    app->option_defaults()->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
-    Options options(app);
+    return parent->add_subcommand(path.back(), command.description());
+  }
+
+  void AddOptions(CLI::App& app, Command& command) {
+    AddCommonFlags(app, &command);
+    app.option_defaults()->multi_option_policy(CLI::MultiOptionPolicy::TakeLast);
+    Options options(&app);
     command.Register(options);
-    AcceptRetired(*app);
-    app->footer(
+    AcceptRetired(app);
+    app.footer(
         "Most long options can also be set as KVASIR_<OPTION> in the environment or\n"
         "as `option = value` in the configuration file; the command line comes first.");
     // Unknown options are reported by us, with a hint.
-    app->allow_extras();
-    return app;
+    app.allow_extras();
   }
 
   void AcceptRetired(CLI::App& app) {
@@ -132,6 +153,7 @@ class CommandTree {
   std::string config_;
   std::vector<std::unique_ptr<Command>> commands_;
   std::vector<CLI::App*> apps_;
+  std::vector<bool> has_options_;
 };
 
 std::vector<std::string> NamesOf(const CLI::Option& option) {
@@ -314,7 +336,7 @@ Status CheckSettingValue(const std::vector<std::string>& path, const Args& setti
                            JoinTexts(setting.values, ", "), error.what());
   };
   try {
-    tree.root().parse(args);
+    tree.Parse(args);
   } catch (const CLI::ConversionError& error) {
     return refuse(error);
   } catch (const CLI::ValidationError& error) {
@@ -333,7 +355,7 @@ std::vector<std::string> GivenOptions(size_t command, const Args& args, ModelSec
   CommandTree tree;
   Args stack(args.rbegin(), args.rend());
   try {
-    tree.root().parse(stack);
+    tree.Parse(stack);
   } catch (const CLI::ParseError&) {
   }
   std::vector<std::string> given;
@@ -601,7 +623,7 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
   }
   std::reverse(all.begin(), all.end());  // CLI11 takes a stack.
   try {
-    tree.root().parse(all);
+    tree.Parse(all);
   } catch (const CLI::CallForVersion&) {
     return ParsedCommandLine{nullptr, std::string(kVersion) + "\n"};
   } catch (const CLI::CallForHelp&) {
@@ -681,7 +703,7 @@ Status ModelSections::Apply(const std::string& typed, Command& serve) const {
     args.insert(args.end(), added.begin(), added.end());
   }
   try {
-    tree.root().parse(Args(args.rbegin(), args.rend()));
+    tree.Parse(Args(args.rbegin(), args.rend()));
   } catch (const CLI::ParseError& error) {
     return InvalidArgument("serve: {}", error.what());
   }
