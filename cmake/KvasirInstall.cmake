@@ -7,6 +7,10 @@
 # lib/kvasir is searched before the system's folders. DT_RPATH, unlike DT_RUNPATH, also holds for the libraries
 # that libraries load, so these are copied unchanged.
 set_target_properties(kvasir PROPERTIES INSTALL_RPATH $ORIGIN/../lib/kvasir)
+if(NOT CMAKE_CROSSCOMPILING)
+  # Otherwise CMake reserves room for that path with empty entries, and each of them means the current folder.
+  set_target_properties(kvasir PROPERTIES BUILD_WITH_INSTALL_RPATH ON)
+endif()
 target_link_options(kvasir PRIVATE LINKER:--disable-new-dtags)
 
 set(docs ${CMAKE_INSTALL_DATADIR}/doc/kvasir)
