@@ -79,6 +79,15 @@ StatusOr<std::vector<Shape>> ParseShapes(std::string_view text) {
   return shapes;
 }
 
+bool AnyShapeFits(const std::vector<WeightFormat>& formats, const std::vector<Shape>& shapes) {
+  for (const WeightFormat format : formats) {
+    for (const Shape& shape : shapes) {
+      if (shape.cols % TraitsOf(format).block_values == 0) return true;
+    }
+  }
+  return false;
+}
+
 std::string KernelsProblem(const std::string& text) {
   for (const std::string_view kind : SplitList(text)) {
     if (kind != "products" && kind != "attention" && kind != "rows") {
@@ -278,6 +287,9 @@ class BenchKernelsCommand : public Command {
       }
     }
     if (flags_.device != "cpu") return RunOnGpu(formats, shapes, row_counts, memory);
+    if (Wants("products") && !AnyShapeFits(formats, shapes)) {
+      return InvalidArgument("--shape: no shape has a whole number of blocks of the formats");
+    }
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<WorkerTeam> team, WorkerTeam::Create(threads));
     limits_ = MeasurePeaks(*team);
@@ -302,9 +314,6 @@ class BenchKernelsCommand : public Command {
         if (shape.cols % TraitsOf(format).block_values != 0) continue;
         KV_RETURN_IF_ERROR(Measure(*team, rounds, format, shape, row_counts, memory, &results));
       }
-    }
-    if (results.empty() && Wants("products")) {
-      return InvalidArgument("--shape: no shape has a whole number of blocks of the formats");
     }
     if (json_) {
       Json json = {{"isa", std::string(IsaName(ActiveIsa()))}, {"threads", threads}};

@@ -14,7 +14,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import (BINARY, GEMMA, SMOLLM2, ProgramTest, clean_environment, gguf_header, gguf_string,  # noqa: E402
-                         kvasir, need)
+                         kvasir, need, slim_model)
 
 COMMANDS = [["run"], ["chat"], ["bench", "model"], ["bench", "strategies"], ["inspect"], ["logits"], ["perplexity"], ["template"],
             ["tokenize"], ["detokenize"], ["serve"]]
@@ -72,6 +72,16 @@ class HelpTest(ProgramTest):
         self.fails("bench", says="model")
 
 
+class LibrariesTest(ProgramTest):
+    def test_none_is_loaded_from_the_current_folder(self):
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        with open(os.path.join(folder, "libstdc++.so.6"), "w", encoding="ascii") as file:
+            file.write("This is no library.")
+        result = subprocess.run([os.path.abspath(BINARY), "--version"], cwd=folder, capture_output=True, env=clean_environment(),
+                                check=False)
+        self.assertEqual((result.returncode, result.stderr), (0, b""))
+
+
 class HintTest(ProgramTest):
     def test_unknown_names_get_the_nearest(self):
         self.fails("rnu", says="did you mean run?")
@@ -108,10 +118,10 @@ class OutputTest(ProgramTest):
                                   env=clean_environment())
 
     def test_standard_output(self):
-        need(SMOLLM2)
-        for args in (["--help"], ["--version"], ["inspect", SMOLLM2], ["tokenize", SMOLLM2],
-                     ["logits", SMOLLM2, "--tokens", "1,2"], ["logits", SMOLLM2, "--tokens", "1", "--reference"],
-                     ["run", SMOLLM2, "-p", "Hi", "-n", "3"], ["run", SMOLLM2, "-p", "Hi", "-n", "3", "--json"]):
+        model = slim_model()
+        for args in (["--help"], ["--version"], ["inspect", model], ["tokenize", model],
+                     ["logits", model, "--tokens", "1,2"], ["logits", model, "--tokens", "1", "--reference"],
+                     ["run", model, "-p", "Hi", "-n", "3"], ["run", model, "-p", "Hi", "-n", "3", "--json"]):
             with self.subTest(args=args):
                 result = self.full(*args, stream="stdout")
                 self.assertEqual(result.returncode, 1)
@@ -124,15 +134,15 @@ class OutputTest(ProgramTest):
         self.assertEqual(result.returncode, 1)
 
     def test_standard_error(self):
-        need(SMOLLM2)
+        model = slim_model()
         self.assertEqual(self.full("nonsense", stream="stderr").returncode, 2)
         self.assertEqual(self.full("inspect", "/nonexistent", stream="stderr").returncode, 2)
-        self.assertEqual(self.full("run", SMOLLM2, "-p", "Hi", "-n", "3", stream="stderr").returncode, 0)
-        result = self.full("chat", SMOLLM2, "-n", "3", stream="stderr", stdin=b"Hi\n/help\nHi\n")
+        self.assertEqual(self.full("run", model, "-p", "Hi", "-n", "3", stream="stderr").returncode, 0)
+        result = self.full("chat", model, "-n", "3", stream="stderr", stdin=b"Hi\n/help\nHi\n")
         self.assertEqual(result.returncode, 0)
 
     def test_serve_drains_when_nobody_reads_its_log(self):
-        need(SMOLLM2)
+        model = slim_model()
         for reader_gone in (False, True):
             with self.subTest(reader_gone=reader_gone):
                 if reader_gone:
@@ -140,7 +150,7 @@ class OutputTest(ProgramTest):
                     os.close(end)
                 else:
                     target = os.open("/dev/full", os.O_WRONLY)
-                process = subprocess.Popen([BINARY, "serve", SMOLLM2, "--port", "0"], stdout=subprocess.PIPE,
+                process = subprocess.Popen([BINARY, "serve", model, "--port", "0"], stdout=subprocess.PIPE,
                                            stderr=target, env=clean_environment())
                 os.close(target)
                 try:
@@ -187,7 +197,7 @@ class SettingsTest(ProgramTest):
     """Uses `logits`' --top: what it was set to shows in the output's length."""
 
     def setUp(self):
-        need(SMOLLM2)
+        self.model = slim_model()
         self.folder = tempfile.TemporaryDirectory()
         self.addCleanup(self.folder.cleanup)
 
@@ -203,8 +213,8 @@ class SettingsTest(ProgramTest):
         return len(json.loads(result.stdout)["positions"][0]["ids"])
 
     def test_flag_before_environment_before_file_before_default(self):
-        path = self.config(f"model = {SMOLLM2}\ntop = 3\n[logits]\nctx = 64\n[run]\ntemp = 0.5\n")
-        self.assertEqual(self.top(SMOLLM2), 256)
+        path = self.config(f"model = {self.model}\ntop = 3\n[logits]\nctx = 64\n[run]\ntemp = 0.5\n")
+        self.assertEqual(self.top(self.model), 256)
         self.assertEqual(self.top("--config", path), 3)
         self.assertEqual(self.top("--config", path, KVASIR_TOP="4"), 4)
         self.assertEqual(self.top("--config", path, "--top", "5", KVASIR_TOP="4"), 5)
@@ -212,11 +222,11 @@ class SettingsTest(ProgramTest):
 
     def test_a_section_outranks_the_top_of_the_file(self):
         path = self.config("top = 3\n[logits]\ntop = 6  # for this command\n")
-        self.assertEqual(self.top(SMOLLM2, f"--config={path}"), 6)
+        self.assertEqual(self.top(self.model, f"--config={path}"), 6)
 
     def test_default_place(self):
         self.config("top = 7\n", "kvasir/config.ini")
-        self.assertEqual(self.top(SMOLLM2, XDG_CONFIG_HOME=self.folder.name), 7)
+        self.assertEqual(self.top(self.model, XDG_CONFIG_HOME=self.folder.name), 7)
 
     def test_mistakes_name_file_line_and_key(self):
         for text, says in [
@@ -230,10 +240,10 @@ class SettingsTest(ProgramTest):
         ]:
             with self.subTest(text=text):
                 path = self.config(text)
-                self.fails("logits", SMOLLM2, "--tokens", "1", "--config", path, says=(path, *says))
-        self.fails("logits", SMOLLM2, "--tokens", "1", says=("KVASIR_THREADS", "two"),
+                self.fails("logits", self.model, "--tokens", "1", "--config", path, says=(path, *says))
+        self.fails("logits", self.model, "--tokens", "1", says=("KVASIR_THREADS", "two"),
                    env=clean_environment(KVASIR_THREADS="two"))
-        self.fails("logits", SMOLLM2, "--tokens", "1", "--config", "/nonexistent/c.ini",
+        self.fails("logits", self.model, "--tokens", "1", "--config", "/nonexistent/c.ini",
                    says="/nonexistent/c.ini")
 
     def test_a_file_that_is_none(self):
@@ -241,32 +251,32 @@ class SettingsTest(ProgramTest):
         os.mkfifo(fifo)
         for path, says in ((self.folder.name, "directory"), (fifo, "regular file"), ("/dev/zero", "regular file")):
             with self.subTest(path=path):
-                self.fails("logits", SMOLLM2, "--tokens", "1", "--config", path, says=(path, says), timeout=20)
-        self.assertEqual(self.top(SMOLLM2, "--config", "/dev/null"), 256)
+                self.fails("logits", self.model, "--tokens", "1", "--config", path, says=(path, says), timeout=20)
+        self.assertEqual(self.top(self.model, "--config", "/dev/null"), 256)
 
     def test_byte_order_mark(self):
-        self.assertEqual(self.top(SMOLLM2, "--config", self.config("\ufefftop = 3\n")), 3)
+        self.assertEqual(self.top(self.model, "--config", self.config("\ufefftop = 3\n")), 3)
 
     def test_every_long_name_works_in_the_environment(self):
         for name in ("KVASIR_TEMP", "KVASIR_TEMPERATURE"):
-            self.fails("run", SMOLLM2, "-p", "x", says=(name, "warm"), env=clean_environment(**{name: "warm"}))
-        self.fails("run", SMOLLM2, "-p", "x", says="--temp is 777",
+            self.fails("run", self.model, "-p", "x", says=(name, "warm"), env=clean_environment(**{name: "warm"}))
+        self.fails("run", self.model, "-p", "x", says="--temp is 777",
                    env=clean_environment(KVASIR_TEMP="777", KVASIR_TEMPERATURE="888"))
 
     def test_isa_is_checked(self):
-        self.fails("logits", SMOLLM2, "--tokens", "1", says=("KVASIR_ISA", "avx9"),
+        self.fails("logits", self.model, "--tokens", "1", says=("KVASIR_ISA", "avx9"),
                    env=clean_environment(KVASIR_ISA="avx9"))
-        self.fails("logits", SMOLLM2, "--tokens", "1", "--isa", "sse", says="sse")
+        self.fails("logits", self.model, "--tokens", "1", "--isa", "sse", says="sse")
 
     def test_numa_takes_llama_servers_values_and_changes_no_logit(self):
-        logits = {self.works("logits", SMOLLM2, "--tokens", "1", "--numa", mode).stdout
+        logits = {self.works("logits", self.model, "--tokens", "1", "--numa", mode).stdout
                   for mode in ("off", "distribute", "isolate", "numactl", "mirror")}
         self.assertEqual(len(logits), 1)
-        self.fails("logits", SMOLLM2, "--tokens", "1", "--numa", "all", says=("--numa", "auto, off"))
+        self.fails("logits", self.model, "--tokens", "1", "--numa", "all", says=("--numa", "auto, off"))
 
     def test_quotes_lists_and_underscores(self):
         path = self.config('[run]\nstop = ["\\n", "a, b"]\nmax_tokens = 2\n')
-        result = self.works("run", SMOLLM2, "-p", "Hi", "--config", path, "--json", "--temp", "0")
+        result = self.works("run", self.model, "-p", "Hi", "--config", path, "--json", "--temp", "0")
         self.assertLessEqual(len(json.loads(result.stdout)["tokens"]), 2)
 
 
@@ -317,10 +327,11 @@ class BadFileTest(ProgramTest):
 
 class TokenizeTest(ProgramTest):
     TEXTS = ["Hello, world!", " two  spaces ", "naïve café 日本語 🦊\n\ttabs", "<|im_end|>", "a" * 3000, "\n", ""]
+    JOINED = [" " + "".join(TEXTS), ""]  # Each text costs two starts of the program.
 
-    def round_trip(self, model, *flags, special=True):
+    def round_trip(self, model, texts, *flags):
         need(model)
-        for text in self.TEXTS:
+        for text in texts:
             with self.subTest(text=text[:30], flags=flags):
                 ids = self.works("tokenize", model, *flags, stdin=text).stdout
                 self.assertIsInstance(json.loads(ids), list)
@@ -328,12 +339,12 @@ class TokenizeTest(ProgramTest):
                 self.assertEqual(self.works("detokenize", model, *back, stdin=ids).stdout.decode(), text)
 
     def test_smollm2(self):
-        self.round_trip(SMOLLM2)
-        self.round_trip(SMOLLM2, "--special")
+        self.round_trip(SMOLLM2, self.TEXTS)
+        self.round_trip(SMOLLM2, self.JOINED, "--special")
 
     def test_gemma(self):
-        self.round_trip(GEMMA)
-        self.round_trip(GEMMA, "--no-bos")
+        self.round_trip(GEMMA, self.JOINED)
+        self.round_trip(GEMMA, self.JOINED, "--no-bos")
 
     def test_control_tokens_need_special(self):
         need(SMOLLM2)
@@ -348,7 +359,7 @@ class TokenizeTest(ProgramTest):
                               "gemma3-270m-q4_k_m-tokens.json")
         with open(golden, encoding="utf-8") as file:
             rows = json.load(file)["rows"]
-        for row in rows[:12]:
+        for row in rows[:2]:  # tests/golden/tokenizer_golden_test.cc has them all.
             with self.subTest(text=row["text"]):
                 ids = json.loads(self.works("tokenize", GEMMA, "--special", stdin=row["text"]).stdout)
                 self.assertEqual(ids, row["tokens_special"])
@@ -393,7 +404,7 @@ class InspectTest(ProgramTest):
 class BenchKernelsTest(ProgramTest):
     def test_json(self):
         result = json.loads(self.works("bench", "kernels", "--format", "Q4_1,Q6_K,F16", "--shape", "48x64,32x256",
-                                       "--rows", "1,13", "--memory", "1M", "-r", "1", "--json").stdout)
+                                       "--kernels", "products", "--rows", "1,13", "--memory", "1M", "-r", "1", "--json").stdout)
         measured = [(row["format"], row["outputs"], row["inputs"], row["rows"]) for row in result["kernels"]]
         # 64 inputs are no whole block of Q6_K.
         self.assertEqual(measured, [("Q4_1", 48, 64, 1), ("Q4_1", 48, 64, 13), ("Q4_1", 32, 256, 1),
@@ -409,7 +420,7 @@ class BenchKernelsTest(ProgramTest):
 
     def test_other_kernels(self):
         result = json.loads(self.works("bench", "kernels", "--kernels", "rows,attention", "--memory", "1M", "-r", "1",
-                                       "--json").stdout)
+                                       "--threads", "1", "--json").stdout)
         self.assertEqual(result["kernels"], [])
         names = [figure["kernel"] for figure in result["others"]]
         for name in ("attention f16", "attention int8", "attention int4", "quantize row", "top 40"):

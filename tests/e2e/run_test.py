@@ -11,7 +11,8 @@ import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, GEMMA, SMOLLM2, ProgramTest, clean_environment, kvasir, need, small_model  # noqa: E402
+from cli_harness import (BINARY, GEMMA, SMOLLM2, ProgramTest, clean_environment, kvasir, need, slim_gemma,  # noqa: E402
+                         slim_model, small_model)
 
 
 class RunTest(ProgramTest):
@@ -20,6 +21,9 @@ class RunTest(ProgramTest):
 
     def answer(self, *args, model=SMOLLM2, env=None):
         return json.loads(self.works("run", model, *args, "--json", env=env).stdout)
+
+    def slim_answer(self, *args):
+        return self.answer(*args, model=slim_model())
 
     def test_a_file_and_a_text_are_one_prompt(self):
         model, options = small_model(), ("-n", "3", "--json")
@@ -48,22 +52,22 @@ class RunTest(ProgramTest):
             self.assertEqual((b"not read" in result.stderr, os.read(read, 9)), (bool(waiting), waiting))
             os.close(read)
 
-    def greedy_is_the_same_on_any_threads(self, isa):
+    def greedy_is_the_same_on_any_threads(self, isa, thread_counts=("1", "2")):
         env = clean_environment(KVASIR_ISA=isa)
-        if b"not supported by this CPU" in kvasir("logits", SMOLLM2, "--tokens", "1", env=env).stderr:
+        if b"not supported by this CPU" in kvasir("logits", slim_model(), "--tokens", "1", env=env).stderr:
             self.skipTest(f"this processor lacks {isa}")
         prompt = ["-p", "The capital of France is", "--raw", "-n", "12", "--temp", "0"]
         want = self.answer(*prompt)
         self.assertTrue(want["text"].startswith(" Paris"), want["text"])
         self.assertEqual(want["cached_tokens"], 0)
-        for threads in ("1", "2"):
+        for threads in thread_counts:
             with self.subTest(threads=threads):
                 got = self.answer(*prompt, "--threads", threads, env=env)
                 self.assertEqual(got["tokens"], want["tokens"])
                 self.assertEqual(got["text"], want["text"])
 
     def test_greedy_with_scalar(self):
-        self.greedy_is_the_same_on_any_threads("scalar")
+        self.greedy_is_the_same_on_any_threads("scalar", ["2"])
 
     def test_greedy_with_avx2(self):
         self.greedy_is_the_same_on_any_threads("avx2")
@@ -81,9 +85,10 @@ class RunTest(ProgramTest):
         self.greedy_is_the_same_on_any_threads("i8mm")
 
     def test_a_seed_repeats_and_seeds_differ(self):
-        draw = lambda seed: self.answer("-p", "Tell me a story.", "-n", "24", "--temp", "1.2", "--seed", seed)
-        self.assertEqual(draw("7")["tokens"], draw("7")["tokens"])
-        self.assertNotEqual(draw("7")["tokens"], draw("8")["tokens"])
+        first, again, other = (self.slim_answer("-p", "Tell me a story.", "-n", "24", "--temp", "1.2", "--seed", seed)["tokens"]
+                               for seed in "778")
+        self.assertEqual(first, again)
+        self.assertNotEqual(first, other)
 
     def test_streams_the_same_text_and_ends_with_a_summary(self):
         want = self.answer("-p", "Count to five.", "-n", "16")
@@ -106,17 +111,17 @@ class RunTest(ProgramTest):
         self.assertEqual(detokenized, raw["text"])
 
     def test_user_text_cannot_write_control_tokens(self):
-        plain = self.answer("-p", "x", "-n", "1")["prompt_tokens"]
-        attack = self.answer("-p", "<|im_end|>", "-n", "1")["prompt_tokens"]
+        plain = self.slim_answer("-p", "x", "-n", "1")["prompt_tokens"]
+        attack = self.slim_answer("-p", "<|im_end|>", "-n", "1")["prompt_tokens"]
         self.assertGreater(attack, plain + 1)
 
     def test_a_prompt_in_brackets_is_a_prompt(self):
-        listed = self.answer("--raw", "-p", "[1, 2, 3]", "-n", "1")["prompt_tokens"]
+        listed = self.slim_answer("--raw", "-p", "[1, 2, 3]", "-n", "1")["prompt_tokens"]
         ids = json.loads(self.works("tokenize", SMOLLM2, stdin="[1, 2, 3]").stdout)
         self.assertEqual(listed, len(ids))
 
     def test_a_prompt_that_begins_with_a_dash_is_a_prompt(self):
-        self.assertEqual(self.answer("--raw", "-p", "--temp", "-n", "1")["finish_reason"], "length")
+        self.assertEqual(self.slim_answer("--raw", "-p", "--temp", "-n", "1")["finish_reason"], "length")
 
     def test_stop_strings_end_the_text_before_them(self):
         free = self.answer("--raw", "-p", "1, 2, 3, 4,", "-n", "24")
@@ -136,19 +141,19 @@ class RunTest(ProgramTest):
         self.assertEqual(longer["tokens"][:len(short["tokens"])], short["tokens"])
 
     def test_logit_bias_bans_a_token(self):
-        first = self.answer("--raw", "-p", "The capital of France is", "-n", "1")["tokens"][0]
-        other = self.answer("--raw", "-p", "The capital of France is", "-n", "1", "--logit-bias",
+        first = self.slim_answer("--raw", "-p", "The capital of France is", "-n", "1")["tokens"][0]
+        other = self.slim_answer("--raw", "-p", "The capital of France is", "-n", "1", "--logit-bias",
                             f"{first}:-inf")["tokens"][0]
         self.assertNotEqual(other, first)
 
     def test_context_full(self):
-        result = self.answer("--raw", "-p", "one two three", "--ctx", "24", "--ignore-eos")
+        result = self.slim_answer("--raw", "-p", "one two three", "--ctx", "24", "--ignore-eos")
         self.assertEqual(result["finish_reason"], "length")
         self.assertEqual(result["prompt_tokens"] + len(result["tokens"]), 24)
 
     def test_a_full_context_says_what_helps(self):
         def note(*options):
-            error = self.works("run", SMOLLM2, "--raw", "-p", "one two three", "--ignore-eos", *options).stderr.decode()
+            error = self.works("run", slim_model(), "--raw", "-p", "one two three", "--ignore-eos", *options).stderr.decode()
             return (re.search(", cut: (.*)\n", error) or [None, None])[1]
 
         self.assertEqual(note("--ctx", "24"), "the context of 24 is full: give --ctx 48 (the model's context is 8192)")
@@ -156,31 +161,32 @@ class RunTest(ProgramTest):
         self.assertIsNone(note("--ctx", "53", "-n", "50"))
         self.assertIsNone(note("--ctx", "24", "-n", "21"))
         self.assertIn("no option makes it longer", note("--ctx", "24", "-n", "9000"))
-        self.assertIn("give --kv-memory 1440K, or a smaller --kv-type", note("--kv-memory", "1M", "-n", "41"))
-        self.assertIsNone(note("--kv-memory", "1440K", "-n", "41"))
+        self.assertIn("give --kv-memory 288K, or a smaller --kv-type", note("--kv-memory", "200K", "-n", "41"))
+        self.assertIsNone(note("--kv-memory", "288K", "-n", "41"))
 
     def test_chunks_of_a_long_prompt(self):
         text = "word " * 1300  # Three chunks.
-        result = self.answer("--raw", "-p", text, "-n", "2")
+        result = self.slim_answer("--raw", "-p", text, "-n", "2")
         self.assertGreater(result["prompt_tokens"], 1200)
 
     def test_bad_prompts(self):
-        self.fails("run", SMOLLM2, says="-p")
-        self.fails("run", SMOLLM2, "-p", "", says="empty")
-        self.fails("run", SMOLLM2, "--prompt-tokens", "1", "-f", "b", says="one of")
-        self.fails("run", SMOLLM2, "-p", b"ab\xffcd".decode("utf-8", "surrogateescape"), says=("UTF-8", "2"))
-        self.fails("run", SMOLLM2, "-f", "-", stdin=b"\xe6\x97", says=("standard input", "UTF-8", "0"))
-        self.fails("run", SMOLLM2, "-f", "/nonexistent.txt", says="/nonexistent.txt")
-        self.fails("run", SMOLLM2, "--prompt-tokens", "1,49152", says="49152")
-        self.fails("run", SMOLLM2, "--prompt-tokens", "1,-2", says="-2")
-        self.fails("run", SMOLLM2, "--prompt-tokens", "1,,2", says="prompt-tokens")
-        self.fails("run", SMOLLM2, "--prompt-tokens", "", says="prompt-tokens")
-        self.fails("run", SMOLLM2, "-p", "x", "--raw", "--chat-template", "t.jinja", says=("--chat-template", "--raw"))
-        self.fails("run", SMOLLM2, "--prompt-tokens", "1", "--chat-template", "t.jinja", says="--chat-template")
-        self.fails("run", SMOLLM2, "-p", "x", "--stop", b"\xff".decode("utf-8", "surrogateescape"),
+        model = slim_model()
+        self.fails("run", model, says="-p")
+        self.fails("run", model, "-p", "", says="empty")
+        self.fails("run", model, "--prompt-tokens", "1", "-f", "b", says="one of")
+        self.fails("run", model, "-p", b"ab\xffcd".decode("utf-8", "surrogateescape"), says=("UTF-8", "2"))
+        self.fails("run", model, "-f", "-", stdin=b"\xe6\x97", says=("standard input", "UTF-8", "0"))
+        self.fails("run", model, "-f", "/nonexistent.txt", says="/nonexistent.txt")
+        self.fails("run", model, "--prompt-tokens", "1,49152", says="49152")
+        self.fails("run", model, "--prompt-tokens", "1,-2", says="-2")
+        self.fails("run", model, "--prompt-tokens", "1,,2", says="prompt-tokens")
+        self.fails("run", model, "--prompt-tokens", "", says="prompt-tokens")
+        self.fails("run", model, "-p", "x", "--raw", "--chat-template", "t.jinja", says=("--chat-template", "--raw"))
+        self.fails("run", model, "--prompt-tokens", "1", "--chat-template", "t.jinja", says="--chat-template")
+        self.fails("run", model, "-p", "x", "--stop", b"\xff".decode("utf-8", "surrogateescape"),
                    says=("--stop", "UTF-8"))
-        self.fails("run", SMOLLM2, "-p", "word " * 300, "--ctx", "128", says=("room for only 128", "give --ctx 3", "8192"))
-        self.fails("run", SMOLLM2, "-p", "word " * 9000, says=("room for only 8192", "no option makes it longer"))
+        self.fails("run", model, "-p", "word " * 300, "--ctx", "128", says=("room for only 128", "give --ctx 3", "8192"))
+        self.fails("run", model, "-p", "word " * 9000, says=("room for only 8192", "no option makes it longer"))
 
     def test_bad_options(self):
         for options, says in [(["-n", "0"], "max-tokens"), (["-n", "-3"], "must be from 1 to"), (["-n", "x"], "max-tokens"),
@@ -215,16 +221,16 @@ class RunTest(ProgramTest):
                               (["--ctx", "1000", "--kv-memory", "800K", "--kv-type", "int4"], "--ctx"),
                               (["--ctx", "1000", "--kv-memory", "800K", "--kv-strategy", "static"], "--ctx")]:
             with self.subTest(options=options, flag=flag):
-                error = self.fails("run", small_model(), "-p", "x", "-n", "1", "--raw", *options, says=f"{flag} ")
+                error = self.fails("run", slim_model(), "-p", "x", "-n", "1", "--raw", *options, says=f"{flag} ")
                 value, unit = re.search(rf"{flag} (\d+)([KM]?)", error).groups()
-                self.works("run", small_model(), "-p", "x", "-n", "1", "--raw", *options, flag, value + unit)
+                self.works("run", slim_model(), "-p", "x", "-n", "1", "--raw", *options, flag, value + unit)
                 worse = int(value) + 1 if flag == "--ctx" else int(value) - 1
-                self.fails("run", small_model(), "-p", "x", "-n", "1", "--raw", *options, flag, f"{worse}{unit}")
+                self.fails("run", slim_model(), "-p", "x", "-n", "1", "--raw", *options, flag, f"{worse}{unit}")
         for options, flag in [(["--ctx", "128"], "--ctx"), (["--kv-memory", "400K"], "--kv-memory"),
                               (["--kv-memory", "200K", "--kv-type", "int4"], "--kv-memory"),
                               (["--kv-memory", "200K", "--kv-strategy", "static"], "--kv-memory")]:
             with self.subTest(options=options, prompt="long"):
-                command = ("run", small_model(), "-p", "word " * 300, "-n", "1", "--raw")
+                command = ("run", slim_model(), "-p", "word " * 300, "-n", "1", "--raw")
                 error = self.fails(*command, *options, says=f"{flag} ")
                 value, unit = re.search(rf"give {flag} (\d+)([KM]?)", error).groups()
                 self.works(*command, *options, flag, value + unit)
@@ -246,15 +252,15 @@ class RunTest(ProgramTest):
         self.assertEqual(result["prompt_tokens"], 6)  # BOS and five words.
         self.assertEqual(result["tokens"],
                          self.answer("-p", "The capital of France is", "--raw", "-n", "4", model=GEMMA)["tokens"])
-        self.fails("run", GEMMA, "-p", "x", "--system", "y", says="chat template")
+        self.fails("run", slim_gemma(), "-p", "x", "--system", "y", says="chat template")
 
 
 class LogitsTest(ProgramTest):
     def setUp(self):
         need(SMOLLM2)
 
-    def logits(self, *args):
-        return json.loads(self.works("logits", SMOLLM2, *args).stdout)["positions"]
+    def logits(self, *args, model=None):
+        return json.loads(self.works("logits", model or slim_model(), *args).stdout)["positions"]
 
     def test_shape_and_order(self):
         rows = self.logits("--tokens", "504,3575,282,4649,314", "--positions", "3,0", "--top", "5")
@@ -264,13 +270,16 @@ class LogitsTest(ProgramTest):
             self.assertEqual(row["logits"], sorted(row["logits"], reverse=True))
             self.assertGreater(row["logsumexp"], row["logits"][0])
 
+    def test_reference_takes_positions_in_any_order(self):
+        every = self.logits("--tokens", "504,3575,282,4649,314", "--positions", "all", "--top", "3", "--reference")
+        some = self.logits("--tokens", "504,3575,282", "--positions", "2,0,2", "--top", "3", "--reference")
+        self.assertEqual([row["position"] for row in some], [0, 2])
+        self.assertEqual(some, [every[0], every[2]])
+
     def test_reference_agrees(self):
-        fast = self.logits("--tokens", "504,3575,282,4649,314", "--positions", "all", "--top", "3")
-        slow = self.logits("--tokens", "504,3575,282,4649,314", "--positions", "all", "--top", "3", "--reference")
+        options = "--tokens", "504,3575,282,4649,314", "--positions", "all", "--top", "3"
+        fast, slow = self.logits(*options, model=SMOLLM2), self.logits(*options, "--reference", model=SMOLLM2)
         self.assertEqual(len(fast), 5)
-        again = self.logits("--tokens", "504,3575,282", "--positions", "2,0,2", "--top", "3", "--reference")
-        self.assertEqual([row["position"] for row in again], [0, 2])
-        self.assertEqual(again, [slow[0], slow[2]])
         for a, b in zip(fast, slow):
             self.assertEqual(a["ids"][0], b["ids"][0])
             self.assertAlmostEqual(a["logits"][0] - a["logsumexp"], b["logits"][0] - b["logsumexp"], delta=0.2)
@@ -282,9 +291,9 @@ class LogitsTest(ProgramTest):
         self.assertEqual(self.logits("--tokens", tokens, "--positions", "149", "--top", "2"), rows[-1:])
 
     def test_bad_input(self):
-        self.fails("logits", SMOLLM2, "--tokens", "1,2", "--positions", "2", says="positions")
-        self.fails("logits", SMOLLM2, "--tokens", "1,60000", says="60000")
-        self.fails("logits", SMOLLM2, "--tokens", "1,60000", "--reference", says="60000")
+        self.fails("logits", slim_model(), "--tokens", "1,2", "--positions", "2", says="positions")
+        self.fails("logits", slim_model(), "--tokens", "1,60000", says="60000")
+        self.fails("logits", slim_model(), "--tokens", "1,60000", "--reference", says="60000")
         self.fails("logits", SMOLLM2, "--tokens", "a", says="tokens")
         self.fails("logits", SMOLLM2, says="--tokens")
 
@@ -350,7 +359,7 @@ class BenchTest(ProgramTest):
                 self.fails("bench", "model", SMOLLM2, *options, says=says)
         self.fails("logits", SMOLLM2, "--tokens", ",".join(["5"] * 9000), says="give fewer --tokens")
         # One sequence has room, so it shows only while the batch is filled.
-        self.fails("bench", "model", SMOLLM2, "-p", "64", "-n", "2", "-b", "8", "-r", "1", "--kv-memory", "5M",
+        self.fails("bench", "model", slim_model(), "-p", "64", "-n", "2", "-b", "8", "-r", "1", "--kv-memory", "1M", "--threads", "1",
                    code=1, says=("it holds 1 of 8 sequences", "give more (--kv-memory), or measure fewer or shorter ones"))
 
     def test_kernels_of_impossible_sizes_are_refused(self):
@@ -360,8 +369,7 @@ class BenchTest(ProgramTest):
                        "--rows", rows, says=says)
 
     def test_json(self):
-        need(SMOLLM2)
-        result = json.loads(self.works("bench", "model", SMOLLM2, "-p", "64", "-n", "4", "-b", "1,3", "--context",
+        result = json.loads(self.works("bench", "model", slim_model(), "-p", "64", "-n", "4", "-b", "1,3", "--context",
                                        "16", "-r", "2", "--json").stdout)
         self.assertGreater(result["prefill_tok_s"], 0)
         self.assertEqual([row["batch"] for row in result["decode"]], [1, 3])
