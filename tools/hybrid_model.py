@@ -6,6 +6,7 @@ a long text, so a wrong state changes the logits. The weights are the same on ev
 
 usage: hybrid_model.py MODEL.gguf qwen35|lfm2|granitehybrid|qwen4exp|inkling2_loop
 """
+import functools
 import math
 import random
 import sys
@@ -53,6 +54,7 @@ def layer_shapes(architecture: str, attends: bool, heads: int, size: int) -> Sha
     return shapes
 
 
+@functools.cache
 def values_of(name: str, shape: tuple[int, ...]) -> list[float]:
     count = math.prod(shape)
     if name.endswith("ssm_a"):

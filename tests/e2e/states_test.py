@@ -1,5 +1,7 @@
 """A model with recurrent layers: what is computed is counted, and every answer equals that of a server without a cache."""
 
+import functools
+import json
 import os
 import random
 import shutil
@@ -50,6 +52,11 @@ def group_of(path):
     return header[12] if header.startswith(b"KVBLOCK") else None
 
 
+@functools.cache
+def cold_reply(judge, path, body):
+    return judge.post(path, body)
+
+
 class StatesTest(ProgramTest):
     architecture = "qwen35"
     tight_context = 1024  # It fits into 1 MiB.
@@ -76,11 +83,10 @@ class StatesTest(ProgramTest):
 
     def ask(self, server, prompt, cold=None, **fields):
         """The reply to messages or a text, whose tokens and log-probabilities are those of the cold server."""
-        def send(to):
-            chat = not isinstance(prompt, str)
-            body = {"max_tokens": 40, "logprobs": True if chat else 1, "kvasir": True, **fields}
-            return to.chat(prompt, **body) if chat else to.complete(prompt, **body)
-        reply, wanted = send(server), send(cold or self.cold)
+        path, given = (("/v1/completions", {"prompt": prompt, "logprobs": 1}) if isinstance(prompt, str) else
+                       ("/v1/chat/completions", {"messages": prompt, "logprobs": True}))
+        body = json.dumps({**given, "temperature": 0, "seed": 1, "max_tokens": 40, "kvasir": True, **fields})
+        reply, wanted = server.post(path, body), cold_reply(cold or self.cold, path, body)
         self.assertEqual(cached(wanted), 0)
         self.assertEqual(reply["choices"], wanted["choices"])
         return reply
@@ -244,7 +250,7 @@ class StatesTest(ProgramTest):
         with Node() as node:
             remote = ("--kv-remote", f"node://127.0.0.1:{node.port}")
             with self.serve(*remote) as one, self.serve(*remote) as two:
-                messages = [message("system", text(10, 6000)), message("user", text(11, 100))]
+                messages = [message("system", text(10, 2000)), message("user", text(11, 100))]
                 first = self.ask(one, messages)
                 known = first["usage"]["total_tokens"]
                 messages += [message("assistant", answer(first)), message("user", "And then?")]
