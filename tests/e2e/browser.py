@@ -19,7 +19,7 @@ class Browser:
     def __init__(self, width=1280, height=800, dark=False, phone=False):
         self.requests, self.problems = [], []
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
-        command = [shutil.which("chromium"), "--headless=new", "--remote-debugging-pipe", "--no-sandbox",
+        command = [shutil.which("chromium-headless-shell"), "--remote-debugging-pipe", "--no-sandbox",
                    "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--hide-scrollbars",
                    "--disable-background-networking", "--disable-component-update", "--disable-sync",
                    f"--user-data-dir={self.folder.name}", "about:blank"]
