@@ -15,7 +15,7 @@ import threading
 import time
 import unittest
 
-from cli_harness import BINARY, ROOT, SMALL_SHARE, SMOLLM2, clean_environment, kvasir, need, small_model
+from cli_harness import BINARY, ROOT, SMALL_SHARE, SMOLLM2, clean_environment, kvasir, need, slim_model
 from kv_disk_test import ask, story, whole
 from ports import free_port
 from server_harness import Server, ask_as_printed
@@ -140,7 +140,7 @@ class Cluster:
 
     def wait_in_use(self, *nodes):
         wait_for(lambda: {node.address for node in nodes} <= set(re.findall(r"([\d.]+:\d+) +in use", self.status())),
-                 "a map with the nodes")
+                 "a map with the nodes", pause_s=0.3)
 
     def stop(self):
         for process in reversed(self.processes):
@@ -204,13 +204,13 @@ class ClusterTest(unittest.TestCase):
         return cluster
 
     def serve(self, cluster, *args):
-        server = Server(small_model(), "--kv-remote", cluster.url(), "--store-wait-ms", 0, *MEMORY, *args)
+        server = Server(slim_model(), "--kv-remote", cluster.url(), "--store-wait-ms", 0, *MEMORY, *args)
         self.addCleanup(server.kill)
         return server
 
     @unittest.skipUnless(os.geteuid() == 0, "network namespaces need root")
     def test_faults_under_load_cost_time_and_no_answer(self):
-        with Server(small_model()) as plain:
+        with Server(slim_model()) as plain:
             wanted = [ask(plain, story(number, SENTENCES))[0] for number in range(STORIES + 3)]
         hosts = [Host(number) for number in (1, 2)]
         cluster = self.cluster(etcd_members=3, hosts=hosts)
@@ -226,7 +226,7 @@ class ClusterTest(unittest.TestCase):
         nodes[0].kill()
         load.during("a node is killed")
         self.assertNotIn(nodes[0].address, wait_for(
-            lambda: (text := cluster.status()) and nodes[0].address not in text and text, "a new map"))
+            lambda: (text := cluster.status()) and nodes[0].address not in text and text, "a new map", pause_s=0.3))
         nodes[0].start()
         load.during("it is back")
 
@@ -274,7 +274,7 @@ class ClusterTest(unittest.TestCase):
         load.stop()
         self.assertEqual(load.failures, [])
         # Whether those servers load or compute depends on the machine's speed. This one waits for the nodes.
-        with Server(small_model(), "--kv-remote", cluster.url(), "--copies", "2", *MEMORY) as patient:
+        with Server(slim_model(), "--kv-remote", cluster.url(), "--copies", "2", *MEMORY) as patient:
             number, = wait_for(lambda: [i for i, prompt in enumerate(prompts) if whole(patient, prompt, "remote")][:1],
                                "a story on the nodes")
             answer, cached = ask(patient, prompts[number])
@@ -282,7 +282,7 @@ class ClusterTest(unittest.TestCase):
             self.assertGreater(cached["remote"], 0)
 
     def test_the_cluster_of_the_readme(self):
-        cluster = subprocess.Popen([os.path.join(ROOT, "tools", "cluster.py"), BINARY, SMOLLM2], stdout=subprocess.PIPE,
+        cluster = subprocess.Popen([os.path.join(ROOT, "tools", "cluster.py"), BINARY, slim_model()], stdout=subprocess.PIPE,
                                    env=clean_environment(), text=True)
         try:
             text = ""

@@ -6,8 +6,8 @@ import tempfile
 import threading
 import unittest
 
-from cli_harness import SMOLLM2, kvasir, need, small_model, wait_until
-from server_harness import Server, words
+from cli_harness import SMOLLM2, kvasir, need, slim_model, wait_until
+from server_harness import Server
 
 PROMPT = "The crew of the ship counted birds every day. On Monday they saw 12 birds, on Tuesday 30, and on "
 
@@ -34,16 +34,12 @@ class GpuTest(unittest.TestCase):
             first = {}
             for device, other in (("simulated", "cpu"), ("cpu", "simulated")):
                 prompt = f"{device}: {PROMPT}"
-                with Server(small_model(), "--kv-disk", folder, "--device", device) as server:
+                with Server(slim_model(), "--kv-disk", folder, "--device", device) as server:
                     first[device], cached = ask(server, prompt)
                     self.assertEqual(cached["disk"], 0)
                     server.terminate()
                     server.process.wait(30)
-                # A server waits for its disk only as long as it expects computing to take: some milliseconds,
-                # unless it is slow and has measured that on another prompt.
-                slow = ("--isa", "scalar", "--threads", "1") if other == "cpu" else ()
-                with Server(small_model(), "--kv-disk", folder, "--device", other, *slow) as server:
-                    server.complete(words(other, 16), max_tokens=1)
+                with Server(slim_model(), "--kv-disk", folder, "--device", other) as server:
                     wait_until(lambda: server.post("/v1/kv/find", {"prompt": prompt})["cached_tokens"]["disk"] >= 16,
                                "the saved KV")
                     again, cached = ask(server, prompt)
@@ -54,7 +50,7 @@ class GpuTest(unittest.TestCase):
         prompts = [PROMPT + day for day in ("Wednesday", "Thursday", "Friday")]
         answers = {}
         for device in ("cpu", "simulated"):
-            with Server(small_model(), "--kv-disk", "off", "--device", device) as server:
+            with Server(slim_model(), "--kv-disk", "off", "--device", device) as server:
                 def fetch(prompt):
                     answers[device, prompt] = ask(server, prompt)[0]
                 threads = [threading.Thread(target=fetch, args=(prompt,)) for prompt in prompts]

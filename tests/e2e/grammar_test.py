@@ -14,7 +14,7 @@ import openai
 import pydantic
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import GEMMA, SMOLLM2, ProgramTest, kvasir, need  # noqa: E402
+from cli_harness import GEMMA, SMOLLM2, ProgramTest, kvasir, need, slim_model  # noqa: E402
 from server_harness import Server, Stream, text_of  # noqa: E402
 
 
@@ -65,8 +65,8 @@ FORMAT = {"type": "json_schema", "json_schema": {"name": "recipe", "schema": Rec
 class ConstrainedAnswersTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        need(SMOLLM2)
-        cls.server = Server(SMOLLM2, "--ctx", "1024", "--speculate", "off")
+        # This model knows no JSON, so only the grammar makes its answers valid.
+        cls.server = Server(slim_model(), "--ctx", "1024", "--speculate", "off")
 
     @classmethod
     def tearDownClass(cls):
@@ -77,7 +77,8 @@ class ConstrainedAnswersTest(unittest.TestCase):
         return [(choice["message"]["content"], choice["finish_reason"]) for choice in reply["choices"]]
 
     def test_the_openai_client_parses_answers(self):
-        client = openai.OpenAI(base_url=self.server.url + "/v1", api_key="none", max_retries=0, timeout=120)
+        server = self.enterContext(Server(SMOLLM2, "--ctx", "1024"))
+        client = openai.OpenAI(base_url=server.url + "/v1", api_key="none", max_retries=0, timeout=120)
         model = client.models.list().data[0].id
         reply = client.chat.completions.parse(model=model, messages=MESSAGES, response_format=Recipe, max_tokens=400,
                                               temperature=0)
@@ -94,7 +95,7 @@ class ConstrainedAnswersTest(unittest.TestCase):
     def test_answers_convince_a_validator_that_is_not_ours(self):
         for schema in SCHEMAS:
             reply = self.server.complete("JSON: ", response_format={"type": "json_schema", "json_schema": {"schema": schema}},
-                                         n=8, temperature=2.0, seed=1, max_tokens=120)
+                                         n=16, temperature=2.0, seed=1, max_tokens=120)
             done = [choice["text"] for choice in reply["choices"] if choice["finish_reason"] == "stop"]
             self.assertTrue(done, reply)
             for text in done:
@@ -123,7 +124,7 @@ class ConstrainedAnswersTest(unittest.TestCase):
     def test_speculation_and_strategies_change_no_answer(self):
         want = self.recipes(self.server, n=2, temperature=0.8, seed=5)
         for strategy in ["static", "paged"]:
-            with Server(SMOLLM2, "--ctx", "1024", "--speculate", "ngram", "--kv-strategy", strategy) as server:
+            with Server(slim_model(), "--ctx", "1024", "--speculate", "ngram", "--kv-strategy", strategy) as server:
                 self.assertEqual(self.recipes(server, n=2, temperature=0.8, seed=5), want, strategy)
 
     def test_other_notations(self):

@@ -10,7 +10,7 @@ import threading
 import time
 import unittest
 
-from cli_harness import small_model
+from cli_harness import slim_model
 from kv_disk_test import ask, story, wait_saved
 from kv_remote_test import Redis
 from server_harness import Server
@@ -85,13 +85,13 @@ class KvLinkTest(unittest.TestCase):
     def test_answers_are_the_same_whether_kv_is_loaded_or_given_up(self):
         prompts = [story(number, 40) for number in range(1, 5)]
         with Redis() as redis:
-            with Server(small_model(), "--kv-remote", f"redis://127.0.0.1:{redis.port}") as near:
+            with Server(slim_model(), "--kv-remote", f"redis://127.0.0.1:{redis.port}") as near:
                 wanted = [ask(near, prompt)[0] for prompt in prompts]
                 wait_saved(near, "remote", *prompts)
             for bits_per_second, delay_s, wait_ms in ((2e6, 0.040, 0), (1e9, 0.0005, 0), (1e9, 0.0005, 60000)):
                 with self.subTest(bits_per_second=bits_per_second, wait_ms=wait_ms), \
                         Link(redis.port, bits_per_second, delay_s) as link, \
-                        Server(small_model(), "--kv-remote", f"redis://127.0.0.1:{link.port}",
+                        Server(slim_model(), "--kv-remote", f"redis://127.0.0.1:{link.port}",
                                "--store-wait-ms", wait_ms) as far:
                     for prompt, answer in zip(prompts, wanted):
                         reply = far.complete(prompt, max_tokens=8, logprobs=2, kvasir=True)

@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import unittest
 
-from cli_harness import BINARY, ROOT, SMOLLM2, clean_environment, freeze, need, small_model, wait_until
+from cli_harness import BINARY, ROOT, clean_environment, freeze, slim_model, wait_until
 from kv_disk_test import ask, story, wait_saved
 from kv_node_test import Node, check_outages_are_logged_once
 from ports import free_port
@@ -56,11 +56,8 @@ class Redis:
 
 
 class KvRemoteTest(unittest.TestCase):
-    def setUp(self):
-        need(SMOLLM2)
-
     def serve(self, redis, *args):
-        return Server(small_model(), "--kv-remote", f"redis://127.0.0.1:{redis.port}", *args)
+        return Server(slim_model(), "--kv-remote", f"redis://127.0.0.1:{redis.port}", *args)
 
     def wait_stored(self, server, blocks):
         """With several stores, each of them has a line of its own."""
@@ -81,7 +78,7 @@ class KvRemoteTest(unittest.TestCase):
             wait_until(lambda: not redis.data_keys(), "an empty Redis")
 
     def test_faults_of_redis_cost_time_and_no_answer(self):
-        with Server(small_model()) as plain:
+        with Server(slim_model()) as plain:
             wanted = {number: ask(plain, story(number))[0] for number in range(2, 8)}
         with Redis() as redis, self.serve(redis, "--store-wait-ms", 0) as server:
             self.assertEqual(ask(server, story(2))[0], wanted[2])
@@ -127,7 +124,7 @@ class KvRemoteTest(unittest.TestCase):
                                 (f"redis://127.0.0.1:{redis.port}", "redis://:PASSWORD@HOST"),
                                 (f"redis://:wrong@127.0.0.1:{redis.port}", "redis://:PASSWORD@HOST")]:
                 with self.subTest(url=url):
-                    result = subprocess.run([BINARY, "serve", SMOLLM2, "--port", "0", "--kv-remote", url],
+                    result = subprocess.run([BINARY, "serve", slim_model(), "--port", "0", "--kv-remote", url],
                                             capture_output=True, timeout=60, env=clean_environment(), check=False)
                     self.assertNotEqual(result.returncode, 0)
                     text = result.stderr.decode()
@@ -135,7 +132,7 @@ class KvRemoteTest(unittest.TestCase):
                     self.assertIn(wanted, text)
                     self.assertNotIn("wrong@", text)
                     self.assertEqual(text.count("\n"), 1)
-            with Server(SMOLLM2, "--kv-remote", f"redis://:secret@127.0.0.1:{redis.port}") as server:
+            with Server(slim_model(), "--kv-remote", f"redis://:secret@127.0.0.1:{redis.port}") as server:
                 self.assertNotIn("secret", server.output())
 
     def test_several_servers_hold_copies_for_each_other(self):
@@ -147,7 +144,7 @@ class KvRemoteTest(unittest.TestCase):
                 """The blocks. Each server that has one also has the notes of its owners."""
                 return [[key for key in redis.data_keys() if ":owns-" not in key] for redis in (a, b, c)]
 
-            with Server(small_model(), *args) as one, Server(small_model(), *args) as two:
+            with Server(slim_model(), *args) as one, Server(slim_model(), *args) as two:
                 wanted = {number: ask(one, story(number))[0] for number in (11, 12)}
                 wait_saved(one, "remote", story(11), story(12))
                 wait_until(lambda: set(collections.Counter(itertools.chain(*keys())).values()) == {2}, "two copies")
@@ -165,7 +162,7 @@ class KvRemoteTest(unittest.TestCase):
                 answer, cached = ask(two, story(12))
                 self.assertEqual(answer, wanted[12])
                 self.assertGreater(cached["remote"], 700, "the other copies are enough")
-            with Server(small_model(), *args) as three:  # Also while a server starts.
+            with Server(slim_model(), *args) as three:  # Also while a server starts.
                 answer, cached = ask(three, story(11))
                 self.assertEqual(answer, wanted[11])
                 self.assertGreater(cached["remote"], 700)
@@ -173,18 +170,18 @@ class KvRemoteTest(unittest.TestCase):
     def test_stores_of_several_kinds_work_together(self):
         with Redis() as redis, Node() as node:
             args = ["--kv-remote", f"redis://127.0.0.1:{redis.port},node://127.0.0.1:{node.port}"]
-            with Server(small_model(), *args) as one:
+            with Server(slim_model(), *args) as one:
                 wanted = {number: ask(one, story(number))[0] for number in (13, 14)}
                 wait_saved(one, "remote", story(13), story(14))
-            with Server(small_model(), *args) as two:
+            with Server(slim_model(), *args) as two:
                 for number, answer in wanted.items():
                     again, cached = ask(two, story(number))
                     self.assertEqual(again, answer)
                     self.assertGreater(cached["remote"], 700)
 
     def test_the_cluster_of_the_handbook(self):
-        cluster = subprocess.Popen([os.path.join(ROOT, "tools", "cluster.py"), BINARY, SMOLLM2, "--redis"], stdout=subprocess.PIPE,
-                                   env=clean_environment(), text=True)
+        cluster = subprocess.Popen([os.path.join(ROOT, "tools", "cluster.py"), BINARY, slim_model(), "--redis"],
+                                   stdout=subprocess.PIPE, env=clean_environment(), text=True)
         try:
             text = ""
             while "Ctrl-C stops everything" not in text:

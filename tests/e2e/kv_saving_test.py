@@ -5,7 +5,7 @@ import contextlib
 import tempfile
 import unittest
 
-from cli_harness import GEMMA, need, small_model, wait_until
+from cli_harness import GEMMA, need, slim_model, small_model, wait_until
 from kv_disk_test import ask, story, wait_saved, whole
 from kv_link_test import Link
 from kv_node_test import Node
@@ -20,19 +20,21 @@ class KvSavingTest(unittest.TestCase):
         self.folder = self.stack.enter_context(tempfile.TemporaryDirectory())
 
     def serve(self, *args, model=None):
-        return self.stack.enter_context(Server(model or small_model(), "--threads", "1", *args))
+        return self.stack.enter_context(Server(model or slim_model(), "--threads", "1", *args))
 
-    def serve_from(self, urls, *args):
-        return self.serve("--kv-disk", "off", "--kv-remote", ",".join(urls), *args)
+    def serve_from(self, urls, *args, model=None):
+        return self.serve("--kv-disk", "off", "--kv-remote", ",".join(urls), *args, model=model)
 
     def check_burst(self, server, prompts):
+        """Nothing waits for a store, so the model must be slower than the disk."""
         with concurrent.futures.ThreadPoolExecutor(len(prompts)) as pool:
             list(pool.map(lambda prompt: server.complete(prompt, max_tokens=1), prompts))
         wait_saved(server, "disk", *prompts)
         self.assertEqual(server.metrics()["kvasir_store_unsaved_blocks_total"], 0)
 
     def test_a_burst_with_little_memory_is_saved(self):
-        self.check_burst(self.serve("--kv-disk", self.folder, "--kv-memory", "3M"), [story(i, 20) for i in range(8)])
+        server = self.serve("--kv-disk", self.folder, "--kv-memory", "3M", model=small_model())
+        self.check_burst(server, [story(i, 20) for i in range(8)])
 
     def test_a_burst_with_windows_is_saved(self):
         need(GEMMA)
@@ -41,7 +43,8 @@ class KvSavingTest(unittest.TestCase):
 
     def test_the_prompt_is_shared_before_its_answer_ends(self):
         url = f"redis://127.0.0.1:{self.stack.enter_context(Redis()).port}"
-        one, two = self.serve_from([url]), self.serve_from([url])
+        model = small_model()  # The slim one could end its answer too soon.
+        one, two = (self.serve_from([url], model=model) for _ in range(2))
         body = {"prompt": story(1, 20), "max_tokens": 7000, "ignore_eos": True, "stream": True}
         with Stream(one, "/v1/completions", body) as stream:
             self.assertEqual(stream.open(), 200)

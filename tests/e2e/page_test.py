@@ -13,7 +13,7 @@ sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 import image_folder  # noqa: E402
 import vector_folders  # noqa: E402
 from browser import Browser  # noqa: E402
-from cli_harness import SMOLLM2, need, small_model, wait_until  # noqa: E402
+from cli_harness import SMALL_SHARE, SMOLLM2, need, slim_model, small_model, wait_until  # noqa: E402
 from encoder_cases import write_tiny  # noqa: E402
 from route_harness import ANSWERS, FleetTest, children_of  # noqa: E402
 from server_harness import Router, Server, words  # noqa: E402
@@ -109,8 +109,8 @@ class PageTest(unittest.TestCase):
     def setUpClass(cls):
         need(SMOLLM2)
 
-    def start(self, *options, limit=24):
-        server = Server(SMOLLM2, *OPTIONS, *options)
+    def start(self, *options, limit=24, model=None):
+        server = Server(model or slim_model(), *OPTIONS, *options)
         self.addCleanup(server.kill)
         browser = Browser()
         self.addCleanup(browser.close)
@@ -125,7 +125,7 @@ class PageTest(unittest.TestCase):
 
     def test_a_chat_and_what_it_reuses(self):
         server, browser = self.start()
-        browser.wait("document.getElementById('model').textContent.startsWith('SmolLM2')")
+        browser.wait("document.getElementById('model').textContent.startsWith('slim')")
         ask(browser, "What colour is grass? " + HOSTILE)
         browser.wait(f"{LINES}.length === 1 && {IDLE}")
         self.assertTrue(browser.run("document.querySelector('.assistant .text').textContent.trim()"))
@@ -204,7 +204,7 @@ class PageTest(unittest.TestCase):
         self.stays_here(browser, server)
 
     def test_settings_and_saved_chats_on_a_phone_through_a_router_with_a_key(self):
-        server = Server(SMOLLM2, *OPTIONS, "--log-json", "--log-prompts")
+        server = Server(SMOLLM2, *OPTIONS, "--log-json", "--log-prompts")  # Its answer depends on the prompt.
         self.addCleanup(server.kill)
         router = Router(server.url, "--api-key", "sesame")
         self.addCleanup(router.kill)
@@ -286,7 +286,7 @@ class PageTest(unittest.TestCase):
         self.stays_here(browser, server)
 
     def test_stop(self):
-        server, browser = self.start(limit=1500)
+        server, browser = self.start(limit=1500, model=SMOLLM2)  # Its answer is slow enough to be stopped.
         ask(browser, "Count to a thousand.")
         browser.wait("document.querySelector('.assistant .text').textContent.length > 20")
         browser.run("""const abort = AbortController.prototype.abort;
@@ -302,7 +302,7 @@ class PageTest(unittest.TestCase):
         self.stays_here(browser, server)
 
     def test_a_reload_stops_the_answer(self):
-        server, browser = self.start(limit=1500)
+        server, browser = self.start(limit=1500, model=SMOLLM2)  # Its answer is slow enough to be stopped.
         browser.run("""const ask = fetch; window.fetch = (path, options) => ask(path, {...options,
             body: options.body && JSON.stringify({...JSON.parse(options.body), ignore_eos: true})});""")
         ask(browser, "Count to a thousand.")
@@ -329,7 +329,7 @@ class PageTest(unittest.TestCase):
     def test_a_chat_that_was_evicted_in_part_keeps_its_name(self):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
-        server, browser = self.start("--kv-memory", "8M", "--ctx", "256", "--kv-disk", folder.name, limit=1)
+        server, browser = self.start("--kv-memory", 8 * 2**20 // SMALL_SHARE, "--ctx", "256", "--kv-disk", folder.name, limit=1)
         for word in ("red", "green", "blue"):
             browser.run("document.getElementById('new').click()")
             ask(browser, words(word, 50))
@@ -412,17 +412,17 @@ class PageTest(unittest.TestCase):
             browser.run("document.getElementById('key').focus()")
             browser.type(key)
             browser.press("Enter")
-            browser.wait("document.getElementById('model').textContent.startsWith('SmolLM2')")
+            browser.wait("document.getElementById('model').textContent.startsWith('slim')")
             self.assertEqual(browser.run("document.querySelectorAll('article').length"), count)
 
     def test_headers_and_the_way_to_turn_it_off(self):
-        with Server(SMOLLM2, *OPTIONS) as server:
+        with Server(slim_model(), *OPTIONS) as server:
             status, headers, _ = server.request("GET", "/")
             self.assertEqual((status, headers["Content-Type"]), (200, "text/html; charset=utf-8"))
             self.assertIn("default-src 'none'", headers["Content-Security-Policy"])
             self.assertEqual(server.request("GET", "/page/chat.js")[1]["Content-Type"], "text/javascript; charset=utf-8")
             self.assertEqual(server.request("GET", "/page/../service.h")[0], 404)
-        with Server(SMOLLM2, *OPTIONS, "--no-page") as server:
+        with Server(slim_model(), *OPTIONS, "--no-page") as server:
             self.assertEqual(server.request("GET", "/")[0], 404)
             self.assertEqual(server.request("GET", "/page/chat.js")[0], 404)
 

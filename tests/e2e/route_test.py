@@ -13,19 +13,18 @@ import unittest
 import openai
 
 from browser import Browser
-from cli_harness import SMOLLM2, ProgramTest, make_certificate, need
+from cli_harness import ProgramTest, make_certificate, need, slim_model
 from cluster_test import Etcd
 from server_harness import Router, Server, Stream, words
 
 
 def start_engine(*args):
-    return Server(SMOLLM2, "--threads", "1", "--ctx", "4096", "--kv-memory", "300M", *args)
+    return Server(slim_model(), "--threads", "1", "--kv-memory", "300M", *args)
 
 
 class RouteTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        need(SMOLLM2)
         cls.engines = [start_engine(), start_engine()]
         cls.router = Router(*(engine.url for engine in cls.engines))
         cls.client = openai.OpenAI(base_url=f"{cls.router.url}/v1", api_key="any", max_retries=0)
@@ -59,7 +58,8 @@ class RouteTest(unittest.TestCase):
         self.assertGreater(min(after), 0, "one engine got everything")
 
     def test_answers_are_unchanged(self):
-        body = {"messages": [{"role": "user", "content": "Name three colours."}], "temperature": 0, "max_tokens": 12}
+        body = {"messages": [{"role": "user", "content": "Name three colours."}], "temperature": 0, "max_tokens": 12,
+                "logprobs": True}
         direct, routed = (server.post("/v1/chat/completions", body) for server in (self.engines[0], self.router))
         for reply in (direct, routed):
             for field in ("id", "created", "usage"):
@@ -76,7 +76,7 @@ class RouteTest(unittest.TestCase):
     def test_streams_pass_token_by_token(self):
         chunks = list(self.ask("Count to ten.", max_tokens=30, stream=True))
         self.assertGreater(len(chunks), 20)
-        with Stream(self.router, "/v1/completions", {"prompt": "One two three", "max_tokens": 4000,
+        with Stream(self.router, "/v1/completions", {"prompt": "One two three", "max_tokens": 8000,
                                                      "ignore_eos": True}) as stream:
             self.assertEqual(stream.open(), 200)
             next(stream.events())  # The engine has most of its work before it.
@@ -115,10 +115,6 @@ class TlsFront:
 
 class RouteListTest(unittest.TestCase):
     """Where the router learns which servers there are."""
-
-    @classmethod
-    def setUpClass(cls):
-        need(SMOLLM2)
 
     def ask(self, router):
         """The status of a request, once a server has answered."""
@@ -190,16 +186,15 @@ class RouteListTest(unittest.TestCase):
 
 class RoutePageTest(unittest.TestCase):
     def test_the_page_shows_what_each_server_does(self):
-        need(SMOLLM2)
         disk = self.enterContext(tempfile.TemporaryDirectory())
-        with Server(SMOLLM2, "--kv-memory", "128M", "--ctx", 4096, "--kv-disk", disk) as first, \
-                Server(SMOLLM2, "--kv-memory", "128M", "--ctx", 2048, "--kv-disk", "off") as second, Router(first.url, second.url) as router:
+        with Server(slim_model(), "--kv-memory", "128M", "--ctx", 4096, "--kv-disk", disk) as first, \
+                Server(slim_model(), "--kv-memory", "128M", "--ctx", 2048, "--kv-disk", "off") as second, Router(first.url, second.url) as router:
             browser = Browser()
             self.addCleanup(browser.close)
             browser.open(router.url + "/")
             browser.wait("document.querySelectorAll('#engines tr').length === 2")
             browser.wait("document.querySelectorAll('#engines .problem').length === 2")
-            self.assertRegex(browser.run("document.querySelector('#engines th').textContent"), "SmolLM2.*context 4,096.*another size of context")
+            self.assertRegex(browser.run("document.querySelector('#engines th').textContent"), "slim.*context 4,096.*another size of context")
             self.assertEqual(browser.run("document.getElementById('stores').innerText"), f"Disk of 127.0.0.1:{first.port} works for 1 server")
             for _ in range(2):
                 router.chat(words("story", 200), max_tokens=2)

@@ -15,7 +15,7 @@ import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import GEMMA, SMALL_SHARE, SMOLLM2, need, process_file, small_model, wait_until  # noqa: E402
+from cli_harness import SMALL_SHARE, SMOLLM2, need, process_file, slim_gemma, slim_model, small_model, wait_until  # noqa: E402
 from server_harness import Server, Stream, text_of, words  # noqa: E402
 
 BLOCK = 16
@@ -45,31 +45,28 @@ def content(reply):
 
 
 class ReuseTest(unittest.TestCase):
-    def setUp(self):
-        need(SMOLLM2)
-        need(GEMMA)
-
     def cold(self, model, ask):
         with Server(model, "--kv-memory", "512M") as server:
-            return content(ask(server))
+            return ask(server)["choices"]
 
     def test_early_divergence_on_a_model_with_windows(self):
         # 691 tokens each: the common part and what follows it are both longer than the window of 512.
         base = words("base", 200)
         first, second = (base + " " + words(tag, 200) for tag in "ab")
-        ask = lambda server: server.complete(second, max_tokens=12)
-        with Server(GEMMA, "--kv-memory", "512M") as server:
+        ask = lambda server: server.complete(second, max_tokens=12, logprobs=2)
+        with Server(slim_gemma(), "--kv-memory", "512M") as server:
             base_tokens = server.post("/tokenize", {"prompt": base})["count"]
             server.complete(first, max_tokens=4)
             reply = ask(server)
         self.assertGreaterEqual(cached(reply), 0.95 * base_tokens)
-        self.assertEqual(content(reply), self.cold(GEMMA, ask))
+        self.assertEqual(reply["choices"], self.cold(slim_gemma(), ask))
 
     def test_four_at_once_compute_a_shared_prefix_once(self):
         system = {"role": "system", "content": words("sys", 150)}
         questions = [f"Question number {i}: what is {i} plus {i}?" for i in range(4)]
-        ask = lambda server, q: server.chat([system, {"role": "user", "content": q}], max_tokens=4)
-        with Server(SMOLLM2, "--kv-memory", "512M") as server:
+        ask = lambda server, q: server.chat([system, {"role": "user", "content": q}], max_tokens=4, logprobs=True)
+        # The first step waits for all four, so none finds the prefix finished.
+        with Server(slim_model(), "--kv-memory", "512M", "--max-batch", "4", "--batch-wait-ms", "3000") as server:
             count = lambda text: server.post("/tokenize", {"content": text})["count"]
             prefix = count(system["content"])
             before = server.metrics()["kvasir_kv_committed_tokens_total"]
@@ -78,15 +75,15 @@ class ReuseTest(unittest.TestCase):
             generated = sum(r["usage"]["completion_tokens"] for r in replies)
             tails = sum(r["usage"]["prompt_tokens"] - prefix for r in replies)
         self.assertLessEqual(computed - generated, prefix + tails + 4 * BLOCK)
-        self.assertEqual(content(replies[2]), self.cold(SMOLLM2, lambda s: ask(s, questions[2])))
+        self.assertEqual(replies[2]["choices"], self.cold(slim_model(), lambda s: ask(s, questions[2])))
 
     def test_a_clock_in_the_first_line(self):
         rest = words("rule", 120)
         def ask(server, clock):
             system = f"The time is {clock}. " + rest
             return server.chat([{"role": "system", "content": system}, {"role": "user", "content": "Hello"}],
-                               max_tokens=8, kvasir=True)
-        with Server(SMOLLM2, "--kv-memory", "256M") as server:
+                               max_tokens=8, logprobs=True, kvasir=True)
+        with Server(slim_model(), "--kv-memory", "256M") as server:
             ask(server, "10:41:07")
             reply = ask(server, "10:41:53")
         self.assertLess(cached(reply), 40)
@@ -94,7 +91,7 @@ class ReuseTest(unittest.TestCase):
         self.assertTrue(diverged["text_before"].endswith("10:41:"), diverged)
         self.assertTrue(diverged["text_after"].startswith("53."), diverged)
         self.assertFalse(diverged["retokenized"])
-        self.assertEqual(content(reply), self.cold(SMOLLM2, lambda s: ask(s, "10:41:53")))
+        self.assertEqual(reply["choices"], self.cold(slim_model(), lambda s: ask(s, "10:41:53")))
 
     def conversations(self, server, turns=3):
         """Six of them, round robin, at most four at once; the share reused from turn 2 on, and all answers."""
@@ -117,9 +114,9 @@ class ReuseTest(unittest.TestCase):
         return reused / owed, answers
 
     def test_conversations_reuse_their_turns(self):
-        with Server(small_model(), "--kv-memory", "512M") as server:
+        with Server(slim_model(), "--kv-memory", "512M") as server:
             ample, answers = self.conversations(server)
-        with Server(small_model(), "--kv-memory", 30 * 2**20 // SMALL_SHARE, "--ctx", "750") as server:
+        with Server(slim_model(), "--kv-memory", 30 * 2**20 // SMALL_SHARE, "--ctx", "750") as server:
             scarce, same = self.conversations(server)
             self.assertGreater(server.metrics()['kvasir_kv_evictions_total{group="0"}'], 0)
         self.assertGreaterEqual(ample, 0.9)
@@ -128,13 +125,13 @@ class ReuseTest(unittest.TestCase):
 
     def test_what_was_asked_before_stays_cached(self):
         long = words("long", 300)
-        with Server(SMOLLM2, "--kv-memory", "256M") as server:
-            first = server.complete(long, max_tokens=4)
+        with Server(slim_model(), "--kv-memory", "256M") as server:
+            first = server.complete(long, max_tokens=4, logprobs=2)
             server.complete("Something short and unrelated", max_tokens=4)
-            again = server.complete(long, max_tokens=4)
+            again = server.complete(long, max_tokens=4, logprobs=2)
         self.assertEqual(cached(first), 0)
         self.assertGreaterEqual(cached(again), again["usage"]["prompt_tokens"] - BLOCK)
-        self.assertEqual(content(again), content(first))
+        self.assertEqual(again["choices"], first["choices"])
 
 
 class PressureTest(unittest.TestCase):
@@ -146,11 +143,11 @@ class PressureTest(unittest.TestCase):
         ask = lambda server, p: server.complete(p, max_tokens=200, ignore_eos=True, logprobs=1)
         # 30 layers of 3 heads of 64 channels, K and V in 16 bits: 1,024 tokens and a block.
         bytes_per_token = 30 * 3 * 64 * 2 * 2 // SMALL_SHARE
-        with Server(small_model(), "--kv-memory", (1024 + BLOCK) * bytes_per_token, "--ctx", "1024",
+        with Server(slim_model(), "--kv-memory", (1024 + BLOCK) * bytes_per_token, "--ctx", "1024",
                     "--max-batch", "4", "--batch-wait-ms", "3000") as server:  # The first step waits for all four.
             replies = together([lambda p=p: ask(server, p) for p in prompts])
             self.assertGreater(server.metrics()["kvasir_engine_preemptions_total"], 0)
-        with Server(small_model(), "--kv-memory", "256M") as server:
+        with Server(slim_model(), "--kv-memory", "256M") as server:
             for prompt, reply in zip(prompts, replies):
                 self.assertEqual(reply["usage"]["completion_tokens"], 200)
                 self.assertEqual(reply["choices"], ask(server, prompt)["choices"])
@@ -160,8 +157,15 @@ class PressureTest(unittest.TestCase):
             status, _, reply = server.request("POST", "/v1/completions", {
                 "prompt": f"{i} is a number", "max_tokens": 8, "temperature": 0})
             return status, reply
-        with Server(SMOLLM2, "--kv-memory", "128M", "--max-queue", "64", "--max-batch", "16") as server:
-            replies = together([lambda i=i: ask(i) for i in range(200)])
+        with Server(slim_model(), "--kv-memory", "128M", "--max-queue", "64", "--max-batch", "16") as server, \
+                concurrent.futures.ThreadPoolExecutor(200) as pool:
+            # These choices fill the batch until the queue overflows.
+            with Stream(server, "/v1/completions", {"prompt": "x", "n": 16, "max_tokens": 8000, "ignore_eos": True,
+                                                    "stream": False}):
+                wait_until(lambda: server.metrics()["kvasir_engine_running_sequences"] == 16, "a full batch")
+                replies = pool.map(ask, range(200))
+                wait_until(lambda: server.metrics()["kvasir_engine_requests_refused_total"] > 0, "a refusal")
+            replies = list(replies)
             statuses = [status for status, _ in replies]
             self.assertEqual(set(statuses) - {200, 429}, set())
             self.assertGreaterEqual(statuses.count(200), 64)
@@ -174,7 +178,7 @@ class PressureTest(unittest.TestCase):
             self.assertEqual(metrics['kvasir_kv_blocks{group="0",state="in_use"}'], 0)
 
     def test_the_context_is_a_limit(self):
-        with Server(SMOLLM2, "--kv-memory", "128M", "--ctx", "512") as server:
+        with Server(slim_model(), "--kv-memory", "128M", "--ctx", "512") as server:
             ids = server.post("/tokenize", {"content": words("t", 600)})["tokens"]
             for stream in (False, True):
                 status, headers, reply = server.request("POST", "/v1/completions",
@@ -198,8 +202,8 @@ class PressureTest(unittest.TestCase):
             question = [{"role": "user", "content": "\u7ffb\u8a33\u3057\u3066\u304f\u3060\u3055\u3044: \u79c1\u306f\u5b66\u751f\u3067\u3059\u3002"}]
             whole = content(server.chat(question, max_tokens=20)).rstrip("\ufffd")
             self.assertGreater(len(whole.encode()), len(whole) + 5, "the answer has no long characters to cut")
-            cut = 0
-            for count in range(1, 20):
+
+            def cut_after(count):
                 reply = server.chat(question, max_tokens=count)
                 text = content(reply)
                 self.assertTrue(whole.startswith(text), (whole, text))
@@ -207,9 +211,10 @@ class PressureTest(unittest.TestCase):
                                                              "temperature": 0, "seed": 1}) as client:
                     client.open()
                     self.assertEqual(text_of(client.events()), (text, reply["choices"][0]["finish_reason"]))
-                cut += count > 1 and text == before
-                before = text
-            self.assertGreater(cut, 0, "no token ended inside a character")
+                return text
+
+            texts = together([lambda count=count: cut_after(count) for count in range(1, 20)])
+            self.assertLess(len(set(texts)), len(texts), "no token ended inside a character")
 
     def test_streams_go_on_beside_long_and_short_prompts(self):
         for chunk, most_rows in (("auto", 512), ("48", 48)):
@@ -217,7 +222,7 @@ class PressureTest(unittest.TestCase):
                 self.short_passes_long(chunk, most_rows)
 
     def short_passes_long(self, chunk, most_rows):
-        with Server(small_model(), "--kv-memory", "512M", "--prefill-chunk", chunk, "--speculate", "off") as server:
+        with Server(slim_model(), "--kv-memory", "512M", "--prefill-chunk", chunk, "--speculate", "off") as server:
             long = words("long", 1000)  # About 3,900 tokens.
             server.complete("warm up the cost model " + words("x", 300), max_tokens=1)
             done, gaps = {}, []
@@ -355,7 +360,7 @@ class LeavingTest(unittest.TestCase):
 
     def test_a_killed_server_serves_again(self):
         for _ in range(2):
-            with Server(SMOLLM2, "--kv-memory", "64M") as server:
+            with Server(slim_model(), "--kv-memory", "64M") as server:
                 self.assertEqual(server.complete("1, 2,", max_tokens=2)["usage"]["completion_tokens"], 2)
                 server.process.send_signal(signal.SIGKILL)
                 server.process.wait()

@@ -10,7 +10,7 @@ import time
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, SMOLLM2, clean_environment, need, small_model  # noqa: E402
+from cli_harness import BINARY, SMOLLM2, clean_environment, need, slim_model  # noqa: E402
 from server_harness import START_TIMEOUT_S, Server, Stream  # noqa: E402
 
 
@@ -59,7 +59,7 @@ class CostTest(unittest.TestCase):
         """The first event of a stream that scores a long prompt has some megabytes."""
         body = {"prompt": [5 + i % 1000 for i in range(6000)], "echo": True, "logprobs": 20, "max_tokens": 8,
                 "ignore_eos": True}
-        with Server(small_model(), "--kv-memory", "512M") as server:
+        with Server(slim_model(), "--kv-memory", "512M") as server:
             with Stream(server, "/v1/completions", body) as client:
                 self.assertEqual(client.open(), 200)
                 # The client reads nothing until the whole answer waits for it.
