@@ -19,9 +19,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-import anthropic
 import image_folder
-import openai
 from cli_harness import freeze, wait_until
 from handover_fleet import KINDS, STORY, HandoverCase, comparable, request_of, without_keep_alives
 from kv_node_test import Node
@@ -233,6 +231,9 @@ class OneStreamTest(HandoverCase):
 
 @functools.cache
 def clients_of(url):
+    # Only the drill needs these, and importing them takes seconds.
+    import anthropic
+    import openai
     return anthropic.Anthropic(base_url=url, api_key="-", max_retries=0), openai.OpenAI(base_url=url + "/v1", api_key="-", max_retries=0)
 
 

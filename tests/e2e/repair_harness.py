@@ -1,6 +1,7 @@
 """A cluster of real storage nodes and etcd, and a client that stores made-up blocks in it."""
 
 import contextlib
+import functools
 import hashlib
 import json
 import socket
@@ -48,13 +49,16 @@ class Nodes(contextlib.ExitStack):
     def __init__(self, node_options=(), login=()):
         super().__init__()
         self.folder = self.enter_context(tempfile.TemporaryDirectory())
-        self.etcd = self.enter_context(Etcd())
         self.node_options, self.login, self.live = [*node_options, *login], login, []
+
+    @functools.cached_property
+    def etcd(self):
+        return self.enter_context(Etcd())
 
     def add(self, memory="16M", disk=True, joins=True, size="2G"):
         port = free_port()
         command = [BINARY, "store", "--listen", f"localhost:{port}", "--memory", memory, *self.node_options,
-                   *["--disk", f"./{port},{size}"] * disk, *["--etcd", self.etcd.url] * joins]
+                   *["--disk", f"./{port},{size}"] * disk, *(["--etcd", self.etcd.url] if joins else [])]
         node = Process(self.folder, str(port), command, "keeping KV at ")
         node.port, node.url = port, f"node://localhost:{port}"
         self.callback(node.kill)
