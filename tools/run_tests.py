@@ -33,10 +33,14 @@ TEST_SLOTS = 4  # As in cmake/KvasirEntries.cmake.
 PRESETS = ("release", "asan", "tsan")
 FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
-# `./dev test deep`: other builds and tools, the gates, drills, and scripts that try limits or take long.
-DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|simulation)|compat/(arithmetic|images|postgres)"
-                  r"|e2e/(.*_(drills|faults|link)|together|shapes|responses_(fleet|durability)|repair.*|gateway.*|page|route|handover|slow_answers|monitoring|secrets|runner|tarball|gpu"
-                  r"|.*limits|server_(cases|hostile)|dns|postgres|contract|grammar|speculation|kv_(clear|saving|remote)|families)")
+# The scripts of the short run: one path from end to end for each feature of the README.
+SHORT_SCRIPTS = (
+    r"e2e/(first_run|run|chat|pull|launch|server|web_pages|keys|models|route_keys|openai|anthropic|ollama|responses"
+    r"|kv_(disk|login|node)|cluster|fast|draft|tool_calls|thoughts|valid_values|encoder_serving|decisions|image_requests)"
+    r"|compat/(surface|stored|saved_kv|families|gateway|handover|drafts|adapters)")
+# `./dev test deep`: other builds and tools, the gates, and all other scripts.
+DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|simulation|allocation)"
+                  rf"|(?!({SHORT_SCRIPTS})$)(e2e|compat|bucket)/.*")
 # CI has no time for these, so they run only by name and in `./dev test all`, like the entries with the label `extra`.
 BEYOND_CI = re.compile(r"tsan/(bucket|cluster|hub|route|server)|asan/sim|release/ptx|gpu/.*|compile/bench"
                        r"|e2e/(bench_.*|perplexity|windows)")

@@ -138,6 +138,13 @@ class NameTest(unittest.TestCase):
             for name in names:
                 self.assertEqual(run_tests.entries_called(name, entries), wanted, name)
 
+    def test_the_short_run_names_only_scripts_that_exist(self):
+        scripts = [f"{folder}/{path.name.removesuffix('_test.py')}" for folder in ("e2e", "compat")
+                   for path in Path(ROOT, "tests", folder).glob("*_test.py")] + ["e2e/openai", "e2e/anthropic"]
+        short = [script for script in scripts if not run_tests.DEEP.fullmatch(script)]
+        self.assertEqual(len(short), run_tests.SHORT_SCRIPTS.count("|") + 1)
+        self.assertTrue(run_tests.DEEP.fullmatch("e2e/server_hostile"))
+
     def test_only_the_runs_of_ci_skip_repetitions(self):
         for names, skips in (([], True), (["deep"], True), (["all"], False), (["gate"], False)):
             with mock.patch.dict(os.environ, clear=True):
