@@ -31,11 +31,11 @@ from kv_node_test import Node  # noqa: E402
 from kv_remote_test import Redis  # noqa: E402
 from ports import free_port  # noqa: E402
 from postgres_harness import Postgres  # noqa: E402
-from server_harness import Router, Server, is_idle  # noqa: E402
+from server_harness import Router, Server, Stream, is_idle  # noqa: E402
 
-__all__ = ["Etcd", "Node", "Postgres", "Process", "Redis", "Router", "Server", "adapter_folder", "cli", "decision_folders",
-           "encoder_folders", "family_folder", "free_port", "gguf", "gguf_file", "hybrid_model", "image_folder", "is_idle",
-           "narrow_files", "quantized_folders", "vector_folders", "wait_until"]
+__all__ = ["Etcd", "Node", "Postgres", "Process", "Redis", "Router", "Server", "Stream", "adapter_folder", "cli",
+           "decision_folders", "encoder_folders", "family_folder", "free_port", "gguf", "gguf_file", "hybrid_model", "image_folder",
+           "is_idle", "narrow_files", "quantized_folders", "vector_folders", "wait_until"]
 
 
 def records(part):

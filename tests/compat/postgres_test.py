@@ -1,6 +1,7 @@
 """A PostgreSQL database of an earlier release keeps its responses, chains, tombstones and quota, plain or encrypted.
 
-A record is the output of pg_dump. The API is the judge, so a server may migrate the schema.
+A record is the output of pg_dump, and since 0.6.0 the erasures that waited for the database.
+The API is the judge, so a server may migrate the schema.
 """
 
 import contextlib
@@ -9,9 +10,10 @@ import re
 import subprocess
 import unittest
 
-from harness import Postgres, bearer, entries, packed, restricted, unpacked, wait_until
+from harness import Postgres, bearer, entries, free_port, packed, postdating_environment, restricted, unpacked, wait_until
 from responses_test import ALICE, BOB, METADATA, RESPONSES, create, sequels, serve
-from stores import FORMS, stop
+from stores import FORMS, disk_store, left_by, stop
+from tombstones_test import RECORDED_ADDRESS, readdressed
 
 QUOTA_BYTES, TOMBSTONE_BYTES = 48 << 10, 512
 ERASED = {"deleted": (ALICE, "", None, "Gone"), "cleared": (ALICE, "cleared", None, "Gone")}
@@ -50,6 +52,21 @@ def usage(server):
     return [int(float(value)) for name in ("bytes", "limit_bytes") for value in re.findall(rf"(?m)^kvasir_responses_{name} (.*)", text)]
 
 
+def address_of(url):
+    return re.sub(r"//.*@", "//", url)
+
+
+def observe_erasures(postgres, form, responses):
+    """The files that a deletion and two clears leave while the database is down."""
+    url = postgres.url("down", port=free_port())
+    with disk_store({}) as (disk, read), serve(form, *disk, "--responses", url, env=postdating_environment()) as server:
+        assert send(server, "DELETE", responses, "second")[0] == 503
+        server.post("/v1/kv/clear", {"cache_salt": "pepper"}, bearer(ALICE))
+        server.post("/v1/kv/clear", {"all_salts": True}, bearer(BOB))
+        files = {name: data for name, data in left_by(server, read).items() if name.startswith("postgresql/")}
+    return packed(readdressed(files, form, address_of(url), RECORDED_ADDRESS))
+
+
 def observe_form(postgres, form):
     url, responses = new_database(postgres), {}
     with serve(form, "--responses", f"{url},{QUOTA_BYTES >> 10}K") as server:
@@ -62,7 +79,8 @@ def observe_form(postgres, form):
     script = dump(postgres, url)
     with serve(form, "--responses", url) as server:
         wait_until(lambda: usage(server)[1:] == [QUOTA_BYTES], "the quota")
-        return {"usage": usage(server), "sequels": sequels(server, responses), "responses": responses, **packed({"dump": script})}
+        return {"usage": usage(server), "sequels": sequels(server, responses), "responses": responses, **packed({"dump": script}),
+                "erasures": observe_erasures(postgres, form, responses)}
 
 
 def observe():
@@ -88,7 +106,7 @@ class PostgresTest(unittest.TestCase):
         run_script(self.postgres, self.url, unpacked({"dump": record["dump"]})["dump"])
         run_script(self.postgres, self.url, MOVE_TO_PRESENT.encode())
         with self.subTest(form=form):
-            yield lambda: serve(form, "--responses", self.url)
+            yield lambda *options: serve(form, "--responses", self.url, *options)
 
     def check_has_only(self, server, *names):
         for name, recorded in self.responses.items():
@@ -113,6 +131,19 @@ class PostgresTest(unittest.TestCase):
                     self.assertEqual(server.post("/v1/kv/clear", {"all_salts": True}, bearer(ALICE))["not_reached"], [])
                     self.check_has_only(server, "bob's")
                     self.assertNotIn(b"A secret.".hex().encode(), dump(self.postgres, self.url))
+
+    def test_waiting_erasures_are_delivered(self):
+        waiting = [(form, record) for form, record in cases() if "erasures" in record]
+        self.assertTrue(waiting)
+        for form, record in waiting:
+            with self.restored(form, record) as start, start() as other:
+                self.check_has_only(other, *RESPONSES)
+                files = readdressed(unpacked(record["erasures"]), form, RECORDED_ADDRESS, address_of(self.url))
+                with disk_store(files) as (disk, _), start(*disk) as server:
+                    self.check_has_only(server, "first", "third")
+                    wait_until(lambda: all(send(other, "GET", self.responses, name)[0] == 404
+                                           for name in ("second", "salted", "bob's")), "the delivery")
+                    self.check_has_only(other, "first", "third")
 
     def test_the_quota_counts_their_bytes_and_displaces_whole_conversations(self):
         for form, record in cases():

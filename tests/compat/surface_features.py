@@ -1,12 +1,14 @@
 """Observes the part of the surface that needs a special model, a key file or a sequence of requests."""
 
+import gzip
 import json
 import pathlib
 import urllib.request
 from typing import Any
 
 import tiny_models
-from harness import Node, Router, Server, bearer, cli, decision_folders, free_port, image_folder, vector_folders, wait_until
+from harness import Node, Router, Server, Stream, bearer, cli, decision_folders, free_port, image_folder, vector_folders, wait_until
+from memory_bucket import bucket_store
 from surface_names import paths_in, surface_of_log, surface_of_metrics, surface_of_reply
 from stores import gateway
 
@@ -25,8 +27,10 @@ FIELDS = {"n_predict": 2, "truncate_prompt_tokens": 4, "typical_p": 0.5, "top_n_
           "presence_penalty": 1, "frequency_penalty": 1, "repetition_penalty": 2, "guided_regex": "a+",
           "guided_choice": ["a"], "cache_salt": "a", "no_store": True, "no_such_field": 1}
 RERANK_FIELDS = ("query", "documents", "top_n", "instruction", "truncate_prompt_tokens", "return_documents",
-                 "use_activation", "raw_scores", "return_text", "truncate", "max_tokens_per_doc")
-EMBEDDING_FIELDS = ("add_special_tokens", "dimensions", "encoding_format", "prompt_name", "truncate_prompt_tokens", "priority")
+                 "use_activation", "raw_scores", "return_text", "truncate", "max_tokens_per_doc", "max_tokens_per_query",
+                 "max_chunks_per_doc", "rank_fields", "top_k", "truncation_side", "truncation_direction")
+EMBEDDING_FIELDS = ("add_special_tokens", "dimensions", "encoding_format", "prompt_name", "truncate_prompt_tokens", "priority",
+                    "input_type", "task", "normalize", "use_activation", "parse_special", "truncate", "truncation_side")
 CLASSIFY_FIELDS = ("add_special_tokens", "use_activation", "truncate_prompt_tokens")
 GATEWAY_COMMANDS = ("HELLO 2", "PING", "ECHO a", "INFO", "SELECT 0", "CLIENT SETNAME a", "CLIENT SETINFO LIB-NAME a", "SET a b",
                     "SET a b EX 100", "SET a b PX 100000", "GET a", "EXISTS a b", "DEL a b", "UNLINK a", "QUIT")
@@ -59,6 +63,8 @@ def observe_requests() -> Surface:
         unseen = ask(server, "/v1/chat/completions", {**TALK, "messages": image_folder.messages(["a", [8, 8]]), "kvasir": True})
         surface["omitted attachments"] = {name for name in unseen if "omitted" in name}
         surface["anthropic: GET /v1/models"] = ask(server, "/v1/models", None, {"anthropic-version": "2023-06-01"})
+        compressed = ask(server, "/v1/chat/completions", gzip.compress(json.dumps(TALK).encode()), {"Content-Encoding": "gzip"})
+        surface["a body in gzip"] = compressed & {"choices"}
     return surface
 
 
@@ -81,7 +87,21 @@ def observe_encoders() -> Surface:
             surface[f"encoder: POST {path} reads"] = {field for field in fields
                                                       if server.request("POST", path, {"input": "a", field: [[None]]})[0] == 400}
             surface[f"encoder: GET /v1/models of {name}"] = ask(server, "/v1/models")
+            if name == "bert":
+                surface |= {"encoder: POST /embed": ask(server, "/embed", {"inputs": "a"}), "encoder: GET /info": ask(server, "/info")}
     return surface
+
+
+def observe_running_request_and_bucket() -> Surface:
+    options = ("--threads", 1, "--kv-memory", "16M", "--isa", "scalar")
+    with bucket_store({}) as (bucket, _), Server(tiny_models.chat_path(), *options, *bucket) as server:
+        surface = {"bucket: GET /health": ask(server, "/health"),
+                   "bucket: metrics": {name for name in ask(server, "/metrics") if name.startswith("kvasir_bucket")}}
+        with Stream(server, "/v1/completions", {"prompt": "a", "max_tokens": 60000, "no_store": True}) as endless:
+            endless.open()
+            next(endless.events())
+            return surface | {"GET /v1/requests": ask(server, "/v1/requests"),
+                              "output of ps": paths_in(json.loads(cli.kvasir("ps", "--url", server.url, "--json").stdout))}
 
 
 def observe_decisions() -> Surface:
@@ -148,4 +168,5 @@ def observe_commands() -> Surface:
 
 def observe() -> Surface:
     return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
-            | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway())
+            | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway()
+            | observe_running_request_and_bucket())

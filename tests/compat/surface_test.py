@@ -11,6 +11,7 @@ import tempfile
 import unittest
 
 import surface_features
+import surface_ollama
 import tiny_models
 from harness import Node, Router, Server, cli, gguf, records, wait_until
 from surface_names import commands_in_help, options_in_help, paths_in, surface_of_log, surface_of_metrics, surface_of_reply
@@ -42,7 +43,7 @@ REQUEST_FIELDS = """model messages prompt input instructions system max_tokens m
     parallel_tool_calls chat_template_kwargs add_generation_prompt continue_final_message parse_special echo response_format
     structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking reasoning
     reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation
-    previous_response_id store suffix""".split()
+    previous_response_id store suffix truncation_side skip_special_tokens""".split()
 VALUES = {
     "serve --kv-type": "f16 int8 int4 r8 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
@@ -54,7 +55,8 @@ VALUES = {
     "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay agent",
     "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
     "serve --truncation": "auto disabled", "serve --numa": "auto off distribute isolate numactl",
-    "serve --pooling": "last mean cls", "bench kernels --kernels": "products attention rows"}
+    "serve --pooling": "last mean cls", "serve --reply-keepalive": "off 10", "serve --cache-weights": "off",
+    "bench kernels --kernels": "products attention rows"}
 LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
 REPORTS = {
     "run": "MODEL --threads 1 --ctx 256 -p Hello --json", "inspect": "MODEL --json", "sim": "--trace TRACE --json -",
@@ -132,7 +134,7 @@ def has_own_list(router):
 def observe_servers():
     with tempfile.TemporaryDirectory() as disk, Node() as node, serve(
             "--kv-show-text", "--log-json", "--kv-disk", disk, "--kv-remote", f"node://127.0.0.1:{node.port}") as server:
-        surface = observe_requests(server)
+        surface = observe_requests(server) | surface_ollama.observe(server)
         surface["metrics"] = surface_of_metrics(server.request("GET", "/metrics")[2])
         surface["log"] = surface_of_log(server.log_lines())
         surface["node metrics"] = surface_of_metrics(node.get("/metrics"))
@@ -140,7 +142,9 @@ def observe_servers():
             wait_until(lambda: has_own_list(router), "the router's list of models")
             for method, path, body in [("POST", "/v1/chat/completions", {"messages": TALK}), ("GET", "/v1/models", None),
                                        ("GET", "/health", None), ("GET", "/", None), ("GET", "/ready", None),
-                                       ("GET", "/version", None), ("GET", "/servers", None)]:
+                                       ("GET", "/version", None), ("GET", "/servers", None), ("GET", "/v1/requests", None),
+                                       ("GET", "/api/tags", None), ("POST", "/api/show", {"model": "m"}),
+                                       ("POST", "/api/chat", {"model": "m", "messages": TALK, "stream": False})]:
                 surface[f"router {method} {path}"] = surface_of_reply(*router.request(method, path, body))
             surface["router metrics"] = surface_of_metrics(router.request("GET", "/metrics")[2])
         for command, options in REPORTS.items():
@@ -166,7 +170,9 @@ def observe_states():
 def observe_list():
     with tempfile.TemporaryDirectory() as models:
         run(f"inspect {tiny_models.family_path('llama')}:Q8_0 --models-dir {models}")
-        return paths_in(json.loads(run(f"list --json --models-dir {models}", {"HF_HOME": models}).stdout))
+        pathlib.Path(models, "kv", "1" * 64).mkdir(parents=True)
+        pathlib.Path(models, "kv", "1" * 64, "2" * 64).write_bytes(bytes(4096))
+        return paths_in(json.loads(run(f"list --json --models-dir {models} --kv-disk {models}/kv", {"HF_HOME": models}).stdout))
 
 
 @functools.cache

@@ -114,6 +114,12 @@ def slow_shape():
                      "attention.sliding_window": 24})
 
 
+def two_group_shape():
+    """Little KV, in a layer with a window and in one without."""
+    return reshaped(shapes()["gemma3_period"], "two_groups", Q8_0, {},
+                    {"block_count": 2, "attention.sliding_window_pattern": 2, "attention.sliding_window": 24})
+
+
 def write(shape):
     """Returns the path of the model file."""
     path = os.path.join(cli.HOME.name, shape["name"] + ".gguf")
