@@ -25,9 +25,8 @@ KIND_TOKENS = 16
 
 
 def serve(form, *options):
-    # Scalar code gives the same bits, and is so slow that loading pays.
-    return Server(tiny_models.write(tiny_models.slow_shape()), "--threads", 1, "--isa", "scalar", "--ctx", 256,
-                  "--kv-memory", "16M", "--kv-type", "int8", *form_options(form), *options)
+    return Server(tiny_models.write(tiny_models.slow_shape()), "--threads", 1, "--ctx", 256, "--kv-memory", "16M",
+                  "--kv-type", "int8", *form_options(form), *options)
 
 
 def serve_family(name, *options):

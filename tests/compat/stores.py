@@ -3,7 +3,6 @@
 import contextlib
 import pathlib
 import re
-import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -49,11 +48,6 @@ def read_files(folder: str) -> Contents:
                     | {name + "/": b"" for name, path in paths.items() if path.is_dir() and not any(path.iterdir())})
 
 
-def redis_cli(redis: Redis, *words: str, stdin: bytes = b"") -> bytes:
-    command = ["redis-cli", "-p", str(redis.port), *words]
-    return subprocess.run(command, input=stdin, capture_output=True, check=True).stdout
-
-
 @contextlib.contextmanager
 def disk_store(contents: Contents) -> Iterator[Store]:
     with tempfile.TemporaryDirectory() as folder:
@@ -74,11 +68,14 @@ def node_store(contents: Contents) -> Iterator[Store]:
 
 @contextlib.contextmanager
 def redis_store(contents: Contents) -> Iterator[Store]:
-    with Redis() as redis:
+    def read() -> Contents:
+        values = {key[1:]: ask(["GET", key[1:]]) for key in ask(["KEYS", "*"])}
+        return {key: value[1:].encode("latin-1") for key, value in values.items() if value is not None}
+
+    with Redis() as redis, resp.connected(redis.port) as ask:
         for key, data in contents.items():
-            redis_cli(redis, "-x", "set", key, stdin=data)
-        yield (["--kv-remote", f"redis://127.0.0.1:{redis.port}"],
-               lambda: {key: redis_cli(redis, "get", key)[:-1] for key in redis.cli("keys", "*").split()})
+            assert ask(["SET", key, data.decode("latin-1")]) == "+OK"
+        yield ["--kv-remote", f"redis://127.0.0.1:{redis.port}"], read
 
 
 STORES = {"disk": disk_store, "node": node_store, "redis": redis_store}

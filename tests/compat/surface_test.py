@@ -4,6 +4,7 @@ The record of b3edb19 is complete, and the others list only what it lacks. That 
 """
 
 import functools
+import itertools
 import json
 import os
 import pathlib
@@ -100,12 +101,26 @@ def observe_commands(command="kvasir", parent_text=""):
     return surface
 
 
-def accepts(command, option, value):
+def accepts(command, *settings):
     """Asks through a settings file, whose values are checked before anything runs, and before the unknown option."""
     with tempfile.NamedTemporaryFile("w") as file:
-        file.write(f"[{command}]\n{option.lstrip('-')} = {value}\n")
+        file.write(f"[{command}]\n" + "".join(f"{option.lstrip('-')} = {value}\n" for option, value in settings))
         file.flush()
         return b"--the-end" in run(f"{command} --config {file.name} --the-end").stderr
+
+
+def observe_values():
+    """One start tries a value for each option of a command. Only after a refusal are they tried one by one."""
+    options, surface = {}, {f"values of {name}": set() for name in VALUES}
+    for name, values in VALUES.items():
+        command, option = name.rsplit(" ", 1)
+        options.setdefault(command, []).append([(option, value) for value in values.split()])
+    for command, columns in options.items():
+        for row in itertools.zip_longest(*columns):
+            settings = list(filter(None, row))
+            for option, value in settings if accepts(command, *settings) else [each for each in settings if accepts(command, each)]:
+                surface[f"values of {command} {option}"].add(value)
+    return surface
 
 
 def observe_requests(server):
@@ -178,9 +193,7 @@ def observe_list():
 @functools.cache
 def observe():
     surface = {"version": {run("--version").stdout.decode().strip()}, **observe_commands(), **observe_servers(),
-               **observe_states(), **surface_features.observe(), "output of list": observe_list()}
-    for name, values in VALUES.items():
-        surface[f"values of {name}"] = {value for value in values.split() if accepts(*name.rsplit(" ", 1), value)}
+               **observe_states(), **surface_features.observe(), "output of list": observe_list(), **observe_values()}
     return {group: sorted(items) for group, items in surface.items()}
 
 
@@ -190,13 +203,13 @@ class SurfaceTest(unittest.TestCase):
             for group in record.keys() - {"version"}:
                 missing = set(record[group]) - set(observe().get(group, ()))
                 if group.startswith("kvasir "):  # Retired options are not in the help.
-                    missing = {name for name in missing if not accepts(group.removeprefix("kvasir "), name, 1)}
+                    missing = {name for name in missing if not accepts(group.removeprefix("kvasir "), (name, 1))}
                 with self.subTest(release=release, group=group):
                     self.assertEqual(missing, set())
 
     def test_a_wrong_option_or_value_would_be_noticed(self):
-        self.assertFalse(accepts("serve", "--no-such-option", 1))
-        self.assertFalse(accepts("serve", "--kv-evict", "fifo"))
+        self.assertFalse(accepts("serve", ("--no-such-option", 1)))
+        self.assertFalse(accepts("serve", ("--kv-type", "int8"), ("--kv-evict", "fifo"), ("--isa", "scalar")))
 
     def test_wrapped_help_is_read_without_its_descriptions(self):
         text = ("Usual:\n  -c,--ctx N        As long as\n                    --other allows\n  -t, --temp,\n"

@@ -35,11 +35,20 @@ def tokens(seed, count):
     return [3 + byte % (VOCABULARY - 3) for byte in random_bytes(seed, count)]
 
 
+@functools.cache
+def byte_tables(kind, scale, middle):
+    """For each byte of a float, its value in 256 steps."""
+    steps = [middle + scale * (byte - 127.5) / 127.5 for byte in range(256)]
+    return list(map(bytes, zip(*(struct.pack("<e" if kind == F16 else "<f", step)[2 if kind == BF16 else 0:] for step in steps))))
+
+
 def floats(seed, count, kind, scale, middle):
     """Uniform in middle +- scale."""
-    steps = [middle + scale * (byte - 127.5) / 127.5 for byte in range(256)]
-    table = [struct.pack("<e" if kind == F16 else "<f", step)[2 if kind == BF16 else 0:] for step in steps]
-    return b"".join(map(table.__getitem__, random_bytes(seed, count)))
+    tables, random = byte_tables(kind, scale, middle), random_bytes(seed, count)
+    data = bytearray(len(tables) * count)
+    for at, table in enumerate(tables):
+        data[at::len(tables)] = random.translate(table)
+    return bytes(data)
 
 
 def blocks(seed, count, kind, halves):
@@ -108,7 +117,7 @@ def shapes():
 
 
 def slow_shape():
-    """Much arithmetic and little KV, so that a server prefers loading. One layer has a window, the other has none."""
+    """Much arithmetic and little KV, so that early releases prefer loading. One layer has a window, the other has none."""
     return reshaped(shapes()["gemma3_period"], "slow", Q8_0, {96: 65536},
                     {"block_count": 2, "feed_forward_length": 65536, "attention.sliding_window_pattern": 2,
                      "attention.sliding_window": 24})

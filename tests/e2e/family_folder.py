@@ -3,6 +3,7 @@
 A family's file has its config.json, and for each tensor a shape and a range. The values follow from the tensor's name.
 They are exact in BF16 and in F16. tools/make_hub_families.py writes these files and uses this module too.
 """
+import functools
 import hashlib
 import json
 import math
@@ -22,13 +23,19 @@ VOCAB = 64
 Tensors = dict[str, tuple[list[int], bytes]]
 
 
+@functools.cache
+def level_tables(low: int, high: int, exponent: int) -> list[bytes]:
+    """The lower and the upper byte of 256 values in BF16."""
+    levels = struct.pack("<256f", *(math.ldexp(low + i * (high - low + 1) // 256, exponent) for i in range(256)))
+    return [levels[2::4], levels[3::4]]
+
+
 def bfloat16(name: str, shape: list[int], low: int, high: int, exponent: int) -> bytes:
     """Values n * 2^exponent, with n spread evenly from `low` to `high`."""
-    levels = [struct.pack("<f", math.ldexp(low + i * (high - low + 1) // 256, exponent)) for i in range(256)]
     random = hashlib.shake_128(name.encode()).digest(math.prod(shape))
     data = bytearray(2 * len(random))
-    for i in (0, 1):
-        data[i::2] = random.translate(bytes(level[2 + i] for level in levels))
+    for i, table in enumerate(level_tables(low, high, exponent)):
+        data[i::2] = random.translate(table)
     return bytes(data)
 
 
