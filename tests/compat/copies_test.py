@@ -59,7 +59,8 @@ class Home:
         return digest(json.dumps([row["ids"], row["logits"]]).encode())
 
     def listed(self):
-        return sorted(model["name"] for model in json.loads(self.run("list", "--json"))["models"])
+        """Without revisions, since 0.6.0 shows the copies of several commits under one name."""
+        return sorted(re.sub("@[^:]*", "", model["name"]) for model in json.loads(self.run("list", "--json"))["models"])
 
     def serve_all(self):
         return Server("--all", "--kv-memory", "16M", env=self.environment)
