@@ -29,6 +29,12 @@
 #undef _mm512_slli_epi32
 #undef _mm512_srli_epi32
 
+// The kernels are not optimized, but they spend most of their time in these few functions.
+#ifndef __clang__
+#pragma GCC push_options
+#pragma GCC optimize("O2")
+#endif
+
 namespace kvasir {
 namespace {
 
@@ -179,6 +185,10 @@ inline int _mm512_reduce_add_epi32(A a) {
 
 }  // namespace
 }  // namespace kvasir
+
+#ifndef __clang__
+#pragma GCC pop_options
+#endif
 
 // NOLINTEND(clang-diagnostic-reserved-*)
 
