@@ -132,19 +132,21 @@ TEST(SteadyDecodeAllocation, EveryRecurrentKind) {
   }
 }
 
-void ExpectNoAllocation(const char* file_name) {
+void ExpectNoAllocation(const char* file_name, uint32_t layer_count) {
   const std::optional<std::string> path = GoldenModelPath(file_name);
-  if (path.has_value()) ExpectNoAllocation(LoadGoldenModel(*path));
+  if (!path.has_value()) return;
+  const std::string bytes = FirstLayersOf(*path, layer_count);
+  ExpectNoAllocation(LoadFromBytes(BytesOf(bytes)));
 }
 
 TEST(SteadyDecodeAllocation, Gemma4) { ExpectNoAllocation(LoadRealHeads("gemma4", Gemma4Keys())); }
 TEST(SteadyDecodeAllocation, LatentAttention) {
   ExpectNoAllocation(LoadRealHeads("latent_5", LatentKeys(5)));
 }
-TEST(SteadyDecodeAllocation, SmolLm2) { ExpectNoAllocation(kSmolLm2); }
+TEST(SteadyDecodeAllocation, SmolLm2) { ExpectNoAllocation(kSmolLm2, 2); }
 TEST(SteadyDecodeAllocation, Gemma3) {
   if (SkipsRepeat()) return;
-  ExpectNoAllocation(kGemma3);
+  ExpectNoAllocation(kGemma3, 6);
 }
 
 TEST(SteadyDecodeAllocation, Experts) {

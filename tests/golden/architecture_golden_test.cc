@@ -20,11 +20,6 @@ constexpr double kReferenceTolerance = 5e-4;
 constexpr double kFloatTolerance = 5e-3;
 constexpr double kQuantizedKl = 0.0075;  // As on the real models (fast_path_golden_test.cc).
 
-const std::vector<TinyVariant>& Variants() {
-  static const std::vector<TinyVariant> variants = LoadTinyVariants();
-  return variants;
-}
-
 double LogSumExpOf(std::span<const double> logits) {
   const double max = *std::max_element(logits.begin(), logits.end());
   double sum = 0.0;
@@ -65,13 +60,13 @@ Read ReadVariant(const TinyVariant& variant) {
 }
 
 TEST(ArchitectureGolden, ModelsAreTheOnesTheOracleSaw) {
-  ASSERT_GE(Variants().size(), 30u);
-  for (const TinyVariant& variant : Variants())
+  ASSERT_GE(LoadTinyVariants().size(), 30u);
+  for (const TinyVariant& variant : LoadTinyVariants())
     EXPECT_TRUE(variant.checksum_matches) << variant.name;
 }
 
 TEST(ArchitectureGolden, ReferencePassAgreesWithTheOracle) {
-  for (const TinyVariant& variant : Variants()) {
+  for (const TinyVariant& variant : LoadTinyVariants()) {
     SCOPED_TRACE(variant.name);
     const Read model = ReadVariant(variant);
     const ReferenceModel reference(model.file, model.config, 2);
@@ -106,7 +101,7 @@ std::vector<std::vector<double>> FastLogits(const TinyVariant& variant, const Re
 }
 
 TEST(ArchitectureGolden, FastPathAgreesWithTheOracle) {
-  for (const TinyVariant& variant : Variants()) {
+  for (const TinyVariant& variant : LoadTinyVariants()) {
     SCOPED_TRACE(variant.name);
     const Read model = ReadVariant(variant);
     const auto logits = FastLogits(variant, model, {});

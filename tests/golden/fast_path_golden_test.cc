@@ -47,9 +47,7 @@ Agreement Compare(const GoldenModel& model, const std::vector<GoldenRow>& rows) 
     RunInChunks(*runner, kv, row.tokens, 64, 0,
                 [&](uint32_t position, std::span<const float> logits) {
                   const uint32_t best = ArgMax(logits);
-                  double sum = 0;
-                  for (const float logit : logits) sum += std::exp(double{logit} - logits[best]);
-                  const double logsumexp = logits[best] + std::log(sum);
+                  const double logsumexp = LogSumExp(logits);
                   kl += Divergence(row.every[position], logits, logsumexp);
                   agreement.top1 += best == row.every[position].ids[0];
                   if (position + 1 < row.tokens.size()) {

@@ -4,6 +4,7 @@
 
 #include <algorithm>
 #include <cstdlib>
+#include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <map>
@@ -63,14 +64,64 @@ const GoldenModel& LoadGoldenModel(const std::string& path) {
   std::unique_ptr<GoldenModel>& slot = loaded[path];
   if (slot == nullptr) {
     MappedFile file = Require(MappedFile::Open(path));
-    GgufFile gguf = Require(GgufFile::Parse(file.bytes()));
-    ModelConfig config = Require(ReadModelConfig(gguf));
-    WorkerTeam team(WorkerTeam::UsableCores());
-    Weights weights = Require(Weights::Load(gguf, config, team, {}));
-    slot = std::make_unique<GoldenModel>(
-        GoldenModel{std::move(file), std::move(gguf), std::move(config), std::move(weights)});
+    slot = std::make_unique<GoldenModel>(LoadFromBytes(file.bytes()));
+    slot->file = std::move(file);
   }
   return *slot;
+}
+
+GoldenModel LoadFromBytes(std::span<const std::byte> bytes) {
+  GgufFile gguf = Require(GgufFile::Parse(bytes));
+  ModelConfig config = Require(ReadModelConfig(gguf));
+  WorkerTeam team(WorkerTeam::UsableCores());
+  Weights weights = Require(Weights::Load(gguf, config, team, {}));
+  return {MappedFile(), std::move(gguf), std::move(config), std::move(weights)};
+}
+
+std::string FirstLayersOf(const std::string& path, uint32_t layer_count) {
+  constexpr size_t kTensorCountOffset = 8;
+  const MappedFile file = Require(MappedFile::Open(path));
+  const GgufFile gguf = Require(GgufFile::Parse(file.bytes()));
+  const std::string_view whole(reinterpret_cast<const char*>(file.bytes().data()),
+                               file.bytes().size());
+  std::string header(whole.substr(0, gguf.tensors().front().entry_offset));
+  std::string data;
+  uint64_t tensor_count = 0;
+  for (const GgufTensor& tensor : gguf.tensors()) {
+    const bool is_in_layer = tensor.name.starts_with("blk.");
+    if (is_in_layer && std::stoul(std::string(tensor.name.substr(4))) >= layer_count) continue;
+    // An entry has the name, the dimensions and the type, and then the offset of the data.
+    header += whole.substr(tensor.entry_offset, 16 + tensor.name.size() + 8 * tensor.dim_count);
+    const uint64_t offset = data.size();
+    header.append(reinterpret_cast<const char*>(&offset), sizeof(offset));
+    data += whole.substr(tensor.data_offset, tensor.bytes.size());
+    data.append(-data.size() % gguf.alignment(), '\0');
+    ++tensor_count;
+  }
+  const std::string architecture(Require(gguf.GetString("general.architecture")));
+  const GgufEntry* const layers = gguf.FindEntry(architecture + ".block_count");
+  KV_CHECK(layers != nullptr && layers->type == GgufType::kUint32);
+  std::memcpy(&header[layers->bytes.data() - file.bytes().data()], &layer_count,
+              sizeof(layer_count));
+  std::memcpy(&header[kTensorCountOffset], &tensor_count, sizeof(tensor_count));
+  header.append(-header.size() % gguf.alignment(), '\0');
+  return header + data;
+}
+
+uint32_t PromptLengths::For(const ModelConfig& config) {
+  constexpr uint32_t kLong = 280;
+  constexpr uint32_t kShort = 90;  // Beyond every window, and more than a step of 64 rows.
+  bool is_new = false;
+  for (const Layer& layer : config.layers) {
+    const Attention* const shape = layer.Find<Attention>();
+    if (shape == nullptr) continue;
+    is_new |= shapes_
+                  .insert({shape->head_count, shape->kv_head_count, shape->head_dim, shape->window,
+                           shape->cap != 0.0})
+                  .second;
+    is_new |= shape->rope.yarn.original_context >= kShort;
+  }
+  return is_new ? kLong : kShort;
 }
 
 std::vector<GoldenRow> LoadGoldenRows(const std::string& model_file_name) {

@@ -9,6 +9,8 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <set>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -42,6 +44,23 @@ struct GoldenModel {
 // Loads a model; aborts the test program when the file is there but does not load. Loaded once and
 // kept.
 const GoldenModel& LoadGoldenModel(const std::string& path);
+
+// The same for a model in memory. REQUIRES: `bytes` outlive the result.
+GoldenModel LoadFromBytes(std::span<const std::byte> bytes);
+
+// The file at `path` with only its first layers. It keeps the real shapes, formats and vocabulary,
+// but its text makes no sense.
+std::string FirstLayersOf(const std::string& path, uint32_t layer_count);
+
+// Chooses the length of a gate's prompt for each of many tiny models. Only attention changes its way
+// beyond 256 tokens, so only the first model with each shape of attention needs to go there.
+class PromptLengths {
+ public:
+  uint32_t For(const ModelConfig& config);
+
+ private:
+  std::set<std::vector<uint32_t>> shapes_;
+};
 
 struct GoldenPosition {
   uint32_t position;

@@ -17,6 +17,7 @@ namespace {
 // Variants whose names contain one of `parts`; all if there are none.
 void CheckVariants(KvTypes types, const std::vector<std::string>& parts) {
   size_t count = 0;
+  PromptLengths lengths;
   for (const TinyVariant& variant : LoadTinyVariants()) {
     const auto is_in_name = [&](const std::string& part) {
       return variant.name.find(part) != std::string::npos;
@@ -24,7 +25,8 @@ void CheckVariants(KvTypes types, const std::vector<std::string>& parts) {
     if (variant.name.find("27b") != std::string::npos) continue;  // 62 layers take long.
     if (!parts.empty() && std::none_of(parts.begin(), parts.end(), is_in_name)) continue;
     SCOPED_TRACE(variant.name);
-    ExpectSameBits(Load(variant), 280, types);  // Beyond every window, and across a border of 256.
+    const GoldenModel& model = Load(variant);
+    ExpectSameBits(model, lengths.For(model.config), types);
     ++count;
   }
   EXPECT_GE(count, std::max<size_t>(parts.size(), 1));
@@ -163,9 +165,12 @@ TEST(GpuGate, AModelThatDoesNotFitIsRefusedWithTheNumbers) {
   }
 }
 
+// AStepOfSmolLm2MovesTheDocumentedBytes compares all its layers.
 TEST(GpuGate, SmolLm2) {
   const std::optional<std::string> path = GoldenModelPath(kSmolLm2);
-  if (path.has_value()) ExpectSameBits(LoadGoldenModel(*path), 24, {});
+  if (!path.has_value()) return;
+  const std::string bytes = FirstLayersOf(*path, 2);
+  ExpectSameBits(LoadFromBytes(BytesOf(bytes)), 24, {});
 }
 TEST(GpuGate, Gemma3) {
   if (SkipsRepeat()) return;

@@ -4,15 +4,11 @@
 // Ways: single steps; chunks of 7, 64 and 512; beside strangers in the batch; 1, 2 and 3 threads;
 // block sizes 16 to 256; AVX-512, AVX2 and scalar kernels; through the KvCache as miss, hit and
 // fork; from stored blocks and a tail.
-#include <fmt/format.h>
 #include <gtest/gtest.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <array>
 #include <cstring>
-#include <filesystem>
-#include <fstream>
 #include <functional>
 #include <string_view>
 
@@ -51,7 +47,7 @@ struct Way {
 constexpr uint32_t kStrangers = 4;
 constexpr uint32_t kSingleSteps = 40;
 
-bool IsLarge(const GoldenModel& model) { return model.file.bytes().size() > 50'000'000; }
+bool IsLarge(const GoldenModel& model) { return model.gguf.tensor_bytes() > 20'000'000; }
 
 std::unique_ptr<CpuModelRunner> MakeRunner(const GoldenModel& model, const Way& way,
                                            WorkerTeam& team, uint32_t tokens,
@@ -314,28 +310,28 @@ void ExpectSameInEveryWay(const GoldenModel& model, const std::vector<TokenId>& 
   }
 }
 
-void RunGate(const char* file_name, KvTypes types) {
+// With `layer_count`, only the model's first layers run.
+void RunGate(const char* file_name, KvTypes types, uint32_t layer_count = 0) {
   const std::optional<std::string> path = GoldenModelPath(file_name);
   if (!path.has_value()) return;
   std::vector<TokenId> tokens = LoadGoldenRows(file_name)[0].tokens;
   // Across a border of 256, also in single steps, and across Gemma's window of 512.
   tokens.resize(std::string_view(file_name) == kGemma3 ? 540 : 280);
-  ExpectSameInEveryWay(LoadGoldenModel(*path), tokens, types);
+  if (layer_count == 0) return ExpectSameInEveryWay(LoadGoldenModel(*path), tokens, types);
+  const std::string bytes = FirstLayersOf(*path, layer_count);
+  ExpectSameInEveryWay(LoadFromBytes(BytesOf(bytes)), tokens, types);
 }
 
 // The same on small random models of every architecture, but those that `skips` names.
 void RunGateOnVariants(KvTypes types, const std::function<bool(const TinyVariant&)>& skips) {
   size_t count = 0;
+  PromptLengths lengths;
   for (const TinyVariant& variant : LoadTinyVariants()) {
     if (skips(variant)) continue;
     SCOPED_TRACE(variant.name);
-    const std::string path =
-        fmt::format("{}/gate_{}_{}.gguf", testing::TempDir(), getpid(), variant.name);
-    std::ofstream(path, std::ios::binary) << variant.file;
-    const GoldenModel& model = LoadGoldenModel(path);
-    std::filesystem::remove(path);  // It stays mapped.
+    const GoldenModel model = LoadFromBytes(BytesOf(variant.file));
     Rng rng(11);
-    std::vector<TokenId> tokens(300);  // Beyond every window, and across a border of 256.
+    std::vector<TokenId> tokens(lengths.For(model.config));
     for (TokenId& token : tokens) {
       token = TokenId{static_cast<int32_t>(rng.Below(model.config.vocab_size))};
     }
@@ -378,7 +374,24 @@ TEST(InvarianceGate, LatentAttentionWithMoreHeadsThanATileHolds) {
   ExpectSameInEveryWay(LoadRealHeads("latent_66", LatentKeys(66, 32, 128)), RealHeadsTokens(48),
                        {});
 }
-TEST(InvarianceGate, SmolLm2) { RunGate(kSmolLm2, {}); }
+TEST(InvarianceGate, SmolLm2) { RunGate(kSmolLm2, {}, 3); }
+// Some activations become very large only in later layers.
+TEST(InvarianceGate, AllLayersOfSmolLm2OnEveryInstructionSet) {
+  const std::optional<std::string> path = GoldenModelPath(kSmolLm2);
+  if (!path.has_value()) return;
+  const GoldenModel& model = LoadGoldenModel(*path);
+  std::vector<TokenId> tokens = LoadGoldenRows(kSmolLm2)[0].tokens;
+  tokens.resize(20);
+  const Outcome expected = Compute(model, tokens, {});
+  for (const Isa isa : SupportedIsas()) {
+    Way way;
+    way.isa = isa;
+    way.chunk = isa == Isa::kScalar ? 13 : 1;
+    const Outcome outcome = Compute(model, tokens, way);
+    EXPECT_TRUE(outcome.kv == expected.kv) << "KV bytes differ: " << IsaName(isa);
+    EXPECT_TRUE(SameBits(outcome.logits, expected.logits)) << "logits differ: " << IsaName(isa);
+  }
+}
 TEST(InvarianceGate, Gemma3) {
   if (SkipsRepeat()) return;
   RunGate(kGemma3, {});
@@ -395,7 +408,8 @@ TEST(InvarianceGate, SmolLm2Int4) {
   if (SkipsRepeat()) return;
   RunGate(kSmolLm2, kInt4);
 }
-TEST(InvarianceGate, Gemma3Int4) { RunGate(kGemma3, kInt4); }
+// Five layers with a window, and one without.
+TEST(InvarianceGate, Gemma3Int4) { RunGate(kGemma3, kInt4, 6); }
 TEST(InvarianceGate, SmolLm2R8Kv) {
   if (SkipsRepeat()) return;
   RunGate(kSmolLm2, kR8);

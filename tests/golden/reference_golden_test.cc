@@ -67,7 +67,7 @@ Deviations Compare(const ReferenceModel& model, const GoldenRow& row, bool with_
   return deviations;
 }
 
-void ExpectAgreement(const char* file_name) {
+void ExpectAgreement(const char* file_name, uint32_t max_tokens) {
   const std::optional<std::string> path = GoldenModelPath(file_name);
   if (!path.has_value()) return;
   const auto file = MappedFile::Open(*path);
@@ -78,10 +78,12 @@ void ExpectAgreement(const char* file_name) {
   ASSERT_TRUE(config.ok()) << MessageOf(config.status());
   const ReferenceModel model(*gguf, *config, WorkerTeam::UsableCores());
 
-  const std::vector<GoldenRow> rows = LoadGoldenRows(file_name);
+  std::vector<GoldenRow> rows = LoadGoldenRows(file_name);
   ASSERT_FALSE(rows.empty());
-  for (const GoldenRow& row : rows) {
+  for (GoldenRow& row : rows) {
     SCOPED_TRACE(row.label);
+    row.tokens.resize(std::min<size_t>(row.tokens.size(), max_tokens));
+    std::erase_if(row.positions, [&](const auto& golden) { return golden.position >= max_tokens; });
     // All positions of one short row: a mistake at odd positions only would escape the listed ones.
     const bool with_every = &row == &rows.at(1);
     ASSERT_FALSE(row.positions.empty());
@@ -100,11 +102,12 @@ void ExpectAgreement(const char* file_name) {
   }
 }
 
-TEST(ReferenceGolden, SmolLm2AgreesWithTheOracle) { ExpectAgreement(kSmolLm2); }
+// This model has no window, so the reference computes all later positions in the same way.
+TEST(ReferenceGolden, SmolLm2AgreesWithTheOracle) { ExpectAgreement(kSmolLm2, 257); }
 
 TEST(ReferenceGolden, Gemma3AgreesWithTheOracle) {
   if (SkipsRepeat()) return;
-  ExpectAgreement(kGemma3);
+  ExpectAgreement(kGemma3, UINT32_MAX);
 }
 
 }  // namespace

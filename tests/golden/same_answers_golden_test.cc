@@ -4,6 +4,8 @@
 #include <fmt/core.h>
 #include <gtest/gtest.h>
 
+#include <algorithm>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -16,6 +18,7 @@ namespace kvasir {
 namespace {
 
 constexpr uint32_t kContext = 640;
+constexpr uint32_t kGemma3LayerCount = 18;
 constexpr uint32_t kFewBlocks = 80;  // 1,280 tokens: two requests with a whole context.
 
 struct Question {
@@ -77,7 +80,8 @@ std::vector<Question> Questions() {
   penalized.options.sampling.frequency_penalty = 0.1f;
   penalized.options.sampling.presence_penalty = 0.1f;
   Question& stopped = ask(rules + rules + "You are the assistant", 50);
-  stopped.options.stops = {"short paragraph"};
+  // The first layers of SmolLM2 repeat the second one, so it ends a run of accepted drafts.
+  stopped.options.stops = {"short paragraph", "and,  and,  and"};
   stopped.options.min_new_tokens = 4;
   Question& late = ask(story, 10);
   late.priority = -1;
@@ -177,17 +181,23 @@ void ExpectEqual(const Answers& found, const Answers& alone) {
 
 class SameAnswers {
  public:
-  SameAnswers(const std::string& path, KvType type) : file_(*MappedFile::Open(path)) {
+  SameAnswers(const std::string& path, uint32_t layer_count, KvType type)
+      : file_(FirstLayersOf(path, layer_count)) {
     LoadedModelOptions options;
     options.thread_count = 2;
     options.context_tokens = kContext;
     options.kv_types = {type, type};
     options.max_sequences = 6;
     options.limits = {128, 6, 32};
-    auto model = LoadedModel::Load(file_.bytes(), options);
+    auto model = LoadedModel::Load(std::as_bytes(std::span(file_)), options);
     KV_CHECK(model.ok());
     model_ = std::move(model).value();
     alone_ = Run(*model_, model_->kv(), /*together=*/false, Speculation::kOff);
+  }
+
+  bool HasStoppedAnswer() const {
+    return std::ranges::any_of(
+        alone_.replies, [](const Reply& reply) { return reply.finish[0] == FinishReason::kStop; });
   }
 
   // So little memory that requests queue and make way.
@@ -237,7 +247,7 @@ class SameAnswers {
   }
 
  private:
-  MappedFile file_;
+  const std::string file_;
   std::unique_ptr<LoadedModel> model_;
   Answers alone_;
 };
@@ -245,7 +255,8 @@ class SameAnswers {
 TEST(SameAnswers, SmolLm2) {
   const std::optional<std::string> path = GoldenModelPath(kSmolLm2);
   if (!path) return;
-  SameAnswers same(*path, KvType::kF16);
+  SameAnswers same(*path, 3, KvType::kF16);
+  EXPECT_TRUE(same.HasStoppedAnswer());
   same.CheckStrategies();
   same.CheckDrafts();
 }
@@ -254,7 +265,7 @@ TEST(SameAnswers, Gemma3) {
   if (SkipsRepeat()) return;
   const std::optional<std::string> path = GoldenModelPath(kGemma3);
   if (!path) return;
-  SameAnswers same(*path, KvType::kF16);
+  SameAnswers same(*path, kGemma3LayerCount, KvType::kF16);
   same.CheckStrategies();
   same.CheckDrafts();
 }
@@ -264,7 +275,7 @@ TEST(SameAnswers, Gemma3WithInt4) {
   if (SkipsRepeat()) return;
   const std::optional<std::string> path = GoldenModelPath(kGemma3);
   if (!path) return;
-  SameAnswers(*path, KvType::kInt4).CheckStrategies();
+  SameAnswers(*path, kGemma3LayerCount, KvType::kInt4).CheckStrategies();
 }
 
 }  // namespace

@@ -182,8 +182,9 @@ class Builder {
 
 }  // namespace
 
-std::vector<TinyVariant> LoadTinyVariants() {
-  std::vector<TinyVariant> variants;
+const std::vector<TinyVariant>& LoadTinyVariants() {
+  static std::vector<TinyVariant> variants;
+  if (!variants.empty()) return variants;
   std::ifstream stream(KVASIR_GOLDEN_DIR "/architectures.json");
   const Json json = Json::parse(stream);
   for (const Json& entry : json["variants"]) {

@@ -26,7 +26,8 @@ struct TinyVariant {
   std::vector<std::vector<double>> logits;  // [positions][vocab] of the oracle.
 };
 
-std::vector<TinyVariant> LoadTinyVariants();
+// Built at the first call.
+const std::vector<TinyVariant>& LoadTinyVariants();
 
 }  // namespace kvasir
 
