@@ -4,6 +4,7 @@ The record of b3edb19 is complete, and the others list only what it lacks. That 
 """
 
 import functools
+import itertools
 import json
 import os
 import pathlib
@@ -11,6 +12,7 @@ import tempfile
 import unittest
 
 import surface_features
+import surface_ollama
 import tiny_models
 from harness import Node, Router, Server, cli, gguf, records, wait_until
 from surface_names import commands_in_help, options_in_help, paths_in, surface_of_log, surface_of_metrics, surface_of_reply
@@ -42,7 +44,7 @@ REQUEST_FIELDS = """model messages prompt input instructions system max_tokens m
     parallel_tool_calls chat_template_kwargs add_generation_prompt continue_final_message parse_special echo response_format
     structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking reasoning
     reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation
-    previous_response_id store suffix""".split()
+    previous_response_id store suffix truncation_side skip_special_tokens""".split()
 VALUES = {
     "serve --kv-type": "f16 int8 int4 r8 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
@@ -54,7 +56,8 @@ VALUES = {
     "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay agent",
     "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
     "serve --truncation": "auto disabled", "serve --numa": "auto off distribute isolate numactl",
-    "serve --pooling": "last mean cls", "bench kernels --kernels": "products attention rows"}
+    "serve --pooling": "last mean cls", "serve --reply-keepalive": "off 10", "serve --cache-weights": "off",
+    "bench kernels --kernels": "products attention rows"}
 LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
 REPORTS = {
     "run": "MODEL --threads 1 --ctx 256 -p Hello --json", "inspect": "MODEL --json", "sim": "--trace TRACE --json -",
@@ -98,12 +101,26 @@ def observe_commands(command="kvasir", parent_text=""):
     return surface
 
 
-def accepts(command, option, value):
+def accepts(command, *settings):
     """Asks through a settings file, whose values are checked before anything runs, and before the unknown option."""
     with tempfile.NamedTemporaryFile("w") as file:
-        file.write(f"[{command}]\n{option.lstrip('-')} = {value}\n")
+        file.write(f"[{command}]\n" + "".join(f"{option.lstrip('-')} = {value}\n" for option, value in settings))
         file.flush()
         return b"--the-end" in run(f"{command} --config {file.name} --the-end").stderr
+
+
+def observe_values():
+    """One start tries a value for each option of a command. Only after a refusal are they tried one by one."""
+    options, surface = {}, {f"values of {name}": set() for name in VALUES}
+    for name, values in VALUES.items():
+        command, option = name.rsplit(" ", 1)
+        options.setdefault(command, []).append([(option, value) for value in values.split()])
+    for command, columns in options.items():
+        for row in itertools.zip_longest(*columns):
+            settings = list(filter(None, row))
+            for option, value in settings if accepts(command, *settings) else [each for each in settings if accepts(command, each)]:
+                surface[f"values of {command} {option}"].add(value)
+    return surface
 
 
 def observe_requests(server):
@@ -132,7 +149,7 @@ def has_own_list(router):
 def observe_servers():
     with tempfile.TemporaryDirectory() as disk, Node() as node, serve(
             "--kv-show-text", "--log-json", "--kv-disk", disk, "--kv-remote", f"node://127.0.0.1:{node.port}") as server:
-        surface = observe_requests(server)
+        surface = observe_requests(server) | surface_ollama.observe(server)
         surface["metrics"] = surface_of_metrics(server.request("GET", "/metrics")[2])
         surface["log"] = surface_of_log(server.log_lines())
         surface["node metrics"] = surface_of_metrics(node.get("/metrics"))
@@ -140,7 +157,9 @@ def observe_servers():
             wait_until(lambda: has_own_list(router), "the router's list of models")
             for method, path, body in [("POST", "/v1/chat/completions", {"messages": TALK}), ("GET", "/v1/models", None),
                                        ("GET", "/health", None), ("GET", "/", None), ("GET", "/ready", None),
-                                       ("GET", "/version", None), ("GET", "/servers", None)]:
+                                       ("GET", "/version", None), ("GET", "/servers", None), ("GET", "/v1/requests", None),
+                                       ("GET", "/api/tags", None), ("POST", "/api/show", {"model": "m"}),
+                                       ("POST", "/api/chat", {"model": "m", "messages": TALK, "stream": False})]:
                 surface[f"router {method} {path}"] = surface_of_reply(*router.request(method, path, body))
             surface["router metrics"] = surface_of_metrics(router.request("GET", "/metrics")[2])
         for command, options in REPORTS.items():
@@ -166,15 +185,15 @@ def observe_states():
 def observe_list():
     with tempfile.TemporaryDirectory() as models:
         run(f"inspect {tiny_models.family_path('llama')}:Q8_0 --models-dir {models}")
-        return paths_in(json.loads(run(f"list --json --models-dir {models}", {"HF_HOME": models}).stdout))
+        pathlib.Path(models, "kv", "1" * 64).mkdir(parents=True)
+        pathlib.Path(models, "kv", "1" * 64, "2" * 64).write_bytes(bytes(4096))
+        return paths_in(json.loads(run(f"list --json --models-dir {models} --kv-disk {models}/kv", {"HF_HOME": models}).stdout))
 
 
 @functools.cache
 def observe():
     surface = {"version": {run("--version").stdout.decode().strip()}, **observe_commands(), **observe_servers(),
-               **observe_states(), **surface_features.observe(), "output of list": observe_list()}
-    for name, values in VALUES.items():
-        surface[f"values of {name}"] = {value for value in values.split() if accepts(*name.rsplit(" ", 1), value)}
+               **observe_states(), **surface_features.observe(), "output of list": observe_list(), **observe_values()}
     return {group: sorted(items) for group, items in surface.items()}
 
 
@@ -184,13 +203,13 @@ class SurfaceTest(unittest.TestCase):
             for group in record.keys() - {"version"}:
                 missing = set(record[group]) - set(observe().get(group, ()))
                 if group.startswith("kvasir "):  # Retired options are not in the help.
-                    missing = {name for name in missing if not accepts(group.removeprefix("kvasir "), name, 1)}
+                    missing = {name for name in missing if not accepts(group.removeprefix("kvasir "), (name, 1))}
                 with self.subTest(release=release, group=group):
                     self.assertEqual(missing, set())
 
     def test_a_wrong_option_or_value_would_be_noticed(self):
-        self.assertFalse(accepts("serve", "--no-such-option", 1))
-        self.assertFalse(accepts("serve", "--kv-evict", "fifo"))
+        self.assertFalse(accepts("serve", ("--no-such-option", 1)))
+        self.assertFalse(accepts("serve", ("--kv-type", "int8"), ("--kv-evict", "fifo"), ("--isa", "scalar")))
 
     def test_wrapped_help_is_read_without_its_descriptions(self):
         text = ("Usual:\n  -c,--ctx N        As long as\n                    --other allows\n  -t, --temp,\n"
