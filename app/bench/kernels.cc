@@ -185,6 +185,7 @@ class Product {
   double Time(WorkerTeam& team, const Matrices& matrices, size_t first, size_t count) const {
     const double start = NowSeconds();
     team.Run([&](int worker) {
+      const StepRows step_rows(activations_.rows);
       for (size_t i = first; i < first + count; ++i) {
         const PackedMatrix w = matrices.at(i % matrices.copies());
         const uint32_t panels = w.panel_count();

@@ -17,6 +17,7 @@
 #include "kernels/matmul/matmul.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
+#include "kernels/simd/isa.h"
 
 namespace kvasir {
 namespace {
@@ -100,6 +101,7 @@ class AttentionCase {
     tile.k_type = type_;
     tile.v_type = type_;
     tile.own_k = own_k;
+    const StepRows step_rows(shape_.rows > 1 ? kMinWideRows : 1);  // Several are part of a prefill.
     return Attend(tile, reinterpret_cast<float*>(scratch_.data()), out);
   }
 

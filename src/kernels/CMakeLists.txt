@@ -19,8 +19,12 @@ kvasir_module(kernels DEPS base
 kvasir_instruction_set(avx2 x86_64 -mavx2 -mfma -mf16c)
 kvasir_instruction_set(avx_vnni x86_64 -mavx2 -mfma -mf16c -mavxvnni)
 # g++ 12 warns about the deliberately undefined registers inside its own avx512fintrin.h.
-kvasir_instruction_set(avx512 x86_64 -mavx512f -mavx512bw -mavx512vl -mavx512dq -mavx512vnni
-  -mfma -mf16c -mprefer-vector-width=512 -Wno-uninitialized -Wno-maybe-uninitialized)
+set(wide -mavx512f -mavx512bw -mavx512vl -mavx512dq -mfma -mf16c -mprefer-vector-width=512
+  -Wno-uninitialized -Wno-maybe-uninitialized)
+kvasir_instruction_set(avx512bw x86_64 ${wide})
+kvasir_instruction_set(avx512 x86_64 ${wide} -mavx512vnni)
+# Both sets share this file. Only its code for int8 and int4 has VNNI, and avx512bw does not call that.
+set_property(SOURCE attention/avx512bw.cc APPEND PROPERTY COMPILE_OPTIONS -mavx512vnni)
 # g++ would move loads far ahead before it allocates registers, and then have too few of them.
 set(in_order $<$<CXX_COMPILER_ID:GNU>:-fno-schedule-insns>)
 kvasir_instruction_set(neon aarch64 -march=armv8.2-a+dotprod ${in_order})
@@ -29,7 +33,7 @@ kvasir_instruction_set(i8mm aarch64 -march=armv8.2-a+dotprod+i8mm ${in_order})
 file(GLOB_RECURSE scalar_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*scalar.cc)
 set_source_files_properties(${scalar_sources} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 if(NOT KVASIR_SANITIZE MATCHES "address")
-  set_source_files_properties(${scalar_sources} matmul/head_sketch.cc matmul/pack.cc rotated/rotated.cc
+  set_source_files_properties(${scalar_sources} matmul/compact.cc matmul/head_sketch.cc matmul/pack.cc rotated/rotated.cc
     PROPERTIES COMPILE_OPTIONS "-O3")
 endif()
 

@@ -94,10 +94,11 @@ class IsaTest : public testing::TestWithParam<Isa> {
 
  private:
   Isa isa_ = ActiveIsa();
+  const StepRows long_step_{kMinWideRows};
 };
 
 #if defined(__x86_64__)
-constexpr Isa kIsas[] = {Isa::kScalar, Isa::kAvx2, Isa::kAvxVnni, Isa::kAvx512};
+constexpr Isa kIsas[] = {Isa::kScalar, Isa::kAvx2, Isa::kAvxVnni, Isa::kAvx512bw, Isa::kAvx512};
 #else
 constexpr Isa kIsas[] = {Isa::kScalar, Isa::kNeon, Isa::kI8mm};
 #endif

@@ -16,11 +16,25 @@ class EmulationTest : public testing::Test {
 // Otherwise, the other tests of this program would skip AVX-512, and pass.
 TEST_F(EmulationTest, Avx512IsSupported) { EXPECT_EQ(SupportedIsas().back(), Isa::kAvx512); }
 
+TEST_F(EmulationTest, Avx512bwComputesOnlyLongStepsAndAvx512AllOfThem) {
+  for (const Isa isa : {Isa::kAvx512bw, Isa::kAvx512}) {
+    SetActiveIsa(isa);
+    const Isa in_short_steps = isa == Isa::kAvx512 ? isa : Isa::kAvx2;
+    for (const uint32_t rows : {1U, 63U, 64U, 512U}) {
+      const StepRows step(rows);
+      EXPECT_EQ(StepIsa(), rows < 64 ? in_short_steps : isa) << rows;
+    }
+    EXPECT_EQ(StepIsa(), in_short_steps);
+  }
+}
+
 // Each product is 3 * 5, and the result is one of 16 lanes. Each float sum converges to 1.
 TEST_F(EmulationTest, ThePeakLoopsMultiplyAsOftenAsTheySay) {
   const PeakLoop& loop = kPeakAvx512.int8[0];
   EXPECT_EQ(static_cast<uint32_t>(loop.run(7) - loop.run(0)),
             static_cast<uint32_t>(7 * loop.macs / 16 * 15));
+  const PeakLoop& lanes = kPeakAvx512bw.int8[0];
+  EXPECT_EQ(static_cast<uint32_t>(lanes.run(7)), static_cast<uint32_t>(7 * lanes.macs / 16 * 15));
   EXPECT_EQ(kPeakAvx512.fp32.run(100), static_cast<uint64_t>(kPeakAvx512.fp32.macs / 16));
 }
 

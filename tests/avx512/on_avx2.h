@@ -1,6 +1,6 @@
 // The AVX-512 intrinsics that the kernels use, computed with AVX2.
 //
-// The compiler includes this file in front of each avx512.cc. The kernels are in namespace kvasir, so
+// The compiler includes this file in front of each avx512.cc and avx512bw.cc. The kernels are in namespace kvasir, so
 // these names hide the compiler's own. A kernel that uses an intrinsic which is missing here does not
 // compile.
 #ifndef KVASIR_TESTS_AVX512_ON_AVX2_H_
@@ -73,6 +73,10 @@ HALVES(max_ps, ps)
 HALVES(min_ps, ps)
 HALVES(xor_ps, ps)
 HALVES(add_epi32, si)
+HALVES(sub_epi32, si)
+HALVES(add_epi16, si)
+HALVES(madd_epi16, si)
+HALVES(maddubs_epi16, si)
 HALVES(max_epi32, si)
 HALVES(mullo_epi32, si)
 HALVES(max_epu16, si)
@@ -89,6 +93,8 @@ LANES(xor_si512, (A a, A b), si, a.si[k] ^ b.si[k])
 LANES(slli_epi32, (A a, int n), si, _mm256_slli_epi32(a.si[k], n))
 LANES(srli_epi32, (A a, int n), si, _mm256_srli_epi32(a.si[k], n))
 LANES(fmadd_ps, (A a, A b, A c), ps, _mm256_fmadd_ps(a.ps[k], b.ps[k], c.ps[k]))
+LANES(fmsub_ps, (A a, A b, A c), ps, _mm256_fmsub_ps(a.ps[k], b.ps[k], c.ps[k]))
+LANES(fnmsub_ps, (A a, A b, A c), ps, _mm256_fnmsub_ps(a.ps[k], b.ps[k], c.ps[k]))
 LANES(scalef_ps, (A a, A n), f, float(a.f[k] * __builtin_exp2(__builtin_floor(n.f[k]))))
 inline __m256i OddProducts(__m256i u, __m256i s) {
   return _mm256_madd_epi16(_mm256_srli_epi16(u, 8), _mm256_srai_epi16(s, 8));
@@ -100,6 +106,7 @@ LANES(setzero_ps, (), si, __m256i{})
 LANES(setzero_si512, (), si, __m256i{})
 LANES(set1_ps, (float v), ps, _mm256_set1_ps(v))
 LANES(set1_epi8, (char v), si, _mm256_set1_epi8(v))
+LANES(set1_epi16, (int16_t v), si, _mm256_set1_epi16(v))
 LANES(set1_epi32, (int v), si, _mm256_set1_epi32(v))
 LANES(set1_epi64, (int64_t v), q, v)
 LANES(broadcast_i32x4, (__m128i v), x, v)

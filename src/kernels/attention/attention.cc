@@ -14,10 +14,11 @@
 namespace kvasir {
 
 const AttentionTable& ActiveAttention() {
-  switch (ActiveIsa()) {
+  switch (StepIsa()) {
 #if defined(__x86_64__)
     case Isa::kAvx512:
-      return kAttentionAvx512;
+    case Isa::kAvx512bw:
+      return kAttentionAvx512bw;
     case Isa::kAvxVnni:
     case Isa::kAvx2:
       return kAttentionAvx2;
@@ -33,11 +34,22 @@ const AttentionTable& ActiveAttention() {
 
 namespace {
 
+// The wide kernels for int8 and int4 need VNNI.
+const AttentionTable& AttentionFor(const AttentionTile& tile) {
+#if defined(__x86_64__)
+  const bool has_ints = tile.k_type != KvType::kF16 || tile.v_type != KvType::kF16;
+  if (has_ints && ActiveIsa() == Isa::kAvx512bw) return kAttentionAvx2;
+#endif
+  return ActiveAttention();
+}
+
 R8Kernel ActiveR8Kernel() {
-  switch (ActiveIsa()) {
+  switch (StepIsa()) {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kR8AttentionAvx512;
+    case Isa::kAvx512bw:
+      return kR8AttentionAvx512bw;
     case Isa::kAvxVnni:
       return kR8AttentionAvxVnni;
     case Isa::kAvx2:
@@ -395,7 +407,7 @@ uint32_t AttendChunk(const AttentionTile& tile, uint32_t chunk, const AttentionS
       tile.row_count == 1 ? PlaceSingleRow(tile, base, job) : PlaceRows(tile, base, job);
   PlaceBias(tile, base, job);
   ResolveAfter(next, job.after);
-  ActiveAttention().chunk(job);
+  AttentionFor(tile).chunk(job);
   return units;
 }
 

@@ -51,6 +51,7 @@ using R8Kernel = void (*)(const R8Job& job);
 extern const R8Kernel kR8AttentionScalar;
 extern const R8Kernel kR8AttentionAvx2;
 extern const R8Kernel kR8AttentionAvxVnni;
+extern const R8Kernel kR8AttentionAvx512bw;
 extern const R8Kernel kR8AttentionAvx512;
 extern const R8Kernel kR8AttentionNeon;
 

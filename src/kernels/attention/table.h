@@ -65,7 +65,7 @@ const AttentionTable& ActiveAttention();
 
 extern const AttentionTable kAttentionScalar;
 extern const AttentionTable kAttentionAvx2;
-extern const AttentionTable kAttentionAvx512;
+extern const AttentionTable kAttentionAvx512bw;  // Its chunks of int8 and int4 also need VNNI.
 extern const AttentionTable kAttentionNeon;
 
 }  // namespace kvasir

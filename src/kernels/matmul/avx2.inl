@@ -1,5 +1,6 @@
-// Products in registers of 256 bits. avx2.cc and avx_vnni.cc include this inside their anonymous
-// namespace, after the constant kVnni. See matmul.inl for the loops and the numerics.
+// Products with the arithmetic of AVX2. avx2.cc, avx_vnni.cc and avx512bw.cc include this inside their
+// anonymous namespace, after the constant kVnni, simd/vec16_*.inl and simd/register*.inl. Tiles have
+// that width of registers, and everything else 256 bits. See matmul.inl for the loops and the numerics.
 //
 // Without VNNI, the product of u8 and s8 pairs saturates at 16 bits. So 8-bit codes go in by sign and
 // magnitude (128 * -128 * 2 fits). Codes of up to 6 bits are summed in int16, in two lanes for each output.
@@ -10,15 +11,16 @@
 #define KV_INLINE inline __attribute__((always_inline))
 
 constexpr uint32_t kPanelsAtOnce = 1;
-constexpr uint32_t kManyRowsTile = 4;  // One pass, which then reads its records as one stream.
+constexpr bool kIsWide = kLineRegisters == 1;
+// One pass, which then reads its records as one stream.
+constexpr uint32_t kManyRowsTile = kIsWide ? 8 : 4;
 constexpr uint32_t kMaxExpandedBytes = 1152;
 // Many rows gain more from reading their records in long runs than from weights in the first-level cache.
 constexpr uint32_t kChunkBlocks = 96, kFewRowsChunkBlocks = 16;
-constexpr int kFloatRows = 6;        // 12 sums, 2 halves of a column and an activation.
+// With 256 bits: 12 sums, 2 halves of a column and an activation.
+constexpr int kFloatRows = kIsWide ? 8 : 6, kFloatPanels = kIsWide ? 2 : 1;
 constexpr uint32_t kDirectRows = 5;  // With more, unpacking a panel once for all rows is as fast.
 
-#include "kernels/simd/vec16_avx2.inl"
-// The loops over floats need V.
 #include "kernels/matmul/matmul.inl"
 #include "kernels/matmul/quantize_row.inl"
 #include "kernels/matmul/tiles.inl"
@@ -80,7 +82,8 @@ constexpr bool kHasSmallTable = (kTraits<F>.value_bits() == 5) && (kTraits<F>.co
                                 (kTraits<F>.scales == 1);
 
 // Half a line of group g's codes, from byte `at` on, one in each byte. Without VNNI, values of
-// 8 bits are signed; with it they are 128 more. The values of tables that fit in 5 bits are 16 more.
+// 8 bits are signed; with it they are 128 more. The values of tables that fit in 5 bits are 16 more,
+// and without VNNI those of IQ3_XXS 32.
 // Q3_K's codes are multiplied by 8, so that their zero code is 32 like Q6_K's; its scales are divided by 8.
 template <WeightFormat F>
 KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, int g, int at) {
@@ -105,6 +108,7 @@ KV_INLINE __m256i Line(const unsigned char* codes, const unsigned char* planes, 
       const __m256i table = _mm256_broadcastsi128_si256(
           _mm_loadu_si128(reinterpret_cast<const __m128i*>(kTraits<F>.code_values)));
       constexpr char kZero = kHasSmallTable<F>                 ? 16
+                             : F == kIQ3_XXS && !kVnni         ? 32
                              : kVnni || kTraits<F>.scales == 2 ? kTableZero<F>
                                                                : 0;
       line = _mm256_shuffle_epi8(_mm256_add_epi8(table, _mm256_set1_epi8(kZero)), line);
@@ -151,11 +155,11 @@ KV_INLINE void ExpandScales(const unsigned char* scales, const unsigned char* he
 
 // The bits of the codes that are summed in int16; 8: codes are signed. 0: VNNI needs no such sums.
 template <WeightFormat F>
-constexpr int kSummedBits = kVnni                       ? 0
-                            : F == kIQ_WIDE             ? 7
-                            : F == kQ3_K || F == kNVFP4 ? 6
-                            : F == kQ2_K || F == kQ2_0  ? 4
-                                                        : kTraits<F>.value_bits();
+constexpr int kSummedBits = kVnni                                        ? 0
+                            : F == kIQ_WIDE                              ? 7
+                            : F == kQ3_K || F == kNVFP4 || F == kIQ3_XXS ? 6
+                            : F == kQ2_K || F == kQ2_0                   ? 4
+                                                                         : kTraits<F>.value_bits();
 
 // In place of 7 bits: each product is widened to int32 at once.
 constexpr int kWidened = -7;
@@ -173,7 +177,9 @@ template <int kScales, int kMinima, int kBits>
 constexpr uint32_t kExpandedBytes = 64 *
                                     (kBits == kMasked ? kFirstMaskLine + 8 : 8 + kScales + kMinima);
 
-KV_INLINE __m256i AddPairs(__m256i pairs) { return _mm256_madd_epi16(pairs, _mm256_set1_epi16(1)); }
+KV_INLINE IntRegister AddPairs(IntRegister pairs) {
+  return KV_MM(madd_epi16)(pairs, KV_MM(set1_epi16)(1));
+}
 
 template <WeightFormat F>
 KV_INLINE void ExpandMasked(const unsigned char* codes, int at, unsigned char* block) {
@@ -188,8 +194,9 @@ KV_INLINE void ExpandMasked(const unsigned char* codes, int at, unsigned char* b
     StoreInt(block + 64 * g + at, magnitude);
     StoreInt(block + 64 * (kFirstMaskLine + g) + at, mask);
   }
+  negatives = _mm256_madd_epi16(negatives, _mm256_set1_epi16(1));
   StoreInt(block + 64 * kStartLine + at,
-           _mm256_sub_epi32(_mm256_set1_epi32(kMagicBits), AddPairs(negatives)));
+           _mm256_sub_epi32(_mm256_set1_epi32(kMagicBits), negatives));
 }
 
 template <WeightFormat F>
@@ -214,8 +221,8 @@ KV_INLINE int32_t ReadInt(const unsigned char* p) {
   return value;
 }
 
-KV_INLINE __m256 BroadcastFloat(const unsigned char* p) {
-  return _mm256_castsi256_ps(_mm256_set1_epi32(ReadInt(p)));
+KV_INLINE FloatRegister BroadcastFloat(const unsigned char* p) {
+  return AsFloats(KV_MM(set1_epi32)(ReadInt(p)));
 }
 
 // Where integer sums of a format with one scale per block begin; signed codes have no zero code.
@@ -227,58 +234,62 @@ constexpr int kStartSlot = kDoublesSlots<F>      ? kDoubledSlots
                                                  : kZeroSlot<F>;
 
 // Makes the compiler compute x here. Otherwise it adds in an order that needs more registers than there are.
-KV_INLINE __m256i InOrder(__m256i x) {
-  __asm__("" : "+x"(x));
+KV_INLINE IntRegister InOrder(IntRegister x) {
+  __asm__("" : KV_IN_REGISTER(x));
   return x;
 }
 
-// Sums over groups [begin, end) for N rows and both halves of a panel. line_at(g, half) returns the codes of
-// group g of 8 output rows.
+// Sums over groups [begin, end) for N rows of a panel. line_at(g, part) returns one register of
+// group g's line of codes.
 template <int kBits, int N, typename LineAt>
 requires(kBits == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
-                                        int begin, int end, __m256i (&sum)[N][2]) {
+                                        int begin, int end, IntRegister (&sum)[N][kLineRegisters]) {
 #pragma GCC unroll 8
   for (int g = begin; g < end; ++g) {
-    const __m256i lines[2] = {line_at(g, 0), line_at(g, 1)};
+    decltype(line_at(g, 0)) lines[kLineRegisters];
+#pragma GCC unroll 2
+    for (int part = 0; part < kLineRegisters; ++part) lines[part] = line_at(g, part);
 #pragma GCC unroll 12
-    for (int j = 0; j < 2 * N; ++j) {
-      const int r = j / 2, half = j % 2;
-      const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * g));
-      if (g == begin) sum[r][half] = _mm256_setzero_si256();
+    for (int j = 0; j < kLineRegisters * N; ++j) {
+      const int r = j / kLineRegisters, part = j % kLineRegisters;
+      const IntRegister code = KV_MM(set1_epi32)(ReadInt(records + r * kRecordBytes + 4 * g));
+      if (g == begin) sum[r][part] = IntRegister{};
       // In assembly, because avx_vnni_test.cc can emulate only the form with three registers.
-      __asm__("%{vex%} vpdpbusd %2, %1, %0" : "+x"(sum[r][half]) : "x"(lines[half]), "x"(code));
+      __asm__("%{vex%} vpdpbusd %2, %1, %0" : "+x"(sum[r][part]) : "x"(lines[part]), "x"(code));
     }
   }
 }
 
 template <int kBits, int N, typename LineAt>
 requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
-                                        int begin, int end, __m256i (&sum)[N][2]) {
+                                        int begin, int end, IntRegister (&sum)[N][kLineRegisters]) {
 #pragma GCC unroll 8
   for (int g = begin; g < end; ++g) {
-    const __m256i lines[2] = {line_at(g, 0), line_at(g, 1)};
+    decltype(line_at(g, 0)) lines[kLineRegisters];
+#pragma GCC unroll 2
+    for (int part = 0; part < kLineRegisters; ++part) lines[part] = line_at(g, part);
 #pragma GCC unroll 12
-    for (int j = 0; j < 2 * N; ++j) {
-      const int r = j / 2, half = j % 2;
-      const __m256i line = lines[half];
-      const __m256i code = _mm256_set1_epi32(ReadInt(records + r * kRecordBytes + 4 * g));
-      __m256i product;
+    for (int j = 0; j < kLineRegisters * N; ++j) {
+      const int r = j / kLineRegisters, part = j % kLineRegisters;
+      const auto line = lines[part];
+      const IntRegister code = KV_MM(set1_epi32)(ReadInt(records + r * kRecordBytes + 4 * g));
+      IntRegister product;
       if constexpr (kBits == kMasked) {
-        const __m256i flipped = _mm256_xor_si256(code, line_at(kFirstMaskLine + g, half));
-        product = _mm256_add_epi32(g > begin ? sum[r][half] : line_at(kStartLine, half),
-                                   AddPairs(_mm256_maddubs_epi16(line, flipped)));
+        const IntRegister flipped = Xor(code, line_at(kFirstMaskLine + g, part));
+        product = KV_MM(add_epi32)(g > begin ? sum[r][part] : line_at(kStartLine, part),
+                                   AddPairs(KV_MM(maddubs_epi16)(line, flipped)));
       } else if constexpr (kBits == kWidened) {
-        product = AddPairs(_mm256_maddubs_epi16(line, code));
-        if (g > begin) product = _mm256_add_epi32(sum[r][half], product);
+        product = AddPairs(KV_MM(maddubs_epi16)(line, code));
+        if (g > begin) product = KV_MM(add_epi32)(sum[r][part], product);
       } else if constexpr (kBits == 8) {
         product =
-            AddPairs(_mm256_maddubs_epi16(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line)));
-        if (g > begin) product = _mm256_add_epi32(sum[r][half], product);
+            AddPairs(KV_MM(maddubs_epi16)(_mm256_abs_epi8(line), _mm256_sign_epi8(code, line)));
+        if (g > begin) product = KV_MM(add_epi32)(sum[r][part], product);
       } else {
-        product = _mm256_maddubs_epi16(line, code);
-        if (g > begin) product = _mm256_add_epi16(sum[r][half], product);
+        product = KV_MM(maddubs_epi16)(line, code);
+        if (g > begin) product = KV_MM(add_epi16)(sum[r][part], product);
       }
-      sum[r][half] = InOrder(product);
+      sum[r][part] = InOrder(product);
     }
   }
 }
@@ -286,50 +297,69 @@ requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned ch
 // The activations' scale times the integer that Dot has summed, without the weights' zero code.
 // `slot` says what that takes; < 0: there is no zero code.
 template <int kBits, bool kDoubled>
-KV_INLINE __m256 Scaled(__m256i sum, int slot, const unsigned char* record) {
-  const auto read = [&](int at) { return _mm256_set1_epi32(ReadInt(record + at)); };
-  const __m256 scale = BroadcastFloat(record + kSlotScale);
-  const __m256 minus_magic = BroadcastFloat(record + kSlotMinusMagic);
+KV_INLINE FloatRegister Scaled(IntRegister sum, int slot, const unsigned char* record) {
+  const auto read = [&](int at) { return KV_MM(set1_epi32)(ReadInt(record + at)); };
+  const FloatRegister scale = BroadcastFloat(record + kSlotScale);
+  const FloatRegister minus_magic = BroadcastFloat(record + kSlotMinusMagic);
   if constexpr (kDoubled && kVnni) {
-    const __m256 start =
-        _mm256_fmsub_ps(BroadcastFloat(record + slot), _mm256_set1_ps(2), _mm256_set1_ps(kMagic));
-    sum = _mm256_add_epi32(sum, _mm256_castps_si256(start));
-    return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
+    const FloatRegister start =
+        KV_MM(fmsub_ps)(BroadcastFloat(record + slot), KV_MM(set1_ps)(2), KV_MM(set1_ps)(kMagic));
+    sum = KV_MM(add_epi32)(sum, AsInts(start));
+    return KV_MM(fmadd_ps)(AsFloats(sum), scale, minus_magic);
   } else if constexpr (kDoubled) {
-    const __m256i pairs = read(slot);
-    sum = kBits == kWidened ? _mm256_add_epi32(sum, _mm256_madd_epi16(pairs, _mm256_set1_epi16(2)))
-                            : AddPairs(_mm256_add_epi16(sum, _mm256_add_epi16(pairs, pairs)));
-    return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
+    const IntRegister pairs = read(slot);
+    sum = kBits == kWidened ? KV_MM(add_epi32)(sum, KV_MM(madd_epi16)(pairs, KV_MM(set1_epi16)(2)))
+                            : AddPairs(KV_MM(add_epi16)(sum, KV_MM(add_epi16)(pairs, pairs)));
+    return KV_MM(mul_ps)(KV_MM(cvtepi32_ps)(sum), scale);
   }
   if constexpr (kBits == 5 || kBits == 6) {
-    sum = AddPairs(_mm256_add_epi16(sum, read(kBits == 5 ? kSlotPairs16 : slot)));
-    if (slot >= 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
+    sum = AddPairs(KV_MM(add_epi16)(sum, read(kBits == 5 ? kSlotPairs16 : slot)));
+    if (slot >= 0) return KV_MM(mul_ps)(KV_MM(cvtepi32_ps)(sum), scale);
     // The middle code is added again: this difference is kMagicBits minus the whole sum.
-    return _mm256_fnmsub_ps(_mm256_castsi256_ps(_mm256_sub_epi32(read(kSlotZero16), sum)), scale,
-                            minus_magic);
+    return KV_MM(fnmsub_ps)(AsFloats(KV_MM(sub_epi32)(read(kSlotZero16), sum)), scale, minus_magic);
   }
-  if constexpr (kBits == kMasked)
-    return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
+  if constexpr (kBits == kMasked) return KV_MM(fmadd_ps)(AsFloats(sum), scale, minus_magic);
   if constexpr (kBits == 4) sum = AddPairs(sum);
-  if (!kVnni && slot < 0) return _mm256_mul_ps(_mm256_cvtepi32_ps(sum), scale);
-  sum = _mm256_add_epi32(sum, slot < 0 ? _mm256_set1_epi32(kMagicBits) : read(slot));
-  return _mm256_fmadd_ps(_mm256_castsi256_ps(sum), scale, minus_magic);
+  if (!kVnni && slot < 0) return KV_MM(mul_ps)(KV_MM(cvtepi32_ps)(sum), scale);
+  sum = KV_MM(add_epi32)(sum, slot < 0 ? KV_MM(set1_epi32)(kMagicBits) : read(slot));
+  return KV_MM(fmadd_ps)(AsFloats(sum), scale, minus_magic);
 }
 
 // acc += minima [16] * the rows' sums, if there are minima, then scales [16] * Scaled.
 template <int kBits, bool kDoubled = false, int N>
-KV_INLINE void AddScaled(const __m256i (&sum)[N][2], int slot, const float* scales,
-                         const float* minima, const unsigned char* records, __m256 (&acc)[N][2]) {
+KV_INLINE void AddScaled(const IntRegister (&sum)[N][kLineRegisters], int slot, const float* scales,
+                         const float* minima, const unsigned char* records,
+                         FloatRegister (&acc)[N][kLineRegisters]) {
 #pragma GCC unroll 12
-  for (int j = 0; j < 2 * N; ++j) {
-    const int r = j / 2, half = j % 2;
+  for (int j = 0; j < kLineRegisters * N; ++j) {
+    const int r = j / kLineRegisters, part = j % kLineRegisters;
     const unsigned char* const record = records + r * kRecordBytes;
-    __m256& own = acc[r][half];
+    FloatRegister& own = acc[r][part];
     if (minima != nullptr)
-      own = _mm256_fmadd_ps(BroadcastFloat(record + kSlotScaleSum),
-                            _mm256_loadu_ps(minima + 8 * half), own);
-    own = _mm256_fmadd_ps(Scaled<kBits, kDoubled>(sum[r][half], slot, record),
-                          _mm256_loadu_ps(scales + 8 * half), own);
+      own = KV_MM(fmadd_ps)(BroadcastFloat(record + kSlotScaleSum),
+                            KV_MM(loadu_ps)(minima + kRegisterLanes * part), own);
+    own = KV_MM(fmadd_ps)(Scaled<kBits, kDoubled>(sum[r][part], slot, record),
+                          KV_MM(loadu_ps)(scales + kRegisterLanes * part), own);
+  }
+}
+
+// Dot for codes of 6 bits with one scale. Only half a block fits int16 lanes, so `sum` is in int32,
+// and lacks the zero code.
+template <int N, typename LineAt>
+KV_INLINE void DotByHalves(const LineAt& line_at, const unsigned char* records,
+                           IntRegister (&sum)[N][kLineRegisters]) {
+#pragma GCC unroll 2
+  for (int half = 0; half < 2; ++half) {
+    IntRegister lanes[N][kLineRegisters];
+    Dot<6, N>(line_at, records, 4 * half, 4 * half + 4, lanes);
+#pragma GCC unroll 12
+    for (int j = 0; j < kLineRegisters * N; ++j) {
+      const int r = j / kLineRegisters, part = j % kLineRegisters;
+      const int32_t start =
+          ReadInt(records + r * kRecordBytes + (half == 0 ? kSlotPairs32Low : kSlotPairs32High));
+      const IntRegister own = AddPairs(KV_MM(add_epi16)(lanes[r][part], KV_MM(set1_epi32)(start)));
+      sum[r][part] = half == 0 ? own : KV_MM(add_epi32)(sum[r][part], own);
+    }
   }
 }
 
@@ -347,7 +377,7 @@ KV_INLINE bool HasLargeSums(const unsigned char* records) {
 // 16 floats apart.
 template <int kScales, int kMinima, int kBits, int kStart, int N, typename LineAt>
 KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
-                        __m256 (&acc)[N][2]) {
+                        FloatRegister (&acc)[N][kLineRegisters]) {
   if constexpr (kBits == 7) {
     if (HasLargeSums<N>(records)) [[unlikely]] {
       // Otherwise the compiler loads for both branches in advance, and runs out of registers.
@@ -355,10 +385,13 @@ KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsign
       return AddBlock<kScales, kMinima, kWidened, kStart, N>(line_at, scales, records, acc);
     }
   }
-  __m256i sum[N][2];
+  IntRegister sum[N][kLineRegisters];
   constexpr int kLow = kVnni ? kSlotZero32Low : kSlotPairs32Low;
   constexpr int kHigh = kVnni ? kSlotZero32High : kSlotPairs32High;
-  if constexpr (kScales == 1) {
+  if constexpr (kScales == 1 && kBits == 6) {
+    DotByHalves<N>(line_at, records, sum);
+    AddScaled<8>(sum, -1, scales, nullptr, records, acc);  // As sums of signed codes.
+  } else if constexpr (kScales == 1) {
     Dot<kBits, N>(line_at, records, 0, 8, sum);
     AddScaled<kBits>(sum, kStart, scales, kMinima == 0 ? nullptr : scales + 16, records, acc);
   } else {
@@ -370,7 +403,7 @@ KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsign
                                               records, acc);
   }
   if constexpr (kMinima == 2) {
-    const __m256i zeros[N][2] = {};
+    const IntRegister zeros[N][kLineRegisters] = {};
     AddScaled<kVnni ? 0 : 6>(zeros, kLow, scales + 32, nullptr, records, acc);
     AddScaled<kVnni ? 0 : 6>(zeros, kHigh, scales + 48, nullptr, records, acc);
   }
@@ -382,19 +415,21 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
                                        size_t step, uint32_t block_count,
                                        const unsigned char* ahead, uint32_t ahead_lines,
                                        float* acc_out) {
-  __m256 acc[N][2];
+  FloatRegister acc[N][kLineRegisters];
 #pragma GCC unroll 12
-  for (int j = 0; j < 2 * N; ++j) acc[j / 2][j % 2] = _mm256_loadu_ps(acc_out + 8 * j);
+  for (int j = 0; j < kLineRegisters * N; ++j)
+    acc[j / kLineRegisters][j % kLineRegisters] = KV_MM(loadu_ps)(acc_out + kRegisterLanes * j);
   for (uint32_t b = 0; b < block_count; ++b) {
     for (uint32_t i = 0; i < ahead_lines; ++i, ahead += 64) _mm_prefetch(ahead, _MM_HINT_T1);
     AddBlock<kScales, kMinima, kBits, kStart, N>(
-        [&](int g, int half) { return LoadInt(chunk + 64 * g + 32 * half); },
+        [&](int g, int part) { return LoadRegister(chunk + 64 * g + 32 * part); },
         reinterpret_cast<const float*>(chunk + 512), records, acc);
     chunk += kExpandedBytes<kScales, kMinima, kBits>;
     records += step;
   }
 #pragma GCC unroll 12
-  for (int j = 0; j < 2 * N; ++j) _mm256_storeu_ps(acc_out + 8 * j, acc[j / 2][j % 2]);
+  for (int j = 0; j < kLineRegisters * N; ++j)
+    KV_MM(storeu_ps)(acc_out + kRegisterLanes * j, acc[j / kLineRegisters][j % kLineRegisters]);
 }
 
 // A TileFn.
@@ -402,16 +437,19 @@ template <int kScales, int kMinima, int kBits, int kStart>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
                   uint32_t block_count, const Ahead& ahead, float* acc) {
   // Some sums of four rows live in memory. That costs less than loading the weights more often.
-  constexpr uint32_t kMost = 4;
+  constexpr uint32_t kMost = kManyRowsTile;
   const uint32_t passes = (rows + kMost - 1) / kMost;
+  // Wide passes are even. They get no tile of fewer than 3 rows.
+  const uint32_t most = kIsWide ? (rows + passes - 1) / passes : kMost;
   const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
   uint32_t fetched = 0;
-  for (uint32_t r = 0; r < rows; r += kMost, fetched += 64 * lines * block_count) {
-    WithConstant<kMost>(static_cast<int>(rows - r < kMost ? rows - r : kMost), [&](auto tile_rows) {
-      SubTile<kScales, kMinima, kBits, kStart, tile_rows.value>(
-          chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
-          ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
-    });
+  for (uint32_t r = 0; r < rows; r += most, fetched += 64 * lines * block_count) {
+    WithConstant<kMost, kIsWide ? 3 : 1>(
+        static_cast<int>(rows - r < most ? rows - r : most), [&](auto tile_rows) {
+          SubTile<kScales, kMinima, kBits, kStart, tile_rows.value>(
+              chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
+              ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
+        });
   }
 }
 
@@ -525,11 +563,17 @@ constexpr QuantizedKernels KernelsOf() {
       ExpandChunk<F>,
       TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>,
       {},
-      AddLastBlock<F>,
-      {TileStreams<F, 1>, TileStreams<F, 2>, TileStreams<F, 3>, TileStreams<F, 4>,
-       TileStreams<F, 5>}};
+      nullptr};
+  if constexpr (!kIsWide) {
+    kernels.last_block = AddLastBlock<F>;
+    kernels.streams[0] = TileStreams<F, 1>;
+    kernels.streams[1] = TileStreams<F, 2>;
+    kernels.streams[2] = TileStreams<F, 3>;
+    kernels.streams[3] = TileStreams<F, 4>;
+    kernels.streams[4] = TileStreams<F, 5>;
+  }
   // Unpacking to magnitudes and masks writes twice the weights' size, which takes more rows to repay.
-  if constexpr (F == kQ8_0 && !kVnni) {
+  if constexpr (F == kQ8_0 && !kVnni && !kIsWide) {
     kernels.streams[5] = TileStreams<F, 6>;
     kernels.streams[6] = TileStreams<F, 7>;
     kernels.streams[7] = TileStreams<F, 8>;

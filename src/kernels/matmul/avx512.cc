@@ -15,9 +15,10 @@ constexpr uint32_t kPanelsAtOnce = 2;
 constexpr uint32_t kManyRowsTile = 7;
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr uint32_t kChunkBlocks = 20, kFewRowsChunkBlocks = 20;  // To fit the first-level cache.
-constexpr int kFloatRows = 8;
+constexpr int kFloatRows = 8, kFloatPanels = 2;
 constexpr uint32_t kDirectRows = kFewRows;
 
+#include "kernels/simd/register512.inl"
 #include "kernels/simd/vec16_avx512.inl"
 // The loops over floats need V.
 #include "kernels/matmul/matmul.inl"

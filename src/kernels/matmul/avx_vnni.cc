@@ -8,6 +8,9 @@ namespace kvasir::matmul {
 namespace {
 
 constexpr bool kVnni = true;
+#include "kernels/simd/register256.inl"
+#include "kernels/simd/vec16_avx2.inl"
+// The products need both.
 #include "kernels/matmul/avx2.inl"
 
 }  // namespace

@@ -1,7 +1,7 @@
 // Products with F32, F16 and BF16 weights, the same source for every instruction set. Included by
 // matmul.inl, which states the order of the sums.
 //
-// A tile takes one panel and converts it in registers. Converting it once for all tiles was slower:
+// A tile converts its panels in registers. Converting them once for all tiles was slower:
 // the floats are twice as large, and the conversion runs beside the multiplications. A tile has at
 // most 8 rows, because rows that are a multiple of 4 KiB apart share 8 lines of the first-level cache.
 static_assert(kFloatRows <= 8);
@@ -15,23 +15,23 @@ inline V LoadColumn(const unsigned char* column) {
   return F == WeightFormat::kF16 ? LoadHalf(halves) : LoadBfloat(halves);
 }
 
-// acc [R][16] = a panel times x [R][cols]. `far` is for PrefetchWeights.
+// acc [R][P][16] = P neighbouring panels times x [R][cols]. `far` is for PrefetchWeights.
 // With kInStreams, R panels that lie `far` apart times one row instead.
-template <WeightFormat F, int R, bool kInStreams = false>
+template <WeightFormat F, int R, int P, bool kInStreams = false>
 __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float* x, size_t cols,
                                          size_t far, float* acc) {
   constexpr size_t kColumnBytes = 16 * kTraits<F>.block_bytes;
   const float* row[R];
 #pragma GCC unroll 8
   for (int r = 0; r < R; ++r) {
-    Store(acc + 16 * r, Zero());
+    for (int p = 0; p < P; ++p) Store(acc + 16 * (r * P + p), Zero());
     row[r] = kInStreams ? x : x + r * cols;
     __asm__("" : "+r"(row[r]));  // Otherwise g++ computes each address from the row before it.
   }
   for (size_t k = 0; k < cols;) {
-    V sum[R];
-#pragma GCC unroll 8
-    for (int r = 0; r < R; ++r) sum[r] = Zero();
+    V sum[R * P];
+#pragma GCC unroll 16
+    for (int j = 0; j < R * P; ++j) sum[j] = Zero();
     do {
 #pragma GCC unroll 4
       for (size_t i = 0; i < 4; ++i, ++k, panel += kColumnBytes) {
@@ -44,17 +44,28 @@ __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float
           }
           continue;
         }
-        if (begins_line) PrefetchWeights(panel, far);
-        const V weights = LoadColumn<F>(panel);
-#pragma GCC unroll 8
-        for (int r = 0; r < R; ++r) AddProduct(sum[r], weights, Set1(row[r][k]));
+        V weights[P];
+#pragma GCC unroll 2
+        for (int p = 0; p < P; ++p) {
+          const unsigned char* const column = panel + p * cols * kColumnBytes;
+          if (begins_line) PrefetchWeights(column, far);
+          weights[p] = LoadColumn<F>(column);
+        }
+#pragma GCC unroll 16
+        for (int j = 0; j < R * P; ++j) {
+          if constexpr (P == 1) {
+            AddProduct(sum[j], weights[0], Set1(row[j][k]));
+          } else {
+            AddInPlace(sum[j], weights[j % P], Set1(row[j / P][k]));
+          }
+        }
       }
       __asm__("" : "+r"(k));  // One index for all rows, instead of a pointer for each.
     } while (k % 32 != 0);
-#pragma GCC unroll 8
-    for (int r = 0; r < R; ++r) Store(acc + 16 * r, Add(Load(acc + 16 * r), sum[r]));
+#pragma GCC unroll 16
+    for (int j = 0; j < R * P; ++j) Store(acc + 16 * j, Add(Load(acc + 16 * j), sum[j]));
   }
-  for (int r = 0; F == WeightFormat::kBF16 && r < R; ++r, acc += 16) {
+  for (int j = 0; F == WeightFormat::kBF16 && j < R * P; ++j, acc += 16) {
     float lanes[16];
     Store(lanes, Load(acc));
 #pragma GCC unroll 16
@@ -62,27 +73,43 @@ __attribute__((noinline)) void TileFloat(const unsigned char* panel, const float
   }
 }
 
-template <WeightFormat F>
-void MatMulFloat(const MatMulArgs& args) {
-  alignas(64) float acc[(kFloatRows + kStreams) * 16];
+// Computes P panels at a time from `panel` on, and returns the first one that is left over.
+// REQUIRES: with several panels, the tiles of args have more than kFewRows rows in all.
+template <WeightFormat F, int P>
+uint32_t PanelsFloat(const MatMulArgs& args, uint32_t panel) {
+  alignas(64) float acc[kFloatRows * P * 16];
   const uint32_t first_row = TileStart(args.split, args.tile_begin);
   const TileSplit split = SplitRows(TileStart(args.split, args.tile_end) - first_row, kFloatRows);
-  const uint32_t run = args.rows == 1 ? (args.panel_end - args.panel_begin) / kStreams : 0;
-  for (uint32_t panel = args.panel_begin; panel < args.panel_begin + run; ++panel) {
-    TileFloat<F, kStreams, true>(args.weights + panel * args.panel_bytes, args.values, args.cols,
-                                 run * args.panel_bytes, acc);
-    for (uint32_t s = 0; s < kStreams; ++s) StorePanel(args, 0, 1, panel + s * run, acc + 16 * s);
-  }
-  for (uint32_t panel = args.panel_begin + kStreams * run; panel < args.panel_end; ++panel) {
+  constexpr int kLeastRows = P == 1 ? 1 : SplitRows(kFewRows + 1, kFloatRows).base;
+  for (; panel + P <= args.panel_end; panel += P) {
     const unsigned char* weights = args.weights + panel * args.panel_bytes;
     for (uint32_t tile = 0; tile < split.count; ++tile) {
       const uint32_t row = first_row + TileStart(split, tile);
       const uint32_t rows = TileRows(split, tile);
       const float* const x = args.values + size_t{row} * args.cols;
-      WithConstant<kFloatRows>(static_cast<int>(rows), [&](auto tile_rows) {
-        TileFloat<F, tile_rows.value>(weights, x, args.cols, tile == 0 ? kFarBytes : 0, acc);
+      WithConstant<kFloatRows, kLeastRows>(static_cast<int>(rows), [&](auto tile_rows) {
+        TileFloat<F, tile_rows.value, P>(weights, x, args.cols, tile == 0 ? kFarBytes : 0, acc);
       });
-      StorePanel(args, row, rows, panel, acc);
+      StoreRows(acc, P * 16, rows, LanesOf(args, panel, P), args.add,
+                args.out + row * args.out_stride + panel * 16, args.out_stride);
     }
   }
+  return panel;
+}
+
+template <WeightFormat F>
+void MatMulFloat(const MatMulArgs& args) {
+  alignas(64) float acc[kStreams * 16];
+  const uint32_t run = args.rows == 1 ? (args.panel_end - args.panel_begin) / kStreams : 0;
+  for (uint32_t panel = args.panel_begin; panel < args.panel_begin + run; ++panel) {
+    TileFloat<F, kStreams, 1, true>(args.weights + panel * args.panel_bytes, args.values, args.cols,
+                                    run * args.panel_bytes, acc);
+    for (uint32_t s = 0; s < kStreams; ++s) StorePanel(args, 0, 1, panel + s * run, acc + 16 * s);
+  }
+  uint32_t panel = args.panel_begin + kStreams * run;
+  // With two panels, each activation that is loaded serves two multiplications.
+  if (TileStart(args.split, args.tile_end) - TileStart(args.split, args.tile_begin) > kFewRows) {
+    panel = PanelsFloat<F, kFloatPanels>(args, panel);
+  }
+  PanelsFloat<F, 1>(args, panel);
 }

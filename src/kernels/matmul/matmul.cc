@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/check.h"
+#include "kernels/matmul/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/rotated/rotated.h"
 #include "kernels/simd/isa.h"
@@ -23,11 +24,13 @@ rotated::Input RotatedOf(const Activations& x) {
   return {x.rows, x.cols, reinterpret_cast<rotated::Record*>(x.rotated)};
 }
 
-const matmul::Kernels& ActiveKernels() {
-  switch (ActiveIsa()) {
+const matmul::Kernels& KernelsOf(Isa isa) {
+  switch (isa) {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return matmul::kAvx512Kernels;
+    case Isa::kAvx512bw:
+      return matmul::kAvx512bwKernels;
     case Isa::kAvxVnni:
       return matmul::kAvxVnniKernels;
     case Isa::kAvx2:
@@ -43,9 +46,14 @@ const matmul::Kernels& ActiveKernels() {
   }
 }
 
+const matmul::Kernels& ActiveKernels() { return KernelsOf(StepIsa()); }
+
+// The layout of activations must not depend on the step, since any thread may quantize them.
+uint32_t ManyRowsTile(uint32_t rows) { return KernelsOf(IsaForRows(rows)).tile_rows; }
+
 inline matmul::TileSplit SplitOf(uint32_t rows) {
-  return matmul::SplitRows(
-      rows, rows <= matmul::kFewRows ? matmul::kFewRowsTile : ActiveKernels().tile_rows);
+  return matmul::SplitRows(rows,
+                           rows <= matmul::kFewRows ? matmul::kFewRowsTile : ManyRowsTile(rows));
 }
 
 uint32_t TileOf(const matmul::TileSplit& split, uint32_t row) {
@@ -88,15 +96,20 @@ uint32_t FirstTile(const Activations& x, uint32_t row_block) {
 
 }  // namespace
 
+size_t PackedPanelBytes(const PackedMatrix& matrix) {
+  if (matrix.book != CodeBook::kNone) return CompactPanelBytes(matrix);
+  return PackedPanelBytes(matrix.format, matrix.cols);
+}
+
 size_t PackedBytes(const PackedMatrix& matrix) {
-  return matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols);
+  return matrix.panel_count() * PackedPanelBytes(matrix);
 }
 
 PackedMatrix MatrixRows(const PackedMatrix& matrix, uint32_t first_row, uint32_t rows) {
   KV_CHECK_EQ(first_row % kPanelRows, 0u);
   KV_CHECK_LE(first_row + rows, matrix.rows);
-  const size_t offset = first_row / kPanelRows * PackedPanelBytes(matrix.format, matrix.cols);
-  return {matrix.format, rows, matrix.cols, matrix.bytes + offset};
+  const size_t offset = first_row / kPanelRows * PackedPanelBytes(matrix);
+  return {matrix.format, rows, matrix.cols, matrix.bytes + offset, matrix.book};
 }
 
 void PrefetchMatrix(const PackedMatrix& matrix) {
@@ -178,7 +191,7 @@ void MatMulPanels(const PackedMatrix& w, const Activations& x, uint32_t panel_be
 
 uint32_t RowBlocks(uint32_t rows, uint32_t cols) {
   if (rows <= matmul::kFewRows) return rows == 0 ? 0 : 1;
-  const uint32_t tile_rows = ActiveKernels().tile_rows;
+  const uint32_t tile_rows = ManyRowsTile(rows);
   const uint32_t tiles = (rows + tile_rows - 1) / tile_rows;
   const size_t fitting = RowBlockBytes() / std::max<size_t>(ActivationBytes(tile_rows, cols), 1);
   const uint32_t most = static_cast<uint32_t>(std::clamp<size_t>(
@@ -196,6 +209,15 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
   KV_CHECK_EQ(x.cols, w.cols);
   KV_CHECK_EQ(x.cols % kBlockValues, 0u);
   KV_CHECK_LE(panel_end, w.panel_count());
+  if (w.book != CodeBook::kNone) {
+    const uint32_t grain = MinPanelGrain(x.rows);
+    for (uint32_t panel = panel_begin; panel < panel_end; panel += grain) {
+      const PackedMatrix wide = WidenPanels(w, panel, std::min(panel + grain, panel_end));
+      MatMulRowBlock(wide, x, row_block, 0, wide.panel_count(), store, out + panel * kPanelRows,
+                     out_stride);
+    }
+    return;
+  }
   matmul::MatMulArgs args;
   args.weights = reinterpret_cast<const unsigned char*>(w.bytes);
   args.panel_bytes = PackedPanelBytes(w.format, w.cols);
@@ -221,7 +243,8 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
 }
 
 uint32_t MinPanelGrain(uint32_t rows) {
-  return rows > matmul::kFewRowsTile && ActiveIsa() == Isa::kAvx512 ? 2 : 1;
+  const Isa isa = IsaForRows(rows);
+  return rows > matmul::kFewRowsTile && (isa == Isa::kAvx512 || isa == Isa::kAvx512bw) ? 2 : 1;
 }
 
 uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers) {

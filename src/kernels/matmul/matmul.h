@@ -25,6 +25,13 @@ namespace kvasir {
 
 inline constexpr uint32_t kPanelRows = 16;  // Output rows of a panel; zeros fill up the last one.
 
+// The formats of files whose panels can stay compact: they then hold indices into this code book.
+// That saves memory and costs arithmetic, but changes no bit (matmul/compact.h).
+enum class CodeBook : uint8_t { kNone, kIq1S, kIq1M, kIq2Xxs, kIq2Xs, kIq2S, kIq3Xxs, kIq3S };
+struct NarrowFormat;
+// For a tensor in `format`, which was widened from `narrow` unless that is null.
+CodeBook CodeBookOf(WeightFormat format, const NarrowFormat* narrow);
+
 // A view of one repacked matrix. The bytes are 64-byte aligned and owned elsewhere
 // (model/weights.h).
 struct PackedMatrix {
@@ -32,12 +39,14 @@ struct PackedMatrix {
   uint32_t rows = 0;  // Output features.
   uint32_t cols = 0;  // Input features; a multiple of the format's block_values.
   const std::byte* bytes = nullptr;
+  CodeBook book = CodeBook::kNone;  // Otherwise the panels are compact.
 
   uint32_t panel_count() const { return (rows + kPanelRows - 1) / kPanelRows; }
 };
 
 // Bytes of one panel, a multiple of 64; a matrix takes panel_count() of them.
 size_t PackedPanelBytes(WeightFormat format, uint32_t cols);
+size_t PackedPanelBytes(const PackedMatrix& matrix);  // These may be compact.
 size_t PackedBytes(const PackedMatrix& matrix);
 
 // Rows [first_row, first_row + rows) as a matrix of their own, such as one expert.
@@ -52,6 +61,10 @@ void PrefetchMatrix(const PackedMatrix& matrix);
 // REQUIRES: file.size() == rows * FileRowBytes, packed.size() == panel_count * PackedPanelBytes.
 void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t rows, uint32_t cols,
                 uint32_t panel_begin, uint32_t panel_end, std::span<std::byte> packed);
+
+// Repacks all rows of `file` with the format, columns and code book of `shape`. REQUIRES: as above.
+void PackPanels(const PackedMatrix& shape, std::span<const std::byte> file,
+                std::span<std::byte> packed);
 
 // Row `row` as floats, equal to DequantizeRow of the file's row: the embedding lookup.
 // REQUIRES: row < matrix.rows, out.size() == matrix.cols.

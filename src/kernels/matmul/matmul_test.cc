@@ -317,6 +317,7 @@ TEST_P(MatMulFormatTest, TheLargestIntegerSumsAreExact) {
   for (uint32_t signs = 0; signs < 16; ++signs) {
     for (uint32_t c = 0; c < cols; ++c) x.push_back((signs >> c % 4 & 1) != 0 ? -1.0f : 1.0f);
   }
+  const StepRows long_step(kMinWideRows);
   for (const uint32_t rows : {4u, 16u}) {
     SetActiveIsa(Isa::kScalar);
     const std::vector<float> expected = Multiply(packed.matrix, x.data(), rows);
@@ -332,7 +333,8 @@ TEST(MatMul, Iq2IsExactOnBothSidesOfTheLimitOfShortSums) {
   const IsaRestorer restorer;
   std::vector<std::byte> file(FileRowBytes(WeightFormat::kIQ_WIDE, 256), std::byte{0x22});
   const Packed packed = Pack(WeightFormat::kIQ_WIDE, file, 1, 256);
-  for (const uint32_t rows : {1u, 4u, 8u}) {
+  const StepRows long_step(kMinWideRows);
+  for (const uint32_t rows : {1u, 4u, 8u, 9u}) {
     for (const size_t lane : {0u, 2u, 16u, 18u}) {
       for (const float beyond : {0.0f, 1.0f}) {
         std::vector<float> x(size_t{rows} * 256);
@@ -352,6 +354,7 @@ TEST(MatMul, Iq2IsExactOnBothSidesOfTheLimitOfShortSums) {
 
 // A row's result does not depend on how many rows there are: all tile sizes, direct and expanded.
 TEST_P(MatMulFormatTest, RowsDoNotDependOnTheirBatch) {
+  const StepRows long_step(kMinWideRows);
   Rng rng(4);
   const uint32_t out_rows = 40, cols = 1024, rows = 67;
   const std::vector<std::byte> file =
@@ -597,7 +600,7 @@ TEST(QuantizeRow, SameBytesOnEveryIsaHalvesToEven) {
       EXPECT_EQ(std::memcmp(bytes.data(), codes, sizeof(codes)), 0) << IsaName(isa);
       if (isa == Isa::kScalar) std::memcpy(first.data(), bytes.data(), bytes.bytes().size());
       std::vector<std::byte> expected(first.bytes().begin(), first.bytes().end());
-      if (isa == Isa::kAvx2) WritePairSlots(expected);
+      if (isa == Isa::kAvx2 || isa == Isa::kAvx512bw) WritePairSlots(expected);
       EXPECT_EQ(std::memcmp(bytes.data(), expected.data(), expected.size()), 0) << IsaName(isa);
     }
   }

@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/check.h"
+#include "kernels/matmul/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/rotated/rotated.h"
@@ -175,6 +176,21 @@ void PackPanels(WeightFormat format, std::span<const std::byte> file, uint32_t r
   }
 }
 
+void PackPanels(const PackedMatrix& shape, std::span<const std::byte> file,
+                std::span<std::byte> packed) {
+  const size_t row_bytes = FileRowBytes(shape.format, shape.cols);
+  const auto rows = static_cast<uint32_t>(file.size() / row_bytes);
+  const uint32_t panels = (rows + kPanelRows - 1) / kPanelRows;
+  if (shape.book == CodeBook::kNone)
+    return PackPanels(shape.format, file, rows, shape.cols, 0, panels, packed);
+  KV_CHECK_EQ(packed.size(), panels * PackedPanelBytes(shape));
+  for (uint32_t row = 0; row < rows; row += kPanelRows) {
+    PackCompactPanel(shape,
+                     file.subspan(row * row_bytes, std::min(kPanelRows, rows - row) * row_bytes),
+                     &packed[row / kPanelRows * PackedPanelBytes(shape)]);
+  }
+}
+
 WeightBlock ReadPackedBlock(const PackedMatrix& matrix, uint32_t row, uint32_t block) {
   const uint8_t* panel = reinterpret_cast<const uint8_t*>(matrix.bytes) +
                          row / kPanelRows * PackedPanelBytes(matrix.format, matrix.cols);
@@ -221,6 +237,10 @@ WeightBlock ReadPackedBlock(const PackedMatrix& matrix, uint32_t row, uint32_t b
 void UnpackRow(const PackedMatrix& matrix, uint32_t row, std::span<float> out) {
   KV_CHECK_LT(row, matrix.rows);
   KV_CHECK_EQ(out.size(), size_t{matrix.cols});
+  if (matrix.book != CodeBook::kNone) {
+    const uint32_t panel = row / kPanelRows;
+    return UnpackRow(WidenPanels(matrix, panel, panel + 1), row % kPanelRows, out);
+  }
   if (InputFormOf(matrix.format) == InputForm::kBlocks) {
     for (uint32_t b = 0; b < matrix.cols / kBlockValues; ++b) {
       DequantizeBlock(matrix.format, ReadPackedBlock(matrix, row, b),

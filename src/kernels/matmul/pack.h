@@ -10,7 +10,7 @@
 namespace kvasir {
 
 // Block `block` of row `row`: what PackPanels put there, byte for byte.
-// REQUIRES: the format multiplies blocks, row < matrix.rows, block < matrix.cols / kBlockValues.
+// REQUIRES: the format multiplies blocks, the panels are not compact, row < matrix.rows, block < matrix.cols / kBlockValues.
 WeightBlock ReadPackedBlock(const PackedMatrix& matrix, uint32_t row, uint32_t block);
 
 }  // namespace kvasir

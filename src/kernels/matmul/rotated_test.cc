@@ -50,6 +50,7 @@ float Product(const std::vector<std::byte>& file, const std::vector<float>& x) {
   PackPanels(kR8, file, 1, w.cols, 0, 1, packed.bytes());
   w.bytes = packed.data();
   const Isa active = ActiveIsa();
+  const StepRows long_step(kMinWideRows);
   std::vector<float> results;
   for (const Isa isa : SupportedIsas()) {
     SetActiveIsa(isa);

@@ -13,6 +13,8 @@ PeakTable ActivePeaks() {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kPeakAvx512;
+    case Isa::kAvx512bw:
+      return kPeakAvx512bw;
     case Isa::kAvxVnni:
       return kPeakAvxVnni;
     case Isa::kAvx2:
@@ -34,7 +36,9 @@ PeakLoop PeakLoopFor(WeightFormat format) {
   const WeightFormatTraits& traits = TraitsOf(format);
   if (!traits.is_quantized()) return ActivePeaks().fp32;
   if (format == WeightFormat::kR8) return ActivePeaks().int8[0];  // It widens its sums as rarely.
-  return ActivePeaks().int8[std::clamp(traits.value_bits() - 4, 0, 3)];
+  const int bits =
+      format == WeightFormat::kIQ3_XXS ? 6 : traits.value_bits();  // Its values reach 31.
+  return ActivePeaks().int8[std::clamp(bits - 4, 0, 3)];
 }
 
 }  // namespace kvasir

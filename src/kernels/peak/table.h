@@ -21,6 +21,7 @@ struct PeakTable {
 
 extern const PeakTable kPeakAvx2;
 extern const PeakTable kPeakAvxVnni;
+extern const PeakTable kPeakAvx512bw;
 extern const PeakTable kPeakAvx512;
 extern const PeakTable kPeakNeon;
 extern const PeakTable kPeakI8mm;

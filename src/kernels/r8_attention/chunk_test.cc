@@ -90,6 +90,7 @@ double ErrorOf(const AttentionTile& tile) {
 template <typename Check>
 void WithEveryIsa(Check check) {
   const Isa before = ActiveIsa();
+  const StepRows long_step(kMinWideRows);
   for (const Isa isa : SupportedIsas()) {
     SCOPED_TRACE(IsaName(isa));
     SetActiveIsa(isa);

@@ -8,10 +8,11 @@ namespace kvasir {
 namespace {
 
 const RecurrentTable& ActiveRecurrent() {
-  switch (ActiveIsa()) {
+  switch (StepIsa()) {
 #if defined(__x86_64__)
     case Isa::kAvx512:
-      return kRecurrentAvx512;
+    case Isa::kAvx512bw:
+      return kRecurrentAvx512bw;
     case Isa::kAvxVnni:
     case Isa::kAvx2:
       return kRecurrentAvx2;

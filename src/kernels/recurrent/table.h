@@ -25,7 +25,7 @@ struct RecurrentTable {
 
 extern const RecurrentTable kRecurrentScalar;
 extern const RecurrentTable kRecurrentAvx2;
-extern const RecurrentTable kRecurrentAvx512;
+extern const RecurrentTable kRecurrentAvx512bw;
 extern const RecurrentTable kRecurrentNeon;
 
 }  // namespace kvasir

@@ -16,10 +16,12 @@ namespace {
 constexpr size_t kFileBlockBytes = sizeof(float) + kBlockCols;
 
 const Kernels& ActiveKernels() {
-  switch (ActiveIsa()) {
+  switch (StepIsa()) {
 #if defined(__x86_64__)
     case Isa::kAvx512:
       return kAvx512Kernels;
+    case Isa::kAvx512bw:
+      return kAvx512bwKernels;
     case Isa::kAvxVnni:
       return kAvxVnniKernels;
     case Isa::kAvx2:

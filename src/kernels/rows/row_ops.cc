@@ -70,10 +70,11 @@ namespace {
 }  // namespace
 
 const RowOpsTable& ActiveRowOps() {
-  switch (ActiveIsa()) {
+  switch (StepIsa()) {
 #if defined(__x86_64__)
     case Isa::kAvx512:
-      return kRowOpsAvx512;
+    case Isa::kAvx512bw:
+      return kRowOpsAvx512bw;
     case Isa::kAvxVnni:
     case Isa::kAvx2:
       return kRowOpsAvx2;

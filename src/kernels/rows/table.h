@@ -58,10 +58,10 @@ struct RowOpsTable {
 
 extern const RowOpsTable kRowOpsScalar;
 extern const RowOpsTable kRowOpsAvx2;
-extern const RowOpsTable kRowOpsAvx512;
+extern const RowOpsTable kRowOpsAvx512bw;
 extern const RowOpsTable kRowOpsNeon;
 
-// The table of ActiveIsa().
+// The table of StepIsa().
 const RowOpsTable& ActiveRowOps();
 
 }  // namespace kvasir

@@ -10,13 +10,14 @@
 #include <atomic>
 #include <cstdlib>
 #include <string>
+#include <utility>
 
 #include "base/check.h"
 
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kIsaNames[] = {"scalar", "avx2", "avx_vnni",
+constexpr std::string_view kIsaNames[] = {"scalar", "avx2", "avx_vnni", "avx512bw",
                                           "avx512", "neon", "i8mm"};  // By Isa.
 
 // A set that this build has kernels for, and whether the processor runs them.
@@ -32,12 +33,17 @@ std::vector<BuiltIsa> BuiltIsas() {
   unsigned eax = 0, ebx = 0, ecx = 0, edx = 0;
   const bool f16c = __get_cpuid(1, &eax, &ebx, &ecx, &edx) != 0 && (ecx & bit_F16C) != 0;
   const bool avx2 = __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma") && f16c;
-  const bool avx512 = avx2 && __builtin_cpu_supports("avx512f") &&
-                      __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl") &&
-                      __builtin_cpu_supports("avx512dq") && __builtin_cpu_supports("avx512vnni");
+  const bool avx512bw = avx2 && __builtin_cpu_supports("avx512f") &&
+                        __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl") &&
+                        __builtin_cpu_supports("avx512dq");
+  const bool avx512 = avx512bw && __builtin_cpu_supports("avx512vnni");
   const bool vnni =
       avx2 && __get_cpuid_count(7, 1, &eax, &ebx, &ecx, &edx) != 0 && (eax & bit_AVXVNNI) != 0;
-  return {{Isa::kScalar, true}, {Isa::kAvx2, avx2}, {Isa::kAvxVnni, vnni}, {Isa::kAvx512, avx512}};
+  return {{Isa::kScalar, true},
+          {Isa::kAvx2, avx2},
+          {Isa::kAvxVnni, vnni},
+          {Isa::kAvx512bw, avx512bw},
+          {Isa::kAvx512, avx512}};
 #elif defined(__aarch64__)
   const bool sdot = (getauxval(AT_HWCAP) & HWCAP_ASIMDDP) != 0;
   const bool smmla = sdot && (getauxval(AT_HWCAP2) & HWCAP2_I8MM) != 0;
@@ -68,6 +74,8 @@ Choice& TheChoice() {
   static Choice choice;
   return choice;
 }
+
+thread_local uint32_t step_rows = 0;
 
 }  // namespace
 
@@ -104,5 +112,15 @@ void SetActiveIsa(Isa isa) {
   KV_CHECK(CpuRuns(isa));
   TheChoice().isa.store(isa, std::memory_order_relaxed);
 }
+
+Isa IsaForRows(uint32_t rows) {
+  const Isa isa = ActiveIsa();
+  return isa == Isa::kAvx512bw && rows < kMinWideRows ? Isa::kAvx2 : isa;
+}
+
+StepRows::StepRows(uint32_t rows) : before_(std::exchange(step_rows, rows)) {}
+StepRows::~StepRows() { step_rows = before_; }
+
+Isa StepIsa() { return IsaForRows(step_rows); }
 
 }  // namespace kvasir

@@ -16,11 +16,12 @@ namespace kvasir {
 // The sets of all architectures, so that one from another machine's settings is named as such.
 enum class Isa : uint8_t {
   kScalar,
-  kAvx2,     // With FMA and F16C.
-  kAvxVnni,  // AVX2 with vpdpbusd in its products.
-  kAvx512,   // With VNNI.
-  kNeon,     // With sdot.
-  kI8mm,     // NEON with smmla.
+  kAvx2,      // With FMA and F16C.
+  kAvxVnni,   // AVX2 with vpdpbusd in its products.
+  kAvx512bw,  // AVX-512 without VNNI: AVX2's arithmetic in wide registers. See StepRows.
+  kAvx512,    // With VNNI.
+  kNeon,      // With sdot.
+  kI8mm,      // NEON with smmla.
 };
 
 std::string_view IsaName(Isa isa);  // "scalar", "avx2" and so on.
@@ -39,6 +40,26 @@ Isa ActiveIsa();
 // Switches all kernels of the process. For tests and benchmarks, while no kernel runs.
 // REQUIRES: isa is in SupportedIsas().
 void SetActiveIsa(Isa isa);
+
+// Processors that have AVX-512 without VNNI lower their clock for wide instructions. So kAvx512bw
+// computes only steps of at least this many rows, and leaves all other work to kAvx2.
+inline constexpr uint32_t kMinWideRows = 64;
+Isa IsaForRows(uint32_t rows);  // ActiveIsa(), with that exception.
+
+// While it lives, the calling thread computes a step of `rows` rows.
+class StepRows {
+ public:
+  explicit StepRows(uint32_t rows);
+  ~StepRows();
+  StepRows(const StepRows&) = delete;
+  StepRows& operator=(const StepRows&) = delete;
+
+ private:
+  const uint32_t before_;
+};
+
+// IsaForRows of the calling thread's step, or outside of one for 0 rows. Kernels dispatch by this.
+Isa StepIsa();
 
 }  // namespace kvasir
 

@@ -28,10 +28,9 @@ T NumberAt(const uint8_t* bytes) {
 
 // Sets values 8 * place to 8 * place + 7. All eight are shifted up or down by 1/8.
 void SetIq1Entry(NarrowBlock& block, uint32_t place, uint32_t index, bool is_down, uint32_t scale) {
-  static constexpr uint8_t kCodes[2][3] = {{12, 3, 5}, {13, 11, 4}};  // -7, 1, 9 and -9, -1, 7.
   block.scales[place / 2] = static_cast<uint8_t>(2 * (scale & 7) + 1);
   for (int i = 0, digits = kIq1Grid[index]; i < 8; ++i, digits /= 3) {
-    block.codes[8 * place + i] = kCodes[is_down ? 1 : 0][digits % 3];
+    block.codes[8 * place + i] = kIq1Codes[is_down ? 1 : 0][digits % 3];
   }
 }
 

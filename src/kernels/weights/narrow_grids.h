@@ -9,6 +9,9 @@
 
 namespace kvasir {
 
+// The codes of IQ_WIDE for the digits of IQ1, shifted up or down: -7, 1, 9 and -9, -1, 7.
+inline constexpr uint8_t kIq1Codes[2][3] = {{12, 3, 5}, {13, 11, 4}};
+
 inline constexpr uint16_t kIq1Grid[2048] = {
     0,    2,    4,    6,    8,    10,   13,   18,   20,   24,   26,   31,   37,   39,   41,   49,
     54,   56,   60,   62,   67,   72,   74,   78,   80,   84,   85,   91,   93,   95,   97,   98,

@@ -1,17 +1,18 @@
 #include <immintrin.h>
 
-#include "kernels/rows/table.h"
+#include "kernels/recurrent/table.h"
 
 namespace kvasir {
 namespace {
+constexpr size_t kRegistersOfV = 1;
 // The order of these matters.
 // clang-format off
 #include "kernels/simd/vec16_avx512.inl"
 #include "kernels/simd/vec16_math.inl"
-#include "kernels/rows/row_ops.inl"
+#include "kernels/recurrent/recurrent.inl"
 // clang-format on
 }  // namespace
 
-const RowOpsTable kRowOpsAvx512 = kTable;
+const RecurrentTable kRecurrentAvx512bw = kTable;
 
 }  // namespace kvasir

@@ -19,6 +19,6 @@ constexpr int kDirectRows = 6;
 // clang-format on
 }  // namespace
 
-const AttentionTable kAttentionAvx512 = kTable;
+const AttentionTable kAttentionAvx512bw = kTable;
 
 }  // namespace kvasir

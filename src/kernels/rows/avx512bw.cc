@@ -1,18 +1,17 @@
 #include <immintrin.h>
 
-#include "kernels/recurrent/table.h"
+#include "kernels/rows/table.h"
 
 namespace kvasir {
 namespace {
-constexpr size_t kRegistersOfV = 1;
 // The order of these matters.
 // clang-format off
 #include "kernels/simd/vec16_avx512.inl"
 #include "kernels/simd/vec16_math.inl"
-#include "kernels/recurrent/recurrent.inl"
+#include "kernels/rows/row_ops.inl"
 // clang-format on
 }  // namespace
 
-const RecurrentTable kRecurrentAvx512 = kTable;
+const RowOpsTable kRowOpsAvx512bw = kTable;
 
 }  // namespace kvasir
