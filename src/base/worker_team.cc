@@ -144,7 +144,8 @@ void WorkerTeam::RunErased(Entry entry, void* context, int workers) {
   active_ = static_cast<uint32_t>(workers);
   // A program for a few workers leaves them where the steps need them.
   const int spread = std::max(workers, policy_.count());
-  bound_count_ = spread * 8 >= worker_count_ * 7 ? static_cast<uint32_t>(spread) : 0;
+  // Below half, other programs may hold a whole node, on which bound workers would wait.
+  bound_count_ = spread * 2 >= worker_count_ ? static_cast<uint32_t>(spread) : 0;
   if (workers > 1) {
     entry_ = entry;
     context_ = context;

@@ -178,20 +178,21 @@ TEST(WorkerTeam, WorkersAreBoundNodeByNodeAndTheCallerOnlyInAProgram) {
   EXPECT_EQ(AllowedCpus(), cpus);
 }
 
-TEST(WorkerTeam, ATeamThatHasLostManyCoresLeavesItsNodes) {
+TEST(WorkerTeam, AShrinkingTeamStaysOnItsNodesDownToHalfItsSize) {
   const std::vector<int> cpus = AllowedCpus();
   const auto team =
       *WorkerTeam::Create(4, {{0, {cpus.front()}, {0, 1, 2}}, {1, {cpus.back()}, {1, 2, 2}}});
-  while (team->elastic_count() == 4) {
+  for (uint32_t count = 4; count > 1;) {
+    count = static_cast<uint32_t>(team->elastic_count());
     team->RunElastic([&](int worker) {
+      const bool is_first = static_cast<uint32_t>(worker) < count / 2;
+      const std::vector<int> node = {is_first ? cpus.front() : cpus.back()};
+      EXPECT_EQ(AllowedCpus(), count > 1 ? node : cpus) << count;
+      EXPECT_EQ(team->NodeOf(worker).size(), is_first ? count / 2 : count - count / 2);
       if (worker == 1) std::this_thread::sleep_for(std::chrono::milliseconds(40));
       team->Barrier();
     });
   }
-  team->RunElastic([&](int worker) {
-    EXPECT_EQ(AllowedCpus(), cpus);
-    EXPECT_EQ(team->NodeOf(worker).size(), 3u);
-  });
 }
 
 TEST(WorkerTeam, UsableCoresIsPositive) { EXPECT_GE(WorkerTeam::UsableCores(), 1); }
