@@ -18,6 +18,12 @@ constexpr uint32_t MaxDownCols(uint32_t rows) {
   return std::clamp(std::bit_floor(kFewRowsDownFloats / rows), kPromptDownCols, 1024U);
 }
 
+// Narrow claims read each expert in runs that are too short for the memory. Up to kPieceRows rows and
+// kNarrowCols columns for each worker, down is cut into strips instead, and these by experts. Wider
+// strips would leave their last worker more to add while the others wait.
+constexpr uint32_t kPieceRows = 8, kNarrowCols = 128;
+constexpr uint32_t kStripCols = 512, kPieceCols = 4 * kPanelRows;
+
 size_t MaxDownFloats(uint32_t rows) {
   return std::max<size_t>(size_t{rows} * MaxDownCols(rows), kFewRowsDownFloats);
 }
@@ -73,10 +79,13 @@ CpuExperts::CpuExperts(const ModelConfig& config, const Weights& weights, CpuSte
       d_model_(config.d_model),
       norm_eps_(config.norm_eps),
       max_active_width_(static_cast<uint32_t>(config.Largest<Experts>(&Experts::active_width))),
+      max_choices_(
+          config.Largest<Experts>([](const Experts& one) { return one.routing.used + 1; })),
       has_branches_(config.Largest<Experts>(&Experts::beside_dense)),
       float_inputs_(SomeExpertMultiplies(InputForm::kFloats, config, weights)),
       block_inputs_(SomeExpertMultiplies(InputForm::kBlocks, config, weights)),
       rotated_inputs_(SomeExpertMultiplies(InputForm::kRotated, config, weights)),
+      strips_(max_active_width_ != 0 ? d_model_ / kActivationBlock : 0),
       own_(step.worker_count()),
       paging_(weights.paging()),
       requested_(paging_ ? kMaxExperts : 0) {}
@@ -95,6 +104,7 @@ void CpuExperts::LayOut(ScratchLayout& scratch) {
   activated_ = {
       scratch.Take<float>(float_inputs_ || rotated_inputs_ ? rows * max_active_width_ : 0),
       scratch.Take<std::byte>(rows * ActivationBytes(1, max_active_width_))};
+  products_ = scratch.Take<float>(std::min<size_t>(rows, kPieceRows) * max_choices_ * d_model_);
   if (!has_branches_) return;
   routed_input_ = TakeInput(rows, scratch);
   routed_result_ = scratch.Take<float>(rows * d_model_);
@@ -274,6 +284,9 @@ void CpuExperts::Down(const Job& job) {
   const Slice node = step_.team().NodeOf(job.worker);
   const Slice cols = node.Of(d_model_, kActivationBlock);
   const uint32_t rows = step_.rows();
+  if (rows <= kPieceRows && node.size() > 1 && cols.size() <= kNarrowCols * node.size()) {
+    return DownInPieces(job, node);
+  }
   const bool is_prompt = MaxDownCols(rows) == kPromptDownCols;
   // Each claim of a prompt reads megabytes of activations, which a single panel is not worth.
   const uint32_t min_cols = is_prompt ? kActivationBlock : MinPanelGrain(rows) * kPanelRows;
@@ -289,26 +302,89 @@ void CpuExperts::Down(const Job& job) {
                    });
 }
 
+PackedMatrix CpuExperts::DownMatrix(const Job& job, const Group& group, uint32_t first_col,
+                                    uint32_t cols) const {
+  const Experts::Slice all = job.experts.MatricesOf(group.expert, d_model_).down;
+  return MatrixOf(job.part, {all.role, all.first_row + first_col, cols});
+}
+
+void CpuExperts::MultiplyDown(const Job& job, const Group& group, const PackedMatrix& down,
+                              float* out, uint32_t stride) {
+  Verify(down);
+  MatMulPanels(down, DownInput(job, group), 0, down.panel_count(), Store::kAssign, out, stride);
+  step_.moved(job.worker).weights += PackedBytes(down) * RowBlocks(group.row_count, down.cols);
+}
+
 void CpuExperts::DownColumns(const Job& job, uint32_t first_col, uint32_t cols) {
+  AddProducts(job, first_col, cols, cols, [&](const Group& group) {
+    if (&group != &job.groups.groups().back())
+      PrefetchMatrix(DownMatrix(job, *(&group + 1), first_col, cols));
+    MultiplyDown(job, group, DownMatrix(job, group, first_col, cols), job.own.product, cols);
+    return job.own.product;
+  });
+}
+
+uint32_t CpuExperts::DownCost(const Job& job, const Group& group) const {
+  const bool is_shared = group.expert == job.experts.shared_expert();
+  return (is_shared ? job.experts.shared_width : job.experts.width) / kActivationBlock *
+         BlockCost(group.row_count);
+}
+
+// The groups of the first strip, then those of the next one, make a line. Each worker gets an equally
+// expensive part of it.
+void CpuExperts::DownInPieces(const Job& job, Slice node) {
+  const Slice cols = node.Of(d_model_, kActivationBlock);
+  const uint32_t strips = (cols.size() + kStripCols - 1) / kStripCols;
+  uint32_t strip_cost = 0;
+  for (const Group& group : job.groups.groups()) strip_cost += DownCost(job, group);
+  step_.ShareAmong(
+      node, job.worker, StepPhase::kDown, node.size(), 1, [&](uint32_t begin, uint32_t end) {
+        const Slice part = Slice{begin, end, node.size()}.Of(strips * strip_cost);
+        for (uint32_t at = part.begin; at < part.end;) {
+          const uint32_t strip = at / strip_cost, first = strip * strip_cost;
+          const Slice own = Slice{strip, strip + 1, strips}.Of(cols.size(), kActivationBlock);
+          const Slice cost = {at - first, std::min(part.end - first, strip_cost), strip_cost};
+          DownPiece(job, cols.begin + own.begin, own.size(), cost);
+          at += cost.size();
+        }
+      });
+}
+
+// Multiplies a share of a strip, which is measured in DownCost. The last share adds up the strip.
+void CpuExperts::DownPiece(const Job& job, uint32_t first_col, uint32_t cols, Slice cost) {
+  const auto product_of = [&](const Group& group) {
+    return RowOf(products_, group.first, d_model_) + first_col;
+  };
+  uint32_t first = 0;
+  for (const Group& group : job.groups.groups()) {
+    const uint32_t size = DownCost(job, group);
+    const auto within = [&](uint32_t at) { return std::clamp(at, first, first + size) - first; };
+    const Slice own = Slice{within(cost.begin), within(cost.end), size}.Of(cols, kPieceCols);
+    first += size;
+    if (own.size() == 0) continue;
+    MultiplyDown(job, group, DownMatrix(job, group, first_col + own.begin, own.size()),
+                 product_of(group) + own.begin, d_model_);
+  }
+  std::atomic<uint32_t>& done = strips_[first_col / kActivationBlock].done_cost;
+  if (done.fetch_add(cost.size(), std::memory_order_acq_rel) + cost.size() < cost.total) return;
+  done.store(0, std::memory_order_relaxed);
+  AddProducts(job, first_col, cols, d_model_, product_of);
+}
+
+// Joins these columns of all groups' results to the stream. product_of(group) returns the first one of
+// a group, whose rows lie `stride` apart.
+template <typename ProductOf>
+void CpuExperts::AddProducts(const Job& job, uint32_t first_col, uint32_t cols, uint32_t stride,
+                             ProductOf product_of) {
   const Experts& experts = job.experts;
   std::fill_n(job.own.sums, size_t{step_.rows()} * cols, 0.0f);
-  const auto down_of = [&](const Group& group) {
-    const Experts::Slice all = experts.MatricesOf(group.expert, d_model_).down;
-    return MatrixOf(job.part, {all.role, all.first_row + first_col, cols});
-  };
-  const std::span<const Group> groups = job.groups.groups();
-  for (const Group& group : groups) {
-    const PackedMatrix down = down_of(group);
-    Verify(down);
-    if (&group != &groups.back()) PrefetchMatrix(down_of(*(&group + 1)));
-    MatMulPanels(down, DownInput(job, group), 0, down.panel_count(), Store::kAssign,
-                 job.own.product, cols);
-    step_.moved(job.worker).weights += PackedBytes(down) * RowBlocks(group.row_count, down.cols);
+  for (const Group& group : job.groups.groups()) {
+    float* const products = product_of(group);
     const std::span<const float> bias = BiasOf(experts, job.part, Experts::kDownBias, group.expert);
     const bool is_dense = experts.beside_dense && group.expert == experts.shared_expert();
     for (uint32_t i = 0; i < group.row_count; ++i) {
       const uint32_t row = job.groups.rows(group)[i];
-      const std::span<float> product(RowOf(job.own.product, i, cols), cols);
+      const std::span<float> product(RowOf(products, i, stride), cols);
       if (!bias.empty()) Add(product, bias.subspan(first_col, cols));
       if (is_dense) {
         std::copy(product.begin(), product.end(), RowOf(dense_result_, row, d_model_) + first_col);

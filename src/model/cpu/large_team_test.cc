@@ -115,6 +115,14 @@ TEST(LargeTeam, ExpertsHaveTheBitsOfOneWorker) {
   }
 }
 
+// With few rows, down has two strips of unequal width, and a claim for each worker.
+TEST(LargeTeam, PiecesOfExpertsHaveTheBitsOfOneWorker) {
+  const Experts experts = {.routing = {5, 3}, .width = 32, .biases = true, .shared_width = 96};
+  const RandomHybrid model(experts, WeightFormat::kQ8_0, 544);
+  ExpectTheBitsOfOneWorker(model, 2);
+  EXPECT_EQ(TeamSteps(model).Run(64, 1, 1).ClaimCount(StepPhase::kDown), 2 * 64u);
+}
+
 TEST(LargeTeam, RotationsHaveTheBitsOfOneWorker) {
   ExpectTheBitsOfOneWorker(RandomHybrid(FeedForward{704}, WeightFormat::kR8), 32);
   const Experts experts = {.routing = {6, 2}, .width = 384, .shared_width = 576};
