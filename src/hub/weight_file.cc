@@ -145,10 +145,11 @@ ExpertPaging PagingOf(CheckedMapping& mapping, PageReader& reader,
 WeightFile::WeightFile(const ModelSource& source, const ModelConfig& config, WorkerTeam& team,
                        Options options)
     : source_(source), config_(config), team_(team), options_(std::move(options)) {
-  const Weights outline = Weights::Outline(source.gguf(), config);
+  const Weights outline = Weights::Outline(source.gguf(), config, options_.low_bits);
   weight_bytes_ = outline.packed_bytes();
   expert_bytes_ = outline.expert_bytes();
-  layout_hash_ = QuickHash(Weights::DescribeLayout(source.gguf(), config), kWeightFileVersion);
+  layout_hash_ = QuickHash(Weights::DescribeLayout(source.gguf(), config, options_.low_bits),
+                           kWeightFileVersion);
 }
 
 StatusOr<WeightFile> WeightFile::For(const ModelSource& source, const ModelConfig& config,
@@ -196,7 +197,8 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::TryMap() const {
   if (!options_.pages_experts && !team_.nodes().empty()) {
     // The page cache lies on whichever NUMA node has read the file.
     const auto copy = std::make_shared<HugeBuffer>();
-    KV_ASSIGN_OR_RETURN(*copy, Weights::Allocate(source_.gguf(), config_, team_, bytes.size()));
+    KV_ASSIGN_OR_RETURN(
+        *copy, Weights::Allocate(source_.gguf(), config_, team_, bytes.size(), options_.low_bits));
     if (!VerifyWeights(mapping, bytes, copy->data(), team_)) return std::nullopt;
     return RepackedWeights{copy->bytes(), copy->bytes().first(resident.size()), origin->digest,
                            std::nullopt, copy};
@@ -221,8 +223,8 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::TryMap() const {
     SealDate(options_.path);
   }
   // In the page cache, a long prefill would evict these weights together with the experts.
-  KV_ASSIGN_OR_RETURN(owner->resident,
-                      Weights::Allocate(source_.gguf(), config_, team_, resident.size()));
+  KV_ASSIGN_OR_RETURN(owner->resident, Weights::Allocate(source_.gguf(), config_, team_,
+                                                         resident.size(), options_.low_bits));
   if (!VerifyWeights(mapping, resident, owner->resident.data(), team_)) return std::nullopt;
   return RepackedWeights{bytes,          owner->resident.bytes(),
                          origin->digest, PagingOf(mapping, owner->reader.emplace(), options_),

@@ -35,6 +35,7 @@ class WeightFile {
     std::function<void(std::string_view)> log;
     // If Linux maps the file in small pages, a thread moves the weights into huge ones meanwhile.
     bool needs_huge_pages = false;
+    LowBits low_bits = LowBits::kWide;  // As in the options of Write.
   };
 
   // Creates the file's folder if it is missing. The references must outlive this object.

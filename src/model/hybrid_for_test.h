@@ -13,6 +13,7 @@
 #include "base/rng.h"
 #include "gguf/writer_for_test.h"
 #include "kernels/weights/encoder.h"
+#include "kernels/weights/random_file_for_test.h"
 #include "model/config/model_config.h"
 #include "model/cpu/runner.h"
 #include "model/plain_kv_for_test.h"
@@ -166,6 +167,13 @@ class RandomHybrid {
     const uint32_t rows = use.is_vector() ? use.vector_count : use.file_rows;
     if (use.is_vector() || use.name.ends_with("gate_inp.weight")) format = WeightFormat::kF32;
     if (format == WeightFormat::kR8 && use.cols % 64 != 0) format = WeightFormat::kQ8_0;
+    if (format == WeightFormat::kIQ3_XXS) {  // It has no encoder.
+      const std::vector<std::byte> blocks =
+          RandomFile(format, rows, use.cols, Scales::kSubnormal, rng);
+      writer.Tensor(use.name, {use.cols, rows}, TraitsOf(format).gguf_type,
+                    std::string(reinterpret_cast<const char*>(blocks.data()), blocks.size()));
+      return;
+    }
     const float scale = use.is_vector() ? 0.7f : 1.0f / std::sqrt(static_cast<float>(use.cols));
     const size_t row_bytes = FileRowBytes(format, use.cols);
     std::string data(rows * row_bytes, '\0');

@@ -23,7 +23,7 @@ void PanelPlacement::Add(const PackedMatrix& matrix) {
   const auto offset = static_cast<size_t>(matrix.bytes - memory_.data());
   KV_CHECK_LE(offset + PackedBytes(matrix), memory_.size());
   const auto nearest_page = [&](uint32_t panel) {
-    const size_t byte = offset + panel * PackedPanelBytes(matrix.format, matrix.cols);
+    const size_t byte = offset + panel * PackedPanelBytes(matrix);
     return owners_.data() + (byte + page_bytes_ / 2) / page_bytes_;
   };
   uint16_t index = 0;

@@ -48,7 +48,8 @@ TEST(PanelPlacement, PlacedWeightsHaveTheSameBytes) {
     EXPECT_NE(placed.head_sketch(), nullptr);
     // Experts that stay on the disk are left out.
     const size_t bytes = placed.packed_bytes() - placed.expert_bytes();
-    EXPECT_EQ(Weights::Allocate(model.file(), model.config(), *team, bytes)->size(), bytes);
+    EXPECT_EQ(Weights::Allocate(model.file(), model.config(), *team, bytes, LowBits::kWide)->size(),
+              bytes);
   }
 }
 

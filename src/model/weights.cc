@@ -14,6 +14,15 @@
 #include "model/panel_placement.h"
 
 namespace kvasir {
+namespace {
+
+WeightsLoadOptions OptionsWith(LowBits low_bits) {
+  WeightsLoadOptions options;
+  options.low_bits = low_bits;
+  return options;
+}
+
+}  // namespace
 
 // One Load: first lays out the buffer, then moves the tensors from the file into it.
 class WeightsLoader {
@@ -31,20 +40,20 @@ class WeightsLoader {
   // kernels' layout shows without a version number.
   std::string DescribeLayout() const {
     std::string text;
-    std::set<WeightFormat> probed;
+    std::set<std::pair<WeightFormat, CodeBook>> probed;
     std::minstd_rand noise;
     for (const auto& [tensor, target] : targets_) {
       const WeightFormat format = tensor->format;
       const auto cols = static_cast<uint32_t>(tensor->cols());
       text += fmt::format("{} {} {} {} {}\n", tensor->name, TraitsOf(format).name, cols,
                           static_cast<int>(target.kind), target.offset);
-      if (target.kind == Kind::kVector || !probed.insert(format).second) continue;
+      const PackedMatrix shape = ShapeOf(*tensor);
+      if (target.kind == Kind::kVector || !probed.emplace(format, shape.book).second) continue;
       std::vector<std::byte> rows(kPanelRows * FileRowBytes(format, cols));
       for (std::byte& byte : rows) byte = static_cast<std::byte>(noise());
-      std::vector<CacheLine> lines(PackedPanelBytes(format, cols) / sizeof(CacheLine) + 1);
-      const auto panel =
-          std::as_writable_bytes(std::span(lines)).first(PackedPanelBytes(format, cols));
-      PackPanels(format, rows, kPanelRows, cols, 0, 1, panel);
+      std::vector<CacheLine> lines(PackedPanelBytes(shape) / sizeof(CacheLine) + 1);
+      const auto panel = std::as_writable_bytes(std::span(lines)).first(PackedPanelBytes(shape));
+      PackPanels(shape, rows, panel);
       text.append(reinterpret_cast<const char*>(panel.data()), panel.size());
     }
     return text;
@@ -134,15 +143,17 @@ class WeightsLoader {
     return {reinterpret_cast<const float*>(at), at == nullptr ? 0 : count};
   }
 
+  PackedMatrix ShapeOf(const GgufTensor& tensor) const {
+    const bool is_compact = options_.low_bits == LowBits::kCompact;
+    return {tensor.format, static_cast<uint32_t>(tensor.rows()),
+            static_cast<uint32_t>(tensor.cols()), nullptr,
+            is_compact ? CodeBookOf(tensor.format, tensor.narrow) : CodeBook::kNone};
+  }
+
   PackedMatrix Matrix(std::string_view name, Kind kind = Kind::kMatrix) {
     const GgufTensor& tensor = Tensor(name);
-    PackedMatrix matrix;
-    matrix.format = tensor.format;
-    matrix.rows = static_cast<uint32_t>(tensor.rows());
-    matrix.cols = static_cast<uint32_t>(tensor.cols());
-    const std::byte* at =
-        Place(tensor, matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols), kind);
-    matrix.bytes = at;
+    PackedMatrix matrix = ShapeOf(tensor);
+    matrix.bytes = Place(tensor, PackedBytes(matrix), kind);
     return matrix;
   }
 
@@ -167,7 +178,7 @@ class WeightsLoader {
       PackedMatrix& piece = placed.matrices[use.role] = whole;
       piece.rows = use.rows;
       if (piece.bytes != nullptr) {
-        piece.bytes += use.first_row / kPanelRows * PackedPanelBytes(piece.format, piece.cols);
+        piece.bytes += use.first_row / kPanelRows * PackedPanelBytes(piece);
       }
     }
     return placed;
@@ -341,14 +352,13 @@ class WeightsLoader {
     const uint32_t begin = panels_before(offset);
     const uint32_t end = panels_before(offset + leaf.size());
     if (begin == end) return leaf;
-    const size_t panel_bytes = PackedPanelBytes(tensor.format, cols);
+    const PackedMatrix shape = ShapeOf(tensor);
+    const size_t panel_bytes = PackedPanelBytes(shape);
     const uint32_t own_rows = std::min(rows, end * kPanelRows) - begin * kPanelRows;
     const auto own = tensor.bytes.subspan(begin * file_panel_bytes,
                                           own_rows * FileRowBytes(tensor.format, cols));
     Produce(target + begin * panel_bytes, (end - begin) * panel_bytes, staging,
-            [&](std::span<std::byte> out) {
-              PackPanels(tensor.format, own, own_rows, cols, 0, end - begin, out);
-            });
+            [&](std::span<std::byte> out) { PackPanels(shape, own, out); });
     if (&tensor == &HeadTensor()) SketchPanels(begin, end);
     return tensor.bytes.first(std::min(tensor.bytes.size(), end * file_panel_bytes))
         .subspan(offset);
@@ -370,17 +380,18 @@ class WeightsLoader {
   Weights weights_;
 };
 
-Weights Weights::Outline(const GgufFile& file, const ModelConfig& config) {
-  return WeightsLoader(file, config, {}).Outline();
+Weights Weights::Outline(const GgufFile& file, const ModelConfig& config, LowBits low_bits) {
+  return WeightsLoader(file, config, OptionsWith(low_bits)).Outline();
 }
 
-std::string Weights::DescribeLayout(const GgufFile& file, const ModelConfig& config) {
-  return WeightsLoader(file, config, {}).DescribeLayout();
+std::string Weights::DescribeLayout(const GgufFile& file, const ModelConfig& config,
+                                    LowBits low_bits) {
+  return WeightsLoader(file, config, OptionsWith(low_bits)).DescribeLayout();
 }
 
 StatusOr<HugeBuffer> Weights::Allocate(const GgufFile& file, const ModelConfig& config,
-                                       WorkerTeam& team, size_t bytes) {
-  return WeightsLoader(file, config, {}).Allocate(bytes, team);
+                                       WorkerTeam& team, size_t bytes, LowBits low_bits) {
+  return WeightsLoader(file, config, OptionsWith(low_bits)).Allocate(bytes, team);
 }
 
 StatusOr<Digest> Weights::Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
@@ -405,7 +416,7 @@ void Weights::KeepEmbeddingOnly() {
   if (owner_ != nullptr) return;  // The system takes back the pages of a file by itself.
   const PackedMatrix& kept = token_embedding_;
   const size_t begin = static_cast<size_t>(kept.bytes - buffer_.data());
-  const size_t end = begin + kept.panel_count() * PackedPanelBytes(kept.format, kept.cols);
+  const size_t end = begin + PackedBytes(kept);
   buffer_.Discard(0, begin);
   buffer_.Discard(end, buffer_.size());
 }

@@ -73,6 +73,10 @@ struct RepackedWeights {
   std::function<void()> check_intact = {};  // As Weights::CheckIntact. May be empty.
 };
 
+// The panels of IQ1, IQ2 and IQ3: fast, or near their size in the file (CodeBook). Only the CPU reads
+// compact ones.
+enum class LowBits : uint8_t { kWide, kCompact };
+
 struct WeightsLoadOptions {
   // Called first. If it gives weights, they are used in place, and the file's tensors are neither
   // hashed nor repacked. May be empty.
@@ -95,6 +99,7 @@ struct WeightsLoadOptions {
   // tests, whenever the head's format allows it; for GPUs, never.
   enum class Sketch : uint8_t { kIfUseful, kIfPossible, kOmitted };
   Sketch head_sketch = Sketch::kIfUseful;
+  LowBits low_bits = LowBits::kWide;
 };
 
 class Weights {
@@ -105,15 +110,17 @@ class Weights {
                                 const WeightsLoadOptions& options);
 
   // Weights with all sizes, but empty vectors and matrices without bytes. Reads no tensor. REQUIRES: as Load.
-  static Weights Outline(const GgufFile& file, const ModelConfig& config);
+  static Weights Outline(const GgufFile& file, const ModelConfig& config,
+                         LowBits low_bits = LowBits::kWide);
 
   // Bytes that differ if two programs would repack these tensors differently. REQUIRES: as Load.
-  static std::string DescribeLayout(const GgufFile& file, const ModelConfig& config);
+  static std::string DescribeLayout(const GgufFile& file, const ModelConfig& config,
+                                    LowBits low_bits = LowBits::kWide);
 
   // Memory for a copy of bytes(), in which each panel will lie on the NUMA node of its readers.
   // REQUIRES: as Load; `bytes` is packed_bytes(), with or without expert_bytes().
   static StatusOr<HugeBuffer> Allocate(const GgufFile& file, const ModelConfig& config,
-                                       WorkerTeam& team, size_t bytes);
+                                       WorkerTeam& team, size_t bytes, LowBits low_bits);
 
   // Produces bytes() a few megabytes at a time, in any order and without the padding, and returns
   // digest(). Any worker calls `sink`, whose first error ends the work. REQUIRES: as Load.

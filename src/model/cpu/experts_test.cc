@@ -132,6 +132,20 @@ TEST(CpuExperts, NoBitDependsOnOtherRowsThreadsOrTheInstructionSet) {
   SetActiveIsa(active);
 }
 
+TEST(CpuExperts, CompactWeightsChangeNoBit) {
+  WeightsLoadOptions loading;
+  loading.low_bits = LowBits::kCompact;
+  const Experts experts = {
+      .routing = {3, 2}, .width = 256, .fused_gate_up = true, .shared_width = 256};
+  const RandomHybrid wide(experts, WeightFormat::kIQ3_XXS, 256);
+  const RandomHybrid compact(experts, WeightFormat::kIQ3_XXS, 256, loading);
+  EXPECT_LT(compact.weights().packed_bytes(), wide.weights().packed_bytes() / 4 * 3);
+  EXPECT_EQ(compact.weights().digest(), wide.weights().digest());
+  const std::vector<float> expected = RoutedLogits(wide, 1, kRoutedTokens);
+  EXPECT_EQ(RoutedLogits(compact, 2, kRoutedTokens), expected);
+  EXPECT_EQ(RoutedLogits(compact, 3, 5), expected);
+}
+
 // The reference rotates the weights back, and never rotates an activation. The median judges, as below.
 TEST(CpuExperts, R8StaysNearTheReferenceInEveryKind) {
   std::vector<uint32_t> positions(16);

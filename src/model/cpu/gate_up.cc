@@ -42,8 +42,8 @@ size_t CpuGateUp::Compute(const Network& network, const Activations& input, Clai
     const Claim piece = {claim.row_block, begin, std::min(begin + step, claim.end)};
     ComputePiece(network, input, piece, output, floats);
   }
-  size_t panel_bytes = PackedPanelBytes(network.up.format, input.cols);
-  if (HasGate(network.activation)) panel_bytes += PackedPanelBytes(network.gate.format, input.cols);
+  size_t panel_bytes = PackedPanelBytes(network.up);
+  if (HasGate(network.activation)) panel_bytes += PackedPanelBytes(network.gate);
   return panel_bytes * (claim.end - claim.begin) * (kActivationBlock / kPanelRows);
 }
 

@@ -130,9 +130,8 @@ void CpuHead::ProjectBlocks(int worker, const Activations& input, uint32_t begin
   const uint32_t vocab = config_.vocab_size;
   const uint32_t panel_end = std::min(end * kPanels, head.panel_count());
   MatMulPanels(head, input, begin * kPanels, panel_end, Store::kAssign, logits_, vocab);
-  step_.moved(worker).weights += (panel_end - begin * kPanels) *
-                                 PackedPanelBytes(head.format, head.cols) *
-                                 RowBlocks(input.rows, input.cols);
+  step_.moved(worker).weights +=
+      (panel_end - begin * kPanels) * PackedPanelBytes(head) * RowBlocks(input.rows, input.cols);
   const size_t first = begin * kLogitsBlock;
   const size_t size = std::min<size_t>(end * kLogitsBlock, vocab) - first;
   const size_t row_blocks = LogitsBlocks(vocab);

@@ -141,7 +141,7 @@ uint64_t HeadScan::FindFloor(const Activations& input, uint32_t row, uint32_t la
     std::nth_element(exact, exact + largest - 1, end, std::greater<>());
     below_[row] = LargestLoser(exact[largest - 1]);
   }
-  return panel_count * PackedPanelBytes(head_->format, head_->cols);
+  return panel_count * PackedPanelBytes(*head_);
 }
 
 uint64_t HeadScan::Rescore(const Activations& input, uint32_t begin, uint32_t end, float* logits,
@@ -171,7 +171,7 @@ uint64_t HeadScan::Rescore(const Activations& input, uint32_t begin, uint32_t en
     const uint32_t last = std::min(end * kPanelRows, head_->rows);
     SoftCap({logits + row * stride + first, last - first}, logit_cap_);
   }
-  return panels * PackedPanelBytes(head_->format, head_->cols);
+  return panels * PackedPanelBytes(*head_);
 }
 
 }  // namespace kvasir

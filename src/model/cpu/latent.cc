@@ -45,7 +45,7 @@ void CpuLatent::MultiplyHeads(int worker, StepPhase phase, const HeadProducts& p
   const uint32_t runs = (step_.rows() + kRowsAtOnce - 1) / kRowsAtOnce;
   PackedMatrix matrix = products.matrix;
   matrix.rows /= heads;
-  const size_t head_bytes = matrix.panel_count() * PackedPanelBytes(matrix.format, matrix.cols);
+  const size_t head_bytes = PackedBytes(matrix);
   const Slice node = step_.team().NodeOf(worker);
   const Slice own_heads = node.Of(heads);
   step_.ShareAmong(

@@ -49,7 +49,7 @@ void CpuLayerEmbedding::MixRow(int worker, uint32_t row) {
   const std::span<float> looked_up(looked_up_[static_cast<size_t>(worker)], table.cols);
   const auto token = static_cast<uint32_t>(Index(step_.token(row)));
   UnpackRow(table, step_.image_row(row).empty() ? token : config_.images.padding_token, looked_up);
-  step_.moved(worker).weights += PackedPanelBytes(table.format, table.cols) / kPanelRows;
+  step_.moved(worker).weights += PackedPanelBytes(table) / kPanelRows;
   Scale(looked_up, std::sqrt(static_cast<float>(width_)));
   Add(all, looked_up);
   Scale(all, std::sqrt(0.5f));

@@ -5,6 +5,7 @@
 #include <variant>
 
 #include "base/check.h"
+#include "kernels/simd/isa.h"
 #include "model/scratch_layout.h"
 
 namespace kvasir {
@@ -116,7 +117,11 @@ void CpuModelRunner::Run(const Batch& batch) {
   attention_.Plan();
   head_.Plan();
   weights_.CheckIntact();
-  step_.team().RunElastic([&](int worker) { Program(worker, reports_other_rows); });
+  const uint32_t rows = step_.rows();
+  step_.team().RunElastic([&](int worker) {
+    const StepRows step_rows(rows);
+    Program(worker, reports_other_rows);
+  });
   weights_.CheckIntact();
   last_step_ = step_.End();
   totals_ += last_step_;

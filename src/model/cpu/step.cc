@@ -129,7 +129,7 @@ size_t CpuStep::MultiplyPanels(Slice node, const Activations& input,
     MatMulRowBlock(matrix, product.input != nullptr ? *product.input : input, row_block, from, to,
                    product.store, product.out, product.out_stride);
     if (!product.bias.empty()) AddBiasToPanels(product, input, row_block, from, to);
-    bytes += (to - from) * PackedPanelBytes(matrix.format, matrix.cols);
+    bytes += (to - from) * PackedPanelBytes(matrix);
   }
   return bytes;
 }

@@ -62,7 +62,7 @@ void CpuStream::EmbedOwnRows(int worker) {
 
 void CpuStream::EmbedRow(int worker, uint32_t row) {
   if (!has_own_x()) LookUp(row, x_);
-  step_.moved(worker).weights += PackedPanelBytes(embedding_.format, embedding_.cols) / kPanelRows;
+  step_.moved(worker).weights += PackedPanelBytes(embedding_) / kPanelRows;
 }
 
 void CpuStream::AddImageRows(int worker, uint32_t layer) {

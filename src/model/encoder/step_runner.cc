@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "kernels/rows/row_ops.h"
+#include "kernels/simd/isa.h"
 
 namespace kvasir {
 
@@ -92,6 +93,7 @@ void StepRunner::MultiplyRows(uint32_t index, const EncoderRows& in, const Encod
   const uint32_t block_rows = IsQuantized(matrix.format) ? in.count : matrix.cols > 1280 ? 24 : 48;
   const uint32_t blocks = (in.count + block_rows - 1) / block_rows;
   For(blocks * matrix.panel_count(), 2, [&](uint32_t begin, uint32_t end) {
+    const StepRows step_rows(in.count);
     ForRowBlocks(matrix.panel_count(), begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
       const uint32_t row = block * block_rows;
       const Activations some = InputOf(index, in.Part(row, std::min(block_rows, in.count - row)));
