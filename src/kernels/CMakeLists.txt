@@ -29,6 +29,7 @@ function(kvasir_needs_feature name feature)
   endif()
 endfunction()
 kvasir_needs_feature(avx_vnni avx_vnni)
+kvasir_needs_feature(avx512bw avx512bw)
 kvasir_needs_feature(avx512 avx512_vnni)
 
 kvasir_instruction_set(avx2 x86_64 -mavx2 -mfma -mf16c)

@@ -25,6 +25,9 @@ bool IsLeftOut(Isa isa) {
 #ifdef KVASIR_WITHOUT_AVX_VNNI
   if (isa == Isa::kAvxVnni) return true;
 #endif
+#ifdef KVASIR_WITHOUT_AVX512BW
+  if (isa == Isa::kAvx512bw) return true;
+#endif
 #ifdef KVASIR_WITHOUT_AVX512
   if (isa == Isa::kAvx512) return true;
 #endif

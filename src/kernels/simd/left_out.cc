@@ -16,14 +16,22 @@ const matmul::Kernels matmul::kAvxVnniKernels = {};
 const rotated::Kernels rotated::kAvxVnniKernels = {};
 #endif
 
+// avx512 uses some of these too, but a processor that lacks avx512bw lacks both.
+#ifdef KVASIR_WITHOUT_AVX512BW
+const AttentionTable kAttentionAvx512bw = {};
+const R8Kernel kR8AttentionAvx512bw = {};
+const matmul::Kernels matmul::kAvx512bwKernels = {};
+const PeakTable kPeakAvx512bw = {};
+const RecurrentTable kRecurrentAvx512bw = {};
+const rotated::Kernels rotated::kAvx512bwKernels = {};
+const RowOpsTable kRowOpsAvx512bw = {};
+#endif
+
 #ifdef KVASIR_WITHOUT_AVX512
-const AttentionTable kAttentionAvx512 = {};
 const R8Kernel kR8AttentionAvx512 = {};
 const matmul::Kernels matmul::kAvx512Kernels = {};
 const PeakTable kPeakAvx512 = {};
-const RecurrentTable kRecurrentAvx512 = {};
 const rotated::Kernels rotated::kAvx512Kernels = {};
-const RowOpsTable kRowOpsAvx512 = {};
 #endif
 
 }  // namespace kvasir
