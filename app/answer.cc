@@ -64,6 +64,7 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
   stores.NameModel(flags);
   OpenNeeds needs = speculate.Needs();
   needs.thread_count = 1;
+  needs.takes_long_steps = true;
   needs.has_stores = stores.has_stores(flags.device);
   if (needs.has_stores) needs.held_prefixes = StoreLoader::kMaxLoading;
   needs.check_layout = [&stores](const KvLayout& layout) { return stores.CheckSizes(layout); };

@@ -84,8 +84,16 @@ class InspectCommand : public Command {
     report.memory_plan = plan->Text();
     for (const MemoryPlan::Part& part : plan->parts()) report.memory_bytes[part.key] = part.bytes;
     report.memory_bytes["total_bytes"] = plan->total_bytes();
+    const uint64_t saving_bytes = plan->compact_saving_bytes;
+    report.memory_bytes["compact_saving_bytes"] = saving_bytes;
+    if (saving_bytes != 0) {
+      report.memory_plan +=
+          fmt::format("; IQ1, IQ2 and IQ3 stay compact, which saves {}", ShownBytes(saving_bytes));
+    }
     const uint64_t disk_bytes =
-        plan->maps_experts ? Weights::Outline(source.gguf(), *report.config).packed_bytes() : 0;
+        plan->maps_experts
+            ? Weights::Outline(source.gguf(), *report.config).packed_bytes() - saving_bytes
+            : 0;
     report.memory_bytes["disk_bytes"] = disk_bytes;
     if (disk_bytes == 0) return;
     report.memory_plan +=

@@ -380,7 +380,13 @@ class ServeCommand : public Command {
           .Group("Continuous batching");
     };
     add("--max-batch", &config_.max_batch, 1, 1024, "Maximum sequences in a batch");
-    add("--max-batch-tokens", &config_.max_batch_tokens, 1, 65536, "Maximum tokens in one step");
+    options
+        .Add("--max-batch-tokens", &config_.max_batch_tokens,
+             "Maximum tokens in one step (default: 512; up to 2048 in the prefill of a model with "
+             "many experts)")
+        .Type("N")
+        .Range(1, 65536)
+        .Group("Continuous batching");
     add("--batch-wait-ms", &config_.batch_wait_ms, 0, 10'000,
         "When idle, wait this long for more requests before a step");
     options

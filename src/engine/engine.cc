@@ -47,6 +47,7 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
       sampler_(runner, options.team,
                options.scheduler.max_batch + options.scheduler.max_logits_rows) {
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
+  KV_CHECK_LE(options.scheduler.long_step_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
   KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
   if (options.draft.has_value()) {

@@ -204,8 +204,11 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   cache.max_sequence_tokens = size.context_tokens;
   memory_limits_context_ =
       options.context_tokens == 0 && size.context_tokens < config_.context_length;
+  step_rows_ = options.limits.max_rows;
+  StepLimits limits = options.limits;
+  limits.max_rows = std::max(step_rows_, options.long_step_rows);
   KV_ASSIGN_OR_RETURN(runner_, MakeRunner(cache.layout, cache.block_counts, cache.max_sequences,
-                                          options.limits, size.states.slots));
+                                          limits, size.states.slots));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   newest_keys_bytes_ = cache.layout.newest_keys_bytes() * options.max_sequences;
   kv_bytes_ = kv_->usage().total + newest_keys_bytes_ +
@@ -265,8 +268,8 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
     return fmt::format("the model's context is {}, and no option makes it longer", longest);
   }
   const KvLayout& layout = kv_->layout();
-  const uint64_t needed = KvSequenceBytes(layout, tokens, runner_->limits().max_rows) +
-                          newest_keys_bytes_ + StateBytes(layout, kLeastStates);
+  const uint64_t needed = KvSequenceBytes(layout, tokens, step_rows_) + newest_keys_bytes_ +
+                          StateBytes(layout, kLeastStates);
   if (!memory_limits_context_ || needed <= kv_bytes_) {
     return fmt::format("give --ctx {} (the model's context is {})", tokens, longest);
   }

@@ -60,6 +60,8 @@ struct LoadedModelOptions {
   uint32_t max_sequences = 1;
   uint32_t held_prefixes = 0;  // Upper limit of sequences that KvCache::Hold has open.
   StepLimits limits;
+  // The runner also takes steps of so many rows, but the KV memory is sized for those of `limits`.
+  uint32_t long_step_rows = 0;
   // A draft model that must fit to this one, and for which a part of the KV memory is left.
   std::shared_ptr<const DraftOutline> draft;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
@@ -123,6 +125,7 @@ class LoadedModel {
   // What computing with the model costs, for an engine.
   StepCost::Options cost() const;
   uint32_t context_tokens() const { return kv_->max_sequence_tokens(); }
+  uint32_t step_rows() const { return step_rows_; }  // The KV memory is sized for such steps.
   // True if only the KV memory keeps sequences from being as long as model and options allow.
   bool memory_limits_context() const { return memory_limits_context_; }
   // All of the KV memory: blocks, states, and the newest keys and inputs of sequences. The part
@@ -159,6 +162,7 @@ class LoadedModel {
   std::unique_ptr<ModelRunner> runner_;  // Refers to weights_, team_ and gpu_.
   std::unique_ptr<KvCache> kv_;
   bool memory_limits_context_ = false;
+  uint32_t step_rows_ = 0;
   uint64_t kv_bytes_ = 0;
   uint64_t newest_keys_bytes_ = 0;  // Part of kv_bytes_: not in blocks.
   DraftKvShare draft_share_;

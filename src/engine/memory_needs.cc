@@ -41,6 +41,15 @@ uint64_t DraftModelBytes(const GgufFile& file, const LoadedModelOptions& options
          config.vocab_size * kVocabularyBytesPerToken;
 }
 
+// With fewer rows for each expert, reading the experts takes longer than multiplying them.
+uint32_t LongStepRows(const ModelConfig& config) {
+  constexpr uint32_t kExpertRows = 64, kMaxLongRows = 2048;
+  const uint32_t rows = config.Largest<Experts>([](const Experts& experts) {
+    return kExpertRows * (experts.routing.count / experts.routing.used);
+  });
+  return std::min({rows, kMaxLongRows, config.context_length});
+}
+
 }  // namespace
 
 StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
@@ -71,6 +80,17 @@ StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
   needs.expert_bytes = weights.expert_bytes();
   needs.sketch_bytes = weights.useful_sketch_bytes();
   needs.kv = KvNeedsOf(options, config, layout);
+  const Weights compact = Weights::Outline(file, config, LowBits::kCompact);
+  needs.compact_saving_bytes = weights.packed_bytes() - compact.packed_bytes();
+  needs.compact_expert_saving_bytes = weights.expert_bytes() - compact.expert_bytes();
+  StepLimits long_steps = options.limits;
+  long_steps.max_rows = LongStepRows(config);
+  if (long_steps.max_rows <= options.limits.max_rows) return needs;
+  KV_ASSIGN_OR_RETURN(
+      const size_t long_bytes,
+      CpuModelRunner::ScratchBytes(config, weights, layout, long_steps, *options.team));
+  needs.long_step_rows = long_steps.max_rows;
+  needs.long_step_bytes = (long_bytes - scratch_bytes) * (options.head != nullptr ? 2 : 1);
   return needs;
 }
 

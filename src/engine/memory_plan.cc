@@ -47,7 +47,8 @@ class MemoryPlanner {
     const uint64_t unplaced_bytes = PlaceRequests();
     PlaceSketch();
     GrowKv(room_.available_bytes / 2, share());
-    if (plan_.maps_experts) plan_.expert_cache_bytes = std::min(needs_.expert_bytes, left());
+    PlaceLongSteps();
+    if (plan_.maps_experts) plan_.expert_cache_bytes = std::min(expert_bytes(), left());
     plan_.working_bytes += ScaledBytes(plan_.kv_bytes, kKvIndexShare);
     plan_.draft_bytes += ScaledBytes(plan_.kv_bytes, head_share());
     plan_.reserve_bytes =
@@ -60,6 +61,10 @@ class MemoryPlanner {
   bool is_shared() const { return room_.sharers != 0; }
   double head_share() const { return plan_.draft_bytes != 0 ? needs_.kv.head_share : 0; }
   double kv_overhead() const { return kKvIndexShare + head_share(); }
+  uint64_t expert_bytes() const {
+    return needs_.expert_bytes -
+           (plan_.compact_saving_bytes != 0 ? needs_.compact_expert_saving_bytes : 0);
+  }
   // One byte more covers the rounding.
   uint64_t taken() const {
     return plan_.total_bytes() + ScaledBytes(plan_.kv_bytes, kv_overhead()) + 1;
@@ -79,10 +84,16 @@ class MemoryPlanner {
     const KvNeeds& kv = needs_.kv;
     const uint64_t kv_bytes =
         std::min(kv.usual_bytes, kv.given_bytes != 0 ? kv.given_bytes : kv.most_bytes);
+    // Compact weights come before the disk, and halve its reads if the experts must stay there anyway.
+    if (taken() + std::max(kv_bytes, kv.least_bytes) >
+        std::min(room_.available_bytes, address_bytes_)) {
+      plan_.compact_saving_bytes = needs_.compact_saving_bytes;
+      plan_.weight_bytes -= needs_.compact_saving_bytes;
+    }
     plan_.maps_experts = needs_.expert_bytes != 0 && taken() + kv_bytes > room_.available_bytes;
     if (plan_.maps_experts) {
-      plan_.weight_bytes -= needs_.expert_bytes;
-      address_bytes_ = BytesLeft(address_bytes_, needs_.weight_bytes);
+      address_bytes_ = BytesLeft(address_bytes_, plan_.weight_bytes);
+      plan_.weight_bytes -= expert_bytes();
     }
     plan_.room_bytes = std::min(room_.available_bytes, address_bytes_);
   }
@@ -131,6 +142,13 @@ class MemoryPlanner {
                                   : plan_.kv_bytes;
     if (plan_.weight_bytes + kv_bytes + 2 * needs_.sketch_bytes > plan_.room_bytes) return;
     plan_.sketch_bytes = needs_.sketch_bytes;
+  }
+
+  // They come after the KV cache, so that no context shrinks.
+  void PlaceLongSteps() {
+    if (needs_.long_step_bytes > share()) return;
+    plan_.long_step_rows = needs_.long_step_rows;
+    plan_.working_bytes += needs_.long_step_bytes;
   }
 
   // Raises a default budget towards `wanted_bytes`, at a cost of at most `spare_bytes`.

@@ -44,6 +44,12 @@ struct MemoryNeeds {
   uint64_t encoder_bytes = 0;
   uint64_t head_bytes = 0;  // Its own draft head.
   uint64_t sketch_bytes = 0;
+  // What compact panels of IQ1, IQ2 and IQ3 would save, and the experts' part of that.
+  uint64_t compact_saving_bytes = 0;
+  uint64_t compact_expert_saving_bytes = 0;
+  // Prefill steps that suit a model with many experts, and their additional working memory; or 0.
+  uint32_t long_step_rows = 0;
+  uint64_t long_step_bytes = 0;
 };
 
 // A part that is left out has 0 bytes.
@@ -59,6 +65,8 @@ struct MemoryPlan {
   uint64_t working_bytes = 0;  // With the index of the KV cache.
 
   bool maps_experts = false;
+  uint64_t compact_saving_bytes = 0;  // If it is not 0, low-bit weights stay compact.
+  uint32_t long_step_rows = 0;        // 0: no step exceeds the usual limit.
   bool kv_is_default = false;      // So the cache may shrink when the machine is short of memory.
   uint64_t file_weight_bytes = 0;  // Weights that every step reads from a mapped file. Set at load.
   uint64_t reserve_bytes = 0;      // The machine is short if less than this is available.

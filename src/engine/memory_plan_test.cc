@@ -83,6 +83,47 @@ TEST(PlanMemory, SizesOfTheUserAreKeptAndTheirLackIsKnown) {
   EXPECT_FALSE(plan.kv_is_default || plan.maps_experts);
 }
 
+TEST(PlanMemory, WeightsStayCompactBeforeExpertsGoToTheDisk) {
+  MemoryNeeds needs = kLargeServer;
+  needs.compact_saving_bytes = Mib(8000);
+  needs.compact_expert_saving_bytes = Mib(7500);
+  const struct {
+    MemoryRoom room;
+    uint64_t weight_mib;
+    bool maps_experts;
+  } rows[] = {{RoomOfMib(18100), 17000, false},
+              {RoomOfMib(17900), 9000, false},
+              {{Mib(64000), Mib(64000), Mib(17900)}, 9000, false},
+              {RoomOfMib(10100), 9000, false},
+              {RoomOfMib(9900), 1500, true}};
+  for (const auto& row : rows) {
+    const MemoryPlan plan = PlanMemory(needs, row.room);
+    SCOPED_TRACE(plan.Text());
+    EXPECT_EQ(plan.weight_bytes, Mib(row.weight_mib));
+    EXPECT_EQ(plan.compact_saving_bytes, row.weight_mib == 17000 ? 0 : Mib(8000));
+    EXPECT_EQ(plan.maps_experts, row.maps_experts);
+    EXPECT_EQ(plan.missing_bytes(), 0u);
+  }
+  needs.kv.least_bytes = Mib(9000);  // As from --ctx.
+  EXPECT_EQ(PlanMemory(needs, RoomOfMib(23500)).weight_bytes, Mib(9000));
+}
+
+TEST(PlanMemory, LongStepsGetOnlyMemoryThatIsLeftOver) {
+  MemoryNeeds needs = kLargeServer;
+  needs.long_step_rows = 2048;
+  needs.long_step_bytes = Mib(300);
+  for (const auto& [mib, rows] :
+       {std::pair(64000, 2048u), {23500, 0u}, {8500, 2048u}, {4000, 0u}}) {
+    const MemoryPlan plan = PlanMemory(needs, RoomOfMib(mib));
+    const MemoryPlan plain = PlanMemory(kLargeServer, RoomOfMib(mib));
+    SCOPED_TRACE(plan.Text());
+    EXPECT_EQ(plan.long_step_rows, rows);
+    EXPECT_EQ(plan.working_bytes - plain.working_bytes, rows != 0 ? Mib(300) : 0);
+    EXPECT_EQ(plan.kv_bytes, plain.kv_bytes);
+    EXPECT_EQ(plan.missing_bytes(), 0u);
+  }
+}
+
 TEST(PlanMemory, TheSketchGoesFirstAndTheEncoderLast) {
   MemoryNeeds needs = kSmallServer;
   needs.encoder_bytes = needs.head_bytes = needs.sketch_bytes = Mib(100);

@@ -245,8 +245,7 @@ Status ModelSource::WidenTensors() {
   gguf_->RemoveTensors(absorbed);
   if (count == 0) return OkStatus();
   warnings_.push_back(fmt::format(
-      "IQ1 and IQ2 are widened ({}), so they take {} of memory instead of {}; Q2_K and Q3_K files "
-      "keep their size",
+      "IQ1 and IQ2 are widened ({}) if the memory allows it, and then take {} instead of {}",
       Counted(count, "tensor"), ShownBytes(wide_bytes), ShownBytes(stored_bytes)));
   return OkStatus();
 }

@@ -15,11 +15,12 @@ namespace kvasir {
 
 Status ServerConfig::Check() const {
   KV_RETURN_IF_ERROR(sampling.Defaults({}).status());
-  if (max_batch_tokens < max_batch) {
+  if (const uint32_t step_tokens = max_batch_tokens.value_or(StepLimits().max_rows);
+      step_tokens < max_batch) {
     return InvalidArgument(
         "--max-batch-tokens {} is less than --max-batch {}; give --max-batch-tokens {} or "
         "--max-batch {}",
-        max_batch_tokens, max_batch, max_batch, max_batch_tokens);
+        step_tokens, max_batch, max_batch, step_tokens);
   }
   if (std::ranges::count(served_names, "") > 0)
     return InvalidArgument("--served-model-name is empty");
@@ -66,7 +67,7 @@ StatusOr<HttpServer::Options> ServerConfig::HttpOptions(const ClientAccess& acce
 SchedulerOptions ServerConfig::Scheduling() const {
   SchedulerOptions options;
   options.max_batch = max_batch;
-  options.max_batch_tokens = max_batch_tokens;
+  options.max_batch_tokens = max_batch_tokens.value_or(StepLimits().max_rows);
   options.max_logits_rows = std::max(max_batch, 64U);
   options.max_queue = max_queue;
   options.prefill_chunk =
@@ -88,7 +89,8 @@ OpenNeeds ServerConfig::Needs(bool has_parent) const {
   needs.held_prefixes = StoreLoader::kMaxLoading;
   needs.max_logits_rows = Scheduling().max_logits_rows;
   needs.takes_text_encoder = true;
-  needs.max_rows = max_batch_tokens;
+  needs.max_rows = Scheduling().max_batch_tokens;
+  needs.takes_long_steps = !max_batch_tokens.has_value();
   needs.has_stores = stores.has_stores(model.device);
   needs.stages_packs = stores.stages_packs();
   needs.working_bytes = uint64_t{24} << 20;  // HTTP threads, and what the heap keeps of requests.

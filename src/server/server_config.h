@@ -39,7 +39,7 @@ struct ServerConfig {
   ModelPreset preset;
 
   uint32_t max_batch = 32;
-  uint32_t max_batch_tokens = 512;
+  std::optional<uint32_t> max_batch_tokens;
   uint32_t batch_wait_ms = 0;
   std::string prefill_chunk = "auto";
   uint32_t step_target_ms = 0;  // 0: not given.

@@ -272,13 +272,16 @@ bool Admission::TryStart(Choice& choice, TimeUs now) {
 
 bool Admission::FitsNow() {
   // A choice that runs alone fits: Submit has checked that, and all other blocks can be evicted.
-  if (running_.size() <= 1) return true;
+  return running_.size() <= 1 || FitsStepsOf(options_.max_batch_tokens);
+}
+
+bool Admission::FitsStepsOf(uint32_t rows) {
   demands_.clear();
   for (const Choice* choice : running_) {
     demands_.push_back(
         {choice->kv, choice->known_tokens() + std::min(choice->sequence->room(), 1u)});
   }
-  return kv_.FitsTogether(demands_, options_.max_batch_tokens);
+  return kv_.FitsTogether(demands_, rows);
 }
 
 // Notes how much of its tokens a choice that has just started found in the cache, and from where.

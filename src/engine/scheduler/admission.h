@@ -56,6 +56,8 @@ class Admission {
   // Frees some memory for a running choice: that of a load, or of a choice that ranks after it and
   // has no rows in the plan. False if there is neither. Entries of running() before it stay.
   bool FreeMemoryFor(const Choice& choice, TimeUs now);
+  // Whether the KV memory lets all running choices finish their prompts in steps of `rows` rows.
+  bool FitsStepsOf(uint32_t rows);
   // Takes a choice out of the queue or the batch for good.
   void Finish(Choice& choice, TimeUs now);
 
@@ -99,7 +101,7 @@ class Admission {
   std::vector<Choice*> queue_;
   std::vector<Choice*> running_;
   std::vector<uint32_t> tenant_running_;  // [tenant]
-  std::vector<KvDemand> demands_;         // Scratch of FitsNow.
+  std::vector<KvDemand> demands_;         // Scratch of FitsStepsOf.
   TimeUs wait_until_ = kNever;
 };
 

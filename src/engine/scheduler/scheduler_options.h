@@ -22,6 +22,9 @@ struct SchedulerOptions {
   TimeUs store_wait_us = 0;         // Stores may take this much longer than computing.
   Speculation speculate = Speculation::kOff;
   bool whole_images = false;  // A step must not end inside an image. The engine sets it.
+  // A step without streams may exceed max_batch_tokens up to this, if it takes at most long_step_us.
+  uint32_t long_step_tokens = 0;
+  TimeUs long_step_us = 2'000'000;
 };
 
 }  // namespace kvasir

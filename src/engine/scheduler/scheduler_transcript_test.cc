@@ -5,6 +5,8 @@
 //   setup  batch=4 rows=64 logits=16 blocks=32 chunk=0 target_ms=- ageing_ms=5000 queue=16
 //          wait_ms=0 speculate=off took_ms=0 store=0  (comes first; took_ms is what the scheduler is
 //          told that each step took, 0: nothing that teaches it)
+//          long_rows=0 long_ms=2000: for steps without streams; long_ms=0 is no limit
+//          window_blocks: those of the second group, if they are fewer
 //          store_wait_ms=0: as --store-wait-ms
 //          states=0: slots for the states of a recurrent layer; checkpoints are then 64 tokens apart
 //   submit NAME prompt=a*40,bcd new=2 priority=0 tenant=0 client=0 n=1 deadline_ms=- says=abc stop=x eos=0
@@ -117,10 +119,14 @@ class Transcript {
     if (speculate != arguments.end()) {
       options.speculate = speculate->second == "auto" ? Speculation::kAuto : Speculation::kNgram;
     }
+    options.long_step_tokens = static_cast<uint32_t>(Number(arguments, "long_rows", 0));
+    options.long_step_us = Number(arguments, "long_ms", 2000) * 1000;
+    if (options.long_step_us == 0) options.long_step_us = kNever;
     FakeModelRunner::Options fake;
     fake.vocab_size = kLettersVocab;
     fake.window = 64;
-    fake.limits = {options.max_batch_tokens, options.max_batch, options.max_logits_rows};
+    fake.limits = {std::max(options.max_batch_tokens, options.long_step_tokens), options.max_batch,
+                   options.max_logits_rows};
     kv_.states.slots = fake.state_count = static_cast<uint32_t>(Number(arguments, "states", 0));
     if (fake.state_count > 0) fake.state_bytes = 8192;
     options_ = options;
@@ -129,7 +135,7 @@ class Transcript {
     kv_.max_sequences = options.max_batch;
     kv_.max_sequence_tokens = 512;
     const auto blocks = static_cast<uint32_t>(Number(arguments, "blocks", 32));
-    kv_.block_counts = {blocks, blocks};
+    kv_.block_counts = {blocks, static_cast<uint32_t>(Number(arguments, "window_blocks", blocks))};
     if (Number(arguments, "store", 0) != 0) {
       kv_.max_sequences += StoreLoader::kMaxLoading;
       store_ = std::make_unique<FaultyStore>(kv_.layout, /*seed=*/1);

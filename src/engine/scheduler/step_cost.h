@@ -78,6 +78,7 @@ class StepCost {
   // A step of nothing but prompt rows took that long.
   void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
   double macs_per_us() const { return macs_per_us_; }
+  bool rate_measured() const { return rate_measured_; }
   // The extra cost of a row per preceding token, relative to a row at depth 0. It comes from the
   // options until it is measured, and stays within a factor of 8 of that value.
   double depth_cost() const;

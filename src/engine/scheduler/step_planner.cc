@@ -343,12 +343,24 @@ bool StepPlanner::PlanEncoder(const Choice& choice, double piece_rows, uint32_t 
   return true;
 }
 
+uint32_t StepPlanner::MaxStepRows() {
+  const uint32_t usual = options_.max_batch_tokens;
+  if (options_.long_step_tokens <= usual || !decode_.empty()) return usual;
+  if (options_.long_step_us != kNever && !cost_.rate_measured()) return usual;
+  uint32_t depth = 0;
+  for (const Choice* choice : prefill_) depth = std::max(depth, kv_.computed(choice->kv));
+  const uint32_t rows = cost_.RowsWithin(static_cast<double>(options_.long_step_us), depth,
+                                         options_.long_step_tokens);
+  // Sliding windows hold all blocks of a step, and admission has only left room for a usual one.
+  return rows > usual && admission_.FitsStepsOf(rows) ? rows : usual;
+}
+
 void StepPlanner::PlanPrefill(TimeUs now) {
   const bool streams_run = plan_.decode_rows > 0;
   if (streams_run) plan_.decode_us = PredictStreams();
   if (prefill_.empty()) return;
   const bool by_cost = options_.prefill_chunk == 0;
-  uint32_t rows_left = options_.max_batch_tokens - plan_.decode_rows;
+  uint32_t rows_left = MaxStepRows() - plan_.decode_rows;
   if (streams_run && !by_cost) rows_left = std::min(rows_left, options_.prefill_chunk);
   const double piece_rows = PieceRows();
   const uint32_t long_rows = streams_run ? LongPromptRows() : 0;

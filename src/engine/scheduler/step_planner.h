@@ -10,6 +10,7 @@
 // - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
 //   without prompts limit the time for it.
 // - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
+// - Without streams, a step may have long_step_tokens rows, as far as time and KV memory allow.
 // - A prompt stops at an image that lacks its rows. If those must be encoded, a piece of that work
 //   takes the place of the step's prompt rows, and counts like them in these rules.
 // - With whole_images, no step ends inside an image. It may exceed all of these limits for that.
@@ -71,6 +72,7 @@ class StepPlanner {
   uint32_t RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const;
   uint32_t CutAtImages(const Choice& choice, uint32_t rows) const;
   bool PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows);
+  uint32_t MaxStepRows();
   void PlanPrefill(TimeUs now);
   uint32_t LogitsRowsLeft() const;
   void AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows);

@@ -68,13 +68,14 @@ uint64_t ThreadStackBytes() {
   return bytes;
 }
 
-Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_map_experts) {
+Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes, bool may_map_experts,
+                    LowBits low_bits) {
   uint64_t needed = model.gguf().tensor_bytes();
   const char* which = "";
   const StatusOr<ModelConfig> config = ReadModelConfig(model.gguf());
   std::string_view table;
   if (config.ok()) {
-    const Weights weights = Weights::Outline(model.gguf(), *config);
+    const Weights weights = Weights::Outline(model.gguf(), *config, low_bits);
     table = weights.table().name();
     needed = weights.packed_bytes();  // The table has its addresses already.
     if (may_map_experts && needed <= address_bytes && weights.expert_bytes() != 0) {

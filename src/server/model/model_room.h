@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "hub/model_source.h"
+#include "model/weights.h"
 
 namespace kvasir {
 
@@ -20,7 +21,7 @@ uint64_t ThreadStackBytes();
 // system would grant that memory, and kill a program when it is used. The error has both sizes and a
 // type that would fit. Mapped experts need only addresses.
 Status CheckRoomFor(const ModelSource& model, uint64_t address_bytes = UINT64_MAX,
-                    bool may_map_experts = true);
+                    bool may_map_experts = true, LowBits low_bits = LowBits::kCompact);
 
 // Adds the limit of `ulimit -v`, if there is one, to an error about a lack of memory.
 Status WithAddressLimit(const Status& status);

@@ -84,6 +84,26 @@ void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
           : "--fast has no effect, because a GPU computes neither r8 nor R8");
 }
 
+void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedModel& model) {
+  constexpr uint64_t kMinBytes = uint64_t{16} << 20;  // A smaller model is fast in any type.
+  const bool has_r8_widths = model.config().d_model % TraitsOf(WeightFormat::kR8).block_values == 0;
+  if (flags.fast || source.is_folder() || model.gpu() != nullptr || !has_r8_widths) return;
+  uint64_t half_bytes = 0;
+  for (const GgufTensor& tensor : source.gguf().tensors()) {
+    if (!tensor.name.starts_with("blk.")) continue;
+    if (tensor.format == WeightFormat::kF16 || tensor.format == WeightFormat::kBF16) {
+      half_bytes += tensor.bytes.size();
+    } else if (IsQuantized(tensor.format)) {
+      return;
+    }
+  }
+  if (half_bytes < kMinBytes) return;
+  LogLine(
+      fmt::format("the weights of {} have 16 bits; with :R8 after the model, they are converted "
+                  "to 8 bits and prefill faster",
+                  flags.shown()));
+}
+
 // Plan, then Load. The model works without its own draft head and its encoder, so their problems are
 // only logged, unless the user has named one that is wrong.
 class ModelOpener {
@@ -141,8 +161,11 @@ class ModelOpener {
         SizeKv(OptionsWithEncoder(), config,
                KvLayoutFor(config, options_.block_tokens, options_.kv_types));
     return ExpectedModel{size.ok() ? size->context_tokens : asked,
-                         size.ok() && encoder_.has_value(), "",
-                         size.ok() ? opened_.plan.total_bytes() : 0, opened_.plan.maps_experts};
+                         size.ok() && encoder_.has_value(),
+                         "",
+                         size.ok() ? opened_.plan.total_bytes() : 0,
+                         opened_.plan.maps_experts,
+                         is_compact()};
   }
 
   // The result lacks its `source`.
@@ -166,6 +189,7 @@ class ModelOpener {
     SayLoading();
     WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
     WarnOfUnusedFastTypes(flags_, opened_.model->weights());
+    SuggestR8(flags_, source_, *opened_.model);
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
     if (!no_head_.ok())
@@ -187,6 +211,7 @@ class ModelOpener {
     const uint32_t asked = options_.context_tokens;
     return asked == 0 ? encoder.max_tokens : std::min(asked, encoder.max_tokens);
   }
+  bool is_compact() const { return opened_.plan.compact_saving_bytes != 0; }
   bool names_draft() const { return !needs_.draft.path.empty(); }
   Status Explain(const Status& status) const { return source_.Explain(WithAddressLimit(status)); }
 
@@ -247,6 +272,7 @@ class ModelOpener {
     if (names_draft()) memory.draft_bytes += std::exchange(memory.head_bytes, 0);
     if (encoder_.has_value()) memory.encoder_bytes = encoder_->bytes;
     if (needs_.reads_all_logits) memory.sketch_bytes = 0;
+    if (!needs_.takes_long_steps) memory.long_step_bytes = memory.long_step_rows = 0;
     if (!needs_.has_stores) memory.least_buffer_bytes = memory.buffer_bytes = 0;
     if (needs_.stages_packs) {  // The staging third holds at least one run.
       memory.least_buffer_bytes *= 3;
@@ -277,6 +303,12 @@ class ModelOpener {
                       "use, so the memory may run out",
                       flags_.available_memory, ShownBytes(capacity)));
     }
+    if (is_compact()) {
+      LogLine(fmt::format(
+          "the widened weights do not fit beside the KV cache, so IQ1, IQ2 and IQ3 stay "
+          "compact, which saves {} and costs more arithmetic",
+          ShownBytes(opened_.plan.compact_saving_bytes)));
+    }
     if (opened_.plan.missing_bytes() == 0) return;
     LogLine(
         fmt::format("warning: the memory may run out, because the plan takes {}; free some memory, "
@@ -303,6 +335,8 @@ class ModelOpener {
 
   Status LoadModel(LoadedModelOptions options) {
     ProgressBar bar("loading");
+    options.long_step_rows = opened_.plan.long_step_rows;
+    if (is_compact()) options.loading.low_bits = LowBits::kCompact;
     Connect(source_, bar, options.loading);
     // The probe reads all weights once more, so Kvasir's own copies get it only once.
     const bool is_copy = !options.gpu.has_value() &&

@@ -38,6 +38,7 @@ struct OpenNeeds {
   uint32_t held_prefixes = 0;  // As in LoadedModelOptions.
   uint32_t max_logits_rows = 1;
   uint32_t max_rows = StepLimits().max_rows;  // The most tokens in one step.
+  bool takes_long_steps = false;              // The plan may allow a model with many experts more.
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
   uint64_t request_bytes = 0;        // What the requests of clients may take beside the model.
@@ -74,6 +75,7 @@ struct ExpectedModel {
   std::string task = {};  // One of kEncoderTasks for a text encoder; otherwise empty.
   uint64_t plan_bytes = 0;
   bool maps_experts = false;
+  bool is_compact = false;
 };
 // What OpenModel would give now, without reading weights. A GPU's memory is not considered.
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs,

@@ -82,12 +82,14 @@ struct WeightSupply {
   StatusOr<WeightFile> File(bool pages_experts) const {
     // Servers that name a folder share the file's memory, which a move would end.
     const bool needs_huge_pages = !NamesWeightFolder(flags) && flags.device == "cpu";
-    return WeightFile::For(source, config, team,
-                           {path(), pages_experts, EndForDamage, LogLine, needs_huge_pages});
+    return WeightFile::For(
+        source, config, team,
+        {path(), pages_experts, EndForDamage, LogLine, needs_huge_pages, loading.low_bits});
   }
 
   FoundWeights InMemory() const {
-    KV_RETURN_IF_ERROR(CheckRoomFor(source, FreeAddressBytes(), /*may_map_experts=*/false));
+    KV_RETURN_IF_ERROR(
+        CheckRoomFor(source, FreeAddressBytes(), /*may_map_experts=*/false, loading.low_bits));
     return std::nullopt;
   }
 
@@ -134,13 +136,14 @@ struct WeightSupply {
   }
 
   FoundWeights Paged() const {
-    KV_RETURN_IF_ERROR(CheckRoomFor(source, FreeAddressBytes()));
+    KV_RETURN_IF_ERROR(
+        CheckRoomFor(source, FreeAddressBytes(), /*may_map_experts=*/true, loading.low_bits));
     FoundWeights weights = MapExperts();
     if (weights.ok()) return weights;
     const std::string problem = fmt::format(
         "its experts cannot be mapped: {}; make room, or name another folder with --cache-weights",
         MessageOf(weights.status()));
-    if (Weights::Outline(source.gguf(), config).packed_bytes() >
+    if (Weights::Outline(source.gguf(), config, loading.low_bits).packed_bytes() >
         flags.StatedBytesOr(AvailableMemoryBytes()) + SwapBytes()) {
       return ResourceExhausted("it does not fit into the available memory, and {}", problem);
     }

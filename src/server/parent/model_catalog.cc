@@ -104,14 +104,15 @@ ExpectedModel Preview(const ParentLink& link, const ModelPath& files, std::strin
   return model;
 }
 
-// Takes `bytes` from a chat model's memory, unless it would then not fit, lose its vision, or read
-// its experts from the disk.
+// Takes `bytes` from a chat model's memory, unless it would then not fit, lose its vision, read
+// its experts from the disk, or keep its weights compact.
 void LeaveRoom(uint64_t bytes, bool keeps_context, const ModelPath& files, ParentLink& link) {
   ParentLink smaller = link;
   smaller.memory_bytes -= std::min(bytes, link.memory_bytes);
   const ExpectedModel before = Preview(link, files), after = Preview(smaller, files);
   if (after.plan_bytes == 0 || after.plan_bytes > smaller.memory_bytes) return;
   if (keeps_context && after.context_tokens < before.context_tokens) return;
+  if (after.is_compact != before.is_compact) return;
   if (after.has_encoder == before.has_encoder && after.maps_experts == before.maps_experts)
     link = std::move(smaller);
 }
