@@ -11,6 +11,7 @@
 #include "engine/assembly.h"
 #include "engine/stores/store_loader.h"
 #include "io/terminal.h"
+#include "protocol/ollama/schema.h"
 #include "server/model/model_path.h"
 #include "server/model/model_room.h"
 
@@ -41,6 +42,18 @@ std::string FullContextNote(const LoadedModel& model, const Answer& answer,
   if (max_new_tokens != UINT32_MAX) wanted = uint64_t{answer.prompt_tokens} + max_new_tokens;
   return fmt::format("the context of {} is full: {}", context,
                      model.AdviceFor(std::max(wanted, context + 1)));
+}
+
+Status ApplyPreset(const ModelPreset& preset, const TextModel& text, SamplingOptions& defaults,
+                   SamplingFlags& sampling, std::optional<uint32_t>& max_tokens) {
+  if (!preset.is_ollamas()) return OkStatus();
+  KV_ASSIGN_OR_RETURN(const GenerationParameters own,
+                      ReadOllamaParameters(preset.parameters, text.sampling()));
+  defaults = own.sequence.sampling;
+  if (own.seed_given && !sampling.seed.has_value()) sampling.seed = defaults.seed;
+  if (sampling.stops.empty()) sampling.stops = own.sequence.stops;
+  if (!max_tokens.has_value()) max_tokens = own.max_tokens;
+  return OkStatus();
 }
 
 namespace {

@@ -17,6 +17,7 @@
 #include "engine/engine.h"
 #include "engine/loaded_model.h"
 #include "engine/scheduler/sequence.h"
+#include "server/flags/sampling_flags.h"
 #include "server/model/open_model.h"
 #include "server/model/speculation_flag.h"
 #include "server/store_flags.h"
@@ -90,6 +91,10 @@ class Answerer {
   std::atomic<bool> stop_working_{false};
   std::thread worker_;
 };
+
+// For one of Ollama's models, its parameters replace `defaults` and fill what the options leave open.
+Status ApplyPreset(const ModelPreset& preset, const TextModel& text, SamplingOptions& defaults,
+                   SamplingFlags& sampling, std::optional<uint32_t>& max_tokens);
 
 }  // namespace kvasir
 

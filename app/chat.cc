@@ -304,8 +304,10 @@ class ChatCommand : public Command {
                         Answerer::Open(flags_, speculate_, stores_));
     LoadedModel& model = answerer->model();
     Conversation conversation(*answerer, read_ahead_ == "on");
+    defaults_ = model.text().sampling();
+    KV_RETURN_IF_ERROR(ApplyPreset(flags_.preset, model.text(), defaults_, sampling_, max_tokens_));
     KV_RETURN_IF_ERROR(Configure(conversation));
-    conversation.SetSystem(system_);
+    conversation.SetSystem(system_.empty() ? flags_.preset.system : system_);
     CatchInterrupts(SecondInterrupt::kIsIgnored);
     LineReader reader("> ", HistoryPath());
     if (reader.is_terminal()) {
@@ -346,8 +348,8 @@ class ChatCommand : public Command {
   Status Configure(Conversation& conversation) const {
     LoadedModel& model = conversation.model();
     SequenceOptions options;
-    KV_ASSIGN_OR_RETURN(options.sampling, sampling_.ToSamplingOptions(model.text().sampling(),
-                                                                      model.config().vocab_size));
+    KV_ASSIGN_OR_RETURN(options.sampling,
+                        sampling_.ToSamplingOptions(defaults_, model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
     StatusOr<ChatPrompt> prompt =
@@ -424,6 +426,7 @@ class ChatCommand : public Command {
   SpeculationFlag speculate_;
   StoreFlags stores_;
   std::string read_ahead_ = "on";
+  SamplingOptions defaults_;
   SamplingFlags sampling_;
   ThinkingFlags thinking_;
   std::string system_;

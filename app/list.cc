@@ -1,19 +1,22 @@
 // kvasir list and kvasir rm: show and remove the models and the KV that Kvasir keeps.
 #include <algorithm>
+#include <filesystem>
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "base/byte_size.h"
 #include "base/control_characters.h"
 #include "base/json.h"
+#include "catalog/ollama_store.h"
+#include "catalog/removal.h"
+#include "catalog/resolve.h"
 #include "cli/command.h"
 #include "cli/model_options.h"
 #include "cli/output.h"
-#include "hub/kept_models.h"
-#include "hub/kept_names.h"
 #include "io/hub_access.h"
 #include "server/model/model_flags.h"
 #include "server/store_flags.h"
@@ -22,12 +25,34 @@
 namespace kvasir {
 namespace {
 
+bool IsOllamas(const LocalModel& model) { return model.kind == LocalModel::Kind::kOllama; }
+
+std::vector<std::string> MarksOf(const LocalModel& model) {
+  const std::pair<bool, std::string_view> all[] = {
+      {model.kind == LocalModel::Kind::kOriginal, "original"},
+      {IsOllamas(model), "Ollama"},
+      {!model.is_finished, "unfinished"},
+      {model.is_superseded, "superseded"},
+      {model.is_of_other_commit, "other revision"},
+      {model.is_shared, "shared"},
+      {model.is_outdated, "source changed"},
+      {model.lacks_source, "source gone"},
+      {model.kind == LocalModel::Kind::kCopy && model.source == model.place, "source unknown"},
+      {model.is_removable, "can be deleted"},
+      {!model.problem.ok(), MessageOf(model.problem)}};
+  std::vector<std::string> marks;
+  for (const auto& [applies, mark] : all) {
+    if (applies) marks.emplace_back(mark);
+  }
+  return marks;
+}
+
 // What both commands work on.
 struct KeptFiles {
   std::string models_dir;
   std::string kv_disk = "auto";
 
-  std::vector<KeptModel> models;
+  std::vector<LocalModel> models;
   std::string kv_directory;
   std::map<std::string, KvOfModel> kv;
 
@@ -40,7 +65,7 @@ struct KeptFiles {
 
   Status Read() {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
-    models = ListKeptModels(ModelsFolder(models_dir), hub.cache);
+    models = ScanCatalog({ModelsFolder(models_dir), hub.cache, OllamaStores()});
     if (kv_disk == "auto") {
       kv_directory = DefaultKvDirectory();
     } else if (kv_disk != "off") {
@@ -53,7 +78,11 @@ struct KeptFiles {
 
   uint64_t TotalBytes() const {
     uint64_t bytes = 0;
-    for (const KeptModel& model : models) bytes += model.bytes;
+    std::set<std::string> shared;
+    for (const LocalModel& model : models) {
+      if (!IsOllamas(model) && (!model.is_shared || shared.insert(model.place).second))
+        bytes += model.bytes;
+    }
     for (const auto& [name, own] : kv) bytes += own.bytes;
     return bytes;
   }
@@ -79,33 +108,41 @@ class ListCommand : public Command {
 
  private:
   void PrintJson() const {
-    Json models = Json::array();
-    for (const KeptModel& model : kept_.models) {
-      models.push_back({{"name", model.name},
-                        {"bytes", model.bytes},
-                        {"place", model.place},
-                        {"finished", model.finished}});
+    Json models = Json::array(), ollama = Json::array();
+    for (const LocalModel& model : kept_.models) {
+      const bool is_original = model.kind == LocalModel::Kind::kOriginal;
+      (IsOllamas(model) ? ollama : models)
+          .push_back({{"name", is_original ? model.short_name : model.name},
+                      {"bytes", model.bytes},
+                      {"place", model.place},
+                      {"finished", model.is_finished},
+                      {"source", model.source},
+                      {"type", model.type},
+                      {"version", model.version},
+                      {"marks", MarksOf(model)}});
     }
     Json kv = Json::array();
     for (const auto& [name, own] : kept_.kv)
       kv.push_back({{"name", name}, {"bytes", own.bytes}, {"place", kept_.kv_directory}});
-    PrintOut("{}\n",
-             DumpJson({{"models", models}, {"kv", kv}, {"total_bytes", kept_.TotalBytes()}}));
+    PrintOut("{}\n", DumpJson({{"models", models},
+                               {"ollama", ollama},
+                               {"kv", kv},
+                               {"total_bytes", kept_.TotalBytes()}}));
   }
 
   void PrintTable() const {
     if (kept_.models.empty()) PrintError("no models yet; `kvasir pull OWNER/REPO` downloads one\n");
-    if (kept_.TotalBytes() == 0) return;
+    if (kept_.models.empty() && kept_.TotalBytes() == 0) return;
     size_t width = 0;
-    for (const KeptModel& model : kept_.models) width = std::max(width, model.typed_name().size());
+    for (const LocalModel& model : kept_.models) width = std::max(width, model.name.size());
     for (const auto& [name, own] : kept_.kv) width = std::max(width, name.size());
     const auto print = [width](const std::string& name, uint64_t bytes, const std::string& rest) {
       PrintOut("{:{}}  {:>9}{}\n", WithEscapedControls(name), width, ShownBytes(bytes), rest);
     };
-    for (const KeptModel& model : kept_.models) {
-      print(model.typed_name(), model.bytes,
-            fmt::format("  {}{}{}", model.place, model.stored_type.empty() ? "" : " (original)",
-                        model.finished ? "" : " (unfinished)"));
+    for (const LocalModel& model : kept_.models) {
+      std::string rest = "  " + model.place;
+      for (const std::string& mark : MarksOf(model)) rest += fmt::format(" ({})", mark);
+      print(model.name, model.bytes, WithEscapedControls(rest));
     }
     for (const auto& [name, own] : kept_.kv)
       print(name, own.bytes, fmt::format("  {} (KV)", kept_.kv_directory));
@@ -140,32 +177,58 @@ class RemoveCommand : public Command {
   StatusOr<int> Run() override {
     names_.insert(names_.begin(), first_name_);
     KV_RETURN_IF_ERROR(kept_.Read());
-    for (const std::string& name : names_) KV_RETURN_IF_ERROR(CheckKnown(name));
-    if (!removes_kv_) KV_RETURN_IF_ERROR(RemoveModels());
-    bool has_kv = false;
-    for (const auto& entry : kept_.kv) {
-      const auto names_it = [&](const auto& name) { return IsKeptNameOf(name, entry.first); };
-      if (std::ranges::none_of(names_, names_it)) continue;
-      has_kv = true;
-      KV_RETURN_IF_ERROR(HandleKv(entry.first, entry.second));
-    }
-    if (removes_kv_ && !has_kv) PrintOut("no KV is saved under that name\n");
+    NameKv();
+    for (const std::string& name : names_) KV_RETURN_IF_ERROR(Choose(name));
+    KV_RETURN_IF_ERROR(RemoveModels());
+    for (const std::string& name : chosen_kv_) KV_RETURN_IF_ERROR(HandleKv(name, kept_.kv[name]));
+    if (removes_kv_ && chosen_kv_.empty()) PrintOut("no KV is saved under that name\n");
     return kExitOk;
   }
 
  private:
-  // A mistake in any name removes nothing.
-  Status CheckKnown(const std::string& name) const {
-    std::vector<std::string> known;
-    for (const KeptModel& model : kept_.models) {
-      known.push_back(model.typed_name());
-      if (IsRemovedBy(name, model, kept_.models)) return OkStatus();
+  // KV has the served name of its model. A path may also be given by its last part.
+  void NameKv() {
+    for (const auto& [name, kv] : kept_.kv) {
+      const std::string last = std::filesystem::path(name).filename();
+      LocalModel& entry = kv_names_.emplace_back();
+      entry.name = name;
+      entry.source = name.substr(0, name.find(':', name.size() - last.size()));
+      std::error_code error;
+      if (entry.is_local() && !std::filesystem::exists(last, error)) entry.short_name = last;
+      const auto model = std::ranges::find(kept_.models, name, &LocalModel::served_name);
+      if (model != kept_.models.end() && model->is_local()) entry.aliases = model->aliases;
     }
-    for (const auto& [model, kv] : kept_.kv) {
-      if (removes_kv_) known.push_back(model);
-      if (!IsKeptNameOf(name, model)) continue;
-      if (removes_kv_) return OkStatus();
+  }
+
+  // A mistake in any name removes nothing.
+  Status Choose(const std::string& name) {
+    const auto models = Resolve(name, kept_.models, Naming::kAllParts);
+    const auto kv = Resolve(name, kv_names_, Naming::kAllParts);
+    KV_RETURN_IF_ERROR(removes_kv_ ? kv.status() : models.status());
+    const bool has_kv = kv.ok() && !kv->empty(), has_model = !models.ok() || !models->empty();
+    if (has_kv) {
+      for (const LocalModel* entry : *kv) chosen_kv_.insert(entry->name);
+    }
+    if (removes_kv_ && (has_kv || has_model)) return OkStatus();
+    if (has_model && IsOllamas(*models->front())) {
+      return InvalidArgument(
+          "{}: it is one of Ollama's models, which Kvasir never changes; stop a Kvasir that has "
+          "Ollama's port, start Ollama, and run `ollama rm {}`",
+          name, models->front()->short_name);
+    }
+    if (has_model) {
+      chosen_.insert(models->begin(), models->end());
+      return OkStatus();
+    }
+    if (has_kv)
       return NotFound("{}: Kvasir keeps only its KV; `kvasir rm --kv` removes that", name);
+    std::vector<std::string> known;
+    for (const LocalModel& model : kept_.models) {
+      known.push_back(model.name);
+      if (!model.is_local() && !IsOllamas(model)) known.push_back(model.source);
+    }
+    for (const LocalModel& entry : kv_names_) {
+      if (removes_kv_) known.push_back(entry.name);
     }
     return NotFound("{}: Kvasir has {}; `kvasir list` shows the names{}", name,
                     removes_kv_ ? "no KV of it" : "not downloaded or quantized it",
@@ -173,21 +236,20 @@ class RemoveCommand : public Command {
   }
 
   Status RemoveModels() const {
-    const auto goes = [this](const KeptModel& model) {
-      return std::ranges::any_of(
-          names_, [&](const std::string& name) { return IsRemovedBy(name, model, kept_.models); });
-    };
-    for (const KeptModel& model : kept_.models) {
-      if (!goes(model)) continue;
-      for (const KeptModel& copy : kept_.models) {
-        if (goes(copy) || !DetachCopy(copy.place, model)) continue;
+    for (const LocalModel* model : chosen_) {
+      bool stays = false;
+      for (const LocalModel& other : kept_.models) {
+        if (other.kind != LocalModel::Kind::kCopy || chosen_.contains(&other)) continue;
+        stays |= other.place == model->place;
+        if (model->downloads.empty() || !DetachCopy(other.place, *model)) continue;
         PrintError(
             "warning: {} now lacks the vision encoder or MTP head of {}; `kvasir pull` "
             "restores that\n",
-            copy.name, model.typed_name());
+            other.name, model->name);
       }
-      KV_RETURN_IF_ERROR(RemoveKeptModel(model));
-      PrintOut("removed {} ({})\n", model.typed_name(), ShownBytes(model.bytes));
+      KV_RETURN_IF_ERROR(RemoveModel(*model));
+      PrintOut("removed {} ({})\n", WithEscapedControls(model->name),
+               stays ? "its file stays for another source" : ShownBytes(model->bytes));
     }
     return OkStatus();
   }
@@ -211,6 +273,9 @@ class RemoveCommand : public Command {
   std::vector<std::string> names_;
   bool removes_kv_ = false;
   KeptFiles kept_;
+  std::vector<LocalModel> kv_names_;
+  std::set<const LocalModel*> chosen_;  // In the order of kept_.models.
+  std::set<std::string> chosen_kv_;
 };
 
 }  // namespace

@@ -17,7 +17,7 @@
 #include "cli/text_input.h"
 #include "engine/perplexity.h"
 #include "hub/companions.h"
-#include "hub/kept_models.h"
+#include "hub/folder_weights.h"
 #include "io/terminal.h"
 #include "io/whole_file.h"
 #include "server/model/head_plan.h"

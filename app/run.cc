@@ -108,6 +108,8 @@ class RunCommand : public Command {
     // A single answer can be repeated: without options it has the most probable tokens.
     SamplingOptions most_probable;
     most_probable.suppressed = model.text().sampling().suppressed;
+    KV_RETURN_IF_ERROR(
+        ApplyPreset(flags_.preset, model.text(), most_probable, sampling_, max_tokens_));
     KV_ASSIGN_OR_RETURN(options.sampling,
                         sampling_.ToSamplingOptions(most_probable, model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
@@ -240,7 +242,8 @@ class RunCommand : public Command {
     KV_ASSIGN_OR_RETURN(const ChatPrompt chat,
                         ChatPrompt::Create(text, template_path_, thinking_.Defaults()));
     std::vector<ChatMessage> messages;
-    if (!system_.empty()) messages.push_back({"system", system_});
+    const std::string& system = system_.empty() ? flags_.preset.system : system_;
+    if (!system.empty()) messages.push_back({"system", system});
     messages.push_back({"user", *prompt_, images_});
     KV_ASSIGN_OR_RETURN(Prompt prompt, chat.Encode(messages, places, answer));
     if (marks_files) {

@@ -56,7 +56,9 @@ Status PrepareToServe(ServerConfig& config) {
   KV_RETURN_IF_ERROR(ReadFilesOf(config));
   const std::string typed = config.model.path;
   KV_RETURN_IF_ERROR(FetchWithDraft(config.model, config.speculate));
-  if (config.served_names.empty()) config.served_names = {NameOfModel(typed, config.model.path)};
+  if (config.served_names.empty())
+    config.served_names = {NameOfModel(
+        config.model.preset.is_ollamas() ? config.model.shown() : typed, config.model.path)};
   for (std::string& name : config.served_names)
     name = RepairUtf8(name);  // As JSON and metrics need.
   return OkStatus();
@@ -219,7 +221,9 @@ class ServeCommand : public Command {
     if (parent_.is_ollama && config_.http.cors_origin == kLocalhostOrigins)
       config_.http.cors_origin += kOllamaOrigins;
     if (config_.model.path.empty() && !parent_.searches())
-      return InvalidArgument("serve: MODEL is missing; `kvasir serve --help` says more");
+      return InvalidArgument(
+          "serve: MODEL is missing; name one, or offer all local models with --all; `kvasir serve "
+          "--help` says more");
     if (parent_.searches())
       KV_RETURN_IF_ERROR(WithPrefix(CheckNoKeys({config_.model.path}), "serve"));
     if (!config_.model.path.empty()) more_models_.insert(more_models_.begin(), config_.model.path);
@@ -351,7 +355,7 @@ class ServeCommand : public Command {
       StatusOr<ServerConfig> own = ConfigFor(names.back());
       if (!own.ok()) return own;
       ReadFilesOf(*own).IgnoreError();  // The child tries again, and tells the client.
-      if (model.preset.is_ollamas() && own->served_names == config_.served_names)
+      if (model.files.preset.is_ollamas() && own->served_names == config_.served_names)
         own->served_names.clear();  // Those are for the named model.
       return own;
     };

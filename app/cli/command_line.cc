@@ -153,10 +153,10 @@ std::string OptionHint(const std::string& typed, const CLI::App& app) {
 
 // Replaces a first word that other programs have by what it means here.
 Args WithOwnCommand(Args args) {
-  if (args.empty()) return args;
+  if (args.empty()) return {"--help"};
   if (args[0] == "help") {
     args.erase(args.begin());
-    args = WithOwnCommand(std::move(args));
+    if (!args.empty()) args = WithOwnCommand(std::move(args));
     args.emplace_back("--help");
   } else if (args[0] == "version" || args[0] == "-v" || args[0] == "-V") {
     args[0] = "--version";
@@ -212,8 +212,10 @@ StatusOr<std::optional<Located>> Locate(CommandTree& tree, const Args& args) {
     const std::vector<std::string> next = NextWords(tree, words);
     words.push_back(arg);
     if (std::find(next.begin(), next.end(), arg) == next.end()) {
-      return InvalidArgument("unknown command '{}'{}", JoinTexts(words, " "),
-                             DidYouMean(arg, next));
+      return InvalidArgument(
+          "unknown command '{}'{}", JoinTexts(words, " "),
+          arg == "stop" ? "; Ctrl-C stops a server, and `ollama stop MODEL` unloads a model"
+                        : DidYouMean(arg, next));
     }
     for (size_t i = 0; i < tree.size(); ++i) {
       if (tree.path(i) == words) return std::optional<Located>(Located{i, at + 1});

@@ -6,7 +6,7 @@
 #include <filesystem>
 
 #include "hub/family.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "io/text_file.h"
 
 namespace kvasir {

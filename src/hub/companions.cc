@@ -8,7 +8,7 @@
 #include <tuple>
 #include <vector>
 
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "hub/repo_name.h"
 #include "io/mapped_parts.h"
 

@@ -4,9 +4,12 @@
 #include <string>
 #include <vector>
 
+#include "base/strings.h"
 #include "gguf/quoted_text.h"
 #include "hub/repo_name.h"
+#include "io/text_file.h"
 #include "model/config/encoders.h"
+#include "model/config/quantize_plan.h"
 
 namespace kvasir {
 namespace {
@@ -71,6 +74,12 @@ std::string ReadMethod(const HubConfig& settings, FolderWeights& weights) {
   return settings.Has("group_size") && settings.Has("bits") ? "MLX" : "an unnamed method";
 }
 
+// The errors of a config.json are reported when its folder is opened.
+FolderWeights WeightsOfFolder(const std::string& folder) {
+  const auto config = HubConfig::Parse("", ReadText(folder + "/config.json").value_or(""));
+  return config.ok() ? ReadFolderWeights(*config) : FolderWeights();
+}
+
 }  // namespace
 
 bool IsEncoderConfig(const HubConfig& config) {
@@ -100,6 +109,29 @@ FolderWeights ReadFolderWeights(const HubConfig& config) {
                     kReadableFolderAdvice));
   }
   return weights;
+}
+
+std::string StoredType(const std::string& folder) {
+  const FolderWeights weights = WeightsOfFolder(folder);
+  return std::string(weights.quantized_type.empty() ? TraitsOf(weights.fp8.format).name
+                                                    : weights.quantized_type);
+}
+
+std::string DefaultFolderType(const std::string& folder) {
+  return std::string(WeightsOfFolder(folder).default_type);
+}
+
+bool IsStoredType(const std::string& folder, const std::string& type) {
+  return type == StoredType(folder) || type == TraitsOf(WeightsOfFolder(folder).fp8.format).name;
+}
+
+std::string QuantizeTypeNames() { return JoinTexts(QuantizeTypes(), ", ", &QuantizeType::name); }
+
+Status CheckFolderType(const std::string& folder, const std::string& type) {
+  if (IsStoredType(folder, type) || FindQuantizeType(type) != nullptr) return OkStatus();
+  return InvalidArgument(
+      "cannot make the type {}; write {} after the colon for the original, or one of {}", type,
+      StoredType(folder), QuantizeTypeNames());
 }
 
 }  // namespace kvasir

@@ -3,6 +3,7 @@
 #ifndef KVASIR_HUB_FOLDER_WEIGHTS_H_
 #define KVASIR_HUB_FOLDER_WEIGHTS_H_
 
+#include <string>
 #include <string_view>
 
 #include "hub/config.h"
@@ -21,6 +22,18 @@ bool IsEncoderConfig(const HubConfig& config);
 
 // `config` is the whole file. Other kinds of quantization are refused in config.status(), with advice.
 FolderWeights ReadFolderWeights(const HubConfig& config);
+
+// BF16, F16, F32, FP8 or MXFP4, as the folder's config.json says. BF16 if it does not say.
+std::string StoredType(const std::string& folder);
+// Whether `type` means the folder as it is: its StoredType, or the type of its unquantized tensors.
+bool IsStoredType(const std::string& folder, const std::string& type);
+std::string DefaultFolderType(const std::string& folder);  // For a repository without a type.
+
+// "F32, F16, ...": the types that Kvasir can quantize to.
+std::string QuantizeTypeNames();
+
+// An error that lists the choices, unless the folder has this type or can be quantized to it.
+Status CheckFolderType(const std::string& folder, const std::string& type);
 
 }  // namespace kvasir
 

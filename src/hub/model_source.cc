@@ -20,10 +20,10 @@
 #include "hub/converted_tensors.h"
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
+#include "hub/file_names.h"
 #include "hub/file_pieces.h"
 #include "hub/folder_view.h"
 #include "hub/ignored_settings.h"
-#include "hub/kept_models.h"
 #include "hub/lora.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
@@ -257,9 +257,11 @@ const ConvertedTensors& ModelSource::converted() const {
 
 StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model) {
   const std::string& folder = model.quantized_from;
-  if (folder.empty() && !QuantizedCopy::LacksOriginal(model.path))
-    return Open(model.path, model.shown());
-  std::optional<SavedSettings> settings = SavedSettings::Read(model.path);
+  std::string owner = folder.empty() ? model.lost_folder : folder;
+  if (owner.empty()) owner = QuantizedCopy::FolderOf(model.path);
+  if (folder.empty() && !QuantizedCopy::LacksWeights(owner)) return Open(model.path, model.shown());
+  const std::string saved = QuantizedCopy::SettingsPath(model.path, owner);
+  std::optional<SavedSettings> settings = SavedSettings::Read(saved);
   Status unread;
   if (folder.empty()) {
     if (settings.has_value()) settings->has_mtp_layer = false;
@@ -272,7 +274,7 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model)
     if (original.ok() && (*original)->is_folder()) {
       const ModelSource& read = **original;
       settings = SavedSettings{stamp, read.has_mtp_folder_, read.warnings_, read.folder_->header()};
-      if (!QuantizedCopy::FolderOf(model.path).empty()) settings->Write(model.path);
+      if (!QuantizedCopy::FolderOf(model.path).empty()) settings->Write(saved);
     }
   }
   KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, Open(model.path, model.shown()));

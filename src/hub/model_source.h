@@ -30,10 +30,19 @@ struct Safetensor;
 struct SavedSettings;
 struct WeightsLoadOptions;
 
+// What Ollama's store says about a model besides its files.
+struct ModelPreset {
+  std::string digest;      // The manifest's SHA-256. Empty: the model is not Ollama's.
+  std::string system;      // For chats that do not begin with a system message.
+  std::string parameters;  // A JSON object, or empty.
+
+  bool is_ollamas() const { return !digest.empty(); }
+};
+
 // Where a model is on this machine.
 struct ModelPath {
   std::string path;
-  // The folder, if `path` is the file that Kvasir keeps of it (kept_models.h). Then only the tensors
+  // The folder, if `path` is the file that Kvasir keeps of it (file_names.h). Then only the tensors
   // come from the file. All settings come from the folder, so that a file of an earlier release gets
   // those that the release did not know or read wrongly. They are saved for later starts
   // (saved_settings.h).
@@ -42,6 +51,8 @@ struct ModelPath {
   std::string encoder = {};  // The mmproj file of the model's repository, if it was fetched.
   std::string head = {};     // The same for its MTP head.
   std::vector<std::string> lora = {};  // The values of --lora, until the model is fetched.
+  ModelPreset preset = {};
+  std::string lost_folder = {};  // In place of `quantized_from`, if that is gone.
 
   const std::string& shown() const { return typed.empty() ? path : typed; }
 };

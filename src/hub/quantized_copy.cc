@@ -7,22 +7,25 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <chrono>
+#include <cinttypes>
+#include <cstdio>
 #include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <iterator>
-#include <map>
 #include <optional>
 #include <string_view>
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
 #include "hub/adapted_folder.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "hub/model_source.h"
 #include "hub/repo_files.h"
 #include "hub/repo_model.h"
-#include "hub/saved_settings.h"
+#include "hub/source_digest.h"
 #include "io/mapped_parts.h"
 #include "io/read_faults.h"
 #include "io/text_file.h"
@@ -39,28 +42,50 @@ constexpr std::string_view kFingerprintedFiles[] = {
     "model.safetensors.index.json"};
 // clang-format on
 
+// The whole note of a copy without a source. An empty note may be that of an interrupted release 0.6.0.
+constexpr const char* kUnusedNote = "unused";
+
 std::string Fingerprint(std::string_view facts) {
   return fmt::format("{:016x}", XXH3_64bits(facts.data(), facts.size()));
 }
 
+// Empty if the file cannot be read.
+std::string PiecewiseFingerprints(const std::string& path) {
+  std::string sums;
+  std::vector<char> buffer(size_t{1} << 20);
+  for (std::ifstream file(path); !file.eof();) {
+    if (!file.read(buffer.data(), std::ssize(buffer)) && !file.eof()) return "";
+    sums += Fingerprint({buffer.data(), static_cast<size_t>(file.gcount())});
+  }
+  return sums;
+}
+
 // Changes when the file does. Empty if there is no such file.
-std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo) {
-  struct stat file = {};
-  if (stat(path.c_str(), &file) != 0) return "";
+std::string FactsOfFile(const std::filesystem::path& path, bool is_in_repo,
+                        bool has_canonical_folder = false) {
+  const std::string version = VersionOfFile(path);
+  if (version.empty()) return "";
   std::error_code error;
-  const std::filesystem::path content = std::filesystem::canonical(path, error);
+  const bool is_canonical = has_canonical_folder && !std::filesystem::is_symlink(path, error);
+  const std::filesystem::path content =
+      is_canonical ? path : std::filesystem::canonical(path, error);
   const std::string name = path.filename();
   // In the hub's cache, a file's name is its checksum.
   if (is_in_repo && content.filename() != name) {
     return fmt::format("{} {}\n", name, content.filename().string());
   }
-  return fmt::format("{} {} {} {}.{}\n", name, content.string(), file.st_size, file.st_ctim.tv_sec,
-                     file.st_ctim.tv_nsec);
+  return fmt::format("{} {} {}\n", name, content.string(), version);
 }
 
-std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder) {
+bool IsFingerprinted(const std::filesystem::path& path) {
+  return path.native().ends_with(".safetensors") ||
+         std::ranges::count(kFingerprintedFiles, path.filename().native()) > 0;
+}
+
+std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder,
+                                                  std::vector<std::filesystem::path> entries) {
   const std::filesystem::path own = AdapterOf(folder);
-  std::vector<std::filesystem::path> paths, entries = EntriesOf(folder);
+  std::vector<std::filesystem::path> paths;
   std::ranges::copy(EntriesOf(own), std::back_inserter(entries));
   if (!own.empty()) paths = {own / kAdapterConfigFile, own / kAdapterWeightsFile};
   for (const std::filesystem::path& path : entries) {
@@ -79,17 +104,6 @@ std::vector<std::filesystem::path> PartsOf(const std::string& file) {
     paths.emplace_back(NameOfPart(*part, number));
   }
   return paths;
-}
-
-bool IsWholeCopy(const std::string& path) {
-  MarkRebuildable(path);
-  const Status status = ModelSource::Open(path).status();
-  return status.ok() || status.code() == StatusCode::kResourceExhausted;
-}
-
-bool IsHeldCopy(const std::string& path) {
-  const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
-  return ::flock(file.get(), LOCK_EX | LOCK_NB) != 0;
 }
 
 bool HaveSameTensors(const std::string& path, const std::string& other_path) {
@@ -113,74 +127,101 @@ std::vector<std::string> LinesOfNote(const std::string& path) {
   return lines;
 }
 
-std::vector<std::string> NotedSources(const std::string& copy) {
-  return LinesOfNote(QuantizedCopy::NotePath(copy));
+std::string SourcesPath(const std::string& copy) { return copy + ".sources"; }
+std::string RevisionsPath(const std::string& copy) { return copy + ".revisions"; }
+// Its lines are the copy's checksum, a checksum of that line, and the version that was last verified.
+std::string ChecksumPath(const std::string& copy) { return copy + ".checksum"; }
+
+std::string OwnSettingsPath(const std::string& copy, const std::string& folder) {
+  return fmt::format("{}.{}.settings", copy, Fingerprint(folder));
 }
 
-std::string RevisionsPath(const std::string& copy) { return copy + ".revisions"; }
+int64_t ModifiedNs(const std::string& path) {
+  struct stat file = {};
+  (void)::stat(path.c_str(), &file);
+  return file.st_mtim.tv_sec * 1'000'000'000 + file.st_mtim.tv_nsec;
+}
 
-std::string FolderInLine(const std::string& line) {
-  return line.substr(std::min(line.find('/'), line.size()));
+bool HasWritableFolder(const std::filesystem::path& file) {
+  return ::access(file.parent_path().c_str(), W_OK) == 0;
+}
+
+// Notes the checksum of the copy as it is now. Fails if that is not `expected`, unless that is empty.
+bool SealCopy(const std::string& copy, const std::string& expected) {
+  const std::string version = VersionOfFile(copy), sums = PiecewiseFingerprints(copy);
+  const std::string sum = Fingerprint(sums);
+  if (sums.empty() || (!expected.empty() && sum != expected)) return false;
+  // Without the note, the next start reads the copy again.
+  KeepText(ChecksumPath(copy), fmt::format("{}\n{}\n{}\n", sum, Fingerprint(sum), version))
+      .IgnoreError();
+  return true;
+}
+
+// For a copy without a checksum. Release 0.6.0 noted the digest of its tensors at the first load.
+bool HasItsFirstTensors(const std::string& copy) {
+  const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(copy);
+  if (!source.ok()) return source.status().code() == StatusCode::kResourceExhausted;
+  DigestNote note;
+  std::ifstream file(QuantizedCopy::CheckedPath(copy));
+  if (!file.read(reinterpret_cast<char*>(&note), sizeof(note)) || note.HoldsFor(**source))
+    return true;
+  WorkerTeam team(1);
+  return HashSource(**source, team) == note.digest;
 }
 
 }  // namespace
 
-QuantizedCopy::QuantizedCopy(const std::string& models_folder, const std::string& folder,
-                             const std::string& repo, std::string type)
-    : type_(std::move(type)), is_repo_(!repo.empty()), models_folder_(models_folder) {
+QuantizedCopy::QuantizedCopy(std::string models_folder, const std::string& folder, std::string repo,
+                             std::string type)
+    : models_folder_(std::move(models_folder)), repo_(std::move(repo)), type_(std::move(type)) {
   std::error_code error;
+  const bool is_repo = !repo_.empty();
   is_file_ = std::filesystem::is_regular_file(folder, error);
-  std::string all, weights, adapter;
-  if (is_file_) {
-    for (const auto& path : PartsOf(folder)) weights += FactsOfFile(path, is_repo_);
-    all = weights;
-  }
-  // An adapter counts as a setting, so the copy of a retrained one replaces the earlier copy.
-  for (const auto& path : AddedWeightsOf(folder)) adapter += FactsOfFile(path, is_repo_);
-  for (const std::filesystem::path& path : EntriesOf(folder)) {
-    const bool has_weights = path.extension() == ".safetensors";
-    if (!has_weights && std::ranges::count(kFingerprintedFiles, path.filename().native()) == 0)
-      continue;
-    const std::string facts = FactsOfFile(path, is_repo_);
-    all += facts;
-    if (has_weights) weights += facts;
-  }
   // The other parts and the companions of a file lie beside its link.
   const std::filesystem::path whole =
       is_file_ ? std::filesystem::absolute(folder, error).lexically_normal()
                : std::filesystem::canonical(folder, error);
+  std::string all, weights, adapter;
+  if (is_file_) {
+    for (const auto& path : PartsOf(folder)) weights += FactsOfFile(path, is_repo);
+    all = weights;
+  }
+  const std::vector<std::filesystem::path> entries = EntriesOf(whole);
+  for (const auto& path : AddedWeightsOf(folder, entries)) adapter += FactsOfFile(path, is_repo);
+  for (const std::filesystem::path& path : entries) {
+    if (!IsFingerprinted(path)) continue;
+    const std::string facts = FactsOfFile(path, is_repo, /*has_canonical_folder=*/true);
+    all += facts;
+    if (path.extension() == ".safetensors") weights += facts;
+  }
   folder_ = whole;
-  home_ = models_folder + "/quantized/" +
-          (is_repo_ ? CacheFolderOfRepo(repo) : whole.filename().string());
+  home_ = models_folder_ + "/quantized/" +
+          (is_repo ? CacheFolderOfRepo(repo_) : whole.filename().string());
   new_path_ = fmt::format("{}/{}-{}.gguf", home_, type_, Fingerprint(all + adapter));
-  weights_ = Fingerprint(weights + ReadText(folder + "/model.safetensors.index.json").value_or(""));
-  version_ = weights_ + " " + Fingerprint(ReadText(folder + "/config.json").value_or("") + adapter);
+  version_ =
+      Fingerprint(weights + ReadText(folder + "/model.safetensors.index.json").value_or("")) + " " +
+      Fingerprint(ReadText(folder + "/config.json").value_or("") + adapter);
 }
 
-bool QuantizedCopy::IsOfType(const std::string& path) const {
-  return path.ends_with(".gguf") && path.substr(path.rfind('/') + 1).starts_with(type_ + "-");
+std::vector<std::string> QuantizedCopy::Siblings() const {
+  std::vector<std::string> copies;
+  for (const std::filesystem::path& path : EntriesOf(home_)) {
+    if (path.extension() == ".gguf" && path.filename().native().starts_with(type_ + "-"))
+      copies.push_back(path);
+  }
+  return copies;
 }
 
-// Lines of release 0.4.0 lack the content, without which a chmod would cause a new copy.
 bool QuantizedCopy::NeedsNote(const std::string& copy) const {
-  return std::ranges::none_of(NotedSources(copy), [this](const std::string& line) {
-    return line.starts_with(version_) && (is_repo_ || !line.starts_with(version_ + " /"));
+  return std::ranges::none_of(SourcesOf(copy), [this](const CopySource& source) {
+    return source.version == version_ &&
+           (!repo_.empty() || (source.has_times && source.folder == folder_));
   });
 }
 
-// Some settings, such as RoPE's factors, become tensors. After such a change no name leads to the old
-// copy, unless it is that of a repository's commit or of another folder.
-bool QuantizedCopy::IsReplaced(const std::string& copy) const {
-  const std::vector<std::string> lines = NotedSources(copy);
-  const auto is_own = [this](const std::string& line) { return FolderInLine(line) == folder_; };
-  return !is_repo_ && !lines.empty() && (is_file_ || lines.back().starts_with(weights_)) &&
-         std::ranges::all_of(lines, is_own) && !IsHeldCopy(copy);
-}
-
 std::string QuantizedCopy::Path() const {
-  const auto is_own = [this](const std::string& line) { return line.starts_with(version_); };
-  for (const std::filesystem::path& copy : EntriesOf(home_)) {
-    if (IsOfType(copy) && std::ranges::any_of(NotedSources(copy), is_own)) return copy;
+  for (const std::string& copy : Siblings()) {
+    if (std::ranges::count(SourcesOf(copy), version_, &CopySource::version) > 0) return copy;
   }
   return new_path_;
 }
@@ -188,82 +229,180 @@ std::string QuantizedCopy::Path() const {
 // A fingerprint of the bytes that `version_` stands for. Empty if they are unreadable or have changed
 // since, and in a repository, where the names of files are their checksums.
 std::string QuantizedCopy::HashContent() const {
-  if (is_repo_) return "";
+  if (!repo_.empty()) return "";
   std::string sums;
-  std::vector<char> buffer(size_t{1} << 20);
-  std::vector<std::filesystem::path> paths = is_file_ ? PartsOf(folder_) : AddedWeightsOf(folder_);
-  for (const std::filesystem::path& path : EntriesOf(folder_)) {
+  const std::vector<std::filesystem::path> entries = EntriesOf(folder_);
+  std::vector<std::filesystem::path> paths =
+      is_file_ ? PartsOf(folder_) : AddedWeightsOf(folder_, entries);
+  for (const std::filesystem::path& path : entries) {
     const std::string name = path.filename();
     if (path.extension() == ".safetensors" || name == "config.json" ||
         name.ends_with(".index.json"))
       paths.push_back(path);
   }
   for (const std::filesystem::path& path : paths) {
-    sums += path.filename();
-    for (std::ifstream file(path); !file.eof();) {
-      if (!file.read(buffer.data(), std::ssize(buffer)) && !file.eof()) return "";
-      sums += Fingerprint({buffer.data(), static_cast<size_t>(file.gcount())});
-    }
+    const std::string own = PiecewiseFingerprints(path);
+    if (own.empty()) return "";
+    sums.append(path.filename()).append(own);
   }
   return QuantizedCopy("", folder_, "", type_).version_ == version_ ? Fingerprint(sums) : "";
 }
 
 // As Path, but also finds a copy after chmod or chown. Sets `content` only if a copy exists.
 std::string QuantizedCopy::FindByContent(std::string* content) const {
-  for (const std::filesystem::path& copy : EntriesOf(home_)) {
-    if (!IsOfType(copy)) continue;
+  for (const std::string& copy : Siblings()) {
     if (content->empty()) *content = HashContent();
     if (content->empty()) break;
-    if (ReadText(NotePath(copy)).value_or("").find(*content) != std::string::npos) return copy;
+    if (std::ranges::count(SourcesOf(copy), *content, &CopySource::content) > 0) return copy;
   }
   return Path();
 }
 
-std::string QuantizedCopy::Deduplicate(const std::string& written) const {
+StatusOr<std::string> QuantizedCopy::Get(const Writer& write) const {
+  const std::string path = Path();
+  MarkRebuildable(path);
+  if (!NeedsNote(path) && IsIntact(path)) return path;
+  std::unique_ptr<Descriptor> lock;
   std::error_code error;
-  for (const std::filesystem::path& copy : EntriesOf(home_)) {
-    if (!IsOfType(copy) || copy == written) continue;
-    const bool is_same = !is_file_ && HaveSameTensors(written, copy);
-    if (!is_same && !IsReplaced(copy)) continue;
-    const std::string surplus = is_same ? written : copy.string();
-    const std::string repacked = RepackedPath(models_folder_, surplus);
-    std::filesystem::remove(repacked, error);
-    std::filesystem::remove(DigestNotePath(repacked), error);
-    for (const std::string& file : FilesOf(surplus)) std::filesystem::remove(file, error);
-    if (is_same) return copy;
-  }
-  return written;
+  do {  // Another process may remove the empty folder meanwhile.
+    std::filesystem::create_directories(home_, error);
+    if (error) {
+      return Internal("{}: cannot create the folder: {}; --models-dir chooses another place", home_,
+                      error.message());
+    }
+    lock = Lock(home_, /*waits=*/true);
+  } while (lock == nullptr && errno == ENOENT);
+  if (lock == nullptr && errno == EINTR) return MakeStatus(StatusCode::kCancelled, "stopped");
+  // The folder may have changed during the wait.
+  return QuantizedCopy(models_folder_, folder_, repo_, type_).GetLocked(write);
 }
 
-StatusOr<std::string> QuantizedCopy::Get(
-    const std::function<Status(const std::string& path)>& write) const {
-  std::string path = Path();
-  if (!NeedsNote(path) && IsWholeCopy(path)) return path;
-  std::error_code error;
-  std::filesystem::create_directories(home_, error);
-  if (error) {
-    return Internal("{}: cannot create the folder: {}; --models-dir chooses another place", home_,
-                    error.message());
-  }
-  // Another process may be about to drop a copy that has no note yet.
-  const Descriptor lock(::open(home_.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-  if (::flock(lock.get(), LOCK_EX) != 0 && errno == EINTR) {
-    return MakeStatus(StatusCode::kCancelled, "stopped");
-  }
-  path = Path();
-  std::string content;
-  if (!std::filesystem::exists(path, error)) path = FindByContent(&content);
-  if (!IsWholeCopy(path)) {
-    KV_RETURN_IF_ERROR(write(path));
-    path = Deduplicate(path);
+StatusOr<std::string> QuantizedCopy::GetLocked(const Writer& write) const {
+  if (folder_.empty()) return NotFound("the model's folder was removed before it was quantized");
+  std::string path = Path(), content;
+  if (VersionOfFile(path).empty()) path = FindByContent(&content);
+  if (!IsIntact(path)) {
+    KV_ASSIGN_OR_RETURN(path, Write(path, write));
     content.clear();  // The folder may have changed meanwhile.
   }
-  if (!NeedsNote(path)) return path;
   // In a read-only folder the copy is still found by its name.
-  if (std::ofstream note(NotePath(path), std::ios::app); note.is_open())
-    note << version_ << ' ' << (content.empty() ? HashContent() : content) << ' ' << folder_
-         << '\n';
+  if (NeedsNote(path) && HasWritableFolder(path)) Note(path, content);
   return path;
+}
+
+// Returns `path`, or an earlier copy that has the same tensors.
+StatusOr<std::string> QuantizedCopy::Write(const std::string& path, const Writer& write) const {
+  const bool is_new = VersionOfFile(path).empty();
+  // Until its source is noted, the copy must not look like one of release 0.3.0.
+  if (is_new) KeepText(SourcesPath(path), kUnusedNote).IgnoreError();
+  const Status written = write(path);
+  std::error_code error;
+  if (!written.ok() && is_new) std::filesystem::remove(SourcesPath(path), error);
+  KV_RETURN_IF_ERROR(written);
+  SealCopy(path, "");
+  if (!is_new || is_file_) return path;
+  for (const std::string& copy : Siblings()) {
+    if (copy != path && HaveSameTensors(path, copy) && IsIntact(copy)) return copy;
+  }
+  return path;
+}
+
+void QuantizedCopy::Note(const std::string& copy, std::string content) const {
+  const int64_t now_ns =
+      std::chrono::nanoseconds(std::chrono::system_clock::now().time_since_epoch()).count();
+  int64_t first_ns = now_ns;
+  std::string note;
+  std::vector<std::string> previous;
+  for (const std::string& sibling : Siblings()) {
+    for (const CopySource& source : SourcesOf(sibling)) {
+      if (sibling == copy) note += source.line + '\n';
+      if (source.folder != folder_) continue;
+      first_ns = std::min(first_ns, source.first_ns);
+      if (source.version == version_ && content.empty()) content = source.content;
+      if (sibling != copy && source.has_times && repo_.empty()) previous.push_back(sibling);
+    }
+  }
+  if (content.empty()) content = HashContent();
+  note += fmt::format("{} {}@{}@{} {}\n", version_, content, first_ns, now_ns, folder_);
+  if (!KeepText(SourcesPath(copy), note).ok()) return;
+  for (const std::string& sibling : previous) Release(sibling, folder_).IgnoreError();
+}
+
+std::vector<CopySource> QuantizedCopy::SourcesOf(const std::string& copy) {
+  constexpr size_t kWordSize = 16, kVersionSize = 2 * kWordSize + 1;
+  const std::vector<std::string> lines = LinesOfNote(SourcesPath(copy));
+  std::vector<CopySource> sources;
+  for (const std::string& line : lines) {
+    const size_t slash = line.find('/');
+    if (slash == std::string::npos || slash <= kVersionSize) continue;
+    const std::string rest = line.substr(kVersionSize + 1, slash - kVersionSize - 1);
+    const size_t end = std::min(rest.find_first_of("@ "), rest.size());
+    CopySource source = {line, line.substr(0, kVersionSize), rest.substr(0, end),
+                         line.substr(slash)};
+    source.has_times = std::sscanf(rest.c_str() + end, "@%" SCNd64 "@%" SCNd64, &source.first_ns,
+                                   &source.noted_ns) == 2;
+    if (!source.has_times) {
+      // Release 0.6.0 gave the name of a shared copy to the folder of its last line.
+      source.first_ns = ModifiedNs(copy) - std::ssize(sources);
+      source.noted_ns = ModifiedNs(&line == &lines.back() ? SourcesPath(copy) : copy);
+    }
+    sources.push_back(std::move(source));
+  }
+  return sources;
+}
+
+std::string QuantizedCopy::FolderOf(const std::string& copy) {
+  const std::vector<CopySource> sources = SourcesOf(copy);
+  return sources.empty() ? "" : sources.back().folder;
+}
+
+std::string QuantizedCopy::SettingsPath(const std::string& copy, const std::string& folder) {
+  std::error_code error;
+  const std::string whole = std::filesystem::weakly_canonical(folder, error);
+  const std::string own = OwnSettingsPath(copy, whole);
+  const std::vector<CopySource> sources = SourcesOf(copy);
+  const bool is_further = !sources.empty() && sources.front().folder != whole &&
+                          NameOf(copy).find('/') == std::string::npos && !LacksWeights(whole);
+  return is_further || std::filesystem::exists(own, error) ? own : copy + ".settings";
+}
+
+bool QuantizedCopy::IsIntact(const std::string& copy) {
+  const std::vector<std::string> note = LinesOfNote(ChecksumPath(copy));
+  if (note.size() == 3 && note[1] == Fingerprint(note[0]))
+    return note[2] == VersionOfFile(copy) || SealCopy(copy, note[0]);
+  return HasItsFirstTensors(copy) && (!HasWritableFolder(copy) || SealCopy(copy, ""));
+}
+
+void QuantizedCopy::Distrust(const std::string& copy) {
+  (void)::utimensat(AT_FDCWD, copy.c_str(), nullptr, 0);
+}
+
+std::unique_ptr<Descriptor> QuantizedCopy::Lock(const std::string& home, bool waits) {
+  auto lock =
+      std::make_unique<Descriptor>(::open(home.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (lock->get() < 0) return nullptr;
+  // Some network file systems have no locks.
+  if (::flock(lock->get(), waits ? LOCK_EX : LOCK_EX | LOCK_NB) != 0 &&
+      (errno == EINTR || errno == EWOULDBLOCK))
+    return nullptr;
+  struct stat held = {}, named = {};
+  const bool was_removed = ::fstat(lock->get(), &held) == 0 &&
+                           (::stat(home.c_str(), &named) != 0 || held.st_ino != named.st_ino);
+  return was_removed ? Lock(home, waits) : std::move(lock);
+}
+
+Status QuantizedCopy::Release(const std::string& copy, const std::string& folder) {
+  std::string note;
+  for (const CopySource& source : SourcesOf(copy)) {
+    if (source.folder != folder) note += source.line + '\n';
+  }
+  KV_RETURN_IF_ERROR(KeepText(SourcesPath(copy), note.empty() ? kUnusedNote : note));
+  ::unlink(OwnSettingsPath(copy, folder).c_str());
+  return OkStatus();
+}
+
+bool QuantizedCopy::IsUnused(const std::string& copy) {
+  return LinesOfNote(SourcesPath(copy)) == std::vector<std::string>{kUnusedNote};
 }
 
 std::unique_ptr<Descriptor> QuantizedCopy::Hold(const std::string& path) {
@@ -273,11 +412,6 @@ std::unique_ptr<Descriptor> QuantizedCopy::Hold(const std::string& path) {
   auto file = std::make_unique<Descriptor>(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
   (void)::flock(file->get(), LOCK_SH);
   return file;
-}
-
-std::string QuantizedCopy::FolderOf(const std::string& copy) {
-  const std::vector<std::string> lines = NotedSources(copy);
-  return lines.empty() ? "" : FolderInLine(lines.back());
 }
 
 bool QuantizedCopy::IsKept(const std::string& path, const std::string& models_folder) {
@@ -295,13 +429,15 @@ std::string QuantizedCopy::NameOf(const std::string& copy) {
   return (repo.empty() ? home : repo) + ":" + file.substr(0, file.rfind('-'));
 }
 
-std::vector<std::string> QuantizedCopy::FilesOf(const std::string& copy) {
-  return {copy, NotePath(copy), RevisionsPath(copy), CheckedPath(copy),
-          SavedSettings::PathFor(copy)};
+std::vector<std::string> QuantizedCopy::InputsOf(const std::string& folder) {
+  const std::vector<std::filesystem::path> entries = EntriesOf(folder);
+  std::vector<std::filesystem::path> paths =
+      entries.empty() ? PartsOf(folder) : AddedWeightsOf(folder, entries);
+  std::ranges::copy_if(entries, std::back_inserter(paths), IsFingerprinted);
+  return {paths.begin(), paths.end()};
 }
 
-bool QuantizedCopy::LacksOriginal(const std::string& copy) {
-  const std::string folder = FolderOf(copy);
+bool QuantizedCopy::LacksWeights(const std::string& folder) {
   std::error_code error;
   if (folder.empty() || std::filesystem::is_regular_file(folder, error)) return false;
   const std::string adapter = AdapterOf(folder);
@@ -315,21 +451,20 @@ bool QuantizedCopy::LacksOriginal(const std::string& copy) {
          std::ranges::none_of(EntriesOf(folder), has_weights);
 }
 
-std::string QuantizedCopy::FindWithoutOriginal(const std::string& models_folder,
-                                               const RepoName& name) {
-  std::map<std::filesystem::file_time_type, std::string> by_date;
-  for (const auto& copy : EntriesOf(models_folder + "/quantized/" + CacheFolderOfRepo(name.repo))) {
-    if (copy.extension() != ".gguf" || NameOf(copy) != name.repo + ":" + name.type) continue;
-    if (std::ranges::count(LinesOfNote(RevisionsPath(copy)), name.revision) == 0) continue;
-    std::error_code error;
-    by_date[std::filesystem::last_write_time(copy, error)] = copy;
-  }
-  const std::string newest = by_date.empty() ? "" : by_date.rbegin()->second;
-  return LacksOriginal(newest) && IsWholeCopy(newest) ? newest : "";
+std::vector<std::string> QuantizedCopy::RevisionsOf(const std::string& copy) {
+  return LinesOfNote(RevisionsPath(copy));
 }
 
 void QuantizedCopy::NoteRevision(const std::string& copy, const std::string& revision) {
-  if (std::ranges::count(LinesOfNote(RevisionsPath(copy)), revision) > 0) return;
+  // The copy that a branch has left keeps the name of its commit.
+  for (const std::filesystem::path& other : EntriesOf(std::filesystem::path(copy).parent_path())) {
+    if (other.extension() != ".gguf" || other == copy || NameOf(other) != NameOf(copy)) continue;
+    std::vector<std::string> revisions = RevisionsOf(other);
+    if (std::erase(revisions, revision) == 0) continue;
+    revisions.push_back(CommitInPath(FolderOf(other)));
+    std::ofstream(RevisionsPath(other)) << JoinTexts(revisions, "\n") << '\n';
+  }
+  if (std::ranges::count(RevisionsOf(copy), revision) > 0) return;
   std::ofstream(RevisionsPath(copy), std::ios::app) << revision << '\n';
 }
 
@@ -339,7 +474,7 @@ std::string QuantizedCopy::BindToSnapshot(const std::string& copy, const std::st
   const std::filesystem::path file = copy;
   const std::string models_folder = file.parent_path().parent_path().parent_path();
   std::vector<std::string> revisions = RepoFiles::CachedRevisions(name->repo, hub_cache);
-  std::ranges::copy(LinesOfNote(RevisionsPath(copy)), std::back_inserter(revisions));
+  std::ranges::copy(RevisionsOf(copy), std::back_inserter(revisions));
   revisions.push_back(std::filesystem::path(FolderOf(copy)).filename());  // A commit.
   std::filesystem::path chosen;
   std::string note;

@@ -4,10 +4,12 @@
 // the file lists the versions of these that are known to give its tensors. An unknown version with unknown
 // content is quantized, and the result is dropped if an earlier copy has the same tensors.
 // The copy of a GGUF file is used whole, with its metadata, so every change of that file replaces it.
+// This class deletes no copy: it takes a source out of the notes, and catalog/removal.h does the rest.
 // Several processes may ask for a copy at once. Thread: any.
 #ifndef KVASIR_HUB_QUANTIZED_COPY_H_
 #define KVASIR_HUB_QUANTIZED_COPY_H_
 
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <string>
@@ -19,58 +21,87 @@
 
 namespace kvasir {
 
+// A line of the note: "WEIGHTS CONFIG [CONTENT][@FIRST@NOTED] FOLDER". Releases before 0.7.0 wrote no
+// times, so the dates of the files stand in for them.
+struct CopySource {
+  std::string line;
+  std::string version;  // The first two words.
+  std::string content;
+  std::string folder;
+  int64_t first_ns = 0;  // When the folder got its first copy of this type.
+  int64_t noted_ns = 0;
+  bool has_times = false;
+};
+
 class QuantizedCopy {
  public:
-  // `repo` is OWNER/REPO, or empty for a folder of the user's. `folder` may be a GGUF file.
-  QuantizedCopy(const std::string& models_folder, const std::string& folder,
-                const std::string& repo, std::string type);
+  using Writer = std::function<Status(const std::string& path)>;
 
+  // `repo` is OWNER/REPO, or empty for a folder of the user's. `folder` may be a GGUF file.
+  QuantizedCopy(std::string models_folder, const std::string& folder, std::string repo,
+                std::string type);
+
+  const std::string& version() const { return version_; }  // As in CopySource.
   // Where the copy is, or would be written.
   std::string Path() const;
-  // Returns its path. If it is missing or damaged, `write` is called first.
-  StatusOr<std::string> Get(const std::function<Status(const std::string& path)>& write) const;
+  // Returns its path. If it is missing or damaged, `write` is called first. A folder of the user's is
+  // then released from its previous copy, unless only an earlier release has used that.
+  StatusOr<std::string> Get(const Writer& write) const;
 
-  static std::string NotePath(const std::string& copy) { return copy + ".sources"; }
+  static std::vector<CopySource> SourcesOf(const std::string& copy);  // The oldest first.
   // The folder that a copy was last made of. Empty if that is not known.
   static std::string FolderOf(const std::string& copy);
   // Whether `path` is one of the copies in this models folder.
   static bool IsKept(const std::string& path, const std::string& models_folder);
-  static std::string NameOf(const std::string& copy);  // As `kvasir list` shows it.
-  // The copy, and the small files beside it.
-  static std::vector<std::string> FilesOf(const std::string& copy);
+  static std::string NameOf(const std::string& copy);  // LABEL:TYPE or OWNER/REPO:TYPE.
   // A DigestNote that says that the copy has computed finite logits.
   static std::string CheckedPath(const std::string& copy) { return copy + ".checked"; }
+  // For the SavedSettings of one of its folders. Folders with the same tensors may differ in those.
+  static std::string SettingsPath(const std::string& copy, const std::string& folder);
+  // Whether the copy has the bytes that were written. Reads it only if it was touched.
+  static bool IsIntact(const std::string& copy);
+  // Makes IsIntact read it again.
+  static void Distrust(const std::string& copy);
 
-  // Whether the weights that the copy was made of are gone. False for other files.
-  static bool LacksOriginal(const std::string& copy);
-  // The newest such copy of the name's type and revision. Empty if there is none.
-  static std::string FindWithoutOriginal(const std::string& models_folder, const RepoName& name);
-  // Notes a revision that has led to a copy, for that search.
+  // The files of a folder or a GGUF model that decide its answers.
+  static std::vector<std::string> InputsOf(const std::string& folder);
+  // Whether the weights of a copy's folder are gone. False for an empty name.
+  static bool LacksWeights(const std::string& folder);
+
+  // The revisions of its repository that have led to a copy.
+  static std::vector<std::string> RevisionsOf(const std::string& copy);
   static void NoteRevision(const std::string& copy, const std::string& revision);
   // Commits can share a copy, but differ in their settings. Returns the snapshot whose settings should
   // outlast the original, which is main's if possible. Only its revisions stay in the note.
   static std::string BindToSnapshot(const std::string& copy, const std::string& hub_cache);
 
-  // For a server that will open `path` later. If that is a copy, Get keeps it while the result lives.
+  // Excludes other writers from the folder of a label's copies. Null if that is missing, or busy
+  // without `waits`, or after Ctrl-C.
+  static std::unique_ptr<Descriptor> Lock(const std::string& home, bool waits);
+  // Takes a folder out of the note. REQUIRES: Lock.
+  static Status Release(const std::string& copy, const std::string& folder);
+  // Whether all its sources were released. A copy of release 0.3.0 has no note, and is not unused.
+  static bool IsUnused(const std::string& copy);
+  // For a process that has yet to load `path`. If that is a copy, it stays while the result lives.
   static std::unique_ptr<Descriptor> Hold(const std::string& path);
 
  private:
-  bool IsOfType(const std::string& path) const;
+  std::vector<std::string> Siblings() const;  // The copies of this label and type.
   bool NeedsNote(const std::string& copy) const;
   std::string HashContent() const;
   std::string FindByContent(std::string* content) const;
-  bool IsReplaced(const std::string& copy) const;
-  std::string Deduplicate(const std::string& written) const;
+  StatusOr<std::string> GetLocked(const Writer& write) const;
+  StatusOr<std::string> Write(const std::string& path, const Writer& write) const;
+  void Note(const std::string& copy, std::string content) const;
 
-  std::string type_;
-  bool is_repo_;
-  bool is_file_;
   std::string models_folder_;
+  std::string repo_;
+  std::string type_;
+  bool is_file_;
   std::string folder_;
   std::string home_;      // The folder of the copies.
   std::string new_path_;  // For a copy that is written now.
-  std::string weights_;   // A fingerprint. A note's lines are "WEIGHTS CONFIG [CONTENT] FOLDER".
-  std::string version_;   // The first two words of such a line.
+  std::string version_;
 };
 
 }  // namespace kvasir

@@ -51,15 +51,6 @@ Status LinkTo(const std::filesystem::path& target, const std::filesystem::path& 
                   error.message());
 }
 
-Status KeepText(const std::string& path, const std::string& text) {
-  if (ReadText(path).value_or("") == text) return OkStatus();
-  KV_RETURN_IF_ERROR(MakeParentOf(path));
-  KV_ASSIGN_OR_RETURN(WholeFile file,
-                      WholeFile::Create(path, text.size(), WholeFile::Existing::kReplace));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
-  return file.Commit();
-}
-
 std::map<std::string, RepoFiles::File> FilesBelow(const std::string& folder) {
   std::map<std::string, RepoFiles::File> files;
   std::error_code error;
@@ -276,5 +267,20 @@ std::string RepoOfCacheFolder(const std::string& folder) {
 }
 
 bool IsCommit(std::string_view revision) { return IsHash(revision, kSha1Digits); }
+
+std::string CommitInPath(const std::string& path) {
+  constexpr std::string_view kSnapshots = "/snapshots/";
+  const size_t at = path.rfind(kSnapshots);
+  return at == std::string::npos ? "" : path.substr(at + kSnapshots.size(), kSha1Digits);
+}
+
+Status KeepText(const std::string& path, const std::string& text) {
+  if (ReadText(path).value_or("") == text) return OkStatus();
+  KV_RETURN_IF_ERROR(MakeParentOf(path));
+  KV_ASSIGN_OR_RETURN(WholeFile file,
+                      WholeFile::Create(path, text.size(), WholeFile::Existing::kReplace));
+  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
+  return file.Commit();
+}
 
 }  // namespace kvasir

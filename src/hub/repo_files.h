@@ -83,6 +83,11 @@ std::string CacheFolderOfRepo(const std::string& repo);
 std::string RepoOfCacheFolder(const std::string& folder);
 
 bool IsCommit(std::string_view revision);
+// The commit of a snapshot, or of a file in one. Empty for other paths.
+std::string CommitInPath(const std::string& path);
+
+// Gives the file this content in one step, unless it has it.
+Status KeepText(const std::string& path, const std::string& text);
 
 }  // namespace kvasir
 

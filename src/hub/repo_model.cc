@@ -14,7 +14,7 @@
 #include "hub/encoder_folder.h"
 #include "hub/family.h"
 #include "hub/file_pieces.h"
-#include "hub/kept_models.h"
+#include "hub/folder_weights.h"
 #include "hub/safetensors.h"
 #include "hub/text_files.h"
 #include "hub/vector_files.h"

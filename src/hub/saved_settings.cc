@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 #include "hub/adapted_folder.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "io/mapped_file.h"
 #include "io/whole_file.h"
 
@@ -29,13 +29,6 @@ uint64_t SettingsChecksum(std::string_view file) {
   return XXH3_64bits(file.data(), file.size());
 }
 
-std::string VersionOfFile(const std::string& path) {
-  struct stat file = {};
-  if (::stat(path.c_str(), &file) != 0) return "";
-  return fmt::format("{} {} {}.{}\n", path, file.st_size, file.st_ctim.tv_sec,
-                     file.st_ctim.tv_nsec);
-}
-
 }  // namespace
 
 uint64_t SavedSettings::StampOf(const std::string& folder) {
@@ -46,7 +39,7 @@ uint64_t SavedSettings::StampOf(const std::string& folder) {
   std::error_code error;
   for (const std::string& place : {folder, AdapterOf(folder)}) {
     for (const std::filesystem::path& path : EntriesOf(std::filesystem::canonical(place, error))) {
-      versions += VersionOfFile(path);
+      versions += path.native() + VersionOfFile(path);
       // These are the files of sentence-transformers' modules.
       versions += VersionOfFile(path / "config.json");
       versions += VersionOfFile(path / "model.safetensors");
@@ -55,8 +48,8 @@ uint64_t SavedSettings::StampOf(const std::string& folder) {
   return XXH3_64bits(versions.data(), versions.size());
 }
 
-std::optional<SavedSettings> SavedSettings::Read(const std::string& copy) {
-  const StatusOr<MappedFile> file = MappedFile::Open(PathFor(copy));
+std::optional<SavedSettings> SavedSettings::Read(const std::string& path) {
+  const StatusOr<MappedFile> file = MappedFile::Open(path);
   SettingsStart start;
   if (!file.ok() || file->bytes().size() < sizeof(start)) return std::nullopt;
   std::string_view rest(reinterpret_cast<const char*>(file->bytes().data()), file->bytes().size());
@@ -76,15 +69,14 @@ std::optional<SavedSettings> SavedSettings::Read(const std::string& copy) {
   return settings;
 }
 
-void SavedSettings::Write(const std::string& copy) const {
+void SavedSettings::Write(const std::string& path) const {
   SettingsStart start = {0, stamp, has_mtp_layer};
   std::string bytes(reinterpret_cast<const char*>(&start), sizeof(start));
   for (const std::string& warning : warnings) bytes.append(warning).push_back('\0');
   bytes.append(1, '\0').append(header);
   start.checksum = SettingsChecksum(bytes);
   std::memcpy(bytes.data(), &start, sizeof(start));
-  StatusOr<WholeFile> file =
-      WholeFile::Create(PathFor(copy), bytes.size(), WholeFile::Existing::kReplace);
+  StatusOr<WholeFile> file = WholeFile::Create(path, bytes.size(), WholeFile::Existing::kReplace);
   if (file.ok() && file->WriteAt(0, std::as_bytes(std::span(bytes))).ok())
     file->Commit().IgnoreError();
 }

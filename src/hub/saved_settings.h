@@ -15,12 +15,11 @@ namespace kvasir {
 struct SavedSettings {
   // Changes with every file that the settings come from, and with the program that reads them.
   static uint64_t StampOf(const std::string& folder);
-  static std::string PathFor(const std::string& copy) { return copy + ".settings"; }
 
   // nullopt if the file is missing or damaged.
-  static std::optional<SavedSettings> Read(const std::string& copy);
+  static std::optional<SavedSettings> Read(const std::string& path);
   // If that fails, the next start reads the folder again.
-  void Write(const std::string& copy) const;
+  void Write(const std::string& path) const;
 
   uint64_t stamp = 0;
   bool has_mtp_layer = false;

@@ -19,7 +19,7 @@
 #include "base/byte_size.h"
 #include "base/mutex.h"
 #include "hub/checked_mapping.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "io/page_reader.h"
 #include "io/read_faults.h"
 #include "io/whole_file.h"

@@ -266,7 +266,8 @@ void RouteDoor::HandleModel(const Exchange& exchange) {
     ReplyRouteError(*exchange, ModelNotFound(Excerpt(exchange->request().path_parameter),
                                              host_->OfferedNames()));
   };
-  if (host_ != nullptr) return reply(host_->Entries(/*for_router=*/false));
+  if (host_ != nullptr)
+    return reply(host_->Entries(/*for_router=*/false, /*with_other_names=*/true));
   lists_.Collect(std::string(ShownKey(exchange->request())), reply);
 }
 
@@ -284,7 +285,8 @@ void RouteDoor::HandleOllamaModels(const Exchange& exchange) {
       refusal = host_->WhyRefused(OllamaModelOf(exchange->request().body));
     ReplyRouteError(*exchange, refusal.value_or(*answer.error));
   };
-  if (host_ != nullptr) return reply(host_->Entries(/*for_router=*/false));
+  const bool names_model = exchange->request().method == "POST";
+  if (host_ != nullptr) return reply(host_->Entries(/*for_router=*/false, names_model));
   lists_.Collect(std::string(ShownKey(exchange->request())), reply);
 }
 

@@ -66,7 +66,7 @@ Json CapabilitiesOf(const GgufFile& file, const std::string& family,
 
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
                    const ServerConfig& config) {
-  const ModelPreset& preset = config.preset;
+  const ModelPreset& preset = config.model.preset;
   const GgufFile& file = source.gguf();
   const std::string family(file.FindString("general.architecture").value_or(""));
   uint64_t parameter_count = 0;
@@ -94,7 +94,7 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
 
 Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,
                           ServedModel* served) {
-  const ModelPreset& preset = config.preset;
+  const ModelPreset& preset = config.model.preset;
   KV_ASSIGN_OR_RETURN(const GenerationParameters ollamas,
                       ReadOllamaParameters(preset.parameters, recommended));
   KV_ASSIGN_OR_RETURN(served->ollama_sampling, config.sampling.Defaults(ollamas.sequence.sampling));

@@ -47,7 +47,7 @@ bool WouldGainFromFast(LoadedModel& model) {
 
 // Mapped experts come from a repacked copy, and Kvasir copies none of Ollama's models unasked.
 Status CheckCopyIsAllowed(const ServerConfig& config, const MemoryPlan& plan) {
-  if (!plan.maps_experts || !config.preset.is_ollamas() || NamesWeightFolder(config.model))
+  if (!plan.maps_experts || !config.model.preset.is_ollamas() || NamesWeightFolder(config.model))
     return OkStatus();
   return ResourceExhausted(
       "it does not fit into the available memory, and Kvasir does not copy Ollama's models "
@@ -192,7 +192,7 @@ Status Server::ServeDecoder(ServedModel* served) {
     served->unlimited_context_tokens = model.config().context_length;
   }
   KV_RETURN_IF_ERROR(SetRequestDefaults(config_, text.sampling(), served));
-  if (config_.preset.is_ollamas() && own_source.empty()) {
+  if (config_.model.preset.is_ollamas() && own_source.empty()) {
     LogLine(fmt::format("{}: Ollama's Go template is not used; {}", config_.served_names.front(),
                         served->chat_template.has_value()
                             ? "prompts follow the Jinja template in the GGUF file"

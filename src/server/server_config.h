@@ -11,7 +11,6 @@
 #include <vector>
 
 #include "api/service.h"
-#include "hub/local_models.h"
 #include "server/flags/http_flags.h"
 #include "server/flags/sampling_flags.h"
 #include "server/flags/thinking_flags.h"
@@ -36,7 +35,6 @@ struct ServerConfig {
   StoreFlags stores;
   std::vector<std::string> served_names;
   bool strict_model = false;
-  ModelPreset preset;
 
   uint32_t max_batch = 32;
   uint32_t max_batch_tokens = 512;

@@ -13,9 +13,9 @@
 #include "base/machine_share.h"
 #include "bucket/bucket_store.h"
 #include "bucket/credentials.h"
+#include "catalog/catalog.h"
 #include "cluster/dns_members.h"
 #include "cluster/membership.h"
-#include "hub/kept_names.h"
 #include "io/home_path.h"
 #include "io/log.h"
 #include "io/text_file.h"
@@ -300,7 +300,7 @@ Status StoreOpener::OpenHostMemory(const KvLayout& layout, const AllocateMemory&
 }
 
 void StoreOpener::NameModel(const ModelFlags& model, const std::string& served_name) {
-  model_name_ = KeptNameOf(model.path, ModelsFolder(model.models_dir));
+  model_name_ = KeptNameOf(model, ModelsFolder(model.models_dir));
   // Ollama names its files by their checksums.
   if (!served_name.empty() && model_name_.find("/sha256-") != std::string::npos)
     model_name_ = served_name;

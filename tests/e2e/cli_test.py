@@ -68,7 +68,8 @@ class HelpTest(ProgramTest):
         self.assertIn("Measure speed: model, kernels, serve", self.works("--help").stdout.decode())
 
     def test_no_command(self):
-        self.fails(says="no command")
+        self.assertEqual(self.works().stdout, self.works("--help").stdout)
+        self.fails("stop", says="Ctrl-C")
         self.fails("bench", says="model")
 
 

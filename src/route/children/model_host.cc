@@ -22,6 +22,10 @@ namespace {
 // Longer than a server waits for its stores.
 constexpr TimeUs kChildStopLimitUs = 60'000'000;
 
+bool HasName(const HostedModel& model, std::string_view name) {
+  return std::ranges::count(model.names, name) + std::ranges::count(model.other_names, name) > 0;
+}
+
 }  // namespace
 
 ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
@@ -45,12 +49,12 @@ void ModelHost::Offer(HostedModel offer) {
     fleet_.SetEngines(ListedAddresses());
     model = models_.insert(model, Model());
   }
-  const bool has_new_manifest = offer.preview.digest != model->offer.preview.digest;
+  const bool has_new_version = offer.version != model->offer.version;
   model->offer = std::move(offer);
   model->is_encoder = !model->offer.preview.task.empty();
   if (model->state != State::kAsleep) {
-    model->is_outdated |= has_new_manifest;
-    if (has_new_manifest) Plan();
+    model->is_outdated |= has_new_version;
+    if (has_new_version) Plan();
     return;
   }
   model->shown.context_tokens = model->offer.preview.context_tokens;
@@ -72,7 +76,7 @@ void ModelHost::ReleaseIfGone(uint32_t engine) {
 
 bool ModelHost::Lists(std::string_view name) const {
   return std::ranges::any_of(models_, [name](const Model& model) {
-    return model.is_offered() && std::ranges::count(model.offer.names, name) > 0;
+    return model.is_offered() && HasName(model.offer, name);
   });
 }
 
@@ -96,14 +100,16 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view 
   std::vector<uint32_t> with_type;
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
     if (!models_[engine].is_offered()) continue;
-    const std::vector<std::string>& names = models_[engine].offer.names;
-    if (std::ranges::count(names, name) > 0) return engine;
+    const HostedModel& offer = models_[engine].offer;
+    if (HasName(offer, name)) return engine;
     // To Ollama, case does not matter, and a name without a tag means only NAME:latest.
-    const std::string& own = names.front();
-    const bool fits = models_[engine].offer.preview.digest.empty()
-                          ? own.substr(0, own.rfind(':')) == name
-                          : EqualsIgnoreCase(own, name) || EqualsIgnoreCase(own, other);
-    if (fits) with_type.push_back(engine);
+    const auto fits = [&](const std::string& own) {
+      return offer.preview.digest.empty()
+                 ? own.substr(0, own.rfind(':')) == name
+                 : EqualsIgnoreCase(own, name) || EqualsIgnoreCase(own, other);
+    };
+    if (fits(offer.names.front()) || std::ranges::any_of(offer.other_names, fits))
+      with_type.push_back(engine);
   }
   const bool is_unknown = with_type.empty() && alias == aliases_.end() && !refuses_unknown_names_;
   // Encoders that --all finds do not take the unknown names away from a single chat model.
@@ -236,16 +242,22 @@ void ModelHost::Plan() {
   }
   std::erase_if(tickets, [](const auto& ticket) { return ticket->error.has_value(); });
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
+    const auto runs = [engine](const SwapTicket& one) {
+      return one.engine == engine && one.admitted;
+    };
+    if (models_[engine].is_outdated && std::ranges::none_of(wishes, runs))
+      Stop(engine, "because it has a new version");
     if (std::ranges::count(wishes, engine, &SwapTicket::engine) > 0) continue;
     if (std::exchange(models_[engine].wants_sleep, false)) Stop(engine, "as a client has asked");
-    if (models_[engine].is_outdated) Stop(engine, "because its manifest has changed");
   }
   const SwapPlan plan =
       PlanSwaps(limits_, std::vector<SwapModel>(models_.begin(), models_.end()), wishes, now);
   for (const uint32_t engine : plan.idle) Stop(engine, "because it is idle");
   for (size_t i = 0; i < tickets.size(); ++i) {
     ModelTicket& ticket = *tickets[i];
-    if (plan.admitted[i] && !std::exchange(ticket.admitted, true))
+    // Under steady load, an outdated server would otherwise never stop.
+    if (plan.admitted[i] && !models_[ticket.engine].is_outdated &&
+        !std::exchange(ticket.admitted, true))
       models_[ticket.engine].admitted_at = now;
     ticket.ready = ticket.admitted && is_ready(ticket.engine);
   }
@@ -378,7 +390,7 @@ Json ModelHost::Stores(bool with_problems) const {
   return stores;
 }
 
-Json ModelHost::Entries(bool for_router) const {
+Json ModelHost::Entries(bool for_router, bool with_other_names) const {
   uint64_t bytes = 0, running = 0;
   for (const Model& model : models_) {
     bytes += model.state != State::kAsleep ? model.bytes : 0;
@@ -401,7 +413,10 @@ Json ModelHost::Entries(bool for_router) const {
       const TimeUs left_us = model.used_at + limits_.sleep_after_us - fleet_.Now();
       card["expires"] = static_cast<uint64_t>(std::time(nullptr) + left_us / 1'000'000);
     }
-    for (const std::string& id : model.offer.names) {
+    std::vector<std::string> ids = model.offer.names;
+    if (with_other_names || for_router || !model.offer.preview.digest.empty())
+      ids.insert(ids.end(), model.offer.other_names.begin(), model.offer.other_names.end());
+    for (const std::string& id : ids) {
       entries.push_back({{"id", id},
                          {"object", "model"},
                          {"created", created_},

@@ -54,6 +54,8 @@ struct HostedModel {
   size_t places = SIZE_MAX;  // The requests that its server runs and queues.
   ModelPreview preview = {};
   std::string found_at = {};  // Its file or folder, unless the operator has named the model.
+  std::string version = {};   // If it changes, a running server is replaced.
+  std::vector<std::string> other_names = {};  // Under which the same model was found.
 };
 
 struct ModelTicket : SwapTicket {
@@ -117,7 +119,8 @@ class ModelHost {
   void StopAll();
   bool has_stopped() const { return has_stopped_.load(); }  // Thread: any.
 
-  Json Entries(bool for_router) const;             // For GET /v1/models.
+  // For GET /v1/models. Routers always get the other names, and so do users for Ollama's models.
+  Json Entries(bool for_router, bool with_other_names = false) const;
   Json Stores(bool with_problems) const;           // For GET /health.
   Json Waiting(uint32_t tenant, uint64_t client);  // For GET /v1/requests.
   void AppendMetrics(PrometheusText* out) const;
@@ -131,7 +134,7 @@ class ModelHost {
     std::weak_ptr<void> kept_asleep;
     uint64_t starts = 0;
     bool wants_sleep = false;
-    bool is_outdated = false;  // It runs with the settings of an earlier manifest.
+    bool is_outdated = false;  // It runs with an earlier version.
     bool is_asked = false;     // For its list of models, in kJoining.
     std::string problem = {};  // Why its last start has failed.
     GrowingPause pause{10'000'000, 600'000'000};

@@ -11,12 +11,13 @@
 #include <utility>
 
 #include "base/worker_team.h"
+#include "catalog/ollama_store.h"
+#include "catalog/removal.h"
+#include "catalog/resolve.h"
 #include "engine/text_model.h"
 #include "gguf/quoted_text.h"
 #include "hub/adapted_folder.h"
-#include "hub/kept_models.h"
-#include "hub/kept_names.h"
-#include "hub/local_models.h"
+#include "hub/folder_weights.h"
 #include "hub/lora.h"
 #include "hub/quantize.h"
 #include "hub/quantized_copy.h"
@@ -103,7 +104,8 @@ std::string FileToConvert(const std::string& typed, const std::string& models_fo
 StatusOr<std::string> GetCopy(
     const QuantizedCopy& copy, bool quiet,
     const std::function<Status(const std::string& path, const QuantizeProgress&)>& quantize) {
-  return copy.Get([&](const std::string& path) {
+  StatusOr<std::string> kept = copy.Get([&](const std::string& path) {
+    if (PathExists(path)) LogLine(fmt::format("warning: {} is damaged, so it is made again", path));
     if (!quiet) PrintError("quantizing to {}\n", path);
     ProgressBar bar("quantizing");
     return quantize(path, [&](double share) {
@@ -111,6 +113,8 @@ StatusOr<std::string> GetCopy(
       return !Interrupted().load();
     });
   });
+  RemoveDeadFiles(kept.ok() ? *kept : copy.Path());
+  return kept;
 }
 
 StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
@@ -427,25 +431,30 @@ Status CheckLoadable(const ModelSource& source) {
   return CheckRoomFor(source);
 }
 
-ModelPath WithKeptName(const std::string& typed, const std::string& models_dir,
-                       WithoutType without_type) {
+std::optional<LocalModel> FindInCatalog(const std::string& typed, const std::string& models_dir,
+                                        WithoutType without_type) {
   const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
-  if (typed.empty() || !hub.ok()) return {typed, ""};
-  const std::string name = WithoutHubPage(typed);
+  if (typed.empty() || !hub.ok()) return std::nullopt;
   const std::string usual_type = without_type == WithoutType::kFast ? "R8"
                                  : without_type == WithoutType::kOriginal
                                      ? std::string(kSafetensorsType)
                                      : "";
-  ModelPath kept = FindKeptName(name, usual_type, ModelsFolder(models_dir), hub->cache);
-  if (kept.path == name) kept.path = typed;
-  return kept;
+  const CatalogPlaces places = {ModelsFolder(models_dir), hub->cache, OllamaStores()};
+  const std::string name = WithoutHubPage(typed);
+  std::optional<LocalModel> model = ResolveToRun(name, usual_type, places);
+  // Ollama's names may begin with hf.co.
+  if (model.has_value() || name == typed) return model;
+  const std::optional<RepoName> repo = ParseRepoName(name);
+  const bool is_cached =
+      repo && FindCachedModel(RepoFiles::InCache(*repo, hub->cache), repo->type).ok();
+  return is_cached ? std::nullopt : ResolveToRun(typed, usual_type, places);
 }
 
 std::string SuggestionFor(const std::string& typed, const std::string& models_dir) {
   const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
   if (typed.empty() || LooksLikeUrl(typed) || !hub.ok()) return "";
   std::vector<std::string> names;
-  for (const LocalModel& model : FindLocalModels(ModelsFolder(models_dir), hub->cache))
+  for (const LocalModel& model : ScanOffers({ModelsFolder(models_dir), hub->cache, OllamaStores()}))
     names.push_back(model.name);
   return SuggestKeptName(typed, names);
 }
@@ -505,20 +514,60 @@ Status FetchTyped(ModelPath* model, const std::string& models_dir, WithoutType w
   return add_companions(/*may_download=*/*path != pulled);
 }
 
+// For a copy that is not reached through its source.
+Status CheckCopy(const std::string& path, const std::string& name, const std::string& models_dir) {
+  if (!QuantizedCopy::IsKept(path, ModelsFolder(models_dir))) return OkStatus();
+  std::error_code error;
+  const std::string copy = std::filesystem::canonical(path, error);
+  if (QuantizedCopy::IsIntact(copy)) return OkStatus();
+  const std::string folder = QuantizedCopy::FolderOf(copy);
+  if (!folder.empty() && !QuantizedCopy::LacksWeights(folder))
+    return Internal("{}: this copy is damaged; name its source {} with a type to make it again",
+                    name, folder);
+  return Internal(
+      "{}: its copy {} is damaged, and its source is gone; restore or pull that, or remove the "
+      "copy with `kvasir rm`",
+      name, copy);
+}
+
+Status FetchListed(const LocalModel& listed, ModelPath* model, const std::string& models_dir,
+                   WithoutType without_type, Companions with) {
+  KV_RETURN_IF_ERROR(WithPrefix(listed.problem, listed.name));
+  const std::string typed = model->path;
+  const bool is_ollamas = listed.kind == LocalModel::Kind::kOllama;
+  if (listed.has_namesake && InCapitals(typed) == InCapitals(listed.short_name)) {
+    LogLine(fmt::format("{} means {}; `kvasir list` shows the other models of that name", typed,
+                        listed.name));
+  }
+  const Status intact = CheckCopy(listed.argument, listed.name, models_dir);
+  // The hub may still have the source of a damaged copy.
+  if (!intact.ok() && !listed.is_local() && listed.lacks_source) {
+    const Status pulled = FetchTyped(model, models_dir, without_type, with);
+    return pulled.ok() || absl::IsCancelled(pulled) ? pulled : intact;
+  }
+  KV_RETURN_IF_ERROR(intact);
+  if (listed.lacks_source && listed.is_local())
+    LogLine(fmt::format("{} has no weights any more; using their last copy", listed.source));
+  *model = listed.files;
+  model->path = listed.argument;
+  model->quantized_from.clear();
+  KV_RETURN_IF_ERROR(FetchTyped(model, models_dir, without_type, with));
+  model->typed = is_ollamas ? listed.name : typed;
+  return OkStatus();
+}
+
 }  // namespace
 
 Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type,
                   Companions with) {
+  if (InCapitals(model->path).ends_with(kRepackedSuffix) && !PathExists(model->path))
+    model->path.resize(model->path.rfind(':'));
   const std::string typed = model->path;
   if (model->lora.empty()) {
-    ModelPath kept = WithKeptName(typed, models_dir, without_type);
-    if (kept.path != typed) {
-      *model = std::move(kept);
-      KV_RETURN_IF_ERROR(FetchTyped(model, models_dir, without_type, with));
-      model->typed = typed;
-      return OkStatus();
-    }
+    if (const std::optional<LocalModel> listed = FindInCatalog(typed, models_dir, without_type))
+      return FetchListed(*listed, model, models_dir, without_type, with);
   }
+  KV_RETURN_IF_ERROR(CheckCopy(typed, typed, models_dir));
   const Status status = FetchTyped(model, models_dir, without_type, with);
   const bool is_missing = absl::IsNotFound(status) || absl::IsPermissionDenied(status) ||
                           (status.ok() && !PathExists(model->path));
@@ -531,7 +580,7 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
 StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir,
                                      WithoutType without_type) {
   if (typed.empty() || PathExists(typed)) return OutlinedModel();
-  if (WithKeptName(typed, models_dir, without_type).path != typed) return OutlinedModel();
+  if (FindInCatalog(typed, models_dir, without_type).has_value()) return OutlinedModel();
   StatusOr<std::unique_ptr<ModelOutline>> outline = ModelOutline::Create();
   if (!outline.ok()) return OutlinedModel();
   CatchInterrupts();
@@ -595,14 +644,16 @@ StatusOr<std::string> FetchHead(const std::string& typed, const std::string& mod
 
 std::string NameOfModel(const std::string& typed, const std::string& path) {
   std::string name = WithoutHubPage(typed);
+  if (typed != path && path.find("/blobs/sha256-") != path.npos) return typed;  // It is Ollama's.
   if (typed != path && ParseRepoName(name) && !IsFolder(typed.substr(0, typed.rfind(':'))))
     return name;
   const std::string folder = SplitType(typed).first;
   if (!IsFolder(folder)) {
-    const bool is_listed = typed != path && !LooksLikeUrl(typed) && typed.find('/') == typed.npos;
-    const std::string label = typed.substr(0, typed.find(':'));
-    if (is_listed && label != typed && InCapitals(typed).find(".GGUF") == typed.npos &&
-        !PathExists(label) && !PathExists(typed))
+    const bool is_listed = typed != path && !LooksLikeUrl(typed);
+    const std::string last = typed.substr(typed.rfind('/') + 1);
+    const std::string label = last.substr(0, last.find(':'));
+    if (is_listed && label != last && InCapitals(typed).find(".GGUF") == typed.npos &&
+        !PathExists(typed.substr(0, typed.rfind(':'))) && !PathExists(typed))
       return label;
     const bool is_converted = typed != path && InCapitals(typed).ends_with(":R8");
     return std::filesystem::path(is_converted ? typed.substr(0, typed.rfind(':')) : path).stem();

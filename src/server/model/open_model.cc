@@ -8,6 +8,7 @@
 #include "api/served_model.h"
 #include "base/byte_size.h"
 #include "base/machine_share.h"
+#include "catalog/removal.h"
 #include "engine/kv_size.h"
 #include "engine/memory_needs.h"
 #include "hub/quantized_copy.h"
@@ -308,10 +309,15 @@ class ModelOpener {
     const bool is_copy = !options.gpu.has_value() &&
                          QuantizedCopy::IsKept(flags_.path, ModelsFolder(flags_.models_dir));
     const std::string checked = QuantizedCopy::CheckedPath(flags_.path);
-    options.probes_weights = !is_copy || !DigestNote::Read(checked, source_).has_value();
+    const std::optional<Digest> known = is_copy ? DigestNote::Read(checked, source_) : std::nullopt;
+    options.probes_weights = !known.has_value();
     StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source_.gguf(), options);
     if (!model.ok()) return Explain(model.status());
     opened_.model = *std::move(model);
+    if (known.has_value() && known != opened_.model->weights().digest()) {
+      QuantizedCopy::Distrust(flags_.path);
+      return Internal("{}: the disk has damaged this copy; start again to rebuild it", flags_.path);
+    }
     if (is_copy && options.probes_weights)
       DigestNote::For(source_, opened_.model->weights().digest()).Write(checked);
     return CheckPooling(flags_, opened_.model->text().vectors());
@@ -356,6 +362,10 @@ class ModelOpener {
 }  // namespace
 
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs) {
+  // Loading writes files beside a copy, which another process may replace or remove meanwhile.
+  std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(flags.path);
+  const bool is_held =
+      held && flags.path.starts_with(ModelsFolder(flags.models_dir) + "/quantized/");
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
   KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, ModelSource::Open(flags));
   PrintWarnings(*source);
@@ -364,6 +374,8 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   if (needs.reserve) KV_RETURN_IF_ERROR(needs.reserve(plan));
   KV_ASSIGN_OR_RETURN(OpenedModel opened, opener.Load());
   opened.source = std::move(source);
+  held.reset();
+  if (is_held) RemoveDeadFiles(flags.path);
   return opened;
 }
 

@@ -10,7 +10,7 @@
 
 #include "base/byte_size.h"
 #include "base/machine_share.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "hub/quantized_copy.h"
 #include "hub/weight_file.h"
 #include "io/log.h"

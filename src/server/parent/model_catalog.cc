@@ -12,8 +12,10 @@
 #include <set>
 #include <span>
 
+#include "catalog/ollama_store.h"
 #include "gguf/tokenizer_fields.h"
-#include "hub/ollama_store.h"
+#include "hub/adapted_folder.h"
+#include "hub/file_names.h"
 #include "hub/quantized_copy.h"
 #include "io/log.h"
 #include "model/config/encoders.h"
@@ -42,24 +44,62 @@ StatusOr<uint32_t> HoldPort(const Descriptor& socket) {
   return ntohs(address.sin_port);
 }
 
-// The folder is in it because of the companions that may appear there.
-std::string StampOfModel(const LocalModel& model) {
+// The state of the files that decide a model's answers. Kvasir's copy of them is not among these.
+struct InputState {
+  std::string version;  // Unlike `stamp`, it outlasts chmod and chown.
+  std::string stamp;    // It also covers the copy, and the folder in which companions may appear.
+  ModelCatalog::Date last_change = {};
+  ModelCatalog::Date oldest_shard = ModelCatalog::Date::max();
+  ModelCatalog::Date newest_shard = {};
+};
+
+InputState StateOfInputs(const LocalModel& model) {
   const ModelPath& files = model.files;
-  std::vector<std::string> paths = {files.path, files.encoder, files.head,
-                                    files.quantized_from + "/config.json",
-                                    std::filesystem::path(files.path).parent_path()};
-  const std::optional<PartName> part = ReadPartName(files.path);
-  for (uint32_t number = 2; part && number <= std::min(part->count, kMaxFileParts); ++number) {
-    paths.push_back(NameOfPart(*part, number));
-  }
-  std::string stamp = model.argument + model.preset.digest + model.problem.ToString();
+  std::vector<std::string> paths = QuantizedCopy::InputsOf(model.input);
+  paths.insert(paths.end(), {files.encoder, files.head});
+  InputState state = {files.preset.digest + model.conversion,
+                      model.argument + model.problem.ToString() + VersionOfFile(files.path) +
+                          VersionOfFile(std::filesystem::path(files.path).parent_path())};
   for (const std::string& path : paths) {
     struct stat file = {};
-    (void)::stat(path.c_str(), &file);
-    stamp += fmt::format(" {} {} {}.{}", file.st_ino, file.st_size, file.st_ctim.tv_sec,
-                         file.st_ctim.tv_nsec);
+    if (::stat(path.c_str(), &file) != 0) continue;
+    const ModelCatalog::Date changed(std::chrono::seconds(file.st_ctim.tv_sec) +
+                                     std::chrono::nanoseconds(file.st_ctim.tv_nsec));
+    state.version += fmt::format(" {} {} {}.{}", file.st_ino, file.st_size, file.st_mtim.tv_sec,
+                                 file.st_mtim.tv_nsec);
+    state.last_change = std::max(state.last_change, changed);
+    if (path.find("-of-", path.rfind('/')) == std::string::npos) continue;
+    state.oldest_shard = std::min(state.oldest_shard, changed);
+    state.newest_shard = std::max(state.newest_shard, changed);
   }
-  return stamp;
+  state.stamp += fmt::format("{} {}", state.version, state.last_change.time_since_epoch().count());
+  return state;
+}
+
+// Whether new files may replace a loaded model, whose files were last written at `loaded_change`.
+bool IsReadyToReplace(const LocalModel& model, const InputState& state,
+                      ModelCatalog::Date loaded_change, ModelCatalog::Date now) {
+  if (model.files.preset.is_ollamas()) return true;  // Ollama writes the manifest last.
+  // Old and new shards together look whole, and a trainer may pause between two of them.
+  const bool is_mixed = state.oldest_shard <= loaded_change && loaded_change < state.newest_shard;
+  // The clock of a file server may be ahead.
+  if (std::chrono::abs(now - state.last_change) < std::chrono::seconds(is_mixed ? 30 : 2))
+    return false;
+  return IsAdapter(model.input) || ModelSource::Open(model.input).ok();
+}
+
+// Equal for the names that give the same answers.
+std::string IdentityOf(const LocalModel& model, ServerConfig config) {
+  const bool follows_fast = model.kind == LocalModel::Kind::kOriginal && !model.conversion.empty();
+  const std::string type = follows_fast && config.model.uses_fast_types() ? "R8" : model.conversion;
+  std::error_code error;
+  config.model.path = std::filesystem::weakly_canonical(model.input, error);
+  // A link in another folder may have other companions than its target.
+  config.model.encoder =
+      std::filesystem::weakly_canonical(std::filesystem::path(model.input).parent_path(), error);
+  config.model.preset = model.files.preset;
+  config.model.lost_folder = model.files.lost_folder;
+  return type + PackMessage(ParentLink{std::move(config)});
 }
 
 std::optional<ChatTemplate> ChatTemplateOf(const ServerConfig& config, const GgufFile& file) {
@@ -73,7 +113,7 @@ std::optional<ChatTemplate> ChatTemplateOf(const ServerConfig& config, const Ggu
 // Finds now what would keep the model from loading, so that the reason can name the remedy.
 Status CheckOllamaModel(const LocalModel& model) {
   KV_RETURN_IF_ERROR(model.problem);
-  KV_RETURN_IF_ERROR(ReadOllamaParameters(model.preset.parameters, {}).status());
+  KV_RETURN_IF_ERROR(ReadOllamaParameters(model.files.preset.parameters, {}).status());
   const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(model.files);
   Status status = source.ok() ? CheckModel((*source)->gguf()) : source.status();
   if (status.ok()) status = ReadTokenizerFields((*source)->gguf()).status();
@@ -160,7 +200,7 @@ StatusOr<HostedModel> ModelCatalog::OfferOf(Entry& entry) {
     std::string card;
     const ExpectedModel model = Preview(link, entry.files, &card);
     entry.offer.preview = {model.context_tokens, model.has_encoder, model.task, card,
-                           link.config.preset.digest};
+                           link.config.model.preset.digest};
   }
   entry.held_copy = is_gone ? nullptr : QuantizedCopy::Hold(link.config.model.path);
   HostedModel offer = entry.offer;
@@ -200,8 +240,8 @@ void ModelCatalog::DivideMemory() {
   }
 }
 
-ModelCatalog::Changes ModelCatalog::Update() {
-  if (options_.search) Search();
+ModelCatalog::Changes ModelCatalog::Update(const std::set<std::string>& loaded, Date now) {
+  if (options_.search) Search(loaded, now);
   DivideMemory();
   Changes changes = {{}, aliases_};
   for (const auto& [name, found] : found_) {
@@ -221,72 +261,125 @@ ModelCatalog::Changes ModelCatalog::Update() {
   return changes;
 }
 
-void ModelCatalog::Search() {
+void ModelCatalog::Search(const std::set<std::string>& loaded, Date now) {
   named_count_ = named_count_.value_or(entries_.size());
   const std::vector<LocalModel> models = options_.search();
+  std::set<std::string_view> names;
+  for (const LocalModel& model : models) names.insert(model.name);
   for (auto& [name, found] : found_) {
-    if (!found.stamp.empty() && std::ranges::count(models, name, &LocalModel::name) == 0)
-      Withdraw(found);
+    if (!found.stamp.empty() && !names.contains(name)) Withdraw(found);
   }
   for (const LocalModel& model : models) {
     Found& found = found_[model.name];
-    const std::string stamp = StampOfModel(model);
-    if (stamp == found.stamp) continue;
-    Withdraw(found);
-    found.stamp = stamp;
-    const Status status = Examine(model, found);
-    if (model.preset.is_ollamas()) found.refusal = MessageOf(status);
-    if (!std::exchange(found.was_reported, !status.ok()) && !status.ok()) {
-      LogLine(fmt::format("{} is not offered: {}", model.name, MessageOf(status)));
+    const InputState state = StateOfInputs(model);
+    if (state.stamp == found.stamp) continue;
+    const std::optional<size_t> entry = found.offered_as ? found.offered_as : found.entry;
+    if (entry.has_value() && loaded.contains(entries_[*entry].offer.names.front()) &&
+        state.version != found.version) {
+      // A trainer may delete its folder before it writes the new one.
+      const bool is_same_copy = model.lacks_source && model.place == found.place;
+      if (is_same_copy || !IsReadyToReplace(model, state, found.changed_at, now)) continue;
     }
+    found.version = state.version;
+    found.changed_at = state.last_change;
+    found.place = model.place;
+    Renew(model, state.stamp, found);
+  }
+  // A name needs another entry if the one that it has shared is gone, or has other weights now.
+  for (const LocalModel& model : models) {
+    Found& found = found_[model.name];
+    if (found.identity.empty() || found.offered_as == found.entry) continue;
+    const auto owner = entry_of_identity_.find(found.identity);
+    if (owner == entry_of_identity_.end() || owner->second != found.offered_as)
+      Renew(model, found.stamp, found);
   }
   UpdateAliases(models);
 }
 
+void ModelCatalog::Renew(const LocalModel& model, std::string stamp, Found& found) {
+  Withdraw(found);
+  found.stamp = std::move(stamp);
+  const Status status = Examine(model, found);
+  if (model.files.preset.is_ollamas()) found.refusal = MessageOf(status);
+  if (!std::exchange(found.was_reported, !status.ok()) && !status.ok()) {
+    LogLine(fmt::format("{} is not offered: {}", model.name, MessageOf(status)));
+  }
+}
+
 void ModelCatalog::Withdraw(Found& found) {
+  if (found.offered_as == found.entry) entry_of_identity_.erase(found.identity);
   found.stamp.clear();
-  found.offered_as.clear();
+  found.identity.clear();
+  found.offered_as.reset();
   found.refusal.clear();
   if (!found.entry.has_value()) return;
   entries_[*found.entry].offer.preview.is_gone = true;
   entries_[*found.entry].has_changed = true;
 }
 
-Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
-  std::error_code error;
-  const bool is_ollamas = model.preset.is_ollamas();  // Several names may share its file.
-  const bool is_file = model.argument == model.files.path && !is_ollamas;
-  for (const Entry& named : std::span(entries_).first(named_count_.value_or(0))) {
-    if (std::ranges::count(named.offer.names, model.name) > 0 ||
-        (is_file && std::filesystem::equivalent(named.files.path, model.files.path, error))) {
-      found.offered_as = named.offer.names.front();
-      return OkStatus();
+// The entry of the operator's that has the model's name or files, with the new version of these.
+std::optional<size_t> ModelCatalog::FindNamed(const LocalModel& model, const std::string& version) {
+  const bool is_unconverted = !model.conversion.empty() && model.files.path == model.input;
+  for (size_t i = 0; i < named_count_.value_or(0); ++i) {
+    Entry& named = entries_[i];
+    std::error_code error;
+    const auto is_same = [&error](const std::string& a, const std::string& b) {
+      return a == b || std::filesystem::equivalent(a, b, error);
+    };
+    const bool has_files = !is_unconverted && is_same(named.files.path, model.files.path) &&
+                           is_same(named.files.quantized_from, model.files.quantized_from) &&
+                           named.files.preset.digest == model.files.preset.digest;
+    if (has_files) named.found_name = model.name;
+    if (named.found_name == model.name) {
+      named.files = model.files;
+      named.has_changed |= std::exchange(named.offer.version, version) != version;
+      return i;
     }
+    if (std::ranges::count(named.offer.names, model.name) > 0) return i;
   }
-  if (is_ollamas) {
+  return std::nullopt;
+}
+
+Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
+  found.offered_as = FindNamed(model, found.version);
+  if (found.offered_as.has_value()) return OkStatus();
+  std::error_code error;
+  if (model.files.preset.is_ollamas()) {
     KV_RETURN_IF_ERROR(CheckOllamaModel(model));
   } else if (model.files.quantized_from.empty() &&  // The search has checked a folder.
              !std::filesystem::is_directory(model.files.path, error)) {
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model.files));
-    if (IsAccessory(source->gguf())) return OkStatus();
-    KV_RETURN_IF_ERROR(source->Explain(CheckModel(source->gguf())));
+    const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(model.files);
+    // The child makes a damaged copy again.
+    if (!source.ok() && model.files.path == model.input) return source.status();
+    if (source.ok() && IsAccessory((*source)->gguf())) return OkStatus();
+    if (source.ok()) KV_RETURN_IF_ERROR((*source)->Explain(CheckModel((*source)->gguf())));
   }
-  if (!found.entry.has_value()) {
-    KV_ASSIGN_OR_RETURN(ServerConfig config, options_.configure(model));
-    if (config.served_names.empty()) config.served_names = {model.name};
-    for (std::string& name : config.served_names) name = RepairUtf8(name);
-    KV_RETURN_IF_ERROR(Add(config, model.files));
-    found.entry = entries_.size() - 1;
+  if (!found.config.has_value()) {
+    KV_ASSIGN_OR_RETURN(found.config, options_.configure(model));
   }
-  Entry& entry = entries_[*found.entry];
-  entry.link.config.model.path = model.argument;
-  entry.files = model.files;
-  entry.link.config.preset = model.preset;
-  if (is_ollamas) entry.link.config.model.encoder = model.files.encoder;
-  entry.offer.found_at =
-      model.files.quantized_from.empty() ? model.files.path : model.files.quantized_from;
-  entry.offer.preview.is_gone = false;
-  found.offered_as = entry.offer.names.front();
+  ServerConfig config = found.config.value();
+  if (found.entry.has_value()) entries_[*found.entry].offer.version = found.version;
+  const std::string identity = IdentityOf(model, config);
+  if (!entry_of_identity_.contains(identity)) {
+    if (!found.entry.has_value()) {
+      if (config.served_names.empty()) config.served_names = {model.name};
+      for (std::string& name : config.served_names) name = RepairUtf8(name);
+      KV_RETURN_IF_ERROR(Add(config, model.files));
+      found.entry = entries_.size() - 1;
+    }
+    entry_of_identity_[identity] = *found.entry;
+    Entry& entry = entries_[*found.entry];
+    entry.link.config.model.path = model.argument;
+    entry.link.config.model.preset = model.files.preset;
+    entry.link.config.model.lost_folder = model.files.lost_folder;
+    if (model.files.preset.is_ollamas()) entry.link.config.model.encoder = model.files.encoder;
+    entry.files = model.files;
+    entry.offer.version = found.version;
+    entry.offer.found_at = model.input;
+    entry.offer.preview.is_gone = false;
+  }
+  found.identity = identity;
+  found.offered_as = entry_of_identity_[identity];
   return OkStatus();
 }
 
@@ -294,8 +387,16 @@ Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
 void ModelCatalog::UpdateAliases(const std::vector<LocalModel>& models) {
   std::set<std::string> offered;
   std::map<std::string, std::set<std::string>> claims;
+  std::vector<std::vector<std::string>> other_names(entries_.size());
   for (const LocalModel& model : models) {
-    const std::string& name = found_[model.name].offered_as;
+    Found& found = found_[model.name];
+    const std::string name =
+        found.offered_as ? entries_[*found.offered_as].offer.names.front() : "";
+    if (found.offered_as && found.offered_as != found.entry && name != model.name)
+      other_names[*found.offered_as].push_back(RepairUtf8(model.name));
+    const bool is_first_source = model.has_namesake && model.owns_short_name;
+    if (is_first_source && std::exchange(found.meaning, model.source) != model.source)
+      LogLine(fmt::format("{} means the model from {}", model.name, model.source));
     aliases_[RepairUtf8(model.name)] = name.empty() ? model.name : name;
     offered.insert(name);
     for (const std::string& alias : model.aliases) {
@@ -303,6 +404,10 @@ void ModelCatalog::UpdateAliases(const std::vector<LocalModel>& models) {
       const bool is_further_type = !names.empty() && model.name.starts_with(alias + ":");
       if (!name.empty() && !is_further_type) names.insert(name);
     }
+  }
+  for (size_t i = 0; i < entries_.size(); ++i) {
+    entries_[i].has_changed |= entries_[i].offer.other_names != other_names[i];
+    entries_[i].offer.other_names = other_names[i];
   }
   for (const auto& [alias, names] : claims) {
     std::string& meant = aliases_.try_emplace(alias, alias).first->second;

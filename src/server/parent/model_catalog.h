@@ -1,21 +1,24 @@
 // ModelCatalog: the models that a parent offers. They are named on its command line, or found for --all.
 //
-// A model keeps its place and its names, also while its files are gone.
+// A model keeps its place and its names, also while its files are gone. Found names that mean the same
+// weights with the same settings are one model.
 // Thread: one at a time. Its methods read files, which may take long.
 #ifndef KVASIR_SERVER_PARENT_MODEL_CATALOG_H_
 #define KVASIR_SERVER_PARENT_MODEL_CATALOG_H_
 
+#include <chrono>
 #include <cstddef>
 #include <functional>
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
 #include "base/status.h"
-#include "hub/local_models.h"
+#include "catalog/catalog.h"
 #include "route/children/model_host.h"
 #include "server/parent_link.h"
 
@@ -23,6 +26,8 @@ namespace kvasir {
 
 class ModelCatalog {
  public:
+  using Date = std::chrono::system_clock::time_point;
+
   struct Options {
     ParentLink common;  // What all children get. Its `config` is the parent's own.
     // Both are for --all: the models on this machine, and the settings of one of them.
@@ -40,7 +45,8 @@ class ModelCatalog {
 
   Status Add(const ServerConfig& config, const ModelPath& files);
   // Searches again, and returns what has changed since the last call. Logs why a file is left out.
-  Changes Update();
+  // The models in `loaded` keep their version until the new files are whole and have stopped changing.
+  Changes Update(const std::set<std::string>& loaded = {}, Date now = {});
 
  private:
   struct Entry {
@@ -50,25 +56,35 @@ class ModelCatalog {
     std::weak_ptr<ChildDescriptors> descriptors = {};  // The host owns them.
     std::unique_ptr<Descriptor> held_copy = nullptr;
     bool has_changed = true;
+    std::string found_name = {};  // Of a named model, if the search finds its files.
   };
   struct Found {
-    std::string stamp;            // Changes when its files do. Empty: they are gone.
-    std::optional<size_t> entry;  // nullopt: it was never offered.
-    std::string offered_as;       // Empty: it is not offered now.
+    std::string stamp;    // Changes when its files do. Empty: they are gone.
+    std::string version;  // These three describe the files that have this stamp.
+    std::string place;
+    Date changed_at;
+    std::string meaning;  // The source that the log has named.
+    std::optional<ServerConfig> config;
+    std::string identity;              // Equal for the names of one model.
+    std::optional<size_t> entry;       // Its own. nullopt: it has never had one.
+    std::optional<size_t> offered_as;  // The entry that answers for it now.
     bool was_reported = false;
     std::string refusal;
   };
 
   StatusOr<HostedModel> OfferOf(Entry& entry);
   void DivideMemory();
-  void Search();
+  void Search(const std::set<std::string>& loaded, Date now);
+  void Renew(const LocalModel& model, std::string stamp, Found& found);
   Status Examine(const LocalModel& model, Found& found);
+  std::optional<size_t> FindNamed(const LocalModel& model, const std::string& version);
   void Withdraw(Found& found);
   void UpdateAliases(const std::vector<LocalModel>& models);
 
   const Options options_;
   std::vector<Entry> entries_;
   std::map<std::string, Found> found_;  // By LocalModel::name.
+  std::map<std::string, size_t> entry_of_identity_;
   ModelHost::Aliases aliases_;
   std::optional<size_t> named_count_;  // The entries before the first search.
 };

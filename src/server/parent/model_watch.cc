@@ -1,5 +1,6 @@
 #include "server/parent/model_watch.h"
 
+#include <algorithm>
 #include <optional>
 #include <string>
 #include <utility>
@@ -19,6 +20,21 @@ constexpr TimeUs kNoUpkeepUs = 3'600'000'000;
 
 ModelWatch::ModelWatch(ModelCatalog& catalog, ModelHost& host)
     : catalog_(catalog), host_(host), thread_([] { return kNoUpkeepUs; }) {}
+
+std::set<std::string> ModelWatch::LoadedNames() const {
+  std::set<std::string> names;
+  for (const uint32_t engine : host_.Engines()) {
+    if (host_.is_ready(engine)) names.insert(host_.name(engine));
+  }
+  return names;
+}
+
+void ModelWatch::OnTime() {
+  // Searching many models must take little from those that answer.
+  const TimeUs pause_us = std::clamp<TimeUs>(50 * search_us_, 1'000'000, kSearchForRoutersUs);
+  if (served_.empty() && host_.fleet().Now() >= searched_at_ + pause_us && !LoadedNames().empty())
+    Await([] {});
+}
 
 void ModelWatch::BeforeList(const HttpRequest& request, const GoOn& go_on) {
   if (request.headers.Find(kRouterField) == nullptr) return Await(go_on);
@@ -46,8 +62,10 @@ void ModelWatch::Await(const GoOn& go_on) {
 void ModelWatch::Search() {
   if (!served_.empty() || waiting_.empty()) return;
   served_.swap(waiting_);
-  thread_.Post([this, &worker = host_.fleet().upstream()] {
-    worker.Post([this, changes = catalog_.Update()] { Apply(changes); });
+  searched_at_ = host_.fleet().Now();
+  thread_.Post([this, loaded = LoadedNames(), &worker = host_.fleet().upstream()] {
+    const auto now = std::chrono::system_clock::now();
+    worker.Post([this, changes = catalog_.Update(loaded, now)] { Apply(changes); });
   });
 }
 
@@ -59,7 +77,8 @@ void ModelWatch::Apply(const ModelCatalog::Changes& changes) {
   }
   host_.SetAliases(changes.aliases);
   host_.SetRefusals(changes.refusals);
-  searched_at_ = host_.fleet().Now();
+  search_us_ = host_.fleet().Now() - searched_at_;
+  searched_at_ += search_us_;
   for (const GoOn& go_on : std::exchange(served_, {})) go_on();
   Search();
 }

@@ -9,8 +9,7 @@
 #include "base/byte_size.h"
 #include "base/counted.h"
 #include "base/machine_share.h"
-#include "hub/kept_models.h"
-#include "hub/ollama_store.h"
+#include "catalog/ollama_store.h"
 #include "io/file_limit.h"
 #include "io/hub_access.h"
 #include "io/log.h"
@@ -44,15 +43,14 @@ std::string RandomPass() {
 }
 
 // The models that the user has named or pulled.
-size_t ChosenModelCount(const Parent::Options& models, const std::vector<KeptModel>& pulled) {
+size_t ChosenModelCount(const Parent::Options& models, const std::vector<LocalModel>& pulled) {
   size_t count = models.named.size();
-  for (const KeptModel& kept : pulled) {
+  for (const LocalModel& kept : pulled) {
     const auto is_same = [&kept](const auto& named) {
-      return std::ranges::count(named.first.served_names, kept.name) > 0;
+      return std::ranges::count(named.first.served_names, kept.short_name) > 0;
     };
-    const bool is_accessory = kept.name.ends_with(":MMPROJ") || kept.name.ends_with(":MTP") ||
-                              kept.name.ends_with(kRepackedSuffix);
-    if (kept.finished && !is_accessory && std::ranges::none_of(models.named, is_same)) ++count;
+    const bool is_accessory = kept.type == "MMPROJ" || kept.type == "MTP" || kept.is_removable;
+    if (kept.is_finished && !is_accessory && std::ranges::none_of(models.named, is_same)) ++count;
   }
   return count;
 }
@@ -80,7 +78,10 @@ RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
     door.host.max_running = most;
   if (options_.sleep_idle_s > 0)
     door.host.sleep_after_us = static_cast<TimeUs>(options_.sleep_idle_s * 1e6);
-  door.host.on_time = [this] { requests_->OnTime(); };
+  door.host.on_time = [this] {
+    requests_->OnTime();
+    if (watch_.has_value()) watch_->OnTime();
+  };
   door.before_relay = [this](const auto& exchange, const RoutedRequest& routed, const auto& relay) {
     // `relay` keeps `routed` alive.
     const auto handle = [=, this, &routed] { requests_->Handle(exchange, routed, relay); };
@@ -97,24 +98,15 @@ Status Parent::OpenCatalog(RouteDoor::Options* door) {
                                    .limits = door->host};
   catalog.common.shelf_port = shelf_server_->port();
   catalog.common.has_keys = !door->api_keys.empty();
+  CatalogPlaces places;
   if (options_.offers_all) {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
-    const std::string folder = ModelsFolder(config_.model.models_dir);
+    places = {ModelsFolder(config_.model.models_dir), hub.cache};
     // Another program's download must not break the clients of a single model.
-    door->host.first_takes_unknown_names =
-        ChosenModelCount(options_, ListKeptModels(folder, hub.cache)) == 1;
-    catalog.search = std::bind_front(FindLocalModels, folder, hub.cache);
+    door->host.first_takes_unknown_names = ChosenModelCount(options_, ScanCatalog(places)) == 1;
   }
-  if (options_.is_ollama) {
-    catalog.search = [others = catalog.search, stores = OllamaStores()] {
-      std::vector<LocalModel> models = others ? others() : std::vector<LocalModel>();
-      for (LocalModel& model : FindOllamaModels(stores)) {
-        if (std::ranges::count(models, model.name, &LocalModel::name) == 0)
-          models.push_back(std::move(model));
-      }
-      return models;
-    };
-  }
+  if (options_.is_ollama) places.ollama_stores = OllamaStores();
+  if (options_.searches()) catalog.search = std::bind_front(ScanOffers, places);
   catalog_.emplace(std::move(catalog));
   for (const auto& [own, files] : options_.named) KV_RETURN_IF_ERROR(catalog_->Add(own, files));
   return OkStatus();

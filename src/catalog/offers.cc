@@ -1,5 +1,3 @@
-#include "hub/local_models.h"
-
 #include <algorithm>
 #include <filesystem>
 #include <map>
@@ -8,8 +6,11 @@
 #include <span>
 #include <utility>
 
+#include "catalog/catalog.h"
+#include "catalog/ollama_store.h"
 #include "hub/adapted_folder.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
+#include "hub/folder_weights.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
 #include "model/draft/head_file.h"
@@ -19,20 +20,14 @@ namespace {
 
 class LocalSearch {
  public:
-  LocalSearch(const std::string& models_folder, const std::string& hub_cache)
-      : models_folder_(models_folder), hub_cache_(hub_cache) {}
+  explicit LocalSearch(const CatalogPlaces& places)
+      : models_folder_(places.models_folder), hub_cache_(places.hub_cache) {
+    for (const Download& download : ListDownloads(models_folder_))
+      urls_[download.path] = download.url;
+  }
 
-  std::vector<LocalModel> Run() {
-    // Folders in different places may have one name. It belongs to the one that was quantized first.
-    std::multimap<std::pair<std::string, std::filesystem::file_time_type>, KeptModel> kept_models;
-    for (const KeptModel& kept : ListKeptModels(models_folder_, hub_cache_)) {
-      std::error_code error;
-      const auto time = QuantizedCopy::FolderOf(kept.place).empty()
-                            ? std::filesystem::file_time_type::max()
-                            : std::filesystem::last_write_time(kept.place, error);
-      kept_models.emplace(std::pair(kept.name, time), kept);
-    }
-    for (const auto& [order, kept] : kept_models) AddKept(kept);
+  std::vector<LocalModel> Run(const std::vector<LocalModel>& catalog) {
+    for (const LocalModel& kept : catalog) AddKept(kept);
     AddFolder("", 0);
     for (const std::filesystem::path& folder : EntriesOf(hub_cache_)) {
       const std::string repo = RepoOfCacheFolder(folder.filename());
@@ -41,15 +36,21 @@ class LocalSearch {
         AddRevision({repo, revision, ""});
       }
     }
+    for (const LocalModel& model : catalog) {
+      if (model.kind == Kind::kOllama) Add(model.served_name(), model);
+    }
     return std::move(models_);
   }
 
  private:
+  using Kind = LocalModel::Kind;
   static constexpr int kMaxDepth = 4;
 
-  void Add(LocalModel model) {
-    if (std::ranges::count(models_, model.name, &LocalModel::name) > 0) return;
+  void Add(const std::string& name, LocalModel model) {
+    if (!names_.insert(name).second) return;
     Visit(model.files.path);
+    if (model.input.empty()) model.input = model.files.path;
+    model.name = name;
     models_.push_back(std::move(model));
   }
 
@@ -58,31 +59,19 @@ class LocalSearch {
     return met_.insert(path.lexically_normal()).second;
   }
 
-  void AddKept(const KeptModel& kept) {
-    if (kept.name.ends_with(kRepackedSuffix)) return;
-    if (const std::optional<RepoName> name = ParseRepoName("hf:" + kept.name)) {
-      AddName(kept.name, *name, RepoFiles::InCache(*name, hub_cache_));
-      if (QuantizedCopy::FindWithoutOriginal(models_folder_, *name) != kept.place) return;
-      LocalModel model = {kept.name, kept.name, {kept.place, ""}};
-      if (name->type == "Q8_0") model.aliases = {name->repo};
-      return Add(std::move(model));
+  void AddKept(LocalModel kept) {
+    if (kept.kind == Kind::kRepacked || kept.kind == Kind::kOllama || kept.is_superseded) return;
+    const std::string text = kept.served_name();
+    if (const std::optional<RepoName> name = ParseRepoName("hf:" + text)) {
+      if (IsCommit(name->revision)) return;
+      AddName(kept, text, *name, RepoFiles::InCache(*name, hub_cache_));
+      if (!kept.lacks_source) return;
+      kept.argument = "hf:" + text;
+      if (name->type == "Q8_0") kept.aliases.push_back(text.substr(0, text.rfind(':')));
+      return Add(text, kept);
     }
-    if (!kept.finished || !kept.repo_folder.empty()) return;
-    const std::filesystem::path place = kept.place;
-    if (kept.name == place.filename()) return AddFile(kept.name, place);
-    // A quantized folder's settings, encoder and MTP layer are only in the folder.
-    const std::string folder = QuantizedCopy::FolderOf(place);
-    if (std::error_code error; std::filesystem::is_regular_file(folder, error)) {
-      return Add({kept.name, folder + ":R8", {place, ""}});
-    }
-    if (folder.empty() || QuantizedCopy::LacksOriginal(place)) {
-      return Add({kept.name, place, {place, ""}});
-    }
-    const std::string type = kept.name.substr(kept.name.rfind(':') + 1);
-    const std::string argument = folder + ":" + type;
-    if (std::ranges::count(models_, argument, &LocalModel::argument) > 0) return;
-    const bool is_taken = std::ranges::count(models_, kept.name, &LocalModel::name) > 0;
-    Add({is_taken ? argument : kept.name, argument, FilesInType(folder, "", type)});
+    if (kept.kind == Kind::kCopy) return Add(text, kept);
+    if (kept.is_finished && kept.is_local()) AddFile(text, kept.place, kept);
   }
 
   ModelPath FilesInType(const std::string& folder, const std::string& repo,
@@ -92,15 +81,16 @@ class LocalSearch {
     return std::filesystem::exists(copy, error) ? ModelPath{copy, folder} : ModelPath{folder, ""};
   }
 
-  void AddFile(const std::string& name, const std::filesystem::path& path) {
+  void AddFile(const std::string& name, const std::filesystem::path& path, LocalModel model = {}) {
     std::vector<RepoFiles> snapshots;
-    if (const std::optional<RepoFile> origin = OriginOfDownload(path, models_folder_)) {
-      snapshots = RepoFiles::InCache(origin->name, hub_cache_);
+    if (const auto url = urls_.find(path); url != urls_.end()) {
+      if (const std::optional<RepoFile> origin = RepoFileAt(url->second))
+        snapshots = RepoFiles::InCache(origin->name, hub_cache_);
     }
-    Add({name,
-         path,
-         WithCachedCompanions(path, snapshots),
-         {path.stem(), path.filename(), path.lexically_relative(models_folder_)}});
+    model.argument = path;
+    model.files = WithCachedCompanions(path, snapshots);
+    model.aliases = {path.stem(), path.filename(), path.lexically_relative(models_folder_)};
+    Add(name, std::move(model));
   }
 
   // `below` is relative to the models folder.
@@ -127,19 +117,24 @@ class LocalSearch {
     }
   }
 
-  void AddName(const std::string& text, const RepoName& name,
+  void AddName(LocalModel model, const std::string& text, const RepoName& name,
                std::span<const RepoFiles> snapshots) {
+    if (names_.contains(text)) return;
     const StatusOr<std::string> usual = FindCachedModel(snapshots, UsualTypeOf(snapshots));
     const StatusOr<std::string> path =
         name.type.empty() ? usual : FindCachedModel(snapshots, name.type);
     if (!path.ok()) return;
     const std::string type = name.type.empty() ? DefaultFolderType(*path) : name.type;
-    LocalModel model = {text, ParseRepoName(text) ? text : "hf:" + text,
-                        IsLanguageGguf(*path) ? WithCachedCompanions(*path, snapshots)
-                                              : FilesInType(*path, name.repo, type)};
+    const bool is_file = IsLanguageGguf(*path);
+    model.argument = ParseRepoName(text) ? text : "hf:" + text;
+    model.input = *path;
+    model.conversion = (is_file ? name.type == "R8" : model.kind != Kind::kForeign) ? type : "";
+    model.files =
+        is_file ? WithCachedCompanions(*path, snapshots) : FilesInType(*path, name.repo, type);
+    model.aliases.clear();
     if (!name.type.empty() && usual.value_or("") == *path)
       model.aliases = {text.substr(0, text.rfind(':'))};
-    Add(std::move(model));
+    Add(text, std::move(model));
   }
 
   void AddRevision(RepoName name) {
@@ -151,33 +146,35 @@ class LocalSearch {
         name.type = TypeInFileName(file);
         const std::string typed = fmt::format("{}:{}", text, name.type);
         if (ParseRepoName(typed) && ChooseRepoModel(snapshot, name.type).ok()) {
-          AddName(typed, name, snapshots);
+          AddName({}, typed, name, snapshots);
         } else {  // Several files have this type.
           const std::string path = fmt::format("{}/{}", text, file);
-          Add({path, "hf:" + path,
-               WithCachedCompanions(snapshot.folder() + "/" + file, snapshots)});
+          Add(path, {.argument = "hf:" + path,
+                     .files = WithCachedCompanions(snapshot.folder() + "/" + file, snapshots)});
         }
       }
     }
     // In its own type, so that no request fills the disk with a copy of another program's download.
     const StatusOr<std::string> folder = FindCachedModel(snapshots, std::string(kSafetensorsType));
-    if (!folder.ok() || std::ranges::count(models_, text, &LocalModel::name) > 0) return;
+    if (!folder.ok() || names_.contains(text)) return;
     if (IsAdapter(*folder)) return;  // Its base may be missing.
     name.type = StoredType(*folder);
-    AddName(text + ":" + name.type, name, snapshots);
+    AddName({}, text + ":" + name.type, name, snapshots);
   }
 
   const std::string& models_folder_;
   const std::string& hub_cache_;
-  std::set<std::filesystem::path> met_;
+  std::map<std::string, std::string> urls_;  // By the path of a download.
+  std::set<std::string> names_;
+  std::set<std::string> met_;
   std::vector<LocalModel> models_;
 };
 
 }  // namespace
 
-std::vector<LocalModel> FindLocalModels(const std::string& models_folder,
-                                        const std::string& hub_cache) {
-  return LocalSearch(models_folder, hub_cache).Run();
+std::vector<LocalModel> ScanOffers(const CatalogPlaces& places) {
+  if (places.models_folder.empty()) return FindOllamaModels(places.ollama_stores);
+  return LocalSearch(places).Run(ScanCatalog(places));
 }
 
 bool IsAccessory(const GgufFile& file) {

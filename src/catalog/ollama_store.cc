@@ -1,14 +1,15 @@
-#include "hub/ollama_store.h"
+#include "catalog/ollama_store.h"
 
 #include <algorithm>
 #include <filesystem>
 #include <map>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <utility>
 
 #include "base/json.h"
 #include "base/json_shape.h"
-#include "hub/kept_models.h"
+#include "hub/file_names.h"
 #include "io/home_path.h"
 #include "io/text_file.h"
 #include "kv/block_hash.h"
@@ -58,10 +59,11 @@ StatusOr<Json> OllamaObject(const std::string& text, std::string_view what) {
 Status ReadOllamaManifest(const std::filesystem::path& store, const std::string& text,
                           LocalModel* model) {
   KV_ASSIGN_OR_RETURN(const Json manifest, OllamaObject(text, "manifest"));
-  const std::map<std::string_view, std::string*> places = {{"model", &model->files.path},
-                                                           {"projector", &model->files.encoder},
-                                                           {"system", &model->preset.system},
-                                                           {"params", &model->preset.parameters}};
+  const std::map<std::string_view, std::string*> places = {
+      {"model", &model->files.path},
+      {"projector", &model->files.encoder},
+      {"system", &model->files.preset.system},
+      {"params", &model->files.preset.parameters}};
   for (const Json& layer : manifest.value("layers", Json())) {
     std::string kind = TextMember(layer, "mediaType");
     if (kind.starts_with(kOllamaLayerType)) kind.erase(0, kOllamaLayerType.size());
@@ -81,10 +83,12 @@ Status ReadOllamaManifest(const std::filesystem::path& store, const std::string&
     return Unimplemented("it has no GGUF file, as cloud models and MLX models do not; {}",
                          AdviceOnOllamaVariant(model->name));
   }
-  model->argument = model->files.path;
-  model->preset.system = RepairUtf8(model->preset.system);
-  if (model->preset.parameters.empty()) return OkStatus();
-  return OllamaObject(model->preset.parameters, "'params' layer").status();
+  model->argument = model->input = model->place = model->files.path;
+  std::error_code error;
+  model->bytes = std::filesystem::file_size(model->place, error);
+  model->files.preset.system = RepairUtf8(model->files.preset.system);
+  if (model->files.preset.parameters.empty()) return OkStatus();
+  return OllamaObject(model->files.preset.parameters, "'params' layer").status();
 }
 
 // `below` is HOST/NAMESPACE/NAME/TAG, or its beginning with `depth` parts.
@@ -98,16 +102,20 @@ void AddOllamaManifests(const std::filesystem::path& store, const std::filesyste
     }
     return;
   }
-  LocalModel model;
-  model.name = RepairUtf8(below.parent_path().string() + ":" + below.filename().string());
+  LocalModel model = {.kind = LocalModel::Kind::kOllama, .place = path};
+  model.source = model.name =
+      RepairUtf8(below.parent_path().string() + ":" + below.filename().string());
   for (const std::string_view usual : {"registry.ollama.ai/library/", "registry.ollama.ai/"}) {
     if (model.name.starts_with(usual)) model.name.erase(0, usual.size());
   }
   std::error_code error;
   if (!std::filesystem::is_regular_file(path, error)) return;
-  if (std::ranges::count(*models, model.name, &LocalModel::name) > 0) return;
+  model.short_name = model.name;
+  model.aliases = {model.source};
+  if (model.name.ends_with(":latest"))
+    model.aliases.push_back(model.name.substr(0, model.name.rfind(':')));
   const StatusOr<std::string> text = ReadBinary(path, kMaxOllamaTextBytes);
-  model.preset.digest = ToHex(DigestOfText(text.value_or("")));
+  model.version = model.files.preset.digest = ToHex(DigestOfText(text.value_or("")));
   model.problem = text.ok() ? ReadOllamaManifest(store, *text, &model) : text.status();
   models->push_back(std::move(model));
 }
@@ -128,6 +136,8 @@ std::vector<std::string> OllamaStores() {
 std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores) {
   std::vector<LocalModel> models;
   for (const std::string& store : stores) AddOllamaManifests(store, "", 0, &models);
+  std::set<std::string> names;
+  std::erase_if(models, [&](const LocalModel& model) { return !names.insert(model.name).second; });
   return models;
 }
 

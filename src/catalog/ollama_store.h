@@ -3,14 +3,14 @@
 // A store has a JSON file manifests/HOST/NAMESPACE/NAME/TAG for each model. It lists layers, which are
 // the files blobs/sha256-DIGEST. Invariant: no result names or contains a file outside blobs/.
 // Thread: any.
-#ifndef KVASIR_HUB_OLLAMA_STORE_H_
-#define KVASIR_HUB_OLLAMA_STORE_H_
+#ifndef KVASIR_CATALOG_OLLAMA_STORE_H_
+#define KVASIR_CATALOG_OLLAMA_STORE_H_
 
 #include <string>
 #include <string_view>
 #include <vector>
 
-#include "hub/local_models.h"
+#include "catalog/catalog.h"
 
 namespace kvasir {
 
@@ -25,4 +25,4 @@ std::string AdviceOnOllamaVariant(std::string_view name);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_HUB_OLLAMA_STORE_H_
+#endif  // KVASIR_CATALOG_OLLAMA_STORE_H_

@@ -1,0 +1,219 @@
+#include "catalog/catalog.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <chrono>
+#include <filesystem>
+#include <fstream>
+#include <string>
+#include <vector>
+
+#include "catalog/removal.h"
+#include "catalog/resolve.h"
+#include "hub/file_names.h"
+#include "hub/folder_weights.h"
+#include "hub/quantized_copy.h"
+#include "hub/tensors_for_test.h"
+
+namespace kvasir {
+namespace {
+
+using testing::ElementsAre;
+
+class CatalogTest : public testing::Test {
+ protected:
+  void TearDown() override { std::filesystem::remove_all(root_); }
+
+  void Write(const std::string& name, const std::string& content) const {
+    std::filesystem::create_directories(std::filesystem::path(root_ + name).parent_path());
+    std::ofstream(root_ + name) << content;
+  }
+
+  void WriteDownload(const std::string& name, const std::string& url,
+                     const std::string& content) const {
+    Write(name, content);
+    Write(name + ".origin", "kvasir download 1\nurl " + url + "\n");
+  }
+
+  // Gives the folder these weights, which differ in size from its earlier ones, and copies them.
+  std::string Train(const std::string& folder, const std::string& weights) const {
+    Write(folder + "/config.json", "{}");
+    Write(folder + "/model.safetensors", weights);
+    const StatusOr<std::string> copy =
+        QuantizedCopy(root_ + "models", root_ + folder, "", "Q8_0").Get([&](const auto& path) {
+          std::ofstream(path) << weights;
+          return OkStatus();
+        });
+    EXPECT_EQ(copy.status(), OkStatus());
+    RemoveDeadFiles(copy.value_or(""));
+    return copy.value_or("");
+  }
+
+  // A copy as release 0.6.0 wrote it, or without a folder as 0.3.0 did.
+  void WriteOldCopy(const std::string& version, const std::string& folder, int age_hours) const {
+    const std::string copy = "models/quantized/final/Q8_0-" + version + ".gguf";
+    Write(copy, version);
+    if (!folder.empty())
+      Write(copy + ".sources",
+            fmt::format("{0:0>16} {0:0>16} {0:0>16} {1}\n", version, root_ + folder));
+    for (const std::string& file : {copy, copy + ".sources"}) {
+      std::error_code error;
+      std::filesystem::last_write_time(
+          root_ + file, std::chrono::file_clock::now() - std::chrono::hours(age_hours), error);
+    }
+  }
+
+  CatalogPlaces places() const { return {root_ + "models", root_ + "hub"}; }
+  std::vector<LocalModel> List() const { return ScanCatalog(places()); }
+  std::vector<std::string> Names() const {
+    std::vector<std::string> names;
+    for (const LocalModel& model : List()) names.push_back(model.name);
+    return names;
+  }
+  // The content of the copy that the name runs.
+  std::string WeightsOf(const std::string& name) const {
+    std::string weights;
+    std::ifstream(ResolveToRun(name, "", places()).value_or(LocalModel()).place) >> weights;
+    return weights;
+  }
+  Status Remove(const std::string& name) const {
+    const std::vector<LocalModel> models = List();
+    KV_ASSIGN_OR_RETURN(const auto named, Resolve(name, models, Naming::kAllParts));
+    for (const LocalModel* model : named) KV_RETURN_IF_ERROR(RemoveModel(*model));
+    return named.empty() ? NotFound("{}", name) : OkStatus();
+  }
+  bool Exists(const std::string& name) const { return std::filesystem::exists(root_ + name); }
+
+  const std::string root_ =
+      fmt::format("{}/kept-{}/", std::filesystem::canonical(testing::TempDir()).string(), getpid());
+};
+
+TEST_F(CatalogTest, ListsEachModelOnceAndNoFileOfOthers) {
+  EXPECT_TRUE(List().empty());
+  WriteDownload("models/m-00001-of-00002.gguf", "https://example.com/1", "123");
+  WriteDownload("models/m-00002-of-00002.gguf.part", "https://example.com/2", "4");
+  WriteDownload("hub/models--a--b/blobs/1", "https://example.com/b-Q4_0.gguf", "12");
+  Write("models/quantized/models--a--b/Q8_0-0123.gguf", "12345");
+  Write("models/quantized/models--a--b/notes.txt", "1");
+  Write("models/own.gguf", "1");
+  Write("models/own.gguf.origin", "something else");
+  Write("hub/models--a--b/blobs/2", "1");
+  std::string listed;
+  for (const LocalModel& model : List())
+    listed += fmt::format("{} {} {}, ", model.name, model.bytes, model.is_finished);
+  EXPECT_EQ(listed, "a/b:Q4_0 2 true, a/b:Q8_0 5 true, m-00001-of-00002.gguf 4 false, ");
+}
+
+TEST_F(CatalogTest, RemovingLeavesWhatAnotherProgramHasDownloaded) {
+  const std::string repo = "hub/models--a--b/";
+  WriteDownload(repo + "blobs/ours", "https://example.com/b-Q4_0.gguf", "12");
+  Write(repo + "blobs/theirs", "1");
+  for (const auto& [blob, digit] : {std::pair("ours", '1'), std::pair("theirs", '2')}) {
+    const std::string commit(40, digit);
+    const std::filesystem::path snapshot = fmt::format("{}{}snapshots/{}", root_, repo, commit);
+    Write(repo + "refs/" + blob, commit);
+    std::filesystem::create_directories(snapshot);
+    std::filesystem::create_symlink(std::string("../../blobs/") + blob, snapshot / "file");
+  }
+  ASSERT_TRUE(RemoveModel(List().at(0)).ok());
+  EXPECT_TRUE(List().empty());
+  EXPECT_FALSE(Exists(repo + "snapshots/" + std::string(40, '1')) || Exists(repo + "refs/ours"));
+  EXPECT_TRUE(Exists(repo + "snapshots/" + std::string(40, '2') + "/file") &&
+              Exists(repo + "refs/theirs"));
+}
+
+TEST_F(CatalogTest, TheQuantizedPathFollowsTheWeightsOnly) {
+  const auto path = [&] { return QuantizedCopy("models", root_ + "own/", "", "Q8_0").Path(); };
+  Write("own/model.safetensors", "1");
+  const std::string first = path();
+  EXPECT_TRUE(Says(first, "models/quantized/own/Q8_0-"));
+  Write("own/README.md", "1");
+  EXPECT_EQ(path(), first);
+  Write("own/model.safetensors", "12");
+  EXPECT_NE(path(), first);
+}
+
+TEST_F(CatalogTest, TheStoredTypeComesFromTheConfigHoweverOddItIs) {
+  const std::pair<const char*, const char*> cases[] = {
+      {"{", "BF16"},
+      {R"({"dtype": 7, "text_config": []})", "BF16"},
+      {R"({"torch_dtype": "float32"})", "F32"},
+      {R"({"dtype": "float16", "quantization_config": {"quant_method": "fp8"}})", "FP8"}};
+  for (const auto& [config, type] : cases) {
+    Write("config.json", config);
+    EXPECT_EQ(StoredType(root_), type);
+  }
+  for (const char* type : {"FP8", "F16", "Q4_K_M"}) EXPECT_TRUE(CheckFolderType(root_, type).ok());
+  EXPECT_FALSE(IsStoredType(root_, "Q4_K_M"));
+  EXPECT_TRUE(Says(CheckFolderType(root_, "BF16"), "write FP8 after the colon for the original"));
+}
+
+TEST_F(CatalogTest, TheNewestCopyOfAnEarlierReleaseWinsAndNoneGoesUnasked) {
+  WriteOldCopy("2", "a/final", 9);
+  WriteOldCopy("1", "a/final", 8);
+  WriteOldCopy("3", "a/final", 7);
+  EXPECT_THAT(Names(), ElementsAre("final:Q8_0", "final:Q8_0:1", "final:Q8_0:2"));
+  EXPECT_EQ(WeightsOf("final:q8_0") + WeightsOf("final:Q8_0:1"), "31");
+  Train("a/final", "four");
+  Train("a/final", "five!");
+  EXPECT_THAT(Names(), ElementsAre("final:Q8_0", "final:Q8_0:1", "final:Q8_0:2", "final:Q8_0:3"));
+  EXPECT_EQ(Remove("final:Q8_0:3"), OkStatus());
+  std::filesystem::remove_all(root_ + "a");
+  EXPECT_EQ(WeightsOf("final:Q8_0"), "five!");
+  EXPECT_EQ(Remove("final:Q8_0"), OkStatus());  // Or the name would mean older weights.
+  EXPECT_FALSE(Exists("models/quantized/final"));
+}
+
+TEST_F(CatalogTest, ACopyWithoutANoteIsASourceOfItsOwn) {
+  WriteOldCopy("1", "", 9);
+  WriteOldCopy("2", "", 8);
+  EXPECT_EQ(WeightsOf("final:Q8_0"), "2");
+  Train("a/final", "new");
+  EXPECT_THAT(Names(), ElementsAre(root_ + "a/final:Q8_0", "final:Q8_0:2", "final:Q8_0:1"));
+  EXPECT_TRUE(Says(Remove("final"), "a/final:Q8_0, final:Q8_0:2, final:Q8_0:1"));
+  EXPECT_EQ(Remove("final:Q8_0:2"), OkStatus());
+  EXPECT_EQ(Remove(root_ + "b/../a/final/"), OkStatus());
+  EXPECT_THAT(Names(), ElementsAre("final:Q8_0"));
+  EXPECT_EQ(WeightsOf("final:Q8_0"), "1");
+}
+
+TEST_F(CatalogTest, AHeldCopyGoesOnceItIsReleasedAndAFileOfTheUserStays) {
+  const std::string first = Train("final", "1");
+  std::ofstream(first + ".bak") << "mine";
+  std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(first);
+  const std::string second = Train("final", "22");
+  EXPECT_EQ(Names().size(), 2);
+  EXPECT_TRUE(List().back().is_superseded);
+  held.reset();
+  RemoveDeadFiles(second);
+  EXPECT_THAT(EntriesOf(root_ + "models/quantized/final"),
+              testing::UnorderedElementsAre(first + ".bak", second, second + ".sources",
+                                            second + ".checksum"));
+}
+
+TEST_F(CatalogTest, AFailedConversionLeavesThePreviousCopy) {
+  const std::string first = Train("final", "1");
+  Write("final/model.safetensors", "22");
+  const QuantizedCopy copy(root_ + "models", root_ + "final", "", "Q8_0");
+  EXPECT_FALSE(copy.Get([](const auto&) { return Internal("the disk is full"); }).ok());
+  RemoveDeadFiles(first);
+  EXPECT_EQ(EntriesOf(root_ + "models/quantized/final").size(), 3);
+  EXPECT_TRUE(List().at(0).is_outdated);
+  std::filesystem::remove(root_ + "final/model.safetensors");
+  EXPECT_EQ(WeightsOf(root_ + "final:Q8_0"), "1");
+}
+
+TEST_F(CatalogTest, OnlyTheBytesOfACopyDecideWhetherItIsIntact) {
+  const std::string copy = Train("final", "1");
+  QuantizedCopy::Distrust(copy);
+  EXPECT_TRUE(QuantizedCopy::IsIntact(copy));
+  std::ofstream(copy, std::ios::app) << "2";
+  EXPECT_FALSE(QuantizedCopy::IsIntact(copy));
+  std::filesystem::resize_file(copy, 1);
+  EXPECT_TRUE(QuantizedCopy::IsIntact(copy));
+}
+
+}  // namespace
+}  // namespace kvasir

@@ -1,0 +1,187 @@
+#include "catalog/copies.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <tuple>
+
+#include "hub/adapted_folder.h"
+#include "hub/file_names.h"
+#include "hub/quantized_copy.h"
+#include "hub/repo_files.h"
+#include "io/text_file.h"
+
+namespace kvasir {
+namespace {
+
+struct NotedCopy {
+  LocalModel model;
+  std::vector<CopySource> notes;
+};
+
+std::filesystem::file_time_type DateOfCopy(const NotedCopy& copy) {
+  std::error_code error;
+  return std::filesystem::last_write_time(copy.model.place, error);
+}
+
+void NameByVersion(LocalModel& model) {
+  model.name += ":" + model.version;
+  model.short_name += ":" + model.version;
+  for (std::string& alias : model.aliases) alias += ":" + model.version;
+}
+
+// Each revision belongs to one copy of a type: main's to that of its commit, or else to the newest.
+std::vector<LocalModel> NameRepoCopies(std::vector<NotedCopy> copies, const std::string& repo,
+                                       const std::string& hub_cache) {
+  const std::string main = RepoName().revision;
+  const std::string head =
+      ReadText(hub_cache + "/" + CacheFolderOfRepo(repo) + "/refs/" + main).value_or("");
+  const auto is_of_head = [&head](const NotedCopy& copy) {
+    return IsCommit(head) && std::ranges::any_of(copy.notes, [&](const CopySource& note) {
+             return CommitInPath(note.folder) == head;
+           });
+  };
+  std::ranges::stable_sort(copies, std::greater(), [&](const NotedCopy& copy) {
+    return std::pair(is_of_head(copy), DateOfCopy(copy));
+  });
+  std::set<std::string> taken;
+  std::vector<LocalModel> models;
+  for (const NotedCopy& copy : copies) {
+    LocalModel& model = models.emplace_back(copy.model);
+    const std::string folder = copy.notes.empty() ? "" : copy.notes.back().folder;
+    const std::string adapter = AdapterOf(folder);
+    model.source = repo;
+    model.lacks_source = QuantizedCopy::LacksWeights(folder);
+    std::vector<std::string> revisions = QuantizedCopy::RevisionsOf(model.place);
+    // Releases before 0.6.0 noted no revisions.
+    if (is_of_head(copy) || (revisions.empty() && !model.lacks_source)) revisions.push_back(main);
+    std::ranges::stable_partition(revisions, [&](const std::string& one) { return one == main; });
+    if (revisions.empty()) revisions.push_back(CommitInPath(adapter.empty() ? folder : adapter));
+    for (const std::string& revision : revisions) {
+      const std::string name =
+          revision == main ? model.short_name : fmt::format("{}@{}:{}", repo, revision, model.type);
+      if (!revision.empty() && taken.insert(name).second) model.aliases.push_back(name);
+    }
+    model.is_of_other_commit = std::ranges::count(model.aliases, model.short_name) == 0;
+    model.owns_short_name = !model.is_of_other_commit;
+    model.name = model.aliases.empty() ? fmt::format("{}@{}:{}", repo, model.version, model.type)
+                                       : model.aliases.front();
+    if (!model.aliases.empty() && !model.lacks_source) model.argument = "hf:" + model.name;
+  }
+  return models;
+}
+
+// Returns the entries of one folder's copies in one type, the current one first.
+std::vector<LocalModel> NameVersions(std::vector<NotedCopy> copies, const std::string& path,
+                                     bool has_namesake) {
+  const std::string folder = copies.front().notes.front().folder;
+  const std::string version = QuantizedCopy("", folder, "", "").version();
+  const auto is_current = [&version](const NotedCopy& copy) {
+    return std::ranges::count(copy.notes, version, &CopySource::version) > 0;
+  };
+  std::ranges::stable_sort(copies, std::greater(), [&](const NotedCopy& copy) {
+    return std::pair(is_current(copy), copy.notes.back().noted_ns);
+  });
+  std::vector<LocalModel> models;
+  for (NotedCopy& copy : copies) {
+    LocalModel& model = models.emplace_back(std::move(copy.model));
+    model.source = folder;
+    model.aliases = {path + ":" + model.type};
+    model.has_namesake = has_namesake;
+    if (has_namesake) model.name = model.aliases.front();
+    model.is_superseded = models.size() > 1;
+    model.is_removable = model.is_superseded && !model.is_shared;
+    if (model.is_superseded) NameByVersion(model);
+  }
+  LocalModel& newest = models.front();
+  newest.lacks_source = !is_current(copies.front()) && QuantizedCopy::LacksWeights(folder);
+  if (newest.lacks_source) {
+    newest.files.lost_folder = folder;
+    return models;
+  }
+  newest.is_outdated = !is_current(copies.front());
+  newest.argument = folder + ":" + newest.type;
+  newest.input = folder;
+  newest.conversion = newest.type;
+  // A folder's settings, encoder and MTP layer are only in the folder.
+  std::error_code error;
+  if (std::filesystem::is_directory(folder, error)) newest.files.quantized_from = folder;
+  if (newest.is_outdated) newest.files = {folder, ""};
+  return models;
+}
+
+std::vector<LocalModel> NameLocalCopies(const std::vector<NotedCopy>& copies) {
+  std::map<std::pair<std::string, std::string>, std::vector<NotedCopy>> by_folder_and_type;
+  std::map<std::string, std::set<std::string>> folders_of_path;
+  std::multimap<std::filesystem::file_time_type, LocalModel, std::greater<>> without_note;
+  const auto path_of = [](const std::string& folder) {
+    const std::string adapter = AdapterOf(folder);
+    return adapter.empty() ? folder : adapter;
+  };
+  for (const NotedCopy& copy : copies) {
+    std::map<std::string, std::vector<CopySource>> notes;
+    for (const CopySource& note : copy.notes) notes[note.folder].push_back(note);
+    if (notes.empty()) without_note.emplace(DateOfCopy(copy), copy.model);
+    for (const auto& [folder, own] : notes) {
+      NotedCopy& entry =
+          by_folder_and_type[{folder, copy.model.type}].emplace_back(copy.model, own);
+      entry.model.is_shared = notes.size() > 1;
+      folders_of_path[path_of(folder)].insert(folder);
+    }
+  }
+  std::multimap<int64_t, std::vector<LocalModel>> by_age;
+  for (auto& [key, versions] : by_folder_and_type) {
+    int64_t first_ns = INT64_MAX;
+    for (const NotedCopy& copy : versions) first_ns = std::min(first_ns, copy.notes[0].first_ns);
+    // One adapter may have been merged with several bases.
+    const std::string path = path_of(key.first);
+    const bool is_plain = folders_of_path[path].size() == 1;
+    const bool has_namesake = !is_plain || folders_of_path.size() + without_note.size() > 1;
+    by_age.emplace(first_ns,
+                   NameVersions(std::move(versions), is_plain ? path : key.first, has_namesake));
+  }
+  std::vector<LocalModel> models;
+  for (auto& [age, versions] : by_age) std::ranges::move(versions, std::back_inserter(models));
+  for (auto& [date, model] : without_note) {
+    model.has_namesake = folders_of_path.size() + without_note.size() > 1;
+    if (model.has_namesake) model.name += ":" + model.version;
+    models.push_back(std::move(model));
+  }
+  std::set<std::string> taken;
+  for (LocalModel& model : models) model.owns_short_name = taken.insert(model.short_name).second;
+  return models;
+}
+
+}  // namespace
+
+std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const CatalogPlaces& places) {
+  std::vector<NotedCopy> copies;
+  std::vector<LocalModel> unused;
+  for (const std::filesystem::path& file : EntriesOf(home)) {
+    if (!file.native().ends_with(".gguf")) continue;
+    std::error_code error;
+    LocalModel model = {.kind = LocalModel::Kind::kCopy, .name = QuantizedCopy::NameOf(file)};
+    model.bytes = std::filesystem::file_size(file, error);
+    if (error) continue;
+    const std::string stem = file.stem();
+    model.short_name = model.name;
+    model.type = model.name.substr(model.name.rfind(':') + 1);
+    model.version = stem.substr(stem.rfind('-') + 1);
+    model.source = model.place = model.argument = model.input = model.files.path = file;
+    std::vector<CopySource> notes = QuantizedCopy::SourcesOf(file);
+    if (!notes.empty() || !QuantizedCopy::IsUnused(file)) {
+      copies.push_back({std::move(model), std::move(notes)});
+      continue;
+    }
+    model.source.clear();
+    model.is_superseded = model.is_removable = true;
+    NameByVersion(unused.emplace_back(std::move(model)));
+  }
+  const std::string repo = RepoOfCacheFolder(home.filename());
+  std::vector<LocalModel> models =
+      repo.empty() ? NameLocalCopies(copies) : NameRepoCopies(copies, repo, places.hub_cache);
+  std::ranges::move(unused, std::back_inserter(models));
+  return models;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,187 @@
+#include <algorithm>
+#include <filesystem>
+#include <map>
+#include <set>
+#include <tuple>
+#include <utility>
+
+#include "base/strings.h"
+#include "catalog/catalog.h"
+#include "catalog/copies.h"
+#include "catalog/ollama_store.h"
+#include "hub/adapted_folder.h"
+#include "hub/file_names.h"
+#include "hub/folder_weights.h"
+#include "hub/quantized_copy.h"
+#include "hub/repo_model.h"
+
+namespace kvasir {
+namespace {
+
+using ModelsByName = std::map<std::string, LocalModel>;
+
+LocalModel& AddDownload(const Download& download, const std::string& name, ModelsByName& found) {
+  LocalModel& model = found[name];
+  model.kind = LocalModel::Kind::kDownload;
+  model.name = model.short_name = name;
+  model.bytes += download.bytes;
+  model.is_finished = model.is_finished && download.finished();
+  model.downloads.push_back(download.path);
+  return model;
+}
+
+void AddDownloadedFiles(const std::string& models_folder, ModelsByName& found) {
+  for (const Download& download : ListDownloads(models_folder)) {
+    std::filesystem::path path = download.path;
+    if (!download.finished()) path.replace_extension();
+    if (const std::optional<PartName> part = ReadPartName(path.native()))
+      path = NameOfPart(*part, 1);
+    LocalModel& model = AddDownload(download, path.filename(), found);
+    model.place = model.argument = model.input = model.files.path = path;
+    std::error_code error;
+    model.source = std::filesystem::absolute(path, error).lexically_normal();
+    model.aliases = {model.source, model.name + ":ORIGINAL"};
+  }
+}
+
+void AddRepo(const std::filesystem::path& folder, ModelsByName& found) {
+  const std::string repo = RepoOfCacheFolder(folder.filename());
+  if (repo.empty()) return;
+  for (const Download& download : ListDownloads(folder / "blobs")) {
+    const std::string type = !InCapitals(download.url).ends_with(".GGUF") ? ""
+                             : IsEncoderGguf(download.url)                ? "MMPROJ"
+                             : IsHeadGguf(download.url)                   ? "MTP"
+                                                        : TypeInFileName(download.url);
+    LocalModel& model =
+        AddDownload(download, type.empty() ? repo : fmt::format("{}:{}", repo, type), found);
+    model.source = repo;
+    model.type = type;
+    model.place = folder;
+    model.aliases = {model.name + ":ORIGINAL"};
+  }
+  if (!found.contains(repo)) return;
+  LocalModel& original = found[repo];
+  original.kind = LocalModel::Kind::kOriginal;
+  for (const std::filesystem::path& snapshot : EntriesOf(folder / "snapshots")) {
+    if (original.type.empty() && !VersionOfFile(snapshot / "config.json").empty())
+      original.type = StoredType(original.argument = snapshot);
+  }
+  // The repository may also have a GGUF file of that type.
+  const bool has_type = !original.type.empty() && !found.contains(repo + ":" + original.type);
+  original.name = has_type ? repo + ":" + original.type : original.aliases.front();
+}
+
+LocalModel RepackedEntry(const std::filesystem::path& file, const std::string& label) {
+  const std::string name = label + kRepackedSuffix;
+  LocalModel model = {.kind = LocalModel::Kind::kRepacked, .name = name, .short_name = name};
+  std::error_code error;
+  model.bytes = std::filesystem::file_size(file, error);
+  if (error) model.bytes = 0;
+  model.source = model.place = file;
+  model.is_finished = file.extension() == ".weights";
+  model.is_removable = true;
+  return model;
+}
+
+// A repacked file follows its model and is named after it, so that removing the model removes both.
+std::vector<LocalModel> WithRepacked(std::vector<LocalModel> models, const std::string& folder) {
+  std::map<std::string, bool> has_owner;
+  for (const std::filesystem::path& file : EntriesOf(folder + "/repacked")) {
+    if (file.filename().native().find(".weights") != std::string::npos) has_owner[file] = false;
+  }
+  if (has_owner.empty()) return models;
+  std::vector<LocalModel> all;
+  for (const LocalModel& model : models) {
+    all.push_back(model);
+    for (const std::string& file :
+         model.downloads.empty() ? std::vector{model.place} : model.downloads) {
+      const auto found = has_owner.find(RepackedPath(folder, file));
+      if (found == has_owner.end()) continue;
+      found->second = true;
+      LocalModel& repacked = all.emplace_back(RepackedEntry(found->first, model.short_name));
+      repacked.source = model.source;
+      repacked.owns_short_name = model.owns_short_name;
+      repacked.is_shared = model.is_shared;
+      if (model.kind != LocalModel::Kind::kOriginal) repacked.name = model.name + kRepackedSuffix;
+      repacked.aliases = {model.name + kRepackedSuffix};
+      for (const std::string& alias : model.aliases)
+        repacked.aliases.push_back(alias + kRepackedSuffix);
+    }
+  }
+  for (const auto& [file, is_owned] : has_owner) {
+    const std::string name = std::filesystem::path(file).filename();
+    if (!is_owned) all.push_back(RepackedEntry(file, name.substr(0, name.rfind('-'))));
+  }
+  return all;
+}
+
+// Only repacked files, and Ollama's models, can have the name of an earlier entry.
+void MakeNamesUnique(std::vector<LocalModel>& models) {
+  std::set<std::string> taken, served;
+  for (LocalModel& model : models) {
+    const bool is_ollamas = model.kind == LocalModel::Kind::kOllama;
+    if (is_ollamas && served.contains(model.name)) model.owns_short_name = false;
+    if (is_ollamas && taken.contains(LowerCase(model.name))) model.name = model.source;
+    if (model.kind == LocalModel::Kind::kRepacked && taken.contains(LowerCase(model.name)))
+      model.name += ":" + model.place.substr(model.place.rfind('-') + 1);
+    taken.insert(LowerCase(model.name));
+    served.insert(model.served_name());
+  }
+}
+
+}  // namespace
+
+std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
+  ModelsByName downloads;
+  AddDownloadedFiles(places.models_folder, downloads);
+  for (const std::filesystem::path& folder : EntriesOf(places.hub_cache))
+    AddRepo(folder, downloads);
+  std::multimap<std::pair<std::string, bool>, LocalModel> sorted;
+  for (const std::filesystem::path& home : EntriesOf(places.models_folder + "/quantized")) {
+    for (LocalModel& copy : ScanCopies(home, places)) {
+      const auto original = downloads.find(copy.source);
+      if (original != downloads.end() && original->second.kind == LocalModel::Kind::kOriginal)
+        original->second.is_removable |= copy.owns_short_name;
+      sorted.emplace(std::pair(copy.short_name, !copy.owns_short_name), std::move(copy));
+    }
+  }
+  for (auto& [name, model] : downloads) sorted.emplace(std::pair(name, false), std::move(model));
+  std::vector<LocalModel> models;
+  for (auto& [order, model] : sorted) models.push_back(std::move(model));
+  models = WithRepacked(std::move(models), places.models_folder);
+  std::erase_if(models, [](const LocalModel& model) { return model.bytes == 0; });
+  std::ranges::move(FindOllamaModels(places.ollama_stores), std::back_inserter(models));
+  MakeNamesUnique(models);
+  return models;
+}
+
+std::string KeptNameOf(const ModelPath& model, const std::string& models_folder) {
+  const std::string& path = model.path;
+  if (model.preset.is_ollamas()) return model.shown();
+  const std::string adapter = AdapterOf(path);
+  const std::optional<PartName> part = ReadPartName(path);
+  const std::string first = !adapter.empty() ? adapter : part ? NameOfPart(*part, 1) : path;
+  std::error_code error;
+  const std::filesystem::path whole =
+      (std::filesystem::absolute(first, error) / "").lexically_normal().parent_path();
+  if (QuantizedCopy::IsKept(whole, models_folder)) {
+    const std::string folder =
+        std::filesystem::weakly_canonical(model.quantized_from + model.lost_folder, error);
+    for (const LocalModel& copy : ScanCopies(whole.parent_path(), {})) {
+      if (copy.place == whole && copy.is_local() && (folder.empty() || copy.source == folder))
+        return copy.served_name();
+    }
+    return QuantizedCopy::NameOf(whole);
+  }
+  if (std::filesystem::equivalent(whole.parent_path(), models_folder, error))
+    return whole.filename();
+  for (const std::filesystem::path& folder : whole) {
+    const std::string repo = RepoOfCacheFolder(folder);
+    if (repo.empty()) continue;
+    return fmt::format("{}:{}", repo,
+                       IsLanguageGguf(path) ? TypeInFileName(path) : StoredType(path));
+  }
+  return whole;
+}
+
+}  // namespace kvasir

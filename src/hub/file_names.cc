@@ -1,0 +1,55 @@
+#include "hub/file_names.h"
+
+#include <fmt/core.h>
+#include <sys/stat.h>
+#include <xxhash.h>
+
+#include <algorithm>
+
+namespace kvasir {
+namespace {
+
+std::string WeightFileName(const std::filesystem::path& label,
+                           const std::filesystem::path& source) {
+  return fmt::format("{:.100}-{:016x}.weights", label.string(),
+                     XXH3_64bits(source.c_str(), source.native().size()));
+}
+
+}  // namespace
+
+std::vector<std::filesystem::path> EntriesOf(const std::filesystem::path& folder) {
+  std::vector<std::filesystem::path> entries;
+  std::error_code error;
+  for (std::filesystem::directory_iterator it(folder, error), end; !error && it != end;
+       it.increment(error)) {
+    entries.push_back(it->path());
+  }
+  std::ranges::sort(entries, {}, &std::filesystem::path::native);
+  return entries;
+}
+
+std::string VersionOfFile(const std::string& path) {
+  struct stat file = {};
+  if (::stat(path.c_str(), &file) != 0) return "";
+  return fmt::format("{} {}.{}", file.st_size, file.st_ctim.tv_sec, file.st_ctim.tv_nsec);
+}
+
+std::string CachedWeightsPath(const std::string& folder, const std::string& source) {
+  std::error_code error;
+  const std::filesystem::path file = std::filesystem::canonical(source, error);
+  return folder + "/" + WeightFileName(file.stem(), file);
+}
+
+std::string RepackedPath(const std::string& models_folder, const std::string& source) {
+  std::error_code error;
+  const std::filesystem::path file = std::filesystem::weakly_canonical(source, error);
+  const std::filesystem::path model =
+      file.extension() == ".safetensors" ? file.parent_path() : file;
+  return models_folder + "/repacked/" + WeightFileName(model.filename(), file);
+}
+
+std::string DigestNotePath(const std::string& repacked) {
+  return std::filesystem::path(repacked).replace_extension("digest");
+}
+
+}  // namespace kvasir

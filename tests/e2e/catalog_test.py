@@ -1,0 +1,407 @@
+"""Which model a name means, while folders are retrained, moved, deleted and damaged.
+
+The judge of all weights is a file that `kvasir quantize` has written outside the catalog. KVASIR_TEST_SEED repeats
+one seed of the random test, and KVASIR_TEST_SEEDS tries so many.
+"""
+
+import ctypes
+import functools
+import json
+import os
+import pathlib
+import random
+import shutil
+import subprocess
+import tempfile
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from cli_harness import BINARY, HOME, ProgramTest, clean_environment, gguf_file, kvasir, wait_until
+from hub_names_test import Hub, tiny_folder
+from ollama_store import add_model
+from route_harness import children_of
+from server_harness import Router, Server
+
+TOKENS = [5, 9, 17]
+LOGITS = ("--tokens", "5,9,17", "--threads", "1", "--ctx", "64")
+SMALL = ("--threads", 1, "--kv-memory", "4M")
+files_of = functools.cache(tiny_folder)
+
+
+def train(folder, seed):
+    folder.mkdir(parents=True, exist_ok=True)
+    for name, content in files_of(seed).items():
+        (folder / name).write_bytes(content)
+
+
+@functools.cache
+def judge_file(seed, kind="Q8_0"):
+    folder = pathlib.Path(tempfile.mkdtemp(dir=HOME.name))
+    train(folder, seed)
+    assert kvasir("quantize", str(folder), f"{folder}.gguf", kind, "--threads", "1").returncode == 0
+    return pathlib.Path(f"{folder}.gguf")
+
+
+@functools.cache
+def logits_of(seed, kind="Q8_0"):
+    return kvasir("logits", str(judge_file(seed, kind)), *LOGITS).stdout.decode()
+
+
+def answer(server, model=None):
+    return server.complete(TOKENS, model=model, max_tokens=1, logprobs=3)["choices"][0]["logprobs"]
+
+
+@functools.cache
+def answer_of(seed):
+    with Server(judge_file(seed), *SMALL) as server:
+        return answer(server)
+
+
+def damage(path, offset=-9000):
+    dates = os.stat(path)
+    with open(path, "r+b") as file:
+        file.seek(offset, os.SEEK_END if offset < 0 else os.SEEK_SET)
+        file.write(bytes(64))
+    os.utime(path, ns=(dates.st_atime_ns, dates.st_mtime_ns))
+
+
+class CatalogCase(ProgramTest):
+    def setUp(self):
+        self.home = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())).resolve()
+        self.models, self.store = self.home / "cache/kvasir/models", self.home / "ollama"
+        self.env = clean_environment(HOME=str(self.home), XDG_CACHE_HOME=f"{self.home}/cache", HF_HOME=f"{self.home}/hf",
+                                     OLLAMA_MODELS=str(self.store), HF_HUB_OFFLINE="1")
+        self.a, self.b = self.home / "a/final", self.home / "b/final"
+
+    def use_hub(self, repos):
+        hub = Hub()
+        self.addCleanup(hub.close)
+        hub.repos = repos
+        self.env |= {"HF_ENDPOINT": hub.url("/"), "no_proxy": "*", "HF_HUB_OFFLINE": "0"}
+        return hub
+
+    def call(self, *words):
+        return subprocess.run([BINARY, *map(str, words)], env=self.env, cwd=self.home, capture_output=True, text=True, check=False)
+
+    def output(self, *words):
+        done = self.call(*words)
+        self.assertEqual(done.returncode, 0, f"{words}: {done.stderr}")
+        return done.stdout
+
+    def runs(self, name, seed, kind="Q8_0"):
+        """Returns the log."""
+        done = self.call("logits", name, *LOGITS)
+        self.assertEqual((done.returncode, done.stdout), (0, logits_of(seed, kind)), f"{name}: {done.stderr}")
+        return done.stderr
+
+    def listed(self, member="models"):
+        entries = json.loads(self.output("list", "--json"))[member]
+        named = {entry["name"]: entry for entry in entries}
+        self.assertEqual(len(named), len(entries))
+        return named
+
+    def marks(self):
+        return {name: entry["marks"] for name, entry in self.listed().items() if "REPACKED" not in name}
+
+    def copies(self):
+        return list(self.models.glob("quantized/*/*.gguf"))
+
+
+class RandomTest(CatalogCase):
+    """`weights` has the seed of each folder, and `kept` that of each folder's copy in a type."""
+
+    STEPS = 70
+
+    def start(self, folder, kind):
+        if folder in self.weights:
+            self.kept[folder, kind] = self.weights[folder]
+            self.since.setdefault((folder, kind), self.step)
+            self.damaged.discard((self.weights[folder], kind))
+        seed = self.kept[folder, kind]
+        is_refused = (seed, kind) in self.damaged
+
+        def check(name):
+            if is_refused:
+                self.assertRegex(self.call("logits", name, *LOGITS).stderr, "final:.*damaged.*source is gone")
+            else:
+                self.runs(name, seed, kind)
+        return check
+
+    def remove(self, folder, kind):
+        del self.kept[folder, kind], self.since[folder, kind]
+        return functools.partial(self.output, "rm")
+
+    def change(self, rng):
+        folders = [self.home / name / "final" for name in "abc"]
+        folder, other = rng.sample(folders, 2)
+        kind = rng.choice(["Q8_0", "Q8_0", "Q4_0"])
+        name = f"{folder.relative_to(self.home) if rng.random() < 0.5 else folder}:{kind}"
+        action = rng.choice(["train", "train", "start", "start", "together", "together", "move", "delete", "damage", "rm"])
+        if action == "train" or (action == "start" and folder not in self.weights):
+            self.weights[folder] = rng.randrange(4)
+            train(folder, self.weights[folder])
+        if action == "start":
+            self.start(folder, kind)(name)
+        elif action == "together" and folder in self.weights:
+            first = self.start(folder, kind)
+            if (other, kind) in self.kept and rng.random() < 0.5:
+                second = self.remove(other, kind)
+            else:
+                other = other if other in self.weights else folder
+                second = self.start(other, kind)
+            with ThreadPoolExecutor(2) as pool:
+                for job in [pool.submit(first, name), pool.submit(second, f"{other}:{kind}")]:
+                    job.result()
+        elif action == "move" and folder in self.weights and other not in self.weights:
+            other.parent.mkdir(exist_ok=True)
+            folder.rename(other)
+            self.weights[other] = self.weights.pop(folder)
+        elif action == "delete" and folder in self.weights:
+            shutil.rmtree(folder)
+            del self.weights[folder]
+        elif action == "damage" and (folder, kind) in self.kept:
+            damage(self.entries[folder, kind]["place"], rng.choice([8, -9000]))
+            self.damaged.add((self.kept[folder, kind], kind))
+        elif action == "rm" and (folder, kind) in self.kept:
+            if any(one != folder for one, own in self.kept if own == kind):
+                self.assertIn(f"{folder}:{kind}", self.call("rm", f"final:{kind}").stderr)
+            self.remove(folder, kind)(name)
+
+    def check_files(self):
+        files = {(seed, kind) for (_, kind), seed in self.kept.items()}
+        self.damaged &= files
+        listed = self.listed().values()
+        self.entries = {(pathlib.Path(entry["source"]), entry["type"]): entry for entry in listed if "REPACKED" not in entry["name"]}
+        self.assertEqual(set(self.entries), set(self.kept))
+        places = {entry["place"] for entry in self.entries.values()}
+        self.assertEqual(len(places), len(files))
+        self.assertEqual({str(path).partition(".gguf")[0] + ".gguf" for path in self.models.glob("quantized/*/*")}, places)
+        repacked = {entry["place"] for entry in listed if entry["name"].endswith("_0:REPACKED")}
+        self.assertEqual({str(path.with_suffix(".weights")) for path in self.models.glob("repacked/*")}, repacked)
+        for key, entry in self.entries.items():
+            self.assertEqual("source gone" in entry["marks"], key[0] not in self.weights)
+
+    def check_names(self):
+        for key, entry in self.entries.items():
+            self.start(*key)(entry["name"])
+        for kind in {kind for _, kind in self.kept}:
+            ages = {folder: step for (folder, own), step in self.since.items() if own == kind}
+            first = [folder for folder, step in ages.items() if step == min(ages.values())]
+            if len(first) == 1:
+                self.start(first[0], kind)(f"final:{kind}")
+
+    def test_every_name_runs_its_weights_and_only_live_files_remain(self):
+        only = os.environ.get("KVASIR_TEST_SEED")
+        for seed in [int(only)] if only else range(int(os.environ.get("KVASIR_TEST_SEEDS", "1"))):
+            with self.subTest(seed=seed):
+                self.setUp()
+                self.weights, self.kept, self.since, self.damaged, self.entries = {}, {}, {}, set(), {}
+                rng = random.Random(seed)
+                for step in range(1, self.STEPS + 1):
+                    self.step = step
+                    self.change(rng)
+                    self.check_files()
+                    if self.step % 10 == 0:
+                        self.check_names()
+                        self.check_files()
+
+
+class NamesTest(CatalogCase):
+    def test_the_bare_name_stays_with_the_newest_copy_of_its_first_source(self):
+        for folder, seed in ((self.a, 0), (self.b, 1), (self.a, 2), (self.a, 3)):
+            train(folder, seed)
+            self.runs(f"{folder}:Q8_0", seed)
+        shutil.rmtree(self.a)
+        self.assertRegex(self.runs("final:Q8_0", 3), f"final:Q8_0 means {self.a}:Q8_0(?s:.*)last copy")
+        self.assertEqual(self.marks(), {f"{self.a}:Q8_0": ["source gone"], f"{self.b}:Q8_0": []})
+        self.fails("rm", "final", env=self.env, says=[f"{self.a}:Q8_0", f"{self.b}:Q8_0"])
+        self.output("rm", "b/final:q8_0")
+        self.assertEqual(list(self.listed()), ["final:Q8_0", "final:Q8_0:REPACKED"])
+        self.runs("final:Q8_0", 3)
+
+    def test_folders_that_share_a_copy_keep_their_own_settings(self):
+        for folder in (self.a, self.b):
+            train(folder, 0)
+        (self.b / "config.json").write_bytes(tiny_folder(rms_norm_eps=0.1)["config.json"])
+        expected = {name: self.output("logits", name, *LOGITS) for name in (f"{self.a}:Q8_0", f"{self.b}:Q8_0")}
+        self.assertEqual((len(set(expected.values())), list(self.marks().values())), (2, [["shared"]] * 2))
+        for folder in (self.a, self.b):
+            shutil.rmtree(folder)
+            self.assertEqual({name: self.output("logits", name, *LOGITS) for name in expected}, expected)
+        self.assertIn("stays for another source", self.output("rm", f"{self.a}:Q8_0"))
+        self.assertEqual(self.output("logits", "final:Q8_0", *LOGITS), expected[f"{self.b}:Q8_0"])
+        self.output("rm", "final")
+        self.assertEqual([path for path in self.models.rglob("*") if path.is_file()], [])
+
+    def test_files_of_one_name_and_their_kv_are_kept_apart(self):
+        self.env["KVASIR_KV_DISK"] = str(self.home / "kv")
+        files = [self.home / name / "m.gguf" for name in "ab"]
+        for seed, file in enumerate(files):
+            file.parent.mkdir()
+            shutil.copy(judge_file(seed), file)
+            self.output("run", f"{file}:R8", "--raw", "-p", "x" * 40, "-n", 1, "--threads", 1)
+        self.assertEqual(list(self.marks()), [f"{file}:R8" for file in files])
+        self.output("rm", "--kv", "a/m.gguf:R8")
+        self.assertEqual(list(self.listed("kv")), [f"{files[1]}:R8"])
+        self.fails("rm", "m.gguf:R8", env=self.env, says=str(files[1]))
+
+    def test_each_commit_keeps_its_copy_under_a_name_of_its_own(self):
+        hub = self.use_hub({("o/tiny", "main"): files_of(0), ("o/tiny", "v2"): files_of(1)})
+        self.runs("o/tiny", 0)
+        self.runs("o/tiny@v2", 1)
+        commit = next(self.home.glob("hf/hub/*/refs/main")).read_text()
+        hub.repos["o/tiny", "main"] = files_of(2)
+        self.runs("o/tiny", 2)
+        self.assertEqual(self.marks(), {"o/tiny": ["original", "can be deleted"], "o/tiny:Q8_0": [],
+                                        "o/tiny@v2:Q8_0": ["other revision"], f"o/tiny@{commit}:Q8_0": ["other revision"]})
+        self.assertEqual(self.listed()["o/tiny:Q8_0:REPACKED"]["marks"], ["can be deleted"])
+        self.fails("rm", "tiny", env=self.env, says="did you mean o/tiny?")
+        self.output("rm", "o/tiny:BF16", "o/tiny:Q8_0:REPACKED")
+        hub.seen.clear()
+        for name, seed in (("o/tiny", 2), ("o/tiny@v2:Q8_0", 1), (f"o/tiny@{commit}:Q8_0", 0)):
+            self.assertNotIn("quantizing", self.runs(name, seed))
+        self.assertEqual(hub.seen, [])
+        damage(self.listed()["o/tiny:Q8_0"]["place"])
+        self.fails("logits", "o/tiny", *LOGITS, env=self.env | {"HF_HUB_OFFLINE": "1"}, code=1, says=["o/tiny:Q8_0", "damaged"])
+        self.assertIn("made again", self.runs("o/tiny", 2))
+        self.output("rm", "o/tiny:Q8_0")
+        self.assertEqual(set(self.marks()), {"o/tiny", "o/tiny@v2:Q8_0", f"o/tiny@{commit}:Q8_0"})
+        self.output("rm", "o/tiny")
+        self.assertEqual(self.listed(), {})
+
+    def test_ollamas_models_are_listed_and_run_but_never_removed(self):
+        (self.home / "chat.jinja").write_text("{% for m in messages %}{{ m.content }}{% endfor %}")
+        weights = judge_file(0).read_bytes()
+        add_model(self.store, "mario:latest", model=weights, system=b"It's me.", params=b'{"num_predict": 3, "seed": 7}')
+        add_model(self.store, "hf.co/me/repo:Q8_0", model=weights)
+        add_model(self.store, "tuned:1b", model=weights, adapter=b"a")
+        before = {path: path.stat().st_ctime_ns for path in self.store.rglob("*")}
+        self.assertEqual(set(self.listed("ollama")), {"mario:latest", "hf.co/me/repo:Q8_0", "tuned:1b"})
+        self.assertRegex(self.output("list"), r"tuned:1b .*\(Ollama\).*ADAPTER(?s:.*)total +0 ")
+        for name in ("mario", "Mario:latest", "hf.co/me/repo:Q8_0"):
+            self.runs(name, 0)
+        self.assertIn("llama", self.output("inspect", "mario"))
+        options = ("--chat-template", "chat.jinja", "--threads", 1)
+        reply = json.loads(self.output("run", "mario", "Hi", "--json", "--ignore-eos", *options))
+        self.assertEqual((reply["prompt_tokens"], len(reply["tokens"]), reply["seed"]), (len("It's me.Hi"), 3, 7))
+        chat = subprocess.run([BINARY, "chat", "mario", *map(str, options)], input=b"/save saved.json\nHi\n/save saved.json\n",
+                              env=self.env, cwd=self.home, capture_output=True, check=True)
+        self.assertIn("It's me.", (self.home / "saved.json").read_text(), chat.stderr)
+        self.fails("run", "tuned:1b", "Hi", env=self.env, says="without ADAPTER")
+        self.fails("rm", "mario", env=self.env, says="`ollama rm mario:latest`")
+        self.assertEqual({path: path.stat().st_ctime_ns for path in self.store.rglob("*")}, before)
+
+
+class DamageTest(CatalogCase):
+    def setUp(self):
+        super().setUp()
+        train(self.a, 0)
+        self.runs(f"{self.a}:Q8_0", 0)
+        (self.copy,) = self.copies()
+
+    def test_a_damaged_copy_is_made_again_and_its_repacked_file_stays(self):
+        (repacked,) = self.models.glob("repacked/*.weights")
+        written = repacked.stat().st_ctime_ns
+        damage(self.copy)
+        self.fails("logits", str(self.copy), *LOGITS, env=self.env, code=1, says=["damaged", str(self.a)])
+        self.assertIn("is damaged", self.runs("final:Q8_0", 0))
+        self.assertEqual(repacked.stat().st_ctime_ns, written)
+        self.copy.chmod(0o600)
+        self.assertNotIn("quantizing", self.runs("final:Q8_0", 0))
+
+    def test_a_copy_without_a_checksum_is_judged_by_the_digest_of_its_first_load(self):
+        for is_damaged in (False, True):
+            os.remove(f"{self.copy}.checksum")  # As release 0.6.0 left it.
+            damage(self.copy) if is_damaged else self.copy.touch()
+            self.assertEqual("quantizing" in self.runs("final:Q8_0", 0), is_damaged)
+
+    def test_damage_that_changes_no_date_fails_one_start_and_is_repaired_by_the_next(self):
+        damage(self.copy)
+        # Only a disk can do that, so the notes get the file's new dates instead.
+        dates, checksum, checked = self.copy.stat(), pathlib.Path(f"{self.copy}.checksum"), pathlib.Path(f"{self.copy}.checked")
+        modified, changed = ("{}.{}".format(*divmod(time, 10**9)) for time in (dates.st_mtime_ns, dates.st_ctime_ns))
+        checksum.write_text("\n".join([*checksum.read_text().splitlines()[:2], f"{dates.st_size} {changed}\n"]))
+        digest, formats = checked.read_bytes()[:32], {0: "F32", 8: "Q8_0", 30: "BF16"}
+        tensors = "".join(f"{name} {formats[kind]}\n" for name, (_, kind, _) in gguf_file.read(self.copy)[1].items())
+        text = f"{digest.hex()}{dates.st_ino} {dates.st_size} {modified} {changed}\n{tensors}".encode()
+        xxh3 = ctypes.CDLL("libxxhash.so.0").XXH3_64bits_withSeed
+        xxh3.restype = ctypes.c_uint64
+        checked.write_bytes(digest + xxh3(text, ctypes.c_size_t(len(text)), ctypes.c_uint64(1)).to_bytes(8, "little"))
+        self.fails("logits", "final:Q8_0", *LOGITS, "--cache-weights", "off", env=self.env, code=1, says="the disk has damaged")
+        self.assertIn("made again", self.runs("final:Q8_0", 0))
+
+    def test_the_copy_of_a_file_is_checked_with_its_settings(self):
+        file = shutil.copy(judge_file(0), self.home / "m.gguf")
+        expected = self.output("logits", f"{file}:R8", *LOGITS)
+        (copy,) = self.models.glob("quantized/m.gguf/*.gguf")
+        data = bytearray(copy.read_bytes())
+        data[data.index(b"layer_norm_rms_epsilon") + len("layer_norm_rms_epsilon") + 7] = 0x3e
+        copy.write_bytes(data)
+        self.assertEqual(self.output("logits", "m.gguf:R8", *LOGITS), expected)
+
+
+class ServingTest(CatalogCase):
+    def serve(self, *options):
+        return self.enterContext(Server("--all", *SMALL, *options, env=self.env))
+
+    def offered(self, server):
+        return [model["id"] for model in server.request("GET", "/v1/models")[2]["data"]]
+
+    def test_the_names_of_one_model_share_its_process(self):
+        self.use_hub({("o/tiny", "main"): files_of(0)})
+        self.output("pull", "o/tiny")
+        for name in ("one:latest", "two:latest"):
+            add_model(self.store, name, model=judge_file(1).read_bytes())
+        server = self.serve("--ollama")
+        self.assertEqual(self.offered(server), ["o/tiny", "one:latest", "two:latest"])
+        self.assertEqual([answer(server, name) for name in ("o/tiny:Q8_0", "o/tiny", "TWO", "one")], [answer_of(0)] * 2 + [answer_of(1)] * 2)
+        self.assertEqual(set(children_of(server)), {"o/tiny", "one:latest"})
+        self.assertEqual(server.request("GET", "/v1/models/o/tiny:Q8_0")[0], 200)
+        server.post("/api/show", {"model": "o/tiny:Q8_0"})
+        with Router(server.url) as router:
+            self.assertEqual(answer(router, "o/tiny:Q8_0"), answer_of(0))
+        add_model(self.store, "one:latest", model=judge_file(2).read_bytes())
+        wait_until(lambda: answer(server, "one") == answer_of(2), "the new version")
+        self.assertEqual(answer(server, "two"), answer_of(1))
+
+    def test_a_new_version_replaces_a_loaded_model_once_it_is_whole(self):
+        for folder, seed in ((self.a, 0), (self.b, 1)):
+            train(folder, seed)
+            self.runs(f"{folder}:Q8_0", seed)
+        file = pathlib.Path(shutil.copy(judge_file(0), self.models / "plain.gguf"))
+        server = self.serve()
+        names = ("final:Q8_0", f"{self.a}:Q8_0", "plain")
+        self.assertEqual(self.offered(server), ["final:Q8_0", f"{self.b}:Q8_0", "plain"])
+        self.assertIn(f"final:Q8_0 means the model from {self.a}", server.log_text())
+
+        def answers():
+            self.offered(server)  # It searches.
+            return [answer(server, name) for name in names]
+
+        self.assertEqual(answers(), [answer_of(0)] * 3)
+        processes = children_of(server)
+        shutil.rmtree(self.a)
+        file.unlink()
+        self.assertEqual(answers(), [answer_of(0)] * 3)
+        self.a.mkdir()
+        for name, content in files_of(2).items():
+            (self.a / name).write_bytes(content[:-99] if name.endswith(".safetensors") else content)
+        file.write_bytes(judge_file(2).read_bytes()[:-99])
+        self.assertEqual((answers(), children_of(server)), ([answer_of(0)] * 3, processes))
+        train(self.a, 2)
+        shutil.copy(judge_file(2), file)
+        wait_until(lambda: server.log_text().count("because it has a new version") == 2, "both to stop without a request")
+        self.assertEqual(answers(), [answer_of(2)] * 3)
+        self.assertEqual(len(self.copies()), 2)
+
+    def test_a_server_outlasts_the_replacement_of_its_copy(self):
+        train(self.a, 0)
+        with Server(f"{self.a}:Q8_0", *SMALL, env=self.env) as server:
+            train(self.a, 1)
+            self.runs(f"{self.a}:Q8_0", 1)
+            self.assertEqual((len(self.copies()), len(list(self.models.glob("repacked/*")))), (1, 1))
+            self.assertEqual(answer(server), answer_of(0))
+
+
+if __name__ == "__main__":
+    unittest.main()
