@@ -318,6 +318,7 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   options.evict_by_uses = evict_by_uses;
   options.log = LogLine;
   options.owners = opened->owners;
+  options.keeps_clears = true;
   options.writes_a_day = disk_writes_per_day;
   if (!key.has_value()) options.model = model_name_;
   if (options.directory.empty()) {

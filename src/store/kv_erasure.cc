@@ -3,21 +3,26 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/status.h"
+
 namespace kvasir {
 namespace {
 
 using Finding = OwnerlessSearch::Result;
 
-const char* ReasonOf(Finding finding) {
+// Buckets came with 0.6.0, so their KV had a note.
+std::string ReasonOf(Finding finding, bool is_bucket) {
+  const char* const kv = is_bucket ? "KV whose note under owners/ was deleted or has expired"
+                                   : "KV that a release before 0.6.0 has saved";
   if (finding == Finding::kSome) {
-    return "it holds KV that a release before 0.6.0 has saved, whose key is unknown; see "
-           "\"Clearing older KV\" in UPGRADING.md";
+    return fmt::format("it holds {}, whose key is unknown; see {}", kv,
+                       is_bucket ? R"("Clearing" in BUCKET.md)" : R"("Clearing older KV" in UPGRADING.md)");
   }
   if (finding == Finding::kRunning) {
-    return "it is still searching for KV that a release before 0.6.0 has saved; repeat the clear";
+    return fmt::format("it is still searching for {}; repeat the clear", kv);
   }
-  return "it could not be searched for KV that a release before 0.6.0 has saved; upgrade it, or "
-         "repeat the clear";
+  return fmt::format("it could not be searched for {}; {}repeat the clear", kv,
+                     is_bucket ? "" : "upgrade it, or ");
 }
 
 }  // namespace
@@ -103,7 +108,7 @@ std::vector<KvErasure::Place> KvErasure::NotReached() const {
     }
     for (const auto& search : progress.searches) {
       const Finding finding = search->result.load();
-      if (finding != Finding::kNone) add(kind, {search->address, ReasonOf(finding), false});
+      if (finding != Finding::kNone) add(kind, {search->address, ReasonOf(finding, progress.store->is_bucket()), false});
     }
   }
   return places;

@@ -64,6 +64,11 @@ std::vector<BlockHash> RootOwners::OwnersOf(const BlockHash& root) const {
   return found == by_root_.end() ? std::vector<BlockHash>() : found->second.owners;
 }
 
+BlockHash RootOwners::ClientOf(const BlockHash& root) const {
+  const std::vector<BlockHash> owners = OwnersOf(root);
+  return owners.empty() ? root : owners.front();
+}
+
 std::vector<BlockHash> RootOwners::RootsOf(const BlockHash& owner) const {
   MutexLock lock(mutex_);
   std::vector<BlockHash> roots;

@@ -56,6 +56,8 @@ class RootOwners {
                                                    const RootOfSalt& root_of_salt, uint32_t tenant);
   // The oldest first.
   std::vector<BlockHash> OwnersOf(const BlockHash& root) const KV_EXCLUDES(mutex_);
+  // The owner that all roots of an API key share. For an owner or an unknown root, that name itself.
+  BlockHash ClientOf(const BlockHash& root) const KV_EXCLUDES(mutex_);
   std::vector<BlockHash> RootsOf(const BlockHash& owner) const KV_EXCLUDES(mutex_);
 
  private:

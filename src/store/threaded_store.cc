@@ -18,15 +18,19 @@ namespace {
 
 constexpr int kStoreThreadNice = 5;  // The thread gives way to those that compute.
 constexpr TimeUs kMaxClosingUs = 800'000;
+constexpr TimeUs kClosingPauseUs = 90'000;  // A store that closes waits for no later sweep.
 constexpr TimeUs kMaxWaitUs = 1'000'000;
+constexpr size_t kMaxRunningSearches = 8;
 
 }  // namespace
 
-ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec)
+ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec,
+                             TimeUs late_write_us)
     : codec_(codec),
       options_(options),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
-      drops_(options.drops_directory, WithoutLogin(options.url)) {
+      drops_(options.drops_directory, WithoutLogin(options.url)),
+      late_writes_(options.drops_directory, WithoutLogin(options.url), late_write_us, UnixTimeUs()) {
   KV_CHECK(wake_.get() >= 0);
   condition_.problem = WithoutLogin(options.url) + " has not answered yet";
 }
@@ -73,7 +77,7 @@ void ThreadedStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
 void ThreadedStore::DropRoot(const BlockHash& root) { DropRootAsOf(root, UnixTimeUs()); }
 
 void ThreadedStore::DropRootAsOf(const BlockHash& root, TimeUs at) {
-  const Status kept = drops_.Add(codec_.StoredRoot(root), std::nullopt, at);
+  const Status kept = drops_.Add({codec_.StoredRoot(root), owners().ClientOf(root), at});
   if (!kept.ok()) options_.log(fmt::format("--kv-remote: {}", MessageOf(kept)));
   Wake();
 }
@@ -82,6 +86,11 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
   const BlockHash stored = codec_.StoredRoot(root);
   const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
   if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
+  if (drops_.AwaitsLostWrite(stored)) {
+    return {{WithoutLogin(options_.url),
+             "an earlier write got no answer and may yet arrive, so the clear is repeated until that "
+             "is no longer possible"}};
+  }
   return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
 }
 
@@ -102,8 +111,11 @@ bool ThreadedStore::Recover() {
 }
 
 StoreNumbers ThreadedStore::numbers() const {
+  const size_t pending_drops = drops_.count();
   MutexLock lock(mutex_);
-  return numbers_;
+  StoreNumbers numbers = numbers_;
+  numbers.pending_drops = pending_drops;
+  return numbers;
 }
 
 std::string ThreadedStore::problem() const {
@@ -124,34 +136,58 @@ void ThreadedStore::Run() {
     std::vector<Message> messages;
     mailbox_.With([&](Inbox& inbox) { messages.swap(inbox.messages); });
     for (Message& message : messages) Deliver(std::move(message), now);
-    if (!running_drop_.has_value() && !drop_pause_.Lasts(now)) {
-      running_drop_ = drops_.First();
-      if (running_drop_.has_value()) BeginDrop(BlockHash(running_drop_->root), running_drop_->at);
-    }
-    if (running_search_ == nullptr) TakeSearches();
+    StartDrops(now);
+    if (running_search_count_ < kMaxRunningSearches) TakeSearches();
     if (hurries_.exchange(false)) EndPauses();
     const Condition condition = Turn(now);
     new_replies_.Stamp(clock.Now());
     Publish(condition);
-    const bool drops_rest = drops_.count() == 0 || drop_pause_.Lasts(now);
+    const bool drops_rest = drops_.running_count() == 0 && drops_.NextDue() > now + kClosingPauseUs;
     if (close_at != kNever && ((condition.idle && drops_rest) || now >= close_at)) break;
     WaitForEvents(clock.Now());
   }
+  late_writes_.Abandon(UnixTimeUs());
   Leave();
 }
 
-void ThreadedStore::TakeSearches() {
-  {
-    MutexLock lock(mutex_);
-    running_search_ = std::exchange(next_search_, nullptr);
+void ThreadedStore::StartDrops(TimeUs now) {
+  const TimeUs unix_now = UnixTimeUs();
+  late_writes_.Expire(unix_now);
+  for (Drop& drop : drops_.Start(now)) {
+    // Storage nodes date a late write by its arrival, and may have passed it on.
+    if (drop.writes == LateWrites::State::kLost) drop.at = unix_now;
+    drop.writes = late_writes_.BeginSweep(drop.root, unix_now);
+    BeginDrop(drop);
   }
-  if (running_search_ != nullptr) BeginSearch();
 }
 
-void ThreadedStore::EndSearch(OwnerlessSearch::Result result) {
-  running_search_->result.store(result);
-  running_search_ = nullptr;
+void ThreadedStore::TakeSearches() {
+  std::shared_ptr<OwnerlessSearch> search;
+  {
+    MutexLock lock(mutex_);
+    search = std::exchange(next_search_, nullptr);
+  }
+  if (search == nullptr) return;
+  ++running_search_count_;
+  BeginSearch(search);
+}
+
+void ThreadedStore::EndSearch(OwnerlessSearch& search, OwnerlessSearch::Result result) {
+  search.result.store(result);
+  --running_search_count_;
   Wake();  // Another search may be waiting.
+}
+
+LateWrites::Roots ThreadedStore::BeginWrite(const BlockHash& root) {
+  LateWrites::Roots roots = owners().OwnersOf(root);
+  roots.push_back(root);
+  for (BlockHash& each : roots) each = codec_.StoredRoot(each);
+  late_writes_.Begin(roots);
+  return roots;
+}
+
+void ThreadedStore::NoteLostWrite(const LateWrites::Roots& roots) {
+  late_writes_.NoteLost(roots, UnixTimeUs());
 }
 
 bool ThreadedStore::IsBeingDropped(const BlockHash& root) const {
@@ -178,24 +214,21 @@ void ThreadedStore::Deliver(Message message, TimeUs now) {
   }
 }
 
-bool ThreadedStore::DropOwned(const BlockHash& stored_root) {
-  return drops_.Add(stored_root, running_drop_->root).code() != StatusCode::kResourceExhausted;
+bool ThreadedStore::DropOwned(const Drop& drop, const BlockHash& stored_root) {
+  const Status kept = drops_.Add({stored_root, drop.client, UnixTimeUs(), drop.root});
+  return kept.code() != StatusCode::kResourceExhausted;
 }
 
-void ThreadedStore::EndDrop(bool confirmed, std::string refusal) {
-  const std::optional<PendingDrops::Order> order = std::exchange(running_drop_, std::nullopt);
-  if (confirmed && order.has_value()) {
-    drops_.Confirm(*order);
-    drop_pause_.Reset();
-  } else {
-    drop_pause_.Begin(SteadyClock().Now());
-  }
-  drop_refusal_ = std::move(refusal);
+void ThreadedStore::EndDrop(const Drop& drop, bool confirmed, std::string refusal) {
+  drops_.End(drop, confirmed, SteadyClock().Now());
+  drop_refusals_.erase(drop.root);
+  if (!refusal.empty()) drop_refusals_.emplace(drop.root, std::move(refusal));
 }
 
 void ThreadedStore::Publish(Condition condition) {
-  if (condition.problem.empty()) condition.problem = drop_refusal_;
-  totals_.pending_drops = drops_.count();
+  if (condition.problem.empty() && !drop_refusals_.empty()) {
+    condition.problem = drop_refusals_.begin()->second;
+  }
   {
     MutexLock lock(mutex_);
     // A store that has never answered keeps the problem that it began with.
@@ -227,10 +260,7 @@ void ThreadedStore::LogChange() {
 
 void ThreadedStore::WaitForEvents(TimeUs now) {
   std::vector<pollfd> events = {{wake_.get(), POLLIN, 0}};
-  TimeUs until = std::min(AddEvents(now, &events), now + kMaxWaitUs);
-  if (!running_drop_.has_value() && drops_.count() > 0) {
-    until = std::min(until, drop_pause_.until());
-  }
+  const TimeUs until = std::min({AddEvents(now, &events), now + kMaxWaitUs, drops_.NextDue()});
   if (until <= now) return;
   poll(events.data(), events.size(), static_cast<int>((until - now + 999) / 1000));
   eventfd_t ignored = 0;

@@ -5,7 +5,7 @@
 //
 // Invariant: from DropRoot until the other side has confirmed it, nothing under that root or the
 //            roots that it owns is found, loaded or offered here. The order is repeated as long
-//            as it fails.
+//            as it fails, or a write of this server may still arrive (store/late_writes.h).
 // Thread:    as store/block_store.h says. The virtual methods of the subclass run on the store's
 //            thread, so its constructor must end with Start and its destructor begin with Stop.
 #ifndef KVASIR_STORE_THREADED_STORE_H_
@@ -14,19 +14,21 @@
 #include <poll.h>
 
 #include <atomic>
-#include <optional>
+#include <cstddef>
+#include <map>
+#include <memory>
 #include <string>
 #include <thread>
 #include <utility>
 #include <variant>
 #include <vector>
 
-#include "base/growing_pause.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "io/descriptor.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
+#include "store/late_writes.h"
 #include "store/redis/pending_drops.h"
 #include "store/remote_store.h"
 #include "store/store_mailbox.h"
@@ -49,8 +51,16 @@ class ThreadedStore : public BlockStore {
   std::string problem() const final;
   // As DropRoot, for a clear of an earlier Unix time.
   void DropRootAsOf(const BlockHash& root, TimeUs at);
+  bool IsBeingDropped(const BlockHash& root) const;
+
+  // For the store's thread. Each write of blocks lies between the first and the last of these calls.
+  LateWrites::Roots BeginWrite(const BlockHash& root);
+  void NoteLostWrite(const LateWrites::Roots& roots);
+  void EndWrite(const LateWrites::Roots& roots) { late_writes_.End(roots); }
 
  protected:
+  using Drop = PendingDrops::Order;
+
   const PendingDrops& drops() const { return drops_; }
   // How the connection is after a turn.
   struct Condition {
@@ -61,7 +71,8 @@ class ThreadedStore : public BlockStore {
     bool idle = false;     // Nothing that was offered waits to be sent or confirmed.
   };
 
-  ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec);
+  // A write that gets no answer may still arrive for `late_write_us`.
+  ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec, TimeUs late_write_us);
 
   void Start();
   // Takes up to a second, in which offered blocks are still sent.
@@ -73,17 +84,16 @@ class ThreadedStore : public BlockStore {
   // Starts a turn soon. Thread: any.
   void Wake() const;
   bool is_stopping() const { return mailbox_.closed(); }
-  bool IsBeingDropped(const BlockHash& root) const;
 
   virtual void Take(const StoreFind& find, TimeUs now) = 0;
   virtual void Take(StoreLoad load, TimeUs now) = 0;
   virtual void Take(StoreOffer offer, TimeUs now) = 0;
   virtual void Take(const StoreErase& erase, TimeUs now) = 0;
   // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
-  // One drop runs at a time.
-  virtual void BeginDrop(const BlockHash& stored_root, TimeUs at) = 0;
-  // Calls EndSearch once, now or later. One search runs at a time.
-  virtual void BeginSearch() = 0;
+  // Several drops run at once, but only one for each root.
+  virtual void BeginDrop(const Drop& drop) = 0;
+  // Calls EndSearch once, now or later. Several searches run at once.
+  virtual void BeginSearch(const std::shared_ptr<OwnerlessSearch>& search) = 0;
   // Does all that can be done without waiting.
   virtual Condition Turn(TimeUs now) = 0;
   // Adds the descriptors to wait for, and returns the time of the next turn if none gets ready.
@@ -94,10 +104,10 @@ class ThreadedStore : public BlockStore {
   virtual void Leave() {}
 
   // `refusal` is what a server has said against the drop; empty if none was reached.
-  void EndDrop(bool confirmed, std::string refusal = "");
-  void EndSearch(OwnerlessSearch::Result result);
-  // The running drop has found a root that its own root owns. False if the order is not kept.
-  bool DropOwned(const BlockHash& stored_root);
+  void EndDrop(const Drop& drop, bool confirmed, std::string refusal = "");
+  void EndSearch(OwnerlessSearch& search, OwnerlessSearch::Result result);
+  // `drop` has found a root that its own root owns. False if the order is not kept.
+  bool DropOwned(const Drop& drop, const BlockHash& stored_root);
   const RootOwners& owners() const { return *options_.owners; }
 
   const BlockCodec codec_;
@@ -114,6 +124,7 @@ class ThreadedStore : public BlockStore {
 
   void Post(Message message);
   void Run();
+  void StartDrops(TimeUs now);
   void TakeSearches();
   void Deliver(Message message, TimeUs now);
   void Publish(Condition condition);
@@ -127,10 +138,9 @@ class ThreadedStore : public BlockStore {
   std::atomic<bool> hurries_{false};  // Recover was called.
 
   // Only the store's thread uses these.
-  std::optional<PendingDrops::Order> running_drop_;
-  GrowingPause drop_pause_{100'000, 4'000'000};
-  std::string drop_refusal_;
-  std::shared_ptr<OwnerlessSearch> running_search_;
+  LateWrites late_writes_;
+  std::map<BlockHash, std::string> drop_refusals_;  // By root.
+  size_t running_search_count_ = 0;
 
   mutable Mutex mutex_;
   CondVar published_;

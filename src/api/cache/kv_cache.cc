@@ -495,6 +495,8 @@ void HandleKvClear(const ApiCall& call) {
     ReplyWhenDropped(*pending, clearing, not_reached);
   };
   if (call.model->engine == nullptr) return ResponsesOf(*pending).Clear(request, reply);
+  // So the stores know whose turn this clear takes.
+  if (!request.all_salts) NoteUseOfRoot(call, call.model->root(clearing->order.salt));
   const auto roots =
       std::make_shared<const std::vector<BlockHash>>(RootsToClear(*call.model, clearing->order));
   AskThen(

@@ -10,12 +10,30 @@
 #include <utility>
 
 #include "base/status.h"
+#include "base/unix_time.h"
 
 namespace kvasir {
+namespace {
 
-void DiskDrops::Add(const BlockHash& root, const std::optional<BlockHash>& owner) {
+constexpr size_t kDeletedFoldersInTurn = 64, kDeletedFilesInTurn = 1024;
+
+}  // namespace
+
+DiskDrops::DiskDrops(DiskFiles& files, SharedIndex& index, bool survives_restart)
+    : files_(files),
+      index_(index),
+      marks_(survives_restart ? files.directory() : "", kClearMarks, "disk") {
+  MutexLock lock(mutex_);
+  for (const MarkFiles::Mark& mark : marks_.List()) {
+    if (mark.is_own) drops_[mark.root].marked_at = mark.time;
+  }
+}
+
+void DiskDrops::Add(const BlockHash& root, const BlockHash& client,
+                    const std::optional<BlockHash>& owner) {
   {
     MutexLock lock(mutex_);
+    drops_[root].client = client;
     Rename(root, &drops_[root]);
     if (owner.has_value()) owned_.emplace(*owner, root);
   }
@@ -40,30 +58,64 @@ void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
       error == 0 || error == ENOENT || (::access(from.c_str(), F_OK) != 0 && errno == ENOENT);
   drop->error = drop->renamed ? "" : std::generic_category().message(error);
   index_.Apply({DiskChange::Kind::kRootErased, {{}, root}});
+  if (drop->renamed && drop->marked_at != 0) {
+    marks_.Remove(root, std::exchange(drop->marked_at, 0));
+  } else if (!drop->renamed && drop->marked_at == 0) {
+    const TimeUs now = UnixTimeUs();
+    if (marks_.Put(root, now).ok()) drop->marked_at = now;
+  }
 }
 
 void DiskDrops::DeleteFolders() {
-  std::vector<std::pair<BlockHash, std::string>> folders;
   {
     MutexLock lock(mutex_);
     for (auto& [root, drop] : drops_) {
       if (!drop.renamed) Rename(root, &drop);
-      for (const std::string& folder : drop.folders) folders.emplace_back(root, folder);
+      drop.has_failed = false;
     }
   }
-  for (const auto& [root, folder] : folders) {
-    std::error_code error;
-    std::filesystem::remove_all(folder, error);
-    MutexLock lock(mutex_);
-    Drop& drop = drops_[root];
-    if (error) drop.error = error.message();
-    if (!error) std::erase(drop.folders, folder);
+  for (auto turns = NextTurns(); !turns.empty(); turns = NextTurns()) {
+    for (const auto& [client, turn] : turns) Delete(turn);
   }
+}
+
+// Confirms the drops that are done, and returns a turn for each client that has others.
+std::map<BlockHash, DiskDrops::Turn> DiskDrops::NextTurns() {
   MutexLock lock(mutex_);
   std::erase_if(
       drops_, [](const auto& each) { return each.second.renamed && each.second.folders.empty(); });
   for (auto pair = owned_.begin(); pair != owned_.end();)
     pair = drops_.contains(pair->second) ? std::next(pair) : owned_.erase(pair);
+  std::map<BlockHash, Turn> turns;
+  for (const auto& [root, drop] : drops_) {
+    if (drop.has_failed) continue;
+    for (const std::string& folder : drop.folders) {
+      Turn& turn = turns[drop.client];
+      if (turn.size() < kDeletedFoldersInTurn) turn.emplace_back(root, folder);
+    }
+  }
+  return turns;
+}
+
+void DiskDrops::Delete(const Turn& turn) {
+  size_t count = 0;
+  for (const auto& [root, folder] : turn) {
+    std::error_code error;
+    for (std::filesystem::directory_iterator file(folder, error), end; !error && file != end;
+         file.increment(error)) {
+      if (count == kDeletedFilesInTurn) return;
+      if (::unlink(file->path().c_str()) == 0) ++count;
+    }
+    std::filesystem::remove_all(folder, error);
+    MutexLock lock(mutex_);
+    Drop& drop = drops_[root];
+    if (error) {
+      drop.error = error.message();
+      drop.has_failed = true;
+    } else {
+      std::erase(drop.folders, folder);
+    }
+  }
 }
 
 bool DiskDrops::IsHidden(const BlockHash& root) const {

@@ -1,7 +1,7 @@
 // DiskDrops: deletes the blocks of dropped roots from the directory of a DiskStore.
 //
 // A root's folder is renamed at once, after which no process finds its blocks. The files are deleted
-// later, because that takes long. What fails is tried again.
+// later, because that takes long. Clients take turns at that. What fails is tried again.
 // Invariant: until its folder is renamed, a root is hidden.
 // Thread:    any, but only one may call DeleteFolders. Roots are named as the codec gives them.
 #ifndef KVASIR_STORE_DISK_DISK_DROPS_H_
@@ -19,16 +19,19 @@
 #include "store/block_store.h"
 #include "store/disk/disk_files.h"
 #include "store/disk/shared_index.h"
+#include "store/mark_files.h"
 
 namespace kvasir {
 
 class DiskDrops {
  public:
-  // The references must outlive it.
-  DiskDrops(DiskFiles& files, SharedIndex& index) : files_(files), index_(index) {}
+  // The references must outlive it. With `survives_restart`, a root that cannot be renamed gets a mark.
+  DiskDrops(DiskFiles& files, SharedIndex& index, bool survives_restart);
 
-  // The drop of `owner` stays unconfirmed until the files of `root` are deleted too.
-  void Add(const BlockHash& root, const std::optional<BlockHash>& owner = std::nullopt);
+  // `client` is as RootOwners::ClientOf. The drop of `owner` stays unconfirmed until the files of
+  // `root` are deleted too.
+  void Add(const BlockHash& root, const BlockHash& client,
+           const std::optional<BlockHash>& owner = std::nullopt);
   // Takes over a dropped folder that another process has left.
   void Adopt(std::string folder);
   void DeleteFolders();
@@ -46,12 +49,19 @@ class DiskDrops {
     bool renamed = false;
     std::vector<std::string> folders;  // The new names of its folder.
     std::string error;                 // Why the last attempt has failed.
+    BlockHash client;
+    bool has_failed = false;  // In the running DeleteFolders.
+    TimeUs marked_at = 0;     // 0: it has no mark.
   };
+  using Turn = std::vector<std::pair<BlockHash, std::string>>;  // Roots, each with a folder.
 
   void Rename(const BlockHash& root, Drop* drop) KV_REQUIRES(mutex_);
+  std::map<BlockHash, Turn> NextTurns();
+  void Delete(const Turn& turn);
 
   DiskFiles& files_;
   SharedIndex& index_;
+  const MarkFiles marks_;
   mutable Mutex mutex_;  // Taken before the index's.
   // By root. Adopted folders are under the empty name.
   std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);

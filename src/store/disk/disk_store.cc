@@ -74,7 +74,7 @@ DiskStore::DiskStore(Options options, BlockCodec codec)
       files_(options_.directory),
       index_(options_.evict_by_uses),
       space_(options_.max_bytes, files_, index_),
-      drops_(files_, index_) {
+      drops_(files_, index_, options_.keeps_clears) {
   threads_.emplace_back([this] { Keep(); });
   for (int i = 0; i < kWorkers; ++i) threads_.emplace_back([this] { Work(); });
 }
@@ -97,8 +97,9 @@ void DiskStore::DropRoot(const BlockHash& root) {
     mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
   }
   const BlockHash stored_root = codec_.StoredRoot(root);
-  drops_.Add(stored_root);
-  for (const BlockHash& owned : RootsOf(stored_root)) drops_.Add(owned, stored_root);
+  const BlockHash client = options_.owners->ClientOf(root);
+  drops_.Add(stored_root, client);
+  for (const BlockHash& owned : RootsOf(stored_root)) drops_.Add(owned, client, stored_root);
   untidy_.store(true);
   WakeKeeper();
 }
@@ -153,6 +154,11 @@ bool DiskStore::Contains(const BlockHash& stored_root, const BlockHash& stored_n
 
 std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
   return drops_.Unconfirmed(codec_.StoredRoot(root));
+}
+
+bool DiskStore::Recover() {
+  MutexLock lock(mutex_);
+  return numbers_.dropped_blocks > 0 && (problem_.empty() || has_room_again_);
 }
 
 StoreNumbers DiskStore::numbers() const {
@@ -338,14 +344,17 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
   if (dropped) files_.Remove(entry);
   const bool stored = error == 0 && !dropped;
   space_.Release(entry, stored);
+  const std::string failure = error == 0 ? "" : std::generic_category().message(error);
   {
     MutexLock lock(mutex_);
     ++(stored ? numbers_.stored_blocks : numbers_.dropped_blocks);
     if (stored) numbers_.written_bytes += entry.bytes;
     if (dropped) return;
     budget_.NoteWrite(entry.bytes, error, SteadyNow());
+    write_failure_ = failure;
+    has_room_again_ = false;
   }
-  SetProblem(error == 0 ? "" : std::generic_category().message(error));
+  SetProblem(failure);
 }
 
 // Counts the block as dropped if the answer is no.
@@ -470,16 +479,17 @@ void DiskStore::Tidy(uint32_t turn) {
 // Makes a lack of room the store's problem, for as long as it lasts.
 void DiskStore::ReportRoom(bool disk_has_room) {
   const uint64_t limit_bytes = space_.limit_bytes();
+  const bool lacked_room = lacked_room_;
   std::string reason;
-  bool has_room_again = false;
   {
     MutexLock lock(mutex_);
     reason =
         budget_.WhyNoRoom(std::max(codec_.largest_sealed_bytes(), offered_bytes_), limit_bytes);
-    has_room_again = disk_has_room && budget_.NoteFreeSpace();
+    has_room_again_ |= disk_has_room && budget_.NoteFreeSpace();
+    lacked_room_ = !reason.empty();
+    if (!lacked_room_) reason = write_failure_;
   }
-  const bool lacked_room = std::exchange(lacked_room_, !reason.empty());
-  if (lacked_room_ || lacked_room || has_room_again) SetProblem(reason);
+  if (lacked_room_ || lacked_room) SetProblem(reason);
 }
 
 // The limit of a day holds for all servers that use the directory.

@@ -53,6 +53,8 @@ class DiskStore final : public BlockStore {
     std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();
     uint32_t writes_a_day = WriteBudget::kUsualWritesADay;
     std::string model = {};  // For `kvasir list`. Empty: the roots get no name.
+    // A clear that fails is repeated after a restart. A storage node leaves that to its servers.
+    bool keeps_clears = false;
   };
 
   // Creates the directory. An error says why it cannot be used.
@@ -71,7 +73,7 @@ class DiskStore final : public BlockStore {
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
   std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override;
-  bool Recover() override { return numbers().dropped_blocks > 0 && problem().empty(); }
+  bool Recover() override ;
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
@@ -155,6 +157,9 @@ class DiskStore final : public BlockStore {
   WriteBudget budget_ KV_GUARDED_BY(mutex_){options_.writes_a_day};
   uint64_t offered_bytes_ KV_GUARDED_BY(mutex_) =
       0;  // The last block's. A node's codec has no size.
+  // Why the last write has failed. Only a saved block ends that.
+  std::string write_failure_ KV_GUARDED_BY(mutex_);
+  bool has_room_again_ KV_GUARDED_BY(mutex_) = false;  // Since that failure.
   std::string problem_ KV_GUARDED_BY(mutex_);
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 

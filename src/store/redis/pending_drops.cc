@@ -1,94 +1,133 @@
 #include "store/redis/pending_drops.h"
 
-#include <fcntl.h>
-#include <sys/stat.h>
-#include <unistd.h>
-
 #include <algorithm>
-#include <array>
-#include <cerrno>
-#include <filesystem>
-#include <span>
-#include <system_error>
-
-#include "base/unix_time.h"
-#include "io/descriptor.h"
 
 namespace kvasir {
+namespace {
 
-PendingDrops::PendingDrops(const std::string& directory, std::string_view address) {
-  if (directory.empty()) return;
-  const std::string name_start =
-      fmt::format("clear-{}-", ToHex(DigestOf(std::as_bytes(std::span(address)))).substr(0, 16));
-  path_start_ = directory + "/" + name_start;
-  std::error_code error;
-  for (std::filesystem::directory_iterator file(directory, error), end; !error && file != end;
-       file.increment(error)) {
-    const std::string name = file->path().filename();
-    if (!name.starts_with("clear-") || name.size() < name_start.size()) continue;
-    const std::optional<BlockHash> root = BlockHashFromHex(name.substr(name_start.size()));
-    struct stat status {};
-    if (!root.has_value() || ::stat(file->path().c_str(), &status) != 0) continue;
-    const TimeUs at = status.st_mtim.tv_sec * 1'000'000 + status.st_mtim.tv_nsec / 1000;
-    if (name.starts_with(name_start)) {
-      orders_[*root] = {*root, ++last_number_, at};
+// Clients share so many sweeps, and leave one share to a client that comes later.
+constexpr size_t kSharedSweeps = 32;
+constexpr size_t kMaxSweeps = 2 * kSharedSweeps;
+
+}  // namespace
+
+PendingDrops::PendingDrops(const std::string& directory, std::string_view address)
+    : files_(directory, kClearMarks, address) {
+  MutexLock lock(mutex_);
+  for (const MarkFiles::Mark& mark : files_.List()) {
+    if (mark.is_own) {
+      Keep({mark.root, /*client=*/{}, mark.time});
     } else {
-      of_others_[*root] = std::max(of_others_[*root], at);
+      of_others_[mark.root] = std::max(of_others_[mark.root], mark.time);
     }
   }
 }
 
-Status PendingDrops::Add(const BlockHash& root, const std::optional<BlockHash>& owner,
-                         std::optional<TimeUs> at) {
+Status PendingDrops::Add(Order order) {
   MutexLock lock(mutex_);
-  if (orders_.size() >= kMaxCount && !orders_.contains(root)) {
+  if (entries_.size() >= kMaxCount && !entries_.contains(order.root)) {
     return ResourceExhausted("a clear is not kept, because {} wait for the store", kMaxCount);
   }
-  Order& order = orders_[root];
-  order = {root, ++last_number_, std::max(order.at, at.value_or(UnixTimeUs()))};
-  if (owner.has_value()) owners_[root] = *owner;
-  if (path_start_.empty()) return OkStatus();
-  // Under the lock, so that Confirm cannot come between the order and its file.
-  const std::string path = path_start_ + ToHex(root);
-  const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
-  if (file.get() >= 0) {
-    const timespec time = {order.at / 1'000'000, order.at % 1'000'000 * 1000};
-    ::futimens(file.get(), std::array{time, time}.data());
-    return OkStatus();
+  Keep(order);
+  // Under the lock, so that End cannot come between the order and its file.
+  return WithPrefix(files_.Put(order.root, entries_[order.root].order.at),
+                    "a clear would not survive a restart");
+}
+
+void PendingDrops::Keep(Order order) {
+  Entry& entry = entries_.try_emplace(order.root, Entry{order}).first->second;
+  entry.order.number = ++last_number_;
+  entry.order.at = std::max(entry.order.at, order.at);
+  if (order.owner.has_value()) entry.order.owner = order.owner;
+  if (!entry.due_at.has_value()) return;
+  Queue& queue = queues_[entry.order.client];
+  queue.waiting.erase({*entry.due_at, order.root});
+  queue.waiting.emplace(entry.due_at.emplace(0), order.root);
+}
+
+TimeUs PendingDrops::DueAt(const Queue& queue) const {
+  const size_t share = std::max<size_t>(1, kSharedSweeps / (queues_.size() + 1));
+  if (queue.waiting.empty() || queue.running_count >= share || running_count_ >= kMaxSweeps) {
+    return kNever;
   }
-  return Internal("a clear would not survive a restart: {}: {}", path,
-                  std::generic_category().message(errno));
+  return std::max(queue.waiting.begin()->first, queue.pause.until());
 }
 
-std::optional<PendingDrops::Order> PendingDrops::First() const {
+std::vector<PendingDrops::Order> PendingDrops::Start(TimeUs now) {
   MutexLock lock(mutex_);
-  if (orders_.empty()) return std::nullopt;
-  return orders_.begin()->second;
+  std::vector<Order> orders;
+  auto next = queues_.upper_bound(last_client_);
+  for (size_t i = 0; i < queues_.size(); ++i, ++next) {
+    if (next == queues_.end()) next = queues_.begin();
+    Queue& queue = next->second;
+    while (DueAt(queue) <= now) {
+      Entry& entry = entries_[queue.waiting.begin()->second];
+      queue.waiting.erase(queue.waiting.begin());
+      entry.due_at.reset();
+      ++queue.running_count;
+      ++running_count_;
+      last_client_ = next->first;
+      orders.push_back(entry.order);
+    }
+  }
+  return orders;
 }
 
-void PendingDrops::Confirm(const Order& order) {
+void PendingDrops::End(const Order& order, bool has_worked, TimeUs now) {
   MutexLock lock(mutex_);
-  const auto found = orders_.find(order.root);
-  if (found == orders_.end() || found->second.number != order.number) return;
-  orders_.erase(found);
-  owners_.erase(order.root);
-  if (!path_start_.empty()) ::unlink((path_start_ + ToHex(order.root)).c_str());
+  Entry& entry = entries_[order.root];
+  Queue& queue = queues_[order.client];
+  --queue.running_count;
+  --running_count_;
+  if (has_worked) {
+    queue.pause.Reset();
+    entry.order.writes = order.writes;
+  } else if (!queue.pause.Lasts(now)) {  // Sweeps that fail together count once.
+    queue.pause.Begin(now);
+  }
+  const bool is_outdated = entry.order.number != order.number;
+  if (!has_worked || is_outdated || !order.is_final()) {
+    entry.due_at = has_worked && !is_outdated ? now + entry.pause.Next() : now;
+    queue.waiting.emplace(*entry.due_at, order.root);
+    return;
+  }
+  files_.Remove(order.root, entry.order.at);
+  entries_.erase(order.root);
+  if (queue.waiting.empty() && queue.running_count == 0) queues_.erase(order.client);
+}
+
+TimeUs PendingDrops::NextDue() const {
+  MutexLock lock(mutex_);
+  TimeUs due_at = kNever;
+  for (const auto& [client, queue] : queues_) due_at = std::min(due_at, DueAt(queue));
+  return due_at;
 }
 
 bool PendingDrops::Contains(const BlockHash& root) const {
   MutexLock lock(mutex_);
-  return orders_.contains(root);
+  return entries_.contains(root);
 }
 
 bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
   MutexLock lock(mutex_);
-  return std::any_of(owners_.begin(), owners_.end(),
-                     [&](const auto& each) { return each.second == owner; });
+  return std::any_of(entries_.begin(), entries_.end(),
+                     [&](const auto& each) { return each.second.order.owner == owner; });
+}
+
+bool PendingDrops::AwaitsLostWrite(const BlockHash& root) const {
+  MutexLock lock(mutex_);
+  const auto found = entries_.find(root);
+  return found != entries_.end() && found->second.order.writes == LateWrites::State::kLost;
 }
 
 size_t PendingDrops::count() const {
   MutexLock lock(mutex_);
-  return orders_.size();
+  return entries_.size();
+}
+
+size_t PendingDrops::running_count() const {
+  MutexLock lock(mutex_);
+  return running_count_;
 }
 
 }  // namespace kvasir

@@ -18,6 +18,8 @@ namespace {
 
 constexpr TimeUs kConnectLimit = 3'000'000;
 constexpr TimeUs kSilenceLimit = 5'000'000;
+// A reply may take so long, and so much longer for each byte that it or its command has.
+constexpr TimeUs kReplyLimit = 10'000'000, kReplyLimitPerByte = 30;
 constexpr TimeUs kReopenPause = 500'000;
 constexpr TimeUs kLookUpTick = 2'000;
 // Reads in one call of Work, so that one busy server does not hold up the others.
@@ -131,7 +133,22 @@ void RedisConnection::Work(TimeUs now, std::vector<Ended>* ended) {
   if (status.ok() && now >= limit_at_ && !(ready() && idle())) {
     status = MakeStatus(StatusCode::kDeadlineExceeded, "it does not answer");
   }
+  // A trickle wakes the owner, so AddEvents need not know this deadline.
+  if (status.ok() && state_ >= State::kGreet && !(ready() && sent_.empty()) &&
+      now >= ReplyDeadline()) {
+    status = MakeStatus(StatusCode::kDeadlineExceeded, "it answers too slowly");
+  }
   if (!status.ok()) Lose(status, now, ended);
+}
+
+void RedisConnection::AwaitNextReply(TimeUs now) {
+  reply_awaited_at_ = now;
+  reply_bytes_ = 0;
+}
+
+TimeUs RedisConnection::ReplyDeadline() const {
+  const size_t bytes = reply_bytes_ + (sent_.empty() ? 0 : sent_.front().value.size());
+  return reply_awaited_at_ + kReplyLimit + kReplyLimitPerByte * static_cast<TimeUs>(bytes);
 }
 
 // Looking up a name can take many seconds and cannot be interrupted, so a thread of its own does it,
@@ -196,6 +213,7 @@ Status RedisConnection::Greet(TimeUs now) {
     greetings_.push_back(command[0]);
   }
   state_ = State::kGreet;
+  AwaitNextReply(now);
   limit_at_ = now + kConnectLimit;
   return OkStatus();
 }
@@ -262,7 +280,8 @@ Status RedisConnection::TakeGreeting(const RespReply& reply) {
     pause_.Reset();
   }
   more_to_do_ = true;
-  limit_at_ = SteadyClock().Now() + kSilenceLimit;  // UCX may have taken a while.
+  AwaitNextReply(SteadyClock().Now());  // UCX may have taken a while.
+  limit_at_ = reply_awaited_at_ + kSilenceLimit;
   return OkStatus();
 }
 
@@ -272,7 +291,10 @@ Status RedisConnection::Write(TimeUs now) {
     KV_ASSIGN_OR_RETURN(const size_t sent, link_->Flush());
     if (sent > 0 && sent_value_bytes_ > 0) limit_at_ = now + kSilenceLimit;
     if (!ready() || link_->unsent_bytes() > 0) return OkStatus();
-    if (sent_.empty()) limit_at_ = now + kSilenceLimit;
+    if (sent_.empty()) {
+      limit_at_ = now + kSilenceLimit;
+      AwaitNextReply(now);
+    }
     const size_t count_before = sent_.size();
     while (!urgent_.empty() || (!later_.empty() && sent_value_bytes_ < kMaxUnansweredBytes)) {
       std::deque<RedisCommand>& from = urgent_.empty() ? later_ : urgent_;
@@ -304,6 +326,7 @@ Status RedisConnection::Read(TimeUs now, std::vector<Ended>* ended) {
       return OkStatus();
     }
     limit_at_ = now + kSilenceLimit;
+    reply_bytes_ += bytes;
   }
   more_to_do_ = true;
   return OkStatus();
@@ -329,6 +352,7 @@ Status RedisConnection::TakeReplies(TimeUs now, std::vector<Ended>* ended) {
     sent_value_bytes_ -= sent_.front().value.size();
     ended->push_back({std::move(sent_.front()), *std::move(reply), address_.host});
     sent_.pop_front();
+    AwaitNextReply(now);
   }
   return reader.in_reply() ? Internal("it sends more replies than it should") : OkStatus();
 }
@@ -371,8 +395,11 @@ void RedisConnection::Lose(const Status& reason, TimeUs now, std::vector<Ended>*
   greetings_.clear();
   sent_value_bytes_ = 0;
   more_to_do_ = false;
+  const auto is_write = [](const RedisCommand& command) { return command.on_lost != nullptr; };
+  if (std::ranges::any_of(sent_, is_write)) ++lost_writes_count_;
   for (; !sent_.empty(); sent_.pop_back()) {
     RedisCommand& command = sent_.back();
+    if (is_write(command)) command.on_lost();
     if (std::exchange(command.repeated, true)) {
       ended->push_back(WithoutReply(std::move(command)));
     } else {

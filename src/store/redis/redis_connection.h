@@ -7,6 +7,7 @@
 // A working connection may be closed at any time: it was idle, or its server has become a replica.
 // Then a new one is opened at once, and the unanswered commands are sent once more. So commands must
 // be safe to repeat. If that fails too, they end with an error.
+// A command's deadline depends on its size and on that of its reply, so a trickle ends too.
 // Thread: one, which must have SIGPIPE blocked.
 #ifndef KVASIR_STORE_REDIS_REDIS_CONNECTION_H_
 #define KVASIR_STORE_REDIS_REDIS_CONNECTION_H_
@@ -62,6 +63,8 @@ struct RedisCommand {
   // Takes the reply; an error without text if there is none. What it captures lives as long as the
   // command.
   std::function<void(const RespReply& reply)> done;
+  // For a write: called whenever the connection is lost after it was sent, so that it may still arrive.
+  std::function<void()> on_lost;
   TimeUs send_by = kNever;  // If it is not urgent and was not sent by then, it ends with an error.
   int redirections = 0;
   bool repeated = false;
@@ -91,6 +94,8 @@ class RedisConnection {
   bool refused() const { return refused_; }
   // Whether it is ready, or is being opened and has not failed.
   bool takes_commands() const { return problem_.empty(); }
+  // How often it was lost while a command with `on_lost` awaited its reply.
+  uint64_t lost_writes_count() const { return lost_writes_count_; }
   // False if the server refused EXPIRE when the connection was last opened.
   bool may_expire() const { return may_expire_; }
   // How blocks travel, or did last: "tcp", "tls" or "rdma". Empty if it was never ready.
@@ -126,6 +131,8 @@ class RedisConnection {
   Status Write(TimeUs now);
   Status Read(TimeUs now, std::vector<Ended>* ended);
   Status TakeReplies(TimeUs now, std::vector<Ended>* ended);
+  void AwaitNextReply(TimeUs now);
+  TimeUs ReplyDeadline() const;
   std::string Explain(const Status& reason) const;
   void Lose(const Status& reason, TimeUs now, std::vector<Ended>* ended);
 
@@ -135,6 +142,9 @@ class RedisConnection {
 
   State state_ = State::kPause;
   TimeUs limit_at_ = 0;  // When kPause is over, or when another state counts as failed.
+  TimeUs reply_awaited_at_ = 0;  // Since then, the next reply is due,
+  size_t reply_bytes_ = 0;       // and so many bytes have come.
+  uint64_t lost_writes_count_ = 0;
   GrowingPause pause_{250'000, 4'000'000};
   TimeUs may_reopen_at_ = 0;  // Before that, a connection that is closed counts as failed.
   std::string problem_;

@@ -12,6 +12,8 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kOfferLimit = 1'000'000;  // What cannot be sent so soon is dropped.
+// TCP delivers nothing later than twice the lifetime of a segment, which Linux takes as 30 seconds.
+constexpr TimeUs kLateCommandUs = 60'000'000;
 // A full server still stores a block now and then. It counts as working after this many in a row.
 constexpr uint32_t kStoredWhenWell = 32;
 constexpr size_t kMaxRedisNodes = 1000;
@@ -58,7 +60,7 @@ StatusOr<std::unique_ptr<RedisStore>> RedisStore::Open(const RemoteStoreOptions&
 }
 
 RedisStore::RedisStore(const RemoteStoreOptions& options, const BlockCodec& codec, const Url& url)
-    : ThreadedStore(options, codec),
+    : ThreadedStore(options, codec, kLateCommandUs),
       url_(url),
       access_(options.access),
       is_node_(IsStorageNode(url)),
@@ -151,8 +153,13 @@ RedisStore::Condition RedisStore::condition() const {
     trying |= !node.connection.ready() && node.connection.problem().empty();
     if (problem.empty()) problem = node.connection.problem();
     refused |= node.connection.refused();
-    for (const std::string* refusal : {&node.refusal, &node.find_refusal, &node.load_refusal}) {
+    for (const std::string* refusal : {&node.refusal, &node.find_refusal, &node.load_refusal, &node.renewal_refusal}) {
       if (problem.empty()) problem = *refusal;
+    }
+    // A single loss is part of an outage, which ends when the server answers again.
+    if (problem.empty() && node.connection.lost_writes_count() >= node.lost_writes_count + 2) {
+      problem = fmt::format("{} stores no blocks: each connection that carries one is lost",
+                            address.Text());
     }
   }
   if (problem.empty() && !map_known_) problem = url_.text + " has not said where its slots are";
@@ -200,14 +207,16 @@ void RedisStore::FindInRedis(const StoreFind& find, const std::shared_ptr<Findin
 // EXPIRE and TOUCH both say whether a key exists, and mark it as used. A server that takes no writes
 // now, such as a replica, still answers TOUCH.
 void RedisStore::AskForKey(const std::string& key, size_t index, bool renew,
-                           const std::shared_ptr<Finding>& finding) {
+                           const std::shared_ptr<Finding>& finding, const std::string& renewal_error) {
   RedisCommand command =
       renew ? PlainCommand({"EXPIRE", key, kExpirySeconds}) : PlainCommand({"TOUCH", key});
-  command.done = [this, key, index, renew, finding](const RespReply& reply) {
+  command.done = [this, key, index, renew, finding, renewal_error](const RespReply& reply) {
     if (renew && reply.type == RespReply::Type::kError && !reply.text.empty()) {
-      AskForKey(key, index, /*renew=*/false, finding);
+      AskForKey(key, index, /*renew=*/false, finding, "a Redis server does not renew blocks: " + reply.text);
     } else {
-      NoteRead(&Node::find_refusal, OwnerOf(key), reply);
+      Node* const node = OwnerOf(key);
+      NoteRead(&Node::find_refusal, node, reply);
+      if (node != nullptr && reply.number == 1) node->renewal_refusal = renewal_error;
       finding->found.failed |= reply.type != RespReply::Type::kNumber;
       if (reply.number == 1) finding->NoteHeld(index);
     }
@@ -349,7 +358,10 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
   command.value_owner = kept;
   command.value = sealed;
   command.send_by = now + kOfferLimit;
-  command.done = [this, key, bytes = sealed.size()](const RespReply& reply) {
+  const LateWrites::Roots roots = BeginWrite(kept->root);
+  command.on_lost = [this, roots] { NoteLostWrite(roots); };
+  command.done = [this, key, roots, bytes = sealed.size()](const RespReply& reply) {
+    EndWrite(roots);
     EndSet(key, bytes, reply);
   };
   Send(node, std::move(command), /*urgent=*/false);
@@ -360,7 +372,10 @@ void RedisStore::EndSet(const std::string& key, size_t bytes, const RespReply& r
   if (reply.type == RespReply::Type::kText) {
     ++totals_.stored_blocks;
     totals_.written_bytes += bytes;
-    if (node != nullptr && ++node->stored_since_refusal >= kStoredWhenWell) node->refusal.clear();
+    if (node == nullptr) return;
+    if (++node->stored_since_refusal >= kStoredWhenWell) node->refusal.clear();
+    node->renewal_refusal.clear();
+    node->lost_writes_count = node->connection.lost_writes_count();
     return;
   }
   ++totals_.dropped_blocks;
@@ -507,124 +522,121 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
 
 // --- dropping a root ------------------------------------------------------------------------------
 
-void RedisStore::BeginDrop(const BlockHash& stored_root, TimeUs at) {
-  if (!map_known_) return EndDrop(/*confirmed=*/false);
-  sweep_ = {};
+void RedisStore::BeginDrop(const Drop& drop) {
+  if (!map_known_) return EndDrop(drop, /*confirmed=*/false);
+  const auto sweep =
+      std::make_shared<Sweep>(Sweep{drop, ToHex(drop.root).substr(0, kShortNameDigits)});
   if (is_node_) {
     return SendForSweep(
-        url_.server(), {"KV.DROP", ToHex(stored_root), AgeWord(at)},
+        sweep, url_.server(), {"KV.DROP", ToHex(drop.root), AgeWord(drop.at)},
         [](const RespReply& reply) { return reply.type == RespReply::Type::kText; });
   }
-  sweep_.root = ToHex(stored_root).substr(0, kShortNameDigits);
   for (const auto& [address, node] : nodes_) {
-    if (node.is_master) Scan(address, "0");
+    if (node.is_master) Scan(sweep, address, "0");
   }
-  if (sweep_.awaited == 0) EndDrop(/*confirmed=*/false);
+  if (sweep->awaited == 0) EndDrop(drop, /*confirmed=*/false);
 }
 
-void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
-  const auto take = [this, address](const RespReply& reply) {
+void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address, const std::string& cursor) {
+  const auto take = [this, sweep, address](const RespReply& reply) {
     if (reply.elements.size() != 2) return false;
     for (const RespReply& key : reply.elements[1].elements) {
       const size_t mark = key.text.find(kOwnsMark);
       const bool is_note = mark != std::string::npos;
       // The root's own notes go too. Otherwise blocks that 0.5.0 saves later would seem to be owned.
       const bool is_own_note =
-          is_note && key.text.starts_with(fmt::format("{}{}", kKeyPrefix, sweep_.root));
-      if (!is_own_note && key.text.find("}:" + sweep_.root + ":") == std::string::npos) continue;
+          is_note && key.text.starts_with(fmt::format("{}{}", kKeyPrefix, sweep->root));
+      if (!is_own_note && key.text.find("}:" + sweep->root + ":") == std::string::npos) continue;
       if (is_note && !is_own_note) {
         const auto owned = BlockHashFromHex(key.text.substr(mark + kOwnsMark.size()));
-        if (owned.has_value() && !DropOwned(*owned))
+        if (owned.has_value() && !DropOwned(sweep->drop, *owned))
           continue;  // The note stays for the next clear.
       }
-      SendForSweep(address, {"UNLINK", key.text}, [](const RespReply& unlinked) {
+      SendForSweep(sweep, address, {"UNLINK", key.text}, [](const RespReply& unlinked) {
         return unlinked.type == RespReply::Type::kNumber;
       });
     }
-    if (reply.elements[0].text != "0") Scan(address, reply.elements[0].text);
+    if (reply.elements[0].text != "0") Scan(sweep, address, reply.elements[0].text);
     return true;
   };
-  const std::string pattern = fmt::format("{}*{}*", kKeyPrefix, sweep_.root);
-  SendForSweep(address, {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"}, take);
+  const std::string pattern = fmt::format("{}*{}*", kKeyPrefix, sweep->root);
+  SendForSweep(sweep, address, {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"}, take);
 }
 
 // `take` returns whether the reply is good. The last reply of a sweep ends the drop.
-void RedisStore::SendForSweep(const ServerAddress& address,
+void RedisStore::SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
                               const std::vector<std::string>& arguments,
                               const std::function<bool(const RespReply& reply)>& take) {
   RedisCommand command = PlainCommand(arguments);
-  command.done = [this, address, take](const RespReply& reply) {
-    sweep_.failed |= !take(reply);
+  command.done = [this, sweep, address, take](const RespReply& reply) {
+    sweep->failed |= !take(reply);
     if (reply.type == RespReply::Type::kError && !reply.text.empty()) {
-      sweep_.refusal =
+      sweep->refusal =
           fmt::format("the {} {} does not delete cleared KV: {}",
                       is_node_ ? "storage node" : "Redis server", address.Text(), reply.text);
     }
     // With an old map, keys may be on a server that was not searched.
-    if (--sweep_.awaited == 0) EndDrop(!sweep_.failed && !map_old_, sweep_.refusal);
+    if (--sweep->awaited == 0) EndDrop(sweep->drop, !sweep->failed && !map_old_, sweep->refusal);
   };
-  ++sweep_.awaited;
+  ++sweep->awaited;
   const auto node = nodes_.find(address);
   Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
 }
 
 // --- searching for ownerless roots ------------------------------------------------------------------
 
-void RedisStore::BeginSearch() {
+void RedisStore::BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) {
   using Result = OwnerlessSearch::Result;
-  if (!is_node_) {
-    search_ = {};
-    return SearchMasters();
-  }
+  if (!is_node_) return SearchMasters(std::make_shared<Search>(Search{asked}));
   RedisCommand command = PlainCommand({"KV.OWNERLESS", "0"});
-  command.done = [this](const RespReply& reply) {
-    if (reply.type != RespReply::Type::kNumber) return EndSearch(Result::kFailed);
-    EndSearch(reply.number == 0 ? Result::kNone : Result::kSome);
+  command.done = [this, asked](const RespReply& reply) {
+    if (reply.type != RespReply::Type::kNumber) return EndSearch(*asked,  Result::kFailed);
+    EndSearch(*asked, reply.number == 0 ? Result::kNone : Result::kSome);
   };
   Send(owners_[0], std::move(command), /*urgent=*/false);
 }
 
-void RedisStore::SearchMasters() {
+void RedisStore::SearchMasters(const std::shared_ptr<Search>& search) {
   for (const auto& [address, node] : nodes_) {
-    if (node.is_master) SearchPage(address, "0");
+    if (node.is_master) SearchPage(search, address, "0");
   }
-  if (search_.awaited == 0) EndSearch(OwnerlessSearch::Result::kFailed);
+  if (search->awaited == 0) EndSearch(*search->asked, OwnerlessSearch::Result::kFailed);
 }
 
-void RedisStore::SearchPage(const ServerAddress& address, const std::string& cursor) {
+void RedisStore::SearchPage(const std::shared_ptr<Search>& search, const ServerAddress& address, const std::string& cursor) {
   const std::string pattern =
-      fmt::format("{}*{}*", kKeyPrefix, search_.lists_notes ? kOwnsMark : "");
+      fmt::format("{}*{}*", kKeyPrefix, search->lists_notes ? kOwnsMark : "");
   RedisCommand command = PlainCommand({"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"});
-  command.done = [this, address](const RespReply& reply) {
+  command.done = [this, search, address](const RespReply& reply) {
     using Result = OwnerlessSearch::Result;
-    search_.failed |= reply.elements.size() != 2 || map_old_;
-    if (!search_.failed) {
-      for (const RespReply& key : reply.elements[1].elements) NoteFoundKey(key.text);
-      if (reply.elements[0].text != "0") SearchPage(address, reply.elements[0].text);
+    search->failed |= reply.elements.size() != 2 || map_old_;
+    if (!search->failed) {
+      for (const RespReply& key : reply.elements[1].elements) NoteFoundKey(*search, key.text);
+      if (reply.elements[0].text != "0") SearchPage(search, address, reply.elements[0].text);
     }
-    if (--search_.awaited > 0) return;
-    if (search_.failed) return EndSearch(Result::kFailed);
-    if (!std::exchange(search_.lists_notes, true)) return SearchMasters();
+    if (--search->awaited > 0) return;
+    if (search->failed) return EndSearch(*search->asked, Result::kFailed);
+    if (!std::exchange(search->lists_notes, true)) return SearchMasters(search);
     const auto is_ownerless = [](const auto& root) { return IsOwnerless(root.second.size()); };
-    EndSearch(std::ranges::any_of(search_.owners, is_ownerless) ? Result::kSome : Result::kNone);
+    EndSearch(*search->asked, std::ranges::any_of(search->owners, is_ownerless) ? Result::kSome : Result::kNone);
   };
-  ++search_.awaited;
+  ++search->awaited;
   const auto node = nodes_.find(address);
   Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
 }
 
-void RedisStore::NoteFoundKey(std::string_view key) {
+void RedisStore::NoteFoundKey(Search& search, std::string_view key) {
   constexpr size_t kMiddleAt = kKeyPrefix.size() + kShortNameDigits + 2;
   constexpr size_t kNameAt = kMiddleAt + kShortNameDigits + 1;
   if (key.size() <= kNameAt) return;
   // A block's root, or a note's owner.
   const std::string_view middle = key.substr(kMiddleAt, kShortNameDigits);
-  if (search_.lists_notes) {
+  if (search.lists_notes) {
     const auto root =
-        search_.owners.find(std::string(key.substr(kKeyPrefix.size(), kShortNameDigits)));
-    if (root != search_.owners.end()) root->second.emplace(middle);
+        search.owners.find(std::string(key.substr(kKeyPrefix.size(), kShortNameDigits)));
+    if (root != search.owners.end()) root->second.emplace(middle);
   } else if (BlockHashFromHex(key.substr(kNameAt)).has_value()) {
-    search_.owners.try_emplace(std::string(middle));
+    search.owners.try_emplace(std::string(middle));
   }
 }
 

@@ -57,8 +57,10 @@ class RedisStore final : public ThreadedStore {
     bool is_master = false;  // Has slots, or is the only server.
     std::string refusal;     // Why the server does not store blocks; empty if it does.
     uint32_t stored_since_refusal = 0;
-    std::string find_refusal;  // Likewise for these two.
+    std::string find_refusal;  // Likewise for these three.
     std::string load_refusal;
+    std::string renewal_refusal;
+    uint64_t lost_writes_count = 0;  // That of the connection, when it last stored a block.
   };
   struct Finding {
     StoreReplies::Found found;
@@ -80,17 +82,19 @@ class RedisStore final : public ThreadedStore {
   };
   // The search for the keys of a dropped root on all masters.
   struct Sweep {
+    Drop drop;
     std::string root;    // Its short name.
     size_t awaited = 0;  // Replies.
     bool failed = false;
-    std::string refusal;
+    std::string refusal = {};
   };
 
   // The search for ownerless roots on all masters. It lists the blocks and then their notes, because
   // a note is written before its block.
   struct Search {
+    std::shared_ptr<OwnerlessSearch> asked;
     // By the short name of a root with blocks. They are sets, because SCAN may repeat a key.
-    std::map<std::string, std::set<std::string>> owners;
+    std::map<std::string, std::set<std::string>> owners = {};
     bool lists_notes = false;
     size_t awaited = 0;  // Replies.
     bool failed = false;
@@ -112,7 +116,7 @@ class RedisStore final : public ThreadedStore {
   void Take(const StoreErase& erase, TimeUs now) override;
   void FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding);
   void AskForKey(const std::string& key, size_t index, bool renew,
-                 const std::shared_ptr<Finding>& finding);
+                 const std::shared_ptr<Finding>& finding, const std::string& renewal_error = "");
   void FindInNode(const StoreFind& find, const std::shared_ptr<Finding>& finding);
   void EndQuestion(Finding* finding);
   void NoteRead(std::string Node::*refusal, Node* node, const RespReply& reply);
@@ -130,14 +134,17 @@ class RedisStore final : public ThreadedStore {
   void EndCommand(RedisConnection::Ended ended);
   void ReadMap(TimeUs now);
   void AdoptMap(const ServerAddress& from, const RespReply& reply);
-  void BeginDrop(const BlockHash& stored_root, TimeUs at) override;
-  void Scan(const ServerAddress& address, const std::string& cursor);
-  void SendForSweep(const ServerAddress& address, const std::vector<std::string>& arguments,
+  void BeginDrop(const Drop& drop) override;
+  void Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
+            const std::string& cursor);
+  void SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
+                    const std::vector<std::string>& arguments,
                     const std::function<bool(const RespReply& reply)>& take);
-  void BeginSearch() override;
-  void SearchMasters();
-  void SearchPage(const ServerAddress& address, const std::string& cursor);
-  void NoteFoundKey(std::string_view key);
+  void BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) override;
+  void SearchMasters(const std::shared_ptr<Search>& search);
+  void SearchPage(const std::shared_ptr<Search>& search, const ServerAddress& address,
+                  const std::string& cursor);
+  static void NoteFoundKey(Search& search, std::string_view key);
 
   const Url url_;
   const StoreAccess access_;
@@ -148,8 +155,6 @@ class RedisStore final : public ThreadedStore {
   std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
-  Sweep sweep_;
-  Search search_;
   bool told_clears_of_others_ = false;
   bool told_of_no_expiry_ = false;
 
