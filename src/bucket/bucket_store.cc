@@ -4,7 +4,15 @@
 #include <cstdint>
 #include <string>
 
+#include "base/strings.h"
+
 namespace kvasir {
+namespace {
+
+// S3 refuses a request whose signature is older.
+constexpr TimeUs kLateUploadUs = TimeUs{15} * 60 * 1'000'000;
+
+}  // namespace
 
 StatusOr<std::unique_ptr<BucketStore>> BucketStore::Open(RemoteStoreOptions remote, Options options,
                                                          const BlockCodec& codec) {
@@ -25,16 +33,16 @@ StatusOr<std::unique_ptr<BucketStore>> BucketStore::Open(RemoteStoreOptions remo
 
 BucketStore::BucketStore(const RemoteStoreOptions& remote, const Options& options,
                          const BlockCodec& codec, std::shared_ptr<BlockBuffers> staging)
-    : ThreadedStore(remote, codec),
+    : ThreadedStore(remote, codec, kLateUploadUs),
       address_(options.address),
       read_only_(options.read_only),
       client_(options.address, options.credentials, totals_),
       index_(client_, codec_),
       loader_(client_, index_, codec_, /*may_delete=*/!read_only_, new_replies_, totals_),
-      writer_({std::move(staging), remote.owners,
-               [this](const BlockHash& root) { return IsBeingDropped(root); }},
-              client_, index_, codec_, totals_),
-      sweeper_(client_, [this](const BlockHash& stored_root) { DropOwned(stored_root); }) {
+      writer_({std::move(staging), remote.owners}, *this, client_, index_, codec_, totals_),
+      sweeper_(client_, [this](const Drop& owner, const BlockHash& stored_root) {
+        DropOwned(owner, stored_root);
+      }) {
   totals_.transport = address_.http_url.starts_with("https") ? "tls" : "tcp";
   Start();
 }
@@ -53,13 +61,33 @@ std::vector<UnconfirmedDrop> BucketStore::UnconfirmedDrops(const BlockHash& root
         {address_.url, "this server only reads it; clear it through one that may write", false}};
   }
   std::vector<UnconfirmedDrop> drops = ThreadedStore::UnconfirmedDrops(root);
-  if (sweeper_.keeps_versions()) {
-    drops.push_back({address_.url,
-                     "the bucket is versioned, so it keeps deleted KV; delete the noncurrent "
-                     "versions, or let a lifecycle rule expire them",
-                     false});
+  if (drops.empty() && sweeper_.versioning() == BucketSweeper::Versioning::kAsking) {
+    drops.push_back({address_.url, problem()});
+  }
+  if (std::string retained = WhatItRetains(); !retained.empty()) {
+    drops.push_back({address_.url, std::move(retained), false});
   }
   return drops;
+}
+
+std::string BucketStore::WhatItRetains() const {
+  std::vector<std::string> reasons;
+  const BucketSweeper::Versioning versioning = sweeper_.versioning();
+  if (versioning == BucketSweeper::Versioning::kOn) {
+    reasons.emplace_back(
+        "the bucket is versioned, so it keeps deleted KV; delete the noncurrent versions, or let a "
+        "lifecycle rule expire them");
+  } else if (versioning == BucketSweeper::Versioning::kUnknown) {
+    reasons.emplace_back(
+        "the bucket's versioning setting cannot be read, so it may keep deleted KV as versions; "
+        "allow s3:GetBucketVersioning");
+  }
+  if (sweeper_.has_heard_google() || address_.http_url.find(".googleapis.com") != std::string::npos) {
+    reasons.emplace_back(
+        "Google Cloud Storage keeps deleted KV for seven days by default, and Kvasir cannot read "
+        "that setting; turn the bucket's soft delete off");
+  }
+  return JoinTexts(reasons, ". Also, ");
 }
 
 std::vector<std::shared_ptr<const OwnerlessSearch>> BucketStore::SearchOwnerless() {
@@ -67,8 +95,8 @@ std::vector<std::shared_ptr<const OwnerlessSearch>> BucketStore::SearchOwnerless
   return ThreadedStore::SearchOwnerless();
 }
 
-void BucketStore::BeginSearch() {
-  sweeper_.Search([this](OwnerlessSearch::Result result) { EndSearch(result); });
+void BucketStore::BeginSearch(const std::shared_ptr<OwnerlessSearch>& search) {
+  sweeper_.Search([this, search](OwnerlessSearch::Result result) { EndSearch(*search, result); });
 }
 
 void BucketStore::Take(const StoreFind& find, TimeUs now) {
@@ -95,13 +123,15 @@ BucketStore::Condition BucketStore::Turn(TimeUs now) {
   client_.Work(now);
   if (flushes_.exchange(false) || is_stopping()) writer_.Flush();
   writer_.Work(now);
-  if (next_drop_.has_value() && !writer_.DelaysDrop()) {
-    Sweep(*std::exchange(next_drop_, std::nullopt));
-  }
   const Status& outage = client_.outage();
   const bool is_usable = client_.has_answered() && outage.ok();
   if (is_usable && !read_only_ && !std::exchange(has_checked_settings_, true)) CheckSettings();
-  return {.problem = client_.problem(),
+  std::string problem = client_.problem();
+  if (problem.empty() && !writer_.renewal_failure().ok()) {
+    problem = fmt::format("{} refuses renewals, so KV expires although it is in use: {}",
+                          address_.url, MessageOf(writer_.renewal_failure()));
+  }
+  return {.problem = std::move(problem),
           .usable = is_usable,
           .tried = client_.has_answered(),
           .refused = !outage.ok() && outage.code() != StatusCode::kUnavailable,
@@ -112,24 +142,28 @@ TimeUs BucketStore::AddEvents(TimeUs now, std::vector<pollfd>* events) {
   return std::min(client_.AddEvents(now, events), writer_.NextDue());
 }
 
-void BucketStore::Sweep(const BlockHash& stored_root) {
+void BucketStore::BeginDrop(const Drop& drop) {
   if (read_only_) {  // An earlier process has left the order.
-    return EndDrop(/*confirmed=*/false,
+    return EndDrop(drop, /*confirmed=*/false,
                    "a clear waits for " + address_.url + ", which is read-only");
   }
-  sweeper_.Drop(stored_root, [this, stored_root](const Status& status) {
-    index_.ForgetRoot(stored_root);
-    if (status.ok() || !client_.outage().ok()) return EndDrop(status.ok());
-    EndDrop(/*confirmed=*/false,
+  sweeper_.Drop(drop, [this, drop](const Status& status) {
+    index_.ForgetRoot(drop.root);
+    if (status.ok() || !client_.outage().ok()) return EndDrop(drop, status.ok());
+    EndDrop(drop, /*confirmed=*/false,
             fmt::format("{} does not delete cleared KV: {}", address_.url, MessageOf(status)));
   });
 }
 
-// Both checks are silent if the credentials or the provider do not allow them.
 void BucketStore::CheckSettings() {
   sweeper_.CheckVersioning();
   const auto done = [this](const S3Reply& reply) {
-    if (reply.status != 404 && reply.status != 200) return;
+    if (reply.status != 404 && !reply.error.ok()) {
+      return Log(fmt::format(
+          "warning: the lifecycle rules of {} cannot be read ({}). Without one it grows without "
+          "limit; allow s3:GetLifecycleConfiguration",
+          address_.url, MessageOf(reply.error)));
+    }
     if (ExpiresPrefix(reply.body, address_.prefix)) return;
     Log(
         fmt::format("warning: no lifecycle rule expires {}, so it grows without limit; "

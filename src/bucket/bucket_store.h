@@ -12,7 +12,7 @@
 #include <atomic>
 #include <cstddef>
 #include <memory>
-#include <optional>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -57,13 +57,13 @@ class BucketStore final : public ThreadedStore {
   void Take(StoreLoad load, TimeUs now) override { loader_.Load(std::move(load)); }
   void Take(StoreOffer offer, TimeUs now) override;
   void Take(const StoreErase& erase, TimeUs now) override {}  // Only responses are erased singly.
-  void BeginDrop(const BlockHash& stored_root, TimeUs at) override { next_drop_ = stored_root; }
-  void BeginSearch() override;
+  void BeginDrop(const Drop& drop) override;
+  void BeginSearch(const std::shared_ptr<OwnerlessSearch>& search) override;
   Condition Turn(TimeUs now) override;
   TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) override;
   void EndPauses() override { client_.EndPause(); }
-  void Sweep(const BlockHash& stored_root);
   void CheckSettings();
+  std::string WhatItRetains() const;  // Thread: any.
 
   const BucketAddress address_;
   const bool read_only_;
@@ -73,7 +73,6 @@ class BucketStore final : public ThreadedStore {
   PackWriter writer_;
   BucketSweeper sweeper_;
   std::atomic<bool> flushes_{false};
-  std::optional<BlockHash> next_drop_;  // It waits for this server's uploads.
   bool has_checked_settings_ = false;
 };
 

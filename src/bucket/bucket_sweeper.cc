@@ -9,13 +9,37 @@
 #include "store/root_owners.h"
 
 namespace kvasir {
+namespace {
 
-BucketSweeper::BucketSweeper(S3Client& client, std::function<void(const BlockHash&)> drop_owned)
+constexpr TimeUs kVersioningLifeUs = 1'000'000;
+
+// The searches share the connections of one client.
+S3Client::Listing ListingOfSearch(std::string prefix, bool by_folder = false) {
+  return {.prefix = std::move(prefix), .by_folder = by_folder, .client = BlockHash()};
+}
+
+}  // namespace
+
+BucketSweeper::BucketSweeper(S3Client& client, DropOwned drop_owned)
     : client_(client), drop_owned_(std::move(drop_owned)) {}
 
 void BucketSweeper::CheckVersioning() {
+  if (SteadyClock().Now() < check_versioning_at_ || versioning() == Versioning::kOn) return;
+  check_versioning_at_ = kNever;
+  if (versioning() == Versioning::kUnknown) versioning_.store(Versioning::kAsking);
   const auto done = [this](const S3Reply& reply) {
-    if (HasVersioning(reply.body)) keeps_versions_.store(true);
+    const bool is_denied = reply.status == 401 || reply.status == 403;
+    // A provider that does not know the question has no versions.
+    const bool has_answered = reply.error.ok() || reply.status == 400 || reply.status == 404 ||
+                              reply.status == 405 || reply.status == 501;
+    check_versioning_at_ = has_answered ? SteadyClock().Now() + kVersioningLifeUs : 0;
+    if (reply.is_from_google) has_heard_google_.store(true);
+    if (versioning() == Versioning::kOn) return;
+    if (has_answered) {
+      versioning_.store(HasVersioning(reply.body) ? Versioning::kOn : Versioning::kOff);
+    } else if (is_denied || versioning() == Versioning::kAsking) {
+      versioning_.store(Versioning::kUnknown);
+    }
   };
   client_.Send({.kind = S3Kind::kSettings, .query = "versioning=", .done = done});
 }
@@ -24,56 +48,60 @@ void BucketSweeper::ForEachPage(const S3Client::Listing& listing, const TakePage
                                 const Done& done) {
   client_.List(listing, [this, listing, take, done](const StatusOr<S3Page>& page) {
     if (!page.ok()) return done(page.status());
-    const S3Client::Listing rest = {listing.prefix, listing.by_folder, page->next};
+    const S3Client::Listing rest = {listing.prefix, listing.by_folder, page->next, listing.client};
     take(*page, [this, rest, take, done](const Status& status) {
       status.ok() && !rest.page.empty() ? ForEachPage(rest, take, done) : done(status);
     });
   });
 }
 
-void BucketSweeper::DeleteUnder(const std::string& prefix, const Done& done) {
-  const auto take = [this, prefix](const S3Page& page, const Done& next) {
+void BucketSweeper::DeleteUnder(const std::string& prefix, const BlockHash& client,
+                                const std::shared_ptr<bool>& has_found, const Done& done) {
+  const auto take = [this, prefix, client, has_found](const S3Page& page, const Done& next) {
     const auto awaited = std::make_shared<size_t>(1);
     const auto status = std::make_shared<Status>();
     const auto end_one = [this, awaited, status, next](const S3Reply& reply) {
       if (reply.status != 404) status->Update(reply.error);
-      if (reply.left_marker) keeps_versions_.store(true);
+      if (reply.left_marker) versioning_.store(Versioning::kOn);
       if (--*awaited == 0) next(*status);
     };
     for (const S3Page::Object& object : page.objects) {
       if (!object.key.starts_with(prefix)) continue;
-      has_deleted_ = true;
+      *has_found = true;
       ++*awaited;
-      client_.Send({.kind = S3Kind::kDelete, .key = object.key, .done = end_one});
+      client_.Send({.kind = S3Kind::kDelete, .key = object.key, .client = client, .done = end_one});
     }
     end_one(S3Reply());
   };
-  ForEachPage({prefix}, take, done);
+  ForEachPage({.prefix = prefix, .client = client}, take, done);
 }
 
-void BucketSweeper::Drop(const BlockHash& stored_root, const Done& done) {
-  has_deleted_ = false;
-  const Done after_notes = [this, stored_root, done](const Status& status) {
-    // An owner has no objects, so other roots need no pass over all notes.
-    status.ok() && !has_deleted_ ? DropOwnedBy(stored_root, done) : done(status);
+void BucketSweeper::Drop(const Order& order, const Done& done) {
+  CheckVersioning();
+  // An owner has neither objects nor an owner, so other roots need no pass over all notes.
+  const auto is_no_owner = std::make_shared<bool>(order.owner.has_value());
+  const Done after_notes = [this, order, is_no_owner, done](const Status& status) {
+    status.ok() && !*is_no_owner ? DropOwnedBy(order, done) : done(status);
   };
-  DeleteUnder(RootFolder(stored_root), [this, stored_root, after_notes](const Status& status) {
-    status.ok() ? DeleteUnder(kNotesFolder + ToHex(stored_root), after_notes) : after_notes(status);
-  });
+  const Done after_packs = [this, order, is_no_owner, after_notes](const Status& status) {
+    if (!status.ok() || !order.is_final()) return after_notes(status);
+    DeleteUnder(kNotesFolder + ToHex(order.root), order.client, is_no_owner, after_notes);
+  };
+  DeleteUnder(RootFolder(order.root), order.client, is_no_owner, after_packs);
 }
 
-void BucketSweeper::DropOwnedBy(const BlockHash& stored_owner, const Done& done) {
-  const std::string owner = OwnersNote::ShortName(stored_owner);
-  const auto take = [this, owner](const S3Page& page, const Done& next) {
+void BucketSweeper::DropOwnedBy(const Order& owner, const Done& done) {
+  const std::string name = OwnersNote::ShortName(owner.root);
+  const auto take = [this, owner, name](const S3Page& page, const Done& next) {
     for (const S3Page::Object& object : page.objects) {
       const std::optional<OwnersNote> note = OwnersNote::FromKey(object.key);
-      if (note.has_value() && std::ranges::count(note->owners, owner) > 0) {
-        drop_owned_(note->stored_root);
+      if (note.has_value() && std::ranges::count(note->owners, name) > 0) {
+        drop_owned_(owner, note->stored_root);
       }
     }
     next(OkStatus());
   };
-  ForEachPage({kNotesFolder}, take, done);
+  ForEachPage({.prefix = kNotesFolder, .client = owner.client}, take, done);
 }
 
 // Lists the roots and then their notes, because a note is written before its packs.
@@ -97,10 +125,11 @@ void BucketSweeper::Search(const SearchDone& done) {
   const Done after_notes = [this, roots, done](const Status& status) {
     status.ok() ? FindPacks(roots, done) : done(OwnerlessSearch::Result::kFailed);
   };
-  ForEachPage(
-      {"", /*by_folder=*/true}, add_roots, [this, remove_owned, after_notes](const Status& status) {
-        status.ok() ? ForEachPage({kNotesFolder}, remove_owned, after_notes) : after_notes(status);
-      });
+  const Done after_roots = [this, remove_owned, after_notes](const Status& status) {
+    if (!status.ok()) return after_notes(status);
+    ForEachPage(ListingOfSearch(kNotesFolder), remove_owned, after_notes);
+  };
+  ForEachPage(ListingOfSearch("", /*by_folder=*/true), add_roots, after_roots);
 }
 
 // Some servers still list a folder whose last object is gone.
@@ -108,8 +137,8 @@ void BucketSweeper::FindPacks(const Folders& roots, const SearchDone& done) {
   using Result = OwnerlessSearch::Result;
   if (roots->empty()) return done(Result::kNone);
   const std::string root = roots->extract(roots->begin()).value();
-  client_.List({root}, [this, roots, done](const StatusOr<S3Page>& page) {
-    if (!page.ok()) return done(Result::kFailed);
+  client_.List(ListingOfSearch(root), [this, roots, done](const StatusOr<S3Page>& page) {
+    if (!page.ok() || (page->objects.empty() && !page->next.empty())) return done(Result::kFailed);
     page->objects.empty() ? FindPacks(roots, done) : done(Result::kSome);
   });
 }

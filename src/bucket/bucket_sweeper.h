@@ -1,12 +1,14 @@
 // BucketSweeper: deletes a root from a bucket, and searches for ownerless roots.
 //
 // Objects are deleted one by one, in parallel, because not every provider deletes in bulk. A root's
-// packs go before its notes, so an interrupted drop leaves nothing ownerless.
+// packs go before its notes, so an interrupted drop leaves nothing ownerless. The notes stay
+// until the final sweep, so that any server's clear finds a pack that arrives late.
 // Thread: the store's.
 #ifndef KVASIR_BUCKET_BUCKET_SWEEPER_H_
 #define KVASIR_BUCKET_BUCKET_SWEEPER_H_
 
 #include <atomic>
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <set>
@@ -16,6 +18,7 @@
 #include "bucket/s3_client.h"
 #include "kv/block_hash.h"
 #include "store/block_store.h"
+#include "store/redis/pending_drops.h"
 
 namespace kvasir {
 
@@ -24,16 +27,22 @@ class BucketSweeper {
   using Done = std::function<void(const Status&)>;
   using SearchDone = std::function<void(OwnerlessSearch::Result)>;
 
-  // `client` must outlive it. `drop_owned` gets the roots that a dropped root owns.
-  BucketSweeper(S3Client& client, std::function<void(const BlockHash& stored_root)> drop_owned);
+  using Order = PendingDrops::Order;
+  using DropOwned = std::function<void(const Order& owner, const BlockHash& stored_root)>;
+  // Whether the bucket keeps deleted objects as versions.
+  enum class Versioning : uint8_t { kAsking, kUnknown, kOff, kOn };
 
-  // REQUIRES: no other drop runs.
-  void Drop(const BlockHash& stored_root, const Done& done);
+  // `client` must outlive it. `drop_owned` gets the roots that a dropped root owns.
+  BucketSweeper(S3Client& client, DropOwned drop_owned);
+
+  void Drop(const Order& order, const Done& done);
   void Search(const SearchDone& done);
-  // Asks whether the bucket is versioned. A deletion may show that too.
+  // Asks whether the bucket is versioned, unless it has just said so. A deletion may show that too.
   void CheckVersioning();
 
-  bool keeps_versions() const { return keeps_versions_.load(); }  // Thread: any.
+  // Thread: any.
+  Versioning versioning() const { return versioning_.load(); }
+  bool has_heard_google() const { return has_heard_google_.load(); }
 
  private:
   // Gets a page, and calls `next` to go on.
@@ -41,14 +50,17 @@ class BucketSweeper {
   using Folders = std::shared_ptr<std::set<std::string>>;
 
   void ForEachPage(const S3Client::Listing& listing, const TakePage& take, const Done& done);
-  void DeleteUnder(const std::string& prefix, const Done& done);
-  void DropOwnedBy(const BlockHash& stored_owner, const Done& done);
+  void DeleteUnder(const std::string& prefix, const BlockHash& client,
+                   const std::shared_ptr<bool>& has_found, const Done& done);
+  void DropOwnedBy(const Order& owner, const Done& done);
   void FindPacks(const Folders& roots, const SearchDone& done);
 
   S3Client& client_;
-  const std::function<void(const BlockHash&)> drop_owned_;
-  bool has_deleted_ = false;  // In the running drop.
-  std::atomic<bool> keeps_versions_{false};
+  const DropOwned drop_owned_;
+  TimeUs check_versioning_at_ = 0;  // Not before.
+  std::atomic<Versioning> versioning_{Versioning::kAsking};
+  std::atomic<bool> has_heard_google_{false};
+};
 };
 
 }  // namespace kvasir

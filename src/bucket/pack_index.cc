@@ -154,7 +154,7 @@ void PackIndex::List(const std::string& folder, bool is_needed, std::function<vo
   client_.List({folder}, [this, folder](const StatusOr<S3Page>& page) { EndList(folder, page); });
 }
 
-// Only the first page is read. A folder with more has been written by others, and causes misses.
+// Only a thousand names are read. A folder with more has been written by others, and causes misses.
 void PackIndex::EndList(const std::string& folder, const StatusOr<S3Page>& page) {
   const RunningList list = std::move(lists_.extract(folder).mapped());
   const auto listed = std::make_shared<Folder>(Folder{{}, SteadyClock().Now()});

@@ -11,13 +11,16 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kPackLingerUs = 10'000'000, kFlushLingerUs = 30'000;
-constexpr size_t kMaxOpenPacks = 512;
+// A note should not expire much earlier than its newest pack.
+constexpr TimeUs kNotePauseUs = 10'000'000;
+constexpr size_t kMaxOpenPacks = 512, kMaxFailedRenewals = 4096;
 
 }  // namespace
 
-PackWriter::PackWriter(Options options, S3Client& client, PackIndex& index, const BlockCodec& codec,
+PackWriter::PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index, const BlockCodec& codec,
                        StoreNumbers& totals)
     : options_(std::move(options)),
+      store_(store),
       client_(client),
       index_(index),
       codec_(codec),
@@ -57,9 +60,9 @@ void PackWriter::Flush() {
 void PackWriter::Work(TimeUs now) {
   for (auto next = open_.begin(); next != open_.end();) {
     const std::shared_ptr<Staged> staged = *next;
-    const bool is_dropped = options_.is_being_dropped(staged->root);
+    const bool is_dropped = store_.IsBeingDropped(staged->root);
     // Without an upload, no memory will become free for the offers that this pack holds up.
-    const bool holds_up = staged->borrows && writing_.empty();
+    const bool holds_up = staged->borrows && request_count_ == 0;
     if (!is_dropped && !holds_up && now < staged->due_at && open_.size() <= kMaxOpenPacks) {
       ++next;
       continue;
@@ -69,6 +72,10 @@ void PackWriter::Work(TimeUs now) {
       may_write ? Upload(staged) : End(*staged, /*is_saved=*/false);
     });
   }
+  if (failed_renewals_.empty() || repeats_renewal_ || renewal_pause_.Lasts(now)) return;
+  repeats_renewal_ = true;
+  Renew(failed_renewals_.front().first, failed_renewals_.front().second, /*is_repeated=*/true);
+  failed_renewals_.pop_front();
 }
 
 void PackWriter::Upload(const std::shared_ptr<Staged>& staged) {
@@ -76,8 +83,8 @@ void PackWriter::Upload(const std::shared_ptr<Staged>& staged) {
   for (const BlockBuffer& block : staged->blocks) {
     request.parts.push_back(block.bytes().first(codec_.sealed_bytes(staged->pack.group)));
   }
-  Write(staged->root, std::move(request),
-        [this, staged](bool is_saved) { End(*staged, is_saved); });
+  Send(staged->root, std::move(request),
+       [this, staged](const S3Reply& reply) { End(*staged, reply.error.ok()); });
 }
 
 void PackWriter::End(const Staged& staged, bool is_saved) {
@@ -91,7 +98,23 @@ void PackWriter::NoteUse(const BlockHash& root, const std::vector<std::string>& 
   if (old_packs.empty() && written_notes_.Find(NoteKey(root)) != nullptr) return;
   AfterNote(root, [this, root, old_packs](bool may_write) {
     if (!may_write) return;
-    for (const std::string& key : old_packs) Write(root, {S3Kind::kCopy, key}, [](bool) {});
+    for (const std::string& key : old_packs) Renew(root, key, /*is_repeated=*/false);
+  });
+}
+
+void PackWriter::Renew(const BlockHash& root, const std::string& key, bool is_repeated) {
+  Send(root, {S3Kind::kCopy, key}, [this, root, key, is_repeated](const S3Reply& reply) {
+    if (is_repeated) repeats_renewal_ = false;
+    if (reply.error.ok() || reply.status == 404 || store_.IsBeingDropped(root)) {
+      if (!is_repeated) return;
+      renewal_pause_.Reset();
+      if (failed_renewals_.empty()) renewal_failure_ = OkStatus();
+      return;
+    }
+    renewal_failure_ = reply.error;
+    if (failed_renewals_.size() < kMaxFailedRenewals) failed_renewals_.emplace_back(root, key);
+    const TimeUs now = SteadyClock().Now();
+    if (!renewal_pause_.Lasts(now)) renewal_pause_.Begin(now);
   });
 }
 
@@ -105,36 +128,60 @@ std::string PackWriter::NoteKey(const BlockHash& root) const {
 }
 
 void PackWriter::AfterNote(const BlockHash& root, std::function<void(bool)> then) {
-  if (options_.is_being_dropped(root)) return then(false);
+  if (store_.IsBeingDropped(root)) return then(false);
   const std::string key = NoteKey(root);
   if (key.empty()) return then(true);
   const auto [waiting, is_new] = after_notes_.try_emplace(key);
   waiting->second.push_back(std::move(then));
   if (!is_new) return;
-  written_notes_.Put(key, true);  // Also if it fails, so that hits do not repeat a refused write.
-  Write(root, {S3Kind::kPut, key}, [this, root, key](bool is_written) {
-    const auto batch = after_notes_.extract(key);
-    for (const auto& each : batch.mapped()) each(is_written && !options_.is_being_dropped(root));
+  const TimeUs* const written_at = written_notes_.Find(key);
+  const bool is_recent = written_at != nullptr && SteadyClock().Now() < *written_at + kNotePauseUs;
+  is_recent ? ReadNote(root, key) : WriteNote(root, key, /*is_missing=*/false);
+}
+
+void PackWriter::WriteNote(const BlockHash& root, const std::string& key, bool is_missing) {
+  // Also if it fails, so that hits do not repeat a refused write.
+  written_notes_.Put(key, SteadyClock().Now());
+  Send(root, {.kind = S3Kind::kPut, .key = key, .outlasts_throttling = is_missing},
+       [this, root, key, is_missing](const S3Reply& reply) {
+         if (reply.is_throttled() && !is_missing) return ReadNote(root, key);
+         EndNote(root, key, reply.error.ok());
+       });
+}
+
+void PackWriter::ReadNote(const BlockHash& root, const std::string& key) {
+  Send(root, {S3Kind::kGet, key}, [this, root, key](const S3Reply& reply) {
+    if (reply.error.ok()) return EndNote(root, key, /*is_there=*/true);
+    WriteNote(root, key, /*is_missing=*/true);
   });
 }
 
-void PackWriter::Write(const BlockHash& root, S3Request request, std::function<void(bool)> done) {
-  request.done = [this, entry = writing_.insert(root),
-                  done = std::move(done)](const S3Reply& reply) {
-    writing_.erase(entry);
-    done(reply.error.ok());
+void PackWriter::EndNote(const BlockHash& root, const std::string& key, bool is_there) {
+  const auto batch = after_notes_.extract(key);
+  for (const auto& each : batch.mapped()) each(is_there && !store_.IsBeingDropped(root));
+}
+
+// A clear also waits for the requests about a note, because their batch would follow it otherwise.
+void PackWriter::Send(const BlockHash& root, S3Request request,
+                      std::function<void(const S3Reply&)> done) {
+  const LateWrites::Roots roots = store_.BeginWrite(root);
+  ++request_count_;
+  request.is_unwanted = [this, root] { return store_.IsBeingDropped(root); };
+  if (!request.key.starts_with(kNotesFolder)) {
+    request.on_lost = [this, roots] { store_.NoteLostWrite(roots); };
+  }
+  request.done = [this, roots, done = std::move(done)](const S3Reply& reply) {
+    store_.EndWrite(roots);
+    --request_count_;
+    done(reply);
   };
   client_.Send(std::move(request));
 }
 
 TimeUs PackWriter::NextDue() const {
-  TimeUs due_at = kNever;
+  TimeUs due_at = failed_renewals_.empty() || repeats_renewal_ ? kNever : renewal_pause_.until();
   for (const std::shared_ptr<Staged>& staged : open_) due_at = std::min(due_at, staged->due_at);
   return due_at;
-}
-
-bool PackWriter::DelaysDrop() const {
-  return std::ranges::any_of(writing_, options_.is_being_dropped);
 }
 
 }  // namespace kvasir

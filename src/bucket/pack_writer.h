@@ -4,22 +4,25 @@
 // that memory is full, a pack keeps the engine's buffers, which slows the offers down. A pack is
 // uploaded when its run is complete, when it has not grown for ten seconds, or after a flush.
 //
-// Invariant: the note of a root's owners is written before each batch of its packs. Another server's
-//            clear may have deleted the last one.
+// Invariant: the note of a root's owners is written or seen before each batch of its packs. Another
+//            server's clear may have deleted it. Some providers allow one write a second to a key,
+//            so a note that was just written, or whose write is throttled, is only read.
 // Thread:    the store's.
 #ifndef KVASIR_BUCKET_PACK_WRITER_H_
 #define KVASIR_BUCKET_PACK_WRITER_H_
 
 #include <cstddef>
+#include <deque>
 #include <functional>
 #include <list>
 #include <map>
 #include <memory>
-#include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 #include "base/lru_cache.h"
 #include "bucket/pack_index.h"
 #include "bucket/s3_client.h"
@@ -27,6 +30,7 @@
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/root_owners.h"
+#include "store/threaded_store.h"
 
 namespace kvasir {
 
@@ -35,12 +39,10 @@ class PackWriter {
   struct Options {
     std::shared_ptr<BlockBuffers> staging;
     std::shared_ptr<const RootOwners> owners;
-    // Nothing is written under a root for which it returns true.
-    std::function<bool(const BlockHash& root)> is_being_dropped;
   };
 
-  // The references must outlive it.
-  PackWriter(Options options, S3Client& client, PackIndex& index, const BlockCodec& codec,
+  // The references must outlive it. Nothing is written under a root that `store` is dropping.
+  PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index, const BlockCodec& codec,
              StoreNumbers& totals);
 
   void Add(StoreOffer offer, TimeUs now);
@@ -52,9 +54,9 @@ class PackWriter {
   void Work(TimeUs now);
 
   TimeUs NextDue() const;
-  bool idle() const { return open_.empty() && writing_.empty(); }
-  // Whether a write under a dropped root is still in flight.
-  bool DelaysDrop() const;
+  bool idle() const { return open_.empty() && request_count_ == 0; }
+  // OK once every renewal that has failed has been repeated with success.
+  const Status& renewal_failure() const { return renewal_failure_; }
 
  private:
   struct Staged {
@@ -69,19 +71,28 @@ class PackWriter {
 
   std::string NoteKey(const BlockHash& root) const;
   void AfterNote(const BlockHash& root, std::function<void(bool may_write)> then);
-  void Write(const BlockHash& root, S3Request request, std::function<void(bool)> done);
+  void WriteNote(const BlockHash& root, const std::string& key, bool is_missing);
+  void ReadNote(const BlockHash& root, const std::string& key);
+  void EndNote(const BlockHash& root, const std::string& key, bool is_there);
+  void Renew(const BlockHash& root, const std::string& key, bool is_repeated);
+  void Send(const BlockHash& root, S3Request request, std::function<void(const S3Reply&)> done);
   void Upload(const std::shared_ptr<Staged>& staged);
   void End(const Staged& staged, bool is_saved);
 
   const Options options_;
+  ThreadedStore& store_;
   S3Client& client_;
   PackIndex& index_;
   const BlockCodec& codec_;
   StoreNumbers& totals_;
   std::list<std::shared_ptr<Staged>> open_;  // The oldest first.
-  std::multiset<BlockHash> writing_;         // The root of each write in flight.
+  size_t request_count_ = 0;  // In flight.
   std::map<std::string, std::vector<std::function<void(bool)>>> after_notes_;  // By note.
-  LruCache<std::string, bool> written_notes_{4096};
+  LruCache<std::string, TimeUs> written_notes_{4096};
+  std::deque<std::pair<BlockHash, std::string>> failed_renewals_;  // Roots and keys.
+  Status renewal_failure_;
+  bool repeats_renewal_ = false;  // One at a time.
+  GrowingPause renewal_pause_{1'000'000, 30'000'000};
 };
 
 }  // namespace kvasir

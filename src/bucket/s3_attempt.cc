@@ -13,7 +13,9 @@
 namespace kvasir {
 namespace {
 
-constexpr long kConnectMs = 3000, kStallSeconds = 10;
+constexpr long kConnectMs = 3000, kStallSeconds = 10, kStallBytesPerSecond = 1024;
+// An attempt may take so long, and a millisecond more for so many bytes of its blocks.
+constexpr long kAttemptMs = 20'000, kAttemptBytesPerMs = 64;
 constexpr long kSocketBufferBytes = 256 << 10;
 constexpr size_t kMaxDocumentBytes = 8 << 20, kMaxMessageBytes = 300;
 
@@ -53,7 +55,7 @@ S3Attempt::S3Attempt(const S3Request& request, const BucketAddress& address,
   set(CURLOPT_NOSIGNAL, 1L);
   set(CURLOPT_HTTP_VERSION, long{CURL_HTTP_VERSION_1_1});  // One connection would limit the speed.
   set(CURLOPT_CONNECTTIMEOUT_MS, kConnectMs);
-  set(CURLOPT_LOW_SPEED_LIMIT, 1L);
+  set(CURLOPT_LOW_SPEED_LIMIT, kStallBytesPerSecond);
   set(CURLOPT_LOW_SPEED_TIME, kStallSeconds);
   if (!address.ca_file.empty()) set(CURLOPT_CAINFO, address.ca_file.c_str());
   // With a folder of authorities, libcurl parses their file again for each connection.
@@ -62,6 +64,12 @@ S3Attempt::S3Attempt(const S3Request& request, const BucketAddress& address,
   set(
       CURLOPT_WRITEFUNCTION, +[](char* bytes, size_t, size_t count, void* self) -> size_t {
         return static_cast<S3Attempt*>(self)->Receive({bytes, count}) ? count : 0;
+      });
+  set(CURLOPT_PREREQDATA, this);
+  set(
+      CURLOPT_PREREQFUNCTION, +[](void* self, char*, char*, int, int) -> int {
+        static_cast<S3Attempt*>(self)->was_sent_ = true;
+        return CURL_PREREQFUNC_OK;
       });
   SetMethod();
   if (!credentials_.key_id.empty()) {
@@ -86,7 +94,8 @@ void S3Attempt::SetMethod() {
   };
   uint64_t bytes = 0;
   for (const std::span<std::byte> part : request_.parts) bytes += part.size();
-  if (request_.kind == S3Kind::kGet) {
+  set(CURLOPT_TIMEOUT_MS, kAttemptMs + static_cast<long>(bytes) / kAttemptBytesPerMs);
+  if (request_.kind == S3Kind::kGet && bytes > 0) {
     set(CURLOPT_RANGE, fmt::format("{}-{}", request_.offset, request_.offset + bytes - 1).c_str());
     set(CURLOPT_BUFFERSIZE, kSocketBufferBytes);
   }
@@ -182,10 +191,13 @@ Status S3Attempt::ErrorOf(long status) const {
   if (credentials_.key_id.empty() && (status == 401 || status == 403)) {
     advice = "; no credentials were found, so set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
   }
-  const bool may_pass = status == 408 || status == 429 || (status >= 500 && status != 501) ||
+  const bool may_pass = status == 200 || status == 408 || (status >= 500 && status != 501) ||
                         error.code == "RequestTimeout";
-  return MakeStatus(may_pass ? StatusCode::kUnavailable : StatusCode::kInvalidArgument,
-                    fmt::format("HTTP {}{}{}", status, said, advice));
+  StatusCode code = may_pass ? StatusCode::kUnavailable : StatusCode::kInvalidArgument;
+  if (status == 429 || status == 503 || error.code == "SlowDown") {
+    code = StatusCode::kResourceExhausted;
+  }
+  return MakeStatus(code, fmt::format("HTTP {}{}{}", status, said, advice));
 }
 
 S3Reply S3Attempt::End(int result) {
@@ -199,10 +211,18 @@ S3Reply S3Attempt::End(int result) {
         MakeStatus(StatusCode::kUnavailable, curl_easy_strerror(static_cast<CURLcode>(result)));
   } else {
     reply.status = HttpStatus();
-    if (reply.status / 100 != 2) reply.error = ErrorOf(reply.status);
+    // A server that has sent its status before the work is done can only put an error in the body.
+    const bool has_error = request_.kind != S3Kind::kList && !ParseS3Error(body_).code.empty();
+    if (reply.status / 100 != 2 || has_error) reply.error = ErrorOf(reply.status);
+    reply.is_from_google = !Header("x-guploader-uploadid").empty();
     reply.left_marker = Header("x-amz-delete-marker") == "true";
     reply.body = std::move(body_);
   }
+  // These come from a proxy that has stopped waiting for the bucket.
+  const bool is_unanswered =
+      reply.status == 0 || reply.status == 502 || reply.status == 504 || reply.status >= 520;
+  reply.was_sent = was_sent_;
+  reply.may_arrive = is_unanswered && was_sent_ && part_ == request_.parts.size();
   return reply;
 }
 

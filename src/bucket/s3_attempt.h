@@ -7,6 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -17,6 +18,7 @@
 #include "bucket/aws_settings.h"
 #include "bucket/curl_loop.h"
 #include "io/curl_handle.h"
+#include "kv/block_hash.h"
 
 struct curl_slist;
 
@@ -29,10 +31,15 @@ inline constexpr std::array<std::string_view, 6> kS3KindNames = {"list", "get", 
 
 struct S3Reply {
   long status = 0;           // HTTP's; 0: no whole reply has come.
-  Status error;              // kUnavailable if another attempt may succeed.
+  Status error;  // kResourceExhausted: it is throttled. kUnavailable: another attempt may succeed.
   std::string body = {};     // Empty after a successful kGet.
   size_t whole_parts = 0;    // The parts that a kGet has filled, also if it has failed then.
   bool left_marker = false;  // A kDelete has only hidden the object's versions.
+  bool was_sent = false;     // There was a connection.
+  bool may_arrive = false;   // It has failed, but the bucket may still carry it out.
+  bool is_from_google = false;
+
+  bool is_throttled() const { return error.code() == StatusCode::kResourceExhausted; }
 };
 
 struct S3Request {
@@ -43,6 +50,10 @@ struct S3Request {
   std::vector<std::span<std::byte>> parts = {};
   uint64_t offset = 0;
   TimeUs deadline = kNever;
+  bool outlasts_throttling = true;       // Reads of KV never do, because a request may wait for them.
+  std::optional<BlockHash> client = {};  // For the requests of a clear, as in PendingDrops.
+  std::function<bool()> is_unwanted = nullptr;  // If so, no further attempt begins.
+  std::function<void()> on_lost = nullptr;      // For each attempt with S3Reply::may_arrive.
   std::function<void(const S3Reply&)> done = nullptr;  // The parts must live until this call.
 };
 
@@ -81,6 +92,7 @@ class S3Attempt {
   size_t part_ = 0;  // The next byte to move is in this part,
   size_t at_ = 0;    // at this offset.
   uint64_t skipped_bytes_ = 0;
+  bool was_sent_ = false;
   std::string body_;
 };
 

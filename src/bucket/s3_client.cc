@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <numeric>
 #include <utility>
 
 #include "base/unix_time.h"
@@ -10,16 +11,22 @@ namespace kvasir {
 namespace {
 
 constexpr uint32_t kMaxS3Attempts = 3;
-constexpr TimeUs kFirstRetryUs = 50'000;
-constexpr int kMaxPageKeys = 1000;
+constexpr TimeUs kMaxThrottlingUs = 30'000'000;  // Then it counts as a failure.
+constexpr int kMaxPageKeys = 1000, kMaxJoinedPages = 100;
 
-// Each lane has its own limit of requests in flight.
-enum S3Lane : uint8_t { kReadLane, kUploadLane, kUpkeepLane };
-constexpr std::array<uint32_t, 3> kLaneWidths = {32, 4, 16};
+// Each lane has its own limit of requests in flight. That of clears is divided among their clients.
+enum S3Lane : uint8_t { kReadLane, kUploadLane, kUpkeepLane, kClearLane };
+constexpr std::array<size_t, 4> kLaneWidths = {32, 4, 16, 64};
 
 S3Lane LaneOf(const S3Request& request) {
-  if (request.kind == S3Kind::kList || request.kind == S3Kind::kGet) return kReadLane;
-  return request.parts.empty() ? kUpkeepLane : kUploadLane;
+  if (request.client.has_value()) return kClearLane;
+  if (request.kind == S3Kind::kList) return kReadLane;
+  if (request.parts.empty()) return kUpkeepLane;
+  return request.kind == S3Kind::kGet ? kReadLane : kUploadLane;
+}
+
+bool OutlastsThrottling(const S3Request& request) {
+  return request.outlasts_throttling && LaneOf(request) != kReadLane;
 }
 
 }  // namespace
@@ -28,7 +35,7 @@ S3Client::S3Client(BucketAddress address, AwsCredentials credentials, StoreNumbe
     : address_(std::move(address)),
       credentials_(std::move(credentials), UnixTimeUs()),
       totals_(totals),
-      loop_(kLaneWidths[kReadLane] + kLaneWidths[kUploadLane] + kLaneWidths[kUpkeepLane]),
+      loop_(static_cast<long>(std::reduce(kLaneWidths.begin(), kLaneWidths.end()))),
       rng_(static_cast<uint64_t>(UnixTimeUs())) {
   for (const std::string_view kind : kS3KindNames) totals_.requests[kind] = 0;
 }
@@ -38,13 +45,25 @@ void S3Client::Send(S3Request request) {
   has_new_calls_ = true;
 }
 
-void S3Client::List(const Listing& listing, std::function<void(const StatusOr<S3Page>&)> done) {
-  Send(ListRequest(listing, kMaxPageKeys, std::move(done)));
+void S3Client::ListMore(Listing listing, S3Page so_far, int page_count, ListDone done) {
+  const auto take = [this, listing, so_far = std::move(so_far), page_count,
+                     done = std::move(done)](const StatusOr<S3Page>& page) mutable {
+    if (!page.ok()) return done(page);
+    if (!page->next.empty() && page->next == listing.page) {
+      return done(Internal("its listing repeats a page"));
+    }
+    so_far.objects.insert(so_far.objects.end(), page->objects.begin(), page->objects.end());
+    so_far.folders.insert(so_far.folders.end(), page->folders.begin(), page->folders.end());
+    listing.page = so_far.next = page->next;
+    const bool is_full = so_far.objects.size() + so_far.folders.size() >= kMaxPageKeys;
+    if (page->next.empty() || is_full || page_count == kMaxJoinedPages) return done(so_far);
+    ListMore(std::move(listing), std::move(so_far), page_count + 1, std::move(done));
+  };
+  Send(ListRequest(listing, kMaxPageKeys, take));
 }
 
-S3Request S3Client::ListRequest(const Listing& listing, int max_keys,
-                                std::function<void(const StatusOr<S3Page>&)> done) {
-  S3Request request = {S3Kind::kList};
+S3Request S3Client::ListRequest(const Listing& listing, int max_keys, ListDone done) {
+  S3Request request = {.kind = S3Kind::kList, .client = listing.client};
   if (!listing.page.empty()) request.query = "continuation-token=" + UriEncoded(listing.page) + "&";
   if (listing.by_folder) request.query += "delimiter=%2F&";
   request.query += fmt::format("list-type=2&max-keys={}&prefix={}", max_keys,
@@ -65,15 +84,17 @@ void S3Client::Probe() {
   const auto done = [this](const StatusOr<S3Page>& page) {
     is_probing_ = false;
     has_answered_ = true;
-    outage_ = page.status();
-    page.ok() ? pause_.Reset() : pause_.Begin(SteadyClock().Now());
+    wants_probe_ = false;
+    const bool is_up = page.ok() || page.status().code() == StatusCode::kResourceExhausted;
+    if (is_up && !outage_.ok()) refusals_.erase(S3Kind::kGet);  // The outage was its cause.
+    outage_ = is_up ? OkStatus() : page.status();
+    is_up ? pause_.Reset() : pause_.Begin(SteadyClock().Now());
   };
   calls_.push_front({ListRequest({""}, /*max_keys=*/1, done), /*is_probe=*/true});
 }
 
 void S3Client::Work(TimeUs now) {
   credentials_.Tend(UnixTimeUs());
-  if (!is_probing_ && (!has_answered_ || !outage_.ok()) && !pause_.Lasts(now)) Probe();
   const std::map<void*, int> results = loop_.Work();
   // A `done` may append calls, which this loop then sees too.
   for (auto call = calls_.begin(); call != calls_.end();) {
@@ -81,6 +102,7 @@ void S3Client::Work(TimeUs now) {
     if (reply.has_value()) call->request.done(*reply);
     call = reply.has_value() ? calls_.erase(call) : std::next(call);
   }
+  if (!is_probing_ && (wants_probe_ || !outage_.ok()) && !pause_.Lasts(now)) Probe();
   StartCalls(now);
   has_new_calls_ = false;
 }
@@ -95,46 +117,75 @@ std::optional<S3Reply> S3Client::Advance(Call& call, const std::map<void*, int>&
       call.attempt = nullptr;
       return S3Reply{0, MakeStatus(StatusCode::kDeadlineExceeded, "the reply is late")};
     }
-    if (call.attempt != nullptr || call.is_probe || outage_.ok()) return std::nullopt;
+    if (call.attempt != nullptr || call.is_probe) return std::nullopt;
+    if (call.request.is_unwanted != nullptr && call.request.is_unwanted()) {
+      return S3Reply{0, MakeStatus(StatusCode::kCancelled, "its KV was cleared")};
+    }
+    if (outage_.ok()) return std::nullopt;
     return S3Reply{0, outage_};
   }
   S3Reply reply = call.attempt->End(result->second);
   call.attempt = nullptr;
   const bool is_absent = reply.status == 404 && call.request.kind != S3Kind::kList;
   if (!reply.error.ok() && !is_absent) ++totals_.failed_requests;
-  if (reply.error.code() == StatusCode::kUnavailable && call.attempts < kMaxS3Attempts &&
-      outage_.ok()) {
-    // The random part keeps the requests of a throttled burst from returning together.
-    const TimeUs pause_us = kFirstRetryUs << 2 * (call.attempts - 1);
-    call.not_before = now + pause_us + static_cast<TimeUs>(rng_.Below(pause_us));
-    return std::nullopt;
-  }
-  NoteReply(call.request, reply);
+  if (reply.may_arrive && call.request.on_lost != nullptr) call.request.on_lost();
+  wants_probe_ |= reply.status == 0;
+  if (Retries(call, reply, now)) return std::nullopt;
+  NoteReply(call.request, reply, now);
   return reply;
 }
 
-void S3Client::NoteReply(const S3Request& request, const S3Reply& reply) {
+bool S3Client::Retries(Call& call, const S3Reply& reply, TimeUs now) {
+  const bool may_pass = reply.is_throttled() || reply.error.code() == StatusCode::kUnavailable;
+  if (reply.is_throttled()) call.throttled_at = std::min(call.throttled_at, now);
+  const bool waits_longer = reply.is_throttled() && OutlastsThrottling(call.request) &&
+                            now < call.throttled_at + kMaxThrottlingUs;
+  if (!may_pass || !outage_.ok() || (call.attempts >= kMaxS3Attempts && !waits_longer)) return false;
+  // The random part keeps the requests of a throttled burst from returning together.
+  const TimeUs pause_us = call.pause.Next();
+  call.not_before = now + pause_us / 2 + static_cast<TimeUs>(rng_.Below(pause_us));
+  return true;
+}
+
+void S3Client::NoteReply(const S3Request& request, const S3Reply& reply, TimeUs now) {
   const S3Kind kind = request.kind;
-  if (reply.status == 0 || (kind == S3Kind::kList && !reply.error.ok())) {
+  const bool reads = LaneOf(request) == kReadLane;
+  if (!reply.was_sent) return;  // The probe will tell why.
+  if (reply.is_throttled() && !OutlastsThrottling(request)) {
+    if (!reads) return;
+    if (reads_throttled_to_ < now) reads_throttled_from_ = now;
+    reads_throttled_to_ = now + kMaxThrottlingUs;
+    if (now < reads_throttled_from_ + kMaxThrottlingUs) return;
+  }
+  if (reads && reply.error.ok()) reads_throttled_to_ = 0;
+  if (kind == S3Kind::kList && reply.error.code() == StatusCode::kInvalidArgument) {
     outage_ = reply.error;
   } else if (kind == S3Kind::kPut) {
     // A full bucket may still take empty objects.
     if (!reply.error.ok() || !request.parts.empty()) refusals_[kind] = reply.error;
-  } else if (kind == S3Kind::kGet) {
+  } else if (reads) {
     // These two are about one object, which is gone or too short.
     refusals_[kind] = reply.status == 404 || reply.status == 416 ? OkStatus() : reply.error;
   }
 }
 
 void S3Client::StartCalls(TimeUs now) {
-  std::array<uint32_t, kLaneWidths.size()> running{};
-  for (const Call& call : calls_) running[LaneOf(call.request)] += call.attempt != nullptr ? 1 : 0;
+  std::map<std::pair<S3Lane, std::optional<BlockHash>>, size_t> running;
+  for (const Call& call : calls_) {
+    running[{LaneOf(call.request), call.request.client}] += call.attempt != nullptr ? 1 : 0;
+  }
+  const auto client_count = static_cast<size_t>(std::ranges::count_if(
+      running, [](const auto& each) { return each.first.first == kClearLane; }));
+  // One share is left for a client that comes later.
+  const size_t share = std::max<size_t>(1, kLaneWidths[kClearLane] / (client_count + 1));
   for (Call& call : calls_) {
-    const S3Lane lane = LaneOf(call.request);
     if (call.attempt != nullptr || now < call.not_before) continue;
     call.not_before = 0;
-    if (!call.is_probe && (running[lane] >= kLaneWidths[lane] || !outage_.ok())) continue;
-    ++running[lane];
+    const S3Lane lane = LaneOf(call.request);
+    size_t& count = running[{lane, call.request.client}];
+    const bool is_full = count >= (lane == kClearLane ? share : kLaneWidths[lane]);
+    if (!call.is_probe && (is_full || !outage_.ok())) continue;
+    ++count;
     ++call.attempts;
     ++totals_.requests[kS3KindNames[static_cast<size_t>(call.request.kind)]];
     call.attempt =

@@ -1,8 +1,10 @@
 // S3Client: sends requests to a bucket in parallel, retries them, and knows whether it works.
 //
 // A request that fails for a passing reason gets three attempts, with growing pauses, and never
-// outlasts its deadline. If the server cannot be reached or a listing fails, the bucket is *down*:
-// requests then fail at once, until a probe succeeds. Uploads and deletions never delay reads.
+// outlasts its deadline. One that is throttled is repeated for 30 seconds, unless it reads KV.
+// A request without an answer starts a probe. If that fails too, or a listing is refused, the bucket
+// is *down*: requests then fail at once, until a probe succeeds. Uploads and clears never delay
+// reads, and each client's clears have their own share of the connections.
 // Thread: one at a time. Each `done` is called once, by a later Work; none is called at destruction.
 #ifndef KVASIR_BUCKET_S3_CLIENT_H_
 #define KVASIR_BUCKET_S3_CLIENT_H_
@@ -35,13 +37,16 @@ class S3Client {
     std::string prefix;  // Below the bucket's prefix, like the keys of the result.
     bool by_folder = false;
     std::string page = {};  // From S3Page::next.
+    std::optional<BlockHash> client = {};  // As in S3Request.
   };
+  using ListDone = std::function<void(const StatusOr<S3Page>&)>;
 
   // Counts its requests in `totals`, which must outlive it.
   S3Client(BucketAddress address, AwsCredentials credentials, StoreNumbers& totals);
 
   void Send(S3Request request);
-  void List(const Listing& listing, std::function<void(const StatusOr<S3Page>&)> done);
+  // Joins short pages, which may even be empty, until it has a thousand entries.
+  void List(const Listing& listing, ListDone done) { ListMore(listing, {}, 1, std::move(done)); }
 
   // As the methods of ThreadedStore.
   void Work(TimeUs now);
@@ -60,15 +65,18 @@ class S3Client {
     bool is_probe = false;
     uint32_t attempts = 0;
     TimeUs not_before = 0;
+    TimeUs throttled_at = kNever;  // For the first time.
+    GrowingPause pause{100'000, 1'600'000};
     std::unique_ptr<S3Attempt> attempt = nullptr;  // Null while it waits.
   };
 
-  S3Request ListRequest(const Listing& listing, int max_keys,
-                        std::function<void(const StatusOr<S3Page>&)> done);
+  S3Request ListRequest(const Listing& listing, int max_keys, ListDone done);
+  void ListMore(Listing listing, S3Page so_far, int page_count, ListDone done);
   void Probe();
   std::optional<S3Reply> Advance(Call& call, const std::map<void*, int>& results, TimeUs now);
   void StartCalls(TimeUs now);
-  void NoteReply(const S3Request& request, const S3Reply& reply);
+  bool Retries(Call& call, const S3Reply& reply, TimeUs now);
+  void NoteReply(const S3Request& request, const S3Reply& reply, TimeUs now);
 
   const BucketAddress address_;
   RefreshedCredentials credentials_;
@@ -79,7 +87,10 @@ class S3Client {
   Rng rng_;
   Status outage_;
   std::map<S3Kind, Status> refusals_;  // Each lasts until a request of its kind succeeds.
+  TimeUs reads_throttled_from_ = 0;  // No read has succeeded between these two.
+  TimeUs reads_throttled_to_ = 0;
   bool has_answered_ = false;
+  bool wants_probe_ = true;
   bool is_probing_ = false;
   GrowingPause pause_{100'000, 4'000'000};
 };

@@ -16,6 +16,23 @@ std::string_view ChildText(pugi::xml_node parent, const char* name) {
   return parent.child_value(name);
 }
 
+// Google's rules have an action, and conditions that must all hold.
+bool ExpiresAsInGoogle(pugi::xml_node rule, std::string_view prefix) {
+  const pugi::xml_node conditions = rule.child("Condition");
+  bool has_prefixes = false, covers = false;
+  for (const pugi::xml_node condition : conditions.children()) {
+    const std::string_view name = condition.name(), value = condition.child_value();
+    if (name == "MatchesPrefix") {
+      has_prefixes = true;
+      covers |= prefix.starts_with(value);
+    } else if (name != "Age" && (name != "IsLive" || value != "true")) {
+      return false;
+    }
+  }
+  return !rule.child("Action").child("Delete").empty() && !conditions.child("Age").empty() &&
+         (covers || !has_prefixes);
+}
+
 }  // namespace
 
 std::optional<S3Page> ParseListing(std::string_view xml, std::string_view prefix) {
@@ -56,6 +73,7 @@ bool ExpiresPrefix(std::string_view xml, std::string_view prefix) {
                         filter.child("Tag").empty() && filter.child("And").child("Tag").empty();
     const bool expires = rule.child("Expiration").child("Days").text().as_int() > 0;
     if (covers && expires && ChildText(rule, "Status") == "Enabled") return true;
+    if (ExpiresAsInGoogle(rule, prefix)) return true;
   }
   return false;
 }
