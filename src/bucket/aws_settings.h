@@ -1,5 +1,6 @@
 // What the AWS_* variables and the profile files say: where a bucket is, and where its credentials
-// come from. Nothing here uses the network. No message quotes a credential.
+// come from. They mean what they mean to botocore, and what Kvasir cannot follow is an error.
+// Nothing here uses the network. No message quotes a credential.
 // Thread: any, while no thread changes the environment.
 // Source: AWS SDKs and Tools Reference Guide.
 #ifndef KVASIR_BUCKET_AWS_SETTINGS_H_
@@ -38,10 +39,10 @@ struct CredentialSource {
   std::string target = {};   // The command, or the container's URL.
 };
 
-// Reads s3://BUCKET[/PREFIX]. A custom endpoint gets path-style URLs.
+// Reads s3://BUCKET[/PREFIX].
 StatusOr<BucketAddress> ResolveBucket(std::string_view url);
 
-// The first of the variables, the profile and the container's URL that is set. A source that is
+// The first source that is set, in botocore's order. A source that is
 // incomplete or not supported is an error, so that it never leads to anonymous access.
 StatusOr<CredentialSource> FindCredentialSource();
 

@@ -15,6 +15,7 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string_view>
+#include <thread>
 #include <utility>
 
 #include "base/json.h"
@@ -31,6 +32,8 @@ namespace {
 constexpr TimeUs kRefreshMarginUs = 300'000'000;
 constexpr TimeUs kMinRefreshUs = 1'000'000;
 constexpr int kMaxFetchSeconds = 20;
+constexpr int kContainerAttempts = 3;
+constexpr std::chrono::milliseconds kContainerPause{300};
 constexpr size_t kMaxCredentialBytes = 65536;
 
 // Starts a shell in a process group of its own. Its errors are discarded, because they may quote
@@ -107,7 +110,7 @@ StatusOr<std::string> ReplyOfContainer(const std::string& url, const std::stop_t
   set(CURLOPT_HTTPHEADER, headers);
   set(CURLOPT_PROXY, "");
   set(CURLOPT_NOSIGNAL, 1L);
-  set(CURLOPT_TIMEOUT, long{kMaxFetchSeconds});
+  set(CURLOPT_TIMEOUT, long{kMaxFetchSeconds / kContainerAttempts});
   set(CURLOPT_NOPROGRESS, 0L);
   set(CURLOPT_XFERINFODATA, &stop);
   set(
@@ -129,12 +132,21 @@ StatusOr<std::string> ReplyOfContainer(const std::string& url, const std::stop_t
   return body;
 }
 
+// The agent may start together with this process.
+StatusOr<std::string> AskContainer(const std::string& url, const std::stop_token& stop) {
+  for (int attempt = 1;; ++attempt) {
+    StatusOr<std::string> reply = ReplyOfContainer(url, stop);
+    if (reply.ok() || attempt == kContainerAttempts || stop.stop_requested()) return reply;
+    std::this_thread::sleep_for(attempt * kContainerPause);
+  }
+}
+
 StatusOr<AwsCredentials> AskSource(const CredentialSource& source, const std::stop_token& stop) {
   using Kind = CredentialSource::Kind;
   if (source.kind == Kind::kNone || source.kind == Kind::kKeys) return source.keys;
   const bool is_process = source.kind == Kind::kProcess;
   KV_ASSIGN_OR_RETURN(const std::string text, is_process ? OutputOfCommand(source.target, stop)
-                                                         : ReplyOfContainer(source.target, stop));
+                                                         : AskContainer(source.target, stop));
   const Json json = HasSaneShape(text) ? ReadJson(text) : Json();
   AwsCredentials credentials = {TextMember(json, "AccessKeyId"),
                                 TextMember(json, "SecretAccessKey"),
