@@ -3,7 +3,9 @@
 #include <algorithm>
 #include <cstdint>
 #include <cstring>
+#include <numeric>
 #include <optional>
+#include <set>
 #include <span>
 #include <utility>
 
@@ -47,7 +49,8 @@ void PackWriter::Add(StoreOffer offer, TimeUs now) {
   staged.receipts.push_back(std::move(offer.receipt));
   staged.pack.Append(codec_.StoredName(offer.name, offer.group));
   staged.grown_at = now;
-  staged.due_at = staged.pack.end() == kRunBlocks ? now : now + kPackLingerUs;
+  const bool is_new_run = staged.pack.first == 0 && offer.holders == 0;
+  staged.due_at = is_new_run && staged.pack.end() == kRunBlocks ? now : now + kPackLingerUs;
 }
 
 // The blocks of a long prompt come in several turns of the engine, and should still fill packs.
@@ -58,12 +61,22 @@ void PackWriter::Flush() {
 }
 
 void PackWriter::Work(TimeUs now) {
+  std::set<BlockHash> due_roots;
+  bool lacks_memory = false;
+  for (const std::shared_ptr<Staged>& staged : open_) {
+    if (now >= staged->due_at) due_roots.insert(staged->root);
+    lacks_memory |= staged->borrows;
+  }
   for (auto next = open_.begin(); next != open_.end();) {
     const std::shared_ptr<Staged> staged = *next;
     const bool is_dropped = store_.IsBeingDropped(staged->root);
     // Without an upload, no memory will become free for the offers that this pack holds up.
     const bool holds_up = staged->borrows && request_count_ == 0;
-    if (!is_dropped && !holds_up && now < staged->due_at && open_.size() <= kMaxOpenPacks) {
+    const bool is_complete = staged->pack.end() == kRunBlocks;
+    const bool is_half_due = now >= std::midpoint(staged->grown_at, staged->due_at);
+    const bool goes = due_roots.contains(staged->root) ? is_complete || is_half_due
+                                                       : is_complete && lacks_memory;
+    if (!is_dropped && !holds_up && !goes && open_.size() <= kMaxOpenPacks) {
       ++next;
       continue;
     }
@@ -105,6 +118,7 @@ void PackWriter::NoteUse(const BlockHash& root, const std::vector<std::string>& 
 void PackWriter::Renew(const BlockHash& root, const std::string& key, bool is_repeated) {
   Send(root, {S3Kind::kCopy, key}, [this, root, key, is_repeated](const S3Reply& reply) {
     if (is_repeated) repeats_renewal_ = false;
+    if (reply.status == 404) index_.DoubtRoot(key);
     if (reply.error.ok() || reply.status == 404 || store_.IsBeingDropped(root)) {
       if (!is_repeated) return;
       renewal_pause_.Reset();

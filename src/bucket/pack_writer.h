@@ -3,6 +3,8 @@
 // Blocks are copied into staging memory, so that the engine's scarce buffers are free at once. When
 // that memory is full, a pack keeps the engine's buffers, which slows the offers down. A pack is
 // uploaded when its run is complete, when it has not grown for ten seconds, or after a flush.
+// The end of a run that an earlier pack has begun waits too, and so does a merged run. Packs that
+// wait join their root's next batch, so a turn of a chat needs only one.
 //
 // Invariant: the note of a root's owners is written or seen before each batch of its packs. Another
 //            server's clear may have deleted it. Some providers allow one write a second to a key,
