@@ -43,6 +43,7 @@ class BucketStore final : public ThreadedStore {
   ~BucketStore() override { Stop(); }
 
   bool is_bucket() const override { return true; }
+  bool is_read_only() const override { return read_only_; }
   void Flush() override;
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;

@@ -46,7 +46,7 @@ void PackWriter::Add(StoreOffer offer, TimeUs now) {
   if (copy.has_value()) std::memcpy(copy->bytes().data(), sealed.data(), sealed.size());
   staged.borrows |= !copy.has_value();
   staged.blocks.push_back(copy.has_value() ? *std::move(copy) : std::move(offer.buffer));
-  staged.receipts.push_back(std::move(offer.receipt));
+  if (offer.receipt != nullptr) staged.receipts.push_back(std::move(offer.receipt));
   staged.pack.Append(codec_.StoredName(offer.name, offer.group));
   staged.grown_at = now;
   const bool is_new_run = staged.pack.first == 0 && offer.holders == 0;
@@ -104,7 +104,9 @@ void PackWriter::End(const Staged& staged, bool is_saved) {
   const size_t count = staged.blocks.size();
   index_.Unstage(staged.pack, is_saved);
   (is_saved ? totals_.stored_blocks : totals_.dropped_blocks) += count;
-  if (is_saved) totals_.written_bytes += count * codec_.sealed_bytes(staged.pack.group);
+  if (!is_saved) return;
+  totals_.written_bytes += count * codec_.sealed_bytes(staged.pack.group);
+  for (const auto& receipt : staged.receipts) receipt->store(true);
 }
 
 void PackWriter::NoteUse(const BlockHash& root, const std::vector<std::string>& old_packs) {

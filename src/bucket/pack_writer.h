@@ -13,6 +13,7 @@
 #ifndef KVASIR_BUCKET_PACK_WRITER_H_
 #define KVASIR_BUCKET_PACK_WRITER_H_
 
+#include <atomic>
 #include <cstddef>
 #include <deque>
 #include <functional>
@@ -65,7 +66,7 @@ class PackWriter {
     BlockHash root;
     Pack pack;
     std::vector<BlockBuffer> blocks = {};
-    std::vector<std::shared_ptr<const void>> receipts = {};
+    std::vector<std::shared_ptr<std::atomic<bool>>> receipts = {};
     bool borrows = false;  // It has buffers of the engine.
     TimeUs grown_at = 0;
     TimeUs due_at = 0;

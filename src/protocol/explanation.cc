@@ -11,9 +11,18 @@ namespace {
 
 double RoundToMicroseconds(double ms) { return std::round(ms * 1000.0) / 1000.0; }
 
+std::string NotSavedMember(const std::vector<UnsavedPlace>& places) {
+  Json list;
+  for (const auto& [store, address, reason] : places) {
+    list.push_back(Json{{"store", store}, {"address", address}, {"reason", reason}});
+  }
+  return places.empty() ? "" : R"(,"not_saved":)" + DumpJson(list);
+}
+
 }  // namespace
 
 std::string ExplanationMember(const Explanation& explanation) {
+  if (!explanation.has_block) return NotSavedMember(explanation.not_saved);
   Json json;
   json["prompt_tokens"] = explanation.prompt_tokens;
   json["cached_tokens"] = {{"memory", explanation.cached_tokens - explanation.stored_tokens.all()},
@@ -58,7 +67,7 @@ std::string ExplanationMember(const Explanation& explanation) {
   for (const IgnoredField& part : explanation.omitted) {
     json["omitted"].push_back(Json{{"field", part.name}, {"reason", part.reason}});
   }
-  return R"(,"kvasir":)" + DumpJson(json);
+  return NotSavedMember(explanation.not_saved) + R"(,"kvasir":)" + DumpJson(json);
 }
 
 std::string WithExplanation(std::string object, const std::optional<Explanation>& explanation) {

@@ -23,6 +23,13 @@ struct Divergence {
   bool retokenized = false;  // The cached branch has the same text there in other tokens.
 };
 
+// A store that lacks KV of a prewarming request.
+struct UnsavedPlace {
+  std::string store;
+  std::string address;
+  std::string reason;
+};
+
 // The "kvasir" block: where the time went, and what was reused.
 struct Explanation {
   uint64_t prompt_tokens = 0;
@@ -44,6 +51,9 @@ struct Explanation {
   double decode_ms = 0;
   std::vector<IgnoredField> ignored;
   std::vector<IgnoredField> omitted;
+  // It stands beside the block, also if the client has not asked for that.
+  std::vector<UnsavedPlace> not_saved;
+  bool has_block = true;
 };
 
 // The explanation as a further member of a JSON object, with the comma before it.

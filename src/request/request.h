@@ -146,6 +146,7 @@ struct RequestSummary {
   // Tokens after those whose KV was cached too, but not the state of the recurrent layers.
   uint32_t stateless_tokens = 0;
   StoreSkips store_skips{};
+  SaveFailures save_failures{};  // Only with GenerateRequest::ends_when_saved.
   ImageTokens image_tokens;
   // Where the prompt left the cached branch that it followed longest, and whether both continue
   // with the same text there, but cut into different tokens. That happens when a client sends

@@ -1,4 +1,4 @@
-// StoreSkip: why a prompt's KV was computed and not loaded from a store. Thread: values.
+// Why a prompt's KV was computed and not loaded from a store, or not saved there. Thread: values.
 #ifndef KVASIR_REQUEST_STORE_SKIPS_H_
 #define KVASIR_REQUEST_STORE_SKIPS_H_
 
@@ -27,6 +27,16 @@ inline constexpr std::array<std::string_view, 8> kStoreSkipNames = {
 inline constexpr std::array<std::string_view, 3> kStoreKindNames = {"host", "disk", "remote"};
 
 using StoreSkips = std::array<StoreSkip, kStoreKindNames.size()>;  // [BlockStore::Kind]
+
+enum class SaveFailure : uint8_t {
+  kNone,
+  kLate,      // The store was still at work when the request stopped waiting.
+  kEvicted,   // Blocks left the KV memory before the store had room for them.
+  kNoAnswer,  // It has not said which blocks it lacks.
+  kDropped,   // It has not kept a block that it got, or the block's root was cleared.
+};
+
+using SaveFailures = std::array<SaveFailure, kStoreKindNames.size()>;  // [BlockStore::Kind]
 
 }  // namespace kvasir
 

@@ -81,9 +81,12 @@ struct StoreOffer {
   uint32_t holders = 0;  // From StoreReplies::TooFewCopies; 0: no part of the store has it.
   std::shared_ptr<std::once_flag> sealing = std::make_shared<std::once_flag>();
   // The offer has ended when the store holds neither this nor the buffer. So a store that copies
-  // the block keeps the receipt until the copy is written or dropped.
-  std::shared_ptr<const void> receipt = nullptr;
+  // the block keeps the receipt until the copy is written or dropped. It is set if the block is saved.
+  std::shared_ptr<std::atomic<bool>> receipt = nullptr;
 
+  void NoteSaved() const {
+    if (receipt != nullptr) receipt->store(true);
+  }
   // The same offer with the same buffer, for another store.
   StoreOffer Share() const;
   // Header and block, followed in the buffer by zeros up to the end of the page. The first call for
@@ -100,6 +103,7 @@ struct StoreErase {
 
 struct StoreReplies {
   // A block that a store of several parts holds, but not in every part that should have it.
+  // A bucket asks in this way for the blocks of packs that it wants to merge.
   struct TooFewCopies {
     uint32_t block = 0;  // Index in StoreFind::names.
     uint32_t group = 0;
@@ -189,6 +193,9 @@ class BlockStore {
   virtual Kind kind() const = 0;
   // Whether each request costs money. Such a store is not used for partial blocks or responses.
   virtual bool is_bucket() const { return false; }
+  virtual bool is_read_only() const { return false; }
+  // Its directory, or its URLs without their logins. Empty if it does not outlive this process.
+  virtual std::string address() const { return ""; }
 
   virtual void Find(StoreFind find) = 0;
   virtual void Load(StoreLoad load) = 0;

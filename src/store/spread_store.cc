@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/strings.h"
 #include "base/unix_time.h"
 #include "store/threaded_store.h"
 
@@ -611,6 +612,8 @@ std::vector<StoreMember> SpreadStore::members() const {
   }
   return members;
 }
+
+std::string SpreadStore::address() const { return JoinTexts(members(), ",", &StoreMember::address); }
 
 StoreNumbers SpreadStore::numbers() const {
   StoreNumbers sum;

@@ -71,6 +71,7 @@ class SpreadStore final : public BlockStore {
       KV_EXCLUDES(mutex_);
 
   Kind kind() const override { return Kind::kRemote; }
+  std::string address() const override;
   void Find(StoreFind find) override;
   void Load(StoreLoad load) override;
   void Offer(StoreOffer offer) override;

@@ -26,6 +26,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "io/url.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/late_writes.h"
@@ -38,6 +39,7 @@ namespace kvasir {
 class ThreadedStore : public BlockStore {
  public:
   Kind kind() const final { return Kind::kRemote; }
+  std::string address() const final { return WithoutLogin(options_.url); }
   void Find(StoreFind find) final;
   void Load(StoreLoad load) final;
   void Offer(StoreOffer offer) final;

@@ -9,6 +9,7 @@
 
 #include "api/cache/next_turns.h"
 #include "api/cache/owned_roots.h"
+#include "api/cache/unsaved_places.h"
 #include "api/handlers.h"
 #include "base/counted.h"
 #include "door/idle_stream.h"
@@ -572,6 +573,7 @@ RequestSummary GenerationExchange::Total() const {
     total.image_tokens += end.image_tokens;
     for (size_t kind = 0; kind < end.store_skips.size(); ++kind) {
       total.store_skips[kind] = std::max(total.store_skips[kind], end.store_skips[kind]);
+      total.save_failures[kind] = std::max(total.save_failures[kind], end.save_failures[kind]);
     }
     total.generated_tokens += end.generated_tokens;
     total.draft_tokens += end.draft_tokens;
@@ -606,7 +608,12 @@ void GenerationExchange::Complete() {
     return Fail(NotAvailable("The server has no memory to encode an image; try a smaller one"));
   }
   if (total.end != RequestEnd::kFinished || !unsent_.empty()) return Fail(ShuttingDown());
-  if (explain_) writer_->Explain(Explain(total));
+  Explanation explanation = explain_ ? Explain(total) : Explanation();
+  explanation.has_block = explain_;
+  if (OutputOf(parameters_) == Output::kCache && !parameters_.no_store) {
+    explanation.not_saved = UnsavedPlaces(call_.model->any_engine().stores(), total.save_failures);
+  }
+  if (explain_ || !explanation.not_saved.empty()) writer_->Explain(explanation);
   std::string whole =
       writer_->Finish({total.prompt_tokens, total.cached_tokens, total.generated_tokens, 0,
                        SteadyClock().Now() - call_.request().received_us, total.queue_us,

@@ -216,10 +216,13 @@ void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
   for (const std::unique_ptr<Choice>& choice : request.choices) admission_.Finish(*choice, now);
   if (request.want.no_store) kv_.DropRoot(request.want.root);
   request.summary.end = end;
+  if (request.want.ends_when_saved) {
+    request.summary.save_failures = saver_.FailuresOf(request.want.root, request.admitted_at);
+  }
   const RequestEnded ended = {request.want.id, request.Summarize(tokenizer_, now)};
   if (request.want.ends_when_saved && end != RequestEnd::kShutDown &&
       saver_.under_way_count() > 0) {
-    save_waits_.Add(ended, std::min(request.want.deadline, now + SaveWaits::kMaxWaitUs));
+    save_waits_.Add(request, ended, std::min(request.want.deadline, now + SaveWaits::kMaxWaitUs));
   } else {
     outcome->ended.push_back(ended);
   }

@@ -2,8 +2,8 @@
 
 namespace kvasir {
 
-void SaveWaits::Add(const RequestEnded& ended, TimeUs deadline) {
-  waits_.push_back({ended, deadline, saver_.KeysUnderWay()});
+void SaveWaits::Add(const ActiveRequest& request, const RequestEnded& ended, TimeUs deadline) {
+  waits_.push_back({ended, request.want.root, request.admitted_at, deadline, saver_.KeysUnderWay()});
 }
 
 uint32_t SaveWaits::Release(TimeUs now, StepOutcome* outcome) {
@@ -16,7 +16,8 @@ uint32_t SaveWaits::Release(TimeUs now, StepOutcome* outcome) {
   std::erase_if(waits_, [&](const Wait& wait) {
     if (!wait.unsaved.empty() && now < wait.deadline) return false;
     late += wait.unsaved.empty() ? 0 : 1;
-    outcome->ended.push_back(wait.ended);
+    outcome->ended.emplace_back(wait.ended).summary.save_failures =
+        saver_.FailuresOf(wait.root, wait.admitted_at, wait.unsaved);
     return true;
   });
   return late;

@@ -3,6 +3,7 @@
 //
 // A request waits for all that was under way to the stores when it stopped. Each store works in
 // order, so its own blocks are the last of these. A block that a store drops ends the wait too.
+// The request's summary then says which stores have failed.
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_STORES_SAVE_WAITS_H_
 #define KVASIR_ENGINE_STORES_SAVE_WAITS_H_
@@ -24,7 +25,7 @@ class SaveWaits {
   explicit SaveWaits(const StoreSaver& saver) : saver_(saver) {}
 
   // Holds the end until `deadline` at most. REQUIRES: all choices of the request have stopped.
-  void Add(const RequestEnded& ended, TimeUs deadline);
+  void Add(const ActiveRequest& request, const RequestEnded& ended, TimeUs deadline);
   // Adds the ends that are due to `outcome`. Returns how many of them have waited in vain.
   uint32_t Release(TimeUs now, StepOutcome* outcome);
   // The next Release holds nothing back.
@@ -35,6 +36,8 @@ class SaveWaits {
  private:
   struct Wait {
     RequestEnded ended;
+    BlockHash root;
+    TimeUs admitted_at = 0;
     TimeUs deadline = 0;
     std::vector<CopyKey> unsaved;
   };

@@ -63,12 +63,15 @@ StoreNews& StoreClient::Collect() {
     AnswerSearches(i, news_.replies[i].found);
     StoreNews::Saving& saving = news_.saving[i];
     saving.ended.clear();
+    saving.dropped.clear();
     size_t copies = copies_[i].kept.size();
     std::erase_if(copies_[i].offered, [&](const Offered& each) {
       const bool holds_buffer = !each.buffer.expired();
-      const bool ended = !holds_buffer && each.receipt.expired();
+      const bool ended = !holds_buffer && each.receipt.use_count() == 1;
       if (holds_buffer) ++copies;
       if (ended) saving.ended.push_back(each.key);
+      // Unlike a load, an exchange cannot see a value from before the store let go.
+      if (ended && !each.receipt->exchange(true)) saving.dropped.push_back(each.root);
       return ended;
     });
     saving.room = static_cast<uint32_t>(max_copies - std::min(max_copies, copies));
@@ -127,8 +130,9 @@ void StoreClient::Offer(const StoreCommands::Offer& offer) {
   auto copy = copies.kept.extract({offer.name, offer.group});
   KV_CHECK(!copy.empty());
   const auto owner = std::make_shared<const BlockBuffer>(std::move(copy.mapped().buffer));
-  const auto receipt = std::make_shared<const CopyKey>(copy.key());
-  copies.offered.push_back({copy.key(), owner, receipt});
+  // With holders, the store has the block already, and only wants a further copy.
+  const auto receipt = std::make_shared<std::atomic<bool>>(offer.holders != 0);
+  copies.offered.push_back({copy.key(), offer.root, owner, receipt});
   offers_.emplace_back(stores_[offer.store],
                        StoreOffer{.root = offer.root,
                                   .run = offer.run,

@@ -9,6 +9,7 @@
 #ifndef KVASIR_ENGINE_STORES_STORE_CLIENT_H_
 #define KVASIR_ENGINE_STORES_STORE_CLIENT_H_
 
+#include <atomic>
 #include <cstdint>
 #include <deque>
 #include <memory>
@@ -75,11 +76,12 @@ class StoreClient {
     BlockBuffer buffer;
     std::shared_ptr<std::once_flag> sealing;
   };
-  // The pointers expire when the store lets go of these parts of its StoreOffer.
+  // The offer has ended when the store has let go of these two parts of its StoreOffer.
   struct Offered {
     CopyKey key;
+    BlockHash root;
     std::weak_ptr<const void> buffer;
-    std::weak_ptr<const void> receipt;
+    std::shared_ptr<std::atomic<bool>> receipt;
   };
   // The copies for one store.
   struct Copies {

@@ -51,6 +51,32 @@ size_t StoreSaver::under_way_count() const {
   return count;
 }
 
+SaveFailures StoreSaver::FailuresOf(const BlockHash& root, TimeUs since,
+                                    std::span<const CopyKey> awaited) const {
+  const Failures* const noted = failures_.Find(root);
+  SaveFailures failures{};
+  for (const Store& store : stores_) {
+    if (store.kind == BlockStore::Kind::kHost) continue;
+    const auto kind = static_cast<size_t>(store.kind);
+    const auto is_under_way = [&store](const CopyKey& key) { return store.under_way.contains(key); };
+    if (std::ranges::any_of(awaited, is_under_way)) failures[kind] = SaveFailure::kLate;
+    if (noted != nullptr && noted->at[kind] > since) {
+      failures[kind] = std::max(failures[kind], noted->why[kind]);
+    }
+  }
+  return failures;
+}
+
+void StoreSaver::NoteFailure(size_t store, const BlockHash& root, SaveFailure why) {
+  if (stores_[store].kind == BlockStore::Kind::kHost) return;
+  const Failures* const noted = failures_.Find(root);
+  Failures failures = noted != nullptr ? *noted : Failures();
+  const auto kind = static_cast<size_t>(stores_[store].kind);
+  failures.why[kind] = why;
+  failures.at[kind] = now_;
+  failures_.Put(root, failures);
+}
+
 // Listing.
 
 void StoreSaver::Start(Choice& choice, TimeUs now) {
@@ -256,8 +282,10 @@ void StoreSaver::DropRoot(const BlockHash& root) {
   std::erase_if(recent_, [&](const Recent& each) { return each.root == root; });
   cleared_at_ = now_;
   const auto forgets = [&](const Listed& block) {
-    if (block.offer.root == root) Forget(block);
-    return block.offer.root == root;
+    if (block.offer.root != root) return false;
+    NoteFailure(block.offer.store, root, SaveFailure::kDropped);
+    Forget(block);
+    return true;
   };
   for (Store& store : stores_) {
     std::erase_if(store.lacking, forgets);
@@ -274,6 +302,7 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
   for (size_t i = 0; i < std::min(stores_.size(), news.saving.size()); ++i) {
     stores_[i].room = news.saving[i].room;
     for (const CopyKey key : news.saving[i].ended) stores_[i].under_way.erase(key);
+    for (const BlockHash& root : news.saving[i].dropped) NoteFailure(i, root, SaveFailure::kDropped);
     TakeAnswers(i, news, now);
   }
   due_states_.AdvanceTo(now);
@@ -341,6 +370,7 @@ void StoreSaver::TakeAnswer(size_t store, Question& question, const StoreReplies
       offer.repair = true;
     } else if (held || (found.failed && offer.repair)) {
       // After a failure only new blocks are offered: a part of the store may still work.
+      if (!held) NoteFailure(store, offer.root, SaveFailure::kNoAnswer);
       Forget(block);
       continue;
     }
@@ -411,6 +441,7 @@ void StoreSaver::Forget(const Listed& block) {
 
 void StoreSaver::Lose(const Listed& block) {
   Forget(block);
+  if (block.offer.holders == 0) NoteFailure(block.offer.store, block.offer.root, SaveFailure::kEvicted);
   ++lost_blocks_;
   commands_.lost.push_back(block.offer.store);
 }

@@ -19,6 +19,7 @@
 #ifndef KVASIR_ENGINE_STORES_STORE_SAVER_H_
 #define KVASIR_ENGINE_STORES_STORE_SAVER_H_
 
+#include <array>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
@@ -29,10 +30,12 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/lru_cache.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/stores/due_states.h"
 #include "engine/stores/store_commands.h"
 #include "kv/kv_cache.h"
+#include "request/store_skips.h"
 
 namespace kvasir {
 
@@ -67,6 +70,10 @@ class StoreSaver {
   std::vector<CopyKey> KeysUnderWay() const;
   bool IsUnderWay(const CopyKey& key) const;
   size_t under_way_count() const;
+  // Why disks and remote stores lack blocks of the root that were due after `since`. A store is late
+  // if it still has one of `awaited` under way.
+  SaveFailures FailuresOf(const BlockHash& root, TimeUs since,
+                          std::span<const CopyKey> awaited = {}) const;
   // Blocks that a store lacked and never got, once for each store.
   uint64_t lost_blocks() const { return lost_blocks_; }
   // The pieces of states that were offered, once for each store.
@@ -104,6 +111,11 @@ class StoreSaver {
     TimeUs used_at = 0;
     WindowEnds ends;
   };
+  // The last ones under a root.
+  struct Failures {
+    SaveFailures why{};
+    std::array<TimeUs, kStoreKindNames.size()> at{};
+  };
   static constexpr uint32_t kAllStores = UINT32_MAX;
 
   void List(Choice& choice, bool computed);
@@ -120,6 +132,7 @@ class StoreSaver {
   bool Copy(Listed& block, BlockId from);
   void Forget(const Listed& block);
   void Lose(const Listed& block);
+  void NoteFailure(size_t store, const BlockHash& root, SaveFailure why);
 
   const KvCache& kv_;
   StoreCommands& commands_;
@@ -133,6 +146,7 @@ class StoreSaver {
   std::unordered_map<CopyKey, size_t, HashOfCopyKey> copies_;  // Indices in commands_.copies_out.
   uint32_t free_buffers_ = 0;                                  // For this plan.
   uint64_t next_ticket_ = uint64_t{1} << 61;                   // Far from the loader's tickets.
+  mutable LruCache<BlockHash, Failures> failures_{4096};  // By root.
   uint64_t lost_blocks_ = 0;
   uint64_t saved_state_bytes_ = 0;
 };

@@ -325,7 +325,8 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
   entry.bytes = pages.size();
   entry.stamp = wall_minus_steady_us_ + offer.used_at - static_cast<TimeUs>(offer.index);
   FollowOthers();
-  const bool writes = (offer.replace || !index_.Contains(entry.name)) && MayWrite(entry.bytes);
+  const bool is_there = !offer.replace && index_.Contains(entry.name);
+  const bool writes = !is_there && MayWrite(entry.bytes);
   int error = 0;
   if (writes) {
     const std::optional<DiskIndex::Entry> evicted = space_.Reserve(entry);
@@ -340,6 +341,7 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
   write_ended_.NotifyAll();
   const bool dropped = mailbox_.With([&](DiskQueue& queue) { return queue.EndWrite(writing); });
   mailbox_.WakeOne();
+  if (!dropped && (is_there || (writes && error == 0))) offer.NoteSaved();
   if (!writes) return;
   if (dropped) files_.Remove(entry);
   const bool stored = error == 0 && !dropped;

@@ -65,6 +65,7 @@ class DiskStore final : public BlockStore {
   ~DiskStore() override;
 
   Kind kind() const override { return Kind::kDisk; }
+  std::string address() const override { return options_.directory; }
   void Find(StoreFind find) override { mailbox_.Post(std::move(find)); }
   void Load(StoreLoad load) override;
   void Offer(StoreOffer offer) override { mailbox_.Post(std::move(offer)); }

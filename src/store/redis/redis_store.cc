@@ -360,7 +360,8 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
   command.send_by = now + kOfferLimit;
   const LateWrites::Roots roots = BeginWrite(kept->root);
   command.on_lost = [this, roots] { NoteLostWrite(roots); };
-  command.done = [this, key, roots, bytes = sealed.size()](const RespReply& reply) {
+  command.done = [this, key, kept, roots, bytes = sealed.size()](const RespReply& reply) {
+    if (reply.type == RespReply::Type::kText) kept->NoteSaved();
     EndWrite(roots);
     EndSet(key, bytes, reply);
   };
