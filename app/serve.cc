@@ -496,6 +496,7 @@ class ServeCommand : public Command {
 std::unique_ptr<Command> MakeServeCommand() { return std::make_unique<ServeCommand>(); }
 
 Status ServeForParent(ParentLink link) {
+  if (link.finishes_clears) return FinishClears(link);
   const bool erases = link.clear.has_value();
   KV_RETURN_IF_ERROR(erases ? FetchWithEncoder(link.config.model) : PrepareToServe(link.config));
   return erases ? EraseSavedKv(link) : RunChild(link);

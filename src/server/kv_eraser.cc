@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include <algorithm>
 #include <chrono>
 #include <nlohmann/json.hpp>
 #include <thread>
@@ -17,6 +18,8 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kErasePatienceUs = 4'000'000;
+// Stores that etcd or DNS names join a little later, and bring their own pending clears.
+constexpr TimeUs kFinishedCalmUs = 3'000'000;
 
 Digest KeptDigest(const ModelSource& source) {
   DigestNote kept;
@@ -73,8 +76,31 @@ Status EraseSavedKv(const ParentLink& link) {
     std::this_thread::sleep_for(std::chrono::milliseconds(5));
   }
   for (Json& place : PlacesAsJson(erasure.NotReached())) {
-    place["will_retry"] = false;  // This process ends now.
+    // This process ends now, and the parent goes on with what is in files.
+    if (link.CountClears() == 0) place["will_retry"] = false;
     ParentLink::SayMissed(DumpJson(place));
+  }
+  opened.Close();
+  return OkStatus();
+}
+
+Status FinishClears(const ParentLink& link) {
+  const ModelFlags& flags = link.config.model;
+  StoreOpener stores(link.config.stores);
+  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  KvLayout layout;  // Any will do, because no block is read or written.
+  layout.groups.push_back({.layers = {0}, .kv_heads = 1, .head_dim = 64});
+  KV_ASSIGN_OR_RETURN(OpenedStores opened,
+                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", /*buffer_bytes=*/0));
+  const auto is_busy = [](BlockStore* store) {
+    StoreReplies none;
+    store->Poll(&none);  // It takes a new map of the cluster.
+    const bool may_grow = store->kind() == BlockStore::Kind::kRemote && store->address().empty();
+    return may_grow || store->numbers().pending_drops > 0;
+  };
+  for (TimeUs busy_at = SteadyClock().Now(); SteadyClock().Now() < busy_at + kFinishedCalmUs;) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(100));
+    if (std::ranges::any_of(opened.pointers(), is_busy)) busy_at = SteadyClock().Now();
   }
   opened.Close();
   return OkStatus();

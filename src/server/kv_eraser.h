@@ -17,6 +17,9 @@ std::vector<RootOfSalt> RootsOfOtherKvTypes(const Digest& digest, const ModelCon
 // the first call reads the model's files. The parent keeps the result, in the place of kPinsFile.
 Status EraseSavedKv(const ParentLink& link);
 
+// Returns when the stores have confirmed the clears that earlier processes have left. It needs no model.
+Status FinishClears(const ParentLink& link);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_SERVER_KV_ERASER_H_

@@ -8,6 +8,8 @@
 #include <algorithm>
 #include <csignal>
 #include <cstdlib>
+#include <filesystem>
+#include <system_error>
 
 #include "base/byte_size.h"
 #include "io/log.h"
@@ -29,6 +31,7 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   if (path == nullptr) return std::nullopt;
   auto link = UnpackMessage<ParentLink>(ReadBinary(path, kMaxTextBytes).value_or(""));
   if (!link.has_value()) return std::nullopt;
+  link->config.stores.spare_directory = link->SpareDirectory();
   StartLog(link->config.log_json);
   ::unsetenv(kParentVariable);
   ::setenv("HF_HUB_OFFLINE", "1", /*replace=*/1);
@@ -38,6 +41,21 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   if (::poll(&parent, 1, 0) != 0) ::_exit(1);  // It has ended before that line.
   ::signal(SIGTTOU, SIG_IGN);                  // This process is not in the terminal's group.
   return link;
+}
+
+// Other users cannot guess its name, and the name does not reveal the pass.
+std::string ParentLink::SpareDirectory() const {
+  std::error_code error;
+  const std::string folder = std::filesystem::temp_directory_path(error);
+  return error ? "" : fmt::format("{}/kvasir-clears-{:.32}", folder, ToHex(DigestOfText(pass)));
+}
+
+size_t ParentLink::CountClears() const {
+  const std::string& disk = config.stores.disk;
+  const StatusOr<DiskStore::Options> given = ParseDirectory("--kv-disk", disk);
+  const std::string usual = disk == "auto" ? DefaultKvDirectory() : "";
+  return CountPendingClears(given.ok() ? given->directory : usual) +
+         CountPendingClears(SpareDirectory());
 }
 
 Status ParentLink::Reserve(const MemoryPlan& plan) const {

@@ -24,10 +24,16 @@ struct ParentLink {
   uint16_t shelf_port = 0;    // For LinkToShelf. 0: the server keeps its own responses.
   bool has_keys = false;
   std::optional<KvClearOrder> clear = {};  // If set, the process only erases this KV.
+  bool finishes_clears = false;            // If so, it only finishes the pending clears.
 
   // nullopt unless this process is such a server. From now on it ends with its parent, and downloads
   // nothing. REQUIRES: no other thread runs yet.
   static std::optional<ParentLink> OfThisProcess();
+
+  // A temporary one, in which pending clears outlast the sleep of a model that has no disk.
+  std::string SpareDirectory() const;
+  // The pending clears there and on the model's disk.
+  size_t CountClears() const;
 
   MemoryRoom room() const {
     return {.available_bytes = memory_bytes, .capacity_bytes = memory_bytes, .sharers = sharers};

@@ -22,6 +22,7 @@
 #include "server/flags/option_values.h"
 #include "server/model/model_flags.h"
 #include "server/response_places.h"
+#include "store/mark_files.h"
 #include "store/memory_store.h"
 #include "store/records/old_blocks.h"
 #include "store/redis/redis_connection.h"
@@ -56,6 +57,10 @@ Status CheckBucketFlags(const StoreFlags& flags) {
 }
 
 }  // namespace
+
+size_t CountPendingClears(const std::string& directory) {
+  return MarkFiles(directory, kClearMarks, /*address=*/"").List().size();
+}
 
 std::string DefaultKvDirectory() {
   const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
@@ -105,11 +110,7 @@ std::vector<BlockStore*> OpenedStores::pointers() const {
 void OpenedStores::Close() {
   cluster.reset();
   for (const std::unique_ptr<BlockStore>& store : stores) {
-    if (!directory.empty() || store->numbers().pending_drops == 0) continue;
-    LogLine(
-        "a store has not confirmed every /v1/kv/clear, and without --kv-disk these orders are "
-        "lost; "
-        "repeat them after the next start");
+    if (clears_directory.empty() && store->numbers().pending_drops > 0) LogLine(kLostClearsWarning);
   }
   stores.clear();
 }
@@ -371,7 +372,7 @@ void StoreOpener::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
 
 // All but the URL.
 RemoteStoreOptions StoreOpener::RemoteOptions(const OpenedStores& opened) const {
-  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.directory, access_};
+  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.clears_directory, access_};
   options.owners = opened.owners;
   return options;
 }
@@ -450,6 +451,7 @@ StatusOr<OpenedStores> StoreOpener::Open(const KvLayout& layout, gpu::Device* gp
     KV_RETURN_IF_ERROR(OpenHostMemory(layout, allocate, evict_by_uses, &opened));
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
+  opened.clears_directory = opened.directory.empty() ? spare_directory : opened.directory;
   if (map_source_ != nullptr) {
     OpenCluster(codec, &opened);
   } else if (has_bucket()) {

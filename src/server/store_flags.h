@@ -32,6 +32,13 @@ struct ModelFlags;
 inline constexpr const char* kPrimaryReplica = "primary-replica";
 inline constexpr const char* kMultiPrimary = "multi-primary";
 
+inline constexpr const char* kLostClearsWarning =
+    "a store has not confirmed every /v1/kv/clear, and without --kv-disk these orders are lost; "
+    "repeat them after the next start";
+
+// The clears that wait in a directory, for any store.
+size_t CountPendingClears(const std::string& directory);
+
 // $XDG_CACHE_HOME/kvasir/kv or ~/.cache/kvasir/kv; empty if neither is set.
 std::string DefaultKvDirectory();
 
@@ -49,6 +56,8 @@ struct OpenedStores {
   std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // The stores read it.
   std::string directory;  // The one of --kv-disk; empty: there is none.
   std::string places;     // Their directories and addresses, for people; empty: there are none.
+
+  std::string clears_directory;  // Where pending clears wait; empty: only in memory.
 
   // As ServedModel::store_key and remote_store.
   std::string key_digest;
@@ -75,6 +84,7 @@ struct StoreFlags {
   std::optional<BlockCodec::Key> key;  // From ReadKey.
   uint32_t wait_ms = 0;
   std::string available_memory;  // As in ModelSettings.
+  std::string spare_directory;   // For pending clears, if there is no disk. A parent provides it.
 
   bool has_stores(const std::string& device) const {
     return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");

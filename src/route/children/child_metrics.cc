@@ -53,16 +53,29 @@ std::string LabelOfModel(const std::string& name) {
   return lines.substr(begin, lines.rfind('}') - begin);
 }
 
+// The metric that a ready model has itself.
+std::string ClearsOfSleepingModel(uint64_t count) {
+  PrometheusText text;
+  text.Gauge("kvasir_store_pending_clears", "Clears that the store has not confirmed yet", count,
+             {{"store", "remote"}});
+  return text.Take();
+}
+
 }  // namespace
 
 void ReadChildMetrics(const ModelHost& host, Fleet& fleet, std::optional<uint32_t> only,
                       const std::function<void(std::string text)>& done) {
   std::vector<uint32_t> engines = host.Engines();
+  const auto merged = std::make_shared<MergedMetrics>();
+  for (const uint32_t engine : engines) {
+    const uint64_t count = host.pending_clears(engine);
+    if (count == 0 || host.is_ready(engine) || engine != only.value_or(engine)) continue;
+    merged->Add(ClearsOfSleepingModel(count), only.has_value() ? "" : LabelOfModel(host.name(engine)));
+  }
   std::erase_if(engines, [&](uint32_t engine) {
     return !host.is_ready(engine) || engine != only.value_or(engine);
   });
-  if (engines.empty()) return done("");
-  const auto merged = std::make_shared<MergedMetrics>();
+  if (engines.empty()) return done(merged->Text());
   const auto awaited = std::make_shared<size_t>(engines.size());
   for (const uint32_t engine : engines) {
     const std::string label = only.has_value() ? "" : LabelOfModel(host.name(engine));

@@ -98,6 +98,9 @@ class ModelHost {
   bool is_ready(uint32_t engine) const { return models_[engine].state == State::kReady; }
   // Returns null if the model's server may have KV. Holding the result prevents the model from loading.
   std::shared_ptr<void> KeepAsleep(uint32_t engine);
+  // The clears that another process finishes for the model. A ready model counts them itself.
+  uint64_t pending_clears(uint32_t engine) const { return models_[engine].pending_clears; }
+  void set_pending_clears(uint32_t engine, uint64_t count) { models_[engine].pending_clears = count; }
   Fleet& fleet() { return fleet_; }
   // All engines; those that are ready come first.
   std::vector<uint32_t> Engines() const;
@@ -130,6 +133,7 @@ class ModelHost {
     ModelState shown = {};  // As its server has last described itself.
     std::weak_ptr<void> kept_asleep;
     uint64_t starts = 0;
+    uint64_t pending_clears = 0;
     bool wants_sleep = false;
     bool is_outdated = false;  // It runs with the settings of an earlier manifest.
     bool is_asked = false;     // For its list of models, in kJoining.

@@ -51,6 +51,7 @@ void ChildClears::OnTime(ModelHost& host) {
   });
   // Last, so that the host can load the model between two orders.
   if (erasing_ != nullptr) HearEraser();
+  sleeping_.OnTime(host);
 }
 
 void ChildClears::Send(ModelHost& host, const Order& order) {
@@ -88,6 +89,7 @@ void ChildClears::HearEraser() {
   const std::optional<std::string> ending = erasing_->process->Ending();
   if (!ending.has_value()) return;
   const std::unique_ptr<Erasing> ended = std::move(erasing_);
+  sleeping_.LookAgain(ended->order.engine);
   Json places = Json::array();
   while (const std::optional<std::string> message = ended->process->NextMessage()) {
     const std::string text = message->substr(message->find(' ') + 1);

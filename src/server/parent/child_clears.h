@@ -2,7 +2,7 @@
 // of their own.
 //
 // A model that is ready gets the request. For one that sleeps, a short-lived process erases the saved KV
-// (kv_eraser.h); one runs at a time. An order for a model that is loading or stopping waits.
+// (kv_eraser.h); one runs at a time, and SleepingClears finishes what it leaves. An order for a model that is loading or stopping waits.
 // Thread: the HTTP server's only worker.
 #ifndef KVASIR_SERVER_PARENT_CHILD_CLEARS_H_
 #define KVASIR_SERVER_PARENT_CHILD_CLEARS_H_
@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "route/children/model_host.h"
+#include "server/parent/sleeping_clears.h"
 #include "server/parent_link.h"
 
 namespace kvasir {
@@ -47,6 +48,7 @@ class ChildClears {
              std::shared_ptr<void> keeps_asleep);
   void HearEraser();
 
+  SleepingClears sleeping_;
   std::list<Order> waiting_;
   std::unique_ptr<Erasing> erasing_;
 };
