@@ -23,7 +23,8 @@ class AwsFileReader {
     const auto indent = static_cast<size_t>(line.data() - whole_line.data());
     if (!name_.empty() && indent > indent_) return Continue(line);
     indent_ = indent;
-    if (const size_t end = line.rfind(']'); line.starts_with('[') && end != std::string_view::npos) {
+    if (const size_t end = line.rfind(']');
+        line.starts_with('[') && end != std::string_view::npos) {
       const auto [section, is_new] = file_.try_emplace(std::string(line.substr(1, end - 1)));
       section_ = &section->second;
       headers_.push_back(section->first);
@@ -59,7 +60,7 @@ class AwsFileReader {
   AwsFile file_;
   std::vector<std::string> headers_;
   AwsSection* section_ = nullptr;
-  std::string name_;  // Of the last setting in the section,
+  std::string name_;   // Of the last setting in the section,
   size_t indent_ = 0;  // and its indentation.
 };
 

@@ -108,7 +108,8 @@ StatusOr<std::string> AwsEndpoint(const AwsProfile& profile, const std::string& 
   const bool is_dual = LowerCase(profile.Get("s3.use_dualstack_endpoint")) == "true" ||
                        profile.IsOn("AWS_USE_DUALSTACK_ENDPOINT", "use_dualstack_endpoint");
   if (has_fips && (accelerates || region.starts_with("cn-"))) {
-    return InvalidArgument("use_fips_endpoint works neither in China nor with use_accelerate_endpoint");
+    return InvalidArgument(
+        "use_fips_endpoint works neither in China nor with use_accelerate_endpoint");
   }
   const auto partition = std::ranges::find_if(
       kAwsDomains, [&region](const auto& each) { return region.starts_with(each.first); });
@@ -127,7 +128,8 @@ StatusOr<std::string> HttpUrlOf(const AwsProfile& profile, const std::string& bu
     KV_ASSIGN_OR_RETURN(endpoint, AwsEndpoint(profile, region, accelerates));
   }
   const size_t host_at = endpoint.find("://") + 3;
-  const std::string host = endpoint.substr(host_at, endpoint.find_first_of(":/", host_at) - host_at);
+  const std::string host =
+      endpoint.substr(host_at, endpoint.find_first_of(":/", host_at) - host_at);
   const bool is_address =
       host.starts_with('[') || host.find_first_not_of("0123456789.") == std::string::npos;
   // A certificate's wildcard covers only one label.
@@ -135,7 +137,8 @@ StatusOr<std::string> HttpUrlOf(const AwsProfile& profile, const std::string& bu
                          IsMadeOf(bucket, endpoint.starts_with("https") ? "-" : "-.");
   if (accelerates && (is_custom || !fits_host)) {
     return InvalidArgument(
-        "use_accelerate_endpoint needs AWS's own endpoint, and a bucket whose name fits a host name");
+        "use_accelerate_endpoint needs AWS's own endpoint, and a bucket whose name fits a host "
+        "name");
   }
   const bool is_virtual = accelerates || (is_custom ? style == "virtual" : style != "path");
   return is_virtual && fits_host ? endpoint.insert(host_at, bucket + ".") : endpoint + "/" + bucket;
@@ -196,8 +199,10 @@ StatusOr<CredentialSource> ProfileSource(const AwsProfile& profile) {
   }
   KV_RETURN_IF_ERROR(Refuse(profile, {"login_session"}));
   if (!command.empty()) {
-    return CredentialSource{
-        CredentialSource::Kind::kProcess, "the credential_process of " + profile.Text(), {}, command};
+    return CredentialSource{CredentialSource::Kind::kProcess,
+                            "the credential_process of " + profile.Text(),
+                            {},
+                            command};
   }
   if (profile.in_config.contains("aws_access_key_id")) {
     return KeysIn(profile.in_config, profile.Text());

@@ -82,7 +82,8 @@ std::string BucketStore::WhatItRetains() const {
         "the bucket's versioning setting cannot be read, so it may keep deleted KV as versions; "
         "allow s3:GetBucketVersioning");
   }
-  if (sweeper_.has_heard_google() || address_.http_url.find(".googleapis.com") != std::string::npos) {
+  if (sweeper_.has_heard_google() ||
+      address_.http_url.find(".googleapis.com") != std::string::npos) {
     reasons.emplace_back(
         "Google Cloud Storage keeps deleted KV for seven days by default, and Kvasir cannot read "
         "that setting; turn the bucket's soft delete off");

@@ -36,9 +36,9 @@ struct PackIndex::Search {
   StoreReplies::Found found = {};
   std::vector<bool> is_visited = {};  // [block] The folder that is named after it has been listed.
   std::vector<std::string> old_packs = {};
-  size_t awaited = 0;      // Visits, and one more until all runs are begun.
-  size_t trusted_end = 0;  // Old listings are good enough for the blocks before it,
-  size_t sample = 0;       // except for the folder of this one.
+  size_t awaited = 0;        // Visits, and one more until all runs are begun.
+  size_t trusted_end = 0;    // Old listings are good enough for the blocks before it,
+  size_t sample = 0;         // except for the folder of this one.
   uint64_t doubt_count = 0;  // That of the index, when it began.
 };
 
@@ -249,7 +249,8 @@ std::shared_ptr<PackIndex::Folder> PackIndex::Remembered(const std::string& fold
 
 bool PackIndex::IsListedWithin(const std::string& folder, TimeUs life_us) {
   const std::shared_ptr<Folder> listed = Remembered(folder);
-  return listed != nullptr && !listed->is_doubted && SteadyClock().Now() < listed->listed_at + life_us;
+  return listed != nullptr && !listed->is_doubted &&
+         SteadyClock().Now() < listed->listed_at + life_us;
 }
 
 void PackIndex::List(const std::string& folder, bool is_needed, std::function<void(bool)> done) {
@@ -309,7 +310,8 @@ void PackIndex::Unstage(const Pack& pack, bool is_saved) {
     list->second.saved.push_back(saved);
   }
   Remove(pack, /*lists_again=*/false);
-  if (const std::shared_ptr<Folder> listed = Remembered(pack.folder)) listed->packs.push_back(saved);
+  if (const std::shared_ptr<Folder> listed = Remembered(pack.folder))
+    listed->packs.push_back(saved);
 }
 
 void PackIndex::Remove(const Pack& pack, bool lists_again) {
@@ -322,7 +324,8 @@ void PackIndex::Remove(const Pack& pack, bool lists_again) {
 
 void PackIndex::DoubtRoot(const std::string& key_in_root) {
   const std::string root = key_in_root.substr(0, key_in_root.find('/'));
-  for (const auto& entry : folders_.entries()) entry.value->is_doubted |= entry.key.starts_with(root);
+  for (const auto& entry : folders_.entries())
+    entry.value->is_doubted |= entry.key.starts_with(root);
   ++doubt_count_;
 }
 

@@ -96,7 +96,8 @@ class PackIndex {
   LruCache<std::string, std::shared_ptr<Folder>> folders_{8192};
   // The block after which a block's folder is named, unless that is the first of its run.
   LruCache<BlockHash, BlockHash> homes_{32768};
-  LruCache<BlockHash, bool> merged_{8192};  // The last blocks of the runs that were asked for again.
+  LruCache<BlockHash, bool> merged_{
+      8192};  // The last blocks of the runs that were asked for again.
   uint64_t doubt_count_ = 0;
   std::map<std::string, RunningList> lists_;        // By folder.
   std::multimap<std::string, const Pack*> staged_;  // By folder.

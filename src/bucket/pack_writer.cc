@@ -19,8 +19,8 @@ constexpr size_t kMaxOpenPacks = 512, kMaxFailedRenewals = 4096;
 
 }  // namespace
 
-PackWriter::PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index, const BlockCodec& codec,
-                       StoreNumbers& totals)
+PackWriter::PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index,
+                       const BlockCodec& codec, StoreNumbers& totals)
     : options_(std::move(options)),
       store_(store),
       client_(client),
@@ -74,8 +74,8 @@ void PackWriter::Work(TimeUs now) {
     const bool holds_up = staged->borrows && request_count_ == 0;
     const bool is_complete = staged->pack.end() == kRunBlocks;
     const bool is_half_due = now >= std::midpoint(staged->grown_at, staged->due_at);
-    const bool goes = due_roots.contains(staged->root) ? is_complete || is_half_due
-                                                       : is_complete && lacks_memory;
+    const bool goes =
+        due_roots.contains(staged->root) ? is_complete || is_half_due : is_complete && lacks_memory;
     if (!is_dropped && !holds_up && !goes && open_.size() <= kMaxOpenPacks) {
       ++next;
       continue;

@@ -45,8 +45,8 @@ class PackWriter {
   };
 
   // The references must outlive it. Nothing is written under a root that `store` is dropping.
-  PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index, const BlockCodec& codec,
-             StoreNumbers& totals);
+  PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index,
+             const BlockCodec& codec, StoreNumbers& totals);
 
   void Add(StoreOffer offer, TimeUs now);
   // The open packs go as soon as their offers pause.
@@ -88,8 +88,8 @@ class PackWriter {
   PackIndex& index_;
   const BlockCodec& codec_;
   StoreNumbers& totals_;
-  std::list<std::shared_ptr<Staged>> open_;  // The oldest first.
-  size_t request_count_ = 0;  // In flight.
+  std::list<std::shared_ptr<Staged>> open_;                                    // The oldest first.
+  size_t request_count_ = 0;                                                   // In flight.
   std::map<std::string, std::vector<std::function<void(bool)>>> after_notes_;  // By note.
   LruCache<std::string, TimeUs> written_notes_{4096};
   std::deque<std::pair<BlockHash, std::string>> failed_renewals_;  // Roots and keys.

@@ -30,7 +30,7 @@ inline constexpr std::array<std::string_view, 6> kS3KindNames = {"list", "get", 
                                                                  "copy", "delete", "settings"};
 
 struct S3Reply {
-  long status = 0;           // HTTP's; 0: no whole reply has come.
+  long status = 0;  // HTTP's; 0: no whole reply has come.
   Status error;  // kResourceExhausted: it is throttled. kUnavailable: another attempt may succeed.
   std::string body = {};     // Empty after a successful kGet.
   size_t whole_parts = 0;    // The parts that a kGet has filled, also if it has failed then.
@@ -50,8 +50,8 @@ struct S3Request {
   std::vector<std::span<std::byte>> parts = {};
   uint64_t offset = 0;
   TimeUs deadline = kNever;
-  bool outlasts_throttling = true;       // Reads of KV never do, because a request may wait for them.
-  std::optional<BlockHash> client = {};  // For the requests of a clear, as in PendingDrops.
+  bool outlasts_throttling = true;  // Reads of KV never do, because a request may wait for them.
+  std::optional<BlockHash> client = {};         // For the requests of a clear, as in PendingDrops.
   std::function<bool()> is_unwanted = nullptr;  // If so, no further attempt begins.
   std::function<void()> on_lost = nullptr;      // For each attempt with S3Reply::may_arrive.
   std::function<void(const S3Reply&)> done = nullptr;  // The parts must live until this call.

@@ -140,7 +140,8 @@ bool S3Client::Retries(Call& call, const S3Reply& reply, TimeUs now) {
   if (reply.is_throttled()) call.throttled_at = std::min(call.throttled_at, now);
   const bool waits_longer = reply.is_throttled() && OutlastsThrottling(call.request) &&
                             now < call.throttled_at + kMaxThrottlingUs;
-  if (!may_pass || !outage_.ok() || (call.attempts >= kMaxS3Attempts && !waits_longer)) return false;
+  if (!may_pass || !outage_.ok() || (call.attempts >= kMaxS3Attempts && !waits_longer))
+    return false;
   // The random part keeps the requests of a throttled burst from returning together.
   const TimeUs pause_us = call.pause.Next();
   call.not_before = now + pause_us / 2 + static_cast<TimeUs>(rng_.Below(pause_us));

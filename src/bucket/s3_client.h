@@ -36,7 +36,7 @@ class S3Client {
   struct Listing {
     std::string prefix;  // Below the bucket's prefix, like the keys of the result.
     bool by_folder = false;
-    std::string page = {};  // From S3Page::next.
+    std::string page = {};                 // From S3Page::next.
     std::optional<BlockHash> client = {};  // As in S3Request.
   };
   using ListDone = std::function<void(const StatusOr<S3Page>&)>;
@@ -87,7 +87,7 @@ class S3Client {
   Rng rng_;
   Status outage_;
   std::map<S3Kind, Status> refusals_;  // Each lasts until a request of its kind succeeds.
-  TimeUs reads_throttled_from_ = 0;  // No read has succeeded between these two.
+  TimeUs reads_throttled_from_ = 0;    // No read has succeeded between these two.
   TimeUs reads_throttled_to_ = 0;
   bool has_answered_ = false;
   bool wants_probe_ = true;

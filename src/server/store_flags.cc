@@ -372,7 +372,8 @@ void StoreOpener::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
 
 // All but the URL.
 RemoteStoreOptions StoreOpener::RemoteOptions(const OpenedStores& opened) const {
-  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.clears_directory, access_};
+  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.clears_directory,
+                                access_};
   options.owners = opened.owners;
   return options;
 }

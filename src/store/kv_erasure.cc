@@ -15,8 +15,9 @@ std::string ReasonOf(Finding finding, bool is_bucket) {
   const char* const kv = is_bucket ? "KV whose note under owners/ was deleted or has expired"
                                    : "KV that a release before 0.6.0 has saved";
   if (finding == Finding::kSome) {
-    return fmt::format("it holds {}, whose key is unknown; see {}", kv,
-                       is_bucket ? R"("Clearing" in BUCKET.md)" : R"("Clearing older KV" in UPGRADING.md)");
+    return fmt::format(
+        "it holds {}, whose key is unknown; see {}", kv,
+        is_bucket ? R"("Clearing" in BUCKET.md)" : R"("Clearing older KV" in UPGRADING.md)");
   }
   if (finding == Finding::kRunning) {
     return fmt::format("it is still searching for {}; repeat the clear", kv);
@@ -108,7 +109,8 @@ std::vector<KvErasure::Place> KvErasure::NotReached() const {
     }
     for (const auto& search : progress.searches) {
       const Finding finding = search->result.load();
-      if (finding != Finding::kNone) add(kind, {search->address, ReasonOf(finding, progress.store->is_bucket()), false});
+      if (finding != Finding::kNone)
+        add(kind, {search->address, ReasonOf(finding, progress.store->is_bucket()), false});
     }
   }
   return places;

@@ -28,8 +28,8 @@ std::optional<TimeUs> TimeOfMark(const std::string& path) {
 MarkFiles::MarkFiles(std::string directory, std::string_view kind, std::string_view address)
     : directory_(std::move(directory)),
       kind_start_(fmt::format("{}-", kind)),
-      name_start_(fmt::format("{}-{:.16}-", kind,
-                              ToHex(DigestOf(std::as_bytes(std::span(address)))))) {}
+      name_start_(
+          fmt::format("{}-{:.16}-", kind, ToHex(DigestOf(std::as_bytes(std::span(address)))))) {}
 
 std::string MarkFiles::PathOf(const BlockHash& root) const {
   return fmt::format("{}/{}{}", directory_, name_start_, ToHex(root));

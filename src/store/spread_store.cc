@@ -613,7 +613,9 @@ std::vector<StoreMember> SpreadStore::members() const {
   return members;
 }
 
-std::string SpreadStore::address() const { return JoinTexts(members(), ",", &StoreMember::address); }
+std::string SpreadStore::address() const {
+  return JoinTexts(members(), ",", &StoreMember::address);
+}
 
 StoreNumbers SpreadStore::numbers() const {
   StoreNumbers sum;

@@ -30,7 +30,8 @@ ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec
       options_(options),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       drops_(options.drops_directory, WithoutLogin(options.url)),
-      late_writes_(options.drops_directory, WithoutLogin(options.url), late_write_us, UnixTimeUs()) {
+      late_writes_(options.drops_directory, WithoutLogin(options.url), late_write_us,
+                   UnixTimeUs()) {
   KV_CHECK(wake_.get() >= 0);
   condition_.problem = WithoutLogin(options.url) + " has not answered yet";
 }
@@ -87,9 +88,10 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
   const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
   if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
   if (drops_.AwaitsLostWrite(stored)) {
-    return {{WithoutLogin(options_.url),
-             "an earlier write got no answer and may yet arrive, so the clear is repeated until that "
-             "is no longer possible"}};
+    return {
+        {WithoutLogin(options_.url),
+         "an earlier write got no answer and may yet arrive, so the clear is repeated until that "
+         "is no longer possible"}};
   }
   return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
 }

@@ -3,7 +3,8 @@
 namespace kvasir {
 
 void SaveWaits::Add(const ActiveRequest& request, const RequestEnded& ended, TimeUs deadline) {
-  waits_.push_back({ended, request.want.root, request.admitted_at, deadline, saver_.KeysUnderWay()});
+  waits_.push_back(
+      {ended, request.want.root, request.admitted_at, deadline, saver_.KeysUnderWay()});
 }
 
 uint32_t SaveWaits::Release(TimeUs now, StepOutcome* outcome) {

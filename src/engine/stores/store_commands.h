@@ -107,8 +107,8 @@ struct StoreCommands {
 // What has happened since the last plan.
 struct StoreNews {
   struct Saving {
-    uint32_t room = 0;           // So many more copies may be kept for the store.
-    std::vector<CopyKey> ended;  // Offers that it has written or dropped.
+    uint32_t room = 0;                    // So many more copies may be kept for the store.
+    std::vector<CopyKey> ended;           // Offers that it has written or dropped.
     std::vector<BlockHash> dropped = {};  // The roots of those that it has dropped.
   };
   std::vector<StoreReplies> replies;  // [store]; may be empty. Plan moves the replies out.

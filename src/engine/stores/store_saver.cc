@@ -58,7 +58,9 @@ SaveFailures StoreSaver::FailuresOf(const BlockHash& root, TimeUs since,
   for (const Store& store : stores_) {
     if (store.kind == BlockStore::Kind::kHost) continue;
     const auto kind = static_cast<size_t>(store.kind);
-    const auto is_under_way = [&store](const CopyKey& key) { return store.under_way.contains(key); };
+    const auto is_under_way = [&store](const CopyKey& key) {
+      return store.under_way.contains(key);
+    };
     if (std::ranges::any_of(awaited, is_under_way)) failures[kind] = SaveFailure::kLate;
     if (noted != nullptr && noted->at[kind] > since) {
       failures[kind] = std::max(failures[kind], noted->why[kind]);
@@ -302,7 +304,8 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
   for (size_t i = 0; i < std::min(stores_.size(), news.saving.size()); ++i) {
     stores_[i].room = news.saving[i].room;
     for (const CopyKey key : news.saving[i].ended) stores_[i].under_way.erase(key);
-    for (const BlockHash& root : news.saving[i].dropped) NoteFailure(i, root, SaveFailure::kDropped);
+    for (const BlockHash& root : news.saving[i].dropped)
+      NoteFailure(i, root, SaveFailure::kDropped);
     TakeAnswers(i, news, now);
   }
   due_states_.AdvanceTo(now);
@@ -441,7 +444,8 @@ void StoreSaver::Forget(const Listed& block) {
 
 void StoreSaver::Lose(const Listed& block) {
   Forget(block);
-  if (block.offer.holders == 0) NoteFailure(block.offer.store, block.offer.root, SaveFailure::kEvicted);
+  if (block.offer.holders == 0)
+    NoteFailure(block.offer.store, block.offer.root, SaveFailure::kEvicted);
   ++lost_blocks_;
   commands_.lost.push_back(block.offer.store);
 }

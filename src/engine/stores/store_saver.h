@@ -146,7 +146,7 @@ class StoreSaver {
   std::unordered_map<CopyKey, size_t, HashOfCopyKey> copies_;  // Indices in commands_.copies_out.
   uint32_t free_buffers_ = 0;                                  // For this plan.
   uint64_t next_ticket_ = uint64_t{1} << 61;                   // Far from the loader's tickets.
-  mutable LruCache<BlockHash, Failures> failures_{4096};  // By root.
+  mutable LruCache<BlockHash, Failures> failures_{4096};       // By root.
   uint64_t lost_blocks_ = 0;
   uint64_t saved_state_bytes_ = 0;
 };

@@ -70,7 +70,8 @@ void ReadChildMetrics(const ModelHost& host, Fleet& fleet, std::optional<uint32_
   for (const uint32_t engine : engines) {
     const uint64_t count = host.pending_clears(engine);
     if (count == 0 || host.is_ready(engine) || engine != only.value_or(engine)) continue;
-    merged->Add(ClearsOfSleepingModel(count), only.has_value() ? "" : LabelOfModel(host.name(engine)));
+    merged->Add(ClearsOfSleepingModel(count),
+                only.has_value() ? "" : LabelOfModel(host.name(engine)));
   }
   std::erase_if(engines, [&](uint32_t engine) {
     return !host.is_ready(engine) || engine != only.value_or(engine);

@@ -100,7 +100,9 @@ class ModelHost {
   std::shared_ptr<void> KeepAsleep(uint32_t engine);
   // The clears that another process finishes for the model. A ready model counts them itself.
   uint64_t pending_clears(uint32_t engine) const { return models_[engine].pending_clears; }
-  void set_pending_clears(uint32_t engine, uint64_t count) { models_[engine].pending_clears = count; }
+  void set_pending_clears(uint32_t engine, uint64_t count) {
+    models_[engine].pending_clears = count;
+  }
   Fleet& fleet() { return fleet_; }
   // All engines; those that are ready come first.
   std::vector<uint32_t> Engines() const;

@@ -42,7 +42,8 @@ void SleepingClears::Look(ModelHost& host, uint32_t engine) {
   spare_directory_ = link->SpareDirectory();
   link->finishes_clears = true;
   const StoreFlags& stores = link->config.stores;
-  const auto [entry, is_new] = finishing_.try_emplace(stores.disk + " " + stores.remote.value_or(""));
+  const auto [entry, is_new] =
+      finishing_.try_emplace(stores.disk + " " + stores.remote.value_or(""));
   if (!is_new) host.set_pending_clears(entry->second.engine, 0);
   entry->second = {engine, *std::move(link)};
 }
@@ -60,7 +61,8 @@ bool SleepingClears::Tend(ModelHost& host, Finishing& finishing) {
   if (finishing.process == nullptr) {
     const Descriptor no_pins(FileInMemory(""));
     finishing.process =
-        ChildProcess::Start("(clearing)", PackMessage(finishing.link), no_pins.get()).value_or(nullptr);
+        ChildProcess::Start("(clearing)", PackMessage(finishing.link), no_pins.get())
+            .value_or(nullptr);
   } else if (ending.has_value()) {
     LogLine(fmt::format("pending clears of {} wait, because their process has ended {}: {}",
                         host.name(finishing.engine), *ending,

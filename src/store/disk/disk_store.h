@@ -74,7 +74,7 @@ class DiskStore final : public BlockStore {
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
   std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override;
-  bool Recover() override ;
+  bool Recover() override;
   StoreNumbers numbers() const override;
   std::string problem() const override;
 

@@ -33,8 +33,8 @@ class PendingDrops {
 
   struct Order {
     BlockHash root;
-    BlockHash client;  // Any name that the orders of one API key share.
-    TimeUs at = 0;     // When the client asked for it, in Unix time.
+    BlockHash client;                     // Any name that the orders of one API key share.
+    TimeUs at = 0;                        // When the client asked for it, in Unix time.
     std::optional<BlockHash> owner = {};  // The dropped root that has led to this one.
     uint64_t number = 0;                  // Tells it from a later order for the same root.
     LateWrites::State writes = LateWrites::State::kNone;  // When its last sweep began.

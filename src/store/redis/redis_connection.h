@@ -141,7 +141,7 @@ class RedisConnection {
   const StoreAccess access_;
 
   State state_ = State::kPause;
-  TimeUs limit_at_ = 0;  // When kPause is over, or when another state counts as failed.
+  TimeUs limit_at_ = 0;          // When kPause is over, or when another state counts as failed.
   TimeUs reply_awaited_at_ = 0;  // Since then, the next reply is due,
   size_t reply_bytes_ = 0;       // and so many bytes have come.
   uint64_t lost_writes_count_ = 0;

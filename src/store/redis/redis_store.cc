@@ -153,7 +153,8 @@ RedisStore::Condition RedisStore::condition() const {
     trying |= !node.connection.ready() && node.connection.problem().empty();
     if (problem.empty()) problem = node.connection.problem();
     refused |= node.connection.refused();
-    for (const std::string* refusal : {&node.refusal, &node.find_refusal, &node.load_refusal, &node.renewal_refusal}) {
+    for (const std::string* refusal :
+         {&node.refusal, &node.find_refusal, &node.load_refusal, &node.renewal_refusal}) {
       if (problem.empty()) problem = *refusal;
     }
     // A single loss is part of an outage, which ends when the server answers again.
@@ -207,12 +208,14 @@ void RedisStore::FindInRedis(const StoreFind& find, const std::shared_ptr<Findin
 // EXPIRE and TOUCH both say whether a key exists, and mark it as used. A server that takes no writes
 // now, such as a replica, still answers TOUCH.
 void RedisStore::AskForKey(const std::string& key, size_t index, bool renew,
-                           const std::shared_ptr<Finding>& finding, const std::string& renewal_error) {
+                           const std::shared_ptr<Finding>& finding,
+                           const std::string& renewal_error) {
   RedisCommand command =
       renew ? PlainCommand({"EXPIRE", key, kExpirySeconds}) : PlainCommand({"TOUCH", key});
   command.done = [this, key, index, renew, finding, renewal_error](const RespReply& reply) {
     if (renew && reply.type == RespReply::Type::kError && !reply.text.empty()) {
-      AskForKey(key, index, /*renew=*/false, finding, "a Redis server does not renew blocks: " + reply.text);
+      AskForKey(key, index, /*renew=*/false, finding,
+                "a Redis server does not renew blocks: " + reply.text);
     } else {
       Node* const node = OwnerOf(key);
       NoteRead(&Node::find_refusal, node, reply);
@@ -538,7 +541,8 @@ void RedisStore::BeginDrop(const Drop& drop) {
   if (sweep->awaited == 0) EndDrop(drop, /*confirmed=*/false);
 }
 
-void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address, const std::string& cursor) {
+void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
+                      const std::string& cursor) {
   const auto take = [this, sweep, address](const RespReply& reply) {
     if (reply.elements.size() != 2) return false;
     for (const RespReply& key : reply.elements[1].elements) {
@@ -591,7 +595,7 @@ void RedisStore::BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) {
   if (!is_node_) return SearchMasters(std::make_shared<Search>(Search{asked}));
   RedisCommand command = PlainCommand({"KV.OWNERLESS", "0"});
   command.done = [this, asked](const RespReply& reply) {
-    if (reply.type != RespReply::Type::kNumber) return EndSearch(*asked,  Result::kFailed);
+    if (reply.type != RespReply::Type::kNumber) return EndSearch(*asked, Result::kFailed);
     EndSearch(*asked, reply.number == 0 ? Result::kNone : Result::kSome);
   };
   Send(owners_[0], std::move(command), /*urgent=*/false);
@@ -604,7 +608,8 @@ void RedisStore::SearchMasters(const std::shared_ptr<Search>& search) {
   if (search->awaited == 0) EndSearch(*search->asked, OwnerlessSearch::Result::kFailed);
 }
 
-void RedisStore::SearchPage(const std::shared_ptr<Search>& search, const ServerAddress& address, const std::string& cursor) {
+void RedisStore::SearchPage(const std::shared_ptr<Search>& search, const ServerAddress& address,
+                            const std::string& cursor) {
   const std::string pattern =
       fmt::format("{}*{}*", kKeyPrefix, search->lists_notes ? kOwnsMark : "");
   RedisCommand command = PlainCommand({"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"});
@@ -619,7 +624,8 @@ void RedisStore::SearchPage(const std::shared_ptr<Search>& search, const ServerA
     if (search->failed) return EndSearch(*search->asked, Result::kFailed);
     if (!std::exchange(search->lists_notes, true)) return SearchMasters(search);
     const auto is_ownerless = [](const auto& root) { return IsOwnerless(root.second.size()); };
-    EndSearch(*search->asked, std::ranges::any_of(search->owners, is_ownerless) ? Result::kSome : Result::kNone);
+    EndSearch(*search->asked,
+              std::ranges::any_of(search->owners, is_ownerless) ? Result::kSome : Result::kNone);
   };
   ++search->awaited;
   const auto node = nodes_.find(address);
