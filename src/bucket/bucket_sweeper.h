@@ -61,7 +61,6 @@ class BucketSweeper {
   std::atomic<Versioning> versioning_{Versioning::kAsking};
   std::atomic<bool> has_heard_google_{false};
 };
-};
 
 }  // namespace kvasir
 
