@@ -107,9 +107,9 @@ StatusOr<std::string> AwsEndpoint(const AwsProfile& profile, const std::string& 
   const bool has_fips = profile.IsOn("AWS_USE_FIPS_ENDPOINT", "use_fips_endpoint");
   const bool is_dual = LowerCase(profile.Get("s3.use_dualstack_endpoint")) == "true" ||
                        profile.IsOn("AWS_USE_DUALSTACK_ENDPOINT", "use_dualstack_endpoint");
-  if (has_fips && (accelerates || region.starts_with("cn-"))) {
+  if (int{has_fips} + int{accelerates} + int{region.starts_with("cn-")} > 1) {
     return InvalidArgument(
-        "use_fips_endpoint works neither in China nor with use_accelerate_endpoint");
+        "use_fips_endpoint and use_accelerate_endpoint work neither together nor in China");
   }
   const auto partition = std::ranges::find_if(
       kAwsDomains, [&region](const auto& each) { return region.starts_with(each.first); });
@@ -188,12 +188,12 @@ Status Refuse(const AwsProfile& profile, std::initializer_list<const char*> name
 // A source of the kind kNone if the profile has none.
 StatusOr<CredentialSource> ProfileSource(const AwsProfile& profile) {
   const std::string command = profile.Get("credential_process");
+  KV_RETURN_IF_ERROR(Refuse(profile, {"role_arn", "web_identity_token_file"}));
   // A profile that was chosen for its process leaves the pod's web identity to that process.
   if (command.empty() || profile.name == "default") {
     KV_RETURN_IF_ERROR(Refuse(profile, {"AWS_WEB_IDENTITY_TOKEN_FILE"}));
   }
-  KV_RETURN_IF_ERROR(
-      Refuse(profile, {"role_arn", "web_identity_token_file", "sso_account_id", "sso_role_name"}));
+  KV_RETURN_IF_ERROR(Refuse(profile, {"sso_account_id", "sso_role_name"}));
   if (profile.in_credentials.contains("aws_access_key_id")) {
     return KeysIn(profile.in_credentials, profile.Text());
   }
@@ -211,7 +211,9 @@ StatusOr<CredentialSource> ProfileSource(const AwsProfile& profile) {
   for (const char* usual : {"/etc/boto.cfg", "~/.boto"}) {
     const std::string path = FirstVariable({"BOTO_CONFIG"}, usual);
     KV_ASSIGN_OR_RETURN(AwsFile file, ReadAwsFile(path, /*is_config=*/false));
-    if (file["Credentials"].contains("aws_access_key_id")) return KeysIn(file["Credentials"], path);
+    AwsSection& keys = file["Credentials"];
+    if (!keys.contains("aws_access_key_id")) continue;
+    return KeysSource(path, {keys["aws_access_key_id"], keys["aws_secret_access_key"], ""});
   }
   return CredentialSource();
 }

@@ -6,15 +6,20 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
 #include <thread>
+#include <utility>
 #include <vector>
 
+#include "base/json.h"
+#include "base/strings.h"
 #include "bucket/aws_settings.h"
 #include "bucket/credentials.h"
 #include "bucket/pack.h"
 #include "bucket/s3_documents.h"
+#include "io/home_path.h"
 
 namespace kvasir {
 namespace {
@@ -85,14 +90,69 @@ TEST_F(AwsSettings, VariablesComeBeforeTheProfileAndThatBeforeTheContainer) {
 }
 
 TEST_F(AwsSettings, ASourceThatCannotBeUsedIsNotTakenForNone) {
-  Set("AWS_WEB_IDENTITY_TOKEN_FILE", home_ + "/token");
-  EXPECT_THAT(WhyNoSource(), HasSubstr("credential_process"));
+  Write("config", "[default]\nsso_session = dummy\n");
+  EXPECT_THAT(WhyNoSource(), HasSubstr("sso_session"));
   Set("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.2:1/credentials");
   EXPECT_THAT(WhyNoSource(), HasSubstr("must use https"));
+  Set("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "@127.0.0.1/credentials");
+  EXPECT_THAT(WhyNoSource(), HasSubstr("must begin with a slash"));
+  Set("AWS_WEB_IDENTITY_TOKEN_FILE", home_ + "/token");
+  EXPECT_THAT(WhyNoSource(), HasSubstr("credential_process"));
   Write("config", "[default]\nrole_arn = dummy\n");
   EXPECT_THAT(WhyNoSource(), HasSubstr("role_arn"));
   Set("AWS_PROFILE", "misspelt");
   EXPECT_THAT(WhyNoSource(), HasSubstr("misspelt"));
+}
+
+TEST_F(AwsSettings, AChosenProcessMayUseThePodsWebIdentity) {
+  Set("AWS_WEB_IDENTITY_TOKEN_FILE", home_ + "/token");
+  Write("config", "[default]\ncredential_process = one\n[profile kv]\ncredential_process = two\n");
+  EXPECT_THAT(WhyNoSource(), HasSubstr("AWS_WEB_IDENTITY_TOKEN_FILE"));
+  Set("AWS_PROFILE", "kv");
+  EXPECT_EQ(FindCredentialSource()->target, "two");
+}
+
+TEST_F(AwsSettings, ASettingThatCannotBeFollowedIsNamed) {
+  const auto why_not = [](const char* url) {
+    return std::string(MessageOf(ResolveBucket(url).status()));
+  };
+  EXPECT_THAT(why_not("s3://kv--use1-az4--x-s3"), HasSubstr("directory bucket"));
+  for (const auto& [settings, says] : std::vector<std::pair<std::string, std::string>>{
+           {"s3 =\n  signature_version = s3", "signature_version"},
+           {"s3 =\n  payload_signing_enabled = true", "payload_signing_enabled"},
+           {"services = missing", "services = missing"},
+           {"region = a\nregion = b", "line 3 of"}}) {
+    Write("config", "[default]\n" + settings);
+    EXPECT_THAT(why_not("s3://kv"), HasSubstr(says));
+  }
+  Set("AWS_CONFIG_FILE", "$HOME/config");
+  EXPECT_THAT(why_not("s3://kv"), HasSubstr("has a variable"));
+}
+
+// tools/make_aws_settings_golden.py writes the cases.
+TEST_F(AwsSettings, EndpointRegionAndKeyAreThoseOfBotocore) {
+  std::ifstream cases(
+      FirstVariable({"KVASIR_TEST_AWS_CASES"}, KVASIR_GOLDEN_DIR "/aws-settings.jsonl"));
+  size_t count = 0;
+  for (std::string line; std::getline(cases, line); ++count) {
+    SCOPED_TRACE(line);
+    const Json known = ReadJson(line);
+    for (const auto& file : known["files"].items()) Write("../" + file.key(), file.value());
+    for (const auto& each : known["variables"].items()) Set(each.key().c_str(), each.value());
+    const StatusOr<BucketAddress> address = ResolveBucket("s3://" + TextMember(known, "bucket"));
+    const StatusOr<CredentialSource> source = FindCredentialSource();
+    for (const auto& each : known["variables"].items()) ::unsetenv(each.key().c_str());
+    const Status status = address.ok() ? source.status() : address.status();
+    EXPECT_EQ(status.ok(), !known.contains("refusal")) << status;
+    EXPECT_THAT(LowerCase(MessageOf(status)), HasSubstr(TextMember(known, "refusal")));
+    if (!status.ok()) continue;
+    EXPECT_EQ(address->http_url, TextMember(known, "url"));
+    EXPECT_EQ(address->region, TextMember(known, "region"));
+    const AwsCredentials& keys = source->keys;
+    EXPECT_EQ(source->target + keys.key_id + (keys.token.empty() ? "" : " " + keys.token),
+              TextMember(known, "source"));
+  }
+  EXPECT_GE(count, 300u);
 }
 
 TEST_F(AwsSettings, CredentialsAreRefreshedBeforeTheyExpireAndKeptWhileThatFails) {
@@ -138,6 +198,20 @@ TEST(S3Documents, OnlyAnEnabledRuleForTheWholePrefixExpiresIt) {
   EXPECT_FALSE(expires("Disabled", ""));
   EXPECT_FALSE(expires("Enabled", "<Prefix>kv/a/b</Prefix>"));
   EXPECT_FALSE(expires("Enabled", "<Tag><Key>k</Key></Tag>"));
+}
+
+TEST(S3Documents, GooglesRulesExpireAPrefixToo) {
+  const auto expires = [](const std::string& action, const std::string& conditions) {
+    return ExpiresPrefix("<LifecycleConfiguration><Rule><Action>" + action +
+                             "</Action><Condition>" + conditions +
+                             "</Condition></Rule></LifecycleConfiguration>",
+                         "kv/a/");
+  };
+  EXPECT_TRUE(expires("<Delete/>", "<Age>7</Age>"));
+  EXPECT_TRUE(expires("<Delete/>", "<Age>7</Age><MatchesPrefix>kv/</MatchesPrefix>"));
+  EXPECT_FALSE(expires("<Delete/>", "<Age>7</Age><MatchesPrefix>logs/</MatchesPrefix>"));
+  EXPECT_FALSE(expires("<Delete/>", "<Age>7</Age><IsLive>false</IsLive>"));
+  EXPECT_FALSE(expires("<SetStorageClass>COLDLINE</SetStorageClass>", "<Age>7</Age>"));
 }
 
 TEST(Pack, ItsNameIsThatOfEarlierReleasesAndOtherNamesAreIgnored) {
