@@ -90,6 +90,10 @@ void ChildClears::HearEraser() {
   if (!ending.has_value()) return;
   const std::unique_ptr<Erasing> ended = std::move(erasing_);
   sleeping_.LookAgain(ended->order.engine);
+  // Keys take turns.
+  waiting_.sort([tenant = ended->order.tenant](const Order& a, const Order& b) {
+    return a.tenant != tenant && b.tenant == tenant;
+  });
   Json places = Json::array();
   while (const std::optional<std::string> message = ended->process->NextMessage()) {
     const std::string text = message->substr(message->find(' ') + 1);
