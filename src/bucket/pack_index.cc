@@ -64,15 +64,15 @@ void PackIndex::Begin(const std::shared_ptr<Search>& search) {
 
 // Another server's clear usually shows in the first run that is not trusted. But that run may have been
 // saved since. So a search that lists only one such run also checks the oldest trusted listing.
+// A turn that ends a run has enough requests already, so the second half of a run checks nothing.
 size_t PackIndex::ChooseSample(const Search& search) {
   const StoreFind& find = search.find;
-  size_t listed_count = 0;
-  for (size_t run = search.trusted_end; run < find.names.size(); run += kRunBlocks) {
-    if (!IsListedWithin(FolderAt(find, run), kListingLifeUs)) ++listed_count;
-  }
+  if (search.trusted_end == 0 || find.names.size() > search.trusted_end + kRunBlocks / 2)
+    return SIZE_MAX;
+  if (IsListedWithin(FolderAt(find, search.trusted_end), kListingLifeUs)) return SIZE_MAX;
   size_t sample = SIZE_MAX;
   TimeUs oldest = kNever;
-  for (size_t run = 0; listed_count == 1 && run < search.trusted_end; run += kRunBlocks) {
+  for (size_t run = 0; run < search.trusted_end; run += kRunBlocks) {
     const std::shared_ptr<Folder> listed = Remembered(FolderAt(find, run));
     if (listed == nullptr || listed->listed_at > oldest) continue;
     oldest = listed->listed_at;
