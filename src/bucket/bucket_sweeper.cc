@@ -35,9 +35,10 @@ void BucketSweeper::CheckVersioning() {
     check_versioning_at_ = has_answered ? SteadyClock().Now() + kVersioningLifeUs : 0;
     if (reply.is_from_google) has_heard_google_.store(true);
     if (versioning() == Versioning::kOn) return;
+    // After an outage, the next sweep asks again.
     if (has_answered) {
       versioning_.store(HasVersioning(reply.body) ? Versioning::kOn : Versioning::kOff);
-    } else if (is_denied || versioning() == Versioning::kAsking) {
+    } else if (is_denied || (versioning() == Versioning::kAsking && client_.outage().ok())) {
       versioning_.store(Versioning::kUnknown);
     }
   };
