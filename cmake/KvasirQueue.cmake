@@ -142,6 +142,14 @@ kvasir_entry(soak/together COMMAND tools/python_with.sh tests/e2e/requirements.t
 kvasir_entry(soak/contract COMMAND env KVASIR_CONTRACT_SEEDS=1-40
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/contract_test.py -v -k seeds
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
+kvasir_entry(soak/kv_contract COMMAND env KVASIR_CONTRACT_SEEDS=1-20
+  tools/python_with.sh tests/e2e/requirements.txt tests/e2e/kv_contract_test.py -v -k seeds
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
+kvasir_entry(planted/kv_contract COMMAND tools/python_with.sh tests/e2e/requirements.txt tests/e2e/kv_contract_planted.py
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)
+kvasir_entry(s3/pauses COMMAND env KVASIR_TEST_PAUSE_S=61
+  tools/python_with.sh tests/e2e/requirements.txt tests/e2e/s3_providers_test.py -v -k pause
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 kvasir_entry(soak/repair COMMAND env KVASIR_REPAIR_SEEDS=1-18
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/repair_moves_test.py -v -k random_events
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)

@@ -55,8 +55,8 @@ def compile_text(source, text, copy):
     return copy.with_suffix(".o")
 
 
-def link(objects, program):
-    line = subprocess.check_output(["ninja", "-C", BUILD, "-t", "commands", "-s", "tests/simulation_test"], text=True)
+def link(objects, program, target="tests/simulation_test"):
+    line = subprocess.check_output(["ninja", "-C", BUILD, "-t", "commands", "-s", target], text=True)
     words = [word for word in shlex.split(line) if word not in (":", "&&") and "--dependency-file" not in word]
     compiler, *rest = without(words, "-o")
     subprocess.run([compiler, *objects, *rest, "-Wl,--allow-multiple-definition,--strip-debug", "-o", program], cwd=BUILD, check=True)

@@ -1,0 +1,178 @@
+"""The contract for KV in docs/dev/ERASING.md, with real processes on a disk, Redis, storage nodes and a bucket.
+
+    KVASIR_CONTRACT_SEEDS=1-20 KVASIR_CONTRACT_STORES=bucket,redis tests/e2e/kv_contract_test.py -k seeds
+
+By default, only the directed cases run. A seed fixes the requests and faults, but not the timing of background work.
+A failure prints all that happened.
+"""
+
+import concurrent.futures
+import os
+import random
+import unittest
+
+import s3_mock
+from contract_faults import use_private_mounts
+from contract_fleet import KEYS, wait
+from kv_contract_fleet import PROBE_KEY, Fleet
+from kv_contract_stores import STORES
+from route_harness import FleetTest
+
+FIRST_SEED, _, LAST_SEED = os.environ.get("KVASIR_CONTRACT_SEEDS", "").partition("-")
+CHOSEN = os.environ.get("KVASIR_CONTRACT_STORES", ",".join(STORES)).split(",")
+REMOTE = ("redis", "nodes", "bucket")
+STEP_COUNT = 25
+SALTS = ("", "s")
+
+
+def setUpModule():
+    use_private_mounts()
+
+
+def retain(fleet, hides_settings):
+    """From now on the bucket keeps versions."""
+    if hasattr(fleet.store, "bucket") and not fleet.retains:
+        fleet.store.bucket.is_versioned, fleet.store.hides_settings = True, hides_settings
+        fleet.retains = "version"
+        for member in fleet.members:
+            fleet.restart(member)
+
+
+def lose_a_write(fleet, member, who, salt, cleared_salt):
+    fleet.disturb(member, "hold_write")
+    fleet.prewarm(member, who, salt)
+    return fleet.clear(member, who, cleared_salt)
+
+
+def fail_writes(fleet, member):
+    fleet.disturb(member, "cut_writes")
+    fleet.prewarm(member, PROBE_KEY)
+
+
+def take_any_step(fleet, draw):
+    member, who, salt = draw.choice(fleet.members), draw.choice(KEYS), draw.choice(SALTS)
+    cleared_salt, is_likely, is_rare = draw.choice([salt, None]), draw.random() < 0.6, draw.random() < 0.3
+    draw.choices(*zip(
+        (lambda: fleet.prewarm(member, who, salt), 8),
+        (lambda: fleet.clear(member, who, cleared_salt), 5),
+        (lambda: lose_a_write(fleet, member, who, salt, cleared_salt), 2),
+        (lambda: fail_writes(fleet, member), 1),
+        (lambda: fleet.disturb(member, "trickle"), 1),
+        (lambda: fleet.disturb(member, "throttle"), 1),
+        (lambda: fleet.disturb(member, "cut"), 1),
+        (lambda: fleet.release(member), 4),
+        (lambda: fleet.restart(member, kills=is_likely, sleeps=is_rare), 3),
+        (lambda: retain(fleet, hides_settings=is_likely), 0.5),
+        (fleet.settle, 1), strict=True))[0]()
+
+
+class KvContractTest(FleetTest):
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.stores = {name: cls.enterClassContext(STORES[name]()) for name in CHOSEN}
+
+    def on_stores(self, case, names=STORES, **labels):
+        """Runs case(fleet, a, b) on these stores at once, because it mostly waits. In the end, all promises must be kept."""
+        def run(store):
+            with Fleet(self.models, store) as fleet:
+                try:
+                    case(fleet, *fleet.open())
+                    fleet.settle()
+                except Exception as error:
+                    error.add_note("\n".join(fleet.trace))
+                    raise
+
+        with concurrent.futures.ThreadPoolExecutor(len(self.stores)) as pool:
+            runs = {name: pool.submit(run, store) for name, store in self.stores.items() if name in names}
+        for name, each in runs.items():
+            with self.subTest(store=name, **labels):
+                each.result()
+
+    @unittest.skipUnless(FIRST_SEED, "`./dev test soak/kv_contract` runs the seeds")
+    def test_seeds(self):
+        def case(fleet, seed):
+            draw = random.Random(seed)
+            for _ in range(STEP_COUNT):
+                take_any_step(fleet, draw)
+                fleet.check_health()
+
+        for seed in range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1):
+            self.on_stores(lambda fleet, *_, seed=seed: case(fleet, seed), seed=seed)
+
+    def test_rule_1_a_clear_outlasts_a_late_write_also_after_a_restart(self):
+        def case(fleet, a, b):
+            fleet.prewarm(b, "ben")
+            self.assertFalse(lose_a_write(fleet, a, "ann", "s", None))
+            wait(lambda: fleet.clear(a, "ben", "unused"), "the clear of another key")
+            fleet.restart(a)
+            self.assertFalse(fleet.clear(a))
+            self.assertTrue(fleet.release(a))
+            if hasattr(fleet.store, "bucket"):
+                wait(lambda: len(fleet.store.bucket.packs()) == 1, "a sweep before the last one")
+        self.on_stores(case, REMOTE)
+
+    def test_rule_2_a_pending_clear_finishes_after_a_restart_and_for_a_sleeping_model(self):
+        def case(fleet, a, b):
+            prompts = [fleet.prewarm(b, who, salt) for who in KEYS for salt in SALTS]
+            fleet.disturb(a, "cut")
+            self.assertFalse(fleet.clear(a, "ann", "s"))
+            fleet.restart(a, sleeps=True)
+            fleet.clear(a, "ben")
+            self.assertEqual([prompt.is_promised for prompt in prompts], [False, True, True, True])
+        self.on_stores(case)
+
+    def test_rule_3_a_server_that_deletes_nothing_reports_versions_too(self):
+        def case(fleet, a, b):
+            retain(fleet, hides_settings=True)
+            fleet.prewarm(a)
+            for member in (a, b):
+                wait(lambda: fleet.clear(member), "the clear")
+            wait(lambda: "allow s3:GetLifecycleConfiguration" in b.server.log_text(), "the warning")
+        self.on_stores(case, ["bucket"])
+
+    def test_rule_4_only_a_saved_block_ends_a_failure_of_writes(self):
+        def case(fleet, a, _):
+            fail_writes(fleet, a)
+            for salt in ("one", "two"):  # Each begins with a note, which works.
+                fleet.check_health()
+                fleet.prewarm(a, PROBE_KEY, salt)
+            self.assertNotIn("again", a.server.log_text())
+            fleet.release(a)
+            self.assertFalse(fleet.is_up(a))
+            wait(lambda: fleet.prewarm(a).is_saved and fleet.is_up(a), "a saved block")
+        self.on_stores(case)
+
+    def test_rule_5_a_reply_that_trickles_ends(self):
+        def case(fleet, a, _):
+            fleet.prewarm(a)
+            fleet.disturb(a, "trickle")
+            self.assertFalse(fleet.clear(a, salt=""))
+            wait(lambda: fleet.pending_count(a) == 0, "the second attempt")
+        self.on_stores(case, REMOTE)
+
+    def test_rule_5_a_large_clear_runs_in_parallel_and_holds_up_no_other_key(self):
+        def case(fleet, a, b):
+            for salt in range(40):
+                fleet.prewarm(b, "ann", str(salt))
+            anns = {key.split("/")[0] + "/" for key in fleet.store.bucket.packs()}
+            fleet.prewarm(b, "ben")
+            a.link.front.rule = lambda request: s3_mock.TRICKLE if request.key in anns else None
+            self.assertFalse(fleet.clear(a, "ann"))
+            wait(lambda: fleet.clear(a, "ben"), "the other key's clear")
+            self.assertGreater(len(anns & {request.key for request in a.link.front.requests}), 3)
+            self.assertEqual(len(fleet.store.bucket.packs()), len(anns))
+            a.link.front.pass_all()
+        self.on_stores(case, ["bucket"])
+
+    def test_rule_6_prewarming_names_the_store_that_lacks_its_kv(self):
+        def case(fleet, a, _):
+            fleet.disturb(a, "throttle")
+            wait(lambda: fleet.prewarm(a).is_saved, "a saved prompt")
+            fleet.disturb(a, "cut_writes")
+            self.assertFalse(fleet.prewarm(a).is_saved)
+        self.on_stores(case)
+
+
+if __name__ == "__main__":
+    unittest.main()
