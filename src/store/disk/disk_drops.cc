@@ -104,7 +104,8 @@ void DiskDrops::Delete(const Turn& turn) {
     for (std::filesystem::directory_iterator file(folder, error), end; !error && file != end;
          file.increment(error)) {
       if (count == kDeletedFilesInTurn) return;
-      if (::unlink(file->path().c_str()) == 0) ++count;
+      std::error_code ignored;  // It recurs below.
+      if (std::filesystem::remove(file->path(), ignored)) ++count;
     }
     std::filesystem::remove_all(folder, error);
     MutexLock lock(mutex_);
