@@ -6,16 +6,24 @@ The model knows only what clients were told. A new server without faults says wh
 import contextlib
 import dataclasses
 import itertools
+import os
 import pathlib
 import tempfile
+import time
 
-from contract_fleet import KEYS, Member, wait
+from cli_harness import wait_until
+from contract_fleet import KEYS, Member
 from kv_contract_stores import let_lost_writes_expire
 from route_harness import key
 from server_harness import Server
 
 PROBE_KEY = "probe"  # It is never cleared.
 PROMPT_TOKENS, WHOLE_TOKENS = 65, 64
+WAIT_LIMIT_S = int(os.environ.get("KVASIR_TEST_WAIT_S", 120))  # A planted bug makes some waits endless.
+
+
+def wait(condition, what):
+    return wait_until(lambda: condition() or time.sleep(0.2), what, WAIT_LIMIT_S)
 
 
 @dataclasses.dataclass

@@ -13,8 +13,8 @@ import unittest
 
 import s3_mock
 from contract_faults import use_private_mounts
-from contract_fleet import KEYS, wait
-from kv_contract_fleet import PROBE_KEY, Fleet
+from contract_fleet import KEYS
+from kv_contract_fleet import PROBE_KEY, Fleet, wait
 from kv_contract_stores import STORES
 from route_harness import FleetTest
 

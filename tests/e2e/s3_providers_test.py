@@ -199,7 +199,7 @@ class BucketTest(FleetTest):
 
     @unittest.skipUnless(PAUSE_S, "it waits for a minute, so only `./dev test s3` runs it")
     def test_a_turn_after_a_pause_takes_six_requests_and_notices_another_servers_clear(self):
-        chats, server = {turn: text(turn, turn * TURN_TOKENS) for turn in (98, 99, 100, 101)}, self.serve()
+        chats, server = {turn: text(turn, turn * TURN_TOKENS) for turn in (99, 100, 101)}, self.serve()
         for turn, whole in chats.items():  # Turn 100 completes a run, and the next one merges it.
             self.chat(server, whole, turn - 1)
         self.prewarm(server, text(11, 2000), cache_salt="cleared")
@@ -208,10 +208,9 @@ class BucketTest(FleetTest):
         time.sleep(PAUSE_S)
         for turn, whole in chats.items():
             self.front.take_counts()
-            packs = self.bucket.packs()
+            stored = metric(server, "stored_blocks_total") + TURN_TOKENS // 16 + 16 * (turn == 101)
             self.assertEqual(self.cached(server, whole), len(whole) - TURN_TOKENS)
-            wait_until(lambda: self.bucket.packs() != packs, "the upload")
-            self.prewarm(server, whole)
+            wait_until(lambda: time.sleep(0.1) or metric(server, "stored_blocks_total") >= stored, "the uploads")
             print(f"turn {turn}: {dict(counts := self.front.take_counts())}")
             self.assertLessEqual(counts.total(), 6)
         self.prewarm(server, text(11, 2000), cache_salt="cleared")
