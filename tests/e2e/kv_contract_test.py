@@ -96,6 +96,11 @@ class KvContractTest(FleetTest):
             for _ in range(STEP_COUNT):
                 take_any_step(fleet, draw)
                 fleet.check_health()
+            fleet.settle()
+            member, who = draw.choice(fleet.members), draw.choice(KEYS)  # Chance seldom leaves a clear to a sleeping model.
+            fleet.disturb(member, "cut")
+            fleet.clear(member, who, draw.choice([*SALTS, None]))
+            fleet.restart(member, sleeps=True)
 
         for seed in range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1):
             self.on_stores(lambda fleet, *_, seed=seed: case(fleet, seed), seed=seed)
