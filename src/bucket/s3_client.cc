@@ -45,19 +45,19 @@ void S3Client::Send(S3Request request) {
   has_new_calls_ = true;
 }
 
-void S3Client::ListMore(Listing listing, S3Page so_far, int page_count, ListDone done) {
-  const auto take = [this, listing, so_far = std::move(so_far), page_count,
+void S3Client::ListMore(const Listing& listing, S3Page so_far, int page_count, ListDone done) {
+  const auto take = [this, rest = listing, so_far = std::move(so_far), page_count,
                      done = std::move(done)](const StatusOr<S3Page>& page) mutable {
     if (!page.ok()) return done(page);
-    if (!page->next.empty() && page->next == listing.page) {
+    if (!page->next.empty() && page->next == rest.page) {
       return done(Internal("its listing repeats a page"));
     }
     so_far.objects.insert(so_far.objects.end(), page->objects.begin(), page->objects.end());
     so_far.folders.insert(so_far.folders.end(), page->folders.begin(), page->folders.end());
-    listing.page = so_far.next = page->next;
+    rest.page = so_far.next = page->next;
     const bool is_full = so_far.objects.size() + so_far.folders.size() >= kMaxPageKeys;
     if (page->next.empty() || is_full || page_count == kMaxJoinedPages) return done(so_far);
-    ListMore(std::move(listing), std::move(so_far), page_count + 1, std::move(done));
+    ListMore(rest, std::move(so_far), page_count + 1, std::move(done));
   };
   Send(ListRequest(listing, kMaxPageKeys, take));
 }

@@ -71,7 +71,7 @@ class S3Client {
   };
 
   S3Request ListRequest(const Listing& listing, int max_keys, ListDone done);
-  void ListMore(Listing listing, S3Page so_far, int page_count, ListDone done);
+  void ListMore(const Listing& listing, S3Page so_far, int page_count, ListDone done);
   void Probe();
   std::optional<S3Reply> Advance(Call& call, const std::map<void*, int>& results, TimeUs now);
   void StartCalls(TimeUs now);
