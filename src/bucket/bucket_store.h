@@ -12,7 +12,7 @@
 #include <atomic>
 #include <cstddef>
 #include <memory>
-#include <optional>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -43,6 +43,7 @@ class BucketStore final : public ThreadedStore {
   ~BucketStore() override { Stop(); }
 
   bool is_bucket() const override { return true; }
+  bool is_read_only() const override { return read_only_; }
   void Flush() override;
   void DropRoot(const BlockHash& root) override;
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
@@ -57,13 +58,13 @@ class BucketStore final : public ThreadedStore {
   void Take(StoreLoad load, TimeUs now) override { loader_.Load(std::move(load)); }
   void Take(StoreOffer offer, TimeUs now) override;
   void Take(const StoreErase& erase, TimeUs now) override {}  // Only responses are erased singly.
-  void BeginDrop(const BlockHash& stored_root, TimeUs at) override { next_drop_ = stored_root; }
-  void BeginSearch() override;
+  void BeginDrop(const Drop& drop) override;
+  void BeginSearch(const std::shared_ptr<OwnerlessSearch>& search) override;
   Condition Turn(TimeUs now) override;
   TimeUs AddEvents(TimeUs now, std::vector<pollfd>* events) override;
   void EndPauses() override { client_.EndPause(); }
-  void Sweep(const BlockHash& stored_root);
   void CheckSettings();
+  std::string WhatItRetains() const;  // Thread: any.
 
   const BucketAddress address_;
   const bool read_only_;
@@ -73,7 +74,6 @@ class BucketStore final : public ThreadedStore {
   PackWriter writer_;
   BucketSweeper sweeper_;
   std::atomic<bool> flushes_{false};
-  std::optional<BlockHash> next_drop_;  // It waits for this server's uploads.
   bool has_checked_settings_ = false;
 };
 

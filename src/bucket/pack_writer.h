@@ -3,23 +3,29 @@
 // Blocks are copied into staging memory, so that the engine's scarce buffers are free at once. When
 // that memory is full, a pack keeps the engine's buffers, which slows the offers down. A pack is
 // uploaded when its run is complete, when it has not grown for ten seconds, or after a flush.
+// The end of a run that an earlier pack has begun waits too, and so does a merged run. Packs that
+// wait join their root's next batch, so a turn of a chat needs only one.
 //
-// Invariant: the note of a root's owners is written before each batch of its packs. Another server's
-//            clear may have deleted the last one.
+// Invariant: the note of a root's owners is written or seen before each batch of its packs. Another
+//            server's clear may have deleted it. Some providers allow one write a second to a key,
+//            so a note that was just written, or whose write is throttled, is only read.
 // Thread:    the store's.
 #ifndef KVASIR_BUCKET_PACK_WRITER_H_
 #define KVASIR_BUCKET_PACK_WRITER_H_
 
+#include <atomic>
 #include <cstddef>
+#include <deque>
 #include <functional>
 #include <list>
 #include <map>
 #include <memory>
-#include <set>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 #include "base/lru_cache.h"
 #include "bucket/pack_index.h"
 #include "bucket/s3_client.h"
@@ -27,6 +33,7 @@
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/root_owners.h"
+#include "store/threaded_store.h"
 
 namespace kvasir {
 
@@ -35,13 +42,11 @@ class PackWriter {
   struct Options {
     std::shared_ptr<BlockBuffers> staging;
     std::shared_ptr<const RootOwners> owners;
-    // Nothing is written under a root for which it returns true.
-    std::function<bool(const BlockHash& root)> is_being_dropped;
   };
 
-  // The references must outlive it.
-  PackWriter(Options options, S3Client& client, PackIndex& index, const BlockCodec& codec,
-             StoreNumbers& totals);
+  // The references must outlive it. Nothing is written under a root that `store` is dropping.
+  PackWriter(Options options, ThreadedStore& store, S3Client& client, PackIndex& index,
+             const BlockCodec& codec, StoreNumbers& totals);
 
   void Add(StoreOffer offer, TimeUs now);
   // The open packs go as soon as their offers pause.
@@ -52,16 +57,16 @@ class PackWriter {
   void Work(TimeUs now);
 
   TimeUs NextDue() const;
-  bool idle() const { return open_.empty() && writing_.empty(); }
-  // Whether a write under a dropped root is still in flight.
-  bool DelaysDrop() const;
+  bool idle() const { return open_.empty() && request_count_ == 0; }
+  // OK once every renewal that has failed has been repeated with success.
+  const Status& renewal_failure() const { return renewal_failure_; }
 
  private:
   struct Staged {
     BlockHash root;
     Pack pack;
     std::vector<BlockBuffer> blocks = {};
-    std::vector<std::shared_ptr<const void>> receipts = {};
+    std::vector<std::shared_ptr<std::atomic<bool>>> receipts = {};
     bool borrows = false;  // It has buffers of the engine.
     TimeUs grown_at = 0;
     TimeUs due_at = 0;
@@ -69,19 +74,28 @@ class PackWriter {
 
   std::string NoteKey(const BlockHash& root) const;
   void AfterNote(const BlockHash& root, std::function<void(bool may_write)> then);
-  void Write(const BlockHash& root, S3Request request, std::function<void(bool)> done);
+  void WriteNote(const BlockHash& root, const std::string& key, bool is_missing);
+  void ReadNote(const BlockHash& root, const std::string& key);
+  void EndNote(const BlockHash& root, const std::string& key, bool is_there);
+  void Renew(const BlockHash& root, const std::string& key, bool is_repeated);
+  void Send(const BlockHash& root, S3Request request, std::function<void(const S3Reply&)> done);
   void Upload(const std::shared_ptr<Staged>& staged);
   void End(const Staged& staged, bool is_saved);
 
   const Options options_;
+  ThreadedStore& store_;
   S3Client& client_;
   PackIndex& index_;
   const BlockCodec& codec_;
   StoreNumbers& totals_;
-  std::list<std::shared_ptr<Staged>> open_;  // The oldest first.
-  std::multiset<BlockHash> writing_;         // The root of each write in flight.
+  std::list<std::shared_ptr<Staged>> open_;                                    // The oldest first.
+  size_t request_count_ = 0;                                                   // In flight.
   std::map<std::string, std::vector<std::function<void(bool)>>> after_notes_;  // By note.
-  LruCache<std::string, bool> written_notes_{4096};
+  LruCache<std::string, TimeUs> written_notes_{4096};
+  std::deque<std::pair<BlockHash, std::string>> failed_renewals_;  // Roots and keys.
+  Status renewal_failure_;
+  bool repeats_renewal_ = false;  // One at a time.
+  GrowingPause renewal_pause_{1'000'000, 30'000'000};
 };
 
 }  // namespace kvasir

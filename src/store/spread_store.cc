@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/strings.h"
 #include "base/unix_time.h"
 #include "store/threaded_store.h"
 
@@ -610,6 +611,10 @@ std::vector<StoreMember> SpreadStore::members() const {
     if (!owned.has_left || member.problem.empty()) members.push_back(std::move(member));
   }
   return members;
+}
+
+std::string SpreadStore::address() const {
+  return JoinTexts(members(), ",", &StoreMember::address);
 }
 
 StoreNumbers SpreadStore::numbers() const {
