@@ -11,7 +11,6 @@
 #include "api/cache/owned_roots.h"
 #include "api/handlers.h"
 #include "base/counted.h"
-#include "door/idle_stream.h"
 #include "text/utf8.h"
 #include "wire/frames.h"
 
@@ -22,21 +21,8 @@ namespace {
 constexpr size_t kDivergenceTokens = 12;
 // How long a document waits when it has found the engine's queue full.
 constexpr std::chrono::milliseconds kFullQueuePause{50};
-// How often a stream is checked for silence. Agents give up on one without events, comments or not.
-constexpr std::chrono::seconds kKeepAlivePause{5};
-// An empty event waits for so many pauses, because benchmarks take it for the first token.
-constexpr int kPausesPerEmptyEvent = 3;
-// How often a whole reply shows that the engine advances. The process that faces the client decides
-// which of these pulses become spaces.
-constexpr std::chrono::milliseconds kPulsePause{250};
-// Pulses end so long after the last progress. A step of prefill on a slow CPU can take a minute.
-constexpr TimeUs kStalledUs = 120'000'000;
-// Until then, the engine's refusal of a stream keeps its status. Later it becomes an event.
-constexpr std::chrono::seconds kAcceptPatience{10};
 // A sequence's matcher of stop strings takes this much for each of their bytes.
 constexpr size_t kStopStateBytes = 30;
-// More than the tokens of a step take. Pieces that repeat a prompt or the request can be larger.
-constexpr size_t kLargePieceBytes = 256 << 10;
 
 // `start` is on the steady clock, as HttpRequest::received_us.
 double SecondsSince(TimeUs start) {
@@ -48,11 +34,6 @@ ApiError ShuttingDown() { return NotAvailable("The server is shutting down"); }
 bool AsksForExplanation(const HttpRequest& request) {
   const std::string* value = request.headers.Find("X-Kvasir-Explain");
   return value != nullptr && *value == "1";
-}
-
-// A router passes a refused request to another server, but only if its reply has not begun.
-bool MayGoElsewhere(const ApiCall& call, bool is_routed) {
-  return is_routed && call.service.options().parent_pass.empty();
 }
 
 Output OutputOf(const GenerationParameters& parameters) {
@@ -160,7 +141,8 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
   if (!self->parameters_.no_store) NoteUseOfRoot(call, self->root_);
-  if (self->parameters_.stream) headers.Add(kPromptTokensField, std::to_string(expected.prompt));
+  self->delivery_ = Delivery::For(self->call_, self->generation_, *self->writer_, self->events_,
+                                  self->FramesForRouter());
   if (!self->HoldMemory()) return;
   call.exchange->OnDisconnect([weak = std::weak_ptr<GenerationExchange>(self)] {
     if (const auto alive = weak.lock()) alive->OnDisconnect();
@@ -170,20 +152,16 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
        call.tenant, RouterClientOf(call.request()).id, call.request().received_us, expected.prompt},
       self->parts_.size());
   self->unaccepted_count_ = self->has_documents_ ? 1 : self->unsent_.size();
-  if (self->unsent_.empty()) {
-    self->OpenReply();
-  } else if (!self->parameters_.stream) {
-    self->Tick(kPulsePause);
-  } else if (!MayGoElsewhere(call, self->is_framed())) {
-    // The engine accepts requests only between steps, and a step may outlast the client's patience.
-    call.exchange->OnDeadline(kAcceptPatience, [weak = self->weak_from_this()] {
-      const std::shared_ptr<GenerationExchange> late = weak.lock();
-      if (late == nullptr || late->open_ || late->over_) return;
-      late->OpenReply();
-      late->Send(kMoreFrames, late->events_.Take());
-    });
-  }
+  self->unsent_.empty() ? self->OpenReply() : self->Tick(self->delivery_->pause());
   self->Advance();
+}
+
+std::optional<RouterFrames> GenerationExchange::FramesForRouter() {
+  if (!is_framed()) return std::nullopt;
+  HttpHeaders headers = {{kAnswersField, bookmarks_->answers_tag()}};
+  if (retry_.has_value())
+    headers.Add(kContinuationsField, std::to_string(retry_->max_continuations));
+  return RouterFrames{*bookmarks_, [this] { return Charge(); }, std::move(headers)};
 }
 
 std::optional<ApiError> GenerationExchange::BeginBookmarks() {
@@ -354,7 +332,6 @@ void GenerationExchange::OnEvents(size_t index) {
   }
   if (batch.rejected.has_value()) return OnRefused(index, *batch.rejected);
   if (batch.end.has_value()) max_running_ = std::min(max_running_ + 1, kMaxEnginePrompts);
-  if (batch.progress.has_value() || !batch.events.empty()) progress_at_ = call_.model->clock->Now();
   if (batch.progress.has_value() && !part.is_counted) part.progress = batch.progress;
   for (TokenEvent& event : batch.events) part.held.push_back(std::move(event));
   if (open_) {
@@ -364,7 +341,7 @@ void GenerationExchange::OnEvents(size_t index) {
     OpenReply();
   }
   key_use_.Reserve(Charge().After(paid_tokens_));
-  Send(kMoreFrames, events_.Take());
+  delivery_->Flush();
   if (HoldMemory()) Advance();
 }
 
@@ -389,62 +366,29 @@ void GenerationExchange::OnDisconnect() {
 void GenerationExchange::OpenReply() {
   open_ = true;
   call_.service.abandoned().CountResumed(resumed_tokens_);
-  if (parameters_.stream || is_framed()) {
-    // Proxies must neither keep nor collect the events.
-    HttpHeaders headers = {{"Cache-Control", "no-cache"}, {"X-Accel-Buffering", "no"}};
-    if (is_framed()) headers.Add(kAnswersField, bookmarks_->answers_tag());
-    if (retry_.has_value())
-      headers.Add(kContinuationsField, std::to_string(retry_->max_continuations));
-    call_.exchange->StartStream(
-        200, parameters_.stream ? call_.route.protocol->framing.content_type : kWholeFramesType,
-        headers);
-  }
-  if (parameters_.stream) {
-    if (call_.begun == nullptr) writer_->Open(events_);
-    KeepAlive(events_.sent());
-  }
+  delivery_->Open();
+  Tick(delivery_->pause());
   for (size_t i = 0; i < parts_.size(); ++i) TakeEvents(i);
 }
 
 void GenerationExchange::Tick(std::chrono::milliseconds pause) {
   call_.exchange->OnDeadline(pause, [self = shared_from_this()] {
     if (self->over_) return;
-    self->Tick(kPulsePause);
-    const bool advances = self->progress_at_.has_value() &&
-                          self->call_.model->clock->Now() < *self->progress_at_ + kStalledUs;
-    // A request with a deadline keeps its status for the 504.
-    if (advances && self->open_ && self->deadline_ == kNever) {
-      self->is_framed()
-          ? self->call_.exchange->Write(FormatFrame(kMoreFrames, "", "", self->Charge()))
-          : self->call_.exchange->KeepAlive();
+    Delivery& delivery = *self->delivery_;
+    self->Tick(delivery.pause());
+    if (self->open_) {
+      delivery.ShowLife();
+    } else if (delivery.OpensUnaccepted()) {
+      self->OpenReply();
+      delivery.Flush();
     }
     self->Advance();
   });
 }
 
-// Tick uses the same timer, but never for a stream.
-void GenerationExchange::KeepAlive(uint64_t sent, int idle_pauses) {
-  call_.exchange->OnDeadline(
-      kKeepAlivePause, [weak = weak_from_this(), sent, idle = idle_pauses + 1] {
-        const std::shared_ptr<GenerationExchange> self = weak.lock();
-        if (self == nullptr || self->over_) return;
-        if (self->events_.sent() != sent || self->call_.exchange->queued_bytes() > 0) {
-          return self->KeepAlive(self->events_.sent());
-        }
-        if (idle % kPausesPerEmptyEvent == 0 && TakesEmptyEvents(self->call_.request())) {
-          self->writer_->SendEmptyEvent();
-        } else {
-          self->writer_->KeepAlive();
-        }
-        self->Send(kMoreFrames, self->events_.Take());
-        self->KeepAlive(self->events_.sent(), idle);
-      });
-}
-
 void GenerationExchange::TakeEvents(size_t index) {
-  if (const auto progress = std::exchange(parts_[index].progress, std::nullopt)) {
-    if (parameters_.stream && parameters_.return_progress) writer_->ShowProgress(index, *progress);
-  }
+  if (const auto progress = std::exchange(parts_[index].progress, std::nullopt))
+    delivery_->ShowProgress(index, *progress);
   for (TokenEvent& event : std::exchange(parts_[index].held, {})) {
     if (!event.of_prompt && !has_documents_) ObserveToken(index, event);
     if (bookmarks_.has_value()) {
@@ -487,34 +431,10 @@ void GenerationExchange::Write(size_t index, TokenEvent&& event) {
   writer_->AddToken(index, std::move(event));
 }
 
-void GenerationExchange::Send(int status, std::string bytes) {
-  if (is_framed()) bytes = bookmarks_->TakeFrame(status, bytes, Charge());
-  outbox_ += bytes;
-  if (over_ || !outbox_.empty()) SendOutbox();
-}
-
-// The HTTP server takes a client for which several large pieces wait to be too slow, however fast it
-// reads. So a large piece waits here until the client has read the earlier ones.
-void GenerationExchange::SendOutbox() {
-  if (awaits_client_) return;
-  if (outbox_.size() > kLargePieceBytes && call_.exchange->queued_bytes() > 0) {
-    awaits_client_ = true;
-    return call_.exchange->OnFlushed([self = shared_from_this()] {
-      self->awaits_client_ = false;
-      self->SendOutbox();
-    });
-  }
-  call_.exchange->Write(std::exchange(outbox_, {}));
-  if (over_ && !storing_ && !handed_over_) call_.exchange->Finish();
-}
-
 bool GenerationExchange::HoldMemory() {
   if (!call_.exchange->connected()) return true;
-  // A stream's text is charged again while it waits in the connection, whose buffer grows by
-  // doubling. A stream that has no room for that is refused before it begins.
-  const size_t copies = parameters_.stream && !open_ ? 3 : 1;
-  const size_t bytes = request_bytes_ + std::max(copies * writer_->bytes(), outbox_.size()) +
-                       (retry_.has_value() ? bookmarks_->all().size() : 0);
+  const size_t bytes =
+      request_bytes_ + delivery_->bytes() + (retry_.has_value() ? bookmarks_->all().size() : 0);
   if (generation_.turn != nullptr) {
     if (!call_.Hold(bytes + generation_.turn->bytes()).has_value()) return true;
     generation_.turn = nullptr;  // No request fails for the sake of reading ahead.
@@ -541,21 +461,11 @@ void GenerationExchange::Fail(const ApiError& error) {
   for (Part& part : parts_) part.stream = nullptr;
   if (!open_) return call_.Fail(error);
   if (is_framed() && call_.service.draining() && error.status == ShuttingDown().status) {
-    handed_over_ = true;
     call_.exchange->OnDisconnect([self = shared_from_this()] {});  // Keeps the answer listed.
-    Send(kHandedOver, "");
+    delivery_->HandOver();
     return RecordEnd(kHandedOver, Total(), "handed over to the router");
   }
-  const Protocol& protocol = *call_.route.protocol;
-  if (parameters_.stream) {
-    events_.Send("error", protocol.error_event(error, events_.sent()));
-    writer_->Fail(error);
-    Send(error.status, events_.Take().append(protocol.framing.end));
-  } else if (is_framed()) {
-    Send(error.status, protocol.error_body(error));
-  } else {
-    call_.SendError(error);
-  }
+  delivery_->Fail(error);
   RecordEnd(error.status, Total(), error.message);
 }
 
@@ -613,23 +523,15 @@ void GenerationExchange::Complete() {
                        total.prefill_us, total.decode_us});
   std::optional<StoredReply> stored = writer_->TakeStored();
   if (!stored.has_value()) return SendEnd(std::move(whole));
-  storing_ = true;
   ResponsesOf(call_).Store(
       parameters_.cache_salt, stored->id, std::move(stored->record),
       [self = shared_from_this()](bool kept) { self->SendEnd(self->writer_->FinishStored(kept)); });
 }
 
 void GenerationExchange::SendEnd(std::string whole) {
-  storing_ = false;
   announced_.reset();
   if (retry_.has_value() && call_.exchange->Abandoned()) KeepForRetry();
-  if (parameters_.stream) {
-    Send(200, events_.Take().append(call_.route.protocol->framing.end));
-  } else if (is_framed()) {
-    Send(200, std::move(whole));
-  } else {
-    call_.exchange->Reply(200, "application/json", std::move(whole));
-  }
+  delivery_->Finish(std::move(whole));
   RecordEnd(call_.exchange->status(), Total(), "");
   if (generation_.turn != nullptr) PredictNextTurn();
 }

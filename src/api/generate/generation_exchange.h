@@ -1,5 +1,5 @@
 // GenerationExchange: the life of one HTTP request that generates: from its tokenized prompts
-// through the engine to a ReplyWriter, whose reply it sends whole or streamed.
+// through the engine to a ReplyWriter, whose reply a Delivery sends.
 //
 // One HTTP request may hold several prompts; each is one GenerateRequest, and they are answered
 // together or not at all: nothing of the reply is sent before the engine has taken all of them.
@@ -7,7 +7,6 @@
 // The engine's events come as posts on the exchange's strand.
 // When the client goes away its requests are cancelled at once, and a whole reply is kept for a retry.
 // Only a stream that waits for a long step opens before the engine has taken it.
-// For a router, the reply goes in frames with bookmarks (wire/frames.h).
 // Owned by the wakers of its token streams until the last one ends. Thread: the exchange's strand.
 #ifndef KVASIR_API_GENERATE_GENERATION_EXCHANGE_H_
 #define KVASIR_API_GENERATE_GENERATION_EXCHANGE_H_
@@ -23,6 +22,7 @@
 #include <vector>
 
 #include "api/call.h"
+#include "api/generate/delivery.h"
 #include "api/handover/bookmarks.h"
 #include "protocol/generation.h"
 #include "protocol/reply_writer.h"
@@ -77,6 +77,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   // Keeps the answer for a retry. Later calls add the tokens that have come since.
   void KeepForRetry();
   bool is_framed() const { return listing_ != nullptr; }
+  std::optional<RouterFrames> FramesForRouter();
   // Ends the parts when the stores have their KV. Fail then gives the answer to the router.
   void HandOver();
   GenerateRequest RequestFor(size_t index);
@@ -86,18 +87,11 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void OnRefused(size_t index, const Status& status);
   void OnDisconnect();
   void OpenReply();
-  // Lets the writer show life until the stream ends, whenever no event has followed the first `sent`.
-  // It has had only keep-alives for `idle_pauses` pauses.
-  void KeepAlive(uint64_t sent, int idle_pauses = 0);
-  // Until a whole reply ends: submits waiting documents again, and shows that the engine advances.
+  // Until the reply ends: lets it show life, and submits waiting documents again.
   void Tick(std::chrono::milliseconds pause);
   void TakeEvents(size_t index);
   void ObserveToken(size_t index, const TokenEvent& event);
   void Write(size_t index, TokenEvent&& event);
-  // Adds bytes for the client to the outbox, and sends it. `status` is that of a frame.
-  void Send(int status, std::string bytes);
-  // Sends the bytes of the stream, and ends it if the reply is over.
-  void SendOutbox();
   // Charges the server's memory budget. False: the request has failed.
   bool HoldMemory();
   void CancelAll();
@@ -135,18 +129,14 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   std::optional<RequestId> group_;
   std::shared_ptr<RunningRequest> shown_;             // Until the reply is over.
   std::optional<Bookmarks> bookmarks_;                // For a router or a retry.
-  std::shared_ptr<const Handovers::Answer> listing_;  // Only for a router, like the next two.
+  std::shared_ptr<const Handovers::Answer> listing_;  // Only for a router, like the next.
   bool leaving_ = false;                              // HandOver was called.
-  bool handed_over_ = false;                          // The router ends the connection.
-  std::optional<BlockHash> last_block_;               // From submitting the first prompt.
-  std::string outbox_;                     // Events that the HTTP server does not have yet.
-  bool awaits_client_ = false;             // They wait until the client has read the earlier ones.
+  std::unique_ptr<Delivery> delivery_;
+  std::optional<BlockHash> last_block_;    // From submitting the first prompt.
   bool open_ = false;                      // The engine has accepted it, or its stream has begun.
   std::shared_ptr<const void> announced_;  // From ResponseShelf::Announce.
-  bool storing_ = false;  // The end of the reply waits until a store has the response.
-  bool over_ = false;     // The reply is complete or has failed.
+  bool over_ = false;                      // The reply is complete or has failed.
 
-  std::optional<TimeUs> progress_at_;     // On the engine's clock.
   std::optional<AbandonedAnswer> retry_;  // Set if a retry may continue the answer.
   bool is_kept_ = false;
   uint64_t resumed_tokens_ = 0;  // From abandoned attempts.
