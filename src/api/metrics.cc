@@ -25,6 +25,7 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_engine_requests_timed_out_total", "Requests that passed their deadline",
                s.timed_out);
   out->Counter("kvasir_engine_preemptions_total", "Sequences that were preempted", s.preemptions);
+  out->Counter("kvasir_engine_yields_total", "Sequences that gave way to another key", s.yields);
   out->Counter("kvasir_engine_recomputed_tokens_total",
                "Tokens that preempted sequences computed again", s.recomputed_tokens);
   out->Counter("kvasir_engine_dedupe_waits_total",

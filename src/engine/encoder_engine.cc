@@ -2,7 +2,9 @@
 
 #include <algorithm>
 #include <cmath>
+#include <map>
 #include <set>
+#include <utility>
 
 #include "engine/scheduler/scheduler_options.h"
 
@@ -74,22 +76,40 @@ void EncoderEngine::QueueNextText(Request& request) {
     request_count += other->want.client == request.want.client;
   }
   const uint32_t tokens = request.want.prompt.texts[request.next].token_count;
-  request.due = LaneOf(request).virtual_time + tokens * clients.size() * request_count;
+  request.queued_at = LaneOf(request).virtual_time;
+  request.cost = tokens * clients.size() * request_count;
 }
 
-// Only requests with the best priority compete. Others join them by ageing, for one text.
-std::shared_ptr<EncoderEngine::Request> EncoderEngine::NextInLine(const Lane& lane, TimeUs now) {
+// Only a client's requests with its best priority compete. Its others join them by ageing, for one text.
+std::shared_ptr<EncoderEngine::Request> EncoderEngine::NextInLine(const Lane& lane, TimeUs now,
+                                                                  uint64_t* due) {
+  constexpr TimeUs kHeadStartUs = 1'000'000;
+  std::map<std::pair<uint32_t, uint64_t>, int32_t> best_of_client;
   int32_t best = INT32_MAX;
   for (const auto& request : requests_) {
-    if (request->waits()) best = std::min(best, request->want.priority);
+    if (!request->waits()) continue;
+    const GenerateRequest& want = request->want;
+    int32_t& own = best_of_client.try_emplace({want.tenant, want.client}, INT32_MAX).first->second;
+    own = std::min(own, want.priority);
+    best = std::min(best, own);
+  }
+  std::set<uint32_t> worse_keys;
+  for (const auto& [client, own] : best_of_client) {
+    if (own > best) worse_keys.insert(client.first);
   }
   std::shared_ptr<Request> first;
   for (const auto& request : requests_) {
+    if (!request->waits() || &LaneOf(*request) != &lane) continue;
+    const int32_t own = best_of_client.at({request->want.tenant, request->want.client});
     const int64_t age =
         std::max<TimeUs>(0, now - request->waits_since) / SchedulerOptions().ageing_us;
-    if (!request->waits() || &LaneOf(*request) != &lane) continue;
-    if (request->want.priority - age > best) continue;
-    if (first == nullptr || request->due < first->due) first = request;
+    if (request->want.priority - age > own) continue;
+    if (own > best && now < request->arrived_at + kHeadStartUs) continue;
+    const uint64_t end =
+        request->queued_at + request->cost * (own > best ? 2 * worse_keys.size() : 1);
+    if (first != nullptr && end >= *due) continue;
+    first = request;
+    *due = end;
   }
   return first;
 }
@@ -100,7 +120,8 @@ void EncoderEngine::StartBatch(Lane& lane, TimeUs now) {
   if (std::ranges::any_of(lane.texts, is_needed)) return;
   lane = {.job = nullptr, .texts = {}, .virtual_time = lane.virtual_time};
   std::vector<EncoderText> batch;
-  while (const std::shared_ptr<Request> request = NextInLine(lane, now)) {
+  uint64_t due = 0;
+  while (const std::shared_ptr<Request> request = NextInLine(lane, now, &due)) {
     const Prompt& prompt = request->want.prompt;
     const auto [count, second_segment, unpooled_tokens] = prompt.texts[request->next];
     if (!batch.empty() && lane.tokens + count > encoder_.batch_tokens()) break;
@@ -116,7 +137,7 @@ void EncoderEngine::StartBatch(Lane& lane, TimeUs now) {
     lane.texts.emplace_back(request, request->next);
     ++request->next;
     lane.tokens += count;
-    lane.virtual_time = std::max(lane.virtual_time, request->due);
+    lane.virtual_time = std::max(lane.virtual_time, due);
     if (request->waits()) QueueNextText(*request);
   }
   if (batch.empty()) return;

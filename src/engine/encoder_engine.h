@@ -7,6 +7,7 @@
 // Searches, which are requests with few tokens, have a lane of their own. The batches of the two
 // lanes advance in turns and share the work equally, so a search never waits for a whole batch of
 // documents. Within a lane, priority decides, and then fair queueing by key, client and request.
+// But after a second, the keys and clients with worse priorities get a third of the work together.
 // Thread: Run and RunOnce by one thread; everything else by any.
 #ifndef KVASIR_ENGINE_ENCODER_ENGINE_H_
 #define KVASIR_ENGINE_ENCODER_ENGINE_H_
@@ -43,11 +44,13 @@ class EncoderEngine final : public RequestEngine {
   struct Request {
     GenerateRequest want;
     std::shared_ptr<TokenStream> stream;  // Null once the request has ended.
-    TimeUs waits_since = 0;               // Its arrival, or the start of its latest text.
+    TimeUs arrived_at = 0;
+    TimeUs waits_since = arrived_at;  // Or the start of its latest text.
     TimeUs started_at = kNever;
     RequestSummary summary = {};  // Its prompt_tokens are those of the started texts.
     uint32_t next = 0;            // The first text that has not been started.
-    uint64_t due = 0;             // That text's virtual finish time.
+    uint64_t queued_at = 0;       // That text's virtual start time,
+    uint64_t cost = 0;            // and its virtual length.
 
     bool waits() const { return stream != nullptr && next < want.prompt.texts.size(); }
   };
@@ -64,7 +67,8 @@ class EncoderEngine final : public RequestEngine {
   }
   void UpdateRequests(TimeUs now);
   void QueueNextText(Request& request);
-  std::shared_ptr<Request> NextInLine(const Lane& lane, TimeUs now);
+  // Also returns the virtual finish time of its text.
+  std::shared_ptr<Request> NextInLine(const Lane& lane, TimeUs now, uint64_t* due);
   void StartBatch(Lane& lane, TimeUs now);
   void FinishBatch(Lane& lane);
   void End(Request& request, const StatusOr<RequestEnd>& end);

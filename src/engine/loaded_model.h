@@ -58,7 +58,7 @@ struct LoadedModelOptions {
   KvTypes kv_types;
   KvEvict kv_evict = KvCache::Options().evict;
   uint32_t max_sequences = 1;
-  uint32_t held_prefixes = 0;  // Upper limit of sequences that KvCache::Hold has open.
+  uint32_t held_prefixes = 0;  // Further sequences, which compute nothing but keep their KV.
   StepLimits limits;
   // A draft model that must fit to this one, and for which a part of the KV memory is left.
   std::shared_ptr<const DraftOutline> draft;

@@ -85,7 +85,7 @@ OpenNeeds ServerConfig::Needs(bool has_parent) const {
   constexpr uint64_t kHandlerBytes = uint64_t{1} << 30;
   OpenNeeds needs = speculate.Needs();
   needs.max_sequences = max_batch;
-  needs.held_prefixes = StoreLoader::kMaxLoading;
+  needs.held_prefixes = StoreLoader::kMaxLoading + MaxSuspended(max_batch);
   needs.max_logits_rows = Scheduling().max_logits_rows;
   needs.takes_text_encoder = true;
   needs.max_rows = max_batch_tokens;

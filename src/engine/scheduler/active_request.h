@@ -26,11 +26,13 @@
 namespace kvasir {
 
 struct ActiveRequest;
+struct Party;
+struct StoreProbe;
 
 struct Choice {
   enum class State : uint8_t {
     kBehindStem,  // Choice 1.. of a prompt that choice 0, the stem, has not finished reading.
-    kQueued,      // It holds no KV.
+    kQueued,      // It holds no KV, unless it is suspended.
     kRunning,     // It has an open KvCache sequence.
     kDone,
   };
@@ -53,8 +55,17 @@ struct Choice {
   int64_t inherited_rank = INT64_MAX;  // The best of those that wait for its blocks.
   uint32_t pause_at = 0;   // While running: with so many tokens computed, it asks the stores again.
   uint32_t paused_at = 0;  // The block at which it last did so.
+  bool has_run = false;    // It has computed a token here.
+  bool suspended = false;  // While queued: it has given up only its place, and `kv` is still open.
+  bool keeps_memory = false;  // While suspended: others start only if all can run to their ends.
+  bool is_passed = false;     // While queued: it cannot start in this round of admissions.
+  bool has_overtaken = false;  // While queued: it loads its KV before a choice that does not fit.
+  bool yields = false;         // While running: it is to give way at its next block border.
+  uint32_t place_in_key = 0;     // While running: so many of its key's choices rank before it,
+  uint32_t place_in_client = 0;  // and so many of its client's.
 
   // Saving.
+  std::shared_ptr<StoreProbe> probe;
   TimeUs started_at = 0;
   uint32_t listed_blocks = 0;
 
@@ -74,12 +85,18 @@ struct Choice {
   bool is_stream(const KvCache& cache) const {
     return remaining(cache) == 1 && images.ReadyRows(known_tokens() - 1, 1) == 1;
   }
+  // The computed tokens after the last block that a store can have. A staged block gets its name
+  // one token later.
+  static uint32_t BeyondBorder(const KvLayout& layout, uint32_t computed) {
+    return (computed - std::min(computed, layout.staged() ? 1U : 0U)) % layout.block_tokens;
+  }
   KvPrompt prompt() const;  // The known tokens and the names of their blocks.
 };
 
 struct ActiveRequest {
   GenerateRequest want;  // Without its prompt's tokens, which the sequences have.
   std::vector<std::unique_ptr<Choice>> choices;
+  Party* party = nullptr;  // Its client (turns.h).
   uint64_t arrival = 0;  // Order of submission.
   TimeUs submitted_at = 0;
   TimeUs admitted_at = -1;  // When choice 0 was admitted; -1: not yet.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <optional>
+#include <tuple>
 #include <utility>
 
 #include "base/check.h"
@@ -9,9 +10,18 @@
 namespace kvasir {
 namespace {
 
+// How long the stores may take to copy the last blocks of a choice that has given way: for another
+// key's first place, and otherwise.
+constexpr TimeUs kShortSaveUs = 300'000, kLongSaveUs = 2'000'000;
+
 bool CameBefore(const Choice& a, const Choice& b) {
   if (a.request != b.request) return a.request->arrival < b.request->arrival;
   return a.index < b.index;
+}
+
+bool HasPriorityOver(const Choice& a, const Choice& b) {
+  if (a.effective_rank() != b.effective_rank()) return a.effective_rank() < b.effective_rank();
+  return CameBefore(a, b);
 }
 
 // Gives names to the blocks of generated tokens too, so that the choice finds them when it resumes.
@@ -31,8 +41,11 @@ void NameKnownBlocks(Choice& choice, size_t block_tokens) {
 }  // namespace
 
 bool RanksBefore(const Choice& a, const Choice& b) {
-  if (a.effective_rank() != b.effective_rank()) return a.effective_rank() < b.effective_rank();
-  return CameBefore(a, b);
+  const auto order = [](const Choice& choice) {
+    return std::tuple(choice.place_in_key > 0, choice.place_in_client > 0, choice.effective_rank(),
+                      choice.place_in_key);
+  };
+  return order(a) != order(b) ? order(a) < order(b) : CameBefore(a, b);
 }
 
 Admission::Admission(const SchedulerOptions& options, KvCache& kv, BlocksInFlight& in_flight,
@@ -48,32 +61,72 @@ Admission::Admission(const SchedulerOptions& options, KvCache& kv, BlocksInFligh
   // A steady step must not make them grow.
   queue_.reserve(options.max_queue + options.max_batch);
   running_.reserve(options.max_batch);
-  demands_.reserve(options.max_batch);
+  suspended_.reserve(MaxSuspended(options.max_batch) + 1);
+  demands_.reserve(options.max_batch + suspended_.capacity());
 }
 
 // The queue.
 
 void Admission::Enqueue(Choice& choice) {
-  const uint32_t tenant = choice.request->want.tenant;
-  if (tenant >= tenant_running_.size()) tenant_running_.resize(tenant + 1);
+  if (choice.request->party == nullptr) turns_.Join(*choice.request);
   NameKnownBlocks(choice, kv_.layout().block_tokens);
   choice.state = Choice::State::kQueued;
   queue_.push_back(&choice);
 }
 
+void Admission::Dequeue(Choice& choice) {
+  std::erase(queue_, &choice);
+  std::erase(suspended_, &choice);
+  choice.suspended = choice.keeps_memory = choice.has_overtaken = false;
+}
+
 void Admission::Admit(TimeUs now) {
+  turns_.Advance(queue_, now);
   PauseAfterHoles();
+  blocked_ = nullptr;
+  for (Choice* choice : running_) choice->yields = false;
   for (Choice* choice : queue_) {
     if (choice->awaited.has_value() && in_flight_.OwnerOf(*choice->awaited) == nullptr) {
       choice->awaited.reset();
     }
-    choice->waits_for_stores = false;
+    choice->waits_for_stores = choice->is_passed = false;
   }
   if (WaitsForMoreRequests(now)) return;
-  while (Choice* next = NextInLine(now)) {
-    if (!TryStart(*next, now)) break;
+  while (Choice* next = WaitsForSaves(now) ? nullptr : NextInLine(now)) {
+    const Start start = TryStart(*next, now);
+    if (start == Start::kWaitsForStores) break;
+    if (start != Start::kDone) PassOver(*next, start);
   }
   InheritPriorities(now);
+  RankRunning();
+}
+
+// The client's other choices wait behind this one, unless they have their memory and it lacks that.
+void Admission::PassOver(Choice& choice, Start failure) {
+  const bool lacks_memory = failure == Start::kNoMemory;
+  if (lacks_memory && blocked_ == nullptr) blocked_ = &choice;
+  for (Choice* other : queue_) {
+    if (other->request->party != choice.request->party) continue;
+    other->is_passed |= !(lacks_memory && other->suspended);
+  }
+}
+
+bool Admission::allows_forks() const {
+  return (blocked_ == nullptr || blocked_->request->party->places > 0) &&
+         std::ranges::none_of(suspended_, &Choice::keeps_memory);
+}
+
+void Admission::RankRunning() {
+  std::sort(running_.begin(), running_.end(),
+            [](const Choice* a, const Choice* b) { return HasPriorityOver(*a, *b); });
+  for (size_t i = 0; i < running_.size(); ++i) {
+    Choice& choice = *running_[i];
+    choice.place_in_key = choice.place_in_client = 0;
+    for (const Choice* before : std::span(running_).first(i)) {
+      choice.place_in_key += before->request->want.tenant == choice.request->want.tenant ? 1 : 0;
+      choice.place_in_client += before->request->party == choice.request->party ? 1 : 0;
+    }
+  }
   std::sort(running_.begin(), running_.end(),
             [](const Choice* a, const Choice* b) { return RanksBefore(*a, *b); });
 }
@@ -99,51 +152,58 @@ bool Admission::WaitsForMoreRequests(TimeUs now) {
   return false;
 }
 
-int64_t Admission::BestPriority() const {
-  int64_t best = INT64_MAX;
+void Admission::FindBestPriorities() {
+  for (const Choice* choice : queue_) choice->request->party->best_priority = INT64_MAX;
   for (const Choice* choice : queue_) {
+    int64_t& best = choice->request->party->best_priority;
     best = std::min<int64_t>(best, choice->request->want.priority);
   }
-  for (const Choice* choice : running_) best = std::min(best, choice->effective_rank());
-  return best;
+  for (const Choice* choice : running_) {
+    int64_t& best = choice->request->party->best_priority;
+    best = std::min(best, choice->effective_rank());
+  }
 }
 
-int64_t Admission::QueuePriority(const Choice& choice, TimeUs now, int64_t best) const {
-  const int64_t base = choice.request->want.priority;
-  const int64_t aged = base - (now - choice.request->submitted_at) / options_.ageing_us;
-  // Waiting improves a request's priority at most to the best that waits or runs. Among equal
-  // priorities the fair shares of tenants decide, however long a request has waited.
-  return std::max(aged, std::min(base, best));
+// Waiting improves a request's priority at most to the best of its own client, so that it gains
+// nothing against other keys. REQUIRES: FindBestPriorities has seen the choice.
+int64_t Admission::QueuePriority(const Choice& choice, TimeUs now) const {
+  const ActiveRequest& request = *choice.request;
+  const int64_t aged = request.want.priority - (now - request.submitted_at) / options_.ageing_us;
+  return std::max(aged, request.party->best_priority);
 }
 
-ptrdiff_t Admission::CountRunningOfClient(const GenerateRequest& want) const {
-  return std::count_if(running_.begin(), running_.end(), [&](const Choice* other) {
-    return other->request->want.tenant == want.tenant && other->request->want.client == want.client;
-  });
+// Finds the first choice of each key, and then the first of those.
+Choice* Admission::FirstInLine(TimeUs now) {
+  const auto keep_first = [&](Choice* choice, Choice*& first, bool of_keys) {
+    const auto order = [&](const Choice& one) {
+      const Party& party = of_keys ? *one.request->party->parent : *one.request->party;
+      return std::tuple(!one.has_overtaken, turns_.StandingOf(party, QueuePriority(one, now)),
+                        one.request->arrival, one.index);
+    };
+    if (first == nullptr || order(*choice) < order(*first)) first = choice;
+  };
+  for (const Choice* choice : queue_) choice->request->party->parent->first_in_line = nullptr;
+  for (Choice* choice : queue_) {
+    if (choice->waits() || choice->is_passed) continue;
+    if (blocked_ == nullptr || choice->suspended || turns_.MayOvertake(*choice, *blocked_)) {
+      keep_first(choice, choice->request->party->parent->first_in_line, /*of_keys=*/false);
+    }
+  }
+  Choice* first = nullptr;
+  for (Choice* choice : queue_) {
+    if (choice == choice->request->party->parent->first_in_line) {
+      keep_first(choice, first, /*of_keys=*/true);
+    }
+  }
+  return first;
 }
 
 Choice* Admission::NextInLine(TimeUs now) {
-  const int64_t best = BestPriority();
-  const auto before = [&](const Choice& a, const Choice& b) {
-    const int64_t priority_a = QueuePriority(a, now, best);
-    const int64_t priority_b = QueuePriority(b, now, best);
-    if (priority_a != priority_b) return priority_a < priority_b;
-    const uint32_t share_a = tenant_running_[a.request->want.tenant];
-    const uint32_t share_b = tenant_running_[b.request->want.tenant];
-    if (share_a != share_b) return share_a < share_b;
-    const GenerateRequest &want_a = a.request->want, &want_b = b.request->want;
-    const ptrdiff_t lead = want_a.client == want_b.client
-                               ? 0
-                               : CountRunningOfClient(want_a) - CountRunningOfClient(want_b);
-    return lead != 0 ? lead < 0 : CameBefore(a, b);
-  };
+  FindBestPriorities();
   while (true) {
-    Choice* first = nullptr;
-    for (Choice* choice : queue_) {
-      if (!choice->waits() && (first == nullptr || before(*choice, *first))) first = choice;
-    }
+    Choice* first = FirstInLine(now);
     // Check only the first in line for whether it must wait: the check looks up its whole prompt.
-    if (first == nullptr) return nullptr;
+    if (first == nullptr || first->suspended) return first;
     if (WaitsForAnother(*first)) continue;
     first->waits_for_stores = WaitsForStores(*first, now);
     if (!first->waits_for_stores) return first;
@@ -191,7 +251,7 @@ bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
   if (!loader_.Began(choice) && !choice.short_of_memory) {
     // A choice without a place could not start, and what was loaded for it would be evicted again.
     const size_t places = options_.max_batch - running_.size();
-    if (places == 0 && VictimFor(choice) == nullptr) return false;
+    if (places == 0 && OwnVictimFor(choice) == nullptr) return false;
     choice.short_of_memory = !kv_.HasRoomFor(choice.prompt());
     if (!choice.short_of_memory) {
       // As many loads as there are places, so that they do not take the memory from each other.
@@ -214,71 +274,99 @@ bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
 void Admission::PostponeLoading(Choice& choice, TimeUs now) {
   loader_.End(choice, now);
   choice.short_of_memory = true;
+  choice.has_overtaken = false;
 }
 
 void Admission::InheritPriorities(TimeUs now) {
   for (Choice* choice : running_) choice->inherited_rank = INT64_MAX;
-  const int64_t best = BestPriority();
+  FindBestPriorities();
   for (const Choice* waiter : queue_) {
     Choice* owner = waiter->awaited.has_value() ? in_flight_.OwnerOf(*waiter->awaited) : nullptr;
     if (owner == nullptr || owner->state != Choice::State::kRunning) continue;
-    owner->inherited_rank = std::min(owner->inherited_rank, QueuePriority(*waiter, now, best));
+    owner->inherited_rank = std::min(owner->inherited_rank, QueuePriority(*waiter, now));
   }
 }
 
 // Starting.
 
-bool Admission::TryStart(Choice& choice, TimeUs now) {
+Admission::Start Admission::TryStart(Choice& choice, TimeUs now) {
+  const int64_t rank = QueuePriority(choice, now);
+  if (is_full() && !PreemptOwn(choice) && OtherVictimFor(choice) == nullptr) return Start::kNoPlace;
+  const bool resumes = choice.suspended;
+  if (!resumes) {
+    if (const Start opened = Open(choice, now); opened != Start::kDone) return opened;
+  }
+  // Another key's place is taken last, because until then the choice may still have to wait.
+  const bool has_place = !is_full() || TakePlace(choice, now);
+  if (!has_place || (!resumes && WaitsForSaves(now))) {
+    if (!resumes) kv_.Close(choice.kv);
+    return has_place ? Start::kWaitsForStores : Start::kNoPlace;
+  }
+  Dequeue(choice);
+  Run(choice, choice.kv, rank);
+  if (!resumes) {
+    choice.first_computed = kv_.computed(choice.kv) / kv_.layout().block_tokens;
+    choice.short_of_memory = false;
+    CountStart(choice, now);
+    saver_.Start(choice, now);
+  }
+  const uint32_t passed_blocks = resumes ? kv_.passed_blocks(choice.kv) : choice.first_computed;
+  in_flight_.Add(choice, choice.request->want.names, passed_blocks, SIZE_MAX);
+  return Start::kDone;
+}
+
+// Leaves choice.kv open only if the choice lacks nothing but a place.
+Admission::Start Admission::Open(Choice& choice, TimeUs now) {
   const GenerateRequest& want = choice.request->want;
-  const int64_t rank = QueuePriority(choice, now, BestPriority());
-  const auto make_room = [&] {
-    Choice* victim = VictimFor(choice);
-    if (victim != nullptr) Preempt(*victim);
-    return victim != nullptr;
+  const auto open = [&] {
+    return kv_.Open(choice.prompt(), want.length_given ? choice.sequence->max_tokens() : 0,
+                    /*reuse=*/!want.needs_every_row());
   };
-  if (running_.size() >= options_.max_batch && !make_room()) return false;
-  // The cache has sequences for the whole batch beside those that the loader holds.
-  const std::optional<SequenceId> id =
-      kv_.Open(choice.prompt(), want.length_given ? choice.sequence->max_tokens() : 0,
-               /*reuse=*/!want.needs_every_row());
-  KV_CHECK(id.has_value());
-  std::erase(queue_, &choice);
-  Run(choice, *id, rank);
-  while (!FitsNow()) {
-    if (loader_.GiveUpMemory(now) || make_room()) continue;
-    StopRunning(choice);
-    Enqueue(choice);
+  std::optional<SequenceId> id = open();
+  for (; !id.has_value(); id = open()) {
+    if (!loader_.GiveUpMemory(now) && !PreemptOther(choice, Need::kPlace, now))
+      return Start::kNoMemory;
+  }
+  choice.kv = *id;
+  const Start prepared = Prepare(choice, now);
+  if (prepared != Start::kDone) kv_.Close(choice.kv);
+  return prepared;
+}
+
+// Makes room for an open choice, and asks the stores if it has not done so.
+Admission::Start Admission::Prepare(Choice& choice, TimeUs now) {
+  while (!FitsWithOthers(choice, std::ranges::any_of(suspended_, &Choice::keeps_memory))) {
+    if (loader_.GiveUpMemory(now) || PreemptOwn(choice) || PreemptOther(choice, Need::kMemory, now))
+      continue;
     // Until there is room, the cache may evict blocks that the stores were not asked for.
     for (Choice* queued : queue_) {
       if (!queued->waits_for_stores && loader_.Began(*queued)) PostponeLoading(*queued, now);
     }
-    return false;
+    return Start::kNoMemory;
   }
-  if (MayLoad(choice) && !loader_.Began(choice)) {
-    loader_.Begin(choice, now);
-    choice.waits_for_stores = loader_.Waits(choice, now);
-    if (choice.waits_for_stores) {
-      StopRunning(choice);
-      Enqueue(choice);
-      return false;
-    }
-  }
-  choice.short_of_memory = false;
-  CountStart(choice, now);
-  saver_.Start(choice, now);
-  in_flight_.Add(choice, want.names, choice.first_computed, SIZE_MAX);
-  return true;
+  if (WaitsForSaves(now)) return Start::kWaitsForStores;
+  if (!MayLoad(choice) || loader_.Began(choice)) return Start::kDone;
+  loader_.Begin(choice, now);
+  choice.waits_for_stores = loader_.Waits(choice, now);
+  choice.has_overtaken = blocked_ != nullptr;
+  return choice.waits_for_stores ? Start::kWaitsForStores : Start::kDone;
 }
 
-bool Admission::FitsNow() {
-  // A choice that runs alone fits: Submit has checked that, and all other blocks can be evicted.
-  if (running_.size() <= 1) return true;
+// REQUIRES: choice.kv is open.
+bool Admission::FitsWithOthers(const Choice& choice, bool to_their_ends) {
   demands_.clear();
-  for (const Choice* choice : running_) {
-    demands_.push_back(
-        {choice->kv, choice->known_tokens() + std::min(choice->sequence->room(), 1u)});
+  const auto add = [&](const Choice& one) {
+    const uint32_t room = one.sequence->room();
+    const uint32_t tokens = one.known_tokens() + (to_their_ends ? room : std::min(room, 1U));
+    demands_.push_back({one.kv, std::min(tokens, kv_.max_sequence_tokens())});
+  };
+  for (const Choice* other : running_) add(*other);
+  for (const Choice* other : suspended_) {
+    if (other != &choice) add(*other);
   }
-  return kv_.FitsTogether(demands_, options_.max_batch_tokens);
+  add(choice);
+  // A choice that runs alone fits: Submit has checked that, and all other blocks can be evicted.
+  return demands_.size() == 1 || kv_.FitsTogether(demands_, options_.max_batch_tokens);
 }
 
 // Notes how much of its tokens a choice that has just started found in the cache, and from where.
@@ -339,6 +427,8 @@ bool Admission::Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* c
   const std::optional<SequenceId> id = kv_.Fork(stem.kv, copies);
   if (!id.has_value()) return false;
   Run(sibling, *id, stem.rank);
+  sibling.first_computed = kv_.computed(*id) / kv_.layout().block_tokens;
+  sibling.has_run = true;
   saver_.Fork(stem, sibling);
   return true;
 }
@@ -348,9 +438,76 @@ void Admission::Run(Choice& choice, SequenceId id, int64_t rank) {
   choice.kv = id;
   choice.rank = rank;
   choice.inherited_rank = INT64_MAX;
-  choice.first_computed = kv_.computed(id) / kv_.layout().block_tokens;
+  choice.place_in_client = choice.request->party->places;
+  choice.place_in_key = choice.request->party->parent->places;
   running_.push_back(&choice);
-  ++tenant_running_[choice.request->want.tenant];
+  turns_.TakePlace(choice);
+}
+
+// Giving way to other keys.
+
+// The running choice whose place is taken first; nullptr if the choice may take none.
+Choice* Admission::OtherVictimFor(const Choice& choice) const {
+  Choice* worst = nullptr;
+  for (Choice* holder : running_) {
+    if (turns_.ClaimOn(choice, *holder) == Turns::Claim::kNone) continue;
+    if (worst == nullptr || RanksBefore(*worst, *holder)) worst = holder;
+  }
+  return worst;
+}
+
+// REQUIRES: choice.kv is open, and OtherVictimFor finds a choice.
+bool Admission::TakePlace(const Choice& choice, TimeUs now) {
+  Choice& victim = *OtherVictimFor(choice);
+  const size_t others = suspended_.size() - (choice.suspended ? 1 : 0);
+  // A key's only sequence could be suspended for long, while the others grow into its memory.
+  const bool is_last = turns_.ClaimOn(choice, victim) == Turns::Claim::kLastPlace;
+  if (others >= MaxSuspended(options_.max_batch) ||
+      running_.size() + others >= kv_.max_computing() ||
+      (is_last && !FitsWithOthers(choice, /*to_their_ends=*/true))) {
+    return PreemptOther(choice, Need::kPlace, now);
+  }
+  LeaveBatch(victim);
+  victim.state = Choice::State::kQueued;
+  victim.suspended = true;
+  victim.keeps_memory = is_last;
+  queue_.push_back(&victim);
+  suspended_.push_back(&victim);
+  ++counters_.yields;
+  return true;
+}
+
+// If the holder only lacks a block border, this also makes it stop at the next one.
+bool Admission::MayPreemptFor(const Choice& choice, Choice& holder, Need need, TimeUs now) {
+  const Turns::Claim claim = turns_.ClaimOn(choice, holder);
+  if (claim == Turns::Claim::kNone || (holder.suspended && need == Need::kPlace)) return false;
+  if (!holder.has_run) return true;
+  if (holder.request->want.needs_every_row()) return false;
+  const bool stays_cached = need == Need::kPlace && claim >= Turns::Claim::kFirstPlace;
+  if (!stays_cached && !saver_.IsStored(holder, now)) return false;
+  holder.yields = true;
+  return claim == Turns::Claim::kUrgent ||
+         Choice::BeyondBorder(kv_.layout(), kv_.computed(holder.kv)) == 0;
+}
+
+bool Admission::PreemptOther(const Choice& choice, Need need, TimeUs now) {
+  Choice* victim = nullptr;
+  for (const std::vector<Choice*>* holders : {&suspended_, &running_}) {
+    if (victim != nullptr) break;
+    for (Choice* holder : *holders) {
+      if (!MayPreemptFor(choice, *holder, need, now)) continue;
+      if (victim == nullptr || RanksBefore(*victim, *holder)) victim = holder;
+    }
+  }
+  if (victim == nullptr) return false;
+  const Turns::Claim claim = turns_.ClaimOn(choice, *victim);
+  if (claim != Turns::Claim::kUrgent && victim->has_run) {
+    saves_until_ = now + (claim == Turns::Claim::kFirstPlace ? kShortSaveUs : kLongSaveUs);
+  }
+  Turns::Owe(choice, *victim);
+  Preempt(*victim);
+  ++counters_.yields;
+  return true;
 }
 
 // Stopping.
@@ -363,15 +520,29 @@ Choice* Admission::WorstRunning() const {
   return worst;
 }
 
-// The running choice that must make way for one that is being admitted; nullptr if there is none.
-Choice* Admission::VictimFor(const Choice& choice) const {
-  Choice* worst = WorstRunning();
-  if (worst == nullptr || worst == &choice) return nullptr;
-  return worst->effective_rank() > choice.request->want.priority ? worst : nullptr;
+// The running choice of the same client that must make way; nullptr if there is none.
+Choice* Admission::OwnVictimFor(const Choice& choice) const {
+  Choice* worst = nullptr;
+  for (Choice* own : running_) {
+    if (own->request->party != choice.request->party) continue;
+    if (own->effective_rank() <= choice.request->want.priority) continue;
+    if (worst == nullptr || HasPriorityOver(*worst, *own)) worst = own;
+  }
+  return worst;
+}
+
+bool Admission::PreemptOwn(const Choice& choice) {
+  Choice* victim = OwnVictimFor(choice);
+  if (victim != nullptr) Preempt(*victim);
+  return victim != nullptr;
 }
 
 bool Admission::FreeMemoryFor(const Choice& choice, TimeUs now) {
   if (loader_.GiveUpMemory(now)) return true;
+  if (!suspended_.empty()) {
+    Preempt(**std::ranges::min_element(suspended_, {}, &Choice::keeps_memory));
+    return true;
+  }
   Choice* worst = WorstRunning();
   if (worst == nullptr || !RanksBefore(choice, *worst)) return false;
   Preempt(*worst);
@@ -389,43 +560,50 @@ void Admission::Preempt(Choice& choice) {
 }
 
 void Admission::Finish(Choice& choice, TimeUs now) {
-  if (choice.state == Choice::State::kRunning) {
+  if (&choice == blocked_) blocked_ = nullptr;
+  if (choice.state == Choice::State::kRunning || choice.suspended) {
     saver_.Stop(choice, /*preempted=*/false);
     StopRunning(choice);
   } else if (choice.state == Choice::State::kQueued) {
     loader_.End(choice, now);
-    std::erase(queue_, &choice);
+    Dequeue(choice);
   }
   choice.state = Choice::State::kDone;
 }
 
-void Admission::StopRunning(Choice& choice) {
+void Admission::LeaveBatch(Choice& choice) {
   KV_CHECK(choice.state == Choice::State::kRunning);
   in_flight_.Remove(choice, choice.request->want.names, 0, SIZE_MAX);
-  kv_.Close(choice.kv);
   std::erase(running_, &choice);
-  --tenant_running_[choice.request->want.tenant];
+  Turns::LeavePlace(choice);
   choice.planned = false;
   choice.drafter.reset();
 }
 
+// Closes the sequence of a running or suspended choice.
+void Admission::StopRunning(Choice& choice) {
+  choice.suspended ? Dequeue(choice) : LeaveBatch(choice);
+  kv_.Close(choice.kv);
+}
+
 void Admission::CheckInvariants() const {
-  std::vector<uint32_t> tenants(tenant_running_.size());
   size_t in_flight = 0;
   for (const Choice* choice : running_) {
     KV_CHECK(choice->state == Choice::State::kRunning && !loader_.Began(*choice));
     KV_CHECK_GT(choice->remaining(kv_), 0u);
-    ++tenants[choice->request->want.tenant];
+    const Party* party = choice->request->party;
+    const auto is_own = [party](const Choice* other) { return other->request->party == party; };
+    KV_CHECK(std::cmp_equal(party->places, std::ranges::count_if(running_, is_own)));
     in_flight += in_flight_.CountOf(*choice);
   }
   for (const Choice* choice : queue_) {
     KV_CHECK(choice->state == Choice::State::kQueued);
     if (loader_.Began(*choice)) in_flight += in_flight_.CountOf(*choice);
   }
-  KV_CHECK(tenants == tenant_running_);
+  KV_CHECK(std::cmp_equal(suspended_.size(), std::ranges::count_if(queue_, &Choice::suspended)));
   KV_CHECK_EQ(in_flight, in_flight_.size());
   KV_CHECK_LE(running_.size(), options_.max_batch);
-  KV_CHECK_EQ(running_.size() + loader_.held_sequences(), kv_.open_sequences());
+  KV_CHECK_EQ(running_.size() + suspended_.size() + loader_.held_sequences(), kv_.open_sequences());
 }
 
 }  // namespace kvasir

@@ -3,10 +3,9 @@
 //
 // The rules (docs/dev/SCHEDULING.md has the reasons):
 //
-// - Choices are admitted by priority (lower first), then by the fewest running sequences of their
-//   tenant and then of their client, then by arrival.
-//   Waiting improves the priority by one per ageing_us, up to the best
-//   that waits or runs. A choice that was admitted by ageing keeps the better rank.
+// - A client's choices are admitted by priority (lower first), and then by arrival. Waiting improves
+//   the priority by one per ageing_us, up to that client's best. A choice that was admitted by ageing
+//   keeps the better rank. Between keys, and between the clients of a key, Turns decides.
 // - A choice whose next block is in flight for another one waits for that block. It holds no memory
 //   meanwhile, and others may overtake it. With recurrent layers it asks the other one for a
 //   checkpoint after the last block that both have, and waits for that.
@@ -14,9 +13,13 @@
 //   computing it (engine/stores/store_loader.h). After a hole in that KV, it returns to the queue.
 // - A choice that does not fit the KV memory holds up those behind it. It asks the stores when it
 //   fits, because blocks that it loaded earlier would be evicted again. The others wait for that too.
-// - If a place or memory is missing, the running choice that ranks last is preempted. A new request
-//   preempts only choices of worse priority. What a preempted choice computed stays cached, and it
-//   returns to its old place in the queue.
+// - A new request preempts its own client's choices of worse priority. What a preempted choice
+//   computed stays cached, and it returns to its old place in the queue.
+// - A choice gives way to another key only if that loses no KV. For a place it is suspended. Otherwise
+//   it is preempted at a block border, once a store has its blocks. Only for another key's first place
+//   does it risk more: its partial block, and the eviction of KV that fits the memory.
+// - If a running choice needs memory, the one that ranks last is preempted. Each key's best ranks
+//   before the others of all keys.
 //
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_SCHEDULER_ADMISSION_H_
@@ -31,6 +34,7 @@
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/blocks_in_flight.h"
 #include "engine/scheduler/scheduler_options.h"
+#include "engine/scheduler/turns.h"
 #include "engine/stores/store_loader.h"
 #include "engine/stores/store_saver.h"
 #include "kv/kv_cache.h"
@@ -59,6 +63,9 @@ class Admission {
   // Takes a choice out of the queue or the batch for good.
   void Finish(Choice& choice, TimeUs now);
 
+  // Whether new siblings may take the free places. Otherwise they go through the queue.
+  bool allows_forks() const;
+
   std::span<Choice* const> running() const { return running_; }
   std::span<Choice* const> queued() const { return queue_; }  // In no particular order.
   // The end of the wait for more requests; kNever if there is no such wait.
@@ -68,10 +75,16 @@ class Admission {
   void CheckInvariants() const;
 
  private:
-  int64_t BestPriority() const;
-  int64_t QueuePriority(const Choice& choice, TimeUs now, int64_t best) const;
+  enum class Start : uint8_t { kDone, kNoPlace, kNoMemory, kWaitsForStores };
+  enum class Need : uint8_t { kPlace, kMemory };
+
+  bool is_full() const { return running_.size() >= options_.max_batch; }
+  void FindBestPriorities();
+  int64_t QueuePriority(const Choice& choice, TimeUs now) const;
   bool WaitsForMoreRequests(TimeUs now);
-  ptrdiff_t CountRunningOfClient(const GenerateRequest& want) const;
+  bool WaitsForSaves(TimeUs now) const { return now < saves_until_ && saver_.saving(); }
+  void PassOver(Choice& choice, Start failure);
+  Choice* FirstInLine(TimeUs now);
   Choice* NextInLine(TimeUs now);
   bool WaitsForAnother(Choice& choice);
   uint32_t AwaitableBlock(const Choice& choice) const;
@@ -79,14 +92,24 @@ class Admission {
   bool WaitsForStores(Choice& choice, TimeUs now);
   void PostponeLoading(Choice& choice, TimeUs now);
   void InheritPriorities(TimeUs now);
+  void RankRunning();
   Choice* WorstRunning() const;
-  Choice* VictimFor(const Choice& choice) const;
-  bool TryStart(Choice& choice, TimeUs now);
-  bool FitsNow();
+  Choice* OwnVictimFor(const Choice& choice) const;
+  bool PreemptOwn(const Choice& choice);
+  Choice* OtherVictimFor(const Choice& choice) const;
+  bool TakePlace(const Choice& choice, TimeUs now);
+  bool MayPreemptFor(const Choice& choice, Choice& holder, Need need, TimeUs now);
+  bool PreemptOther(const Choice& choice, Need need, TimeUs now);
+  Start TryStart(Choice& choice, TimeUs now);
+  Start Open(Choice& choice, TimeUs now);
+  Start Prepare(Choice& choice, TimeUs now);
+  bool FitsWithOthers(const Choice& choice, bool to_their_ends);
   void CountStart(Choice& choice, TimeUs now);
   void Run(Choice& choice, SequenceId id, int64_t rank);
   void PauseAfterHoles();
   void CountStores(Choice& choice, uint32_t reused, const StoreLoader::Result& loaded);
+  void Dequeue(Choice& choice);
+  void LeaveBatch(Choice& choice);
   void StopRunning(Choice& choice);
   void Preempt(Choice& choice);
 
@@ -98,9 +121,12 @@ class Admission {
   SchedulerCounters& counters_;
   std::vector<Choice*> queue_;
   std::vector<Choice*> running_;
-  std::vector<uint32_t> tenant_running_;  // [tenant]
-  std::vector<KvDemand> demands_;         // Scratch of FitsNow.
+  std::vector<Choice*> suspended_;  // They are in queue_ too.
+  std::vector<KvDemand> demands_;   // Scratch of FitsWithOthers.
+  Turns turns_;
+  const Choice* blocked_ = nullptr;  // The first that has not fitted in the last round.
   TimeUs wait_until_ = kNever;
+  TimeUs saves_until_ = 0;  // Until then, new choices must not evict what a preempted one has left.
 };
 
 }  // namespace kvasir

@@ -313,7 +313,7 @@ void Scheduler::CountPlaces() {
     if (rows > 1) work += cost_.Work(rows, kv_.computed(choice->kv));
   }
   for (const Choice* choice : admission_.queued()) {
-    if (!choice->waits()) work += cost_.Work(choice->known_tokens(), 0);
+    if (!choice->waits() && !choice->suspended) work += cost_.Work(choice->known_tokens(), 0);
   }
   counters_.pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(work));
 }
@@ -350,6 +350,7 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     ActiveRequest& request = *choice.request;
     const BatchSequence& sequence = plan_.batch.sequences[i];
     choice.planned = false;
+    choice.has_run = true;
     const size_t samples = CountSamples(choice, next_sample);
     const size_t taken =
         samples == 0 ? 0 : TakeSamples(choice, tokens.subspan(next_sample, samples), now, outcome);

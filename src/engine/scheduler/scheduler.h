@@ -61,7 +61,7 @@ namespace kvasir {
 class Scheduler {
  public:
   // All referenced objects must outlive it. REQUIRES: kv was made for max_batch sequences, and with
-  // stores for StoreLoader::kMaxLoading more.
+  // stores for StoreLoader::kMaxLoading more. Suspended choices use any further ones.
   Scheduler(const SchedulerOptions& options, const StepCost::Options& cost, KvCache& kv,
             const Tokenizer& tokenizer, uint32_t vocab_size, const StoreSetup& stores = {});
   Scheduler(const Scheduler&) = delete;

@@ -2,12 +2,16 @@
 #ifndef KVASIR_ENGINE_SCHEDULER_SCHEDULER_OPTIONS_H_
 #define KVASIR_ENGINE_SCHEDULER_SCHEDULER_OPTIONS_H_
 
+#include <algorithm>
 #include <cstdint>
 
 #include "base/clock.h"
 #include "engine/draft/speculation.h"
 
 namespace kvasir {
+
+// So many sequences may keep their KV while other keys have their places.
+inline uint32_t MaxSuspended(uint32_t max_batch) { return std::max(4U, max_batch / 2); }
 
 struct SchedulerOptions {
   uint32_t max_batch = 32;          // Running sequences.

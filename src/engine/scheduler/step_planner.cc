@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <tuple>
 
 #include "base/check.h"
 
@@ -15,6 +16,8 @@ constexpr double kLeastOverheads = 8.0;
 constexpr double kMostOverheads = 14.0;
 // The oldest prompt goes first after so many steps in a row that gave it no rows.
 constexpr uint32_t kMaxPassedSteps = 7;
+// A key or client goes next when its prompts have had no rows for so long.
+constexpr TimeUs kMaxPassedUs = 3'000'000;
 // A long prompt has more rows than this, and so many times those of the streams' own prompts.
 constexpr uint32_t kLeastLongRows = 256;
 constexpr uint32_t kLongFactor = 4;
@@ -87,12 +90,17 @@ void StepPlanner::Plan(TimeUs now) {
   planned_forks_ = 0;
   encoding_ = nullptr;
   ChooseStreams(now);
-  OrderPrompts();
+  OrderPrompts(now);
   ProposeDrafts();
   AddStreams();
   PlanPrefill(now);
   const bool passed = oldest_ != nullptr && !oldest_->planned && oldest_ != encoding_;
   oldest_passed_steps_ = passed ? oldest_passed_steps_ + 1 : 0;
+  for (const Choice* choice : prefill_) {
+    if (!choice->planned && choice != encoding_) continue;
+    Party& client = *choice->request->party;
+    client.prefill_waits_since = client.parent->prefill_waits_since = kNever;
+  }
   // Last, because a later reservation may move a sequence to other blocks.
   for (size_t i = 0; i < planned_.size(); ++i) {
     plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
@@ -147,7 +155,7 @@ void StepPlanner::ProposeDrafts() {
     // The row that chooses the first token also starts other choices or has scores to tell.
     const ActiveRequest& request = *choice->request;
     const bool plain = request.choices.size() == 1 && request.want.output == Output::kTokens;
-    if (choice->sequence->generated().empty() && !plain) continue;
+    if (choice->yields || (choice->sequence->generated().empty() && !plain)) continue;
     Draft& draft = drafts_.emplace_back();
     const ResponseTable* earlier = responses_.Find(request.want.root);
     if (ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft, earlier)) {
@@ -216,12 +224,15 @@ uint32_t StepPlanner::EncoderRows(const Choice& choice) const {
 // The shortest remaining prompt goes first, so that it does not wait for a long one. But the oldest
 // prompt goes before all others when it has been passed often. Turns for all that have waited long
 // would make all of them end late.
-void StepPlanner::OrderPrompts() {
+void StepPlanner::OrderPrompts(TimeUs now) {
   prefill_.clear();
   oldest_ = nullptr;
   for (Choice* choice : admission_.running()) {
     if (choice->is_stream(kv_)) continue;
     prefill_.push_back(choice);
+    for (Party* party : {choice->request->party, choice->request->party->parent}) {
+      party->prefill_waits_since = std::min(party->prefill_waits_since, now);
+    }
     // The few tokens that a grammar has forced are no prompt that could be passed.
     if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
       continue;
@@ -229,11 +240,16 @@ void StepPlanner::OrderPrompts() {
       oldest_ = choice;
   }
   const Choice* first = oldest_passed_steps_ >= kMaxPassedSteps ? oldest_ : nullptr;
+  const auto overdue_since = [now](const Party& party) {
+    return now - party.prefill_waits_since >= kMaxPassedUs ? party.prefill_waits_since : kNever;
+  };
+  const auto order = [&](const Choice* choice) {
+    const Party& client = *choice->request->party;
+    return std::tuple(choice != first, overdue_since(*client.parent), overdue_since(client),
+                      choice->remaining(kv_) + EncoderRows(*choice));
+  };
   std::sort(prefill_.begin(), prefill_.end(), [&](const Choice* a, const Choice* b) {
-    if ((a == first) != (b == first)) return a == first;
-    const uint32_t a_rows = a->remaining(kv_) + EncoderRows(*a);
-    const uint32_t b_rows = b->remaining(kv_) + EncoderRows(*b);
-    return a_rows != b_rows ? a_rows < b_rows : RanksBefore(*a, *b);
+    return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*a, *b);
   });
 }
 
@@ -280,7 +296,7 @@ double StepPlanner::PieceRows() const {
   double waiting = 0;
   for (const Choice* choice : prefill_) waiting += RowsToRead(*choice, kv_);
   for (const Choice* choice : admission_.queued()) {
-    if (!choice->waits()) waiting += choice->known_tokens();
+    if (!choice->waits() && !choice->suspended) waiting += choice->known_tokens();
   }
   const double overhead = cost_.OverheadRows(plan_.decode_rows, BatchWork());
   const double best = std::max(kLeastOverheads * overhead, std::sqrt(2 * overhead * waiting));
@@ -373,6 +389,8 @@ void StepPlanner::PlanPrefill(TimeUs now) {
       rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
     if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
+    const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
+    if (choice->yields && beyond < rows) rows -= beyond;
     rows = CutAtImages(*choice, std::min(rows, ready));
     if (rows == 0) continue;
     if (!ReserveFor(*choice, rows, now)) {
@@ -429,7 +447,7 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   for (uint32_t ahead = 0; ahead <= draft_rows; ++ahead) {
     AddSample(choice, logits_row + ahead, ahead);
   }
-  if (choice.index != 0 || request.siblings_started) return;
+  if (choice.index != 0 || request.siblings_started || !admission_.allows_forks()) return;
   // The end of the prompt: siblings that find a place draw their first token from the same row.
   for (size_t i = 1; i < request.choices.size(); ++i) {
     if (admission_.running().size() + planned_forks_ == options_.max_batch) break;

@@ -4,7 +4,7 @@
 //
 // - Streams, which are choices that need only their next token, go first with one row each. The
 //   other rows go to the shortest remaining prompt first, but the oldest prompt gets rows in at least
-//   every eighth step.
+//   every eighth step, and a key whose prompts have had no rows for three seconds goes next.
 // - A step reads one piece of the waiting prompts. Its size weighs the overhead of more steps
 //   against the waiting that a long step causes.
 // - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
@@ -63,7 +63,7 @@ class StepPlanner {
   double BatchWork() const;
   double PredictStreams() const;
   uint32_t EncoderRows(const Choice& choice) const;
-  void OrderPrompts();
+  void OrderPrompts(TimeUs now);
   uint32_t LongPromptRows() const;
   bool KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const;
   double PaceBudgetUs() const;

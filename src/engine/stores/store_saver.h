@@ -22,6 +22,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <memory>
 #include <optional>
 #include <span>
 #include <unordered_map>
@@ -36,6 +37,14 @@
 
 namespace kvasir {
 
+// The question whether a store has the blocks of a running choice.
+struct StoreProbe {
+  uint64_t ticket = 0;
+  size_t block_count = 0;
+  TimeUs asks_again_at = 0;
+  TimeUs stored_until = 0;  // Its last answer holds until then.
+};
+
 class StoreSaver {
  public:
   // The references must outlive it. Its commands are appended to `commands`.
@@ -49,6 +58,9 @@ class StoreSaver {
   void Continue(Choice& choice);
   // The choice is about to stop running.
   void Stop(const Choice& choice, bool preempted);
+  // Whether a store has lately had all blocks of an open choice, apart from those under way. Calls
+  // also ask the stores, so the first one returns false.
+  bool IsStored(Choice& choice, TimeUs now);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
   void SaveAllStates();
   void Hurry() { due_states_.Hurry(); }
@@ -126,6 +138,7 @@ class StoreSaver {
   std::vector<Store> stores_;
   const uint32_t tail_stores_;
   DueStates due_states_;
+  std::vector<std::weak_ptr<StoreProbe>> probes_;
   std::deque<Recent> recent_;                                  // The oldest first.
   TimeUs now_ = 0;                                             // As of the last plan.
   TimeUs cleared_at_ = -1;                                     // When a root was last dropped.

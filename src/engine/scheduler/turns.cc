@@ -1,0 +1,144 @@
+#include "engine/scheduler/turns.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace kvasir {
+namespace {
+
+// After the first wait, priority no longer keeps a party from its first place. Both are below the five
+// seconds that the manual promises.
+constexpr TimeUs kStarvedUs = 3'000'000;
+constexpr TimeUs kUrgentUs = 4'500'000;
+constexpr TimeUs kDueUs = 2 * Turns::kTurnUs;
+
+// The keys of two choices, or their clients if they have the same key.
+std::pair<Party*, Party*> RivalsOf(const Choice& a, const Choice& b) {
+  Party* const one = a.request->party;
+  Party* const other = b.request->party;
+  if (one->parent == other->parent) return {one, other};
+  return {one->parent, other->parent};
+}
+
+}  // namespace
+
+void Turns::Join(ActiveRequest& request) {
+  request.party = &root_;
+  for (const uint64_t id : {uint64_t{request.want.tenant}, request.want.client}) {
+    std::unique_ptr<Party>& member = request.party->members[id];
+    if (member == nullptr) {
+      member = std::make_unique<Party>();
+      member->parent = request.party;
+      member->waits_since = request.submitted_at;
+    }
+    request.party = member.get();
+  }
+}
+
+void Turns::Advance(std::span<Choice* const> queue, TimeUs now) {
+  const TimeUs elapsed_us = now - std::exchange(now_, now);
+  step_us_ = root_.places > 0 ? elapsed_us : 0;
+  for (const Choice* choice : queue) {
+    choice->request->party->is_queued = choice->request->party->parent->is_queued = true;
+  }
+  Advance(root_, elapsed_us);
+}
+
+void Turns::Advance(Party& party, TimeUs elapsed_us) {
+  party.has_starved_member = false;
+  for (auto next = party.members.begin(); next != party.members.end();) {
+    Party& member = *next->second;
+    Advance(member, elapsed_us);
+    const bool is_queued = std::exchange(member.is_queued, false);
+    if (std::exchange(member.was_placed, member.places > 0) || !is_queued) {
+      member.waited_us = std::max<TimeUs>(0, member.waited_us - elapsed_us);
+      member.waits_since = now_;
+    } else {
+      member.waited_us += std::min(elapsed_us, now_ - member.waits_since);
+    }
+    member.is_owed &= is_queued;
+    party.has_starved_member |= is_queued && WaitOf(member) >= kStarvedUs;
+    const bool is_idle = !is_queued && member.places == 0 && member.members.empty();
+    next = is_idle && now_ >= member.protected_until ? party.members.erase(next) : std::next(next);
+  }
+}
+
+void Turns::TakePlace(const Choice& choice) {
+  ++root_.places;
+  for (Party* party = choice.request->party; party != &root_; party = party->parent) {
+    if (party->places == 0 && HasWaitedForTurn(*party)) {
+      const uint32_t places = std::max(1U, party->parent->places);
+      party->parent->next_due_at = now_ + (kDueUs + kTurnUs) / places;
+      party->protected_until = now_ + kTurnUs;
+      party->waited_us = 0;
+    }
+    if (!std::exchange(party->was_placed, true)) party->turn_began_at = now_;
+    party->waits_since = now_;
+    party->is_owed = false;
+    ++party->places;
+  }
+}
+
+void Turns::LeavePlace(const Choice& choice) {
+  for (Party* party = choice.request->party; party != nullptr; party = party->parent) {
+    --party->places;
+  }
+}
+
+TimeUs Turns::WaitOf(const Party& party) const {
+  return party.places > 0 ? 0 : party.waited_us + 2 * step_us_;
+}
+
+bool Turns::HasWaitedForTurn(const Party& party) const {
+  return party.waited_us >= kDueUs && now_ >= party.parent->next_due_at;
+}
+
+// A turn also covers the party's next requests.
+bool Turns::IsDue(const Party& party) const {
+  return party.places == 0 && (now_ < party.protected_until || HasWaitedForTurn(party));
+}
+
+Turns::Standing Turns::StandingOf(const Party& party, int64_t rank) const {
+  const bool goes_first = party.is_owed || IsDue(party);
+  return {!goes_first,
+          goes_first ? party.waits_since : 0,
+          party.places > 0 && party.parent->has_starved_member,
+          rank,
+          party.places,
+          party.waits_since};
+}
+
+Turns::Claim Turns::ClaimOn(const Choice& choice, const Choice& holder) const {
+  const auto [own, other] = RivalsOf(choice, holder);
+  if (own == other) return Claim::kNone;
+  const int64_t lead = holder.effective_rank() - choice.request->want.priority;
+  if (other->places <= 1 && !holder.suspended) {
+    if (own->places > 0 || now_ < other->protected_until) return Claim::kNone;
+    const bool may = lead == 0 ? now_ >= other->turn_began_at + kTurnUs : lead > 0 || IsDue(*own);
+    return may ? Claim::kLastPlace : Claim::kNone;
+  }
+  if (own->places > 0) {
+    const bool may = lead > 0 || (lead == 0 && other->places > own->places + 1);
+    return may ? Claim::kShare : Claim::kNone;
+  }
+  if (lead < 0 && WaitOf(*own) < kStarvedUs && !IsDue(*own)) return Claim::kNone;
+  if (holder.keeps_memory) return Claim::kLastPlace;
+  return WaitOf(*own) >= kUrgentUs ? Claim::kUrgent : Claim::kFirstPlace;
+}
+
+void Turns::Owe(const Choice& choice, const Choice& holder) {
+  Party& own = *RivalsOf(choice, holder).first;
+  own.is_owed = own.places == 0;
+}
+
+bool Turns::MayOvertake(const Choice& choice, const Choice& blocked) const {
+  const auto [own, other] = RivalsOf(choice, blocked);
+  if (own == other || WaitOf(*own) < kStarvedUs) return false;
+  const TimeUs since = other->waits_since;
+  return std::ranges::any_of(own->parent->members, [since](const auto& entry) {
+    const Party& party = *entry.second;
+    return party.places > 1 || (party.places == 1 && party.turn_began_at <= since);
+  });
+}
+
+}  // namespace kvasir

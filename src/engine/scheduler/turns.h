@@ -1,0 +1,93 @@
+// Turns: which API key goes next, and which must give way. The clients of a router share their key's
+// part by the same rules.
+//
+// - A key with several places gives one to a key without any: at once, or within seconds if that key
+//   has the worse priority. It gives more to a better priority, and equal shares to an equal one.
+// - A key gives up its last place to a better priority at once, and to an equal one after a turn.
+// - A key that has waited for two turns is due. It goes first, and keeps its place for one turn
+//   whatever its priority. Such turns take at most a third of the places' time.
+//
+// Only the order of two keys' priorities counts, never their distance.
+// Thread: engine thread. Only Join allocates.
+#ifndef KVASIR_ENGINE_SCHEDULER_TURNS_H_
+#define KVASIR_ENGINE_SCHEDULER_TURNS_H_
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <span>
+#include <tuple>
+
+#include "base/clock.h"
+#include "engine/scheduler/active_request.h"
+
+namespace kvasir {
+
+// A key, or one of its clients. A request belongs to a client, also if its key has only one.
+struct Party {
+  Party* parent = nullptr;
+  std::map<uint64_t, std::unique_ptr<Party>> members;
+  uint32_t places = 0;
+  bool was_placed = false;  // It has had a place since the last Advance.
+  bool is_queued = false;
+  bool is_owed = false;  // Another party has given way for it, and it has not started yet.
+  TimeUs waits_since = 0;
+  TimeUs waited_us = 0;  // Rises while it waits without a place, and falls while it has one.
+  TimeUs turn_began_at = 0;
+  TimeUs protected_until = 0;
+  bool has_starved_member = false;
+  TimeUs next_due_at = 0;  // No member is due before that.
+
+  // Admission's.
+  int64_t best_priority = 0;
+  Choice* first_in_line = nullptr;
+
+  TimeUs prefill_waits_since = kNever;  // StepPlanner's.
+};
+
+class Turns {
+ public:
+  static constexpr TimeUs kTurnUs = 30'000'000;
+
+  // Sets the request's party, which lives as long as it has a queued or running choice.
+  void Join(ActiveRequest& request);
+  // Call it before each round of admissions.
+  void Advance(std::span<Choice* const> queue, TimeUs now);
+  void TakePlace(const Choice& choice);
+  static void LeavePlace(const Choice& choice);
+
+  // Of two members of one party, the one with the smaller standing goes first. `rank` is the
+  // priority of its choice.
+  using Standing = std::tuple<bool, TimeUs, bool, int64_t, uint32_t, TimeUs>;
+  Standing StandingOf(const Party& party, int64_t rank) const;
+
+  // What a queued choice may ask of another that holds a place or memory.
+  enum class Claim : uint8_t {
+    kNone,
+    kLastPlace,
+    kShare,       // Both keep a place.
+    kFirstPlace,  // The other keeps a place.
+    kUrgent,      // The same, and the next step would be too late.
+  };
+  Claim ClaimOn(const Choice& choice, const Choice& holder) const;
+  // The holder has given way, so the choice goes first until it starts.
+  static void Owe(const Choice& choice, const Choice& holder);
+  // Whether a choice may start before one that waits for memory. That ends when all parties have at
+  // most one place, and took it after that wait began.
+  bool MayOvertake(const Choice& choice, const Choice& blocked) const;
+
+ private:
+  void Advance(Party& party, TimeUs elapsed_us);
+  // The wait of a party without a place, if it arrived during a step and must wait for one more.
+  TimeUs WaitOf(const Party& party) const;
+  bool HasWaitedForTurn(const Party& party) const;
+  bool IsDue(const Party& party) const;
+
+  Party root_;  // Its members are the keys.
+  TimeUs now_ = 0;
+  TimeUs step_us_ = 0;  // The length of the last step.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_TURNS_H_
