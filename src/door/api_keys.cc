@@ -1,6 +1,7 @@
 #include "door/api_keys.h"
 
 #include <algorithm>
+#include <charconv>
 #include <map>
 #include <string_view>
 
@@ -34,6 +35,17 @@ std::string_view ShownKey(const HttpRequest& request) {
   return value == nullptr ? std::string_view() : std::string_view(*value);
 }
 
+int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpRequest& request) {
+  int32_t priority = std::max(wanted, key.min_priority.value_or(wanted));
+  for (const auto& [name, value] : request.headers) {
+    if (!EqualsIgnoreCase(name, kMinPriorityField)) continue;
+    int32_t least = priority;
+    std::from_chars(value.data(), value.data() + value.size(), least);
+    priority = std::max(priority, least);
+  }
+  return priority;
+}
+
 ApiKeys::ApiKeys(const std::vector<KeyEntry>& entries) : empty_(entries.empty()) {
   for (const KeyEntry& entry : entries) accounts_.push_back({DigestOfText(entry.key), "", nullptr});
   if (!empty_) Replace(entries);
@@ -58,6 +70,7 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     if (account.meter == nullptr) account.meter = std::make_shared<KeyMeter>();
     account.meter->SetLimits(entry.limits);
     account.may_route = entry.is_router || !marks_routers;
+    account.min_priority = entry.min_priority;
   }
 }
 

@@ -27,6 +27,7 @@ struct KeyEntry {
   std::string name = {};  // For logs and metrics. Empty: "key-" and its number.
   KeyLimits limits = {};
   bool is_router = false;
+  std::optional<int32_t> min_priority = {};
 };
 
 class ApiKeys {
@@ -36,6 +37,7 @@ class ApiKeys {
     std::string name;
     std::shared_ptr<KeyMeter> meter;
     bool may_route = true;  // False if the list marks routers, and this key is none.
+    std::optional<int32_t> min_priority = {};
   };
 
   explicit ApiKeys(const std::vector<KeyEntry>& entries);
@@ -52,6 +54,7 @@ class ApiKeys {
   // The number of the key in the header Authorization or X-Api-Key; nullopt: it is not in the list.
   // The running time does not reveal where a wrong key differs from a right one.
   std::optional<uint32_t> Find(const HttpRequest& request) const KV_EXCLUDES(mutex_);
+  bool Admits(const HttpRequest& request) const { return empty_ || Find(request).has_value(); }
   // Without keys, number 0 has an empty account.
   Account account(uint32_t number) const KV_EXCLUDES(mutex_);
   // The salt of a key's KV names, divided further by the request's own salt.
@@ -67,6 +70,9 @@ class ApiKeys {
 
 // The key in the header Authorization or X-Api-Key; empty if the request shows none.
 std::string_view ShownKey(const HttpRequest& request);
+
+// The priority of a request that asks for `wanted`, within the limits of its key and of its routers.
+int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpRequest& request);
 
 }  // namespace kvasir
 

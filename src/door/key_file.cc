@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <cctype>
 #include <charconv>
+#include <optional>
 #include <string_view>
 #include <utility>
 
@@ -58,8 +59,8 @@ bool IsCapitalizedWord(std::string_view line) {
 const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
   if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
     return "has several words; write one key in each line, and # before a title or a note. Only "
-           "name=, role=, max-requests=, tokens-per-minute= and computed-tokens-per-minute= may "
-           "follow a key";
+           "name=, role=, min-priority=, max-requests=, tokens-per-minute= and "
+           "computed-tokens-per-minute= may follow a key";
   }
   if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
     return "looks like a comment; begin comments with #";
@@ -87,38 +88,57 @@ bool IsQuoted(std::string_view line) {
          line.find(line.front(), 1) == line.size() - 1;
 }
 
+// Whether the line has had this setting already; nullopt if `name` is none.
+std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
+  if (name == "name=") return !entry.name.empty();
+  if (name == "role=") return entry.is_router;
+  if (name == "min-priority=") return entry.min_priority.has_value();
+  if (name == "max-requests=") return entry.limits.max_requests != 0;
+  if (name == "tokens-per-minute=") return entry.limits.tokens_per_minute != 0;
+  if (name == "computed-tokens-per-minute=") return entry.limits.computed_tokens_per_minute != 0;
+  return std::nullopt;
+}
+
+// REQUIRES: HasKeySetting knows `name`.
+Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* entry) {
+  const auto read = [value](auto& number) {
+    const auto [end, error] = std::from_chars(value.begin(), value.end(), number);
+    return error == std::errc() && end == value.end();
+  };
+  if (name == "role=") {
+    entry->is_router = true;
+    if (value == "router") return OkStatus();
+    return InvalidArgument("role= must be router; for a client, leave it out");
+  }
+  if (name == "name=") {
+    entry->name = value;
+    if (IsKeyName(value)) return OkStatus();
+    return InvalidArgument("name= needs 1 to 64 letters (a to z), digits or . _ - @");
+  }
+  if (name == "min-priority=") {
+    if (read(entry->min_priority.emplace())) return OkStatus();
+    return InvalidArgument("{} needs a 32-bit integer, such as 0; for no limit, leave it out", name);
+  }
+  KeyLimits& limits = entry->limits;
+  uint64_t& limit = name == "max-requests="        ? limits.max_requests
+                    : name == "tokens-per-minute=" ? limits.tokens_per_minute
+                                                   : limits.computed_tokens_per_minute;
+  if (read(limit) && limit > 0) return OkStatus();
+  return InvalidArgument("{} needs a whole number above 0; for no limit, leave it out", name);
+}
+
 // Moves the settings at the end of a line, such as "name=bob", into `entry`.
 Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
   for (bool took = false; !IsQuoted(*line); took = true) {
     const size_t start = line->find_last_of(" \t") + 1;
     const std::string_view word = line->substr(start);
     const std::string_view name = word.substr(0, word.find('=') + 1);
-    const std::string_view value = word.substr(name.size());
-    uint64_t* const limit = name == "max-requests="        ? &entry->limits.max_requests
-                            : name == "tokens-per-minute=" ? &entry->limits.tokens_per_minute
-                            : name == "computed-tokens-per-minute="
-                                ? &entry->limits.computed_tokens_per_minute
-                                : nullptr;
-    const bool is_role = name == "role=";
+    const std::optional<bool> is_repeated = HasKeySetting(name, *entry);
     // A single word is a key, whatever it looks like.
-    if ((limit == nullptr && name != "name=" && !is_role) || (start == 0 && !took)) break;
+    if (!is_repeated.has_value() || (start == 0 && !took)) break;
     if (start == 0) return InvalidArgument("the line has settings, but no key before them");
-    if (is_role ? entry->is_router : limit == nullptr ? !entry->name.empty() : *limit != 0) {
-      return InvalidArgument("the line has {} twice", name);
-    }
-    if (is_role) {
-      entry->is_router = true;
-      if (value != "router")
-        return InvalidArgument("role= must be router; for a client, leave it out");
-    } else if (limit == nullptr) {
-      entry->name = value;
-      if (!IsKeyName(value)) {
-        return InvalidArgument("name= needs 1 to 64 letters (a to z), digits or . _ - @");
-      }
-    } else if (std::from_chars(value.begin(), value.end(), *limit).ptr != value.end() ||
-               *limit == 0) {
-      return InvalidArgument("{} needs a whole number above 0; for no limit, leave it out", name);
-    }
+    if (*is_repeated) return InvalidArgument("the line has {} twice", name);
+    KV_RETURN_IF_ERROR(SetKeySetting(name, word.substr(name.size()), entry));
     *line = WithoutBlanks(line->substr(0, start));
   }
   return OkStatus();

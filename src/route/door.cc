@@ -169,6 +169,8 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
     if (!is_metered) routed->load_meter = account.meter;
   }
+  if (account.min_priority.has_value())
+    routed->identity.Add(kMinPriorityField, std::to_string(*account.min_priority));
   if (!routed->error.has_value())
     routed->error = RefusalOf(route, request, has_key, account.may_route);
   if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);

@@ -35,11 +35,11 @@ struct RoutedRequest {
   TimeUs first_token_at = kNever;  // On the steady clock.
   std::optional<ApiError> error;   // The router's own, also if a stream has begun with 200.
   KeyUse use;
+  HttpHeaders identity;  // Tells the server the key's limit on priority, and a child whose key it is.
 
   // At a parent.
   bool is_from_router = false;
   std::optional<BodyFields> fields;  // nullopt also if bookmarks precede the body.
-  HttpHeaders identity;              // Tells a child the key and the router's client.
   uint32_t tenant = 0;               // These two are as for FairShare.
   uint64_t client = 0;
   std::shared_ptr<KeyMeter> load_meter;  // Set if the limits apply only to loading a model.

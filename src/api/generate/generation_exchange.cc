@@ -75,6 +75,8 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
                            size_t prompt_count) {
   Generation generation;
   generation.parameters = std::move(parameters);
+  generation.parameters.priority = AllowedPriority(
+      generation.parameters.priority, call.service.keys().account(call.tenant), call.request());
   generation.prompts.resize(prompt_count);
   generation.model_name = call.service.ReplyName(generation.parameters.model);
   generation.fingerprint = call.model->fingerprint;
