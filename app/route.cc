@@ -136,6 +136,7 @@ class RouteCommand : public Command {
     KV_RETURN_IF_ERROR(tls_.Apply(files, http));
     http.error_body = FormatRejection;
     http.on_rejection = [&door](const HttpRejection& rejection) { door.NoteRejection(rejection); };
+    http.has_right_key = std::bind_front(&ApiKeys::Admits, &door.keys());
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,
                         HttpServer::Create(std::move(http), door.Routes()));
     door.Attach(*server);

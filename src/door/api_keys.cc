@@ -22,19 +22,6 @@ bool EqualInConstantTime(const BlockHash& a, const BlockHash& b) {
 
 }  // namespace
 
-std::string_view ShownKey(const HttpRequest& request) {
-  constexpr std::string_view kBearer = "Bearer ";
-  if (const std::string* value = request.headers.Find("Authorization")) {
-    const std::string_view text = *value;
-    if (text.size() > kBearer.size() && EqualsIgnoreCase(text.substr(0, kBearer.size()), kBearer)) {
-      return text.substr(kBearer.size());
-    }
-    return {};
-  }
-  const std::string* value = request.headers.Find("X-Api-Key");
-  return value == nullptr ? std::string_view() : std::string_view(*value);
-}
-
 int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpRequest& request) {
   int32_t priority = std::max(wanted, key.min_priority.value_or(wanted));
   for (const auto& [name, value] : request.headers) {

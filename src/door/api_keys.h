@@ -68,9 +68,6 @@ class ApiKeys {
   size_t key_count_ KV_GUARDED_BY(mutex_) = 0;
 };
 
-// The key in the header Authorization or X-Api-Key; empty if the request shows none.
-std::string_view ShownKey(const HttpRequest& request);
-
 // The priority of a request that asks for `wanted`, within the limits of its key and of its routers.
 int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpRequest& request);
 

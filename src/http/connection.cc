@@ -332,6 +332,11 @@ void HttpConnection::Dispatch() {
     request.received_us = Now();
     request.path_parameter = std::move(match.parameter);
     request.foreign_host = service_->origins.HasForeignHost(request.headers);
+    const auto& has_right_key = service_->options.has_right_key;
+    if (!request.body.empty() && has_right_key && !has_right_key(request)) {
+      Release(&request.body);
+      return CallHandler(*match.route, std::move(request));
+    }
     // A compressed body waits as it is, in the queue for its decoded size.
     const size_t bytes = DecodedBytesUpTo(kLargestBodyBytes, request);
     if (bytes > kLargeBodyBytes) return WaitForTurn(*match.route, std::move(request), bytes);
@@ -354,8 +359,9 @@ std::optional<HttpError> HttpConnection::Decompress(HttpRequest* request) {
 void HttpConnection::WaitForTurn(const HttpRoute& route, HttpRequest request, size_t body_bytes) {
   const bool largest = body_bytes > kLargestBodyBytes;
   turns_ = largest ? &service_->largest_bodies : &service_->large_bodies;
+  const size_t key = std::hash<std::string_view>()(ShownKey(request));
   waiting_ = std::move(request);
-  turns_->Join(this, [self = shared_from_this(), &route] {
+  turns_->Join(this, key, [self = shared_from_this(), &route] {
     self->Post([self, &route] { self->TakeTurn(route); });
   });
 }
@@ -377,6 +383,10 @@ void HttpConnection::Handle(const HttpRoute& route, HttpRequest request) {
     ReplyError(*error, {}, /*close=*/false);
     return Pump();
   }
+  CallHandler(route, std::move(request));
+}
+
+void HttpConnection::CallHandler(const HttpRoute& route, HttpRequest request) {
   ++service_->requests;
   handled_at_ = Now();
   route.handler(std::make_shared<HttpExchange>(std::move(request), shared_from_this()));

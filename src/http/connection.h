@@ -151,6 +151,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   void TakeTurn(const HttpRoute& route);
   void EndTurn();
   void Handle(const HttpRoute& route, HttpRequest request);
+  void CallHandler(const HttpRoute& route, HttpRequest request);
   std::optional<HttpError> Objection(HttpRouter::Match* match);  // Why parser_'s request fails.
   bool IsPreflight(const HttpRouter::Match& match);
   static HttpHeaders AllowOf(const HttpRouter::Match& match);

@@ -110,6 +110,19 @@ bool EqualsIgnoreCase(std::string_view a, std::string_view b) {
                                             [](char x, char y) { return Lower(x) == Lower(y); });
 }
 
+std::string_view ShownKey(const HttpRequest& request) {
+  constexpr std::string_view kBearer = "Bearer ";
+  if (const std::string* value = request.headers.Find("Authorization")) {
+    const std::string_view text = *value;
+    if (text.size() > kBearer.size() && EqualsIgnoreCase(text.substr(0, kBearer.size()), kBearer)) {
+      return text.substr(kBearer.size());
+    }
+    return {};
+  }
+  const std::string* value = request.headers.Find("X-Api-Key");
+  return value == nullptr ? std::string_view() : std::string_view(*value);
+}
+
 bool IsHttpToken(std::string_view text) {
   return !text.empty() && std::all_of(text.begin(), text.end(), [](char c) {
     return (c >= '0' && c <= '9') || (Lower(c) >= 'a' && Lower(c) <= 'z') ||

@@ -76,6 +76,9 @@ struct HttpRequest {
   bool foreign_host = false;
 };
 
+// The key in the header Authorization or X-Api-Key; empty if the request shows none.
+std::string_view ShownKey(const HttpRequest& request);
+
 // An answer that the server gives without calling a handler.
 struct HttpError {
   int status = 500;

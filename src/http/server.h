@@ -222,6 +222,9 @@ class HttpServer {
     std::optional<std::string> cors_origin;
     // Whether the handlers ask for a key. If not, a server on loopback distrusts a foreign Host.
     bool has_keys = false;
+    // Whether a request's key is right. If not, its handler gets it at once and without its body, and
+    // is to refuse it. May be empty. On the strand.
+    std::function<bool(const HttpRequest&)> has_right_key;
     // Fields to add to every reply, also to the server's own. May be empty. On the strand.
     std::function<HttpHeaders()> common_headers;
     // The body of the server's own error at this path; nullopt for the usual one. May be empty.

@@ -1,5 +1,5 @@
-// TurnQueue: lets a fixed number of members work at once, and the others wait in the order in which
-// they joined. Waiting takes no thread.
+// TurnQueue: lets a fixed number of members work at once, and the others wait. Groups take turns,
+// and the members of a group go in the order in which they joined. Waiting takes no thread.
 //
 // Invariant: the first `places` members have been told to start.
 // Thread:    any.
@@ -20,7 +20,7 @@ class TurnQueue {
 
   // Calls `start` when it is the turn of `member`: at once, or from another member's Leave.
   // REQUIRES: `member` is not in the queue.
-  void Join(const void* member, std::function<void()> start) KV_EXCLUDES(mutex_);
+  void Join(const void* member, size_t group, std::function<void()> start) KV_EXCLUDES(mutex_);
 
   // Ends the turn of `member`, or its waiting. REQUIRES: `member` is in the queue.
   void Leave(const void* member) KV_EXCLUDES(mutex_);
@@ -28,6 +28,7 @@ class TurnQueue {
  private:
   struct Entry {
     const void* member;
+    size_t group;
     std::function<void()> start;  // Empty once it has been called.
   };
 

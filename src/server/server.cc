@@ -74,6 +74,9 @@ Status Server::Listen(const ClientAccess& access) {
   }
   ApiService& service = service_.emplace(std::move(api));
   http.on_rejection = std::bind_front(&ApiService::LogRejection, &service);
+  http.has_right_key = [&service](const HttpRequest& request) {
+    return service.TenantOf(request).has_value();
+  };
   http.common_headers = [&service] { return service.LoadHeaders(); };
   KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), HttpRoutesOf(service)));
   service.SetHttpServer(http_.get());

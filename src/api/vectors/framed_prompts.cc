@@ -17,6 +17,9 @@ constexpr std::string_view kProbeDocument = "~document~of~the~probe~";
 // A shortened document has so many tokens more than are kept, since those at its ends may join the
 // template's text.
 constexpr size_t kSpareTokens = 64;
+// So much of the text before a document is tokenized again with it. A seam that begins within a token
+// may have other tokens up to its end, so several lengths are tried.
+constexpr size_t kDocumentSeamBytes = 256, kSeamTries = 128;
 
 bool NamesRole(std::string_view source, std::string_view role) {
   return source.find(fmt::format("\"{}\"", role)) != std::string_view::npos ||
@@ -65,7 +68,7 @@ StatusOr<FramedPrompts> FramedPrompts::ForRanking(const ServedModel& model, std:
                           query.starts_with(plain.substr(0, instruction_at));
   if (prompts.is_formatted_) {
     KV_ASSIGN_OR_RETURN(const TracedText opening, prompts.Render(""));
-    KV_ASSIGN_OR_RETURN(prompts.shared_, prompts.Encode(opening, /*is_beginning=*/true));
+    KV_RETURN_IF_ERROR(prompts.Share(opening));
   }
   return prompts;
 }
@@ -87,11 +90,26 @@ Status FramedPrompts::Measure() {
   KV_ASSIGN_OR_RETURN(const TracedText probe, Render(kProbeDocument));
   const size_t at = probe.view().rfind(kProbeDocument);
   if (at == std::string_view::npos) return InvalidArgument("its template does not show the text");
-  KV_ASSIGN_OR_RETURN(shared_, Encode(probe.Slice(0, at), /*is_beginning=*/true));
+  KV_RETURN_IF_ERROR(Share(probe.Slice(0, at)));
   KV_ASSIGN_OR_RETURN(
       const std::vector<TokenId> closing,
       Encode(probe.Slice(at + kProbeDocument.size(), probe.size()), /*is_beginning=*/false));
   closing_tokens_ = closing.size();
+  return OkStatus();
+}
+
+Status FramedPrompts::Share(const TracedText& opening) {
+  KV_ASSIGN_OR_RETURN(shared_, Encode(opening, /*is_beginning=*/true));
+  for (size_t i = 0; i < kSeamTries && opening.size() > 4 * kDocumentSeamBytes; ++i) {
+    const size_t at = opening.size() - kDocumentSeamBytes - i;
+    KV_ASSIGN_OR_RETURN(seam_, Encode(opening.Slice(at, opening.size()), /*is_beginning=*/false));
+    const auto ends = std::mismatch(seam_.rbegin(), seam_.rend(), shared_.rbegin(), shared_.rend());
+    sure_tokens_ = static_cast<size_t>(ends.first - seam_.rbegin());
+    if (2 * sure_tokens_ <= seam_.size()) continue;
+    before_seam_ = opening.view().substr(0, at);
+    return OkStatus();
+  }
+  seam_.clear();
   return OkStatus();
 }
 
@@ -154,6 +172,18 @@ StatusOr<std::string_view> FramedPrompts::Shorten(std::string_view document,
 
 StatusOr<std::vector<TokenId>> FramedPrompts::TokensOf(std::string_view document) const {
   KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
+  if (!seam_.empty() && text.view().starts_with(before_seam_)) {
+    KV_ASSIGN_OR_RETURN(
+        const std::vector<TokenId> end,
+        Encode(text.Slice(before_seam_.size(), text.size()), /*is_beginning=*/false));
+    const auto [dropped, added] = std::ranges::mismatch(seam_, end);
+    // The document may change only tokens that the seam has in common with the whole opening.
+    if (std::cmp_less(seam_.end() - dropped, sure_tokens_)) {
+      std::vector<TokenId> tokens(shared_.begin(), shared_.end() - (seam_.end() - dropped));
+      tokens.insert(tokens.end(), added, end.end());
+      return tokens;
+    }
+  }
   return Encode(text, /*is_beginning=*/true);
 }
 

@@ -43,6 +43,7 @@ class FramedPrompts {
  private:
   FramedPrompts(const ServedModel& model, std::optional<std::string_view> query, StopCheck stop);
   Status Measure();
+  Status Share(const TracedText& opening);
   StatusOr<std::string_view> Shorten(std::string_view document, TokenLimit limit) const;
   StatusOr<std::vector<TokenId>> TokensOf(std::string_view document) const;
   void Cut(size_t count, KeptEnd kept, std::vector<TokenId>& tokens) const;
@@ -60,6 +61,10 @@ class FramedPrompts {
   bool is_formatted_ = false;  // The client has put the template's text around query and document.
   std::vector<TokenId> shared_;  // All before the document,
   size_t closing_tokens_ = 0;    // and how many tokens follow it.
+  // The start of a long opening is tokenized only once. The rest of it is the seam.
+  std::string before_seam_;
+  std::vector<TokenId> seam_;  // Its tokens. Empty: there is no seam.
+  size_t sure_tokens_ = 0;     // So many of the last ones are also those of shared_.
 };
 
 }  // namespace kvasir

@@ -126,6 +126,7 @@ Status Parent::Listen(const ClientAccess& access) {
     http.memory_bytes = std::max(http.memory_bytes, kRequestMemoryWithImagesBytes);
   http.threads = 1;  // HttpUpstream requires it.
   http.on_rejection = [this](const HttpRejection& rejection) { door_->NoteRejection(rejection); };
+  http.has_right_key = [this](const HttpRequest& request) { return door_->keys().Admits(request); };
   MakeRoomForConnections(http.max_connections);
   ShareOneHeap();
   BlockSignals();
