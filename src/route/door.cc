@@ -181,7 +181,7 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
     return before_list_(request, std::bind_front(route.handler, this, exchange));
   }
   if (route.handler != nullptr) return (this->*route.handler)(exchange);
-  if (host_ != nullptr && UnloadIfAsked(*exchange)) return;
+  if (host_ != nullptr && UnloadIfAsked(*exchange, *routed)) return;
   const auto relay = [this, exchange, rule = route.rule, routed] {
     relays_.Pass(exchange, rule, routed);
   };
@@ -290,13 +290,13 @@ void RouteDoor::HandleOllamaModels(const Exchange& exchange) {
   lists_.Collect(std::string(ShownKey(exchange->request())), reply);
 }
 
-bool RouteDoor::UnloadIfAsked(HttpExchange& exchange) {
+bool RouteDoor::UnloadIfAsked(HttpExchange& exchange, const RoutedRequest& routed) {
   const HttpRequest& request = exchange.request();
   if (OllamaAskOf(request.path, request.body) != OllamaAsk::kUnload) return false;
   const std::string name = OllamaModelOf(request.body);
   const std::optional<uint32_t> engine = host_->Find(name);
   if (!engine.has_value() || host_->WhyRefused(name).has_value()) return false;
-  host_->SleepWhenIdle(*engine);
+  host_->SleepWhenIdle(*engine, routed);
   exchange.Reply(200, "application/json",
                  FormatOllamaLoad(request.path, request.body, OllamaAsk::kUnload));
   return true;

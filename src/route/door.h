@@ -100,7 +100,7 @@ class RouteDoor {
   void HandleModel(const Exchange& exchange);
   void HandleOllamaModels(const Exchange& exchange);
   // False if the request is not one that only unloads a parent's model.
-  bool UnloadIfAsked(HttpExchange& exchange);
+  bool UnloadIfAsked(HttpExchange& exchange, const RoutedRequest& routed);
   void HandleServers(const Exchange& exchange);
   void HandleRequests(const Exchange& exchange);
   void HandleHealth(const Exchange& exchange);

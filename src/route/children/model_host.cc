@@ -21,6 +21,8 @@ namespace {
 
 // Longer than a server waits for its stores.
 constexpr TimeUs kChildStopLimitUs = 60'000'000;
+// For so long after a key's use, other keys cannot unload the model.
+constexpr TimeUs kRecentUseUs = 300'000'000;
 
 }  // namespace
 
@@ -178,8 +180,18 @@ std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
   return ticket;
 }
 
-void ModelHost::SleepWhenIdle(uint32_t engine) {
-  models_[engine].wants_sleep = true;
+void ModelHost::SleepWhenIdle(uint32_t engine, const RoutedRequest& request) {
+  Model& model = models_[engine];
+  const auto is_of_another = [&request](const auto& use) {
+    return use.first != std::pair(request.tenant, request.client);
+  };
+  if (!is_asleep(engine) && std::ranges::any_of(model.recent_uses, is_of_another)) {
+    ++model.declined_unloads;
+    fleet_.options().log(fmt::format(
+        "{} stays loaded, because another key has used it in the last five minutes", name(engine)));
+    return;
+  }
+  model.wants_sleep = true;
   Plan();
 }
 
@@ -232,10 +244,12 @@ void ModelHost::Plan() {
     ticket->ready = false;
     if (ticket->error.has_value()) continue;
     wishes.push_back(*ticket);
-    if (ticket->is_use) model.used_at = now;
+    if (ticket->is_use) model.used_at = model.recent_uses[{ticket->tenant, ticket->client}] = now;
   }
   std::erase_if(tickets, [](const auto& ticket) { return ticket->error.has_value(); });
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
+    std::erase_if(models_[engine].recent_uses,
+                  [now](const auto& use) { return now >= use.second + kRecentUseUs; });
     if (std::ranges::count(wishes, engine, &SwapTicket::engine) > 0) continue;
     if (std::exchange(models_[engine].wants_sleep, false)) Stop(engine, "as a client has asked");
     if (models_[engine].is_outdated) Stop(engine, "because its manifest has changed");
@@ -446,6 +460,8 @@ void ModelHost::AppendMetrics(PrometheusText* out) const {
       [this](uint32_t i) { return models_[i].state >= State::kLoading ? models_[i].bytes : 0; });
   for_models("starts_total", kCounter, "Starts of the model's server",
              [this](uint32_t i) { return models_[i].starts; });
+  for_models("declined_unloads_total", kCounter, "Unloads that were declined for another key's sake",
+             [this](uint32_t i) { return models_[i].declined_unloads; });
   for_models("requests_total", kCounter, "Requests sent to the model's server",
              [this](uint32_t i) { return fleet_.engine(i).counts.requests; });
   for_models("prompt_tokens_total", kCounter, "Prompt tokens, as reported in replies",

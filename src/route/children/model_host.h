@@ -108,8 +108,9 @@ class ModelHost {
   // A `request` that would wait is refused if the model's queue is full, or its key is over a limit.
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,
                                      const RoutedRequest* request = nullptr);
-  // Unloads the model when its requests have ended, unless a new one uses it.
-  void SleepWhenIdle(uint32_t engine);
+  // Unloads the model when its requests have ended, unless a new one uses it. Does nothing if another
+  // key, or another client of a router, has used it in the last five minutes.
+  void SleepWhenIdle(uint32_t engine, const RoutedRequest& request);
   // Hears the children, and starts and stops them. To be called many times a second.
   void OnTime();
   void SignalAll(int number) const;
@@ -129,7 +130,9 @@ class ModelHost {
     std::unique_ptr<ChildProcess> process = {};
     ModelState shown = {};  // As its server has last described itself.
     std::weak_ptr<void> kept_asleep;
+    std::map<std::pair<uint32_t, uint64_t>, TimeUs> recent_uses;  // By tenant and client.
     uint64_t starts = 0;
+    uint64_t declined_unloads = 0;
     bool wants_sleep = false;
     bool is_outdated = false;  // It runs with the settings of an earlier manifest.
     bool is_asked = false;     // For its list of models, in kJoining.
