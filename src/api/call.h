@@ -84,7 +84,8 @@ struct ApiCall {
   // For replies that are sent that way or through `exchange`: a record with the times as of now, and the call
   // that counts and logs it.
   RequestRecord RecordOf(int status) const;
-  void Record(const RequestRecord& record) const;
+  // A retry counts with its `charge`, because its summary has the first attempt's cached tokens.
+  void Record(const RequestRecord& record, const TokenCounts& charge = {}) const;
 };
 
 }  // namespace kvasir

@@ -12,9 +12,9 @@ struct TokenCounts {
   uint64_t cached = 0;  // A part of `prompt`.
   uint64_t generated = 0;
 
-  // The usage of a retry alone, if earlier attempts have prefilled the prompt and decoded `resumed`.
+  // The usage of a retry alone, if earlier attempts have decoded `resumed`.
   TokenCounts After(uint64_t resumed) const {
-    return {prompt, resumed > 0 ? prompt : cached, generated - std::min(generated, resumed)};
+    return {prompt, cached, generated - std::min(generated, resumed)};
   }
 };
 

@@ -272,6 +272,8 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.prompt = explain_ || has_documents_ ? prompt : std::move(prompt);
   request.output = OutputOf(parameters_);
   if (bookmarks_.has_value()) bookmarks_->AddBegun(index, &request);
+  parts_[index].is_continued = !request.begun.empty();
+  CountPrefill(parts_[index], request.prompt.tokens.size());
   request.pooling = parameters_.pooling.value_or(Pooling::kLast);
   request.root = root_;
   request.no_store = parameters_.no_store;
@@ -325,17 +327,21 @@ void GenerationExchange::OnEvents(size_t index) {
   if (over_ || part.stream == nullptr) return;
   TokenStream::Batch batch = part.stream->Take();
   if (batch.progress.has_value()) shown_->NotePrefill(index, *batch.progress, SteadyClock().Now());
+  for (TokenEvent& event : batch.events) {
+    if (event.start.has_value()) CountPrefill(part, *event.start);
+    if (part.is_continued) event.start.reset();  // The reply has had that of the first attempt.
+    part.held.push_back(std::move(event));
+  }
   if (batch.rejected.has_value() || batch.end.has_value()) {
     part.stream = nullptr;
     part.end = batch.end;
-    if (part.end.has_value()) own_cached_tokens_ += part.end->cached_tokens;
+    if (part.end.has_value()) CountPrefill(part, *part.end);
     if (bookmarks_.has_value() && part.end.has_value()) bookmarks_->AddBegun(index, &*part.end);
     --running_count_;
   }
   if (batch.rejected.has_value()) return OnRefused(index, *batch.rejected);
   if (batch.end.has_value()) max_running_ = std::min(max_running_ + 1, kMaxEnginePrompts);
   if (batch.progress.has_value() && !part.is_counted) part.progress = batch.progress;
-  for (TokenEvent& event : batch.events) part.held.push_back(std::move(event));
   if (open_) {
     TakeEvents(index);
   } else {
@@ -496,10 +502,24 @@ RequestSummary GenerationExchange::Total() const {
   return total;
 }
 
+void GenerationExchange::CountPrefill(Part& part, uint64_t tokens) {
+  prefilled_tokens_ -= std::exchange(part.prefilled_tokens, tokens);
+  prefilled_tokens_ += tokens;
+}
+
+void GenerationExchange::CountPrefill(Part& part, const RequestSummary& summary) {
+  CountPrefill(part, part.is_continued ? summary.recomputed_tokens
+                                       : summary.prompt_tokens - summary.cached_tokens);
+}
+
 TokenCounts GenerationExchange::Charge() const {
-  return {usage_.prompt,
-          call_.begun == nullptr ? usage_.cached : std::min(usage_.cached, own_cached_tokens_),
-          usage_.generated};
+  if (call_.begun == nullptr) return usage_;
+  const uint64_t cached = usage_.prompt - std::min(usage_.prompt, prefilled_tokens_);
+  // A handover is one request, which also pays for the prefill of its earlier servers.
+  if (resumed_tokens_ == 0)
+    return {usage_.prompt, std::min(usage_.cached, cached), usage_.generated};
+  // A retry may also have had to prefill its resumed tokens.
+  return {std::max(usage_.prompt, prefilled_tokens_), cached, usage_.generated};
 }
 
 void GenerationExchange::Complete() {
@@ -617,7 +637,7 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
     }
   }
   if (call_.service.options().log_prompts) generation.prompt = generation_.log_text;
-  call_.Record(record);
+  call_.Record(record, Charge());
   if (call_.service.options().log_trace) LogTrace();
 }
 

@@ -62,7 +62,9 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
     std::vector<uint64_t> trace_blocks;      // Empty unless the log has traces.
     std::optional<RequestSummary> start;     // As of the first token.
     std::optional<RequestSummary> end;
-    bool is_counted = false;  // usage_ has its cached tokens.
+    bool is_counted = false;    // usage_ has its cached tokens.
+    bool is_continued = false;  // Its request has begun choices.
+    uint64_t prefilled_tokens = 0;  // All of its prompt, until the engine says otherwise.
   };
 
   GenerationExchange(const ApiCall& call, Generation generation,
@@ -102,6 +104,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   void RecordEnd(int status, const RequestSummary& total, const std::string& error);
   void LogTrace() const;
   RequestSummary Total() const;
+  void CountPrefill(Part& part, uint64_t tokens);
+  void CountPrefill(Part& part, const RequestSummary& summary);
   TokenCounts Charge() const;
   std::optional<ReuseLoss> LossOf(const RequestSummary& total) const;
   Explanation Explain(const RequestSummary& total) const;
@@ -117,7 +121,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   const bool explain_;
   KeyUse key_use_;     // Ends before the reply does, so that the next request finds its place free.
   TokenCounts usage_;  // So far, with that of earlier servers.
-  uint64_t own_cached_tokens_ = 0;  // The key's limits do not rely on what bookmarks claim.
+  uint64_t prefilled_tokens_ = 0;  // Here. The key's limits do not rely on what bookmarks claim.
   TimeUs deadline_ = kNever;        // On the engine's clock.
   size_t request_bytes_ = 0;        // The memory of prompts and sequences.
   std::vector<Part> parts_;

@@ -58,7 +58,7 @@ Status ActiveRequest::TakeBegun(uint32_t vocab_size, TimeUs now) {
     if (!begun.tokens.empty()) choice->computed_before = choice->known_tokens() - 1;
   }
   if (done == choices.size()) return InvalidArgument("all choices are finished");
-  siblings_started = true;
+  siblings_started = is_continued = true;
   admitted_at = first_token_at = now;
   return OkStatus();
 }

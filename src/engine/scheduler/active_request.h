@@ -104,6 +104,7 @@ struct ActiveRequest {
   std::optional<KvDivergence> divergence;  // Where the prompt left the cached text at admission.
   uint32_t done = 0;                       // Choices with a finish reason.
   bool siblings_started = false;
+  bool is_continued = false;  // It has taken begun choices.
   bool root_cleared = false;  // Its root was cleared after it was accepted.
   size_t scored = 0;          // Prompt positions before this one have given their results.
   VectorPool pool;

@@ -376,6 +376,9 @@ void Admission::CountStart(Choice& choice, TimeUs now) {
   const uint32_t before = std::min(computed, std::exchange(choice.computed_before, 0));
   ActiveRequest& request = *choice.request;
   const bool first = request.admitted_at < 0;
+  if (request.is_continued && !choice.has_run && choice.pause_at == 0) {
+    request.summary.recomputed_tokens += choice.known_tokens() - 1 - computed;
+  }
   const bool after_hole = std::exchange(choice.pause_at, 0) != 0 && request.first_token_at < 0;
   if (first) request.divergence = kv_.DivergedAt(choice.prompt());
   const StoreLoader::Result loaded = loader_.End(choice, now);

@@ -456,10 +456,8 @@ void Scheduler::Append(Choice& choice, const SampledToken& sampled, TimeUs now,
   ++counters_.generated_tokens;
   RequestEvent& event = outcome->events.emplace_back();
   event.request = request.want.id;
-  if (request.first_token_at < 0) {
-    request.first_token_at = now;
-    event.event.start = request.Summarize(tokenizer_, now);
-  }
+  if (request.first_token_at < 0) request.first_token_at = now;
+  if (request.summary.generated_tokens == 1) event.event.start = request.Summarize(tokenizer_, now);
   event.event.choice = choice.index;
   event.event.token = sampled.token;
   event.event.logprobs = sampled.logprobs;
