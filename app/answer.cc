@@ -27,6 +27,11 @@ std::string Answer::Summary() const {
     summary += fmt::format(", {} of {} accepted", accepted_draft_tokens,
                            Counted(draft_tokens, "draft token"));
   }
+  // A new prompt is on no disk, which needs no remark.
+  const StoreSkip skip = store_skips[static_cast<size_t>(BlockStore::Kind::kDisk)];
+  if (skip > StoreSkip::kNotHeld) {
+    summary += fmt::format(", not loaded from disk: {}", kStoreSkipNames[static_cast<size_t>(skip)]);
+  }
   return summary;
 }
 
@@ -190,6 +195,7 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
   if (news.end->end == RequestEnd::kCancelled) answer.finish = FinishReason::kCancelled;
   answer.prompt_tokens = news.end->prompt_tokens;
   answer.cached_tokens = news.end->cached_tokens;
+  answer.store_skips = news.end->store_skips;
   answer.draft_tokens = news.end->draft_tokens;
   answer.accepted_draft_tokens = news.end->accepted_draft_tokens;
   return answer;

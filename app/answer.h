@@ -28,6 +28,7 @@ struct Answer {
   std::vector<TokenId> tokens;  // All that were sampled.
   uint32_t prompt_tokens = 0;
   uint32_t cached_tokens = 0;
+  StoreSkips store_skips{};
   uint32_t draft_tokens = 0;           // Guesses that were verified,
   uint32_t accepted_draft_tokens = 0;  // and those of them that were right.
   FinishReason finish = FinishReason::kNone;
@@ -43,7 +44,7 @@ struct Answer {
   }
 
   // "42 prompt tokens (0 reused), 128 generated, 153.2 tokens/s, 60 of 75 guesses right"; without
-  // guesses nothing is said about them.
+  // guesses nothing is said about them. It also says why saved KV was not loaded.
   std::string Summary() const;
 };
 

@@ -259,6 +259,10 @@ class RunCommand : public Command {
     for (const TokenId token : answer.tokens) json["tokens"].push_back(Index(token));
     json["prompt_tokens"] = answer.prompt_tokens;
     json["cached_tokens"] = answer.cached_tokens;
+    for (size_t kind = 0; kind < answer.store_skips.size(); ++kind) {
+      const std::string_view why = kStoreSkipNames[static_cast<size_t>(answer.store_skips[kind])];
+      if (!why.empty()) json["not_loaded"][std::string(kStoreKindNames[kind])] = why;
+    }
     json["draft_tokens"] = answer.draft_tokens;
     json["accepted_draft_tokens"] = answer.accepted_draft_tokens;
     json["finish_reason"] = std::string(NameOf(answer.finish));

@@ -91,6 +91,7 @@ StepCost::Options EngineCosts::ForScheduler() const {
   options.linear_macs = (b.us - a.us) / (b.rows - a.rows);
   options.attention_macs = us_per_pair;
   options.initial_macs_per_us = 1;
+  options.knows_rate = true;
   return options;
 }
 

@@ -6,6 +6,7 @@
 
 #include "base/check.h"
 #include "engine/scheduler/scheduler.h"
+#include "engine/stores/store_prices.h"
 
 namespace kvasir {
 namespace {
@@ -142,7 +143,11 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
   } else if (request.no_store || !values_.has_stores()) {
     unit->state = UnitRows::State::kMissing;
   } else {
-    const auto patience_us = static_cast<TimeUs>(std::min(EncoderUs(image.shape), kMaxRowLoadUs));
+    // Until the encoder has run, its time is a guess, which must not rule out the local disk.
+    const bool has_grace = counters_.encoded_tokens == 0 && !values_.has_remote_store();
+    const TimeUs patience_us =
+        has_grace ? StorePrices::kGraceUs
+                  : static_cast<TimeUs>(std::min(EncoderUs(image.shape), kMaxRowLoadUs));
     const auto take = [this, asked = std::weak_ptr(unit)](const StoredValue& loaded) {
       if (const std::shared_ptr<UnitRows> wanted = asked.lock()) TakeLoaded(*wanted, loaded);
     };

@@ -42,6 +42,7 @@ class StepCost {
     double initial_macs_per_us = 5e4;
     double expert_macs = 0.0;   // The share of linear_macs in routed experts.
     double chosen_share = 1.0;  // The share of those experts that one row uses.
+    bool knows_rate = false;    // Otherwise initial_macs_per_us is a guess, and may be far off.
   };
   explicit StepCost(const Options& options);
 
@@ -78,6 +79,7 @@ class StepCost {
   // A step of nothing but prompt rows took that long.
   void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
   double macs_per_us() const { return macs_per_us_; }
+  bool knows_rate() const { return rate_measured_ || options_.knows_rate; }
   // The extra cost of a row per preceding token, relative to a row at depth 0. It comes from the
   // options until it is measured, and stays within a factor of 8 of that value.
   double depth_cost() const;

@@ -154,7 +154,7 @@ bool DueStates::IsDue(const Choice& choice, const Turn& turn, const State& state
   const bool after_long_header = state.place == StatePlace::kEnd && saved < tokens &&
                                  tokens < prompt && prompt - saved > kMaxUnsavedHeaderTokens;
   if (!ServesNextTurn(state) && !after_long_header) return false;
-  return !turn.soon || is_long || hurries || tokens - saved >= distance ||
+  return !turn.soon || is_long || hurries || tokens - saved >= distance || !cost_.knows_rate() ||
          cost_.MicrosecondsFor(cost_.Work(tokens - saved, saved)) >= kMaxUnsavedUs;
 }
 

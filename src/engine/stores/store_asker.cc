@@ -8,11 +8,12 @@ namespace kvasir {
 void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
                      std::span<const BlockHash> names, uint32_t cached, TimeUs now) {
   const auto blocks = static_cast<uint32_t>(names.size());
-  const double patience_us = prices_.PatienceUs(cached, blocks);
   question.asked_at = now;
-  question.deadline = now + static_cast<TimeUs>(patience_us);
+  question.deadline = now + static_cast<TimeUs>(prices_.PatienceUs(cached, blocks));
   for (size_t store = 0; store < silences_.size(); ++store) {
-    const bool too_far = prices_.speed(store).latency_us >= patience_us;
+    const double patience_us = prices_.PatienceUs(store, cached, blocks);
+    const bool too_far = prices_.speed(store).latency_us >= patience_us ||
+                         patience_us < StorePrices::kWorthAskingUs;
     if (too_far) prices_.FadeLatency(store);
     if (too_far || IsLeftAlone(store, now)) {
       question.answers.Set(store, {});  // As if it had nothing.
@@ -55,20 +56,22 @@ bool StoreAsker::HasWaitedEnough(StoreQuestion& question, uint32_t cached, TimeU
   StoreAnswers& answers = question.answers;
   double gain_us = 0;
   for (size_t store = 0; store < silences_.size(); ++store) {
+    const TimeUs deadline = question.deadline + prices_.GraceUs(store);
     if (answers.HasAnswered(store)) {
       const StoreAnswers::Candidate candidate = answers.CandidateOf(store, cached);
       // No other store is faster than this machine's memory.
       const bool is_host = prices_.kind(store) == BlockStore::Kind::kHost;
       if (is_host && candidate.end == answers.max_blocks()) break;
       gain_us = std::max(gain_us, candidate.gain_us);
-    } else if (now >= question.deadline) {
+    } else if (now >= deadline) {
+      prices_.EndGrace(store);
       Silence& silence = silences_[store];
       silence.pause.Begin(now);
       silence.ticket = question.ticket;
       silence.asked_at = question.asked_at;
       answers.Set(store, {});
       answers.Skip(store, StoreSkip::kNoAnswer);
-    } else if (now < question.deadline - static_cast<TimeUs>(gain_us)) {
+    } else if (now < deadline - static_cast<TimeUs>(gain_us)) {
       return false;
     }
   }

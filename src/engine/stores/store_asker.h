@@ -27,7 +27,7 @@ struct StoreQuestion {
   StoreAnswers answers;
   uint64_t ticket = 0;  // 0: it was not asked.
   TimeUs asked_at = 0;
-  TimeUs deadline = 0;
+  TimeUs deadline = 0;  // Without grace periods.
 };
 
 class StoreAsker {

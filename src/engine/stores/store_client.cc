@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "engine/stores/store_answers.h"
+#include "engine/stores/store_prices.h"
 #include "kv/tails.h"
 #include "store/block_codec.h"
 
@@ -244,6 +245,7 @@ std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, const S
   const TimeUs patience_us = std::max(kMinSearchUs, static_cast<TimeUs>(compute_us));
   // A store of several parts answers with what it has when the patience ends.
   search->deadline = now + patience_us + kMinSearchUs;
+  search->grace_us = cost.knows_rate() ? 0 : StorePrices::kGraceUs;
   search->answers.resize(stores_.size());
   searches_.push_back(search);
   for (BlockStore* store : stores_) {
@@ -272,7 +274,8 @@ std::optional<StoredTokens> StoreClient::ResultOf(const StoreSearch& search, Tim
   StoredTokens result;
   for (size_t i = 0; i < stores_.size(); ++i) {
     if (!search.answers[i].has_value()) {
-      if (now < search.deadline) return std::nullopt;
+      const bool is_local = stores_[i]->kind() != BlockStore::Kind::kRemote;
+      if (now < search.deadline + (is_local ? search.grace_us : 0)) return std::nullopt;
       continue;
     }
     const uint32_t blocks = StoredPrefixEnd(layout_, *search.answers[i], 0, search.blocks);

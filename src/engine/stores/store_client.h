@@ -35,6 +35,7 @@ struct StoreSearch {
   uint64_t ticket = 0;
   uint32_t blocks = 0;  // How many the prompt has.
   TimeUs deadline = 0;
+  TimeUs grace_us = 0;  // For stores of this machine, as in StorePrices.
   std::vector<std::optional<std::vector<uint8_t>>> answers;  // [store] as StoreReplies::Found.
 };
 

@@ -1,6 +1,7 @@
 #include "engine/stores/store_loader.h"
 
 #include <algorithm>
+#include <cmath>
 #include <utility>
 
 #include "base/check.h"
@@ -60,7 +61,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
       std::make_unique<Restore>(Restore{choice, {StoreAnswers(prices_, blocks)}}));
   const uint32_t cached = CountCached(prompt);
   if (cached >= blocks) return AskForTail(restore, blocks, StoresForLoneTail(blocks, now), now);
-  if (prices_.PatienceUs(cached, blocks) < StorePrices::kWorthAskingUs) {
+  if (!prices_.IsWorthAsking(cached, blocks)) {
     for (size_t store = 0; store < prices_.store_count(); ++store) {
       restore.question.answers.Skip(store, StoreSkip::kComputingFaster);
     }
@@ -81,11 +82,11 @@ uint32_t StoreLoader::CountCached(const KvPrompt& prompt) const {
 // The stores that are worth asking if only a tail is missing. While requests run, each reply takes
 // a step, which is longer than computing the tail.
 uint32_t StoreLoader::StoresForLoneTail(uint32_t block, TimeUs now) const {
-  const double patience_us = prices_.PatienceUs(block, block + 1);
-  if (requests_run_ || patience_us < StorePrices::kWorthAskingUs) return 0;
   uint32_t stores = 0;
-  for (size_t store = 0; store < prices_.store_count(); ++store) {
-    const bool pays = prices_.LoadUs(store, block, block + 1) < patience_us;
+  for (size_t store = 0; store < prices_.store_count() && !requests_run_; ++store) {
+    const double patience_us = prices_.PatienceUs(store, block, block + 1);
+    const bool pays = patience_us >= StorePrices::kWorthAskingUs &&
+                      prices_.LoadUs(store, block, block + 1) < patience_us;
     if (pays && !asker_.IsLeftAlone(store, now)) stores |= 1u << store;
   }
   return stores;
@@ -97,8 +98,13 @@ void StoreLoader::AskForTail(Restore& restore, uint32_t block, uint32_t stores,
   const KvPrompt prompt = restore.choice.prompt();
   stores &= tail_stores_;
   if (stores == 0 || !kv_.has_tails() || prompt.places.transient) return;
-  const TimeUs patience_us =
-      std::max(kMinLoadUs, static_cast<TimeUs>(prices_.PatienceUs(block, block + 1)));
+  // The stores share one deadline, so a remote one among them ends the grace period.
+  double shortest_us = HUGE_VAL;
+  for (size_t store = 0; store < prices_.store_count(); ++store) {
+    if ((stores >> store & 1) == 0) continue;
+    shortest_us = std::min(shortest_us, prices_.PatienceUs(store, block, block + 1));
+  }
+  const TimeUs patience_us = std::max(kMinLoadUs, static_cast<TimeUs>(shortest_us));
   const TailLoad::Options options = {next_ticket_++, block, stores, patience_us,
                                      blocks_due_at + patience_us};
   restore.tail = std::make_unique<TailLoad>(prompt, options, kv_, commands_);
@@ -117,6 +123,7 @@ void StoreLoader::InsertTail(Restore& restore, TimeUs now) {
     restore.tokens.From(prices_.kind(store)) += tail.loaded_tokens();
     restore.tail_skips[static_cast<size_t>(prices_.kind(store))] = *ending;
     if (ending == StoreSkip::kNoAnswer) asker_.LeaveAlone(store, now);
+    if (ending == StoreSkip::kNoAnswer || ending == StoreSkip::kLoadLate) prices_.EndGrace(store);
   }
   restore.tail.reset();
 }
@@ -243,6 +250,7 @@ void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
   // The store may have kept up, while long steps of other requests used up the time.
   const bool goes_on = why == StoreSkip::kLoadLate && load->KeptUp(prices_);
   if (!goes_on) answers.Skip(restore.source, why);
+  if (why == StoreSkip::kLoadLate) prices_.EndGrace(restore.source);
   restore.lacked_memory = why == StoreSkip::kNoRoom;
   if (restore.lacked_memory || restore.tries >= kMaxLoads) return;
   if (why == StoreSkip::kLoadLate && !goes_on) {

@@ -16,7 +16,9 @@ StorePrices::StorePrices(std::span<const BlockStore::Kind> kinds, TimeUs extra_w
       extra_wait_us_(static_cast<double>(extra_wait_us)),
       layout_(layout),
       cost_(cost),
-      speeds_(kinds.size()) {}
+      speeds_(kinds.size()) {
+  for (const BlockStore::Kind kind : kinds) has_grace_.push_back(kind != BlockStore::Kind::kRemote);
+}
 
 double StorePrices::ComputeUs(uint32_t begin, uint32_t end) const {
   const uint32_t block_tokens = layout_.block_tokens;
@@ -34,6 +36,17 @@ double StorePrices::LoadUs(size_t store, uint32_t begin, uint32_t end) const {
 
 double StorePrices::PatienceUs(uint32_t begin, uint32_t end) const {
   return ComputeUs(begin, end) + extra_wait_us_;
+}
+
+double StorePrices::PatienceUs(size_t store, uint32_t begin, uint32_t end) const {
+  return PatienceUs(begin, end) + static_cast<double>(GraceUs(store));
+}
+
+bool StorePrices::IsWorthAsking(uint32_t begin, uint32_t end) const {
+  for (size_t store = 0; store < store_count(); ++store) {
+    if (PatienceUs(store, begin, end) >= kWorthAskingUs) return true;
+  }
+  return false;
 }
 
 void StorePrices::MeasureAnswer(size_t store, TimeUs elapsed_us) {

@@ -2,6 +2,9 @@
 //
 // A store's speed is a moving average of what was measured. A store that a bad measurement rules out
 // is not measured again, so that measurement fades each time, until the store gets another try.
+//
+// Until the speed of prefill is measured, its estimate must not rule out a store of this machine. Such a
+// store has a grace period on top of every deadline, until it has overrun one.
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_STORES_STORE_PRICES_H_
 #define KVASIR_ENGINE_STORES_STORE_PRICES_H_
@@ -27,6 +30,7 @@ class StorePrices {
  public:
   // If computing takes no longer than this, asking is not worth the wait.
   static constexpr double kWorthAskingUs = 2'000;
+  static constexpr TimeUs kGraceUs = 20'000'000;
 
   // `layout` and `cost` must outlive it.
   StorePrices(std::span<const BlockStore::Kind> kinds, TimeUs extra_wait_us, const KvLayout& layout,
@@ -37,11 +41,18 @@ class StorePrices {
   BlockStore::Kind kind(size_t store) const { return kinds_[store]; }
   const StoreSpeed& speed(size_t store) const { return speeds_[store]; }
 
-  // These three are for the blocks [begin, end) of a prompt.
+  TimeUs GraceUs(size_t store) const { return has_grace_[store] && !cost_.knows_rate() ? kGraceUs : 0; }
+  void EndGrace(size_t store) { has_grace_[store] = false; }
+
+  // These are for the blocks [begin, end) of a prompt.
   double ComputeUs(uint32_t begin, uint32_t end) const;
   double LoadUs(size_t store, uint32_t begin, uint32_t end) const;
   // How long a store may take for them: the time to compute them, and the extra wait.
   double PatienceUs(uint32_t begin, uint32_t end) const;
+  // The same with the store's grace period.
+  double PatienceUs(size_t store, uint32_t begin, uint32_t end) const;
+  // Whether that is worth a question to any store.
+  bool IsWorthAsking(uint32_t begin, uint32_t end) const;
 
   void MeasureAnswer(size_t store, TimeUs elapsed_us);
   // REQUIRES: bytes > 0.
@@ -60,6 +71,7 @@ class StorePrices {
   const KvLayout& layout_;
   const StepCost& cost_;
   std::vector<StoreSpeed> speeds_;
+  std::vector<bool> has_grace_;
 };
 
 }  // namespace kvasir

@@ -103,6 +103,10 @@ void StoredValues::Ask(const ValueKey& key, uint32_t pieces, uint32_t stores, ui
   for (; stores != 0; stores &= stores - 1) stores_[std::countr_zero(stores)]->Find(find);
 }
 
+bool StoredValues::has_remote_store() const {
+  return std::ranges::count(stores_, BlockStore::Kind::kRemote, &BlockStore::kind) > 0;
+}
+
 void StoredValues::Put(const ValueKey& key, StoredValue value, std::function<void(bool)> done,
                        TimeUs now) {
   const uint32_t stores = has_stores() && value->size() <= kMaxValueBytes ? StoresFor(key) : 0;

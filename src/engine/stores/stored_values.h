@@ -50,6 +50,7 @@ class StoredValues {
   ~StoredValues();
 
   bool has_stores() const { return buffers_ != nullptr; }  // Thread: any.
+  bool has_remote_store() const;
 
   // Offers the value to the stores. `done`, unless it is empty, is told whether one of them has all
   // of it, after a few seconds at the latest.
