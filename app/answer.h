@@ -73,6 +73,7 @@ class Answerer {
 
   LoadedModel& model() { return *opened_.model; }
   double load_s() const { return load_s_; }  // The time that loading the model took.
+  bool saves_kv() const { return !stores_.stores.empty(); }
   WantedPlaces wanted_places() const { return engine_->wanted_places(); }
 
  private:

@@ -121,7 +121,9 @@ class Conversation {
     Note("[" + note + "]");
     messages.push_back({"assistant", answer.text});
     messages_ = std::move(messages);
-    answerer_.WorkMeanwhile(reads_ahead_ ? prompt_->PredictNext(messages_, places) : std::nullopt);
+    // Without a disk, a cut that does not come would have displaced the conversation's only KV.
+    answerer_.WorkMeanwhile(
+        reads_ahead_ ? prompt_->PredictNext(messages_, places, answerer_.saves_kv()) : std::nullopt);
     return OkStatus();
   }
 

@@ -146,13 +146,20 @@ std::optional<Prompt> ChatPrompt::EncodeBeforeWords(std::vector<ChatMessage> mes
 }
 
 std::optional<Prompt> ChatPrompt::PredictNext(std::vector<ChatMessage> messages,
-                                              const PromptPlaces& asked) const {
+                                              const PromptPlaces& asked, bool foresees_cuts) const {
   const StatusOr<RenderedChat> last =
       Render(std::span(messages).first(messages.size() - 1), WantedPlaces::kNone);
   if (!last.ok()) return std::nullopt;
   const std::string computed = last->text.bytes() + messages.back().content;
   messages.push_back({"user", ""});
-  return PredictNextPrompt(WithWords(std::move(messages)), computed, asked);
+  const ChatWithWords chat = WithWords(messages);
+  std::optional<Prompt> prompt = PredictNextPrompt(chat, computed, asked);
+  if (prompt.has_value() || !foresees_cuts) return prompt;
+  std::vector<std::string_view> questions;
+  for (const ChatMessage& message : std::span(messages).first(messages.size() - 1)) {
+    if (message.role == "user") questions.emplace_back(message.content);
+  }
+  return PredictAfterLongQuestion(chat, questions, computed, asked);
 }
 
 }  // namespace kvasir

@@ -67,9 +67,10 @@ class ChatPrompt {
                           SequenceOptions* answer, size_t* dropped_count = nullptr) const;
   // PromptBeforeWords, for words that the user adds to the last message.
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
-  // PredictNextPrompt, for messages that end with the answer to a prompt with these places.
+  // PredictNextPrompt, for messages that end with the answer to a prompt with these places. If that
+  // finds nothing and `foresees_cuts`, PredictAfterLongQuestion.
   std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages,
-                                    const PromptPlaces& asked) const;
+                                    const PromptPlaces& asked, bool foresees_cuts) const;
 
  private:
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)

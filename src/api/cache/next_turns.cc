@@ -49,6 +49,14 @@ bool ClientReturnsThoughts(std::span<const jinja::Value> messages) {
   return without_calls.value_or(with_calls.value_or(true));
 }
 
+std::vector<std::string_view> QuestionsOf(const jinja::Value& messages) {
+  std::vector<std::string_view> questions;
+  for (const jinja::Value& message : messages.items()) {
+    if (StringMember(message, "role") == "user") questions.push_back(StringMember(message, "content"));
+  }
+  return questions;
+}
+
 // The answer as the client will send it back. nullopt if it calls a tool, so that the turn goes on.
 std::optional<Turn> ReturnedAnswerOf(OpenTurn& turn) {
   AnswerParser parser(std::move(turn.parser));
@@ -143,6 +151,15 @@ void NextTurns::Predict(OpenTurn& turn) const {
     return rendered;
   };
   std::optional<Prompt> prompt = PredictNextPrompt(chat, turn.text, turn.places);
+  std::optional<Prompt> cut;
+  if (turn.input.truncates)
+    cut = PredictAfterLongQuestion(chat, QuestionsOf(earlier), turn.text, turn.places);
+  if (cut.has_value() && (!prompt.has_value() || cut->tokens != prompt->tokens)) {
+    Prediction guess = turn.prediction;
+    guess.request.prompt = *std::move(cut);
+    guess.asked_block.reset();  // A short question would still need the uncut chat.
+    model_.engine->Predict(std::move(guess));
+  }
   if (!prompt.has_value()) return;
   turn.prediction.request.prompt = *std::move(prompt);
   model_.engine->Predict(std::move(turn.prediction));

@@ -1,14 +1,19 @@
 #include "engine/ahead/next_prompt.h"
 
 #include <algorithm>
+#include <string>
 #include <utility>
 #include <vector>
+
+#include "text/chat/image_marks.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
 
 // No tokenizer joins both to the text before them, and no template trims them away.
 constexpr std::string_view kSomeWords = "~", kOtherWords = "0";
+constexpr size_t kRecentQuestions = 3;
 
 }  // namespace
 
@@ -42,6 +47,27 @@ std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_v
   prompt->places.turn_tokens = 0;
   prompt->places.header_tokens = static_cast<uint32_t>(prompt->tokens.size()) - 1;
   return prompt;
+}
+
+// A cut that comes a turn later than predicted still finds the KV, because cuts do not move. So the
+// guess errs on the long side.
+std::optional<Prompt> PredictAfterLongQuestion(const ChatWithWords& chat,
+                                               std::span<const std::string_view> questions,
+                                               std::string_view computed, const PromptPlaces& asked) {
+  std::string longest;
+  for (std::string_view rest : questions.last(std::min(questions.size(), kRecentQuestions))) {
+    std::string text;
+    while (const std::optional<FoundMark> mark = FindImageMark(rest)) {
+      text += rest.substr(0, mark->begin);
+      rest.remove_prefix(mark->end);
+    }
+    if (text.append(rest).size() > longest.size()) longest = std::move(text);
+  }
+  const std::string filler = " " + longest + " " + RepairUtf8(longest.substr(0, longest.size() / 2));
+  const auto longer = [&](std::string_view words, bool text_only) {
+    return chat(std::string(words) + filler, text_only);
+  };
+  return PredictNextPrompt(longer, computed, asked);
 }
 
 }  // namespace kvasir

@@ -8,6 +8,7 @@
 
 #include <functional>
 #include <optional>
+#include <span>
 #include <string_view>
 
 #include "engine/prompt_of_chat.h"
@@ -27,6 +28,12 @@ std::optional<Prompt> PromptBeforeWords(const ChatWithWords& chat);
 // prompt and answer, and `asked` are the places of that prompt.
 std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_view computed,
                                         const PromptPlaces& asked);
+
+// The same for a question that is somewhat longer than the user's last ones, and so may make a chat that
+// truncates drop its oldest turns. `questions` are the user's messages so far.
+std::optional<Prompt> PredictAfterLongQuestion(const ChatWithWords& chat,
+                                               std::span<const std::string_view> questions,
+                                               std::string_view computed, const PromptPlaces& asked);
 
 }  // namespace kvasir
 
