@@ -3,6 +3,8 @@
 #include <fmt/core.h>
 
 #include <algorithm>
+#include <array>
+#include <chrono>
 #include <initializer_list>
 #include <map>
 #include <optional>
@@ -96,7 +98,10 @@ void AbandonedAnswers::Extend(const AbandonedAnswer& answer) {
 
 void AbandonedAnswers::Clear(const AnswerScopes& scopes, bool all_salts) {
   MutexLock lock(mutex_);
-  cleared_at_.Put(all_salts ? scopes.client : scopes.salt, clock_.Now());
+  const BlockHash& scope = all_salts ? scopes.client : scopes.salt;
+  uncleared_since_ = clock_.Now();
+  cleared_at_.Put(scope, uncleared_since_);
+  clear_times_.Note(scope, UnixUsOf(uncleared_since_));
   for (auto next = answers_.begin(); next != answers_.end();) {
     next = IsCleared(next->scopes, next->began_at) ? answers_.erase(next) : std::next(next);
   }
@@ -105,8 +110,24 @@ void AbandonedAnswers::Clear(const AnswerScopes& scopes, bool all_salts) {
 bool AbandonedAnswers::RefusesRetry(const HttpRequest& request, const AnswerScopes& scopes) const {
   const std::optional<uint64_t> age_us = NumberIn(request.headers, kRetryField);
   if (!age_us.has_value()) return false;
+  const TimeUs began_at =
+      clock_.Now() - static_cast<TimeUs>(std::min<uint64_t>(*age_us, kNever / 2));
   MutexLock lock(mutex_);
-  return IsCleared(scopes, clock_.Now() - static_cast<TimeUs>(std::min<uint64_t>(*age_us, kNever)));
+  if (IsCleared(scopes, began_at)) return true;
+  if (began_at >= started_at_) return false;
+  return std::ranges::any_of(std::array{scopes.key, scopes.client, scopes.salt}, [&](const BlockHash& scope) {
+    return clear_times_.UnclearedSince(scope) >= UnixUsOf(began_at);
+  });
+}
+
+void AbandonedAnswers::ExpectRouterRetries() {
+  MutexLock lock(mutex_);
+  if (!std::exchange(has_router_, true)) clear_times_.Create(UnixUsOf(uncleared_since_));
+}
+
+TimeUs AbandonedAnswers::UnixUsOf(TimeUs moment) const {
+  const auto now = std::chrono::system_clock::now().time_since_epoch();
+  return std::chrono::duration_cast<std::chrono::microseconds>(now).count() - (clock_.Now() - moment);
 }
 
 bool AbandonedAnswers::IsCleared(const AnswerScopes& scopes, TimeUs began_at) const {

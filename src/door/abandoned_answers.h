@@ -14,22 +14,24 @@
 #include <list>
 #include <string>
 #include <string_view>
+#include <utility>
 
 #include "base/clock.h"
 #include "base/lru_cache.h"
 #include "base/mutex.h"
 #include "base/prometheus_text.h"
+#include "door/clear_times.h"
 #include "http/parser.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
 
-// So often an answer without a seed is continued. Otherwise a model that repeats itself would never
-// get another seed.
+// So often a sampled answer without a seed is continued. Otherwise a model that rambles would never get
+// another seed.
 inline constexpr uint32_t kMaxUnseededContinuations = 3;
 // For a request of which RefusesRetry is true.
 inline constexpr const char* kClearedRetryMessage =
-    "A clear has erased the answer that this request continues";
+    "A clear has erased the answer that this request continues, or may have before a restart";
 
 // Whose an answer is, and so which clears erase it.
 struct AnswerScopes {
@@ -71,6 +73,12 @@ class AbandonedAnswers {
   // `clock` must outlive it.
   explicit AbandonedAnswers(const Clock& clock) : clock_(clock) {}
 
+  // These two say where the clears before this process are known. Call one before all other methods.
+  void KeepClearsIn(std::string path) { clear_times_ = ClearTimes(std::move(path)); }
+  void LeaveEarlierClearsToParent() { started_at_ = INT64_MIN; }
+  // A router has asked, and may keep answers beyond this process. So clears go into the file.
+  void ExpectRouterRetries() KV_EXCLUDES(mutex_);
+
   // The answer of a request that arrives now. It has no bookmarks.
   AbandonedAnswer Begin(const HttpRequest& request, std::string_view body) const;
   // Replaces `answer` by an abandoned one of the same request whose bookmarks begin with `known`, if
@@ -83,7 +91,7 @@ class AbandonedAnswers {
 
   void Clear(const AnswerScopes& scopes, bool all_salts) KV_EXCLUDES(mutex_);
   // Whether `request` is a router's retry of an answer that a clear has erased here. That clear may
-  // not have passed the router.
+  // not have passed the router. An answer that is older than this process needs ClearTimes.
   bool RefusesRetry(const HttpRequest& request, const AnswerScopes& scopes) const
       KV_EXCLUDES(mutex_);
 
@@ -93,11 +101,16 @@ class AbandonedAnswers {
 
  private:
   bool IsCleared(const AnswerScopes& scopes, TimeUs began_at) const KV_REQUIRES(mutex_);
+  TimeUs UnixUsOf(TimeUs moment) const;
   void DropExpired() KV_REQUIRES(mutex_);
   void DropExcess() KV_REQUIRES(mutex_);
 
   const Clock& clock_;
+  TimeUs started_at_ = clock_.Now();
+  ClearTimes clear_times_;
   mutable Mutex mutex_;
+  TimeUs uncleared_since_ KV_GUARDED_BY(mutex_) = started_at_;
+  bool has_router_ KV_GUARDED_BY(mutex_) = false;
   std::list<AbandonedAnswer> answers_ KV_GUARDED_BY(mutex_);  // The oldest first.
   mutable LruCache<BlockHash, TimeUs> cleared_at_ KV_GUARDED_BY(mutex_){kMaxClears};  // By scope.
   uint64_t resumed_tokens_ KV_GUARDED_BY(mutex_) = 0;

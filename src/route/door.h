@@ -64,6 +64,7 @@ class RouteDoor {
   // For HttpServer::Options::on_rejection.
   void NoteRejection(const HttpRejection& rejection) { book_.AddRejection(rejection); }
   const ApiKeys& keys() const { return keys_; }
+  AbandonedAnswers& abandoned() { return relays_.abandoned(); }
   ModelHost& host() { return *host_; }  // REQUIRES: there are models.
 
   // The rest may be called on any thread, until the server is stopped.

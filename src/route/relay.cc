@@ -41,17 +41,16 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     request_.Read();
     if (!request_.routed->is_from_router) {
       TakeAbandoned();
-    } else if (request_.retry_age_us.has_value() &&
-               all_->abandoned_.RefusesRetry(http(), Scopes())) {
-      return Fail(BadField("", "{}", kClearedRetryMessage));
+    } else if (http().method == "POST") {
+      all_->abandoned_.ExpectRouterRetries();
+      if (all_->abandoned_.RefusesRetry(http(), Scopes()))
+        return Fail(BadField("", "{}", kClearedRetryMessage));
     }
     if (all_->host_ == nullptr && fleet_.size() > 1) request_.SeekItem();
     exchange_->OnDisconnect([weak = weak_from_this()] {
       if (const auto self = weak.lock()) self->OnClientGone();
     });
-    if (const TimeUs limit =
-            std::min(request_.route.timeout_us, fleet_.options().request_timeout_us);
-        limit != kNever) {
+    if (const TimeUs limit = time_limit_us(); limit != kNever) {
       const TimeUs left_us =
           request_.http.received_us + limit + kDeadlineGraceUs - SteadyClock().Now();
       exchange_->OnDeadline(std::chrono::milliseconds(std::max<TimeUs>(0, left_us / 1000)),
@@ -123,6 +122,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
  private:
   bool is_open() const { return all_->open_.contains(number_); }
+  TimeUs time_limit_us() const {
+    return std::min(request_.route.timeout_us, fleet_.options().request_timeout_us);
+  }
 
   AnswerScopes Scopes() const {
     const bool checks_keys =
@@ -168,6 +170,17 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     }
   }
 
+  void StartAfresh() {
+    request_.retry_age_us.reset();
+    all_->abandoned_.CountRefused();
+    kept_->bookmarks.clear();
+    kept_->tokens = 0;
+    kept_->continuations = 0;
+    kept_->began_at = kept_->asked_at;
+    answer_ = RelayedAnswer();
+    Resolve();
+  }
+
   void OnContinued() {
     if (is_retry()) {
       request_.retry_age_us.reset();
@@ -180,6 +193,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   void ShowLife(bool loads, TimeUs now) {
+    // Only the process that faces the client keeps an unstreamed request alive.
+    if (loads && kept_.has_value() && time_limit_us() == kNever) exchange_->KeepAlive();
     const bool is_own_stream = request_.origin.has_value() && !request_.routed->is_from_router;
     const std::string_view type = ProtocolOf(http().path).framing.content_type;
     if (loads && now >= opens_at_ && is_own_stream) {
@@ -368,6 +383,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (Close()) reply_.Finish(std::move(result.reply));
       return;
     }
+    // The server that began the answer may know of a clear that the others have not got.
+    if (is_retry() && result.engine == kept_->engine && result.reply.status == 400)
+      return StartAfresh();
     if (result.blames_engine && (ending == kBusy || ending == kError))
       erred_.push_back(result.engine);
     history_.Add(std::move(result));

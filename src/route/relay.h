@@ -45,6 +45,7 @@ class Relays {
   void Pass(std::shared_ptr<HttpExchange> exchange, RelayRule rule,
             std::shared_ptr<RoutedRequest> routed = std::make_shared<RoutedRequest>());
 
+  AbandonedAnswers& abandoned() { return abandoned_; }
   // Erases the abandoned answers that `request`, a clear, names.
   void ClearAbandoned(const HttpRequest& request);
 

@@ -127,7 +127,10 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   if (target.is_kvasir) {
     if (is_marked) headers.Add(kClientField, FormatRouterClient(client_key, routed->key_name));
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
-    if (retry_age_us.has_value()) headers.Add(kRetryField, std::to_string(*retry_age_us));
+    if (retry_age_us.has_value()) {
+      const auto waited_us = static_cast<uint64_t>(SteadyClock().Now() - http.received_us);
+      headers.Add(kRetryField, std::to_string(*retry_age_us + waited_us));
+    }
     if (needs_item) headers.Add(kNeedsItemField, "1");
     if (origin.has_value()) headers.Add(kReplyField, FormatReplyOrigin(*origin));
   }

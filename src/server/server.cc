@@ -73,6 +73,11 @@ Status Server::Listen(const ClientAccess& access) {
     KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/false));
   }
   ApiService& service = service_.emplace(std::move(api));
+  if (parent_ != nullptr) {
+    service.abandoned().LeaveEarlierClearsToParent();
+  } else {
+    service.abandoned().KeepClearsIn(opener_.ClearTimesPath());
+  }
   http.on_rejection = std::bind_front(&ApiService::LogRejection, &service);
   http.has_right_key = [&service](const HttpRequest& request) {
     return service.TenantOf(request).has_value();

@@ -195,6 +195,14 @@ StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_par
   return std::make_shared<ResponseShelf>(std::move(keeper));
 }
 
+std::string StoreFlags::ClearTimesPath() const {
+  if (disk == "off") return "";
+  const std::string directory =
+      disk == "auto" ? DefaultKvDirectory()
+                     : ParseDirectory("--kv-disk", disk).value_or(DiskStore::Options()).directory;
+  return directory.empty() ? directory : directory + "/clear-times";
+}
+
 bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
   if (responses.has_value() || other.responses.has_value())
     return responses == other.responses && key_file == other.key_file;

@@ -83,6 +83,8 @@ struct StoreFlags {
   // If so, a third of the plan's buffers is for blocks that wait for their upload.
   bool stages_packs() const { return has_bucket() && !remote_read_only; }
   TimeUs wait_us() const { return TimeUs{wait_ms} * 1000; }
+  // The file for ClearTimes; empty without a disk.
+  std::string ClearTimesPath() const;
   // Whether stored responses would be in the same places, under the same key.
   bool SharesRecordsWith(const StoreFlags& other) const;
   // Reads key_file, unless that has been done.

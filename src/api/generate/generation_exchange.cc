@@ -188,11 +188,22 @@ std::optional<ApiError> GenerationExchange::BeginRetry() {
   AbandonedAnswers& abandoned = call_.service.abandoned();
   retry_ = std::exchange(*call_.retry, {});
   retry_->scopes = call_.ScopesOf(parameters_.cache_salt);
-  retry_->max_continuations = parameters_.seed_given ? UINT32_MAX : kMaxUnseededContinuations;
-  if (is_framed() && abandoned.RefusesRetry(call_.request(), retry_->scopes))
-    return BadField("", "{}", kClearedRetryMessage);
-  if (!is_framed() && call_.begun != nullptr && !FitsBegunAnswer(call_, generation_)) {
-    call_.begun = nullptr;  // The same body gives another prompt, as when a linked image changes.
+  const SamplingOptions& sampling = parameters_.sequence.sampling;
+  const bool is_fixed = parameters_.seed_given || sampling.greedy() || sampling.top_k == 1;
+  retry_->max_continuations = is_fixed ? UINT32_MAX : kMaxUnseededContinuations;
+  // A router's request without that header is a handover, whose client still waits.
+  const bool is_retry = call_.begun != nullptr &&
+                        (!is_framed() || call_.request().headers.Find(kRetryField) != nullptr);
+  const bool loops = is_retry && !is_fixed && ContinuesLoop(call_, generation_);
+  if (is_framed()) {
+    abandoned.ExpectRouterRetries();
+    if (abandoned.RefusesRetry(call_.request(), retry_->scopes))
+      return BadField("", "{}", kClearedRetryMessage);
+    if (loops) return BadField("", "The answer that this request continues only repeats itself");
+  } else if (loops || (is_retry && !FitsBegunAnswer(call_, generation_))) {
+    // The same body may give another prompt, as when a linked image changes.
+    call_.begun = nullptr;
+    if (!parameters_.seed_given) seed_ = call_.service.NextRandom();
     abandoned.CountRefused();
   }
   if (call_.begun != nullptr) paid_tokens_ = retry_->tokens;

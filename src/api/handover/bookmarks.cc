@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "api/handlers.h"
+#include "api/handover/repetition.h"
 #include "api/status/profile.h"
 #include "text/utf8.h"
 #include "wire/frames.h"
@@ -171,6 +172,12 @@ bool ContinuesLegacyStream(const ApiCall& call, const Generation& generation, bo
   return Bookmarks(call, generation, /*seed=*/0, stream, write).Replay().has_value();
 }
 
+bool ContinuesLoop(const ApiCall& call, const Generation& generation) {
+  EventStream stream(call.route.protocol->framing);
+  Bookmarks trial(call, generation, /*seed=*/0, stream, [](size_t, TokenEvent&&) {});
+  return !trial.Replay().has_value() && trial.HasLoop();
+}
+
 Bookmarks::Bookmarks(const ApiCall& call, const Generation& generation, uint64_t seed,
                      EventStream& stream, Write write)
     : call_(call),
@@ -248,6 +255,12 @@ bool Bookmarks::IsFinished(size_t prompt) const {
   const auto begun = begun_.find(prompt);
   return begun != begun_.end() && !begun->second.choices.empty() &&
          std::ranges::all_of(begun->second.choices, &BegunChoice::finished);
+}
+
+bool Bookmarks::HasLoop() const {
+  const auto loops = [](const BegunChoice& one) { return !one.finished && RepeatsItself(one.tokens); };
+  return std::ranges::any_of(
+      begun_, [&](const auto& prompt) { return std::ranges::any_of(prompt.second.choices, loops); });
 }
 
 void Bookmarks::AddBegun(size_t prompt, GenerateRequest* request) const {

@@ -53,6 +53,9 @@ bool FitsBegunAnswer(const ApiCall& call, const Generation& generation);
 // so this replays them on trial. `explains`: the stream has an explanation.
 bool ContinuesLegacyStream(const ApiCall& call, const Generation& generation, bool explains);
 
+// Whether an unfinished choice of the answer is in a loop. REQUIRES: call.begun; it is not streamed.
+bool ContinuesLoop(const ApiCall& call, const Generation& generation);
+
 class Bookmarks {
  public:
   // Gives an event to the ReplyWriter.
@@ -71,6 +74,7 @@ class Bookmarks {
   std::optional<ApiError> Replay();
   // Whether the earlier servers have finished all answers to this prompt.
   bool IsFinished(size_t prompt) const;
+  bool HasLoop() const;
   // Adds what they have generated for a prompt to its request, and to its summary.
   void AddBegun(size_t prompt, GenerateRequest* request) const;
   void AddBegun(size_t prompt, RequestSummary* summary) const;

@@ -148,6 +148,7 @@ Status Parent::Listen(const ClientAccess& access) {
     return Internal("a model got no port on 127.0.0.1; raise `ulimit -n`, or name fewer models");
   door.host.models = offers.models;
   ModelHost& host = door_.emplace(door, clock_).host();
+  door_->abandoned().KeepClearsIn(opener_.ClearTimesPath());
   host.SetAliases(offers.aliases);
   host.SetRefusals(offers.refusals);
   requests_->Attach(host, door_->keys());
