@@ -54,8 +54,10 @@ constexpr TimeUs kMaxNapUs = 2'000;
 
 void Show(const PromptProgress& progress, ProgressBar& bar) {
   const double read = progress.read_tokens - progress.cached_tokens;
+  const double left_s = static_cast<double>(progress.left_us.value_or(0)) * 1e-6;
+  // The bar stands for a whole step, so "0 s left" could stand for seconds.
   bar.Update(read / std::max(1u, progress.prompt_tokens - progress.cached_tokens),
-             static_cast<double>(progress.left_us) * 1e-6);
+             left_s >= 1 ? std::optional(left_s) : std::nullopt);
 }
 
 }  // namespace

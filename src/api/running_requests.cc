@@ -36,7 +36,7 @@ Json RunningRequest::Entry(TimeUs now) const {
   MutexLock lock(mutex_);
   uint64_t cached = 0;
   uint64_t processed = 0;
-  TimeUs left_us = 0;
+  std::optional<TimeUs> left_us;
   for (const PromptProgress& prompt : prompts_) {
     cached += prompt.cached_tokens;
     processed += prompt.read_tokens;
@@ -56,16 +56,20 @@ Json RunningRequest::Entry(TimeUs now) const {
                 {"generated_tokens", generated_tokens_}};
   if (!prefills) return entry;
   const TimeUs spent_us = noted_at_ - began_at_.value_or(0);
-  // Until a step has ended, the engine's estimate gives the speed.
   const auto unread = static_cast<double>(origin_.prompt_tokens - processed);
+  entry["left_ms"] = nullptr;
+  entry["prefill_tokens_per_s"] = nullptr;
+  if (!left_us.has_value()) return entry;
+  // Until a step has ended, the engine's estimate gives the speed.
   const bool is_measured = processed > cached && spent_us > 0;
   const double per_us =
       is_measured ? static_cast<double>(processed - cached) / static_cast<double>(spent_us)
-                  : unread / static_cast<double>(std::max<TimeUs>(left_us, 1));
+                  : unread / static_cast<double>(std::max<TimeUs>(*left_us, 1));
   // The engine estimates each prompt by itself, and only those that have begun.
   if (is_measured && prompts_.size() > 1)
-    left_us = std::max(left_us, static_cast<TimeUs>(unread / per_us));
-  entry["left_ms"] = std::max<TimeUs>(0, noted_at_ + left_us - now) / 1000;
+    left_us = std::max(*left_us, static_cast<TimeUs>(unread / per_us));
+  // An estimate that has run out was wrong.
+  if (const TimeUs end = noted_at_ + *left_us; end >= now) entry["left_ms"] = (end - now) / 1000;
   entry["prefill_tokens_per_s"] = std::round(per_us * 1e7) / 10;
   return entry;
 }
@@ -126,8 +130,10 @@ std::string DescribeProgress(const Json& entry) {
   if (state == "queued") return prompt;
   const std::string read = fmt::format("{} ({} cached)", prompt, number("cached_tokens"));
   if (state == "decode") return fmt::format("{}, {} generated", read, number("generated_tokens"));
-  return fmt::format("{} of {}, {} left", number("processed_tokens"), read,
-                     ShowSeconds(static_cast<double>(number("left_ms")) / 1000));
+  std::string text = fmt::format("{} of {}", number("processed_tokens"), read);
+  const double left_s = static_cast<double>(number("left_ms")) / 1000;
+  if (left_s >= 1) text += fmt::format(", {} left", ShowSeconds(left_s));
+  return text;
 }
 
 }  // namespace kvasir

@@ -68,11 +68,12 @@ std::string WithExplanation(std::string object, const std::optional<Explanation>
 
 // The first four fields are those of llama-server.
 std::string ProgressMember(const PromptProgress& progress) {
+  const Json left_ms = progress.left_us.has_value() ? Json(*progress.left_us / 1000) : Json();
   return R"(,"prompt_progress":)" + DumpJson({{"total", progress.prompt_tokens},
                                               {"cache", progress.cached_tokens},
                                               {"processed", progress.read_tokens},
                                               {"time_ms", progress.elapsed_us / 1000},
-                                              {"left_ms", progress.left_us / 1000}});
+                                              {"left_ms", left_ms}});
 }
 
 }  // namespace kvasir

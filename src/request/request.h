@@ -183,7 +183,7 @@ struct PromptProgress {
   uint32_t cached_tokens = 0;
   uint32_t read_tokens = 0;  // With the cached ones.
   TimeUs elapsed_us = 0;     // Since the request was admitted.
-  TimeUs left_us = 0;        // A prediction.
+  std::optional<TimeUs> left_us;  // A prediction, once a speed has been measured.
 };
 
 // The engine's messages about one request: a rejection, or an acceptance, events and one end. It

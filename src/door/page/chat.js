@@ -72,7 +72,7 @@ function reuseLine({ reuse, end }) {
 function readingLine({ total, cache, processed, time_ms: spent, left_ms: left }) {
   if (processed >= total || !(spent + left >= 1000)) return '';
   const bar = Object.assign(make('progress'), { max: total - cache, value: processed - cache });
-  return make('label', 'reading', bar, `${processed} of ${total} tokens read · ${duration(left)} left`);
+  return make('label', 'reading', bar, `${processed} of ${total} tokens read${left ? ` · ${duration(left)} left` : ''}`);
 }
 
 // --- Messages ------------------------------------------------------------------------------------------

@@ -13,8 +13,8 @@ function progressOf({ state, prompt_tokens: total, cached_tokens: cached, proces
   if (state === 'queued') return [`waits with ${counted(total, 'token')}`];
   if (state === 'decode') return [`${counted(written, 'token')} written`];
   return [Object.assign(make('progress'), { max: total - cached, value: done - cached, ariaHidden: 'true' }),
-          `${number(done)} of ${number(total)} tokens read, ${number(cached)} remembered · `,
-          make('span', '', `${duration(left)} left`)];
+          `${number(done)} of ${number(total)} tokens read, ${number(cached)} remembered${left ? ' · ' : ''}`,
+          make('span', '', left ? `${duration(left)} left` : '')];
 }
 
 function show(requests) {

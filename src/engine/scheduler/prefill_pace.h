@@ -26,6 +26,7 @@ class PrefillPace {
     observed_at_ = now;
   }
 
+  bool is_measured() const { return rows_ > 0; }
   // The time for the rows [begin, end).
   TimeUs Predict(uint32_t begin, uint32_t end, const StepCost& cost) const {
     if (begin >= end) return 0;

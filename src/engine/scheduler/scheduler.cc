@@ -390,7 +390,9 @@ void Scheduler::ReportProgress(const Choice& choice, TimeUs now, StepOutcome* ou
   progress.read_tokens = std::min(kv_.computed(choice.kv), progress.prompt_tokens);
   progress.cached_tokens = std::min(request.summary.cached_tokens, progress.read_tokens);
   progress.elapsed_us = now - request.admitted_at;
-  progress.left_us = request.pace.Predict(progress.read_tokens, progress.prompt_tokens, cost_);
+  if (request.pace.is_measured() || cost_.knows_rate()) {
+    progress.left_us = request.pace.Predict(progress.read_tokens, progress.prompt_tokens, cost_);
+  }
   outcome->progress.push_back({request.want.id, progress});
 }
 

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cmath>
 #include <tuple>
+#include <utility>
 
 #include "base/check.h"
 
@@ -29,6 +30,12 @@ constexpr uint32_t kMinPrefillRows = 2;
 // The time of fewer prompt tokens than this is lost in the variation between steps.
 constexpr uint32_t kInformativeRows = 16;
 constexpr double kBackgroundStepUs = 50'000;
+// With room for a wrong prediction, no step takes five seconds. Only on a machine that needs a second
+// for each token is it as long as so many steps of decoding, or prefill would be mostly overhead.
+constexpr double kLongestStepUs = 3'500'000;
+constexpr double kLongestStepDecodes = 4;
+// Until the speed is measured, the machine may be so many times slower than is assumed.
+constexpr double kMaxUnknownSlowness = 32;
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;
@@ -89,6 +96,7 @@ void StepPlanner::Plan(TimeUs now) {
   planned_.clear();
   planned_forks_ = 0;
   encoding_ = nullptr;
+  is_longest_step_ = false;
   ChooseStreams(now);
   OrderPrompts(now);
   ProposeDrafts();
@@ -112,6 +120,9 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
     cost_.ObserveDecode(plan_.batch.row_count(), elapsed_us);
   } else if (plan_.decode_rows == 0) {
     cost_.ObservePrompts(plan_.prefill_work, plan_.prefill_rows, elapsed_us);
+    // Otherwise a rate that allows only such small steps would never rise.
+    if (is_longest_step_ && plan_.prefill_rows < StepCost::kRateRows)
+      cost_.ObserveLargeStep(plan_.prefill_work, elapsed_us);
     kv_.SetDepthCost(cost_.depth_cost());
   } else if (plan_.prefill_rows >= StepCost::kRateRows && !plan_.time_cuts_prompts) {
     cost_.ObserveLargeStep(BatchWork(), elapsed_us);
@@ -303,6 +314,21 @@ double StepPlanner::PieceRows() const {
   return std::max(1.0, decode_.empty() ? best : std::min(best, kMostOverheads * overhead));
 }
 
+// The first prompt of a step always gets enough rows for a measurement.
+uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const {
+  double budget_us = kLongestStepUs / kMaxUnknownSlowness;
+  uint32_t least = StepCost::kRateRows;
+  if (cost_.knows_rate()) {
+    const double decode_us = cost_.decode_measured() ? cost_.PredictDecode(1) : 0;
+    budget_us = std::max(kLongestStepUs, kLongestStepDecodes * decode_us);
+    budget_us -= plan_.decode_rows > 0 ? std::min(plan_.decode_us, budget_us / 2) : 0;
+    least = kInformativeRows;
+  }
+  budget_us -= cost_.MicrosecondsFor(plan_.prefill_work);
+  return std::max(plan_.prefill_rows == 0 ? std::min(rows, least) : 0,
+                  cost_.RowsWithin(budget_us, depth, rows));
+}
+
 // How many of the next `rows` rows of a prompt join the step. A piece stretches or shrinks to the
 // end of a prompt, so that a first token waits neither for a small rest nor for another prompt.
 uint32_t StepPlanner::RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const {
@@ -388,6 +414,8 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     } else if (by_cost) {
       rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
+    const uint32_t wanted = std::exchange(rows, RowsWithinLongestStep(depth, rows));
+    is_longest_step_ |= rows < wanted;
     if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
     const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
     if (choice->yields && beyond < rows) rows -= beyond;

@@ -10,6 +10,7 @@
 // - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
 //   without prompts limit the time for it.
 // - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
+// - No step is planned to take more than a few seconds, so that progress shows and others can join.
 // - A prompt stops at an image that lacks its rows. If those must be encoded, a piece of that work
 //   takes the place of the step's prompt rows, and counts like them in these rules.
 // - With whole_images, no step ends inside an image. It may exceed all of these limits for that.
@@ -68,6 +69,7 @@ class StepPlanner {
   bool KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const;
   double PaceBudgetUs() const;
   double PieceRows() const;
+  uint32_t RowsWithinLongestStep(uint32_t depth, uint32_t rows) const;
   uint32_t RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const;
   uint32_t CutAtImages(const Choice& choice, uint32_t rows) const;
   bool PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows);
@@ -88,6 +90,7 @@ class StepPlanner {
   std::vector<Draft> drafts_;
   std::vector<Choice*> planned_;
   uint32_t planned_forks_ = 0;        // Siblings that Commit will start.
+  bool is_longest_step_ = false;      // RowsWithinLongestStep has cut a prompt.
   const Choice* encoding_ = nullptr;  // The choice for which the step encodes.
   const Choice* oldest_ = nullptr;    // The prompt of prefill_ that came first.
   uint32_t oldest_passed_steps_ = 0;  // Steps in a row that gave the oldest prompt no rows.
