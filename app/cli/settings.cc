@@ -12,8 +12,6 @@
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kBlank = " \t\r";
-
 // Reads the text after '=': one value or a list of values.
 class ValueReader {
  public:
@@ -46,11 +44,8 @@ class ValueReader {
   }
 
  private:
-  void SkipBlank() {
-    while (!rest_.empty() && kBlank.find(rest_.front()) != std::string_view::npos) {
-      rest_.remove_prefix(1);
-    }
-  }
+  // The text ends without blanks, so only those at its start go.
+  void SkipBlank() { rest_ = WithoutBlanks(rest_); }
 
   bool Take(char c) {
     if (rest_.empty() || rest_.front() != c) return false;
@@ -65,11 +60,18 @@ class ValueReader {
     while (end < rest_.size() && enders.find(rest_[end]) == std::string_view::npos) {
       // A comment begins after a blank: "a#b" is a value.
       const bool comment = rest_[end] == '#' || rest_[end] == ';';
-      if (comment && (end == 0 || kBlank.find(rest_[end - 1]) != std::string_view::npos)) break;
+      if (comment && (end == 0 || WithoutBlanks(rest_.substr(0, end)).size() < end)) break;
       ++end;
     }
     const std::string value(WithoutBlanks(rest_.substr(0, end)));
     rest_.remove_prefix(end);
+    // An unknown space before its first quote would make the quotes a part of the value.
+    const size_t quote = value.find_first_of("\"'");
+    if (quote != std::string::npos && value.back() == value[quote] &&
+        std::all_of(value.begin(), value.begin() + static_cast<ptrdiff_t>(quote),
+                    [](unsigned char c) { return c >= 0x80 || std::iscntrl(c) != 0; })) {
+      return InvalidArgument("an invisible or unusual character stands before a quote; remove it");
+    }
     if (value.empty()) return InvalidArgument("a value is missing; write \"\" for an empty one");
     return value;
   }
