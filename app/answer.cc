@@ -30,7 +30,8 @@ std::string Answer::Summary() const {
   // A new prompt is on no disk, which needs no remark.
   const StoreSkip skip = store_skips[static_cast<size_t>(BlockStore::Kind::kDisk)];
   if (skip > StoreSkip::kNotHeld) {
-    summary += fmt::format(", not loaded from disk: {}", kStoreSkipNames[static_cast<size_t>(skip)]);
+    summary +=
+        fmt::format(", not loaded from disk: {}", kStoreSkipNames[static_cast<size_t>(skip)]);
   }
   return summary;
 }

@@ -122,8 +122,9 @@ class Conversation {
     messages.push_back({"assistant", answer.text});
     messages_ = std::move(messages);
     // Without a disk, a cut that does not come would have displaced the conversation's only KV.
-    answerer_.WorkMeanwhile(
-        reads_ahead_ ? prompt_->PredictNext(messages_, places, answerer_.saves_kv()) : std::nullopt);
+    answerer_.WorkMeanwhile(reads_ahead_
+                                ? prompt_->PredictNext(messages_, places, answerer_.saves_kv())
+                                : std::nullopt);
     return OkStatus();
   }
 

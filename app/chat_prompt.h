@@ -69,8 +69,8 @@ class ChatPrompt {
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
   // PredictNextPrompt, for messages that end with the answer to a prompt with these places. If that
   // finds nothing and `foresees_cuts`, PredictAfterLongQuestion.
-  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages,
-                                    const PromptPlaces& asked, bool foresees_cuts) const;
+  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages, const PromptPlaces& asked,
+                                    bool foresees_cuts) const;
 
  private:
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)

@@ -115,8 +115,9 @@ void ApiCall::Record(const RequestRecord& record, const TokenCounts& charge) con
   if (record.status != kHandedOver) {  // The server that ends an answer counts all of it.
     const TokenCounts usage = {summary.prompt_tokens, summary.cached_tokens,
                                summary.generated_tokens};
-    service.metrics().keys().Add(key_name, record.status,
-                                 record.resumed_tokens > 0 ? charge.After(record.resumed_tokens) : usage);
+    service.metrics().keys().Add(
+        key_name, record.status,
+        record.resumed_tokens > 0 ? charge.After(record.resumed_tokens) : usage);
   }
   // A parent's own questions have no id. It logs the request for which it asks them.
   const bool is_parents =

@@ -115,9 +115,10 @@ bool AbandonedAnswers::RefusesRetry(const HttpRequest& request, const AnswerScop
   MutexLock lock(mutex_);
   if (IsCleared(scopes, began_at)) return true;
   if (began_at >= started_at_) return false;
-  return std::ranges::any_of(std::array{scopes.key, scopes.client, scopes.salt}, [&](const BlockHash& scope) {
-    return clear_times_.UnclearedSince(scope) >= UnixUsOf(began_at);
-  });
+  return std::ranges::any_of(std::array{scopes.key, scopes.client, scopes.salt},
+                             [&](const BlockHash& scope) {
+                               return clear_times_.UnclearedSince(scope) >= UnixUsOf(began_at);
+                             });
 }
 
 void AbandonedAnswers::ExpectRouterRetries() {
@@ -127,7 +128,8 @@ void AbandonedAnswers::ExpectRouterRetries() {
 
 TimeUs AbandonedAnswers::UnixUsOf(TimeUs moment) const {
   const auto now = std::chrono::system_clock::now().time_since_epoch();
-  return std::chrono::duration_cast<std::chrono::microseconds>(now).count() - (clock_.Now() - moment);
+  return std::chrono::duration_cast<std::chrono::microseconds>(now).count() -
+         (clock_.Now() - moment);
 }
 
 bool AbandonedAnswers::IsCleared(const AnswerScopes& scopes, TimeUs began_at) const {

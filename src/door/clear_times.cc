@@ -28,7 +28,8 @@ void ClearTimes::Create(TimeUs complete_since) const {
   std::vector<TimeUs> times(1 + kSlotCount);
   times.front() = complete_since;
   const ssize_t bytes = std::ssize(times) * kTimeBytes;
-  if (::write(file.get(), times.data(), static_cast<size_t>(bytes)) != bytes) ::unlink(path_.c_str());
+  if (::write(file.get(), times.data(), static_cast<size_t>(bytes)) != bytes)
+    ::unlink(path_.c_str());
 }
 
 void ClearTimes::Note(const BlockHash& scope, TimeUs at) const {

@@ -117,7 +117,8 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
   }
   if (name == "min-priority=") {
     if (read(entry->min_priority.emplace())) return OkStatus();
-    return InvalidArgument("{} needs a 32-bit integer, such as 0; for no limit, leave it out", name);
+    return InvalidArgument("{} needs a 32-bit integer, such as 0; for no limit, leave it out",
+                           name);
   }
   KeyLimits& limits = entry->limits;
   uint64_t& limit = name == "max-requests="        ? limits.max_requests

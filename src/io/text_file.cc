@@ -182,8 +182,9 @@ bool NeedsWholeDecoding(std::string_view start) {
 
 std::string_view WithoutBlanks(std::string_view line) {
   // Three no-break spaces; en, em, thin and ideographic space; zero-width space and word joiner.
-  constexpr std::string_view kBlanks[] = {" ", "\t", "\f", "\u00A0", "\u2007", "\u202F", "\u2002", "\u2003",
-                                          "\u2009", "\u3000", "\u200B", "\u2060", kUtf8Mark};
+  constexpr std::string_view kBlanks[] = {" ",      "\t",     "\f",     "\u00A0", "\u2007",
+                                          "\u202F", "\u2002", "\u2003", "\u2009", "\u3000",
+                                          "\u200B", "\u2060", kUtf8Mark};
   for (size_t before = 0; before != line.size();) {
     before = line.size();
     for (const std::string_view blank : kBlanks) {

@@ -181,8 +181,8 @@ struct TokenEvent {
 struct PromptProgress {
   uint32_t prompt_tokens = 0;
   uint32_t cached_tokens = 0;
-  uint32_t read_tokens = 0;  // With the cached ones.
-  TimeUs elapsed_us = 0;     // Since the request was admitted.
+  uint32_t read_tokens = 0;       // With the cached ones.
+  TimeUs elapsed_us = 0;          // Since the request was admitted.
   std::optional<TimeUs> left_us;  // A prediction, once a speed has been measured.
 };
 

@@ -35,7 +35,8 @@ struct RoutedRequest {
   TimeUs first_token_at = kNever;  // On the steady clock.
   std::optional<ApiError> error;   // The router's own, also if a stream has begun with 200.
   KeyUse use;
-  HttpHeaders identity;  // Tells the server the key's limit on priority, and a child whose key it is.
+  HttpHeaders
+      identity;  // Tells the server the key's limit on priority, and a child whose key it is.
 
   // At a parent.
   bool is_from_router = false;

@@ -52,7 +52,8 @@ bool ClientReturnsThoughts(std::span<const jinja::Value> messages) {
 std::vector<std::string_view> QuestionsOf(const jinja::Value& messages) {
   std::vector<std::string_view> questions;
   for (const jinja::Value& message : messages.items()) {
-    if (StringMember(message, "role") == "user") questions.push_back(StringMember(message, "content"));
+    if (StringMember(message, "role") == "user")
+      questions.push_back(StringMember(message, "content"));
   }
   return questions;
 }

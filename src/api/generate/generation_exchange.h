@@ -62,8 +62,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
     std::vector<uint64_t> trace_blocks;      // Empty unless the log has traces.
     std::optional<RequestSummary> start;     // As of the first token.
     std::optional<RequestSummary> end;
-    bool is_counted = false;    // usage_ has its cached tokens.
-    bool is_continued = false;  // Its request has begun choices.
+    bool is_counted = false;        // usage_ has its cached tokens.
+    bool is_continued = false;      // Its request has begun choices.
     uint64_t prefilled_tokens = 0;  // All of its prompt, until the engine says otherwise.
   };
 
@@ -122,8 +122,8 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   KeyUse key_use_;     // Ends before the reply does, so that the next request finds its place free.
   TokenCounts usage_;  // So far, with that of earlier servers.
   uint64_t prefilled_tokens_ = 0;  // Here. The key's limits do not rely on what bookmarks claim.
-  TimeUs deadline_ = kNever;        // On the engine's clock.
-  size_t request_bytes_ = 0;        // The memory of prompts and sequences.
+  TimeUs deadline_ = kNever;       // On the engine's clock.
+  size_t request_bytes_ = 0;       // The memory of prompts and sequences.
   std::vector<Part> parts_;
   std::deque<size_t> unsent_;  // Parts that the engine does not have yet.
   size_t running_count_ = 0;   // Parts that it has.

@@ -258,9 +258,12 @@ bool Bookmarks::IsFinished(size_t prompt) const {
 }
 
 bool Bookmarks::HasLoop() const {
-  const auto loops = [](const BegunChoice& one) { return !one.finished && RepeatsItself(one.tokens); };
-  return std::ranges::any_of(
-      begun_, [&](const auto& prompt) { return std::ranges::any_of(prompt.second.choices, loops); });
+  const auto loops = [](const BegunChoice& one) {
+    return !one.finished && RepeatsItself(one.tokens);
+  };
+  return std::ranges::any_of(begun_, [&](const auto& prompt) {
+    return std::ranges::any_of(prompt.second.choices, loops);
+  });
 }
 
 void Bookmarks::AddBegun(size_t prompt, GenerateRequest* request) const {

@@ -53,7 +53,8 @@ std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_v
 // guess errs on the long side.
 std::optional<Prompt> PredictAfterLongQuestion(const ChatWithWords& chat,
                                                std::span<const std::string_view> questions,
-                                               std::string_view computed, const PromptPlaces& asked) {
+                                               std::string_view computed,
+                                               const PromptPlaces& asked) {
   std::string longest;
   for (std::string_view rest : questions.last(std::min(questions.size(), kRecentQuestions))) {
     std::string text;
@@ -63,7 +64,8 @@ std::optional<Prompt> PredictAfterLongQuestion(const ChatWithWords& chat,
     }
     if (text.append(rest).size() > longest.size()) longest = std::move(text);
   }
-  const std::string filler = " " + longest + " " + RepairUtf8(longest.substr(0, longest.size() / 2));
+  const std::string filler =
+      " " + longest + " " + RepairUtf8(longest.substr(0, longest.size() / 2));
   const auto longer = [&](std::string_view words, bool text_only) {
     return chat(std::string(words) + filler, text_only);
   };

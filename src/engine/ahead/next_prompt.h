@@ -33,7 +33,8 @@ std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_v
 // truncates drop its oldest turns. `questions` are the user's messages so far.
 std::optional<Prompt> PredictAfterLongQuestion(const ChatWithWords& chat,
                                                std::span<const std::string_view> questions,
-                                               std::string_view computed, const PromptPlaces& asked);
+                                               std::string_view computed,
+                                               const PromptPlaces& asked);
 
 }  // namespace kvasir
 

@@ -57,10 +57,10 @@ struct Choice {
   uint32_t paused_at = 0;  // The block at which it last did so.
   bool has_run = false;    // It has computed a token here.
   bool suspended = false;  // While queued: it has given up only its place, and `kv` is still open.
-  bool keeps_memory = false;  // While suspended: others start only if all can run to their ends.
-  bool is_passed = false;     // While queued: it cannot start in this round of admissions.
-  bool has_overtaken = false;  // While queued: it loads its KV before a choice that does not fit.
-  bool yields = false;         // While running: it is to give way at its next block border.
+  bool keeps_memory = false;     // While suspended: others start only if all can run to their ends.
+  bool is_passed = false;        // While queued: it cannot start in this round of admissions.
+  bool has_overtaken = false;    // While queued: it loads its KV before a choice that does not fit.
+  bool yields = false;           // While running: it is to give way at its next block border.
   uint32_t place_in_key = 0;     // While running: so many of its key's choices rank before it,
   uint32_t place_in_client = 0;  // and so many of its client's.
 
@@ -97,7 +97,7 @@ struct ActiveRequest {
   GenerateRequest want;  // Without its prompt's tokens, which the sequences have.
   std::vector<std::unique_ptr<Choice>> choices;
   Party* party = nullptr;  // Its client (turns.h).
-  uint64_t arrival = 0;  // Order of submission.
+  uint64_t arrival = 0;    // Order of submission.
   TimeUs submitted_at = 0;
   TimeUs admitted_at = -1;  // When choice 0 was admitted; -1: not yet.
   TimeUs first_token_at = -1;

@@ -34,7 +34,8 @@ StoreAnswers::Candidate StoreAnswers::CandidateOf(size_t store, uint32_t cached)
   const double load_us = prices_.LoadUs(store, std::clamp(kv_blocks_, cached, end), end);
   // A grace period makes a load worth trying, but must not outbid a store that has more.
   const double least_gain_us = std::min(1.0, patience_us - load_us);
-  return {store, end, patience_us, std::max(least_gain_us, prices_.PatienceUs(cached, end) - load_us)};
+  return {store, end, patience_us,
+          std::max(least_gain_us, prices_.PatienceUs(cached, end) - load_us)};
 }
 
 StoreAnswers::Candidate StoreAnswers::Best(uint32_t cached) const {
@@ -54,8 +55,9 @@ uint32_t StoreAnswers::EndOfHole(uint32_t cached) const {
     const std::optional<std::vector<uint8_t>>& answer = held_[store];
     if (!answer.has_value()) continue;
     const std::vector<uint8_t>& held = *answer;
-    const double asking_us =
-        prices_.GraceUs(store) > 0 ? 0 : prices_.speed(store).latency_us + StorePrices::kWorthAskingUs;
+    const double asking_us = prices_.GraceUs(store) > 0
+                                 ? 0
+                                 : prices_.speed(store).latency_us + StorePrices::kWorthAskingUs;
     for (uint32_t at = cached + 1; at < held.size() && (first == 0 || at < first); ++at) {
       // Within a stretch of group 0, only a block with all its windows can begin something new.
       const bool begins = (held[at] & 1) != 0 && ((held[at - 1] & 1) == 0 || at == cached + 1);

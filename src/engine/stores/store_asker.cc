@@ -12,8 +12,8 @@ void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
   question.deadline = now + static_cast<TimeUs>(prices_.PatienceUs(cached, blocks));
   for (size_t store = 0; store < silences_.size(); ++store) {
     const double patience_us = prices_.PatienceUs(store, cached, blocks);
-    const bool too_far = prices_.speed(store).latency_us >= patience_us ||
-                         patience_us < StorePrices::kWorthAskingUs;
+    const bool too_far =
+        prices_.speed(store).latency_us >= patience_us || patience_us < StorePrices::kWorthAskingUs;
     if (too_far) prices_.FadeLatency(store);
     if (too_far || IsLeftAlone(store, now)) {
       question.answers.Set(store, {});  // As if it had nothing.

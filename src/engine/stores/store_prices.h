@@ -41,7 +41,9 @@ class StorePrices {
   BlockStore::Kind kind(size_t store) const { return kinds_[store]; }
   const StoreSpeed& speed(size_t store) const { return speeds_[store]; }
 
-  TimeUs GraceUs(size_t store) const { return has_grace_[store] && !cost_.knows_rate() ? kGraceUs : 0; }
+  TimeUs GraceUs(size_t store) const {
+    return has_grace_[store] && !cost_.knows_rate() ? kGraceUs : 0;
+  }
   void EndGrace(size_t store) { has_grace_[store] = false; }
 
   // These are for the blocks [begin, end) of a prompt.

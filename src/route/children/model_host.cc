@@ -460,7 +460,8 @@ void ModelHost::AppendMetrics(PrometheusText* out) const {
       [this](uint32_t i) { return models_[i].state >= State::kLoading ? models_[i].bytes : 0; });
   for_models("starts_total", kCounter, "Starts of the model's server",
              [this](uint32_t i) { return models_[i].starts; });
-  for_models("declined_unloads_total", kCounter, "Unloads that were declined for another key's sake",
+  for_models("declined_unloads_total", kCounter,
+             "Unloads that were declined for another key's sake",
              [this](uint32_t i) { return models_[i].declined_unloads; });
   for_models("requests_total", kCounter, "Requests sent to the model's server",
              [this](uint32_t i) { return fleet_.engine(i).counts.requests; });
