@@ -39,6 +39,8 @@ def main() -> int:
     worst = 0.0
     print("tokens  estimate s  actual s   error")
     for step in steps:
+        if step["left_ms"] is None:
+            continue
         actual = last["time_ms"] - step["time_ms"]
         error = step["left_ms"] / actual - 1
         print(f"{step['processed']:6}  {step['left_ms'] / 1000:10.1f}  {actual / 1000:8.1f}  {error:+6.0%}")

@@ -35,7 +35,7 @@ FIXTURES = ("build", "fetch")
 COMMANDS = ("check", "lint", "compile")
 # `./dev test deep`: other builds and tools, the gates, drills, and scripts that try limits or take long.
 DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|simulation)|compat/(arithmetic|images|postgres)"
-                  r"|e2e/(.*_(drills|faults|link)|together|shapes|responses_(fleet|durability)|repair.*|gateway.*|page|route|handover|slow_answers|monitoring|secrets|runner|tarball|gpu"
+                  r"|e2e/(.*_(drills|faults|link)|together|shapes|responses_(fleet|durability)|repair.*|gateway.*|page|route|handover|slow_answers|fairness|monitoring|secrets|runner|tarball|gpu"
                   r"|.*limits|server_(cases|hostile)|dns|postgres|contract|grammar|speculation|kv_(clear|saving|remote)|families)")
 # CI has no time for these, so they run only by name and in `./dev test all`, like the entries with the label `extra`.
 BEYOND_CI = re.compile(r"tsan/(bucket|cluster|hub|route|server)|asan/sim|release/ptx|gpu/.*|compile/bench"

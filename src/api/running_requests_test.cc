@@ -33,6 +33,18 @@ TEST(RunningRequests, APrefillIsLoggedAfterFiveSecondsAndThenEveryTen) {
   EXPECT_THAT(lines_at(130), testing::IsEmpty());
 }
 
+TEST(RunningRequests, NoTimeIsShownBeforeAMeasurementOrAfterItHasRunOut) {
+  RunningRequest request({"r1", "/v1/completions", "red", 0, "", 0, 288}, 1);
+  request.NotePrefill(0, {288, 0, 0, 0, std::nullopt}, 0);
+  EXPECT_TRUE(request.Entry(0)["left_ms"].is_null());
+  EXPECT_EQ(DescribeProgress(request.Entry(0)), "0 of 288 tokens (0 cached)");
+  request.NotePrefill(0, {288, 0, 40, kShownSecondUs, 6 * kShownSecondUs}, kShownSecondUs);
+  EXPECT_EQ(DescribeProgress(request.Entry(kShownSecondUs)),
+            "40 of 288 tokens (0 cached), 6 s left");
+  EXPECT_TRUE(request.Entry(8 * kShownSecondUs)["left_ms"].is_null());
+  EXPECT_EQ(DescribeProgress(request.Entry(8 * kShownSecondUs)), "40 of 288 tokens (0 cached)");
+}
+
 TEST(RunningRequests, OnlyItsClientSeesARequestAndOnlyWhileItRuns) {
   RunningRequests running;
   auto request = running.Add({"r1", "/v1/completions", "red", 1, "bob", 0, 10}, 1);

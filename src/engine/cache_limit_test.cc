@@ -48,6 +48,7 @@ class SharedBudgetEngine : public ::testing::Test {
     Engine::Options options;
     options.scheduler = {.max_batch = 4, .max_logits_rows = 4, .store_wait_us = 1'000'000};
     options.cost = {/*linear_macs=*/100, /*attention_macs=*/0, /*initial_macs_per_us=*/1};
+    options.cost.knows_rate = true;
     options.stores = {store_.get()};
     const size_t piece = BlockCodec(layout, std::nullopt).largest_sealed_bytes();
     options.buffers = *BlockBuffers::Create(piece, 1024 * piece);

@@ -67,6 +67,7 @@ class Conversations {
     Engine::Options options;
     options.scheduler = {.max_batch = 8, .max_batch_tokens = 64, .max_logits_rows = 8};
     options.cost = {/*linear_macs=*/1000, /*attention_macs=*/0, /*initial_macs_per_us=*/1};
+    options.cost.knows_rate = true;
     options.stores = {store_.get()};
     options.buffers = BlockBuffers::Create(piece, 256 * piece).value();
     Engine engine(options, runner, *kv, *tokenizer_, clock_);

@@ -132,6 +132,24 @@ TEST_F(EncoderEngineTest, AWorsePriorityWaitsUntilItHasAged) {
   EXPECT_EQ(ended_.size(), 3u);
 }
 
+TEST_F(EncoderEngineTest, AnotherKeysPriorityGoesFirstForASecondWhateverItsSize) {
+  for (const int32_t priority : {-1, -1000}) {
+    ended_.clear();
+    next_.tenant = 0;
+    next_.priority = priority;
+    Submit('a', 4 * batch_);
+    next_.tenant = 1;
+    next_.priority = 0;
+    Submit('b', 10);
+    const uint64_t steps = engine_.snapshot().scheduler.steps;
+    while (engine_.snapshot().scheduler.steps == steps) engine_.RunOnce();
+    EXPECT_EQ(ended_, "");
+    clock_.Advance(1'000'000);
+    while (engine_.RunOnce()) continue;
+    EXPECT_EQ(ended_, "ba");
+  }
+}
+
 TEST_F(EncoderEngineTest, CancellationsDeadlinesAndStopsEndTheWork) {
   const auto cancelled = Submit('a', 2, 512), stopped = Submit('c', 2, 512);
   next_.deadline = clock_.Now() + 1;

@@ -330,7 +330,7 @@ class KeepAliveTest(SlowCase):
             with self.subTest(setup=name):
                 in_time(lambda _, setup=setup: trial(setup))
 
-    def test_queued_requests_get_nothing_deadlines_get_504_and_a_failure_breaks_the_reply(self):
+    def test_queued_requests_are_kept_alive_deadlines_get_504_and_a_failure_breaks_the_reply(self):
         short, limits = ("--reply-keepalive", 0.001, "--drain-timeout", 0), ("--max-batch", 1)
         for setup in (self.alone(*short, *limits, context=60000), self.parent(*short, *limits, context=60000),
                       self.routed([self.alone(*limits, context=60000).front], *short)):
@@ -340,8 +340,9 @@ class KeepAliveTest(SlowCase):
                 with Stream(setup.front, CHAT_PATH, ENDLESS) as queued:
                     wait_until(lambda setup=setup: setup.total("kvasir_engine_waiting_sequences") == 1, "the second request")
                     self.assertEqual(running.reply.read(3), b"   ")
+                    self.assertEqual((queued.open(), queued.reply.read(3)), (200, b"   "))
                     setup.front.terminate()
-                    self.assertEqual(queued.open(), 503)
+                    self.assertRaises(http.client.IncompleteRead, queued.reply.read)
                 with self.assertRaises(http.client.IncompleteRead) as broken:
                     running.reply.read()
                 self.assertEqual(broken.exception.partial.strip(), b"")

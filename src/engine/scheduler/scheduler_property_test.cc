@@ -63,7 +63,7 @@ class Harness {
   // `states`: a recurrent layer, from one slot upwards.
   Harness(KvStrategy strategy, uint64_t seed, const Tokenizer& tokenizer,
           bool small_windows = false, bool states = false)
-      : rng_(seed), tokenizer_(tokenizer) {
+      : rng_(seed), tokenizer_(tokenizer), pause_us_(seed % 7 == 0 ? 2'000'000 : 0) {
     FakeModelRunner::Options fake;
     fake.vocab_size = kPropertyVocab;
     fake.context_length = 256;
@@ -145,8 +145,10 @@ class Harness {
       if (host_ != nullptr) stores.insert(stores.begin(), host_.get());
     }
     stores_ = std::make_unique<StoreClient>(std::move(stores), buffers, *runner_);
-    scheduler_ = std::make_unique<Scheduler>(options_, StepCost::Options{1e6, 1e4, 1e4}, *cache_,
-                                             tokenizer_, kPropertyVocab, stores_->setup());
+    const StepCost::Options cost = {
+        .linear_macs = 1e6, .attention_macs = 1e4, .initial_macs_per_us = 1e4, .knows_rate = true};
+    scheduler_ = std::make_unique<Scheduler>(options_, cost, *cache_, tokenizer_, kPropertyVocab,
+                                             stores_->setup());
     requests_.clear();
     results_.clear();
   }
@@ -195,6 +197,7 @@ class Harness {
     request.prompt.places.system_tokens = static_cast<uint32_t>(shared);
     request.names = HashBlocks(request.root, request.prompt.tokens, cache_->layout().block_tokens);
     request.tenant = static_cast<uint32_t>(rng_.Below(3));
+    request.client = request.tenant == 0 ? next_id_ % 2 : 0;
     request.priority = static_cast<int32_t>(rng_.Between(-2, 2));
     request.length_given = rng_.Below(3) != 0;
     request.choice_count = rng_.Below(4) == 0 ? static_cast<uint32_t>(rng_.Between(2, 4)) : 1;
@@ -294,7 +297,7 @@ class Harness {
       scores[i] = {score.next, {}, {hidden.begin(), hidden.end()}};
     }
     const TimeUs elapsed = rng_.Between(100, 5'000);
-    now_ += elapsed;
+    now_ += elapsed + pause_us_;
     scheduler_->Commit(tokens, scores, now_, elapsed, &outcome);
     Take(outcome);
     scheduler_->CheckInvariants();
@@ -422,6 +425,8 @@ class Harness {
 
   Rng rng_;
   const Tokenizer& tokenizer_;
+  const TimeUs
+      pause_us_;  // After each step, so that keys take turns. turns_test.cc judges their waits.
   // They often leave a single token.
   const std::vector<Grammar::Shared> grammars_ = {
       *Grammar::FromRegex("([a-f]{2,9}xyz[0-9])*"), *Grammar::FromRegex("(abc|[a-l]*0000){3}"),

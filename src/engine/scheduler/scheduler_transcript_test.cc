@@ -153,8 +153,10 @@ class Transcript {
         std::make_unique<StoreClient>(stores, *BlockBuffers::Create(piece, 64 * piece), *runner_);
     // One row is predicted to take 1 ms, whatever its depth; 10 ms a step never teach otherwise
     // here.
-    scheduler_ = std::make_unique<Scheduler>(options_, StepCost::Options{1000, 0, 1}, *cache_,
-                                             *tokenizer_, kLettersVocab, stores_->setup());
+    const StepCost::Options cost = {
+        .linear_macs = 1000, .attention_macs = 0, .initial_macs_per_us = 1, .knows_rate = true};
+    scheduler_ = std::make_unique<Scheduler>(options_, cost, *cache_, *tokenizer_, kLettersVocab,
+                                             stores_->setup());
   }
 
   std::string Submit(const std::string& name, const Arguments& arguments) {

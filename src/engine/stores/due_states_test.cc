@@ -54,6 +54,7 @@ class RealDistance : public ::testing::Test {
     Engine::Options options;
     options.scheduler = {.max_batch = 8, .max_logits_rows = 8, .store_wait_us = 1'000'000};
     options.cost = {token_us, /*attention_macs=*/0, /*initial_macs_per_us=*/1};
+    options.cost.knows_rate = true;
     if (with_store) options.stores = {store_.get()};
     const size_t piece = BlockCodec(kv.layout, std::nullopt).largest_sealed_bytes();
     options.buffers = BlockBuffers::Create(piece, 2048 * piece).value();

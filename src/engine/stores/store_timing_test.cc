@@ -212,5 +212,29 @@ TEST_F(StoreTiming, TheFasterOfTwoStoresIsFoundOut) {
   for (int i = 0; i < 5; ++i) EXPECT_EQ(Ask().stored_tokens.remote, kStoredTokens) << i;
 }
 
+TEST_F(StoreTiming, ANewProcessWaitsForItsDiskWhateverItsEstimateSays) {
+  disk_.latency_us = 5 * kComputeUs;
+  disk_.block_us = kComputeUs;
+  Start({&disk_}, 100 * kRowUs);
+  for (int i = 0; i < 2; ++i) EXPECT_EQ(Ask().stored_tokens.disk, kStoredTokens) << i;
+}
+
+TEST_F(StoreTiming, AMeasuredSpeedEndsTheGraceOfTheDisk) {
+  Start({&disk_});
+  next_letter_ = 'z';
+  Ask(kStoredTokens + 100);
+  next_letter_ = 'a';
+  disk_.latency_us = 10 * kComputeUs;
+  EXPECT_LT(Ask().queue_us, 2 * kComputeUs);
+}
+
+TEST_F(StoreTiming, AHungDiskIsAwaitedOnlyOnceEvenIfNothingIsMeasured) {
+  disk_.silent = true;
+  Start({&disk_});
+  EXPECT_NEAR(Ask(20).queue_us, 20'000 * kMs, kComputeUs);
+  Pass(2000 * kMs);
+  EXPECT_LT(Ask(20).queue_us, kComputeUs);
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -1,0 +1,362 @@
+// Keys that compete for places and memory, on a clock that only the steps move. The judge sees what
+// clients see: when each key gets tokens, and how many rows the engine has computed.
+#include <fmt/format.h>
+#include <gtest/gtest.h>
+
+#include <algorithm>
+#include <array>
+#include <cstdlib>
+#include <list>
+#include <map>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/rng.h"
+#include "engine/fake_engine_for_test.h"
+#include "store/store_for_test.h"
+
+namespace kvasir {
+namespace {
+
+constexpr TimeUs kSecondUs = 1'000'000;
+constexpr uint32_t kAmpleBlocks = 1024;
+constexpr uint32_t kBlocksForOne = 48;  // 768 tokens.
+
+class Contest {
+ public:
+  struct Rules {
+    uint32_t places = 1;
+    uint32_t blocks = kAmpleBlocks;
+    bool has_store = false;
+    bool by_clients = false;  // The rivals are a router's clients, and have one key.
+    TimeUs row_us = 100'000;
+  };
+  struct Ask {
+    uint32_t rival = 0;
+    uint32_t tokens = 1;
+    int32_t priority = 0;
+    uint32_t choices = 1;
+    uint32_t prompt_tokens = 4;
+    bool no_store = false;
+  };
+  struct Request {
+    Ask ask;
+    std::shared_ptr<TokenStream> stream;
+    uint32_t tokens = 0;
+    TimeUs first_token_at = kNever;
+    TimeUs ended_at = kNever;
+    std::vector<PromptProgress> progress = {};
+  };
+  struct Rival {
+    uint32_t open_requests = 0;
+    TimeUs waits_since = 0;  // Its last progress, or its first open request.
+    TimeUs longest_wait_us = 0;
+    uint64_t tokens = 0;
+    uint32_t places = 0;  // As the last step has shown them.
+  };
+
+  explicit Contest(const Rules& rules)
+      : rules_(rules),
+        fake_({.scheduler = {.max_batch = rules.places},
+               .stores =
+                   rules.has_store ? std::vector<BlockStore*>{&store_} : std::vector<BlockStore*>(),
+               .block_count = rules.blocks,
+               .row_us = rules.row_us},
+              clock_) {
+    store_.set_faults(false);
+  }
+
+  const Request& Submit(const Ask& ask) {
+    GenerateRequest request;
+    request.prompt.tokens.assign(ask.prompt_tokens, TokenId{0});
+    request.root = DigestOfText(std::to_string(requests_.size()));
+    request.tenant = rules_.by_clients ? 0 : ask.rival;
+    request.client = rules_.by_clients ? ask.rival : 0;
+    request.priority = ask.priority;
+    request.choice_count = ask.choices;
+    request.no_store = ask.no_store;
+    request.options.max_new_tokens = ask.tokens;
+    request.options.sampling.temperature = 1;
+    request.want_progress = true;
+    Rival& rival = rivals_[ask.rival];
+    if (rival.open_requests++ == 0) rival.waits_since = now();
+    const auto stream = fake_.engine().Submit(std::move(request), nullptr).value().stream;
+    return requests_.emplace_back(Request{ask, stream});
+  }
+
+  void Step() {
+    const TimeUs before = now();
+    if (!fake_.engine().RunOnce()) clock_.Advance(10'000);
+    longest_step_us_ = std::max(longest_step_us_, now() - before);
+    for (auto& [number, rival] : rivals_) {
+      rival.places = 0;
+      if (rival.open_requests == 0) continue;
+      rival.longest_wait_us = std::max(rival.longest_wait_us, before - rival.waits_since);
+    }
+    for (Request& request : requests_) {
+      if (request.ended_at == kNever) Read(request);
+    }
+  }
+  void RunFor(TimeUs us) {
+    for (const TimeUs end = now() + us; now() < end;) Step();
+  }
+  bool is_over() const { return std::ranges::count(requests_, kNever, &Request::ended_at) == 0; }
+  void Finish() {
+    for (int i = 0; i < 100'000 && !is_over(); ++i) Step();
+    ASSERT_TRUE(is_over());
+  }
+
+  // The rows beyond one for each token that a choice has had to read. REQUIRES: all have ended.
+  int64_t surplus_rows() {
+    int64_t needed = 0;
+    for (const Request& request : requests_) {
+      needed += int64_t{request.ask.choices} * (request.ask.prompt_tokens + request.ask.tokens - 1);
+    }
+    return static_cast<int64_t>(counters().computed_tokens) - needed;
+  }
+  SchedulerCounters counters() { return fake_.engine().snapshot().scheduler; }
+  TimeUs now() const { return clock_.Now(); }
+  TimeUs longest_step_us() const { return longest_step_us_; }
+  const std::map<uint32_t, Rival>& rivals() const { return rivals_; }
+  const Rival& rival(uint32_t number) const { return rivals_.at(number); }
+  FaultyStore& store() { return store_; }
+
+ private:
+  void Read(Request& request) {
+    const TokenStream::Batch batch = request.stream->Take();
+    EXPECT_FALSE(batch.rejected.has_value());
+    Rival& rival = rivals_[request.ask.rival];
+    rival.places += static_cast<uint32_t>(batch.events.size());
+    rival.tokens += batch.events.size();
+    request.tokens += static_cast<uint32_t>(batch.events.size());
+    if (batch.progress.has_value()) request.progress.push_back(*batch.progress);
+    if (batch.progress.has_value() || !batch.events.empty()) rival.waits_since = now();
+    if (!batch.events.empty()) request.first_token_at = std::min(request.first_token_at, now());
+    if (!batch.end.has_value()) return;
+    EXPECT_EQ(request.tokens, request.ask.choices * request.ask.tokens);
+    request.ended_at = now();
+    --rival.open_requests;
+  }
+
+  const Rules rules_;
+  ManualClock clock_;
+  FaultyStore store_{FakeEngine::Layout(), /*seed=*/1};
+  FakeEngine fake_;
+  std::list<Request> requests_;
+  std::map<uint32_t, Rival> rivals_;
+  TimeUs longest_step_us_ = 0;
+};
+
+TEST(Turns, AQuietKeyGetsAPlaceWithinFiveSecondsAndTheSizeOfAPriorityDoesNotMatter) {
+  for (const bool by_clients : {false, true}) {
+    std::map<int32_t, TimeUs> waits;
+    for (const int32_t priority : {0, -1, -1000}) {
+      Contest contest({.places = 8, .by_clients = by_clients, .row_us = 10'000});
+      contest.Submit({.rival = 0, .tokens = 120, .priority = priority, .choices = 8});
+      contest.RunFor(kSecondUs);
+      const TimeUs asked_at = contest.now();
+      const auto& quiet = contest.Submit({.rival = 1, .tokens = 4});
+      contest.Finish();
+      waits[priority] = quiet.first_token_at - asked_at;
+      EXPECT_LE(contest.surplus_rows(), 0);
+    }
+    EXPECT_LT(waits[0], kSecondUs / 2);
+    EXPECT_LT(waits[-1], 5 * kSecondUs);
+    EXPECT_EQ(waits[-1000], waits[-1]);
+  }
+}
+
+TEST(Turns, ABetterPriorityLeavesARunningStreamItsPlaceAndItsMemory) {
+  Contest contest({.places = 4, .blocks = kBlocksForOne});
+  const auto& stream = contest.Submit({.rival = 0, .tokens = 300});
+  contest.RunFor(kSecondUs);
+  contest.Submit({.rival = 1, .tokens = 300, .priority = -1000, .choices = 8});
+  while (stream.ended_at == kNever) contest.Step();
+  EXPECT_GT(contest.counters().preemptions, 0U);
+  EXPECT_EQ(contest.rival(0).longest_wait_us, 0);
+}
+
+TEST(Turns, EqualKeysGetEqualSharesOfThePlaces) {
+  Contest contest({.places = 8, .row_us = 1000});
+  for (const uint32_t rival : {0, 1}) {
+    contest.Submit({.rival = rival, .tokens = 200, .choices = 8});
+    contest.RunFor(kSecondUs / 10);
+  }
+  EXPECT_EQ(contest.rival(0).places, 4U);
+  EXPECT_EQ(contest.rival(1).places, 4U);
+}
+
+TEST(Turns, PriorityDecidesWhichKeyGoesFirst) {
+  Contest contest({});
+  const auto& running = contest.Submit({.rival = 0, .tokens = 100});
+  contest.Step();
+  const auto& worse = contest.Submit({.rival = 1, .priority = 1});
+  const auto& better = contest.Submit({.rival = 2, .priority = -1});
+  contest.Finish();
+  EXPECT_LT(better.ended_at, running.ended_at);
+  EXPECT_LT(running.ended_at, worse.ended_at);
+}
+
+TEST(Turns, KeysTakeTurnsOfThirtySecondsInMemoryOrThroughAStore) {
+  for (const Contest::Rules& rules :
+       {Contest::Rules{}, Contest::Rules{.blocks = kBlocksForOne, .has_store = true},
+        Contest::Rules{.places = 4, .blocks = kBlocksForOne, .has_store = true}}) {
+    Contest contest(rules);
+    const uint32_t prompt_tokens = rules.places == 1 ? 4 : 400;
+    for (const uint32_t rival : {0, 1})
+      contest.Submit(
+          {.rival = rival, .tokens = 750 - prompt_tokens, .prompt_tokens = prompt_tokens});
+    contest.Finish();
+    for (const uint32_t rival : {0, 1})
+      EXPECT_NEAR(contest.rival(rival).longest_wait_us, 30 * kSecondUs, 5 * kSecondUs);
+    EXPECT_EQ(contest.surplus_rows(), 0);
+  }
+}
+
+TEST(Turns, TheBetterPriorityGetsMostTurnsAlsoAgainstSeveralKeysAndWithShortRequests) {
+  for (const uint32_t tokens : {10, 1000}) {
+    Contest contest({.row_us = 400'000});
+    for (uint32_t i = 0; i < 2000 / tokens; ++i)
+      contest.Submit({.rival = 0, .tokens = tokens, .priority = -1000, .prompt_tokens = 1});
+    for (const uint32_t rival : {1, 2, 3}) contest.Submit({.rival = rival, .tokens = 1000});
+    contest.RunFor(280 * kSecondUs);
+    EXPECT_NEAR(contest.rival(0).tokens, 475, 25);
+    for (const uint32_t rival : {1, 2, 3}) EXPECT_NEAR(contest.rival(rival).tokens, 75, 10);
+  }
+}
+
+TEST(Turns, IfNoStoreWouldHoldItsKvTheRequestFinishesAndTheWaitingKeyGoesNext) {
+  for (const std::string why : {"no store", "dead store", "no_store"}) {
+    SCOPED_TRACE(why);
+    Contest contest({.blocks = kBlocksForOne, .has_store = why != "no store"});
+    const Contest::Ask ask = {.rival = 0, .tokens = 700, .no_store = why == "no_store"};
+    const auto& running = contest.Submit(ask);
+    const auto& backlog = contest.Submit(ask);
+    contest.RunFor(10 * kSecondUs);
+    contest.store().set_dead(why == "dead store");
+    const auto& waiting = contest.Submit({.rival = 1, .tokens = 200});
+    contest.Finish();
+    EXPECT_LT(running.ended_at, waiting.first_token_at);
+    EXPECT_LT(waiting.ended_at, backlog.first_token_at);
+    EXPECT_EQ(contest.surplus_rows(), 0);
+  }
+}
+
+TEST(Turns, ARequestThatDoesNotFitHoldsUpNoSmallOneOfAnotherKey) {
+  Contest contest({.places = 4, .blocks = kBlocksForOne, .row_us = 50'000});
+  const auto& running = contest.Submit({.rival = 0, .tokens = 500, .prompt_tokens = 100});
+  contest.RunFor(6 * kSecondUs);
+  contest.Submit({.rival = 1, .prompt_tokens = 700});
+  contest.Step();
+  const auto& small = contest.Submit({.rival = 2});
+  contest.Finish();
+  EXPECT_LT(contest.rival(2).longest_wait_us, 5 * kSecondUs);
+  EXPECT_LT(small.ended_at, running.ended_at);
+}
+
+TEST(Turns, ManyShortPromptsDoNotHoldUpALongerOneOfAnotherKey) {
+  Contest contest({.places = 16, .row_us = 20'000});
+  for (int i = 0; i < 15; ++i) contest.Submit({.rival = 0, .prompt_tokens = 400});
+  contest.Submit({.rival = 1, .prompt_tokens = 500});
+  contest.Finish();
+  EXPECT_LT(contest.rival(1).longest_wait_us, 8 * kSecondUs);
+}
+
+TEST(StepLength, ProgressMovesEveryFiveSecondsAndHasNoEstimateBeforeAMeasurement) {
+  for (const TimeUs row_us : {20'000, 100'000}) {
+    Contest contest({.row_us = row_us});
+    const auto& request = contest.Submit({.prompt_tokens = 1000});
+    contest.Finish();
+    EXPECT_LT(contest.longest_step_us(), 5 * kSecondUs);
+    EXPECT_GT(contest.longest_step_us(), 3 * kSecondUs);
+    EXPECT_NEAR(request.progress.front().left_us.value_or(0), 960 * row_us, 200 * row_us);
+  }
+  ManualClock clock;
+  FakeEngine fresh({.row_us = 1000}, clock);
+  GenerateRequest request;
+  request.prompt.tokens.resize(100);
+  request.want_progress = true;
+  request.options.max_new_tokens = 1;
+  std::vector<bool> has_estimate;
+  std::shared_ptr<TokenStream> stream;
+  const auto read = [&] {
+    if (const auto progress = stream->Take().progress)
+      has_estimate.push_back(progress->left_us.has_value());
+  };
+  stream = fresh.engine().Submit(std::move(request), read).value().stream;
+  fresh.engine().RunOnce();
+  EXPECT_EQ(has_estimate, (std::vector{false, true}));
+}
+
+// A key without a place gets one soon while another key has several.
+class SeveralPlacesJudge {
+ public:
+  void Look(const Contest& contest, TimeUs step_began_at) {
+    const bool has_several = std::ranges::any_of(
+        contest.rivals(), [](const auto& rival) { return rival.second.places > 1; });
+    if (!has_several) since_ = contest.now();
+    for (const auto& [number, rival] : contest.rivals()) {
+      if (rival.open_requests == 0) continue;
+      ASSERT_LE(step_began_at - std::max(since_, rival.waits_since),
+                std::max(5 * kSecondUs, 2 * contest.longest_step_us()))
+          << "key " << number;
+    }
+  }
+
+ private:
+  TimeUs since_ = 0;
+};
+
+TEST(FairSchedulerProperty, NoKeyWaitsTooLongEveryRequestEndsAndTurnsRecomputeNothing) {
+  constexpr uint32_t kSeeds = 60;
+  constexpr uint32_t kMaxTokens = 400;
+  uint64_t yields = 0;
+  uint64_t preemptions_for_turns = 0;
+  for (const uint64_t seed : TestSeeds(kSeeds)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Rng rng(seed);
+    const Contest::Rules rules = {.places = static_cast<uint32_t>(1 + rng.Below(2) * rng.Below(6)),
+                                  .blocks = rng.Below(2) == 0 ? kAmpleBlocks : 30,
+                                  .has_store = rng.Below(2) == 0,
+                                  .by_clients = rng.Below(4) == 0};
+    Contest contest(rules);
+    std::vector<int32_t> priorities(static_cast<size_t>(rng.Between(2, 4)));
+    for (int32_t& priority : priorities) priority = std::array{-1000, -1, 0, 0, 7}[rng.Below(5)];
+    SeveralPlacesJudge judge;
+    for (int left = 6; left > 0 || !contest.is_over();) {
+      if (left > 0 && (contest.is_over() || rng.Below(30) == 0)) {
+        --left;
+        const auto rival = static_cast<uint32_t>(rng.Below(priorities.size()));
+        contest.Submit({.rival = rival,
+                        .tokens = static_cast<uint32_t>(rng.Between(1, kMaxTokens)),
+                        .priority = priorities[rival],
+                        .choices = rng.Below(3) == 0 ? static_cast<uint32_t>(rng.Between(2, 4)) : 1,
+                        .prompt_tokens = static_cast<uint32_t>(rng.Between(1, 12))});
+      }
+      const TimeUs before = contest.now();
+      contest.Step();
+      if (rules.blocks == kAmpleBlocks) judge.Look(contest, before);
+      ASSERT_LT(contest.now(), 3000 * kSecondUs) << "requests never end";
+      if (HasFailure()) return;
+    }
+    // Each other key may be due first. Without room or a store, each also finishes a request.
+    const bool can_yield = rules.blocks == kAmpleBlocks || rules.has_store;
+    const TimeUs each_us = 95 * kSecondUs + (can_yield ? 0 : kMaxTokens * rules.row_us);
+    for (const auto& [number, rival] : contest.rivals())
+      EXPECT_LE(rival.longest_wait_us, (std::ssize(priorities) - 1) * each_us) << "key " << number;
+    // Sequences that grow side by side in too little memory are preempted with or without turns.
+    if (rules.blocks == kAmpleBlocks || rules.places == 1) {
+      EXPECT_EQ(contest.counters().recomputed_tokens, 0U);
+      EXPECT_LE(contest.surplus_rows(), 0);
+      preemptions_for_turns += contest.counters().preemptions;
+    }
+    yields += contest.counters().yields;
+  }
+  if (std::getenv("KVASIR_TEST_SEED") != nullptr) return;
+  EXPECT_GT(yields, kSeeds);
+  EXPECT_GT(preemptions_for_turns, 3U);
+}
+
+}  // namespace
+}  // namespace kvasir
