@@ -35,7 +35,7 @@ constexpr double kBackgroundStepUs = 50'000;
 constexpr double kLongestStepUs = 3'500'000;
 constexpr double kLongestStepDecodes = 4;
 // Until the speed is measured, the machine may be so many times slower than is assumed.
-constexpr double kMaxUnknownSlowness = 32;
+constexpr double kMaxUnknownSlowness = 64;
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;

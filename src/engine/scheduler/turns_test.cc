@@ -208,8 +208,12 @@ TEST(Turns, KeysTakeTurnsOfThirtySecondsInMemoryOrThroughAStore) {
       contest.Submit(
           {.rival = rival, .tokens = 750 - prompt_tokens, .prompt_tokens = prompt_tokens});
     contest.Finish();
-    for (const uint32_t rival : {0, 1})
-      EXPECT_NEAR(contest.rival(rival).longest_wait_us, 30 * kSecondUs, 5 * kSecondUs);
+    for (const uint32_t rival : {0, 1}) {
+      // The store's confirmation and the block border take a few steps.
+      const TimeUs wait_us = contest.rival(rival).longest_wait_us;
+      EXPECT_GT(wait_us, 29 * kSecondUs);
+      EXPECT_LT(wait_us, 30 * kSecondUs + 3 * contest.longest_step_us() + 3 * kSecondUs);
+    }
     EXPECT_EQ(contest.surplus_rows(), 0);
   }
 }
@@ -324,6 +328,7 @@ TEST(FairSchedulerProperty, NoKeyWaitsTooLongEveryRequestEndsAndTurnsRecomputeNo
     std::vector<int32_t> priorities(static_cast<size_t>(rng.Between(2, 4)));
     for (int32_t& priority : priorities) priority = std::array{-1000, -1, 0, 0, 7}[rng.Below(5)];
     SeveralPlacesJudge judge;
+    const TimeUs give_up_at = contest.now() + 3000 * kSecondUs;
     for (int left = 6; left > 0 || !contest.is_over();) {
       if (left > 0 && (contest.is_over() || rng.Below(30) == 0)) {
         --left;
@@ -337,7 +342,7 @@ TEST(FairSchedulerProperty, NoKeyWaitsTooLongEveryRequestEndsAndTurnsRecomputeNo
       const TimeUs before = contest.now();
       contest.Step();
       if (rules.blocks == kAmpleBlocks) judge.Look(contest, before);
-      ASSERT_LT(contest.now(), 3000 * kSecondUs) << "requests never end";
+      ASSERT_LT(contest.now(), give_up_at) << "requests never end";
       if (HasFailure()) return;
     }
     // Each other key may be due first. Without room or a store, each also finishes a request.
