@@ -247,10 +247,16 @@ bool Admission::MayLoad(const Choice& choice) const {
 }
 
 bool Admission::WaitsForStores(Choice& choice, TimeUs now) {
-  if (!MayLoad(choice)) return false;
+  const size_t places = options_.max_batch - running_.size();
+  if (!MayLoad(choice)) {
+    // It must not take the place for which another key is loading.
+    const auto is_ahead = [&choice](const Choice* other) {
+      return other->waits_for_stores && other->request->party != choice.request->party;
+    };
+    return places > 0 && std::cmp_greater_equal(std::ranges::count_if(queue_, is_ahead), places);
+  }
   if (!loader_.Began(choice) && !choice.short_of_memory) {
     // A choice without a place could not start, and what was loaded for it would be evicted again.
-    const size_t places = options_.max_batch - running_.size();
     if (places == 0 && OwnVictimFor(choice) == nullptr) return false;
     choice.short_of_memory = !kv_.HasRoomFor(choice.prompt());
     if (!choice.short_of_memory) {
@@ -293,15 +299,12 @@ Admission::Start Admission::TryStart(Choice& choice, TimeUs now) {
   const int64_t rank = QueuePriority(choice, now);
   if (is_full() && !PreemptOwn(choice) && OtherVictimFor(choice) == nullptr) return Start::kNoPlace;
   const bool resumes = choice.suspended;
+  if (resumes && !FindPlace(choice, now)) return Start::kNoPlace;
   if (!resumes) {
     if (const Start opened = Open(choice, now); opened != Start::kDone) return opened;
   }
-  // Another key's place is taken last, because until then the choice may still have to wait.
-  const bool has_place = !is_full() || TakePlace(choice, now);
-  if (!has_place || (!resumes && WaitsForSaves(now))) {
-    if (!resumes) kv_.Close(choice.kv);
-    return has_place ? Start::kWaitsForStores : Start::kNoPlace;
-  }
+  // This comes last, so that the other choice runs on while this one waits for the stores.
+  if (is_full()) SuspendFor(choice);
   Dequeue(choice);
   Run(choice, choice.kv, rank);
   if (!resumes) {
@@ -315,7 +318,7 @@ Admission::Start Admission::TryStart(Choice& choice, TimeUs now) {
   return Start::kDone;
 }
 
-// Leaves choice.kv open only if the choice lacks nothing but a place.
+// Leaves choice.kv open only if the choice can start.
 Admission::Start Admission::Open(Choice& choice, TimeUs now) {
   const GenerateRequest& want = choice.request->want;
   const auto open = [&] {
@@ -343,6 +346,10 @@ Admission::Start Admission::Prepare(Choice& choice, TimeUs now) {
       if (!queued->waits_for_stores && loader_.Began(*queued)) PostponeLoading(*queued, now);
     }
     return Start::kNoMemory;
+  }
+  if (!FindPlace(choice, now)) {
+    if (loader_.Began(choice)) PostponeLoading(choice, now);
+    return Start::kNoPlace;
   }
   if (WaitsForSaves(now)) return Start::kWaitsForStores;
   if (!MayLoad(choice) || loader_.Began(choice)) return Start::kDone;
@@ -459,25 +466,33 @@ Choice* Admission::OtherVictimFor(const Choice& choice) const {
   return worst;
 }
 
-// REQUIRES: choice.kv is open, and OtherVictimFor finds a choice.
-bool Admission::TakePlace(const Choice& choice, TimeUs now) {
-  Choice& victim = *OtherVictimFor(choice);
+// Whether a place is free now, or SuspendFor can free one. REQUIRES: choice.kv is open.
+bool Admission::FindPlace(const Choice& choice, TimeUs now) {
+  return !is_full() || MaySuspendFor(choice) || PreemptOther(choice, Need::kPlace, now);
+}
+
+bool Admission::MaySuspendFor(const Choice& choice) {
+  const Choice* victim = OtherVictimFor(choice);
   const size_t others = suspended_.size() - (choice.suspended ? 1 : 0);
-  // A key's only sequence could be suspended for long, while the others grow into its memory.
-  const bool is_last = turns_.ClaimOn(choice, victim) == Turns::Claim::kLastPlace;
-  if (others >= MaxSuspended(options_.max_batch) ||
-      running_.size() + others >= kv_.max_computing() ||
-      (is_last && !FitsWithOthers(choice, /*to_their_ends=*/true))) {
-    return PreemptOther(choice, Need::kPlace, now);
+  if (victim == nullptr || others >= MaxSuspended(options_.max_batch) ||
+      running_.size() + others >= kv_.max_computing()) {
+    return false;
   }
+  // A key's only sequence could be suspended for long, while the others grow into its memory.
+  return turns_.ClaimOn(choice, *victim) != Turns::Claim::kLastPlace ||
+         FitsWithOthers(choice, /*to_their_ends=*/true);
+}
+
+// REQUIRES: MaySuspendFor.
+void Admission::SuspendFor(const Choice& choice) {
+  Choice& victim = *OtherVictimFor(choice);
+  victim.keeps_memory = turns_.ClaimOn(choice, victim) == Turns::Claim::kLastPlace;
   LeaveBatch(victim);
   victim.state = Choice::State::kQueued;
   victim.suspended = true;
-  victim.keeps_memory = is_last;
   queue_.push_back(&victim);
   suspended_.push_back(&victim);
   ++counters_.yields;
-  return true;
 }
 
 // If the holder only lacks a block border, this also makes it stop at the next one.

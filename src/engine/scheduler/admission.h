@@ -97,7 +97,9 @@ class Admission {
   Choice* OwnVictimFor(const Choice& choice) const;
   bool PreemptOwn(const Choice& choice);
   Choice* OtherVictimFor(const Choice& choice) const;
-  bool TakePlace(const Choice& choice, TimeUs now);
+  bool MaySuspendFor(const Choice& choice);
+  void SuspendFor(const Choice& choice);
+  bool FindPlace(const Choice& choice, TimeUs now);
   bool MayPreemptFor(const Choice& choice, Choice& holder, Need need, TimeUs now);
   bool PreemptOther(const Choice& choice, Need need, TimeUs now);
   Start TryStart(Choice& choice, TimeUs now);
