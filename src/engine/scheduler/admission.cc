@@ -489,7 +489,7 @@ void Admission::SuspendFor(const Choice& choice) {
   victim.keeps_memory = turns_.ClaimOn(choice, victim) == Turns::Claim::kLastPlace;
   LeaveBatch(victim);
   victim.state = Choice::State::kQueued;
-  victim.suspended = true;
+  victim.suspended = victim.is_passed = true;
   queue_.push_back(&victim);
   suspended_.push_back(&victim);
   ++counters_.yields;
@@ -524,6 +524,7 @@ bool Admission::PreemptOther(const Choice& choice, Need need, TimeUs now) {
   }
   Turns::Owe(choice, *victim);
   Preempt(*victim);
+  victim->is_passed = true;  // So every round ends, however the claims of keys and clients combine.
   ++counters_.yields;
   return true;
 }

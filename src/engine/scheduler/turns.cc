@@ -118,6 +118,10 @@ Turns::Claim Turns::ClaimOn(const Choice& choice, const Choice& holder) const {
     return may ? Claim::kLastPlace : Claim::kNone;
   }
   if (own->places > 0) {
+    // That client would get a place back from its neighbour, which could then claim this one again.
+    const auto has_several = [](const auto& client) { return client.second->places > 1; };
+    if (holder.request->party->places == 1 && std::ranges::any_of(other->members, has_several))
+      return Claim::kNone;
     const bool may = lead > 0 || (lead == 0 && other->places > own->places + 1);
     return may ? Claim::kShare : Claim::kNone;
   }
