@@ -177,7 +177,7 @@ TEST_F(IdleEngine, ProgressGrowsToTheWholePromptAndPredictsTheRest) {
     EXPECT_EQ(progress_[i].cached_tokens, 48u);
     EXPECT_EQ(progress_[i].read_tokens, 148 + 100 * i);
     EXPECT_EQ(progress_[i].elapsed_us, 100 * kRowUs * (i + 1));
-    EXPECT_NEAR(progress_[i].left_us, 100 * kRowUs * (2 - i), 20 * kRowUs);
+    EXPECT_NEAR(progress_[i].left_us.value_or(kNever), 100 * kRowUs * (2 - i), 20 * kRowUs);
   }
 }
 
