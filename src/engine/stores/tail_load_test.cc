@@ -37,12 +37,12 @@ class StoredTails : public ::testing::Test {
   }
 
   // Checks the answer, and lets the engine save its KV.
-  RequestSummary Ask(const std::string& prompt, uint32_t new_tokens = 1) {
+  RequestSummary Ask(const std::string& prompt, uint32_t new_tokens = 1, TimeUs run_ms = 200) {
     GenerateRequest request;
     request.prompt.tokens = FakeEngine::Tokens(prompt);
     request.options.max_new_tokens = new_tokens;
     const auto stream = server_->engine().Submit(std::move(request), nullptr).value().stream;
-    for (int turn = 0; turn < 200; ++turn) {
+    for (TimeUs turn = 0; turn < run_ms; ++turn) {
       server_->engine().RunOnce();
       clock_.Advance(1000);
     }
@@ -106,7 +106,7 @@ TEST_F(StoredTails, ATailThatLacksAGroupIsComputed) {
 
 TEST_F(StoredTails, ASilentStoreIsReportedAndThenLeftAlone) {
   store_.set_dead(true);
-  const RequestSummary first = Ask(Text(10));
+  const RequestSummary first = Ask(Text(10), 1, StorePrices::kGraceUs / 1000 + 200);
   EXPECT_EQ(first.store_skips[static_cast<size_t>(store_.kind())], StoreSkip::kNoAnswer);
   EXPECT_EQ(Ask("zzzzz").queue_us, 0);
 }
