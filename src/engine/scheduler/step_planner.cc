@@ -36,6 +36,9 @@ constexpr double kLongestStepUs = 3'500'000;
 constexpr double kLongestStepDecodes = 4;
 // Until the speed is measured, the machine may be so many times slower than is assumed.
 constexpr double kMaxUnknownSlowness = 64;
+// Cutting a short prompt delays its first token by a whole step, so the step may stretch for it.
+constexpr uint32_t kShortPromptRows = 48;
+constexpr double kShortPromptGraceUs = 1'000'000;
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;
@@ -316,6 +319,8 @@ double StepPlanner::PieceRows() const {
 
 // The first prompt of a step always gets enough rows for a measurement.
 uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const {
+  const bool is_short = rows <= kShortPromptRows;
+  if (is_short && !cost_.knows_rate()) return rows;
   double budget_us = kLongestStepUs / kMaxUnknownSlowness;
   uint32_t least = StepCost::kRateRows;
   if (cost_.knows_rate()) {
@@ -325,6 +330,8 @@ uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const
     least = kInformativeRows;
   }
   budget_us -= cost_.MicrosecondsFor(plan_.prefill_work);
+  if (is_short && cost_.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows)
+    return rows;
   return std::max(plan_.prefill_rows == 0 ? std::min(rows, least) : 0,
                   cost_.RowsWithin(budget_us, depth, rows));
 }
