@@ -169,7 +169,8 @@ class RetriesTest(FairCase):
                 wait_until(lambda setup=setup, relayed=relayed: Setup(setup.front).total("kvasir_route_answer_tokens_total") > relayed,
                            "a token")
             self.assertEqual(json.load(waiting.reply)["usage"]["completion_tokens"], 4)
-            with setup.send(CHAT_PATH, body):
+            with Stream(setup.front, CHAT_PATH, body) as retry:
+                self.assertEqual(retry.open(), 200)
                 wait_until(lambda: parent.total("kvasir_api_resumed_tokens_total") > 0, "the resumed answer")
             setup.front.post(CHAT_PATH, {**SHORT, "model": "plain"})
 
@@ -180,30 +181,32 @@ class CacheTest(FairCase):
         messages, cuts, earlier = [], 0, 0
         for turn in range(30):
             messages.append({"role": "user", "content": f"Question {turn:02}. " * (20 + turn % 3)})
-            tokens = len(server.post("/apply-template", {"messages": messages, "max_tokens": 20})["prompt"])
+            body = {"messages": messages, "max_tokens": 20}
+            tokens = server.post("/v1/kv/find", body)["prompt_tokens"]
             if tokens < earlier:
                 cuts += 1
-                wait_until(lambda tokens=tokens: server.post("/v1/kv/find", {"messages": messages, "max_tokens": 20})["cached_tokens"]["memory"]
-                           > tokens / 2, "the KV of the cut chat")
+                known = tokens - len(messages[-1]["content"]) - 40  # A byte is a token, and the template adds some.
+                wait_until(lambda body=body, known=known: server.post("/v1/kv/find", body)["cached_tokens"]["memory"] >= known,
+                           "the KV of the cut chat")
             earlier = tokens
             reply = server.chat(messages, max_tokens=20, logit_bias={str(ord("a")): 100})
             messages.append({"role": "assistant", "content": reply["choices"][0]["message"]["content"]})
         self.assertGreaterEqual(cuts, 2)
 
     def test_run_says_why_saved_kv_was_not_loaded(self):
-        disk = self.file("kv")
-        command = ("run", self.plain, "--threads", "1", "--kv-disk", str(disk), "-n", "1", "-p", "A ship left. " * 20)
+        def second_run(damaged, *args):
+            disk = self.file("kv")
+            command = ("run", self.plain, "--threads", "1", "--kv-disk", str(disk), "-n", "1", "-p", "A ship left. " * 20)
+            self.assertEqual(json.loads(self.works(*command, "--json").stdout)["not_loaded"], {"disk": "not_held"})
+            for path in (path for path in disk.glob("*/*") if damaged and path.is_file() and path.stat().st_size > 4096):
+                data = bytearray(path.read_bytes())
+                data[len(data) // 2] ^= 0xFF
+                path.write_bytes(data)
+            return self.works(*command, *args)
 
-        def damage():
-            for path in (path for path in disk.glob("*/**/*") if path.is_file() and path.stat().st_size > 4096):
-                path.write_bytes(path.read_bytes()[:4096].ljust(path.stat().st_size, b"x"))
-
-        self.assertEqual(json.loads(self.works(*command, "--json").stdout)["not_loaded"], {"disk": "not_held"})
-        self.assertNotIn("not_loaded", json.loads(self.works(*command, "--json").stdout))
-        damage()
-        self.assertEqual(json.loads(self.works(*command, "--json").stdout)["not_loaded"], {"disk": "load_failed"})
-        damage()
-        self.assertIn("not loaded from disk: load_failed", self.works(*command).stderr.decode())
+        self.assertNotIn("not_loaded", json.loads(second_run(False, "--json").stdout))
+        self.assertEqual(json.loads(second_run(True, "--json").stdout)["not_loaded"], {"disk": "load_failed"})
+        self.assertIn("not loaded from disk: load_failed", second_run(True).stderr.decode())
 
 
 if __name__ == "__main__":

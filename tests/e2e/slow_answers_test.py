@@ -74,15 +74,19 @@ class Setup:
     def abandon(self, path, body, metric=GENERATED, key="ann"):
         """Leaves when the metric has grown by 40 tokens, and returns when the engine has stopped."""
         route = f'route="{path}"'
-        start, ended, left = self.total(metric), self.total(REPLIES, route), self.total(REPLIES, route, '"499"')
+
+        def ends():  # A server that refuses to continue an answer does not end the attempt.
+            return self.total(REPLIES, route, '"200"') + self.total(REPLIES, route, '"499"')
+
+        start, ended, left = self.total(metric), ends(), self.total(REPLIES, route, '"499"')
         front = Setup(self.front)
         relays = metric == GENERATED and (self.workers[0] is not self.front or children_of(self.front))
         seen = front.total(RELAYED)
         with self.send(path, body, key):
             # A busy router may lag behind its server, and can keep only what it has read.
-            while (self.total(metric) < start + 40 or (relays and front.total(RELAYED) == seen)) and self.total(REPLIES, route) == ended:
+            while (self.total(metric) < start + 40 or (relays and front.total(RELAYED) == seen)) and ends() == ended:
                 time.sleep(0.005)
-        wait_until(lambda: self.total(REPLIES, route) > ended, "the end of the attempt")
+        wait_until(lambda: ends() > ended, "the end of the attempt")
         if self.total(REPLIES, route, '"499"') == left:
             raise TooLate
 
@@ -309,6 +313,8 @@ class KeepAliveTest(SlowCase):
         self.assertEqual((headers["Transfer-Encoding"], bool(headers["X-Kvasir-Omitted"])), (None, True))
 
         def trial(setup):
+            # A reply that begins while its model loads cannot have the model's headers.
+            setup.front.post(CHAT_PATH, {**LONG, "max_tokens": 1})
             start = setup.total(GENERATED)
             with setup.send(CHAT_PATH, body) as connection:
                 wait_until(lambda: setup.total(GENERATED) > start, "the first token")
