@@ -327,6 +327,8 @@ class KeepAliveTest(SlowCase):
                 text = reply.read()
             if not reply.chunked:
                 raise TooLate
+            if reply.headers["X-Kvasir-Omitted"] is None and children_of(setup.workers[0]):
+                raise TooLate  # The first pulse came before the model's headers.
             self.assertEqual((reply.status, reply.headers["X-Kvasir-Omitted"]), (200, headers["X-Kvasir-Omitted"]))
             self.assertEqual(reply.headers["Content-Type"], "application/json; charset=utf-8")
             self.assertRegex(text, rb"^ +\{")
