@@ -28,6 +28,12 @@ std::string Answer::Summary() const {
     summary += fmt::format(", {} of {} accepted", accepted_draft_tokens,
                            Counted(draft_tokens, "draft token"));
   }
+  // A new prompt is on no disk, which needs no remark.
+  const StoreSkip skip = store_skips[static_cast<size_t>(BlockStore::Kind::kDisk)];
+  if (skip > StoreSkip::kNotHeld) {
+    summary +=
+        fmt::format(", not loaded from disk: {}", kStoreSkipNames[static_cast<size_t>(skip)]);
+  }
   return summary;
 }
 
@@ -62,8 +68,10 @@ constexpr TimeUs kMaxNapUs = 2'000;
 
 void Show(const PromptProgress& progress, ProgressBar& bar) {
   const double read = progress.read_tokens - progress.cached_tokens;
+  const double left_s = static_cast<double>(progress.left_us.value_or(0)) * 1e-6;
+  // The bar stands for a whole step, so "0 s left" could stand for seconds.
   bar.Update(read / std::max(1u, progress.prompt_tokens - progress.cached_tokens),
-             static_cast<double>(progress.left_us) * 1e-6);
+             left_s >= 1 ? std::optional(left_s) : std::nullopt);
 }
 
 }  // namespace
@@ -204,6 +212,7 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
   if (news.end->end == RequestEnd::kCancelled) answer.finish = FinishReason::kCancelled;
   answer.prompt_tokens = news.end->prompt_tokens;
   answer.cached_tokens = news.end->cached_tokens;
+  answer.store_skips = news.end->store_skips;
   answer.draft_tokens = news.end->draft_tokens;
   answer.accepted_draft_tokens = news.end->accepted_draft_tokens;
   return answer;

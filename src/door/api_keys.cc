@@ -1,6 +1,7 @@
 #include "door/api_keys.h"
 
 #include <algorithm>
+#include <charconv>
 #include <map>
 #include <string_view>
 
@@ -21,17 +22,15 @@ bool EqualInConstantTime(const BlockHash& a, const BlockHash& b) {
 
 }  // namespace
 
-std::string_view ShownKey(const HttpRequest& request) {
-  constexpr std::string_view kBearer = "Bearer ";
-  if (const std::string* value = request.headers.Find("Authorization")) {
-    const std::string_view text = *value;
-    if (text.size() > kBearer.size() && EqualsIgnoreCase(text.substr(0, kBearer.size()), kBearer)) {
-      return text.substr(kBearer.size());
-    }
-    return {};
+int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpRequest& request) {
+  int32_t priority = std::max(wanted, key.min_priority.value_or(wanted));
+  for (const auto& [name, value] : request.headers) {
+    if (!EqualsIgnoreCase(name, kMinPriorityField)) continue;
+    int32_t least = priority;
+    std::from_chars(value.data(), value.data() + value.size(), least);
+    priority = std::max(priority, least);
   }
-  const std::string* value = request.headers.Find("X-Api-Key");
-  return value == nullptr ? std::string_view() : std::string_view(*value);
+  return priority;
 }
 
 ApiKeys::ApiKeys(const std::vector<KeyEntry>& entries) : empty_(entries.empty()) {
@@ -58,6 +57,7 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     if (account.meter == nullptr) account.meter = std::make_shared<KeyMeter>();
     account.meter->SetLimits(entry.limits);
     account.may_route = entry.is_router || !marks_routers;
+    account.min_priority = entry.min_priority;
   }
 }
 

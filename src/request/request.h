@@ -153,6 +153,8 @@ struct RequestSummary {
   // generated text back and it is tokenized again.
   std::optional<uint32_t> diverged_at;
   bool diverged_by_retokenization = false;
+  // Of a continued answer: the tokens of its prompt and its begun choices whose KV was not found.
+  uint32_t recomputed_tokens = 0;
   uint32_t generated_tokens = 0;       // All choices together.
   uint32_t draft_tokens = 0;           // Guessed tokens that were verified,
   uint32_t accepted_draft_tokens = 0;  // and those of them that were right.
@@ -180,9 +182,9 @@ struct TokenEvent {
 struct PromptProgress {
   uint32_t prompt_tokens = 0;
   uint32_t cached_tokens = 0;
-  uint32_t read_tokens = 0;  // With the cached ones.
-  TimeUs elapsed_us = 0;     // Since the request was admitted.
-  TimeUs left_us = 0;        // A prediction.
+  uint32_t read_tokens = 0;       // With the cached ones.
+  TimeUs elapsed_us = 0;          // Since the request was admitted.
+  std::optional<TimeUs> left_us;  // A prediction, once a speed has been measured.
 };
 
 // The engine's messages about one request: a rejection, or an acceptance, events and one end. It

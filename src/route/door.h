@@ -64,6 +64,7 @@ class RouteDoor {
   // For HttpServer::Options::on_rejection.
   void NoteRejection(const HttpRejection& rejection) { book_.AddRejection(rejection); }
   const ApiKeys& keys() const { return keys_; }
+  AbandonedAnswers& abandoned() { return relays_.abandoned(); }
   ModelHost& host() { return *host_; }  // REQUIRES: there are models.
 
   // The rest may be called on any thread, until the server is stopped.
@@ -100,7 +101,7 @@ class RouteDoor {
   void HandleModel(const Exchange& exchange);
   void HandleOllamaModels(const Exchange& exchange);
   // False if the request is not one that only unloads a parent's model.
-  bool UnloadIfAsked(HttpExchange& exchange);
+  bool UnloadIfAsked(HttpExchange& exchange, const RoutedRequest& routed);
   void HandleServers(const Exchange& exchange);
   void HandleRequests(const Exchange& exchange);
   void HandleHealth(const Exchange& exchange);

@@ -74,15 +74,19 @@ class Setup:
     def abandon(self, path, body, metric=GENERATED, key="ann"):
         """Leaves when the metric has grown by 40 tokens, and returns when the engine has stopped."""
         route = f'route="{path}"'
-        start, ended, left = self.total(metric), self.total(REPLIES, route), self.total(REPLIES, route, '"499"')
+
+        def ends():  # A server that refuses to continue an answer does not end the attempt.
+            return self.total(REPLIES, route, '"200"') + self.total(REPLIES, route, '"499"')
+
+        start, ended, left = self.total(metric), ends(), self.total(REPLIES, route, '"499"')
         front = Setup(self.front)
         relays = metric == GENERATED and (self.workers[0] is not self.front or children_of(self.front))
         seen = front.total(RELAYED)
         with self.send(path, body, key):
             # A busy router may lag behind its server, and can keep only what it has read.
-            while (self.total(metric) < start + 40 or (relays and front.total(RELAYED) == seen)) and self.total(REPLIES, route) == ended:
+            while (self.total(metric) < start + 40 or (relays and front.total(RELAYED) == seen)) and ends() == ended:
                 time.sleep(0.005)
-        wait_until(lambda: self.total(REPLIES, route) > ended, "the end of the attempt")
+        wait_until(lambda: ends() > ended, "the end of the attempt")
         if self.total(REPLIES, route, '"499"') == left:
             raise TooLate
 
@@ -309,6 +313,8 @@ class KeepAliveTest(SlowCase):
         self.assertEqual((headers["Transfer-Encoding"], bool(headers["X-Kvasir-Omitted"])), (None, True))
 
         def trial(setup):
+            # A reply that begins while its model loads cannot have the model's headers.
+            setup.front.post(CHAT_PATH, {**LONG, "max_tokens": 1})
             start = setup.total(GENERATED)
             with setup.send(CHAT_PATH, body) as connection:
                 wait_until(lambda: setup.total(GENERATED) > start, "the first token")
@@ -321,6 +327,8 @@ class KeepAliveTest(SlowCase):
                 text = reply.read()
             if not reply.chunked:
                 raise TooLate
+            if reply.headers["X-Kvasir-Omitted"] is None and children_of(setup.workers[0]):
+                raise TooLate  # The first pulse came before the model's headers.
             self.assertEqual((reply.status, reply.headers["X-Kvasir-Omitted"]), (200, headers["X-Kvasir-Omitted"]))
             self.assertEqual(reply.headers["Content-Type"], "application/json; charset=utf-8")
             self.assertRegex(text, rb"^ +\{")
@@ -330,7 +338,7 @@ class KeepAliveTest(SlowCase):
             with self.subTest(setup=name):
                 in_time(lambda _, setup=setup: trial(setup))
 
-    def test_queued_requests_get_nothing_deadlines_get_504_and_a_failure_breaks_the_reply(self):
+    def test_queued_requests_are_kept_alive_deadlines_get_504_and_a_failure_breaks_the_reply(self):
         short, limits = ("--reply-keepalive", 0.001, "--drain-timeout", 0), ("--max-batch", 1)
         for setup in (self.alone(*short, *limits, context=60000), self.parent(*short, *limits, context=60000),
                       self.routed([self.alone(*limits, context=60000).front], *short)):
@@ -340,8 +348,9 @@ class KeepAliveTest(SlowCase):
                 with Stream(setup.front, CHAT_PATH, ENDLESS) as queued:
                     wait_until(lambda setup=setup: setup.total("kvasir_engine_waiting_sequences") == 1, "the second request")
                     self.assertEqual(running.reply.read(3), b"   ")
+                    self.assertEqual((queued.open(), queued.reply.read(3)), (200, b"   "))
                     setup.front.terminate()
-                    self.assertEqual(queued.open(), 503)
+                    self.assertRaises(http.client.IncompleteRead, queued.reply.read)
                 with self.assertRaises(http.client.IncompleteRead) as broken:
                     running.reply.read()
                 self.assertEqual(broken.exception.partial.strip(), b"")

@@ -316,7 +316,7 @@ void Scheduler::CountPlaces() {
     if (rows > 1) work += cost_.Work(rows, kv_.computed(choice->kv));
   }
   for (const Choice* choice : admission_.queued()) {
-    if (!choice->waits()) work += cost_.Work(choice->known_tokens(), 0);
+    if (!choice->waits() && !choice->suspended) work += cost_.Work(choice->known_tokens(), 0);
   }
   counters_.pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(work));
 }
@@ -353,6 +353,7 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     ActiveRequest& request = *choice.request;
     const BatchSequence& sequence = plan_.batch.sequences[i];
     choice.planned = false;
+    choice.has_run = true;
     const size_t samples = CountSamples(choice, next_sample);
     const size_t taken =
         samples == 0 ? 0 : TakeSamples(choice, tokens.subspan(next_sample, samples), now, outcome);
@@ -392,7 +393,9 @@ void Scheduler::ReportProgress(const Choice& choice, TimeUs now, StepOutcome* ou
   progress.read_tokens = std::min(kv_.computed(choice.kv), progress.prompt_tokens);
   progress.cached_tokens = std::min(request.summary.cached_tokens, progress.read_tokens);
   progress.elapsed_us = now - request.admitted_at;
-  progress.left_us = request.pace.Predict(progress.read_tokens, progress.prompt_tokens, cost_);
+  if (request.pace.is_measured() || cost_.knows_rate()) {
+    progress.left_us = request.pace.Predict(progress.read_tokens, progress.prompt_tokens, cost_);
+  }
   outcome->progress.push_back({request.want.id, progress});
 }
 
@@ -458,10 +461,8 @@ void Scheduler::Append(Choice& choice, const SampledToken& sampled, TimeUs now,
   ++counters_.generated_tokens;
   RequestEvent& event = outcome->events.emplace_back();
   event.request = request.want.id;
-  if (request.first_token_at < 0) {
-    request.first_token_at = now;
-    event.event.start = request.Summarize(tokenizer_, now);
-  }
+  if (request.first_token_at < 0) request.first_token_at = now;
+  if (request.summary.generated_tokens == 1) event.event.start = request.Summarize(tokenizer_, now);
   event.event.choice = choice.index;
   event.event.token = sampled.token;
   event.event.logprobs = sampled.logprobs;

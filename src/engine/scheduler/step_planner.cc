@@ -2,6 +2,8 @@
 
 #include <algorithm>
 #include <cmath>
+#include <tuple>
+#include <utility>
 
 #include "base/check.h"
 
@@ -15,6 +17,8 @@ constexpr double kLeastOverheads = 8.0;
 constexpr double kMostOverheads = 14.0;
 // The oldest prompt goes first after so many steps in a row that gave it no rows.
 constexpr uint32_t kMaxPassedSteps = 7;
+// A key or client goes next when its prompts have had no rows for so long.
+constexpr TimeUs kMaxPassedUs = 3'000'000;
 // A long prompt has more rows than this, and so many times those of the streams' own prompts.
 constexpr uint32_t kLeastLongRows = 256;
 constexpr uint32_t kLongFactor = 4;
@@ -26,6 +30,15 @@ constexpr uint32_t kMinPrefillRows = 2;
 // The time of fewer prompt tokens than this is lost in the variation between steps.
 constexpr uint32_t kInformativeRows = 16;
 constexpr double kBackgroundStepUs = 50'000;
+// With room for a wrong prediction, no step takes five seconds. Only on a machine that needs a second
+// for each token is it as long as so many steps of decoding, or prefill would be mostly overhead.
+constexpr double kLongestStepUs = 3'500'000;
+constexpr double kLongestStepDecodes = 4;
+// Until the speed is measured, the machine may be so many times slower than is assumed.
+constexpr double kMaxUnknownSlowness = 64;
+// Cutting a short prompt delays its first token by a whole step, so the step may stretch for it.
+constexpr uint32_t kShortPromptRows = 48;
+constexpr double kShortPromptGraceUs = 1'000'000;
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;
@@ -86,13 +99,19 @@ void StepPlanner::Plan(TimeUs now) {
   planned_.clear();
   planned_forks_ = 0;
   encoding_ = nullptr;
+  is_longest_step_ = false;
   ChooseStreams(now);
-  OrderPrompts();
+  OrderPrompts(now);
   ProposeDrafts();
   AddStreams();
   PlanPrefill(now);
   const bool passed = oldest_ != nullptr && !oldest_->planned && oldest_ != encoding_;
   oldest_passed_steps_ = passed ? oldest_passed_steps_ + 1 : 0;
+  for (const Choice* choice : prefill_) {
+    if (!choice->planned && choice != encoding_) continue;
+    Party& client = *choice->request->party;
+    client.prefill_waits_since = client.parent->prefill_waits_since = kNever;
+  }
   // Last, because a later reservation may move a sequence to other blocks.
   for (size_t i = 0; i < planned_.size(); ++i) {
     plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
@@ -104,6 +123,9 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
     cost_.ObserveDecode(plan_.batch.row_count(), elapsed_us);
   } else if (plan_.decode_rows == 0) {
     cost_.ObservePrompts(plan_.prefill_work, plan_.prefill_rows, elapsed_us);
+    // Otherwise a rate that allows only such small steps would never rise.
+    if (is_longest_step_ && plan_.prefill_rows < StepCost::kRateRows)
+      cost_.ObserveLargeStep(plan_.prefill_work, elapsed_us);
     kv_.SetDepthCost(cost_.depth_cost());
   } else if (plan_.prefill_rows >= StepCost::kRateRows && !plan_.time_cuts_prompts) {
     cost_.ObserveLargeStep(BatchWork(), elapsed_us);
@@ -147,7 +169,7 @@ void StepPlanner::ProposeDrafts() {
     // The row that chooses the first token also starts other choices or has scores to tell.
     const ActiveRequest& request = *choice->request;
     const bool plain = request.choices.size() == 1 && request.want.output == Output::kTokens;
-    if (choice->sequence->generated().empty() && !plain) continue;
+    if (choice->yields || (choice->sequence->generated().empty() && !plain)) continue;
     Draft& draft = drafts_.emplace_back();
     const ResponseTable* earlier = responses_.Find(request.want.root);
     if (ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft, earlier)) {
@@ -216,12 +238,15 @@ uint32_t StepPlanner::EncoderRows(const Choice& choice) const {
 // The shortest remaining prompt goes first, so that it does not wait for a long one. But the oldest
 // prompt goes before all others when it has been passed often. Turns for all that have waited long
 // would make all of them end late.
-void StepPlanner::OrderPrompts() {
+void StepPlanner::OrderPrompts(TimeUs now) {
   prefill_.clear();
   oldest_ = nullptr;
   for (Choice* choice : admission_.running()) {
     if (choice->is_stream(kv_)) continue;
     prefill_.push_back(choice);
+    for (Party* party : {choice->request->party, choice->request->party->parent}) {
+      party->prefill_waits_since = std::min(party->prefill_waits_since, now);
+    }
     // The few tokens that a grammar has forced are no prompt that could be passed.
     if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
       continue;
@@ -229,11 +254,16 @@ void StepPlanner::OrderPrompts() {
       oldest_ = choice;
   }
   const Choice* first = oldest_passed_steps_ >= kMaxPassedSteps ? oldest_ : nullptr;
+  const auto overdue_since = [now](const Party& party) {
+    return now - party.prefill_waits_since >= kMaxPassedUs ? party.prefill_waits_since : kNever;
+  };
+  const auto order = [&](const Choice* choice) {
+    const Party& client = *choice->request->party;
+    return std::tuple(choice != first, overdue_since(*client.parent), overdue_since(client),
+                      choice->remaining(kv_) + EncoderRows(*choice));
+  };
   std::sort(prefill_.begin(), prefill_.end(), [&](const Choice* a, const Choice* b) {
-    if ((a == first) != (b == first)) return a == first;
-    const uint32_t a_rows = a->remaining(kv_) + EncoderRows(*a);
-    const uint32_t b_rows = b->remaining(kv_) + EncoderRows(*b);
-    return a_rows != b_rows ? a_rows < b_rows : RanksBefore(*a, *b);
+    return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*a, *b);
   });
 }
 
@@ -280,11 +310,30 @@ double StepPlanner::PieceRows() const {
   double waiting = 0;
   for (const Choice* choice : prefill_) waiting += RowsToRead(*choice, kv_);
   for (const Choice* choice : admission_.queued()) {
-    if (!choice->waits()) waiting += choice->known_tokens();
+    if (!choice->waits() && !choice->suspended) waiting += choice->known_tokens();
   }
   const double overhead = cost_.OverheadRows(plan_.decode_rows, BatchWork());
   const double best = std::max(kLeastOverheads * overhead, std::sqrt(2 * overhead * waiting));
   return std::max(1.0, decode_.empty() ? best : std::min(best, kMostOverheads * overhead));
+}
+
+// The first prompt of a step always gets enough rows for a measurement.
+uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const {
+  const bool is_short = rows <= kShortPromptRows;
+  if (is_short && !cost_.knows_rate()) return rows;
+  double budget_us = kLongestStepUs / kMaxUnknownSlowness;
+  uint32_t least = StepCost::kRateRows;
+  if (cost_.knows_rate()) {
+    const double decode_us = cost_.decode_measured() ? cost_.PredictDecode(1) : 0;
+    budget_us = std::max(kLongestStepUs, kLongestStepDecodes * decode_us);
+    budget_us -= plan_.decode_rows > 0 ? std::min(plan_.decode_us, budget_us / 2) : 0;
+    least = kInformativeRows;
+  }
+  budget_us -= cost_.MicrosecondsFor(plan_.prefill_work);
+  if (is_short && cost_.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows)
+    return rows;
+  return std::max(plan_.prefill_rows == 0 ? std::min(rows, least) : 0,
+                  cost_.RowsWithin(budget_us, depth, rows));
 }
 
 // How many of the next `rows` rows of a prompt join the step. A piece stretches or shrinks to the
@@ -346,7 +395,7 @@ bool StepPlanner::PlanEncoder(const Choice& choice, double piece_rows, uint32_t 
 uint32_t StepPlanner::MaxStepRows() {
   const uint32_t usual = options_.max_batch_tokens;
   if (options_.long_step_tokens <= usual || !decode_.empty()) return usual;
-  if (options_.long_step_us != kNever && !cost_.rate_measured()) return usual;
+  if (options_.long_step_us != kNever && !cost_.knows_rate()) return usual;
   uint32_t depth = 0;
   for (const Choice* choice : prefill_) depth = std::max(depth, kv_.computed(choice->kv));
   const uint32_t rows = cost_.RowsWithin(static_cast<double>(options_.long_step_us), depth,
@@ -384,7 +433,11 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     } else if (by_cost) {
       rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
+    const uint32_t wanted = std::exchange(rows, RowsWithinLongestStep(depth, rows));
+    is_longest_step_ |= rows < wanted;
     if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
+    const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
+    if (choice->yields && beyond < rows) rows -= beyond;
     rows = CutAtImages(*choice, std::min(rows, ready));
     if (rows == 0) continue;
     if (!ReserveFor(*choice, rows, now)) {
@@ -441,7 +494,7 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   for (uint32_t ahead = 0; ahead <= draft_rows; ++ahead) {
     AddSample(choice, logits_row + ahead, ahead);
   }
-  if (choice.index != 0 || request.siblings_started) return;
+  if (choice.index != 0 || request.siblings_started || !admission_.allows_forks()) return;
   // The end of the prompt: siblings that find a place draw their first token from the same row.
   for (size_t i = 1; i < request.choices.size(); ++i) {
     if (admission_.running().size() + planned_forks_ == options_.max_batch) break;

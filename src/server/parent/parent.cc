@@ -118,6 +118,7 @@ Status Parent::Listen(const ClientAccess& access) {
     http.memory_bytes = std::max(http.memory_bytes, kRequestMemoryWithImagesBytes);
   http.threads = 1;  // HttpUpstream requires it.
   http.on_rejection = [this](const HttpRejection& rejection) { door_->NoteRejection(rejection); };
+  http.has_right_key = [this](const HttpRequest& request) { return door_->keys().Admits(request); };
   MakeRoomForConnections(http.max_connections);
   ShareOneHeap();
   BlockSignals();
@@ -139,6 +140,7 @@ Status Parent::Listen(const ClientAccess& access) {
     return Internal("a model got no port on 127.0.0.1; raise `ulimit -n`, or name fewer models");
   door.host.models = offers.models;
   ModelHost& host = door_.emplace(door, clock_).host();
+  door_->abandoned().KeepClearsIn(opener_.ClearTimesPath());
   host.SetAliases(offers.aliases);
   host.SetRefusals(offers.refusals);
   requests_->Attach(host, door_->keys());
