@@ -366,7 +366,8 @@ class StoreTest(OllamaCase):
     def test_a_router_lists_shows_stops_and_charges(self):
         keys = WORK / "keys"
         keys.write_text("secret name=ada\n")
-        with Router(self.server.url, "--api-key-file", keys) as router:
+        # On the shared server, the router's key could not stop a model that other tests have used.
+        with serve_store(self.store, "--kv-disk", "off", "--ctx", 200) as server, Router(server.url, "--api-key-file", keys) as router:
             self.refused(router, "/api/tags", None, "key", 401, method="GET")
             client = client_of(router, headers={"Authorization": "Bearer secret"})
             self.assertEqual(client.show("master"), self.client.show("master"))
@@ -374,8 +375,13 @@ class StoreTest(OllamaCase):
             count = client.chat("master", user("Hi")).prompt_eval_count + client.embed("embeds", "a b c").prompt_eval_count
             wait_until(lambda: f'prompt_tokens_total{{key="ada"}} {count}\n' in router.request("GET", "/metrics", headers={"X-Api-Key": "secret"})[2],
                        "the tokens of the key", limit_s=20)
+
+            def is_loaded():
+                return "master:latest" in [model.model for model in client_of(server).ps().models]
+
+            self.assertTrue(is_loaded())
             self.assertEqual(client.generate("master", keep_alive=0).done_reason, "unload")
-            wait_until(lambda: "master:latest" not in self.loaded(), "the model to sleep")
+            wait_until(lambda: not is_loaded(), "the model to sleep")
 
 
 class FailoverTest(HandoverCase):
