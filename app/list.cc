@@ -225,7 +225,9 @@ class RemoveCommand : public Command {
     std::vector<std::string> known;
     for (const LocalModel& model : kept_.models) {
       known.push_back(model.name);
-      if (!model.is_local() && !IsOllamas(model)) known.push_back(model.source);
+      // A repository's name removes all its types, which is too much if one was named.
+      if (!model.is_local() && !IsOllamas(model) && name.find(':') == std::string::npos)
+        known.push_back(model.source);
     }
     for (const LocalModel& entry : kv_names_) {
       if (removes_kv_) known.push_back(entry.name);

@@ -207,12 +207,90 @@ TEST_F(CatalogTest, AFailedConversionLeavesThePreviousCopy) {
 
 TEST_F(CatalogTest, OnlyTheBytesOfACopyDecideWhetherItIsIntact) {
   const std::string copy = Train("final", "1");
-  QuantizedCopy::Distrust(copy);
+  std::filesystem::permissions(copy, std::filesystem::perms::owner_all);
   EXPECT_TRUE(QuantizedCopy::IsIntact(copy));
   std::ofstream(copy, std::ios::app) << "2";
   EXPECT_FALSE(QuantizedCopy::IsIntact(copy));
   std::filesystem::resize_file(copy, 1);
   EXPECT_TRUE(QuantizedCopy::IsIntact(copy));
+}
+
+TEST_F(CatalogTest, RemovingOneSourceOfAnOldCopyDoesNotMakeItTheNewestOfAnother) {
+  WriteOldCopy("1", "a/final", 9);
+  WriteOldCopy("2", "a/final", 8);
+  std::ofstream(root_ + "models/quantized/final/Q8_0-1.gguf.sources", std::ios::app)
+      << fmt::format("{0:0>16} {0:0>16} {0:0>16} {1}b/final\n", 7, root_);
+  EXPECT_EQ(WeightsOf(root_ + "a/final:Q8_0"), "2");
+  EXPECT_EQ(Remove(root_ + "b/final"), OkStatus());
+  EXPECT_EQ(WeightsOf(root_ + "a/final:Q8_0"), "2");
+}
+
+TEST_F(CatalogTest, LinksBackupsAndTheWritesOfOtherMachinesAreNotDead) {
+  const std::string first = Train("final", "1"), home = "models/quantized/final/";
+  std::ofstream(first + ".old.gguf") << "mine";
+  std::filesystem::create_symlink(root_ + "unmounted/file", root_ + home + "Q4_0-1.gguf");
+  for (const char* file : {"Q4_0-1.gguf.sources", "R8-2.gguf.0a.part", "R8-3.gguf.0a.part"})
+    Write(home + file, "x");
+  std::filesystem::last_write_time(root_ + home + "R8-3.gguf.0a.part",
+                                   std::chrono::file_clock::now() - std::chrono::hours(24));
+  Train("final", "22");
+  EXPECT_FALSE(std::filesystem::exists(first) || Exists(home + "R8-3.gguf.0a.part"));
+  EXPECT_TRUE(std::filesystem::exists(first + ".old.gguf"));
+  EXPECT_TRUE(std::filesystem::is_symlink(root_ + home + "Q4_0-1.gguf"));
+  EXPECT_TRUE(Exists(home + "Q4_0-1.gguf.sources") && Exists(home + "R8-2.gguf.0a.part"));
+}
+
+TEST_F(CatalogTest, ANameWithATypeNeverRemovesAnotherRevision) {
+  Write("models/quantized/models--a--b/Q8_0-1.gguf", "1");
+  Write("models/quantized/models--a--b/Q8_0-1.gguf.revisions", "v2\n");
+  EXPECT_FALSE(Remove("a/b:Q8_0").ok());
+  EXPECT_THAT(Names(), ElementsAre("a/b@v2:Q8_0"));
+  EXPECT_EQ(Remove("a/b"), OkStatus());
+  EXPECT_TRUE(List().empty());
+}
+
+TEST_F(CatalogTest, APathDoesNotRemoveThoseThatContinueItAfterAColon) {
+  Train("runs/12:30/final", "1");
+  EXPECT_FALSE(Remove(root_ + "runs/12").ok());
+  EXPECT_EQ(Remove(root_ + "runs/12:30/final"), OkStatus());
+}
+
+TEST_F(CatalogTest, OllamaTakesNoNameFromACopyOrAFile) {
+  Train("a/final", "1");
+  Train("b/final", "22");
+  Write("models/llama:7b.gguf", "3");
+  for (const std::string name : {"final/q8_0", "llama/7b"})
+    Write("ollama/manifests/registry.ollama.ai/library/" + name, "{}");
+  const CatalogPlaces all = {root_ + "models", root_ + "hub", {root_ + "ollama"}};
+  const auto input_of = [&all](const std::string& name) {
+    return ResolveToRun(name, "", all).value_or(LocalModel()).input;
+  };
+  EXPECT_EQ(input_of("final:Q8_0"), root_ + "a/final");
+  EXPECT_EQ(input_of("llama:7b"), root_ + "models/llama:7b.gguf");
+  EXPECT_EQ(ScanCatalog(all).at(2).name, "registry.ollama.ai/library/final:q8_0");
+}
+
+TEST_F(CatalogTest, AnOriginalMeansTheSnapshotOfMain) {
+  const std::string repo = "hub/models--a--b/", old(40, '1'), head(40, '2');
+  WriteDownload(repo + "blobs/1", "https://example.com/model.safetensors", "1");
+  Write(repo + "snapshots/" + old + "/config.json", R"({"dtype": "float16"})");
+  Write(repo + "snapshots/" + head + "/config.json", "{}");
+  Write(repo + "refs/main", head);
+  EXPECT_THAT(Names(), ElementsAre("a/b:BF16"));
+  EXPECT_EQ(List().at(0).argument, root_ + repo + "snapshots/" + head);
+}
+
+TEST_F(CatalogTest, ACopyIsNotedUnderTheFileThatWasRead) {
+  Write("far/below/other", "");
+  Write("far/m.gguf", "1");
+  Write("m.gguf", "22");
+  std::filesystem::create_directory_symlink(root_ + "far/below", root_ + "link");
+  const QuantizedCopy copy(root_ + "models", root_ + "link/../m.gguf", "", "R8");
+  const StatusOr<std::string> path = copy.Get([](const std::string& file) {
+    std::ofstream(file) << "1";
+    return OkStatus();
+  });
+  EXPECT_EQ(QuantizedCopy::FolderOf(path.value_or("")), root_ + "far/m.gguf");
 }
 
 }  // namespace

@@ -5,6 +5,7 @@
 #include <sys/file.h>
 
 #include <algorithm>
+#include <chrono>
 #include <filesystem>
 #include <map>
 
@@ -46,6 +47,21 @@ bool IsHeldCopy(const std::string& path) {
   return ::flock(file.get(), LOCK_EX | LOCK_NB) != 0;
 }
 
+// On a network file system, the lock of a folder does not exclude writers on other machines.
+bool IsBeingWritten(const std::string& file) {
+  std::error_code error;
+  return file.ends_with(".part") && std::filesystem::last_write_time(file, error) >
+                                        std::chrono::file_clock::now() - std::chrono::hours(1);
+}
+
+bool IsDeadCopy(const std::string& path) {
+  // A link may lead to a disk that is not mounted.
+  std::error_code error;
+  if (std::filesystem::symlink_status(path, error).type() == std::filesystem::file_type::not_found)
+    return true;
+  return QuantizedCopy::IsUnused(path) && !IsHeldCopy(path);
+}
+
 Status RemoveFile(const std::string& file) {
   std::error_code error;
   std::filesystem::remove(file, error);
@@ -72,13 +88,12 @@ void RemoveDeadFiles(const std::string& copy) {
   std::map<std::string, std::vector<std::string>> files_of_copy = {{copy, {}}};
   for (const std::filesystem::path& file : EntriesOf(home)) {
     const std::string name = file.filename();
-    const size_t end = name.find(".gguf");
-    if (::fnmatch(kFilesOfCopy, name.c_str(), FNM_EXTMATCH) == 0)
+    const size_t end = name.rfind(".gguf");
+    if (lock != nullptr && ::fnmatch(kFilesOfCopy, name.c_str(), FNM_EXTMATCH) == 0)
       files_of_copy[home / name.substr(0, end).append(".gguf")].push_back(file);
   }
   for (auto& [path, files] : files_of_copy) {
-    const bool is_there = std::filesystem::exists(path, error) || error;
-    if (is_there && (!QuantizedCopy::IsUnused(path) || IsHeldCopy(path))) continue;
+    if (!IsDeadCopy(path) || std::ranges::any_of(files, IsBeingWritten)) continue;
     // The notes go last, so that the next call completes an interrupted one.
     const std::string repacked = RepackedPath(home.parent_path().parent_path(), path);
     files.insert(files.begin(), {repacked, DigestNotePath(repacked)});
@@ -86,7 +101,7 @@ void RemoveDeadFiles(const std::string& copy) {
       if (!RemoveFile(file).ok() && file == path) break;
     }
   }
-  ::rmdir(home.c_str());  // Only if it is empty.
+  if (lock != nullptr) ::rmdir(home.c_str());  // Only if it is empty.
 }
 
 Status RemoveModel(const LocalModel& model) {

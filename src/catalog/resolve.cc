@@ -48,12 +48,18 @@ std::vector<const LocalModel*> MatchesOf(const std::string& text,
       // Ollama ignores the case of a whole name.
       const std::string own = is_ollamas ? InCapitals(name) : WithTypeInCapitals(name);
       const std::string start = is_ollamas ? InCapitals(text) : wanted;
-      return own == start || (naming == Naming::kAllParts && own.starts_with(start + ":"));
+      // The name of a parent folder may have a colon too.
+      return own == start || (naming == Naming::kAllParts && own.starts_with(start + ":") &&
+                              own.find('/', start.size()) == std::string::npos);
     };
     // The whole name of one entry never reaches those of other sources or commits.
     if (exact != models.end() && model.source != exact->source && !model.source.empty()) continue;
-    const bool takes_short_name =
-        naming == Naming::kOneModel ? model.owns_short_name : exact == models.end();
+    // OWNER/REPO:TYPE means main, also if main has no copy.
+    const bool is_other_revision =
+        !model.owns_short_name && !model.is_local() && TypeStart(text) < text.size();
+    const bool takes_short_name = naming == Naming::kOneModel
+                                      ? model.owns_short_name
+                                      : exact == models.end() && !is_other_revision;
     if (fits(model.name) || std::ranges::any_of(model.aliases, fits) ||
         (takes_short_name && fits(model.short_name)))
       (is_ollamas ? ollamas : matches).push_back(&model);
@@ -150,7 +156,13 @@ std::optional<LocalModel> ResolveToRun(const std::string& text, const std::strin
   if (LooksLikeUrl(text) ||
       std::filesystem::is_regular_file(places.models_folder + "/" + text, error))
     return std::nullopt;
-  return FindOne(text, ScanCatalog(places));
+  std::optional<LocalModel> model = FindOne(text, ScanCatalog(places));
+  const bool is_own = model.has_value() && model->kind != LocalModel::Kind::kOllama;
+  if (is_own || TypeStart(text) == text.size() || text.find('/') != std::string::npos) return model;
+  // LABEL:TAG may also be a foreign file, such as llama:7b.gguf in the models folder.
+  std::optional<LocalModel> foreign =
+      FindOne(text, ScanOffers({places.models_folder, places.hub_cache}));
+  return foreign.has_value() ? foreign : model;
 }
 
 std::string SuggestKeptName(const std::string& typed, const std::vector<std::string>& names) {

@@ -14,6 +14,7 @@
 #include "hub/folder_weights.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
+#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
@@ -57,12 +58,16 @@ void AddRepo(const std::filesystem::path& folder, ModelsByName& found) {
     model.source = repo;
     model.type = type;
     model.place = folder;
+    model.argument = "hf:" + model.name;
     model.aliases = {model.name + ":ORIGINAL"};
   }
   if (!found.contains(repo)) return;
   LocalModel& original = found[repo];
   original.kind = LocalModel::Kind::kOriginal;
-  for (const std::filesystem::path& snapshot : EntriesOf(folder / "snapshots")) {
+  std::vector<std::filesystem::path> snapshots = EntriesOf(folder / "snapshots");
+  const std::string head = ReadText(folder / "refs" / RepoName().revision).value_or("");
+  if (IsCommit(head)) snapshots.insert(snapshots.begin(), folder / "snapshots" / head);
+  for (const std::filesystem::path& snapshot : snapshots) {
     if (original.type.empty() && !VersionOfFile(snapshot / "config.json").empty())
       original.type = StoredType(original.argument = snapshot);
   }
@@ -124,7 +129,7 @@ void MakeNamesUnique(std::vector<LocalModel>& models) {
     if (is_ollamas && taken.contains(LowerCase(model.name))) model.name = model.source;
     if (model.kind == LocalModel::Kind::kRepacked && taken.contains(LowerCase(model.name)))
       model.name += ":" + model.place.substr(model.place.rfind('-') + 1);
-    taken.insert(LowerCase(model.name));
+    taken.insert({LowerCase(model.name), LowerCase(model.served_name())});
     served.insert(model.served_name());
   }
 }

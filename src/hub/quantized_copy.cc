@@ -142,6 +142,21 @@ int64_t ModifiedNs(const std::string& path) {
   return file.st_mtim.tv_sec * 1'000'000'000 + file.st_mtim.tv_nsec;
 }
 
+void SetModifiedNs(const std::string& path, int64_t ns) {
+  const timespec dates[] = {{0, UTIME_OMIT}, {ns / 1'000'000'000, ns % 1'000'000'000}};
+  (void)::utimensat(AT_FDCWD, path.c_str(), dates, 0);
+}
+
+// The other parts and the companions of a file lie beside its link, so that is not followed.
+std::filesystem::path WholePathOfFile(const std::string& file) {
+  std::error_code error;
+  const std::filesystem::path path = std::filesystem::absolute(file, error);
+  const std::filesystem::path normal = path.lexically_normal();
+  if (normal == path || std::filesystem::equivalent(normal, path, error)) return normal;
+  // It has ".." after a link to a folder.
+  return std::filesystem::canonical(path.parent_path(), error) / path.filename();
+}
+
 bool HasWritableFolder(const std::filesystem::path& file) {
   return ::access(file.parent_path().c_str(), W_OK) == 0;
 }
@@ -177,10 +192,8 @@ QuantizedCopy::QuantizedCopy(std::string models_folder, const std::string& folde
   std::error_code error;
   const bool is_repo = !repo_.empty();
   is_file_ = std::filesystem::is_regular_file(folder, error);
-  // The other parts and the companions of a file lie beside its link.
   const std::filesystem::path whole =
-      is_file_ ? std::filesystem::absolute(folder, error).lexically_normal()
-               : std::filesystem::canonical(folder, error);
+      is_file_ ? WholePathOfFile(folder) : std::filesystem::canonical(folder, error);
   std::string all, weights, adapter;
   if (is_file_) {
     for (const auto& path : PartsOf(folder)) weights += FactsOfFile(path, is_repo);
@@ -286,8 +299,11 @@ StatusOr<std::string> QuantizedCopy::GetLocked(const Writer& write) const {
     content.clear();  // The folder may have changed meanwhile.
   }
   // In a read-only folder the copy is still found by its name.
-  if (NeedsNote(path) && HasWritableFolder(path)) Note(path, content);
-  return path;
+  if (!NeedsNote(path) || !HasWritableFolder(path)) return path;
+  Note(path, content);
+  if (!IsUnused(path)) return path;
+  return ResourceExhausted("{}: cannot be written; make room, or choose another --models-dir",
+                           SourcesPath(path));
 }
 
 // Returns `path`, or an earlier copy that has the same tensors.
@@ -374,6 +390,8 @@ bool QuantizedCopy::IsIntact(const std::string& copy) {
 }
 
 void QuantizedCopy::Distrust(const std::string& copy) {
+  // A copy of release 0.6.0 may have been damaged before it got its checksum. Its digest is older.
+  ::unlink(ChecksumPath(copy).c_str());
   (void)::utimensat(AT_FDCWD, copy.c_str(), nullptr, 0);
 }
 
@@ -393,10 +411,15 @@ std::unique_ptr<Descriptor> QuantizedCopy::Lock(const std::string& home, bool wa
 
 Status QuantizedCopy::Release(const std::string& copy, const std::string& folder) {
   std::string note;
+  int64_t last_ns = 0;
   for (const CopySource& source : SourcesOf(copy)) {
-    if (source.folder != folder) note += source.line + '\n';
+    if (source.folder == folder) continue;
+    note += source.line + '\n';
+    last_ns = source.noted_ns;
   }
   KV_RETURN_IF_ERROR(KeepText(SourcesPath(copy), note.empty() ? kUnusedNote : note));
+  // A last line without times has the note's date, which must not make this copy the newest.
+  if (last_ns > 0) SetModifiedNs(SourcesPath(copy), last_ns);
   ::unlink(OwnSettingsPath(copy, folder).c_str());
   return OkStatus();
 }
