@@ -49,6 +49,11 @@ LateWrites::State LateWrites::BeginSweep(const BlockHash& root, TimeUs now) {
   return entry.in_flight > 0 ? State::kInFlight : State::kNone;
 }
 
+TimeUs LateWrites::LostUntil(const BlockHash& root) const {
+  const auto found = entries_.find(root);
+  return found == entries_.end() ? 0 : found->second.lost_until;
+}
+
 void LateWrites::Expire(TimeUs now) {
   constexpr TimeUs kExpiryPauseUs = 1'000'000;
   if (now < expire_at_) return;

@@ -38,6 +38,8 @@ class LateWrites {
   // What may follow a sweep that begins now. If this process is killed before the writes in flight
   // have ended, the next one counts them as lost.
   State BeginSweep(const BlockHash& root, TimeUs now);
+  // Until when a lost write under the root may arrive; 0 if none was lost.
+  TimeUs LostUntil(const BlockHash& root) const;
   // Forgets the writes that can no longer arrive.
   void Expire(TimeUs now);
 

@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <filesystem>
 #include <string>
 #include <vector>
@@ -56,7 +57,7 @@ TEST_F(PendingClears, AWriteInFlightIsLostOnlyIfItsProcessEnds) {
   EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kLost);
 }
 
-TEST_F(PendingClears, TheLastSweepBeginsAfterTheHorizon) {
+TEST_F(PendingClears, TheLastSweepBeginsAtTheHorizon) {
   LateWrites writes = Open(kStartUs);
   writes.Begin({root_});
   writes.NoteLost({root_}, kStartUs);
@@ -67,12 +68,12 @@ TEST_F(PendingClears, TheLastSweepBeginsAfterTheHorizon) {
   for (TimeUs now = kStartUs; drops.count() > 0 && sweeps.size() < 100; now = drops.NextDue()) {
     PendingDrops::Order order = drops.Start(now).at(0);
     order.writes = writes.BeginSweep(order.root, now);
+    order.next_sweep_by = writes.LostUntil(order.root);
     drops.End(order, /*has_worked=*/true, now);
     EXPECT_EQ(drops.AwaitsLostWrite(root_), now < kStartUs + kHorizonUs);
     sweeps.push_back(now - kStartUs);
   }
-  EXPECT_GE(sweeps.back(), kHorizonUs);
-  EXPECT_LE(sweeps.back(), kHorizonUs + 60 * kSecondUs);
+  EXPECT_EQ(sweeps.back(), kHorizonUs);
   EXPECT_LT(sweeps.size(), 30u);
   EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 0u);
 }
@@ -90,6 +91,22 @@ TEST_F(PendingClears, AClientWhoseSweepsHangOrFailHoldsUpNoOther) {
   ASSERT_EQ(later.size(), 1u);
   drops.End(later.front(), /*has_worked=*/true, 0);
   EXPECT_FALSE(drops.Contains(root_));
+}
+
+TEST_F(PendingClears, AfterARestartARepeatedClearPassesThoseOfOtherClients) {
+  PendingDrops before(folder_, "s3://kv");
+  for (int salt = 0; salt < 100; ++salt) {
+    ASSERT_TRUE(before.Add({DigestOfText(std::to_string(salt)), owner_, kStartUs}).ok());
+  }
+  PendingDrops drops(folder_, "s3://kv");
+  const std::vector<PendingDrops::Order> hanging = drops.Start(0);
+  int salt = 0;
+  const auto root = [&salt] { return DigestOfText(std::to_string(salt)); };
+  while (std::ranges::count(hanging, root(), &PendingDrops::Order::root) > 0) ++salt;
+  ASSERT_TRUE(drops.Add({root(), owner_, kStartUs + kSecondUs}).ok());
+  drops.End(drops.Start(0).at(0), /*has_worked=*/true, 0);
+  EXPECT_FALSE(drops.Contains(root()));
+  EXPECT_EQ(drops.count(), 99u);
 }
 
 TEST_F(PendingClears, ALaterClearOutlastsTheSweepOfAnEarlierOne) {

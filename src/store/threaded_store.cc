@@ -159,6 +159,9 @@ void ThreadedStore::StartDrops(TimeUs now) {
     // Storage nodes date a late write by its arrival, and may have passed it on.
     if (drop.writes == LateWrites::State::kLost) drop.at = unix_now;
     drop.writes = late_writes_.BeginSweep(drop.root, unix_now);
+    if (drop.writes == LateWrites::State::kLost) {
+      drop.next_sweep_by = SteadyClock().Now() + late_writes_.LostUntil(drop.root) - unix_now;
+    }
     BeginDrop(drop);
   }
 }

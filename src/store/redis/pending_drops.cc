@@ -42,7 +42,12 @@ void PendingDrops::Keep(Order order) {
   if (!entry.due_at.has_value()) return;
   Queue& queue = queues_[entry.order.client];
   queue.waiting.erase({*entry.due_at, order.root});
-  queue.waiting.emplace(entry.due_at.emplace(0), order.root);
+  // The orders of an earlier process share one queue, until their clients repeat them.
+  if (entry.order.client == BlockHash() && order.client != BlockHash()) {
+    if (queue.waiting.empty() && queue.running_count == 0) queues_.erase(BlockHash());
+    entry.order.client = order.client;
+  }
+  queues_[entry.order.client].waiting.emplace(entry.due_at.emplace(0), order.root);
 }
 
 TimeUs PendingDrops::DueAt(const Queue& queue) const {
@@ -87,7 +92,8 @@ void PendingDrops::End(const Order& order, bool has_worked, TimeUs now) {
   }
   const bool is_outdated = entry.order.number != order.number;
   if (!has_worked || is_outdated || !order.is_final()) {
-    entry.due_at = has_worked && !is_outdated ? now + entry.pause.Next() : now;
+    const bool pauses = has_worked && !is_outdated;
+    entry.due_at = pauses ? std::min(now + entry.pause.Next(), order.next_sweep_by) : now;
     queue.waiting.emplace(*entry.due_at, order.root);
     return;
   }

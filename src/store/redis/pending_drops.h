@@ -38,6 +38,7 @@ class PendingDrops {
     std::optional<BlockHash> owner = {};  // The dropped root that has led to this one.
     uint64_t number = 0;                  // Tells it from a later order for the same root.
     LateWrites::State writes = LateWrites::State::kNone;  // When its last sweep began.
+    TimeUs next_sweep_by = kNever;                        // On the clock of Start.
 
     bool is_final() const { return writes == LateWrites::State::kNone; }
   };
