@@ -101,8 +101,9 @@ void DiskDrops::Delete(const Turn& turn) {
   size_t count = 0;
   for (const auto& [root, folder] : turn) {
     std::error_code error;
-    for (std::filesystem::directory_iterator file(folder, error), end; !error && file != end;
-         file.increment(error)) {
+    const bool is_link = std::filesystem::is_symlink(folder, error);  // It is not followed.
+    for (std::filesystem::directory_iterator file(folder, error), end;
+         !is_link && !error && file != end; file.increment(error)) {
       if (count == kDeletedFilesInTurn) return;
       std::error_code ignored;  // It recurs below.
       if (std::filesystem::remove(file->path(), ignored)) ++count;

@@ -374,6 +374,17 @@ TEST_F(DiskStoreTest, ForgetsARootAndUnfinishedFiles) {
   }
 }
 
+TEST_F(DiskStoreTest, DeletingADroppedFolderFollowsNoLink) {
+  const fs::path folder = folder_;
+  fs::create_directories(folder / "other/kept");
+  fs::create_directory_symlink("other", folder / "dropped-1-1");
+  const auto store = Open();
+  StoreReplies replies;
+  PollUntil(*store, &replies, [&] { return !fs::is_symlink(folder / "dropped-1-1"); });
+  EXPECT_FALSE(fs::is_symlink(folder / "dropped-1-1"));
+  EXPECT_TRUE(fs::exists(folder / "other/kept"));
+}
+
 TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {
   const auto store = Open();
   for (int round = 0; round < 50; ++round) {
