@@ -98,7 +98,12 @@ std::vector<KvErasure::Place> KvErasure::NotReached() const {
     const auto is_same = [&drop](const Place& place) {
       return place.drop.address == drop.address && place.drop.will_retry == drop.will_retry;
     };
-    if (std::ranges::none_of(places, is_same)) places.push_back({kind, std::move(drop)});
+    const auto same = std::ranges::find_if(places, is_same);
+    if (same == places.end()) {
+      places.push_back({kind, std::move(drop)});
+    } else if (!drop.will_retry && same->drop.reason.find(drop.reason) == std::string::npos) {
+      same->drop.reason += ". Also, " + drop.reason;  // Each needs a remedy of its own.
+    }
   };
   for (const Progress& progress : progress_) {
     const BlockStore::Kind kind = progress.store->kind();

@@ -118,6 +118,9 @@ class BucketTest(FleetTest):
         server = self.serve()
         wait_until(lambda: [(place["will_retry"], "soft delete" in place["reason"])
                             for place in server.post("/v1/kv/clear", {})["not_reached"]] == [(False, True)], "the report")
+        self.bucket.objects["0" * 64 + "/0/0"] = b"", 0
+        wait_until(lambda: [("soft delete" in place["reason"], "whose key is unknown" in place["reason"]) for place in server.post(
+            "/v1/kv/clear", {"all_salts": True})["not_reached"]] == [(True, True)], "the report of ownerless packs beside it")
 
     def test_a_credentials_endpoint_may_fail_once(self):
         replies = [Reply(200, json.dumps({"AccessKeyId": "from-agent", "SecretAccessKey": "dummy"}).encode()), Reply(500)]
