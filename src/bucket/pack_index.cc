@@ -56,10 +56,38 @@ void PackIndex::Begin(const std::shared_ptr<Search>& search) {
   search->trusted_end = last_cached - last_cached % kRunBlocks;
   search->sample = ChooseSample(*search);
   search->doubt_count = doubt_count_;
+  if (find.ticket == 0 || FollowsItsPrefix(find)) {
+    search->trusted_end = count;
+    search->sample = SIZE_MAX;
+    if (find.ticket != 0) AwaitListingsOfRoot(search);
+  }
   for (size_t run = find.first - find.first % kRunBlocks; run < count; run += kRunBlocks) {
     Visit(search, run);
   }
   EndVisit(search);
+}
+
+// Whether it only asks again for a state that is known to be saved, as each turn does for all states
+// of its chat. That is a further group of the last block alone, or of blocks without group 0.
+bool PackIndex::FollowsItsPrefix(const StoreFind& find) {
+  if (find.needed > 0 || find.names.empty() || find.group_count < 2) return false;
+  const size_t last = find.names.size() - 1;
+  const auto index = static_cast<uint32_t>(last % kRunBlocks);
+  const std::string folder = FolderOf(find.root, find.names[last - index], find.names[last]);
+  const auto has = [&](uint32_t group) {
+    return Locate(folder, group, index, codec_.StoredName(find.names[last], group)) != nullptr;
+  };
+  return has(find.group_count - 1) && ((last > 0 && find.first == last) || !has(0));
+}
+
+// The search for the prefix has begun before, and may be about to notice a clear.
+void PackIndex::AwaitListingsOfRoot(const std::shared_ptr<Search>& search) {
+  const std::string root = RootFolder(codec_.StoredRoot(search->find.root));
+  for (auto list = lists_.lower_bound(root); list != lists_.end() && list->first.starts_with(root);
+       ++list) {
+    ++search->awaited;
+    list->second.waiting.emplace_back([this, search](bool) { EndVisit(search); });
+  }
 }
 
 // Another server's clear usually shows in the first run that is not trusted. But that run may have been
@@ -109,13 +137,6 @@ void PackIndex::EndVisit(const std::shared_ptr<Search>& search) {
   if (search->trusted_end > 0 && search->doubt_count != doubt_count_) return Begin(search);
   StoreReplies::Found& found = search->found;
   while (!found.groups.empty() && found.groups.back() == 0) found.groups.pop_back();
-  // Only now, because a search that begins again would ask for nothing.
-  std::erase_if(found.too_few_copies, [&](const StoreReplies::TooFewCopies& each) {
-    const size_t last = each.block - each.block % kRunBlocks + kRunBlocks - 1;
-    if (merged_.Find(search->find.names[last]) != nullptr) return true;
-    if (each.block == last) merged_.Put(search->find.names[last], true);
-    return false;
-  });
   search->done(std::move(found), search->old_packs);
 }
 
@@ -184,6 +205,7 @@ bool PackIndex::MayJoin(const StoreFind& find, size_t block, size_t home) {
 void PackIndex::AskForMerge(Search& search, size_t first, size_t end) {
   const StoreFind& find = search.find;
   if (find.ticket == 0 || find.needed > 0 || find.first > first) return;
+  if (merged_.Find(find.names[end - 1]) != nullptr) return;
   const std::string folder = FolderAt(find, first);
   std::set<const Pack*> packs;
   for (size_t i = first; i < end; ++i) {

@@ -13,6 +13,7 @@
 // Listings are remembered for a minute, and this server's writes are added to them. A request that
 // would otherwise compute its blocks trusts an empty listing only for a second. Runs that lie before
 // the caller's last cached block are trusted for a day, or until a pack of their root has vanished.
+// So are the states of that prefix, and all that a caller only marks as used.
 // Thread: the store's. A `done` may be called at once.
 #ifndef KVASIR_BUCKET_PACK_INDEX_H_
 #define KVASIR_BUCKET_PACK_INDEX_H_
@@ -56,6 +57,8 @@ class PackIndex {
   // must live until Unstage.
   void Stage(const Pack& pack) { staged_.emplace(pack.folder, &pack); }
   void Unstage(const Pack& pack, bool is_saved);
+  // The run that ends with this block has been offered again, so no search asks for that any more.
+  void NoteMerge(const BlockHash& last_name) { merged_.Put(last_name, true); }
   // With `lists_again`, the rest of its root is in doubt too.
   void Remove(const Pack& pack, bool lists_again);
   // Others have deleted packs of the root, so its folders are listed again.
@@ -79,6 +82,8 @@ class PackIndex {
   std::shared_ptr<Folder> Remembered(const std::string& folder);
   bool IsListedWithin(const std::string& folder, TimeUs life_us);
   void Begin(const std::shared_ptr<Search>& search);
+  bool FollowsItsPrefix(const StoreFind& find);
+  void AwaitListingsOfRoot(const std::shared_ptr<Search>& search);
   size_t ChooseSample(const Search& search);
   void EndList(const std::string& folder, const StatusOr<S3Page>& page);
   void Visit(const std::shared_ptr<Search>& search, size_t block);
@@ -96,8 +101,7 @@ class PackIndex {
   LruCache<std::string, std::shared_ptr<Folder>> folders_{8192};
   // The block after which a block's folder is named, unless that is the first of its run.
   LruCache<BlockHash, BlockHash> homes_{32768};
-  LruCache<BlockHash, bool> merged_{
-      8192};  // The last blocks of the runs that were asked for again.
+  LruCache<BlockHash, bool> merged_{8192};  // From NoteMerge.
   uint64_t doubt_count_ = 0;
   std::map<std::string, RunningList> lists_;        // By folder.
   std::multimap<std::string, const Pack*> staged_;  // By folder.

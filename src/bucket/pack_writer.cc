@@ -48,6 +48,7 @@ void PackWriter::Add(StoreOffer offer, TimeUs now) {
   staged.blocks.push_back(copy.has_value() ? *std::move(copy) : std::move(offer.buffer));
   if (offer.receipt != nullptr) staged.receipts.push_back(std::move(offer.receipt));
   staged.pack.Append(codec_.StoredName(offer.name, offer.group));
+  if (offer.holders != 0 && index + 1 == kRunBlocks) index_.NoteMerge(offer.name);
   staged.grown_at = now;
   const bool is_new_run = staged.pack.first == 0 && offer.holders == 0;
   staged.due_at = is_new_run && staged.pack.end() == kRunBlocks ? now : now + kPackLingerUs;

@@ -11,6 +11,7 @@ import threading
 import time
 import unittest
 
+import together_models
 from cli_harness import wait_until
 from route_harness import FleetTest
 from s3_mock import URL, Bucket, Front, Reply, error, is_pack
@@ -35,8 +36,8 @@ class BucketTest(FleetTest):
         self.bucket = Bucket()
         self.front = self.enterContext(Front(self.bucket))
 
-    def serve(self, *options, **variables):
-        return self.enterContext(Server(self.models["red"], *options, "--kv-memory", "32M", "--ctx", 8192, "--threads", 1,
+    def serve(self, *options, model=None, **variables):
+        return self.enterContext(Server(model or self.models["red"], *options, "--kv-memory", "32M", "--ctx", 8192, "--threads", 1,
                                         "--kv-remote", URL, env=self.front.environment(**variables)))
 
     @staticmethod
@@ -218,6 +219,23 @@ class BucketTest(FleetTest):
             self.assertLessEqual(counts.total(), 6)
         self.prewarm(server, text(11, 2000), cache_salt="cleared")
         self.assertEqual(self.found(self.serve(), text(11, 2000), cache_salt="cleared")["remote"], 2000)
+
+    @unittest.skipUnless(PAUSE_S, "it waits for a minute, so only `./dev test s3` runs it")
+    def test_a_pause_costs_no_listing_for_each_state_or_block_of_a_draft_head(self):
+        together_models.write_models(pathlib.Path(self.folder))
+        model, whole = f"{self.folder}/recurrent", text(12, 41 * TURN_TOKENS)
+        server = self.serve(model=model)
+        *_, without_pause = self.chat(server, whole, 40)
+        self.prewarm(server, whole, cache_salt="cleared")
+        with self.serve(model=model) as other:
+            wait_until(lambda: not other.post("/v1/kv/clear", {"cache_salt": "cleared"})["not_reached"], "the clear")
+        time.sleep(PAUSE_S)
+        self.front.take_counts()
+        self.prewarm(server, whole)
+        print(f"a turn without a pause: {without_pause}; after one: {dict(counts := self.front.take_counts())}")
+        self.assertLess(counts.total(), 2 * without_pause)
+        self.prewarm(server, whole, cache_salt="cleared")
+        self.assertEqual(self.cached(self.serve(model=model), whole, cache_salt="cleared"), len(whole) - 16)
 
 
 if __name__ == "__main__":
