@@ -6,6 +6,8 @@
 //          wait_ms=0 speculate=off took_ms=0 store=0  (comes first; took_ms is what the scheduler is
 //          told that each step took, 0: nothing that teaches it)
 //          long_rows=0 long_ms=2000: for steps without streams; long_ms=0 is no limit
+//          row_ms=1: the predicted time of a row, whatever its depth; with knows_rate=0, a guess
+//          experts=0: if not 0, all weights are experts, and a row uses one of so many
 //          window_blocks: those of the second group, if they are fewer
 //          store_wait_ms=0: as --store-wait-ms
 //          states=0: slots for the states of a recurrent layer; checkpoints are then 64 tokens apart
@@ -122,6 +124,12 @@ class Transcript {
     options.long_step_tokens = static_cast<uint32_t>(Number(arguments, "long_rows", 0));
     options.long_step_us = Number(arguments, "long_ms", 2000) * 1000;
     if (options.long_step_us == 0) options.long_step_us = kNever;
+    cost_.linear_macs = 1000 * static_cast<double>(Number(arguments, "row_ms", 1));
+    cost_.knows_rate = Number(arguments, "knows_rate", 1) != 0;
+    if (const int64_t experts = Number(arguments, "experts", 0); experts != 0) {
+      cost_.expert_macs = cost_.linear_macs;
+      cost_.chosen_share = 1 / static_cast<double>(experts);
+    }
     FakeModelRunner::Options fake;
     fake.vocab_size = kLettersVocab;
     fake.window = 64;
@@ -157,11 +165,7 @@ class Transcript {
     const size_t piece = BlockCodec(kv_.layout, std::nullopt).largest_sealed_bytes();
     stores_ =
         std::make_unique<StoreClient>(stores, *BlockBuffers::Create(piece, 64 * piece), *runner_);
-    // One row is predicted to take 1 ms, whatever its depth; 10 ms a step never teach otherwise
-    // here.
-    const StepCost::Options cost = {
-        .linear_macs = 1000, .attention_macs = 0, .initial_macs_per_us = 1, .knows_rate = true};
-    scheduler_ = std::make_unique<Scheduler>(options_, cost, *cache_, *tokenizer_, kLettersVocab,
+    scheduler_ = std::make_unique<Scheduler>(options_, cost_, *cache_, *tokenizer_, kLettersVocab,
                                              stores_->setup());
   }
 
@@ -335,6 +339,7 @@ class Transcript {
   std::unique_ptr<Tokenizer> tokenizer_ = Letters();
   TimeUs took_us_ = 0;
   SchedulerOptions options_;
+  StepCost::Options cost_ = {.attention_macs = 0, .initial_macs_per_us = 1};
   FakeModelRunner::Options fake_;
   KvCache::Options kv_;
   std::unique_ptr<FakeModelRunner> runner_;

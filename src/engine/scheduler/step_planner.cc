@@ -34,6 +34,8 @@ constexpr double kBackgroundStepUs = 50'000;
 // for each token is it as long as so many steps of decoding, or prefill would be mostly overhead.
 constexpr double kLongestStepUs = 3'500'000;
 constexpr double kLongestStepDecodes = 4;
+// A few rows read nearly as many experts as many do. No cut makes each row cost more than this factor.
+constexpr double kMaxCutCost = 1.25;
 // Until the speed is measured, the machine may be so many times slower than is assumed.
 constexpr double kMaxUnknownSlowness = 64;
 // Cutting a short prompt delays its first token by a whole step, so the step may stretch for it.
@@ -53,6 +55,16 @@ uint32_t OwnPromptRows(const Choice& choice) {
 uint32_t RowsToRead(const Choice& choice, const KvCache& kv) {
   const bool answers = !choice.sequence->generated().empty();
   return std::max(choice.remaining(kv), answers ? 0 : OwnPromptRows(choice));
+}
+
+// The fewest rows to which a step of `rows` may be cut. Only models with experts need many.
+uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
+  const double max_work = kMaxCutCost * cost.Work(rows, depth);
+  uint32_t least = kInformativeRows;
+  while (least < rows && cost.Work(least, depth) * rows > max_work * least) {
+    least += kInformativeRows;
+  }
+  return least;
 }
 
 // Lists the rows of `sequence` that are results of the prompt. Its logits begin at `logits_row`.
@@ -317,8 +329,9 @@ double StepPlanner::PieceRows() const {
   return std::max(1.0, decode_.empty() ? best : std::min(best, kMostOverheads * overhead));
 }
 
-// The first prompt of a step always gets enough rows for a measurement.
+// The first prompt of a step always gets enough rows for a measurement, and to repay reading the experts.
 uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const {
+  if (options_.long_step_us == kNever) return rows;  // Each step reads the experts from the disk.
   const bool is_short = rows <= kShortPromptRows;
   if (is_short && !cost_.knows_rate()) return rows;
   double budget_us = kLongestStepUs / kMaxUnknownSlowness;
@@ -327,7 +340,7 @@ uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const
     const double decode_us = cost_.decode_measured() ? cost_.PredictDecode(1) : 0;
     budget_us = std::max(kLongestStepUs, kLongestStepDecodes * decode_us);
     budget_us -= plan_.decode_rows > 0 ? std::min(plan_.decode_us, budget_us / 2) : 0;
-    least = kInformativeRows;
+    least = LeastCutRows(cost_, depth, rows);
   }
   budget_us -= cost_.MicrosecondsFor(plan_.prefill_work);
   if (is_short && cost_.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows)
