@@ -185,14 +185,17 @@ class StreamedDelivery final : public Delivery {
     idle_pauses_ = 0;
   }
   void ShowLife() override {
-    if (events_.sent() != seen_events_ || call_.exchange->queued_bytes() > 0) {
+    idle_pauses_ = events_.sent() == seen_events_ ? idle_pauses_ + 1 : 0;
+    seen_events_ = events_.sent();
+    // Queued bytes do not end the silence: they may be the HTTP server's own comment.
+    if (idle_pauses_ == 0 || call_.exchange->queued_bytes() > 0) return;
+    if (idle_pauses_ >= kPausesPerEmptyEvent && TakesEmptyEvents(call_.request())) {
+      writer_.SendEmptyEvent();
       idle_pauses_ = 0;
     } else {
-      const bool is_empty_event_due =
-          ++idle_pauses_ % kPausesPerEmptyEvent == 0 && TakesEmptyEvents(call_.request());
-      is_empty_event_due ? writer_.SendEmptyEvent() : writer_.KeepAlive();
-      Flush();
+      writer_.KeepAlive();
     }
+    Flush();
     seen_events_ = events_.sent();
   }
   void ShowProgress(size_t prompt, const PromptProgress& progress) override {

@@ -20,6 +20,7 @@
 #include "door/routes.h"
 #include "engine/fake_engine_for_test.h"
 #include "http/client.h"
+#include "http/connection_for_test.h"
 #include "store/memory_store.h"
 
 namespace kvasir {
@@ -255,6 +256,29 @@ TEST_F(GenerationExchangeTest, AStreamBeginsDuringALongStepAndThenGetsItsAnswerO
   }
   const std::string answer = fake_->Continuation("abc", 5);
   EXPECT_THAT(texts, ::testing::UnorderedElementsAre(answer, answer, "refused"));
+}
+
+TEST_F(GenerationExchangeTest, TheCommentsOfASilentStreamDoNotDelayItsEmptyEvents) {
+  using ::testing::HasSubstr;
+  constexpr TimeUs kPauseUs = 5'000'000;
+  LoadModel();
+  const auto connection =
+      std::make_shared<ConnectionForTest>(ConnectionForTest::Service({}, HttpRoutesOf(service_)));
+  const std::string body = R"({"prompt":"abc","max_tokens":5,"stream":true})";
+  connection->Open();
+  connection->Receive("POST /v1/completions HTTP/1.1\r\nHost: h\r\nContent-Length: " +
+                      std::to_string(body.size()) + "\r\n\r\n" + body);
+  connection->Pass(2 * kPauseUs);
+  EXPECT_THAT(connection->TakeSent(), HasSubstr("200 OK"));
+  for (int round = 0; round < 3; ++round) {
+    connection->Pass(2 * kPauseUs);
+    EXPECT_THAT(connection->TakeSent(), ::testing::EndsWith("\r\n: keep-alive\n\r\n")) << round;
+    connection->Pass(kPauseUs);
+    EXPECT_THAT(connection->TakeSent(), HasSubstr(R"("text":"")")) << round;
+  }
+  while (engine().RunOnce()) connection->Settle();
+  connection->Settle();
+  EXPECT_THAT(connection->TakeSent(), HasSubstr("data: [DONE]"));
 }
 
 TEST_F(GenerationExchangeTest, RequestsGet503UntilTheModelIsLoaded) {
