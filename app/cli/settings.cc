@@ -12,6 +12,18 @@
 namespace kvasir {
 namespace {
 
+// Whether the value would be a quoted one, but for a control character, a soft hyphen, or one of the
+// spaces and marks from U+2000 to U+207F.
+bool HidesOpeningQuote(std::string_view value) {
+  const size_t quote = value.find_first_of("\"'");
+  if (quote == std::string_view::npos || value.back() != value[quote]) return false;
+  const auto is_control = [](unsigned char c) { return std::iscntrl(c) != 0; };
+  const auto is_odd = [&](unsigned char c) { return c >= 0x80 || is_control(c); };
+  return std::ranges::all_of(value.substr(0, quote), is_odd) &&
+         (is_control(value.front()) || value.starts_with("\u00AD") ||
+          value.starts_with("\xE2\x80") || value.starts_with("\xE2\x81"));
+}
+
 // Reads the text after '=': one value or a list of values.
 class ValueReader {
  public:
@@ -65,11 +77,7 @@ class ValueReader {
     }
     const std::string value(WithoutBlanks(rest_.substr(0, end)));
     rest_.remove_prefix(end);
-    // An unknown space before its first quote would make the quotes a part of the value.
-    const size_t quote = value.find_first_of("\"'");
-    if (quote != std::string::npos && value.back() == value[quote] &&
-        std::all_of(value.begin(), value.begin() + static_cast<ptrdiff_t>(quote),
-                    [](unsigned char c) { return c >= 0x80 || std::iscntrl(c) != 0; })) {
+    if (HidesOpeningQuote(value)) {
       return InvalidArgument("an invisible or unusual character stands before a quote; remove it");
     }
     if (value.empty()) return InvalidArgument("a value is missing; write \"\" for an empty one");

@@ -75,7 +75,8 @@ class KeysTest(FairCase):
         wait_until(lambda: setup.total("kvasir_model_loaded") == 0, "the unloading")
 
     def test_no_break_spaces_in_a_list_do_not_change_its_keys(self):
-        config = self.file("config.ini", "[serve]\napi-key = [\u00a0\"ann\"\u00a0,\u00a0\"bob\",\u202f'eve']\u00a0# three\n")
+        config = self.file("config.ini", "[serve]\napi-key = [\u00a0\"ann\"\u00a0,\u00a0\"bob\",\u202f'eve']\u00a0# three\n"
+                           'served-model-name = \u6a21\u578b"a"\n')  # Letters may precede a quote.
         server = self.server("--config", config)
         self.assertEqual([server.request("GET", "/v1/models", None, bearer(key))[0] for key in ("ann", "bob", "eve", '"bob"')],
                          [200, 200, 200, 401])
