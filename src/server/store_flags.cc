@@ -201,7 +201,7 @@ std::string StoreFlags::ClearTimesPath() const {
   const std::string directory =
       disk == "auto" ? DefaultKvDirectory()
                      : ParseDirectory("--kv-disk", disk).value_or(DiskStore::Options()).directory;
-  return directory.empty() ? directory : directory + "/clear-times";
+  return directory.empty() ? directory : directory + "/answer-clears";
 }
 
 bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
