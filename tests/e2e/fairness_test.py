@@ -4,6 +4,7 @@ import gzip
 import itertools
 import json
 import pathlib
+import shutil
 import tempfile
 import unittest
 
@@ -197,24 +198,25 @@ class CacheTest(FairCase):
     def test_run_says_why_saved_kv_was_not_loaded(self):
         disk = self.file("kv")
 
-        def run():
-            return json.loads(self.works("run", self.plain, "--threads", "1", "--kv-disk", str(disk), "-n", "1", "--json",
-                                         "-p", "A ship left. " * 20).stdout)
+        def run(*args):
+            return self.works("run", self.plain, "--threads", "1", "--kv-disk", str(disk), "-n", "1", "-p", "A ship left. " * 20, *args)
 
-        self.assertEqual(run()["not_loaded"], {"disk": "not_held"})
-        # Timing decides whether so small a model loads at all, and whether damage is found before the lookup.
-        again = run()
-        if again["cached_tokens"] == again["prompt_tokens"] - 1:
-            self.assertNotIn("not_loaded", again)
-        elif again["cached_tokens"] == 0:
-            self.assertEqual(again["not_loaded"], {"disk": "computing_is_faster"})
-        for path in (path for path in disk.glob("*/*") if path.is_file() and path.stat().st_size > 4096):
-            data = bytearray(path.read_bytes())
-            data[len(data) // 2] ^= 0xFF
-            path.write_bytes(data)
-        damaged = run()
-        self.assertEqual(damaged["cached_tokens"], 0)
-        self.assertIn(damaged["not_loaded"]["disk"], ("load_failed", "not_held", "computing_is_faster"))
+        def damage():
+            for path in (path for path in disk.glob("*/*") if path.is_file() and path.stat().st_size > 4096):
+                data = bytearray(path.read_bytes())
+                data[4096] ^= 0xFF  # The first byte after the header.
+                path.write_bytes(data)
+
+        self.assertEqual(json.loads(run("--json").stdout)["not_loaded"], {"disk": "not_held"})
+        again = json.loads(run("--json").stdout)
+        self.assertEqual((again["cached_tokens"], again.get("not_loaded")), (again["prompt_tokens"] - 1, None))
+        saved = self.file("saved")
+        damage()
+        shutil.copytree(disk, saved)
+        damaged = json.loads(run("--json").stdout)
+        self.assertEqual((damaged["cached_tokens"], damaged["not_loaded"]), (0, {"disk": "load_failed"}))
+        shutil.copytree(saved, disk, dirs_exist_ok=True)
+        self.assertIn("not loaded from disk: load_failed", run().stderr.decode())
 
 
 if __name__ == "__main__":

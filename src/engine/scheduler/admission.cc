@@ -435,7 +435,10 @@ void Admission::CountStores(Choice& choice, uint32_t reused, const StoreLoader::
   counters_.stored_tokens += stored;
   for (size_t kind = 0; kind < loaded.skips.size(); ++kind) {
     const StoreSkip skip = loaded.skips[kind];
-    if (skip == StoreSkip::kNone || skip == summary.store_skips[kind]) continue;
+    const StoreSkip earlier = summary.store_skips[kind];
+    if (skip == StoreSkip::kNone || skip == earlier) continue;
+    // A store removes the blocks that have failed, so after a hole it only says that it lacks them.
+    if (skip == StoreSkip::kNotHeld && earlier != StoreSkip::kNone) continue;
     ++counters_.store_skips[kind][static_cast<size_t>(skip)];
     summary.store_skips[kind] = skip;
   }
