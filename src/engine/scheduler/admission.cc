@@ -297,7 +297,7 @@ void Admission::InheritPriorities(TimeUs now) {
 
 Admission::Start Admission::TryStart(Choice& choice, TimeUs now) {
   const int64_t rank = QueuePriority(choice, now);
-  if (is_full() && !PreemptOwn(choice) && OtherVictimFor(choice) == nullptr) return Start::kNoPlace;
+  if (is_full() && !PreemptOwn(choice) && !MayFindPlace(choice, now)) return Start::kNoPlace;
   const bool resumes = choice.suspended;
   if (resumes && !FindPlace(choice, now)) return Start::kNoPlace;
   if (!resumes) {
@@ -365,10 +365,14 @@ void Admission::AddDemand(const Choice& choice, bool to_its_end) {
   demands_.push_back({choice.kv, std::min(tokens, kv_.max_sequence_tokens())});
 }
 
-bool Admission::FitsStepsOf(uint32_t rows) {
+void Admission::ListOpenDemands(bool to_their_ends) {
   demands_.clear();
-  for (const Choice* choice : running_) AddDemand(*choice, /*to_its_end=*/false);
-  for (const Choice* choice : suspended_) AddDemand(*choice, /*to_its_end=*/false);
+  for (const Choice* choice : running_) AddDemand(*choice, to_their_ends);
+  for (const Choice* choice : suspended_) AddDemand(*choice, to_their_ends);
+}
+
+bool Admission::FitsStepsOf(uint32_t rows) {
+  ListOpenDemands(/*to_their_ends=*/false);
   return kv_.FitsTogether(demands_, rows);
 }
 
@@ -477,18 +481,35 @@ Choice* Admission::OtherVictimFor(const Choice& choice) const {
   return worst;
 }
 
+// False if FindPlace is sure to fail in the full batch. That spares a lookup of the prompt, which each
+// waiting key would repeat at every step, and which counts as a use of its blocks.
+bool Admission::MayFindPlace(const Choice& choice, TimeUs now) {
+  const Choice* victim = OtherVictimFor(choice);
+  if (victim == nullptr) return false;
+  if (choice.suspended || loader_.Began(choice)) return true;
+  if (MayHoldAnotherSuspended(choice)) {
+    if (turns_.ClaimOn(choice, *victim) != Turns::Claim::kLastPlace) return true;
+    ListOpenDemands(/*to_their_ends=*/true);
+    if (kv_.FitsTogether(demands_, options_.max_batch_tokens)) return true;
+  }
+  return std::ranges::any_of(
+      running_, [&](Choice* holder) { return MayPreemptFor(choice, *holder, Need::kPlace, now); });
+}
+
 // Whether a place is free now, or SuspendFor can free one. REQUIRES: choice.kv is open.
 bool Admission::FindPlace(const Choice& choice, TimeUs now) {
   return !is_full() || MaySuspendFor(choice) || PreemptOther(choice, Need::kPlace, now);
 }
 
+bool Admission::MayHoldAnotherSuspended(const Choice& choice) const {
+  const size_t others = suspended_.size() - (choice.suspended ? 1 : 0);
+  return others < MaxSuspended(options_.max_batch) &&
+         running_.size() + others < kv_.max_computing();
+}
+
 bool Admission::MaySuspendFor(const Choice& choice) {
   const Choice* victim = OtherVictimFor(choice);
-  const size_t others = suspended_.size() - (choice.suspended ? 1 : 0);
-  if (victim == nullptr || others >= MaxSuspended(options_.max_batch) ||
-      running_.size() + others >= kv_.max_computing()) {
-    return false;
-  }
+  if (victim == nullptr || !MayHoldAnotherSuspended(choice)) return false;
   // A key's only sequence could be suspended for long, while the others grow into its memory.
   return turns_.ClaimOn(choice, *victim) != Turns::Claim::kLastPlace ||
          FitsWithOthers(choice, /*to_their_ends=*/true);

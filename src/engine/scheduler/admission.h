@@ -99,8 +99,10 @@ class Admission {
   Choice* OwnVictimFor(const Choice& choice) const;
   bool PreemptOwn(const Choice& choice);
   Choice* OtherVictimFor(const Choice& choice) const;
+  bool MayHoldAnotherSuspended(const Choice& choice) const;
   bool MaySuspendFor(const Choice& choice);
   void SuspendFor(const Choice& choice);
+  bool MayFindPlace(const Choice& choice, TimeUs now);
   bool FindPlace(const Choice& choice, TimeUs now);
   bool MayPreemptFor(const Choice& choice, Choice& holder, Need need, TimeUs now);
   bool PreemptOther(const Choice& choice, Need need, TimeUs now);
@@ -108,6 +110,7 @@ class Admission {
   Start Open(Choice& choice, TimeUs now);
   Start Prepare(Choice& choice, TimeUs now);
   void AddDemand(const Choice& choice, bool to_its_end);
+  void ListOpenDemands(bool to_their_ends);
   bool FitsWithOthers(const Choice& choice, bool to_their_ends);
   void CountStart(Choice& choice, TimeUs now);
   void Run(Choice& choice, SequenceId id, int64_t rank);

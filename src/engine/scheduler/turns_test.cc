@@ -116,6 +116,7 @@ class Contest {
     return static_cast<int64_t>(counters().computed_tokens) - needed;
   }
   SchedulerCounters counters() { return fake_.engine().snapshot().scheduler; }
+  uint64_t lookup_count() { return fake_.engine().snapshot().kv.queries; }
   TimeUs now() const { return clock_.Now(); }
   TimeUs longest_step_us() const { return longest_step_us_; }
   const std::map<uint32_t, Rival>& rivals() const { return rivals_; }
@@ -245,6 +246,16 @@ TEST(Turns, IfNoStoreWouldHoldItsKvTheRequestFinishesAndTheWaitingKeyGoesNext) {
     EXPECT_LT(waiting.ended_at, backlog.first_token_at);
     EXPECT_EQ(contest.surplus_rows(), 0);
   }
+}
+
+TEST(Turns, KeysThatCanGetNoPlaceDoNotLookUpTheirPromptsAtEveryStep) {
+  constexpr uint32_t kKeyCount = 10;
+  Contest contest({.places = 2, .blocks = kBlocksForOne});
+  for (uint32_t rival = 0; rival < kKeyCount; ++rival)
+    contest.Submit({.rival = rival, .tokens = 700});
+  contest.RunFor(50 * kSecondUs);
+  EXPECT_EQ(contest.counters().waiting, kKeyCount - 2);
+  EXPECT_EQ(contest.lookup_count(), 2U);
 }
 
 TEST(Turns, ARequestThatDoesNotFitHoldsUpNoSmallOneOfAnotherKey) {
