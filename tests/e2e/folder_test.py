@@ -154,6 +154,7 @@ class Folder(ProgramTest):
         [kept] = (self.work / "models").rglob("*.gguf")
         older = kept.read_bytes().replace(b"add_bos_token", b"add_xyz_token")
         kept.write_bytes(older)
+        kept.with_suffix(".gguf.checksum").unlink()  # It wrote none; with one, the change would be damage.
         self.assertEqual(json.loads(self.works("tokenize", str(kept), stdin=b"a").stdout), [3])
         (folder / "tekken.json").write_text("{}")  # Such a release did not look at this file either.
         self.assertEqual(json.loads(self.works(*command, stdin=b"a").stdout), [1, 3])
