@@ -20,8 +20,10 @@ ERASED = {"deleted": (ALICE, "", None, "Gone"), "cleared": (ALICE, "cleared", No
 ALL = RESPONSES | ERASED
 DATABASES = (f"release{number}" for number in itertools.count())
 # The database's clock decides what has expired, so a restored dump is moved to the present.
+# A response that a later one keeps has no times of its own.
 MOVE_TO_PRESENT = """
-UPDATE kvasir_responses SET stamp = stamp + age, expires_at = expires_at + age, used_at = used_at + extract(epoch FROM age) * 1e6
+UPDATE kvasir_responses SET stamp = stamp + age, expires_at = expires_at + age,
+    used_at = CASE WHEN expires_at = 'infinity' THEN used_at ELSE used_at + extract(epoch FROM age) * 1e6 END
 FROM (SELECT now() - max(stamp) - interval '1 hour' AS age FROM kvasir_responses) dump;"""
 
 
