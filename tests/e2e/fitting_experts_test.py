@@ -58,15 +58,18 @@ class FittingExperts(MemoryCase):
         self.assertEqual(compact["disk_bytes"], wide["weight_bytes"] - compact["compact_saving_bytes"])
         self.assertLess(compact["disk_bytes"], 1.15 * path.stat().st_size)
         self.assertIn(b"stay compact", self.works("inspect", str(path), "--available-memory", "1M").stdout)
+        kept = ("--kv-disk", self.work / "kv", "--store-wait-ms", 20000, "--cache-weights", self.work / "weights")
         answers = []
         # The last server finds the repacked file of the one before it, which has the other layout.
         for memory, cached in (("8G", 0), ("1M", 64), ("8G", 64)):
-            with self.serve(path, memory, "--kv-disk", self.work / "kv", "--cache-weights", self.work / "weights") as server:
+            with self.serve(path, memory, *kept) as server:
                 answer = server.complete([*range(3, 36)] * 2, max_tokens=4, temperature=0, logprobs=3, ignore_eos=True)
                 self.assertEqual(answer["usage"]["prompt_tokens_details"]["cached_tokens"] // 16 * 16, cached)
                 self.assertEqual("stay compact" in server.log_text(), memory == "1M")
                 self.assertNotIn(":R8", server.log_text())
                 answers.append(answer["choices"])
+                server.terminate()  # It saves what is left before it ends.
+                server.process.wait()
         self.assertEqual(answers, [answers[0]] * 3)
 
     def test_experts_on_the_disk_get_long_steps_unless_the_user_limits_them(self):
