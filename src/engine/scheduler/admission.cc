@@ -92,10 +92,16 @@ void Admission::Admit(TimeUs now) {
     choice->waits_for_stores = choice->is_passed = false;
   }
   if (WaitsForMoreRequests(now)) return;
+  // Finding the next in line reads the whole queue, so hundreds of keys must not each try in vain.
+  const auto may_start = [&](const Choice* choice) {
+    if (choice->is_passed) return false;
+    return loader_.Began(*choice) || OwnVictimFor(*choice) != nullptr || MayFindPlace(*choice, now);
+  };
   while (Choice* next = WaitsForSaves(now) ? nullptr : NextInLine(now)) {
     const Start start = TryStart(*next, now);
     if (start == Start::kWaitsForStores) break;
     if (start != Start::kDone) PassOver(*next, start);
+    if (start == Start::kNoPlace && is_full() && std::ranges::none_of(queue_, may_start)) break;
   }
   InheritPriorities(now);
   RankRunning();
