@@ -219,8 +219,8 @@ class RetryTest(SlowCase):
             in_time(lambda salt, setup=setup: trial(setup, salt))
 
     def test_only_the_same_client_resumes_and_never_after_a_clear(self):
-        def trial(setup, salt):
-            body = {**LONG, "max_tokens": 400, "cache_salt": salt}
+        def trial(setup, salt, length):
+            body = {**LONG, "max_tokens": length, "cache_salt": salt}
 
             def clear(key, **fields):
                 setup.front.post("/v1/kv/clear", fields, bearer(key))
@@ -243,8 +243,10 @@ class RetryTest(SlowCase):
 
         passes_keys = "router without keys", self.routed([self.alone(*self.KEYS).front])
         for name, setup in itertools.chain(self.setups(*self.KEYS), [passes_keys]):
+            # All five cuts of a trial must precede the answer's end, so each repetition has a longer answer.
+            lengths = itertools.count(400, 350)
             with self.subTest(setup=name):
-                in_time(lambda salt, setup=setup: trial(setup, salt))
+                in_time(lambda salt, setup=setup, lengths=lengths: trial(setup, salt, next(lengths)))
 
     def test_a_clear_that_bypasses_the_router_means_a_fresh_start(self):
         def trial(setup, salt):
