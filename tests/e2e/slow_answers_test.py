@@ -57,9 +57,10 @@ class Setup:
     def __init__(self, front, *workers):
         self.front, self.workers = front, workers or [front]
 
-    def total(self, name, *labels):
+    def total(self, name, *labels, any_of=("",)):
         lines = (line for worker in self.workers for line in worker.request("GET", "/metrics", None, bearer("ann"))[2].splitlines())
-        return sum(float(line.split()[-1]) for line in lines if line.startswith(name) and all(label in line for label in labels))
+        return sum(float(line.split()[-1]) for line in lines if line.startswith(name)
+                   and all(label in line for label in labels) and any(label in line for label in any_of))
 
     def surplus(self):
         """The computed tokens beyond prompts, answers and rejected drafts."""
@@ -76,7 +77,7 @@ class Setup:
         route = f'route="{path}"'
 
         def ends():  # A server that refuses to continue an answer does not end the attempt.
-            return self.total(REPLIES, route, '"200"') + self.total(REPLIES, route, '"499"')
+            return self.total(REPLIES, route, any_of=('"200"', '"499"'))
 
         start, ended, left = self.total(metric), ends(), self.total(REPLIES, route, '"499"')
         front = Setup(self.front)
