@@ -60,7 +60,7 @@ class AwsFileReader {
   AwsFile file_;
   std::vector<std::string> headers_;
   AwsSection* section_ = nullptr;
-  std::string name_;   // Of the last setting in the section,
+  std::string name_;   // The name of the section's last setting,
   size_t indent_ = 0;  // and its indentation.
 };
 

@@ -153,7 +153,7 @@ struct RequestSummary {
   // generated text back and it is tokenized again.
   std::optional<uint32_t> diverged_at;
   bool diverged_by_retokenization = false;
-  // Of a continued answer: the tokens of its prompt and its begun choices whose KV was not found.
+  // For a continued answer, counts the tokens of its prompt and choices whose KV was not found.
   uint32_t recomputed_tokens = 0;
   uint32_t generated_tokens = 0;       // All choices together.
   uint32_t draft_tokens = 0;           // Guessed tokens that were verified,

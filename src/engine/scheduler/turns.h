@@ -56,7 +56,7 @@ class Turns {
   void TakePlace(const Choice& choice);
   static void LeavePlace(const Choice& choice);
 
-  // Of two members of one party, the one with the smaller standing goes first. `rank` is the
+  // Within a party, the member with the smaller standing goes first. `rank` is the
   // priority of its choice.
   using Standing = std::tuple<bool, TimeUs, bool, int64_t, uint32_t, TimeUs>;
   Standing StandingOf(const Party& party, int64_t rank) const;

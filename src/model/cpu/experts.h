@@ -101,7 +101,7 @@ class CpuExperts {
   const uint32_t d_model_;
   const float norm_eps_;
   const uint32_t max_active_width_;  // 0: the model has no experts.
-  const uint32_t max_choices_;       // Of one row, with the shared expert.
+  const uint32_t max_choices_;       // Experts for one row, including the shared one.
   const bool has_branches_;          // Some experts are beside a dense network.
   const bool float_inputs_;          // Which forms some expert multiplies.
   const bool block_inputs_;

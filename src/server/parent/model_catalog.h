@@ -56,7 +56,7 @@ class ModelCatalog {
     std::weak_ptr<ChildDescriptors> descriptors = {};  // The host owns them.
     std::unique_ptr<Descriptor> held_copy = nullptr;
     bool has_changed = true;
-    std::string found_name = {};  // Of a named model, if the search finds its files.
+    std::string found_name = {};  // Set if the scan finds a named model's files.
   };
   struct Found {
     std::string stamp;    // Changes when its files do. Empty: they are gone.
