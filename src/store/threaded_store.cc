@@ -219,9 +219,9 @@ void ThreadedStore::Deliver(Message message, TimeUs now) {
   }
 }
 
-bool ThreadedStore::DropOwned(const Drop& drop, const BlockHash& stored_root) {
-  const Status kept = drops_.Add({stored_root, drop.client, UnixTimeUs(), drop.root});
-  return kept.code() != StatusCode::kResourceExhausted;
+// If the order is not kept, the root's notes stay for the next clear.
+void ThreadedStore::DropOwned(const Drop& drop, const BlockHash& stored_root) {
+  drops_.Add({stored_root, drop.client, UnixTimeUs(), drop.root}).IgnoreError();
 }
 
 void ThreadedStore::EndDrop(const Drop& drop, bool confirmed, std::string refusal) {

@@ -108,8 +108,8 @@ class ThreadedStore : public BlockStore {
   // `refusal` is what a server has said against the drop; empty if none was reached.
   void EndDrop(const Drop& drop, bool confirmed, std::string refusal = "");
   void EndSearch(OwnerlessSearch& search, OwnerlessSearch::Result result);
-  // `drop` has found a root that its own root owns. False if the order is not kept.
-  bool DropOwned(const Drop& drop, const BlockHash& stored_root);
+  // `drop` has found a root that its own root owns. Only that root's drop deletes its notes.
+  void DropOwned(const Drop& drop, const BlockHash& stored_root);
   const RootOwners& owners() const { return *options_.owners; }
 
   const BlockCodec codec_;

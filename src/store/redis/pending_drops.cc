@@ -38,7 +38,10 @@ void PendingDrops::Keep(Order order) {
   Entry& entry = entries_.try_emplace(order.root, Entry{order}).first->second;
   entry.order.number = ++last_number_;
   entry.order.at = std::max(entry.order.at, order.at);
-  if (order.owner.has_value()) entry.order.owner = order.owner;
+  if (order.owner.has_value()) {
+    entry.order.owner = order.owner;
+    entry.owners.insert(*order.owner);
+  }
   if (!entry.due_at.has_value()) return;
   Queue& queue = queues_[entry.order.client];
   queue.waiting.erase({*entry.due_at, order.root});
@@ -117,7 +120,7 @@ bool PendingDrops::Contains(const BlockHash& root) const {
 bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
   MutexLock lock(mutex_);
   return std::any_of(entries_.begin(), entries_.end(),
-                     [&](const auto& each) { return each.second.order.owner == owner; });
+                     [&](const auto& each) { return each.second.owners.contains(owner); });
 }
 
 bool PendingDrops::AwaitsLostWrite(const BlockHash& root) const {

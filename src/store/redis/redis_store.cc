@@ -549,23 +549,35 @@ void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& 
       const size_t mark = key.text.find(kOwnsMark);
       const bool is_note = mark != std::string::npos;
       // The root's own notes go too. Otherwise blocks that 0.5.0 saves later would seem to be owned.
-      const bool is_own_note =
-          is_note && key.text.starts_with(fmt::format("{}{}", kKeyPrefix, sweep->root));
-      if (!is_own_note && key.text.find("}:" + sweep->root + ":") == std::string::npos) continue;
-      if (is_note && !is_own_note) {
-        const auto owned = BlockHashFromHex(key.text.substr(mark + kOwnsMark.size()));
-        if (owned.has_value() && !DropOwned(sweep->drop, *owned))
-          continue;  // The note stays for the next clear.
+      if (is_note && key.text.starts_with(fmt::format("{}{}", kKeyPrefix, sweep->root))) {
+        sweep->own_notes.emplace_back(address, key.text);
+        continue;
       }
-      SendForSweep(sweep, address, {"UNLINK", key.text}, [](const RespReply& unlinked) {
-        return unlinked.type == RespReply::Type::kNumber;
-      });
+      if (key.text.find("}:" + sweep->root + ":") == std::string::npos) continue;
+      const auto owned =
+          is_note ? BlockHashFromHex(key.text.substr(mark + kOwnsMark.size())) : std::nullopt;
+      owned.has_value() ? DropOwned(sweep->drop, *owned) : Unlink(sweep, address, key.text);
     }
     if (reply.elements[0].text != "0") Scan(sweep, address, reply.elements[0].text);
     return true;
   };
   const std::string pattern = fmt::format("{}*{}*", kKeyPrefix, sweep->root);
   SendForSweep(sweep, address, {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"}, take);
+}
+
+void RedisStore::Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
+                        const std::string& key) {
+  SendForSweep(sweep, address, {"UNLINK", key},
+               [](const RespReply& reply) { return reply.type == RespReply::Type::kNumber; });
+}
+
+void RedisStore::EndSweep(const std::shared_ptr<Sweep>& sweep) {
+  // With an old map, keys may be on a server that was not searched.
+  const bool has_worked = !sweep->failed && !map_old_;
+  if (!has_worked || !sweep->drop.is_final() || sweep->own_notes.empty())
+    return EndDrop(sweep->drop, has_worked, sweep->refusal);
+  for (const auto& [address, key] : std::exchange(sweep->own_notes, {}))
+    Unlink(sweep, address, key);
 }
 
 // `take` returns whether the reply is good. The last reply of a sweep ends the drop.
@@ -580,8 +592,7 @@ void RedisStore::SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerA
           fmt::format("the {} {} does not delete cleared KV: {}",
                       is_node_ ? "storage node" : "Redis server", address.Text(), reply.text);
     }
-    // With an old map, keys may be on a server that was not searched.
-    if (--sweep->awaited == 0) EndDrop(sweep->drop, !sweep->failed && !map_old_, sweep->refusal);
+    if (--sweep->awaited == 0) EndSweep(sweep);
   };
   ++sweep->awaited;
   const auto node = nodes_.find(address);

@@ -31,6 +31,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
@@ -87,6 +88,8 @@ class RedisStore final : public ThreadedStore {
     size_t awaited = 0;  // Replies.
     bool failed = false;
     std::string refusal = {};
+    // The root's notes go after its blocks, so that other clears find the root until then.
+    std::vector<std::pair<ServerAddress, std::string>> own_notes = {};
   };
 
   // The search for ownerless roots on all masters. It lists the blocks and then their notes, because
@@ -137,6 +140,9 @@ class RedisStore final : public ThreadedStore {
   void BeginDrop(const Drop& drop) override;
   void Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
             const std::string& cursor);
+  void Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
+              const std::string& key);
+  void EndSweep(const std::shared_ptr<Sweep>& sweep);
   void SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
                     const std::vector<std::string>& arguments,
                     const std::function<bool(const RespReply& reply)>& take);

@@ -299,6 +299,28 @@ TEST_F(RedisStoreTest, FindsAndLoadsWhatWasOffered) {
   EXPECT_TRUE(log().empty());
 }
 
+TEST_F(RedisStoreTest, AClearFindsTheRootsThatAnotherServersClearHasNotFinished) {
+  const RedisForTest redis;
+  const BlockHash owner = NumberedName(2'000'000), other_owner = NumberedName(3'000'000);
+  const auto owners = std::make_shared<RootOwners>();
+  ASSERT_FALSE(owners->Add(kRoot, owner, /*tenant=*/0).has_value());
+  ASSERT_FALSE(owners->Add(kRoot, other_owner, /*tenant=*/0).has_value());
+  Prepare(std::nullopt);
+  store_ = RedisStore::Open(
+               {.url = redis.url(), .log = [](const std::string&) {}, .owners = owners}, *codec_)
+               .value();
+  OfferAll(0, 2);
+  ASSERT_EQ(redis.Cli("ACL SETUSER default resetkeys '~*:owns-*'"), "OK");  // Only notes can go.
+  store_->DropRoot(owner);
+  ASSERT_TRUE(Await([&] { return !store_->problem().empty(); }));
+  store_.reset();
+  ASSERT_EQ(redis.Cli("ACL SETUSER default allkeys"), "OK");
+  Open(redis.url());
+  store_->DropRoot(other_owner);
+  ASSERT_TRUE(Await([&] { return store_->UnconfirmedDrops(other_owner).empty(); }));
+  EXPECT_EQ(redis.Cli("DBSIZE"), "0");
+}
+
 TEST_F(RedisStoreTest, SendsWhatWasOfferedBeforeItEnds) {
   const RedisForTest redis;
   Open(redis.url());
