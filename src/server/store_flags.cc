@@ -11,6 +11,7 @@
 
 #include "base/byte_size.h"
 #include "base/machine_share.h"
+#include "base/unix_time.h"
 #include "bucket/bucket_store.h"
 #include "bucket/credentials.h"
 #include "catalog/catalog.h"
@@ -22,6 +23,7 @@
 #include "server/flags/option_values.h"
 #include "server/model/model_flags.h"
 #include "server/response_places.h"
+#include "store/late_writes.h"
 #include "store/mark_files.h"
 #include "store/memory_store.h"
 #include "store/records/old_blocks.h"
@@ -461,6 +463,7 @@ StatusOr<OpenedStores> StoreOpener::Open(const KvLayout& layout, gpu::Device* gp
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
   opened.clears_directory = opened.directory.empty() ? spare_directory : opened.directory;
+  LateWrites::RemoveExpiredFiles(opened.clears_directory, UnixTimeUs());
   if (map_source_ != nullptr) {
     OpenCluster(codec, &opened);
   } else if (has_bucket()) {

@@ -3,14 +3,23 @@
 #include <algorithm>
 
 namespace kvasir {
+namespace {
+
+constexpr std::string_view kLateMarks = "late";
+
+}  // namespace
 
 LateWrites::LateWrites(const std::string& directory, std::string_view address, TimeUs horizon_us,
                        TimeUs now)
-    : files_(directory, "late", address), horizon_us_(horizon_us) {
+    : files_(directory, kLateMarks, address), horizon_us_(horizon_us) {
   for (const MarkFiles::Mark& mark : files_.List()) {
     // The clock may have been set back.
     if (mark.is_own) entries_[mark.root] = {0, std::min(mark.time, now + horizon_us), mark.time};
   }
+}
+
+void LateWrites::RemoveExpiredFiles(const std::string& directory, TimeUs now) {
+  MarkFiles(directory, kLateMarks, /*address=*/"").RemoveAllUntil(now);
 }
 
 void LateWrites::Begin(const Roots& roots) {

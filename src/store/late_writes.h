@@ -27,6 +27,8 @@ class LateWrites {
 
   // `directory` is as for MarkFiles.
   LateWrites(const std::string& directory, std::string_view address, TimeUs horizon_us, TimeUs now);
+  // Deletes the files of writes that can no longer arrive, also for stores that are no longer used.
+  static void RemoveExpiredFiles(const std::string& directory, TimeUs now);
 
   void Begin(const Roots& roots);
   // An attempt of a write that has begun was sent, and will get no answer.

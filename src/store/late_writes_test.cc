@@ -44,6 +44,16 @@ TEST_F(PendingClears, ALostWriteCountsUntilTheHorizonAlsoAfterARestart) {
   EXPECT_TRUE(std::filesystem::is_empty(folder_));
 }
 
+TEST_F(PendingClears, TheFilesOfAStoreThatIsNoLongerUsedGoAtTheHorizon) {
+  Open(kStartUs).NoteLost({root_}, kStartUs);
+  ASSERT_TRUE(PendingDrops(folder_, "s3://kv").Add({root_, owner_, kStartUs}).ok());
+  LateWrites::RemoveExpiredFiles(folder_, kStartUs + kHorizonUs - 1);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kLost);
+  LateWrites::RemoveExpiredFiles(folder_, kStartUs + kHorizonUs);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kNone);
+  EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
+}
+
 TEST_F(PendingClears, AWriteInFlightIsLostOnlyIfItsProcessEnds) {
   LateWrites writes = Open(kStartUs);
   writes.Begin({root_});
@@ -107,6 +117,17 @@ TEST_F(PendingClears, AfterARestartARepeatedClearPassesThoseOfOtherClients) {
   drops.End(drops.Start(0).at(0), /*has_worked=*/true, 0);
   EXPECT_FALSE(drops.Contains(root()));
   EXPECT_EQ(drops.count(), 99u);
+}
+
+TEST_F(PendingClears, EachClearThatHasFoundARootWaitsForIt) {
+  const BlockHash other_owner = DigestOfText("other owner");
+  PendingDrops drops("", "s3://kv");
+  ASSERT_TRUE(drops.Add({root_, owner_, kStartUs, owner_}).ok());
+  ASSERT_TRUE(drops.Add({root_, other_owner, kStartUs, other_owner}).ok());
+  EXPECT_TRUE(drops.ContainsRootOf(owner_));
+  EXPECT_TRUE(drops.ContainsRootOf(other_owner));
+  drops.End(drops.Start(0).at(0), /*has_worked=*/true, 0);
+  EXPECT_FALSE(drops.ContainsRootOf(owner_) || drops.ContainsRootOf(other_owner));
 }
 
 TEST_F(PendingClears, ALaterClearOutlastsTheSweepOfAnEarlierOne) {

@@ -35,16 +35,20 @@ std::string MarkFiles::PathOf(const BlockHash& root) const {
   return fmt::format("{}/{}{}", directory_, name_start_, ToHex(root));
 }
 
+std::optional<BlockHash> MarkFiles::RootOfName(const std::string& name) const {
+  if (!name.starts_with(kind_start_) || name.size() < name_start_.size()) return std::nullopt;
+  return BlockHashFromHex(name.substr(name_start_.size()));
+}
+
 std::vector<MarkFiles::Mark> MarkFiles::List() const {
   std::vector<Mark> marks;
   std::error_code error;
   for (std::filesystem::directory_iterator file(directory_, error), end; !error && file != end;
        file.increment(error)) {
     const std::string name = file->path().filename();
-    if (!name.starts_with(kind_start_) || name.size() < name_start_.size()) continue;
-    const std::optional<BlockHash> root = BlockHashFromHex(name.substr(name_start_.size()));
-    const std::optional<TimeUs> time = TimeOfMark(file->path());
-    if (root.has_value() && time.has_value()) {
+    const std::optional<BlockHash> root = RootOfName(name);
+    if (!root.has_value()) continue;
+    if (const std::optional<TimeUs> time = TimeOfMark(file->path())) {
       marks.push_back({*root, *time, name.starts_with(name_start_)});
     }
   }
@@ -66,6 +70,16 @@ void MarkFiles::Remove(const BlockHash& root, TimeUs time) const {
   if (directory_.empty()) return;
   const std::string path = PathOf(root);
   if (TimeOfMark(path).value_or(kNever) <= time) ::unlink(path.c_str());
+}
+
+void MarkFiles::RemoveAllUntil(TimeUs time) const {
+  std::error_code error;
+  for (std::filesystem::directory_iterator file(directory_, error), end; !error && file != end;
+       file.increment(error)) {
+    const std::filesystem::path& path = file->path();
+    if (RootOfName(path.filename()).has_value() && TimeOfMark(path).value_or(kNever) <= time)
+      ::unlink(path.c_str());
+  }
 }
 
 }  // namespace kvasir

@@ -8,6 +8,7 @@
 #ifndef KVASIR_STORE_MARK_FILES_H_
 #define KVASIR_STORE_MARK_FILES_H_
 
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -36,9 +37,12 @@ class MarkFiles {
   Status Put(const BlockHash& root, TimeUs time) const;
   // Keeps a mark that another process has given a later time.
   void Remove(const BlockHash& root, TimeUs time) const;
+  // Removes the marks of this kind up to that time, for all stores.
+  void RemoveAllUntil(TimeUs time) const;
 
  private:
   std::string PathOf(const BlockHash& root) const;
+  std::optional<BlockHash> RootOfName(const std::string& name) const;  // For any store.
 
   const std::string directory_;
   const std::string kind_start_;
