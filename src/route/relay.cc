@@ -161,18 +161,23 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   // Whether the request has an abandoned answer, which no engine has taken or refused yet.
   bool is_retry() const { return kept_.has_value() && request_.retry_age_us.has_value(); }
 
-  void SteerRetry(Decision* decision) {
-    if (decision->step == Decision::Step::kSend) {
-      request_.retry_age_us.reset();
-      all_->abandoned_.CountRefused();
-    } else if (std::ranges::count(decision->engines, kept_->engine) > 0) {
-      decision->engines = {kept_->engine};
+  // Only the engine that had the answer can know of a clear that has bypassed this router.
+  void SteerRetry() {
+    AttemptHistory::Search& search = history_.search;
+    search.found_queue_full = false;  // The client is to get the 429.
+    for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+      if (engine != kept_->engine && std::ranges::count(search.declined, engine) == 0)
+        search.declined.push_back(engine);
     }
   }
 
-  void StartAfresh() {
+  void RefuseRetry() {
     request_.retry_age_us.reset();
     all_->abandoned_.CountRefused();
+  }
+
+  void StartAfresh() {
+    RefuseRetry();
     kept_->bookmarks.clear();
     kept_->tokens = 0;
     kept_->continuations = 0;
@@ -293,11 +298,11 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       ends_at = std::min(ends_at, fleet_.Now() + fleet_.options().hang_timeout.count() * 1000);
     }
     if (request_.model.empty()) ChooseDefaultModel();
-    if (is_retry()) history_.search.found_queue_full = false;  // The client is to get the 429.
+    if (is_retry()) SteerRetry();
     Decision decision = Decide(history_, Survey());
     is_waiting_ = decision.step == kWait;
-    if (is_retry()) SteerRetry(&decision);
     if (decision.step == kSend) {
+      if (is_retry()) RefuseRetry();
       EndSearch();
       answer_ = RelayedAnswer();
       if (request_.Has(kFirstEngine)) decision.engines.resize(1);
@@ -383,9 +388,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (Close()) reply_.Finish(std::move(result.reply));
       return;
     }
-    // The server that began the answer may know of a clear that the others have not got.
-    if (is_retry() && result.engine == kept_->engine && result.reply.status == 400)
-      return StartAfresh();
+    if (is_retry() && result.reply.status == 400) return StartAfresh();
     if (result.blames_engine && (ending == kBusy || ending == kError))
       erred_.push_back(result.engine);
     history_.Add(std::move(result));

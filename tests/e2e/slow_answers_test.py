@@ -260,17 +260,18 @@ class RetryTest(SlowCase):
             setup = self.routed([behind.front])
             in_time(lambda salt, setup=setup: trial(setup, salt))
 
-    def test_a_retry_goes_on_at_another_server_or_starts_afresh_with_another_model(self):
+    def test_a_retry_starts_afresh_if_its_server_is_down_and_so_cannot_tell_of_a_clear(self):
         def trial(model, salt):
             first, second = self.alone().front, self.server(model=model)
             setup, body = self.routed([first, second]), {**LONG, "seed": 5, "cache_salt": salt}
             setup.abandon(CHAT_PATH, body)
             used, other = (first, second) if first.metrics()[GENERATED] else (second, first)
+            used.post("/v1/kv/clear", {"cache_salt": salt})
             used.process.kill()
             self.assertEqual(setup.front.post(CHAT_PATH, body, bearer("ann"))["choices"], other.post(CHAT_PATH, body)["choices"])
             return setup.front.metrics()["kvasir_route_resumed_tokens_total"]
 
-        self.assertGreater(in_time(lambda salt: trial(self.recurrent, salt)), 0)
+        self.assertEqual(in_time(lambda salt: trial(self.recurrent, salt)), 0)
         self.assertEqual(in_time(lambda salt: trial(self.plain, salt)), 0)
 
     def test_only_a_seed_allows_a_fourth_continuation_and_streams_get_none(self):
