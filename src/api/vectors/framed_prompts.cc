@@ -17,13 +17,22 @@ constexpr std::string_view kProbeDocument = "~document~of~the~probe~";
 // A shortened document has so many tokens more than are kept, since those at its ends may join the
 // template's text.
 constexpr size_t kSpareTokens = 64;
-// So much of the text before a document is tokenized again with it. A seam that begins within a token
-// may have other tokens up to its end, so several lengths are tried.
+// So much of the text beside a document is tokenized again with it. A seam that is cut within a token
+// may have other tokens throughout, so several lengths are tried.
 constexpr size_t kDocumentSeamBytes = 256, kSeamTries = 128;
 
 bool NamesRole(std::string_view source, std::string_view role) {
   return source.find(fmt::format("\"{}\"", role)) != std::string_view::npos ||
          source.find(fmt::format("'{}'", role)) != std::string_view::npos;
+}
+
+size_t CommonStartCount(const std::vector<TokenId>& a, const std::vector<TokenId>& b) {
+  return static_cast<size_t>(std::ranges::mismatch(a, b).in1 - a.begin());
+}
+
+size_t CommonEndCount(const std::vector<TokenId>& a, const std::vector<TokenId>& b) {
+  const auto ends = std::mismatch(a.rbegin(), a.rend(), b.rbegin(), b.rend());
+  return static_cast<size_t>(ends.first - a.rbegin());
 }
 
 }  // namespace
@@ -91,25 +100,35 @@ Status FramedPrompts::Measure() {
   const size_t at = probe.view().rfind(kProbeDocument);
   if (at == std::string_view::npos) return InvalidArgument("its template does not show the text");
   KV_RETURN_IF_ERROR(Share(probe.Slice(0, at)));
-  KV_ASSIGN_OR_RETURN(
-      const std::vector<TokenId> closing,
-      Encode(probe.Slice(at + kProbeDocument.size(), probe.size()), /*is_beginning=*/false));
-  closing_tokens_ = closing.size();
-  return OkStatus();
+  return KeepClosing(probe.Slice(at + kProbeDocument.size(), probe.size()));
 }
 
 Status FramedPrompts::Share(const TracedText& opening) {
   KV_ASSIGN_OR_RETURN(shared_, Encode(opening, /*is_beginning=*/true));
+  opening_seam_ = {};
   for (size_t i = 0; i < kSeamTries && opening.size() > 4 * kDocumentSeamBytes; ++i) {
     const size_t at = opening.size() - kDocumentSeamBytes - i;
-    KV_ASSIGN_OR_RETURN(seam_, Encode(opening.Slice(at, opening.size()), /*is_beginning=*/false));
-    const auto ends = std::mismatch(seam_.rbegin(), seam_.rend(), shared_.rbegin(), shared_.rend());
-    sure_tokens_ = static_cast<size_t>(ends.first - seam_.rbegin());
-    if (2 * sure_tokens_ <= seam_.size()) continue;
-    before_seam_ = opening.view().substr(0, at);
-    return OkStatus();
+    KV_ASSIGN_OR_RETURN(std::vector<TokenId> seam,
+                        Encode(opening.Slice(at, opening.size()), /*is_beginning=*/false));
+    const size_t sure = CommonEndCount(seam, shared_);
+    if (2 * sure <= seam.size()) continue;
+    opening_seam_ = {std::move(seam), sure, std::string(opening.view().substr(0, at))};
+    break;
   }
-  seam_.clear();
+  return OkStatus();
+}
+
+Status FramedPrompts::KeepClosing(const TracedText& closing) {
+  KV_ASSIGN_OR_RETURN(closing_, Encode(closing, /*is_beginning=*/false));
+  for (size_t i = 0; i < kSeamTries && closing.size() > 4 * kDocumentSeamBytes; ++i) {
+    const size_t at = kDocumentSeamBytes + i;
+    KV_ASSIGN_OR_RETURN(std::vector<TokenId> seam,
+                        Encode(closing.Slice(0, at), /*is_beginning=*/false));
+    const size_t sure = CommonStartCount(seam, closing_);
+    if (2 * sure <= seam.size()) continue;
+    closing_seam_ = {std::move(seam), sure, std::string(closing.view().substr(at))};
+    break;
+  }
   return OkStatus();
 }
 
@@ -124,19 +143,19 @@ StatusOr<FramedPrompts::Framed> FramedPrompts::For(std::string_view document,
   std::vector<TokenId>& tokens = framed.prompt.tokens;
   KV_ASSIGN_OR_RETURN(tokens, TokensOf(part));
   // The template may have trimmed the part.
-  if (part.size() < document.size() && tokens.size() <= shared_.size() + closing_tokens_ + needed) {
+  if (part.size() < document.size() && tokens.size() <= shared_.size() + closing_.size() + needed) {
     KV_ASSIGN_OR_RETURN(tokens, TokensOf(document));
   }
   const size_t opening = limit.kept == KeptEnd::kStart ? SharedCount(tokens) : shared_.size();
-  const size_t frame_tokens = opening + closing_tokens_;
+  const size_t frame_tokens = opening + closing_.size();
   framed.whole_tokens = tokens.size();
   if (max_document_tokens > 0)
     framed.whole_tokens = std::min(framed.whole_tokens, frame_tokens + max_document_tokens);
   framed.is_cut = framed.whole_tokens > limit.tokens;
   if (framed.is_cut && limit.cuts && query_.has_value() && !limit.is_folders) {
-    if (limit.tokens <= closing_tokens_) {
+    if (limit.tokens <= closing_.size()) {
       return InvalidArgument("'truncate_prompt_tokens' is {}, but the template alone ends with {}",
-                             limit.tokens, closing_tokens_);
+                             limit.tokens, closing_.size());
     }
     if (limit.tokens <= frame_tokens) {
       return InvalidArgument(
@@ -172,15 +191,31 @@ StatusOr<std::string_view> FramedPrompts::Shorten(std::string_view document,
 
 StatusOr<std::vector<TokenId>> FramedPrompts::TokensOf(std::string_view document) const {
   KV_ASSIGN_OR_RETURN(const TracedText text, Render(document));
-  if (!seam_.empty() && text.view().starts_with(before_seam_)) {
-    KV_ASSIGN_OR_RETURN(
-        const std::vector<TokenId> end,
-        Encode(text.Slice(before_seam_.size(), text.size()), /*is_beginning=*/false));
-    const auto [dropped, added] = std::ranges::mismatch(seam_, end);
+  const Seam& seam = closing_seam_;
+  if (!is_formatted_ && !seam.tokens.empty() && text.view().ends_with(seam.rest)) {
+    KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens,
+                        EncodeWithOpening(text.Slice(0, text.size() - seam.rest.size())));
+    const size_t unchanged = CommonEndCount(seam.tokens, tokens);
+    // The document may change only tokens that the seam has in common with the whole closing.
+    if (const size_t changed = seam.tokens.size() - unchanged; changed < seam.sure_tokens) {
+      tokens.resize(tokens.size() - unchanged);
+      tokens.insert(tokens.end(), closing_.begin() + changed, closing_.end());
+      return tokens;
+    }
+  }
+  return EncodeWithOpening(text);
+}
+
+StatusOr<std::vector<TokenId>> FramedPrompts::EncodeWithOpening(const TracedText& text) const {
+  const Seam& seam = opening_seam_;
+  if (!seam.tokens.empty() && text.view().starts_with(seam.rest)) {
+    KV_ASSIGN_OR_RETURN(const std::vector<TokenId> end,
+                        Encode(text.Slice(seam.rest.size(), text.size()), /*is_beginning=*/false));
+    const size_t unchanged = CommonStartCount(seam.tokens, end);
     // The document may change only tokens that the seam has in common with the whole opening.
-    if (std::cmp_less(seam_.end() - dropped, sure_tokens_)) {
-      std::vector<TokenId> tokens(shared_.begin(), shared_.end() - (seam_.end() - dropped));
-      tokens.insert(tokens.end(), added, end.end());
+    if (const size_t changed = seam.tokens.size() - unchanged; changed < seam.sure_tokens) {
+      std::vector<TokenId> tokens(shared_.begin(), shared_.end() - changed);
+      tokens.insert(tokens.end(), end.begin() + unchanged, end.end());
       return tokens;
     }
   }
@@ -188,12 +223,12 @@ StatusOr<std::vector<TokenId>> FramedPrompts::TokensOf(std::string_view document
 }
 
 uint32_t FramedPrompts::SharedCount(const std::vector<TokenId>& tokens) const {
-  return static_cast<uint32_t>(std::ranges::mismatch(tokens, shared_).in1 - tokens.begin());
+  return static_cast<uint32_t>(CommonStartCount(tokens, shared_));
 }
 
 void FramedPrompts::Cut(size_t count, KeptEnd kept, std::vector<TokenId>& tokens) const {
   if (tokens.size() <= count) return;
-  const size_t closing = std::min(closing_tokens_, count);
+  const size_t closing = std::min(closing_.size(), count);
   if (kept == KeptEnd::kStart) {
     tokens.erase(tokens.begin() + count - closing, tokens.end() - closing);
     return;

@@ -41,11 +41,21 @@ class FramedPrompts {
                        uint32_t max_document_tokens) const;
 
  private:
+  // A long opening or closing is tokenized only once. Its seam is the part next to the document, which
+  // is tokenized again with each.
+  struct Seam {
+    std::vector<TokenId> tokens;  // Empty: there is no seam.
+    size_t sure_tokens = 0;       // So many of them, from the document on, are those of the whole.
+    std::string rest;             // The text that is no part of the seam.
+  };
+
   FramedPrompts(const ServedModel& model, std::optional<std::string_view> query, StopCheck stop);
   Status Measure();
   Status Share(const TracedText& opening);
+  Status KeepClosing(const TracedText& closing);
   StatusOr<std::string_view> Shorten(std::string_view document, TokenLimit limit) const;
   StatusOr<std::vector<TokenId>> TokensOf(std::string_view document) const;
+  StatusOr<std::vector<TokenId>> EncodeWithOpening(const TracedText& text) const;
   void Cut(size_t count, KeptEnd kept, std::vector<TokenId>& tokens) const;
   uint32_t SharedCount(const std::vector<TokenId>& tokens) const;
   StatusOr<TracedText> Render(std::string_view document) const;
@@ -59,12 +69,10 @@ class FramedPrompts {
   std::string instruction_;  // Empty: the template's own.
   bool by_messages_ = true;
   bool is_formatted_ = false;  // The client has put the template's text around query and document.
-  std::vector<TokenId> shared_;  // All before the document,
-  size_t closing_tokens_ = 0;    // and how many tokens follow it.
-  // The start of a long opening is tokenized only once. The rest of it is the seam.
-  std::string before_seam_;
-  std::vector<TokenId> seam_;  // Its tokens. Empty: there is no seam.
-  size_t sure_tokens_ = 0;     // So many of the last ones are also those of shared_.
+  std::vector<TokenId> shared_;   // All before the document,
+  std::vector<TokenId> closing_;  // and all after it.
+  Seam opening_seam_;
+  Seam closing_seam_;
 };
 
 }  // namespace kvasir
