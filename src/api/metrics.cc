@@ -133,10 +133,9 @@ void AppendDraft(const EngineSnapshot& engine, PrometheusText* out) {
 
 void AppendKv(const EngineSnapshot& engine, PrometheusText* out) {
   const KvCounters& kv = engine.kv;
-  out->Counter(
-      "kvasir_kv_queries_total",
-      "Look-ups of prompts in the prefix cache; a prompt that waits for memory is looked up again",
-      kv.queries);
+  out->Counter("kvasir_kv_queries_total",
+               "Look-ups of prompts in the prefix cache, one for each start of a sequence",
+               kv.queries);
   out->Counter("kvasir_kv_query_tokens_total", "Tokens of the prompts that were looked up",
                kv.query_tokens);
   out->Counter("kvasir_kv_hits_total", "Prefix cache look-ups that hit", kv.hits);

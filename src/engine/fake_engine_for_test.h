@@ -32,6 +32,7 @@ class FakeEngine {
     std::vector<BlockStore*> stores = {};
     uint32_t block_count = 256;  // In each group.
     TimeUs row_us = 0;           // The time to compute one token.
+    uint32_t computing = 0;      // As in StateCounts. 0: the model has no recurrent layer.
   };
   // `clock` and the stores must outlive it.
   FakeEngine(const Options& options, ManualClock& clock) : runner_(options, clock) {
@@ -40,6 +41,7 @@ class FakeEngine {
     kv.block_counts = {options.block_count, options.block_count};
     kv.max_sequences = options.scheduler.max_batch + StoreLoader::kMaxLoading;
     kv.max_sequence_tokens = kContextTokens;
+    kv.states = {kStateSlots, options.computing};
     cache_ = KvCache::Create(kv).value();
     Engine::Options engine;
     engine.scheduler = options.scheduler;
@@ -71,6 +73,8 @@ class FakeEngine {
   }
 
  private:
+  static constexpr uint32_t kStateSlots = 64;
+
   class TimedRunner : public FakeModelRunner {
    public:
     TimedRunner(const FakeEngine::Options& options, ManualClock& clock)
@@ -92,6 +96,10 @@ class FakeEngine {
     sizes.context_length = kContextTokens;
     sizes.limits = {scheduler.max_batch_tokens, scheduler.max_batch, scheduler.max_logits_rows};
     sizes.block_count = options.block_count;
+    if (options.computing == 0) return sizes;
+    sizes.state_bytes = 64;
+    sizes.state_count = kStateSlots;
+    sizes.limits.max_sequences = std::max(scheduler.max_batch, options.computing);
     return sizes;
   }
 

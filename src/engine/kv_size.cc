@@ -108,7 +108,9 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
                                        : options.context_advice);
   }
   if (layout.stored_group_count() > 1 && !options.gpu.has_value() && !options.limited_addresses) {
-    SharedCounts shared = SharedCountsIn(layout, bytes - newest_bytes, options.max_sequences);
+    // A suspended sequence keeps its newest inputs.
+    SharedCounts shared =
+        SharedCountsIn(layout, bytes - newest_bytes, options.max_sequences + options.held_prefixes);
     const uint64_t context =
         std::min(wanted_context, KvSequenceTokens(layout, block_bytes, step_tokens));
     return KvSize{std::move(shared.blocks), static_cast<uint32_t>(context), shared.states,

@@ -205,6 +205,17 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   return id;
 }
 
+void KvCache::Withdraw(SequenceId id, const KvPrompt& prompt) {
+  if (prompt.counted) {
+    ++counters_.withdrawn_queries;
+    --counters_.queries;
+    counters_.query_tokens -= prompt.tokens.size();
+    if (computed(id) > 0) --counters_.hits;
+    counters_.hit_tokens -= computed(id);
+  }
+  Close(id);
+}
+
 // Gives a new sequence the first `token_count` tokens of the prompt, whose nodes are in path_.
 void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_count) {
   const uint32_t full_blocks = token_count / layout_.block_tokens;

@@ -135,6 +135,8 @@ class KvCache {
 
   // Ends a sequence. What it computed stays cached until the memory is needed.
   void Close(SequenceId id);
+  // Closes a sequence that was just opened for `prompt` and cannot start. Its hit does not count.
+  void Withdraw(SequenceId id, const KvPrompt& prompt);
 
   // The methods up to FindTail are for KV that a store keeps (store/block_store.h).
 

@@ -86,9 +86,10 @@ struct Choice {
     return remaining(cache) == 1 && images.ReadyRows(known_tokens() - 1, 1) == 1;
   }
   // The computed tokens after the last block that a store can have. A staged block gets its name
-  // one token later.
+  // one token later, and so does a recurrent layer reach the block's end.
   static uint32_t BeyondBorder(const KvLayout& layout, uint32_t computed) {
-    return (computed - std::min(computed, layout.staged() ? 1U : 0U)) % layout.block_tokens;
+    const uint32_t lag = layout.staged() || layout.has_states() ? 1 : 0;
+    return (computed - std::min(computed, lag)) % layout.block_tokens;
   }
   KvPrompt prompt() const;  // The known tokens and the names of their blocks.
 };

@@ -338,7 +338,7 @@ Admission::Start Admission::Open(Choice& choice, TimeUs now) {
   }
   choice.kv = *id;
   const Start prepared = Prepare(choice, now);
-  if (prepared != Start::kDone) kv_.Close(choice.kv);
+  if (prepared != Start::kDone) kv_.Withdraw(choice.kv, choice.prompt());
   return prepared;
 }
 

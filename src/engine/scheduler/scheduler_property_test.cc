@@ -120,11 +120,12 @@ class Harness {
     const uint64_t least = KvSequenceBytes(kv_.layout, kv_.max_sequence_tokens, 16) +
                            StateBytes(kv_.layout, {.slots = 1, .computing = 1});
     kv_.shared_bytes = least + rng_.Below(3) * rng_.Below(least);
-    const SharedCounts counts = SharedCountsIn(kv_.layout, kv_.shared_bytes, options_.max_batch);
+    const SharedCounts counts = SharedCountsIn(kv_.layout, kv_.shared_bytes, kv_.max_sequences);
     kv_.block_counts = counts.blocks;
     kv_.states = counts.states;
     fake_.block_count = counts.blocks[0];
     fake_.state_count = counts.states.slots;
+    fake_.limits.max_sequences = kv_.max_sequences;
   }
   uint64_t moved_blocks() const { return moved_blocks_; }
 

@@ -31,6 +31,7 @@ class Contest {
     bool has_store = false;
     bool by_clients = false;  // The rivals are a router's clients, and have one key.
     TimeUs row_us = 100'000;
+    uint32_t computing = 0;  // As in FakeEngine.
   };
   struct Ask {
     uint32_t rival = 0;
@@ -62,7 +63,8 @@ class Contest {
                .stores =
                    rules.has_store ? std::vector<BlockStore*>{&store_} : std::vector<BlockStore*>(),
                .block_count = rules.blocks,
-               .row_us = rules.row_us},
+               .row_us = rules.row_us,
+               .computing = rules.computing},
               clock_) {
     store_.set_faults(false);
   }
@@ -116,7 +118,7 @@ class Contest {
     return static_cast<int64_t>(counters().computed_tokens) - needed;
   }
   SchedulerCounters counters() { return fake_.engine().snapshot().scheduler; }
-  uint64_t lookup_count() { return fake_.engine().snapshot().kv.queries; }
+  KvCounters kv_counters() { return fake_.engine().snapshot().kv; }
   TimeUs now() const { return clock_.Now(); }
   TimeUs longest_step_us() const { return longest_step_us_; }
   const std::map<uint32_t, Rival>& rivals() const { return rivals_; }
@@ -255,7 +257,31 @@ TEST(Turns, KeysThatCanGetNoPlaceDoNotLookUpTheirPromptsAtEveryStep) {
     contest.Submit({.rival = rival, .tokens = 700});
   contest.RunFor(50 * kSecondUs);
   EXPECT_EQ(contest.counters().waiting, kKeyCount - 2);
-  EXPECT_EQ(contest.lookup_count(), 2U);
+  EXPECT_EQ(contest.kv_counters().queries, 2U);
+  EXPECT_EQ(contest.kv_counters().withdrawn_queries, 0U);
+}
+
+TEST(Turns, APromptThatWaitsForMemoryCountsAsOneLookup) {
+  Contest contest({.places = 4, .blocks = kBlocksForOne, .row_us = 1000});
+  for (const uint32_t rival : {0, 1})
+    contest.Submit({.rival = rival, .tokens = 50, .prompt_tokens = 500});
+  contest.Finish();
+  const KvCounters counters = contest.kv_counters();
+  EXPECT_GT(counters.withdrawn_queries, 0U);
+  EXPECT_EQ(counters.queries, 2U);
+  EXPECT_EQ(counters.query_tokens, 1000U);
+}
+
+TEST(Turns, ARecurrentSequenceIsSuspendedOrComputesOnlyItsLastTokenAgain) {
+  for (const uint32_t computing : {2, 3}) {
+    Contest contest({.places = 2, .row_us = 1000, .computing = computing});
+    contest.Submit({.rival = 0, .tokens = 100, .choices = 2});
+    contest.RunFor(kSecondUs / 20);
+    contest.Submit({.rival = 1, .tokens = 4});
+    contest.Finish();
+    EXPECT_EQ(contest.counters().yields, 1U);
+    EXPECT_EQ(contest.counters().recomputed_tokens, computing > 2 ? 0U : 1U);
+  }
 }
 
 TEST(Turns, ARequestThatDoesNotFitHoldsUpNoSmallOneOfAnotherKey) {
