@@ -123,6 +123,8 @@ StatusOr<std::string> HttpUrlOf(const AwsProfile& profile, const std::string& bu
   KV_ASSIGN_OR_RETURN(std::string endpoint, CustomEndpoint(profile));
   const bool accelerates = LowerCase(profile.Get("s3.use_accelerate_endpoint")) == "true";
   const std::string style = profile.Get("s3.addressing_style");
+  if (!style.empty() && style != "auto" && style != "path" && style != "virtual")
+    return InvalidArgument("addressing_style is '{}', but must be auto, path or virtual", style);
   const bool is_custom = !endpoint.empty();
   if (!is_custom) {
     KV_ASSIGN_OR_RETURN(endpoint, AwsEndpoint(profile, region, accelerates));

@@ -119,6 +119,7 @@ TEST_F(AwsSettings, ASettingThatCannotBeFollowedIsNamed) {
   EXPECT_THAT(why_not("s3://kv--use1-az4--x-s3"), HasSubstr("directory bucket"));
   for (const auto& [settings, says] : std::vector<std::pair<std::string, std::string>>{
            {"s3 =\n  signature_version = s3", "signature_version"},
+           {"s3 =\n  addressing_style = sideways", "addressing_style"},
            {"s3 =\n  payload_signing_enabled = true", "payload_signing_enabled"},
            {"services = missing", "services = missing"},
            {"region = a\nregion = b", "line 3 of"}}) {
