@@ -44,7 +44,7 @@ struct LocalModel {
   bool is_shared = false;     // Another source has the same file.
   bool is_superseded = false;
   bool is_of_other_commit = false;
-  bool is_outdated = false;  // Its source has changed, so the next start converts that.
+  bool is_outdated = false;  // Its source has changed, so the next start converts that, if it can.
   bool lacks_source = false;
   bool is_removable = false;  // Without it, the model still starts with no download or conversion.
 
@@ -68,6 +68,9 @@ std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places);
 // Their aliases are the spellings for requests, which several may share. Without a models folder, only
 // Ollama's count.
 std::vector<LocalModel> ScanOffers(const CatalogPlaces& places);
+
+// An outdated copy as it runs by itself, for while its source is unfinished or broken.
+LocalModel AsLastCopy(LocalModel model);
 
 // The name under which the KV of a fetched model is listed.
 std::string KeptNameOf(const ModelPath& model, const std::string& models_folder);

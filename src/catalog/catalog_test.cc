@@ -38,11 +38,12 @@ class CatalogTest : public testing::Test {
   }
 
   // Gives the folder these weights, which differ in size from its earlier ones, and copies them.
-  std::string Train(const std::string& folder, const std::string& weights) const {
+  std::string Train(const std::string& folder, const std::string& weights,
+                    const std::string& type = "Q8_0") const {
     Write(folder + "/config.json", "{}");
     Write(folder + "/model.safetensors", weights);
     const StatusOr<std::string> copy =
-        QuantizedCopy(root_ + "models", root_ + folder, "", "Q8_0").Get([&](const auto& path) {
+        QuantizedCopy(root_ + "models", root_ + folder, "", type).Get([&](const auto& path) {
           std::ofstream(path) << weights;
           return OkStatus();
         });
@@ -247,6 +248,55 @@ TEST_F(CatalogTest, ANameWithATypeNeverRemovesAnotherRevision) {
   EXPECT_THAT(Names(), ElementsAre("a/b@v2:Q8_0"));
   EXPECT_EQ(Remove("a/b"), OkStatus());
   EXPECT_TRUE(List().empty());
+}
+
+TEST_F(CatalogTest, ARepositorysFileAndACopyOfTheSameTypeAreRemovedOneByOne) {
+  const std::string repo = "hub/models--a--b/", commit(40, '1');
+  for (const bool is_of_main : {true, false}) {
+    const std::string other = is_of_main ? "a/b@7:Q8_0" : "a/b@" + commit + ":Q8_0";
+    for (const std::string& name : {std::string("a/b:Q8_0"), other}) {
+      std::filesystem::remove_all(root_);
+      WriteDownload(repo + "blobs/1", "https://example.com/b-Q8_0.gguf", "file");
+      const std::filesystem::path snapshot = fmt::format("{}{}snapshots/{}", root_, repo, commit);
+      std::filesystem::create_directories(snapshot);
+      std::filesystem::create_symlink("../../blobs/1", snapshot / "b-Q8_0.gguf");
+      Write(repo + (is_of_main ? "refs/main" : "refs/v2"), commit);
+      Write("models/quantized/models--a--b/Q8_0-7.gguf", "copy");
+      Write("models/quantized/models--a--b/Q8_0-7.gguf.revisions", "main\n");
+      Write("models/quantized/models--a--b/Q8_0-7.gguf.sources",
+            fmt::format("{0:0>16} {0:0>16} {1}gone\n", 7, root_));
+      EXPECT_THAT(Names(), ElementsAre("a/b:Q8_0", other));
+      const bool names_copy = (name == other) == is_of_main;
+      EXPECT_EQ(WeightsOf(name), names_copy ? "copy" : "");  // The hub's cache finds the file.
+      EXPECT_EQ(Remove(name), OkStatus());
+      EXPECT_EQ(Exists(repo + "blobs/1"), names_copy);
+      EXPECT_NE(Exists("models/quantized/models--a--b/Q8_0-7.gguf"), names_copy);
+    }
+  }
+}
+
+TEST_F(CatalogTest, ACopyOfEarlierWeightsKeepsItsMarkWhenTheSourceGoes) {
+  Train("final", "1", "Q4_0");
+  Train("final", "22", "Q8_0");
+  Train("final", "22", "R8");
+  std::filesystem::remove_all(root_ + "final");
+  ASSERT_EQ(List().size(), 3);
+  for (const LocalModel& model : List()) EXPECT_EQ(model.is_outdated, model.type == "Q4_0");
+}
+
+TEST_F(CatalogTest, ASupersededCopyRunsUnderItsPathWhileThatHasNewWeights) {
+  WriteOldCopy("1", "a/final", 9);
+  Train("a/final", "22");
+  EXPECT_EQ(WeightsOf(root_ + "a/final:Q8_0:1"), "1");
+}
+
+TEST_F(CatalogTest, ANameThatRunsOllamasModelRemovesNoCopy) {
+  Train("final", "1");
+  Write("ollama/manifests/registry.ollama.ai/library/final/latest", "{}");
+  const auto models = ScanCatalog({root_ + "models", root_ + "hub", {root_ + "ollama"}});
+  EXPECT_FALSE(Resolve("final", models, Naming::kAllParts).ok());
+  EXPECT_EQ(Resolve("final:Q8_0", models, Naming::kAllParts).value().size(), 1);
+  EXPECT_EQ(Resolve(root_ + "final", models, Naming::kAllParts).value().size(), 1);
 }
 
 TEST_F(CatalogTest, APathDoesNotRemoveThoseThatContinueItAfterAColon) {

@@ -110,6 +110,21 @@ std::vector<LocalModel> NameVersions(std::vector<NotedCopy> copies, const std::s
   return models;
 }
 
+// Whether a copy of any type was made of later weights of the folder than all of `versions`.
+bool HasLaterWeights(const std::vector<NotedCopy>& versions, const std::vector<NotedCopy>& copies) {
+  CopySource last = versions.front().notes.front();
+  for (const NotedCopy& copy : copies) {
+    for (const CopySource& note : copy.notes) {
+      if (note.folder == last.folder && note.noted_ns > last.noted_ns) last = note;
+    }
+  }
+  const auto is_last = [&last](const CopySource& note) {
+    return note.version == last.version || (!note.content.empty() && note.content == last.content);
+  };
+  return std::ranges::none_of(
+      versions, [&](const NotedCopy& copy) { return std::ranges::any_of(copy.notes, is_last); });
+}
+
 std::vector<LocalModel> NameLocalCopies(const std::vector<NotedCopy>& copies) {
   std::map<std::pair<std::string, std::string>, std::vector<NotedCopy>> by_folder_and_type;
   std::map<std::string, std::set<std::string>> folders_of_path;
@@ -137,8 +152,10 @@ std::vector<LocalModel> NameLocalCopies(const std::vector<NotedCopy>& copies) {
     const std::string path = path_of(key.first);
     const bool is_plain = folders_of_path[path].size() == 1;
     const bool has_namesake = !is_plain || folders_of_path.size() + without_note.size() > 1;
-    by_age.emplace(first_ns,
-                   NameVersions(std::move(versions), is_plain ? path : key.first, has_namesake));
+    std::vector<LocalModel> named =
+        NameVersions(versions, is_plain ? path : key.first, has_namesake);
+    if (named.front().lacks_source) named.front().is_outdated = HasLaterWeights(versions, copies);
+    by_age.emplace(first_ns, std::move(named));
   }
   std::vector<LocalModel> models;
   for (auto& [age, versions] : by_age) std::ranges::move(versions, std::back_inserter(models));
@@ -153,6 +170,15 @@ std::vector<LocalModel> NameLocalCopies(const std::vector<NotedCopy>& copies) {
 }
 
 }  // namespace
+
+LocalModel AsLastCopy(LocalModel model) {
+  model.argument = model.input = model.place;
+  model.conversion.clear();
+  model.files = {model.place, ""};
+  model.files.lost_folder = model.source;
+  model.lacks_source = true;
+  return model;
+}
 
 std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const CatalogPlaces& places) {
   std::vector<NotedCopy> copies;

@@ -129,7 +129,12 @@ StatusOr<std::vector<const LocalModel*>> Resolve(const std::string& text,
       candidates.push_back(model->name);
   }
   if (naming == Naming::kOneModel) return matches;
-  if (sources.size() > 1 && matches.front()->kind != LocalModel::Kind::kOllama) {
+  // For running, a bare name may mean one of Ollama's models instead.
+  if (const auto run = MatchesOf(text, models, Naming::kOneModel);
+      !run.empty() && run.front()->kind == LocalModel::Kind::kOllama && !matches.empty() &&
+      matches.front()->is_local())
+    candidates.push_back(run.front()->name);
+  if (candidates.size() > 1 && matches.front()->kind != LocalModel::Kind::kOllama) {
     return InvalidArgument("{}: several models have this name; write one of these: {}", text,
                            JoinTexts(candidates, ", "));
   }
@@ -146,7 +151,9 @@ std::optional<LocalModel> ResolveToRun(const std::string& text, const std::strin
     const bool has_weights = IsAdapter(stem)
                                  ? std::filesystem::exists(stem + "/" + kAdapterWeightsFile, error)
                                  : !QuantizedCopy::LacksWeights(stem);
-    return has_weights ? std::nullopt : FindOne(SpellingsOf(text)[1], ScanCatalog(places));
+    const bool has_version = text.find(':', stem.size() + 1) != std::string::npos;
+    return has_weights && !has_version ? std::nullopt
+                                       : FindOne(SpellingsOf(text)[1], ScanCatalog(places));
   }
   if (std::optional<RepoName> repo = ParseRepoName(text)) {
     if (repo->type.empty()) repo->type = usual_type;

@@ -76,6 +76,32 @@ void AddRepo(const std::filesystem::path& folder, ModelsByName& found) {
   original.name = has_type ? repo + ":" + original.type : original.aliases.front();
 }
 
+bool LeadsToGguf(const RepoName& name, const std::string& hub_cache) {
+  return IsLanguageGguf(
+      FindCachedModel(RepoFiles::InCache(name, hub_cache), name.type).value_or(""));
+}
+
+// A repository's GGUF file and a copy of its safetensors have the same type. The name stays with the
+// one that it runs, and the other gets a revision.
+void SeparateNames(LocalModel& file, LocalModel& copy, const std::string& hub_cache) {
+  const bool runs_file = LeadsToGguf({.repo = file.source, .type = file.type}, hub_cache);
+  LocalModel& other = runs_file ? copy : file;
+  std::string revision = copy.version;
+  if (!runs_file) {
+    revision = std::filesystem::path(file.downloads.front()).stem();  // If no snapshot has it.
+    for (const std::filesystem::path& snapshot : EntriesOf(file.place + "/snapshots")) {
+      if (LeadsToGguf({file.source, snapshot.filename(), file.type}, hub_cache))
+        revision = snapshot.filename();
+    }
+  }
+  other.name = fmt::format("{}@{}:{}", other.source, revision, other.type);
+  other.argument = runs_file ? copy.place : "hf:" + file.name;
+  other.owns_short_name = false;
+  other.is_of_other_commit = true;
+  std::erase_if(other.aliases,
+                [&](const std::string& alias) { return alias.starts_with(other.short_name); });
+}
+
 LocalModel RepackedEntry(const std::filesystem::path& file, const std::string& label) {
   const std::string name = label + kRepackedSuffix;
   LocalModel model = {.kind = LocalModel::Kind::kRepacked, .name = name, .short_name = name};
@@ -144,13 +170,17 @@ std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
   std::multimap<std::pair<std::string, bool>, LocalModel> sorted;
   for (const std::filesystem::path& home : EntriesOf(places.models_folder + "/quantized")) {
     for (LocalModel& copy : ScanCopies(home, places)) {
+      const auto file = downloads.find(copy.name);
+      if (file != downloads.end() && file->second.source == copy.source)
+        SeparateNames(file->second, copy, places.hub_cache);
       const auto original = downloads.find(copy.source);
       if (original != downloads.end() && original->second.kind == LocalModel::Kind::kOriginal)
         original->second.is_removable |= copy.owns_short_name;
       sorted.emplace(std::pair(copy.short_name, !copy.owns_short_name), std::move(copy));
     }
   }
-  for (auto& [name, model] : downloads) sorted.emplace(std::pair(name, false), std::move(model));
+  for (auto& [name, model] : downloads)
+    sorted.emplace(std::pair(name, !model.owns_short_name), std::move(model));
   std::vector<LocalModel> models;
   for (auto& [order, model] : sorted) models.push_back(std::move(model));
   models = WithRepacked(std::move(models), places.models_folder);
