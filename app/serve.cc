@@ -18,6 +18,7 @@
 #include "cli/network_options.h"
 #include "cli/output.h"
 #include "cli/tls_flags.h"
+#include "io/log.h"
 #include "io/terminal.h"
 #include "server/flags/option_values.h"
 #include "server/kv_eraser.h"
@@ -508,7 +509,15 @@ std::unique_ptr<Command> MakeServeCommand() { return std::make_unique<ServeComma
 Status ServeForParent(ParentLink link) {
   if (link.finishes_clears) return FinishClears(link);
   const bool erases = link.clear.has_value();
-  KV_RETURN_IF_ERROR(erases ? FetchWithEncoder(link.config.model) : PrepareToServe(link.config));
+  const auto prepare = [erases](ServerConfig& config) {
+    return erases ? FetchWithEncoder(config.model) : PrepareToServe(config);
+  };
+  ServerConfig previous = link.config;
+  if (const Status status = prepare(link.config); !status.ok()) {
+    if (!UseLastCopy(previous.model) || !prepare(previous).ok()) return status;
+    LogLine(fmt::format("warning: {}; using the copy of the previous weights", MessageOf(status)));
+    link.config = std::move(previous);
+  }
   return erases ? EraseSavedKv(link) : RunChild(link);
 }
 

@@ -258,7 +258,8 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const ModelPath& model)
   const std::string& folder = model.quantized_from;
   std::string owner = folder.empty() ? model.lost_folder : folder;
   if (owner.empty()) owner = QuantizedCopy::FolderOf(model.path);
-  if (folder.empty() && !QuantizedCopy::LacksWeights(owner)) return Open(model.path, model.shown());
+  if (folder.empty() && model.lost_folder.empty() && !QuantizedCopy::LacksWeights(owner))
+    return Open(model.path, model.shown());
   const std::string saved = QuantizedCopy::SettingsPath(model.path, owner);
   std::optional<SavedSettings> settings = SavedSettings::Read(saved);
   Status unread;

@@ -214,6 +214,7 @@ class NamesTest(CatalogCase):
         shutil.rmtree(self.a)
         self.assertRegex(self.runs("final:Q8_0", 3), f"final:Q8_0 means {self.a}:Q8_0(?s:.*)last copy")
         self.assertEqual(self.marks(), {f"{self.a}:Q8_0": ["source gone"], f"{self.b}:Q8_0": []})
+        self.fails("run", str(self.a), "Hi", env=self.env, says=f"did you mean {self.a}:Q8_0?")
         self.fails("rm", "final", env=self.env, says=[f"{self.a}:Q8_0", f"{self.b}:Q8_0"])
         self.output("rm", "b/final:q8_0")
         self.assertEqual(list(self.listed()), ["final:Q8_0", "final:Q8_0:REPACKED"])
@@ -393,6 +394,39 @@ class ServingTest(CatalogCase):
         wait_until(lambda: server.log_text().count("because it has a new version") == 2, "both to stop without a request")
         self.assertEqual(answers(), [answer_of(2)] * 3)
         self.assertEqual(len(self.copies()), 2)
+
+    def test_the_path_of_a_removed_model_never_leads_to_its_namesake(self):
+        for folder, seed in ((self.a, 0), (self.b, 1)):
+            train(folder, seed)
+            self.runs(f"{folder}:Q8_0", seed)
+        server = self.serve()
+        self.assertEqual([answer(server, f"{folder}:Q8_0") for folder in (self.a, self.b)], [answer_of(0), answer_of(1)])
+        self.output("rm", f"{self.a}:Q8_0")
+        self.assertEqual(server.request("POST", "/v1/completions", {"model": f"{self.a}:Q8_0", "prompt": TOKENS})[0], 404)
+        wait_until(lambda: self.offered(server) == ["final:Q8_0"], "one process for the other model")
+        self.assertEqual([answer(server, name) for name in ("final:Q8_0", f"{self.b}:Q8_0")], [answer_of(1)] * 2)
+
+    def test_the_last_copy_answers_while_its_source_is_mixed_or_broken(self):
+        def wake():
+            server.post("/api/generate", {"model": "final:Q8_0", "keep_alive": 0})
+            wait_until(lambda: server.metrics()['kvasir_model_memory_bytes{model="final:Q8_0"}'] == 0, "the unloading")
+            return answer(server, "final:Q8_0")
+
+        train(self.a, 0)
+        self.runs(f"{self.a}:Q8_0", 0)
+        server = self.serve()
+        self.assertEqual(answer(server, "final:Q8_0"), answer_of(0))
+        shard = min(name for name in files_of(1) if name.endswith(".safetensors"))
+        (self.a / shard).write_bytes(files_of(1)[shard])
+        self.assertEqual(wake(), answer_of(0))
+        train(self.a, 1)
+        config = json.loads(files_of(1)["config.json"])
+        (self.a / "config.json").write_text(json.dumps(config | {"num_hidden_layers": config["num_hidden_layers"] + 1}))
+        wait_until(lambda: "final:Q8_0 keeps its loaded version" in server.log_text(), "a look at the new files")
+        self.assertEqual(wake(), answer_of(0))
+        self.assertIn("using the copy of the previous weights", server.log_text())
+        train(self.a, 1)
+        self.assertEqual(wake(), answer_of(1))
 
     def test_a_server_outlasts_the_replacement_of_its_copy(self):
         train(self.a, 0)

@@ -42,6 +42,7 @@ class KeysTest(FairCase):
                 self.assertEqual(setup.front.post(CHAT_PATH, {**SHORT, "seed": 1}, bearer("bob"))["choices"], wanted)
                 self.assertEqual(setup.total("kvasir_engine_yields_total"), 1)
                 wait_until(lambda setup=setup: setup.total("kvasir_engine_running_sequences") == 4, "the choice that gave way")
+                self.assertEqual(setup.total("kvasir_engine_recomputed_tokens_total"), 0)
 
     def test_min_priority_caps_a_key_wherever_it_is_checked(self):
         keys = ("--api-key-file", self.file("keys", "ann min-priority=-2\nbob\nlow min-priority=5\n"))
@@ -75,6 +76,19 @@ class KeysTest(FairCase):
         unload("ann")
         wait_until(lambda: setup.total("kvasir_model_loaded") == 0, "the unloading")
 
+    def test_a_long_request_delays_a_models_new_version_but_not_another_key(self):
+        file = pathlib.Path(shutil.copy(self.plain, self.file("tiny.gguf")))
+        server = self.enterContext(Server("--all", "--models-dir", file.parent, "--threads", 1, "--ctx", 60000, "--kv-memory", "32M",
+                                          "--kv-disk", "off", *self.KEYS))
+        setup = Setup(server)
+        with setup.send(CHAT_PATH, ENDLESS):
+            wait_until(lambda: setup.total("kvasir_engine_running_sequences") == 1, "the long request")
+            pathlib.Path(shutil.copy(self.plain, file.with_suffix(".new"))).rename(file)
+            wait_until(lambda: server.post(CHAT_PATH, SHORT, bearer("bob")) and "tiny keeps its old version" in server.log_text(),
+                       "an answer beside the long request")
+            self.assertEqual(setup.total("kvasir_model_starts_total"), 1)
+        wait_until(lambda: "because it has a new version" in server.log_text(), "the unloading")
+
     def test_no_break_spaces_in_a_list_do_not_change_its_keys(self):
         config = self.file("config.ini", "[serve]\napi-key = [\u00a0\"ann\"\u00a0,\u00a0\"bob\",\u202f'eve']\u00a0# three\n"
                            'served-model-name = \u6a21\u578b"a"\n')  # Letters may precede a quote.
@@ -85,7 +99,9 @@ class KeysTest(FairCase):
         self.fails("serve", self.plain, "--config", str(config), says=["config.ini:2", "before a quote"])
 
     def test_a_long_query_has_the_tokens_that_it_has_as_a_part_of_the_document(self):
-        template = self.file("pair.jinja", "{% for m in messages if m.role in ('query', 'document') %}{{ m.content }}{% endfor %}?")
+        # A query that ends with "!" stands after the document.
+        template = self.file("pair.jinja", "{% for m in (messages[::-1] if messages[0].content.endswith('!') else messages) "
+                                           "if m.role in ('query', 'document') %}{{ m.content }}{% endfor %}?")
         server = self.enterContext(Server(small_model(), "--threads", 1, "--kv-memory", "32M", "--kv-disk", "off", "--chat-template", template))
 
         def ranked(query, documents):
@@ -95,6 +111,9 @@ class KeysTest(FairCase):
         for query in ("Ships leave the harbour, " * 45 + "internation", "=" * 1201, "word" + " " * 1100):
             documents = ["al waters", "=== 12", "  x"]
             self.assertEqual(ranked(query, documents), ranked(query[:4], [query[4:] + text for text in documents]), query[:9])
+        for query in ("al ships, " * 110 + "go!", "=" * 1201 + "!", " " * 1100 + "word!"):
+            documents = ["Internation", "12 ===", "x  "]
+            self.assertEqual(ranked(query, documents), ranked("!", [text + query[:-1] for text in documents]), query[:9])
 
 
 class RetriesTest(FairCase):

@@ -269,10 +269,10 @@ void ModelHost::Plan() {
   for (const uint32_t engine : plan.idle) Stop(engine, "because it is idle");
   for (size_t i = 0; i < tickets.size(); ++i) {
     ModelTicket& ticket = *tickets[i];
-    // Under steady load, an outdated server would otherwise never stop.
-    if (plan.admitted[i] && !models_[ticket.engine].is_outdated &&
-        !std::exchange(ticket.admitted, true))
+    if (plan.admitted[i] && !ticket.admitted && !Drains(ticket.engine, tickets)) {
+      ticket.admitted = true;
       models_[ticket.engine].admitted_at = now;
+    }
     ticket.ready = ticket.admitted && is_ready(ticket.engine);
   }
   if (!plan.wanted.has_value()) return;
@@ -284,6 +284,25 @@ void ModelHost::Plan() {
   SetState(wanted, State::kLoading);
   fleet_.options().log(fmt::format("loading {}, with up to {} of memory", name(wanted),
                                    ShownBytes(models_[wanted].bytes)));
+}
+
+// Whether new requests wait for the model's new version. Under steady load, an outdated server would
+// otherwise never stop. If running requests outlast the wait, the old version answers until they end.
+bool ModelHost::Drains(uint32_t engine, const Tickets& tickets) {
+  Model& model = models_[engine];
+  if (!model.is_outdated) return false;
+  if (!is_ready(engine)) return true;
+  std::erase_if(model.long_tickets, [](const auto& ticket) { return ticket.expired(); });
+  if (!model.long_tickets.empty()) return false;
+  if (!model.drains_until.has_value()) model.drains_until = fleet_.Now() + model.drain_time.Next();
+  if (fleet_.Now() < *model.drains_until) return true;
+  model.drains_until.reset();
+  for (const auto& ticket : tickets) {
+    if (ticket->engine == engine && ticket->admitted) model.long_tickets.push_back(ticket);
+  }
+  fleet_.options().log(
+      fmt::format("{} keeps its old version until its running requests have ended", name(engine)));
+  return false;
 }
 
 void ModelHost::Hear(uint32_t engine) {
@@ -351,6 +370,9 @@ void ModelHost::Start(uint32_t engine) {
   Model& model = models_[engine];
   ++model.starts;
   model.is_outdated = false;
+  model.drains_until.reset();
+  model.drain_time.Reset();
+  model.long_tickets.clear();
   model.problem.clear();
   auto process = ChildProcess::Start(name(engine), model.offer.instructions,
                                      model.offer.descriptors->pins.get());

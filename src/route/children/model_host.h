@@ -147,6 +147,10 @@ class ModelHost {
     bool is_asked = false;     // For its list of models, in kJoining.
     std::string problem = {};  // Why its last start has failed.
     GrowingPause pause{10'000'000, 600'000'000};
+    // While it is outdated: the end of the wait for its requests, and those that have outlasted it.
+    std::optional<TimeUs> drains_until = {};
+    GrowingPause drain_time{4'000'000, 600'000'000};
+    std::vector<std::weak_ptr<ModelTicket>> long_tickets = {};
 
     bool is_offered() const { return !offer.preview.is_gone || state != State::kAsleep; }
   };
@@ -154,6 +158,7 @@ class ModelHost {
 
   Tickets LiveTickets();
   void Plan();
+  bool Drains(uint32_t engine, const Tickets& tickets);
   std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
   void ReleaseIfGone(uint32_t engine);
   void Hear(uint32_t engine);

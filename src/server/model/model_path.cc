@@ -455,7 +455,8 @@ std::string SuggestionFor(const std::string& typed, const std::string& models_di
   if (typed.empty() || LooksLikeUrl(typed) || !hub.ok()) return "";
   std::vector<std::string> names;
   for (const LocalModel& model : ScanOffers({ModelsFolder(models_dir), hub->cache, OllamaStores()}))
-    names.push_back(model.name);
+    names.push_back(model.has_namesake && !model.aliases.empty() ? model.aliases.front()
+                                                                 : model.name);
   return SuggestKeptName(typed, names);
 }
 
@@ -548,6 +549,8 @@ Status FetchListed(const LocalModel& listed, ModelPath* model, const std::string
   KV_RETURN_IF_ERROR(intact);
   if (listed.lacks_source && listed.is_local())
     LogLine(fmt::format("{} has no weights any more; using their last copy", listed.source));
+  if (listed.lacks_source && listed.is_outdated)
+    LogLine(fmt::format("warning: a copy in another type has later weights than {}", listed.name));
   *model = listed.files;
   model->path = listed.argument;
   model->quantized_from.clear();
@@ -575,6 +578,16 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   if (suggestion.empty()) return status;
   if (status.ok()) return NotFound("{}: there is no such file or folder{}", typed, suggestion);
   return MakeStatus(status.code(), std::string(MessageOf(status)) + suggestion);
+}
+
+bool UseLastCopy(ModelFlags& model) {
+  if (!model.lora.empty()) return false;
+  const std::vector<LocalModel> models = ScanCatalog({ModelsFolder(model.models_dir), ""});
+  const auto listed = std::ranges::find(models, model.path, &LocalModel::argument);
+  if (listed == models.end() || !listed->is_outdated || listed->lacks_source) return false;
+  model.path = listed->place;
+  model.lost_folder = listed->source;
+  return true;
 }
 
 StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir,

@@ -76,16 +76,45 @@ InputState StateOfInputs(const LocalModel& model) {
   return state;
 }
 
+// The clock of a file server may be ahead.
+bool HasRested(const InputState& state, std::chrono::seconds time, ModelCatalog::Date now) {
+  return std::chrono::abs(now - state.last_change) >= time;
+}
+
+// Shards from before and after `old_change` together look whole, and a trainer may pause between two.
+bool AwaitsShards(const InputState& state, ModelCatalog::Date old_change, ModelCatalog::Date now) {
+  return state.oldest_shard <= old_change && old_change < state.newest_shard &&
+         !HasRested(state, std::chrono::seconds(30), now);
+}
+
+// Converting such a mixture would delete the last whole copy.
+void AvoidMixedShards(LocalModel& model, ModelCatalog::Date now) {
+  if (!model.is_outdated || model.lacks_source) return;
+  std::error_code error;
+  const auto copied_at = std::filesystem::last_write_time(model.place, error);
+  if (!error && AwaitsShards(StateOfInputs(model), std::chrono::file_clock::to_sys(copied_at), now))
+    model = AsLastCopy(std::move(model));
+}
+
+Status CheckWhole(const LocalModel& model) {
+  if (IsAdapter(model.input)) return OkStatus();
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model.input));
+  return source->Explain(CheckModel(source->gguf()));
+}
+
 // Whether new files may replace a loaded model, whose files were last written at `loaded_change`.
 bool IsReadyToReplace(const LocalModel& model, const InputState& state,
-                      ModelCatalog::Date loaded_change, ModelCatalog::Date now) {
+                      ModelCatalog::Date loaded_change, ModelCatalog::Date now,
+                      std::string& broken_stamp) {
   if (model.files.preset.is_ollamas()) return true;  // Ollama writes the manifest last.
-  // Old and new shards together look whole, and a trainer may pause between two of them.
-  const bool is_mixed = state.oldest_shard <= loaded_change && loaded_change < state.newest_shard;
-  // The clock of a file server may be ahead.
-  if (std::chrono::abs(now - state.last_change) < std::chrono::seconds(is_mixed ? 30 : 2))
+  if (state.stamp == broken_stamp || !HasRested(state, std::chrono::seconds(2), now) ||
+      AwaitsShards(state, loaded_change, now))
     return false;
-  return IsAdapter(model.input) || ModelSource::Open(model.input).ok();
+  const Status whole = CheckWhole(model);
+  if (whole.ok()) return true;
+  broken_stamp = state.stamp;
+  LogLine(fmt::format("{} keeps its loaded version: {}", model.name, MessageOf(whole)));
+  return false;
 }
 
 // Equal for the names that give the same answers.
@@ -264,24 +293,24 @@ ModelCatalog::Changes ModelCatalog::Update(const std::set<std::string>& loaded, 
 
 void ModelCatalog::Search(const std::set<std::string>& loaded, Date now) {
   named_count_ = named_count_.value_or(entries_.size());
-  const std::vector<LocalModel> models = options_.search();
-  std::set<std::string_view> names;
-  for (const LocalModel& model : models) names.insert(model.name);
-  for (auto& [name, found] : found_) {
-    if (!found.stamp.empty() && !names.contains(name)) Withdraw(found);
-  }
+  std::vector<LocalModel> models = options_.search();
+  for (LocalModel& model : models) AvoidMixedShards(model, now);
+  WithdrawMissing(models);
   for (const LocalModel& model : models) {
     Found& found = found_[model.name];
     const InputState state = StateOfInputs(model);
     if (state.stamp == found.stamp) continue;
     const std::optional<size_t> entry = found.offered_as ? found.offered_as : found.entry;
     if (entry.has_value() && loaded.contains(entries_[*entry].offer.names.front()) &&
-        state.version != found.version) {
+        state.version != found.version && model.source == found.source) {
       // A trainer may delete its folder before it writes the new one.
       const bool is_same_copy = model.lacks_source && model.place == found.place;
-      if (is_same_copy || !IsReadyToReplace(model, state, found.changed_at, now)) continue;
+      if (is_same_copy ||
+          !IsReadyToReplace(model, state, found.changed_at, now, found.broken_stamp))
+        continue;
     }
     found.version = state.version;
+    found.source = model.source;
     found.changed_at = state.last_change;
     found.place = model.place;
     Renew(model, state.stamp, found);
@@ -295,6 +324,21 @@ void ModelCatalog::Search(const std::set<std::string>& loaded, Date now) {
       Renew(model, found.stamp, found);
   }
   UpdateAliases(models);
+}
+
+void ModelCatalog::WithdrawMissing(const std::vector<LocalModel>& models) {
+  std::set<std::string_view> names, aliases;
+  for (const LocalModel& model : models) {
+    names.insert(model.name);
+    aliases.insert(model.aliases.begin(), model.aliases.end());
+  }
+  for (auto& [name, found] : found_) {
+    if (found.stamp.empty() || names.contains(name)) continue;
+    Withdraw(found);
+    // A model that has got a shorter name must not stay loaded under its path too.
+    if (found.entry.has_value() && name.starts_with('/') && aliases.contains(name))
+      entries_[*found.entry].offer.version.clear();
+  }
 }
 
 void ModelCatalog::Renew(const LocalModel& model, std::string stamp, Found& found) {
@@ -389,6 +433,10 @@ void ModelCatalog::UpdateAliases(const std::vector<LocalModel>& models) {
   std::set<std::string> offered;
   std::map<std::string, std::set<std::string>> claims;
   std::vector<std::vector<std::string>> other_names(entries_.size());
+  // A path never stays, because its short name may have passed to another source.
+  for (auto& [alias, meant] : aliases_) {
+    if (alias.starts_with('/')) meant = alias;
+  }
   for (const LocalModel& model : models) {
     Found& found = found_[model.name];
     const std::string name =

@@ -60,10 +60,12 @@ class ModelCatalog {
   };
   struct Found {
     std::string stamp;    // Changes when its files do. Empty: they are gone.
-    std::string version;  // These three describe the files that have this stamp.
+    std::string version;  // These four describe the files that have this stamp.
+    std::string source;
     std::string place;
     Date changed_at;
-    std::string meaning;  // The source that the log has named.
+    std::string broken_stamp;  // Files with this stamp cannot replace the loaded ones.
+    std::string meaning;       // The source that the log has named.
     std::optional<ServerConfig> config;
     std::string identity;              // Equal for the names of one model.
     std::optional<size_t> entry;       // Its own. nullopt: it has never had one.
@@ -75,6 +77,7 @@ class ModelCatalog {
   StatusOr<HostedModel> OfferOf(Entry& entry);
   void DivideMemory();
   void Search(const std::set<std::string>& loaded, Date now);
+  void WithdrawMissing(const std::vector<LocalModel>& models);
   void Renew(const LocalModel& model, std::string stamp, Found& found);
   Status Examine(const LocalModel& model, Found& found);
   std::optional<size_t> FindNamed(const LocalModel& model, const std::string& version);
