@@ -2,7 +2,6 @@
 
 #include <sys/resource.h>
 
-#include <chrono>
 #include <functional>
 #include <optional>
 #include <span>
@@ -106,33 +105,50 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   return turn;
 }
 
-NextTurns::NextTurns(const ServedModel& model)
-    : model_(model), turns_(kMaxWaitingTurns), thread_([this] { Run(); }) {}
+NextTurns::NextTurns(const ServedModel& model) : model_(model), thread_([this] { Run(); }) {}
 
 NextTurns::~NextTurns() {
-  turns_.Close();
+  {
+    MutexLock lock(mutex_);
+    ended_ = true;
+  }
+  changed_.NotifyOne();
   thread_.join();
 }
 
+// On a busy machine the thread falls behind. Only a chat's newest turn predicts its next one.
 bool NextTurns::Add(std::shared_ptr<OpenTurn> turn) {
-  return turn->bytes() <= kMaxTurnBytes && turns_.Push(std::move(turn));
+  if (turn->bytes() > kMaxTurnBytes) return false;
+  std::shared_ptr<OpenTurn> dropped;  // Freed outside the lock.
+  MutexLock lock(mutex_);
+  if (turns_.size() == kMaxWaitingTurns) {
+    dropped = std::move(turns_.front());
+    turns_.pop_front();
+  }
+  turns_.push_back(std::move(turn));
+  changed_.NotifyOne();
+  return dropped == nullptr;
+}
+
+std::shared_ptr<OpenTurn> NextTurns::Take() {
+  MutexLock lock(mutex_);
+  while (turns_.empty() && !ended_) changed_.Wait(mutex_);
+  if (ended_) return nullptr;
+  std::shared_ptr<OpenTurn> turn = std::move(turns_.front());
+  turns_.pop_front();
+  return turn;
 }
 
 void NextTurns::Run() {
   ::setpriority(PRIO_PROCESS, 0, kPredictingNice);  // On Linux, of this thread.
-  while (!turns_.closed()) {
-    turns_.WaitUntil(std::chrono::steady_clock::now() + std::chrono::hours(1));
-    std::vector<std::shared_ptr<OpenTurn>> turns;
-    turns_.Drain(&turns);
-    for (const std::shared_ptr<OpenTurn>& turn : turns) Predict(*turn);
-  }
+  while (const std::shared_ptr<OpenTurn> turn = Take()) Predict(*turn);
 }
 
 void NextTurns::Predict(OpenTurn& turn) const {
   const std::optional<Turn> answer = ReturnedAnswerOf(turn);
   if (!answer.has_value()) return;
   const jinja::Value earlier = turn.input.chat.messages;
-  turn.input.chat.stop = [this] { return turns_.closed(); };
+  turn.input.chat.stop = [this] { return ended_.load(); };
   // No memory is set aside for decoding here, and the request has just made its images known.
   const ImageReader::Options images = {model_.known_images.get(), turn.prediction.request.root,
                                        [](size_t) { return ResourceExhausted("It is unknown"); }};

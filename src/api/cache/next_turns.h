@@ -6,14 +6,16 @@
 #ifndef KVASIR_API_CACHE_NEXT_TURNS_H_
 #define KVASIR_API_CACHE_NEXT_TURNS_H_
 
+#include <atomic>
 #include <cstddef>
 #include <ctime>
+#include <deque>
 #include <memory>
 #include <string>
 #include <thread>
 
 #include "api/call.h"
-#include "base/mailbox.h"
+#include "base/mutex.h"
 #include "protocol/generation.h"
 #include "request/request.h"
 
@@ -43,15 +45,21 @@ class NextTurns {
   explicit NextTurns(const ServedModel& model);
   ~NextTurns();
 
-  // The turn has its whole answer. False if it is too large, or too many turns wait.
-  bool Add(std::shared_ptr<OpenTurn> turn);
+  // The turn has its whole answer. False if a turn is dropped: this one if it is too large, or the
+  // oldest if too many wait.
+  bool Add(std::shared_ptr<OpenTurn> turn) KV_EXCLUDES(mutex_);
 
  private:
   void Run();
+  // Waits for the oldest turn. Null at the end.
+  std::shared_ptr<OpenTurn> Take() KV_EXCLUDES(mutex_);
   void Predict(OpenTurn& turn) const;
 
   const ServedModel& model_;
-  Mailbox<std::shared_ptr<OpenTurn>> turns_;
+  Mutex mutex_;
+  CondVar changed_;
+  std::deque<std::shared_ptr<OpenTurn>> turns_ KV_GUARDED_BY(mutex_);
+  std::atomic<bool> ended_{false};  // Set under the lock.
   std::thread thread_;
 };
 
