@@ -145,10 +145,11 @@ class TwoKeysTest(KvApiTest):
 
 
 class PressureTest(KvApiTest):
-    ARGS = (*SMALL_MEMORY, "--ctx", "512", "--max-batch", "2")
+    # The default policy ranks blocks by their measured cost, so what it evicts depends on the machine.
+    ARGS = (*SMALL_MEMORY, "--ctx", "512", "--max-batch", "2", "--kv-evict", "lru")
 
     def fill(self, tag):
-        """Several times what the cache holds, so that a block with several uses is evicted too."""
+        """Several times what the cache holds."""
         for i in range(10):
             self.ask(words(f"{tag}{i}", 60))
 
