@@ -1,4 +1,4 @@
-"""The cycles that llvm-mca counts for the inner loops of Q4_K products on Arm. It prints the table of docs/dev/ARM.md."""
+"""The cycles that llvm-mca counts for the inner loops of Q4_K products on Arm."""
 
 import functools
 import json

@@ -1,4 +1,4 @@
-// How much work the kernels do, and how evenly they share it. docs/dev/GPU_KERNELS.md has the counts that these print.
+// How much work the kernels do, and how evenly they share it.
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
