@@ -1,7 +1,7 @@
 // Settings, metrics and fields of earlier releases whose features are gone.
 //
 // Programs that use them keep working: settings are accepted with one warning, and metrics and
-// fields have the value that is true of today's server. docs/UPGRADING.md lists them for users.
+// fields have the value that is true of today's server. docs/cli/CONFIGURATION.md lists them.
 // Thread: pure functions.
 #ifndef KVASIR_API_RETIRED_H_
 #define KVASIR_API_RETIRED_H_
