@@ -21,7 +21,7 @@ std::string VersionOfFile(const std::string& path);
 // --cache-weights, or among the models.
 std::string CachedWeightsPath(const std::string& folder, const std::string& source);
 std::string RepackedPath(const std::string& models_folder, const std::string& source);
-// The model's DigestNote, beside a repacked file that need not exist.
+// The file of the model's CachedDigest, beside a repacked file that need not exist.
 std::string DigestNotePath(const std::string& repacked);
 
 }  // namespace kvasir

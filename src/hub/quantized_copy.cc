@@ -176,7 +176,7 @@ bool SealCopy(const std::string& copy, const std::string& expected) {
 bool HasItsFirstTensors(const std::string& copy) {
   const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(copy);
   if (!source.ok()) return source.status().code() == StatusCode::kResourceExhausted;
-  DigestNote note;
+  CachedDigest note;
   std::ifstream file(QuantizedCopy::CheckedPath(copy));
   if (!file.read(reinterpret_cast<char*>(&note), sizeof(note)) || note.HoldsFor(**source))
     return true;

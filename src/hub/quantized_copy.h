@@ -54,7 +54,7 @@ class QuantizedCopy {
   // Whether `path` is one of the copies in this models folder.
   static bool IsKept(const std::string& path, const std::string& models_folder);
   static std::string NameOf(const std::string& copy);  // LABEL:TYPE or OWNER/REPO:TYPE.
-  // A DigestNote that says that the copy has computed finite logits.
+  // A CachedDigest that says that the copy has computed finite logits.
   static std::string CheckedPath(const std::string& copy) { return copy + ".checked"; }
   // For the SavedSettings of one of its folders. Folders with the same tensors may differ in those.
   static std::string SettingsPath(const std::string& copy, const std::string& folder);

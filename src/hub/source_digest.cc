@@ -24,7 +24,7 @@ Digest HashSource(const ModelSource& source, WorkerTeam& team) {
   return digester.Root();
 }
 
-DigestNote DigestNote::For(const ModelSource& source, const Digest& digest) {
+CachedDigest CachedDigest::For(const ModelSource& source, const Digest& digest) {
   // Raise this if a correction converts the same files to other values. tests/compat notices that.
   constexpr uint64_t kConversionVersion = 1;
   std::string text = HexText(digest);
@@ -35,13 +35,13 @@ DigestNote DigestNote::For(const ModelSource& source, const Digest& digest) {
   return {digest, XXH3_64bits_withSeed(text.data(), text.size(), kConversionVersion)};
 }
 
-std::optional<Digest> DigestNote::Read(const std::string& path, const ModelSource& source) {
-  DigestNote note;
+std::optional<Digest> CachedDigest::Read(const std::string& path, const ModelSource& source) {
+  CachedDigest note;
   std::ifstream(path).read(reinterpret_cast<char*>(&note), sizeof(note));
   return note.HoldsFor(source) ? std::optional(note.digest) : std::nullopt;
 }
 
-bool DigestNote::Write(const std::string& path) const {
+bool CachedDigest::Write(const std::string& path) const {
   return std::ofstream(path)
       .write(reinterpret_cast<const char*>(this), sizeof(*this))
       .flush()

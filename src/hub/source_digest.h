@@ -18,11 +18,11 @@ Digest HashSource(const ModelSource& source, WorkerTeam& team);
 
 // A digest, bound to the versions of the model's files. These include ctime, because a write can
 // hide in every other field. So after chmod or chown, only HashSource can confirm the digest.
-struct DigestNote {
+struct CachedDigest {
   Digest digest = {};
   uint64_t checksum = 0;
 
-  static DigestNote For(const ModelSource& source, const Digest& digest);
+  static CachedDigest For(const ModelSource& source, const Digest& digest);
   bool HoldsFor(const ModelSource& source) const {
     return checksum == For(source, digest).checksum;
   }

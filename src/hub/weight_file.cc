@@ -36,7 +36,7 @@ using WeightPieces = std::vector<CheckedMapping::Piece>;
 
 // The trailer comes last, so that the weights start at offset 0, aligned for huge pages.
 struct WeightTrailer {
-  DigestNote origin;
+  CachedDigest origin;
   uint64_t checksum;
 };
 
@@ -53,8 +53,8 @@ uint64_t QuickHash(const Range& range, uint64_t seed = 0) {
 }
 
 // Gives `mapping` its pieces, and returns the model's digest.
-std::optional<DigestNote> ReadWeightTable(CheckedMapping& mapping, uint64_t weight_bytes,
-                                          uint64_t layout_hash) {
+std::optional<CachedDigest> ReadWeightTable(CheckedMapping& mapping, uint64_t weight_bytes,
+                                            uint64_t layout_hash) {
   const std::span<const std::byte> all = mapping.file().bytes();
   WeightTrailer trailer = {};
   if (all.size() <= weight_bytes + sizeof(trailer)) return std::nullopt;
@@ -161,14 +161,14 @@ StatusOr<WeightFile> WeightFile::For(const ModelSource& source, const ModelConfi
   return WeightFile(source, config, team, std::move(options));
 }
 
-bool WeightFile::IsOfSource(const DigestNote& origin) const {
+bool WeightFile::IsOfSource(const CachedDigest& origin) const {
   const std::string note = DigestNotePath(options_.path);
-  if (origin.HoldsFor(source_) || DigestNote::Read(note, source_) == origin.digest) return true;
+  if (origin.HoldsFor(source_) || CachedDigest::Read(note, source_) == origin.digest) return true;
   if (lock_ == nullptr) return false;  // One process reads the model for all.
   options_.log("the model's files were touched; comparing their content with " + options_.path);
   if (HashSource(source_, team_) != origin.digest) return false;
   // A new trailer would make running servers verify the whole file again.
-  if (!DigestNote::For(source_, origin.digest).Write(note)) {
+  if (!CachedDigest::For(source_, origin.digest).Write(note)) {
     options_.log(fmt::format("warning: cannot write {}, so each start compares them", note));
   }
   return true;
@@ -189,7 +189,7 @@ StatusOr<std::optional<RepackedWeights>> WeightFile::TryMap() const {
   const auto owner = std::make_shared<MappedWeights>();
   owner->mapping = *std::move(opened);
   CheckedMapping& mapping = *owner->mapping;
-  const std::optional<DigestNote> origin = ReadWeightTable(mapping, weight_bytes_, layout_hash_);
+  const std::optional<CachedDigest> origin = ReadWeightTable(mapping, weight_bytes_, layout_hash_);
   if (!origin.has_value() || !IsOfSource(*origin)) return std::nullopt;
   const std::span<const std::byte> bytes = mapping.file().bytes().first(weight_bytes_);
   const std::span<const std::byte> resident = bytes.first(weight_bytes_ - expert_bytes_);
@@ -257,7 +257,7 @@ Status WeightFile::Write(const WeightsLoadOptions& loading) const {
   KV_RETURN_IF_ERROR(loading.check_source());
   std::ranges::sort(pieces, {}, &CheckedMapping::Piece::offset);
   const std::span<const std::byte> table = std::as_bytes(std::span(pieces));
-  const WeightTrailer trailer = {DigestNote::For(source_, digest),
+  const WeightTrailer trailer = {CachedDigest::For(source_, digest),
                                  QuickHash(table, QuickHash(digest, layout_hash_))};
   KV_RETURN_IF_ERROR(file.WriteAt(weight_bytes_, table));
   KV_RETURN_IF_ERROR(

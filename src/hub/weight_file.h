@@ -56,7 +56,7 @@ class WeightFile {
   WeightFile(const ModelSource& source, const ModelConfig& config, WorkerTeam& team,
              Options options);
   StatusOr<std::optional<RepackedWeights>> TryMap() const;
-  bool IsOfSource(const DigestNote& origin) const;
+  bool IsOfSource(const CachedDigest& origin) const;
 
   const ModelSource& source_;
   const ModelConfig& config_;

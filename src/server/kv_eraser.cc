@@ -22,10 +22,10 @@ constexpr TimeUs kErasePatienceUs = 4'000'000;
 constexpr TimeUs kFinishedCalmUs = 3'000'000;
 
 Digest KeptDigest(const ModelSource& source) {
-  DigestNote kept;
+  CachedDigest kept;
   if (::pread(kPinsFile, &kept, sizeof(kept), 0) != sizeof(kept) || !kept.HoldsFor(source)) {
     WorkerTeam team(1);
-    kept = DigestNote::For(source, HashSource(source, team));
+    kept = CachedDigest::For(source, HashSource(source, team));
     [[maybe_unused]] const ssize_t written = ::pwrite(kPinsFile, &kept, sizeof(kept), 0);
   }
   return kept.digest;

@@ -343,7 +343,8 @@ class ModelOpener {
     const bool is_copy = !options.gpu.has_value() &&
                          QuantizedCopy::IsKept(flags_.path, ModelsFolder(flags_.models_dir));
     const std::string checked = QuantizedCopy::CheckedPath(flags_.path);
-    const std::optional<Digest> known = is_copy ? DigestNote::Read(checked, source_) : std::nullopt;
+    const std::optional<Digest> known =
+        is_copy ? CachedDigest::Read(checked, source_) : std::nullopt;
     options.probes_weights = !known.has_value();
     StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source_.gguf(), options);
     if (!model.ok()) return Explain(model.status());
@@ -353,7 +354,7 @@ class ModelOpener {
       return Internal("{}: the disk has damaged this copy; start again to rebuild it", flags_.path);
     }
     if (is_copy && options.probes_weights)
-      DigestNote::For(source_, opened_.model->weights().digest()).Write(checked);
+      CachedDigest::For(source_, opened_.model->weights().digest()).Write(checked);
     return CheckPooling(flags_, opened_.model->text().vectors());
   }
 

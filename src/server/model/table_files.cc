@@ -12,16 +12,16 @@ namespace {
 
 void UseDigestNote(const ModelSource& source, const std::string& path,
                    WeightsLoadOptions& loading) {
-  loading.known_digest = DigestNote::Read(path, source);
+  loading.known_digest = CachedDigest::Read(path, source);
   if (loading.known_digest.has_value()) return;
   std::error_code error;
   std::filesystem::create_directories(std::filesystem::path(path).parent_path(), error);
   // The lock lasts as long as `loading`, so only one of several starting servers reads the table.
   const auto lock = std::make_shared<WriterLock>(path, LogLine);
-  loading.known_digest = DigestNote::Read(path, source);
+  loading.known_digest = CachedDigest::Read(path, source);
   if (loading.known_digest.has_value()) return;
   loading.keep_digest = [&source, path, lock](const Digest& digest) {
-    if (DigestNote::For(source, digest).Write(path)) return;
+    if (CachedDigest::For(source, digest).Write(path)) return;
     LogLine(
         fmt::format("warning: cannot write {}, so each start reads the whole n-gram table; make "
                     "its folder writable",
