@@ -7,11 +7,12 @@
 #include <vector>
 
 #include "base/check.h"
-#include "kernels/matmul/compact.h"
+#include "kernels/compact/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/rotated/rotated.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/block.h"
+#include "kernels/weights/narrow_formats.h"
 
 namespace kvasir {
 namespace {
@@ -96,8 +97,16 @@ uint32_t FirstTile(const Activations& x, uint32_t row_block) {
 
 }  // namespace
 
+CodeBook CodeBookOf(WeightFormat format, const NarrowFormat* narrow) {
+  constexpr std::string_view kNames[] = {"IQ1_S", "IQ1_M",   "IQ2_XXS", "IQ2_XS",
+                                         "IQ2_S", "IQ3_XXS", "IQ3_S"};  // In the order of CodeBook.
+  const auto* const found =
+      std::ranges::find(kNames, narrow != nullptr ? narrow->name : TraitsOf(format).name);
+  return found == std::end(kNames) ? CodeBook::kNone : static_cast<CodeBook>(found - kNames + 1);
+}
+
 size_t PackedPanelBytes(const PackedMatrix& matrix) {
-  if (matrix.book != CodeBook::kNone) return CompactPanelBytes(matrix);
+  if (matrix.book != CodeBook::kNone) return compact::PanelBytes(matrix);
   return PackedPanelBytes(matrix.format, matrix.cols);
 }
 
@@ -210,9 +219,10 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
   KV_CHECK_EQ(x.cols % kBlockValues, 0u);
   KV_CHECK_LE(panel_end, w.panel_count());
   if (w.book != CodeBook::kNone) {
+    if (compact::MultiplyDirectly(w, x, panel_begin, panel_end, store, out, out_stride)) return;
     const uint32_t grain = MinPanelGrain(x.rows);
     for (uint32_t panel = panel_begin; panel < panel_end; panel += grain) {
-      const PackedMatrix wide = WidenPanels(w, panel, std::min(panel + grain, panel_end));
+      const PackedMatrix wide = compact::WidenPanels(w, panel, std::min(panel + grain, panel_end));
       MatMulRowBlock(wide, x, row_block, 0, wide.panel_count(), store, out + panel * kPanelRows,
                      out_stride);
     }

@@ -5,7 +5,7 @@
 #include <cstring>
 
 #include "base/check.h"
-#include "kernels/matmul/compact.h"
+#include "kernels/compact/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/rotated/rotated.h"
@@ -185,7 +185,7 @@ void PackPanels(const PackedMatrix& shape, std::span<const std::byte> file,
     return PackPanels(shape.format, file, rows, shape.cols, 0, panels, packed);
   KV_CHECK_EQ(packed.size(), panels * PackedPanelBytes(shape));
   for (uint32_t row = 0; row < rows; row += kPanelRows) {
-    PackCompactPanel(shape,
+    compact::PackPanel(shape,
                      file.subspan(row * row_bytes, std::min(kPanelRows, rows - row) * row_bytes),
                      &packed[row / kPanelRows * PackedPanelBytes(shape)]);
   }
@@ -239,7 +239,7 @@ void UnpackRow(const PackedMatrix& matrix, uint32_t row, std::span<float> out) {
   KV_CHECK_EQ(out.size(), size_t{matrix.cols});
   if (matrix.book != CodeBook::kNone) {
     const uint32_t panel = row / kPanelRows;
-    return UnpackRow(WidenPanels(matrix, panel, panel + 1), row % kPanelRows, out);
+    return UnpackRow(compact::WidenPanels(matrix, panel, panel + 1), row % kPanelRows, out);
   }
   if (InputFormOf(matrix.format) == InputForm::kBlocks) {
     for (uint32_t b = 0; b < matrix.cols / kBlockValues; ++b) {
