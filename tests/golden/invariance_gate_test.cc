@@ -14,6 +14,7 @@
 
 #include "base/rng.h"
 #include "kernels/simd/isa.h"
+#include "kernels/weights/random_low_bits_for_test.h"
 #include "kv/kv_cache.h"
 #include "kv/tails.h"
 #include "model/hybrid_for_test.h"
@@ -452,6 +453,44 @@ TEST(InvarianceGate, R8WeightsInEveryKind) {
                                *Weights::Load(hybrid.file(), config, team, {})};
     ExpectSameInEveryWay(model, RandomHybrid::Text(4, 150), {});
   }
+}
+
+// The matrices take turns with the seven formats that can stay compact.
+TEST(InvarianceGate, CompactWeights) {
+  const RandomHybrid hybrid(Experts{.routing = {5, 2}, .width = 256, .shared_width = 256},
+                            WeightFormat::kIQ3_XXS, 256);
+  std::vector<GgufTensor> tensors(hybrid.file().tensors().begin(), hybrid.file().tensors().end());
+  std::vector<LowBitMatrix> matrices;
+  matrices.reserve(tensors.size());
+  Rng rng(3);
+  for (GgufTensor& tensor : tensors) {
+    if (tensor.format != WeightFormat::kIQ3_XXS) continue;
+    const LowBitMatrix& matrix = matrices.emplace_back(
+        RandomLowBitMatrix(kLowBitGgufTypes.at(matrices.size() % kLowBitGgufTypes.size()),
+                           static_cast<uint32_t>(tensor.rows()), 256, Scales::kSubnormal, rng));
+    tensor.format = matrix.format;
+    tensor.narrow = matrix.narrow;
+    tensor.bytes = matrix.rows;
+  }
+  ASSERT_GE(matrices.size(), 2 * kLowBitGgufTypes.size());
+  const std::string header = GgufWriter().Finish();
+  const auto load = [&](LowBits low_bits) -> GoldenModel {
+    GgufFile file = *GgufFile::Assemble(BytesOf(header), tensors, 0);
+    ModelConfig config = hybrid.config();
+    config.context_length = 2048;
+    WeightsLoadOptions options;
+    options.low_bits = low_bits;
+    WorkerTeam team(1);
+    Weights weights = *Weights::Load(file, config, team, options);
+    return {MappedFile(), std::move(file), std::move(config), std::move(weights)};
+  };
+  const GoldenModel wide = load(LowBits::kWide), compact = load(LowBits::kCompact);
+  EXPECT_LT(compact.weights.packed_bytes(), wide.weights.packed_bytes() / 3 * 2);
+  const std::vector<TokenId> tokens = RandomHybrid::Text(4, 80);
+  const Outcome expected = Compute(wide, tokens, {}), outcome = Compute(compact, tokens, {});
+  EXPECT_TRUE(outcome.kv == expected.kv);
+  EXPECT_TRUE(SameBits(outcome.logits, expected.logits));
+  ExpectSameInEveryWay(compact, tokens, {});
 }
 
 }  // namespace

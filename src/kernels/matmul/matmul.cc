@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "kernels/compact/compact.h"
+#include "kernels/matmul/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/rotated/rotated.h"
 #include "kernels/simd/isa.h"

@@ -5,7 +5,7 @@
 #include <cstring>
 
 #include "base/check.h"
-#include "kernels/compact/compact.h"
+#include "kernels/matmul/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/rotated/rotated.h"
@@ -186,8 +186,8 @@ void PackPanels(const PackedMatrix& shape, std::span<const std::byte> file,
   KV_CHECK_EQ(packed.size(), panels * PackedPanelBytes(shape));
   for (uint32_t row = 0; row < rows; row += kPanelRows) {
     compact::PackPanel(shape,
-                     file.subspan(row * row_bytes, std::min(kPanelRows, rows - row) * row_bytes),
-                     &packed[row / kPanelRows * PackedPanelBytes(shape)]);
+                       file.subspan(row * row_bytes, std::min(kPanelRows, rows - row) * row_bytes),
+                       &packed[row / kPanelRows * PackedPanelBytes(shape)]);
   }
 }
 

@@ -1,4 +1,4 @@
-#include "kernels/compact/compact.h"
+#include "kernels/matmul/compact.h"
 
 #include <algorithm>
 #include <array>
@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "kernels/compact/layout.h"
+#include "kernels/matmul/compact_layout.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/iq3_grids.h"
 #include "kernels/weights/narrow_formats.h"
@@ -100,7 +100,7 @@ struct Grid {
   uint32_t count;
 };
 
-// The entries as words (layout.h), with symbol(digit) in place of each digit.
+// The entries as words (compact_layout.h), with symbol(digit) in place of each digit.
 template <typename Symbol>
 void AppendWords(const Grid& grid, const Symbol& symbol, std::vector<uint32_t>& words) {
   for (uint32_t digits : grid.entries) {
@@ -163,9 +163,10 @@ const BookLayout& LayoutOf(CodeBook book) { return kBookLayouts[NumberOf(book)];
 
 const Book& BookOf(CodeBook book) {
   static const std::vector<Book> kBooks = [] {
-    constexpr Grid kGrids[kBookCount] = {  // In the order of CodeBook.
-        {kIq1Grid, 3, 8},  {kIq1Grid, 3, 8},    {kIq2XxsGrid, 3, 8}, {kIq2XsGrid, 3, 8},
-        {kIq2SGrid, 3, 8}, {kIq3XxsGrid, 8, 4}, {kIq3SGrid, 8, 4}};
+    constexpr Grid kGrids[kBookCount] = {// In the order of CodeBook.
+                                         {kIq1Grid, 3, 8},   {kIq1Grid, 3, 8},  {kIq2XxsGrid, 3, 8},
+                                         {kIq2XsGrid, 3, 8}, {kIq2SGrid, 3, 8}, {kIq3XxsGrid, 8, 4},
+                                         {kIq3SGrid, 8, 4}};
     std::vector<Book> books;
     books.reserve(kBookCount);
     for (int i = 0; i < kBookCount; ++i) books.emplace_back(kBookLayouts[i], kGrids[i]);
@@ -228,7 +229,8 @@ std::span<std::byte> ThreadBuffer(size_t bytes) {
 }  // namespace
 
 size_t PanelBytes(const PackedMatrix& matrix) {
-  const size_t super_bytes = kHeaderBytes + size_t{kSuperBlocks} * LayoutOf(matrix.book).block_bytes;
+  const size_t super_bytes =
+      kHeaderBytes + size_t{kSuperBlocks} * LayoutOf(matrix.book).block_bytes;
   return (matrix.cols / kSuperCols * super_bytes + 63) / 64 * 64;
 }
 

@@ -1,5 +1,5 @@
 // The bytes of compact panels, and the functions that an instruction set may have for them. Like
-// matmul/layout.h, it has only data and functions with internal linkage. Internal to kernels/.
+// layout.h, it has only data and functions with internal linkage. Internal to kernels/.
 //
 // For each 256 columns, a panel has f16 d[16], and then for each 32-block:
 //   indices   u8 [entries][16]: the low bytes. A row has 4 entries of 8 values, or 8 entries of 4
@@ -10,8 +10,8 @@
 //
 // An index chooses a word of a table. Value i of an entry lies in byte i % 4 of its word; if there are
 // 8 values, the last four take the high nibbles.
-#ifndef KVASIR_KERNELS_COMPACT_LAYOUT_H_
-#define KVASIR_KERNELS_COMPACT_LAYOUT_H_
+#ifndef KVASIR_KERNELS_MATMUL_COMPACT_LAYOUT_H_
+#define KVASIR_KERNELS_MATMUL_COMPACT_LAYOUT_H_
 
 #include <stddef.h>
 #include <stdint.h>
@@ -66,7 +66,7 @@ using WidenFn = void (*)(const uint32_t* codes, const uint8_t* panel, uint32_t c
 using MultiplyFn = void (*)(const uint32_t* factors, const uint8_t* panel, uint32_t cols,
                             const uint8_t* records, float* sums);
 constexpr int kIq1Offset = 9;
-constexpr uint32_t kDirectRows = 4;  // With more, widening a panel once for all rows is as fast.
+constexpr uint32_t kDirectRows = 4;  // With more, widening a panel first is almost as fast.
 
 struct Kernels {
   WidenFn widen;
@@ -76,4 +76,4 @@ extern const Kernels kAvx2Kernels[kBookCount];
 
 }  // namespace kvasir::compact
 
-#endif  // KVASIR_KERNELS_COMPACT_LAYOUT_H_
+#endif  // KVASIR_KERNELS_MATMUL_COMPACT_LAYOUT_H_

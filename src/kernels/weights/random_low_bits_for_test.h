@@ -1,6 +1,6 @@
 // Random matrices in the formats that have a code book. For tests.
-#ifndef KVASIR_KERNELS_COMPACT_RANDOM_MATRIX_FOR_TEST_H_
-#define KVASIR_KERNELS_COMPACT_RANDOM_MATRIX_FOR_TEST_H_
+#ifndef KVASIR_KERNELS_WEIGHTS_RANDOM_LOW_BITS_FOR_TEST_H_
+#define KVASIR_KERNELS_WEIGHTS_RANDOM_LOW_BITS_FOR_TEST_H_
 
 #include <array>
 #include <cstddef>
@@ -45,4 +45,4 @@ inline LowBitMatrix RandomLowBitMatrix(uint32_t gguf_type, uint32_t rows, uint32
 
 }  // namespace kvasir
 
-#endif  // KVASIR_KERNELS_COMPACT_RANDOM_MATRIX_FOR_TEST_H_
+#endif  // KVASIR_KERNELS_WEIGHTS_RANDOM_LOW_BITS_FOR_TEST_H_

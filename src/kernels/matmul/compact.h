@@ -1,11 +1,11 @@
 // Compact panels: IQ1, IQ2 and IQ3 at about their size in the file. Internal to kernels/.
 //
-// They hold indices into the format's code book in place of 4-bit codes (layout.h). A product widens
-// one or two panels at a time, to the very bytes of matmul/layout.h, and hands these to the usual
+// They hold indices into the format's code book in place of 4-bit codes (compact_layout.h). A product
+// widens one or two panels at a time, to the very bytes of layout.h, and hands these to the usual
 // kernels. On x86, a few rows are multiplied without that step, with the same bits.
 // Thread: any.
-#ifndef KVASIR_KERNELS_COMPACT_COMPACT_H_
-#define KVASIR_KERNELS_COMPACT_COMPACT_H_
+#ifndef KVASIR_KERNELS_MATMUL_COMPACT_H_
+#define KVASIR_KERNELS_MATMUL_COMPACT_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -31,4 +31,4 @@ bool MultiplyDirectly(const PackedMatrix& w, const Activations& x, uint32_t pane
 
 }  // namespace kvasir::compact
 
-#endif  // KVASIR_KERNELS_COMPACT_COMPACT_H_
+#endif  // KVASIR_KERNELS_MATMUL_COMPACT_H_

@@ -6,10 +6,10 @@
 
 #include "base/huge_buffer.h"
 #include "base/rng.h"
-#include "kernels/compact/random_matrix_for_test.h"
 #include "kernels/matmul/matmul.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/narrow_formats.h"
+#include "kernels/weights/random_low_bits_for_test.h"
 
 namespace kvasir {
 namespace {

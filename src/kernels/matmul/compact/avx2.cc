@@ -4,7 +4,7 @@
 // The loads of indices and words limit the speed. A register holds four columns of eight rows.
 #include <immintrin.h>
 
-#include "kernels/compact/layout.h"
+#include "kernels/matmul/compact_layout.h"
 
 namespace kvasir::compact {
 namespace {
@@ -16,9 +16,7 @@ KV_INLINE __m256i Load256(const void* p) {
   return _mm256_loadu_si256(static_cast<const __m256i*>(p));
 }
 KV_INLINE void Store256(void* p, __m256i v) { _mm256_storeu_si256(static_cast<__m256i*>(p), v); }
-KV_INLINE __m256i Broadcast32(const void* p) {
-  return _mm256_broadcastd_epi32(_mm_loadu_si32(p));
-}
+KV_INLINE __m256i Broadcast32(const void* p) { return _mm256_broadcastd_epi32(_mm_loadu_si32(p)); }
 KV_INLINE __m256i Bytes(int value) { return _mm256_set1_epi8(static_cast<char>(value)); }
 
 // Makes the compiler compute x here. Otherwise it loads far ahead, and runs out of registers.
@@ -101,7 +99,8 @@ KV_INLINE __m256i WideScalesOf(const uint8_t* block) {
   const __m256i twice =
       kBook.scales == 2
           ? _mm256_srlv_epi64(_mm256_broadcastsi128_si256(Load128(nibbles)), __m256i{0, 0, 4, 4})
-          : _mm256_srlv_epi64(_mm256_broadcastq_epi64(_mm_loadu_si64(nibbles)), __m256i{0, 4, 0, 4});
+          : _mm256_srlv_epi64(_mm256_broadcastq_epi64(_mm_loadu_si64(nibbles)),
+                              __m256i{0, 4, 0, 4});
   return (_mm256_slli_epi16(twice, 1) & Bytes(30)) | Bytes(1);
 }
 
@@ -175,7 +174,8 @@ KV_INLINE void DotHalf(const uint32_t* table, const Indices<kBook>& indices, siz
       const auto product = [&](int g) {
         __m256i codes = Broadcast32(records + r * matmul::kRecordBytes + 8 * j + 4 * g);
         if constexpr (kBook.has_signs) {
-          codes = _mm256_sign_epi8(codes, line == 0 ? signs[g] : _mm256_add_epi8(signs[g], signs[g]));
+          codes =
+              _mm256_sign_epi8(codes, line == 0 ? signs[g] : _mm256_add_epi8(signs[g], signs[g]));
         }
         return _mm256_maddubs_epi16(factors.of[g], codes);
       };
@@ -273,7 +273,8 @@ constexpr Kernels kKernelsOf = {
 
 }  // namespace
 
-const Kernels kAvx2Kernels[kBookCount] = {kKernelsOf<0>, kKernelsOf<1>, kKernelsOf<2>, kKernelsOf<3>,
-                                          kKernelsOf<4>, kKernelsOf<5>, kKernelsOf<6>};
+const Kernels kAvx2Kernels[kBookCount] = {kKernelsOf<0>, kKernelsOf<1>, kKernelsOf<2>,
+                                          kKernelsOf<3>, kKernelsOf<4>, kKernelsOf<5>,
+                                          kKernelsOf<6>};
 
 }  // namespace kvasir::compact
