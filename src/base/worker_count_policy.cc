@@ -26,10 +26,12 @@ void WorkerCountPolicy::Observe(std::chrono::nanoseconds elapsed, std::chrono::n
     until_trial_ = pause_ = std::min<std::chrono::nanoseconds>(2 * pause_, kLongestPause);
   } else if (held_up) {
     count_ -= std::max(1, count_ / 4);
+    if (count_ == 1) has_collapsed_ = true;
     until_trial_ = pause_;
   } else {
     // After a trial that succeeded, the next one follows at once.
     if (before_trial > 0) pause_ = kFirstPause;
+    if (count_ == most_) has_collapsed_ = false;
     if (count_ == most_ || until_trial_.count() > 0) return;
     before_trial_ = count_;
     count_ = std::min(most_, count_ + std::max(1, count_ / 8));

@@ -31,6 +31,10 @@ class WorkerCountPolicy {
     return count_ == most_ && before_trial_ == 0 && until_calm_.count() <= 0;
   }
 
+  // True if shrinking has not helped down to one worker, and the team has not regained half its size.
+  // Another program may then hold a whole NUMA node, on which bound workers would wait.
+  bool needs_free_cores() const { return has_collapsed_ && count_ * 2 < most_; }
+
   // A run took `elapsed`. Its workers together waited `stalled` for workers that did not arrive,
   // and spent `lost` off their cores while they had work.
   void Observe(std::chrono::nanoseconds elapsed, std::chrono::nanoseconds stalled,
@@ -50,6 +54,7 @@ class WorkerCountPolicy {
   std::chrono::nanoseconds until_calm_ = kWindow;
   std::chrono::nanoseconds until_trial_{0};
   int before_trial_ = 0;  // The count to return to if this window is a trial, or else 0.
+  bool has_collapsed_ = false;  // The count has been 1 since it was last most_.
   std::chrono::nanoseconds pause_ = kFirstPause;
 };
 

@@ -55,6 +55,20 @@ TEST(WorkerCountPolicy, AThrottledTeamDoesNotSpendItsQuotaOnWaiting) {
   EXPECT_TRUE(policy.owns_cores());
 }
 
+TEST(WorkerCountPolicy, OnlyATeamThatFellToOneWorkerNeedsFreeCoresUntilHalfIsBack) {
+  WorkerCountPolicy policy(32);
+  for (int round = 0; round < 2; ++round) {
+    while (policy.count() > 1) {
+      ASSERT_FALSE(policy.needs_free_cores()) << policy.count();
+      Work(policy, 32, milliseconds(3), 0.9);
+    }
+    while (!policy.owns_cores()) {
+      ASSERT_EQ(policy.needs_free_cores(), policy.count() < 16) << policy.count();
+      Work(policy, 32, milliseconds(3), 0.0);
+    }
+  }
+}
+
 TEST(WorkerCountPolicy, AOneWorkerTeamStaysOne) {
   WorkerCountPolicy policy(1);
   policy.Observe(milliseconds(1000), milliseconds(1000), milliseconds(1000));

@@ -140,8 +140,8 @@ void WorkerTeam::RunErased(Entry entry, void* context, int workers) {
   active_ = static_cast<uint32_t>(workers);
   // A program for a few workers leaves them where the steps need them.
   const int spread = std::max(workers, policy_.count());
-  // Below half, other programs may hold a whole node, on which bound workers would wait.
-  bound_count_ = spread * 2 >= worker_count_ ? static_cast<uint32_t>(spread) : 0;
+  const bool is_bound = spread == worker_count_ || !policy_.needs_free_cores();
+  bound_count_ = is_bound ? static_cast<uint32_t>(spread) : 0;
   if (workers > 1) {
     entry_ = entry;
     context_ = context;

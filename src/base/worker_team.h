@@ -9,8 +9,8 @@
 // awake unless other processes take the cores; then fewer workers run (worker_count_policy.h).
 //
 // With NUMA nodes, the workers are numbered node by node and bound to their nodes; the caller only
-// during a program. A team that shrinks does so on every node. Below half its size it is not bound, so
-// that it finds the free cores. Nothing allocates after construction.
+// during a program. A team that shrinks does so on every node, and stays bound unless
+// WorkerCountPolicy::needs_free_cores(). Nothing allocates after construction.
 // Thread: Run by one thread at a time; Barrier and Claim only from inside its program.
 #ifndef KVASIR_BASE_WORKER_TEAM_H_
 #define KVASIR_BASE_WORKER_TEAM_H_

@@ -178,11 +178,11 @@ TEST(WorkerTeam, WorkersAreBoundNodeByNodeAndTheCallerOnlyInAProgram) {
   EXPECT_EQ(AllowedCpus(), cpus);
 }
 
-TEST(WorkerTeam, AShrinkingTeamStaysOnItsNodesDownToHalfItsSize) {
+TEST(WorkerTeam, AShrinkingTeamStaysOnItsNodesUntilOneWorkerIsLeft) {
   const std::vector<int> cpus = AllowedCpus();
   const auto team =
-      *WorkerTeam::Create(4, {{0, {cpus.front()}, {0, 1, 2}}, {1, {cpus.back()}, {1, 2, 2}}});
-  for (uint32_t count = 4; count > 1;) {
+      *WorkerTeam::Create(6, {{0, {cpus.front()}, {0, 1, 2}}, {1, {cpus.back()}, {1, 2, 2}}});
+  for (uint32_t count = 6; count > 1;) {
     count = static_cast<uint32_t>(team->elastic_count());
     team->RunElastic([&](int worker) {
       const bool is_first = static_cast<uint32_t>(worker) < count / 2;
