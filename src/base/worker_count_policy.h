@@ -53,7 +53,7 @@ class WorkerCountPolicy {
   std::chrono::nanoseconds lost_{0};
   std::chrono::nanoseconds until_calm_ = kWindow;
   std::chrono::nanoseconds until_trial_{0};
-  int before_trial_ = 0;  // The count to return to if this window is a trial, or else 0.
+  int before_trial_ = 0;        // The count to return to if this window is a trial, or else 0.
   bool has_collapsed_ = false;  // The count has been 1 since it was last most_.
   std::chrono::nanoseconds pause_ = kFirstPause;
 };

@@ -17,12 +17,28 @@ url=http://127.0.0.1:8080
 fact() { echo "fact $name.$1 $(echo "$2" | tr '\n' ' ')"; }
 ask() { echo "$1" >/tmp/ask && cat /tmp/answer; }
 
+step() {
+  wget -qO- --header 'Content-Type: application/json' $url/v1/completions \
+    --post-data "{\"prompt\": [$1], \"max_tokens\": 1, \"temperature\": 0, \"logprobs\": 2}"
+}
+workers() { wget -qO- $url/metrics | awk '/^kvasir_engine_workers/ { print $2 }'; }
+
 # watched PHASE TOKENS: a step with these tokens, and who has read which pages in it.
 watched() {
   ask watch
-  fact "$1_answer" "$(wget -qO- --header 'Content-Type: application/json' $url/v1/completions \
-    --post-data "{\"prompt\": [$2], \"max_tokens\": 1, \"temperature\": 0, \"logprobs\": 2}")"
+  fact "$1_answer" "$(step "$2")"
   fact "$1" "$(ask report)"
+}
+
+# shrunk COUNT: takes the workers' cores until at most so many are left, and watches a step of these.
+shrunk() {
+  ask contend >/dev/null
+  for token in $(seq "${1}00" "${1}19"); do
+    [ "$(workers)" -le "$1" ] && break
+    step "$token" >/dev/null
+  done
+  fact "shrunk_$1_workers" "$(workers)"
+  watched "shrunk_$1" 300
 }
 
 # run NAME LAUNCHER MODEL OPTION...
@@ -39,6 +55,7 @@ run() {
   fact interleaved "$(grep interleave:0-1 /proc/$server/numa_maps | head -n 3)"
   watched decode 300
   [ "$model" = small ] || watched prefill "$(seq -s , 400 412)"
+  [ "$name" != shrinking ] || { shrunk 6 && shrunk 3; }
   fact cpus "$(awk '/Cpus_allowed_list/ { print $2 }' /proc/$server/task/*/status)"
   fact workers "$(wget -qO- $url/metrics | awk '/^kvasir_engine_(max_)?workers/ { print $2 }')"
   kill -9 $server
@@ -48,6 +65,7 @@ run() {
 run experts "" experts
 run dense "" dense
 run auto "" small
+run shrinking "" small --threads 8
 run off "" small --numa off
 run cached "" small --numa distribute --cache-weights /tmp/weights
 # Without mbind, the weights cannot be exempt from the kernel's balancing, which moves them on a timer.

@@ -80,6 +80,15 @@ class TwoNodesTest(unittest.TestCase):
     def test_workers_that_wait_but_keep_their_cores_all_stay(self):
         self.assertEqual(self.facts["experts.workers"], "4 4")
 
+    def test_a_shrinking_pool_keeps_its_placement_and_its_answers(self):
+        expected = json.loads(self.facts["shrinking.decode_answer"])["choices"]
+        for most in (6, 3):
+            with self.subTest(most=most):
+                self.assertIn(int(self.facts[f"shrinking.shrunk_{most}_workers"]), range(2, most + 1))
+                # Of three workers, the two on one node also read a third of the other node's half.
+                self.assertGreaterEqual(self.local_share("shrinking", f"shrunk_{most}"), 0.8)
+                self.assertEqual(json.loads(self.facts[f"shrinking.shrunk_{most}_answer"])["choices"], expected)
+
     def test_off_places_nothing(self):
         self.assertEqual((self.bound_threads("off"), self.facts["off.interleaved"]), ([], ""))
 

@@ -3,6 +3,7 @@
 // It watches every buffer that asks for huge pages. The word "watch" in the FIFO /tmp/ask protects
 // them, so that the next access to each page faults on its reader's CPU. Any other word ends that.
 // /tmp/answer then has the counts as JSON. Physical addresses tell the nodes of the pages.
+// From the word "contend" to the next one, the workers lose their cores.
 #include <fcntl.h>
 #include <sched.h>
 #include <sys/mman.h>
@@ -11,6 +12,7 @@
 
 #include <array>
 #include <atomic>
+#include <chrono>
 #include <csignal>
 #include <cstdint>
 #include <ctime>
@@ -34,6 +36,7 @@ struct Buffer {
 
 std::array<Buffer, 64> all_buffers;
 std::atomic<size_t> buffer_count;
+std::atomic<bool> is_contended;
 
 std::span<Buffer> Buffers() { return {all_buffers.data(), buffer_count}; }
 
@@ -76,6 +79,7 @@ void Report(Buffer& buffer, std::ostream& out) {
 
 void Serve() {
   for (std::string word; std::ifstream("/tmp/ask") >> word;) {
+    is_contended = word == "contend";
     struct sigaction action = {};
     action.sa_sigaction = OnFault;
     action.sa_flags = SA_SIGINFO;
@@ -109,12 +113,20 @@ extern "C" int munmap(void* begin, size_t bytes) noexcept {
 }
 
 // The faults take the workers off their cores. A CPU clock that outruns the time hides that, so that
-// the team keeps its size.
+// the team keeps its size. Under contention it stands still, and the first worker to begin a step
+// keeps the others waiting.
 extern "C" int clock_gettime(clockid_t clock, timespec* time) noexcept {
   if (clock != CLOCK_THREAD_CPUTIME_ID)
     return static_cast<int>(syscall(SYS_clock_gettime, clock, time));
   thread_local time_t seconds = 0;
-  *time = {seconds += 1000, 0};
+  thread_local bool is_in_step = false;  // Workers read this clock before and after each step.
+  static std::atomic<bool> has_straggler;
+  is_in_step = !is_in_step;
+  if (is_contended && is_in_step && !has_straggler.exchange(true)) {
+    std::this_thread::sleep_for(std::chrono::seconds(1));
+    has_straggler = false;
+  }
+  *time = {seconds += is_contended ? 0 : 1000, 0};
   return 0;
 }
 // NOLINTEND(readability-inconsistent-declaration-parameter-name)
