@@ -33,7 +33,7 @@ watched() {
 # shrunk COUNT: takes the workers' cores until at most so many are left, and watches a step of these.
 shrunk() {
   ask contend >/dev/null
-  for token in $(seq "${1}00" "${1}19"); do
+  for token in $(seq "${1}70" "${1}89"); do
     [ "$(workers)" -le "$1" ] && break
     step "$token" >/dev/null
   done
@@ -55,7 +55,7 @@ run() {
   fact interleaved "$(grep interleave:0-1 /proc/$server/numa_maps | head -n 3)"
   watched decode 300
   [ "$model" = small ] || watched prefill "$(seq -s , 400 412)"
-  [ "$name" != shrinking ] || { shrunk 6 && shrunk 3; }
+  [ "$name" != shrinking ] || { shrunk 6 && shrunk 2; }
   fact cpus "$(awk '/Cpus_allowed_list/ { print $2 }' /proc/$server/task/*/status)"
   fact workers "$(wget -qO- $url/metrics | awk '/^kvasir_engine_(max_)?workers/ { print $2 }')"
   kill -9 $server

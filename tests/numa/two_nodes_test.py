@@ -82,12 +82,11 @@ class TwoNodesTest(unittest.TestCase):
 
     def test_a_shrinking_pool_keeps_its_placement_and_its_answers(self):
         expected = json.loads(self.facts["shrinking.decode_answer"])["choices"]
-        for most in (6, 3):
-            with self.subTest(most=most):
-                self.assertIn(int(self.facts[f"shrinking.shrunk_{most}_workers"]), range(2, most + 1))
-                # Of three workers, the two on one node also read a third of the other node's half.
-                self.assertGreaterEqual(self.local_share("shrinking", f"shrunk_{most}"), 0.8)
-                self.assertEqual(json.loads(self.facts[f"shrinking.shrunk_{most}_answer"])["choices"], expected)
+        for count in (6, 2):
+            with self.subTest(count=count):
+                self.assertEqual(int(self.facts[f"shrinking.shrunk_{count}_workers"]), count)
+                self.assertGreaterEqual(self.local_share("shrinking", f"shrunk_{count}"), 0.9)
+                self.assertEqual(json.loads(self.facts[f"shrinking.shrunk_{count}_answer"])["choices"], expected)
 
     def test_off_places_nothing(self):
         self.assertEqual((self.bound_threads("off"), self.facts["off.interleaved"]), ([], ""))
