@@ -80,6 +80,14 @@ class TwoNodesTest(unittest.TestCase):
     def test_workers_that_wait_but_keep_their_cores_all_stay(self):
         self.assertEqual(self.facts["experts.workers"], "4 4")
 
+    def test_a_shrinking_pool_keeps_its_placement_and_its_answers(self):
+        expected = json.loads(self.facts["shrinking.decode_answer"])["choices"]
+        for count in (6, 2):
+            with self.subTest(count=count):
+                self.assertEqual(int(self.facts[f"shrinking.shrunk_{count}_workers"]), count)
+                self.assertGreaterEqual(self.local_share("shrinking", f"shrunk_{count}"), 0.9)
+                self.assertEqual(json.loads(self.facts[f"shrinking.shrunk_{count}_answer"])["choices"], expected)
+
     def test_off_places_nothing(self):
         self.assertEqual((self.bound_threads("off"), self.facts["off.interleaved"]), ([], ""))
 

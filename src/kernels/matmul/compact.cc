@@ -3,45 +3,20 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
+#include <functional>
+#include <utility>
 #include <vector>
 
-#include "kernels/matmul/layout.h"
+#include "kernels/matmul/compact_layout.h"
+#include "kernels/simd/isa.h"
 #include "kernels/weights/iq3_grids.h"
 #include "kernels/weights/narrow_formats.h"
 #include "kernels/weights/narrow_grids.h"
 
-namespace kvasir {
+namespace kvasir::compact {
 namespace {
 
-// The wide formats all have this layout. A word of a line has the codes of 8 columns of one row.
-constexpr matmul::PanelLayout kWide =
-    matmul::kPanelLayouts.of[static_cast<size_t>(WeightFormat::kIQ_WIDE)];
-constexpr size_t kWideSuperBytes = kWide.header_bytes + matmul::kPairsPerHeader * kWide.pair_bytes;
-constexpr uint32_t kSuperCols = 256, kSuperBlocks = 8, kBlockWords = 64;
-constexpr uint32_t kSignBits = 0x88888888;
-constexpr size_t kScaleOfSuperBytes = 32;
-
-constexpr size_t WideLines(size_t block) {
-  return kWide.header_bytes + block / 2 * kWide.pair_bytes + block % 2 * kWide.line_bytes;
-}
-constexpr size_t WideScales(size_t block) {
-  return kWide.header_bytes + block / 2 * kWide.pair_bytes + kWide.scale_offset +
-         block % 2 * kWide.scale_bytes;
-}
-
-// Where the parts of a compact 32-block lie.
-struct BookLayout {
-  uint32_t entries;
-  uint32_t top_bits;
-  bool has_signs;
-  uint32_t scales;
-
-  constexpr size_t tops_at() const { return size_t{entries} * kPanelRows; }
-  constexpr size_t signs_at() const { return tops_at() + tops_at() * top_bits / 8; }
-  constexpr size_t scales_at() const { return signs_at() + (has_signs ? 64 : 0); }
-  constexpr size_t block_bytes() const { return scales_at() + size_t{8} * scales; }
-  constexpr size_t super_bytes() const { return kScaleOfSuperBytes + kSuperBlocks * block_bytes(); }
-};
+constexpr uint32_t kBlockWords = 64;  // In the lines of a wide 32-block.
 
 // Four rows of a line. Every architecture has such registers.
 using FourWords = uint32_t __attribute__((vector_size(16)));
@@ -54,7 +29,7 @@ inline void JoinIndices(const uint8_t* block, uint32_t e, uint16_t (&indices)[kP
   const uint32_t bit = e * kBook.top_bits;
   RowBytes low, top;
   std::memcpy(&low, block + e * kPanelRows, sizeof low);
-  std::memcpy(&top, block + kBook.tops_at() + bit / 8 * kPanelRows, sizeof top);
+  std::memcpy(&top, block + kBook.tops_at + bit / 8 * kPanelRows, sizeof top);
   top = top >> bit % 8 & uint8_t{(1U << kBook.top_bits) - 1};
   const RowBytes halves[] = {
       __builtin_shufflevector(low, top, 0, 16, 1, 17, 2, 18, 3, 19, 4, 20, 5, 21, 6, 22, 7, 23),
@@ -78,14 +53,14 @@ inline void WidenCodes(const uint32_t* words, const uint8_t* __restrict block,
 #pragma GCC unroll 4
   for (uint32_t row = 0; row < kPanelRows; row += 4) {
     FourWords signs = {};
-    if (kBook.has_signs) std::memcpy(&signs, block + kBook.signs_at() + 4 * row, sizeof signs);
+    if (kBook.has_signs) std::memcpy(&signs, block + kBook.signs_at + 4 * row, sizeof signs);
     const auto four = [&](uint32_t e) {
       return FourWords{entry(e, row), entry(e, row + 1), entry(e, row + 2), entry(e, row + 3)};
     };
 #pragma GCC unroll 4
     for (uint32_t j = 0; j < 4; ++j) {
       FourWords codes = kBook.entries == 4 ? four(j) : four(2 * j) | four(2 * j + 1) << 4;
-      codes |= signs << (3 - j) & kSignBits;
+      codes |= signs << j & kSignBits;
       std::memcpy(lines + 64 * j + 4 * row, &codes, sizeof codes);
     }
   }
@@ -106,88 +81,120 @@ inline void WidenScales(const uint8_t* __restrict nibbles, uint8_t* __restrict s
 template <BookLayout kBook>
 void WidenPanel(const uint32_t* words, const uint8_t* from, uint32_t cols, uint8_t* to) {
   for (uint32_t col = 0; col < cols; col += kSuperCols, to += kWideSuperBytes) {
-    std::memcpy(to, from, kScaleOfSuperBytes);
-    from += kScaleOfSuperBytes;
-    for (size_t block = 0; block < kSuperBlocks; ++block, from += kBook.block_bytes()) {
-      for (size_t at = 0; at < kBook.block_bytes(); at += 64) {
+    std::memcpy(to, from, kHeaderBytes);
+    from += kHeaderBytes;
+    for (size_t block = 0; block < kSuperBlocks; ++block, from += kBook.block_bytes) {
+      for (size_t at = 0; at < kBook.block_bytes; at += 64) {
         __builtin_prefetch(from + matmul::kNearBytes + at);
       }
       WidenCodes<kBook>(words, from, to + WideLines(block));
-      WidenScales<kBook>(from + kBook.scales_at(), to + WideScales(block));
+      WidenScales<kBook>(from + kBook.scales_at, to + WideScales(block));
     }
   }
 }
 
-// The entries of a code book as words of a line, and a hash table that finds their indices.
-class BookWords {
+// An entry of a grid has `count` digits in `base`.
+struct Grid {
+  std::span<const uint16_t> entries;
+  uint32_t base;
+  uint32_t count;
+};
+
+// The entries as words (compact_layout.h), with symbol(digit) in place of each digit.
+template <typename Symbol>
+void AppendWords(const Grid& grid, const Symbol& symbol, std::vector<uint32_t>& words) {
+  for (uint32_t digits : grid.entries) {
+    uint32_t word = 0;
+    for (uint32_t i = 0; i < grid.count; ++i, digits /= grid.base) {
+      word |= static_cast<uint32_t>(symbol(digits % grid.base)) << (i % 4 * 8 + i / 4 * 4);
+    }
+    words.push_back(word);
+  }
+}
+
+// The tables of a code book, and a hash table that finds the index of an entry.
+class Book {
  public:
-  // An entry of `grid` has `count` digits in `base`. Each row of `codes` adds one copy of the grid.
-  BookWords(std::span<const uint16_t> grid, uint32_t base, uint32_t count,
-            std::initializer_list<std::span<const uint8_t>> codes) {
-    for (const auto& code_of_digit : codes) {
-      for (uint32_t digits : grid) {
-        uint32_t word = 0;
-        for (uint32_t i = 0; i < count; ++i, digits /= base) {
-          word |= uint32_t{code_of_digit[digits % base]} << (i % 4 * 8 + i / 4 * 4);
-        }
-        words_.push_back(word);
-        slots_[SlotOf(word)] = static_cast<uint16_t>(words_.size());
+  Book(const BookLayout& layout, const Grid& grid) {
+    const int8_t* const values = TraitsOf(layout.wide).code_values;
+    if (layout.has_signs) {
+      AppendWords(grid, std::identity(), codes_);
+      const auto factor = [&](uint32_t code) {
+        return grid.count == 4 ? static_cast<uint32_t>(values[code]) : code;
+      };
+      AppendWords(grid, factor, factors_);
+    } else {
+      for (const auto& shifted : kIq1Codes) {
+        const auto code = [&](uint32_t digit) { return shifted[digit]; };
+        const auto factor = [&](uint32_t digit) { return (values[code(digit)] + kIq1Offset) / 2; };
+        AppendWords(grid, code, codes_);
+        AppendWords(grid, factor, factors_);
       }
+    }
+    for (size_t i = 0; i < codes_.size(); ++i) {
+      slots_[SlotOf(codes_[i])] = static_cast<uint16_t>(i + 1);
     }
   }
 
-  const uint32_t* words() const { return words_.data(); }
+  const uint32_t* codes() const { return codes_.data(); }
+  const uint32_t* factors() const { return factors_.data(); }
   // Only the zeros that fill up a panel may be in no book. They get the index 0, and keep the scale 0.
-  uint32_t IndexOf(uint32_t word) const { return std::max<uint32_t>(slots_[SlotOf(word)], 1) - 1; }
+  uint32_t IndexOf(uint32_t codes) const {
+    return std::max<uint32_t>(slots_[SlotOf(codes)], 1) - 1;
+  }
 
  private:
   static constexpr uint32_t kSlotBits = 14;
 
   size_t SlotOf(uint32_t word) const {
     size_t slot = word * 0x9E3779B1U >> (32 - kSlotBits);
-    while (slots_[slot] != 0 && words_[slots_[slot] - 1] != word) slot = (slot + 1) % slots_.size();
+    while (slots_[slot] != 0 && codes_[slots_[slot] - 1] != word) slot = (slot + 1) % slots_.size();
     return slot;
   }
 
-  std::vector<uint32_t> words_;
+  std::vector<uint32_t> codes_;
+  std::vector<uint32_t> factors_;
   std::vector<uint16_t> slots_ = std::vector<uint16_t>(1U << kSlotBits);  // An index plus 1, or 0.
 };
 
-struct Book {
-  BookLayout layout;
-  void (*widen)(const uint32_t* words, const uint8_t* from, uint32_t cols, uint8_t* to);
-  BookWords words;
-};
+size_t NumberOf(CodeBook book) { return static_cast<size_t>(book) - 1; }
 
-template <BookLayout kBook>
-Book MakeBook(BookWords words) {
-  return {kBook, WidenPanel<kBook>, std::move(words)};
+const BookLayout& LayoutOf(CodeBook book) { return kBookLayouts[NumberOf(book)]; }
+
+const Book& BookOf(CodeBook book) {
+  static const std::vector<Book> kBooks = [] {
+    constexpr Grid kGrids[kBookCount] = {// In the order of CodeBook.
+                                         {kIq1Grid, 3, 8},   {kIq1Grid, 3, 8},  {kIq2XxsGrid, 3, 8},
+                                         {kIq2XsGrid, 3, 8}, {kIq2SGrid, 3, 8}, {kIq3XxsGrid, 8, 4},
+                                         {kIq3SGrid, 8, 4}};
+    std::vector<Book> books;
+    books.reserve(kBookCount);
+    for (int i = 0; i < kBookCount; ++i) books.emplace_back(kBookLayouts[i], kGrids[i]);
+    return books;
+  }();
+  return kBooks.at(NumberOf(book));
 }
 
-const Book& BookOf(const PackedMatrix& matrix) {
-  // In the order of CodeBook. The twelfth bit of IQ1's index chooses the shift.
-  static const std::array<Book, 7> kBooks = [] {
-    constexpr uint8_t kDigits[] = {0, 1, 2, 3, 4, 5, 6, 7};
-    const BookWords iq1(kIq1Grid, 3, 8, {kIq1Codes[0], kIq1Codes[1]});
-    return std::array{MakeBook<BookLayout{4, 4, false, 1}>(iq1),
-                      MakeBook<BookLayout{4, 4, false, 2}>(iq1),
-                      MakeBook<BookLayout{4, 0, true, 1}>({kIq2XxsGrid, 3, 8, {kDigits}}),
-                      MakeBook<BookLayout{4, 2, true, 2}>({kIq2XsGrid, 3, 8, {kDigits}}),
-                      MakeBook<BookLayout{4, 2, true, 2}>({kIq2SGrid, 3, 8, {kDigits}}),
-                      MakeBook<BookLayout{8, 0, true, 1}>({kIq3XxsGrid, 8, 4, {kDigits}}),
-                      MakeBook<BookLayout{8, 1, true, 1}>({kIq3SGrid, 8, 4, {kDigits}})};
-  }();
-  return kBooks.at(static_cast<size_t>(matrix.book) - 1);
+template <size_t... kNumbers>
+constexpr std::array<Kernels, kBookCount> PortableKernels(std::index_sequence<kNumbers...>) {
+  return {Kernels{WidenPanel<kBookLayouts[kNumbers]>, {}}...};
+}
+
+const Kernels& KernelsOf(CodeBook book) {
+#if defined(__x86_64__)
+  if (ActiveIsa() != Isa::kScalar) return kAvx2Kernels[NumberOf(book)];
+#endif
+  static constexpr auto kPortable = PortableKernels(std::make_index_sequence<kBookCount>());
+  return kPortable[NumberOf(book)];
 }
 
 // The opposite of WidenCodes and WidenScales. REQUIRES: `block` is zero.
-void PackCompactBlock(const Book& book, const uint8_t* lines, const uint8_t* scales,
-                      uint8_t* block) {
-  const BookLayout& layout = book.layout;
+void PackBlock(const BookLayout& layout, const Book& book, const uint8_t* lines,
+               const uint8_t* scales, uint8_t* block) {
   const auto put = [&](uint32_t e, uint32_t row, uint32_t word) {
-    const uint32_t index = book.words.IndexOf(word), bit = e * layout.top_bits;
+    const uint32_t index = book.IndexOf(word), bit = e * layout.top_bits;
     block[e * kPanelRows + row] = static_cast<uint8_t>(index);
-    block[layout.tops_at() + bit / 8 * kPanelRows + row] |=
+    block[layout.tops_at + bit / 8 * kPanelRows + row] |=
         static_cast<uint8_t>(index >> 8 << bit % 8);
   };
   uint32_t signs[kPanelRows] = {};
@@ -195,7 +202,7 @@ void PackCompactBlock(const Book& book, const uint8_t* lines, const uint8_t* sca
     const uint32_t j = i / kPanelRows, row = i % kPanelRows;
     uint32_t word = 0;
     std::memcpy(&word, lines + 4 * i, sizeof word);
-    signs[row] |= (word & kSignBits) >> (3 - j);
+    signs[row] |= (word & kSignBits) >> j;
     if (layout.entries == 4) {
       put(j, row, layout.has_signs ? word & ~kSignBits : word);
     } else {
@@ -203,9 +210,9 @@ void PackCompactBlock(const Book& book, const uint8_t* lines, const uint8_t* sca
       put(2 * j + 1, row, word >> 4 & 0x07070707);
     }
   }
-  if (layout.has_signs) std::memcpy(block + layout.signs_at(), signs, sizeof signs);
+  if (layout.has_signs) std::memcpy(block + layout.signs_at, signs, sizeof signs);
   for (uint32_t i = 0, count = 8 * layout.scales; i < count; ++i) {
-    block[layout.scales_at() + i] =
+    block[layout.scales_at + i] =
         static_cast<uint8_t>(scales[i] >> 1 | scales[count + i] >> 1 << 4);
   }
 }
@@ -221,49 +228,66 @@ std::span<std::byte> ThreadBuffer(size_t bytes) {
 
 }  // namespace
 
-CodeBook CodeBookOf(WeightFormat format, const NarrowFormat* narrow) {
-  constexpr std::string_view kNames[] = {"IQ1_S", "IQ1_M",   "IQ2_XXS", "IQ2_XS",
-                                         "IQ2_S", "IQ3_XXS", "IQ3_S"};  // In the order of CodeBook.
-  const auto* const found =
-      std::ranges::find(kNames, narrow != nullptr ? narrow->name : TraitsOf(format).name);
-  return found == std::end(kNames) ? CodeBook::kNone : static_cast<CodeBook>(found - kNames + 1);
+size_t PanelBytes(const PackedMatrix& matrix) {
+  const size_t super_bytes =
+      kHeaderBytes + size_t{kSuperBlocks} * LayoutOf(matrix.book).block_bytes;
+  return (matrix.cols / kSuperCols * super_bytes + 63) / 64 * 64;
 }
 
-size_t CompactPanelBytes(const PackedMatrix& matrix) {
-  return (matrix.cols / kSuperCols * BookOf(matrix).layout.super_bytes() + 63) / 64 * 64;
-}
-
-void PackCompactPanel(const PackedMatrix& matrix, std::span<const std::byte> file_rows,
-                      std::byte* panel) {
-  const Book& book = BookOf(matrix);
+void PackPanel(const PackedMatrix& matrix, std::span<const std::byte> file_rows, std::byte* panel) {
+  const BookLayout& layout = LayoutOf(matrix.book);
+  const Book& book = BookOf(matrix.book);
   const std::span<std::byte> wide = ThreadBuffer(PackedPanelBytes(matrix.format, matrix.cols));
   const auto rows =
       static_cast<uint32_t>(file_rows.size() / FileRowBytes(matrix.format, matrix.cols));
   PackPanels(matrix.format, file_rows, rows, matrix.cols, 0, 1, wide);
-  std::memset(panel, 0, CompactPanelBytes(matrix));
+  std::memset(panel, 0, PanelBytes(matrix));
   const auto* from = reinterpret_cast<const uint8_t*>(wide.data());
   auto* to = reinterpret_cast<uint8_t*>(panel);
   for (uint32_t col = 0; col < matrix.cols; col += kSuperCols, from += kWideSuperBytes) {
-    std::memcpy(to, from, kScaleOfSuperBytes);
-    to += kScaleOfSuperBytes;
-    for (size_t block = 0; block < kSuperBlocks; ++block, to += book.layout.block_bytes()) {
-      PackCompactBlock(book, from + WideLines(block), from + WideScales(block), to);
+    std::memcpy(to, from, kHeaderBytes);
+    to += kHeaderBytes;
+    for (size_t block = 0; block < kSuperBlocks; ++block, to += layout.block_bytes) {
+      PackBlock(layout, book, from + WideLines(block), from + WideScales(block), to);
     }
   }
 }
 
 PackedMatrix WidenPanels(const PackedMatrix& matrix, uint32_t begin, uint32_t end) {
-  const Book& book = BookOf(matrix);
-  const size_t from_bytes = CompactPanelBytes(matrix);
+  const WidenFn widen = KernelsOf(matrix.book).widen;
+  const uint32_t* const codes = BookOf(matrix.book).codes();
+  const size_t from_bytes = PanelBytes(matrix);
   const size_t to_bytes = matrix.cols / kSuperCols * kWideSuperBytes;
   std::byte* const wide = ThreadBuffer((end - begin) * to_bytes).data();
   for (uint32_t panel = begin; panel < end; ++panel) {
-    book.widen(book.words.words(),
-               reinterpret_cast<const uint8_t*>(matrix.bytes + panel * from_bytes), matrix.cols,
-               reinterpret_cast<uint8_t*>(wide + (panel - begin) * to_bytes));
+    widen(codes, reinterpret_cast<const uint8_t*>(matrix.bytes + panel * from_bytes), matrix.cols,
+          reinterpret_cast<uint8_t*>(wide + (panel - begin) * to_bytes));
   }
   const uint32_t rows = std::min(matrix.rows, end * kPanelRows) - begin * kPanelRows;
   return {matrix.format, rows, matrix.cols, wide};
 }
 
-}  // namespace kvasir
+bool MultiplyDirectly(const PackedMatrix& w, const Activations& x, uint32_t panel_begin,
+                      uint32_t panel_end, Store store, float* out, size_t out_stride) {
+  static_assert(kDirectRows <= matmul::kFewRowsTile);  // The rows are one tile.
+  if (x.rows == 0 || x.rows > kDirectRows) return false;
+  const MultiplyFn multiply = KernelsOf(w.book).multiply[x.rows - 1];
+  if (multiply == nullptr) return false;
+  const uint32_t* const factors = BookOf(w.book).factors();
+  const size_t panel_bytes = PanelBytes(w);
+  for (uint32_t panel = panel_begin; panel < panel_end; ++panel) {
+    float sums[kDirectRows * kPanelRows];
+    multiply(factors, reinterpret_cast<const uint8_t*>(w.bytes + panel * panel_bytes), w.cols,
+             reinterpret_cast<const uint8_t*>(x.quantized), sums);
+    const size_t first = size_t{panel} * kPanelRows;
+    const size_t lanes = std::min<size_t>(kPanelRows, w.rows - first);
+    for (size_t row = 0; row < x.rows; ++row) {
+      float* const own = out + row * out_stride + first;
+      const float* const sum = sums + row * kPanelRows;
+      for (size_t i = 0; i < lanes; ++i) own[i] = store == Store::kAdd ? own[i] + sum[i] : sum[i];
+    }
+  }
+  return true;
+}
+
+}  // namespace kvasir::compact
