@@ -6,4 +6,4 @@ kvasir_module(text DEPS base gguf LIBS PkgConfig::PCRE2 PkgConfig::UTF8PROC PkgC
     GrammarLimits.WorkThatMultiplies* GrammarLimits.ThousandsOfAlternatives*
     *.RandomSchemasAllowExactly* *.TextWithoutToolsIsUnchanged *.EverySyntaxKeepsValidValues
     TextWindow.KeepsTheTokensOfTheWholeText HistoryFit.EveryTemplateShows* *.ManyMessagesRenderInLinearTime)
-kvasir_optimize_folders(-O1 chat)
+kvasir_optimize_folders(-O1 chat go_template)
