@@ -356,7 +356,7 @@ class ChatCommand : public Command {
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
     StatusOr<ChatPrompt> prompt =
-        ChatPrompt::Create(model.text(), template_path_, thinking_.Defaults());
+        ChatPrompt::Create(model.text(), flags_.preset, template_path_, thinking_.Defaults());
     if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.shown());
     prompt->TruncateTo(model.context_tokens(), max_tokens_);
     conversation.Configure(*std::move(prompt), std::move(options));

@@ -11,6 +11,7 @@
 #include "gguf/file.h"
 #include "image/decode.h"
 #include "io/text_file.h"
+#include "text/chat/template_choice.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -63,22 +64,23 @@ StatusOr<std::string> ReadChatTemplate(const std::string& template_path) {
   return source;
 }
 
-StatusOr<ChatTemplate> LoadChatTemplate(const TextModel& text, const std::string& template_path) {
-  std::optional<std::string> source = text.chat_template();
+StatusOr<ModelTemplates> LoadChatTemplate(const TextModel& text, const ModelPreset& preset,
+                                          const std::string& template_path) {
+  std::string source;
   if (!template_path.empty()) {
     KV_ASSIGN_OR_RETURN(source, ReadChatTemplate(template_path));
   }
-  if (!source) return InvalidArgument("has no chat template; give one as a Jinja file");
-  StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(*source, text.bos_text(), text.eos_text());
-  if (parsed.ok()) return parsed;
-  return TemplateProblem(parsed.status(), "its chat template");
+  KV_ASSIGN_OR_RETURN(ModelTemplates chosen, LoadTemplates(text, preset, source));
+  if (chosen.chat.has_value()) return chosen;
+  if (!chosen.problem.ok()) return TemplateProblem(chosen.problem, "its chat template");
+  return InvalidArgument("has no chat template; give one as a Jinja file");
 }
 
-StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const std::string& template_path,
-                                        ChatDefaults defaults) {
-  KV_ASSIGN_OR_RETURN(ChatTemplate parsed, LoadChatTemplate(text, template_path));
-  parsed.set_defaults(std::move(defaults));
-  return ChatPrompt(text, std::move(parsed));
+StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const ModelPreset& preset,
+                                        const std::string& template_path, ChatDefaults defaults) {
+  KV_ASSIGN_OR_RETURN(ModelTemplates chosen, LoadChatTemplate(text, preset, template_path));
+  chosen.chat->set_defaults(std::move(defaults));
+  return ChatPrompt(text, *std::move(chosen.chat), chosen.examples);
 }
 
 StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
@@ -94,7 +96,7 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
                                 {"content", Value::String(content, false)}}));
   }
   ChatInput input;
-  input.messages = Value::Sequence(std::move(list));
+  input.messages = WithExamples(Value::Sequence(std::move(list)), examples_);
   input.now = LocalTimeNow();
   PromptOptions options = {.places = places};
   std::optional<ImageReader> reader;

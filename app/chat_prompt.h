@@ -20,6 +20,7 @@
 #include "hub/model_source.h"
 #include "request/chat_images.h"
 #include "request/prompt.h"
+#include "server/model/model_templates.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
@@ -43,9 +44,10 @@ std::tm LocalTimeNow();
 // bad input, not as a fault of the machine.
 Status TemplateProblem(const Status& status, std::string_view prefix);
 
-// The template in the file `template_path` or, when that is empty, the model's own.
+// The template in the file `template_path` or, when that is empty, the model's own. `chat` is set.
 // kInvalidArgument when the model has none, or when it does not parse (naming the file, if any).
-StatusOr<ChatTemplate> LoadChatTemplate(const TextModel& text, const std::string& template_path);
+StatusOr<ModelTemplates> LoadChatTemplate(const TextModel& text, const ModelPreset& preset,
+                                          const std::string& template_path);
 
 // The text of a template that parses, for a caller that wants a file's mistakes before it has a model.
 StatusOr<std::string> ReadChatTemplate(const std::string& template_path);
@@ -53,8 +55,8 @@ StatusOr<std::string> ReadChatTemplate(const std::string& template_path);
 class ChatPrompt {
  public:
   // As LoadChatTemplate. `text` must outlive it.
-  static StatusOr<ChatPrompt> Create(const TextModel& text, const std::string& template_path,
-                                     ChatDefaults defaults);
+  static StatusOr<ChatPrompt> Create(const TextModel& text, const ModelPreset& preset,
+                                     const std::string& template_path, ChatDefaults defaults);
 
   // From now on, prompts lose their oldest turns as TruncateChat decides.
   void TruncateTo(uint32_t context_tokens, std::optional<uint32_t> max_tokens) {
@@ -73,8 +75,8 @@ class ChatPrompt {
                                     bool foresees_cuts) const;
 
  private:
-  ChatPrompt(const TextModel& text, ChatTemplate chat_template)
-      : text_(&text), template_(std::move(chat_template)) {}
+  ChatPrompt(const TextModel& text, ChatTemplate chat_template, jinja::Value examples)
+      : text_(&text), template_(std::move(chat_template)), examples_(std::move(examples)) {}
 
   StatusOr<RenderedChat> Render(std::span<const ChatMessage> messages, WantedPlaces places,
                                 size_t* dropped_count = nullptr) const;
@@ -82,6 +84,7 @@ class ChatPrompt {
 
   const TextModel* text_;
   ChatTemplate template_;
+  jinja::Value examples_;  // As in ModelTemplates.
   std::optional<uint32_t> context_tokens_;
   std::optional<uint32_t> max_tokens_;
 };

@@ -12,6 +12,7 @@
 #include "model/config/report.h"
 #include "server/model/model_path.h"
 #include "server/model/model_room.h"
+#include "server/model/model_templates.h"
 #include "server/server_config.h"
 #include "text/chat/chat_template.h"
 
@@ -100,6 +101,16 @@ class InspectCommand : public Command {
         fmt::format("; experts are mapped, with {} of disk space", ShownBytes(disk_bytes));
   }
 
+  void AddTemplateChoice(const GgufFile& gguf, ModelReport& report) const {
+    const StatusOr<ModelTemplates> chosen = PreviewTemplates(gguf, model_.preset, "");
+    report.template_problem = MessageOf(chosen.ok() ? chosen->problem : chosen.status());
+    if (!chosen.ok()) return;
+    report.template_choice = chosen->choice;
+    if (!chosen->chat.has_value()) return;
+    report.chat_template = chosen->chat->source();
+    report.tool_arguments = NameOf(chosen->chat->tool_argument_form());
+  }
+
   StatusOr<ModelReport> Report(const ModelSource& source) const {
     const GgufFile& gguf = source.gguf();
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
@@ -118,14 +129,7 @@ class InspectCommand : public Command {
         report.tokenizer_problem = MessageOf(text.status());
       }
     }
-    if (report.chat_template.has_value()) {
-      const auto parsed = ChatTemplate::Parse(*report.chat_template);
-      if (parsed.ok()) {
-        report.tool_arguments = NameOf(parsed->tool_argument_form());
-      } else {
-        report.template_problem = MessageOf(parsed.status());
-      }
-    }
+    if (report.tokenizer.has_value()) AddTemplateChoice(gguf, report);
     if (report.has_model()) AddMemoryPlan(source, report);
     return report;
   }

@@ -19,6 +19,7 @@
 #include "cli/output.h"
 #include "io/hub_access.h"
 #include "server/model/model_flags.h"
+#include "server/model/model_templates.h"
 #include "server/store_flags.h"
 #include "store/disk/kv_by_model.h"
 
@@ -66,6 +67,9 @@ struct KeptFiles {
   Status Read() {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
     models = ScanCatalog({ModelsFolder(models_dir), hub.cache, OllamaStores()});
+    for (LocalModel& model : models) {
+      if (model.problem.ok()) model.problem = CheckTemplates(model.files, /*own_source=*/"");
+    }
     if (kv_disk == "auto") {
       kv_directory = DefaultKvDirectory();
     } else if (kv_disk != "off") {

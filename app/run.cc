@@ -225,7 +225,8 @@ class RunCommand : public Command {
     }
     // Another question about the files needs a checkpoint at their end.
     const bool marks_files = places != WantedPlaces::kNone && !files_.empty();
-    const bool has_template = text.chat_template().has_value() || !template_path_.empty();
+    const bool has_template = text.chat_template().has_value() || !template_path_.empty() ||
+                              !flags_.preset.go_template.empty();
     if (raw_ || !has_template) {
       if (!system_.empty() || !images_.empty()) {
         return InvalidArgument("{}: {} needs a chat template, and this model has none",
@@ -239,8 +240,9 @@ class RunCommand : public Command {
       }
       return prompt;
     }
-    KV_ASSIGN_OR_RETURN(const ChatPrompt chat,
-                        ChatPrompt::Create(text, template_path_, thinking_.Defaults()));
+    KV_ASSIGN_OR_RETURN(
+        const ChatPrompt chat,
+        ChatPrompt::Create(text, flags_.preset, template_path_, thinking_.Defaults()));
     std::vector<ChatMessage> messages;
     const std::string& system = system_.empty() ? flags_.preset.system : system_;
     if (!system.empty()) messages.push_back({"system", system});

@@ -49,7 +49,7 @@ class TemplateCommand : public Command {
     }
     KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextModel> text, LoadTextModel(model_));
-    StatusOr<ChatTemplate> parsed = LoadChatTemplate(*text, template_path_);
+    const StatusOr<ModelTemplates> parsed = LoadChatTemplate(*text, model_.preset, template_path_);
     if (!parsed.ok()) {
       return template_path_.empty() ? WithPrefix(parsed.status(), model_.shown()) : parsed.status();
     }
@@ -58,7 +58,7 @@ class TemplateCommand : public Command {
     if (!now_.empty()) {
       KV_ASSIGN_OR_RETURN(input.now, ParseIsoTime(now_));
     }
-    const StatusOr<TracedText> prompt = parsed->Render(input);
+    const StatusOr<TracedText> prompt = parsed->chat->Render(input);
     if (!prompt.ok()) return TemplateProblem(prompt.status(), SourceOf(prompt.status()));
     Write(stdout, prompt->view());
     return kExitOk;

@@ -1,5 +1,6 @@
 """The real Ollama, from PATH: offline, on a loopback port and in a folder of its own. For tests and benchmarks."""
 
+import http.client
 import json
 import os
 import pathlib
@@ -50,6 +51,16 @@ class RealOllama:
         done = self.command(self.port, "create", name, "-f", str(self.folder / "Modelfile"))
         if name not in self.names():
             raise RuntimeError(f"ollama create: {done.stderr}")
+
+    def post(self, path: str, body: bytes) -> tuple[int, bytes]:
+        """The status and the body of the reply. A request must name no model that the store lacks, except to create it."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=300)
+        try:
+            connection.request("POST", path, body)
+            reply = connection.getresponse()
+            return reply.status, reply.read()
+        finally:
+            connection.close()
 
     def names(self) -> list[str]:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(self.url + "/api/tags") as reply:

@@ -25,6 +25,7 @@ SchemaContext ServedModel::schema_context() const {
       !chat_template.has_value() || chat_template->source().find("developer") == std::string::npos;
   context.grammars = grammars.get();
   context.sees_images = sees_images();
+  context.other_roles = takes_other_roles;
   return context;
 }
 

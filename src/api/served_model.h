@@ -39,6 +39,10 @@ inline constexpr const char* kEncoderPaths[] = {"/v1/embeddings", "/v1/rerank", 
 struct ServedModel {
   const TextModel* text = nullptr;
   std::optional<ChatTemplate> chat_template;  // nullopt: chat is refused.
+  // A Go template for requests that `chat_template` cannot serve (prompt/request_template.h), or null.
+  std::shared_ptr<const ChatTemplate> spare_template;
+  jinja::Value examples;           // Messages that begin every chat, or undefined.
+  bool takes_other_roles = false;  // In every protocol, and wherever its template writes them.
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
   StatusOr<DecisionHead> decisions = InvalidArgument("it is no chat model");
   RequestEngine* request_engine = nullptr;
@@ -77,6 +81,10 @@ struct ServedModel {
   RequestEngine& any_engine() const { return *request_engine; }
   bool sees_images() const {
     return chat_template.has_value() && ShowsImages(*chat_template, text->images());
+  }
+  // REQUIRES: MakePrompt has succeeded for `input`.
+  const ChatTemplate& TemplateOf(const ChatPromptInput& input) const {
+    return input.own_template != nullptr ? *input.own_template : *chat_template;
   }
   SchemaContext schema_context() const;
   // To how many tokens a prompt without an answer is cut; nullopt if the request cuts none.

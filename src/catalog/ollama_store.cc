@@ -56,27 +56,36 @@ StatusOr<Json> OllamaObject(const std::string& text, std::string_view what) {
   return json;
 }
 
+// `config` is the manifest's entry for the model's settings. Nothing else of them is needed.
+bool NamesRenderer(const std::filesystem::path& store, const Json& config) {
+  const StatusOr<std::string> path = OllamaBlob(store, TextMember(config, "digest"));
+  if (!path.ok()) return false;
+  const std::string text = ReadBinary(*path, kMaxOllamaTextBytes).value_or("");
+  return !TextMember(OllamaObject(text, "config").value_or(Json()), "renderer").empty();
+}
+
 Status ReadOllamaManifest(const std::filesystem::path& store, const std::string& text,
                           LocalModel* model) {
   KV_ASSIGN_OR_RETURN(const Json manifest, OllamaObject(text, "manifest"));
   const std::map<std::string_view, std::string*> places = {
       {"model", &model->files.path},
       {"projector", &model->files.encoder},
+      {"template", &model->files.preset.go_template},
+      {"messages", &model->files.preset.messages},
       {"system", &model->files.preset.system},
       {"params", &model->files.preset.parameters}};
   for (const Json& layer : manifest.value("layers", Json())) {
     std::string kind = TextMember(layer, "mediaType");
     if (kind.starts_with(kOllamaLayerType)) kind.erase(0, kOllamaLayerType.size());
-    if (kind == "adapter" || kind == "messages") {
+    if (kind == "adapter") {
       return Unimplemented(
-          "its '{}' layer is not supported, and its answers would differ without it; create the "
-          "model without {}",
-          kind, kind == "adapter" ? "ADAPTER" : "MESSAGE");
+          "its 'adapter' layer is not supported, and its answers would differ without it; create "
+          "the model without ADAPTER");
     }
     const auto place = places.find(kind);
     if (place == places.end()) continue;
     KV_ASSIGN_OR_RETURN(const std::string path, OllamaBlob(store, TextMember(layer, "digest")));
-    const bool is_text = kind == "system" || kind == "params";
+    const bool is_text = kind != "model" && kind != "projector";
     KV_ASSIGN_OR_RETURN(*place->second, is_text ? ReadBinary(path, kMaxOllamaTextBytes) : path);
   }
   if (model->files.path.empty()) {
@@ -87,6 +96,8 @@ Status ReadOllamaManifest(const std::filesystem::path& store, const std::string&
   std::error_code error;
   model->bytes = std::filesystem::file_size(model->place, error);
   model->files.preset.system = RepairUtf8(model->files.preset.system);
+  model->files.preset.go_template = RepairUtf8(model->files.preset.go_template);
+  model->files.preset.has_renderer = NamesRenderer(store, manifest.value("config", Json()));
   if (model->files.preset.parameters.empty()) return OkStatus();
   return OllamaObject(model->files.preset.parameters, "'params' layer").status();
 }

@@ -46,6 +46,7 @@ Json WholeCardOf(const Json& entry) {
                {"embedding_length", 0U},
                {"capabilities", Json::array({"completion"})},
                {"system", ""},
+               {"template", ""},
                {"parameters", Json::object()}};
   const Json given = entry.value(kCardMember, Json());
   for (const auto& [name, value] : card.items()) {
@@ -114,6 +115,7 @@ std::string FormatOllamaShow(const Json& entry) {
                 {"tensors", Json::array()},
                 {"capabilities", card["capabilities"]},
                 {"modified_at", FormatUtcTime(card["modified"])}};
+  if (card["template"] != "") shown["template"] = card["template"];  // It makes the prompts.
   if (!parameters.empty()) shown["parameters"] = parameters;
   if (!system.empty()) shown["system"] = system;
   return DumpJson(shown);

@@ -35,6 +35,9 @@ struct ModelPreset {
   std::string digest;      // The manifest's SHA-256. Empty: the model is not Ollama's.
   std::string system;      // For chats that do not begin with a system message.
   std::string parameters;  // A JSON object, or empty.
+  std::string go_template;
+  std::string messages;       // A JSON array that begins every chat, or empty.
+  bool has_renderer = false;  // Ollama makes its prompts with built-in code, not with the template.
 
   bool is_ollamas() const { return !digest.empty(); }
 };

@@ -8,6 +8,7 @@
 #include <cstdint>
 #include <functional>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 #include <vector>
@@ -56,6 +57,7 @@ struct SchemaContext {
   bool has_seed = false;                   // These two have one for requests without their own.
   std::vector<std::string> stops = {};     // For requests that have none.
   bool thinks = false;                     // The chat template has markers for reasoning.
+  bool other_roles = false;                // As in ChatPromptInput.
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
@@ -134,6 +136,12 @@ struct ChatPromptInput {
   bool continue_final_message = false;
   // Set for a prompt that is no part of a chat. These tokens of earlier requests go before it.
   std::optional<std::vector<TokenId>> earlier_tokens;
+  bool other_roles = false;  // The reader accepts any role, and MakePrompt asks the template.
+  std::string go_template;   // The request's own, or empty.
+  // MakePrompt sets these: the template if it is not the model's usual one, and that the messages
+  // have the model's system text and examples.
+  std::shared_ptr<const ChatTemplate> own_template;
+  bool has_preset = false;
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };
 

@@ -316,9 +316,7 @@ read
 
 [ollama_generate]
 read
-  prompt suffix system context raw images
-refused: a Go template per request (start the server with --chat-template)
-  template
+  prompt suffix system context raw images template
 refused: generating images
   width height steps
 

@@ -14,6 +14,7 @@
 #include "model/config/quantize_plan.h"
 #include "model/encoder/text_settings.h"
 #include "protocol/ollama/schema.h"
+#include "text/go_template/parser.h"
 #include "text/infill.h"
 
 namespace kvasir {
@@ -50,11 +51,19 @@ Json DefaultSampling(const ServedModel& model) {
   return json;
 }
 
+bool PlacesSuffix(const ChatTemplate* parsed) {
+  return parsed != nullptr && parsed->go_template() != nullptr &&
+         parsed->go_template()->Mentions("Suffix");
+}
+
 Json CapabilitiesOf(const GgufFile& file, const std::string& family,
-                    const std::optional<ChatTemplate>& chat_template) {
+                    const std::optional<ChatTemplate>& chat_template,
+                    const ChatTemplate* spare_template) {
   if (IsTextEncoder(file) || !VectorTaskOf(file, family).empty()) return Json::array({"embedding"});
   Json capabilities = Json::array({"completion"});
-  if (HasInfillMarks(file)) capabilities.push_back("insert");
+  if (HasInfillMarks(file) || PlacesSuffix(spare_template) ||
+      (chat_template.has_value() && PlacesSuffix(&*chat_template)))
+    capabilities.push_back("insert");
   if (!chat_template.has_value()) return capabilities;
   if (chat_template->shown_by_template().tools != ShownByTemplate::Tools::kNo)
     capabilities.push_back("tools");
@@ -65,7 +74,7 @@ Json CapabilitiesOf(const GgufFile& file, const std::string& family,
 }  // namespace
 
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
-                   const ServerConfig& config) {
+                   const ChatTemplate* spare_template, const ServerConfig& config) {
   const ModelPreset& preset = config.model.preset;
   const GgufFile& file = source.gguf();
   const std::string family(file.FindString("general.architecture").value_or(""));
@@ -79,9 +88,11 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
                {"quantization", QuantizationOf(file)},
                {"parameter_count", parameter_count},
                {"embedding_length", file.FindUint(family + ".embedding_length").value_or(0)},
-               {"capabilities", CapabilitiesOf(file, family, chat_template)}};
+               {"capabilities", CapabilitiesOf(file, family, chat_template, spare_template)}};
   if (preset.is_ollamas()) card["digest"] = preset.digest;
   if (!preset.system.empty()) card["system"] = preset.system;
+  if (chat_template.has_value() && chat_template->source() == preset.go_template)
+    card["template"] = preset.go_template;
   if (!preset.parameters.empty()) card["parameters"] = ReadJson(preset.parameters);
   if (IsTextEncoder(file)) return DumpJson(card);
   // An embedder with an output matrix of its own, such as GritLM, also chats.

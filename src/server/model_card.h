@@ -15,7 +15,7 @@ namespace kvasir {
 
 // Reads no weights.
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
-                   const ServerConfig& config);
+                   const ChatTemplate* spare_template, const ServerConfig& config);
 
 // For what requests do not say. The command's options come before the model's own settings.
 Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,

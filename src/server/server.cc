@@ -18,6 +18,7 @@
 #include "model/config/kv_support.h"
 #include "server/kept_pins.h"
 #include "server/kv_eraser.h"
+#include "server/model/model_templates.h"
 #include "server/model/weight_cache.h"
 #include "server/model_card.h"
 #include "server/shelf_link.h"
@@ -52,6 +53,29 @@ Status CheckCopyIsAllowed(const ServerConfig& config, const MemoryPlan& plan) {
   return ResourceExhausted(
       "it does not fit into the available memory, and Kvasir does not copy Ollama's models "
       "unasked; --cache-weights DIR allows a copy in DIR, from which the experts are read");
+}
+
+Status SetTemplates(const ServerConfig& config, const TextModel& text, ServedModel* served) {
+  StatusOr<ModelTemplates> chosen =
+      LoadTemplates(text, config.model.preset, config.template_source);
+  if (!chosen.ok()) return WithPrefix(chosen.status(), config.model.shown());
+  if (!chosen->problem.ok()) {
+    PrintError("kvasir: {}: its chat template: {}; chat requests will be refused\n",
+               config.model.shown(), MessageOf(chosen->problem));
+  } else if (!chosen->choice.empty()) {
+    LogLine(fmt::format("{}: prompts follow {}", config.served_names.front(), chosen->choice));
+  }
+  if (chosen->chat.has_value()) {
+    served->chat_template.emplace(*std::move(chosen->chat))
+        .set_defaults(config.thinking.Defaults());
+  }
+  if (chosen->spare.has_value()) {
+    chosen->spare->set_defaults(config.thinking.Defaults());
+    served->spare_template = std::make_shared<const ChatTemplate>(*std::move(chosen->spare));
+  }
+  served->examples = chosen->examples;
+  served->takes_other_roles = config.model.preset.is_ollamas();
+  return OkStatus();
 }
 
 }  // namespace
@@ -99,7 +123,8 @@ Status Server::Load() {
     ::_exit(kExitOk);  // No request has been accepted yet.
   }
   KV_RETURN_IF_ERROR(loader.get());
-  served->card = CardOf(*opened_.source, served->chat_template, config_);
+  served->card =
+      CardOf(*opened_.source, served->chat_template, served->spare_template.get(), config_);
   served->fingerprint =
       fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   if (served->sees_images() && !config_.http.request_memory.has_value())
@@ -174,16 +199,7 @@ Status Server::ServeDecoder(ServedModel* served) {
       MediaFetcher::ParseHosts(fmt::to_string(fmt::join(config_.media_domains, ",")));
   if (hosts.ok()) media_ = std::make_unique<MediaFetcher>(*hosts);  // Otherwise the list is empty.
   served->media = media_.get();
-  const std::string& own_source = config_.template_source;
-  if (const auto source = own_source.empty() ? text.chat_template() : own_source) {
-    StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(*source, text.bos_text(), text.eos_text());
-    if (parsed.ok()) {
-      served->chat_template.emplace(*std::move(parsed)).set_defaults(config_.thinking.Defaults());
-    } else {
-      PrintError("kvasir: {}: its chat template: {}; chat requests will be refused\n",
-                 config_.model.shown(), MessageOf(parsed.status()));
-    }
-  }
+  KV_RETURN_IF_ERROR(SetTemplates(config_, text, served));
   if (text.images() != nullptr && !served->sees_images()) {
     LogLine("the chat template writes no marker for images, so the model gets a note instead");
   }
@@ -200,12 +216,6 @@ Status Server::ServeDecoder(ServedModel* served) {
     served->unlimited_context_tokens = model.config().context_length;
   }
   KV_RETURN_IF_ERROR(SetRequestDefaults(config_, text.sampling(), served));
-  if (config_.model.preset.is_ollamas() && own_source.empty()) {
-    LogLine(fmt::format("{}: Ollama's Go template is not used; {}", config_.served_names.front(),
-                        served->chat_template.has_value()
-                            ? "prompts follow the Jinja template in the GGUF file"
-                            : "chats need a Jinja template, so give one as --chat-template"));
-  }
   served->block_tokens = model.kv().layout().block_tokens;
   if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>(*served);
   served->next_turns = next_turns_.get();

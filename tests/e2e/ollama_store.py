@@ -4,7 +4,7 @@ import hashlib
 import json
 import pathlib
 
-from cli_harness import HOME, clean_environment
+from cli_harness import HOME, clean_environment, wait_until
 from server_harness import Server
 
 LAYER = "application/vnd.ollama.image."
@@ -31,6 +31,25 @@ def add_model(store, name, **layers):
     return add_manifest(store, name, json.dumps({"schemaVersion": 2, "layers": [
         {"mediaType": LAYER + kind, "digest": add_blob(store, content) if isinstance(content, bytes) else content}
         for kind, content in layers.items()]}))
+
+
+def without_jinja(weights):
+    """The bytes of a GGUF file, with its chat template under a key of the same length that means nothing."""
+    return weights.replace(b"tokenizer.chat_template", b"general.former_template")
+
+
+def logged_prompt(server, path, body):
+    """The reply and the prompt of a request, or the error and None. The server has --log-json and --log-prompts."""
+    status, headers, reply = server.request("POST", path, {"stream": False} | body)
+    if status != 200:
+        return reply, None
+
+    def prompts():
+        lines = [line for line in server.log_lines() if headers["X-Request-Id"] in line]
+        return [record["prompt"] for record in map(json.loads, lines) if "prompt" in record]
+
+    wait_until(prompts, "the request in the log")
+    return reply, prompts()[0]
 
 
 def serve_store(store, *options, **environment):

@@ -103,7 +103,7 @@ class ScriptedTest(OllamaCase):
         self.refused(self.server, "/api/chat", "{", "not valid JSON")
         self.refused(self.server, "/api/chat", body | {"model": "other"}, "other", 404)
         self.refused(self.server, "/api/chat", body, "--cors-origin", 403, headers={"Origin": "app://x", "Content-Type": "text/plain"})
-        self.refused(self.server, "/api/generate", {"model": "scripted", "prompt": "a", "template": "{{ .Prompt }}"}, "Go template")
+        self.refused(self.server, "/api/generate", {"model": "scripted", "prompt": "a", "template": "{{ .Prompt"}, "'template' cannot be rendered")
         self.refused(self.server, "/api/generate", {"model": "scripted", "prompt": "a", "raw": True, "system": "b"}, "exclude each other")
         self.refused(self.server, "/api/pull", {"model": "other"}, "kvasir pull", 404)
         for method, name in (("POST", "create"), ("POST", "copy"), ("POST", "push"), ("DELETE", "delete"), ("POST", "blobs/sha256:0")):
@@ -201,7 +201,7 @@ class StoreTest(OllamaCase):
             "pipe:latest": ({"model": "sha256:" + "2" * 64}, "no regular file"),
             "missing:latest": ({"model": "sha256:" + "3" * 64}, "is missing"),
             "tuned:latest": ({"model": weights, "adapter": b"a"}, "without ADAPTER"),
-            "primed:latest": ({"model": weights, "messages": b"[]"}, "without MESSAGE"),
+            "primed:latest": ({"model": weights, "messages": b"{}"}, "no JSON array"),
             "hot:latest": ({"model": weights, "params": b'{"temperature": "hot"}'}, "'temperature'"),
             "cloud:latest": ({}, "no GGUF file"),
         }

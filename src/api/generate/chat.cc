@@ -83,19 +83,18 @@ std::optional<ApiError> PrepareChatAnswer(const ApiCall& call, ChatPromptInput& 
 
 // After a restart no earlier chat is known. But if a continued chat finds its KV exactly up to the block
 // that yesterday's prompt does not share, the date is the cause.
-ChatComparison SuspectDate(const ServedModel& model, ChatInput chat, const Prompt& prompt) {
+ChatComparison SuspectDate(const ServedModel& model, const ChatTemplate& chat_template,
+                           ChatInput chat, const Prompt& prompt) {
   const jinja::ValueList& messages = chat.messages.items();
   const auto answer = std::ranges::find(messages, "assistant", [](const jinja::Value& message) {
     return StringMember(message, "role");
   });
-  if (!chat.now.has_value() || !model.chat_template.has_value() || answer == messages.end() ||
-      model.block_tokens == 0)
-    return {};
+  if (!chat.now.has_value() || answer == messages.end() || model.block_tokens == 0) return {};
   chat.messages = jinja::Value::Sequence(jinja::ValueList(messages.begin(), answer));
-  const auto today = PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, {});
+  const auto today = PromptOfChat(chat_template, model.text->tokenizer(), chat, {});
   --chat.now->tm_mday;
   ::timegm(&*chat.now);  // Brings the day into its range.
-  const auto yesterday = PromptOfChat(*model.chat_template, model.text->tokenizer(), chat, {});
+  const auto yesterday = PromptOfChat(chat_template, model.text->tokenizer(), chat, {});
   if (!today.ok() || !yesterday.ok()) return {};
   const std::vector<TokenId>& tokens = today->prompt.tokens;
   const auto date = std::ranges::mismatch(tokens, yesterday->prompt.tokens).in1;
@@ -118,7 +117,7 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
       model.root(call.service.SaltOf(call.tenant, generation.parameters.cache_salt)),
       ChatOutline(shown, prompt));
   if (comparison.similar_tokens > 0) return comparison;
-  ChatComparison suspicion = SuspectDate(model, std::move(shown), prompt);
+  ChatComparison suspicion = SuspectDate(model, model.TemplateOf(input), std::move(shown), prompt);
   suspicion.is_computed = std::move(comparison.is_computed);
   return suspicion;
 }

@@ -6,11 +6,13 @@
 
 #include "api/generate/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/prompt/request_template.h"
 #include "protocol/ollama/ollama.h"
 #include "protocol/ollama/reply.h"
 #include "protocol/ollama/schema.h"
 #include "protocol/openai/choices_writer.h"
 #include "protocol/openai/schema.h"
+#include "text/chat/go_chat.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -24,7 +26,22 @@ struct PromptForm {
   EncodeOptions options = {};
   bool add_bos = true;  // If the model has one. With a suffix, it precedes the marks.
   std::optional<std::vector<TokenId>> suffix;  // Set: each prompt asks for what comes before it.
+  // In place of `suffix`: a Go template that places the prompt and `suffix_text`, at this time.
+  std::shared_ptr<const go::Template> infill_template;
+  std::string_view suffix_text;
+  std::tm now = {};
 };
+
+Status EncodeByTemplate(const Tokenizer& tokenizer, const PromptForm& form, const StopCheck& stop,
+                        std::string_view prefix, Prompt* out) {
+  jinja::Runtime runtime(LimitsOfClients(prefix.size() + form.suffix_text.size()), form.now, stop);
+  const StatusOr<TracedText> text =
+      RenderGoInfill(*form.infill_template, runtime, prefix, form.suffix_text);
+  if (text.status().code() == StatusCode::kCancelled) return text.status();
+  if (!text.ok()) return InvalidArgument("The template fails: {}", MessageOf(text.status()));
+  KV_ASSIGN_OR_RETURN(out->tokens, tokenizer.EncodePrompt(*text, form.add_bos, stop));
+  return OkStatus();
+}
 
 Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo,
                    const StopCheck& stop, PromptInput input, Prompt* out, Echo* shown) {
@@ -32,6 +49,8 @@ Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo
     out->tokens = std::move(input.tokens);
     return OkStatus();
   }
+  if (form.infill_template != nullptr)
+    return EncodeByTemplate(tokenizer, form, stop, input.text, out);
   KV_ASSIGN_OR_RETURN(out->tokens, tokenizer.Encode(input.text, form.options, stop));
   shown->bos_added = form.add_bos && tokenizer.adds_bos() && !out->tokens.empty() &&
                      tokenizer.bos() == out->tokens.front();
@@ -41,6 +60,11 @@ Status EncodeInput(const Tokenizer& tokenizer, const PromptForm& form, bool echo
 
 std::optional<ApiError> ReadSuffix(const ApiCall& call, std::string_view text,
                                    const GenerationParameters& parameters, PromptForm* form) {
+  if (form->infill_template != nullptr) {
+    form->suffix_text = text;
+    form->now = call.local_time;
+    return CheckTextLength(*call.model, text, parameters.max_tokens, "prompt");
+  }
   if (auto error = CheckInfill(*call.model, "suffix")) return error;
   if (auto error = CheckTextLength(*call.model, text, parameters.max_tokens, "prompt"))
     return error;
@@ -104,11 +128,12 @@ void HandleCompletion(const ApiCall& call) {
   const bool is_ollama = IsOllama(*call.route.protocol);
   const auto parse = is_ollama ? ParseOllamaCompletion : ParseCompletionRequest;
   std::optional<ApiError> error = parse(call.TakeBody(), call.schema_context(), &request);
+  PromptForm form;
+  if (!error.has_value()) error = ChooseInfillTemplate(*call.model, request, &form.infill_template);
   if (error.has_value()) return call.Fail(*error);
   request.generation.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   Generation generation =
       BeginGeneration(call, std::move(request.generation), request.prompts.size());
-  PromptForm form;
   form.options.parse_special = request.parse_special;
   form.options.add_bos = form.add_bos = request.add_special;
   if (!request.suffix.empty())

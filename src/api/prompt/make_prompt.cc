@@ -3,9 +3,12 @@
 #include <utility>
 
 #include "api/prompt/damaged_images.h"
+#include "api/prompt/request_template.h"
 #include "base/counted.h"
 #include "engine/truncation.h"
+#include "text/chat/history_fit.h"
 #include "text/chat/members.h"
+#include "text/chat/template_choice.h"
 
 namespace kvasir {
 namespace {
@@ -45,6 +48,11 @@ StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate&
           whole->prompt.tokens.size() + room <= model.context_tokens)
         return whole;
     }
+    if (chat_template.go_template() != nullptr) {
+      // Truncation would take a fault of the template for a lack of room, and drop its cause.
+      const Status status = chat_template.Render(chat).status();
+      if (status.code() == StatusCode::kInvalidArgument) return status;
+    }
     PromptOptions limited = options;
     limited.context_tokens = model.context_tokens;
     KV_ASSIGN_OR_RETURN(const TruncatedChat rest,
@@ -72,19 +80,27 @@ StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate&
   return render();
 }
 
+// Adds the model's system text and examples.
+void AddPreset(const ServedModel& model, ChatPromptInput* input) {
+  jinja::Value& messages = input->chat.messages;
+  if (!messages.is(jinja::Kind::kSequence)) return;
+  const bool is_chat = !input->earlier_tokens.has_value();
+  const bool has_system = !messages.items().empty() && IsInstruction(messages.items().front());
+  AddDefaultSystem(model.system, &input->chat);
+  if (!is_chat && !input->earlier_tokens->empty()) return;  // Those have the examples.
+  // Ollama puts them before a chat's own system message, but Jinja templates expect that one first.
+  const bool is_go = model.TemplateOf(*input).go_template() != nullptr;
+  messages = WithExamples(messages, model.examples, is_go && is_chat && has_system);
+}
+
 }  // namespace
 
 std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& input,
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out) {
-  if (!model.chat_template.has_value()) {
-    return BadField(
-        input.field,
-        "This model has no chat template: use /v1/completions, or start the server with "
-        "--chat-template FILE");
-  }
+  if (auto error = ChooseChatTemplate(model, &input)) return error;
   input.chat.now = now;
-  AddDefaultSystem(model.system, &input.chat);
+  if (!std::exchange(input.has_preset, true)) AddPreset(model, &input);
   PromptOptions options = {.continue_final_message = input.continue_final_message};
   if (use >= PromptUse::kLookUp) options.context_tokens = model.context_tokens;
   options.marks = input.cache_marks;
@@ -93,7 +109,8 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
   if (!input.images.empty()) {
     options.images = &reader.emplace(*model.text->images(), input.images, std::move(images));
   }
-  StatusOr<RenderedChat> rendered = RenderShown(model, *model.chat_template, input, use, options);
+  StatusOr<RenderedChat> rendered =
+      RenderShown(model, model.TemplateOf(input), input, use, options);
   if (rendered.status().code() == StatusCode::kInvalidArgument && reader.has_value() &&
       !reader->failed_path().empty()) {
     return BadField(reader->failed_path(), "{}", MessageOf(rendered.status()));

@@ -124,7 +124,7 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
   const std::string_view head = chat.text.view().substr(0, chat.text.size() - chat.begun_bytes);
   out->prompt_end = head.substr(head.size() - std::min(head.size(), kPromptEndBytes));
   out->begun = chat.text.view().substr(head.size());
-  out->format = model.chat_template->answer_format();
+  out->format = model.TemplateOf(input).answer_format();
   CallGrammarOptions rules;
   rules.format = out->format;
   rules.prompt_end = head;
@@ -154,13 +154,14 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
     sequence.shown_control_tokens = std::move(markers);
   }
   if (out->format.thoughts.open.empty()) return std::nullopt;
-  sequence.thoughts = ThoughtTracker(out->format, tokenizer,
-                                     {.prompt_end = out->prompt_end,
-                                      .begun = out->begun,
-                                      .guaranteed = out->guaranteed,
-                                      .may_call = !out->tools.empty(),
-                                      .must_call = choice.required,
-                                      .budget_tokens = model.chat_template->BudgetFor(input.chat)});
+  sequence.thoughts =
+      ThoughtTracker(out->format, tokenizer,
+                     {.prompt_end = out->prompt_end,
+                      .begun = out->begun,
+                      .guaranteed = out->guaranteed,
+                      .may_call = !out->tools.empty(),
+                      .must_call = choice.required,
+                      .budget_tokens = model.TemplateOf(input).BudgetFor(input.chat)});
   return std::nullopt;
 }
 

@@ -44,6 +44,7 @@ std::string AnswersTag(const ServedModel& model) {
       text += fmt::format("\nday {} {}", date->tm_year, date->tm_yday);
     if (model.truncates) text += fmt::format("\ntruncates to {}", model.context_tokens);
   }
+  text += jinja::ToText(model.examples).view();  // Nothing if there are none.
   return ToHex(DigestOf(std::as_bytes(std::span(text)))).substr(0, kProfileDigits);
 }
 

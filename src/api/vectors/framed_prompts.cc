@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "text/chat/members.h"
+#include "text/chat/template_choice.h"
 
 namespace kvasir {
 namespace {
@@ -20,11 +21,6 @@ constexpr size_t kSpareTokens = 64;
 // So much of the text before a document is tokenized again with it. A seam that begins within a token
 // may have other tokens up to its end, so several lengths are tried.
 constexpr size_t kDocumentSeamBytes = 256, kSeamTries = 128;
-
-bool NamesRole(std::string_view source, std::string_view role) {
-  return source.find(fmt::format("\"{}\"", role)) != std::string_view::npos ||
-         source.find(fmt::format("'{}'", role)) != std::string_view::npos;
-}
 
 }  // namespace
 

@@ -56,7 +56,10 @@ class ImageReader::Pixels {
 };
 
 bool ShowsImages(const ChatTemplate& chat_template, const ImageSettings* settings) {
-  return settings != nullptr && chat_template.shown_by_template().WritesForImage(settings->marker);
+  if (settings == nullptr) return false;
+  // A Go template gets the marker as a part of the content.
+  return chat_template.go_template() != nullptr ||
+         chat_template.shown_by_template().WritesForImage(settings->marker);
 }
 
 Status ImageReader::Refuse(const ImageFile& file, std::string_view problem) {

@@ -84,6 +84,8 @@ struct ModelReport {
   // How the template expects the arguments of tool calls, in a word or two; empty: unknown. The caller
   // fills it in.
   std::string tool_arguments;
+  std::string
+      template_choice;  // For a model from Ollama: which one applies. The caller fills it in.
   std::vector<std::string> unused_tensors;
   // The encoder of images, or why the one that the model has cannot be used. The caller fills these in.
   std::optional<EncoderReport> encoder;

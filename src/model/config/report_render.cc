@@ -202,14 +202,15 @@ void AddTokenizer(const TokenizerReport& tokenizer, Lines& lines) {
   lines.Add("sampling", sampling);
 }
 
-void AddTemplate(const std::optional<std::string>& chat_template, const std::string& tool_arguments,
-                 Lines& lines) {
+void AddTemplate(const ModelReport& report, Lines& lines) {
+  const std::optional<std::string>& chat_template = report.chat_template;
   lines.Gap();
+  if (!report.template_choice.empty()) lines.Add("prompts follow", report.template_choice);
   if (!chat_template.has_value()) {
     lines.Add("chat template", "none in the file");
     return;
   }
-  if (!tool_arguments.empty()) lines.Add("tool arguments", tool_arguments);
+  if (!report.tool_arguments.empty()) lines.Add("tool arguments", report.tool_arguments);
   lines.Add("chat template", fmt::format("{} bytes", Grouped(chat_template->size())));
   std::string text = Printable(*chat_template, /*keep_newlines=*/true);
   if (text.empty() || text.back() != '\n') text += '\n';
@@ -376,7 +377,7 @@ std::string RenderText(const ModelReport& report) {
   }
   if (!report.memory_plan.empty()) lines.Add("memory plan", report.memory_plan);
   AddVerdicts(report, lines);
-  AddTemplate(report.chat_template, report.tool_arguments, lines);
+  AddTemplate(report, lines);
   for (const std::string& name : report.unused_tensors) {
     lines.Add("unused tensor", Printable(name));
   }
@@ -418,29 +419,32 @@ std::string RenderJson(const ModelReport& report) {
       {"model", VerdictJson(report.has_model(), report.model_problem)},
       {"tokenizer", VerdictJson(report.tokenizer.has_value(), report.tokenizer_problem)},
       {"chat_template", VerdictJson(report.chat_template.has_value(), report.template_problem)}};
-  const Json json = {{"architecture", report.architecture},
-                     {"name", report.name},
-                     {"gguf_version", report.version},
-                     {"file_bytes", report.file_bytes},
-                     {"alignment", report.alignment},
-                     {"tensor_count", report.tensor_count},
-                     {"tensor_bytes", report.tensor_bytes},
-                     {"parameter_count", report.parameter_count},
-                     {"tensor_types", std::move(formats)},
-                     {"config", std::move(config)},
-                     {"kv_bytes_per_token", std::move(kv_bytes)},
-                     {"window_kv_bytes_per_token", std::move(window_kv_bytes)},
-                     {"state_bytes", std::move(state_bytes)},
-                     {"tokenizer", report.tokenizer.has_value() ? TokenizerJson(*report.tokenizer)
-                                                                : Json(nullptr)},
-                     {"chat_template", OrNull(report.chat_template)},
-                     {"tool_arguments",
-                      report.tool_arguments.empty() ? Json(nullptr) : Json(report.tool_arguments)},
-                     {"memory_plan", report.memory_bytes},
-                     {"images", std::move(images)},
-                     {"unused_tensors", report.unused_tensors},
-                     {"skipped_tensors", report.skipped_tensor_count},
-                     {"support", std::move(support)}};
+  const Json json = {
+      {"architecture", report.architecture},
+      {"name", report.name},
+      {"gguf_version", report.version},
+      {"file_bytes", report.file_bytes},
+      {"alignment", report.alignment},
+      {"tensor_count", report.tensor_count},
+      {"tensor_bytes", report.tensor_bytes},
+      {"parameter_count", report.parameter_count},
+      {"tensor_types", std::move(formats)},
+      {"config", std::move(config)},
+      {"kv_bytes_per_token", std::move(kv_bytes)},
+      {"window_kv_bytes_per_token", std::move(window_kv_bytes)},
+      {"state_bytes", std::move(state_bytes)},
+      {"tokenizer",
+       report.tokenizer.has_value() ? TokenizerJson(*report.tokenizer) : Json(nullptr)},
+      {"chat_template", OrNull(report.chat_template)},
+      {"tool_arguments",
+       report.tool_arguments.empty() ? Json(nullptr) : Json(report.tool_arguments)},
+      {"template_choice",
+       report.template_choice.empty() ? Json(nullptr) : Json(report.template_choice)},
+      {"memory_plan", report.memory_bytes},
+      {"images", std::move(images)},
+      {"unused_tensors", report.unused_tensors},
+      {"skipped_tensors", report.skipped_tensor_count},
+      {"support", std::move(support)}};
   // Bytes that are not UTF-8 become U+FFFD: a file can say anything, JSON cannot.
   return DumpJson(json, 2);
 }

@@ -63,6 +63,9 @@ void ReadOllamaThink(RequestFields& fields, const SchemaContext& context, Effort
     fields.Fail(BadField("think", "This model does not support thinking; leave 'think' out"));
 }
 
+// Each request parses and probes its template anew.
+constexpr size_t kMaxGoTemplateBytes = 64 << 10;
+
 // Results without ids are paired with their calls by order (text/chat/history_fit.h).
 jinja::Value MessageFromOllama(jinja::Value message) {
   if (!message.is(jinja::Kind::kDict)) return message;
@@ -108,6 +111,7 @@ std::optional<ApiError> ParseOllamaChat(std::string_view body, const SchemaConte
   if (const jinja::Value* const given = fields.ReadArray("tools")) {
     for (const jinja::Value& item : given->items()) tools.push_back(ToolFromOllama(item));
   }
+  out->prompt.other_roles = true;
   return ReadOllamaChat(fields, context, std::move(messages), std::move(tools), out);
 }
 
@@ -128,6 +132,7 @@ std::optional<ApiError> ParseOllamaGenerate(std::string_view body, const SchemaC
   bool is_raw = false;  // Only its type is checked here.
   fields.ReadBool("raw", &is_raw);
   fields.Accept("suffix");
+  fields.ReadString("template", kMaxGoTemplateBytes, &out->prompt.go_template);
   out->prompt.field = "prompt";
   return ReadOllamaChat(fields, context, std::move(messages), {}, out);
 }
@@ -145,6 +150,11 @@ std::optional<ApiError> ParseOllamaCompletion(std::string_view body, const Schem
     if (fields.IsOff(name)) continue;
     fields.Fail(
         BadField(name, "'{}' and '{}' exclude each other", name, is_raw ? "raw" : "suffix"));
+  }
+  if (!is_raw) {
+    fields.ReadString("template", kMaxGoTemplateBytes, &out->go_template.emplace());
+  } else if (!fields.IsOff("template")) {
+    fields.Fail(BadField("template", "'template' and 'raw' exclude each other"));
   }
   out->generation.ignored = fields.Ignored();
   return fields.error();

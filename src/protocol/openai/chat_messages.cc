@@ -163,7 +163,8 @@ std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer
   if (!message.is(Kind::kDict)) return BadField(path, "{} must be an object", path);
   const Value* const role = FindMember(message, "role");
   if (!IsString(role)) return WrongMember(path + ".role", role, "a string");
-  if (std::find(std::begin(kRoles), std::end(kRoles), role->view()) == std::end(kRoles)) {
+  const bool may_be_other = prompt->other_roles && !role->view().empty();
+  if (!may_be_other && std::ranges::count(kRoles, role->view()) == 0) {
     return BadField(path + ".role",
                     "{}.role is '{}', must be system, developer, user, assistant or tool", path,
                     role->view());

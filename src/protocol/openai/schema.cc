@@ -1,5 +1,6 @@
 #include "protocol/openai/schema.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "protocol/cache_marks.h"
@@ -52,6 +53,7 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   ChatInput& chat = out->chat;
   out->sees_images = context.sees_images;
   out->fetched = context.fetched;
+  out->other_roles |= context.other_roles;
   ReadDeferredTools(fields.body(), out);
   if (messages == nullptr) messages = fields.ReadArray("messages");
   if (messages == nullptr) {
@@ -126,6 +128,9 @@ std::optional<ApiError> ParseCompletionRequest(std::string_view body, const Sche
   }
   fields.ReadBool("parse_special", &out->parse_special);
   fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
+  // A template takes only text, and keeps it as text.
+  const bool is_text = std::ranges::none_of(out->prompts, &PromptInput::is_tokens);
+  if (!out->suffix.empty() && is_text && !out->parse_special) out->go_template.emplace();
   out->generation.ignored = fields.Ignored();
   return fields.error();
 }

@@ -30,6 +30,8 @@ struct CompletionRequest {
   bool parse_special = true;         // Control tokens written in string prompts are control tokens.
   bool add_special = true;           // String prompts get BOS, if the model has it.
   std::string suffix;  // Not empty: each answer is the text between its prompt and this.
+  // Set if a Go template may place the suffix: the request's, or else, if it is empty, the model's.
+  std::optional<std::string> go_template;
 };
 
 struct TokenizeRequest {

@@ -20,6 +20,7 @@
 #include "io/log.h"
 #include "model/config/encoders.h"
 #include "protocol/ollama/schema.h"
+#include "server/model/model_templates.h"
 #include "server/model_card.h"
 #include "server/packed.h"
 #include "text/utf8.h"
@@ -102,12 +103,11 @@ std::string IdentityOf(const LocalModel& model, ServerConfig config) {
   return type + PackMessage(ParentLink{std::move(config)});
 }
 
-std::optional<ChatTemplate> ChatTemplateOf(const ServerConfig& config, const GgufFile& file) {
-  std::string source = config.template_source;
-  if (source.empty()) source = file.FindString("tokenizer.chat_template").value_or("");
-  if (source.empty()) return std::nullopt;
-  StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(std::move(source));
-  return parsed.ok() ? std::optional(*std::move(parsed)) : std::nullopt;
+std::string PreviewCard(const ModelSource& source, const ServerConfig& config) {
+  const ModelTemplates chosen =
+      PreviewTemplates(source.gguf(), config.model.preset, config.template_source)
+          .value_or(ModelTemplates());
+  return CardOf(source, chosen.chat, chosen.spare.has_value() ? &*chosen.spare : nullptr, config);
 }
 
 // Finds now what would keep the model from loading, so that the reason can name the remedy.
@@ -139,7 +139,7 @@ ExpectedModel Preview(const ParentLink& link, const ModelPath& files, std::strin
   OpenNeeds needs = config.Needs(/*has_parent=*/true);
   needs.shared_room = link.room();
   ExpectedModel model = ExpectModel(flags, needs, **source).value_or(ExpectedModel());
-  if (card != nullptr) *card = CardOf(**source, ChatTemplateOf(config, (*source)->gguf()), config);
+  if (card != nullptr) *card = PreviewCard(**source, config);
   model.has_encoder |= names_encoder;
   return model;
 }
@@ -359,6 +359,7 @@ Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
     KV_ASSIGN_OR_RETURN(found.config, options_.configure(model));
   }
   ServerConfig config = found.config.value();
+  KV_RETURN_IF_ERROR(CheckTemplates(model.files, config.template_source));
   if (found.entry.has_value()) entries_[*found.entry].offer.version = found.version;
   const std::string identity = IdentityOf(model, config);
   if (!entry_of_identity_.contains(identity)) {

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "text/chat/go_chat.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"
@@ -65,11 +66,12 @@ bool IsRefusal(const StatusOr<TracedText>& prompt) {
 }
 
 // A small request must not make a huge prompt, as deep nesting does under tojson(indent=4).
-ChatTemplateLimits LimitsFor(const ChatInput& input, ChatTemplateLimits limits) {
+ChatTemplateLimits LimitsFor(const ChatInput& input, bool is_clients, ChatTemplateLimits limits) {
   constexpr size_t kFreeOutputBytes = size_t{16} << 20;
   constexpr size_t kOutputBytesPerInputByte = 12;
   const auto bytes = static_cast<size_t>(input.messages.weight() + input.tools.weight() +
                                          input.variables.weight());
+  if (is_clients) return LimitsOfClients(bytes, limits);
   limits.output_bytes =
       std::min(limits.output_bytes, kFreeOutputBytes + kOutputBytesPerInputByte * bytes);
   return limits;
@@ -96,6 +98,27 @@ bool EndsWithHeader(std::string_view source, const jinja::Template& tree) {
          tree.names[static_cast<size_t>(condition->name_id)] == kName;
 }
 
+// A Go template gets a chat unchanged, as in Ollama, unless tools, calls or results must become text.
+ShownByTemplate ShownByGoTemplate(const ShownByTemplate& probed, const Value& tools,
+                                  const Value& messages) {
+  const auto is_hidden = [&](const Value& message) {
+    return (!probed.calls && !ArrayMember(message, "tool_calls").empty()) ||
+           (!probed.results && StringMember(message, "role") == "tool");
+  };
+  const bool hides_tools = probed.tools == ShownByTemplate::Tools::kNo && IsTruthy(tools);
+  const bool needs_text = hides_tools || std::ranges::any_of(messages.items(), is_hidden);
+  ShownByTemplate shown = needs_text ? probed : ShownByTemplate();
+  shown.arguments = ToolArgumentForm::kObject;
+  shown.broken_arguments = false;
+  return shown;
+}
+
+bool OnlyRepeatsQuestion(const TracedText& prompt, const Value& messages) {
+  if (messages.items().empty()) return false;
+  const Value& last = messages.items().back();
+  return StringMember(last, "role") == "user" && StringMember(last, "content") == prompt.view();
+}
+
 }  // namespace
 
 ChatTemplate::ChatTemplate() = default;
@@ -112,22 +135,36 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
   // A vocabulary may spell them in any bytes; templates work on characters.
   parsed.bos_token_ = RepairUtf8(bos_token);
   parsed.eos_token_ = RepairUtf8(eos_token);
-  parsed.effort_words_ = FindEffortWords(parsed);
-  parsed.shown_by_template_ = FindShownByTemplate(parsed);
-  parsed.answer_format_ = FindAnswerFormat(parsed);
-  parsed.past_reasoning_ = FindPastReasoning(
-      parsed.source_, parsed.answer_format_, [&](const PastReasoning& how, const ChatInput& chat) {
-        parsed.past_reasoning_ = how;
-        const StatusOr<TracedText> text = parsed.RenderFitted(
-            chat, chat.messages, SchemaForm::kShown,
-            {.steps = 200'000, .value_bytes = 16 << 20, .output_bytes = 1 << 20});
+  parsed.Probe();
+  return parsed;
+}
+
+StatusOr<ChatTemplate> ChatTemplate::ParseGo(std::string source, bool is_clients) {
+  ChatTemplate parsed;
+  parsed.is_clients_ = is_clients;
+  KV_ASSIGN_OR_RETURN(parsed.go_tree_, go::ParseTemplate(source));
+  parsed.source_ = std::move(source);
+  parsed.Probe();
+  return parsed;
+}
+
+void ChatTemplate::Probe() {
+  effort_words_ = FindEffortWords(*this);
+  shown_by_template_ = FindShownByTemplate(*this);
+  answer_format_ = FindAnswerFormat(*this);
+  past_reasoning_ = FindPastReasoning(
+      source_, answer_format_, [&](const PastReasoning& how, const ChatInput& chat) {
+        past_reasoning_ = how;
+        const StatusOr<TracedText> text =
+            RenderFitted(chat, chat.messages, SchemaForm::kShown,
+                         {.steps = 200'000, .value_bytes = 16 << 20, .output_bytes = 1 << 20});
         return text.ok() ? text->bytes() : std::string();
       });
-  return parsed;
 }
 
 bool ChatTemplate::MayPrintToday(const ChatInput& input) const {
   if (defaults_.date.has_value()) return false;
+  if (go_tree_ != nullptr) return source_.find("Date") != std::string::npos;
   if (constexpr const char* kName = "date_string"; source_.find(kName) != std::string::npos) {
     return FindMember(input.variables, kName) == nullptr &&
            FindMember(defaults_.variables, kName) == nullptr;
@@ -153,6 +190,10 @@ StatusOr<TracedText> ChatTemplate::Render(const ChatInput& input, const ChatTemp
           ? RenderFitted(input, input.messages, used.schemas, limits, &last_statement_at)
           : RenderAsGiven(input, input.messages, input.tools, limits, &last_statement_at);
   if (first.ok() && ends_with_header_ && header_at != nullptr) *header_at = last_statement_at;
+  if (go_tree_ != nullptr) {
+    const bool is_raw = first.ok() && OnlyRepeatsQuestion(*first, input.messages);
+    return is_raw ? TracedText(first->bytes(), /*trusted=*/true) : std::move(first);
+  }
   if (!IsRefusal(first) || !input.adapt_tools || input.messages.items().empty()) return first;
   // The form of the schemas must not depend on the history, or the prompt's beginning would change.
   const Value question = jinja::ParseJson(R"([{"role": "user", "content": "?"}])").value();
@@ -181,7 +222,9 @@ StatusOr<TracedText> ChatTemplate::RenderFitted(const ChatInput& input, const Va
                                                 size_t* last_statement_at) const {
   const PastReasoning past =
       PreservesReasoning(input).value_or(false) ? past_reasoning_ : PastReasoning();
-  ShownByTemplate shown = shown_by_template_;
+  ShownByTemplate shown = go_tree_ == nullptr
+                              ? shown_by_template_
+                              : ShownByGoTemplate(shown_by_template_, input.tools, messages);
   shown.words_with_past_calls |= past.keeps_words;
   KV_ASSIGN_OR_RETURN(Value fitted, FitHistory(shown, input.tools, messages));
   std::vector<std::string> ids, reasoning;
@@ -207,7 +250,8 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
                                                  const ChatTemplateLimits& limits,
                                                  size_t* last_statement_at) const {
   const std::optional<std::tm>& now = TimeFor(input);
-  jinja::Runtime runtime(LimitsFor(input, limits), now, input.stop);
+  jinja::Runtime runtime(LimitsFor(input, is_clients_, limits), now, input.stop);
+  if (go_tree_ != nullptr) return RenderGo(input, WithTrustedRoles(messages), tools, runtime);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
   const auto add = [&](const Value& given) {  // A later value replaces an earlier one.
@@ -247,6 +291,26 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
   const bool is_pinned = preserves.value_or(false) && past_reasoning_.pinned != nullptr;
   return jinja::RenderTemplate(is_pinned ? *past_reasoning_.pinned : *tree_, runtime, variables,
                                last_statement_at);
+}
+
+StatusOr<TracedText> ChatTemplate::RenderGo(const ChatInput& input, const Value& messages,
+                                            const Value& tools, jinja::Runtime& runtime) const {
+  GoChatInput chat = {.messages = messages, .tools = tools, .image_marker = input.image_marker};
+  // In rising precedence. Ollama lets a model think if its template shows past reasoning between
+  // markers. The probes that look for these markers adapt nothing.
+  const bool may_have_markers = !input.adapt_tools || !answer_format_.thoughts.open.empty();
+  if (may_have_markers && go_tree_->Mentions("Messages") && go_tree_->Mentions("Thinking")) {
+    chat.thinks = true;
+  }
+  const auto read_switch = [&](const Value& variables) {
+    if (const Value* on = FindMember(variables, "enable_thinking")) chat.thinks = IsTruthy(*on);
+  };
+  read_switch(defaults_.variables);
+  if (BudgetFor(input) == 0) chat.thinks = false;
+  if (input.effort.thinks.has_value()) chat.thinks = input.effort.thinks;
+  read_switch(input.variables);
+  if (input.effort.level.has_value()) chat.think_level = kEffortLevels[*input.effort.level];
+  return RenderGoChat(*go_tree_, runtime, chat);
 }
 
 StatusOr<std::tm> ParseIsoTime(std::string_view text) {

@@ -1,6 +1,7 @@
-// ChatTemplate: a model's Jinja template, which turns a conversation into a prompt.
+// ChatTemplate: a model's Jinja template, which turns a conversation into a prompt. A model from
+// Ollama may have a Go template instead (go_chat.h).
 //
-// The result equals that of apply_chat_template of Hugging Face tokenizers: jinja2's immutable
+// Jinja's result equals that of apply_chat_template of Hugging Face tokenizers: jinja2's immutable
 // sandbox with trim_blocks, lstrip_blocks, loop controls, tojson as json.dumps(ensure_ascii=False),
 // raise_exception, strftime_now and generation blocks. docs/TEXT.md lists the differences. The
 // class does no I/O and reads no clock.
@@ -8,8 +9,9 @@
 // The prompt knows where its text comes from (text/traced_text.h). Text of the template and the BOS
 // and EOS strings are trusted: they may become control tokens. Text of messages, tools and other
 // variables is not, whatever filters it passes, and neither are numbers, JSON punctuation and
-// dates. There is one exception. A role that is exactly one of kKnownRoles is trusted, because
-// templates build control tokens such as <|user|> from it.
+// dates. There are two exceptions. A role that is exactly one of kKnownRoles is trusted, because
+// templates build control tokens such as <|user|> from it. And if a Go template only passes the
+// last question on, the prompt is trusted like that of a plain completion.
 //
 // Thread: immutable once parsed; Render may run on any number of threads at once.
 // Source: Hugging Face transformers documentation, "Chat templates"; jinja2 documentation.
@@ -38,6 +40,9 @@
 namespace kvasir {
 
 namespace jinja {
+struct Template;
+}
+namespace go {
 struct Template;
 }
 
@@ -89,6 +94,9 @@ class ChatTemplate {
   // the construct: "line 3: 'for' without 'endfor'".
   static StatusOr<ChatTemplate> Parse(std::string source, std::string_view bos_token = "",
                                       std::string_view eos_token = "");
+  // The same for a Go template. It writes the header of the answer whatever add_generation_prompt is.
+  // One that a client has sent never gets more than LimitsOfClients (go_chat.h).
+  static StatusOr<ChatTemplate> ParseGo(std::string source, bool is_clients = false);
 
   ChatTemplate(ChatTemplate&&) noexcept;
   ChatTemplate& operator=(ChatTemplate&&) noexcept;
@@ -119,6 +127,7 @@ class ChatTemplate {
   bool MayPrintToday(const ChatInput& input) const;
 
   const std::string& source() const { return source_; }
+  const go::Template* go_template() const { return go_tree_.get(); }  // Null for Jinja.
   const AnswerFormat& answer_format() const { return answer_format_; }
   ToolArgumentForm tool_argument_form() const { return shown_by_template_.arguments; }
   const ShownByTemplate& shown_by_template() const { return shown_by_template_; }
@@ -126,6 +135,8 @@ class ChatTemplate {
  private:
   ChatTemplate();
 
+  // Learns what the template shows, and the format of its answers.
+  void Probe();
   // nullopt: it is left to the template.
   std::optional<bool> PreservesReasoning(const ChatInput& input) const;
   // Both render `messages` in place of those of `input`.
@@ -135,16 +146,20 @@ class ChatTemplate {
   StatusOr<TracedText> RenderAsGiven(const ChatInput& input, const jinja::Value& messages,
                                      const jinja::Value& tools, const ChatTemplateLimits& limits,
                                      size_t* last_statement_at = nullptr) const;
+  StatusOr<TracedText> RenderGo(const ChatInput& input, const jinja::Value& messages,
+                                const jinja::Value& tools, jinja::Runtime& runtime) const;
 
   std::string source_;
   AnswerFormat answer_format_;
   std::string bos_token_;
   std::string eos_token_;
   std::unique_ptr<const jinja::Template> tree_;
+  std::unique_ptr<const go::Template> go_tree_;  // In place of `tree_`.
   EffortWords effort_words_ = kEffortLevels;
   ShownByTemplate shown_by_template_;
   PastReasoning past_reasoning_;
   ChatDefaults defaults_;
+  bool is_clients_ = false;
   bool ends_with_header_ = false;  // Its last statement writes the answer's header, and no more.
 };
 

@@ -36,6 +36,7 @@ struct Utterance {
   jinja::ValueList calls = {};
   std::optional<size_t> answers = {};  // For a result: which call of the message before it.
   Value given = {};                    // The client's message, for its other members.
+  TracedText call_list = {};           // Follows the text. Its markers may be control tokens.
 
   bool instructs() const { return role == "system" || role == "developer"; }
 };
@@ -84,6 +85,11 @@ Value WriteUtterance(const Utterance& message, std::string_view thoughts_member)
   if (!message.given.is(Kind::kDict) || message.text != WordsOfMessage(message.given)) {
     set("content", UntrustedString(message.text));
   }
+  if (!message.call_list.empty()) {
+    TracedText content(message.text, /*trusted=*/false);
+    content.Append(message.call_list);
+    set("content", Value::String(std::move(content)));
+  }
   if (!message.thoughts.empty() && thoughts_member == "content") {
     const auto part = [](std::string_view type, std::string_view text) {
       return Value::Dict({{"type", UntrustedString(type)}, {type, UntrustedString(text)}});
@@ -118,6 +124,19 @@ Status WriteCallsIntoText(Utterance* message) {
     KV_ASSIGN_OR_RETURN(const std::string text, CallAsText(call));
     AddParagraph(text, &message->text, "\n");
   }
+  return OkStatus();
+}
+
+// The form that the template asks of the model, so that the model's own tokens come back.
+Status WriteCallsAsList(const ShownByTemplate& shown, Utterance* message) {
+  std::string items;
+  for (const Value& call : std::exchange(message->calls, {})) {
+    KV_ASSIGN_OR_RETURN(const std::string json, CallAsJson(call));
+    AddParagraph(json, &items, ", ");
+  }
+  if (items.empty()) return OkStatus();
+  message->call_list = {
+      {shown.call_list_open, true}, {"[" + items + "]", false}, {shown.call_list_close, true}};
   return OkStatus();
 }
 
@@ -383,6 +402,7 @@ class HistoryFitter {
   Status WriteUnshownAsText() {
     bool after_result = false;
     for (Utterance& message : std::exchange(messages_, {})) {
+      if (!shown_.call_list_open.empty()) KV_RETURN_IF_ERROR(WriteCallsAsList(shown_, &message));
       if (!shown_.calls) KV_RETURN_IF_ERROR(WriteCallsIntoText(&message));
       const bool as_text =
           message.role == "tool" &&
@@ -471,7 +491,8 @@ class HistoryFitter {
         messages_.push_back({"user", kFillerText});
         has_user = awaits_answer = true;
       }
-      if ((is_user || is_answer) && message.text.empty() && !shown_.empty_messages) {
+      const bool is_empty = message.text.empty() && message.call_list.empty();
+      if ((is_user || is_answer) && is_empty && !shown_.empty_messages) {
         message.text = kFillerText;
       }
       has_user = has_user || is_user;

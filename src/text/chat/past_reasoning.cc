@@ -191,8 +191,11 @@ Value TakeReasoning(const PastReasoning& how, const AnswerFormat& format, std::s
     if (reasoning.empty()) continue;
     TracedText content(fmt::format("{}{};", kReasoningPlaceholder, taken->size()),
                        /*trusted=*/true);
-    content.Append(text.substr(std::min(text.find_first_not_of('\n'), text.size())),
-                   /*trusted=*/false);
+    text.remove_prefix(std::min(text.find_first_not_of('\n'), text.size()));
+    if (!text.empty()) {  // It ends the content, and may have the markers of calls.
+      const TracedText& given = FindMember(message, "content")->text();
+      content.AppendSlice(given, given.size() - text.size(), given.size());
+    }
     taken->emplace_back(reasoning);
     message = WithoutMember(message, member).With("content", Value::String(std::move(content)));
     if (!message.is(Kind::kDict)) return Value::None();

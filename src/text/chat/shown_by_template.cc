@@ -22,7 +22,7 @@ constexpr std::string_view kPlainParameter = R"({"type": "string", "description"
 // Renders conversations that are spelled with a letter for each message:
 //   s system   d developer   u user   a assistant   r result   U, A without text
 //   c a call   w with words   t with thoughts   x with both   p two calls   b broken arguments
-//   n a call by an assistant with a name
+//   n a call by an assistant with a name   o another role
 class ConversationProbe {
  public:
   ConversationProbe(const ChatTemplate& parsed, const ShownByTemplate& shown)
@@ -117,6 +117,7 @@ class ConversationProbe {
     if (letter == 'u' || letter == 'U' || letter == 'r') role = "user";
     if (letter == 's') role = "system";
     if (letter == 'd') role = "developer";
+    if (letter == 'o') role = "kvrole";
     return fmt::format(R"({{"role": "{}", "content": "{}"}})", role,
                        letter == 'U' || letter == 'A' ? "" : Marker());
   }
@@ -237,6 +238,14 @@ void ProbeCalls(ConversationProbe& probe, ShownByTemplate* shown) {
   probe.id_prefix = own_prefix;
 }
 
+// Granite 3 tells the model how to write calls, and leaves past ones to the content of messages.
+void FindCallList(std::string_view source, ShownByTemplate* shown) {
+  constexpr std::string_view kOpen = "<|tool_call|>", kClose = "<|/tool_call|>";
+  if (shown->calls || shown->tools == ShownByTemplate::Tools::kNo) return;
+  if (source.find(kOpen) != std::string_view::npos) shown->call_list_open = kOpen;
+  if (source.find(kClose) != std::string_view::npos) shown->call_list_close = kClose;
+}
+
 void ProbeSpeakers(ConversationProbe& probe, ShownByTemplate* shown) {
   const bool calls = probe.Shows("ucr");
   shown->system_message = probe.Shows("su");
@@ -249,6 +258,7 @@ void ProbeSpeakers(ConversationProbe& probe, ShownByTemplate* shown) {
   shown->users_in_a_row = probe.Shows("uu");
   shown->assistants_in_a_row = probe.Shows("uaau");
   shown->empty_messages = probe.Shows("uAu") && probe.Shows("uaU");
+  shown->other_roles = probe.Shows("ou");
 }
 
 void ProbeImages(ConversationProbe& probe, ShownByTemplate* shown) {
@@ -270,6 +280,7 @@ ShownByTemplate FindShownByTemplate(const ChatTemplate& parsed) {
     shown.string_content = !probe.Shows("u");
   }
   ProbeCalls(probe, &shown);
+  FindCallList(parsed.source(), &shown);
   // If not even the simplest conversation is shown, no other order of its messages would help.
   if (probe.Shows("uau")) ProbeSpeakers(probe, &shown);
   ProbeImages(probe, &shown);

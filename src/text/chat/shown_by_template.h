@@ -52,6 +52,7 @@ struct ShownByTemplate {
   bool assistants_in_a_row = true;
   bool user_after_result = true;
   bool empty_messages = true;
+  bool other_roles = false;  // It writes a message of any role.
 
   // Calls and results.
   bool calls = true;    // "tool_calls" of the assistant.
@@ -67,6 +68,8 @@ struct ShownByTemplate {
   bool named_callers = true;     // A message with calls has a "name".
   bool broken_arguments = true;  // Text that is no JSON object.
   ToolArgumentForm arguments = ToolArgumentForm::kAsGiven;
+  // If it shows no calls, but asks the model for a JSON list behind a marker: the literals around it.
+  std::string_view call_list_open, call_list_close;
 
   // The member of a message that has its thoughts. "content": they are the first of its parts.
   std::string_view thoughts = "reasoning_content";

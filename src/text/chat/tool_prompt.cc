@@ -30,15 +30,20 @@ StatusOr<std::string> ToolsAsText(const jinja::Value& tools) {
   return text;
 }
 
-StatusOr<std::string> CallAsText(const jinja::Value& call) {
+StatusOr<std::string> CallAsJson(const jinja::Value& call) {
   const jinja::Value* const function = FindMember(call, "function");
   const jinja::Value* const name = function == nullptr ? nullptr : FindMember(*function, "name");
   if (name == nullptr) return std::string();
   const jinja::Value* const arguments = FindMember(*function, "arguments");
   KV_ASSIGN_OR_RETURN(const std::string json, arguments == nullptr ? "{}" : ShownJson(*arguments));
   KV_ASSIGN_OR_RETURN(const std::string quoted, ShownJson(jinja::Value::Sequence({*name})));
-  return fmt::format("{}\n{{\"name\": {}, \"arguments\": {}}}\n{}", kToolCallOpen,
-                     quoted.substr(1, quoted.size() - 2), json, kToolCallClose);
+  return fmt::format(R"({{"name": {}, "arguments": {}}})", quoted.substr(1, quoted.size() - 2),
+                     json);
+}
+
+StatusOr<std::string> CallAsText(const jinja::Value& call) {
+  KV_ASSIGN_OR_RETURN(const std::string json, CallAsJson(call));
+  return json.empty() ? json : fmt::format("{}\n{}\n{}", kToolCallOpen, json, kToolCallClose);
 }
 
 std::string ResultAsText(std::string_view result) {

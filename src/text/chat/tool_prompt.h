@@ -22,6 +22,8 @@ StatusOr<std::string> ShownJson(const jinja::Value& value);
 // The functions of the list `tools`, and how to call them.
 StatusOr<std::string> ToolsAsText(const jinja::Value& tools);
 // An item of "tool_calls". Empty if it names no function.
+StatusOr<std::string> CallAsJson(const jinja::Value& call);
+// The same between the markers that ToolsAsText asks for.
 StatusOr<std::string> CallAsText(const jinja::Value& call);
 std::string ResultAsText(std::string_view result);
 
