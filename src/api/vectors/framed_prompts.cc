@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "text/chat/members.h"
+#include "text/chat/template_choice.h"
 
 namespace kvasir {
 namespace {
@@ -20,11 +21,6 @@ constexpr size_t kSpareTokens = 64;
 // So much of the text beside a document is tokenized again with it. A seam that is cut within a token
 // may have other tokens throughout, so several lengths are tried.
 constexpr size_t kDocumentSeamBytes = 256, kSeamTries = 128;
-
-bool NamesRole(std::string_view source, std::string_view role) {
-  return source.find(fmt::format("\"{}\"", role)) != std::string_view::npos ||
-         source.find(fmt::format("'{}'", role)) != std::string_view::npos;
-}
 
 size_t CommonStartCount(const std::vector<TokenId>& a, const std::vector<TokenId>& b) {
   return static_cast<size_t>(std::ranges::mismatch(a, b).in1 - a.begin());
