@@ -19,6 +19,7 @@
 #include "cli/output.h"
 #include "io/hub_access.h"
 #include "server/model/model_flags.h"
+#include "server/parent/model_catalog.h"
 #include "server/store_flags.h"
 #include "store/disk/kv_by_model.h"
 
@@ -102,6 +103,10 @@ class ListCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(kept_.Read());
+    for (LocalModel& model : kept_.models) {
+      if (!IsOllamas(model)) continue;
+      model.problem = WithPrefix(ProblemOfOllamaModel(model, kept_.models_dir), "cannot be served");
+    }
     json_ ? PrintJson() : PrintTable();
     return kExitOk;
   }

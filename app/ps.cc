@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -16,6 +17,8 @@
 
 namespace kvasir {
 namespace {
+
+constexpr const char* kOllamaUrl = "http://127.0.0.1:11434";  // For `serve --ollama`.
 
 using PsRows = std::vector<std::vector<std::string>>;
 
@@ -67,6 +70,10 @@ Json EntriesOfList(const Json& list) {
   return entries;
 }
 
+bool IsUnanswered(const Status& status) {
+  return MessageOf(status).starts_with("no server answers");
+}
+
 class PsCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"ps"}; }
@@ -75,13 +82,30 @@ class PsCommand : public Command {
   }
 
   void Register(Options& options) override {
-    options.Add("--url", &url_, "Address of the server or router").Type("URL").ShowDefault();
+    options
+        .Add("--url", &url_,
+             "Address of the server or router (default: port 8080 of 127.0.0.1, or else 11434)")
+        .Type("URL");
     options.Add("--api-key", &key_, "API key whose requests are shown").Type("KEY");
     options.AddFlag("--json", &json_, "Print one JSON object");
   }
 
   StatusOr<int> Run() override {
-    KV_ASSIGN_OR_RETURN(const Endpoint endpoint, ParseEndpoint(url_, key_));
+    const Status status = Show(url_.value_or(kUsualServerUrl));
+    if (status.ok()) return kExitOk;
+    if (url_.has_value()) return status;
+    const Status second = Show(kOllamaUrl);
+    if (second.ok()) return kExitOk;
+    if (IsUnanswered(second) || MessageOf(second) == MessageOf(status)) return status;
+    if (IsUnanswered(status)) return second;
+    return MakeStatus(status.code(),
+                      fmt::format("{}. Ollama's port: {}", MessageOf(status), MessageOf(second)));
+  }
+
+ private:
+  // Prints nothing if it fails.
+  Status Show(const std::string& url) const {
+    KV_ASSIGN_OR_RETURN(const Endpoint endpoint, ParseEndpoint(url, key_));
     KV_ASSIGN_OR_RETURN(const Json model_list, AskEndpoint(endpoint, "/v1/models", ""));
     const StatusOr<Json> request_list = AskEndpoint(endpoint, "/v1/requests", "");
     KV_RETURN_IF_ERROR(
@@ -92,18 +116,17 @@ class PsCommand : public Command {
     if (json_) {
       PrintOut("{}\n",
                DumpJson({{"models", models}, {"requests", requests}, {"not_reached", missing}}));
-      return kExitOk;
+      return OkStatus();
     }
     PrintPsRows(RowsOfModels(models));
     PrintOut("\n{}", requests.empty() ? "no running requests\n" : "");
     if (!requests.empty()) PrintPsRows(RowsOfRequests(requests));
     for (const Json& name : missing)
       PrintError("warning: {} has not listed all requests\n", WithEscapedControls(DumpJson(name)));
-    return kExitOk;
+    return OkStatus();
   }
 
- private:
-  std::string url_ = kUsualServerUrl;
+  std::optional<std::string> url_;
   std::string key_;
   bool json_ = false;
 };

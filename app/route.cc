@@ -24,6 +24,7 @@
 #include "cli/text_input.h"
 #include "cli/tls_flags.h"
 #include "cluster/engine_list.h"
+#include "door/ollama_spelling.h"
 #include "door/routes.h"
 #include "http/server.h"
 #include "io/dns_watch.h"
@@ -135,6 +136,7 @@ class RouteCommand : public Command {
     KV_ASSIGN_OR_RETURN(HttpServer::Options http, HttpOptions());
     KV_RETURN_IF_ERROR(tls_.Apply(files, http));
     http.error_body = FormatRejection;
+    http.rewrite_path = NormalizeOllamaPath;
     http.on_rejection = [&door](const HttpRejection& rejection) { door.NoteRejection(rejection); };
     http.has_right_key = std::bind_front(&ApiKeys::Admits, &door.keys());
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> server,

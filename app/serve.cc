@@ -13,6 +13,7 @@
 #include "base/counted.h"
 #include "chat_prompt.h"
 #include "cli/command_line.h"
+#include "cli/foreign_variables.h"
 #include "cli/key_flags.h"
 #include "cli/model_options.h"
 #include "cli/network_options.h"
@@ -218,6 +219,8 @@ class ServeCommand : public Command {
 
   StatusOr<int> Run() override {
     config_.port = port_.value_or(parent_.is_ollama ? kOllamaPort : config_.port);
+    config_.lowers_context = parent_.searches();
+    if (parent_.is_ollama) WarnOfOllamaVariables();
     if (parent_.is_ollama && config_.http.cors_origin == kLocalhostOrigins)
       config_.http.cors_origin += kOllamaOrigins;
     if (config_.model.path.empty() && !parent_.searches())

@@ -2,7 +2,9 @@
 
 #include <unistd.h>
 
+#include <string>
 #include <string_view>
+#include <utility>
 
 #include "cli/output.h"
 
@@ -20,6 +22,28 @@ void WarnOfForeignVariables(bool has_key) {
     LogLine(fmt::format("warning: {} is ignored{}; set KVASIR_API_KEY{} instead", name,
                         has_key ? "" : ", so this server has no API key and is open to anyone",
                         name.ends_with("_FILE") ? "_FILE" : ""));
+  }
+}
+
+void WarnOfOllamaVariables() {
+  constexpr std::pair<std::string_view, std::string_view> kOptions[] = {
+      {"OLLAMA_CONTEXT_LENGTH", "--ctx"},
+      {"OLLAMA_HOST", "--host and --port"},
+      {"OLLAMA_KEEP_ALIVE", "--sleep-idle-seconds"},
+      {"OLLAMA_KV_CACHE_TYPE", "--kv-type"},
+      {"OLLAMA_MAX_LOADED_MODELS", "--models-max"},
+      {"OLLAMA_MAX_QUEUE", "--max-queue"},
+      {"OLLAMA_NUM_PARALLEL", "--max-batch"},
+      {"OLLAMA_ORIGINS", "--cors-origin"}};
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    const std::string_view variable = *entry;
+    const std::string_view name = variable.substr(0, variable.find('='));
+    if (!name.starts_with("OLLAMA_") || name == "OLLAMA_MODELS") continue;
+    std::string line = fmt::format("{} is ignored", name);
+    for (const auto& [known, option] : kOptions) {
+      if (name == known) line += fmt::format("; use {}", option);
+    }
+    LogLine(line);
   }
 }
 

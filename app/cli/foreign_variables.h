@@ -1,4 +1,4 @@
-// The environment variables of llama-server and vLLM, which a container may still set for Kvasir.
+// The environment variables of llama-server, vLLM and Ollama, which a container may still set for Kvasir.
 #ifndef KVASIR_APP_CLI_FOREIGN_VARIABLES_H_
 #define KVASIR_APP_CLI_FOREIGN_VARIABLES_H_
 
@@ -6,6 +6,9 @@ namespace kvasir {
 
 // Logs the name of each one that is set, and never its value. `has_key`: clients need an API key.
 void WarnOfForeignVariables(bool has_key);
+
+// The same for Ollama's, with the options that replace them. Only OLLAMA_MODELS has an effect.
+void WarnOfOllamaVariables();
 
 }  // namespace kvasir
 

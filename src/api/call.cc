@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "protocol/ollama/ollama.h"
 #include "wire/frames.h"
 
 namespace kvasir {
@@ -46,6 +47,8 @@ SchemaContext ApiCall::schema_context() const {
   SchemaContext context = model->schema_context();
   context.stop_check = [this](std::optional<double> timeout_s) { return stop_check(timeout_s); };
   context.only_counts = route.endpoint == ApiEndpoint::kCountTokens;
+  context.follows_ollama = service.options().is_ollamas || IsOllama(*route.protocol);
+  context.has_parent = !service.options().parent_pass.empty();
   context.history = history;
   context.fetched = fetched.get();
   return context;

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "api/handlers.h"
+#include "door/ollama_spelling.h"
 #include "door/routes.h"
 
 namespace kvasir {
@@ -112,6 +113,7 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
 }
 
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
+  NormalizeOllamaBody(route.path, exchange->mutable_body());
   ApiCall call = {service, route, std::move(exchange), service.model()};
   if (const std::optional<ApiError> error = Authenticate(&call)) return call.Fail(*error);
   if (call.model == nullptr && !route.has(kWhileLoading)) {

@@ -20,7 +20,8 @@ void HandleOllamaPrompt(const ApiCall& call) {
 }
 
 void HandleOllamaModels(const ApiCall& call) {
-  const OllamaAnswer answer = AnswerOllamaRoute(call.request(), ModelEntries(call));
+  const OllamaAnswer answer =
+      AnswerOllamaRoute(call.request(), OllamaModelOf(call.body()), ModelEntries(call));
   answer.error.has_value() ? call.Fail(*answer.error)
                            : call.Reply(answer.body, answer.content_type);
 }

@@ -18,6 +18,7 @@ SchemaContext ServedModel::schema_context() const {
   context.stops = stops;
   context.thinks = chat_template && !chat_template->answer_format().thoughts.open.empty();
   context.max_tokens = max_tokens;
+  context.is_limit_of_model = is_limit_of_model;
   context.tokenizer = &text->tokenizer();
   context.sort_tools = sort_tools;
   context.truncates = truncates;

@@ -59,6 +59,7 @@ struct ServedModel {
   uint32_t block_tokens = 0;
   SamplingOptions sampling = UsualSampling();         // For what a request does not say.
   std::optional<uint32_t> max_tokens;                 // For requests that set no limit.
+  bool is_limit_of_model = false;                     // As in SchemaContext.
   SamplingOptions ollama_sampling = UsualSampling();  // These three are as in SchemaContext.
   bool has_seed = false;
   std::vector<std::string> stops;

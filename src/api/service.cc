@@ -49,11 +49,6 @@ std::optional<HttpServerCounters> ApiService::http_counters() const {
   return server->counters();
 }
 
-bool ApiService::HasName(const std::string& name) const {
-  const std::vector<std::string>& names = options_.served_names;
-  return std::find(names.begin(), names.end(), name) != names.end();
-}
-
 HttpHeaders ApiService::LoadHeaders() const {
   const std::shared_ptr<const ServedModel> served = model();
   HttpHeaders headers = {{kSetupField, setup_tag_}};
@@ -64,7 +59,11 @@ HttpHeaders ApiService::LoadHeaders() const {
 }
 
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {
-  if (!options_.strict_model || name.empty() || HasName(name) || HasName(OtherSpelling(name)))
+  const auto is_meant = [&](const std::string& own) {
+    return IsSameModelName(own, name, options_.is_ollamas);
+  };
+  if (!options_.strict_model || name.empty() ||
+      std::ranges::any_of(options_.served_names, is_meant))
     return std::nullopt;
   return ModelNotFound(name, options_.served_names);
 }

@@ -39,6 +39,7 @@ class ApiService {
   struct Options {
     std::vector<std::string> served_names;  // At least one; the first stands in replies.
     bool strict_model = false;       // Accept no other model names; many clients send a fixed one.
+    bool is_ollamas = false;         // The model is from Ollama's store.
     std::vector<KeyEntry> api_keys;  // Those of the start. Empty: no key is asked for.
     bool hides_other_keys = false;   // GET /metrics has only the counts of the request's key.
     TimeUs request_timeout_us = 0;   // Longest a request may take; 0: no limit.
@@ -86,8 +87,6 @@ class ApiService {
   ResponseShelf& responses() { return *responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
-  // Whether the model is served under this name.
-  bool HasName(const std::string& name) const;
   // 404 unless requests may name this model; empty stands for the default.
   std::optional<ApiError> CheckModelName(const std::string& name) const;
   // The model name for the reply to a request that asked for `name`.

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <fstream>
 #include <map>
 #include <nlohmann/json.hpp>
 #include <set>
@@ -9,8 +10,11 @@
 
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "base/strings.h"
 #include "hub/file_names.h"
 #include "io/home_path.h"
+#include "io/log.h"
+#include "io/mapped_file.h"
 #include "io/text_file.h"
 #include "kv/block_hash.h"
 #include "text/utf8.h"
@@ -20,21 +24,64 @@ namespace {
 
 constexpr size_t kMaxOllamaTextBytes = size_t{1} << 20;
 constexpr std::string_view kOllamaLayerType = "application/vnd.ollama.image.";
+constexpr std::string_view kAdviceOnBlobs =
+    "`ollama rm` and then `ollama pull` or `ollama create` restore the model";
 
 // The originals of common models that Ollama publishes in a variant of its own, by the start of a name.
 constexpr std::pair<std::string_view, std::string_view> kOllamaOriginals[] = {
     {"gemma3:latest", "ggml-org/gemma-3-4b-it-GGUF"},
+    {"gemma3:1b", "ggml-org/gemma-3-1b-it-GGUF"},
     {"gemma3:4b", "ggml-org/gemma-3-4b-it-GGUF"},
     {"gemma3:12b", "ggml-org/gemma-3-12b-it-GGUF"},
     {"gemma3:27b", "ggml-org/gemma-3-27b-it-GGUF"},
+    {"gemma4:latest", "google/gemma-4-E4B-it"},
     {"gemma4:e2b", "google/gemma-4-E2B-it"},
     {"gemma4:e4b", "google/gemma-4-E4B-it"},
+    {"gemma4:26b", "google/gemma-4-26B-A4B-it"},
+    {"gemma4:31b", "google/gemma-4-31B-it"},
     {"gpt-oss:latest", "ggml-org/gpt-oss-20b-GGUF"},
     {"gpt-oss:20b", "ggml-org/gpt-oss-20b-GGUF"},
     {"gpt-oss:120b", "ggml-org/gpt-oss-120b-GGUF"},
+    {"qwen3.5:latest", "Qwen/Qwen3.5-9B"},
+    {"qwen3.5:0.8b", "Qwen/Qwen3.5-0.8B"},
+    {"qwen3.5:2b", "Qwen/Qwen3.5-2B"},
     {"qwen3.5:4b", "Qwen/Qwen3.5-4B"},
     {"qwen3.5:9b", "Qwen/Qwen3.5-9B"},
+    {"qwen3.5:27b", "Qwen/Qwen3.5-27B"},
+    {"qwen3.5:35b", "Qwen/Qwen3.5-35B-A3B"},
 };
+
+// The name that a blob with this file's content has.
+StatusOr<std::string> BlobNameOf(const std::filesystem::path& path) {
+  KV_ASSIGN_OR_RETURN(const MappedFile file, MappedFile::Open(path));
+  file.ExpectWholeRead();
+  return "sha256-" + ToHex(DigestOf(file.bytes()));
+}
+
+// Without this check, a link could show any file of the machine to clients.
+Status CheckNameOfLink(const std::filesystem::path& blob, const std::string& right_name) {
+  if (LowerCase(blob.filename().native()) == right_name) return OkStatus();
+  return InvalidArgument("{} is a link to a file with another digest; {}", blob.string(),
+                         kAdviceOnBlobs);
+}
+
+// BlobNameOf for a large file. `note` keeps the result for one version of it.
+StatusOr<std::string> NotedBlobNameOf(const std::filesystem::path& link,
+                                      const std::filesystem::path& note) {
+  std::error_code error;
+  const std::string target = std::filesystem::canonical(link, error);
+  const std::string version = fmt::format("{} {}\n", target, VersionOfFile(target));
+  const std::string noted = ReadBinary(note, kMaxOllamaTextBytes).value_or("");
+  if (noted.starts_with(version) &&
+      noted.size() == version.size() + link.filename().native().size())
+    return noted.substr(version.size());
+  LogLine(fmt::format("reading {} once, to check that it is the blob that links to it", target));
+  KV_ASSIGN_OR_RETURN(std::string name, BlobNameOf(target));
+  // If the note cannot be written, the file is only read again.
+  std::filesystem::create_directories(note.parent_path(), error);
+  std::ofstream(note) << version << name;
+  return name;
+}
 
 StatusOr<std::string> OllamaBlob(const std::filesystem::path& store, std::string digest) {
   constexpr std::string_view kHash = "sha256:";
@@ -45,9 +92,15 @@ StatusOr<std::string> OllamaBlob(const std::filesystem::path& store, std::string
   digest[kHash.size() - 1] = '-';
   const std::filesystem::path path = store / "blobs" / digest;
   std::error_code error;
-  // A link could lead out of the store, and opening a pipe would wait for ever.
-  if (std::filesystem::is_regular_file(std::filesystem::symlink_status(path, error))) return path;
-  return NotFound("{} is missing, or is a link or no regular file", path.string());
+  // Opening a pipe would wait for ever.
+  if (!std::filesystem::is_regular_file(path, error))
+    return NotFound("{} is missing, or is no regular file; {}", path.string(), kAdviceOnBlobs);
+  if (std::filesystem::is_symlink(path, error) &&
+      std::filesystem::file_size(path, error) <= kMaxOllamaTextBytes) {
+    KV_ASSIGN_OR_RETURN(const std::string name, BlobNameOf(path));
+    KV_RETURN_IF_ERROR(CheckNameOfLink(path, name));
+  }
+  return path;
 }
 
 StatusOr<Json> OllamaObject(const std::string& text, std::string_view what) {
@@ -139,6 +192,19 @@ std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores)
   std::set<std::string> names;
   std::erase_if(models, [&](const LocalModel& model) { return !names.insert(model.name).second; });
   return models;
+}
+
+Status CheckLinkedWeights(const LocalModel& model, const std::string& models_folder) {
+  for (const std::filesystem::path blob : {model.files.path, model.files.encoder}) {
+    std::error_code error;
+    if (!std::filesystem::is_symlink(blob, error) ||
+        std::filesystem::file_size(blob, error) <= kMaxOllamaTextBytes)
+      continue;
+    KV_ASSIGN_OR_RETURN(const std::string name,
+                        NotedBlobNameOf(blob, models_folder / (".links" / blob.filename())));
+    KV_RETURN_IF_ERROR(CheckNameOfLink(blob, name));
+  }
+  return OkStatus();
 }
 
 std::string AdviceOnOllamaVariant(std::string_view name) {

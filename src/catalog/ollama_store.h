@@ -1,7 +1,8 @@
 // The models in Ollama's stores, which are only read.
 //
 // A store has a JSON file manifests/HOST/NAMESPACE/NAME/TAG for each model. It lists layers, which are
-// the files blobs/sha256-DIGEST. Invariant: no result names or contains a file outside blobs/.
+// the files blobs/sha256-DIGEST. A blob may be a link to a file with its digest, so that programs share
+// weights. The search checks small ones, and CheckLinkedWeights the others.
 // Thread: any.
 #ifndef KVASIR_CATALOG_OLLAMA_STORE_H_
 #define KVASIR_CATALOG_OLLAMA_STORE_H_
@@ -19,6 +20,10 @@ std::vector<std::string> OllamaStores();
 
 // One model for each name; the first store that has it counts. Reads no GGUF file.
 std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores);
+
+// Fails if one of the model's blobs is a link to a file with another digest. It reads each version of
+// such a file once, and notes the result below `models_folder`.
+Status CheckLinkedWeights(const LocalModel& model, const std::string& models_folder);
 
 // What to do if only Ollama can read the weights of the model `name`.
 std::string AdviceOnOllamaVariant(std::string_view name);

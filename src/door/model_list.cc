@@ -5,6 +5,7 @@
 
 #include "base/unix_time.h"
 #include "wire/fields.h"
+#include "wire/profile.h"
 
 namespace kvasir {
 namespace {
@@ -37,6 +38,19 @@ void AddMembersOfCard(Json& entry) {
 
 bool IsOfAnthropicClient(const HttpRequest& request) {
   return request.headers.Find("Anthropic-Version") != nullptr;
+}
+
+const Json* FindModelEntry(const Json& entries, std::string_view name) {
+  for (const std::string& spelling : {std::string(name), OtherSpelling(name)}) {
+    for (const Json& entry : entries) {
+      if (TextMember(entry, "id") == spelling) return &entry;
+    }
+  }
+  for (const Json& entry : entries) {
+    const bool is_ollamas = entry.value(kCardMember, Json()).contains("digest");
+    if (IsSameModelName(TextMember(entry, "id"), name, is_ollamas)) return &entry;
+  }
+  return nullptr;
 }
 
 std::string FormatModel(const HttpRequest& request, const Json& entry) {

@@ -4,6 +4,7 @@
 #define KVASIR_DOOR_MODEL_LIST_H_
 
 #include <string>
+#include <string_view>
 
 #include "base/json.h"
 #include "http/parser.h"
@@ -15,6 +16,9 @@ inline constexpr const char* kCardMember = "kvasir_card";
 
 // Whether the request comes from a client of Anthropic's API, which always names its version.
 bool IsOfAnthropicClient(const HttpRequest& request);
+
+// The entry that `name` means in any of its spellings (wire/profile.h), or nullptr.
+const Json* FindModelEntry(const Json& entries, std::string_view name);
 
 // An entry has OpenAI's form, with an "id". Clients of Anthropic's API get its fields too.
 std::string FormatModel(const HttpRequest& request, const Json& entry);

@@ -10,6 +10,7 @@
 #include "http/server.h"
 #include "kv/block_hash.h"
 #include "protocol/chat_request.h"
+#include "protocol/ollama/keep_alive.h"
 #include "protocol/ollama/reply.h"
 #include "protocol/sse.h"
 #include "wire/client_mark.h"
@@ -88,12 +89,26 @@ std::string FormatOllamaList(const Json& entries, bool only_loaded) {
   return DumpJson({{"models", models}});
 }
 
+// Clients search the template for these variables to learn what a model can do. Prompts are not made
+// from it. Ollama too shows only the prompt if no Go template makes them.
+std::string TemplateOfCapabilities(const Json& capabilities) {
+  std::string text = "{{ .Prompt }}";
+  for (const Json& capability : capabilities) {
+    if (capability == "insert") text += "{{ if .Suffix }}{{ .Suffix }}{{ end }}";
+    if (capability == "tools") text += "{{ if .Tools }}{{ .Tools }}{{ end }}";
+  }
+  return text;
+}
+
 std::string FormatOllamaShow(const Json& entry) {
   const ModelState state = ReadModelState(Json::object(), entry);
   Json card = WholeCardOf(entry);
   const std::string family = card["family"], system = card["system"];
   std::string modelfile = fmt::format("FROM {}\n", state.name), parameters;
   if (!system.empty()) modelfile += fmt::format("SYSTEM \"\"\"{}\"\"\"\n", system);
+  // Clients size their prompts by it, and the Modelfile's has no effect.
+  if (card["parameters"].erase("num_ctx") > 0 && state.context_tokens > 0)
+    card["parameters"]["num_ctx"] = state.context_tokens;
   for (const auto& [name, values] : card["parameters"].items()) {
     for (const Json& value : values) {  // A single value is a range of one.
       modelfile += fmt::format("PARAMETER {} {}\n", name, DumpJson(value));
@@ -102,9 +117,8 @@ std::string FormatOllamaShow(const Json& entry) {
     }
   }
   if (state.sees_images) card["capabilities"].push_back("vision");
-  // Ollama shows this template for the models whose prompts are not made by a Go template.
   Json shown = {{"modelfile", modelfile},
-                {"template", "{{ .Prompt }}"},
+                {"template", TemplateOfCapabilities(card["capabilities"])},
                 {"details", OllamaDetails(card)},
                 {"model_info",
                  {{"general.architecture", family},
@@ -119,19 +133,11 @@ std::string FormatOllamaShow(const Json& entry) {
   return DumpJson(shown);
 }
 
-OllamaAnswer AnswerAboutOllamaModel(const HttpRequest& request, const Json& entries) {
-  const std::string name = OllamaModelOf(request.body);
+OllamaAnswer AnswerAboutOllamaModel(const HttpRequest& request, const std::string& name,
+                                    const Json& entries) {
   if (name.empty()) return {BadField("model", "'model' is missing; GET /api/tags lists the names")};
-  const auto id = [](const Json& entry) { return TextMember(entry, "id"); };
-  auto entry = std::ranges::find(entries, name, id);
-  if (entry == entries.end()) entry = std::ranges::find(entries, OtherSpelling(name), id);
-  const auto differs_in_case = [&](const Json& one) {
-    const bool is_ollamas = one.value(kCardMember, Json()).contains("digest");
-    return is_ollamas &&
-           (EqualsIgnoreCase(id(one), name) || EqualsIgnoreCase(id(one), OtherSpelling(name)));
-  };
-  if (entry == entries.end()) entry = std::ranges::find_if(entries, differs_in_case);
-  if (entry == entries.end()) {
+  const Json* const entry = FindModelEntry(entries, name);
+  if (entry == nullptr) {
     ApiError error = ModelNotFound(name);
     error.message = fmt::format(
         "The model '{}' is not offered, and requests download nothing; run `kvasir pull "
@@ -155,10 +161,14 @@ OllamaAsk OllamaAskOf(std::string_view path, std::string_view body) {
     return !is_chat && ShortMember(body, "raw") == true ? OllamaAsk::kCompletion : OllamaAsk::kChat;
   }
   if (ReadBodyFields(body).value_or(BodyFields()).model.empty()) return OllamaAsk::kChat;
-  // It is a number of seconds, or a duration such as "0s" or "1h30m".
-  const std::string_view time = MemberText(body, "keep_alive");
-  const bool is_zero = time.find('0') != time.npos && time.find_first_of("123456789") == time.npos;
-  return is_zero ? OllamaAsk::kUnload : OllamaAsk::kLoad;
+  return OllamaKeepAliveOf(path, body) == 0 ? OllamaAsk::kUnload : OllamaAsk::kLoad;
+}
+
+std::optional<TimeUs> OllamaKeepAliveOf(std::string_view path, std::string_view body) {
+  if (!path.starts_with("/api/")) return std::nullopt;
+  const Json time = ShortMember(body, "keep_alive");
+  if (time.is_string()) return ParseKeepAlive(time.get<std::string>());
+  return time.is_number() ? ParseKeepAlive(DumpJson(time)) : std::nullopt;
 }
 
 std::string OllamaModelOf(std::string_view body) {
@@ -172,12 +182,14 @@ std::string FormatOllamaLoad(std::string_view path, std::string_view body, Ollam
                           ask == OllamaAsk::kLoad ? "load" : "unload");
 }
 
-OllamaAnswer AnswerOllamaRoute(const HttpRequest& request, const Json& entries) {
+OllamaAnswer AnswerOllamaRoute(const HttpRequest& request, const std::string& model,
+                               const Json& entries) {
   const std::string& path = request.path;
   if (path == "/api/version") return {.body = DumpJson({{"version", kOllamaVersion}})};
   if (path == "/api/tags" || path == "/api/ps")
     return {.body = FormatOllamaList(entries, /*only_loaded=*/path == "/api/ps")};
-  if (path == "/api/show" || path == "/api/pull") return AnswerAboutOllamaModel(request, entries);
+  if (path == "/api/show" || path == "/api/pull")
+    return AnswerAboutOllamaModel(request, model, entries);
   return {BadField("",
                    "{} is not supported, because requests never change the server's models; use "
                    "`kvasir pull`, `kvasir rm`, or Ollama itself",

@@ -9,6 +9,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/clock.h"
 #include "base/json.h"
 #include "http/parser.h"
 #include "protocol/error.h"
@@ -26,6 +27,9 @@ enum class OllamaAsk : uint8_t {
 // Parses no long values. O(length).
 OllamaAsk OllamaAskOf(std::string_view path, std::string_view body);
 
+// The "keep_alive" of a request below /api, as ParseKeepAlive reads it.
+std::optional<TimeUs> OllamaKeepAliveOf(std::string_view path, std::string_view body);
+
 // The "model" of a body, or else its older "name".
 std::string OllamaModelOf(std::string_view body);
 
@@ -38,7 +42,9 @@ struct OllamaAnswer {
   std::string_view content_type = "application/json";
 };
 // For the routes of ApiEndpoint::kOllamaModels. Each member of an entry but "id" may be missing or wrong.
-OllamaAnswer AnswerOllamaRoute(const HttpRequest& request, const Json& entries);
+// `model` is the request's model, or what that stands for.
+OllamaAnswer AnswerOllamaRoute(const HttpRequest& request, const std::string& model,
+                               const Json& entries);
 
 }  // namespace kvasir
 

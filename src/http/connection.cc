@@ -286,7 +286,8 @@ void HttpConnection::BodyBegins() {
 
 std::optional<HttpError> HttpConnection::Objection(HttpRouter::Match* match) {
   if (parser_.error()) return parser_.error();
-  const HttpRequest& request = parser_.request();
+  HttpRequest& request = parser_.request();
+  if (service_->options.rewrite_path) service_->options.rewrite_path(&request.path);
   if (std::optional<HttpError> error = service_->origins.Check(request.headers)) return error;
   *match = service_->router.Find(request.method, request.path);
   if (match->route != nullptr) return std::nullopt;

@@ -23,6 +23,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -74,6 +75,8 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   // Moves the body out, so that it can be parsed without a copy; request().body is empty
   // afterwards.
   std::string TakeBody() { return std::move(request_.body); }
+  // For changes that keep the body's length.
+  std::span<char> mutable_body() { return request_.body; }
 
   // Charges the server's memory budget with what the handler keeps besides the request, until the
   // reply is complete. `bytes` replaces the amount of an earlier call. If the memory is refused,
@@ -225,6 +228,8 @@ class HttpServer {
     // Whether a request's key is right. If not, its handler gets it at once and without its body, and
     // is to refuse it. May be empty. On the strand.
     std::function<bool(const HttpRequest&)> has_right_key;
+    // May change a request's path before it is routed, also repeatedly. May be empty. On the strand.
+    std::function<void(std::string* path)> rewrite_path;
     // Fields to add to every reply, also to the server's own. May be empty. On the strand.
     std::function<HttpHeaders()> common_headers;
     // The body of the server's own error at this path; nullopt for the usual one. May be empty.

@@ -52,6 +52,9 @@ struct SchemaContext {
   const FetchedImages* fetched = nullptr;  // nullptr: nothing was fetched.
   bool truncates = false;                  // For requests without "truncation".
   bool only_counts = false;                // The request goes to /v1/messages/count_tokens.
+  bool follows_ollama = false;             // Final answers are continued, and long texts are cut.
+  bool is_limit_of_model = false;          // `max_tokens` is the model's, and not the operator's.
+  bool has_parent = false;                 // Another process loads and unloads the model.
   SamplingOptions ollama_sampling = {};    // In place of `sampling`, for Ollama's API.
   bool has_seed = false;                   // These two have one for requests without their own.
   std::vector<std::string> stops = {};     // For requests that have none.
@@ -123,6 +126,7 @@ struct ChatPromptInput {
   std::map<std::string, jinja::Value, std::less<>> deferred_tools;
   jinja::ValueList callable_tools;  // chat.tools and the deferred ones.
   bool truncates = false;
+  bool cuts_messages = false;  // If dropping turns is not enough, long messages lose their start.
   std::optional<uint32_t> answer_tokens;  // The request's limit, for which truncation leaves room.
   jinja::Value shown_messages;            // MakePrompt sets it: chat.messages after truncation.
   // The last item of the history that sets the format of later answers, or none.

@@ -291,8 +291,9 @@ harmless: no spans are returned
 [ollama_chat ollama_generate ollama_embed ollama_embeddings]
 read
   model
-harmless: the server's options decide how a model is loaded, and for how long
+harmless: only a server that loads models on demand unloads them
   keep_alive
+harmless: the server's options decide how a model is loaded
   options: numa num_ctx num_batch num_gpu main_gpu low_vram logits_all vocab_only
   options: f16_kv use_mmap use_mlock embedding_only num_thread
 

@@ -1,6 +1,7 @@
 #include "protocol/generation_fields.h"
 
 #include <algorithm>
+#include <cmath>
 #include <functional>
 #include <string>
 #include <string_view>
@@ -20,6 +21,8 @@ class GenerationReader {
   GenerationReader(RequestFields& fields, const FieldNames& names, const SchemaContext& context,
                    GenerationParameters* out)
       : fields_(fields), names_(names), context_(context), out_(*out) {}
+
+  void ClampNumbers() { clamps_ = true; }
 
   void ReadLength() {
     int64_t count = 0;
@@ -79,12 +82,12 @@ class GenerationReader {
   }
 
   void ReadCuts() {
-    Number("temperature", 0.0, 2.0, &sampling_.temperature);
+    Number("temperature", 0.0, clamps_ ? 100.0 : 2.0, &sampling_.temperature);
     // 0 is in OpenAI's range and means the best token alone.
     Number("top_p", 0.0, 1.0, &sampling_.top_p);
     sampling_.top_p = std::max(sampling_.top_p, 1e-9f);
     int64_t integer = 0;
-    if (fields_.ReadInteger("top_k", -1, INT32_MAX, &integer)) {
+    if (Integer("top_k", -1, INT32_MAX, &integer)) {
       sampling_.top_k = integer < 0 ? 0 : static_cast<uint32_t>(integer);
     }
     Number("min_p", 0.0, 1.0, &sampling_.min_p);
@@ -94,7 +97,7 @@ class GenerationReader {
     fields_.Try([this] { Number("top_n_sigma", -1.0, 100.0, &sampling_.top_n_sigma); });
     out_.seed_given = context_.has_seed && !fields_.Has("seed");
     // To llama-server, vLLM and Ollama, -1 asks for a random seed.
-    if (fields_.ReadInteger("seed", INT64_MIN, INT64_MAX, &integer) && integer != -1) {
+    if (Integer("seed", INT64_MIN, INT64_MAX, &integer) && integer != -1) {
       sampling_.seed = static_cast<uint64_t>(integer);
       out_.seed_given = true;
     }
@@ -134,7 +137,32 @@ class GenerationReader {
 
   void Number(const char* name, double low, double high, float* out) {
     double number = 0.0;
-    if (fields_.ReadNumber(name, low, high, &number)) *out = static_cast<float>(number);
+    const bool clamps = Clamps(name);
+    if (!fields_.ReadNumber(name, clamps ? -HUGE_VAL : low, clamps ? HUGE_VAL : high, &number))
+      return;
+    // Clients that send every option write 0 for those that they do not mean.
+    if (number <= 0 && low > 0) return fields_.Ignore(name, "only a positive value has an effect");
+    *out = static_cast<float>(std::clamp(number, low, high));
+  }
+
+  bool Integer(const char* name, int64_t low, int64_t high, int64_t* out) {
+    if (!Clamps(name)) return fields_.ReadInteger(name, low, high, out);
+    constexpr double kLargest = 9e18;  // It still fits into int64_t.
+    const jinja::Value& value = *fields_.ReadValue(name);
+    const int64_t whole =
+        value.is(jinja::Kind::kInt)
+            ? value.as_int()
+            : static_cast<int64_t>(std::clamp(value.as_double(), -kLargest, kLargest));
+    *out = std::clamp(whole, low, high);
+    return true;
+  }
+
+  // False also for a value of another type, whose error then tells the real range.
+  bool Clamps(const char* name) const {
+    const jinja::Value* const value = clamps_ ? fields_.ReadValue(name) : nullptr;
+    if (value == nullptr) return false;
+    return value->is(jinja::Kind::kInt) ||
+           (value->is(jinja::Kind::kFloat) && std::isfinite(value->as_double()));
   }
 
   void ExtensionNumber(const char* name, double low, double high, float* out) {
@@ -179,7 +207,9 @@ class GenerationReader {
   // Adds to the stop strings.
   void ReadStopStrings(const char* name) {
     std::vector<std::string> stops;
-    if (!fields_.ReadStrings(name, kMaxStops - out_.sequence.stops.size(), &stops)) return;
+    if (!fields_.ReadStrings(name, kMaxStops - out_.sequence.stops.size(), &stops,
+                             /*skips_empty=*/clamps_))
+      return;
     stops.insert(stops.begin(), out_.sequence.stops.begin(), out_.sequence.stops.end());
     size_t bytes = 0;
     for (const std::string& stop : stops) bytes += stop.size();
@@ -215,6 +245,7 @@ class GenerationReader {
   const SchemaContext& context_;
   GenerationParameters& out_;
   SamplingOptions& sampling_ = out_.sequence.sampling;
+  bool clamps_ = false;
 };
 
 }  // namespace
@@ -239,6 +270,7 @@ void ReadSamplingFields(RequestFields& fields, const SchemaContext& context,
                         GenerationParameters* out) {
   const FieldNames names;
   GenerationReader reader(fields, names, context, out);
+  reader.ClampNumbers();
   reader.ReadLength();
   reader.ReadEnds();
   reader.ReadCuts();

@@ -17,7 +17,8 @@ namespace kvasir {
 void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
                           const SchemaContext& context, GenerationParameters* out);
 
-// Only the length, the ends and the sampler, whose defaults `out` must have.
+// Only the length, the ends and the sampler, whose defaults `out` must have. It is for Ollama's options,
+// which have no ranges: a number that the sampler does not take becomes the nearest one that it takes.
 void ReadSamplingFields(RequestFields& fields, const SchemaContext& context,
                         GenerationParameters* out);
 

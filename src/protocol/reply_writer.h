@@ -76,6 +76,11 @@ class ReplyWriter {
   // Returns the whole reply as JSON. A stream gets its last events instead.
   virtual std::string Finish(const UsageCounts& usage) = 0;
 
+  // Whether an unstreamed reply is too large to keep. Then TakePart gives the next part of its text,
+  // which may be empty, and Finish only the rest.
+  virtual bool has_parts() const { return false; }
+  virtual std::string TakePart() { return {}; }
+
   // Only for streams: sends an event without content that has the ProgressMember.
   virtual void ShowProgress(size_t /*prompt*/, const PromptProgress& /*progress*/) {}
 

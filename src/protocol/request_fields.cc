@@ -260,7 +260,7 @@ bool RequestFields::ReadNumber(std::string_view name, double low, double high, d
 }
 
 bool RequestFields::ReadStrings(std::string_view name, size_t max_count,
-                                std::vector<std::string>* out) {
+                                std::vector<std::string>* out, bool skips_empty) {
   const Value* value = FindUnlessFailed(name);
   if (value == nullptr) return false;
   const Value list = value->is(Kind::kString) ? Value::Sequence({*value}) : *value;
@@ -276,6 +276,7 @@ bool RequestFields::ReadStrings(std::string_view name, size_t max_count,
   }
   std::vector<std::string> strings;
   for (const Value& item : list.items()) {
+    if (skips_empty && item.is(Kind::kString) && item.view().empty()) continue;
     if (!item.is(Kind::kString) || item.view().empty()) {
       Fail(BadField(name, "'{}'[{}] must be a string that is not empty", name, strings.size()));
       return false;

@@ -77,8 +77,9 @@ class RequestFields {
   // Whole numbers, also written as 16.0. True when `out` was set.
   bool ReadInteger(std::string_view name, int64_t low, int64_t high, int64_t* out);
   bool ReadNumber(std::string_view name, double low, double high, double* out);
-  // A string or an array of at most `max_count` strings, none of them empty.
-  bool ReadStrings(std::string_view name, size_t max_count, std::vector<std::string>* out);
+  // A string or an array of at most `max_count` strings. An empty one is an error, or is skipped.
+  bool ReadStrings(std::string_view name, size_t max_count, std::vector<std::string>* out,
+                   bool skips_empty = false);
   // An array of token ids in [0, vocab_size).
   bool ReadTokens(std::string_view name, uint32_t vocab_size, std::vector<TokenId>* out);
   // A string, an array of strings, of token ids, or of arrays of token ids; at most `max_count`.

@@ -205,6 +205,15 @@ void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, Chat
   out->chat.add_generation_prompt = false;
 }
 
+bool ContinuesUnasked(const RequestFields& fields, const SchemaContext& context,
+                      const jinja::Value& messages) {
+  if (!context.follows_ollama || !messages.is(jinja::Kind::kSequence) || messages.items().empty())
+    return false;
+  const jinja::Value& last = messages.items().back();
+  return StringMember(last, "role") == "assistant" && ArrayMember(last, "tool_calls").empty() &&
+         !fields.Has("continue_final_message") && !fields.Has("add_generation_prompt");
+}
+
 std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_view arguments) {
   // A template may want the object that the text spells; text that is no JSON stays text. So does
   // JSON that is too deep, because a model can write it in a few tokens.

@@ -47,6 +47,10 @@ void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out);
 // Makes the answer continue the last message, as the field `asked_by` asks. REQUIRES: `out` has its
 // messages.
 void ContinueFinalMessage(RequestFields& fields, std::string_view asked_by, ChatPromptInput* out);
+// Whether Ollama's rule applies: a final assistant message without calls is continued, unless the
+// request has a field that decides.
+bool ContinuesUnasked(const RequestFields& fields, const SchemaContext& context,
+                      const jinja::Value& messages);
 
 // 400 if the arguments of an earlier call are JSON that is too large for a template.
 std::optional<ApiError> CheckArgumentText(const std::string& path, std::string_view arguments);

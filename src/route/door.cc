@@ -9,6 +9,7 @@
 #include "door/metrics.h"
 #include "door/model_list.h"
 #include "door/ollama_routes.h"
+#include "door/ollama_spelling.h"
 #include "door/page.h"
 #include "route/children/child_metrics.h"
 #include "route/differences.h"
@@ -29,6 +30,14 @@ std::string TagOfParent(const RouteDoor::Options& options) {
   for (const HostedModel& model : options.host.models)
     names.insert(names.end(), model.names.begin(), model.names.end());
   return SetupTag(names, !options.api_keys.empty());
+}
+
+// A parent knows aliases that its list does not show. `host` may be null.
+std::string ListedName(const ModelHost* host, const Json& entries, const std::string& name) {
+  if (host == nullptr || FindModelEntry(entries, name) != nullptr || host->WhyRefused(name))
+    return name;
+  const std::optional<uint32_t> engine = host->FindNamed(name);
+  return engine.has_value() ? host->name(*engine) : name;
 }
 
 }  // namespace
@@ -150,6 +159,7 @@ std::optional<ApiError> RouteDoor::RefusalOf(const Route& route, const HttpReque
 
 void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   const HttpRequest& request = exchange->request();
+  NormalizeOllamaBody(request.path, exchange->mutable_body());
   const std::optional<uint32_t> key = keys_.Find(request);
   const ApiKeys::Account account = key.has_value() ? keys_.account(*key) : ApiKeys::Account();
   const bool has_key = keys_.empty() || key.has_value();
@@ -259,11 +269,9 @@ void RouteDoor::HandleModels(const Exchange& exchange) {
 
 void RouteDoor::HandleModel(const Exchange& exchange) {
   const auto reply = [this, exchange](const Json& entries) {
-    for (const Json& entry : entries) {
-      if (entry["id"] == exchange->request().path_parameter) {
-        return exchange->Reply(200, "application/json", FormatModel(exchange->request(), entry));
-      }
-    }
+    const std::string name = ListedName(host_.get(), entries, exchange->request().path_parameter);
+    if (const Json* const entry = FindModelEntry(entries, name))
+      return exchange->Reply(200, "application/json", FormatModel(exchange->request(), *entry));
     if (host_ == nullptr) return relays_.Pass(exchange, kModelInPath);
     ReplyRouteError(*exchange, ModelNotFound(Excerpt(exchange->request().path_parameter),
                                              host_->OfferedNames()));
@@ -279,12 +287,13 @@ void RouteDoor::HandleOllamaModels(const Exchange& exchange) {
     const auto has_card = [](const Json& entry) { return entry.contains(kCardMember); };
     if (host_ == nullptr && std::ranges::none_of(entries, has_card))
       return relays_.Pass(exchange, 0);
-    OllamaAnswer answer = AnswerOllamaRoute(exchange->request(), entries);
+    const std::string name = OllamaModelOf(exchange->request().body);
+    OllamaAnswer answer =
+        AnswerOllamaRoute(exchange->request(), ListedName(host_.get(), entries, name), entries);
     if (!answer.error.has_value())
       return exchange->Reply(200, answer.content_type, std::move(answer.body));
     std::optional<ApiError> refusal;
-    if (host_ != nullptr && answer.error->status == 404)
-      refusal = host_->WhyRefused(OllamaModelOf(exchange->request().body));
+    if (host_ != nullptr && answer.error->status == 404) refusal = host_->WhyRefused(name);
     ReplyRouteError(*exchange, refusal.value_or(*answer.error));
   };
   const bool names_model = exchange->request().method == "POST";

@@ -28,6 +28,11 @@ ModelState& Fleet::Traits::Of(std::string_view model) {
   auto found = std::ranges::find(models, model, &ModelState::name);
   if (found == models.end())
     found = std::ranges::find(models, OtherSpelling(model), &ModelState::name);
+  if (found == models.end()) {
+    found = std::ranges::find_if(models, [model](const ModelState& one) {
+      return IsSameModelName(one.name, model, /*is_ollamas=*/true);
+    });
+  }
   if (found == models.end()) found = std::ranges::find(models, "", &ModelState::task);
   return found != models.end() ? *found : models.front();
 }

@@ -33,6 +33,7 @@ bool IsOfConnection(std::string_view name) {
                                      kContextField,
                                      kRouterField,
                                      kRetryField,
+                                     kWaitedField,
                                      kClientField,
                                      kReplyField}) {
     if (EqualsIgnoreCase(name, own)) return true;
@@ -48,6 +49,7 @@ void RelayRequest::Read() {
   body.erase(0, begun.size());
   fields = routed->fields.has_value() && begun.empty() ? routed->fields : ReadBodyFields(body);
   const OllamaAsk ask = OllamaAskOf(http.path, body);
+  routed->keep_us = OllamaKeepAliveOf(http.path, body);
   generates = ask == OllamaAsk::kChat || ask == OllamaAsk::kCompletion;
   if (fields.has_value()) {
     model = fields->model;
@@ -127,10 +129,10 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   if (target.is_kvasir) {
     if (is_marked) headers.Add(kClientField, FormatRouterClient(client_key, routed->key_name));
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
-    if (retry_age_us.has_value()) {
-      const auto waited_us = static_cast<uint64_t>(SteadyClock().Now() - http.received_us);
+    const auto waited_us = static_cast<uint64_t>(SteadyClock().Now() - http.received_us);
+    if (retry_age_us.has_value())
       headers.Add(kRetryField, std::to_string(*retry_age_us + waited_us));
-    }
+    if (!fleet.options().parent_pass.empty()) headers.Add(kWaitedField, std::to_string(waited_us));
     if (needs_item) headers.Add(kNeedsItemField, "1");
     if (origin.has_value()) headers.Add(kReplyField, FormatReplyOrigin(*origin));
   }

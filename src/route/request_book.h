@@ -43,6 +43,7 @@ struct RoutedRequest {
   std::optional<BodyFields> fields;  // nullopt also if bookmarks precede the body.
   uint32_t tenant = 0;               // These two are as for FairShare.
   uint64_t client = 0;
+  std::optional<TimeUs> keep_us;         // How long its model is to stay loaded afterwards.
   std::shared_ptr<KeyMeter> load_meter;  // Set if the limits apply only to loading a model.
 
   void Expect(uint64_t bytes, uint64_t answer_tokens);

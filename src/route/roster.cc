@@ -51,8 +51,14 @@ void EngineRoster::SetModels(uint32_t engine, std::optional<std::vector<std::str
 }
 
 std::string_view EngineRoster::ListedSpelling(std::string_view model) const {
-  const auto other = ever_listed_.find(OtherSpelling(model));
-  return ever_listed_.contains(model) || other == ever_listed_.end() ? model : *other;
+  if (ever_listed_.contains(model)) return model;
+  if (const auto found = ever_listed_.find(OtherSpelling(model)); found != ever_listed_.end())
+    return *found;
+  // Ollama's names are always listed with a tag.
+  const auto other = std::ranges::find_if(ever_listed_, [model](const std::string& listed) {
+    return IsSameModelName(listed, model, /*is_ollamas=*/listed.find(':') != listed.npos);
+  });
+  return other == ever_listed_.end() ? model : *other;
 }
 
 EngineRoster::Match EngineRoster::MatchOf(std::string_view model) const {

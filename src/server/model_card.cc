@@ -104,6 +104,7 @@ Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& rec
   served->stops = ollamas.sequence.stops;
   served->system = preset.system;
   served->max_tokens = ollamas.max_tokens;
+  served->is_limit_of_model = config.n_predict <= 0;
   if (config.n_predict > 0) served->max_tokens = static_cast<uint32_t>(config.n_predict);
   return OkStatus();
 }

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <ctime>
 
+#include "door/ollama_spelling.h"
 #include "door/routes.h"
 #include "engine/stores/store_loader.h"
 #include "io/log.h"
@@ -31,6 +32,7 @@ ApiService::Options ServerConfig::ApiOptions(const ClientAccess& access) const {
   ApiService::Options options;
   options.served_names = served_names;
   options.strict_model = strict_model;
+  options.is_ollamas = model.preset.is_ollamas();
   options.api_keys = access.keys;
   options.hides_other_keys = !access.keys.empty() && access.has_metrics_port;
   options.request_timeout_us = static_cast<TimeUs>(request_timeout_s * 1e6);
@@ -58,6 +60,7 @@ StatusOr<HttpServer::Options> ServerConfig::HttpOptions(const ClientAccess& acce
   options.max_connections = max_connections;
   options.max_body_bytes = ApiOptions({}).max_text_bytes;
   options.error_body = FormatRejection;
+  options.rewrite_path = NormalizeOllamaPath;
   KV_RETURN_IF_ERROR(http.Apply(!access.keys.empty(), &options));
   if (!max_body.has_value())
     options.max_body_bytes = std::min(options.memory_bytes / 4, kMaxBodyWithImagesBytes);
@@ -89,6 +92,7 @@ OpenNeeds ServerConfig::Needs(bool has_parent) const {
   needs.held_prefixes = StoreLoader::kMaxLoading + MaxSuspended(max_batch);
   needs.max_logits_rows = Scheduling().max_logits_rows;
   needs.takes_text_encoder = true;
+  needs.lowers_context = lowers_context;
   needs.max_rows = Scheduling().max_batch_tokens;
   needs.takes_long_steps = !max_batch_tokens.has_value();
   needs.has_stores = stores.has_stores(model.device);

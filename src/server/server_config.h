@@ -35,6 +35,7 @@ struct ServerConfig {
   StoreFlags stores;
   std::vector<std::string> served_names;
   bool strict_model = false;
+  bool lowers_context = false;  // As in OpenNeeds.
 
   uint32_t max_batch = 32;
   std::optional<uint32_t> max_batch_tokens;

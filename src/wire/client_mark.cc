@@ -120,6 +120,23 @@ std::string_view MemberText(std::string_view object, std::string_view name) {
   return {};
 }
 
+void ForEachMember(
+    std::string_view json,
+    const std::function<void(std::string_view name, std::string_view value)>& visit) {
+  MemberCutter cutter(json);
+  const bool is_array = cutter.Take('[');
+  do {
+    if (!cutter.Take('{')) return;
+    if (cutter.Take('}')) continue;
+    do {
+      const std::string_view name = cutter.TakeValue();
+      if (!cutter.Take(':')) return;
+      visit(name, cutter.TakeValue());
+    } while (cutter.Take(','));
+    if (!cutter.Take('}')) return;
+  } while (is_array && cutter.Take(','));
+}
+
 std::string LastItemReference(std::string_view body) {
   std::string id;
   MemberCutter cutter(MemberText(body, "input"));

@@ -9,6 +9,7 @@
 #define KVASIR_WIRE_CLIENT_MARK_H_
 
 #include <cstddef>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -47,6 +48,11 @@ std::optional<BodyFields> ReadBodyFields(std::string_view body);
 
 // The text of the first member `name` of a JSON object, which may be cut short; empty if it has none.
 std::string_view MemberText(std::string_view object, std::string_view name);
+
+// Calls `visit` with the texts of the name, in its quotes, and of the value of each member of a JSON
+// object. For an array, it does so for each object in it. Stops where the text is malformed.
+void ForEachMember(std::string_view json,
+                   const std::function<void(std::string_view name, std::string_view value)>& visit);
 
 // The id of the last item reference in the "input" of a Responses request; empty if it has none.
 std::string LastItemReference(std::string_view body);

@@ -15,6 +15,8 @@ inline constexpr const char* kKeyField = "X-Kvasir-Key";        // A CheckedKey.
 inline constexpr const char* kRetryField = "X-Kvasir-Retry";
 // The server is to refuse the request if it lacks the last referenced item, which another may have.
 inline constexpr const char* kNeedsItemField = "X-Kvasir-Needs-Item";
+// Microseconds for which a parent has held the request, mostly to load its model.
+inline constexpr const char* kWaitedField = "X-Kvasir-Waited";
 // The request's priority is at least this. Each router or parent may add one.
 inline constexpr const char* kMinPriorityField = "X-Kvasir-Min-Priority";
 

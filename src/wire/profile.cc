@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/json.h"
+#include "http/parser.h"
 
 namespace kvasir {
 namespace {
@@ -20,6 +21,15 @@ ServerProfile ReadProfile(const Json& json) {
                               TextMember(store, "state") == "ok", TextMember(store, "problem")});
   }
   return profile;
+}
+
+std::string_view WithoutDefaultParts(std::string_view name) {
+  for (const std::string_view start : {"https://", "http://", "registry.ollama.ai/", "library/"}) {
+    if (EqualsIgnoreCase(name.substr(0, start.size()), start)) name.remove_prefix(start.size());
+  }
+  const size_t colon = name.rfind(':');
+  const bool is_latest = colon != name.npos && EqualsIgnoreCase(name.substr(colon), ":latest");
+  return is_latest ? name.substr(0, colon) : name;
 }
 
 }  // namespace
@@ -48,6 +58,12 @@ std::string OtherSpelling(std::string_view name) {
   constexpr std::string_view kTag = ":latest";
   return name.ends_with(kTag) ? std::string(name.substr(0, name.size() - kTag.size()))
                               : std::string(name).append(kTag);
+}
+
+bool IsSameModelName(std::string_view a, std::string_view b, bool is_ollamas) {
+  a = WithoutDefaultParts(a);
+  b = WithoutDefaultParts(b);
+  return is_ollamas ? EqualsIgnoreCase(a, b) : a == b;
 }
 
 std::string TaskOfPath(std::string_view path) {

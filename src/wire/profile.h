@@ -49,6 +49,9 @@ struct ModelState {
 
 // NAME and NAME:latest are one model, as they are to Ollama, unless both are served. Gives the other one.
 std::string OtherSpelling(std::string_view name);
+// Whether two names are equal without Ollama's default registry, namespace and tag. For one of Ollama's
+// own models, letter case does not count either.
+bool IsSameModelName(std::string_view a, std::string_view b, bool is_ollamas);
 
 // The ModelState::task of the models that a route prefers.
 std::string TaskOfPath(std::string_view path);

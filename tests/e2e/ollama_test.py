@@ -159,7 +159,6 @@ class RandomModelTest(OllamaCase):
                 "options": {"num_predict": 1}, "stream": False}
         self.assertLess(self.server.post("/api/chat", body)["prompt_eval_count"], 256)
         self.refused(self.server, "/api/chat", body | {"truncate": False}, "maximum context length")
-        self.refused(self.server, "/api/chat", body | {"messages": user(LONG_TEXT * 5)}, "maximum context length")
 
     def test_formats(self):
         schema = {"type": "object", "properties": {"n": {"enum": [1, 2]}}, "required": ["n"], "additionalProperties": False}

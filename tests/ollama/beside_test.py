@@ -6,14 +6,16 @@ The real Ollama gets only the names of its models, and never a pull or a push.
 import http.client
 import json
 import pathlib
+import socket
 import sys
 import tempfile
 import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
-from cli_harness import SMOLLM2, need, wait_until  # noqa: E402
+from cli_harness import SMOLLM2, kvasir, need, wait_until  # noqa: E402
 from ollama_store import serve_store  # noqa: E402
 from real_ollama import RealOllama  # noqa: E402
+from server_harness import Server  # noqa: E402
 
 NAME = "pirate:latest"
 OPTIONS = {"num_predict": 3, "temperature": 0}
@@ -99,6 +101,16 @@ class BesideTest(unittest.TestCase):
         output("stop", "pirate")
         wait_until(lambda: NAME not in output("ps"), "the model to sleep")
         self.assertIn("kvasir pull", self.real.command(self.kvasir.port, "run", "unknown", "Hi").stderr)
+
+
+class DefaultPortTest(unittest.TestCase):
+    def test_ps_tries_ollamas_port_too(self):
+        """The test opens both default ports itself, and fails before `ps` if another program has one."""
+        need(SMOLLM2)
+        self.enterContext(socket.socket()).bind(("127.0.0.1", 8080))
+        self.enterContext(Server(SMOLLM2, "--served-model-name", NAME, "--threads", 1, "--kv-disk", "off", port=11434))
+        self.assertIn(NAME, kvasir("ps").stdout.decode())
+        self.assertIn("no server answers", kvasir("ps", "--url", "http://127.0.0.1:8080").stderr.decode())
 
 
 if __name__ == "__main__":

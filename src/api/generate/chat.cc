@@ -28,9 +28,10 @@ void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, Prom
       model.text->tokenizer().adds_bos() && !tokens.empty() && tokens.front() == bos;
   std::span<const TokenId> earlier = *input.earlier_tokens;
   if (has_bos && earlier.front() == bos) earlier = earlier.subspan(1);
-  const size_t needed = tokens.size() + RoomForAnswer(model.context_tokens, input.answer_tokens);
+  const size_t needed = tokens.size() + RoomForAnswer(model.context_tokens, std::nullopt);
   const size_t given = earlier.size();
-  while (input.truncates && !earlier.empty() && earlier.size() + needed > model.context_tokens)
+  const bool cuts = input.truncates && given + tokens.size() >= model.context_tokens;
+  while (cuts && !earlier.empty() && earlier.size() + needed > model.context_tokens)
     earlier = earlier.last(earlier.size() / 2);
   if (earlier.size() < given) {
     input.adjustments.Omit(Adjustments::kTruncated, "context",

@@ -1,4 +1,5 @@
 // POST /v1/completions, and /api/generate without a template: requests whose prompts are plain texts or tokens.
+#include <algorithm>
 #include <memory>
 #include <optional>
 #include <utility>
@@ -6,6 +7,8 @@
 
 #include "api/generate/generation_exchange.h"
 #include "api/handlers.h"
+#include "api/prompt/cut_texts.h"
+#include "api/prompt/make_prompt.h"
 #include "protocol/ollama/ollama.h"
 #include "protocol/ollama/reply.h"
 #include "protocol/ollama/schema.h"
@@ -97,6 +100,39 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
   return std::nullopt;
 }
 
+// Errors other than the length come again when the request is read.
+uint64_t CountCompletion(const ApiCall& call, PromptForm form, std::string_view prompt,
+                         std::string_view suffix) {
+  Generation tried;
+  tried.prompts.resize(1);
+  tried.tokenizer = &call.model->text->tokenizer();
+  std::optional<ApiError> error;
+  if (!suffix.empty()) error = ReadSuffix(call, suffix, tried.parameters, &form);
+  if (!error.has_value()) error = ReadPrompts(call, form, {{std::string(prompt), {}}}, &tried);
+  const size_t tokens = tried.prompts.front().tokens.size();
+  const bool is_too_long = error.has_value() && error->overflow.has_value();
+  return is_too_long ? std::max<uint64_t>(tokens, call.model->context_tokens) : tokens;
+}
+
+std::optional<ApiError> CutCompletion(const ApiCall& call, const PromptForm& form,
+                                      CompletionRequest* request,
+                                      GenerationParameters* parameters) {
+  const auto count = [&](std::string_view prompt, std::string_view suffix) {
+    return CountCompletion(call, form, prompt, suffix);
+  };
+  const StatusOr<bool> is_cut = CutPromptAndSuffix(
+      *call.model, request->parse_special, call.stop_check(parameters->timeout_s), count,
+      &request->prompts.front().text, &request->suffix);
+  if (!is_cut.ok()) return ErrorFromStatus(is_cut.status());
+  if (!*is_cut) return std::nullopt;
+  Adjustments cuts;
+  cuts.Omit(Adjustments::kTruncated, "prompt", "Truncation cut the text to fit the context");
+  call.service.metrics().CountAdjustments(cuts);
+  call.exchange->reply_headers().Add(kOmittedField, JoinedNames(cuts.omitted));
+  parameters->omitted = std::move(cuts.omitted);
+  return std::nullopt;
+}
+
 }  // namespace
 
 void HandleCompletion(const ApiCall& call) {
@@ -111,7 +147,8 @@ void HandleCompletion(const ApiCall& call) {
   PromptForm form;
   form.options.parse_special = request.parse_special;
   form.options.add_bos = form.add_bos = request.add_special;
-  if (!request.suffix.empty())
+  if (request.truncates) error = CutCompletion(call, form, &request, &generation.parameters);
+  if (!error.has_value() && !request.suffix.empty())
     error = ReadSuffix(call, request.suffix, generation.parameters, &form);
   if (!error.has_value()) error = ReadPrompts(call, form, std::move(request.prompts), &generation);
   if (error.has_value()) return call.Fail(*error);

@@ -27,8 +27,11 @@ constexpr size_t kLargePieceBytes = 256 << 10;
 // A reply that is sent in pieces. It lives until the HTTP server has all of them.
 class Outbox : public std::enable_shared_from_this<Outbox> {
  public:
-  Outbox(std::shared_ptr<HttpExchange> exchange, std::optional<RouterFrames> frames)
-      : exchange_(std::move(exchange)), frames_(std::move(frames)) {}
+  Outbox(std::shared_ptr<HttpExchange> exchange, std::optional<RouterFrames> frames,
+         size_t large_piece_bytes = kLargePieceBytes)
+      : exchange_(std::move(exchange)),
+        frames_(std::move(frames)),
+        large_piece_bytes_(large_piece_bytes) {}
 
   size_t bytes() const { return bytes_.size(); }
 
@@ -53,7 +56,7 @@ class Outbox : public std::enable_shared_from_this<Outbox> {
   // it reads. So a large piece waits here until the client has read the earlier ones.
   void Write() {
     if (awaits_client_) return;
-    if (bytes_.size() > kLargePieceBytes && exchange_->queued_bytes() > 0) {
+    if (bytes_.size() > large_piece_bytes_ && exchange_->queued_bytes() > 0) {
       awaits_client_ = true;
       return exchange_->OnFlushed([self = shared_from_this()] {
         self->awaits_client_ = false;
@@ -66,6 +69,7 @@ class Outbox : public std::enable_shared_from_this<Outbox> {
 
   const std::shared_ptr<HttpExchange> exchange_;
   const std::optional<RouterFrames> frames_;
+  const size_t large_piece_bytes_;
   std::string bytes_;
   bool awaits_client_ = false;
   bool has_end_ = false;
@@ -116,6 +120,45 @@ class UnstreamedDelivery final : public Delivery {
   const ApiCall& call_;
   const ReplyWriter& writer_;
   Pulse pulse_;
+};
+
+// One JSON value that is sent as it is written, so that only what the client has not read takes memory.
+// The reply begins with its first part, and until then an error keeps its status.
+class PartwiseDelivery final : public Delivery {
+ public:
+  PartwiseDelivery(const ApiCall& call, const Generation& generation, ReplyWriter& writer)
+      : call_(call),
+        writer_(writer),
+        outbox_(std::make_shared<Outbox>(call.exchange, std::nullopt, /*large_piece_bytes=*/0)),
+        pulse_(call, generation) {}
+
+  std::chrono::milliseconds pause() const override { return kPulsePause; }
+  size_t bytes() const override { return writer_.bytes() + outbox_->bytes(); }
+
+  void Open() override {}
+  void ShowLife() override {
+    if (pulse_.Beats()) call_.exchange->KeepAlive();
+  }
+  void Flush() override {
+    if (const std::string part = writer_.TakePart(); !part.empty()) Send(kMoreFrames, part);
+  }
+  void Finish(std::string whole) override { Send(200, whole); }
+  // Dropping a begun reply closes its connection, so the client sees that a part is missing.
+  void Fail(const ApiError& error) override {
+    if (!has_begun_) call_.SendError(error);
+  }
+
+ private:
+  void Send(int status, const std::string& part) {
+    if (!std::exchange(has_begun_, true)) outbox_->Open("application/json");
+    outbox_->Send(status, part);
+  }
+
+  const ApiCall& call_;
+  ReplyWriter& writer_;
+  const std::shared_ptr<Outbox> outbox_;
+  Pulse pulse_;
+  bool has_begun_ = false;
 };
 
 // Only the last frame has data. The others have bookmarks, or are pulses.
@@ -237,6 +280,7 @@ std::unique_ptr<Delivery> Delivery::For(const ApiCall& call, const Generation& g
   if (frames.has_value()) {
     return std::make_unique<FramedDelivery>(call, generation, writer, *frames);
   }
+  if (writer.has_parts()) return std::make_unique<PartwiseDelivery>(call, generation, writer);
   return std::make_unique<UnstreamedDelivery>(call, generation, writer);
 }
 

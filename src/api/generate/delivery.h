@@ -1,5 +1,6 @@
-// Delivery: the way in which a generated reply reaches its client: streamed, unstreamed, or
-// unstreamed in frames for a router. A router's stream is a streamed reply whose pieces are framed.
+// Delivery: the way in which a generated reply reaches its client: streamed, unstreamed, unstreamed in
+// parts, or unstreamed in frames for a router. A router's stream is a streamed reply whose pieces are
+// framed.
 // Thread: the exchange's strand.
 #ifndef KVASIR_API_GENERATE_DELIVERY_H_
 #define KVASIR_API_GENERATE_DELIVERY_H_

@@ -37,6 +37,11 @@ bool AsksForExplanation(const HttpRequest& request) {
   return value != nullptr && *value == "1";
 }
 
+TimeUs WaitedAtParentUs(const ApiCall& call) {
+  if (call.service.options().parent_pass.empty()) return 0;
+  return static_cast<TimeUs>(NumberIn(call.request().headers, kWaitedField).value_or(0));
+}
+
 Output OutputOf(const GenerationParameters& parameters) {
   if (parameters.pooling.has_value()) return Output::kVector;
   if (parameters.max_tokens == 0u)
@@ -557,10 +562,11 @@ void GenerationExchange::Complete() {
     explanation.not_saved = UnsavedPlaces(call_.model->any_engine().stores(), total.save_failures);
   }
   if (explain_ || !explanation.not_saved.empty()) writer_->Explain(explanation);
+  const TimeUs waited_us = WaitedAtParentUs(call_);
   std::string whole =
       writer_->Finish({total.prompt_tokens, total.cached_tokens, total.generated_tokens, 0,
-                       SteadyClock().Now() - call_.request().received_us, total.queue_us,
-                       total.prefill_us, total.decode_us});
+                       waited_us + SteadyClock().Now() - call_.request().received_us,
+                       waited_us + total.queue_us, total.prefill_us, total.decode_us});
   std::optional<StoredReply> stored = writer_->TakeStored();
   if (!stored.has_value()) return SendEnd(std::move(whole));
   ResponsesOf(call_).Store(

@@ -1,16 +1,19 @@
 #include "api/prompt/make_prompt.h"
 
+#include <string>
 #include <utility>
+#include <vector>
 
+#include "api/prompt/cut_texts.h"
 #include "api/prompt/damaged_images.h"
 #include "base/counted.h"
+#include "base/strings.h"
 #include "engine/truncation.h"
 #include "text/chat/members.h"
 
 namespace kvasir {
 namespace {
 
-constexpr const char* kOmittedField = "X-Kvasir-Omitted";
 constexpr int64_t kUsualBytesPerToken = 4;
 
 void AddDefaultSystem(const std::string& system, ChatInput* chat) {
@@ -21,6 +24,16 @@ void AddDefaultSystem(const std::string& system, ChatInput* chat) {
   messages.insert(messages.begin(), jinja::Value::Dict({{"role", UntrustedString("system")},
                                                         {"content", UntrustedString(system)}}));
   chat->messages = jinja::Value::Sequence(std::move(messages));
+}
+
+void NoteTruncation(size_t dropped_count, size_t cut_count, ChatPromptInput* input) {
+  std::vector<std::string> steps;
+  if (dropped_count > 0) steps.push_back("dropped " + Counted(dropped_count, "old message"));
+  if (cut_count > 0) steps.push_back("cut the start of " + Counted(cut_count, "message"));
+  if (steps.empty()) return;
+  input->adjustments.Omit(
+      Adjustments::kTruncated, input->field,
+      fmt::format("Truncation {} to fit the context", JoinTexts(steps, " and ")));
 }
 
 // Renders the chat without its damaged images and the turns that do not fit.
@@ -50,11 +63,11 @@ StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate&
     KV_ASSIGN_OR_RETURN(const TruncatedChat rest,
                         TruncateChat(chat_template, tokenizer, chat, limited, input.answer_tokens));
     chat.messages = rest.messages;
-    if (rest.dropped_count > 0) {
-      input.adjustments.Omit(Adjustments::kTruncated, input.field,
-                             fmt::format("Truncation dropped {} to fit the context",
-                                         Counted(rest.dropped_count, "old message")));
+    size_t cut_count = 0;
+    if (input.cuts_messages) {
+      KV_ASSIGN_OR_RETURN(cut_count, CutLongMessages(chat_template, tokenizer, limited, &chat));
     }
+    NoteTruncation(rest.dropped_count, cut_count, &input);
   }
   const auto render = [&] {
     if (images != nullptr) images->ForgetFailure();

@@ -52,10 +52,10 @@ void HandleModels(const ApiCall& call) {
 
 void HandleModel(const ApiCall& call) {
   const std::string& id = call.request().path_parameter;
-  if (!call.service.HasName(id)) {
-    return call.Fail(ModelNotFound(id, call.service.options().served_names));
-  }
-  call.Reply(FormatModel(call.request(), ModelJson(call, id)));
+  const Json entries = ModelEntries(call);
+  const Json* const entry = FindModelEntry(entries, id);
+  if (entry == nullptr) return call.Fail(ModelNotFound(id, call.service.options().served_names));
+  call.Reply(FormatModel(call.request(), *entry));
 }
 
 void HandleMetrics(const ApiCall& call) {

@@ -96,7 +96,9 @@ std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const Schema
     out->prompt = std::move(prompts.front());
   }
   if (fields.error().has_value() || !messages) return fields.error();
-  ReadChatPrompt(fields, context, &out->chat.emplace());
+  SchemaContext for_prefix = context;
+  for_prefix.follows_ollama = false;  // A final answer is whole.
+  ReadChatPrompt(fields, for_prefix, &out->chat.emplace());
   // The next message may have any role, so the prompt does not begin the assistant's answer.
   if (!fields.Has("add_generation_prompt")) out->chat->chat.add_generation_prompt = false;
   return fields.error();

@@ -186,7 +186,9 @@ void ReadDecisionInput(RequestFields& fields, const SchemaContext& context, Deci
     const Value given = Value::Sequence(messages);  // It is none beyond the size of a value.
     if (!text.ok() || given.is(Kind::kNone))
       return fields.Fail(BadField(field, "'{}' is too large", field));
-    ReadChatPrompt(fields, context, &out->prompt, &given);
+    SchemaContext for_state = context;
+    for_state.follows_ollama = false;  // A final answer is whole.
+    ReadChatPrompt(fields, for_state, &out->prompt, &given);
   } else {
     ReadResponsesPrompt(fields, context, &out->prompt);
   }

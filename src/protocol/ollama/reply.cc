@@ -180,6 +180,12 @@ class OllamaVectorWriter : public ReplyWriter {
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   size_t bytes() const override { return list_->bytes(); }
 
+  bool has_parts() const override { return list_->has_parts(); }
+  std::string TakePart() override {
+    const std::string part = list_->TakePart();
+    return part.empty() ? part : TakeOpening() + part;
+  }
+
   std::string Finish(const UsageCounts& usage) override {
     if (list_ == nullptr) {
       return is_single_ ? R"({"embedding":[]})"
@@ -188,18 +194,24 @@ class OllamaVectorWriter : public ReplyWriter {
     const std::string list = list_->Finish(usage);
     return WithExplanation(
         is_single_ ? fmt::format(R"({{"embedding":{}}})", list.substr(1, list.size() - 2))
-                   : fmt::format(R"({{"model":{},"embeddings":{},"total_duration":{},)"
+                   : fmt::format(R"({}{},"total_duration":{},)"
                                  R"("load_duration":{},"prompt_eval_count":{}}})",
-                                 model_, list, OllamaDuration(usage.total_us),
+                                 TakeOpening(), list, OllamaDuration(usage.total_us),
                                  OllamaDuration(usage.queue_us), usage.prompt_tokens),
         explanation_);
   }
 
  private:
+  std::string TakeOpening() {
+    if (std::exchange(has_opened_, true)) return {};
+    return fmt::format(R"({{"model":{},"embeddings":)", model_);
+  }
+
   const std::string model_;  // As JSON.
   const bool is_single_;
   const std::unique_ptr<EmbeddingsWriter> list_;
   std::optional<Explanation> explanation_;
+  bool has_opened_ = false;
 };
 
 }  // namespace

@@ -6,9 +6,22 @@
 
 #include "base/strings.h"
 #include "protocol/generation_fields.h"
+#include "protocol/ollama/keep_alive.h"
 
 namespace kvasir {
 namespace {
+
+constexpr size_t kMaxOllamaEmbeddingInputs = 32768;
+
+// A parent has applied the field. At other servers it counts as ignored.
+void AcceptKeepAlive(RequestFields& fields, const SchemaContext& context) {
+  const jinja::Value* const time = FindMember(fields.body(), "keep_alive");
+  if (time == nullptr || !context.has_parent) return;
+  const bool is_scalar = time->is_number() || time->is(jinja::Kind::kString);
+  if (is_scalar && ParseKeepAlive(jinja::ToText(*time).view()).has_value())
+    return fields.Accept("keep_alive");
+  fields.Ignore("keep_alive", R"(it is no number of seconds, and no duration such as "10m")");
+}
 
 void RequireOllamaModel(RequestFields& fields, const GenerationParameters& parameters) {
   if (!parameters.model.empty()) return;
@@ -18,13 +31,17 @@ void RequireOllamaModel(RequestFields& fields, const GenerationParameters& param
 // Reads the members of "options".
 void ReadOllamaOptions(RequestFields& fields, const SchemaContext& context,
                        GenerationParameters* out) {
-  int64_t limit = 0;
-  if (fields.ReadInteger("num_predict", INT64_MIN, INT32_MAX, &limit) && limit > 0) {
-    out->max_tokens = static_cast<uint32_t>(limit);
+  SchemaContext defaults = context;
+  if (const jinja::Value* const limit = fields.ReadValue("num_predict")) {
+    if (!limit->is(jinja::Kind::kInt) && !limit->is(jinja::Kind::kFloat))
+      return fields.Fail(BadField("num_predict", "'num_predict' must be a number; -1 is no limit"));
+    const double count = limit->as_double();
+    if (count >= 1) out->max_tokens = static_cast<uint32_t>(std::min<double>(count, INT32_MAX));
+    if (context.is_limit_of_model) defaults.max_tokens.reset();
   }
   out->fit_max_tokens = true;
   out->sequence.sampling = context.ollama_sampling;
-  ReadSamplingFields(fields, context, out);
+  ReadSamplingFields(fields, defaults, out);
 }
 
 void ReadOllamaGeneration(RequestFields& fields, const SchemaContext& context,
@@ -32,6 +49,7 @@ void ReadOllamaGeneration(RequestFields& fields, const SchemaContext& context,
   out->stream = true;
   ReadDelivery(fields, {}, out);
   RequireOllamaModel(fields, *out);
+  AcceptKeepAlive(fields, context);
   fields.ReadBool("kvasir", &out->explain);
   fields.ReadBool("return_progress", &out->return_progress);
   fields.Inside("options", [&] { ReadOllamaOptions(fields, context, out); });
@@ -91,7 +109,8 @@ std::optional<ApiError> ReadOllamaChat(RequestFields& fields, const SchemaContex
   ReadOllamaThink(fields, context, &out->prompt.chat.effort);
   out->prompt.truncates = true;
   fields.ReadBool("truncate", &out->prompt.truncates);
-  out->prompt.answer_tokens = out->generation.max_tokens;
+  out->prompt.cuts_messages = out->prompt.truncates;
+  out->prompt.answer_tokens = 1;  // "num_predict" reserves nothing.
   out->generation.ignored = fields.Ignored();
   return fields.error();
 }
@@ -141,8 +160,14 @@ std::optional<ApiError> ParseOllamaCompletion(std::string_view body, const Schem
   out->parse_special = out->suffix.empty();  // The code that is edited may spell the marks.
   bool is_raw = false;
   fields.ReadBool("raw", &is_raw);
+  out->truncates = true;
+  fields.ReadBool("truncate", &out->truncates);
   for (const char* name : {"system", "context", "images"}) {
     if (fields.IsOff(name)) continue;
+    if (!is_raw && std::string_view(name) == "system") {
+      fields.Ignore(name, "a prompt with a suffix has no system text");
+      continue;
+    }
     fields.Fail(
         BadField(name, "'{}' and '{}' exclude each other", name, is_raw ? "raw" : "suffix"));
   }
@@ -155,19 +180,22 @@ std::optional<ApiError> ParseOllamaEmbedding(std::string_view body, const Schema
   RequestFields fields(body, is_single ? "ollama_embeddings" : "ollama_embed");
   ReadDelivery(fields, {}, &out->generation);
   RequireOllamaModel(fields, out->generation);
+  AcceptKeepAlive(fields, context);
   out->generation.stream = false;
   out->form.normalizes = !is_single;
-  bool cuts = !is_single;
+  bool cuts = true;
   fields.ReadBool("truncate", &cuts);
   out->texts.cuts = cuts;
+  const size_t max_count = is_single ? 1 : kMaxOllamaEmbeddingInputs;
   const char* const input = is_single ? "prompt" : "input";
-  if (!fields.IsOff(input))
-    fields.ReadPrompts(input, INT32_MAX, is_single ? 1 : kMaxEmbeddingInputs, &out->inputs);
+  if (!fields.IsOff(input)) fields.ReadPrompts(input, INT32_MAX, max_count, &out->inputs);
+  out->form.has_parts = out->inputs.size() > kMaxEmbeddingInputs;
   if (std::ranges::any_of(out->inputs, &PromptInput::is_tokens))
     fields.Fail(BadField(input, "'{}' must be text; /v1/embeddings takes token ids", input));
   int64_t dimensions = 0;
-  fields.ReadInteger("dimensions", 0, INT32_MAX, &dimensions);
-  out->form.dimensions = std::min(static_cast<uint32_t>(dimensions), context.embedding_size);
+  fields.ReadInteger("dimensions", INT32_MIN, INT32_MAX, &dimensions);
+  out->form.dimensions =
+      static_cast<uint32_t>(std::clamp<int64_t>(dimensions, 0, context.embedding_size));
   out->generation.ignored = fields.Ignored();
   return fields.error();
 }
@@ -185,7 +213,10 @@ StatusOr<GenerationParameters> ReadOllamaParameters(std::string_view parameters,
   RequestFields fields(parameters.empty() ? "{}" : parameters);
   GenerationParameters defaults;
   ReadOllamaOptions(fields, context, &defaults);
-  if (const auto& error = fields.error()) return InvalidArgument("parameters: {}", error->message);
+  if (const auto& error = fields.error()) {
+    return InvalidArgument("parameters: {}; correct the Modelfile, and run `ollama create`",
+                           error->message);
+  }
   return defaults;
 }
 

@@ -74,7 +74,7 @@ EmbeddingsWriter::EmbeddingsWriter(std::string model, const EmbeddingForm& form,
     : model_(std::move(model)),
       form_(form),
       lengths_(std::move(lengths)),
-      bytes_(input_count * width * kNumberBytes),
+      width_(width),
       vectors_(input_count) {}
 
 void EmbeddingsWriter::AddVector(size_t prompt, std::vector<double>&& vector) {
@@ -83,9 +83,28 @@ void EmbeddingsWriter::AddVector(size_t prompt, std::vector<double>&& vector) {
     for (double& number : vector) number *= factor;
   }
   vectors_[prompt] = std::move(vector);
+  ++added_count_;
+}
+
+// Vectors may arrive out of order, and then wait for the earlier ones.
+std::string EmbeddingsWriter::TakePart() {
+  const bool is_first = taken_count_ == 0;
+  std::vector<std::vector<double>> ready;
+  while (taken_count_ < vectors_.size() && !vectors_[taken_count_].empty())
+    ready.push_back(std::move(vectors_[taken_count_++]));
+  if (ready.empty()) return {};
+  std::string text = FormatEmbeddings(model_, form_, ready, {});
+  text.front() = is_first ? '[' : ',';
+  text.pop_back();
+  return text;
+}
+
+size_t EmbeddingsWriter::bytes() const {
+  return (has_parts() ? added_count_ - taken_count_ : vectors_.size()) * width_ * kNumberBytes;
 }
 
 std::string EmbeddingsWriter::Finish(const UsageCounts& usage) {
+  if (has_parts()) return TakePart() + ']';
   if (form_.is_list) explanation_.reset();
   return WithExplanation(FormatEmbeddings(model_, form_, vectors_, usage), explanation_);
 }

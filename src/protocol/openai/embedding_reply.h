@@ -19,6 +19,7 @@ struct EmbeddingForm {
   bool base64 = false;      // The bytes of float32 numbers, least significant first.
   bool normalizes = true;   // Otherwise each vector has the length that the model gives it.
   bool is_list = false;     // TEI's form: the request has "inputs", and the reply only the vectors.
+  bool has_parts = false;   // As in ReplyWriter. REQUIRES: is_list.
 
   const char* field() const { return is_list ? "inputs" : "input"; }
 };
@@ -46,14 +47,18 @@ class EmbeddingsWriter : public ReplyWriter {
   void AddVector(size_t prompt, std::vector<double>&& vector) override;
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
   std::string Finish(const UsageCounts& usage) override;
-  size_t bytes() const override { return bytes_; }
+  bool has_parts() const override { return form_.has_parts; }
+  std::string TakePart() override;
+  size_t bytes() const override;
 
  private:
   const std::string model_;
   const EmbeddingForm form_;
   const OwnLengths lengths_;
-  const size_t bytes_;
-  std::vector<std::vector<double>> vectors_;  // By input.
+  const size_t width_;
+  std::vector<std::vector<double>> vectors_;  // By input. Empty: not added yet, or taken.
+  size_t added_count_ = 0;
+  size_t taken_count_ = 0;
   std::optional<Explanation> explanation_;
 };
 

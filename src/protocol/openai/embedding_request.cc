@@ -12,6 +12,7 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   ReadDelivery(fields, {}, &out->generation);
   ReadReplyOptions(fields, &out->generation);
   if (out->generation.stream) fields.Fail(BadField("stream", "Embeddings cannot be streamed"));
+  if (context.follows_ollama) out->texts.cuts = true;
   ReadTextOptions(fields, &out->texts);
   for (const char* name : {"input_type", "task"}) {
     if (!out->role.empty() || !out->texts.prompt_name.empty()) {

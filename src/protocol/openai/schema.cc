@@ -71,7 +71,8 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   bool continues = false;
   fields.ReadBool("continue_final_message", &continues);
   const bool given = fields.ReadBool("add_generation_prompt", &chat.add_generation_prompt);
-  if (!continues && IsMarkedAsBegun(chat.messages)) {
+  if (!continues &&
+      (IsMarkedAsBegun(chat.messages) || ContinuesUnasked(fields, context, chat.messages))) {
     return ContinueFinalMessage(fields, "messages", out);
   }
   if (!continues) return;

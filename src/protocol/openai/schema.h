@@ -29,6 +29,7 @@ struct CompletionRequest {
   std::vector<PromptInput> prompts;  // At least one.
   bool parse_special = true;         // Control tokens written in string prompts are control tokens.
   bool add_special = true;           // String prompts get BOS, if the model has it.
+  bool truncates = false;            // A prompt that fills the context is cut, and not refused.
   std::string suffix;  // Not empty: each answer is the text between its prompt and this.
 };
 

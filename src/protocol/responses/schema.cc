@@ -335,6 +335,8 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
       !fields.IsOff("continue_final_message")) {
     fields.Accept("continue_final_message");
     ContinueFinalMessage(fields, "continue_final_message", &out->prompt);
+  } else if (ContinuesUnasked(fields, context, out->prompt.chat.messages)) {
+    ContinueFinalMessage(fields, "input", &out->prompt);
   }
   if (store && !out->generation.no_store) {
     // An input that is too large to print is still answered, with "store": false.

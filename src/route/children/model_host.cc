@@ -21,8 +21,6 @@ namespace {
 
 // Longer than a server waits for its stores.
 constexpr TimeUs kChildStopLimitUs = 60'000'000;
-// For so long after a key's use, other keys cannot unload the model.
-constexpr TimeUs kRecentUseUs = 300'000'000;
 
 bool HasName(const HostedModel& model, std::string_view name) {
   return std::ranges::count(model.names, name) + std::ranges::count(model.other_names, name) > 0;
@@ -32,6 +30,7 @@ bool HasName(const HostedModel& model, std::string_view name) {
 
 ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
     : limits_(options),
+      sleep_after_us_(options.sleep_after_us),
       first_takes_unknown_names_(options.first_takes_unknown_names),
       refuses_unknown_names_(options.refuses_unknown_names),
       on_time_(options.on_time),
@@ -83,10 +82,42 @@ bool ModelHost::Lists(std::string_view name) const {
 }
 
 std::optional<ApiError> ModelHost::WhyRefused(std::string_view name) const {
-  const std::string other = OtherSpelling(name);
-  const auto found = refusals_.contains(name) ? refusals_.find(name) : refusals_.find(other);
-  if (found == refusals_.end() || Lists(name) || Lists(other)) return std::nullopt;
+  const auto found = std::ranges::find_if(refusals_, [name](const auto& refusal) {
+    return IsSameModelName(refusal.first, name, /*is_ollamas=*/true);
+  });
+  if (found == refusals_.end()) return std::nullopt;
+  for (const std::string_view spelling : {name, std::string_view(found->first)}) {
+    if (Lists(spelling) || Lists(OtherSpelling(spelling))) return std::nullopt;
+  }
   return BadField("model", "The model '{}' cannot be served: {}", found->first, found->second);
+}
+
+std::vector<uint32_t> ModelHost::MatchesOf(std::string_view name) const {
+  const std::string other = OtherSpelling(name);
+  if (!Lists(name) && (Lists(other) || (aliases_.contains(other) && !aliases_.contains(name))))
+    name = other;
+  const auto alias = aliases_.find(name);
+  if (alias != aliases_.end() && !Lists(name)) name = alias->second;
+  std::vector<uint32_t> matches;
+  for (uint32_t engine = 0; engine < models_.size(); ++engine) {
+    if (!models_[engine].is_offered()) continue;
+    const HostedModel& offer = models_[engine].offer;
+    if (HasName(offer, name)) return {engine};
+    // To Ollama, a name without a tag means only NAME:latest.
+    const bool is_ollamas = !offer.preview.digest.empty();
+    const auto fits = [&](const std::string& own) {
+      return IsSameModelName(own, name, is_ollamas) ||
+             (!is_ollamas && own.substr(0, own.rfind(':')) == name);
+    };
+    if (fits(offer.names.front()) || std::ranges::any_of(offer.other_names, fits))
+      matches.push_back(engine);
+  }
+  return matches;
+}
+
+std::optional<uint32_t> ModelHost::FindNamed(std::string_view name) const {
+  const std::vector<uint32_t> matches = MatchesOf(name);
+  return matches.size() == 1 ? std::optional(matches.front()) : std::nullopt;
 }
 
 std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view task) const {
@@ -94,26 +125,9 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view 
     return std::tuple(model.is_offered(), model.offer.preview.task == task, !model.is_encoder);
   });
   if (name.empty() && usual->is_offered()) return usual - models_.begin();
-  const std::string other = OtherSpelling(name);
-  if (!Lists(name) && (Lists(other) || (aliases_.contains(other) && !aliases_.contains(name))))
-    name = other;
-  const auto alias = aliases_.find(name);
-  if (alias != aliases_.end() && !Lists(name)) name = alias->second;
-  std::vector<uint32_t> with_type;
-  for (uint32_t engine = 0; engine < models_.size(); ++engine) {
-    if (!models_[engine].is_offered()) continue;
-    const HostedModel& offer = models_[engine].offer;
-    if (HasName(offer, name)) return engine;
-    // To Ollama, case does not matter, and a name without a tag means only NAME:latest.
-    const auto fits = [&](const std::string& own) {
-      return offer.preview.digest.empty()
-                 ? own.substr(0, own.rfind(':')) == name
-                 : EqualsIgnoreCase(own, name) || EqualsIgnoreCase(own, other);
-    };
-    if (fits(offer.names.front()) || std::ranges::any_of(offer.other_names, fits))
-      with_type.push_back(engine);
-  }
-  const bool is_unknown = with_type.empty() && alias == aliases_.end() && !refuses_unknown_names_;
+  const std::vector<uint32_t> matches = MatchesOf(name);
+  const bool is_alias = aliases_.contains(name) || aliases_.contains(OtherSpelling(name));
+  const bool is_unknown = matches.empty() && !is_alias && !refuses_unknown_names_;
   // Encoders that --all finds do not take the unknown names away from a single chat model.
   const auto counts = [](const Model& one) {
     return !one.is_encoder || one.offer.found_at.empty();
@@ -122,8 +136,8 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view 
   const bool is_single = std::ranges::count_if(models_, counts) <= 1 || first_takes_unknown_names_;
   if (is_unknown && is_single && first != models_.end() && first->is_offered())
     return first - models_.begin();
-  if (with_type.size() != 1) return std::nullopt;
-  return with_type.front();
+  if (matches.size() != 1) return std::nullopt;
+  return matches.front();
 }
 
 std::vector<uint32_t> ModelHost::Engines() const {
@@ -178,6 +192,7 @@ std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
   if (request != nullptr) {
     ticket->tenant = request->tenant;
     ticket->client = request->client;
+    ticket->keep_us = request->keep_us;
     ticket->error = RefusalOf(*ticket, request);
   }
   if (is_use) models_[engine].wants_sleep = false;
@@ -188,13 +203,14 @@ std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
 
 void ModelHost::SleepWhenIdle(uint32_t engine, const RoutedRequest& request) {
   Model& model = models_[engine];
-  const auto is_of_another = [&request](const auto& use) {
-    return use.first != std::pair(request.tenant, request.client);
-  };
-  if (!is_asleep(engine) && std::ranges::any_of(model.recent_uses, is_of_another)) {
+  const KeepTimes::User user = {request.tenant, request.client};
+  model.keep_times.Withdraw(user);
+  if (!is_asleep(engine) && model.keep_times.IsKeptByOther(user, fleet_.Now())) {
     ++model.declined_unloads;
-    fleet_.options().log(fmt::format(
-        "{} stays loaded, because another key has used it in the last five minutes", name(engine)));
+    fleet_.options().log(
+        fmt::format("{} stays loaded, because another key has used it in the last five minutes or "
+                    "keeps it alive",
+                    name(engine)));
     return;
   }
   model.wants_sleep = true;
@@ -250,7 +266,9 @@ void ModelHost::Plan() {
     ticket->ready = false;
     if (ticket->error.has_value()) continue;
     wishes.push_back(*ticket);
-    if (ticket->is_use) model.used_at = model.recent_uses[{ticket->tenant, ticket->client}] = now;
+    if (!ticket->is_use) continue;
+    model.used_at = now;
+    model.keep_times.NoteUse({ticket->tenant, ticket->client}, ticket->keep_us, now);
   }
   std::erase_if(tickets, [](const auto& ticket) { return ticket->error.has_value(); });
   for (uint32_t engine = 0; engine < models_.size(); ++engine) {
@@ -259,8 +277,8 @@ void ModelHost::Plan() {
     };
     if (models_[engine].is_outdated && std::ranges::none_of(wishes, runs))
       Stop(engine, "because it has a new version");
-    std::erase_if(models_[engine].recent_uses,
-                  [now](const auto& use) { return now >= use.second + kRecentUseUs; });
+    models_[engine].keep_times.ForgetPast(now);
+    models_[engine].sleeps_at = models_[engine].keep_times.SleepsAt(models_[engine].used_at);
     if (std::ranges::count(wishes, engine, &SwapTicket::engine) > 0) continue;
     if (std::exchange(models_[engine].wants_sleep, false)) Stop(engine, "as a client has asked");
   }
@@ -350,6 +368,7 @@ void ModelHost::Join(uint32_t engine) {
 void ModelHost::Start(uint32_t engine) {
   Model& model = models_[engine];
   ++model.starts;
+  model.keep_times = KeepTimes(sleep_after_us_);  // The next plan notes the requests that wait.
   model.is_outdated = false;
   model.problem.clear();
   auto process = ChildProcess::Start(name(engine), model.offer.instructions,
@@ -423,8 +442,8 @@ Json ModelHost::Entries(bool for_router, bool with_other_names) const {
         bytes + model.bytes <= limits_.memory_bytes)
       status["fits"] = true;
     Json card = ReadJson(model.offer.preview.card.empty() ? "{}" : model.offer.preview.card);
-    if (limits_.sleep_after_us != kNever) {
-      const TimeUs left_us = model.used_at + limits_.sleep_after_us - fleet_.Now();
+    if (model.sleeps_at != kNever) {
+      const TimeUs left_us = model.sleeps_at - fleet_.Now();
       card["expires"] = static_cast<uint64_t>(std::time(nullptr) + left_us / 1'000'000);
     }
     std::vector<std::string> ids = model.offer.names;

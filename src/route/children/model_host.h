@@ -21,6 +21,7 @@
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "protocol/error.h"
+#include "route/children/keep_times.h"
 #include "route/children/swap_plan.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
@@ -61,6 +62,7 @@ struct HostedModel {
 struct ModelTicket : SwapTicket {
   uint32_t tenant = 0;
   uint64_t client = 0;
+  std::optional<TimeUs> keep_us;  // As in RoutedRequest.
   bool is_use = true;  // Otherwise it only looks at the model, and does not keep it from sleeping.
   bool ready = false;  // The request may be sent now.
   std::optional<ApiError> error;  // It is refused, or the server did not start.
@@ -71,6 +73,7 @@ struct ModelTicket : SwapTicket {
 class ModelHost {
  public:
   struct Options : SwapLimits {
+    TimeUs sleep_after_us = kNever;          // For a model whose last request has named no time.
     bool first_takes_unknown_names = false;  // Even if it is not the only one.
     bool refuses_unknown_names = false;      // Even if there is only one.
     std::vector<HostedModel> models;
@@ -93,6 +96,8 @@ class ModelHost {
   // An empty name stands for the first model of `task`, or else the first chat model. A single model
   // stands for every name. OWNER/REPO stands for OWNER/REPO:TYPE if only one type is offered.
   std::optional<uint32_t> Find(std::string_view name, std::string_view task = "") const;
+  // The same, but nullopt for a name that no model has in any spelling.
+  std::optional<uint32_t> FindNamed(std::string_view name) const;
   bool Lists(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
   const HostedModel& offer(uint32_t engine) const { return models_[engine].offer; }
@@ -116,7 +121,7 @@ class ModelHost {
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,
                                      const RoutedRequest* request = nullptr);
   // Unloads the model when its requests have ended, unless a new one uses it. Does nothing if another
-  // key, or another client of a router, has used it in the last five minutes.
+  // key, or another client of a router, still keeps it (keep_times.h).
   void SleepWhenIdle(uint32_t engine, const RoutedRequest& request);
   // Hears the children, and starts and stops them. To be called many times a second.
   void OnTime();
@@ -138,7 +143,7 @@ class ModelHost {
     std::unique_ptr<ChildProcess> process = {};
     ModelState shown = {};  // As its server has last described itself.
     std::weak_ptr<void> kept_asleep;
-    std::map<std::pair<uint32_t, uint64_t>, TimeUs> recent_uses;  // By tenant and client.
+    KeepTimes keep_times;
     uint64_t starts = 0;
     uint64_t pending_clears = 0;
     uint64_t declined_unloads = 0;
@@ -152,6 +157,7 @@ class ModelHost {
   };
   using Tickets = std::vector<std::shared_ptr<ModelTicket>>;
 
+  std::vector<uint32_t> MatchesOf(std::string_view name) const;
   Tickets LiveTickets();
   void Plan();
   std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
@@ -165,6 +171,7 @@ class ModelHost {
   std::vector<EngineAddress> ListedAddresses() const;
 
   const SwapLimits limits_;
+  const TimeUs sleep_after_us_;
   const bool first_takes_unknown_names_;
   const bool refuses_unknown_names_;
   const std::function<void()> on_time_;

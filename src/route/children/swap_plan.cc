@@ -28,8 +28,8 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
   for (uint32_t engine = 0; engine < models.size(); ++engine) {
     const SwapModel& model = models[engine];
     // Before kMeasured it may be quantizing, which would never end for clients that give up and retry.
-    const bool may_sleep = model.state == kMeasured ||
-                           (model.state == kReady && now - model.used_at >= limits.sleep_after_us);
+    const bool may_sleep =
+        model.state == kMeasured || (model.state == kReady && now >= model.sleeps_at);
     if (may_sleep && !is_wanted[engine]) plan.idle.push_back(engine);
     if (model.state >= kLoading) running.push_back(engine);
   }

@@ -20,7 +20,6 @@ namespace kvasir {
 struct SwapLimits {
   uint64_t memory_bytes = 0;          // For all servers together.
   uint32_t max_running = UINT32_MAX;  // Text encoders do not count.
-  TimeUs sleep_after_us = kNever;
 };
 
 struct SwapModel {
@@ -39,7 +38,8 @@ struct SwapModel {
   TimeUs used_at = 0;
   TimeUs admitted_at = 0;
   TimeUs changed_at = 0;
-  bool is_encoder = false;  // It displaces other encoders first, and chat models only if it must.
+  bool is_encoder = false;    // It displaces other encoders first, and chat models only if it must.
+  TimeUs sleeps_at = kNever;  // From then on, it stops if no ticket wants it.
 };
 
 struct SwapTicket {

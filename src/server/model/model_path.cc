@@ -535,6 +535,10 @@ Status FetchListed(const LocalModel& listed, ModelPath* model, const std::string
   KV_RETURN_IF_ERROR(WithPrefix(listed.problem, listed.name));
   const std::string typed = model->path;
   const bool is_ollamas = listed.kind == LocalModel::Kind::kOllama;
+  if (is_ollamas) {
+    KV_RETURN_IF_ERROR(
+        WithPrefix(CheckLinkedWeights(listed, ModelsFolder(models_dir)), listed.name));
+  }
   if (listed.has_namesake && InCapitals(typed) == InCapitals(listed.short_name)) {
     LogLine(fmt::format("{} means {}; `kvasir list` shows the other models of that name", typed,
                         listed.name));

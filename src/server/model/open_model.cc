@@ -111,7 +111,11 @@ class ModelOpener {
  public:
   ModelOpener(const ModelFlags& flags, const OpenNeeds& needs, const ModelSource& source,
               LoadedModelOptions options)
-      : flags_(flags), needs_(needs), source_(source), options_(std::move(options)) {}
+      : flags_(flags), needs_(needs), source_(source), options_(std::move(options)) {
+    if (!needs.lowers_context || options_.context_tokens == 0) return;
+    if (const StatusOr<ModelConfig> config = ReadModelConfig(source.gguf()); config.ok())
+      options_.context_tokens = std::min(options_.context_tokens, config->context_length);
+  }
 
   StatusOr<MemoryPlan> Plan() {
     KV_RETURN_IF_ERROR(CheckLayout(source_.gguf(), options_, needs_));

@@ -41,6 +41,7 @@ struct OpenNeeds {
   bool takes_long_steps = false;              // The plan may allow a model with many experts more.
   uint32_t context_tokens = 0;                // Minimum context; 0: the flags and the model decide.
   std::string context_advice;                 // Advice for the user if context_tokens do not fit.
+  bool lowers_context = false;       // A --ctx above the model's own is lowered, and not refused.
   uint64_t request_bytes = 0;        // What the requests of clients may take beside the model.
   uint64_t image_request_bytes = 0;  // In addition, if the model gets its encoder.
   uint64_t working_bytes = 0;        // The command's own.

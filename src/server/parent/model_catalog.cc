@@ -159,6 +159,11 @@ void LeaveRoom(uint64_t bytes, bool keeps_context, const ModelPath& files, Paren
 
 }  // namespace
 
+Status ProblemOfOllamaModel(const LocalModel& model, const std::string& models_dir) {
+  KV_RETURN_IF_ERROR(CheckLinkedWeights(model, ModelsFolder(models_dir)));
+  return CheckOllamaModel(model);
+}
+
 Status DuplicateModelName(const std::string& name, const std::string& typed) {
   return InvalidArgument(
       "two models are called {}; give one of them served-model-name under [model {}] in the "
@@ -346,7 +351,7 @@ Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
   if (found.offered_as.has_value()) return OkStatus();
   std::error_code error;
   if (model.files.preset.is_ollamas()) {
-    KV_RETURN_IF_ERROR(CheckOllamaModel(model));
+    KV_RETURN_IF_ERROR(ProblemOfOllamaModel(model, options_.common.config.model.models_dir));
   } else if (model.files.quantized_from.empty() &&  // The search has checked a folder.
              !std::filesystem::is_directory(model.files.path, error)) {
     const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(model.files);

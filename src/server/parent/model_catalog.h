@@ -89,6 +89,9 @@ class ModelCatalog {
   std::optional<size_t> named_count_;  // The entries before the first search.
 };
 
+// Why one of Ollama's models cannot be served, and what to do. Reads no weights, unless they are linked.
+Status ProblemOfOllamaModel(const LocalModel& model, const std::string& models_dir);
+
 // The error for the model `typed`, whose name another one has.
 Status DuplicateModelName(const std::string& name, const std::string& typed);
 
