@@ -20,6 +20,7 @@
 #include "io/hub_access.h"
 #include "server/model/model_flags.h"
 #include "server/model/model_templates.h"
+#include "server/parent/model_catalog.h"
 #include "server/store_flags.h"
 #include "store/disk/kv_by_model.h"
 
@@ -106,6 +107,10 @@ class ListCommand : public Command {
 
   StatusOr<int> Run() override {
     KV_RETURN_IF_ERROR(kept_.Read());
+    for (LocalModel& model : kept_.models) {
+      if (!IsOllamas(model)) continue;
+      model.problem = WithPrefix(ProblemOfOllamaModel(model, kept_.models_dir), "cannot be served");
+    }
     json_ ? PrintJson() : PrintTable();
     return kExitOk;
   }
