@@ -146,6 +146,7 @@ void Answerer::WorkMeanwhile(std::optional<Prompt> next) {
   if (next.has_value()) {
     Prediction prediction = prediction_;
     prediction.request.prompt = *std::move(next);
+    if (adapter().is_plain()) prediction.request.prompt.adapter = adapter().From(0);
     engine_->Predict(std::move(prediction));
   }
   stop_working_.store(false);
@@ -171,6 +172,9 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
   }
   GenerateRequest request;
   request.prompt = std::move(prompt);
+  request.prompt.adapter = adapter().For(request.prompt.tokens);
+  if (adapter().is_activated() && !request.prompt.adapter.has_value())
+    LogLine("warning: the prompt lacks the adapter's invocation, so the base answers");
   request.root = prediction_.request.root;
   request.length_given = options.max_new_tokens != UINT32_MAX;
   request.options = std::move(options);

@@ -72,6 +72,7 @@ class Answerer {
   // Until the next Generate, another thread saves KV, and reads ahead how the next prompt will begin.
   void WorkMeanwhile(std::optional<Prompt> next);
 
+  AdapterChoice adapter() const { return DefaultAdapter(opened_.adapters); }
   LoadedModel& model() { return *opened_.model; }
   double load_s() const { return load_s_; }  // The time that loading the model took.
   bool saves_kv() const { return !stores_.stores.empty(); }

@@ -123,7 +123,8 @@ class Conversation {
     messages_ = std::move(messages);
     // Without a disk, a cut that does not come would have displaced the conversation's only KV.
     answerer_.WorkMeanwhile(reads_ahead_
-                                ? prompt_->PredictNext(messages_, places, answerer_.saves_kv())
+                                ? prompt_->PredictNext(messages_, places, answerer_.saves_kv(),
+                                                       !answerer_.adapter().is_activated())
                                 : std::nullopt);
     return OkStatus();
   }

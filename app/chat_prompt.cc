@@ -146,14 +146,16 @@ std::optional<Prompt> ChatPrompt::EncodeBeforeWords(std::vector<ChatMessage> mes
 }
 
 std::optional<Prompt> ChatPrompt::PredictNext(std::vector<ChatMessage> messages,
-                                              const PromptPlaces& asked, bool foresees_cuts) const {
+                                              const PromptPlaces& asked, bool foresees_cuts,
+                                              bool answer_is_reusable) const {
   const StatusOr<RenderedChat> last =
       Render(std::span(messages).first(messages.size() - 1), WantedPlaces::kNone);
   if (!last.ok()) return std::nullopt;
   const std::string computed = last->text.bytes() + messages.back().content;
   messages.push_back({"user", ""});
   const ChatWithWords chat = WithWords(messages);
-  std::optional<Prompt> prompt = PredictNextPrompt(chat, computed, asked);
+  std::optional<Prompt> prompt = PredictNextPrompt(
+      chat, answer_is_reusable ? std::optional<std::string_view>(computed) : std::nullopt, asked);
   if (prompt.has_value() || !foresees_cuts) return prompt;
   std::vector<std::string_view> questions;
   for (const ChatMessage& message : std::span(messages).first(messages.size() - 1)) {

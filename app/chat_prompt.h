@@ -68,9 +68,9 @@ class ChatPrompt {
   // PromptBeforeWords, for words that the user adds to the last message.
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
   // PredictNextPrompt, for messages that end with the answer to a prompt with these places. If that
-  // finds nothing and `foresees_cuts`, PredictAfterLongQuestion.
+  // finds nothing and `foresees_cuts`, PredictAfterLongQuestion. An activated adapter's answer is not reusable.
   std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages, const PromptPlaces& asked,
-                                    bool foresees_cuts) const;
+                                    bool foresees_cuts, bool answer_is_reusable) const;
 
  private:
   ChatPrompt(const TextModel& text, ChatTemplate chat_template)

@@ -15,6 +15,8 @@
 #include "model/draft/draft_head.h"
 #include "model/reference/forward.h"
 #include "server/flags/option_values.h"
+#include "server/model/adapter_plan.h"
+#include "server/model/fetch_adapters.h"
 #include "server/model/model_path.h"
 #include "server/model/open_model.h"
 
@@ -67,7 +69,7 @@ class LogitsCommand : public Command {
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens, ParseTokenIds(tokens_));
     KV_ASSIGN_OR_RETURN(const std::vector<uint32_t> positions, Positions(tokens.size()));
-    KV_RETURN_IF_ERROR(FetchModelToLoad(flags_));
+    KV_RETURN_IF_ERROR(guesses_ > 0 ? FetchModelToLoad(flags_) : FetchWithAdapters(flags_));
     if (guesses_ > 0) return RunGuesses(tokens, positions);
     if (!draft_.path.empty()) return InvalidArgument("--draft needs --guesses");
     return reference_ ? RunReference(tokens, positions) : RunFast(tokens, positions);
@@ -147,6 +149,8 @@ class LogitsCommand : public Command {
     KV_RETURN_IF_ERROR(CheckFits(tokens, model.config()));
 
     TokenRun run(model.runner(), model.kv());
+    if (const auto adapter = DefaultAdapter(opened.adapters).For(tokens))
+      run.set_adapter({adapter->id, adapter->scale, adapter->start});
     PrintOut("{{\"positions\": [");
     for (size_t done = 0; done < tokens.size();) {
       const size_t rows = std::min<size_t>(kLogitsRows, tokens.size() - done);
@@ -228,15 +232,21 @@ class LogitsCommand : public Command {
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags_));
     source->PrepareAll();
-    KV_RETURN_IF_ERROR(source->Explain(PrintReference(source->gguf(), threads, tokens, positions)));
+    KV_ASSIGN_OR_RETURN(const AdapterPlan adapters, AdapterPlan::Open(flags_, source->gguf()));
+    KV_RETURN_IF_ERROR(
+        source->Explain(PrintReference(source->gguf(), adapters, threads, tokens, positions)));
     return kExitOk;
   }
 
-  Status PrintReference(const GgufFile& gguf, int threads, const std::vector<TokenId>& tokens,
+  Status PrintReference(const GgufFile& gguf, const AdapterPlan& adapters, int threads,
+                        const std::vector<TokenId>& tokens,
                         const std::vector<uint32_t>& positions) {
     KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadModelConfig(gguf));
     KV_RETURN_IF_ERROR(CheckFits(tokens, config));
-    const ReferenceModel model(gguf, config, threads);
+    ReferenceModel model(gguf, config, threads);
+    if (const auto adapter = DefaultAdapter(adapters.adapters()).For(tokens))
+      KV_RETURN_IF_ERROR(
+          model.SetAdapter(adapters.source(adapter->id), adapter->scale, adapter->start));
     KV_ASSIGN_OR_RETURN(const std::vector<std::vector<double>> rows,
                         model.Logits(tokens, positions));
     PrintOut("{{\"positions\": [");

@@ -18,9 +18,11 @@
 #include "cli/network_options.h"
 #include "cli/output.h"
 #include "cli/tls_flags.h"
+#include "hub/adapted_folder.h"
 #include "io/terminal.h"
 #include "server/flags/option_values.h"
 #include "server/kv_eraser.h"
+#include "server/model/adapter_plan.h"
 #include "server/model/model_path.h"
 #include "server/parent/parent.h"
 #include "server/server.h"
@@ -61,7 +63,7 @@ Status PrepareToServe(ServerConfig& config) {
         config.model.preset.is_ollamas() ? config.model.shown() : typed, config.model.path)};
   for (std::string& name : config.served_names)
     name = RepairUtf8(name);  // As JSON and metrics need.
-  return OkStatus();
+  return config.model.adapters.CheckNames(config.served_names);
 }
 
 void SayDecoderIsReady(const ServerConfig& config, Server& server) {
@@ -74,6 +76,11 @@ void SayDecoderIsReady(const ServerConfig& config, Server& server) {
                   model.gpu() != nullptr ? model.gpu()->name()
                                          : Counted(model.team().worker_count(), "thread")));
   Announce("memory plan: " + server.opened().plan.Text());
+  for (const Adapter& adapter : server.opened().adapters) {
+    Announce(fmt::format("adapter {}: {}{} ({}, not merged)", adapter.id,
+                         adapter.name.empty() ? "" : adapter.name + " = ", adapter.path,
+                         adapter.is_activated() ? "activated" : "plain"));
+  }
   if (model.head() != nullptr) Announce("speculative decoding: MTP head");
   if (const LoadedModel* draft = model.draft()) {
     Announce(fmt::format("speculative decoding: draft model {}, with another {} of KV memory",
@@ -152,6 +159,7 @@ class ServeCommand : public Command {
 
   void Register(Options& options) override {
     AddModelOptions(options, config_.model);
+    AddAdapterOptions(options, config_.model.adapters);
     AddEncoderOptions(options, config_.model.encoder_flags);
     RegisterBatching(options);
     AddSpeculationOptions(options, config_.speculate);
@@ -220,6 +228,9 @@ class ServeCommand : public Command {
     config_.port = port_.value_or(parent_.is_ollama ? kOllamaPort : config_.port);
     if (parent_.is_ollama && config_.http.cors_origin == kLocalhostOrigins)
       config_.http.cors_origin += kOllamaOrigins;
+    if (config_.model.path.empty() && !parent_.searches() &&
+        !config_.model.adapters.modules.empty())
+      return InvalidArgument("serve: MODEL is missing; name it before --lora-modules");
     if (config_.model.path.empty() && !parent_.searches())
       return InvalidArgument(
           "serve: MODEL is missing; name one, or offer all local models with --all; `kvasir serve "
@@ -298,6 +309,11 @@ class ServeCommand : public Command {
     }
     if (!config_.model.lora.empty() && (named.size() > 1 || parent_.searches()))
       return InvalidArgument("--lora would change every model; name the adapter as a model");
+    if (!config_.model.adapters.modules.empty() && (named.size() > 1 || parent_.searches())) {
+      return InvalidArgument(
+          "--lora-modules would apply to every model; write lora-modules under [model MODEL] in "
+          "the configuration file");
+    }
     if (config_.stores.etcd.url.has_value()) {
       return InvalidArgument(
           "--etcd announces only a server whose model is always loaded; give the router this "
@@ -329,9 +345,15 @@ class ServeCommand : public Command {
     KV_RETURN_IF_ERROR(PrepareToServe(fetched));
     const ModelPath& files = fetched.model;
     if (!std::filesystem::exists(files.path)) return ModelSource::Open(files).status();
+    if (!fetched.model.adapters.fetched.empty()) {  // Their mistakes must not wait for a request.
+      KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(files));
+      KV_RETURN_IF_ERROR(AdapterPlan::Open(fetched.model, source->gguf()).status());
+    }
     // The child looks a name up again, which may have a newer version by then. It downloads nothing.
-    if (typed.find("://") != typed.npos && files.quantized_from.empty() && own.model.lora.empty())
+    if (typed.find("://") != typed.npos && files.quantized_from.empty() &&
+        AdapterOf(files.path).empty())
       own.model.path = files.path;
+    own.model.adapters = fetched.model.adapters;
     own.served_names = fetched.served_names;
     parent_.models_keep_responses |= !own.stores.SharesRecordsWith(config_.stores);
     parent_.named.emplace_back(own, files);
@@ -508,6 +530,7 @@ std::unique_ptr<Command> MakeServeCommand() { return std::make_unique<ServeComma
 Status ServeForParent(ParentLink link) {
   if (link.finishes_clears) return FinishClears(link);
   const bool erases = link.clear.has_value();
+  if (erases) link.config.model.adapters.modules.clear();  // Their KV lies under the base's roots.
   KV_RETURN_IF_ERROR(erases ? FetchWithEncoder(link.config.model) : PrepareToServe(link.config));
   return erases ? EraseSavedKv(link) : RunChild(link);
 }

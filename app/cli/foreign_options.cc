@@ -208,6 +208,9 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("-ngld --gpu-layers-draft --n-gpu-layers-draft --spec-draft-ngl -devd --device-draft "
              "-cd --ctx-size-draft -td --threads-draft",
              "the draft model runs on the CPU, with the model's threads and context"),
+    NeedlessFlag("--enable-lora", "a server's --lora-modules is enough"),
+    Needless("--max-lora-rank --max-loras --max-cpu-loras",
+             "all adapters of --lora-modules stay loaded, with their own ranks"),
     Needless("-s --seed", "each request brings its own seed"),
 
     Lacking("-n --predict --n-predict", "this command generates no text", "-1"),
@@ -222,8 +225,10 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("-hft --hf-token", "set HF_TOKEN"),
     Lacking("--offline", "set HF_HUB_OFFLINE=1"),
     Lacking("--tokenizer", "the tokenizer comes from the model's own file or folder"),
-    Lacking("--lora --lora-* --enable-lora --max-lora-rank --control-vector",
-            "name a PEFT adapter's folder as the model, which merges it into its base"),
+    Lacking(
+        "--lora --lora-* --control-vector",
+        "name an adapter's folder as the model to merge it. Only serve has --lora-modules, whose "
+        "adapters each request can choose and scale; serve, run, chat and logits take any --lora"),
     Lacking("-mm --mmproj --mmproj-*", "only serve and run accept images, with --mmproj"),
     Lacking("--image-min-tokens --mm-* --limit-mm-per-prompt",
             "--image-max-tokens limits an image, and --no-mmproj leaves images out"),

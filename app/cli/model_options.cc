@@ -70,7 +70,21 @@ std::string KvEvictProblem(const std::string& text) {
 }
 
 void AddLora(Options& options, ModelPath& model) {
-  options.Add("--lora", &model.lora, "Folder or repository of a LoRA adapter to merge").Type("DIR");
+  options
+      .Add("--lora", &model.lora,
+           "LoRA adapter: a PEFT folder or repository, merged if possible, or a GGUF file")
+      .Type("DIR");
+}
+
+void AddAdapterOptions(Options& options, AdapterFlags& flags) {
+  options
+      .Add("--lora-modules", &flags.modules,
+           "LoRA adapters that requests choose by their model name; they share the base's weights")
+      .Type("NAME=PATH")
+      .ManyValues()
+      .Check(ParseProblem<ParseLoraModule>);
+  options.AddFlag("--lora-init-without-apply", &flags.init_without_apply,
+                  "Load each --lora unmerged, and apply it only if a request's field lora says so");
 }
 
 void AddModelsDir(Options& options, std::string* models_dir) {

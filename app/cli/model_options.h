@@ -20,6 +20,7 @@ std::string KvEvictProblem(const std::string& text);
 void AddModelPath(Options& options, std::string* path, std::string* models_dir);
 void AddModelsDir(Options& options, std::string* models_dir);
 void AddLora(Options& options, ModelPath& model);
+void AddAdapterOptions(Options& options, AdapterFlags& flags);
 void AddDevice(Options& options, std::string* name);
 void AddAvailableMemory(Options& options, std::string* size);
 void AddReadAhead(Options& options, std::string* name);

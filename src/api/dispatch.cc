@@ -47,6 +47,8 @@ void Handle(const ApiCall& call) {
       return HandleModels(call);
     case ApiEndpoint::kModel:
       return HandleModel(call);
+    case ApiEndpoint::kAdapters:
+      return HandleAdapters(call);
     case ApiEndpoint::kTokenize:
       return HandleTokenize(call);
     case ApiEndpoint::kTokenizerInfo:

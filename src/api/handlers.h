@@ -32,6 +32,7 @@ void HandleInfill(const ApiCall& call);
 void HandleDecision(const ApiCall& call);
 void HandleModels(const ApiCall& call);
 void HandleModel(const ApiCall& call);
+void HandleAdapters(const ApiCall& call);
 Json ModelEntries(const ApiCall& call);  // What HandleModels lists.
 void HandleOllamaPrompt(const ApiCall& call);
 void HandleOllamaModels(const ApiCall& call);

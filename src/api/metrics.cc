@@ -440,6 +440,11 @@ void ApiMetrics::CountUnpredictedTurn() {
   ++unpredicted_turns_;
 }
 
+uint64_t ApiMetrics::CountUninvoked(uint32_t adapter_id) {
+  MutexLock lock(mutex_);
+  return ++uninvoked_prompts_[adapter_id];
+}
+
 void ApiMetrics::ObserveGap(double seconds) {
   MutexLock lock(mutex_);
   gap_.Observe(seconds);
@@ -508,6 +513,12 @@ std::string ApiMetrics::Render(std::string_view model_name,
             "Keywords of tools without strict that a newly compiled grammar leaves unenforced");
   out.Sample(unenforced_keywords_);
   if (engine.has_value()) AppendReadAhead(engine->scheduler.ahead, unpredicted_turns_, &out);
+  out.Begin(
+      "kvasir_api_uninvoked_prompts_total", MetricType::kCounter,
+      "Prompts that the base answered because they lack their activated adapter's invocation");
+  for (const auto& [id, count] : uninvoked_prompts_) {
+    out.Sample(count, {{"adapter", std::to_string(id)}});
+  }
   out.Begin("kvasir_api_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : replies_) {
     out.Sample(count, {{"route", key.first}, {"status", std::to_string(key.second)}});

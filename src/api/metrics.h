@@ -47,6 +47,8 @@ class ApiMetrics {
   void ObserveEnd(double seconds, const RequestSummary& summary) KV_EXCLUDES(mutex_);
   // The server had no memory or no time to predict the next turn of a chat.
   void CountUnpredictedTurn() KV_EXCLUDES(mutex_);
+  // For a prompt that does not invoke its activated adapter. Returns the count for that adapter.
+  uint64_t CountUninvoked(uint32_t adapter_id) KV_EXCLUDES(mutex_);
   void CountAdjustments(const Adjustments& adjustments) KV_EXCLUDES(mutex_);
   // An answer is complete.
   void ObserveFinish(FinishReason reason) KV_EXCLUDES(mutex_);
@@ -67,6 +69,7 @@ class ApiMetrics {
   std::map<std::pair<std::string, int>, uint64_t> replies_ KV_GUARDED_BY(mutex_);
   uint64_t unenforced_keywords_ KV_GUARDED_BY(mutex_) = 0;
   uint64_t unpredicted_turns_ KV_GUARDED_BY(mutex_) = 0;
+  std::map<uint32_t, uint64_t> uninvoked_prompts_ KV_GUARDED_BY(mutex_);  // By adapter.
   std::array<uint64_t, Adjustments::kNames.size()> adjusted_ KV_GUARDED_BY(mutex_){};
   Histogram first_token_ KV_GUARDED_BY(mutex_);
   Histogram gap_ KV_GUARDED_BY(mutex_);

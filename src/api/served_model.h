@@ -10,6 +10,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -21,6 +22,7 @@
 #include "kv/block_hash.h"
 #include "protocol/chat_request.h"
 #include "protocol/error.h"
+#include "request/adapter.h"
 #include "request/relevance_head.h"
 #include "store/root_owners.h"
 #include "text/chat/answer_parser.h"
@@ -41,6 +43,7 @@ struct ServedModel {
   std::optional<ChatTemplate> chat_template;  // nullopt: chat is refused.
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
   StatusOr<DecisionHead> decisions = InvalidArgument("it is no chat model");
+  std::span<const Adapter> adapters;  // By id.
   RequestEngine* request_engine = nullptr;
   Engine* engine = nullptr;  // The same object, for the handlers in api/cache. Null for an encoder.
   const TextEncoderSettings* encoder = nullptr;  // Null for a decoder.

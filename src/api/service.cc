@@ -10,12 +10,22 @@
 #include "wire/setup_tag.h"
 
 namespace kvasir {
+namespace {
+
+std::vector<std::string> NamesWithAdapters(const ApiService::Options& options) {
+  std::vector<std::string> names = options.served_names;
+  for (const NamedAdapter& adapter : options.adapters) names.push_back(adapter.name);
+  return names;
+}
+
+}  // namespace
 
 ApiService::ApiService(Options options)
     : options_(std::move(options)),
+      names_(NamesWithAdapters(options_)),
       started_at_(options_.wall_clock()),
       keys_(options_.api_keys),
-      setup_tag_(SetupTag(options_.served_names, !keys_.empty())),
+      setup_tag_(SetupTag(names_, !keys_.empty())),
       responses_(options_.responses ? options_.responses : std::make_shared<ResponseShelf>()) {
   KV_CHECK(!options_.served_names.empty());
   KV_CHECK(options_.log);
@@ -50,8 +60,7 @@ std::optional<HttpServerCounters> ApiService::http_counters() const {
 }
 
 bool ApiService::HasName(const std::string& name) const {
-  const std::vector<std::string>& names = options_.served_names;
-  return std::find(names.begin(), names.end(), name) != names.end();
+  return std::ranges::find(names_, name) != names_.end();
 }
 
 HttpHeaders ApiService::LoadHeaders() const {
@@ -64,9 +73,12 @@ HttpHeaders ApiService::LoadHeaders() const {
 }
 
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {
-  if (!options_.strict_model || name.empty() || HasName(name) || HasName(OtherSpelling(name)))
+  // An adapter's misspelt name must not reach the base. A parent has checked that, and knows more names.
+  const bool is_strict =
+      options_.strict_model || (!options_.adapters.empty() && options_.parent_pass.empty());
+  if (!is_strict || name.empty() || HasName(name) || HasName(OtherSpelling(name)))
     return std::nullopt;
-  return ModelNotFound(name, options_.served_names);
+  return ModelNotFound(name, names_);
 }
 
 std::string ApiService::ReplyName(const std::string& name) const {

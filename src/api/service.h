@@ -31,6 +31,7 @@
 #include "http/server.h"
 #include "kv/block_hash.h"
 #include "protocol/error.h"
+#include "wire/profile.h"
 
 namespace kvasir {
 
@@ -38,6 +39,7 @@ class ApiService {
  public:
   struct Options {
     std::vector<std::string> served_names;  // At least one; the first stands in replies.
+    std::vector<NamedAdapter> adapters;
     bool strict_model = false;       // Accept no other model names; many clients send a fixed one.
     std::vector<KeyEntry> api_keys;  // Those of the start. Empty: no key is asked for.
     bool hides_other_keys = false;   // GET /metrics has only the counts of the request's key.
@@ -86,7 +88,8 @@ class ApiService {
   ResponseShelf& responses() { return *responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
-  // Whether the model is served under this name.
+  // The names of the model, and then those of its adapters.
+  const std::vector<std::string>& names() const { return names_; }
   bool HasName(const std::string& name) const;
   // 404 unless requests may name this model; empty stands for the default.
   std::optional<ApiError> CheckModelName(const std::string& name) const;
@@ -119,6 +122,7 @@ class ApiService {
 
  private:
   const Options options_;
+  const std::vector<std::string> names_;
   const int64_t started_at_;
   ApiKeys keys_;
   const std::string setup_tag_;

@@ -217,12 +217,12 @@ std::string IgnoredFieldLog::NewAmong(std::span<const IgnoredField> fields) {
 }
 
 std::vector<uint64_t> TraceBlocks(const BlockHash& root, const Prompt& prompt) {
-  const std::vector<ImageStart> images = ImageStartsOf(prompt);
-  std::vector<BlockHash> names = HashBlocks(root, prompt.tokens, kTraceBlockTokens, images);
+  const std::vector<KvMark> marks = MarksOf(prompt);
+  std::vector<BlockHash> names = HashBlocks(root, prompt.tokens, kTraceBlockTokens, marks);
   const size_t begin = names.size() * kTraceBlockTokens;
   if (const auto rest = std::span(prompt.tokens).subspan(begin); !rest.empty()) {
     names.push_back(ChildHash(names.empty() ? root : names.back(), rest,
-                              StartsWithin(images, begin, rest.size())));
+                              MarksWithin(marks, begin, rest.size())));
   }
   std::vector<uint64_t> blocks;
   for (const BlockHash& name : names) {

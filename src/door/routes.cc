@@ -47,6 +47,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/reranking", ApiEndpoint::kRerank, &kOpenAiProtocol, kEncoders},
     {"GET", "/v1/models", ApiEndpoint::kModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", ApiEndpoint::kModel, &kOpenAiProtocol, kWhileLoading},
+    {"GET", "/lora-adapters", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders | kNotLogged},
     // For clients whose base URL lacks "/v1".
     {"POST", "/chat/completions", ApiEndpoint::kChat, &kOpenAiProtocol, kImages},
     {"POST", "/completions", ApiEndpoint::kCompletion, &kOpenAiProtocol},

@@ -91,13 +91,16 @@ Status Engine::Identify(GenerateRequest& request) {
   }
   // Another question about an image leaves the prompt where the image ends.
   for (const PromptImage& image : prompt.images) prompt.places.AddMark(image.end());
+  // The base and other adapters leave it where an activated adapter begins.
+  if (prompt.adapter.has_value() && prompt.places.continued) {
+    prompt.places.AddMark(prompt.adapter->start);
+  }
   const uint64_t number = next_id_.fetch_add(1, std::memory_order_relaxed);
   request.id = RequestId{number};
   if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
   if (request.no_store) request.root = PrivateRoot(request.root, number);
-  request.image_starts = ImageStartsOf(prompt);
-  request.names =
-      HashBlocks(request.root, prompt.tokens, kv_.layout().block_tokens, request.image_starts);
+  request.marks = MarksOf(prompt);
+  request.names = HashBlocks(request.root, prompt.tokens, kv_.layout().block_tokens, request.marks);
   return OkStatus();
 }
 

@@ -163,6 +163,13 @@ Status LoadedModel::LoadHead(const DraftHeadFile& file, const WeightsLoadOptions
   return OkStatus();
 }
 
+Status LoadedModel::LoadAdapter(const AdapterSource& source) {
+  KV_ASSIGN_OR_RETURN(AdapterWeights adapter,
+                      AdapterWeights::Load(source, config_, *weights_, *team_));
+  adapters_.push_back(std::move(adapter));
+  return cpu_runner()->UseAdapters(adapters_);
+}
+
 ModelRunner& LoadedModel::runner() { return head_ != nullptr ? *head_ : *runner_; }
 
 std::optional<DraftParts> LoadedModel::DraftForEngine() const {

@@ -102,6 +102,11 @@ class LoadedModel {
   Status LoadEncoder(const GgufFile& mmproj, const EncoderOptions& options);
   ImageEncoder* image_encoder() const { return image_encoder_.get(); }  // Null: it cannot see.
 
+  // Repacks an adapter. Prompts name it by the number of those before it. Fails as
+  // AdapterWeights::Load does. REQUIRES: the CPU computes, and nothing runs yet.
+  Status LoadAdapter(const AdapterSource& source);
+  std::span<const AdapterWeights> adapters() const { return adapters_; }
+
   const ModelConfig& config() const { return config_; }
   const GgufFile& file() const { return file_; }
   const TextModel& text() const { return *text_; }
@@ -155,6 +160,7 @@ class LoadedModel {
   std::unique_ptr<TextModel> text_;
   std::shared_ptr<WorkerTeam> team_;
   std::unique_ptr<Weights> weights_;
+  std::vector<AdapterWeights> adapters_;
   StatusOr<RelevanceHead> relevance_;
   StatusOr<DecisionHead> decisions_;
   std::unique_ptr<gpu::Device> gpu_;

@@ -77,6 +77,7 @@ class MemoryPlanner {
 
   void PlaceWeights() {
     plan_.weight_bytes = needs_.weight_bytes;
+    plan_.adapter_bytes = needs_.adapter_bytes;
     plan_.draft_bytes = needs_.draft_bytes;
     plan_.working_bytes = needs_.working_bytes;
     plan_.buffer_bytes = needs_.least_buffer_bytes;
@@ -171,6 +172,7 @@ class MemoryPlanner {
 std::vector<MemoryPlan::Part> MemoryPlan::parts() const {
   return {{"weight_bytes", "weights", weight_bytes},
           {"expert_cache_bytes", "page cache for experts", expert_cache_bytes},
+          {"adapter_bytes", "adapters", adapter_bytes},
           {"kv_bytes", "KV cache", kv_bytes},
           {"encoder_bytes", "vision encoder", encoder_bytes},
           {"draft_bytes", "draft", draft_bytes},

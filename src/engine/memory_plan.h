@@ -31,7 +31,8 @@ struct KvNeeds {
 
 struct MemoryNeeds {
   uint64_t weight_bytes = 0;
-  uint64_t expert_bytes = 0;   // The part of the weights that can stay on the disk.
+  uint64_t expert_bytes = 0;  // The part of the weights that can stay on the disk.
+  uint64_t adapter_bytes = 0;
   uint64_t draft_bytes = 0;    // A draft that the user has named.
   uint64_t working_bytes = 0;  // The program, its tokenizer, and the scratch memory of steps.
   uint64_t stack_bytes = 0;    // Addresses for the threads that will start.
@@ -56,6 +57,7 @@ struct MemoryNeeds {
 struct MemoryPlan {
   uint64_t weight_bytes = 0;        // Without mapped experts.
   uint64_t expert_cache_bytes = 0;  // Left to the page cache, for mapped experts.
+  uint64_t adapter_bytes = 0;
   uint64_t kv_bytes = 0;
   uint64_t encoder_bytes = 0;
   uint64_t draft_bytes = 0;  // With the KV of a draft head.

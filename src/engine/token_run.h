@@ -27,6 +27,9 @@ class TokenRun {
   uint32_t computed() const { return kv_.computed(id_); }
   KvView view() const { return kv_.view(id_); }
 
+  // REQUIRES: nothing is computed yet, and no other run looks for these tokens in the cache.
+  void set_adapter(const BatchAdapter& adapter) { batch_.sequences[0].adapter = adapter; }
+
   // Appends the tokens. runner.logits(i) then predicts the token after tokens[logits_begin + i].
   // kResourceExhausted if the cache cannot hold them. REQUIRES: within the runner's limits.
   Status Compute(std::span<const TokenId> tokens, uint32_t logits_begin);

@@ -11,6 +11,7 @@
 #include "hub/adapted_folder.h"
 #include "hub/tensor_decoders.h"
 #include "io/text_file.h"
+#include "model/adapter_source.h"
 #include "text/grammar/pattern_search.h"
 
 namespace kvasir {
@@ -33,6 +34,11 @@ constexpr std::string_view kTrainerNotes =
 constexpr std::string_view kUnmergeableSettings =
     " arrow_config kasa_config layer_replication megatron_config monteclora_config "
     "target_parameters use_bdlora use_qalora velora_config ";
+// The settings that only a merge can follow.
+constexpr std::string_view kMergeOnlySettings =
+    " bias lora_bias modules_to_save trainable_token_indices use_dora ";
+// An unknown setting with one of these in its name may change the results.
+constexpr std::string_view kSettingWords[] = {"alpha", "config", "lora", "rank", "scal", "use_"};
 // The other initializations, such as PiSSA, change the base.
 constexpr std::string_view kPlainInits = " gaussian eva orthogonal mica nora ";
 // These parts of a tensor's name depend on the class and the version that loaded the model.
@@ -59,6 +65,25 @@ constexpr const char* kHeadKey = "lm_head.weight";
 
 bool IsWordOf(std::string_view words, std::string_view word) {
   return words.find(fmt::format(" {} ", word)) != words.npos;
+}
+
+bool IsUnset(const SortedJson& value) { return value.empty() || value == false || value == ""; }
+
+bool IsKnownLoraSetting(const std::string& key) {
+  return IsWordOf(kLoraSettings, key) || IsWordOf(kTrainerNotes, key) || key == kInvocationKey ||
+         key.starts_with('_') || key.ends_with("_version");
+}
+
+// A remark is text. If its name sounds like a setting, it must have several words.
+// REQUIRES: the setting is unknown.
+bool IsLoraRemark(const std::string& key, const SortedJson& value) {
+  const auto is_in_key = [&](std::string_view word) { return key.find(word) != key.npos; };
+  const bool may_be_setting = std::ranges::any_of(kSettingWords, is_in_key);
+  const auto is_remark = [may_be_setting](const SortedJson& one) {
+    return one.is_string() &&
+           (!may_be_setting || one.get_ref<const std::string&>().find(' ') != std::string::npos);
+  };
+  return !is_in_key("invocation") && std::all_of(value.begin(), value.end(), is_remark);
 }
 
 // The name without its wrappers, which is the same in the adapter and in the base.
@@ -123,14 +148,19 @@ bool IsOfClassifier(const std::string& key) {
   return IsWordOf(kClassifierModules, key.substr(0, key.find('.')));
 }
 
-struct LoraMerger {
+// An adapter's settings and tensors.
+struct LoraFiles {
   const HubConfig& config;
   const Json ordered;  // The same settings. The first pattern in the file that matches counts.
   const std::vector<Safetensor>& adapter;
-  const bool is_tied;
-  std::multimap<std::string, Safetensor*> base = {};  // By LoraKeyOf.
   WorkBudget budget{"matching", uint64_t{1} << 30, {}};
   PatternSearch search{&budget};
+
+  Status Check() const {
+    if (!ordered.is_object()) return InvalidArgument("{}: has NaN or Infinity", kAdapterConfigFile);
+    if (adapter.empty()) return InvalidArgument("{}: has no tensors", kAdapterWeightsFile);
+    return OkStatus();
+  }
 
   StatusOr<double> AlphaOf(const std::string& module) {
     if (config.Child("alpha_pattern").json().empty()) return config.Number("lora_alpha", 8);
@@ -158,6 +188,33 @@ struct LoraMerger {
     const auto at = std::ranges::find(adapter, name, &Safetensor::name);
     return at == adapter.end() ? nullptr : &*at;
   }
+
+  // Both factors are added when A comes.
+  Status AddPair(const Safetensor& tensor, std::vector<LoraPair>& pairs) {
+    const std::string module = tensor.name.substr(0, tensor.name.rfind(".lora_"));
+    const Safetensor* const a = Find(module + ".lora_A.weight");
+    const Safetensor* const b = Find(module + ".lora_B.weight");
+    if (&tensor != a && &tensor != b) {
+      return Unimplemented("is no factor of a linear layer, so it cannot apply per request; {}",
+                           kMergeAdvice);
+    }
+    if (a == nullptr || b == nullptr) return InvalidArgument("its other factor is missing");
+    if (const TensorView view(tensor); !view.problem().empty()) {
+      return InvalidArgument("{}", view.problem());
+    }
+    if (a->shape.size() != 2 || b->shape.size() != 2 || a->shape[0] != b->shape[1]) {
+      return InvalidArgument("its factors must be two matrices of the same rank");
+    }
+    if (&tensor == b) return OkStatus();
+    KV_ASSIGN_OR_RETURN(const float scale, ScaleOf(module, a->shape[0]));
+    pairs.push_back({LoraKeyOf(module + ".weight"), *a, *b, scale});
+    return OkStatus();
+  }
+};
+
+struct LoraMerger : LoraFiles {
+  const bool is_tied;
+  std::multimap<std::string, Safetensor*> base = {};  // By LoraKeyOf.
 
   StatusOr<Safetensor*> Target(const std::string& key) const {
     if (base.count(key) == 1) return base.find(key)->second;
@@ -266,18 +323,24 @@ struct LoraMerger {
 
 }  // namespace
 
-StatusOr<HubConfig> ParseLoraConfig(std::string_view text) {
+StatusOr<HubConfig> ParseLoraConfig(std::string_view text, LoraUse use) {
   KV_ASSIGN_OR_RETURN(const HubConfig config, HubConfig::Parse(kAdapterConfigFile, text));
   if (config.Text("peft_type") != "LORA") config.Refuse("peft_type", kNotMergeable);
   for (const auto& [key, value] : config.json().items()) {
-    if (value.empty() || value == false || value == "") continue;
-    if (key == "alora_invocation_tokens") config.Refuse(key, "cannot be merged; use a plain LoRA");
+    if (IsUnset(value)) continue;
+    if (use == LoraUse::kMerged && key == kInvocationKey)
+      config.Refuse(key, "cannot be merged; serve or run the base, with this adapter as --lora");
+    if (use == LoraUse::kUnmerged && IsWordOf(kMergeOnlySettings, key) && value != "none")
+      config.Refuse(key, fmt::format("cannot apply per request; {}", kMergeAdvice));
+    if (key == "invocation_string") {
+      if (config.Counts(kInvocationKey).empty())
+        config.Refuse(key, fmt::format("is not supported; add its tokens as {}", kInvocationKey));
+      continue;
+    }
     const bool changes_base =
         key == "init_lora_weights" && value != true && !IsWordOf(kPlainInits, config.Text(key));
     if (changes_base || IsWordOf(kUnmergeableSettings, key)) config.Refuse(key, kNotMergeable);
-    const bool is_note =
-        IsWordOf(kTrainerNotes, key) || key.starts_with('_') || key.ends_with("_version");
-    if (!is_note && !IsWordOf(kLoraSettings, key))
+    if (!IsKnownLoraSetting(key) && !IsLoraRemark(key, value))
       config.Refuse(key,
                     "is unknown; remove it if it is only a note, or else merge with its trainer");
   }
@@ -286,15 +349,36 @@ StatusOr<HubConfig> ParseLoraConfig(std::string_view text) {
   return config;
 }
 
+void WarnOfLoraRemarks(const HubConfig& config, std::vector<std::string>& warnings) {
+  for (const auto& [key, value] : config.json().items()) {
+    if (IsUnset(value) || IsKnownLoraSetting(key) || !IsLoraRemark(key, value)) continue;
+    warnings.push_back(fmt::format("{}: {} is unknown, and is taken for a remark",
+                                   kAdapterConfigFile, Quoted(key)));
+  }
+}
+
+StatusOr<std::vector<LoraPair>> ReadLoraPairs(std::string_view text,
+                                              const std::vector<Safetensor>& saved) {
+  KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text, LoraUse::kUnmerged));
+  KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> adapter, WithSavedNames(saved));
+  LoraFiles files = {config, ReadJson(text), adapter};
+  KV_RETURN_IF_ERROR(files.Check());
+  std::vector<LoraPair> pairs;
+  for (const Safetensor& tensor : adapter) {
+    const Status status = files.AddPair(tensor, pairs);
+    KV_RETURN_IF_ERROR(config.status());
+    KV_RETURN_IF_ERROR(WithPrefix(status, "tensor " + Quoted(tensor.name, 120)));
+  }
+  return pairs;
+}
+
 Status MergeLora(std::string_view text, const std::vector<Safetensor>& saved, bool is_tied,
                  std::vector<Safetensor>& base) {
   KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text));
   KV_ASSIGN_OR_RETURN(std::vector<Safetensor> adapter, WithSavedNames(saved));
   std::ranges::stable_sort(adapter, {}, LoraMerger::StageOf);
-  LoraMerger merger = {config, ReadJson(text), adapter, is_tied};
-  if (!merger.ordered.is_object())
-    return InvalidArgument("{}: has NaN or Infinity", kAdapterConfigFile);
-  if (adapter.empty()) return InvalidArgument("{}: has no tensors", kAdapterWeightsFile);
+  LoraMerger merger = {{config, ReadJson(text), adapter}, is_tied};
+  KV_RETURN_IF_ERROR(merger.Check());
   if (FindByKey(base, kEmbeddingKey) && !FindByKey(base, kHeadKey) &&
       (FindByKey(adapter, "lm_head.") || (is_tied && FindByKey(adapter, "embed_tokens."))))
     base.emplace_back(*FindByKey(base, kEmbeddingKey)).name = kHeadKey;

@@ -1,4 +1,4 @@
-// Merges a LoRA adapter of PEFT into the tensors of a hub folder, before they are renamed or
+// Reads a LoRA adapter of PEFT, and merges it into the tensors of a hub folder before they are renamed or
 // reordered. A matrix W becomes W + scale * B * A in float32, with the same bits on every machine.
 // Thread: any. Sources: Hu et al., "LoRA" (arXiv 2106.09685); Liu et al., "DoRA" (2402.09353).
 #ifndef KVASIR_HUB_LORA_H_
@@ -10,8 +10,25 @@
 
 namespace kvasir {
 
-// Reads the text of adapter_config.json, and refuses settings that a merge cannot follow.
-StatusOr<HubConfig> ParseLoraConfig(std::string_view text);
+inline constexpr const char* kInvocationKey = "alora_invocation_tokens";
+
+enum class LoraUse : uint8_t { kMerged, kUnmerged };
+
+// Reads the text of adapter_config.json, and refuses settings that this use cannot follow.
+StatusOr<HubConfig> ParseLoraConfig(std::string_view text, LoraUse use = LoraUse::kMerged);
+// Names the unknown settings that ParseLoraConfig has taken for a person's remarks.
+void WarnOfLoraRemarks(const HubConfig& config, std::vector<std::string>& warnings);
+
+// The factors of one linear layer.
+struct LoraPair {
+  std::string key;  // The name of the base's tensor, without prefixes such as "model.".
+  Safetensor a;     // [rank, cols]
+  Safetensor b;     // [rows, rank]
+  float scale = 1.0f;
+};
+// For an adapter that is not merged. Fails unless each tensor of `saved` is part of such a pair.
+StatusOr<std::vector<LoraPair>> ReadLoraPairs(std::string_view text,
+                                              const std::vector<Safetensor>& saved);
 
 // Sets Safetensor::adapted in `base`. Fails unless each tensor of `saved` is used. If the adapter
 // changes a tied embedding or head, the two become separate tensors. A new classifier is appended.

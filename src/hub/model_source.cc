@@ -323,6 +323,8 @@ StatusOr<std::vector<Safetensor>> ModelSource::MapWeights(bool is_tied) {
   if (!weights) return NotFound("has no {}; save the adapter as safetensors", kAdapterWeightsFile);
   KV_ASSIGN_OR_RETURN(const auto own, ReadSafetensors(kAdapterWeightsFile, files_.back().bytes()));
   KV_RETURN_IF_ERROR(MergeLora(config.value_or(""), own, is_tied, tensors));
+  KV_ASSIGN_OR_RETURN(const HubConfig settings, ParseLoraConfig(config.value_or("")));
+  WarnOfLoraRemarks(settings, warnings_);
   return tensors;
 }
 
@@ -509,7 +511,8 @@ Status ModelSource::OpenMtpOfFolder() {
 Status ModelSource::Explain(const Status& status) const {
   if (status.ok()) return status;
   if (gguf_->FindString("general.type") == "adapter")
-    return Unimplemented("{}: is a GGUF adapter; use the folders of adapter and base", shown_);
+    return Unimplemented("{}: is a GGUF adapter; serve or run its base, with this file as --lora",
+                         shown_);
   return WithPrefix(is_folder() ? WithoutOffset(status) : WithNoteOnOllama(status, path_, &*gguf_),
                     shown_);
 }

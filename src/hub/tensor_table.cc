@@ -160,6 +160,7 @@ uint64_t TensorTable::StoredLayerCount(uint32_t draft_count) const {
 }
 
 void TensorTable::Require(uint32_t layer, std::string_view name) {
+  if (is_partial_) return;
   const std::string whole = fmt::format("layers.{}.{}", layer, name);
   if (sources_.count(whole) == 0) status_.Update(InvalidArgument("tensor '{}' is missing", whole));
 }

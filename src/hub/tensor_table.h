@@ -54,6 +54,7 @@ class TensorTable {
   void Layers(std::string_view from, std::string_view to, const TensorChange& change = {});
   // Fails if "layers.N.`name`" is absent. Only for tensors whose absence has a meaning in GGUF.
   void Require(uint32_t layer, std::string_view name);
+  void RequireNothing() { is_partial_ = true; }  // For a table of only some of a model's tensors.
   // The values of a tensor of 64-bit integers, which does not become one in GGUF. Fails without it.
   std::vector<uint64_t> Longs(const std::string& name);
   // Marks what `name` stands for as used. nullopt if it is absent.
@@ -86,6 +87,7 @@ class TensorTable {
   Fp8Settings fp8_;
   uint32_t skipped_count_ = 0;
   bool takes_unused_only_ = false;
+  bool is_partial_ = false;
   Status status_;  // The first error.
 };
 

@@ -39,6 +39,8 @@ enum class Tag : uint8_t {
   kTokens = 0x21,
   kImageOffset = 0x22,
   kImageName = 0x23,
+  kAdapterOffset = 0x24,
+  kAdapterName = 0x25,
   kBlock = 0x30,
   kBlockGroup = 0x31,
   kStatePiece = 0x32,
@@ -151,28 +153,29 @@ BlockHash PrivateRoot(const BlockHash& root, uint64_t number) {
   return digest.Finish();
 }
 
-std::span<const ImageStart> StartsWithin(std::span<const ImageStart> images, size_t begin,
-                                         size_t count) {
-  const auto before = [](const ImageStart& image, size_t at) { return image.offset < at; };
-  const auto first = std::lower_bound(images.begin(), images.end(), begin, before);
-  return {first, std::lower_bound(first, images.end(), begin + count, before)};
+std::span<const KvMark> MarksWithin(std::span<const KvMark> marks, size_t begin, size_t count) {
+  const auto before = [](const KvMark& mark, size_t at) { return mark.offset < at; };
+  const auto first = std::lower_bound(marks.begin(), marks.end(), begin, before);
+  return {first, std::lower_bound(first, marks.end(), begin + count, before)};
 }
 
-size_t TokensBeforeImage(std::span<const ImageStart> images, size_t begin, size_t count) {
-  images = StartsWithin(images, begin, count);
-  return images.empty() ? count : images.front().offset - begin;
+size_t TokensBeforeMark(std::span<const KvMark> marks, size_t begin, size_t count) {
+  marks = MarksWithin(marks, begin, count);
+  return marks.empty() ? count : marks.front().offset - begin;
 }
 
 BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens,
-                    std::span<const ImageStart> images) {
+                    std::span<const KvMark> marks) {
   KV_CHECK(!tokens.empty());
   static_assert(sizeof(TokenId) == 4);
   Digest digest;
   digest.Field(Tag::kParent, parent.bytes.data(), parent.bytes.size());
   digest.Field(Tag::kTokens, tokens.data(), tokens.size_bytes());
-  for (const ImageStart& image : images) {
-    digest.Number(Tag::kImageOffset, image.offset);
-    digest.Field(Tag::kImageName, image.name.bytes.data(), image.name.bytes.size());
+  for (const KvMark& mark : marks) {
+    const bool is_image = mark.kind == KvMark::Kind::kImage;
+    digest.Number(is_image ? Tag::kImageOffset : Tag::kAdapterOffset, mark.offset);
+    digest.Field(is_image ? Tag::kImageName : Tag::kAdapterName, mark.name.bytes.data(),
+                 mark.name.bytes.size());
   }
   return digest.Finish();
 }
@@ -202,14 +205,14 @@ BlockHash ValuePieceHash(const BlockHash& root, const BlockHash& name, uint32_t 
 }
 
 std::vector<BlockHash> HashBlocks(const BlockHash& root, std::span<const TokenId> tokens,
-                                  uint32_t block_tokens, std::span<const ImageStart> images) {
+                                  uint32_t block_tokens, std::span<const KvMark> marks) {
   KV_CHECK_GT(block_tokens, 0u);
   std::vector<BlockHash> hashes;
   hashes.reserve(tokens.size() / block_tokens);
   BlockHash parent = root;
   for (size_t begin = 0; begin + block_tokens <= tokens.size(); begin += block_tokens) {
     parent = ChildHash(parent, tokens.subspan(begin, block_tokens),
-                       StartsWithin(images, begin, block_tokens));
+                       MarksWithin(marks, begin, block_tokens));
     hashes.push_back(parent);
   }
   return hashes;

@@ -72,23 +72,25 @@ BlockHash RootHash(const KvFormat& format);
 // in the process; blocks under such a root never leave it.
 BlockHash PrivateRoot(const BlockHash& root, uint64_t number);
 
-// Where an image or tile begins in a prompt. Its tokens are placeholders, which are equal for all
-// images. So the block in which it begins has its name in the hash, and later blocks inherit it.
-struct ImageStart {
+// The place in a prompt from which its KV depends on more than its tokens: where an image, a tile or
+// an adapter begins. The block with that place has the mark in its hash, and later blocks inherit it.
+struct KvMark {
+  enum class Kind : uint8_t { kImage, kAdapter };
+
   uint32_t offset = 0;  // In tokens.
   BlockHash name;
+  Kind kind = Kind::kImage;
 };
 
-// The images that begin in the tokens [begin, begin + count). REQUIRES: `images` are in order.
-std::span<const ImageStart> StartsWithin(std::span<const ImageStart> images, size_t begin,
-                                         size_t count);
-// How many of these tokens come before the first of those images.
-size_t TokensBeforeImage(std::span<const ImageStart> images, size_t begin, size_t count);
+// The marks in the tokens [begin, begin + count). REQUIRES: `marks` are in order.
+std::span<const KvMark> MarksWithin(std::span<const KvMark> marks, size_t begin, size_t count);
+// How many of these tokens come before the first of those marks.
+size_t TokensBeforeMark(std::span<const KvMark> marks, size_t begin, size_t count);
 
-// The name of `tokens` after `parent`; `images` begin within them. A partial block has a name of its
+// The name of `tokens` after `parent`; `marks` lie within them. A partial block has a name of its
 // own. REQUIRES: tokens is not empty.
 BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens,
-                    std::span<const ImageStart> images = {});
+                    std::span<const KvMark> marks = {});
 
 // The name of one group's block.
 BlockHash GroupHash(const BlockHash& block, uint32_t group);
@@ -101,7 +103,7 @@ BlockHash ValuePieceHash(const BlockHash& root, const BlockHash& name, uint32_t 
 
 // The names of all full blocks of `tokens`, in order: tokens.size() / block_tokens of them.
 std::vector<BlockHash> HashBlocks(const BlockHash& root, std::span<const TokenId> tokens,
-                                  uint32_t block_tokens, std::span<const ImageStart> images = {});
+                                  uint32_t block_tokens, std::span<const KvMark> marks = {});
 
 // SHA-256 of raw bytes, for model_digest.
 BlockHash DigestOf(std::span<const std::byte> bytes);

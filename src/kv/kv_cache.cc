@@ -213,7 +213,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
   sequence.computed = token_count;
   sequence.quantized = token_count;
   sequence.names = prompt.names;
-  sequence.images = prompt.images;
+  sequence.marks = prompt.marks;
   sequence.min_tokens = sequence.max_tokens = 0;
   sequence.computes = true;
   sequence.expected = prompt.counted && prompt.places.continued;
@@ -310,7 +310,7 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   sequence.min_tokens = source.min_tokens;
   sequence.max_tokens = source.max_tokens;
   sequence.names = source.names;
-  sequence.images = source.images;
+  sequence.marks = source.marks;
   sequence.ends = source.ends;
   sequence.expected = source.expected;
   sequence.transient = source.transient;
@@ -338,9 +338,9 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
 
 void KvCache::Close(SequenceId id) {
   Sequence& sequence = At(id);
-  // No prompt could match a partial block from where an image begins in it.
+  // No prompt could match a partial block from its first mark on.
   const size_t tail = sequence.tail_tokens.size();
-  sequence.tail_tokens.resize(TokensBeforeImage(sequence.images, sequence.computed - tail, tail));
+  sequence.tail_tokens.resize(TokensBeforeMark(sequence.marks, sequence.computed - tail, tail));
   sequence.computed -= static_cast<uint32_t>(tail - sequence.tail_tokens.size());
   const bool partial = !sequence.tail_tokens.empty() && !layout_.staged();
   const NodeId last = partial ? NamePartialBlock(sequence) : sequence.tail;
@@ -361,7 +361,7 @@ void KvCache::Close(SequenceId id) {
   tree_.ReleaseRoot(sequence.root);
   sequence.tail_tokens.clear();
   sequence.names = {};
-  sequence.images = {};
+  sequence.marks = {};
   sequence.reserved = 0;
   sequence.open = false;
   free_sequences_.push_back(Index(id));
@@ -647,7 +647,7 @@ BlockHash KvCache::NextName(const Sequence& sequence, std::span<const TokenId> t
   const bool full = tokens.size() == layout_.block_tokens;
   if (full && index < sequence.names.size()) return sequence.names[index];
   return ChildHash(tree_.hash(sequence.tail), tokens,
-                   StartsWithin(sequence.images, tree_.end(sequence.tail), tokens.size()));
+                   MarksWithin(sequence.marks, tree_.end(sequence.tail), tokens.size()));
 }
 
 // The block of the tail tokens is full: others can find it from now on.
@@ -701,7 +701,7 @@ NodeId KvCache::InsertNode(const Sequence& sequence, const BlockHash& name,
   const NodeId node =
       blocks_.Insert(sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()));
   blocks_.set_transient(blocks[0], sequence.transient);
-  const size_t text = TokensBeforeImage(sequence.images, tree_.depth(node), tokens.size());
+  const size_t text = TokensBeforeMark(sequence.marks, tree_.depth(node), tokens.size());
   tree_.SetComparableTokens(node, static_cast<uint32_t>(text));
   return node;
 }
@@ -821,7 +821,7 @@ BlockId KvCache::FindTail(const BlockHash& root, const BlockHash& parent,
     const bool continues = sequence.open && sequence.tail == *node &&
                            sequence.tail_tokens.size() >= tokens.size() &&
                            std::equal(tokens.begin(), tokens.end(), sequence.tail_tokens.begin()) &&
-                           StartsWithin(sequence.images, tree_.end(*node), tokens.size()).empty();
+                           MarksWithin(sequence.marks, tree_.end(*node), tokens.size()).empty();
     if (continues) return sequence.tables[group].id(FullBlocks(sequence));
   }
   return kNoBlock;

@@ -101,7 +101,7 @@ class KvCache {
   // Starts a sequence with the longest cached prefix of the prompt, but at most all tokens but one:
   // the last one must be computed to know what follows. computed() says how many were reused; with
   // `reuse` false, none. `max_tokens` is how long prompt and answer can get, 0 if that is unknown.
-  // nullopt if max_sequences are open. REQUIRES: at most max_sequence_tokens; names and images
+  // nullopt if max_sequences are open. REQUIRES: at most max_sequence_tokens; names and marks
   // stay valid until Close, and what is committed first is the rest of the prompt. O(blocks reused).
   std::optional<SequenceId> Open(const KvPrompt& prompt, uint32_t max_tokens = 0,
                                  bool reuse = true);
@@ -260,7 +260,7 @@ class KvCache {
     uint32_t min_tokens = 0;  // The strategy reserves blocks for at least so many.
     uint32_t max_tokens = 0;  // It is not expected to get longer.
     std::span<const BlockHash> names;  // The names of the prompt's full blocks.
-    std::span<const ImageStart> images;
+    std::span<const KvMark> marks;
     std::vector<BlockTable> tables;    // [group]
     std::vector<TokenId> tail_tokens;  // Computed after `tail`.
     WindowEnds ends;

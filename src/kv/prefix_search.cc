@@ -18,12 +18,12 @@ std::optional<NodeId> ChildOf(const PrefixTree& tree, const KvPrompt& prompt, No
                         prompt.tokens.subspan(index * block_tokens, block_tokens));
 }
 
-// The tokens of the prompt's block at `begin` that may match a part of another block. Equal
-// placeholders do not mean equal images.
+// The tokens of the prompt's block at `begin` that may match a part of another block. From a mark
+// on, equal tokens do not mean equal KV.
 std::span<const TokenId> ComparableTokens(const PrefixTree& tree, const KvPrompt& prompt,
                                           size_t begin) {
   const size_t count = std::min<size_t>(prompt.tokens.size() - begin, tree.block_tokens());
-  return prompt.tokens.subspan(begin, TokensBeforeImage(prompt.images, begin, count));
+  return prompt.tokens.subspan(begin, TokensBeforeMark(prompt.marks, begin, count));
 }
 
 }  // namespace

@@ -15,13 +15,13 @@
 
 namespace kvasir {
 
-// A view of a prompt, with the names of its full blocks: HashBlocks(root, tokens, ..., images).
+// A view of a prompt, with the names of its full blocks: HashBlocks(root, tokens, ..., marks).
 struct KvPrompt {
   BlockHash root;  // Names model, KV format and tenant (RootHash).
   std::span<const TokenId> tokens;
   std::span<const BlockHash> names;
   PromptPlaces places = {};
-  std::span<const ImageStart> images = {};
+  std::span<const KvMark> marks = {};
   bool counted = true;  // In the cache's look-ups and hits.
 };
 

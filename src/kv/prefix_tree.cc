@@ -353,9 +353,9 @@ void PrefixTree::CheckNode(NodeId id) const {
   }
   KV_CHECK(node.token_count > 0 && node.token_count <= block_tokens_);
   KV_CHECK(is_full(id) || !has_children(id));
-  const bool begins_image = node.comparable_tokens < node.token_count;
-  KV_CHECK(is_full(id) || !begins_image);
-  KV_CHECK(begins_image != (node.hash == ChildHash(hash(node.parent), tokens(id))));
+  const bool has_mark = node.comparable_tokens < node.token_count;
+  KV_CHECK(is_full(id) || !has_mark);
+  KV_CHECK(has_mark != (node.hash == ChildHash(hash(node.parent), tokens(id))));
   KV_CHECK_EQ(node.root, root(node.parent));
   KV_CHECK_EQ(node.depth, depth(node.parent) + At(node.parent).token_count);
   for (uint32_t group = 0; group < group_count_; ++group) {

@@ -31,7 +31,7 @@ std::vector<std::byte> HeadWithRows(const KvLayout& layout, uint32_t group, uint
 std::span<const TokenId> TailTokens(const KvPrompt& prompt, uint32_t block, size_t end) {
   const size_t begin = size_t{block} * kUnitTokens;
   const size_t count = std::min<size_t>(end - begin, kUnitTokens - 1);
-  return prompt.tokens.subspan(begin, TokensBeforeImage(prompt.images, begin, count));
+  return prompt.tokens.subspan(begin, TokensBeforeMark(prompt.marks, begin, count));
 }
 
 void ZeroUnusedRows(const KvLayout& layout, uint32_t group, uint32_t rows,

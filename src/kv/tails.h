@@ -14,7 +14,7 @@
 namespace kvasir {
 
 // The longest tail at the prompt's block `block` that ends within its first `end` tokens. It ends
-// before an image that begins in the block, as partial blocks do in memory.
+// before a mark in the block, as partial blocks do in memory.
 // REQUIRES: the block begins at `end` or earlier.
 std::span<const TokenId> TailTokens(const KvPrompt& prompt, uint32_t block, size_t end);
 

@@ -57,8 +57,8 @@ TEST(Tails, ARecycledBlockGivesTheBytesOfAFreshOne) {
 
 TEST(Tails, ATailEndsBeforeAnImageAndIsNeverFull) {
   const std::vector<TokenId> tokens(40);
-  const std::vector<ImageStart> images = {{.offset = 21, .name = {}}};
-  const KvPrompt prompt = {.root = {}, .tokens = tokens, .names = {}, .images = images};
+  const std::vector<KvMark> marks = {{.offset = 21, .name = {}}};
+  const KvPrompt prompt = {.root = {}, .tokens = tokens, .names = {}, .marks = marks};
   EXPECT_EQ(TailTokens(prompt, 0, 40).size(), 15u);
   EXPECT_EQ(TailTokens(prompt, 1, 40).size(), 5u);
   EXPECT_EQ(TailTokens(prompt, 2, 40).size(), 8u);

@@ -8,6 +8,7 @@
 #define KVASIR_MODEL_BATCH_H_
 
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -27,6 +28,13 @@ struct BatchImage {
   std::span<const float> values = {};
 
   uint32_t end() const { return begin + rows; }
+};
+
+// A LoRA adapter that changes a sequence's rows from the position `start` on.
+struct BatchAdapter {
+  uint32_t id = 0;  // Its place in CpuModelRunner::UseAdapters.
+  float scale = 1.0f;
+  uint32_t start = 0;
 };
 
 struct BatchSequence {
@@ -49,6 +57,7 @@ struct BatchSequence {
   // count too, because M-RoPE's angles depend on them. `tokens` may begin inside an image. They may
   // end inside one unless ImageInput::whole_images(). REQUIRES: empty, or CheckImages succeeds.
   std::span<const BatchImage> images = {};
+  std::optional<BatchAdapter> adapter = {};  // REQUIRES: the runner has it; a GPU has none.
   // Only the CPU knows these two, which are for draft heads.
   // [n, d_model] Gets the hidden states (as in ModelRunner::hidden) of the last n tokens.
   std::span<float> hidden_out = {};

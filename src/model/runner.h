@@ -4,7 +4,7 @@
 // which tokens of which sequence to compute and in which blocks their KV lies. CpuModelRunner
 // (model/cpu/runner.h) computes on this machine's cores, GpuModelRunner (model/gpu/runner.h) on a GPU.
 //
-// Invariant: the logits and KV bytes of a token depend on the model, the KV format and
+// Invariant: the logits and KV bytes of a token depend on the model, its adapter, the KV format and
 // the tokens before it only; not on what else is in the batch, how the prompt was cut into steps,
 // the number of threads or the instruction set. Bit for bit.
 // Thread: one at a time; Run uses workers inside.

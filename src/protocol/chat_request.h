@@ -16,6 +16,7 @@
 #include "gguf/vector_keys.h"
 #include "protocol/adjustments.h"
 #include "protocol/ignored_field.h"
+#include "protocol/lora_field.h"
 #include "protocol/tool_forms.h"
 #include "request/chat_images.h"
 #include "request/sequence_options.h"
@@ -92,6 +93,7 @@ struct GenerationParameters {
   bool include_usage = false;
   bool continuous_usage = false;  // In every event, not only in the last.
   bool explain = false;           // "kvasir": true.
+  std::vector<LoraScale> lora;    // Empty: `model` chooses the adapter.
   std::string user;
   std::string cache_salt;
   bool no_store = false;  // Neither finds cached KV nor leaves any that another request finds.

@@ -40,6 +40,12 @@ std::string ExplanationMember(const Explanation& explanation) {
     json["image_tokens"] = {
         {"total", images.all}, {"encoded", images.encoded}, {"loaded", images.loaded}};
   }
+  if (const Adapter* const adapter = explanation.adapter.adapter) {
+    const std::optional<uint32_t>& start = explanation.adapter_start;
+    json["adapter"] = {{"id", adapter->id},
+                       {"name", adapter->name.empty() ? Json() : Json(adapter->name)},
+                       {"start", start.has_value() ? Json(*start) : Json()}};
+  }
   json["last_block"] = nullptr;
   if (!explanation.last_block.empty()) json["last_block"] = explanation.last_block;
   json["diverged_at"] = nullptr;

@@ -9,6 +9,7 @@
 
 #include "protocol/ignored_field.h"
 #include "protocol/reuse_loss.h"
+#include "request/adapter.h"
 #include "request/request.h"
 
 namespace kvasir {
@@ -39,6 +40,8 @@ struct Explanation {
   std::optional<uint64_t> stateless_tokens;
   StoreSkips store_skips{};
   ImageTokens image_tokens;
+  AdapterChoice adapter;
+  std::optional<uint32_t> adapter_start;  // In the first prompt. nullopt: that does not invoke it.
   // The first prompt's last full block, as GET /v1/kv names it. Empty: there is none.
   std::string last_block;
   std::optional<Divergence> diverged_at;

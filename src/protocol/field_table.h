@@ -27,7 +27,6 @@ inline constexpr std::string_view kFieldTable = R"(
 [chat completions responses messages count_tokens infill]
 read
   model stream temperature top_p truncate_prompt_tokens truncation_side skip_special_tokens
-refused: an adapter per request
   lora
 
 [chat completions]

@@ -5,11 +5,14 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
 #include "protocol/chat_request.h"
+#include "protocol/error.h"
 #include "protocol/reuse_loss.h"
+#include "request/adapter.h"
 #include "request/prompt.h"
 #include "text/chat/answer_parser.h"
 #include "text/tokenizer/tokenizer.h"
@@ -26,6 +29,8 @@ struct Echo {
 
 struct Generation {
   GenerationParameters parameters;
+  AdapterChoice adapter;
+  std::optional<ApiError> adapter_error;  // Why the request's choice of an adapter is refused.
   std::vector<Prompt> prompts;
   size_t pixel_bytes = 0;        // As in RenderedChat.
   std::vector<Echo> echoes;      // By prompt; may be empty.

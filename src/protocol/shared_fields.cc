@@ -112,6 +112,7 @@ void ReadEffort(RequestFields& fields, Effort* out) {
 
 void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationParameters* out) {
   fields.ReadString("model", kMaxNameBytes, &out->model);
+  ReadLoraField(fields, &out->lora);
   fields.ReadBool("stream", &out->stream);
   fields.ReadString(names.user, kMaxNameBytes, &out->user);
   fields.ReadString("cache_salt", kMaxNameBytes, &out->cache_salt);

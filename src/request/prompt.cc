@@ -1,5 +1,7 @@
 #include "request/prompt.h"
 
+#include <algorithm>
+
 namespace kvasir {
 
 BlockHash NameOfUnit(std::span<const std::byte, 32> encoder, const UnitShape& shape,
@@ -16,11 +18,19 @@ BlockHash NameOfUnit(std::span<const std::byte, 32> encoder, const UnitShape& sh
   return DigestOf(fields);
 }
 
-std::vector<ImageStart> ImageStartsOf(const Prompt& prompt) {
-  std::vector<ImageStart> starts;
-  starts.reserve(prompt.images.size());
-  for (const PromptImage& image : prompt.images) starts.push_back({image.offset, image.name});
-  return starts;
+std::vector<KvMark> MarksOf(const Prompt& prompt) {
+  std::vector<KvMark> marks;
+  marks.reserve(prompt.images.size());
+  for (const PromptImage& image : prompt.images) marks.push_back({image.offset, image.name});
+  if (!prompt.adapter.has_value()) return marks;
+  // The rows of an image may see its later rows, so an adapter that begins inside changes all of it.
+  uint32_t offset = prompt.adapter->start;
+  for (const PromptImage& image : prompt.images) {
+    if (image.offset < offset && offset < image.end()) offset = image.offset;
+  }
+  marks.insert(std::ranges::upper_bound(marks, offset, {}, &KvMark::offset),
+               {offset, prompt.adapter->name, KvMark::Kind::kAdapter});
+  return marks;
 }
 
 }  // namespace kvasir

@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -30,6 +31,15 @@ struct PromptImage {
   uint32_t end() const { return offset + shape.rows(); }
 };
 
+// The LoRA adapter of a prompt and its answer. It is fixed when the prompt is made (adapter.h), so
+// generated tokens never invoke it.
+struct PromptAdapter {
+  uint32_t id = 0;  // Its place among the model's adapters.
+  float scale = 1.0f;
+  uint32_t start = 0;  // The tokens before this one are computed by the base alone.
+  BlockHash name;      // Covers its weights, `scale` and `start`.
+};
+
 struct Prompt {
   std::vector<TokenId> tokens;
   PromptPlaces places = {};
@@ -42,6 +52,7 @@ struct Prompt {
   };
   // For a text encoder, `tokens` is a series of independent texts. A decoder that embeds has one.
   std::vector<Text> texts = {};
+  std::optional<PromptAdapter> adapter = {};
 };
 
 // The name of a unit's content. `encoder` is ImageSettings::digest. Decoders that disagree about a
@@ -49,8 +60,8 @@ struct Prompt {
 BlockHash NameOfUnit(std::span<const std::byte, 32> encoder, const UnitShape& shape,
                      std::span<const uint8_t> pixels);
 
-// What HashBlocks and KvPrompt need to know about the images.
-std::vector<ImageStart> ImageStartsOf(const Prompt& prompt);
+// What HashBlocks and KvPrompt need to know about the images and the adapter.
+std::vector<KvMark> MarksOf(const Prompt& prompt);
 
 }  // namespace kvasir
 

@@ -53,11 +53,11 @@ struct GenerateRequest {
   BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.
-  std::vector<ImageStart> image_starts;  // Likewise.
-  uint32_t tenant = 0;                   // Index of the API key, for fair shares.
-  uint64_t client = 0;                   // Divides that share among the clients of a router.
-  int32_t priority = 0;                  // Lower goes first.
-  SequenceOptions options;               // Choice i draws with seed + i.
+  std::vector<KvMark> marks;     // Likewise.
+  uint32_t tenant = 0;           // Index of the API key, for fair shares.
+  uint64_t client = 0;           // Divides that share among the clients of a router.
+  int32_t priority = 0;          // Lower goes first.
+  SequenceOptions options;       // Choice i draws with seed + i.
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
   uint32_t choice_count = 1;

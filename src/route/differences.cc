@@ -9,21 +9,26 @@
 namespace kvasir {
 namespace {
 
-constexpr std::array<const char*, 5> kDifferences = {
+constexpr std::array<const char*, 6> kDifferences = {
     "other weights or another type of KV, so they answer differently and share no KV",
     "another chat template or other defaults, so they answer differently",
     "another size of context, so long answers end differently",
     "another --store-key, so they share no KV",
     "another --kv-remote, so they may share no KV",
+    "another adapter, so they answer differently",
 };
 
 std::array<bool, kDifferences.size()> Compare(const ModelState& one, const ModelState& other) {
   const ServerProfile& a = one.profile;
   const ServerProfile& b = other.profile;
   if (a.weights.empty() || b.weights.empty()) return {};
-  return {a.weights != b.weights, a.weights == b.weights && a.answers != b.answers,
-          one.context_tokens != other.context_tokens, a.store_key != b.store_key,
-          a.remote_store != b.remote_store};
+  return {a.weights != b.weights,
+          a.weights == b.weights && a.answers != b.answers,
+          one.context_tokens != other.context_tokens,
+          a.store_key != b.store_key,
+          a.remote_store != b.remote_store,
+          !one.adapter_tag.empty() && !other.adapter_tag.empty() &&
+              one.adapter_tag != other.adapter_tag};
 }
 
 }  // namespace

@@ -26,8 +26,10 @@ void ReplyJson(HttpExchange& exchange, int status, const Json& json) {
 
 std::string TagOfParent(const RouteDoor::Options& options) {
   std::vector<std::string> names;
-  for (const HostedModel& model : options.host.models)
+  for (const HostedModel& model : options.host.models) {
     names.insert(names.end(), model.names.begin(), model.names.end());
+    for (const NamedAdapter& adapter : model.adapters) names.push_back(adapter.name);
+  }
   return SetupTag(names, !options.api_keys.empty());
 }
 

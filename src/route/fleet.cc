@@ -83,6 +83,14 @@ std::optional<std::string> Fleet::FirstModel(const std::string& task) const {
   return name;
 }
 
+std::string Fleet::KvOwnerOf(std::string_view model) const {
+  for (const Engine& engine : engines_) {
+    const auto found = std::ranges::find(engine.traits.models, model, &ModelState::name);
+    if (found != engine.traits.models.end()) return found->kv_owner;
+  }
+  return "";
+}
+
 KeyArrangement Fleet::KeysOf(uint32_t number) const {
   const Engine& engine = engines_[number];
   KeyArrangement keys;

@@ -97,6 +97,9 @@ class Fleet {
   // The first model of a task. Engines that have left the list come last.
   std::optional<std::string> FirstModel(const std::string& task) const;
 
+  // The base of an activated adapter, whose KV that uses. Empty for any other model.
+  std::string KvOwnerOf(std::string_view model) const;
+
   KeyArrangement KeysOf(uint32_t number) const;
   // The key that an engine gets on behalf of a client with `client_key`.
   std::string KeyFor(uint32_t number, std::string_view client_key) const;

@@ -111,7 +111,8 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
         "{} lists no models, so it gets no requests for a model that another server lists",
         fleet_.url(engine)));
   }
-  fleet_.roster().SetModels(engine, std::move(names));
+  const auto is_adapter = [](const Json& model) { return model.contains("adapter"); };
+  fleet_.roster().SetModels(engine, std::move(names), std::ranges::any_of(models, is_adapter));
   fleet_.roster().OnReply(engine, fleet_.Now());
 
   Fleet::Traits& traits = fleet_.engine(engine).traits;

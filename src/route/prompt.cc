@@ -103,6 +103,13 @@ size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   return recognised != 0 ? recognised : std::min(text->size(), begin + kRecognisedBytes);
 }
 
+// The entries of the field "lora" that have an effect.
+void AppendChosenAdapter(const SortedJson& lora, std::string* text) {
+  for (const SortedJson& entry : lora) {
+    if (entry.contains("scale") && entry["scale"] != 0) AppendText(entry, text);
+  }
+}
+
 // Clients have many spellings for an image's address, so only members that are text are ruled out.
 bool HasLink(const SortedJson& json) {
   if (json.is_string()) {
@@ -137,7 +144,7 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root) {
 }
 
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
-                              bool streams_by_default) {
+                              bool streams_by_default, const std::string& kv_owner) {
   RouteRequest request;
   const std::string shorter = WithImagesAsHashes(body);
   if (!shorter.empty()) body = shorter;
@@ -182,7 +189,9 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
   // An editor's requests differ in all that follows the other files.
   if (json.contains("input_prefix")) recognised = std::min(text.size(), kRecognisedBytes);
   std::string root(client);
-  root += kEndOfString + TextMember(json, "model") + kEndOfString + TextMember(json, "cache_salt");
+  root += kEndOfString + (kv_owner.empty() ? TextMember(json, "model") : kv_owner);
+  root += kEndOfString + TextMember(json, "cache_salt");
+  if (kv_owner.empty() && json.contains("lora")) AppendChosenAdapter(json["lora"], &root);
   const uint64_t seed = XXH3_64bits(root.data(), root.size());
   request.prompt = NameChunks(text, seed);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);

@@ -38,7 +38,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (const std::optional<HttpError> refusal = exchange_->Hold(request_.body.size())) {
       return Fail(ErrorOfHold(*refusal));
     }
-    request_.Read();
+    request_.Read(fleet_);
     if (!request_.routed->is_from_router) {
       TakeAbandoned();
     } else if (http().method == "POST") {

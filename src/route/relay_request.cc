@@ -40,7 +40,7 @@ bool IsOfConnection(std::string_view name) {
   return false;
 }
 
-void RelayRequest::Read() {
+void RelayRequest::Read(const Fleet& fleet) {
   if (routed->is_from_router) {
     begun = body.substr(0, NumberIn(http.headers, kRouterField).value_or(0));
     retry_age_us = NumberIn(http.headers, kRetryField);
@@ -53,7 +53,8 @@ void RelayRequest::Read() {
     model = fields->model;
     response_id = fields->previous_response_id;
     if (!Has(kNoPrompt))
-      route = ReadRouteRequest(body, client_key, /*streams_by_default=*/generates);
+      route = ReadRouteRequest(body, client_key, /*streams_by_default=*/generates,
+                               fleet.KvOwnerOf(model));
   }
   const std::string& parameter = http.path_parameter;
   if (model.empty()) model = Has(kModelInPath) ? parameter : QueryValue(http.query, "model");

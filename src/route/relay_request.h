@@ -40,7 +40,7 @@ struct RelayTarget {
 
 struct RelayRequest {
   // Reads `body` into the other members.
-  void Read();
+  void Read(const Fleet& fleet);
   // Makes it look for the engine that has its last referenced item, if it has one.
   void SeekItem();
   // A request that needs a mark and cannot carry it is refused.

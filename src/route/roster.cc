@@ -17,6 +17,7 @@ bool HaveOneModel(const std::vector<const EngineRoster::Engine*>& engines) {
   std::map<std::string_view, size_t> counts;
   size_t longest = 0;
   for (const EngineRoster::Engine* engine : engines) {
+    if (engine->has_adapters) return false;
     for (const std::string& name : *engine->models) ++counts[name];
     longest = std::max(longest, engine->models->size());
   }
@@ -45,9 +46,11 @@ bool EngineRoster::Engine::Lists(std::string_view model) const {
   return models.has_value() && std::find(models->begin(), models->end(), model) != models->end();
 }
 
-void EngineRoster::SetModels(uint32_t engine, std::optional<std::vector<std::string>> models) {
+void EngineRoster::SetModels(uint32_t engine, std::optional<std::vector<std::string>> models,
+                             bool has_adapters) {
   if (models.has_value()) ever_listed_.insert(models->begin(), models->end());
   engines_[engine].models = std::move(models);
+  engines_[engine].has_adapters = has_adapters;
 }
 
 std::string_view EngineRoster::ListedSpelling(std::string_view model) const {

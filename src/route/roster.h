@@ -40,6 +40,7 @@ class EngineRoster {
     GrowingPause rest{2'000'000, 60'000'000};
     // nullopt: not known yet. Empty: the engine has no list of its models.
     std::optional<std::vector<std::string>> models;
+    bool has_adapters = false;  // Among those.
 
     bool Lists(std::string_view model) const;
     bool MayHave(std::string_view model) const {
@@ -81,7 +82,8 @@ class EngineRoster {
   bool OnError(uint32_t engine, TimeUs now);
   // It has answered one well.
   void OnGoodAnswer(uint32_t engine);
-  void SetModels(uint32_t engine, std::optional<std::vector<std::string>> models);
+  void SetModels(uint32_t engine, std::optional<std::vector<std::string>> models,
+                 bool has_adapters = false);
 
   // The engines to check now. Each is returned once; OnFailure or OnSuccess must follow.
   std::vector<uint32_t> TakeChecks(TimeUs now);

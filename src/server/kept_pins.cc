@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <array>
 #include <chrono>
+#include <optional>
 #include <span>
 #include <thread>
 #include <tuple>
@@ -22,6 +23,7 @@ namespace {
 struct SavedPin {
   KvPinEntry pin;
   size_t token_count = 0;
+  std::optional<PromptAdapter> adapter = {};
   // Without them, a clear of all salts would not find the restored KV.
   size_t root_owner_count = 0;
   std::array<BlockHash, RootOwners::kMaxOwnersOfRoot> root_owners = {};
@@ -37,11 +39,42 @@ bool WriteToPinsFile(std::span<T> items) {
   return ::write(kPinsFile, items.data(), items.size_bytes()) == std::ssize(std::as_bytes(items));
 }
 
-void FillCache(Engine& engine, const BlockHash& root, std::vector<TokenId> tokens) {
+// The prompt that leads to the pin's blocks. The cache keeps only their tokens and names, so this tries
+// the base, and then each adapter in the first block that is not the base's.
+std::optional<Prompt> PromptOfPin(const KvCache& cache, const KvPinEntry& pin,
+                                  std::span<const Adapter> adapters) {
+  const uint32_t block_tokens = cache.layout().block_tokens;
+  const std::vector<BlockHash> names = cache.listing().Names(pin.root, pin.hash);
+  Prompt prompt = {cache.listing().Prefix(pin.root, pin.hash)};
+  const auto count_equal_tokens = [&] {
+    const auto own = HashBlocks(pin.root, prompt.tokens, block_tokens, MarksOf(prompt));
+    return static_cast<uint32_t>(std::ranges::mismatch(own, names).in1 - own.begin()) *
+           block_tokens;
+  };
+  const size_t named_tokens = prompt.tokens.size() / block_tokens * block_tokens;
+  const uint32_t first = count_equal_tokens();
+  if (first == named_tokens) return prompt;
+  for (const Adapter& adapter : adapters) {
+    for (uint32_t start = first; start < first + (adapter.is_activated() ? block_tokens : 1);
+         ++start) {
+      prompt.adapter = AdapterChoice{&adapter}.From(start);
+      if (count_equal_tokens() == named_tokens) return prompt;
+    }
+  }
+  return std::nullopt;
+}
+
+// The adapter's files may have changed during the sleep.
+bool IsStillLoaded(const PromptAdapter& saved, std::span<const Adapter> adapters) {
+  return saved.id < adapters.size() &&
+         AdapterChoice{&adapters[saved.id]}.From(saved.start).name == saved.name;
+}
+
+void FillCache(Engine& engine, const BlockHash& root, Prompt prompt) {
   GenerateRequest request;
   if (engine.has_states())
-    tokens.push_back(tokens.back());  // A state is kept before the last token.
-  request.prompt.tokens = std::move(tokens);
+    prompt.tokens.push_back(prompt.tokens.back());  // A state is kept before the last token.
+  request.prompt = std::move(prompt);
   request.output = Output::kCache;
   request.root = root;
   const StatusOr<Engine::Submitted> submitted = engine.Submit(std::move(request), nullptr);
@@ -54,36 +87,39 @@ void FillCache(Engine& engine, const BlockHash& root, std::vector<TokenId> token
 
 }  // namespace
 
-void SavePins(KvCache& cache, const RootOwners& root_owners) {
+void SavePins(KvCache& cache, const RootOwners& root_owners, std::span<const Adapter> adapters) {
   for (const KvPinEntry& pin : cache.pins().List()) {
-    const std::vector<TokenId> tokens = cache.listing().Prefix(pin.root, pin.hash);
-    const std::vector<BlockHash> of_text =
-        HashBlocks(pin.root, tokens, cache.layout().block_tokens);
-    const std::vector<BlockHash> names = cache.listing().Names(pin.root, pin.hash);
-    const bool is_text =
-        of_text.size() <= names.size() && std::equal(of_text.begin(), of_text.end(), names.begin());
+    const std::optional<Prompt> prompt = PromptOfPin(cache, pin, adapters);
+    if (!prompt.has_value()) {
+      LogLine(fmt::format("the pin {} ends, because it has images{}", ToHex(pin.hash),
+                          adapters.empty() ? "" : " or a scaled adapter"));
+      continue;
+    }
     const std::vector<BlockHash> owners = root_owners.OwnersOf(pin.root);
-    SavedPin saved = {pin, tokens.size(), owners.size()};
+    SavedPin saved = {pin, prompt->tokens.size(), prompt->adapter, owners.size()};
     std::ranges::copy(owners, saved.root_owners.begin());
-    if (!is_text || !WriteToPinsFile(std::span(&saved, 1)) || !WriteToPinsFile(std::span(tokens))) {
-      LogLine(fmt::format("the pin {} ends, because {}", ToHex(pin.hash),
-                          is_text ? "it cannot be saved" : "it has images"));
+    if (!WriteToPinsFile(std::span(&saved, 1)) || !WriteToPinsFile(std::span(prompt->tokens))) {
+      LogLine(fmt::format("the pin {} ends, because it cannot be saved", ToHex(pin.hash)));
     }
   }
 }
 
-void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners, const Clock& clock,
-                 uint32_t owner_count) {
+void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
+                 std::span<const Adapter> adapters, const Clock& clock, uint32_t owner_count) {
   ::lseek(kPinsFile, 0, SEEK_SET);
   for (SavedPin saved; ReadFromPinsFile(std::span(&saved, 1));) {
     const KvPinEntry& pin = saved.pin;
     std::vector<TokenId> tokens(saved.token_count);
     if (!ReadFromPinsFile(std::span(tokens))) break;
     if (pin.until <= clock.Now() || tokens.empty()) continue;
+    if (saved.adapter.has_value() && !IsStillLoaded(*saved.adapter, adapters)) {
+      LogLine(fmt::format("the pin {} ends, because its adapter has changed", ToHex(pin.hash)));
+      continue;
+    }
     // These roots were in one table before the sleep, so they fit.
     for (const BlockHash& owner : std::span(saved.root_owners).first(saved.root_owner_count))
       std::ignore = root_owners.Add(pin.root, owner, /*tenant=*/pin.owner);
-    FillCache(engine, pin.root, std::move(tokens));
+    FillCache(engine, pin.root, {.tokens = std::move(tokens), .adapter = saved.adapter});
     const KvPinTerms terms = {pin.until, pin.owner, std::max(owner_count, pin.owner + 1)};
     if (cache.pins().Pin(pin.root, pin.hash, terms).outcome != KvPinOutcome::kPinned) {
       LogLine(fmt::format("the pin {} ends, because it has no room", ToHex(pin.hash)));

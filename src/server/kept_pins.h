@@ -4,18 +4,20 @@
 #define KVASIR_SERVER_KEPT_PINS_H_
 
 #include <cstdint>
+#include <span>
 
 #include "base/clock.h"
 #include "engine/engine.h"
 #include "kv/kv_cache.h"
+#include "request/adapter.h"
 #include "store/root_owners.h"
 
 namespace kvasir {
 
-void SavePins(KvCache& cache, const RootOwners& root_owners);
+void SavePins(KvCache& cache, const RootOwners& root_owners, std::span<const Adapter> adapters);
 // Loads or computes the KV of each saved pin, and pins it again. `owner_count` is as in KvPinTerms.
-void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners, const Clock& clock,
-                 uint32_t owner_count);
+void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
+                 std::span<const Adapter> adapters, const Clock& clock, uint32_t owner_count);
 
 }  // namespace kvasir
 

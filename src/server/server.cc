@@ -106,7 +106,8 @@ Status Server::Load() {
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
   const auto owner_count = static_cast<uint32_t>(service_->keys().size());
   if (parent_ != nullptr && opened_.model != nullptr)
-    RestorePins(*served->engine, opened_.model->kv(), *stores_.owners, clock_, owner_count);
+    RestorePins(*served->engine, opened_.model->kv(), *stores_.owners, opened_.adapters, clock_,
+                owner_count);
   service_->SetReady(served);
   if (opened_.model != nullptr) WarnOfShortContext();
   if (parent_ == nullptr) return OkStatus();
@@ -167,6 +168,7 @@ Status Server::ServeDecoder(ServedModel* served) {
   engine_ = std::move(engine);
   const TextModel& text = model.text();
   served->text = &text;
+  served->adapters = opened_.adapters;
   served->relevance = model.relevance();
   served->decisions = model.decisions();
   served->sort_tools = config_.sort_tools;
@@ -300,7 +302,7 @@ void Server::FlushReplies() {
 
 void Server::Close() {
   if (parent_ != nullptr && opened_.model != nullptr)
-    SavePins(opened_.model->kv(), *stores_.owners);
+    SavePins(opened_.model->kv(), *stores_.owners, opened_.adapters);
   // On another thread, because a disk may hang.
   const auto closer = std::async(std::launch::async, [this]() noexcept {
     service_->responses().Close();

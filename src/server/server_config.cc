@@ -24,12 +24,13 @@ Status ServerConfig::Check() const {
   }
   if (std::ranges::count(served_names, "") > 0)
     return InvalidArgument("--served-model-name is empty");
-  return OkStatus();
+  return model.adapters.CheckNames(served_names);
 }
 
 ApiService::Options ServerConfig::ApiOptions(const ClientAccess& access) const {
   ApiService::Options options;
   options.served_names = served_names;
+  options.adapters = model.adapters.Named();
   options.strict_model = strict_model;
   options.api_keys = access.keys;
   options.hides_other_keys = !access.keys.empty() && access.has_metrics_port;

@@ -62,11 +62,20 @@ Json ArchitectureJson(bool sees_images) {
       {"output_modalities", Json::array({"text"})}};
 }
 
+Json NamedAdapter::EntryFrom(Json base) const {
+  base["parent"] = TextMember(base, "id");
+  base["id"] = name;
+  base["adapter"] = is_activated ? "activated" : "plain";
+  return base;
+}
+
 ModelState ReadModelState(const Json& list, const Json& entry) {
   const Json tokens = entry.value("max_model_len", Json()), status = entry.value("status", Json());
   ModelState model;
   model.name = TextMember(entry, "id");
   model.task = TextMember(entry, "task");
+  if (TextMember(entry, "adapter") == "activated") model.kv_owner = TextMember(entry, "parent");
+  model.adapter_tag = TextMember(entry, "adapter_tag");
   model.context_tokens = tokens.is_number_unsigned() ? tokens.get<uint64_t>() : 0;
   if (const Json kinds = entry.value("architecture", Json()); kinds.contains("input_modalities")) {
     for (const Json& kind : kinds["input_modalities"]) model.sees_images |= kind == "image";

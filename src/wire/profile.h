@@ -33,9 +33,20 @@ Json ProfileJson(const ServerProfile& profile);
 // For GET /health. A problem names addresses and paths, which are not for clients without a key.
 std::string HealthOfStore(const std::string& problem, bool has_key);
 
+// An adapter that is listed as a model.
+struct NamedAdapter {
+  std::string name;
+  bool is_activated = false;
+
+  // Turns the entry of its base into its own.
+  Json EntryFrom(Json base) const;
+};
+
 struct ModelState {
   std::string name;
-  std::string task;  // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
+  std::string task;         // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
+  std::string kv_owner;     // For an activated adapter, the base whose KV it uses; otherwise empty.
+  std::string adapter_tag;  // Covers an adapter's weights and invocation. Empty: not known.
   uint64_t context_tokens = 0;  // 0: not known.
   bool sees_images = false;
   bool is_loaded = true;

@@ -270,9 +270,10 @@ class AdapterTest(families_test.FamilyTest):
         file = self.work / "a.gguf"
         file.write_bytes(gguf_file.file_bytes({"general.architecture": (gguf_file.STRING, "llama"),
                                                "general.type": (gguf_file.STRING, "adapter")}, {}))
-        self.refused("folders", file)
-        self.refused("folder", self.base, "--lora", file)
-        self.refused("unquantized base", file, "--lora", self.adapter)
+        self.refused("--lora", file)
+        self.refused("no LoRA adapter", self.base, "--lora", file)
+        for says, base, adapter in ("folder", self.base, file), ("unquantized base", file, self.adapter):
+            self.fails("quantize", str(base), "--lora", str(adapter), str(self.work / "out.gguf"), "F16", *self.kept, says=says)
         self.refused("adapter itself", self.adapter, "--lora", self.adapter)
         self.refused("one adapter", self.base, "--lora", self.adapter, "--lora", self.adapter)
         for base in self.work / "trainer", "o/absent", "":

@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/adapter_choice.h"
 #include "api/cache/kv_clear_reply.h"
 #include "api/cache/owned_roots.h"
 #include "api/handlers.h"
@@ -250,10 +251,10 @@ struct Wanted {
   BlockHash root{};
   std::optional<BlockHash> hash;
   Prompt content;
-  std::vector<ImageStart> images;
+  std::vector<KvMark> marks;
   std::vector<BlockHash> names;
 
-  KvPrompt prompt() const { return {root, content.tokens, names, {}, images}; }
+  KvPrompt prompt() const { return {root, content.tokens, names, {}, marks}; }
 };
 
 // nullptr, having replied, if the request is wrong.
@@ -262,6 +263,8 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   std::optional<ApiError> error =
       ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.schema_context(), request);
   if (!error.has_value()) error = pending.service.CheckModelName(request->model);
+  AdapterChoice adapter;
+  if (!error.has_value()) error = ChooseAdapter(pending, request->model, request->lora, &adapter);
   if (!error.has_value()) error = NamedPrompt(pending, *request, &wanted->content);
   if (error.has_value()) {
     pending.Fail(*error);
@@ -269,9 +272,10 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   }
   wanted->root = RootFor(pending, request->cache_salt);
   wanted->hash = request->hash;
-  wanted->images = ImageStartsOf(wanted->content);
+  wanted->content.adapter = adapter.For(wanted->content.tokens);
+  wanted->marks = MarksOf(wanted->content);
   wanted->names =
-      HashBlocks(wanted->root, wanted->content.tokens, pending.model->block_tokens, wanted->images);
+      HashBlocks(wanted->root, wanted->content.tokens, pending.model->block_tokens, wanted->marks);
   return wanted;
 }
 
@@ -282,8 +286,9 @@ Prompt PromptForMissingState(const KvCache& cache, const Wanted& wanted) {
   if (wanted.hash.has_value()) tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
   const uint32_t block_tokens = cache.layout().block_tokens;
   const std::vector<BlockHash> names =
-      wanted.hash.has_value() ? HashBlocks(wanted.root, tokens, block_tokens) : wanted.names;
-  const KvPrompt prompt{wanted.root, tokens, names, {}, wanted.images};
+      wanted.hash.has_value() ? HashBlocks(wanted.root, tokens, block_tokens, wanted.marks)
+                              : wanted.names;
+  const KvPrompt prompt{wanted.root, tokens, names, {}, wanted.marks};
   const uint32_t cached = cache.MatchKvTokens(prompt);
   const uint32_t hit = cache.MatchTokens(prompt);
   if (cached < hit + (hit == 0 ? 1 : 2) * block_tokens) return {};

@@ -149,9 +149,13 @@ void NextTurns::Predict(OpenTurn& turn) const {
         rendered.prompt.tokens.size() >= model_.context_tokens) {
       return std::nullopt;
     }
+    if (turn.adapter.is_plain()) rendered.prompt.adapter = turn.adapter.From(0);
     return rendered;
   };
-  std::optional<Prompt> prompt = PredictNextPrompt(chat, turn.text, turn.places);
+  // The next prompt invokes an activated adapter anew, and needs the base's KV of this answer.
+  const auto computed =
+      turn.adapter.is_activated() ? std::nullopt : std::optional<std::string_view>(turn.text);
+  std::optional<Prompt> prompt = PredictNextPrompt(chat, computed, turn.places);
   std::optional<Prompt> cut;
   if (turn.input.truncates)
     cut = PredictAfterLongQuestion(chat, QuestionsOf(earlier), turn.text, turn.places);

@@ -27,6 +27,7 @@ struct OpenTurn {
   std::string text;  // The prompt's, and then the answer's.
   size_t answer_at = 0;
   PromptPlaces places;
+  AdapterChoice adapter;
   size_t input_bytes = 0;
   Prediction prediction;  // Without its prompt.
 

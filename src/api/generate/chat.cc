@@ -114,9 +114,11 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
   shown.messages = input.shown_messages;
   if (model.chat_template.has_value() && !model.chat_template->MayPrintToday(shown))
     shown.now.reset();
-  ChatComparison comparison = call.service.recent_chats().Add(
-      model.root(call.service.SaltOf(call.tenant, generation.parameters.cache_salt)),
-      ChatOutline(shown, prompt));
+  BlockHash root = model.root(call.service.SaltOf(call.tenant, generation.parameters.cache_salt));
+  // A plain adapter shares no KV with the base.
+  if (generation.adapter.is_plain())
+    root = DigestOfText(ToHex(root) + ToHex(generation.adapter.From(0).name));
+  ChatComparison comparison = call.service.recent_chats().Add(root, ChatOutline(shown, prompt));
   if (comparison.similar_tokens > 0) return comparison;
   ChatComparison suspicion = SuspectDate(model, std::move(shown), prompt);
   suspicion.is_computed = std::move(comparison.is_computed);
@@ -161,7 +163,9 @@ void HandleChat(const ApiCall& call) {
   parameters.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   // The outline would describe messages that a truncated prompt lacks.
   const bool is_chat = !input.earlier_tokens.has_value();
-  if (is_chat && !parameters.no_store && parameters.truncate_prompt_tokens == 0) {
+  // After an adapter's invocation, equal messages do not mean equal KV.
+  if (is_chat && !parameters.no_store && parameters.truncate_prompt_tokens == 0 &&
+      !generation.adapter.is_activated()) {
     generation.comparison = CompareWithEarlier(call, input, generation);
   }
   if (is_chat)

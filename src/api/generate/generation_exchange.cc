@@ -7,6 +7,7 @@
 #include <span>
 #include <utility>
 
+#include "api/adapter_choice.h"
 #include "api/cache/next_turns.h"
 #include "api/cache/owned_roots.h"
 #include "api/cache/unsaved_places.h"
@@ -80,7 +81,11 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
       generation.parameters.priority, call.service.keys().account(call.tenant), call.request());
   generation.prompts.resize(prompt_count);
   generation.model_name = call.service.ReplyName(generation.parameters.model);
+  generation.adapter_error = ChooseAdapter(call, generation.parameters.model,
+                                           generation.parameters.lora, &generation.adapter);
   generation.fingerprint = call.model->fingerprint;
+  if (const Adapter* const adapter = generation.adapter.adapter)
+    generation.fingerprint += "-" + ToHex(adapter->digest).substr(0, 8);
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();
   generation.tokenizer = &call.model->text->tokenizer();
@@ -125,6 +130,8 @@ std::optional<ApiError> CheckPrompt(const ServedModel& model, const Generation& 
 
 void GenerationExchange::Start(const ApiCall& call, Generation generation,
                                std::unique_ptr<ReplyWriter> writer) {
+  if (generation.adapter_error.has_value()) return call.Fail(*generation.adapter_error);
+  ApplyAdapter(call, &generation);
   const std::shared_ptr<GenerationExchange> self(
       new GenerationExchange(call, std::move(generation), std::move(writer)));
   if (!self->parameters_.stored_json.empty())
@@ -578,6 +585,7 @@ void GenerationExchange::SendEnd(std::string whole) {
 
 void GenerationExchange::PredictNextTurn() {
   generation_.turn->prediction.asked_block = last_block_;
+  generation_.turn->adapter = generation_.adapter;
   if (!call_.model->next_turns->Add(std::move(generation_.turn))) {
     call_.service.metrics().CountUnpredictedTurn();
   }
@@ -596,6 +604,9 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   if (call_.model->any_engine().has_states()) explanation.stateless_tokens = total.stateless_tokens;
   explanation.store_skips = total.store_skips;
   explanation.image_tokens = total.image_tokens;
+  explanation.adapter = generation_.adapter;
+  if (const std::optional<PromptAdapter>& adapter = generation_.prompts.front().adapter)
+    explanation.adapter_start = adapter->start;
   explanation.lost = LossOf(total);
   if (last_block_.has_value()) explanation.last_block = ToHex(*last_block_);
   explanation.ignored = parameters_.ignored;

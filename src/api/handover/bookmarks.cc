@@ -102,7 +102,7 @@ std::string DigestOfPrompts(const std::string& answers_tag, std::span<const Prom
   std::string names = answers_tag;
   for (const Prompt& prompt : prompts) {
     names += ToHex(DigestOf(std::as_bytes(std::span(prompt.tokens))));
-    for (const PromptImage& image : prompt.images) names += ToHex(image.name);
+    for (const KvMark& mark : MarksOf(prompt)) names += ToHex(mark.name);
   }
   return ToHex(DigestOf(std::as_bytes(std::span(names))));
 }

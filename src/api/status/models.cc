@@ -1,4 +1,5 @@
-// GET /v1/models, /v1/models/{id}; GET /metrics; GET /v1/requests.
+// GET /v1/models, /v1/models/{id}, /lora-adapters; GET /metrics; GET /v1/requests.
+#include <algorithm>
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
@@ -33,10 +34,23 @@ Json ModelJson(const ApiCall& call, const std::string& id) {
 
 }  // namespace
 
+// Lets a router see that two servers have different adapters under one name.
+std::string TagOfAdapter(const Adapter& adapter) {
+  std::string text = ToHex(adapter.digest);
+  for (const TokenId token : adapter.invocation) text += fmt::format(" {}", Index(token));
+  return ToHex(DigestOfText(text)).substr(0, 16);
+}
+
 Json ModelEntries(const ApiCall& call) {
   Json entries = Json::array();
   for (const std::string& name : call.service.options().served_names) {
     entries.push_back(ModelJson(call, name));
+  }
+  for (const NamedAdapter& adapter : call.service.options().adapters) {
+    entries.push_back(adapter.EntryFrom(entries.front()));
+    if (call.model == nullptr) continue;
+    const auto loaded = std::ranges::find(call.model->adapters, adapter.name, &Adapter::name);
+    if (loaded != call.model->adapters.end()) entries.back()["adapter_tag"] = TagOfAdapter(*loaded);
   }
   return entries;
 }
@@ -52,10 +66,23 @@ void HandleModels(const ApiCall& call) {
 
 void HandleModel(const ApiCall& call) {
   const std::string& id = call.request().path_parameter;
-  if (!call.service.HasName(id)) {
-    return call.Fail(ModelNotFound(id, call.service.options().served_names));
+  for (const Json& entry : ModelEntries(call)) {
+    if (entry["id"] == id) return call.Reply(FormatModel(call.request(), entry));
   }
-  call.Reply(FormatModel(call.request(), ModelJson(call, id)));
+  call.Fail(ModelNotFound(id, call.service.names()));
+}
+
+void HandleAdapters(const ApiCall& call) {
+  Json list = Json::array();
+  for (const Adapter& adapter : call.model->adapters) {
+    Json entry = {
+        {"id", adapter.id}, {"path", adapter.path}, {"scale", adapter.is_default ? 1.0 : 0.0}};
+    if (!adapter.name.empty()) entry["name"] = adapter.name;
+    for (const TokenId token : adapter.invocation)
+      entry["alora_invocation_tokens"].push_back(Index(token));
+    list.push_back(std::move(entry));
+  }
+  call.Reply(DumpJson(list));
 }
 
 void HandleMetrics(const ApiCall& call) {

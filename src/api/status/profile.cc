@@ -32,6 +32,8 @@ std::string AnswersTag(const ServedModel& model) {
                   model.max_tokens.value_or(0), model.sort_tools);
   if (!model.system.empty() || !model.stops.empty())
     text += DumpJson(Json::array({model.system, model.stops}));
+  if (const Adapter* adapter = DefaultAdapter(model.adapters).adapter)
+    text += ToHex(adapter->digest);
   if (const ImageSettings* images = model.text->images())
     text += ToHex(DigestOf(std::as_bytes(std::span(images->digest))));
   if (model.chat_template.has_value()) {

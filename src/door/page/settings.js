@@ -7,8 +7,8 @@ const form = $('settings');
 const fields = [...form.elements].filter((field) => field.name);
 
 // A router also lists the models of other programs, so each member but the id may be missing.
-function labelOf({ id, max_model_len: tokens, architecture, status }) {
-  const facts = [tokens && `context ${tokens.toLocaleString('en')}`,
+function labelOf({ id, max_model_len: tokens, architecture, status, parent }) {
+  const facts = [parent && `adapter of ${parent}`, tokens && `context ${tokens.toLocaleString('en')}`,
                  architecture?.input_modalities?.includes('image') && 'vision', status?.value].filter(Boolean);
   return facts.length ? `${id} (${facts.join(', ')})` : id;
 }
@@ -52,6 +52,9 @@ export function modelOf({ model }) {
   const names = [...form.elements.model.options].map((option) => option.value);
   return names.includes(model) ? model : names[0];
 }
+
+// The chat's model if that is an adapter with KV of its own. An activated one uses the base's.
+export const plainAdapterOf = ({ model }) => models.find(({ id, adapter }) => id === model && adapter === 'plain')?.id;
 
 // The name of the model, or a choice if there are several.
 export function modelChoice(settings, choose) {

@@ -35,11 +35,14 @@ std::optional<Prompt> PromptBeforeWords(const ChatWithWords& chat) {
   return std::move(prompt);
 }
 
-std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_view computed,
+std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat,
+                                        std::optional<std::string_view> computed,
                                         const PromptPlaces& asked) {
-  const std::optional<RenderedChat> next = chat(kSomeWords, /*text_only=*/true);
-  computed = computed.substr(0, computed.find_last_not_of(" \t\r\n") + 1);
-  if (!next.has_value() || next->text.view().starts_with(computed)) return std::nullopt;
+  if (computed.has_value()) {
+    const std::optional<RenderedChat> next = chat(kSomeWords, /*text_only=*/true);
+    const std::string_view kept = computed->substr(0, computed->find_last_not_of(" \t\r\n") + 1);
+    if (!next.has_value() || next->text.view().starts_with(kept)) return std::nullopt;
+  }
   std::optional<Prompt> prompt = PromptBeforeWords(chat);
   if (!prompt.has_value() || prompt->tokens.empty()) return std::nullopt;
   // The last question may still be edited. Beyond that, only the end is worth a checkpoint.

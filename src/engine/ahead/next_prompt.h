@@ -25,8 +25,10 @@ using ChatWithWords =
 std::optional<Prompt> PromptBeforeWords(const ChatWithWords& chat);
 
 // The same, but nullopt if the template keeps the last turn. `computed` is the text of that turn's
-// prompt and answer, and `asked` are the places of that prompt.
-std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat, std::string_view computed,
+// prompt and answer, and `asked` are the places of that prompt. Without `computed`, the next prompt cannot
+// use the turn's KV whatever the template does, as after an activated adapter.
+std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat,
+                                        std::optional<std::string_view> computed,
                                         const PromptPlaces& asked);
 
 // The same for a question that is somewhat longer than the user's last ones, and so may make a chat that

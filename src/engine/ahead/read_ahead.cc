@@ -20,7 +20,7 @@ KvPrompt KvPromptOf(const GenerateRequest& request) {
   return {.root = request.root,
           .tokens = request.prompt.tokens,
           .names = request.names,
-          .images = request.image_starts};
+          .marks = request.marks};
 }
 
 }  // namespace

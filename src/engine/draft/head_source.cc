@@ -75,7 +75,7 @@ void HeadSource::Follow(Text& text, const Choice& choice) {
   next_tokens_.resize(block_tokens);
   text.next_name =
       ChildHash(text.names.empty() ? text.request_root : text.names.back(), next_tokens_,
-                StartsWithin(choice.request->want.image_starts, begin, block_tokens));
+                MarksWithin(choice.request->want.marks, begin, block_tokens));
 }
 
 std::optional<uint32_t> HeadSource::MaxGuesses(const Text& text, uint32_t known_count) const {
@@ -119,7 +119,7 @@ std::span<const BlockHash> HeadSource::RunOf(const Text& text, uint32_t end) con
   return std::span(text.names).first(end).subspan((end - 1) / run_blocks_ * run_blocks_);
 }
 
-// The model's block names cover its weights, its KV types and any images.
+// The model's block names cover its weights, its KV types, and any images and adapter.
 ValueKey HeadSource::KeyOf(const Text& text, uint32_t end) const {
   std::string name = fmt::format("draft head 1, {} blocks", RunOf(text, end).size());
   for (const std::byte byte : head_.head_digest()) name += static_cast<char>(byte);

@@ -13,7 +13,7 @@ namespace {
 // first token of each.
 bool ContinuesWithSameText(const Tokenizer& tokenizer, std::span<const TokenId> prompt,
                            const KvDivergence& divergence) {
-  if (prompt[divergence.at] == divergence.cached[0]) return false;  // Their images differ.
+  if (prompt[divergence.at] == divergence.cached[0]) return false;  // Their marks differ.
   std::string cached, own;
   for (uint32_t i = 0; i < divergence.cached_count; ++i) {
     cached += tokenizer.TokenBytes(divergence.cached[i]);

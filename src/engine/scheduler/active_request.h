@@ -122,7 +122,7 @@ struct ActiveRequest {
 inline KvPrompt Choice::prompt() const {
   const GenerateRequest& want = request->want;
   return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
-          want.prompt.places, want.image_starts, /*counted=*/!want.background};
+          want.prompt.places, want.marks,        /*counted=*/!want.background};
 }
 
 }  // namespace kvasir

@@ -34,7 +34,7 @@ void NameKnownBlocks(Choice& choice, size_t block_tokens) {
     const BlockHash& parent = names.empty() ? want.root : names.back();
     const size_t begin = names.size() * block_tokens;
     names.push_back(ChildHash(parent, known.subspan(begin, block_tokens),
-                              StartsWithin(want.image_starts, begin, block_tokens)));
+                              MarksWithin(want.marks, begin, block_tokens)));
   }
 }
 

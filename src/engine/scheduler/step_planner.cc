@@ -489,6 +489,9 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
                         : std::span<const TokenId>(choice.draft_rows).first(1 + draft_rows);
   sequence.start = chunk.start;
   sequence.images = choice.images.batch;
+  if (const std::optional<PromptAdapter>& adapter = want.prompt.adapter) {
+    sequence.adapter = BatchAdapter{adapter->id, adapter->scale, adapter->start};
+  }
   sequence.logits_begin = chunk.ends_known && want.output != Output::kCache ? rows - 1 : rows;
   sequence.wants_log_sums = want.want_logprobs || want.scores();
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();

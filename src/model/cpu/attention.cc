@@ -239,7 +239,8 @@ CpuAttention::Site CpuAttention::SiteOf(int worker, const Attention& shape, cons
           .result_floats = tiling.band_heads * shape.value_dim(),
           .drops_rows = step_.drops_rows() && part.keeps_last,
           .pieces_store = reads_only_own_kv && !shape.kv_layer.has_value(),
-          .team_merges = tiling.team_merges};
+          .team_merges = tiling.team_merges,
+          .adapts_output = step_.adapters().Changes(part.matrix(Attention::kOutput))};
 }
 
 void CpuAttention::KeepKv(int worker, const Attention& shape, const BoundPart& part,

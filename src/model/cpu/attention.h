@@ -87,6 +87,7 @@ class CpuAttention {
     // phase of its own.
     bool pieces_store;
     bool team_merges;  // A copy, since KeepLogitsRows may plan anew before a slow worker asks.
+    bool adapts_output;
 
     uint32_t KvHeadOf(uint32_t band) const {
       return tiling.band_count == shape.kv_head_count
@@ -99,7 +100,7 @@ class CpuAttention {
     }
     // A later phase reads the results as floats.
     bool keeps_floats() const {
-      return drops_rows || !pieces_quantize() ||
+      return drops_rows || adapts_output || !pieces_quantize() ||
              InputFormOf(part.matrix(Attention::kOutput).format) != InputForm::kBlocks;
     }
   };

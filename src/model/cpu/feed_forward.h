@@ -32,10 +32,6 @@ class CpuFeedForward {
   void Run(int worker, const FeedForward& network, const BoundPart& part, const Activations& input);
 
  private:
-  Activations Activated(const FeedForward& network) const {
-    return {step_.rows(), network.width, activated_, activated_q_};
-  }
-
   CpuStep& step_;
   CpuStream& stream_;
   const uint32_t max_width_;

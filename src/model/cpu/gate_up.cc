@@ -38,17 +38,18 @@ void CpuGateUp::LayOut(uint32_t max_rows, ScratchLayout& scratch) {
 size_t CpuGateUp::Compute(const Network& network, const Activations& input, Claim claim,
                           const Activations& output, float* floats) const {
   const uint32_t step = MaxPieceBlocks(input.rows);
+  size_t adapter_bytes = 0;
   for (uint32_t begin = claim.begin; begin < claim.end; begin += step) {
     const Claim piece = {claim.row_block, begin, std::min(begin + step, claim.end)};
-    ComputePiece(network, input, piece, output, floats);
+    adapter_bytes += ComputePiece(network, input, piece, output, floats);
   }
   size_t panel_bytes = PackedPanelBytes(network.up);
   if (HasGate(network.activation)) panel_bytes += PackedPanelBytes(network.gate);
-  return panel_bytes * (claim.end - claim.begin) * (kActivationBlock / kPanelRows);
+  return adapter_bytes + panel_bytes * (claim.end - claim.begin) * (kActivationBlock / kPanelRows);
 }
 
-void CpuGateUp::ComputePiece(const Network& network, const Activations& input, Claim piece,
-                             const Activations& output, float* floats) const {
+size_t CpuGateUp::ComputePiece(const Network& network, const Activations& input, Claim piece,
+                               const Activations& output, float* floats) const {
   const uint32_t first_col = piece.begin * kActivationBlock;
   const uint32_t width = (piece.end - piece.begin) * kActivationBlock;
   const uint32_t first_row = RowBlockStart(input, piece.row_block);
@@ -65,6 +66,13 @@ void CpuGateUp::ComputePiece(const Network& network, const Activations& input, C
   };
   if (HasGate(network.activation)) multiply(network.gate, network.gate_bias, gate_);
   multiply(network.up, network.up_bias, up_);
+  size_t adapter_bytes = 0;
+  if (const CpuAdapters* const adapters = network.adapters) {
+    const Slice rows = {first_row, end_row};
+    const Slice panels = {first_col / kPanelRows, (first_col + width) / kPanelRows};
+    adapter_bytes = adapters->Expand(0, network.gate, rows, panels, gate_, width);
+    adapter_bytes += adapters->Expand(1, network.up, rows, panels, up_, width);
+  }
   // Rows of the buffers lie one behind the other; so many at once stay in the L1.
   constexpr uint32_t kRows = 32;
   for (uint32_t row = first_row; row < end_row; row += kRows) {
@@ -78,6 +86,7 @@ void CpuGateUp::ComputePiece(const Network& network, const Activations& input, C
     std::memcpy(RowOf(floats, row, output.cols) + first_col, RowOf(gate_, row, width),
                 width * sizeof(float));
   }
+  return adapter_bytes;
 }
 
 }  // namespace kvasir

@@ -15,6 +15,8 @@
 
 namespace kvasir {
 
+class CpuAdapters;
+
 class CpuGateUp {
  public:
   struct Network {
@@ -25,7 +27,8 @@ class CpuGateUp {
     std::span<const float> up_bias = {};
     float gate_cap = 0.0f;  // As in Experts.
     float up_cap = 0.0f;
-    float scale = 1.0f;  // For both products.
+    float scale = 1.0f;                     // For both products.
+    const CpuAdapters* adapters = nullptr;  // If set, their slot 0 is for gate, and 1 for up.
   };
   // Some blocks of 32 columns, in one block of rows.
   struct Claim {
@@ -45,8 +48,9 @@ class CpuGateUp {
                  const Activations& output, float* floats) const;
 
  private:
-  void ComputePiece(const Network& network, const Activations& input, Claim piece,
-                    const Activations& output, float* floats) const;
+  // Returns the bytes that it read of adapters.
+  size_t ComputePiece(const Network& network, const Activations& input, Claim piece,
+                      const Activations& output, float* floats) const;
 
   float* gate_ = nullptr;
   float* up_ = nullptr;

@@ -78,6 +78,11 @@ class CpuModelRunner : public ModelRunner {
   LogitsRow AllLogits(uint32_t row) override { return head_.AllLogits(row); }
   std::span<const float> hidden(uint32_t row) const override { return head_.hidden(row); }
 
+  // Lets batches name these adapters of the runner's weights, which must outlive it.
+  Status UseAdapters(std::span<const AdapterWeights> adapters) {
+    return step_.adapters().Use(adapters, config_, limits());
+  }
+
   // In place of Run: computes nothing but the KV of the first layer. REQUIRES: it has attention.
   void KeepFirstKv(const Batch& batch);
 

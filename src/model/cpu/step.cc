@@ -54,6 +54,7 @@ void CpuStep::Begin(const Batch& batch, bool keeps_rows) {
       ++rows_;
     }
   }
+  FindAdaptedRows();
   redundant_ = rows_ <= kRedundantRows;
   drops_rows_ = !redundant_ && !keeps_rows && logits_rows_ < rows_;
   std::fill(counts_.begin(), counts_.end(), WorkerCounts{});
@@ -97,6 +98,17 @@ void CpuStep::KeepLogitsRows() {
   rows_ = logits_rows_;
   for (uint32_t row = 0; row < rows_; ++row) places_[row] = places_[sources_[row]];
   std::iota(sources_.begin(), sources_.begin() + rows_, 0u);
+  FindAdaptedRows();
+}
+
+void CpuStep::FindAdaptedRows() {
+  adapters_.ClearRows();
+  for (uint32_t row = 0; row < rows_; ++row) {
+    const std::optional<BatchAdapter>& adapter = sequence(row).adapter;
+    if (adapter.has_value() && places_[row].position >= adapter->start) {
+      adapters_.AddRow(row, *adapter);
+    }
+  }
 }
 
 void CpuStep::Mark(StepPhase phase, bool waited) {
@@ -116,7 +128,7 @@ uint32_t CpuStep::PanelCount(Slice node, std::span<const Product> products) {
 
 size_t CpuStep::MultiplyPanels(Slice node, const Activations& input,
                                std::span<const Product> products, uint32_t row_block,
-                               uint32_t begin, uint32_t end) {
+                               uint32_t begin, uint32_t end, const CpuAdapters* adapters) {
   size_t bytes = 0;
   uint32_t first = 0;
   for (const Product& product : products) {
@@ -130,19 +142,38 @@ size_t CpuStep::MultiplyPanels(Slice node, const Activations& input,
                    product.store, product.out, product.out_stride);
     if (!product.bias.empty()) AddBiasToPanels(product, input, row_block, from, to);
     bytes += (to - from) * PackedPanelBytes(matrix);
+    if (adapters == nullptr) continue;
+    const Slice rows = {RowBlockStart(input, row_block), RowBlockStart(input, row_block + 1)};
+    bytes +=
+        adapters->Expand(static_cast<uint32_t>(&product - products.data()), matrix, rows,
+                         {from, to}, product.out + size_t{from} * kPanelRows, product.out_stride);
   }
   return bytes;
 }
 
+const CpuAdapters* CpuStep::Shrink(int worker, StepPhase phase, const Activations& input,
+                                   std::span<const Product> products) {
+  const auto is_changed = [this](const Product& one) { return adapters_.Changes(*one.matrix); };
+  if (!adapters_.has_rows() || std::ranges::none_of(products, is_changed)) return nullptr;
+  // The products of a run are neighbours, since they read the same rows.
+  const auto count = static_cast<uint32_t>(products.size());
+  Share(worker, phase, count * adapters_.run_count(), 1, [&](uint32_t unit, uint32_t) {
+    const uint32_t slot = unit % count;
+    moved(worker).weights += adapters_.Shrink(slot, *products[slot].matrix, input, unit / count);
+  });
+  return &adapters_;
+}
+
 void CpuStep::Multiply(int worker, StepPhase phase, const Activations& input,
                        std::span<const Product> products) {
+  const CpuAdapters* const adapters = Shrink(worker, phase, input, products);
   const Slice node = team_.NodeOf(worker);
   const uint32_t panels = PanelCount(node, products);
   const uint32_t grain = PanelGrain(panels, input.rows, static_cast<int>(node.size()));
   const uint32_t units = panels * RowBlocks(input.rows, input.cols);
   ShareAmong(node, worker, phase, units, grain, [&](uint32_t begin, uint32_t end) {
     ForRowBlocks(panels, begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {
-      moved(worker).weights += MultiplyPanels(node, input, products, block, from, to);
+      moved(worker).weights += MultiplyPanels(node, input, products, block, from, to, adapters);
     });
   });
 }

@@ -17,6 +17,7 @@
 #include "base/worker_team.h"
 #include "kernels/matmul/matmul.h"
 #include "model/batch.h"
+#include "model/cpu/adapters.h"
 #include "model/image_rows.h"
 #include "model/panel_placement.h"
 #include "model/runner.h"
@@ -94,6 +95,8 @@ class CpuStep {
   void MoveLogitsRows(float* values, uint32_t width) const;
   void KeepLogitsRows();
 
+  CpuAdapters& adapters() { return adapters_; }
+
   MovedBytes& moved(int worker) { return counts_[static_cast<size_t>(worker)].moved; }
   // The claims of the last step in all phases of a kind. They do not depend on timing.
   uint32_t ClaimCount(StepPhase phase) const;
@@ -139,12 +142,16 @@ class CpuStep {
   // A phase of products with the same input.
   void Multiply(int worker, StepPhase phase, const Activations& input,
                 std::span<const Product> products);
-  // Its pieces. A node's panels of all products are numbered side by side. MultiplyPanels computes
+  // The phase before it, if adapters change any of the products. Product i gets their slot i.
+  // Returns null if there was none.
+  const CpuAdapters* Shrink(int worker, StepPhase phase, const Activations& input,
+                            std::span<const Product> products);
+  // The pieces of Multiply. A node's panels of all products are numbered side by side. MultiplyPanels computes
   // some of them for one row block, and returns the bytes of their weights.
   static uint32_t PanelCount(Slice node, std::span<const Product> products);
   static size_t MultiplyPanels(Slice node, const Activations& input,
                                std::span<const Product> products, uint32_t row_block,
-                               uint32_t begin, uint32_t end);
+                               uint32_t begin, uint32_t end, const CpuAdapters* adapters = nullptr);
 
   // Ends the worker's work of a phase, without or with a barrier.
   void EndWork(int worker, StepPhase phase) {
@@ -171,6 +178,7 @@ class CpuStep {
     };
   }
   void Mark(StepPhase phase, bool waited);
+  void FindAdaptedRows();
 
   const StepLimits limits_;
   WorkerTeam& team_;
@@ -184,6 +192,7 @@ class CpuStep {
   std::vector<RowPlace> places_;      // [max_rows]
   std::vector<uint32_t> sources_;     // [max_logits_rows]
   std::vector<WorkerCounts> counts_;  // [workers]
+  CpuAdapters adapters_;
   uint32_t barriers_before_ = 0;
   StepProfile* profile_ = nullptr;
   uint64_t last_mark_ = 0;

@@ -126,10 +126,11 @@ Activations CpuStream::Normalize(int worker, StepPhase phase, const BoundPart* b
   const NormedRows& normed = NormedOf(worker);
   const Activations input = {rows, width_, normed.values, quantizes_ ? normed.quantized : nullptr,
                              normed.rotated};
+  const bool keeps_floats = float_inputs_ || step_.adapters().has_rows();
   const auto body = [&](uint32_t begin, uint32_t end) {
     for (uint32_t row = begin; row < end; ++row) {
       const std::span<const float> values = NormalizeRow(worker, row, before, norm);
-      if (float_inputs_) std::ranges::copy(values, RowOf(normed.values, row, width_));
+      if (keeps_floats) std::ranges::copy(values, RowOf(normed.values, row, width_));
       QuantizeRow(values, row, input);
     }
   };

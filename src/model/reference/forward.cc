@@ -5,6 +5,7 @@
 #include <cmath>
 #include <limits>
 #include <map>
+#include <numeric>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -122,7 +123,8 @@ class ReferenceModel::Pass {
  public:
   Pass(const ReferenceModel& model, std::span<const TokenId> tokens,
        std::span<const BatchImage> images)
-      : file_(*model.file_),
+      : model_(model),
+        file_(*model.file_),
         config_(model.config_),
         threads_(model.thread_count_),
         tokens_(tokens),
@@ -265,7 +267,26 @@ class ReferenceModel::Pass {
     const TensorUse& at = Use(role);
     Rows out;
     ReferenceMatMul(RowsOf(at.name, at.first_row, at.rows), x, threads_, out);
+    AddUpdate(at.name, at.first_row, x, out);
     return out;
+  }
+
+  // `out` has the outputs of the tensor from `first_row` on, for all positions.
+  void AddUpdate(std::string_view tensor, uint32_t first_row, const TiledRows& x, Rows& out) const {
+    const auto found = model_.updates_.find(tensor);
+    if (found == model_.updates_.end()) return;
+    const auto& [values, rank, scale] = found->second;
+    const GgufTensor a = {.name = tensor,
+                          .dims = {x.cols(), rank, 1, 1},
+                          .bytes = std::as_bytes(std::span(values.a))};
+    Rows shrunk;
+    ReferenceMatMul(a, x, threads_, shrunk);
+    for (size_t p = model_.adapter_start_; p < out.size(); ++p) {
+      for (size_t o = 0; o < out[p].size(); ++o) {
+        const float* const b = &values.b[(first_row + o) * rank];
+        out[p][o] += scale * std::inner_product(shrunk[p].begin(), shrunk[p].end(), b, 0.0);
+      }
+    }
   }
 
   void AddBias(Rows& rows, uint32_t role) const {
@@ -300,6 +321,7 @@ class ReferenceModel::Pass {
     if (width == 0) return;
     Rows& all = layer_embeddings_;
     ReferenceMatMul(Tensor(LayerEmbedding::kProjectionTensor), Tiled(x_), threads_, all);
+    AddUpdate(LayerEmbedding::kProjectionTensor, 0, Tiled(x_), all);
     ScaleRows(all, 1.0 / std::sqrt(config_.d_model));
     NormalizeRuns(all, width, Vector(LayerEmbedding::kNormTensor), config_.norm_eps);
     AddTo(all, std::sqrt(width), LookUp(LayerEmbedding::kTableTensor, tokens));
@@ -727,6 +749,7 @@ class ReferenceModel::Pass {
     return Times(Tiled(ReferenceRecurrence(kind, operands)), Kind::kOutput);
   }
 
+  const ReferenceModel& model_;
   const GgufFile& file_;
   const ModelConfig& config_;
   const int threads_;
@@ -756,6 +779,16 @@ class ReferenceModel::Pass {
 ReferenceModel::ReferenceModel(const GgufFile& file, ModelConfig config, int thread_count)
     : file_(&file), config_(std::move(config)), thread_count_(thread_count) {
   KV_CHECK_GE(thread_count, 1);
+}
+
+Status ReferenceModel::SetAdapter(const AdapterSource& source, double scale, uint32_t start) {
+  updates_.clear();
+  adapter_start_ = start;
+  for (const auto& [tensor, update] : source.updates) {
+    KV_ASSIGN_OR_RETURN(AdapterSource::Values values, update.read());
+    updates_[tensor] = {std::move(values), update.rank, scale * update.scale};
+  }
+  return OkStatus();
 }
 
 StatusOr<std::vector<std::vector<double>>> ReferenceModel::Logits(

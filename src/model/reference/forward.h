@@ -12,12 +12,15 @@
 #define KVASIR_MODEL_REFERENCE_FORWARD_H_
 
 #include <cstdint>
+#include <map>
 #include <span>
+#include <string>
 #include <vector>
 
 #include "base/ids.h"
 #include "base/status.h"
 #include "gguf/file.h"
+#include "model/adapter_source.h"
 #include "model/batch.h"
 #include "model/config/model_config.h"
 
@@ -37,14 +40,25 @@ class ReferenceModel {
                                                     std::span<const uint32_t> positions,
                                                     std::span<const BatchImage> images = {}) const;
 
+  // From now on the adapter applies, with unrounded factors, to the positions from `start` on.
+  // REQUIRES: it has passed AdapterWeights::Measure.
+  Status SetAdapter(const AdapterSource& source, double scale, uint32_t start);
+
   const ModelConfig& config() const { return config_; }
 
  private:
   class Pass;
+  struct Update {
+    AdapterSource::Values values;
+    uint64_t rank;
+    double scale;
+  };
 
   const GgufFile* file_;
   ModelConfig config_;
   int thread_count_;
+  std::map<std::string, Update, std::less<>> updates_;  // By tensor.
+  uint32_t adapter_start_ = 0;
 };
 
 }  // namespace kvasir

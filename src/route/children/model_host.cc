@@ -25,7 +25,9 @@ constexpr TimeUs kChildStopLimitUs = 60'000'000;
 constexpr TimeUs kRecentUseUs = 300'000'000;
 
 bool HasName(const HostedModel& model, std::string_view name) {
-  return std::ranges::count(model.names, name) + std::ranges::count(model.other_names, name) > 0;
+  return std::ranges::count(model.names, name) > 0 ||
+         std::ranges::count(model.other_names, name) > 0 ||
+         std::ranges::count(model.adapters, name, &NamedAdapter::name) > 0;
 }
 
 }  // namespace
@@ -120,7 +122,9 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view 
   };
   const auto first = models_.size() == 1 ? usual : std::ranges::find_if(models_, counts);
   const bool is_single = std::ranges::count_if(models_, counts) <= 1 || first_takes_unknown_names_;
-  if (is_unknown && is_single && first != models_.end() && first->is_offered())
+  // An adapter's misspelt name must not reach the base.
+  if (is_unknown && is_single && first != models_.end() && first->is_offered() &&
+      first->offer.adapters.empty())
     return first - models_.begin();
   if (with_type.size() != 1) return std::nullopt;
   return with_type.front();
@@ -137,7 +141,9 @@ std::vector<uint32_t> ModelHost::Engines() const {
 std::vector<std::string> ModelHost::OfferedNames() const {
   std::vector<std::string> names;
   for (const Model& model : models_) {
-    if (model.is_offered()) names.push_back(model.offer.names.front());
+    if (!model.is_offered()) continue;
+    names.push_back(model.offer.names.front());
+    for (const NamedAdapter& adapter : model.offer.adapters) names.push_back(adapter.name);
   }
   return names;
 }
@@ -430,6 +436,7 @@ Json ModelHost::Entries(bool for_router, bool with_other_names) const {
     std::vector<std::string> ids = model.offer.names;
     if (with_other_names || for_router || !model.offer.preview.digest.empty())
       ids.insert(ids.end(), model.offer.other_names.begin(), model.offer.other_names.end());
+    const size_t first_entry = entries.size();
     for (const std::string& id : ids) {
       entries.push_back({{"id", id},
                          {"object", "model"},
@@ -444,6 +451,9 @@ Json ModelHost::Entries(bool for_router, bool with_other_names) const {
       if (!model.shown.default_sampling.empty())
         entries.back()["default_sampling"] = ReadJson(model.shown.default_sampling);
       if (for_router) entries.back()["kvasir"] = ProfileJson(model.shown.profile);
+    }
+    for (const NamedAdapter& adapter : model.offer.adapters) {
+      entries.push_back(adapter.EntryFrom(entries[first_entry]));
     }
   }
   return entries;

@@ -56,6 +56,7 @@ struct HostedModel {
   std::string found_at = {};  // Its file or folder, unless the operator has named the model.
   std::string version = {};   // If it changes, a running server is replaced.
   std::vector<std::string> other_names = {};  // Under which the same model was found.
+  std::vector<NamedAdapter> adapters = {};
 };
 
 struct ModelTicket : SwapTicket {

@@ -12,6 +12,7 @@
 #include "engine/loaded_model.h"
 #include "hub/model_source.h"
 #include "server/flags/option_values.h"
+#include "server/model/adapter_flags.h"
 #include "server/model/encoder_flags.h"
 
 namespace kvasir {
@@ -37,6 +38,7 @@ struct ModelSettings {
   std::string kv_strategy = "paged";
   std::string pooling;
   EncoderFlags encoder_flags;  // Commands that read images register these too.
+  AdapterFlags adapters;
 
   // The size of --available-memory, or else `measured`.
   uint64_t StatedBytesOr(uint64_t measured) const {

@@ -29,6 +29,7 @@
 #include "model/config/encoders.h"
 #include "model/draft/head_file.h"
 #include "server/model/encoder_flags.h"
+#include "server/model/fetch_adapters.h"
 #include "server/model/model_room.h"
 #include "server/model/pull_progress.h"
 
@@ -255,7 +256,7 @@ StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool qu
 }
 
 // Gets an adapter and its base, and returns their adapted folder. An empty `base` means the one that
-// the adapter names.
+// the adapter names. kUnimplemented: the two cannot be merged, but the adapter may run unmerged.
 StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
                                   const FetchOptions& options, bool quiet, Companions with) {
   const auto pull = [&](const std::string& typed, bool needs_owner) -> StatusOr<ModelPath> {
@@ -268,7 +269,8 @@ StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
   KV_ASSIGN_OR_RETURN(const ModelPath own, pull(adapter, /*needs_owner=*/true));
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(own.path + "/" + kAdapterConfigFile));
   KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text));
-  if (base.empty()) {
+  const bool names_base = !base.empty();
+  if (!names_base) {
     base = config.Text("base_model_name_or_path", "");
     if (config.Has("revision") && !IsFolder(base)) base += "@" + config.Text("revision");
   }
@@ -276,8 +278,14 @@ StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
   auto path =
       found.ok() ? LinkAdaptedFolder(found->path, own.path, options.folder) : found.status();
   if (path.ok() || absl::IsCancelled(path.status()) || absl::IsInternal(path.status())) return path;
-  return InvalidArgument("its base {}: {}; name the unquantized base, as in BASE --lora ADAPTER",
-                         Quoted(ShownName(base), 200), MessageOf(path.status()));
+  // A name without an owner may be that of a file which `kvasir list` shows.
+  const bool is_quantized = absl::IsNotFound(path.status()) ||
+                            absl::IsUnimplemented(path.status()) ||
+                            (!found.ok() && base.find('/') == base.npos);
+  return MakeStatus(
+      is_quantized && names_base ? StatusCode::kUnimplemented : StatusCode::kInvalidArgument,
+      fmt::format("its base {}: {}; name the unquantized base, as in BASE --lora ADAPTER",
+                  Quoted(ShownName(base), 200), MessageOf(path.status())));
 }
 
 StatusOr<ModelPath> PullName(RepoName name, const FetchOptions& options, bool quiet,
@@ -642,6 +650,48 @@ StatusOr<std::string> FetchHead(const std::string& typed, const std::string& mod
   return found.head;
 }
 
+StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::string& models_dir) {
+  if (PathExists(typed)) return typed;
+  FetchOptions options;
+  options.url = WithoutHubPage(typed);
+  options.folder = ModelsFolder(models_dir);
+  options.may_rename = true;
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  CatchInterrupts();
+  std::optional<RepoName> name = ParseRepoName(options.url);
+  if (!name) {
+    if (!LooksLikeUrl(options.url)) return NotFound("there is no such file or folder");
+    const std::optional<std::string> cached = FileInHubCache(options.url);
+    return cached.has_value() ? *cached : PullUrl(options, /*quiet=*/false);
+  }
+  // The PEFT folder comes first, because its conversion to GGUF loses some settings.
+  const RepoName original = {name->repo, name->revision, std::string(kSafetensorsType)};
+  StatusOr<ModelPath> found = PullRepo(name->type.empty() ? original : *name, options, false, {});
+  if (name->type.empty() && absl::IsNotFound(found.status()))
+    found = PullRepo(*name, options, false, {});
+  KV_RETURN_IF_ERROR(found.status());
+  return found->path;
+}
+
+StatusOr<std::string> FetchConfigOf(const std::string& model) {
+  constexpr const char* kConfig = "config.json";
+  if (const std::string path = model + "/" + kConfig; !model.empty() && PathExists(path))
+    return path;
+  const std::optional<RepoName> name = ParseRepoName(model, /*needs_owner=*/false);
+  if (!name) return NotFound("it is no folder or repository");
+  FetchOptions options;
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  for (const RepoFiles& snapshot : RepoFiles::InCache(*name, options.hub.cache)) {
+    if (snapshot.files().contains(kConfig)) return snapshot.Get(kConfig);
+  }
+  if (options.hub.offline) return NotFound("HF_HUB_OFFLINE forbids downloads");
+  CatchInterrupts();
+  KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(*name, options, /*quiet=*/false));
+  KV_ASSIGN_OR_RETURN(std::string path, repo.Get(kConfig));
+  KV_RETURN_IF_ERROR(RememberWithDownloads(repo));
+  return path;
+}
+
 std::string NameOfModel(const std::string& typed, const std::string& path) {
   std::string name = WithoutHubPage(typed);
   if (typed != path && path.find("/blobs/sha256-") != path.npos) return typed;  // It is Ollama's.
@@ -675,7 +725,7 @@ std::string ExpectedNameOfModel(const std::string& typed) {
 Status FetchWithEncoder(ModelFlags& model, bool with_head) {
   EncoderFlags& encoder = model.encoder_flags;
   const bool is_named = !encoder.path.empty();
-  KV_RETURN_IF_ERROR(FetchModelToLoad(model, {!encoder.off && !is_named, with_head}));
+  KV_RETURN_IF_ERROR(FetchWithAdapters(model, {!encoder.off && !is_named, with_head}));
   if (encoder.off || !is_named) return OkStatus();
   ModelPath named = {encoder.path, ""};
   KV_RETURN_IF_ERROR(

@@ -55,13 +55,18 @@ StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType with
 // The MTP head in the repository `typed` that fits the file `model` best. Empty if there is none.
 StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model);
 
+// The PEFT folder or the GGUF file of an adapter, which is named like a model. Its base is not fetched.
+StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::string& models_dir);
+// The path of the config.json of a folder or repository. Nothing else is downloaded.
+StatusOr<std::string> FetchConfigOf(const std::string& model);
+
 // The name that clients know a model by. FetchModel has turned `typed` into `path`.
 std::string NameOfModel(const std::string& typed, const std::string& path);
 
 // The same before FetchModel. A URL stands for itself, because its server may name the file.
 std::string ExpectedNameOfModel(const std::string& typed);
 
-// FetchModelToLoad, together with the encoder.
+// FetchModelToLoad, together with the adapters and the encoder.
 Status FetchWithEncoder(ModelFlags& model, bool with_head = false);
 // The same, with the draft model or the MTP head too.
 Status FetchWithDraft(ModelFlags& model, SpeculationFlag& speculate);

@@ -17,6 +17,7 @@
 #include "io/terminal.h"
 #include "model/config/kv_support.h"
 #include "server/flags/option_values.h"
+#include "server/model/adapter_plan.h"
 #include "server/model/head_plan.h"
 #include "server/model/model_room.h"
 #include "server/model/weight_cache.h"
@@ -115,6 +116,7 @@ class ModelOpener {
 
   StatusOr<MemoryPlan> Plan() {
     KV_RETURN_IF_ERROR(CheckLayout(source_.gguf(), options_, needs_));
+    KV_ASSIGN_OR_RETURN(adapters_, AdapterPlan::Open(flags_, source_.gguf()));
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
     if (is_text_encoder()) {
       if (!needs_.takes_text_encoder) return Explain(ReadModelConfig(source_.gguf()).status());
@@ -188,6 +190,7 @@ class ModelOpener {
     }
     if (opened_.model == nullptr) KV_RETURN_IF_ERROR(LoadModel(options_));
     SayLoading();
+    KV_ASSIGN_OR_RETURN(opened_.adapters, std::move(adapters_).Load(*opened_.model));
     WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
     WarnOfUnusedFastTypes(flags_, opened_.model->weights());
     SuggestR8(flags_, source_, *opened_.model);
@@ -274,6 +277,7 @@ class ModelOpener {
     if (encoder_.has_value()) memory.encoder_bytes = encoder_->bytes;
     if (needs_.reads_all_logits) memory.sketch_bytes = 0;
     if (!needs_.takes_long_steps) memory.long_step_bytes = memory.long_step_rows = 0;
+    adapters_.AddNeeds(OptionsWithEncoder().limits.max_rows, memory);
     if (!needs_.has_stores) memory.least_buffer_bytes = memory.buffer_bytes = 0;
     if (needs_.stages_packs) {  // The staging third holds at least one run.
       memory.least_buffer_bytes *= 3;
@@ -385,6 +389,7 @@ class ModelOpener {
   const OpenNeeds& needs_;
   const ModelSource& source_;
   HeadPlan head_;
+  AdapterPlan adapters_;
   LoadedModelOptions options_;
   std::optional<EncoderPlan> encoder_;
   Status no_head_;  // Why these are left out.

@@ -1,4 +1,4 @@
-// Opens a model as its flags say: finds its draft and encoder, plans the memory, and loads them.
+// Opens a model as its flags say: finds its adapters, draft and encoder, plans the memory, and loads them.
 #ifndef KVASIR_SERVER_MODEL_OPEN_MODEL_H_
 #define KVASIR_SERVER_MODEL_OPEN_MODEL_H_
 
@@ -7,11 +7,13 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "engine/loaded_model.h"
 #include "engine/memory_plan.h"
 #include "model/encoder/text_encoder.h"
+#include "request/adapter.h"
 #include "server/model/model_flags.h"
 
 namespace kvasir {
@@ -29,6 +31,7 @@ struct OpenedModel {
   std::unique_ptr<ModelSource> draft_source;  // Null without a draft model.
   std::unique_ptr<LoadedModel> model;
   std::optional<OpenedEncoder> encoder;  // A text encoder, in place of `model`.
+  std::vector<Adapter> adapters;         // Those that are not merged, by id.
   MemoryPlan plan;
 };
 

@@ -172,14 +172,22 @@ Status ModelCatalog::Add(const ServerConfig& config, const ModelPath& files) {
     if (name == config.served_names.end()) continue;
     return DuplicateModelName(*name, files.shown());
   }
+  std::vector<std::string> taken = config.served_names;
+  for (const Entry& other : entries_) {
+    KV_RETURN_IF_ERROR(other.link.config.model.adapters.CheckNames(config.served_names));
+    taken.insert(taken.end(), other.offer.names.begin(), other.offer.names.end());
+    for (const NamedAdapter& adapter : other.offer.adapters) taken.push_back(adapter.name);
+  }
+  KV_RETURN_IF_ERROR(config.model.adapters.CheckNames(std::move(taken)));
   ParentLink link = options_.common;
   if (!config.stores.SharesRecordsWith(link.config.stores)) link.shelf_port = 0;
   link.config = config;
   link.config.host = "127.0.0.1";
-  entries_.push_back(
-      {std::move(link),
-       files,
-       {.names = config.served_names, .places = size_t{config.max_batch} + config.max_queue}});
+  entries_.push_back({std::move(link),
+                      files,
+                      {.names = config.served_names,
+                       .places = size_t{config.max_batch} + config.max_queue,
+                       .adapters = config.model.adapters.Named()}});
   return OkStatus();
 }
 
