@@ -10,6 +10,7 @@ import argparse
 import collections
 import concurrent.futures
 import contextlib
+import json
 import os
 import pathlib
 import random
@@ -27,13 +28,14 @@ from cli_harness import BINARY, wait_until
 from ports import free_port
 from route_harness import children_of
 from together_clients import CONTEXT, IN_FLIGHT, KEYS, STRANGER, call, converse
-from together_models import FAMILIES, write_models
+from together_models import ADAPTERS, FAMILIES, write_models
 
 # The first value of each is the plainest. Shapes: one server; a router and two servers; `serve A B C --models-max 1`; a router and two of those.
 CHOICES = {"shape": ["single", "router", "router", "models", "nested"], "model": [*FAMILIES, "recurrent", "looped"], "kv": ["f16", "int8", "int4", "r8"],
            "strategy": ["paged"] * 5 + ["shared", "dynamic", "static"], "memory": ["ample", "tight", "tight"],
            "store": ["disk", "redis", "nodes", "disk+redis"], "draft": ["off", "head", "head", "model"], "sealed": ["no", "yes"],
-           "step": ["512", "48", "100"], "wait": ["2000", "2000", "0"], "ahead": ["off", "on", "on", "on"], "weights": ["original", "original", "R8"]}
+           "step": ["512", "48", "100"], "wait": ["2000", "2000", "0"], "ahead": ["off", "on", "on", "on"], "weights": ["original", "original", "R8"],
+           "adapters": ["no", "no", "yes"]}
 UPSETS = ["kill", "term", "pause", "hup", "pause-store", "full"]
 
 
@@ -103,7 +105,17 @@ class Fleet(contextlib.ExitStack):
         self.callback(self.all[-1].close)
         return self.all[-1]
 
+    def adapters_of(self, name):
+        return [f"{name}-{kind}" for kind in ADAPTERS if self.setup["adapters"] == "yes"]
+
     def serve(self, names, *words):
+        modules = {name: [f"{adapter}={MODELS / adapter}" for adapter in self.adapters_of(name)] for name in names}
+        if modules[names[0]] and len(names) > 1:
+            sections = [f"[model {name}]\nlora-modules = {json.dumps(modules[name])}\n" for name in names]
+            (self.home / "sections").write_text("".join(sections))
+            words += "--config", "sections"
+        elif modules[names[0]]:
+            words += "--lora-modules", *modules[names[0]]
         return self.run(BINARY, "serve", *(MODELS / name for name in names), "--port", "PORT", "-t", 1, "--ctx", CONTEXT,
                         "--kv-type", self.setup["kv"], "--api-key-file", "keys", *["--fast"] * (self.setup["weights"] == "R8"), *words)
 
@@ -193,6 +205,7 @@ class Fleet(contextlib.ExitStack):
         server = self.servers[0]
         body = {"model": rng.choice([name for name in self.names if name != "recurrent"] or self.names), "max_tokens": 20, "temperature": 0,
                 "logprobs": 2, "prompt": [rng.randrange(40, 120) for _ in range(48 + rng.choice([0, *range(2, 16)]))]}
+        body["model"] = [*self.adapters_of(body["model"]), body["model"]][0]
 
         def ask():
             reply = call(server.port, "/v1/completions", body, KEYS[0])[1]
@@ -237,10 +250,11 @@ def trial(seed, setup, counts):
     may_chain = setup["store"] != "none" or setup["shape"] == "single"
     with Fleet(setup) as plain:
         ports = {name: plain.serve([name], "--kv-memory", "64M", "--kv-disk", "off", "--speculate", "off", "--read-ahead", "off").port for name in plain.names}
+        ports |= {adapter: ports[name] for name in plain.names for adapter in plain.adapters_of(name)}
         expected = {one: converse(one, ports, may_chain) for one in seeds}
     with Fleet(setup) as fleet, concurrent.futures.ThreadPoolExecutor(int(setup["clients"]) + 1) as pool:
         fleet.start()
-        done, ports, sizes = threading.Event(), dict.fromkeys(fleet.names, fleet.door.port), []
+        done, ports, sizes = threading.Event(), dict.fromkeys(ports, fleet.door.port), []
         disturber = pool.submit(fleet.disturb, random.Random(seed), done, counts)
         try:
             for _ in range(int(setup["rounds"])):

@@ -177,7 +177,7 @@ def converse(seed, ports, may_chain, expected=None, counts=None):
     has_tools, chained = rng.random() < 0.4, path == RESPONSES and rng.random() < 0.8 and may_chain
 
     def parts():
-        return [rng.choice([(40, 40), (64, 48), (33, 70)]) if rng.random() < 0.3 and model != "looped"
+        return [rng.choice([(40, 40), (64, 48), (33, 70)]) if rng.random() < 0.3 and not model.startswith("looped")
                 else " ".join(rng.choices(WORDS, k=rng.randrange(1, 14)))
                 for _ in range(rng.randrange(1, 4))]
     history, ids, results = [("user", [" ".join(WORDS * rng.randrange(1, 4)), *parts()])], {}, []

@@ -3,11 +3,14 @@
 import json
 import re
 
+import adapter_folder
 import family_folder
 import hybrid_model
 import image_folder
 
 FAMILIES = {"dense": "qwen3_vl", "window": "gemma3", "recurrent": "qwen3_5", "gemma4": "gemma4", "sparse": "qwen4_exp"}
+# The invocations of each model's adapters. One moves with every turn, and one may stay before images.
+ADAPTERS = {"plain": "", "chat": "assistant\n", "word": "world"}
 TEMPLATE = """{%- set ns = namespace(question=0) -%}
 {%- for m in messages %}{% if m.role == 'user' %}{% set ns.question = loop.index0 %}{% endif %}{% endfor -%}
 {%- for t in tools or [] %}{{ 'tool ' ~ t.function.name ~ '\\n' }}{% endfor -%}
@@ -28,6 +31,8 @@ def write_models(folder):
     letters = [chr(b) if b in shown else chr(256 + hidden.index(b)) for b in range(256)]
     folder.mkdir(parents=True, exist_ok=True)
     hybrid_model.write(str(folder / "looped"), "inkling2_loop", TEMPLATE)
+    for kind, text in ADAPTERS.items():
+        adapter_folder.write_gguf_adapter(folder / f"looped-{kind}", folder / "looped", ["attn_q", "attn_output"], text.encode())
     for name, source in [*FAMILIES.items(), ("assistant", "gemma4")]:
         family = image_folder.load(source)
         if name in ("recurrent", "assistant"):
@@ -55,3 +60,6 @@ def write_models(folder):
         for file, content in (family["files"] | files).items():
             (folder / name / file).write_text(content if isinstance(content, str) else json.dumps(content))
         (folder / name / "model.safetensors").write_bytes(family_folder.safetensors(tensors))
+        for kind, text in ADAPTERS.items() if name in FAMILIES else ():
+            invocation = [tokens.index(letters[byte]) for byte in text.encode()]
+            adapter_folder.write_random_adapter(folder / f"{name}-{kind}", folder / name, alora_invocation_tokens=invocation)

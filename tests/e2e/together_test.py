@@ -28,6 +28,12 @@ class TogetherTest(unittest.TestCase):
         self.assertFalse(together.main(["--seeds", "4", "--set", "shape=router", "store=nodes", "strategy=paged", "model=sparse",
                                         "draft=model", "conversations=6", "rounds=1"]))
 
+    def test_adapters_survive_handovers_preemption_and_wrong_drafts(self):
+        for seed, shape, model, kv in ("7", "router", "recurrent", "int4"), ("8", "nested", "window", "f16"):
+            with self.subTest(shape):
+                self.assertFalse(together.main(["--seeds", seed, "--set", "adapters=yes", f"shape={shape}", f"model={model}", f"kv={kv}",
+                                                "store=nodes", "strategy=paged", "memory=tight", "draft=model", "conversations=8", "rounds=1"]))
+
 
 if __name__ == "__main__":
     unittest.main()

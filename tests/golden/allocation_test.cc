@@ -12,6 +12,7 @@
 #include "kv/kv_cache.h"
 #include "model/hybrid_for_test.h"
 #include "tests/golden/golden_model.h"
+#include "tests/golden/random_adapter.h"
 #include "tests/golden/real_heads.h"
 
 namespace {
@@ -130,6 +131,27 @@ TEST(SteadyDecodeAllocation, EveryRecurrentKind) {
     }
     EXPECT_EQ(allocation_count.load() - before, 0u);
   }
+}
+
+TEST(SteadyDecodeAllocation, Adapters) {
+  WorkerTeam team(2);
+  const std::vector<TokenId> text = RandomHybrid::Text(1, kSteps);
+  const RandomHybrid model(FeedForward{64}, WeightFormat::kQ8_0);
+  const AdapterSource source = RandomAdapter(model.config(), model.weights(), 8);
+  const auto adapter = AdapterWeights::Load(source, model.config(), model.weights(), team);
+  const auto runner = model.Runner(team, 1);
+  ASSERT_TRUE(runner->UseAdapters({&*adapter, 1}).ok());
+  const PlainKv kv(runner->kv_memory(), 0, RandomHybrid::kContext);
+  Batch batch;
+  batch.sequences.resize(1);
+  uint64_t before = 0;
+  for (uint32_t i = 0; i < kSteps; ++i) {
+    if (i == 1) before = allocation_count.load();
+    batch.sequences[0] = {{&text[i], 1}, i, 0, kv.view(i, i + 1)};
+    batch.sequences[0].adapter = BatchAdapter{.start = 5};
+    runner->Run(batch);
+  }
+  EXPECT_EQ(allocation_count.load() - before, 0u);
 }
 
 void ExpectNoAllocation(const char* file_name, uint32_t layer_count) {
