@@ -15,6 +15,7 @@
 #include "bench/cores/prediction.h"
 #include "bench/cores/virtual_team.h"
 #include "gguf/file.h"
+#include "hub/gguf_adapter.h"
 #include "hub/model_source.h"
 #include "model/cpu/runner.h"
 #include "model/plain_kv_for_test.h"
@@ -26,6 +27,7 @@ constexpr std::string_view kUsage =
     R"(usage: ./dev bench cores MODEL.gguf TEAM... STEP... [--rounds=7] [--r8] [--phases] [--threads]
   TEAM       cores, such as 64, or fast and half-speed cores, such as 8+16
   STEP       SEQUENCESxTOKENS@CONTEXT, such as 16x1@520 (decode) or 1x512@0 (prefill)
+  --lora=FILE  applies this GGUF adapter to all rows
   --r8       uses that KV type instead of f16
   --phases   lists the phases of each step
   --threads  also runs each team as real threads, and reports the prediction's error
@@ -47,6 +49,7 @@ struct Arguments {
   std::vector<StepShape> steps;
   uint32_t rounds = 7;
   KvTypes kv_types;
+  std::string lora;
   bool phases = false;
   bool threads = false;
 };
@@ -76,6 +79,8 @@ StatusOr<Arguments> ParseArguments(std::span<char*> words) {
       arguments.phases = true;
     } else if (word == "--r8") {
       arguments.kv_types = {KvType::kR8, KvType::kR8};
+    } else if (constexpr std::string_view kLora = "--lora="; word.starts_with(kLora)) {
+      arguments.lora = word.substr(kLora.size());
     } else if (word == "--threads") {
       arguments.threads = true;
     } else if (Matches(word, "--rounds=#", n) && n[0] > 0) {
@@ -131,6 +136,10 @@ class Workload {
   }
 
   const std::shared_ptr<KvMemory>& memory() const { return memory_; }
+
+  void UseAdapter() {
+    for (BatchSequence& sequence : batch_.sequences) sequence.adapter = BatchAdapter();
+  }
 
   void Run(CpuModelRunner& runner, StepProfile* profile) {
     const KvLayout& layout = memory_->layout();
@@ -195,13 +204,15 @@ void RunThreads(Workload& workload, Trial& trial) {
   }
 }
 
-Status Predict(const ModelConfig& config, const Weights& weights, const StepShape& step,
+Status Predict(const ModelConfig& config, const Weights& weights,
+               std::span<const AdapterWeights> adapters, const StepShape& step,
                const Arguments& arguments) {
   if (step.context + step.tokens > config.context_length) {
     return InvalidArgument("{}: the model's context is {} tokens", step.name,
                            config.context_length);
   }
   Workload workload(config, step, arguments.kv_types);
+  if (!adapters.empty()) workload.UseAdapter();
   const StepLimits limits = {step.sequences * step.tokens, step.sequences, 1};
   std::vector<Trial> trials;
   for (const TeamShape& shape : arguments.teams) {
@@ -209,6 +220,7 @@ Status Predict(const ModelConfig& config, const Weights& weights, const StepShap
     KV_ASSIGN_OR_RETURN(trial.team, WorkerTeam::Create(static_cast<int>(shape.fast + shape.slow)));
     KV_ASSIGN_OR_RETURN(trial.runner, CpuModelRunner::Create(config, weights, workload.memory(),
                                                              limits, *trial.team));
+    if (!adapters.empty()) KV_RETURN_IF_ERROR(trial.runner->UseAdapters(adapters));
   }
   // The teams take turns, so that all meet the same noise.
   for (uint32_t round = 0; round < arguments.rounds; ++round) {
@@ -240,8 +252,15 @@ Status PredictAll(std::span<char*> words) {
   source->Connect(options);
   options.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
   KV_ASSIGN_OR_RETURN(const Weights weights, Weights::Load(file, config, loader, options));
+  std::vector<AdapterWeights> adapters;
+  if (!arguments.lora.empty()) {
+    KV_ASSIGN_OR_RETURN(const AdapterSource factors, ReadGgufAdapter(arguments.lora, file));
+    KV_ASSIGN_OR_RETURN(AdapterWeights adapter,
+                        AdapterWeights::Load(factors, config, weights, loader));
+    adapters.push_back(std::move(adapter));
+  }
   for (const StepShape& step : arguments.steps) {
-    KV_RETURN_IF_ERROR(Predict(config, weights, step, arguments));
+    KV_RETURN_IF_ERROR(Predict(config, weights, adapters, step, arguments));
   }
   return OkStatus();
 }
