@@ -228,9 +228,6 @@ class ServeCommand : public Command {
     config_.port = port_.value_or(parent_.is_ollama ? kOllamaPort : config_.port);
     if (parent_.is_ollama && config_.http.cors_origin == kLocalhostOrigins)
       config_.http.cors_origin += kOllamaOrigins;
-    if (config_.model.path.empty() && !parent_.searches() &&
-        !config_.model.adapters.modules.empty())
-      return InvalidArgument("serve: MODEL is missing; name it before --lora-modules");
     if (config_.model.path.empty() && !parent_.searches())
       return InvalidArgument(
           "serve: MODEL is missing; name one, or offer all local models with --all; `kvasir serve "

@@ -108,7 +108,6 @@ class Refusals(AdapterTest):
 
     def test_names(self):
         self.refused("NAME=PATH", self.plain)
-        self.fails("serve", "--lora-modules", f"a={self.plain}", str(self.base), says="before --lora-modules")
         self.refused("is taken", f"llama={self.plain}")
         self.refused("is taken", f"a={self.plain}", f"a={self.called}")
         self.refused("adapter_config.json", f"a={self.base}")
