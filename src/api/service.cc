@@ -10,12 +10,22 @@
 #include "wire/setup_tag.h"
 
 namespace kvasir {
+namespace {
+
+std::vector<std::string> NamesWithAdapters(const ApiService::Options& options) {
+  std::vector<std::string> names = options.served_names;
+  for (const NamedAdapter& adapter : options.adapters) names.push_back(adapter.name);
+  return names;
+}
+
+}  // namespace
 
 ApiService::ApiService(Options options)
     : options_(std::move(options)),
+      names_(NamesWithAdapters(options_)),
       started_at_(options_.wall_clock()),
       keys_(options_.api_keys),
-      setup_tag_(SetupTag(options_.served_names, !keys_.empty())),
+      setup_tag_(SetupTag(names_, !keys_.empty())),
       responses_(options_.responses ? options_.responses : std::make_shared<ResponseShelf>()) {
   KV_CHECK(!options_.served_names.empty());
   KV_CHECK(options_.log);
@@ -49,6 +59,16 @@ std::optional<HttpServerCounters> ApiService::http_counters() const {
   return server->counters();
 }
 
+const std::string* ApiService::FindName(const std::string& name) const {
+  auto found = std::ranges::find(names_, name);
+  if (found == names_.end()) {
+    found = std::ranges::find_if(names_, [&](const std::string& own) {
+      return IsSameModelName(own, name, options_.is_ollamas);
+    });
+  }
+  return found == names_.end() ? nullptr : &*found;
+}
+
 HttpHeaders ApiService::LoadHeaders() const {
   const std::shared_ptr<const ServedModel> served = model();
   HttpHeaders headers = {{kSetupField, setup_tag_}};
@@ -59,13 +79,11 @@ HttpHeaders ApiService::LoadHeaders() const {
 }
 
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {
-  const auto is_meant = [&](const std::string& own) {
-    return IsSameModelName(own, name, options_.is_ollamas);
-  };
-  if (!options_.strict_model || name.empty() ||
-      std::ranges::any_of(options_.served_names, is_meant))
-    return std::nullopt;
-  return ModelNotFound(name, options_.served_names);
+  // An adapter's misspelt name must not reach the base. A parent has checked that, and knows more names.
+  const bool is_strict =
+      options_.strict_model || (!options_.adapters.empty() && options_.parent_pass.empty());
+  if (!is_strict || name.empty() || FindName(name) != nullptr) return std::nullopt;
+  return ModelNotFound(name, names_);
 }
 
 std::string ApiService::ReplyName(const std::string& name) const {

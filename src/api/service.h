@@ -31,6 +31,7 @@
 #include "http/server.h"
 #include "kv/block_hash.h"
 #include "protocol/error.h"
+#include "wire/profile.h"
 
 namespace kvasir {
 
@@ -38,6 +39,7 @@ class ApiService {
  public:
   struct Options {
     std::vector<std::string> served_names;  // At least one; the first stands in replies.
+    std::vector<NamedAdapter> adapters;
     bool strict_model = false;       // Accept no other model names; many clients send a fixed one.
     bool is_ollamas = false;         // The model is from Ollama's store.
     std::vector<KeyEntry> api_keys;  // Those of the start. Empty: no key is asked for.
@@ -87,6 +89,10 @@ class ApiService {
   ResponseShelf& responses() { return *responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
+  // The names of the model, and then those of its adapters.
+  const std::vector<std::string>& names() const { return names_; }
+  // Which of them a request means; null if none.
+  const std::string* FindName(const std::string& name) const;
   // 404 unless requests may name this model; empty stands for the default.
   std::optional<ApiError> CheckModelName(const std::string& name) const;
   // The model name for the reply to a request that asked for `name`.
@@ -118,6 +124,7 @@ class ApiService {
 
  private:
   const Options options_;
+  const std::vector<std::string> names_;
   const int64_t started_at_;
   ApiKeys keys_;
   const std::string setup_tag_;
