@@ -129,8 +129,14 @@ class GoTemplatesTest(ProgramTest):
         self.assertIn("'user 2'", self.refusal("/api/chat", model="translates", messages=chat("user 2=Hi")))
 
     def test_a_final_answer_is_continued(self):
-        self.assertEqual(self.prompt("translates", "Hi", "assistant=Sal", continue_final_message=True, options={"num_predict": 1}),
-                         f"Translate: Hi{FRENCH}Sal")
+        for path in ("/api/chat", "/v1/chat/completions"):
+            self.assertEqual(self.prompt("translates", "Hi", "assistant=Sal", path=path, max_tokens=1, options={"num_predict": 1}),
+                             f"Translate: Hi{FRENCH}Sal")
+
+    def test_long_texts_are_cut_and_the_templates_own_text_stays(self):
+        for model, more in (("base", {"suffix": "b" * 3000}), ("base", {"suffix": "b" * 300_000}), ("translates", {})):
+            answer, count = self.generate(model, "a" * 3000, **more)
+            self.assertEqual((answer, 1024 < count < 2048), (ANSWERS["French"], True), count)
 
     def test_calls_and_reasoning_are_parsed_in_the_templates_form(self):
         message = self.server.post("/api/chat", {"model": "agent", "messages": chat("When?"), "tools": TOOLS, "stream": False})["message"]
@@ -142,7 +148,7 @@ class GoTemplatesTest(ProgramTest):
 
     def test_a_template_that_cannot_be_rendered_costs_only_its_model(self):
         self.assertIn("the function 'html'", self.refusal("/api/chat", model="odd_own", messages=chat("Hi")))
-        self.assertRegex(self.works("list", env=self.env).stdout.decode(), "(?s)odd_own:latest.*the function 'html'")
+        self.assertRegex(self.works("list", env=self.env).stdout.decode(), "(?s)odd_own:latest.*cannot be served.*the function 'html'")
         self.fails("run", "odd_own:latest", "-p", "Hi", env=self.env, says="the function 'html'")
 
     def test_truncation_does_not_hide_a_fault_of_the_template(self):

@@ -119,7 +119,7 @@ class PromptsTest(unittest.TestCase):
                 self.add_tool_cases(name, template, source)
             # Kvasir continues a final answer, so its prompt ends there.
             begun = [*random_templates.messages(source), {"role": "assistant", "content": "It begins"}]
-            self.add_case(template, "/api/chat", {"model": name, "messages": begun, "continue_final_message": True})
+            self.add_case(template, "/api/chat", {"model": name, "messages": begun})
             *case, prompt = self.cases.pop()
             self.cases.append((*case, "".join(prompt.partition("It begins")[:2])))
         self.compare()
