@@ -68,9 +68,6 @@ struct KeptFiles {
   Status Read() {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
     models = ScanCatalog({ModelsFolder(models_dir), hub.cache, OllamaStores()});
-    for (LocalModel& model : models) {
-      if (model.problem.ok()) model.problem = CheckTemplates(model.files, /*own_source=*/"");
-    }
     if (kv_disk == "auto") {
       kv_directory = DefaultKvDirectory();
     } else if (kv_disk != "off") {
@@ -109,7 +106,9 @@ class ListCommand : public Command {
     KV_RETURN_IF_ERROR(kept_.Read());
     for (LocalModel& model : kept_.models) {
       if (!IsOllamas(model)) continue;
-      model.problem = WithPrefix(ProblemOfOllamaModel(model, kept_.models_dir), "cannot be served");
+      Status problem = ProblemOfOllamaModel(model, kept_.models_dir);
+      if (problem.ok()) problem = CheckTemplates(model.files, /*own_source=*/"");
+      model.problem = WithPrefix(problem, "cannot be served");
     }
     json_ ? PrintJson() : PrintTable();
     return kExitOk;

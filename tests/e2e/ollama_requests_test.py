@@ -11,7 +11,7 @@ from datetime import datetime, timedelta
 
 import fields_test
 from cli_harness import HOME, ROOT, clean_environment, kvasir, wait_until
-from ollama_store import add_blob, add_model, serve_store
+from ollama_store import add_blob, add_model, serve_store, without_jinja
 from server_harness import Router
 
 sys.path.append(str(pathlib.Path(ROOT, "tools")))
@@ -24,6 +24,7 @@ CHAT, GENERATE, EMBED = "/api/chat", "/api/generate", "/api/embed"
 CONTEXT = 256
 CUT_TOKENS = CONTEXT - CONTEXT // 8
 DIGITS = "".join(map(str, range(1000, 1250)))
+GO_TEMPLATE = b"{{ if .Suffix }}Between {{ .Prompt }} and {{ .Suffix }}:{{ else }}{{ range .Messages }}[{{ .Content }}]{{ end }}[{{ end }}"
 OPTIONS = {"temperature": 0, "num_predict": 4}
 
 
@@ -46,6 +47,9 @@ def setUpModule():
     add_model(STORE, "me/long:1b", model=weights(marks=[], context=4096))
     add_model(STORE, "embeds:latest", model=weights(field("llama.pooling_type", U32, 1)))
     add_model(STORE, "gpt-oss:20b", model=gguf_file.file_bytes({"general.architecture": [gguf_file.STRING, "gptoss"]}, {}))
+    add_model(STORE, "unreadable:latest", model=b"GGUF" + bytes(40), template=b"{{ .Prompt }}")
+    add_model(STORE, "go:latest", model=without_jinja(weights()), template=GO_TEMPLATE)
+    add_model(STORE, "escapes:latest", model=without_jinja(weights()), template=b"{{ html .Prompt }}")
     # Blobs above 1 MiB are checked in another place than smaller ones.
     large, wrong = (weights(field("general.description", STRING, letter * (1 << 20))) for letter in "ab")
     add_linked("linked", large, large)
@@ -106,6 +110,12 @@ class RequestTest(unittest.TestCase):
             status, _, reply = self.server.request("POST", path, body_of(**fields))
             self.assertEqual(status, 400)
             self.assertIn("maximum context length", str(reply))
+
+    def test_a_go_template_keeps_its_text_around_a_cut_and_continues_an_answer(self):
+        half = (CUT_TOKENS - len("Between  and :")) // 2
+        self.check_prompt(GENERATE, {"model": "go", "prompt": DIGITS, "suffix": DIGITS}, f"Between {DIGITS[-half:]} and {DIGITS[:half]}:", "prompt")
+        self.check_prompt(CHAT, {"model": "go", "messages": chat_of(DIGITS)}, f"[{DIGITS[3 - CUT_TOKENS:]}][", "messages")
+        self.check_prompt(CHAT, {"model": "go", "messages": chat_of("Hi", "Once")}, "[Hi][Once", None)
 
     def test_numbers_beyond_the_samplers_range_become_the_nearest(self):
         def answer(**options):
@@ -219,8 +229,10 @@ class CommandTest(unittest.TestCase):
 
     def test_list_marks_what_cannot_be_served_with_a_reason_and_a_command(self):
         marks = self.marks()
-        self.assertEqual({name for name, own in marks.items() if own}, {"gpt-oss:20b", "mislinked:latest"})
+        self.assertEqual({name for name, own in marks.items() if own}, {"gpt-oss:20b", "mislinked:latest", "unreadable:latest", "escapes:latest"})
         self.assertRegex(marks["gpt-oss:20b"][0], "^cannot be served: .*gptoss.*`kvasir pull ggml-org/gpt-oss-20b-GGUF`")
+        self.assertRegex(marks["unreadable:latest"][0], "^cannot be served: .*`kvasir pull OWNER/REPO`")
+        self.assertRegex(marks["escapes:latest"][0], "^cannot be served: .*html")
         self.assertRegex(marks["mislinked:latest"][0], "another digest.*`ollama pull`")
         self.assertIn(b"another digest", self.run_kvasir("inspect", "mislinked").stderr)
 
