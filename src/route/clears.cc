@@ -1,5 +1,6 @@
 #include "route/clears.h"
 
+#include <algorithm>
 #include <chrono>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -10,6 +11,7 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "base/unix_time.h"
+#include "door/adapter_clears.h"
 #include "door/api_keys.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
@@ -84,7 +86,14 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
         resolved.model = state.models->front();
     }
     if (order.all_salts && is_unknown && resolved.model.empty()) resolved.model = order.model;
-    SendToAll(resolved, exchange);
+    const bool may_be_adapter =
+        !resolved.model.empty() &&
+        std::ranges::any_of(fleet_.roster().engines(), &EngineRoster::Engine::has_adapters);
+    if (!may_be_adapter) return SendToAll(resolved, exchange);
+    lists_.Collect(order.client_key, [=, this](const Json& entries) {
+      const std::optional<ApiError> refusal = RefuseClearOfAdapter(entries, resolved.model);
+      refusal.has_value() ? ReplyRouteError(*exchange, *refusal) : SendToAll(resolved, exchange);
+    });
   });
 }
 

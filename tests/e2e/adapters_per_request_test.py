@@ -215,6 +215,20 @@ class Serving(AdapterTest):
             wait_until(lambda: "another adapter" in router.log_text(), "the warning")
             self.assertRegex(router.log_text(), "'called'.*another adapter")
 
+    def test_a_clear_must_name_the_base(self):
+        (self.work / "sections").write_text(f"[model llama]\nlora-modules = {json.dumps(self.modules[1:])}\n")
+        for name, options in ("one", self.modules), ("parent", ("--sleep-idle-seconds", 600, "--config", self.work / "sections")):
+            with self.subTest(name), self.serve("--kv-disk", self.work / name, *options) as server, Router(server.url) as router:
+                for door in server, router:
+                    stored = "/v1/responses/" + door.post("/v1/responses", {"model": "called", "input": "hello", "max_output_tokens": 1})["id"]
+                    for model in "plain", "called:latest":
+                        status, _, reply = door.request("POST", "/v1/kv/clear", {"model": model})
+                        self.assertEqual(status, 400, reply)
+                        self.assertIn("base 'llama'", reply["error"]["message"])
+                    self.assertEqual(door.request("GET", stored)[0], 200)
+                    door.post("/v1/kv/clear", {"model": "llama"})
+                    self.assertEqual(door.request("GET", stored)[0], 404)
+
     def test_a_parent_and_a_router_offer_the_adapters_and_pins_survive_sleep(self):
         (self.work / "sections").write_text(f"[model llama]\nlora-modules = {json.dumps(self.modules[1:])}\n")
         with self.serve(*self.modules) as server:

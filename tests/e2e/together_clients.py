@@ -147,7 +147,7 @@ def digest(path, status, reply):
 
 def meddle(port, path, body, key, ids, rng, counts):
     """Requests beside a conversation, which must not change it. Returns a complaint, if any."""
-    scope = {"model": body["model"], "cache_salt": body["cache_salt"]}
+    scope = {"model": body["model"].split("-")[0], "cache_salt": body["cache_salt"]}  # A clear must name an adapter's base.
     kind, status, reply = rng.choice(["cancel", "cancel", "pin", "clear", "stranger", "stranger", "rest", "rest"]), 200, None
     if kind == "cancel":
         status, reply = call(port, path, body | {"stream": True, "seed": 1}, key, leave_after=rng.randrange(1, 6))

@@ -18,6 +18,7 @@
 #include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
+#include "door/adapter_clears.h"
 #include "engine/engine.h"
 #include "protocol/cache/kv_schema.h"
 #include "text/utf8.h"
@@ -366,6 +367,17 @@ void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Want
       });
 }
 
+std::optional<ApiError> CheckClearedModel(const ApiService& service, const std::string& model) {
+  const std::string* const name = service.FindName(model);
+  if (name == nullptr) return std::nullopt;
+  Json entries = Json::array();
+  for (const NamedAdapter& adapter : service.options().adapters) {
+    if (adapter.name != *name) continue;
+    entries.push_back(adapter.EntryFrom({{"id", service.options().served_names.front()}}));
+  }
+  return RefuseClearOfAdapter(entries, *name);
+}
+
 }  // namespace
 
 void HandleKvList(const ApiCall& call) {
@@ -491,6 +503,7 @@ void HandleKvClear(const ApiCall& call) {
   KvClearRequest request;
   std::optional<ApiError> error = ParseKvClearRequest(call.request().body, &request);
   if (!error.has_value()) error = call.service.CheckModelName(request.model);
+  if (!error.has_value()) error = CheckClearedModel(call.service, request.model);
   if (error.has_value()) return pending->Fail(*error);
   call.service.abandoned().Clear(call.ScopesOf(request.cache_salt), request.all_salts);
   const auto clearing = std::make_shared<KvClearing>();

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "api/cache/owned_roots.h"
+#include "door/adapter_clears.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/responses.h"
 #include "route/error_reply.h"
@@ -62,6 +63,8 @@ void ParentRequests::Clear(const ResponseCall& call) {
     return call.fail(*error);
   const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->Find(request.model);
   if (!named.has_value()) return call.fail(ModelNotFound(Excerpt(request.model)));
+  if (const auto error = RefuseClearOfAdapter(host_->Entries(/*for_router=*/true), request.model))
+    return call.fail(*error);
   const std::vector<uint32_t> engines =
       request.model.empty() ? host_->Engines() : std::vector{*named};
   if (!request.model.empty()) request.model = host_->name(*named);
