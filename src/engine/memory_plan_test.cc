@@ -141,11 +141,11 @@ TEST(PlanMemory, AnyDefaultsFitIfTheLeastDoes) {
   Rng rng(1);
   const auto any = [&rng] { return Mib(rng.Below(1U << rng.Below(15))); };
   for (int i = 0; i < 5000; ++i) {
-    MemoryNeeds needs = {any(), 0,     0,     any(), any(), {0, any(), any(), any(), 0.2, any()},
-                         any(), any(), any(), any(), any(), any(),
-                         any()};
-    const uint64_t least = needs.weight_bytes + needs.working_bytes + needs.least_buffer_bytes +
-                           needs.kv.least_bytes / 32 * 33;
+    MemoryNeeds needs = {
+        any(), 0,     any(), 0,     any(), any(), {0, any(), any(), any(), 0.2, any()},
+        any(), any(), any(), any(), any(), any(), any()};
+    const uint64_t least = needs.weight_bytes + needs.adapter_bytes + needs.working_bytes +
+                           needs.least_buffer_bytes + needs.kv.least_bytes / 32 * 33;
     needs.request_bytes %= Mib(1280);  // More is no default.
     needs.image_request_bytes %= Mib(256);
     needs.expert_bytes = any();
