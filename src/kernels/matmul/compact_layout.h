@@ -22,7 +22,7 @@ namespace kvasir::compact {
 
 constexpr uint32_t kSuperCols = 256, kSuperBlocks = 8;
 constexpr size_t kHeaderBytes = 32;
-constexpr uint32_t kSignBits = 0x88888888;  // Of the codes in a word.
+constexpr uint32_t kSignBits = 0x88888888;  // The sign bit of each 4-bit code in a word.
 
 struct BookLayout {
   WeightFormat wide;

@@ -71,7 +71,7 @@ class PendingDrops {
     Order order;
     std::optional<TimeUs> due_at = 0;        // nullopt: its sweep runs.
     GrowingPause pause{50'000, 60'000'000};  // Between sweeps that are not final.
-    std::set<BlockHash> owners = {};         // Of all its orders. Each of them waits for it.
+    std::set<BlockHash> owners = {};         // The owners whose clears wait for this root.
   };
   struct Queue {
     std::set<std::pair<TimeUs, BlockHash>> waiting;  // Entry::due_at and the root.

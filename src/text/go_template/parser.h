@@ -38,9 +38,9 @@ struct Operand {
   enum class Type : uint8_t { kConstant, kDot, kVariable, kFunction, kPipeline };
   Type type = Type::kConstant;
   Value constant;
-  size_t slot = 0;                     // Of a variable. Slot 0 is `$`.
-  std::string name;                    // Of a function,
-  const Function* function = nullptr;  // which is null if it is not supported.
+  size_t slot = 0;                     // Where a variable is stored. Slot 0 is `$`.
+  std::string name;                    // A function's name.
+  const Function* function = nullptr;  // Null if that function is not supported.
   Pipeline pipeline;                   // In parentheses.
   std::vector<std::string> fields;     // They follow the operand, each after a period.
 };

@@ -69,7 +69,7 @@ class Value {
   int64_t as_int() const { return integer_; }  // Also of a bool.
   double as_float() const { return float_; }
   const TracedText& text() const { return *text_; }
-  std::span<const Value> items() const;  // Of a list, or the values of a map or struct.
+  std::span<const Value> items() const;  // A list's items, or a map's or struct's values.
   std::span<const std::string> keys() const;
   std::span<const Field> fields() const;
   Style style() const;
