@@ -4,27 +4,57 @@ kvasir_optimize(kvasir_door -O1)
 # The page that people see at GET /.
 file(GLOB page_files CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/page/*)
 
-# Its libraries come from the system's packages, joined into one file. A language follows those that it extends.
-find_file(KVASIR_MARKED marked.umd.min.js PATHS /usr/share/javascript/marked REQUIRED)
-find_path(KVASIR_PRISM prism-core.min.js PATHS /usr/share/nodejs/prismjs/components REQUIRED)
-file(READ ${KVASIR_MARKED} libraries)
-foreach(part core markup css clike javascript typescript c cpp csharp java go rust python ruby bash sql json yaml
-    toml diff docker makefile)
-  file(READ ${KVASIR_PRISM}/prism-${part}.min.js text)
-  string(APPEND libraries "\n;${text}")
-endforeach()
+# Its libraries come from the system's packages. conda-forge lacks some, and the page works without any.
+set(need REQUIRED)
+if(KVASIR_CONDA)
+  set(need "")
+endif()
+find_file(KVASIR_MARKED marked.umd.min.js PATHS /usr/share/javascript/marked ${need})
+find_path(KVASIR_PRISM prism-core.min.js PATHS /usr/share/nodejs/prismjs/components ${need})
+find_path(KVASIR_PDF_JS pdf.worker.js PATHS /usr/share/javascript/pdf/build ${need})
+find_path(KVASIR_KATEX katex.min.css PATHS /usr/share/javascript/katex ${need})
+find_path(KVASIR_KATEX_FONTS KaTeX_Main-Regular.woff2 PATHS ${KVASIR_KATEX}/fonts NO_CMAKE_FIND_ROOT_PATH ${need})
+
+# marked and Prism are joined into one file. A language follows those that it extends.
+set(libraries "")
+set(missing "")
+if(KVASIR_MARKED)
+  file(READ ${KVASIR_MARKED} libraries)
+else()
+  list(APPEND missing marked)
+endif()
+if(KVASIR_PRISM)
+  foreach(part core markup css clike javascript typescript c cpp csharp java go rust python ruby bash sql json yaml
+      toml diff docker makefile)
+    file(READ ${KVASIR_PRISM}/prism-${part}.min.js text)
+    string(APPEND libraries "\n;${text}")
+  endforeach()
+else()
+  list(APPEND missing Prism)
+endif()
+
+# The page loads the others only for a formula or a PDF.
+if(KVASIR_KATEX AND KVASIR_KATEX_FONTS)
+  file(GLOB fonts ${KVASIR_KATEX_FONTS}/*.woff2)
+  list(APPEND page_files ${KVASIR_KATEX}/katex.js ${KVASIR_KATEX}/katex.min.css ${fonts})
+else()
+  list(APPEND missing KaTeX)
+endif()
+if(KVASIR_PDF_JS)
+  list(APPEND page_files ${KVASIR_PDF_JS}/pdf.js ${KVASIR_PDF_JS}/pdf.worker.js)
+else()
+  list(APPEND missing pdf.js)
+endif()
+
+# The file's last line tells the page what is missing (page/optional.js).
+list(JOIN missing " " missing)
+if(missing)
+  message(STATUS "The chat page is built without: ${missing}")
+endif()
 set(libraries_file ${CMAKE_CURRENT_BINARY_DIR}/libraries.js)
-file(WRITE ${libraries_file}.new "${libraries}")
+file(WRITE ${libraries_file}.new "${libraries}\n;var missingLibraries = '${missing}';\n")
 file(COPY_FILE ${libraries_file}.new ${libraries_file} ONLY_IF_DIFFERENT)
 list(APPEND page_files ${libraries_file})
-
-# The page loads these only for a PDF or a formula.
-find_path(KVASIR_PDF_JS pdf.worker.js PATHS /usr/share/javascript/pdf/build REQUIRED)
-find_path(KVASIR_KATEX katex.min.css PATHS /usr/share/javascript/katex REQUIRED)
-find_path(KVASIR_KATEX_FONTS KaTeX_Main-Regular.woff2 PATHS ${KVASIR_KATEX}/fonts REQUIRED)
-file(GLOB fonts ${KVASIR_KATEX_FONTS}/*.woff2)
-list(APPEND page_files ${KVASIR_PDF_JS}/pdf.js ${KVASIR_PDF_JS}/pdf.worker.js ${KVASIR_KATEX}/katex.js
-  ${KVASIR_KATEX}/katex.min.css ${fonts})
 
 set(page_output ${CMAKE_CURRENT_BINARY_DIR}/page_files.inc)
 add_custom_command(

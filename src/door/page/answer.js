@@ -5,20 +5,23 @@
 
 import { copyButton, make } from './elements.js';
 import { formula } from './formulas.js';
+import { hasLibrary } from './optional.js';
 
 // Both libraries can take time in the square of the length. Longer pieces are shown as plain text.
 const MAX_PARAGRAPH = 6000;
 const MAX_CODE = 30000;
 const FORMULA = /\\\([^]{1,500}?\\\)|\\\[[^]{1,2000}?\\\]|\$\$[^]{1,2000}?\$\$|\$[^\s$`][^\n$`]{0,200}(?<!\s)\$(?![\dA-Z{])/;
 const FORMULA_HERE = new RegExp(`^(?:${FORMULA.source})`);
+const FORMULA_PIECE = new RegExp(`(${FORMULA.source})`);
 // A formula on lines of its own, which Markdown could take for a list or a heading.
 const FORMULA_BLOCK = /^ *(\$\$(?:(?!\$\$)[^]){1,2000}\$\$|\\\[(?:(?!\\\])[^]){1,2000}\\\]) *(?:\n|$)/;
 const FORMULA_LINE = /\n *(\$\$|\\\[)/;
+const CODE = /(```[^]*?(?:```|$)|`[^`\n]*`)/;
 const PLAIN_TAGS = new Set('p br hr em strong del code ul ol li blockquote thead tbody tr th td'.split(' '));
 
 const escaped = (text) => make('span', '', text).innerHTML;
 const formulaHtml = (source) => `<var>${escaped(source)}</var>`;  // Markdown makes no such element.
-marked.use({
+const MARKED_OPTIONS = {
   breaks: true,
   headerIds: false,
   mangle: false,
@@ -53,7 +56,8 @@ marked.use({
     },
     renderer: ({ raw }) => `<p>${formulaHtml(raw.trim())}</p>`,
   }],
-});
+};
+if (hasLibrary('marked')) marked.use(MARKED_OPTIONS);
 
 function link(address, children) {
   if (!/^(https?:|mailto:)/i.test(address)) return make('span', '', ...children);
@@ -72,7 +76,7 @@ function codeBlock(code) {
   const text = code.textContent.replace(/\n$/, '');
   const language = code.className.replace('language-', '');
   const name = language.toLowerCase().replace('c++', 'cpp').replace('c#', 'csharp');
-  const grammar = Object.hasOwn(Prism.languages, name) && Prism.languages[name];
+  const grammar = hasLibrary('Prism') && Object.hasOwn(Prism.languages, name) && Prism.languages[name];
   const known = typeof grammar === 'object' && text.length <= MAX_CODE;
   const body = make('pre', '', make('code', '', ...coloured(known ? Prism.tokenize(text, grammar) : text)));
   body.tabIndex = 0;  // It can be scrolled with the keyboard.
@@ -110,11 +114,20 @@ function elementOf(html) {
   return rebuilt(inert.content.firstElementChild);
 }
 
+// Without marked, the text stays as it was written, except for formulas outside code.
+// A split by one group puts the matches at the odd places.
+function showPlain(root, text) {
+  const withFormulas = (prose) => prose.split(FORMULA_PIECE).map((piece, at) => (at % 2 ? formula(piece) : piece));
+  const pieces = text.trim().split(CODE).flatMap((piece, at) => (at % 2 ? piece : withFormulas(piece)));
+  root.replaceChildren(...(text.trim() ? [make('p', 'plain', ...pieces)] : []));
+}
+
 const shownBlocks = new WeakMap();
 
 // Shows `text` in `root`. Blocks that have not changed since the last call stay as they are, so an
 // answer can be shown while it grows.
 export function showMarkdown(root, text) {
+  if (!hasLibrary('marked')) return showPlain(root, text);
   const before = shownBlocks.get(root) || [];
   try {
     const blocks = blocksOf(text);

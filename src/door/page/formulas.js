@@ -1,6 +1,7 @@
 // Formulas in answers. KaTeX draws them, and is loaded with the first one.
 
 import { loadScript, make } from './elements.js';
+import { hasLibrary } from './optional.js';
 
 // A macro can expand without end, in spite of KaTeX's limit.
 const DEFINITION = /\\([egx]?def|let|futurelet|(new|renew|provide)command)(?![a-zA-Z])/;
@@ -21,7 +22,7 @@ function draw(element, source) {
 // The element for a formula with its marks, such as $x$. It stays text if KaTeX cannot draw it.
 export function formula(source) {
   const element = make('span', 'formula', source);
-  if (DEFINITION.test(source)) return element;
+  if (!hasLibrary('KaTeX') || DEFINITION.test(source)) return element;
   if (window.katex) {
     draw(element, source);
   } else {

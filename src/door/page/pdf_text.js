@@ -1,6 +1,7 @@
 // The text of a PDF file. pdf.js reads it in a worker, and is loaded with the first file.
 
 import { loadScript } from './elements.js';
+import { hasLibrary } from './optional.js';
 
 const MAX_LENGTH = 1_000_000;  // The browser keeps only a few megabytes of chats.
 const MAX_LISTED_PAGES = 10;
@@ -26,6 +27,9 @@ async function pagesOf(pdf) {
 
 // Throws a PdfProblem unless the file has text. If only some pages have none, `warn` gets such a message.
 export async function textOfPdf(file, warn) {
+  if (!hasLibrary('pdf.js')) {
+    throw new PdfProblem('was not read, because this server was built without pdf.js. Attach its text, or its pages as pictures.');
+  }
   if (!window.pdfjsLib) {
     await loadScript('page/pdf.js').catch(() => { throw new PdfProblem('was not read, because the server does not answer.'); });
     pdfjsLib.GlobalWorkerOptions.workerSrc = 'page/pdf.worker.js';
