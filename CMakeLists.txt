@@ -13,6 +13,17 @@ elseif(SKBUILD)
   message(STATUS "Kvasir needs what the groups `build` and `library` in tools/debian_packages.txt list")
 endif()
 
+# KVASIR_CONDA is the conda environment that g++ comes from, if any. Everything else must come from there too.
+find_program(KVASIR_GXX g++ NO_CMAKE_SYSTEM_PATH)
+string(REGEX REPLACE "/bin/[^/]*$" "" prefix "${KVASIR_GXX}")
+if(IS_DIRECTORY ${prefix}/conda-meta)
+  set(KVASIR_CONDA ${prefix})
+  list(PREPEND CMAKE_PREFIX_PATH ${KVASIR_CONDA})
+  find_program(CLANG_PROGRAM clang++ PATHS ${KVASIR_CONDA}/bin NO_DEFAULT_PATH)
+  find_path(KVASIR_KATEX katex.min.css PATHS ${KVASIR_CONDA}/lib/node_modules/katex/dist)
+  list(APPEND CMAKE_IGNORE_PATH /usr/share/javascript/marked /usr/share/javascript/pdf/build /usr/share/nodejs/prismjs/components)
+endif()
+
 # Clang makes the GPU's kernels, and compiles everything for the linter and the fuzzer.
 find_program(CLANG_PROGRAM NAMES clang++-18 clang++-14 clang++)
 if((KVASIR_TIDY OR KVASIR_FUZZ) AND NOT CMAKE_CXX_COMPILER)

@@ -1,5 +1,5 @@
 # The steps of KvasirInstall.cmake that run while installing. It sets KVASIR_PROGRAM, the program in the build
-# folder, and KVASIR_DATA, the folder `share`.
+# folder, KVASIR_DATA, the folder `share`, and KVASIR_CONDA.
 cmake_policy(VERSION 3.25)
 
 # kvasir_install_text(PATH TEXT). PATH is absolute, or relative to the prefix.
@@ -27,7 +27,7 @@ function(kvasir_loaded_libraries result)
   execute_process(COMMAND ldd "${KVASIR_PROGRAM}" OUTPUT_VARIABLE listing COMMAND_ERROR_IS_FATAL ANY)
   string(REGEX MATCHALL "=> /[^ ]+" paths "${listing}")
   list(TRANSFORM paths REPLACE "^=> " "")
-  list(FILTER paths EXCLUDE REGEX "/(ld-linux[^/]*|lib(c|m|dl|rt|pthread|resolv)\\.so[^/]*)$")
+  list(FILTER paths EXCLUDE REGEX "/(ld-linux[^/]*|lib(c|m|dl|rt|pthread|resolv|util|anl)\\.so[^/]*)$")
   set(${result} ${paths} PARENT_SCOPE)
 endfunction()
 
@@ -38,6 +38,9 @@ function(kvasir_install_libraries)
     file(REAL_PATH ${path} real)
     file(INSTALL ${real} DESTINATION "${CMAKE_INSTALL_PREFIX}/lib/kvasir" RENAME ${name})
   endforeach()
+  if(KVASIR_CONDA)  # Its compiler adds the environment's folder, which on another machine may be anybody's.
+    file(RPATH_SET FILE "$ENV{DESTDIR}${CMAKE_INSTALL_PREFIX}/bin/kvasir" NEW_RPATH "$ORIGIN/../lib/kvasir")
+  endif()
 endfunction()
 
 # kvasir_install_licenses(INDEX PACKAGE...): Debian's licence files of these packages and the common texts to which
@@ -68,8 +71,19 @@ PACKAGE\tSOURCE\tVERSION\n${versions}")
   endforeach()
 endfunction()
 
+function(kvasir_install_conda_licenses)
+  set(folder "${KVASIR_DATA}/doc/kvasir/licenses")
+  cmake_path(ABSOLUTE_PATH folder BASE_DIRECTORY "${CMAKE_INSTALL_PREFIX}/")
+  execute_process(COMMAND "${CMAKE_CURRENT_FUNCTION_LIST_DIR}/../tools/conda_licenses.py" "${KVASIR_CONDA}"
+    "$ENV{DESTDIR}${folder}" ${ARGN} COMMAND_ERROR_IS_FATAL ANY)
+endfunction()
+
 # The group `library` of tools/debian_packages.txt: headers and scripts become part of the program.
 function(kvasir_install_licenses_of_program)
+  if(KVASIR_CONDA)
+    kvasir_install_conda_licenses()
+    return()
+  endif()
   execute_process(COMMAND "${CMAKE_CURRENT_FUNCTION_LIST_DIR}/../tools/packages.sh" installed library
     OUTPUT_VARIABLE listing ERROR_QUIET)
   string(REGEX MATCHALL "[^\n]+" packages "${listing}")
@@ -82,6 +96,10 @@ endfunction()
 
 function(kvasir_install_licenses_of_libraries)
   kvasir_loaded_libraries(paths)
+  if(KVASIR_CONDA)
+    kvasir_install_conda_licenses(${paths})
+    return()
+  endif()
   # dpkg knows a file either below /lib or below /usr/lib. Asking for both names is much faster than a pattern.
   list(TRANSFORM paths REPLACE "^/usr/" "/")
   list(TRANSFORM paths PREPEND /usr OUTPUT_VARIABLE usr_paths)

@@ -24,6 +24,7 @@ install(FILES packaging/kvasir.service packaging/kvasir-node.service packaging/k
 
 set(steps "include(\"${CMAKE_SOURCE_DIR}/cmake/InstallSteps.cmake\")
   set(KVASIR_PROGRAM \"$<TARGET_FILE:kvasir>\")
+  set(KVASIR_CONDA \"${KVASIR_CONDA}\")
   set(KVASIR_DATA \"${CMAKE_INSTALL_DATADIR}\")\n")
 if(NOT CMAKE_CROSSCOMPILING)  # These steps run the program.
   install(CODE "${steps} kvasir_install_manuals()" COMPONENT program)
@@ -47,8 +48,17 @@ values, and reuses them across requests, restarts and machines.")
 set(CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set(CPACK_DEBIAN_PACKAGE_SECTION science)
 # The libraries are inside, because their packages have other names in each release of Debian and Ubuntu.
-execute_process(COMMAND getconf GNU_LIBC_VERSION OUTPUT_VARIABLE glibc ERROR_QUIET)
-string(REGEX MATCH "[0-9.]+" glibc "${glibc}")
+if(KVASIR_CONDA)
+  file(GLOB glibc RELATIVE ${KVASIR_CONDA}/conda-meta ${KVASIR_CONDA}/conda-meta/sysroot_linux-*)
+else()
+  execute_process(COMMAND getconf GNU_LIBC_VERSION OUTPUT_VARIABLE glibc ERROR_QUIET)
+endif()
+string(REGEX MATCH "2\\.[0-9]+" glibc "${glibc}")
+# CPack would ask dpkg, which other systems lack.
+set(CPACK_DEBIAN_PACKAGE_ARCHITECTURE arm64)
+if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+  set(CPACK_DEBIAN_PACKAGE_ARCHITECTURE amd64)
+endif()
 set(CPACK_DEBIAN_PACKAGE_DEPENDS "libc6 (>= ${glibc})")
 set(CPACK_DEBIAN_PACKAGE_RECOMMENDS ca-certificates)
 set(CPACK_DEBIAN_PACKAGE_SUGGESTS libucx0)

@@ -8,7 +8,7 @@ set -euo pipefail
 python=/usr/bin/python3
 [[ -x $python ]] || python=python3
 python=${KVASIR_PYTHON:-$python}
-digest=$({ "$python" -VV; cat "$1"; } | sha256sum | cut -c1-16)
+digest=$({ "$python" -VV; printf %s "${KVASIR_PYTHON:-}"; cat "$1"; } | sha256sum | cut -c1-16)
 venv=$HOME/.cache/kvasir/venv-$digest
 if [[ ! -e $venv/complete ]]; then
   mkdir -p "${venv%/*}"

@@ -202,6 +202,8 @@ def test_environment(names: list[str], options: list[str]) -> dict[str, str]:
                    "KVASIR_REQUIRE_MODELS": "1", "KVASIR_BINARY": str(BUILD / "release" / "kvasir"),
                    "PYTHONDONTWRITEBYTECODE": "1", "PYTHONUNBUFFERED": "1"}
     environment.pop("KVASIR_REWRITE", None)
+    if environment.get("CI"):
+        environment["KVASIR_TEST_REQUIRE_PROGRAMS"] = "1"
     if names in ([], ["deep"]):
         environment["KVASIR_SKIP_REPEATS"] = "1"
     if "--rewrite" in options:

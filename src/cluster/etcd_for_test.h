@@ -25,8 +25,6 @@
 
 namespace kvasir {
 
-constexpr const char* kEtcdServerPath = "/usr/bin/etcd";
-
 // Waits until `done` is true; a bound against hanging, not a measurement.
 template <typename Condition>
 bool AwaitCluster(Condition done) {
@@ -146,13 +144,13 @@ class EtcdForTest {
   pid_t process_ = 0;
 };
 
-// Tests that need etcd. Only the full test run insists on it.
+// Tests that need etcd. Only CI insists on it.
 class EtcdTest : public ::testing::Test {
  protected:
   void SetUp() override {
-    if (std::filesystem::exists(kEtcdServerPath)) return;
-    if (std::getenv("KVASIR_REQUIRE_MODELS") != nullptr) FAIL() << kEtcdServerPath << " is missing";
-    GTEST_SKIP() << kEtcdServerPath << " is missing";
+    if (ClusterShell("command -v etcd").find("/etcd") != std::string::npos) return;
+    if (std::getenv("KVASIR_TEST_REQUIRE_PROGRAMS") != nullptr) FAIL() << "etcd is not installed";
+    GTEST_SKIP() << "etcd is not installed";
   }
 };
 

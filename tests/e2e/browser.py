@@ -5,10 +5,11 @@ import fcntl
 import json
 import os
 import select
-import shutil
 import subprocess
 import tempfile
 import time
+
+from cli_harness import need_program
 
 TIMEOUT_S = 120
 
@@ -19,7 +20,7 @@ class Browser:
     def __init__(self, width=1280, height=800, dark=False, phone=False):
         self.requests, self.problems = [], []
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
-        command = [shutil.which("chromium-headless-shell"), "--remote-debugging-pipe", "--no-sandbox",
+        command = [need_program("chromium-headless-shell"), "--remote-debugging-pipe", "--no-sandbox",
                    "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--hide-scrollbars",
                    "--disable-background-networking", "--disable-component-update", "--disable-sync",
                    f"--user-data-dir={self.folder.name}", "about:blank"]

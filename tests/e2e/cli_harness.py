@@ -4,6 +4,7 @@ import os
 import pty
 import re
 import select
+import shutil
 import signal
 import subprocess
 import sys
@@ -91,6 +92,26 @@ def need(path):
         raise AssertionError(f"{path} is missing and KVASIR_REQUIRE_MODELS is set")
     raise unittest.SkipTest(f"{path} is missing")
 
+
+def need_program(name):
+    """Servers and tools of tests cannot be installed on every system. Only CI insists on them."""
+    if path := shutil.which(name, path=os.environ["PATH"] + ":/usr/sbin"):
+        return path
+    if os.environ.get("KVASIR_TEST_REQUIRE_PROGRAMS"):
+        raise AssertionError(f"{name} is not installed")
+    raise unittest.SkipTest(f"{name} is not installed")
+
+
+def skip_at_missing_program(event, arguments):
+    if event == "subprocess.Popen" and arguments[0] in MISSING_PROGRAMS:
+        need_program(arguments[0])
+
+
+# A test that starts one of these is skipped at that point.
+MISSING_PROGRAMS = {name for name in ("redis-server", "redis-cli", "etcd", "etcdctl", "prometheus", "promtool", "node", "curl",
+                                      "ip", "ss", "nft", "ps", "pgrep", "unshare", "dpkg-query") if not shutil.which(name)}
+if MISSING_PROGRAMS:
+    sys.addaudithook(skip_at_missing_program)
 
 # Marks a test that repeats a check on a further real model.
 repeat = unittest.skipIf("KVASIR_SKIP_REPEATS" in os.environ, "a repetition, which ./dev test all runs")

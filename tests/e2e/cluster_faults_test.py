@@ -15,7 +15,7 @@ import threading
 import time
 import unittest
 
-from cli_harness import BINARY, ROOT, SMALL_SHARE, SMOLLM2, clean_environment, kvasir, need, slim_model
+from cli_harness import BINARY, ROOT, SMALL_SHARE, SMOLLM2, clean_environment, kvasir, need, need_program, slim_model
 from kv_disk_test import ask, story, whole
 from ports import free_port
 from server_harness import Server, ask_as_printed
@@ -71,6 +71,9 @@ class Host:
     def __init__(self, number):
         self.name, self.link = f"kvasir-{os.getpid()}-{number}", f"kv{os.getpid() % 100000}-{number}"
         self.here, self.address = f"10.213.{number}.1", f"10.213.{number}.2"
+        if os.getuid():
+            raise unittest.SkipTest("only root may make this network")
+        need_program("nft")
         self.run("ip", "netns", "add", self.name)
         self.run("ip", "link", "add", self.link, "type", "veth", "peer", "name", "eth0", "netns", self.name)
         self.run("ip", "address", "add", f"{self.here}/30", "dev", self.link)

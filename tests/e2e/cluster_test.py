@@ -2,13 +2,12 @@
 
 import json
 import os
-import shutil
 import subprocess
 import tempfile
 import unittest
 import urllib.request
 
-from cli_harness import ProgramTest, need, wait_until
+from cli_harness import ProgramTest, need_program, wait_until
 from ports import free_port
 
 
@@ -54,7 +53,7 @@ class Etcd:
 
 class ClusterCommandTest(ProgramTest):
     def setUp(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
 
     def test_status_shows_the_nodes_that_etcd_knows(self):
         with Etcd() as etcd:

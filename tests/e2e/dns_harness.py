@@ -10,6 +10,8 @@ import tempfile
 import threading
 import unittest
 
+from cli_harness import need_program
+
 A, AAAA, SRV, NO_SUCH_NAME = 1, 28, 33, 3
 DOMAIN = "svc.test"  # Names without it are found through the search list, as in a pod.
 INSIDE = "KVASIR_TEST_INSIDE" in os.environ
@@ -22,6 +24,7 @@ def in_private_network(test):
         return test
 
     def outside(case):
+        need_program("ip")
         unshare = ["unshare", "--map-root-user", "--net", "--mount"]
         if subprocess.run([*unshare, "true"], check=False).returncode != 0:
             raise unittest.SkipTest("this user may not create namespaces")

@@ -2,11 +2,10 @@
 
 import glob
 import os
-import shutil
 import subprocess
 import unittest
 
-from cli_harness import BINARY, clean_environment, freeze, need, wait_until
+from cli_harness import BINARY, clean_environment, freeze, need_program, wait_until
 from cluster_test import Etcd
 from kv_remote_test import Redis
 from ports import free_port
@@ -136,7 +135,7 @@ class ClearTest(FleetTest):
         self.assertIn("these orders are lost", server.log_text())
 
     def test_a_node_that_has_left_the_cluster_raises_no_alarm_and_is_cleared_when_it_returns(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         etcd = self.enterContext(Etcd())
         nodes = [self.node("--etcd", etcd.url) for _ in range(2)]
         server = self.server("--kv-remote", etcd.url)
@@ -164,7 +163,7 @@ class ClearTest(FleetTest):
         wait_until(lambda: not block_files(nodes[1].folder), "the late clear")
 
     def test_redis_that_refuses_to_delete_is_named_until_it_does(self):
-        need(shutil.which("redis-server") or "/usr/bin/redis-server")
+        need_program("redis-server")
         redis = self.enterContext(Redis())
         url = f"redis://127.0.0.1:{redis.port}"
         server = self.server("--kv-remote", url)

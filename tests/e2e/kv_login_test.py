@@ -2,12 +2,11 @@
 
 import json
 import os
-import shutil
 import socket
 import subprocess
 import unittest
 
-from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, make_certificate, need, wait_until
+from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, make_certificate, need_program, wait_until
 from cluster_test import Etcd
 from kv_clear_test import BLOCKS, PROMPT, block_files
 from kv_remote_test import Redis
@@ -31,7 +30,7 @@ def redis_cli(port, *words):
 class LoginTest(FleetTest, ProgramTest):
     def setUp(self):
         super().setUp()
-        need(shutil.which("redis-cli") or "/usr/bin/redis-cli")
+        need_program("redis-cli")
         path = os.path.join(self.folder, "password")
         with open(path, "w", encoding="utf-8") as file:
             print(PASSWORD, file=file)
@@ -85,7 +84,7 @@ class LoginTest(FleetTest, ProgramTest):
             self.assertIn(wanted, refused.stderr.decode())
 
     def test_tls_and_the_password_guard_both_ports_of_a_cluster(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         etcd, ports = self.enterContext(Etcd()), [free_port(), free_port()]
         certificate, key = make_certificate(self.folder, "localhost")
         for port in ports:

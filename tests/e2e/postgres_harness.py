@@ -11,7 +11,7 @@ import subprocess
 import tempfile
 import urllib.parse
 
-from cli_harness import wait_until
+from cli_harness import need_program, wait_until
 from ports import free_port
 
 PASSWORD = "Moon@lit/Sesame"
@@ -19,7 +19,7 @@ PASSWORD = "Moon@lit/Sesame"
 
 class Postgres:
     def __init__(self):
-        self.programs = pathlib.Path(max(glob.glob("/usr/lib/postgresql/*/bin/postgres"))).parent
+        self.programs = pathlib.Path(need_program(max(glob.glob("/usr/lib/postgresql/*/bin/postgres"), default="postgres"))).parent
         self.folder = tempfile.mkdtemp()
         self.port = free_port()
         self.certificate = f"{self.folder}/server.crt"
@@ -97,7 +97,7 @@ class Postgres:
         def listens():
             with socket.socket() as probe:
                 return probe.connect_ex(("127.0.0.1", port)) == 0
-        with subprocess.Popen([shutil.which("pgbouncer") or "/usr/sbin/pgbouncer", "pooler.ini"], **self.as_owner) as process:
+        with subprocess.Popen([need_program("pgbouncer"), "pooler.ini"], **self.as_owner) as process:
             try:
                 wait_until(listens, "PgBouncer")
                 yield port

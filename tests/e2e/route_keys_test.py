@@ -3,11 +3,10 @@
 import hashlib
 import http.server
 import json
-import shutil
 import threading
 import unittest
 
-from cli_harness import need, wait_until
+from cli_harness import need_program, wait_until
 from cluster_test import Etcd
 from route_harness import ANSWERS, FleetTest, key, story
 
@@ -270,7 +269,7 @@ class ModelsTest(FleetTest):
         self.check_each_model_answers(keyless, servers, "k")
 
     def test_a_model_whose_servers_have_left_etcd_is_unavailable(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         etcd = self.enterContext(Etcd())
         servers = {name: self.server("--api-key", "k", "--etcd", etcd.url, model=name) for name in ANSWERS}
         router = self.router("--etcd", etcd.url, "--policy", "round-robin")

@@ -1,7 +1,6 @@
 """`kvasir route` before two servers, asked by the client that people use."""
 
 import asyncio
-import shutil
 import socket
 import ssl
 import string
@@ -13,7 +12,7 @@ import unittest
 import openai
 
 from browser import Browser
-from cli_harness import ProgramTest, make_certificate, need, slim_model
+from cli_harness import ProgramTest, make_certificate, need_program, slim_model
 from cluster_test import Etcd
 from server_harness import Router, Server, Stream, words
 
@@ -140,7 +139,7 @@ class RouteListTest(unittest.TestCase):
                 self.assertEqual(self.ask(router)[0], 200)
 
     def test_etcd_knows_the_servers_that_live(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         with Etcd() as etcd, Router("--etcd", etcd.url) as router:
             self.assertEqual(router.request("POST", "/v1/completions", {"prompt": "a"})[0], 503)
             with start_engine("--etcd", etcd.url) as first:

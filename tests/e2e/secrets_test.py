@@ -3,14 +3,13 @@
 import contextlib
 import json
 import os
-import shutil
 import signal
 import subprocess
 import tempfile
 import threading
 import unittest
 
-from cli_harness import BINARY, ProgramTest, clean_environment, make_certificate, need, wait_until
+from cli_harness import BINARY, ProgramTest, clean_environment, make_certificate, need_program, wait_until
 from cluster_test import Etcd
 from kv_login_test import redis_cli
 from kv_remote_test import Redis
@@ -84,7 +83,7 @@ class SecretsTest(FleetTest, ProgramTest):
         wait_until(lambda: self.cached(writer, story(tag), who) and self.found(reader, story(tag), who)["remote"] > 300, tag)
 
     def test_no_request_fails_while_every_secret_changes(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         etcd = self.enterContext(Etcd())
         (old_certificate, old_key), (new_certificate, new_key) = self.certificate(), self.certificate()
         password = ("--store-password-file", self.write("password", "old-word"))

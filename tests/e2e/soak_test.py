@@ -10,14 +10,13 @@ import http.client
 import os
 import random
 import re
-import shutil
 import sys
 import tempfile
 import threading
 import time
 import unittest
 
-from cli_harness import need, process_file, small_model, wait_until
+from cli_harness import need_program, process_file, small_model, wait_until
 from server_harness import Router, Server, Stream
 from soak_fleet import FAULTS, SERVER, Nodes, NotManaged, Servers, Valkey
 
@@ -154,17 +153,17 @@ class SoakTest(unittest.TestCase):
         return reused / reusable
 
     def test_nodes(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         share = self.soak(Nodes)
         if IS_LONG:
             self.assertGreaterEqual(share, 0.97)
 
     def test_valkey(self):
-        need(shutil.which("redis-server") or "/usr/bin/redis-server")
+        need_program("redis-server")
         self.soak(Valkey)
 
     def test_a_server_uses_all_of_16_nodes(self):
-        need(shutil.which("etcd") or "/usr/bin/etcd")
+        need_program("etcd")
         nodes, _, rng = self.start(Nodes, 16)
         wait_until(lambda: all(node.address in nodes.cluster.status() for node in nodes.members), "the map")
         server = self.enterContext(Server(small_model(), *SERVER, *nodes.options))

@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# conda.sh: installs tools/conda_environment.yml into build/conda/environment, unless it is there already.
+# build/conda/complete then holds the folder and the list, because an environment cannot be moved.
+set -euo pipefail
+
+ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+folder=$ROOT/build/conda
+wanted=$(echo "# $folder" && cat "$ROOT/tools/conda_environment.yml")
+[[ $HOSTTYPE == x86_64 ]] || wanted=${wanted//linux-64/linux-$HOSTTYPE}
+is_complete() { [[ -f $folder/complete && $(<"$folder/complete") == "$wanted" ]]; }
+is_complete && exit
+
+# Once a shell has been set up for them, these names are functions, and the variables have the programs.
+installer=""
+for name in micromamba mamba "${MAMBA_EXE:-}" conda "${CONDA_EXE:-}"; do
+  installer=$(type -P -- "$name") && break
+done
+if [[ -z $installer ]]; then
+  cat >&2 <<'END'
+dev: that needs micromamba, mamba or conda, and none of them is in PATH.
+  micromamba is one file, and needs no root. Your system may have it as a package or a module, and
+  https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html has the download.
+  If you have the compiler and the libraries from elsewhere, set KVASIR_NO_PACKAGES=1.
+END
+  exit 1
+fi
+if [[ $ROOT == *[[:space:]]* ]]; then
+  echo "dev: conda-forge's compiler does not work below '$ROOT'; move the checkout to a path without spaces" >&2
+  exit 1
+fi
+
+mkdir -p "$folder"
+exec 9>"$folder/lock"
+flock 9
+is_complete && exit
+rm -rf "$folder/complete" "$folder/environment"
+echo "$wanted" >"$folder/environment.yml"
+echo "dev: installing tools/conda_environment.yml into build/conda with ${installer##*/}; it downloads about 600 MB" >&2
+# The unpacked packages stay: the environment has hard links to their files, and `./dev package` needs their licences.
+if ! CONDA_PKGS_DIRS=$folder/packages CONDA_ALWAYS_YES=true MAMBA_ALWAYS_YES=true "$installer" env create \
+  --prefix "$folder/environment" --file "$folder/environment.yml" </dev/null >"$folder/install.log" 2>&1; then
+  tail -n 30 "$folder/install.log" >&2
+  echo "dev: ${installer##*/} failed; build/conda/install.log has all that it said. Repeat the command to try again" >&2
+  exit 1
+fi
+rm -rf "$folder/packages/cache"
+find "$folder/packages" -maxdepth 5 -type f \( -name '*.conda' -o -name '*.tar.bz2' \) -delete
+echo "$wanted" >"$folder/complete"
