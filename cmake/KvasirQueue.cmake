@@ -94,6 +94,9 @@ kvasir_entry(build/packages COMMAND ./dev package PROPERTIES FIXTURES_SETUP buil
 kvasir_entry(install/packages COMMAND ${PYTHON} tests/install/install_test.py -v
   PROPERTIES FIXTURES_REQUIRED build/packages TIMEOUT 3600 LABELS extra)
 
+kvasir_entry(conda/rootless COMMAND ${PYTHON} tests/conda/rootless_test.py -v
+  PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" TIMEOUT 7200 LABELS extra)
+
 kvasir_entry(kubernetes/manifests
   COMMAND tools/with_programs.sh kubernetes-server kubernetes-client valkey-server etcd --
     tools/python_with.sh tests/e2e/requirements.txt tests/kubernetes/manifests_test.py -v

@@ -61,7 +61,7 @@ PACKAGES = {
     r"arm/cycles": "cycles",
     r"rdma/.*": "rdma",
     r"numa/.*": "numa",
-    r"install/.*": "models network package install",
+    r"(install|conda)/.*": "models network package install",
 }
 
 

@@ -2,6 +2,7 @@
 
 import glob
 import os
+import pathlib
 import re
 import shutil
 import subprocess
@@ -10,8 +11,11 @@ import tempfile
 import unittest
 import urllib.request
 
+import adapter_folder
 import encoder_cases
+import family_folder
 from cli_harness import ROOT, wait_until
+from plain_environment import USERS_ENVIRONMENT
 from server_harness import Server
 
 sys.path.insert(0, os.path.join(ROOT, "tools"))
@@ -28,6 +32,16 @@ def output_of(*command, **options):
     if done.returncode:
         raise AssertionError(f"{command} ended with {done.returncode}:\n{done.stdout[-3000:]}{done.stderr[-3000:]}")
     return done.stdout
+
+
+def bare_system():
+    """The smallest Debian 12, which is made once."""
+    folder = os.path.expanduser("~/.cache/kvasir/bookworm")
+    if not os.path.exists(folder):
+        shutil.rmtree(folder + ".part", ignore_errors=True)
+        output_of("debootstrap", "--variant=minbase", "bookworm", folder + ".part", env=USERS_ENVIRONMENT)
+        os.rename(folder + ".part", folder)
+    return folder
 
 
 def inside(root, *chroot_options):
@@ -85,6 +99,18 @@ class PackageTest(unittest.TestCase):
             plain, accented, other = encoder_cases.embed(server, ["a e", "A É", "b"])
         self.assertEqual(plain, accented)
         self.assertNotEqual(plain, other)
+
+    def serves_an_adapter(self, program, folder, root=""):
+        """`program` runs in `root`, and serves a base and an adapter that are written to `folder` there."""
+        top = pathlib.Path(root + folder)
+        top.mkdir()
+        adapter_folder.write_random_adapter(top / "tuned", family_folder.write_folder(adapter_folder.family("llama"), top / "base"))
+        command = [*program, "serve", f"{folder}/base", "--port", "0", "--threads", "1", "--lora-modules", f"tuned={folder}/tuned"]
+        with InstalledServer(command, {**ENVIRONMENT, "HOME": "/tmp"}) as server:
+            base, tuned, unscaled = (server.complete([7, 8, 9], max_tokens=1, logprobs=3, **fields)["choices"][0]["logprobs"]
+                                     for fields in ({}, {"model": "tuned"}, {"lora": [{"id": 0, "scale": 0}]}))
+        self.assertNotEqual(tuned, base)
+        self.assertEqual(unscaled, base)
 
     def shows_the_page(self, command):
         """The command starts a server, whose page has all its files. The libraries equal those of this system."""

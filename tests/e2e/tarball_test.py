@@ -22,6 +22,8 @@ PLACE = "/any folder"
 class TarballTest(PackageTest):
     @classmethod
     def setUpClass(cls):
+        if "/build/conda/" in output_of("ldd", BINARY):
+            raise unittest.SkipTest("`./dev test conda` judges the packages of a build with conda-forge's libraries")
         work = cls.enterClassContext(tempfile.TemporaryDirectory())
         output_of("cpack", "--config", f"{os.path.dirname(BINARY)}/CPackConfig.cmake", "-G", "TGZ", "-B", work)
         cls.tarball, = glob.glob(f"{work}/kvasir-*.tar.gz")

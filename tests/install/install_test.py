@@ -15,7 +15,7 @@ import unittest
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "e2e"))
 from cli_harness import ROOT, Terminal  # noqa: E402
 from kv_node_test import free_port  # noqa: E402
-from package_harness import ENVIRONMENT, SERVE, InstalledServer, PackageTest, inside, output_of  # noqa: E402
+from package_harness import ENVIRONMENT, SERVE, InstalledServer, PackageTest, bare_system, inside, output_of  # noqa: E402
 from plain_environment import USERS_ENVIRONMENT  # noqa: E402
 
 USER = "--userspec=61234:61234"  # Like a dynamic user of systemd, it has no entry in /etc/passwd.
@@ -24,16 +24,6 @@ USER = "--userspec=61234:61234"  # Like a dynamic user of systemd, it has no ent
 def package(pattern):
     path, = glob.glob(f"{ROOT}/build/packages/{pattern}")
     return path
-
-
-def bare_system():
-    """The smallest Debian 12, which is made once."""
-    folder = os.path.expanduser("~/.cache/kvasir/bookworm")
-    if not os.path.exists(folder):
-        shutil.rmtree(folder + ".part", ignore_errors=True)
-        output_of("debootstrap", "--variant=minbase", "bookworm", folder + ".part", env=USERS_ENVIRONMENT)
-        os.rename(folder + ".part", folder)
-    return folder
 
 
 class BareSystemTest(PackageTest):
@@ -51,6 +41,7 @@ class BareSystemTest(PackageTest):
     def serves(self, program):
         self.serves_and_remembers([*inside(self.root, USER), program, *SERVE, "/model.gguf"], HOME="/tmp")
         self.embeds([*inside(self.root, USER), program], "/encoder", self.root)
+        self.serves_an_adapter([*inside(self.root, USER), program], "/adapter", self.root)
         self.shows_the_page([*inside(self.root, USER), program, *SERVE, "/model.gguf"])
 
     def test_the_tarball(self):
@@ -144,6 +135,7 @@ class SourceTest(PackageTest):
         self.write_model(f"{self.folder}/model.gguf")
         self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
         self.embeds([f"{self.folder}/bin/kvasir"], f"{self.folder}/encoder")
+        self.serves_an_adapter([f"{self.folder}/bin/kvasir"], f"{self.folder}/adapter")
         self.shows_the_page([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"])
         self.has_documents(*glob.glob(f"{self.folder}/lib/*/site-packages/kvasir"))
 
