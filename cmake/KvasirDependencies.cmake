@@ -18,6 +18,9 @@ find_library(NUMA_LIBRARY numa REQUIRED)
 find_library(GIF_LIBRARY gif REQUIRED)
 # pkg-config would need up to half a minute for gRPC's dependencies on Abseil.
 set(GRPC_LIBRARIES absl::synchronization)
+if(TARGET absl::log_globals)  # Newer releases of gRPC and Protocol Buffers call these from their headers.
+  list(APPEND GRPC_LIBRARIES absl::absl_check absl::absl_log absl::cord absl::flat_hash_map absl::log_globals)
+endif()
 foreach(name grpc++ grpc gpr protobuf-lite)
   find_library(${name}_LIBRARY ${name} REQUIRED)
   list(APPEND GRPC_LIBRARIES ${${name}_LIBRARY})

@@ -62,6 +62,10 @@ endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13)
   # It suspects each function that takes a temporary and returns a reference, such as a look-up by name.
   target_compile_options(kvasir_plain_flags INTERFACE -Wno-dangling-reference)
+  if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
+    # -O2 implies these. Without them, a unit with less optimization rejects the precompiled headers.
+    set(KVASIR_AS_PRECOMPILED -munroll-only-small-loops -mvzeroupper)
+  endif()
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   # Sources may use warnings and attributes that only g++ knows; an .inl file need not use all its constants in

@@ -24,6 +24,7 @@
 #include "io/curl_handle.h"
 #include "io/descriptor.h"
 #include "io/home_path.h"
+#include "io/spawn_files.h"
 #include "io/text_file.h"
 
 namespace kvasir {
@@ -44,7 +45,7 @@ pid_t StartShell(std::string command, int output) {
   ::posix_spawn_file_actions_adddup2(&files, output, STDOUT_FILENO);
   ::posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
   ::posix_spawn_file_actions_addopen(&files, STDERR_FILENO, "/dev/null", O_WRONLY, 0);
-  ::posix_spawn_file_actions_addclosefrom_np(&files, STDERR_FILENO + 1);
+  CloseInChildFrom(STDERR_FILENO + 1, &files);
   sigset_t none;
   sigemptyset(&none);
   posix_spawnattr_t attributes;

@@ -3,6 +3,10 @@
 #include <etcd.grpc.pb.h>
 #include <grpc/support/log.h>
 #include <grpcpp/grpcpp.h>
+#include <grpcpp/version_info.h>
+#if GRPC_CPP_VERSION_MINOR >= 65  // It logs through Abseil.
+#include <absl/log/globals.h>
+#endif
 
 #include <algorithm>
 #include <chrono>
@@ -70,7 +74,11 @@ struct EtcdClient::Connection {
 
 EtcdClient::EtcdClient(EtcdAccess access) : access_(std::move(access)) {
   // Errors are returned; gRPC would also print them, again and again.
+#if GRPC_CPP_VERSION_MINOR >= 65
+  absl::SetMinLogLevel(absl::LogSeverityAtLeast::kFatal);
+#else
   gpr_set_log_function([](gpr_log_func_args*) {});
+#endif
 }
 
 EtcdClient::~EtcdClient() = default;

@@ -250,6 +250,10 @@ class HttpRequestParser::Message final : public http::basic_parser<true> {
     ++field_count_;
   }
 
+#if BOOST_VERSION >= 109000  // Before, on_field_impl gets the trailer.
+  void on_trailer_field_impl(http::field, BeastView, BeastView, ErrorCode&) override {}
+#endif
+
   void on_header_impl(ErrorCode&) override {
     headers_done_ = true;
     const size_t hosts = request_.headers.Count("Host");
@@ -359,6 +363,9 @@ class HttpResponseParser::Message final : public http::basic_parser<false> {
     if (headers_done_) return;
     response_.headers.Add(std::string(View(name)), std::string(View(value)));
   }
+#if BOOST_VERSION >= 109000
+  void on_trailer_field_impl(http::field, BeastView, BeastView, ErrorCode&) override {}
+#endif
   void on_header_impl(ErrorCode&) override { headers_done_ = true; }
   void on_body_init_impl(const boost::optional<std::uint64_t>&, ErrorCode&) override {}
   std::size_t on_body_impl(BeastView body, ErrorCode& error) override { return Take(body, error); }

@@ -1,6 +1,7 @@
 #include "hub/lora.h"
 
 #include <absl/strings/str_split.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cmath>

@@ -1,6 +1,7 @@
 #include "hub/tensor_decoders.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <array>

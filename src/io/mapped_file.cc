@@ -103,7 +103,8 @@ void RequestPages(std::span<const std::byte> range) {
 }
 
 int PopulatePages(std::span<const std::byte> range) {
-  return AdvisePages(range, MADV_POPULATE_READ) == 0 ? 0 : errno;
+  constexpr int kPopulateRead = 22;  // MADV_POPULATE_READ, which glibc names from 2.35 on.
+  return AdvisePages(range, kPopulateRead) == 0 ? 0 : errno;
 }
 
 void MappedFile::ReleasePages(std::span<const std::byte> range) const {

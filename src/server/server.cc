@@ -1,5 +1,6 @@
 #include "server/server.h"
 
+#include <fmt/ranges.h>
 #include <unistd.h>
 
 #include <chrono>

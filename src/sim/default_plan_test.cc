@@ -1,5 +1,6 @@
 // The default plan of steps beside fixed chunks, on simulated machines with the costs of real models.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <gtest/gtest.h>
 
 #include <algorithm>

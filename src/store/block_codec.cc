@@ -1,7 +1,7 @@
 #include "store/block_codec.h"
 
 #include <xxhash.h>
-#if defined(__x86_64__)
+#if defined(__x86_64__) && __has_include(<xxh_x86dispatch.h>)
 // After xxhash.h: its functions then use the widest instructions that the processor has.
 #include <xxh_x86dispatch.h>
 #endif

@@ -13,6 +13,8 @@
 #include <cstring>
 #include <vector>
 
+#include "io/spawn_files.h"
+
 namespace kvasir {
 namespace {
 
@@ -44,7 +46,7 @@ StatusOr<std::unique_ptr<ChildProcess>> ChildProcess::Start(std::string name,
       ::posix_spawn_file_actions_adddup2(&files, socket.get(), kParentSocket) == 0 &&
       ::posix_spawn_file_actions_adddup2(&files, pins.get(), kPinsFile) == 0 &&
       ::posix_spawn_file_actions_adddup2(&files, told.get(), kInstructionsFile) == 0 &&
-      ::posix_spawn_file_actions_addclosefrom_np(&files, kInstructionsFile + 1) == 0;
+      CloseInChildFrom(kInstructionsFile + 1, &files);
   // In a group of its own, so that Ctrl-C reaches only the parent, which first completes its requests.
   posix_spawnattr_t attributes;
   ::posix_spawnattr_init(&attributes);

@@ -1,4 +1,6 @@
 // RenderText and RenderJson of ModelReport.
+#include <fmt/ranges.h>
+
 #include <algorithm>
 #include <map>
 #include <nlohmann/json.hpp>

@@ -1,6 +1,7 @@
 #include "protocol/decisions/decisions.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cmath>

@@ -1,6 +1,7 @@
 #include "protocol/openai/chat_messages.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <memory>

@@ -1,5 +1,7 @@
 #include "protocol/rerank/rerank.h"
 
+#include <fmt/ranges.h>
+
 #include <algorithm>
 #include <cmath>
 #include <nlohmann/json.hpp>

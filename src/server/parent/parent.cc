@@ -1,5 +1,7 @@
 #include "server/parent/parent.h"
 
+#include <fmt/ranges.h>
+
 #include <algorithm>
 #include <chrono>
 #include <csignal>

@@ -1,6 +1,7 @@
 #include "text/jinja/filters.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 

@@ -1,6 +1,7 @@
 #include "text/tokenizer/bpe_pretokenizer.h"
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <map>
