@@ -17,6 +17,9 @@ foreach(target kvasir kvasir_cli)
 endforeach()
 set_target_properties(kvasir_cli PROPERTIES KVASIR_CATCHES ON)
 kvasir_compile_folders(kvasir_cli app_cli)
+if(fmt_VERSION VERSION_GREATER_EQUAL 12)  # Its core.h lacks fmt::format, which other targets have precompiled.
+  target_compile_options(kvasir_cli PRIVATE "SHELL:-include fmt/format.h")
+endif()
 kvasir_use_headers(kvasir product)
 # The loops that measure the machine must be fast.
 set_source_files_properties(bench/machine_limits.cc bench/quiet_rounds.cc PROPERTIES COMPILE_OPTIONS -O2
