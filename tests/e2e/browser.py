@@ -17,7 +17,7 @@ class Browser:
     """One page. `requests` are the URLs that it asked for, `problems` its errors and what its policy blocked."""
 
     def __init__(self, width=1280, height=800, dark=False, phone=False):
-        self.requests, self.problems = [], []
+        self.requests, self.problems, self.held = [], [], []
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         command = [shutil.which("chromium-headless-shell"), "--remote-debugging-pipe", "--no-sandbox",
                    "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--hide-scrollbars",
@@ -69,6 +69,8 @@ class Browser:
         parameters = message.get("params", {})
         if message.get("method") == "Network.requestWillBeSent":
             self.requests.append(parameters["request"]["url"])
+        elif message.get("method") == "Fetch.requestPaused":
+            self.held.append(parameters["requestId"])
         elif message.get("method") == "Runtime.exceptionThrown":
             self.problems.append(json.dumps(parameters["exceptionDetails"]))
         elif message.get("method") == "Log.entryAdded":
@@ -98,6 +100,25 @@ class Browser:
     def open(self, url):
         self.call("Page.navigate", url=url)
         self.wait(f"document.readyState === 'complete' && location.href === new URL({url!r}).href")
+
+    def hold(self, pattern):
+        """Requests whose URL matches wait until `release`."""
+        self.call("Fetch.enable", patterns=[{"urlPattern": pattern}])
+
+    def wait_for_held(self):
+        deadline = time.monotonic() + TIMEOUT_S
+        while not self.held:
+            self.receive(deadline)
+
+    def release(self, script=None):
+        """Waits for a held request, and lets it and all later ones go on. With `script`, that is its reply."""
+        self.wait_for_held()
+        if script is not None:
+            self.call("Fetch.fulfillRequest", requestId=self.held[0], responseCode=200,
+                      responseHeaders=[{"name": "Content-Type", "value": "text/javascript; charset=utf-8"}],
+                      body=base64.b64encode(script.encode()).decode())
+        self.call("Fetch.disable")
+        self.held.clear()
 
     def run(self, script):
         """The value of an expression in the page."""

@@ -1,15 +1,18 @@
 // What is pasted, dropped or chosen for the next message: pictures as data URLs, and files as {name, text}.
 
-import { $, button, make } from './elements.js';
+import { $, button, make, progressLine } from './elements.js';
 import { PdfProblem, isPdf, textOfPdf } from './pdf_text.js';
+import { keep, recall } from './tab.js';
 
 const SENT_TYPES = ['image/png', 'image/jpeg', 'image/webp', 'image/gif'];
 // The browser keeps only a few megabytes of chats, so larger files are reduced. Models see no more.
 const MAX_FILE_BYTES = 1 << 20;
 const MAX_SIDE = 2048;
 
+// Each is {name, content, cancel}. `content` is the picture or the file, once it has been read.
 const waiting = [];
 let reading = Promise.resolve();
+let setbacks = 0;  // How often a file had a problem, or was removed.
 
 export function showPictures(urls) {
   return make('div', 'pictures', ...urls.map((src) => Object.assign(make('img'), { src, alt: 'Your picture' })));
@@ -21,13 +24,22 @@ export function showFile({ name, text }) {
 
 const isPicture = (attached) => typeof attached === 'string';
 
+export const namesBeingRead = () => waiting.filter(({ content }) => !content).map(({ name }) => name);
+
+function remove(entry) {
+  ++setbacks;
+  entry.cancel?.();
+  waiting.splice(waiting.indexOf(entry), 1);
+  showWaiting();
+}
+
+// Also keeps them over a reload. If they do not fit, their names are kept, to tell what is gone.
 function showWaiting() {
-  $('waiting').replaceChildren(...waiting.map((attached, index) => {
-    const shown = isPicture(attached) ? showPictures([attached]) : make('div', 'pictures', attached.name);
-    shown.append(button('Remove', () => {
-      waiting.splice(index, 1);
-      showWaiting();
-    }));
+  if (!keep('attachments', waiting.length ? waiting : null)) keep('attachments', waiting.map(({ name }) => ({ name })));
+  $('waiting').replaceChildren(...waiting.map((entry) => {
+    const shown = isPicture(entry.content) ? showPictures([entry.content]) : make('div', 'pictures chip', entry.name);
+    if (!entry.content) shown.append(progressLine('reading'));
+    shown.append(button('Remove', () => remove(entry)));
     return shown;
   }));
 }
@@ -69,11 +81,27 @@ async function textOf(file) {
   return { name: file.name, text };
 }
 
-const report = (file, problem) => $('unread').append(make('div', '', `${file.name} ${problem}`));
+function report(file, problem) {
+  ++setbacks;
+  $('unread').append(make('div', '', `${file.name} ${problem}`));
+}
 
-async function read(file) {
-  if (await isPdf(file)) return { name: file.name, text: await textOfPdf(file, (problem) => report(file, problem)) };
+async function read(file, warn) {
+  if (await isPdf(file)) return { name: file.name, text: await textOfPdf(file, warn) };
   return /^image\/(?!svg)/.test(file.type) ? urlOf(file) : textOf(file).catch(() => urlOf(file));
+}
+
+async function fill(entry, file) {
+  const isWanted = () => waiting.includes(entry);
+  const warn = (problem) => isWanted() && report(file, problem);
+  try {
+    if (isWanted()) entry.content = await read(file, warn);
+    showWaiting();
+  } catch (error) {
+    warn(error instanceof PdfProblem ? error.message
+      : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB.');
+    if (isWanted()) remove(entry);
+  }
 }
 
 function add(files) {
@@ -83,24 +111,40 @@ function add(files) {
       report(file, 'is empty.');
       continue;
     }
-    reading = reading.then(() => read(file)).then((attached) => {
-      waiting.push(attached);
-      showWaiting();
-    }, (error) => report(file, error instanceof PdfProblem ? error.message
-      : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB.'));
+    const entry = { name: file.name };
+    const cancelled = new Promise((resolve) => { entry.cancel = resolve; });  // The next file need not wait then.
+    waiting.push(entry);
+    reading = reading.then(() => Promise.race([fill(entry, file), cancelled]));
   }
+  showWaiting();
 }
 
-// Takes {pictures, files} for a message, as soon as all have been read. Gives null if a problem shows meanwhile,
-// because the user has not seen it yet.
-export async function takeAttachments() {
-  const seen = $('unread').lastChild;
-  await reading;
-  if ($('unread').lastChild && $('unread').lastChild !== seen) return null;
-  const taken = waiting.splice(0);
+// Waits until all files have been read. False if one had a problem or was removed meanwhile: the user has written
+// the question without knowing that.
+export async function finishReading() {
+  const before = setbacks;
+  while (namesBeingRead().length) await reading;
+  return setbacks === before;
+}
+
+// Takes {pictures, files} for a message. REQUIRES: all have been read.
+export function takeAttachments() {
+  const taken = waiting.splice(0).map(({ content }) => content);
   $('unread').textContent = '';
   showWaiting();
   return { pictures: taken.filter(isPicture), files: taken.filter((attached) => !isPicture(attached)) };
+}
+
+// Adds the attachments that the tab has kept. `replace` drops the present ones, which are another key's.
+export function restoreAttachments(replace) {
+  const kept = recall('attachments') || [];
+  if (replace) {
+    $('unread').textContent = '';
+    for (const entry of waiting.splice(0)) entry.cancel?.();
+  }
+  waiting.unshift(...kept.filter(({ content }) => content));
+  for (const entry of kept.filter(({ content }) => !content)) report(entry, 'was not kept over the reload. Attach it again.');
+  showWaiting();
 }
 
 $('attach').onclick = () => $('files').click();

@@ -2,7 +2,7 @@
 
 import { view } from './chat.js';
 import { $, make } from './elements.js';
-import { Traffic, barOf, counted, number, rate, showFacts } from './figures.js';
+import { Traffic, barOf, counted, number, rate, showFacts, showNotice } from './figures.js';
 import { prefillSpeed, watchRequests } from './requests.js';
 import { chats, requestOf } from './saved.js';
 import { getJson, getMetrics, request } from './server.js';
@@ -22,7 +22,7 @@ function size(bytes) {
 
 // --- What the server does now --------------------------------------------------------------------------
 
-const traffic = new Traffic();
+let traffic = new Traffic();
 let latest = null;  // The last metrics.
 let requests = [];  // The running ones of this page's key.
 const get = (name) => latest.get(`kvasir_engine_${name}`) || 0;
@@ -141,7 +141,7 @@ function pathsOf(blocks) {
 async function findChats() {
   const found = new Map();
   for (const chat of chats.slice(-MAX_FOUND)) {
-    const reply = await request('v1/kv/find', { model: view.hosted() ?? plainAdapterOf(chat.settings), messages: requestOf(chat).messages, truncation: 'auto' });
+    const reply = await request('v1/kv/find', { model: view.hosted() ?? plainAdapterOf(chat), messages: requestOf(chat).messages, truncation: 'auto' });
     if (reply.ok) found.set(chat, (await reply.json()).cached_tokens);
   }
   return found;
@@ -282,18 +282,29 @@ let refreshing = false;
 let again = false;  // Something changed during the refresh.
 let found = new Map();  // What findChats returned last.
 let shown = '';  // The state of the cache that the squares show.
+let loaded = '';  // Which models were loaded at the last look.
+let watched;  // The model whose counters the chart has.
+
+function noticeOf(model) {
+  if (!model) return 'The model is being loaded.';
+  if (view.reading() || view.stateOf(model) === 'loading') return `${model} is being loaded.`;
+  return `Ready. ${model} loads with ${canChat() ? 'your next message' : 'its next request'}.`;
+}
 
 async function refresh() {
   await view.hasModels;
-  const metrics = await getMetrics(ofModel(''));
-  if (!view.onDemand && [...metrics.keys()].some((name) => name.startsWith('kvasir_model_loaded'))) {
-    view.onDemand = true;
-    return refresh();
-  }
+  const ofServer = await getMetrics();
+  const nowLoaded = [...ofServer].filter(([name]) => name.startsWith('kvasir_model_loaded')).join();
+  view.onDemand = nowLoaded !== '';
+  if (nowLoaded !== loaded) await view.findModels();
+  loaded = nowLoaded;
+  const model = view.hosted();
+  const metrics = model ? await getMetrics(ofModel('')) : ofServer;
+  if (model !== view.hosted()) return 0;  // The user has chosen another one meanwhile.
+  if (model !== watched) [watched, traffic, lostTokens] = [model, new Traffic(), -1];
   const isLoaded = metrics.has('kvasir_engine_steps_total');
-  const sleeps = !isLoaded && view.hosted() && !view.reading();
-  panel.dataset.problem = isLoaded ? '' : sleeps ? `The model loads with ${canChat() ? 'your next message' : 'its next request'}.` : 'The model is being loaded.';
-  if (!isLoaded && view.hosted()) return 1000;  // A look at its cache would wake it.
+  showNotice(isLoaded ? '' : noticeOf(model));
+  if (!isLoaded) return 1000;  // A look at its cache would wake it.
   showNow(metrics);
   if (!canChat()) return 3000;  // There are no chats to show.
   showPlaces(metrics);

@@ -1,19 +1,22 @@
 // The chat: how the open conversation is shown and continued.
 
 import { showMarkdown } from './answer.js';
-import { showFile, showPictures, takeAttachments } from './attachments.js';
-import { $, button, copyButton, make } from './elements.js';
+import { finishReading, namesBeingRead, restoreAttachments, showFile, showPictures, takeAttachments } from './attachments.js';
+import { $, button, copyButton, make, progressLine } from './elements.js';
 import { duration } from './figures.js';
 import { showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
 import { editSettings, firstEncoder, modelChoice, modelOf, offerModels } from './settings.js';
+import { keep, recall } from './tab.js';
 import { addVersion, showVersion } from './versions.js';
 
 const [log, scroll, text, send, announce] = ['log', 'scroll', 'text', 'send', 'announce'].map($);
-const welcome = $('welcome');
+const [welcome, opening] = ['welcome', 'opening'].map($);
 
-let chat = chats.at(-1) || newChat();
+let chat = newChat();
+let queued = null;  // {question}, while its attachments are being read.
+let isConnected = false;  // Until then, the key's chats and the kind of server are not known.
 let running = null;  // The AbortController of the answer that is being written.
 let states = new Map();  // "loaded" and so on, by model.
 let leaving = false;  // The browser cuts off requests before it leaves the page.
@@ -22,8 +25,10 @@ let leaving = false;  // The browser cuts off requests before it leaves the page
 export const view = {
   open: openChat,
   current: () => chat,
+  findModels,
+  stateOf: (model) => states.get(model),
   onDemand: false,  // The server loads its models on demand, as its metrics show.
-  hosted: () => (view.onDemand ? modelOf(chat.settings) ?? firstEncoder() : undefined),  // The model to watch there.
+  hosted: () => (view.onDemand ? modelOf(chat) ?? firstEncoder() : undefined),  // The model to watch there.
   reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
   onchange: () => {},
 };
@@ -33,20 +38,18 @@ export const view = {
 // How long reading a token takes, from the answer that read many the fastest. Small counts say nothing
 // about the speed, and a busy server makes it look slow: so this is a lower limit.
 const ENOUGH_TOKENS = 16;
-let readMs = Number(sessionStorage.getItem('readMs')) || 0;
-let savedMs = Number(sessionStorage.getItem('savedMs')) || 0;  // By all answers of this tab.
+let readMs = 0;
 
 function reuseOf(kvasir) {
   const { memory, host, disk, remote } = kvasir.cached_tokens;
   const prompt = kvasir.prompt_tokens;
   const kept = memory + host + disk + remote;
+  readMs ||= recall('readMs') || 0;
   if (prompt - kept >= ENOUGH_TOKENS) {
     const now = kvasir.prefill_ms / (prompt - kept);
     readMs = readMs ? Math.min(readMs, now) : now;
-    sessionStorage.setItem('readMs', readMs);
+    keep('readMs', readMs);
   }
-  savedMs += kept * readMs;
-  sessionStorage.setItem('savedMs', savedMs);
   return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kept * readMs,
            stateless: kvasir.tokens_without_state, lost: kvasir.lost, omitted: kvasir.omitted?.at(-1).reason };
 }
@@ -60,7 +63,7 @@ function reuseLine({ reuse, end }) {
   if (end) words.push(end);
   if (reuse.omitted) words.push(reuse.omitted);
   const line = button('', () => {
-    showReuse(reuse, savedMs);
+    showReuse(reuse);
     showCache(true);
   });
   line.className = 'reuse';
@@ -128,15 +131,20 @@ function fillAnswer(element, index) {
   if (running && index === chat.messages.length - 1) return;
   if (message.problem) body.append(make('p', 'problem', message.problem));
   if (message.reuse) actions.append(reuseLine(message));
+  else if (!message.content && !message.problem) actions.append(make('span', 'unanswered dim', 'Stopped before the answer began.'));
   if (message.content) actions.append(copyButton(message.content));
   actions.append(button('Try again', () => answerFrom(index)), ...versionButtons(index));
 }
 
 function showChat() {
   log.replaceChildren(...chat.messages.map((_, index) => showMessage(index)));
-  if (!chat.messages.length) log.append(welcome);
+  if (queued) {
+    log.append(make('article', 'user', make('div', 'text', queued.question)),
+               progressLine('Reading the attachments. The answer follows.'));
+  }
+  if (!log.children.length) log.append(isConnected ? welcome : opening);
   scroll.scrollTop = scroll.scrollHeight;
-  showReuse(chat.messages.findLast((message) => message.reuse)?.reuse, savedMs);
+  showReuse(chat.messages.findLast((message) => message.reuse)?.reuse);
 }
 
 function edit(element, index) {
@@ -177,7 +185,9 @@ async function answerFrom(index) {
   const sent = { ...requestOf({ ...own, messages: own.messages.slice(0, index) }), truncation: 'auto' };
   const message = { role: 'assistant', content: '', thinking: '' };
   addVersion(own, index, message);
+  own.model = modelOf(own) ?? own.model;  // The chat stays with it when other models load.
   save(own);
+  keepDraft();
   const control = new AbortController();
   setRunning(control);
   showChat();
@@ -195,9 +205,9 @@ async function answerFrom(index) {
     if (follow) scroll.scrollTop = scroll.scrollHeight;
   };
   try {
-    if (!modelOf(own.settings) || states.size) await findModels();
-    const model = modelOf(own.settings);
-    const loading = make('label', 'reading', make('progress'), `Loading ${model}`);
+    if (!modelOf(own) || states.size) await findModels();
+    const model = own.model = modelOf(own);
+    const loading = progressLine(`Loading ${model}`);
     if (states.size && states.get(model) !== 'loaded') element.lastChild.append(loading);
     for await (const event of streamChat({ ...sent, model }, control.signal)) {
       if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
@@ -211,7 +221,7 @@ async function answerFrom(index) {
         message.reuse = reuseOf(event.kvasir);
         if (event.kvasir.last_block) own.blocks.push(event.kvasir.last_block);
         element.lastChild.replaceChildren(reuseLine(message));
-        showReuse(message.reuse, savedMs);
+        showReuse(message.reuse);
         view.onchange();
       }
       if (event.usage && event.kvasir?.decode_ms) {
@@ -223,7 +233,7 @@ async function answerFrom(index) {
     else message.problem = error instanceof TypeError ? 'The server does not answer.' : error.message;
   }
   clearTimeout(waiting);
-  if (states.size && states.get(modelOf(own.settings)) !== 'loaded') findModels().catch(() => { /* The labels stay. */ });
+  if (states.size && states.get(modelOf(own)) !== 'loaded') findModels().catch(() => { /* The labels stay. */ });
   if (running === control) setRunning(null);
   save(own);
   view.onchange();
@@ -238,13 +248,50 @@ async function answerFrom(index) {
 function setRunning(control) {
   running = control;
   leaving = false;
-  send.textContent = running ? 'Stop' : 'Send';
-  send.classList.toggle('primary', !running);
+  showSend();
 }
 
+const isBusy = () => Boolean(running || queued);
+
+function showSend() {
+  send.textContent = isBusy() ? 'Stop' : 'Send';
+  send.classList.toggle('primary', !isBusy());
+}
+
+// A question that still waits for its attachments goes back into the field.
 function stop() {
+  if (queued) {
+    const draft = draftText();
+    queued = null;
+    setText(draft);
+    showChat();
+  }
   running?.abort();
   setRunning(null);
+}
+
+// --- The draft: the unsent text, and the chat that it belongs to ----------------------------------------
+
+const joined = (...texts) => texts.filter(Boolean).join('\n');
+const draftText = () => joined(queued?.question, text.value);
+
+function keepDraft() {
+  const draft = { text: draftText(), chat: chat.id, settings: chat.messages.length ? {} : chat.settings };
+  $('unkept').hidden = keep('draft', draft) || !draft.text;
+}
+
+function setText(value) {
+  text.value = value;
+  fit();
+  keepDraft();
+}
+
+// Goes on where this tab was, or else with the latest chat. What was typed meanwhile stays.
+function restoreDraft() {
+  const draft = recall('draft');
+  const own = chats.find(({ id }) => id === draft?.chat);
+  if (!isBusy()) openChat(own ?? (draft?.text ? newChat(draft.settings) : chats.at(-1) ?? chat));
+  setText(joined(draft?.text, text.value));
 }
 
 // --- The form and the buttons ---------------------------------------------------------------------------
@@ -256,12 +303,18 @@ const isSubmit = (event) =>
   event.key === 'Enter' && !event.shiftKey && !event.isComposing && !onPhone();
 
 async function ask(question) {
-  const attachments = await takeAttachments();
-  if (!attachments) {
-    text.value = question + text.value;
-    return fit();
+  if (namesBeingRead().length) {
+    const own = queued = { question };
+    keepDraft();
+    showSend();
+    showChat();
+    announce.textContent = 'The attachments are being read.';
+    const isComplete = await finishReading();
+    if (queued !== own) return;
+    if (!isComplete) return stop();
+    queued = null;
   }
-  const { pictures, files } = attachments;
+  const { pictures, files } = takeAttachments();
   if (!question.trim() && !pictures.length && !files.length) return;
   if (!chat.messages.length) chat.title = question.trim() || files[0]?.name || 'A picture';
   chat.messages.push({ role: 'user', content: question.trim(), pictures, files });
@@ -269,9 +322,10 @@ async function ask(question) {
 }
 
 function showModel() {
-  $('model').replaceChildren(modelChoice(chat.settings, (model) => {
+  $('model').replaceChildren(modelChoice(chat, (model) => {
     chat.settings = { ...chat.settings, model };
     save(chat);
+    keepDraft();
     view.onchange();
   }));
 }
@@ -289,6 +343,7 @@ async function findModels() {
 function openChat(other) {
   stop();
   chat = other;
+  keepDraft();
   showChat();
   showModel();
   showCache(false);
@@ -300,23 +355,26 @@ const fit = () => {
   text.style.height = 'auto';
   text.style.height = `${text.scrollHeight + 2}px`;
 };
-text.oninput = fit;
+text.oninput = () => {
+  fit();
+  keepDraft();
+};
 text.onkeydown = (event) => {
   if (!isSubmit(event)) return;
   event.preventDefault();
-  if (running) return;  // The text is kept for later.
+  if (isBusy()) return;  // The text is kept for later.
   $('ask').requestSubmit();
 };
 $('ask').onsubmit = (event) => {
   event.preventDefault();
-  if (running) return stop();
-  ask(text.value);
-  text.value = '';
-  fit();
+  if (isBusy()) return stop();
+  const question = text.value;
+  setText('');
+  ask(question);
 };
 document.onkeydown = (event) => {
   const closesOther = document.querySelector('dialog[open]') || event.defaultPrevented;
-  if (event.key === 'Escape' && running && !closesOther) stop();
+  if (event.key === 'Escape' && isBusy() && !closesOther) stop();
 };
 $('new').onclick = () => openChat(newChat(chat.settings));
 $('show-saved').onclick = () => showSaved(openChat, () => {
@@ -325,9 +383,10 @@ $('show-saved').onclick = () => showSaved(openChat, () => {
 });
 $('show-settings').onclick = () => {
   findModels().catch(() => { /* The defaults stay as they were. */ });
-  editSettings(chat.settings, (settings) => {
+  editSettings(chat, (settings) => {
     chat.settings = settings;
     save(chat);
+    keepDraft();
     showModel();
   });
 };
@@ -340,12 +399,24 @@ addEventListener('pagehide', () => {
   chat.messages.at(-1).end = 'stopped';
   save(chat);
 });
-owner.onchange = () => {
+owner.onchange = (before) => {
   reload(chat);
-  const isForeign = chat.owner && chat.owner !== owner.mark;
-  if (isForeign || (!running && chats.length)) openChat(chats.at(-1) || newChat());
+  if (before) {  // The earlier key's draft stays stored under its mark, and the new key must not see it.
+    queued = null;
+    text.value = '';
+    stop();
+    chat = newChat();
+  } else {  // What was written before the first key moves to that key.
+    for (const name of ['draft', 'attachments']) keep(name, null, before);
+  }
+  restoreDraft();
+  restoreAttachments(Boolean(before));
 };
 
-showChat();
-if (!onPhone()) text.focus();
-view.hasModels = findModels().catch(() => { /* The first question asks again. */ });
+welcome.hidden = send.disabled = false;
+restoreDraft();
+restoreAttachments(false);
+view.hasModels = findModels().catch(() => { /* The first question asks again. */ }).then(() => {
+  isConnected = true;
+  opening.replaceWith(welcome);
+});

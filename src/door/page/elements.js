@@ -17,6 +17,9 @@ export function button(label, action) {
   return element;
 }
 
+// Words for work whose end is not known.
+export const progressLine = (words) => make('label', 'reading', make('progress'), words);
+
 // Runs one of the server's libraries.
 export function loadScript(src) {
   return new Promise((onload, onerror) => {

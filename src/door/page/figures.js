@@ -1,6 +1,6 @@
 // How the pages show numbers: durations, bars, and the tokens of the last two minutes.
 
-import { make } from './elements.js';
+import { $, make } from './elements.js';
 
 export function duration(ms) {
   if (ms < 100) return `${Math.round(ms)} ms`;
@@ -29,6 +29,13 @@ export function barOf(parts) {
 export function showFacts(list, facts) {
   list.replaceChildren(...facts.map(([value, name]) =>
     make('div', '', make('dt', '', name), make('dd', '', String(value)))));
+}
+
+// Says why there are no figures, in place of the parts that would be empty. Without words, it shows those parts.
+export function showNotice(words = '') {
+  $('cache').dataset.problem = '';
+  $('cache').toggleAttribute('data-no-figures', words !== '');
+  $('notice').textContent = words;
 }
 
 const CHART_S = 120;

@@ -3,6 +3,7 @@
 import { $, make } from './elements.js';
 import { counted, duration, number } from './figures.js';
 import { getJson } from './server.js';
+import { showSavings } from './total.js';
 
 const MAX_SHOWN = 8;
 const PAUSE_MS = 1000;
@@ -32,7 +33,9 @@ export const prefillSpeed = (requests) => requests.reduce((sum, request) => sum 
 // Shows the requests while the page is visible. `onchange` gets each list.
 export async function watchRequests(onchange) {
   if (!document.hidden) {
-    const requests = (await getJson('v1/requests').catch(() => null))?.data || [];
+    const list = await getJson('v1/requests').catch(() => null);
+    const requests = list?.data || [];
+    if (list) showSavings(list);
     show(requests);
     onchange(requests);
   }

@@ -31,9 +31,8 @@ function readable(piece) {
     .replace(/\n+/g, '\n');
 }
 
-// Shows the reuse of one answer; without one, what the cache is for. `total` is what all answers of this
-// tab saved.
-export function showReuse(reuse, totalMs) {
+// Shows the reuse of one answer; without one, what the cache is for.
+export function showReuse(reuse) {
   if (!reuse) return $('reuse').replaceChildren(...introduction);
   const share = reuse.kept / reuse.prompt;
   const fresh = reuse.prompt - reuse.kept;
@@ -68,9 +67,6 @@ export function showReuse(reuse, totalMs) {
         : 'Here the remembered text ends and the new text begins:'),
       make('blockquote', 'left', make('span', '', `…${readable(reuse.left.text_before).trimStart()}`),
            make('mark', '', after.trimEnd() + (after.endsWith('\n') ? '' : '…'))));
-  }
-  if (totalMs > 1.5 * reuse.savedMs) {
-    children.push(make('p', 'dim', `All answers in this tab: ${duration(totalMs)} saved.`));
   }
   $('reuse').replaceChildren(...children);
 }

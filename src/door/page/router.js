@@ -2,7 +2,7 @@
 
 import './chat.js';
 import { $, make } from './elements.js';
-import { Traffic, barOf, counted, duration, number, rate, showFacts } from './figures.js';
+import { Traffic, barOf, counted, duration, number, rate, showFacts, showNotice } from './figures.js';
 import { prefillSpeed, watchRequests } from './requests.js';
 import { getJson, getMetrics } from './server.js';
 
@@ -86,7 +86,7 @@ async function refresh() {
   for (const numbers of engines.values()) {
     for (const [name, value] of Object.entries(numbers)) sum[name] = (sum[name] || 0) + value;
   }
-  $('cache').dataset.problem = engines.size ? '' : 'The router has no servers.';
+  showNotice(engines.size ? '' : 'The router has no servers yet.');
   if (!engines.size) return;
   note(all, sum);
   all.draw($('chart'));

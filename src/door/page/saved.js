@@ -1,12 +1,13 @@
 // The conversations that this browser keeps, and the dialog that finds, opens, renames, exports and deletes them.
 //
-// A chat: {id, title, renamed, settings, messages, blocks, changed, owner}. A message: {role, content, pictures,
-// files, thinking, reuse, end, problem, versions}. `blocks` names the last cached block of each prompt, by which the
-// picture of the cache recognises the chat. Each chat has an item of its own in localStorage, so that tabs do not
-// overwrite each other's. The API key is never among them, only its mark as `owner` (server.js).
+// A chat: {id, title, renamed, settings, model, messages, blocks, changed, owner}. A message: {role, content, pictures,
+// files, thinking, reuse, end, problem, versions}. `model` is the one that the page chose, if the settings name none.
+// `blocks` names the last cached block of each prompt, by which the picture of the cache recognises the chat.
+// Each chat has an item of its own in localStorage, so that tabs do not overwrite each other's. The API key is never
+// among them, only its mark as `owner` (server.js).
 
 import { $, button, make } from './elements.js';
-import { owner } from './server.js';
+import { newId, owner } from './server.js';
 import { otherVersions } from './versions.js';
 
 const PREFIX = 'kvasir-chat-';
@@ -27,8 +28,6 @@ export const chats = load();  // The oldest first.
 export function reload(open) {
   chats.splice(0, chats.length, ...load().map((chat) => (chat.id === open.id ? open : chat)));
 }
-
-const newId = () => crypto.getRandomValues(new Uint32Array(2)).join('-');
 
 export function newChat(settings = {}) {
   return { id: newId(), title: '', settings, messages: [], blocks: [] };
@@ -61,7 +60,7 @@ function remove(chat) {
 
 // The body of a request that continues the chat. Many chat templates want questions and answers to
 // alternate, so questions without an answer become one.
-export function requestOf({ settings: { system, ...fields }, messages }) {
+export function requestOf({ settings: { system, ...fields }, model, messages }) {
   const turns = system ? [{ role: 'system', text: system, urls: [] }] : [];
   for (const { role, content: typed, thinking, pictures = [], files = [] } of messages) {
     // Files come first, so that another question about them reuses their KV.
@@ -78,7 +77,7 @@ export function requestOf({ settings: { system, ...fields }, messages }) {
     ...(thinking && { reasoning_content: thinking }),
     content: urls.length ? [...urls.map((url) => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text,
   }));
-  return { ...fields, messages: sent };
+  return { model, ...fields, messages: sent };
 }
 
 // The request of the shown version, the messages of the others, and a title that the user has chosen.

@@ -6,7 +6,8 @@ const field = document.getElementById('key');
 let key = '';
 let asking = null;
 
-// `mark` tells the keys that the server has accepted apart, and is too short to give one away.
+// `mark` tells the keys that the server has accepted apart, and is too short to give one away. `onchange` gets
+// the earlier mark.
 export const owner = { mark: '', onchange: () => {} };
 
 function accept(used) {
@@ -14,8 +15,9 @@ function accept(used) {
   for (const letter of used) hash = Math.imul(hash ^ letter.codePointAt(0), 0x01000193);
   const mark = (hash >>> 8).toString(16);
   if (!used || used !== key || mark === owner.mark) return;
+  const before = owner.mark;
   owner.mark = mark;
-  owner.onchange();
+  owner.onchange(before);
 }
 
 function askForKey() {
@@ -34,12 +36,15 @@ function askForKey() {
   return asking;
 }
 
+export const newId = () => crypto.getRandomValues(new Uint32Array(2)).join('-');
+
 // As fetch, with the key. `body` is sent as JSON.
 export async function request(path, body, signal) {
   for (;;) {
     const headers = {};
     const used = key;
-    if (body) headers['Content-Type'] = 'application/json';
+    // The server leaves requests with such an id out of its list of other programs' requests.
+    if (body) Object.assign(headers, { 'Content-Type': 'application/json', 'X-Request-Id': `page-${newId()}` });
     // A header cannot have other characters, so no key has them.
     if (/^[\x21-\x7e]+$/.test(key)) headers.Authorization = `Bearer ${key}`;
     const reply = await fetch(path, {

@@ -36,7 +36,7 @@ function showDefaults() {
   }
 }
 
-// `entries` are those of GET /v1/models; the first that can chat is the default.
+// `entries` are those of GET /v1/models.
 export function offerModels(entries) {
   models = entries.filter((entry) => !taskOf(entry));
   encoders = entries.filter(taskOf);
@@ -47,30 +47,31 @@ export function offerModels(entries) {
   showEncoders();
 }
 
-// The model to ask: the chat's own, unless the server has it no longer.
-export function modelOf({ model }) {
-  const names = [...form.elements.model.options].map((option) => option.value);
-  return names.includes(model) ? model : names[0];
+// The model to ask: the chat's own, unless the server has it no longer. Otherwise the one that can answer soonest.
+export function modelOf({ settings, model }) {
+  const named = (name) => models.find(({ id }) => id === name);
+  const inState = (state) => models.find(({ status }) => (status?.value ?? 'loaded') === state);
+  return (named(settings.model) ?? named(model) ?? inState('loaded') ?? inState('loading') ?? models[0])?.id;
 }
 
 // The chat's model if that is an adapter with KV of its own. An activated one uses the base's.
-export const plainAdapterOf = ({ model }) => models.find(({ id, adapter }) => id === model && adapter === 'plain')?.id;
+export const plainAdapterOf = (chat) => models.find(({ id, adapter }) => id === modelOf(chat) && adapter === 'plain')?.id;
 
 // The name of the model, or a choice if there are several.
-export function modelChoice(settings, choose) {
+export function modelChoice(chat, choose) {
   if (!canChat()) return encoders.map(({ id }) => id).join(', ');
   if (form.elements.model.length < 2) return form.elements.model.options[0]?.text || '';
   const choice = form.elements.model.cloneNode(true);
-  choice.value = modelOf(settings);
+  choice.value = modelOf(chat);
   choice.setAttribute('aria-label', 'Model');
   choice.onchange = () => choose(choice.value);
   return choice;
 }
 
 // Opens the dialog; `accept` gets the new settings.
-export function editSettings(settings, accept) {
-  for (const field of fields) field.value = settings[field.name] ?? '';
-  form.elements.model.value = modelOf(settings);
+export function editSettings(chat, accept) {
+  for (const field of fields) field.value = chat.settings[field.name] ?? '';
+  form.elements.model.value = modelOf(chat);
   showDefaults();
   form.onsubmit = () => accept(Object.fromEntries(fields.filter((field) => field.value.trim()).map(
     (field) => [field.name, field.type === 'number' ? field.valueAsNumber : field.value])));
