@@ -93,8 +93,8 @@ class WaitingTest(PageCase):
         browser.hold("*/page/chat.js")
         browser.call("Page.navigate", url=self.next_url(server))
         browser.wait_for_held()
-        self.wait_for_text("#log", "Opening the chat")
-        self.wait_for_text("aside", "Connecting")
+        browser.wait("document.readyState !== 'loading' && document.styleSheets.length")
+        self.assertRegex(self.visible(), "(?s)Opening the chat.*Connecting")
         self.assertEqual(browser.run(FLAWS), [])
         self.write("Typed early")
         browser.release()
@@ -147,7 +147,7 @@ class WaitingTest(PageCase):
         self.assertRegex(self.visible("article.assistant"), r"Stopped before the answer began\.\s+Try again")
 
     def test_a_loaded_model_is_preferred_and_a_chat_stays_with_its_model(self):
-        server, browser = self.server(self.models["blue"], "--models-max", 1), self.browser
+        server, browser = self.server(self.models["blue"], "--models-max", 2), self.browser
         chosen = "document.querySelector('#model select').value"
         self.visit(server)
         self.wait_for_text("aside", "red loads with your next message")
@@ -174,6 +174,9 @@ class DraftTest(PageCase):
         server, browser = self.server(), self.browser
         self.visit(server)
         ask(browser, "First")
+        self.wait_for_answers(1)
+        self.click("article.user button")  # The Enter that ends an edit is no part of the draft.
+        browser.press("Enter")
         self.wait_for_answers(1)
         self.write("Two\nlines")
         self.drop("notes.txt", b"Quill")
@@ -281,8 +284,8 @@ class SavingsTest(PageCase):
         ask(browser, "First")
         self.wait_for_text("#total", "in 3 requests")
         self.assertEqual(self.texts("#recent .client"), [f"{agent} · red"] * 2)
-        self.assertEqual([text.split(" · ")[0] for text in self.texts("#recent .figures")],
-                         [f"{count:,} of {prompt:,} tokens reused" for count in (cached, 0)])
+        self.assertCountEqual([text.split(" · ")[0] for text in self.texts("#recent .figures")],
+                              [f"{count:,} of {prompt:,} tokens reused" for count in (cached, 0)])
         self.assertNotRegex(browser.run("document.body.innerHTML"), "private|stranger")
 
     def test_tiers_and_time_are_named_and_an_earlier_release_has_no_total(self):

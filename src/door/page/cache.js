@@ -288,7 +288,7 @@ let watched;  // The model whose counters the chart has.
 function noticeOf(model) {
   if (!model) return 'The model is being loaded.';
   if (view.reading() || view.stateOf(model) === 'loading') return `${model} is being loaded.`;
-  return `Ready. ${model} loads with ${canChat() ? 'your next message' : 'its next request'}.`;
+  return `${model} loads with ${canChat() ? 'your next message' : 'its next request'}.`;
 }
 
 async function refresh() {

@@ -163,10 +163,10 @@ function edit(element, index) {
     answerFrom(index + 1);
   };
   field.onkeydown = (event) => {
+    if (!isSubmit(event) && event.key !== 'Escape') return;
+    event.preventDefault();  // Enter would add a line to the draft, and Escape would stop a running answer.
     if (isSubmit(event)) submit();
-    if (event.key !== 'Escape') return;
-    event.preventDefault();  // A running answer goes on.
-    close();
+    else close();
   };
   const accept = button('Send', submit);
   accept.className = 'primary';
@@ -290,7 +290,7 @@ function setText(value) {
 function restoreDraft() {
   const draft = recall('draft');
   const own = chats.find(({ id }) => id === draft?.chat);
-  if (!isBusy()) openChat(own ?? (draft?.text ? newChat(draft.settings) : chats.at(-1) ?? chat));
+  if (!isBusy()) openChat(own ?? (draft?.text.trim() ? newChat(draft.settings) : chats.at(-1) ?? chat));
   setText(joined(draft?.text, text.value));
 }
 

@@ -31,7 +31,7 @@ function showTotal(total) {
   const share = `${Math.floor(100 * tokensOf(total, 'cached') / total.prompt_tokens)} %`;
   $('switch').dataset.share = share;  // A phone shows the card only behind this button.
   $('total').replaceChildren(
-    make('h2', '', 'Your requests since the server started'),
+    make('h2', '', 'Your total since the start'),
     make('p', 'big', make('span', '', `${share} reused`), ' ',
          make('span', 'time', total.saved_ms ? `about ${duration(total.saved_ms)} saved` : '')),
     tokenBar(total),
