@@ -1,4 +1,4 @@
-// kvasir ps: shows the models of a running server or router, and the requests of one key.
+// kvasir ps: shows the models of a running server or router, and the requests and savings of one key.
 #include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -11,6 +11,7 @@
 #include "base/json.h"
 #include "cli/command.h"
 #include "cli/output.h"
+#include "door/savings.h"
 #include "io/terminal.h"
 #include "launch/endpoint.h"
 #include "wire/profile.h"
@@ -78,7 +79,7 @@ class PsCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"ps"}; }
   std::string description() const override {
-    return "Show a running server's models, and the progress of your requests";
+    return "Show a running server's models, your requests, and what the cache has saved";
   }
 
   void Register(Options& options) override {
@@ -113,14 +114,20 @@ class PsCommand : public Command {
     const Json models = EntriesOfList(model_list);
     const Json requests = EntriesOfList(*request_list);
     const Json missing = request_list->value("not_reached", Json::array());
+    const Json total = request_list->value("total", Json());  // Release 0.6.0 has none.
     if (json_) {
-      PrintOut("{}\n",
-               DumpJson({{"models", models}, {"requests", requests}, {"not_reached", missing}}));
+      PrintOut("{}\n", DumpJson({{"models", models},
+                                 {"requests", requests},
+                                 {"not_reached", missing},
+                                 {"total", total},
+                                 {"recent", request_list->value("recent", Json::array())}}));
       return OkStatus();
     }
     PrintPsRows(RowsOfModels(models));
     PrintOut("\n{}", requests.empty() ? "no running requests\n" : "");
     if (!requests.empty()) PrintPsRows(RowsOfRequests(requests));
+    if (const Savings savings = ReadSavings(total); savings.prompt_tokens > 0)
+      PrintOut("\nsince the start: {}\n", DescribeSavings(savings));
     for (const Json& name : missing)
       PrintError("warning: {} has not listed all requests\n", WithEscapedControls(DumpJson(name)));
     return OkStatus();

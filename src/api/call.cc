@@ -1,13 +1,41 @@
 #include "api/call.h"
 
 #include <algorithm>
+#include <chrono>
 #include <utility>
 
 #include "base/clock.h"
 #include "protocol/ollama/ollama.h"
 #include "wire/frames.h"
+#include "wire/identity.h"
 
 namespace kvasir {
+namespace {
+
+// Two kinds of prompts would only dilute the share of reuse: those of an encoder, which has no cache,
+// and those that have ended in the queue, before the cache was asked.
+bool CountsInSavings(const ApiCall& call, const RequestSummary& summary) {
+  if (summary.prompt_tokens == 0 || call.model->encoder != nullptr) return false;
+  return summary.end == RequestEnd::kFinished || summary.prefill_us > 0 ||
+         summary.cached_tokens > 0 || summary.generated_tokens > 0;
+}
+
+EndedRequest EndedRequestOf(const ApiCall& call, int status, const GenerationRecord& generation,
+                            const TokenCounts& tokens) {
+  const auto now = std::chrono::system_clock::now().time_since_epoch();
+  const std::string* agent = call.request().headers.Find("User-Agent");
+  return {.tenant = call.tenant,
+          .client = RouterClientOf(call.request()).id,
+          .id = call.request().request_id,
+          .ended_at_ms = static_cast<uint64_t>(now / std::chrono::milliseconds(1)),
+          .model = generation.model,
+          .path = call.route.path,
+          .user_agent = agent != nullptr ? *agent : "",
+          .status = status,
+          .savings = SavingsOf(generation, tokens)};
+}
+
+}  // namespace
 
 std::string_view ApiCall::body() const {
   const std::string_view all = request().body;
@@ -118,9 +146,11 @@ void ApiCall::Record(const RequestRecord& record, const TokenCounts& charge) con
   if (record.status != kHandedOver) {  // The server that ends an answer counts all of it.
     const TokenCounts usage = {summary.prompt_tokens, summary.cached_tokens,
                                summary.generated_tokens};
-    service.metrics().keys().Add(
-        key_name, record.status,
-        record.resumed_tokens > 0 ? charge.After(record.resumed_tokens) : usage);
+    const TokenCounts tokens =
+        record.resumed_tokens > 0 ? charge.After(record.resumed_tokens) : usage;
+    service.metrics().keys().Add(key_name, record.status, tokens);
+    if (record.generation.has_value() && CountsInSavings(*this, summary))
+      service.CountSavings(EndedRequestOf(*this, record.status, *record.generation, tokens));
   }
   // A parent's own questions have no id. It logs the request for which it asks them.
   const bool is_parents =

@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "engine/prompt_of_chat.h"
 #include "engine/request_engine.h"
+#include "engine/scheduler/step_cost.h"
 #include "engine/text_model.h"
 #include "kv/block_hash.h"
 #include "protocol/chat_request.h"
@@ -64,6 +65,7 @@ struct ServedModel {
   // The model's own context, if the KV memory is too small for a sequence of that length; else 0.
   uint32_t unlimited_context_tokens = 0;
   uint32_t block_tokens = 0;
+  StepCost::Options cost;                             // For the estimate of saved time.
   SamplingOptions sampling = UsualSampling();         // For what a request does not say.
   std::optional<uint32_t> max_tokens;                 // For requests that set no limit.
   bool is_limit_of_model = false;                     // As in SchemaContext.

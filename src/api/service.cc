@@ -112,6 +112,7 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
   PrometheusText more;
   metrics_.keys().AppendTo("kvasir_api_key", only_key, &more);
   abandoned_.AppendMetrics("kvasir_api", &more);
+  if (!options_.tell_parent) savings_.AppendMetrics("kvasir_api", &more);
   if (options_.parent_pass.empty()) responses_->numbers().AppendTo(&more);
   return metrics_.Render(options_.served_names.front(), engine, http_counters(), stores) +
          more.Take();
@@ -128,6 +129,10 @@ std::tm ApiService::LocalTime() const {
   std::tm local = {};
   ::localtime_r(&now, &local);
   return local;
+}
+
+void ApiService::CountSavings(const EndedRequest& request) {
+  options_.tell_parent ? options_.tell_parent(request) : savings_.Add(request);
 }
 
 void ApiService::Log(const RequestRecord& record) const {

@@ -28,6 +28,7 @@
 #include "door/abandoned_answers.h"
 #include "door/api_keys.h"
 #include "door/request_log.h"
+#include "door/savings.h"
 #include "http/server.h"
 #include "kv/block_hash.h"
 #include "protocol/error.h"
@@ -58,6 +59,8 @@ class ApiService {
     std::function<std::time_t()> wall_clock;           // Any thread.
     // For lines that are not the record of a request. Any thread.
     std::function<void(const std::string& line)> warn = [](const std::string&) {};
+    // If set, it gets the ended requests, and the service keeps no savings. Any thread.
+    std::function<void(const EndedRequest& request)> tell_parent;
     std::shared_ptr<ResponseShelf> responses;  // Null: in memory. The service closes it.
   };
   explicit ApiService(Options options);
@@ -84,6 +87,7 @@ class ApiService {
   ApiKeys& keys() { return keys_; }
   Handovers& handovers() { return handovers_; }
   RunningRequests& running() { return running_; }
+  const SavingsBook& savings() const { return savings_; }
   AbandonedAnswers& abandoned() { return abandoned_; }
   RecentChats& recent_chats() { return recent_chats_; }
   ResponseShelf& responses() { return *responses_; }
@@ -118,6 +122,7 @@ class ApiService {
   // time. Later calls return the same for the same moment, unless the wall clock was set.
   int64_t UnixTimeOf(TimeUs moment, TimeUs now);
 
+  void CountSavings(const EndedRequest& request);
   void Log(const RequestRecord& record) const;
   // Logs a request that the HTTP server answered itself. The HTTP server counts such requests.
   void LogRejection(const HttpRejection& rejection);
@@ -134,6 +139,7 @@ class ApiService {
   ApiMetrics metrics_;
   Handovers handovers_;
   RunningRequests running_;
+  SavingsBook savings_;
   const SteadyClock clock_;
   mutable AbandonedAnswers abandoned_{clock_};
   RecentChats recent_chats_;

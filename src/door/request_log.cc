@@ -69,6 +69,7 @@ Json ToJson(const RequestRecord& record) {
     json["host_tokens"] = g.summary.stored_tokens.host;
     json["disk_tokens"] = g.summary.stored_tokens.disk;
     json["remote_tokens"] = g.summary.stored_tokens.remote;
+    if (g.saved_us > 0) json["saved_ms"] = Milliseconds(g.saved_us);
     if (g.lost.has_value()) {
       json["lost_tokens"] = g.lost->tokens;
       json["lost_cause"] = WordsOf(g.lost->cause).name;
@@ -124,10 +125,10 @@ std::string_view TraceParentOf(const HttpHeaders& headers) {
   return has_ids ? text : std::string_view();
 }
 
-std::string ShortTokens(const TokenCounts& tokens) {
+std::string ShortTokens(const TokenCounts& tokens, const std::string& hit) {
   if (tokens.prompt == 0) return "";
   std::string text = ", " + Counted(tokens.prompt, "prompt token");
-  if (tokens.cached > 0) text += fmt::format(" ({} cached)", tokens.cached);
+  if (tokens.cached > 0) text += fmt::format(" ({})", hit);
   if (tokens.generated > 0) text += fmt::format(", {} generated", tokens.generated);
   return text;
 }
@@ -135,7 +136,9 @@ std::string ShortTokens(const TokenCounts& tokens) {
 std::string ShortGeneration(const GenerationRecord& generation, uint64_t resumed_tokens) {
   const RequestSummary& summary = generation.summary;
   std::string text = ", " + generation.model.substr(0, kMaxPathBytes);
-  text += ShortTokens({summary.prompt_tokens, summary.cached_tokens, summary.generated_tokens});
+  const TokenCounts tokens = {summary.prompt_tokens, summary.cached_tokens,
+                              summary.generated_tokens};
+  text += ShortTokens(tokens, DescribeCacheHit(SavingsOf(generation, tokens)));
   const uint64_t untimed = resumed_tokens + generation.choices;  // Prefill gives each choice one.
   if (summary.generated_tokens > untimed && summary.decode_us > 0) {
     const auto decoded = static_cast<double>(summary.generated_tokens - untimed);
@@ -169,6 +172,21 @@ RequestRecord RecordOfRejection(const HttpRejection& rejection) {
   return record;
 }
 
+Savings SavingsOf(const GenerationRecord& generation, const TokenCounts& tokens) {
+  const StoredTokens& stored = generation.summary.stored_tokens;
+  // A continued answer may have loaded more than its first attempt had found.
+  const uint64_t host = std::min(stored.host, tokens.cached);
+  const uint64_t disk = std::min(stored.disk, tokens.cached - host);
+  return {.requests = 1,
+          .prompt_tokens = tokens.prompt,
+          .cached_tokens = tokens.cached,
+          .host_tokens = host,
+          .disk_tokens = disk,
+          .remote_tokens = std::min(stored.remote, tokens.cached - host - disk),
+          .generated_tokens = tokens.generated,
+          .saved_ms = static_cast<uint64_t>(generation.saved_us + 500) / 1000};
+}
+
 std::string FormatRecord(const RequestRecord& record, bool json) {
   const Json fields = ToJson(record);
   if (json) return DumpJson(fields);
@@ -195,8 +213,10 @@ std::string FormatShortRecord(const RequestRecord& record) {
               ? fmt::format(" {} in {:.0f} ms", record.status, record.total_ms)
               : fmt::format(" {} in {:.1f} s", record.status, record.total_ms / 1000);
   if (!record.key.empty()) line += ", key " + record.key;
-  if (record.relay.has_value())
-    line += ", " + record.relay->server + ShortTokens(record.relay->tokens);
+  if (const std::optional<RelayRecord>& relay = record.relay) {
+    line += ", " + relay->server +
+            ShortTokens(relay->tokens, fmt::format("{} cached", relay->tokens.cached));
+  }
   if (record.generation.has_value())
     line += ShortGeneration(*record.generation, record.resumed_tokens);
   if (record.resumed_tokens > 0) line += fmt::format(", {} resumed", record.resumed_tokens);

@@ -13,6 +13,7 @@
 
 #include "base/mutex.h"
 #include "door/key_counts.h"
+#include "door/savings.h"
 #include "http/server.h"
 #include "kv/block_hash.h"
 #include "protocol/ignored_field.h"
@@ -34,6 +35,7 @@ struct GenerationRecord {
   uint32_t choices = 0;
   int32_t priority = 0;
   RequestSummary summary;  // Over all prompts: counts are sums, times are maxima.
+  TimeUs saved_us = 0;     // The estimated prefill time of the cached tokens.
   std::optional<ReuseLoss> lost;
   std::string finish;                 // The choices' reasons: "stop", "length,stop".
   std::string prompt;                 // Only when prompts are logged.
@@ -66,6 +68,9 @@ struct RequestRecord {
 // The record of a request that ends now.
 RequestRecord BeginRecord(const HttpRequest& request, int status);
 RequestRecord RecordOfRejection(const HttpRejection& rejection);
+
+// The counts of one request that is charged with `tokens`. Its tiers are limited to the cached ones.
+Savings SavingsOf(const GenerationRecord& generation, const TokenCounts& tokens);
 
 // One line without its line break. Values that need it are quoted, line breaks escaped.
 std::string FormatRecord(const RequestRecord& record, bool json);

@@ -9,6 +9,7 @@
 
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "door/savings.h"
 #include "wire/fields.h"
 #include "wire/identity.h"
 
@@ -21,11 +22,18 @@ struct ListSource {
   HttpHeaders identity;
 };
 
+Json EmptyRequestList() {
+  return {{"object", "list"},
+          {"data", Json::array()},
+          {"not_reached", Json::array()},
+          {"total", SavingsJson({})},
+          {"recent", Json::array()}};
+}
+
 // Each entry gets the name of its source as the member `label`.
 void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, const char* label,
-                      const Json& own_entries, const std::shared_ptr<HttpExchange>& exchange) {
-  const auto joined = std::make_shared<Json>(
-      Json{{"object", "list"}, {"data", own_entries}, {"not_reached", Json::array()}});
+                      const Json& own_list, const std::shared_ptr<HttpExchange>& exchange) {
+  const auto joined = std::make_shared<Json>(own_list);
   const auto awaited = std::make_shared<size_t>(sources.size() + 1);
   const auto count_down = [=] {
     if (--*awaited == 0) exchange->Reply(200, "application/json", DumpJson(*joined));
@@ -42,6 +50,7 @@ void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, cons
         entry[label] = name;
         (*joined)["data"].push_back(std::move(entry));
       }
+      JoinSavings(list, label, name, joined.get());
       count_down();
     };
     fleet.Ask(source.engine, {"GET", "/v1/requests", source.identity, ""},
@@ -67,7 +76,7 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& engines,
       identity.Add(kClientField, FormatRouterClient(key, ""));
     sources.push_back({engine, fleet.url(engine), identity});
   }
-  JoinRequestLists(fleet, sources, "server", Json::array(), exchange);
+  JoinRequestLists(fleet, sources, "server", EmptyRequestList(), exchange);
 }
 
 void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,
@@ -79,8 +88,11 @@ void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,
     if (host.is_ready(engine))
       sources.push_back({engine, host.name(engine), keys.IdentityOf(request, key)});
   }
-  const uint64_t client = std::hash<std::string>()(RouterClientOf(request).id);
-  JoinRequestLists(host.fleet(), sources, "model", host.Waiting(key.value_or(0), client), exchange);
+  const std::string client = RouterClientOf(request).id;
+  Json own_list = EmptyRequestList();
+  own_list["data"] = host.Waiting(key.value_or(0), std::hash<std::string>()(client));
+  host.CurrentSavings().Show(key.value_or(0), client, &own_list);  // Children keep none.
+  JoinRequestLists(host.fleet(), sources, "model", own_list, exchange);
 }
 
 }  // namespace kvasir

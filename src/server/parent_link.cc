@@ -76,6 +76,10 @@ void ParentLink::SayReady(const MemoryPlan& plan) const {
   SendToParent(fmt::format("ready {}", std::min(plan.total_bytes(), memory_bytes)));
 }
 
+void ParentLink::SayEnded(const EndedRequest& request) {
+  SendToParent("ended " + FormatEndedRequest(request));
+}
+
 void ParentLink::SayMissed(const std::string& place) { SendToParent("missed " + place); }
 
 void ParentLink::SayError(const Status& status) {

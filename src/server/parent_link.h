@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "door/savings.h"
 #include "engine/memory_plan.h"
 #include "server/server_config.h"
 #include "store/kv_erasure.h"
@@ -41,6 +42,8 @@ struct ParentLink {
   // Waits until the parent has made room. Fails if the model would not fit even alone.
   Status Reserve(const MemoryPlan& plan) const;
   void SayReady(const MemoryPlan& plan) const;
+  // Waits if the parent is behind with reading, so that no request is left out of its totals.
+  static void SayEnded(const EndedRequest& request);
   static void SayMissed(const std::string& place);
   static void SayError(const Status& status);
 };

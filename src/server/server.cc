@@ -89,7 +89,10 @@ Status Server::Listen(const ClientAccess& access) {
   }
   ShareOneHeap();
   BlockSignals();
-  if (parent_ != nullptr) api.parent_pass = parent_->pass;
+  if (parent_ != nullptr) {
+    api.parent_pass = parent_->pass;
+    api.tell_parent = &ParentLink::SayEnded;
+  }
   if (parent_ != nullptr && parent_->shelf_port != 0) {
     api.responses =
         std::make_shared<ResponseShelf>(LinkToShelf(parent_->shelf_port, parent_->pass));
@@ -219,6 +222,7 @@ Status Server::ServeDecoder(ServedModel* served) {
   }
   KV_RETURN_IF_ERROR(SetRequestDefaults(config_, text.sampling(), served));
   served->block_tokens = model.kv().layout().block_tokens;
+  served->cost = model.cost();
   if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>(*served);
   served->next_turns = next_turns_.get();
   return OkStatus();

@@ -11,6 +11,7 @@
 #include "api/cache/next_turns.h"
 #include "api/cache/owned_roots.h"
 #include "api/cache/unsaved_places.h"
+#include "api/generate/saved_time.h"
 #include "api/handlers.h"
 #include "base/counted.h"
 #include "text/utf8.h"
@@ -662,7 +663,10 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
   generation.omitted = parameters_.omitted;
   generation.lost = LossOf(total);
   if (generation.lost.has_value()) call_.service.metrics().ObserveLoss(*generation.lost);
+  const double macs_per_us = call_.model->any_engine().snapshot().macs_per_us;
   for (const Part& part : parts_) {
+    if (part.end.has_value())
+      generation.saved_us += EstimateSavedUs(call_.model->cost, macs_per_us, *part.end);
     for (const Choice& choice : part.choices) {
       ++generation.choices;
       if (choice.finish == FinishReason::kNone) continue;

@@ -92,9 +92,11 @@ void HandleMetrics(const ApiCall& call) {
 }
 
 void HandleRequests(const ApiCall& call) {
-  const Json entries = call.service.running().Entries(
-      call.tenant, RouterClientOf(call.request()).id, SteadyClock().Now());
-  call.Reply(DumpJson({{"object", "list"}, {"data", entries}, {"not_reached", Json::array()}}));
+  const std::string client = RouterClientOf(call.request()).id;
+  const Json entries = call.service.running().Entries(call.tenant, client, SteadyClock().Now());
+  Json list = {{"object", "list"}, {"data", entries}, {"not_reached", Json::array()}};
+  call.service.savings().Show(call.tenant, client, &list);
+  call.Reply(DumpJson(list));
 }
 
 }  // namespace kvasir

@@ -329,20 +329,27 @@ bool ModelHost::Drains(uint32_t engine, const Tickets& tickets) {
   return false;
 }
 
-void ModelHost::Hear(uint32_t engine) {
+void ModelHost::ReadMessages(uint32_t engine) {
   Model& model = models_[engine];
-  if (model.process == nullptr) return;
-  const std::optional<std::string> ending =
-      model.process->Ending();  // First, or its last words are lost.
   while (const std::optional<std::string> message = model.process->NextMessage()) {
     const std::string text = message->substr(message->find(' ') + 1);
-    if (message->starts_with("error ")) {
+    if (message->starts_with("ended ")) {
+      savings_.Add(ReadEndedRequest(text));
+    } else if (message->starts_with("error ")) {
       model.problem = text;
     } else if (model.state != State::kStopping) {
       model.bytes = std::strtoull(text.c_str(), nullptr, 10);
       SetState(engine, message->starts_with("needs ") ? State::kMeasured : State::kJoining);
     }
   }
+}
+
+void ModelHost::Hear(uint32_t engine) {
+  Model& model = models_[engine];
+  if (model.process == nullptr) return;
+  const std::optional<std::string> ending =
+      model.process->Ending();  // First, or its last words are lost.
+  ReadMessages(engine);
   if (!ending.has_value()) {
     const Fleet::Engine& known = fleet_.engine(engine);
     if (is_ready(engine) && known.traits.is_kvasir) model.shown = known.traits.models.front();
@@ -510,7 +517,15 @@ Json ModelHost::Waiting(uint32_t tenant, uint64_t client) {
   return entries;
 }
 
+const SavingsBook& ModelHost::CurrentSavings() {
+  for (uint32_t engine = 0; engine < models_.size(); ++engine) {
+    if (is_ready(engine)) ReadMessages(engine);
+  }
+  return savings_;
+}
+
 void ModelHost::AppendMetrics(PrometheusText* out) const {
+  savings_.AppendMetrics("kvasir_api", out);
   const auto for_models = [&](const char* metric, MetricType type, const char* help,
                               const std::function<uint64_t(uint32_t)>& value) {
     out->Begin(fmt::format("kvasir_model_{}", metric), type, help);

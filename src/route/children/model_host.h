@@ -20,6 +20,7 @@
 #include "base/growing_pause.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
+#include "door/savings.h"
 #include "protocol/error.h"
 #include "route/children/keep_times.h"
 #include "route/children/swap_plan.h"
@@ -135,6 +136,8 @@ class ModelHost {
   Json Entries(bool for_router, bool with_other_names = false) const;
   Json Stores(bool with_problems) const;           // For GET /health.
   Json Waiting(uint32_t tenant, uint64_t client);  // For GET /v1/requests.
+  // The savings with all models, including the requests that ready children have just reported.
+  const SavingsBook& CurrentSavings();
   void AppendMetrics(PrometheusText* out) const;
 
  private:
@@ -168,6 +171,7 @@ class ModelHost {
   bool Drains(uint32_t engine, const Tickets& tickets);
   std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
   void ReleaseIfGone(uint32_t engine);
+  void ReadMessages(uint32_t engine);
   void Hear(uint32_t engine);
   void Join(uint32_t engine);
   void Start(uint32_t engine);
@@ -188,6 +192,7 @@ class ModelHost {
   Aliases aliases_;
   Aliases refusals_;
   std::vector<std::weak_ptr<ModelTicket>> tickets_;  // The oldest first.
+  SavingsBook savings_;
   bool stops_all_ = false;
   std::atomic<bool> has_stopped_{false};
 };
