@@ -21,18 +21,34 @@ QUESTIONS = ("What is the default eviction policy? Answer in one sentence.",
 MAX_TOKENS = 64
 
 
-def ask(kvasir: str, model: str, question: str, folder: str) -> dict[str, Any]:
-    """Answers in a new process, and prints what that took. Kvasir's progress bar goes to the terminal."""
-    print(f"  Question: {question}", flush=True)
+def pull(kvasir: str, model: str) -> str:
+    """Returns the model's file. A run that names the file does not repeat the notices about the model's type."""
+    if Path(model).exists():
+        return model
+    done = subprocess.run([kvasir, "pull", model], stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
+        sys.exit(1)  # Kvasir has said why.
+    return done.stdout.rstrip("\n")
+
+
+def ask(kvasir: str, model: str, question: str, folder: str, is_repeat: bool) -> dict[str, Any]:
+    """Answers in a new process, and prints what that took.
+
+    Kvasir's notices and progress bar precede the question. A repeat has the same ones, and shows them only if it goes wrong.
+    """
     pages = [word for page in PAGES for word in ("--file", str(ROOT / page))]
     command = [kvasir, "run", model, *pages, f"Question: {question}", "--kv-disk", folder,
                "--temp", "0", "--max-tokens", str(MAX_TOKENS), "--json"]
     began = time.monotonic()
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, check=False)
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                          stderr=subprocess.PIPE if is_repeat else None, check=False)
     seconds = time.monotonic() - began
-    if done.returncode != 0:
+    reply: dict[str, Any] = json.loads(done.stdout) if done.returncode == 0 else {}
+    if is_repeat and not reply.get("cached_tokens"):
+        print(done.stderr.decode(errors="replace"), end="", file=sys.stderr)
+    if not reply:
         sys.exit(1)  # Kvasir has said why.
-    reply: dict[str, Any] = json.loads(done.stdout)
+    print(f"  Question: {question}")
     print(f"  Answer:   {' '.join(reply['text'].split())}")
     print(f"  {reply['cached_tokens']:,} of {reply['prompt_tokens']:,} prompt tokens reused; "
           f"{reply['timings']['prompt_ms'] / 1000:.2f} s to the first token; {seconds:.1f} s for the whole process\n", flush=True)
@@ -40,15 +56,12 @@ def ask(kvasir: str, model: str, question: str, folder: str) -> dict[str, Any]:
 
 
 def main(kvasir: str, model: str) -> None:
-    # Downloading and quantizing are no part of the times.
-    pull = [kvasir, "pull", model]
-    if not Path(model).exists() and subprocess.run(pull, stdout=subprocess.DEVNULL, check=False).returncode != 0:
-        sys.exit(1)
+    path = pull(kvasir, model)  # Downloading and quantizing are no part of the times.
     with tempfile.TemporaryDirectory(prefix="kvasir-first-run-") as folder:
-        print(f"\n1. {model} reads {', '.join(PAGES)}, with an empty cache.")
-        first = ask(kvasir, model, QUESTIONS[0], folder)
-        print("2. That process has ended. A new one gets the same text, and another question.")
-        second = ask(kvasir, model, QUESTIONS[1], folder)
+        print(f"\n1. {model} reads {', '.join(PAGES)}, with an empty cache.", flush=True)
+        first = ask(kvasir, path, QUESTIONS[0], folder, is_repeat=False)
+        print("2. That process has ended. A new one gets the same text, and another question.", flush=True)
+        second = ask(kvasir, path, QUESTIONS[1], folder, is_repeat=True)
     if second["cached_tokens"] == 0:
         sys.exit(f"Nothing was reused. Is there room for KV in {tempfile.gettempdir()}?")
     ratio = first["timings"]["prompt_ms"] / second["timings"]["prompt_ms"]

@@ -580,14 +580,9 @@ Status CheckRequired(CLI::App& app, const std::string& name) {
   return OkStatus();
 }
 
-// `serve --all` and `serve --ollama` need no MODEL.
-void WaiveModel(CLI::App& app, const Args& args) {
-  const auto is_all = [](const std::string& arg) {
-    const std::string name = arg.substr(0, arg.find('='));
-    return name == "--all" || name == "--ollama";
-  };
-  if (app.get_name() == "serve" && std::any_of(args.begin(), args.end(), is_all))
-    app.get_option("--model")->required(false);
+// `serve --all` and `serve --ollama` need no MODEL, so the command itself says when it is missing.
+void WaiveModel(CLI::App& app) {
+  if (app.get_name() == "serve") app.get_option("--model")->required(false);
 }
 
 // Removes -- and the arguments after it, and returns those.
@@ -619,9 +614,9 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
                           SettingsAsArguments(tree, *located, args, &sections));
       all.insert(all.begin() + static_cast<ptrdiff_t>(located->options_at), settings.begin(),
                  settings.end());
+      WaiveModel(tree.app(located->command));
     }
     WarnOfRepeats(tree, tree.app(located->command), args);
-    WaiveModel(tree.app(located->command), all);
   }
   std::reverse(all.begin(), all.end());  // CLI11 takes a stack.
   try {
