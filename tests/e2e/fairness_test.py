@@ -8,9 +8,10 @@ import shutil
 import tempfile
 import unittest
 
-from cli_harness import ProgramTest, small_model, wait_until
+from cli_harness import HOME, ProgramTest, clean_environment, small_model, wait_until
+from ports import free_port
 from server_harness import Server, Stream
-from slow_answers_test import CHAT_PATH, ENDLESS, LONG, Setup, SlowCase, bearer, in_time
+from slow_answers_test import CHAT_PATH, ENDLESS, GENERATED, LONG, REPLIES, Setup, SlowCase, TooLate, bearer, in_time
 
 SHORT = {**LONG, "max_tokens": 4}
 LOOP = {**ENDLESS, "logit_bias": {str(ord("a")): 100}}
@@ -79,10 +80,11 @@ class KeysTest(FairCase):
     def test_a_long_request_delays_a_models_new_version_but_not_another_key(self):
         file = pathlib.Path(shutil.copy(self.plain, self.file("tiny.gguf")))
         server = self.enterContext(Server("--all", "--models-dir", file.parent, "--threads", 1, "--ctx", 60000, "--kv-memory", "32M",
-                                          "--kv-disk", "off", *self.KEYS))
+                                          "--kv-disk", "off", *self.KEYS, env=clean_environment(HF_HUB_CACHE=HOME.name)))
         setup = Setup(server)
-        with setup.send(CHAT_PATH, ENDLESS):
-            wait_until(lambda: setup.total("kvasir_engine_running_sequences") == 1, "the long request")
+        # The parent may take eleven seconds to give up on the request, and a fast machine needs little more for one choice.
+        with setup.send(CHAT_PATH, {**ENDLESS, "n": 4}):
+            wait_until(lambda: setup.total("kvasir_engine_running_sequences") == 4, "the long request")
             pathlib.Path(shutil.copy(self.plain, file.with_suffix(".new"))).rename(file)
             wait_until(lambda: server.post(CHAT_PATH, SHORT, bearer("bob")) and "tiny keeps its old version" in server.log_text(),
                        "an answer beside the long request")
@@ -128,7 +130,9 @@ class RetriesTest(FairCase):
         for name, setup in itertools.islice(self.setups(context=60000), 1, None):
             with setup.send(CHAT_PATH, LOOP):
                 wait_until(lambda setup=setup: Setup(setup.front).total("kvasir_route_answer_tokens_total") > 100, "the loop")
-            wait_until(lambda setup=setup: setup.total("kvasir_api_abandoned_answers") == 1, "the end of the attempt")
+            # The answer is kept before the engine's step ends, and the attempt is counted after it.
+            wait_until(lambda setup=setup: setup.total(REPLIES, '"499"') == 1, "the end of the attempt")
+            self.assertEqual(setup.total("kvasir_api_abandoned_answers"), 1, name)
             self.assertFalse(self.resumes(setup, LOOP), name)
 
     def test_a_retry_pays_for_the_kv_that_it_computes_again(self):
@@ -139,7 +143,10 @@ class RetriesTest(FairCase):
 
             prefix = "kvasir_api_key" if setup.front is setup.workers[0] else "kvasir_route_key"
             body = {**LONG, "seed": 1, "max_tokens": 1500, "cache_salt": salt}
+            start = setup.total(GENERATED)
             setup.abandon(CHAT_PATH, body)
+            if setup.total(GENERATED) - start == body["max_tokens"]:
+                raise TooLate  # The retry would need no KV.
             for other in "abcdef" * evicts:
                 setup.front.post("/v1/completions", {"prompt": other * 2000, "max_tokens": 1, "cache_salt": salt}, bearer("bob"))
             before, recomputed = charged(), setup.total("kvasir_engine_recomputed_tokens_total")
@@ -157,18 +164,22 @@ class RetriesTest(FairCase):
                 in_time(lambda salt, setup=setup, evicts=evicts: trial(setup, evicts, salt))
 
     def test_after_a_restart_only_an_answer_that_is_known_to_be_uncleared_resumes(self):
-        def start(disk, models, port=0):
+        def start(disk, models, port):
             return self.enterContext(Server(*models, "--threads", 1, "--ctx", 60000, "--kv-memory", "32M", "--kv-disk", disk, port=port))
 
         tiny = self.file("tiny.gguf")
         tiny.symlink_to(self.plain)
+        bodies, cases = [{**ENDLESS, "seed": 1, "cache_salt": salt} for salt in ("cleared", "kept")], []
         for disk, models, wanted in ((self.file("kv"), [tiny], [False, True]), (self.file("kv"), [tiny, self.recurrent], [False, True]),
                                      ("off", [tiny], [False, False])):
-            server = start(disk, models)
-            setup = self.routed([server])
-            bodies = [{**ENDLESS, "seed": 1, "cache_salt": salt} for salt in ("cleared", "kept")]
+            setup = self.routed([start(disk, models, free_port())])
             for body in bodies:
                 setup.abandon(CHAT_PATH, body)
+            cases.append((setup, disk, models, wanted))
+        # A server dates an answer by the age that the router sends, so too late by the retry's travel time.
+        # That is why no clear follows its answer at once.
+        for setup, disk, models, wanted in cases:
+            (server,) = setup.workers
             server.post("/v1/kv/clear", {"cache_salt": "cleared"})
             server.terminate()
             server.process.wait()

@@ -10,6 +10,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import tempfile
@@ -47,6 +48,16 @@ def bearer(key):
     return {"Authorization": f"Bearer {key}"}
 
 
+def metrics_of(server):
+    """The whole text. A parent leaves out a loaded model that is silent for two seconds."""
+    def whole():
+        text = server.request("GET", "/metrics", None, bearer("ann"))[2]
+        loaded = re.findall(r"(?m)^kvasir_model_loaded(\{.*\}) 1$", text)
+        return all(f"kvasir_engine_steps_total{label} " in text for label in loaded) and text
+
+    return wait_until(whole, "the metrics of every loaded model")
+
+
 class TooLate(Exception):
     """The answer was complete before its cut, so the trial says nothing."""
 
@@ -58,7 +69,7 @@ class Setup:
         self.front, self.workers = front, workers or [front]
 
     def total(self, name, *labels, any_of=("",)):
-        lines = (line for worker in self.workers for line in worker.request("GET", "/metrics", None, bearer("ann"))[2].splitlines())
+        lines = (line for worker in self.workers for line in metrics_of(worker).splitlines())
         return sum(float(line.split()[-1]) for line in lines if line.startswith(name)
                    and all(label in line for label in labels) and any(label in line for label in any_of))
 
@@ -81,10 +92,10 @@ class Setup:
 
         start, ended, left = self.total(metric), ends(), self.total(REPLIES, route, '"499"')
         front = Setup(self.front)
-        relays = metric == GENERATED and (self.workers[0] is not self.front or children_of(self.front))
+        relays = metric == GENERATED and RELAYED in metrics_of(self.front)
         seen = front.total(RELAYED)
         with self.send(path, body, key):
-            # A busy router may lag behind its server, and can keep only what it has read.
+            # A router or parent may lag behind its server, and can keep only what it has read.
             while (self.total(metric) < start + 40 or (relays and front.total(RELAYED) == seen)) and ends() == ended:
                 time.sleep(0.005)
         wait_until(lambda: ends() > ended, "the end of the attempt")
