@@ -157,9 +157,9 @@ class PressureTest(unittest.TestCase):
             status, _, reply = server.request("POST", "/v1/completions", {
                 "prompt": f"{i} is a number", "max_tokens": 8, "temperature": 0})
             return status, reply
-        with Server(slim_model(), "--kv-memory", "128M", "--max-queue", "64", "--max-batch", "16") as server, \
+        with Server(slim_model(), "--kv-memory", "600M", "--max-queue", "64", "--max-batch", "16") as server, \
                 concurrent.futures.ThreadPoolExecutor(200) as pool:
-            # These choices fill the batch until the queue overflows.
+            # These choices fill the batch until the queue overflows. They fit to their ends, so none takes a place in the queue.
             with Stream(server, "/v1/completions", {"prompt": "x", "n": 16, "max_tokens": 8000, "ignore_eos": True,
                                                     "stream": False}):
                 wait_until(lambda: server.metrics()["kvasir_engine_running_sequences"] == 16, "a full batch")
