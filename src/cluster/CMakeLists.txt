@@ -26,6 +26,12 @@ target_link_libraries(kvasir_protocols PUBLIC ${GRPC_LIBRARIES})
 kvasir_module(cluster DEPS base io kv store LIBS kvasir_protocols
   RELEASE_ONLY MapAgreementTest.ProcessesInAnyOrder*)
 kvasir_optimize(kvasir_cluster -Og)
+if(KVASIR_CONDA)  # Its Abseil and Protocol Buffers are built with NDEBUG, and their headers must agree with them.
+  foreach(target kvasir_protocols kvasir_cluster)
+    target_compile_options(${target} PRIVATE -DNDEBUG "SHELL:-include fmt/format.h")
+    set_target_properties(${target} PROPERTIES DISABLE_PRECOMPILE_HEADERS ON)
+  endforeach()
+endif()
 if(TARGET cluster_test AND KVASIR_SANITIZE MATCHES "thread")
   # thread_sanitizer_test.cc says why the program exports nothing else.
   file(CONFIGURE OUTPUT exports.map CONTENT "{ global: __tsan_default_options; local: *; };\n")
