@@ -116,6 +116,7 @@ class SavingsTest(FleetTest, ProgramTest):
         found = self.check(parent, "alpha", usages)
         self.assertEqual([entry["model"] for entry in found["recent"]], ["red", "blue", "red"])
         prompt, cached, _ = counts(found["total"])
+        self.assertGreater(cached, 0)
         self.assertEqual(found["total"]["disk_tokens"], cached)
         self.assertIn(f"{100 * cached // prompt} % of {prompt} prompt tokens reused, {cached} from disk", self.ps(parent.url, "alpha"))
         self.assertEqual(json.loads(self.ps(parent.url, "alpha", "--json"))["total"], found["total"])
