@@ -26,7 +26,6 @@ class Relay(http.server.BaseHTTPRequestHandler):
 
     def relay(self):
         proxy = self.server.proxy
-        proxy.connections.add(self.connection)
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         request = Request(kind_of(self.command, self.path, self.headers), self.path, self.headers)
         proxy.requests.append(request)
@@ -53,6 +52,11 @@ class Relay(http.server.BaseHTTPRequestHandler):
 
 class Listener(http.server.ThreadingHTTPServer):
     request_queue_size = 128
+
+    def process_request(self, connection, address):
+        """Runs on the accepting thread, so that stop() also closes a connection whose own thread has not begun."""
+        self.proxy.connections.add(connection)
+        super().process_request(connection, address)
 
     def handle_error(self, *_):
         """Servers are killed in the middle of their requests."""
