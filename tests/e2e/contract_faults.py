@@ -164,6 +164,8 @@ class Relay:
         if source is store:
             client.sendall(data)
             return True
+        if not self.passes(client, data):
+            return False
         with self.lock:
             trap = self.trap if self.trap and self.trap.catches(client, data) else None
             if trap:
@@ -176,6 +178,10 @@ class Relay:
             return False
         time.sleep(self.delay_s)
         store.sendall(data)
+        return True
+
+    def passes(self, client, data):
+        """False ends the connection, and the store does not get the client's data."""
         return True
 
     @staticmethod

@@ -14,8 +14,6 @@ import contextlib
 import itertools
 import os
 import pathlib
-import select
-import socket
 import time
 
 import contract_stores
@@ -74,17 +72,13 @@ class BlockTrap(Trap):
 class BlockRelay(Relay):
     cuts_writes = trickles = False
 
-    def forward(self, client, store):
-        if client in select.select([client, store], [], [])[0] and (self.cuts_writes or self.trickles):
-            data = client.recv(1 << 20, socket.MSG_PEEK)
-            if self.cuts_writes and BLOCK in data:
-                return False
-            if self.trickles and (b"SCAN" in data or b"KV.DROP" in data):
-                self.trickles = False
-                for byte in itertools.chain(b"+", itertools.repeat(ord("x"))):
-                    client.sendall(bytes([byte]))  # It fails once the server has hung up.
-                    time.sleep(0.5)
-        return super().forward(client, store)
+    def passes(self, client, data):
+        if self.trickles and (b"SCAN" in data or b"KV.DROP" in data):
+            self.trickles = False
+            for byte in itertools.chain(b"+", itertools.repeat(ord("x"))):
+                client.sendall(bytes([byte]))  # It fails once the server has hung up.
+                time.sleep(0.5)
+        return not (self.cuts_writes and BLOCK in data)
 
 
 class RespLink(Link):
