@@ -92,15 +92,16 @@ class BucketTest(ProgramTest):
 
     def prewarm(self, server, prompt, who="alice", **fields):
         def ends_in_time():
-            late = late_saves()
-            server.post("/v1/responses", body, as_client(who))
-            return late_saves() == late
-
-        def late_saves():
-            return re.search(r"^kvasir_store_late_saves_total .*", server.request("GET", "/metrics", headers=as_client(who))[2], re.M)[0]
+            return not any("still" in place["reason"] for place in server.post("/v1/responses", body, as_client(who)).get("not_saved", []))
 
         body = {"input": prompt, "prompt_cache_options": {"prewarm": True}, "store": False, **fields}
         wait_until(ends_in_time, "a prewarming within its deadline")
+
+    @staticmethod
+    def wait_until_found(server, prompt):
+        """A search omits a bucket that answers late."""
+        body = {"messages": image_folder.messages([prompt])}
+        wait_until(lambda: server.post("/v1/kv/find", body)["cached_tokens"]["remote"], "the listings")
 
     def stop(self, server):
         server.terminate()
@@ -160,6 +161,10 @@ class BucketTest(ProgramTest):
         self.assertLessEqual(counts.total(), 100)
 
     def test_a_lookup_costs_the_same_behind_few_and_many_chats(self):
+        def keep_page(_, forward):
+            pages.append(page := forward())
+            return page
+
         system, costs = text(3, 100), []
         for chats in (range(10), range(10, 100)):
             writer = self.serve()
@@ -167,7 +172,7 @@ class BucketTest(ProgramTest):
                 self.ask(writer, system + text(100 + chat, 40), judged=False)
             self.stop(writer)
             reader, pages = self.serve("--kv-remote-read-only"), []
-            self.proxy.rule = lambda _, forward, pages=pages: pages.append(forward()) or pages[-1]
+            self.proxy.rule = keep_page
             self.assertGreater(self.loaded(reader, system + text(105, 40)), 140)
             self.proxy.pass_all()
             costs.append([page.body.count(b"<Key>") for page in pages])
@@ -237,13 +242,14 @@ class BucketTest(ProgramTest):
         whole = {key: self.s3.get_object(Bucket=self.bucket, Key=key)["Body"].read() for key in self.packs()}
         longest = sorted(whole, key=lambda key: -len(whole[key]))
         server = self.serve()
-        server.post("/v1/kv/find", {"messages": image_folder.messages([prompt])})  # It remembers these listings.
+        self.wait_until_found(server, prompt)  # It remembers these listings.
         self.s3.put_object(Bucket=self.bucket, Key=longest[0], Body=whole[longest[0]][:len(whole[longest[0]]) // 2])
         self.s3.put_object(Bucket=self.bucket, Key=longest[1], Body=whole[longest[2]])
         self.s3.put_object(Bucket=self.bucket, Key=longest[3], Body=b"")
         self.s3.delete_object(Bucket=self.bucket, Key=longest[4])
         self.assertLess(self.loaded(server, prompt), 1500 - 3 * 256)
-        self.assertEqual(self.metric(server, "damaged_blocks_total"), 3)
+        # The reply does not wait for the downloads behind a damaged pack.
+        self.assertEqual(server.wait_for_metric('kvasir_store_damaged_blocks_total{store="remote"}', lambda count: count >= 3), 3)
         self.ask(server, prompt, judged=False)
         self.stop(server)
         self.assertGreater(self.loaded(self.serve(), prompt), 1490)

@@ -107,6 +107,10 @@ class Fleet(contextlib.ExitStack):
             member.must_report_failure = True
         return prompt
 
+    def save(self, member, who="ann", salt=""):
+        """Prewarms prompts until one is saved. A server gives up on a store that has paused for a second."""
+        return wait(lambda: (prompt := self.prewarm(member, who, salt)).is_saved and prompt, "a saved prompt")
+
     def clear(self, member, who="ann", salt=None):
         """Without a salt, it clears all. True if that was confirmed."""
         places = member.server.post("/v1/kv/clear", {"all_salts": True} if salt is None else {"cache_salt": salt}, key(who))["not_reached"]
@@ -135,12 +139,16 @@ class Fleet(contextlib.ExitStack):
                 assert member.server.request("GET", "/health")[2]["stores"][self.store.kind] != "ok", "rule 4: /health is silent"
 
     def check_store(self):
+        def tokens_of(prompt):
+            found = judge.post("/v1/kv/find", {"prompt": prompt.text, "cache_salt": prompt.salt}, key(prompt.who))
+            return found["cached_tokens"][self.store.kind]
+
         with self.serve(self.direct) as judge:
             for prompt in self.prompts:
-                found = judge.post("/v1/kv/find", {"prompt": prompt.text, "cache_salt": prompt.salt}, key(prompt.who))
-                tokens = found["cached_tokens"][self.store.kind]
-                assert not (prompt.is_erased and tokens), f"rule 1: cleared KV has returned: {prompt}"
-                assert not prompt.is_saved or tokens >= WHOLE_TOKENS, f"rule 6: prewarmed KV is missing: {prompt}"
+                assert not (prompt.is_erased and tokens_of(prompt)), f"rule 1: cleared KV has returned: {prompt}"
+                if prompt.is_saved:  # A search omits a store that answers late.
+                    tokens = wait(lambda prompt=prompt: tokens_of(prompt), f"rule 6: the prewarmed KV: {prompt}")
+                    assert tokens >= WHOLE_TOKENS, f"rule 6: prewarmed KV is missing: {prompt}"
 
     # Faults.
 

@@ -119,7 +119,7 @@ class KvContractTest(FleetTest):
 
     def test_rule_2_a_pending_clear_finishes_after_a_restart_and_for_a_sleeping_model(self):
         def case(fleet, a, b):
-            prompts = [fleet.prewarm(b, who, salt) for who in KEYS for salt in SALTS]
+            prompts = [fleet.save(b, who, salt) for who in KEYS for salt in SALTS]
             fleet.disturb(a, "cut")
             self.assertFalse(fleet.clear(a, "ann", "s"))
             fleet.restart(a, sleeps=True)
@@ -173,7 +173,7 @@ class KvContractTest(FleetTest):
     def test_rule_6_prewarming_names_the_store_that_lacks_its_kv(self):
         def case(fleet, a, _):
             fleet.disturb(a, "throttle")
-            wait(lambda: fleet.prewarm(a).is_saved, "a saved prompt")
+            fleet.save(a)
             fleet.disturb(a, "cut_writes")
             self.assertFalse(fleet.prewarm(a).is_saved)
         self.on_stores(case)

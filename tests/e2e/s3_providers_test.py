@@ -47,6 +47,10 @@ class BucketTest(FleetTest):
     def prewarm(self, server, prompt, **fields):
         wait_until(lambda: not self.not_saved(server, prompt, **fields), "a saved prompt")
 
+    def listed(self, server, prompt, **fields):
+        """The tokens of a prompt that the bucket has. A search omits a bucket that answers late."""
+        return wait_until(lambda: self.found(server, prompt, **fields)["remote"], "the listings")
+
     def load(self, prompt):
         """The tokens that a new server reuses, and the requests that this takes."""
         with self.serve("--kv-remote-read-only") as reader:
@@ -190,7 +194,7 @@ class BucketTest(FleetTest):
         self.assertNotIn("delete", self.front.take_counts())
         self.assertEqual(sum("/0-00-" in key and len(key.rsplit("-")[-1]) == 16 * 8 for key in self.bucket.packs()), 2)
         reader = self.serve("--kv-remote-read-only")
-        self.assertEqual([self.found(reader, prompt(end))["remote"] for end in ends], [(end + 40) // 16 * 16 for end in ends])
+        self.assertEqual([self.listed(reader, prompt(end)) for end in ends], [(end + 40) // 16 * 16 for end in ends])
 
     def test_a_clear_discards_a_merge_that_waits(self):
         server = self.serve()
@@ -218,7 +222,7 @@ class BucketTest(FleetTest):
             print(f"turn {turn}: {dict(counts := self.front.take_counts())}")
             self.assertLessEqual(counts.total(), 6)
         self.prewarm(server, text(11, 2000), cache_salt="cleared")
-        self.assertEqual(self.found(self.serve(), text(11, 2000), cache_salt="cleared")["remote"], 2000)
+        self.assertEqual(self.listed(self.serve(), text(11, 2000), cache_salt="cleared"), 2000)
 
     @unittest.skipUnless(PAUSE_S, "it waits for a minute, so only `./dev test s3` runs it")
     def test_a_pause_costs_no_listing_for_each_state_or_block_of_a_draft_head(self):
