@@ -34,9 +34,9 @@ class AllSaltsTest(FleetTest):
                 self.cached(server, story("c"), who, cache_salt=salt)
             wait_until(lambda: self.kept(server) == ALL, "the saved KV")
 
-    def left(self, store, *options, model="red"):
-        with self.started(store, *KEYS, *options, model=model) as server:
-            return self.kept(server)
+    def check_left(self, store, wanted, model="red"):
+        with self.started(store, *KEYS, model=model) as server:
+            self.check_finds(lambda: self.kept(server), wanted)
 
     @staticmethod
     def clear(server, who, **fields):
@@ -59,9 +59,10 @@ class AllSaltsTest(FleetTest):
                 with self.started(store, *KEYS, "--kv-type", "int8") as server:
                     self.assertEqual(self.clear(server, "alice", model="red"), [])
                     self.assertEqual(self.clear(self.router(server.url), "alice", model="another name"), [])
-                    self.assertEqual((self.left(store), self.left(store, model="blue")), (BOBS, ALL))
+                    self.check_left(store, BOBS)
+                    self.check_left(store, ALL, model="blue")
                     self.assertEqual(self.clear(server, "alice"), [])
-                self.assertEqual(self.left(store, model="blue"), BOBS)
+                self.check_left(store, BOBS, model="blue")
         self.assertEqual(len(redis.cli("keys", "*:owns-*").split()), 2 * 2 * 3)  # Bob's models, salts and owners.
 
     def test_kv_without_owners_is_erased_in_other_kv_types_and_otherwise_reported(self):
@@ -85,7 +86,7 @@ class AllSaltsTest(FleetTest):
                     self.assertEqual((place["address"], place["will_retry"]), (store[1], False))
                     self.assertIn("before 0.6.0", place["reason"])
                     self.assertEqual(self.clear(server, "bob"), [])
-                self.assertEqual(self.left(store), [False] * 4)
+                self.check_left(store, [False] * 4)
 
     def test_a_server_without_keys_erases_what_kvasir_run_has_saved(self):
         store = ("--kv-disk", f"{self.folder}/kv")

@@ -190,7 +190,7 @@ class KeysTest(FleetTest, ProgramTest):
                 self.cached(door, story("c"), "alice", cache_salt="three")
                 self.assertTrue(has_response(door, "alice", made))
                 wait_until(lambda: door.post("/v1/kv/clear", {"all_salts": True}, key("alice"))["not_reached"] == [], "the clear")
-                self.assertEqual(kept(door, place), [False] * 3 + [True] * 3, options)
+                self.check_finds(lambda place=place: kept(door, place), [False] * 3 + [True] * 3)
                 self.assertEqual(set(self.found(door, story("c"), "alice", cache_salt="three").values()), {0})
                 self.assertEqual([has_response(door, who, made) for who in made], [False, True])
 

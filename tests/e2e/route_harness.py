@@ -6,6 +6,7 @@ import sys
 import tempfile
 import unittest
 
+from cli_harness import wait_until
 from server_harness import Router, Server, words
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "tools"))
@@ -77,3 +78,12 @@ class FleetTest(unittest.TestCase):
     def found(server, prompt, who=None, **fields):
         """The tokens of a prompt that are kept, by place."""
         return server.post("/v1/kv/find", {"prompt": prompt, **fields}, key(who))["cached_tokens"]
+
+    def check_finds(self, search, wanted):
+        """search() says which prompts are found. It omits a store that answers late, so only a miss is tried again."""
+        def finds_all():
+            found = search()
+            self.assertEqual([has or wants for has, wants in zip(found, wanted, strict=True)], wanted)
+            return found == wanted
+
+        wait_until(finds_all, "the KV that is kept")
