@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <array>
 #include <numeric>
+#include <set>
+#include <string_view>
 #include <utility>
 
 #include "base/unix_time.h"
@@ -179,18 +181,25 @@ void S3Client::StartCalls(TimeUs now) {
       running, [](const auto& each) { return each.first.first == kClearLane; }));
   // One share is left for a client that comes later.
   const size_t share = std::max<size_t>(1, kLaneWidths[kClearLane] / (client_count + 1));
+  // A damaged pack is saved again under the same key, so that upload must follow its deletion.
+  // The deletions of clears are left out, because nothing is uploaded under their roots.
+  std::set<std::string_view> deleted_keys;
   for (Call& call : calls_) {
+    const S3Request& request = call.request;
+    if (request.kind == S3Kind::kDelete && !request.client.has_value()) {
+      deleted_keys.insert(request.key);
+    }
     if (call.attempt != nullptr || now < call.not_before) continue;
     call.not_before = 0;
-    const S3Lane lane = LaneOf(call.request);
-    size_t& count = running[{lane, call.request.client}];
+    if (request.kind == S3Kind::kPut && deleted_keys.contains(request.key)) continue;
+    const S3Lane lane = LaneOf(request);
+    size_t& count = running[{lane, request.client}];
     const bool is_full = count >= (lane == kClearLane ? share : kLaneWidths[lane]);
     if (!call.is_probe && (is_full || !outage_.ok())) continue;
     ++count;
     ++call.attempts;
-    ++totals_.requests[kS3KindNames[static_cast<size_t>(call.request.kind)]];
-    call.attempt =
-        std::make_unique<S3Attempt>(call.request, address_, credentials_.current(), loop_);
+    ++totals_.requests[kS3KindNames[static_cast<size_t>(request.kind)]];
+    call.attempt = std::make_unique<S3Attempt>(request, address_, credentials_.current(), loop_);
   }
 }
 

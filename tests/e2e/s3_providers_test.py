@@ -87,6 +87,25 @@ class BucketTest(FleetTest):
         self.assertNotIn("SlowDown", server.log_text())
         self.assertEqual(self.load(text(1, 256))[0], 256)
 
+    def test_a_throttled_deletion_of_a_damaged_pack_spares_its_replacement(self):
+        def throttle_deletion(request):
+            if request.kind != "delete":
+                return None
+            if refusals:
+                return refusals.pop()
+            reply = self.bucket.answer(request)
+            deleted.set()
+            return reply
+
+        refusals, deleted = [error(503, "SlowDown")] * 3, threading.Event()
+        self.prewarm(self.serve(), text(13, 65))
+        pack, = self.bucket.packs()
+        self.bucket.objects[pack] = b"damaged", time.time()
+        self.front.rule = throttle_deletion
+        self.prewarm(self.serve(), text(13, 65))
+        wait_until(deleted.is_set, "the deletion")
+        self.assertEqual(self.load(text(13, 64))[0], 64)
+
     def test_listings_with_empty_and_short_pages_are_followed(self):
         def empty_page(request):
             if request.kind == "list" and request.key and "continuation-token" not in request.query:
