@@ -2,7 +2,7 @@
 // vocabularies of real models. "First" is the first answer under a schema, "later" any after it.
 //
 //   grammar_bench MODEL.gguf...
-#include <fmt/core.h>
+#include <fmt/format.h>
 
 #include <algorithm>
 #include <chrono>

@@ -5,7 +5,7 @@
 //
 // It prints a line for each schema, and then totals. With a model, it also times the mask of each
 // token of the valid values, on a fresh grammar. Times are the thread's processor time.
-#include <fmt/core.h>
+#include <fmt/format.h>
 
 #include <algorithm>
 #include <ctime>

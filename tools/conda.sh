@@ -9,6 +9,7 @@ wanted=$(echo "# $folder" && cat "$ROOT/tools/conda_environment.yml")
 [[ $HOSTTYPE == x86_64 ]] || wanted=${wanted//linux-64/linux-$HOSTTYPE}
 is_complete() { [[ -f $folder/complete && $(<"$folder/complete") == "$wanted" ]]; }
 is_complete && exit
+[[ ! -s $folder/complete ]] || echo "dev: the checkout has moved, or its list of conda-forge's packages has changed" >&2
 
 # Once a shell has been set up for them, these names are functions, and the variables have the programs.
 installer=""
@@ -17,7 +18,7 @@ for name in micromamba mamba "${MAMBA_EXE:-}" conda "${CONDA_EXE:-}"; do
 done
 if [[ -z $installer ]]; then
   cat >&2 <<'END'
-dev: that needs micromamba, mamba or conda, and none of them is in PATH.
+dev: installing conda-forge's packages needs micromamba, mamba or conda, and none of them is in PATH.
   micromamba is one file, and needs no root. Your system may have it as a package or a module, and
   https://mamba.readthedocs.io/en/latest/installation/micromamba-installation.html has the download.
   If you have the compiler and the libraries from elsewhere, set KVASIR_NO_PACKAGES=1.
@@ -31,11 +32,12 @@ fi
 
 mkdir -p "$folder"
 exec 9>"$folder/lock"
-flock 9
+flock -n 9 || { echo "dev: waiting for another ./dev, which installs into build/conda" >&2 && flock 9; }
 is_complete && exit
-rm -rf "$folder/complete" "$folder/environment"
+[[ ! -f $folder/complete ]] || : >"$folder/complete"  # The checkout stays with conda-forge, also after a failure.
+rm -rf "$folder/environment"
 echo "$wanted" >"$folder/environment.yml"
-echo "dev: installing tools/conda_environment.yml into build/conda with ${installer##*/}; it downloads about 600 MB" >&2
+echo "dev: installing about 600 MB from conda-forge with ${installer##*/}; build/conda/install.log shows the progress" >&2
 # The unpacked packages stay: the environment has hard links to their files, and `./dev package` needs their licences.
 if ! CONDA_PKGS_DIRS=$folder/packages CONDA_ALWAYS_YES=true MAMBA_ALWAYS_YES=true "$installer" env create \
   --prefix "$folder/environment" --file "$folder/environment.yml" </dev/null >"$folder/install.log" 2>&1; then

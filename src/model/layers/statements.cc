@@ -1,9 +1,23 @@
 #include "model/layers/statements.h"
 
+#include <array>
+#include <cstdio>
+
 #include "base/check.h"
 #include "kernels/matmul/matmul.h"
 
 namespace kvasir {
+namespace {
+
+// Exact, whereas a decimal form could merge two configurations. It enters the names of KV blocks, so it
+// cannot come from fmt, whose releases print zero differently.
+std::string HexFloatText(double number) {
+  std::array<char, 32> text = {};
+  std::snprintf(text.data(), text.size(), "%a", number);
+  return text.data();
+}
+
+}  // namespace
 
 Status CheckWidth(std::string_view what, uint32_t width) {
   if (width % kActivationBlock == 0) return OkStatus();
@@ -39,15 +53,14 @@ void TensorList::Fused(uint32_t role, std::initializer_list<Rows> pieces, uint32
 }
 
 std::string ModelSetting::ExactText() const {
-  // {:a} prints a number exactly; a decimal form could merge two configurations.
   struct {
     std::string operator()(bool flag) const { return fmt::format("{}", flag); }
     std::string operator()(uint32_t count) const { return fmt::format("{}", count); }
-    std::string operator()(double number) const { return fmt::format("{:a}", number); }
+    std::string operator()(double number) const { return HexFloatText(number); }
     std::string operator()(const Choice& choice) const { return fmt::format("{}", choice.number); }
     std::string operator()(const std::vector<float>& numbers) const {
       std::string text;
-      for (const float number : numbers) text += fmt::format(" {:a}", number);
+      for (const float number : numbers) text += " " + HexFloatText(number);
       return text;
     }
   } print;

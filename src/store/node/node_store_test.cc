@@ -118,7 +118,12 @@ TEST(TombstonesTest, AFullWindowHasTheStatedSize) {
   const auto key = [](uint32_t number) {
     return NodeKey{NumberedName(1), DigestOf(std::as_bytes(std::span(&number, 1)))};
   };
-  const size_t heap_before = mallinfo2().uordblks;
+#if __GLIBC_PREREQ(2, 33)
+  const auto heap_bytes = [] { return mallinfo2().uordblks; };
+#else
+  const auto heap_bytes = [] { return size_t{static_cast<uint32_t>(mallinfo().uordblks)}; };
+#endif
+  const size_t heap_before = heap_bytes();
   {
     Tombstones tombstones(folder);
     for (uint32_t i = 0; i < kCount; ++i) {
@@ -127,7 +132,7 @@ TEST(TombstonesTest, AFullWindowHasTheStatedSize) {
         ASSERT_TRUE(tombstones.Save().ok());
       }
     }
-    EXPECT_LT(mallinfo2().uordblks - heap_before, size_t{30} << 20);
+    EXPECT_LT(heap_bytes() - heap_before, size_t{30} << 20);
   }
   EXPECT_LT(std::filesystem::file_size(folder + "/tombstones"), size_t{38} << 20);
   const Tombstones restarted(folder);

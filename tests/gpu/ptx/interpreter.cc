@@ -1,5 +1,7 @@
 #include "tests/gpu/ptx/interpreter.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <array>
 #include <bit>

@@ -1,5 +1,7 @@
 #include "tests/gpu/ptx/module.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <charconv>
 #include <span>
