@@ -38,7 +38,9 @@ function(kvasir_install_libraries)
     file(REAL_PATH ${path} real)
     file(INSTALL ${real} DESTINATION "${CMAKE_INSTALL_PREFIX}/lib/kvasir" RENAME ${name})
   endforeach()
-  if(KVASIR_CONDA)  # Its compiler adds the environment's folder, which on another machine may be anybody's.
+  if(KVASIR_CONDA)  # Nothing may point to the environment's folder, which on another machine may be anybody's.
+    execute_process(COMMAND "${CMAKE_CURRENT_FUNCTION_LIST_DIR}/../tools/conda_relocate.py" "${KVASIR_CONDA}"
+      "$ENV{DESTDIR}${CMAKE_INSTALL_PREFIX}/lib/kvasir" COMMAND_ERROR_IS_FATAL ANY)
     file(RPATH_SET FILE "$ENV{DESTDIR}${CMAKE_INSTALL_PREFIX}/bin/kvasir" NEW_RPATH "$ORIGIN/../lib/kvasir")
   endif()
 endfunction()

@@ -39,12 +39,13 @@ rm -rf "$folder/environment"
 echo "$wanted" >"$folder/environment.yml"
 echo "dev: installing about 600 MB from conda-forge with ${installer##*/}; build/conda/install.log shows the progress" >&2
 # The unpacked packages stay: the environment has hard links to their files, and `./dev package` needs their licences.
-if ! CONDA_PKGS_DIRS=$folder/packages CONDA_ALWAYS_YES=true MAMBA_ALWAYS_YES=true "$installer" env create \
+export CONDA_PKGS_DIRS=$folder/packages CONDA_CHANNELS=conda-forge CONDA_ALWAYS_YES=true MAMBA_ALWAYS_YES=true
+if ! "$installer" env create \
   --prefix "$folder/environment" --file "$folder/environment.yml" </dev/null >"$folder/install.log" 2>&1; then
   tail -n 30 "$folder/install.log" >&2
   echo "dev: ${installer##*/} failed; build/conda/install.log has all that it said. Repeat the command to try again" >&2
   exit 1
 fi
 rm -rf "$folder/packages/cache"
-find "$folder/packages" -maxdepth 5 -type f \( -name '*.conda' -o -name '*.tar.bz2' \) -delete
+rm -f "$folder"/packages/{,*/*/*/*/}*.{conda,tar.bz2}
 echo "$wanted" >"$folder/complete"

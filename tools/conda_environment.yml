@@ -2,7 +2,6 @@
 # build, library, models, test, package, bench, redis and etcd of debian_packages.txt, and for most of network.
 channels:
   - conda-forge
-  - nodefaults
 dependencies:
   - gxx=16
   - sysroot_linux-64=2.28  # The oldest glibc on which the program runs. On Arm, `./dev` takes linux-aarch64.
@@ -21,7 +20,7 @@ dependencies:
   - libabseil
   - fmt
   - nlohmann_json
-  - cli11
+  - cli11=2.3  # Later releases lay out the help differently, and drop empty values.
   - pcre2
   - libutf8proc
   - libedit

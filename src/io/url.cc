@@ -105,6 +105,9 @@ StatusOr<Url> ParseHttpUrl(std::string_view text) {
   if (text.starts_with("hf:")) {
     KV_ASSIGN_OR_RETURN(address, HuggingFaceUrl(text));
   }
+  // Some releases of libcurl refuse these, and others encode them.
+  if (address.find_first_of("\r\n") != std::string::npos)
+    return InvalidArgument("{}: a URL cannot have a line break", Censored(text));
   const std::unique_ptr<CURLU, void (*)(CURLU*)> parsed(curl_url(), &curl_url_cleanup);
   const CURLUcode code =
       curl_url_set(parsed.get(), CURLUPART_URL, address.c_str(),

@@ -21,7 +21,8 @@ from harness import block_files  # noqa: E402
 from package_harness import ENVIRONMENT, SERVE, InstalledServer, PackageTest, bare_system, inside, output_of  # noqa: E402
 from plain_environment import USERS_ENVIRONMENT  # noqa: E402
 
-HOME = "/home/user"
+NAME = "user"
+HOME = f"/home/{NAME}"  # In the bare system.
 CHECKOUT = f"{HOME}/kvasir"
 USER = "61234"
 CCACHE = os.path.expanduser("~/.cache/kvasir/conda-ccache")
@@ -34,7 +35,7 @@ class RootlessTest(PackageTest):
     def setUpClass(cls):
         cls.root = cls.enterClassContext(tempfile.TemporaryDirectory())
         output_of("cp", "-a", f"{bare_system()}/.", cls.root)
-        output_of("chroot", cls.root, "/usr/sbin/useradd", "--create-home", "--uid", USER, "user")
+        output_of("chroot", cls.root, "/usr/sbin/useradd", "--create-home", "--uid", USER, NAME)
         output_of("cp", "-L", "--parents", "/etc/resolv.conf", "/etc/hosts", "/etc/ssl/certs/ca-certificates.crt", cls.root)
         output_of("git", "clone", "--no-hardlinks", ROOT, cls.root + CHECKOUT)
         shutil.copytree(MODELS, f"{cls.root}{HOME}/.cache/kvasir/models")
@@ -87,9 +88,11 @@ class RootlessTest(PackageTest):
     def test_the_tarball_serves_under_the_old_loader(self):
         self.assertIn("version 2.28", output_of(*inside(self.old), "/lib64/libc.so.6"))
         self.write_model(f"{self.old}/model.gguf")
-        self.serves_and_remembers([*self.unpacked, *SERVE, "/model.gguf"], HOME="/user")
+        self.serves_and_remembers([*self.unpacked, *SERVE, "/model.gguf"], HOME="/other")
         self.serves_an_adapter(self.unpacked, "/adapter", self.old)
         self.assertRegex(output_of("readelf", "-d", f"{self.old}/kvasir/bin/kvasir"), r"rpath: \[\$ORIGIN/\.\./lib/kvasir\]")
+        for path in glob.glob(f"{self.old}/kvasir/lib/kvasir/*") + [f"{self.old}/kvasir/bin/kvasir"]:
+            self.assertFalse(f"{CHECKOUT}/build/conda".encode() in pathlib.Path(path).read_bytes(), path)
         for name in ("libcurl", "libstdcxx", "openssl", "nlohmann_json", "katex", "LIBRARIES", "PROGRAM"):
             self.assertGreater(os.path.getsize(f"{self.old}/kvasir/share/doc/kvasir/licenses/{name}.txt"), 500, name)
 

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import time
 
-from cli_harness import need_program
+from cli_harness import need_debians_libraries, need_program
 
 TIMEOUT_S = 120
 

@@ -102,6 +102,11 @@ def need_program(name):
     raise unittest.SkipTest(f"{name} is not installed")
 
 
+def need_debians_libraries():
+    if "/build/conda/" in subprocess.check_output(["ldd", BINARY], text=True):
+        raise unittest.SkipTest("it needs a build with Debian's libraries; `./dev test conda` judges this kind")
+
+
 def skip_at_missing_program(event, arguments):
     if event == "subprocess.Popen" and arguments[0] in MISSING_PROGRAMS:
         need_program(arguments[0])

@@ -515,7 +515,7 @@ class PullTest(ProgramTest):
         self.refused(server.url(host="localhost"), "--retries", "5", code=2, says=["not trusted", "self-signed"])
         trusting = {**self.env, "SSL_CERT_FILE": certificate}
         # The right authority, the wrong name.
-        self.refused(server.url(host="127.0.0.1"), code=2, says=["not trusted", "host name '127.0.0.1'"], env=trusting)
+        self.refused(server.url(host="127.0.0.1"), code=2, says=["not trusted", "subject name matches target", " '127.0.0.1'"], env=trusting)
         self.pulls(server.url(host="localhost"), "--sha256", SUM, env=trusting)
         self.assertEqual(server.seen[-1][1]["Range"], "bytes=5000-")
         shutil.rmtree(self.folder)
@@ -553,7 +553,7 @@ class PullTest(ProgramTest):
         shutil.rmtree(self.folder)
         # The certificate must be that of the host, not of whoever sits behind the proxy.
         tunnel()
-        self.refused(server.url(host="other.invalid"), code=2, says=["not trusted", "host name 'other.invalid'"],
+        self.refused(server.url(host="other.invalid"), code=2, says=["not trusted", "name 'other.invalid'"],
                      env=self.tunnel_env)
         # What a proxy may say instead.
         asked = len(server.seen)

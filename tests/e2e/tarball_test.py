@@ -13,7 +13,7 @@ import threading
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, clean_environment, make_certificate  # noqa: E402
+from cli_harness import BINARY, clean_environment, make_certificate, need_debians_libraries  # noqa: E402
 from package_harness import ENVIRONMENT, SERVE, PackageTest, inside, output_of  # noqa: E402
 
 PLACE = "/any folder"
@@ -22,8 +22,7 @@ PLACE = "/any folder"
 class TarballTest(PackageTest):
     @classmethod
     def setUpClass(cls):
-        if "/build/conda/" in output_of("ldd", BINARY):
-            raise unittest.SkipTest("`./dev test conda` judges the packages of a build with conda-forge's libraries")
+        need_debians_libraries()
         work = cls.enterClassContext(tempfile.TemporaryDirectory())
         output_of("cpack", "--config", f"{os.path.dirname(BINARY)}/CPackConfig.cmake", "-G", "TGZ", "-B", work)
         cls.tarball, = glob.glob(f"{work}/kvasir-*.tar.gz")

@@ -23,7 +23,7 @@ const sourcesOf = (counts) => Object.entries(PLACES).filter(([place]) => tokensO
 const reuseOf = (counts, word) =>
   [`${number(tokensOf(counts, 'cached'))} of ${counted(tokensOf(counts, 'prompt'), word)} reused`, ...sourcesOf(counts)].join(', ');
 
-function showTotal(total) {
+function showTotal(total, silent) {
   if (!total?.prompt_tokens) {
     delete $('switch').dataset.share;
     return $('total').replaceChildren();
@@ -35,7 +35,8 @@ function showTotal(total) {
     make('p', 'big', make('span', '', `${share} reused`), ' ',
          make('span', 'time', total.saved_ms ? `about ${duration(total.saved_ms)} saved` : '')),
     tokenBar(total),
-    make('p', 'dim', `${reuseOf(total, 'prompt token')}, in ${counted(total.requests || 0, 'request')}.`));
+    make('p', 'dim', `${reuseOf(total, 'prompt token')}, in ${counted(total.requests || 0, 'request')}.`),
+    silent ? make('p', 'dim', `${number(silent)} of the servers or models did not answer, so some may be missing.`) : '');
 }
 
 function rowOf(request) {
@@ -64,10 +65,11 @@ function showRecent(recent = []) {
 let shown = '';
 
 // A server of an earlier release has neither member. Unchanged figures stay, so that they can be selected.
-export function showSavings({ total, recent }) {
-  const state = JSON.stringify([total, recent, new Date().toDateString()]);
+export function showSavings({ total, recent, not_reached: silent = [] }) {
+  if (silent.length && !total?.prompt_tokens) return;  // The last figures are better than none.
+  const state = JSON.stringify([total, recent, silent, new Date().toDateString()]);
   if (state === shown) return;
   shown = state;
-  showTotal(total);
+  showTotal(total, silent.length);
   showRecent(recent);
 }

@@ -251,7 +251,8 @@ class RedisStoreTest : public RemoteStoreTest {
  protected:
   void SetUp() override {
     if (RunShell("command -v " + RedisProgram()).ends_with(RedisProgram())) return;
-    if (std::getenv("KVASIR_TEST_REQUIRE_PROGRAMS") != nullptr) FAIL() << RedisProgram() << " is missing";
+    if (std::getenv("KVASIR_TEST_REQUIRE_PROGRAMS") != nullptr)
+      FAIL() << RedisProgram() << " is missing";
     GTEST_SKIP() << RedisProgram() << " is missing";
   }
 
