@@ -18,6 +18,7 @@ class Browser:
     """One page. `requests` are the URLs that it asked for, `problems` its errors and what its policy blocked."""
 
     def __init__(self, width=1280, height=800, dark=False, phone=False):
+        need_debians_libraries()  # Those of the page.
         self.requests, self.problems, self.held = [], [], []
         self.folder = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         command = [need_program("chromium-headless-shell"), "--remote-debugging-pipe", "--no-sandbox",
