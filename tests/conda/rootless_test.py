@@ -44,7 +44,7 @@ class RootlessTest(PackageTest):
         cls.addClassCleanup(shutil.copytree, f"{cls.root}{HOME}/ccache", CCACHE, dirs_exist_ok=True)
         output_of("chown", "-R", f"{USER}:{USER}", cls.root + HOME)
         cls.environment = {**{name: value for name, value in USERS_ENVIRONMENT.items() if FOR_DOWNLOADS.fullmatch(name)},
-                           **ENVIRONMENT, "HOME": HOME, "CCACHE_DIR": f"{HOME}/ccache",
+                           **ENVIRONMENT, "HOME": HOME, "LANG": "C.UTF-8", "CCACHE_DIR": f"{HOME}/ccache",
                            "CCACHE_COMPILERCHECK": "%compiler% -dumpversion"}  # Each installation has new times.
         cls.dev = [*inside(cls.root, f"--userspec={USER}:{USER}"), f"{CHECKOUT}/dev"]
         cls.without_installer = subprocess.run([*cls.dev, "run"], env=cls.environment, capture_output=True, text=True, check=False)
