@@ -27,6 +27,7 @@ kvasir_module(cluster DEPS base io kv store LIBS kvasir_protocols
   RELEASE_ONLY MapAgreementTest.ProcessesInAnyOrder*)
 kvasir_optimize(kvasir_cluster -Og)
 if(KVASIR_CONDA)  # Its Abseil and Protocol Buffers are built with NDEBUG, and their headers must agree with them.
+  target_compile_options(kvasir_protocols PRIVATE -ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)  # Their checks name files.
   foreach(target kvasir_protocols kvasir_cluster)
     target_compile_options(${target} PRIVATE -DNDEBUG "SHELL:-include fmt/format.h")
     set_target_properties(${target} PROPERTIES DISABLE_PRECOMPILE_HEADERS ON)

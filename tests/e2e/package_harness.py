@@ -48,7 +48,8 @@ def inside(root, *chroot_options):
     """The words that run a command in this root. Its mounts end with the command."""
     for folder in ("proc", "dev"):
         os.makedirs(os.path.join(root, folder), exist_ok=True)
-    script = 'mount --rbind /proc "$0/proc" && mount --rbind /dev "$0/dev" && exec chroot "$@"'
+    folders = ["proc", "dev"] + ["sys"] * os.path.isdir(f"{root}/sys")  # UCX finds its devices there.
+    script = " && ".join([*(f'mount --rbind /{folder} "$0/{folder}"' for folder in folders), 'exec chroot "$@"'])
     return ["unshare", "--mount", *(["--map-root-user"] if os.getuid() else []), "sh", "-c", script, root,
             *chroot_options, root]
 
