@@ -107,13 +107,14 @@ void AbandonedAnswers::Clear(const AnswerScopes& scopes, bool all_salts) {
   }
 }
 
-bool AbandonedAnswers::RefusesRetry(const HttpRequest& request, const AnswerScopes& scopes) const {
+bool AbandonedAnswers::RefusesRetry(const HttpRequest& request, const AnswerScopes& scopes,
+                                    TimeUs doubt_us) const {
   const std::optional<uint64_t> age_us = NumberIn(request.headers, kRetryField);
   if (!age_us.has_value()) return false;
   const TimeUs began_at =
       clock_.Now() - static_cast<TimeUs>(std::min<uint64_t>(*age_us, kNever / 2));
   MutexLock lock(mutex_);
-  if (IsCleared(scopes, began_at)) return true;
+  if (IsCleared(scopes, began_at - doubt_us)) return true;
   if (began_at >= started_at_) return false;
   return std::ranges::any_of(std::array{scopes.key, scopes.client, scopes.salt},
                              [&](const BlockHash& scope) {

@@ -69,6 +69,8 @@ class AbandonedAnswers {
   static constexpr size_t kMaxBytes = 16 << 20;
   static constexpr size_t kMinAnswerBytes = 4 << 10;
   static constexpr size_t kMaxClears = 4096;
+  // A router's retry states the age of its answer, but not how long it has been on its way.
+  static constexpr TimeUs kMaxTravelUs = 60'000'000;
 
   // `clock` must outlive it.
   explicit AbandonedAnswers(const Clock& clock) : clock_(clock) {}
@@ -92,8 +94,9 @@ class AbandonedAnswers {
   void Clear(const AnswerScopes& scopes, bool all_salts) KV_EXCLUDES(mutex_);
   // Whether `request` is a router's retry of an answer that a clear has erased here. That clear may
   // not have passed the router. An answer that is older than this process needs ClearTimes.
-  bool RefusesRetry(const HttpRequest& request, const AnswerScopes& scopes) const
-      KV_EXCLUDES(mutex_);
+  // Clears of this process also count if they came up to `doubt_us` before the stated start.
+  bool RefusesRetry(const HttpRequest& request, const AnswerScopes& scopes,
+                    TimeUs doubt_us = 0) const KV_EXCLUDES(mutex_);
 
   void CountResumed(uint64_t tokens) KV_EXCLUDES(mutex_);
   void CountRefused() KV_EXCLUDES(mutex_);  // The bookmarks of a retry were refused.

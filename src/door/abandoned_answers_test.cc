@@ -110,6 +110,23 @@ TEST_F(AbandonedAnswersTest, AnAnswerThatRanDuringAClearIsNotKept) {
   EXPECT_EQ(Ask({}).bookmarks, "");
 }
 
+TEST_F(AbandonedAnswersTest, ARetryThatWasSlowOnItsWayDoesNotSlipPastAClear) {
+  const Asker asker;
+  clock_.Advance(1'000);  // The answer begins.
+  clock_.Advance(10);
+  table_.Clear(asker.scopes(), /*all_salts=*/false);
+  clock_.Advance(10);
+  HttpRequest retry = asker.request();
+  retry.headers.Add(kRetryField, "20");
+  EXPECT_TRUE(table_.RefusesRetry(retry, asker.scopes()));
+
+  clock_.Advance(5'000'000);
+  EXPECT_FALSE(table_.RefusesRetry(retry, asker.scopes()));
+  EXPECT_TRUE(table_.RefusesRetry(retry, asker.scopes(), AbandonedAnswers::kMaxTravelUs));
+  EXPECT_FALSE(
+      table_.RefusesRetry(retry, Asker{.key = "bob"}.scopes(), AbandonedAnswers::kMaxTravelUs));
+}
+
 TEST_F(AbandonedAnswersTest, AKeyThatFillsTheTableDisplacesOnlyItsOwnOldestAnswers) {
   constexpr size_t kBytes = 1 << 20;
   constexpr size_t kCount = 40;

@@ -211,7 +211,9 @@ std::optional<ApiError> GenerationExchange::BeginRetry() {
   const bool loops = is_retry && !is_fixed && ContinuesLoop(call_, generation_);
   if (is_framed()) {
     abandoned.ExpectRouterRetries();
-    if (abandoned.RefusesRetry(call_.request(), retry_->scopes))
+    // A clear would have taken the answer out of this server's own table.
+    const TimeUs doubt_us = retry_->bookmarks.empty() ? AbandonedAnswers::kMaxTravelUs : 0;
+    if (abandoned.RefusesRetry(call_.request(), retry_->scopes, doubt_us))
       return BadField("", "{}", kClearedRetryMessage);
     if (loops) return BadField("", "The answer that this request continues only repeats itself");
   } else if (loops || (is_retry && !FitsBegunAnswer(call_, generation_))) {
