@@ -110,6 +110,7 @@ void ApiCall::EndFetchUse() const {
 
 void ApiCall::Reply(std::string body, std::string_view content_type) const {
   EndFetchUse();
+  const HttpCork cork(*exchange);
   exchange->Reply(200, content_type, std::move(body));
   Record(RecordOf(exchange->status()));
 }
@@ -120,6 +121,7 @@ void ApiCall::Fail(const ApiError& error) const {
   RequestRecord record = RecordOf(left ? kClientLeftStatus : error.status);
   record.error = left ? kClientLeftMessage : error.message;
   if (retry != nullptr) service.abandoned().Keep(std::exchange(*retry, {}));
+  const HttpCork cork(*exchange);
   SendError(error);
   Record(record);
 }

@@ -584,6 +584,10 @@ void HttpConnection::Finish() {
   Pump();
 }
 
+void HttpConnection::Uncork() {
+  if (--corks_ == 0) Pump();
+}
+
 void HttpConnection::SetOnDisconnect(std::function<void()> callback) {
   if (phase_ == Phase::kHandling) {
     // The earlier callback is destroyed last, because it may hold the exchange.
@@ -853,5 +857,11 @@ void HttpExchange::OnFlushed(std::function<void()> callback) {
 }
 
 HttpDisconnect HttpExchange::disconnect() const { return connection_->disconnect(); }
+
+HttpCork::HttpCork(const HttpExchange& exchange) : connection_(exchange.connection_) {
+  connection_->Cork();
+}
+
+HttpCork::~HttpCork() { connection_->Uncork(); }
 
 }  // namespace kvasir

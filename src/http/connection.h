@@ -106,7 +106,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   bool wants_read() const;
   bool wants_shutdown() const { return phase_ == Phase::kLingering; }  // Stop sending.
   bool closed() const { return phase_ == Phase::kClosed; }
-  bool has_output() const { return !output_.empty() || !large_body_.empty(); }
+  bool has_output() const { return corks_ == 0 && (!output_.empty() || !large_body_.empty()); }
   std::string TakeOutput();  // REQUIRES: all earlier output has been reported to OnWritten.
   TimeUs deadline() const;
 
@@ -129,6 +129,10 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   size_t queued_bytes() const { return output_.size() + large_body_.size() + in_flight_; }
   void Abandon();  // The exchange was destroyed before its reply was complete.
   HttpDisconnect disconnect() const { return disconnect_; }
+
+  // For HttpCork, in any phase.
+  void Cork() { ++corks_; }
+  void Uncork();
 
   // Runs `function` on the strand later, or destroys it if the server has stopped. Any thread.
   virtual void Post(std::function<void()> function) = 0;
@@ -190,6 +194,7 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   std::string output_;      // Waits for TakeOutput.
   std::string large_body_;  // Follows output_; it is not appended, to spare the copy.
   size_t in_flight_ = 0;    // Taken, but not yet reported to OnWritten.
+  uint32_t corks_ = 0;
 
   MemoryBudget::Share share_;
   size_t request_bytes_ = 0;  // The request that is being handled.

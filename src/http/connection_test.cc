@@ -496,6 +496,22 @@ TEST_F(HttpConnectionTest, NoDisconnectAfterTheReply) {
   EXPECT_TRUE(connection->closed());
 }
 
+TEST_F(HttpConnectionTest, ACorkedReplyHasItsStatusBeforeTheClientHasAByte) {
+  Open();
+  Answer("GET /wait HTTP/1.1\r\nHost: h\r\n\r\n");
+  {
+    const HttpCork cork(*pending);
+    pending->Reply(200, "text/plain", "late");
+    EXPECT_EQ(pending->status(), 200);
+    pending.reset();
+    connection->Settle();
+    EXPECT_EQ(connection->TakeSent(), "");
+  }
+  connection->Settle();
+  EXPECT_TRUE(connection->TakeSent().ends_with("late"));
+  EXPECT_TRUE(Answer(kGet).ends_with("hello"));
+}
+
 TEST_F(HttpConnectionTest, DeadlineOfAReply) {
   Open();
   int called = 0;

@@ -146,6 +146,8 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   int status() const { return status_; }  // The reply's status code; 0 before the reply.
 
  private:
+  friend class HttpCork;
+
   enum class State : uint8_t { kWaiting, kStreaming, kDone };
 
   HttpHeaders WithReplyHeaders(const HttpHeaders& headers) const;
@@ -158,6 +160,20 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   bool complete_ = false;
   HttpHeaders reply_headers_;
   std::function<void(const HttpExchange&)> on_end_;
+};
+
+// HttpCork: while it lives, the client gets no further bytes of the reply. So a handler can count a
+// reply, with the status that it really has, before the client can ask for that count.
+// Thread: on the strand, within one function.
+class HttpCork {
+ public:
+  explicit HttpCork(const HttpExchange& exchange);
+  ~HttpCork();
+  HttpCork(const HttpCork&) = delete;
+  HttpCork& operator=(const HttpCork&) = delete;
+
+ private:
+  const std::shared_ptr<HttpConnection> connection_;
 };
 
 using HttpHandler = std::function<void(std::shared_ptr<HttpExchange>)>;

@@ -495,6 +495,7 @@ void GenerationExchange::Fail(const ApiError& error) {
   // The streams are not needed any more, and their wakers would keep this object alive.
   for (Part& part : parts_) part.stream = nullptr;
   if (!open_) return call_.Fail(error);
+  const HttpCork cork(*call_.exchange);
   if (is_framed() && call_.service.draining() && error.status == ShuttingDown().status) {
     call_.exchange->OnDisconnect([self = shared_from_this()] {});  // Keeps the answer listed.
     delivery_->HandOver();
@@ -587,8 +588,11 @@ void GenerationExchange::Complete() {
 void GenerationExchange::SendEnd(std::string whole) {
   announced_.reset();
   if (retry_.has_value() && call_.exchange->Abandoned()) KeepForRetry();
-  delivery_->Finish(std::move(whole));
-  RecordEnd(call_.exchange->status(), Total(), "");
+  {
+    const HttpCork cork(*call_.exchange);
+    delivery_->Finish(std::move(whole));
+    RecordEnd(call_.exchange->status(), Total(), "");
+  }
   if (generation_.turn != nullptr) PredictNextTurn();
 }
 

@@ -28,6 +28,7 @@ ResponseCall ResponsesOf(const ApiCall& call) {
   const ApiService::Options& options = call.service.options();
   const auto shared = std::make_shared<const ApiCall>(call);
   const auto reply = [shared](int status, std::string body) {
+    const HttpCork cork(*shared->exchange);
     shared->exchange->Reply(status, "application/json", std::move(body));
     shared->Record(shared->RecordOf(shared->exchange->status()));
   };
