@@ -451,7 +451,7 @@ def main():
                 results += [passed] * (passed is not None)
                 word = {True: "ok", False: "FAILED", None: "skipped"}[passed]
                 print(f"{word:7} {family}: {name}" + (f" ({note})" if note else ""), flush=True)
-    print(f"{sum(results)} of {len(results)} checks pass")
+    print(f"{sum(results)} passed, {len(results) - sum(results)} failed")
     return 0 if all(results) else 1
 
 
