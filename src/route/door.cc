@@ -317,7 +317,7 @@ bool RouteDoor::UnloadIfAsked(HttpExchange& exchange, const RoutedRequest& route
 
 void RouteDoor::HandleServers(const Exchange& exchange) {
   lists_.FindVisible(std::string(ShownKey(exchange->request())),
-                     [this, exchange](const std::vector<uint32_t>& engines) {
+                     [this, exchange](const std::vector<uint32_t>& engines, const auto&) {
                        ReplyJson(*exchange, 200, DescribeEngines(fleet_, engines));
                      });
 }
@@ -325,8 +325,8 @@ void RouteDoor::HandleServers(const Exchange& exchange) {
 void RouteDoor::HandleRequests(const Exchange& exchange) {
   if (host_ != nullptr) return ListRequestsOfChildren(*host_, keys_, exchange);
   lists_.FindVisible(std::string(ShownKey(exchange->request())),
-                     [this, exchange](const std::vector<uint32_t>& engines) {
-                       ListRequestsOfServers(fleet_, engines, exchange);
+                     [this, exchange](const auto& visible, const auto& silent) {
+                       ListRequestsOfServers(fleet_, visible, silent, exchange);
                      });
 }
 

@@ -227,9 +227,7 @@ std::optional<ApiError> ModelLists::ErrorFor(const std::string& model, const Out
       Excerpt(model)));
 }
 
-void ModelLists::FindVisible(
-    const std::string& client_key,
-    const std::function<void(const std::vector<uint32_t>& engines)>& done) {
+void ModelLists::FindVisible(const std::string& client_key, const OnVisible& done) {
   // If only the engine checks keys, it must see this client's before the client sees its list.
   const auto is_private = [this](uint32_t engine) {
     const KeyArrangement keys = fleet_.KeysOf(engine);
@@ -245,19 +243,24 @@ void ModelLists::FindVisible(
   }
   AskAll(asked, client_key, [this, is_private, done](const Outcomes& outcomes) {
     std::vector<uint32_t> visible;
+    std::vector<uint32_t> silent;
     for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
-      if (!fleet_.state(engine).listed || !fleet_.state(engine).models.has_value()) continue;
-      const auto outcome = outcomes.find(engine);
-      const bool accepted = outcome != outcomes.end() && outcome->second == Outcome::kLearned;
-      if (accepted || !is_private(engine)) visible.push_back(engine);
+      if (!fleet_.state(engine).listed) continue;
+      const Outcome outcome = outcomes.contains(engine) ? outcomes.at(engine) : Outcome::kFailed;
+      const bool may_see = outcome == Outcome::kLearned || !is_private(engine);
+      if (may_see && fleet_.state(engine).models.has_value()) {
+        visible.push_back(engine);
+      } else if (outcome == Outcome::kFailed) {
+        silent.push_back(engine);
+      }
     }
-    done(visible);
+    done(visible, silent);
   });
 }
 
 void ModelLists::Collect(const std::string& client_key,
                          const std::function<void(const Json& entries)>& done) {
-  FindVisible(client_key, [this, done](const std::vector<uint32_t>& engines) {
+  FindVisible(client_key, [this, done](const std::vector<uint32_t>& engines, const auto&) {
     Json entries = Json::array();
     std::set<std::string> ids;
     for (const uint32_t engine : engines) {

@@ -42,9 +42,11 @@ class ModelLists {
   void Resolve(const std::string& model, const std::string& client_key,
                const std::function<void(const std::optional<ApiError>& error)>& done);
 
-  // Calls `done` with the engines whose lists a client may see.
-  void FindVisible(const std::string& client_key,
-                   const std::function<void(const std::vector<uint32_t>& engines)>& done);
+  // Calls `done` with the engines whose lists a client may see, and with those that are hidden only
+  // because they have not answered.
+  using OnVisible = std::function<void(const std::vector<uint32_t>& visible,
+                                       const std::vector<uint32_t>& silent)>;
+  void FindVisible(const std::string& client_key, const OnVisible& done);
   // Calls `done` with the entries of all lists that a client may see, each id once.
   void Collect(const std::string& client_key, const std::function<void(const Json& entries)>& done);
 

@@ -393,11 +393,11 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       erred_.push_back(result.engine);
     history_.Add(std::move(result));
     if (ending == kWrongKey && !visible_.has_value()) {
-      return all_->lists_.FindVisible(request_.client_key,
-                                      [self = shared_from_this()](const auto& engines) {
-                                        self->visible_ = engines;
-                                        self->Act();
-                                      });
+      return all_->lists_.FindVisible(
+          request_.client_key, [self = shared_from_this()](const auto& engines, const auto&) {
+            self->visible_ = engines;
+            self->Act();
+          });
     }
     ending == kStaleSetup || (ticket_ != nullptr && !reply_.is_framed()) ? Resolve() : Act();
   }

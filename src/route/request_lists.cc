@@ -1,5 +1,6 @@
 #include "route/request_lists.h"
 
+#include <algorithm>
 #include <functional>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -62,11 +63,12 @@ void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, cons
 
 }  // namespace
 
-void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& engines,
+void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
+                           const std::vector<uint32_t>& silent,
                            const std::shared_ptr<HttpExchange>& exchange) {
   const std::string_view key = ShownKey(exchange->request());
   std::vector<ListSource> sources;
-  for (const uint32_t engine : engines) {
+  for (const uint32_t engine : visible) {
     const Fleet::Traits& traits = fleet.engine(engine).traits;
     if (!traits.is_kvasir) continue;
     HttpHeaders identity;
@@ -76,7 +78,16 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& engines,
       identity.Add(kClientField, FormatRouterClient(key, ""));
     sources.push_back({engine, fleet.url(engine), identity});
   }
-  JoinRequestLists(fleet, sources, "server", EmptyRequestList(), exchange);
+  // A client learns the address of a hidden server only if the router or a server has accepted its key.
+  const auto checks_keys = [&](uint32_t engine) {
+    return fleet.KeysOf(engine).TellsClientsApart();
+  };
+  const bool is_accepted =
+      !fleet.options().api_keys.empty() || std::ranges::any_of(visible, checks_keys);
+  Json own_list = EmptyRequestList();
+  for (const uint32_t engine : silent)
+    own_list["not_reached"].push_back(is_accepted ? fleet.url(engine) : "a server");
+  JoinRequestLists(fleet, sources, "server", own_list, exchange);
 }
 
 void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,

@@ -15,8 +15,10 @@
 namespace kvasir {
 
 // Both ask under the identity with which the client's requests are relayed, so that the servers list
-// only those. Servers that do not answer are named in "not_reached".
-void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& engines,
+// only those. Servers that do not answer are listed in "not_reached". `visible` and `silent` come from
+// ModelLists::FindVisible.
+void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
+                           const std::vector<uint32_t>& silent,
                            const std::shared_ptr<HttpExchange>& exchange);
 void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,
                             const std::shared_ptr<HttpExchange>& exchange);
