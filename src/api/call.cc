@@ -12,12 +12,11 @@
 namespace kvasir {
 namespace {
 
-// Two kinds of prompts would only dilute the share of reuse: those of an encoder, which has no cache,
-// and those that have ended in the queue, before the cache was asked.
-bool CountsInSavings(const ApiCall& call, const RequestSummary& summary) {
-  if (summary.prompt_tokens == 0 || call.model->encoder != nullptr) return false;
-  return summary.end == RequestEnd::kFinished || summary.prefill_us > 0 ||
-         summary.cached_tokens > 0 || summary.generated_tokens > 0;
+// A request counts if its client has got a reply, or the first token of a stream. Otherwise a client
+// or router may send it again, and its prompt would count twice. An encoder has no cache.
+bool CountsInSavings(const ApiCall& call, int status, const GenerationRecord& generation) {
+  if (generation.summary.prompt_tokens == 0 || call.model->encoder != nullptr) return false;
+  return status == 200 || (generation.stream && generation.summary.generated_tokens > 0);
 }
 
 EndedRequest EndedRequestOf(const ApiCall& call, int status, const GenerationRecord& generation,
@@ -151,8 +150,8 @@ void ApiCall::Record(const RequestRecord& record, const TokenCounts& charge) con
     const TokenCounts tokens =
         record.resumed_tokens > 0 ? charge.After(record.resumed_tokens) : usage;
     service.metrics().keys().Add(key_name, record.status, tokens);
-    if (record.generation.has_value() && CountsInSavings(*this, summary))
-      service.CountSavings(EndedRequestOf(*this, record.status, *record.generation, tokens));
+    if (record.generation.has_value() && CountsInSavings(*this, record.status, *record.generation))
+      service.CountSavings(EndedRequestOf(*this, record.status, *record.generation, usage));
   }
   // A parent's own questions have no id. It logs the request for which it asks them.
   const bool is_parents =

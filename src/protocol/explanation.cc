@@ -1,5 +1,6 @@
 #include "protocol/explanation.h"
 
+#include <algorithm>
 #include <cmath>
 #include <nlohmann/json.hpp>
 #include <string_view>
@@ -25,7 +26,9 @@ std::string ExplanationMember(const Explanation& explanation) {
   if (!explanation.has_block) return NotSavedMember(explanation.not_saved);
   Json json;
   json["prompt_tokens"] = explanation.prompt_tokens;
-  json["cached_tokens"] = {{"memory", explanation.cached_tokens - explanation.stored_tokens.all()},
+  // A continued answer may have loaded more than its first attempt had found.
+  const uint64_t stored = std::min(explanation.stored_tokens.all(), explanation.cached_tokens);
+  json["cached_tokens"] = {{"memory", explanation.cached_tokens - stored},
                            {"host", explanation.stored_tokens.host},
                            {"disk", explanation.stored_tokens.disk},
                            {"remote", explanation.stored_tokens.remote}};
@@ -67,6 +70,7 @@ std::string ExplanationMember(const Explanation& explanation) {
   json["queue_ms"] = RoundToMicroseconds(explanation.queue_ms);
   json["prefill_ms"] = RoundToMicroseconds(explanation.prefill_ms);
   json["decode_ms"] = RoundToMicroseconds(explanation.decode_ms);
+  json["saved_ms"] = RoundToMicroseconds(explanation.saved_ms);
   for (const IgnoredField& field : explanation.ignored) {
     json["ignored_fields"].push_back(Json{{"field", field.name}, {"reason", field.reason}});
   }

@@ -52,6 +52,7 @@ struct Explanation {
   double queue_ms = 0;
   double prefill_ms = 0;
   double decode_ms = 0;
+  double saved_ms = 0;  // The estimated prefill time of the cached tokens.
   std::vector<IgnoredField> ignored;
   std::vector<IgnoredField> omitted;
   // It stands beside the block, also if the client has not asked for that.

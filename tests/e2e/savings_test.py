@@ -8,6 +8,7 @@ import unittest
 from cli_harness import ProgramTest, clean_environment, wait_until
 from route_harness import FleetTest, children_of, key, story
 from server_harness import Stream
+from slow_answers_test import Setup, in_time
 
 KEYS = ("--api-key", "alpha", "--api-key", "beta")
 TALK = [{"role": "user", "content": story("secret")}]
@@ -106,6 +107,31 @@ class SavingsTest(FleetTest, ProgramTest):
         self.assertEqual((found["total"]["requests"], found["recent"][0]["status"]), (2, int(log["status"])))
         self.assertEqual(counts(found["recent"][0]), tuple(map(int, counts(log))))
 
+    def test_a_reply_reports_the_time_that_the_total_gets(self):
+        server = self.server()
+        body = {"messages": TALK, "kvasir": True}
+        cold, warm = (server.post("/v1/chat/completions", body)["kvasir"]["saved_ms"] for _ in range(2))
+        with Stream(server, "/v1/chat/completions", body) as stream:
+            stream.open()
+            first, last = (event["kvasir"]["saved_ms"] for event in stream.events() if "kvasir" in event)
+        self.assertEqual((cold, first), (0, last))
+        self.assertGreater(warm, 0)
+        self.assertEqual([entry["saved_ms"] for entry in listed(server, "", 3)["recent"]], [int(ms + 0.5) for ms in (last, warm, cold)])
+
+    def test_a_request_and_its_retry_count_as_their_one_reply(self):
+        def trial(salt):
+            body = {"messages": TALK, "max_tokens": 4000, "ignore_eos": True, "seed": 5, "kvasir": True, "cache_salt": salt}
+            before = listed(server, "ann", 0)["total"]
+            Setup(server).abandon("/v1/chat/completions", body)
+            reply = server.post("/v1/chat/completions", body, key("ann"))
+            self.assertGreater(reply["kvasir"]["resumed_tokens"], 0)
+            after = listed(server, "ann", before["requests"] + 1)["total"]
+            self.assertEqual(after["requests"], before["requests"] + 1)
+            self.assertEqual(counts({name: after[name] - before[name] for name in after}), of_openai(reply["usage"]))
+
+        server = self.server()
+        in_time(trial)
+
     def test_one_total_outlasts_the_unloading_of_models_and_names_the_disk(self):
         parent = self.server(self.models["blue"], "--models-max", 1, *KEYS, disk="disk")
         usages = [ask(parent, "alpha")]
@@ -133,6 +159,22 @@ class SavingsTest(FleetTest, ProgramTest):
                          {("red", red.url, "agent/1"), ("blue", blue.url, "agent/1")})
         self.check(router, "beta", [other])
         self.check(red, "", [])
+
+    def test_a_router_without_keys_lists_dead_servers_and_names_them_only_to_an_accepted_key(self):
+        def not_reached(router, who):
+            return listed(router, who, 0)["not_reached"]
+
+        first, second = self.server(*KEYS), self.server(*KEYS)
+        router = self.router(first.url, second.url)
+        self.assertEqual([not_reached(router, who) for who in ("alpha", "wrong")], [[], []])
+        second.kill()
+        late = self.router(first.url, second.url)  # It has never seen the second server.
+        for front in (router, late):
+            self.assertEqual([not_reached(front, who) for who in ("alpha", "wrong", "")], [[second.url], ["a server"], ["a server"]])
+        self.assertEqual(not_reached(self.router(first.url, second.url, *KEYS), "alpha"), [second.url])
+        self.assertEqual([place["server"] for place in router.post("/v1/kv/clear", {}, key("alpha"))["not_reached"]], [second.url])
+        first.kill()
+        self.assertEqual(not_reached(router, "alpha"), ["a server"] * 2)
 
     def test_ps_works_with_a_server_that_has_no_totals(self):
         server = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), OldServer))

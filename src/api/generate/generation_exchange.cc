@@ -449,6 +449,10 @@ void GenerationExchange::ObserveToken(size_t index, const TokenEvent& event) {
 
 void GenerationExchange::Write(size_t index, TokenEvent&& event) {
   if (event.of_prompt) return writer_->AddPosition(index, std::move(event));
+  if (event.start.has_value() && !parts_[index].is_counted) {
+    const double macs_per_us = call_.model->any_engine().snapshot().macs_per_us;
+    saved_us_ += EstimateSavedUs(call_.model->cost, macs_per_us, *event.start);
+  }
   // A decoder has a part for each document, and an encoder has one part with a choice for each.
   if (has_documents_) return writer_->AddVector(index + event.choice, std::move(event.vector));
   Part& part = parts_[index];
@@ -631,6 +635,7 @@ Explanation GenerationExchange::Explain(const RequestSummary& total) const {
   explanation.queue_ms = static_cast<double>(total.queue_us) / 1000.0;
   explanation.prefill_ms = static_cast<double>(total.prefill_us) / 1000.0;
   explanation.decode_ms = static_cast<double>(total.decode_us) / 1000.0;
+  explanation.saved_ms = static_cast<double>(saved_us_) / 1000.0;
   for (size_t i = 0; i < parts_.size() && !explanation.diverged_at.has_value(); ++i) {
     const std::optional<RequestSummary>& summary =
         parts_[i].end.has_value() ? parts_[i].end : parts_[i].start;
@@ -669,10 +674,8 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
   generation.omitted = parameters_.omitted;
   generation.lost = LossOf(total);
   if (generation.lost.has_value()) call_.service.metrics().ObserveLoss(*generation.lost);
-  const double macs_per_us = call_.model->any_engine().snapshot().macs_per_us;
+  generation.saved_us = saved_us_;
   for (const Part& part : parts_) {
-    if (part.end.has_value())
-      generation.saved_us += EstimateSavedUs(call_.model->cost, macs_per_us, *part.end);
     for (const Choice& choice : part.choices) {
       ++generation.choices;
       if (choice.finish == FinishReason::kNone) continue;

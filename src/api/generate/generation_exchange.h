@@ -122,6 +122,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   KeyUse key_use_;     // Ends before the reply does, so that the next request finds its place free.
   TokenCounts usage_;  // So far, with that of earlier servers.
   uint64_t prefilled_tokens_ = 0;  // Here. The key's limits do not rely on what bookmarks claim.
+  TimeUs saved_us_ = 0;            // Fixed at each part's first token, so that all reports agree.
   TimeUs deadline_ = kNever;       // On the engine's clock.
   size_t request_bytes_ = 0;       // The memory of prompts and sequences.
   std::vector<Part> parts_;

@@ -195,8 +195,10 @@ TEST_F(OpenAiReplyTest, ExplanationSaysWhereThePromptLeftTheCache) {
               R"("kvasir":{"prompt_tokens":12,"cached_tokens":{"memory":3,"host":2,"disk":3,"remote":1},)"
               R"("last_block":null,"diverged_at":null,)"
               R"("draft_tokens":{"proposed":8,"accepted":6},)"
-              R"("queue_ms":1.235,"prefill_ms":0.0,"decode_ms":0.0})"),
+              R"("queue_ms":1.235,"prefill_ms":0.0,"decode_ms":0.0,"saved_ms":0.0})"),
       std::string::npos);
+  explanation.cached_tokens = 0;  // A continued answer has that of its first attempt.
+  EXPECT_NE(FormatReply(style_, {}, {}, explanation).find(R"("memory":0,)"), std::string::npos);
   explanation.diverged_at = Divergence{1, 9, "10:41:", "53.", true};
   EXPECT_NE(FormatClosingChunk(style_, std::nullopt, explanation)
                 .find(R"("diverged_at":{"prompt":1,"token":9,"text_before":"10:41:",)"
