@@ -38,11 +38,13 @@ std::optional<std::string> ContentOf(std::string_view name) {
   const PageFile* const file = std::find_if(std::begin(kPageFiles), std::end(kPageFiles),
                                             [&](const PageFile& f) { return f.name == name; });
   if (file == std::end(kPageFiles)) return std::nullopt;
-  // The pages of a server and of a router have the same chat.
-  constexpr std::string_view kChatMark = "<!-- chat.html -->";
+  // The pages of a server and of a router have the same chat, and the same first cards.
   std::string content(file->content);
-  if (const size_t at = content.find(kChatMark); at != std::string::npos) {
-    content.replace(at, kChatMark.size(), *ContentOf("chat.html"));
+  for (const std::string part : {"chat.html", "cards.html"}) {
+    const std::string mark = "<!-- " + part + " -->";
+    if (const size_t at = content.find(mark); at != std::string::npos) {
+      content.replace(at, mark.size(), *ContentOf(part));
+    }
   }
   return content;
 }

@@ -302,6 +302,26 @@ class SavingsTest(PageCase):
         browser.run("window.list = {data: []}")
         browser.wait("!['total', 'recent'].some((id) => document.getElementById(id).checkVisibility())")
 
+    def test_an_answer_shows_the_servers_time_and_the_colours_of_the_cards(self):
+        report = {"prompt_tokens": 100, "cached_tokens": {"memory": 10, "host": 20, "disk": 30, "remote": 15}, "saved_ms": 40210}
+        stream = f"data: {json.dumps({'choices': [{'delta': {'content': 'Yes'}}], 'kvasir': report})}\n\ndata: [DONE]\n\n"
+        total = {"prompt_tokens": 100, "cached_tokens": 75, "host_tokens": 20, "disk_tokens": 30, "remote_tokens": 15}
+        self.before_scripts(f"""const send = fetch;
+            window.fetch = async (path, options) => (path === 'v1/chat/completions' ? new Response({json.dumps(stream)})
+              : path === 'v1/requests' ? Response.json({json.dumps({"data": [], "total": total})}) : send(path, options));""")
+        self.visit(self.server())
+        ask(self.browser, "First")
+        self.wait_for_answers(1)
+        self.wait_for_text("#total", "75 % reused")
+        self.assertEqual(self.texts("button.reuse, #reuse .big"), ["75 of 100 tokens remembered · saved 40 s", "40 s saved"])
+        line, card, whole = (self.browser.run(f"""[...document.querySelectorAll('{place} .bar i')].map(
+            (part) => [getComputedStyle(part).backgroundColor, Math.round(parseFloat(part.style.width))])""")
+                             for place in ("button.reuse", "#reuse", "#total"))
+        self.assertEqual([share for _, share in line], [10, 20, 30, 15, 25])
+        self.assertEqual([card, whole], [line, line])
+        of_any_tier = self.browser.run("getComputedStyle(document.querySelector('#traffic .legend i')).backgroundColor")
+        self.assertEqual(len({of_any_tier} | {colour for colour, _ in line}), 6)
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -4,7 +4,7 @@ import { showMarkdown } from './answer.js';
 import { finishReading, namesBeingRead, restoreAttachments, showFile, showPictures, takeAttachments } from './attachments.js';
 import { $, button, copyButton, make, progressLine } from './elements.js';
 import { duration } from './figures.js';
-import { showCache, showReuse } from './reuse.js';
+import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
 import { editSettings, firstEncoder, modelChoice, modelOf, offerModels } from './settings.js';
@@ -35,28 +35,15 @@ export const view = {
 
 // --- Reuse: what the server says about an answer -----------------------------------------------------
 
-// How long reading a token takes, from the answer that read many the fastest. Small counts say nothing
-// about the speed, and a busy server makes it look slow: so this is a lower limit.
-const ENOUGH_TOKENS = 16;
-let readMs = 0;
-
 function reuseOf(kvasir) {
   const { memory, host, disk, remote } = kvasir.cached_tokens;
   const prompt = kvasir.prompt_tokens;
   const kept = memory + host + disk + remote;
-  readMs ||= recall('readMs') || 0;
-  if (prompt - kept >= ENOUGH_TOKENS) {
-    const now = kvasir.prefill_ms / (prompt - kept);
-    readMs = readMs ? Math.min(readMs, now) : now;
-    keep('readMs', readMs);
-  }
-  return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kept * readMs,
+  return { prompt, memory, host, disk, remote, kept, left: kvasir.diverged_at, savedMs: kvasir.saved_ms,
            stateless: kvasir.tokens_without_state, lost: kvasir.lost, omitted: kvasir.omitted?.at(-1).reason };
 }
 
 function reuseLine({ reuse, end }) {
-  const bar = make('span', 'bar', make('i'));
-  bar.firstChild.style.width = `${100 * reuse.kept / reuse.prompt}%`;
   const words = [`${reuse.kept} of ${reuse.prompt} tokens remembered`];
   if (reuse.savedMs >= 10) words.push(`saved ${duration(reuse.savedMs)}`);
   if (reuse.perSecond) words.push(`${reuse.perSecond.toFixed(0)} tokens/s`);
@@ -67,7 +54,7 @@ function reuseLine({ reuse, end }) {
     showCache(true);
   });
   line.className = 'reuse';
-  line.append(bar, words.join(' · '));
+  line.append(reuseBar(reuse), words.join(' · '));
   return line;
 }
 
@@ -226,6 +213,7 @@ async function answerFrom(index) {
       }
       if (event.usage && event.kvasir?.decode_ms) {
         message.reuse.perSecond = (event.usage.completion_tokens - 1) / event.kvasir.decode_ms * 1000;
+        message.reuse.savedMs = event.kvasir.saved_ms;  // After a handover, another server has counted it.
       }
     }
   } catch (error) {

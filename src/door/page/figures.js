@@ -83,7 +83,7 @@ export class Traffic {
         bottom -= height;
         const place = { x: i * width + 1, y: bottom, width: width - 2, height };
         for (const [name, value] of Object.entries(place)) bar.setAttribute(name, value);
-        bar.setAttribute('class', fresh ? 'fresh' : 'kept');
+        bar.setAttribute('class', fresh ? 'fresh' : 'any');
         bars.push(bar);
       });
     });

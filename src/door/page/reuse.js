@@ -31,6 +31,11 @@ function readable(piece) {
     .replace(/\n+/g, '\n');
 }
 
+export function reuseBar({ prompt, kept, memory, host, disk, remote }) {
+  const parts = { kept: memory, host, disk, remote, fresh: prompt - kept };
+  return barOf(Object.entries(parts).map(([name, tokens]) => [name, tokens / prompt]));
+}
+
 // Shows the reuse of one answer; without one, what the cache is for.
 export function showReuse(reuse) {
   if (!reuse) return $('reuse').replaceChildren(...introduction);
@@ -40,9 +45,7 @@ export function showReuse(reuse) {
     make('h2', '', 'Reading your message'),
     make('p', 'big', !reuse.kept ? 'Read for the first time'
       : reuse.savedMs >= 50 ? `${duration(reuse.savedMs)} saved` : `${Math.floor(100 * share)} % remembered`),
-    barOf([['kept', reuse.memory / reuse.prompt], ['host', reuse.host / reuse.prompt],
-           ['disk', reuse.disk / reuse.prompt], ['remote', reuse.remote / reuse.prompt],
-           ['fresh', fresh / reuse.prompt]]),
+    reuseBar(reuse),
   ];
   if (reuse.kept) {
     children.push(make('p', '', `The conversation had ${counted(reuse.prompt, 'token')} (pieces of ` +

@@ -63,7 +63,7 @@ function rowOf(address, numbers, server) {
   note(history, numbers);
   const { prompt_tokens_total: prompt, cached_tokens_total: kept } = numbers;
   const remembered = make('td', '', prompt ? `${Math.round(100 * kept / prompt)} %` : '–');
-  if (prompt) remembered.prepend(barOf([['kept', kept / prompt], ['fresh', 1 - kept / prompt]]));
+  if (prompt) remembered.prepend(barOf([['any', kept / prompt], ['fresh', 1 - kept / prompt]]));
   const failures = numbers.failures_total
     ? [make('span', 'problem', `, ${number(numbers.failures_total)} failed`)] : [];
   const row = make('tr', numbers.engine_up ? '' : 'down',
@@ -105,5 +105,6 @@ async function watch() {
   }
   setTimeout(watch, PAUSE_MS);
 }
+$('server').firstChild.textContent = 'All servers';
 watch();
 watchRequests((running) => { requests = running; });
