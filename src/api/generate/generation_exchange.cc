@@ -14,6 +14,7 @@
 #include "api/generate/saved_time.h"
 #include "api/handlers.h"
 #include "base/counted.h"
+#include "request/reported_skip.h"
 #include "text/utf8.h"
 #include "wire/frames.h"
 
@@ -517,7 +518,7 @@ RequestSummary GenerationExchange::Total() const {
     total.stateless_tokens += end.stateless_tokens;
     total.image_tokens += end.image_tokens;
     for (size_t kind = 0; kind < end.store_skips.size(); ++kind) {
-      total.store_skips[kind] = std::max(total.store_skips[kind], end.store_skips[kind]);
+      total.store_skips[kind] = ReportedSkip(total.store_skips[kind], end.store_skips[kind]);
       total.save_failures[kind] = std::max(total.save_failures[kind], end.save_failures[kind]);
     }
     total.generated_tokens += end.generated_tokens;

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "request/reported_skip.h"
 
 namespace kvasir {
 namespace {
@@ -450,7 +451,7 @@ void Admission::CountStores(Choice& choice, uint32_t reused, const StoreLoader::
     // A store removes the blocks that have failed, so after a hole it only says that it lacks them.
     if (skip == StoreSkip::kNotHeld && earlier != StoreSkip::kNone) continue;
     ++counters_.store_skips[kind][static_cast<size_t>(skip)];
-    summary.store_skips[kind] = skip;
+    summary.store_skips[kind] = ReportedSkip(earlier, skip);
   }
 }
 

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "request/reported_skip.h"
+
 namespace kvasir {
 
 uint32_t StoredPrefixEnd(const KvLayout& layout, std::span<const uint8_t> held, uint32_t cached,
@@ -93,7 +95,7 @@ void StoreAnswers::Strike(size_t store, uint32_t begin, uint32_t end, uint8_t gr
 
 void StoreAnswers::Skip(size_t store, StoreSkip why) {
   StoreSkip& skip = skips_[static_cast<size_t>(prices_.kind(store))];
-  if (skip == StoreSkip::kNone) skip = why;
+  skip = ReportedSkip(skip, why);
 }
 
 }  // namespace kvasir

@@ -61,7 +61,7 @@ class StoreAnswers {
   // Clears the bits `groups` of the blocks [begin, end) in a store's answer.
   void Strike(size_t store, uint32_t begin, uint32_t end, uint8_t groups = UINT8_MAX);
 
-  // Notes why no more was loaded from a store. The first reason stands.
+  // Notes why no more was loaded from a store. ReportedSkip chooses among several reasons.
   void Skip(size_t store, StoreSkip why);
   void ClearSkips() { skips_ = {}; }
   const StoreSkips& skips() const { return skips_; }

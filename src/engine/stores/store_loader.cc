@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "request/reported_skip.h"
 
 namespace kvasir {
 namespace {
@@ -282,7 +283,7 @@ StoreLoader::Result StoreLoader::Release(Restore& restore, TimeUs now) {
   restore.choosing_since = kNever;
   StoreSkips skips = restore.question.answers.skips();
   for (size_t kind = 0; kind < skips.size(); ++kind) {
-    if (skips[kind] == StoreSkip::kNone) skips[kind] = restore.tail_skips[kind];
+    skips[kind] = ReportedSkip(skips[kind], restore.tail_skips[kind]);
   }
   return {std::exchange(restore.tokens, {}), skips, std::exchange(restore.pause_at, 0),
           std::exchange(restore.fork_at, 0)};

@@ -34,6 +34,11 @@ class DistantStore final : public BlockStore {
     const TimeUs ends = begins + block_us * std::ssize(load.blocks);
     const TimeUs deadline = load.deadline;
     free_at_ = std::min(ends, deadline);
+    if (damaged.has_value()) {
+      const StoreLoad::Block& block = load.blocks.at(*std::exchange(damaged, std::nullopt));
+      store_.Erase(block.name, block.group);
+      silent = falls_silent;
+    }
     store_.Load(std::move(load));
     uint32_t& loaded = Send(free_at_).loaded.at(0).loaded;
     while (loaded > 0 && begins + block_us * loaded > deadline) --loaded;
@@ -52,6 +57,8 @@ class DistantStore final : public BlockStore {
   TimeUs latency_us = 0;
   TimeUs block_us = 0;
   bool silent = false;
+  std::optional<size_t> damaged;  // The next load finds this one of its blocks damaged.
+  bool falls_silent = false;      // After that load.
 
  private:
   StoreReplies& Send(TimeUs arrives_at) {
@@ -194,6 +201,23 @@ TEST_F(StoreTiming, AStoreThatAnswersLaterThanComputingEndsIsNotAwaitedAgain) {
   const RequestSummary summary = Ask();
   EXPECT_EQ(Why(summary), "computing_is_faster");
   EXPECT_EQ(summary.queue_us, 0);
+}
+
+TEST_F(StoreTiming, NoReasonAfterTheHoleHidesADamagedBlock) {
+  remote_.latency_us = 10 * kMs;
+  char letter = 'a';
+  for (const bool falls_silent : {false, true}) {
+    for (size_t block = 0; block < 12; ++block) {
+      remote_.silent = false;
+      Start({&remote_});
+      next_letter_ = letter++;
+      remote_.damaged = block;
+      remote_.falls_silent = falls_silent;
+      const RequestSummary summary = Ask();
+      EXPECT_LT(summary.stored_tokens.remote, kStoredTokens);
+      EXPECT_EQ(Why(summary), "load_failed") << block << " " << falls_silent;
+    }
+  }
 }
 
 TEST_F(StoreTiming, ASilentStoreDoesNotHoldUpOneThatHasThePrompt) {
