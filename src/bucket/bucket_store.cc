@@ -61,9 +61,6 @@ std::vector<UnconfirmedDrop> BucketStore::UnconfirmedDrops(const BlockHash& root
         {address_.url, "this server only reads it; clear it through one that may write", false}};
   }
   std::vector<UnconfirmedDrop> drops = ThreadedStore::UnconfirmedDrops(root);
-  if (drops.empty() && sweeper_.versioning() == BucketSweeper::Versioning::kAsking) {
-    drops.push_back({address_.url, problem()});
-  }
   if (std::string retained = WhatItRetains(); !retained.empty()) {
     drops.push_back({address_.url, std::move(retained), false});
   }
@@ -157,7 +154,7 @@ void BucketStore::BeginDrop(const Drop& drop) {
 }
 
 void BucketStore::CheckSettings() {
-  sweeper_.CheckVersioning();
+  sweeper_.CheckVersioning([](const Status&) {});
   const auto done = [this](const S3Reply& reply) {
     if (reply.status != 404 && !reply.error.ok()) {
       return Log(fmt::format(

@@ -11,8 +11,6 @@
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kVersioningLifeUs = 1'000'000;
-
 // The searches share the connections of one client.
 S3Client::Listing ListingOfSearch(std::string prefix, bool by_folder = false) {
   return {.prefix = std::move(prefix), .by_folder = by_folder, .client = BlockHash()};
@@ -23,26 +21,39 @@ S3Client::Listing ListingOfSearch(std::string prefix, bool by_folder = false) {
 BucketSweeper::BucketSweeper(S3Client& client, DropOwned drop_owned)
     : client_(client), drop_owned_(std::move(drop_owned)) {}
 
-void BucketSweeper::CheckVersioning() {
-  if (SteadyClock().Now() < check_versioning_at_ || versioning() == Versioning::kOn) return;
-  check_versioning_at_ = kNever;
-  if (versioning() == Versioning::kUnknown) versioning_.store(Versioning::kAsking);
-  const auto done = [this](const S3Reply& reply) {
-    const bool is_denied = reply.status == 401 || reply.status == 403;
-    // A provider that does not know the question has no versions.
-    const bool has_answered = reply.error.ok() || reply.status == 400 || reply.status == 404 ||
-                              reply.status == 405 || reply.status == 501;
-    check_versioning_at_ = has_answered ? SteadyClock().Now() + kVersioningLifeUs : 0;
-    if (reply.is_from_google) has_heard_google_.store(true);
-    if (versioning() == Versioning::kOn) return;
-    // After an outage, the next sweep asks again.
-    if (has_answered) {
-      versioning_.store(HasVersioning(reply.body) ? Versioning::kOn : Versioning::kOff);
-    } else if (is_denied || (versioning() == Versioning::kAsking && client_.outage().ok())) {
-      versioning_.store(Versioning::kUnknown);
-    }
+void BucketSweeper::CheckVersioning(const Done& done) {
+  if (versioning() == Versioning::kOn) return done(OkStatus());
+  next_checks_.push_back(done);
+  AskForVersioning();
+}
+
+// A question in flight may be older than a change of the setting, so later checks share the next one.
+void BucketSweeper::AskForVersioning() {
+  if (next_checks_.empty() || std::exchange(is_asking_, true)) return;
+  const auto done = [this, checks = std::exchange(next_checks_, {})](const S3Reply& reply) {
+    is_asking_ = false;
+    const Status status = NoteVersioning(reply);
+    for (const Done& check : checks) check(status);
+    AskForVersioning();
   };
-  client_.Send({.kind = S3Kind::kSettings, .query = "versioning=", .done = done});
+  // As a request of clears, it does not wait for renewals.
+  client_.Send(
+      {.kind = S3Kind::kSettings, .query = "versioning=", .client = BlockHash(), .done = done});
+}
+
+Status BucketSweeper::NoteVersioning(const S3Reply& reply) {
+  if (reply.is_from_google) has_heard_google_.store(true);
+  if (versioning() == Versioning::kOn) return OkStatus();
+  if (reply.status == 0) return reply.error;
+  // A provider that does not know the question has no versions.
+  const bool has_answered = reply.error.ok() || reply.status == 400 || reply.status == 404 ||
+                            reply.status == 405 || reply.status == 501;
+  if (has_answered) {
+    versioning_.store(HasVersioning(reply.body) ? Versioning::kOn : Versioning::kOff);
+  } else {
+    versioning_.store(Versioning::kUnknown);
+  }
+  return OkStatus();
 }
 
 void BucketSweeper::ForEachPage(const S3Client::Listing& listing, const TakePage& take,
@@ -78,11 +89,14 @@ void BucketSweeper::DeleteUnder(const std::string& prefix, const BlockHash& clie
 }
 
 void BucketSweeper::Drop(const Order& order, const Done& done) {
-  CheckVersioning();
+  // The setting is read last, because it may change while objects are deleted.
+  const Done after_all = [this, done](const Status& status) {
+    status.ok() ? CheckVersioning(done) : done(status);
+  };
   // An owner has neither objects nor an owner, so other roots need no pass over all notes.
   const auto is_no_owner = std::make_shared<bool>(order.owner.has_value());
-  const Done after_notes = [this, order, is_no_owner, done](const Status& status) {
-    status.ok() && !*is_no_owner ? DropOwnedBy(order, done) : done(status);
+  const Done after_notes = [this, order, is_no_owner, after_all](const Status& status) {
+    status.ok() && !*is_no_owner ? DropOwnedBy(order, after_all) : after_all(status);
   };
   const Done after_packs = [this, order, is_no_owner, after_notes](const Status& status) {
     if (!status.ok() || !order.is_final()) return after_notes(status);

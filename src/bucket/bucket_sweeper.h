@@ -13,6 +13,7 @@
 #include <memory>
 #include <set>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "bucket/s3_client.h"
@@ -30,15 +31,16 @@ class BucketSweeper {
   using Order = PendingDrops::Order;
   using DropOwned = std::function<void(const Order& owner, const BlockHash& stored_root)>;
   // Whether the bucket keeps deleted objects as versions.
-  enum class Versioning : uint8_t { kAsking, kUnknown, kOff, kOn };
+  enum class Versioning : uint8_t { kUnknown, kOff, kOn };
 
   // `client` must outlive it. `drop_owned` gets the roots that a dropped root owns.
   BucketSweeper(S3Client& client, DropOwned drop_owned);
 
   void Drop(const Order& order, const Done& done);
   void Search(const SearchDone& done);
-  // Asks whether the bucket is versioned, unless it has just said so. A deletion may show that too.
-  void CheckVersioning();
+  // Updates versioning() with a question that is sent after this call. Fails if no reply comes.
+  // Each drop ends with it.
+  void CheckVersioning(const Done& done);
 
   // Thread: any.
   Versioning versioning() const { return versioning_.load(); }
@@ -49,6 +51,8 @@ class BucketSweeper {
   using TakePage = std::function<void(const S3Page& page, const Done& next)>;
   using Folders = std::shared_ptr<std::set<std::string>>;
 
+  void AskForVersioning();
+  Status NoteVersioning(const S3Reply& reply);
   void ForEachPage(const S3Client::Listing& listing, const TakePage& take, const Done& done);
   void DeleteUnder(const std::string& prefix, const BlockHash& client,
                    const std::shared_ptr<bool>& has_found, const Done& done);
@@ -57,8 +61,9 @@ class BucketSweeper {
 
   S3Client& client_;
   const DropOwned drop_owned_;
-  TimeUs check_versioning_at_ = 0;  // Not before.
-  std::atomic<Versioning> versioning_{Versioning::kAsking};
+  bool is_asking_ = false;
+  std::vector<Done> next_checks_;  // They wait for the next question.
+  std::atomic<Versioning> versioning_{Versioning::kOff};
   std::atomic<bool> has_heard_google_{false};
 };
 

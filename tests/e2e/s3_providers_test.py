@@ -146,6 +146,25 @@ class BucketTest(FleetTest):
         wait_until(lambda: [("soft delete" in place["reason"], "whose key is unknown" in place["reason"]) for place in server.post(
             "/v1/kv/clear", {"all_salts": True})["not_reached"]] == [(True, True)], "the report of ownerless packs beside it")
 
+    def test_each_clear_reports_the_versioning_of_its_time(self):
+        """Nothing is saved, so no reply to a deletion shows a version."""
+        def reasons():
+            places = server.post("/v1/kv/clear", {})["not_reached"]
+            return reasons() if any(place["will_retry"] for place in places) else " ".join(place["reason"] for place in places)
+
+        def enable_during_the_sweep(request):
+            self.bucket.is_versioned |= request.kind == "list"
+
+        server = self.serve()
+        for refusal in (error(403, "AccessDenied"), error(500, "InternalError")):
+            self.assertEqual(reasons(), "")
+            self.front.rule = lambda request: refusal if request.kind == "versioning" else None
+            self.assertIn("versioning setting cannot be read", reasons())
+            self.front.pass_all()
+        self.assertEqual(reasons(), "")
+        self.front.rule = enable_during_the_sweep
+        self.assertIn("the bucket is versioned", reasons())
+
     def test_a_credentials_endpoint_may_fail_once(self):
         replies = [Reply(200, json.dumps({"AccessKeyId": "from-agent", "SecretAccessKey": "dummy"}).encode()), Reply(500)]
         agent = self.enterContext(Front(None))
