@@ -88,6 +88,7 @@ class InspectCommand : public Command {
     const uint64_t saving_bytes = plan->compact_saving_bytes;
     report.memory_bytes["compact_saving_bytes"] = saving_bytes;
     if (saving_bytes != 0) {
+      ReportAsCompact(source.gguf(), report);
       report.memory_plan +=
           fmt::format("; IQ1, IQ2 and IQ3 stay compact, which saves {}", ShownBytes(saving_bytes));
     }

@@ -1,4 +1,5 @@
 """A mixture of experts in little memory: low-bit weights stay compact and prefill steps grow, but no bit changes."""
+import collections
 import itertools
 import json
 import math
@@ -71,6 +72,22 @@ class FittingExperts(MemoryCase):
                 server.terminate()  # It saves what is left before it ends.
                 server.process.wait()
         self.assertEqual(answers, [answers[0]] * 3)
+
+    def test_inspect_lists_compact_weights_as_they_are_in_the_file(self):
+        kinds, written = itertools.cycle([*NARROW, *IQ3]), collections.Counter()
+
+        def matrix(name, blocks):
+            number, data = low_bit_matrix(name, kind := next(kinds), blocks)
+            written[kind] += len(data)
+            return number, data
+
+        path = self.write(4, 2, matrix)
+        wide, compact = (json.loads(self.works("inspect", str(path), "--json", "--available-memory", memory).stdout) for memory in ("8G", "1M"))
+        sizes = {kind: total["bytes"] for kind, total in compact["tensor_types"].items()}
+        self.assertEqual({kind: size for kind, size in sizes.items() if kind not in ("F32", "F16")}, written)
+        self.assertEqual((compact["tensor_bytes"], compact["parameter_count"]), (sum(sizes.values()), wide["parameter_count"]))
+        self.assertEqual(set(wide["tensor_types"]["IQ_WIDE"]["widened_from"]), set(NARROW))
+        self.assertNotIn(b"widened", self.works("inspect", str(path), "--available-memory", "1M").stdout)
 
     def test_experts_on_the_disk_get_long_steps_unless_the_user_limits_them(self):
         path = self.write(64, 4, lambda _, blocks: (F16, bytes(blocks * WIDTH * 2)))

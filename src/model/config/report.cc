@@ -1,7 +1,8 @@
 #include "model/config/report.h"
 
 #include <algorithm>
-#include <array>
+#include <functional>
+#include <utility>
 
 #include "base/check.h"
 #include "gguf/tokenizer_fields.h"
@@ -23,26 +24,32 @@ uint64_t KeptBytes(const ModelConfig& config, KvType type, bool windows_only) {
   return bytes;
 }
 
-std::vector<FormatTotal> TotalByFormat(const GgufFile& file) {
-  std::array<FormatTotal, kWeightFormatCount> totals;
+void TotalByFormat(const GgufFile& file, bool is_compact, ModelReport& report) {
+  std::map<std::pair<WeightFormat, std::string_view>, FormatTotal> totals;
   for (const GgufTensor& tensor : file.tensors()) {
-    FormatTotal& total = totals[static_cast<size_t>(tensor.format)];
-    total.format = tensor.format;
+    const NarrowFormat* const narrow = tensor.narrow;
+    const bool stays = is_compact && narrow != nullptr && tensor.format == WeightFormat::kIQ_WIDE;
+    const std::string_view name = stays ? narrow->name : TraitsOf(tensor.format).name;
+    const auto cols = static_cast<uint32_t>(tensor.cols());
+    const size_t row_bytes = stays ? size_t{cols} / narrow->block_values * narrow->block_bytes
+                                   : StoredRowBytes(tensor.format, cols);
+    FormatTotal& total = totals[{tensor.format, name}];
+    total.name = name;
     total.tensor_count += 1;
-    total.bytes +=
-        tensor.rows() * StoredRowBytes(tensor.format, static_cast<uint32_t>(tensor.cols()));
+    total.bytes += tensor.rows() * row_bytes;
     total.values += tensor.rows() * tensor.cols();
-    if (tensor.narrow != nullptr && tensor.format != WeightFormat::kNVFP4) {
-      ++total.widened[tensor.narrow->name];
+    if (narrow != nullptr && !stays && tensor.format != WeightFormat::kNVFP4) {
+      ++total.widened[narrow->name];
     }
   }
-  std::vector<FormatTotal> present;
-  for (const FormatTotal& total : totals) {
-    if (total.tensor_count > 0) present.push_back(total);
+  report.formats.clear();
+  report.tensor_bytes = report.parameter_count = 0;
+  for (const auto& [key, total] : totals) {
+    report.formats.push_back(total);
+    report.tensor_bytes += total.bytes;
+    report.parameter_count += total.values;
   }
-  std::stable_sort(present.begin(), present.end(),
-                   [](const FormatTotal& a, const FormatTotal& b) { return a.bytes > b.bytes; });
-  return present;
+  std::ranges::stable_sort(report.formats, std::greater(), &FormatTotal::bytes);
 }
 
 TokenizerReport ReportTokenizer(const TokenizerFields& fields) {
@@ -86,11 +93,7 @@ StatusOr<ModelReport> BuildModelReport(const GgufFile& file) {
   report.file_bytes = file.file_bytes();
   report.tensor_count = file.tensors().size();
   report.alignment = file.alignment();
-  report.formats = TotalByFormat(file);
-  for (const FormatTotal& total : report.formats) {
-    report.tensor_bytes += total.bytes;
-    report.parameter_count += total.values;
-  }
+  TotalByFormat(file, /*is_compact=*/false, report);
   if (!file.tensors().empty() && IsTextEncoder(file)) {
     const StatusOr<TextEncoderSettings> settings = ReadTextEncoderSettings(file);
     if (settings.ok()) report.text_encoder = *settings;
@@ -116,6 +119,10 @@ StatusOr<ModelReport> BuildModelReport(const GgufFile& file) {
     }
   }
   return report;
+}
+
+void ReportAsCompact(const GgufFile& file, ModelReport& report) {
+  TotalByFormat(file, /*is_compact=*/true, report);
 }
 
 }  // namespace kvasir

@@ -31,7 +31,7 @@ uint64_t KvBytesPerToken(const ModelConfig& config, KvType type);
 uint64_t WindowKvBytesPerToken(const ModelConfig& config, KvType type);
 
 struct FormatTotal {
-  WeightFormat format = WeightFormat::kF32;
+  std::string_view name;
   uint64_t tensor_count = 0;
   uint64_t bytes = 0;
   uint64_t values = 0;
@@ -111,6 +111,8 @@ struct ModelReport {
 // Works for files that this build cannot use, too: then one of the problems says why. Fails only if the
 // architecture or the name is not a string.
 StatusOr<ModelReport> BuildModelReport(const GgufFile& file);
+// Lists the tensors of IQ1 and IQ2 with their types and sizes in the file, instead of the widened ones.
+void ReportAsCompact(const GgufFile& file, ModelReport& report);
 
 std::string RenderText(const ModelReport& report);  // Lines ending in '\n'; control codes escaped.
 std::string RenderJson(const ModelReport& report);  // One object, indented by two.

@@ -358,7 +358,7 @@ std::string RenderText(const ModelReport& report) {
   }
   for (const FormatTotal& total : report.formats) {
     lines.Add(
-        fmt::format("  {}", TraitsOf(total.format).name),
+        fmt::format("  {}", total.name),
         fmt::format("{}, {} bytes", Counted(total.tensor_count, "tensor"), Grouped(total.bytes)));
     for (const auto& [name, count] : total.widened) {
       lines.Add("    widened", fmt::format("{} from {}", Counted(count, "tensor"), name));
@@ -389,10 +389,10 @@ std::string RenderText(const ModelReport& report) {
 std::string RenderJson(const ModelReport& report) {
   Json formats = Json::object();
   for (const FormatTotal& total : report.formats) {
-    formats[std::string(TraitsOf(total.format).name)] = {
+    formats[std::string(total.name)] = {
         {"tensor_count", total.tensor_count}, {"bytes", total.bytes}, {"values", total.values}};
     for (const auto& [name, count] : total.widened) {
-      formats[std::string(TraitsOf(total.format).name)]["widened_from"][std::string(name)] = count;
+      formats[std::string(total.name)]["widened_from"][std::string(name)] = count;
     }
   }
   Json config = nullptr;
