@@ -3,11 +3,14 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <utility>
 
 #include "api/handlers.h"
+#include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
 #include "door/routes.h"
+#include "wire/client_mark.h"
 
 namespace kvasir {
 namespace {
@@ -114,6 +117,19 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
   return std::nullopt;
 }
 
+// Ollama refuses such a request, but earlier releases have answered it.
+void WarnOfMalformedKeepAlive(const ApiCall& call) {
+  const std::string_view path = call.route.path;
+  if (!path.starts_with("/api/")) return;
+  const std::string_view text = MemberText(call.body(), "keep_alive");
+  if (text.empty() || text == "null" || OllamaKeepAliveOf(path, call.body()).has_value()) return;
+  const IgnoredField once = {"(malformed keep_alive)", ""};
+  if (call.service.ignored_field_log().NewAmong({&once, 1}).empty()) return;
+  call.service.options().warn(
+      "warning: a client's keep_alive is malformed, and is ignored; send a number of seconds, or a "
+      R"(duration such as "10m" or "24h")");
+}
+
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
   NormalizeOllamaBody(route.path, exchange->mutable_body());
   ApiCall call = {service, route, std::move(exchange), service.model()};
@@ -127,6 +143,7 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (const std::optional<ApiError> error = ReadBegunAnswer(&call)) return call.Fail(*error);
   const std::optional<ApiError> too_large = call.CheckBodyBytes(0);
   if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
+  WarnOfMalformedKeepAlive(call);
   Handle(call);
 }
 

@@ -212,6 +212,24 @@ class KeepAliveTest(unittest.TestCase):
         self.post("ann", prompt="a")
         self.assertGreater(datetime.fromisoformat(self.expiries()[0]), datetime.fromisoformat(tomorrow) + timedelta(days=3650))
 
+    def test_a_malformed_time_is_not_refused_but_each_model_warns_once(self):
+        def warnings():
+            """A model's lines are in order, so the warnings come before the line of a later request."""
+            for model, path, fields in (("tiny", GENERATE, {"prompt": "a"}), ("embeds", EMBED, {"input": "a"})):
+                request = self.server.request("POST", path, body_of(model=model, **fields), {"X-Api-Key": "ann"})[1]["X-Request-Id"]
+                wait_until(lambda request=request: request in self.server.log_text(), "the request in the log")
+            return self.server.log_text().count("keep_alive is malformed")
+
+        for time in (None, "1.5h", -1):
+            self.post("ann", keep_alive=time)
+        self.assertEqual(warnings(), 0)
+        self.assertEqual(self.post("ann", keep_alive="1d")["done_reason"], "load")
+        self.post("ann", EMBED, model="embeds", input="a", keep_alive=True)
+        self.assertEqual(warnings(), 2)
+        reply = self.post("ann", prompt="a", kvasir=True, keep_alive="")
+        self.assertEqual([each["field"] for each in reply["kvasir"]["ignored_fields"]], ["keep_alive"])
+        self.assertEqual(warnings(), 2)
+
     def test_durations_include_the_loading(self):
         reply = self.post("ann", prompt="a", kvasir=True, keep_alive="1h")
         self.assertGreater(reply["total_duration"], reply["load_duration"])
