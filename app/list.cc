@@ -74,7 +74,12 @@ struct KeptFiles {
       KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--kv-disk", kv_disk));
       kv_directory = disk.directory;
     }
-    if (!kv_directory.empty()) kv = ListKvByModel(kv_directory);
+    if (kv_directory.empty()) return OkStatus();
+    for (const auto& [name, own] : ListKvByModel(kv_directory)) {
+      KvOfModel& listed = kv[name == kUnknownModel ? name : ListedNameOf(name, models)];
+      listed.bytes += own.bytes;
+      listed.blocks.insert(listed.blocks.end(), own.blocks.begin(), own.blocks.end());
+    }
     return OkStatus();
   }
 
@@ -194,7 +199,7 @@ class RemoveCommand : public Command {
   }
 
  private:
-  // KV has the served name of its model. A path may also be given by its last part.
+  // KV has the name of its model. A path may also be given by its last part.
   void NameKv() {
     for (const auto& [name, kv] : kept_.kv) {
       const std::string last = std::filesystem::path(name).filename();
@@ -203,8 +208,15 @@ class RemoveCommand : public Command {
       entry.source = name.substr(0, name.find(':', name.size() - last.size()));
       std::error_code error;
       if (entry.is_local() && !std::filesystem::exists(last, error)) entry.short_name = last;
-      const auto model = std::ranges::find(kept_.models, name, &LocalModel::served_name);
-      if (model != kept_.models.end() && model->is_local()) entry.aliases = model->aliases;
+      // A repository's name without a type means all its revisions.
+      if (const size_t at = entry.source.find('@', entry.source.find('/'));
+          !entry.is_local() && at != std::string::npos) {
+        entry.short_name = entry.source.substr(0, at) + name.substr(entry.source.size());
+        entry.source.resize(at);
+        entry.owns_short_name = false;
+      }
+      const auto model = std::ranges::find(kept_.models, name, &LocalModel::name);
+      if (model != kept_.models.end()) entry.aliases = model->aliases;
     }
   }
 

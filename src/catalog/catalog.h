@@ -72,8 +72,12 @@ std::vector<LocalModel> ScanOffers(const CatalogPlaces& places);
 // An outdated copy as it runs by itself, for while its source is unfinished or broken.
 LocalModel AsLastCopy(LocalModel model);
 
-// The name under which the KV of a fetched model is listed.
-std::string KeptNameOf(const ModelPath& model, const std::string& models_folder);
+// The name that is saved with the KV of a fetched model. That of a local copy has its source's path,
+// because its short name may pass to another source.
+std::string KeptNameOf(const ModelPath& model, const CatalogPlaces& places);
+
+// The present name of the entry that a result of KeptNameOf means, or `kept_name` if there is none.
+std::string ListedNameOf(const std::string& kept_name, const std::vector<LocalModel>& models);
 
 // Whether the file is an encoder, a head, an adapter or an importance matrix.
 bool IsAccessory(const GgufFile& file);

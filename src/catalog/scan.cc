@@ -160,6 +160,36 @@ void MakeNamesUnique(std::vector<LocalModel>& models) {
   }
 }
 
+// `folder` is the source that was asked for, or empty.
+std::string KeptNameOfCopy(const std::filesystem::path& file, const std::string& folder,
+                           const CatalogPlaces& places) {
+  std::error_code error;
+  for (const LocalModel& copy : ScanCatalog(places)) {
+    if (copy.kind != LocalModel::Kind::kCopy ||
+        !std::filesystem::equivalent(copy.place, file, error))
+      continue;
+    if (!copy.is_local() || copy.aliases.empty()) return copy.served_name();
+    if (folder.empty() || copy.source == folder) return copy.aliases.front();
+  }
+  return QuantizedCopy::NameOf(file);
+}
+
+std::string KeptNameInRepo(const std::string& path, const std::string& repo,
+                           const CatalogPlaces& places) {
+  const bool is_file = IsLanguageGguf(path);
+  const auto is_it = [&path](const std::string& download) {
+    std::error_code error;
+    return std::filesystem::equivalent(download, path, error);
+  };
+  for (const LocalModel& model : ScanCatalog(places)) {
+    if (model.source != repo) continue;
+    if (is_file ? std::ranges::any_of(model.downloads, is_it)
+                : model.kind == LocalModel::Kind::kOriginal)
+      return model.name;
+  }
+  return fmt::format("{}:{}", repo, is_file ? TypeInFileName(path) : StoredType(path));
+}
+
 }  // namespace
 
 std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
@@ -190,7 +220,7 @@ std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
   return models;
 }
 
-std::string KeptNameOf(const ModelPath& model, const std::string& models_folder) {
+std::string KeptNameOf(const ModelPath& model, const CatalogPlaces& places) {
   const std::string& path = model.path;
   if (model.preset.is_ollamas()) return model.shown();
   const std::string adapter = AdapterOf(path);
@@ -199,24 +229,28 @@ std::string KeptNameOf(const ModelPath& model, const std::string& models_folder)
   std::error_code error;
   const std::filesystem::path whole =
       (std::filesystem::absolute(first, error) / "").lexically_normal().parent_path();
-  if (QuantizedCopy::IsKept(whole, models_folder)) {
+  if (QuantizedCopy::IsKept(whole, places.models_folder)) {
     const std::string folder =
         std::filesystem::weakly_canonical(model.quantized_from + model.lost_folder, error);
-    for (const LocalModel& copy : ScanCopies(whole.parent_path(), {})) {
-      if (copy.place == whole && copy.is_local() && (folder.empty() || copy.source == folder))
-        return copy.served_name();
-    }
-    return QuantizedCopy::NameOf(whole);
+    return KeptNameOfCopy(whole, folder, places);
   }
-  if (std::filesystem::equivalent(whole.parent_path(), models_folder, error))
+  if (std::filesystem::equivalent(whole.parent_path(), places.models_folder, error))
     return whole.filename();
   for (const std::filesystem::path& folder : whole) {
     const std::string repo = RepoOfCacheFolder(folder);
-    if (repo.empty()) continue;
-    return fmt::format("{}:{}", repo,
-                       IsLanguageGguf(path) ? TypeInFileName(path) : StoredType(path));
+    if (!repo.empty()) return KeptNameInRepo(path, repo, places);
   }
   return whole;
+}
+
+std::string ListedNameOf(const std::string& kept_name, const std::vector<LocalModel>& models) {
+  if (std::ranges::count(models, kept_name, &LocalModel::name) > 0) return kept_name;
+  for (const LocalModel& model : models) {
+    // Release 0.6.0 saved the short names of local copies.
+    if (std::ranges::count(model.aliases, kept_name) > 0 || model.served_name() == kept_name)
+      return model.name;
+  }
+  return kept_name;
 }
 
 }  // namespace kvasir

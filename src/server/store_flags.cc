@@ -18,6 +18,7 @@
 #include "cluster/dns_members.h"
 #include "cluster/membership.h"
 #include "io/home_path.h"
+#include "io/hub_access.h"
 #include "io/log.h"
 #include "io/text_file.h"
 #include "server/flags/option_values.h"
@@ -311,7 +312,8 @@ Status StoreOpener::OpenHostMemory(const KvLayout& layout, const AllocateMemory&
 }
 
 void StoreOpener::NameModel(const ModelFlags& model, const std::string& served_name) {
-  model_name_ = KeptNameOf(model, ModelsFolder(model.models_dir));
+  const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
+  model_name_ = KeptNameOf(model, {ModelsFolder(model.models_dir), hub.ok() ? hub->cache : ""});
   // Ollama names its files by their checksums.
   if (!served_name.empty() && model_name_.find("/sha256-") != std::string::npos)
     model_name_ = served_name;
