@@ -319,6 +319,19 @@ class PostgresTest(FleetTest):
         self.wait_for_health(server, 1)
         self.assertEqual(self.text_count(), stored_count)  # The write that waited for the standby was erased.
 
+    def test_a_read_does_not_end_a_failure_of_writes_that_began_as_an_outage(self):
+        server = self.server("--responses", self.url)
+        kept = turn(server)
+        self.sql("ALTER TABLE kvasir_responses ADD CONSTRAINT is_full CHECK (false) NOT VALID")
+        self.postgres.kill()
+        self.addCleanup(self.postgres.start)
+        self.assertFalse(turn(server)["store"])
+        self.postgres.start()
+        wait_until(lambda: status(server, kept) == 200, "the reconnection")
+        self.assertEqual(server.metrics()["kvasir_responses_up"], 0)
+        self.sql("ALTER TABLE kvasir_responses DROP CONSTRAINT is_full")
+        self.wait_for_health(server, 1)
+
     def test_a_pooler_keeps_no_setting_and_needs_none(self):
         self.sql(f"ALTER DATABASE {self.database} SET default_transaction_isolation = serializable")
         url = self.postgres.url(self.database, port=self.enterContext(self.postgres.pooler()))

@@ -37,6 +37,8 @@ class PostgresDatabase {
 
   // Reads and deletions work on a full disk, so only a stored text ends a failure of writes.
   void NoteStored() { write_problem_.clear(); }
+  // For a write that an outage has kept from being sent.
+  void NoteNotStored(const Status& status) { write_problem_ = MessageOf(status); }
   bool refuses_writes() const { return !write_problem_.empty(); }
   const std::string& problem() const { return problem_.empty() ? write_problem_ : problem_; }
   void EndPause() { pause_.Reset(); }

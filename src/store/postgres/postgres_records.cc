@@ -66,6 +66,7 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
   } else if (request.kind == kPut) {
     record.name = names.front();
     status = Put(std::move(record), request.text, used_at, &result);
+    if (!status.ok() && !absl::IsResourceExhausted(status)) database_.NoteNotStored(status);
   } else if (request.kind == kRenew) {
     status = database_
                  .Write("SELECT FROM kvasir_renew(string_to_array($1, ','), $2)",
