@@ -38,7 +38,9 @@ class RootlessTest(PackageTest):
         output_of("chroot", cls.root, "/usr/sbin/useradd", "--create-home", "--uid", USER, NAME)
         output_of("cp", "-L", "--parents", "/etc/resolv.conf", "/etc/hosts", "/etc/ssl/certs/ca-certificates.crt", cls.root)
         output_of("git", "clone", "--no-hardlinks", ROOT, cls.root + CHECKOUT)
-        shutil.copytree(MODELS, f"{cls.root}{HOME}/.cache/kvasir/models")
+        os.makedirs(models := f"{cls.root}{HOME}/.cache/kvasir/models")
+        for model in glob.glob(f"{MODELS}/*.gguf"):  # Other tests write into the folders beside them.
+            shutil.copy(model, models)
         os.makedirs(CCACHE, exist_ok=True)
         shutil.copytree(CCACHE, f"{cls.root}{HOME}/ccache")
         cls.addClassCleanup(shutil.copytree, f"{cls.root}{HOME}/ccache", CCACHE, dirs_exist_ok=True)
