@@ -20,6 +20,8 @@ FIRST_NAMES = ("o/tiny", "o/tiny@v2", "o/tiny:Q4_0", "o/gone@v2", "o/gone", "o/f
                "HOME/work/lost:Q8_0", "HOME/work/m.gguf:R8")
 KEPT_NAMES = ("support:Q4_0", "lost:Q8_0", "m.gguf:R8", "o/gone:Q8_0")
 NOTES_WITH_PATHS = ".sources"
+# Folders with one name, in the order of their first use. The first two share a copy, but not their settings.
+NAMESAKES = {"work/b/tuned": ("one", 1e-5), "work/c/tuned": ("one", 0.1), "work/a/tuned": ("two", 1e-5)}
 
 
 def folder_files(seed, **settings):
@@ -38,7 +40,7 @@ def folder_files(seed, **settings):
 
 
 def path_hash(path):
-    """A repacked file has this in its name."""
+    """A repacked file and a further path's settings have this in their names."""
     xxh3 = ctypes.CDLL("libxxhash.so.0").XXH3_64bits
     xxh3.restype = ctypes.c_uint64
     return f"{xxh3(bytes(path), ctypes.c_size_t(len(bytes(path)))):016x}"
@@ -62,6 +64,11 @@ class Home:
         """Without revisions, since 0.6.0 shows the copies of several commits under one name."""
         return sorted(re.sub("@[^:]*", "", model["name"]) for model in json.loads(self.run("list", "--json"))["models"])
 
+    def write(self, folder, files):
+        (self.path / folder).mkdir(parents=True)
+        for name, data in files.items():
+            (self.path / folder / name).write_bytes(data)
+
     def serve_all(self):
         return Server("--all", "--kv-memory", "16M", env=self.environment)
 
@@ -72,10 +79,10 @@ class Home:
         return {name: (path.stat().st_ino, path.stat().st_mtime_ns) for name, path in self.files().items() if path.suffix in (".gguf", ".weights")}
 
     def record(self):
-        """In the name of a repacked file, <PATH> stands for the hash of its source's path."""
+        """In the name of a file, <PATH> stands for the hash of its source's path."""
         paths = self.files()
-        sources = {path_hash(path): f"<{name}>" for name, path in paths.items()}
-        files = {re.sub(r"(?<=-)\w{16}(?=\.(weights|digest)$)", lambda found: sources[found[0]], name):
+        sources = {path_hash(self.path / name): f"<{name}>" for name in (*paths, *NAMESAKES)}
+        files = {re.sub(r"(?<=-)\w{16}(?=\.(weights|digest)$)|(?<=\.)\w{16}(?=\.settings$)", lambda found: sources[found[0]], name):
                  path.read_bytes().replace(bytes(self.path), b"HOME") if name.endswith(NOTES_WITH_PATHS) else path.read_bytes()
                  for name, path in paths.items() if not path.is_symlink()}
         assert not any(bytes(self.path) in data for data in files.values())
@@ -98,9 +105,7 @@ def answer_of(server, model):
 def fill(home, hub):
     """Returns the logits of each name."""
     for name in ("support", "lost"):
-        (home.path / "work" / name).mkdir(parents=True)
-        for file, data in folder_files(name).items():
-            (home.path / "work" / name / file).write_bytes(data)
+        home.write(f"work/{name}", folder_files(name))
     home.run("quantize", "HOME/work/support", "HOME/work/m.gguf", "F16")
     home.run("quantize", "HOME/work/lost", "HOME/m-Q8_0.gguf", "Q8_0")
     hub.repos = {("o/tiny", "main"): folder_files("tiny"), ("o/tiny", "v2"): folder_files("tiny 2"), ("o/gone", "main"): folder_files("gone"),
@@ -117,6 +122,19 @@ def fill(home, hub):
     return logits | {name: home.logits(name) for name in KEPT_NAMES}
 
 
+def observe_namesakes():
+    with tempfile.TemporaryDirectory() as folder:
+        home, logits = Home(folder, HF_HUB_OFFLINE="1"), {}
+        for path, (seed, epsilon) in NAMESAKES.items():
+            home.write(path, folder_files(seed, rms_norm_eps=epsilon))
+            logits[f"HOME/{path}:Q4_0"] = home.logits(f"HOME/{path}:Q4_0")
+        assert len(set(logits.values())) == len(logits)
+        shutil.rmtree(home.path / "work")
+        with home.serve_all() as server:
+            answers = {model["id"]: answer_of(server, model["id"]) for model in server.request("GET", "/v1/models")[2]["data"]}
+        return {"logits": logits, "answers": {name.replace(str(home.path), "HOME"): answer for name, answer in answers.items()}, **home.record()}
+
+
 def observe():
     from hub_names_test import Hub  # noqa: PLC0415
 
@@ -127,14 +145,14 @@ def observe():
         home = Home(folder, HF_HUB_OFFLINE="1")
         with home.serve_all() as server:
             answers = {model["id"]: answer_of(server, model["id"]) for model in server.request("GET", "/v1/models")[2]["data"]}
-        return {"home": {"logits": logits, "answers": answers, "listed": home.listed(), **home.record()}}
+        return {"home": {"logits": logits, "answers": answers, "listed": home.listed(), **home.record()}, "namesakes": observe_namesakes()}
 
 
 class CopiesTest(unittest.TestCase):
     maxDiff = None
 
-    def homes(self):
-        for record in entries("copies", "home"):
+    def homes(self, key="home"):
+        for record in entries("copies", key):
             home = Home(self.enterContext(tempfile.TemporaryDirectory()), HF_HUB_OFFLINE="1")
             home.restore(record)
             yield home, record
@@ -152,6 +170,23 @@ class CopiesTest(unittest.TestCase):
             with home.serve_all() as server:
                 self.assertEqual({name: answer_of(server, name) for name in record["answers"]}, record["answers"])
             self.assertEqual(home.versions_of_weights(), versions, "a file was made again or removed")
+
+    def test_paths_with_one_name_keep_their_own_settings_and_served_names(self):
+        for home, record in self.homes("namesakes"):
+            self.assertEqual({name: home.logits(name) for name in record["logits"]}, record["logits"])
+            with home.serve_all() as server:
+                self.assertEqual({name: answer_of(server, name.replace("HOME", str(home.path))) for name in record["answers"]}, record["answers"])
+
+    def test_a_recorded_checksum_reveals_damage(self):
+        for home, record in self.homes("namesakes"):
+            for path in home.files().values():
+                if path.suffix == ".gguf":
+                    path.write_bytes(path.read_bytes()[:-64] + b"\x01" * 64)
+                elif path.suffix in (".checked", ".weights"):  # Their digests would reveal it too.
+                    path.unlink()
+            for name in record["logits"]:
+                with self.assertRaisesRegex(AssertionError, "damaged"):
+                    home.logits(name)
 
     def test_rm_removes_what_is_listed_with_all_side_files(self):
         for home, record in self.homes():

@@ -112,10 +112,16 @@ def endpoint(port: int) -> contextlib.AbstractContextManager[object]:
 
 
 @contextlib.contextmanager
-def bucket_store(contents: Contents) -> Iterator[Store]:
-    with Bucket(contents) as bucket, endpoint(bucket.server_port):
+def serving(bucket: Bucket) -> Iterator[Bucket]:
+    with bucket, endpoint(bucket.server_port):
         threading.Thread(target=bucket.serve_forever, args=(0.02,), daemon=True).start()
         try:
-            yield ["--kv-remote", URL], bucket.read
+            yield bucket
         finally:
             bucket.shutdown()
+
+
+@contextlib.contextmanager
+def bucket_store(contents: Contents) -> Iterator[Store]:
+    with serving(Bucket(contents)) as bucket:
+        yield ["--kv-remote", URL], bucket.read

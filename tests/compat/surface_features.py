@@ -6,6 +6,7 @@ import pathlib
 import urllib.request
 from typing import Any
 
+import adapter_kv_test
 import tiny_models
 from harness import Node, Router, Server, Stream, bearer, cli, decision_folders, free_port, image_folder, vector_folders, wait_until
 from memory_bucket import bucket_store
@@ -129,6 +130,15 @@ def observe_images() -> Surface:
         return {"images": {name for name in names if "image" in name}}
 
 
+def observe_adapters_and_savings() -> Surface:
+    body = {"model": "activated", "prompt": adapter_kv_test.PROMPT, "max_tokens": 1, "kvasir": True}
+    with adapter_kv_test.serve("gguf") as server:
+        names = ask(server, "/v1/completions", body, {"User-Agent": "observer"})
+        wait_until(lambda: server.request("GET", "/v1/requests")[2]["recent"], "the count of the request")
+        return {"adapters: POST /v1/completions": {name for name in names if "adapter" in name},
+                **{f"adapters: GET {path}": ask(server, path) for path in ("/v1/models", "/lora-adapters", "/v1/requests")}}
+
+
 def observe_keys() -> Surface:
     file, key = pathlib.Path(cli.HOME.name, "named.keys"), bearer("sk-alice")
     file.write_text("sk-alice name=alice max-requests=4 tokens-per-minute=20000 computed-tokens-per-minute=20000\n")
@@ -169,4 +179,4 @@ def observe_commands() -> Surface:
 def observe() -> Surface:
     return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
             | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway()
-            | observe_running_request_and_bucket())
+            | observe_running_request_and_bucket() | observe_adapters_and_savings())

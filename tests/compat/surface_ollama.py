@@ -13,7 +13,7 @@ PROMPTS = {  # Path: a plain request, and requests with other kinds of replies.
                       {"prompt": "Hello", "raw": True, "options": {"num_predict": 2}}, {})}
 EMBEDDINGS = {"/api/embed": {"input": "a"}, "/api/embeddings": {"prompt": "a"}}
 FIELDS = """model messages tools prompt system suffix images context raw input dimensions options format think stream truncate
-    logprobs top_logprobs kvasir return_progress cache_salt no_store priority timeout_s chat_template_kwargs""".split()
+    logprobs top_logprobs kvasir return_progress cache_salt no_store priority timeout_s chat_template_kwargs template""".split()
 OPTIONS = """num_predict temperature top_k top_p min_p typical_p seed stop repeat_penalty repeat_last_n presence_penalty
     frequency_penalty""".split()
 
