@@ -19,7 +19,7 @@
 #include "bucket/s3_client.h"
 #include "kv/block_hash.h"
 #include "store/block_store.h"
-#include "store/redis/pending_drops.h"
+#include "store/pending_drops.h"
 
 namespace kvasir {
 

@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "store/redis/pending_drops.h"
+#include "store/pending_drops.h"
 
 namespace kvasir {
 namespace {

@@ -30,7 +30,7 @@
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/late_writes.h"
-#include "store/redis/pending_drops.h"
+#include "store/pending_drops.h"
 #include "store/remote_store.h"
 #include "store/store_mailbox.h"
 

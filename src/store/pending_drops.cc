@@ -1,4 +1,4 @@
-#include "store/redis/pending_drops.h"
+#include "store/pending_drops.h"
 
 #include <algorithm>
 

@@ -4,8 +4,8 @@
 // at once, so that a large or stuck clear holds up no other client's. With a directory, the orders
 // survive a restart of this process, as marks (store/mark_files.h) with the time of the clear.
 // Thread: any.
-#ifndef KVASIR_STORE_REDIS_PENDING_DROPS_H_
-#define KVASIR_STORE_REDIS_PENDING_DROPS_H_
+#ifndef KVASIR_STORE_PENDING_DROPS_H_
+#define KVASIR_STORE_PENDING_DROPS_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -95,4 +95,4 @@ class PendingDrops {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_STORE_REDIS_PENDING_DROPS_H_
+#endif  // KVASIR_STORE_PENDING_DROPS_H_
