@@ -102,6 +102,11 @@ StatusOr<std::string> CustomEndpoint(const AwsProfile& profile) {
       "http://HOST[:PORT]");
 }
 
+std::string_view AwsDomainOf(const std::string& region) {
+  const auto has_region = [&region](const auto& each) { return region.starts_with(each.first); };
+  return std::ranges::find_if(kAwsDomains, has_region)->second;
+}
+
 StatusOr<std::string> AwsEndpoint(const AwsProfile& profile, const std::string& region,
                                   bool accelerates) {
   const bool has_fips = profile.IsOn("AWS_USE_FIPS_ENDPOINT", "use_fips_endpoint");
@@ -111,11 +116,9 @@ StatusOr<std::string> AwsEndpoint(const AwsProfile& profile, const std::string& 
     return InvalidArgument(
         "use_fips_endpoint and use_accelerate_endpoint work neither together nor in China");
   }
-  const auto partition = std::ranges::find_if(
-      kAwsDomains, [&region](const auto& each) { return region.starts_with(each.first); });
   return fmt::format("https://s3{}{}{}{}.{}", has_fips ? "-fips" : "",
                      accelerates ? "-accelerate" : "", is_dual ? ".dualstack" : "",
-                     accelerates ? "" : "." + region, partition->second);
+                     accelerates ? "" : "." + region, AwsDomainOf(region));
 }
 
 StatusOr<std::string> HttpUrlOf(const AwsProfile& profile, const std::string& bucket,
@@ -274,6 +277,8 @@ StatusOr<BucketAddress> ResolveBucket(std::string_view url) {
                            address.region);
   }
   KV_ASSIGN_OR_RETURN(address.http_url, HttpUrlOf(profile, bucket, address.region));
+  KV_ASSIGN_OR_RETURN(address.endpoint, CustomEndpoint(profile));
+  if (address.endpoint.empty()) address.endpoint = AwsDomainOf(address.region);
   return address;
 }
 

@@ -21,6 +21,8 @@ struct BucketAddress {
   std::string region;    // For signatures.
   std::string http_url;  // The bucket's, without a slash at the end.
   std::string ca_file;   // Empty: the usual authorities are trusted.
+  // Where the bucket's name is unique: the configured endpoint, or the domain of AWS's partition.
+  std::string endpoint = {};
 };
 
 struct AwsCredentials {

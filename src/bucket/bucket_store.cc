@@ -5,12 +5,23 @@
 #include <string>
 
 #include "base/strings.h"
+#include "store/mark_files.h"
 
 namespace kvasir {
 namespace {
 
 // S3 refuses a request whose signature is older.
 constexpr TimeUs kLateUploadUs = TimeUs{15} * 60 * 1'000'000;
+
+void WarnOfClearsAtOtherEndpoints(const RemoteStoreOptions& remote, const BucketAddress& address) {
+  const MarkFiles marks(remote.drops_directory, kClearMarks, address.url, address.endpoint);
+  for (const std::string& pattern : marks.PatternsOfOtherEndpoints()) {
+    remote.log(
+        fmt::format("warning: clears wait for {} at another endpoint, and are not sent to {}. If "
+                    "that is the same bucket, repeat them, and delete {}",
+                    address.url, address.endpoint, pattern));
+  }
+}
 
 }  // namespace
 
@@ -24,6 +35,7 @@ StatusOr<std::unique_ptr<BucketStore>> BucketStore::Open(RemoteStoreOptions remo
                     "anonymous and read-only",
                     remote.url));
   }
+  WarnOfClearsAtOtherEndpoints(remote, options.address);
   KV_ASSIGN_OR_RETURN(std::shared_ptr<BlockBuffers> staging,
                       BlockBuffers::Create(codec.largest_sealed_bytes(), options.staging_bytes));
   std::unique_ptr<BucketStore> store(new BucketStore(remote, options, codec, std::move(staging)));
@@ -33,7 +45,7 @@ StatusOr<std::unique_ptr<BucketStore>> BucketStore::Open(RemoteStoreOptions remo
 
 BucketStore::BucketStore(const RemoteStoreOptions& remote, const Options& options,
                          const BlockCodec& codec, std::shared_ptr<BlockBuffers> staging)
-    : ThreadedStore(remote, codec, kLateUploadUs),
+    : ThreadedStore(remote, codec, kLateUploadUs, options.address.endpoint, options.read_only),
       address_(options.address),
       read_only_(options.read_only),
       client_(options.address, options.credentials, totals_),
@@ -141,7 +153,7 @@ TimeUs BucketStore::AddEvents(TimeUs now, std::vector<pollfd>* events) {
 }
 
 void BucketStore::BeginDrop(const Drop& drop) {
-  if (read_only_) {  // An earlier process has left the order.
+  if (read_only_) {  // Another process has left the order.
     return EndDrop(drop, /*confirmed=*/false,
                    "a clear waits for " + address_.url + ", which is read-only");
   }

@@ -67,23 +67,47 @@ void BucketSweeper::ForEachPage(const S3Client::Listing& listing, const TakePage
   });
 }
 
+void BucketSweeper::Delete(const std::vector<std::string>& keys, const BlockHash& client,
+                           const Done& done) {
+  const auto awaited = std::make_shared<size_t>(keys.size() + 1);
+  const auto status = std::make_shared<Status>();
+  const auto shared_done = std::make_shared<Done>(done);  // It holds an order with all its keys.
+  const auto end_one = [this, awaited, status, shared_done](const S3Reply& reply) {
+    if (reply.status != 404) status->Update(reply.error);
+    if (reply.left_marker) versioning_.store(Versioning::kOn);
+    if (--*awaited == 0) (*shared_done)(*status);
+  };
+  for (const std::string& key : keys) {
+    client_.Send({.kind = S3Kind::kDelete, .key = key, .client = client, .done = end_one});
+  }
+  end_one(S3Reply());
+}
+
+void BucketSweeper::DeleteLateUploads(const Order& order, const Done& done) {
+  std::vector<std::string> packs;
+  for (const std::string& key : order.keys) {
+    if (Pack::FromKey(key).has_value()) packs.push_back(key);
+  }
+  if (!order.is_final()) return Delete(packs, order.client, done);
+  const auto after_listing = [this, order, done](const StatusOr<S3Page>& page) {
+    if (!page.ok() || !page->objects.empty() || !page->next.empty()) return done(page.status());
+    DeleteUnder(kNotesFolder + ToHex(order.root), order.client, std::make_shared<bool>(), done);
+  };
+  Delete(packs, order.client, [this, order, after_listing](const Status& status) {
+    if (!status.ok()) return after_listing(status);
+    client_.List({.prefix = RootFolder(order.root), .client = order.client}, after_listing);
+  });
+}
+
 void BucketSweeper::DeleteUnder(const std::string& prefix, const BlockHash& client,
                                 const std::shared_ptr<bool>& has_found, const Done& done) {
   const auto take = [this, prefix, client, has_found](const S3Page& page, const Done& next) {
-    const auto awaited = std::make_shared<size_t>(1);
-    const auto status = std::make_shared<Status>();
-    const auto end_one = [this, awaited, status, next](const S3Reply& reply) {
-      if (reply.status != 404) status->Update(reply.error);
-      if (reply.left_marker) versioning_.store(Versioning::kOn);
-      if (--*awaited == 0) next(*status);
-    };
+    std::vector<std::string> keys;
     for (const S3Page::Object& object : page.objects) {
-      if (!object.key.starts_with(prefix)) continue;
-      *has_found = true;
-      ++*awaited;
-      client_.Send({.kind = S3Kind::kDelete, .key = object.key, .client = client, .done = end_one});
+      if (object.key.starts_with(prefix)) keys.push_back(object.key);
     }
-    end_one(S3Reply());
+    *has_found |= !keys.empty();
+    Delete(keys, client, next);
   };
   ForEachPage({.prefix = prefix, .client = client}, take, done);
 }
@@ -93,6 +117,7 @@ void BucketSweeper::Drop(const Order& order, const Done& done) {
   const Done after_all = [this, done](const Status& status) {
     status.ok() ? CheckVersioning(done) : done(status);
   };
+  if (!order.is_whole()) return DeleteLateUploads(order, after_all);
   // An owner has neither objects nor an owner, so other roots need no pass over all notes.
   const auto is_no_owner = std::make_shared<bool>(order.owner.has_value());
   const Done after_notes = [this, order, is_no_owner, after_all](const Status& status) {

@@ -2,7 +2,8 @@
 //
 // Objects are deleted one by one, in parallel, because not every provider deletes in bulk. A root's
 // packs go before its notes, so an interrupted drop leaves nothing ownerless. The notes stay
-// until the final sweep, so that any server's clear finds a pack that arrives late.
+// until the final sweep, so that any server's clear finds a pack that arrives late. They stay for good
+// if another server has saved packs since the sweep of the whole root.
 // Thread: the store's.
 #ifndef KVASIR_BUCKET_BUCKET_SWEEPER_H_
 #define KVASIR_BUCKET_BUCKET_SWEEPER_H_
@@ -54,6 +55,8 @@ class BucketSweeper {
   void AskForVersioning();
   Status NoteVersioning(const S3Reply& reply);
   void ForEachPage(const S3Client::Listing& listing, const TakePage& take, const Done& done);
+  void Delete(const std::vector<std::string>& keys, const BlockHash& client, const Done& done);
+  void DeleteLateUploads(const Order& order, const Done& done);
   void DeleteUnder(const std::string& prefix, const BlockHash& client,
                    const std::shared_ptr<bool>& has_found, const Done& done);
   void DropOwnedBy(const Order& owner, const Done& done);

@@ -116,16 +116,19 @@ void PackIndex::Visit(const std::shared_ptr<Search>& search, size_t block) {
   const bool is_needed = find.needed > 0 && run + kRunBlocks + find.needed > find.names.size();
   const std::string folder = FolderAt(find, block);
   search->is_visited[block] = true;
-  if (block < search->trusted_end && block != search->sample && client_.outage().ok() &&
-      IsListedWithin(folder, kTrustedListingLifeUs) && !Remembered(folder)->packs.empty()) {
+  const std::shared_ptr<Folder> listed = Remembered(folder);
+  const bool is_fresh = (listed == nullptr ? 0 : listed->begun_at) >= find.fresh_since;
+  if (is_fresh && block < search->trusted_end && block != search->sample && client_.outage().ok() &&
+      IsListedWithin(folder, kTrustedListingLifeUs) && !listed->packs.empty()) {
     return MatchRun(search, run);
   }
   ++search->awaited;
-  List(folder, is_needed, [this, search, run](bool is_listed) {
+  const auto done = [this, search, run](bool is_listed) {
     search->found.failed |= !is_listed;
     if (is_listed) MatchRun(search, run);
     EndVisit(search);
-  });
+  };
+  is_fresh ? List(folder, is_needed, done) : ListSince(folder, find.fresh_since, done);
 }
 
 std::string PackIndex::FolderAt(const StoreFind& find, size_t block) const {
@@ -281,7 +284,16 @@ void PackIndex::List(const std::string& folder, bool is_needed, std::function<vo
     const bool is_miss = is_needed && listed->packs.empty() && !staged_.contains(folder);
     if (IsListedWithin(folder, is_miss ? kEmptyListingLifeUs : kListingLifeUs)) return done(true);
   }
+  ListSince(folder, /*since=*/0, std::move(done));
+}
+
+// Joins a running listing, or follows it with another if it began too early.
+void PackIndex::ListSince(const std::string& folder, TimeUs since, std::function<void(bool)> done) {
+  if (!client_.outage().ok()) return done(false);
   const auto [list, is_new] = lists_.try_emplace(folder);
+  if (!is_new && list->second.begun_at < since) {
+    done = [this, folder, done](bool) { ListSince(folder, /*since=*/0, done); };
+  }
   list->second.waiting.push_back(std::move(done));
   if (!is_new) return;
   client_.List({folder}, [this, folder](const StatusOr<S3Page>& page) { EndList(folder, page); });
@@ -290,7 +302,7 @@ void PackIndex::List(const std::string& folder, bool is_needed, std::function<vo
 // Only a thousand names are read. A folder with more has been written by others, and causes misses.
 void PackIndex::EndList(const std::string& folder, const StatusOr<S3Page>& page) {
   const RunningList list = std::move(lists_.extract(folder).mapped());
-  const auto listed = std::make_shared<Folder>(Folder{{}, SteadyClock().Now()});
+  const auto listed = std::make_shared<Folder>(Folder{{}, SteadyClock().Now(), list.begun_at});
   for (size_t i = 0; page.ok() && !list.is_outdated && i < page->objects.size(); ++i) {
     std::optional<Pack> pack = Pack::FromKey(page->objects[i].key);
     if (!pack.has_value() || pack->folder != folder) continue;

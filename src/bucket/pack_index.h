@@ -14,6 +14,7 @@
 // would otherwise compute its blocks trusts an empty listing only for a second. Runs that lie before
 // the caller's last cached block are trusted for a day, or until a pack of their root has vanished.
 // So are the states of that prefix, and all that a caller only marks as used.
+// Prewarming trusts no listing that began before its request (StoreFind::fresh_since).
 // Thread: the store's. A `done` may be called at once.
 #ifndef KVASIR_BUCKET_PACK_INDEX_H_
 #define KVASIR_BUCKET_PACK_INDEX_H_
@@ -69,6 +70,7 @@ class PackIndex {
   struct Folder {
     std::vector<Pack> packs;
     TimeUs listed_at = 0;
+    TimeUs begun_at = 0;  // When the listing was asked for.
     bool is_doubted = false;
     bool is_past_first_run = false;  // As far as a search has shown.
   };
@@ -76,6 +78,7 @@ class PackIndex {
     std::vector<std::function<void(bool)>> waiting;
     bool is_outdated = false;  // Its root was dropped meanwhile.
     std::vector<Pack> saved;   // By this server, meanwhile.
+    TimeUs begun_at = SteadyClock().Now();
   };
   struct Search;
 
@@ -85,6 +88,7 @@ class PackIndex {
   bool FollowsItsPrefix(const StoreFind& find);
   void AwaitListingsOfRoot(const std::shared_ptr<Search>& search);
   size_t ChooseSample(const Search& search);
+  void ListSince(const std::string& folder, TimeUs since, std::function<void(bool)> done);
   void EndList(const std::string& folder, const StatusOr<S3Page>& page);
   void Visit(const std::shared_ptr<Search>& search, size_t block);
   std::string FolderAt(const StoreFind& find, size_t block) const;

@@ -181,14 +181,14 @@ void PackWriter::EndNote(const BlockHash& root, const std::string& key, bool is_
 // A clear also waits for the requests about a note, because their batch would follow it otherwise.
 void PackWriter::Send(const BlockHash& root, S3Request request,
                       std::function<void(const S3Reply&)> done) {
-  const LateWrites::Roots roots = store_.BeginWrite(root);
+  const LateWrites::Write write = store_.BeginWrite(root, request.key);
   ++request_count_;
   request.is_unwanted = [this, root] { return store_.IsBeingDropped(root); };
   if (!request.key.starts_with(kNotesFolder)) {
-    request.on_lost = [this, roots] { store_.NoteLostWrite(roots); };
+    request.on_lost = [this, write] { store_.NoteLostWrite(write); };
   }
-  request.done = [this, roots, done = std::move(done)](const S3Reply& reply) {
-    store_.EndWrite(roots);
+  request.done = [this, write, done = std::move(done)](const S3Reply& reply) {
+    store_.EndWrite(write);
     --request_count_;
     done(reply);
   };

@@ -47,6 +47,8 @@ struct StoreFind {
   // that has several parts looks for these in more places, and waits no longer than this.
   uint32_t needed = 0;
   TimeUs patience_us = 2'000'000;
+  // The answer relies on no listing from before this time, on the steady clock.
+  TimeUs fresh_since = 0;
 };
 
 // Asks for blocks of one run.

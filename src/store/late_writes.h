@@ -1,17 +1,19 @@
-// LateWrites: the roots under which a write of this server may still reach a store.
+// LateWrites: the writes of the servers on this disk that may still reach a store.
 //
 // A write that has ended without an answer can lie in a proxy or in the store's queue, and arrive
 // after a clear. So a sweep is final only if it begins when no write is in flight, and `horizon_us`
-// have passed since the last one was lost. Files of the kind "late" keep that across a restart.
+// have passed since the last one was lost. Marks of the kind "late" tell that to other processes.
+// Each of their details is the time until which a write may arrive, a space, and its key.
 // Thread: one at a time. Roots are as the store sees them, and all times are Unix times.
 #ifndef KVASIR_STORE_LATE_WRITES_H_
 #define KVASIR_STORE_LATE_WRITES_H_
 
 #include <cstddef>
-#include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
@@ -20,43 +22,60 @@
 
 namespace kvasir {
 
+// Stands for keys that are unknown, and so for all under a root.
+inline constexpr const char* kAnyStoreKey = "*";
+
 class LateWrites {
  public:
-  using Roots = std::vector<BlockHash>;  // A write's root, and the owners of that root.
-  enum class State : uint8_t { kNone, kInFlight, kLost };
+  static constexpr size_t kMaxLostKeys = 4096;  // Under one root. Further ones become unknown.
 
-  // `directory` is as for MarkFiles.
-  LateWrites(const std::string& directory, std::string_view address, TimeUs horizon_us, TimeUs now);
+  struct Write {
+    std::vector<BlockHash> roots;  // Its root, and the owners of that root.
+    std::string key;               // What it creates in the store.
+  };
+  // The writes that may follow a sweep.
+  struct Expected {
+    std::set<std::string> keys = {};
+    TimeUs lost_until = 0;  // 0: all of them are in flight in this process.
+  };
+
+  // `directory`, `address` and `endpoint` are as for MarkFiles.
+  LateWrites(const std::string& directory, std::string_view address, TimeUs horizon_us, TimeUs now,
+             std::string_view endpoint = "");
   // Deletes the files of writes that can no longer arrive, also for stores that are no longer used.
   static void RemoveExpiredFiles(const std::string& directory, TimeUs now);
 
-  void Begin(const Roots& roots);
+  void Begin(const Write& write);
   // An attempt of a write that has begun was sent, and will get no answer.
-  void NoteLost(const Roots& roots, TimeUs now);
-  void End(const Roots& roots);
+  void NoteLost(const Write& write, TimeUs now);
+  void End(const Write& write);
   // The process ends, so the writes in flight are lost.
   void Abandon(TimeUs now);
 
-  // What may follow a sweep that begins now. If this process is killed before the writes in flight
-  // have ended, the next one counts them as lost.
-  State BeginSweep(const BlockHash& root, TimeUs now);
-  // Until when a lost write under the root may arrive; 0 if none was lost.
-  TimeUs LostUntil(const BlockHash& root) const;
-  // Forgets the writes that can no longer arrive.
-  void Expire(TimeUs now);
+  // What may follow a sweep that begins now. Other processes count the writes in flight as lost until
+  // they have ended, because this one may be killed.
+  Expected BeginSweep(const BlockHash& root, TimeUs now);
+  // Writes the marks that have changed. Once a second, it also forgets the writes that can no longer
+  // arrive, and restores marks that are missing.
+  void UpdateMarks(TimeUs now);
 
  private:
+  using Arrivals = std::set<std::pair<TimeUs, std::string>>;  // Until when, and the key.
   struct Entry {
-    size_t in_flight = 0;
-    TimeUs lost_until = 0;
-    TimeUs marked_until = 0;  // The time of its file; 0: it has none.
+    std::multiset<std::string> in_flight;
+    TimeUs in_flight_until = 0;          // 0: those writes are not in the mark.
+    std::map<std::string, TimeUs> lost;  // Until when each key may arrive.
+    Arrivals marked;                     // This process's part of the mark.
+    bool has_mark = false;
   };
 
-  void Mark(const BlockHash& root, Entry& entry, TimeUs now);
+  static Arrivals ArrivalsIn(const MarkFiles::Mark& mark);
+  Arrivals UpdateMark(const BlockHash& root, TimeUs now);
 
   const MarkFiles files_;
   const TimeUs horizon_us_;
   std::map<BlockHash, Entry> entries_;
+  std::set<BlockHash> changed_roots_;
   TimeUs expire_at_ = 0;
 };
 

@@ -1,11 +1,16 @@
 // When the sweeps of pending clears run, and when they are final. The tests give the time.
 #include "store/late_writes.h"
 
+#include <fcntl.h>
 #include <gtest/gtest.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <filesystem>
+#include <fstream>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -16,7 +21,7 @@ namespace {
 
 class PendingClears : public ::testing::Test {
  protected:
-  using State = LateWrites::State;
+  using Keys = std::set<std::string>;
   static constexpr TimeUs kSecondUs = 1'000'000, kStartUs = 1'000'000 * kSecondUs;
   static constexpr TimeUs kHorizonUs = 900 * kSecondUs;
 
@@ -24,61 +29,92 @@ class PendingClears : public ::testing::Test {
 
   LateWrites Open(TimeUs now) const { return {folder_, "s3://kv", kHorizonUs, now}; }
 
+  static void Lose(LateWrites& writes, const LateWrites::Write& write, TimeUs now) {
+    writes.Begin(write);
+    writes.NoteLost(write, now);
+    writes.End(write);
+    writes.UpdateMarks(now);
+  }
+
+  // Runs the one sweep that is due, after which `late` may arrive. Returns what it had to delete.
+  static Keys Sweep(PendingDrops& drops, const Keys& late = {}, bool has_worked = true) {
+    const TimeUs now = drops.NextDue();
+    if (now == kNever) return {};
+    PendingDrops::Order order = drops.Start(now).at(0);
+    order.late.keys = late;
+    drops.End(order, has_worked, now);
+    return order.keys;
+  }
+
+  // As 0.7.0 does it. The digits are from `printf s3://kv | sha256sum`.
+  void PutOldMark(const std::string& kind, TimeUs time) const {
+    std::filesystem::create_directory(folder_);
+    const std::string path = fmt::format("{}/{}-5bdaadc109f015a9-{}", folder_, kind, ToHex(root_));
+    const std::ofstream file(path, std::ios::app);
+    const timespec stamp = {time / kSecondUs, 0};
+    ASSERT_EQ(::utimensat(AT_FDCWD, path.c_str(), std::array{stamp, stamp}.data(), 0), 0);
+  }
+
+  void TendForAWhile(PendingDrops& drops) {
+    for (int turn = 0; turn < 4; ++turn) drops.Tend(tended_at_ += 2 * kSecondUs);
+  }
+
+  TimeUs tended_at_ = 0;
+  const Keys whole_ = {kAnyStoreKey};
   const std::string folder_ = ::testing::TempDir() + "kvasir-clears-" + std::to_string(::getpid());
   const BlockHash root_ = DigestOfText("root"), owner_ = DigestOfText("owner");
 };
 
 TEST_F(PendingClears, ALostWriteCountsUntilTheHorizonAlsoAfterARestart) {
   LateWrites writes = Open(kStartUs);
-  writes.Begin({root_, owner_});
-  writes.NoteLost({root_, owner_}, kStartUs);
-  writes.End({root_, owner_});
+  Lose(writes, {{root_, owner_}, "pack"}, kStartUs);
   LateWrites restarted = Open(kStartUs + kSecondUs);
   for (LateWrites* each : {&writes, &restarted}) {
-    each->Expire(kStartUs + kHorizonUs - 1);
-    EXPECT_EQ(each->BeginSweep(owner_, kStartUs + kHorizonUs - 1), State::kLost);
-    EXPECT_EQ(each->BeginSweep(DigestOfText("other"), kStartUs), State::kNone);
-    EXPECT_EQ(each->BeginSweep(root_, kStartUs + kHorizonUs), State::kNone);
+    each->UpdateMarks(kStartUs + kHorizonUs - 1);
+    EXPECT_EQ(each->BeginSweep(owner_, kStartUs + kHorizonUs - 1).keys, Keys{"pack"});
+    EXPECT_EQ(each->BeginSweep(DigestOfText("other"), kStartUs).keys, Keys());
+    EXPECT_EQ(each->BeginSweep(root_, kStartUs + kHorizonUs).keys, Keys());
   }
-  writes.Expire(kStartUs + kHorizonUs + kSecondUs);
+  writes.UpdateMarks(kStartUs + kHorizonUs + kSecondUs);
   EXPECT_TRUE(std::filesystem::is_empty(folder_));
 }
 
 TEST_F(PendingClears, TheFilesOfAStoreThatIsNoLongerUsedGoAtTheHorizon) {
-  Open(kStartUs).NoteLost({root_}, kStartUs);
+  LateWrites writes = Open(kStartUs);
+  Lose(writes, {{root_}, "pack"}, kStartUs);
   ASSERT_TRUE(PendingDrops(folder_, "s3://kv").Add({root_, owner_, kStartUs}).ok());
   LateWrites::RemoveExpiredFiles(folder_, kStartUs + kHorizonUs - 1);
-  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kLost);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).lost_until, kStartUs + kHorizonUs);
   LateWrites::RemoveExpiredFiles(folder_, kStartUs + kHorizonUs);
-  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kNone);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).keys, Keys());
   EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
 }
 
 TEST_F(PendingClears, AWriteInFlightIsLostOnlyIfItsProcessEnds) {
   LateWrites writes = Open(kStartUs);
-  writes.Begin({root_});
-  EXPECT_EQ(writes.BeginSweep(root_, kStartUs), State::kInFlight);
-  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kLost);
-  writes.End({root_});
-  EXPECT_EQ(writes.BeginSweep(root_, kStartUs), State::kNone);
-  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kNone);
-  writes.Begin({root_});
+  writes.Begin({{root_}, "pack"});
+  const LateWrites::Expected late = writes.BeginSweep(root_, kStartUs);
+  EXPECT_EQ(late.keys, Keys{"pack"});
+  EXPECT_EQ(late.lost_until, 0);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).lost_until, kStartUs + kHorizonUs);
+  writes.End({{root_}, "pack"});
+  EXPECT_EQ(writes.BeginSweep(root_, kStartUs).keys, Keys());
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).keys, Keys());
+  writes.Begin({{root_}, "pack"});
   writes.Abandon(kStartUs);
-  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs), State::kLost);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).lost_until, kStartUs + kHorizonUs);
 }
 
 TEST_F(PendingClears, TheLastSweepBeginsAtTheHorizon) {
   LateWrites writes = Open(kStartUs);
-  writes.Begin({root_});
-  writes.NoteLost({root_}, kStartUs);
-  writes.End({root_});
+  Lose(writes, {{root_}, "pack"}, kStartUs);
   PendingDrops drops(folder_, "s3://kv");
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
   std::vector<TimeUs> sweeps;
   for (TimeUs now = kStartUs; drops.count() > 0 && sweeps.size() < 100; now = drops.NextDue()) {
     PendingDrops::Order order = drops.Start(now).at(0);
-    order.writes = writes.BeginSweep(order.root, now);
-    order.next_sweep_by = writes.LostUntil(order.root);
+    order.late = writes.BeginSweep(order.root, now);
+    order.next_sweep_by = order.late.lost_until;
     drops.End(order, /*has_worked=*/true, now);
     EXPECT_EQ(drops.AwaitsLostWrite(root_), now < kStartUs + kHorizonUs);
     sweeps.push_back(now - kStartUs);
@@ -142,6 +178,111 @@ TEST_F(PendingClears, ALaterClearOutlastsTheSweepOfAnEarlierOne) {
   drops.End(second, /*has_worked=*/true, 0);
   EXPECT_EQ(drops.count(), 0u);
   EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
+}
+
+TEST_F(PendingClears, ProcessesShareAMarkAndEachLostKeyExpiresByItself) {
+  LateWrites first = Open(kStartUs), second = Open(kStartUs);
+  Lose(first, {{root_}, "early"}, kStartUs);
+  Lose(second, {{root_}, "late"}, kStartUs + kSecondUs);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).keys, (Keys{"early", "late"}));
+  EXPECT_EQ(first.BeginSweep(root_, kStartUs + kHorizonUs).keys, Keys{"late"});
+}
+
+TEST_F(PendingClears, TheKeysOfAnOldMarkOrOfTooManyWritesAreUnknown) {
+  LateWrites writes = Open(kStartUs);
+  Lose(writes, {{root_}, "pack"}, kStartUs);
+  PutOldMark("late", kStartUs + kHorizonUs + kSecondUs);
+  Lose(writes, {{root_}, "later"}, kStartUs + 2 * kSecondUs);
+  EXPECT_TRUE(Open(kStartUs).BeginSweep(root_, kStartUs).keys.contains(kAnyStoreKey));
+  for (size_t i = 0; i < 2 * LateWrites::kMaxLostKeys; ++i) {
+    writes.NoteLost({{owner_}, std::to_string(i)}, kStartUs);
+  }
+  const Keys keys = writes.BeginSweep(owner_, kStartUs).keys;
+  EXPECT_TRUE(keys.contains(kAnyStoreKey));
+  EXPECT_EQ(keys.size(), LateWrites::kMaxLostKeys + 1);
+}
+
+TEST_F(PendingClears, AfterOneWholeSweepOnlyLateWritesAreLeftAlsoAfterARestart) {
+  PendingDrops drops(folder_, "s3://kv");
+  ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
+  EXPECT_EQ(Sweep(drops, {"lost"}, /*has_worked=*/false), whole_);
+  EXPECT_EQ(Sweep(drops, {"lost", "in flight"}), whole_);
+  EXPECT_EQ(Sweep(drops, {"lost"}), (Keys{"lost", "in flight"}));
+  PendingDrops restarted(folder_, "s3://kv");
+  EXPECT_EQ(Sweep(restarted, {}, /*has_worked=*/false), Keys{"lost"});
+  EXPECT_EQ(Sweep(restarted), Keys{"lost"});
+  EXPECT_TRUE(std::filesystem::is_empty(folder_));
+}
+
+TEST_F(PendingClears, ANewClearOfAnyProcessNeedsAnotherWholeSweep) {
+  PendingDrops drops(folder_, "s3://kv");
+  for (const TimeUs at : {kStartUs, kStartUs + kSecondUs}) {
+    ASSERT_TRUE(drops.Add({root_, owner_, at}).ok());
+    EXPECT_EQ(Sweep(drops, {"lost"}), whole_);
+  }
+  PutOldMark("clear", kStartUs + 2 * kSecondUs);
+  EXPECT_TRUE(Sweep(drops).contains(kAnyStoreKey));
+  EXPECT_TRUE(std::filesystem::is_empty(folder_));
+}
+
+TEST_F(PendingClears, AMarkBindsOtherProcessesAndOneAdoptsItWhenItsOwnHasEnded) {
+  PendingDrops reader(folder_, "s3://kv", "", /*is_read_only=*/true);
+  PendingDrops heir(folder_, "s3://kv"), third(folder_, "s3://kv");
+  {
+    PendingDrops drops(folder_, "s3://kv");
+    ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
+    heir.Refresh(root_);
+    EXPECT_TRUE(heir.Contains(root_));
+    TendForAWhile(heir);
+    EXPECT_EQ(heir.NextDue(), kNever);
+  }
+  for (PendingDrops* each : {&reader, &heir, &third}) {
+    TendForAWhile(*each);
+    EXPECT_EQ(each->count(), 1u);
+  }
+  EXPECT_EQ(third.NextDue(), kNever);
+  EXPECT_EQ(Sweep(heir), whole_);
+  for (PendingDrops* each : {&reader, &heir, &third}) {
+    TendForAWhile(*each);
+    EXPECT_EQ(each->count(), 0u);
+  }
+}
+
+TEST_F(PendingClears, OnlyAMarkWithoutAnEndpointAppliesToAnother) {
+  ASSERT_TRUE(PendingDrops(folder_, "s3://kv", "http://one").Add({root_, owner_, kStartUs}).ok());
+  EXPECT_EQ(PendingDrops(folder_, "s3://kv", "http://two").count(), 0u);
+  PutOldMark("clear", kStartUs);
+  PendingDrops other(folder_, "s3://kv", "http://two");
+  EXPECT_EQ(Sweep(other), whole_);
+  EXPECT_EQ(PendingDrops(folder_, "s3://kv", "http://two").count(), 0u);
+  EXPECT_EQ(PendingDrops(folder_, "s3://kv", "http://one").count(), 1u);
+}
+
+TEST_F(PendingClears, MarksThatCannotBeWrittenAreWrittenLater) {
+  std::ofstream(folder_) << "A file is in the folder's place.";
+  LateWrites writes = Open(kStartUs);
+  PendingDrops drops(folder_, "s3://kv");
+  Lose(writes, {{root_}, "pack"}, kStartUs);
+  EXPECT_FALSE(drops.Add({root_, owner_, kStartUs}).ok());
+  TendForAWhile(drops);
+  EXPECT_TRUE(drops.lacks_marks());
+  std::filesystem::remove(folder_);
+  TendForAWhile(drops);
+  writes.UpdateMarks(kStartUs + kSecondUs);
+  EXPECT_FALSE(drops.lacks_marks());
+  EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
+  EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).keys, Keys{"pack"});
+}
+
+TEST_F(PendingClears, AMarkThatCannotBeRemovedIsNotAdoptedAgain) {
+  PutOldMark("clear", kStartUs);
+  const std::filesystem::path mark = std::filesystem::directory_iterator(folder_)->path();
+  std::filesystem::remove(mark);
+  std::filesystem::create_directory(mark);  // Not even root can unlink that.
+  PendingDrops drops(folder_, "s3://kv");
+  EXPECT_EQ(Sweep(drops), whole_);
+  TendForAWhile(drops);
+  EXPECT_EQ(drops.count(), 0u);
 }
 
 }  // namespace

@@ -1,20 +1,29 @@
-// MarkFiles: facts about roots that must survive a restart. Each is an empty file, which needs no room:
+// MarkFiles: facts about roots that must survive a restart, and that bind all processes on a disk.
 //
 //   DIRECTORY/<kind>-<store>-<root>
 //
-// <store> is 16 digits of the SHA-256 of the store's address, and <root> is as the store sees it.
-// The file's modification time is the mark's time. Several processes may share the directory.
-// Thread: any.
+// <store> is 16 digits of the SHA-256 of the store's address. For a store with an endpoint, the last
+// eight are those of the endpoint's. <root> is as the store sees it. The file's modification time is
+// the mark's time.
+//
+// A mark may be empty, so it needs no room. Otherwise it has lines of details, and its time as the
+// last line. Releases up to 0.7.0 only raise the modification time, which makes the details void.
+// Their marks name no endpoint, and apply to all.
+// Thread: any for the const methods, and one at a time for each of the others.
 #ifndef KVASIR_STORE_MARK_FILES_H_
 #define KVASIR_STORE_MARK_FILES_H_
 
+#include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/clock.h"
+#include "base/mutex.h"
 #include "base/status.h"
+#include "io/descriptor.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
@@ -23,30 +32,58 @@ inline constexpr std::string_view kClearMarks = "clear";  // The kind of pending
 
 class MarkFiles {
  public:
+  using Details = std::set<std::string>;  // Lines. Empty: they are unknown.
   struct Mark {
     BlockHash root;
     TimeUs time = 0;      // Unix time.
     bool is_own = false;  // Otherwise it is for another store.
+    Details details = {};
   };
 
   // With an empty `directory`, nothing is kept. A missing one is created for the first mark.
-  MarkFiles(std::string directory, std::string_view kind, std::string_view address);
+  // `endpoint` tells stores with the same address apart.
+  MarkFiles(std::string directory, std::string_view kind, std::string_view address,
+            std::string_view endpoint = "");
 
-  // The marks of this kind, for all stores.
+  // The marks of this kind, for all stores, without their details.
   std::vector<Mark> List() const;
-  Status Put(const BlockHash& root, TimeUs time) const;
-  // Keeps a mark that another process has given a later time.
+  // The roots that have marks for this store. nullopt if the directory is unchanged, or was listed
+  // too recently: the pause is a second, and grows with its size. `now` is on any steady clock.
+  std::optional<std::set<BlockHash>> PollRoots(TimeUs now);
+  // A shell pattern for the marks of each other endpoint with this address.
+  std::set<std::string> PatternsOfOtherEndpoints() const;
+
+  bool Has(const BlockHash& root) const;
+  std::optional<Mark> Get(const BlockHash& root) const;
+  // Leaves the details out if the disk has no room for them.
+  Status Put(const BlockHash& root, TimeUs time, const Details& details = {}) const;
+  // Keeps a mark that another process has given a later time. One that cannot be removed, as on a
+  // read-only disk, no longer counts for Has and Get.
   void Remove(const BlockHash& root, TimeUs time) const;
   // Removes the marks of this kind up to that time, for all stores.
   void RemoveAllUntil(TimeUs time) const;
 
+  // A claim tells other processes that this one works on the store's marks. It excludes nothing, and
+  // ends with the process. Where the file system has no locks, no claim is seen.
+  void SetClaim(bool claims);
+  bool IsClaimedByOthers() const;  // Not during SetClaim.
+
  private:
-  std::string PathOf(const BlockHash& root) const;
+  std::vector<std::string> FileNames() const;
+  std::string PathOf(const std::string& name_start, const BlockHash& root) const;
   std::optional<BlockHash> RootOfName(const std::string& name) const;  // For any store.
+  std::optional<TimeUs> TimeOf(const std::string& path) const;
+  bool IsOwn(const std::string& name) const;
+  bool PutWithDetails(const std::string& path, TimeUs time, const Details& details) const;
 
   const std::string directory_;
   const std::string kind_start_;
-  const std::string name_start_;
+  const std::vector<std::string> name_starts_;  // New marks get the first one.
+  TimeUs poll_at_ = 0;
+  std::optional<TimeUs> polled_directory_time_;
+  std::optional<Descriptor> claim_;
+  mutable Mutex mutex_;
+  mutable std::map<std::string, TimeUs> unremoved_ KV_GUARDED_BY(mutex_);  // Times, by path.
 };
 
 }  // namespace kvasir

@@ -8,41 +8,46 @@ namespace {
 // Clients share so many sweeps, and leave one share to a client that comes later.
 constexpr size_t kSharedSweeps = 32;
 constexpr size_t kMaxSweeps = 2 * kSharedSweeps;
+constexpr TimeUs kAdoptionPauseUs = 1'000'000;
 
 }  // namespace
 
-PendingDrops::PendingDrops(const std::string& directory, std::string_view address)
-    : files_(directory, kClearMarks, address) {
+PendingDrops::PendingDrops(const std::string& directory, std::string_view address,
+                           std::string_view endpoint, bool is_read_only)
+    : files_(directory, kClearMarks, address, endpoint), is_read_only_(is_read_only) {
   MutexLock lock(mutex_);
   for (const MarkFiles::Mark& mark : files_.List()) {
     if (mark.is_own) {
-      Keep({mark.root, /*client=*/{}, mark.time});
+      Adopt(mark.root);
     } else {
       of_others_[mark.root] = std::max(of_others_[mark.root], mark.time);
     }
   }
 }
 
-Status PendingDrops::Add(Order order) {
+Status PendingDrops::Add(const Order& order) {
   MutexLock lock(mutex_);
   if (entries_.size() >= kMaxCount && !entries_.contains(order.root)) {
     return ResourceExhausted("a clear is not kept, because {} wait for the store", kMaxCount);
   }
-  Keep(order);
   // Under the lock, so that End cannot come between the order and its file.
-  return WithPrefix(files_.Put(order.root, entries_[order.root].order.at),
-                    "a clear would not survive a restart");
+  return WithPrefix(WriteMark(Keep(order)),
+                    "a clear would not survive a restart until its mark can be written");
 }
 
-void PendingDrops::Keep(Order order) {
+PendingDrops::Entry& PendingDrops::Keep(const Order& order) {
+  files_.SetClaim(!is_read_only_);
+  watched_.erase(order.root);
   Entry& entry = entries_.try_emplace(order.root, Entry{order}).first->second;
+  entry.is_adopted = false;
+  entry.order.keys = order.keys;
   entry.order.number = ++last_number_;
   entry.order.at = std::max(entry.order.at, order.at);
   if (order.owner.has_value()) {
     entry.order.owner = order.owner;
     entry.owners.insert(*order.owner);
   }
-  if (!entry.due_at.has_value()) return;
+  if (!entry.due_at.has_value()) return entry;
   Queue& queue = queues_[entry.order.client];
   queue.waiting.erase({*entry.due_at, order.root});
   // The orders of an earlier process share one queue, until their clients repeat them.
@@ -51,6 +56,87 @@ void PendingDrops::Keep(Order order) {
     entry.order.client = order.client;
   }
   queues_[entry.order.client].waiting.emplace(entry.due_at.emplace(0), order.root);
+  return entry;
+}
+
+// FollowMark gives the order its time and keys before its first sweep.
+void PendingDrops::Adopt(const BlockHash& root) {
+  Keep({.root = root, .client = {}, .at = -1, .keys = {}}).is_adopted = true;
+}
+
+// Takes in a later clear that another process has marked. False if another has finished the order.
+bool PendingDrops::FollowMark(Entry& entry) {
+  Order& order = entry.order;
+  std::optional<MarkFiles::Mark> mark = files_.Get(order.root);
+  if (!mark.has_value()) return !entry.is_adopted;
+  const bool is_swept = !mark->details.empty();
+  if (mark->time > order.at) {
+    order.at = mark->time;
+    order.number = ++last_number_;
+    if (!is_swept) order.keys.insert(kAnyStoreKey);
+    order.keys.merge(mark->details);
+  } else if (entry.is_adopted && order.is_whole() && is_swept) {
+    order.keys = std::move(mark->details);
+  }
+  return true;
+}
+
+Status PendingDrops::WriteMark(Entry& entry) {
+  const Order& order = entry.order;
+  unmarked_.erase(order.root);
+  if (!FollowMark(entry)) return OkStatus();
+  const Status status =
+      files_.Put(order.root, order.at, order.is_whole() ? MarkFiles::Details() : order.keys);
+  if (!status.ok() && !entry.is_adopted) unmarked_.insert(order.root);
+  files_.SetClaim(!is_read_only_);  // The directory may be new.
+  return status;
+}
+
+// REQUIRES: its sweep does not run.
+void PendingDrops::Erase(BlockHash root) {
+  const Entry entry = std::move(entries_.extract(root).mapped());
+  unmarked_.erase(root);
+  Queue& queue = queues_[entry.order.client];
+  if (entry.due_at.has_value()) queue.waiting.erase({*entry.due_at, root});
+  if (queue.waiting.empty() && queue.running_count == 0) queues_.erase(entry.order.client);
+  if (entries_.empty()) files_.SetClaim(false);
+}
+
+void PendingDrops::Refresh(const BlockHash& root) {
+  const bool is_marked = files_.Has(root);
+  MutexLock lock(mutex_);
+  if (const auto found = entries_.find(root); found != entries_.end()) {
+    if (!is_marked && found->second.is_adopted && found->second.due_at.has_value()) Erase(root);
+  } else if (is_marked) {
+    watched_.try_emplace(root, false);
+  } else {
+    watched_.erase(root);
+  }
+}
+
+void PendingDrops::Tend(TimeUs now) {
+  std::optional<std::set<BlockHash>> roots = files_.PollRoots(now);
+  {
+    MutexLock lock(mutex_);
+    while (!unmarked_.empty() && WriteMark(entries_[*unmarked_.begin()]).ok()) {
+    }
+    AdoptUnclaimed(now);
+    if (!roots.has_value()) return;
+    for (const auto& [root, was_seen] : watched_) roots->insert(root);
+    for (const auto& [root, entry] : entries_) roots->insert(root);
+  }
+  for (const BlockHash& root : *roots) Refresh(root);
+}
+
+// Releases up to 0.7.0 make no claims, so a new mark is first left to its process for one pause.
+void PendingDrops::AdoptUnclaimed(TimeUs now) {
+  if (watched_.empty() || now < adopt_at_) return;
+  adopt_at_ = now + kAdoptionPauseUs;
+  if (files_.IsClaimedByOthers()) return;
+  for (auto next = watched_.begin(); next != watched_.end();) {
+    const auto each = next++;  // Adopt erases it.
+    if (std::exchange(each->second, true)) Adopt(each->first);
+  }
 }
 
 TimeUs PendingDrops::DueAt(const Queue& queue) const {
@@ -64,6 +150,7 @@ TimeUs PendingDrops::DueAt(const Queue& queue) const {
 std::vector<PendingDrops::Order> PendingDrops::Start(TimeUs now) {
   MutexLock lock(mutex_);
   std::vector<Order> orders;
+  std::vector<BlockHash> finished;
   auto next = queues_.upper_bound(last_client_);
   for (size_t i = 0; i < queues_.size(); ++i, ++next) {
     if (next == queues_.end()) next = queues_.begin();
@@ -72,12 +159,17 @@ std::vector<PendingDrops::Order> PendingDrops::Start(TimeUs now) {
       Entry& entry = entries_[queue.waiting.begin()->second];
       queue.waiting.erase(queue.waiting.begin());
       entry.due_at.reset();
+      if (!FollowMark(entry)) {
+        finished.push_back(entry.order.root);
+        continue;
+      }
       ++queue.running_count;
       ++running_count_;
       last_client_ = next->first;
       orders.push_back(entry.order);
     }
   }
+  for (const BlockHash& root : finished) Erase(root);
   return orders;
 }
 
@@ -89,20 +181,21 @@ void PendingDrops::End(const Order& order, bool has_worked, TimeUs now) {
   --running_count_;
   if (has_worked) {
     queue.pause.Reset();
-    entry.order.writes = order.writes;
+    entry.order.late.lost_until = order.late.lost_until;
   } else if (!queue.pause.Lasts(now)) {  // Sweeps that fail together count once.
     queue.pause.Begin(now);
   }
-  const bool is_outdated = entry.order.number != order.number;
-  if (!has_worked || is_outdated || !order.is_final()) {
-    const bool pauses = has_worked && !is_outdated;
-    entry.due_at = pauses ? std::min(now + entry.pause.Next(), order.next_sweep_by) : now;
-    queue.waiting.emplace(*entry.due_at, order.root);
-    return;
+  const bool is_swept = has_worked && entry.order.number == order.number;
+  if (is_swept && order.is_final()) {
+    files_.Remove(order.root, entry.order.at);
+    return Erase(order.root);
   }
-  files_.Remove(order.root, entry.order.at);
-  entries_.erase(order.root);
-  if (queue.waiting.empty() && queue.running_count == 0) queues_.erase(order.client);
+  if (is_swept) {
+    entry.order.keys = order.late.keys;
+    WriteMark(entry).IgnoreError();
+  }
+  entry.due_at = is_swept ? std::min(now + entry.pause.Next(), order.next_sweep_by) : now;
+  queue.waiting.emplace(*entry.due_at, order.root);
 }
 
 TimeUs PendingDrops::NextDue() const {
@@ -114,7 +207,7 @@ TimeUs PendingDrops::NextDue() const {
 
 bool PendingDrops::Contains(const BlockHash& root) const {
   MutexLock lock(mutex_);
-  return entries_.contains(root);
+  return entries_.contains(root) || watched_.contains(root);
 }
 
 bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
@@ -126,12 +219,17 @@ bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
 bool PendingDrops::AwaitsLostWrite(const BlockHash& root) const {
   MutexLock lock(mutex_);
   const auto found = entries_.find(root);
-  return found != entries_.end() && found->second.order.writes == LateWrites::State::kLost;
+  return found != entries_.end() && found->second.order.late.lost_until > 0;
+}
+
+bool PendingDrops::lacks_marks() const {
+  MutexLock lock(mutex_);
+  return !unmarked_.empty();
 }
 
 size_t PendingDrops::count() const {
   MutexLock lock(mutex_);
-  return entries_.size();
+  return entries_.size() + watched_.size();
 }
 
 size_t PendingDrops::running_count() const {

@@ -1,9 +1,14 @@
 // PendingDrops: the roots that a store on another machine must drop, until it has confirmed them.
 //
 // It decides which are swept when. Each client has a queue and an equal share of the sweeps that run
-// at once, so that a large or stuck clear holds up no other client's. With a directory, the orders
-// survive a restart of this process, as marks (store/mark_files.h) with the time of the clear.
-// Thread: any.
+// at once, so that a large or stuck clear holds up no other client's. After one sweep of the whole
+// root, later ones delete only the writes that may have followed it.
+//
+// With a directory, each order has a mark (store/mark_files.h) with the time of the clear. Its details
+// are the keys that are left to delete. The marks of other processes bind this one until they are
+// gone. It adopts them at its start, and later if no other process works on them: a second sweep
+// could delete what was saved after the first.
+// Thread: any, but only one may call Tend.
 #ifndef KVASIR_STORE_PENDING_DROPS_H_
 #define KVASIR_STORE_PENDING_DROPS_H_
 
@@ -37,18 +42,23 @@ class PendingDrops {
     TimeUs at = 0;                        // When the client asked for it, in Unix time.
     std::optional<BlockHash> owner = {};  // The dropped root that has led to this one.
     uint64_t number = 0;                  // Tells it from a later order for the same root.
-    LateWrites::State writes = LateWrites::State::kNone;  // When its last sweep began.
-    TimeUs next_sweep_by = kNever;                        // On the clock of Start.
+    // What its sweep deletes, and what may arrive after that sweep has begun.
+    std::set<std::string> keys = {kAnyStoreKey};
+    LateWrites::Expected late = {};
+    TimeUs next_sweep_by = kNever;  // On the clock of Start.
 
-    bool is_final() const { return writes == LateWrites::State::kNone; }
+    bool is_whole() const { return keys.contains(kAnyStoreKey); }
+    bool is_final() const { return late.keys.empty(); }
   };
 
-  // Reads the orders that earlier processes have left. `directory` may be empty.
-  PendingDrops(const std::string& directory, std::string_view address);
+  // `directory`, `address` and `endpoint` are as for MarkFiles. Other processes leave no order to one
+  // that `is_read_only`.
+  PendingDrops(const std::string& directory, std::string_view address,
+               std::string_view endpoint = "", bool is_read_only = false);
 
   // kResourceExhausted: there are kMaxCount orders, and this one is not kept. Other errors: it is
-  // kept, but not in a file.
-  Status Add(Order order);
+  // kept, but has no mark until Tend can write one.
+  Status Add(const Order& order);
   // The orders whose sweeps are to begin now. Each must be passed to End. `now` is on any steady clock.
   std::vector<Order> Start(TimeUs now);
   // Removes the order if its sweep has worked and was final, unless its root was added again since.
@@ -57,10 +67,17 @@ class PendingDrops {
   // When Start has something to return, unless an order is added or ends.
   TimeUs NextDue() const;
 
+  // Writes the marks that are missing, and follows those of other processes.
+  void Tend(TimeUs now);
+  // Looks at once whether another process has made or removed the root's mark.
+  void Refresh(const BlockHash& root);
+
+  // Whether the root has an order here, or a mark of another process.
   bool Contains(const BlockHash& root) const;
   bool ContainsRootOf(const BlockHash& owner) const;
   // Whether the root has been swept, and waits for a write that was lost.
   bool AwaitsLostWrite(const BlockHash& root) const;
+  bool lacks_marks() const;
   size_t count() const;
   size_t running_count() const;
   // When the roots were dropped that other stores had not confirmed at the start.
@@ -72,6 +89,7 @@ class PendingDrops {
     std::optional<TimeUs> due_at = 0;        // nullopt: its sweep runs.
     GrowingPause pause{50'000, 60'000'000};  // Between sweeps that are not final.
     std::set<BlockHash> owners = {};         // The owners whose clears wait for this root.
+    bool is_adopted = false;                 // It ends when its mark is gone.
   };
   struct Queue {
     std::set<std::pair<TimeUs, BlockHash>> waiting;  // Entry::due_at and the root.
@@ -79,16 +97,26 @@ class PendingDrops {
     GrowingPause pause{100'000, 4'000'000};  // After a failure.
   };
 
-  void Keep(Order order) KV_REQUIRES(mutex_);
+  Entry& Keep(const Order& order) KV_REQUIRES(mutex_);
+  void Adopt(const BlockHash& root) KV_REQUIRES(mutex_);
+  void AdoptUnclaimed(TimeUs now) KV_REQUIRES(mutex_);
+  bool FollowMark(Entry& entry) KV_REQUIRES(mutex_);
+  Status WriteMark(Entry& entry) KV_REQUIRES(mutex_);
+  void Erase(BlockHash root) KV_REQUIRES(mutex_);
   TimeUs DueAt(const Queue& queue) const KV_REQUIRES(mutex_);
 
-  const MarkFiles files_;
+  MarkFiles files_;
+  const bool is_read_only_;
   std::map<BlockHash, TimeUs> of_others_;
 
   mutable Mutex mutex_;
   std::map<BlockHash, Entry> entries_ KV_GUARDED_BY(mutex_);  // By root.
   std::map<BlockHash, Queue> queues_ KV_GUARDED_BY(mutex_);   // By client.
   BlockHash last_client_ KV_GUARDED_BY(mutex_);               // Its sweep has begun last.
+  std::set<BlockHash> unmarked_ KV_GUARDED_BY(mutex_);  // Entries whose marks could not be written.
+  // Roots that have a mark but no entry. True for those that AdoptUnclaimed has seen before.
+  std::map<BlockHash, bool> watched_ KV_GUARDED_BY(mutex_);
+  TimeUs adopt_at_ KV_GUARDED_BY(mutex_) = 0;
   size_t running_count_ KV_GUARDED_BY(mutex_) = 0;
   uint64_t last_number_ KV_GUARDED_BY(mutex_) = 0;
 };

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <chrono>
 #include <csignal>
+#include <set>
 #include <utility>
 
 #include "base/check.h"
@@ -25,13 +26,13 @@ constexpr size_t kMaxRunningSearches = 8;
 }  // namespace
 
 ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec,
-                             TimeUs late_write_us)
+                             TimeUs late_write_us, std::string_view endpoint, bool is_read_only)
     : codec_(codec),
       options_(options),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
-      drops_(options.drops_directory, WithoutLogin(options.url)),
-      late_writes_(options.drops_directory, WithoutLogin(options.url), late_write_us,
-                   UnixTimeUs()) {
+      drops_(options.drops_directory, WithoutLogin(options.url), endpoint, is_read_only),
+      late_writes_(options.drops_directory, WithoutLogin(options.url), late_write_us, UnixTimeUs(),
+                   endpoint) {
   KV_CHECK(wake_.get() >= 0);
   condition_.problem = WithoutLogin(options.url) + " has not answered yet";
 }
@@ -87,13 +88,18 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
   const BlockHash stored = codec_.StoredRoot(root);
   const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
   if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
+  if (!kept) return {{address(), "too many clears wait for it", false}};
+  std::string reason = problem();
   if (drops_.AwaitsLostWrite(stored)) {
-    return {
-        {WithoutLogin(options_.url),
-         "an earlier write got no answer and may yet arrive, so the clear is repeated until that "
-         "is no longer possible"}};
+    reason =
+        "an earlier write got no answer and may yet arrive, so the clear is repeated until that "
+        "is no longer possible";
   }
-  return {{WithoutLogin(options_.url), kept ? problem() : "too many clears wait for it", kept}};
+  if (!reason.empty() && drops_.lacks_marks()) {
+    reason += fmt::format(". Until a file can be created in {}, a restart would forget the clear",
+                          options_.drops_directory);
+  }
+  return {{address(), std::move(reason)}};
 }
 
 std::vector<std::shared_ptr<const OwnerlessSearch>> ThreadedStore::SearchOwnerless() {
@@ -137,11 +143,14 @@ void ThreadedStore::Run() {
     if (mailbox_.closed()) close_at = std::min(close_at, now + kMaxClosingUs);
     std::vector<Message> messages;
     mailbox_.With([&](Inbox& inbox) { messages.swap(inbox.messages); });
+    drops_.Tend(now);
+    RefreshDrops(messages);
     for (Message& message : messages) Deliver(std::move(message), now);
     StartDrops(now);
     if (running_search_count_ < kMaxRunningSearches) TakeSearches();
     if (hurries_.exchange(false)) EndPauses();
     const Condition condition = Turn(now);
+    late_writes_.UpdateMarks(UnixTimeUs());
     new_replies_.Stamp(clock.Now());
     Publish(condition);
     const bool drops_rest = drops_.running_count() == 0 && drops_.NextDue() > now + kClosingPauseUs;
@@ -149,18 +158,23 @@ void ThreadedStore::Run() {
     WaitForEvents(clock.Now());
   }
   late_writes_.Abandon(UnixTimeUs());
+  if (drops_.lacks_marks()) {
+    Log(fmt::format(
+        "warning: pending clears of {} are lost, because no file can be created in {}; repeat them",
+        address(), options_.drops_directory));
+  }
   Leave();
 }
 
 void ThreadedStore::StartDrops(TimeUs now) {
   const TimeUs unix_now = UnixTimeUs();
-  late_writes_.Expire(unix_now);
   for (Drop& drop : drops_.Start(now)) {
     // Storage nodes date a late write by its arrival, and may have passed it on.
-    if (drop.writes == LateWrites::State::kLost) drop.at = unix_now;
-    drop.writes = late_writes_.BeginSweep(drop.root, unix_now);
-    if (drop.writes == LateWrites::State::kLost) {
-      drop.next_sweep_by = SteadyClock().Now() + late_writes_.LostUntil(drop.root) - unix_now;
+    if (drop.late.lost_until > 0) drop.at = unix_now;
+    drop.late = late_writes_.BeginSweep(drop.root, unix_now);
+    drop.keys.insert(drop.late.keys.begin(), drop.late.keys.end());
+    if (drop.late.lost_until > 0) {
+      drop.next_sweep_by = SteadyClock().Now() + drop.late.lost_until - unix_now;
     }
     BeginDrop(drop);
   }
@@ -183,24 +197,40 @@ void ThreadedStore::EndSearch(OwnerlessSearch& search, OwnerlessSearch::Result r
   Wake();  // Another search may be waiting.
 }
 
-LateWrites::Roots ThreadedStore::BeginWrite(const BlockHash& root) {
-  LateWrites::Roots roots = owners().OwnersOf(root);
+std::vector<BlockHash> ThreadedStore::StoredRootAndOwners(const BlockHash& root) const {
+  std::vector<BlockHash> roots = owners().OwnersOf(root);
   roots.push_back(root);
   for (BlockHash& each : roots) each = codec_.StoredRoot(each);
-  late_writes_.Begin(roots);
   return roots;
 }
 
-void ThreadedStore::NoteLostWrite(const LateWrites::Roots& roots) {
-  late_writes_.NoteLost(roots, UnixTimeUs());
+LateWrites::Write ThreadedStore::BeginWrite(const BlockHash& root, std::string key) {
+  LateWrites::Write write = {StoredRootAndOwners(root), std::move(key)};
+  late_writes_.Begin(write);
+  return write;
+}
+
+void ThreadedStore::NoteLostWrite(const LateWrites::Write& write) {
+  late_writes_.NoteLost(write, UnixTimeUs());
 }
 
 bool ThreadedStore::IsBeingDropped(const BlockHash& root) const {
-  if (drops_.count() == 0) return false;
-  const auto waits = [this](const BlockHash& each) {
-    return drops_.Contains(codec_.StoredRoot(each));
-  };
-  return waits(root) || std::ranges::any_of(owners().OwnersOf(root), waits);
+  const auto waits = [this](const BlockHash& each) { return drops_.Contains(each); };
+  return drops_.count() > 0 && std::ranges::any_of(StoredRootAndOwners(root), waits);
+}
+
+// Another server's clear binds this one from its reply on, which is sooner than Tend notices it.
+// Offers need no check of their own, because they follow a search.
+void ThreadedStore::RefreshDrops(const std::vector<Message>& messages) {
+  if (options_.drops_directory.empty()) return;
+  std::set<BlockHash> roots;
+  for (const Message& message : messages) {
+    if (const auto* find = std::get_if<StoreFind>(&message)) roots.insert(find->root);
+    if (const auto* load = std::get_if<StoreLoad>(&message)) roots.insert(load->root);
+  }
+  for (const BlockHash& root : roots) {
+    for (const BlockHash& each : StoredRootAndOwners(root)) drops_.Refresh(each);
+  }
 }
 
 void ThreadedStore::Deliver(Message message, TimeUs now) {
@@ -231,6 +261,10 @@ void ThreadedStore::EndDrop(const Drop& drop, bool confirmed, std::string refusa
 }
 
 void ThreadedStore::Publish(Condition condition) {
+  // Another server may have finished a drop that was refused here.
+  while (!drop_refusals_.empty() && !drops_.Contains(drop_refusals_.begin()->first)) {
+    drop_refusals_.erase(drop_refusals_.begin());
+  }
   if (condition.problem.empty() && !drop_refusals_.empty()) {
     condition.problem = drop_refusals_.begin()->second;
   }

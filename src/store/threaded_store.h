@@ -6,6 +6,7 @@
 // Invariant: from DropRoot until the other side has confirmed it, nothing under that root or the
 //            roots that it owns is found, loaded or offered here. The order is repeated as long
 //            as it fails, or a write of this server may still arrive (store/late_writes.h).
+//            The drops of other servers on this disk hide their roots too (store/pending_drops.h).
 // Thread:    as store/block_store.h says. The virtual methods of the subclass run on the store's
 //            thread, so its constructor must end with Start and its destructor begin with Stop.
 #ifndef KVASIR_STORE_THREADED_STORE_H_
@@ -18,6 +19,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <string_view>
 #include <thread>
 #include <utility>
 #include <variant>
@@ -56,9 +58,9 @@ class ThreadedStore : public BlockStore {
   bool IsBeingDropped(const BlockHash& root) const;
 
   // For the store's thread. Each write of blocks lies between the first and the last of these calls.
-  LateWrites::Roots BeginWrite(const BlockHash& root);
-  void NoteLostWrite(const LateWrites::Roots& roots);
-  void EndWrite(const LateWrites::Roots& roots) { late_writes_.End(roots); }
+  LateWrites::Write BeginWrite(const BlockHash& root, std::string key);
+  void NoteLostWrite(const LateWrites::Write& write);
+  void EndWrite(const LateWrites::Write& write) { late_writes_.End(write); }
 
  protected:
   using Drop = PendingDrops::Order;
@@ -73,8 +75,10 @@ class ThreadedStore : public BlockStore {
     bool idle = false;     // Nothing that was offered waits to be sent or confirmed.
   };
 
-  // A write that gets no answer may still arrive for `late_write_us`.
-  ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec, TimeUs late_write_us);
+  // A write that gets no answer may still arrive for `late_write_us`. The last two arguments
+  // are as for PendingDrops.
+  ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec, TimeUs late_write_us,
+                std::string_view endpoint = "", bool is_read_only = false);
 
   void Start();
   // Takes up to a second, in which offered blocks are still sent.
@@ -92,6 +96,7 @@ class ThreadedStore : public BlockStore {
   virtual void Take(StoreOffer offer, TimeUs now) = 0;
   virtual void Take(const StoreErase& erase, TimeUs now) = 0;
   // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
+  // Unless the drop is whole, it removes only its keys, and no notes that other blocks need.
   // Several drops run at once, but only one for each root.
   virtual void BeginDrop(const Drop& drop) = 0;
   // Calls EndSearch once, now or later. Several searches run at once.
@@ -128,6 +133,8 @@ class ThreadedStore : public BlockStore {
   void Run();
   void StartDrops(TimeUs now);
   void TakeSearches();
+  std::vector<BlockHash> StoredRootAndOwners(const BlockHash& root) const;
+  void RefreshDrops(const std::vector<Message>& messages);
   void Deliver(Message message, TimeUs now);
   void Publish(Condition condition);
   void LogChange() KV_EXCLUDES(mutex_);

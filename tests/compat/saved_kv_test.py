@@ -50,13 +50,19 @@ def erasable(kind, contents):
     return set(contents if kind == "bucket" else blocks_in(contents))
 
 
+def digest_with_endpoint(address):
+    """What names a bucket in the marks of releases after 0.7.0."""
+    return digest_of_address(address)[:8] + digest_of_address(os.environ.get("AWS_ENDPOINT_URL", ""))[8:]
+
+
 def observe_clear(kind, form):
-    """The files that Alice's clear leaves while the store is down, with STORE in place of the digest of its address."""
+    """The files that Alice's clear leaves while the store is down, with STORE or ENDPOINT in place of the digest of its address."""
     port = free_port()
     address = memory_bucket.URL if kind == "bucket" else f"{kind}://127.0.0.1:{port}"
     with memory_bucket.endpoint(port), disk_store({}) as (disk, read), serve(form, *disk, "--kv-remote", address) as server:
         server.post("/v1/kv/clear", {"all_salts": True}, bearer("sk-alice"))
-        return packed({name.replace(digest_of_address(address), "STORE"): data for name, data in read().items() if name.startswith("clear-")})
+        return packed({name.replace(digest_of_address(address), "STORE").replace(digest_with_endpoint(address), "ENDPOINT"): data
+                       for name, data in read().items() if name.startswith("clear-")})
 
 
 def observe_store(kind, form):
@@ -147,7 +153,8 @@ class SavedKvTest(unittest.TestCase):
     def test_a_waiting_clear_is_delivered(self):
         for kind, form, record in self.cases("node", "redis", "bucket"):
             with self.restored(kind, form, record) as options:
-                orders = {name.replace("STORE", digest_of_address(options[1])): data for name, data in unpacked(record["clear"]).items()}
+                orders = {name.replace("STORE", digest_of_address(options[1])).replace("ENDPOINT", digest_with_endpoint(options[1])): data
+                          for name, data in unpacked(record["clear"]).items()}
                 with disk_store(orders) as (disk, read), serve(form, *disk, *options):
                     wait_until(lambda: not any(name.startswith("clear-") for name in read()), "the delivery")
                     self.check_has_only("bob", "carol")

@@ -65,6 +65,14 @@ class Disk:
             with contextlib.suppress(OSError):
                 mount(self.folder, MS_REMOUNT, f"size={shutil.disk_usage(self.folder).used}")
 
+    def use_up_inodes(self):
+        while (usage := os.statvfs(self.folder)).f_ffree > 0:
+            with contextlib.suppress(OSError):
+                mount(self.folder, MS_REMOUNT, f"nr_inodes={usage.f_files - usage.f_ffree}")
+
+    def add_inodes(self):
+        mount(self.folder, MS_REMOUNT, "nr_inodes=100k")
+
     def make_read_only(self):
         """Requires that no process uses it."""
         self.is_faulty = True

@@ -86,19 +86,36 @@ class Fleet(contextlib.ExitStack):
     def pending_count(self, member):
         return sum(self.samples(member, "kvasir_store_pending_clears"))
 
+    @staticmethod
+    def clear_marks(member):
+        return set(pathlib.Path(member.kv).glob("clear-*"))
+
+    def will_sweep_a_root(self, member):
+        """A clear that only waits for lost writes has their names in its mark."""
+        if self.store.shared_disk:
+            return self.pending_count(member) > 0
+        try:
+            return not all(mark.stat().st_size for mark in self.clear_marks(member))
+        except FileNotFoundError:
+            return True
+
+    def tokens_at(self, server, prompt):
+        found = server.post("/v1/kv/find", {"prompt": prompt.text, "cache_salt": prompt.salt}, key(prompt.who))
+        return found["cached_tokens"][self.store.kind]
+
     # Requests.
 
-    def prewarm(self, member, who="ann", salt=""):
+    def prewarm(self, member, who="ann", salt="", text=None):
         if member.sleeps:
             self.restart(member)
-        text = f"{next(self.numbers)} ".ljust(PROMPT_TOKENS, "x")
+        may_be_swept = any(map(self.will_sweep_a_root, self.members))
+        text = text or f"{next(self.numbers)} ".ljust(PROMPT_TOKENS, "x")
         reply = member.server.post("/v1/completions", {"prompt": text, "max_tokens": 0, "cache_salt": salt}, key(who))
         places = [place for place in reply.get("not_saved", []) if place["store"] == self.store.kind]
         self.log(member.name, "prewarms", text[:3], who, repr(salt), places)
         assert all(place["address"] and place["reason"] for place in places), "rule 6: a place has no address or reason"
         prompt = Prompt(text, who, salt, member, not places, bool(places) or "hold_write" in member.faults)
-        # A clear that is pending elsewhere sweeps again.
-        prompt.is_saved &= not any(self.pending_count(other) for other in self.members)
+        prompt.is_saved &= not may_be_swept
         self.prompts.append(prompt)
         if "cut_writes" in member.faults:
             assert places, "rule 6: no write works, but the reply has no not_saved"
@@ -107,9 +124,9 @@ class Fleet(contextlib.ExitStack):
             member.must_report_failure = True
         return prompt
 
-    def save(self, member, who="ann", salt=""):
+    def save(self, member, who="ann", salt="", text=None):
         """Prewarms prompts until one is saved. A server gives up on a store that has paused for a second."""
-        return wait(lambda: (prompt := self.prewarm(member, who, salt)).is_saved and prompt, "a saved prompt")
+        return wait(lambda: (prompt := self.prewarm(member, who, salt, text)).is_saved and prompt, "a saved prompt")
 
     def clear(self, member, who="ann", salt=None):
         """Without a salt, it clears all. True if that was confirmed."""
@@ -139,15 +156,11 @@ class Fleet(contextlib.ExitStack):
                 assert member.server.request("GET", "/health")[2]["stores"][self.store.kind] != "ok", "rule 4: /health is silent"
 
     def check_store(self):
-        def tokens_of(prompt):
-            found = judge.post("/v1/kv/find", {"prompt": prompt.text, "cache_salt": prompt.salt}, key(prompt.who))
-            return found["cached_tokens"][self.store.kind]
-
         with self.serve(self.direct) as judge:
             for prompt in self.prompts:
-                assert not (prompt.is_erased and tokens_of(prompt)), f"rule 1: cleared KV has returned: {prompt}"
+                assert not (prompt.is_erased and self.tokens_at(judge, prompt)), f"rule 1: cleared KV has returned: {prompt}"
                 if prompt.is_saved:  # A search omits a store that answers late.
-                    tokens = wait(lambda prompt=prompt: tokens_of(prompt), f"rule 6: the prewarmed KV: {prompt}")
+                    tokens = wait(lambda prompt=prompt: self.tokens_at(judge, prompt), f"rule 6: the prewarmed KV: {prompt}")
                     assert tokens >= WHOLE_TOKENS, f"rule 6: prewarmed KV is missing: {prompt}"
 
     # Faults.
@@ -193,7 +206,7 @@ class Fleet(contextlib.ExitStack):
             def has_finished(member=member):
                 if any(pathlib.Path(member.kv).glob("late-*")):
                     self.restart(member, sleeps=member.sleeps, time_passes=True)
-                return self.pending_count(member) == 0 and not any(pathlib.Path(member.kv).glob("clear-*"))
+                return self.pending_count(member) == 0 and not self.clear_marks(member)
 
             wait(has_finished, f"rule 2: the end of the clears at {member.name}")
         for prompt in self.prompts:

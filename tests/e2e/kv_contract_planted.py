@@ -18,7 +18,7 @@ from planted_bugs import ROOT, compile_text, link  # noqa: E402
 
 # By rule: the file, and the text that the bug replaces by another.
 BUGS = {
-    "1": ("src/bucket/pack_writer.cc", "store_.NoteLostWrite(roots);", ""),
+    "1": ("src/bucket/pack_writer.cc", "store_.NoteLostWrite(write);", ""),
     "2": ("src/server/kv_eraser.cc", "Status FinishClears(const ParentLink& link) {",
           "Status FinishClears(const ParentLink& link) { return OkStatus();"),
     "3": ("src/bucket/bucket_sweeper.cc", "versioning_.store(Versioning::kUnknown);", "versioning_.store(Versioning::kOff);"),

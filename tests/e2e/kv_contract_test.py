@@ -8,11 +8,13 @@ A failure prints all that happened.
 
 import concurrent.futures
 import os
+import pathlib
 import random
+import signal
 import unittest
 
 import s3_mock
-from contract_faults import use_private_mounts
+from contract_faults import Disk, use_private_mounts
 from contract_fleet import KEYS
 from kv_contract_fleet import PROBE_KEY, Fleet, wait
 from kv_contract_stores import STORES
@@ -117,6 +119,71 @@ class KvContractTest(FleetTest):
                 wait(lambda: len(fleet.store.bucket.packs()) == 1, "a sweep before the last one")
         self.on_stores(case, REMOTE)
 
+    def test_rule_1_a_late_write_without_a_name_is_swept_with_its_root(self):
+        def case(fleet, a, _):
+            fleet.disturb(a, "hold_write")
+            fleet.prewarm(a)
+            a.server.terminate()
+            a.server.process.wait()
+            for mark in pathlib.Path(a.kv).glob("late-*"):  # Those of 0.7.0 are empty.
+                until = mark.stat().st_mtime
+                mark.write_bytes(b"")
+                os.utime(mark, (until, until))
+            fleet.restart(a, kills=False)
+            self.assertFalse(fleet.clear(a))
+            self.assertTrue(fleet.release(a))
+        self.on_stores(case, REMOTE)
+
+    def test_rule_2_a_pending_clear_binds_the_servers_on_its_disk_and_one_finishes_it(self):
+        def case(fleet, a, b):
+            prompt = fleet.save(b, "ann", "s")
+            b.kv = a.kv
+            if not fleet.store.shared_disk:
+                b.link = a.link  # A mark names the store's address.
+            fleet.restart(b)
+            fleet.disturb(a, "cut")
+            self.assertFalse(fleet.clear(a))
+            a.server.process.send_signal(signal.SIGSTOP)
+            os.waitpid(a.server.process.pid, os.WUNTRACED)
+            fleet.release(a)
+            fleet.members.remove(a)
+            wait(lambda: not fleet.prewarm(b, "ben").may_arrive, "a store that works")
+            self.cached(b.server, "Hi", "ann", cache_salt="s")  # A search alone does not tell it whose salt that is.
+            self.assertEqual(fleet.tokens_at(b.server, prompt), 0)
+            a.server.kill()
+            self.assertTrue(prompt.is_promised)
+        self.on_stores(case)
+
+    def test_rule_2_another_endpoint_neither_gets_nor_ends_a_pending_clear(self):
+        def case(fleet, a, b):
+            fleet.save(b)
+            fleet.disturb(a, "cut")
+            self.assertFalse(fleet.clear(a))
+            marks, link = fleet.clear_marks(a), a.link
+            a.link = fleet.enter_context(fleet.store.Link(fleet.store))
+            a.link.front.bucket = s3_mock.Bucket()
+            fleet.restart(a)
+            self.assertEqual((fleet.pending_count(a), fleet.clear_marks(a)), (0, marks))
+            self.assertIn("at another endpoint", a.server.log_text())
+            a.link = link
+            fleet.restart(a)
+        self.on_stores(case, ["bucket"])
+
+    def test_rule_2_a_clear_gets_its_mark_when_the_disk_has_inodes_again(self):
+        def case(fleet, a, b):
+            fleet.save(b)
+            disk = fleet.enter_context(Disk())
+            a.kv = f"{disk.folder}/kv"
+            fleet.restart(a)
+            fleet.save(a, "ben")
+            fleet.disturb(a, "cut")
+            disk.use_up_inodes()
+            self.assertFalse(fleet.clear(a, salt=""))
+            disk.add_inodes()
+            wait(lambda: len(fleet.clear_marks(a)) == fleet.pending_count(a), "the marks")
+            fleet.restart(a)
+        self.on_stores(case, REMOTE)
+
     def test_rule_2_a_pending_clear_finishes_after_a_restart_and_for_a_sleeping_model(self):
         def case(fleet, a, b):
             prompts = [fleet.save(b, who, salt) for who in KEYS for salt in SALTS]
@@ -177,6 +244,32 @@ class KvContractTest(FleetTest):
             fleet.disturb(a, "cut_writes")
             self.assertFalse(fleet.prewarm(a).is_saved)
         self.on_stores(case)
+
+    def test_rule_6_prewarming_saves_again_what_another_server_has_cleared(self):
+        def case(fleet, a, b):
+            text = "abc" * 320 + "?"
+            fleet.save(a, text=text[:700])
+            wait(lambda: fleet.clear(b), "the clear")
+            fleet.prompts.clear()
+            self.cached(a.server, text, "ann")
+            prompt = fleet.save(a, text=text)
+            with fleet.serve(fleet.direct) as reader:
+                self.assertGreaterEqual(wait(lambda: fleet.tokens_at(reader, prompt), "the prewarmed KV"), 960)
+        self.on_stores(case)
+
+    def test_rule_7_later_sweeps_spare_new_kv_and_its_notes_also_after_a_restart(self):
+        def case(fleet, a, b):
+            fleet.save(b, "ann", "s")
+            self.assertFalse(lose_a_write(fleet, a, "ann", "s", None))
+            wait(lambda: not fleet.will_sweep_a_root(a), "one whole sweep")
+            for salt in ("s", "new"):
+                fleet.save(b, "ann", salt)
+            fleet.restart(a, sleeps=True)
+            self.assertTrue(fleet.release(a))
+            fleet.settle()
+            fleet.restart(a)  # Only the notes lead it to those salts.
+            wait(lambda: fleet.clear(a), "the next clear")
+        self.on_stores(case, REMOTE)
 
 
 if __name__ == "__main__":

@@ -201,13 +201,9 @@ class BucketTest(FleetTest):
     # Long chats.
 
     def chat(self, server, whole, turn_count, reasoning=""):
-        """Saves the turns one by one, and returns the requests of each."""
-        counts = []
+        """Saves the turns one by one."""
         for turn in range(1, turn_count + 1):
-            self.front.take_counts()
             self.prewarm(server, whole[:turn * TURN_TOKENS] + reasoning)
-            counts.append(self.front.take_counts().total())
-        return counts
 
     def test_a_long_chat_loads_almost_as_cheaply_as_one_prompt(self):
         tokens, server = 100 * TURN_TOKENS, self.serve()
@@ -267,14 +263,22 @@ class BucketTest(FleetTest):
         together_models.write_models(pathlib.Path(self.folder))
         model, whole = f"{self.folder}/recurrent", text(12, 41 * TURN_TOKENS)
         server = self.serve(model=model)
-        *_, without_pause = self.chat(server, whole, 40)
+
+        def requests_of_turn(turn):
+            """Prewarming would list everything again."""
+            self.front.take_counts()
+            stored = metric(server, "stored_blocks_total") + TURN_TOKENS // 16
+            self.cached(server, whole[:turn * TURN_TOKENS])
+            wait_until(lambda: time.sleep(0.1) or metric(server, "stored_blocks_total") >= stored, "the uploads")
+            return self.front.take_counts()
+
+        self.chat(server, whole, 39)
+        without_pause = requests_of_turn(40).total()
         self.prewarm(server, whole, cache_salt="cleared")
         with self.serve(model=model) as other:
             wait_until(lambda: not other.post("/v1/kv/clear", {"cache_salt": "cleared"})["not_reached"], "the clear")
         time.sleep(PAUSE_S)
-        self.front.take_counts()
-        self.prewarm(server, whole)
-        print(f"a turn without a pause: {without_pause}; after one: {dict(counts := self.front.take_counts())}")
+        print(f"a turn without a pause: {without_pause}; after one: {dict(counts := requests_of_turn(41))}")
         self.assertLess(counts.total(), 2 * without_pause)
         self.prewarm(server, whole, cache_salt="cleared")
         self.assertEqual(self.cached(self.serve(model=model), whole, cache_salt="cleared"), len(whole) - 16)

@@ -16,6 +16,15 @@ constexpr TimeUs kMaxAnswerUs = 2'500'000;
 // How often a probe is repeated, and how long its answer holds.
 constexpr TimeUs kProbePauseUs = 1'000'000, kProbeLifeUs = 10'000'000;
 
+// The reply to prewarming says that the stores have the KV, which another server may have cleared.
+void AskAfreshIfPrewarming(const ActiveRequest& request, StoreCommands& commands) {
+  if (request.want.output != Output::kCache || request.want.background) return;
+  for (auto& [store, find] : commands.finds) {
+    if (find.root != request.want.root) continue;
+    find.fresh_since = std::max(find.fresh_since, request.submitted_at);
+  }
+}
+
 }  // namespace
 
 StoreSaver::StoreSaver(const StoreSetup& setup, const KvCache& kv, const StepCost& cost,
@@ -91,6 +100,7 @@ void StoreSaver::Start(Choice& choice, TimeUs now) {
   List(choice, /*computed=*/false);
   due_states_.Start(choice);
   ListDueStates();
+  AskAfreshIfPrewarming(*choice.request, commands_);
 }
 
 void StoreSaver::Fork(const Choice& stem, Choice& sibling) {
@@ -104,6 +114,7 @@ void StoreSaver::Continue(Choice& choice) {
   List(choice, /*computed=*/true);
   due_states_.Continue(choice);
   ListDueStates();
+  AskAfreshIfPrewarming(*choice.request, commands_);
 }
 
 bool StoreSaver::IsStored(Choice& choice, TimeUs now) {
@@ -145,6 +156,7 @@ void StoreSaver::Stop(const Choice& choice, bool preempted) {
   const bool prewarms = want.output == Output::kCache && !want.background;
   due_states_.Stop(choice, /*all_states=*/preempted || prewarms || want.ends_when_saved);
   ListDueStates();
+  AskAfreshIfPrewarming(*choice.request, commands_);
   kv_.BlockNames(choice.kv, &names_);
   if (!preempted) ListTail(choice);
   if (choice.listed_blocks == 0) return;

@@ -62,17 +62,34 @@ void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
     marks_.Remove(root, std::exchange(drop->marked_at, 0));
   } else if (!drop->renamed && drop->marked_at == 0) {
     const TimeUs now = UnixTimeUs();
+    marks_.SetClaim(true);
     if (marks_.Put(root, now).ok()) drop->marked_at = now;
   }
 }
 
+void DiskDrops::AdoptMarks() {
+  if (auto roots = marks_.PollRoots(SteadyClock().Now())) marked_roots_ = *std::move(roots);
+  MutexLock lock(mutex_);
+  if (marked_roots_.empty() || marks_.IsClaimedByOthers()) return;
+  for (const BlockHash& root : std::exchange(marked_roots_, {})) {
+    const std::optional<MarkFiles::Mark> mark = marks_.Get(root);
+    if (!mark.has_value()) continue;
+    drops_[root].renamed = false;
+    drops_[root].marked_at = mark->time;
+  }
+}
+
 void DiskDrops::DeleteFolders() {
+  AdoptMarks();
   {
     MutexLock lock(mutex_);
+    bool has_marks = false;
     for (auto& [root, drop] : drops_) {
       if (!drop.renamed) Rename(root, &drop);
       drop.has_failed = false;
+      has_marks |= drop.marked_at != 0;
     }
+    marks_.SetClaim(has_marks);
   }
   for (auto turns = NextTurns(); !turns.empty(); turns = NextTurns()) {
     for (const auto& [client, turn] : turns) Delete(turn);
@@ -121,6 +138,7 @@ void DiskDrops::Delete(const Turn& turn) {
 }
 
 bool DiskDrops::IsHidden(const BlockHash& root) const {
+  if (marks_.Has(root)) return true;
   MutexLock lock(mutex_);
   const auto drop = drops_.find(root);
   return drop != drops_.end() && !drop->second.renamed;

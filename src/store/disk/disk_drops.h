@@ -2,7 +2,8 @@
 //
 // A root's folder is renamed at once, after which no process finds its blocks. The files are deleted
 // later, because that takes long. Clients take turns at that. What fails is tried again.
-// Invariant: until its folder is renamed, a root is hidden.
+// Invariant: until its folder is renamed, a root is hidden. Its mark hides it from other processes,
+//            which adopt it if this one ends.
 // Thread:    any, but only one may call DeleteFolders. Roots are named as the codec gives them.
 #ifndef KVASIR_STORE_DISK_DISK_DROPS_H_
 #define KVASIR_STORE_DISK_DISK_DROPS_H_
@@ -56,13 +57,15 @@ class DiskDrops {
   using Turn = std::vector<std::pair<BlockHash, std::string>>;  // Roots, each with a folder.
 
   void Rename(const BlockHash& root, Drop* drop) KV_REQUIRES(mutex_);
+  void AdoptMarks();
   std::map<BlockHash, Turn> NextTurns();
   void Delete(const Turn& turn);
 
   DiskFiles& files_;
   SharedIndex& index_;
-  const MarkFiles marks_;
-  mutable Mutex mutex_;  // Taken before the index's.
+  MarkFiles marks_;
+  std::set<BlockHash> marked_roots_;  // As last listed. Only DeleteFolders uses it.
+  mutable Mutex mutex_;               // Taken before the index's.
   // By root. Adopted folders are under the empty name.
   std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);
   // Owner and root, for roots in `drops_`. The notes on the disk may go before the files do.

@@ -361,12 +361,12 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
   command.value_owner = kept;
   command.value = sealed;
   command.send_by = now + kOfferLimit;
-  const LateWrites::Roots roots = BeginWrite(kept->root);
-  command.on_lost = [this, roots] { NoteLostWrite(roots); };
-  command.done = [this, key, kept, roots, bytes = sealed.size()](const RespReply& reply) {
+  const LateWrites::Write write = BeginWrite(kept->root, key);
+  command.on_lost = [this, write] { NoteLostWrite(write); };
+  command.done = [this, kept, write, bytes = sealed.size()](const RespReply& reply) {
     if (reply.type == RespReply::Type::kText) kept->NoteSaved();
-    EndWrite(roots);
-    EndSet(key, bytes, reply);
+    EndWrite(write);
+    EndSet(write.key, bytes, reply);
   };
   Send(node, std::move(command), /*urgent=*/false);
 }
@@ -530,15 +530,31 @@ void RedisStore::BeginDrop(const Drop& drop) {
   if (!map_known_) return EndDrop(drop, /*confirmed=*/false);
   const auto sweep =
       std::make_shared<Sweep>(Sweep{drop, ToHex(drop.root).substr(0, kShortNameDigits)});
-  if (is_node_) {
+  if (!drop.is_whole()) {
+    UnlinkLateWrites(sweep);
+  } else if (is_node_) {
     return SendForSweep(
         sweep, url_.server(), {"KV.DROP", ToHex(drop.root), AgeWord(drop.at)},
         [](const RespReply& reply) { return reply.type == RespReply::Type::kText; });
   }
+  // The final sweep also looks for the root's notes.
+  const bool scans = !is_node_ && (drop.is_whole() || drop.is_final());
   for (const auto& [address, node] : nodes_) {
-    if (node.is_master) Scan(sweep, address, "0");
+    if (scans && node.is_master) Scan(sweep, address, "0");
   }
   if (sweep->awaited == 0) EndDrop(drop, /*confirmed=*/false);
+}
+
+// A storage node keeps a tombstone for each key, which also covers the copies that it has passed on.
+void RedisStore::UnlinkLateWrites(const std::shared_ptr<Sweep>& sweep) {
+  for (const std::string& key : sweep->drop.keys) {
+    // The key may come from a damaged mark.
+    const Node* const owner = key.size() > kKeyPrefix.size() ? OwnerOf(key) : owners_[0];
+    sweep->failed |= owner == nullptr;
+    for (const auto& [address, node] : nodes_) {
+      if (&node == owner) Unlink(sweep, address, key);
+    }
+  }
 }
 
 void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
@@ -554,6 +570,10 @@ void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& 
         continue;
       }
       if (key.text.find("}:" + sweep->root + ":") == std::string::npos) continue;
+      if (!sweep->drop.is_whole()) {
+        sweep->has_new_blocks = true;
+        continue;
+      }
       const auto owned =
           is_note ? BlockHashFromHex(key.text.substr(mark + kOwnsMark.size())) : std::nullopt;
       owned.has_value() ? DropOwned(sweep->drop, *owned) : Unlink(sweep, address, key.text);
@@ -574,7 +594,7 @@ void RedisStore::Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress
 void RedisStore::EndSweep(const std::shared_ptr<Sweep>& sweep) {
   // With an old map, keys may be on a server that was not searched.
   const bool has_worked = !sweep->failed && !map_old_;
-  if (!has_worked || !sweep->drop.is_final() || sweep->own_notes.empty())
+  if (!has_worked || !sweep->drop.is_final() || sweep->has_new_blocks || sweep->own_notes.empty())
     return EndDrop(sweep->drop, has_worked, sweep->refusal);
   for (const auto& [address, key] : std::exchange(sweep->own_notes, {}))
     Unlink(sweep, address, key);

@@ -90,6 +90,7 @@ class RedisStore final : public ThreadedStore {
     std::string refusal = {};
     // The root's notes go after its blocks, so that other clears find the root until then.
     std::vector<std::pair<ServerAddress, std::string>> own_notes = {};
+    bool has_new_blocks = false;  // They were saved after the clear, and need those notes.
   };
 
   // The search for ownerless roots on all masters. It lists the blocks and then their notes, because
@@ -142,6 +143,7 @@ class RedisStore final : public ThreadedStore {
             const std::string& cursor);
   void Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
               const std::string& key);
+  void UnlinkLateWrites(const std::shared_ptr<Sweep>& sweep);
   void EndSweep(const std::shared_ptr<Sweep>& sweep);
   void SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
                     const std::vector<std::string>& arguments,
