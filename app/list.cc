@@ -35,6 +35,8 @@ std::vector<std::string> MarksOf(const LocalModel& model) {
       {IsOllamas(model), "Ollama"},
       {!model.is_finished, "unfinished"},
       {model.is_superseded, "superseded"},
+      {model.is_kept && !model.lacks_source, "kept"},
+      {model.has_failed, "computes NaN"},
       {model.is_of_other_commit, "other revision"},
       {model.is_shared, "shared"},
       {model.is_outdated, "source changed"},

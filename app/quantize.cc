@@ -115,7 +115,8 @@ class QuantizeCommand : public Command {
 
  private:
   StatusOr<int> Convert(const QuantizeType& type, const std::string& text) {
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(in_));
+    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
+                        OpenWhole(in_, flags_.models_dir));
     PrintWarnings(*source);
     for (const MappedFile& file : source->files()) {
       if (IsSameFile(file.path(), out_)) {

@@ -532,16 +532,25 @@ Status ServeForParent(ParentLink link) {
   if (link.finishes_clears) return FinishClears(link);
   const bool erases = link.clear.has_value();
   if (erases) link.config.model.adapters.modules.clear();  // Their KV lies under the base's roots.
-  const auto prepare = [erases](ServerConfig& config) {
-    return erases ? FetchWithEncoder(config.model) : PrepareToServe(config);
+  const auto run = [erases](ParentLink own) -> Status {
+    KV_RETURN_IF_ERROR(erases ? FetchWithEncoder(own.config.model) : PrepareToServe(own.config));
+    return erases ? EraseSavedKv(own) : RunChild(own);
   };
-  ServerConfig previous = link.config;
-  if (const Status status = prepare(link.config); !status.ok()) {
-    if (!UseLastCopy(previous.model) || !prepare(previous).ok()) return status;
+  ParentLink last = link;
+  const Status status =
+      UseLastCopy(last.config.model, /*only_after_nan=*/true)
+          ? InvalidArgument("{}: its new weights compute NaN", link.config.model.path)
+          : run(link);
+  if (status.ok()) return status;
+  // A copy that has never run may fail too, and the one before it is then the last.
+  for (std::set<std::string> tried;;) {
+    last = link;
+    if (!UseLastCopy(last.config.model, /*only_after_nan=*/false) ||
+        !tried.insert(last.config.model.path).second)
+      return status;
     LogLine(fmt::format("warning: {}; using the copy of the previous weights", MessageOf(status)));
-    link.config = std::move(previous);
+    if (run(last).ok()) return OkStatus();
   }
-  return erases ? EraseSavedKv(link) : RunChild(link);
 }
 
 }  // namespace kvasir

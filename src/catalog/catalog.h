@@ -38,11 +38,15 @@ struct LocalModel {
   std::string place = {};    // Its file, or its repository's folder in the hub's cache.
   std::vector<std::string> downloads = {};  // Without those of other programs.
   uint64_t bytes = 0;
+  int64_t noted_ns = 0;  // When the source of a local copy last got its weights.
 
   bool is_finished = true;
   bool has_namesake = false;  // So its name has its path or version.
   bool is_shared = false;     // Another source has the same file.
   bool is_superseded = false;
+  bool is_kept = false;      // Newer weights do not replace this copy.
+  bool is_unproven = false;  // The copy has yet to compute finite logits.
+  bool has_failed = false;   // It has computed others.
   bool is_of_other_commit = false;
   bool is_outdated = false;  // Its source has changed, so the next start converts that, if it can.
   bool lacks_source = false;
@@ -71,6 +75,10 @@ std::vector<LocalModel> ScanOffers(const CatalogPlaces& places);
 
 // An outdated copy as it runs by itself, for while its source is unfinished or broken.
 LocalModel AsLastCopy(LocalModel model);
+
+// The newest copy that can answer for `model` while the weights of its source have not run. Null if they
+// have, or if there is none.
+const LocalModel* FindLastCopy(const LocalModel& model, const std::vector<LocalModel>& models);
 
 // The name that is saved with the KV of a fetched model. That of a local copy has its source's path,
 // because its short name may pass to another source.

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "catalog/removal.h"
+#include "catalog/replacement.h"
 #include "catalog/resolve.h"
 #include "hub/file_names.h"
 #include "hub/folder_weights.h"
@@ -48,7 +49,7 @@ class CatalogTest : public testing::Test {
           return OkStatus();
         });
     EXPECT_EQ(copy.status(), OkStatus());
-    RemoveDeadFiles(copy.value_or(""));
+    NoteGoodLoad({copy.value_or(""), root_ + folder}, root_ + "models");
     return copy.value_or("");
   }
 

@@ -79,8 +79,14 @@ std::vector<LocalModel> NameVersions(std::vector<NotedCopy> copies, const std::s
   const auto is_current = [&version](const NotedCopy& copy) {
     return std::ranges::count(copy.notes, version, &CopySource::version) > 0;
   };
+  for (auto& [model, notes] : copies) {
+    model.is_kept = std::ranges::any_of(notes, &CopySource::is_kept);
+    model.noted_ns = notes.back().noted_ns;
+    model.is_unproven = notes.back().is_unproven();
+    model.has_failed = notes.back().state == CopySource::State::kFailed;
+  }
   std::ranges::stable_sort(copies, std::greater(), [&](const NotedCopy& copy) {
-    return std::pair(is_current(copy), copy.notes.back().noted_ns);
+    return std::tuple(is_current(copy), !copy.model.has_failed, copy.model.noted_ns);
   });
   std::vector<LocalModel> models;
   for (NotedCopy& copy : copies) {
@@ -90,8 +96,10 @@ std::vector<LocalModel> NameVersions(std::vector<NotedCopy> copies, const std::s
     model.has_namesake = has_namesake;
     if (has_namesake) model.name = model.aliases.front();
     model.is_superseded = models.size() > 1;
-    model.is_removable = model.is_superseded && !model.is_shared;
-    if (model.is_superseded) NameByVersion(model);
+    if (!model.is_superseded) continue;
+    model.is_removable = !model.is_shared && !model.is_kept && !models.front().is_unproven;
+    model.files.lost_folder = folder;
+    NameByVersion(model);
   }
   LocalModel& newest = models.front();
   newest.lacks_source = !is_current(copies.front()) && QuantizedCopy::LacksWeights(folder);
@@ -115,6 +123,7 @@ bool HasLaterWeights(const std::vector<NotedCopy>& versions, const std::vector<N
   CopySource last = versions.front().notes.front();
   for (const NotedCopy& copy : copies) {
     for (const CopySource& note : copy.notes) {
+      if (note.state == CopySource::State::kFailed) continue;
       if (note.folder == last.folder && note.noted_ns > last.noted_ns) last = note;
     }
   }
@@ -178,6 +187,18 @@ LocalModel AsLastCopy(LocalModel model) {
   model.files.lost_folder = model.source;
   model.lacks_source = true;
   return model;
+}
+
+const LocalModel* FindLastCopy(const LocalModel& model, const std::vector<LocalModel>& models) {
+  if (model.is_superseded || (!model.is_unproven && (!model.is_outdated || model.lacks_source)))
+    return nullptr;
+  const LocalModel* last = nullptr;
+  for (const LocalModel& other : models) {
+    if (other.source != model.source || other.type != model.type || other.has_failed) continue;
+    const bool is_earlier = other.is_superseded || other.is_outdated;
+    if (is_earlier && (last == nullptr || other.noted_ns > last->noted_ns)) last = &other;
+  }
+  return last;
 }
 
 std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const CatalogPlaces& places) {

@@ -9,10 +9,13 @@
 #include <filesystem>
 #include <map>
 
+#include "base/byte_size.h"
+#include "catalog/shard_set.h"
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_files.h"
+#include "io/log.h"
 #include "io/text_file.h"
 
 namespace kvasir {
@@ -54,12 +57,15 @@ bool IsBeingWritten(const std::string& file) {
                                         std::chrono::file_clock::now() - std::chrono::hours(1);
 }
 
-bool IsDeadCopy(const std::string& path) {
+bool IsMissingCopy(const std::string& path) {
   // A link may lead to a disk that is not mounted.
   std::error_code error;
-  if (std::filesystem::symlink_status(path, error).type() == std::filesystem::file_type::not_found)
-    return true;
-  return QuantizedCopy::IsUnused(path) && !IsHeldCopy(path);
+  return std::filesystem::symlink_status(path, error).type() ==
+         std::filesystem::file_type::not_found;
+}
+
+bool IsDeadCopy(const std::string& path) {
+  return IsMissingCopy(path) || (QuantizedCopy::IsUnused(path) && !IsHeldCopy(path));
 }
 
 Status RemoveFile(const std::string& file) {
@@ -78,9 +84,16 @@ Status RemoveCopy(const LocalModel& model) {
   return stays ? QuantizedCopy::Release(model.place, model.source) : RemoveFile(model.place);
 }
 
-}  // namespace
+void ForgetShardsWithLastCopy(const LocalModel& removed) {
+  const std::filesystem::path home = std::filesystem::path(removed.place).parent_path();
+  for (const std::filesystem::path& file : EntriesOf(home)) {
+    if (std::ranges::count(QuantizedCopy::SourcesOf(file), removed.source, &CopySource::folder) > 0)
+      return;
+  }
+  ShardSet(removed.source, home.parent_path().parent_path()).Forget();
+}
 
-void RemoveDeadFiles(const std::string& copy) {
+void RemoveCopiesIf(const std::string& copy, bool (*is_dead)(const std::string&)) {
   const std::filesystem::path home = std::filesystem::path(copy).parent_path();
   const std::unique_ptr<Descriptor> lock = QuantizedCopy::Lock(home, /*waits=*/false);
   std::error_code error;
@@ -93,21 +106,33 @@ void RemoveDeadFiles(const std::string& copy) {
       files_of_copy[home / name.substr(0, end).append(".gguf")].push_back(file);
   }
   for (auto& [path, files] : files_of_copy) {
-    if (!IsDeadCopy(path) || std::ranges::any_of(files, IsBeingWritten)) continue;
+    if (!is_dead(path) || std::ranges::any_of(files, IsBeingWritten)) continue;
     // The notes go last, so that the next call completes an interrupted one.
     const std::string repacked = RepackedPath(home.parent_path().parent_path(), path);
     files.insert(files.begin(), {repacked, DigestNotePath(repacked)});
     for (const std::string& file : files) {
-      if (!RemoveFile(file).ok() && file == path) break;
+      const uint64_t bytes = std::filesystem::file_size(file, error);
+      const bool was_removed = std::filesystem::remove(file, error);
+      if (error && file == path) break;
+      if (!was_removed || (file != path && !file.ends_with(".part"))) continue;
+      LogLine(
+          fmt::format("deleted {} ({}), {}", file, ShownBytes(bytes),
+                      file == path ? "which a newer copy replaces" : "which was never finished"));
     }
   }
   if (lock != nullptr) ::rmdir(home.c_str());  // Only if it is empty.
 }
 
+}  // namespace
+
+void RemoveDeadFiles(const std::string& copy) { RemoveCopiesIf(copy, IsDeadCopy); }
+void RemoveLeftovers(const std::string& copy) { RemoveCopiesIf(copy, IsMissingCopy); }
+
 Status RemoveModel(const LocalModel& model) {
   if (model.kind == LocalModel::Kind::kCopy) {
     KV_RETURN_IF_ERROR(RemoveCopy(model));
     RemoveDeadFiles(model.place);
+    ForgetShardsWithLastCopy(model);
     return OkStatus();
   }
   if (model.kind == LocalModel::Kind::kRepacked) {

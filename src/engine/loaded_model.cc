@@ -192,10 +192,11 @@ Status LoadedModel::RefuseWeightsOfNaN() {
   const auto bad = std::find_if_not(logits.begin(), logits.end(),
                                     [](float logit) { return std::isfinite(logit); });
   if (bad == logits.end()) return OkStatus();
-  return InvalidArgument(
-      "the file may be damaged: its weights are too large or not numbers (after token 0, the logit "
-      "of token {} is {})",
-      bad - logits.begin(), *bad);
+  return MakeStatus(StatusCode::kDataLoss,
+                    fmt::format("the file may be damaged: its weights are too large or not numbers "
+                                "(after token 0, the logit "
+                                "of token {} is {})",
+                                bad - logits.begin(), *bad));
 }
 
 Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {

@@ -8,8 +8,6 @@
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
-#include <cinttypes>
-#include <cstdio>
 #include <cstring>
 #include <filesystem>
 #include <fstream>
@@ -147,6 +145,15 @@ void SetModifiedNs(const std::string& path, int64_t ns) {
   (void)::utimensat(AT_FDCWD, path.c_str(), dates, 0);
 }
 
+Status WriteSources(const std::string& copy, const std::vector<CopySource>& sources) {
+  std::string note;
+  for (const CopySource& source : sources) note += source.Line() + '\n';
+  KV_RETURN_IF_ERROR(KeepText(SourcesPath(copy), note.empty() ? kUnusedNote : note));
+  // A last line without times has the note's date, which must not make this copy the newest.
+  if (!sources.empty()) SetModifiedNs(SourcesPath(copy), sources.back().noted_ns);
+  return OkStatus();
+}
+
 // The other parts and the companions of a file lie beside its link, so that is not followed.
 std::filesystem::path WholePathOfFile(const std::string& file) {
   std::error_code error;
@@ -225,11 +232,27 @@ std::vector<std::string> QuantizedCopy::Siblings() const {
   return copies;
 }
 
+std::vector<std::pair<std::string, CopySource>> QuantizedCopy::History() const {
+  std::vector<std::pair<std::string, CopySource>> history;
+  if (!repo_.empty()) return history;
+  for (const std::string& copy : Siblings()) {
+    for (const CopySource& source : SourcesOf(copy)) {
+      if (source.folder == folder_) history.emplace_back(copy, source);
+    }
+  }
+  std::ranges::stable_sort(history, {}, [](const auto& one) { return one.second.noted_ns; });
+  return history;
+}
+
 bool QuantizedCopy::NeedsNote(const std::string& copy) const {
-  return std::ranges::none_of(SourcesOf(copy), [this](const CopySource& source) {
-    return source.version == version_ &&
-           (!repo_.empty() || (source.has_times && source.folder == folder_));
-  });
+  if (!repo_.empty())
+    return std::ranges::count(SourcesOf(copy), version_, &CopySource::version) == 0;
+  const auto is_it = [&](const auto& one) {
+    return one.first == copy && one.second.version == version_ &&
+           one.second.state != CopySource::State::kUnknown;
+  };
+  const auto history = History();
+  return std::ranges::none_of(history, is_it) || history.back().first != copy;
 }
 
 std::string QuantizedCopy::Path() const {
@@ -311,58 +334,74 @@ StatusOr<std::string> QuantizedCopy::Write(const std::string& path, const Writer
   const bool is_new = VersionOfFile(path).empty();
   // Until its source is noted, the copy must not look like one of release 0.3.0.
   if (is_new) KeepText(SourcesPath(path), kUnusedNote).IgnoreError();
+  const auto discard = [&path] {
+    for (const std::string& file : {path, ChecksumPath(path), SourcesPath(path)})
+      ::unlink(file.c_str());
+  };
   const Status written = write(path);
-  std::error_code error;
-  if (!written.ok() && is_new) std::filesystem::remove(SourcesPath(path), error);
+  if (!written.ok() && is_new) discard();
   KV_RETURN_IF_ERROR(written);
   SealCopy(path, "");
   if (!is_new || is_file_) return path;
   for (const std::string& copy : Siblings()) {
-    if (copy != path && HaveSameTensors(path, copy) && IsIntact(copy)) return copy;
+    if (copy == path || !HaveSameTensors(path, copy) || !IsIntact(copy)) continue;
+    discard();
+    return copy;
   }
   return path;
 }
 
 void QuantizedCopy::Note(const std::string& copy, std::string content) const {
+  using State = CopySource::State;
+  constexpr size_t kMaxEarlierContents = 64;
   const int64_t now_ns =
       std::chrono::nanoseconds(std::chrono::system_clock::now().time_since_epoch()).count();
-  int64_t first_ns = now_ns;
-  std::string note;
-  std::vector<std::string> previous;
-  for (const std::string& sibling : Siblings()) {
-    for (const CopySource& source : SourcesOf(sibling)) {
-      if (sibling == copy) note += source.line + '\n';
-      if (source.folder != folder_) continue;
-      first_ns = std::min(first_ns, source.first_ns);
-      if (source.version == version_ && content.empty()) content = source.content;
-      if (sibling != copy && source.has_times && repo_.empty()) previous.push_back(sibling);
-    }
+  CopySource own = {version_, std::move(content), folder_, now_ns, now_ns, /*has_times=*/true};
+  std::vector<CopySource> sources = SourcesOf(copy);
+  const auto history = History();
+  if (repo_.empty()) own.state = State::kNew;
+  bool was_here = false;
+  for (const auto& [sibling, source] : history) {
+    own.first_ns = std::min(own.first_ns, source.first_ns);
+    own.noted_ns = std::max(own.noted_ns, source.noted_ns + 1);  // A clock may be set back.
+    if (source.version == version_ && own.content.empty()) own.content = source.content;
+    if (sibling != copy) continue;
+    was_here = true;
+    own.is_kept |= source.is_kept;
+    if (!source.is_unproven()) own.state = State::kRan;
   }
-  if (content.empty()) content = HashContent();
-  note += fmt::format("{} {}@{}@{} {}\n", version_, content, first_ns, now_ns, folder_);
-  if (!KeepText(SourcesPath(copy), note).ok()) return;
-  for (const std::string& sibling : previous) Release(sibling, folder_).IgnoreError();
+  if (own.content.empty()) own.content = HashContent();
+  if (!history.empty()) {
+    const CopySource& last = history.back().second;
+    own.earlier = last.earlier;
+    if (!last.content.empty() && last.content != own.content) own.earlier.push_back(last.content);
+    was_here |= std::erase(own.earlier, own.content) > 0;
+    if (own.earlier.size() > kMaxEarlierContents) own.earlier.erase(own.earlier.begin());
+  }
+  if (was_here && history.back().first != copy) {
+    own.is_kept = true;
+    const auto keep = [](CopySource& source) { source.is_kept |= source.state == State::kRan; };
+    EditSources(history.back().first, folder_, keep).IgnoreError();
+  }
+  std::erase_if(sources, [this](const CopySource& source) {
+    return source.has_times && source.folder == folder_ && source.version == version_;
+  });
+  sources.push_back(std::move(own));
+  WriteSources(copy, sources).IgnoreError();
 }
 
 std::vector<CopySource> QuantizedCopy::SourcesOf(const std::string& copy) {
-  constexpr size_t kWordSize = 16, kVersionSize = 2 * kWordSize + 1;
   const std::vector<std::string> lines = LinesOfNote(SourcesPath(copy));
   std::vector<CopySource> sources;
   for (const std::string& line : lines) {
-    const size_t slash = line.find('/');
-    if (slash == std::string::npos || slash <= kVersionSize) continue;
-    const std::string rest = line.substr(kVersionSize + 1, slash - kVersionSize - 1);
-    const size_t end = std::min(rest.find_first_of("@ "), rest.size());
-    CopySource source = {line, line.substr(0, kVersionSize), rest.substr(0, end),
-                         line.substr(slash)};
-    source.has_times = std::sscanf(rest.c_str() + end, "@%" SCNd64 "@%" SCNd64, &source.first_ns,
-                                   &source.noted_ns) == 2;
-    if (!source.has_times) {
+    std::optional<CopySource> source = CopySource::Parse(line);
+    if (!source.has_value()) continue;
+    if (!source->has_times) {
       // Release 0.6.0 gave the name of a shared copy to the folder of its last line.
-      source.first_ns = ModifiedNs(copy) - std::ssize(sources);
-      source.noted_ns = ModifiedNs(&line == &lines.back() ? SourcesPath(copy) : copy);
+      source->first_ns = ModifiedNs(copy) - std::ssize(sources);
+      source->noted_ns = ModifiedNs(&line == &lines.back() ? SourcesPath(copy) : copy);
     }
-    sources.push_back(std::move(source));
+    sources.push_back(*std::move(source));
   }
   return sources;
 }
@@ -410,18 +449,36 @@ std::unique_ptr<Descriptor> QuantizedCopy::Lock(const std::string& home, bool wa
 }
 
 Status QuantizedCopy::Release(const std::string& copy, const std::string& folder) {
-  std::string note;
-  int64_t last_ns = 0;
-  for (const CopySource& source : SourcesOf(copy)) {
-    if (source.folder == folder) continue;
-    note += source.line + '\n';
-    last_ns = source.noted_ns;
-  }
-  KV_RETURN_IF_ERROR(KeepText(SourcesPath(copy), note.empty() ? kUnusedNote : note));
-  // A last line without times has the note's date, which must not make this copy the newest.
-  if (last_ns > 0) SetModifiedNs(SourcesPath(copy), last_ns);
+  std::vector<CopySource> sources = SourcesOf(copy);
+  std::erase_if(sources, [&folder](const CopySource& source) { return source.folder == folder; });
+  KV_RETURN_IF_ERROR(WriteSources(copy, sources));
   ::unlink(OwnSettingsPath(copy, folder).c_str());
   return OkStatus();
+}
+
+Status QuantizedCopy::EditSources(const std::string& copy, const std::string& folder,
+                                  const std::function<void(CopySource&)>& edit) {
+  std::vector<CopySource> sources = SourcesOf(copy);
+  // A note that cannot be read must not become that of an unused copy.
+  if (sources.empty()) return NotFound("{}: has no sources", copy);
+  for (CopySource& source : sources) {
+    if (source.folder == folder) edit(source);
+  }
+  return WriteSources(copy, sources);
+}
+
+Status QuantizedCopy::Share(const std::string& copy, const std::string& folder,
+                            const std::string& other) {
+  std::vector<CopySource> sources = SourcesOf(copy);
+  if (std::ranges::count(sources, other, &CopySource::folder) > 0) return OkStatus();
+  const auto last =
+      std::ranges::find(sources.rbegin(), sources.rend(), folder, &CopySource::folder);
+  if (last == sources.rend()) return NotFound("{}: is no copy of {}", copy, folder);
+  std::error_code error;  // A copy of a file has no settings.
+  std::filesystem::copy_file(SettingsPath(copy, folder), OwnSettingsPath(copy, other), error);
+  sources.push_back({last->version, last->content, other, last->first_ns, last->noted_ns,
+                     /*has_times=*/true, last->state});
+  return WriteSources(copy, sources);
 }
 
 bool QuantizedCopy::IsUnused(const std::string& copy) {

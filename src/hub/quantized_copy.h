@@ -4,7 +4,7 @@
 // the file lists the versions of these that are known to give its tensors. An unknown version with unknown
 // content is quantized, and the result is dropped if an earlier copy has the same tensors.
 // The copy of a GGUF file is used whole, with its metadata, so every change of that file replaces it.
-// This class deletes no copy: it takes a source out of the notes, and catalog/removal.h does the rest.
+// This class deletes no earlier copy: catalog/replacement.h decides that.
 // Several processes may ask for a copy at once. Thread: any.
 #ifndef KVASIR_HUB_QUANTIZED_COPY_H_
 #define KVASIR_HUB_QUANTIZED_COPY_H_
@@ -13,25 +13,15 @@
 #include <functional>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
+#include "hub/copy_source.h"
 #include "hub/repo_name.h"
 #include "io/descriptor.h"
 
 namespace kvasir {
-
-// A line of the note: "WEIGHTS CONFIG [CONTENT][@FIRST@NOTED] FOLDER". Releases before 0.7.0 wrote no
-// times, so the dates of the files stand in for them.
-struct CopySource {
-  std::string line;
-  std::string version;  // The first two words.
-  std::string content;
-  std::string folder;
-  int64_t first_ns = 0;  // When the folder got its first copy of this type.
-  int64_t noted_ns = 0;
-  bool has_times = false;
-};
 
 class QuantizedCopy {
  public:
@@ -44,8 +34,8 @@ class QuantizedCopy {
   const std::string& version() const { return version_; }  // As in CopySource.
   // Where the copy is, or would be written.
   std::string Path() const;
-  // Returns its path. If it is missing or damaged, `write` is called first. A folder of the user's is
-  // then released from its previous copy, unless only an earlier release has used that.
+  // Returns its path. If it is missing or damaged, `write` is called first. If earlier weights have
+  // returned to the folder, it serves for several models, and so its copies are kept from now on.
   StatusOr<std::string> Get(const Writer& write) const;
 
   static std::vector<CopySource> SourcesOf(const std::string& copy);  // The oldest first.
@@ -80,6 +70,11 @@ class QuantizedCopy {
   static std::unique_ptr<Descriptor> Lock(const std::string& home, bool waits);
   // Takes a folder out of the note. REQUIRES: Lock.
   static Status Release(const std::string& copy, const std::string& folder);
+  // Changes a folder's lines of the note. REQUIRES: Lock.
+  static Status EditSources(const std::string& copy, const std::string& folder,
+                            const std::function<void(CopySource&)>& edit);
+  // Makes `other` a source with the settings of `folder`, unless it is one already. REQUIRES: Lock.
+  static Status Share(const std::string& copy, const std::string& folder, const std::string& other);
   // Whether all its sources were released. A copy of release 0.3.0 has no note, and is not unused.
   static bool IsUnused(const std::string& copy);
   // For a process that has yet to load `path`. If that is a copy, it stays while the result lives.
@@ -87,6 +82,8 @@ class QuantizedCopy {
 
  private:
   std::vector<std::string> Siblings() const;  // The copies of this label and type.
+  // The folder's lines in their notes, each with its copy, the oldest first. A repository has none.
+  std::vector<std::pair<std::string, CopySource>> History() const;
   bool NeedsNote(const std::string& copy) const;
   std::string HashContent() const;
   std::string FindByContent(std::string* content) const;

@@ -5,14 +5,17 @@ one seed of the random test, and KVASIR_TEST_SEEDS tries so many.
 """
 
 import ctypes
+import dataclasses
 import functools
 import json
 import os
 import pathlib
 import random
+import re
 import shutil
 import subprocess
 import tempfile
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -25,13 +28,27 @@ from server_harness import Router, Server
 TOKENS = [5, 9, 17]
 LOGITS = ("--tokens", "5,9,17", "--threads", "1", "--ctx", "64")
 SMALL = ("--threads", 1, "--kv-memory", "4M")
-files_of = functools.cache(tiny_folder)
+BROKEN, GRANITE = 100, 101  # The seeds of weights that compute NaN, and of another architecture.
+FIRST, SECOND = (f"model-0000{number}-of-00002.safetensors" for number in (1, 2))
+
+
+@functools.cache
+def files_of(seed):
+    files = tiny_folder(seed, **({"model_type": "granite"} if seed == GRANITE else {}))
+    if seed == BROKEN:  # model.norm is the first tensor there.
+        start = 8 + int.from_bytes(files[SECOND][:8], "little")
+        files[SECOND] = files[SECOND][:start] + b"\xff\x7f" + files[SECOND][start + 2:]
+    return files
 
 
 def train(folder, seed):
     folder.mkdir(parents=True, exist_ok=True)
     for name, content in files_of(seed).items():
         (folder / name).write_bytes(content)
+    # The shards of one save get one date, however slow this machine is.
+    now = time.time_ns()
+    for name in files_of(seed):
+        os.utime(folder / name, ns=(now, now))
 
 
 @functools.cache
@@ -110,103 +127,282 @@ class CatalogCase(ProgramTest):
         return list(self.models.glob("quantized/*/*.gguf"))
 
 
-class RandomTest(CatalogCase):
-    """`weights` has the seed of each folder, and `kept` that of each folder's copy in a type."""
+@dataclasses.dataclass
+class Copy:
+    """What one folder has of one seed in one type."""
 
+    folder: pathlib.Path
+    kind: str
+    seed: int
+    date: int
+    state: str = "new"
+    save: tuple = ()  # Which writing of these weights has last led to it.
+    is_kept: bool = False
+    earlier: frozenset = frozenset()
+
+
+class Rules:
+    """The rules of docs/cli/MODELS.md. `weights` has the seed of each folder, and `since` the date of its first copy in a type."""
+
+    def __init__(self):
+        self.weights, self.since, self.copies, self.damaged, self.clock = {}, {}, [], set(), 0
+
+    def of(self, folder, kind=None):
+        """The oldest first."""
+        return sorted((copy for copy in self.copies if copy.folder == folder and kind in (None, copy.kind)), key=lambda copy: copy.date)
+
+    def find(self, folder, kind, seed):
+        return next((copy for copy in self.of(folder, kind) if copy.seed == seed), None)
+
+    def drop(self, copies):
+        self.copies = [copy for copy in self.copies if copy not in copies]
+        self.since = {key: date for key, date in self.since.items() if self.of(*key)}
+
+    def convert(self, folder, kind):
+        self.clock += 1000
+        seed, before = self.weights[folder], self.of(folder, kind)
+        self.since.setdefault((folder, kind), self.clock)
+        self.damaged.discard((seed, kind))
+        copy = self.find(folder, kind, seed)
+        if copy is None:
+            self.copies.append(copy := Copy(folder, kind, seed, self.clock))
+        if before and before[-1] is not copy:
+            if copy in before or seed in before[-1].earlier:  # These weights have returned.
+                copy.is_kept = True
+                before[-1].is_kept |= before[-1].state == "ran"
+            copy.earlier = before[-1].earlier | {before[-1].seed}
+        save = (folder, (folder / FIRST).stat().st_mtime_ns)
+        if before[-1:] != [copy] or copy.save != save:
+            copy.date, copy.save = self.clock, save
+        return copy
+
+    def moved_from(self, seed):
+        gone = {copy.folder for copy in self.copies} - set(self.weights)
+        return sorted(folder for folder in gone if self.of(folder)[-1].seed == seed)
+
+    def move(self, old, folder, seed):
+        stays = any(copy.is_kept and copy.seed == seed for copy in self.of(old))
+        for copy in self.of(old):
+            if not self.find(folder, copy.kind, copy.seed):
+                self.copies.append(Copy(folder, copy.kind, copy.seed, copy.date, copy.state, copy.save))
+            self.find(folder, copy.kind, copy.seed).is_kept |= copy.is_kept and not stays
+            self.since[folder, copy.kind] = min(self.since.get((folder, copy.kind), self.clock), self.since[old, copy.kind] - 1)
+        self.drop([] if stays else self.of(old))
+
+    def run(self, folder, kind):
+        """Returns the seed that runs."""
+        has_source = folder in self.weights
+        copy = self.convert(folder, kind) if has_source else max(self.of(folder, kind), key=lambda one: (one.state != "failed", one.date))
+        if (copy.seed, kind) in self.damaged:
+            return copy.seed
+        is_first = all(one.state != "ran" for one in self.of(folder) if one.seed == copy.seed)
+        copy.state = "failed" if copy.seed == BROKEN else "ran"
+        copy.is_kept |= not has_source
+        if not has_source or copy.seed == BROKEN:
+            return copy.seed
+        for old in self.moved_from(copy.seed) if is_first else []:
+            self.move(old, folder, copy.seed)
+        previous = [one for one in self.of(folder, kind) if one is not copy]
+        for one in previous:
+            one.is_kept |= GRANITE in (one.seed, copy.seed) and one.state != "failed" and (one.seed, kind) not in self.damaged
+        self.drop([one for one in previous if not one.is_kept])
+        return copy.seed
+
+
+class RandomTest(CatalogCase):
     STEPS = 70
 
     def start(self, folder, kind):
-        if folder in self.weights:
-            self.kept[folder, kind] = self.weights[folder]
-            self.since.setdefault((folder, kind), self.step)
-            self.damaged.discard((self.weights[folder], kind))
-        seed = self.kept[folder, kind]
-        is_refused = (seed, kind) in self.damaged
+        seed = self.rules.run(folder, kind)
+        refusal = "final:.*damaged.*source" if (seed, kind) in self.rules.damaged else "not numbers" if seed == BROKEN else ""
 
         def check(name):
-            if is_refused:
-                self.assertRegex(self.call("logits", name, *LOGITS).stderr, "final:.*damaged.*source is gone")
+            if refusal:
+                self.assertRegex(self.call("logits", name, *LOGITS).stderr, refusal)
             else:
                 self.runs(name, seed, kind)
         return check
 
     def remove(self, folder, kind):
-        del self.kept[folder, kind], self.since[folder, kind]
+        self.rules.drop(self.rules.of(folder, kind))
         return functools.partial(self.output, "rm")
 
+    def start_together(self, rng, folder, other, kind):
+        rules = self.rules
+        if any(rules.moved_from(seed) for seed in rules.weights.values()):
+            return  # The faster process would decide what has moved.
+        first = self.start(folder, kind)
+        if rules.of(other, kind) and rng.random() < 0.5:
+            second = self.remove(other, kind)
+        else:
+            other = other if other in rules.weights and rules.of(other, kind) else folder
+            second = self.start(other, kind)
+        with ThreadPoolExecutor(2) as pool:
+            for job in [pool.submit(first, f"{folder}:{kind}"), pool.submit(second, f"{other}:{kind}")]:
+                job.result()
+
     def change(self, rng):
-        folders = [self.home / name / "final" for name in "abc"]
-        folder, other = rng.sample(folders, 2)
+        rules, weights = self.rules, self.rules.weights
+        folder, other = rng.sample([self.home / name / "final" for name in "abc"], 2)
         kind = rng.choice(["Q8_0", "Q8_0", "Q4_0"])
         name = f"{folder.relative_to(self.home) if rng.random() < 0.5 else folder}:{kind}"
-        action = rng.choice(["train", "train", "start", "start", "together", "together", "move", "delete", "damage", "rm"])
-        if action == "train" or (action == "start" and folder not in self.weights):
-            self.weights[folder] = rng.randrange(4)
-            train(folder, self.weights[folder])
-        if action == "start":
+        action = rng.choice(["train", "retrain", "retrain", "start", "inspect", "half", "together", "move", "move", "delete", "damage", "rm"])
+        if action in ("train", "retrain", "inspect"):
+            weights[folder] = rng.choice([*range(5), BROKEN, GRANITE])
+            train(folder, weights[folder])
+        if action in ("start", "retrain") and (folder in weights or rules.of(folder, kind)):
             self.start(folder, kind)(name)
-        elif action == "together" and folder in self.weights:
-            first = self.start(folder, kind)
-            if (other, kind) in self.kept and rng.random() < 0.5:
-                second = self.remove(other, kind)
-            else:
-                other = other if other in self.weights else folder
-                second = self.start(other, kind)
-            with ThreadPoolExecutor(2) as pool:
-                for job in [pool.submit(first, name), pool.submit(second, f"{other}:{kind}")]:
-                    job.result()
-        elif action == "move" and folder in self.weights and other not in self.weights:
+        elif action == "inspect":
+            before = set(self.models.rglob("*"))
+            self.output("inspect", name)
+            self.assertLessEqual(before, set(self.models.rglob("*")))
+            rules.convert(folder, kind)
+        elif action == "half" and folder in weights:
+            self.start(folder, kind)(name)
+            shard, weights[folder] = rng.choice([FIRST, SECOND]), (weights[folder] + 1) % 5
+            (folder / shard).write_bytes(files_of(weights[folder])[shard])
+            self.assertIn("is half written", self.call("logits", rng.choice([name, folder]), *LOGITS).stderr)
+            train(folder, weights[folder])
+        elif action == "together" and folder in weights:
+            self.start_together(rng, folder, other, kind)
+        elif action == "move" and folder in weights and other not in weights:
             other.parent.mkdir(exist_ok=True)
             folder.rename(other)
-            self.weights[other] = self.weights.pop(folder)
-        elif action == "delete" and folder in self.weights:
+            weights[other] = weights.pop(folder)
+            if rng.random() < 0.7:
+                self.start(other, kind)(f"{other}:{kind}")
+        elif action == "delete" and folder in weights:
             shutil.rmtree(folder)
-            del self.weights[folder]
-        elif action == "damage" and (folder, kind) in self.kept:
+            del weights[folder]
+        elif action == "damage" and len(rules.of(folder, kind)) == 1:
             damage(self.entries[folder, kind]["place"], rng.choice([8, -9000]))
-            self.damaged.add((self.kept[folder, kind], kind))
-        elif action == "rm" and (folder, kind) in self.kept:
-            if any(one != folder for one, own in self.kept if own == kind):
+            rules.damaged.add((rules.of(folder, kind)[0].seed, kind))
+        elif action == "rm" and rules.of(folder, kind):
+            if any(one != folder for one, own in rules.since if own == kind):
                 self.assertIn(f"{folder}:{kind}", self.call("rm", f"final:{kind}").stderr)
             self.remove(folder, kind)(name)
 
     def check_files(self):
-        files = {(seed, kind) for (_, kind), seed in self.kept.items()}
-        self.damaged &= files
+        rules = self.rules
+        files = {(copy.seed, copy.kind) for copy in rules.copies}
+        rules.damaged &= files
         listed = self.listed().values()
-        self.entries = {(pathlib.Path(entry["source"]), entry["type"]): entry for entry in listed if "REPACKED" not in entry["name"]}
-        self.assertEqual(set(self.entries), set(self.kept))
-        places = {entry["place"] for entry in self.entries.values()}
+        self.versions = [((pathlib.Path(entry["source"]), entry["type"]), entry) for entry in listed if "REPACKED" not in entry["name"]]
+        self.assertCountEqual([key for key, _ in self.versions], [(copy.folder, copy.kind) for copy in rules.copies])
+        self.entries = {key: entry for key, entry in self.versions if "superseded" not in entry["marks"]}
+        self.assertEqual(set(self.entries), set(rules.since))
+        places = {entry["place"] for _, entry in self.versions}
         self.assertEqual(len(places), len(files))
         self.assertEqual({str(path).partition(".gguf")[0] + ".gguf" for path in self.models.glob("quantized/*/*")}, places)
-        repacked = {entry["place"] for entry in listed if entry["name"].endswith("_0:REPACKED")}
+        owners = {entry["name"] + ":REPACKED" for _, entry in self.versions}
+        repacked = {entry["place"] for entry in listed if entry["name"] in owners}
         self.assertEqual({str(path.with_suffix(".weights")) for path in self.models.glob("repacked/*")}, repacked)
         for key, entry in self.entries.items():
-            self.assertEqual("source gone" in entry["marks"], key[0] not in self.weights)
+            self.assertEqual("source gone" in entry["marks"], key[0] not in rules.weights)
 
     def check_names(self):
         for key, entry in self.entries.items():
-            self.start(*key)(entry["name"])
-        for kind in {kind for _, kind in self.kept}:
-            ages = {folder: step for (folder, own), step in self.since.items() if own == kind}
-            first = [folder for folder, step in ages.items() if step == min(ages.values())]
+            if key in self.rules.since:  # Otherwise it has just moved.
+                self.start(*key)(entry["name"])
+        for kind in sorted({kind for _, kind in self.rules.since}):
+            ages = {folder: date for (folder, own), date in self.rules.since.items() if own == kind}
+            first = [folder for folder, date in ages.items() if date == min(ages.values())]
             if len(first) == 1:
                 self.start(first[0], kind)(f"final:{kind}")
+
+    def check_versions(self):
+        """The copies that remain have the right weights."""
+        expected = [((copy.folder, copy.kind), "" if copy.seed == BROKEN or (copy.seed, copy.kind) in self.rules.damaged
+                     else logits_of(copy.seed, copy.kind)) for copy in self.rules.copies]
+        self.assertCountEqual([(key, self.call("logits", entry["name"], *LOGITS).stdout) for key, entry in self.versions], expected)
 
     def test_every_name_runs_its_weights_and_only_live_files_remain(self):
         only = os.environ.get("KVASIR_TEST_SEED")
         for seed in [int(only)] if only else range(int(os.environ.get("KVASIR_TEST_SEEDS", "1"))):
             with self.subTest(seed=seed):
                 self.setUp()
-                self.weights, self.kept, self.since, self.damaged, self.entries = {}, {}, {}, set(), {}
+                self.rules, self.entries = Rules(), {}
                 rng = random.Random(seed)
                 for step in range(1, self.STEPS + 1):
-                    self.step = step
                     self.change(rng)
                     self.check_files()
-                    if self.step % 10 == 0:
+                    if step % 10 == 0:
                         self.check_names()
                         self.check_files()
+                self.check_versions()
+
+
+class KeepingTest(CatalogCase):
+    def setUp(self):
+        super().setUp()
+        self.name = f"{self.a}:Q8_0"
+        self.retrain(0)
+        (self.first,) = self.copies()
+        self.first_name = "final:" + self.first.stem.replace("-", ":")
+
+    def retrain(self, seed):
+        train(self.a, seed)
+        return self.runs(self.name, seed)
+
+    def test_the_previous_copy_goes_only_after_finite_logits_and_the_log_says_so(self):
+        train(self.a, BROKEN)
+        self.assertIn("not numbers", self.call("logits", self.name, *LOGITS).stderr)
+        self.assertEqual(self.marks(), {"final:Q8_0": ["computes NaN"], self.first_name: ["superseded"]})
+        previous = self.copies()
+        train(self.a, 1)
+        self.output("inspect", self.name)
+        self.assertEqual(len(self.copies()), 3)
+        self.assertCountEqual(re.findall(r"deleted (\S+)", self.runs(self.name, 1)), map(str, previous))
+        self.assertEqual(self.marks(), {"final:Q8_0": []})
+
+    def test_a_copy_that_has_run_without_its_source_stays_with_its_settings(self):
+        (self.a / "config.json").write_bytes(tiny_folder(rms_norm_eps=0.1)["config.json"])
+        expected = self.output("logits", self.name, *LOGITS)
+        shutil.rmtree(self.a)
+        self.output("logits", self.first, *LOGITS)
+        self.retrain(1)
+        self.retrain(2)
+        self.assertEqual(self.marks(), {"final:Q8_0": [], self.first_name: ["superseded", "kept"]})
+        self.assertEqual(self.output("logits", self.first_name, *LOGITS), expected)
+        self.output("rm", self.first_name)
+        self.assertEqual(self.marks(), {"final:Q8_0": []})
+
+    def test_a_copy_of_another_architecture_stays(self):
+        self.assertIn("another architecture", self.retrain(GRANITE))
+        self.runs(self.first_name, 0)
+
+    def test_a_copy_that_only_release_0_7_0_has_used_stays(self):
+        note = pathlib.Path(f"{self.first}.sources")
+        note.write_text(note.read_text().replace("@ran", ""))
+        self.retrain(1)
+        self.runs(self.first_name, 0)
+
+    def test_models_that_take_turns_at_one_path_both_keep_their_copies(self):
+        self.assertEqual(["quantizing" in self.retrain(seed) for seed in (1, 0, 1, 0)], [True, True, False, False])
+
+    def test_a_moved_folder_keeps_its_name_in_all_types(self):
+        self.runs(f"{self.a}:Q4_0", 0, "Q4_0")
+        self.a.parent.rename(self.b.parent)
+        self.assertIn(f"has moved to {self.b}", self.runs(f"{self.b}:Q8_0", 0))
+        train(self.b, 1)
+        for kind in ("Q8_0", "Q4_0"):
+            self.runs(f"final:{kind}", 1, kind)
+        self.assertEqual(self.marks(), {"final:Q4_0": [], "final:Q8_0": []})
+
+    def test_a_folder_with_its_own_template_outlasts_a_twin_of_its_weights(self):
+        (self.a / "chat_template.jinja").write_text("my own")
+        self.runs(self.name, 0)
+        shutil.rmtree(self.a)
+        train(self.b, 0)
+        self.runs(f"{self.b}:Q8_0", 0)
+        self.assertIn("my own", self.output("inspect", self.name, "--json"))
+
+    def test_no_command_reads_the_weights_of_a_half_written_folder(self):
+        (self.a / SECOND).write_bytes(files_of(1)[SECOND])
+        for words in (("logits", self.a, *LOGITS), ("logits", f"{self.a}:Q4_0", *LOGITS), ("quantize", self.a, self.home / "out.gguf", "Q8_0"),
+                      ("run", judge_file(0), "--raw", "-p", "x", "--draft", self.a)):
+            self.fails(*map(str, words), env=self.env, says=["half written", FIRST, SECOND, "touch"])
+        self.assertEqual(self.copies(), [self.first])
 
 
 class NamesTest(CatalogCase):
@@ -430,6 +626,26 @@ class ServingTest(CatalogCase):
         self.assertIn("using the copy of the previous weights", server.log_text())
         train(self.a, 1)
         self.assertEqual(wake(), answer_of(1))
+
+    def test_a_model_wakes_with_its_last_good_copy(self):
+        def wake():
+            server.post("/api/generate", {"model": name, "keep_alive": 0})
+            wait_until(lambda: server.metrics()[f'kvasir_model_memory_bytes{{model="{name}"}}'] == 0, "the unloading")
+            return answer(server, name)
+
+        for is_named in (False, True):
+            self.setUp()
+            train(self.a, 0)
+            self.runs(f"{self.a}:Q8_0", 0)
+            name, words = ("final", (f"{self.a}/../final:q8_0", "--sleep-idle-seconds", 3600)) if is_named else ("final:Q8_0", ("--all",))
+            with Server(*words, *SMALL, env=self.env) as server:
+                (self.a / FIRST).write_bytes(files_of(1)[FIRST])
+                self.assertEqual(wake(), answer_of(0))
+                train(self.a, BROKEN)
+                self.assertEqual([wake(), wake()], [answer_of(0)] * 2)
+                self.assertRegex(server.log_text(), "not numbers.*previous weights(?s:.*)compute NaN.*previous weights")
+                train(self.a, 1)
+                self.assertEqual((wake(), len(self.copies())), (answer_of(1), 1))
 
     def test_a_server_outlasts_the_replacement_of_its_copy(self):
         train(self.a, 0)

@@ -13,7 +13,9 @@
 #include "base/worker_team.h"
 #include "catalog/ollama_store.h"
 #include "catalog/removal.h"
+#include "catalog/replacement.h"
 #include "catalog/resolve.h"
+#include "catalog/shard_set.h"
 #include "engine/text_model.h"
 #include "gguf/quoted_text.h"
 #include "hub/adapted_folder.h"
@@ -103,18 +105,26 @@ std::string FileToConvert(const std::string& typed, const std::string& models_fo
 
 // Returns the copy's path. `quantize` writes it, but only the first time.
 StatusOr<std::string> GetCopy(
-    const QuantizedCopy& copy, bool quiet,
+    const std::string& source, const std::string& repo, const std::string& type,
+    const std::string& models_folder, bool quiet,
     const std::function<Status(const std::string& path, const QuantizeProgress&)>& quantize) {
+  KV_ASSIGN_OR_RETURN(const ShardSet shards, ShardSet::Await(source, models_folder));
+  const QuantizedCopy copy(models_folder, source, repo, type);
   StatusOr<std::string> kept = copy.Get([&](const std::string& path) {
     if (PathExists(path)) LogLine(fmt::format("warning: {} is damaged, so it is made again", path));
     if (!quiet) PrintError("quantizing to {}\n", path);
     ProgressBar bar("quantizing");
-    return quantize(path, [&](double share) {
+    const Status written = quantize(path, [&](double share) {
       if (!quiet) bar.Update(share);
       return !Interrupted().load();
     });
+    return written.ok() ? shards.Confirm() : written;
   });
-  RemoveDeadFiles(kept.ok() ? *kept : copy.Path());
+  if (kept.ok()) {
+    shards.Confirm().IgnoreError();  // An earlier copy is whole, whatever has happened since.
+  } else {
+    RemoveLeftovers(copy.Path());
+  }
   return kept;
 }
 
@@ -126,7 +136,7 @@ StatusOr<ModelPath> InType(const std::string& folder, const std::string& repo,
     return QuantizeModel(folder, *FindQuantizeType(type), path, WorkerTeam::UsableCores(), go_on);
   };
   KV_ASSIGN_OR_RETURN(const std::string path,
-                      GetCopy(QuantizedCopy(models_folder, folder, repo, type), quiet, quantize));
+                      GetCopy(folder, repo, type, models_folder, quiet, quantize));
   return ModelPath{path, folder};
 }
 
@@ -145,8 +155,7 @@ StatusOr<ModelPath> InR8(ModelPath model, const std::string& repo, const std::st
   const auto convert = [&file](const std::string& path, const QuantizeProgress& go_on) {
     return ConvertFileToR8(file, path, WorkerTeam::UsableCores(), go_on);
   };
-  KV_ASSIGN_OR_RETURN(model.path,
-                      GetCopy(QuantizedCopy(models_folder, file, repo, "R8"), quiet, convert));
+  KV_ASSIGN_OR_RETURN(model.path, GetCopy(file, repo, "R8", models_folder, quiet, convert));
   return model;
 }
 
@@ -566,6 +575,7 @@ Status FetchListed(const LocalModel& listed, ModelPath* model, const std::string
   *model = listed.files;
   model->path = listed.argument;
   model->quantized_from.clear();
+  KeepIfWithoutSource(*model, ModelsFolder(models_dir));
   KV_RETURN_IF_ERROR(FetchTyped(model, models_dir, without_type, with));
   model->typed = is_ollamas ? listed.name : typed;
   return OkStatus();
@@ -583,6 +593,9 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
       return FetchListed(*listed, model, models_dir, without_type, with);
   }
   KV_RETURN_IF_ERROR(CheckCopy(typed, typed, models_dir));
+  // A copy that stands in for unfinished or broken weights is still to be replaced.
+  if (model->lost_folder.empty() || QuantizedCopy::LacksWeights(model->lost_folder))
+    KeepIfWithoutSource(*model, ModelsFolder(models_dir));
   const Status status = FetchTyped(model, models_dir, without_type, with);
   const bool is_missing = absl::IsNotFound(status) || absl::IsPermissionDenied(status) ||
                           (status.ok() && !PathExists(model->path));
@@ -592,13 +605,20 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   return MakeStatus(status.code(), std::string(MessageOf(status)) + suggestion);
 }
 
-bool UseLastCopy(ModelFlags& model) {
+bool UseLastCopy(ModelFlags& model, bool only_after_nan) {
   if (!model.lora.empty()) return false;
+  std::string name = model.path;
+  if (model.uses_fast_types() && IsFolder(name)) name += ":" + TypeFor(WithoutType::kFast, name);
+  // An existing path goes before the short name of another one.
+  if (std::error_code error; PathExists(name.substr(0, name.rfind(':'))))
+    name = std::filesystem::absolute(name, error);
   const std::vector<LocalModel> models = ScanCatalog({ModelsFolder(model.models_dir), ""});
-  const auto listed = std::ranges::find(models, model.path, &LocalModel::argument);
-  if (listed == models.end() || !listed->is_outdated || listed->lacks_source) return false;
-  model.path = listed->place;
-  model.lost_folder = listed->source;
+  const auto named = Resolve(name, models, Naming::kOneModel);
+  if (!named.ok() || named->empty()) return false;
+  const LocalModel* last = FindLastCopy(*named->front(), models);
+  if (last == nullptr || (only_after_nan && !named->front()->has_failed)) return false;
+  model.path = last->place;
+  model.lost_folder = last->source;
   return true;
 }
 

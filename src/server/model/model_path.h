@@ -46,8 +46,9 @@ Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Compani
 // The same for the main model of a command, whose type may follow from --fast.
 Status FetchModelToLoad(ModelFlags& model, Companions with = {});
 
-// Makes PATH:TYPE mean the copy of that path's previous weights. False if there is none.
-bool UseLastCopy(ModelFlags& model);
+// Makes PATH:TYPE mean the copy of that path's previous weights. False if there is none, or if the present
+// weights have run. With `only_after_nan`, these must be known to compute NaN.
+bool UseLastCopy(ModelFlags& model, bool only_after_nan);
 
 // FetchModel for `kvasir pull`: `options.url` is a URL or the name of a repository. If a URL names
 // one part of a split model (NAME-00001-of-00003.gguf), all parts are downloaded, unless `options`

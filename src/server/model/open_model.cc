@@ -3,12 +3,14 @@
 #include <malloc.h>
 
 #include <algorithm>
+#include <cmath>
 #include <utility>
 
 #include "api/served_model.h"
 #include "base/byte_size.h"
 #include "base/machine_share.h"
-#include "catalog/removal.h"
+#include "catalog/replacement.h"
+#include "catalog/shard_set.h"
 #include "engine/kv_size.h"
 #include "engine/memory_needs.h"
 #include "hub/quantized_copy.h"
@@ -104,6 +106,18 @@ void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedM
       fmt::format("the weights of {} have 16 bits; with :R8 after the model, they are converted "
                   "to 8 bits and prefill faster",
                   flags.shown()));
+}
+
+// As the probe of a decoder, it fails with kDataLoss.
+Status ProbeEncoder(TextEncoder& encoder) {
+  constexpr TokenId kToken{0};
+  const EncoderText text = {.tokens = {&kToken, 1}};
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<TextJob> job, encoder.Start({&text, 1}));
+  while (!job->Advance()) continue;
+  if (std::ranges::all_of(job->result(0), [](float value) { return std::isfinite(value); }))
+    return OkStatus();
+  return MakeStatus(StatusCode::kDataLoss,
+                    "the file may be damaged: its weights are too large or not numbers");
 }
 
 // Plan, then Load. The model works without its own draft head and its encoder, so their problems are
@@ -223,6 +237,13 @@ class ModelOpener {
   bool names_draft() const { return !needs_.draft.path.empty(); }
   Status Explain(const Status& status) const { return source_.Explain(WithAddressLimit(status)); }
 
+  // Tells the catalog if the probe has failed. To the user, such weights are bad input.
+  Status NoteProbe(const Status& status, const ModelPath& model) const {
+    if (status.code() != StatusCode::kDataLoss) return status;
+    NoteFailedLoad(model, ModelsFolder(flags_.models_dir));
+    return InvalidArgument("{}", MessageOf(status));
+  }
+
   Status StartWorkers() {
     // glibc would reserve 64 MiB of addresses for each thread that allocates.
     if (options_.limited_addresses) mallopt(M_ARENA_MAX, 1);
@@ -237,7 +258,7 @@ class ModelOpener {
   Status FindDraft() {
     std::unique_ptr<ModelSource> draft;
     if (names_draft()) {
-      KV_ASSIGN_OR_RETURN(draft, ModelSource::Open(needs_.draft));
+      KV_ASSIGN_OR_RETURN(draft, OpenWhole(needs_.draft, flags_.models_dir));
       PrintWarnings(*draft);
     }
     if (draft != nullptr && !DraftHeadFile::IsAloneIn(draft->gguf())) {
@@ -355,7 +376,7 @@ class ModelOpener {
         is_copy ? CachedDigest::Read(checked, source_) : std::nullopt;
     options.probes_weights = !known.has_value();
     StatusOr<std::unique_ptr<LoadedModel>> model = LoadedModel::Load(source_.gguf(), options);
-    if (!model.ok()) return Explain(model.status());
+    if (!model.ok()) return Explain(NoteProbe(model.status(), flags_));
     opened_.model = *std::move(model);
     if (known.has_value() && known != opened_.model->weights().digest()) {
       QuantizedCopy::Distrust(flags_.path);
@@ -375,6 +396,8 @@ class ModelOpener {
     source_.Connect(options_.loading);
     out.team = options_.team;
     KV_ASSIGN_OR_RETURN(out.model, TextEncoder::Load(source_.gguf(), options_.loading, *out.team));
+    if (QuantizedCopy::IsKept(flags_.path, ModelsFolder(flags_.models_dir)))
+      KV_RETURN_IF_ERROR(NoteProbe(ProbeEncoder(*out.model), flags_));
     out.context_tokens = ContextOf(out.model->settings());
     if (out.text->tokenizer().vocab_size() <= out.model->settings().vocab_size) return OkStatus();
     return InvalidArgument("the tokenizer has more tokens than the embedding has rows");
@@ -387,7 +410,8 @@ class ModelOpener {
     ProgressBar bar("loading");
     LoadedModelOptions options = options_;
     Connect(draft, bar, options.loading);
-    return draft.Explain(WithAddressLimit(opened_.model->LoadDraft(draft.gguf(), options)));
+    const Status loaded = opened_.model->LoadDraft(draft.gguf(), options);
+    return draft.Explain(WithAddressLimit(NoteProbe(loaded, needs_.draft)));
   }
 
   const ModelFlags& flags_;
@@ -405,13 +429,19 @@ class ModelOpener {
 
 }  // namespace
 
+StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
+                                                 const std::string& models_dir) {
+  KV_ASSIGN_OR_RETURN(const ShardSet shards, ShardSet::Await(model.path, ModelsFolder(models_dir)));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, ModelSource::Open(model));
+  KV_RETURN_IF_ERROR(shards.Confirm());
+  return source;
+}
+
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs) {
   // Loading writes files beside a copy, which another process may replace or remove meanwhile.
   std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(flags.path);
-  const bool is_held =
-      held && flags.path.starts_with(ModelsFolder(flags.models_dir) + "/quantized/");
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
-  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, ModelSource::Open(flags));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, OpenWhole(flags, flags.models_dir));
   PrintWarnings(*source);
   ModelOpener opener(flags, needs, *source, std::move(options));
   KV_ASSIGN_OR_RETURN(const MemoryPlan plan, opener.Plan());
@@ -419,7 +449,8 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   KV_ASSIGN_OR_RETURN(OpenedModel opened, opener.Load());
   opened.source = std::move(source);
   held.reset();
-  if (is_held) RemoveDeadFiles(flags.path);
+  NoteGoodLoad(flags, ModelsFolder(flags.models_dir));
+  if (opened.draft_source != nullptr) NoteGoodLoad(needs.draft, ModelsFolder(flags.models_dir));
   return opened;
 }
 

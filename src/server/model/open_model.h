@@ -65,6 +65,10 @@ struct OpenNeeds {
   std::function<void()> on_loading;
 };
 
+// ModelSource::Open for a reader of weights. It waits or fails if the shards are half written.
+StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
+                                                 const std::string& models_dir);
+
 // Maps and loads the model, with a progress bar on a terminal's standard error when that takes over
 // a second. Errors are prefixed with the file's name.
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs);

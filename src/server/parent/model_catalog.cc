@@ -13,6 +13,7 @@
 #include <span>
 
 #include "catalog/ollama_store.h"
+#include "catalog/shard_set.h"
 #include "gguf/tokenizer_fields.h"
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
@@ -85,10 +86,10 @@ bool HasRested(const InputState& state, std::chrono::seconds time, ModelCatalog:
 // Shards from before and after `old_change` together look whole, and a trainer may pause between two.
 bool AwaitsShards(const InputState& state, ModelCatalog::Date old_change, ModelCatalog::Date now) {
   return state.oldest_shard <= old_change && old_change < state.newest_shard &&
-         !HasRested(state, std::chrono::seconds(30), now);
+         !HasRested(state, ShardSet::kMaxPause, now);
 }
 
-// Converting such a mixture would delete the last whole copy.
+// The last copy answers at once. A child would wait if no load has noted the shards.
 void AvoidMixedShards(LocalModel& model, ModelCatalog::Date now) {
   if (!model.is_outdated || model.lacks_source) return;
   std::error_code error;
@@ -97,7 +98,8 @@ void AvoidMixedShards(LocalModel& model, ModelCatalog::Date now) {
     model = AsLastCopy(std::move(model));
 }
 
-Status CheckWhole(const LocalModel& model) {
+Status CheckWhole(const LocalModel& model, const std::string& models_dir) {
+  KV_RETURN_IF_ERROR(ShardSet(model.input, ModelsFolder(models_dir)).Check());
   if (IsAdapter(model.input)) return OkStatus();
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model.input));
   return source->Explain(CheckModel(source->gguf()));
@@ -106,12 +108,12 @@ Status CheckWhole(const LocalModel& model) {
 // Whether new files may replace a loaded model, whose files were last written at `loaded_change`.
 bool IsReadyToReplace(const LocalModel& model, const InputState& state,
                       ModelCatalog::Date loaded_change, ModelCatalog::Date now,
-                      std::string& broken_stamp) {
+                      const std::string& models_dir, std::string& broken_stamp) {
   if (model.files.preset.is_ollamas()) return true;  // Ollama writes the manifest last.
   if (state.stamp == broken_stamp || !HasRested(state, std::chrono::seconds(2), now) ||
       AwaitsShards(state, loaded_change, now))
     return false;
-  const Status whole = CheckWhole(model);
+  const Status whole = CheckWhole(model, models_dir);
   if (whole.ok()) return true;
   broken_stamp = state.stamp;
   LogLine(fmt::format("{} keeps its loaded version: {}", model.name, MessageOf(whole)));
@@ -319,7 +321,8 @@ void ModelCatalog::Search(const std::set<std::string>& loaded, Date now) {
       // A trainer may delete its folder before it writes the new one.
       const bool is_same_copy = model.lacks_source && model.place == found.place;
       if (is_same_copy ||
-          !IsReadyToReplace(model, state, found.changed_at, now, found.broken_stamp))
+          !IsReadyToReplace(model, state, found.changed_at, now,
+                            options_.common.config.model.models_dir, found.broken_stamp))
         continue;
     }
     found.version = state.version;

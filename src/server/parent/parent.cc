@@ -51,7 +51,8 @@ size_t ChosenModelCount(const Parent::Options& models, const std::vector<LocalMo
     const auto is_same = [&kept](const auto& named) {
       return std::ranges::count(named.first.served_names, kept.short_name) > 0;
     };
-    const bool is_accessory = kept.type == "MMPROJ" || kept.type == "MTP" || kept.is_removable;
+    const bool is_accessory =
+        kept.type == "MMPROJ" || kept.type == "MTP" || kept.is_removable || kept.is_superseded;
     if (kept.is_finished && !is_accessory && std::ranges::none_of(models.named, is_same)) ++count;
   }
   return count;

@@ -1,0 +1,221 @@
+#include "catalog/replacement.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <functional>
+#include <map>
+#include <set>
+#include <utility>
+#include <vector>
+
+#include "catalog/removal.h"
+#include "catalog/shard_set.h"
+#include "hub/file_names.h"
+#include "hub/quantized_copy.h"
+#include "hub/repo_files.h"
+#include "hub/saved_settings.h"
+#include "io/log.h"
+
+namespace kvasir {
+namespace {
+
+using CopyState = CopySource::State;
+
+// What one path has to do with one copy.
+struct CopyUse {
+  std::string copy;
+  std::vector<CopySource> notes;  // At least one, the oldest first.
+
+  const CopySource& last() const { return notes.back(); }
+  const std::string& folder() const { return last().folder; }
+  bool is_kept() const { return std::ranges::any_of(notes, &CopySource::is_kept); }
+  bool IsCurrent() const {
+    const std::string version = QuantizedCopy("", folder(), "", "").version();
+    return std::ranges::count(notes, version, &CopySource::version) > 0;
+  }
+  // REQUIRES: the lock of the copy's folder.
+  bool Edit(const std::function<void(CopySource&)>& edit) const {
+    return QuantizedCopy::EditSources(copy, folder(), edit).ok();
+  }
+  bool Keep() const {
+    return Edit([](CopySource& note) { note.is_kept = true; });
+  }
+};
+
+std::filesystem::path HomeOf(const std::string& copy) {
+  return std::filesystem::path(copy).parent_path();
+}
+
+// Those of all copies in the folder of `copy`. A repository's copies have none.
+std::vector<CopyUse> UsesAround(const std::string& copy) {
+  std::vector<CopyUse> uses;
+  if (!RepoOfCacheFolder(HomeOf(copy).filename()).empty()) return uses;
+  for (const std::filesystem::path& file : EntriesOf(HomeOf(copy))) {
+    if (file.extension() != ".gguf") continue;
+    std::map<std::string, std::vector<CopySource>> by_folder;
+    for (const CopySource& note : QuantizedCopy::SourcesOf(file))
+      by_folder[note.folder].push_back(note);
+    for (auto& [folder, notes] : by_folder) uses.push_back({file, std::move(notes)});
+  }
+  return uses;
+}
+
+// Empty if the model is no copy.
+std::string CopyOf(const ModelPath& model, const std::string& models_folder) {
+  if (!QuantizedCopy::IsKept(model.path, models_folder)) return "";
+  std::error_code error;
+  const std::filesystem::path file = std::filesystem::canonical(model.path, error);
+  return models_folder / ("quantized" / HomeOf(file).filename()) / file.filename();
+}
+
+// If the model does not say which source it means, all sources of its copy count.
+std::vector<CopyUse> UsesBy(const ModelPath& model, const std::string& copy) {
+  std::error_code error;
+  std::string folder = model.lost_folder;
+  if (!model.quantized_from.empty())
+    folder = std::filesystem::weakly_canonical(model.quantized_from, error);
+  std::vector<CopyUse> uses = UsesAround(copy);
+  std::erase_if(uses, [&](const CopyUse& use) {
+    return use.copy != copy || (!folder.empty() && use.folder() != folder);
+  });
+  return uses;
+}
+
+// The earlier copies of the same path and type, without those that must stay.
+std::vector<CopyUse> ReplaceableBy(const CopyUse& next) {
+  std::vector<CopyUse> uses = UsesAround(next.copy);
+  std::erase_if(uses, [&](const CopyUse& use) {
+    return use.folder() != next.folder() || use.last().noted_ns >= next.last().noted_ns ||
+           QuantizedCopy::NameOf(use.copy) != QuantizedCopy::NameOf(next.copy) || use.is_kept() ||
+           use.last().state == CopyState::kUnknown;
+  });
+  return uses;
+}
+
+// The family, and the shapes of the tensors. Those for RoPE are settings, and do not count.
+std::set<std::string> ShapeOf(const GgufFile& file) {
+  std::set<std::string> facts = {std::string(file.FindString("general.architecture").value_or(""))};
+  for (const GgufTensor& tensor : file.tensors()) {
+    if (!tensor.name.starts_with("rope_"))
+      facts.insert(fmt::format("{} {} {}", tensor.name, tensor.rows(), tensor.cols()));
+  }
+  return facts;
+}
+
+// Whether an intact copy has another family or other shapes, or the system cannot open a file now.
+bool MayBeAnotherModel(const std::string& previous, const std::string& next) {
+  const auto one = ModelSource::Open(previous), other = ModelSource::Open(next);
+  if (!one.ok() || !other.ok()) return !absl::IsInvalidArgument(one.status());
+  return ShapeOf((*one)->gguf()) != ShapeOf((*other)->gguf()) && QuantizedCopy::IsIntact(previous);
+}
+
+std::string SettingsOf(const CopyUse& use) {
+  const std::string path = QuantizedCopy::SettingsPath(use.copy, use.folder());
+  return SavedSettings::Read(path).value_or(SavedSettings()).header;
+}
+
+// Gives `folder` all copies of `old_folder`, and the earlier date, which decides who has a shared name.
+void HandOver(const std::string& copy, const std::string& old_folder, const std::string& folder,
+              bool old_one_stays) {
+  for (const CopyUse& use : UsesAround(copy)) {
+    if (use.folder() != old_folder) continue;
+    if (!QuantizedCopy::Share(use.copy, old_folder, folder).ok()) continue;
+    const Status handed = QuantizedCopy::EditSources(use.copy, folder, [&](CopySource& note) {
+      note.first_ns = std::min(note.first_ns, use.notes.front().first_ns - 1);
+      note.has_times = true;
+      note.is_kept |= use.is_kept() && !old_one_stays;
+    });
+    if (handed.ok() && !old_one_stays) QuantizedCopy::Release(use.copy, old_folder).IgnoreError();
+  }
+}
+
+// A path has moved if it is gone, and its last weights run at another one for the first time.
+void FollowMoves(const CopyUse& next) {
+  std::map<std::string, std::vector<CopyUse>> by_folder;
+  for (const CopyUse& use : UsesAround(next.copy)) by_folder[use.folder()].push_back(use);
+  const auto has_content = [&next](const CopyUse& use) {
+    return !next.last().content.empty() && use.last().content == next.last().content;
+  };
+  const auto had_them = [&](const CopyUse& use) {
+    return use.copy != next.copy && has_content(use) && !use.last().is_unproven();
+  };
+  if (std::ranges::any_of(by_folder[next.folder()], had_them)) return;
+  const auto date_of = [](const CopyUse& use) { return use.last().noted_ns; };
+  for (const auto& [folder, uses] : by_folder) {
+    if (folder == next.folder() || !has_content(std::ranges::max(uses, {}, date_of)) ||
+        !QuantizedCopy::LacksWeights(folder))
+      continue;
+    // The old path stays a model if it is in use, or has something of its own, such as a template.
+    const bool stays = std::ranges::any_of(uses, [&](const CopyUse& use) {
+      return has_content(use) && (use.is_kept() || SettingsOf(use) != SettingsOf(next));
+    });
+    HandOver(next.copy, folder, next.folder(), stays);
+    ShardSet(folder, HomeOf(next.copy).parent_path().parent_path()).Forget();
+    LogLine(fmt::format("{} has moved to {}, which takes its name", folder, next.folder()));
+  }
+}
+
+void ReplacePrevious(const CopyUse& next) {
+  if (ShardSet(next.folder(), "").IsOutOfOrder()) return;
+  for (const CopyUse& previous : ReplaceableBy(next)) {
+    if (previous.last().state == CopyState::kFailed ||
+        !MayBeAnotherModel(previous.copy, next.copy)) {
+      QuantizedCopy::Release(previous.copy, previous.folder()).IgnoreError();
+    } else if (previous.Keep()) {
+      LogLine(fmt::format("{} had another architecture before; `kvasir list` shows that copy",
+                          next.folder()));
+    }
+  }
+}
+
+// Calls `act` under the lock for each of the model's uses that `is_due`. Most starts have none, and
+// must not wait for a process that converts a model of the same name.
+void UpdateUses(const ModelPath& model, const std::string& copy,
+                const std::function<bool(const CopyUse&)>& is_due,
+                const std::function<void(const CopyUse&)>& act) {
+  if (std::ranges::none_of(UsesBy(model, copy), is_due)) return;
+  const std::unique_ptr<Descriptor> lock = QuantizedCopy::Lock(HomeOf(copy), /*waits=*/true);
+  if (lock == nullptr) return;
+  for (const CopyUse& use : UsesBy(model, copy)) {
+    if (is_due(use)) act(use);
+  }
+}
+
+}  // namespace
+
+void NoteGoodLoad(const ModelPath& model, const std::string& models_folder) {
+  const std::string copy = CopyOf(model, models_folder);
+  if (copy.empty()) return;
+  const auto is_due = [](const CopyUse& use) {
+    return use.last().is_unproven() || (!ReplaceableBy(use).empty() && use.IsCurrent());
+  };
+  UpdateUses(model, copy, is_due, [](const CopyUse& use) {
+    if (!use.Edit([](CopySource& note) { note.state = CopyState::kRan; }) || !use.IsCurrent())
+      return;
+    if (use.last().is_unproven()) FollowMoves(use);
+    ReplacePrevious(use);
+  });
+  RemoveDeadFiles(copy);
+}
+
+void NoteFailedLoad(const ModelPath& model, const std::string& models_folder) {
+  const std::string copy = CopyOf(model, models_folder);
+  if (copy.empty()) return;
+  const auto is_due = [](const CopyUse& use) { return use.last().state == CopyState::kNew; };
+  UpdateUses(model, copy, is_due, [](const CopyUse& use) {
+    use.Edit([](CopySource& note) { note.state = CopyState::kFailed; });
+    for (const CopyUse& previous : ReplaceableBy(use)) {
+      if (previous.last().state == CopyState::kFailed)
+        QuantizedCopy::Release(previous.copy, previous.folder()).IgnoreError();
+    }
+  });
+  RemoveDeadFiles(copy);
+}
+
+void KeepIfWithoutSource(const ModelPath& model, const std::string& models_folder) {
+  const std::string copy = CopyOf(model, models_folder);
+  if (copy.empty() || std::ranges::any_of(UsesBy(model, copy), &CopyUse::IsCurrent)) return;
+  UpdateUses(model, copy, std::not_fn(&CopyUse::is_kept), &CopyUse::Keep);
+}
+
+}  // namespace kvasir

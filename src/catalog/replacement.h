@@ -1,0 +1,27 @@
+// Decides when a path's new copy takes the place of its previous ones, and which of those stay.
+//
+// Invariant: a path loses a copy only after a later one of the same architecture has computed finite
+// logits, and never one that is kept (hub/copy_source.h) or that only earlier releases have used.
+// All functions ignore files that are no copies in `models_folder`. Thread: any, in several processes.
+#ifndef KVASIR_CATALOG_REPLACEMENT_H_
+#define KVASIR_CATALOG_REPLACEMENT_H_
+
+#include <string>
+
+#include "hub/model_source.h"
+
+namespace kvasir {
+
+// For a model that has computed finite logits. If its source has moved, the new path gets the name and
+// the copies of the old one. Then the copies that it replaces are deleted.
+void NoteGoodLoad(const ModelPath& model, const std::string& models_folder);
+
+// For a model that has computed NaN or infinity. It replaces only copies that have failed too.
+void NoteFailedLoad(const ModelPath& model, const std::string& models_folder);
+
+// For a copy that is about to run by itself. It is kept, unless its source still has these weights.
+void KeepIfWithoutSource(const ModelPath& model, const std::string& models_folder);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_CATALOG_REPLACEMENT_H_

@@ -1,0 +1,90 @@
+#include "catalog/shard_set.h"
+
+#include <gtest/gtest.h>
+
+#include <chrono>
+#include <cstdlib>
+#include <filesystem>
+#include <fstream>
+#include <string>
+
+namespace kvasir {
+namespace {
+
+class ShardSetTest : public testing::Test {
+ protected:
+  void SetUp() override {
+    ASSERT_NE(::mkdtemp(folder_.data()), nullptr);
+    Save("old");
+  }
+  void TearDown() override { std::filesystem::remove_all(folder_); }
+
+  // Each write takes ten seconds.
+  void Write(const std::string& name, const std::string& content) {
+    std::ofstream(folder_ + "/" + name) << content;
+    now_ += std::chrono::seconds(10);
+    std::filesystem::last_write_time(folder_ + "/" + name, std::chrono::file_clock::from_sys(now_));
+  }
+  void Save(const std::string& weights) {
+    for (const char* name : {"1.safetensors", "2.safetensors"}) Write(name, weights);
+    Write("model.safetensors.index.json",
+          R"({"weight_map": {"a": "1.safetensors", "b": "2.safetensors"}})");
+  }
+  ShardSet Shards(const std::string& file = "") const {
+    return {folder_ + file, folder_ + "/models"};
+  }
+
+  std::string folder_ = testing::TempDir() + "kvasir-shards-XXXXXX";
+  ShardSet::Date now_{std::chrono::hours(400'000)};
+};
+
+TEST_F(ShardSetTest, AMixtureIsRefusedUntilEveryShardIsWritten) {
+  Write("left-over.safetensors", "older");
+  ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Write("2.safetensors", "new");
+  EXPECT_FALSE(Shards().Check().ok());
+  Write("1.safetensors", "old");  // Its layers were frozen.
+  EXPECT_EQ(Shards().Check(), OkStatus());
+}
+
+TEST_F(ShardSetTest, ARestoredShardIsNoNewVersion) {
+  ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Write("1.safetensors", "old");
+  EXPECT_EQ(Shards().Check(), OkStatus());
+  EXPECT_FALSE(Shards().IsBeingSaved(now_));
+}
+
+TEST_F(ShardSetTest, AChangeInAHundredthOfALargeShardIsFound) {
+  std::string weights(size_t{4} << 20, 'a');
+  Save(weights);
+  ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Write("1.safetensors", weights.replace(3'000'001, 40'000, 40'000, 'b'));
+  EXPECT_FALSE(Shards().Check().ok());
+}
+
+TEST_F(ShardSetTest, WithoutANoteOfTheLastSaveTheDatesDecide) {
+  EXPECT_FALSE(Shards().IsBeingSaved(now_));
+  Write("1.safetensors", "new");
+  EXPECT_TRUE(Shards().IsBeingSaved(now_ + std::chrono::seconds(20)));
+  EXPECT_FALSE(Shards().IsBeingSaved(now_ + std::chrono::seconds(40)));
+  ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Write("2.safetensors", "new");
+  EXPECT_FALSE(Shards().IsBeingSaved(now_));
+  EXPECT_EQ(Shards().Check(), OkStatus());
+}
+
+TEST_F(ShardSetTest, AWriteDuringTheLoadFailsIt) {
+  const ShardSet before = Shards();
+  Write("1.safetensors", "new");
+  EXPECT_FALSE(before.Confirm().ok());
+}
+
+TEST_F(ShardSetTest, ThePartsOfAGgufFileAreShardsToo) {
+  for (const char* name : {"m-00001-of-00002.gguf", "m-00002-of-00002.gguf"}) Write(name, "old");
+  ASSERT_EQ(Shards("/m-00002-of-00002.gguf").Confirm(), OkStatus());
+  Write("m-00001-of-00002.gguf", "new");
+  EXPECT_FALSE(Shards("/m-00001-of-00002.gguf").Check().ok());
+}
+
+}  // namespace
+}  // namespace kvasir
