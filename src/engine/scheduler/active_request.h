@@ -106,6 +106,7 @@ struct ActiveRequest {
   uint32_t done = 0;                       // Choices with a finish reason.
   bool siblings_started = false;
   bool is_continued = false;  // It has taken begun choices.
+  bool keeps_memory = false;  // It has lost KV, and gives up its memory for no further turn.
   bool root_cleared = false;  // Its root was cleared after it was accepted.
   size_t scored = 0;          // Prompt positions before this one have given their results.
   VectorPool pool;

@@ -399,6 +399,7 @@ bool Admission::FitsWithOthers(const Choice& choice, bool to_their_ends) {
 void Admission::CountStart(Choice& choice, TimeUs now) {
   const uint32_t computed = kv_.computed(choice.kv);
   counters_.recomputed_tokens += std::max(choice.computed_before, computed) - computed;
+  choice.request->keeps_memory |= choice.computed_before >= computed + kv_.layout().block_tokens;
   const uint32_t before = std::min(computed, std::exchange(choice.computed_before, 0));
   ActiveRequest& request = *choice.request;
   const bool first = request.admitted_at < 0;
@@ -539,7 +540,7 @@ bool Admission::MayPreemptFor(const Choice& choice, Choice& holder, Need need, T
   const Turns::Claim claim = turns_.ClaimOn(choice, holder);
   if (claim == Turns::Claim::kNone || (holder.suspended && need == Need::kPlace)) return false;
   if (!holder.has_run) return true;
-  if (holder.request->want.needs_every_row()) return false;
+  if (holder.request->keeps_memory || holder.request->want.needs_every_row()) return false;
   const bool stays_cached = need == Need::kPlace && claim >= Turns::Claim::kFirstPlace;
   if (!stays_cached && !saver_.IsStored(holder, now)) return false;
   holder.yields = true;
