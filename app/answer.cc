@@ -201,7 +201,6 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
     }
   };
   KV_ASSIGN_OR_RETURN(submitted, engine_->Submit(std::move(request), take_news));
-  prediction_.asked_at = clock_.Now();
   prediction_.asked_block = submitted.last_block;
   while (!news.end.has_value()) {
     if (Interrupted().load(std::memory_order_relaxed)) engine_->Cancel(submitted.id);

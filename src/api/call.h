@@ -20,6 +20,7 @@
 #include "door/routes.h"
 #include "http/server.h"
 #include "protocol/error.h"
+#include "request/clear_generation.h"
 
 namespace kvasir {
 
@@ -45,6 +46,7 @@ struct ApiCall {
   std::shared_ptr<const FetchedImages> fetched = nullptr;  // Hold adds their bytes.
   // The key's place while images are fetched. The reply or the start of generation ends it.
   std::shared_ptr<KeyUse> fetch_use = nullptr;
+  ClearGeneration generation = {};  // Its root's, if it has had to fetch images first.
 
   const HttpRequest& request() const { return exchange->request(); }
   // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.

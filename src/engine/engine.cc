@@ -99,6 +99,7 @@ Status Engine::Identify(GenerateRequest& request) {
   request.id = RequestId{number};
   if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
   if (request.no_store) request.root = PrivateRoot(request.root, number);
+  if (!request.generation.is_noted()) request.generation = generations_.Note(request.root);
   request.marks = MarksOf(prompt);
   request.names = HashBlocks(request.root, prompt.tokens, kv_.layout().block_tokens, request.marks);
   return OkStatus();
@@ -238,6 +239,7 @@ void Engine::FinishSaving() {
 }
 
 void Engine::StopTransfers(const BlockHash& root, TimeUs now) {
+  generations_.End(root);
   scheduler_->DropRoot(root, now);
   stores_.DropRoot(root);
   values_.DropRoot(root);

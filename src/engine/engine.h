@@ -97,9 +97,11 @@ class Engine final : public RequestEngine {
   StoreClient* store_client() { return &stores_; }
   const StepCost& cost() const;  // Likewise.
 
-  // For use in questions, before a root is cleared: nothing under it is loaded or saved any more,
-  // until a request asks for it or computes it again. The draft model forgets it too, and so
-  // does the cache of images' rows.
+  // For work that begins before its Submit, or goes on after its end. Any thread may call it.
+  ClearGeneration NoteGeneration(const BlockHash& root) { return generations_.Note(root); }
+  // For use in questions, before a root is cleared: ends its generation and its transfers, so only
+  // later requests save anything under it. The draft model forgets it too, and so does the cache of
+  // image embeddings.
   void StopTransfers(const BlockHash& root, TimeUs now);
   // The stores, in the order of Options::stores.
   const std::vector<BlockStore*>& stores() const override { return stores_.stores(); }
@@ -161,6 +163,7 @@ class Engine final : public RequestEngine {
   Mailbox<Command> late_cancellations_{kMaxCommands};  // Those that came after Stop.
   std::vector<Command> commands_;                      // Scratch of TakeCommands.
   std::deque<Question> questions_;
+  ClearGenerations generations_;
   StoreClient stores_;
   StoredValues values_;
   const std::unique_ptr<Scheduler> scheduler_;  // A pointer keeps scheduler.h out of this header.

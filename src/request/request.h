@@ -16,6 +16,7 @@
 #include "base/status.h"
 #include "gguf/vector_keys.h"
 #include "kv/block_hash.h"
+#include "request/clear_generation.h"
 #include "request/log_probs.h"
 #include "request/prompt.h"
 #include "request/sequence_options.h"
@@ -51,6 +52,7 @@ struct GenerateRequest {
   Output output = Output::kTokens;
   Pooling pooling = Pooling::kLast;  // For Output::kVector.
   BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
+  ClearGeneration generation;    // The root's. Engine::Submit notes it, unless the caller has.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.
   std::vector<KvMark> marks;     // Likewise.
@@ -78,6 +80,8 @@ struct GenerateRequest {
   bool ends_when_saved = false;
   bool background = false;  // It has no client and no stream; Engine::Predict sets it.
 
+  // Whether its KV, states and image embeddings may still go to the stores. Every save asks this.
+  bool may_save() const { return !no_store && !generation.has_ended(); }
   bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }
   bool generates() const { return output == Output::kTokens || output == Output::kScoresAndTokens; }
   // Whether every token of the prompt has a result. Then nothing of it is reused.
@@ -88,11 +92,10 @@ struct GenerateRequest {
 
 // How the next prompt of a chat will probably begin (engine/ahead/next_prompt.h).
 struct Prediction {
-  GenerateRequest request;  // Its prompt, root and tenant.
-  uint64_t client = 0;      // Tells apart the programs that use one root.
-  // When the request was submitted whose answer has led to it, and its Submitted::last_block.
-  TimeUs asked_at = 0;
-  std::optional<BlockHash> asked_block;
+  GenerateRequest
+      request;          // Its prompt and tenant, and the answered request's root and generation.
+  uint64_t client = 0;  // Tells apart the programs that use one root.
+  std::optional<BlockHash> asked_block;  // The answered request's Submitted::last_block.
 };
 
 // How a request ended. Each accepted request ends exactly once, after all of its tokens.

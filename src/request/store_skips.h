@@ -33,7 +33,8 @@ enum class SaveFailure : uint8_t {
   kLate,      // The store was still at work when the request stopped waiting.
   kEvicted,   // Blocks left the KV memory before the store had room for them.
   kNoAnswer,  // It has not said which blocks it lacks.
-  kDropped,   // It has not kept a block that it got, or the block's root was cleared.
+  kDropped,   // It has not kept a block that it got.
+  kCleared,   // The request's root was cleared after it had arrived.
 };
 
 using SaveFailures = std::array<SaveFailure, kStoreKindNames.size()>;  // [BlockStore::Kind]

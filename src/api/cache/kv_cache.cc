@@ -305,6 +305,7 @@ void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
   request.prompt = std::move(prompt);
   request.output = Output::kCache;
   request.root = root;
+  request.generation = NoteUseOfRoot(*pending, root);
   request.tenant = pending->tenant;
   request.deadline =
       pending->model->clock->Now() + std::chrono::microseconds(kPinComputeTime).count();

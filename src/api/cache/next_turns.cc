@@ -101,7 +101,6 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   prediction.request.tenant = call.tenant;
   const std::string* agent = call.request().headers.Find("User-Agent");
   prediction.client = std::hash<std::string>()((agent != nullptr ? *agent : "") + parameters.user);
-  prediction.asked_at = call.model->clock->Now();
   return turn;
 }
 

@@ -30,14 +30,15 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
 
 }  // namespace
 
-void NoteUseOfRoot(const ApiCall& call, const BlockHash& root) {
+ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root) {
   const ServedModel& model = *call.model;
-  if (model.engine == nullptr) return;
+  if (model.engine == nullptr) return {};
   const std::string& name = call.service.options().served_names.front();
   const std::string salt = SaltOfClient(call.service.keys(), call.tenant, call.request());
   if (const auto forgotten = model.owners->AddClient(root, salt, name, model.root, call.tenant)) {
     RemoveFromMemory(*model.engine, *forgotten);
   }
+  return call.generation.is_noted() ? call.generation : model.engine->NoteGeneration(root);
 }
 
 KvClearOrder ClearOrderOf(const ResponseCall& call, const KvClearRequest& request,

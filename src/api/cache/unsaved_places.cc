@@ -11,6 +11,8 @@ namespace {
 std::string WhyNotSaved(const BlockStore& store, SaveFailure failure) {
   if (store.is_read_only()) return "this server only reads it";
   if (failure == SaveFailure::kNone) return "";
+  if (failure == SaveFailure::kCleared)
+    return "a clear came during this request; repeat the request";
   if (std::string problem = store.problem(); !problem.empty()) return problem;
   if (failure == SaveFailure::kLate) return "it is still at work; repeat the request";
   if (failure == SaveFailure::kEvicted) return "it was too slow, so blocks were evicted unsaved";

@@ -157,7 +157,7 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (!refusal.has_value()) refusal = self->BeginBookmarks();
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
-  if (!self->parameters_.no_store) NoteUseOfRoot(call, self->root_);
+  if (!self->parameters_.no_store) self->clear_generation_ = NoteUseOfRoot(call, self->root_);
   self->delivery_ = Delivery::For(self->call_, self->generation_, *self->writer_, self->events_,
                                   self->FramesForRouter());
   if (!self->HoldMemory()) return;
@@ -304,6 +304,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   CountPrefill(parts_[index], request.prompt.tokens.size());
   request.pooling = parameters_.pooling.value_or(Pooling::kLast);
   request.root = root_;
+  request.generation = clear_generation_;
   request.no_store = parameters_.no_store;
   request.tenant = call_.tenant;
   request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
@@ -603,6 +604,7 @@ void GenerationExchange::SendEnd(std::string whole) {
 
 void GenerationExchange::PredictNextTurn() {
   generation_.turn->prediction.asked_block = last_block_;
+  generation_.turn->prediction.request.generation = clear_generation_;
   generation_.turn->adapter = generation_.adapter;
   if (!call_.model->next_turns->Add(std::move(generation_.turn))) {
     call_.service.metrics().CountUnpredictedTurn();

@@ -117,6 +117,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   EventStream events_;
   std::unique_ptr<ReplyWriter> writer_;
   const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
+  ClearGeneration clear_generation_;
   uint64_t seed_;
   const bool explain_;
   KeyUse key_use_;     // Ends before the reply does, so that the next request finds its place free.

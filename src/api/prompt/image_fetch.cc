@@ -10,6 +10,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/cache/owned_roots.h"
 #include "image/decode.h"
 #include "io/media_fetcher.h"
 #include "protocol/responses/history.h"
@@ -104,7 +105,12 @@ bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&), Chat
   if ((parsed == nullptr && call.route.protocol->read(call.body(), call.schema_context(), &own)) ||
       request.prompt.unfetched_urls.empty())
     return false;
-  std::make_shared<ImageFetch>(call, handler, std::move(request.prompt.unfetched_urls),
+  ApiCall noted = call;
+  if (!request.generation.no_store) {
+    const std::string salt = call.service.SaltOf(call.tenant, request.generation.cache_salt);
+    noted.generation = NoteUseOfRoot(call, call.model->root(salt));
+  }
+  std::make_shared<ImageFetch>(noted, handler, std::move(request.prompt.unfetched_urls),
                                request.generation.timeout_s)
       ->Start();
   return true;

@@ -8,7 +8,6 @@ namespace {
 
 constexpr size_t kMaxWaitingPredictions = 4;
 constexpr size_t kMaxPredictionRecords = 256;
-constexpr size_t kMaxRememberedClears = 64;
 constexpr TimeUs kPredictionLifeUs = 300'000'000;
 constexpr TimeUs kRestAfterRequestUs = 50'000;
 constexpr uint32_t kLeastMissingTokens = 32;
@@ -29,11 +28,7 @@ KvPrompt KvPromptOf(const GenerateRequest& request) {
 
 void ReadAhead::Add(Prediction prediction, TimeUs now) {
   const GenerateRequest& request = prediction.request;
-  const bool cleared = prediction.asked_at <= forgotten_clear_at_ ||
-                       std::any_of(clears_.begin(), clears_.end(), [&](const Clear& clear) {
-                         return clear.root == request.root && prediction.asked_at <= clear.at;
-                       });
-  if (cleared || !IsWorthComputing(request)) return;
+  if (!request.may_save() || !IsWorthComputing(request)) return;
   // The last tokens may merge with the user's words, so the block before them decides.
   const auto block = static_cast<uint32_t>(std::max<size_t>(request.names.size(), 2) - 2);
   records_.push_back({request.id, request.root, prediction.client,
@@ -57,14 +52,9 @@ bool ReadAhead::IsWorthComputing(const GenerateRequest& request) const {
          kv_.MatchTokens(KvPromptOf(request)) + kLeastMissingTokens <= request.prompt.tokens.size();
 }
 
-void ReadAhead::DropRoot(const BlockHash& root, TimeUs now) {
+void ReadAhead::DropRoot(const BlockHash& root) {
   std::erase_if(waiting_,
                 [&](const Waiting& each) { return each.prediction.request.root == root; });
-  std::erase_if(clears_, [&](const Clear& each) { return each.root == root; });
-  clears_.push_back({root, now});
-  if (clears_.size() <= kMaxRememberedClears) return;
-  forgotten_clear_at_ = clears_.front().at;
-  clears_.pop_front();
 }
 
 // Hits and misses.

@@ -31,9 +31,8 @@ class ReadAhead {
       : kv_(kv), has_stores_(has_stores), counters_(counters) {}
 
   void Add(Prediction prediction, TimeUs now);
-  // Forgets the predictions under a root, also those still to come for requests that began earlier.
-  // REQUIRES: none runs.
-  void DropRoot(const BlockHash& root, TimeUs now);
+  // Forgets the predictions under a root. REQUIRES: none runs.
+  void DropRoot(const BlockHash& root);
   // Compares a client's request with the predictions. REQUIRES: none runs.
   void NoteRequest(const GenerateRequest& request);
   // A client's request has ended. Its next one may follow at once, so nothing starts for a moment.
@@ -72,10 +71,6 @@ class ReadAhead {
     uint32_t end = 0;
     uint32_t doubt = 0;  // How much it counts against its client.
   };
-  struct Clear {
-    BlockHash root;
-    TimeUs at = 0;
-  };
 
   Record* RecordOf(RequestId id);
   bool IsWorthComputing(const GenerateRequest& request) const;
@@ -86,10 +81,8 @@ class ReadAhead {
   KvCache& kv_;
   const bool has_stores_;
   ReadAheadCounters& counters_;
-  std::deque<Waiting> waiting_;  // With the one that runs. Oldest first, like the next two.
+  std::deque<Waiting> waiting_;  // With the one that runs. Oldest first, like the records.
   std::deque<Record> records_;
-  std::deque<Clear> clears_;
-  TimeUs forgotten_clear_at_ = -1;  // The newest that has left clears_. It holds for all roots.
   TimeUs rests_until_ = 0;
   std::optional<RequestId> running_;
 };

@@ -43,7 +43,7 @@ class IdleEngine : public ::testing::Test {
   }
   // Runs a request to its end, and checks its answer.
   RequestSummary Run(GenerateRequest request, const std::string& prompt) {
-    asked_at_ = clock_.Now();
+    generation_ = engine().NoteGeneration(request.root);
     const Engine::Submitted submitted = engine().Submit(std::move(request), nullptr).value();
     asked_block_ = submitted.last_block;
     std::string text;
@@ -59,14 +59,16 @@ class IdleEngine : public ::testing::Test {
   }
   RequestSummary Ask(const std::string& prompt) { return Run(RequestFor(prompt), prompt); }
   void Predict(const std::string& prompt, uint64_t client = 0) {
-    ASSERT_TRUE(engine().Predict({RequestFor(prompt), client, asked_at_, asked_block_}));
+    GenerateRequest request = RequestFor(prompt);
+    request.generation = generation_;
+    ASSERT_TRUE(engine().Predict({request, client, asked_block_}));
   }
   static std::string Times(size_t count, char letter) { return std::string(count, letter); }
 
   ManualClock clock_;
   FaultyStore store_{FakeEngine::Layout(), /*seed=*/1};
   std::unique_ptr<FakeEngine> fake_;
-  TimeUs asked_at_ = 0;
+  ClearGeneration generation_;
   std::optional<BlockHash> asked_block_;
   std::vector<PromptProgress> progress_;
 };

@@ -31,7 +31,7 @@ HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
 
 void HeadSource::Begin(Text& text, const Choice& choice) {
   text.in_model = choice.kv;
-  if (run_blocks_ == 0 || choice.request->want.no_store) return;
+  if (run_blocks_ == 0 || !choice.request->want.may_save()) return;
   if (choice.request->want.prompt.places.transient) return;
   const KvPrompt prompt = choice.prompt();
   text.names.assign(prompt.names.begin(), prompt.names.end());

@@ -29,11 +29,14 @@ struct UnitRows {
   };
 
   BlockHash root;
+  ClearGeneration generation;
   bool no_store = false;
   PromptImage image;  // From the first prompt that needed it.
   State state = State::kAsked;
   StoredValue rows = nullptr;  // Floats, once it is ready.
   ImageTokens untold = {};     // How they came. The first request that gets them reports it.
+
+  bool may_save() const { return !no_store && !generation.has_ended(); }
 };
 
 struct ChoiceImages {

@@ -130,17 +130,18 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
   for (const std::weak_ptr<UnitRows>& each : held_) {
     std::shared_ptr<UnitRows> unit = each.lock();
     if (unit != nullptr && unit->image.name == image.name && unit->root == request.root &&
-        unit->state != UnitRows::State::kNoMemory) {
+        unit->generation == request.generation && unit->state != UnitRows::State::kNoMemory) {
       return unit;
     }
   }
-  auto unit = std::make_shared<UnitRows>(UnitRows{request.root, request.no_store, image});
+  auto unit = std::make_shared<UnitRows>(
+      UnitRows{request.root, request.generation, request.no_store, image});
   held_.push_back(unit);
   const ValueKey key{request.root, image.name};
   if (const StoredValue* rows = cache_.Find({key.root, key.name})) {
     Keep(*unit, *rows);
     values_.Touch(key, unit->rows->size());
-  } else if (request.no_store || !values_.has_stores()) {
+  } else if (!request.may_save() || !values_.has_stores()) {
     unit->state = UnitRows::State::kMissing;
   } else {
     // Until the encoder has run, its time is a guess, which must not rule out the local disk.
@@ -171,7 +172,7 @@ void ImageSupply::Keep(UnitRows& unit, const StoredValue& rows) {
   unit.state = UnitRows::State::kReady;
   unit.rows = rows;
   unit.image.pixels = nullptr;
-  if (!unit.no_store) cache_.Put({unit.root, unit.image.name}, rows, rows->size());
+  if (unit.may_save()) cache_.Put({unit.root, unit.image.name}, rows, rows->size());
 }
 
 // Encoding.
@@ -217,7 +218,7 @@ bool ImageSupply::Encode(const std::shared_ptr<UnitRows>& wanted, double budget_
   Keep(*unit, buffers_.rows);
   unit->untold.encoded = shape.encoded_rows();
   counters_.encoded_tokens += shape.encoded_rows();
-  if (!unit->no_store && values_.has_stores()) {
+  if (unit->may_save() && values_.has_stores()) {
     values_.Put({unit->root, unit->image.name}, unit->rows, {}, clock_.Now());
   }
   EndJob();

@@ -236,6 +236,15 @@ TEST_F(ImageSupplyTest, APictureIsEncodedOnceForAllPrefixesAndRequestsOfOneRoot)
   EXPECT_EQ(Ask("again4").image_tokens.encoded, 0u);
 }
 
+TEST_F(ImageSupplyTest, ARequestFromBeforeAClearLeavesNoRowsInMemoryOrInAStore) {
+  Start(/*with_store=*/true);
+  Submit(RequestWithPictures("a4x"));
+  engine_->StopTransfers({}, clock_.Now());
+  Finish();
+  EXPECT_EQ(Ask("other4").image_tokens.encoded, 40u);
+  EXPECT_EQ(Ask("again4").image_tokens.encoded, 0u);
+}
+
 TEST_F(ImageSupplyTest, RowsOutliveARestartUnlessTheRequestForbidsStoring) {
   Start(/*with_store=*/true);
   GenerateRequest secret = RequestWithPictures("abc4what");

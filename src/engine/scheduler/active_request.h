@@ -107,7 +107,6 @@ struct ActiveRequest {
   bool siblings_started = false;
   bool is_continued = false;  // It has taken begun choices.
   bool keeps_memory = false;  // It has lost KV, and gives up its memory for no further turn.
-  bool root_cleared = false;  // Its root was cleared after it was accepted.
   size_t scored = 0;          // Prompt positions before this one have given their results.
   VectorPool pool;
   PrefillPace pace;

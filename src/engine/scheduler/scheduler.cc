@@ -180,11 +180,10 @@ void Scheduler::CancelAll(RequestEnd end) {
 
 void Scheduler::DropRoot(const BlockHash& root, TimeUs now) {
   StopReadingAhead(/*interrupted=*/true, now);
-  ahead_.DropRoot(root, now);
+  ahead_.DropRoot(root);
   loader_.DropRoot(root, now);
   saver_.DropRoot(root);
   responses_.Erase(root);
-  for (const auto& [id, request] : requests_) request->root_cleared |= request->want.root == root;
 }
 
 void Scheduler::ExpireRequests(TimeUs now, StepOutcome* outcome) {
@@ -217,7 +216,8 @@ void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
   if (request.want.no_store) kv_.DropRoot(request.want.root);
   request.summary.end = end;
   if (request.want.ends_when_saved) {
-    request.summary.save_failures = saver_.FailuresOf(request.want.root, request.admitted_at);
+    request.summary.save_failures =
+        saver_.FailuresOf(request.want.root, request.want.generation, request.admitted_at);
   }
   const RequestEnded ended = {request.want.id, request.Summarize(tokenizer_, now)};
   if (request.want.ends_when_saved && end != RequestEnd::kShutDown &&
@@ -505,7 +505,7 @@ void Scheduler::LearnResponse(const Choice& choice) {
   const ActiveRequest& request = *choice.request;
   const Sequence& sequence = *choice.sequence;
   if (options_.speculate == Speculation::kOff || sequence.generated().empty()) return;
-  if (request.want.no_store || request.root_cleared) return;
+  if (!request.want.may_save()) return;
   if (responses_.Learn(request.want.root, sequence.known(), sequence.prompt_tokens())) {
     ++counters_.evicted_draft_tables;
   }

@@ -89,7 +89,7 @@ class Scheduler {
   void HurrySaving() { saver_.Hurry(); }
   void SaveAgain(uint32_t stores) { saver_.SaveAgain(stores); }  // As in StoreSaver.
   // Stops loading, saving and reading ahead under a root, because a client clears them.
-  // Drafts forget its responses, including those in progress.
+  // Drafts forget its responses. REQUIRES: its generation has ended.
   void DropRoot(const BlockHash& root, TimeUs now);
 
   // Decides the next step. The batch is empty if there is nothing to do, or if all requests wait.

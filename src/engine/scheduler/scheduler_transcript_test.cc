@@ -71,6 +71,7 @@ class Transcript {
       return "";
     }
     if (verb == "clear") {
+      generations_.End(BlockHash());
       scheduler_->DropRoot(BlockHash(), now_);
       stores_->DropRoot(BlockHash());
       return "";
@@ -175,6 +176,7 @@ class Transcript {
     request.prompt.tokens = Tokens(arguments.at("prompt"));
     if (arguments.contains("says")) says_[request.id] = Tokens(arguments.at("says"));
     request.root.bytes[0] = static_cast<uint8_t>(Number(arguments, "salt", 0));
+    request.generation = generations_.Note(request.root);
     request.names = HashBlocks(request.root, request.prompt.tokens, cache_->layout().block_tokens);
     request.options.max_new_tokens = static_cast<uint32_t>(Number(arguments, "new", 2));
     request.options.ignore_eos = Number(arguments, "eos", 0) == 0;
@@ -346,6 +348,7 @@ class Transcript {
   std::unique_ptr<KvCache> cache_;
   std::unique_ptr<FaultyStore> store_;  // nullptr: none.
   std::unique_ptr<StoreClient> stores_;
+  ClearGenerations generations_;
   std::unique_ptr<Scheduler> scheduler_;
   TimeUs now_ = 0;
   uint64_t next_id_ = 1;

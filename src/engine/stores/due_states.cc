@@ -29,7 +29,7 @@ uint32_t LastEnd(std::span<const uint32_t> ends) {
 
 bool DueStates::Concerns(const Choice& choice) const {
   const GenerateRequest& want = choice.request->want;
-  return kv_.layout().has_states() && !want.no_store && want.prompt.places.continued;
+  return kv_.layout().has_states() && want.may_save() && want.prompt.places.continued;
 }
 
 DueStates::Turn& DueStates::TurnOf(const Choice& choice) {

@@ -3,8 +3,8 @@
 namespace kvasir {
 
 void SaveWaits::Add(const ActiveRequest& request, const RequestEnded& ended, TimeUs deadline) {
-  waits_.push_back(
-      {ended, request.want.root, request.admitted_at, deadline, saver_.KeysUnderWay()});
+  waits_.push_back({ended, request.want.root, request.want.generation, request.admitted_at,
+                    deadline, saver_.KeysUnderWay()});
 }
 
 uint32_t SaveWaits::Release(TimeUs now, StepOutcome* outcome) {
@@ -18,7 +18,7 @@ uint32_t SaveWaits::Release(TimeUs now, StepOutcome* outcome) {
     if (!wait.unsaved.empty() && now < wait.deadline) return false;
     late += wait.unsaved.empty() ? 0 : 1;
     outcome->ended.emplace_back(wait.ended).summary.save_failures =
-        saver_.FailuresOf(wait.root, wait.admitted_at, wait.unsaved);
+        saver_.FailuresOf(wait.root, wait.generation, wait.admitted_at, wait.unsaved);
     return true;
   });
   return late;

@@ -37,6 +37,7 @@ class SaveWaits {
   struct Wait {
     RequestEnded ended;
     BlockHash root;
+    ClearGeneration generation;
     TimeUs admitted_at = 0;
     TimeUs deadline = 0;
     std::vector<CopyKey> unsaved;

@@ -62,8 +62,8 @@ size_t StoreSaver::under_way_count() const {
   return count;
 }
 
-SaveFailures StoreSaver::FailuresOf(const BlockHash& root, TimeUs since,
-                                    std::span<const CopyKey> awaited) const {
+SaveFailures StoreSaver::FailuresOf(const BlockHash& root, const ClearGeneration& generation,
+                                    TimeUs since, std::span<const CopyKey> awaited) const {
   const Failures* const noted = failures_.Find(root);
   SaveFailures failures{};
   for (const Store& store : stores_) {
@@ -76,6 +76,7 @@ SaveFailures StoreSaver::FailuresOf(const BlockHash& root, TimeUs since,
     if (noted != nullptr && noted->at[kind] > since) {
       failures[kind] = std::max(failures[kind], noted->why[kind]);
     }
+    if (generation.has_ended()) failures[kind] = SaveFailure::kCleared;
   }
   return failures;
 }
@@ -119,7 +120,8 @@ void StoreSaver::Continue(Choice& choice) {
 
 bool StoreSaver::IsStored(Choice& choice, TimeUs now) {
   const GenerateRequest& want = choice.request->want;
-  if (choice.listed_blocks == 0 || (kv_.layout().has_states() && !want.prompt.places.continued))
+  if (!want.may_save() || choice.listed_blocks == 0 ||
+      (kv_.layout().has_states() && !want.prompt.places.continued))
     return false;
   if (choice.probe == nullptr) {
     std::erase_if(probes_, [](const auto& probe) { return probe.expired(); });
@@ -151,8 +153,8 @@ void StoreSaver::SaveAllStates() {
 }
 
 void StoreSaver::Stop(const Choice& choice, bool preempted) {
-  if (stores_.empty()) return;
   const GenerateRequest& want = choice.request->want;
+  if (stores_.empty() || !want.may_save()) return;
   const bool prewarms = want.output == Output::kCache && !want.background;
   due_states_.Stop(choice, /*all_states=*/preempted || prewarms || want.ends_when_saved);
   ListDueStates();
@@ -162,16 +164,13 @@ void StoreSaver::Stop(const Choice& choice, bool preempted) {
   if (choice.listed_blocks == 0) return;
   Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
   use.ends.answer = kv_.computed(choice.kv);
-  // A clear spares the blocks of running requests in memory, but they must not return to the stores.
-  if (choice.started_at > cleared_at_) {
-    recent_.push_back(use);
-    // A prefill that was cut short will go on from its last window.
-    const uint32_t window = kv_.layout().BlocksFor(kv_.layout().max_window());
-    if (window > 0 &&
-        use.ends.answer + WindowEnds::kSavedEndTokens <= use.ends.prompt + kUnitTokens) {
-      const uint32_t first = choice.listed_blocks - std::min(choice.listed_blocks, window);
-      ListBlocks(use, first, /*repair=*/false, kAllStores);
-    }
+  recent_.push_back(use);
+  // A prefill that was cut short will go on from its last window.
+  const uint32_t window = kv_.layout().BlocksFor(kv_.layout().max_window());
+  if (window > 0 &&
+      use.ends.answer + WindowEnds::kSavedEndTokens <= use.ends.prompt + kUnitTokens) {
+    const uint32_t first = choice.listed_blocks - std::min(choice.listed_blocks, window);
+    ListBlocks(use, first, /*repair=*/false, kAllStores);
   }
   if (recent_.size() > kMaxRecentRequests) recent_.pop_front();
   if (choice.listed_blocks <= choice.first_computed) return;
@@ -187,7 +186,7 @@ void StoreSaver::List(Choice& choice, bool computed) {
   const GenerateRequest& want = choice.request->want;
   const KvLayout& layout = kv_.layout();
   const uint32_t first = choice.listed_blocks;
-  if (want.no_store || want.prompt.places.transient ||
+  if (!want.may_save() || want.prompt.places.transient ||
       kv_.computed(choice.kv) / layout.block_tokens <= first) {
     return;
   }
@@ -252,9 +251,8 @@ void StoreSaver::ListTail(const Choice& choice) {
   const GenerateRequest& want = choice.request->want;
   const RequestSummary& summary = choice.request->summary;
   const uint32_t computed = kv_.computed(choice.kv);
-  if (!kv_.has_tails() || want.no_store || want.prompt.places.transient || want.background) return;
+  if (!kv_.has_tails() || want.prompt.places.transient || want.background) return;
   if (choice.index != 0 || computed < summary.prompt_tokens) return;
-  if (choice.started_at <= cleared_at_) return;
   const bool of_prompt = summary.prompt_tokens % kUnitTokens >= kMinRows;
   const uint32_t end = of_prompt ? summary.prompt_tokens : computed;
   const uint32_t block = end / kUnitTokens;
@@ -325,10 +323,8 @@ void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const List
 void StoreSaver::DropRoot(const BlockHash& root) {
   due_states_.DropRoot(root);
   std::erase_if(recent_, [&](const Recent& each) { return each.root == root; });
-  cleared_at_ = now_;
   const auto forgets = [&](const Listed& block) {
     if (block.offer.root != root) return false;
-    NoteFailure(block.offer.store, root, SaveFailure::kDropped);
     Forget(block);
     return true;
   };

@@ -14,6 +14,8 @@
 // The checkpoints of recurrent layers are listed when they are due (engine/stores/due_states.h), in
 // pieces (engine/stores/state_load.h).
 //
+// A request from before a clear of its root lists nothing more (GenerateRequest::may_save).
+//
 // It does no I/O: it adds commands to the plan.
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_STORES_STORE_SAVER_H_
@@ -84,7 +86,7 @@ class StoreSaver {
   size_t under_way_count() const;
   // Why disks and remote stores lack blocks of the root that were due after `since`. A store is late
   // if it still has one of `awaited` under way.
-  SaveFailures FailuresOf(const BlockHash& root, TimeUs since,
+  SaveFailures FailuresOf(const BlockHash& root, const ClearGeneration& generation, TimeUs since,
                           std::span<const CopyKey> awaited = {}) const;
   // Blocks that a store lacked and never got, once for each store.
   uint64_t lost_blocks() const { return lost_blocks_; }
@@ -154,7 +156,6 @@ class StoreSaver {
   std::vector<std::weak_ptr<StoreProbe>> probes_;
   std::deque<Recent> recent_;                                  // The oldest first.
   TimeUs now_ = 0;                                             // As of the last plan.
-  TimeUs cleared_at_ = -1;                                     // When a root was last dropped.
   std::vector<BlockHash> names_;                               // Scratch.
   std::unordered_map<CopyKey, size_t, HashOfCopyKey> copies_;  // Indices in commands_.copies_out.
   uint32_t free_buffers_ = 0;                                  // For this plan.
