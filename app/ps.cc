@@ -1,5 +1,7 @@
 // kvasir ps: shows the models of a running server or router, and the requests and savings of one key.
 #include <algorithm>
+#include <array>
+#include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -50,14 +52,27 @@ PsRows RowsOfModels(const Json& models) {
   return rows;
 }
 
+// Queued requests beyond the oldest few get one row for each model and reason to wait.
 PsRows RowsOfRequests(const Json& requests) {
-  PsRows rows = {{"REQUEST", "MODEL", "SERVER", "AGE", "STATE", "PROGRESS"}};
+  constexpr size_t kMaxQueuedRows = 10;
+  PsRows rows = {{"REQUEST", "MODEL", "SERVER", "AGE", "STATE", "WAITS FOR", "PROGRESS"}};
+  std::map<std::array<std::string, 3>, size_t> further;
+  size_t queued_count = 0;
   for (const Json& entry : requests) {
+    const std::string state = TextMember(entry, "state");
+    if ((state == "queued" || state == "loading") && ++queued_count > kMaxQueuedRows) {
+      ++further[{TextMember(entry, "model"), state, TextMember(entry, "waits_for")}];
+      continue;
+    }
     const Json age_ms = entry.value("age_ms", Json());
     rows.push_back({TextMember(entry, "id"), TextMember(entry, "model"),
                     TextMember(entry, "server"),
-                    age_ms.is_number() ? ShowSeconds(age_ms.get<double>() / 1000) : "",
-                    TextMember(entry, "state"), DescribeProgress(entry)});
+                    age_ms.is_number() ? ShowSeconds(age_ms.get<double>() / 1000) : "", state,
+                    TextMember(entry, "waits_for"), DescribeProgress(entry)});
+  }
+  for (const auto& [kind, count] : further) {
+    const auto& [model, state, waits_for] = kind;
+    rows.push_back({fmt::format("{} more", count), model, "", "", state, waits_for, ""});
   }
   return rows;
 }

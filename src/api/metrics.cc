@@ -26,6 +26,8 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
                s.timed_out);
   out->Counter("kvasir_engine_preemptions_total", "Sequences that were preempted", s.preemptions);
   out->Counter("kvasir_engine_yields_total", "Sequences that gave way to another key", s.yields);
+  out->Counter("kvasir_engine_lossy_yields_total",
+               "Sequences that gave way, and then had to compute KV again", s.lossy_yields);
   out->Counter("kvasir_engine_recomputed_tokens_total",
                "Tokens that preempted sequences computed again", s.recomputed_tokens);
   out->Counter("kvasir_engine_dedupe_waits_total",

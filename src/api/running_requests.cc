@@ -17,6 +17,24 @@ constexpr TimeUs kPrefillLogPauseUs = 10'000'000;
 
 }  // namespace
 
+void RunningRequest::Watch(size_t prompt, std::weak_ptr<const std::atomic<WaitReason>> reason) {
+  MutexLock lock(mutex_);
+  reasons_[prompt] = std::move(reason);
+}
+
+// kNone if one of its prompts is being computed. Otherwise the reason of the first that waits.
+WaitReason RunningRequest::WaitsFor() const {
+  WaitReason first = WaitReason::kNone;
+  for (const auto& watched : reasons_) {
+    const auto current = watched.lock();
+    if (current == nullptr) continue;
+    const WaitReason reason = current->load();
+    if (reason == WaitReason::kNone) return reason;
+    if (first == WaitReason::kNone) first = reason;
+  }
+  return first;
+}
+
 void RunningRequest::NotePrefill(size_t prompt, const PromptProgress& progress, TimeUs now) {
   MutexLock lock(mutex_);
   prompts_[prompt] = progress;
@@ -45,10 +63,12 @@ Json RunningRequest::Entry(TimeUs now) const {
   const bool prefills =
       began_at_.has_value() && (processed < origin_.prompt_tokens || generated_tokens_ == 0);
   const char* const other_state = generated_tokens_ > 0 ? "decode" : "queued";
+  const WaitReason reason = WaitsFor();
   Json entry = {{"id", origin_.id},
                 {"model", origin_.model},
                 {"path", origin_.path},
                 {"state", prefills ? "prefill" : other_state},
+                {"waits_for", reason == WaitReason::kNone ? Json() : Json(NameOf(reason))},
                 {"age_ms", (now - origin_.received_at) / 1000},
                 {"prompt_tokens", origin_.prompt_tokens},
                 {"cached_tokens", cached},
@@ -59,7 +79,7 @@ Json RunningRequest::Entry(TimeUs now) const {
   const auto unread = static_cast<double>(origin_.prompt_tokens - processed);
   entry["left_ms"] = nullptr;
   entry["prefill_tokens_per_s"] = nullptr;
-  if (!left_us.has_value()) return entry;
+  if (!left_us.has_value() || reason != WaitReason::kNone) return entry;
   // Until a step has ended, the engine's estimate gives the speed.
   const bool is_measured = processed > cached && spent_us > 0;
   const double per_us =
@@ -116,6 +136,7 @@ std::vector<std::string> RunningRequests::TakeLogLines(TimeUs now) {
     if (TextMember(entry, "state") != "prefill") continue;
     lines.push_back(fmt::format("prefill of {} on {}: {}", request->origin().id,
                                 request->origin().model, DescribeProgress(entry)));
+    if (entry["waits_for"].is_string()) lines.back() += ", paused";
   }
   return lines;
 }

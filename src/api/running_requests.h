@@ -5,6 +5,7 @@
 #ifndef KVASIR_API_RUNNING_REQUESTS_H_
 #define KVASIR_API_RUNNING_REQUESTS_H_
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -32,9 +33,12 @@ class RunningRequest {
     uint64_t prompt_tokens = 0;  // Summed over its prompts.
   };
   RunningRequest(Origin origin, size_t prompt_count)
-      : origin_(std::move(origin)), prompts_(prompt_count) {}
+      : origin_(std::move(origin)), prompts_(prompt_count), reasons_(prompt_count) {}
 
   const Origin& origin() const { return origin_; }
+  // The engine has this prompt, and says here why it waits.
+  void Watch(size_t prompt, std::weak_ptr<const std::atomic<WaitReason>> reason)
+      KV_EXCLUDES(mutex_);
   void NotePrefill(size_t prompt, const PromptProgress& progress, TimeUs now) KV_EXCLUDES(mutex_);
   // A token has followed this prompt, and the request has so many in all.
   void NoteGenerated(size_t prompt, uint64_t tokens) KV_EXCLUDES(mutex_);
@@ -44,9 +48,12 @@ class RunningRequest {
   bool TakeLogTurn(TimeUs now) KV_EXCLUDES(mutex_);
 
  private:
+  WaitReason WaitsFor() const KV_REQUIRES(mutex_);
+
   const Origin origin_;
   mutable Mutex mutex_;
   std::vector<PromptProgress> prompts_ KV_GUARDED_BY(mutex_);
+  std::vector<std::weak_ptr<const std::atomic<WaitReason>>> reasons_ KV_GUARDED_BY(mutex_);
   std::optional<TimeUs> began_at_ KV_GUARDED_BY(mutex_);
   TimeUs noted_at_ KV_GUARDED_BY(mutex_) = 0;
   TimeUs log_at_ KV_GUARDED_BY(mutex_) = kNever;

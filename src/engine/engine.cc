@@ -399,6 +399,8 @@ TimeUs Engine::Act(const StepPlan& plan, TimeUs start) {
 }
 
 void Engine::Deliver() {
+  for (const RequestWait& each : outcome_.waits)
+    streams_.at(each.request)->waits_for()->store(each.reason);
   for (const RequestProgress& each : outcome_.progress) {
     const std::shared_ptr<TokenStream>& stream = streams_.at(each.request);
     if (stream->PushProgress(each.progress)) unwoken_.push_back(stream);

@@ -39,7 +39,8 @@ class FakeEngine {
     KvCache::Options kv;
     kv.layout = runner_.kv_layout();
     kv.block_counts = {options.block_count, options.block_count};
-    kv.max_sequences = options.scheduler.max_batch + StoreLoader::kMaxLoading;
+    kv.max_sequences = options.scheduler.max_batch + MaxSuspended(options.scheduler.max_batch) +
+                       StoreLoader::kMaxLoading;
     kv.max_sequence_tokens = kContextTokens;
     kv.states = {kStateSlots, options.computing};
     cache_ = KvCache::Create(kv).value();

@@ -115,11 +115,12 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
   }
 }
 
-bool Checkpoints::MayJoin(SequenceId id) const {
-  if (sequences_[Index(id)].continued) return true;
-  uint32_t others = 0, needed = 0;
-  for (const Sequence& each : sequences_) {
-    others += each.computes && !each.continued && &each != &sequences_[Index(id)];
+bool Checkpoints::MayJoin(uint32_t count, std::span<const SequenceId> closed) const {
+  uint32_t others = count - 1, needed = count;
+  for (uint32_t i = 0; i < sequences_.size(); ++i) {
+    if (std::ranges::count(closed, SequenceId{i}) > 0) continue;
+    const Sequence& each = sequences_[i];
+    others += each.computes && !each.continued;
     needed += each.computes && !Owns(each);
   }
   uint32_t slots = blocks_.free_count(group_);
@@ -129,6 +130,13 @@ bool Checkpoints::MayJoin(SequenceId id) const {
              cached_[i].place <= Place::kSpare;
   }
   return others == 0 || slots >= needed;
+}
+
+void Checkpoints::KeepCurrent(SequenceId id, NodeId tail) {
+  const Sequence& sequence = sequences_[Index(id)];
+  if (sequence.at == 0) return;
+  const NodeId last = tree_.end(tail) == sequence.at ? tail : tree_.parent(tail);
+  if (tree_.block(last, group_) == kNoBlock) Keep(sequence, last, sequence.slot, Place::kEnd);
 }
 
 // Whether the sequence may write over its state.
@@ -280,7 +288,7 @@ void Checkpoints::Fork(SequenceId id, SequenceId fork, std::vector<KvCopy>* copi
 void Checkpoints::Close(SequenceId id, NodeId tail) {
   EndReservation(id);
   Sequence& sequence = sequences_[Index(id)];
-  // A sequence without inputs has computed nothing; admission opens and closes such ones often.
+  // A sequence without inputs has computed nothing.
   if (sequence.inputs.has_value()) {
     blocks_.budget().pool(inputs_pool_).Unpin(BlockId{*sequence.inputs});
     if (sequence.at > 0) {

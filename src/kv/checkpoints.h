@@ -72,9 +72,11 @@ class Checkpoints {
   void Fork(SequenceId id, SequenceId fork, std::vector<KvCopy>* copies);
   void Close(SequenceId id, NodeId tail);
 
-  // False if a prompt that will not be continued should wait for another such prompt, because its
-  // own state would evict a chat's.
-  bool MayJoin(SequenceId id) const;
+  // False if `count` new prompts that will not be continued should wait for another such prompt,
+  // because their states would evict a chat's. The sequences in `closed` make way for them.
+  bool MayJoin(uint32_t count, std::span<const SequenceId> closed) const;
+  // Makes a checkpoint of the state that the sequence has now. REQUIRES: nothing is reserved.
+  void KeepCurrent(SequenceId id, NodeId tail);
 
   // Another prompt leaves the sequence's prompt after `tokens`.
   void NoteFork(SequenceId id, uint32_t tokens);
@@ -93,6 +95,7 @@ class Checkpoints {
   uint32_t state_tokens(SequenceId id) const { return sequences_[Index(id)].at; }
   // What the cached state in `slot`, which lies after `tokens` of the sequence, is kept for.
   StatePlace PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) const;
+  bool has_inputs(SequenceId id) const { return sequences_[Index(id)].inputs.has_value(); }
   uint32_t max_computing() const { return blocks_.block_count(inputs_pool_); }
   const CheckpointCounters& counters() const { return counters_; }
 

@@ -193,9 +193,7 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   Start(At(*id), prompt, token_count);
   if (checkpoints_) checkpoints_->Open(*id, prompt, At(*id).tail);
   At(*id).max_tokens = max_tokens == 0 ? max_sequence_tokens_ : max_tokens;
-  if (strategy_ == KvStrategy::kStatic) max_tokens = max_sequence_tokens_;
-  if (strategy_ == KvStrategy::kPaged) max_tokens = 0;
-  At(*id).min_tokens = std::min(max_tokens, max_tokens_alone());
+  At(*id).min_tokens = ReservedTokens(max_tokens);
   for (const NodeId node : path_) tree_.NoteUse(node);
   if (!prompt.counted) return id;
   ++counters_.queries;
@@ -205,15 +203,11 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   return id;
 }
 
-void KvCache::Withdraw(SequenceId id, const KvPrompt& prompt) {
-  if (prompt.counted) {
-    ++counters_.withdrawn_queries;
-    --counters_.queries;
-    counters_.query_tokens -= prompt.tokens.size();
-    if (computed(id) > 0) --counters_.hits;
-    counters_.hit_tokens -= computed(id);
-  }
-  Close(id);
+// The tokens for which the strategy reserves blocks when a sequence starts.
+uint32_t KvCache::ReservedTokens(uint32_t max_tokens) const {
+  if (strategy_ == KvStrategy::kPaged) return 0;
+  return strategy_ == KvStrategy::kStatic ? max_tokens_alone()
+                                          : std::min(max_tokens, max_tokens_alone());
 }
 
 // Gives a new sequence the first `token_count` tokens of the prompt, whose nodes are in path_.
@@ -252,6 +246,10 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
                    .prompt = static_cast<uint32_t>(prompt.tokens.size())};
   // This also renews the window of the system prompt if the hit goes far beyond it.
   for (const NodeId node : path_) KeepWindows(sequence, node);
+}
+
+void KvCache::KeepState(SequenceId id) {
+  if (checkpoints_) checkpoints_->KeepCurrent(id, At(id).tail);
 }
 
 void KvCache::NoteFork(SequenceId id, uint32_t tokens) {
@@ -516,69 +514,6 @@ void KvCache::CopyTail(Sequence& sequence, uint32_t group, std::vector<KvCopy>* 
   ++counters_.copies;
 }
 
-// The new blocks of a group that the sequence takes on its way to `tokens`.
-uint64_t KvCache::BlocksTaken(const Sequence& sequence, uint32_t group, uint32_t tokens) const {
-  const uint64_t blocks = layout_.SequenceBlocks(tokens);
-  return blocks - std::min<uint64_t>(blocks, sequence.tables[group].size());
-}
-
-// How many of them are not made up for by blocks that leave its window.
-uint64_t KvCache::BlocksKept(const Sequence& sequence, uint32_t group, uint32_t tokens) const {
-  const uint32_t window = layout_.groups[group].window;
-  if (window == 0) return BlocksTaken(sequence, group, tokens);
-  // If it is preempted for window blocks, it loses its window, and with it the use of all its other
-  // blocks. So a long sequence starts only if there is room for its whole answer.
-  if (tokens > window && (budget().shared() || block_count(group) < block_count(0))) {
-    tokens = std::max(tokens, sequence.max_tokens);
-  }
-  const BlockTable& table = sequence.tables[group];
-  const std::span<const BlockId> held = table.ids().subspan(table.first_held());
-  const auto unshared = static_cast<uint64_t>(std::count_if(
-      held.begin(), held.end(), [&](BlockId id) { return blocks_.references(group, id) == 1; }));
-  const uint64_t most = layout_.HeldBlocks(group, tokens, /*step_tokens=*/1);
-  return std::min(BlocksTaken(sequence, group, tokens), most - std::min(most, unshared));
-}
-
-bool KvCache::FitsTogether(std::span<const KvDemand> demands, uint32_t step_tokens) const {
-  uint64_t bytes = blocks_.referenced_bytes();
-  for (uint32_t group = 0; group < group_count(); ++group) {
-    uint64_t kept = 0;
-    uint64_t passing = 0;
-    for (const KvDemand& demand : demands) {
-      const Sequence& sequence = At(demand.id);
-      const uint64_t own =
-          BlocksKept(sequence, group, std::max(demand.tokens, sequence.min_tokens));
-      kept += own;
-      passing += std::max(BlocksTaken(sequence, group, demand.tokens), own) - own;
-    }
-    // All sequences share the rows of a step, and after it the windows have moved on.
-    const uint64_t wanted = kept + std::min<uint64_t>(passing, BlocksFor(step_tokens));
-    if (wanted > blocks_.available_count(group)) return false;
-    bytes += wanted * budget().block_bytes(group);
-  }
-  if (checkpoints_ && budget().shared()) {
-    for (const KvDemand& demand : demands) bytes += checkpoints_->MissingBytes(demand.id);
-  }
-  if (bytes > budget().limit_bytes()) return false;
-  return !checkpoints_ || demands.empty() || checkpoints_->MayJoin(demands.back().id);
-}
-
-bool KvCache::HasRoomFor(const KvPrompt& prompt) const {
-  const auto tokens = static_cast<uint32_t>(prompt.tokens.size());
-  const uint32_t cached = MatchKvTokens(prompt) / layout_.block_tokens;
-  uint64_t claimed = StateBytes(layout_, kRunningStates);
-  for (uint32_t group = 0; group < group_count(); ++group) {
-    const uint32_t first = layout_.FirstNeeded(group, tokens);
-    uint32_t needed = BlocksFor(tokens) - first;
-    for (uint32_t i = first; i < cached; ++i) {
-      needed -= tree_.block(path_[i], group) != kNoBlock && !tree_.unreferenced(path_[i], group);
-    }
-    if (needed > blocks_.available_count(group, claimed)) return false;
-    claimed += needed * budget().block_bytes(group);
-  }
-  return true;
-}
-
 uint32_t KvCache::max_tokens_alone() const {
   uint64_t tokens = max_sequence_tokens_;
   for (uint32_t group = 0; group < group_count(); ++group) {
@@ -621,7 +556,7 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
   DropOutsideWindows(sequence);
 }
 
-// Admission may open a sequence many times, so its hit counts only once it computes.
+// A sequence may be preempted before its first step, so its hit counts only once it computes.
 void KvCache::BeginTurn(Sequence& sequence) {
   sequence.began = true;
   if (sequence.transient) return;  // Documents must not make the chats look old.

@@ -66,12 +66,6 @@ constexpr bool FindsBlocksOfOthers(KvStrategy strategy) {
   return strategy == KvStrategy::kShared || strategy == KvStrategy::kPaged;
 }
 
-// A running sequence and the tokens that it will have computed soon.
-struct KvDemand {
-  SequenceId id{};
-  uint32_t tokens = 0;
-};
-
 // Where the KV of a cached block lies.
 struct KvBlockPlace {
   std::array<BlockId, kMaxKvGroups> blocks{};  // kNoBlock: not in this group.
@@ -135,8 +129,6 @@ class KvCache {
 
   // Ends a sequence. What it computed stays cached until the memory is needed.
   void Close(SequenceId id);
-  // Closes a sequence that was just opened for `prompt` and cannot start. Its hit does not count.
-  void Withdraw(SequenceId id, const KvPrompt& prompt);
 
   // The methods up to FindTail are for KV that a store keeps (store/block_store.h).
 
@@ -152,6 +144,8 @@ class KvCache {
                                   std::span<BlockId> to_fill);
   // The slot from Checkpoints::SlotForStored has become the state at the end of a sequence from Hold.
   void AppendStoredState(SequenceId id) { checkpoints_->AddStored(id, At(id).tail); }
+  // Makes a checkpoint of the state that a sequence from Open has now, if the layout has states.
+  void KeepState(SequenceId id);
   // A sequence from Open leaves a prefix that a store has after `tokens`. A hit can end there later.
   void NoteFork(SequenceId id, uint32_t tokens);
   // The slot of the state at the end of a cached block; kNoBlock if there is none.
@@ -194,13 +188,6 @@ class KvCache {
   // states, they must lie in the same unit, because what a step does at its border cannot be undone.
   uint32_t max_guessed_rows(SequenceId id) const;
 
-  // Whether all of these sequences could grow to their `tokens` now, in steps of at most
-  // `step_tokens`, if everything that no sequence uses is evicted. Other open sequences keep what
-  // they have. The last one is the newcomer. This is an estimate: Reserve may still fail.
-  bool FitsTogether(std::span<const KvDemand> demands, uint32_t step_tokens) const;
-  // Whether each group has the free or evictable blocks that a hit of the whole prompt needs, beside
-  // those of its blocks that are in use already.
-  bool HasRoomFor(const KvPrompt& prompt) const;
   // Length of the longest sequence that fits if it is open alone and may be computed a block at a
   // time; at most max_sequence_tokens.
   uint32_t max_tokens_alone() const;
@@ -245,6 +232,8 @@ class KvCache {
   void CheckInvariants() const;
 
  private:
+  friend class KvFit;  // It only reads.
+
   // The blocks before `tail_tokens` are exactly those of the nodes from `root` to `tail`.
   struct Sequence {
     bool open = false;
@@ -305,8 +294,7 @@ class KvCache {
   bool PlanDemands(SequenceId id, uint32_t token_count, std::span<Demand> demands) const;
   bool FitsAlone(const Sequence& sequence, uint32_t token_count) const;
   void CopyTail(Sequence& sequence, uint32_t group, std::vector<KvCopy>* copies);
-  uint64_t BlocksTaken(const Sequence& sequence, uint32_t group, uint32_t tokens) const;
-  uint64_t BlocksKept(const Sequence& sequence, uint32_t group, uint32_t tokens) const;
+  uint32_t ReservedTokens(uint32_t max_tokens) const;
 
   double EmptySlots(const Sequence& sequence, uint32_t group) const;
   void CheckSequence(const Sequence& sequence) const;

@@ -11,11 +11,10 @@ namespace kvasir {
 
 // Totals since KvCache::Create.
 struct KvCounters {
-  uint64_t queries = 0;            // Open calls that found a place.
-  uint64_t query_tokens = 0;       // Their prompt tokens.
-  uint64_t hits = 0;               // Open calls that reused anything.
-  uint64_t hit_tokens = 0;         // The tokens that they reused.
-  uint64_t withdrawn_queries = 0;  // They are in none of those four.
+  uint64_t queries = 0;       // Open calls that found a place.
+  uint64_t query_tokens = 0;  // Their prompt tokens.
+  uint64_t hits = 0;          // Open calls that reused anything.
+  uint64_t hit_tokens = 0;    // The tokens that they reused.
   uint64_t committed_tokens = 0;
   uint64_t published_blocks = 0;  // Full blocks of group 0 that got a name.
   uint64_t duplicate_blocks =

@@ -9,6 +9,7 @@
 
 #include "base/rng.h"
 #include "kv/cache_for_test.h"
+#include "kv/kv_fit.h"
 
 namespace kvasir {
 namespace {
@@ -177,7 +178,7 @@ TEST(WindowEnds, SequencesFitTogetherIfTheirWindowsAndOneStepDo) {
   std::vector<KvDemand> demands;
   for (int name = 1; name <= 3; ++name) {
     demands.push_back({cache.Open(Prompt(name, 1000)).value_or(SequenceId{}), 1000});
-    EXPECT_EQ(cache->FitsTogether(demands, kStepTokens), name < 3);
+    EXPECT_EQ(KvFit(*cache).FitsTogether({demands, kStepTokens}), name < 3);
   }
   for (uint32_t end = 50; end <= 1000; end += 50) {
     ASSERT_TRUE(cache.Compute(demands[0].id, Prompt(1, end)));
@@ -193,7 +194,7 @@ TEST(WindowEnds, QuestionsAfterALongPrefixStartOnlyIfTheirAnswersHaveRoom) {
     for (int name = 3; name < 7; ++name) {
       const auto id = cache.Open(AfterSystem(name, 5), kRoot, kSystemTokens + 5 + answer_tokens);
       demands.push_back({id.value_or(SequenceId{}), kSystemTokens + 6});
-      if (!cache->FitsTogether(demands, kStepTokens)) return demands.size() - 1;
+      if (!KvFit(*cache).FitsTogether({demands, kStepTokens})) return demands.size() - 1;
     }
     return demands.size();
   };
@@ -214,12 +215,15 @@ std::vector<uint32_t> DecisionsOf(const KvCache::Options& options, uint64_t seed
       std::vector<TokenId> text = Prompt(static_cast<int>(below(2)), below(300));
       text = Join(text, Prompt(2 + step, 1 + below(200)));
       const auto tokens = static_cast<uint32_t>(text.size());
+      const KvNewcomer newcomer = {cache.Named(text), tokens, /*reuse=*/true, tokens};
+      const bool would_fit = KvFit(*cache).FitsTogether({open, kStepTokens, {&newcomer, 1}});
       const SequenceId id = cache.Open(text, kRoot, tokens).value_or(SequenceId{});
       open.push_back({id, tokens});
       texts[Index(id)] = text;
       decisions.push_back(cache->computed(id));
-      decisions.push_back(cache->FitsTogether(open, kStepTokens) ? 1001 : 1000);
-      decisions.push_back(cache->HasRoomFor(cache.Named(text)) ? 1 : 0);
+      decisions.push_back(KvFit(*cache).FitsTogether({open, kStepTokens}) ? 1001 : 1000);
+      EXPECT_EQ(decisions.back(), would_fit ? 1001U : 1000U)
+          << "a trial differs from an opened sequence";
     }
     const auto one = open.begin() + below(open.size());
     std::vector<TokenId> part = texts[Index(one->id)];

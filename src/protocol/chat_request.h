@@ -103,6 +103,7 @@ struct GenerationParameters {
   std::string cache_salt;
   bool no_store = false;  // Neither finds cached KV nor leaves any that another request finds.
   int32_t priority = 0;
+  bool flex = false;  // "service_tier": "flex".
   std::optional<double> timeout_s;
   std::string repeated_json;  // An object with the fields of the request that the reply repeats.
   std::string stored_json;    // What is stored with the reply. Empty: the reply is not stored.

@@ -122,6 +122,9 @@ void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationPara
   if (fields.ReadInteger("priority", INT32_MIN, INT32_MAX, &integer)) {
     out->priority = static_cast<int32_t>(integer);
   }
+  // The other tiers concern only the vendor's service, and stay unread.
+  out->flex = StringMember(fields.body(), "service_tier") == "flex";
+  if (out->flex) fields.Accept("service_tier");
   double seconds = 0.0;
   if (fields.ReadNumber("timeout_s", 0.001, kMaxTimeoutSeconds, &seconds)) out->timeout_s = seconds;
 }

@@ -3,8 +3,10 @@
 #ifndef KVASIR_REQUEST_REQUEST_H_
 #define KVASIR_REQUEST_REQUEST_H_
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 #include <utility>
@@ -21,6 +23,7 @@
 #include "request/prompt.h"
 #include "request/sequence_options.h"
 #include "request/store_skips.h"
+#include "request/wait_reason.h"
 #include "store/block_store.h"
 
 namespace kvasir {
@@ -59,7 +62,8 @@ struct GenerateRequest {
   uint32_t tenant = 0;           // Index of the API key, for fair shares.
   uint64_t client = 0;           // Divides that share among the clients of a router.
   int32_t priority = 0;          // Lower goes first.
-  SequenceOptions options;       // Choice i draws with seed + i.
+  bool flex = false;        // service_tier "flex": a row of a batch job, for which no user waits.
+  SequenceOptions options;  // Choice i draws with seed + i.
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
   uint32_t choice_count = 1;
@@ -208,6 +212,9 @@ class TokenStream {
     if (waker_) waker_();
   }
 
+  // As of the last step. A change wakes no reader. Any thread may keep it, without keeping the waker.
+  const std::shared_ptr<std::atomic<WaitReason>>& waits_for() const { return waits_for_; }
+
   // What has come since the last Take, in order.
   struct Batch {
     bool accepted = false;
@@ -225,6 +232,8 @@ class TokenStream {
   bool Push(Change&& change) KV_EXCLUDES(mutex_);
 
   const std::function<void()> waker_;
+  const std::shared_ptr<std::atomic<WaitReason>> waits_for_ =
+      std::make_shared<std::atomic<WaitReason>>(WaitReason::kNone);
   Mutex mutex_;
   Batch pending_ KV_GUARDED_BY(mutex_);
 };

@@ -5,6 +5,7 @@
 #define KVASIR_STORE_STORE_FOR_TEST_H_
 
 #include <algorithm>
+#include <deque>
 #include <map>
 #include <string>
 #include <utility>
@@ -27,6 +28,13 @@ class FaultyStore final : public BlockStore {
   void set_dead(bool dead) { dead_ = dead; }
   // Without faults it answers at the next Poll, and loses nothing.
   void set_faults(bool faults) { faults_ = faults; }
+  // Beyond so many blocks, it evicts the one that was offered first.
+  void set_max_blocks(size_t count) { max_blocks_ = count; }
+  // It still lists its blocks, but delivers none.
+  void set_unreadable(bool unreadable) { unreadable_ = unreadable; }
+  bool Holds(const BlockHash& name, uint32_t group) const {
+    return blocks_.contains({name, group});
+  }
   uint64_t blocks() const { return blocks_.size(); }
   void Clear() { blocks_.clear(); }
   using BlockStore::Erase;
@@ -52,7 +60,7 @@ class FaultyStore final : public BlockStore {
   void Load(StoreLoad load) override {
     for (StoreLoad::Block& block : load.blocks) {
       const auto found = blocks_.find({block.name, block.group});
-      if (found == blocks_.end() || Fails(50)) break;
+      if (found == blocks_.end() || unreadable_ || Fails(50)) break;
       std::copy(found->second.begin(), found->second.end(), block.buffer.bytes().begin());
       ++load.loaded;
     }
@@ -64,6 +72,8 @@ class FaultyStore final : public BlockStore {
     if (dead_ || Fails(20)) return;
     const auto bytes = offer.buffer.bytes().first(codec_.sealed_bytes(offer.group));
     blocks_[{offer.name, offer.group}].assign(bytes.begin(), bytes.end());
+    offered_.emplace_back(offer.name, offer.group);
+    for (; blocks_.size() > max_blocks_; offered_.pop_front()) blocks_.erase(offered_.front());
   }
 
   void Poll(StoreReplies* replies) override {
@@ -87,6 +97,9 @@ class FaultyStore final : public BlockStore {
   Rng rng_;
   bool dead_ = false;
   bool faults_ = true;
+  bool unreadable_ = false;
+  size_t max_blocks_ = SIZE_MAX;
+  std::deque<std::pair<BlockHash, uint32_t>> offered_;
   std::map<std::pair<BlockHash, uint32_t>, std::vector<std::byte>> blocks_;
   StoreReplies late_;
   std::vector<StoreLoad> stuck_;

@@ -55,6 +55,24 @@ class PsTest(FleetTest, ProgramTest):
         self.assertEqual(server.log_of("mine")["status"], "499")
         self.assertEqual(self.requests(server, "alpha"), [])
 
+    def test_requests_say_why_they_wait_and_a_long_queue_is_summed_up(self):
+        server = self.enterContext(Server(small_model(), *SLOW, *KEYS, "--max-batch", 2))
+
+        def reasons(who):
+            return {entry["id"]: entry["waits_for"] for entry in server.request("GET", "/v1/requests", None, key(who))[2]["data"]}
+
+        expected = {}
+        for name, token, reason in ("first", 1000, None), ("twin", 1000, "prefix"), ("second", 1001, None):
+            self.begin(server, "alpha", name, prompt=[token] * 8000)
+            expected[name] = reason
+            wait_until(lambda: reasons("alpha") == expected, f"the reason of {name}")
+        for i in range(14):
+            self.begin(server, "alpha", f"row{i}", prompt=[2000 + i] * 8000)
+        wait_until(lambda: list(reasons("alpha").values()).count("batch") == 14, "the queue")
+        self.assertRegex(self.ps(server, "alpha"), r"\n5 more +small +queued +batch\n")
+        self.begin(server, "beta", "other")
+        wait_until(lambda: reasons("alpha")["second"] == "turn", "the pause")
+
     def test_through_a_router_whoever_checks_the_keys(self):
         for at_server, at_router in ((), KEYS), (KEYS, ()), (("--api-key", "own"), KEYS):
             with self.subTest(server=at_server, router=at_router), Server(small_model(), *SLOW, *at_server) as server:

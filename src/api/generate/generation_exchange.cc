@@ -309,6 +309,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.tenant = call_.tenant;
   request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
   request.priority = parameters_.priority;
+  request.flex = parameters_.flex;
   request.options = parameters_.sequence;
   if (!generation_.infills.empty() && generation_.infills[index])
     AddInfillEnds(*call_.model, &request.options);
@@ -344,6 +345,7 @@ void GenerationExchange::Advance() {
     if (!submitted.ok()) return OnRefused(index, submitted.status());
     if (index == 0) last_block_ = submitted->last_block;
     if (!group_.has_value()) group_ = submitted->id;
+    shown_->Watch(index, submitted->stream->waits_for());
     parts_[index].id = submitted->id;
     parts_[index].stream = std::move(submitted->stream);
     ++running_count_;

@@ -7,11 +7,15 @@ import { showSavings } from './total.js';
 
 const MAX_SHOWN = 8;
 const PAUSE_MS = 1000;
+const WAITS = new Map([['batch', 'a place in the batch'], ['memory', 'KV memory'], ['prefix', 'a prefix that another request reads'],
+                       ['store', 'saved KV'], ['turn', 'its next turn']]);
 
 function progressOf({ state, prompt_tokens: total, cached_tokens: cached, processed_tokens: done, generated_tokens: written,
-                      left_ms: left }) {
+                      left_ms: left, waits_for: reason }) {
   if (state === 'loading') return ['waits for its model'];
-  if (state === 'queued') return [`waits with ${counted(total, 'token')}`];
+  const waits = WAITS.has(reason) ? `waits for ${WAITS.get(reason)}` : 'waits';
+  if (state === 'queued') return [`${waits} with ${counted(total, 'token')}`];
+  if (reason) return [`paused after ${counted(state === 'decode' ? written : done, 'token')} · ${waits}`];
   if (state === 'decode') return [`${counted(written, 'token')} written`];
   return [Object.assign(make('progress'), { max: total - cached, value: done - cached, ariaHidden: 'true' }),
           `${number(done)} of ${number(total)} tokens read, ${number(cached)} remembered${left ? ' · ' : ''}`,

@@ -38,7 +38,6 @@ Status ActiveRequest::TakeBegun(uint32_t vocab_size, TimeUs now) {
     Sequence& sequence = *choice->sequence;
     if (begun.finished) {
       sequence.Cancel();
-      choice->state = Choice::State::kDone;
       ++done;
       continue;
     }
@@ -61,6 +60,19 @@ Status ActiveRequest::TakeBegun(uint32_t vocab_size, TimeUs now) {
   siblings_started = is_continued = true;
   admitted_at = first_token_at = now;
   return OkStatus();
+}
+
+WaitReason ActiveRequest::WaitsFor() const {
+  WaitReason first = WaitReason::kNone;
+  for (const std::unique_ptr<Choice>& choice : choices) {
+    const ChoiceState state = choice->state();
+    if (IsInBatch(state) && choice->waits_for == WaitReason::kNone) return WaitReason::kNone;
+    if (first != WaitReason::kNone || state == ChoiceState::kDone) continue;
+    const bool has_given_way =
+        state == ChoiceState::kSuspended || (choice->is_backlog() && choice->yielded_tokens > 0);
+    first = has_given_way ? WaitReason::kTurn : choice->waits_for;
+  }
+  return first;
 }
 
 const RequestSummary& ActiveRequest::Summarize(const Tokenizer& tokenizer, TimeUs now) {

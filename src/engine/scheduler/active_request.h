@@ -17,6 +17,7 @@
 #include "base/clock.h"
 #include "engine/draft/speculation.h"
 #include "engine/images/choice_images.h"
+#include "engine/scheduler/choice_state.h"
 #include "engine/scheduler/prefill_pace.h"
 #include "engine/scheduler/sequence.h"
 #include "kv/kv_cache.h"
@@ -27,45 +28,40 @@ namespace kvasir {
 
 struct ActiveRequest;
 struct Party;
-struct StoreProbe;
 
 struct Choice {
-  enum class State : uint8_t {
-    kBehindStem,  // Choice 1.. of a prompt that choice 0, the stem, has not finished reading.
-    kQueued,      // It holds no KV, unless it is suspended.
-    kRunning,     // It has an open KvCache sequence.
-    kDone,
-  };
-
   ActiveRequest* request = nullptr;
   uint32_t index = 0;
   std::unique_ptr<Sequence> sequence;
 
   // Admission.
-  State state = State::kBehindStem;
+  WaitReason waits_for = WaitReason::kNone;  // In this round. A running choice then gets no rows.
+  TimeUs queued_at = 0;
+  TimeUs placed_at = -1;  // When it last got a place; -1: never.
+  TimeUs passed_at = -1;  // When it started before a choice that lacked memory; -1: it did not.
+  bool has_run = false;   // It has computed a token here.
   // Names of the full blocks of the known tokens, if it was preempted after it had generated some.
   std::vector<BlockHash> own_names;
-  std::optional<BlockHash> awaited;  // While queued: a block that is in flight for another choice.
-  bool waits_for_stores = false;     // While queued: they are asked, or load its KV.
-  bool short_of_memory = false;      // While queued: it asks the stores only once it fits.
-  uint32_t computed_before = 0;      // While queued: its computed tokens when it was preempted.
-  SequenceId kv{};                   // While running, like the next three.
-  uint32_t first_computed = 0;       // Its own blocks begin here.
-  int64_t rank = 0;                  // Its priority at admission, with ageing.
+
+  // Admission, while it waits.
+  BlockHash awaited;             // The block in flight, in the state kAwaitingPrefix.
+  uint32_t missing_tokens = 0;   // Those that it will compute, as known when it began to wait.
+  uint32_t computed_before = 0;  // Its computed tokens when it was preempted.
+  uint32_t yielded_tokens = 0;   // The same, if that was for another's turn; otherwise 0.
+  bool load_lacked_memory = false;
+
+  // Admission, while it has a sequence.
+  SequenceId kv{};
+  uint32_t first_computed = 0;         // Its own blocks begin here.
+  int64_t rank = 0;                    // Its priority at admission, with ageing.
   int64_t inherited_rank = INT64_MAX;  // The best of those that wait for its blocks.
-  uint32_t pause_at = 0;   // While running: with so many tokens computed, it asks the stores again.
-  uint32_t paused_at = 0;  // The block at which it last did so.
-  bool has_run = false;    // It has computed a token here.
-  bool suspended = false;  // While queued: it has given up only its place, and `kv` is still open.
-  bool keeps_memory = false;     // While suspended: others start only if all can run to their ends.
-  bool is_passed = false;        // While queued: it cannot start in this round of admissions.
-  bool has_overtaken = false;    // While queued: it loads its KV before a choice that does not fit.
-  bool yields = false;           // While running: it is to give way at its next block border.
-  uint32_t place_in_key = 0;     // While running: so many of its key's choices rank before it,
-  uint32_t place_in_client = 0;  // and so many of its client's.
+  uint32_t pause_at = 0;               // With so many tokens computed, it asks the stores again.
+  uint32_t paused_at = 0;              // The block at which it last did so.
+  uint32_t place_in_key = 0;           // So many of its key's choices rank before it,
+  uint32_t place_in_client = 0;        // and so many of its client's.
 
   // Saving.
-  std::shared_ptr<StoreProbe> probe;
+  StoredPart stored = StoredPart::kUnknown;
   TimeUs started_at = 0;
   uint32_t listed_blocks = 0;
 
@@ -77,7 +73,11 @@ struct Choice {
   // The last known token and the guesses after it, if the current plan has any.
   std::array<TokenId, kMaxDraftTokens + 1> draft_rows{};
 
-  bool waits() const { return awaited.has_value() || waits_for_stores; }
+  ChoiceState state() const { return state_; }
+  // Whether its prefill is still to come, with no help from a store or another choice in sight.
+  bool is_backlog() const {
+    return state_ == ChoiceState::kQueued || state_ == ChoiceState::kPreempted;
+  }
   int64_t effective_rank() const { return std::min(rank, inherited_rank); }
   uint32_t known_tokens() const { return static_cast<uint32_t>(sequence->known().size()); }
   uint32_t remaining(const KvCache& cache) const { return known_tokens() - cache.computed(kv); }
@@ -85,13 +85,22 @@ struct Choice {
   bool is_stream(const KvCache& cache) const {
     return remaining(cache) == 1 && images.ReadyRows(known_tokens() - 1, 1) == 1;
   }
-  // The computed tokens after the last block that a store can have. A staged block gets its name
-  // one token later, and so does a recurrent layer reach the block's end.
-  static uint32_t BeyondBorder(const KvLayout& layout, uint32_t computed) {
-    const uint32_t lag = layout.staged() || layout.has_states() ? 1 : 0;
-    return (computed - std::min(computed, lag)) % layout.block_tokens;
+  // A staged block gets its name one token later, and so does a recurrent layer reach the block's end.
+  static uint32_t BorderLag(const KvLayout& layout) {
+    return layout.staged() || layout.has_states() ? 1 : 0;
   }
+  // The computed tokens after the last border at which a store can have all of a sequence.
+  static uint32_t BeyondBorder(const KvLayout& layout, uint32_t computed) {
+    return (computed - std::min(computed, BorderLag(layout))) % layout.block_tokens;
+  }
+  // These three are the arguments of KvCache::Open.
   KvPrompt prompt() const;  // The known tokens and the names of their blocks.
+  uint32_t given_max_tokens() const;
+  bool reuses() const;
+
+ private:
+  friend class ChoiceLists;
+  ChoiceState state_ = ChoiceState::kBehindStem;
 };
 
 struct ActiveRequest {
@@ -106,16 +115,19 @@ struct ActiveRequest {
   uint32_t done = 0;                       // Choices with a finish reason.
   bool siblings_started = false;
   bool is_continued = false;  // It has taken begun choices.
-  bool keeps_memory = false;  // It has lost KV, and gives up its memory for no further turn.
-  size_t scored = 0;          // Prompt positions before this one have given their results.
+  bool keeps_memory = false;  // A turn has cost it KV, or a store has failed it in one.
+  WaitReason told_wait = WaitReason::kNone;  // The last one that its stream got.
+  size_t scored = 0;  // Prompt positions before this one have given their results.
   VectorPool pool;
   PrefillPace pace;
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
   RequestSummary summary;
 
-  // Appends the tokens of want.begun, which leaves the choices as a preemption does.
+  // Appends the tokens of want.begun, which leaves the choices finished, or as a preemption does.
   // kInvalidArgument if they do not fit the request.
   Status TakeBegun(uint32_t vocab_size, TimeUs now);
+  // kNone if one of its choices is being computed. Otherwise the reason of the first that waits.
+  WaitReason WaitsFor() const;
   // Fills in the times and the divergence of `summary`, and returns it.
   const RequestSummary& Summarize(const Tokenizer& tokenizer, TimeUs now);
 };
@@ -125,6 +137,12 @@ inline KvPrompt Choice::prompt() const {
   return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
           want.prompt.places, want.marks,        /*counted=*/!want.background};
 }
+
+inline uint32_t Choice::given_max_tokens() const {
+  return request->want.length_given ? sequence->max_tokens() : 0;
+}
+
+inline bool Choice::reuses() const { return !request->want.needs_every_row(); }
 
 }  // namespace kvasir
 

@@ -32,8 +32,9 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       cost_(cost),
       loader_(stores, options.store_wait_us, kv, cost_, in_flight_, store_commands_),
       saver_(stores, kv, cost_, store_commands_),
+      probes_(stores.kinds.size(), kv, saver_, store_commands_),
       ahead_(kv, !stores.kinds.empty(), counters_.ahead),
-      admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, counters_),
+      admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, probes_, counters_),
       planner_(WithinMemory(options, kv), kv, cost_, admission_, responses_, plan_) {}
 
 // Requests come and go.
@@ -95,7 +96,8 @@ Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
   if (!record->want.begun.empty()) KV_RETURN_IF_ERROR(record->TakeBegun(vocab_size_, now));
   earliest_deadline_ = std::min(earliest_deadline_, record->want.deadline);
   for (const std::unique_ptr<Choice>& choice : record->choices) {
-    if (choice->state != Choice::State::kDone) admission_.Enqueue(*choice);
+    const bool is_done = record->is_continued && choice->sequence->finished();
+    is_done ? admission_.Finish(*choice, now) : admission_.Enqueue(*choice, now);
     if (!record->siblings_started) break;
   }
   requests_.emplace(record->want.id, std::move(record));
@@ -134,12 +136,11 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
   for (const auto& [id, other] : requests_) {
     if (!competes(other->want)) continue;
     for (const std::unique_ptr<Choice>& choice : other->choices) {
-      running += choice->state == Choice::State::kRunning;
+      running += IsInBatch(choice->state());
       // Choices that wait for their prompt to be read will wait in the queue, too; those of a
       // request that is ending have left it.
       if (other->ending.has_value()) continue;
-      waiting +=
-          choice->state == Choice::State::kQueued || choice->state == Choice::State::kBehindStem;
+      waiting += IsInQueue(choice->state()) || choice->state() == ChoiceState::kBehindStem;
     }
   }
   if (running + waiting + own <= all_places) return OkStatus();
@@ -275,9 +276,10 @@ void Scheduler::StopReadingAhead(bool interrupted, TimeUs now) {
 StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   plan_.Clear();
   plan_.copies.swap(fork_copies_);
-  // Blocks are copied out, then in, before the step. So these two come before any reservation,
+  // Blocks are copied out, then in, before the step. So these come before any reservation,
   // which may give a block that is copied to another sequence.
   saver_.Advance(news, now);
+  probes_.Advance(news.replies, now);
   loader_.Advance(news.replies, !admission_.running().empty(), now);
   ExpireRequests(now, outcome);
   counters_.late_saves += save_waits_.Release(now, outcome);
@@ -286,13 +288,21 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   for (const Choice* choice : planner_.planned()) {
     if (choice->request->admitted_at == now) ReportProgress(*choice, now, outcome);
   }
+  ReportWaits(outcome);
   std::swap(plan_.stores, store_commands_);
   CountPlaces();
   return plan_;
 }
 
+void Scheduler::ReportWaits(StepOutcome* outcome) {
+  for (const auto& [id, request] : requests_) {
+    const WaitReason reason = request->want.background ? WaitReason::kNone : request->WaitsFor();
+    if (std::exchange(request->told_wait, reason) != reason) outcome->waits.push_back({id, reason});
+  }
+}
+
 TimeUs Scheduler::NextWakeUp(TimeUs now) const {
-  const bool saving = saver_.saving() || !save_waits_.empty();
+  const bool saving = saver_.saving() || waits_for_saves();
   const TimeUs stores = loader_.busy() ? now + kLoadingTurnUs
                         : saving       ? now + kSavingTurnUs
                                        : kNever;
@@ -316,7 +326,7 @@ void Scheduler::CountPlaces() {
     if (rows > 1) work += cost_.Work(rows, kv_.computed(choice->kv));
   }
   for (const Choice* choice : admission_.queued()) {
-    if (!choice->waits() && !choice->suspended) work += cost_.Work(choice->known_tokens(), 0);
+    if (choice->is_backlog()) work += cost_.Work(choice->known_tokens(), 0);
   }
   counters_.pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(work));
 }
@@ -447,7 +457,7 @@ size_t Scheduler::StartSiblings(Choice& stem, std::span<const SampledToken> toke
       ++forks;
     } else {
       // No place now: it will start from the prompt, and choose the same first token.
-      admission_.Enqueue(sibling);
+      admission_.Enqueue(sibling, now);
     }
     if (planned) ++*next_sample;
   }
@@ -531,12 +541,12 @@ void Scheduler::CheckInvariants() const {
     for (const std::unique_ptr<Choice>& choice : request->choices) {
       const bool in_queue = std::count(queued.begin(), queued.end(), choice.get()) == 1;
       const bool in_batch = std::count(running.begin(), running.end(), choice.get()) == 1;
-      KV_CHECK_EQ(in_queue, choice->state == Choice::State::kQueued);
-      KV_CHECK_EQ(in_batch, choice->state == Choice::State::kRunning);
-      KV_CHECK_EQ(choice->sequence->finished(), choice->state == Choice::State::kDone);
-      if (choice->state == Choice::State::kBehindStem) KV_CHECK(!request->siblings_started);
+      KV_CHECK_EQ(in_queue, IsInQueue(choice->state()));
+      KV_CHECK_EQ(in_batch, IsInBatch(choice->state()));
+      KV_CHECK_EQ(choice->sequence->finished(), choice->state() == ChoiceState::kDone);
+      if (choice->state() == ChoiceState::kBehindStem) KV_CHECK(!request->siblings_started);
       admitted += in_queue || in_batch;
-      done += choice->state == Choice::State::kDone;
+      done += choice->state() == ChoiceState::kDone;
     }
     KV_CHECK_EQ(done, request->done);
     KV_CHECK_LT(done, request->choices.size());

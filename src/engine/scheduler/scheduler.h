@@ -102,7 +102,7 @@ class Scheduler {
   void Commit(std::span<const SampledToken> tokens, std::span<const SampledToken> scores,
               TimeUs now, TimeUs elapsed_us, StepOutcome* outcome);
 
-  bool waits_for_saves() const { return !save_waits_.empty(); }
+  bool waits_for_saves() const { return !save_waits_.empty() || probes_.saving(); }
   // No client's request is waiting for its end.
   bool idle() const { return (requests_.empty() || ahead_.running()) && save_waits_.empty(); }
   // When a caller that got an empty batch must call Plan again at the latest: at a deadline, at the
@@ -110,6 +110,7 @@ class Scheduler {
   TimeUs NextWakeUp(TimeUs now) const;
 
   std::span<Choice* const> running() const { return admission_.running(); }
+  std::span<Choice* const> queued() const { return admission_.queued(); }
   const SchedulerCounters& counters() const { return counters_; }
   const StepCost& cost() const { return cost_; }
   const StoreLoader& loader() const { return loader_; }
@@ -125,6 +126,7 @@ class Scheduler {
   void PlanAhead(TimeUs now);
   void StopReadingAhead(bool interrupted, TimeUs now);
   void ReportProgress(const Choice& choice, TimeUs now, StepOutcome* outcome) const;
+  void ReportWaits(StepOutcome* outcome);
   void ExpireRequests(TimeUs now, StepOutcome* outcome);
   void EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now, StepOutcome* outcome);
   void CountPlaces();
@@ -158,6 +160,7 @@ class Scheduler {
   StoreLoader loader_;
   StoreSaver saver_;
   SaveWaits save_waits_{saver_};
+  StoreProbes probes_;
   ReadAhead ahead_;
   Admission admission_;
   ResponseTables responses_;

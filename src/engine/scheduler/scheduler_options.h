@@ -11,7 +11,7 @@
 namespace kvasir {
 
 // So many sequences may keep their KV while other keys have their places.
-inline uint32_t MaxSuspended(uint32_t max_batch) { return std::max(4U, max_batch / 2); }
+inline uint32_t MaxSuspended(uint32_t max_batch) { return std::max(8U, max_batch); }
 
 struct SchedulerOptions {
   uint32_t max_batch = 32;          // Running sequences.

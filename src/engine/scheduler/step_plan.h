@@ -97,6 +97,10 @@ struct RequestProgress {
   RequestId request{};
   PromptProgress progress;
 };
+struct RequestWait {
+  RequestId request{};
+  WaitReason reason{};
+};
 struct RequestEnded {
   RequestId request{};
   RequestSummary summary;
@@ -104,11 +108,13 @@ struct RequestEnded {
 
 // What Plan or Commit reports: first progress, then all events, then the requests that ended.
 struct StepOutcome {
+  std::vector<RequestWait> waits;  // Those that have changed, in no order.
   std::vector<RequestProgress> progress;
   std::vector<RequestEvent> events;
   std::vector<RequestEnded> ended;
 
   void Clear() {
+    waits.clear();
     progress.clear();
     events.clear();
     ended.clear();

@@ -97,7 +97,7 @@ StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost&
   KV_CHECK_GE(options.max_batch_tokens, options.max_batch);
   KV_CHECK_GE(options.max_logits_rows, options.max_batch);
   // A steady step must not make them grow.
-  for (std::vector<Choice*>* list : {&decode_, &prefill_, &drafting_, &planned_}) {
+  for (std::vector<Choice*>* list : {&decode_, &prefill_, &drafting_, &planned_, &stalled_}) {
     list->reserve(options.max_batch);
   }
   drafts_.reserve(options.max_batch);
@@ -109,14 +109,17 @@ StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost&
 
 void StepPlanner::Plan(TimeUs now) {
   planned_.clear();
+  stalled_.clear();
   planned_forks_ = 0;
   encoding_ = nullptr;
   is_longest_step_ = false;
-  ChooseStreams(now);
+  ChooseStreams();
   OrderPrompts(now);
   ProposeDrafts();
   AddStreams();
-  PlanPrefill(now);
+  PlanPrefill();
+  // Only now, because a reason to wait changes the rank.
+  for (Choice* choice : stalled_) choice->waits_for = WaitReason::kMemory;
   const bool passed = oldest_ != nullptr && !oldest_->planned && oldest_ != encoding_;
   oldest_passed_steps_ = passed ? oldest_passed_steps_ + 1 : 0;
   for (const Choice* choice : prefill_) {
@@ -149,9 +152,9 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
   }
 }
 
-bool StepPlanner::ReserveFor(const Choice& choice, uint32_t rows, TimeUs now) {
+bool StepPlanner::ReserveFor(const Choice& choice, uint32_t rows) {
   while (!kv_.Reserve(choice.kv, rows, &plan_.copies)) {
-    if (!admission_.FreeMemoryFor(choice, now)) return false;
+    if (!admission_.FreeMemoryFor(choice)) return false;
   }
   return true;
 }
@@ -159,12 +162,16 @@ bool StepPlanner::ReserveFor(const Choice& choice, uint32_t rows, TimeUs now) {
 // Streams.
 
 // Reserves a row for each choice that is one token behind.
-void StepPlanner::ChooseStreams(TimeUs now) {
+void StepPlanner::ChooseStreams() {
   decode_.clear();
   // By index, because ReserveFor may preempt later entries.
   for (size_t i = 0; i < admission_.running().size(); ++i) {
     Choice& choice = *admission_.running()[i];
-    if (!choice.is_stream(kv_) || !ReserveFor(choice, 1, now)) continue;
+    if (choice.waits_for != WaitReason::kNone || !choice.is_stream(kv_)) continue;
+    if (!ReserveFor(choice, 1)) {
+      stalled_.push_back(&choice);
+      continue;
+    }
     choice.planned = true;
     decode_.push_back(&choice);
   }
@@ -181,7 +188,9 @@ void StepPlanner::ProposeDrafts() {
     // The row that chooses the first token also starts other choices or has scores to tell.
     const ActiveRequest& request = *choice->request;
     const bool plain = request.choices.size() == 1 && request.want.output == Output::kTokens;
-    if (choice->yields || (choice->sequence->generated().empty() && !plain)) continue;
+    if (choice->state() == ChoiceState::kYielding ||
+        (choice->sequence->generated().empty() && !plain))
+      continue;
     Draft& draft = drafts_.emplace_back();
     const ResponseTable* earlier = responses_.Find(request.want.root);
     if (ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft, earlier)) {
@@ -254,7 +263,7 @@ void StepPlanner::OrderPrompts(TimeUs now) {
   prefill_.clear();
   oldest_ = nullptr;
   for (Choice* choice : admission_.running()) {
-    if (choice->is_stream(kv_)) continue;
+    if (choice->waits_for != WaitReason::kNone || choice->is_stream(kv_)) continue;
     prefill_.push_back(choice);
     for (Party* party : {choice->request->party, choice->request->party->parent}) {
       party->prefill_waits_since = std::min(party->prefill_waits_since, now);
@@ -301,9 +310,10 @@ bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) cons
     votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
   }
   for (const Choice* other : prefill_) {
-    votes -= other->state == Choice::State::kRunning && is_long(*other);
+    votes -= IsInBatch(other->state()) && is_long(*other);
   }
-  for (const Choice* queued : admission_.queued()) votes -= !queued->waits_for_stores;
+  for (const Choice* queued : admission_.queued())
+    votes -= queued->state() != ChoiceState::kLoading;
   return votes >= 0;
 }
 
@@ -322,7 +332,7 @@ double StepPlanner::PieceRows() const {
   double waiting = 0;
   for (const Choice* choice : prefill_) waiting += RowsToRead(*choice, kv_);
   for (const Choice* choice : admission_.queued()) {
-    if (!choice->waits() && !choice->suspended) waiting += choice->known_tokens();
+    if (choice->is_backlog()) waiting += choice->known_tokens();
   }
   const double overhead = cost_.OverheadRows(plan_.decode_rows, BatchWork());
   const double best = std::max(kLeastOverheads * overhead, std::sqrt(2 * overhead * waiting));
@@ -417,7 +427,7 @@ uint32_t StepPlanner::MaxStepRows() {
   return rows > usual && admission_.FitsStepsOf(rows) ? rows : usual;
 }
 
-void StepPlanner::PlanPrefill(TimeUs now) {
+void StepPlanner::PlanPrefill() {
   const bool streams_run = plan_.decode_rows > 0;
   if (streams_run) plan_.decode_us = PredictStreams();
   if (prefill_.empty()) return;
@@ -430,7 +440,7 @@ void StepPlanner::PlanPrefill(TimeUs now) {
   for (Choice* choice : prefill_) {
     if (rows_left == 0) break;
     // An earlier one of this loop may have needed its blocks.
-    if (choice->state != Choice::State::kRunning) continue;
+    if (!IsInBatch(choice->state())) continue;
     const uint32_t depth = kv_.computed(choice->kv);
     const uint32_t ready = choice->images.ReadyRows(depth, choice->remaining(kv_));
     if (ready == 0 && PlanEncoder(*choice, piece_rows, long_rows)) break;
@@ -450,13 +460,16 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     is_longest_step_ |= rows < wanted;
     if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
     const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
-    if (choice->yields && beyond < rows) rows -= beyond;
+    if (choice->state() == ChoiceState::kYielding && beyond < rows) rows -= beyond;
     rows = CutAtImages(*choice, std::min(rows, ready));
     if (rows == 0) continue;
-    if (!ReserveFor(*choice, rows, now)) {
+    if (!ReserveFor(*choice, rows)) {
       // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
       rows = CutAtImages(*choice, std::min(rows, kv_.layout().block_tokens));
-      if (rows == 0 || !ReserveFor(*choice, rows, now)) continue;
+      if (rows == 0 || !ReserveFor(*choice, rows)) {
+        stalled_.push_back(choice);
+        continue;
+      }
     }
     plan_.time_cuts_prompts |= rows == cut_to;
     const double work = cost_.Work(rows, depth);
@@ -510,10 +523,10 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   for (uint32_t ahead = 0; ahead <= draft_rows; ++ahead) {
     AddSample(choice, logits_row + ahead, ahead);
   }
-  if (choice.index != 0 || request.siblings_started || !admission_.allows_forks()) return;
+  if (choice.index != 0 || request.siblings_started) return;
   // The end of the prompt: siblings that find a place draw their first token from the same row.
   for (size_t i = 1; i < request.choices.size(); ++i) {
-    if (admission_.running().size() + planned_forks_ == options_.max_batch) break;
+    if (planned_forks_ >= admission_.CountPlacesForForks()) break;
     ++planned_forks_;
     AddSample(*request.choices[i], logits_row, 0);
   }

@@ -58,8 +58,8 @@ class StepPlanner {
   std::span<Choice* const> planned() const { return planned_; }  // By batch sequence.
 
  private:
-  bool ReserveFor(const Choice& choice, uint32_t rows, TimeUs now);
-  void ChooseStreams(TimeUs now);
+  bool ReserveFor(const Choice& choice, uint32_t rows);
+  void ChooseStreams();
   void ProposeDrafts();
   void AddStreams();
   double BatchWork() const;
@@ -75,7 +75,7 @@ class StepPlanner {
   uint32_t CutAtImages(const Choice& choice, uint32_t rows) const;
   bool PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows);
   uint32_t MaxStepRows();
-  void PlanPrefill(TimeUs now);
+  void PlanPrefill();
   uint32_t LogitsRowsLeft() const;
   void AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows);
   void AddSample(const Choice& choice, uint32_t logits_row, uint32_t ahead);
@@ -91,6 +91,7 @@ class StepPlanner {
   std::vector<Choice*> drafting_;  // By entry of drafts_.
   std::vector<Draft> drafts_;
   std::vector<Choice*> planned_;
+  std::vector<Choice*> stalled_;      // They have found no memory for a row.
   uint32_t planned_forks_ = 0;        // Siblings that Commit will start.
   bool is_longest_step_ = false;      // RowsWithinLongestStep has cut a prompt.
   const Choice* encoding_ = nullptr;  // The choice for which the step encodes.

@@ -6,21 +6,19 @@
 namespace kvasir {
 namespace {
 
-// After the first wait, priority no longer keeps a party from its first place. Both are below the five
+// After this wait, priority no longer keeps a party from its first place. It is below the five
 // seconds that the manual promises.
 constexpr TimeUs kStarvedUs = 3'000'000;
-constexpr TimeUs kUrgentUs = 4'500'000;
 constexpr TimeUs kDueUs = 2 * Turns::kTurnUs;
 
-// The keys of two choices, or their clients if they have the same key.
-std::pair<Party*, Party*> RivalsOf(const Choice& a, const Choice& b) {
-  Party* const one = a.request->party;
-  Party* const other = b.request->party;
+}  // namespace
+
+std::pair<const Party*, const Party*> Turns::RivalsOf(const Choice& a, const Choice& b) {
+  const Party* const one = a.request->party;
+  const Party* const other = b.request->party;
   if (one->parent == other->parent) return {one, other};
   return {one->parent, other->parent};
 }
-
-}  // namespace
 
 void Turns::Join(ActiveRequest& request) {
   request.party = &root_;
@@ -56,7 +54,6 @@ void Turns::Advance(Party& party, TimeUs elapsed_us) {
     } else {
       member.waited_us += std::min(elapsed_us, now_ - member.waits_since);
     }
-    member.is_owed &= is_queued;
     party.has_starved_member |= is_queued && WaitOf(member) >= kStarvedUs;
     const bool is_idle = !is_queued && member.places == 0 && member.members.empty();
     next = is_idle && now_ >= member.protected_until ? party.members.erase(next) : std::next(next);
@@ -74,7 +71,6 @@ void Turns::TakePlace(const Choice& choice) {
     }
     if (!std::exchange(party->was_placed, true)) party->turn_began_at = now_;
     party->waits_since = now_;
-    party->is_owed = false;
     ++party->places;
   }
 }
@@ -99,7 +95,7 @@ bool Turns::IsDue(const Party& party) const {
 }
 
 Turns::Standing Turns::StandingOf(const Party& party, int64_t rank) const {
-  const bool goes_first = party.is_owed || IsDue(party);
+  const bool goes_first = IsDue(party);
   return {!goes_first,
           goes_first ? party.waits_since : 0,
           party.places > 0 && party.parent->has_starved_member,
@@ -108,11 +104,13 @@ Turns::Standing Turns::StandingOf(const Party& party, int64_t rank) const {
           party.waits_since};
 }
 
-Turns::Claim Turns::ClaimOn(const Choice& choice, const Choice& holder) const {
+Turns::Claim Turns::ClaimOn(const Choice& choice, const Choice& holder,
+                            uint32_t lost_places) const {
   const auto [own, other] = RivalsOf(choice, holder);
   if (own == other) return Claim::kNone;
   const int64_t lead = holder.effective_rank() - choice.request->want.priority;
-  if (other->places <= 1 && !holder.suspended) {
+  const uint32_t places = other->places - lost_places;
+  if (places <= 1 && HasPlace(holder.state())) {
     if (own->places > 0 || now_ < other->protected_until) return Claim::kNone;
     const bool may = lead == 0 ? now_ >= other->turn_began_at + kTurnUs : lead > 0 || IsDue(*own);
     return may ? Claim::kLastPlace : Claim::kNone;
@@ -122,27 +120,16 @@ Turns::Claim Turns::ClaimOn(const Choice& choice, const Choice& holder) const {
     const auto has_several = [](const auto& client) { return client.second->places > 1; };
     if (holder.request->party->places == 1 && std::ranges::any_of(other->members, has_several))
       return Claim::kNone;
-    const bool may = lead > 0 || (lead == 0 && other->places > own->places + 1);
+    const bool may = lead > 0 || (lead == 0 && places > own->places + 1);
     return may ? Claim::kShare : Claim::kNone;
   }
   if (lead < 0 && WaitOf(*own) < kStarvedUs && !IsDue(*own)) return Claim::kNone;
-  if (holder.keeps_memory) return Claim::kLastPlace;
-  return WaitOf(*own) >= kUrgentUs ? Claim::kUrgent : Claim::kFirstPlace;
+  return Claim::kFirstPlace;
 }
 
-void Turns::Owe(const Choice& choice, const Choice& holder) {
-  Party& own = *RivalsOf(choice, holder).first;
-  own.is_owed = own.places == 0;
-}
-
-bool Turns::MayOvertake(const Choice& choice, const Choice& blocked) const {
+bool Turns::IsStarved(const Choice& choice, const Choice& blocked) const {
   const auto [own, other] = RivalsOf(choice, blocked);
-  if (own == other || WaitOf(*own) < kStarvedUs) return false;
-  const TimeUs since = other->waits_since;
-  return std::ranges::any_of(own->parent->members, [since](const auto& entry) {
-    const Party& party = *entry.second;
-    return party.places > 1 || (party.places == 1 && party.turn_began_at <= since);
-  });
+  return own != other && WaitOf(*own) >= kStarvedUs;
 }
 
 }  // namespace kvasir

@@ -17,6 +17,7 @@
 #include <memory>
 #include <span>
 #include <tuple>
+#include <utility>
 
 #include "base/clock.h"
 #include "engine/scheduler/active_request.h"
@@ -30,7 +31,6 @@ struct Party {
   uint32_t places = 0;
   bool was_placed = false;  // It has had a place since the last Advance.
   bool is_queued = false;
-  bool is_owed = false;  // Another party has given way for it, and it has not started yet.
   TimeUs waits_since = 0;
   TimeUs waited_us = 0;  // Rises while it waits without a place, and falls while it has one.
   TimeUs turn_began_at = 0;
@@ -38,9 +38,11 @@ struct Party {
   bool has_starved_member = false;
   TimeUs next_due_at = 0;  // No member is due before that.
 
-  // Admission's.
+  // QueueOrder's.
   int64_t best_priority = 0;
   Choice* first_in_line = nullptr;
+  bool has_queued_flex = false;
+  uint32_t starts_since_flex = 0;
 
   TimeUs prefill_waits_since = kNever;  // StepPlanner's.
 };
@@ -67,14 +69,13 @@ class Turns {
     kLastPlace,
     kShare,       // Both keep a place.
     kFirstPlace,  // The other keeps a place.
-    kUrgent,      // The same, and the next step would be too late.
   };
-  Claim ClaimOn(const Choice& choice, const Choice& holder) const;
-  // The holder has given way, so the choice goes first until it starts.
-  static void Owe(const Choice& choice, const Choice& holder);
-  // Whether a choice may start before one that waits for memory. That ends when all parties have at
-  // most one place, and took it after that wait began.
-  bool MayOvertake(const Choice& choice, const Choice& blocked) const;
+  // The holder's party is taken to have `lost_places` fewer.
+  Claim ClaimOn(const Choice& choice, const Choice& holder, uint32_t lost_places) const;
+  // Whether the choice's party is another than that of `blocked`, and has lacked a place for seconds.
+  bool IsStarved(const Choice& choice, const Choice& blocked) const;
+  // The keys of two choices, or their clients if they have the same key.
+  static std::pair<const Party*, const Party*> RivalsOf(const Choice& a, const Choice& b);
 
  private:
   void Advance(Party& party, TimeUs elapsed_us);

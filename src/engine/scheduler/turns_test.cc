@@ -40,6 +40,7 @@ class Contest {
     uint32_t choices = 1;
     uint32_t prompt_tokens = 4;
     bool no_store = false;
+    bool flex = false;
   };
   struct Request {
     Ask ask;
@@ -78,6 +79,7 @@ class Contest {
     request.priority = ask.priority;
     request.choice_count = ask.choices;
     request.no_store = ask.no_store;
+    request.flex = ask.flex;
     request.options.max_new_tokens = ask.tokens;
     request.options.sampling.temperature = 1;
     request.want_progress = true;
@@ -213,7 +215,9 @@ TEST(Turns, KeysTakeTurnsOfThirtySecondsInMemoryOrThroughAStore) {
     contest.Finish();
     for (const uint32_t rival : {0, 1}) {
       // The store's confirmation and the block border take a few steps.
-      const TimeUs wait_us = contest.rival(rival).longest_wait_us;
+      // A prefill does not yield to an equal one, so the second key also waits for the first's.
+      const TimeUs prefill_us = rival == 1 && rules.places > 1 ? prompt_tokens * rules.row_us : 0;
+      const TimeUs wait_us = contest.rival(rival).longest_wait_us - prefill_us;
       EXPECT_GT(wait_us, 29 * kSecondUs);
       EXPECT_LT(wait_us, 30 * kSecondUs + 3 * contest.longest_step_us() + 3 * kSecondUs);
     }
@@ -258,7 +262,6 @@ TEST(Turns, KeysThatCanGetNoPlaceDoNotLookUpTheirPromptsAtEveryStep) {
   contest.RunFor(50 * kSecondUs);
   EXPECT_EQ(contest.counters().waiting, kKeyCount - 2);
   EXPECT_EQ(contest.kv_counters().queries, 2U);
-  EXPECT_EQ(contest.kv_counters().withdrawn_queries, 0U);
 }
 
 TEST(Turns, APromptThatWaitsForMemoryCountsAsOneLookup) {
@@ -267,14 +270,13 @@ TEST(Turns, APromptThatWaitsForMemoryCountsAsOneLookup) {
     contest.Submit({.rival = rival, .tokens = 50, .prompt_tokens = 500});
   contest.Finish();
   const KvCounters counters = contest.kv_counters();
-  EXPECT_GT(counters.withdrawn_queries, 0U);
   EXPECT_EQ(counters.queries, 2U);
   EXPECT_EQ(counters.query_tokens, 1000U);
 }
 
 TEST(Turns, ARecurrentSequenceIsSuspendedOrComputesOnlyItsLastTokenAgain) {
   for (const uint32_t computing : {2, 3}) {
-    Contest contest({.places = 2, .row_us = 1000, .computing = computing});
+    Contest contest({.places = 2, .has_store = true, .row_us = 1000, .computing = computing});
     contest.Submit({.rival = 0, .tokens = 100, .choices = 2});
     contest.RunFor(kSecondUs / 20);
     contest.Submit({.rival = 1, .tokens = 4});
@@ -294,6 +296,94 @@ TEST(Turns, ARequestThatDoesNotFitHoldsUpNoSmallOneOfAnotherKey) {
   contest.Finish();
   EXPECT_LT(contest.rival(2).longest_wait_us, 5 * kSecondUs);
   EXPECT_LT(small.ended_at, running.ended_at);
+}
+
+TEST(Turns, APrefillYieldsItsMemoryOnlyToAShorterOne) {
+  for (const uint32_t prompt_tokens : {200, 700}) {
+    Contest contest({.places = 4, .blocks = kBlocksForOne, .has_store = true});
+    const auto& first = contest.Submit({.rival = 0, .tokens = 50, .prompt_tokens = 700});
+    const auto& backlog = contest.Submit({.rival = 0, .prompt_tokens = 700});
+    const auto& second = contest.Submit({.rival = 1, .tokens = 50, .prompt_tokens = prompt_tokens});
+    contest.Finish();
+    EXPECT_EQ(contest.counters().yields, prompt_tokens < 700 ? 1U : 0U);
+    EXPECT_EQ(first.ended_at < second.first_token_at, prompt_tokens == 700);
+    EXPECT_LT(second.ended_at, backlog.first_token_at);
+    EXPECT_EQ(contest.surplus_rows(), 0);
+  }
+}
+
+TEST(Turns, NoStreamPausesForARequestThatWouldStillLackMemory) {
+  Contest contest({.places = 8, .blocks = kBlocksForOne, .has_store = true, .row_us = 10'000});
+  for (int i = 0; i < 3; ++i) contest.Submit({.rival = 0, .tokens = 80});
+  contest.Submit({.rival = 2, .tokens = 100, .prompt_tokens = 300, .no_store = true});
+  while (contest.rival(2).tokens == 0) contest.Step();
+  const auto& large = contest.Submit({.rival = 1, .prompt_tokens = 600});
+  for (int i = 0; i < 50; ++i) {
+    contest.Step();
+    ASSERT_EQ(contest.rival(0).places, 3U);
+    ASSERT_EQ(large.stream->waits_for()->load(), WaitReason::kMemory);
+  }
+}
+
+TEST(Turns, RunningSequencesPauseRatherThanGrowIntoTheMemoryOfASuspendedOne) {
+  Contest contest({.places = 2, .blocks = kBlocksForOne, .row_us = 1000});
+  contest.Submit({.rival = 0, .tokens = 360});
+  const auto& suspended = contest.Submit({.rival = 0, .tokens = 360});
+  for (int i = 0; i < 100; ++i) contest.Step();
+  const auto& quiet = contest.Submit({.rival = 1, .tokens = 360});
+  contest.Step();
+  EXPECT_EQ(quiet.tokens, 1U);
+  EXPECT_EQ(suspended.stream->waits_for()->load(), WaitReason::kTurn);
+  for (int i = 0; i < 200; ++i) contest.Step();
+  EXPECT_EQ(quiet.stream->waits_for()->load(), WaitReason::kMemory);
+  contest.Finish();
+  EXPECT_EQ(contest.counters().preemptions, 0U);
+}
+
+TEST(Turns, AShortRequestPassesALargeOneAndYieldsWhenOnlyItIsInTheWay) {
+  for (const bool has_store : {false, true}) {
+    Contest contest(
+        {.places = 4, .blocks = kBlocksForOne, .has_store = has_store, .row_us = 10'000});
+    const auto& running = contest.Submit({.tokens = 100, .prompt_tokens = 100});
+    const auto& large = contest.Submit({.prompt_tokens = 700});
+    const auto& passer = contest.Submit({.tokens = 700});
+    while (running.ended_at == kNever) contest.Step();
+    EXPECT_GT(passer.tokens, 90U);
+    const auto& late = contest.Submit({.prompt_tokens = 100});
+    while (large.ended_at == kNever) contest.Step();
+    EXPECT_LT(passer.tokens, 130U);
+    EXPECT_EQ(late.tokens, 0U);
+    contest.Finish();
+    EXPECT_EQ(contest.surplus_rows() == 0, has_store);
+  }
+}
+
+TEST(Turns, EndlessShortRequestsOfAnyKeyDoNotStarveALargeOne) {
+  for (const uint32_t keys : {1, 2, 3}) {
+    Contest contest({.places = 8, .blocks = kBlocksForOne, .row_us = 20'000});
+    contest.Submit({.rival = keys - 1, .tokens = 100, .prompt_tokens = 100});
+    contest.Step();
+    const auto& large = contest.Submit({.prompt_tokens = 740});
+    for (uint32_t step = 0; large.ended_at == kNever; ++step) {
+      ASSERT_LT(step, 1000U) << keys << " keys";
+      if (step % 7 == 0) contest.Submit({.rival = step % keys, .tokens = 30});
+      contest.Step();
+    }
+  }
+}
+
+TEST(Flex, ChatsGoFirstButRowsGetEveryTenthStartAndAreNeverPreemptedForThem) {
+  Contest contest({.row_us = 1000});
+  std::vector<const Contest::Request*> requests;
+  for (int i = 0; i < 4; ++i) requests.push_back(&contest.Submit({.tokens = 5, .flex = true}));
+  contest.Step();
+  requests.push_back(&contest.Submit({.priority = -1}));
+  for (int i = 0; i < 19; ++i) requests.push_back(&contest.Submit({}));
+  contest.Finish();
+  std::ranges::sort(requests, {}, &Contest::Request::ended_at);
+  std::string order;
+  for (const Contest::Request* request : requests) order += request->ask.flex ? 'R' : 'c';
+  EXPECT_EQ(order, "RcccccccccRcccccccccRccR");
 }
 
 TEST(Turns, ManyShortPromptsDoNotHoldUpALongerOneOfAnotherKey) {

@@ -37,20 +37,16 @@ StoreLoader::Restore* StoreLoader::Find(const Choice& choice) const {
   return nullptr;
 }
 
-size_t StoreLoader::CountNotAwaiting() const {
-  return static_cast<size_t>(
-      std::count_if(restores_.begin(), restores_.end(),
-                    [](const auto& each) { return !each->choice.awaited.has_value(); }));
-}
-
 bool StoreLoader::busy() const {
   return std::any_of(restores_.begin(), restores_.end(),
                      [](const auto& each) { return each->waits(); });
 }
 
-uint32_t StoreLoader::held_sequences() const {
-  return static_cast<uint32_t>(std::count_if(
-      restores_.begin(), restores_.end(), [](const auto& each) { return each->held.has_value(); }));
+void StoreLoader::ListHeld(std::vector<SequenceId>* held) const {
+  held->clear();
+  for (const std::unique_ptr<Restore>& restore : restores_) {
+    if (restore->held.has_value()) held->push_back(*restore->held);
+  }
 }
 
 void StoreLoader::Begin(Choice& choice, TimeUs now) {

@@ -6,7 +6,7 @@
 // from eviction until the waiting choice starts.
 //
 // A hole is a stretch of blocks that no store has. If loading what follows it pays, the choice runs
-// only to the end of the hole (Result::pause_at), and returns to the queue to ask again.
+// only to the end of the hole (Result::pause_at), and then asks again.
 //
 // StoreAsker asks, StoreAnswers finds the best stretch and the holes, StorePrices predicts the times,
 // and PrefixLoad loads. If a load fails, the next best stretch or state is tried. TailLoad adds the
@@ -76,11 +76,9 @@ class StoreLoader {
   // Ends the searches and loads under a root as misses, and lets the cache evict what they loaded.
   void DropRoot(const BlockHash& root, TimeUs now);
 
-  // The choices between Begin and End, without those that wait for another choice's block.
-  size_t CountNotAwaiting() const;
   bool has_stores() const { return prices_.store_count() > 0; }
-  bool busy() const;                // It expects replies.
-  uint32_t held_sequences() const;  // Opened with Hold.
+  bool busy() const;                                   // It expects replies.
+  void ListHeld(std::vector<SequenceId>* held) const;  // The sequences opened with Hold.
   const StoreSpeed& speed(size_t store) const { return prices_.speed(store); }
 
  private:

@@ -13,8 +13,6 @@ constexpr size_t kMaxLacking = 32'768;  // Blocks that wait for one store.
 constexpr size_t kMaxRecentRequests = 1024;
 // Then a question counts as failed. No request waits for it, only its copies do.
 constexpr TimeUs kMaxAnswerUs = 2'500'000;
-// How often a probe is repeated, and how long its answer holds.
-constexpr TimeUs kProbePauseUs = 1'000'000, kProbeLifeUs = 10'000'000;
 
 // The reply to prewarming says that the stores have the KV, which another server may have cleared.
 void AskAfreshIfPrewarming(const ActiveRequest& request, StoreCommands& commands) {
@@ -95,7 +93,6 @@ void StoreSaver::NoteFailure(size_t store, const BlockHash& root, SaveFailure wh
 
 void StoreSaver::Start(Choice& choice, TimeUs now) {
   choice.listed_blocks = 0;
-  choice.probe = nullptr;
   choice.started_at = now;
   if (stores_.empty()) return;
   List(choice, /*computed=*/false);
@@ -118,33 +115,20 @@ void StoreSaver::Continue(Choice& choice) {
   AskAfreshIfPrewarming(*choice.request, commands_);
 }
 
-bool StoreSaver::IsStored(Choice& choice, TimeUs now) {
-  const GenerateRequest& want = choice.request->want;
-  if (!want.may_save() || choice.listed_blocks == 0 ||
-      (kv_.layout().has_states() && !want.prompt.places.continued))
-    return false;
-  if (choice.probe == nullptr) {
-    std::erase_if(probes_, [](const auto& probe) { return probe.expired(); });
-    choice.probe = std::make_shared<StoreProbe>();
-    probes_.push_back(choice.probe);
-  }
-  StoreProbe& probe = *choice.probe;
-  if (now < probe.asks_again_at) return now < probe.stored_until;
-  probe.asks_again_at = now + kProbePauseUs;
-  probe.ticket = next_ticket_++;
+void StoreSaver::SaveBorder(const Choice& choice) {
+  const KvLayout& layout = kv_.layout();
+  const BlockHash& root = choice.request->want.root;
   kv_.BlockNames(choice.kv, &names_);
-  // A fast store may vouch for blocks that are still under way to a slow one.
-  const auto is_under_way = [this](const BlockHash& name) {
-    return std::ranges::all_of(stores_, [&](const Store& store) {
-      return store.under_way.contains({name, 0});
-    });
-  };
-  names_.erase(std::ranges::find_if(names_, is_under_way), names_.end());
-  probe.block_count = names_.size();
-  for (size_t store = 0; store < stores_.size() && !names_.empty(); ++store) {
-    commands_.finds.push_back({store, {probe.ticket, want.root, names_}});
+  const auto end = static_cast<uint32_t>(names_.size());
+  if (layout.max_window() > 0) {
+    // The windows at a prompt's end are always saved.
+    const Recent use = {
+        root, names_.back(), choice.started_at, {.places = {}, .prompt = kv_.computed(choice.kv)}};
+    ListBlocks(use, end - std::min(end, layout.BlocksFor(layout.max_window())), /*repair=*/false,
+               kAllStores);
   }
-  return now < probe.stored_until;
+  if (layout.has_states())
+    ListStates({root, names_, choice.started_at, {{.end = end}}}, kAllStores);
 }
 
 void StoreSaver::SaveAllStates() {
@@ -373,12 +357,6 @@ void StoreSaver::TakeAnswers(size_t store, const StoreNews& news, TimeUs now) {
       return each.ticket == found.ticket;
     });
     if (question != questions.end()) question->answer = found;
-    for (const std::weak_ptr<StoreProbe>& each : probes_) {
-      const std::shared_ptr<StoreProbe> probe = each.lock();
-      if (probe == nullptr || probe->ticket != found.ticket) continue;
-      const auto held = std::ranges::count_if(found.groups, [](uint8_t bits) { return bits & 1; });
-      if (std::cmp_equal(held, probe->block_count)) probe->stored_until = now + kProbeLifeUs;
-    }
   }
   for (auto question = questions.begin(); question != questions.end();) {
     const bool oldest = question == questions.begin();

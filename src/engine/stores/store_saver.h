@@ -42,14 +42,6 @@
 
 namespace kvasir {
 
-// The question whether a store has the blocks of a running choice.
-struct StoreProbe {
-  uint64_t ticket = 0;
-  size_t block_count = 0;
-  TimeUs asks_again_at = 0;
-  TimeUs stored_until = 0;  // Its last answer holds until then.
-};
-
 class StoreSaver {
  public:
   // The references must outlive it. Its commands are appended to `commands`.
@@ -63,9 +55,8 @@ class StoreSaver {
   void Continue(Choice& choice);
   // The choice is about to stop running.
   void Stop(const Choice& choice, bool preempted);
-  // Whether a store has lately had all blocks of an open choice, apart from those under way. Calls
-  // also ask the stores, so the first one returns false.
-  bool IsStored(Choice& choice, TimeUs now);
+  // Lists the windows and the state that an open choice needs to go on from its last block border.
+  void SaveBorder(const Choice& choice);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
   void SaveAllStates();
   void Hurry() { due_states_.Hurry(); }
@@ -83,6 +74,9 @@ class StoreSaver {
   // The blocks and pieces of states that a store is being asked for, lacks, or is still writing.
   std::vector<CopyKey> KeysUnderWay() const;
   bool IsUnderWay(const CopyKey& key) const;
+  bool IsUnderWay(size_t store, const CopyKey& key) const {
+    return stores_[store].under_way.contains(key);
+  }
   size_t under_way_count() const;
   // Why disks and remote stores lack blocks of the root that were due after `since`. A store is late
   // if it still has one of `awaited` under way.
@@ -153,7 +147,6 @@ class StoreSaver {
   std::vector<Store> stores_;
   const uint32_t tail_stores_;
   DueStates due_states_;
-  std::vector<std::weak_ptr<StoreProbe>> probes_;
   std::deque<Recent> recent_;                                  // The oldest first.
   TimeUs now_ = 0;                                             // As of the last plan.
   std::vector<BlockHash> names_;                               // Scratch.

@@ -126,7 +126,7 @@ std::string Head(const ReplyStyle& style, const char* chat_object) {
                      {"created", style.created},
                      {"model", style.model},
                      {"system_fingerprint", style.fingerprint}}) +
-         R"(,"choices":[)";
+         (style.flex ? R"(,"service_tier":"flex")" : "") + R"(,"choices":[)";
 }
 
 Json UsageJson(const ReplyStyle& style, const UsageCounts& usage) {

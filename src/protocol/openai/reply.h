@@ -28,6 +28,7 @@ struct ReplyStyle {
   int64_t created = 0;  // Unix time.
   std::string model;
   std::string fingerprint;
+  bool flex = false;
   const Tokenizer* tokenizer = nullptr;  // Names the tokens of log-probabilities.
   bool logprobs = false;
   bool tokens_as_ids = false;  // "token_id:42" in place of the text.

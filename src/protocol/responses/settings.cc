@@ -71,6 +71,7 @@ StatusOr<TracedText> ResponseSettings(const Value& body, const GenerationParamet
       "text": {"format": {"type": "text"}}, "top_logprobs": 0,
       "reasoning": null, "max_output_tokens": null, "max_tool_calls": null, "background": false,
       "service_tier": "default", "safety_identifier": null, "prompt_cache_key": null})");
+  if (parameters.flex) settings = settings.With("service_tier", UntrustedString("flex"));
   settings = settings.With("truncation", UntrustedString(truncates ? "auto" : "disabled"));
   return CompactJson(settings.With("store", Value::Bool(!parameters.stored_json.empty())));
 }

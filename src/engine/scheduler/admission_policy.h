@@ -1,0 +1,115 @@
+// AdmissionPolicy: decides whether a waiting choice starts and which choices give way for it, or why
+// it waits. It reads a snapshot, changes nothing, and returns each decision whole.
+//
+// The rules (docs/dev/SCHEDULING.md has the reasons, and argues why every request ends):
+//
+// - A choice whose next block is in flight for another one waits for that block.
+// - Choices give way only if that lets the waiting one start, and no more of them than it needs.
+// - Its own client's choices of worse priority are preempted at once.
+// - Turns says what it may claim from other keys. For a place, their choice is suspended, if that
+//   endangers no KV. Otherwise it is preempted at a block border, once a store has all its KV.
+// - A request that has lost KV in that way keeps its memory. So does a prefill, against one of equal
+//   priority that has at least as much left.
+// - A choice that lacks memory holds up those behind it. Short ones may pass it for as long as it could
+//   not start without them either, and then yield to it.
+// - A running choice that needs memory preempts the one that ranks last.
+//
+// Thread: engine thread. Nothing allocates after construction.
+#ifndef KVASIR_ENGINE_SCHEDULER_ADMISSION_POLICY_H_
+#define KVASIR_ENGINE_SCHEDULER_ADMISSION_POLICY_H_
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "base/clock.h"
+#include "engine/scheduler/blocks_in_flight.h"
+#include "engine/scheduler/choice_lists.h"
+#include "engine/scheduler/memory_outlook.h"
+#include "engine/scheduler/scheduler_options.h"
+#include "engine/scheduler/turns.h"
+#include "kv/kv_cache.h"
+#include "request/wait_reason.h"
+
+namespace kvasir {
+
+// All that a decision depends on.
+struct AdmissionSnapshot {
+  const ChoiceLists& lists;
+  const Turns& turns;
+  const KvCache& kv;
+  const BlocksInFlight& in_flight;
+  const bool has_stores;
+  TimeUs now = 0;
+  std::vector<SequenceId> loads = {};  // As in MemoryOutlook::Change.
+  const Choice* blocked = nullptr;     // The first in line that lacks memory in this round.
+  bool guards_suspended = false;       // As in the last decision that started a choice.
+};
+
+// Its spans are valid until the next decision.
+struct AdmissionDecision {
+  WaitReason waits_for = WaitReason::kNone;  // kNone: the choice starts now.
+  // If the choice waits, these two get ready: they run to a block border, and the victims save their KV.
+  std::span<Choice* const> victims = {};  // They are preempted.
+  Choice* suspended = nullptr;            // It gives up only its place.
+  // Each choice with KV can still finish, so running ones must pause rather than evict a suspended one.
+  bool guards_suspended = false;
+
+  std::optional<uint32_t> awaited_block =
+      {};                                // With kPrefix, if a block of the prompt is in flight.
+  bool may_be_passed = false;            // With kMemory.
+  std::span<Choice* const> probed = {};  // They could be victims, if a store has their KV.
+};
+
+// Whether the holder is of the same client, which has given it a worse priority.
+bool Outranks(const Choice& choice, const Choice& holder);
+
+class AdmissionPolicy {
+ public:
+  // `snapshot` must outlive it.
+  AdmissionPolicy(const SchedulerOptions& options, const AdmissionSnapshot& snapshot);
+
+  // For the choice that is next in line. O(its prompt and its possible victims).
+  AdmissionDecision Decide(const Choice& choice) const;
+  // The index of the block in flight that the choice should wait for. O(its prompt).
+  std::optional<uint32_t> AwaitedBlock(const Choice& choice) const;
+  // These two look up no prompt. False means that the choice need not be decided on in this round.
+  bool MayFindPlace(const Choice& choice) const;
+  bool MayPass(const Choice& choice, const Choice& blocked) const;
+
+  // The choice that is preempted so that a running one can grow; nullptr if that one must wait.
+  Choice* VictimOfGrowth(const Choice& choice) const;
+  // The only choice that may grow now, if the growth of all would endanger a suspended one's KV.
+  const Choice* OnlyGrowing() const;
+  // Whether the victim must first reach a block border and save its KV.
+  bool SavesFirst(const Choice& victim, const Choice& choice) const;
+  const MemoryOutlook& outlook() const { return outlook_; }
+
+ private:
+  bool is_full() const { return at_.lists.place_count() >= max_batch_; }
+  bool IsAtBorder(const Choice& holder) const;
+  bool MayBeStored(const Choice& holder) const;
+  Turns::Claim ClaimOn(const Choice& choice, const Choice& holder,
+                       std::span<Choice* const> victims) const;
+  bool ClaimsMemory(const Choice& choice, const Choice& holder) const;
+  void ListCandidates(const Choice& choice) const;
+  Choice* PlaceVictimFor(const Choice& choice, std::span<Choice* const> victims) const;
+  AdmissionDecision TryWith(const Choice& choice, std::span<Choice* const> victims) const;
+  bool ProtectsSuspended(const Choice& choice, AdmissionDecision* decision) const;
+  AdmissionDecision TryWithFewest(const Choice& choice) const;
+  bool AreReady(const Choice& choice, const AdmissionDecision& decision) const;
+  bool LacksMemoryWithoutPassers(const Choice& choice) const;
+  bool SharesUnloadedBlocks(const Choice& choice) const;
+
+  const uint32_t max_batch_;
+  const AdmissionSnapshot& at_;
+  const MemoryOutlook outlook_;
+  mutable std::vector<Choice*> holders_;     // Scratch, like the next two.
+  mutable std::vector<Choice*> candidates_;  // Possible victims, the first to go first.
+  mutable std::vector<Choice*> probed_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_ADMISSION_POLICY_H_

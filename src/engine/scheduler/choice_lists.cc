@@ -1,0 +1,116 @@
+#include "engine/scheduler/choice_lists.h"
+
+#include <algorithm>
+#include <tuple>
+#include <utility>
+
+#include "base/check.h"
+
+namespace kvasir {
+namespace {
+
+bool CameBefore(const Choice& a, const Choice& b) {
+  if (a.request != b.request) return a.request->arrival < b.request->arrival;
+  return a.index < b.index;
+}
+
+bool HasPriorityOver(const Choice& a, const Choice& b) {
+  if (a.effective_rank() != b.effective_rank()) return a.effective_rank() < b.effective_rank();
+  return CameBefore(a, b);
+}
+
+bool IsTransition(ChoiceState from, ChoiceState to) {
+  using enum ChoiceState;
+  if (to == kDone) return true;
+  const bool to_queue = to == kQueued || to == kPreempted;
+  switch (from) {
+    case kBehindStem:
+      return to_queue || to == kRunning;
+    case kQueued:
+    case kPreempted:
+      return to == kAwaitingPrefix || to == kLoading;
+    case kAwaitingPrefix:
+      return to_queue;
+    case kLoading:
+      return to_queue || to == kAwaitingPrefix || to == kRunning;
+    case kRunning:
+      return to == kYielding || to == kSaving || to == kSuspended || to == kPreempted ||
+             to == kLoading;
+    case kYielding:
+    case kSaving:
+    case kSuspended:
+      return to == kRunning || to == kPreempted;
+    case kDone:
+      break;
+  }
+  return false;
+}
+
+}  // namespace
+
+bool RanksBefore(const Choice& a, const Choice& b) {
+  const auto order = [](const Choice& choice) {
+    return std::tuple(choice.waits_for != WaitReason::kNone, choice.place_in_key > 0,
+                      choice.place_in_client > 0, choice.effective_rank(), choice.place_in_key);
+  };
+  return order(a) != order(b) ? order(a) < order(b) : CameBefore(a, b);
+}
+
+ChoiceLists::ChoiceLists(const SchedulerOptions& options, KvCache& kv, BlocksInFlight& in_flight,
+                         Turns& turns)
+    : kv_(kv), in_flight_(in_flight), turns_(turns) {
+  queue_.reserve(options.max_queue + options.max_batch);
+  running_.reserve(options.max_batch);
+  loading_.reserve(options.max_batch);
+  suspended_.reserve(MaxSuspended(options.max_batch) + 1);
+}
+
+void ChoiceLists::Move(Choice& choice, ChoiceState to) {
+  const ChoiceState from = std::exchange(choice.state_, to);
+  KV_CHECK(IsTransition(from, to));
+  const auto follow = [&choice](std::vector<Choice*>& list, bool was_in, bool is_in) {
+    if (was_in && !is_in) std::erase(list, &choice);
+    if (is_in && !was_in) list.push_back(&choice);
+  };
+  follow(queue_, IsInQueue(from), IsInQueue(to));
+  follow(running_, IsInBatch(from), IsInBatch(to));
+  follow(loading_, from == ChoiceState::kLoading, to == ChoiceState::kLoading);
+  follow(suspended_, from == ChoiceState::kSuspended, to == ChoiceState::kSuspended);
+
+  if (HasPlace(from) && !HasPlace(to)) Turns::LeavePlace(choice);
+  if (HasPlace(to) && !HasPlace(from)) {
+    choice.inherited_rank = INT64_MAX;
+    choice.place_in_client = choice.request->party->places;
+    choice.place_in_key = choice.request->party->parent->places;
+    turns_.TakePlace(choice);
+  }
+
+  const std::vector<BlockHash>& names = choice.request->want.names;
+  // A fork has the whole prompt already.
+  if (IsInBatch(to) && IsInQueue(from)) {
+    in_flight_.Add(choice, names, kv_.passed_blocks(choice.kv), SIZE_MAX);
+  }
+  if (IsInBatch(from) && !IsInBatch(to)) {
+    in_flight_.Remove(choice, names, 0, SIZE_MAX);
+    choice.planned = false;
+    choice.drafter.reset();
+  }
+  if (HasSequence(from) && !HasSequence(to)) kv_.Close(choice.kv);
+}
+
+void ChoiceLists::Rank() {
+  std::sort(running_.begin(), running_.end(),
+            [](const Choice* a, const Choice* b) { return HasPriorityOver(*a, *b); });
+  for (size_t i = 0; i < running_.size(); ++i) {
+    Choice& choice = *running_[i];
+    choice.place_in_key = choice.place_in_client = 0;
+    for (const Choice* before : std::span(running_).first(i)) {
+      choice.place_in_key += before->request->want.tenant == choice.request->want.tenant ? 1 : 0;
+      choice.place_in_client += before->request->party == choice.request->party ? 1 : 0;
+    }
+  }
+  std::sort(running_.begin(), running_.end(),
+            [](const Choice* a, const Choice* b) { return RanksBefore(*a, *b); });
+}
+
+}  // namespace kvasir

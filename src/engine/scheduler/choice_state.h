@@ -1,0 +1,57 @@
+// ChoiceState: where a choice stands between its arrival and its end. docs/dev/SCHEDULING.md has a
+// diagram, and ChoiceLists::Move makes all transitions. Thread: values.
+#ifndef KVASIR_ENGINE_SCHEDULER_CHOICE_STATE_H_
+#define KVASIR_ENGINE_SCHEDULER_CHOICE_STATE_H_
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <string_view>
+
+namespace kvasir {
+
+enum class ChoiceState : uint8_t {
+  kBehindStem,      // Choice 1.. of a prompt that choice 0, the stem, has not finished reading.
+  kQueued,          // It waits to start, and holds nothing.
+  kPreempted,       // The same, after it has run. Its KV is evictable.
+  kAwaitingPrefix,  // Its next block is in flight for another choice.
+  kSuspended,       // It has given up its place, but keeps its KV.
+  kLoading,         // A place and memory are set aside for it, while the stores deliver its KV.
+  kRunning,
+  kYielding,  // It runs to its next block border, where it is to give way.
+  kSaving,    // It stands at that border until all that give way with it are in a store.
+  kDone,
+};
+
+constexpr std::string_view NameOf(ChoiceState state) {
+  constexpr std::array kNames = {"behind its stem", "queued",  "preempted", "awaiting a prefix",
+                                 "suspended",       "loading", "running",   "yielding",
+                                 "saving",          "done"};
+  return kNames[static_cast<size_t>(state)];
+}
+
+constexpr bool IsInQueue(ChoiceState state) {
+  return state >= ChoiceState::kQueued && state <= ChoiceState::kLoading;
+}
+constexpr bool IsInBatch(ChoiceState state) {
+  return state >= ChoiceState::kRunning && state <= ChoiceState::kSaving;
+}
+constexpr bool HasPlace(ChoiceState state) {
+  return IsInBatch(state) || state == ChoiceState::kLoading;
+}
+// Whether Choice::kv is an open sequence of the cache.
+constexpr bool HasSequence(ChoiceState state) {
+  return IsInBatch(state) || state == ChoiceState::kSuspended;
+}
+
+// How much of an open choice's KV a store is known to have (engine/stores/store_probes.h).
+enum class StoredPart : uint8_t {
+  kUnknown,
+  kTooLittle,
+  kEarlierBlocks,  // All that had reached it lately. So it will probably take the rest.
+  kAll,            // All that the choice needs to go on from the border at which it stands.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_SCHEDULER_CHOICE_STATE_H_

@@ -1,0 +1,130 @@
+#include "engine/stores/store_probes.h"
+
+#include <algorithm>
+
+#include "engine/stores/store_answers.h"
+
+namespace kvasir {
+namespace {
+
+// How soon a probe is repeated, and how long its answer holds.
+constexpr TimeUs kProbePauseUs = 1'000'000, kProbeLifeUs = 10'000'000;
+// How long a store may take to answer, and to write a choice's last blocks and its state.
+constexpr TimeUs kMaxProbeUs = 2'500'000, kMaxBorderSaveUs = 15'000'000;
+
+}  // namespace
+
+StoreProbes::Probe& StoreProbes::ProbeOf(Choice& choice) {
+  const auto found = std::ranges::find(probes_, &choice, &Probe::choice);
+  return found != probes_.end() ? *found : probes_.emplace_back(Probe{&choice});
+}
+
+void StoreProbes::Forget(Choice& choice) {
+  std::erase_if(probes_, [&choice](const Probe& probe) { return probe.choice == &choice; });
+  choice.stored = StoredPart::kUnknown;
+}
+
+bool StoreProbes::saving() const {
+  return std::ranges::any_of(probes_, [](const Probe& probe) {
+    return probe.border_tokens != 0 && probe.unanswered != 0;
+  });
+}
+
+void StoreProbes::AskForEarlierBlocks(Choice& choice, TimeUs now) {
+  Probe& probe = ProbeOf(choice);
+  const bool is_fresh = probe.answered_at >= 0 && now < probe.answered_at + kProbePauseUs;
+  if (probe.unanswered != 0 || is_fresh) return;
+  if (probe.border_tokens == 0) {
+    kv_.BlockNames(choice.kv, &probe.names);
+    // A fast store may vouch for blocks that are still under way to a slow one.
+    const auto has_arrived = [this](const BlockHash& name) {
+      for (size_t store = 0; store < store_count_; ++store) {
+        if (!saver_.IsUnderWay(store, {name, 0})) return true;
+      }
+      return false;
+    };
+    probe.names.erase(std::ranges::find_if_not(probe.names, has_arrived), probe.names.end());
+  }
+  if (!probe.names.empty()) Begin(probe, now);
+}
+
+void StoreProbes::SaveAll(Choice& choice, TimeUs now) {
+  Probe& probe = ProbeOf(choice);
+  if (probe.border_tokens != 0) return;
+  probe.border_tokens = kv_.computed(choice.kv);
+  kv_.KeepState(choice.kv);
+  saver_.SaveBorder(choice);
+  kv_.BlockNames(choice.kv, &probe.names);
+  Begin(probe, now);
+}
+
+void StoreProbes::Begin(Probe& probe, TimeUs now) {
+  probe.ticket = next_ticket_++;
+  probe.unasked = probe.unanswered = (1U << store_count_) - 1;
+  probe.deadline = now + kMaxBorderSaveUs;
+  AskStores(probe, now);
+}
+
+// The last probe waits for each store's writes. A state's first piece is written after its others.
+void StoreProbes::AskStores(Probe& probe, TimeUs now) {
+  const uint32_t group_count = probe.border_tokens != 0 ? kv_.layout().stored_group_count() : 1;
+  for (size_t store = 0; store < store_count_; ++store) {
+    if ((probe.unasked >> store & 1) == 0) continue;
+    const auto is_under_way = [&](const BlockHash& name) {
+      for (uint32_t group = 0; group < group_count; ++group) {
+        if (saver_.IsUnderWay(store, {name, group})) return true;
+      }
+      return false;
+    };
+    if (probe.border_tokens != 0 &&
+        std::any_of(probe.names.rbegin(), probe.names.rend(), is_under_way))
+      continue;
+    probe.unasked &= ~(1U << store);
+    if (probe.unasked == 0) probe.deadline = now + kMaxProbeUs;
+    commands_.finds.push_back(
+        {store, {probe.ticket, probe.choice->request->want.root, probe.names, group_count}});
+  }
+}
+
+bool StoreProbes::HoldsAll(const Probe& probe, std::span<const uint8_t> groups) const {
+  const auto count = static_cast<uint32_t>(probe.names.size());
+  if (probe.border_tokens != 0) return StoredPrefixEnd(kv_.layout(), groups, 0, count) == count;
+  return std::ranges::count_if(groups, [](uint8_t bits) { return (bits & 1) != 0; }) == count;
+}
+
+void StoreProbes::End(Probe& probe, bool is_held, TimeUs now) {
+  const bool is_last = probe.border_tokens != 0;
+  const StoredPart part = is_last ? StoredPart::kAll : StoredPart::kEarlierBlocks;
+  probe.choice->stored = is_held ? part : StoredPart::kTooLittle;
+  probe.choice->request->keeps_memory |= is_last && !is_held;
+  probe.unasked = probe.unanswered = 0;
+  probe.answered_at = now;
+}
+
+void StoreProbes::Advance(std::span<const StoreReplies> replies, TimeUs now) {
+  for (Probe& probe : probes_) {
+    Choice& choice = *probe.choice;
+    // The waiting choice has left, or has found other victims.
+    if (probe.border_tokens != 0 && probe.border_tokens != kv_.computed(choice.kv)) {
+      probe.border_tokens = probe.unasked = probe.unanswered = 0;
+      choice.stored = std::min(choice.stored, StoredPart::kEarlierBlocks);
+    }
+    for (size_t store = 0; store < replies.size(); ++store) {
+      for (const StoreReplies::Found& found : replies[store].found) {
+        if (found.ticket != probe.ticket || probe.unanswered == 0) continue;
+        probe.unanswered &= ~(1U << store);
+        const bool is_held = HoldsAll(probe, found.groups);
+        if (is_held || probe.unanswered == 0) End(probe, is_held, now);
+      }
+    }
+    if (probe.unanswered == 0) {
+      if (now >= probe.answered_at + kProbeLifeUs) choice.stored = StoredPart::kUnknown;
+    } else if (now >= probe.deadline) {
+      End(probe, /*is_held=*/false, now);
+    } else {
+      AskStores(probe, now);
+    }
+  }
+}
+
+}  // namespace kvasir
