@@ -58,6 +58,14 @@ class LruCache {
     }
   }
 
+  // Erases the keys from `first` on, in their order, for as long as they match. O(those).
+  template <typename Predicate>
+  void EraseFrom(const Key& first, Predicate matches) {
+    for (auto next = index_.lower_bound(first); next != index_.end() && matches(next->first);) {
+      Erase((next++)->first);
+    }
+  }
+
   const std::list<Entry>& entries() const { return entries_; }  // The most recently used first.
   uint64_t bytes() const { return bytes_; }
 

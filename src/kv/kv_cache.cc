@@ -58,8 +58,9 @@ KvBudget BudgetOf(const KvCache::Options& options) {
 }
 
 // What a prompt may reuse: its last token must be computed.
-size_t AllButLast(std::span<const TokenId> tokens) {
-  return tokens.empty() ? 0 : tokens.size() - 1;
+size_t MaxHitOf(const KvPrompt& prompt) {
+  return prompt.tokens.empty() ? 0
+                               : std::min<size_t>(prompt.tokens.size() - 1, prompt.max_hit_tokens);
 }
 
 }  // namespace
@@ -153,7 +154,7 @@ uint32_t KvCache::max_guessed_rows(SequenceId id) const {
 }
 
 uint32_t KvCache::MatchTokens(const KvPrompt& prompt) const {
-  return FindHit(prompt, AllButLast(prompt.tokens));
+  return FindHit(prompt, MaxHitOf(prompt));
 }
 
 // As FindPrefix; the nodes go to path_.
@@ -164,8 +165,7 @@ uint32_t KvCache::FindHit(const KvPrompt& prompt, size_t limit) const {
 }
 
 uint32_t KvCache::MatchKvTokens(const KvPrompt& prompt) const {
-  const uint32_t cached =
-      FindCachedTokens(tree_, layout_, prompt, AllButLast(prompt.tokens), &path_);
+  const uint32_t cached = FindCachedTokens(tree_, layout_, prompt, MaxHitOf(prompt), &path_);
   return CutToWindows(tree_, layout_, cached, &path_);
 }
 
@@ -189,7 +189,7 @@ std::optional<SequenceId> KvCache::Open(const KvPrompt& prompt, uint32_t max_tok
   KV_CHECK_LE(prompt.tokens.size(), max_sequence_tokens_);
   const std::optional<SequenceId> id = TakeSequence();
   if (!id.has_value()) return std::nullopt;
-  const uint32_t token_count = FindHit(prompt, reuse ? AllButLast(prompt.tokens) : 0);
+  const uint32_t token_count = FindHit(prompt, reuse ? MaxHitOf(prompt) : 0);
   Start(At(*id), prompt, token_count);
   if (checkpoints_) checkpoints_->Open(*id, prompt, At(*id).tail);
   At(*id).max_tokens = max_tokens == 0 ? max_sequence_tokens_ : max_tokens;

@@ -22,7 +22,8 @@ struct KvPrompt {
   std::span<const BlockHash> names;
   PromptPlaces places = {};
   std::span<const KvMark> marks = {};
-  bool counted = true;  // In the cache's look-ups and hits.
+  bool counted = true;                   // In the cache's look-ups and hits.
+  uint32_t max_hit_tokens = UINT32_MAX;  // The later ones must be computed, cached or not.
 };
 
 // Where a prompt leaves a cached branch.

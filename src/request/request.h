@@ -88,7 +88,7 @@ struct GenerateRequest {
   bool may_save() const { return !no_store && !generation.has_ended(); }
   bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }
   bool generates() const { return output == Output::kTokens || output == Output::kScoresAndTokens; }
-  // Whether every token of the prompt has a result. Then nothing of it is reused.
+  // Whether every token of the prompt has a result.
   bool needs_every_row() const {
     return scores() || (output == Output::kVector && pooling != Pooling::kLast);
   }

@@ -50,7 +50,7 @@ class ImageSupply {
   bool Supply(Scheduler& scheduler);
   // Forgets the rows under a root, because a client clears it.
   void DropRoot(const BlockHash& root) {
-    cache_.EraseIf([&](const auto& key) { return key.first == root; });
+    cache_.EraseFrom({root, {}}, [&](const auto& key) { return key.first == root; });
   }
 
   bool waits_for_pixels() const { return fetched_.valid(); }

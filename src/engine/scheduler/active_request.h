@@ -103,6 +103,12 @@ struct Choice {
   ChoiceState state_ = ChoiceState::kBehindStem;
 };
 
+// The log-probability of the prompt token that follows a row.
+struct RowScore {
+  TokenId next{};
+  LogProbReport logprobs;
+};
+
 struct ActiveRequest {
   GenerateRequest want;  // Without its prompt's tokens, which the sequences have.
   std::vector<std::unique_ptr<Choice>> choices;
@@ -117,7 +123,8 @@ struct ActiveRequest {
   bool is_continued = false;  // It has taken begun choices.
   bool keeps_memory = false;  // A turn has cost it KV, or a store has failed it in one.
   WaitReason told_wait = WaitReason::kNone;  // The last one that its stream got.
-  size_t scored = 0;  // Prompt positions before this one have given their results.
+  uint32_t scored = 0;                       // So many rows of the prompt have given their results.
+  std::vector<RowScore> block_scores;        // The scores of those that fill no block yet.
   VectorPool pool;
   PrefillPace pace;
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
@@ -134,15 +141,24 @@ struct ActiveRequest {
 
 inline KvPrompt Choice::prompt() const {
   const GenerateRequest& want = request->want;
-  return {want.root,          sequence->known(), own_names.empty() ? want.names : own_names,
-          want.prompt.places, want.marks,        /*counted=*/!want.background};
+  const bool lacks_scores = want.scores() && request->scored + 1 < request->summary.prompt_tokens;
+  return {want.root,
+          sequence->known(),
+          own_names.empty() ? want.names : own_names,
+          want.prompt.places,
+          want.marks,
+          /*counted=*/!want.background,
+          lacks_scores ? request->scored : UINT32_MAX};
 }
 
 inline uint32_t Choice::given_max_tokens() const {
   return request->want.length_given ? sequence->max_tokens() : 0;
 }
 
-inline bool Choice::reuses() const { return !request->want.needs_every_row(); }
+// Hidden states are not remembered, as scores are.
+inline bool Choice::reuses() const {
+  return request->want.scores() || !request->want.needs_every_row();
+}
 
 }  // namespace kvasir
 

@@ -257,6 +257,12 @@ void Admission::Run(Choice& choice) {
     if (tokens < choice.known_tokens()) choice.pause_at = tokens;
   }
   if (loaded.fork_at != 0) kv_.NoteFork(choice.kv, loaded.fork_at * layout.block_tokens);
+  // Scored prompts come in sets that differ near their ends, as the answers of a multiple choice do.
+  if (Checkpoints* checkpoints = kv_.checkpoints(); checkpoints && choice.request->want.scores()) {
+    const uint32_t tokens = choice.request->summary.prompt_tokens;
+    const uint32_t border = (tokens - tokens / 8) / kUnitTokens * kUnitTokens;
+    if (border > computed) checkpoints->Request(choice.kv, border);
+  }
   saver_.Start(choice, now());
 }
 

@@ -25,6 +25,12 @@ bool HasPassed(const Choice& holder, const Choice& choice) {
   return true;
 }
 
+// A prompt that is scored needs the owner's scores as well as its KV.
+bool ServesAsPrefix(const Choice& owner, const Choice& choice) {
+  const GenerateRequest &has = owner.request->want, &needs = choice.request->want;
+  return !needs.scores() || (has.scores() && has.top_logprobs == needs.top_logprobs);
+}
+
 // Whether its prefill and the start of its answer take at most half the tokens of the other's.
 bool IsShortBeside(const Choice& choice, const Choice& other) {
   const auto answer = [](const Choice& one) {
@@ -296,7 +302,7 @@ std::optional<uint32_t> AdmissionPolicy::AwaitedBlock(const Choice& choice) cons
   for (uint32_t block = std::min(end, static_cast<uint32_t>(names.size())); block-- > first;) {
     const Choice* const owner = at_.in_flight.OwnerOf(names[block]);
     if (owner == &choice) break;
-    if (owner != nullptr) return block;
+    if (owner != nullptr && ServesAsPrefix(*owner, choice)) return block;
   }
   return std::nullopt;
 }

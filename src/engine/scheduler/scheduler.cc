@@ -35,6 +35,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       probes_(stores.kinds.size(), kv, saver_, store_commands_),
       ahead_(kv, !stores.kinds.empty(), counters_.ahead),
       admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, probes_, counters_),
+      prompt_scores_(kv.layout().block_tokens),
       planner_(WithinMemory(options, kv), kv, cost_, admission_, responses_, plan_) {}
 
 // Requests come and go.
@@ -185,6 +186,7 @@ void Scheduler::DropRoot(const BlockHash& root, TimeUs now) {
   loader_.DropRoot(root, now);
   saver_.DropRoot(root);
   responses_.Erase(root);
+  prompt_scores_.DropRoot(root);
 }
 
 void Scheduler::ExpireRequests(TimeUs now, StepOutcome* outcome) {
@@ -283,6 +285,9 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   loader_.Advance(news.replies, !admission_.running().empty(), now);
   ExpireRequests(now, outcome);
   counters_.late_saves += save_waits_.Release(now, outcome);
+  for (const Choice* choice : admission_.queued()) {
+    if (choice->request->want.scores()) prompt_scores_.Recall(*choice->request, outcome);
+  }
   idle() ? PlanAhead(now) : admission_.Admit(now);
   planner_.Plan(now);
   for (const Choice* choice : planner_.planned()) {
@@ -344,18 +349,15 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
   counters_.step_rows.Add(rows);
   if (plan_.decode_rows > 0) counters_.prompt_rows_beside.Add(plan_.prefill_rows);
   for (size_t i = 0; i < scores.size(); ++i) {
-    if (plan_.scores[i].want_hidden) {
-      ActiveRequest& request = *requests_.at(plan_.scores[i].request);
-      const std::vector<Prompt::Text>& texts = request.want.prompt.texts;
-      request.pool.Add(request.want.pooling, scores[i].hidden,
-                       texts.empty() ? 0 : texts.front().unpooled_tokens);
+    ActiveRequest& request = *requests_.at(plan_.scores[i].request);
+    if (!plan_.scores[i].want_hidden) {
+      prompt_scores_.Add(request, {plan_.scores[i].next, scores[i].logprobs}, outcome);
       continue;
     }
-    TokenEvent event;
-    event.of_prompt = true;
-    event.token = plan_.scores[i].next;
-    event.logprobs = scores[i].logprobs;
-    outcome->events.push_back({plan_.scores[i].request, std::move(event)});
+    const std::vector<Prompt::Text>& texts = request.want.prompt.texts;
+    request.pool.Add(request.want.pooling, scores[i].hidden,
+                     texts.empty() ? 0 : texts.front().unpooled_tokens);
+    ++request.scored;
   }
   size_t next_sample = 0;
   for (size_t i = 0; i < plan_.batch.sequences.size(); ++i) {

@@ -44,6 +44,7 @@
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/admission.h"
 #include "engine/scheduler/blocks_in_flight.h"
+#include "engine/scheduler/prompt_scores.h"
 #include "engine/scheduler/scheduler_options.h"
 #include "engine/scheduler/step_cost.h"
 #include "engine/scheduler/step_plan.h"
@@ -89,7 +90,7 @@ class Scheduler {
   void HurrySaving() { saver_.Hurry(); }
   void SaveAgain(uint32_t stores) { saver_.SaveAgain(stores); }  // As in StoreSaver.
   // Stops loading, saving and reading ahead under a root, because a client clears them.
-  // Drafts forget its responses. REQUIRES: its generation has ended.
+  // Its responses and scores are forgotten. REQUIRES: its generation has ended.
   void DropRoot(const BlockHash& root, TimeUs now);
 
   // Decides the next step. The batch is empty if there is nothing to do, or if all requests wait.
@@ -164,6 +165,7 @@ class Scheduler {
   ReadAhead ahead_;
   Admission admission_;
   ResponseTables responses_;
+  PromptScores prompt_scores_;
   StepPlanner planner_;
 };
 

@@ -53,6 +53,7 @@ struct Result {
   std::map<uint32_t, FinishReason> finish;
   std::map<uint32_t, std::vector<TokenId>> tokens;
   std::vector<TokenId> scored;  // Prompt tokens whose log-probabilities came.
+  std::vector<float> scores;    // The test takes their logits for those.
   std::vector<double> vector;
   std::optional<RequestSummary> summary;
 };
@@ -296,6 +297,7 @@ class Harness {
       ASSERT_TRUE(score.want_hidden || owners[score.logits_row]->largest_only == 0);
       const std::span<const float> hidden = runner_->hidden(score.logits_row);
       scores[i] = {score.next, {}, {hidden.begin(), hidden.end()}};
+      scores[i].logprobs.log_prob = hidden[static_cast<size_t>(Index(score.next))];
     }
     const TimeUs elapsed = rng_.Between(100, 5'000);
     now_ += elapsed + pause_us_;
@@ -311,6 +313,7 @@ class Harness {
       ASSERT_FALSE(result.summary.has_value()) << "an event after the end";
       if (event.event.of_prompt) {
         result.scored.push_back(event.event.token);
+        result.scores.push_back(event.event.logprobs.log_prob);
         continue;
       }
       if (event.event.choice == 0) result.vector = event.event.vector;
@@ -340,6 +343,12 @@ class Harness {
         // Every prompt token but the first, each once and in order, preempted or not.
         EXPECT_EQ(result.scored, std::vector<TokenId>(request.prompt.tokens.begin() + 1,
                                                       request.prompt.tokens.end()));
+        // The last row of each block is among these.
+        for (size_t i = 3; i < result.scores.size(); i += 4) {
+          const std::vector<float> row =
+              runner_->Logits(std::span(request.prompt.tokens).first(i + 1));
+          EXPECT_EQ(result.scores[i], row[static_cast<size_t>(Index(result.scored[i]))]);
+        }
       } else {
         EXPECT_TRUE(result.scored.empty());
       }

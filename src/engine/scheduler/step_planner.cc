@@ -70,15 +70,14 @@ uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
 // Lists the rows of `sequence` that are results of the prompt. Its logits begin at `logits_row`.
 void AddScores(const Choice& choice, const BatchSequence& sequence, uint32_t logits_row,
                std::vector<PlannedScore>* scores) {
-  ActiveRequest& request = *choice.request;
+  const ActiveRequest& request = *choice.request;
   const std::span<const TokenId> prompt =
       choice.sequence->known().first(choice.sequence->prompt_tokens());
   for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i, ++logits_row) {
     const size_t next = sequence.start + i + 1;
-    // A preempted prompt is read again, but each position is told once.
+    // A row is computed again if its KV is gone, but its result is told once.
     if (next <= request.scored) continue;
     if (!sequence.hidden_only && next >= prompt.size()) return;
-    request.scored = next;
     scores->push_back({request.want.id, logits_row, sequence.hidden_only ? TokenId{} : prompt[next],
                        request.want.top_logprobs, sequence.hidden_only});
   }
@@ -514,7 +513,10 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   planned_.push_back(&choice);
   plan_.members.push_back({want.id, choice.index});
   if (choice.index == 0 && chunk.start < choice.sequence->prompt_tokens()) {
-    if (want.needs_every_row()) sequence.logits_begin = 0;
+    if (want.needs_every_row()) {
+      const uint32_t told = request.scored - std::min(request.scored, chunk.start);
+      sequence.logits_begin = std::min(sequence.logits_begin, told);
+    }
     if (want.scores() || sequence.hidden_only)
       AddScores(choice, sequence, first_row, &plan_.scores);
   }

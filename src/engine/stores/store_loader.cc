@@ -52,7 +52,8 @@ void StoreLoader::ListHeld(std::vector<SequenceId>* held) const {
 void StoreLoader::Begin(Choice& choice, TimeUs now) {
   const KvPrompt prompt = choice.prompt();
   // The last token must be computed, so its block helps only if a hit can end within a block.
-  const size_t tokens = prompt.tokens.size() - (kv_.hits_end_at_borders() ? 1 : 0);
+  const size_t tokens = std::min<size_t>(
+      prompt.max_hit_tokens, prompt.tokens.size() - (kv_.hits_end_at_borders() ? 1 : 0));
   const auto blocks = static_cast<uint32_t>(std::min(prompt.names.size(), tokens / block_tokens_));
   Restore& restore = *restores_.emplace_back(
       std::make_unique<Restore>(Restore{choice, {StoreAnswers(prices_, blocks)}}));
@@ -95,6 +96,7 @@ void StoreLoader::AskForTail(Restore& restore, uint32_t block, uint32_t stores,
   const KvPrompt prompt = restore.choice.prompt();
   stores &= tail_stores_;
   if (stores == 0 || !kv_.has_tails() || prompt.places.transient) return;
+  if (prompt.max_hit_tokens < prompt.tokens.size()) return;
   // The stores share one deadline, so a remote one among them ends the grace period.
   double shortest_us = HUGE_VAL;
   for (size_t store = 0; store < prices_.store_count(); ++store) {
