@@ -56,7 +56,7 @@ class PsTest(FleetTest, ProgramTest):
         self.assertEqual(self.requests(server, "alpha"), [])
 
     def test_requests_say_why_they_wait_and_a_long_queue_is_summed_up(self):
-        server = self.enterContext(Server(small_model(), *SLOW, *KEYS, "--max-batch", 2))
+        server = self.enterContext(Server(small_model(), *SLOW, *KEYS, "--max-batch", 2, "--kv-memory", "256M"))
 
         def reasons(who):
             return {entry["id"]: entry["waits_for"] for entry in server.request("GET", "/v1/requests", None, key(who))[2]["data"]}
