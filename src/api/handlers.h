@@ -53,6 +53,10 @@ void HandleKvClear(const ApiCall& call);
 void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 
+// To be called before anything is kept under `root`, the root of the call's `cache_salt`.
+// Returns the generation in which the call has arrived.
+ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root);
+
 // The call as stored responses need it.
 ResponseCall ResponsesOf(const ApiCall& call);
 

@@ -305,7 +305,7 @@ void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
   request.prompt = std::move(prompt);
   request.output = Output::kCache;
   request.root = root;
-  request.generation = NoteUseOfRoot(*pending, root);
+  request.generation = pending->generation;
   request.tenant = pending->tenant;
   request.deadline =
       pending->model->clock->Now() + std::chrono::microseconds(kPinComputeTime).count();
@@ -462,6 +462,7 @@ void HandleKvPin(const ApiCall& call) {
   if (wanted == nullptr) return;
   const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
   if (!call.model->engine->has_states()) return pin();
+  pending->generation = NoteUseOfRoot(call, wanted->root);
   auto missing = std::make_shared<Prompt>();
   AskThen(
       pending,

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <optional>
 
+#include "api/handlers.h"
 #include "engine/engine.h"
 
 namespace kvasir {

@@ -13,10 +13,6 @@
 
 namespace kvasir {
 
-// To be called before anything is kept under `root`, the root of the call's `cache_salt`.
-// Returns the generation in which the call has arrived.
-ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root);
-
 // What stores must drop for a clear. `model` is the first name of the model that the request names,
 // or empty. This needs no model.
 KvClearOrder ClearOrderOf(const ResponseCall& call, const KvClearRequest& request,

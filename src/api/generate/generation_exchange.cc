@@ -9,7 +9,6 @@
 
 #include "api/adapter_choice.h"
 #include "api/cache/next_turns.h"
-#include "api/cache/owned_roots.h"
 #include "api/cache/unsaved_places.h"
 #include "api/generate/saved_time.h"
 #include "api/handlers.h"
@@ -17,6 +16,7 @@
 #include "request/reported_skip.h"
 #include "text/utf8.h"
 #include "wire/frames.h"
+#include "wire/reply_origin.h"
 
 namespace kvasir {
 namespace {

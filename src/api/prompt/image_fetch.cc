@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "api/cache/owned_roots.h"
+#include "api/handlers.h"
 #include "image/decode.h"
 #include "io/media_fetcher.h"
 #include "protocol/responses/history.h"

@@ -36,8 +36,7 @@ struct Choice {
 
   // Admission.
   WaitReason waits_for = WaitReason::kNone;  // In this round. A running choice then gets no rows.
-  TimeUs queued_at = 0;
-  TimeUs placed_at = -1;  // When it last got a place; -1: never.
+  TimeUs placed_at = -1;                     // When it last got a place; -1: never.
   TimeUs passed_at = -1;  // When it started before a choice that lacked memory; -1: it did not.
   bool has_run = false;   // It has computed a token here.
   // Names of the full blocks of the known tokens, if it was preempted after it had generated some.
@@ -45,6 +44,7 @@ struct Choice {
 
   // Admission, while it waits.
   BlockHash awaited;             // The block in flight, in the state kAwaitingPrefix.
+  TimeUs blocked_at = kNever;    // When it was first in line without fitting, for the first time.
   uint32_t missing_tokens = 0;   // Those that it will compute, as known when it began to wait.
   uint32_t computed_before = 0;  // Its computed tokens when it was preempted.
   uint32_t yielded_tokens = 0;   // The same, if that was for another's turn; otherwise 0.

@@ -70,7 +70,9 @@ void Admission::Admit(TimeUs now) {
   }
   if (const Choice* const growing = policy_.OnlyGrowing()) {
     for (Choice* choice : lists_.running()) {
-      if (choice != growing) choice->waits_for = WaitReason::kMemory;
+      // One that yields must reach its border, because the growing one may be waiting at its own.
+      if (choice != growing && choice->state() == ChoiceState::kRunning)
+        choice->waits_for = WaitReason::kMemory;
     }
   }
   InheritPriorities();
@@ -89,7 +91,7 @@ void Admission::ForgetLastRound() {
     if (choice->state() != ChoiceState::kAwaitingPrefix) {
       choice->waits_for = WaitReason::kNone;
     } else if (in_flight_.OwnerOf(choice->awaited) == nullptr) {
-      Enqueue(*choice, choice->queued_at);
+      Enqueue(*choice);
     }
   }
 }
@@ -136,20 +138,25 @@ void Admission::Apply(Choice& choice, const AdmissionDecision& decision) {
   }
   if (decision.suspended != nullptr) lists_.Move(*decision.suspended, ChoiceState::kYielding);
   Wait(choice, decision.waits_for);
-  if (decision.waits_for != WaitReason::kPrefix) HoldUpOthers(choice, decision);
+  HoldUpOthers(choice, decision);
 }
 
 void Admission::Wait(Choice& choice, WaitReason reason) {
   if (choice.waits_for != WaitReason::kNone) return;
   choice.waits_for = reason;
   // It may have asked the stores before it awaited a prefix. That answer would grow stale.
+  if (!loader_.Began(choice)) return;
   loader_.End(choice, now());
+  loader_.ListHeld(&snapshot_.loads);
 }
 
 // Gives the same reason to the choices that must not, or cannot, start before this one.
-void Admission::HoldUpOthers(const Choice& choice, const AdmissionDecision& decision) {
+void Admission::HoldUpOthers(Choice& choice, const AdmissionDecision& decision) {
   const bool lacks_memory = decision.waits_for == WaitReason::kMemory;
-  if (lacks_memory && snapshot_.blocked == nullptr) snapshot_.blocked = &choice;
+  if (lacks_memory && snapshot_.blocked == nullptr) {
+    snapshot_.blocked = &choice;
+    choice.blocked_at = std::min(choice.blocked_at, now());
+  }
   const bool gives_up = ++failed_count_ >= kMaxFailedDecisions;
   for (Choice* other : lists_.queued()) {
     // A suspended choice has its memory, and may be all that could run.
@@ -203,7 +210,8 @@ void Admission::Start(Choice& choice, const AdmissionDecision& decision) {
     ++counters_.yields;
   }
   snapshot_.guards_suspended = decision.guards_suspended;
-  QueueOrder::NoteStart(choice);
+  // Passers must not make a flex request due, which would then start before the blocked one.
+  if (snapshot_.blocked == nullptr) QueueOrder::NoteStart(choice);
   choice.placed_at = now();
   choice.rank = order_.PriorityOf(choice, now());
   if (choice.state() == ChoiceState::kSuspended) return lists_.Move(choice, ChoiceState::kRunning);
@@ -227,7 +235,7 @@ void Admission::Load(Choice& choice) {
   const bool fits = policy_.outlook().AllCanGrow({.loads = snapshot_.loads}, /*tokens=*/1);
   if (std::exchange(choice.load_lacked_memory, true) && fits) return Run(choice);
   loader_.End(choice, now());
-  Enqueue(choice, choice.queued_at);
+  Enqueue(choice);
 }
 
 void Admission::Run(Choice& choice) {
@@ -248,6 +256,7 @@ void Admission::Run(Choice& choice) {
   }
   choice.computed_before = choice.yielded_tokens = choice.pause_at = 0;
   choice.load_lacked_memory = false;
+  choice.blocked_at = kNever;
   choice.first_computed = computed / layout.block_tokens;
   // Each pause is later than the one before, so that evictions cannot make it go in circles.
   if (loaded.pause_at > std::max(choice.paused_at, choice.first_computed)) {
@@ -290,14 +299,13 @@ bool Admission::Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* c
 
 // Entering the queue, and leaving for good.
 
-void Admission::Enqueue(Choice& choice, TimeUs now) {
+void Admission::Enqueue(Choice& choice) {
   if (choice.request->party == nullptr) turns_.Join(*choice.request);
   const bool has_started = HasSequence(choice.state()) || choice.computed_before > 0;
   lists_.Move(choice, has_started ? ChoiceState::kPreempted : ChoiceState::kQueued);
   NameKnownBlocks(choice, kv_.layout().block_tokens);
   const uint32_t cached = std::max(choice.yielded_tokens, kv_.MatchTokens(choice.prompt()));
   choice.missing_tokens = choice.known_tokens() - (choice.reuses() ? cached : 0);
-  choice.queued_at = now;
   choice.waits_for = WaitReason::kNone;
 }
 
@@ -315,7 +323,7 @@ void Admission::Preempt(Choice& choice, bool is_turn) {
   if (choice.pause_at != 0) choice.paused_at = 0;  // It may plan the same pause again.
   saver_.Stop(choice, /*preempted=*/true);
   probes_.Forget(choice);
-  Enqueue(choice, now());
+  Enqueue(choice);
   choice.waits_for = WaitReason::kMemory;
   ++choice.request->summary.preemptions;
   ++counters_.preemptions;

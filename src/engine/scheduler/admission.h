@@ -36,7 +36,7 @@ class Admission {
             StoreLoader& loader, StoreSaver& saver, StoreProbes& probes,
             SchedulerCounters& counters);
 
-  void Enqueue(Choice& choice, TimeUs now);
+  void Enqueue(Choice& choice);
   // Starts the queued choices that can run now, and sorts running() by rank.
   void Admit(TimeUs now);
   // Starts `sibling` with the computed tokens of `stem`. False if the cache has no sequence for it.
@@ -69,7 +69,7 @@ class Admission {
   void InheritPriorities();
   void Apply(Choice& choice, const AdmissionDecision& decision);
   void Wait(Choice& choice, WaitReason reason);
-  void HoldUpOthers(const Choice& choice, const AdmissionDecision& decision);
+  void HoldUpOthers(Choice& choice, const AdmissionDecision& decision);
   void Await(Choice& choice, uint32_t block);
   void Yield(Choice& victim);
   void Start(Choice& choice, const AdmissionDecision& decision);

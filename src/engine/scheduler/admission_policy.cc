@@ -17,7 +17,7 @@ constexpr uint32_t kSavingSteps = 8;
 bool IsSuspended(const Choice& choice) { return choice.state() == ChoiceState::kSuspended; }
 
 bool HasPassed(const Choice& holder, const Choice& choice) {
-  if (holder.passed_at < choice.queued_at || IsSuspended(choice)) return false;
+  if (holder.passed_at < choice.blocked_at) return false;
   if (holder.request->party == choice.request->party) {
     return holder.request->arrival > choice.request->arrival &&
            holder.request->want.priority >= choice.request->want.priority;
@@ -77,7 +77,10 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
   }
   if (decision.victims.empty() && decision.suspended == nullptr) return decision;
   // It would get its place only to wait for that other choice.
-  if (SharesUnloadedBlocks(choice)) return {.waits_for = WaitReason::kPrefix};
+  if (SharesUnloadedBlocks(choice)) {
+    return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory,
+            .may_be_passed = true};
+  }
   if (AreReady(choice, decision)) return decision;
   decision.waits_for = decision.victims.empty() ? WaitReason::kPlace : unaided.waits_for;
   decision.probed = probed_;
@@ -100,9 +103,10 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
     uint32_t tokens = is_favour ? kShortAnswerTokens : 1;
     // The others grow while the victims get ready, and must not make that useless.
     for (const Choice* victim : victims) {
-      if (!SavesFirst(*victim, choice) || IsAtBorder(*victim)) continue;
+      if (!SavesFirst(*victim, choice) || victim->stored >= StoredPart::kRestUnderWay) continue;
       const uint32_t beyond = Choice::BeyondBorder(at_.kv.layout(), at_.kv.computed(victim->kv));
-      tokens = std::max(tokens, at_.kv.layout().block_tokens - beyond + kSavingSteps);
+      tokens = std::max(tokens,
+                        (beyond == 0 ? 0 : at_.kv.layout().block_tokens - beyond) + kSavingSteps);
     }
     if (!outlook_.AllCanGrow({.newcomer = &choice, .victims = victims, .loads = at_.loads}, tokens))
       return {.waits_for = WaitReason::kMemory};
@@ -210,9 +214,10 @@ void AdmissionPolicy::ListCandidates(const Choice& choice) const {
     if (holder->request->keeps_memory || !(has_passed || ClaimsMemory(choice, *holder))) continue;
     if (MayBeStored(*holder) && IsSuspended(*holder) && !IsAtBorder(*holder)) continue;
     if (MayBeStored(*holder)) probed_.push_back(holder);
-    // A passer that no store takes could hold up the choice for hours, so it risks its little KV.
+    // A passer that no store takes could hold up the choice for hours, so it risks its KV.
     const bool is_unsaved = !MayBeStored(*holder) || holder->stored == StoredPart::kTooLittle;
     const bool risks_kv = has_passed && is_unsaved && IsShortBeside(*holder, choice) &&
+                          holder->known_tokens() < choice.known_tokens() &&
                           holder->sequence->room() > kShortAnswerTokens;
     if (SavesFirst(*holder, choice) || risks_kv || at_.kv.computed(holder->kv) == 0) {
       candidates_.push_back(holder);
@@ -339,7 +344,7 @@ bool AdmissionPolicy::LacksMemoryWithoutPassers(const Choice& choice) const {
 bool AdmissionPolicy::MayPass(const Choice& choice, const Choice& blocked) const {
   const bool is_short = choice.state() == ChoiceState::kQueued && IsShortBeside(choice, blocked);
   if (!is_short && !at_.turns.IsStarved(choice, blocked)) return false;
-  if (at_.now < blocked.queued_at + Turns::kTurnUs) return true;
+  if (at_.now - Turns::kTurnUs < blocked.blocked_at) return true;
   // A key gets its turn only while it has no place. So it stops passing itself if a rival has the memory.
   return std::ranges::none_of(at_.lists.running(), [&](const Choice* holder) {
     const auto [own, other] = Turns::RivalsOf(blocked, *holder);

@@ -56,10 +56,9 @@ struct AdmissionDecision {
   // Each choice with KV can still finish, so running ones must pause rather than evict a suspended one.
   bool guards_suspended = false;
 
-  std::optional<uint32_t> awaited_block =
-      {};                                // With kPrefix, if a block of the prompt is in flight.
-  bool may_be_passed = false;            // With kMemory.
-  std::span<Choice* const> probed = {};  // They could be victims, if a store has their KV.
+  std::optional<uint32_t> awaited_block = {};  // With kPrefix.
+  bool may_be_passed = false;                  // With kMemory.
+  std::span<Choice* const> probed = {};        // They could be victims, if a store has their KV.
 };
 
 // Whether the holder is of the same client, which has given it a worse priority.

@@ -49,6 +49,7 @@ enum class StoredPart : uint8_t {
   kUnknown,
   kTooLittle,
   kEarlierBlocks,  // All that had reached it lately. So it will probably take the rest.
+  kRestUnderWay,   // The choice stands at a block border, and the store is writing the rest.
   kAll,            // All that the choice needs to go on from the border at which it stands.
 };
 

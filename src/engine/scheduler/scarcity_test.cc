@@ -53,7 +53,7 @@ class Scarcity {
   void Run() {
     const uint32_t steps_apart = 2 + Below(60);
     const bool clears = Below(3) == 0;
-    for (uint32_t left = 3 + Below(7), steps = 0; left > 0 || !scheduler_->idle(); ++steps) {
+    for (uint32_t left = 3 + Below(9), steps = 0; left > 0 || !scheduler_->idle(); ++steps) {
       ASSERT_LT(steps, 50'000U) << "every request ends";
       if (left > 0 && (scheduler_->idle() || Below(steps_apart) == 0)) {
         --left;
@@ -69,7 +69,7 @@ class Scarcity {
   }
 
  private:
-  static constexpr uint32_t kKeyCount = 3;
+  static constexpr uint32_t kKeyCount = 4;
   static constexpr uint32_t kMaxTokens = 512;
   static constexpr TimeUs kRowUs = 250'000;  // The longest prefill takes four turns.
   enum class Store : uint8_t { kNone, kSound, kSmall, kUnreadable, kFlaky };
@@ -293,7 +293,7 @@ class Scarcity {
   Reached& reached_;
   const Store store_kind_ = static_cast<Store>(Below(7) % 5);
   const bool batch_fits_ = Below(3) == 0;  // Any max_batch sequences can run to their ends.
-  const bool by_clients_ = Below(4) == 0;  // Two of the keys are a router's clients under one key.
+  const bool by_clients_ = Below(4) == 0;  // The keys are the clients of two routers.
   std::array<int32_t, kKeyCount> priorities_{};
   const std::unique_ptr<Tokenizer> tokenizer_ = Letters();
   SamplerScratch scratch_{kLettersVocab};

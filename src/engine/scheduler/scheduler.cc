@@ -98,7 +98,7 @@ Status Scheduler::Accept(GenerateRequest request, TimeUs now) {
   earliest_deadline_ = std::min(earliest_deadline_, record->want.deadline);
   for (const std::unique_ptr<Choice>& choice : record->choices) {
     const bool is_done = record->is_continued && choice->sequence->finished();
-    is_done ? admission_.Finish(*choice, now) : admission_.Enqueue(*choice, now);
+    is_done ? admission_.Finish(*choice, now) : admission_.Enqueue(*choice);
     if (!record->siblings_started) break;
   }
   requests_.emplace(record->want.id, std::move(record));
@@ -290,7 +290,7 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   }
   idle() ? PlanAhead(now) : admission_.Admit(now);
   planner_.Plan(now);
-  for (const Choice* choice : planner_.planned()) {
+  for (const Choice* choice : admission_.running()) {
     if (choice->request->admitted_at == now) ReportProgress(*choice, now, outcome);
   }
   ReportWaits(outcome);
@@ -459,7 +459,7 @@ size_t Scheduler::StartSiblings(Choice& stem, std::span<const SampledToken> toke
       ++forks;
     } else {
       // No place now: it will start from the prompt, and choose the same first token.
-      admission_.Enqueue(sibling, now);
+      admission_.Enqueue(sibling);
     }
     if (planned) ++*next_sample;
   }

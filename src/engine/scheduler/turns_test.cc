@@ -340,6 +340,19 @@ TEST(Turns, RunningSequencesPauseRatherThanGrowIntoTheMemoryOfASuspendedOne) {
   EXPECT_EQ(contest.counters().preemptions, 0U);
 }
 
+TEST(Turns, ASequenceThatPausesForASuspendedOneStillReachesItsBorderToYield) {
+  Contest contest({.places = 2, .blocks = kBlocksForOne, .has_store = true, .row_us = 1000});
+  for (int i = 0; i < 2; ++i) contest.Submit({.rival = 0, .tokens = 360});
+  for (int i = 0; i < 100; ++i) contest.Step();
+  const auto& paused = contest.Submit({.rival = 1, .tokens = 360});
+  for (int i = 0; i < 200; ++i) contest.Step();
+  ASSERT_EQ(paused.stream->waits_for()->load(), WaitReason::kMemory);
+  contest.Submit({.rival = 2, .priority = -1, .prompt_tokens = 340});
+  contest.Finish();
+  EXPECT_EQ(contest.counters().preemptions, 2U);
+  EXPECT_EQ(contest.surplus_rows(), 0);
+}
+
 TEST(Turns, AShortRequestPassesALargeOneAndYieldsWhenOnlyItIsInTheWay) {
   for (const bool has_store : {false, true}) {
     Contest contest(
@@ -366,6 +379,7 @@ TEST(Turns, EndlessShortRequestsOfAnyKeyDoNotStarveALargeOne) {
     const auto& large = contest.Submit({.prompt_tokens = 740});
     for (uint32_t step = 0; large.ended_at == kNever; ++step) {
       ASSERT_LT(step, 1000U) << keys << " keys";
+      if (step % 20 == 0) contest.Submit({.tokens = 100, .flex = true});
       if (step % 7 == 0) contest.Submit({.rival = step % keys, .tokens = 30});
       contest.Step();
     }

@@ -52,6 +52,7 @@ void StoreProbes::SaveAll(Choice& choice, TimeUs now) {
   Probe& probe = ProbeOf(choice);
   if (probe.border_tokens != 0) return;
   probe.border_tokens = kv_.computed(choice.kv);
+  choice.stored = StoredPart::kRestUnderWay;
   kv_.KeepState(choice.kv);
   saver_.SaveBorder(choice);
   kv_.BlockNames(choice.kv, &probe.names);
