@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/control_characters.h"
+#include "base/standard_streams.h"
 #include "base/status.h"
 #include "cli/command_line.h"
 #include "cli/output.h"
@@ -48,17 +49,20 @@ int Fail(const Status& status) {
   }
   // Scripts look for this line, so it has the same form in a service, whose log has times.
   std::fflush(stdout);
-  Write(stderr, fmt::format("kvasir: {}\n", WithEscapedControls(message)));
+  WriteLastWords({fmt::format("kvasir: {}\n", WithEscapedControls(message))});
   return ExitCodeOf(status);
 }
 
 // The standard library throws if the system refuses a thread or memory. That is no fault of the
 // program, so it ends with a message. Any other exception aborts it.
 void ReportRefusalsOfTheSystem() {
+  constexpr unsigned kAbortSeconds = 15;
   static const std::terminate_handler kAbort = std::set_terminate([] {
     const auto leave = [](const char* problem) {
       std::_Exit(Fail(WithAddressLimit(ResourceExhausted("{}", problem))));
     };
+    WriteLastWords({});
+    ::alarm(kAbortSeconds);  // The library's own message would wait for a log that is not read.
     try {
       if (std::current_exception()) throw;
     } catch (const std::bad_alloc&) {

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/standard_streams.h"
 #include "wire/profile.h"
 #include "wire/setup_tag.h"
 
@@ -112,6 +113,7 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
   PrometheusText more;
   metrics_.keys().AppendTo("kvasir_api_key", only_key, &more);
   abandoned_.AppendMetrics("kvasir_api", &more);
+  AppendLogMetrics("kvasir_api", &more);
   if (!options_.tell_parent) savings_.AppendMetrics("kvasir_api", &more);
   if (options_.parent_pass.empty()) responses_->numbers().AppendTo(&more);
   return metrics_.Render(options_.served_names.front(), engine, http_counters(), stores) +

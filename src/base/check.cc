@@ -2,15 +2,16 @@
 
 #include <fmt/format.h>
 
-#include <cstdio>
 #include <cstdlib>
+
+#include "base/standard_streams.h"
 
 namespace kvasir::check_internal {
 
 void Fail(const char* file, int line, const char* text, const char* values) {
-  std::fprintf(stderr, "%s:%d: check failed: %s%s%s%s\n", file, line, text,
-               *values == '\0' ? "" : " (", values, *values == '\0' ? "" : ")");
-  std::fflush(stderr);
+  const bool has_values = *values != '\0';
+  WriteLastWords({file, ":", std::to_string(line), ": check failed: ", text, has_values ? " (" : "",
+                  values, has_values ? ")\n" : "\n"});
   std::abort();
 }
 

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "base/standard_streams.h"
+
 namespace kvasir {
 
 StatusOr<std::unique_ptr<Gateway>> Gateway::Open(Listener listener, const NodeDoor& door,
@@ -57,6 +59,7 @@ std::string Gateway::Metrics() {
     text.Counter(fmt::format("kvasir_gateway_{}_total", name), help, value);
   };
   text.Gauge("kvasir_gateway_connections", "Connected clients", client_count_.load());
+  AppendLogMetrics("kvasir_gateway", &text);
   count("hits", "GETs that got a value", shared_.hits);
   count("misses", "GETs that got none", shared_.misses);
   count("sent_bytes", "Bytes of values sent to clients", shared_.sent_bytes);

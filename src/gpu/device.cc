@@ -4,6 +4,7 @@
 #include <cstdlib>
 
 #include "base/check.h"
+#include "base/standard_streams.h"
 #include "gpu/driver.h"
 #include "gpu/ptx.h"
 
@@ -129,8 +130,7 @@ std::string Device::ErrorText(int error) const {
 
 void Device::Check(int error, const char* what) const {
   if (error == 0) return;
-  std::fprintf(stderr, "kvasir: %s failed on %s: %s\n", what, name_.c_str(),
-               ErrorText(error).c_str());
+  WriteLastWords({"kvasir: ", what, " failed on ", name_, ": ", ErrorText(error), "\n"});
   std::abort();
 }
 

@@ -6,7 +6,9 @@
 #include <nlohmann/json.hpp>
 
 #include "base/control_characters.h"
+#include "base/counted.h"
 #include "base/json.h"
+#include "base/standard_streams.h"
 
 namespace kvasir {
 namespace {
@@ -32,12 +34,15 @@ std::string AsLogLine(std::string_view message) {
   return AsOneLine(DumpJson({{"event", "message"}, {"message", message}, {"time", LogTime()}}));
 }
 
+std::string LineOfGap(uint64_t count) {
+  return AsLogLine(
+      fmt::format("kvasir: warning: dropped {} of this log, which was not read in time",
+                  Counted(count, "line")));
+}
+
 }  // namespace
 
-void Write(std::FILE* file, std::string_view text) {
-  std::fwrite(text.data(), 1, text.size(), file);
-  if (file == stderr) std::fflush(file);
-}
+void Write(std::FILE* file, std::string_view text) { WriteToStream(file, text); }
 
 void WriteError(std::string_view text) {
   std::fflush(stdout);
@@ -45,7 +50,10 @@ void WriteError(std::string_view text) {
   Write(stderr, AsLogLine(text.substr(0, text.size() - 1)));
 }
 
-void StartLog(bool json) { log_form = json ? LogForm::kJson : LogForm::kText; }
+void StartLog(bool json) {
+  log_form = json ? LogForm::kJson : LogForm::kText;
+  QueueStandardStreams(LineOfGap);
+}
 
 bool IsLogJson() { return log_form == LogForm::kJson; }
 

@@ -30,7 +30,8 @@ void PrintError(fmt::format_string<Args...> format, Args&&... args) {
 }
 
 // From now on this process is a service: its messages have the time, and with `json` each is an object
-// with "event", "message" and "time". REQUIRES: no other thread runs yet.
+// with "event", "message" and "time". No write waits for a reader (base/standard_streams.h).
+// REQUIRES: no other thread runs yet.
 void StartLog(bool json);
 bool IsLogJson();
 

@@ -10,6 +10,7 @@
 #include <string_view>
 
 #include "base/mutex.h"
+#include "base/standard_streams.h"
 
 namespace kvasir {
 namespace {
@@ -42,13 +43,10 @@ WatchedMappings& Watched() {
 }
 
 [[noreturn]] void EndForReadFault(std::string_view path, bool was_removed) {
-  for (const std::string_view text : std::initializer_list<std::string_view>{
-           "kvasir: ", path,
-           ": cannot be read, because the disk failed or the file was truncated; ",
-           was_removed ? "start again to rebuild it\n"
-                       : "check the disk, and replace model files by renaming\n"}) {
-    if (::write(STDERR_FILENO, text.data(), text.size()) < 0) break;
-  }
+  WriteLastWords({"kvasir: ", path,
+                  ": cannot be read, because the disk failed or the file was truncated; ",
+                  was_removed ? "start again to rebuild it\n"
+                              : "check the disk, and replace model files by renaming\n"});
   ::_exit(1);
 }
 

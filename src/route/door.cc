@@ -6,6 +6,7 @@
 
 #include "base/json.h"
 #include "base/prometheus_text.h"
+#include "base/standard_streams.h"
 #include "door/metrics.h"
 #include "door/model_list.h"
 #include "door/ollama_routes.h"
@@ -437,6 +438,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   for_engines("kvasir_route_missed_clears", kGauge, "Clears that wait for the engine",
               [&](uint32_t i) { return clears_.missed_count(i); });
   relays_.AppendMetrics(&text);
+  AppendLogMetrics("kvasir_route", &text);
   if (host_ != nullptr) host_->AppendMetrics(&text);
   if (responses_ != nullptr) responses_().AppendTo(&text);
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",

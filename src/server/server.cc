@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <cstdlib>
 #include <future>
 #include <utility>
 
@@ -124,7 +125,7 @@ Status Server::Load() {
   while (loader.wait_for(kPoll) != std::future_status::ready) {
     if (!SignalWithin(std::chrono::milliseconds(0))) continue;
     PrintError("kvasir: stopped while loading\n");
-    ::_exit(kExitOk);  // No request has been accepted yet.
+    std::quick_exit(kExitOk);  // No request has been accepted yet.
   }
   KV_RETURN_IF_ERROR(loader.get());
   served->card =
@@ -300,7 +301,7 @@ void Server::EndAtOnce() {
   http_->BeginDrain();
   const bool all_ended = http_->WaitDrained(kFlushAtOnce);
   PrintError("kvasir: stopped {}\n", all_ended ? "at once" : "before all requests were done");
-  ::_exit(kExitOk);
+  std::quick_exit(kExitOk);
 }
 
 // What has been written reaches its clients, within kFlush.
@@ -330,7 +331,7 @@ void Server::Close() {
   while (!HasEnded(closer)) {
     if (SignalWithin(std::chrono::milliseconds(2)) || std::chrono::steady_clock::now() > deadline) {
       PrintError("kvasir: stopped before all KV was saved\n");
-      ::_exit(kExitOk);
+      std::quick_exit(kExitOk);
     }
   }
 }

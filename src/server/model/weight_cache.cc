@@ -9,7 +9,9 @@
 #include <utility>
 
 #include "base/byte_size.h"
+#include "base/control_characters.h"
 #include "base/machine_share.h"
+#include "base/standard_streams.h"
 #include "hub/file_names.h"
 #include "hub/quantized_copy.h"
 #include "hub/weight_file.h"
@@ -26,7 +28,9 @@ using FoundWeights = StatusOr<std::optional<RepackedWeights>>;
 // The step cannot go on, and none of its results has left the process.
 void EndForDamage(const Status& damage) {
   static std::once_flag said;
-  std::call_once(said, [&] { PrintError("kvasir: {}\n", MessageOf(damage)); });
+  std::call_once(said, [&] {
+    WriteLastWords({"kvasir: ", WithEscapedControls(MessageOf(damage)), "\n"});
+  });
   std::_Exit(kExitFailure);
 }
 

@@ -10,6 +10,7 @@
 #include "base/byte_size.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
+#include "base/standard_streams.h"
 #include "cluster/saved_map.h"
 #include "gateway/gateway.h"
 #include "http/server.h"
@@ -40,6 +41,7 @@ std::string NodeMetrics(const NodeServer& server, const MoverNumbers& moves, con
                         bool has_disk) {
   const NodeNumbers now = server.numbers();
   PrometheusText text;
+  AppendLogMetrics("kvasir_node", &text);
   text.Gauge("kvasir_node_connections", "Connected engines", now.connections);
   text.Begin("kvasir_node_transport_connections", MetricType::kGauge,
              "Connected engines, by transport");
