@@ -61,6 +61,10 @@ struct AbandonedAnswer {
   uint32_t engine = 0;
   std::string answers_tag = {};
   uint64_t context_tokens = 0;
+  // The time of its attempts: what it has cost, and what it has spent in a queue since its last token.
+  TimeUs worked_us = 0;
+  TimeUs waited_us = 0;
+  bool has_moved = false;  // It has started afresh to leave such a queue.
 };
 
 class AbandonedAnswers {

@@ -93,6 +93,10 @@ EngineChooser::Choice EngineChooser::Choose(const RoutePrompt& prompt,
   return choice;
 }
 
+TimeUs EngineChooser::FirstTokenUs(const RoutePrompt& prompt, uint32_t engine, TimeUs now) const {
+  return Prospects(prompt, {&engine, 1}, now).front().first_token_us;
+}
+
 std::vector<EngineChooser::Prospect> EngineChooser::Prospects(const RoutePrompt& prompt,
                                                               std::span<const uint32_t> engines,
                                                               TimeUs now) const {

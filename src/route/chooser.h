@@ -82,6 +82,9 @@ class EngineChooser {
   // REQUIRES: `engines` is not empty, and all of them were added.
   Choice Choose(const RoutePrompt& prompt, std::span<const uint32_t> engines, TimeUs now);
 
+  // Choice::first_token_us, without the effects of a choice.
+  TimeUs FirstTokenUs(const RoutePrompt& prompt, uint32_t engine, TimeUs now) const;
+
   // A request in flight. The caller keeps it from Send to OnEnd.
   struct Call {
     uint32_t engine = 0;

@@ -77,6 +77,7 @@ class Fleet {
     TimeUs heard_at = 0;           // When it last sent a part of an answer.
     TimeUs silent_since = kNever;  // The start of the first health check in a row without a reply.
     uint32_t silent_checks = 0;
+    EngineLoad load;         // From its last metrics.
     TimeUs load_due_at = 0;  // When its metrics are read next; kNever while they are being read.
 
     bool is_hosted() const { return address.url.tls && !traits.is_kvasir; }

@@ -94,7 +94,10 @@ void LoadWatch::Ask(uint32_t engine) {
     const EngineChooser::EngineNumbers numbers = fleet_.chooser().numbers(engine, now);
     const auto own = static_cast<uint32_t>(numbers.in_flight + numbers.ended - ended);
     // An engine that is too busy to reply still has its load.
-    if (response.ok()) fleet_.chooser().OnLoad(engine, load.value_or(EngineLoad()), own, now);
+    if (response.ok()) {
+      fleet_.engine(engine).load = load.value_or(EngineLoad());
+      fleet_.chooser().OnLoad(engine, fleet_.engine(engine).load, own, now);
+    }
     // llama-server says 501 unless it is started with --metrics.
     const bool has_none =
         !load.has_value() && response.ok() && (response->status < 500 || response->status == 501);

@@ -21,6 +21,8 @@ constexpr TimeUs kOpenAfterUs = 5'000'000;
 constexpr TimeUs kEmptyEventUs = 10'000'000;
 // An engine that got the request at once reports its timeout first, with the partial answer.
 constexpr TimeUs kDeadlineGraceUs = 100'000;
+// A retry leaves no queue that only one reading of the metrics has shown.
+constexpr TimeUs kMinRetryWaitUs = 2 * EngineLoad::kIntervalUs;
 
 }  // namespace
 
@@ -90,6 +92,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (!loads) all_->lists_.Resolve(request_.model, request_.client_key, [](const auto&) {});
     }
     if (std::exchange(is_waiting_, false)) Resolve();
+    WatchQueue(now);
   }
 
   // The engine is silent. It may go on, so a request waits for it unless another one can answer.
@@ -140,7 +143,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     all_->abandoned_.Take("", &kept);
     if (kept.bookmarks.empty()) return;
     answer_.frames = {kept.bookmarks, kept.answers_tag, kept.context_tokens, kept.tokens};
-    answer_.counted_tokens = kept.tokens;
+    answer_.counted_tokens = seen_tokens_ = kept.tokens;
+    is_resumed_ = true;
     request_.retry_age_us = fleet_.Now() - kept.began_at;
   }
 
@@ -174,16 +178,59 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void RefuseRetry() {
     request_.retry_age_us.reset();
     all_->abandoned_.CountRefused();
+    kept_->worked_us = kept_->waited_us = 0;
+    is_resumed_ = false;
   }
 
-  void StartAfresh() {
+  void DropKeptAnswer() {
     RefuseRetry();
     kept_->bookmarks.clear();
     kept_->tokens = 0;
     kept_->continuations = 0;
     kept_->began_at = kept_->asked_at;
     answer_ = RelayedAnswer();
-    Resolve();
+  }
+
+  // The end of a queue cannot be foreseen, since running answers have no known length. So a retry
+  // waits for as long as a fresh start would take, which loses at most that time again.
+  void WatchQueue(TimeUs now) {
+    const TimeUs passed_us = now - std::exchange(watched_at_, now);
+    if (!kept_.has_value() || attempt_.expired()) return;
+    const bool has_queue = fleet_.engine(*last_engine_).load.waiting > 0;
+    (has_queue ? kept_->waited_us : kept_->worked_us) += passed_us;
+    // The queue may have been that of other requests, while this one was computed.
+    if (std::exchange(seen_tokens_, answer_.counted_tokens) < answer_.counted_tokens)
+      kept_->worked_us += std::exchange(kept_->waited_us, 0);
+    const bool may_move =
+        is_resumed_ && !kept_->has_moved && answer_.frames.possible() && !reply_.has_begun();
+    if (!may_move || !has_queue || kept_->waited_us <= kMinRetryWaitUs) return;
+    const std::vector<uint32_t> engines = EnginesThatRedoSooner(now);
+    if (engines.empty()) return;
+    Cancel(&attempt_);
+    EndSearch();
+    DropKeptAnswer();
+    request_.routed->tokens = {};
+    request_.routed->resumed_tokens = 0;
+    kept_->has_moved = true;
+    ++all_->moved_;
+    Start(engines);
+  }
+
+  std::vector<uint32_t> EnginesThatRedoSooner(TimeUs now) const {
+    Situation afresh = Survey();
+    afresh.begun_context_tokens.reset();
+    std::vector<uint32_t> engines = Decide(history_, afresh).engines;
+    const uint32_t full_count = std::max(1U, fleet_.engine(*last_engine_).load.running);
+    std::erase_if(engines, [&](uint32_t engine) {
+      const EngineChooser::EngineNumbers numbers = fleet_.chooser().numbers(engine, now);
+      const bool has_room = fleet_.engine(engine).load.waiting == 0 &&
+                            numbers.in_flight + numbers.foreign < full_count;
+      // The prompt may have been cached where the answer began, and so have cost nothing there.
+      const TimeUs redo_us =
+          kept_->worked_us + fleet_.chooser().FirstTokenUs(request_.route.prompt, engine, now);
+      return !fleet_.state(engine).working || !has_room || redo_us >= kept_->waited_us;
+    });
+    return engines;
   }
 
   void OnContinued() {
@@ -388,7 +435,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (Close()) reply_.Finish(std::move(result.reply));
       return;
     }
-    if (is_retry() && result.reply.status == 400) return StartAfresh();
+    if (is_retry() && result.reply.status == 400) {
+      DropKeptAnswer();
+      return Resolve();
+    }
     if (result.blames_engine && (ending == kBusy || ending == kError))
       erred_.push_back(result.engine);
     history_.Add(std::move(result));
@@ -450,7 +500,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   RelayRequest request_;
   RelayedAnswer answer_;
   std::optional<AbandonedAnswer>
-      kept_;  // For a retry, unless an engine's reply reaches the client.
+      kept_;                 // For a retry, unless an engine's reply reaches the client.
+  bool is_resumed_ = false;  // The answer is that of an earlier request.
+  uint64_t seen_tokens_ = 0;
+  TimeUs watched_at_ = fleet_.Now();
   ClientReply reply_{*exchange_, *request_.routed, answer_.reader};
 
   std::shared_ptr<ModelTicket> ticket_;  // At a parent, like the next.
@@ -530,6 +583,8 @@ void Relays::AppendMetrics(PrometheusText* out) {
   out->Counter("kvasir_route_refused_total", "Requests refused by --ttft-limit", refused_);
   out->Counter("kvasir_route_continued_total",
                "Times that an engine continued an interrupted stream", continued_);
+  out->Counter("kvasir_route_moved_retries_total",
+               "Abandoned answers that started afresh, because their engine was busy", moved_);
   out->Gauge("kvasir_route_waiting_answers", "Interrupted streams that wait for an engine",
              std::ranges::count_if(Snapshot(), &Relay::is_waiting));
   out->Counter("kvasir_route_unkept_answers_total",

@@ -81,6 +81,7 @@ class Relays {
   uint64_t retries_ = 0;
   uint64_t refused_ = 0;
   uint64_t continued_ = 0;
+  uint64_t moved_ = 0;
   uint64_t unkept_ = 0;
   uint64_t lost_ = 0;
 };

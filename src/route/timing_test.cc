@@ -16,6 +16,7 @@
 #include "base/mutex.h"
 #include "http/client.h"
 #include "route/health.h"
+#include "wire/frames.h"
 
 namespace kvasir {
 namespace {
@@ -64,7 +65,7 @@ class PuppetEngine {
 
   EngineAddress address() const { return *ParseEngineAddress(server_->address()); }
 
-  // These two answer the newest request.
+  // These answer the newest request.
   void Reply(const std::string& body) {
     const Exchange x = Newest();
     x->Post([x, body] { x->Reply(200, "application/json", body); });
@@ -76,6 +77,16 @@ class PuppetEngine {
       x->Write("data: {\"choices\":[{\"text\":\"a\"}]}\n\n");
     });
   }
+  // As a Kvasir server whose unstreamed answer has so many tokens.
+  void SendBookmark(uint64_t tokens) {
+    const Exchange x = Newest();
+    x->Post([x, tokens] {
+      if (x->status() == 0)
+        x->StartStream(200, kWholeFramesType, {{kAnswersField, ""}, {kContinuationsField, "9"}});
+      x->Write(FormatFrame(kMoreFrames, "bookmark", "", {1000, 0, tokens}));
+    });
+  }
+  bool IsAskedToContinue() { return Newest()->request().body.starts_with("bookmark"); }
 
   std::atomic<Checks> checks{Checks::kAnswered};
   std::atomic<int> kept_checks{0};
@@ -175,9 +186,11 @@ class RouteTiming : public ::testing::Test {
     request.target = "/v1/completions";
     request.body = fmt::format(R"({{"prompt": "{:<5000}.", "stream": {}}})", number, stream);
     const std::array<int, 2> before = {engines_[0].request_count, engines_[1].request_count};
-    reply_ = std::async(std::launch::async, [this, request, port = router_->server->port()] {
+    client_ =
+        std::make_shared<HttpClient>("127.0.0.1", router_->server->port(), HttpClient::Options());
+    reply_ = std::async(std::launch::async, [this, request, client = client_] {
       std::string body;
-      (void)HttpClient("127.0.0.1", port, {}).Stream(request, [&](std::string_view piece) {
+      (void)client->Stream(request, [&](std::string_view piece) {
         body += piece;
         ++pieces_;
         return true;
@@ -209,8 +222,80 @@ class RouteTiming : public ::testing::Test {
   std::array<PuppetEngine, 2> engines_;
   std::unique_ptr<OpenRouter> router_;
   std::atomic<int> pieces_{0};  // That the client has got.
+  std::shared_ptr<HttpClient> client_;
   std::future<std::string> reply_;
 };
+
+class RetryTiming : public RouteTiming {
+ protected:
+  // The client leaves an answer that has taken ten seconds.
+  RetryTiming() {
+    Pass(9.5);
+    Generate(home_, 50);
+    Leave();
+  }
+
+  void Generate(uint32_t engine, uint64_t tokens) {
+    const auto counted = [&] { return router_->fleet.engine(engine).counts.answer_tokens; };
+    const uint64_t before = router_->On(counted);
+    engines_[engine].SendBookmark(tokens);
+    AwaitCondition([&] { return router_->On(counted) > before; });
+    Pass(0.5);
+  }
+  void Leave() {
+    client_->Cancel();
+    reply_.get();
+    AwaitCondition([&] { return !HasRequest(0) && !HasRequest(1); });
+  }
+  void SetQueue(uint32_t engine, uint32_t waiting) {
+    router_->On([&] { router_->fleet.engine(engine).load.waiting = waiting; });
+  }
+
+  const uint32_t home_ = Ask();
+  const uint32_t other_ = 1 - home_;
+};
+
+TEST_F(RetryTiming, RetriesLeaveAQueueWhenTheirWaitsExceedTheAnswersCostButOnlyOnce) {
+  SetQueue(home_, 1);
+  for (int retry = 0; retry < 2; ++retry) {
+    ASSERT_EQ(Ask(), home_);
+    EXPECT_TRUE(engines_[home_].IsAskedToContinue());
+    Pass(4.5);
+    ASSERT_FALSE(HasRequest(other_));
+    Leave();
+  }
+  ASSERT_EQ(Ask(), home_);
+  Pass(3);
+  ASSERT_FALSE(HasRequest(home_));
+  AwaitCondition([&] { return engines_[other_].request_count == 1; });
+  EXPECT_FALSE(engines_[other_].IsAskedToContinue());
+
+  Generate(other_, 5);
+  Leave();
+  SetQueue(home_, 0);
+  SetQueue(other_, 1);
+  ASSERT_EQ(Ask(), other_);
+  Pass(30);
+  EXPECT_FALSE(HasRequest(home_));
+}
+
+TEST_F(RetryTiming, ARetryStaysWhileItAdvancesOrItsEngineHasNoQueueOrTheOtherHasOne) {
+  ASSERT_EQ(Ask(), home_);
+  SetQueue(home_, 1);
+  for (uint64_t tokens = 51; tokens < 55; ++tokens) {
+    Pass(4);
+    Generate(home_, tokens);
+  }
+  SetQueue(home_, 0);
+  Pass(40);
+  SetQueue(home_, 1);
+  SetQueue(other_, 1);
+  Pass(80);
+  EXPECT_FALSE(HasRequest(other_));
+  SetQueue(other_, 0);
+  Pass(0.5);
+  EXPECT_TRUE(HasRequest(other_));
+}
 
 TEST_F(RouteTiming, ASilentEngineLosesItsRequestAfterThreeChecksAndComesBack) {
   const uint32_t silent = Ask(), other = 1 - silent;

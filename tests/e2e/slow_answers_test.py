@@ -285,6 +285,22 @@ class RetryTest(SlowCase):
         self.assertEqual(in_time(lambda salt: trial(self.recurrent, salt)), 0)
         self.assertEqual(in_time(lambda salt: trial(self.plain, salt)), 0)
 
+    def test_a_retry_leaves_a_full_batch_for_an_idle_server(self):
+        first, second = (self.alone("--max-batch", 1, context=60000).front for _ in "ab")
+        setup = self.routed([first, second])
+
+        def trial(salt):
+            body, before = {**LONG, "seed": 5, "cache_salt": salt}, first.metrics()[GENERATED]
+            setup.abandon(CHAT_PATH, body)
+            used, other = (first, second) if first.metrics()[GENERATED] > before else (second, first)
+            with Stream(used, CHAT_PATH, {**ENDLESS, "stream": True}) as endless:
+                self.assertEqual(endless.open(), 200)
+                reply = setup.front.post(CHAT_PATH, body, bearer("ann"))
+            self.assertEqual(reply["choices"], other.post(CHAT_PATH, body)["choices"])
+
+        in_time(trial)
+        self.assertEqual(setup.front.metrics()["kvasir_route_moved_retries_total"], 1)
+
     def test_only_a_seed_allows_a_fourth_continuation_and_streams_get_none(self):
         for setup in (self.alone(context=60000), self.routed([self.alone(context=60000).front])):
             for fields, wanted in (({}, [False, True, True, True, False, True]), ({"seed": 1}, [False] + [True] * 5),
