@@ -16,7 +16,9 @@
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
 #include "route/error_reply.h"
+#include "route/told_client.h"
 #include "wire/fields.h"
+#include "wire/frames.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {
@@ -62,11 +64,22 @@ struct Clears::Summary {
   }
 };
 
+std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearRequest* clear) {
+  std::optional<ApiError> error = ParseKvClearRequest(request.body, clear);
+  clear->all_salts |= request.headers.Find(kAllSaltsField) != nullptr;
+  return error;
+}
+
 void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   Order order;
   order.given_at = UnixTimeUs();
   order.client_key = ShownKey(exchange->request());
-  if (const std::optional<ApiError> error = ParseKvClearRequest(exchange->request().body, &order)) {
+  order.outer_client = RouterClientOf(exchange->request()).id;
+  if (const std::optional<uint64_t> at = NumberIn(exchange->request().headers, kClearTimeField)) {
+    order.given_at = static_cast<TimeUs>(std::min(*at, static_cast<uint64_t>(order.given_at)));
+    order.is_repeated = true;
+  }
+  if (const std::optional<ApiError> error = ReadRoutedClear(exchange->request(), &order)) {
     return ReplyRouteError(*exchange, *error);
   }
   lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
@@ -97,15 +110,15 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
   });
 }
 
-void Clears::KeepDeletion(const std::string& client_key, const std::string& id,
-                          const std::string& query) {
+void Clears::KeepDeletion(const HttpRequest& request, const std::string& id) {
   KvListRequest salted;
-  if (!IsResponseId(id) || ParseKvListRequest(query, &salted).has_value()) return;
+  if (!IsResponseId(id) || ParseKvListRequest(request.query, &salted).has_value()) return;
   Order order;
-  order.client_key = client_key;
+  order.client_key = ShownKey(request);
+  order.outer_client = RouterClientOf(request).id;
   order.cache_salt = salted.cache_salt;
   order.response_id = id;
-  order.query = query;
+  order.query = request.query;
   for (uint32_t engine = 0; engine < fleet_.size(); ++engine) Keep(engine, order);
 }
 
@@ -170,12 +183,24 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   HttpClientRequest request = {"POST", "/v1/kv/clear", {}, ""};
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
-  if (marked) request.headers.Add(kClientField, FormatRouterClient(order.client_key, ""));
+  const ToldClient client =
+      ToldClient::For(fleet_, engine, order.client_key, {order.outer_client, ""});
+  if (!client.field.empty()) request.headers.Add(kClientField, client.field);
   if (order.is_repeated) request.headers.Add(kClearTimeField, std::to_string(order.given_at));
   Json body = {
       {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};
-  // An engine without a tag does not tell a router's clients apart, and would clear them all.
-  if (order.all_salts && !(marked && tag.empty())) body["all_salts"] = true;
+  if (order.all_salts && !client.is_shared) {
+    // An engine without a tag may not tell a router's clients apart, and would clear them all.
+    if (client.field.empty() || !tag.empty()) {
+      body["all_salts"] = true;
+    } else if (fleet_.engine(engine).traits.is_kvasir) {
+      request.headers.Add(kAllSaltsField, "1");
+    }
+  }
+  const char* const why_one_salt =
+      client.is_shared
+          ? "to clear all salts, the outer router's key needs role=router at the inner router"
+          : "it is too old to clear all salts";
   if (!order.model.empty()) body["model"] = order.model;
   request.body = DumpJson(body);
   const bool deletes = !order.response_id.empty();
@@ -186,14 +211,14 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
                                   : order.query),
                request.headers, ""};
   }
-  const auto on_end = [done, deletes,
+  const auto on_end = [done, deletes, why_one_salt,
                        all_salts = order.all_salts](const StatusOr<HttpResponse>& response) {
     if (!response.ok()) {
       return done({Result::Kind::kFailed, std::string(MessageOf(response.status()))});
     }
     const int status = response->status;
     if (status == 200 && all_salts && response->body.find("\"all_salts\"") == std::string::npos) {
-      return done({Result::Kind::kUnsupported, "it is too old to clear all salts"});
+      return done({Result::Kind::kUnsupported, why_one_salt});
     }
     if (status == 200 || (deletes && status == 404))
       return done({Result::Kind::kCleared, response->body});

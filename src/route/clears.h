@@ -12,6 +12,7 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
 #include <set>
 #include <string>
 #include <tuple>
@@ -23,6 +24,9 @@
 
 namespace kvasir {
 
+// Reads a clear's body, and the header by which another router asks for all salts.
+std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearRequest* clear);
+
 class Clears {
  public:
   Clears(Fleet& fleet, ModelLists& lists) : fleet_(fleet), lists_(lists) {}
@@ -30,7 +34,7 @@ class Clears {
   // Replies when each engine has answered or failed. The reply names those that have failed.
   void Handle(const std::shared_ptr<HttpExchange>& exchange);
   // Any engine may have the response, so each gets the deletion after its next health check.
-  void KeepDeletion(const std::string& client_key, const std::string& id, const std::string& query);
+  void KeepDeletion(const HttpRequest& request, const std::string& id);
   // For a router that stops.
   void LogMissed() const;
 
@@ -47,12 +51,14 @@ class Clears {
     std::string client_key;
     mutable TimeUs given_at = 0;  // The Unix time at which the client last asked.
     bool is_repeated = false;
-    std::string response_id = {};  // If set, it deletes only this response, and
-    std::string query = {};        // this is from the request for that.
+    std::string response_id = {};   // If set, it deletes only this response, and
+    std::string query = {};         // this is from the request for that.
+    std::string outer_client = {};  // The id of the client of a router in front of this one.
 
     friend bool operator<(const Order& a, const Order& b) {
-      return std::tie(a.response_id, a.client_key, a.cache_salt, a.model, a.all_salts) <
-             std::tie(b.response_id, b.client_key, b.cache_salt, b.model, b.all_salts);
+      return std::tie(a.response_id, a.client_key, a.cache_salt, a.model, a.all_salts,
+                      a.outer_client) < std::tie(b.response_id, b.client_key, b.cache_salt, b.model,
+                                                 b.all_salts, b.outer_client);
     }
   };
   struct Missed {

@@ -366,7 +366,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (all_->host_ == nullptr && http().method == "DELETE" &&
         (decision.step == kGiveUp ||
          (history_.refusal.has_value() && history_.refusal->ending == Ending::kBusy))) {
-      all_->clears_.KeepDeletion(request_.client_key, request_.response_id, http().query);
+      all_->clears_.KeepDeletion(http(), request_.response_id);
     }
     if (decision.step == kPassRefusal && history_.refusal.has_value()) {
       if (history_.refusal->ending == Ending::kNoPrefix && !models_left_.empty())
@@ -539,7 +539,7 @@ std::vector<std::shared_ptr<Relays::Relay>> Relays::Snapshot() const {
 
 void Relays::ClearAbandoned(const HttpRequest& request) {
   KvClearRequest clear;
-  if (ParseKvClearRequest(request.body, &clear).has_value()) return;
+  if (ReadRoutedClear(request, &clear).has_value()) return;
   // Where no key is checked, every client may clear the cache.
   for (const std::string_view key : {ShownKey(request), std::string_view()}) {
     abandoned_.Clear(AnswerScopes::Of(key, request, clear.cache_salt), clear.all_salts);

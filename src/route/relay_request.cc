@@ -6,6 +6,7 @@
 #include "io/url.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
+#include "route/told_client.h"
 #include "wire/frames.h"
 
 namespace kvasir {
@@ -84,6 +85,8 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
                                           RelayTarget* target) const {
   const Fleet::Traits& traits = fleet.engine(engine).traits;
   *target = {engine, traits.is_kvasir, traits.setup_tag};
+  target->client =
+      ToldClient::For(fleet, engine, client_key, RouterClientOf(http), routed->key_name).field;
   if (!fleet.KeysOf(engine).NeedsMark(client_key)) return std::nullopt;
   if (traits.cache_salt == Fleet::Traits::Salt::kRefused) return std::nullopt;
   if (Has(kSaltInQuery)) {
@@ -128,7 +131,7 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   fleet.Sign(&headers);
   if (!target.setup_tag.empty()) headers.Add(kSetupField, target.setup_tag);
   if (target.is_kvasir) {
-    if (is_marked) headers.Add(kClientField, FormatRouterClient(client_key, routed->key_name));
+    if (!target.client.empty()) headers.Add(kClientField, target.client);
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
     const auto waited_us = static_cast<uint64_t>(SteadyClock().Now() - http.received_us);
     if (retry_age_us.has_value())

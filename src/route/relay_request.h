@@ -36,6 +36,7 @@ struct RelayTarget {
   bool is_kvasir = false;
   std::string setup_tag = {};  // The setup for which the mark was decided.
   std::string mark = {};       // Empty: the body goes unchanged.
+  std::string client = {};     // For kClientField.
 };
 
 struct RelayRequest {

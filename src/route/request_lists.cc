@@ -11,6 +11,7 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "door/savings.h"
+#include "route/told_client.h"
 #include "wire/fields.h"
 #include "wire/identity.h"
 
@@ -31,6 +32,13 @@ Json EmptyRequestList() {
           {"recent", Json::array()}};
 }
 
+// Servers, which have a setup tag, tell clients apart. Routers up to 0.7.0 list the requests of all.
+bool IsListOfClient(const ListSource& source, const HttpResponse& response) {
+  return source.identity.Find(kClientField) == nullptr ||
+         response.headers.Find(kSetupField) != nullptr ||
+         response.headers.Find(kClientField) != nullptr;
+}
+
 // Each entry gets the name of its source as the member `label`.
 void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, const char* label,
                       const Json& own_list, const std::shared_ptr<HttpExchange>& exchange) {
@@ -41,8 +49,8 @@ void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, cons
   };
   for (const ListSource& source : sources) {
     const auto add = [=, name = source.name](const StatusOr<HttpResponse>& response) {
-      const bool has_list =
-          response.ok() && response->status == 200 && HasSaneShape(response->body);
+      const bool has_list = response.ok() && response->status == 200 &&
+                            IsListOfClient(source, *response) && HasSaneShape(response->body);
       Json list = has_list ? ReadJson(response->body) : Json();
       if (!list.contains("data")) list = {{"data", Json::array()}};
       if (list["not_reached"] != Json::array()) (*joined)["not_reached"].push_back(name);
@@ -67,15 +75,22 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
                            const std::vector<uint32_t>& silent,
                            const std::shared_ptr<HttpExchange>& exchange) {
   const std::string_view key = ShownKey(exchange->request());
+  const RouterClient outer = RouterClientOf(exchange->request());
+  if (!outer.id.empty()) exchange->reply_headers().Add(kClientField, outer.id);
+  Json own_list = EmptyRequestList();
   std::vector<ListSource> sources;
   for (const uint32_t engine : visible) {
     const Fleet::Traits& traits = fleet.engine(engine).traits;
     if (!traits.is_kvasir) continue;
+    const ToldClient client = ToldClient::For(fleet, engine, key, outer);
+    if (client.is_shared) {
+      own_list["not_reached"].push_back(fleet.url(engine));
+      continue;
+    }
     HttpHeaders identity;
     // A server that has come back with other keys may need another identity, and then refuses.
     if (!traits.setup_tag.empty()) identity.Add(kSetupField, traits.setup_tag);
-    if (fleet.KeysOf(engine).NeedsMark(key))
-      identity.Add(kClientField, FormatRouterClient(key, ""));
+    if (!client.field.empty()) identity.Add(kClientField, client.field);
     sources.push_back({engine, fleet.url(engine), identity});
   }
   // A client learns the address of a hidden server only if the router or a server has accepted its key.
@@ -84,7 +99,6 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
   };
   const bool is_accepted =
       !fleet.options().api_keys.empty() || std::ranges::any_of(visible, checks_keys);
-  Json own_list = EmptyRequestList();
   for (const uint32_t engine : silent)
     own_list["not_reached"].push_back(is_accepted ? fleet.url(engine) : "a server");
   JoinRequestLists(fleet, sources, "server", own_list, exchange);

@@ -1,0 +1,34 @@
+// Which client a router names to an engine, also if the request comes from another router.
+//
+// A router that adds no mark passes the outer router's client on. One that does nests that client
+// within its own, but only for a key with role=router. Any other key could invent clients, and gain
+// a share of the engine for each.
+// Thread: the HTTP server's only worker.
+#ifndef KVASIR_ROUTE_TOLD_CLIENT_H_
+#define KVASIR_ROUTE_TOLD_CLIENT_H_
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "route/fleet.h"
+#include "wire/identity.h"
+
+namespace kvasir {
+
+// A router has no setup tag, and releases up to 0.7.0 drop kClientField. Those ignore this header, which
+// stands for `all_salts` in the body, instead of clearing the data of all clients.
+inline constexpr const char* kAllSaltsField = "X-Kvasir-All-Salts";
+
+struct ToldClient {
+  // `key` and its `name` are this router's client. `outer` is the one that the request names.
+  static ToldClient For(const Fleet& fleet, uint32_t engine, std::string_view key,
+                        const RouterClient& outer, std::string_view name = "");
+
+  std::string field;       // The value of kClientField. Empty: the engine needs none.
+  bool is_shared = false;  // It also stands for the outer router's other clients.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ROUTE_TOLD_CLIENT_H_
