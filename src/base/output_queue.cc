@@ -11,8 +11,7 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kSpareOutputBytes = 64 << 10;   // For the line about a gap, and last words.
-constexpr size_t kWriterStackBytes = 256 << 10;  // The usual 8 MiB would count against `ulimit -v`.
+constexpr size_t kSpareOutputBytes = 64 << 10;  // For the line about a gap, and last words.
 constexpr TimeUs kReaderGraceUs = 1'000'000;
 constexpr TimeUs kWriterGraceUs = 10'000'000;
 
@@ -49,17 +48,13 @@ std::unique_ptr<OutputQueue> OutputQueue::Start(int descriptor, size_t max_bytes
     static_cast<OutputQueue*>(self)->Run();
     return nullptr;
   };
-  pthread_attr_t attributes;
-  ::pthread_attr_init(&attributes);
-  ::pthread_attr_setstacksize(&attributes, kWriterStackBytes);
   // The thread must not take the process's SIGTERM, nor raise SIGPIPE or SIGTTOU.
   sigset_t all, before;
   ::sigfillset(&all);
   ::pthread_sigmask(SIG_SETMASK, &all, &before);
   pthread_t thread = {};
-  const int error = ::pthread_create(&thread, &attributes, run, queue.get());
+  const int error = ::pthread_create(&thread, nullptr, run, queue.get());
   ::pthread_sigmask(SIG_SETMASK, &before, nullptr);
-  ::pthread_attr_destroy(&attributes);
   if (error != 0) return nullptr;
   queue->thread_ = thread;
   return queue;
