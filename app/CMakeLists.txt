@@ -9,7 +9,7 @@ add_executable(kvasir ${app_sources} $<TARGET_OBJECTS:kvasir_cli>)
 set_target_properties(kvasir PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR})
 foreach(target kvasir kvasir_cli)
   target_link_libraries(${target} PRIVATE kvasir_sim kvasir_server kvasir_route kvasir_api kvasir_cluster kvasir_engine
-    kvasir_hub kvasir_http kvasir_io PkgConfig::EDIT kvasir_gateway PkgConfig::XXHASH)
+    kvasir_batch kvasir_hub kvasir_http kvasir_io PkgConfig::EDIT kvasir_gateway PkgConfig::XXHASH)
   target_include_directories(${target} PRIVATE ${CMAKE_CURRENT_SOURCE_DIR})
   target_compile_definitions(${target} PRIVATE KVASIR_VERSION="${PROJECT_VERSION}" _GLIBCXX_ASSERTIONS)
   # Commands read options and print results; the libraries do the work.

@@ -21,8 +21,6 @@
 namespace kvasir {
 namespace {
 
-constexpr const char* kOllamaUrl = "http://127.0.0.1:11434";  // For `serve --ollama`.
-
 using PsRows = std::vector<std::vector<std::string>>;
 
 // The first row has the headings. Columns without a value are left out.

@@ -40,7 +40,7 @@ function(kvasir_module name)
   if(NOT name STREQUAL "kernels")
     kvasir_use_headers(kvasir_${name} product)
   endif()
-  if(name MATCHES "^(io|http|bucket|gateway|cluster|hub|catalog|wire|protocol|door|api|route|server)$")
+  if(name MATCHES "^(io|http|bucket|gateway|cluster|hub|catalog|wire|protocol|door|api|route|batch|server)$")
     kvasir_check_by_calls(kvasir_${name})  # The tests spend little time in these modules.
   endif()
   set(unit "")

@@ -54,6 +54,7 @@ std::unique_ptr<Command> MakeServeCommand();
 Status ServeForParent(ParentLink link);
 std::unique_ptr<Command> MakeLaunchCommand();
 std::unique_ptr<Command> MakePsCommand();
+std::unique_ptr<Command> MakeBatchCommand();
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();
 std::unique_ptr<Command> MakeStoreCommand();

@@ -15,6 +15,7 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeRemoveCommand());
   commands.push_back(MakeLaunchCommand());
   commands.push_back(MakePsCommand());
+  commands.push_back(MakeBatchCommand());
   commands.push_back(MakeRouteCommand());
   commands.push_back(MakeSimCommand());
   commands.push_back(MakeStoreCommand());
@@ -46,7 +47,7 @@ const char* HelpGroupOf(const std::string& name) {
   const auto is_among = [&name](std::initializer_list<const char*> names) {
     return std::ranges::find(names, name) != names.end();
   };
-  if (is_among({"run", "chat", "serve", "ps", "pull", "list", "rm", "launch"}))
+  if (is_among({"run", "chat", "serve", "ps", "batch", "pull", "list", "rm", "launch"}))
     return "Subcommands";
   if (is_among({"route", "sim", "store", "gateway", "cluster", "trace"}))
     return "Subcommands for several machines";

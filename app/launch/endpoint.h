@@ -13,6 +13,7 @@
 namespace kvasir {
 
 inline constexpr const char* kUsualServerUrl = "http://127.0.0.1:8080";
+inline constexpr const char* kOllamaUrl = "http://127.0.0.1:11434";  // For `serve --ollama`.
 
 struct Endpoint {
   std::string url;            // Without /v1 and a final slash.

@@ -152,6 +152,15 @@ ApiError ErrorOfHold(const HttpError& refusal) {
 }
 
 std::optional<std::string> FormatRejection(std::string_view path, const HttpError& rejection) {
+  // OpenAI's clients begin a batch with the upload of its file.
+  if (rejection.status == 404 && (path.starts_with("/v1/batches") || path == "/v1/files")) {
+    ApiError error = BadField("",
+                              "{} Kvasir has no Batch API; `kvasir batch -i requests.jsonl -o "
+                              "results.jsonl` runs the same files.",
+                              rejection.message);
+    error.code = rejection.code;
+    return FormatError(error);
+  }
   const Protocol& protocol = ProtocolOf(path);
   if (&protocol != &kMessagesProtocol && !IsOllama(protocol)) return std::nullopt;
   ApiError error;

@@ -13,37 +13,14 @@
 #include <memory>
 #include <utility>
 
+#include "io/text_encoding.h"
+
 namespace kvasir {
 namespace {
-
-using namespace std::string_view_literals;
 
 constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
 constexpr std::string_view kGzipMagic = "\x1F\x8B";
 constexpr size_t kTextChunkBytes = 1 << 16;
-
-struct TextSignature {
-  std::string_view start;
-  const char* meaning;
-};
-
-// UTF-32LE comes first, because its mark begins with that of UTF-16LE.
-constexpr TextSignature kWideMarks[] = {{"\xFF\xFE\0\0"sv, "UTF-32LE"},
-                                        {"\0\0\xFE\xFF"sv, "UTF-32BE"},
-                                        {"\xFF\xFE", "UTF-16LE"},
-                                        {"\xFE\xFF", "UTF-16BE"}};
-
-constexpr TextSignature kNotText[] = {
-    {"PK\x03\x04",
-     "a ZIP archive or an office document; unpack it, or save it as plain text or CSV"},
-    {"\xD0\xCF\x11\xE0", "an office document; save it as plain text or CSV"},
-    {"{\\rtf1", "an RTF document; save it as plain text"},
-    {"%PDF-1.", "a PDF document; save it as plain text"},
-    {"PAR1\x15", "a Parquet file; save it as CSV"},
-    {"\x28\xB5\x2F\xFD", "packed by zstd; unpack it"},
-    {"\xFD\x37zXZ", "packed by xz; unpack it"},
-    {"BZh91AY&SY", "packed by bzip2; unpack it"},
-    {"GGUF\x03", "a model file, which is invalid UTF-8; give a text file"}};
 
 Status TooLong(size_t max_bytes) {
   return InvalidArgument("is longer than {} MiB; give a part of it", max_bytes >> 20);
@@ -71,20 +48,6 @@ StatusOr<std::string> Gunzip(std::string_view packed, size_t max_bytes) {
     ::inflateReset(&stream);  // Several packed files were joined.
   }
   return TooLong(max_bytes);
-}
-
-// The name of the encoding, or null for UTF-8. Without a mark, UTF-16 shows in the zero bytes of
-// its ASCII characters: they are frequent, and most are at even or most at odd offsets.
-const char* WideEncodingOf(std::string_view bytes) {
-  for (const TextSignature& mark : kWideMarks) {
-    if (bytes.starts_with(mark.start)) return mark.meaning;
-  }
-  const size_t units = std::min<size_t>(bytes.size() / 2, 512);
-  std::array<size_t, 2> zeros{};
-  for (size_t i = 0; i < 2 * units; ++i) zeros[i % 2] += bytes[i] == '\0' ? 1 : 0;
-  const auto [few, many] = std::minmax(zeros[0], zeros[1]);
-  if (many < 2 || 2 * many <= units || 4 * few > many) return nullptr;
-  return zeros[1] > zeros[0] ? "UTF-16LE" : "UTF-16BE";
 }
 
 StatusOr<std::string> WideToUtf8(std::string wide, const char* encoding) {
@@ -162,12 +125,8 @@ StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends, size_t m
   if (bytes.starts_with(kGzipMagic)) {
     KV_ASSIGN_OR_RETURN(bytes, Gunzip(bytes, max_bytes));
   }
-  for (const TextSignature& signature : kNotText) {
-    // A model may be asked about the source of a document.
-    const bool is_source = signature.start.front() == '{' || signature.start.front() == '%';
-    if (is_source && line_ends == LineEnds::kKeep) continue;
-    if (bytes.starts_with(signature.start)) return InvalidArgument("is {}", signature.meaning);
-  }
+  // A model may be asked about the source of a document.
+  KV_RETURN_IF_ERROR(CheckIsText(bytes, /*takes_sources=*/line_ends == LineEnds::kKeep));
   if (const char* encoding = WideEncodingOf(bytes)) {
     KV_ASSIGN_OR_RETURN(bytes, WideToUtf8(std::move(bytes), encoding));
   }

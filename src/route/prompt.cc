@@ -132,9 +132,10 @@ bool MayLinkImage(std::string_view body) {
   return !HasSaneShape(body) || HasLink(ReadSortedJson(body));
 }
 
-RoutePrompt NameChunks(std::string_view text, uint64_t root) {
+RoutePrompt NameChunks(std::string_view text, uint64_t root, uint32_t chunk_bytes) {
   RoutePrompt prompt;
   prompt.size = text.size();
+  prompt.chunk_size = chunk_bytes;
   prompt.chunks.reserve(text.size() / prompt.chunk_size);
   for (size_t at = 0; at + prompt.chunk_size <= text.size(); at += prompt.chunk_size) {
     root = XXH3_64bits_withSeed(text.data() + at, prompt.chunk_size, root);
@@ -144,7 +145,8 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root) {
 }
 
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
-                              bool streams_by_default, const std::string& kv_owner) {
+                              bool streams_by_default, const std::string& kv_owner,
+                              uint32_t chunk_bytes) {
   RouteRequest request;
   const std::string shorter = WithImagesAsHashes(body);
   if (!shorter.empty()) body = shorter;
@@ -193,7 +195,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
   root += kEndOfString + TextMember(json, "cache_salt");
   if (kv_owner.empty() && json.contains("lora")) AppendChosenAdapter(json["lora"], &root);
   const uint64_t seed = XXH3_64bits(root.data(), root.size());
-  request.prompt = NameChunks(text, seed);
+  request.prompt = NameChunks(text, seed, chunk_bytes);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
   return request;
 }

@@ -18,18 +18,21 @@
 
 namespace kvasir {
 
+inline constexpr uint32_t kRouteChunkBytes = 256;
+
 struct RoutePrompt {
   std::vector<uint64_t>
-      chunks;                 // Names, from the start of the prompt. A partial last chunk has none.
-  uint64_t size = 0;          // Bytes of text, or tokens in a simulation.
-  uint32_t chunk_size = 256;  // In the same unit as `size`.
+      chunks;         // Names, from the start of the prompt. A partial last chunk has none.
+  uint64_t size = 0;  // Bytes of text, or tokens in a simulation.
+  uint32_t chunk_size = kRouteChunkBytes;  // In the same unit as `size`.
   // A hash of the prompt's beginning, the same in all turns of a conversation. The beginning of a
   // chat ends with the user's first message; that of other prompts is the first kilobyte.
   uint64_t conversation = 0;
 };
 
 // Names the chunks of `text`. Equal texts with different `root`s share no name.
-RoutePrompt NameChunks(std::string_view text, uint64_t root);
+RoutePrompt NameChunks(std::string_view text, uint64_t root,
+                       uint32_t chunk_bytes = kRouteChunkBytes);
 
 // What the router needs to know of a request.
 struct RouteRequest {
@@ -45,7 +48,8 @@ struct RouteRequest {
 // Requests with different `client`s, such as API keys, share no cached KV. `kv_owner` is as in
 // ModelState; if it is set, it takes the place of the request's model.
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
-                              bool streams_by_default = false, const std::string& kv_owner = "");
+                              bool streams_by_default = false, const std::string& kv_owner = "",
+                              uint32_t chunk_bytes = kRouteChunkBytes);
 
 // Whether a server may have to fetch an image for this body.
 bool MayLinkImage(std::string_view body);

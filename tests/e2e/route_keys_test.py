@@ -3,6 +3,8 @@
 import hashlib
 import http.server
 import json
+import pathlib
+import tempfile
 import threading
 import unittest
 
@@ -35,7 +37,7 @@ class OtherEngine(http.server.ThreadingHTTPServer):
     def __init__(self, owner, keys=None, open_health=True, strict=False):
         super().__init__(("127.0.0.1", 0), OtherEngineHandler)
         self.owner, self.keys, self.open_health, self.strict = owner, keys, open_health, strict
-        self.bodies = []
+        self.bodies, self.clears = [], []
         self.url = f"http://127.0.0.1:{self.server_port}"
         threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 
@@ -67,6 +69,8 @@ class OtherEngineHandler(http.server.BaseHTTPRequestHandler):
             self.reply(401, {})
         elif self.path == "/v1/models":
             self.reply(200, {"data": [{"id": "m", "owned_by": self.server.owner}]})
+        elif self.path == "/v1/requests":
+            self.reply(200, {"data": [{"id": "another client's"}], "not_reached": []})
         else:
             self.reply(404, {})
 
@@ -76,6 +80,7 @@ class OtherEngineHandler(http.server.BaseHTTPRequestHandler):
         if self.refuses_key():
             self.reply(401, {})
         elif self.path == "/v1/kv/clear":
+            self.server.clears.append(body)
             self.reply(404, {})
         elif self.server.strict and "cache_salt" in body:
             self.reply(400, {"error": {"message": "Unrecognized request argument supplied: cache_salt"}})
@@ -315,6 +320,50 @@ class ModelsTest(FleetTest):
     def test_with_one_model_any_name_is_accepted(self):
         router = self.router(self.server().url, self.server().url)
         self.assertEqual(self.ask(router, "gpt-4"), ANSWERS["red"])
+
+
+class RoutersInARowTest(FleetTest):
+    def row(self, inner_keys=None, server_key=""):
+        """Only the outer router knows Ann and Ben. Each has sent one salted request."""
+        server = self.server(*(["--api-key", server_key] if server_key else []))
+        folder = pathlib.Path(tempfile.mkdtemp(dir=self.folder))
+        (folder / "keys").write_text(inner_keys or "")
+        inner = self.router(server.url, *(["--api-key-file", folder / "keys"] if inner_keys else []))
+        (folder / "engines").write_text(f"{inner.url} outer\n")
+        outer = self.router("--engines", folder / "engines", *BOTH)
+        for who in ("ann", "ben"):
+            outer.post("/v1/completions", {"prompt": story("a"), "max_tokens": 1, "cache_salt": "s"}, {**key(who), "X-Request-Id": who})
+            server.log_of(who)
+        return outer, inner
+
+    def listed(self, router, who):
+        return router.request("GET", "/v1/requests", None, key(who))[2]
+
+    def test_each_key_sees_and_clears_only_its_own(self):
+        for setup in ({}, {"server_key": "outer"}, {"inner_keys": "outer role=router"}):
+            with self.subTest(setup):
+                outer, _ = self.row(**setup)
+                for who in ("ann", "ben"):
+                    recent = wait_until(lambda: self.listed(outer, who)["recent"], "the count of the request")
+                    self.assertEqual([entry["id"] for entry in recent], [who])
+                self.assertEqual(outer.post("/v1/kv/clear", {"all_salts": True}, key("ann"))["not_reached"], [])
+                self.assertEqual([self.cached(outer, story("a"), who, cache_salt="s") > 0 for who in ("ann", "ben")], [False, True])
+
+    def test_an_ordinary_key_of_the_inner_router_shows_nothing_and_clears_no_other_client(self):
+        outer, inner = self.row(inner_keys="outer")
+        listed = self.listed(outer, "ann")
+        self.assertEqual((listed["recent"], listed["total"]["requests"], listed["not_reached"]), ([], 0, [inner.url]))
+        [place] = outer.post("/v1/kv/clear", {"all_salts": True}, key("ann"))["not_reached"]
+        self.assertIn("role=router", place["reason"])
+        self.assertGreater(self.cached(outer, story("a"), "ben", cache_salt="s"), 0)
+
+    def test_an_inner_router_of_an_earlier_release_is_not_trusted_with_clients(self):
+        with OtherEngine("kvasir") as old:
+            outer = self.router(old.url, *BOTH)
+            listed = self.listed(outer, "ann")
+            self.assertEqual((listed["data"], listed["not_reached"]), ([], [old.url]))
+            self.assertTrue(outer.post("/v1/kv/clear", {"all_salts": True}, key("ann"))["not_reached"])
+            self.assertEqual(old.clears, [{"cache_salt": mark("ann")}])
 
 
 if __name__ == "__main__":

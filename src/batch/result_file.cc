@@ -1,0 +1,143 @@
+#include "batch/result_file.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+
+#include <cerrno>
+#include <cstring>
+#include <fstream>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <span>
+
+#include "base/json.h"
+#include "io/text_file.h"
+#include "io/whole_file.h"
+#include "wire/client_mark.h"
+
+namespace kvasir {
+namespace {
+
+constexpr std::string_view kResultStart = R"({"id":"batch_req_)";
+
+std::string ResultIdOf(const BatchRow& row) { return fmt::format("batch_req_{:016x}", row.digest); }
+
+// A body may have millions of numbers, so only the wanted member is parsed.
+std::string StringMember(std::string_view object, std::string_view name) {
+  const std::string_view text = MemberText(object, name);
+  const Json value = text.starts_with('"') ? ReadJson(text) : Json();
+  return value.is_string() ? value.get<std::string>() : "";
+}
+
+std::string FormatResult(const BatchRow& row, const RowResult& result,
+                         const AnsweringModel& model) {
+  const std::string response =
+      fmt::format(R"({{"status_code":{},"request_id":{},"body":{}}})", result.status,
+                  DumpJson(result.request_id), result.ok() ? result.body : "null");
+  const Json error =
+      result.ok() ? Json() : Json{{"code", result.error_code}, {"message", result.error_message}};
+  return fmt::format(R"({{"id":"{}","custom_id":{},"response":{},"error":{},"kvasir":{}}})",
+                     ResultIdOf(row), DumpJson(row.custom_id),
+                     result.status == 0 ? "null" : response, DumpJson(error),
+                     DumpJson({{"model", model.name}, {"weights", model.weights}}));
+}
+
+// A kill leaves the beginning of a result, and a power failure may leave zeros.
+bool MayBeTorn(std::string_view line) {
+  line = line.substr(0, line.find_last_not_of('\0') + 1);
+  return kResultStart.starts_with(line.substr(0, kResultStart.size())) &&
+         FindJsonError(line).has_value();
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<ResultFile>> ResultFile::Open(const std::string& path,
+                                                       const RequestFile& requests) {
+  const int descriptor = ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0666);
+  if (descriptor < 0) return NotFound("{}: cannot be written: {}", path, std::strerror(errno));
+  std::unique_ptr<ResultFile> file(new ResultFile(descriptor, path, requests));
+  KV_RETURN_IF_ERROR(file->Lock());
+  KV_RETURN_IF_ERROR(file->ReadEarlier());
+  return file;
+}
+
+Status ResultFile::Lock() const {
+  // Some network file systems have no locks.
+  const bool is_held = ::flock(file_.descriptor(), LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+  struct stat held = {};
+  const bool was_replaced = ::fstat(file_.descriptor(), &held) == 0 && held.st_nlink == 0;
+  if (!is_held && !was_replaced) return OkStatus();
+  return InvalidArgument("{}: another `kvasir batch` writes to it; wait, or choose another -o",
+                         path_);
+}
+
+Status ResultFile::ReadEarlier() {
+  std::ifstream lines(path_);
+  uint64_t end = 0, number = 1;
+  bool lacks_line_end = false;
+  for (std::string line; std::getline(lines, line); ++number) {
+    const std::string_view text = WithoutBlanks({line.data(), line.find_last_not_of('\r') + 1});
+    if (!text.empty() &&
+        !NoteEarlier(text, end + static_cast<uint64_t>(text.data() - line.data()))) {
+      if (lines.eof() && MayBeTorn(line)) break;
+      return InvalidArgument(
+          "{}: line {} is no result of `kvasir batch`; choose another -o, or delete that line",
+          path_, number);
+    }
+    lacks_line_end = lines.eof();
+    end += line.size() + (lacks_line_end ? 0 : 1);
+  }
+  if (!lines.eof()) return Internal("{}: cannot be read: {}", path_, std::strerror(errno));
+  if (!surplus_.empty() && !shares_id_)
+    return InvalidArgument("{}: has the results of other requests; choose another -o", path_);
+  KV_RETURN_IF_ERROR(file_.CutAt(end));
+  return file_.Append(lacks_line_end ? "\n" : "").status();
+}
+
+bool ResultFile::NoteEarlier(std::string_view line, uint64_t offset) {
+  // The parser would take a zero byte for the end.
+  if (!line.ends_with('}') || FindJsonError(line).has_value()) return false;
+  const std::string_view own = MemberText(line, "kvasir");
+  const std::string custom_id = StringMember(line, "custom_id");
+  if (own.empty() || custom_id.empty()) return false;
+  const std::optional<size_t> index = requests_.Find(custom_id);
+  shares_id_ |= index.has_value();
+  if (MemberText(line, "error") != "null") return true;
+  if (!index.has_value()) {
+    surplus_[custom_id] = {offset, line.size()};
+  } else if (const BatchRow& row = requests_.rows()[*index];
+             StringMember(line, "id") == ResultIdOf(row)) {
+    latest_[*index] = {{offset, line.size()}, true};
+    if (AnsweringModel& model = models_[row.model]; model.weights.empty())
+      model = {StringMember(own, "model"), StringMember(own, "weights")};
+  }
+  return true;
+}
+
+Status ResultFile::Add(size_t row, const RowResult& result, const AnsweringModel& model) {
+  KV_ASSIGN_OR_RETURN(const FileExtent line,
+                      file_.Append(FormatResult(requests_.rows()[row], result, model) + '\n'));
+  latest_[row] = {{line.offset, line.bytes - 1}, result.ok()};
+  return OkStatus();
+}
+
+Status ResultFile::Finish() const {
+  struct stat before = {};
+  if (::fstat(file_.descriptor(), &before) != 0)
+    return Internal("{}: cannot be read: {}", path_, std::strerror(errno));
+  KV_ASSIGN_OR_RETURN(
+      WholeFile sorted,
+      WholeFile::Create(path_, /*bytes=*/0, WholeFile::Existing::kReplace, before.st_mode & 0777));
+  uint64_t end = 0;
+  const auto copy = [&](FileExtent extent) -> Status {
+    KV_ASSIGN_OR_RETURN(std::string line, file_.Read(extent));
+    line += '\n';
+    return sorted.WriteAt(std::exchange(end, end + line.size()), std::as_bytes(std::span(line)));
+  };
+  for (const Entry& entry : latest_) KV_RETURN_IF_ERROR(copy(entry.line));
+  for (const auto& [id, line] : surplus_) KV_RETURN_IF_ERROR(copy(line));
+  return sorted.Commit();
+}
+
+}  // namespace kvasir

@@ -1,0 +1,78 @@
+// ResultFile: the output of a batch, in OpenAI's format. It is also the journal from which a job resumes.
+//
+// A result's id has the digest of its row. Results are appended as they come, and sorted at the end.
+// Invariant: a successful result stays until the job has ended with another one for its id.
+// Thread:    one at a time; Sync from any.
+#ifndef KVASIR_BATCH_RESULT_FILE_H_
+#define KVASIR_BATCH_RESULT_FILE_H_
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "batch/answering_model.h"
+#include "batch/append_file.h"
+#include "batch/request_file.h"
+
+namespace kvasir {
+
+struct RowResult {
+  bool ok() const { return !body.empty(); }
+
+  int status = 0;  // 0: no complete reply came.
+  std::string request_id = {};
+  std::string body = {};  // A JSON object on one line. Empty if the row has failed.
+  std::string error_code = {};
+  std::string error_message = {};
+};
+
+class ResultFile {
+ public:
+  // Creates or reads the file, locks it, and drops a torn last line. It leaves a file with other
+  // content unchanged. `requests` must outlive it. REQUIRES: `path` is no symbolic link.
+  static StatusOr<std::unique_ptr<ResultFile>> Open(const std::string& path,
+                                                    const RequestFile& requests);
+
+  bool HasSucceeded(size_t row) const { return latest_[row].ok; }
+  // The models of the results that count, by the name in their rows.
+  const std::map<std::string_view, AnsweringModel>& models() const { return models_; }
+  // Successful results whose ids the input lacks. They stay, at the end of the file.
+  size_t surplus_count() const { return surplus_.size(); }
+
+  Status Add(size_t row, const RowResult& result, const AnsweringModel& model);
+  Status Sync() const { return file_.Sync(); }
+  // Replaces the file by one in the input's order. REQUIRES: each row has a result; the last call.
+  Status Finish() const;
+
+ private:
+  struct Entry {
+    FileExtent line;  // Without its end.
+    bool ok = false;
+  };
+
+  ResultFile(int descriptor, const std::string& path, const RequestFile& requests)
+      : path_(path),
+        requests_(requests),
+        file_(descriptor, path),
+        latest_(requests.rows().size()) {}
+
+  Status Lock() const;
+  Status ReadEarlier();
+  bool NoteEarlier(std::string_view line, uint64_t offset);  // False if it is no result.
+
+  const std::string path_;
+  const RequestFile& requests_;
+  AppendFile file_;
+  std::vector<Entry> latest_;                  // By row.
+  std::map<std::string, FileExtent> surplus_;  // By id.
+  bool shares_id_ = false;                     // With the input.
+  std::map<std::string_view, AnsweringModel> models_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_BATCH_RESULT_FILE_H_

@@ -1,0 +1,92 @@
+#include "batch/row_sender.h"
+
+#include <chrono>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "base/json_shape.h"
+#include "io/text_file.h"
+#include "protocol/error.h"
+#include "wire/frames.h"
+
+namespace kvasir {
+namespace {
+
+RowAttempt Unanswered(Setback setback, std::string_view reason) {
+  return {{.error_code = "no_response", .error_message = std::string(reason)}, setback};
+}
+
+RowAttempt AttemptOf(HttpResponse reply) {
+  RowAttempt attempt = {{reply.status}};
+  if (const std::string* id = reply.headers.Find("X-Request-Id")) attempt.result.request_id = *id;
+  if (reply.status == 200) {
+    // A slow reply gets its status, and spaces, before it can fail.
+    std::erase_if(reply.body, [](char c) { return c == '\n' || c == '\r'; });
+    const std::string_view body = WithoutBlanks(reply.body);
+    if (!body.starts_with('{') || FindJsonError(body).has_value())
+      return Unanswered(Setback::kCut, "the reply is no complete JSON object");
+    attempt.result.body = body;
+    return attempt;
+  }
+  const ApiError error = ReadError(reply.status, reply.body);
+  attempt.result.error_code = error.code.value_or(error.type);
+  attempt.result.error_message = error.message;
+  if (reply.status == 429) attempt.setback = Setback::kBusy;
+  if (reply.status == 408 || reply.status == 502 || reply.status == 503)
+    attempt.setback = Setback::kDeclined;
+  attempt.retry_after_s = NumberIn(reply.headers, "Retry-After").value_or(0);
+  return attempt;
+}
+
+}  // namespace
+
+RowSender::RowSender(const BatchServer& server)
+    : server_(server),
+      headers_{{"Content-Type", "application/json"}},
+      questions_(server.url,
+                 {.idle_timeout = std::chrono::minutes(1), .uses_proxy = server.uses_proxy}),
+      rows_(server.url, {.idle_timeout = std::chrono::milliseconds::max(),
+                         .max_body_bytes = size_t{1} << 30,
+                         .uses_proxy = server.uses_proxy}) {
+  if (!server.key.empty()) headers_.Add("Authorization", "Bearer " + server.key);
+}
+
+StatusOr<Json> RowSender::ListModels() {
+  HttpClientRequest request = {"GET", "", headers_, ""};
+  request.headers.Add("Connection", "close");
+  request.headers.Add(kRouterField, "0");  // So the list shows the weights.
+  StatusOr<HttpResponse> reply;
+  for (const char* path : {"/ready", "/v1/models"}) {
+    request.target = path;
+    reply = questions_.Send(request);
+    if (!reply.ok()) return MakeStatus(StatusCode::kUnavailable, MessageOf(reply.status()));
+    if (reply->status == 401) return RefusedKey();
+    if (reply->status == 502 || reply->status == 503)
+      return MakeStatus(StatusCode::kUnavailable, server_.url + " is not ready");
+  }
+  return HasSaneShape(reply->body) ? ReadJson(reply->body) : Json();
+}
+
+StatusOr<RowAttempt> RowSender::Send(std::string_view path, const std::string& body) {
+  StatusOr<HttpResponse> reply = rows_.Send({"POST", std::string(path), headers_, body});
+  if (!reply.ok()) {
+    return Unanswered(rows_.has_connected() ? Setback::kCut : Setback::kNoServer,
+                      MessageOf(reply.status()));
+  }
+  if (reply->status == 401) return RefusedKey();
+  return AttemptOf(*std::move(reply));
+}
+
+void RowSender::Cancel() {
+  questions_.Cancel();
+  rows_.Cancel();
+}
+
+Status RowSender::RefusedKey() const {
+  return MakeStatus(
+      StatusCode::kPermissionDenied,
+      fmt::format("{} {}; give one of its keys with KVASIR_API_KEY or --api-key", server_.url,
+                  server_.key.empty() ? "needs a key" : "refuses this key"));
+}
+
+}  // namespace kvasir

@@ -1,0 +1,274 @@
+"""`kvasir batch`. The judges are single requests to the same server, and a scripted server's record of what it got."""
+
+import contextlib
+import gzip
+import http.server
+import itertools
+import json
+import os
+import pathlib
+import random
+import resource
+import signal
+import subprocess
+import sys
+import threading
+import unittest
+
+from cli_harness import BINARY, ROOT, clean_environment, kvasir, wait_until
+from ports import free_port
+from route_harness import ANSWERS, FleetTest, key
+from server_harness import WAIT_LIMIT_S, Server, Stream, words
+
+ENDLESS = {"prompt": ["a"] * 64, "max_tokens": 8000, "ignore_eos": True, "stream": False}
+
+
+def row(name, url="/v1/completions", **body):
+    return {"custom_id": name, "method": "POST", "url": url, "body": body or {"prompt": name}}
+
+
+def lines_of(rows):
+    return "".join(json.dumps(each, ensure_ascii=False) + "\n" for each in rows)
+
+
+class Scripted(http.server.ThreadingHTTPServer):
+    """Repeats each body in its reply. Before that, a prompt meets its `faults`: a status, "cut", "spaces" or "hold"."""
+
+    request_queue_size = 128
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), ScriptedExchange)
+        self.url, self.bodies, self.faults = f"http://127.0.0.1:{self.server_port}", [], {}
+        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+
+    def take_prompts(self):
+        bodies, self.bodies = self.bodies, []
+        return [body["prompt"] for body in bodies]
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+
+class ScriptedExchange(http.server.BaseHTTPRequestHandler):
+    def reply(self, status, text, missing=0):
+        with contextlib.suppress(ConnectionError):
+            self.wfile.write(f"HTTP/1.0 {status} \r\nContent-Length: {len(text) + missing}\r\n\r\n{text}".encode())
+
+    def do_GET(self):
+        self.reply(200, '{"data": [{"id": "m"}]}')
+
+    def do_POST(self):
+        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        fault = (self.server.faults.get(body.get("prompt")) or [None]).pop(0)
+        self.server.bodies.append(body)
+        if fault == "hold":
+            self.rfile.read()
+        elif fault in ("cut", "spaces"):
+            self.reply(200, "  ", missing=fault == "cut")
+        else:
+            self.reply(fault or 200, "  " + json.dumps({"error": {"message": "no", "code": "why"}} if fault else body, indent=1))
+
+
+class BatchCase(FleetTest):
+    def setUp(self):
+        super().setUp()
+        self.input, self.output = pathlib.Path(self.folder, "in.jsonl"), pathlib.Path(self.folder, "out.jsonl")
+        self.scripted = self.enterContext(Scripted())
+        self.url = self.scripted.url
+
+    def write(self, rows):
+        self.input.write_text(lines_of(rows), encoding="utf-8")
+
+    def arguments(self, *options):
+        return list(map(str, ("batch", "-i", self.input, "-o", self.output, "--url", self.url, *options)))
+
+    def batch(self, *options, code=0, stdin=b""):
+        done = kvasir(*self.arguments(*options), stdin=stdin)
+        self.assertEqual((done.returncode, done.stdout), (code, b""), done.stderr)
+        return done.stderr.decode()
+
+    def begin(self, *options, **how):
+        process = self.enterContext(subprocess.Popen([BINARY, *self.arguments(*options)], stderr=subprocess.PIPE, text=True,
+                                                     env=clean_environment(), **how))
+        self.addCleanup(process.kill)
+        return process
+
+    def results(self):
+        return list(map(json.loads, self.output.read_bytes().splitlines()))
+
+    def answers(self):
+        return [result["response"]["body"]["prompt"] for result in self.results()]
+
+
+class FilesTest(BatchCase):
+    def test_every_bad_line_is_named_before_anything_is_sent(self):
+        bad = {"of line 1": row("a"), "custom_id": row(7), "stream": row("b", stream=True), "url": row("c", self.url + "/v1/completions"),
+               "method": row("d") | {"method": "GET"}, "body": row("e") | {"body": "text"}, "JSON object": [row("f")]}
+        texts = {says: json.dumps(each).encode() for says, each in bad.items()}
+        texts |= {"byte 7": b'{"a": b}', "UTF-8": b'{"custom_id": "\xe9"}', "deeply": b"[" * 100_000}
+        self.input.write_bytes(b"\r\n".join([json.dumps(row("a")).encode(), b"", *texts.values()]))
+        said = self.batch(code=2)
+        for number, says in enumerate(texts, 3):
+            self.assertRegex(said, f"in.jsonl: line {number}: .*{says}")
+        self.assertEqual((self.scripted.bodies, os.listdir(self.folder)), ([], ["in.jsonl"]))
+
+    def test_a_file_is_the_same_job_however_it_is_saved(self):
+        rows = [row("é\n\"1\"", prompt="a😀" * 40_000), row("2", prompt="\u2028")]
+        text = lines_of(rows)
+        self.write(rows)
+        self.batch()
+        self.assertEqual(self.answers(), [each["body"]["prompt"] for each in rows])
+        wanted, windows = self.output.read_bytes(), text.replace("\n", "\r\n")
+        for data in (windows.encode("utf-8-sig") + b"\x1a", windows.encode("utf-16"), text.encode("utf-32"), text.replace("\n", "\r").encode(),
+                     gzip.compress(text.encode("utf-16")), "\n \n".join(map(json.dumps, rows)).encode()):
+            self.input.write_bytes(data)
+            self.output.write_bytes(b"\xef\xbb\xbf" + wanted.replace(b"\n", b"\r\n").rstrip())
+            self.assertIn("skipping 2 finished rows", self.batch())
+            self.assertEqual(self.output.read_bytes(), wanted)
+        self.input = "-"
+        self.assertIn("skipping 2", self.batch(stdin=text))
+        for says, data in {"cut off": gzip.compress(text.encode())[:-4], "does not fit": text.encode("utf-16")[:-1], "no requests": b"\n"}.items():
+            self.assertIn(says, self.batch(stdin=data, code=2))
+
+    def test_an_output_with_other_content_stays_as_it_is(self):
+        self.write([row("other")])
+        self.batch()
+        self.write([row("a")])
+        for text in (self.output.read_text(), "notes", lines_of([row("a")]), '{"id":"batch_req_1","custom_id":"a","error":null}'):
+            self.output.write_text(text)
+            self.assertIn("choose another -o", self.batch(code=2))
+            self.assertEqual(self.output.read_text(), text)
+        self.output.unlink()
+        self.output.symlink_to(self.input)
+        self.assertIn("is the input", self.batch(code=2))
+
+    def test_only_torn_failed_and_changed_rows_run_again(self):
+        self.write(map(row, "abcde"))
+        self.scripted.faults["b"] = [500]
+        self.assertIn("line 2 (b) has failed: no", self.batch(code=1))
+        failed = self.results()[1]
+        self.assertEqual((failed["response"]["status_code"], failed["error"]), (500, {"code": "why", "message": "no"}))
+        self.scripted.take_prompts()
+        self.output.write_bytes(self.output.read_bytes()[:-9])
+        self.output.chmod(0o600)
+        self.write([row("e"), row("b"), row("c", prompt="new"), row("d")])
+        self.assertIn("keeping 1 result", self.batch())
+        self.assertCountEqual(self.scripted.take_prompts(), ["b", "new", "e"])
+        self.assertEqual((self.answers(), self.output.stat().st_mode & 0o777), (["e", "b", "new", "d", "a"], 0o600))
+
+    def test_a_stopped_job_keeps_its_results_and_a_running_one_its_lock(self):
+        self.write(map(row, "abcde"))
+        for held, number, code in (("b", signal.SIGKILL, -9), ("d", signal.SIGINT, 130)):
+            self.scripted.faults[held] = ["hold"]
+            process = self.begin("--parallel", 1)
+            wait_until(lambda: not self.scripted.faults[held], "the held row")
+            self.assertIn("another `kvasir batch`", self.batch(code=2))
+            process.send_signal(number)
+            self.assertEqual(process.wait(WAIT_LIMIT_S), code)
+        self.batch()
+        self.assertEqual((sorted(self.scripted.take_prompts()), self.answers()), (list("abbcdde"), list("abcde")))
+
+    def test_a_full_disk_ends_the_job_with_whole_lines(self):
+        self.write(map(row, "abcde"))
+        process = self.begin("--parallel", 1, preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_FSIZE, (500, 500)))
+        self.assertIn("out.jsonl: cannot be written", process.stderr.read())
+        self.assertEqual((process.wait(), self.answers()), (1, ["a", "b"]))
+
+
+class SendingTest(BatchCase):
+    def test_rows_with_one_model_salt_and_document_follow_each_other(self):
+        cases = list(itertools.product("mn", "st", range(4), range(3)))
+        random.Random(1).shuffle(cases)
+        self.write(row(str(i), seed=i, model=model, cache_salt=salt, prompt=f"{words('rule', 900)} {words(f'd{document}', 15)} {question}?")
+                   for i, (model, salt, document, question) in enumerate(cases))
+        self.batch("--parallel", 1)
+        sent = [cases[body["seed"]] for body in self.scripted.bodies]
+        self.assertEqual([len(list(itertools.groupby(case[:depth] for case in sent))) for depth in (1, 2, 3, 4)], [2, 4, 16, 48])
+        self.assertEqual([result["response"]["body"]["seed"] for result in self.results()], list(range(48)))
+
+    def test_rows_are_flex_and_unstored_unless_they_say_otherwise(self):
+        own = {"input": "a", "store": True, "service_tier": "default"}
+        self.write([row("a", "/v1/responses", input="a"), row("b", "/v1/responses", **own), row("c", "/v1/embeddings", input="a")])
+        self.batch()
+        self.assertEqual([result["response"]["body"] for result in self.results()],
+                         [{"input": "a", "service_tier": "flex", "store": False}, own, {"input": "a"}])
+
+    def test_setbacks_are_retried_but_a_row_that_always_breaks_fails_alone(self):
+        self.write(map(row, "abcd"))
+        self.scripted.faults = {"a": [429, 503, 429], "b": ["cut", "spaces", 502], "c": ["cut"] * 99}
+        self.batch(code=1)
+        self.assertEqual([result["error"] and result["error"]["code"] for result in self.results()], [None, None, "no_response", None])
+
+    def test_a_refused_key_ends_the_job_at_once(self):
+        self.write(map(row, "abcd"))
+        self.scripted.faults = {"a": ["hold"], "c": [401]}
+        self.assertIn("--api-key", self.batch("--parallel", 2, code=2))
+        self.assertEqual(self.answers(), ["b"])
+
+    def test_without_a_server_it_says_how_to_start_one(self):
+        self.write([row("a")])
+        self.url = f"http://127.0.0.1:{free_port()}"
+        self.assertIn("kvasir serve MODEL", self.batch(code=1))
+        self.assertFalse(self.output.exists())
+
+
+class RealServerTest(BatchCase):
+    def test_each_kind_of_row_gets_the_reply_of_a_single_request(self):
+        server = self.server("--api-key", "ann", "--temp", 0)
+        self.url, talk = self.router(server.url).url, [{"role": "user", "content": "Hi"}]
+        rows = [row("choices", "/v1/chat/completions", messages=talk), row("data", "/v1/embeddings", input="Hi"),
+                row("response", "/v1/responses", input=talk), row("long", prompt="a" * 9000)]
+        self.write(rows)
+        self.assertIn("refuses this key", self.batch("--api-key", "bob", code=2))
+        self.assertRegex(self.batch("--api-key", "ann", code=1), r"4 of 4 rows done, 1 failed.* \d+ % of prompt tokens cached")
+        *plain, response, long = self.results()
+        for each, result in zip(rows, plain):
+            member = each["custom_id"]
+            self.assertEqual(result["response"]["body"][member], server.post(each["url"], each["body"], key("ann"))[member])
+            self.assertEqual(server.log_of(result["response"]["request_id"])["path"], each["url"])
+        self.assertEqual(response["response"]["body"]["output"][0]["content"][0]["text"], ANSWERS["red"])
+        self.assertEqual(long["error"]["code"], "context_length_exceeded")
+
+    def test_a_full_queue_and_the_batch_api_point_to_the_command(self):
+        server = self.server("--max-batch", 1, "--max-queue", 64)
+        with Stream(server, "/v1/completions", ENDLESS):
+            server.wait_for_metric("kvasir_engine_waiting_sequences", bool)
+            for path, status in (("/v1/completions", 429), ("/v1/batches", 404), ("/v1/files", 404)):
+                got, _, reply = server.request("POST", path, ENDLESS)
+                self.assertEqual((got, "kvasir batch" in reply["error"]["message"]), (status, True))
+
+    def test_a_job_outlasts_a_limit_and_a_restart_but_takes_no_other_model(self):
+        port = free_port()
+
+        def serve(colour, *options):
+            return Server(self.models[colour], "--served-model-name", "m", "--threads", 1, "--ctx", 8192, "--kv-memory", "32M", *options, port=port)
+
+        self.write(row(name, "/v1/chat/completions", messages=[{"role": "user", "content": name}], temperature=0) for name in "abcd")
+        keys = pathlib.Path(self.folder, "keys")
+        keys.write_text("ann max-requests=1")
+        with serve("red", "--api-key-file", keys) as server, Stream(server, "/v1/completions", ENDLESS, ["Authorization: Bearer ann"]):
+            self.url = server.url
+            wait_until(lambda: server.request("GET", "/v1/requests", None, key("ann"))[2]["data"], "the key's other request")
+            process = self.begin("--api-key", "ann")
+            wait_until(lambda: "status=429" in server.log_text(), "a refused row")
+            server.process.kill()
+        with serve("blue"):
+            self.assertTrue(any("other weights" in line for line in process.stderr))
+        with serve("red"):
+            self.assertEqual(process.wait(WAIT_LIMIT_S), 0)
+        self.assertEqual([result["response"]["body"]["choices"][0]["message"]["content"] for result in self.results()], [ANSWERS["red"]] * 4)
+        with serve("blue"):
+            self.assertIn("other weights", self.batch(code=2))
+
+    def test_the_guide_labels_a_csv_file(self):
+        table, labelled = pathlib.Path(self.folder, "in.csv"), pathlib.Path(self.folder, "out.csv")
+        table.write_bytes('id;text\r\n1;"a; b\nc"\r\n2;é\r\n'.encode("utf-8-sig"))
+        pathlib.Path(self.folder, "kvasir").symlink_to(os.path.abspath(BINARY))
+        subprocess.run([sys.executable, f"{ROOT}/docs/guides/label_csv.py", table, "text", labelled], check=True, capture_output=True,
+                       env=clean_environment(PATH=self.folder, KVASIR_URL=self.server().url))
+        self.assertRegex(labelled.read_text("utf-8-sig"), r'\Aid;text;label\n1;"a; b\nc";{0}\n2;é;{0}\n\Z'.format("(positive|negative)"))
+
+
+if __name__ == "__main__":
+    unittest.main()
