@@ -20,7 +20,7 @@
 #include "io/hub_access.h"
 #include "server/model/model_flags.h"
 #include "server/model/model_templates.h"
-#include "server/parent/model_catalog.h"
+#include "server/model/ollama_model.h"
 #include "server/store_flags.h"
 #include "store/disk/kv_by_model.h"
 
@@ -113,8 +113,10 @@ class ListCommand : public Command {
     KV_RETURN_IF_ERROR(kept_.Read());
     for (LocalModel& model : kept_.models) {
       if (!IsOllamas(model)) continue;
-      Status problem = ProblemOfOllamaModel(model, kept_.models_dir);
-      if (problem.ok()) problem = CheckTemplates(model.files, /*own_source=*/"");
+      const StatusOr<LocalModel> servable = ServableOllamaModel(model, kept_.models_dir);
+      if (servable.ok()) model = *servable;
+      const Status problem =
+          servable.ok() ? CheckTemplates(model.files, /*own_source=*/"") : servable.status();
       model.problem = WithPrefix(problem, "cannot be served");
     }
     json_ ? PrintJson() : PrintTable();

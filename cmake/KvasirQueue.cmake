@@ -69,6 +69,9 @@ kvasir_entry(agents/sessions COMMAND tools/with_programs.sh python=3.12 -- env K
 kvasir_entry(ollama/beside COMMAND tools/with_programs.sh ollama=0.24.0=cpu* -- ${PYTHON} tests/ollama/beside_test.py -v
   PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" LABELS extra)
 
+kvasir_entry(ollama/converted COMMAND tools/with_programs.sh ollama=0.24.0=cpu* -- ${PYTHON} tests/ollama/converted_test.py -v
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
+
 kvasir_entry(ollama/prompts COMMAND tools/with_programs.sh ollama=0.24.0=cpu* -- ${PYTHON} tests/ollama/prompts_test.py -v
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir LABELS extra)
 

@@ -44,7 +44,7 @@ class RealOllama:
                               capture_output=True, text=True, timeout=600, check=False)
 
     def create(self, name: str, file: str, *lines: str) -> None:
-        """Adds a GGUF file to the store. `name` has a tag."""
+        """Adds a GGUF file or a hub folder to the store. `name` has a tag."""
         # Ollama would take a missing file for the name of a model to download.
         path = pathlib.Path(file).resolve(strict=True)
         (self.folder / "Modelfile").write_text("\n".join([f"FROM {path}", *lines, ""]))

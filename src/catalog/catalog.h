@@ -58,6 +58,8 @@ struct LocalModel {
   std::string conversion = {};  // The type that `input` is converted to, if any.
   ModelPath files = {};         // `input` itself, until it is converted.
   Status problem = OkStatus();  // Why it cannot be served.
+  // The same model in the other files that Ollama has of it, for when `files` do not load.
+  std::vector<LocalModel> alternatives = {};
 
   bool is_local() const { return source.starts_with('/'); }
   // Unlike `name`, this stays when a second source gets the same short name.

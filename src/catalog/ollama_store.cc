@@ -11,6 +11,7 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "base/strings.h"
+#include "catalog/ollama_advice.h"
 #include "hub/file_names.h"
 #include "io/home_path.h"
 #include "io/log.h"
@@ -24,32 +25,9 @@ namespace {
 
 constexpr size_t kMaxOllamaTextBytes = size_t{1} << 20;
 constexpr std::string_view kOllamaLayerType = "application/vnd.ollama.image.";
+constexpr std::string_view kOllamaListType = "application/vnd.ollama.manifest.list.v2+json";
 constexpr std::string_view kAdviceOnBlobs =
     "`ollama rm` and then `ollama pull` or `ollama create` restore the model";
-
-// The originals of common models that Ollama publishes in a variant of its own, by the start of a name.
-constexpr std::pair<std::string_view, std::string_view> kOllamaOriginals[] = {
-    {"gemma3:latest", "ggml-org/gemma-3-4b-it-GGUF"},
-    {"gemma3:1b", "ggml-org/gemma-3-1b-it-GGUF"},
-    {"gemma3:4b", "ggml-org/gemma-3-4b-it-GGUF"},
-    {"gemma3:12b", "ggml-org/gemma-3-12b-it-GGUF"},
-    {"gemma3:27b", "ggml-org/gemma-3-27b-it-GGUF"},
-    {"gemma4:latest", "google/gemma-4-E4B-it"},
-    {"gemma4:e2b", "google/gemma-4-E2B-it"},
-    {"gemma4:e4b", "google/gemma-4-E4B-it"},
-    {"gemma4:26b", "google/gemma-4-26B-A4B-it"},
-    {"gemma4:31b", "google/gemma-4-31B-it"},
-    {"gpt-oss:latest", "ggml-org/gpt-oss-20b-GGUF"},
-    {"gpt-oss:20b", "ggml-org/gpt-oss-20b-GGUF"},
-    {"gpt-oss:120b", "ggml-org/gpt-oss-120b-GGUF"},
-    {"qwen3.5:latest", "Qwen/Qwen3.5-9B"},
-    {"qwen3.5:0.8b", "Qwen/Qwen3.5-0.8B"},
-    {"qwen3.5:2b", "Qwen/Qwen3.5-2B"},
-    {"qwen3.5:4b", "Qwen/Qwen3.5-4B"},
-    {"qwen3.5:9b", "Qwen/Qwen3.5-9B"},
-    {"qwen3.5:27b", "Qwen/Qwen3.5-27B"},
-    {"qwen3.5:35b", "Qwen/Qwen3.5-35B-A3B"},
-};
 
 // The name that a blob with this file's content has.
 StatusOr<std::string> BlobNameOf(const std::filesystem::path& path) {
@@ -109,17 +87,19 @@ StatusOr<Json> OllamaObject(const std::string& text, std::string_view what) {
   return json;
 }
 
-// `config` is the manifest's entry for the model's settings. Nothing else of them is needed.
-bool NamesRenderer(const std::filesystem::path& store, const Json& config) {
-  const StatusOr<std::string> path = OllamaBlob(store, TextMember(config, "digest"));
-  if (!path.ok()) return false;
-  const std::string text = ReadBinary(*path, kMaxOllamaTextBytes).value_or("");
-  return !TextMember(OllamaObject(text, "config").value_or(Json()), "renderer").empty();
+// The object that a manifest's entry refers to.
+StatusOr<Json> OllamaObjectAt(const std::filesystem::path& store, const Json& entry,
+                              std::string_view what) {
+  KV_ASSIGN_OR_RETURN(const std::string path, OllamaBlob(store, TextMember(entry, "digest")));
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadBinary(path, kMaxOllamaTextBytes));
+  return OllamaObject(text, what);
 }
 
-Status ReadOllamaManifest(const std::filesystem::path& store, const std::string& text,
-                          LocalModel* model) {
-  KV_ASSIGN_OR_RETURN(const Json manifest, OllamaObject(text, "manifest"));
+Status ReadOllamaLayers(const std::filesystem::path& store, const Json& manifest,
+                        LocalModel* model) {
+  const Json config =
+      OllamaObjectAt(store, manifest.value("config", Json()), "config").value_or(Json());
+  model->type = TextMember(config, "file_type");
   const std::map<std::string_view, std::string*> places = {
       {"model", &model->files.path},
       {"projector", &model->files.encoder},
@@ -143,39 +123,79 @@ Status ReadOllamaManifest(const std::filesystem::path& store, const std::string&
   }
   if (model->files.path.empty()) {
     return Unimplemented("it has no GGUF file, as cloud models and MLX models do not; {}",
-                         AdviceOnOllamaVariant(model->name));
+                         AdviceOnOllamaVariant(*model));
   }
   model->argument = model->input = model->place = model->files.path;
   std::error_code error;
   model->bytes = std::filesystem::file_size(model->place, error);
   model->files.preset.system = RepairUtf8(model->files.preset.system);
   model->files.preset.go_template = RepairUtf8(model->files.preset.go_template);
-  model->files.preset.has_renderer = NamesRenderer(store, manifest.value("config", Json()));
+  model->files.preset.has_renderer = !TextMember(config, "renderer").empty();
   if (model->files.preset.parameters.empty()) return OkStatus();
   return OllamaObject(model->files.preset.parameters, "'params' layer").status();
 }
 
+// The original goes before the file that Ollama has converted from it, so that saved KV stays valid.
+Status ReadOllamaManifest(const std::filesystem::path& store, const std::string& text,
+                          LocalModel* model) {
+  KV_ASSIGN_OR_RETURN(const Json manifest, OllamaObject(text, "manifest"));
+  if (TextMember(manifest, "mediaType") != kOllamaListType)
+    return ReadOllamaLayers(store, manifest, model);
+  const Json entries = manifest.value("manifests", Json());
+  std::vector<LocalModel> children;
+  for (const std::string_view runner : {"ggml", "llamacpp"}) {
+    const auto entry = std::find_if(entries.begin(), entries.end(), [runner](const Json& one) {
+      return LowerCase(TextMember(one, "runner")) == runner;
+    });
+    if (entry == entries.end()) continue;
+    const StatusOr<Json> own = entry->value("layers", Json()).empty()
+                                   ? OllamaObjectAt(store, *entry, "manifest")
+                                   : OllamaObject(DumpJson(*entry), "manifest");
+    if (absl::IsNotFound(own.status())) continue;
+    LocalModel& child = children.emplace_back(*model);
+    child.problem = own.ok() ? ReadOllamaLayers(store, *own, &child) : own.status();
+  }
+  if (children.empty()) {
+    return Unimplemented("it has no GGUF file on this machine; {}", AdviceOnOllamaVariant(*model));
+  }
+  std::ranges::stable_partition(children, [](const LocalModel& one) { return one.problem.ok(); });
+  *model = children.front();
+  model->alternatives.assign(children.begin() + 1, children.end());
+  return model->problem;
+}
+
+// HOST/NAMESPACE/NAME:TAG. Ollama's registry has two names, and manifests-v2 escapes a port's colon.
+std::string OllamaNameAt(const std::filesystem::path& below) {
+  std::string name = RepairUtf8(below.parent_path().string() + ":" + below.filename().string());
+  if (const size_t colon = name.find("%3A"); colon < name.find('/')) name.replace(colon, 3, ":");
+  if (name.starts_with("ollama.com/")) name.replace(0, name.find('/'), "registry.ollama.ai");
+  return name;
+}
+
 // `below` is HOST/NAMESPACE/NAME/TAG, or its beginning with `depth` parts.
-void AddOllamaManifests(const std::filesystem::path& store, const std::filesystem::path& below,
+void AddOllamaManifests(const std::filesystem::path& manifests, const std::filesystem::path& below,
                         int depth, std::vector<LocalModel>* models) {
-  const std::filesystem::path path = store / "manifests" / below;
+  const std::filesystem::path store = manifests.parent_path(), path = manifests / below;
   if (depth < 4) {
     for (const std::filesystem::path& entry : EntriesOf(path)) {
       if (entry.filename().native().starts_with('.')) continue;
-      AddOllamaManifests(store, below / entry.filename(), depth + 1, models);
+      AddOllamaManifests(manifests, below / entry.filename(), depth + 1, models);
     }
     return;
   }
   LocalModel model = {.kind = LocalModel::Kind::kOllama, .place = path};
-  model.source = model.name =
-      RepairUtf8(below.parent_path().string() + ":" + below.filename().string());
+  model.source = model.name = OllamaNameAt(below);
   for (const std::string_view usual : {"registry.ollama.ai/library/", "registry.ollama.ai/"}) {
     if (model.name.starts_with(usual)) model.name.erase(0, usual.size());
   }
   std::error_code error;
-  if (!std::filesystem::is_regular_file(path, error)) return;
+  // A link to a missing blob must still hide an older manifest of that name.
+  if (!std::filesystem::is_regular_file(path, error) && std::filesystem::exists(path, error))
+    return;
   model.short_name = model.name;
   model.aliases = {model.source};
+  if (model.name != model.source)
+    model.aliases.push_back("ollama.com" + model.source.substr(model.source.find('/')));
   if (model.name.ends_with(":latest"))
     model.aliases.push_back(model.name.substr(0, model.name.rfind(':')));
   const StatusOr<std::string> text = ReadBinary(path, kMaxOllamaTextBytes);
@@ -190,7 +210,8 @@ std::vector<std::string> OllamaStores() {
   std::vector<std::string> stores;
   for (const std::string& folder :
        {FirstVariable({"OLLAMA_MODELS"}), std::string("~/.ollama/models"),
-        std::string("/usr/share/ollama/.ollama/models")}) {
+        std::string("/usr/share/ollama/.ollama/models"), std::string("/var/lib/ollama"),
+        std::string("/var/lib/ollama/.ollama/models")}) {
     const StatusOr<std::string> path = ExpandHome(folder);
     if (path.ok() && !path->empty()) stores.push_back(*path);
   }
@@ -199,7 +220,10 @@ std::vector<std::string> OllamaStores() {
 
 std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores) {
   std::vector<LocalModel> models;
-  for (const std::string& store : stores) AddOllamaManifests(store, "", 0, &models);
+  for (const std::string& store : stores) {
+    for (const char* folder : {"/manifests-v2", "/manifests"})
+      AddOllamaManifests(store + folder, "", 0, &models);
+  }
   std::set<std::string> names;
   std::erase_if(models, [&](const LocalModel& model) { return !names.insert(model.name).second; });
   return models;
@@ -216,17 +240,6 @@ Status CheckLinkedWeights(const LocalModel& model, const std::string& models_fol
     KV_RETURN_IF_ERROR(CheckNameOfLink(blob, name));
   }
   return OkStatus();
-}
-
-std::string AdviceOnOllamaVariant(std::string_view name) {
-  std::string_view repo = "OWNER/REPO";
-  for (const auto& [start, original] : kOllamaOriginals) {
-    if (name.starts_with(start)) repo = original;
-  }
-  return fmt::format(
-      "`kvasir pull {0}` gets the model from Hugging Face, --all offers it, and "
-      "`served-model-name = {1}` under [model {0}] in the configuration file gives it this name",
-      repo, name);
 }
 
 }  // namespace kvasir

@@ -81,9 +81,22 @@ void RepairEncoder(const GgufFile& file, TokenizerFields& fields) {
   if (lowers) steps.emplace_back("lowercase");
 }
 
+// Ollama's converter writes "default", or nothing, for pre-tokenizers that its runner knows by family.
+void RepairOllamasNames(const GgufFile& file, TokenizerFields& fields) {
+  if (fields.model == "llama" && fields.pre == "gemma4" && !fields.merges.empty())
+    fields.model = "gemma4";
+  if (fields.model != "gpt2" || (!fields.pre.empty() && fields.pre != "default")) return;
+  const std::string_view architecture = file.FindString("general.architecture").value_or("");
+  if (architecture == "mistral3") fields.pre = "tekken";
+  if (architecture == "lfm2") fields.pre = "lfm2";
+  if (architecture == "llama" && IdOfSpelling(fields, "<|start_header_id|>").has_value())
+    fields.pre = "llama-bpe";
+}
+
 }  // namespace
 
 void RepairTokenizerFields(const GgufFile& file, TokenizerFields& fields) {
+  RepairOllamasNames(file, fields);
   // Kvasir writes such keys when it reads a folder, and then loses nothing.
   const auto is_own = [](const GgufEntry& entry) {
     return entry.key.starts_with("tokenizer.kvasir.");

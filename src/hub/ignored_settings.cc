@@ -11,6 +11,7 @@
 
 #include "gguf/quoted_text.h"
 #include "gguf/tokenizer_fields.h"
+#include "hub/attention_keys.h"
 #include "hub/family.h"
 #include "hub/generation_settings.h"
 #include "model/config/architecture.h"
@@ -65,7 +66,7 @@ constexpr const char* kHarmlessKeys[] = {
     "*.rope.scaling.finetuned", "*.rope.scaling.original_context_length",
     "*.rope.dimension_sections", "*.n_deepstack_layers", "*.nextn_predict_layers",
     "*.pooling_type", "*.classifier.*", "*.vision.*", "*.audio.*", "*.mm.*",
-    "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon", "granite*.rope.*",
+    "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon",
     "granite*.ssm.*", "*.ple.image_token_id", "*.ple.seed", "*.ple.vocab_base",
     "*.ple.vocab_divisor", "*.ple.row_count", "*.ple.row_dimension", "qwen4exp.nextn_*", "*_feat_*",
     "tokenizer.*_token_id", "tokenizer.*_token_ids", "tokenizer.chat_template*", "*.add_sep_token",
@@ -168,6 +169,7 @@ Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warning
         "the file lacks EmbeddingGemma's Dense tensors, so its embeddings differ from the "
         "model's; use another file or the original repository");
   }
+  const StatusOr<ModelConfig> config = ReadModelConfig(file);  // An encoder has none.
   std::set<std::string> names;
   for (const std::string_view key : file.KeysUnreadBy([](const GgufFile& watched) {
          (void)CheckModel(watched);
@@ -178,7 +180,8 @@ Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warning
     const bool is_sampler =
         key == "general.sampling.mirostat" || key == "general.sampling.sequence";
     if (!is_off && (is_sampler || !MatchesAny(kHarmlessKeys, std::string(key)))) {
-      if (refuses_unknown && key.starts_with(prefix)) {
+      if (!refuses_unknown && IsAttentionKey(key) && HoldsAnyway(file, *config, entry)) continue;
+      if ((refuses_unknown || IsAttentionKey(key)) && key.starts_with(prefix)) {
         return Unimplemented(
             "metadata key {} is unknown and may change the answers; use another file or the "
             "model's folder (at offset {})",

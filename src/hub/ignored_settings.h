@@ -24,7 +24,7 @@ void WarnOfIgnoredSettings(const HubConfig& config, const TextFiles& files, cons
 void RefuseIgnoredSettings(const HubConfig& config);
 
 // For the keys of a GGUF file, whatever their prefix. Fails instead for a key of an architecture that
-// refuses unknown ones.
+// refuses unknown ones, and for one that could change RoPE or attention.
 Status WarnOfIgnoredKeys(const GgufFile& file, std::vector<std::string>& warnings);
 
 }  // namespace kvasir

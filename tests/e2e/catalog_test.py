@@ -19,6 +19,8 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import encoder_folders
+import vector_folders
 from cli_harness import BINARY, HOME, ProgramTest, clean_environment, gguf_file, kvasir, wait_until
 from hub_names_test import Hub, tiny_folder
 from ollama_store import add_model
@@ -354,6 +356,18 @@ class KeepingTest(CatalogCase):
         self.assertEqual(len(self.copies()), 3)
         self.assertCountEqual(re.findall(r"deleted (\S+)", self.runs(self.name, 1)), map(str, previous))
         self.assertEqual(self.marks(), {"final:Q8_0": []})
+
+    def test_an_encoder_too_must_compute_numbers_before_it_replaces_a_copy(self):
+        good = encoder_folders.weights(json.loads(encoder_folders.GOLDEN.read_text())["bert"]["shapes"])
+        folder = self.home / "embeds"
+        vector_folders.write(encoder_folders.MODELS["bert"] | {"model.safetensors": good}, folder)
+        end = 8 + int.from_bytes(good[:8], "little")
+        start = end + next(tensor for name, tensor in json.loads(good[8:end]).items() if name.endswith("LayerNorm.bias"))["data_offsets"][0]
+        for value, count in ((b"\0", 1), (b"\xff", 2), (b"\x3c", 1)):
+            (folder / "model.safetensors").write_bytes(good[:start] + 4 * value + good[start + 4:])
+            with Server(f"{folder}:Q8_0", "--sleep-idle-seconds", 3600, "--threads", 1, env=self.env) as server:
+                server.post("/v1/embeddings", {"input": "a"})
+            self.assertEqual(len(list(self.models.glob("quantized/embeds/*.gguf"))), count)
 
     def test_a_copy_that_has_run_without_its_source_stays_with_its_settings(self):
         (self.a / "config.json").write_bytes(tiny_folder(rms_norm_eps=0.1)["config.json"])

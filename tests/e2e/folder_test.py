@@ -170,7 +170,9 @@ class Folder(ProgramTest):
         self.assertIn("tokenizer_config.json has 'do_lower_case', which", warnings)
         keys, tensors = family_folder.read_gguf(self.quantized(folder))
         (self.work / "new.gguf").write_bytes(family_folder.gguf(keys | {"llama.attention.new_scale": [6, 0.5]}, tensors))
-        self.assertIn(b"has 'llama.attention.new_scale', which", self.works("inspect", str(self.work / "new.gguf")).stderr)
+        self.fails("inspect", str(self.work / "new.gguf"), says="'llama.attention.new_scale' is unknown")
+        (self.work / "new.gguf").write_bytes(family_folder.gguf(keys | {"llama.new_scale": [6, 0.5]}, tensors))
+        self.assertIn(b"has 'llama.new_scale', which", self.works("inspect", str(self.work / "new.gguf")).stderr)
 
     def test_the_post_processor_decides_about_the_first_token(self) -> None:
         folder = self.make()

@@ -249,7 +249,7 @@ class CommandTest(unittest.TestCase):
         marks = self.marks()
         self.assertEqual({name for name, own in marks.items() if own}, {"gpt-oss:20b", "mislinked:latest", "unreadable:latest", "escapes:latest"})
         self.assertRegex(marks["gpt-oss:20b"][0], "^cannot be served: .*gptoss.*`kvasir pull ggml-org/gpt-oss-20b-GGUF`")
-        self.assertRegex(marks["unreadable:latest"][0], "^cannot be served: .*`kvasir pull OWNER/REPO`")
+        self.assertRegex(marks["unreadable:latest"][0], "^cannot be served: .*a GGUF file of this model with about .*`kvasir pull`")
         self.assertRegex(marks["escapes:latest"][0], "^cannot be served: .*html")
         self.assertRegex(marks["mislinked:latest"][0], "another digest.*`ollama pull`")
         self.assertIn(b"another digest", self.run_kvasir("inspect", "mislinked").stderr)

@@ -26,11 +26,15 @@ def add_manifest(store, name, text):
     return path
 
 
-def add_model(store, name, **layers):
+def manifest_of(store, **layers):
     """A layer is bytes, or else the digest that the manifest is to have."""
-    return add_manifest(store, name, json.dumps({"schemaVersion": 2, "layers": [
+    return {"schemaVersion": 2, "layers": [
         {"mediaType": LAYER + kind, "digest": add_blob(store, content) if isinstance(content, bytes) else content}
-        for kind, content in layers.items()]}))
+        for kind, content in layers.items()]}
+
+
+def add_model(store, name, **layers):
+    return add_manifest(store, name, json.dumps(manifest_of(store, **layers)))
 
 
 def without_jinja(weights):

@@ -2,6 +2,7 @@
 // beyond the original context of its YaRN, and its files cancel YaRN's magnitude with a multiplier of
 // the logarithm.
 #include "model/config/architecture.h"
+#include "model/config/ollama_keys.h"
 #include "model/config/rope_scaling.h"
 
 namespace kvasir {
@@ -14,13 +15,13 @@ StatusOr<ModelConfig> ReadMistral3(const GgufFile& file, uint32_t) {
   attention.rope.pairing = RopePairing::kInterleaved;
   KV_RETURN_IF_ERROR(ReadRopeScaling(file, "mistral3", attention.rope, /*log_multiplier=*/true));
   KV_ASSIGN_OR_RETURN(attention.window, ReadWindow(file, common.model));
-  constexpr std::string_view kRate = "mistral3.attention.temperature_scale";
-  KV_ASSIGN_OR_RETURN(const double rate, file.GetFloatOr(kRate, 0.0));
+  const std::string rate_key = KeyInFile(file, "mistral3.attention.temperature_scale");
+  KV_ASSIGN_OR_RETURN(const double rate, file.GetFloatOr(rate_key, 0.0));
   if (rate != 0.0) {
     const uint32_t period = attention.rope.yarn.original_context;
     if (period == 0) {
       return InvalidArgument("metadata key '{}' needs YaRN's original context (at offset {})",
-                             kRate, file.FindEntry(kRate)->offset);
+                             rate_key, file.FindEntry(rate_key)->offset);
     }
     attention.query_growth = {rate, period};
   }

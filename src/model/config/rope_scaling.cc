@@ -6,6 +6,7 @@
 
 #include "gguf/quoted_text.h"
 #include "model/config/architecture.h"
+#include "model/config/ollama_keys.h"
 
 namespace kvasir {
 namespace {
@@ -16,7 +17,9 @@ class ScalingKeys {
   ScalingKeys(const GgufFile& file, std::string_view architecture)
       : file_(file), prefix_(fmt::format("{}.rope.", architecture)) {}
 
-  std::string Name(std::string_view part) const { return prefix_ + std::string(part); }
+  std::string Name(std::string_view part) const {
+    return KeyInFile(file_, prefix_ + std::string(part));
+  }
   const GgufEntry* Find(std::string_view part) const { return file_.FindEntry(Name(part)); }
   StatusOr<double> PositiveOr(std::string_view part, double fallback) const {
     return ReadPositiveOr(file_, Name(part), fallback);
@@ -112,7 +115,8 @@ Status RefuseYarnKeys(const ScalingKeys& keys, std::string_view type) {
   for (const std::string_view part :
        {"scaling.yarn_ext_factor", "scaling.yarn_attn_factor", "scaling.yarn_beta_fast",
         "scaling.yarn_beta_slow", "scaling.yarn_log_multiplier"}) {
-    if (keys.Find(part) == nullptr) continue;
+    // Ollama writes its own spellings beside any type.
+    if (keys.Find(part) == nullptr || !keys.Name(part).ends_with(part)) continue;
     return keys.Contradiction(part, fmt::format("of YaRN, beside a scaling of type '{}'", type));
   }
   return OkStatus();

@@ -33,6 +33,7 @@
 #include "server/model/encoder_flags.h"
 #include "server/model/fetch_adapters.h"
 #include "server/model/model_room.h"
+#include "server/model/ollama_model.h"
 #include "server/model/pull_progress.h"
 
 namespace kvasir {
@@ -589,8 +590,12 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
     model->path.resize(model->path.rfind(':'));
   const std::string typed = model->path;
   if (model->lora.empty()) {
-    if (const std::optional<LocalModel> listed = FindInCatalog(typed, models_dir, without_type))
+    if (std::optional<LocalModel> listed = FindInCatalog(typed, models_dir, without_type)) {
+      // If none loads, `kvasir inspect` can still show the first.
+      if (!listed->alternatives.empty())
+        listed = ServableOllamaModel(*listed, models_dir).value_or(*listed);
       return FetchListed(*listed, model, models_dir, without_type, with);
+    }
   }
   KV_RETURN_IF_ERROR(CheckCopy(typed, typed, models_dir));
   // A copy that stands in for unfinished or broken weights is still to be replaced.

@@ -12,16 +12,14 @@
 #include <set>
 #include <span>
 
-#include "catalog/ollama_store.h"
 #include "catalog/shard_set.h"
-#include "gguf/tokenizer_fields.h"
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
 #include "hub/quantized_copy.h"
 #include "io/log.h"
 #include "model/config/encoders.h"
-#include "protocol/ollama/schema.h"
 #include "server/model/model_templates.h"
+#include "server/model/ollama_model.h"
 #include "server/model_card.h"
 #include "server/packed.h"
 #include "text/utf8.h"
@@ -141,19 +139,6 @@ std::string PreviewCard(const ModelSource& source, const ServerConfig& config) {
   return CardOf(source, chosen.chat, chosen.spare.has_value() ? &*chosen.spare : nullptr, config);
 }
 
-// Finds now what would keep the model from loading, so that the reason can name the remedy.
-Status CheckOllamaModel(const LocalModel& model) {
-  KV_RETURN_IF_ERROR(model.problem);
-  KV_RETURN_IF_ERROR(ReadOllamaParameters(model.files.preset.parameters, {}).status());
-  const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(model.files);
-  Status status = source.ok() ? CheckModel((*source)->gguf()) : source.status();
-  if (status.ok()) status = ReadTokenizerFields((*source)->gguf()).status();
-  if (status.ok()) return status;
-  return Unimplemented(
-      "Kvasir cannot read its file, which may be a variant for Ollama alone ({}); {}",
-      MessageOf(status), AdviceOnOllamaVariant(model.name));
-}
-
 // A model that cannot be read says why when a request names it.
 ExpectedModel Preview(const ParentLink& link, const ModelPath& files, std::string* card = nullptr) {
   const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(files);
@@ -189,11 +174,6 @@ void LeaveRoom(uint64_t bytes, bool keeps_context, const ModelPath& files, Paren
 }
 
 }  // namespace
-
-Status ProblemOfOllamaModel(const LocalModel& model, const std::string& models_dir) {
-  KV_RETURN_IF_ERROR(CheckLinkedWeights(model, ModelsFolder(models_dir)));
-  return CheckOllamaModel(model);
-}
 
 Status DuplicateModelName(const std::string& name, const std::string& typed) {
   return InvalidArgument(
@@ -401,12 +381,12 @@ std::optional<size_t> ModelCatalog::FindNamed(const LocalModel& model, const std
   return std::nullopt;
 }
 
-Status ModelCatalog::Examine(const LocalModel& model, Found& found) {
+Status ModelCatalog::Examine(LocalModel model, Found& found) {
   found.offered_as = FindNamed(model, found.version);
   if (found.offered_as.has_value()) return OkStatus();
   std::error_code error;
   if (model.files.preset.is_ollamas()) {
-    KV_RETURN_IF_ERROR(ProblemOfOllamaModel(model, options_.common.config.model.models_dir));
+    KV_ASSIGN_OR_RETURN(model, ServableOllamaModel(model, options_.common.config.model.models_dir));
   } else if (model.files.quantized_from.empty() &&  // The search has checked a folder.
              !std::filesystem::is_directory(model.files.path, error)) {
     const StatusOr<std::unique_ptr<ModelSource>> source = ModelSource::Open(model.files);

@@ -79,7 +79,7 @@ class ModelCatalog {
   void Search(const std::set<std::string>& loaded, Date now);
   void WithdrawMissing(const std::vector<LocalModel>& models);
   void Renew(const LocalModel& model, std::string stamp, Found& found);
-  Status Examine(const LocalModel& model, Found& found);
+  Status Examine(LocalModel model, Found& found);
   std::optional<size_t> FindNamed(const LocalModel& model, const std::string& version);
   void Withdraw(Found& found);
   void UpdateAliases(const std::vector<LocalModel>& models);
@@ -91,9 +91,6 @@ class ModelCatalog {
   ModelHost::Aliases aliases_;
   std::optional<size_t> named_count_;  // The entries before the first search.
 };
-
-// Why one of Ollama's models cannot be served, and what to do. Reads no weights, unless they are linked.
-Status ProblemOfOllamaModel(const LocalModel& model, const std::string& models_dir);
 
 // The error for the model `typed`, whose name another one has.
 Status DuplicateModelName(const std::string& name, const std::string& typed);
