@@ -46,6 +46,11 @@ if ! "$installer" env create \
   echo "dev: ${installer##*/} failed; build/conda/install.log has all that it said. Repeat the command to try again" >&2
   exit 1
 fi
+# Only tests and `./dev cluster` need these, and conda-forge lacks them for some processors.
+for server in redis-server etcd; do
+  "$installer" install --prefix "$folder/environment" --freeze-installed "$server" </dev/null >>"$folder/install.log" 2>&1 ||
+    echo "dev: $server is not installed, so its tests will be skipped; build/conda/install.log says why" >&2
+done
 rm -rf "$folder/packages/cache"
 rm -f "$folder"/packages/{,*/*/*/*/}*.{conda,tar.bz2}
 echo "$wanted" >"$folder/complete"
