@@ -53,7 +53,7 @@ if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
   # g++ collects its garbage from 256 MiB on, which takes a sixth of its time. Most of our files fit into 800 MiB.
-  # With much memory for each core, the largest ones get 2 GiB.
+  # With much memory for each core, the largest ones get 2 GiB. tools/jobs.py plans with both sizes.
   cmake_host_system_information(RESULT machine QUERY TOTAL_PHYSICAL_MEMORY NUMBER_OF_LOGICAL_CORES)
   list(JOIN machine / mib_per_core)
   math(EXPR plenty "${mib_per_core} / 10000")

@@ -19,7 +19,7 @@ foreach(linter ruff mypy shellcheck)
 endforeach()
 kvasir_background_entry(lint/clang-tidy clang_build ${PYTHON} tools/lint.py --only clang-tidy)
 
-kvasir_background_entry(compile/bench release_build ninja -C build/release --quiet -j ${KVASIR_CORES} bench/all)
+kvasir_background_entry(compile/bench release_build cmake --build build/release --target bench/all -- --quiet)
 set_tests_properties(compile/bench PROPERTIES DEPENDS build/release/kvasir)
 
 kvasir_entry(fetch/models COMMAND ${PYTHON} tools/fetch_models.py
@@ -29,7 +29,8 @@ set_tests_properties(build/release/kvasir PROPERTIES COST 1000)
 
 # These scripts stop, slow down or cut off processes. They take the slots of all tests, so only builds run beside them.
 set(serial_scripts "_(drills|faults)$")
-math(EXPR all_test_slots "${KVASIR_TEST_SLOTS} * ${KVASIR_CORES}")
+cmake_host_system_information(RESULT cores QUERY NUMBER_OF_LOGICAL_CORES)
+math(EXPR all_test_slots "${KVASIR_TEST_SLOTS} * ${cores}")
 
 # add_scripts(GROUP PACKAGES PATTERN...): an entry GROUP/NAME for each file NAME_test.py. It runs with the
 # packages of tests/PACKAGES/requirements.txt.

@@ -22,6 +22,8 @@ import tempfile
 import threading
 from pathlib import Path
 
+import jobs
+
 ROOT = Path(__file__).resolve().parent.parent
 PYTHON = ["tools/python_with.sh", "tools/lint_requirements.txt", "-m"]
 # Version 22 does not search the libraries' headers for findings, which halves its time.
@@ -156,7 +158,7 @@ def tidy(paths: list[str], checked: list[str]) -> bool:
         if source not in flags:
             sys.exit(f"{path}: no target compiles it")
         groups.setdefault((unit_of(path), flags[source]), []).append(path)
-    with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+    with tempfile.TemporaryDirectory() as folder, concurrent.futures.ThreadPoolExecutor(jobs.compilers(jobs.this_machine())) as pool:
         headers = PrecompiledHeaders(folder)
         findings = "".join(pool.map(lambda group: tidy_together(groups[group], group[1], checked, headers), groups))
     print(findings, end="")

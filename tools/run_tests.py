@@ -25,6 +25,8 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree
 
+import jobs
+
 ROOT = Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build"
 OPTIONS = ("--rewrite", "--list", "--quick")  # --quick is the default.
@@ -171,11 +173,20 @@ def list_entries(*options: str) -> list[str]:
     return [test["name"] for test in json.loads(listing[listing.index("{"):])["tests"]]
 
 
+def build_count(entries: list[str]) -> int:
+    """How many builds may run side by side: that of the release, and those with folders of their own."""
+    parts = {part for entry in entries for part in entry.split("/")}
+    return 1 + len(parts & {"asan", "tsan", "arm", "clang-tidy", "packages"})
+
+
 def run_queue(folder: Path, entries: list[str], environment: dict[str, str]) -> dict[str, Counts]:
     """Runs the entries and the fixtures that they need."""
     report = folder / "report.xml"
     report.unlink(missing_ok=True)
-    slots = TEST_SLOTS * (len(os.sched_getaffinity(0)) + 1) - 1
+    plan = jobs.queue_jobs(jobs.this_machine(), build_count(entries))
+    slots = TEST_SLOTS * (plan.tests + 1) - 1
+    environment = {**environment, "CMAKE_BUILD_PARALLEL_LEVEL": str(plan.compilers),
+                   "KVASIR_BUILD_LOCK": str(folder / "builds.lock") if plan.builds_take_turns else ""}
     subprocess.run(
         ["ctest", "--test-dir", folder, "--parallel", str(slots), "--output-on-failure",
          "--no-label-summary", "--output-junit", report, "--test-output-size-passed", str(1 << 30),

@@ -166,11 +166,11 @@ class LintTest(unittest.TestCase):
 
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for name in (".clang-tidy", "ruff.toml", "mypy.ini", "tools/lint.py", "tools/lint_requirements.txt",
+        for name in (".clang-tidy", "ruff.toml", "mypy.ini", "tools/lint.py", "tools/jobs.py", "tools/lint_requirements.txt",
                      "tools/python_with.sh"):
             self.write(name, "")
             shutil.copy(os.path.join(ROOT, name), self.root / name)
-        self.write("tools/lint_exempt.txt", "tools/lint.py\ntools/old.py\nsrc/a/old.h\n")
+        self.write("tools/lint_exempt.txt", "tools/jobs.py\ntools/lint.py\ntools/old.py\nsrc/a/old.h\n")
         self.write("tools/old.py", "import os\n")
         self.write("src/a/old.h", "inline int* Old() { return 0; }\n")
         # Stand-ins for the configured build.
