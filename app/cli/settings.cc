@@ -6,6 +6,7 @@
 
 #include "base/strings.h"
 #include "io/home_path.h"
+#include "io/log.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
 
@@ -24,10 +25,29 @@ bool HidesOpeningQuote(std::string_view value) {
           value.starts_with("\xE2\x80") || value.starts_with("\xE2\x81"));
 }
 
+// The character in an unquoted value that was probably meant as syntax; empty if there is none.
+std::string_view LookalikeOfSyntax(std::string_view value, bool is_in_list) {
+  for (const std::string_view opening :
+       {"“", "”", "‘", "’", "„", "«", "「", "『", "＂", "＇", "［", "【"}) {
+    if (value.starts_with(opening)) return opening;
+  }
+  // In a sentence, such commas are text.
+  const auto is_ascii = [value](size_t at) {
+    return at < value.size() && static_cast<unsigned char>(value[at]) < 0x80;
+  };
+  for (const std::string_view comma : {"，", "、"}) {
+    const size_t at = value.find(comma);
+    if (at == std::string_view::npos || value == comma) continue;
+    if (is_in_list || is_ascii(at + comma.size())) return comma;
+  }
+  return {};
+}
+
 // Reads the text after '=': one value or a list of values.
 class ValueReader {
  public:
-  explicit ValueReader(std::string_view rest) : rest_(rest) {}
+  // `source` names the line in warnings.
+  ValueReader(std::string_view rest, std::string_view source) : rest_(rest), source_(source) {}
 
   StatusOr<std::vector<std::string>> ReadAll() {
     std::vector<std::string> values;
@@ -81,6 +101,12 @@ class ValueReader {
       return InvalidArgument("an invisible or unusual character stands before a quote; remove it");
     }
     if (value.empty()) return InvalidArgument("a value is missing; write \"\" for an empty one");
+    if (const std::string_view sign = LookalikeOfSyntax(value, !enders.empty()); !sign.empty()) {
+      LogLine(
+          fmt::format("warning: {}: {} is part of the value, because only \" ' [ ] and , are "
+                      "syntax. If you mean that, put the value in \"quotes\"",
+                      source_, sign));
+    }
     return value;
   }
 
@@ -105,9 +131,10 @@ class ValueReader {
   }
 
   std::string_view rest_;
+  const std::string_view source_;
 };
 
-StatusOr<Setting> ParseLine(std::string_view line) {
+StatusOr<Setting> ParseLine(std::string_view line, std::string_view source) {
   const size_t equals = line.find('=');
   // Only the first word is shown, because the rest may be a secret.
   if (equals == std::string_view::npos || line.find(':') < equals) {
@@ -120,7 +147,7 @@ StatusOr<Setting> ParseLine(std::string_view line) {
   std::replace(setting.name.begin(), setting.name.end(), '_', '-');
   if (setting.name.empty()) return InvalidArgument("a key is missing before '='");
   StatusOr<std::vector<std::string>> values =
-      ValueReader(WithoutBlanks(line.substr(equals + 1))).ReadAll();
+      ValueReader(WithoutBlanks(line.substr(equals + 1)), source).ReadAll();
   if (!values.ok()) return WithPrefix(values.status(), setting.name);
   setting.values = *std::move(values);
   return setting;
@@ -193,7 +220,7 @@ StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::s
       model = ModelInHeading(*heading);
       continue;
     }
-    StatusOr<Setting> setting = ParseLine(line);
+    StatusOr<Setting> setting = ParseLine(line, source);
     if (!setting.ok()) return WithPrefix(setting.status(), source);
     setting->section = section;
     setting->model = model;

@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/strings.h"
+#include "io/charset.h"
 #include "io/log.h"
 #include "io/text_file.h"
 
@@ -88,6 +89,30 @@ bool IsQuoted(std::string_view line) {
          line.find(line.front(), 1) == line.size() - 1;
 }
 
+// Gives full-width spaces and comment signs their ASCII forms. A quoted key keeps its bytes.
+std::string WithAsciiSyntax(std::string_view line) {
+  const bool has_quote = line.starts_with('"') || line.starts_with('\'');
+  const size_t kept = has_quote ? line.find(line.front(), 1) + 1 : 0;
+  std::string plain(line.substr(0, kept));
+  constexpr std::string_view kWideSpace = "\u3000", kWideHash = "＃";
+  for (line.remove_prefix(kept); !line.empty();) {
+    const bool begins_word = plain.empty() || plain.back() == ' ' || plain.back() == '\t';
+    if (line.starts_with(kWideHash) && begins_word) return plain + '#';
+    const bool is_space = line.starts_with(kWideSpace);
+    plain += is_space ? ' ' : line.front();
+    line.remove_prefix(is_space ? kWideSpace.size() : 1);
+  }
+  return plain;
+}
+
+// Whether it has characters beyond Latin-1. KeyLineProblem cannot tell titles in those scripts, and
+// few clients can send such a key. Curly quotes around a key remain an error.
+bool IsInOtherScript(std::string_view line) {
+  if (line.starts_with("\xE2\x80")) return false;
+  if (!ConvertToUtf8(std::string(line), "UTF-8").ok()) return !LooksWestern(line);
+  return std::ranges::any_of(line, [](unsigned char c) { return c > 0xC3; });
+}
+
 // Whether the line has had this setting already; nullopt if `name` is none.
 std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
   if (name == "name=") return !entry.name.empty();
@@ -149,9 +174,10 @@ Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
 Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
   std::vector<std::string_view> lines = TrimmedLines(text);
-  std::transform(lines.begin(), lines.end(), lines.begin(), WithoutComment);
+  std::vector<std::string> plain_lines(lines.size());
+  std::ranges::transform(lines, plain_lines.begin(), WithAsciiSyntax);
+  std::ranges::transform(plain_lines, lines.begin(), WithoutComment);
   const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
-  if (count == 0) return InvalidArgument("{}: contains no key", InputName(path));
   // A word above keys of another form is the heading of a column.
   const bool one_word = std::count_if(lines.begin(), lines.end(), IsCapitalizedWord) == 1;
   const size_t keys_before = keys->size();
@@ -162,6 +188,16 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
     KeyEntry entry;
     KV_RETURN_IF_ERROR(WithPrefix(TakeKeySettings(&lines[i], &entry), where));
     const bool quoted = IsQuoted(lines[i]);
+    if (!quoted && IsInOtherScript(lines[i])) {
+      const std::string problem =
+          where +
+          ": the line has characters beyond Latin-1, so it is taken for a heading; put # before "
+          "it, or if it is a key, put it in \"quotes\"";
+      // Without the routers' keys, every key may act as a router.
+      if (entry.is_router) return InvalidArgument("{}", problem);
+      LogLine("warning: " + problem);
+      continue;
+    }
     const std::string_view key = quoted ? lines[i].substr(1, lines[i].size() - 2) : lines[i];
     const bool literal = quoted && !IsNameForKeys(key);
     if (const char* problem =
@@ -176,6 +212,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
     entry.key = key;
     keys->push_back(std::move(entry));
   }
+  if (keys->size() == keys_before) return InvalidArgument("{}: contains no key", InputName(path));
   return OkStatus();
 }
 

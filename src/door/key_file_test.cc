@@ -69,6 +69,25 @@ TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
   }
 }
 
+TEST(KeyFile, FullWidthSpacesAndCommentSignsAreSyntaxOutsideQuotes) {
+  const auto keys = KeysOfFile(
+      "＃team\nsk-1\u3000#研发\nsk-2\u3000name=bob\u3000＃ x\n\"密\u3000＃钥\"\u3000＃x\n");
+  ASSERT_EQ(keys.status(), OkStatus());
+  ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("sk-2"), IsKey("密\u3000＃钥")));
+  EXPECT_EQ((*keys)[1].name, "bob");
+}
+
+TEST(KeyFile, ALineInAnotherScriptIsAHeadingAndNeverOpensTheServer) {
+  for (const std::string heading :
+       {"API密钥：", "Ключи API", "キー", "API\xC3\xDC\xD4\xBF\xA3\xBA"}) {
+    const auto keys = KeysOfFile(heading + "\nsk-1\nsk-é\nsk-\xE9\n");
+    ASSERT_EQ(keys.status(), OkStatus());
+    EXPECT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("sk-é"), IsKey("sk-\xE9")));
+    EXPECT_FALSE(KeysOfFile(heading).ok());
+    EXPECT_FALSE(KeysOfFile(heading + " role=router\nsk-1\n").ok());
+  }
+}
+
 TEST(KeyFile, NoSourceWithoutKeysOpensTheServer) {
   EXPECT_FALSE(KeysOfFile("# none yet\n").ok());
   EXPECT_FALSE(ReadKeys({""}, "").ok());

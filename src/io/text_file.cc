@@ -1,6 +1,5 @@
 #include "io/text_file.h"
 
-#include <iconv.h>
 #include <sys/stat.h>
 #define ZLIB_CONST
 #include <zlib.h>
@@ -13,6 +12,7 @@
 #include <memory>
 #include <utility>
 
+#include "io/charset.h"
 #include "io/text_encoding.h"
 
 namespace kvasir {
@@ -48,25 +48,6 @@ StatusOr<std::string> Gunzip(std::string_view packed, size_t max_bytes) {
     ::inflateReset(&stream);  // Several packed files were joined.
   }
   return TooLong(max_bytes);
-}
-
-StatusOr<std::string> WideToUtf8(std::string wide, const char* encoding) {
-  const iconv_t opened = ::iconv_open("UTF-8", encoding);
-  if (reinterpret_cast<intptr_t>(opened) == -1) {
-    return InvalidArgument("is {}, which this system cannot convert; save it as UTF-8", encoding);
-  }
-  const std::unique_ptr<void, int (*)(iconv_t)> converter(opened, ::iconv_close);
-  std::string text(wide.size() / 2 * 3, '\0');
-  char* from = wide.data();
-  char* to = text.data();
-  size_t unread = wide.size();
-  size_t room = text.size();
-  if (::iconv(converter.get(), &from, &unread, &to, &room) == static_cast<size_t>(-1)) {
-    return InvalidArgument("begins as {}, but byte {} does not fit that; save it as UTF-8",
-                           encoding, wide.size() - unread);
-  }
-  text.resize(text.size() - room);
-  return text;
 }
 
 void UnifyLines(std::string& text) {
@@ -128,7 +109,7 @@ StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends, size_t m
   // A model may be asked about the source of a document.
   KV_RETURN_IF_ERROR(CheckIsText(bytes, /*takes_sources=*/line_ends == LineEnds::kKeep));
   if (const char* encoding = WideEncodingOf(bytes)) {
-    KV_ASSIGN_OR_RETURN(bytes, WideToUtf8(std::move(bytes), encoding));
+    KV_ASSIGN_OR_RETURN(bytes, ConvertToUtf8(std::move(bytes), encoding));
   }
   if (bytes.starts_with(kUtf8Mark)) bytes.erase(0, kUtf8Mark.size());
   if (line_ends == LineEnds::kUnify) UnifyLines(bytes);

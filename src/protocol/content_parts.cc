@@ -179,8 +179,11 @@ class PartWriter {
     if (prompt_.sees_images && HasImageSignature(*bytes) && bytes->find('\0') != std::string::npos)
       return text + Picture(source);
     if (const auto decoded = TextOfFile(*std::move(bytes), file->view())) return text + *decoded;
-    return text + UnreadableNote(path_, "A file", &prompt_.adjustments,
-                                 "it is no text in UTF-8, UTF-16 or Windows-1252; send its text");
+    return text +
+           UnreadableNote(
+               path_, "A file", &prompt_.adjustments,
+               "it is no text in UTF-8, UTF-16, Windows-1252 or a declared charset; send its text "
+               "as UTF-8, or name its charset, as in data:text/csv;charset=gbk;base64");
   }
 
   void AddField(std::string_view name, const Value& value, std::string* text) {

@@ -9,6 +9,7 @@
 
 #include "base/strings.h"
 #include "image/decode.h"
+#include "io/charset.h"
 #include "io/text_file.h"
 #include "io/url.h"
 #include "text/marker.h"
@@ -17,42 +18,75 @@
 namespace kvasir {
 namespace {
 
-enum class CodePage : uint8_t { kUnknown, kWestern, kOther };
+constexpr const char* kWesternCharset = "CP1252";
+// By BareName. As in browsers, a name stands for the larger set that Windows writes under it.
+constexpr std::pair<std::string_view, const char*> kCharsetAliases[] = {
+    {"iso88591", kWesternCharset},
+    {"latin1", kWesternCharset},
+    {"gb2312", "GBK"},
+    {"xgbk", "GBK"},
+    {"shiftjis", "CP932"},
+    {"sjis", "CP932"},
+    {"xsjis", "CP932"},
+    {"euckr", "CP949"},
+    {"ksc56011987", "CP949"},
+    {"utf16le", "UTF-16LE"},
+    {"utf16be", "UTF-16BE"},
+    {"utf32le", "UTF-32LE"},
+    {"utf32be", "UTF-32BE"}};
 
-CodePage DeclaredCodePage(std::string_view url) {
+// Its name for iconv; empty if none is declared.
+std::string DeclaredCharset(std::string_view url) {
   constexpr size_t kMaxHeadBytes = 512;
   constexpr std::string_view kKey = "charset=";
   const std::string head = LowerCase(url.substr(0, std::min(url.find(','), kMaxHeadBytes)));
   const size_t at = head.find(kKey);
-  if (at == std::string::npos) return CodePage::kUnknown;
-  std::string name = head.substr(0, head.find(';', at)).substr(at + kKey.size());
-  std::erase_if(name, [](unsigned char c) { return !absl::ascii_isalnum(c); });
+  if (at == std::string::npos) return "";
+  std::string name = PercentDecoded(head.substr(0, head.find(';', at)).substr(at + kKey.size()));
+  const std::string bare = BareName(name);
+  for (const auto& [alias, charset] : kCharsetAliases) {
+    if (bare == alias) return charset;
+  }
   // Clients write these without looking at the file.
-  if (name.empty() || name.starts_with("utf") || name.ends_with("ascii")) return CodePage::kUnknown;
-  const bool is_western = name.ends_with("1252") || name == "iso88591" || name == "latin1";
-  return is_western ? CodePage::kWestern : CodePage::kOther;
+  if (bare.empty() || bare.starts_with("utf") || bare.ends_with("ascii")) return "";
+  if (bare.ends_with("1252")) return kWesternCharset;
+  // A slash would begin options of iconv.
+  std::ranges::replace(name, '_', '-');
+  std::erase_if(name, [](unsigned char c) { return !absl::ascii_isalnum(c) && c != '-'; });
+  return name;
 }
 
-// For bytes that are not valid UTF-8. Any bytes are valid Windows-1252, so without a code page it
-// goes by their look.
-std::optional<std::string> TextOfNarrowFile(std::string_view bytes, CodePage page) {
-  if (page == CodePage::kOther) return std::nullopt;
+// Clients also keep the label of a text that they have converted, so a byte order mark or valid UTF-8
+// counts for more. But ISO 2022 has only bytes of ASCII, and UTF-16 may have.
+bool NeedsIconv(std::string_view bytes, const std::string& charset) {
+  if (charset.empty() || charset == kWesternCharset) return false;
+  for (const std::string_view mark : {"\xEF\xBB\xBF", "\xFF\xFE", "\xFE\xFF"}) {
+    if (bytes.starts_with(mark)) return false;
+  }
+  const auto is_control = [](unsigned char c) { return c < '\t'; };
+  return FindInvalidUtf8(bytes).has_value() ||
+         (charset.starts_with("UTF-") && std::ranges::any_of(bytes, is_control)) ||
+         (BareName(charset).starts_with("iso2022") && bytes.find('\x1b') != std::string_view::npos);
+}
+
+// For bytes that are not valid UTF-8. It does without iconv, which refuses five bytes of Windows-1252.
+std::optional<std::string> TextOfNarrowFile(std::string_view bytes, bool is_declared_western) {
   // The characters from 0x80 to 0x9F. All others have their numbers in Unicode.
   constexpr std::u16string_view kWindows =
       u"€\uFFFD‚ƒ„\u2026†‡ˆ‰Š‹Œ\uFFFDŽ\uFFFD\uFFFD‘’“”•–—˜™š›œ\uFFFDžŸ";
   static_assert(kWindows.size() == 32);
   constexpr std::string_view kTextControls = "\t\n\v\f\r\x1a\x1b";
-  size_t valid_count = 0, invalid_count = 0, ascii_count = 0;
+  size_t valid_count = 0, invalid_count = 0;
   for (size_t at = 0; at < bytes.size();) {
     const Utf8Char c = DecodeUtf8(bytes, at);
     if (c.code_point < ' ' && kTextControls.find(bytes[at]) == std::string_view::npos)
       return std::nullopt;
-    ++(!c.valid ? invalid_count : c.length > 1 ? valid_count : ascii_count);
+    if (!c.valid || c.length > 1) ++(c.valid ? valid_count : invalid_count);
     at += c.length;
   }
-  if (page == CodePage::kUnknown) {
+  if (!is_declared_western) {
     if (valid_count > invalid_count) return RepairUtf8(bytes);  // UTF-8 that was cut or damaged.
-    if (2 * ascii_count < bytes.size()) return std::nullopt;    // Another script, such as Cyrillic.
+    if (!LooksWestern(bytes)) return std::nullopt;
   }
   std::string text;
   for (const char c : bytes) {
@@ -87,12 +121,18 @@ std::optional<std::string> BytesOfInlineFile(std::string_view text) {
 std::optional<std::string> TextOfFile(std::string bytes, std::string_view url) {
   // DecodeText would unpack gzip, beyond the memory that the request has reserved.
   if (bytes.starts_with("%PDF") || bytes.starts_with("\x1F\x8B")) return std::nullopt;
-  const bool is_wide = NeedsWholeDecoding(bytes);
-  StatusOr<std::string> text = DecodeText(std::move(bytes), LineEnds::kKeep);
+  const std::string charset = DeclaredCharset(url);
+  const bool needs_iconv = NeedsIconv(bytes, charset);
+  const bool is_converted = needs_iconv || NeedsWholeDecoding(bytes);
+  StatusOr<std::string> text = needs_iconv ? ConvertToUtf8(std::move(bytes), charset)
+                                           : DecodeText(std::move(bytes), LineEnds::kKeep);
   // Small binary numbers look like UTF-16.
-  const auto is_binary = [&](char c) { return static_cast<uint8_t>(c) < (is_wide ? '\a' : 1); };
+  const auto is_binary = [&](char c) {
+    return static_cast<uint8_t>(c) < (is_converted ? '\a' : 1);
+  };
   if (!text.ok() || std::ranges::any_of(*text, is_binary)) return std::nullopt;
-  if (FindInvalidUtf8(*text).has_value()) return TextOfNarrowFile(*text, DeclaredCodePage(url));
+  if (FindInvalidUtf8(*text).has_value())
+    return TextOfNarrowFile(*text, charset == kWesternCharset);
   return *std::move(text);
 }
 

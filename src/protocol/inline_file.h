@@ -12,8 +12,8 @@ namespace kvasir {
 // The bytes of a data URL or of bare base64, which may be URL-safe, wrapped or percent-encoded.
 std::optional<std::string> BytesOfInlineFile(std::string_view text);
 
-// A file in UTF-8, UTF-16, UTF-32 or Windows-1252, as UTF-8; nullopt if it is no such text.
-// `url` is the text that the bytes came from. Its charset counts if they are not Unicode.
+// A text file as UTF-8; nullopt if it is none. `url` is the text that the bytes came from. Without a
+// charset there, the file must be in UTF-8, UTF-16, UTF-32 or Windows-1252.
 std::optional<std::string> TextOfFile(std::string bytes, std::string_view url);
 
 }  // namespace kvasir

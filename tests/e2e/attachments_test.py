@@ -122,16 +122,31 @@ class AttachmentsTest(ProgramTest):
         for file in (b"%PDF-1.4", gzip.compress(b"text"), bytes(range(1, 256)), b"\1\0\2\0\3\0", "Диск отказал".encode("cp1251")):
             self.omits(attached(file), "no text")
 
-    def test_a_declared_charset_decides_what_is_windows_1252(self):
+    def test_a_declared_charset_decides_how_a_file_is_read(self):
         def attached(file, charset):
             return asking({"type": "file", "file": {"file_data": f"data:text/csv;charset={charset};base64,{base64.b64encode(file).decode()}"}})
 
         for text, encoding, charset in (("été", "cp1252", "Windows-1252"), ("été", "cp1252", '"ISO-8859-1"'),
-                                        ("café", "cp1252", "utf-8"), ("Омск", "utf-8", "windows-1251")):
+                                        ("café", "cp1252", "utf-8"), ("Омск", "utf-8", "windows-1251"),
+                                        ("朱镕基", "gbk", "GB2312"), ("①東京\\~", "cp932", "Shift_JIS"), ("東京", "iso2022_jp", "iso-2022-jp"),
+                                        ("Омск", "cp1251", "windows-1251"), ("Омск", "utf-16-le", "UTF-16LE"), ("Łódź", "latin2", "iso-8859-2"),
+                                        ("서울", "cp949", "ks_c_5601-1987"), ("שלום", "cp1255", "windows-1255")):
             prompt = self.server.post("/apply-template", {"messages": attached(text.encode(encoding), charset)})["prompt"]
             self.assertEqual(prompt, f"<s>{text}\n{QUESTION}</s>", charset)
-        for city, charset in (("Омск", "windows-1251"), ("Łódź", "iso-8859-2"), ("東京", "shift_jis")):
-            self.omits(attached(f"number,city\n1,{city}".encode(charset), charset), "no text")
+        for charset in ("gbk", "gbk//IGNORE", "no-such-charset"):
+            self.omits(attached(b"number,city\n1,\xb1\xb1\xff", charset), "no text")
+
+    def test_without_a_charset_only_western_text_is_taken_for_windows_1252(self):
+        def attached(cell, encoding):
+            file = f"number,date,amount,name\n1,2026-01-05,1200.50,{cell}".encode(encoding)
+            return asking({"type": "file", "file": {"file_data": base64.b64encode(file).decode()}})
+
+        for encoding, cells in {"gbk": "北京 男 iPhone手机", "cp932": "東京 山田 田中 テスト さくら", "cp1251": "Омск да", "koi8-r": "Омск",
+                                "cp866": "Москва", "cp949": "서울"}.items():
+            for cell in cells.split():
+                self.omits(attached(cell, encoding), "name its charset")
+        for cell in ("Größe", "ação", "«\u00a0à\u00a0»", "“I’m”—rock’n’roll…", "Žižek", "§§ 5", "20\u00a0°C", "jäääär", "¿Él?"):
+            self.assertIn(cell, self.server.post("/apply-template", {"messages": attached(cell, "cp1252")})["prompt"])
 
     def test_a_host_that_no_url_can_have_is_refused(self):
         for host in (".localhost", '["localhost"]', "'localhost'", "localhost;127.0.0.1"):

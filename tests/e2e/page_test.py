@@ -143,6 +143,10 @@ class PageTest(unittest.TestCase):
         browser.run("document.querySelector('article.user button').click()")
         browser.run("document.querySelector('article textarea').select()")
         browser.type("What colour is coal?")
+        # The keys of an input method neither send nor close, whether its composition ends after them or, as in Safari, before.
+        for fields in ("key: 'Enter', isComposing: true", "key: 'Enter', keyCode: 229", "key: 'Escape', keyCode: 229"):
+            self.assertTrue(browser.run(f"""[...document.querySelectorAll('article textarea, #text')].every(
+                field => field.dispatchEvent(new KeyboardEvent('keydown', {{cancelable: true, {fields}}})))"""), fields)
         browser.press("Enter")
         browser.wait(f"{LINES}.length === 1 && {IDLE}")
         self.assertEqual(browser.run("[...document.querySelectorAll('article.user .text')].map(e => e.textContent)"),

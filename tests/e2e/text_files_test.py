@@ -66,6 +66,12 @@ class SameResultTest(FilesTest):
         output = self.check(text, "logits", self.model, *SMALL, "--config", "FILE", forms=forms)
         self.assertEqual(len(json.loads(output)["positions"][0]["ids"]), 3)
 
+    def test_signs_that_look_like_syntax_stay_in_a_setting_and_get_a_warning(self):
+        for value, warns in (("“is”", True), ("[is，here]", True), ("is，here", True), ('"“is”"', False), ("好，再见", False)):
+            done = self.works("run", self.model, "café", *SMALL, "--temp", "0", "--config", self.file(f"\nstop = {value}\n"))
+            self.assertIn(b"Coffee is served here.", done.stdout)
+            self.assertEqual(done.stderr.count(b"file:2: "), warns, value)
+
     def test_templates_and_messages(self):
         messages = '[{"role": "user",\n "content": "café"}]\n'
         template = "<{{ messages[0].content }}>\nend"

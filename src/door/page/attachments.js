@@ -60,13 +60,31 @@ async function urlOf(file) {
   return pen.canvas.toDataURL('image/jpeg', 0.9);
 }
 
+// These three follow io/charset.cc, which explains them. `text` has one character for each byte.
+const WITHIN_PUNCTUATION = /[^\x80\x84\x85\x91-\x97\xa0\xa1\xab\xbb\xbf](.*[^\x80\x84\x85\x91-\x97\xa0\xa1\xab\xbb\xbf])?/;
+
+function isRunOfOtherScript({ 0: run, index, input: text }) {
+  if (run.length > 40 && run.includes('\xff')) return false;
+  const start = text.slice(index, index + 4);
+  if (/^[\x81\x83\x8d\x8f\x90][\x40-\xfc]/.test(start)) return true;
+  const hasTwoPairs = /([\x81-\x9f][\x40-\xfc]){2}/.test(start) && WITHIN_PUNCTUATION.test(start[3]);
+  if (hasTwoPairs && !/[\x92\x96\x97\x9a\x9c\x9e][A-Za-z]$/.test(start)) return true;
+  const isInWord = /[A-Za-z]/.test(text.charAt(index - 1) + text.charAt(index + run.length));
+  const word = run.match(WITHIN_PUNCTUATION)?.[0] ?? '';
+  return new Set(run).size > 1 && word.replaceAll('\xa0', '').length >= (isInWord ? 4 : 2);
+}
+
+function looksWestern(bytes) {
+  const runs = [...Array.from(bytes, (byte) => String.fromCharCode(byte)).join('').matchAll(/[\x80-\xff]+/g)];
+  const asciiCount = bytes.filter((byte) => byte < 128).length;
+  return 2 * asciiCount >= bytes.length && 5 * runs.filter(isRunOfOtherScript).length <= runs.length;
+}
+
 function decoded(bytes, encoding) {
   try {
     return new TextDecoder(encoding, { fatal: true }).decode(bytes);
   } catch (error) {
-    // Any bytes are valid Windows-1252, but a text in it is mostly ASCII, without control codes.
-    const isWestern = bytes.every((byte) => byte > 8) && 2 * bytes.filter((byte) => byte < 128).length >= bytes.length;
-    if (!isWestern) throw error;
+    if (bytes.some((byte) => byte <= 8) || !looksWestern(bytes)) throw error;
     return new TextDecoder('windows-1252').decode(bytes);
   }
 }
@@ -99,7 +117,7 @@ async function fill(entry, file) {
     showWaiting();
   } catch (error) {
     warn(error instanceof PdfProblem ? error.message
-      : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB.');
+      : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB. If it is text, save it as UTF-8.');
     if (isWanted()) remove(entry);
   }
 }

@@ -2,7 +2,7 @@
 
 import { showMarkdown } from './answer.js';
 import { finishReading, namesBeingRead, restoreAttachments, showFile, showPictures, takeAttachments } from './attachments.js';
-import { $, button, copyButton, make, progressLine } from './elements.js';
+import { $, button, copyButton, isComposing, make, progressLine } from './elements.js';
 import { duration } from './figures.js';
 import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
@@ -150,7 +150,7 @@ function edit(element, index) {
     answerFrom(index + 1);
   };
   field.onkeydown = (event) => {
-    if (!isSubmit(event) && event.key !== 'Escape') return;
+    if (isComposing(event) || (!isSubmit(event) && event.key !== 'Escape')) return;
     event.preventDefault();  // Enter would add a line to the draft, and Escape would stop a running answer.
     if (isSubmit(event)) submit();
     else close();
@@ -288,7 +288,7 @@ const onPhone = () => matchMedia('(pointer: coarse)').matches;
 
 // On a phone, Enter begins a new line.
 const isSubmit = (event) =>
-  event.key === 'Enter' && !event.shiftKey && !event.isComposing && !onPhone();
+  event.key === 'Enter' && !event.shiftKey && !isComposing(event) && !onPhone();
 
 async function ask(question) {
   if (namesBeingRead().length) {
@@ -361,7 +361,7 @@ $('ask').onsubmit = (event) => {
   ask(question);
 };
 document.onkeydown = (event) => {
-  const closesOther = document.querySelector('dialog[open]') || event.defaultPrevented;
+  const closesOther = document.querySelector('dialog[open]') || event.defaultPrevented || isComposing(event);
   if (event.key === 'Escape' && isBusy() && !closesOther) stop();
 };
 $('new').onclick = () => openChat(newChat(chat.settings));

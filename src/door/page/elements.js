@@ -2,6 +2,9 @@
 
 export const $ = (id) => document.getElementById(id);
 
+// Whether a key belongs to an input method. Safari ends the composition first, and then sends the key with this code.
+export const isComposing = (event) => event.isComposing || event.keyCode === 229;
+
 // Creates an element. A string child becomes text.
 export function make(tag, className, ...children) {
   const element = document.createElement(tag);

@@ -6,7 +6,7 @@
 // Each chat has an item of its own in localStorage, so that tabs do not overwrite each other's. The API key is never
 // among them, only its mark as `owner` (server.js).
 
-import { $, button, make } from './elements.js';
+import { $, button, isComposing, make } from './elements.js';
 import { newId, owner } from './server.js';
 import { otherVersions } from './versions.js';
 
@@ -107,7 +107,7 @@ function rename(chat, name, done) {
     done();
   };
   field.onkeydown = (event) => {
-    if (event.isComposing || !['Enter', 'Escape'].includes(event.key)) return;
+    if (isComposing(event) || !['Enter', 'Escape'].includes(event.key)) return;
     event.preventDefault();  // Both keys would close the dialog.
     event.stopPropagation();
     if (event.key === 'Escape') field.value = '';
