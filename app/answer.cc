@@ -178,6 +178,7 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
   request.root = prediction_.request.root;
   request.length_given = options.max_new_tokens != UINT32_MAX;
   request.options = std::move(options);
+  if (request.prompt.adapter.has_value()) request.options.tokenizer = &text().tokenizer();
   request.want_progress = true;
   StopWorkingMeanwhile();
   const double start = NowSeconds();

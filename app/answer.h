@@ -73,6 +73,7 @@ class Answerer {
   void WorkMeanwhile(std::optional<Prompt> next);
 
   AdapterChoice adapter() const { return DefaultAdapter(opened_.adapters); }
+  const TextModel& text() const { return opened_.TextOf(adapter()); }
   LoadedModel& model() { return *opened_.model; }
   double load_s() const { return load_s_; }  // The time that loading the model took.
   bool saves_kv() const { return !stores_.stores.empty(); }

@@ -86,6 +86,8 @@ class Conversation {
     if (!system_.empty()) messages_.push_back({"system", system_});
   }
 
+  const TextModel& text() const { return answerer_.text(); }
+
   // One turn: the answer is streamed and remembered. On an error the conversation is as before.
   Status Ask(const std::string& text) {
     KV_RETURN_IF_ERROR(ValidateUtf8(text));
@@ -94,6 +96,15 @@ class Conversation {
     size_t dropped_count = 0;
     KV_ASSIGN_OR_RETURN(Prompt prompt, prompt_->Encode(messages, answerer_.wanted_places(),
                                                        &options_, &dropped_count));
+    if (const AdapterChoice adapter = answerer_.adapter();
+        adapter.is_activated() && dropped_count > 0) {
+      KV_ASSIGN_OR_RETURN(const Prompt whole, prompt_->EncodeWhole(messages));
+      if (!adapter.InvocationsIn(whole.tokens).SurviveIn(adapter.InvocationsIn(prompt.tokens))) {
+        return InvalidArgument(
+            "the context is full, and leaving out old messages would remove the adapter's "
+            "invocation; repeat it in this message, or /reset");
+      }
+    }
     const size_t tokens = prompt.tokens.size();
     const uint32_t context = model_.context_tokens();
     if (tokens >= context) {
@@ -308,8 +319,9 @@ class ChatCommand : public Command {
                         Answerer::Open(flags_, speculate_, stores_));
     LoadedModel& model = answerer->model();
     Conversation conversation(*answerer, read_ahead_ == "on");
-    defaults_ = model.text().sampling();
-    KV_RETURN_IF_ERROR(ApplyPreset(flags_.preset, model.text(), defaults_, sampling_, max_tokens_));
+    defaults_ = answerer->text().sampling();
+    KV_RETURN_IF_ERROR(
+        ApplyPreset(flags_.preset, answerer->text(), defaults_, sampling_, max_tokens_));
     KV_RETURN_IF_ERROR(Configure(conversation));
     conversation.SetSystem(system_.empty() ? flags_.preset.system : system_);
     CatchInterrupts(SecondInterrupt::kIsIgnored);
@@ -356,8 +368,8 @@ class ChatCommand : public Command {
                         sampling_.ToSamplingOptions(defaults_, model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
     options.stops = sampling_.stops;
-    StatusOr<ChatPrompt> prompt =
-        ChatPrompt::Create(model.text(), flags_.preset, template_path_, thinking_.Defaults());
+    StatusOr<ChatPrompt> prompt = ChatPrompt::Create(conversation.text(), flags_.preset,
+                                                     template_path_, thinking_.Defaults());
     if (!prompt.ok()) return WithPrefix(prompt.status(), flags_.shown());
     prompt->TruncateTo(model.context_tokens(), max_tokens_);
     conversation.Configure(*std::move(prompt), std::move(options));

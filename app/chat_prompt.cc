@@ -84,7 +84,8 @@ StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const ModelPreset
 }
 
 StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
-                                          WantedPlaces places, size_t* dropped_count) const {
+                                          WantedPlaces places, size_t* dropped_count,
+                                          bool may_truncate) const {
   using jinja::Value;
   jinja::ValueList list;
   ChatImages images;
@@ -109,7 +110,7 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
     }
     options.images = &reader.emplace(*text_->images(), images, ImageReader::Options());
   }
-  if (context_tokens_.has_value()) {
+  if (may_truncate && context_tokens_.has_value()) {
     KV_ASSIGN_OR_RETURN(
         const TruncatedChat rest,
         TruncateChat(template_, text_->tokenizer(), input,
@@ -121,6 +122,12 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
   if (reader.has_value() && !reader->failed_path().empty()) return chat.status();
   if (!chat.ok()) return TemplateProblem(chat.status(), "chat template");
   return chat;
+}
+
+StatusOr<Prompt> ChatPrompt::EncodeWhole(std::span<const ChatMessage> messages) const {
+  KV_ASSIGN_OR_RETURN(RenderedChat chat,
+                      Render(messages, WantedPlaces::kNone, nullptr, /*may_truncate=*/false));
+  return std::move(chat.prompt);
 }
 
 StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, WantedPlaces places,

@@ -67,6 +67,8 @@ class ChatPrompt {
   // The prompt that asks for the next assistant message. Sets the tracker of that answer's thoughts.
   StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places,
                           SequenceOptions* answer, size_t* dropped_count = nullptr) const;
+  // The same prompt without truncation.
+  StatusOr<Prompt> EncodeWhole(std::span<const ChatMessage> messages) const;
   // PromptBeforeWords, for words that the user adds to the last message.
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
   // PredictNextPrompt, for messages that end with the answer to a prompt with these places. If that
@@ -79,7 +81,7 @@ class ChatPrompt {
       : text_(&text), template_(std::move(chat_template)), examples_(std::move(examples)) {}
 
   StatusOr<RenderedChat> Render(std::span<const ChatMessage> messages, WantedPlaces places,
-                                size_t* dropped_count = nullptr) const;
+                                size_t* dropped_count = nullptr, bool may_truncate = true) const;
   ChatWithWords WithWords(std::vector<ChatMessage> messages) const;
 
   const TextModel* text_;

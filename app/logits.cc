@@ -232,7 +232,7 @@ class LogitsCommand : public Command {
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(flags_));
     source->PrepareAll();
-    KV_ASSIGN_OR_RETURN(const AdapterPlan adapters, AdapterPlan::Open(flags_, source->gguf()));
+    KV_ASSIGN_OR_RETURN(const AdapterPlan adapters, AdapterPlan::Open(flags_, *source));
     KV_RETURN_IF_ERROR(
         source->Explain(PrintReference(source->gguf(), adapters, threads, tokens, positions)));
     return kExitOk;

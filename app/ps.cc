@@ -39,13 +39,29 @@ void PrintPsRows(const PsRows& rows) {
     PrintOut("{}\n", line.substr(0, line.find_last_not_of(' ') + 1));
 }
 
+bool IsAdapterOfListed(const Json& entry, const Json& models) {
+  const std::string parent = TextMember(entry, "parent");
+  return !parent.empty() && std::any_of(models.begin(), models.end(), [&](const Json& base) {
+    return TextMember(base, "id") == parent && TextMember(base, "parent").empty();
+  });
+}
+
 PsRows RowsOfModels(const Json& models) {
   PsRows rows = {{"MODEL", "STATE", "TASK", "CONTEXT"}};
   for (const Json& entry : models) {
+    if (IsAdapterOfListed(entry, models)) continue;
     const ModelState model = ReadModelState(Json::object(), entry);
     const char* const awake = model.is_loaded ? "loaded" : "loading";
     rows.push_back({model.name, model.sleeps ? "unloaded" : awake, model.task,
                     model.context_tokens == 0 ? "" : std::to_string(model.context_tokens)});
+    for (const Json& other : models) {
+      if (TextMember(other, "parent") != model.name || !IsAdapterOfListed(other, models)) continue;
+      const ModelState adapter = ReadModelState(Json::object(), other);
+      rows.push_back(
+          {"  " + adapter.name,
+           fmt::format("adapter of {}{}", model.name, adapter.has_failed ? ", failed" : ""), "",
+           ""});
+    }
   }
   return rows;
 }

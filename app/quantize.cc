@@ -20,6 +20,7 @@
 #include "hub/folder_weights.h"
 #include "io/terminal.h"
 #include "io/whole_file.h"
+#include "server/model/adapter_plan.h"
 #include "server/model/head_plan.h"
 #include "server/model/model_path.h"
 #include "server/model/open_model.h"
@@ -106,6 +107,7 @@ class QuantizeCommand : public Command {
       KV_ASSIGN_OR_RETURN(text, ReadModelText(check_));
     }
     KV_RETURN_IF_ERROR(FetchModel(&in_, flags_.models_dir, WithoutType::kOriginal));
+    KV_RETURN_IF_ERROR(RefuseOllamasAdapter(in_));
     // Even a second Ctrl-C must not end the process while a file is half written.
     CatchInterrupts(SecondInterrupt::kIsIgnored);
     const StatusOr<int> code = Convert(type, text);

@@ -107,9 +107,9 @@ class RunCommand : public Command {
     SequenceOptions options;
     // A single answer can be repeated: without options it has the most probable tokens.
     SamplingOptions most_probable;
-    most_probable.suppressed = model.text().sampling().suppressed;
+    most_probable.suppressed = answerer->text().sampling().suppressed;
     KV_RETURN_IF_ERROR(
-        ApplyPreset(flags_.preset, model.text(), most_probable, sampling_, max_tokens_));
+        ApplyPreset(flags_.preset, answerer->text(), most_probable, sampling_, max_tokens_));
     KV_ASSIGN_OR_RETURN(options.sampling,
                         sampling_.ToSamplingOptions(most_probable, model.config().vocab_size));
     if (max_tokens_.has_value()) options.max_new_tokens = *max_tokens_;
@@ -118,7 +118,7 @@ class RunCommand : public Command {
     // Only another run can follow, and only through the disk.
     const WantedPlaces places =
         stores_.disk == "off" ? WantedPlaces::kNone : answerer->wanted_places();
-    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(model.text(), places, &options));
+    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(answerer->text(), places, &options));
 
     CatchInterrupts();
     KV_ASSIGN_OR_RETURN(const Answer answer,

@@ -25,6 +25,7 @@
 #include "server/flags/option_values.h"
 #include "server/kv_eraser.h"
 #include "server/model/adapter_plan.h"
+#include "server/model/fetch_adapters.h"
 #include "server/model/model_path.h"
 #include "server/parent/parent.h"
 #include "server/server.h"
@@ -308,7 +309,8 @@ class ServeCommand : public Command {
           "[model MODEL] in the configuration file",
           named[1]);
     }
-    if (!config_.model.lora.empty() && (named.size() > 1 || parent_.searches()))
+    const bool has_lora = !config_.model.lora.empty() || !config_.model.adapters.scaled.empty();
+    if (has_lora && (named.size() > 1 || parent_.searches()))
       return InvalidArgument("--lora would change every model; name the adapter as a model");
     if (!config_.model.adapters.modules.empty() && (named.size() > 1 || parent_.searches())) {
       return InvalidArgument(
@@ -348,7 +350,10 @@ class ServeCommand : public Command {
     if (!std::filesystem::exists(files.path)) return ModelSource::Open(files).status();
     if (!fetched.model.adapters.fetched.empty()) {  // Their mistakes must not wait for a request.
       KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(files));
-      KV_RETURN_IF_ERROR(AdapterPlan::Open(fetched.model, source->gguf()).status());
+      KV_ASSIGN_OR_RETURN(AdapterPlan plan, AdapterPlan::Open(fetched.model, *source));
+      KV_RETURN_IF_ERROR(plan.ReadDigests());
+      for (const Adapter& adapter : plan.adapters())
+        fetched.model.adapters.fetched[adapter.id].tag = adapter.Tag();
     }
     // The child looks a name up again, which may have a newer version by then. It downloads nothing.
     if (typed.find("://") != typed.npos && files.quantized_from.empty() &&
@@ -531,7 +536,8 @@ std::unique_ptr<Command> MakeServeCommand() { return std::make_unique<ServeComma
 Status ServeForParent(ParentLink link) {
   if (link.finishes_clears) return FinishClears(link);
   const bool erases = link.clear.has_value();
-  if (erases) link.config.model.adapters.modules.clear();  // Their KV lies under the base's roots.
+  if (erases) KeepOnlyMergedAdapter(link.config.model);
+  link.config.model.adapters.fail_alone = true;
   const auto run = [erases](ParentLink own) -> Status {
     KV_RETURN_IF_ERROR(erases ? FetchWithEncoder(own.config.model) : PrepareToServe(own.config));
     return erases ? EraseSavedKv(own) : RunChild(own);

@@ -212,6 +212,7 @@ constexpr ForeignOption kForeignOptions[] = {
     NeedlessFlag("--enable-lora", "a server's --lora-modules is enough"),
     Needless("--max-lora-rank --max-loras --max-cpu-loras",
              "all adapters of --lora-modules stay loaded, with their own ranks"),
+    Needless("--lora-dtype", "adapters that are not merged are kept in BF16"),
     Needless("-s --seed", "each request brings its own seed"),
 
     Lacking("-n --predict --n-predict", "this command generates no text", "-1"),

@@ -83,6 +83,9 @@ void AddAdapterOptions(Options& options, AdapterFlags& flags) {
       .Type("NAME=PATH")
       .ManyValues()
       .Check(ParseProblem<ParseLoraModule>);
+  options.Add("--lora-scaled", &flags.scaled, "As --lora, but never merged, and with this scale")
+      .Type("PATH:SCALE")
+      .Check(ParseProblem<ParseScaledLoras>);
   options.AddFlag("--lora-init-without-apply", &flags.init_without_apply,
                   "Load each --lora unmerged, and apply it only if a request's field lora says so");
 }

@@ -47,6 +47,7 @@ struct ApiCall {
   // The key's place while images are fetched. The reply or the start of generation ends it.
   std::shared_ptr<KeyUse> fetch_use = nullptr;
   ClearGeneration generation = {};  // Its root's, if it waits for something before it computes.
+  AdapterChoice adapter = {};       // `model` has its tokenizer, template and sampling.
 
   const HttpRequest& request() const { return exchange->request(); }
   // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.

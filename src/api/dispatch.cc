@@ -6,6 +6,7 @@
 #include <string_view>
 #include <utility>
 
+#include "api/adapter_choice.h"
 #include "api/handlers.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
@@ -130,6 +131,14 @@ void WarnOfMalformedKeepAlive(const ApiCall& call) {
       R"(duration such as "10m" or "24h")");
 }
 
+// The other routes concern the base with all its adapters.
+bool MayUseAdapter(const ApiRoute& route) {
+  if (route.endpoint == ApiEndpoint::kKvClear || route.endpoint == ApiEndpoint::kOllamaModels ||
+      route.endpoint == ApiEndpoint::kAdapters)
+    return false;
+  return std::string_view(route.method) == "POST" || route.endpoint == ApiEndpoint::kTokenizerInfo;
+}
+
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
   NormalizeOllamaBody(route.path, exchange->mutable_body());
   ApiCall call = {service, route, std::move(exchange), service.model()};
@@ -143,6 +152,9 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (const std::optional<ApiError> error = ReadBegunAnswer(&call)) return call.Fail(*error);
   const std::optional<ApiError> too_large = call.CheckBodyBytes(0);
   if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
+  if (call.model != nullptr && MayUseAdapter(route)) {
+    if (const std::optional<ApiError> error = ChooseAdapter(&call)) return call.Fail(*error);
+  }
   WarnOfMalformedKeepAlive(call);
   Handle(call);
 }

@@ -27,6 +27,8 @@ SchemaContext ServedModel::schema_context() const {
   context.grammars = grammars.get();
   context.sees_images = sees_images();
   context.other_roles = takes_other_roles;
+  context.shows_documents =
+      chat_template && chat_template->source().find("documents") != std::string::npos;
   return context;
 }
 

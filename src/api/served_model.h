@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <span>
@@ -49,6 +50,8 @@ struct ServedModel {
   StatusOr<RelevanceHead> relevance = InvalidArgument("it is no reranker");
   StatusOr<DecisionHead> decisions = InvalidArgument("it is no chat model");
   std::span<const Adapter> adapters;  // By id.
+  // The same model with an adapter's tokenizer, template and sampling, by Adapter::text_digest.
+  std::map<std::string, std::shared_ptr<const ServedModel>> adapted;
   RequestEngine* request_engine = nullptr;
   Engine* engine = nullptr;  // The same object, for the handlers in api/cache. Null for an encoder.
   const TextEncoderSettings* encoder = nullptr;  // Null for a decoder.

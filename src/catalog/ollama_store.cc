@@ -103,6 +103,7 @@ Status ReadOllamaLayers(const std::filesystem::path& store, const Json& manifest
   const std::map<std::string_view, std::string*> places = {
       {"model", &model->files.path},
       {"projector", &model->files.encoder},
+      {"adapter", &model->files.preset.adapter},
       {"template", &model->files.preset.go_template},
       {"messages", &model->files.preset.messages},
       {"system", &model->files.preset.system},
@@ -110,15 +111,12 @@ Status ReadOllamaLayers(const std::filesystem::path& store, const Json& manifest
   for (const Json& layer : manifest.value("layers", Json())) {
     std::string kind = TextMember(layer, "mediaType");
     if (kind.starts_with(kOllamaLayerType)) kind.erase(0, kOllamaLayerType.size());
-    if (kind == "adapter") {
-      return Unimplemented(
-          "its 'adapter' layer is not supported, and its answers would differ without it; create "
-          "the model without ADAPTER");
-    }
+    if (kind == "adapter" && !model->files.preset.adapter.empty())
+      return Unimplemented("adapters cannot be stacked; create the model with one ADAPTER");
     const auto place = places.find(kind);
     if (place == places.end()) continue;
     KV_ASSIGN_OR_RETURN(const std::string path, OllamaBlob(store, TextMember(layer, "digest")));
-    const bool is_text = kind != "model" && kind != "projector";
+    const bool is_text = kind != "model" && kind != "projector" && kind != "adapter";
     KV_ASSIGN_OR_RETURN(*place->second, is_text ? ReadBinary(path, kMaxOllamaTextBytes) : path);
   }
   if (model->files.path.empty()) {
@@ -230,7 +228,8 @@ std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores)
 }
 
 Status CheckLinkedWeights(const LocalModel& model, const std::string& models_folder) {
-  for (const std::filesystem::path blob : {model.files.path, model.files.encoder}) {
+  for (const std::filesystem::path blob :
+       {model.files.path, model.files.encoder, model.files.preset.adapter}) {
     std::error_code error;
     if (!std::filesystem::is_symlink(blob, error) ||
         std::filesystem::file_size(blob, error) <= kMaxOllamaTextBytes)

@@ -48,6 +48,12 @@ constexpr ApiRoute kRoutes[] = {
     {"GET", "/v1/models", ApiEndpoint::kModels, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/models/{id}", ApiEndpoint::kModel, &kOpenAiProtocol, kWhileLoading},
     {"GET", "/lora-adapters", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders | kNotLogged},
+    // These are refused. With them, llama-server, vLLM and SGLang change adapters while they run.
+    {"POST", "/lora-adapters", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders},
+    {"POST", "/v1/load_lora_adapter", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders},
+    {"POST", "/v1/unload_lora_adapter", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders},
+    {"POST", "/load_lora_adapter", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders},
+    {"POST", "/unload_lora_adapter", ApiEndpoint::kAdapters, &kOpenAiProtocol, kEncoders},
     // For clients whose base URL lacks "/v1".
     {"POST", "/chat/completions", ApiEndpoint::kChat, &kOpenAiProtocol, kImages},
     {"POST", "/completions", ApiEndpoint::kCompletion, &kOpenAiProtocol},

@@ -17,20 +17,37 @@ std::string TextOf(const Tokenizer& tokenizer, std::optional<TokenId> id) {
 StatusOr<std::unique_ptr<TextModel>> TextModel::Load(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(const TokenizerFields fields, ReadTokenizerFields(file));
   std::unique_ptr<TextModel> text(new TextModel());
-  KV_ASSIGN_OR_RETURN(text->tokenizer_, Tokenizer::Create(fields));
+  KV_RETURN_IF_ERROR(text->SetTokenizer(fields, file));
   if (fields.chat_template.has_value()) text->chat_template_ = std::string(*fields.chat_template);
   text->sampling_ = RecommendedSampling(file);
-  text->infill_ = FindInfillMarks(file, *text->tokenizer_);
-  text->vectors_ = ReadVectorSettings(file, *text->tokenizer_);
-  if (text->vectors_.lowercases) {
+  return text;
+}
+
+StatusOr<std::unique_ptr<TextModel>> TextModel::With(const Changes& changes,
+                                                     const GgufFile& file) const {
+  auto text = std::make_unique<TextModel>(*this);
+  if (changes.tokenizer != nullptr)
+    KV_RETURN_IF_ERROR(text->SetTokenizer(*changes.tokenizer, file));
+  text->has_adapters_template_ = changes.chat_template.has_value();
+  if (changes.chat_template.has_value()) text->chat_template_ = *changes.chat_template;
+  if (changes.sampling_keys != nullptr)
+    text->sampling_ = RecommendedSampling(*changes.sampling_keys);
+  return text;
+}
+
+Status TextModel::SetTokenizer(const TokenizerFields& fields, const GgufFile& file) {
+  KV_ASSIGN_OR_RETURN(tokenizer_, Tokenizer::Create(fields));
+  infill_ = FindInfillMarks(file, *tokenizer_);
+  vectors_ = ReadVectorSettings(file, *tokenizer_);
+  if (vectors_.lowercases) {
     TokenizerFields lowering = fields;
     if (std::ranges::count(lowering.normalizers, "lowercase") == 0)
       lowering.normalizers.insert(lowering.normalizers.begin(), "lowercase");
-    KV_ASSIGN_OR_RETURN(text->lowering_tokenizer_, Tokenizer::Create(lowering));
+    KV_ASSIGN_OR_RETURN(lowering_tokenizer_, Tokenizer::Create(lowering));
   }
-  text->bos_text_ = TextOf(*text->tokenizer_, text->tokenizer_->bos());
-  text->eos_text_ = TextOf(*text->tokenizer_, text->tokenizer_->eos());
-  return text;
+  bos_text_ = TextOf(*tokenizer_, tokenizer_->bos());
+  eos_text_ = TextOf(*tokenizer_, tokenizer_->eos());
+  return OkStatus();
 }
 
 }  // namespace kvasir

@@ -25,6 +25,15 @@ class TextModel {
   // afterwards.
   static StatusOr<std::unique_ptr<TextModel>> Load(const GgufFile& file);
 
+  // What an unmerged adapter replaces.
+  struct Changes {
+    const TokenizerFields* tokenizer = nullptr;
+    std::optional<std::string_view> chat_template;
+    const GgufFile* sampling_keys = nullptr;
+  };
+  // A copy that shares all else with this one, which was loaded from `file`. Fails as Load does.
+  StatusOr<std::unique_ptr<TextModel>> With(const Changes& changes, const GgufFile& file) const;
+
   const Tokenizer& tokenizer() const { return *tokenizer_; }
   // For texts to embed or rank. It differs if the model lowercases only those.
   const Tokenizer& vector_tokenizer() const {
@@ -33,6 +42,7 @@ class TextModel {
 
   // The Jinja source in the file; nullopt: the model has no chat template.
   const std::optional<std::string>& chat_template() const { return chat_template_; }
+  bool has_adapters_template() const { return has_adapters_template_; }
 
   // The spelling of BOS and EOS, which templates ask for; empty when there is none.
   const std::string& bos_text() const { return bos_text_; }
@@ -52,10 +62,12 @@ class TextModel {
 
  private:
   TextModel() = default;
+  Status SetTokenizer(const TokenizerFields& fields, const GgufFile& file);
 
-  std::unique_ptr<Tokenizer> tokenizer_;
-  std::unique_ptr<Tokenizer> lowering_tokenizer_;
+  std::shared_ptr<const Tokenizer> tokenizer_;
+  std::shared_ptr<const Tokenizer> lowering_tokenizer_;
   std::optional<std::string> chat_template_;
+  bool has_adapters_template_ = false;
   std::string bos_text_;
   std::string eos_text_;
   SamplingOptions sampling_;

@@ -80,14 +80,11 @@ const HubFamily* HubFamilyOf(const HubConfig& config) {
     return nullptr;
   }
   const std::string type = config.Text("model_type");
+  if (const HubFamily* family = FindHubFamily(type)) return family;
   std::set<std::string_view> known;
-  for (const HubFamily* family : kHubFamilies) {
-    for (const std::string_view name : family->model_types) {
-      if (name.empty()) continue;
-      if (name == type) return family;
-      known.insert(name);
-    }
-  }
+  for (const HubFamily* family : kHubFamilies)
+    known.insert(family->model_types.begin(), family->model_types.end());
+  known.erase("");
   if (IsEncoder(type)) config.Refuse("model_type", kEncoderRefusal);
   config.Refuse("model_type", fmt::format("is not supported, only {}", fmt::join(known, ", ")));
   return nullptr;
@@ -120,6 +117,14 @@ Status CheckArchitecture(const FolderModel& model) {
 }
 
 }  // namespace
+
+const HubFamily* FindHubFamily(std::string_view model_type) {
+  for (const HubFamily* family : kHubFamilies) {
+    if (!model_type.empty() && std::ranges::count(family->model_types, model_type) > 0)
+      return family;
+  }
+  return nullptr;
+}
 
 GgufMetadata FolderModel::Metadata() const {
   GgufMetadata metadata;

@@ -32,6 +32,9 @@ struct HubFamily {
   bool refuses_unknown = false;
 };
 
+// Null if no family has this model_type.
+const HubFamily* FindHubFamily(std::string_view model_type);
+
 // What a config.json says.
 struct FolderModel {
   const HubFamily* family;

@@ -36,8 +36,7 @@ constexpr std::string_view kUnmergeableSettings =
     " arrow_config kasa_config layer_replication megatron_config monteclora_config "
     "target_parameters use_bdlora use_qalora velora_config ";
 // The settings that only a merge can follow.
-constexpr std::string_view kMergeOnlySettings =
-    " bias lora_bias modules_to_save trainable_token_indices use_dora ";
+constexpr std::string_view kMergeOnlySettings = " lora_bias trainable_token_indices use_dora ";
 // An unknown setting with one of these in its name may change the results.
 constexpr std::string_view kSettingWords[] = {"alpha", "config", "lora", "rank", "scal", "use_"};
 // The other initializations, such as PiSSA, change the base.
@@ -190,14 +189,32 @@ struct LoraFiles {
     return at == adapter.end() ? nullptr : &*at;
   }
 
+  // PEFT matches the ends of the modules' names.
+  bool IsModuleToSave(const std::string& name) const {
+    return std::ranges::any_of(config.Texts("modules_to_save"), [&](const std::string& module) {
+      return name.find(module + ".") != name.npos;
+    });
+  }
+
+  Status AddUnmerged(const Safetensor& tensor, LoraTensors& out) {
+    const std::string key = LoraKeyOf(tensor.name);
+    const bool is_table = key == kHeadKey || key == kEmbeddingKey || key == "embeddings.weight";
+    if (!is_table || tensor.shape.size() != 2 || !tensor.format.has_value())
+      return AddPair(tensor, out.pairs);
+    out.copies.push_back({tensor, key == kHeadKey, IsModuleToSave(tensor.name)});
+    return OkStatus();
+  }
+
   // Both factors are added when A comes.
   Status AddPair(const Safetensor& tensor, std::vector<LoraPair>& pairs) {
     const std::string module = tensor.name.substr(0, tensor.name.rfind(".lora_"));
     const Safetensor* const a = Find(module + ".lora_A.weight");
     const Safetensor* const b = Find(module + ".lora_B.weight");
     if (&tensor != a && &tensor != b) {
-      return Unimplemented("is no factor of a linear layer, so it cannot apply per request; {}",
-                           kMergeAdvice);
+      return Unimplemented(
+          "is {}, so it cannot apply per request; {}",
+          IsModuleToSave(tensor.name) ? "in modules_to_save" : "no factor of a linear layer",
+          kMergeAdvice);
     }
     if (a == nullptr || b == nullptr) return InvalidArgument("its other factor is missing");
     if (const TensorView view(tensor); !view.problem().empty()) {
@@ -326,12 +343,14 @@ struct LoraMerger : LoraFiles {
 
 StatusOr<HubConfig> ParseLoraConfig(std::string_view text, LoraUse use) {
   KV_ASSIGN_OR_RETURN(const HubConfig config, HubConfig::Parse(kAdapterConfigFile, text));
+  if (!config.Has("peft_type") && config.Has("lora_parameters|fine_tune_type|lora_layers"))
+    return InvalidArgument("{}", kMlxRefusal);
   if (config.Text("peft_type") != "LORA") config.Refuse("peft_type", kNotMergeable);
   for (const auto& [key, value] : config.json().items()) {
     if (IsUnset(value)) continue;
     if (use == LoraUse::kMerged && key == kInvocationKey)
       config.Refuse(key, "cannot be merged; serve or run the base, with this adapter as --lora");
-    if (use == LoraUse::kUnmerged && IsWordOf(kMergeOnlySettings, key) && value != "none")
+    if (use == LoraUse::kUnmerged && IsWordOf(kMergeOnlySettings, key))
       config.Refuse(key, fmt::format("cannot apply per request; {}", kMergeAdvice));
     if (key == "invocation_string") {
       if (config.Counts(kInvocationKey).empty())
@@ -358,19 +377,20 @@ void WarnOfLoraRemarks(const HubConfig& config, std::vector<std::string>& warnin
   }
 }
 
-StatusOr<std::vector<LoraPair>> ReadLoraPairs(std::string_view text,
-                                              const std::vector<Safetensor>& saved) {
+StatusOr<LoraTensors> ReadLoraTensors(std::string_view text, const std::vector<Safetensor>& saved) {
   KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text, LoraUse::kUnmerged));
   KV_ASSIGN_OR_RETURN(const std::vector<Safetensor> adapter, WithSavedNames(saved));
   LoraFiles files = {config, ReadJson(text), adapter};
   KV_RETURN_IF_ERROR(files.Check());
-  std::vector<LoraPair> pairs;
+  LoraTensors tensors;
   for (const Safetensor& tensor : adapter) {
-    const Status status = files.AddPair(tensor, pairs);
+    const Status status = files.AddUnmerged(tensor, tensors);
     KV_RETURN_IF_ERROR(config.status());
     KV_RETURN_IF_ERROR(WithPrefix(status, "tensor " + Quoted(tensor.name, 120)));
   }
-  return pairs;
+  if (tensors.pairs.empty())
+    return Unimplemented("{}: has no factors; {}", kAdapterWeightsFile, kMergeAdvice);
+  return tensors;
 }
 
 Status MergeLora(std::string_view text, const std::vector<Safetensor>& saved, bool is_tied,

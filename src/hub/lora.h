@@ -11,6 +11,9 @@
 namespace kvasir {
 
 inline constexpr const char* kInvocationKey = "alora_invocation_tokens";
+inline constexpr std::string_view kMlxRefusal =
+    "is an adapter of MLX, which is not supported; merge it into unquantized weights with "
+    "mlx_lm.fuse, and use the result";
 
 enum class LoraUse : uint8_t { kMerged, kUnmerged };
 
@@ -26,9 +29,18 @@ struct LoraPair {
   Safetensor b;     // [rows, rank]
   float scale = 1.0f;
 };
-// For an adapter that is not merged. Fails unless each tensor of `saved` is part of such a pair.
-StatusOr<std::vector<LoraPair>> ReadLoraPairs(std::string_view text,
-                                              const std::vector<Safetensor>& saved);
+// A whole embedding or head. It is a matrix of floats.
+struct LoraCopy {
+  Safetensor tensor;
+  bool is_head = false;
+  bool is_trainable = false;  // modules_to_save names it.
+};
+struct LoraTensors {
+  std::vector<LoraPair> pairs;
+  std::vector<LoraCopy> copies;
+};
+// For an adapter that is not merged. Fails if `saved` has any other tensor.
+StatusOr<LoraTensors> ReadLoraTensors(std::string_view text, const std::vector<Safetensor>& saved);
 
 // Sets Safetensor::adapted in `base`. Fails unless each tensor of `saved` is used. If the adapter
 // changes a tied embedding or head, the two become separate tensors. A new classifier is appended.

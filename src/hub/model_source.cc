@@ -198,7 +198,8 @@ StatusOr<std::unique_ptr<ModelSource>> ModelSource::Open(const std::string& path
   source->shown_ = shown;
   std::error_code error;
   if (path.find('\0') == std::string::npos && std::filesystem::is_directory(path, error)) {
-    KV_RETURN_IF_ERROR(WithAdviceOnPieces(WithPrefix(source->OpenFolder(), shown), path));
+    const Status opened = source->OpenFolder();
+    KV_RETURN_IF_ERROR(WithAdviceOnPieces(WithPrefix(opened, source->shown_), path));
     return source;
   }
   StatusOr<MappedParts> parts = MappedParts::Open(path);
@@ -318,6 +319,16 @@ StatusOr<std::vector<Safetensor>> ModelSource::MapWeights(bool is_tied) {
       warnings_.emplace_back("the adapter beside the model's weights is applied only with --lora");
     return tensors;
   }
+  const Status merged = MergeAdapter(is_tied, tensors);
+  // With --lora, the model has the name of its base.
+  const std::string adapter = AdapterOf(path_);
+  if (std::error_code error; !std::filesystem::equivalent(shown_, adapter, error))
+    shown_ = merged.ok() ? fmt::format("{} with the adapter {}", shown_, adapter) : adapter;
+  KV_RETURN_IF_ERROR(merged);
+  return tensors;
+}
+
+Status ModelSource::MergeAdapter(bool is_tied, std::vector<Safetensor>& tensors) {
   KV_ASSIGN_OR_RETURN(const auto config, MapFile(kAdapterConfigFile));
   // The last file names the repacked weights, which adapters of one base must not share.
   KV_ASSIGN_OR_RETURN(const auto weights, MapFile(kAdapterWeightsFile));
@@ -326,7 +337,7 @@ StatusOr<std::vector<Safetensor>> ModelSource::MapWeights(bool is_tied) {
   KV_RETURN_IF_ERROR(MergeLora(config.value_or(""), own, is_tied, tensors));
   KV_ASSIGN_OR_RETURN(const HubConfig settings, ParseLoraConfig(config.value_or("")));
   WarnOfLoraRemarks(settings, warnings_);
-  return tensors;
+  return OkStatus();
 }
 
 StatusOr<std::vector<Safetensor>> ModelSource::MapBaseWeights() {

@@ -38,6 +38,7 @@ struct ModelPreset {
   std::string go_template;
   std::string messages;       // A JSON array that begins every chat, or empty.
   bool has_renderer = false;  // Ollama makes its prompts with built-in code, not with the template.
+  std::string adapter = {};   // The path of the GGUF file that its ADAPTER has become, or empty.
 
   bool is_ollamas() const { return !digest.empty(); }
 };
@@ -114,6 +115,7 @@ class ModelSource {
   StatusOr<HubConfig> ReadSettings(std::string_view name);
   StatusOr<std::vector<Safetensor>> MapWeights(bool is_tied = false);  // With the adapter, if any.
   StatusOr<std::vector<Safetensor>> MapBaseWeights();
+  Status MergeAdapter(bool is_tied, std::vector<Safetensor>& tensors);
 
   std::string path_;
   std::string shown_;

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <charconv>
 #include <cstring>
+#include <filesystem>
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -12,6 +13,8 @@
 #include "gguf/quoted_text.h"
 #include "hub/adapted_folder.h"
 #include "hub/family.h"
+#include "hub/family_of_gguf.h"
+#include "hub/frozen_copy.h"
 #include "hub/lora.h"
 #include "io/mapped_file.h"
 #include "io/text_file.h"
@@ -118,36 +121,29 @@ Status CheckUnusedPair(const LoraPair& pair, uint32_t layer_count) {
                        kMergeAdvice);
 }
 
-StatusOr<FolderModel> ReadBaseConfig(const std::string& path, const GgufFile& base) {
-  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
-  KV_ASSIGN_OR_RETURN(const HubConfig config, HubConfig::Parse(path, text));
-  // Trainers often name a base in a quantization that Kvasir cannot read. Its orders are the same.
-  SortedJson settings = config.json();
-  const bool is_quantized = settings.erase("quantization_config") > 0;
-  KV_ASSIGN_OR_RETURN(FolderModel model,
-                      ReadFolderModel(is_quantized ? DumpSortedJson(settings) : text));
-  const std::string_view architecture = base.FindString("general.architecture").value_or("");
-  if (model.keys.architecture == architecture) return model;
-  return InvalidArgument("is for a base of the architecture {}, not {}", model.keys.architecture,
-                         Quoted(architecture));
+// Families with equal names and shapes may compute differently. A config.json in `folder` can show that.
+Status CheckFamilyInFolder(const std::string& folder, const FolderModel& base) {
+  const StatusOr<FolderModel> named =
+      ReadFolderModel(ReadText(folder + "/config.json").value_or(""));
+  if (!named.ok() || named->keys.architecture == base.keys.architecture) return OkStatus();
+  return InvalidArgument("is for a base of the architecture {}, not {}", named->keys.architecture,
+                         Quoted(base.keys.architecture));
 }
 
-void WarnOfOtherTemplate(const std::string& folder, const GgufFile& base,
-                         std::vector<std::string>& warnings) {
-  const auto settings =
-      HubConfig::Parse("", ReadText(folder + "/tokenizer_config.json").value_or(""));
-  const std::string own = ReadText(folder + "/chat_template.jinja")
-                              .value_or(settings.ok() ? settings->Text("chat_template", "") : "");
-  if (own.empty() || own == base.FindString("tokenizer.chat_template")) return;
-  warnings.emplace_back(
-      "it has another chat template than the base, and that is not used; --chat-template chooses "
-      "one for all requests");
+Status CheckFrozenCopies(std::span<const LoraCopy> copies, const MappedFile& file,
+                         const ModelSource& base) {
+  for (const LoraCopy& copy : copies) {
+    KV_RETURN_IF_ERROR(
+        WithPrefix(CheckFrozenCopy(copy, base), "tensor " + Quoted(copy.tensor.name, 120)));
+    file.ReleasePages(copy.tensor.bytes);
+  }
+  return OkStatus();
 }
 
 }  // namespace
 
-StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const std::string& base_config,
-                                        const GgufFile& base, std::vector<std::string>& warnings) {
+StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const ModelSource& base,
+                                        std::vector<std::string>& warnings) {
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(folder + "/" + kAdapterConfigFile));
   KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text, LoraUse::kUnmerged));
   AdapterSource source;
@@ -161,8 +157,16 @@ StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const std::st
   KV_RETURN_IF_ERROR(opened.status());
   const auto file = std::make_shared<const MappedFile>(*std::move(opened));
   KV_ASSIGN_OR_RETURN(const auto tensors, ReadSafetensors(kAdapterWeightsFile, file->bytes()));
-  KV_ASSIGN_OR_RETURN(const std::vector<LoraPair> pairs, ReadLoraPairs(text, tensors));
-  KV_ASSIGN_OR_RETURN(const FolderModel model, ReadBaseConfig(base_config, base));
+  KV_ASSIGN_OR_RETURN(const LoraTensors saved, ReadLoraTensors(text, tensors));
+  const std::vector<LoraPair>& pairs = saved.pairs;
+  source.check_copies = [copies = saved.copies, file, &base] {
+    return CheckFrozenCopies(copies, *file, base);
+  };
+  KV_ASSIGN_OR_RETURN(const FolderModel model, FolderModelOf(base.gguf()));
+  if (!base.is_folder()) {
+    KV_RETURN_IF_ERROR(CheckFamilyInFolder(folder, model));
+    KV_RETURN_IF_ERROR(CheckFamilyInFolder(config.Text("base_model_name_or_path", folder), model));
+  }
   KV_ASSIGN_OR_RETURN(const auto owners, NumberedViews(pairs, model, Numbering::kPairs));
   KV_ASSIGN_OR_RETURN(const auto indices, NumberedViews(pairs, model, Numbering::kValues));
   std::vector<bool> is_used(pairs.size());
@@ -182,7 +186,11 @@ StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const std::st
                                   "tensor " + Quoted(pairs[i].a.name, 120)));
   }
   WarnOfLoraRemarks(config, warnings);
-  WarnOfOtherTemplate(folder, base, warnings);
+  for (const char* name : {"modules.json", "decision.json"}) {
+    if (std::error_code error; std::filesystem::exists(folder + "/" + name, error))
+      warnings.push_back(
+          fmt::format("its {} applies only if it is merged, so the base's counts", name));
+  }
   return source;
 }
 

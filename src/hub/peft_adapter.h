@@ -9,15 +9,14 @@
 #include <vector>
 
 #include "base/status.h"
-#include "gguf/file.h"
+#include "hub/model_source.h"
 #include "model/adapter_source.h"
 
 namespace kvasir {
 
-// `base_config` is the path of a config.json of `base`, which may itself be a GGUF file. Fails unless
-// each tensor of the adapter is used, or changes nothing.
-StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const std::string& base_config,
-                                        const GgufFile& base, std::vector<std::string>& warnings);
+// Fails unless each tensor of the adapter is used, or changes nothing. `base` must outlive the result.
+StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const ModelSource& base,
+                                        std::vector<std::string>& warnings);
 
 }  // namespace kvasir
 

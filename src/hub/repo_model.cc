@@ -15,6 +15,7 @@
 #include "hub/family.h"
 #include "hub/file_pieces.h"
 #include "hub/folder_weights.h"
+#include "hub/lora.h"
 #include "hub/safetensors.h"
 #include "hub/text_files.h"
 #include "hub/vector_files.h"
@@ -167,7 +168,47 @@ StatusOr<RepoModel> ChooseSafetensors(const RepoFiles& repo, const std::string& 
   return RepoModel{"", {weights.begin(), weights.end()}};
 }
 
+// `folder` is empty, or ends with a slash.
+Status GetAdapterSettings(const RepoFiles& repo, const std::string& folder) {
+  if (repo.files().contains(folder + "adapters.safetensors") &&
+      !repo.files().contains(folder + kAdapterWeightsFile))
+    return InvalidArgument("{}", kMlxRefusal);
+  for (const auto& [path, file] : repo.files()) {
+    if (!path.starts_with(folder)) continue;
+    const std::string name = path.substr(folder.size());
+    if (IsVectorFile(name) ||
+        fnmatch("*.@(json|jinja)", name.c_str(), FNM_EXTMATCH | FNM_PATHNAME) == 0)
+      KV_RETURN_IF_ERROR(repo.Get(path).status());
+  }
+  return OkStatus();
+}
+
+// The end of a message. Empty if no folder that begins with `start` has an adapter.
+std::string AdviceOnAdapterFolders(const RepoFiles& repo, const std::string& start) {
+  constexpr size_t kMaxShownFolders = 8;
+  std::vector<std::string> folders;
+  for (const auto& [path, file] : repo.files()) {
+    if (path.starts_with(start) && path.ends_with(std::string("/") + kAdapterConfigFile) &&
+        folders.size() < kMaxShownFolders)
+      folders.push_back(path.substr(0, path.rfind('/')));
+  }
+  if (folders.empty()) return "";
+  return "; write an adapter's folder after the repository's name, such as " +
+         JoinTexts(folders, ", ");
+}
+
 }  // namespace
+
+StatusOr<std::string> GetRepoAdapter(const RepoFiles& repo, const std::string& subfolder) {
+  if (!repo.files().contains(subfolder + "/" + kAdapterConfigFile)) {
+    const std::string below = AdviceOnAdapterFolders(repo, subfolder);
+    return NotFound("the repository has no {}/{}{}", subfolder, kAdapterConfigFile,
+                    below.empty() ? AdviceOnAdapterFolders(repo, "") : below);
+  }
+  KV_RETURN_IF_ERROR(GetAdapterSettings(repo, subfolder + "/"));
+  KV_RETURN_IF_ERROR(repo.Get(subfolder + "/" + kAdapterWeightsFile).status());
+  return repo.folder() + "/" + subfolder;
+}
 
 StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& type) {
   const std::string gguf_type = type.empty() ? std::string(kDefaultGgufType) : type;
@@ -176,12 +217,12 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
                                repo.files().contains("model.safetensors.index.json");
   if (!has_safetensors && repo.files().contains(kAdapterConfigFile) &&
       (choices.empty() || type == kSafetensorsType)) {
-    for (const auto& [path, file] : repo.files()) {
-      if (IsVectorFile(path) ||
-          fnmatch("*.@(json|jinja)", path.c_str(), FNM_EXTMATCH | FNM_PATHNAME) == 0)
-        KV_RETURN_IF_ERROR(repo.Get(path).status());
-    }
+    KV_RETURN_IF_ERROR(GetAdapterSettings(repo, ""));
     return RepoModel{"", {kAdapterWeightsFile}};
+  }
+  if (!has_safetensors && choices.empty()) {
+    const std::string advice = AdviceOnAdapterFolders(repo, "");
+    if (!advice.empty()) return InvalidArgument("it has adapters only in subfolders{}", advice);
   }
   // Four bits are too few for an encoder.
   if (type.empty() && repo.has_encoder_gguf()) {

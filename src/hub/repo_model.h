@@ -42,6 +42,10 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
 // Also gets the weights, and returns the path of a GGUF file or of a folder.
 StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type);
 
+// Gets the PEFT adapter in a folder of the repository, and returns that folder's path. kNotFound names
+// some folders that have one.
+StatusOr<std::string> GetRepoAdapter(const RepoFiles& repo, const std::string& subfolder);
+
 // The GGUF models among the files, each by its first part.
 std::vector<std::string> GgufModelsOf(const RepoFiles& repo);
 

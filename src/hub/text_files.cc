@@ -177,14 +177,15 @@ Status WriteDecisionKeys(const TextFiles& files, GgufMetadata& keys) {
 }  // namespace
 
 Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
-                     GgufMetadata& keys) {
+                     GgufMetadata& keys, const FolderVocabulary* known) {
   KV_ASSIGN_OR_RETURN(const HubConfig settings, ParseOptional(files, "tokenizer_config.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig special, ParseOptional(files, "special_tokens_map.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig generation, ParseOptional(files, "generation_config.json"));
   KV_ASSIGN_OR_RETURN(const HubConfig for_images, ParseOptional(files, "chat_template.json"));
   const HubConfig names = settings.WithDefaults(special);
-  KV_ASSIGN_OR_RETURN(const FolderVocabulary vocabulary,
-                      WriteVocabulary(files, names, model, token_count, keys));
+  KV_ASSIGN_OR_RETURN(
+      const FolderVocabulary vocabulary,
+      known != nullptr ? *known : WriteVocabulary(files, names, model, token_count, keys));
   if (vocabulary.is_for_encoder) {
     if (vocabulary.frames_pairs || !model.classifies) return settings.status();
     return Unimplemented("tokenizer.json: key 'post_processor.pair' is not BERT's or RoBERTa's");

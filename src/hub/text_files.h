@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "gguf/metadata.h"
 #include "hub/family.h"
+#include "hub/tokenizer_json.h"
 
 namespace kvasir {
 
@@ -26,9 +27,10 @@ inline constexpr std::string_view kTextFileNames[] = {
 
 using TextFiles = std::map<std::string_view, std::string_view>;  // Contents by name.
 
-// `token_count`: the rows of the model's embedding. REQUIRES: `files` has one tokenizer.
+// `token_count`: the rows of the model's embedding. REQUIRES: `files` has one tokenizer, or else
+// `known` stands for one whose keys are written.
 Status WriteTextKeys(const TextFiles& files, const FolderModel& model, uint64_t token_count,
-                     GgufMetadata& keys);
+                     GgufMetadata& keys, const FolderVocabulary* known = nullptr);
 
 }  // namespace kvasir
 

@@ -38,6 +38,8 @@ struct AdapterSource {
 
   std::map<std::string, Update, std::less<>> updates;  // By the name of the base's tensor.
   std::vector<TokenId> invocation;                     // Empty unless the adapter is activated.
+  // Fails if the file also has tensors of the base, and they have changed. It reads them whole.
+  std::function<Status()> check_copies = [] { return OkStatus(); };
 };
 
 }  // namespace kvasir

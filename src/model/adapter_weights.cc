@@ -165,6 +165,21 @@ StatusOr<AdapterWeights::Size> AdapterWeights::Measure(const AdapterSource& sour
   return SizeOfUpdates(placed);
 }
 
+StatusOr<BlockHash> AdapterWeights::DigestOfSource(const AdapterSource& source) {
+  std::string text;
+  HugeBuffer buffer;
+  for (const auto& [name, update] : source.updates) {
+    const PlacedUpdate placed = {name, update, {}};
+    if (buffer.size() < placed.end()) {
+      KV_ASSIGN_OR_RETURN(buffer, HugeBuffer::Allocate(placed.end()));
+    }
+    const StatusOr<std::string> line = PackUpdate(placed, buffer.data());
+    KV_RETURN_IF_ERROR(AboutUpdate(line.status(), update));
+    text += *line;
+  }
+  return DigestOfText(text);
+}
+
 StatusOr<AdapterWeights> AdapterWeights::Load(const AdapterSource& source,
                                               const ModelConfig& config, const Weights& base,
                                               WorkerTeam& team) {

@@ -38,6 +38,8 @@ class AdapterWeights {
   // Fails as Measure does, and if a value is not finite. `source` is not needed afterwards.
   static StatusOr<AdapterWeights> Load(const AdapterSource& source, const ModelConfig& config,
                                        const Weights& base, WorkerTeam& team);
+  // The digest that Load would give, without keeping the factors. REQUIRES: Measure accepts `source`.
+  static StatusOr<BlockHash> DigestOfSource(const AdapterSource& source);
 
   // Null if the adapter leaves this matrix of the base as it is.
   const Factors* Find(const PackedMatrix& base) const {

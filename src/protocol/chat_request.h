@@ -17,7 +17,6 @@
 #include "gguf/vector_keys.h"
 #include "protocol/adjustments.h"
 #include "protocol/ignored_field.h"
-#include "protocol/lora_field.h"
 #include "protocol/tool_forms.h"
 #include "request/chat_images.h"
 #include "request/sequence_options.h"
@@ -62,6 +61,7 @@ struct SchemaContext {
   std::vector<std::string> stops = {};     // For requests that have none.
   bool thinks = false;                     // The chat template has markers for reasoning.
   bool other_roles = false;                // As in ChatPromptInput.
+  bool shows_documents = false;            // The chat template mentions that variable.
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
@@ -98,7 +98,6 @@ struct GenerationParameters {
   bool include_usage = false;
   bool continuous_usage = false;  // In every event, not only in the last.
   bool explain = false;           // "kvasir": true.
-  std::vector<LoraScale> lora;    // Empty: `model` chooses the adapter.
   std::string user;
   std::string cache_salt;
   bool no_store = false;  // Neither finds cached KV nor leaves any that another request finds.

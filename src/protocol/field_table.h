@@ -90,7 +90,7 @@ read
 [chat prompt]
 refused: a template per request (start the server with --chat-template)
   chat_template
-refused: this place for documents (put them in 'chat_template_kwargs')
+reader refuses
   documents
 
 [chat responses prompt]

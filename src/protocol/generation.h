@@ -30,7 +30,6 @@ struct Echo {
 struct Generation {
   GenerationParameters parameters;
   AdapterChoice adapter;
-  std::optional<ApiError> adapter_error;  // Why the request's choice of an adapter is refused.
   std::vector<Prompt> prompts;
   size_t pixel_bytes = 0;        // As in RenderedChat.
   std::vector<Echo> echoes;      // By prompt; may be empty.

@@ -8,7 +8,6 @@
 namespace kvasir {
 
 void ReadLoraField(RequestFields& fields, std::vector<LoraScale>* out) {
-  constexpr double kMaxScale = 100.0;
   constexpr size_t kMaxEntries = 1024;
   const jinja::Value* const list = fields.IsOff("lora") ? nullptr : fields.ReadArray("lora");
   if (list == nullptr) return;
@@ -27,9 +26,9 @@ void ReadLoraField(RequestFields& fields, std::vector<LoraScale>* out) {
     }
     const bool is_number =
         scale != nullptr && (scale->is(jinja::Kind::kInt) || scale->is(jinja::Kind::kFloat));
-    if (!is_number || !(std::abs(scale->as_double()) <= kMaxScale)) {
+    if (!is_number || !(std::abs(scale->as_double()) <= kMaxLoraScale)) {
       return fields.Fail(
-          BadField(path + ".scale", "{0} needs a \"scale\" from -{1} to {1}", path, kMaxScale));
+          BadField(path + ".scale", "{0} needs a \"scale\" from -{1} to {1}", path, kMaxLoraScale));
     }
     const auto number = static_cast<uint32_t>(id->as_int());
     std::erase_if(*out,

@@ -4,11 +4,19 @@
 #define KVASIR_PROTOCOL_LORA_FIELD_H_
 
 #include <cstdint>
+#include <string_view>
 #include <vector>
 
 namespace kvasir {
 
 class RequestFields;
+
+inline constexpr double kMaxLoraScale = 100.0;
+
+// With these, clients choose an adapter at SGLang, TGI, LoRAX, mlx-lm, TensorRT-LLM and others.
+inline constexpr std::string_view kForeignAdapterFields[] = {
+    "lora_path", "lora_name",  "lora_id",      "lora_request", "lora_config",    "adapter",
+    "adapters",  "adapter_id", "adapter_name", "adapter_path", "merged_adapters"};
 
 struct LoraScale {
   uint32_t id = 0;

@@ -7,6 +7,7 @@
 #include <set>
 
 #include "base/json_shape.h"
+#include "protocol/lora_field.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -113,7 +114,8 @@ void ReadEffort(RequestFields& fields, Effort* out) {
 
 void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationParameters* out) {
   fields.ReadString("model", kMaxNameBytes, &out->model);
-  ReadLoraField(fields, &out->lora);
+  fields.Accept("lora");  // The server has chosen the adapter, since the context depends on it.
+  for (const std::string_view name : kForeignAdapterFields) fields.Accept(name);
   fields.ReadBool("stream", &out->stream);
   fields.ReadString(names.user, kMaxNameBytes, &out->user);
   fields.ReadString("cache_salt", kMaxNameBytes, &out->cache_salt);

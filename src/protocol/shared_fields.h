@@ -27,7 +27,7 @@ struct FieldNames {
   bool checks_extensions = true;
 };
 
-// The model and its adapter, streaming, the user, the cache, priority and timeout.
+// The model, streaming, the user, the cache, priority and timeout.
 void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationParameters* out);
 
 // Whether a function that the model may call has a sound description, and a sound schema in its member

@@ -24,8 +24,24 @@ struct Adapter {
   bool is_default = false;  // It applies to requests that choose no other.
   BlockHash digest;         // Covers its weights, and nothing else.
   std::vector<TokenId> invocation;  // Empty for a plain adapter.
+  float scale = 1.0f;               // For requests that give none.
+  std::string text_digest =
+      {};  // Covers its tokenizer, template and sampling. Empty: the base's apply.
+  std::string problem = {};  // Not empty: why it was not loaded. Its requests must fail.
 
   bool is_activated() const { return !invocation.empty(); }
+  const std::string& shown() const { return name.empty() ? path : name; }
+  // Lets a router see that two servers have different adapters under one name.
+  std::string Tag() const;
+};
+
+// The invocations of an adapter in one prompt.
+struct Invocations {
+  size_t count = 0;
+  BlockHash tail{};  // The digest of the tokens from the last one on.
+
+  // Whether the last one, which decides, is certainly still in a truncated form of the prompt.
+  bool SurviveIn(const Invocations& cut) const { return cut.count >= count || cut.tail == tail; }
 };
 
 // What a request asks for.
@@ -41,6 +57,7 @@ struct AdapterChoice {
   // As in PEFT, an activated adapter begins with the first token of its last invocation. nullopt if
   // the base answers, also because the prompt has no invocation.
   std::optional<PromptAdapter> For(std::span<const TokenId> prompt) const;
+  Invocations InvocationsIn(std::span<const TokenId> prompt) const;  // None unless it is activated.
 };
 
 AdapterChoice DefaultAdapter(std::span<const Adapter> adapters);

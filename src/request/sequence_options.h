@@ -15,6 +15,8 @@
 
 namespace kvasir {
 
+class Tokenizer;
+
 enum class FinishReason : uint8_t {
   kNone,       // Still running.
   kStop,       // A token that ends generation, or a stop string.
@@ -42,6 +44,8 @@ struct SequenceOptions {
   // Set if the answer may have thoughts. Stop strings do not apply to them, except for their closing
   // marker itself. The tokens that it dictates are chosen whatever the logits are.
   std::optional<ThoughtTracker> thoughts;
+  // An adapter's, with its own end tokens, in place of the model's. It must outlive the engine.
+  const Tokenizer* tokenizer = nullptr;
 };
 
 }  // namespace kvasir

@@ -5,6 +5,7 @@
 #include "protocol/sse.h"
 #include "route/error_reply.h"
 #include "route/load_watch.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {
@@ -14,9 +15,13 @@ constexpr uint64_t kMaxWholeBytes = 64 << 20;
 constexpr size_t kMaxQueuedBytes = 256 << 10;
 constexpr std::string_view kNoPrevious = "previous_response_not_found";
 
+bool LacksAdapter(const HttpResponse& response) {
+  return response.headers.Find(kFailedAdapterField) != nullptr;
+}
+
 // 501 is how some engines say that they lack a feature.
 bool BlamesEngine(const HttpResponse& response) {
-  if (response.status < 500 || response.status == 501) return false;
+  if (response.status < 500 || response.status == 501 || LacksAdapter(response)) return false;
   const ApiError error = ReadError(response.status, response.body);
   return error.type != TimedOut().type && error.code != "store_unavailable";
 }
@@ -211,6 +216,7 @@ Ending Attempt::EndingOf(const HttpResponse& response) const {
   if (status == 400 && engine().traits.Of(request_.model).context_tokens > 0 &&
       LacksContext(response, target_.is_kvasir))
     return kTooLong;
+  if (LacksAdapter(response)) return kBusy;
   // An engine says 408 if it was stopped while the request arrived.
   if (status == 408 || status == 429 || status == 502 || status == 503 || status == kLoopDetected)
     return kBusy;

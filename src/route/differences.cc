@@ -17,16 +17,18 @@ constexpr std::array<const char*, 6> kDifferences = {
     "another --kv-remote, so they may share no KV",
     "another adapter, so they answer differently",
 };
+constexpr size_t kAdapterDifference = kDifferences.size() - 1;
 
 std::array<bool, kDifferences.size()> Compare(const ModelState& one, const ModelState& other) {
   const ServerProfile& a = one.profile;
   const ServerProfile& b = other.profile;
-  if (a.weights.empty() || b.weights.empty()) return {};
-  return {a.weights != b.weights,
-          a.weights == b.weights && a.answers != b.answers,
-          one.context_tokens != other.context_tokens,
-          a.store_key != b.store_key,
-          a.remote_store != b.remote_store,
+  // A parent knows a model's adapters before it has loaded the model.
+  const bool has_profiles = !a.weights.empty() && !b.weights.empty();
+  return {has_profiles && a.weights != b.weights,
+          has_profiles && a.weights == b.weights && a.answers != b.answers,
+          has_profiles && one.context_tokens != other.context_tokens,
+          has_profiles && a.store_key != b.store_key,
+          has_profiles && a.remote_store != b.remote_store,
           !one.adapter_tag.empty() && !other.adapter_tag.empty() &&
               one.adapter_tag != other.adapter_tag};
 }
@@ -43,7 +45,8 @@ std::vector<std::string> DifferencesOf(Fleet& fleet, uint32_t engine,
       if (!fleet.state(other).listed || !fleet.state(other).Lists(model.name)) continue;
       const auto differs = Compare(model, fleet.engine(other).traits.Of(model.name));
       for (size_t i = 0; i < differs.size(); ++i) {
-        if (!differs[i] || std::exchange(said[model.profile.answers][i], true)) continue;
+        const std::string& subject = i == kAdapterDifference ? model.name : model.profile.answers;
+        if (!differs[i] || std::exchange(said[subject][i], true)) continue;
         sentences.push_back(fmt::format("{} serves '{}' as {} does, but with {}", fleet.url(engine),
                                         model.name, fleet.url(other), kDifferences[i]));
       }

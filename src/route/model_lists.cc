@@ -142,8 +142,8 @@ void ModelLists::WarnOfDifferences(uint32_t engine) {
   const Fleet::Traits& traits = fleet_.engine(engine).traits;
   std::string shown = traits.setup_tag;
   for (const ModelState& model : traits.models) {
-    shown += fmt::format(" {} {} {} {}", model.context_tokens, model.profile.answers,
-                         model.profile.store_key, model.profile.remote_store);
+    shown += fmt::format(" {} {} {} {} {}", model.context_tokens, model.profile.answers,
+                         model.profile.store_key, model.profile.remote_store, model.adapter_tag);
   }
   if (shown == std::exchange(lists_[engine].compared, shown)) return;
   std::vector<uint32_t> all(fleet_.size());

@@ -179,6 +179,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
     const auto found = json.find(key);
     if (found != json.end()) AppendText(*found, &text);
   }
+  if (json.contains("messages") && json.contains("documents")) AppendText(json["documents"], &text);
   size_t recognised = 0;
   for (const char* key : {"messages", "prompt", "inputs", "input", "query", "state"}) {
     const auto found = json.find(key);

@@ -57,7 +57,7 @@ std::optional<Prompt> PromptOfPin(const KvCache& cache, const KvPinEntry& pin,
   for (const Adapter& adapter : adapters) {
     for (uint32_t start = first; start < first + (adapter.is_activated() ? block_tokens : 1);
          ++start) {
-      prompt.adapter = AdapterChoice{&adapter}.From(start);
+      prompt.adapter = AdapterChoice{&adapter, adapter.scale}.From(start);
       if (count_equal_tokens() == named_tokens) return prompt;
     }
   }
@@ -67,7 +67,7 @@ std::optional<Prompt> PromptOfPin(const KvCache& cache, const KvPinEntry& pin,
 // The adapter's files may have changed during the sleep.
 bool IsStillLoaded(const PromptAdapter& saved, std::span<const Adapter> adapters) {
   return saved.id < adapters.size() &&
-         AdapterChoice{&adapters[saved.id]}.From(saved.start).name == saved.name;
+         AdapterChoice{&adapters[saved.id], saved.scale}.From(saved.start).name == saved.name;
 }
 
 void FillCache(Engine& engine, const BlockHash& root, Prompt prompt) {

@@ -74,7 +74,8 @@ Json CapabilitiesOf(const GgufFile& file, const std::string& family,
 }  // namespace
 
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
-                   const ChatTemplate* spare_template, const ServerConfig& config) {
+                   const ChatTemplate* spare_template, const ServerConfig& config,
+                   const SamplingOptions* recommended) {
   const ModelPreset& preset = config.model.preset;
   const GgufFile& file = source.gguf();
   const std::string family(file.FindString("general.architecture").value_or(""));
@@ -98,7 +99,9 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
   // An embedder with an output matrix of its own, such as GritLM, also chats.
   const std::string_view task = VectorTaskOf(file, family);
   if (!task.empty() && file.FindTensor(kOwnHeadTensor) == nullptr) card["decoder_task"] = task;
-  if (ServedModel model; SetRequestDefaults(config, RecommendedSampling(file), &model).ok())
+  const SamplingOptions sampling =
+      recommended != nullptr ? *recommended : RecommendedSampling(file);
+  if (ServedModel model; SetRequestDefaults(config, sampling, &model).ok())
     card["default_sampling"] = DefaultSampling(model);
   return DumpJson(card);
 }

@@ -14,8 +14,10 @@
 namespace kvasir {
 
 // Reads no weights.
+// `recommended` takes the place of the file's sampling.
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
-                   const ChatTemplate* spare_template, const ServerConfig& config);
+                   const ChatTemplate* spare_template, const ServerConfig& config,
+                   const SamplingOptions* recommended = nullptr);
 
 // For what requests do not say. The command's options come before the model's own settings.
 Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,

@@ -57,14 +57,16 @@ Status CheckCopyIsAllowed(const ServerConfig& config, const MemoryPlan& plan) {
       "unasked; --cache-weights DIR allows a copy in DIR, from which the experts are read");
 }
 
-Status SetTemplates(const ServerConfig& config, const TextModel& text, ServedModel* served) {
+Status SetTemplates(const ServerConfig& config, const TextModel& text, const Adapter* adapter,
+                    ServedModel* served) {
   StatusOr<ModelTemplates> chosen =
       LoadTemplates(text, config.model.preset, config.template_source);
   if (!chosen.ok()) return WithPrefix(chosen.status(), config.model.shown());
   if (!chosen->problem.ok()) {
     PrintError("kvasir: {}: its chat template: {}; chat requests will be refused\n",
-               config.model.shown(), MessageOf(chosen->problem));
-  } else if (!chosen->choice.empty()) {
+               adapter != nullptr ? adapter->path : config.model.shown(),
+               MessageOf(chosen->problem));
+  } else if (!chosen->choice.empty() && adapter == nullptr) {
     LogLine(fmt::format("{}: prompts follow {}", config.served_names.front(), chosen->choice));
   }
   if (chosen->chat.has_value()) {
@@ -128,10 +130,6 @@ Status Server::Load() {
     std::quick_exit(kExitOk);  // No request has been accepted yet.
   }
   KV_RETURN_IF_ERROR(loader.get());
-  served->card =
-      CardOf(*opened_.source, served->chat_template, served->spare_template.get(), config_);
-  served->fingerprint =
-      fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   if (served->sees_images() && !config_.http.request_memory.has_value())
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
   const auto owner_count = static_cast<uint32_t>(service_->keys().size());
@@ -166,9 +164,16 @@ Status Server::LoadEngine(ServedModel* served) {
     };
   }
   KV_ASSIGN_OR_RETURN(opened_, OpenModel(flags, needs));
+  return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
+}
+
+void Server::FinishDescription(ServedModel* served) const {
+  served->card = CardOf(*opened_.source, served->chat_template, served->spare_template.get(),
+                        config_, &served->text->sampling());
+  served->fingerprint =
+      fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   served->truncates = config_.truncation == "auto";
   served->clock = &clock_;
-  return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
 }
 
 Status Server::ServeEncoder(ServedModel* served) {
@@ -183,6 +188,7 @@ Status Server::ServeEncoder(ServedModel* served) {
   served->vocab_size = served->encoder->vocab_size;
   served->embedding_size = served->encoder->result_width;
   served->context_tokens = encoder.context_tokens;
+  FinishDescription(served);
   return OkStatus();
 }
 
@@ -193,20 +199,38 @@ Status Server::ServeDecoder(ServedModel* served) {
                                    opened_.plan.buffer_bytes));
   auto engine = AssembleEngine(model, opened_.plan, config_.Scheduling(), stores_.pointers(),
                                stores_.buffers, clock_);
-  served->engine = engine.get();
-  served->request_engine = engine.get();
+  Engine& decoder = *engine;
   engine_ = std::move(engine);
-  const TextModel& text = model.text();
+  const auto hosts =
+      MediaFetcher::ParseHosts(fmt::to_string(fmt::join(config_.media_domains, ",")));
+  if (hosts.ok()) media_ = std::make_unique<MediaFetcher>(*hosts);  // Otherwise the list is empty.
+  if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>();
+  KV_RETURN_IF_ERROR(DescribeDecoder(decoder, {}, served));
+  for (const Adapter& adapter : opened_.adapters) {
+    if (opened_.adapter_texts[adapter.id] == nullptr ||
+        served->adapted.contains(adapter.text_digest))
+      continue;
+    const auto own = std::make_shared<ServedModel>();
+    own->grammars = served->grammars;
+    own->known_images = served->known_images;
+    KV_RETURN_IF_ERROR(DescribeDecoder(decoder, {&adapter}, own.get()));
+    served->adapted[adapter.text_digest] = own;
+  }
+  return OkStatus();
+}
+
+Status Server::DescribeDecoder(Engine& engine, const AdapterChoice& choice, ServedModel* served) {
+  LoadedModel& model = *opened_.model;
+  served->engine = &engine;
+  served->request_engine = &engine;
+  const TextModel& text = opened_.TextOf(choice);
   served->text = &text;
   served->adapters = opened_.adapters;
   served->relevance = model.relevance();
   served->decisions = model.decisions();
   served->sort_tools = config_.sort_tools;
-  const auto hosts =
-      MediaFetcher::ParseHosts(fmt::to_string(fmt::join(config_.media_domains, ",")));
-  if (hosts.ok()) media_ = std::make_unique<MediaFetcher>(*hosts);  // Otherwise the list is empty.
   served->media = media_.get();
-  KV_RETURN_IF_ERROR(SetTemplates(config_, text, served));
+  KV_RETURN_IF_ERROR(SetTemplates(config_, text, choice.adapter, served));
   if (text.images() != nullptr && !served->sees_images()) {
     LogLine("the chat template writes no marker for images, so the model gets a note instead");
   }
@@ -225,8 +249,8 @@ Status Server::ServeDecoder(ServedModel* served) {
   KV_RETURN_IF_ERROR(SetRequestDefaults(config_, text.sampling(), served));
   served->block_tokens = model.kv().layout().block_tokens;
   served->cost = model.cost();
-  if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>(*served);
   served->next_turns = next_turns_.get();
+  FinishDescription(served);
   return OkStatus();
 }
 

@@ -39,6 +39,9 @@ class Server {
   Status LoadEngine(ServedModel* served);
   Status ServeEncoder(ServedModel* served);
   Status ServeDecoder(ServedModel* served);
+  // The decoder as the requests for `choice` see it.
+  Status DescribeDecoder(Engine& engine, const AdapterChoice& choice, ServedModel* served);
+  void FinishDescription(ServedModel* served) const;  // For both kinds of model.
   void WarnOfShortContext() const;
   [[noreturn]] void EndAtOnce();
   void FlushReplies();

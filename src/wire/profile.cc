@@ -82,6 +82,8 @@ Json NamedAdapter::EntryFrom(Json base) const {
   base["parent"] = TextMember(base, "id");
   base["id"] = name;
   base["adapter"] = is_activated ? "activated" : "plain";
+  if (!tag.empty()) base["adapter_tag"] = tag;
+  if (has_failed) base["status"]["failed"] = true;
   return base;
 }
 
@@ -96,6 +98,7 @@ ModelState ReadModelState(const Json& list, const Json& entry) {
   if (const Json kinds = entry.value("architecture", Json()); kinds.contains("input_modalities")) {
     for (const Json& kind : kinds["input_modalities"]) model.sees_images |= kind == "image";
   }
+  model.has_failed = status.contains("failed") && status["failed"] == true;
   model.sleeps = TextMember(status, "value") == "unloaded";
   model.is_loaded = !model.sleeps && TextMember(status, "value") != "loading";
   model.needs_swap = model.sleeps && !status.contains("fits");

@@ -37,6 +37,8 @@ std::string HealthOfStore(const std::string& problem, bool has_key);
 struct NamedAdapter {
   std::string name;
   bool is_activated = false;
+  std::string tag = {};  // These two are as in ModelState.
+  bool has_failed = false;
 
   // Turns the entry of its base into its own.
   Json EntryFrom(Json base) const;
@@ -46,7 +48,8 @@ struct ModelState {
   std::string name;
   std::string task;         // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
   std::string kv_owner;     // For an activated adapter, the base whose KV it uses; otherwise empty.
-  std::string adapter_tag;  // Covers an adapter's weights and invocation. Empty: not known.
+  std::string adapter_tag;  // Covers an adapter's weights, invocation and text. Empty: not known.
+  bool has_failed = false;  // It could not be loaded.
   uint64_t context_tokens = 0;  // 0: not known.
   bool sees_images = false;
   bool is_loaded = true;

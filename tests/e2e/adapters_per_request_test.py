@@ -74,9 +74,9 @@ class Values(AdapterTest):
         self.assertEqual([a == b for a, b in zip(plain, found)], [True, False, False])
         self.assertLess(divergence(self.logits(file, case, "--lora", adapter, "--reference"), found), FAST_KL)
         write_adapter(LLAMA, self.plain, self.work / "gone")
-        self.fails("logits", str(file), "--lora", str(self.plain), "--tokens", "5", says="config.json")
-        (self.plain / "config.json").write_bytes((self.base / "config.json").read_bytes())
         self.assertLess(divergence(LLAMA["logits"], self.logits(file, LLAMA, "--lora", self.plain)), FAST_KL)
+        (self.plain / "config.json").write_bytes((self.base_of("qwen3") / "config.json").read_bytes())
+        self.fails("logits", str(file), "--lora", str(self.plain), "--tokens", "5", says="architecture qwen3")
 
 
 class Refusals(AdapterTest):

@@ -501,7 +501,7 @@ class NamesTest(CatalogCase):
         chat = subprocess.run([BINARY, "chat", "mario", *map(str, options)], input=b"/save saved.json\nHi\n/save saved.json\n",
                               env=self.env, cwd=self.home, capture_output=True, check=True)
         self.assertIn("It's me.", (self.home / "saved.json").read_text(), chat.stderr)
-        self.fails("run", "tuned:1b", "Hi", env=self.env, says="without ADAPTER")
+        self.fails("run", "tuned:1b", "Hi", env=self.env, says="ADAPTER")
         self.fails("rm", "mario", env=self.env, says="`ollama rm mario:latest`")
         self.assertEqual({path: path.stat().st_ctime_ns for path in self.store.rglob("*")}, before)
 

@@ -91,7 +91,7 @@ class OptionsTest(ProgramTest):
                 self.fails(*words.split(), env=offline, says=(f"{name}: ", "HF_HUB_OFFLINE"))
 
     def test_what_kvasir_lacks_is_refused_with_advice(self):
-        for options, advice in (("-tp 2", "kvasir route"), ("--lora-scaled a.gguf", "merge"), ("--mirostat 2", "samplers"),
+        for options, advice in (("-tp 2", "kvasir route"), ("--lora-scaled a.gguf", "PATH:SCALE"), ("--mirostat 2", "samplers"),
                                 ("--root-path k", "reverse proxy"), ("-np", "needs a value"),
                                 ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
                                 ("--spec-type ngram-simple", "--speculate"), ("--reasoning much", "on, off or auto"),

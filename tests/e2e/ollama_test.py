@@ -199,7 +199,7 @@ class StoreTest(OllamaCase):
             "link:latest": ({"model": weights, "system": "sha256:" + "1" * 64}, "is a link"),
             "pipe:latest": ({"model": "sha256:" + "2" * 64}, "no regular file"),
             "missing:latest": ({"model": "sha256:" + "3" * 64}, "is missing"),
-            "tuned:latest": ({"model": weights, "adapter": b"a"}, "without ADAPTER"),
+            "tuned:latest": ({"model": weights, "adapter": b"a"}, "its ADAPTER"),
             "primed:latest": ({"model": weights, "messages": b"{}"}, "no JSON array"),
             "hot:latest": ({"model": weights, "params": b'{"temperature": "hot"}'}, "'temperature'"),
             "cloud:latest": ({}, "no GGUF file"),

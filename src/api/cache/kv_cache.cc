@@ -9,7 +9,6 @@
 #include <utility>
 #include <vector>
 
-#include "api/adapter_choice.h"
 #include "api/cache/kv_clear_reply.h"
 #include "api/cache/owned_roots.h"
 #include "api/handlers.h"
@@ -264,8 +263,6 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   std::optional<ApiError> error =
       ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.schema_context(), request);
   if (!error.has_value()) error = pending.service.CheckModelName(request->model);
-  AdapterChoice adapter;
-  if (!error.has_value()) error = ChooseAdapter(pending, request->model, request->lora, &adapter);
   if (!error.has_value()) error = NamedPrompt(pending, *request, &wanted->content);
   if (error.has_value()) {
     pending.Fail(*error);
@@ -273,7 +270,7 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
   }
   wanted->root = RootFor(pending, request->cache_salt);
   wanted->hash = request->hash;
-  wanted->content.adapter = adapter.For(wanted->content.tokens);
+  wanted->content.adapter = pending.adapter.For(wanted->content.tokens);
   wanted->marks = MarksOf(wanted->content);
   wanted->names =
       HashBlocks(wanted->root, wanted->content.tokens, pending.model->block_tokens, wanted->marks);

@@ -83,6 +83,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
     return nullptr;
   }
   auto turn = std::make_shared<OpenTurn>();
+  turn->model = call.model;
   const ChatInput& chat = input.chat;
   turn->input_bytes =
       KeptBytesOf(chat.messages) + KeptBytesOf(chat.tools) + KeptBytesOf(chat.variables);
@@ -104,7 +105,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   return turn;
 }
 
-NextTurns::NextTurns(const ServedModel& model) : model_(model), thread_([this] { Run(); }) {}
+NextTurns::NextTurns() : thread_([this] { Run(); }) {}
 
 NextTurns::~NextTurns() {
   {
@@ -144,12 +145,13 @@ void NextTurns::Run() {
 }
 
 void NextTurns::Predict(OpenTurn& turn) const {
+  const ServedModel& model = *turn.model;
   const std::optional<Turn> answer = ReturnedAnswerOf(turn);
   if (!answer.has_value()) return;
   const jinja::Value earlier = turn.input.chat.messages;
   turn.input.chat.stop = [this] { return ended_.load(); };
   // No memory is set aside for decoding here, and the request has just made its images known.
-  const ImageReader::Options images = {model_.known_images.get(), turn.prediction.request.root,
+  const ImageReader::Options images = {model.known_images.get(), turn.prediction.request.root,
                                        [](size_t) { return ResourceExhausted("It is unknown"); }};
   const auto chat = [&](std::string_view words, bool text_only) -> std::optional<RenderedChat> {
     const Turn turns[] = {*answer, {Turn::Role::kUser, {std::string(words)}}};
@@ -160,8 +162,8 @@ void NextTurns::Predict(OpenTurn& turn) const {
     turn.input.chat.messages = jinja::Value::Sequence(std::move(messages));
     RenderedChat rendered;
     const PromptUse use = text_only ? PromptUse::kText : PromptUse::kLookUp;
-    if (MakePrompt(model_, turn.input, turn.now, use, images, &rendered).has_value() ||
-        rendered.prompt.tokens.size() >= model_.context_tokens) {
+    if (MakePrompt(model, turn.input, turn.now, use, images, &rendered).has_value() ||
+        rendered.prompt.tokens.size() >= model.context_tokens) {
       return std::nullopt;
     }
     if (turn.adapter.is_plain()) rendered.prompt.adapter = turn.adapter.From(0);
@@ -178,11 +180,11 @@ void NextTurns::Predict(OpenTurn& turn) const {
     Prediction guess = turn.prediction;
     guess.request.prompt = *std::move(cut);
     guess.asked_block.reset();  // A short question would still need the uncut chat.
-    model_.engine->Predict(std::move(guess));
+    model.engine->Predict(std::move(guess));
   }
   if (!prompt.has_value()) return;
   turn.prediction.request.prompt = *std::move(prompt);
-  model_.engine->Predict(std::move(turn.prediction));
+  model.engine->Predict(std::move(turn.prediction));
 }
 
 }  // namespace kvasir

@@ -23,6 +23,7 @@ namespace kvasir {
 
 // What a prediction needs of a chat. It is kept while the answer is written.
 struct OpenTurn {
+  std::shared_ptr<const ServedModel> model;
   ChatPromptInput input;
   std::tm now{};
   AnswerParser::Options parser;
@@ -42,8 +43,8 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
 
 class NextTurns {
  public:
-  // The model and its engine must outlive it.
-  explicit NextTurns(const ServedModel& model);
+  // The engine of the turns' models must outlive it.
+  NextTurns();
   ~NextTurns();
 
   // The turn has its whole answer. False if a turn is dropped: this one if it is too large, or the
@@ -56,7 +57,6 @@ class NextTurns {
   std::shared_ptr<OpenTurn> Take() KV_EXCLUDES(mutex_);
   void Predict(OpenTurn& turn) const;
 
-  const ServedModel& model_;
   Mutex mutex_;
   CondVar changed_;
   std::deque<std::shared_ptr<OpenTurn>> turns_ KV_GUARDED_BY(mutex_);

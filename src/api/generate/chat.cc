@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/adapter_choice.h"
 #include "api/cache/next_turns.h"
 #include "api/generate/generation_exchange.h"
 #include "api/handlers.h"
@@ -58,9 +59,16 @@ std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest
     error = MakePrompt(call, request->prompt, PromptUse::kTokens, salt, chat);
   }
   if (error.has_value()) return error;
+  Invocations whole = call.adapter.InvocationsIn(chat->prompt.tokens);
+  const auto& earlier = request->prompt.earlier_tokens;
+  if (call.adapter.is_activated() && earlier.has_value()) {
+    std::vector<TokenId> both = *earlier;
+    both.insert(both.end(), chat->prompt.tokens.begin(), chat->prompt.tokens.end());
+    whole = call.adapter.InvocationsIn(both);
+  }
   PrependEarlierTokens(model, request->prompt, &chat->prompt);
   TruncatePrompt(model, request->generation, &chat->prompt);
-  return std::nullopt;
+  return CheckInvocationKept(call, whole, chat->prompt.tokens, request->prompt.field);
 }
 
 // PrepareAnswer. A format from another protocol's field is dropped if the request fails with it.

@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/adapter_choice.h"
 #include "api/generate/generation_exchange.h"
 #include "api/handlers.h"
 #include "api/prompt/cut_texts.h"
@@ -114,7 +115,9 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
         prompt.tokens.push_back(*out->tokenizer->bos());
       marks->Append(prefix, *form.suffix, &prompt.tokens);
     }
+    const Invocations whole = call.adapter.InvocationsIn(prompt.tokens);
     if (TruncatePrompt(model, parameters, &prompt)) {
+      if (auto error = CheckInvocationKept(call, whole, prompt.tokens, "prompt")) return error;
       decodes = parameters.echo;
       echo.bos_added = false;
     }
@@ -144,11 +147,19 @@ std::optional<ApiError> CutCompletion(const ApiCall& call, const PromptForm& for
   const auto count = [&](std::string_view prompt, std::string_view suffix) {
     return CountCompletion(call, form, prompt, suffix);
   };
+  const auto both_texts = [request] { return request->prompts.front().text + request->suffix; };
+  const std::string whole = call.adapter.is_activated() ? both_texts() : "";
   const StatusOr<bool> is_cut = CutPromptAndSuffix(
       *call.model, request->parse_special, call.stop_check(parameters->timeout_s), count,
       &request->prompts.front().text, &request->suffix);
   if (!is_cut.ok()) return ErrorFromStatus(is_cut.status());
   if (!*is_cut) return std::nullopt;
+  if (call.adapter.is_activated()) {
+    const std::vector<TokenId> cut =
+        call.model->text->tokenizer().Encode(both_texts(), form.options);
+    if (auto error = CheckInvocationKept(call, whole, request->parse_special, cut, "prompt"))
+      return error;
+  }
   Adjustments cuts;
   cuts.Omit(Adjustments::kTruncated, "prompt", "Truncation cut the text to fit the context");
   call.service.metrics().CountAdjustments(cuts);

@@ -88,8 +88,7 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
       generation.parameters.priority, call.service.keys().account(call.tenant), call.request());
   generation.prompts.resize(prompt_count);
   generation.model_name = call.service.ReplyName(generation.parameters.model);
-  generation.adapter_error = ChooseAdapter(call, generation.parameters.model,
-                                           generation.parameters.lora, &generation.adapter);
+  generation.adapter = call.adapter;
   generation.fingerprint = call.model->fingerprint;
   if (const Adapter* const adapter = generation.adapter.adapter)
     generation.fingerprint += "-" + ToHex(adapter->digest).substr(0, 8);
@@ -137,7 +136,6 @@ std::optional<ApiError> CheckPrompt(const ServedModel& model, const Generation& 
 
 void GenerationExchange::Start(const ApiCall& call, Generation generation,
                                std::unique_ptr<ReplyWriter> writer) {
-  if (generation.adapter_error.has_value()) return call.Fail(*generation.adapter_error);
   ApplyAdapter(call, &generation);
   const std::shared_ptr<GenerationExchange> self(
       new GenerationExchange(call, std::move(generation), std::move(writer)));
@@ -313,8 +311,12 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.options = parameters_.sequence;
   if (!generation_.infills.empty() && generation_.infills[index])
     AddInfillEnds(*call_.model, &request.options);
+  // Without its invocation, an adapter's end tokens do not apply either.
+  const bool is_uninvoked = generation_.adapter.is_activated() && !request.prompt.adapter;
+  request.options.tokenizer =
+      is_uninvoked ? &call_.service.model()->text->tokenizer() : generation_.tokenizer;
   // Built here if this is its first use, and not by the engine thread.
-  if (request.options.grammar != nullptr) generation_.tokenizer->trie();
+  if (request.options.grammar != nullptr) request.options.tokenizer->trie();
   request.options.sampling.seed = seed_;
   request.options.max_new_tokens = std::min(parameters_.max_tokens.value_or(room), room);
   request.length_given = parameters_.max_tokens.has_value();

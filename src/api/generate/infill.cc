@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/adapter_choice.h"
 #include "api/generate/generation_exchange.h"
 #include "api/handlers.h"
 
@@ -106,7 +107,15 @@ void HandleInfill(const ApiCall& call) {
   if (error.has_value()) return call.Fail(*error);
   request.generation.answer_schema.reset();  // It is in the grammar, and takes many times its text.
   Generation generation = BeginGeneration(call, std::move(request.generation), 1);
+  const Invocations whole = call.adapter.InvocationsIn(prompt.tokens);
   const bool truncated = TruncatePrompt(model, generation.parameters, &prompt);
+  error = CheckInvocationKept(call, whole, prompt.tokens, "input_prefix");
+  for (const InfillRequest::File& file : request.files) {
+    if (error.has_value() || whole.count > 0 || !infill.dropped_files()) break;
+    error =
+        CheckInvocationKept(call, file.text, /*parse_special=*/false, prompt.tokens, "input_extra");
+  }
+  if (error.has_value()) return call.Fail(*error);
   if (call.service.options().log_prompts) {
     generation.log_text = generation.tokenizer->Decode(prompt.tokens, {.special = true});
   }

@@ -184,8 +184,9 @@ Bookmarks::Bookmarks(const ApiCall& call, const Generation& generation, uint64_t
       generation_(generation),
       stream_(stream),
       write_(std::move(write)),
-      answers_tag_(AnswersTag(*call.model)),
-      digest_(DigestOfPrompts(answers_tag_, generation.prompts)) {
+      answers_tag_(AnswersTag(*call.service.model())),  // Routers know only the base's.
+      digest_(DigestOfPrompts(call.adapter.adapter ? AnswersTag(*call.model) : answers_tag_,
+                              generation.prompts)) {
   if (call.begun != nullptr) {
     if (generation.parameters.stream) return;
     bookmark_ = call.begun->start + call.begun->events;

@@ -4,6 +4,7 @@
 #include <utility>
 #include <vector>
 
+#include "api/adapter_choice.h"
 #include "api/prompt/cut_texts.h"
 #include "api/prompt/damaged_images.h"
 #include "api/prompt/request_template.h"
@@ -106,6 +107,24 @@ void AddPreset(const ServedModel& model, ChatPromptInput* input) {
   messages = WithExamples(messages, model.examples, is_go && is_chat && has_system);
 }
 
+// Images stay marks here, so that those of dropped turns are not decoded.
+std::optional<ApiError> CheckTruncatedChat(const ApiCall& call, const ChatPromptInput& input) {
+  if (!call.adapter.is_activated() || !input.adjustments.made[Adjustments::kTruncated])
+    return std::nullopt;
+  const auto render = [&](const jinja::Value& messages) {
+    ChatInput chat = input.chat;
+    chat.messages = messages;
+    return PromptOfChat(call.model->TemplateOf(input), call.model->text->tokenizer(), chat,
+                        {.continue_final_message = input.continue_final_message});
+  };
+  const StatusOr<RenderedChat> whole = render(input.chat.messages);
+  const StatusOr<RenderedChat> cut = whole.ok() ? render(input.shown_messages) : whole.status();
+  if (!cut.ok())
+    return RefusedField(input.field, "The chat template refuses these messages", cut.status());
+  return CheckInvocationKept(call, call.adapter.InvocationsIn(whole->prompt.tokens),
+                             cut->prompt.tokens, input.field);
+}
+
 }  // namespace
 
 std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& input,
@@ -158,6 +177,7 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, 
   };
   std::optional<ApiError> error =
       MakePrompt(model, input, call.local_time, use, std::move(images), out);
+  if (!error.has_value()) error = CheckTruncatedChat(call, input);
   if (!error.has_value() && !input.adjustments.omitted.empty()) {
     call.exchange->reply_headers().Add(kOmittedField, JoinedNames(input.adjustments.omitted));
   }

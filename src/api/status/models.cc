@@ -6,6 +6,7 @@
 #include "api/status/profile.h"
 #include "base/json.h"
 #include "door/model_list.h"
+#include "text/utf8.h"
 #include "wire/frames.h"
 #include "wire/identity.h"
 #include "wire/profile.h"
@@ -13,17 +14,24 @@
 namespace kvasir {
 namespace {
 
-Json ModelJson(const ApiCall& call, const std::string& id) {
+// `adapter` may be null.
+const ServedModel& ViewOfAdapter(const ServedModel& base, const Adapter* adapter) {
+  const auto found = base.adapted.find(adapter != nullptr ? adapter->text_digest : "");
+  return found != base.adapted.end() ? *found->second : base;
+}
+
+Json ModelJson(const ApiCall& call, const std::string& id, const Adapter* adapter) {
   Json json;
   json["id"] = id;
   json["object"] = "model";
   json["created"] = call.service.started_at();
   json["owned_by"] = "kvasir";
   if (call.model != nullptr) {
+    const ServedModel& view = ViewOfAdapter(*call.model, adapter);
     json["max_model_len"] = call.model->context_tokens;
-    json["architecture"] = ArchitectureJson(call.model->sees_images());
+    json["architecture"] = ArchitectureJson(view.sees_images());
     json["status"]["value"] = "loaded";
-    if (!call.model->card.empty()) json[kCardMember] = ReadJson(call.model->card);
+    if (!view.card.empty()) json[kCardMember] = ReadJson(view.card);
     if (const auto* encoder = call.model->encoder)
       json["task"] = kEncoderTasks[Index(encoder->kind)];
   } else if (call.request().headers.Find(kRouterField) == nullptr) {
@@ -34,23 +42,19 @@ Json ModelJson(const ApiCall& call, const std::string& id) {
 
 }  // namespace
 
-// Lets a router see that two servers have different adapters under one name.
-std::string TagOfAdapter(const Adapter& adapter) {
-  std::string text = ToHex(adapter.digest);
-  for (const TokenId token : adapter.invocation) text += fmt::format(" {}", Index(token));
-  return ToHex(DigestOfText(text)).substr(0, 16);
-}
-
 Json ModelEntries(const ApiCall& call) {
+  const ApiService::Options& options = call.service.options();
+  const auto adapters = call.model != nullptr ? call.model->adapters : std::span<const Adapter>();
   Json entries = Json::array();
-  for (const std::string& name : call.service.options().served_names) {
-    entries.push_back(ModelJson(call, name));
+  for (const std::string& name : options.served_names) {
+    entries.push_back(ModelJson(call, name, DefaultAdapter(adapters).adapter));
   }
-  for (const NamedAdapter& adapter : call.service.options().adapters) {
-    entries.push_back(adapter.EntryFrom(entries.front()));
-    if (call.model == nullptr) continue;
-    const auto loaded = std::ranges::find(call.model->adapters, adapter.name, &Adapter::name);
-    if (loaded != call.model->adapters.end()) entries.back()["adapter_tag"] = TagOfAdapter(*loaded);
+  for (NamedAdapter named : options.adapters) {
+    const auto found = std::ranges::find(adapters, named.name, &Adapter::name);
+    const Adapter* const loaded = found != adapters.end() ? &*found : nullptr;
+    named.has_failed = loaded != nullptr && !loaded->problem.empty();
+    if (loaded != nullptr && !named.has_failed) named.tag = loaded->Tag();
+    entries.push_back(named.EntryFrom(ModelJson(call, options.served_names.front(), loaded)));
   }
   return entries;
 }
@@ -73,11 +77,23 @@ void HandleModel(const ApiCall& call) {
 }
 
 void HandleAdapters(const ApiCall& call) {
+  if (call.request().method == "POST") {
+    return call.Fail(BadField("",
+                              "Adapters cannot be loaded, unloaded or rescaled while the server "
+                              "runs; restart it with --lora-modules NAME=PATH. A request chooses "
+                              "an adapter with 'model', and a scale with 'lora'"));
+  }
   Json list = Json::array();
   for (const Adapter& adapter : call.model->adapters) {
-    Json entry = {
-        {"id", adapter.id}, {"path", adapter.path}, {"scale", adapter.is_default ? 1.0 : 0.0}};
+    Json entry = {{"id", adapter.id},
+                  {"path", adapter.path},
+                  {"scale", adapter.is_default ? adapter.scale : 0.0}};
     if (!adapter.name.empty()) entry["name"] = adapter.name;
+    if (!adapter.problem.empty()) entry["error"] = adapter.problem;
+    if (adapter.is_activated()) {
+      entry["alora_invocation_string"] =
+          RepairUtf8(call.model->text->tokenizer().Decode(adapter.invocation, {.special = true}));
+    }
     for (const TokenId token : adapter.invocation)
       entry["alora_invocation_tokens"].push_back(Index(token));
     list.push_back(std::move(entry));

@@ -32,8 +32,10 @@ std::string AnswersTag(const ServedModel& model) {
                   model.max_tokens.value_or(0), model.sort_tools);
   if (!model.system.empty() || !model.stops.empty())
     text += DumpJson(Json::array({model.system, model.stops}));
-  if (const Adapter* adapter = DefaultAdapter(model.adapters).adapter)
-    text += ToHex(adapter->digest);
+  if (const Adapter* adapter = DefaultAdapter(model.adapters).adapter) {
+    text += ToHex(adapter->digest) + adapter->text_digest;
+    if (adapter->scale != 1.0f) text += fmt::format(" {}", adapter->scale);
+  }
   if (const ImageSettings* images = model.text->images())
     text += ToHex(DigestOf(std::as_bytes(std::span(images->digest))));
   if (model.chat_template.has_value()) {

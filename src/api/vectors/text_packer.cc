@@ -6,6 +6,7 @@
 #include <map>
 #include <span>
 
+#include "api/adapter_choice.h"
 #include "api/vectors/framed_prompts.h"
 #include "api/vectors/prompt_choice.h"
 #include "api/vectors/text_limit.h"
@@ -46,9 +47,8 @@ class TextPacker {
   // At most `count` tokens, from the end that a cut keeps.
   std::vector<TokenId> Encode(std::string_view text, size_t count) {
     if (!GoesOn()) return {};
-    const bool parses = options_.parse_special.value_or(model_.text->vectors().parses_special);
-    auto tokens =
-        model_.text->vector_tokenizer().EncodeUpTo(text, parses, {count, limit_.kept}, stop_);
+    auto tokens = model_.text->vector_tokenizer().EncodeUpTo(text, parses_special(),
+                                                             {count, limit_.kept}, stop_);
     if (!tokens.ok()) error_ = ErrorFromStatus(tokens.status());
     return std::move(tokens).value_or(std::vector<TokenId>());
   }
@@ -70,6 +70,7 @@ class TextPacker {
 
   void AddText(std::string_view text, uint32_t unpooled_tokens) {
     Add(FrameOfTexts(), Encode(text, limit_.counted_tokens()), {}, unpooled_tokens);
+    CheckInvocationOf(text);
   }
 
   // The ids get no tokens around them. If they have the model's own, a cut keeps these.
@@ -95,6 +96,9 @@ class TextPacker {
                            !(opening.empty() && closing.empty());
     if (!is_framed && options_.add_special) WarnOfBareIds();
     Add(frame, ids, {}, 0);
+    if (!failed())
+      error_ = CheckInvocationKept(call_, call_.adapter.InvocationsIn(ids),
+                                   out_->prompts.back().tokens, field_);
   }
 
   // Only for a decoder.
@@ -111,6 +115,7 @@ class TextPacker {
       if (framed->is_cut) NoteCut();
       out_->prompts.push_back(std::move(framed->prompt));
       ++index_;
+      if (framed->is_cut || max_text_tokens > 0) CheckInvocationOf(text);
     }
   }
 
@@ -157,6 +162,17 @@ class TextPacker {
 
  private:
   std::string path() const { return fmt::format("{}[{}]", field_, index_); }
+
+  bool parses_special() const {
+    return options_.parse_special.value_or(model_.text->vectors().parses_special);
+  }
+
+  // For the text that was added last.
+  void CheckInvocationOf(std::string_view text) {
+    if (failed()) return;
+    error_ =
+        CheckInvocationKept(call_, text, parses_special(), out_->prompts.back().tokens, field_);
+  }
 
   bool GoesOn() {
     if (!error_.has_value() && stop_()) error_ = TimedOut();

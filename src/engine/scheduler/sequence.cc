@@ -49,9 +49,9 @@ StatusOr<std::unique_ptr<Sequence>> Sequence::Create(const Tokenizer& tokenizer,
   KV_RETURN_IF_ERROR(CheckPrompt(prompt, vocab_size, context_tokens, max_prompt_tokens));
   KV_RETURN_IF_ERROR(options.sampling.Validate(vocab_size));
   KV_ASSIGN_OR_RETURN(StopMatcher stop_matcher, StopMatcher::Create(options.stops));
-  return std::unique_ptr<Sequence>(new Sequence(tokenizer, vocab_size, context_tokens,
-                                                std::move(prompt), std::move(options),
-                                                std::move(stop_matcher)));
+  const Tokenizer& own = options.tokenizer != nullptr ? *options.tokenizer : tokenizer;
+  return std::unique_ptr<Sequence>(new Sequence(own, vocab_size, context_tokens, std::move(prompt),
+                                                std::move(options), std::move(stop_matcher)));
 }
 
 Sequence::Sequence(const Tokenizer& tokenizer, uint32_t vocab_size, uint32_t context_tokens,

@@ -72,7 +72,6 @@ std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const Schema
   RequestFields fields(body, "prompt");
   fields.ReadString("model", kMaxKvNameBytes, &out->model);
   fields.ReadString("cache_salt", kMaxKvNameBytes, &out->cache_salt);
-  ReadLoraField(fields, &out->lora);
   double seconds = 0;
   if (fields.ReadNumber("ttl_s", 1.0, kMostPinSeconds, &seconds)) {
     out->ttl_us = static_cast<TimeUs>(seconds * 1e6);

@@ -27,7 +27,6 @@ struct KvListRequest {
 // Names a prefix in one of three ways.
 struct KvPrefixRequest {
   std::string model;  // Empty: not named.
-  std::vector<LoraScale> lora;
   std::string cache_salt;
   std::optional<BlockHash> hash;
   std::optional<PromptInput> prompt;

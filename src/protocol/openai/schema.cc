@@ -46,6 +46,22 @@ bool IsMarkedAsBegun(const jinja::Value& messages) {
          (says("prefix") || says("partial"));
 }
 
+// vLLM's field for retrieved documents, which Transformers gives to the template.
+void ReadTemplateDocuments(RequestFields& fields, const SchemaContext& context, ChatInput* chat) {
+  const jinja::Value* const documents =
+      fields.IsOff("documents") ? nullptr : fields.ReadArray("documents");
+  if (documents == nullptr) return;
+  if (!context.shows_documents) {
+    ApiError error = BadField(
+        "documents",
+        "This model's chat template does not show 'documents'; put their text in a message");
+    error.code = "unsupported_parameter";
+    return fields.Fail(error);
+  }
+  if (!chat->variables.is(jinja::Kind::kDict)) chat->variables = jinja::Value::Dict({});
+  chat->variables = chat->variables.With("documents", *documents);
+}
+
 }  // namespace
 
 void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPromptInput* out,
@@ -55,7 +71,8 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   out->fetched = context.fetched;
   out->other_roles |= context.other_roles;
   ReadDeferredTools(fields.body(), out);
-  if (messages == nullptr) messages = fields.ReadArray("messages");
+  const bool is_openais = messages == nullptr;
+  if (is_openais) messages = fields.ReadArray("messages");
   if (messages == nullptr) {
     return fields.Fail(BadField("messages", "'messages' is missing; an array is expected"));
   }
@@ -64,6 +81,7 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   if (tools != nullptr) fields.Fail(ReadChatTools(*tools, out));
   ReadToolChoice(fields, out);
   ReadTemplateVariables(fields, out);
+  if (is_openais) ReadTemplateDocuments(fields, context, &chat);
   ReadHistoryFields(fields, context, out);
   // A proxy may pass on "defer_loading" and drop the references, which this protocol does not have.
   std::erase_if(out->deferred_tools,

@@ -390,6 +390,10 @@ void ModelHost::Join(uint32_t engine) {
     fleet_.roster().OnSuccess(engine, fleet_.Now(), /*check_after=*/0);
     fleet_.options().log(fmt::format("{} is loaded", name(engine)));
     model.shown = fleet_.engine(engine).traits.models.front();
+    for (NamedAdapter& adapter : model.offer.adapters) {  // Their files may have changed.
+      const ModelState& loaded = fleet_.engine(engine).traits.Of(adapter.name);
+      adapter = {adapter.name, !loaded.kv_owner.empty(), loaded.adapter_tag, loaded.has_failed};
+    }
     model.used_at = model.admitted_at = fleet_.Now();
     model.pause.Reset();
     // All that have waited get their turn, or two models that take turns would swap for each request.

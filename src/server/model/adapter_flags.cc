@@ -1,6 +1,10 @@
 #include "server/model/adapter_flags.h"
 
+#include <absl/strings/numbers.h>
+#include <absl/strings/str_split.h>
+
 #include <algorithm>
+#include <cmath>
 #include <nlohmann/json.hpp>
 
 #include "base/json.h"
@@ -9,6 +13,7 @@
 #include "hub/lora.h"
 #include "io/home_path.h"
 #include "io/text_file.h"
+#include "protocol/lora_field.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -29,6 +34,23 @@ StatusOr<AdapterPath> ParseLoraModule(const std::string& text) {
   return adapter;
 }
 
+StatusOr<std::vector<AdapterPath>> ParseScaledLoras(const std::string& text) {
+  std::vector<AdapterPath> adapters;
+  for (const std::string& one : std::vector<std::string>(absl::StrSplit(text, ','))) {
+    const size_t colon = one.rfind(':');
+    AdapterPath& adapter = adapters.emplace_back();
+    if (colon == 0 || colon == one.npos ||
+        !absl::SimpleAtof(one.substr(colon + 1), &adapter.scale) ||
+        !(std::abs(adapter.scale) <= kMaxLoraScale)) {
+      return InvalidArgument(
+          "'{0}' is not PATH:SCALE with a scale from -{1} to {1}, as in sql.gguf:0.5", one,
+          kMaxLoraScale);
+    }
+    KV_ASSIGN_OR_RETURN(adapter.typed, ExpandHome(one.substr(0, colon)));
+  }
+  return adapters;
+}
+
 bool IsActivatedAdapter(const std::string& path) {
   const auto settings =
       HubConfig::Parse("", ReadText(path + "/" + kAdapterConfigFile).value_or(""));
@@ -40,8 +62,9 @@ std::vector<NamedAdapter> AdapterFlags::Named() const {
   for (const std::string& text : modules) {
     const AdapterPath given = ParseLoraModule(text).value_or(AdapterPath());
     const auto found = std::ranges::find(fetched, given.name, &AdapterPath::name);
-    named.push_back({given.name, found != fetched.end() ? found->is_activated
-                                                        : IsActivatedAdapter(given.typed)});
+    named.push_back(found != fetched.end()
+                        ? NamedAdapter{given.name, found->is_activated, found->tag}
+                        : NamedAdapter{given.name, IsActivatedAdapter(given.typed)});
   }
   return named;
 }

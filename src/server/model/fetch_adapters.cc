@@ -17,11 +17,6 @@
 namespace kvasir {
 namespace {
 
-bool IsPeftFolder(const AdapterPath& adapter) {
-  std::error_code error;
-  return std::filesystem::is_directory(adapter.path, error);
-}
-
 StatusOr<HubConfig> SettingsOfAdapter(const AdapterPath& adapter) {
   const StatusOr<std::string> text = ReadText(adapter.path + "/" + kAdapterConfigFile);
   if (absl::IsNotFound(text.status())) {
@@ -36,7 +31,9 @@ Status FetchAdapter(AdapterPath& adapter, const std::string& models_dir) {
   adapter.typed = typed.substr(0, typed.find('?'));  // A URL may have a secret in its query.
   KV_ASSIGN_OR_RETURN(adapter.path, FetchAdapterFiles(typed, models_dir));
   adapter.is_activated = IsActivatedAdapter(adapter.path);
-  return IsPeftFolder(adapter) ? SettingsOfAdapter(adapter).status() : OkStatus();
+  std::error_code error;
+  adapter.is_folder = std::filesystem::is_directory(adapter.path, error);
+  return adapter.is_folder ? SettingsOfAdapter(adapter).status() : OkStatus();
 }
 
 // llama-server takes several files with commas between them.
@@ -53,20 +50,42 @@ std::vector<std::string> SplitAdapterLists(const std::vector<std::string>& lists
   return paths;
 }
 
-// The config.json that tells how the base's GGUF form orders its matrices. A GGUF file lacks it.
-StatusOr<std::string> FindBaseConfig(const AdapterPath& adapter, const ModelPath& base) {
-  for (const std::string& folder : {base.path, base.quantized_from, adapter.path}) {
-    std::error_code error;
-    const std::string path = folder + "/config.json";
-    if (!folder.empty() && std::filesystem::exists(path, error)) return path;
+// In the order of their ids.
+StatusOr<std::vector<AdapterPath>> AdaptersOfOptions(const ModelFlags& model) {
+  std::vector<AdapterPath> adapters;
+  for (const std::string& typed : SplitAdapterLists(model.lora)) adapters.push_back({"", typed});
+  for (const std::string& text : model.adapters.scaled) {
+    KV_ASSIGN_OR_RETURN(const std::vector<AdapterPath> scaled, ParseScaledLoras(text));
+    adapters.insert(adapters.end(), scaled.begin(), scaled.end());
   }
-  KV_ASSIGN_OR_RETURN(const HubConfig settings, SettingsOfAdapter(adapter));
-  const std::string name = settings.Text("base_model_name_or_path", "");
-  StatusOr<std::string> path = FetchConfigOf(name);
-  if (path.ok() || absl::IsCancelled(path.status())) return path;
-  return InvalidArgument(
-      "a GGUF base needs the config.json of {}: {}; copy that file into the adapter's folder",
-      Quoted(name, 200), MessageOf(path.status()));
+  for (AdapterPath& adapter : adapters) {
+    adapter.is_default = !model.adapters.init_without_apply && adapter.scale != 0;
+    if (!adapter.is_default) adapter.scale = 1.0f;
+  }
+  if (std::ranges::count_if(adapters, &AdapterPath::is_default) > 1) {
+    return InvalidArgument(
+        "--lora takes one adapter; for several, see lora-modules in the help of kvasir serve");
+  }
+  for (const std::string& text : model.adapters.modules) {
+    KV_ASSIGN_OR_RETURN(adapters.emplace_back(), ParseLoraModule(text));
+  }
+  return adapters;
+}
+
+Status AddOllamasAdapter(const ModelFlags& model, std::vector<AdapterPath>& adapters) {
+  const std::string& path = model.preset.adapter;
+  if (path.empty()) return OkStatus();
+  if (std::ranges::any_of(adapters, &AdapterPath::is_default)) {
+    return InvalidArgument(
+        "{}: has an ADAPTER, and adapters cannot be stacked; name its base, or leave --lora out",
+        model.shown());
+  }
+  adapters.push_back({.name = "",
+                      .typed = "the ADAPTER of " + model.shown(),
+                      .is_default = true,
+                      .path = path,
+                      .is_activated = IsActivatedAdapter(path)});
+  return OkStatus();
 }
 
 // A repository's name without its owner, which mirrors change. Empty for anything else.
@@ -99,26 +118,26 @@ StatusOr<bool> FetchMerged(ModelFlags& model, Companions with) {
 
 }  // namespace
 
+void KeepOnlyMergedAdapter(ModelFlags& model) {
+  const AdapterFlags others = std::exchange(model.adapters, {});
+  if (!others.modules.empty() || !others.scaled.empty() || others.init_without_apply)
+    model.lora.clear();
+}
+
 Status FetchWithAdapters(ModelFlags& model, Companions with) {
-  const bool applies_lora = !model.adapters.init_without_apply;
-  const std::vector<std::string> unnamed = SplitAdapterLists(model.lora);
-  if (unnamed.size() > 1 && applies_lora) {
-    return InvalidArgument(
-        "--lora takes one adapter; for several, see lora-modules in the help of kvasir serve");
-  }
-  std::vector<AdapterPath> adapters;
-  for (const std::string& typed : unnamed) adapters.push_back({"", typed, applies_lora});
-  for (const std::string& text : model.adapters.modules) {
-    KV_ASSIGN_OR_RETURN(adapters.emplace_back(), ParseLoraModule(text));
-  }
+  KV_ASSIGN_OR_RETURN(std::vector<AdapterPath> adapters, AdaptersOfOptions(model));
+  const bool is_part_of_model = adapters.size() == 1 && adapters[0].is_default;
+  if (is_part_of_model || adapters.empty()) model.adapters.fail_alone = false;
   for (AdapterPath& adapter : adapters) {
     const Status fetched = FetchAdapter(adapter, model.models_dir);
-    KV_RETURN_IF_ERROR(WithPrefix(fetched, adapter.typed));
+    if (!model.adapters.fail_alone || absl::IsCancelled(fetched))
+      KV_RETURN_IF_ERROR(WithPrefix(fetched, adapter.Shown()));
+    adapter.problem = MessageOf(fetched);
   }
   const std::string typed_base = model.shown();
   bool is_merged = false;
   // Other adapters need the base as it is.
-  if (adapters.size() == 1 && adapters[0].is_default && IsPeftFolder(adapters[0]) &&
+  if (is_part_of_model && !model.lora.empty() && adapters[0].is_folder &&
       !adapters[0].is_activated) {
     KV_ASSIGN_OR_RETURN(is_merged, FetchMerged(model, with));
   }
@@ -128,15 +147,8 @@ Status FetchWithAdapters(ModelFlags& model, Companions with) {
     model.lora.clear();
     KV_RETURN_IF_ERROR(FetchModelToLoad(model, with));
   }
-  for (AdapterPath& adapter : adapters) {
-    // Opening a model that does not exist says so.
-    if (std::error_code error; !std::filesystem::exists(model.path, error)) break;
-    if (!IsPeftFolder(adapter)) continue;
-    const StatusOr<std::string> config = FindBaseConfig(adapter, model);
-    KV_RETURN_IF_ERROR(WithPrefix(config.status(), adapter.typed));
-    adapter.base_config = *config;
-    WarnOfOtherBase(adapter, typed_base);
-  }
+  for (const AdapterPath& adapter : adapters) WarnOfOtherBase(adapter, typed_base);
+  KV_RETURN_IF_ERROR(AddOllamasAdapter(model, adapters));
   model.adapters.fetched = std::move(adapters);
   return OkStatus();
 }

@@ -12,6 +12,9 @@ namespace kvasir {
 // that is possible, since its bits and block names must stay. Sets model.adapters.fetched to all others.
 Status FetchWithAdapters(ModelFlags& model, Companions with = {});
 
+// For a process that needs only the model's roots, under which the KV of unmerged adapters lies.
+void KeepOnlyMergedAdapter(ModelFlags& model);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_SERVER_MODEL_FETCH_ADAPTERS_H_

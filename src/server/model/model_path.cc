@@ -265,6 +265,47 @@ StatusOr<ModelPath> PullRepo(const RepoName& name, FetchOptions options, bool qu
   return cached;
 }
 
+// [hf:]OWNER/REPO[@REVISION]/FOLDER. nullopt for a GGUF file, and for what may be a local path.
+std::optional<RepoFile> SubfolderAt(std::string typed) {
+  if (typed.ends_with('/')) typed.pop_back();
+  const bool is_marked = typed.starts_with("hf:");
+  if (InCapitals(typed).ends_with(".GGUF") ||
+      (!is_marked && (LooksLikeUrl(typed) || PathExists(typed.substr(0, typed.find('/') + 1)))))
+    return std::nullopt;
+  return RepoFileAt(is_marked ? typed : "hf:" + typed);
+}
+
+// As PullRepo, for the adapter in one folder of a repository.
+StatusOr<std::string> PullSubfolder(const RepoFile& folder, FetchOptions options, bool quiet) {
+  StatusOr<std::string> cached = NotFound("it is not in the cache");
+  for (const RepoFiles& snapshot : RepoFiles::InCache(folder.name, options.hub.cache)) {
+    if (!cached.ok()) cached = GetRepoAdapter(snapshot, folder.path);
+  }
+  if (options.hub.offline)
+    return cached.ok() ? cached : WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
+  if (cached.ok()) {
+    options.retries = 0;
+    options.idle_timeout = std::min(options.idle_timeout, kHubPatience);
+  }
+  const StatusOr<RepoFiles> repo = AskForFiles(folder.name, options, quiet);
+  StatusOr<std::string> newest = repo.ok() ? GetRepoAdapter(*repo, folder.path) : repo.status();
+  if (newest.ok()) KV_RETURN_IF_ERROR(RememberWithDownloads(*repo));
+  if (newest.ok() || !cached.ok() || absl::IsCancelled(newest.status())) return newest;
+  PrintError("kvasir: {}: using the version in the cache: {}\n", folder.name.repo,
+             MessageOf(newest.status()));
+  return cached;
+}
+
+// The base that an adapter's settings name. A snapshot in the trainer's hub cache means its repository.
+std::string BaseNamedBy(const HubConfig& settings) {
+  std::string base = settings.Text("base_model_name_or_path", "");
+  if (IsFolder(base)) return base;
+  const std::filesystem::path root = base.substr(0, base.rfind("/snapshots/"));
+  const std::string repo = RepoOfCacheFolder(root.filename()), commit = CommitInPath(base);
+  if (!repo.empty() && !commit.empty()) return repo + "@" + commit;
+  return settings.Has("revision") ? base + "@" + settings.Text("revision") : base;
+}
+
 // Gets an adapter and its base, and returns their adapted folder. An empty `base` means the one that
 // the adapter names. kUnimplemented: the two cannot be merged, but the adapter may run unmerged.
 StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
@@ -276,14 +317,14 @@ StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
     name->type = kSafetensorsType;
     return PullRepo(*name, options, quiet, with);
   };
-  KV_ASSIGN_OR_RETURN(const ModelPath own, pull(adapter, /*needs_owner=*/true));
+  const std::optional<RepoFile> subfolder = SubfolderAt(adapter);
+  KV_ASSIGN_OR_RETURN(const std::string named,
+                      subfolder ? PullSubfolder(*subfolder, options, quiet) : adapter);
+  KV_ASSIGN_OR_RETURN(const ModelPath own, pull(named, /*needs_owner=*/true));
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(own.path + "/" + kAdapterConfigFile));
   KV_ASSIGN_OR_RETURN(const HubConfig config, ParseLoraConfig(text));
   const bool names_base = !base.empty();
-  if (!names_base) {
-    base = config.Text("base_model_name_or_path", "");
-    if (config.Has("revision") && !IsFolder(base)) base += "@" + config.Text("revision");
-  }
+  if (!names_base) base = BaseNamedBy(config);
   const StatusOr<ModelPath> found = pull(base, /*needs_owner=*/PathExists(base));
   auto path =
       found.ok() ? LinkAdaptedFolder(found->path, own.path, options.folder) : found.status();
@@ -700,6 +741,8 @@ StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::str
   options.may_rename = true;
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
   CatchInterrupts();
+  if (const auto subfolder = SubfolderAt(options.url))
+    return PullSubfolder(*subfolder, options, /*quiet=*/false);
   std::optional<RepoName> name = ParseRepoName(options.url);
   if (!name) {
     if (!LooksLikeUrl(options.url)) return NotFound("there is no such file or folder");
@@ -713,25 +756,6 @@ StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::str
     found = PullRepo(*name, options, false, {});
   KV_RETURN_IF_ERROR(found.status());
   return found->path;
-}
-
-StatusOr<std::string> FetchConfigOf(const std::string& model) {
-  constexpr const char* kConfig = "config.json";
-  if (const std::string path = model + "/" + kConfig; !model.empty() && PathExists(path))
-    return path;
-  const std::optional<RepoName> name = ParseRepoName(model, /*needs_owner=*/false);
-  if (!name) return NotFound("it is no folder or repository");
-  FetchOptions options;
-  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
-  for (const RepoFiles& snapshot : RepoFiles::InCache(*name, options.hub.cache)) {
-    if (snapshot.files().contains(kConfig)) return snapshot.Get(kConfig);
-  }
-  if (options.hub.offline) return NotFound("HF_HUB_OFFLINE forbids downloads");
-  CatchInterrupts();
-  KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(*name, options, /*quiet=*/false));
-  KV_ASSIGN_OR_RETURN(std::string path, repo.Get(kConfig));
-  KV_RETURN_IF_ERROR(RememberWithDownloads(repo));
-  return path;
 }
 
 std::string NameOfModel(const std::string& typed, const std::string& path) {

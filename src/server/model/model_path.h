@@ -61,8 +61,6 @@ StatusOr<std::string> FetchHead(const std::string& typed, const std::string& mod
 
 // The PEFT folder or the GGUF file of an adapter, which is named like a model. Its base is not fetched.
 StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::string& models_dir);
-// The path of the config.json of a folder or repository. Nothing else is downloaded.
-StatusOr<std::string> FetchConfigOf(const std::string& model);
 
 // The name that clients know a model by. FetchModel has turned `typed` into `path`.
 std::string NameOfModel(const std::string& typed, const std::string& path);

@@ -17,6 +17,7 @@ namespace {
 struct TemplatesInFile {
   std::optional<std::string_view> jinja;
   std::string_view bos = {}, eos = {};
+  bool is_adapters = false;
 };
 
 StatusOr<jinja::Value> ReadExamples(const std::string& json) {
@@ -68,7 +69,7 @@ StatusOr<ModelTemplates> ChooseTemplates(const TemplatesInFile& file, const Mode
     chosen.problem = parsed.status();
     if (parsed.ok()) chosen.chat = *std::move(parsed);
   }
-  const bool may_use_go = own_source.empty() && !preset.has_renderer;
+  const bool may_use_go = own_source.empty() && !file.is_adapters && !preset.has_renderer;
   if (may_use_go && !preset.go_template.empty()) {
     const Status status = ChooseGoOrJinja(preset.go_template, file.bos, &chosen);
     if (status.ok()) return chosen;
@@ -81,7 +82,7 @@ StatusOr<ModelTemplates> ChooseTemplates(const TemplatesInFile& file, const Mode
     (preset.is_ollamas() ? chosen.chat : chosen.spare) =
         ChatTemplate::ParseGo(std::string(kPlainGoTemplate)).value();
   }
-  if (!preset.is_ollamas()) return chosen;
+  if (!preset.is_ollamas() || file.is_adapters) return chosen;
   chosen.choice = !own_source.empty()  ? "the Jinja template of --chat-template"
                   : source.has_value() ? "the Jinja template in the GGUF file"
                   : may_use_go         ? "no template, so the model gets the text as it is"
@@ -93,8 +94,9 @@ StatusOr<ModelTemplates> ChooseTemplates(const TemplatesInFile& file, const Mode
 
 StatusOr<ModelTemplates> LoadTemplates(const TextModel& text, const ModelPreset& preset,
                                        const std::string& own_source) {
-  return ChooseTemplates({text.chat_template(), text.bos_text(), text.eos_text()}, preset,
-                         own_source);
+  return ChooseTemplates(
+      {text.chat_template(), text.bos_text(), text.eos_text(), text.has_adapters_template()},
+      preset, own_source);
 }
 
 StatusOr<ModelTemplates> PreviewTemplates(const GgufFile& file, const ModelPreset& preset,

@@ -1,8 +1,8 @@
 // Chooses the chat template of a model, for the server and for the terminal.
 //
-// The operator's --chat-template comes first. A model from Ollama then gets its Go template if its file
-// has no Jinja template, or if the Go template is the user's own (text/chat/template_choice.h).
-// Thread: any.
+// The operator's --chat-template comes first, and an adapter's template second. A model from Ollama then
+// gets its Go template if its file has no Jinja template, or if the Go template is the user's own
+// (text/chat/template_choice.h). Thread: any.
 #ifndef KVASIR_SERVER_MODEL_MODEL_TEMPLATES_H_
 #define KVASIR_SERVER_MODEL_MODEL_TEMPLATES_H_
 

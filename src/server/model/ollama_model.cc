@@ -8,6 +8,7 @@
 #include "model/encoder/text_settings.h"
 #include "model/kv_memory.h"
 #include "protocol/ollama/schema.h"
+#include "server/model/adapter_plan.h"
 #include "server/model/model_flags.h"
 #include "server/model/model_room.h"
 
@@ -41,6 +42,7 @@ Status CheckOllamaModel(const LocalModel& model, const std::string& models_dir) 
         "Kvasir cannot read its file, which may be a variant for Ollama alone ({}); {}",
         MessageOf(status), AdviceOnOllamaVariant(model));
   }
+  KV_RETURN_IF_ERROR(CheckOllamasAdapter(model.files.preset, **source));
   return CheckRoomFor(**source);
 }
 

@@ -132,9 +132,10 @@ class ModelOpener {
       options_.context_tokens = std::min(options_.context_tokens, config->context_length);
   }
 
-  StatusOr<MemoryPlan> Plan() {
+  StatusOr<MemoryPlan> Plan(bool will_load = false) {
     KV_RETURN_IF_ERROR(CheckLayout(source_.gguf(), options_, needs_));
-    KV_ASSIGN_OR_RETURN(adapters_, AdapterPlan::Open(flags_, source_.gguf()));
+    KV_ASSIGN_OR_RETURN(adapters_, will_load ? AdapterPlan::Open(flags_, source_)
+                                             : AdapterPlan::Outline(flags_, source_));
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
     if (is_text_encoder()) {
       if (!needs_.takes_text_encoder) return Explain(ReadModelConfig(source_.gguf()).status());
@@ -208,7 +209,9 @@ class ModelOpener {
     }
     if (opened_.model == nullptr) KV_RETURN_IF_ERROR(LoadModel(options_));
     SayLoading();
-    KV_ASSIGN_OR_RETURN(opened_.adapters, std::move(adapters_).Load(*opened_.model));
+    KV_RETURN_IF_ERROR(adapters_.Load(*opened_.model));
+    opened_.adapters = adapters_.adapters();
+    opened_.adapter_texts = adapters_.texts();
     WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
     WarnOfUnusedFastTypes(flags_, opened_.model->weights());
     SuggestR8(flags_, source_, *opened_.model);
@@ -444,7 +447,7 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> source, OpenWhole(flags, flags.models_dir));
   PrintWarnings(*source);
   ModelOpener opener(flags, needs, *source, std::move(options));
-  KV_ASSIGN_OR_RETURN(const MemoryPlan plan, opener.Plan());
+  KV_ASSIGN_OR_RETURN(const MemoryPlan plan, opener.Plan(/*will_load=*/true));
   if (needs.reserve) KV_RETURN_IF_ERROR(needs.reserve(plan));
   KV_ASSIGN_OR_RETURN(OpenedModel opened, opener.Load());
   opened.source = std::move(source);

@@ -32,7 +32,13 @@ struct OpenedModel {
   std::unique_ptr<LoadedModel> model;
   std::optional<OpenedEncoder> encoder;  // A text encoder, in place of `model`.
   std::vector<Adapter> adapters;         // Those that are not merged, by id.
+  std::vector<std::shared_ptr<const TextModel>> adapter_texts;  // As in AdapterPlan::texts.
   MemoryPlan plan;
+
+  const TextModel& TextOf(const AdapterChoice& choice) const {
+    const TextModel* own = choice.adapter ? adapter_texts[choice.adapter->id].get() : nullptr;
+    return own != nullptr ? *own : model->text();
+  }
 };
 
 // What a command needs beyond one sequence of the context's length.

@@ -1,0 +1,18 @@
+// PEFT saves the embedding and the head with an adapter whenever they may have changed. An unmerged
+// adapter cannot replace them, so each such copy must equal the base's tensor. Thread: any.
+#ifndef KVASIR_HUB_FROZEN_COPY_H_
+#define KVASIR_HUB_FROZEN_COPY_H_
+
+#include "base/status.h"
+#include "hub/lora.h"
+#include "hub/model_source.h"
+
+namespace kvasir {
+
+// A copy may have another type than the base's tensor, and may lack the rows that pad the vocabulary.
+// In a quantized base, a change that is smaller than the rounding cannot show. Cost: reads both tensors.
+Status CheckFrozenCopy(const LoraCopy& copy, const ModelSource& base);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_FROZEN_COPY_H_
