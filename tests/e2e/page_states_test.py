@@ -1,11 +1,16 @@
 """What the page shows while it waits, after a reload, without its libraries, and of a key's savings."""
 
 import json
+import pathlib
+import tempfile
 import unittest
 
+import adapter_folder
+import family_folder
 from browser import Browser
 from page_test import IDLE, LINES, OLD_CHAT, ask, pdf_of
 from route_harness import ANSWERS, FleetTest, children_of, key, story
+from server_harness import Server
 
 PDF = pdf_of("BT /F 12 Tf 20 150 Td (Tea) Tj ET")
 # Notes whether the welcome text was ever visible, from the first parsed element on.
@@ -80,6 +85,24 @@ class PageCase(FleetTest):
 
     def wait_until_read(self):
         self.browser.wait("!document.querySelector('#waiting progress')")
+
+
+class AuthorTest(PageCase):
+    def test_answers_name_their_model_and_an_adapter_that_was_not_invoked(self):
+        work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        base = family_folder.write_folder(adapter_folder.family("llama"), work / "base")
+        (base / "chat_template.jinja").write_text("{% for m in messages %}<s>{{ m.content }}{% endfor %}")
+        guard = adapter_folder.write_random_adapter(work / "guard", base, alora_invocation_tokens=[5, 5, 6])  # These spell "ccd".
+        server = self.enterContext(Server(base, "--threads", 1, "--kv-memory", "16M", "-n", 1, "--lora-modules", f"<i>guard={guard}"))
+        self.visit(server)
+        for count, (model, text) in enumerate([("base", "one"), ("<i>guard", "two"), ("<i>guard", "ccd")], 1):
+            self.browser.run(f"{{const choice = document.querySelector('#model select'); choice.value = {model!r}; choice.onchange();}}")
+            ask(self.browser, text)
+            self.wait_for_answers(count)
+        expected = ["Answered by base", "Answered by base, because the adapter <i>guard was not invoked", "Answered by <i>guard"]
+        self.assertEqual(self.texts(".author"), expected)
+        self.visit(server)
+        self.assertEqual(self.texts(".author"), expected)
 
 
 class WaitingTest(PageCase):

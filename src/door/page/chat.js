@@ -7,7 +7,7 @@ import { duration } from './figures.js';
 import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
-import { editSettings, firstEncoder, modelChoice, modelOf, offerModels } from './settings.js';
+import { baseOf, editSettings, firstEncoder, hasChoice, modelChoice, modelOf, offerModels } from './settings.js';
 import { keep, recall } from './tab.js';
 import { addVersion, showVersion } from './versions.js';
 
@@ -56,6 +56,12 @@ function reuseLine({ reuse, end }) {
   line.className = 'reuse';
   line.append(reuseBar(reuse), words.join(' · '));
   return line;
+}
+
+// Which model has answered. An activated adapter leaves a prompt without its invocation to its base.
+function authorLine({ model, base, uninvoked }) {
+  const note = base ? `${base}, because the adapter ${model} was not invoked` : `${model}, whose adapter was not invoked`;
+  return make('span', 'author dim', `Answered by ${uninvoked ? note : model}`);
 }
 
 // How much of a long prompt has been read. Nothing if that takes only a moment.
@@ -117,6 +123,8 @@ function fillAnswer(element, index) {
   actions.replaceChildren();
   if (running && index === chat.messages.length - 1) return;
   if (message.problem) body.append(make('p', 'problem', message.problem));
+  const isAmbiguous = message.hadChoice || chat.messages.some(({ model }) => model && model !== message.model);
+  if (message.model && (message.uninvoked || isAmbiguous)) actions.append(authorLine(message));
   if (message.reuse) actions.append(reuseLine(message));
   else if (!message.content && !message.problem) actions.append(make('span', 'unanswered dim', 'Stopped before the answer began.'));
   if (message.content) actions.append(copyButton(message.content));
@@ -199,6 +207,8 @@ async function answerFrom(index) {
     for await (const event of streamChat({ ...sent, model }, control.signal)) {
       if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
       const { delta, finish_reason: end } = event.choices?.[0] || {};
+      if (delta && !message.model) Object.assign(message, { model, base: baseOf(model), hadChoice: hasChoice() });
+      if (event.kvasir?.adapter?.start === null) message.uninvoked = true;
       if (end === 'length') message.end = 'cut off';
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';
       message.content += delta?.content || '';

@@ -19,6 +19,8 @@ let encoders = [];  // The others, including decoders that only embed or rank.
 const taskOf = (entry) => entry.task ?? entry.decoder_task;
 
 export const canChat = () => models.length > 0 || !encoders.length;
+export const hasChoice = () => models.length > 1;
+export const baseOf = (model) => models.find(({ id }) => id === model)?.parent;
 export const firstEncoder = () => encoders[0]?.id;
 
 function showEncoders() {
