@@ -233,6 +233,27 @@ void AppendBucket(const std::vector<StoreState>& stores, PrometheusText* out) {
   }
 }
 
+// For a store whose nodes are compared with each other. A server has at most one.
+void AppendNodePaces(const std::vector<StoreState>& stores, PrometheusText* out) {
+  for (const StoreState& store : stores) {
+    if (store.members.front().address.empty()) continue;
+    const auto add = [&](const char* name, MetricType type, const char* help, auto value) {
+      out->Begin(name, type, help);
+      for (const StoreMember& member : store.members) {
+        out->Sample(value(member), {{"store", std::string(store.kind)}, {"node", member.address}});
+      }
+    };
+    add("kvasir_store_slow", MetricType::kGauge, "1 if the node is much slower than the others",
+        [](const StoreMember& member) { return member.is_slow ? 1 : 0; });
+    add("kvasir_store_load_seconds_total", MetricType::kCounter,
+        "Time in which the node had loads in flight",
+        [](const StoreMember& member) { return static_cast<double>(member.load_us) * 1e-6; });
+    add("kvasir_store_hedged_blocks_total", MetricType::kCounter,
+        "Blocks that a replica was asked for because the node was slow",
+        [](const StoreMember& member) { return member.hedged_blocks; });
+  }
+}
+
 void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& stores,
                   PrometheusText* out) {
   if (stores.empty()) return;
@@ -504,6 +525,7 @@ std::string ApiMetrics::Render(std::string_view model_name,
     AppendKv(*engine, &out);
     AppendStates(*engine, &out);
     AppendStores(*engine, stores, &out);
+    AppendNodePaces(stores, &out);
     AppendBucket(stores, &out);
     AppendVllmNames(*engine, labels, &out);
     AppendRetiredMetrics(*engine, &out);

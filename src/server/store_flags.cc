@@ -371,7 +371,7 @@ StatusOr<StoreOpener::OpenMap> StoreOpener::MapOpener(
 
 // Finds the stores through etcd or DNS, and follows them as they come and go.
 void StoreOpener::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
-  SpreadStore::Options options = {replication == kMultiPrimary};
+  SpreadStore::Options options = {.any_owner_first = replication == kMultiPrimary, .log = LogLine};
   if (remote->starts_with("etcd")) options.cluster_codec = codec;
   auto spread = std::make_unique<SpreadStore>(options, StoreMap(),
                                               std::vector<SpreadStore::Member>(), *opened->clock);
@@ -418,9 +418,10 @@ Status StoreOpener::OpenRemote(const BlockCodec& codec, OpenedStores* opened) co
     opened->stores.push_back(std::move(members[0].store));
     return OkStatus();
   }
+  const SpreadStore::Options spread = {.any_owner_first = replication == kMultiPrimary,
+                                       .log = LogLine};
   opened->stores.push_back(
-      std::make_unique<SpreadStore>(SpreadStore::Options{replication == kMultiPrimary}, FixedMap(),
-                                    std::move(members), *opened->clock));
+      std::make_unique<SpreadStore>(spread, FixedMap(), std::move(members), *opened->clock));
   return OkStatus();
 }
 

@@ -7,7 +7,8 @@
 //
 // Every call returns at once. A store works on threads of its own, and the caller fetches its
 // replies with Poll.
-// Thread: one thread calls Find, Load, Offer, Erase, NoteMissedCopies and Poll; any may call the others.
+// Thread: one thread calls Find, Load, Recall, Offer, Erase, NoteMissedCopies and Poll; any may call
+//         the others.
 #ifndef KVASIR_STORE_BLOCK_STORE_H_
 #define KVASIR_STORE_BLOCK_STORE_H_
 
@@ -184,6 +185,9 @@ struct StoreMember {
   std::string address;
   StoreNumbers numbers;
   std::string problem;
+  bool is_slow = false;        // Compared with the other members.
+  TimeUs load_us = 0;          // The total time in which it had loads in flight.
+  uint64_t hedged_blocks = 0;  // Asked of another member because this one was slow.
 };
 
 class BlockStore {
@@ -196,11 +200,15 @@ class BlockStore {
   // Whether each request costs money. Such a store is not used for partial blocks or responses.
   virtual bool is_bucket() const { return false; }
   virtual bool is_read_only() const { return false; }
+  // Whether loads of different runs may be served by different machines.
+  virtual bool is_sharded() const { return false; }
   // Its directory, or its URLs without their logins. Empty if it does not outlive this process.
   virtual std::string address() const { return ""; }
 
   virtual void Find(StoreFind find) = 0;
   virtual void Load(StoreLoad load) = 0;
+  // Asks a store on another machine to end the load with this ticket now, as at its deadline.
+  virtual void Recall(uint64_t ticket) {}
   virtual void Offer(StoreOffer offer) = 0;
   // A caller waits for its offers, so the store does not hold them back for larger writes.
   virtual void Flush() {}

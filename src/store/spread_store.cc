@@ -1,10 +1,8 @@
 #include "store/spread_store.h"
 
 #include <algorithm>
-#include <tuple>
 #include <utility>
 
-#include "base/check.h"
 #include "base/strings.h"
 #include "base/unix_time.h"
 #include "store/threaded_store.h"
@@ -21,12 +19,6 @@ constexpr uint32_t kSearchedOwners = 16;
 constexpr size_t kKeptDrops = 16384;
 constexpr size_t kKeptQuestions = 256;
 constexpr int kPartBits = 16;  // A node's ticket is the number of the question, then of the part.
-
-// A store is busy if a run takes longer than kBusyFactor * (time of the fastest store) + kBusyUs.
-constexpr double kBusyFactor = 4, kBusyUs = 5'000;
-constexpr double kNewLoadShare = 0.3;  // Weight of a new measurement in the average.
-// A measurement is forgotten after this time. So a busy store that gets no loads is tried again.
-constexpr TimeUs kMeasuredUs = 1'000'000;
 
 bool Names(const std::vector<StoreMap::Node>& nodes, const std::string& address) {
   return std::any_of(nodes.begin(), nodes.end(),
@@ -104,6 +96,7 @@ void SpreadStore::TakeMap() {
   for (auto& [address, owned] : stores_) {
     if (owned.in_use || !Names(map, address)) continue;
     owned.in_use = true;
+    loads_.AddNode(next_node_, address, *owned.store, owned.loads);
     Node& node = nodes_[next_node_++];
     node.store = owned.store.get();
     node.owned = &owned;
@@ -113,6 +106,7 @@ void SpreadStore::TakeMap() {
   }
   mutex_.Unlock();
   copies_ = std::max(1u, map.copies);
+  is_sharded_ = map.nodes.size() + map.leaving.size() > 1;
   now_ = Divide(map.partitioner, map.nodes);
   // If only the epoch or the copies changed, the predecessor would name the same owners.
   if (map.previous == map.nodes && map.previous_partitioner == map.partitioner) {
@@ -144,7 +138,8 @@ SpreadStore::Division SpreadStore::Divide(Partitioner partitioner,
 // Forgets a node that is in no map and has returned all loads. The next Adopt returns its store.
 void SpreadStore::ReleaseIfRemoved(NodeId id) {
   const auto node = nodes_.find(id);
-  if (!node->second.removed || node->second.loads > 0) return;
+  if (!node->second.removed || loads_.OwesLoad(id)) return;
+  loads_.RemoveNode(id);
   awaited_ -= node->second.owned->awaited;
   node->second.owned->in_use = false;  // From now on, Adopt may destroy it.
   nodes_.erase(node);
@@ -158,16 +153,10 @@ BlockHash SpreadStore::PlacedName(const BlockHash& run) const {
 
 // Decides which nodes are busy.
 void SpreadStore::Look(TimeUs now) {
-  double fastest_us = 0;
-  for (auto& [id, node] : nodes_) {
-    if (now >= node.measured_at + kMeasuredUs) node.load_us = 0;
-    if (node.load_us > 0 && (fastest_us == 0 || node.load_us < fastest_us)) {
-      fastest_us = node.load_us;
-    }
-  }
+  loads_.FindBusy(now);
   passed_ = 0;
   for (auto& [id, node] : nodes_) {
-    node.busy = node.load_us > kBusyFactor * fastest_us + kBusyUs;
+    node.busy = loads_.IsBusyOrSlow(id);
     passed_ += node.busy || !node.works();
   }
 }
@@ -275,6 +264,7 @@ void SpreadStore::TakeFound(Node& node, NodeId id, const StoreReplies::Found& fo
   node.silent = false;
   node.heard_at = clock_.Now();
   node.failing = found.failed;
+  loads_.NoteAnswer(id, found.failed);
   const auto entry = questions_.find(found.ticket >> kPartBits);
   if (entry == questions_.end()) return;  // Forgotten.
   Question& question = entry->second;
@@ -290,6 +280,7 @@ void SpreadStore::TakeFound(Node& node, NodeId id, const StoreReplies::Found& fo
       groups[to] |= found.groups[from];
     }
     question.holdings.push_back(holding);
+    loads_.NoteHeld(question.found.ticket, holding.run, id, holding.groups);
   }
   // Nodes that have left are not expected to work.
   question.found.failed |= found.failed && Contains(now_.nodes, id);
@@ -368,20 +359,31 @@ void SpreadStore::Answer(Question& question) {
   replies_.found.push_back(std::move(found));
 }
 
+void SpreadStore::PassOverBackedUp(Question& question) const {
+  for (Part& part : question.parts) {
+    const bool waits = part.awaited && !part.answered && nodes_.contains(part.node);
+    if (!waits || !loads_.IsBackedUp(part.node)) continue;
+    part.awaited = false;
+    question.answer_at = question.asked_at + PatienceOf(question);
+  }
+}
+
 // Answers the questions whose time has come, and passes over the nodes that are silent.
 void SpreadStore::AnswerQuestions() {
   if (open_questions_.empty()) return;
   const TimeUs now = clock_.Now();
   for (auto number = open_questions_.begin(); number != open_questions_.end();) {
     Question& question = questions_.at(*number);
+    PassOverBackedUp(question);
     const bool is_due = question.answered || now >= question.answer_at;
     const bool is_old = is_due && now >= question.asked_at + kSilentUs;
     bool complete = true;
     for (const Part& part : question.parts) {
       complete &= part.answered;
       const auto node = part.answered || !is_old ? nodes_.end() : nodes_.find(part.node);
-      if (node != nodes_.end() && node->second.heard_at <= question.asked_at)
-        node->second.silent = true;
+      if (node == nodes_.end() || node->second.heard_at > question.asked_at) continue;
+      node->second.silent = true;
+      loads_.NoteSilence(part.node);
     }
     if (is_due && !question.answered) {
       Look(now);
@@ -408,81 +410,35 @@ void SpreadStore::AnswerQuestions() {
 void SpreadStore::Load(StoreLoad load) {
   const TimeUs now = clock_.Now();
   Look(now);
-  Loading loading;
-  loading.ticket = load.ticket;
-  loading.deadline = load.deadline;
+  std::vector<SpreadLoads::Source> sources = SourcesOf(load);
+  loads_.Start(std::move(load), std::move(sources), now);
+}
+
+// In the order of ownership.
+std::vector<SpreadLoads::Source> SpreadStore::SourcesOf(const StoreLoad& load) const {
   const std::vector<NodeId> owners = NodesToAsk(load.run, /*needed=*/true);
-  std::vector<NodeId> without_first;  // Nodes that have only later blocks of the run.
-  if (const Question* question = FindQuestion(load.ticket); question != nullptr) {
-    for (const Holding& holding : question->holdings) {
-      if (holding.run != load.first / kRunBlocks || !nodes_.contains(holding.node)) continue;
-      const auto first = holding.groups.begin() + load.first % kRunBlocks;
-      const bool holds_any =
-          std::any_of(first, holding.groups.end(), [](uint8_t held) { return held != 0; });
-      if (holds_any) loading.nodes.push_back(holding.node);
-      if (*first == 0) without_first.push_back(holding.node);
-    }
-  } else {
-    loading.nodes = owners;
+  std::vector<SpreadLoads::Source> sources;
+  const Question* const question = FindQuestion(load.ticket);
+  if (question == nullptr) {  // Any owner may have the blocks.
+    SpreadLoads::Held all;
+    all.fill(UINT8_MAX);
+    for (const NodeId id : owners) sources.push_back({id, all});
+    return sources;
   }
-  // Among equally busy nodes, the order of ownership decides.
-  const auto rank = [&](NodeId id) {
-    const Node& node = nodes_.at(id);
-    return std::tuple(Contains(without_first, id), !node.works(), node.busy, node.loads,
-                      std::find(owners.begin(), owners.end(), id) - owners.begin());
-  };
-  std::sort(loading.nodes.begin(), loading.nodes.end(),
-            [&](NodeId a, NodeId b) { return rank(a) > rank(b); });
-  AskNext(std::move(loading), std::move(load));
-}
-
-// Asks the next node for the rest, or returns what there is.
-void SpreadStore::AskNext(Loading loading, StoreLoad rest) {
-  const TimeUs now = clock_.Now();
-  while (!loading.nodes.empty() && !nodes_.contains(loading.nodes.back())) loading.nodes.pop_back();
-  if (loading.nodes.empty() || rest.blocks.empty() || now >= loading.deadline) {
-    rest.ticket = loading.ticket;
-    rest.deadline = loading.deadline;
-    rest.loaded = static_cast<uint32_t>(loading.loaded.size());
-    for (StoreLoad::Block& block : rest.blocks) loading.loaded.push_back(std::move(block));
-    rest.blocks = std::move(loading.loaded);
-    replies_.loaded.push_back(std::move(rest));
-    return;
+  const uint32_t run = load.first / kRunBlocks;
+  for (const Holding& holding : question->holdings) {
+    if (holding.run != run || holding.groups == SpreadLoads::Held()) continue;
+    sources.push_back({holding.node, holding.groups});
   }
-  loading.node = loading.nodes.back();
-  loading.nodes.pop_back();
-  loading.asked_at = now;
-  Node& node = nodes_.at(loading.node);
-  ++node.loads;
-  ++node.owned->awaited;
-  ++awaited_;
-  rest.ticket = next_load_++;
-  // Time is left for the others, should this one fail.
-  const auto tries = static_cast<TimeUs>(loading.nodes.size() + 1);
-  rest.deadline = loading.deadline == kNever ? kNever : now + (loading.deadline - now) / tries;
-  rest.loaded = 0;
-  loadings_.emplace(rest.ticket, std::move(loading));
-  node.store->Load(std::move(rest));
-}
-
-void SpreadStore::TakeLoaded(Node& node, StoreLoad load) {
-  auto entry = loadings_.extract(load.ticket);
-  KV_CHECK(!entry.empty());
-  Loading& loading = entry.mapped();
-  --node.loads;
-  const TimeUs now = load.ended_at != 0 ? load.ended_at : clock_.Now();
-  // Short loads say little about the speed, and loads with missing blocks return at once.
-  const bool late = now >= load.deadline;
-  if (load.blocks.size() >= kRunBlocks && (late || load.loaded == load.blocks.size())) {
-    const auto load_us = static_cast<double>(std::max<TimeUs>(1, now - loading.asked_at));
-    node.load_us =
-        node.load_us == 0 ? load_us : node.load_us + kNewLoadShare * (load_us - node.load_us);
-    node.measured_at = now;
+  // A question is answered as soon as each block has one holder, so others may follow.
+  for (const Part& part : question->parts) {
+    if (!part.answered && Contains(part.runs, run)) sources.push_back({part.node, std::nullopt});
   }
-  const auto rest = load.blocks.begin() + static_cast<ptrdiff_t>(load.loaded);
-  std::move(load.blocks.begin(), rest, std::back_inserter(loading.loaded));
-  load.blocks.erase(load.blocks.begin(), rest);
-  AskNext(std::move(loading), std::move(load));
+  std::erase_if(sources, [this](const auto& source) { return !nodes_.contains(source.node); });
+  std::ranges::sort(sources, {}, [&](const SpreadLoads::Source& source) {
+    return std::pair(std::ranges::find(owners, source.node) - owners.begin(), source.node);
+  });
+  return sources;
 }
 
 // Saving.
@@ -543,24 +499,29 @@ void SpreadStore::Poll(StoreReplies* replies) {
   if (has_next_map_) TakeMap();
   ReportMissedCopies();
   // Without requests in flight there is nothing to ask the stores for.
-  for (auto each = nodes_.begin(); awaited_ > 0 && each != nodes_.end();) {
+  if (awaited_ > 0 || !loads_.idle()) PollNodes();
+  AnswerQuestions();
+  replies_.MoveTo(replies);
+}
+
+void SpreadStore::PollNodes() {
+  // Read first, so that a pause of this thread does not count against a node that has replied.
+  const TimeUs now = clock_.Now();
+  for (auto each = nodes_.begin(); each != nodes_.end();) {
     const NodeId id = each->first;
     Node& node = each->second;
     ++each;  // Before the node may be released.
-    if (node.owned->awaited == 0) continue;
+    if (node.owned->awaited == 0 && !loads_.OwesLoad(id)) continue;
     from_node_.Clear();
     node.store->Poll(&from_node_);
-    const auto count = static_cast<uint32_t>(from_node_.found.size() + from_node_.loaded.size());
+    const auto count = static_cast<uint32_t>(from_node_.found.size());
     node.owned->awaited -= count;
     awaited_ -= count;
     for (const StoreReplies::Found& found : from_node_.found) TakeFound(node, id, found);
-    for (StoreLoad& load : from_node_.loaded) TakeLoaded(node, std::move(load));
+    for (StoreLoad& load : from_node_.loaded) loads_.Take(id, std::move(load), now);
     ReleaseIfRemoved(id);
   }
-  AnswerQuestions();
-  for (StoreReplies::Found& found : replies_.found) replies->found.push_back(std::move(found));
-  for (StoreLoad& load : replies_.loaded) replies->loaded.push_back(std::move(load));
-  replies_.Clear();
+  loads_.Advance(now, &replies_.loaded);
 }
 
 // All stores.
@@ -608,6 +569,9 @@ std::vector<StoreMember> SpreadStore::members() const {
     if (!owned.in_use) continue;
     StoreMember member = {address, owned.store->numbers(), owned.store->problem()};
     member.numbers.repaired_blocks = owned.repaired_blocks;
+    member.is_slow = owned.loads.is_slow;
+    member.load_us = owned.loads.load_us;
+    member.hedged_blocks = owned.loads.hedged_blocks;
     if (!owned.has_left || member.problem.empty()) members.push_back(std::move(member));
   }
   return members;

@@ -13,9 +13,10 @@
 // - A question waits for a store as long as computing the blocks that it may add would take.
 // - If a store fails or is silent for a second, the next owner takes its place. It is still asked,
 //   and any good answer ends that.
-// - A store is busy if its loads take much longer than those of others. The next owner then gets
-//   copies of the runs that are read, and loads go there. When they are no longer read, that store
-//   evicts them.
+// - Loads use all holders of a run, and avoid slow ones (store/spread_loads.h). No question waits
+//   behind the blocks that a slow store is sending.
+// - If a store is busy or slow, the next owner gets copies of the runs that are read, and loads go
+//   there. When they are no longer read, that store evicts them.
 // - A store that joins is first told to drop the roots that were dropped while it was away.
 //
 // Invariant: every Find with a ticket is answered once. Every load comes back once, unless a store
@@ -25,7 +26,6 @@
 #ifndef KVASIR_STORE_SPREAD_STORE_H_
 #define KVASIR_STORE_SPREAD_STORE_H_
 
-#include <array>
 #include <atomic>
 #include <cstdint>
 #include <deque>
@@ -34,13 +34,13 @@
 #include <optional>
 #include <set>
 #include <string>
-#include <unordered_map>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "store/block_store.h"
 #include "store/placement.h"
+#include "store/spread_loads.h"
 
 namespace kvasir {
 
@@ -54,6 +54,8 @@ class SpreadStore final : public BlockStore {
     // their stored names, since a node must not learn the plain ones. A needed run is looked up at
     // every node, since blocks without a label may be anywhere.
     std::optional<BlockCodec> cluster_codec = std::nullopt;
+    // Gets a line when a store becomes slow, and when that is over.
+    SpreadLoads::Log log = nullptr;
   };
   struct Member {
     std::string address;  // As in the map.
@@ -71,6 +73,7 @@ class SpreadStore final : public BlockStore {
       KV_EXCLUDES(mutex_);
 
   Kind kind() const override { return Kind::kRemote; }
+  bool is_sharded() const override { return is_sharded_; }
   std::string address() const override;
   void Find(StoreFind find) override;
   void Load(StoreLoad load) override;
@@ -96,7 +99,8 @@ class SpreadStore final : public BlockStore {
     std::atomic<bool> in_use = false;  // Set and cleared by the thread that polls.
     bool has_left = false;             // It is only in the previous map. Guarded by mutex_.
     std::atomic<uint64_t> repaired_blocks = 0;
-    uint32_t awaited = 0;  // Replies that have not come. For the thread that polls.
+    SpreadLoads::Numbers loads;
+    uint32_t awaited = 0;  // Answers that have not come. For the thread that polls.
   };
   // A store in use, for the thread that polls.
   struct Node {
@@ -109,15 +113,12 @@ class SpreadStore final : public BlockStore {
     TimeUs asked_at = 0;          // When it got its last question.
     TimeUs heard_at = 0;          // When it last answered one.
     uint64_t dropped_blocks = 0;  // As far as they are in missed_copies_.
-    double load_us = 0;           // Mean time to load a whole run; 0: unknown.
-    TimeUs measured_at = 0;
-    bool busy = false;    // As of the last Look.
-    uint32_t loads = 0;   // In flight.
-    uint64_t offers = 0;  // So far.
+    bool busy = false;            // Or slow, as of the last Look.
+    uint64_t offers = 0;          // So far.
 
     bool works() const { return !failing && !silent; }
   };
-  using NodeId = uint32_t;  // Never used again for another node.
+  using NodeId = SpreadLoads::NodeId;  // Never used again for another node.
   // How one list of nodes divides the runs.
   struct Division {
     Placement placement;
@@ -137,7 +138,7 @@ class SpreadStore final : public BlockStore {
   struct Holding {
     NodeId node = 0;
     uint32_t run = 0;
-    std::array<uint8_t, kRunBlocks> groups{};  // [block] As in StoreReplies::Found.
+    SpreadLoads::Held groups{};
   };
   // A question to all owners of a prefix. Kept for a while after the answer, for the loads that
   // follow.
@@ -153,14 +154,6 @@ class SpreadStore final : public BlockStore {
     bool answered = false;
     std::vector<Part> parts;
     std::vector<Holding> holdings;  // One for each node that answered, even if it holds nothing.
-  };
-  struct Loading {
-    uint64_t ticket = 0;
-    TimeUs deadline = 0;
-    std::vector<StoreLoad::Block> loaded;  // From the nodes that were asked before.
-    std::vector<NodeId> nodes;             // Still to be asked, the next one last.
-    NodeId node = 0;                       // The node that is being asked.
-    TimeUs asked_at = 0;                   // When `node` was asked.
   };
   struct DroppedRoot {
     uint64_t number = 0;  // drop_count_ after its last drop.
@@ -181,9 +174,10 @@ class SpreadStore final : public BlockStore {
   static TimeUs PatienceOf(const Question& question);
   void AddTooFewCopies(const Question& question, uint32_t run, StoreReplies::Found* found) const;
   void Answer(Question& question);
+  void PassOverBackedUp(Question& question) const;
   void AnswerQuestions();
-  void TakeLoaded(Node& node, StoreLoad load);
-  void AskNext(Loading loading, StoreLoad rest);
+  std::vector<SpreadLoads::Source> SourcesOf(const StoreLoad& load) const;
+  void PollNodes();
   void ReportMissedCopies();
   static uint64_t OffersUnderWay(const Node& node);
 
@@ -194,6 +188,7 @@ class SpreadStore final : public BlockStore {
   std::map<std::string, Owned> stores_ KV_GUARDED_BY(mutex_);  // By address.
   std::optional<StoreMap> next_map_ KV_GUARDED_BY(mutex_);
   std::atomic<bool> has_next_map_ = false;
+  std::atomic<bool> is_sharded_ = false;
   std::atomic<uint64_t> drop_count_ = 0;
   std::atomic<uint64_t> missed_copies_ = 0;
   std::deque<DroppedRoot> dropped_ KV_GUARDED_BY(mutex_);  // The latest ones, oldest first.
@@ -208,17 +203,16 @@ class SpreadStore final : public BlockStore {
   Division before_;              // Without nodes if the map has no predecessor.
   std::vector<NodeId> leaving_;  // Nodes that are asked as long as they answer.
   uint32_t passed_ = 0;          // Nodes that were failing, silent or busy at the last Look.
-  uint32_t awaited_ = 0;         // Outstanding replies of all nodes.
+  uint32_t awaited_ = 0;         // Outstanding answers of all nodes.
   std::map<uint64_t, Question> questions_;  // By number.
   std::set<uint64_t> open_questions_;       // Some of their parts may still answer.
   std::deque<uint64_t> kept_questions_;     // The others, oldest first.
   uint64_t next_question_ = 1;
   uint64_t reported_copies_ = 0;  // The part of missed_copies_ that a node was told.
   TimeUs report_at_ = 0;
-  uint64_t next_load_ = 1;
-  std::unordered_map<uint64_t, Loading> loadings_;  // By our ticket.
-  StoreReplies replies_;                            // For the caller.
-  StoreReplies from_node_;                          // Scratch of Poll.
+  SpreadLoads loads_{options_.log};
+  StoreReplies replies_;    // For the caller.
+  StoreReplies from_node_;  // Scratch of Poll.
 };
 
 }  // namespace kvasir

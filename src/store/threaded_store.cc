@@ -76,6 +76,11 @@ void ThreadedStore::Find(StoreFind find) { Post(std::move(find)); }
 void ThreadedStore::Load(StoreLoad load) { Post(std::move(load)); }
 void ThreadedStore::Offer(StoreOffer offer) { Post(std::move(offer)); }
 
+void ThreadedStore::Recall(uint64_t ticket) {
+  mailbox_.With([ticket](Inbox& inbox) { inbox.recalls.push_back(ticket); });
+  Wake();
+}
+
 void ThreadedStore::DropRoot(const BlockHash& root) { DropRootAsOf(root, UnixTimeUs()); }
 
 void ThreadedStore::DropRootAsOf(const BlockHash& root, TimeUs at) {
@@ -141,11 +146,11 @@ void ThreadedStore::Run() {
   while (true) {
     const TimeUs now = clock.Now();
     if (mailbox_.closed()) close_at = std::min(close_at, now + kMaxClosingUs);
-    std::vector<Message> messages;
-    mailbox_.With([&](Inbox& inbox) { messages.swap(inbox.messages); });
+    Inbox taken = mailbox_.With([](Inbox& inbox) { return std::exchange(inbox, {}); });
     drops_.Tend(now);
-    RefreshDrops(messages);
-    for (Message& message : messages) Deliver(std::move(message), now);
+    RefreshDrops(taken.messages);
+    for (Message& message : taken.messages) Deliver(std::move(message), now);
+    for (const uint64_t ticket : taken.recalls) TakeRecall(ticket);
     StartDrops(now);
     if (running_search_count_ < kMaxRunningSearches) TakeSearches();
     if (hurries_.exchange(false)) EndPauses();

@@ -44,6 +44,7 @@ class ThreadedStore : public BlockStore {
   std::string address() const final { return WithoutLogin(options_.url); }
   void Find(StoreFind find) final;
   void Load(StoreLoad load) final;
+  void Recall(uint64_t ticket) final;
   void Offer(StoreOffer offer) final;
   void Erase(StoreErase erase) final { Post(std::move(erase)); }
   void Poll(StoreReplies* replies) final { mailbox_.Poll(replies); }
@@ -93,6 +94,7 @@ class ThreadedStore : public BlockStore {
 
   virtual void Take(const StoreFind& find, TimeUs now) = 0;
   virtual void Take(StoreLoad load, TimeUs now) = 0;
+  virtual void TakeRecall(uint64_t ticket) {}
   virtual void Take(StoreOffer offer, TimeUs now) = 0;
   virtual void Take(const StoreErase& erase, TimeUs now) = 0;
   // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
@@ -126,6 +128,7 @@ class ThreadedStore : public BlockStore {
   // Needs no limit: loads and offers hold buffers, of which there are few.
   struct Inbox {
     std::vector<Message> messages;
+    std::vector<uint64_t> recalls;  // Tickets of loads.
     void Add(Message message) { messages.push_back(std::move(message)); }
   };
 

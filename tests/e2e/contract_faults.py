@@ -17,6 +17,7 @@ import unittest
 LIBC = ctypes.CDLL(None, use_errno=True)
 CLONE_NEWNS, CLONE_NEWUSER = 0x20000, 0x10000000
 MS_RDONLY, MS_REMOUNT, MS_REC, MS_PRIVATE, MNT_DETACH = 1, 32, 1 << 14, 1 << 18, 2
+BURST_S = 0.01  # A rate-limited relay makes up for this much lost time.
 RECORD_NAME = re.compile(rb"(?<![0-9a-f])[0-9a-f]{32}(?![0-9a-f])")  # The names of KV are longer.
 
 
@@ -114,6 +115,9 @@ class Relay:
         self.clients = set()
         self.is_down = False
         self.delay_s = 0
+        self.reply_bytes_per_s: float | None = None  # For all connections together.
+        self.reply_bytes = 0
+        self.link_free_at = 0.0
         self.trap = None
         threading.Thread(target=self.accept, daemon=True).start()
 
@@ -167,9 +171,11 @@ class Relay:
     def forward(self, client, store):
         """False once the connection has ended."""
         source = select.select([client, store], [], [])[0][0]
-        if not (data := source.recv(1 << 20)):
+        rate = self.reply_bytes_per_s if source is store else None
+        if not (data := source.recv(int(rate * BURST_S / 2) + 1 if rate else 1 << 20)):
             return False
         if source is store:
+            self.wait_for_link(len(data), rate)
             client.sendall(data)
             return True
         if not self.passes(client, data):
@@ -187,6 +193,14 @@ class Relay:
         time.sleep(self.delay_s)
         store.sendall(data)
         return True
+
+    def wait_for_link(self, size, rate):
+        with self.lock:
+            self.reply_bytes += size
+            if not rate:
+                return
+            due = self.link_free_at = max(self.link_free_at, time.monotonic() - BURST_S) + size / rate
+        time.sleep(max(0.0, due - time.monotonic()))
 
     def passes(self, client, data):
         """False ends the connection, and the store does not get the client's data."""

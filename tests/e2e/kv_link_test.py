@@ -10,8 +10,10 @@ import threading
 import time
 import unittest
 
-from cli_harness import slim_model
+from cli_harness import slim_model, wait_until
+from contract_faults import Relay
 from kv_disk_test import ask, story, wait_saved
+from kv_node_test import Node
 from kv_remote_test import Redis
 from server_harness import Server
 
@@ -99,6 +101,27 @@ class KvLinkTest(unittest.TestCase):
                         if reply["kvasir"]["cached_tokens"]["remote"] <= 600:
                             self.assertEqual(wait_ms, 0, reply["kvasir"])
                             self.assertIn("remote", reply["kvasir"]["not_loaded"])
+
+    def test_a_replica_delivers_what_a_slow_store_owes_and_the_slow_one_is_named(self):
+        stored, prompt = story(1), story(1) + story(2, 5)  # Its new end makes the server hear both stores first.
+        with Server(slim_model()) as plain:
+            wanted = ask(plain, prompt)[0]
+        for scheme, store in (("node", Node), ("redis", Redis)):
+            with self.subTest(scheme), store() as one, store() as two, Relay(one.port) as relay:
+                slow, fast = (f"{scheme}://127.0.0.1:{each.port}" for each in (relay, two))
+                options = "--kv-remote", f"{slow},{fast}", "--copies", 2, "--store-wait-ms", 60000
+                with Server(slim_model(), *options) as writer:
+                    wait_until(lambda: "not_saved" not in writer.complete(stored, max_tokens=0), "the saved prompt")
+                relay.reply_bytes_per_s = 10_000  # A run would take two minutes.
+                with Server(slim_model(), *options) as reader:
+                    answer, cached = ask(reader, prompt)
+                    self.assertEqual(answer, wanted)
+                    self.assertGreater(cached["remote"], 700)
+                    metrics, labels = reader.metrics(), f'{{store="remote",node="{slow}"}}'
+                    self.assertEqual(metrics["kvasir_store_slow" + labels], 1)
+                    self.assertGreater(metrics["kvasir_store_hedged_blocks_total" + labels], 0)
+                    self.assertGreater(metrics["kvasir_store_load_seconds_total" + labels], 0)
+                    wait_until(lambda: f"the store {slow} is much slower" in reader.log_text(), "the warning")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 #include "engine/stores/store_client.h"
 
 #include <algorithm>
+#include <set>
 #include <utility>
 
 #include "base/check.h"
@@ -156,14 +157,21 @@ void StoreClient::DropRoot(const BlockHash& root) {
   std::erase_if(offers_, [&](const auto& each) { return each.second.root == root; });
 }
 
-// Starts each store's loads in their order, each when all its buffers can be had.
+// Starts each prompt's loads in their order, each when all its buffers can be had.
 void StoreClient::StartLoads() {
   if (loads_.empty()) return;
   std::erase_if(in_flight_, [](const LoadInFlight& each) { return each.buffers.expired(); });
   // A long load must leave buffers for new blocks, which the next step may evict.
   const uint32_t spare = SavingBuffersLeft(buffers_->count() / 4);
+  // By store and ticket. A smaller load that overtook would hold buffers that the earlier one needs.
+  std::set<std::pair<size_t, uint64_t>> waiting;
   for (auto next = loads_.begin(); next != loads_.end();) {
-    if (!MayStartLoad(next->store)) {
+    const std::pair prompt(next->store, next->load.ticket);
+    const bool may_start =
+        !waiting.contains(prompt) &&
+        (stores_[next->store]->is_sharded() ? FitsShare(*next, spare) : FitsWindow(next->store));
+    if (!may_start) {
+      waiting.insert(prompt);
       ++next;
     } else if (StartLoad(*next, spare)) {
       next = loads_.erase(next);
@@ -175,7 +183,7 @@ void StoreClient::StartLoads() {
 
 // Few buffers are used again and again, because the first use of each costs page faults. But there
 // are always two loads, so that the store reads one while the other is copied in.
-bool StoreClient::MayStartLoad(size_t store) const {
+bool StoreClient::FitsWindow(size_t store) const {
   if (stores_[store]->is_bucket()) return true;  // Only many loads at once hide its latency.
   uint32_t count = 0;
   uint64_t bytes = 0;
@@ -185,6 +193,17 @@ bool StoreClient::MayStartLoad(size_t store) const {
     bytes += load.bytes;
   }
   return count < 2 || bytes < kLoadingBytes;
+}
+
+// Many runs must be in flight to keep all nodes of a sharded store at work. But a prompt holds only
+// about twice as many buffers as it leaves free, so one that waits for a slow node stops no other.
+// Source: Choudhury and Hahne 1998, dynamic queue length thresholds.
+bool StoreClient::FitsShare(const StoreCommands::Load& next, uint32_t spare) const {
+  size_t held = 0;
+  for (const LoadInFlight& load : in_flight_) {
+    if (load.store == next.store && load.ticket == next.load.ticket) held += load.buffer_count;
+  }
+  return held == 0 || held / 2 + next.blocks.size() + spare < buffers_->free_count();
 }
 
 // False if no more than `spare` buffers would be left.
@@ -197,11 +216,14 @@ bool StoreClient::StartLoad(StoreCommands::Load& next, uint32_t spare) {
       next.load.blocks.clear();
       return false;
     }
-    next.load.blocks.push_back({block.name, block.group, BlockBuffer(buffer->bytes(), taken)});
+    // Groups differ in size, and a sharded store judges its nodes by the bytes that they fill.
+    const std::span<std::byte> pages = buffer->bytes().first(
+        BlockBuffers::WholePages(BlockCodec::kHeaderBytes + layout_.block_bytes(block.group)));
+    next.load.blocks.push_back({block.name, block.group, BlockBuffer(pages, taken)});
     taken->push_back(*std::move(buffer));
     bytes += layout_.block_bytes(block.group);
   }
-  in_flight_.push_back({next.store, bytes, taken});
+  in_flight_.push_back({next.store, next.load.ticket, taken->size(), bytes, taken});
   stores_[next.store]->Load(std::move(next.load));
   return true;
 }

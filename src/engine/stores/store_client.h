@@ -92,6 +92,8 @@ class StoreClient {
 
   struct LoadInFlight {
     size_t store = 0;
+    uint64_t ticket = 0;
+    size_t buffer_count = 0;
     uint64_t bytes = 0;
     std::weak_ptr<const void> buffers;  // Expires when the load is copied in or dropped.
   };
@@ -106,7 +108,8 @@ class StoreClient {
   void Offer(const StoreCommands::Offer& offer);
   uint32_t SavingBuffersLeft(size_t for_saving);
   void StartLoads();
-  bool MayStartLoad(size_t store) const;
+  bool FitsWindow(size_t store) const;
+  bool FitsShare(const StoreCommands::Load& next, uint32_t spare) const;
   bool StartLoad(StoreCommands::Load& next, uint32_t spare);
   bool EndCopies();
   std::span<std::byte> KvBytes(const BlockBuffer& buffer, uint32_t group) const;

@@ -300,6 +300,13 @@ void RedisStore::Take(StoreLoad load, TimeUs now) {
   }
 }
 
+void RedisStore::TakeRecall(uint64_t ticket) {
+  for (size_t i = loadings_.size(); i-- > 0;) {
+    const std::shared_ptr<Loading> loading = loadings_[i];
+    if (loading->load.ticket == ticket) ReturnLoad(loading);
+  }
+}
+
 // Replies come in any order while a cluster is moving the slot. Blocks after a missing one are checked
 // too, so that one load removes all damaged blocks of its run.
 void RedisStore::EndGet(const std::shared_ptr<Loading>& loading, uint32_t index,
@@ -514,6 +521,8 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
     return !node.is_master && node.connection.idle() &&
            std::find(seeds.begin(), seeds.end(), address) == seeds.end();
   });
+  is_sharded_ =
+      std::ranges::count_if(nodes_, [](const auto& each) { return each.second.is_master; }) > 1;
   map_known_ = true;
   map_old_ = std::find(owners_.begin(), owners_.end(), nullptr) != owners_.end();
   map_problem_.clear();

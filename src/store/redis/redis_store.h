@@ -48,6 +48,7 @@ class RedisStore final : public ThreadedStore {
                                                     const BlockCodec& codec);
   ~RedisStore() override { Stop(); }
 
+  bool is_sharded() const override { return is_sharded_; }
   void NoteMissedCopies(uint64_t count) override { missed_copies_ += count; }
 
  private:
@@ -116,6 +117,7 @@ class RedisStore final : public ThreadedStore {
 
   void Take(const StoreFind& find, TimeUs now) override;
   void Take(StoreLoad load, TimeUs now) override;
+  void TakeRecall(uint64_t ticket) override;
   void Take(StoreOffer offer, TimeUs now) override;
   void Take(const StoreErase& erase, TimeUs now) override;
   void FindInRedis(const StoreFind& find, const std::shared_ptr<Finding>& finding);
@@ -158,6 +160,7 @@ class RedisStore final : public ThreadedStore {
   const StoreAccess access_;
   const bool is_node_;
   std::atomic<uint64_t> missed_copies_{0};  // That the node has not been told.
+  std::atomic<bool> is_sharded_{false};     // It has several masters.
 
   std::map<ServerAddress, Node> nodes_;
   std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.
