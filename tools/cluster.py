@@ -20,7 +20,9 @@ import time
 NODES = 3
 REDIS_SERVERS = 6  # Three masters, each with a replica.
 START_LIMIT_S = 60
-# Long enough that loading its KV is faster than computing it.
+# About 2,000 tokens. They are sharded in runs of 256, so that every node gets some.
+LOGBOOK = "".join(f"On day {day}, {day * 7 % 9 + 2} ships passed, and the wind came from the {wind}.\n"
+                  for day, wind in enumerate(("north", "west", "south", "east") * 25, 1))
 TEXT = ("The lighthouse keeper wrote down every ship that passed. On Monday he saw a red schooner with torn sails, two "
         "fishing boats and a ferry that was late. On Tuesday there was fog, and he heard only bells. On Wednesday a grey "
         "steamer came close to the rocks, and he fired three rockets until it turned away. On Thursday his sister brought "
@@ -91,7 +93,7 @@ class Processes:
 
 
 def start_nodes(processes, kvasir):
-    """Starts etcd, the storage nodes and a gateway. Returns what `--kv-remote` needs, and a line for the user."""
+    """Starts etcd, the storage nodes and a gateway. Returns the servers' options, and a text for the user."""
     client, peer, gateway, *ports = free_ports(3 + NODES)
     processes.start("etcd", [
         "etcd", "--data-dir", "etcd", "--listen-client-urls", f"http://127.0.0.1:{client}",
@@ -110,13 +112,15 @@ def start_nodes(processes, kvasir):
     processes.wait_for("gateway", "serving Redis clients")
     kills = "".join(f"  kill -9 {child.pid}  # node://127.0.0.1:{name.removeprefix('store-')}\n"
                     for name, child in processes.children if name.startswith("store-"))
-    return etcd, (f"Use the storage nodes from any Redis client:\n\n  redis-cli -p {gateway} set token_1 value_1\n\n"
-                  f"See what the storage nodes keep:\n\n  {kvasir} cluster status --etcd {etcd}\n\n"
-                  f"Kill one of them. The servers still answer:\n\n{kills}")
+    return ["--kv-remote", etcd, "--copies", "2"], (
+        f"Each block of the text now lies on two of the three storage nodes. See how many each has:\n\n"
+        f"  {kvasir} cluster status --etcd {etcd}\n\n"
+        f"Any Redis client can use the nodes too:\n\n  redis-cli -p {gateway} set token_1 value_1\n\n"
+        f"Kill any one node. The other two still have the whole text, so the next step is a cache hit:\n\n{kills}")
 
 
 def start_redis(processes):
-    """Starts a Redis Cluster. Returns what `--kv-remote` needs, and a line for the user."""
+    """Starts a Redis Cluster. Returns the servers' options, and a text for the user."""
     ports = free_ports(REDIS_SERVERS)
     for port in ports:
         processes.start(f"redis-{port}", [
@@ -137,7 +141,8 @@ def start_redis(processes):
             if time.monotonic() > deadline:
                 sys.exit("cluster: the Redis Cluster does not become ready")
             time.sleep(0.1)
-    return f"redis-cluster://127.0.0.1:{ports[0]}", f"The Redis Cluster: redis-cli -c -p {ports[0]}"
+    return (["--kv-remote", f"redis-cluster://127.0.0.1:{ports[0]}"],
+            f"See how many blocks each master has:\n\n  redis-cli --cluster info 127.0.0.1:{ports[0]}\n")
 
 
 def write_questions(folder):
@@ -146,7 +151,7 @@ def write_questions(folder):
     for number, question in enumerate(QUESTIONS, 1):
         paths.append(os.path.join(folder, f"question{number}.json"))
         with open(paths[-1], "w", encoding="utf-8") as file:
-            json.dump({"messages": [{"role": "user", "content": TEXT + question}], "max_tokens": 30, "temperature": 0,
+            json.dump({"messages": [{"role": "user", "content": LOGBOOK + TEXT + question}], "max_tokens": 30, "temperature": 0,
                        "kvasir": True}, file)
     return paths
 
@@ -164,7 +169,7 @@ def main(kvasir, model, redis):
             ports = free_ports(2)
             for port in ports:
                 processes.start(f"kvasir-{port}", [
-                    kvasir, "serve", model, "--port", str(port), "--kv-disk", "off", "--kv-remote", remote])
+                    kvasir, "serve", model, "--port", str(port), "--kv-disk", "off", *remote])
             for port in ports:
                 processes.wait_for(f"kvasir-{port}", "ready on ")
             processes.start("router", [kvasir, "route", "--port", "0", *[f"http://127.0.0.1:{port}" for port in ports]])
@@ -178,6 +183,7 @@ Ask the router two questions about the same text. The second one goes to the ser
   curl {router}/v1/chat/completions --json @{questions[0]}
   curl {router}/v1/chat/completions --json @{questions[1]}
 
+{hint}
 Ask the servers themselves. The one that has not prefilled the text loads its KV from the stores: see "remote".
 
   curl http://127.0.0.1:{ports[0]}/v1/chat/completions --json @{questions[0]}
@@ -185,7 +191,7 @@ Ask the servers themselves. The one that has not prefilled the text loads its KV
 
 Open {router} in a browser to see what the servers do.
 """)
-            print(f"{hint}\nCtrl-C stops everything.", flush=True)
+            print("Ctrl-C stops everything.", flush=True)
             servers = [f"kvasir-{port}" for port in ports]
             ended = []
             while not set(servers) <= set(ended):

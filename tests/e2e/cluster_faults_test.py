@@ -293,17 +293,27 @@ class ClusterTest(unittest.TestCase):
                 line = cluster.stdout.readline()
                 self.assertTrue(line, text)
                 text += line
-            cached = ask_as_printed(text)
+            cached = ask_as_printed(text, slice(2))
             self.assertEqual((cached[0]["memory"], cached[0]["remote"]), (0, 0))
             self.assertGreater(cached[1]["memory"], 100)  # It landed where its prefix is.
-            self.assertEqual(sorted(one["remote"] > 100 for one in cached[2:]), [False, True])
-            status = subprocess.run(shlex.split(re.search(r"^  (.* cluster status .*)$", text, re.M).group(1)),
-                                    capture_output=True, text=True, check=True).stdout
+            show = shlex.split(re.search(r"^  (.* cluster status .*)$", text, re.M).group(1))
+            blocks = cached[1]["memory"] // 16
+            self.assertGreater(blocks, 7 * 16)
+
+            def stored_blocks():
+                nodes = json.loads(subprocess.check_output([*show, "--json"]))["nodes"]
+                return sum(node["numbers"]["memory_blocks"] for node in nodes if node["numbers"])
+            wait_for(lambda: stored_blocks() >= 2 * blocks, "two copies of the text", pause_s=0.3)
+            status = subprocess.check_output(show, text=True)
             self.assertEqual(len(re.findall(r"127\.0\.0\.1:\d+", status)), 3, status)
             self.assertEqual(subprocess.check_output(re.search(r"redis-cli .*", text)[0].split()), b"OK\n")
             kills = re.findall(r"^  kill -9 (\d+)", text, re.M)
             self.assertEqual(len(kills), 3, text)
-            for pid in kills:
+            os.kill(int(kills[0]), signal.SIGKILL)
+            loaded = sorted(one["remote"] // 16 for one in ask_as_printed(text, slice(2, 4)))
+            self.assertEqual(loaded[0], 0)
+            self.assertGreater(loaded[1], blocks - 16)  # The count above included the blocks of the answers.
+            for pid in kills[1:]:
                 os.kill(int(pid), signal.SIGKILL)
             self.assertEqual(len(ask_as_printed(text)), 4)
             self.assertIsNone(cluster.poll())

@@ -198,7 +198,7 @@ def text_of(events):
     return text, finish
 
 
-def ask_as_printed(text):
+def ask_as_printed(text, part=slice(None)):
     """Runs the curl commands in what tools/cluster.py prints. Returns the "cached_tokens" of each reply."""
     def finds_the_text(url, path):
         with open(path, encoding="utf-8") as file:
@@ -210,7 +210,7 @@ def ask_as_printed(text):
     cached = []
     commands = re.findall(r"^  (curl (\S+)/v1/.* @(.*))$", text, re.M)
     router = commands[0][1]
-    for command, url, path in commands:
+    for command, url, path in commands[part]:
         if url != router:  # A reply comes before its KV is saved.
             wait_until(lambda: finds_the_text(url, path), f"the text's KV at {url}")
         reply = subprocess.run([*shlex.split(command), "-s"], capture_output=True, text=True, check=True, timeout=60)
