@@ -19,9 +19,10 @@ from server_harness import Server
 class Node:
     """`kvasir store` on free ports, with a directory of its own."""
 
-    def __init__(self):
+    def __init__(self, memory="256M", disk=True):
         self.port, self.metrics_port = free_port(), free_port()
         self.folder = tempfile.TemporaryDirectory()
+        self.options = ["--memory", memory, *(["--disk", self.folder.name + "/kv"] if disk else [])]
         self.start()
 
     def __enter__(self):
@@ -36,8 +37,7 @@ class Node:
 
     def start(self):
         self.process = subprocess.Popen(
-            [BINARY, "store", "--listen", f"127.0.0.1:{self.port}", "--memory", "256M", "--disk",
-             self.folder.name + "/kv", "--metrics-port", str(self.metrics_port)],
+            [BINARY, "store", "--listen", f"127.0.0.1:{self.port}", *self.options, "--metrics-port", str(self.metrics_port)],
             stdout=subprocess.PIPE, env=clean_environment(), text=True)
         self.first_line = self.process.stdout.readline()
 
