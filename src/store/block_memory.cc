@@ -2,6 +2,7 @@
 
 #include <iterator>
 #include <map>
+#include <set>
 #include <utility>
 
 #include "base/mutex.h"
@@ -15,24 +16,34 @@ struct BlockMemory::State {
   Mutex mutex;
   size_t free_bytes KV_GUARDED_BY(mutex) = 0;
   std::map<size_t, size_t> free_ranges KV_GUARDED_BY(mutex);  // Offset to length. None touch.
+  std::set<std::pair<size_t, size_t>> by_length KV_GUARDED_BY(mutex);  // Their lengths and offsets.
+
+  void AddRange(size_t offset, size_t length) KV_REQUIRES(mutex) {
+    free_ranges.emplace(offset, length);
+    by_length.emplace(length, offset);
+  }
+
+  // Returns its length; 0 if no free range begins there.
+  size_t RemoveRange(size_t offset) KV_REQUIRES(mutex) {
+    const auto range = free_ranges.extract(offset);
+    if (range.empty()) return 0;
+    by_length.erase({range.mapped(), offset});
+    return range.mapped();
+  }
 
   void Free(size_t offset, size_t length) {
     MutexLock lock(mutex);
     free_bytes += length;
-    const auto next = free_ranges.lower_bound(offset);
-    if (next != free_ranges.end() && next->first == offset + length) {
-      length += next->second;
-      free_ranges.erase(next);
-    }
+    length += RemoveRange(offset + length);
     const auto after = free_ranges.lower_bound(offset);
     if (after != free_ranges.begin()) {
       const auto before = std::prev(after);
       if (before->first + before->second == offset) {
-        before->second += length;
-        return;
+        offset = before->first;
+        length += RemoveRange(offset);
       }
     }
-    free_ranges.emplace(offset, length);
+    AddRange(offset, length);
   }
 };
 
@@ -49,15 +60,11 @@ std::optional<BlockBuffer> BlockMemory::Take(size_t bytes) {
   constexpr size_t kPage = BlockBuffers::kPageBytes;
   const size_t length = (bytes + kPage - 1) / kPage * kPage;
   MutexLock lock(state_->mutex);
-  auto best = state_->free_ranges.end();
-  for (auto range = state_->free_ranges.begin(); range != state_->free_ranges.end(); ++range) {
-    if (range->second < length) continue;
-    if (best == state_->free_ranges.end() || range->second < best->second) best = range;
-  }
-  if (best == state_->free_ranges.end()) return std::nullopt;
-  const size_t offset = best->first, rest = best->second - length;
-  state_->free_ranges.erase(best);
-  if (rest > 0) state_->free_ranges.emplace(offset + length, rest);
+  const auto best = state_->by_length.lower_bound({length, 0});
+  if (best == state_->by_length.end()) return std::nullopt;
+  const size_t offset = best->second;
+  const size_t rest = state_->RemoveRange(offset) - length;
+  if (rest > 0) state_->AddRange(offset + length, rest);
   state_->free_bytes -= length;
   const std::span<std::byte> pages = state_->memory.bytes().subspan(offset, length);
   const auto free = [state = state_, offset, length](const void*) { state->Free(offset, length); };

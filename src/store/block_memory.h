@@ -22,7 +22,7 @@ class BlockMemory {
                                       const AllocateMemory& allocate = BlockBuffer::Allocate);
 
   // Takes whole pages from the shortest free range that is long enough; nullopt if there is none.
-  // They are free again when the last BlockBuffer that shares them is destroyed. O(free ranges).
+  // They are free again when the last BlockBuffer that shares them is destroyed.
   std::optional<BlockBuffer> Take(size_t bytes);
 
   size_t bytes() const;

@@ -13,11 +13,13 @@
 #include <ctime>
 #include <memory>
 #include <random>
-#include <set>
 #include <string_view>
+#include <unordered_map>
+#include <unordered_set>
 
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "store/root_owners.h"
 
 namespace kvasir {
 namespace {
@@ -256,6 +258,28 @@ std::map<BlockHash, std::vector<BlockHash>> DiskFiles::OwnersByRoot() const {
   return owners;
 }
 
+std::vector<BlockHash> DiskFiles::OwnerlessAmong(std::vector<BlockHash> roots) const {
+  if (roots.empty()) return roots;
+  std::unordered_map<BlockHash, size_t, HashOfName> note_counts;
+  for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
+    for (const BlockHash& root : RootsOf(owner)) ++note_counts[root];
+  }
+  std::erase_if(roots, [&](const BlockHash& root) { return !IsOwnerless(note_counts[root]); });
+  return roots;
+}
+
+std::vector<BlockHash> DiskFiles::OwnerlessRoots() const {
+  std::vector<BlockHash> roots = Roots();
+  // Notes are written before their blocks, so the second round clears a root that was just begun.
+  for (int round = 0; round < 2; ++round) {
+    roots = OwnerlessAmong(std::move(roots));
+    std::erase_if(roots, [this](const BlockHash& root) {
+      return !AnyBlock(root, [](const BlockHash&) { return true; });
+    });
+  }
+  return roots;
+}
+
 void DiskFiles::NoteModel(const BlockHash& stored_root, const std::string& model) const {
   if (model.empty() || ModelOf(stored_root) == model) return;
   ::setxattr(FolderOf(stored_root).c_str(), kModelAttribute, model.data(), model.size(), 0);
@@ -270,10 +294,10 @@ std::optional<std::string> DiskFiles::ModelOf(const BlockHash& stored_root) cons
 
 std::vector<BlockHash> DiskFiles::Roots() const { return HashesIn(directory_, ""); }
 
-size_t DiskFiles::Tidy() const {
-  std::set<BlockHash> kept;
+size_t DiskFiles::Tidy(const std::function<bool(const BlockHash&)>& has_blocks) const {
+  std::unordered_set<BlockHash, HashOfName> kept;
   for (const BlockHash& root : Roots()) {
-    if (::rmdir(FolderOf(root).c_str()) != 0) kept.insert(root);
+    if ((has_blocks && has_blocks(root)) || ::rmdir(FolderOf(root).c_str()) != 0) kept.insert(root);
   }
   for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
     for (const BlockHash& root : RootsOf(owner)) {

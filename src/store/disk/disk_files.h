@@ -58,6 +58,10 @@ class DiskFiles {
   int NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const;
   std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
   std::map<BlockHash, std::vector<BlockHash>> OwnersByRoot() const;
+  // Those of `roots` that are ownerless by their notes (store/root_owners.h). It lists all notes.
+  std::vector<BlockHash> OwnerlessAmong(std::vector<BlockHash> roots) const;
+  // The ownerless roots that have blocks.
+  std::vector<BlockHash> OwnerlessRoots() const;
   // Names the model of a root that has a folder. The name is an extended attribute of the folder, so
   // it goes with the blocks. Some file systems keep none.
   void NoteModel(const BlockHash& stored_root, const std::string& model) const;
@@ -65,7 +69,8 @@ class DiskFiles {
   // The roots that have a folder.
   std::vector<BlockHash> Roots() const;
   // Removes empty folders, and the notes of roots without a folder. Returns how many roots are left.
-  size_t Tidy() const;
+  // `has_blocks` spares it the visit of folders that are known to be in use.
+  size_t Tidy(const std::function<bool(const BlockHash&)>& has_blocks = nullptr) const;
 
   // Adds all blocks to `index`, and deletes abandoned unfinished files. Returns the abandoned
   // dropped folders. With `alone` set, no process is at work here, so all of these are abandoned.

@@ -21,8 +21,9 @@ constexpr int kWorkers = 8;
 constexpr int kNiceness = 10;
 constexpr std::chrono::seconds kKeeperTurn{1};
 constexpr uint32_t kReadEveryTurns = 10;  // By a process that cannot write.
-// Tidying visits every root, so its pause grows by one turn for each so many.
-constexpr size_t kTidiedRootsInTurn = 1000;
+// Tidying lists every root, so it is followed by one such pause for each so many.
+constexpr TimeUs kTidyPauseUs = 100'000;
+constexpr size_t kRootsForTidyPause = 100;
 // A use updates the time of the block's file only if that time is older by more than this.
 constexpr TimeUs kRememberUseUs = 600'000'000;
 constexpr size_t kSampledFiles = 16;  // For each question.
@@ -121,14 +122,7 @@ int DiskStore::NoteOwners(const BlockHash& root) const {
 std::vector<std::shared_ptr<const OwnerlessSearch>> DiskStore::SearchOwnerless() {
   const auto search = std::make_shared<OwnerlessSearch>(options_.directory);
   Ask([this, search] {
-    std::vector<BlockHash> roots = files_.Roots();
-    const auto any = [](const BlockHash&) { return true; };
-    std::erase_if(roots, [&](const BlockHash& root) { return !files_.AnyBlock(root, any); });
-    // The notes are listed last, because they are written before their blocks.
-    auto owners = files_.OwnersByRoot();
-    const bool found = std::ranges::any_of(roots, [&](const BlockHash& root) {
-      return IsOwnerless(owners[root].size()) && files_.AnyBlock(root, any);
-    });
+    const bool found = !files_.OwnerlessRoots().empty();
     search->result.store(found ? OwnerlessSearch::Result::kSome : OwnerlessSearch::Result::kNone);
   });
   return {search};
@@ -396,7 +390,8 @@ void DiskStore::Keep() {
       RememberToday(*journal);
     }
     if (turn == 0) AllowWrites();
-    if (journal != nullptr) Tidy(turn);
+    index_.FreeErased();
+    if (journal != nullptr) Tidy();
     drops_.DeleteFolders();
     const std::string failure = drops_.problem();
     const bool is_new = failure != std::exchange(logged_drop_problem, failure);
@@ -470,12 +465,13 @@ void DiskStore::WarnOfShrinking(bool is_shared) {
 }
 
 // Removes what evicted and dropped roots have left.
-void DiskStore::Tidy(uint32_t turn) {
-  if (turn < next_tidy_turn_) return;
+void DiskStore::Tidy() {
+  if (SteadyNow() < next_tidy_at_) return;
   const uint64_t evictions = space_.evicted_blocks();
   const bool has_evicted = std::exchange(tidied_evictions_, evictions) != evictions;
   if (!untidy_.exchange(false) && !has_evicted) return;
-  next_tidy_turn_ = turn + static_cast<uint32_t>(files_.Tidy() / kTidiedRootsInTurn);
+  const size_t count = files_.Tidy([this](const BlockHash& root) { return index_.HasRoot(root); });
+  next_tidy_at_ = SteadyNow() + static_cast<TimeUs>(count / kRootsForTidyPause) * kTidyPauseUs;
 }
 
 // Makes a lack of room the store's problem, for as long as it lasts.

@@ -96,6 +96,7 @@ class DiskStore final : public BlockStore {
   const SharedIndex& index() const { return index_; }
   TimeUs SteadyTimeOf(TimeUs stamp) const { return stamp - wall_minus_steady_us_; }
   bool was_read() const;
+  uint64_t max_bytes() const { return options_.max_bytes; }
 
   // Waits until the directory has been read, for tests and measurements.
   void WaitUntilRead();
@@ -123,7 +124,7 @@ class DiskStore final : public BlockStore {
   std::shared_ptr<DiskJournal> OpenJournal();
   void ReadDirectory(bool alone);
   void WarnOfShrinking(bool is_shared);
-  void Tidy(uint32_t turn);
+  void Tidy();
   void ReportRoom(bool disk_has_room);
   void RememberToday(const DiskJournal& journal);
 
@@ -147,7 +148,7 @@ class DiskStore final : public BlockStore {
   bool lacked_room_ = false;     // It has reported that as the problem.
   bool warned_of_shrinking_ = false;
   uint64_t tidied_evictions_ = 0;  // The count of evicted blocks at the last Tidy.
-  uint32_t next_tidy_turn_ = 0;
+  TimeUs next_tidy_at_ = 0;
 
   std::atomic<bool> untidy_{true};  // Notes may have lost their folders.
 

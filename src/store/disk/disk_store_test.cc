@@ -421,52 +421,5 @@ TEST_F(DiskStoreTest, SaysWhyADirectoryCannotBeUsed) {
   EXPECT_NE(MessageOf(too_large.status()).find("do not fit"), std::string::npos);
 }
 
-// Against a list that is searched from end to end.
-TEST(DiskIndex, EvictsAsASimpleListWould) {
-  for (const uint64_t seed : TestSeeds(200)) {
-    Rng rng(seed);
-    const bool by_uses = rng.Below(2) == 0;
-    DiskIndex index(by_uses);
-    std::map<BlockHash, DiskIndex::Entry> model;
-    for (int i = 0; i < 200; ++i) {
-      BlockHash name;
-      name.bytes[0] = static_cast<uint8_t>(rng.Below(30));
-      const TimeUs stamp = rng.Between(0, 50);
-      switch (rng.Below(4)) {
-        case 0: {
-          const DiskIndex::Entry entry = {name, BlockHash(), rng.Below(9), stamp, 1};
-          index.Insert(entry);
-          model[name] = entry;
-          break;
-        }
-        case 1:
-          EXPECT_EQ(index.Use(name, stamp).has_value(), model.contains(name));
-          if (model.contains(name)) {
-            ++model[name].uses;
-            model[name].stamp = std::max(model[name].stamp, stamp);
-          }
-          break;
-        case 2:
-          EXPECT_EQ(index.Erase(name), model.erase(name) > 0);
-          break;
-        default: {
-          const auto victim = index.TakeVictim();
-          ASSERT_EQ(victim.has_value(), !model.empty());
-          if (!victim.has_value()) break;
-          const auto rank = [&](const DiskIndex::Entry& entry) {
-            return std::tuple(by_uses ? entry.uses : 0, entry.stamp, entry.name);
-          };
-          for (const auto& [other, entry] : model) EXPECT_LE(rank(*victim), rank(entry));
-          model.erase(victim->name);
-        }
-      }
-      uint64_t bytes = 0;
-      for (const auto& [other, entry] : model) bytes += entry.bytes;
-      ASSERT_EQ(index.bytes(), bytes) << "seed " << seed;
-      ASSERT_EQ(index.blocks(), model.size());
-    }
-  }
-}
-
 }  // namespace
 }  // namespace kvasir

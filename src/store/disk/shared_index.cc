@@ -1,9 +1,14 @@
 #include "store/disk/shared_index.h"
 
+#include <chrono>
+#include <thread>
 #include <utility>
 
 namespace kvasir {
 namespace {
+
+// Mutexes are not fair: without a pause between two slices, a waiting thread would not get its turn.
+void PauseBetweenSlices() { std::this_thread::sleep_for(std::chrono::microseconds(50)); }
 
 void ApplyTo(DiskIndex* index, const DiskChange& change) {
   switch (change.kind) {
@@ -41,13 +46,28 @@ bool SharedIndex::Contains(const BlockHash& name) const {
 
 std::optional<BlockHash> SharedIndex::RootOf(const BlockHash& name) const {
   MutexLock lock(mutex_);
-  if (!index_.Contains(name)) return std::nullopt;
-  return index_.RootOf(name);
+  const std::optional<DiskIndex::Entry> entry = index_.Find(name);
+  return entry.has_value() ? std::optional(entry->root) : std::nullopt;
+}
+
+bool SharedIndex::HasRoot(const BlockHash& root) const {
+  MutexLock lock(mutex_);
+  return index_.AnyBlock(root, [](const BlockHash&) { return true; });
 }
 
 std::vector<DiskIndex::Entry> SharedIndex::List() const {
-  MutexLock lock(mutex_);
-  return index_.List();
+  std::vector<DiskIndex::Entry> all, slice;
+  all.reserve(blocks());
+  for (BlockHash from;; PauseBetweenSlices()) {
+    {
+      MutexLock lock(mutex_);
+      slice = index_.List(from, DiskIndex::kSliceBlocks);
+    }
+    all.insert(all.end(), slice.begin(), slice.end());
+    if (slice.size() < DiskIndex::kSliceBlocks) return all;
+    from = all.back().name;
+    all.pop_back();  // The next slice begins with it.
+  }
 }
 
 TimeUs SharedIndex::victim_stamp() const {
@@ -79,6 +99,14 @@ std::vector<DiskChange> SharedIndex::Evict(uint64_t room_bytes, uint64_t limit_b
     ApplyLocked(evicted.emplace_back(DiskChange{DiskChange::Kind::kErased, *victim}));
   }
   return evicted;
+}
+
+void SharedIndex::FreeErased() {
+  for (;; PauseBetweenSlices()) {
+    MutexLock lock(mutex_);
+    index_.FreeErased();
+    if (!index_.has_erased()) return;
+  }
 }
 
 std::shared_ptr<DiskJournal> SharedIndex::journal() const {

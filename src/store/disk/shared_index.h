@@ -28,6 +28,8 @@ class SharedIndex {
   uint64_t blocks() const;
   bool Contains(const BlockHash& name) const;
   std::optional<BlockHash> RootOf(const BlockHash& name) const;
+  bool HasRoot(const BlockHash& root) const;
+  // Other threads go on meanwhile, so blocks that they add or erase may or may not be listed.
   std::vector<DiskIndex::Entry> List() const;
   TimeUs victim_stamp() const;
 
@@ -41,6 +43,8 @@ class SharedIndex {
   void Apply(const DiskChange& change);
   // Takes out the least valuable blocks until `room_bytes` more fit, and returns these changes.
   std::vector<DiskChange> Evict(uint64_t room_bytes, uint64_t limit_bytes);
+  // Frees the entries of all erased roots. Other threads go on meanwhile.
+  void FreeErased();
 
   // nullptr: the directory cannot be written.
   std::shared_ptr<DiskJournal> journal() const;

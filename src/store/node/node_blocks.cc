@@ -230,27 +230,34 @@ Status NodeBlocks::Erase(const NodeKey& key) {
 
 void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {
   const bool is_new = std::ranges::count(owners_->OwnersOf(root), owner) == 0;
-  if (const auto forgotten = owners_->Add(root, owner, /*tenant=*/0)) EraseFromMemory(*forgotten);
+  if (const auto forgotten = owners_->Add(root, owner, /*tenant=*/0)) EraseFromMemory({*forgotten});
   if (is_new && disk_ != nullptr) disk_->NoteOwners(root);
 }
 
-void NodeBlocks::EraseFromMemory(const BlockHash& root) {
-  table_.EraseRoot(root);
+std::set<BlockHash> NodeBlocks::WithOwnedRoots(const BlockHash& root) const {
+  std::set<BlockHash> roots = {root};
+  const auto add = std::inserter(roots, roots.end());
+  std::ranges::copy(owners_->RootsOf(root), add);
+  if (disk_ != nullptr) std::ranges::copy(disk_->RootsOf(root), add);
+  return roots;
+}
+
+void NodeBlocks::EraseFromMemory(const std::set<BlockHash>& roots) {
+  for (const BlockHash& root : roots) table_.EraseRoot(root);
   for (const std::weak_ptr<Transfer>& each : arriving_) {
-    if (const auto transfer = each.lock()) transfer->dropped |= transfer->key.root == root;
+    if (const auto transfer = each.lock()) transfer->dropped |= roots.contains(transfer->key.root);
   }
-  std::erase_if(unwritten_, [&](const DiskIndex::Entry& entry) { return entry.root == root; });
+  std::erase_if(unwritten_,
+                [&](const DiskIndex::Entry& entry) { return roots.contains(entry.root); });
 }
 
 bool NodeBlocks::DropRoot(const BlockHash& root) {
-  EraseFromMemory(root);
-  for (const BlockHash& owned : owners_->RootsOf(root)) {
-    EraseFromMemory(owned);
-    if (disk_ != nullptr) disk_->DropRoot(owned);  // It may be writing the root's first block.
-  }
+  EraseFromMemory(WithOwnedRoots(root));
   if (disk_ == nullptr) return true;
-  for (const BlockHash& owned : disk_->RootsOf(root)) {
-    if (std::ranges::count(owners_->OwnersOf(owned), root) == 0) EraseFromMemory(owned);
+  // The disk may lack a note, as while it writes a root's first block. Emptied roots need no drop.
+  const bool index_lags = *writing_bytes_ > 0 || !disk_->was_read();
+  for (const BlockHash& owned : owners_->RootsOf(root)) {
+    if (index_lags || disk_->index().HasRoot(owned)) disk_->DropRoot(owned);
   }
   disk_->DropRoot(root);
   const std::vector<UnconfirmedDrop> drops = disk_->UnconfirmedDrops(root);
@@ -300,28 +307,28 @@ bool NodeBlocks::Bury(const Tombstone& tombstone) {
 // A node that has missed a clear drops whole roots, which is much faster than reading all labels.
 bool NodeBlocks::EraseCleared(const Tombstone& clear) {
   const bool was_missed = clear.at > tombstones_.TimeOf(clear.key) + kMaxJitterUs;
-  std::set<BlockHash> roots = {clear.key.root}, stale_roots;
-  const auto add = std::inserter(roots, roots.end());
-  std::ranges::copy(owners_->RootsOf(clear.key.root), add);
-  if (disk_ != nullptr) std::ranges::copy(disk_->RootsOf(clear.key.root), add);
-  std::vector<DiskIndex::Entry> covered = table_.WrittenUntil(roots, clear.at);
-  for (const BlockHash& root : roots) {
-    if (disk_ == nullptr) break;
-    disk_->files().AnyBlock(root, [&](const BlockHash& name) {
-      if (WrittenAt({root, name}) > clear.at) return false;
-      covered.push_back({name, root});
-      return was_missed;
-    });
-  }
   bool dropped = true;
-  for (const DiskIndex::Entry& block : covered) {
-    if (was_missed) {
-      stale_roots.insert(block.root);
+  for (const BlockHash& root : WithOwnedRoots(clear.key.root)) {
+    std::vector<BlockHash> covered;
+    // True ends the search.
+    const auto check = [&](const BlockHash& name, TimeUs written_at) {
+      if (written_at <= clear.at) covered.push_back(name);
+      return was_missed && !covered.empty();
+    };
+    table_.AnyBlock(root, [&](const BlockHash& name, const BlockLabel& label) {
+      return check(name, label.written_at);
+    });
+    if (disk_ != nullptr) {
+      disk_->files().AnyBlock(root, [&](const BlockHash& name) {
+        return check(name, WrittenAt({root, name}));
+      });
+    }
+    if (was_missed && !covered.empty()) {
+      dropped &= DropRoot(root);
     } else {
-      dropped &= Erase({block.root, block.name}).ok();
+      for (const BlockHash& name : covered) dropped &= Erase({root, name}).ok();
     }
   }
-  for (const BlockHash& root : stale_roots) dropped &= DropRoot(root);
   return dropped;
 }
 
@@ -382,6 +389,7 @@ std::optional<NodeBlocks::Stock> NodeBlocks::StockOf(uint64_t epoch,
 }
 
 bool NodeBlocks::Turn(TimeUs now) {
+  table_.FreeErased();
   WriteToDisk();
   if (findings_.empty() && readings_.empty()) return false;
   StoreReplies replies;

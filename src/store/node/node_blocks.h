@@ -19,6 +19,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <unordered_map>
 #include <vector>
@@ -144,23 +145,25 @@ class NodeBlocks {
   bool serves(TimeUs now) const { return now < serves_until_; }
   TimeUs started_at() const { return started_at_; }  // Unix time.
 
-  // Takes the disk's answers, and gives it new blocks. True if an answer has come.
+  // Takes the disk's answers, gives it new blocks, and frees some cleared ones. True if an answer has come.
   bool Turn(TimeUs now);
   bool is_writing() const { return !unwritten_.empty() || *writing_bytes_ > 0; }
   // Whether Turn must be called soon: the disk's answers wake no thread.
-  bool awaits_disk() const {
-    return !findings_.empty() || !readings_.empty() || !unwritten_.empty();
+  bool needs_turn() const {
+    return !findings_.empty() || !readings_.empty() || !unwritten_.empty() || table_.has_erased();
   }
 
   const NodeTable& table() const { return table_; }
   const DiskStore* disk() const { return disk_.get(); }
+  DiskStore* disk() { return disk_.get(); }
   // The owner counts its part here too.
   NodeNumbers& totals() { return totals_; }
   NodeNumbers numbers() const;  // Without those of the disk.
 
  private:
   bool Confirm(Status erasure = OkStatus());
-  void EraseFromMemory(const BlockHash& root);
+  std::set<BlockHash> WithOwnedRoots(const BlockHash& root) const;
+  void EraseFromMemory(const std::set<BlockHash>& roots);
   void Follow(const std::shared_ptr<Transfer>& transfer);
   void TakeFromDisk(StoreLoad load, TimeUs now);
   void WriteToDisk();

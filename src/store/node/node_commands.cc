@@ -11,6 +11,8 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kRecordReplyBytes = size_t{256} << 10;  // Assumed before the size is known.
+constexpr TimeUs kAwaitSearchUs = 10'000;  // The client's later commands wait meanwhile.
+constexpr size_t kMaxSearchesOfClient = 64;
 constexpr const char* kWrongKey =
     "-WRONGKEY this is a storage node of Kvasir, and its keys are ROOT:NAME\r\n";
 
@@ -110,7 +112,7 @@ std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const
     blocks_.Own(*owner, *root);
     return NodeReply{kRespOk};
   }
-  if (name == "KV.OWNERLESS") return NodeReply{HoldsOwnerlessKv(blocks_) ? ":1\r\n" : ":0\r\n"};
+  if (name == "KV.OWNERLESS") return SearchOwnerless(WordAsNumber<uint64_t>(words[1]).value_or(0));
   if (name != "KV.MISSED" || !WordAsNumber(words[1]).has_value()) return std::nullopt;
   blocks_.totals().missed_copies += WordAsNumber(words[1]).value_or(0);
   return NodeReply{kRespOk};
@@ -122,6 +124,21 @@ NodeReply NodeCommands::Find(const Words& words) {
   if (!root.has_value() || !names.has_value()) return {UnknownCommand("KV.FIND")};
   const size_t bytes = names->size() * sizeof(BlockHash);
   return {.finding = blocks_.Find(*root, *std::move(names), now_), .bytes = bytes};
+}
+
+NodeReply NodeCommands::SearchOwnerless(uint64_t number) {
+  if (!searches_.contains(number)) {
+    if (searches_.size() == kMaxSearchesOfClient) return {"-ERR too many searches at once\r\n"};
+    searches_[number] = SearchOwnerlessKv(blocks_);
+  }
+  const TimeUs until = number == 0 ? kNever : now_ + kAwaitSearchUs;
+  return {.deferred = [this, number, until](TimeUs now) -> std::optional<NodeReply> {
+    const OwnerlessSearch::Result result = searches_.at(number)->result.load();
+    if (result == OwnerlessSearch::Result::kRunning)
+      return now < until ? std::nullopt : std::optional(NodeReply{kRespNil});
+    searches_.erase(number);
+    return NodeReply{result == OwnerlessSearch::Result::kSome ? ":1\r\n" : ":0\r\n"};
+  }};
 }
 
 std::optional<NodeReply> NodeCommands::AnswerNode(std::string_view name, const Words& words) {

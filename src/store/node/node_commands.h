@@ -4,6 +4,7 @@
 #define KVASIR_STORE_NODE_NODE_COMMANDS_H_
 
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <span>
@@ -65,10 +66,12 @@ class NodeCommands {
   std::optional<NodeReply> AnswerNode(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerPerson(std::string_view name, const Words& words);
   NodeReply Find(const Words& words);
+  NodeReply SearchOwnerless(uint64_t number);
   NodeReply AnswerFromHeader(std::string_view name, const NodeKey& key);
   NodeReply AnswerForKeys(std::string_view name, const Words& words);
 
   NodeBlocks& blocks_;
+  std::map<uint64_t, std::shared_ptr<const OwnerlessSearch>> searches_;  // Unanswered, by number.
   const BeginRecord begin_record_;
   TimeUs now_ = 0;
 };

@@ -7,8 +7,6 @@
 #include <array>
 #include <charconv>
 #include <cstdlib>
-#include <map>
-#include <set>
 
 #include "store/redis/resp.h"
 
@@ -25,6 +23,16 @@ uint64_t CursorOf(const BlockHash& name) {
   return cursor;
 }
 
+// Reads one header for each ownerless root, because a gateway's values do not count.
+bool HasOwnerlessKvFiles(const DiskFiles& files, const RootOwners& owners) {
+  return std::ranges::any_of(files.OwnerlessRoots(), [&](const BlockHash& root) {
+    std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
+    const auto read = [&](const BlockHash& name) { return files.ReadStart({name, root}, start); };
+    return IsOwnerless(owners.OwnersOf(root).size()) && files.AnyBlock(root, read) &&
+           !BlockLabel::Read(start).is_value();
+  });
+}
+
 }  // namespace
 
 uint64_t NodeBlockCount(const NodeBlocks& blocks) {
@@ -32,30 +40,30 @@ uint64_t NodeBlockCount(const NodeBlocks& blocks) {
                   blocks.disk() == nullptr ? 0 : blocks.disk()->numbers().blocks);
 }
 
-bool HoldsOwnerlessKv(const NodeBlocks& blocks) {
-  const DiskStore* const disk = blocks.disk();
-  std::map<BlockHash, std::vector<BlockHash>> noted;
-  if (disk != nullptr) noted = disk->files().OwnersByRoot();
-  std::set<BlockHash> seen;
-  const auto is_suspect = [&](const BlockHash& root) {
-    return seen.insert(root).second && IsOwnerless(noted[root].size()) &&
-           IsOwnerless(blocks.owners().OwnersOf(root).size());
-  };
-  for (const DiskIndex::Entry& entry : blocks.table().List({}, blocks.table().blocks())) {
-    if (!is_suspect(entry.root)) continue;
-    const std::optional<BlockBuffer> block = blocks.table().Get(entry.name, entry.bytes);
-    if (block.has_value() && !BlockLabel::Read(block->bytes()).is_value()) return true;
+std::shared_ptr<const OwnerlessSearch> SearchOwnerlessKv(NodeBlocks& blocks) {
+  using Result = OwnerlessSearch::Result;
+  std::vector<BlockHash> in_memory;
+  for (const BlockHash& root : blocks.table().Roots()) {
+    if (!IsOwnerless(blocks.owners().OwnersOf(root).size())) continue;
+    blocks.table().AnyBlock(root, [&](const BlockHash&, const BlockLabel& first) {
+      if (!first.is_value()) in_memory.push_back(root);
+      return true;
+    });
   }
-  if (disk == nullptr) return false;
-  for (const BlockHash& root : disk->files().Roots()) {
-    std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
-    const auto read = [&](const BlockHash& name) {
-      return disk->files().ReadStart({name, root}, start);
-    };
-    if (!is_suspect(root) || !disk->files().AnyBlock(root, read)) continue;
-    if (!BlockLabel::Read(start).is_value()) return true;
+  const auto search = std::make_shared<OwnerlessSearch>("");
+  DiskStore* const disk = blocks.disk();
+  if (disk == nullptr) {
+    search->result.store(in_memory.empty() ? Result::kNone : Result::kSome);
+    return search;
   }
-  return false;
+  disk->Ask([disk, in_memory, awaited = std::weak_ptr(search)] {
+    const std::shared_ptr<OwnerlessSearch> running = awaited.lock();
+    if (running == nullptr) return;
+    const bool found = !disk->files().OwnerlessAmong(in_memory).empty() ||
+                       HasOwnerlessKvFiles(disk->files(), *disk->owners());
+    running->result.store(found ? Result::kSome : Result::kNone);
+  });
+  return search;
 }
 
 std::string NodeSummary(const NodeBlocks& blocks) {

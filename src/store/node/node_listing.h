@@ -3,6 +3,7 @@
 #define KVASIR_STORE_NODE_NODE_LISTING_H_
 
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <vector>
 
@@ -15,8 +16,8 @@ namespace kvasir {
 std::string NodeSummary(const NodeBlocks& blocks);
 // The answer to DBSIZE. With a disk, the blocks in memory are on the disk too.
 uint64_t NodeBlockCount(const NodeBlocks& blocks);
-// The answer to KV.OWNERLESS. It reads one header for each ownerless root.
-bool HoldsOwnerlessKv(const NodeBlocks& blocks);
+// Begins the search for KV.OWNERLESS. A thread of the disk finishes it, because it lists all roots.
+std::shared_ptr<const OwnerlessSearch> SearchOwnerlessKv(NodeBlocks& blocks);
 // The encoded reply to SCAN CURSOR [MATCH PATTERN] [COUNT N], which lists the blocks in memory.
 // REQUIRES: at least two words.
 std::string ScanNode(const NodeTable& table, const std::vector<std::string>& words);

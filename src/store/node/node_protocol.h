@@ -13,7 +13,9 @@
 //   KV.DROP root [age_us]         Deletes all blocks of the root, and of the roots that it owns.
 //                                 The client asked for that `age_us` ago.
 //   KV.OWN owner root             Notes an owner of a root (store/root_owners.h).
-//   KV.OWNERLESS 0                1 if an ownerless root has blocks, else 0. Values do not count.
+//   KV.OWNERLESS number           1 if an ownerless root has blocks, else 0. Values do not count.
+//                                 Nil: the search goes on; ask again with the same number. With the
+//                                 number 0, the reply waits for the result.
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
 //   REC.MERGE record              RecordTable::Merge; the reply is its number (docs/dev/RECORDS.md).

@@ -8,6 +8,7 @@
 #include <deque>
 #include <filesystem>
 #include <fstream>
+#include <future>
 #include <map>
 #include <optional>
 #include <string>
@@ -150,34 +151,52 @@ TEST(NodeTableTest, EvictsInOrder) {
     struct Held {
       uint64_t uses;
       TimeUs stamp;
+      uint64_t age;  // At its last use.
     };
     std::map<uint32_t, Held> model;
+    uint64_t age = 0;
+    const auto priority = [](const Held& held) {
+      return held.age + std::min<uint64_t>(held.uses, 8);
+    };
     Rng rng(2);
     for (TimeUs now = 1; now < 5'000; ++now) {
       const auto number = static_cast<uint32_t>(rng.Below(20));
       const BlockHash name = NumberedName(number);
       ASSERT_EQ(table.Contains(name), model.contains(number));
       if (table.Use(name, now)) {
-        model[number] = {model[number].uses + 1, now};
+        model[number] = {model[number].uses + 1, now, age};
         ASSERT_EQ(table.Get(name, kBytes)->bytes()[0], static_cast<std::byte>(number));
         continue;
       }
       if (model.size() == kBlocks) {
         const auto first = std::min_element(model.begin(), model.end(), [&](auto& a, auto& b) {
           const auto rank = [&](const Held& held) {
-            return std::pair(by_uses ? held.uses : 0, held.stamp);
+            return std::pair(by_uses ? priority(held) : 0, held.stamp);
           };
           return rank(a.second) < rank(b.second);
         });
+        age = priority(first->second);
         model.erase(first);
       }
       std::optional<BlockBuffer> buffer = table.Allocate(kBytes);
       ASSERT_TRUE(buffer.has_value());
       buffer->bytes()[0] = static_cast<std::byte>(number);
       table.Insert({name, BlockHash(), kBytes, now, 1}, *std::move(buffer));
-      model[number] = {1, now};
+      model[number] = {1, now, age};
     }
   }
+}
+
+TEST(NodeTableTest, TheMemoryOfAClearedRootIsUsedBeforeAnyBlockIsEvicted) {
+  constexpr uint32_t kCount = 3 * DiskIndex::kSliceBlocks;
+  NodeTable table(*BlockMemory::Create(kCount * BlockBuffers::kPageBytes), /*by_uses=*/false);
+  for (uint32_t i = 0; i < kCount; ++i)
+    table.Insert({NumberedName(i), NumberedName(i == 0 ? 0 : 1), 1, i, 1}, *table.Allocate(1));
+  table.EraseRoot(NumberedName(1));
+  EXPECT_FALSE(table.Get(NumberedName(kCount - 1), 1).has_value());
+  EXPECT_EQ(table.List({}, kCount).size(), 1U);
+  EXPECT_TRUE(table.Allocate((kCount - 1) * BlockBuffers::kPageBytes).has_value());
+  EXPECT_TRUE(table.Get(NumberedName(0), 1).has_value());
 }
 
 TEST(NodeTableTest, MemoryInUseIsNotGivenAway) {
@@ -284,6 +303,26 @@ TEST_F(NodeStoreTest, BlocksTravelBesideTheConnectionIfBothSidesHaveRdma) {
   EXPECT_TRUE(Await([&] { return server_->numbers().transports["rdma"] == 1; }));
   server_.reset();
   EXPECT_EQ(LoadAll(0, 10).loaded, 0u);
+}
+
+TEST_F(NodeStoreTest, ASearchOfTheDiskHoldsUpNoCommand) {
+  StartNode(/*with_disk=*/true);
+  const std::string root = folder_ + "/" + ToHex(NumberedName(1));
+  std::filesystem::create_directory(root);
+  std::ofstream(root + "/" + ToHex(NumberedName(2))) << std::string(4096, '\0');
+  std::promise<void> disk_goes_on;
+  server_->WithBlocks([gate = disk_goes_on.get_future().share()](NodeBlocks& blocks) {
+    for (int i = 0; i < 100; ++i) blocks.disk()->Ask([gate] { gate.wait(); });
+  });
+  const RawClient old_server(server_->port()), client(server_->port());
+  old_server.Send(EncodeRespCommand({"KV.OWNERLESS", "0"}));
+  std::string reply = client.Ask({"KV.OWNERLESS", "7"});
+  EXPECT_EQ(reply, "$-1\r\n");
+  EXPECT_EQ(client.Ask({"PING"}), "+PONG\r\n");
+  disk_goes_on.set_value();
+  while (reply == "$-1\r\n") reply = client.Ask({"KV.OWNERLESS", "7"});
+  EXPECT_EQ(reply, ":1\r\n");
+  EXPECT_EQ(old_server.Read("\r\n"), ":1\r\n");
 }
 
 TEST_F(NodeStoreTest, CountsRepairs) {

@@ -3,13 +3,15 @@
 #include <algorithm>
 #include <utility>
 
-#include "store/node/block_label.h"
-
 namespace kvasir {
 
 std::optional<BlockBuffer> NodeTable::Allocate(size_t bytes) {
   if (bytes > memory_.bytes()) return std::nullopt;
-  std::optional<BlockBuffer> buffer = memory_.Take(bytes);
+  std::optional<BlockBuffer> buffer;
+  do {
+    FreeErased();
+    buffer = memory_.Take(bytes);
+  } while (!buffer.has_value() && has_erased());
   // The memory of an evicted block that is being sent or written is not free yet, and free ranges
   // may be too short. After a while more evictions would only empty the table.
   const size_t most = std::max(4 * bytes, memory_.bytes() / 8);
@@ -28,36 +30,29 @@ std::optional<BlockBuffer> NodeTable::Allocate(size_t bytes) {
 
 void NodeTable::Insert(const DiskIndex::Entry& entry, BlockBuffer buffer) {
   index_.Insert(entry);
-  held_.insert_or_assign(entry.name, Held{std::move(buffer), entry.bytes, entry.root});
+  held_.insert_or_assign(entry.name, std::move(buffer));
 }
 
 std::optional<BlockBuffer> NodeTable::Get(const BlockHash& name, size_t bytes) const {
-  const auto found = held_.find(name);
-  if (found == held_.end() || found->second.bytes != bytes) return std::nullopt;
-  return found->second.buffer.Share();
+  if (SizeOf(name) != bytes) return std::nullopt;
+  return held_.at(name).Share();
 }
 
 std::optional<size_t> NodeTable::SizeOf(const BlockHash& name) const {
-  const auto found = held_.find(name);
-  return found == held_.end() ? std::nullopt : std::optional(found->second.bytes);
+  const std::optional<DiskIndex::Entry> entry = index_.Find(name);
+  return entry.has_value() ? std::optional(entry->bytes) : std::nullopt;
 }
 
 std::vector<DiskIndex::Entry> NodeTable::List(const BlockHash& from, size_t count) const {
-  std::vector<DiskIndex::Entry> entries;
-  for (auto at = held_.lower_bound(from); at != held_.end() && entries.size() < count; ++at) {
-    entries.push_back({at->first, at->second.root, at->second.bytes, index_.StampOf(at->first)});
-  }
-  return entries;
+  return index_.List(from, count);
 }
 
-std::vector<DiskIndex::Entry> NodeTable::WrittenUntil(const std::set<BlockHash>& roots,
-                                                      TimeUs time) const {
-  std::vector<DiskIndex::Entry> entries;
-  for (const auto& [name, held] : held_) {
-    if (roots.contains(held.root) && BlockLabel::Read(held.buffer.bytes()).written_at <= time)
-      entries.push_back({name, held.root});
-  }
-  return entries;
+bool NodeTable::AnyBlock(
+    const BlockHash& root,
+    const std::function<bool(const BlockHash& name, const BlockLabel&)>& test) const {
+  return index_.AnyBlock(root, [&](const BlockHash& name) {
+    return test(name, BlockLabel::Read(held_.at(name).bytes()));
+  });
 }
 
 void NodeTable::Erase(const BlockHash& name) {
@@ -65,9 +60,8 @@ void NodeTable::Erase(const BlockHash& name) {
   held_.erase(name);
 }
 
-void NodeTable::EraseRoot(const BlockHash& root) {
-  index_.EraseRoot(root);
-  std::erase_if(held_, [this](const auto& each) { return !index_.Contains(each.first); });
+void NodeTable::FreeErased() {
+  for (const BlockHash& name : index_.FreeErased()) held_.erase(name);
 }
 
 }  // namespace kvasir

@@ -6,9 +6,9 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <optional>
-#include <set>
 #include <utility>
 #include <vector>
 
@@ -17,6 +17,7 @@
 #include "store/block_buffers.h"
 #include "store/block_memory.h"
 #include "store/disk/disk_index.h"
+#include "store/node/block_label.h"
 
 namespace kvasir {
 
@@ -39,10 +40,15 @@ class NodeTable {
   std::optional<size_t> SizeOf(const BlockHash& name) const;
   // The first `count` blocks whose names are not below `from`, sorted by name.
   std::vector<DiskIndex::Entry> List(const BlockHash& from, size_t count) const;
-  // The blocks under `roots` whose labels say that they were written until `time`.
-  std::vector<DiskIndex::Entry> WrittenUntil(const std::set<BlockHash>& roots, TimeUs time) const;
+  std::vector<BlockHash> Roots() const { return index_.Roots(); }
+  // Whether `test` is true for a block of that root. It must not change the table.
+  bool AnyBlock(const BlockHash& root,
+                const std::function<bool(const BlockHash& name, const BlockLabel&)>& test) const;
   void Erase(const BlockHash& name);
-  void EraseRoot(const BlockHash& root);
+  // The root's blocks are gone at once. FreeErased and Allocate free their memory, in slices.
+  void EraseRoot(const BlockHash& root) { index_.EraseRoot(root); }
+  bool has_erased() const { return index_.has_erased(); }
+  void FreeErased();
 
   TimeUs victim_stamp() const { return index_.victim_stamp(); }
   uint64_t blocks() const { return index_.blocks(); }
@@ -53,15 +59,9 @@ class NodeTable {
   uint64_t refusal_count() const { return refusal_count_; }  // Allocate has found no room.
 
  private:
-  struct Held {
-    BlockBuffer buffer;
-    size_t bytes = 0;
-    BlockHash root;
-  };
-
   BlockMemory memory_;
   DiskIndex index_;
-  std::map<BlockHash, Held> held_;  // The blocks in the index.
+  std::map<BlockHash, BlockBuffer> held_;  // The blocks in the index, also those of erased roots.
   uint64_t evicted_blocks_ = 0;
   uint64_t refusal_count_ = 0;
 };

@@ -631,10 +631,15 @@ void RedisStore::SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerA
 // --- searching for ownerless roots ------------------------------------------------------------------
 
 void RedisStore::BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) {
+  if (is_node_) return SearchNode(asked, ++search_count_);
+  SearchMasters(std::make_shared<Search>(Search{asked}));
+}
+
+void RedisStore::SearchNode(const std::shared_ptr<OwnerlessSearch>& asked, uint64_t number) {
   using Result = OwnerlessSearch::Result;
-  if (!is_node_) return SearchMasters(std::make_shared<Search>(Search{asked}));
-  RedisCommand command = PlainCommand({"KV.OWNERLESS", "0"});
-  command.done = [this, asked](const RespReply& reply) {
+  RedisCommand command = PlainCommand({"KV.OWNERLESS", std::to_string(number)});
+  command.done = [this, asked, number](const RespReply& reply) {
+    if (reply.type == RespReply::Type::kNothing) return SearchNode(asked, number);
     if (reply.type != RespReply::Type::kNumber) return EndSearch(*asked, Result::kFailed);
     EndSearch(*asked, reply.number == 0 ? Result::kNone : Result::kSome);
   };

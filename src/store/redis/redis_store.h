@@ -151,6 +151,7 @@ class RedisStore final : public ThreadedStore {
                     const std::vector<std::string>& arguments,
                     const std::function<bool(const RespReply& reply)>& take);
   void BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) override;
+  void SearchNode(const std::shared_ptr<OwnerlessSearch>& asked, uint64_t number);
   void SearchMasters(const std::shared_ptr<Search>& search);
   void SearchPage(const std::shared_ptr<Search>& search, const ServerAddress& address,
                   const std::string& cursor);
@@ -166,6 +167,7 @@ class RedisStore final : public ThreadedStore {
   std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
+  uint64_t search_count_ = 0;
   bool told_clears_of_others_ = false;
   bool told_of_no_expiry_ = false;
 
