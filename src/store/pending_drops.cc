@@ -139,9 +139,15 @@ void PendingDrops::AdoptUnclaimed(TimeUs now) {
   }
 }
 
+void PendingDrops::SetSweepsInBatch(size_t count) {
+  MutexLock lock(mutex_);
+  sweeps_in_batch_ = count;
+}
+
 TimeUs PendingDrops::DueAt(const Queue& queue) const {
   const size_t share = std::max<size_t>(1, kSharedSweeps / (queues_.size() + 1));
-  if (queue.waiting.empty() || queue.running_count >= share || running_count_ >= kMaxSweeps) {
+  if (queue.waiting.empty() || queue.running_count >= share * sweeps_in_batch_ ||
+      running_count_ >= kMaxSweeps * sweeps_in_batch_) {
     return kNever;
   }
   return std::max(queue.waiting.begin()->first, queue.pause.until());

@@ -66,6 +66,8 @@ class PendingDrops {
   void End(const Order& order, bool has_worked, TimeUs now);
   // When Start has something to return, unless an order is added or ends.
   TimeUs NextDue() const;
+  // Lets `count` times as many sweeps run at once, for a store that does them together.
+  void SetSweepsInBatch(size_t count);
 
   // Writes the marks that are missing, and follows those of other processes.
   void Tend(TimeUs now);
@@ -117,6 +119,7 @@ class PendingDrops {
   // Roots that have a mark but no entry. True for those that AdoptUnclaimed has seen before.
   std::map<BlockHash, bool> watched_ KV_GUARDED_BY(mutex_);
   TimeUs adopt_at_ KV_GUARDED_BY(mutex_) = 0;
+  size_t sweeps_in_batch_ KV_GUARDED_BY(mutex_) = 1;
   size_t running_count_ KV_GUARDED_BY(mutex_) = 0;
   uint64_t last_number_ KV_GUARDED_BY(mutex_) = 0;
 };

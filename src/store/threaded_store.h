@@ -67,6 +67,7 @@ class ThreadedStore : public BlockStore {
   using Drop = PendingDrops::Order;
 
   const PendingDrops& drops() const { return drops_; }
+  void SetSweepsInBatch(size_t count) { drops_.SetSweepsInBatch(count); }
   // How the connection is after a turn.
   struct Condition {
     std::string problem;

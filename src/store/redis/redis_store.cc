@@ -27,6 +27,10 @@ constexpr const char* kExpirySeconds = "2592000";
 constexpr std::string_view kKeyPrefix = "kvasir:{";
 constexpr size_t kShortNameDigits = 16;
 constexpr std::string_view kOwnsMark = ":owns-";
+// A block's key has its root here, and a note its owner.
+constexpr size_t kMiddleAt = kKeyPrefix.size() + kShortNameDigits + 2;
+constexpr size_t kNameAt = kMiddleAt + kShortNameDigits + 1;
+constexpr size_t kRedisSweepsInBatch = 256;
 
 // The slot of a key whose hash tag is `tag`: CRC-16/XMODEM.
 size_t RedisSlot(std::string_view tag) {
@@ -74,6 +78,7 @@ RedisStore::RedisStore(const RemoteStoreOptions& options, const BlockCodec& code
     node->is_master = true;
     std::fill(owners_.begin(), owners_.end(), node);
   }
+  if (!is_node_) SetSweepsInBatch(kRedisSweepsInBatch);
   Start();
 }
 
@@ -88,6 +93,7 @@ RedisStore::Condition RedisStore::Turn(TimeUs now) {
     for (RedisConnection::Ended& ended : std::exchange(ended_, {})) EndCommand(std::move(ended));
   }
   ReadMap(now);
+  if (scan_.sweeps.empty() && !waiting_sweeps_.empty()) BeginScan();
   for (auto& [address, node] : nodes_) {
     if (!node.connection.ready()) continue;
     if (is_node_) TendNode(&node);
@@ -537,8 +543,7 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
 
 void RedisStore::BeginDrop(const Drop& drop) {
   if (!map_known_) return EndDrop(drop, /*confirmed=*/false);
-  const auto sweep =
-      std::make_shared<Sweep>(Sweep{drop, ToHex(drop.root).substr(0, kShortNameDigits)});
+  const auto sweep = std::make_shared<Sweep>(Sweep{drop});
   if (!drop.is_whole()) {
     UnlinkLateWrites(sweep);
   } else if (is_node_) {
@@ -547,9 +552,9 @@ void RedisStore::BeginDrop(const Drop& drop) {
         [](const RespReply& reply) { return reply.type == RespReply::Type::kText; });
   }
   // The final sweep also looks for the root's notes.
-  const bool scans = !is_node_ && (drop.is_whole() || drop.is_final());
-  for (const auto& [address, node] : nodes_) {
-    if (scans && node.is_master) Scan(sweep, address, "0");
+  if (!is_node_ && (drop.is_whole() || drop.is_final())) {
+    ++sweep->awaited;
+    waiting_sweeps_.emplace(ToHex(drop.root).substr(0, kShortNameDigits), sweep);
   }
   if (sweep->awaited == 0) EndDrop(drop, /*confirmed=*/false);
 }
@@ -566,32 +571,80 @@ void RedisStore::UnlinkLateWrites(const std::shared_ptr<Sweep>& sweep) {
   }
 }
 
-void RedisStore::Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
-                      const std::string& cursor) {
-  const auto take = [this, sweep, address](const RespReply& reply) {
-    if (reply.elements.size() != 2) return false;
-    for (const RespReply& key : reply.elements[1].elements) {
-      const size_t mark = key.text.find(kOwnsMark);
-      const bool is_note = mark != std::string::npos;
-      // The root's own notes go too. Otherwise blocks that 0.5.0 saves later would seem to be owned.
-      if (is_note && key.text.starts_with(fmt::format("{}{}", kKeyPrefix, sweep->root))) {
-        sweep->own_notes.emplace_back(address, key.text);
-        continue;
-      }
-      if (key.text.find("}:" + sweep->root + ":") == std::string::npos) continue;
-      if (!sweep->drop.is_whole()) {
-        sweep->has_new_blocks = true;
-        continue;
-      }
-      const auto owned =
-          is_note ? BlockHashFromHex(key.text.substr(mark + kOwnsMark.size())) : std::nullopt;
-      owned.has_value() ? DropOwned(sweep->drop, *owned) : Unlink(sweep, address, key.text);
+// A pattern has no alternatives, so it allows at each place the digits that any root has there.
+void RedisStore::BeginScan() {
+  scan_ = {std::exchange(waiting_sweeps_, {}), fmt::format("{}*", kKeyPrefix)};
+  for (size_t i = 0; i < kShortNameDigits; ++i) {
+    std::string digits;
+    for (const auto& [root, sweep] : scan_.sweeps) {
+      if (digits.find(root[i]) == std::string::npos) digits += root[i];
     }
-    if (reply.elements[0].text != "0") Scan(sweep, address, reply.elements[0].text);
-    return true;
+    scan_.pattern += digits.size() == 1 ? digits : fmt::format("[{}]", digits);
+  }
+  scan_.pattern += '*';
+  for (const auto& [address, node] : nodes_) {
+    if (node.is_master) Scan(address, "0");
+  }
+  if (scan_.awaited > 0) return;
+  for (const auto& [root, sweep] : scan_.sweeps) sweep->failed = true;
+  EndScan();
+}
+
+void RedisStore::Scan(const ServerAddress& address, const std::string& cursor) {
+  RedisCommand command = PlainCommand({"SCAN", cursor, "MATCH", scan_.pattern, "COUNT", "1000"});
+  command.done = [this, address](const RespReply& reply) {
+    if (reply.elements.size() == 2) {
+      for (const RespReply& key : reply.elements[1].elements) SweepKey(address, key.text);
+      if (reply.elements[0].text != "0") Scan(address, reply.elements[0].text);
+    } else {
+      for (const auto& [root, sweep] : scan_.sweeps) FailSweep(*sweep, address, reply);
+    }
+    if (--scan_.awaited == 0) EndScan();
   };
-  const std::string pattern = fmt::format("{}*{}*", kKeyPrefix, sweep->root);
-  SendForSweep(sweep, address, {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"}, take);
+  ++scan_.awaited;
+  const auto node = nodes_.find(address);
+  Send(node == nodes_.end() ? nullptr : &node->second, std::move(command), /*urgent=*/false);
+}
+
+void RedisStore::SweepKey(const ServerAddress& address, const std::string& key) {
+  const std::string_view text = key;
+  if (text.size() <= kNameAt || text.substr(kMiddleAt - 2, 2) != "}:" || text[kNameAt - 1] != ':')
+    return;
+  const auto sweeps_of_name_at = [&](size_t at) {
+    return scan_.sweeps.equal_range(text.substr(at, kShortNameDigits));
+  };
+  std::optional<BlockHash> owned;
+  if (const std::string_view rest = text.substr(kNameAt - 1); rest.starts_with(kOwnsMark)) {
+    owned = BlockHashFromHex(rest.substr(kOwnsMark.size()));
+    // The root's own notes go too. Otherwise blocks that 0.5.0 saves later would seem to be owned.
+    for (auto [each, end] = sweeps_of_name_at(kKeyPrefix.size()); each != end; ++each)
+      each->second->own_notes.emplace_back(address, key);
+  }
+  for (auto [each, end] = sweeps_of_name_at(kMiddleAt); each != end; ++each) {
+    const std::shared_ptr<Sweep>& sweep = each->second;
+    if (!sweep->drop.is_whole()) {
+      sweep->has_new_blocks = true;
+    } else if (!owned.has_value()) {
+      Unlink(sweep, address, key);
+    } else if (*owned != sweep->drop.root) {
+      DropOwned(sweep->drop, *owned);
+    }
+  }
+}
+
+void RedisStore::EndScan() {
+  for (const auto& [root, sweep] : std::exchange(scan_.sweeps, {})) {
+    if (--sweep->awaited == 0) EndSweep(sweep);
+  }
+}
+
+void RedisStore::FailSweep(Sweep& sweep, const ServerAddress& address,
+                           const RespReply& reply) const {
+  sweep.failed = true;
+  if (reply.type != RespReply::Type::kError || reply.text.empty()) return;
+  sweep.refusal =
+      fmt::format("the {} {} does not delete cleared KV: {}",
+                  is_node_ ? "storage node" : "Redis server", address.Text(), reply.text);
 }
 
 void RedisStore::Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
@@ -615,12 +668,7 @@ void RedisStore::SendForSweep(const std::shared_ptr<Sweep>& sweep, const ServerA
                               const std::function<bool(const RespReply& reply)>& take) {
   RedisCommand command = PlainCommand(arguments);
   command.done = [this, sweep, address, take](const RespReply& reply) {
-    sweep->failed |= !take(reply);
-    if (reply.type == RespReply::Type::kError && !reply.text.empty()) {
-      sweep->refusal =
-          fmt::format("the {} {} does not delete cleared KV: {}",
-                      is_node_ ? "storage node" : "Redis server", address.Text(), reply.text);
-    }
+    if (!take(reply)) FailSweep(*sweep, address, reply);
     if (--sweep->awaited == 0) EndSweep(sweep);
   };
   ++sweep->awaited;
@@ -678,10 +726,7 @@ void RedisStore::SearchPage(const std::shared_ptr<Search>& search, const ServerA
 }
 
 void RedisStore::NoteFoundKey(Search& search, std::string_view key) {
-  constexpr size_t kMiddleAt = kKeyPrefix.size() + kShortNameDigits + 2;
-  constexpr size_t kNameAt = kMiddleAt + kShortNameDigits + 1;
   if (key.size() <= kNameAt) return;
-  // A block's root, or a note's owner.
   const std::string_view middle = key.substr(kMiddleAt, kShortNameDigits);
   if (search.lists_notes) {
     const auto root =

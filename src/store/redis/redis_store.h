@@ -82,16 +82,23 @@ class RedisStore final : public ThreadedStore {
     size_t awaited = 0;                        // Replies.
     bool returned = false;
   };
-  // The search for the keys of a dropped root on all masters.
+  // The deletion of the keys of a dropped root on all masters.
   struct Sweep {
     Drop drop;
-    std::string root;    // Its short name.
-    size_t awaited = 0;  // Replies.
+    size_t awaited = 0;  // Replies, and one more until its scan ends.
     bool failed = false;
     std::string refusal = {};
     // The root's notes go after its blocks, so that other clears find the root until then.
     std::vector<std::pair<ServerAddress, std::string>> own_notes = {};
     bool has_new_blocks = false;  // They were saved after the clear, and need those notes.
+  };
+  // By the short name of the root.
+  using Sweeps = std::multimap<std::string, std::shared_ptr<Sweep>, std::less<>>;
+  // SCAN visits all keys whatever it looks for, so one scan serves all sweeps that have waited.
+  struct SharedScan {
+    Sweeps sweeps;
+    std::string pattern;
+    size_t awaited = 0;  // Replies.
   };
 
   // The search for ownerless roots on all masters. It lists the blocks and then their notes, because
@@ -141,8 +148,11 @@ class RedisStore final : public ThreadedStore {
   void ReadMap(TimeUs now);
   void AdoptMap(const ServerAddress& from, const RespReply& reply);
   void BeginDrop(const Drop& drop) override;
-  void Scan(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
-            const std::string& cursor);
+  void BeginScan();
+  void Scan(const ServerAddress& address, const std::string& cursor);
+  void SweepKey(const ServerAddress& address, const std::string& key);
+  void EndScan();
+  void FailSweep(Sweep& sweep, const ServerAddress& address, const RespReply& reply) const;
   void Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress& address,
               const std::string& key);
   void UnlinkLateWrites(const std::shared_ptr<Sweep>& sweep);
@@ -167,6 +177,8 @@ class RedisStore final : public ThreadedStore {
   std::vector<Node*> owners_;  // One for each slot of a cluster; nullptr: unknown.
   std::vector<RedisConnection::Ended> ended_;
   std::vector<std::shared_ptr<Loading>> loadings_;
+  Sweeps waiting_sweeps_;
+  SharedScan scan_;  // It has no sweeps unless it runs.
   uint64_t search_count_ = 0;
   bool told_clears_of_others_ = false;
   bool told_of_no_expiry_ = false;

@@ -322,6 +322,33 @@ TEST_F(RedisStoreTest, AClearFindsTheRootsThatAnotherServersClearHasNotFinished)
   EXPECT_EQ(redis.Cli("DBSIZE"), "0");
 }
 
+TEST_F(RedisStoreTest, TheRootsOfAnOwnerShareTheirScansAndOthersKeepTheirKeys) {
+  constexpr uint32_t kRoots = 100;  // All their keys fit one page of SCAN.
+  const RedisForTest redis;
+  const BlockHash clients[] = {NumberedName(2'000'000), NumberedName(3'000'000)};
+  const auto owners = std::make_shared<RootOwners>();
+  Prepare(std::nullopt);
+  store_ = RedisStore::Open(
+               {.url = redis.url(), .log = [](const std::string&) {}, .owners = owners}, *codec_)
+               .value();
+  const auto root = [](uint32_t i) { return DigestOf(std::as_bytes(std::span(&i, 1))); };
+  for (uint32_t i = 0; i < kRoots; ++i) {
+    ASSERT_FALSE(owners->Add(root(i), clients[i % 2], /*tenant=*/0).has_value());
+    store_->Offer({root(i), RunOf(i), NumberedName(i), i, 0, 0, *buffers_->Take()});
+    ASSERT_TRUE(Await([&] { return store_->numbers().stored_blocks == i + 1; }));
+  }
+  store_->DropRoot(clients[0]);
+  ASSERT_TRUE(Await([&] { return store_->UnconfirmedDrops(clients[0]).empty(); }));
+  EXPECT_THAT(redis.Cli("INFO commandstats"), HasSubstr("cmdstat_scan:calls=2,"));
+  EXPECT_EQ(redis.Cli("DBSIZE"), std::to_string(kRoots))
+      << "a block and a note for every other root";
+  const std::string keys = redis.Cli("--scan");
+  for (uint32_t i = 0; i < kRoots; ++i) {
+    const std::string name = ToHex(codec_->StoredRoot(root(i))).substr(0, 16);
+    EXPECT_EQ(keys.find(name) != std::string::npos, i % 2 == 1) << i;
+  }
+}
+
 TEST_F(RedisStoreTest, SendsWhatWasOfferedBeforeItEnds) {
   const RedisForTest redis;
   Open(redis.url());
