@@ -3,6 +3,7 @@
 #include <chrono>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <set>
 #include <string>
 #include <thread>
 #include <utility>
@@ -64,8 +65,12 @@ std::vector<NodeStatus> NodesOf(const ClusterState& state) {
     });
     if (known != nodes.end()) {
       known->in_map = true;
+      known->node.weight = mapped.weight_in_force();
     } else {
-      nodes.push_back({{mapped.address, mapped.weight, "", false}, true, false, std::nullopt});
+      nodes.push_back({{mapped.address, mapped.weight_in_force(), "", false, 0, mapped.zone},
+                       true,
+                       false,
+                       std::nullopt});
     }
   }
   return nodes;
@@ -117,6 +122,32 @@ void PrintTable(const std::vector<std::vector<std::string>>& rows) {
   }
 }
 
+// Why the placement does not follow the nodes' capacities or zones.
+std::vector<std::string> PlacementWarnings(const ClusterState& state) {
+  size_t old_count = 0, derived_count = 0;
+  std::set<std::string> zones;
+  for (const ClusterNode& node : state.nodes) {
+    old_count += node.zone.empty() ? 1U : 0U;
+    derived_count += node.derived_weight != 0 ? 1U : 0U;
+    if (!node.draining) zones.insert(node.zone);
+  }
+  if (old_count > 0) {
+    return {
+        fmt::format("Capacities and zones are ignored until you upgrade {} of 0.7.0 or earlier.",
+                    Counted(old_count, "node"))};
+  }
+  std::vector<std::string> warnings;
+  if (derived_count > 0 && derived_count < state.nodes.size()) {
+    warnings.emplace_back(
+        "Only some nodes have a --weight, so the others count as 1; give it to all or none.");
+  }
+  if (state.map.has_value() && !zones.empty() &&
+      zones.size() < std::min<size_t>(state.map->copies, state.map->nodes.size())) {
+    warnings.emplace_back("There are fewer zones than copies, so some copies share a zone.");
+  }
+  return warnings;
+}
+
 void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes) {
   if (state.map.has_value()) {
     PrintOut("map {}: {}, placement {}, copies {}\n\n", state.map->epoch,
@@ -131,7 +162,7 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
   }
   std::vector<std::vector<std::string>> rows = {
       {"node", "state", "blocks", "", "size", "", "memory full", "disk full", "hits in memory",
-       "on disk", "misses", "repairs", "uptime", "transport"}};
+       "on disk", "misses", "repairs", "uptime", "transport", "weight", "zone"}};
   for (const NodeStatus& node : nodes) {
     std::vector<std::string> row = {node.node.address, node.state()};
     if (node.report.has_value()) {
@@ -147,8 +178,10 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
            fmt::format("{}", report.missing_blocks), fmt::format("{}", report.repaired_blocks),
            ShownTime(report.uptime_seconds), TransportsInUse(report)});
     } else {
-      row.resize(rows[0].size(), "-");
+      row.resize(rows[0].size() - 2, "-");
     }
+    row.push_back(std::to_string(node.node.weight));
+    row.push_back(node.node.zone.empty() ? "-" : node.node.zone);
     rows.push_back(std::move(row));
   }
   PrintTable(rows);
@@ -169,6 +202,7 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
   if (state.map.has_value() && state.map->nodes.size() < state.map->copies) {
     PrintOut("The map has fewer nodes than copies; start another node.\n");
   }
+  for (const std::string& warning : PlacementWarnings(state)) PrintOut("{}\n", warning);
 }
 
 std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>& nodes) {
@@ -182,11 +216,13 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
   json["underreplicated_blocks"] = SumOverNodes(nodes, &NodeReport::lacking_blocks);
   json["underreplicated_responses"] = SumOverNodes(nodes, &NodeReport::lacking_responses);
   json["moving"] = std::ranges::any_of(nodes, &NodeStatus::moving);
+  json["warnings"] = PlacementWarnings(state);
   json["nodes"] = Json::array();
   for (const NodeStatus& node : nodes) {
     Json item = {{"address", node.node.address},
                  {"state", node.state()},
                  {"weight", node.node.weight},
+                 {"zone", node.node.zone.empty() ? Json() : Json(node.node.zone)},
                  {"numbers", nullptr}};
     if (node.report.has_value()) {
       const NodeReport& report = *node.report;

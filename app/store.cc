@@ -6,6 +6,7 @@
 #include "base/byte_size.h"
 #include "cli/command.h"
 #include "cli/network_options.h"
+#include "cluster/cluster_map.h"
 #include "io/log.h"
 #include "io/signals.h"
 #include "server/flags/option_values.h"
@@ -16,6 +17,12 @@ namespace {
 
 std::string EvictionProblem(const std::string& text) {
   return text == "lru" || text == "lfu" ? std::string() : "must be lru or lfu, is " + text;
+}
+
+std::string ZoneProblem(const std::string& text) {
+  return IsZoneName(text) ? ""
+                          : "must be a name such as rack-1: up to 255 ASCII characters, without "
+                            "spaces, quotes and backslashes";
 }
 
 class StoreCommand : public Command {
@@ -70,10 +77,17 @@ class StoreCommand : public Command {
     AddNodeEtcdOptions(options, config_.etcd, group);
     options
         .Add("--weight", &config_.weight,
-             "Share of the KV that this node gets, relative to the others")
+             "Share of the KV that this node gets, relative to the others (default: by its "
+             "capacity, or 1 if another node has a --weight)")
         .Type("N")
         .Range(1, 10'000)
-        .ShowDefault()
+        .Group(group);
+    options
+        .Add("--zone", &config_.zone,
+             "Failure domain, such as a rack; copies go to different zones (default: the "
+             "advertised host)")
+        .Type("NAME")
+        .Check(ZoneProblem)
         .Group(group);
   }
 

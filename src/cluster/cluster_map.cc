@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <nlohmann/json.hpp>
+#include <set>
 #include <utility>
 
 #include "base/json.h"
@@ -15,11 +16,14 @@ constexpr uint64_t kMaxWeight = 1'000'000;
 constexpr uint64_t kMaxCopies = 16;
 constexpr uint64_t kMaxEpoch = uint64_t{1} << 53;  // What every reader of JSON can represent.
 
-// Addresses appear in messages and metrics, so they are plain text.
-bool IsStoreAddress(std::string_view text) {
+// Addresses and zones appear in messages and metrics, so they are plain text.
+bool IsPlainName(std::string_view text) {
   const auto is_plain = [](char c) { return c > ' ' && c < 127 && c != '"' && c != '\\'; };
-  return text.size() <= kMaxAddressBytes && text.find("://") != std::string_view::npos &&
-         std::all_of(text.begin(), text.end(), is_plain);
+  return text.size() <= kMaxAddressBytes && std::all_of(text.begin(), text.end(), is_plain);
+}
+
+bool IsStoreAddress(std::string_view text) {
+  return IsPlainName(text) && text.find("://") != std::string_view::npos;
 }
 
 std::optional<uint64_t> NumberField(const Json& object, const char* name, uint64_t max) {
@@ -29,10 +33,46 @@ std::optional<uint64_t> NumberField(const Json& object, const char* name, uint64
   return number <= max ? std::optional(number) : std::nullopt;
 }
 
+// A node's traits are its derived weight and its zone. `Node` is ClusterNode or StoreMap::Node.
+template <typename Node>
+Json WithTraits(Json object, const Node& node) {
+  if (node.derived_weight != 0) object["derived_weight"] = node.derived_weight;
+  if (!node.zone.empty()) object["zone"] = node.zone;
+  return object;
+}
+
+template <typename Node>
+void ReadTraits(const Json& object, Node* node) {
+  node->derived_weight =
+      static_cast<uint32_t>(NumberField(object, "derived_weight", UINT32_MAX).value_or(0));
+  if (std::string zone = TextMember(object, "zone"); IsZoneName(zone)) node->zone = std::move(zone);
+}
+
+// A node that knows no traits would order the owners differently, and two nodes could then each delete
+// a block in reliance on the other. Traits without an effect go too, which spares changes of the map.
+void RemoveUnusedTraits(const std::vector<ClusterNode>& live, std::vector<StoreMap::Node>* nodes) {
+  std::set<uint32_t> weights;
+  std::set<std::string> zones;
+  for (const StoreMap::Node& node : *nodes) {
+    weights.insert(node.derived_weight);
+    zones.insert(node.zone);
+  }
+  bool uses_weights = weights.size() > 1;
+  bool uses_zones = zones.size() > 1 && zones.size() < nodes->size();
+  for (const ClusterNode& node : live) {
+    uses_weights &= node.derived_weight != 0;
+    uses_zones &= !node.zone.empty();
+  }
+  for (StoreMap::Node& node : *nodes) {
+    if (!uses_weights) node.derived_weight = 0;
+    if (!uses_zones) node.zone.clear();
+  }
+}
+
 Json NodesToJson(const std::vector<StoreMap::Node>& nodes) {
   Json list = Json::array();
   for (const StoreMap::Node& node : nodes) {
-    list.push_back({{"address", node.address}, {"weight", node.weight}});
+    list.push_back(WithTraits({{"address", node.address}, {"weight", node.weight}}, node));
   }
   return list;
 }
@@ -45,6 +85,7 @@ bool ReadNodes(const Json& object, const char* name, std::vector<StoreMap::Node>
     const std::optional<uint64_t> weight = NumberField(item, "weight", kMaxWeight);
     StoreMap::Node node = {TextMember(item, "address"), static_cast<uint32_t>(weight.value_or(0))};
     if (!weight.has_value() || !IsStoreAddress(node.address)) return false;
+    ReadTraits(item, &node);
     nodes->push_back(std::move(node));
   }
   const auto by_address = [](const auto& a, const auto& b) { return a.address < b.address; };
@@ -54,6 +95,8 @@ bool ReadNodes(const Json& object, const char* name, std::vector<StoreMap::Node>
 }
 
 }  // namespace
+
+bool IsZoneName(std::string_view text) { return !text.empty() && IsPlainName(text); }
 
 std::string MapToJson(const StoreMap& map) {
   Json json({{"epoch", map.epoch},
@@ -99,8 +142,8 @@ std::optional<StoreMap> MapFromJson(std::string_view text) {
 }
 
 std::string NodeToJson(const ClusterNode& node) {
-  return DumpJson(
-      Json({{"weight", node.weight}, {"control", node.control}, {"draining", node.draining}}));
+  return DumpJson(WithTraits(
+      {{"weight", node.weight}, {"control", node.control}, {"draining", node.draining}}, node));
 }
 
 std::optional<ClusterNode> NodeFromJson(std::string_view address, std::string_view text) {
@@ -109,8 +152,10 @@ std::optional<ClusterNode> NodeFromJson(std::string_view address, std::string_vi
   const std::optional<uint64_t> weight = NumberField(json, "weight", kMaxWeight);
   if (!weight.has_value()) return std::nullopt;
   const auto draining = json.find("draining");
-  return ClusterNode{std::string(address), static_cast<uint32_t>(*weight),
-                     TextMember(json, "control"), draining != json.end() && *draining == true};
+  ClusterNode node = {std::string(address), static_cast<uint32_t>(*weight),
+                      TextMember(json, "control"), draining != json.end() && *draining == true};
+  ReadTraits(json, &node);
+  return node;
 }
 
 ClusterState ReadClusterState(const EtcdEntries& entries) {
@@ -135,8 +180,13 @@ StoreMap NextMap(const StoreMap& current, const std::vector<ClusterNode>& live,
   next.nodes.clear();
   next.leaving.clear();
   for (const ClusterNode& node : live) {
-    (node.draining ? next.leaving : next.nodes).push_back({node.address, node.weight});
+    if (node.draining) {
+      next.leaving.push_back({node.address, node.weight});
+    } else {
+      next.nodes.push_back({node.address, node.weight, node.derived_weight, node.zone});
+    }
   }
+  RemoveUnusedTraits(live, &next.nodes);
   for (std::vector<StoreMap::Node>* const nodes : {&next.nodes, &next.leaving}) {
     std::sort(nodes->begin(), nodes->end(),
               [](const auto& a, const auto& b) { return a.address < b.address; });
@@ -146,8 +196,13 @@ StoreMap NextMap(const StoreMap& current, const std::vector<ClusterNode>& live,
     next.leaving = current.leaving;
   }
   if (next == current) return current;
-  // Other changes leave the blocks where they are.
-  if (next.nodes != current.nodes || next.partitioner != current.partitioner) {
+  // Other changes leave the blocks where they are, or among the same nodes. A map that only restores
+  // the traits must still name the nodes that have just left.
+  const auto is_same = [](const StoreMap::Node& a, const StoreMap::Node& b) {
+    return a.address == b.address && a.weight == b.weight;
+  };
+  if (!std::ranges::equal(next.nodes, current.nodes, is_same) ||
+      next.partitioner != current.partitioner) {
     next.previous = current.nodes;
     next.previous_partitioner = current.partitioner;
   }

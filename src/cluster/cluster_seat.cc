@@ -14,9 +14,12 @@ StatusOr<std::unique_ptr<ClusterSeat>> ClusterSeat::Take(Options options) {
   seat->control_address_ = fmt::format("{}:{}", options.listen_host, seat->control_->port());
   Membership::Options membership;
   membership.etcd = std::move(options.etcd);
-  membership.node =
-      ClusterNode{fmt::format("node://{}:{}", options.host, options.kv_port), options.weight,
-                  fmt::format("{}:{}", options.host, seat->control_->port()), false};
+  membership.node = ClusterNode{fmt::format("node://{}:{}", options.host, options.kv_port),
+                                options.share.weight,
+                                fmt::format("{}:{}", options.host, seat->control_->port()),
+                                /*draining=*/false,
+                                options.share.derived_weight,
+                                options.share.zone.value_or(options.host)};
   seat->address_ = membership.node->address;
   membership.log = std::move(options.log);
   membership.saved_map = std::move(options.saved_map);

@@ -16,6 +16,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "base/clock.h"
@@ -28,12 +29,18 @@ namespace kvasir {
 
 class ClusterSeat {
  public:
+  // As in ClusterNode.
+  struct Share {
+    uint32_t weight = 1;
+    uint32_t derived_weight = 0;
+    std::optional<std::string> zone;  // nullopt: the host.
+  };
   struct Options {
     std::string listen_host;    // Where the control port listens.
     uint16_t control_port = 0;  // 0: any free one; other processes find it through etcd.
     std::string host;           // This machine's address for other machines; IPv6 in brackets.
     uint16_t kv_port = 0;       // The port in node://HOST:PORT.
-    uint32_t weight = 1;        // As in StoreMap::Node.
+    Share share;
     ControlLogin login;
     EtcdAccess etcd;
     std::function<void(const std::string& line)> log;  // As in Membership::Options.

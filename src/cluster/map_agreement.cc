@@ -44,7 +44,7 @@ std::optional<MapAgreement::Swap> MapAgreement::Plan(const EtcdEntries& entries,
   for (const ClusterNode& node : state.nodes) seen_.insert(node.address);
   for (const StoreMap::Node& node : current.nodes) {
     if (now >= created_at_ + kAnnounceAgain || seen_.contains(node.address)) continue;
-    state.nodes.push_back({node.address, node.weight, "", false});
+    state.nodes.push_back({node.address, node.weight, "", false, node.derived_weight, node.zone});
     wake_at_ = created_at_ + kAnnounceAgain;
   }
   StoreMap next = NextMap(current, state.nodes, wishes_);

@@ -9,7 +9,8 @@
 //               weight gives it, in the order of the addresses
 //   range       each node has a range of names, as large as its weight gives it, in that order
 //
-// The nodes after the first one have the copies, and stand in for it when it fails.
+// The nodes after the first one have the copies, and stand in for it when it fails. If the nodes have
+// zones, each zone gets one copy before any gets a second.
 // Thread: any. Source of `consistent`: Thaler and Ravishankar 1996, rendezvous hashing; with
 // weights: Schindelhauer and Schomaker 2005.
 #ifndef KVASIR_STORE_PLACEMENT_H_
@@ -19,6 +20,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -42,6 +44,11 @@ struct StoreMap {
   struct Node {
     std::string address;  // node://HOST:PORT or redis://HOST:PORT: the same text in every process.
     uint32_t weight = 1;  // Its share of the runs is its weight / sum of the weights.
+    // Either all nodes of a list have these, or none (cluster/cluster_map.h).
+    uint32_t derived_weight = 0;  // Replaces `weight`.
+    std::string zone = {};        // The nodes of a zone may fail together.
+
+    uint32_t weight_in_force() const { return derived_weight != 0 ? derived_weight : weight; }
     friend auto operator<=>(const Node&, const Node&) = default;
   };
   // The latest run of maps in which a node was in force.
@@ -68,13 +75,14 @@ struct StoreMap {
 
 class Placement {
  public:
-  // REQUIRES: the addresses differ. Their order does not matter. The sum of the weights should be
-  // below 2^32, or the shares are wrong.
+  // REQUIRES: the addresses differ. Their order does not matter. There are fewer than 4,096 nodes.
   Placement(Partitioner partitioner, const std::vector<StoreMap::Node>& nodes);
 
   // The first `count` owners of a run, as indices into `nodes`. All nodes if there are fewer, but
   // never one of weight 0.
   std::vector<uint32_t> Owners(const BlockHash& run, uint32_t count) const;
+  // A number for the zone of each of `nodes`. Empty if they have no zones.
+  const std::vector<uint32_t>& zones() const { return zones_; }
 
  private:
   struct Node {
@@ -84,9 +92,16 @@ class Placement {
     uint32_t index = 0;
   };
 
+  size_t PositionInRanges(uint64_t word) const;
+
   Partitioner partitioner_;
   std::vector<Node> nodes_;  // In the order of their addresses.
+  std::vector<uint32_t> zones_;
 };
+
+// Puts the first node of each zone in front, then the second of each, and so on. Otherwise it keeps
+// the order. `zones` is as in Placement.
+void SpreadOverZones(std::span<const uint32_t> zones, std::vector<uint32_t>* order);
 
 }  // namespace kvasir
 

@@ -114,5 +114,41 @@ TEST(Placement, ANodeWithoutWeightOwnsNothing) {
   }
 }
 
+TEST(Placement, CopiesTakeAllZonesBeforeAnyTwiceAndStayEven) {
+  constexpr int kRuns = 1200;
+  Rng rng(1);
+  for (const Partitioner partitioner : kAllPartitioners) {
+    std::vector<StoreMap::Node> nodes = PlacementNodes(6);
+    const Placement without_zones(partitioner, nodes);
+    for (size_t i = 0; i < nodes.size(); ++i) nodes[i].zone = std::to_string(i / 3);
+    const Placement placement(partitioner, nodes);
+    std::vector<int> second_copies(nodes.size());
+    for (int i = 0; i < kRuns; ++i) {
+      const BlockHash run = RandomRun(rng);
+      const std::vector<uint32_t> all = placement.Owners(run, 9);
+      ASSERT_EQ(std::set(all.begin(), all.end()).size(), nodes.size());
+      for (size_t at = 0; at < all.size(); at += 2) ASSERT_NE(all[at] / 3, all[at + 1] / 3);
+      ASSERT_EQ(placement.Owners(run, 2), std::vector(all.begin(), all.begin() + 2));
+      ASSERT_EQ(all[0], without_zones.Owners(run, 1)[0]);
+      ++second_copies[all[1]];
+    }
+    for (const int count : second_copies) EXPECT_NEAR(count, kRuns / 6.0, 50);
+  }
+}
+
+TEST(Placement, DerivedWeightsOfAnySizeGiveTheirShares) {
+  Rng rng(1);
+  for (const Partitioner partitioner : kAllPartitioners) {
+    for (const uint32_t unit : {16U, 1U << 30}) {
+      std::vector<StoreMap::Node> nodes = PlacementNodes(3);
+      for (uint32_t i = 0; i < 3; ++i) nodes[i].derived_weight = (i + 1) * unit;
+      const Placement placement(partitioner, nodes);
+      std::vector<int> runs(3);
+      for (int i = 0; i < 1800; ++i) ++runs[placement.Owners(RandomRun(rng), 1)[0]];
+      for (uint32_t i = 0; i < 3; ++i) EXPECT_NEAR(runs[i], 300 * (i + 1), 75);
+    }
+  }
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -55,12 +55,12 @@ class Nodes(contextlib.ExitStack):
     def etcd(self):
         return self.enter_context(Etcd())
 
-    def add(self, memory="16M", disk=True, joins=True, size="2G"):
+    def add(self, memory="16M", disk=True, joins=True, size="2G", host="localhost", options=()):
         port = free_port()
-        command = [BINARY, "store", "--listen", f"localhost:{port}", "--memory", memory, *self.node_options,
-                   *["--disk", f"./{port},{size}"] * disk, *(["--etcd", self.etcd.url] if joins else [])]
+        command = [BINARY, "store", "--listen", f"{host}:{port}", "--memory", memory, *self.node_options, *options,
+                   *["--disk", f"./{port},{size}" if size else f"./{port}"] * disk, *(["--etcd", self.etcd.url] if joins else [])]
         node = Process(self.folder, str(port), command, "keeping KV at ")
-        node.port, node.url = port, f"node://localhost:{port}"
+        node.port, node.url = port, f"node://{host}:{port}"
         self.callback(node.kill)
         self.live.append(node)
         return node

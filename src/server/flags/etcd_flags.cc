@@ -73,7 +73,8 @@ StatusOr<std::string> EtcdFlags::AdvertisedHost(const std::string& listen_host,
 }
 
 StatusOr<std::unique_ptr<ClusterSeat>> EtcdFlags::TakeSeat(const std::string& listen_host,
-                                                           uint16_t port, uint32_t weight,
+                                                           uint16_t port,
+                                                           const ClusterSeat::Share& share,
                                                            const ControlLogin& login,
                                                            const StoreMap& saved_map) const {
   if (!url.has_value()) return nullptr;
@@ -82,7 +83,7 @@ StatusOr<std::unique_ptr<ClusterSeat>> EtcdFlags::TakeSeat(const std::string& li
   options.listen_host = Bracketed(listen_host);
   options.control_port = static_cast<uint16_t>(control_port);
   options.kv_port = port;
-  options.weight = weight;
+  options.share = share;
   options.login = login;
   options.saved_map = saved_map;
   KV_ASSIGN_OR_RETURN(options.etcd, Access(*url, "--etcd"));

@@ -37,7 +37,8 @@ struct EtcdFlags {
   // Enters a storage node that listens on this host and port into the cluster. nullptr: there is no
   // --etcd.
   StatusOr<std::unique_ptr<ClusterSeat>> TakeSeat(const std::string& listen_host, uint16_t port,
-                                                  uint32_t weight, const ControlLogin& login,
+                                                  const ClusterSeat::Share& share,
+                                                  const ControlLogin& login,
                                                   const StoreMap& saved_map) const;
 };
 

@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <utility>
@@ -11,6 +12,7 @@
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "base/standard_streams.h"
+#include "cluster/derived_weight.h"
 #include "cluster/saved_map.h"
 #include "gateway/gateway.h"
 #include "http/server.h"
@@ -146,6 +148,8 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
   options.listen = *address;
   options.log = LogLine;
   options.in_cluster = config.etcd.url.has_value();
+  if (config.zone.has_value() && !options.in_cluster)
+    return InvalidArgument("--zone needs --etcd; a fixed list of nodes has no zones");
   KV_ASSIGN_OR_RETURN(options.memory_bytes, ParseByteSize(config.memory));
   const uint64_t all = static_cast<uint64_t>(::sysconf(_SC_PHYS_PAGES)) *
                        static_cast<uint64_t>(::sysconf(_SC_PAGESIZE));
@@ -173,6 +177,28 @@ StatusOr<std::unique_ptr<DiskStore>> OpenNodeDisk(const NodeConfig& config) {
       DiskStore::Open(std::move(options), BlockCodec::ForNode());
   if (!disk.ok()) return WithPrefix(disk.status(), "--disk");
   return disk;
+}
+
+// nullopt: the node was stopped while it measured its disk.
+std::optional<ClusterSeat::Share> ShareOf(const NodeConfig& config, const NodeServer& node,
+                                          const std::function<bool()>& wait_for_stop) {
+  ClusterSeat::Share share = {config.weight.value_or(1), 0, config.zone};
+  if (config.weight.has_value() || !config.etcd.url.has_value()) return share;
+  const DiskStore* const disk = node.disk();
+  uint64_t disk_bytes = disk == nullptr ? 0 : disk->max_bytes();
+  if (disk != nullptr && disk_bytes == 0) disk_bytes = ReadFirstQuota(disk->address());
+  if (disk != nullptr && disk_bytes == 0) {
+    // The default quota depends on the size of the blocks that are there.
+    while (!disk->was_read()) {
+      if (wait_for_stop()) return std::nullopt;
+    }
+    disk_bytes = disk->numbers().limit_bytes;
+    if (const Status saved = SaveFirstQuota(disk->address(), disk_bytes); !saved.ok())
+      LogLine(
+          fmt::format("warning: a restart may change this node's weight: {}", MessageOf(saved)));
+  }
+  share.derived_weight = DerivedWeight(std::max(node.numbers().limit_bytes, disk_bytes));
+  return share;
 }
 
 StatusOr<std::unique_ptr<Gateway>> OpenGateway(const NodeConfig& config,
@@ -245,10 +271,12 @@ Status RunStorageNode(const NodeConfig& config, FileWatch& files,
   // A node that returns to its cluster is ready once it has caught up, which is usually at once.
   bool is_announced = !node.in_cluster || saved.map().epoch == 0;
   if (is_announced) announce();
+  const std::optional<ClusterSeat::Share> share = ShareOf(config, *server, wait_for_stop);
+  if (!share.has_value()) return OkStatus();
   const TimeUs announce_by = SteadyClock().Now() + kCatchUpPatienceUs;
   KV_ASSIGN_OR_RETURN(
       const std::unique_ptr<ClusterSeat> seat,
-      config.etcd.TakeSeat(node.listen.host, server->port(), config.weight, login, saved.map()));
+      config.etcd.TakeSeat(node.listen.host, server->port(), *share, login, saved.map()));
   config.login.WatchNode(files, &login, seat.get());
   config.etcd.Watch(files);
   std::optional<MoverThread> mover;

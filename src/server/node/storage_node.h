@@ -31,7 +31,8 @@ struct NodeConfig {
   uint32_t max_connections = 1024;
   StoreLoginFlags login;
   EtcdFlags etcd;
-  uint32_t weight = 1;
+  std::optional<uint32_t> weight;
+  std::optional<std::string> zone;
 };
 
 // Runs a node until `wait_for_stop` returns true. Each call of that should take about FileWatch::kTurn.

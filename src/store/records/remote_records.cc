@@ -134,12 +134,13 @@ RemoteRecords::Merged RemoteRecords::Store(const Record& text,
   Merged merged;
   merged.failures = FollowMap(now);
   if (!merged.failures.empty()) return merged;
+  const Placement placement(map_.partitioner, map_.nodes);
   std::vector<uint32_t> owners =
-      Placement(map_.partitioner, map_.nodes)
-          .Owners(DigestOf(std::as_bytes(std::span(text.name))), UINT32_MAX);
+      placement.Owners(DigestOf(std::as_bytes(std::span(text.name))), UINT32_MAX);
   std::ranges::stable_partition(owners, [&](uint32_t node) {
     return std::ranges::count(preferred, map_.nodes[node].address) > 0;
   });
+  SpreadOverZones(placement.zones(), &owners);
   for (size_t i = 0; i < owners.size() && !merged.complete; ++i) {
     const std::string& address = map_.nodes[owners[i]].address;
     const Status status = MergeRecordAt(*members_[address].peer, text, now).status();

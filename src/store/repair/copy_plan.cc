@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "store/placement.h"
+
 namespace kvasir {
 namespace {
 
@@ -14,6 +16,7 @@ std::vector<uint32_t> KeepersOf(const CopyFacts& facts) {
     if (facts.states[node] == CopyState::kCrowded) return 2;
     return facts.stays && !IsHolder(facts.states[node]) ? 1 : 0;
   });
+  SpreadOverZones(facts.zones, &keepers);
   keepers.resize(std::min<size_t>(keepers.size(), facts.copies));
   return keepers;
 }
@@ -44,8 +47,10 @@ CopyPlan PlanCopies(const CopyFacts& facts) {
   for (const uint32_t node : facts.order)
     plan.holder_count += IsHolder(facts.states[node]) ? 1U : 0U;
   plan.is_sender = SenderOf(facts) == facts.self;
-  plan.surplus = plan.settled && !facts.stays && facts.self < facts.order.size() &&
-                 std::ranges::count(keepers, facts.self) == 0;
+  // For the sake of its zone, a keeper may come after this node. Then both keep their copies.
+  const std::span from_self(std::ranges::find(facts.order, facts.self), facts.order.end());
+  plan.surplus = plan.settled && !facts.stays && !from_self.empty() &&
+                 std::ranges::find_first_of(from_self, keepers) == from_self.end();
   plan.lacks_copy = plan.holder_count < keepers.size() || facts.order.size() < facts.copies;
   return plan;
 }

@@ -8,6 +8,7 @@
 #define KVASIR_STORE_REPAIR_COPY_PLAN_H_
 
 #include <cstdint>
+#include <span>
 #include <vector>
 
 namespace kvasir {
@@ -27,7 +28,8 @@ struct CopyFacts {
   std::vector<uint32_t> order;    // The map's nodes, from Placement::Owners.
   uint32_t self = 0;
   uint32_t copies = 1;
-  bool stays = false;  // It has no owners: any nodes of the map may keep it.
+  bool stays = false;                    // It has no owners: any nodes of the map may keep it.
+  std::span<const uint32_t> zones = {};  // As in Placement.
 };
 
 struct CopyPlan {

@@ -70,7 +70,11 @@ struct Pass {
   // The states of the other nodes are kUnknown.
   CopyFacts FactsOf(const BlockHash& place, bool stays) const {
     CopyFacts facts = {std::vector(nodes.size(), CopyState::kUnknown),
-                       placement.Owners(place, UINT32_MAX), self, map.copies, stays};
+                       placement.Owners(place, UINT32_MAX),
+                       self,
+                       map.copies,
+                       stays,
+                       placement.zones()};
     facts.states[self] = CopyState::kHeld;
     return facts;
   }

@@ -13,8 +13,9 @@ namespace {
 constexpr std::string_view kCopyLetters = "HOW.cf?";  // As CopyState.
 
 // The nodes in the order of ownership; those after '|' drain.
-CopyPlan PlanOfLetters(std::string_view nodes, uint32_t self, uint32_t copies, bool stays) {
-  CopyFacts facts = {{}, {}, self, copies, stays};
+CopyPlan PlanOfLetters(std::string_view nodes, uint32_t self, uint32_t copies, bool stays,
+                       const std::vector<uint32_t>& zones = {}) {
+  CopyFacts facts = {{}, {}, self, copies, stays, zones};
   for (uint32_t i = 0; i < nodes.size(); ++i) {
     if (i < nodes.find('|')) facts.order.push_back(i);
     if (nodes[i] != '|')
@@ -65,6 +66,16 @@ TEST(CopyPlan, FollowsTheTable) {
   }
 }
 
+TEST(CopyPlan, EachZoneGetsACopyAndKeepsIt) {
+  const std::vector<uint32_t> zones = {0, 1, 0, 1};
+  EXPECT_EQ(PlanOfLetters("H.H.", 2, 2, /*stays=*/true, zones).targets, std::vector{1U});
+  EXPECT_EQ(PlanOfLetters("HcHc", 2, 2, false, zones).targets, std::vector{1U});
+  EXPECT_EQ(PlanOfLetters("Hf..", 0, 2, false, zones).targets, std::vector{3U});
+  EXPECT_EQ(PlanOfLetters("Hf.f", 0, 2, false, zones).targets, std::vector{2U});
+  EXPECT_FALSE(PlanOfLetters("HcHH", 3, 2, false, zones).surplus);
+  EXPECT_TRUE(PlanOfLetters("HHH.", 2, 2, false, zones).surplus);
+}
+
 TEST(CopyPlan, DeletesOnlyBehindEnoughSafeCopies) {
   for (size_t code = 0; code < size_t{7} * 7 * 7 * 7; ++code) {
     std::string nodes;
@@ -72,6 +83,7 @@ TEST(CopyPlan, DeletesOnlyBehindEnoughSafeCopies) {
     for (uint32_t self = 0, safe_before = 0; self < 4; ++self) {
       if (nodes[self] == 'H' && safe_before < 2) {
         EXPECT_FALSE(PlanOfLetters(nodes, self, 2, false).surplus) << nodes << self;
+        EXPECT_FALSE(PlanOfLetters(nodes, self, 2, false, {0, 1, 0, 1}).surplus) << nodes << self;
       }
       safe_before += nodes[self] == 'H' || nodes[self] == 'O' ? 1U : 0U;
     }

@@ -1,0 +1,40 @@
+#include "cluster/derived_weight.h"
+
+#include <algorithm>
+#include <bit>
+#include <charconv>
+#include <span>
+
+#include "io/text_file.h"
+#include "io/whole_file.h"
+
+namespace kvasir {
+namespace {
+
+constexpr const char* kFirstQuotaFile = "/first-quota";
+constexpr uint64_t kStepsInDoubling = 8;
+
+}  // namespace
+
+uint32_t DerivedWeight(uint64_t capacity_bytes) {
+  const uint64_t mib = std::clamp<uint64_t>(capacity_bytes >> 20, 1, uint64_t{1} << 31);
+  const uint64_t step = std::max<uint64_t>(1, std::bit_floor(mib) / kStepsInDoubling);
+  return static_cast<uint32_t>((mib + step / 2) / step * step);
+}
+
+uint64_t ReadFirstQuota(const std::string& directory) {
+  const std::string text = ReadText(directory + kFirstQuotaFile).value_or("");
+  uint64_t bytes = 0;
+  std::from_chars(text.data(), text.data() + text.size(), bytes);
+  return bytes;
+}
+
+Status SaveFirstQuota(const std::string& directory, uint64_t bytes) {
+  const std::string text = fmt::format("{}\n", bytes);
+  KV_ASSIGN_OR_RETURN(WholeFile file, WholeFile::Create(directory + kFirstQuotaFile, text.size(),
+                                                        WholeFile::Existing::kReplace, 0600));
+  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
+  return file.Commit();
+}
+
+}  // namespace kvasir
