@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/counted.h"
+#include "base/standard_streams.h"
 #include "batch/batch_job.h"
 #include "cli/command.h"
 #include "cli/output.h"
@@ -68,6 +69,10 @@ class BatchDisplay {
   std::string outage_;
 };
 
+std::string LineOfDroppedProgress(uint64_t count) {
+  return fmt::format("kvasir: dropped {} that nobody read in time\n", Counted(count, "line"));
+}
+
 // Returns when the job has stopped. A power failure can lose the results of the last second.
 Status WatchBatch(BatchJob& job, const ResultFile& results) {
   constexpr int kTurnsPerSecond = 20;
@@ -123,12 +128,18 @@ class BatchCommand : public Command {
     BatchJob job(*requests, *results);
     RaiseFileLimit();
     BlockSignals();
+    // The thread that prints also takes the signals and flushes the results.
+    QueueStandardStreams(LineOfDroppedProgress);
     KV_RETURN_IF_ERROR(
         job.Start({server.url, server.key, server.loopback_host.empty()}, parallel_));
     if (const uint64_t count = job.progress().earlier_count; count > 0)
       PrintError("skipping {}\n", Counted(count, "finished row"));
     if (const size_t count = results->surplus_count(); count > 0)
       PrintError("keeping {} that the input no longer asks for\n", Counted(count, "result"));
+    if (const size_t count = results->replaced_count(); count > 0) {
+      PrintError("rows have changed: {} will move to {} when the job ends\n",
+                 Counted(count, "earlier result"), results->replaced_path());
+    }
     Status status = WatchBatch(job, *results);
     if (status.ok()) status = results->Finish();
     if (!status.ok()) {

@@ -12,6 +12,14 @@ namespace {
 
 constexpr size_t kMaxShownFailures = 10;
 
+// `models` maps names to the models that `list` must still have for them.
+template <typename Models>
+Status CheckServed(const Models& models, const Json& list) {
+  for (const auto& [name, model] : models)
+    KV_RETURN_IF_ERROR(model.CheckIs(AnsweringModel::In(list, name)));
+  return OkStatus();
+}
+
 }  // namespace
 
 BatchJob::BatchJob(const RequestFile& requests, ResultFile& results)
@@ -27,8 +35,8 @@ BatchJob::BatchJob(const RequestFile& requests, ResultFile& results)
 Status BatchJob::Start(const BatchServer& server, uint32_t worker_count) {
   // Even a finished job must not pass for that of another model. Workers await a server that loads.
   if (const StatusOr<Json> list = RowSender(server).ListModels(); list.ok()) {
-    for (const auto& [name, model] : results_.models())
-      KV_RETURN_IF_ERROR(model.CheckIs(AnsweringModel::In(*list, name)));
+    KV_RETURN_IF_ERROR(CheckServed(results_.models(), *list));
+    KV_RETURN_IF_ERROR(CheckServed(results_.former_models(), *list));
   }
   while (workers_.size() < std::min<size_t>(worker_count, order_.size())) {
     RowSender& sender = senders_.emplace_back(server);
@@ -113,6 +121,7 @@ Status BatchJob::CheckModel(RowSender& sender, std::string_view name) {
   KV_ASSIGN_OR_RETURN(const Json list, sender.ListModels());
   const AnsweringModel served = AnsweringModel::In(list, name);
   MutexLock lock(mutex_);
+  KV_RETURN_IF_ERROR(CheckServed(results_.former_models(), list));
   AnsweringModel& known = models_[name];
   KV_RETURN_IF_ERROR(known.CheckIs(served));
   if (known.weights.empty() && !served.name.empty()) known = served;

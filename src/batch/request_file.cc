@@ -71,6 +71,18 @@ StatusOr<BatchPath> CheckRow(const Json& row) {
   return *path;
 }
 
+// Results have this digest, so it must stay the same in all releases. Only the body's own members
+// are sorted: the order within tools and schemas changes prompts and answers.
+uint64_t DigestOf(const BatchRow& row, const Json& body) {
+  std::vector<std::string> members;
+  for (const auto& member : body.items())
+    members.push_back(DumpJson(member.key()) + ':' + DumpJson(member.value()));
+  std::ranges::sort(members);
+  std::string facts = fmt::format("{}\n{}", row.custom_id, row.path);
+  for (const std::string& member : members) facts.append("\n").append(member);
+  return XXH3_64bits(facts.data(), facts.size());
+}
+
 // Each name covers all chunks before it, so a collision is undone by the next one.
 std::string PrefixKeyOf(std::string_view body) {
   const RouteRequest request = ReadRouteRequest(body, /*client=*/"", /*streams_by_default=*/false,
@@ -119,9 +131,7 @@ Status RequestFile::Add(uint64_t number, std::string_view line) {
     return InvalidArgument(R"(repeats the "custom_id" {:.100} of line {}; each must be unique)",
                            DumpJson(row.custom_id), rows_[*first].line);
   }
-  // Results have this digest, so it must stay the same in all releases.
-  const std::string facts = fmt::format("{}\n{}\n{}", row.custom_id, row.path, DumpJson(body));
-  row.digest = XXH3_64bits(facts.data(), facts.size());
+  row.digest = DigestOf(row, body);
   if (path.has_service_tier && body["service_tier"].is_null()) body["service_tier"] = "flex";
   if (path.stores && body["store"].is_null()) body["store"] = false;
   const std::string text = DumpJson(body);

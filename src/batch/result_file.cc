@@ -10,6 +10,7 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <span>
+#include <utility>
 
 #include "base/json.h"
 #include "io/text_file.h"
@@ -104,14 +105,21 @@ bool ResultFile::NoteEarlier(std::string_view line, uint64_t offset) {
   const std::optional<size_t> index = requests_.Find(custom_id);
   shares_id_ |= index.has_value();
   if (MemberText(line, "error") != "null") return true;
-  if (!index.has_value()) {
-    surplus_[custom_id] = {offset, line.size()};
-  } else if (const BatchRow& row = requests_.rows()[*index];
-             StringMember(line, "id") == ResultIdOf(row)) {
-    latest_[*index] = {{offset, line.size()}, true};
-    if (AnsweringModel& model = models_[row.model]; model.weights.empty())
-      model = {StringMember(own, "model"), StringMember(own, "weights")};
+  const bool is_current =
+      index.has_value() && StringMember(line, "id") == ResultIdOf(requests_.rows()[*index]);
+  const AnsweringModel model = {StringMember(own, "model"), StringMember(own, "weights")};
+  AnsweringModel& known =
+      is_current ? models_[requests_.rows()[*index].model] : former_models_[model.name];
+  if (known.weights.empty()) known = model;
+
+  const FileExtent extent = {offset, line.size()};
+  FileExtent replaced = extent;
+  if (is_current) {
+    replaced = std::exchange(latest_[*index], {extent, true}).line;
+  } else if (!index.has_value()) {
+    replaced = std::exchange(surplus_[custom_id], extent);
   }
+  if (replaced.bytes > 0) replaced_.push_back(replaced);
   return true;
 }
 
@@ -122,22 +130,37 @@ Status ResultFile::Add(size_t row, const RowResult& result, const AnsweringModel
   return OkStatus();
 }
 
+std::string ResultFile::replaced_path() const {
+  for (uint64_t number = 1;; ++number) {
+    std::string path = fmt::format("{}.replaced-{}", path_, number);
+    if (struct stat taken = {}; ::lstat(path.c_str(), &taken) != 0) return path;
+  }
+}
+
 Status ResultFile::Finish() const {
+  if (!replaced_.empty()) KV_RETURN_IF_ERROR(WriteLines(replaced_, replaced_path()));
+  std::vector<FileExtent> lines;
+  lines.reserve(latest_.size() + surplus_.size());
+  for (const Entry& entry : latest_) lines.push_back(entry.line);
+  for (const auto& [id, line] : surplus_) lines.push_back(line);
+  return WriteLines(lines, path_);
+}
+
+Status ResultFile::WriteLines(std::span<const FileExtent> lines, const std::string& path) const {
   struct stat before = {};
   if (::fstat(file_.descriptor(), &before) != 0)
     return Internal("{}: cannot be read: {}", path_, std::strerror(errno));
   KV_ASSIGN_OR_RETURN(
-      WholeFile sorted,
-      WholeFile::Create(path_, /*bytes=*/0, WholeFile::Existing::kReplace, before.st_mode & 0777));
+      WholeFile copy,
+      WholeFile::Create(path, /*bytes=*/0, WholeFile::Existing::kReplace, before.st_mode & 0777));
   uint64_t end = 0;
-  const auto copy = [&](FileExtent extent) -> Status {
+  for (const FileExtent extent : lines) {
     KV_ASSIGN_OR_RETURN(std::string line, file_.Read(extent));
     line += '\n';
-    return sorted.WriteAt(std::exchange(end, end + line.size()), std::as_bytes(std::span(line)));
-  };
-  for (const Entry& entry : latest_) KV_RETURN_IF_ERROR(copy(entry.line));
-  for (const auto& [id, line] : surplus_) KV_RETURN_IF_ERROR(copy(line));
-  return sorted.Commit();
+    KV_RETURN_IF_ERROR(copy.WriteAt(end, std::as_bytes(std::span(line))));
+    end += line.size();
+  }
+  return copy.Commit();
 }
 
 }  // namespace kvasir

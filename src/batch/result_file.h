@@ -1,7 +1,7 @@
 // ResultFile: the output of a batch, in OpenAI's format. It is also the journal from which a job resumes.
 //
 // A result's id has the digest of its row. Results are appended as they come, and sorted at the end.
-// Invariant: a successful result stays until the job has ended with another one for its id.
+// Invariant: a successful result leaves the file only after it has been saved in replaced_path().
 // Thread:    one at a time; Sync from any.
 #ifndef KVASIR_BATCH_RESULT_FILE_H_
 #define KVASIR_BATCH_RESULT_FILE_H_
@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -40,8 +41,13 @@ class ResultFile {
   bool HasSucceeded(size_t row) const { return latest_[row].ok; }
   // The models of the results that count, by the name in their rows.
   const std::map<std::string_view, AnsweringModel>& models() const { return models_; }
+  // The models of the results whose rows were changed or removed, by their own names.
+  const std::map<std::string, AnsweringModel>& former_models() const { return former_models_; }
   // Successful results whose ids the input lacks. They stay, at the end of the file.
   size_t surplus_count() const { return surplus_.size(); }
+  // Successful results that give way to another for their id. Finish moves them to a new file.
+  size_t replaced_count() const { return replaced_.size(); }
+  std::string replaced_path() const;
 
   Status Add(size_t row, const RowResult& result, const AnsweringModel& model);
   Status Sync() const { return file_.Sync(); }
@@ -63,6 +69,7 @@ class ResultFile {
   Status Lock() const;
   Status ReadEarlier();
   bool NoteEarlier(std::string_view line, uint64_t offset);  // False if it is no result.
+  Status WriteLines(std::span<const FileExtent> lines, const std::string& path) const;
 
   const std::string path_;
   const RequestFile& requests_;
@@ -71,6 +78,8 @@ class ResultFile {
   std::map<std::string, FileExtent> surplus_;  // By id.
   bool shares_id_ = false;                     // With the input.
   std::map<std::string_view, AnsweringModel> models_;
+  std::map<std::string, AnsweringModel> former_models_;
+  std::vector<FileExtent> replaced_;
 };
 
 }  // namespace kvasir

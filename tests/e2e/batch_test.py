@@ -1,6 +1,7 @@
 """`kvasir batch`. The judges are single requests to the same server, and a scripted server's record of what it got."""
 
 import contextlib
+import fcntl
 import gzip
 import http.server
 import itertools
@@ -88,8 +89,8 @@ class BatchCase(FleetTest):
         self.assertEqual((done.returncode, done.stdout), (code, b""), done.stderr)
         return done.stderr.decode()
 
-    def begin(self, *options, **how):
-        process = self.enterContext(subprocess.Popen([BINARY, *self.arguments(*options)], stderr=subprocess.PIPE, text=True,
+    def begin(self, *options, stderr=subprocess.PIPE, **how):
+        process = self.enterContext(subprocess.Popen([BINARY, *self.arguments(*options)], stderr=stderr, text=True,
                                                      env=clean_environment(), **how))
         self.addCleanup(process.kill)
         return process
@@ -156,6 +157,54 @@ class FilesTest(BatchCase):
         self.assertIn("keeping 1 result", self.batch())
         self.assertCountEqual(self.scripted.take_prompts(), ["b", "new", "e"])
         self.assertEqual((self.answers(), self.output.stat().st_mode & 0o777), (["e", "b", "new", "d", "a"], 0o600))
+
+    def test_replaced_results_are_kept_and_can_be_restored(self):
+        self.write(map(row, "ab"))
+        self.batch()
+        self.output.chmod(0o600)
+        first = self.output.read_bytes()
+        self.write([row("a", prompt="new"), row("b", prompt="typo")])
+        self.scripted.faults["typo"] = [400]
+        self.assertRegex(self.batch(code=1), "2 earlier results .*out.jsonl.replaced-1")
+        second = self.output.read_bytes()
+        self.output.write_bytes(second + first)
+        self.write(map(row, "ab"))
+        self.assertIn("skipping 2", self.batch())
+        self.assertNotIn("replaced", self.batch())
+        self.assertEqual([(path.read_bytes(), path.stat().st_mode & 0o777) for path in sorted(self.output.parent.glob("out.*"))],
+                         [(data, 0o600) for data in (first, first, second.splitlines(keepends=True)[0])])
+
+    def test_both_results_of_a_row_that_was_changed_and_then_removed_are_kept(self):
+        self.write(map(row, "ab"))
+        self.batch()
+        self.write([row("a", prompt="new"), row("b"), row("c")])
+        self.scripted.faults["c"] = [401]
+        self.batch("--parallel", 1, code=2)
+        before = self.results()
+        self.write([row("b")])
+        self.batch()
+        self.assertEqual([json.loads(pathlib.Path(f"{self.output}.replaced-1").read_text()), *self.results()], before)
+
+    def test_only_the_order_of_nested_keys_is_a_change(self):
+        self.write([row("a", prompt="a", n=1), row("b", prompt="b", json_schema={"properties": {"y": {}, "x": {}}})])
+        self.batch()
+        self.scripted.take_prompts()
+        self.write([json.loads(json.dumps(json.loads(line), sort_keys=True)) for line in self.input.read_text().splitlines()])
+        self.batch()
+        self.assertEqual(self.scripted.take_prompts(), ["b"])
+
+    def test_a_job_stops_and_ends_while_nobody_reads_its_messages(self):
+        reader, writer = os.pipe()
+        self.addCleanup(os.close, reader)
+        self.addCleanup(os.close, writer)
+        os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+        self.write(map(row, "abc"))
+        self.scripted.faults = {"a": [400], "c": ["hold"]}
+        process = self.begin("--parallel", 1, stderr=writer)
+        wait_until(lambda: not self.scripted.faults["c"], "the held row")
+        process.terminate()
+        self.assertEqual(process.wait(WAIT_LIMIT_S), 130)
+        self.assertEqual((self.begin(stderr=writer).wait(WAIT_LIMIT_S), self.answers()), (0, list("abc")))
 
     def test_a_stopped_job_keeps_its_results_and_a_running_one_its_lock(self):
         self.write(map(row, "abcde"))
@@ -260,14 +309,38 @@ class RealServerTest(BatchCase):
         self.assertEqual([result["response"]["body"]["choices"][0]["message"]["content"] for result in self.results()], [ANSWERS["red"]] * 4)
         with serve("blue"):
             self.assertIn("other weights", self.batch(code=2))
+            before = self.output.read_bytes()
+            self.write(row(name, prompt="changed", max_tokens=1) for name in "abcd")
+            self.assertIn("other weights", self.batch(code=2))
+            self.assertEqual(self.output.read_bytes(), before)
 
-    def test_the_guide_labels_a_csv_file(self):
-        table, labelled = pathlib.Path(self.folder, "in.csv"), pathlib.Path(self.folder, "out.csv")
-        table.write_bytes('id;text\r\n1;"a; b\nc"\r\n2;é\r\n'.encode("utf-8-sig"))
+
+class GuideTest(BatchCase):
+    def setUp(self):
+        super().setUp()
+        self.labelled = pathlib.Path(self.folder, "out.csv")
         pathlib.Path(self.folder, "kvasir").symlink_to(os.path.abspath(BINARY))
-        subprocess.run([sys.executable, f"{ROOT}/docs/guides/label_csv.py", table, "text", labelled], check=True, capture_output=True,
-                       env=clean_environment(PATH=self.folder, KVASIR_URL=self.server().url))
-        self.assertRegex(labelled.read_text("utf-8-sig"), r'\Aid;text;label\n1;"a; b\nc";{0}\n2;é;{0}\n\Z'.format("(positive|negative)"))
+
+    def label(self, text, code=0):
+        table = pathlib.Path(self.folder, "in.csv")
+        table.write_bytes(text.encode("utf-8-sig"))
+        done = subprocess.run([sys.executable, f"{ROOT}/docs/guides/label_csv.py", table, "text", self.labelled], capture_output=True,
+                              text=True, env=clean_environment(PATH=self.folder, KVASIR_URL=self.url))
+        self.assertEqual(done.returncode, code, done.stderr)
+        return done.stderr
+
+    def test_a_text_is_labelled_once_wherever_its_row_moves(self):
+        self.url = self.server().url
+        self.label('"id";"text"\r\n1;"a; b\nc"\r\n2;é\r\n')
+        self.assertRegex(self.labelled.read_text("utf-8-sig"), r'\Aid;text;label\n1;"a; b\nc";{0}\n2;é;{0}\n\Z'.format("(positive|negative)"))
+        self.assertRegex(self.label("id;text\n2;é\n3;é\n"), "(?s)skipping 1 finished row.*1 of 1 row done")
+        self.assertRegex(self.labelled.read_text("utf-8-sig"), r"\Aid;text;label\n2;é;(\w+)\n3;é;\1\n\Z")
+        self.assertIn("choose another name", self.label("text\nanother table\n", code=2))
+
+    def test_a_row_with_wrong_quotes_is_named_before_anything_is_sent(self):
+        for rest in ('2,"open\n3,c\n', '2,"open\n3,"c"\n', "2,b,c\n"):
+            self.assertIn("in.csv: line 4: ", self.label('id,text\n1,"a\nb"\n' + rest, code=1))
+        self.assertEqual(self.scripted.bodies, [])
 
 
 if __name__ == "__main__":
