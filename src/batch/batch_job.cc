@@ -100,6 +100,7 @@ Status BatchJob::RunRow(RowSender& sender, size_t index) {
     while (ending_.ok() && stopped_.WaitUntil(mutex_, retry_at)) {
     }
     KV_RETURN_IF_ERROR(ending_);
+    checked_.clear();  // A restart can fit into the pause.
   }
 }
 

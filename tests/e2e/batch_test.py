@@ -33,9 +33,10 @@ def lines_of(rows):
 
 
 class Scripted(http.server.ThreadingHTTPServer):
-    """Repeats each body in its reply. Before that, a prompt meets its `faults`: a status, "cut", "spaces" or "hold"."""
+    """Repeats each body in its reply. Before that, a prompt meets its `faults`: a status, "cut", "spaces", "hold" or "swap"."""
 
     request_queue_size = 128
+    model = "m"
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), ScriptedExchange)
@@ -57,7 +58,7 @@ class ScriptedExchange(http.server.BaseHTTPRequestHandler):
             self.wfile.write(f"HTTP/1.0 {status} \r\nContent-Length: {len(text) + missing}\r\n\r\n{text}".encode())
 
     def do_GET(self):
-        self.reply(200, '{"data": [{"id": "m"}]}')
+        self.reply(200, json.dumps({"data": [{"id": self.server.model}]}))
 
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -65,6 +66,9 @@ class ScriptedExchange(http.server.BaseHTTPRequestHandler):
         self.server.bodies.append(body)
         if fault == "hold":
             self.rfile.read()
+        elif fault == "swap":
+            self.server.model = "other"
+            self.reply(429, "{}")
         elif fault in ("cut", "spaces"):
             self.reply(200, "  ", missing=fault == "cut")
         else:
@@ -248,6 +252,12 @@ class SendingTest(BatchCase):
         self.scripted.faults = {"a": [429, 503, 429], "b": ["cut", "spaces", 502], "c": ["cut"] * 99}
         self.batch(code=1)
         self.assertEqual([result["error"] and result["error"]["code"] for result in self.results()], [None, None, "no_response", None])
+
+    def test_a_model_that_is_swapped_while_a_row_waits_gets_no_row(self):
+        self.write([row("a")])
+        self.scripted.faults["a"] = ["swap"]
+        self.assertTrue(any("the server has other" in line for line in self.begin().stderr))
+        self.assertEqual(self.scripted.take_prompts(), ["a"])
 
     def test_a_refused_key_ends_the_job_at_once(self):
         self.write(map(row, "abcd"))
