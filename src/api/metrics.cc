@@ -28,6 +28,9 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_engine_yields_total", "Sequences that gave way to another key", s.yields);
   out->Counter("kvasir_engine_lossy_yields_total",
                "Sequences that gave way, and then had to compute KV again", s.lossy_yields);
+  out->Counter("kvasir_engine_failed_yields_total",
+               "Sequences that could not give way, because no store confirmed their KV",
+               s.failed_yields);
   out->Counter("kvasir_engine_recomputed_tokens_total",
                "Tokens that preempted sequences computed again", s.recomputed_tokens);
   out->Counter("kvasir_engine_dedupe_waits_total",

@@ -189,7 +189,7 @@ void Engine::Run() {
   questions_.clear();
   scheduler_->CancelAll(RequestEnd::kShutDown);
   Plan(clock_.Now());
-  if (draft_.has_value()) draft_->Follow(scheduler_->running());
+  if (draft_.has_value()) draft_->Follow(scheduler_->batch());
   PublishSnapshot(0, 0);
   waker_.reset();
   FinishSaving();
@@ -261,11 +261,11 @@ bool Engine::RunOnce() {
   const bool supplied = SupplyImages(plan);
   if (plan.batch.sequences.empty()) {
     // The engine may sleep, so the draft releases the answers that this plan has ended.
-    if (draft_.has_value()) draft_->Follow(scheduler_->running());
+    if (draft_.has_value()) draft_->Follow(scheduler_->batch());
     PublishSnapshot(0, 0);
     return supplied || !questions_.empty();
   }
-  if (draft_.has_value()) draft_->Notice(scheduler_->running());
+  if (draft_.has_value()) draft_->Notice(scheduler_->batch());
   const uint64_t rows = plan.batch.row_count();
   const TimeUs images_us = images_.has_value() ? clock_.Now() - planned : 0;
   const TimeUs end = Act(plan, planned + images_us);
@@ -283,8 +283,8 @@ bool Engine::RunOnce() {
 TimeUs Engine::Guess(bool prompts_came) {
   if (!draft_.has_value()) return 0;
   const TimeUs start = clock_.Now();
-  draft_->Follow(scheduler_->running());
-  if (!prompts_came) draft_->Guess(scheduler_->running());
+  draft_->Follow(scheduler_->batch());
+  if (!prompts_came) draft_->Guess(scheduler_->batch());
   const TimeUs elapsed_us = clock_.Now() - start;
   latest_.times.draft_us += elapsed_us;
   return elapsed_us;

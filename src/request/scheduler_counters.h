@@ -50,8 +50,9 @@ struct SchedulerCounters {
   uint64_t cancelled = 0;
   uint64_t timed_out = 0;
   uint64_t preemptions = 0;
-  uint64_t yields = 0;             // Choices that gave their place or their memory to another key.
-  uint64_t lossy_yields = 0;       // Part of yields: KV was missing when the choice returned.
+  uint64_t yields = 0;         // Choices that gave their place or their memory to another key.
+  uint64_t lossy_yields = 0;   // Part of yields: KV was missing when the choice returned.
+  uint64_t failed_yields = 0;  // Choices that paused to give way, but no store confirmed their KV.
   uint64_t recomputed_tokens = 0;  // Tokens computed again after a preemption.
   uint64_t dedupe_waits = 0;       // Requests that waited for another one's blocks.
   uint64_t prompt_tokens = 0;      // Summed over admitted requests.

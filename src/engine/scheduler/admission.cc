@@ -50,8 +50,8 @@ Admission::Admission(const SchedulerOptions& options, KvCache& kv, BlocksInFligh
 
 void Admission::Admit(TimeUs now) {
   snapshot_.now = now;
+  ForgetLastRound();  // First, because Turns forgets a party that is neither queued nor placed.
   turns_.Advance(lists_.queued(), now);
-  ForgetLastRound();
   PauseAfterHoles();
   for (size_t i = 0; i < lists_.loading().size();) {
     Choice& choice = *lists_.loading()[i];
@@ -83,9 +83,11 @@ void Admission::Admit(TimeUs now) {
 void Admission::ForgetLastRound() {
   snapshot_.blocked = nullptr;
   failed_count_ = 0;
-  for (Choice* choice : lists_.running()) {
-    choice->waits_for = WaitReason::kNone;
-    if (choice->state() != ChoiceState::kRunning) lists_.Move(*choice, ChoiceState::kRunning);
+  for (size_t i = lists_.running().size(); i-- > 0;) {
+    Choice& choice = *lists_.running()[i];
+    choice.waits_for = WaitReason::kNone;
+    if (choice.state() == ChoiceState::kRunning) continue;
+    lists_.Move(choice, HasPlace(choice.state()) ? ChoiceState::kRunning : ChoiceState::kSuspended);
   }
   for (Choice* choice : lists_.queued()) {
     if (choice->state() != ChoiceState::kAwaitingPrefix) {
@@ -133,10 +135,7 @@ void Admission::Apply(Choice& choice, const AdmissionDecision& decision) {
   if (decision.waits_for == WaitReason::kNone) return Start(choice, decision);
   if (decision.awaited_block.has_value()) return Await(choice, *decision.awaited_block);
   for (Choice* holder : decision.probed) probes_.AskForEarlierBlocks(*holder, now());
-  for (Choice* victim : decision.victims) {
-    if (policy_.SavesFirst(*victim, choice)) Yield(*victim);
-  }
-  if (decision.suspended != nullptr) lists_.Move(*decision.suspended, ChoiceState::kYielding);
+  Prepare(choice, decision);
   Wait(choice, decision.waits_for);
   HoldUpOthers(choice, decision);
 }
@@ -186,13 +185,38 @@ void Admission::Await(Choice& choice, uint32_t block) {
   }
 }
 
-void Admission::Yield(Choice& victim) {
-  if (Choice::BeyondBorder(kv_.layout(), kv_.computed(victim.kv)) != 0) {
-    return lists_.Move(victim, ChoiceState::kYielding);
+// Brings the victims to their borders, and has them saved there.
+void Admission::Prepare(const Choice& choice, const AdmissionDecision& decision) {
+  Choice* undrained = nullptr;
+  for (Choice* victim : decision.victims) {
+    if (!policy_.SavesFirst(*victim, choice)) continue;
+    const bool is_at_border = Choice::BeyondBorder(kv_.layout(), kv_.computed(victim->kv)) == 0;
+    if (is_at_border) probes_.SaveAll(*victim, now());
+    if (IsInBatch(victim->state())) {
+      lists_.Move(*victim, is_at_border ? ChoiceState::kSaving : ChoiceState::kYielding);
+    } else if (!is_at_border) {
+      undrained = victim;
+    }
+    if (victim->state() != ChoiceState::kYielding) victim->waits_for = WaitReason::kTurn;
   }
-  if (IsInBatch(victim.state())) lists_.Move(victim, ChoiceState::kSaving);
-  victim.waits_for = WaitReason::kTurn;
-  probes_.SaveAll(victim, now());
+  if (undrained == nullptr) return;
+  // Unless a victim pauses at its border, the choice whose place is to be taken lends it.
+  const auto is_running = [](const Choice* one) { return one->state() == ChoiceState::kRunning; };
+  const auto unsaved = std::ranges::find_if(decision.victims, is_running);
+  Choice* const lender = unsaved != decision.victims.end() ? *unsaved : decision.suspended;
+  if (lender != nullptr && CountUnpaused() >= options_.max_batch) {
+    lists_.Move(*lender, ChoiceState::kSaving);
+    lender->waits_for = WaitReason::kTurn;
+  }
+  if (CountUnpaused() >= options_.max_batch) return;
+  lists_.Move(*undrained, ChoiceState::kDraining);
+  undrained->waits_for = WaitReason::kNone;
+}
+
+// The choices that get rows in this step, or keep their places for a later one.
+size_t Admission::CountUnpaused() const {
+  return lists_.place_count() -
+         static_cast<size_t>(std::ranges::count(running(), ChoiceState::kSaving, &Choice::state));
 }
 
 // Starting.
@@ -277,7 +301,9 @@ void Admission::Run(Choice& choice) {
 
 uint32_t Admission::CountPlacesForForks() const {
   const Choice* const blocked = snapshot_.blocked;
-  if (!lists_.suspended().empty() || (blocked != nullptr && blocked->request->party->places == 0))
+  const bool drains = std::ranges::count(running(), ChoiceState::kDraining, &Choice::state) > 0;
+  if (drains || !lists_.suspended().empty() ||
+      (blocked != nullptr && blocked->request->party->places == 0))
     return 0;
   return options_.max_batch - static_cast<uint32_t>(lists_.place_count());
 }
@@ -343,7 +369,9 @@ void Admission::CheckInvariants() const {
     KV_CHECK(IsInBatch(choice->state()) && !loader_.Began(*choice));
     KV_CHECK_GT(choice->remaining(kv_), 0u);
     const Party* party = choice->request->party;
-    const auto is_own = [party](const Choice* other) { return other->request->party == party; };
+    const auto is_own = [party](const Choice* other) {
+      return other->request->party == party && HasPlace(other->state());
+    };
     KV_CHECK(std::cmp_equal(party->places, std::ranges::count_if(running(), is_own) +
                                                std::ranges::count_if(lists_.loading(), is_own)));
     in_flight += in_flight_.CountOf(*choice);
@@ -353,7 +381,7 @@ void Admission::CheckInvariants() const {
     if (loader_.Began(*choice)) in_flight += in_flight_.CountOf(*choice);
   }
   KV_CHECK_EQ(in_flight, in_flight_.size());
-  KV_CHECK_LE(lists_.place_count(), options_.max_batch);
+  KV_CHECK_LE(CountUnpaused(), options_.max_batch);
   std::vector<SequenceId> held;
   loader_.ListHeld(&held);
   KV_CHECK_EQ(running().size() + lists_.suspended().size() + held.size(), kv_.open_sequences());

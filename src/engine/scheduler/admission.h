@@ -71,7 +71,8 @@ class Admission {
   void Wait(Choice& choice, WaitReason reason);
   void HoldUpOthers(Choice& choice, const AdmissionDecision& decision);
   void Await(Choice& choice, uint32_t block);
-  void Yield(Choice& victim);
+  void Prepare(const Choice& choice, const AdmissionDecision& decision);
+  size_t CountUnpaused() const;
   void Start(Choice& choice, const AdmissionDecision& decision);
   void Load(Choice& choice);
   void Run(Choice& choice);

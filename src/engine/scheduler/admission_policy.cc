@@ -82,7 +82,7 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
             .may_be_passed = true};
   }
   if (AreReady(choice, decision)) return decision;
-  decision.waits_for = decision.victims.empty() ? WaitReason::kPlace : unaided.waits_for;
+  decision.waits_for = unaided.waits_for;
   decision.probed = probed_;
   return decision;
 }
@@ -129,12 +129,6 @@ AdmissionDecision AdmissionPolicy::TryWithFewest(const Choice& choice) const {
 }
 
 bool AdmissionPolicy::AreReady(const Choice& choice, const AdmissionDecision& decision) const {
-  // A key's only choice may be suspended for long. From a border it can also move to a store.
-  if (const Choice* holder = decision.suspended; holder != nullptr && MayBeStored(*holder)) {
-    const bool ends_turn = ClaimOn(choice, *holder, decision.victims) == Claim::kLastPlace &&
-                           holder->effective_rank() <= choice.request->want.priority;
-    if (ends_turn && !IsAtBorder(*holder)) return false;
-  }
   return std::ranges::all_of(decision.victims, [&](const Choice* victim) {
     return !SavesFirst(*victim, choice) || victim->stored == StoredPart::kAll;
   });
@@ -166,7 +160,8 @@ Claim AdmissionPolicy::ClaimOn(const Choice& choice, const Choice& holder,
   for (const Choice* other : at_.lists.running()) {
     if (other->state() == ChoiceState::kRunning && std::ranges::count(victims, other) == 0)
       continue;
-    lost_places += Turns::RivalsOf(choice, *other).second == rival ? 1 : 0;
+    lost_places +=
+        HasPlace(other->state()) && Turns::RivalsOf(choice, *other).second == rival ? 1 : 0;
   }
   return at_.turns.ClaimOn(choice, holder, lost_places);
 }
@@ -212,7 +207,6 @@ void AdmissionPolicy::ListCandidates(const Choice& choice) const {
     }
     const bool has_passed = at_.blocked == nullptr && HasPassed(*holder, choice);
     if (holder->request->keeps_memory || !(has_passed || ClaimsMemory(choice, *holder))) continue;
-    if (MayBeStored(*holder) && IsSuspended(*holder) && !IsAtBorder(*holder)) continue;
     if (MayBeStored(*holder)) probed_.push_back(holder);
     // A passer that no store takes could hold up the choice for hours, so it risks its KV.
     const bool is_unsaved = !MayBeStored(*holder) || holder->stored == StoredPart::kTooLittle;
@@ -262,6 +256,7 @@ bool AdmissionPolicy::ProtectsSuspended(const Choice& choice, AdmissionDecision*
     has_last_place |= at_.guards_suspended && holder->request->party->parent->places == 0;
     has_lost_kv |= holder->request->keeps_memory;
   }
+  decision->guards_suspended = at_.guards_suspended;
   if (!has_suspended) return true;
   const MemoryOutlook::Change change = {
       .newcomer = &choice, .victims = decision->victims, .loads = at_.loads};

@@ -50,7 +50,7 @@ struct AdmissionSnapshot {
 // Its spans are valid until the next decision.
 struct AdmissionDecision {
   WaitReason waits_for = WaitReason::kNone;  // kNone: the choice starts now.
-  // If the choice waits, these two get ready: they run to a block border, and the victims save their KV.
+  // If the choice waits, the victims get ready: they run to a block border, and save their KV.
   std::span<Choice* const> victims = {};  // They are preempted.
   Choice* suspended = nullptr;            // It gives up only its place.
   // Each choice with KV can still finish, so running ones must pause rather than evict a suspended one.

@@ -38,8 +38,11 @@ bool IsTransition(ChoiceState from, ChoiceState to) {
              to == kLoading;
     case kYielding:
     case kSaving:
-    case kSuspended:
       return to == kRunning || to == kPreempted;
+    case kSuspended:
+      return to == kRunning || to == kPreempted || to == kDraining;
+    case kDraining:
+      return to == kSuspended || to == kPreempted;
     case kDone:
       break;
   }

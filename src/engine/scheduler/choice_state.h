@@ -19,14 +19,15 @@ enum class ChoiceState : uint8_t {
   kLoading,         // A place and memory are set aside for it, while the stores deliver its KV.
   kRunning,
   kYielding,  // It runs to its next block border, where it is to give way.
-  kSaving,    // It stands at that border until all that give way with it are in a store.
+  kSaving,    // It pauses until the KV of all that give way with it is in a store.
+  kDraining,  // It is suspended, but runs to its border on the place of one that pauses.
   kDone,
 };
 
 constexpr std::string_view NameOf(ChoiceState state) {
-  constexpr std::array kNames = {"behind its stem", "queued",  "preempted", "awaiting a prefix",
-                                 "suspended",       "loading", "running",   "yielding",
-                                 "saving",          "done"};
+  constexpr std::array kNames = {"behind its stem", "queued",   "preempted", "awaiting a prefix",
+                                 "suspended",       "loading",  "running",   "yielding",
+                                 "saving",          "draining", "done"};
   return kNames[static_cast<size_t>(state)];
 }
 
@@ -34,10 +35,13 @@ constexpr bool IsInQueue(ChoiceState state) {
   return state >= ChoiceState::kQueued && state <= ChoiceState::kLoading;
 }
 constexpr bool IsInBatch(ChoiceState state) {
-  return state >= ChoiceState::kRunning && state <= ChoiceState::kSaving;
+  return state >= ChoiceState::kRunning && state <= ChoiceState::kDraining;
 }
 constexpr bool HasPlace(ChoiceState state) {
-  return IsInBatch(state) || state == ChoiceState::kLoading;
+  return state >= ChoiceState::kLoading && state <= ChoiceState::kSaving;
+}
+constexpr bool RunsToBorder(ChoiceState state) {
+  return state == ChoiceState::kYielding || state == ChoiceState::kDraining;
 }
 // Whether Choice::kv is an open sequence of the cache.
 constexpr bool HasSequence(ChoiceState state) {

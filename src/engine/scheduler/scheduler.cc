@@ -282,6 +282,7 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   // which may give a block that is copied to another sequence.
   saver_.Advance(news, now);
   probes_.Advance(news.replies, now);
+  counters_.failed_yields = probes_.failed_count();
   loader_.Advance(news.replies, !admission_.running().empty(), now);
   ExpireRequests(now, outcome);
   counters_.late_saves += save_waits_.Release(now, outcome);
@@ -321,7 +322,7 @@ void Scheduler::CountPlaces() {
     counters_.pending_us = 0;
     return;
   }
-  counters_.running = static_cast<uint32_t>(admission_.running().size());
+  counters_.running = static_cast<uint32_t>(batch().size());
   counters_.waiting = static_cast<uint32_t>(admission_.queued().size());
   // The prompts to read, without those that wait for blocks in flight or for the stores.
   double work = 0;

@@ -30,6 +30,7 @@
 #ifndef KVASIR_ENGINE_SCHEDULER_SCHEDULER_H_
 #define KVASIR_ENGINE_SCHEDULER_SCHEDULER_H_
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -111,6 +112,10 @@ class Scheduler {
   TimeUs NextWakeUp(TimeUs now) const;
 
   std::span<Choice* const> running() const { return admission_.running(); }
+  // The same without those that lend their places, which rank last. At most max_batch.
+  std::span<Choice* const> batch() const {
+    return running().first(std::min<size_t>(running().size(), options_.max_batch));
+  }
   std::span<Choice* const> queued() const { return admission_.queued(); }
   const SchedulerCounters& counters() const { return counters_; }
   const StepCost& cost() const { return cost_; }

@@ -187,8 +187,7 @@ void StepPlanner::ProposeDrafts() {
     // The row that chooses the first token also starts other choices or has scores to tell.
     const ActiveRequest& request = *choice->request;
     const bool plain = request.choices.size() == 1 && request.want.output == Output::kTokens;
-    if (choice->state() == ChoiceState::kYielding ||
-        (choice->sequence->generated().empty() && !plain))
+    if (RunsToBorder(choice->state()) || (choice->sequence->generated().empty() && !plain))
       continue;
     Draft& draft = drafts_.emplace_back();
     const ResponseTable* earlier = responses_.Find(request.want.root);
@@ -459,7 +458,7 @@ void StepPlanner::PlanPrefill() {
     is_longest_step_ |= rows < wanted;
     if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
     const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
-    if (choice->state() == ChoiceState::kYielding && beyond < rows) rows -= beyond;
+    if (RunsToBorder(choice->state()) && beyond < rows) rows -= beyond;
     rows = CutAtImages(*choice, std::min(rows, ready));
     if (rows == 0) continue;
     if (!ReserveFor(*choice, rows)) {

@@ -349,7 +349,31 @@ TEST(Turns, ASequenceThatPausesForASuspendedOneStillReachesItsBorderToYield) {
   ASSERT_EQ(paused.stream->waits_for()->load(), WaitReason::kMemory);
   contest.Submit({.rival = 2, .priority = -1, .prompt_tokens = 340});
   contest.Finish();
+  EXPECT_GE(contest.counters().preemptions, 2U);
+  EXPECT_EQ(contest.surplus_rows(), 0);
+}
+
+TEST(Turns, ASuspendedSequenceMovesToAStoreForAThirdKeyEvenIfThatHasRestartedEmpty) {
+  Contest contest({.blocks = kBlocksForOne, .has_store = true, .row_us = 20'000});
+  contest.Submit({.rival = 0, .tokens = 300});
+  for (int i = 0; i < 100; ++i) contest.Step();
+  const auto& second = contest.Submit({.rival = 1, .tokens = 300, .priority = -1});
+  for (int i = 0; i < 100; ++i) contest.Step();
+  contest.store().Clear();
+  const auto& third = contest.Submit({.rival = 2, .priority = -2, .prompt_tokens = 720});
+  contest.Finish();
+  EXPECT_LT(third.ended_at, second.ended_at);
   EXPECT_EQ(contest.counters().preemptions, 2U);
+  EXPECT_EQ(contest.surplus_rows(), 0);
+}
+
+TEST(Turns, KvComesBackFromAStoreEvenWhereComputingIsFaster) {
+  Contest contest({.blocks = kBlocksForOne, .has_store = true, .row_us = 1});
+  contest.Submit({.rival = 0, .tokens = 300, .prompt_tokens = 400});
+  for (int i = 0; i < 100; ++i) contest.Step();
+  contest.Submit({.rival = 1, .priority = -1, .prompt_tokens = 720});
+  contest.Finish();
+  EXPECT_EQ(contest.counters().preemptions, 1U);
   EXPECT_EQ(contest.surplus_rows(), 0);
 }
 

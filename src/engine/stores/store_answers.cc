@@ -32,12 +32,12 @@ StoreAnswers::Candidate StoreAnswers::CandidateOf(size_t store, uint32_t cached)
   if (!held.has_value()) return {store, cached};
   const uint32_t end = StoredPrefixEnd(prices_.layout(), *held, cached, max_blocks_, kv_blocks_);
   if (end <= cached) return {store, cached};
-  const double patience_us = prices_.PatienceUs(store, cached, end);
+  const double patience_us = prices_.PatienceUs(store, cached, end) + extra_wait_us_;
   const double load_us = prices_.LoadUs(store, std::clamp(kv_blocks_, cached, end), end);
   // A grace period makes a load worth trying, but must not outbid a store that has more.
   const double least_gain_us = std::min(1.0, patience_us - load_us);
   return {store, end, patience_us,
-          std::max(least_gain_us, prices_.PatienceUs(cached, end) - load_us)};
+          std::max(least_gain_us, prices_.PatienceUs(cached, end) + extra_wait_us_ - load_us)};
 }
 
 StoreAnswers::Candidate StoreAnswers::Best(uint32_t cached) const {

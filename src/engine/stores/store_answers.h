@@ -37,11 +37,16 @@ class StoreAnswers {
     double gain_us = 0;      // That time, less the time to load them.
   };
 
-  // At most the first `max_blocks` are loaded. `prices` must outlive it.
-  StoreAnswers(const StorePrices& prices, uint32_t max_blocks)
-      : prices_(prices), max_blocks_(max_blocks), held_(prices.store_count()) {}
+  // At most the first `max_blocks` are loaded. Asking and loading may each take `extra_wait_us` longer
+  // than for other prompts. `prices` must outlive it.
+  StoreAnswers(const StorePrices& prices, uint32_t max_blocks, double extra_wait_us = 0)
+      : prices_(prices),
+        max_blocks_(max_blocks),
+        extra_wait_us_(extra_wait_us),
+        held_(prices.store_count()) {}
 
   uint32_t max_blocks() const { return max_blocks_; }
+  double extra_wait_us() const { return extra_wait_us_; }
   bool HasAnswered(size_t store) const { return held_[store].has_value(); }
   // `held` is as StoreReplies::Found::groups.
   void Set(size_t store, std::vector<uint8_t> held) { held_[store] = std::move(held); }
@@ -69,6 +74,7 @@ class StoreAnswers {
  private:
   const StorePrices& prices_;
   const uint32_t max_blocks_;
+  const double extra_wait_us_;
   uint32_t kv_blocks_ = 0;
   std::vector<std::optional<std::vector<uint8_t>>> held_;  // [store]
   StoreSkips skips_{};

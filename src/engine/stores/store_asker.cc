@@ -8,14 +8,15 @@ namespace kvasir {
 void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
                      std::span<const BlockHash> names, uint32_t cached, TimeUs now) {
   const auto blocks = static_cast<uint32_t>(names.size());
+  const double extra_us = question.answers.extra_wait_us();
   question.asked_at = now;
-  question.deadline = now + static_cast<TimeUs>(prices_.PatienceUs(cached, blocks));
+  question.deadline = now + static_cast<TimeUs>(prices_.PatienceUs(cached, blocks) + extra_us);
   for (size_t store = 0; store < silences_.size(); ++store) {
-    const double patience_us = prices_.PatienceUs(store, cached, blocks);
+    const double patience_us = prices_.PatienceUs(store, cached, blocks) + extra_us;
     const bool too_far =
         prices_.speed(store).latency_us >= patience_us || patience_us < StorePrices::kWorthAskingUs;
     if (too_far) prices_.FadeLatency(store);
-    if (too_far || IsLeftAlone(store, now)) {
+    if (too_far || (extra_us == 0 && IsLeftAlone(store, now))) {
       question.answers.Set(store, {});  // As if it had nothing.
       question.answers.Skip(store, too_far ? StoreSkip::kComputingFaster : StoreSkip::kNoAnswer);
       continue;

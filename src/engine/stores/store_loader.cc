@@ -12,6 +12,8 @@ namespace {
 
 constexpr TimeUs kMinLoadUs = 20'000;  // The shortest deadline for loading.
 constexpr uint32_t kMaxLoads = 8;      // For one question.
+// A choice that has given way gets its KV back, even if computing looks faster.
+constexpr double kReturnWaitUs = 5'000'000;
 // While requests run: the bytes that one plan inserts before it stops.
 constexpr uint64_t kInsertedBytesATurn = 16 << 20;
 // Otherwise: the memory that these bytes replace is given back only after they are written.
@@ -55,11 +57,12 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
   const size_t tokens = std::min<size_t>(
       prompt.max_hit_tokens, prompt.tokens.size() - (kv_.hits_end_at_borders() ? 1 : 0));
   const auto blocks = static_cast<uint32_t>(std::min(prompt.names.size(), tokens / block_tokens_));
-  Restore& restore = *restores_.emplace_back(
-      std::make_unique<Restore>(Restore{choice, {StoreAnswers(prices_, blocks)}}));
+  const bool returns = choice.yielded_tokens > 0;
+  Restore& restore = *restores_.emplace_back(std::make_unique<Restore>(
+      Restore{choice, {StoreAnswers(prices_, blocks, returns ? kReturnWaitUs : 0)}}));
   const uint32_t cached = CountCached(prompt);
   if (cached >= blocks) return AskForTail(restore, blocks, StoresForLoneTail(blocks, now), now);
-  if (!prices_.IsWorthAsking(cached, blocks)) {
+  if (!returns && !prices_.IsWorthAsking(cached, blocks)) {
     for (size_t store = 0; store < prices_.store_count(); ++store) {
       restore.question.answers.Skip(store, StoreSkip::kComputingFaster);
     }

@@ -11,6 +11,8 @@ namespace {
 constexpr TimeUs kProbePauseUs = 1'000'000, kProbeLifeUs = 10'000'000;
 // How long a store may take to answer, and to write a choice's last blocks and its state.
 constexpr TimeUs kMaxProbeUs = 2'500'000, kMaxBorderSaveUs = 15'000'000;
+// A store that is too small for a choice must not get its blocks over and over.
+constexpr TimeUs kRepairPauseUs = 60'000'000;
 
 }  // namespace
 
@@ -98,6 +100,7 @@ void StoreProbes::End(Probe& probe, bool is_held, TimeUs now) {
   const StoredPart part = is_last ? StoredPart::kAll : StoredPart::kEarlierBlocks;
   probe.choice->stored = is_held ? part : StoredPart::kTooLittle;
   probe.choice->request->keeps_memory |= is_last && !is_held;
+  failed_count_ += is_last && !is_held ? 1 : 0;
   probe.unasked = probe.unanswered = 0;
   probe.answered_at = now;
 }
@@ -116,6 +119,10 @@ void StoreProbes::Advance(std::span<const StoreReplies> replies, TimeUs now) {
         probe.unanswered &= ~(1U << store);
         const bool is_held = HoldsAll(probe, found.groups);
         if (is_held || probe.unanswered == 0) End(probe, is_held, now);
+        // The store may have restarted, or dropped a write.
+        if (is_held || found.failed || probe.unanswered != 0 || now < probe.repairs_at) continue;
+        probe.repairs_at = now + kRepairPauseUs;
+        saver_.Repair(choice);
       }
     }
     if (probe.unanswered == 0) {

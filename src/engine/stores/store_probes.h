@@ -40,6 +40,9 @@ class StoreProbes {
   // Reads the stores' answers ([store]), and asks those that have finished writing.
   void Advance(std::span<const StoreReplies> replies, TimeUs now);
   bool saving() const;  // A choice waits for the end of SaveAll.
+  uint64_t failed_count() const {
+    return failed_count_;
+  }  // Ends of SaveAll without a confirmation.
 
  private:
   struct Probe {
@@ -51,19 +54,21 @@ class StoreProbes {
     uint32_t unanswered = 0;
     TimeUs deadline = kNever;
     TimeUs answered_at = -1;
+    TimeUs repairs_at = 0;  // Missing blocks are not saved again before that.
   };
 
   Probe& ProbeOf(Choice& choice);
   void Begin(Probe& probe, TimeUs now);
   void AskStores(Probe& probe, TimeUs now);
   bool HoldsAll(const Probe& probe, std::span<const uint8_t> groups) const;
-  static void End(Probe& probe, bool is_held, TimeUs now);
+  void End(Probe& probe, bool is_held, TimeUs now);
 
   const size_t store_count_;
   KvCache& kv_;
   StoreSaver& saver_;
   StoreCommands& commands_;
   std::vector<Probe> probes_;
+  uint64_t failed_count_ = 0;
   uint64_t next_ticket_ = uint64_t{1} << 60;  // Far from the loader's and the saver's tickets.
 };
 

@@ -115,6 +115,11 @@ void StoreSaver::Continue(Choice& choice) {
   AskAfreshIfPrewarming(*choice.request, commands_);
 }
 
+void StoreSaver::Repair(Choice& choice) {
+  choice.listed_blocks = 0;
+  List(choice, /*computed=*/false);
+}
+
 void StoreSaver::SaveBorder(const Choice& choice) {
   const KvLayout& layout = kv_.layout();
   const BlockHash& root = choice.request->want.root;

@@ -55,6 +55,8 @@ class StoreSaver {
   void Continue(Choice& choice);
   // The choice is about to stop running.
   void Stop(const Choice& choice, bool preempted);
+  // Lists all blocks of an open choice once more, because the stores lack some.
+  void Repair(Choice& choice);
   // Lists the windows and the state that an open choice needs to go on from its last block border.
   void SaveBorder(const Choice& choice);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
