@@ -113,6 +113,10 @@ void CacheReplay::Step() {
     result_.saved += Cost(depth);
   }
   result_.hits += path_.size();
+  std::vector<BlockHash> names;
+  names.reserve(request.size());
+  for (const uint32_t block : request) names.push_back(trace_.hash(block));
+  tree_.turns().BeginTurn(names, path_.size());
   for (size_t depth = path_.size(); depth < request.size(); ++depth) {
     const std::optional<BlockId> block = TakeBlock();
     if (!block.has_value()) break;

@@ -6,6 +6,8 @@
 //   lfu   how many sequences have used the block
 //   gdsf  floor + uses * cost of computing the block again. The floor is the rank of the last block
 //         that was evicted, so that a block which is no longer used falls behind.
+//         A finished chat has more uses than one that has just begun. So if the smallest rank belongs
+//         to a running chat (turn_gaps.h), the block that has been unreferenced longest goes instead.
 // Thread: engine thread. Nothing allocates after construction.
 // Source: Cherkasova 1998, HPL-98-69R1 (GDSF).
 #ifndef KVASIR_KV_EVICTION_H_
@@ -27,6 +29,8 @@ std::optional<KvEvict> KvEvictFromName(std::string_view name);
 class EvictionRule {
  public:
   explicit EvictionRule(KvEvict evict) : evict_(evict) {}
+
+  bool spares_running_chats() const { return evict_ == KvEvict::kGdsf; }
 
   // The rank of a block of `tokens` tokens that follow `depth` others. Ranks are compared as
   // integers.

@@ -31,6 +31,7 @@ class NaiveCache {
       Node& node = nodes_[Head(path, ++hits)];
       ++node.frequency;
     }
+    if (!path.empty()) BeginTurn(path, hits);
     size_t end = hits;
     for (; end < path.size(); ++end) {
       if (nodes_.size() == capacity_ && !EvictOne(Head(path, end))) break;
@@ -39,6 +40,7 @@ class NaiveCache {
     for (; end > 0; --end) {
       Node& node = nodes_[Head(path, end)];
       node.stamp = ++stamp_;
+      node.turn = gaps_.size();
       node.rank = floor_ + node.frequency * (1.0 + static_cast<double>(end - 1) * depth_cost_);
     }
     return hits;
@@ -52,6 +54,7 @@ class NaiveCache {
     int frequency = 1;
     uint64_t stamp = 0;
     double rank = 0.0;
+    size_t turn = 0;
   };
   using Entry = std::pair<const Path, Node>;
 
@@ -76,14 +79,37 @@ class NaiveCache {
     if (evict_ == KvEvict::kGdsf && a.rank != b.rank) return a.rank < b.rank;
     return a.stamp < b.stamp;
   }
+  void BeginTurn(const Path& path, size_t hits) {
+    const size_t turn = gaps_.size();
+    gaps_.push_back(0);
+    for (auto& [earlier, head] : open_turns_) {
+      if (turn - earlier > 128 || head.empty() || !Begins(head, path)) continue;
+      gaps_.back() = turn - earlier;
+      head.clear();
+    }
+    open_turns_[turn] = Head(path, (hits + path.size() + 1) / 2);
+  }
+  size_t Patience() const {
+    std::vector<size_t> recent(gaps_.rbegin(), gaps_.rend());
+    recent.resize(std::min<size_t>(recent.size(), 128));
+    const size_t newest = recent.size() < 2 ? 0 : std::min(recent[0], recent[1]);
+    std::sort(recent.rbegin(), recent.rend());
+    return 2 * std::max<size_t>({2, newest, recent[recent.size() / 8]});
+  }
   bool EvictOne(const Path& busy) {
     const std::vector<Entry*> leaves = Leaves(busy);
     if (leaves.empty()) return false;
     Entry* const victim = *std::min_element(
         leaves.begin(), leaves.end(),
         [&](const Entry* a, const Entry* b) { return Before(a->second, b->second); });
-    floor_ = std::max(floor_, victim->second.rank);
-    nodes_.erase(victim->first);
+    Entry* const oldest = *std::min_element(
+        leaves.begin(), leaves.end(),
+        [](const Entry* a, const Entry* b) { return a->second.stamp < b->second.stamp; });
+    const bool is_spared = evict_ == KvEvict::kGdsf && oldest != victim &&
+                           victim->second.turn + Patience() >= gaps_.size() &&
+                           oldest->second.turn + gaps_.back() <= gaps_.size();
+    if (!is_spared) floor_ = std::max(floor_, victim->second.rank);
+    nodes_.erase((is_spared ? oldest : victim)->first);
     return true;
   }
 
@@ -91,6 +117,8 @@ class NaiveCache {
   size_t capacity_;
   double depth_cost_;
   std::map<Path, Node> nodes_;
+  std::map<size_t, Path> open_turns_;
+  std::vector<size_t> gaps_;
   double floor_ = 0.0;
   uint64_t stamp_ = 0;
 };
@@ -181,6 +209,41 @@ TEST(CacheReplay, ForesightAndEndlessnessAreBounds) {
       EXPECT_GE(result.evictions + capacity, result.references - result.hits - 3000);
     }
   }
+}
+
+// Three teams work one after another. Each agent takes 15 turns, and grows from 38 to 66 blocks.
+RequestTrace TeamsOf(int agents, bool in_strict_turns) {
+  Rng rng(1);
+  std::vector<Path> requests;
+  std::map<int, size_t> turns;
+  for (int team = 0; team < 3; ++team) {
+    std::vector<int> order;
+    for (int i = 0; i < 15 * agents; ++i) {
+      order.push_back(team * agents + i % agents);
+      if (!in_strict_turns) std::swap(order.back(), order[rng.Below(order.size())]);
+    }
+    for (const int agent : order) requests.emplace_back(38 + 2 * turns[agent]++, agent);
+  }
+  return TraceOf(requests);
+}
+
+TEST(CacheReplay, FinishedAgentsMakeRoomForRunningOnes) {
+  for (const int agents : {3, 24}) {
+    for (const bool in_strict_turns : {true, false}) {
+      const RequestTrace trace = TeamsOf(agents, in_strict_turns);
+      for (const uint64_t blocks_each : {70U, 85U, 130U}) {
+        const ReplayResult result = Replay(trace, blocks_each * agents, KvEvict::kGdsf);
+        EXPECT_LE(result.references - result.hits, trace.block_count() * 11 / 10)
+            << agents << " agents, " << blocks_each << " blocks each, strict " << in_strict_turns;
+      }
+    }
+  }
+}
+
+TEST(CacheReplay, AgentsThatOutgrowTheCacheDoNotAlwaysEvictTheNextInTurn) {
+  const RequestTrace trace = TeamsOf(24, /*in_strict_turns=*/true);
+  EXPECT_LT(Replay(trace, 1360, KvEvict::kGdsf).evictions,
+            Replay(trace, 1360, KvEvict::kLru).evictions * 3 / 4);
 }
 
 // The same id after other blocks is another block.

@@ -560,6 +560,7 @@ void KvCache::Commit(SequenceId id, std::span<const TokenId> tokens) {
 void KvCache::BeginTurn(Sequence& sequence) {
   sequence.began = true;
   if (sequence.transient) return;  // Documents must not make the chats look old.
+  tree_.turns().BeginTurn(sequence.names, FullBlocks(sequence));
   if (sequence.hit != kNoBlock) tree_.NoteHitEnd(sequence.tail);
   // Where several hits end, the time between them is not that of one chat.
   sequence.turn =

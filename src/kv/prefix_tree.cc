@@ -21,7 +21,8 @@ uint32_t CommonPrefix(std::span<const TokenId> a, std::span<const TokenId> b) {
 PrefixTree::PrefixTree(const Options& options)
     : block_tokens_(options.block_tokens),
       group_count_(static_cast<uint32_t>(options.block_counts.size())),
-      rule_(options.evict) {
+      rule_(options.evict),
+      leaves_by_age_(options.block_counts.empty() ? 0 : options.block_counts[0]) {
   KV_CHECK_GT(block_tokens_, 0u);
   KV_CHECK_GT(group_count_, 0u);
   KV_CHECK_LE(group_count_, kMaxKvGroups);
@@ -257,8 +258,13 @@ void PrefixTree::Erase(NodeId id) {
   if (is_root(parent_node)) {
     EraseRootIfUnused(parent_node);
   } else if (above.unreferenced[0]) {
-    evictable_[0].Push(Index(above.blocks[0]), above.rank, above.stamp);
+    AddEvictableLeaf(above);
   }
+}
+
+void PrefixTree::AddEvictableLeaf(const Node& leaf) {
+  evictable_[0].Push(Index(leaf.blocks[0]), leaf.rank, leaf.stamp);
+  leaves_by_age_.Push(Index(leaf.blocks[0]), leaf.stamp);
 }
 
 void PrefixTree::AttachBlock(NodeId id, uint32_t group, BlockId block) {
@@ -296,11 +302,10 @@ void PrefixTree::MarkUnreferenced(NodeId id, uint32_t group, uint64_t stamp,
     return;
   }
   node.last_use = now_;
+  node.last_turn = turns_.turn_count();
   node.rank = rank.has_value() ? *rank : rule_.Rank(node.uses, node.depth, node.token_count);
   node.stamp = stamp;
-  if (node.first_child == kNoNode) {
-    evictable_[0].Push(Index(node.blocks[0]), node.rank, node.stamp);
-  }
+  if (node.first_child == kNoNode) AddEvictableLeaf(node);
 }
 
 void PrefixTree::MarkReferenced(NodeId id, uint32_t group) {
@@ -311,6 +316,7 @@ void PrefixTree::MarkReferenced(NodeId id, uint32_t group) {
   --unreferenced_count_[group];
   if (group > 0 || node.first_child == kNoNode) {
     evictable_[group].Remove(Index(node.blocks[group]));
+    if (group == 0) leaves_by_age_.Remove(Index(node.blocks[0]));
   }
 }
 
@@ -324,7 +330,18 @@ void PrefixTree::NoteUse(NodeId id) {
 std::optional<NodeId> PrefixTree::Victim(uint32_t group) const {
   KV_CHECK_LT(group, group_count_);
   if (evictable_[group].empty()) return std::nullopt;
-  return owner(group, BlockId{evictable_[group].Top()});
+  const NodeId lowest = owner(group, BlockId{evictable_[group].Top()});
+  // The newest partial leaf mostly has the lowest rank, and is a small loss.
+  if (group > 0 || !rule_.spares_running_chats() || !is_full(lowest)) return lowest;
+  const NodeId oldest = owner(0, BlockId{leaves_by_age_.Top()});
+  const auto age = [this](NodeId node) { return turns_.turn_count() - At(node).last_turn; };
+  // If a chat has just returned after a longer pause, the oldest one is probably next in turn.
+  return age(lowest) <= turns_.patience() && age(oldest) >= turns_.last_gap() ? oldest : lowest;
+}
+
+// A leaf that goes for its age must not lift the floor above the ranks that stay.
+void PrefixTree::NoteEviction(NodeId node) {
+  if (Index(block(node, 0)) == evictable_[0].Top()) rule_.NoteEvicted(At(node).rank);
 }
 
 std::span<const TokenId> PrefixTree::tokens(NodeId id) const {
@@ -368,6 +385,7 @@ void PrefixTree::CheckNode(NodeId id) const {
     KV_CHECK_EQ(owner(group, held), id);
     const bool candidate = node.unreferenced[group] && (group > 0 || !has_children(id));
     KV_CHECK(evictable_[group].Contains(Index(held)) == candidate);
+    KV_CHECK(group > 0 || leaves_by_age_.Contains(Index(held)) == candidate);
     KV_CHECK(!node.unreferenced[0] || node.unreferenced[group]);
   }
 }

@@ -15,7 +15,7 @@
 // Invariant: in group 0 the descendants of an unreferenced node are unreferenced (whatever uses a
 //            node uses its ancestors), so all of them can be freed by evicting leaves.
 // Thread:    engine thread; nothing allocates after construction.
-// Cost:      O(1) look-up and insertion, O(log nodes) for a change of references; about 240 bytes a
+// Cost:      O(1) look-up and insertion, O(log nodes) for a change of references; about 280 bytes a
 //            node, and its tokens.
 #ifndef KVASIR_KV_PREFIX_TREE_H_
 #define KVASIR_KV_PREFIX_TREE_H_
@@ -32,6 +32,7 @@
 #include "kv/block_hash.h"
 #include "kv/eviction.h"
 #include "kv/layout.h"
+#include "kv/turn_gaps.h"
 
 namespace kvasir {
 
@@ -87,7 +88,8 @@ class PrefixTree {
   // Removes a node without children, and its root if nothing uses that any more.
   void Erase(NodeId node);
   // Call before Erase if the node is erased because memory is needed. REQUIRES: it is Victim(0).
-  void NoteEviction(NodeId node) { rule_.NoteEvicted(At(node).rank); }
+  void NoteEviction(NodeId node);
+  TurnGaps& turns() { return turns_; }
   // One more sequence uses the node.
   void NoteUse(NodeId node);
   // A sequence has begun to compute after this full block.
@@ -164,11 +166,13 @@ class PrefixTree {
     uint32_t uses = 0;
     uint32_t hit_ends = 0;
     TimeUs last_use = 0;
-    uint64_t rank = 0;   // In group 0, set when the node becomes unreferenced.
-    uint64_t stamp = 0;  // As passed to MarkUnreferenced.
+    uint64_t last_turn = 0;  // TurnGaps::turn_count when it became unreferenced.
+    uint64_t rank = 0;       // In group 0, set when the node becomes unreferenced.
+    uint64_t stamp = 0;      // As passed to MarkUnreferenced.
   };
 
   void CheckNode(NodeId node) const;
+  void AddEvictableLeaf(const Node& leaf);
   Node& At(NodeId node);
   const Node& At(NodeId node) const;
   NodeId TakeNode(const BlockHash& hash);
@@ -185,6 +189,7 @@ class PrefixTree {
   uint32_t root_count_ = 0;
   TimeUs now_ = 0;
   EvictionRule rule_;
+  TurnGaps turns_;
   NodeId first_unused_ = kNoNode;  // Chain of returned records.
   size_t capacity_;                // Every block's node, and as many roots, and max_root_users.
   std::vector<Node> nodes_;      // Grows to capacity_, reserved at once: untouched memory is free.
@@ -192,6 +197,7 @@ class PrefixTree {
   std::vector<TokenId> tokens_;  // [block_counts[0]][block_tokens], by group 0 block.
   std::vector<std::vector<NodeId>> owner_;  // [group][block]
   std::vector<EvictionHeap> evictable_;     // [group] block ids; in group 0 those of leaves.
+  EvictionHeap leaves_by_age_;              // The same as evictable_[0], by their stamps alone.
   std::array<uint32_t, kMaxKvGroups> unreferenced_count_{};
   std::array<uint64_t, kMaxKvGroups> empty_slots_{};
 };

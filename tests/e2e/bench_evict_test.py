@@ -61,23 +61,35 @@ def lru(requests, capacity):
 
 
 def gdsf(requests, capacity):
-    """Compute saved, by definition. The leaf with the least floor + uses * cost goes, and its rank is the new floor."""
-    cache = {}  # id -> (rank, last use, uses, id before)
+    """Compute saved, by definition. The leaf with the least floor + uses * cost goes, and its rank is the new floor.
+
+    If that leaf's chat is still running, the oldest leaf goes instead."""
+    cache = {}  # id -> (rank, last use, uses, id before, last turn)
+    new_blocks, gaps = {}, []
     clock = 0
     floor = saved = cost = 0.0
-    for path in requests:
+    for turn, path in enumerate(requests):
+        pauses = [turn - new_blocks.pop(block) for block in path if block in new_blocks]
+        gaps = gaps[-127:] + [min((pause for pause in pauses if pause <= 128), default=0)]
+        new_blocks[path[(sum(block in cache for block in path) + len(path) - 1) // 2]] = turn
+        patience = 2 * max(2, min(gaps[-2:]), sorted(gaps, reverse=True)[len(gaps) // 8])
         costs = [1 + depth / 48 for depth in range(len(path))]
         cost += sum(costs)
         saved += sum(each for each, block in zip(costs, path) if block in cache)
         for depth, block in enumerate(path):
             if block not in cache and len(cache) == capacity:
                 parents = {entry[3] for entry in cache.values()}
-                floor = max(floor, cache.pop(min(set(cache) - parents - set(path), key=cache.get))[0])
+                leaves = set(cache) - parents - set(path)
+                lowest, oldest = min(leaves, key=cache.get), min(leaves, key=lambda leaf: cache[leaf][1])
+                if oldest != lowest and turn - cache[lowest][4] <= patience and turn - cache[oldest][4] >= gaps[-1]:
+                    del cache[oldest]
+                else:
+                    floor = max(floor, cache.pop(lowest)[0])
             cache.setdefault(block, (0, 0, 0, path[depth - 1] if depth else None))
         for each, block in reversed(list(zip(costs, path))):
             clock += 1
-            _, _, uses, before = cache[block]
-            cache[block] = (floor + (uses + 1) * each, clock, uses + 1, before)
+            uses, before = cache[block][2:4]
+            cache[block] = (floor + (uses + 1) * each, clock, uses + 1, before, turn)
     return saved / cost
 
 
