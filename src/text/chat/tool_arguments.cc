@@ -1,13 +1,17 @@
 #include "text/chat/tool_arguments.h"
 
+#include <charconv>
 #include <memory>
 #include <optional>
+#include <string>
 #include <utility>
 
 #include "base/json_shape.h"
 #include "text/chat/chat_template.h"
+#include "text/chat/members.h"
 #include "text/jinja/json.h"
 #include "text/jinja/runtime.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -58,6 +62,39 @@ bool Holds(const std::optional<std::string>& text, std::string_view part) {
   return text && text->find(part) != std::string::npos;
 }
 
+constexpr size_t kUnitEscapeBytes = 6;
+
+// The UTF-16 unit of the \uXXXX with which the text begins; 0 if there is none.
+uint32_t LeadingEscapedUnit(std::string_view text) {
+  if (text.size() < kUnitEscapeBytes || !text.starts_with("\\u")) return 0;
+  const char* const end = text.data() + kUnitEscapeBytes;
+  uint32_t unit = 0;
+  return std::from_chars(text.data() + 2, end, unit, 16).ptr == end ? unit : 0;
+}
+
+std::string WithoutOptionalEscapes(std::string_view json) {
+  std::string plain;
+  bool in_string = false;
+  while (!json.empty()) {
+    uint32_t code = in_string ? LeadingEscapedUnit(json) : 0;
+    if (code >= 0xD800 && code < 0xE000) {
+      const uint32_t low = LeadingEscapedUnit(json.substr(kUnitEscapeBytes));
+      const bool is_pair = code < 0xDC00 && low >= 0xDC00 && low < 0xE000;
+      code = is_pair ? 0x10000 + ((code - 0xD800) << 10) + (low - 0xDC00) : 0;
+    }
+    if (code >= ' ' && code != '"' && code != '\\') {
+      AppendUtf8(code, &plain);
+      json.remove_prefix(code > 0xFFFF ? 2 * kUnitEscapeBytes : kUnitEscapeBytes);
+      continue;
+    }
+    if (json.front() == '"') in_string = !in_string;
+    const std::string_view kept = json.substr(0, json.front() == '\\' ? 2 : 1);
+    plain += kept;
+    json.remove_prefix(kept.size());
+  }
+  return plain;
+}
+
 // The value in the other form, or nullopt when it stays.
 StatusOr<std::optional<Value>> Converted(const Value& arguments, ToolArgumentForm form,
                                          size_t* value_count) {
@@ -70,6 +107,9 @@ StatusOr<std::optional<Value>> Converted(const Value& arguments, ToolArgumentFor
     StatusOr<Value> object = jinja::ParseJson(arguments.view());
     if (!object.ok() || !object->is(Kind::kDict)) return std::optional<Value>();
     return std::optional<Value>(std::move(*object));
+  }
+  if (arguments.is(Kind::kString) && arguments.view().find("\\u") != std::string_view::npos) {
+    return std::optional<Value>(UntrustedString(WithoutOptionalEscapes(arguments.view())));
   }
   if (form == ToolArgumentForm::kJsonText && arguments.is(Kind::kDict)) {
     // Bounded by the JSON that the object was read from.
@@ -134,7 +174,7 @@ ToolArgumentForm FindToolArgumentForm(const ChatTemplate& parsed) {
 
 StatusOr<Value> WithToolArguments(const Value& message, ToolArgumentForm form,
                                   size_t* value_count) {
-  if (form == ToolArgumentForm::kAsGiven || !message.is(Kind::kDict)) return message;
+  if (!message.is(Kind::kDict)) return message;
   const Value* const calls = message.dict().Find("tool_calls");
   if (calls == nullptr || !calls->is_sequence(SequenceType::kList)) return message;
   jinja::ValueList converted;

@@ -32,7 +32,8 @@ std::string_view NameOf(ToolArgumentForm form);
 ToolArgumentForm FindToolArgumentForm(const ChatTemplate& parsed);
 
 // `message` with the arguments of its calls in `form`. Objects become text as json.dumps writes
-// them. Text that is a JSON object becomes that object. Anything else stays as it is.
+// them. Text that is a JSON object becomes that object. Text that stays text loses the \u escapes
+// that JSON does not require: clients add them, and models seldom write them. All else stays as it is.
 // `value_count` adds up the values that were read from text in one conversation.
 // kResourceExhausted: they are more than jinja::kMaxInnerJsonValues.
 StatusOr<jinja::Value> WithToolArguments(const jinja::Value& message, ToolArgumentForm form,

@@ -9,6 +9,7 @@
 #include <string>
 
 #include "text/chat/chat_template.h"
+#include "text/chat/members.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -41,6 +42,26 @@ std::string Rendered(const ChatTemplate& parsed, const std::string& arguments) {
   input.now = ParseIsoTime("2026-01-02T03:04:05").value();
   const StatusOr<TracedText> prompt = parsed.Render(input);
   return prompt.ok() ? prompt->bytes() : "error: " + std::string(MessageOf(prompt.status()));
+}
+
+TEST(ToolArguments, TextLosesOnlyTheEscapesThatJsonDoesNotRequire) {
+  using jinja::Value;
+  for (const ToolArgumentForm form : {ToolArgumentForm::kAsGiven, ToolArgumentForm::kJsonText}) {
+    const auto shown = [form](std::string_view text) {
+      const Value call = Value::Dict({{"arguments", UntrustedString(text)}});
+      const Value given = Value::Dict({{"tool_calls", Value::Sequence(jinja::ValueList(1, call))}});
+      size_t value_count = 0;
+      const Value message = WithToolArguments(given, form, &value_count).value();
+      return std::string(StringMember(ArrayMember(message, "tool_calls")[0], "arguments"));
+    };
+    EXPECT_EQ(shown(R"({"\u00e4" :"\"\u660E\u003c\\\ud83c\udf26",  "n":1.50})"),
+              R"({"ä" :"\"明<\\🌦",  "n":1.50})");
+    for (const char* kept :
+         {R"({"a":"\u0022\u005c\u000a\u0000\n\/"})", R"({"a":"\\u00e4"})",
+          R"({"a":"\udf26\ud83c \ud83c"})", R"({"a":"\u+0e4\u00e)", R"(\u00e4 "\)"}) {
+      EXPECT_EQ(shown(kept), kept);
+    }
+  }
 }
 
 TEST(ToolArguments, FamiliesWantWhatTheyPrint) {
