@@ -90,7 +90,11 @@ Status Engine::Identify(GenerateRequest& request) {
     KV_RETURN_IF_ERROR(images_->Check(request));
   }
   // Another question about an image leaves the prompt where the image ends.
-  for (const PromptImage& image : prompt.images) prompt.places.AddMark(image.end());
+  if (!prompt.places.one_off) {
+    for (const PromptImage& image : prompt.images) prompt.places.AddMark(image.end());
+  } else if (!prompt.images.empty()) {
+    prompt.places.document_tokens = prompt.images.back().end();  // Saved only after a hit.
+  }
   // The base and other adapters leave it where an activated adapter begins.
   if (prompt.adapter.has_value() && prompt.places.continued) {
     prompt.places.AddMark(prompt.adapter->start);

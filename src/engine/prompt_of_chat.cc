@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "engine/document_end.h"
 #include "text/chat/begun_answer.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
@@ -231,6 +232,10 @@ StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tok
   if (options.places != WantedPlaces::kNone && prompt.tokens.size() <= options.context_tokens) {
     prompt.places = FindPlaces({chat_template, tokenizer, chat, rendered, options.images},
                                chat.messages.items(), options);
+    // A round of tool calls needs its state at the header.
+    const bool has_tools = chat.tools.is(jinja::Kind::kSequence) && !chat.tools.items().empty();
+    if (!has_tools && prompt.places.turn_tokens == prompt.places.header_tokens)
+      prompt.places.document_tokens = FindDocumentEnd(tokenizer, prompt);
   }
   return rendered;
 }

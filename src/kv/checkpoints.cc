@@ -9,6 +9,11 @@
 namespace kvasir {
 namespace {
 
+// The next turn may have to compute a question of this length again, after a restart or an eviction.
+constexpr uint32_t kShortQuestionTokens = 128;
+// A checkpoint that saves waiting requests so many tokens gets room at admission, and is protected.
+constexpr uint32_t kMinAwaitedTokens = 256;
+
 // Where the state stands when `computed` tokens are computed: before the last one's block.
 uint32_t StateBorder(uint32_t computed) {
   return computed == 0 ? 0 : (computed - 1) / kUnitTokens * kUnitTokens;
@@ -54,6 +59,40 @@ void Checkpoints::Mark(Sequence& sequence, uint32_t tokens, Place place) {
   sequence.places[border] = std::max(sequence.places[border], place);
 }
 
+// Chooses next_tokens, and marks the other places near the end of a chat's prompt.
+void Checkpoints::MarkEnding(Sequence& sequence, const KvPrompt& prompt) const {
+  const auto tokens = static_cast<uint32_t>(prompt.tokens.size());
+  const PromptPlaces& places = prompt.places;
+  // A client may render the template itself, or begin the answer. So the last 16 tokens count as a
+  // header, unless the header is known to be among them.
+  const uint32_t before_end = tokens - std::min(tokens, kUnitTokens);
+  const uint32_t header =
+      places.header_tokens == 0 ? before_end : std::min(places.header_tokens, StateBorder(tokens));
+  const uint32_t end = places.header_tokens == 0 ? before_end : places.header_tokens;
+  const bool is_first_question = places.question_tokens == places.system_tokens;
+  const bool begins_turn = places.turn_tokens == places.header_tokens;
+  sequence.habit = notes_.Find(prompt.names, end);
+  uint32_t next = header;
+  if (places.document_tokens != 0 && places.document_tokens + kShortQuestionTokens >= end) {
+    next = std::min(next, places.document_tokens);
+  } else if (is_first_question) {
+    Mark(sequence, places.document_tokens, Place::kMark);
+  }
+  const bool begins_chat = places.header_tokens != 0 && is_first_question && begins_turn;
+  if (begins_chat || !prompt.counted) sequence.habit = {end, sequence.habit.kept_tokens};
+  if (sequence.habit.note_tokens != 0) {
+    const uint32_t before_note = end - sequence.habit.note_tokens;
+    Mark(sequence, before_note, Place::kSpare);
+    if (sequence.habit.is_established()) next = std::min(next, before_note);
+  }
+  sequence.next_tokens = next;
+  sequence.has_early_next = next / kUnitTokens < header / kUnitTokens;
+  Mark(sequence, header, Place::kSpare);
+  if (!sequence.has_early_next || !begins_turn) Mark(sequence, places.turn_tokens, Place::kTurn);
+  if (!sequence.has_early_next && before_end > places.header_tokens)
+    Mark(sequence, before_end, Place::kEnd);
+}
+
 Checkpoints::Place Checkpoints::PlaceAt(const Sequence& sequence, uint32_t tokens) const {
   const uint32_t border = tokens / kUnitTokens;
   const Place marked = border < sequence.places.size() ? sequence.places[border] : Place::kNone;
@@ -76,7 +115,10 @@ void Checkpoints::NoteFork(SequenceId id, uint32_t tokens) {
 }
 
 void Checkpoints::Request(SequenceId id, uint32_t tokens) {
-  Mark(sequences_[Index(id)], tokens, Place::kShared);
+  Sequence& sequence = sequences_[Index(id)];
+  Mark(sequence, tokens, Place::kShared);
+  if (tokens >= sequence.opened_at + kMinAwaitedTokens)
+    sequence.awaited_tokens = std::max(sequence.awaited_tokens, tokens);
 }
 
 // The life of a sequence.
@@ -93,19 +135,21 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
   const PromptPlaces& places = prompt.places;
   sequence.continued = places.continued;
   sequence.counted = prompt.counted;
+  sequence.one_off = places.one_off;
+  sequence.names = prompt.names;
   sequence.question_tokens = places.question_tokens;
   sequence.turn_tokens = places.turn_tokens;
   sequence.places.assign(tokens / kUnitTokens + 1, Place::kNone);
   Mark(sequence, places.system_tokens, Place::kShared);
   Mark(sequence, places.question_tokens, Place::kQuestion);
-  Mark(sequence, places.turn_tokens, Place::kTurn);
   for (const uint32_t mark : places.marks) Mark(sequence, mark, Place::kMark);
-  // A client may render the template itself, or begin the answer. So the last 16 tokens count as a
-  // header, unless the header is known to be among them.
-  const uint32_t before_end = tokens - std::min(tokens, kUnitTokens);
-  if (before_end > places.header_tokens) Mark(sequence, before_end, Place::kEnd);
-  sequence.next_tokens =
-      places.header_tokens == 0 ? before_end : std::min(places.header_tokens, StateBorder(tokens));
+  sequence.next_tokens = sequence.awaited_tokens = 0;
+  sequence.has_early_next = false;
+  if (places.one_off) {
+    Mark(sequence, places.document_tokens, Place::kMark);
+  } else if (places.continued) {
+    MarkEnding(sequence, prompt);
+  }
   // A document's mark is where its next questions begin. That state may evict a chat's, or each
   // question would compute the document again.
   if (!places.continued) sequence.next_tokens = places.transient ? places.marks[0] : 0;
@@ -161,8 +205,12 @@ bool Checkpoints::Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) co
 uint64_t Checkpoints::MissingBytes(SequenceId id) const {
   const Sequence& sequence = sequences_[Index(id)];
   const KvBudget& budget = blocks_.budget();
+  // No later state can stand in for these checkpoints.
+  const uint32_t needed =
+      std::max(sequence.awaited_tokens, sequence.has_early_next ? sequence.next_tokens : 0);
+  const uint64_t slots = (Owns(sequence) ? 0 : 1) + (needed >= sequence.at + kUnitTokens ? 1 : 0);
   return (sequence.inputs.has_value() ? 0 : budget.block_bytes(inputs_pool_)) +
-         (Owns(sequence) ? 0 : budget.block_bytes(group_));
+         slots * budget.block_bytes(group_);
 }
 
 void Checkpoints::Reserve(SequenceId id, uint32_t end) {
@@ -295,7 +343,8 @@ void Checkpoints::Close(SequenceId id, NodeId tail) {
       const NodeId last = tree_.end(tail) == sequence.at ? tail : tree_.parent(tail);
       const bool has_next = sequence.continued && RankPath(sequence, tree_.parent(last));
       const Place place = std::max(Place::kEnd, PlaceAt(sequence, sequence.at));
-      Keep(sequence, last, sequence.slot, sequence.continued && !has_next ? Place::kNext : place);
+      Keep(sequence, last, sequence.slot,
+           sequence.continued && !sequence.one_off && !has_next ? Place::kNext : place);
     }
   }
   if (sequence.slot != kNoBlock) blocks_.RemoveReference(group_, sequence.slot);
@@ -309,7 +358,10 @@ void Checkpoints::Close(SequenceId id, NodeId tail) {
 
 // A chat's sequence begins to compute. The states of its earlier turns make room from now on.
 void Checkpoints::Begin(const Sequence& sequence) {
-  started_ += sequence.counted;
+  if (sequence.counted && !sequence.one_off) {
+    ++started_;
+    notes_.Add(sequence.names, sequence.habit);
+  }
   if (sequence.slot != kNoBlock && blocks_.is_cached(group_, sequence.slot)) {
     Cached& hit = cached_[Index(sequence.slot)];
     const NodeId at = tree_.owner(group_, sequence.slot);
@@ -353,7 +405,7 @@ void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Plac
     ++counters_.taken;
   }
   const Cached before = cached_[Index(tree_.block(node, group_))];
-  if (!sequence.continued) {
+  if (!sequence.continued || (sequence.one_off && place <= Place::kEnd)) {
     const uint32_t worth = kSpareWorth + (place >= Place::kShared ? 1 : 0);
     if (before.worth <= worth) Rank(node, {Place::kSpare, worth});
     return;
@@ -364,8 +416,9 @@ void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Plac
   if (place == Place::kEnd)
     saved -= std::min(saved, sequence.next_tokens);  // The header serves too.
   // In a round of tool calls, kNext serves the next call and kTurn the user's next message.
-  const bool protects =
-      place == Place::kNext || place == Place::kTurn || (shared && before.protected_at != 0);
+  const bool protects = place == Place::kNext || place == Place::kTurn ||
+                        (shared && before.protected_at != 0) ||
+                        tree_.end(node) == sequence.awaited_tokens;
   Rank(node, {place, StateWorth(place, saved), protects ? started_ : 0});
 }
 
@@ -390,7 +443,10 @@ bool Checkpoints::RankPath(const Sequence& sequence, NodeId last) {
     // After a prompt that was only read ahead, the user may still edit the last question.
     const bool stays = was == Place::kShared || (was == Place::kQuestion && !sequence.counted);
     has_next |= place == Place::kNext;
-    if (place > Place::kSpare || (was == Place::kShared && tree_.end(node) == sequence.opened_at)) {
+    if (sequence.one_off && was != Place::kShared && cached_[Index(slot)].protected_at != 0) {
+      Rank(node, cached_[Index(slot)]);  // A row does not end a chat's turn.
+    } else if (place > Place::kSpare ||
+               (was == Place::kShared && tree_.end(node) == sequence.opened_at)) {
       Keep(sequence, node, slot, place);
     } else if (!stays) {
       const uint32_t gap = tree_.end(node) - (tree_.is_root(before) ? 0 : tree_.end(before));

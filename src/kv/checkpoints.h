@@ -9,6 +9,9 @@
 // reasons). The one for a chat's next turn, and one that two chats have shared, are *protected*: all
 // others are evicted first. Only the newest of them are, in four fifths of the slots.
 //
+// The state for the next turn lies before the header if the prompt ends with a passing note, or with a
+// short question about a document. So these cost no second state in memory or in a store.
+//
 // Invariant: a checkpoint is skipped rather than take a slot that a sequence needs.
 // Thread:    engine thread. Nothing allocates after construction.
 // Source:    Pan et al. 2024 (Marconi, arXiv:2411.19379).
@@ -26,6 +29,7 @@
 #include "kv/kv_counters.h"
 #include "kv/kv_view.h"
 #include "kv/layout.h"
+#include "kv/passing_notes.h"
 #include "kv/prefix_search.h"
 
 namespace kvasir {
@@ -33,7 +37,7 @@ namespace kvasir {
 // Why a checkpoint is wanted. If several reasons meet, the last one in this list counts.
 enum class StatePlace : uint8_t {
   kNone,
-  kSpare,     // Every KvLayout::checkpoint_distance() tokens.
+  kSpare,     // Every KvLayout::checkpoint_distance() tokens, and places of doubtful use.
   kEnd,       // The end of the answer, and of a prompt with a long header.
   kQuestion,  // Before the user's last message.
   kMark,      // PromptPlaces::marks, and where the prompt leaves a chat's earlier one.
@@ -96,6 +100,8 @@ class Checkpoints {
   // What the cached state in `slot`, which lies after `tokens` of the sequence, is kept for.
   StatePlace PlaceOf(SequenceId id, uint32_t tokens, BlockId slot) const;
   bool has_inputs(SequenceId id) const { return sequences_[Index(id)].inputs.has_value(); }
+  // Whether its place kNext lies before a note or a question, and not at the header.
+  bool has_early_next(SequenceId id) const { return sequences_[Index(id)].has_early_next; }
   uint32_t max_computing() const { return blocks_.block_count(inputs_pool_); }
   const CheckpointCounters& counters() const { return counters_; }
 
@@ -113,12 +119,17 @@ class Checkpoints {
   struct Sequence {
     bool computes = false;
     uint32_t opened_at = 0;
-    bool counted = true;           // As in KvPrompt.
-    bool continued = true;         // As in PromptPlaces.
-    uint32_t question_tokens = 0;  // These two too.
+    bool counted = true;    // As in KvPrompt.
+    bool continued = true;  // As in PromptPlaces.
+    bool one_off = false;   // These three too.
+    uint32_t question_tokens = 0;
     uint32_t turn_tokens = 0;
     uint32_t next_tokens = 0;  // The place kNext.
-    uint32_t at = 0;           // This and the next three are those of StateView.
+    bool has_early_next = false;
+    uint32_t awaited_tokens = 0;       // The deepest checkpoint that other requests wait for.
+    std::span<const BlockHash> names;  // The prompt's, until Begin.
+    PassingNotes::Habit habit;
+    uint32_t at = 0;  // This and the next three are those of StateView.
     BlockId slot = kNoBlock;
     std::vector<BlockId> to;
     std::optional<uint32_t> inputs;
@@ -126,6 +137,7 @@ class Checkpoints {
   };
 
   static void Mark(Sequence& sequence, uint32_t tokens, Place place);
+  void MarkEnding(Sequence& sequence, const KvPrompt& prompt) const;
   Place PlaceAt(const Sequence& sequence, uint32_t tokens) const;
   bool Owns(const Sequence& sequence) const;
   uint32_t CountUnneededSlots() const;
@@ -150,6 +162,7 @@ class Checkpoints {
   std::vector<Sequence> sequences_;  // [max_sequences]
   std::vector<Cached> cached_;       // [slot], while the tree has it.
   uint64_t started_ = 1;             // Grows with each turn of a chat.
+  PassingNotes notes_;
   CheckpointCounters counters_;
 };
 

@@ -22,12 +22,16 @@ struct PromptPlaces {
   // thoughts of all answers before the user's last message.
   uint32_t turn_tokens = 0;    // The header of the first answer to the user's last message begins.
   uint32_t header_tokens = 0;  // The header of the answer begins.
+  // A long text in the user's last message probably ends, and a question about it begins.
+  uint32_t document_tokens = 0;
   // Further places, in no order, such as the ends of the parts that a client has marked.
   std::array<uint32_t, kMaxMarks> marks{};
   // False if no prompt will continue this one, as with a text to embed.
   bool continued = true;
   // True for a document to embed or rank. Its own blocks are evicted first, and never stored.
   bool transient = false;
+  // True for a row of a batch job. It shares prefixes, but keeps no state for a next turn.
+  bool one_off = false;
 
   // Whether a fork after `tokens` lies in the user's last message. Elsewhere, it is mostly the chat's
   // own last answer that differs.

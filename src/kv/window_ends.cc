@@ -45,6 +45,7 @@ uint32_t WindowEnds::WorthOf(const KvLayout& layout, uint32_t group, uint32_t in
   };
   keep(places.system_tokens);
   keep(fork);
+  keep(places.document_tokens);
   if (!places.continued) return std::min(worth, kSpareWorth);
   for (const uint32_t mark : places.marks) keep(mark);
   for (const uint32_t end :
@@ -61,10 +62,11 @@ uint32_t WindowEnds::WorthOf(const KvLayout& layout, uint32_t group, uint32_t in
 bool WindowEnds::Protects(const KvLayout& layout, uint32_t group, uint32_t index) const {
   if (layout.groups[group].window == 0) return true;
   const auto needs = [&](uint32_t end) { return InWindowBefore(end, layout, group, index); };
-  return places.continued && (needs(answer) || needs(prompt) || needs(places.header_tokens) ||
-                              needs(places.turn_tokens) || needs(places.system_tokens) ||
-                              (places.InQuestion(fork) && needs(fork)) ||
-                              std::any_of(places.marks.begin(), places.marks.end(), needs));
+  return places.continued &&
+         (needs(answer) || needs(prompt) || needs(places.header_tokens) ||
+          needs(places.turn_tokens) || needs(places.system_tokens) ||
+          needs(places.document_tokens) || (places.InQuestion(fork) && needs(fork)) ||
+          std::any_of(places.marks.begin(), places.marks.end(), needs));
 }
 
 bool WindowEnds::Saves(const KvLayout& layout, uint32_t group, uint32_t index) const {

@@ -12,8 +12,11 @@ constexpr uint32_t kMinLostTokens = 48;
 
 }  // namespace
 
-std::optional<ReuseLoss> ChatComparison::LossWith(uint64_t found_tokens) const {
-  if (suspected_at != 0 && suspected_at != found_tokens) return std::nullopt;
+std::optional<ReuseLoss> ChatComparison::LossWith(uint64_t cached_tokens,
+                                                  uint32_t stateless_tokens) const {
+  const uint64_t found_tokens = cached_tokens + stateless_tokens;
+  if (suspected_at != 0 && suspected_at != found_tokens)
+    return ChatComparison().LossWith(cached_tokens, stateless_tokens);
   const auto beyond = [](uint32_t more, uint64_t less) {
     return static_cast<uint32_t>(more - std::min<uint64_t>(more, less));
   };
@@ -21,10 +24,10 @@ std::optional<ReuseLoss> ChatComparison::LossWith(uint64_t found_tokens) const {
   const uint32_t changed =
       difference.has_value() ? beyond(similar_tokens, std::max<uint64_t>(same_tokens, found_tokens))
                              : 0;
-  const uint32_t tokens = std::max(not_kept, changed);
+  const uint32_t tokens = std::max({not_kept, changed, stateless_tokens});
   if (tokens < kMinLostTokens) return std::nullopt;
-  const ChatDifference why =
-      changed > not_kept ? *difference : ChatDifference{LossCause::kNotKept, ""};
+  ChatDifference why = {tokens == not_kept ? LossCause::kNotKept : LossCause::kNoCheckpoint, ""};
+  if (difference.has_value() && changed > not_kept && changed == tokens) why = *difference;
   const LossWords& words = WordsOf(why.cause);
   return ReuseLoss{why.cause, tokens,
                    fmt::format("{}; {}", why.what.empty() ? words.what : why.what, words.advice)};

@@ -24,6 +24,7 @@ enum class LossCause : uint8_t {
   kTemplate,
   kNotKept,
   kTemplateDate,
+  kNoCheckpoint,
 };
 
 struct LossWords {
@@ -33,7 +34,7 @@ struct LossWords {
 };
 
 // In the order of LossCause.
-inline constexpr std::array<LossWords, 10> kLossWords = {{
+inline constexpr std::array<LossWords, 11> kLossWords = {{
     {"tool_order", "the tools came in another order", "see --sort-tools"},
     {"tool_list", "tools were added or removed",
      "send all tools every time, and restrict them with tool_choice"},
@@ -54,6 +55,9 @@ inline constexpr std::array<LossWords, 10> kLossWords = {{
      "see --kv-memory and --kv-disk"},
     {"template_date", "the chat template prints today's date, so KV of other days does not match",
      "fix the date with --template-date"},
+    {"no_checkpoint", "the recurrent layers had no checkpoint where the shared text ends",
+     "mark its end with cache_control, or send it as a part of its own; if it is marked, see "
+     "--kv-memory"},
 }};
 
 constexpr const LossWords& WordsOf(LossCause cause) {
@@ -89,8 +93,9 @@ struct ChatComparison {
   // This request sets it at its first token, for later comparisons. May be null.
   std::shared_ptr<std::atomic<bool>> is_computed = nullptr;
 
-  // The larger loss of a request that found this many tokens in the cache; nullopt if both are small.
-  std::optional<ReuseLoss> LossWith(uint64_t found_tokens) const;
+  // The largest loss of a request that reused `cached_tokens`, and found the KV of `stateless_tokens`
+  // more without a checkpoint. nullopt if all losses are small.
+  std::optional<ReuseLoss> LossWith(uint64_t cached_tokens, uint32_t stateless_tokens = 0) const;
 };
 
 }  // namespace kvasir

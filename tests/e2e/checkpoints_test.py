@@ -119,6 +119,27 @@ class CheckpointsTest(ProgramTest):
             counts = [reused(server, "messages", [message("user", "Hi")], tools=tools, system=text(i, 100)) for i in (4, 5)]
             self.assertGreaterEqual(counts[1], 450)
 
+    def test_the_second_question_in_one_string_hits_or_the_loss_has_a_name(self):
+        forms = ["{}\n\n{}", "{}\n{}?\n", "{}\r\n\r\n{}?", "{}\n\nQuestion: {}\n\nAnswer:",
+                 "{}\n\n{}?\n\nA. Yes, of course.\nB. No, not at all.\n\nAnswer with one letter, and nothing else."]
+        with self.serve() as server:
+            for form in forms:
+                first, second = (form.format(text(form, 400), letter + text(letter, 60)) for letter in "AB")
+                with self.subTest(form):
+                    server.chat(first, max_tokens=1)
+                    self.assertGreaterEqual(reused(server, "chat", [message("user", second)]), 390)
+                    server.complete(first, max_tokens=1)
+                    hit, cold = (server.complete(second, max_tokens=2, logprobs=1, no_store=flag) for flag in (False, True))
+                    self.assertGreaterEqual(hit["usage"]["prompt_tokens_details"]["cached_tokens"], 384)
+                    self.assertEqual(hit["choices"], cold["choices"])
+            self.assertEqual(server.request("POST", "/v1/completions", {"prompt": [99999] * 400})[0], 400)
+            self.assertEqual(server.request("GET", "/v1/kv/losses")[2]["data"], [])
+            replies = [server.chat(text(7, 400) + text(seed, 100), max_tokens=1) for seed in (1, 2)]
+            self.assertEqual(replies[1]["kvasir"]["lost"]["cause"], "no_checkpoint")
+            (loss,) = server.request("GET", "/v1/kv/losses")[2]["data"]
+            self.assertEqual(loss["tokens"], replies[1]["kvasir"]["tokens_without_state"])
+            self.assertIn("cache_control", loss["advice"])
+
     def test_the_prompt_of_a_killed_answer_is_on_the_disk(self):
         chat = [message("user", text(6, 1200))]
         with tempfile.TemporaryDirectory() as disk:

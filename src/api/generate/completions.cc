@@ -11,6 +11,8 @@
 #include "api/prompt/cut_texts.h"
 #include "api/prompt/make_prompt.h"
 #include "api/prompt/request_template.h"
+#include "engine/document_end.h"
+#include "engine/request_engine.h"
 #include "protocol/ollama/ollama.h"
 #include "protocol/ollama/reply.h"
 #include "protocol/ollama/schema.h"
@@ -122,6 +124,8 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
       echo.bos_added = false;
     }
     if (auto error = CheckPrompt(model, *out, i, "prompt", "prompt")) return error;
+    if (model.any_engine().wanted_places() != WantedPlaces::kNone && !out->infills.back())
+      prompt.places.document_tokens = FindDocumentEnd(*out->tokenizer, prompt);
     if (decodes) echo.text = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
   }
   return std::nullopt;

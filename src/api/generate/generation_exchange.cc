@@ -617,7 +617,7 @@ void GenerationExchange::PredictNextTurn() {
 
 std::optional<ReuseLoss> GenerationExchange::LossOf(const RequestSummary& total) const {
   if (total.end != RequestEnd::kFinished || total.prompt_tokens == 0) return std::nullopt;
-  return generation_.comparison.LossWith(total.cached_tokens + total.stateless_tokens);
+  return generation_.comparison.LossWith(total.cached_tokens, total.stateless_tokens);
 }
 
 Explanation GenerationExchange::Explain(const RequestSummary& total) const {

@@ -54,7 +54,7 @@ export function showReuse(reuse) {
     children.push(make('p', '', `All ${counted(reuse.prompt, 'token')} (pieces of words) were new to the ` +
       'model. It remembers them now: your next message will need less reading.'));
   }
-  if (reuse.stateless) {
+  if (reuse.stateless && reuse.lost?.cause !== 'no_checkpoint') {
     children.push(make('p', 'dim', `${counted(reuse.stateless, 'token')} matched too, but had to be read ` +
       'again: this model can only continue where it has saved its state, and there was none.'));
   }

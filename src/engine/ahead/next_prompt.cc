@@ -48,6 +48,7 @@ std::optional<Prompt> PredictNextPrompt(const ChatWithWords& chat,
   // The last question may still be edited. Beyond that, only the end is worth a checkpoint.
   prompt->places = asked;
   prompt->places.turn_tokens = 0;
+  prompt->places.AddMark(std::exchange(prompt->places.document_tokens, 0));
   prompt->places.header_tokens = static_cast<uint32_t>(prompt->tokens.size()) - 1;
   return prompt;
 }

@@ -11,6 +11,8 @@ constexpr uint32_t kLongTurnTokens = 512;
 constexpr double kMaxUnsavedUs = 3e6;
 // A crash during an answer may cost so many tokens after the header of a prompt.
 constexpr uint32_t kMaxUnsavedHeaderTokens = 48;
+// Sorted rows often share a few more words, which are not worth another state.
+constexpr uint32_t kMinRowStateBlocks = 16;
 constexpr TimeUs kHurryUs = 60'000'000;
 
 bool ServesNextTurn(const DueStates::State& state) {
@@ -23,6 +25,16 @@ bool HasEnd(std::span<const uint32_t> ends, uint32_t end) {
 
 uint32_t LastEnd(std::span<const uint32_t> ends) {
   return ends.empty() ? 0 : *std::max_element(ends.begin(), ends.end());
+}
+
+// `saved` are the ends of the earlier states that were due.
+bool IsDueInRow(const Choice& row, std::span<const uint32_t> saved, const DueStates::State& state) {
+  if (!saved.empty() && state.end < LastEnd(saved) + kMinRowStateBlocks) return false;
+  if (state.place == StatePlace::kShared) return true;
+  const auto is_here = [&](uint32_t mark) { return mark / kUnitTokens == state.end; };
+  return state.end >= kMinRowStateBlocks &&
+         (state.end == row.first_computed ||
+          std::ranges::any_of(row.request->want.prompt.places.marks, is_here));
 }
 
 }  // namespace
@@ -54,7 +66,9 @@ void DueStates::Start(const Choice& choice) {
   Turn& turn = TurnOf(choice) = {};
   turn.seen_blocks = choice.first_computed;
   if (choice.request->want.background) return;
-  std::erase_if(chats_, [&](const Chat& chat) { return TakeOver(chat, choice, &turn); });
+  const bool is_row = choice.request->want.prompt.places.one_off;
+  if (!is_row)
+    std::erase_if(chats_, [&](const Chat& chat) { return TakeOver(chat, choice, &turn); });
   const bool loaded = choice.request->summary.stored_tokens.all() > 0;
   if (turn.soon && loaded) Hurry();
   const uint32_t distance = kv_.layout().checkpoint_distance() / kUnitTokens;
@@ -63,7 +77,9 @@ void DueStates::Start(const Choice& choice) {
   Prefix prefix = PrefixOf(choice, 0);
   for (State& state : prefix.states) {
     const bool placed = state.place != StatePlace::kNone;
-    if (turn.continues) {
+    if (is_row) {
+      state.saved = IsDueInRow(choice, turn.saved, state);
+    } else if (turn.continues) {
       // One state in each distance is enough for the earlier turns.
       const bool first = turn.saved.empty() || turn.saved.back() / distance < state.end / distance;
       state.saved = state.place == StatePlace::kShared || state.end == last_saved ||
@@ -125,6 +141,7 @@ void DueStates::Stop(const Choice& choice, bool all_states) {
   states.back().place =
       has_next ? std::max(states.back().place, StatePlace::kEnd) : StatePlace::kNext;
   AddDue(choice, prefix, all_states);
+  if (choice.request->want.prompt.places.one_off) return;
   std::erase_if(states, [](const State& state) { return state.place <= StatePlace::kSpare; });
   const bool of_client = !choice.request->want.background;
   chats_.push_back({std::move(prefix), std::move(TurnOf(choice).saved),
@@ -140,6 +157,10 @@ bool DueStates::IsDue(const Choice& choice, const Turn& turn, const State& state
   const uint32_t start = choice.first_computed * kUnitTokens;
   const uint32_t prompt = std::max(start, choice.request->summary.prompt_tokens);
   if (state.place == StatePlace::kNone) return false;
+  if (choice.request->want.prompt.places.one_off) return IsDueInRow(choice, turn.saved, state);
+  if (state.place == StatePlace::kSpare && state.end * kUnitTokens % distance != 0) return false;
+  const bool ends_prompt = state.place == StatePlace::kEnd && state.end * kUnitTokens < prompt;
+  if (ends_prompt && kv_.checkpoints()->has_early_next(choice.kv)) return false;
   if (std::max(prompt, kv_.computed(choice.kv)) - start >= distance) return true;
   if (choice.request->want.background) return false;
   const bool is_long = prompt - start >= kLongTurnTokens;
@@ -151,8 +172,8 @@ bool DueStates::IsDue(const Choice& choice, const Turn& turn, const State& state
   if (state.place == StatePlace::kQuestion || state.place == StatePlace::kMark) {
     return turn.continues ? hurries && tokens - saved >= kLongTurnTokens : is_long;
   }
-  const bool after_long_header = state.place == StatePlace::kEnd && saved < tokens &&
-                                 tokens < prompt && prompt - saved > kMaxUnsavedHeaderTokens;
+  const bool after_long_header =
+      ends_prompt && saved < tokens && prompt - saved > kMaxUnsavedHeaderTokens;
   if (!ServesNextTurn(state) && !after_long_header) return false;
   return !turn.soon || is_long || hurries || tokens - saved >= distance || !cost_.knows_rate() ||
          cost_.MicrosecondsFor(cost_.Work(tokens - saved, saved)) >= kMaxUnsavedUs;

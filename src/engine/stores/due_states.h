@@ -11,6 +11,8 @@
 // The other checkpoints of a chat's last turn are due when the server stops. Those that were saved
 // earlier are due again whenever a request uses their prefix, in case a store has lost them.
 //
+// A row of a batch job saves only the states that other prompts share, and those at its marks.
+//
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_STORES_DUE_STATES_H_
 #define KVASIR_ENGINE_STORES_DUE_STATES_H_

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <memory>
+#include <optional>
 #include <utility>
 #include <vector>
 
@@ -25,6 +26,7 @@ class RealDistance : public ::testing::Test {
   static constexpr uint32_t kDistance = 2048;
   static constexpr uint32_t kSystemTokens = 300;
   static constexpr uint32_t kHeaderTokens = 6;
+  static constexpr uint32_t kDocumentTokens = 1200;
   static constexpr uint32_t kBlocks = 1024;
 
   RealDistance() {
@@ -50,6 +52,10 @@ class RealDistance : public ::testing::Test {
     kv.max_sequences = 8 + StoreLoader::kMaxLoading;
     kv.max_sequence_tokens = sizes_.context_length;
     kv.states = {slots, std::min(8u, slots / 2)};
+    if (shares_budget_) {
+      kv.states.computing = std::min(8u, slots);
+      kv.shared_bytes = slots * kv.layout.state_slot_bytes();
+    }
     cache_ = KvCache::Create(kv).value();
     Engine::Options options;
     options.scheduler = {.max_batch = 8, .max_logits_rows = 8, .store_wait_us = 1'000'000};
@@ -136,8 +142,37 @@ class RealDistance : public ::testing::Test {
     return reused / possible;
   }
 
+  // Five questions about each of twelve documents.
+  std::vector<Prompt> Questions(uint32_t question_tokens, bool one_off) {
+    std::vector<Prompt> prompts;
+    for (int document = 0; document < 12; ++document) {
+      Prompt text = NewChat(kDocumentTokens);
+      text.places = {.document_tokens = kDocumentTokens, .one_off = one_off};
+      text.places.header_tokens = text.places.turn_tokens = kDocumentTokens + question_tokens;
+      for (int i = 0; i < 5; ++i)
+        Append(question_tokens + kHeaderTokens, &prompts.emplace_back(text));
+    }
+    return prompts;
+  }
+  // Sends them, 16 at once. Returns how many computed their document.
+  int CountMisses(const std::vector<Prompt>& prompts) {
+    int misses = 0;
+    std::vector<std::shared_ptr<TokenStream>> open;
+    for (size_t sent = 0; sent < prompts.size() || !open.empty(); Turns(1)) {
+      while (sent < prompts.size() && open.size() < 16) open.push_back(Submit(prompts[sent++]));
+      std::erase_if(open, [&](const std::shared_ptr<TokenStream>& stream) {
+        const std::optional<RequestSummary> end = stream->Take().end;
+        misses += end.has_value() && end->cached_tokens < kDocumentTokens;
+        return end.has_value();
+      });
+    }
+    cache_->CheckInvariants();
+    return misses;
+  }
+
   const std::unique_ptr<Tokenizer> tokenizer_ = Letters();
   Rng rng_{1};
+  bool shares_budget_ = false;  // All groups together get the bytes of the slots.
   ManualClock clock_;
   FakeModelRunner::Options sizes_;
   std::unique_ptr<FaultyStore> store_;
@@ -265,6 +300,68 @@ TEST_F(RealDistance, WhileSlotsAreShortNoStateWaits) {
       EXPECT_GE(Ask(chat = Next(chat)) + 16, header);
     }
   }
+}
+
+TEST_F(RealDistance, SortedQuestionsGetTheCheckpointThatTheyWaitedFor) {
+  shares_budget_ = true;
+  for (const uint32_t slots : {6u, 10u, 15u}) {
+    for (const bool one_off : {false, true}) {
+      for (const uint32_t question_tokens : {20u, 200u}) {
+        Start(slots, /*with_store=*/false);
+        EXPECT_EQ(CountMisses(Questions(question_tokens, one_off)), 12)
+            << slots << " slots, rows " << one_off << ", questions of " << question_tokens;
+      }
+    }
+  }
+}
+
+TEST_F(RealDistance, ShuffledQuestionsComputeAndSaveEachDocumentOnce) {
+  shares_budget_ = true;
+  for (const uint32_t slots : {6u, 10u, 15u}) {
+    std::vector<Prompt> prompts = Questions(20, /*one_off=*/false);
+    for (size_t i = 1; i < prompts.size(); ++i) std::swap(prompts[i], prompts[rng_.Below(i + 1)]);
+    Start(slots);
+    EXPECT_EQ(CountMisses(prompts), 12) << slots;
+    Rest();
+    EXPECT_EQ(SavedStates(), 12u) << slots;
+  }
+}
+
+TEST_F(RealDistance, TheOneSavedStateOfATurnLiesBeforeItsPassingNote) {
+  Start();
+  Prompt history = Next(NewChat(0));
+  for (uint32_t turn = 0; turn < 8; ++turn) {
+    const size_t kept = history.tokens.size();
+    Append(500, &history);
+    Prompt prompt = history;
+    Append(90 - 20 * (turn % 3), &prompt);
+    prompt.places.header_tokens = static_cast<uint32_t>(prompt.tokens.size());
+    Append(kHeaderTokens, &prompt);
+    if (turn == 7) Start();
+    const uint64_t saved = SavedStates();
+    const uint32_t reused = Ask(prompt);
+    Rest();
+    if (turn < 2) continue;
+    EXPECT_GE(reused + 72, kept) << turn;
+    EXPECT_LE(SavedStates(), saved + (turn == 2 || turn == 7 ? 2 : 1)) << turn;
+  }
+}
+
+TEST_F(RealDistance, RowsSaveOnlyTheStateOfTheirInstruction) {
+  Start(10);
+  const Prompt chat = Next(NewChat(0), 600);
+  Ask(chat);
+  Prompt instruction = NewChat(kDocumentTokens + 15);
+  instruction.places.one_off = true;
+  std::vector<Prompt> rows(100, instruction);
+  for (Prompt& row : rows) row = Next(row, 40);
+  std::ranges::sort(rows, {}, &Prompt::tokens);
+  EXPECT_EQ(CountMisses(rows), 1);
+  Rest();
+  EXPECT_EQ(SavedStates(), 2u) << "the chat's and the instruction's";
+  Start();
+  EXPECT_EQ(CountMisses({Next(instruction)}), 0);
+  EXPECT_GE(Ask(Next(chat)) + 16, chat.places.header_tokens);
 }
 
 TEST_F(RealDistance, ACleanStopSavesTheStatesOfTheLastTurn) {
