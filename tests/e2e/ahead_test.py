@@ -21,6 +21,7 @@ from states_test import cached, message, text
 
 sys.path.append(os.path.join(ROOT, "tools"))
 import hybrid_model  # noqa: E402
+import scripted_model  # noqa: E402
 
 SMALL = ["--threads", "1", "--kv-memory", "32M", "--speculate", "off"]
 READ, USED = "kvasir_read_ahead_tokens_total", "kvasir_read_ahead_used_tokens_total"
@@ -84,6 +85,17 @@ class ReadAheadTest(ProgramTest):
             self.assertGreater(cached(fast), cached(slow) + 600)
             self.assertGreater(server.metrics()[USED], 1200)
             self.assertEqual(plain.metrics()[READ], 0)
+
+    def test_a_call_that_the_template_spells_differently_is_read_while_the_tool_runs(self):
+        call = '<tool_call>{"name":"save","arguments":{"text":"%s"}}</tool_call>' % text(1, 300)
+        scripted_model.write(path_of("calls.gguf"), {"": call}, "<tool_call>")
+        tools = [{"type": "function", "function": {"name": "save", "parameters": {"type": "object"}}}]
+        with serve(model="calls.gguf") as server:
+            said = server.chat("Hi", tools=tools, max_tokens=400)["choices"][0]["message"]
+            chat = [message("user", "Hi"), said, {"role": "tool", "tool_call_id": said["tool_calls"][0]["id"], "content": "Saved."}]
+            wait_until_read(server, least=300)
+            reply = server.chat(chat, tools=tools, max_tokens=1)
+            self.assertLess(reply["usage"]["prompt_tokens"] - cached(reply), 100)
 
     def test_all_protocols_return_their_thoughts_to_a_template_that_drops_them(self):
         template = path_of("drops.jinja", thinking_model.TURNS.replace("NEW", "<|reply|>").replace(

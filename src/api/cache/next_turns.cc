@@ -9,10 +9,12 @@
 #include <vector>
 
 #include "api/prompt/make_prompt.h"
+#include "base/rng.h"
 #include "engine/ahead/next_prompt.h"
 #include "engine/engine.h"
 #include "protocol/turns.h"
 #include "text/chat/members.h"
+#include "text/jinja/json.h"
 
 namespace kvasir {
 namespace {
@@ -37,14 +39,15 @@ size_t KeptBytesOf(const jinja::Value& value) {
   return bytes;
 }
 
-// Some clients return thoughts only within a round of calls, so the last answer without calls decides.
-bool ClientReturnsThoughts(std::span<const jinja::Value> messages) {
+// Some clients return thoughts only within a round of calls, so the last answer of the same kind decides.
+bool ClientReturnsThoughts(std::span<const jinja::Value> messages, bool has_calls) {
   std::optional<bool> with_calls, without_calls;
   for (const jinja::Value& message : messages) {
     if (StringMember(message, "role") != "assistant") continue;
     const bool has_thoughts = !StringMember(message, "reasoning_content").empty();
     (ArrayMember(message, "tool_calls").empty() ? without_calls : with_calls) = has_thoughts;
   }
+  if (has_calls && with_calls.has_value()) return *with_calls;
   return without_calls.value_or(with_calls.value_or(true));
 }
 
@@ -57,18 +60,59 @@ std::vector<std::string_view> QuestionsOf(const jinja::Value& messages) {
   return questions;
 }
 
-// The answer as the client will send it back. nullopt if it calls a tool, so that the turn goes on.
-std::optional<Turn> ReturnedAnswerOf(OpenTurn& turn) {
+// Some protocols carry the arguments of calls as objects, which the template spells in its own way.
+bool ClientReturnsObjects(std::span<const jinja::Value> messages) {
+  for (size_t i = messages.size(); i-- > 0;) {
+    for (const jinja::Value& call : ArrayMember(messages[i], "tool_calls")) {
+      const jinja::Value* const function = FindMember(call, "function");
+      const jinja::Value* const arguments =
+          function == nullptr ? nullptr : FindMember(*function, "arguments");
+      if (arguments != nullptr) return arguments->is(jinja::Kind::kDict);
+    }
+  }
+  return false;
+}
+
+std::vector<AnswerEvent> AnswerEventsOf(OpenTurn& turn) {
   AnswerParser parser(std::move(turn.parser));
   std::vector<AnswerEvent> events = parser.Feed(std::string_view(turn.text).substr(turn.answer_at));
   for (AnswerEvent& event : parser.Finish()) events.push_back(std::move(event));
+  return events;
+}
+
+// The answer as the client will send it back; it refers to the events. nullopt if a call is broken.
+std::optional<Turn> ReturnedAnswerOf(std::span<const AnswerEvent> events,
+                                     std::span<const jinja::Value> earlier) {
+  using enum AnswerEvent::Kind;
   Turn answer = {Turn::Role::kAssistant, {""}};
+  std::vector<std::string> arguments;
   for (const AnswerEvent& event : events) {
-    if (event.kind == AnswerEvent::Kind::kCallBegin) return std::nullopt;
-    (event.kind == AnswerEvent::Kind::kContent ? answer.texts[0] : answer.thoughts) += event.text;
+    if (event.kind == kContent) answer.texts[0] += event.text;
+    if (event.kind == kReasoning) answer.thoughts += event.text;
+    if (event.kind == kArguments) arguments.back() += event.text;
+    if (event.kind != kCallBegin) continue;
+    answer.calls.push_back({event.id, event.text, {}});
+    arguments.emplace_back();
   }
-  if (!ClientReturnsThoughts(turn.input.chat.messages.items())) answer.thoughts.clear();
+  const bool returns_objects = ClientReturnsObjects(earlier);
+  for (size_t i = 0; i < arguments.size(); ++i) {
+    const StatusOr<jinja::Value> object =
+        jinja::ParseJson(arguments[i], jinja::kMaxInnerJsonValues);
+    if (!object.ok()) return std::nullopt;
+    answer.calls[i].arguments = returns_objects ? *object : UntrustedString(arguments[i]);
+  }
+  if (!ClientReturnsThoughts(earlier, !answer.calls.empty())) answer.thoughts.clear();
   return answer;
+}
+
+// The answer, and then these words as the result of each call, or else as the user's message.
+jinja::Value AnswerAndWords(const Turn& answer, std::string_view words) {
+  std::vector<Turn> turns = {answer};
+  for (const Turn::Call& call : answer.calls) {
+    turns.push_back({.role = Turn::Role::kTool, .texts = {std::string(words)}, .call_id = call.id});
+  }
+  if (answer.calls.empty()) turns.push_back({Turn::Role::kUser, {std::string(words)}});
+  return MessagesOf(turns);
 }
 
 }  // namespace
@@ -79,7 +123,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   const bool one_whole_answer = parameters.choice_count == 1 && parameters.max_tokens != 0u &&
                                 input.chat.add_generation_prompt;
   if (call.model->next_turns == nullptr || !one_whole_answer || parameters.no_store ||
-      parameters.truncate_prompt_tokens != 0) {
+      parameters.truncate_prompt_tokens != 0 || generation.prompts.front().places.one_off) {
     return nullptr;
   }
   auto turn = std::make_shared<OpenTurn>();
@@ -93,6 +137,9 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   turn->input.chat.stop = {};  // It refers to the call.
   turn->now = call.service.LocalTime();
   turn->parser = generation.answer;
+  // Some templates print the ids of calls, so these must be the ones that the reply has.
+  const bool has_choices = std::string_view(call.route.path).ends_with("/chat/completions");
+  turn->parser.id_seed = has_choices ? Mix64(generation.random) : generation.random;
   turn->text = prompt_text;
   turn->answer_at = prompt_text.size();
   turn->places = generation.prompts.front().places;
@@ -146,16 +193,17 @@ void NextTurns::Run() {
 
 void NextTurns::Predict(OpenTurn& turn) const {
   const ServedModel& model = *turn.model;
-  const std::optional<Turn> answer = ReturnedAnswerOf(turn);
-  if (!answer.has_value()) return;
   const jinja::Value earlier = turn.input.chat.messages;
+  const std::vector<AnswerEvent> events = AnswerEventsOf(turn);
+  const std::optional<Turn> answer = ReturnedAnswerOf(events, earlier.items());
+  if (!answer.has_value()) return;
+  const bool has_calls = !answer->calls.empty();
   turn.input.chat.stop = [this] { return ended_.load(); };
   // No memory is set aside for decoding here, and the request has just made its images known.
   const ImageReader::Options images = {model.known_images.get(), turn.prediction.request.root,
                                        [](size_t) { return ResourceExhausted("It is unknown"); }};
   const auto chat = [&](std::string_view words, bool text_only) -> std::optional<RenderedChat> {
-    const Turn turns[] = {*answer, {Turn::Role::kUser, {std::string(words)}}};
-    const jinja::Value added = MessagesOf(turns);
+    const jinja::Value added = AnswerAndWords(*answer, words);
     if (!added.is(jinja::Kind::kSequence)) return std::nullopt;
     jinja::ValueList messages = earlier.items();
     messages.insert(messages.end(), added.items().begin(), added.items().end());
@@ -174,7 +222,7 @@ void NextTurns::Predict(OpenTurn& turn) const {
       turn.adapter.is_activated() ? std::nullopt : std::optional<std::string_view>(turn.text);
   std::optional<Prompt> prompt = PredictNextPrompt(chat, computed, turn.places);
   std::optional<Prompt> cut;
-  if (turn.input.truncates)
+  if (turn.input.truncates && !has_calls)
     cut = PredictAfterLongQuestion(chat, QuestionsOf(earlier), turn.text, turn.places);
   if (cut.has_value() && (!prompt.has_value() || cut->tokens != prompt->tokens)) {
     Prediction guess = turn.prediction;
@@ -183,6 +231,7 @@ void NextTurns::Predict(OpenTurn& turn) const {
     model.engine->Predict(std::move(guess));
   }
   if (!prompt.has_value()) return;
+  if (has_calls) prompt->places.turn_tokens = turn.places.turn_tokens;  // The round goes on.
   turn.prediction.request.prompt = *std::move(prompt);
   model.engine->Predict(std::move(turn.prediction));
 }
