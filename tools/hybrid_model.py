@@ -159,6 +159,12 @@ def write_layers(path: str, architecture: str, template: str, sizes: dict[str, A
     write_file(path, fields, [(name, shape, [values_of(name, shape)]) for name, shape in shapes.items()])
 
 
+def write_dense(path: str) -> None:
+    """A Qwen3 instead, with only the attention layer of the hybrids."""
+    sizes = {"block_count": 1, "attention.head_count": HEADS, "attention.head_count_kv": HEADS}
+    write_layers(path, "qwen3", TEMPLATE, sizes, [layer_shapes("qwen3", True, HEADS, KEY_DIM)])
+
+
 def write_windows(path: str) -> None:
     """A Gemma 3 instead: five layers with a window of 256 tokens and one without, each with one head of 64."""
     sizes = {"block_count": 6, "attention.head_count": 1, "attention.head_count_kv": 1, "attention.sliding_window": 256}
