@@ -149,7 +149,8 @@ class ReadAheadTest(ProgramTest):
         with serve("--chat-template", path_of("keeps.jinja", keeps)) as server:
             server.chat(text(1, 50), max_tokens=300, chat_template_kwargs={"keep": True})
             server.chat(text(2, 50), max_tokens=300, no_store=True, **LETTERS)
-            # Predictions are made in order, so the two above would be known by the time that this one is read.
+            server.chat(text(4, 50), max_tokens=300, service_tier="flex", **LETTERS)
+            # Predictions are made in order, so the three above would be known by the time that this one is read.
             server.chat(text(3, 50), max_tokens=60, **LETTERS)
             wait_until_read(server, least=60)
             self.assertLess(server.metrics()[READ], 300)

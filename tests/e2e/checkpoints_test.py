@@ -140,6 +140,21 @@ class CheckpointsTest(ProgramTest):
             self.assertEqual(loss["tokens"], replies[1]["kvasir"]["tokens_without_state"])
             self.assertIn("cache_control", loss["advice"])
 
+    def test_flex_rows_leave_a_saved_chat_on_a_small_disk(self, row_count=30):
+        disk = self.enterContext(tempfile.TemporaryDirectory()) + ",12M"
+        chat = [message("user", "Hi"), message("assistant", text(8, 600)), message("user", "And?")]
+        rows = [[message("system", text(9, 300)), message("user", text(seed, 30))] for seed in range(row_count + 1)]
+        with self.serve(disk, "32M", "--read-ahead", "off") as server:
+            for messages in (chat, *rows[1:]):
+                server.chat(messages, max_tokens=2, service_tier="flex")
+            wait_for_disk(server)
+            metrics = server.metrics()
+            # The chat has a state before its question and one after it. The rows have their instruction's.
+            self.assertLess(metrics["kvasir_kv_saved_state_bytes_total"], 4 * metrics["kvasir_kv_state_bytes"])
+        with self.serve(disk) as server:
+            self.assertGreaterEqual(reused(server, "chat", chat), 600)
+            self.assertGreaterEqual(reused(server, "chat", rows[0]), 288)
+
     def test_the_prompt_of_a_killed_answer_is_on_the_disk(self):
         chat = [message("user", text(6, 1200))]
         with tempfile.TemporaryDirectory() as disk:

@@ -133,6 +133,14 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
   return suspicion;
 }
 
+// Whether a flex request is an agent's or a chat's, so that a next turn is likely.
+bool HasToolsOrAnswers(const ChatInput& chat) {
+  if (chat.tools.is(jinja::Kind::kSequence) && !chat.tools.items().empty()) return true;
+  return std::ranges::any_of(chat.messages.items(), [](const jinja::Value& message) {
+    return StringMember(message, "role") == "assistant";
+  });
+}
+
 // Replies with an object that has the count after `members`.
 void ReplyTokenCount(const ApiCall& call, std::string_view members) {
   ChatRequest request;
@@ -158,6 +166,7 @@ void HandleChat(const ApiCall& call) {
   Adjustments& adjustments = request.prompt.adjustments;
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
   adjustments.made[Adjustments::kTranscript] = chat.fallbacks.transcript;
+  chat.prompt.places.one_off = parameters.flex && !HasToolsOrAnswers(request.prompt.chat);
   generation.prompts.front() = std::move(chat.prompt);
   parameters.omitted = adjustments.omitted;
   generation.pixel_bytes = chat.pixel_bytes;

@@ -126,6 +126,7 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
     if (auto error = CheckPrompt(model, *out, i, "prompt", "prompt")) return error;
     if (model.any_engine().wanted_places() != WantedPlaces::kNone && !out->infills.back())
       prompt.places.document_tokens = FindDocumentEnd(*out->tokenizer, prompt);
+    prompt.places.one_off = parameters.flex;
     if (decodes) echo.text = RepairUtf8(out->tokenizer->Decode(prompt.tokens, {.special = true}));
   }
   return std::nullopt;
