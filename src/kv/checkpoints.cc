@@ -13,6 +13,7 @@ namespace {
 constexpr uint32_t kShortQuestionTokens = 128;
 // A checkpoint that saves waiting requests so many tokens gets room at admission, and is protected.
 constexpr uint32_t kMinAwaitedTokens = 256;
+constexpr uint32_t kGrowthBlocks = 8;
 
 // Where the state stands when `computed` tokens are computed: before the last one's block.
 uint32_t StateBorder(uint32_t computed) {
@@ -117,7 +118,7 @@ void Checkpoints::NoteFork(SequenceId id, uint32_t tokens) {
 void Checkpoints::Request(SequenceId id, uint32_t tokens) {
   Sequence& sequence = sequences_[Index(id)];
   Mark(sequence, tokens, Place::kShared);
-  if (tokens >= sequence.opened_at + kMinAwaitedTokens)
+  if (sequence.continued && tokens >= sequence.opened_at + kMinAwaitedTokens)
     sequence.awaited_tokens = std::max(sequence.awaited_tokens, tokens);
 }
 
@@ -154,6 +155,12 @@ void Checkpoints::Open(SequenceId id, const KvPrompt& prompt, NodeId tail) {
   // question would compute the document again.
   if (!places.continued) sequence.next_tokens = places.transient ? places.marks[0] : 0;
   Mark(sequence, sequence.next_tokens, Place::kNext);
+  if (sequence.has_early_next) {
+    sequence.awaited_tokens = sequence.next_tokens / kUnitTokens * kUnitTokens;
+  } else if (places.continued && sequence.at >= kMinAwaitedTokens &&
+             cached_[Index(sequence.slot)].place == Place::kShared) {
+    sequence.awaited_tokens = sequence.at;
+  }
   if (const std::optional<KvDivergence> fork = FindDivergence(tree_, prompt)) {
     NoteFork(id, fork->at);
   }
@@ -189,6 +196,31 @@ bool Checkpoints::Owns(const Sequence& sequence) const {
          blocks_.references(group_, sequence.slot) == 1;
 }
 
+// Whether the sequence keeps a slot's room for its awaited checkpoint. Of several with the same one,
+// the first does, and none while one of them references it.
+bool Checkpoints::KeepsRoom(const Sequence& sequence) const {
+  const uint32_t tokens = sequence.awaited_tokens;
+  if (!sequence.computes || tokens == 0) return false;
+  const uint32_t block = tokens / kUnitTokens - 1;
+  return std::ranges::none_of(sequences_, [&](const Sequence& each) {
+    return each.computes && each.awaited_tokens == tokens &&
+           (&each < &sequence || each.at == tokens) &&
+           block < std::min(each.names.size(), sequence.names.size()) &&
+           each.names[block] == sequence.names[block];
+  });
+}
+
+uint32_t Checkpoints::CountKeptSlots() const {
+  return static_cast<uint32_t>(
+      std::ranges::count_if(sequences_, [&](const Sequence& each) { return KeepsRoom(each); }));
+}
+
+// Whether the sequence may write over the checkpoint that it stands on, to leave room for an awaited one.
+bool Checkpoints::MayGiveUpState(const Sequence& sequence) const {
+  return sequence.slot != kNoBlock && blocks_.references(group_, sequence.slot) == 1 &&
+         sequence.at != sequence.awaited_tokens;
+}
+
 bool Checkpoints::Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) const {
   const Sequence& sequence = sequences_[Index(id)];
   const auto claim = [&](uint32_t pool) {
@@ -205,11 +237,13 @@ bool Checkpoints::Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) co
 uint64_t Checkpoints::MissingBytes(SequenceId id) const {
   const Sequence& sequence = sequences_[Index(id)];
   const KvBudget& budget = blocks_.budget();
-  // No later state can stand in for these checkpoints.
-  const uint32_t needed =
-      std::max(sequence.awaited_tokens, sequence.has_early_next ? sequence.next_tokens : 0);
-  const uint64_t slots = (Owns(sequence) ? 0 : 1) + (needed >= sequence.at + kUnitTokens ? 1 : 0);
-  return (sequence.inputs.has_value() ? 0 : budget.block_bytes(inputs_pool_)) +
+  const uint64_t slots = (Owns(sequence) ? 0 : 1) + (KeepsRoom(sequence) ? 1 : 0);
+  // Otherwise the first tokens of the answers would evict that checkpoint.
+  uint64_t growth_bytes = 0;
+  for (uint32_t group = 0; group < group_ && sequence.awaited_tokens != 0; ++group) {
+    growth_bytes += kGrowthBlocks * budget.block_bytes(group);
+  }
+  return growth_bytes + (sequence.inputs.has_value() ? 0 : budget.block_bytes(inputs_pool_)) +
          slots * budget.block_bytes(group_);
 }
 
@@ -222,8 +256,10 @@ void Checkpoints::Reserve(SequenceId id, uint32_t end) {
   sequence.to.assign((StateBorder(end) - sequence.at) / kUnitTokens, kNoBlock);
   if (sequence.to.empty()) return;
   // Without any other slot, only the tree shares this one, and the sequence must not wait for itself.
-  if (!Owns(sequence) && (blocks_.available_count(group_) == 0 || ShouldOverwrite(sequence))) {
-    Uncache(sequence.slot);
+  if (!Owns(sequence)) {
+    const uint32_t kept = MayGiveUpState(sequence) ? CountKeptSlots() : 0;
+    if (blocks_.available_count(group_) <= kept || ShouldOverwrite(sequence))
+      Uncache(sequence.slot);
   }
   sequence.to.back() = Owns(sequence) ? sequence.slot : TakeSlot();
   if (sequence.to.size() > 1) ReserveCheckpoints(sequence);
@@ -254,12 +290,24 @@ void Checkpoints::Uncache(BlockId slot) {
 // Finds slots for the borders inside a step, for the most important places first.
 void Checkpoints::ReserveCheckpoints(Sequence& sequence) {
   using enum StatePlace;
-  uint32_t slots = CountUnneededSlots();
+  uint32_t kept = CountKeptSlots();
+  const uint32_t awaited =
+      (std::max(sequence.awaited_tokens, sequence.at) - sequence.at) / kUnitTokens;
+  if (awaited > 0 && awaited < sequence.to.size()) {
+    const auto needs_slot = [&](const Sequence& each) {
+      return each.computes && each.to.empty() && !Owns(each) && !MayGiveUpState(each);
+    };
+    if (blocks_.available_count(group_) > std::ranges::count_if(sequences_, needs_slot)) {
+      sequence.to[awaited - 1] = TakeSlot();
+      kept -= KeepsRoom(sequence) ? 1 : 0;
+    }
+  }
+  uint32_t slots = std::max(CountUnneededSlots(), kept) - kept;
   for (const Place place : {kNext, kShared, kTurn, kMark, kQuestion, kEnd, kSpare}) {
     // The spare ones of a single step must not push out all others.
     if (place == kSpare) slots = std::min(slots, blocks_.free_count(group_) + slots / 2);
     for (auto k = static_cast<uint32_t>(sequence.to.size()) - 1; k > 0 && slots > 0; --k) {
-      if (PlaceAt(sequence, sequence.at + k * kUnitTokens) != place) continue;
+      if (k == awaited || PlaceAt(sequence, sequence.at + k * kUnitTokens) != place) continue;
       const Cached victim = Victim();
       if (ShouldOverwrite(sequence)) {
         Uncache(sequence.slot);
@@ -415,11 +463,11 @@ void Checkpoints::Keep(const Sequence& sequence, NodeId node, BlockId slot, Plac
   uint32_t saved = place == Place::kSpare ? distance_ : tree_.end(node);
   if (place == Place::kEnd)
     saved -= std::min(saved, sequence.next_tokens);  // The header serves too.
+  const bool is_awaited = tree_.end(node) == sequence.awaited_tokens;
   // In a round of tool calls, kNext serves the next call and kTurn the user's next message.
   const bool protects = place == Place::kNext || place == Place::kTurn ||
-                        (shared && before.protected_at != 0) ||
-                        tree_.end(node) == sequence.awaited_tokens;
-  Rank(node, {place, StateWorth(place, saved), protects ? started_ : 0});
+                        (shared && before.protected_at != 0) || is_awaited;
+  Rank(node, {place, StateWorth(place, saved) * (is_awaited ? 4 : 1), protects ? started_ : 0});
 }
 
 void Checkpoints::Rank(NodeId node, const Cached& cached) {

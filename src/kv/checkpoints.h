@@ -65,7 +65,8 @@ class Checkpoints {
   // Whether Reserve can prepare a step that ends before the position `end`, if other groups take
   // `claimed_bytes` first. Adds the bytes that it cannot do without.
   bool Claim(SequenceId id, uint32_t end, uint64_t* claimed_bytes) const;
-  // The bytes that the sequence still needs for its newest inputs and a writable state.
+  // The bytes that the sequence still needs for its newest inputs, a writable state, and a checkpoint
+  // that other requests need.
   uint64_t MissingBytes(SequenceId id) const;
   // REQUIRES: Claim, and nothing is reserved.
   void Reserve(SequenceId id, uint32_t end);
@@ -126,8 +127,8 @@ class Checkpoints {
     uint32_t turn_tokens = 0;
     uint32_t next_tokens = 0;  // The place kNext.
     bool has_early_next = false;
-    uint32_t awaited_tokens = 0;       // The deepest checkpoint that other requests wait for.
-    std::span<const BlockHash> names;  // The prompt's, until Begin.
+    uint32_t awaited_tokens = 0;       // A checkpoint that other requests need or wait for.
+    std::span<const BlockHash> names;  // The prompt's.
     PassingNotes::Habit habit;
     uint32_t at = 0;  // This and the next three are those of StateView.
     BlockId slot = kNoBlock;
@@ -140,6 +141,9 @@ class Checkpoints {
   void MarkEnding(Sequence& sequence, const KvPrompt& prompt) const;
   Place PlaceAt(const Sequence& sequence, uint32_t tokens) const;
   bool Owns(const Sequence& sequence) const;
+  bool KeepsRoom(const Sequence& sequence) const;
+  uint32_t CountKeptSlots() const;
+  bool MayGiveUpState(const Sequence& sequence) const;
   uint32_t CountUnneededSlots() const;
   BlockId TakeSlot();
   uint32_t TakeInputs();

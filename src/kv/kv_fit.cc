@@ -114,6 +114,11 @@ bool KvFit::StatesFit(const Question& question, uint64_t* bytes) const {
   if (budget.shared()) {
     const uint64_t inputs_bytes = budget.block_bytes(layout_.inputs_pool());
     *bytes += newcomers.size() * (inputs_bytes + budget.block_bytes(layout_.state_group()));
+    for (const KvNewcomer& each : newcomers) {  // The checkpoint at the end of a new document.
+      const uint32_t end = each.prompt.places.document_tokens;
+      if (end != 0 && kv_.MatchTokens(each.prompt) + kUnitTokens <= end)
+        *bytes += budget.block_bytes(layout_.state_group());
+    }
     for (const KvDemand& demand : question.demands) *bytes += checkpoints.MissingBytes(demand.id);
     for (const SequenceId id : question.closed)
       *bytes -= checkpoints.has_inputs(id) ? inputs_bytes : 0;

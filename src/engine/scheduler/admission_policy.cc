@@ -40,6 +40,24 @@ bool IsShortBeside(const Choice& choice, const Choice& other) {
          2 * (choice.missing_tokens + answer(choice)) <= other.known_tokens() + answer(other);
 }
 
+// Whether a long prefill would take the states that its client's earlier choices need when their prefix
+// is ready. These would then evict its checkpoint before its own followers could start.
+bool CrowdsOutFollowers(const AdmissionSnapshot& at, const Choice& choice, size_t max_batch) {
+  constexpr uint32_t kLongPrefillTokens = 256;
+  if (!at.kv.layout().has_states() || at.in_flight.empty()) return false;
+  const ActiveRequest& own = *choice.request;
+  const size_t followers = std::ranges::count_if(at.lists.queued(), [&](const Choice* other) {
+    const ActiveRequest& earlier = *other->request;
+    return other->state() == ChoiceState::kAwaitingPrefix && earlier.party == own.party &&
+           earlier.arrival < own.arrival && earlier.want.priority <= own.want.priority &&
+           (own.want.flex || !earlier.want.flex);
+  });
+  // With the prefix's owner and this choice. Each may take a state and a checkpoint.
+  const size_t slots = 2 * std::min(followers + 2, max_batch);
+  return followers > 0 && at.kv.available_blocks(at.kv.layout().state_group()) < slots &&
+         at.kv.MatchTokens(choice.prompt()) + kLongPrefillTokens <= choice.known_tokens();
+}
+
 }  // namespace
 
 bool Outranks(const Choice& choice, const Choice& holder) {
@@ -61,6 +79,8 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
     if (!is_full()) return {.guards_suspended = at_.guards_suspended};
   } else if (const std::optional<uint32_t> block = AwaitedBlock(choice)) {
     return {.waits_for = WaitReason::kPrefix, .awaited_block = block};
+  } else if (CrowdsOutFollowers(at_, choice, max_batch_)) {
+    return {.waits_for = WaitReason::kPrefix};
   }
   const AdmissionDecision unaided = TryWith(choice, {});
   AdmissionDecision decision = unaided;
