@@ -133,17 +133,18 @@ class CheckpointsTest(ProgramTest):
                     self.assertGreaterEqual(hit["usage"]["prompt_tokens_details"]["cached_tokens"], 384)
                     self.assertEqual(hit["choices"], cold["choices"])
             self.assertEqual(server.request("POST", "/v1/completions", {"prompt": [99999] * 400})[0], 400)
-            self.assertEqual(server.request("GET", "/v1/kv/losses")[2]["data"], [])
-            replies = [server.chat(text(7, 400) + text(seed, 100), max_tokens=1) for seed in (1, 2)]
+            self.assertEqual(server.metrics()['kvasir_api_lost_tokens_total{cause="no_checkpoint"}'], 0)
+            bodies = [{"messages": [message("user", text(7, 400) + text(seed, 100))], "max_tokens": 1} for seed in (1, 2)]
+            replies = [server.post("/v1/chat/completions", body, {"X-Kvasir-Explain": "1"}) for body in bodies]
             self.assertEqual(replies[1]["kvasir"]["lost"]["cause"], "no_checkpoint")
-            (loss,) = server.request("GET", "/v1/kv/losses")[2]["data"]
+            loss = server.request("GET", "/v1/kv/losses")[2]["data"][0]
             self.assertEqual(loss["tokens"], replies[1]["kvasir"]["tokens_without_state"])
             self.assertIn("cache_control", loss["advice"])
 
-    def test_flex_rows_leave_a_saved_chat_on_a_small_disk(self, row_count=30):
+    def test_flex_rows_leave_a_saved_chat_on_a_small_disk(self):
         disk = self.enterContext(tempfile.TemporaryDirectory()) + ",12M"
         chat = [message("user", "Hi"), message("assistant", text(8, 600)), message("user", "And?")]
-        rows = [[message("system", text(9, 300)), message("user", text(seed, 30))] for seed in range(row_count + 1)]
+        rows = [[message("system", text(9, 300)), message("user", text(seed, 30))] for seed in range(31)]
         with self.serve(disk, "32M", "--read-ahead", "off") as server:
             for messages in (chat, *rows[1:]):
                 server.chat(messages, max_tokens=2, service_tier="flex")
