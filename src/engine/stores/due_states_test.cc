@@ -323,7 +323,8 @@ TEST_F(RealDistance, ShuffledQuestionsComputeAndSaveEachDocumentOnce) {
     Start(slots);
     EXPECT_EQ(CountMisses(prompts), 12) << slots;
     Rest();
-    EXPECT_LE(SavedStates(), 12 + engine_->snapshot().scheduler.preemptions) << slots;
+    // A preempted request may also save the states at its header, its last border and its end.
+    EXPECT_LE(SavedStates(), 12 + 3 * engine_->snapshot().scheduler.preemptions) << slots;
   }
 }
 
