@@ -37,8 +37,8 @@ class StoreAnswers {
     double gain_us = 0;      // That time, less the time to load them.
   };
 
-  // At most the first `max_blocks` are loaded. Asking and loading may each take `extra_wait_us` longer
-  // than for other prompts. `prices` must outlive it.
+  // At most the first `max_blocks` are loaded. With `extra_wait_us`, even a slow store is tried, and may take
+  // that much longer than for other prompts. `prices` must outlive it.
   StoreAnswers(const StorePrices& prices, uint32_t max_blocks, double extra_wait_us = 0)
       : prices_(prices),
         max_blocks_(max_blocks),

@@ -16,7 +16,7 @@ void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
     const bool too_far =
         prices_.speed(store).latency_us >= patience_us || patience_us < StorePrices::kWorthAskingUs;
     if (too_far) prices_.FadeLatency(store);
-    if (too_far || (extra_us == 0 && IsLeftAlone(store, now))) {
+    if (extra_us == 0 && (too_far || IsLeftAlone(store, now))) {
       question.answers.Set(store, {});  // As if it had nothing.
       question.answers.Skip(store, too_far ? StoreSkip::kComputingFaster : StoreSkip::kNoAnswer);
       continue;

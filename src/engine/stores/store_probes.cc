@@ -11,8 +11,6 @@ namespace {
 constexpr TimeUs kProbePauseUs = 1'000'000, kProbeLifeUs = 10'000'000;
 // How long a store may take to answer, and to write a choice's last blocks and its state.
 constexpr TimeUs kMaxProbeUs = 2'500'000, kMaxBorderSaveUs = 15'000'000;
-// A store that is too small for a choice must not get its blocks over and over.
-constexpr TimeUs kRepairPauseUs = 60'000'000;
 
 }  // namespace
 
@@ -120,8 +118,9 @@ void StoreProbes::Advance(std::span<const StoreReplies> replies, TimeUs now) {
         const bool is_held = HoldsAll(probe, found.groups);
         if (is_held || probe.unanswered == 0) End(probe, is_held, now);
         // The store may have restarted, or dropped a write.
-        if (is_held || found.failed || probe.unanswered != 0 || now < probe.repairs_at) continue;
-        probe.repairs_at = now + kRepairPauseUs;
+        if (is_held || found.failed || probe.unanswered != 0 || probe.repair_pause.Lasts(now))
+          continue;
+        probe.repair_pause.Begin(now);
         saver_.Repair(choice);
       }
     }

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/stores/store_commands.h"
 #include "engine/stores/store_saver.h"
@@ -54,7 +55,8 @@ class StoreProbes {
     uint32_t unanswered = 0;
     TimeUs deadline = kNever;
     TimeUs answered_at = -1;
-    TimeUs repairs_at = 0;  // Missing blocks are not saved again before that.
+    // Between saves of missing blocks, which a store that is too small would get over and over.
+    GrowingPause repair_pause{1'000'000, 600'000'000};
   };
 
   Probe& ProbeOf(Choice& choice);
