@@ -1,6 +1,8 @@
 #include "base/output_queue.h"
 
+#include <fcntl.h>
 #include <poll.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -18,6 +20,13 @@ constexpr TimeUs kWriterGraceUs = 10'000'000;
 bool BecomesWritable(int descriptor, int timeout_ms) {
   pollfd wanted = {descriptor, POLLOUT, 0};
   return ::poll(&wanted, 1, timeout_ms) > 0;
+}
+
+// 0 unless the descriptor is a pipe.
+int UnreadPipeBytes(int descriptor) {
+  int bytes = 0;
+  return ::fcntl(descriptor, F_GETPIPE_SZ) > 0 && ::ioctl(descriptor, FIONREAD, &bytes) == 0 ? bytes
+                                                                                             : 0;
 }
 
 bool WriteWholeText(int descriptor, std::string_view text) {
@@ -87,7 +96,14 @@ void OutputQueue::Finish(std::initializer_list<std::string_view> last_words) {
   bytes_.resize(taken_bytes_);
   for (const std::string_view text : last_words) AppendAsFits(text);
   changed_.NotifyAll();
-  AwaitReader(SteadyClock().Now());
+  // A full pipe takes nothing until a whole page has been read, so a slow reader needs longer.
+  const TimeUs ends_at = SteadyClock().Now() + kWriterGraceUs;
+  int unread_bytes = 0;
+  do {
+    unread_bytes = UnreadPipeBytes(descriptor_);
+    AwaitReader(SteadyClock().Now());
+  } while (!bytes_.empty() && UnreadPipeBytes(descriptor_) != unread_bytes &&
+           SteadyClock().Now() < ends_at);
 }
 
 uint64_t OutputQueue::dropped_line_count() const {

@@ -34,7 +34,8 @@ class OutputQueue {
 
   void Add(std::string_view text) KV_EXCLUDES(mutex_);
   // For a process that ends. The reader gets a second for the backlog, of which the rest is dropped,
-  // and another for `last_words`. A reader that has already stalled for that long gets only the latter.
+  // and another for `last_words`, or up to ten while it keeps reading. A reader that has already
+  // stalled for a second gets only the latter.
   void Finish(std::initializer_list<std::string_view> last_words) KV_EXCLUDES(mutex_);
 
   uint64_t dropped_line_count() const KV_EXCLUDES(mutex_);

@@ -198,9 +198,11 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (!kept_.has_value() || attempt_.expired()) return;
     const bool has_queue = fleet_.engine(*last_engine_).load.waiting > 0;
     (has_queue ? kept_->waited_us : kept_->worked_us) += passed_us;
-    // The queue may have been that of other requests, while this one was computed.
-    if (std::exchange(seen_tokens_, answer_.counted_tokens) < answer_.counted_tokens)
-      kept_->worked_us += std::exchange(kept_->waited_us, 0);
+    // Between two tokens, the queue was that of other requests. Before the first, it was its own.
+    if (std::exchange(seen_tokens_, answer_.counted_tokens) < answer_.counted_tokens) {
+      const TimeUs waited_us = std::exchange(kept_->waited_us, 0);
+      if (std::exchange(has_advanced_, true)) kept_->worked_us += waited_us;
+    }
     const bool may_move =
         is_resumed_ && !kept_->has_moved && answer_.frames.possible() && !reply_.has_begun();
     if (!may_move || !has_queue || kept_->waited_us <= kMinRetryWaitUs) return;
@@ -502,6 +504,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   std::optional<AbandonedAnswer>
       kept_;                 // For a retry, unless an engine's reply reaches the client.
   bool is_resumed_ = false;  // The answer is that of an earlier request.
+  bool has_advanced_ = false;
   uint64_t seen_tokens_ = 0;
   TimeUs watched_at_ = fleet_.Now();
   ClientReply reply_{*exchange_, *request_.routed, answer_.reader};

@@ -279,6 +279,19 @@ TEST_F(RetryTiming, RetriesLeaveAQueueWhenTheirWaitsExceedTheAnswersCostButOnlyO
   EXPECT_FALSE(HasRequest(home_));
 }
 
+TEST_F(RetryTiming, AnEarlierWaitInAQueueIsNoPartOfTheAnswersCost) {
+  SetQueue(home_, 1);
+  SetQueue(other_, 1);
+  ASSERT_EQ(Ask(), home_);
+  Pass(55);
+  Generate(home_, 51);
+  Leave();
+  SetQueue(other_, 0);
+  ASSERT_EQ(Ask(), home_);
+  Pass(15);
+  EXPECT_TRUE(HasRequest(other_));
+}
+
 TEST_F(RetryTiming, ARetryStaysWhileItAdvancesOrItsEngineHasNoQueueOrTheOtherHasOne) {
   ASSERT_EQ(Ask(), home_);
   SetQueue(home_, 1);
