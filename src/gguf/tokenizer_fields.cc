@@ -90,8 +90,12 @@ Status ReadTokens(const GgufFile& file, TokenizerFields& fields) {
 // The model has no logits for the tokens that only pad its vocabulary.
 void DropPadding(const GgufFile& file, TokenizerFields& fields) {
   const std::string_view architecture = file.FindString("general.architecture").value_or("");
-  const uint64_t count =
-      file.GetUint(fmt::format("{}.vocab_size_unpadded", architecture)).value_or(0);
+  uint64_t count = file.GetUint(fmt::format("{}.vocab_size_unpadded", architecture)).value_or(0);
+  // Ollama's converter also lists the image token in a Gemma 3 that has no row for it.
+  const GgufTensor* embedding = file.FindTensor("token_embd.weight");
+  if (architecture == "gemma3" && fields.tokens.back() == "<image_soft_token>" &&
+      embedding != nullptr && embedding->rows() + 1 == fields.tokens.size())
+    count = embedding->rows();
   if (count == 0 || count >= fields.tokens.size()) return;
   fields.tokens.resize(count);
   if (!fields.scores.empty()) fields.scores.resize(count);

@@ -80,6 +80,12 @@ class KeysTest(FamilyTest):
         self.tensors |= {name.replace("blk.0.", f"blk.{layer}."): tensor for name, tensor in self.tensors.items() for layer in range(6, 34)}
         self.assertEqual(self.result(respelled(without(keys, "scaling"))), self.result(keys))
 
+    def test_gemma_3_may_list_an_image_token_that_has_no_row(self):
+        keys = self.read("gemma3")
+        self.assertEqual(self.result(with_tokens(keys, "<image_soft_token>")), self.result(with_tokens(keys)))
+        self.root_of_block_names(with_tokens(keys, "<image_soft_token>"))
+        self.fails("serve", self.file(with_tokens(keys, "<other>")), "--port", "0", says="64 rows for 65 tokens")
+
     def test_unread_keys_for_rope_and_attention_are_refused_unless_they_hold_anyway(self):
         for name in ("llama", "granite", "qwen3_5"):
             keys = self.read(name)

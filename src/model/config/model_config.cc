@@ -5,6 +5,7 @@
 
 #include "base/strings.h"
 #include "gguf/quoted_text.h"
+#include "gguf/tokenizer_fields.h"
 #include "gguf/vector_keys.h"
 #include "model/config/architecture.h"
 #include "model/config/assistant.h"
@@ -231,7 +232,12 @@ Status ReadVocabulary(const GgufFile& file, ModelConfig& config) {
   config.vocab_size = static_cast<uint32_t>(embedding->rows());
   config.tied_head = file.FindTensor(kOwnHeadTensor) == nullptr;
   KV_ASSIGN_OR_RETURN(const GgufStrings tokens, file.GetStrings("tokenizer.ggml.tokens"));
-  if (tokens.size() > config.vocab_size) {
+  // The tokenizer leaves out some tokens that have no row.
+  const auto usable_count = [&] {
+    const StatusOr<TokenizerFields> fields = ReadTokenizerFields(file);
+    return fields.ok() ? fields->tokens.size() : tokens.size();
+  };
+  if (tokens.size() > config.vocab_size && usable_count() != config.vocab_size) {
     return InvalidArgument("tensor {}: {} rows for {} tokens of the tokenizer (at offset {})",
                            Quoted(kEmbeddingTensor), config.vocab_size, tokens.size(),
                            embedding->entry_offset);
