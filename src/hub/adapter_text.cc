@@ -99,7 +99,7 @@ StatusOr<AdapterTextFiles> AdapterTextFiles::Read(const std::string& folder, boo
 }
 
 StatusOr<AdapterText> ReadAdapterText(AdapterTextFiles files, const GgufFile& base,
-                                      std::vector<std::string>& warnings) {
+                                      bool has_go_template, std::vector<std::string>& warnings) {
   AdapterText text;
   if (files.contents.empty()) return text;
   KV_ASSIGN_OR_RETURN(const TokenizerFields of_base, ReadTokenizerFields(base));
@@ -118,7 +118,8 @@ StatusOr<AdapterText> ReadAdapterText(AdapterTextFiles files, const GgufFile& ba
   if (!boost::pfr::eq_fields(ComparableFields(fields), ComparableFields(of_base)))
     text.tokenizer = std::move(fields);
   if (files.is_activated) return text;
-  if (merged.chat_template != of_base.chat_template) text.chat_template = merged.chat_template;
+  if (has_go_template || merged.chat_template != of_base.chat_template)
+    text.chat_template = merged.chat_template;
   if (files.contents.contains("generation_config.json")) text.sampling_keys = std::move(keys);
   return text;
 }

@@ -37,8 +37,9 @@ struct AdapterText {
   bool changes_nothing() const { return !tokenizer && !chat_template && !sampling_keys; }
 };
 
+// With `has_go_template`, the base may not use its Jinja template, so even an equal one is a change.
 StatusOr<AdapterText> ReadAdapterText(AdapterTextFiles files, const GgufFile& base,
-                                      std::vector<std::string>& warnings);
+                                      bool has_go_template, std::vector<std::string>& warnings);
 
 }  // namespace kvasir
 

@@ -57,7 +57,8 @@ bool IsSameRow(const StoredRow& copy, const StoredRow& base, size_t cols, bool i
 
 }  // namespace
 
-Status CheckFrozenCopy(const LoraCopy& copy, const ModelSource& base) {
+Status CheckFrozenCopy(const LoraCopy& copy, const ModelSource& base,
+                       std::vector<std::string>& warnings) {
   const GgufTensor* original = copy.is_head ? base.gguf().FindTensor(kOwnHeadTensor) : nullptr;
   if (original == nullptr) original = base.gguf().FindTensor(kEmbeddingTensor);
   const Safetensor& tensor = copy.tensor;
@@ -80,6 +81,12 @@ Status CheckFrozenCopy(const LoraCopy& copy, const ModelSource& base) {
     if (IsSameRow(of_copy, of_base, cols, copy.is_trainable)) continue;
     return Unimplemented("{}differs from the base's in row {}, so it cannot apply per request; {}",
                          copy.is_trainable ? "is in modules_to_save and " : "", row, kMergeAdvice);
+  }
+  if (IsQuantized(original->format) && !copy.is_trainable) {
+    warnings.push_back(fmt::format(
+        "its copy of the {} is ignored, and a quantized base cannot show whether that was trained; "
+        "if it was, {}",
+        copy.is_head ? "head" : "embedding", kMergeAdvice));
   }
   base.ReleasePages(original->bytes);
   return OkStatus();

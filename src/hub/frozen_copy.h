@@ -3,6 +3,9 @@
 #ifndef KVASIR_HUB_FROZEN_COPY_H_
 #define KVASIR_HUB_FROZEN_COPY_H_
 
+#include <string>
+#include <vector>
+
 #include "base/status.h"
 #include "hub/lora.h"
 #include "hub/model_source.h"
@@ -10,8 +13,10 @@
 namespace kvasir {
 
 // A copy may have another type than the base's tensor, and may lack the rows that pad the vocabulary.
-// In a quantized base, a change that is smaller than the rounding cannot show. Cost: reads both tensors.
-Status CheckFrozenCopy(const LoraCopy& copy, const ModelSource& base);
+// A quantized base hides changes of up to three times its rounding error, which adds a warning.
+// Cost: reads both tensors.
+Status CheckFrozenCopy(const LoraCopy& copy, const ModelSource& base,
+                       std::vector<std::string>& warnings);
 
 }  // namespace kvasir
 

@@ -131,10 +131,10 @@ Status CheckFamilyInFolder(const std::string& folder, const FolderModel& base) {
 }
 
 Status CheckFrozenCopies(std::span<const LoraCopy> copies, const MappedFile& file,
-                         const ModelSource& base) {
+                         const ModelSource& base, std::vector<std::string>& warnings) {
   for (const LoraCopy& copy : copies) {
-    KV_RETURN_IF_ERROR(
-        WithPrefix(CheckFrozenCopy(copy, base), "tensor " + Quoted(copy.tensor.name, 120)));
+    KV_RETURN_IF_ERROR(WithPrefix(CheckFrozenCopy(copy, base, warnings),
+                                  "tensor " + Quoted(copy.tensor.name, 120)));
     file.ReleasePages(copy.tensor.bytes);
   }
   return OkStatus();
@@ -159,8 +159,8 @@ StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const ModelSo
   KV_ASSIGN_OR_RETURN(const auto tensors, ReadSafetensors(kAdapterWeightsFile, file->bytes()));
   KV_ASSIGN_OR_RETURN(const LoraTensors saved, ReadLoraTensors(text, tensors));
   const std::vector<LoraPair>& pairs = saved.pairs;
-  source.check_copies = [copies = saved.copies, file, &base] {
-    return CheckFrozenCopies(copies, *file, base);
+  source.check_copies = [copies = saved.copies, file, &base, &warnings] {
+    return CheckFrozenCopies(copies, *file, base, warnings);
   };
   KV_ASSIGN_OR_RETURN(const FolderModel model, FolderModelOf(base.gguf()));
   if (!base.is_folder()) {

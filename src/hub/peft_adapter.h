@@ -15,6 +15,7 @@
 namespace kvasir {
 
 // Fails unless each tensor of the adapter is used, or changes nothing. `base` must outlive the result.
+// Its check_copies uses `base` and adds to `warnings`, so both must outlive that call.
 StatusOr<AdapterSource> ReadPeftAdapter(const std::string& folder, const ModelSource& base,
                                         std::vector<std::string>& warnings);
 

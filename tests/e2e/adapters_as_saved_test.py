@@ -97,6 +97,13 @@ class Meaning(SavedTest):
                 for name, wanted in expected.items():
                     self.assertEqual(meaning(server, name), wanted, (base, name, files.get(name)))
 
+    def test_an_adapters_template_wins_over_a_go_template_even_if_it_equals_the_files(self):
+        add_model(store := self.work / "store", "base:latest", model=self.as_gguf().read_bytes(), template=b"Go says {{ .Prompt }}")
+        fill(self.plain, {"chat_template.jinja": PLAIN_TEMPLATE})
+        with Server("base", "--served-model-name", "base", *self.small, *self.modules, env=clean_environment(OLLAMA_MODELS=str(store))) as server:
+            prompts = [server.post("/apply-template", {"messages": HI, "model": name})["prompt"] for name in ("base", "plain")]
+        self.assertEqual(prompts, ["Go says hi", "<s>hi</s>"])
+
     def test_the_operators_template_wins_and_an_activated_adapter_keeps_the_bases(self):
         for adapter in self.plain, self.called:
             fill(adapter, {"chat_template.jinja": "own", "tokenizer_config.json": {"eos_token": "X"}})
@@ -209,6 +216,13 @@ class Files(SavedTest):
         file.write_bytes(file.read_bytes().replace(blocks, struct.pack("<H", struct.unpack_from("<H", blocks)[0] + 1) + blocks[2:]))
         self.assertEqual(self.logits(file, LLAMA, *self.unmerged(copies)), self.logits(file, LLAMA, *self.unmerged()))
         self.fails("logits", str(file), "--tokens", "5", *self.unmerged(copies, **trainable), says="modules_to_save")
+
+        # Training has changed less than rounding does.
+        trained = {head: ([rows, cols], bytes([data[0] ^ 1]) + data[1:])}
+        self.assertIn(b"copy of the head is ignored", self.works("logits", str(file), "--tokens", "5", *self.unmerged(trained)).stderr)
+        own_copy = "logits", f"{self.base}:Q4_0", "--tokens", "5", *self.small
+        self.assertNotIn(b"is ignored", self.works(*own_copy, *self.unmerged(copies)).stderr)
+        self.fails(*own_copy, *self.unmerged(trained), says="row 0")
 
     def test_a_quantized_copy_takes_adapters_after_its_source_is_gone(self):
         expected = self.logits(f"{self.base}:Q8_0", LLAMA, *self.unmerged())

@@ -39,10 +39,13 @@ StatusOr<AdapterPlan> AdapterPlan::Outline(const ModelFlags& flags, const ModelS
 StatusOr<AdapterPlan> AdapterPlan::Open(const ModelFlags& flags, const ModelSource& base) {
   if (flags.adapters.fetched.empty()) KV_RETURN_IF_ERROR(RefuseOllamasAdapter(flags));
   KV_ASSIGN_OR_RETURN(AdapterPlan plan, Outline(flags, base));
+  std::unique_ptr<ModelSource> original;
+  if (!plan.adapters_.empty() && !flags.quantized_from.empty())
+    original = ModelSource::Open(flags.quantized_from).value_or(nullptr);
   KV_RETURN_IF_ERROR(
-      plan.ForEach([&](Adapter& one) { return plan.sources_[one.id].check_copies(); }));
-  KV_RETURN_IF_ERROR(
-      plan.ForEach([&](Adapter& one) { return plan.ReadTextFiles(one, base.gguf()); }));
+      plan.ForEach([&](Adapter& one) { return plan.CheckCopies(one, original.get()); }));
+  KV_RETURN_IF_ERROR(plan.ForEach(
+      [&](Adapter& one) { return plan.ReadTextFiles(one, base.gguf(), flags.preset); }));
   return plan;
 }
 
@@ -73,7 +76,18 @@ Status AdapterPlan::ReadHeader(Adapter& adapter, const ModelSource& base, const 
   return OkStatus();
 }
 
-Status AdapterPlan::ReadTextFiles(Adapter& adapter, const GgufFile& base) {
+// Rounding hides what training changes, so the folder that the base was quantized from judges, if any.
+Status AdapterPlan::CheckCopies(const Adapter& adapter, const ModelSource* original) {
+  const AdapterPath& path = flags_.fetched[adapter.id];
+  if (original == nullptr || !path.is_folder) return sources_[adapter.id].check_copies();
+  std::vector<std::string>& warnings = warnings_[adapter.id];
+  warnings.clear();  // Reading repeats them.
+  KV_ASSIGN_OR_RETURN(const AdapterSource source, ReadPeftAdapter(path.path, *original, warnings));
+  return source.check_copies();
+}
+
+Status AdapterPlan::ReadTextFiles(Adapter& adapter, const GgufFile& base,
+                                  const ModelPreset& preset) {
   constexpr uint64_t kTokenizerBytesPerToken = 200;  // An estimate, with the trie for grammars.
   const AdapterPath& path = flags_.fetched[adapter.id];
   if (!path.is_folder) return OkStatus();
@@ -88,8 +102,9 @@ Status AdapterPlan::ReadTextFiles(Adapter& adapter, const GgufFile& base) {
     adapter.text_digest = known->second;
     return OkStatus();
   }
-  KV_ASSIGN_OR_RETURN(AdapterText text,
-                      ReadAdapterText(std::move(files), base, warnings_[adapter.id]));
+  KV_ASSIGN_OR_RETURN(
+      AdapterText text,
+      ReadAdapterText(std::move(files), base, !preset.go_template.empty(), warnings_[adapter.id]));
   if (!text.changes_nothing()) {
     // An empty generation_config.json leaves no key, but still replaces the base's.
     adapter.text_digest = fmt::format("{}{} {}", kind, text.sampling_keys.has_value(),

@@ -51,7 +51,8 @@ class AdapterPlan {
   Status ForEach(const std::function<Status(Adapter&)>& step);
   Status Settle(Adapter& adapter, const Status& status);
   Status ReadHeader(Adapter& adapter, const ModelSource& base, const Weights& outline);
-  Status ReadTextFiles(Adapter& adapter, const GgufFile& base);
+  Status CheckCopies(const Adapter& adapter, const ModelSource* original);
+  Status ReadTextFiles(Adapter& adapter, const GgufFile& base, const ModelPreset& preset);
   Status LoadOne(Adapter& adapter, LoadedModel& model);
 
   AdapterFlags flags_;
