@@ -11,6 +11,7 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
+#include "catalog/catalog.h"
 #include "chat_prompt.h"
 #include "cli/command_line.h"
 #include "cli/foreign_variables.h"
@@ -20,12 +21,14 @@
 #include "cli/output.h"
 #include "cli/tls_flags.h"
 #include "hub/adapted_folder.h"
+#include "hub/quantized_copy.h"
 #include "io/log.h"
 #include "io/terminal.h"
 #include "server/flags/option_values.h"
 #include "server/kv_eraser.h"
 #include "server/model/adapter_plan.h"
 #include "server/model/fetch_adapters.h"
+#include "server/model/model_flags.h"
 #include "server/model/model_path.h"
 #include "server/parent/parent.h"
 #include "server/server.h"
@@ -529,18 +532,51 @@ class ServeCommand : public Command {
   MetricsPort metrics_port_;
 };
 
+// The copies that a wake may fall back to, from the newest to the first one that has run.
+std::vector<LocalModel> FallbacksOf(ModelFlags model) {
+  if (!UseLastCopy(model, /*only_after_nan=*/false)) return {};
+  std::vector<LocalModel> copies = ScanCatalog({ModelsFolder(model.models_dir), ""});
+  std::erase_if(copies, [&model](const LocalModel& copy) {
+    return copy.kind != LocalModel::Kind::kCopy || copy.source != model.lost_folder ||
+           QuantizedCopy::NameOf(copy.place) != QuantizedCopy::NameOf(model.path) ||
+           copy.has_failed || (!copy.is_superseded && !copy.is_outdated);
+  });
+  std::ranges::sort(copies, std::greater(), &LocalModel::noted_ns);
+  const auto proven = std::ranges::find(copies, false, &LocalModel::is_unproven);
+  if (proven != copies.end()) copies.erase(proven + 1, copies.end());
+  return copies;
+}
+
+// Nothing runs here, so it stays unknown whether new weights or a previous copy will answer next.
+Status EraseForParent(ParentLink link) {
+  KeepOnlyMergedAdapter(link.config.model);
+  const auto erase = [](ParentLink own) -> Status {
+    KV_RETURN_IF_ERROR(FetchWithEncoder(own.config.model));
+    return EraseSavedKv(own);
+  };
+  Status status = erase(link);
+  for (const LocalModel& copy : FallbacksOf(link.config.model)) {
+    // Weights that have never run have no KV of this server's.
+    if (!status.ok())
+      LogLine(fmt::format("warning: {}; clearing for the previous weights", MessageOf(status)));
+    link.config.model.path = copy.place;
+    link.config.model.lost_folder = copy.source;
+    status = erase(link);
+  }
+  return status;
+}
+
 }  // namespace
 
 std::unique_ptr<Command> MakeServeCommand() { return std::make_unique<ServeCommand>(); }
 
 Status ServeForParent(ParentLink link) {
   if (link.finishes_clears) return FinishClears(link);
-  const bool erases = link.clear.has_value();
-  if (erases) KeepOnlyMergedAdapter(link.config.model);
   link.config.model.adapters.fail_alone = true;
-  const auto run = [erases](ParentLink own) -> Status {
-    KV_RETURN_IF_ERROR(erases ? FetchWithEncoder(own.config.model) : PrepareToServe(own.config));
-    return erases ? EraseSavedKv(own) : RunChild(own);
+  if (link.clear.has_value()) return EraseForParent(std::move(link));
+  const auto run = [](ParentLink own) -> Status {
+    KV_RETURN_IF_ERROR(PrepareToServe(own.config));
+    return RunChild(own);
   };
   ParentLink last = link;
   const Status status =

@@ -195,6 +195,20 @@ TEST_F(CatalogTest, AHeldCopyGoesOnceItIsReleasedAndAFileOfTheUserStays) {
                                             second + ".checksum"));
 }
 
+TEST_F(CatalogTest, AServedCopyStaysIfItsSourceWasAwayForLongerThanASave) {
+  for (const int seconds : {20, 40}) {
+    const std::string folder = fmt::format("away{}", seconds), first = Train(folder, "1");
+    SourceWatch watch({first, root_ + folder}, root_ + "models");
+    const SourceWatch::Time removed_at{std::chrono::hours(1)};
+    watch.Poll({});
+    std::filesystem::remove_all(root_ + folder);
+    watch.Poll(removed_at);
+    watch.Poll(removed_at + std::chrono::seconds(seconds));
+    Train(folder, "22");
+    EXPECT_EQ(std::filesystem::exists(first), seconds == 40);
+  }
+}
+
 TEST_F(CatalogTest, AFailedConversionLeavesThePreviousCopy) {
   const std::string first = Train("final", "1");
   Write("final/model.safetensors", "22");

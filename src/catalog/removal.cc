@@ -93,7 +93,9 @@ void ForgetShardsWithLastCopy(const LocalModel& removed) {
   ShardSet(removed.source, home.parent_path().parent_path()).Forget();
 }
 
-void RemoveCopiesIf(const std::string& copy, bool (*is_dead)(const std::string&)) {
+}  // namespace
+
+void RemoveDeadFiles(const std::string& copy) {
   const std::filesystem::path home = std::filesystem::path(copy).parent_path();
   const std::unique_ptr<Descriptor> lock = QuantizedCopy::Lock(home, /*waits=*/false);
   std::error_code error;
@@ -106,7 +108,7 @@ void RemoveCopiesIf(const std::string& copy, bool (*is_dead)(const std::string&)
       files_of_copy[home / name.substr(0, end).append(".gguf")].push_back(file);
   }
   for (auto& [path, files] : files_of_copy) {
-    if (!is_dead(path) || std::ranges::any_of(files, IsBeingWritten)) continue;
+    if (!IsDeadCopy(path) || std::ranges::any_of(files, IsBeingWritten)) continue;
     // The notes go last, so that the next call completes an interrupted one.
     const std::string repacked = RepackedPath(home.parent_path().parent_path(), path);
     files.insert(files.begin(), {repacked, DigestNotePath(repacked)});
@@ -123,10 +125,11 @@ void RemoveCopiesIf(const std::string& copy, bool (*is_dead)(const std::string&)
   if (lock != nullptr) ::rmdir(home.c_str());  // Only if it is empty.
 }
 
-}  // namespace
-
-void RemoveDeadFiles(const std::string& copy) { RemoveCopiesIf(copy, IsDeadCopy); }
-void RemoveLeftovers(const std::string& copy) { RemoveCopiesIf(copy, IsMissingCopy); }
+void RemoveEmptyHome(const std::string& copy) {
+  const std::filesystem::path home = std::filesystem::path(copy).parent_path();
+  const std::unique_ptr<Descriptor> lock = QuantizedCopy::Lock(home, /*waits=*/false);
+  if (lock != nullptr) ::rmdir(home.c_str());
+}
 
 Status RemoveModel(const LocalModel& model) {
   if (model.kind == LocalModel::Kind::kCopy) {

@@ -14,8 +14,8 @@ namespace kvasir {
 // repacked files, and the notes of missing copies. If a process writes there, that one does it later.
 // Logs each copy, and each unfinished file.
 void RemoveDeadFiles(const std::string& copy);
-// The same after a conversion has failed, but every copy stays.
-void RemoveLeftovers(const std::string& copy);
+// After a conversion has failed: removes the folder that was made for `copy`, if it is empty.
+void RemoveEmptyHome(const std::string& copy);
 
 // Deletes its files, the links to them, and the folders that are empty afterwards. A copy stays for
 // the other sources that share it. REQUIRES: it is Kvasir's own.

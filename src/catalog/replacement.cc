@@ -156,10 +156,16 @@ void FollowMoves(const CopyUse& next) {
 }
 
 void ReplacePrevious(const CopyUse& next) {
-  if (ShardSet(next.folder(), "").IsOutOfOrder()) return;
+  const ShardSet shards(next.folder(), "");
   for (const CopyUse& previous : ReplaceableBy(next)) {
-    if (previous.last().state == CopyState::kFailed ||
-        !MayBeAnotherModel(previous.copy, next.copy)) {
+    if (shards.IsOutOfOrder() || shards.HasLongPause()) {
+      LogLine(
+          fmt::format("warning: by their dates, the shards of {} may be of two saves, so {} stays; "
+                      "`touch` them "
+                      "all if they belong together",
+                      next.folder(), previous.copy));
+    } else if (previous.last().state == CopyState::kFailed ||
+               !MayBeAnotherModel(previous.copy, next.copy)) {
       QuantizedCopy::Release(previous.copy, previous.folder()).IgnoreError();
     } else if (previous.Keep()) {
       LogLine(fmt::format("{} had another architecture before; `kvasir list` shows that copy",
@@ -216,6 +222,28 @@ void KeepIfWithoutSource(const ModelPath& model, const std::string& models_folde
   const std::string copy = CopyOf(model, models_folder);
   if (copy.empty() || std::ranges::any_of(UsesBy(model, copy), &CopyUse::IsCurrent)) return;
   UpdateUses(model, copy, std::not_fn(&CopyUse::is_kept), &CopyUse::Keep);
+}
+
+SourceWatch::SourceWatch(ModelPath model, std::string models_folder)
+    : model_(std::move(model)), models_folder_(std::move(models_folder)) {}
+
+SourceWatch::~SourceWatch() {
+  if (IsSourceGone()) KeepIfWithoutSource(model_, models_folder_);
+}
+
+void SourceWatch::Poll(Time now) {
+  constexpr std::chrono::seconds kInterval{5};
+  if (now < next_look_) return;
+  next_look_ = now + kInterval;
+  gone_since_ = IsSourceGone() ? std::min(gone_since_, now) : Time::max();
+  // A trainer may delete its folder before it writes the new one.
+  if (gone_since_ <= now - ShardSet::kMaxPause) KeepIfWithoutSource(model_, models_folder_);
+}
+
+bool SourceWatch::IsSourceGone() const {
+  const std::string copy = CopyOf(model_, models_folder_);
+  return !copy.empty() &&
+         std::ranges::any_of(UsesBy(model_, copy), QuantizedCopy::LacksWeights, &CopyUse::folder);
 }
 
 }  // namespace kvasir

@@ -6,6 +6,7 @@
 #ifndef KVASIR_CATALOG_REPLACEMENT_H_
 #define KVASIR_CATALOG_REPLACEMENT_H_
 
+#include <chrono>
 #include <string>
 
 #include "hub/model_source.h"
@@ -21,6 +22,28 @@ void NoteFailedLoad(const ModelPath& model, const std::string& models_folder);
 
 // For a copy that is about to run by itself. It is kept, unless its source still has these weights.
 void KeepIfWithoutSource(const ModelPath& model, const std::string& models_folder);
+
+// Lives while a copy is served. Keeps it if its source stays away for ShardSet::kMaxPause, or is
+// away at the end.
+class SourceWatch {
+ public:
+  using Time = std::chrono::steady_clock::time_point;
+
+  SourceWatch(ModelPath model, std::string models_folder);
+  SourceWatch(const SourceWatch&) = delete;
+  SourceWatch& operator=(const SourceWatch&) = delete;
+  ~SourceWatch();
+
+  void Poll(Time now);
+
+ private:
+  bool IsSourceGone() const;
+
+  ModelPath model_;
+  std::string models_folder_;
+  Time next_look_ = Time::min();
+  Time gone_since_ = Time::max();
+};
 
 }  // namespace kvasir
 

@@ -22,6 +22,7 @@ namespace kvasir {
 namespace {
 
 constexpr const char* kShardIndexFile = "/model.safetensors.index.json";
+constexpr const char* kNoStamp = "-";
 
 std::string ShortHashOf(const std::string& text) { return ToHex(DigestOfText(text)).substr(0, 16); }
 
@@ -106,10 +107,16 @@ Status ShardSet::Check() const {
   const std::vector<Noted> noted = ReadNote();
   size_t old = 0;
   while (old < noted.size() && shards_[old].stamp != noted[old].stamp) ++old;
-  if (old == noted.size()) return OkStatus();
   const auto name_of = [this](size_t i) {
     return std::filesystem::path(shards_[i].path).filename().string();
   };
+  if (old == noted.size()) {
+    if (noted.empty() || !IsOutOfOrder() || HasNotedSamples()) return OkStatus();
+    return InvalidArgument(
+        "{}: is half written: {} is newer than the index, but {} is not; wait until all shards are "
+        "saved, or `touch` them all if they belong together",
+        model_, name_of(0), name_of(shards_.size() - 1));
+  }
   for (size_t i = 0; i < noted.size(); ++i) {
     if (shards_[i].stamp == noted[i].stamp || SampleOf(shards_[i].path) == noted[i].sample)
       continue;
@@ -134,19 +141,40 @@ bool ShardSet::IsOutOfOrder() const {
          index_date_ + kMinGap < shards_.front().date;
 }
 
+ShardSet::Date ShardSet::EndOfLongPause() const {
+  std::vector<Shard> by_date = shards_;
+  std::ranges::sort(by_date, {}, &Shard::date);
+  Date end = Date::max();
+  Date::duration longest = kMaxPause;
+  for (size_t i = 1; i < by_date.size(); ++i) {
+    const Date::duration pause = by_date[i].date - by_date[i - 1].date;
+    if (pause <= longest) continue;
+    longest = pause;
+    end = by_date[i].date;
+  }
+  return end;
+}
+
 bool ShardSet::IsBeingSaved(Date now) const {
+  // A first download is often slow, and has nothing to mix with.
+  const bool may_be_mixed = IsOutOfOrder() || (HasLongPause() && !ReadNote().empty());
   // The clock of a file server may be ahead.
-  return IsOutOfOrder() && !HasNotedSamples() &&
+  return may_be_mixed && !HasNotedSamples() &&
          std::chrono::abs(now - std::ranges::max(shards_, {}, &Shard::date).date) < kMaxPause;
 }
 
 Status ShardSet::Confirm() const {
   const std::vector<Noted> noted = ReadNote();
+  const Date resumed = noted.empty() ? Date::max() : EndOfLongPause();
   std::string note;
   for (size_t i = 0; i < shards_.size(); ++i) {
     const Shard& shard = shards_[i];
     const bool is_known = !noted.empty() && noted[i].stamp == shard.stamp;
-    note += fmt::format("{} {}\n", shard.stamp, is_known ? noted[i].sample : SampleOf(shard.path));
+    const std::string sample = is_known ? noted[i].sample : SampleOf(shard.path);
+    // New bytes after a long pause may begin the next save, and must not count as old at its end.
+    const bool may_be_ahead =
+        shard.date >= resumed && (sample != noted[i].sample || noted[i].stamp == kNoStamp);
+    note += fmt::format("{} {}\n", may_be_ahead ? kNoStamp : shard.stamp, sample);
     if (Stat(shard.path).stamp != shard.stamp)
       return Internal("{} changed while it was read; start again once it is saved", shard.path);
   }

@@ -25,11 +25,14 @@ class ShardSet {
   // The same, for a load. Waits while IsBeingSaved, and fails as Check does, or after Ctrl-C.
   static StatusOr<ShardSet> Await(const std::string& model, const std::string& models_folder);
 
-  // Fails if some shards have other bytes than at the last load, and others were not written since.
+  // Fails if some shards have other bytes than at the last load, and others were not written since
+  // or the set IsOutOfOrder.
   Status Check() const;
   // Trainers write the shards in order, and then the index. Returns whether the dates show such a save
   // without its end. A folder that was copied in another order looks the same.
   bool IsOutOfOrder() const;
+  // Whether more than kMaxPause lies between two writes, in any order. A slow save looks the same.
+  bool HasLongPause() const { return EndOfLongPause() != Date::max(); }
   bool IsBeingSaved(Date now) const;
 
   // For when the model has opened. Fails if a shard was written meanwhile, and otherwise notes the set.
@@ -51,6 +54,7 @@ class ShardSet {
   static Shard Stat(const std::string& path);
   std::vector<Noted> ReadNote() const;  // One for each shard, or none.
   bool HasNotedSamples() const;
+  Date EndOfLongPause() const;  // Of the longest one. Date::max() if there is none.
 
   std::string model_;
   std::string note_path_;

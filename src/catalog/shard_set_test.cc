@@ -73,6 +73,35 @@ TEST_F(ShardSetTest, WithoutANoteOfTheLastSaveTheDatesDecide) {
   EXPECT_EQ(Shards().Check(), OkStatus());
 }
 
+TEST_F(ShardSetTest, AMixtureOfTwoSavesAfterTheNotedOneIsRefused) {
+  ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Save("second");
+  Write("1.safetensors", "third");
+  EXPECT_FALSE(Shards().Check().ok());
+  Write("2.safetensors", "third");
+  EXPECT_EQ(Shards().Check(), OkStatus());
+}
+
+TEST_F(ShardSetTest, ASaveThatBeginsWithItsLastShardIsAwaitedAndAcceptedAtItsEnd) {
+  ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Save("second");
+  now_ += std::chrono::hours(1);
+  Write("2.safetensors", "third");
+  EXPECT_TRUE(Shards().IsBeingSaved(now_));
+  for (int load = 0; load < 2; ++load) ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Write("1.safetensors", "third");
+  EXPECT_EQ(Shards().Check(), OkStatus());
+}
+
+TEST_F(ShardSetTest, ASlowFirstDownloadLoadsAtOnceAndIsNoted) {
+  now_ += std::chrono::hours(1);
+  Write("2.safetensors", "old");
+  EXPECT_FALSE(Shards().IsBeingSaved(now_));
+  for (int load = 0; load < 2; ++load) ASSERT_EQ(Shards().Confirm(), OkStatus());
+  Write("1.safetensors", "new");
+  EXPECT_FALSE(Shards().Check().ok());
+}
+
 TEST_F(ShardSetTest, AWriteDuringTheLoadFailsIt) {
   const ShardSet before = Shards();
   Write("1.safetensors", "new");

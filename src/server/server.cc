@@ -10,6 +10,7 @@
 
 #include "api/dispatch.h"
 #include "base/counted.h"
+#include "catalog/replacement.h"
 #include "cluster/announcement.h"
 #include "cluster/engine_list.h"
 #include "door/routes.h"
@@ -20,6 +21,7 @@
 #include "model/config/kv_support.h"
 #include "server/kept_pins.h"
 #include "server/kv_eraser.h"
+#include "server/model/model_flags.h"
 #include "server/model/model_templates.h"
 #include "server/model/weight_cache.h"
 #include "server/model_card.h"
@@ -211,7 +213,9 @@ Status Server::ServeDecoder(ServedModel* served) {
         served->adapted.contains(adapter.text_digest))
       continue;
     const auto own = std::make_shared<ServedModel>();
-    own->grammars = served->grammars;
+    // A grammar keeps the masks that it has learned for only one tokenizer.
+    if (&opened_.adapter_texts[adapter.id]->tokenizer() == &served->text->tokenizer())
+      own->grammars = served->grammars;
     own->known_images = served->known_images;
     KV_RETURN_IF_ERROR(DescribeDecoder(decoder, {&adapter}, own.get()));
     served->adapted[adapter.text_digest] = own;
@@ -281,8 +285,10 @@ void Server::Run(FileWatch& files) {
   }
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
   bool knows_fast = config_.model.fast || opened_.model == nullptr;
+  SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn)) {
     files.Poll();
+    source.Poll(std::chrono::steady_clock::now());
     for (const std::string& line : service_->running().TakeLogLines(SteadyClock().Now()))
       LogLine(line);
     if (knows_fast || !WouldGainFromFast(*opened_.model)) continue;

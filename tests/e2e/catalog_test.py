@@ -381,6 +381,37 @@ class KeepingTest(CatalogCase):
         self.output("rm", self.first_name)
         self.assertEqual(self.marks(), {"final:Q8_0": []})
 
+    def test_a_copy_whose_source_went_while_it_was_served_stays(self):
+        for seed, words in enumerate((["--all"], [self.name])):
+            before = self.copies()
+            with Server(*words, *SMALL, env=self.env) as server:
+                self.assertEqual(answer(server, "final:Q8_0" if seed == 0 else None), answer_of(seed))
+                shutil.rmtree(self.a)
+                server.process.terminate()
+                self.assertEqual(server.process.wait(), 0)
+            self.retrain(seed + 1)
+            self.assertLess(set(before), set(self.copies()))
+
+    def test_shards_whose_dates_are_far_apart_replace_no_copy(self):
+        train(self.a, 1)
+        for shard, date in (FIRST, 1000), (SECOND, 5000):
+            os.utime(self.a / shard, (date, date))
+        self.assertIn("may be of two saves", self.runs(self.name, 1))
+        self.assertTrue(self.first.exists())
+        self.retrain(1)
+        self.assertFalse(self.first.exists())
+
+    def test_inspect_deletes_nothing_when_its_conversion_fails(self):
+        for name in "Q4_0-1.gguf.sources", "R8-3.gguf.0a.part":
+            self.first.with_name(name).touch()
+            os.utime(self.first.with_name(name), (1000, 1000))
+        train(self.a, 1)
+        before = set(self.models.rglob("*"))
+        done = subprocess.run(["prlimit", "--fsize=4096", BINARY, "inspect", self.name], env=self.env, capture_output=True, text=True,
+                              restore_signals=False, check=False)
+        self.assertRegex(done.stderr, "quantizing to(?s:.*)too large")
+        self.assertEqual(set(self.models.rglob("*")), before)
+
     def test_a_copy_of_another_architecture_stays(self):
         self.assertIn("another architecture", self.retrain(GRANITE))
         self.runs(self.first_name, 0)
@@ -660,6 +691,25 @@ class ServingTest(CatalogCase):
                 self.assertRegex(server.log_text(), "not numbers.*previous weights(?s:.*)compute NaN.*previous weights")
                 train(self.a, 1)
                 self.assertEqual((wake(), len(self.copies())), (answer_of(1), 1))
+
+    def test_a_clear_reaches_the_copy_that_answers_for_broken_weights(self):
+        def is_cached():
+            usage = server.complete(TOKENS * 20, model="final", max_tokens=1)["usage"]
+            server.post("/api/generate", {"model": "final", "keep_alive": 0})
+            wait_until(lambda: server.metrics()['kvasir_model_memory_bytes{model="final"}'] == 0, "the unloading")
+            return usage["prompt_tokens_details"]["cached_tokens"] > 0
+
+        train(self.a, 0)
+        disk = "--kv-disk", self.home / "kv", "--store-wait-ms", 20000
+        with Server(f"{self.a}:Q8_0", "--sleep-idle-seconds", 3600, *disk, *SMALL, env=self.env) as server:
+            self.assertEqual([is_cached(), is_cached()], [False, True])
+            # Two broken versions that have never run come before the good one.
+            train(self.a, BROKEN)
+            self.output("inspect", f"{self.a}:Q8_0")
+            (self.a / FIRST).write_bytes(files_of(1)[FIRST])
+            (self.a / SECOND).touch()
+            server.post("/v1/kv/clear", {"model": "final"})
+            self.assertEqual([is_cached(), is_cached()], [False, True])
 
     def test_a_server_outlasts_the_replacement_of_its_copy(self):
         train(self.a, 0)

@@ -124,7 +124,7 @@ StatusOr<std::string> GetCopy(
   if (kept.ok()) {
     shards.Confirm().IgnoreError();  // An earlier copy is whole, whatever has happened since.
   } else {
-    RemoveLeftovers(copy.Path());
+    RemoveEmptyHome(copy.Path());
   }
   return kept;
 }
