@@ -263,8 +263,11 @@ class Harness {
       const TimeUs wake = scheduler_->NextWakeUp(now_);
       ASSERT_TRUE(scheduler_->idle() || wake != kNever) << "work, but nothing to do";
       now_ = wake == kNever ? now_ + 1'000 : std::max(now_ + 1, wake);
+      // A choice that has given way waits for seconds for an answer that the store has lost.
+      if (++idle_step_count_ > 100) now_ += 20'000;
       return;
     }
+    idle_step_count_ = 0;
     runner_->Run(plan.batch);
     std::vector<SampledToken> tokens, scores(plan.scores.size());
     SamplerScratch scratch(kPropertyVocab);
@@ -453,6 +456,7 @@ class Harness {
   std::unique_ptr<StoreClient> stores_;
   std::unique_ptr<Scheduler> scheduler_;
   uint64_t next_id_ = 1;
+  uint64_t idle_step_count_ = 0;  // In a row.
   uint64_t moved_blocks_ = 0;
   uint64_t largest_only_samples_ = 0;
   std::vector<RequestId> live_;
