@@ -18,6 +18,11 @@ void DiskQueue::Add(StoreFind find) {
   finds_.push_back(std::move(find));
 }
 
+void DiskQueue::Add(Search search) {
+  std::erase_if(searches_, [](const Search& each) { return each.awaited.expired(); });
+  searches_.push_back(std::move(search));
+}
+
 void DiskQueue::Add(StoreLoad load) {
   load.loaded = static_cast<uint32_t>(load.blocks.size());  // Until a block fails.
   readings_.push_back(std::make_shared<Reading>(Reading{std::move(load)}));
@@ -30,6 +35,9 @@ std::optional<DiskQueue::Job> DiskQueue::Next() {
   if (!erases_.empty()) {
     job = std::move(erases_.front());
     erases_.pop_front();
+  } else if (!searches_.empty() && !is_searching_) {
+    is_searching_ = true;
+    job = std::exchange(searches_, {});
   } else if (!finds_.empty()) {
     job = std::move(finds_.front());
     finds_.pop_front();

@@ -1,7 +1,8 @@
 // DiskQueue: the work that waits for the threads of a DiskStore, and the order in which it starts.
 //
 // Deletions go first, then questions, loads, and writes, for which no request waits. The blocks of a
-// load are separate jobs, so that several threads read them at once.
+// load are separate jobs, so that several threads read them at once. Searches list the whole
+// directory, so they get one thread, and those that have waited share a listing.
 // Thread: one at a time; it is the queue of a StoreMailbox.
 #ifndef KVASIR_STORE_DISK_DISK_QUEUE_H_
 #define KVASIR_STORE_DISK_DISK_QUEUE_H_
@@ -37,11 +38,18 @@ class DiskQueue {
     bool dropped = false;  // Only the queue uses it.
   };
   using Question = std::function<void()>;
-  using Job = std::variant<StoreErase, StoreFind, Question, BlockRead, std::shared_ptr<Writing>>;
+  struct Search {
+    std::weak_ptr<OwnerlessSearch> awaited;
+    std::function<bool(const std::vector<BlockHash>& ownerless_roots)> finds_some;
+  };
+  using Searches = std::vector<Search>;
+  using Job =
+      std::variant<StoreErase, StoreFind, Question, Searches, BlockRead, std::shared_ptr<Writing>>;
 
   void Add(StoreErase erase) { erases_.push_back(std::move(erase)); }
   void Add(StoreFind find);
   void Add(Question question) { finds_.emplace_back(std::move(question)); }
+  void Add(Search search);
   void Add(StoreLoad load);
   void Add(StoreOffer offer);
   std::optional<Job> Next();
@@ -49,6 +57,7 @@ class DiskQueue {
 
   // No write starts before this call.
   void AllowWrites() { writes_allowed_ = true; }
+  void EndSearches() { is_searching_ = false; }
   // Returns the load, with `loaded` set, when its last block has ended.
   std::optional<StoreLoad> EndRead(const BlockRead& job, bool read);
   // Returns whether the block's root was dropped while it was written.
@@ -60,7 +69,9 @@ class DiskQueue {
 
  private:
   bool writes_allowed_ = false;
+  bool is_searching_ = false;
   std::deque<StoreErase> erases_;
+  Searches searches_;
   std::deque<Job> finds_;
   std::deque<std::shared_ptr<Reading>> readings_;
   std::deque<StoreOffer> offers_;

@@ -121,10 +121,7 @@ int DiskStore::NoteOwners(const BlockHash& root) const {
 
 std::vector<std::shared_ptr<const OwnerlessSearch>> DiskStore::SearchOwnerless() {
   const auto search = std::make_shared<OwnerlessSearch>(options_.directory);
-  Ask([this, search] {
-    const bool found = !files_.OwnerlessRoots().empty();
-    search->result.store(found ? OwnerlessSearch::Result::kSome : OwnerlessSearch::Result::kNone);
-  });
+  Search({search, [](const std::vector<BlockHash>& roots) { return !roots.empty(); }});
   return {search};
 }
 
@@ -217,6 +214,17 @@ void DiskStore::Do(const StoreErase& erase) {
   FollowOthers();
   const BlockHash stored_root = codec_.StoredRoot(erase.root);
   for (const BlockHash& name : erase.names) Erase(stored_root, codec_.StoredName(name, 0));
+}
+
+void DiskStore::Do(const DiskQueue::Searches& searches) {
+  using Result = OwnerlessSearch::Result;
+  const std::vector<BlockHash> roots = files_.OwnerlessRoots();
+  for (const auto& [awaited, finds_some] : searches) {
+    if (const std::shared_ptr<OwnerlessSearch> search = awaited.lock())
+      search->result.store(finds_some(roots) ? Result::kSome : Result::kNone);
+  }
+  mailbox_.With([](DiskQueue& queue) { queue.EndSearches(); });
+  mailbox_.WakeOne();
 }
 
 void DiskStore::Do(const StoreFind& find) {

@@ -80,6 +80,8 @@ class DiskStore final : public BlockStore {
 
   // Runs `question` on one of the threads that read files.
   void Ask(DiskQueue::Question question) { mailbox_.Post(std::move(question)); }
+  // Sets the search's result from a listing that begins after this call.
+  void Search(DiskQueue::Search search) { mailbox_.Post(std::move(search)); }
   // Drops the offers of a block, and waits for a write that has begun.
   void CancelWrites(const BlockHash& name);
   // These three take names as the codec gives them, and may wait for the file system.
@@ -111,6 +113,7 @@ class DiskStore final : public BlockStore {
   void Do(const StoreErase& erase);
   void Do(const StoreFind& find);
   static void Do(const DiskQueue::Question& question) { question(); }
+  void Do(const DiskQueue::Searches& searches);
   void Do(const DiskQueue::BlockRead& job);
   void Do(const std::shared_ptr<DiskQueue::Writing>& writing);
   bool Holds(const DiskIndex::Entry& block, bool checks_file, std::vector<DiskChange>* changes);

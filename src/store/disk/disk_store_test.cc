@@ -421,5 +421,22 @@ TEST_F(DiskStoreTest, SaysWhyADirectoryCannotBeUsed) {
   EXPECT_NE(MessageOf(too_large.status()).find("do not fit"), std::string::npos);
 }
 
+TEST(DiskQueueTest, SearchesTakeOneThreadAndShareTheNextListing) {
+  DiskQueue queue;
+  const auto awaited = std::make_shared<OwnerlessSearch>("");
+  const auto take_searches = [&queue] {
+    return std::get<DiskQueue::Searches>(queue.Next().value()).size();
+  };
+  queue.Add(DiskQueue::Search{awaited, nullptr});
+  EXPECT_EQ(take_searches(), 1u);
+  queue.Add(DiskQueue::Search{{}, nullptr});  // Nobody waits for this one.
+  for (int i = 0; i < 7; ++i) queue.Add(DiskQueue::Search{awaited, nullptr});
+  queue.Add(StoreFind());
+  EXPECT_TRUE(std::holds_alternative<StoreFind>(queue.Next().value()));
+  EXPECT_FALSE(queue.Next().has_value());
+  queue.EndSearches();
+  EXPECT_EQ(take_searches(), 7u);
+}
+
 }  // namespace
 }  // namespace kvasir

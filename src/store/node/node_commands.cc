@@ -128,7 +128,8 @@ NodeReply NodeCommands::Find(const Words& words) {
 
 NodeReply NodeCommands::SearchOwnerless(uint64_t number) {
   if (!searches_.contains(number)) {
-    if (searches_.size() == kMaxSearchesOfClient) return {"-ERR too many searches at once\r\n"};
+    // Servers count upwards, and abandon searches silently. If one asks again, its search restarts.
+    if (searches_.size() == kMaxSearchesOfClient) searches_.erase(searches_.begin());
     searches_[number] = SearchOwnerlessKv(blocks_);
   }
   const TimeUs until = number == 0 ? kNever : now_ + kAwaitSearchUs;

@@ -24,8 +24,9 @@ uint64_t CursorOf(const BlockHash& name) {
 }
 
 // Reads one header for each ownerless root, because a gateway's values do not count.
-bool HasOwnerlessKvFiles(const DiskFiles& files, const RootOwners& owners) {
-  return std::ranges::any_of(files.OwnerlessRoots(), [&](const BlockHash& root) {
+bool HasOwnerlessKvFiles(const DiskFiles& files, const RootOwners& owners,
+                         const std::vector<BlockHash>& roots) {
+  return std::ranges::any_of(roots, [&](const BlockHash& root) {
     std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
     const auto read = [&](const BlockHash& name) { return files.ReadStart({name, root}, start); };
     return IsOwnerless(owners.OwnersOf(root).size()) && files.AnyBlock(root, read) &&
@@ -56,13 +57,11 @@ std::shared_ptr<const OwnerlessSearch> SearchOwnerlessKv(NodeBlocks& blocks) {
     search->result.store(in_memory.empty() ? Result::kNone : Result::kSome);
     return search;
   }
-  disk->Ask([disk, in_memory, awaited = std::weak_ptr(search)] {
-    const std::shared_ptr<OwnerlessSearch> running = awaited.lock();
-    if (running == nullptr) return;
-    const bool found = !disk->files().OwnerlessAmong(in_memory).empty() ||
-                       HasOwnerlessKvFiles(disk->files(), *disk->owners());
-    running->result.store(found ? Result::kSome : Result::kNone);
-  });
+  const auto finds_some = [disk, in_memory](const std::vector<BlockHash>& on_disk) {
+    return HasOwnerlessKvFiles(disk->files(), *disk->owners(), on_disk) ||
+           !disk->files().OwnerlessAmong(in_memory).empty();
+  };
+  disk->Search({search, finds_some});
   return search;
 }
 

@@ -305,15 +305,39 @@ TEST_F(NodeStoreTest, BlocksTravelBesideTheConnectionIfBothSidesHaveRdma) {
   EXPECT_EQ(LoadAll(0, 10).loaded, 0u);
 }
 
+// No search of the node's disk ends until the promise is set or destroyed.
+std::promise<void> HoldSearches(NodeServer& server) {
+  std::promise<void> goes_on;
+  const auto search = std::make_shared<OwnerlessSearch>("");
+  const auto hang = [search, gate = goes_on.get_future().share()](const std::vector<BlockHash>&) {
+    gate.wait();
+    return false;
+  };
+  server.WithBlocks([&](NodeBlocks& blocks) { blocks.disk()->Search({search, hang}); });
+  return goes_on;
+}
+
+TEST_F(NodeStoreTest, AbandonedSearchesEndAndLeaveRoomForOthers) {
+  using Result = OwnerlessSearch::Result;
+  StartNode(/*with_disk=*/true);
+  Connect();
+  std::promise<void> disk_goes_on = HoldSearches(*server_);
+  for (int i = 0; i < 70; ++i) {  // More than a server runs at once, or a node keeps.
+    const std::weak_ptr<const OwnerlessSearch> abandoned = store_->SearchOwnerless().front();
+    ASSERT_TRUE(Await([&] { return abandoned.expired(); }));
+  }
+  const std::shared_ptr<const OwnerlessSearch> search = store_->SearchOwnerless().front();
+  disk_goes_on.set_value();
+  ASSERT_TRUE(Await([&] { return search->result.load() != Result::kRunning; }));
+  EXPECT_EQ(search->result.load(), Result::kNone);
+}
+
 TEST_F(NodeStoreTest, ASearchOfTheDiskHoldsUpNoCommand) {
   StartNode(/*with_disk=*/true);
   const std::string root = folder_ + "/" + ToHex(NumberedName(1));
   std::filesystem::create_directory(root);
   std::ofstream(root + "/" + ToHex(NumberedName(2))) << std::string(4096, '\0');
-  std::promise<void> disk_goes_on;
-  server_->WithBlocks([gate = disk_goes_on.get_future().share()](NodeBlocks& blocks) {
-    for (int i = 0; i < 100; ++i) blocks.disk()->Ask([gate] { gate.wait(); });
-  });
+  std::promise<void> disk_goes_on = HoldSearches(*server_);
   const RawClient old_server(server_->port()), client(server_->port());
   old_server.Send(EncodeRespCommand({"KV.OWNERLESS", "0"}));
   std::string reply = client.Ask({"KV.OWNERLESS", "7"});

@@ -550,9 +550,7 @@ void RedisStore::BeginDrop(const Drop& drop) {
     return SendForSweep(
         sweep, url_.server(), {"KV.DROP", ToHex(drop.root), AgeWord(drop.at)},
         [](const RespReply& reply) { return reply.type == RespReply::Type::kText; });
-  }
-  // The final sweep also looks for the root's notes.
-  if (!is_node_ && (drop.is_whole() || drop.is_final())) {
+  } else {
     ++sweep->awaited;
     waiting_sweeps_.emplace(ToHex(drop.root).substr(0, kShortNameDigits), sweep);
   }
@@ -622,9 +620,7 @@ void RedisStore::SweepKey(const ServerAddress& address, const std::string& key) 
   }
   for (auto [each, end] = sweeps_of_name_at(kMiddleAt); each != end; ++each) {
     const std::shared_ptr<Sweep>& sweep = each->second;
-    if (!sweep->drop.is_whole()) {
-      sweep->has_new_blocks = true;
-    } else if (!owned.has_value()) {
+    if (!owned.has_value()) {
       Unlink(sweep, address, key);
     } else if (*owned != sweep->drop.root) {
       DropOwned(sweep->drop, *owned);
@@ -656,7 +652,7 @@ void RedisStore::Unlink(const std::shared_ptr<Sweep>& sweep, const ServerAddress
 void RedisStore::EndSweep(const std::shared_ptr<Sweep>& sweep) {
   // With an old map, keys may be on a server that was not searched.
   const bool has_worked = !sweep->failed && !map_old_;
-  if (!has_worked || !sweep->drop.is_final() || sweep->has_new_blocks || sweep->own_notes.empty())
+  if (!has_worked || !sweep->drop.is_final() || sweep->own_notes.empty())
     return EndDrop(sweep->drop, has_worked, sweep->refusal);
   for (const auto& [address, key] : std::exchange(sweep->own_notes, {}))
     Unlink(sweep, address, key);
@@ -683,11 +679,17 @@ void RedisStore::BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) {
   SearchMasters(std::make_shared<Search>(Search{asked}));
 }
 
-void RedisStore::SearchNode(const std::shared_ptr<OwnerlessSearch>& asked, uint64_t number) {
+// The polls delay other commands, so they end when no clear waits for the result any more.
+void RedisStore::SearchNode(const std::weak_ptr<OwnerlessSearch>& awaited, uint64_t number) {
   using Result = OwnerlessSearch::Result;
   RedisCommand command = PlainCommand({"KV.OWNERLESS", std::to_string(number)});
-  command.done = [this, asked, number](const RespReply& reply) {
-    if (reply.type == RespReply::Type::kNothing) return SearchNode(asked, number);
+  command.done = [this, awaited, number](const RespReply& reply) {
+    const std::shared_ptr<OwnerlessSearch> asked = awaited.lock();
+    if (asked == nullptr) {
+      OwnerlessSearch abandoned("");
+      return EndSearch(abandoned, Result::kFailed);
+    }
+    if (reply.type == RespReply::Type::kNothing) return SearchNode(awaited, number);
     if (reply.type != RespReply::Type::kNumber) return EndSearch(*asked, Result::kFailed);
     EndSearch(*asked, reply.number == 0 ? Result::kNone : Result::kSome);
   };

@@ -90,7 +90,6 @@ class RedisStore final : public ThreadedStore {
     std::string refusal = {};
     // The root's notes go after its blocks, so that other clears find the root until then.
     std::vector<std::pair<ServerAddress, std::string>> own_notes = {};
-    bool has_new_blocks = false;  // They were saved after the clear, and need those notes.
   };
   // By the short name of the root.
   using Sweeps = std::multimap<std::string, std::shared_ptr<Sweep>, std::less<>>;
@@ -161,7 +160,7 @@ class RedisStore final : public ThreadedStore {
                     const std::vector<std::string>& arguments,
                     const std::function<bool(const RespReply& reply)>& take);
   void BeginSearch(const std::shared_ptr<OwnerlessSearch>& asked) override;
-  void SearchNode(const std::shared_ptr<OwnerlessSearch>& asked, uint64_t number);
+  void SearchNode(const std::weak_ptr<OwnerlessSearch>& awaited, uint64_t number);
   void SearchMasters(const std::shared_ptr<Search>& search);
   void SearchPage(const std::shared_ptr<Search>& search, const ServerAddress& address,
                   const std::string& cursor);
