@@ -18,6 +18,8 @@ constexpr uint64_t kWindowSlices = 2, kWindowBytes = 8 << 20;
 // For this long, slices are kept for holders that have not answered yet.
 constexpr TimeUs kAwaitHoldersUs = 50'000;
 constexpr TimeUs kProbePauseUs = 5'000'000, kProbeLimitUs = 10'000'000;
+// When a probe has been due for this long, the blocks of a cut slice count as having arrived.
+constexpr TimeUs kAwaitUnwantedUs = 60'000'000;
 
 uint64_t BufferBytesOf(std::span<const StoreLoad::Block> blocks) {
   uint64_t bytes = 0;
@@ -122,6 +124,8 @@ void SpreadLoads::Dispatch(TimeUs now) {
 void SpreadLoads::TrySend(Loading& loading, Slice& slice, std::set<NodeId>& wanted, TimeUs now) {
   StoreLoad& load = loading.load;
   const Candidates candidates = CandidatesFor(loading, slice);
+  const bool awaits_holders = candidates.expects_more && now < loading.began + kAwaitHoldersUs;
+  if (candidates.best.empty() && awaits_holders && now < load.deadline) return;
   if (candidates.best.empty() || now >= load.deadline) {
     if (!candidates.best.empty()) load.ended_at = now;  // It is late, and has not failed.
     slice.state = Slice::State::kEnded;
@@ -130,7 +134,6 @@ void SpreadLoads::TrySend(Loading& loading, Slice& slice, std::set<NodeId>& want
   const NodeId id = std::ranges::min(candidates.best, {},
                                      [this](NodeId each) { return paces_.owed_bytes(each); });
   // If the first node to answer got all slices, there would be no pace to compare it with.
-  const bool awaits_holders = candidates.expects_more && now < loading.began + kAwaitHoldersUs;
   const bool would_get_all = loading.slices.size() > 1 && &slice == &loading.slices.back() &&
                              candidates.best.size() == 1 && OwesLoad(id);
   if (awaits_holders && (paces_.is_slow(id) || would_get_all)) return;
@@ -203,6 +206,7 @@ void SpreadLoads::Measure(NodeId id, const StoreLoad& reply, bool was_recalled, 
   const bool was_cut =
       reply.loaded < reply.blocks.size() && (was_recalled || reply.ended_at >= reply.deadline);
   node.sends_unwanted = was_cut;
+  if (was_cut) node.probe_at = std::max(node.probe_at, reply.ended_at);
   const uint64_t bytes = BufferBytesOf(std::span(reply.blocks).first(reply.loaded));
   node.numbers.load_us +=
       paces_.End(id, {reply.ticket, bytes, was_cut, in_whole_run, reply.ended_at});
@@ -231,6 +235,7 @@ void SpreadLoads::Probe(const Loading& loading, const Slice& slice, TimeUs now) 
 void SpreadLoads::Advance(TimeUs now, std::vector<StoreLoad>* ended) {
   paces_.FindSlow(now);
   ReportSlowNodes(now);
+  for (auto& [id, node] : nodes_) node.sends_unwanted &= now < node.probe_at + kAwaitUnwantedUs;
   Dispatch(now);
   const auto has_ended = [](const Slice& slice) { return slice.state == Slice::State::kEnded; };
   for (auto loading = loadings_.begin(); loading != loadings_.end();) {

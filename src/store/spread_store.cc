@@ -360,9 +360,22 @@ void SpreadStore::Answer(Question& question) {
 }
 
 void SpreadStore::PassOverBackedUp(Question& question) const {
+  // Whether the node owns a run that is needed and was not found. A prompt's short end is mostly new.
+  const auto owns_missing_run = [&](const Part& part) {
+    const std::vector<uint8_t>& groups = question.found.groups;
+    return std::ranges::any_of(part.runs, [&](uint32_t run) {
+      const size_t end = std::min(groups.size(), (size_t{run} + 1) * kRunBlocks);
+      const bool is_short_end = run > 0 && end % kRunBlocks != 0;
+      if (is_short_end || end + question.needed <= groups.size() || groups[end - 1] != 0)
+        return false;
+      const auto owners = OwnersOf(now_, question.runs[run], 1);
+      return !owners.empty() && owners.front().node == part.node;
+    });
+  };
   for (Part& part : question.parts) {
     const bool waits = part.awaited && !part.answered && nodes_.contains(part.node);
     if (!waits || !loads_.IsBackedUp(part.node)) continue;
+    if (copies_ == 1 && owns_missing_run(part)) continue;  // No replica can answer instead.
     part.awaited = false;
     question.answer_at = question.asked_at + PatienceOf(question);
   }

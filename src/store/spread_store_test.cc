@@ -717,6 +717,48 @@ TEST(SpreadStore, NodesThatAnswerSoonerThanComputingEndsAreUsed) {
   }
 }
 
+TEST(SpreadStore, ASlowNodeIsAskedForTheOnlyCopy) {
+  for (const uint32_t copies : {1, 2}) {
+    SCOPED_TRACE(copies);
+    SimWorld world(1);
+    SimCluster cluster(world, 2);
+    cluster.map.copies = copies;
+    SimNode& slow = world.nodes.begin()->second;
+    SimNode& fast = world.nodes.rbegin()->second;
+    SimEngine engine(world, cluster.map, false);
+    uint32_t prefix = 0;
+    for (uint32_t each = 0; each < 20; ++each) {
+      engine.Use(each, kRunBlocks);
+      ASSERT_EQ(engine.Read(each, kRunBlocks), kRunBlocks * kSimGroups);
+      if (slow.blocks.contains({SimName(each, 0), 0})) prefix = each;
+    }
+    fast.blocks.clear();
+    slow.answer_us = 5'000;
+    slow.run_us = 310'000;  // The load is cut at its deadline.
+    ASSERT_EQ(engine.Read(prefix, kRunBlocks), 0u);
+    ASSERT_TRUE(engine.store().members().front().is_slow);
+    slow.run_us = 0;
+    // Where replicas are expected, it is passed over for a while.
+    if (copies > 1) world.clock.now += 3'600'000'000;
+    EXPECT_EQ(engine.Read(prefix, kRunBlocks), kRunBlocks * kSimGroups);
+  }
+}
+
+TEST(SpreadStore, AFailedLoadWaitsForAReplicaThatHasNotAnsweredYet) {
+  SimWorld world(1);
+  SimCluster cluster(world, 2);
+  cluster.map.copies = 2;
+  SimEngine engine(world, cluster.map, false);
+  engine.Use(0, kRunBlocks);
+  world.nodes.rbegin()->second.answer_us = 20'000;
+  const uint64_t ticket = engine.Find(0, kRunBlocks);
+  for (; !engine.answers.contains(ticket); world.clock.now += 500) engine.Poll();
+  world.nodes.begin()->second.blocks.clear();
+  engine.Load(ticket, 0, kRunBlocks);
+  for (; engine.loads_under_way() > 0; world.clock.now += 500) engine.Poll();
+  EXPECT_EQ(engine.loaded_blocks, kRunBlocks * kSimGroups);
+}
+
 TEST(SpreadStore, NodesThatJoinOneAfterAnotherHideNothing) {
   for (const Partitioner partitioner : kAllPartitioners) {
     SimWorld world(1);
