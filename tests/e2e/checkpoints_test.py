@@ -165,9 +165,7 @@ class CheckpointsTest(ProgramTest):
                 server.wait_for_metric("kvasir_kv_saved_state_bytes_total", lambda saved: saved >= size)
                 wait_until(lambda: server.post("/v1/kv/find", {"messages": chat})["cached_tokens"]["disk"] > 0, "the state")
                 # Several threads write, so one piece of the state may still be under way.
-                metrics = server.metrics()
-                tokens = metrics["kvasir_engine_computed_tokens_total"] + metrics["kvasir_kv_checkpoint_distance_tokens"]
-                wait_until(lambda: server.metrics()['kvasir_store_stored_blocks_total{store="disk"}'] > tokens // 16, "later blocks")
+                wait_for_disk(server)
                 server.process.kill()
             with self.serve(disk) as server:
                 self.assertGreaterEqual(reused(server, "chat", chat), 1200)
