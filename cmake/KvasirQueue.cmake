@@ -144,7 +144,8 @@ kvasir_entry(current/etcd COMMAND tools/with_programs.sh etcd -- ${KVASIR_PLAIN}
 kvasir_entry(planted/bugs COMMAND ${PYTHON} tests/simulation/planted_bugs.py
   PROPERTIES FIXTURES_REQUIRED build/release/simulation_test TIMEOUT 2400 LABELS extra)
 
-kvasir_entry(soak/scheduler COMMAND env KVASIR_TEST_SEEDS=10000 build/release/src/engine/engine_test --gtest_filter=Scarce*
+kvasir_entry(soak/scheduler COMMAND env KVASIR_TEST_SEEDS=10000
+  tools/plain_environment.py build/release/src/engine/engine_test --gtest_filter=Scarce*
   PROPERTIES FIXTURES_REQUIRED build/release/engine_test TIMEOUT 2400 LABELS extra)
 kvasir_entry(soak/handovers COMMAND env KVASIR_HANDOVERS=200
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/handover_test.py -v DrillTest

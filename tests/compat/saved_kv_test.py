@@ -52,7 +52,8 @@ def erasable(kind, contents):
 
 def digest_with_endpoint(address):
     """What names a bucket in the marks of releases after 0.7.0."""
-    return digest_of_address(address)[:8] + digest_of_address(os.environ.get("AWS_ENDPOINT_URL", ""))[8:]
+    endpoint = os.environ["AWS_ENDPOINT_URL"] if address.startswith("s3://") else ""  # The mock bucket has set it.
+    return digest_of_address(address)[:8] + digest_of_address(endpoint)[8:]
 
 
 def observe_clear(kind, form):
