@@ -392,9 +392,9 @@ TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {
     std::this_thread::sleep_for(std::chrono::microseconds(round * 20));
     store->DropRoot(Root());
     Settle();
-    EXPECT_FALSE(fs::exists(FileOf(1, 0).parent_path()) &&
-                 !fs::is_empty(FileOf(1, 0).parent_path()))
-        << "round " << round;
+    std::error_code error;  // The store may delete the folder at any moment.
+    const bool is_empty = fs::is_empty(FileOf(1, 0).parent_path(), error);
+    EXPECT_TRUE(is_empty || error == std::errc::no_such_file_or_directory) << "round " << round;
     EXPECT_EQ(store->numbers().blocks, 0u) << "round " << round;
     EXPECT_EQ(Load(*store, 1, 6), 0u);
   }
