@@ -88,7 +88,15 @@ void BucketSweeper::DeleteLateUploads(const Order& order, const Done& done) {
   for (const std::string& key : order.keys) {
     if (Pack::FromKey(key).has_value()) packs.push_back(key);
   }
-  Delete(packs, order.client, done);
+  if (!order.is_final()) return Delete(packs, order.client, done);
+  const auto after_listing = [this, order, done](const StatusOr<S3Page>& page) {
+    if (!page.ok() || !page->objects.empty() || !page->next.empty()) return done(page.status());
+    DeleteUnder(kNotesFolder + ToHex(order.root), order.client, std::make_shared<bool>(), done);
+  };
+  Delete(packs, order.client, [this, order, after_listing](const Status& status) {
+    if (!status.ok()) return after_listing(status);
+    client_.List({.prefix = RootFolder(order.root), .client = order.client}, after_listing);
+  });
 }
 
 void BucketSweeper::DeleteUnder(const std::string& prefix, const BlockHash& client,

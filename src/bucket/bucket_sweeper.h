@@ -1,9 +1,9 @@
 // BucketSweeper: deletes a root from a bucket, and searches for ownerless roots.
 //
 // Objects are deleted one by one, in parallel, because not every provider deletes in bulk. A root's
-// packs go before its notes, so an interrupted drop leaves nothing ownerless. The notes stay if an
-// upload may still arrive, so that any server's clear finds it. The later sweeps by name leave them
-// too, because another server may be saving new packs.
+// packs go before its notes, so an interrupted drop leaves nothing ownerless. The notes stay
+// until the final sweep, so that any server's clear finds a pack that arrives late. They stay for good
+// if another server has saved packs since the sweep of the whole root.
 // Thread: the store's.
 #ifndef KVASIR_BUCKET_BUCKET_SWEEPER_H_
 #define KVASIR_BUCKET_BUCKET_SWEEPER_H_

@@ -274,10 +274,10 @@ class KvContractTest(FleetTest):
     def test_rule_7_only_a_whole_sweep_deletes_notes_because_their_kv_may_be_on_its_way(self):
         def case(fleet, a, b):
             def keys():
-                return set(fleet.store.bucket.objects if hasattr(fleet.store, "bucket") else fleet.store.redis.data_keys())
+                return set(fleet.store.redis.data_keys())
 
             fleet.save(b, "ann", "s")
-            notes = {key for key in keys() if key.startswith("owners/") or ":owns-" in key}
+            notes = {key for key in keys() if ":owns-" in key}
             self.assertTrue(notes)
             self.assertFalse(lose_a_write(fleet, a, "ann", "s", "s"))
             wait(lambda: not fleet.will_sweep_a_root(a), "one whole sweep")
@@ -285,7 +285,7 @@ class KvContractTest(FleetTest):
             self.assertLessEqual(notes, keys())
             wait(lambda: fleet.clear(a), "the next clear")
             self.assertFalse(notes & keys())
-        self.on_stores(case, ["redis", "bucket"])
+        self.on_stores(case, ["redis"])
 
 
 if __name__ == "__main__":

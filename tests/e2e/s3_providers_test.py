@@ -237,7 +237,7 @@ class BucketTest(FleetTest):
         wait_until(lambda: not server.post("/v1/kv/clear", {})["not_reached"], "the clear")
         server.terminate()
         server.process.wait()
-        self.assertEqual(self.bucket.packs(), [])
+        self.assertEqual(self.bucket.objects, {})
 
     @unittest.skipUnless(PAUSE_S, "it waits for a minute, so only `./dev test s3` runs it")
     def test_a_turn_after_a_pause_takes_six_requests_and_notices_another_servers_clear(self):
