@@ -1,5 +1,6 @@
 #include "catalog/shard_set.h"
 
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -46,6 +47,16 @@ TEST_F(ShardSetTest, AMixtureIsRefusedUntilEveryShardIsWritten) {
   EXPECT_FALSE(Shards().Check().ok());
   Write("1.safetensors", "old");  // Its layers were frozen.
   EXPECT_EQ(Shards().Check(), OkStatus());
+}
+
+TEST_F(ShardSetTest, ANoteThatCannotBeWrittenCostsOnlyOneWarning) {
+  Write("models", "A file is in the folder's place.");
+  testing::internal::CaptureStderr();
+  EXPECT_EQ(Shards().Confirm(), OkStatus());
+  EXPECT_EQ(Shards().Confirm(), OkStatus());
+  const std::string log = testing::internal::GetCapturedStderr();
+  EXPECT_THAT(log, testing::HasSubstr("half-written saves of " + folder_));
+  EXPECT_EQ(std::ranges::count(log, '\n'), 1);
 }
 
 TEST_F(ShardSetTest, ARestoredShardIsNoNewVersion) {

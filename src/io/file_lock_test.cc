@@ -1,6 +1,7 @@
 #include "io/file_lock.h"
 
 #include <fcntl.h>
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 #include <sys/stat.h>
 
@@ -45,7 +46,9 @@ class FileLeaseTest : public testing::Test {
     ASSERT_EQ(::utimensat(AT_FDCWD, link_.c_str(), dates, AT_SYMLINK_NOFOLLOW), 0);
   }
 
-  const std::string folder_ = fmt::format("{}/lease-{}", testing::TempDir(), ::getpid());
+  static inline int folder_count_ = 0;  // A process warns of each path only once.
+  const std::string folder_ =
+      fmt::format("{}/lease-{}-{}", testing::TempDir(), ::getpid(), ++folder_count_);
   const std::string path_ = folder_ + "/file", link_ = folder_ + "/.file.writer";
 };
 
@@ -58,6 +61,18 @@ TEST_F(FileLeaseTest, AnotherMachineKeepsItForAsLongAsItRenewsIt) {
   EXPECT_FALSE(lease.TryTake(/*has_lock=*/true, 2 * FileLease::kSilenceUs - 1));
   EXPECT_TRUE(lease.TryTake(/*has_lock=*/true, 2 * FileLease::kSilenceUs));
   EXPECT_FALSE(FileLease(path_).TryTake(/*has_lock=*/true, 0));
+}
+
+TEST_F(FileLeaseTest, OnlyAWriterWithNeitherLockNorLinkWarns) {
+  const std::string path = folder_ + "/" + std::string(250, 'a');  // The link's name is too long.
+  testing::internal::CaptureStderr();
+  FileLease::RemoveIfDead(path);
+  EXPECT_TRUE(FileLease(path).TryTake(/*has_lock=*/true, 0));
+  EXPECT_EQ(testing::internal::GetCapturedStderr(), "");
+  testing::internal::CaptureStderr();
+  EXPECT_TRUE(FileLease(path).TryTake(/*has_lock=*/false, 0));
+  EXPECT_THAT(testing::internal::GetCapturedStderr(),
+              testing::HasSubstr("other writers are not excluded"));
 }
 
 TEST_F(FileLeaseTest, ExactlyOneOfManyTakesOver) {

@@ -2,6 +2,7 @@
 #include "store/late_writes.h"
 
 #include <fcntl.h>
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -62,7 +63,9 @@ class PendingClears : public ::testing::Test {
 
   TimeUs tended_at_ = 0;
   const Keys whole_ = {kAnyStoreKey};
-  const std::string folder_ = ::testing::TempDir() + "kvasir-clears-" + std::to_string(::getpid());
+  static inline int folder_count_ = 0;  // A process warns of each path only once.
+  const std::string folder_ =
+      fmt::format("{}kvasir-clears-{}-{}", testing::TempDir(), ::getpid(), ++folder_count_);
   const BlockHash root_ = DigestOfText("root"), owner_ = DigestOfText("owner");
 };
 
@@ -366,10 +369,13 @@ TEST_F(PendingClears, AMarkThatCannotBeRemovedIsNotAdoptedAgain) {
   const std::filesystem::path mark = std::filesystem::directory_iterator(folder_)->path();
   std::filesystem::remove(mark);
   std::filesystem::create_directory(mark);  // Not even root can unlink that.
+  testing::internal::CaptureStderr();
   PendingDrops drops(folder_, "s3://kv");
   EXPECT_EQ(Sweep(drops), whole_);
   TendForAWhile(drops);
   EXPECT_EQ(drops.count(), 0u);
+  EXPECT_THAT(testing::internal::GetCapturedStderr(),
+              testing::HasSubstr("every start repeats these clears"));
 }
 
 }  // namespace

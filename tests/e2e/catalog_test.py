@@ -437,6 +437,11 @@ class KeepingTest(CatalogCase):
             self.runs(old_path, 1)
         self.assertEqual(self.marks(), {"final:Q4_0": [], "final:Q8_0": []})
 
+    def test_a_move_that_cannot_be_recorded_runs_with_a_warning(self):
+        (self.models / ".moved").write_text("A file is in the folder's place.")
+        self.a.parent.rename(self.b.parent)
+        self.assertIn(f"the move of {self.a} to {self.b} could not be recorded", self.runs(f"{self.b}:Q8_0", 0))
+
     def test_the_old_name_of_a_renamed_folder_follows_it_until_its_path_has_weights_again(self):
         self.runs(f"{self.a}:Q4_0", 0, "Q4_0")
         folder = self.a
