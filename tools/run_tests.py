@@ -101,7 +101,7 @@ def count_unittest(output: str) -> Counts:
 
 def count(entry: str, succeeded: bool, output: str, filtered: bool) -> Counts:
     """The cases of one entry. With `filtered`, a GoogleTest program may have none."""
-    if group_of(entry) in PRESETS or (group_of(entry) in ("current", "arm") and "[==========]" in output):
+    if group_of(entry) in PRESETS or (is_script(entry) and "[==========]" in output and not any(count_unittest(output))):
         counts = count_gtest(output)
         succeeded &= filtered or any(counts)
     elif is_script(entry):

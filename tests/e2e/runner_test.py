@@ -145,6 +145,13 @@ class NameTest(unittest.TestCase):
         self.assertEqual(len(short), run_tests.SHORT_SCRIPTS.count("|") + 1)
         self.assertTrue(run_tests.DEEP.fullmatch("e2e/server_hostile"))
 
+    def test_a_googletest_program_counts_in_any_group_unless_a_script_has_started_it(self):
+        output = "[==========] Running 2 tests\n[       OK ] A.B (1 ms)\n[       OK ] A.C (0 ms)\n"
+        for entry in ("soak/scheduler", "arm/kernels", "current/store"):
+            self.assertEqual(run_tests.count(entry, True, output, False), (2, 0, 0))
+            self.assertEqual(run_tests.count(entry, False, output, False), (2, 1, 0))
+        self.assertEqual(run_tests.count("planted/bugs", True, output + "5 passed, 0 failed\n", False), (5, 0, 0))
+
     def test_only_the_runs_of_ci_skip_repetitions(self):
         for names, skips in (([], True), (["deep"], True), (["all"], False), (["gate"], False)):
             with mock.patch.dict(os.environ, clear=True):
