@@ -36,6 +36,7 @@ QUESTIONS = {"What happens to my patent licenses if I start patent litigation?":
              "Must modified files carry notices that I changed them?": "carry prominent notices"}
 FIRST_QUESTION = next(iter(QUESTIONS))
 INSTRUCTION_TOKENS = 256  # Open WebUI's instructions, which come before the passages, have a few more.
+ANSWER_TOKENS = 40
 CLONE_NEWUSER, CLONE_NEWNET = 0x10000000, 0x40000000
 
 
@@ -142,7 +143,9 @@ class GuideTest(unittest.TestCase):
         self.page = self.enterContext(Page())
         self.page.new_chat()
         self.page.click("Okay, Let's Go!")  # The release notes.
-        self.page.api("v1/users/user/settings/update", {"ui": {"showChangelog": False, "params": {"temperature": 0, "max_tokens": 40}}})
+        # The click saves a setting too, and Open WebUI loses one of two concurrent updates.
+        wait_until(lambda: '"version"' in json.dumps(self.page.api("v1/users/user/settings")), "the setting of the release notes")
+        self.page.api("v1/users/user/settings/update", {"ui": {"showChangelog": False, "params": {"temperature": 0, "max_tokens": ANSWER_TOKENS}}})
         self.page.new_chat()
         self.page.upload(shutil.copy(DOCUMENT, self.folder / FILE_NAME))
 
@@ -162,6 +165,7 @@ class GuideTest(unittest.TestCase):
         passages = answer["sources"][0]["document"]
         self.assertIn(QUESTIONS[question], "".join(passages))
         [request] = wait_until(lambda: self.chats()[before:], "the log line of the chat")
+        self.assertLessEqual(request["generated_tokens"], ANSWER_TOKENS, "the request lacks the user's settings")
         return request | {"text": answer["content"], "passages": passages}
 
     def ask_again_after_a_restart(self, first):
