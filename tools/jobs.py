@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 MIB = 1 << 20
 # Peaks of resident memory; docs/dev/TESTING.md has the measurements.
-COMPILER_BYTES, ROOMY_COMPILER_BYTES, TEST_BYTES = 1700 * MIB, 2200 * MIB, 1200 * MIB
+COMPILER_BYTES, ROOMY_COMPILER_BYTES, TEST_BYTES = 1700 * MIB, 2300 * MIB, 1200 * MIB
 ROOMY_BYTES_PER_CPU = 10000 * MIB  # From here on, cmake/KvasirFlags.cmake gives g++ a larger heap.
 
 
