@@ -145,7 +145,8 @@ class PackageTest(unittest.TestCase):
             with open(f"{top}/{page}", encoding="utf-8") as file:
                 for target in re.findall(r"\]\(([\w./-]+)[)#]", file.read()):
                     self.assertTrue(os.path.exists(os.path.join(top, os.path.dirname(page), target)), (page, target))
-        for name in ("libcli11-dev.txt", "nlohmann-json3-dev.txt", "libcurl4-openssl-dev.txt", "libjs-pdf.txt", "libjs-katex.txt",
+        [curl] = glob.glob("libcurl4-*-dev.txt", root_dir=f"{top}/licenses")
+        for name in ("libcli11-dev.txt", "nlohmann-json3-dev.txt", curl, "libjs-pdf.txt", "libjs-katex.txt",
                      "fonts-katex.txt", "common-licenses/Apache-2.0"):
             self.assertGreater(os.path.getsize(f"{top}/licenses/{name}"), 500, name)
 

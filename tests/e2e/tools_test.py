@@ -4,6 +4,7 @@ import contextlib
 import importlib.util
 import io
 import os
+import pathlib
 import shutil
 import subprocess
 import sys
@@ -163,6 +164,59 @@ class Dev(unittest.TestCase):
             done = self.dev(*arguments)
             self.assertEqual(done.returncode, 2, done.stderr)
             self.assertIn(f"did you mean '{nearest}'?", done.stderr)
+
+
+class DevPackages(unittest.TestCase):
+    """A copy of ./dev, on a system where `boost` and `curl` conflict with installed packages."""
+
+    MOCKS = {
+        "bin/apt-get": """
+            case "$*" in *update) touch updated; exit ;; *unknown*) exit 100 ;; esac
+            case "$*" in *boost*) removed="cgal old-boost:i386" ;; esac
+            case "$*" in *curl*) removed="$removed hts" ;; esac
+            case "$*" in *stale*) [ -e updated ] || removed=hts ;; esac
+            case "$*" in *" -y "*sudden*) removed=hts ;; esac
+            case "$*" in *--no-remove*) [ -z "$removed" ] || exit 100 ;; esac
+            case "$*" in
+              *" -s "*) for name in $removed; do echo "Remv $name [1.0] [other:amd64 ]"; done; echo "Inst new (1.0)" ;;
+              *) echo "apt removed [$removed]" >>changes ;;
+            esac""",
+        "bin/dpkg-query": "echo installed present",
+        "bin/sudo": '[ "$1" = -n ] || exec "$@"',
+        "tools/conda.sh": "echo conda >>changes"}
+
+    def install(self, group, packages, **variables):
+        """Returns the exit code and the changes to the system, and keeps the messages in self.said."""
+        root = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        for name, text in self.MOCKS.items():
+            (root / name).parent.mkdir(exist_ok=True)
+            (root / name).write_text(f"#!/bin/sh\n{text}\n")
+            (root / name).chmod(0o755)
+        for name in ("dev", "tools/packages.sh"):
+            shutil.copy(os.path.join(ROOT, name), root / name)
+        (root / "tools/debian_packages.txt").write_text("".join(f"{group} {name}\n" for name in packages.split()))
+        (root / "changes").touch()
+        done = subprocess.run([root / "dev", "install", group], cwd=root, capture_output=True, text=True, check=False,
+                              env={"PATH": f"{root}/bin:{os.environ['PATH']}", **variables})
+        self.said = done.stderr
+        return done.returncode, (root / "changes").read_text().splitlines()
+
+    def test_a_conflict_removes_nothing_and_is_named_with_the_ways_out(self):
+        for group, variables, outcome in (("build", {}, (0, ["conda"])), ("build", {"CI": "true"}, (1, [])), ("redis", {}, (0, []))):
+            self.assertEqual(self.install(group, "a boost b present c curl", **variables), outcome)
+            self.assertRegex(self.said, r"installing boost curl would remove .*: cgal old-boost:i386 hts\n"
+                             r".*apt-get install --no-install-recommends a boost b c curl\n.*conda-forge.*\n.*KVASIR_NO_PACKAGES=1")
+
+    def test_a_conflict_that_arises_after_the_simulation_removes_nothing(self):
+        self.assertEqual(self.install("build", "sudden"), (1, []))
+
+    def test_an_installed_alternative_or_fresh_lists_avoid_a_conflict(self):
+        for packages in ("a curl|present", "stale"):
+            self.assertEqual(self.install("build", packages), (0, ["apt removed []"]))
+
+    def test_an_unknown_package_is_no_conflict(self):
+        self.assertEqual(self.install("build", "a unknown"), (0, ["conda"]))
+        self.assertIn("does not offer all of these: a unknown", self.said)
 
 
 class FetchModels(unittest.TestCase):
