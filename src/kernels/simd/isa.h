@@ -48,7 +48,7 @@ void SetActiveIsa(Isa isa);
 
 // Processors that have AVX-512 without VNNI lower their clock for wide instructions. So kAvx512bw
 // computes only steps of at least this many rows, and leaves all other work to kAvx2.
-inline constexpr uint32_t kMinWideRows = 64;
+inline constexpr uint32_t kMinWideRows = 16;
 Isa IsaForRows(uint32_t rows);  // ActiveIsa(), with that exception.
 
 // While it lives, the calling thread computes a step of `rows` rows.
