@@ -158,6 +158,9 @@ kvasir_entry(planted/bugs COMMAND ${PYTHON} tests/simulation/planted_bugs.py
 kvasir_entry(soak/scheduler COMMAND env KVASIR_TEST_SEEDS=10000
   tools/plain_environment.py build/release/src/engine/engine_test --gtest_filter=Scarce*
   PROPERTIES FIXTURES_REQUIRED build/release/engine_test TIMEOUT 2400 LABELS extra)
+kvasir_entry(soak/busy COMMAND env KVASIR_TEST_SEEDS=10000
+  tools/plain_environment.py build/release/src/sim/sim_test --gtest_filter=BusyProperty*
+  PROPERTIES FIXTURES_REQUIRED build/release/sim_test TIMEOUT 2400 LABELS extra)
 kvasir_entry(soak/handovers COMMAND env KVASIR_HANDOVERS=200
   tools/python_with.sh tests/e2e/requirements.txt tests/e2e/handover_test.py -v DrillTest
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 2400 LABELS extra)

@@ -25,7 +25,8 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_engine_requests_timed_out_total", "Requests that passed their deadline",
                s.timed_out);
   out->Counter("kvasir_engine_preemptions_total", "Sequences that were preempted", s.preemptions);
-  out->Counter("kvasir_engine_yields_total", "Sequences that gave way to another key", s.yields);
+  out->Counter("kvasir_engine_yields_total", "Sequences that gave way to another key or to a chat",
+               s.yields);
   out->Counter("kvasir_engine_lossy_yields_total",
                "Sequences that were preempted for a waiting request and had to recompute KV",
                s.lossy_yields);
@@ -34,6 +35,9 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
                s.failed_yields);
   out->Counter("kvasir_engine_recomputed_tokens_total",
                "Tokens that preempted sequences computed again", s.recomputed_tokens);
+  out->Counter("kvasir_engine_load_pause_seconds_total",
+               "How long running requests paused while others loaded their KV",
+               static_cast<double>(s.load_pause_us) * 1e-6);
   out->Counter("kvasir_engine_dedupe_waits_total",
                "Requests that waited for a prefix which another one was computing", s.dedupe_waits);
   out->Counter("kvasir_engine_prompt_tokens_total", "Prompt tokens of admitted requests",

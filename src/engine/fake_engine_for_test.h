@@ -30,9 +30,10 @@ class FakeEngine {
   struct Options {
     SchedulerOptions scheduler = {};
     std::vector<BlockStore*> stores = {};
-    uint32_t block_count = 256;  // In each group.
-    TimeUs row_us = 0;           // The time to compute one token.
-    uint32_t computing = 0;      // As in StateCounts. 0: the model has no recurrent layer.
+    uint32_t block_count = 256;   // In each group.
+    TimeUs row_us = 0;            // The time to compute one token.
+    uint32_t computing = 0;       // As in StateCounts. 0: the model has no recurrent layer.
+    uint32_t buffer_count = 256;  // For transfers to and from the stores.
   };
   // `clock` and the stores must outlive it.
   FakeEngine(const Options& options, ManualClock& clock) : runner_(options, clock) {
@@ -48,7 +49,7 @@ class FakeEngine {
     engine.scheduler = options.scheduler;
     engine.stores = options.stores;
     const size_t piece = BlockCodec(kv.layout, std::nullopt).largest_sealed_bytes();
-    engine.buffers = BlockBuffers::Create(piece, 256 * piece).value();
+    engine.buffers = BlockBuffers::Create(piece, options.buffer_count * piece).value();
     engine_ = std::make_unique<Engine>(engine, runner_, *cache_, text_->tokenizer(), clock);
   }
 

@@ -50,7 +50,7 @@ struct SchedulerCounters {
   uint64_t cancelled = 0;
   uint64_t timed_out = 0;
   uint64_t preemptions = 0;
-  uint64_t yields = 0;         // Choices that gave their place or their memory to another key.
+  uint64_t yields = 0;         // Choices that gave their place or memory to another key or a chat.
   uint64_t lossy_yields = 0;   // Part of yields: KV was missing when the choice returned.
   uint64_t failed_yields = 0;  // Choices that paused to give way, but no store confirmed their KV.
   uint64_t recomputed_tokens = 0;  // Tokens computed again after a preemption.
@@ -69,6 +69,7 @@ struct SchedulerCounters {
   uint64_t generated_tokens = 0;
   uint64_t forced_tokens = 0;  // Part of generated_tokens: nothing else was allowed.
   uint64_t late_saves = 0;     // Requests that waited in vain until the stores had their KV.
+  TimeUs load_pause_us = 0;    // Running work has waited so long for the stores.
   ReadAheadCounters ahead;     // Such work also counts in computed_tokens and in the steps.
   uint64_t steps = 0;
   RowHistogram step_rows;           // The number of rows in each step.

@@ -135,14 +135,19 @@ void DraftModel::Judge(Stream& stream) {
 // Guessing.
 
 void DraftModel::Guess(std::span<Choice* const> running) {
-  const auto stream_count = static_cast<uint32_t>(
-      std::count_if(running.begin(), running.end(),
-                    [this](const Choice* choice) { return choice->remaining(target_.kv) == 1; }));
+  uint32_t stream_count = 0;
+  bool has_prompts = false;
+  for (const Choice* choice : running) {
+    if (choice->is_deferred) continue;
+    const bool is_stream = choice->remaining(target_.kv) == 1;
+    stream_count += is_stream ? 1 : 0;
+    has_prompts |= !is_stream;
+  }
   if (stream_count == 0) return;
-  policy_.ObserveStep(/*with_prompts=*/stream_count < running.size());
+  policy_.ObserveStep(has_prompts);
   // A step with prompts verifies no guesses, nor does one that measures the time without them.
   const bool timed = target_.cost.decode_measured() && target_.cost.KnowsDecode(stream_count);
-  if (stream_count < running.size() || stream_count >= max_rows_ || !(timed || always_)) return;
+  if (has_prompts || stream_count >= max_rows_ || !(timed || always_)) return;
   ChooseStreams(running);
   if (guessing_.empty()) return;
   double rate = Rate(stream_count);
@@ -168,6 +173,7 @@ void DraftModel::Guess(std::span<Choice* const> running) {
 void DraftModel::ChooseStreams(std::span<Choice* const> running) {
   guessing_.clear();
   for (Choice* choice : running) {
+    if (choice->is_deferred) continue;
     Stream& stream = streams_[Index(choice->kv)];
     // The first token of an answer never waits for the draft.
     if (stream.dropped || stream.generated == 0 || stream.guesses.count > 0) continue;

@@ -36,9 +36,9 @@ struct Choice {
 
   // Admission.
   WaitReason waits_for = WaitReason::kNone;  // In this round. A running choice then gets no rows.
-  TimeUs placed_at = -1;                     // When it last got a place; -1: never.
   TimeUs passed_at = -1;  // When it started before a choice that lacked memory; -1: it did not.
   bool has_run = false;   // It has computed a token here.
+  bool has_jobs_turn = false;  // See JobTurn.
   // Names of the full blocks of the known tokens, if it was preempted after it had generated some.
   std::vector<BlockHash> own_names;
 
@@ -59,6 +59,8 @@ struct Choice {
   uint32_t paused_at = 0;              // The block at which it last did so.
   uint32_t place_in_key = 0;           // So many of its key's choices rank before it,
   uint32_t place_in_client = 0;        // and so many of its client's.
+  bool holds_up_chat = false;          // A chat waits for its blocks or its memory.
+  bool was_suspended = false;
 
   // Saving.
   StoredPart stored = StoredPart::kUnknown;
@@ -69,6 +71,9 @@ struct Choice {
 
   // Planning.
   bool planned = false;              // It has rows in the current plan, and cannot be preempted.
+  bool is_deferred = false;          // See JobTime.
+  uint32_t passed_steps = 0;         // As the oldest prompt: the steps since its last rows,
+  uint32_t passed_rows = 0;          // and the lead of the later prompts.
   std::unique_ptr<Drafter> drafter;  // While running, once it was asked for guesses.
   // The last known token and the guesses after it, if the current plan has any.
   std::array<TokenId, kMaxDraftTokens + 1> draft_rows{};
@@ -121,7 +126,7 @@ struct ActiveRequest {
   uint32_t done = 0;                       // Choices with a finish reason.
   bool siblings_started = false;
   bool is_continued = false;  // It has taken begun choices.
-  bool keeps_memory = false;  // A turn has cost it KV, or a store has failed it in one.
+  bool keeps_memory = false;  // Giving way has cost it KV, or a store has failed it then.
   WaitReason told_wait = WaitReason::kNone;  // The last one that its stream got.
   uint32_t scored = 0;                       // So many rows of the prompt have given their results.
   std::vector<RowScore> block_scores;        // The scores of those that fill no block yet.
@@ -130,6 +135,7 @@ struct ActiveRequest {
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
   RequestSummary summary;
 
+  uint32_t uncached_tokens() const { return summary.prompt_tokens - summary.cached_tokens; }
   // Appends the tokens of want.begun, which leaves the choices finished, or as a preemption does.
   // kInvalidArgument if they do not fit the request.
   Status TakeBegun(uint32_t vocab_size, TimeUs now);

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "engine/scheduler/precedence.h"
 #include "engine/scheduler/start_counts.h"
 
 namespace kvasir {
@@ -66,6 +67,7 @@ void Admission::Admit(TimeUs now) {
   snapshot_.now = now;
   ForgetLastRound();  // First, because Turns forgets a party that is neither queued nor placed.
   turns_.Advance(lists_.queued(), now);
+  JobTurn::Assign(lists_.running(), lists_.queued());
   PauseAfterHoles();
   for (size_t i = 0; i < lists_.loading().size();) {
     Choice& choice = *lists_.loading()[i];
@@ -89,7 +91,7 @@ void Admission::Admit(TimeUs now) {
         choice->waits_for = WaitReason::kMemory;
     }
   }
-  InheritPriorities();
+  InheritUrgency();
   lists_.Rank();
 }
 
@@ -133,13 +135,22 @@ bool Admission::WaitsForMoreRequests() {
   return false;
 }
 
-void Admission::InheritPriorities() {
-  for (Choice* choice : lists_.running()) choice->inherited_rank = INT64_MAX;
+// Slowing a choice down would only prolong the wait of those that need its blocks or its memory.
+void Admission::InheritUrgency() {
+  const bool has_victims = std::ranges::any_of(
+      running(), [](const Choice* one) { return one->state() != ChoiceState::kRunning; });
+  const bool is_chat_blocked =
+      snapshot_.blocked != nullptr && !snapshot_.blocked->request->want.flex;
+  for (Choice* choice : lists_.running()) {
+    choice->inherited_rank = INT64_MAX;
+    choice->holds_up_chat = has_victims ? RunsToBorder(choice->state()) : is_chat_blocked;
+  }
   for (const Choice* waiter : lists_.queued()) {
     if (waiter->state() != ChoiceState::kAwaitingPrefix) continue;
     Choice* owner = in_flight_.OwnerOf(waiter->awaited);
     if (owner == nullptr || !IsInBatch(owner->state())) continue;
     owner->inherited_rank = std::min(owner->inherited_rank, order_.PriorityOf(*waiter, now()));
+    owner->holds_up_chat |= !waiter->request->want.flex;
   }
 }
 
@@ -245,13 +256,10 @@ void Admission::Start(Choice& choice, const AdmissionDecision& decision) {
     lists_.Move(*holder, ChoiceState::kSuspended);
     holder->missing_tokens = holder->remaining(kv_);
     holder->waits_for = WaitReason::kTurn;
+    holder->was_suspended = true;
     ++counters_.yields;
   }
   snapshot_.guards_suspended = decision.guards_suspended;
-  // Starts that overtake a blocked choice do not count, or a flex request would become due and
-  // start before it.
-  if (snapshot_.blocked == nullptr) QueueOrder::NoteStart(choice);
-  choice.placed_at = now();
   choice.rank = order_.PriorityOf(choice, now());
   if (choice.state() == ChoiceState::kSuspended) return lists_.Move(choice, ChoiceState::kRunning);
   choice.passed_at = snapshot_.blocked != nullptr ? now() : -1;
@@ -294,7 +302,7 @@ void Admission::Run(Choice& choice) {
     ++counters_.lossy_yields;
   }
   choice.computed_before = choice.yielded_tokens = choice.pause_at = 0;
-  choice.load_lacked_memory = false;
+  choice.load_lacked_memory = choice.was_suspended = false;
   choice.blocked_at = kNever;
   choice.first_computed = computed / layout.block_tokens;
   // Each pause is later than the one before, so that evictions cannot make it go in circles.
@@ -326,7 +334,6 @@ bool Admission::Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* c
   if (!id.has_value()) return false;
   sibling.kv = *id;
   sibling.rank = stem.rank;
-  sibling.placed_at = stem.placed_at;
   sibling.passed_at = stem.passed_at;
   sibling.missing_tokens = stem.missing_tokens;
   sibling.first_computed = kv_.computed(*id) / kv_.layout().block_tokens;
@@ -352,7 +359,11 @@ bool Admission::FreeMemoryFor(const Choice& choice) {
   if (loader_.GiveUpMemory(now())) return true;
   Choice* const victim = policy_.VictimOfGrowth(choice);
   if (victim == nullptr) return false;
-  Preempt(*victim, /*is_turn=*/victim->state() != ChoiceState::kRunning);
+  // A row gives way to later requests of its key only until that has cost it KV.
+  const ActiveRequest &loser = *victim->request, &winner = *choice.request;
+  const bool gives_way =
+      loser.want.flex && loser.want.tenant == winner.want.tenant && loser.arrival < winner.arrival;
+  Preempt(*victim, /*is_turn=*/gives_way || victim->state() != ChoiceState::kRunning);
   return true;
 }
 

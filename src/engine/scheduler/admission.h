@@ -66,7 +66,7 @@ class Admission {
   void ForgetLastRound();
   void PauseAfterHoles();
   bool WaitsForMoreRequests();
-  void InheritPriorities();
+  void InheritUrgency();
   void Apply(Choice& choice, const AdmissionDecision& decision);
   void Wait(Choice& choice, WaitReason reason);
   void HoldUpOthers(Choice& choice, const AdmissionDecision& decision);

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <tuple>
 
+#include "engine/scheduler/precedence.h"
+
 namespace kvasir {
 namespace {
 
@@ -60,11 +62,6 @@ bool CrowdsOutFollowers(const AdmissionSnapshot& at, const Choice& choice, size_
 
 }  // namespace
 
-bool Outranks(const Choice& choice, const Choice& holder) {
-  return holder.request->party == choice.request->party && !holder.request->want.flex &&
-         holder.effective_rank() > choice.request->want.priority;
-}
-
 AdmissionPolicy::AdmissionPolicy(const SchedulerOptions& options, const AdmissionSnapshot& snapshot)
     : max_batch_(options.max_batch), at_(snapshot), outlook_(options, snapshot.kv, snapshot.lists) {
   for (std::vector<Choice*>* list : {&holders_, &candidates_, &probed_}) {
@@ -120,7 +117,7 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
     const size_t open = at_.lists.place_count() + at_.lists.suspended().size() - victims.size();
     if (open >= at_.kv.max_computing()) return {.waits_for = WaitReason::kPlace};
     const bool overtakes = at_.blocked != nullptr && !at_.turns.IsStarved(choice, *at_.blocked);
-    uint32_t tokens = overtakes ? kShortAnswerTokens : 1;
+    uint32_t tokens = overtakes || StartsBesideOwnChat(choice) ? kShortAnswerTokens : 1;
     // The others grow while the victims get ready, and must not make that useless.
     for (const Choice* victim : victims) {
       if (!SavesFirst(*victim, choice) || victim->stored >= StoredPart::kRestUnderWay) continue;
@@ -133,6 +130,15 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
   }
   if (ProtectsSuspended(choice, &decision)) return decision;
   return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory};
+}
+
+// Such a row needs room to spare, or the chat's next block would preempt it.
+bool AdmissionPolicy::StartsBesideOwnChat(const Choice& choice) const {
+  const auto is_own_chat = [&choice](const Choice* other) {
+    return other->request->party == choice.request->party && !other->request->want.flex;
+  };
+  return choice.request->want.flex && (std::ranges::any_of(at_.lists.running(), is_own_chat) ||
+                                       std::ranges::any_of(at_.lists.loading(), is_own_chat));
 }
 
 // Tries all candidates, and then spares each that is not needed, the last ones first.
@@ -197,40 +203,48 @@ bool AdmissionPolicy::ClaimsMemory(const Choice& choice, const Choice& holder) c
 
 // Fills candidates_ and probed_.
 void AdmissionPolicy::ListCandidates(const Choice& choice) const {
+  const auto is_own_to_take = [&choice](const Choice& holder) {
+    return Outranks(choice, holder) || Displaces(choice, holder, Resource::kMemory);
+  };
   holders_.clear();
   for (const auto choices : {at_.lists.running(), at_.lists.suspended()}) {
     for (Choice* holder : choices) {
       if (holder->state() != ChoiceState::kRunning && !IsSuspended(*holder)) continue;
-      if (Outranks(choice, *holder) || HasPassed(*holder, choice) ||
+      if (is_own_to_take(*holder) || HasPassed(*holder, choice) ||
           at_.turns.ClaimOn(choice, *holder, /*lost_places=*/0) != Claim::kNone) {
         holders_.push_back(holder);
       }
     }
   }
-  const auto order = [&choice](const Choice* holder) {
-    return std::tuple(!Outranks(choice, *holder), !HasPassed(*holder, choice),
-                      !IsSuspended(*holder));
+  const auto order = [&](const Choice* holder) {
+    return std::tuple(!is_own_to_take(*holder), !HasPassed(*holder, choice), !IsSuspended(*holder));
   };
   std::ranges::sort(holders_, [&](const Choice* a, const Choice* b) {
     return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*b, *a);
   });
   candidates_.clear();
   probed_.clear();
+  bool awaits_probe_of_row = false;
   for (Choice* holder : holders_) {
     if (Outranks(choice, *holder)) {
-      candidates_.push_back(holder);
+      if (!awaits_probe_of_row) candidates_.push_back(holder);
       continue;
     }
+    const bool is_row = Displaces(choice, *holder, Resource::kMemory);
     const bool has_passed = at_.blocked == nullptr && HasPassed(*holder, choice);
-    if (holder->request->keeps_memory || !(has_passed || ClaimsMemory(choice, *holder))) continue;
+    if (holder->request->keeps_memory || !(is_row || has_passed || ClaimsMemory(choice, *holder)))
+      continue;
     if (MayBeStored(*holder)) probed_.push_back(holder);
-    // A passer that no store takes could hold up the choice for hours, so it risks its KV.
+    // A row or a passer that no store takes could hold up the choice for hours, so it risks its KV.
     const bool is_unsaved = !MayBeStored(*holder) || holder->stored == StoredPart::kTooLittle;
-    const bool risks_kv = has_passed && is_unsaved && IsShortBeside(*holder, choice) &&
-                          holder->known_tokens() < choice.known_tokens() &&
-                          holder->sequence->room() > kShortAnswerTokens;
+    const bool is_long_passer = has_passed && IsShortBeside(*holder, choice) &&
+                                holder->known_tokens() < choice.known_tokens() &&
+                                holder->sequence->room() > kShortAnswerTokens;
+    const bool risks_kv = is_unsaved && (is_row || is_long_passer);
     if (SavesFirst(*holder, choice) || risks_kv || at_.kv.computed(holder->kv) == 0) {
       candidates_.push_back(holder);
+    } else {
+      awaits_probe_of_row |= is_row;  // That row is to go before a chat does.
     }
   }
 }
@@ -240,14 +254,20 @@ void AdmissionPolicy::ListCandidates(const Choice& choice) const {
 // The running choice that would be suspended for this one; nullptr if none may be.
 Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
                                         std::span<Choice* const> victims) const {
-  Choice* worst = nullptr;
+  Choice *worst = nullptr, *row = nullptr;
+  bool outranks_any = false;
   for (Choice* holder : at_.lists.running()) {
     if (holder->state() != ChoiceState::kRunning) continue;
-    if (Outranks(choice, *holder)) return nullptr;  // Its own client makes way first.
+    outranks_any |= Outranks(choice, *holder);
+    if (Displaces(choice, *holder, Resource::kPlace) &&
+        (row == nullptr || RanksBefore(*row, *holder)))
+      row = holder;
     if (at_.turns.ClaimOn(choice, *holder, /*lost_places=*/0) == Claim::kNone) continue;
     if (worst == nullptr || RanksBefore(*worst, *holder)) worst = holder;
   }
-  const Claim claim = worst == nullptr ? Claim::kNone : ClaimOn(choice, *worst, victims);
+  if (row != nullptr || outranks_any) worst = row;  // Its own client makes way first.
+  if (worst == nullptr) return nullptr;
+  const Claim claim = worst == row ? Claim::kShare : ClaimOn(choice, *worst, victims);
   if (claim == Claim::kNone) return nullptr;
   // Half of the room for suspended choices is kept for keys that need their first place.
   const uint32_t max_count = MaxSuspended(max_batch_) / (claim == Claim::kFirstPlace ? 1 : 2);
@@ -272,10 +292,12 @@ bool AdmissionPolicy::ProtectsSuspended(const Choice& choice, AdmissionDecision*
     has_last_place |= at_.guards_suspended && holder->request->party->parent->places == 0;
     has_lost_kv |= holder->request->keeps_memory;
   }
-  decision->guards_suspended = at_.guards_suspended;
-  if (!has_suspended) return true;
   const MemoryOutlook::Change change = {
       .newcomer = &choice, .victims = decision->victims, .loads = at_.loads};
+  if (!has_suspended) {
+    decision->guards_suspended = IsGuarding() && outlook_.EachCanFinish(change);
+    return true;
+  }
   decision->guards_suspended = true;
   if (outlook_.AllCanFinish(change)) return true;
   if (has_last_place) return false;
@@ -292,11 +314,16 @@ bool AdmissionPolicy::ProtectsSuspended(const Choice& choice, AdmissionDecision*
   return IsSuspended(choice) || outlook_.AllCanGrow(change, kShortAnswerTokens);
 }
 
+// The guard outlasts a suspension, because the choice returns to more rivals than the memory may hold.
+bool AdmissionPolicy::IsGuarding() const {
+  return at_.guards_suspended && (!at_.lists.suspended().empty() ||
+                                  std::ranges::any_of(at_.lists.running(), &Choice::was_suspended));
+}
+
 // The banker's algorithm: the choice that is nearest to its end can reach it, and then frees more
 // memory than it has taken meanwhile.
 const Choice* AdmissionPolicy::OnlyGrowing() const {
-  if (!at_.guards_suspended || at_.lists.suspended().empty() || at_.lists.running().size() < 2)
-    return nullptr;
+  if (!IsGuarding() || at_.lists.running().size() < 2) return nullptr;
   const MemoryOutlook::Change none = {.loads = at_.loads};
   if (outlook_.AllCanFinish(none) || outlook_.EachCanFinish(none)) return nullptr;
   return std::ranges::min(at_.lists.running(), {}, [this](const Choice* choice) {
@@ -366,8 +393,12 @@ bool AdmissionPolicy::MayPass(const Choice& choice, const Choice& blocked) const
 
 // Growth.
 
-// Suspended choices rank after each key's best, and only the top-ranked one takes their memory.
+// Suspended choices rank after each key's best, and only the top-ranked one takes their memory. But a
+// chat takes that of its client's suspended rows first.
 Choice* AdmissionPolicy::VictimOfGrowth(const Choice& choice) const {
+  for (Choice* row : at_.lists.suspended()) {
+    if (!row->request->keeps_memory && Displaces(choice, *row, Resource::kMemory)) return row;
+  }
   Choice* worst = nullptr;
   bool is_first = true;
   for (Choice* other : at_.lists.running()) {

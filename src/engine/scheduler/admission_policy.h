@@ -5,7 +5,8 @@
 //
 // - A choice whose next block is in flight for another one waits for that block.
 // - Choices give way only if that lets the waiting one start, and no more of them than it needs.
-// - Its own client's choices of worse priority are preempted at once.
+// - Its own client's choices of worse priority are preempted at once. Its flex choices give way
+//   like those of other keys, but risk their KV once if no store takes it.
 // - Turns says what it may claim from other keys. For a place, their choice is suspended, if that
 //   endangers no KV. Otherwise it is preempted at a block border, once a store has all its KV.
 // - A request that has lost KV in that way keeps its memory. So does a prefill, against one of equal
@@ -61,9 +62,6 @@ struct AdmissionDecision {
   std::span<Choice* const> probed = {};        // They could be victims, if a store has their KV.
 };
 
-// Whether the holder is of the same client, which has given it a worse priority.
-bool Outranks(const Choice& choice, const Choice& holder);
-
 class AdmissionPolicy {
  public:
   // `snapshot` must outlive it.
@@ -92,9 +90,11 @@ class AdmissionPolicy {
                        std::span<Choice* const> victims) const;
   bool ClaimsMemory(const Choice& choice, const Choice& holder) const;
   void ListCandidates(const Choice& choice) const;
+  bool StartsBesideOwnChat(const Choice& choice) const;
   Choice* PlaceVictimFor(const Choice& choice, std::span<Choice* const> victims) const;
   AdmissionDecision TryWith(const Choice& choice, std::span<Choice* const> victims) const;
   bool ProtectsSuspended(const Choice& choice, AdmissionDecision* decision) const;
+  bool IsGuarding() const;
   AdmissionDecision TryWithFewest(const Choice& choice) const;
   bool AreReady(const Choice& choice, const AdmissionDecision& decision) const;
   bool LacksMemoryWithoutPassers(const Choice& choice) const;

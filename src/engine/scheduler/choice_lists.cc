@@ -1,23 +1,13 @@
 #include "engine/scheduler/choice_lists.h"
 
 #include <algorithm>
-#include <tuple>
 #include <utility>
 
 #include "base/check.h"
+#include "engine/scheduler/precedence.h"
 
 namespace kvasir {
 namespace {
-
-bool CameBefore(const Choice& a, const Choice& b) {
-  if (a.request != b.request) return a.request->arrival < b.request->arrival;
-  return a.index < b.index;
-}
-
-bool HasPriorityOver(const Choice& a, const Choice& b) {
-  if (a.effective_rank() != b.effective_rank()) return a.effective_rank() < b.effective_rank();
-  return CameBefore(a, b);
-}
 
 bool IsTransition(ChoiceState from, ChoiceState to) {
   using enum ChoiceState;
@@ -50,14 +40,6 @@ bool IsTransition(ChoiceState from, ChoiceState to) {
 }
 
 }  // namespace
-
-bool RanksBefore(const Choice& a, const Choice& b) {
-  const auto order = [](const Choice& choice) {
-    return std::tuple(choice.waits_for != WaitReason::kNone, choice.place_in_key > 0,
-                      choice.place_in_client > 0, choice.effective_rank(), choice.place_in_key);
-  };
-  return order(a) != order(b) ? order(a) < order(b) : CameBefore(a, b);
-}
 
 ChoiceLists::ChoiceLists(const SchedulerOptions& options, KvCache& kv, BlocksInFlight& in_flight,
                          Turns& turns)
@@ -102,8 +84,8 @@ void ChoiceLists::Move(Choice& choice, ChoiceState to) {
 }
 
 void ChoiceLists::Rank() {
-  std::sort(running_.begin(), running_.end(),
-            [](const Choice* a, const Choice* b) { return HasPriorityOver(*a, *b); });
+  std::ranges::sort(running_, {},
+                    [](const Choice* one) { return PrecedenceOf(*one, Resource::kMemory); });
   for (size_t i = 0; i < running_.size(); ++i) {
     Choice& choice = *running_[i];
     choice.place_in_key = choice.place_in_client = 0;

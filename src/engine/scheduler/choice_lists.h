@@ -18,10 +18,6 @@
 
 namespace kvasir {
 
-// The order of running choices. The last one is preempted first. Each key's best choice ranks before
-// the others of all keys, and paused choices rank last.
-bool RanksBefore(const Choice& a, const Choice& b);
-
 class ChoiceLists {
  public:
   // All references must outlive it.

@@ -1,9 +1,8 @@
 // QueueOrder: which waiting choice is next in line.
 //
 // - Between keys, and between the clients of a key, Turns decides.
-// - A client's choices go by priority (lower first), and then by arrival. Waiting improves the
-//   priority by one per ageing_us, up to that client's best.
-// - At equal priority, flex requests go after their client's others, but get every tenth start.
+// - A client's choices go by precedence. Waiting improves the priority by one per ageing_us, up to
+//   that client's best.
 //
 // Thread: engine thread. Nothing allocates.
 #ifndef KVASIR_ENGINE_SCHEDULER_QUEUE_ORDER_H_
@@ -26,8 +25,6 @@ class QueueOrder {
   Choice* Next(TimeUs now);
   // With ageing. REQUIRES: Next has seen the choice.
   int64_t PriorityOf(const Choice& choice, TimeUs now) const;
-  // The choice is about to get a place.
-  static void NoteStart(const Choice& choice);
 
  private:
   void FindBestPriorities();

@@ -95,6 +95,8 @@ class Scarcity {
     bool is_cleared = false;
     bool has_lost_kv = false;  // In a turn.
     bool may_pass = false;     // It has started while another request waited.
+    int64_t job_lead =
+        0;  // Before its first token: nine times the jobs' rows, less the chats' rows.
   };
 
   uint32_t Below(uint64_t bound) { return static_cast<uint32_t>(rng_.Below(bound)); }
@@ -184,6 +186,7 @@ class Scarcity {
     }
     JudgeBatch(/*has_grown=*/cache_->counters().failed_reserves > failed_reserves);
     ASSERT_LE(plan.members.size(), scheduler_->batch().size());
+    JudgeWorkBeforeFirstTokens(plan);
     stores_->CarryOut(plan.stores);
     runner_->CopyKv(plan.copies);
     while (const std::optional<KvShrink> shrink = cache_->Shrink()) runner_->ShrinkKv(*shrink);
@@ -246,6 +249,30 @@ class Scarcity {
     ASSERT_TRUE(!has_paused || has_started) << "a choice gives way only if another one starts";
   }
 
+  // Steps in which a chat waits for memory or a prefix do not count, because a job then speeds up for it.
+  void JudgeWorkBeforeFirstTokens(const StepPlan& plan) {
+    constexpr int64_t kMaxSavedUpRows = 192;
+    for (const Choice* choice : scheduler_->queued()) {
+      if (!choice->request->want.flex && choice->waits_for != WaitReason::kPlace) return;
+    }
+    for (const Choice* choice : scheduler_->running()) {
+      if (choice->state() != ChoiceState::kRunning || choice->waits_for != WaitReason::kNone)
+        return;
+    }
+    for (const Choice* chat : scheduler_->running()) {
+      Request& request = requests_.at(chat->request->want.id);
+      if (request.want.flex || chat->request->first_token_at >= 0) continue;
+      for (size_t i = 0; i < plan.members.size(); ++i) {
+        const GenerateRequest& other = requests_.at(plan.members[i].request).want;
+        const bool gives_way = other.flex && other.priority >= request.want.priority;
+        request.job_lead += std::ssize(plan.batch.sequences[i].tokens) * (gives_way ? 9 : -1);
+        if (gives_way) ++reached_["a job's step before a chat's first token"];
+      }
+      ASSERT_LE(request.job_lead, 9 * kMaxSavedUpRows)
+          << "jobs get a tenth of the work before a chat's first token";
+    }
+  }
+
   // False if the choice was running already.
   bool JudgeStart(const Choice& choice) {
     Request& request = requests_.at(choice.request->want.id);
@@ -267,7 +294,8 @@ class Scarcity {
     ++reached_["KV lost in a turn"];
     request.has_lost_kv = true;
     const bool is_unsaved = store_kind_ == Store::kNone || request.want.no_store;
-    ASSERT_TRUE(!store_keeps_all() || request.is_cleared || (request.may_pass && is_unsaved))
+    ASSERT_TRUE(!store_keeps_all() || request.is_cleared ||
+                ((request.may_pass || request.want.flex) && is_unsaved))
         << "turns and suspension lose no KV";
   }
 
@@ -333,8 +361,8 @@ TEST(ScarceSchedulerProperty, EveryRequestEndsTurnsLoseKvAtMostOnceAndClearsHold
   }
   for (const auto& [what, count] : reached) fmt::print("{:>8}  {}\n", count, what);
   if (std::getenv("KVASIR_TEST_SEED") != nullptr) return;
-  // Nine states and five events. Schedules that miss one would prove little.
-  EXPECT_EQ(reached.size(), 14U);
+  // Nine states and six events. Schedules that miss one would prove little.
+  EXPECT_EQ(reached.size(), 15U);
   for (const auto& [what, count] : reached) EXPECT_GT(count, 3U) << what;
 }
 

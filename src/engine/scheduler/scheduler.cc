@@ -36,7 +36,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       ahead_(kv, !stores.kinds.empty(), counters_.ahead),
       admission_(WithinMemory(options, kv), kv, in_flight_, loader_, saver_, probes_, counters_),
       prompt_scores_(kv.layout().block_tokens),
-      planner_(WithinMemory(options, kv), kv, cost_, admission_, responses_, plan_) {}
+      planner_(WithinMemory(options, kv), kv, cost_, admission_, loader_, responses_, plan_) {}
 
 // Requests come and go.
 
@@ -291,6 +291,7 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   }
   idle() ? PlanAhead(now) : admission_.Admit(now);
   planner_.Plan(now);
+  counters_.load_pause_us = planner_.paused_us();
   for (const Choice* choice : admission_.running()) {
     if (choice->request->admitted_at == now) ReportProgress(*choice, now, outcome);
   }
@@ -367,6 +368,7 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
     const BatchSequence& sequence = plan_.batch.sequences[i];
     choice.planned = false;
     choice.has_run = true;
+    request.party->job_turn.NoteComputed(choice, static_cast<uint32_t>(sequence.tokens.size()));
     const size_t samples = CountSamples(choice, next_sample);
     const size_t taken =
         samples == 0 ? 0 : TakeSamples(choice, tokens.subspan(next_sample, samples), now, outcome);

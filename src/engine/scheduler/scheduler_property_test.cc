@@ -201,6 +201,7 @@ class Harness {
     request.tenant = static_cast<uint32_t>(rng_.Below(3));
     request.client = request.tenant == 0 ? next_id_ % 2 : 0;
     request.priority = static_cast<int32_t>(rng_.Between(-2, 2));
+    request.flex = next_id_ % 3 == 0;
     request.length_given = rng_.Below(3) != 0;
     request.choice_count = rng_.Below(4) == 0 ? static_cast<uint32_t>(rng_.Between(2, 4)) : 1;
     request.options.max_new_tokens = static_cast<uint32_t>(rng_.Between(1, 40));

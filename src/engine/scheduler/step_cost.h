@@ -65,6 +65,7 @@ class StepCost {
   // The work of `rows` consecutive rows that begin at `depth`.
   double Work(uint32_t rows, uint32_t depth) const;
   double MicrosecondsFor(double work) const { return work / macs_per_us_; }
+  double RowUs() const { return MicrosecondsFor(Work(kRateRows, 0)) / kRateRows; }  // At depth 0.
   // The most rows from `depth` on, at most `limit`, that take no longer than `budget_us`; may be 0.
   uint32_t RowsWithin(double budget_us, uint32_t depth, uint32_t limit) const;
   // The time that is lost if prompts are read in one more step, in prompt rows. The step also has
@@ -72,12 +73,15 @@ class StepCost {
   double OverheadRows(uint32_t stream_count, double streams_work) const;
   // A step beside streams had prompt rows of this `work`, and they made it `elapsed_us` longer.
   void ObservePromptsBesideStreams(double work, TimeUs elapsed_us);
+  // The time of fewer prompt rows than this is lost in the variation between steps.
+  static constexpr uint32_t kInformativeRows = 16;
   // From so many prompt rows on, the time of a whole step tells the rate of the arithmetic.
   static constexpr uint32_t kRateRows = 32;
   // Such a step had this `work` in all its rows, and took that long.
   void ObserveLargeStep(double work, TimeUs elapsed_us);
   // A step of nothing but prompt rows took that long.
   void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
+  bool has_experts() const { return options_.expert_macs > 0; }
   double macs_per_us() const { return macs_per_us_; }
   bool knows_rate() const { return rate_measured_ || options_.knows_rate; }
   // The extra cost of a row per preceding token, relative to a row at depth 0. It comes from the

@@ -2,10 +2,11 @@
 
 #include <algorithm>
 #include <cmath>
-#include <tuple>
 #include <utility>
 
 #include "base/check.h"
+#include "engine/scheduler/precedence.h"
+#include "engine/scheduler/step_length.h"
 
 namespace kvasir {
 namespace {
@@ -15,10 +16,6 @@ namespace {
 // sim/default_plan_test.cc judges them.
 constexpr double kLeastOverheads = 8.0;
 constexpr double kMostOverheads = 14.0;
-// The oldest prompt goes first after so many steps in a row that gave it no rows.
-constexpr uint32_t kMaxPassedSteps = 7;
-// A key or client goes next when its prompts have had no rows for so long.
-constexpr TimeUs kMaxPassedUs = 3'000'000;
 // A long prompt has more rows than this, and so many times those of the streams' own prompts.
 constexpr uint32_t kLeastLongRows = 256;
 constexpr uint32_t kLongFactor = 4;
@@ -27,44 +24,32 @@ constexpr uint32_t kLongFactor = 4;
 constexpr double kLeastPromptShare = 0.5;
 // A step beside streams reads at least this many prompt tokens, even if they are predicted to take too long.
 constexpr uint32_t kMinPrefillRows = 2;
-// The time of fewer prompt tokens than this is lost in the variation between steps.
-constexpr uint32_t kInformativeRows = 16;
 constexpr double kBackgroundStepUs = 50'000;
-// With room for a wrong prediction, no step takes five seconds. Only on a machine that needs a second
-// for each token is it as long as so many steps of decoding, or prefill would be mostly overhead.
-constexpr double kLongestStepUs = 3'500'000;
-constexpr double kLongestStepDecodes = 4;
-// A few rows read nearly as many experts as many do. No cut makes each row cost more than this factor.
-constexpr double kMaxCutCost = 1.25;
-// Until the speed is measured, the machine may be so many times slower than is assumed.
-constexpr double kMaxUnknownSlowness = 64;
-// Cutting a short prompt delays its first token by a whole step, so the step may stretch for it.
-constexpr uint32_t kShortPromptRows = 48;
-constexpr double kShortPromptGraceUs = 1'000'000;
+// A job leaves one of so many steps to the streams alone, so that their time stays measured.
+constexpr uint64_t kStepsPerMeasurement = 8;
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;
 
-// The rows of a choice's prompt that were not cached.
-uint32_t OwnPromptRows(const Choice& choice) {
-  const RequestSummary& summary = choice.request->summary;
-  return summary.prompt_tokens - summary.cached_tokens;
+// Whether a user waits for its first token, and most of its prompt was cached.
+bool IsCacheHit(const Choice& choice) {
+  const ActiveRequest& request = *choice.request;
+  return !request.want.flex && request.want.generates() && choice.sequence->generated().empty() &&
+         request.uncached_tokens() <= std::min(request.summary.cached_tokens, kLeastLongRows);
+}
+
+bool IsReadyForRows(const Choice& choice) {
+  return choice.waits_for == WaitReason::kNone && !choice.is_deferred;
 }
 
 // All rows that a choice has to read before its next token, with those that it has read of them.
 uint32_t RowsToRead(const Choice& choice, const KvCache& kv) {
   const bool answers = !choice.sequence->generated().empty();
-  return std::max(choice.remaining(kv), answers ? 0 : OwnPromptRows(choice));
+  return std::max(choice.remaining(kv), answers ? 0 : choice.request->uncached_tokens());
 }
 
-// The fewest rows to which a step of `rows` may be cut. Only models with experts need many.
-uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
-  const double max_work = kMaxCutCost * cost.Work(rows, depth);
-  uint32_t least = kInformativeRows;
-  while (least < rows && cost.Work(least, depth) * rows > max_work * least) {
-    least += kInformativeRows;
-  }
-  return least;
+uint32_t LeastPieceRows(const StepCost& cost) {
+  return std::max(kUnitTokens, static_cast<uint32_t>(kLeastOverheads * cost.OverheadRows(0, 0)));
 }
 
 // Lists the rows of `sequence` that are results of the prompt. Its logits begin at `logits_row`.
@@ -86,13 +71,17 @@ void AddScores(const Choice& choice, const BatchSequence& sequence, uint32_t log
 }  // namespace
 
 StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost& cost,
-                         Admission& admission, const ResponseTables& responses, StepPlan& plan)
+                         Admission& admission, const StoreLoader& loader,
+                         const ResponseTables& responses, StepPlan& plan)
     : options_(options),
       kv_(kv),
       cost_(cost),
       admission_(admission),
+      loader_(loader),
       responses_(responses),
-      plan_(plan) {
+      plan_(plan),
+      order_(kv, cost),
+      job_time_(options.max_batch) {
   KV_CHECK_GE(options.max_batch_tokens, options.max_batch);
   KV_CHECK_GE(options.max_logits_rows, options.max_batch);
   // A steady step must not make them grow.
@@ -110,25 +99,61 @@ void StepPlanner::Plan(TimeUs now) {
   planned_.clear();
   stalled_.clear();
   planned_forks_ = 0;
-  encoding_ = nullptr;
-  is_longest_step_ = false;
-  ChooseStreams();
-  OrderPrompts(now);
-  ProposeDrafts();
-  AddStreams();
-  PlanPrefill();
+  is_longest_step_ = answers_hit_ = false;
+  job_time_.Defer(admission_.running());
+  if (PausesForLoads(now)) return;
+  PlanRows(now);
   // Only now, because a reason to wait changes the rank.
   for (Choice* choice : stalled_) choice->waits_for = WaitReason::kMemory;
-  const bool passed = oldest_ != nullptr && !oldest_->planned && oldest_ != encoding_;
-  oldest_passed_steps_ = passed ? oldest_passed_steps_ + 1 : 0;
-  for (const Choice* choice : prefill_) {
-    if (!choice->planned && choice != encoding_) continue;
-    Party& client = *choice->request->party;
-    client.prefill_waits_since = client.parent->prefill_waits_since = kNever;
-  }
   // Last, because a later reservation may move a sequence to other blocks.
   for (size_t i = 0; i < planned_.size(); ++i) {
     plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
+  }
+}
+
+// Returns whether the plan stays empty. A hit that is ready waits no longer than a stream.
+bool StepPlanner::PausesForLoads(TimeUs now) {
+  uint32_t stream_count = 0;
+  bool has_chats = false;
+  for (const Choice* choice : admission_.running()) {
+    stream_count +=
+        IsReadyForRows(*choice) && (choice->is_stream(kv_) || IsCacheHit(*choice)) ? 1 : 0;
+    has_chats |= !choice->request->want.flex;
+  }
+  const StoreLoader::Outlook outlook = loader_.OutlookAt(now, /*with_flex=*/!has_chats);
+  is_loading_ = outlook.loads;
+  pause_.Advance(outlook.expects_reply && !admission_.running().empty(), now);
+  if (stream_count == 0) return pause_.HoldStreams(kNever);
+  const bool stretches = cost_.decode_measured() && !options_.always_keep_pace;
+  const double stretch_us = stretches ? (kMaxStretch - 1) * cost_.PredictDecode(stream_count) : 0;
+  return pause_.HoldStreams(std::max(options_.step_target_us, static_cast<TimeUs>(stretch_us)));
+}
+
+// Deferred rows share a step only with streams. So prompts and drafts sit out when a job is owed one.
+void StepPlanner::PlanRows(TimeUs now) {
+  ChooseStreams();
+  ListPrompts();
+  const bool has_job = !job_time_.deferred().empty() && !pause_.lasts();
+  const bool is_job_owed = has_job && job_time_.credit_us() >= JobStepUs();
+  drafting_.clear();
+  if (prefill_.empty() && !is_job_owed) ProposeDrafts();
+  AddStreams();
+  // Unless prompts wait for their next step, the credit is spread over several of the streams' steps.
+  double credit_us = job_time_.credit_us();
+  if (!decode_.empty() && (prefill_.empty() || options_.always_keep_pace))
+    credit_us = std::min(credit_us, kLeastPromptShare * plan_.decode_us);
+  job_time_.NoteChats(PlannedUs());
+  if (is_job_owed && PlanJob(credit_us)) return;
+  PlanPrefill(now);
+  const double prompts_us = PlannedUs() - plan_.decode_us;
+  job_time_.NoteChats(prompts_us);
+  if (!has_job || is_job_owed || prompts_us > 0) return;
+  if (decode_.empty()) {
+    // The chats lack memory or images, so this step costs them nothing.
+    PlanJob(JobStepUs());
+    job_time_.Reset();
+  } else if (!answers_hit_ && plan_.draft_rows == 0 && ++step_count_ % kStepsPerMeasurement != 0) {
+    PlanJob(credit_us);
   }
 }
 
@@ -143,7 +168,7 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
     kv_.SetDepthCost(cost_.depth_cost());
   } else if (plan_.prefill_rows >= StepCost::kRateRows && !plan_.time_cuts_prompts) {
     cost_.ObserveLargeStep(BatchWork(), elapsed_us);
-  } else if (plan_.prefill_rows >= kInformativeRows || plan_.time_cuts_prompts ||
+  } else if (plan_.prefill_rows >= StepCost::kInformativeRows || plan_.time_cuts_prompts ||
              options_.prefill_chunk != 0) {
     // Pieces that were cut always count. Otherwise a rate that is too low would never rise.
     cost_.ObservePromptsBesideStreams(plan_.prefill_work,
@@ -166,7 +191,7 @@ void StepPlanner::ChooseStreams() {
   // By index, because ReserveFor may preempt later entries.
   for (size_t i = 0; i < admission_.running().size(); ++i) {
     Choice& choice = *admission_.running()[i];
-    if (choice.waits_for != WaitReason::kNone || !choice.is_stream(kv_)) continue;
+    if (!IsReadyForRows(choice) || !choice.is_stream(kv_)) continue;
     if (!ReserveFor(choice, 1)) {
       stalled_.push_back(&choice);
       continue;
@@ -177,12 +202,10 @@ void StepPlanner::ChooseStreams() {
   plan_.decode_rows = static_cast<uint32_t>(decode_.size());
 }
 
-// Finds the guesses that the streams are granted. Prompts go first: a step that reads any verifies
-// nothing.
+// Finds the guesses that the streams are granted.
 void StepPlanner::ProposeDrafts() {
-  drafting_.clear();
   drafts_.clear();
-  if (options_.speculate == Speculation::kOff || !prefill_.empty() || decode_.empty()) return;
+  if (options_.speculate == Speculation::kOff || decode_.empty()) return;
   for (Choice* choice : decode_) {
     // The row that chooses the first token also starts other choices or has scores to tell.
     const ActiveRequest& request = *choice->request;
@@ -227,6 +250,7 @@ void StepPlanner::AddStreams() {
     plan_.draft_rows += draft_rows;
     AddToBatch(*choice, 1, draft_rows);
   }
+  if (!decode_.empty()) plan_.decode_us = PredictStreams();
 }
 
 // The work of the rows that are in the batch so far.
@@ -246,51 +270,19 @@ double StepPlanner::PredictStreams() const {
 
 // Prompts.
 
-// The prompt rows that take as long as the encoder needs for the choice's next images.
-uint32_t StepPlanner::EncoderRows(const Choice& choice) const {
-  if (choice.images.encoder_us == 0) return 0;
-  constexpr uint32_t kRows = StepCost::kRateRows;
-  const double row_us = cost_.MicrosecondsFor(cost_.Work(kRows, 0)) / kRows;
-  return static_cast<uint32_t>(std::min(choice.images.encoder_us / row_us, 1e9));
-}
-
-// The shortest remaining prompt goes first, so that it does not wait for a long one. But the oldest
-// prompt goes before all others when it has been passed often. Turns for all that have waited long
-// would make all of them end late.
-void StepPlanner::OrderPrompts(TimeUs now) {
+void StepPlanner::ListPrompts() {
   prefill_.clear();
-  oldest_ = nullptr;
   for (Choice* choice : admission_.running()) {
-    if (choice->waits_for != WaitReason::kNone || choice->is_stream(kv_)) continue;
-    prefill_.push_back(choice);
-    for (Party* party : {choice->request->party, choice->request->party->parent}) {
-      party->prefill_waits_since = std::min(party->prefill_waits_since, now);
-    }
-    // The few tokens that a grammar has forced are no prompt that could be passed.
-    if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
-      continue;
-    if (oldest_ == nullptr || choice->request->arrival < oldest_->request->arrival)
-      oldest_ = choice;
+    if (!IsReadyForRows(*choice) || choice->is_stream(kv_)) continue;
+    if (!pause_.lasts() || IsCacheHit(*choice)) prefill_.push_back(choice);
   }
-  const Choice* first = oldest_passed_steps_ >= kMaxPassedSteps ? oldest_ : nullptr;
-  const auto overdue_since = [now](const Party& party) {
-    return now - party.prefill_waits_since >= kMaxPassedUs ? party.prefill_waits_since : kNever;
-  };
-  const auto order = [&](const Choice* choice) {
-    const Party& client = *choice->request->party;
-    return std::tuple(choice != first, overdue_since(*client.parent), overdue_since(client),
-                      choice->remaining(kv_) + EncoderRows(*choice));
-  };
-  std::sort(prefill_.begin(), prefill_.end(), [&](const Choice* a, const Choice* b) {
-    return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*a, *b);
-  });
 }
 
 // A prompt with more rows is long. The streams have made others wait for their own prompts, so they
 // wait for prompts of about that length, too. REQUIRES: there are streams.
 uint32_t StepPlanner::LongPromptRows() const {
   uint64_t rows = 0;
-  for (const Choice* stream : decode_) rows += OwnPromptRows(*stream);
+  for (const Choice* stream : decode_) rows += stream->request->uncached_tokens();
   return std::max(kLeastLongRows, static_cast<uint32_t>(kLongFactor * rows / decode_.size()));
 }
 
@@ -299,19 +291,21 @@ uint32_t StepPlanner::LongPromptRows() const {
 bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
   if (options_.always_keep_pace) return true;
   const auto is_long = [&](const Choice& choice) {
-    return RowsToRead(choice, kv_) + EncoderRows(choice) > long_rows;
+    return RowsToRead(choice, kv_) + EncoderRows(choice, cost_) > long_rows;
   };
-  if (!is_long(prompt)) return false;
-  // Streams that came in one burst with the prompt count for it: the burst ends with its answer.
+  if (!is_long(prompt) || order_.IsOwed(prompt)) return false;
+  // No user waits for a job's tokens, nor for those that the client has ranked below the prompt.
   int64_t votes = 0;
   for (const Choice* stream : decode_) {
+    if (TierOf(*stream, Resource::kStep) == Tier::kFlex || Outranks(prompt, *stream)) continue;
+    // Streams that came in one burst with the prompt count for it: the burst ends with its answer.
     votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
   }
   for (const Choice* other : prefill_) {
     votes -= IsInBatch(other->state()) && is_long(*other);
   }
   for (const Choice* queued : admission_.queued())
-    votes -= queued->state() != ChoiceState::kLoading;
+    votes -= queued->state() != ChoiceState::kLoading && !queued->request->want.flex;
   return votes >= 0;
 }
 
@@ -330,31 +324,12 @@ double StepPlanner::PieceRows() const {
   double waiting = 0;
   for (const Choice* choice : prefill_) waiting += RowsToRead(*choice, kv_);
   for (const Choice* choice : admission_.queued()) {
-    if (choice->is_backlog()) waiting += choice->known_tokens();
+    const bool comes_later = choice->request->want.flex && !prefill_.front()->request->want.flex;
+    if (choice->is_backlog() && !comes_later) waiting += choice->known_tokens();
   }
   const double overhead = cost_.OverheadRows(plan_.decode_rows, BatchWork());
   const double best = std::max(kLeastOverheads * overhead, std::sqrt(2 * overhead * waiting));
   return std::max(1.0, decode_.empty() ? best : std::min(best, kMostOverheads * overhead));
-}
-
-// The first prompt of a step always gets enough rows for a measurement, and to repay reading the experts.
-uint32_t StepPlanner::RowsWithinLongestStep(uint32_t depth, uint32_t rows) const {
-  if (options_.long_step_us == kNever) return rows;  // Each step reads the experts from the disk.
-  const bool is_short = rows <= kShortPromptRows;
-  if (is_short && !cost_.knows_rate()) return rows;
-  double budget_us = kLongestStepUs / kMaxUnknownSlowness;
-  uint32_t least = StepCost::kRateRows;
-  if (cost_.knows_rate()) {
-    const double decode_us = cost_.decode_measured() ? cost_.PredictDecode(1) : 0;
-    budget_us = std::max(kLongestStepUs, kLongestStepDecodes * decode_us);
-    budget_us -= plan_.decode_rows > 0 ? std::min(plan_.decode_us, budget_us / 2) : 0;
-    least = LeastCutRows(cost_, depth, rows);
-  }
-  budget_us -= cost_.MicrosecondsFor(plan_.prefill_work);
-  if (is_short && cost_.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows)
-    return rows;
-  return std::max(plan_.prefill_rows == 0 ? std::min(rows, least) : 0,
-                  cost_.RowsWithin(budget_us, depth, rows));
 }
 
 // How many of the next `rows` rows of a prompt join the step. A piece stretches or shrinks to the
@@ -388,28 +363,26 @@ uint32_t StepPlanner::CutAtImages(const Choice& choice, uint32_t rows) const {
   return plan_.prefill_rows == 0 ? image.end() - depth : 0;
 }
 
+double StepPlanner::EncoderUs(const Choice& choice, double piece_rows, bool is_paced) const {
+  const auto time_of = [&](double rows) {
+    rows = std::clamp<double>(rows, 1, options_.max_batch_tokens);
+    return cost_.MicrosecondsFor(cost_.Work(static_cast<uint32_t>(rows), 0));
+  };
+  if (choice.request->want.background) return kBackgroundStepUs;
+  if (decode_.empty()) return std::max(time_of(piece_rows), kLeastEncoderUs);
+  if (options_.prefill_chunk != 0) return time_of(options_.prefill_chunk);
+  return is_paced ? PaceBudgetUs() : time_of(piece_rows);
+}
+
 // Gives the step to the encoder if the choice waits for that and no prompt has rows in it.
-bool StepPlanner::PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows) {
+bool StepPlanner::PlanEncoder(const Choice& choice, double encoder_us) {
   const uint32_t depth = kv_.computed(choice.kv);
   const std::shared_ptr<UnitRows>& unit = choice.images.held[choice.images.IndexFrom(depth)];
   if (plan_.prefill_rows > 0 || unit == nullptr || unit->state != UnitRows::State::kMissing) {
     return false;
   }
-  const auto time_of = [&](double rows) {
-    rows = std::clamp<double>(rows, 1, options_.max_batch_tokens);
-    return cost_.MicrosecondsFor(cost_.Work(static_cast<uint32_t>(rows), 0));
-  };
-  if (choice.request->want.background) {
-    plan_.encoder_us = kBackgroundStepUs;
-  } else if (decode_.empty()) {
-    plan_.encoder_us = std::max(time_of(piece_rows), kLeastEncoderUs);
-  } else if (options_.prefill_chunk != 0) {
-    plan_.encoder_us = time_of(options_.prefill_chunk);
-  } else {
-    plan_.encoder_us = KeepsPaceBeside(choice, long_rows) ? PaceBudgetUs() : time_of(piece_rows);
-  }
+  plan_.encoder_us = encoder_us;
   plan_.encoded = unit;
-  encoding_ = &choice;
   return true;
 }
 
@@ -425,58 +398,79 @@ uint32_t StepPlanner::MaxStepRows() {
   return rows > usual && admission_.FitsStepsOf(rows) ? rows : usual;
 }
 
-void StepPlanner::PlanPrefill() {
-  const bool streams_run = plan_.decode_rows > 0;
-  if (streams_run) plan_.decode_us = PredictStreams();
+void StepPlanner::PlanPrefill(TimeUs now) {
+  // A job's row may have needed their blocks.
+  std::erase_if(prefill_, [](const Choice* choice) { return !IsInBatch(choice->state()); });
   if (prefill_.empty()) return;
+  order_.Sort(prefill_, now);
+  const bool streams_run = plan_.decode_rows > 0;
   const bool by_cost = options_.prefill_chunk == 0;
-  uint32_t rows_left = MaxStepRows() - plan_.decode_rows;
-  if (streams_run && !by_cost) rows_left = std::min(rows_left, options_.prefill_chunk);
+  uint32_t max_rows = MaxStepRows() - plan_.decode_rows;
+  if (streams_run && !by_cost) max_rows = std::min(max_rows, options_.prefill_chunk);
+  if (is_loading_) max_rows = std::min(max_rows, LeastPieceRows(cost_));
   const double piece_rows = PieceRows();
   const uint32_t long_rows = streams_run ? LongPromptRows() : 0;
-  double budget_us = PaceBudgetUs();
   for (Choice* choice : prefill_) {
-    if (rows_left == 0) break;
+    if (plan_.prefill_rows >= max_rows) break;
     // An earlier one of this loop may have needed its blocks.
     if (!IsInBatch(choice->state())) continue;
-    const uint32_t depth = kv_.computed(choice->kv);
-    const uint32_t ready = choice->images.ReadyRows(depth, choice->remaining(kv_));
-    if (ready == 0 && PlanEncoder(*choice, piece_rows, long_rows)) break;
-    uint32_t rows = std::min(ready, rows_left);
-    if (choice->request->want.background) rows = BackgroundRows(*choice);
-    if (choice->pause_at != 0) rows = std::min(rows, choice->pause_at - depth);
+    if (answers_hit_ && !IsCacheHit(*choice) && !order_.IsOwed(*choice)) continue;
+    const bool is_paced = by_cost && streams_run && KeepsPaceBeside(*choice, long_rows);
+    uint32_t rows = std::min(ReadyRows(*choice), max_rows - plan_.prefill_rows);
+    if (rows == 0) {
+      if (!PlanEncoder(*choice, EncoderUs(*choice, piece_rows, is_paced))) continue;
+      return order_.NoteRows(*choice, static_cast<uint32_t>(plan_.encoder_us / cost_.RowUs()),
+                             is_paced);
+    }
+    if (choice->request->want.background) rows = std::min(rows, BackgroundRows(*choice));
     uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
-    if (by_cost && streams_run && KeepsPaceBeside(*choice, long_rows)) {
+    if (is_paced) {
+      const double budget_us = PaceBudgetUs() - cost_.MicrosecondsFor(plan_.prefill_work);
       const uint32_t least = plan_.prefill_rows == 0 ? std::min(rows, kMinPrefillRows) : 0;
-      const uint32_t within = std::max(least, cost_.RowsWithin(budget_us, depth, rows));
+      const uint32_t within =
+          std::max(least, cost_.RowsWithin(budget_us, kv_.computed(choice->kv), rows));
       cut_to = within < rows ? within : 0;
       rows = within;
     } else if (by_cost) {
       rows = RowsInPiece(rows, choice->remaining(kv_), piece_rows);
     }
-    const uint32_t wanted = std::exchange(rows, RowsWithinLongestStep(depth, rows));
-    is_longest_step_ |= rows < wanted;
-    if (choice->request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
-    const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
-    if (RunsToBorder(choice->state()) && beyond < rows) rows -= beyond;
-    rows = CutAtImages(*choice, std::min(rows, ready));
+    rows = AddPrompt(*choice, rows);
     if (rows == 0) continue;
-    if (!ReserveFor(*choice, rows)) {
-      // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
-      rows = CutAtImages(*choice, std::min(rows, kv_.layout().block_tokens));
-      if (rows == 0 || !ReserveFor(*choice, rows)) {
-        stalled_.push_back(choice);
-        continue;
-      }
-    }
     plan_.time_cuts_prompts |= rows == cut_to;
-    const double work = cost_.Work(rows, depth);
-    budget_us -= cost_.MicrosecondsFor(work);
-    plan_.prefill_work += work;
-    rows_left -= std::min(rows, rows_left);
-    plan_.prefill_rows += rows;
-    AddToBatch(*choice, rows, 0);
+    order_.NoteRows(*choice, rows, is_paced);
   }
+}
+
+// The rows before the choice must wait for an image or a store. 0: it waits for an image.
+uint32_t StepPlanner::ReadyRows(const Choice& choice) const {
+  const uint32_t depth = kv_.computed(choice.kv);
+  const uint32_t ready = choice.images.ReadyRows(depth, choice.remaining(kv_));
+  return choice.pause_at == 0 ? ready : std::min(ready, choice.pause_at - depth);
+}
+
+// Adds about so many rows, as the limits of every step allow. Returns how many.
+uint32_t StepPlanner::AddPrompt(Choice& choice, uint32_t rows) {
+  const uint32_t depth = kv_.computed(choice.kv);
+  const uint32_t wanted =
+      std::exchange(rows, RowsWithinLongestStep(options_, cost_, plan_, depth, rows));
+  is_longest_step_ |= rows < wanted;
+  if (choice.request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
+  const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
+  if (RunsToBorder(choice.state()) && beyond < rows) rows -= beyond;
+  rows = CutAtImages(choice, rows);
+  if (rows == 0) return 0;
+  if (!ReserveFor(choice, rows)) {
+    // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
+    rows = CutAtImages(choice, std::min(rows, kv_.layout().block_tokens));
+    if (rows == 0 || !ReserveFor(choice, rows)) {
+      stalled_.push_back(&choice);
+      return 0;
+    }
+  }
+  plan_.prefill_work += cost_.Work(rows, depth);
+  plan_.prefill_rows += rows;
+  AddToBatch(choice, rows, 0);
+  return rows;
 }
 
 uint32_t StepPlanner::LogitsRowsLeft() const {
@@ -484,6 +478,65 @@ uint32_t StepPlanner::LogitsRowsLeft() const {
   const uint32_t spoken_for =
       plan_.batch.logits_row_count() + options_.max_batch - static_cast<uint32_t>(planned_.size());
   return options_.max_logits_rows > spoken_for ? options_.max_logits_rows - spoken_for + 1 : 1;
+}
+
+// A job beside chats.
+
+double StepPlanner::PlannedUs() const {
+  return plan_.decode_us + cost_.MicrosecondsFor(plan_.prefill_work) + plan_.encoder_us;
+}
+
+// The credit that is worth a step.
+double StepPlanner::JobStepUs() const {
+  if (!decode_.empty() && cost_.decode_measured()) return cost_.PredictDecode(plan_.decode_rows);
+  return LeastPieceRows(cost_) * cost_.RowUs();
+}
+
+// The time in which the planned streams wait for the weights, and leave the arithmetic idle.
+double StepPlanner::IdleUs() const {
+  if (decode_.empty() || !cost_.knows_rate() || !cost_.KnowsDecode(plan_.decode_rows) ||
+      options_.always_keep_pace)
+    return 0;
+  return std::max(0.0, plan_.decode_us - cost_.MicrosecondsFor(BatchWork()));
+}
+
+// Adds deferred rows until they have used up the credit and the idle time. Returns whether it has added any.
+bool StepPlanner::PlanJob(double credit_us) {
+  const double chats_us = PlannedUs(), free_us = chats_us + IdleUs(), end_us = free_us + credit_us;
+  const uint32_t max_prefill_rows =
+      options_.prefill_chunk == 0 ? UINT32_MAX : options_.prefill_chunk;
+  for (Choice* row : job_time_.deferred()) {
+    const uint32_t row_count = plan_.batch.row_count();
+    if (PlannedUs() >= end_us || row_count >= options_.max_batch_tokens ||
+        plan_.prefill_rows >= max_prefill_rows)
+      break;
+    if (!IsInBatch(row->state())) continue;
+    const double left_us = end_us - PlannedUs();
+    if (row->is_stream(kv_)) {
+      AddJobStream(*row);
+    } else if (const uint32_t ready = ReadyRows(*row); ready > 0) {
+      const uint32_t most = std::min(
+          {ready, options_.max_batch_tokens - row_count, max_prefill_rows - plan_.prefill_rows});
+      AddPrompt(*row, 1 + cost_.RowsWithin(left_us, kv_.computed(row->kv), most - 1));
+    } else if (PlanEncoder(*row, left_us)) {
+      break;
+    }
+  }
+  // Credit that the job cannot use beside streams, or at all, lapses. Otherwise prompts would always sit out.
+  const bool has_added = PlannedUs() > chats_us;
+  const double lapsed_us =
+      has_added && decode_.empty() ? 0 : std::min(credit_us, job_time_.credit_us());
+  job_time_.NoteJob(std::max({0.0, lapsed_us, PlannedUs() - free_us}));
+  return has_added;
+}
+
+void StepPlanner::AddJobStream(Choice& row) {
+  if (!ReserveFor(row, 1)) return stalled_.push_back(&row);
+  const uint32_t count = ++plan_.decode_rows;
+  const double by_work_us =
+      plan_.decode_us + cost_.MicrosecondsFor(cost_.Work(1, kv_.computed(row.kv)));
+  plan_.decode_us = std::max(by_work_us, cost_.decode_measured() ? cost_.PredictDecode(count) : 0);
+  AddToBatch(row, 1, 0);
 }
 
 // The batch.
@@ -508,6 +561,7 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();
   sequence.may_read_all = choice.sequence->MayForbidTokens();
   sequence.hidden_only = want.output == Output::kVector;
+  answers_hit_ |= chunk.ends_known && IsCacheHit(choice);
   choice.planned = true;
   planned_.push_back(&choice);
   plan_.members.push_back({want.id, choice.index});

@@ -3,15 +3,17 @@
 // The rules (docs/dev/SCHEDULING.md has the reasons):
 //
 // - Streams, which are choices that need only their next token, go first with one row each. The
-//   other rows go to the shortest remaining prompt first, but the oldest prompt gets rows in at least
-//   every eighth step, and a key whose prompts have had no rows for three seconds goes next.
+//   other rows go to the prompts, in the order of PromptOrder.
+// - The step that gives a cache hit its first token has no prompts but other hits.
+// - While a store delivers KV, the steps pause (LoadPause), or are short.
+// - Beside chats, a job gets a tenth of the time (JobTime), and the arithmetic that streams leave idle.
 // - A step reads one piece of the waiting prompts. Its size weighs the overhead of more steps
 //   against the waiting that a long step causes.
 // - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
 //   without prompts limit the time for it.
 // - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
 // - Without streams, a step may have long_step_tokens rows, as far as time and KV memory allow.
-// - No step is planned to take more than a few seconds, so that progress shows and others can join.
+// - A new request must wait for the running step, so that is as short as step_length.h allows.
 // - A prompt stops at an image that lacks its rows. If those must be encoded, a piece of that work
 //   takes the place of the step's prompt rows, and counts like them in these rules.
 // - With whole_images, no step ends inside an image. It may exceed all of these limits for that.
@@ -33,9 +35,13 @@
 #include "engine/draft/speculation.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/admission.h"
+#include "engine/scheduler/job_share.h"
+#include "engine/scheduler/load_pause.h"
+#include "engine/scheduler/prompt_order.h"
 #include "engine/scheduler/scheduler_options.h"
 #include "engine/scheduler/step_cost.h"
 #include "engine/scheduler/step_plan.h"
+#include "engine/stores/store_loader.h"
 #include "kv/kv_cache.h"
 
 namespace kvasir {
@@ -44,7 +50,7 @@ class StepPlanner {
  public:
   // All references must outlive it.
   StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost& cost, Admission& admission,
-              const ResponseTables& responses, StepPlan& plan);
+              const StoreLoader& loader, const ResponseTables& responses, StepPlan& plan);
 
   // Fills the batch of the plan, and reserves its blocks. If memory is short, Admission frees some.
   // REQUIRES: the batch is empty, and Admit has just been called.
@@ -56,26 +62,35 @@ class StepPlanner {
   uint32_t BackgroundRows(const Choice& choice) const;
 
   std::span<Choice* const> planned() const { return planned_; }  // By batch sequence.
+  TimeUs paused_us() const { return pause_.paused_us(); }
 
  private:
+  bool PausesForLoads(TimeUs now);
+  void PlanRows(TimeUs now);
   bool ReserveFor(const Choice& choice, uint32_t rows);
   void ChooseStreams();
   void ProposeDrafts();
   void AddStreams();
   double BatchWork() const;
   double PredictStreams() const;
-  uint32_t EncoderRows(const Choice& choice) const;
-  void OrderPrompts(TimeUs now);
+  void ListPrompts();
   uint32_t LongPromptRows() const;
   bool KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const;
   double PaceBudgetUs() const;
   double PieceRows() const;
-  uint32_t RowsWithinLongestStep(uint32_t depth, uint32_t rows) const;
   uint32_t RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const;
   uint32_t CutAtImages(const Choice& choice, uint32_t rows) const;
-  bool PlanEncoder(const Choice& choice, double piece_rows, uint32_t long_rows);
+  double EncoderUs(const Choice& choice, double piece_rows, bool is_paced) const;
+  bool PlanEncoder(const Choice& choice, double encoder_us);
   uint32_t MaxStepRows();
-  void PlanPrefill();
+  void PlanPrefill(TimeUs now);
+  uint32_t ReadyRows(const Choice& choice) const;
+  uint32_t AddPrompt(Choice& choice, uint32_t rows);
+  double PlannedUs() const;
+  double JobStepUs() const;
+  double IdleUs() const;
+  bool PlanJob(double credit_us);
+  void AddJobStream(Choice& row);
   uint32_t LogitsRowsLeft() const;
   void AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows);
   void AddSample(const Choice& choice, uint32_t logits_row, uint32_t ahead);
@@ -84,19 +99,23 @@ class StepPlanner {
   KvCache& kv_;
   StepCost& cost_;
   Admission& admission_;
+  const StoreLoader& loader_;
   const ResponseTables& responses_;
   StepPlan& plan_;
-  std::vector<Choice*> decode_;    // The streams of this step.
-  std::vector<Choice*> prefill_;   // Running prompts, in the order in which they get rows.
+  PromptOrder order_;
+  JobTime job_time_;
+  LoadPause pause_;
+  std::vector<Choice*> decode_;    // The streams of this step, without deferred ones.
+  std::vector<Choice*> prefill_;   // Likewise the prompts, in the order in which they get rows.
   std::vector<Choice*> drafting_;  // By entry of drafts_.
   std::vector<Draft> drafts_;
   std::vector<Choice*> planned_;
-  std::vector<Choice*> stalled_;      // They have found no memory for a row.
-  uint32_t planned_forks_ = 0;        // Siblings that Commit will start.
-  bool is_longest_step_ = false;      // RowsWithinLongestStep has cut a prompt.
-  const Choice* encoding_ = nullptr;  // The choice for which the step encodes.
-  const Choice* oldest_ = nullptr;    // The prompt of prefill_ that came first.
-  uint32_t oldest_passed_steps_ = 0;  // Steps in a row that gave the oldest prompt no rows.
+  std::vector<Choice*> stalled_;  // They have found no memory for a row.
+  uint32_t planned_forks_ = 0;    // Siblings that Commit will start.
+  bool is_longest_step_ = false;  // RowsWithinLongestStep has cut a prompt.
+  bool answers_hit_ = false;      // The step gives a cache hit its first token.
+  bool is_loading_ = false;       // A store needs new requests soon.
+  uint64_t step_count_ = 0;
 };
 
 }  // namespace kvasir

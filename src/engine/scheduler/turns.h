@@ -21,6 +21,7 @@
 
 #include "base/clock.h"
 #include "engine/scheduler/active_request.h"
+#include "engine/scheduler/job_share.h"
 
 namespace kvasir {
 
@@ -40,11 +41,12 @@ struct Party {
 
   // QueueOrder's.
   int64_t best_priority = 0;
+  int64_t best_flex_priority = 0;
   Choice* first_in_line = nullptr;
-  bool has_queued_flex = false;
-  uint32_t starts_since_flex = 0;
 
-  TimeUs prefill_waits_since = kNever;  // StepPlanner's.
+  JobTurn job_turn;
+  uint64_t job_ran_in_step = 0;         // JobTime's.
+  TimeUs prefill_waits_since = kNever;  // PromptOrder's.
 };
 
 class Turns {

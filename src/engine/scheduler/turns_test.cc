@@ -410,18 +410,92 @@ TEST(Turns, EndlessShortRequestsOfAnyKeyDoNotStarveALargeOne) {
   }
 }
 
-TEST(Flex, ChatsGoFirstButRowsGetEveryTenthStartAndAreNeverPreemptedForThem) {
-  Contest contest({.row_us = 1000});
-  std::vector<const Contest::Request*> requests;
-  for (int i = 0; i < 4; ++i) requests.push_back(&contest.Submit({.tokens = 5, .flex = true}));
-  contest.Step();
-  requests.push_back(&contest.Submit({.priority = -1}));
-  for (int i = 0; i < 19; ++i) requests.push_back(&contest.Submit({}));
+TEST(Turns, ASuspendedSequenceKeepsItsKvAfterItsReturnToo) {
+  Contest contest({.places = 3, .blocks = 125, .row_us = 1000});
+  contest.Submit({.tokens = 475, .prompt_tokens = 20});
+  contest.Submit({.tokens = 475, .prompt_tokens = 24});
+  contest.Submit({.tokens = 225, .prompt_tokens = 750});
+  for (int i = 0; i < 30; ++i) contest.Step();
+  contest.Submit({.rival = 1, .tokens = 475, .prompt_tokens = 462});
   contest.Finish();
-  std::ranges::sort(requests, {}, &Contest::Request::ended_at);
-  std::string order;
-  for (const Contest::Request* request : requests) order += request->ask.flex ? 'R' : 'c';
-  EXPECT_EQ(order, "RcccccccccRcccccccccRccR");
+  EXPECT_EQ(contest.counters().yields, 1U);
+  EXPECT_EQ(contest.surplus_rows(), 0);
+}
+
+TEST(Flex, ARowAndNoChatIsSuspendedForAChatOfAnyBetterOrEqualPriority) {
+  for (const int32_t priority : {0, -10}) {
+    Contest contest({.places = 2, .row_us = 1000});
+    const auto& row = contest.Submit({.tokens = 200, .flex = true});
+    contest.Submit({.tokens = 200});
+    for (int i = 0; i < 50; ++i) contest.Step();
+    const auto& chat = contest.Submit({.tokens = 5, .priority = priority});
+    contest.Step();
+    EXPECT_EQ(chat.tokens, 1U);
+    EXPECT_EQ(row.stream->waits_for()->load(), WaitReason::kTurn);
+    contest.Finish();
+    EXPECT_EQ(contest.counters().preemptions, 0U);
+  }
+}
+
+TEST(Flex, ARowYieldsItsMemoryThroughAStoreOrElseLosesItsKvOnce) {
+  for (const bool has_store : {false, true}) {
+    Contest contest({.places = 4, .blocks = kBlocksForOne, .has_store = has_store, .row_us = 1000});
+    const auto& row = contest.Submit({.tokens = 600, .prompt_tokens = 100, .flex = true});
+    for (uint32_t round = 0; round < 2; ++round) {
+      while (row.tokens < 100 + 200 * round) contest.Step();
+      const uint32_t before = row.tokens;
+      const auto& chat = contest.Submit({.prompt_tokens = 700});
+      while (chat.ended_at == kNever) contest.Step();
+      EXPECT_EQ(row.tokens < before + 20, has_store || round == 0);
+    }
+    contest.Finish();
+    EXPECT_EQ(contest.counters().lossy_yields, has_store ? 0U : 1U);
+    EXPECT_EQ(contest.surplus_rows() == 0, has_store);
+  }
+}
+
+TEST(Flex, EarlierRowsDoNotGrowIntoTheMemoryOfAChat) {
+  Contest contest({.places = 8, .blocks = kBlocksForOne, .row_us = 1000});
+  for (int i = 0; i < 6; ++i) contest.Submit({.tokens = 300, .prompt_tokens = 30, .flex = true});
+  for (int i = 0; i < 60; ++i) contest.Step();
+  const auto& chat = contest.Submit({.tokens = 200, .prompt_tokens = 200});
+  for (int i = 0; i < 220; ++i) contest.Step();
+  EXPECT_EQ(chat.tokens, 200U);
+  contest.Finish();
+}
+
+TEST(Flex, BesideEndlessChatsEveryRowEndsWithAboutATenthOfTheTokens) {
+  for (const uint32_t places : {1, 4}) {
+    for (const uint32_t blocks : {kAmpleBlocks, 20U}) {
+      for (const bool has_store : {false, true}) {
+        SCOPED_TRACE(fmt::format("{} places, {} blocks, store: {}", places, blocks, has_store));
+        Contest contest(
+            {.places = places, .blocks = blocks, .has_store = has_store, .row_us = 1000});
+        std::vector<const Contest::Request*> rows(6);
+        for (auto& row : rows)
+          row = &contest.Submit({.tokens = 50, .prompt_tokens = 100, .flex = true});
+        const auto open_rows = [&rows] {
+          return std::ranges::count(rows, kNever, &Contest::Request::ended_at);
+        };
+        while (open_rows() > 0) {
+          while (contest.rival(0).open_requests < open_rows() + 6)
+            contest.Submit({.tokens = 10, .prompt_tokens = 240});
+          contest.Step();
+          ASSERT_LT(contest.counters().computed_tokens, 20U * 6 * 150);
+        }
+        EXPECT_GT(contest.counters().computed_tokens, 7U * 6 * 150);
+        EXPECT_LE(contest.counters().lossy_yields, rows.size());
+      }
+    }
+  }
+}
+
+TEST(PromptOrder, PriorityComesBeforeLength) {
+  Contest contest({.places = 4, .row_us = 20'000});
+  const auto& shorter = contest.Submit({.prompt_tokens = 300});
+  const auto& urgent = contest.Submit({.priority = -1, .prompt_tokens = 600});
+  contest.Finish();
+  EXPECT_LT(urgent.ended_at, shorter.ended_at);
 }
 
 TEST(Turns, ManyShortPromptsDoNotHoldUpALongerOneOfAnotherKey) {

@@ -16,7 +16,7 @@ PrefixLoad::PrefixLoad(Choice& choice, const Options& options, KvCache& kv,
       commands_(commands),
       first_block_(kv.computed(options.held) / kv.layout().block_tokens),
       next_block_(first_block_),
-      arrived_at_(options.began) {
+      heard_at_(options.began) {
   const KvPrompt prompt = choice.prompt();
   in_flight.Add(choice, prompt.names, first_block_, options.end);
   if (!kv.layout().has_states()) {
@@ -52,7 +52,28 @@ void PrefixLoad::RequestRuns() {
   }
 }
 
+// The store gets its next requests only when the engine takes its replies, which may be a step later.
+void PrefixLoad::TimeReplies(const StoreReplies& replies, TimeUs now) {
+  std::optional<TimeUs> last;
+  const auto note = [&](TimeUs ended_at) {
+    last = std::max(last.value_or(heard_at_), ended_at != 0 ? ended_at : now);
+  };
+  const auto is_for_state = [this](uint64_t ticket) {
+    return state_ != nullptr && state_->HasTicket(ticket);
+  };
+  for (const StoreReplies::Found& found : replies.found) {
+    if (is_for_state(found.ticket)) note(found.ended_at);
+  }
+  for (const StoreLoad& load : replies.loaded) {
+    if (load.ticket == options_.ticket || is_for_state(load.ticket)) note(load.ended_at);
+  }
+  if (!last.has_value()) return;
+  store_us_ += *last - heard_at_;
+  heard_at_ = now;
+}
+
 void PrefixLoad::Take(StoreReplies& replies, TimeUs now) {
+  TimeReplies(replies, now);
   if (state_ != nullptr) state_->Take(replies);
   for (StoreLoad& load : replies.loaded) {
     // A load of an earlier attempt has another deadline.
@@ -63,9 +84,12 @@ void PrefixLoad::Take(StoreReplies& replies, TimeUs now) {
 }
 
 std::optional<StoreSkip> PrefixLoad::Insert(uint64_t* byte_budget, TimeUs now) {
+  const uint64_t bytes_before = bytes_;
   std::optional<StoreSkip> ending;
   if (lacks_state()) ending = InsertState(byte_budget, now);
   if (!ending.has_value()) ending = InsertRuns(byte_budget);
+  // Without a new reply, this part has been waiting for the engine, and has held the store's buffers.
+  if (bytes_ > bytes_before) heard_at_ = now;
   if (ending == StoreSkip::kNone && state_ != nullptr) {
     kv_.AppendStoredState(options_.held);
     loaded_tokens_ = uint64_t{end() - options_.cached} * kv_.layout().block_tokens;
@@ -82,7 +106,6 @@ std::optional<StoreSkip> PrefixLoad::InsertState(uint64_t* byte_budget, TimeUs n
   const uint64_t bytes = state_->CopyIn(*byte_budget);
   *byte_budget -= std::min(*byte_budget, bytes);
   bytes_ += bytes;
-  if (bytes > 0) arrived_at_ = now;
   if (state_->missing()) {
     return now < options_.deadline ? StoreSkip::kLoadFailed : StoreSkip::kLoadLate;
   }
@@ -106,7 +129,6 @@ std::optional<StoreSkip> PrefixLoad::InsertRuns(uint64_t* byte_budget) {
     }
     in_flight_.Remove(choice_, choice_.prompt().names, load.first, next_block_);
     *byte_budget -= std::min(*byte_budget, bytes_ - bytes_before);
-    if (next > 0) arrived_at_ = std::max(arrived_at_, load.ended_at);
     if (next < load.blocks.size()) {
       if (load.loaded == load.blocks.size()) return StoreSkip::kNoRoom;
       return load.ended_at >= load.deadline ? StoreSkip::kLoadLate : StoreSkip::kLoadFailed;
@@ -159,18 +181,17 @@ void PrefixLoad::Stop(StorePrices& prices, TimeUs now) {
   }
   if (is_extra()) return;
   const bool overdue = now >= options_.deadline;
+  if (overdue && !whole) store_us_ += std::max<TimeUs>(0, options_.deadline - heard_at_);
   // The few pieces before a missing one say nothing of the speed, and would rule out the next state.
   if (bytes_ > 0 && !state_is_missing()) {
-    const TimeUs ended_at = overdue && !whole ? options_.deadline : arrived_at_;
-    prices.MeasureLoad(options_.store, bytes_, ended_at - options_.began);
-  } else if (overdue) {
+    prices.MeasureLoad(options_.store, bytes_, store_us_);
+  } else if (overdue && 2 * store_us_ >= options_.deadline - options_.began) {
     prices.HalveSpeed(options_.store);
   }
 }
 
 bool PrefixLoad::KeptUp(const StorePrices& prices) const {
-  return static_cast<double>(arrived_at_ - options_.began) <
-         prices.ComputeUs(first_block_, next_block_);
+  return static_cast<double>(store_us_) < prices.ComputeUs(first_block_, next_block_);
 }
 
 }  // namespace kvasir

@@ -58,6 +58,7 @@ class PrefixLoad {
   uint32_t next_block() const { return next_block_; }  // The first that was not inserted.
   uint32_t end() const { return options_.end; }
   bool is_extra() const { return options_.is_extra; }
+  TimeUs heard_at() const { return heard_at_; }  // Its start, last reply or last insertion.
   uint64_t loaded_tokens() const { return loaded_tokens_; }
   bool lacks_state() const { return state_ != nullptr && !state_->complete(); }
   bool state_is_missing() const { return state_ != nullptr && state_->missing(); }
@@ -66,6 +67,7 @@ class PrefixLoad {
 
  private:
   void RequestRuns();
+  void TimeReplies(const StoreReplies& replies, TimeUs now);
   std::optional<StoreSkip> InsertState(uint64_t* byte_budget, TimeUs now);
   std::optional<StoreSkip> InsertRuns(uint64_t* byte_budget);
   bool InsertBlock(StoreLoad& load, uint32_t* next);
@@ -77,7 +79,8 @@ class PrefixLoad {
   StoreCommands& commands_;
   const uint32_t first_block_;
   uint32_t next_block_;
-  TimeUs arrived_at_;  // When the latest inserted part arrived.
+  TimeUs heard_at_;
+  TimeUs store_us_ = 0;  // Up to then, without the time in which replies waited for the engine.
   uint64_t bytes_ = 0;
   uint64_t loaded_tokens_ = 0;
   std::vector<StoreLoad> arrived_;

@@ -64,7 +64,7 @@ void StateLoad::Take(StoreReplies& replies) {
     if (!missing_) RequestPieces();
   }
   for (StoreLoad& load : replies.loaded) {
-    if (load.ticket - options_.ticket >= kTickets) continue;
+    if (!HasTicket(load.ticket)) continue;
     missing_ |= load.loaded < load.blocks.size();
     arrived_.push_back(std::move(load));
   }
@@ -88,9 +88,8 @@ uint64_t StateLoad::CopyIn(uint64_t max_bytes) {
 
 void StateLoad::Stop() {
   if (complete()) return;
-  std::erase_if(commands_.loads, [&](const StoreCommands::Load& each) {
-    return each.load.ticket - options_.ticket < kTickets;
-  });
+  std::erase_if(commands_.loads,
+                [&](const StoreCommands::Load& each) { return HasTicket(each.load.ticket); });
   for (uint64_t i = 0; i < kTickets; ++i) commands_.stopped.push_back(options_.ticket + i);
 }
 

@@ -67,6 +67,7 @@ class StateLoad {
   // Drops the loads that have not started.
   void Stop();
 
+  bool HasTicket(uint64_t ticket) const { return ticket - options_.ticket < kTickets; }
   bool complete() const { return copied_ == layout_.state_pieces(); }
   bool missing() const { return missing_; }  // The store lacks a piece, or it was damaged.
 

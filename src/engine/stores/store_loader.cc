@@ -18,6 +18,10 @@ constexpr double kReturnWaitUs = 5'000'000;
 constexpr uint64_t kInsertedBytesATurn = 16 << 20;
 // Otherwise: the memory that these bytes replace is given back only after they are written.
 constexpr uint64_t kInsertedBytesAnIdleTurn = 32 << 20;
+// A store's next reply is worth waiting for during a share of the time that its KV would save. Most
+// lookups miss, so their share is small.
+constexpr double kLookupWaitShare = 0.02, kLoadWaitShare = 0.25;
+constexpr double kMinReplyWaitUs = 5'000, kMaxReplyWaitUs = 500'000;
 
 }  // namespace
 
@@ -44,6 +48,18 @@ bool StoreLoader::busy() const {
                      [](const auto& each) { return each->waits(); });
 }
 
+StoreLoader::Outlook StoreLoader::OutlookAt(TimeUs now, bool with_flex) const {
+  Outlook outlook;
+  for (const std::unique_ptr<Restore>& restore : restores_) {
+    if (!restore->waits() || (restore->choice.request->want.flex && !with_flex)) continue;
+    const double share = restore->tries == 0 ? kLookupWaitShare : kLoadWaitShare;
+    const double wait_us = std::clamp(share * restore->stake_us, kMinReplyWaitUs, kMaxReplyWaitUs);
+    outlook.expects_reply |= static_cast<double>(now - restore->heard_at) < wait_us;
+    outlook.loads |= restore->load != nullptr;
+  }
+  return outlook;
+}
+
 void StoreLoader::ListHeld(std::vector<SequenceId>* held) const {
   held->clear();
   for (const std::unique_ptr<Restore>& restore : restores_) {
@@ -61,6 +77,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
   Restore& restore = *restores_.emplace_back(std::make_unique<Restore>(
       Restore{choice, {StoreAnswers(prices_, blocks, returns ? kReturnWaitUs : 0)}}));
   const uint32_t cached = CountCached(prompt);
+  restore.heard_at = now;
   if (cached >= blocks) return AskForTail(restore, blocks, StoresForLoneTail(blocks, now), now);
   if (!returns && !prices_.IsWorthAsking(cached, blocks)) {
     for (size_t store = 0; store < prices_.store_count(); ++store) {
@@ -69,6 +86,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
     return;
   }
   restore.choosing_since = now;
+  restore.stake_us = prices_.ComputeUs(cached, blocks);
   restore.question.ticket = next_ticket_++;
   asker_.Ask(restore.question, prompt.root, prompt.names.first(blocks), cached, now);
 }
@@ -80,8 +98,8 @@ uint32_t StoreLoader::CountCached(const KvPrompt& prompt) const {
   return (whole ? tokens + 1 : tokens) / block_tokens_;
 }
 
-// The stores that are worth asking if only a tail is missing. While requests run, each reply takes
-// a step, which is longer than computing the tail.
+// The stores that are worth asking if only a tail is missing. While requests run, a tail is not worth
+// their pause.
 uint32_t StoreLoader::StoresForLoneTail(uint32_t block, TimeUs now) const {
   uint32_t stores = 0;
   for (size_t store = 0; store < prices_.store_count() && !requests_run_; ++store) {
@@ -173,6 +191,8 @@ void StoreLoader::Choose(Restore& restore, TimeUs now) {
   // A tail keeps its buffers until the blocks have come, so an extra load asks for it afterwards.
   if (!is_extra) AskForTail(restore, best.end, 1u << best.store, options.deadline);
   restore.choosing_since = kNever;
+  restore.heard_at = now;
+  restore.stake_us = prices_.ComputeUs(cached, best.end);
   restore.source = best.store;
   ++restore.tries;
   ++loading_;
@@ -228,6 +248,7 @@ void StoreLoader::Advance(StoreNews& news, bool requests_run, TimeUs now) {
   for (const std::unique_ptr<Restore>& restore : restores_) {
     if (restore->load == nullptr) continue;
     const std::optional<StoreSkip> ending = restore->load->Insert(&byte_budget, now);
+    restore->heard_at = restore->load->heard_at();
     if (ending.has_value()) EndLoad(*restore, *ending, now);
   }
   for (const std::unique_ptr<Restore>& restore : restores_) {

@@ -51,13 +51,19 @@ class StoreLoader {
     uint32_t fork_at = 0;   // The block at which the prompt leaves what the stores have; likewise.
   };
 
+  // What a step would hold up.
+  struct Outlook {
+    bool expects_reply = false;  // So soon that waiting for it pays.
+    bool loads = false;          // A store is sending KV, at whatever speed.
+  };
+
   // All references must outlive it. Its commands are appended to `commands`. Asking and loading
   // may each take `extra_wait_us` longer than computing would.
   StoreLoader(const StoreSetup& setup, TimeUs extra_wait_us, KvCache& kv, const StepCost& cost,
               BlocksInFlight& in_flight, StoreCommands& commands);
 
   // Takes the stores' replies, adds the blocks that arrived to the cache, and gives up
-  // loads that are late. While requests run it adds only so many that a step is not held up.
+  // loads that are late. It adds only so many at once that a step is not held up.
   void Advance(StoreNews& news, bool requests_run, TimeUs now);
 
   // Asks the stores for the KV of a queued choice, unless the cache lacks so little of it that
@@ -76,6 +82,7 @@ class StoreLoader {
   // Ends the searches and loads under a root as misses, and lets the cache evict what they loaded.
   void DropRoot(const BlockHash& root, TimeUs now);
 
+  Outlook OutlookAt(TimeUs now, bool with_flex) const;
   bool has_stores() const { return prices_.store_count() > 0; }
   bool busy() const;                                   // It expects replies.
   void ListHeld(std::vector<SequenceId>* held) const;  // The sequences opened with Hold.
@@ -87,6 +94,8 @@ class StoreLoader {
     Choice& choice;
     StoreQuestion question;
     TimeUs choosing_since = kNever;
+    TimeUs heard_at = 0;  // Its last question or progress.
+    double stake_us = 0;  // The time to compute what it may load.
     std::unique_ptr<PrefixLoad> load = nullptr;
     std::unique_ptr<TailLoad> tail = nullptr;
     size_t source = 0;   // The store of the latest load.

@@ -176,6 +176,25 @@ TEST_F(StoreTiming, WhatArrivesFasterThanItIsComputedIsLoaded) {
   }
 }
 
+TEST_F(StoreTiming, AStoreIsNotBlamedForTheTimeThatItsRepliesWaitForAStep) {
+  remote_.block_us = kMs;
+  std::vector<double> us_per_byte;
+  for (const TimeUs step_us : {kMs, 400 * kMs}) {
+    FakeEngine::Options options = {.stores = {&remote_}, .row_us = kRowUs, .buffer_count = 8};
+    options.scheduler.store_wait_us = 10'000 * kMs;
+    server_ = std::make_unique<FakeEngine>(options, clock_);
+    const auto stream = Prewarm('a');
+    while (!stream->Take().end.has_value()) {
+      server_->engine().RunOnce();
+      clock_.Advance(step_us);
+    }
+    const EngineSnapshot snapshot = server_->engine().snapshot();
+    EXPECT_EQ(snapshot.scheduler.stored_tokens.remote, kStoredTokens);
+    us_per_byte.push_back(snapshot.store_speeds[0].us_per_byte);
+  }
+  EXPECT_NEAR(us_per_byte[1] / us_per_byte[0], 1, 0.3);
+}
+
 TEST_F(StoreTiming, LoadsThatWaitForASlowNodeKeepNoOtherPromptFromLoading) {
   FakeEngine::Options options = {.stores = {&remote_}, .row_us = kRowUs};
   options.scheduler.store_wait_us = 10'000 * kMs;

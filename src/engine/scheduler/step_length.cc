@@ -1,0 +1,72 @@
+#include "engine/scheduler/step_length.h"
+
+#include <algorithm>
+#include <cmath>
+
+namespace kvasir {
+namespace {
+
+// With room for a wrong prediction, no step takes five seconds. Only on a machine that needs a second
+// for each token is it as long as so many steps of decoding, or prefill would be mostly overhead.
+constexpr double kLongestStepUs = 3'500'000;
+constexpr double kLongestStepDecodes = 4;
+// A few rows read nearly as many experts as many do. No cut makes each row cost more than this factor.
+constexpr double kMaxCutCost = 1.25;
+// Until the speed is measured, the machine may be so many times slower than is assumed.
+constexpr double kMaxUnknownSlowness = 64;
+// Cutting a short prompt delays its first token by a whole step, so the step may stretch for it.
+constexpr uint32_t kShortPromptRows = 48;
+constexpr double kShortPromptGraceUs = 1'000'000;
+// Shorter steps may cost this share of the throughput. They have whole tiles of the kernels.
+constexpr double kMaxShorteningLoss = 0.02;
+constexpr uint32_t kTileRows = 16, kMinShortenedRows = 48;
+
+// The fewest rows to which a step of `rows` may be cut. Only models with experts need many.
+uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
+  const double max_work = kMaxCutCost * cost.Work(rows, depth);
+  uint32_t least = StepCost::kInformativeRows;
+  while (least < rows && cost.Work(least, depth) * rows > max_work * least) {
+    least += StepCost::kInformativeRows;
+  }
+  return least;
+}
+
+// With an overhead of o rows, steps of r rows lose the share o / r. Returns the r that loses
+// kMaxShorteningLoss more than `longest` does.
+uint32_t ShortenedRows(const StepCost& cost, uint32_t longest) {
+  const double rows =
+      1 / (1.0 / std::max(longest, 1U) + kMaxShorteningLoss / cost.OverheadRows(0, 0));
+  return std::max(kMinShortenedRows,
+                  static_cast<uint32_t>(std::ceil(rows / kTileRows)) * kTileRows);
+}
+
+}  // namespace
+
+uint32_t RowsWithinLongestStep(const SchedulerOptions& options, const StepCost& cost,
+                               const StepPlan& plan, uint32_t depth, uint32_t rows) {
+  if (options.long_step_us == kNever) return rows;  // Each step reads the experts from the disk.
+  const bool is_short = rows <= kShortPromptRows;
+  if (is_short && !cost.knows_rate()) return rows;
+  double budget_us = kLongestStepUs / kMaxUnknownSlowness;
+  uint32_t least = StepCost::kRateRows;
+  if (cost.knows_rate()) {
+    const double decode_us = cost.decode_measured() ? cost.PredictDecode(1) : 0;
+    budget_us = std::max(kLongestStepUs, kLongestStepDecodes * decode_us);
+    budget_us -= plan.decode_rows > 0 ? std::min(plan.decode_us, budget_us / 2) : 0;
+    least = LeastCutRows(cost, depth, rows);
+    // Beside streams and other prompts, the size of a piece limits the step instead.
+    const bool is_alone = plan.batch.sequences.empty();
+    if (is_alone && cost.decode_measured() && !cost.has_experts() && options.prefill_chunk == 0) {
+      const uint32_t most =
+          ShortenedRows(cost, cost.RowsWithin(budget_us, depth, options.max_batch_tokens));
+      if (rows > most + kTileRows) rows = most;
+    }
+  }
+  budget_us -= cost.MicrosecondsFor(plan.prefill_work);
+  if (is_short && cost.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows)
+    return rows;
+  return std::max(plan.prefill_rows == 0 ? std::min(rows, least) : 0,
+                  cost.RowsWithin(budget_us, depth, rows));
+}
+
+}  // namespace kvasir
