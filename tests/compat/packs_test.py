@@ -1,16 +1,18 @@
 """The chats that releases since 0.7.0 saved in a bucket turn by turn, and then merged, are loaded whole.
 
 A clear that they left waiting for a lost upload still erases that upload when it arrives.
+Since 0.8.0, its marks list that upload's key, so it spares newer KV.
 """
 
 import os
+import pathlib
 import re
 import time
 import unittest
 
 import memory_bucket
 from harness import bearer, entries, packed, unpacked, wait_until
-from saved_kv_test import LONG, SHORT, ask, serve
+from saved_kv_test import LONG, SHORT, ask, digest_with_endpoint, serve
 from stores import disk_store, left_by, stop
 
 TURNS = [LONG[:length] for length in (81, 161, 257, 273)]
@@ -69,13 +71,25 @@ def observe_lost_upload():
         ask(server, "alice", SHORT)
         wait_until(lambda: marks_in(read()), "the loss of an upload")
         assert server.post("/v1/kv/clear", {"all_salts": True}, bearer("sk-alice"))["not_reached"]
-        files = left_by(server, read)
-        return {"marks": packed({name: files[name] for name in marks_in(files)}), "lost": packed(bucket.lost),
+        wait_until(lambda: all(map((files := read()).get, marks_in(files))), "the first sweep")
+        files, store = left_by(server, read), digest_with_endpoint(memory_bucket.URL)
+        return {"marks": {name.replace(store, "ENDPOINT"): files[name].decode() for name in marks_in(files)},
+                "time_us": time.time_ns() // 1000, "lost": packed(bucket.lost),
                 "objects": packed(bucket.read()), "kept": sorted(others)}
 
 
 def observe():
-    return {"chat": observe_chat(), "lost upload": observe_lost_upload()}
+    return {"chat": observe_chat(), "marks with keys": observe_lost_upload()}
+
+
+def restore_marks(record, folder, age_s):
+    """Moves all their times, as if they had been recorded that long ago."""
+    shift = time.time_ns() // 1000 - age_s * 10**6 - record["time_us"]
+    for name, recorded in record["marks"].items():
+        path = pathlib.Path(folder, name.replace("ENDPOINT", digest_with_endpoint(memory_bucket.URL)))
+        text = re.sub(r"(?m)^(@?)(\d{16})\b", lambda found: f"{found[1]}{int(found[2]) + shift}", recorded)
+        path.write_text(text)
+        os.utime(path, ns=(1000 * int(text.rpartition("@")[2]),) * 2)
 
 
 class PacksTest(unittest.TestCase):
@@ -109,6 +123,26 @@ class PacksTest(unittest.TestCase):
                 with serve("plain", *disk, *OPTIONS):
                     wait_until(lambda: not marks_in(read()), "the end of the clear")
                 self.assertEqual(sorted(bucket.read()), record["kept"])
+
+    def test_marks_with_keys_erase_the_lost_upload_and_spare_newer_kv(self):
+        for record in entries("packs", "marks with keys"):
+            lost = {key: (data, memory_bucket.LONG_AGO) for key, data in unpacked(record["lost"]).items()}
+            newer = {key[:-8] + "0" * 8: b"newer" for key in lost}
+            with memory_bucket.serving(memory_bucket.Bucket(unpacked(record["objects"]) | newer)) as bucket, disk_store({}) as (disk, read):
+                restore_marks(record, disk[1], age_s=0)
+                with serve("plain", *disk, *OPTIONS):
+                    for _ in range(2):
+                        with bucket.lock:
+                            bucket.objects |= lost
+                        wait_until(lambda: not lost.keys() & bucket.read().keys(), "the erasure of the late upload")
+                # Only the marks of the clear name the upload now, because those of the write have expired.
+                restore_marks(record, disk[1], age_s=86400)
+                with bucket.lock:
+                    bucket.objects |= lost
+                with serve("plain", *disk, *OPTIONS):
+                    wait_until(lambda: not marks_in(read()), "the end of the clear")
+                # The root's note stays too, so that a later clear finds the newer KV.
+                self.assertEqual(bucket.read(), unpacked(record["objects"]) | newer)
 
 
 if __name__ == "__main__":

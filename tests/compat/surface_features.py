@@ -57,6 +57,8 @@ def observe_requests() -> Surface:
             assert "no_such_field" not in surface[f"POST {path} honours"]
             names = ask(server, path, {**body, "stream": True, "return_progress": True, "no_store": True})
             surface[f"POST {path} progress"] = {name for name in names if "prompt_progress" in name}
+        surface["the flex tier"] = {path for path, body in REQUESTS.items()
+                                    if server.post(path, {**body, "service_tier": "flex"}).get("service_tier") == "flex"}
         stored = server.post("/v1/responses", REQUESTS["/v1/responses"])["id"]
         for method, outcome in (("GET", ""), ("DELETE", ""), ("GET", " error")):
             reply = server.request(method, f"/v1/responses/{stored}")
@@ -123,6 +125,12 @@ def observe_gateway() -> Surface:
             return {"gateway commands": commands, "gateway metrics": surface_of_metrics(page.read().decode())}
 
 
+def observe_several_nodes() -> Surface:
+    with Node() as one, Node() as other, Server(
+            tiny_models.chat_path(), *SMALL, "--kv-remote", f"node://127.0.0.1:{one.port},node://127.0.0.1:{other.port}") as server:
+        return {"several nodes: metrics": wait_until(lambda: {name for name in ask(server, "/metrics") if name.endswith("{node}")}, "the nodes")}
+
+
 def observe_images() -> Surface:
     body = {"messages": image_folder.messages(["a", [8, 8]]), "max_tokens": 1, "kvasir": True}
     with Server(tiny_models.vision_path("qwen3_vl"), *SMALL) as server:
@@ -179,4 +187,4 @@ def observe_commands() -> Surface:
 def observe() -> Surface:
     return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
             | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway()
-            | observe_running_request_and_bucket() | observe_adapters_and_savings())
+            | observe_running_request_and_bucket() | observe_adapters_and_savings() | observe_several_nodes())

@@ -44,7 +44,7 @@ REQUEST_FIELDS = """model messages prompt input instructions system max_tokens m
     parallel_tool_calls chat_template_kwargs add_generation_prompt continue_final_message parse_special echo response_format
     structured_outputs guided_json guided_regex guided_choice guided_grammar grammar json_schema text thinking reasoning
     reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation
-    previous_response_id store suffix truncation_side skip_special_tokens lora""".split()
+    previous_response_id store suffix truncation_side skip_special_tokens lora documents""".split()
 VALUES = {
     "serve --kv-type": "f16 int8 int4 r8 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",

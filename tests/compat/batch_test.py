@@ -1,0 +1,59 @@
+"""A job resumes the output that `kvasir batch` of releases since 0.8.0 has left, and writes the same fields."""
+
+import json
+import pathlib
+import tempfile
+import unittest
+
+import tiny_models
+from harness import Server, cli, entries
+from surface_names import paths_in
+
+ROWS = {"chat": ("/v1/chat/completions", {"messages": [{"role": "user", "content": "Grüße\n"}], "max_tokens": 2, "top_p": 0.9}),
+        "response": ("/v1/responses", {"input": "a", "max_output_tokens": 2}),
+        "failed": ("/v1/completions", {"prompt": "a", "max_tokens": "many"}),
+        "changed": ("/v1/completions", {"prompt": [97, 98], "max_tokens": 2}),
+        "torn": ("/v1/completions", {"prompt": "c", "max_tokens": 2})}
+
+
+def run_job(rows, output, *options):
+    """Returns the finished process, and the text of each file in the output's folder."""
+    with tempfile.TemporaryDirectory() as name, Server(tiny_models.chat_path(), "--threads", 1, "--ctx", 256, "--kv-memory", "16M", *options) as server:
+        folder = pathlib.Path(name)
+        (folder / "in").write_text("".join(json.dumps({"custom_id": row, "method": "POST", "url": url, "body": body}) + "\n"
+                                           for row, (url, body) in rows.items()))
+        (folder / "out").write_text(output)
+        done = cli.kvasir("batch", "--url", server.url, "-i", f"{folder}/in", "-o", f"{folder}/out")
+        return done, {path.name: path.read_text() for path in folder.iterdir()}
+
+
+def results_in(output):
+    return {result["custom_id"]: result for result in map(json.loads, output.splitlines())}
+
+
+def observe():
+    output = run_job(ROWS, "")[1]["out"]
+    assert [row for row, result in results_in(output).items() if result["error"]] == ["failed"]
+    return {"output": output}
+
+
+class BatchTest(unittest.TestCase):
+    def test_only_failed_changed_and_torn_rows_run_again(self):
+        for output in entries("batch", "output"):
+            done, files = run_job(ROWS | {"changed": ROWS["torn"]}, output[:-20])
+            self.assertEqual(done.returncode, 1, done.stderr)
+            old, new = results_in(output), results_in(files["out"])
+            self.assertEqual([row for row in new if new[row] != old[row]], ["failed", "changed", "torn"])
+            self.assertEqual([row for row in new if new[row]["id"] != old[row]["id"]], ["changed"])
+            self.assertEqual(results_in(files["out.replaced-1"]), {"changed": old["changed"]})
+            for row in ROWS:
+                self.assertLessEqual(paths_in(old[row]), paths_in(new[row]), row)
+
+    def test_another_kv_type_is_refused(self):
+        for output in entries("batch", "output"):
+            done, files = run_job(ROWS, output, "--kv-type", "int8")
+            self.assertEqual((done.returncode, files["out"]), (2, output), done.stderr)
+
+
+if __name__ == "__main__":
+    unittest.main()
