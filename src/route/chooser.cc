@@ -77,6 +77,7 @@ EngineChooser::Choice EngineChooser::Choose(const RoutePrompt& prompt,
   Choice choice;
   choice.engine = picked.engine;
   choice.cached = uint64_t{picked.depth} * prompt.chunk_size;
+  choice.elsewhere = uint64_t{picked.saved} * prompt.chunk_size;
   choice.first_token_us = kNever;
   for (const Prospect& other : prospects) {
     if (other.first_token_us < choice.first_token_us) {
@@ -84,8 +85,6 @@ EngineChooser::Choice EngineChooser::Choose(const RoutePrompt& prompt,
       choice.measured = engines_[other.engine].has_timed_first_token;
     }
     if (&other == &picked || other.depth < picked.depth) continue;
-    choice.elsewhere =
-        std::max(choice.elsewhere, uint64_t{other.depth - picked.depth} * prompt.chunk_size);
     // If the home has more of the prompt than all other engines, the text after that part is mostly
     // the last answer of the home itself.
     choice.as_home = picked.is_home;
@@ -111,6 +110,7 @@ std::vector<EngineChooser::Prospect> EngineChooser::Prospects(const RoutePrompt&
     mean_requests += engines_[engine].requests() / static_cast<double>(engines.size());
   }
   const std::vector<double> shares = index_.CopyShares(std::span(prompt.chunks).first(deepest));
+  const PrefixIndex::Progress progress = index_.ProgressOf(std::span(prompt.chunks).first(deepest));
   const double chunk_size = prompt.chunk_size;
   const double fresh = static_cast<double>(prompt.size) - deepest * chunk_size;
   const uint32_t home = HomeOf(prompt.conversation, engines);
@@ -121,8 +121,13 @@ std::vector<EngineChooser::Prospect> EngineChooser::Prospects(const RoutePrompt&
     const uint32_t depth = depths[number];
     const double unsent = number == home ? 1 - sent_by_others_ : 1;
     const double per_chunk = chunk_size * (1 - engine.loaded_share * (1 - kLoadingCost));
-    const double own = fresh + (deepest - depth) * per_chunk;
-    const double wasted = (shares[deepest] - shares[depth]) * per_chunk * (1 + mean_requests);
+    const uint32_t saved = std::max(depth, progress.saved);
+    const double own = fresh + (saved - depth) * per_chunk + (deepest - saved) * chunk_size;
+    // In a burst, an idle engine delays no request by computing an unfinished prefix as well.
+    const uint32_t delaying = engine.requests() == 0 ? std::max(saved, progress.finished) : deepest;
+    const double repeated =
+        (shares[saved] - shares[depth]) * per_chunk + (delaying - saved) * chunk_size;
+    const double wasted = repeated * (1 + mean_requests) + (deepest - delaying) * chunk_size;
     // A row in a batch takes about as long as a token of a prompt. This answer waits for the rows of
     // the others, and they wait for its rows.
     const double per_request = 2 * mean_answer_;
@@ -133,6 +138,7 @@ std::vector<EngineChooser::Prospect> EngineChooser::Prospects(const RoutePrompt&
     const TimeUs pending_us = engine.estimate.PendingUs(now);
     prospects.push_back({.engine = number,
                          .depth = depth,
+                         .saved = saved - depth,
                          .is_home = number == home,
                          .first_token_us = pending_us + WorkUs(engine, unsent * own),
                          .cost_us = pending_us + foreign_us +
@@ -226,6 +232,7 @@ EngineChooser::Call EngineChooser::Send(const RoutePrompt& prompt, const Choice&
   call.elsewhere = choice.elsewhere;
   call.chunk_size = prompt.chunk_size;
   call.as_home = choice.as_home;
+  call.is_flex = prompt.is_flex;
   call.sent_at = now;
   call.shared_us = engine.estimate.SharedUs(now);
   call.age = engine.estimate.age();
@@ -240,6 +247,7 @@ EngineChooser::Call EngineChooser::Send(const RoutePrompt& prompt, const Choice&
 
 void EngineChooser::OnAnswer(Call* call, TimeUs now) {
   call->answered_at = now;
+  index_.Finish(call->chunks, call->is_flex);
   call->busy_us = engines_[call->engine].estimate.OnAnswer(call->number, call->sent_at, now);
 }
 
@@ -262,6 +270,7 @@ void EngineChooser::OnEnd(const Call& call, const RouteUsage& usage, TimeUs now)
   engine.estimate.OnEnd(call.number, now);
   index_.Release(call.chunks);
   const bool is_counted = usage.prompt_tokens > 0;
+  if (is_counted && call.busy_us == 0) index_.Finish(call.chunks, call.is_flex);
   if (call.size == 0 || (!is_counted && call.busy_us == 0)) return;
   const double token_size =
       is_counted ? static_cast<double>(call.size) / static_cast<double>(usage.prompt_tokens)

@@ -7,7 +7,8 @@
 // - the time by which this answer and the others there slow each other down,
 // - and the time to read again what only other engines have. This work is wasted, and delays the other
 //   requests, so it counts once more for each request that an engine has on average. It counts less if
-//   a shared store has the KV, and for a hot prefix, whose copy also serves later requests.
+//   a shared store has the KV, and for a hot prefix, whose copy also serves later requests. KV that is
+//   not finished or not saved yet gets neither discount, but an idle engine may compute the former too.
 // Engines whose costs are nearly equal count as equal. Among them, the policy prefers one that has the
 // prompt cached, then the home of the conversation, then the one with the fewest requests.
 //
@@ -72,7 +73,7 @@ class EngineChooser {
   struct Choice {
     uint32_t engine = 0;
     uint64_t cached = 0;     // How much of the prompt it should have cached.
-    uint64_t elsewhere = 0;  // How much more another engine should have.
+    uint64_t elsewhere = 0;  // How much more another engine should have finished and saved.
     // The engine is the home of the conversation, and this router has sent at least as much of the
     // prompt to another engine.
     bool as_home = false;
@@ -95,6 +96,7 @@ class EngineChooser {
     uint64_t elsewhere = 0;  // Likewise.
     uint32_t chunk_size = 1;
     bool as_home = false;  // Choice::as_home
+    bool is_flex = false;
     TimeUs sent_at = 0;
     TimeUs answered_at = 0;
     double shared_us = 0;  // EngineEstimate::SharedUs when it was sent.
@@ -141,6 +143,7 @@ class EngineChooser {
   struct Prospect {
     uint32_t engine = 0;
     uint32_t depth = 0;  // Chunks of the prompt that it has cached.
+    uint32_t saved = 0;  // Further ones that other engines have saved.
     bool is_home = false;
     TimeUs first_token_us = 0;
     TimeUs cost_us = 0;

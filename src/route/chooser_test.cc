@@ -208,7 +208,8 @@ TEST_F(ChooserTest, APromptGoesWhereItsPrefixIsUnlessThatTakesLonger) {
 
 TEST_F(ChooserTest, AChatMovesAwayFromAShortQueueOnlyIfAStoreHasItsKv) {
   const RoutePrompt prompt = Prompt(1, 40);  // A second of work.
-  const EngineChooser::Call first = Send(prompt);
+  EngineChooser::Call first = Send(prompt);
+  chooser_.OnAnswer(&first, now_ + kSecond);
   now_ += 2 * kSecond;
   chooser_.OnEnd(first, {}, now_);
   const auto stays = [&](bool shares_store) {
@@ -220,6 +221,25 @@ TEST_F(ChooserTest, AChatMovesAwayFromAShortQueueOnlyIfAStoreHasItsKv) {
   };
   EXPECT_TRUE(stays(/*shares_store=*/false));
   EXPECT_FALSE(stays(/*shares_store=*/true));
+}
+
+TEST_F(ChooserTest, KvIsLoadableOnlyAfterAnAnswerAndThatOfAJobAfterTwo) {
+  for (const bool is_flex : {false, true}) {
+    RoutePrompt prompt = Prompt(is_flex ? 1 : 2, 40);  // A second of work.
+    prompt.is_flex = is_flex;
+    const auto send = [&] { return chooser_.Send(prompt, {.engine = 0}, /*stream=*/true, now_); };
+    const auto stays = [&] {
+      for (const uint32_t engine : all_)
+        chooser_.OnLoad(engine, {3, 0, engine == 0 ? 3 * kSecond : 0, true}, /*own=*/0, now_);
+      return chooser_.Choose(prompt, all_, now_).engine == 0;
+    };
+    EngineChooser::Call first = send(), second = send();
+    EXPECT_TRUE(stays());
+    chooser_.OnAnswer(&first, now_ += kSecond);
+    EXPECT_EQ(stays(), is_flex);
+    chooser_.OnAnswer(&second, now_ += kSecond);
+    EXPECT_FALSE(stays());
+  }
 }
 
 TEST_F(ChooserTest, MetricsThatCountAFinishedPromptDoNotDriveItsNextTurnAway) {

@@ -45,6 +45,24 @@ std::vector<double> PrefixIndex::CopyShares(std::span<const uint64_t> chunks) co
   return shares;
 }
 
+PrefixIndex::Progress PrefixIndex::ProgressOf(std::span<const uint64_t> chunks) const {
+  const auto count = [&](bool Chunk::*flag) {
+    const auto has_flag = [&](uint64_t name) { return chunks_.at(name).*flag; };
+    return static_cast<uint32_t>(std::ranges::partition_point(chunks, has_flag) - chunks.begin());
+  };
+  return {count(&Chunk::is_finished), count(&Chunk::is_saved)};
+}
+
+void PrefixIndex::Finish(std::span<const uint64_t> chunks, bool is_flex) {
+  for (const uint64_t name : chunks) {
+    const auto found = chunks_.find(name);
+    if (found == chunks_.end()) return;
+    Chunk& chunk = found->second;
+    chunk.is_saved = chunk.is_finished || !is_flex;
+    chunk.is_finished = true;
+  }
+}
+
 void PrefixIndex::Note(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age) {
   // From the last to the first, so that a chunk is always newer than those that continue it.
   for (size_t i = std::min(chunks.size(), max_chunks_); i-- > 0;) {

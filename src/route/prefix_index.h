@@ -6,6 +6,7 @@
 // evicted the text that it read at the lowest ages. The caller says up to which age (`oldest`).
 //
 // A chunk is hot if requests use it at the same time. The turns of one conversation never do.
+// It is finished once a request with it has an answer. Until then, its KV may not exist anywhere.
 //
 // Memory is bounded: above max_chunks, the least recently used chunk is removed. A chunk is never removed
 // before those that continue it. A chunk takes about 130 bytes for each engine that has read it.
@@ -40,6 +41,16 @@ class PrefixIndex {
   // REQUIRES: Find has found all these chunks.
   std::vector<double> CopyShares(std::span<const uint64_t> chunks) const;
 
+  // Numbers of chunks from the start.
+  struct Progress {
+    uint32_t finished = 0;
+    uint32_t saved = 0;  // Their KV is in a shared store, if there is one.
+  };
+  // REQUIRES: Find has found all these chunks.
+  Progress ProgressOf(std::span<const uint64_t> chunks) const;
+  // A request has an answer. A flex request saves only the chunks that were finished before.
+  void Finish(std::span<const uint64_t> chunks, bool is_flex);
+
   // The engine reads all these chunks now, at that age. The request uses them until Release.
   void Note(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age);
   void Release(std::span<const uint64_t> chunks);
@@ -54,8 +65,10 @@ class PrefixIndex {
   struct Chunk {
     std::vector<Reader> readers;
     uint64_t name = 0;
-    uint32_t users = 0;      // Requests in flight.
-    uint32_t sharers = 0;    // Requests that found it in use. One that does not halves this.
+    uint32_t users = 0;    // Requests in flight.
+    uint32_t sharers = 0;  // Requests that found it in use. One that does not halves this.
+    bool is_finished = false;
+    bool is_saved = false;
     Chunk* newer = nullptr;  // The list of all chunks by last use.
     Chunk* older = nullptr;
   };

@@ -198,6 +198,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
   const uint64_t seed = XXH3_64bits(root.data(), root.size());
   request.prompt = NameChunks(text, seed, chunk_bytes);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
+  request.prompt.is_flex = TextMember(json, "service_tier") == "flex";
   return request;
 }
 

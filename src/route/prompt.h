@@ -28,6 +28,7 @@ struct RoutePrompt {
   // A hash of the prompt's beginning, the same in all turns of a conversation. The beginning of a
   // chat ends with the user's first message; that of other prompts is the first kilobyte.
   uint64_t conversation = 0;
+  bool is_flex = false;  // A shared store gets its KV only when a second request uses that.
 };
 
 // Names the chunks of `text`. Equal texts with different `root`s share no name.
