@@ -2,6 +2,7 @@
 #include <unistd.h>
 
 #include <chrono>
+#include <csignal>
 #include <filesystem>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -91,6 +92,33 @@ Status WatchBatch(BatchJob& job, const ResultFile& results) {
   return status;
 }
 
+// Covers the results of earlier runs too.
+void ReportFlaws(const RequestFile& requests, const ResultFile& results) {
+  struct Kind {
+    bool AnswerFlaws::*flaw;
+    const char* what;
+    const char* advice;
+  };
+  constexpr Kind kKinds[] = {
+      {&AnswerFlaws::is_cut, "reached the token limit",
+       "raise max_tokens (Responses: max_output_tokens) there, or shorten a prompt that fills the "
+       "context"},
+      {&AnswerFlaws::is_empty, "got an empty answer",
+       R"(if reasoning took the tokens, set "reasoning_effort": "none" there; otherwise change the prompt or "stop")"},
+      {&AnswerFlaws::lacks_input, "had an image, a file or other input omitted",
+       "kvasir.omitted in each result names it; send files as text, and images as data URLs to a "
+       "vision model"}};
+  for (const Kind& kind : kKinds) {
+    uint64_t count = 0, first_line = 0;
+    for (size_t row = 0; row < requests.rows().size(); ++row) {
+      if (results.FlawsOf(row).*kind.flaw && count++ == 0) first_line = requests.rows()[row].line;
+    }
+    if (count == 0) continue;
+    PrintError("warning: {} {}, first in line {}: {}. Changed rows run again\n",
+               Counted(count, "row"), kind.what, first_line, kind.advice);
+  }
+}
+
 class BatchCommand : public Command {
  public:
   std::vector<std::string> path() const override { return {"batch"}; }
@@ -101,7 +129,10 @@ class BatchCommand : public Command {
   void Register(Options& options) override {
     options
         .Add("-i,--input-file", &input_,
-             "Requests in OpenAI's batch format, one on each line; - is standard input")
+             fmt::format(
+                 "Requests in OpenAI's batch format; - is standard input. Each line is like {}",
+                 kExampleRow)
+                 .c_str())
         .Type("FILE")
         .Required()
         .CommandLineOnly();
@@ -115,10 +146,12 @@ class BatchCommand : public Command {
         .Type("URL");
     options.Add("--api-key", &key_, "API key of the server").Type("KEY");
     // In a shared configuration file, it would pass for llama-server's option of this name.
-    options.Add("--parallel", &parallel_, "Rows in flight")
+    options
+        .Add("--parallel", &parallel_,
+             fmt::format("Rows in flight (default: {} for each server)", BatchJob::kRowsPerServer)
+                 .c_str())
         .Type("N")
-        .Range(1, 1024)
-        .ShowDefault()
+        .Range(1, BatchJob::kMaxWorkers)
         .CommandLineOnly();
   }
 
@@ -128,12 +161,16 @@ class BatchCommand : public Command {
     KV_ASSIGN_OR_RETURN(const Endpoint server, FindServer());
     KV_ASSIGN_OR_RETURN(const auto results, ResultFile::Open(output, *requests));
     BatchJob job(*requests, *results);
+    const BatchServer target = {server.url, server.key, server.loopback_host.empty()};
+    // While the job waits for its server, it has nothing to save.
+    for (const int number : {SIGINT, SIGTERM})
+      (void)std::signal(number, [](int) { ::_exit(kExitInterrupted); });
+    KV_RETURN_IF_ERROR(job.Prepare(target));
     RaiseFileLimit();
     BlockSignals();
     // The thread that prints also takes the signals and flushes the results.
     QueueStandardStreams(LineOfDroppedProgress);
-    KV_RETURN_IF_ERROR(
-        job.Start({server.url, server.key, server.loopback_host.empty()}, parallel_));
+    KV_RETURN_IF_ERROR(job.Start(target, parallel_));
     if (const uint64_t count = job.progress().earlier_count; count > 0)
       PrintError("skipping {}\n", Counted(count, "finished row"));
     if (const size_t count = results->surplus_count(); count > 0)
@@ -143,6 +180,7 @@ class BatchCommand : public Command {
                  Counted(count, "earlier result"), results->replaced_path());
     }
     Status status = WatchBatch(job, *results);
+    ReportFlaws(*requests, *results);
     if (status.ok()) status = results->Finish();
     if (!status.ok()) {
       return MakeStatus(status.code(),
@@ -187,7 +225,7 @@ class BatchCommand : public Command {
   std::string output_;
   std::optional<std::string> url_;
   std::string key_;
-  uint32_t parallel_ = 16;
+  std::optional<uint32_t> parallel_;
 };
 
 }  // namespace

@@ -4,19 +4,22 @@ import csv
 import hashlib
 import io
 import json
+import os
 import pathlib
+import re
 import subprocess
 import sys
 
 LABELS = ["positive", "negative"]
 INSTRUCTION = "You read the reviews of a shop's customers. Say in one word whether a review is positive or negative."
+NUMBER = re.compile(r"[+-][$€£]?(\d[\d.,' ]*|[.,]\d+)([eE][+-]?\d+)? ?[%€]?")
 
 
 def request_for(text: str) -> dict[str, object]:
-    """The shared instruction comes first, so that it is computed once."""
+    """The shared instruction comes first, so that it is computed once. Reasoning would use up max_tokens."""
     return {"messages": [{"role": "system", "content": INSTRUCTION},
                          {"role": "user", "content": f"Review: {text}\nSentiment:"}],
-            "structured_outputs": {"choice": LABELS}, "temperature": 0, "max_tokens": 10}
+            "structured_outputs": {"choice": LABELS}, "reasoning_effort": "none", "temperature": 0, "max_tokens": 50}
 
 
 def id_for(text: str) -> str:
@@ -52,29 +55,61 @@ def read_table(path: str, column: str) -> tuple[list[list[str]], str]:
     sys.exit(f"{path}: the first row has no column {column!r}")
 
 
+def read_results(path: str) -> tuple[dict[str, str], dict[str, str]]:
+    """Returns the labels, and the reasons why the other texts have none. Both are by id."""
+    labels, problems = {}, {}
+    with open(path, encoding="utf-8") as lines:
+        for result in map(json.loads, lines):
+            name = result["custom_id"]
+            if result["error"]:
+                problems[name] = result["error"]["message"]
+            elif "omitted" in result["kvasir"]:
+                problems[name] = "the model did not get the whole text"
+            elif (label := (result["response"]["body"]["choices"][0]["message"]["content"] or "").strip()) in LABELS:
+                labels[name] = label
+            else:
+                problems[name] = "the answer is empty or cut; raise max_tokens in this script"
+    return labels, problems
+
+
+def as_text(cell: str) -> str:
+    """A spreadsheet would run a cell that begins like a formula, unless an apostrophe comes first."""
+    return f"'{cell}" if cell.lstrip().startswith(("=", "+", "-", "@")) and not NUMBER.fullmatch(cell.strip()) else cell
+
+
+def ask(texts: list[str], target: str) -> tuple[dict[str, str], dict[str, str]]:
+    """Returns what read_results does. Exits if the job has stopped before its end."""
+    requests, results = f"{target}.requests.jsonl", pathlib.Path(f"{target}.results.jsonl")
+    with open(requests, "w", encoding="utf-8") as file:
+        for text in texts:
+            print(json.dumps({"custom_id": id_for(text), "url": "/v1/chat/completions", "body": request_for(text)}), file=file)
+    results.touch()
+    with results.open() as before:
+        code = subprocess.run(["kvasir", "batch", "-i", requests, "-o", results]).returncode
+        # A job that has reached its end replaces the file, even if some rows have failed.
+        has_ended = not os.path.samestat(os.fstat(before.fileno()), results.stat())
+    if code == 2 and results.stat().st_size:
+        print(f"For another table or model, choose another name than {target}.", file=sys.stderr)
+    if code and not has_ended:
+        sys.exit(code)
+    return read_results(str(results))
+
+
 def main(source: str, column: str, target: str) -> int:
     (header, *rows), delimiter = read_table(source, column)
     texts = [row[header.index(column)] for row in rows]
-    requests, results = f"{target}.requests.jsonl", f"{target}.results.jsonl"
-    with open(requests, "w", encoding="utf-8") as file:
-        for text in dict.fromkeys(texts):
-            print(json.dumps({"custom_id": id_for(text), "method": "POST", "url": "/v1/chat/completions",
-                              "body": request_for(text)}), file=file)
-
-    if code := subprocess.run(["kvasir", "batch", "-i", requests, "-o", results]).returncode:
-        if code == 2 and pathlib.Path(results).exists():
-            print(f"For another table or model, choose another name than {target}.", file=sys.stderr)
-        return code
-
-    with open(results, encoding="utf-8") as lines:
-        labels = {result["custom_id"]: result["response"]["body"]["choices"][0]["message"]["content"]
-                  for result in map(json.loads, lines)}
+    asked = [text for text in dict.fromkeys(texts) if text.strip()]
+    labels, problems = ask(asked, target) if asked else ({}, {})
     # Excel needs the byte order mark.
     with open(target, "w", encoding="utf-8-sig", newline="") as file:
         writer = csv.writer(file, delimiter=delimiter)
-        writer.writerow([*header, "label"])
-        writer.writerows([*row, labels[id_for(text)]] for row, text in zip(rows, texts))
-    return 0
+        writer.writerow(map(as_text, [*header, "label"]))
+        for number, (row, text) in enumerate(zip(rows, texts), 2):
+            label = labels.get(id_for(text), "") if text.strip() else ""
+            writer.writerow(map(as_text, [*row, label]))
+            if not label:
+                print(f"{target}: row {number} has no label: {problems.get(id_for(text), 'its text is empty')}", file=sys.stderr)
+    return 0 if all(id_for(text) in labels for text in asked) else 1
 
 
 if __name__ == "__main__":

@@ -8,10 +8,12 @@
 
 #include "api/adapter_choice.h"
 #include "api/handlers.h"
+#include "api/status/profile.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
 #include "door/routes.h"
 #include "wire/client_mark.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {
@@ -139,6 +141,14 @@ bool MayUseAdapter(const ApiRoute& route) {
   return std::string_view(route.method) == "POST" || route.endpoint == ApiEndpoint::kTokenizerInfo;
 }
 
+// REQUIRES: the call has a model, and has chosen its adapter.
+void TellBatchTheModel(const ApiCall& call) {
+  if (call.request().headers.Find(kBatchField) == nullptr) return;
+  std::string tags = AnswersTag(*call.service.model());
+  if (const Adapter* const adapter = call.adapter.adapter) tags += " " + adapter->Tag();
+  call.exchange->reply_headers().Add(kModelField, tags);
+}
+
 void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpExchange> exchange) {
   NormalizeOllamaBody(route.path, exchange->mutable_body());
   ApiCall call = {service, route, std::move(exchange), service.model()};
@@ -155,6 +165,7 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
   if (call.model != nullptr && MayUseAdapter(route)) {
     if (const std::optional<ApiError> error = ChooseAdapter(&call)) return call.Fail(*error);
+    TellBatchTheModel(call);
   }
   WarnOfMalformedKeepAlive(call);
   Handle(call);

@@ -284,6 +284,9 @@ void AppendStores(const EngineSnapshot& engine, const std::vector<StoreState>& s
   out->Counter("kvasir_store_unsaved_blocks_total",
                "Blocks that were evicted from memory before a store got them",
                engine.unsaved_blocks);
+  out->Counter("kvasir_store_unshared_blocks_total",
+               "Blocks of batch rows that were not offered to a store, to leave its room to others",
+               engine.scheduler.unshared_blocks);
   out->Counter("kvasir_store_unsaved_values_total",
                "Image embeddings and responses whose saving was given up", engine.unsaved_values);
   out->Counter("kvasir_store_late_saves_total",

@@ -16,6 +16,23 @@ bool AreSameWeights(std::string_view one, std::string_view other) {
   return one.substr(0, kFingerprintDigits) == other.substr(0, kFingerprintDigits);
 }
 
+// What `served` is known to have instead; empty if nothing.
+std::string DifferenceOf(const AnsweringModel& own, const AnsweringModel& served) {
+  const bool has_other_name = !own.name.empty() && !served.name.empty() && own.name != served.name;
+  if (!own.answers.empty() && !served.answers.empty()) {
+    for (const auto& [lora, tag] : served.adapters) {
+      const auto known = own.adapters.find(lora);
+      if (known != own.adapters.end() && known->second != tag) return "another adapter";
+    }
+    if (own.answers == served.answers) return "";
+    return has_other_name ? served.name
+                          : "other weights, or another KV type, template or default for sampling";
+  }
+  const bool has_weights = !own.weights.empty() && !served.weights.empty();
+  if (has_weights ? AreSameWeights(own.weights, served.weights) : !has_other_name) return "";
+  return has_other_name ? served.name : "other weights or another KV type";
+}
+
 }  // namespace
 
 AnsweringModel AnsweringModel::In(const Json& list, std::string_view name) {
@@ -43,22 +60,26 @@ AnsweringModel AnsweringModel::OfReply(std::string_view body, std::string_view n
           is_known ? fingerprint.substr(dash + 1, kFingerprintDigits) : ""};
 }
 
+void AnsweringModel::SetTags(std::string_view tags, std::string_view lora) {
+  answers = tags.substr(0, tags.find(' '));
+  if (!answers.empty())
+    adapters.emplace(lora, tags.substr(std::min(tags.size(), answers.size() + 1)));
+}
+
 void AnsweringModel::Learn(const AnsweringModel& same) {
   if (name.empty()) name = same.name;
   if (weights.size() < same.weights.size()) weights = same.weights;
+  if (answers.empty()) answers = same.answers;
+  adapters.insert(same.adapters.begin(), same.adapters.end());
 }
 
 Status AnsweringModel::CheckIs(const AnsweringModel& served) const {
-  const bool is_same = !weights.empty() && !served.weights.empty()
-                           ? AreSameWeights(weights, served.weights)
-                           : name.empty() || served.name.empty() || name == served.name;
-  if (is_same) return OkStatus();
+  const std::string difference = DifferenceOf(*this, served);
+  if (difference.empty()) return OkStatus();
   return InvalidArgument(
-      "the results so far are from {}, but the server has {}; serve that model again, or choose "
-      "another -o",
-      name,
-      served.name.empty() || name == served.name ? "other weights or another KV type"
-                                                 : served.name);
+      "the results so far are from {}, but the server has {}; serve that model again, with its "
+      "options and on every server, or choose another -o",
+      name.empty() ? "one model" : name, difference);
 }
 
 }  // namespace kvasir

@@ -3,6 +3,7 @@
 #ifndef KVASIR_BATCH_ANSWERING_MODEL_H_
 #define KVASIR_BATCH_ANSWERING_MODEL_H_
 
+#include <map>
 #include <string>
 #include <string_view>
 
@@ -12,11 +13,15 @@
 namespace kvasir {
 
 // Members that are not known are empty. Routers and sleeping models do not list their weights.
+// Where both sides have a tag of their answers, only the tags count. Releases before 0.9.0 have none.
 struct AnsweringModel {
   // `list` is the reply to a router's GET /v1/models.
   static AnsweringModel In(const Json& list, std::string_view name);
   // `body` answers a row with that name. Only chats and completions show weights, and fewer digits.
   static AnsweringModel OfReply(std::string_view body, std::string_view name);
+
+  // `tags` is the kModelField of the reply to a request with this BatchRow::lora; it may be empty.
+  void SetTags(std::string_view tags, std::string_view lora);
 
   // kInvalidArgument if `served` is known to be another model than this one.
   Status CheckIs(const AnsweringModel& served) const;
@@ -26,6 +31,8 @@ struct AnsweringModel {
   std::string name;
   std::string weights;
   bool is_loaded = true;
+  std::string answers = {};
+  std::map<std::string, std::string> adapters = {};  // Their tags, by BatchRow::lora.
 };
 
 }  // namespace kvasir

@@ -2,44 +2,99 @@
 
 #include <algorithm>
 #include <chrono>
+#include <functional>
 #include <nlohmann/json.hpp>
 
 #include "base/clock.h"
 #include "base/start_thread.h"
+#include "io/log.h"
 #include "wire/reply_reader.h"
 
 namespace kvasir {
 namespace {
 
 constexpr size_t kMaxShownFailures = 10;
+// A server of a fleet computes one document, and has the next one waiting.
+constexpr size_t kOpenGroupsPerServer = 2;
 
-// `models` maps names to the models that `list` must still have for them.
-template <typename Models>
-Status CheckServed(const Models& models, const Json& list) {
-  for (const auto& [name, model] : models)
-    KV_RETURN_IF_ERROR(model.CheckIs(AnsweringModel::In(list, name)));
+Status GaveUp(std::string_view reason) {
+  return Internal("gave up after {} minutes: {}", RowPatience::kMaxOutageUs / 60'000'000, reason);
+}
+
+// Repeats `ask` while it is kUnavailable, for as long as a job waits for its server.
+Status AwaitServer(const std::function<Status()>& ask) {
+  RowPatience patience;
+  for (bool is_first = true;; is_first = false) {
+    const Status status = ask();
+    if (status.code() != StatusCode::kUnavailable) return status;
+    if (is_first) LogLine(fmt::format("waiting for the server: {}", MessageOf(status)));
+    if (patience.After(Setback::kNoServer, SteadyClock().Now()) == RowPatience::Step::kEndJob)
+      return GaveUp(MessageOf(status));
+    std::this_thread::sleep_for(
+        std::chrono::microseconds(patience.NextPauseUs(/*retry_after_s=*/0)));
+  }
+}
+
+// Even a finished job must not pass for that of another model. No list is current behind a router or
+// for a sleeping model, so the model itself is asked for its tags.
+Status CheckEarlier(RowSender& sender, const Json& list, std::string_view name,
+                    AnsweringModel& earlier) {
+  AnsweringModel served = AnsweringModel::In(list, name);
+  for (const auto& [lora, tag] : earlier.adapters) {
+    if (!sender.server_count().has_value()) break;
+    KV_ASSIGN_OR_RETURN(const RowAttempt probe,
+                        sender.Probe(name.empty() ? earlier.name : name, lora));
+    if (probe.result.tags.empty() && probe.setback.has_value() && !served.name.empty())
+      return MakeStatus(StatusCode::kUnavailable, probe.result.error_message);
+    if (!probe.result.tags.empty()) served.SetTags(probe.result.tags, lora);
+  }
+  KV_RETURN_IF_ERROR(earlier.CheckIs(served));
+  // With equal tags it may have been renamed. Later lists are compared with the new name.
+  if (!served.answers.empty() && !served.name.empty()) earlier.name = served.name;
   return OkStatus();
 }
 
 }  // namespace
 
 BatchJob::BatchJob(const RequestFile& requests, ResultFile& results)
-    : requests_(requests), results_(results), models_(results.models()) {
+    : requests_(requests),
+      results_(results),
+      former_models_(results.former_models()),
+      models_(results.models()) {
+  std::vector<size_t> order;
   for (size_t index = 0; index < requests.rows().size(); ++index) {
-    if (!results.HasSucceeded(index)) order_.push_back(index);
+    if (!results.HasSucceeded(index)) order.push_back(index);
   }
-  requests.SortByPrefix(&order_);
+  requests.SortByPrefix(&order);
+  for (const size_t index : order) queue_.Add(index, requests.rows()[index].prefix_key);
   progress_.row_count = requests.rows().size();
-  progress_.earlier_count = progress_.row_count - order_.size();
+  progress_.earlier_count = progress_.row_count - order.size();
 }
 
-Status BatchJob::Start(const BatchServer& server, uint32_t worker_count) {
-  // Even a finished job must not pass for that of another model. Workers await a server that loads.
-  if (const StatusOr<Json> list = RowSender(server).ListModels(); list.ok()) {
-    KV_RETURN_IF_ERROR(CheckServed(results_.models(), *list));
-    KV_RETURN_IF_ERROR(CheckServed(results_.former_models(), *list));
-  }
-  while (workers_.size() < std::min<size_t>(worker_count, order_.size())) {
+Status BatchJob::Prepare(const BatchServer& server) {
+  RowSender sender(server);
+  return AwaitServer([&]() -> Status {
+    KV_ASSIGN_OR_RETURN(const Json list, sender.ListModels());
+    server_count_ = static_cast<uint32_t>(
+        std::clamp<uint64_t>(sender.server_count().value_or(1), 1, kMaxWorkers / kRowsPerServer));
+    // One Kvasir computes a document once anyway, and more open ones would only compete for its memory.
+    const bool is_kvasir = sender.server_count().has_value() || list.contains("kvasir");
+    max_open_groups_ = !is_kvasir           ? SIZE_MAX
+                       : server_count_ == 1 ? 1
+                                            : kOpenGroupsPerServer * server_count_;
+    MutexLock lock(mutex_);
+    for (auto& [name, model] : models_) KV_RETURN_IF_ERROR(CheckEarlier(sender, list, name, model));
+    for (auto& [name, model] : former_models_)
+      KV_RETURN_IF_ERROR(CheckEarlier(sender, list, name, model));
+    return OkStatus();
+  });
+}
+
+Status BatchJob::Start(const BatchServer& server, std::optional<uint32_t> parallel) {
+  const uint32_t worker_count = parallel.value_or(kRowsPerServer * server_count_);
+  const BatchProgress before = progress();
+  while (workers_.size() <
+         std::min<size_t>(worker_count, before.row_count - before.earlier_count)) {
     RowSender& sender = senders_.emplace_back(server);
     if (!TryStartThread([this, &sender] { Work(sender); }, workers_))
       return ResourceExhausted("the system refuses {} threads; lower --parallel", worker_count);
@@ -50,7 +105,7 @@ Status BatchJob::Start(const BatchServer& server, uint32_t worker_count) {
 BatchProgress BatchJob::progress() const {
   MutexLock lock(mutex_);
   BatchProgress progress = progress_;
-  progress.is_over = !ending_.ok() || progress.ended_count == order_.size();
+  progress.is_over = !ending_.ok() || progress.ended_count == queue_.size();
   return progress;
 }
 
@@ -65,7 +120,7 @@ Status BatchJob::Stop() {
   for (std::thread& worker : workers_) worker.join();
   workers_.clear();
   MutexLock lock(mutex_);
-  return progress_.ended_count == order_.size() ? OkStatus() : ending_;
+  return progress_.ended_count == queue_.size() ? OkStatus() : ending_;
 }
 
 void BatchJob::Work(RowSender& sender) {
@@ -74,8 +129,9 @@ void BatchJob::Work(RowSender& sender) {
     {
       MutexLock lock(mutex_);
       ending_.Update(status);
-      if (!ending_.ok() || next_ == order_.size()) return;
-      index = order_[next_++];
+      const std::optional<size_t> next = queue_.Take(max_open_groups_);
+      if (!ending_.ok() || !next.has_value()) return;
+      index = *next;
     }
     status = RunRow(sender, index);
   }
@@ -100,9 +156,7 @@ Status BatchJob::RunRow(RowSender& sender, size_t index) {
     }
     const RowPatience::Step step = patience.After(setback, SteadyClock().Now());
     if (step == RowPatience::Step::kFailRow) return Record(index, attempt.result);
-    if (step == RowPatience::Step::kEndJob)
-      return Internal("gave up after {} minutes: {}", RowPatience::kMaxOutageUs / 60'000'000,
-                      reason);
+    if (step == RowPatience::Step::kEndJob) return GaveUp(reason);
     if (setback != Setback::kNoServer) ++progress_.retry_count;
     const auto retry_at = std::chrono::steady_clock::now() +
                           std::chrono::microseconds(patience.NextPauseUs(attempt.retry_after_s));
@@ -130,13 +184,14 @@ StatusOr<RowAttempt> BatchJob::Try(RowSender& sender, const BatchRow& row) {
     return RowAttempt{{.error_message = std::string(MessageOf(checked))}, Setback::kNoServer};
   KV_ASSIGN_OR_RETURN(const std::string body, requests_.BodyOf(row));
   KV_ASSIGN_OR_RETURN(RowAttempt attempt, sender.Send(row.path, body));
-  if (attempt.result.ok()) KV_RETURN_IF_ERROR(CheckReply(sender, row, attempt.result.body));
+  if (attempt.result.ok()) KV_RETURN_IF_ERROR(CheckReply(sender, row, attempt.result));
   return attempt;
 }
 
 // A model can change without an outage: behind a router, or while it sleeps.
-Status BatchJob::CheckReply(RowSender& sender, const BatchRow& row, std::string_view body) {
-  const AnsweringModel answering = AnsweringModel::OfReply(body, row.model);
+Status BatchJob::CheckReply(RowSender& sender, const BatchRow& row, const RowResult& result) {
+  AnsweringModel answering = AnsweringModel::OfReply(result.body, row.model);
+  answering.SetTags(result.tags, row.lora);
   if (answering.weights.empty()) {
     // The row may have loaded its model. A server that has gone since then costs no result.
     Status listed = CheckModel(sender, row.model);
@@ -144,9 +199,9 @@ Status BatchJob::CheckReply(RowSender& sender, const BatchRow& row, std::string_
   }
   MutexLock lock(mutex_);
   AnsweringModel& known = models_[row.model];
-  const auto former = results_.former_models().find(known.name);
-  if (former != results_.former_models().end())
-    KV_RETURN_IF_ERROR(former->second.CheckIs(answering));
+  for (const auto& [name, former] : former_models_) {
+    if (former.name == known.name) KV_RETURN_IF_ERROR(former.CheckIs(answering));
+  }
   KV_RETURN_IF_ERROR(known.CheckIs(answering));
   known.Learn(answering);
   return OkStatus();
@@ -160,7 +215,8 @@ Status BatchJob::CheckModel(RowSender& sender, std::string_view name) {
   KV_ASSIGN_OR_RETURN(const Json list, sender.ListModels());
   const AnsweringModel served = AnsweringModel::In(list, name);
   MutexLock lock(mutex_);
-  KV_RETURN_IF_ERROR(CheckServed(results_.former_models(), list));
+  for (const auto& [former_name, former] : former_models_)
+    KV_RETURN_IF_ERROR(former.CheckIs(AnsweringModel::In(list, former_name)));
   AnsweringModel& known = models_[name];
   KV_RETURN_IF_ERROR(known.CheckIs(served));
   known.Learn(served);
@@ -171,6 +227,7 @@ Status BatchJob::CheckModel(RowSender& sender, std::string_view name) {
 Status BatchJob::Record(size_t index, const RowResult& result) {
   const BatchRow& row = requests_.rows()[index];
   KV_RETURN_IF_ERROR(results_.Add(index, result, models_[row.model]));
+  queue_.NoteEnded(index);
   ++progress_.ended_count;
   progress_.outage.clear();
   stalled_rows_.erase(index);

@@ -1,4 +1,4 @@
-// BatchJob: sends the rows that have not succeeded yet, in the order of their prefixes.
+// BatchJob: sends the rows that have not succeeded yet, in the order of RowQueue.
 //
 // Each worker keeps its row until that has a result, which it appends at once. After an outage, it
 // first checks that the server still has the same model. A reply from another model ends the job.
@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <optional>
 #include <set>
 #include <string>
 #include <string_view>
@@ -19,6 +20,7 @@
 #include "base/status.h"
 #include "batch/request_file.h"
 #include "batch/result_file.h"
+#include "batch/row_queue.h"
 #include "batch/row_sender.h"
 #include "batch/row_window.h"
 
@@ -40,12 +42,17 @@ struct BatchProgress {
 
 class BatchJob {
  public:
+  static constexpr uint32_t kRowsPerServer = 16, kMaxWorkers = 1024;
+
   // Both files must outlive it.
   BatchJob(const RequestFile& requests, ResultFile& results);
   ~BatchJob() { Stop().IgnoreError(); }
 
+  // Waits until the server is ready, and learns what it is. Call it once, before Start.
   // kInvalidArgument: the earlier results are from another model.
-  Status Start(const BatchServer& server, uint32_t worker_count) KV_EXCLUDES(mutex_);
+  Status Prepare(const BatchServer& server) KV_EXCLUDES(mutex_);
+  // Without `parallel`, kRowsPerServer rows are in flight for each server.
+  Status Start(const BatchServer& server, std::optional<uint32_t> parallel) KV_EXCLUDES(mutex_);
   BatchProgress progress() const KV_EXCLUDES(mutex_);
   // Cancels the rows that run. OK if each row has a result; otherwise what ended the job, or kCancelled.
   Status Stop() KV_EXCLUDES(mutex_);
@@ -55,14 +62,17 @@ class BatchJob {
   Status RunRow(RowSender& sender, size_t index) KV_EXCLUDES(mutex_);
   StatusOr<RowAttempt> Try(RowSender& sender, const BatchRow& row) KV_EXCLUDES(mutex_);
   Status EnterWindow() KV_EXCLUDES(mutex_);
-  Status CheckReply(RowSender& sender, const BatchRow& row, std::string_view body)
+  Status CheckReply(RowSender& sender, const BatchRow& row, const RowResult& result)
       KV_EXCLUDES(mutex_);
   Status CheckModel(RowSender& sender, std::string_view name) KV_EXCLUDES(mutex_);
   Status Record(size_t index, const RowResult& result) KV_REQUIRES(mutex_);
 
   const RequestFile& requests_;
   ResultFile& results_;
-  std::vector<size_t> order_;
+  std::map<std::string, AnsweringModel>
+      former_models_;  // Constant from Start on, like the next two.
+  uint32_t server_count_ = 1;
+  size_t max_open_groups_ = 1;
   std::deque<RowSender> senders_;
   std::vector<std::thread> workers_;
 
@@ -71,7 +81,7 @@ class BatchJob {
   CondVar window_changed_;
   RowWindow window_ KV_GUARDED_BY(mutex_);
   Status ending_ KV_GUARDED_BY(mutex_);  // Workers stop once it is an error.
-  size_t next_ KV_GUARDED_BY(mutex_) = 0;
+  RowQueue queue_ KV_GUARDED_BY(mutex_);
   std::set<size_t> stalled_rows_ KV_GUARDED_BY(mutex_);
   BatchProgress progress_ KV_GUARDED_BY(mutex_);
   std::map<std::string_view, AnsweringModel> models_ KV_GUARDED_BY(mutex_);  // By the rows' names.

@@ -56,9 +56,15 @@ StatusOr<Json> ReadRowObject(std::string_view line) {
 StatusOr<BatchPath> CheckRow(const Json& row) {
   if (TextMember(row, "custom_id").empty())
     return InvalidArgument(R"(needs a "custom_id" that is a string, such as "row-1")");
-  if (row.contains("method") && row["method"] != "POST")
+  if (!row.value("method", Json()).is_null() && row["method"] != "POST")
     return InvalidArgument(R"("method" must be "POST")");
-  const auto* const path = std::ranges::find(kBatchPaths, TextMember(row, "url"), &BatchPath::path);
+  const bool is_chat = row.value("url", Json()).is_null() && row.contains("body") &&
+                       row["body"].contains("messages");
+  const std::string url = is_chat ? "/v1/chat/completions" : TextMember(row, "url");
+  const auto* path = std::ranges::find(kBatchPaths, url, &BatchPath::path);
+  // Azure's paths have no version.
+  if (path == std::end(kBatchPaths))
+    path = std::ranges::find(kBatchPaths, "/v1" + url, &BatchPath::path);
   if (path == std::end(kBatchPaths)) {
     std::string paths;
     for (const BatchPath& each : kBatchPaths) paths.append(" ").append(each.path);
@@ -70,6 +76,14 @@ StatusOr<BatchPath> CheckRow(const Json& row) {
   if (!stream.is_null() && stream != false)
     return InvalidArgument(R"(a batch cannot stream; remove "stream" from the body)");
   return *path;
+}
+
+bool WantsText(const Json& body) {
+  const bool scores =
+      (body.value("echo", Json()) == true && !body.value("logprobs", Json()).is_null()) ||
+      !body.value("prompt_logprobs", Json()).is_null();
+  const Json limit = body.value("max_completion_tokens", body.value("max_tokens", Json()));
+  return limit != 0 && !(scores && limit == 1);
 }
 
 // Results have this digest, so it must stay the same in all releases. Only the body's own members
@@ -106,17 +120,21 @@ StatusOr<std::unique_ptr<RequestFile>> RequestFile::Read(const std::string& path
   ::unlink(temporary.c_str());
   std::unique_ptr<RequestFile> file(new RequestFile(descriptor, "a temporary file in " + folder));
   uint64_t bad_count = 0;
+  bool has_object = false;  // In a file of plain prompts, one message stands for all lines.
   const auto add = [&](uint64_t number, std::string_view line) -> Status {
     const Status status = file->Add(number, line);
     if (status.code() != StatusCode::kInvalidArgument) return status;
-    if (++bad_count <= kMaxShownBadLines)
+    has_object |= WithoutBlanks(line).starts_with('{') || !file->rows_.empty();
+    if (++bad_count <= (has_object ? kMaxShownBadLines : 1))
       LogLine(fmt::format("{}: line {}: {}", InputName(path), number, MessageOf(status)));
     return OkStatus();
   };
   KV_RETURN_IF_ERROR(VisitTextLines(path, add));
   if (bad_count > 0) {
-    return InvalidArgument("{} has {}, so nothing was sent", InputName(path),
-                           Counted(bad_count, "bad line"));
+    const std::string example =
+        fmt::format(". Each line must be a request like this: {}", kExampleRow);
+    return InvalidArgument("{} has {}, so nothing was sent{}", InputName(path),
+                           Counted(bad_count, "bad line"), file->rows_.empty() ? example : "");
   }
   if (file->rows_.empty()) return InvalidArgument("{} has no requests", InputName(path));
   return file;
@@ -126,13 +144,16 @@ Status RequestFile::Add(uint64_t number, std::string_view line) {
   KV_ASSIGN_OR_RETURN(Json object, ReadRowObject(line));
   KV_ASSIGN_OR_RETURN(const BatchPath path, CheckRow(object));
   Json& body = object["body"];
+  const Json lora = body.value("lora", Json());
   BatchRow row = {TextMember(object, "custom_id"), path.path,
-                  *models_.insert(TextMember(body, "model")).first, number};
+                  *names_.insert(TextMember(body, "model")).first,
+                  *names_.insert(lora.empty() ? "" : DumpJson(lora)).first, number};
   if (const std::optional<size_t> first = Find(row.custom_id)) {
     return InvalidArgument(R"(repeats the "custom_id" {:.100} of line {}; each must be unique)",
                            DumpJson(row.custom_id), rows_[*first].line);
   }
   row.digest = DigestOf(row, body);
+  row.wants_text = WantsText(body);
   if (path.has_service_tier && body["service_tier"].is_null()) body["service_tier"] = "flex";
   if (path.stores && body["store"].is_null()) body["store"] = false;
   const std::string text = DumpJson(body);

@@ -20,12 +20,17 @@
 
 namespace kvasir {
 
+inline constexpr std::string_view kExampleRow =
+    R"({"custom_id": "row-1", "body": {"messages": [{"role": "user", "content": "Hi"}], "max_tokens": 200}})";
+
 struct BatchRow {
   std::string custom_id;
   std::string_view path;
   std::string_view model;  // As the body names it.
+  std::string_view lora;   // That member of the body, as JSON; empty if it has none.
   uint64_t line = 0;
-  uint64_t digest = 0;  // Covers id, path and body, but not how their JSON is spelled.
+  uint64_t digest = 0;     // Covers id, path and body, but not how their JSON is spelled.
+  bool wants_text = true;  // False if it only scores or prewarms its prompt.
   FileExtent body = {};
   // Two bytes for each chunk of the prompt. Prompts that begin alike have keys that begin alike.
   std::string prefix_key = {};
@@ -53,7 +58,7 @@ class RequestFile {
   AppendFile bodies_;
   std::deque<BatchRow> rows_;
   std::map<std::string_view, size_t> by_id_;
-  std::set<std::string> models_;
+  std::set<std::string> names_;  // The rows' models and adapters.
 };
 
 }  // namespace kvasir

@@ -28,6 +28,28 @@ constexpr std::string_view kResultStart = R"({"id":"batch_req_)";
 
 std::string ResultIdOf(const BatchRow& row) { return fmt::format("batch_req_{:016x}", row.digest); }
 
+// The member "kvasir". Its tags are those of this reply, which an older server does not give.
+Json OriginOf(const BatchRow& row, const RowResult& result, const AnsweringModel& model) {
+  Json origin = {{"model", model.name}, {"weights", model.weights}};
+  if (!result.ok()) return origin;
+  AnsweringModel tagged;
+  tagged.SetTags(result.tags, row.lora);
+  const auto add = [&origin](const char* name, std::string_view value) {
+    if (!value.empty()) origin[name] = value;
+  };
+  add("answers", tagged.answers);
+  add("adapter", tagged.adapters[std::string(row.lora)]);
+  add("lora", row.lora);
+  add("omitted", result.omitted);
+  return origin;
+}
+
+AnswerFlaws FlawsOfResult(const BatchRow& row, std::string_view body, std::string_view omitted) {
+  AnswerFlaws flaws = row.wants_text ? AnswerFlaws::In(body) : AnswerFlaws();
+  flaws.lacks_input = !body.empty() && !omitted.empty();
+  return flaws;
+}
+
 std::string FormatResult(const BatchRow& row, const RowResult& result,
                          const AnsweringModel& model) {
   const std::string response =
@@ -38,7 +60,7 @@ std::string FormatResult(const BatchRow& row, const RowResult& result,
   return fmt::format(R"({{"id":"{}","custom_id":{},"response":{},"error":{},"kvasir":{}}})",
                      ResultIdOf(row), DumpJson(row.custom_id),
                      result.status == 0 ? "null" : response, DumpJson(error),
-                     DumpJson({{"model", model.name}, {"weights", model.weights}}));
+                     DumpJson(OriginOf(row, result, model)));
 }
 
 // A kill leaves the beginning of a result, and a power failure may leave zeros.
@@ -119,7 +141,9 @@ bool ResultFile::NoteEarlier(std::string_view line, uint64_t offset) {
   if (MemberText(line, "error") != "null") return true;
   const bool is_current =
       index.has_value() && UnquotedMember(line, "id") == ResultIdOf(requests_.rows()[*index]);
-  const AnsweringModel model = {UnquotedMember(own, "model"), UnquotedMember(own, "weights")};
+  AnsweringModel model = {UnquotedMember(own, "model"), UnquotedMember(own, "weights")};
+  model.SetTags(UnquotedMember(own, "answers") + " " + UnquotedMember(own, "adapter"),
+                UnquotedMember(own, "lora"));
   AnsweringModel& known =
       is_current ? models_[requests_.rows()[*index].model] : former_models_[model.name];
   known.Learn(model);
@@ -127,7 +151,10 @@ bool ResultFile::NoteEarlier(std::string_view line, uint64_t offset) {
   const FileExtent extent = {offset, line.size()};
   FileExtent replaced = extent;
   if (is_current) {
-    replaced = std::exchange(latest_[*index], {extent, true}).line;
+    const AnswerFlaws flaws =
+        FlawsOfResult(requests_.rows()[*index], MemberText(MemberText(line, "response"), "body"),
+                      MemberText(own, "omitted"));
+    replaced = std::exchange(latest_[*index], {extent, true, flaws}).line;
   } else if (!index.has_value()) {
     replaced = std::exchange(surplus_[custom_id], extent);
   }
@@ -139,7 +166,9 @@ Status ResultFile::Add(size_t row, const RowResult& result, const AnsweringModel
   KV_RETURN_IF_ERROR(file_.CheckUnchanged());
   KV_ASSIGN_OR_RETURN(const FileExtent line,
                       file_.Append(FormatResult(requests_.rows()[row], result, model) + '\n'));
-  latest_[row] = {{line.offset, line.bytes - 1}, result.ok()};
+  latest_[row] = {{line.offset, line.bytes - 1},
+                  result.ok(),
+                  FlawsOfResult(requests_.rows()[row], result.body, result.omitted)};
   return OkStatus();
 }
 

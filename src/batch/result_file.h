@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "base/status.h"
+#include "batch/answer_flaws.h"
 #include "batch/answering_model.h"
 #include "batch/append_file.h"
 #include "batch/request_file.h"
@@ -30,6 +31,8 @@ struct RowResult {
   std::string body = {};  // A JSON object on one line. Empty if the row has failed.
   std::string error_code = {};
   std::string error_message = {};
+  std::string tags = {};  // These two are the reply's kModelField and kOmittedField.
+  std::string omitted = {};
 };
 
 class ResultFile {
@@ -40,6 +43,7 @@ class ResultFile {
                                                     const RequestFile& requests);
 
   bool HasSucceeded(size_t row) const { return latest_[row].ok; }
+  const AnswerFlaws& FlawsOf(size_t row) const { return latest_[row].flaws; }
   // The models of the results that count, by the name in their rows.
   const std::map<std::string_view, AnsweringModel>& models() const { return models_; }
   // The models of the results whose rows were changed or removed, by their own names.
@@ -59,6 +63,7 @@ class ResultFile {
   struct Entry {
     FileExtent line;  // Without its end.
     bool ok = false;
+    AnswerFlaws flaws = {};
   };
 
   ResultFile(int descriptor, const std::string& path, const RequestFile& requests)

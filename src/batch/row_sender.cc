@@ -19,6 +19,8 @@ RowAttempt Unanswered(Setback setback, std::string_view reason) {
 RowAttempt AttemptOf(HttpResponse reply) {
   RowAttempt attempt = {{reply.status}};
   if (const std::string* id = reply.headers.Find("X-Request-Id")) attempt.result.request_id = *id;
+  if (const std::string* tags = reply.headers.Find(kModelField)) attempt.result.tags = *tags;
+  if (const std::string* parts = reply.headers.Find(kOmittedField)) attempt.result.omitted = *parts;
   if (reply.status == 200) {
     // A slow reply gets its status, and spaces, before it can fail.
     std::erase_if(reply.body, [](char c) { return c == '\n' || c == '\r'; });
@@ -42,7 +44,7 @@ RowAttempt AttemptOf(HttpResponse reply) {
 
 RowSender::RowSender(const BatchServer& server)
     : server_(server),
-      headers_{{"Content-Type", "application/json"}},
+      headers_{{"Content-Type", "application/json"}, {kBatchField, "1"}},
       questions_(server.url,
                  {.idle_timeout = std::chrono::minutes(1), .uses_proxy = server.uses_proxy}),
       rows_(server.url, {.idle_timeout = std::chrono::milliseconds::max(),
@@ -64,7 +66,14 @@ StatusOr<Json> RowSender::ListModels() {
     if (reply->status == 502 || reply->status == 503)
       return MakeStatus(StatusCode::kUnavailable, server_.url + " is not ready");
   }
+  server_count_ = NumberIn(reply->headers, kServersField);
   return HasSaneShape(reply->body) ? ReadJson(reply->body) : Json();
+}
+
+StatusOr<RowAttempt> RowSender::Probe(std::string_view model, std::string_view lora) {
+  Json body = {{"content", "a"}, {"model", model}};
+  if (!lora.empty() && HasSaneShape(lora)) body["lora"] = ReadJson(lora);
+  return Send("/tokenize", DumpJson(body));
 }
 
 StatusOr<RowAttempt> RowSender::Send(std::string_view path, const std::string& body) {

@@ -28,13 +28,17 @@ struct RowAttempt {
   uint64_t retry_after_s = 0;
 };
 
-// In both calls, kPermissionDenied means that the key is refused.
+// In all calls, kPermissionDenied means that the key is refused.
 class RowSender {
  public:
   explicit RowSender(const BatchServer& server);
 
   // The list for AnsweringModel. It fails unless the server is ready.
   StatusOr<Json> ListModels();
+  // As of the last ListModels. nullopt: it is no Kvasir, or a release before 0.9.0.
+  std::optional<uint64_t> server_count() const { return server_count_; }
+  // Asks for RowResult::tags without computing anything. This loads a sleeping model.
+  StatusOr<RowAttempt> Probe(std::string_view model, std::string_view lora);
   // Sends one request, and waits for its reply without a timeout.
   StatusOr<RowAttempt> Send(std::string_view path, const std::string& body);
   // Ends the call that runs, or the next one.
@@ -47,6 +51,7 @@ class RowSender {
   HttpHeaders headers_;
   HttpClient questions_;
   HttpClient rows_;
+  std::optional<uint64_t> server_count_;
 };
 
 }  // namespace kvasir

@@ -67,10 +67,11 @@ struct SchedulerCounters {
   uint64_t accepted_draft_tokens = 0;  // and how many of them were right.
   uint64_t evicted_draft_tables = 0;   // Roots that ResponseTables forgot to make room.
   uint64_t generated_tokens = 0;
-  uint64_t forced_tokens = 0;  // Part of generated_tokens: nothing else was allowed.
-  uint64_t late_saves = 0;     // Requests that waited in vain until the stores had their KV.
-  TimeUs load_pause_us = 0;    // Running work has waited so long for the stores.
-  ReadAheadCounters ahead;     // Such work also counts in computed_tokens and in the steps.
+  uint64_t forced_tokens = 0;    // Part of generated_tokens: nothing else was allowed.
+  uint64_t late_saves = 0;       // Requests that waited in vain until the stores had their KV.
+  TimeUs load_pause_us = 0;      // Running work has waited so long for the stores.
+  uint64_t unshared_blocks = 0;  // As in StoreSaver.
+  ReadAheadCounters ahead;       // Such work also counts in computed_tokens and in the steps.
   uint64_t steps = 0;
   RowHistogram step_rows;           // The number of rows in each step.
   RowHistogram prompt_rows_beside;  // Prompt rows in steps that also decode.

@@ -255,6 +255,12 @@ void RouteDoor::HandleClear(const Exchange& exchange) { clears_.Handle(exchange)
 
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
 void RouteDoor::HandleModels(const Exchange& exchange) {
+  if (exchange->request().headers.Find(kBatchField) != nullptr) {
+    uint32_t count = 0;  // A parent's children share one machine.
+    for (uint32_t engine = 0; host_ == nullptr && engine < fleet_.size(); ++engine)
+      count += fleet_.state(engine).listed && fleet_.state(engine).working ? 1 : 0;
+    exchange->reply_headers().Add(kServersField, std::to_string(std::max(count, 1U)));
+  }
   if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
     const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
     // Routers of 0.3.0 know only one profile for a server.

@@ -237,6 +237,8 @@ class BlockStore {
   // Whether the store has ever failed, so that it may lack blocks that it was offered. If it pauses
   // between two attempts to connect, this also ends the pause.
   virtual bool Recover() { return false; }
+  // How much KV it can take that may never be used again. It takes no lock.
+  virtual uint64_t spare_bytes() const { return 0; }
   virtual StoreNumbers numbers() const = 0;
   // Why the store does not work now; empty if it works.
   virtual std::string problem() const = 0;

@@ -19,12 +19,20 @@ inline constexpr const char* kNeedsItemField = "X-Kvasir-Needs-Item";
 inline constexpr const char* kWaitedField = "X-Kvasir-Waited";
 // The request's priority is at least this. Each router or parent may add one.
 inline constexpr const char* kMinPriorityField = "X-Kvasir-Min-Priority";
+// From `kvasir batch`: no next turn follows, and the reply is to have kModelField or kServersField.
+inline constexpr const char* kBatchField = "X-Kvasir-Batch";
 
 // In both directions.
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
 
 // In replies.
 inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers
+// ServerProfile::answers. If the request has an adapter, a space and its ModelState::adapter_tag follow.
+inline constexpr const char* kModelField = "X-Kvasir-Model";
+// With a list of models: how many servers work behind this address.
+inline constexpr const char* kServersField = "X-Kvasir-Servers";
+// The parts of the request that the model did not get.
+inline constexpr const char* kOmittedField = "X-Kvasir-Omitted";
 // On an error: the id of an adapter that could not be loaded. The server itself works.
 inline constexpr const char* kFailedAdapterField = "X-Kvasir-Failed-Adapter";
 // On an error with the code context_length_exceeded, since not every protocol has codes.

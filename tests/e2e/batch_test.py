@@ -17,6 +17,7 @@ import sys
 import threading
 import unittest
 
+from adapter_folder import write_gguf_adapter
 from cli_harness import BINARY, ROOT, clean_environment, kvasir, wait_until
 from ports import free_port
 from route_harness import ANSWERS, FleetTest, key
@@ -121,6 +122,20 @@ class FilesTest(BatchCase):
         for number, says in enumerate(texts, 3):
             self.assertRegex(said, f"in.jsonl: line {number}: .*{says}")
         self.assertEqual((self.scripted.bodies, os.listdir(self.folder)), ([], ["in.jsonl"]))
+
+    def test_plain_prompts_get_one_message_with_an_example_that_works(self):
+        self.input.write_text("Why?\n" * 30)
+        first, last = self.batch(code=2).splitlines()
+        self.assertIn("line 1", first)
+        self.input.write_text(last[last.index("{"):])
+        self.batch()
+
+    def test_a_chat_is_the_same_row_with_azures_path_or_none(self):
+        chat = row("a", "/v1/chat/completions", messages=[])
+        for each in (chat | {"url": "/chat/completions"}, {"custom_id": "a", "body": chat["body"]}, chat):
+            self.write([each])
+            self.batch()
+        self.assertEqual(len(self.scripted.bodies), 1)
 
     def test_a_file_is_the_same_job_however_it_is_saved(self):
         rows = [row("é\n\"1\"", prompt="a😀" * 40_000), row("2", prompt="\u2028")]
@@ -251,6 +266,23 @@ class SendingTest(BatchCase):
         self.assertEqual([len(list(itertools.groupby(case[:depth] for case in sent))) for depth in (1, 2, 3, 4)], [2, 4, 16, 48])
         self.assertEqual([result["response"]["body"]["seed"] for result in self.results()], list(range(48)))
 
+    def test_other_documents_start_while_the_first_row_of_one_runs(self):
+        prompts = [f"{words(f'd{document}', 60)} {question}?" for document in range(4) for question in range(3)]
+        self.write(row(str(number), prompt=prompt) for number, prompt in enumerate(prompts))
+        self.scripted.faults = {prompt: ["hold"] for prompt in prompts}
+        self.begin("--parallel", 5)
+        wait_until(lambda: len(self.scripted.bodies) == 5, "five rows")
+        self.assertEqual(len({prompt[:-2] for prompt in self.scripted.take_prompts()}), 4)
+
+    def test_a_router_gets_sixteen_rows_for_each_server(self):
+        fleet = [self.scripted, self.enterContext(Scripted())]
+        self.url = self.router(*(each.url for each in fleet)).url
+        self.write(row(str(number)) for number in range(40))
+        for each in fleet:
+            each.faults = {str(number): ["hold"] for number in range(40)}
+        self.begin()
+        wait_until(lambda: sum(len(each.bodies) for each in fleet) >= 32, "32 rows")
+
     def test_rows_are_flex_and_unstored_unless_they_say_otherwise(self):
         own = {"input": "a", "store": True, "service_tier": "default"}
         self.write([row("a", "/v1/responses", input="a"), row("b", "/v1/responses", **own), row("c", "/v1/embeddings", input="a")])
@@ -368,6 +400,52 @@ class RealServerTest(BatchCase):
                     self.assertEqual("other weights" in self.batch(code=code), code == 2)
                     self.assertEqual(len(self.results()), 1)
 
+    def test_other_settings_or_adapters_are_refused_even_for_a_finished_job_but_another_name_is_not(self):
+        base, template = self.models["red"], pathlib.Path(self.folder, "template.jinja")
+        template.write_text("{{ messages[0].content }}")
+        for rank in (2, 4):
+            write_gguf_adapter(pathlib.Path(self.folder, f"rank{rank}.gguf"), pathlib.Path(base), ["attn_q"], rank=rank)
+
+        def serve(*options, rank=2):
+            return self.server("--lora-modules", f"tuned={self.folder}/rank{rank}.gguf", *options).url
+
+        rows = [row(name, "/v1/responses", model=model, input="a", max_output_tokens=16) for name, model in zip("abcd", ["red", "tuned"] * 2)]
+        self.url = self.router(serve()).url
+        self.write(rows[:2])
+        self.batch()
+        before = self.output.read_bytes()
+        for says, self.url in (("sampling", serve("--temp", 0.1, "--sleep-idle-seconds", 1)), ("another adapter", self.router(serve(rank=4)).url),
+                               ("template", self.router(serve("--chat-template", template)).url)):
+            for count in (2, 4):
+                self.write(rows[:count])
+                self.assertRegex(self.batch(code=2), f"{says}.*choose another -o")
+                self.assertEqual(self.output.read_bytes(), before)
+        self.output.unlink()
+        for count, name in ((1, "old"), (2, "new")):
+            self.url = self.router(self.server("--served-model-name", name).url).url
+            self.write(row(each, prompt="a", max_tokens=1) for each in "ab"[:count])
+            self.batch()
+
+    def test_servers_that_differ_stop_the_job_before_their_results_mix(self):
+        self.url = self.router(self.server().url, self.server("--temp", 0.1).url, "--policy", "round-robin").url
+        self.write(row(name, "/v1/responses", input="a") for name in "abcd")
+        self.assertIn("on every server", self.batch("--parallel", 1, code=2))
+        self.assertEqual(len(self.results()), 1)
+
+    def test_the_summary_counts_cut_empty_and_incomplete_rows_also_of_an_earlier_run(self):
+        def chat(name, content="Hi", **fields):
+            return row(name, "/v1/chat/completions", messages=[{"role": "user", "content": content}], **fields)
+
+        self.url = self.router(self.server("--temp", 0).url).url
+        sound = [chat("whole"), chat("prewarms", max_tokens=0), row("scores", prompt="ab", echo=True, logprobs=1, max_tokens=1),
+                 row("response", "/v1/responses", input="Hi"), row("vector", "/v1/embeddings", input="Hi")]
+        self.write(sound)
+        self.assertNotIn("warning", self.batch())
+        self.write([*sound, chat("cut", max_tokens=1), row("cut too", "/v1/responses", input="Hi", max_output_tokens=1),
+                    chat("empty", stop=ANSWERS["red"][0]), chat("blind", [{"type": "image_url", "image_url": {"url": "data:image/png;base64,AA=="}}])])
+        for _ in range(2):
+            self.assertRegex(self.batch(), "(?s)2 rows reached the token limit, first in line 6.*1 row got an empty answer.*1 row had an image")
+
 
 class GuideTest(BatchCase):
     def setUp(self):
@@ -390,6 +468,12 @@ class GuideTest(BatchCase):
         self.assertRegex(self.label("id;text\n2;é\n3;é\n"), "(?s)skipping 1 finished row.*1 of 1 row done")
         self.assertRegex(self.labelled.read_text("utf-8-sig"), r"\Aid;text;label\n2;é;(\w+)\n3;é;\1\n\Z")
         self.assertIn("choose another name", self.label("text\nanother table\n", code=2))
+
+    def test_empty_and_overlong_cells_block_no_table_and_formulas_stay_text(self):
+        self.url = self.server().url
+        said = self.label(f"@n,text\n-5.5,=1+1\n-1+2, \n+3e2,{'a' * 9000}\n", code=1)
+        self.assertRegex(said, "(?s)row 3 has no label: its text is empty.*row 4 has no label: .*context")
+        self.assertRegex(self.labelled.read_text("utf-8-sig"), r"\A'@n,text,label\n-5.5,'=1\+1,\w+\n'-1\+2, ,\n\+3e2,a+,\n\Z")
 
     def test_a_row_with_wrong_quotes_is_named_before_anything_is_sent(self):
         for rest in ('2,"open\n3,c\n', '2,"open\n3,"c"\n', "2,b,c\n"):

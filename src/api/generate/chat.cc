@@ -15,6 +15,7 @@
 #include "api/prompt/make_prompt.h"
 #include "engine/truncation.h"
 #include "text/chat/members.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {
@@ -166,7 +167,9 @@ void HandleChat(const ApiCall& call) {
   Adjustments& adjustments = request.prompt.adjustments;
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
   adjustments.made[Adjustments::kTranscript] = chat.fallbacks.transcript;
-  chat.prompt.places.one_off = parameters.flex && !HasToolsOrAnswers(request.prompt.chat);
+  const bool is_from_batch = call.request().headers.Find(kBatchField) != nullptr;
+  chat.prompt.places.one_off =
+      parameters.flex && (is_from_batch || !HasToolsOrAnswers(request.prompt.chat));
   generation.prompts.front() = std::move(chat.prompt);
   parameters.omitted = adjustments.omitted;
   generation.pixel_bytes = chat.pixel_bytes;

@@ -20,6 +20,7 @@
 #include "protocol/openai/schema.h"
 #include "text/chat/go_chat.h"
 #include "text/utf8.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {

@@ -14,6 +14,7 @@
 #include "text/chat/history_fit.h"
 #include "text/chat/members.h"
 #include "text/chat/template_choice.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {

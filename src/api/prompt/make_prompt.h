@@ -13,9 +13,6 @@
 
 namespace kvasir {
 
-// The header of a reply that names what the model did not get.
-inline constexpr const char* kOmittedField = "X-Kvasir-Omitted";
-
 // What the engine is to do with a chat's prompt, which decides how much of it is made.
 enum class PromptUse : uint8_t {
   kText,     // Nothing: only the text is wanted.

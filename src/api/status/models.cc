@@ -7,6 +7,7 @@
 #include "base/json.h"
 #include "door/model_list.h"
 #include "text/utf8.h"
+#include "wire/fields.h"
 #include "wire/frames.h"
 #include "wire/identity.h"
 #include "wire/profile.h"
@@ -60,6 +61,8 @@ Json ModelEntries(const ApiCall& call) {
 }
 
 void HandleModels(const ApiCall& call) {
+  if (call.request().headers.Find(kBatchField) != nullptr)
+    call.exchange->reply_headers().Add(kServersField, "1");
   const Json entries = ModelEntries(call);
   if (call.model == nullptr || call.request().headers.Find(kRouterField) == nullptr) {
     return call.Reply(FormatModelList(call.request(), entries));

@@ -73,7 +73,7 @@ StatusOr<Prompt> WithOtherEnd(const Tokenizer& tokenizer, const RenderedChat& ch
   tokens.resize(tokens.size() - (old_end.end() - dropped));
   // The cache keeps windows and states at the end of the input.
   prompt.places.system_tokens = static_cast<uint32_t>(tokens.size());
-  prompt.places.AddMark(prompt.places.system_tokens);
+  if (!prompt.places.one_off) prompt.places.AddMark(prompt.places.system_tokens);
   tokens.reserve(tokens.size() + (end.end() - added));
   tokens.insert(tokens.end(), added, end.end());
   return prompt;
@@ -104,6 +104,7 @@ std::optional<ApiError> FillDecisionPrompts(const ApiCall& call, DecisionRequest
     return BadField("questions", "An input of {} bytes can have at most {} questions", at,
                     kMaxRepeatedInputBytes / at);
   }
+  chat.prompt.places.one_off = out->parameters.flex;
   out->pixel_bytes = chat.pixel_bytes;
   const size_t token_bytes = out->prompts.size() * chat.prompt.tokens.size() * sizeof(TokenId);
   if (auto error = call.Hold(token_bytes + chat.pixel_bytes)) return error;

@@ -31,6 +31,7 @@ HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
 
 void HeadSource::Begin(Text& text, const Choice& choice) {
   text.in_model = choice.kv;
+  text.shared_blocks = choice.shared_blocks;
   if (run_blocks_ == 0 || !choice.request->want.may_save()) return;
   if (choice.request->want.prompt.places.transient) return;
   const KvPrompt prompt = choice.prompt();
@@ -155,14 +156,15 @@ void HeadSource::Save(const Text& text, uint32_t end) {
     if (!memory.IsFull(id) || memory.block(id).lacks_state) return;
   }
   const size_t bytes = memory.options().block_bytes();
-  if (std::exchange(memory.block(blocks.back()).saved, true)) {
-    return values_.Touch(KeyOf(text, end), blocks.size() * bytes);
-  }
+  ValueKey key = KeyOf(text, end);
+  key.one_off = end > text.shared_blocks;
+  if (memory.block(blocks.back()).saved) return values_.Touch(key, blocks.size() * bytes);
+  memory.block(blocks.back()).saved = !key.one_off;
   auto value = std::make_shared<std::string>(blocks.size() * bytes, '\0');
   for (size_t i = 0; i < blocks.size(); ++i) {
     memory.Read(blocks[i], std::as_writable_bytes(std::span(*value)).subspan(i * bytes, bytes));
   }
-  values_.Put(KeyOf(text, end), std::move(value), {}, now_);
+  values_.Put(key, std::move(value), {}, now_);
 }
 
 }  // namespace kvasir

@@ -131,11 +131,12 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
     std::shared_ptr<UnitRows> unit = each.lock();
     if (unit != nullptr && unit->image.name == image.name && unit->root == request.root &&
         unit->generation == request.generation && unit->state != UnitRows::State::kNoMemory) {
+      unit->one_off &= request.prompt.places.one_off;
       return unit;
     }
   }
-  auto unit = std::make_shared<UnitRows>(
-      UnitRows{request.root, request.generation, request.no_store, image});
+  auto unit = std::make_shared<UnitRows>(UnitRows{
+      request.root, request.generation, request.no_store, image, request.prompt.places.one_off});
   held_.push_back(unit);
   const ValueKey key{request.root, image.name};
   if (const StoredValue* rows = cache_.Find({key.root, key.name})) {
@@ -219,7 +220,8 @@ bool ImageSupply::Encode(const std::shared_ptr<UnitRows>& wanted, double budget_
   unit->untold.encoded = shape.encoded_rows();
   counters_.encoded_tokens += shape.encoded_rows();
   if (unit->may_save() && values_.has_stores()) {
-    values_.Put({unit->root, unit->image.name}, unit->rows, {}, clock_.Now());
+    values_.Put({.root = unit->root, .name = unit->image.name, .one_off = unit->one_off},
+                unit->rows, {}, clock_.Now());
   }
   EndJob();
   return true;

@@ -66,6 +66,8 @@ struct Choice {
   StoredPart stored = StoredPart::kUnknown;
   TimeUs started_at = 0;
   uint32_t listed_blocks = 0;
+  uint32_t shared_blocks = 0;   // So many go to all stores.
+  uint32_t skipped_stores = 0;  // One bit for each store that gets no more of the others.
 
   ChoiceImages images;  // ImageSupply.
 
@@ -127,6 +129,7 @@ struct ActiveRequest {
   bool siblings_started = false;
   bool is_continued = false;  // It has taken begun choices.
   bool keeps_memory = false;  // Giving way has cost it KV, or a store has failed it then.
+  bool has_failed_to_save = false;
   WaitReason told_wait = WaitReason::kNone;  // The last one that its stream got.
   uint32_t scored = 0;                       // So many rows of the prompt have given their results.
   std::vector<RowScore> block_scores;        // The scores of those that fill no block yet.

@@ -165,7 +165,7 @@ bool AdmissionPolicy::AreReady(const Choice& choice, const AdmissionDecision& de
 bool AdmissionPolicy::MayBeStored(const Choice& holder) const {
   const GenerateRequest& want = holder.request->want;
   return at_.has_stores && want.may_save() && holder.reuses() && !want.prompt.places.transient &&
-         !holder.request->keeps_memory;
+         !holder.request->keeps_memory && !holder.request->has_failed_to_save;
 }
 
 bool AdmissionPolicy::SavesFirst(const Choice& victim, const Choice& choice) const {

@@ -15,7 +15,7 @@ constexpr TimeUs kMaxPassedUs = 3'000'000;
 
 }  // namespace
 
-uint32_t EncoderRows(const Choice& choice, const StepCost& cost) {
+uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost) {
   return static_cast<uint32_t>(std::min(choice.images.encoder_us / cost.RowUs(), 1e9));
 }
 
@@ -44,7 +44,7 @@ void PromptOrder::Sort(std::span<Choice*> prompts, TimeUs now) {
     const Party& client = *choice->request->party;
     return std::tuple(!IsOwed(*choice), overdue_since(*client.parent), overdue_since(client),
                       UrgencyOf(*choice, Resource::kStep),
-                      choice->remaining(kv_) + EncoderRows(*choice, cost_));
+                      choice->remaining(kv_) + RowsForEncoding(*choice, cost_));
   };
   std::ranges::sort(prompts, [&](const Choice* a, const Choice* b) {
     return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*a, *b);

@@ -23,7 +23,7 @@
 namespace kvasir {
 
 // The prompt rows that take as long as the encoder needs for the choice's next images.
-uint32_t EncoderRows(const Choice& choice, const StepCost& cost);
+uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost);
 
 class PromptOrder {
  public:

@@ -143,7 +143,7 @@ class Scarcity {
     want.tenant = by_clients_ ? key / 2 : key;
     want.client = key;
     want.priority = priorities_[key];
-    want.flex = Below(4) == 0;
+    want.flex = want.prompt.places.one_off = Below(4) == 0;
     want.no_store = Below(8) == 0;
     want.root = want.no_store ? PrivateRoot(RootOf(key), next_id_) : RootOf(key);
     want.generation = generations_.Note(want.root);
@@ -319,7 +319,7 @@ class Scarcity {
   // The store has lost everything, and the server stops.
   void JudgeSavingAgain() {
     const GenerateRequest want = last_ended_;
-    if (want.names.empty() || want.no_store) return;
+    if (want.names.empty() || want.no_store || want.flex) return;
     while (scheduler_->saver().under_way_count() > 0) Step();
     store_->Clear();
     scheduler_->SaveAgain(/*stores=*/1);

@@ -282,6 +282,7 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   // which may give a block that is copied to another sequence.
   saver_.Advance(news, now);
   probes_.Advance(news.replies, now);
+  counters_.unshared_blocks = saver_.unshared_blocks();
   counters_.failed_yields = probes_.failed_count();
   loader_.Advance(news, !admission_.running().empty(), now);
   ExpireRequests(now, outcome);

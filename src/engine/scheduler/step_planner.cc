@@ -291,7 +291,7 @@ uint32_t StepPlanner::LongPromptRows() const {
 bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
   if (options_.always_keep_pace) return true;
   const auto is_long = [&](const Choice& choice) {
-    return RowsToRead(choice, kv_) + EncoderRows(choice, cost_) > long_rows;
+    return RowsToRead(choice, kv_) + RowsForEncoding(choice, cost_) > long_rows;
   };
   if (!is_long(prompt) || order_.IsOwed(prompt)) return false;
   // No user waits for a job's tokens, nor for those that the client has ranked below the prompt.

@@ -79,7 +79,7 @@ class Contest {
     request.priority = ask.priority;
     request.choice_count = ask.choices;
     request.no_store = ask.no_store;
-    request.flex = ask.flex;
+    request.flex = request.prompt.places.one_off = ask.flex;
     request.options.max_new_tokens = ask.tokens;
     request.options.sampling.temperature = 1;
     request.want_progress = true;

@@ -76,6 +76,7 @@ StoreNews& StoreClient::Collect() {
       if (ended && !each.receipt->exchange(true)) saving.dropped.push_back(each.root);
       return ended;
     });
+    saving.spare_bytes = stores_[i]->spare_bytes();
     saving.room = static_cast<uint32_t>(max_copies - std::min(max_copies, copies));
   }
   StartLoads();

@@ -97,7 +97,10 @@ void StoreProbes::End(Probe& probe, bool is_held, TimeUs now) {
   const bool is_last = probe.border_tokens != 0;
   const StoredPart part = is_last ? StoredPart::kAll : StoredPart::kEarlierBlocks;
   probe.choice->stored = is_held ? part : StoredPart::kTooLittle;
-  probe.choice->request->keeps_memory |= is_last && !is_held;
+  ActiveRequest& request = *probe.choice->request;
+  request.has_failed_to_save |= is_last && !is_held;
+  // A row has not lost its KV yet, so it still gives way to its client's chats.
+  request.keeps_memory |= request.has_failed_to_save && !request.want.flex;
   failed_count_ += is_last && !is_held ? 1 : 0;
   probe.unasked = probe.unanswered = 0;
   probe.answered_at = now;
@@ -115,7 +118,9 @@ void StoreProbes::Advance(std::span<const StoreReplies> replies, TimeUs now) {
       for (const StoreReplies::Found& found : replies[store].found) {
         if (found.ticket != probe.ticket || probe.unanswered == 0) continue;
         probe.unanswered &= ~(1U << store);
-        const bool is_held = HoldsAll(probe, found.groups);
+        // A row saves its blocks only once it is chosen to yield. Until then, a working store suffices.
+        const bool saves_later = choice.skipped_stores != 0;
+        const bool is_held = saves_later ? !found.failed : HoldsAll(probe, found.groups);
         if (is_held || probe.unanswered == 0) End(probe, is_held, now);
         // The store may have restarted, or dropped a write.
         if (is_held || found.failed || probe.unanswered != 0 || probe.repair_pause.Lasts(now))

@@ -1,10 +1,12 @@
 #include "engine/stores/store_saver.h"
 
 #include <algorithm>
+#include <bit>
 #include <utility>
 
 #include "engine/stores/state_load.h"
 #include "kv/tails.h"
+#include "store/block_codec.h"
 
 namespace kvasir {
 namespace {
@@ -16,6 +18,18 @@ constexpr TimeUs kMaxAnswerUs = 2'500'000;
 
 bool IsPrewarming(const GenerateRequest& want) {
   return want.output == Output::kCache && !want.background;
+}
+
+// The blocks from the start that later requests will probably use. REQUIRES: the choice has just started.
+uint32_t CountSharedBlocks(const Choice& choice, uint32_t block_tokens) {
+  const GenerateRequest& want = choice.request->want;
+  if (!want.prompt.places.one_off || IsPrewarming(want)) return UINT32_MAX;
+  uint32_t count = choice.first_computed;
+  for (const uint32_t mark : want.prompt.places.marks) {
+    const bool is_clients = !want.prompt.adapter.has_value() || mark != want.prompt.adapter->start;
+    if (is_clients) count = std::max(count, mark / block_tokens);
+  }
+  return count;
 }
 
 // The reply to prewarming says that the stores have the KV, which another server may have cleared.
@@ -93,10 +107,50 @@ void StoreSaver::NoteFailure(size_t store, const BlockHash& root, SaveFailure wh
   failures_.Put(root, failures);
 }
 
+// A row's own KV.
+
+// What the store is about to write. It probably has the cached blocks for which it is being asked.
+uint64_t StoreSaver::QueuedBytes(const Store& store) const {
+  const KvLayout& layout = kv_.layout();
+  uint64_t bytes = 0;
+  for (const CopyKey& key : store.under_way)
+    bytes += layout.block_bytes(key.group) + BlockCodec::kHeaderBytes;
+  for (const Question& question : store.questions) {
+    for (const Listed& block : question.blocks) {
+      if (block.offer.repair)
+        bytes -= std::min<uint64_t>(
+            bytes, layout.block_bytes(block.offer.group) + BlockCodec::kHeaderBytes);
+    }
+  }
+  return bytes;
+}
+
+// The stores that get `bytes` of the choice's KV, which reach to the block `end`. A store that was
+// skipped stays so, because KV after a gap is of little use.
+uint32_t StoreSaver::StoresFor(Choice& choice, uint32_t end, uint64_t bytes) {
+  if (end <= choice.shared_blocks) return kAllStores;
+  for (size_t i = 0; i < stores_.size(); ++i) {
+    const Store& store = stores_[i];
+    if (store.kind == BlockStore::Kind::kHost) continue;  // It only extends the KV memory.
+    if (bytes > store.spare_bytes || bytes + QueuedBytes(store) > store.spare_bytes)
+      choice.skipped_stores |= 1U << i;
+  }
+  return ~choice.skipped_stores;
+}
+
+// From now on the choice saves like a chat.
+void StoreSaver::ListSkipped(Choice& choice) {
+  const uint32_t shared = std::exchange(choice.shared_blocks, UINT32_MAX);
+  if (std::exchange(choice.skipped_stores, 0) == 0) return;
+  choice.listed_blocks = std::min(choice.listed_blocks, shared);
+  List(choice, /*computed=*/true);
+}
+
 // Listing.
 
 void StoreSaver::Start(Choice& choice, TimeUs now) {
-  choice.listed_blocks = 0;
+  choice.listed_blocks = choice.skipped_stores = 0;
+  choice.shared_blocks = CountSharedBlocks(choice, kv_.layout().block_tokens);
   choice.started_at = now;
   if (stores_.empty()) return;
   if (IsPrewarming(choice.request->want)) RepeatQuestions(choice.request->want.root, now);
@@ -109,6 +163,8 @@ void StoreSaver::Start(Choice& choice, TimeUs now) {
 void StoreSaver::Fork(const Choice& stem, Choice& sibling) {
   sibling.started_at = stem.started_at;
   sibling.listed_blocks = stem.listed_blocks;
+  sibling.shared_blocks = stem.shared_blocks;
+  sibling.skipped_stores = stem.skipped_stores;
   due_states_.Fork(stem, sibling);
 }
 
@@ -116,7 +172,7 @@ void StoreSaver::Continue(Choice& choice) {
   if (stores_.empty()) return;
   List(choice, /*computed=*/true);
   due_states_.Continue(choice);
-  ListDueStates();
+  ListDueStates(&choice);
   AskAfreshIfPrewarming(*choice.request, commands_);
 }
 
@@ -125,7 +181,8 @@ void StoreSaver::Repair(Choice& choice) {
   List(choice, /*computed=*/false);
 }
 
-void StoreSaver::SaveBorder(const Choice& choice) {
+void StoreSaver::SaveBorder(Choice& choice) {
+  ListSkipped(choice);
   const KvLayout& layout = kv_.layout();
   const BlockHash& root = choice.request->want.root;
   kv_.BlockNames(choice.kv, &names_);
@@ -146,25 +203,26 @@ void StoreSaver::SaveAllStates() {
   ListDueStates();
 }
 
-void StoreSaver::Stop(const Choice& choice, bool preempted) {
+void StoreSaver::Stop(Choice& choice, bool preempted) {
   const GenerateRequest& want = choice.request->want;
   if (stores_.empty() || !want.may_save()) return;
-  const bool prewarms = IsPrewarming(want);
-  due_states_.Stop(choice, /*all_states=*/preempted || prewarms || want.ends_when_saved);
-  ListDueStates();
+  const bool saves_all = preempted || IsPrewarming(want) || want.ends_when_saved;
+  if (saves_all) ListSkipped(choice);
+  due_states_.Stop(choice, saves_all);
+  ListDueStates(&choice);
   AskAfreshIfPrewarming(*choice.request, commands_);
   kv_.BlockNames(choice.kv, &names_);
   if (!preempted) ListTail(choice);
   if (choice.listed_blocks == 0) return;
   Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
   use.ends.answer = kv_.computed(choice.kv);
-  recent_.push_back(use);
+  if (choice.listed_blocks <= choice.shared_blocks) recent_.push_back(use);
   // A prefill that was cut short will go on from its last window.
   const uint32_t window = kv_.layout().BlocksFor(kv_.layout().max_window());
   if (window > 0 &&
       use.ends.answer + WindowEnds::kSavedEndTokens <= use.ends.prompt + kUnitTokens) {
     const uint32_t first = choice.listed_blocks - std::min(choice.listed_blocks, window);
-    ListBlocks(use, first, /*repair=*/false, kAllStores);
+    ListBlocks(use, first, /*repair=*/false, ~choice.skipped_stores);
   }
   if (recent_.size() > kMaxRecentRequests) recent_.pop_front();
   if (choice.listed_blocks <= choice.first_computed) return;
@@ -187,8 +245,15 @@ void StoreSaver::List(Choice& choice, bool computed) {
   kv_.BlockNames(choice.kv, &names_);
   if (names_.size() <= first) return;  // A staged block gets its name one token later.
   choice.listed_blocks = static_cast<uint32_t>(names_.size());
-  ListBlocks({want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)}, first,
-             /*repair=*/!computed, kAllStores);
+  const Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
+  const uint32_t shared = std::clamp(choice.shared_blocks, first, choice.listed_blocks);
+  const uint64_t own_count = choice.listed_blocks - shared;
+  const uint32_t stores = StoresFor(choice, choice.listed_blocks, own_count * layout.block_bytes());
+  ListBlocks(use, first, /*repair=*/!computed, stores);
+  unshared_blocks_ += own_count * static_cast<uint64_t>(std::popcount(~stores));
+  if (stores == kAllStores || shared == first) return;
+  names_.resize(shared);
+  ListBlocks(use, first, /*repair=*/!computed, ~stores);
 }
 
 void StoreSaver::SaveAgain(uint32_t stores) {
@@ -240,7 +305,7 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
 }
 
 // REQUIRES: names_ are those of the choice's full blocks.
-void StoreSaver::ListTail(const Choice& choice) {
+void StoreSaver::ListTail(Choice& choice) {
   constexpr uint32_t kMinRows = 2;  // A single row spares a repeated prompt nothing.
   const GenerateRequest& want = choice.request->want;
   const RequestSummary& summary = choice.request->summary;
@@ -263,11 +328,21 @@ void StoreSaver::ListTail(const Choice& choice) {
          .tail = {tokens.begin(), tokens.end()}});
   }
   Ask({0, want.root, {parent, name}, kv_.layout().group_count(), /*first=*/1}, block, groups,
-      tail_stores_);
+      tail_stores_ & StoresFor(choice, was_cached ? 0 : block + 1, kv_.layout().block_bytes()));
 }
 
-void StoreSaver::ListDueStates() {
-  for (const DueStates::Prefix& prefix : due_states_.Take()) ListStates(prefix, kAllStores);
+// `choice`, if given, has just computed them.
+void StoreSaver::ListDueStates(Choice* choice) {
+  for (DueStates::Prefix& prefix : due_states_.Take()) {
+    const uint64_t bytes = prefix.states.size() * kv_.layout().state_slot_bytes();
+    const uint32_t stores =
+        choice == nullptr ? kAllStores : StoresFor(*choice, prefix.states.back().end, bytes);
+    ListStates(prefix, stores);
+    if (stores == kAllStores) continue;
+    std::erase_if(prefix.states,
+                  [choice](const auto& state) { return state.end > choice->shared_blocks; });
+    ListStates(prefix, ~stores);
+  }
 }
 
 // The last state goes first and whole, because it saves most.
@@ -353,6 +428,7 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
   if (!copies_.empty()) copies_.clear();
   for (size_t i = 0; i < std::min(stores_.size(), news.saving.size()); ++i) {
     stores_[i].room = news.saving[i].room;
+    stores_[i].spare_bytes = news.saving[i].spare_bytes;
     for (const CopyKey key : news.saving[i].ended) stores_[i].under_way.erase(key);
     for (const BlockHash& root : news.saving[i].dropped)
       NoteFailure(i, root, SaveFailure::kDropped);

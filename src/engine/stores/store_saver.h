@@ -14,6 +14,9 @@
 // The checkpoints of recurrent layers are listed when they are due (engine/stores/due_states.h), in
 // pieces (engine/stores/state_load.h).
 //
+// A row of a job lists for all stores only what it found cached, what it has marked, and all its KV if
+// it gives way. The rest goes only to a store with spare bytes, so that a job evicts no chat.
+//
 // A request from before a clear of its root lists nothing more (GenerateRequest::may_save).
 //
 // It does no I/O: it adds commands to the plan.
@@ -53,11 +56,11 @@ class StoreSaver {
   // A step of the choice was committed: lists the blocks that it has filled.
   void Continue(Choice& choice);
   // The choice is about to stop running.
-  void Stop(const Choice& choice, bool preempted);
+  void Stop(Choice& choice, bool preempted);
   // Lists all blocks of an open choice once more, because the stores lack some.
   void Repair(Choice& choice);
   // Lists the windows and the state that an open choice needs to go on from its last block border.
-  void SaveBorder(const Choice& choice);
+  void SaveBorder(Choice& choice);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
   void SaveAllStates();
   void Hurry() { due_states_.Hurry(); }
@@ -85,6 +88,8 @@ class StoreSaver {
                           std::span<const CopyKey> awaited = {}) const;
   // Blocks that a store lacked and never got, once for each store.
   uint64_t lost_blocks() const { return lost_blocks_; }
+  // Blocks of rows that were not offered, once for each store.
+  uint64_t unshared_blocks() const { return unshared_blocks_; }
   // The pieces of states that were offered, once for each store.
   uint64_t saved_state_bytes() const { return saved_state_bytes_; }
 
@@ -112,6 +117,7 @@ class StoreSaver {
     // The blocks above, and those that the store is still writing. An answer does not know them.
     std::unordered_set<CopyKey, HashOfCopyKey> under_way;
     uint32_t room = 0;  // For further copies in this plan.
+    uint64_t spare_bytes = 0;
   };
 
   // The end of what a recent request has used.
@@ -128,10 +134,13 @@ class StoreSaver {
   };
   static constexpr uint32_t kAllStores = UINT32_MAX;
 
+  uint64_t QueuedBytes(const Store& store) const;
+  uint32_t StoresFor(Choice& choice, uint32_t end, uint64_t bytes);
+  void ListSkipped(Choice& choice);
   void List(Choice& choice, bool computed);
   void ListBlocks(const Recent& use, uint32_t first, bool repair, uint32_t stores);
-  void ListTail(const Choice& choice);
-  void ListDueStates();
+  void ListTail(Choice& choice);
+  void ListDueStates(Choice* choice = nullptr);
   void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
   void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks, uint32_t stores);
   void RepeatQuestions(const BlockHash& root, TimeUs now);
@@ -158,6 +167,7 @@ class StoreSaver {
   uint64_t next_ticket_ = uint64_t{1} << 61;                   // Far from the loader's tickets.
   mutable LruCache<BlockHash, Failures> failures_{4096};       // By root.
   uint64_t lost_blocks_ = 0;
+  uint64_t unshared_blocks_ = 0;
   uint64_t saved_state_bytes_ = 0;
 };
 

@@ -112,7 +112,15 @@ bool StoredValues::has_remote_store() const {
 
 void StoredValues::Put(const ValueKey& key, StoredValue value, std::function<void(bool)> done,
                        TimeUs now) {
-  const uint32_t stores = has_stores() && value->size() <= kMaxValueBytes ? StoresFor(key) : 0;
+  uint32_t stores = has_stores() && value->size() <= kMaxValueBytes ? StoresFor(key) : 0;
+  if (key.one_off) {
+    uint64_t bytes = value->size();
+    for (const Putting& put : puts_) bytes += put.value->size();
+    for (size_t i = 0; i < stores_.size(); ++i) {
+      if (stores_[i]->spare_bytes() < bytes) stores &= ~(1U << i);
+    }
+    if (stores == 0 && !done) return;
+  }
   puts_.push_back({key, std::move(value), std::move(done), stores, now, now + kValueSavingUs});
 }
 

@@ -38,6 +38,7 @@ struct ValueKey {
   BlockHash name;
   // Only in the remote store if there is one, so that a removal holds for all servers.
   bool removable = false;
+  bool one_off = false;  // A row of a job has made it. Only stores with spare bytes take it.
 };
 
 using StoredValue = std::shared_ptr<const std::string>;

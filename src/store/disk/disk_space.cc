@@ -45,7 +45,13 @@ bool DiskSpace::Measure() {
   const uint64_t all = free_bytes + index_.bytes();
   limit_bytes_ = max_bytes_ == 0 ? all / 4 : std::min(max_bytes_, all - std::min(all, spare));
   quota_.LiftIfDue(SteadyClock().Now());
+  NoteFill();
   return free_bytes > spare;
+}
+
+void DiskSpace::NoteFill() {
+  const uint64_t half = std::min(limit_bytes_, quota_.bytes()) / 2;
+  bytes_to_half_.store(half - std::min(half, index_.bytes()));
 }
 
 void DiskSpace::EvictToLimit() {
@@ -78,6 +84,7 @@ void DiskSpace::Release(const DiskIndex::Entry& block, bool written) {
   MutexLock lock(mutex_);
   reserved_bytes_ -= block.bytes;
   if (written) index_.Apply(change);
+  NoteFill();
 }
 
 bool DiskSpace::YieldToQuota(const DiskIndex::Entry& block, int error, uint64_t lowerings) {

@@ -29,6 +29,8 @@ class DiskSpace {
 
   uint64_t limit_bytes() const;   // 0 until the first Measure.
   uint64_t usable_bytes() const;  // The same, or less at a full quota.
+  // Until the directory is half full, as of the last write or Measure. It takes no lock.
+  uint64_t bytes_to_half() const { return bytes_to_half_.load(); }
   uint64_t evicted_blocks() const;
   uint64_t lowering_count() const { return lowering_count_.load(); }
 
@@ -47,6 +49,7 @@ class DiskSpace {
   void NoteNewFile();  // As in QuotaLimit.
 
  private:
+  void NoteFill() KV_REQUIRES(mutex_);
   bool YieldToRecord();
   // Evicts if `note_refusal` lowers the limit.
   bool Lower(const std::function<bool(QuotaLimit&)>& note_refusal) KV_REQUIRES(lowering_mutex_);
@@ -59,6 +62,7 @@ class DiskSpace {
 
   Mutex lowering_mutex_;  // Held until the evicted files are gone. Taken before mutex_.
   std::atomic<uint64_t> lowering_count_{0};
+  std::atomic<uint64_t> bytes_to_half_{0};
 
   mutable Mutex mutex_;  // Taken before the index's.
   uint64_t limit_bytes_ KV_GUARDED_BY(mutex_) = 0;

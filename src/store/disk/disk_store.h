@@ -75,6 +75,7 @@ class DiskStore final : public BlockStore {
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
   std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override;
   bool Recover() override;
+  uint64_t spare_bytes() const override { return space_.bytes_to_half(); }
   StoreNumbers numbers() const override;
   std::string problem() const override;
 

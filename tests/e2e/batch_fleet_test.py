@@ -1,0 +1,73 @@
+"""A batch job beside other users of the stores, and in a fleet. The judges are counts of computed and cached tokens."""
+
+import json
+import subprocess
+import sys
+import unittest
+
+from batch_test import BatchCase, row
+from checkpoints_test import MARK, hybrid_model, message, reused, text, wait_for_disk
+from cli_harness import BINARY, ROOT, clean_environment
+from launcher import NODE_READY, Service
+from ports import free_port
+from server_harness import Server
+
+INSTRUCTION = message("system", text(99, 320))
+
+
+def chat_of(seed):
+    return [message("user", text(seed, 300))]
+
+
+class FleetTest(BatchCase):
+    def test_four_servers_share_the_work_and_repeat_little_of_it(self):
+        subprocess.run([sys.executable, f"{ROOT}/bench/peers/reuse_fleet.py", "--kvasir", BINARY, "--json", self.output, "--servers", "4",
+                        "--documents", "24", "--policies", "time", "--jobs", "batch", "rows"], env=clean_environment(), check=True)
+        for job, fleets in json.loads(self.output.read_text()).items():
+            with self.subTest(job):
+                self.assertLess(fleets["4"][0]["work"], 1.3)
+                self.assertGreater(min(fleets["4"][0]["tokens"]), 1000)
+
+
+class StoresTest(BatchCase):
+    def serve(self, *store):
+        hybrid_model.write_dense(f"{self.folder}/model.gguf")
+        server = Server(f"{self.folder}/model.gguf", "--threads", 1, "--ctx", 2048, "--kv-memory", "32M", "--read-ahead", "off", *store)
+        self.url = server.url
+        return server
+
+    def run_job(self, chats):
+        self.output.unlink(missing_ok=True)
+        self.write(row(str(number), "/v1/chat/completions", messages=chat, max_tokens=1) for number, chat in enumerate(chats))
+        self.batch()
+        return [result["response"]["body"]["usage"]["prompt_tokens_details"]["cached_tokens"] for result in self.results()]
+
+    def test_a_job_of_twenty_times_a_store_saves_what_is_shared_or_marked_and_evicts_no_chat(self):
+        port = free_port()
+        self.enterContext(Service([BINARY, "store", "--listen", f"127.0.0.1:{port}", "--memory", "2M"], NODE_READY, env=clean_environment()))
+        marked = [message("user", [{"type": "text", "text": text(3, 300), **MARK}, {"type": "text", "text": "Why?"}])]
+        examples = [INSTRUCTION, message("user", "A"), message("assistant", "B")]
+        for store in (("--kv-disk", f"{self.folder}/kv,2M"), ("--kv-disk", "off", "--kv-remote", f"node://127.0.0.1:{port}")):
+            with self.subTest(store):
+                with self.serve(*store) as server:
+                    reused(server, "chat", chat_of(1))
+                    self.run_job([*examples[:1 + 2 * (seed % 2)], message("user", text(seed, 1000))] for seed in range(100, 190))
+                    self.run_job([marked])
+                    reused(server, "chat", chat_of(2))
+                    wait_for_disk(server)
+                    self.assertGreater(server.metrics()["kvasir_store_unshared_blocks_total"], 20 * 256)
+                with self.serve(*store) as server:
+                    for chat in (chat_of(1), chat_of(2), marked, [INSTRUCTION, *chat_of(4)]):
+                        self.assertGreaterEqual(reused(server, "chat", chat), 288)
+
+    def test_a_second_job_hits_while_the_disk_is_less_than_half_full(self):
+        for least in (0, 288):
+            with self.serve("--kv-disk", f"{self.folder}/kv,64M") as server:
+                reused(server, "chat", chat_of(99))
+                wait_for_disk(server)
+                self.assertGreaterEqual(min(self.run_job(map(chat_of, range(20)))), least)
+                wait_for_disk(server)
+
+
+if __name__ == "__main__":
+    unittest.main()
