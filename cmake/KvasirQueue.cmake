@@ -67,6 +67,8 @@ kvasir_build_entry(release build/release virtual_team)
 kvasir_build_entry(release build/release many_cpus)
 set_tests_properties(e2e/many_cores PROPERTIES
   FIXTURES_REQUIRED "build/release/kvasir;build/release/virtual_team;build/release/many_cpus;fetch/e2e")
+kvasir_build_entry(release build/release slow_cpu)
+set_tests_properties(e2e/batch_fleet PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;build/release/slow_cpu;fetch/e2e")
 kvasir_build_entry(release build/release cluster_file_system)
 set_tests_properties(e2e/shared_servers PROPERTIES
   FIXTURES_REQUIRED "build/release/kvasir;build/release/cluster_file_system;fetch/e2e")

@@ -159,10 +159,10 @@ def write_layers(path: str, architecture: str, template: str, sizes: dict[str, A
     write_file(path, fields, [(name, shape, [values_of(name, shape)]) for name, shape in shapes.items()])
 
 
-def write_dense(path: str) -> None:
+def write_dense(path: str, layer_count: int = 1) -> None:
     """A Qwen3 instead, with only the attention layer of the hybrids."""
-    sizes = {"block_count": 1, "attention.head_count": HEADS, "attention.head_count_kv": HEADS}
-    write_layers(path, "qwen3", TEMPLATE, sizes, [layer_shapes("qwen3", True, HEADS, KEY_DIM)])
+    sizes = {"block_count": layer_count, "attention.head_count": HEADS, "attention.head_count_kv": HEADS}
+    write_layers(path, "qwen3", TEMPLATE, sizes, [layer_shapes("qwen3", True, HEADS, KEY_DIM)] * layer_count)
 
 
 def write_windows(path: str) -> None:

@@ -3,6 +3,7 @@
 
 The minimum counts each distinct prefix once. Read-ahead and the repeats after a preemption count as computed.
 The models are tiny, but the hybrid's state is as large as the KV of 2,000 tokens, as in released models.
+`./dev bench reuse fleet` measures several servers behind a router.
 """
 
 import argparse
