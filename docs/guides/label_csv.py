@@ -12,7 +12,7 @@ import sys
 
 LABELS = ["positive", "negative"]
 INSTRUCTION = "You read the reviews of a shop's customers. Say in one word whether a review is positive or negative."
-NUMBER = re.compile(r"[+-][$€£]?(\d[\d.,' ]*|[.,]\d+)([eE][+-]?\d+)? ?[%€]?")
+NUMBER = re.compile(r"[+-][$€£]?(?=[.,]?\d)(\d{1,3}([.,' ]\d{3})+|\d*)([.,]\d+)?([eE][+-]?\d+)? ?[%€]?")
 
 
 def request_for(text: str) -> dict[str, object]:
@@ -74,7 +74,7 @@ def read_results(path: str) -> tuple[dict[str, str], dict[str, str]]:
 
 def as_text(cell: str) -> str:
     """A spreadsheet would run a cell that begins like a formula, unless an apostrophe comes first."""
-    return f"'{cell}" if cell.lstrip().startswith(("=", "+", "-", "@")) and not NUMBER.fullmatch(cell.strip()) else cell
+    return f"'{cell}" if cell.lstrip().startswith(tuple("=+-@＝＋－＠")) and not NUMBER.fullmatch(cell.strip()) else cell
 
 
 def ask(texts: list[str], target: str) -> tuple[dict[str, str], dict[str, str]]:

@@ -75,6 +75,9 @@ Status BatchJob::Prepare(const BatchServer& server) {
   RowSender sender(server);
   return AwaitServer([&]() -> Status {
     KV_ASSIGN_OR_RETURN(const Json list, sender.ListModels());
+    // Only a router with several servers can have fewer for the job's model.
+    if (sender.server_count() > 1U)
+      KV_RETURN_IF_ERROR(sender.ListModels(requests_.rows().front().model).status());
     server_count_ = static_cast<uint32_t>(
         std::clamp<uint64_t>(sender.server_count().value_or(1), 1, kMaxWorkers / kRowsPerServer));
     // One Kvasir computes a document once anyway, and more open ones would only compete for its memory.
@@ -214,11 +217,16 @@ Status BatchJob::CheckModel(RowSender& sender, std::string_view name) {
   }
   KV_ASSIGN_OR_RETURN(const Json list, sender.ListModels());
   const AnsweringModel served = AnsweringModel::In(list, name);
+  // A list without weights has only names. If replies have tags, those decide instead.
+  const auto check = [&sender](const AnsweringModel& own, const AnsweringModel& listed) {
+    const bool has_tags = sender.server_count().has_value() && !own.answers.empty();
+    return has_tags && listed.weights.empty() ? OkStatus() : own.CheckIs(listed);
+  };
   MutexLock lock(mutex_);
   for (const auto& [former_name, former] : former_models_)
-    KV_RETURN_IF_ERROR(former.CheckIs(AnsweringModel::In(list, former_name)));
+    KV_RETURN_IF_ERROR(check(former, AnsweringModel::In(list, former_name)));
   AnsweringModel& known = models_[name];
-  KV_RETURN_IF_ERROR(known.CheckIs(served));
+  KV_RETURN_IF_ERROR(check(known, served));
   known.Learn(served);
   if (served.is_loaded) checked_.insert(name);
   return OkStatus();

@@ -120,6 +120,12 @@ Status ResultFile::ReadEarlier() {
           "{}: line {} is not a result of `kvasir batch`; choose another -o, or delete that line",
           path_, number);
     }
+    if (is_mixed_) {
+      return InvalidArgument(
+          "{}: line {} is from another model or other settings than earlier lines; keep only the "
+          "lines of one, or choose another -o",
+          path_, number);
+    }
     lacks_line_end = lines.eof();
     end += line.size() + (lacks_line_end ? 0 : 1);
   }
@@ -146,6 +152,7 @@ bool ResultFile::NoteEarlier(std::string_view line, uint64_t offset) {
                 UnquotedMember(own, "lora"));
   AnsweringModel& known =
       is_current ? models_[requests_.rows()[*index].model] : former_models_[model.name];
+  is_mixed_ |= !known.answers.empty() && !model.answers.empty() && !known.CheckIs(model).ok();
   known.Learn(model);
 
   const FileExtent extent = {offset, line.size()};

@@ -87,6 +87,7 @@ class ResultFile {
   bool shares_id_ = false;                     // With the input.
   std::map<std::string_view, AnsweringModel> models_;
   std::map<std::string, AnsweringModel> former_models_;
+  bool is_mixed_ = false;  // Two results for one model differ in their tags.
   std::vector<FileExtent> replaced_;
 };
 

@@ -53,12 +53,14 @@ RowSender::RowSender(const BatchServer& server)
   if (!server.key.empty()) headers_.Add("Authorization", "Bearer " + server.key);
 }
 
-StatusOr<Json> RowSender::ListModels() {
+StatusOr<Json> RowSender::ListModels(std::string_view counted_model) {
   HttpClientRequest request = {"GET", "", headers_, ""};
   request.headers.Add("Connection", "close");
   request.headers.Add(kRouterField, "0");  // So the list shows the weights.
   StatusOr<HttpResponse> reply;
-  for (const char* path : {"/ready", "/v1/models"}) {
+  std::string query = counted_model.empty() ? "" : "?model=";
+  for (const char c : counted_model) query += fmt::format("%{:02X}", static_cast<unsigned char>(c));
+  for (const std::string& path : {std::string("/ready"), "/v1/models" + query}) {
     request.target = path;
     reply = questions_.Send(request);
     if (!reply.ok()) return MakeStatus(StatusCode::kUnavailable, MessageOf(reply.status()));

@@ -34,8 +34,8 @@ class RowSender {
   explicit RowSender(const BatchServer& server);
 
   // The list for AnsweringModel. It fails unless the server is ready.
-  StatusOr<Json> ListModels();
-  // As of the last ListModels. nullopt: it is no Kvasir, or a release before 0.9.0.
+  StatusOr<Json> ListModels(std::string_view counted_model = "");
+  // The servers of the last ListModels' model. nullopt: it is no Kvasir, or a release before 0.9.0.
   std::optional<uint64_t> server_count() const { return server_count_; }
   // Asks for RowResult::tags without computing anything. This loads a sleeping model.
   StatusOr<RowAttempt> Probe(std::string_view model, std::string_view lora);

@@ -288,7 +288,8 @@ TimeUs Engine::Guess(bool prompts_came) {
   if (!draft_.has_value()) return 0;
   const TimeUs start = clock_.Now();
   draft_->Follow(scheduler_->batch());
-  if (!prompts_came) draft_->Guess(scheduler_->batch());
+  // While steps pause for a load, the turns are no steps from which the draft could learn.
+  if (!prompts_came && !scheduler_->planned_nothing()) draft_->Guess(scheduler_->batch());
   const TimeUs elapsed_us = clock_.Now() - start;
   latest_.times.draft_us += elapsed_us;
   return elapsed_us;

@@ -12,6 +12,7 @@
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
 #include "door/page.h"
+#include "io/url.h"
 #include "route/children/child_metrics.h"
 #include "route/differences.h"
 #include "route/error_reply.h"
@@ -256,10 +257,10 @@ void RouteDoor::HandleClear(const Exchange& exchange) { clears_.Handle(exchange)
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
 void RouteDoor::HandleModels(const Exchange& exchange) {
   if (exchange->request().headers.Find(kBatchField) != nullptr) {
-    uint32_t count = 0;  // A parent's children share one machine.
-    for (uint32_t engine = 0; host_ == nullptr && engine < fleet_.size(); ++engine)
-      count += fleet_.state(engine).listed && fleet_.state(engine).working ? 1 : 0;
-    exchange->reply_headers().Add(kServersField, std::to_string(std::max(count, 1U)));
+    // A parent's children share one machine.
+    const std::string model = QueryValue(exchange->request().query, "model");
+    const size_t count = host_ != nullptr ? 1 : fleet_.roster().Candidates(model, {}).size();
+    exchange->reply_headers().Add(kServersField, std::to_string(std::max<size_t>(count, 1)));
   }
   if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
     const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);

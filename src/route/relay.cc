@@ -249,7 +249,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
   void ShowLife(bool loads, TimeUs now) {
     // Only the process that faces the client keeps an unstreamed request alive.
-    if (loads && kept_.has_value() && time_limit_us() == kNever) exchange_->KeepAlive();
+    // A batch has no timeout, and needs the headers that only the loaded model can give.
+    const bool is_batch = http().headers.Find(kBatchField) != nullptr;
+    if (loads && kept_.has_value() && time_limit_us() == kNever && !is_batch)
+      exchange_->KeepAlive();
     const bool is_own_stream = request_.origin.has_value() && !request_.routed->is_from_router;
     const std::string_view type = ProtocolOf(http().path).framing.content_type;
     if (loads && now >= opens_at_ && is_own_stream) {

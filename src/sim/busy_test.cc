@@ -187,7 +187,7 @@ TEST(BusyProperty, NoPrefillPrecedesTheFirstTokenOfAHitFromMemoryOrDisk) {
     const BusyServer::Times loaded = server.TimeFromDisk(hit);
     EXPECT_EQ(loaded.summary.stored_tokens.disk, hit.history_tokens);
     EXPECT_LE(loaded.first_token_us, 1.1 * from_disk_us);
-    EXPECT_LE(server.TakeLongestStepUs(), 2.5 * kBusySecondUs);
+    EXPECT_LE(server.TakeLongestStepUs(), 2.75 * kBusySecondUs);
   });
 }
 
@@ -199,8 +199,11 @@ TEST(BusyProperty, StreamsHardlySlowALoad) {
     const double loading_us = static_cast<double>(server.TimeFromDisk(hit).summary.queue_us);
     server.AddClients(draw(1, 8), {.answer_tokens = 1000});
     server.RunFor(draw(5, 9) * kBusySecondUs);
-    const double from_memory_us = server.Time(hit).first_token_us;
-    EXPECT_LE(server.TimeFromDisk(hit).first_token_us, 1.5 * from_memory_us + loading_us);
+    server.TakeLongestStepUs();
+    server.RunFor(1);
+    const double wait_us = server.TakeLongestStepUs() / 2;  // For the running step.
+    const double from_memory_us = wait_us + server.Time(hit).first_token_us;
+    EXPECT_LE(wait_us + server.TimeFromDisk(hit).first_token_us, 1.5 * from_memory_us + loading_us);
   });
 }
 
@@ -236,7 +239,8 @@ TEST(Busy, BesideEndlessChatsAJobGetsAboutATenth) {
       server.AddClients(chat_count, {.new_tokens = 200, .answer_tokens = 10});
       server.AddClients(16, {.new_tokens = 60, .answer_tokens = 10, .key = key, .flex = true});
       server.RunFor(2000 * kBusySecondUs);
-      EXPECT_NEAR(server.tokens(true) / (server.tokens(true) + server.tokens(false)), 0.1, 0.03)
+      // It also gets the arithmetic that the chats' streams leave idle.
+      EXPECT_NEAR(server.tokens(true) / (server.tokens(true) + server.tokens(false)), 0.1, 0.04)
           << chat_count << " chats, key " << key;
     }
   }

@@ -29,7 +29,7 @@ inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h
 inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers
 // ServerProfile::answers. If the request has an adapter, a space and its ModelState::adapter_tag follow.
 inline constexpr const char* kModelField = "X-Kvasir-Model";
-// With a list of models: how many servers work behind this address.
+// With a list of models: how many working servers have the model that the query names.
 inline constexpr const char* kServersField = "X-Kvasir-Servers";
 // The parts of the request that the model did not get.
 inline constexpr const char* kOmittedField = "X-Kvasir-Omitted";

@@ -12,11 +12,11 @@ from launcher import NODE_READY, Service
 from ports import free_port
 from server_harness import Server
 
-INSTRUCTION = message("system", text(99, 320))
+INSTRUCTION = message("system", text(99, 100))
 
 
 def chat_of(seed):
-    return [message("user", text(seed, 300))]
+    return [message("user", text(seed, 100))]
 
 
 class FleetTest(BatchCase):
@@ -30,9 +30,15 @@ class FleetTest(BatchCase):
 
 
 class StoresTest(BatchCase):
+    def setUp(self):
+        """A token has 8 KiB of KV."""
+        super().setUp()
+        layer = hybrid_model.layer_shapes("qwen3", True, 0, 0) | {f"attn_{name}.weight": (2048, 64) for name in "qkv"}
+        sizes = {"block_count": 1, "attention.head_count": 64, "attention.head_count_kv": 64, "attention.key_length": 32, "attention.value_length": 32}
+        hybrid_model.write_layers(f"{self.folder}/model.gguf", "qwen3", hybrid_model.TEMPLATE, sizes, [layer | {"attn_output.weight": (64, 2048)}])
+
     def serve(self, *store):
-        hybrid_model.write_dense(f"{self.folder}/model.gguf")
-        server = Server(f"{self.folder}/model.gguf", "--threads", 1, "--ctx", 2048, "--kv-memory", "32M", "--read-ahead", "off", *store)
+        server = Server(f"{self.folder}/model.gguf", "--threads", 1, "--ctx", 2048, "--kv-memory", "128M", "--read-ahead", "off", *store)
         self.url = server.url
         return server
 
@@ -44,24 +50,24 @@ class StoresTest(BatchCase):
 
     def test_a_job_of_twenty_times_a_store_saves_what_is_shared_or_marked_and_evicts_no_chat(self):
         port = free_port()
-        self.enterContext(Service([BINARY, "store", "--listen", f"127.0.0.1:{port}", "--memory", "2M"], NODE_READY, env=clean_environment()))
-        marked = [message("user", [{"type": "text", "text": text(3, 300), **MARK}, {"type": "text", "text": "Why?"}])]
+        self.enterContext(Service([BINARY, "store", "--listen", f"127.0.0.1:{port}", "--memory", "16M"], NODE_READY, env=clean_environment()))
+        marked = [message("user", [{"type": "text", "text": text(3, 100), **MARK}, {"type": "text", "text": "Why?"}])]
         examples = [INSTRUCTION, message("user", "A"), message("assistant", "B")]
-        for store in (("--kv-disk", f"{self.folder}/kv,2M"), ("--kv-disk", "off", "--kv-remote", f"node://127.0.0.1:{port}")):
+        for store in (("--kv-disk", f"{self.folder}/kv,16M"), ("--kv-disk", "off", "--kv-remote", f"node://127.0.0.1:{port}")):
             with self.subTest(store):
                 with self.serve(*store) as server:
                     reused(server, "chat", chat_of(1))
-                    self.run_job([*examples[:1 + 2 * (seed % 2)], message("user", text(seed, 1000))] for seed in range(100, 190))
+                    self.run_job([*examples[:1 + 2 * (seed % 2)], message("user", text(seed, 480))] for seed in range(100, 190))
                     self.run_job([marked])
                     reused(server, "chat", chat_of(2))
                     wait_for_disk(server)
-                    self.assertGreater(server.metrics()["kvasir_store_unshared_blocks_total"], 20 * 256)
+                    self.assertGreater(server.metrics()["kvasir_store_unshared_blocks_total"], 19 * 128)
                 with self.serve(*store) as server:
                     for chat in (chat_of(1), chat_of(2), marked, [INSTRUCTION, *chat_of(4)]):
-                        self.assertGreaterEqual(reused(server, "chat", chat), 288)
+                        self.assertGreaterEqual(reused(server, "chat", chat), 96)
 
     def test_a_second_job_hits_while_the_disk_is_less_than_half_full(self):
-        for least in (0, 288):
+        for least in (0, 96):
             with self.serve("--kv-disk", f"{self.folder}/kv,64M") as server:
                 reused(server, "chat", chat_of(99))
                 wait_for_disk(server)

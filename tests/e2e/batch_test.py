@@ -437,7 +437,7 @@ class RealServerTest(BatchCase):
             return row(name, "/v1/chat/completions", messages=[{"role": "user", "content": content}], **fields)
 
         self.url = self.router(self.server("--temp", 0).url).url
-        sound = [chat("whole"), chat("prewarms", max_tokens=0), row("scores", prompt="ab", echo=True, logprobs=1, max_tokens=1),
+        sound = [chat("whole"), row("prewarms", prompt="ab", max_tokens=0), row("scores", prompt="ab", echo=True, logprobs=1, max_tokens=1),
                  row("response", "/v1/responses", input="Hi"), row("vector", "/v1/embeddings", input="Hi")]
         self.write(sound)
         self.assertNotIn("warning", self.batch())

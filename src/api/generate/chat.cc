@@ -54,6 +54,9 @@ std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest
   const ServedModel& model = *call.model;
   std::optional<std::string> salt;
   if (!request->generation.no_store) salt = request->generation.cache_salt;
+  // Finding marks takes time. Without states or windows, they only say what a job's row saves.
+  if (!request->generation.flex && model.any_engine().wanted_places() == WantedPlaces::kNone)
+    request->prompt.cache_marks = {};
   error = MakePrompt(call, request->prompt, use, salt, chat);
   const bool too_long = error.has_value() && error->overflow.has_value();
   if (too_long && request->generation.truncate_prompt_tokens != 0) {

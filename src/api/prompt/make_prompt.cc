@@ -137,7 +137,9 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
   PromptOptions options = {.continue_final_message = input.continue_final_message};
   if (use >= PromptUse::kLookUp) options.context_tokens = model.context_tokens;
   options.marks = input.cache_marks;
-  if (use == PromptUse::kCompute) options.places = model.any_engine().wanted_places();
+  if (use == PromptUse::kCompute)
+    options.places =
+        options.marks.empty() ? model.any_engine().wanted_places() : WantedPlaces::kAll;
   std::optional<ImageReader> reader;
   if (!input.images.empty()) {
     options.images = &reader.emplace(*model.text->images(), input.images, std::move(images));

@@ -168,7 +168,7 @@ TEST_F(IdleEngine, WithoutStoresItEvictsOnlyTheTurnThatItReplaces) {
 }
 
 TEST_F(IdleEngine, ProgressGrowsToTheWholePromptAndPredictsTheRest) {
-  Start({.scheduler = {.max_batch_tokens = 100}});
+  Start({.scheduler = {.max_batch_tokens = 100, .prefill_chunk = 100}});
   Ask(Times(48, 'a'));
   const std::string prompt = Times(48, 'a') + Times(300, 'b');
   GenerateRequest request = RequestFor(prompt);

@@ -131,17 +131,24 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
     std::shared_ptr<UnitRows> unit = each.lock();
     if (unit != nullptr && unit->image.name == image.name && unit->root == request.root &&
         unit->generation == request.generation && unit->state != UnitRows::State::kNoMemory) {
-      unit->one_off &= request.prompt.places.one_off;
+      unit->one_off = false;
       return unit;
     }
   }
-  auto unit = std::make_shared<UnitRows>(UnitRows{
-      request.root, request.generation, request.no_store, image, request.prompt.places.one_off});
+  auto unit = std::make_shared<UnitRows>(
+      UnitRows{request.root, request.generation, request.no_store, image,
+               request.prompt.places.one_off && request.output != Output::kCache});
   held_.push_back(unit);
   const ValueKey key{request.root, image.name};
-  if (const StoredValue* rows = cache_.Find({key.root, key.name})) {
-    Keep(*unit, *rows);
-    values_.Touch(key, unit->rows->size());
+  if (const Cached* found = cache_.Find({key.root, key.name})) {
+    const Cached cached = *found;
+    unit->one_off = false;
+    Keep(*unit, cached.rows);
+    if (cached.one_off && request.may_save() && values_.has_stores()) {
+      values_.Put(key, cached.rows, {}, clock_.Now());
+    } else {
+      values_.Touch(key, cached.rows->size());
+    }
   } else if (!request.may_save() || !values_.has_stores()) {
     unit->state = UnitRows::State::kMissing;
   } else {
@@ -173,7 +180,8 @@ void ImageSupply::Keep(UnitRows& unit, const StoredValue& rows) {
   unit.state = UnitRows::State::kReady;
   unit.rows = rows;
   unit.image.pixels = nullptr;
-  if (unit.may_save()) cache_.Put({unit.root, unit.image.name}, rows, rows->size());
+  if (unit.may_save())
+    cache_.Put({unit.root, unit.image.name}, Cached{rows, unit.one_off}, rows->size());
 }
 
 // Encoding.

@@ -77,7 +77,11 @@ class ImageSupply {
   const KvCache& kv_;
   const SchedulerOptions options_;
   const Clock& clock_;
-  LruCache<std::pair<BlockHash, BlockHash>, StoredValue> cache_;  // Rows by root and name.
+  struct Cached {
+    StoredValue rows;
+    bool one_off = false;  // As in UnitRows, so stores may lack it.
+  };
+  LruCache<std::pair<BlockHash, BlockHash>, Cached> cache_;  // By root and name.
   std::vector<std::weak_ptr<UnitRows>> held_;
   ImageCounters counters_;
   bool answered_ = false;  // A store has answered since the last Supply.

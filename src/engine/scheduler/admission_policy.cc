@@ -15,6 +15,8 @@ using Claim = Turns::Claim;
 constexpr uint32_t kShortAnswerTokens = 128;
 // About so many steps pass until a store has confirmed a victim's last block.
 constexpr uint32_t kSavingSteps = 8;
+// A passer with so few tokens to go ends hardly later than it could yield, so its save would be in vain.
+constexpr uint32_t kEndingTokens = 2 * (kUnitTokens + kSavingSteps);
 
 bool IsSuspended(const Choice& choice) { return choice.state() == ChoiceState::kSuspended; }
 
@@ -231,7 +233,8 @@ void AdmissionPolicy::ListCandidates(const Choice& choice) const {
       continue;
     }
     const bool is_row = Displaces(choice, *holder, Resource::kMemory);
-    const bool has_passed = at_.blocked == nullptr && HasPassed(*holder, choice);
+    const bool ends_soon = holder->is_stream(at_.kv) && holder->sequence->room() <= kEndingTokens;
+    const bool has_passed = at_.blocked == nullptr && HasPassed(*holder, choice) && !ends_soon;
     if (holder->request->keeps_memory || !(is_row || has_passed || ClaimsMemory(choice, *holder)))
       continue;
     if (MayBeStored(*holder)) probed_.push_back(holder);

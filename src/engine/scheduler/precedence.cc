@@ -1,6 +1,9 @@
 #include "engine/scheduler/precedence.h"
 
+#include <algorithm>
 #include <tuple>
+
+#include "engine/scheduler/turns.h"
 
 namespace kvasir {
 
@@ -14,7 +17,12 @@ Tier TierOf(const Choice& choice, Resource resource) {
 }
 
 Precedence PrecedenceOf(const Choice& choice, Resource resource, int64_t priority) {
-  return {{priority, TierOf(choice, resource)}, choice.request->arrival, choice.index};
+  const ActiveRequest& request = *choice.request;
+  const Tier tier = TierOf(choice, resource);
+  // Otherwise endless chats of a better priority would starve the row all the same.
+  const bool is_protected = request.want.flex && tier != Tier::kFlex && resource != Resource::kStep;
+  if (is_protected) priority = std::min(priority, request.party->best_priority);
+  return {{priority, tier}, request.arrival, choice.index};
 }
 
 Precedence PrecedenceOf(const Choice& choice, Resource resource) {
@@ -38,7 +46,7 @@ bool RanksBefore(const Choice& a, const Choice& b) {
 
 bool Outranks(const Choice& choice, const Choice& holder) {
   const ActiveRequest& held = *holder.request;
-  return held.party == choice.request->party && (!held.want.flex || held.keeps_memory) &&
+  return held.party == choice.request->party && !held.want.flex &&
          choice.request->want.priority < UrgencyOf(holder, Resource::kMemory).priority;
 }
 

@@ -14,10 +14,12 @@ QueueOrder::QueueOrder(const ChoiceLists& lists, const Turns& turns, TimeUs agei
 }
 
 void QueueOrder::FindBestPriorities() {
-  for (const Choice* choice : lists_.queued()) {
-    Party& client = *choice->request->party;
-    client.best_priority = client.best_flex_priority = INT64_MAX;
-    client.parent->first_in_line = nullptr;
+  for (const auto choices : {lists_.queued(), lists_.running()}) {
+    for (const Choice* choice : choices) {
+      Party& client = *choice->request->party;
+      client.best_priority = client.best_flex_priority = INT64_MAX;
+      client.parent->first_in_line = nullptr;
+    }
   }
   for (const auto choices : {lists_.queued(), lists_.running()}) {
     for (const Choice* choice : choices) {
@@ -31,12 +33,12 @@ void QueueOrder::FindBestPriorities() {
   }
 }
 
-// Ageing ends at the client's best priority, so that waiting gains nothing against other keys. Outside
-// its turn, a job ages only within its tier, or one urgent chat would lift it above all other chats.
+// Ageing ends at the client's best priority, so that waiting gains nothing against other keys. A job
+// ages only within its tier, or one urgent chat would lift it above all other chats.
 int64_t QueueOrder::PriorityOf(const Choice& choice, TimeUs now) const {
   const ActiveRequest& request = *choice.request;
   const int64_t aged = request.want.priority - (now - request.submitted_at) / ageing_us_;
-  const bool is_flex = TierOf(choice, Resource::kPlace) == Tier::kFlex;
+  const bool is_flex = request.want.flex;
   return std::max(aged, is_flex ? request.party->best_flex_priority : request.party->best_priority);
 }
 
@@ -46,9 +48,8 @@ Choice* QueueOrder::Next(TimeUs now) {
   const auto keep_first = [&](Choice* choice, Choice*& first, bool of_keys) {
     const auto order = [&](const Choice& one) {
       const Party& party = of_keys ? *one.request->party->parent : *one.request->party;
-      const int64_t priority = PriorityOf(one, now);
-      return std::tuple(turns_.StandingOf(party, priority),
-                        PrecedenceOf(one, Resource::kPlace, priority));
+      const Precedence own = PrecedenceOf(one, Resource::kPlace, PriorityOf(one, now));
+      return std::tuple(turns_.StandingOf(party, own.urgency.priority), own);
     };
     if (first == nullptr || order(*choice) < order(*first)) first = choice;
   };

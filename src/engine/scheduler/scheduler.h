@@ -104,6 +104,7 @@ class Scheduler {
   void Commit(std::span<const SampledToken> tokens, std::span<const SampledToken> scores,
               TimeUs now, TimeUs elapsed_us, StepOutcome* outcome);
 
+  bool planned_nothing() const { return plan_.batch.sequences.empty(); }  // In the last Plan.
   bool waits_for_saves() const { return !save_waits_.empty() || probes_.saving(); }
   // No client's request is waiting for its end.
   bool idle() const { return (requests_.empty() || ahead_.running()) && save_waits_.empty(); }

@@ -19,7 +19,7 @@ constexpr uint32_t kShortPromptRows = 48;
 constexpr double kShortPromptGraceUs = 1'000'000;
 // Shorter steps may cost this share of the throughput. They have whole tiles of the kernels.
 constexpr double kMaxShorteningLoss = 0.02;
-constexpr uint32_t kTileRows = 16, kMinShortenedRows = 48;
+constexpr uint32_t kTileRows = 16, kMinShortenedRows = 64;
 
 // The fewest rows to which a step of `rows` may be cut. Only models with experts need many.
 uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {

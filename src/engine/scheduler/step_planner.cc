@@ -27,6 +27,8 @@ constexpr uint32_t kMinPrefillRows = 2;
 constexpr double kBackgroundStepUs = 50'000;
 // A job leaves one of so many steps to the streams alone, so that their time stays measured.
 constexpr uint64_t kStepsPerMeasurement = 8;
+// Further rows overlap only about this share of the streams' wait for the weights.
+constexpr double kUsableIdleShare = 0.5;
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;
@@ -414,7 +416,8 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     if (plan_.prefill_rows >= max_rows) break;
     // An earlier one of this loop may have needed its blocks.
     if (!IsInBatch(choice->state())) continue;
-    if (answers_hit_ && !IsCacheHit(*choice) && !order_.IsOwed(*choice)) continue;
+    if ((answers_hit_ || is_longest_step_) && !IsCacheHit(*choice) && !order_.IsOwed(*choice))
+      continue;
     const bool is_paced = by_cost && streams_run && KeepsPaceBeside(*choice, long_rows);
     uint32_t rows = std::min(ReadyRows(*choice), max_rows - plan_.prefill_rows);
     if (rows == 0) {
@@ -497,7 +500,7 @@ double StepPlanner::IdleUs() const {
   if (decode_.empty() || !cost_.knows_rate() || !cost_.KnowsDecode(plan_.decode_rows) ||
       options_.always_keep_pace)
     return 0;
-  return std::max(0.0, plan_.decode_us - cost_.MicrosecondsFor(BatchWork()));
+  return kUsableIdleShare * std::max(0.0, plan_.decode_us - cost_.MicrosecondsFor(BatchWork()));
 }
 
 // Adds deferred rows until they have used up the credit and the idle time. Returns whether it has added any.
@@ -522,11 +525,11 @@ bool StepPlanner::PlanJob(double credit_us) {
       break;
     }
   }
-  // Credit that the job cannot use beside streams, or at all, lapses. Otherwise prompts would always sit out.
+  // A job that uses less pays for the streams' step, and one that cannot run loses its credit. Otherwise
+  // prompts would always sit out.
   const bool has_added = PlannedUs() > chats_us;
-  const double lapsed_us =
-      has_added && decode_.empty() ? 0 : std::min(credit_us, job_time_.credit_us());
-  job_time_.NoteJob(std::max({0.0, lapsed_us, PlannedUs() - free_us}));
+  const double least_us = has_added ? std::min(credit_us, chats_us) : credit_us;
+  job_time_.NoteJob(std::max({0.0, least_us, PlannedUs() - free_us}));
   return has_added;
 }
 

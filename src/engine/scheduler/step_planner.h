@@ -4,7 +4,7 @@
 //
 // - Streams, which are choices that need only their next token, go first with one row each. The
 //   other rows go to the prompts, in the order of PromptOrder.
-// - The step that gives a cache hit its first token has no prompts but other hits.
+// - Once a step gives a cache hit its first token, only other hits join it.
 // - While a store delivers KV, the steps pause (LoadPause), or are short.
 // - Beside chats, a job gets a tenth of the time (JobTime), and the arithmetic that streams leave idle.
 // - A step reads one piece of the waiting prompts. Its size weighs the overhead of more steps

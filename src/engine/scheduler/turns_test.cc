@@ -479,7 +479,7 @@ TEST(Flex, BesideEndlessChatsEveryRowEndsWithAboutATenthOfTheTokens) {
         };
         while (open_rows() > 0) {
           while (contest.rival(0).open_requests < open_rows() + 6)
-            contest.Submit({.tokens = 10, .prompt_tokens = 240});
+            contest.Submit({.tokens = 10, .priority = has_store ? 0 : -1000, .prompt_tokens = 240});
           contest.Step();
           ASSERT_LT(contest.counters().computed_tokens, 20U * 6 * 150);
         }

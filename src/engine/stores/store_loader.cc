@@ -51,7 +51,8 @@ bool StoreLoader::busy() const {
 StoreLoader::Outlook StoreLoader::OutlookAt(TimeUs now, bool with_flex) const {
   Outlook outlook;
   for (const std::unique_ptr<Restore>& restore : restores_) {
-    if (!restore->waits() || (restore->choice.request->want.flex && !with_flex)) continue;
+    if (!restore->waits() || restore->choice.state() != ChoiceState::kLoading) continue;
+    if (restore->choice.request->want.flex && !with_flex) continue;
     const double share = restore->tries == 0 ? kLookupWaitShare : kLoadWaitShare;
     const double wait_us = std::clamp(share * restore->stake_us, kMinReplyWaitUs, kMaxReplyWaitUs);
     outlook.expects_reply |= static_cast<double>(now - restore->heard_at) < wait_us;
