@@ -33,6 +33,7 @@ from reuse import hybrid_model
 from reuse_jobs import QUESTION_COUNT, message, prose
 
 SLOW_CPU = pathlib.Path(__file__).resolve().parents[2] / "build/release/bench/cores/libslow_cpu.so"
+POLICIES = ["time", "round-robin", "least-busy", "hash", "two-choices", "random", "longest-prefix"]
 Chat = list[list[Request]]  # Its turns. The requests of a turn are sent at once.
 
 
@@ -154,9 +155,9 @@ def cell(runs: list[dict[str, Any]], alone: list[dict[str, Any]]) -> str:
 def parse_options() -> argparse.Namespace:
     names = list(fleet_jobs(1))
     parser = argparse.ArgumentParser(prog="./dev bench reuse fleet", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--kvasir", required=True, type=compare.program, help="the program")
-    parser.add_argument("--sglang", type=compare.program, metavar="PYTHON", help="a Python with the package sglang-router, which is then measured too")
-    parser.add_argument("--policies", nargs="*", default=["time", "round-robin"], help="of Kvasir's router (time, which is its default, and round-robin)")
+    parser.add_argument("--kvasir", required=True, help="the program")
+    parser.add_argument("--sglang", metavar="PYTHON", help="a Python with the package sglang-router, which is then measured too")
+    parser.add_argument("--policies", nargs="*", choices=POLICIES, default=POLICIES[:2], help="of Kvasir's router (time, which is its default, and round-robin)")
     parser.add_argument("--jobs", nargs="+", choices=names, default=names)
     parser.add_argument("--servers", nargs="+", type=int, default=[1, 2, 4, 8], help="the sizes of the fleets; speed-ups need 1")
     parser.add_argument("--nodes", type=int, default=2, help="storage nodes; 0: no store (2)")
@@ -169,6 +170,8 @@ def parse_options() -> argparse.Namespace:
         parser.error("--nodes must be at least 0, and the other numbers at least 1")
     if not os.path.exists(SLOW_CPU):
         parser.error("build the library first: ./dev build release slow_cpu")
+    compare.check_writable(options.json)
+    options.kvasir, options.sglang = compare.program(options.kvasir), options.sglang and compare.program(options.sglang)
     return options
 
 
@@ -193,5 +196,5 @@ def main() -> None:
 if __name__ == "__main__":
     try:
         main()
-    except OSError as error:
+    except (OSError, ValueError) as error:
         sys.exit(str(error))

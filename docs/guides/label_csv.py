@@ -12,7 +12,7 @@ import sys
 
 LABELS = ["positive", "negative"]
 INSTRUCTION = "You read the reviews of a shop's customers. Say in one word whether a review is positive or negative."
-NUMBER = re.compile(r"[+-][$€£]?(?=[.,]?\d)(\d{1,3}([.,' ]\d{3})+|\d*)([.,]\d+)?([eE][+-]?\d+)? ?[%€]?")
+NUMBER = re.compile(r"[+-][$€£]?(?=[.,]?\d)(\d{1,3}([.,'\s]\d{3})+|\d*)([.,]\d*)?([eE][+-]?\d+)?\s?[%€]?")
 
 
 def request_for(text: str) -> dict[str, object]:
@@ -33,8 +33,8 @@ def read_rows(path: str, text: str, delimiter: str) -> list[list[str]]:
     line = 1  # where the next row begins
     try:
         for row in reader:
-            if any(map(str.strip, row)):
-                rows.append(row)
+            if any(map(str.strip, row)) or (rows and len(row or [""]) == len(rows[0])):
+                rows.append(row := row or [""])
                 if len(row) != len(rows[0]):
                     raise csv.Error(f"{len(row)} fields instead of {len(rows[0])}")
             line = reader.line_num + 1

@@ -36,7 +36,7 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_engine_recomputed_tokens_total",
                "Tokens that preempted sequences computed again", s.recomputed_tokens);
   out->Counter("kvasir_engine_load_pause_seconds_total",
-               "How long running requests paused while others loaded their KV",
+               "How long running requests paused while others loaded or saved KV",
                static_cast<double>(s.load_pause_us) * 1e-6);
   out->Counter("kvasir_engine_dedupe_waits_total",
                "Requests that waited for a prefix which another one was computing", s.dedupe_waits);

@@ -58,8 +58,11 @@ StatusOr<BatchPath> CheckRow(const Json& row) {
     return InvalidArgument(R"(needs a "custom_id" that is a string, such as "row-1")");
   if (!row.value("method", Json()).is_null() && row["method"] != "POST")
     return InvalidArgument(R"("method" must be "POST")");
-  const bool is_chat = row.value("url", Json()).is_null() && row.contains("body") &&
-                       row["body"].contains("messages");
+  if (!row.contains("body") || !row["body"].is_object())
+    return InvalidArgument(R"(needs a "body" that is a JSON object)");
+  const bool is_chat = row.value("url", Json()).is_null();
+  if (is_chat && !row["body"].contains("messages"))
+    return InvalidArgument(R"(has no "messages", and so needs a "url", such as "/v1/completions")");
   const std::string url = is_chat ? "/v1/chat/completions" : TextMember(row, "url");
   const auto* path = std::ranges::find(kBatchPaths, url, &BatchPath::path);
   // Azure's paths have no version.
@@ -70,8 +73,6 @@ StatusOr<BatchPath> CheckRow(const Json& row) {
     for (const BatchPath& each : kBatchPaths) paths.append(" ").append(each.path);
     return InvalidArgument(R"("url" must be one of{}; --url names the server)", paths);
   }
-  if (!row.contains("body") || !row["body"].is_object())
-    return InvalidArgument(R"(needs a "body" that is a JSON object)");
   const Json stream = row["body"].value("stream", Json());
   if (!stream.is_null() && stream != false)
     return InvalidArgument(R"(a batch cannot stream; remove "stream" from the body)");

@@ -116,9 +116,8 @@ Status ResultFile::ReadEarlier() {
     if (!text.empty() &&
         !NoteEarlier(text, end + static_cast<uint64_t>(text.data() - line.data()))) {
       if (lines.eof() && MayBeTorn(line)) break;
-      return InvalidArgument(
-          "{}: line {} is not a result of `kvasir batch`; choose another -o, or delete that line",
-          path_, number);
+      return InvalidArgument("{}: line {} is not a result of `kvasir batch`; choose another -o{}",
+                             path_, number, number > 1 ? ", or delete that line" : "");
     }
     if (is_mixed_) {
       return InvalidArgument(

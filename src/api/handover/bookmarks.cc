@@ -9,9 +9,9 @@
 #include <span>
 #include <utility>
 
+#include "api/answers_tag.h"
 #include "api/handlers.h"
 #include "api/handover/repetition.h"
-#include "api/status/profile.h"
 #include "text/utf8.h"
 #include "wire/frames.h"
 

@@ -119,7 +119,8 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
     const size_t open = at_.lists.place_count() + at_.lists.suspended().size() - victims.size();
     if (open >= at_.kv.max_computing()) return {.waits_for = WaitReason::kPlace};
     const bool overtakes = at_.blocked != nullptr && !at_.turns.IsStarved(choice, *at_.blocked);
-    uint32_t tokens = overtakes || StartsBesideOwnChat(choice) ? kShortAnswerTokens : 1;
+    // A job's row needs room to spare too. It would be preempted first, and then fill the stores.
+    uint32_t tokens = overtakes || choice.request->want.flex ? kShortAnswerTokens : 1;
     // The others grow while the victims get ready, and must not make that useless.
     for (const Choice* victim : victims) {
       if (!SavesFirst(*victim, choice) || victim->stored >= StoredPart::kRestUnderWay) continue;
@@ -132,15 +133,6 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
   }
   if (ProtectsSuspended(choice, &decision)) return decision;
   return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory};
-}
-
-// Such a row needs room to spare, or the chat's next block would preempt it.
-bool AdmissionPolicy::StartsBesideOwnChat(const Choice& choice) const {
-  const auto is_own_chat = [&choice](const Choice* other) {
-    return other->request->party == choice.request->party && !other->request->want.flex;
-  };
-  return choice.request->want.flex && (std::ranges::any_of(at_.lists.running(), is_own_chat) ||
-                                       std::ranges::any_of(at_.lists.loading(), is_own_chat));
 }
 
 // Tries all candidates, and then spares each that is not needed, the last ones first.

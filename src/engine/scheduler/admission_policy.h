@@ -90,7 +90,6 @@ class AdmissionPolicy {
                        std::span<Choice* const> victims) const;
   bool ClaimsMemory(const Choice& choice, const Choice& holder) const;
   void ListCandidates(const Choice& choice) const;
-  bool StartsBesideOwnChat(const Choice& choice) const;
   Choice* PlaceVictimFor(const Choice& choice, std::span<Choice* const> victims) const;
   AdmissionDecision TryWith(const Choice& choice, std::span<Choice* const> victims) const;
   bool ProtectsSuspended(const Choice& choice, AdmissionDecision* decision) const;

@@ -2,7 +2,7 @@
 //
 // Each lookup and each batch of loaded blocks needs a plan. If a step lay between these plans, a hit
 // would load hardly faster than it is computed. So prefill pauses while a reply is expected soon, and
-// streams pause briefly between their tokens.
+// streams pause briefly between their tokens. The same holds for the save of a choice that gives way.
 //
 // Invariant: pauses take at most a third of the time, and at most two seconds in a row.
 // Deterministic. Thread: engine thread.

@@ -291,7 +291,7 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
     if (choice->request->want.scores()) prompt_scores_.Recall(*choice->request, outcome);
   }
   idle() ? PlanAhead(now) : admission_.Admit(now);
-  planner_.Plan(now);
+  planner_.Plan(probes_.saving(), now);
   counters_.load_pause_us = planner_.paused_us();
   for (const Choice* choice : admission_.running()) {
     if (choice->request->admitted_at == now) ReportProgress(*choice, now, outcome);

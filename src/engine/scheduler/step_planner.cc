@@ -97,13 +97,13 @@ StepPlanner::StepPlanner(const SchedulerOptions& options, KvCache& kv, StepCost&
   kv_.SetDepthCost(cost_.depth_cost());
 }
 
-void StepPlanner::Plan(TimeUs now) {
+void StepPlanner::Plan(bool awaits_save, TimeUs now) {
   planned_.clear();
   stalled_.clear();
   planned_forks_ = 0;
   is_longest_step_ = answers_hit_ = false;
   job_time_.Defer(admission_.running());
-  if (PausesForLoads(now)) return;
+  if (PausesForStores(awaits_save, now)) return;
   PlanRows(now);
   // Only now, because a reason to wait changes the rank.
   for (Choice* choice : stalled_) choice->waits_for = WaitReason::kMemory;
@@ -114,7 +114,7 @@ void StepPlanner::Plan(TimeUs now) {
 }
 
 // Returns whether the plan stays empty. A hit that is ready waits no longer than a stream.
-bool StepPlanner::PausesForLoads(TimeUs now) {
+bool StepPlanner::PausesForStores(bool awaits_save, TimeUs now) {
   uint32_t stream_count = 0;
   bool has_chats = false;
   for (const Choice* choice : admission_.running()) {
@@ -124,7 +124,7 @@ bool StepPlanner::PausesForLoads(TimeUs now) {
   }
   const StoreLoader::Outlook outlook = loader_.OutlookAt(now, /*with_flex=*/!has_chats);
   is_loading_ = outlook.loads;
-  pause_.Advance(outlook.expects_reply && !admission_.running().empty(), now);
+  pause_.Advance((outlook.expects_reply || awaits_save) && !admission_.running().empty(), now);
   if (stream_count == 0) return pause_.HoldStreams(kNever);
   const bool stretches = cost_.decode_measured() && !options_.always_keep_pace;
   const double stretch_us = stretches ? (kMaxStretch - 1) * cost_.PredictDecode(stream_count) : 0;

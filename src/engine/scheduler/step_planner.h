@@ -54,7 +54,8 @@ class StepPlanner {
 
   // Fills the batch of the plan, and reserves its blocks. If memory is short, Admission frees some.
   // REQUIRES: the batch is empty, and Admit has just been called.
-  void Plan(TimeUs now);
+  // `awaits_save`: a choice that gives way is saving its KV.
+  void Plan(bool awaits_save, TimeUs now);
   // Improves the predictions by the time that the planned step took.
   void Learn(TimeUs elapsed_us);
 
@@ -65,7 +66,7 @@ class StepPlanner {
   TimeUs paused_us() const { return pause_.paused_us(); }
 
  private:
-  bool PausesForLoads(TimeUs now);
+  bool PausesForStores(bool awaits_save, TimeUs now);
   void PlanRows(TimeUs now);
   bool ReserveFor(const Choice& choice, uint32_t rows);
   void ChooseStreams();

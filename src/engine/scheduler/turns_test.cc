@@ -415,7 +415,7 @@ TEST(Turns, ASuspendedSequenceKeepsItsKvAfterItsReturnToo) {
   contest.Submit({.tokens = 475, .prompt_tokens = 20});
   contest.Submit({.tokens = 475, .prompt_tokens = 24});
   contest.Submit({.tokens = 225, .prompt_tokens = 750});
-  for (int i = 0; i < 30; ++i) contest.Step();
+  for (int i = 0; i < 4; ++i) contest.Step();
   contest.Submit({.rival = 1, .tokens = 475, .prompt_tokens = 462});
   contest.Finish();
   EXPECT_EQ(contest.counters().yields, 1U);

@@ -43,7 +43,8 @@ void StoreProbes::AskForEarlierBlocks(Choice& choice, TimeUs now) {
       }
       return false;
     };
-    probe.names.erase(std::ranges::find_if_not(probe.names, has_arrived), probe.names.end());
+    if (choice.skipped_stores == 0)
+      probe.names.erase(std::ranges::find_if_not(probe.names, has_arrived), probe.names.end());
   }
   if (!probe.names.empty()) Begin(probe, now);
 }
