@@ -414,8 +414,9 @@ class RealServerTest(BatchCase):
         self.write(rows[:2])
         self.batch()
         before = self.output.read_bytes()
-        for says, self.url in (("sampling", serve("--temp", 0.1, "--sleep-idle-seconds", 1)), ("another adapter", self.router(serve(rank=4)).url),
-                               ("template", self.router(serve("--chat-template", template)).url)):
+        for says, url in (("sampling", serve("--temp", 0.1, "--sleep-idle-seconds", 1)), ("another adapter", self.router(serve(rank=4)).url),
+                          ("template", self.router(serve("--chat-template", template)).url)):
+            self.url = url
             for count in (2, 4):
                 self.write(rows[:count])
                 self.assertRegex(self.batch(code=2), f"{says}.*choose another -o")
