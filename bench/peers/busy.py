@@ -130,7 +130,9 @@ def ask(engine: Kvasir, server: Server, user: str, new_count: int) -> Sample:
     cached = engine.cached_tokens(events[-1][1], user)
     if cached < len(prompt) - new_count - 16:
         print(f"{USERS[user]} found only {cached} tokens there: {events[-1][1]}", file=sys.stderr)
-    return Sample(events[0][0] - begin, (length - 1) / (events[-1][0] - events[0][0]), len(prompt) - cached + length - 1)
+    # A server keeps a waiting stream alive with empty events.
+    first = next((at for at, event in events if any(choice["text"] for choice in event["choices"])), events[-2][0])
+    return Sample(first - begin, (length - 1) / (events[-1][0] - first), len(prompt) - cached + length - 1)
 
 
 def after_next_step(progress: Callable[[], float | None], check: Callable[[], None]) -> tuple[float, float]:

@@ -161,6 +161,8 @@ void StepCost::ObserveLargeStep(double work, TimeUs elapsed_us) {
 
 void StepCost::ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us) {
   if (rows >= kRateRows) ObserveLargeStep(work, elapsed_us);
+  if (rows >= kRateRows && elapsed_us > 0)
+    alone_macs_per_us_ = work / static_cast<double>(elapsed_us);
   if (rows < kPromptRows || elapsed_us <= 0 || options_.attention_macs <= 0.0) return;
   const double r = LinearWork(rows) / options_.linear_macs;
   const double p = std::max(0.0, (work - LinearWork(rows)) / options_.attention_macs);

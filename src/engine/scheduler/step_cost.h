@@ -24,7 +24,9 @@
 #ifndef KVASIR_ENGINE_SCHEDULER_STEP_COST_H_
 #define KVASIR_ENGINE_SCHEDULER_STEP_COST_H_
 
+#include <algorithm>
 #include <array>
+#include <cmath>
 #include <cstdint>
 
 #include "base/clock.h"
@@ -81,6 +83,9 @@ class StepCost {
   void ObserveLargeStep(double work, TimeUs elapsed_us);
   // A step of nothing but prompt rows took that long.
   void ObservePrompts(double work, uint32_t rows, TimeUs elapsed_us);
+  // How much faster the learned rate is than in the last step of prompts alone; at least 1. Pieces beside
+  // streams raise it, because they use idle arithmetic.
+  double overlap_gain() const { return std::max(1.0, macs_per_us_ / alone_macs_per_us_); }
   bool has_experts() const { return options_.expert_macs > 0; }
   double macs_per_us() const { return macs_per_us_; }
   bool knows_rate() const { return rate_measured_ || options_.knows_rate; }
@@ -106,6 +111,7 @@ class StepCost {
   bool decode_measured_ = false;
   bool rate_measured_ = false;
   double macs_per_us_;
+  double alone_macs_per_us_ = HUGE_VAL;
   // Sums over the steps of prompts, older ones fading: rows r, pairs of a row and a token before it
   // p, microseconds t. time = a * r + b * p by least squares.
   double rr_ = 0, rp_ = 0, pp_ = 0, rt_ = 0, pt_ = 0;

@@ -36,8 +36,9 @@ uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
 uint32_t ShortenedRows(const StepCost& cost, uint32_t longest) {
   const double rows =
       1 / (1.0 / std::max(longest, 1U) + kMaxShorteningLoss / cost.OverheadRows(0, 0));
-  return std::max(kMinShortenedRows,
-                  static_cast<uint32_t>(std::ceil(rows / kTileRows)) * kTileRows);
+  return std::max(
+      kMinShortenedRows,
+      static_cast<uint32_t>(std::ceil(rows / cost.overlap_gain() / kTileRows)) * kTileRows);
 }
 
 }  // namespace

@@ -29,6 +29,7 @@ constexpr double kBackgroundStepUs = 50'000;
 constexpr uint64_t kStepsPerMeasurement = 8;
 // Further rows overlap only about this share of the streams' wait for the weights.
 constexpr double kUsableIdleShare = 0.5;
+constexpr double kMaxJobShare = 0.25;  // A job's credit adds at most so much to a step of streams.
 
 // Without streams, a piece of the encoder's work takes at least this long. Long pieces are faster.
 constexpr double kLeastEncoderUs = 200'000;
@@ -143,7 +144,7 @@ void StepPlanner::PlanRows(TimeUs now) {
   // Unless prompts wait for their next step, the credit is spread over several of the streams' steps.
   double credit_us = job_time_.credit_us();
   if (!decode_.empty() && (prefill_.empty() || options_.always_keep_pace))
-    credit_us = std::min(credit_us, kLeastPromptShare * plan_.decode_us);
+    credit_us = std::min(credit_us, kMaxJobShare * plan_.decode_us);
   job_time_.NoteChats(PlannedUs());
   if (is_job_owed && PlanJob(credit_us)) return;
   PlanPrefill(now);
