@@ -79,6 +79,8 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
       Restore{choice, {StoreAnswers(prices_, blocks, returns ? kReturnWaitUs : 0)}}));
   const uint32_t cached = CountCached(prompt);
   restore.heard_at = now;
+  // It has given way at a border, and its blocks could be evicted while it waited for a tail.
+  if (cached >= blocks && returns) return;
   if (cached >= blocks) return AskForTail(restore, blocks, StoresForLoneTail(blocks, now), now);
   if (!returns && !prices_.IsWorthAsking(cached, blocks)) {
     for (size_t store = 0; store < prices_.store_count(); ++store) {
