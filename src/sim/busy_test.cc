@@ -119,6 +119,9 @@ class BusyServer {
     for (uint32_t i = 0; i < ask.new_tokens; ++i)
       request.prompt.tokens.push_back(
           TokenId{static_cast<int32_t>(rng_.Between(2, SimRunner::kVocab - 1))});
+    // So that no new token is cached by chance.
+    request.prompt.tokens[ask.history_tokens] =
+        TokenId{static_cast<int32_t>(2 + submitted_++ % (SimRunner::kVocab - 2))};
     request.root = RootOf(ask);
     request.tenant = ask.key;
     request.flex = ask.flex;
@@ -153,6 +156,7 @@ class BusyServer {
   std::vector<Client> clients_;
   std::array<double, 2> tokens_{};
   TimeUs longest_step_us_ = 0;
+  uint32_t submitted_ = 0;
 };
 
 constexpr TimeUs kBusySecondUs = 1'000'000;
