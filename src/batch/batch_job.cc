@@ -30,8 +30,7 @@ Status AwaitServer(const std::function<Status()>& ask) {
     if (is_first) LogLine(fmt::format("waiting for the server: {}", MessageOf(status)));
     if (patience.After(Setback::kNoServer, SteadyClock().Now()) == RowPatience::Step::kEndJob)
       return GaveUp(MessageOf(status));
-    std::this_thread::sleep_for(
-        std::chrono::microseconds(patience.NextPauseUs(/*retry_after_s=*/0)));
+    std::this_thread::sleep_for(std::chrono::microseconds(patience.NextPauseUs(/*asked_s=*/0)));
   }
 }
 
