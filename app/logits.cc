@@ -142,7 +142,6 @@ class LogitsCommand : public Command {
     needs.max_logits_rows = kLogitsRows;
     needs.context_tokens = static_cast<uint32_t>(tokens.size());
     needs.context_advice = "give fewer --tokens";
-    needs.reads_all_logits = true;
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
     if (!model.text().vectors().has_head) return InvalidArgument("{}", kNoHeadRefusal);
@@ -188,7 +187,6 @@ class LogitsCommand : public Command {
     needs.context_advice = "give fewer --tokens";
     needs.draft = draft_;
     needs.own_head = true;
-    needs.reads_all_logits = true;
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
     if (model.head() == nullptr) {

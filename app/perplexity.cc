@@ -71,7 +71,6 @@ class PerplexityCommand : public Command {
     needs.max_rows = kRows;
     needs.max_logits_rows = kPerplexityRows;
     KV_RETURN_IF_ERROR(FetchModelToLoad(flags_));
-    needs.reads_all_logits = true;
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
     if (!model.text().vectors().has_head) return InvalidArgument("{}", kNoHeadRefusal);

@@ -193,7 +193,6 @@ class QuantizeCommand : public Command {
     OpenNeeds needs;
     needs.max_rows = kCheckRows;
     needs.max_logits_rows = kCheckLogitsRows;
-    needs.reads_all_logits = true;
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags, needs));
     LoadedModel& model = *opened.model;
     const Tokenizer& tokenizer = model.text().tokenizer();

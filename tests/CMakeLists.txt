@@ -14,7 +14,7 @@ kvasir_compile_folders(kvasir_golden_model)
 # sanitizer they would take hours.
 file(GLOB golden_tests CONFIGURE_DEPENDS golden/*_test.cc)
 set(gate_tests ${golden_tests})
-set(gates "(_gate|head_scan_golden|reference_golden|same_answers_golden)_test.cc$")
+set(gates "(_gate|reference_golden|same_answers_golden)_test.cc$")
 list(FILTER gate_tests INCLUDE REGEX ${gates})
 list(FILTER golden_tests EXCLUDE REGEX "${gates}|allocation_test.cc$")
 kvasir_test(golden_test SOURCES ${golden_tests} LIBS kvasir_golden_model kvasir_engine

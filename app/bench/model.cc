@@ -124,7 +124,6 @@ class BenchModelCommand : public Command {
     if (largest > kMaxBatch) return InvalidArgument("-b: at most {} sequences", kMaxBatch);
     OpenNeeds needs;
     needs.max_sequences = largest;
-    needs.reads_all_logits = true;  // The shares of the limits count the whole head.
     KV_RETURN_IF_ERROR(AskForContext(&needs));
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     LoadedModel& model = *opened.model;
@@ -210,7 +209,6 @@ class BenchModelCommand : public Command {
     needs.context_advice = "lower -p, --context or -r";
     needs.draft = draft_;
     needs.own_head = true;
-    needs.reads_all_logits = true;
     KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
     KV_ASSIGN_OR_RETURN(const GuessingCosts costs, MeasureGuessing(*opened.model, load));
     const Json json = GuessingJson(*opened.model, costs);

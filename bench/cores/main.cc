@@ -264,7 +264,6 @@ Status PredictAll(std::span<char*> words) {
   WorkerTeam loader(1);
   WeightsLoadOptions options;
   source->Connect(options);
-  options.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
   KV_ASSIGN_OR_RETURN(const Weights weights, Weights::Load(file, config, loader, options));
   std::vector<AdapterWeights> adapters;
   if (!arguments.lora.empty()) {

@@ -10,8 +10,7 @@ namespace {
 constexpr RetiredOption kRetiredOptions[] = {
     {"--any-model", "--strict-model", false,
      "requests may name any model unless --strict-model is given"},
-    {"--head-sketch", "--cache-weights", false,
-     "the sketch is built for every model that it makes faster"},
+    {"--head-sketch", "--cache-weights", false, "every step reads the whole output head"},
     {"--step-stretch", "--step-target-ms", true, "--step-target-ms limits the time of a step"},
     {"--kv-adapt", "--step-target-ms", true,
      "--max-batch and --kv-evict stay as they are while the server runs"},

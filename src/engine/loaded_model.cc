@@ -83,7 +83,6 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
     KV_RETURN_IF_ERROR(CheckGpuSupport(model->config_, layout));
     KV_RETURN_IF_ERROR(CheckGpuSupport(model->file_));
     KV_ASSIGN_OR_RETURN(model->gpu_, gpu::Device::Open(*options.gpu));
-    options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
     KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));
   }
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, model->config_, layout));
@@ -122,8 +121,6 @@ Status LoadedModel::LoadDraft(GgufFile gguf, LoadedModelOptions options) {
   options.kv_bytes = draft_share_.DraftBytes(kv_bytes_);
   options.context_tokens = options.held_prefixes = 0;
   options.limits = DraftModel::LimitsFor(options.max_sequences);
-  // A guess needs all logits, for its probability.
-  options.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
   KV_ASSIGN_OR_RETURN(draft_, Load(std::move(gguf), options));
   return OkStatus();
 }

@@ -86,7 +86,6 @@ StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
   needs.working_bytes += scratch_bytes;
   if (options.head != nullptr) needs.head_bytes += scratch_bytes;  // Its runner needs no more.
   needs.expert_bytes = weights.expert_bytes();
-  needs.sketch_bytes = weights.useful_sketch_bytes();
   needs.kv = KvNeedsOf(options, config, layout);
   const Weights compact = Weights::Outline(file, config, LowBits::kCompact);
   needs.compact_saving_bytes = weights.packed_bytes() - compact.packed_bytes();

@@ -45,7 +45,6 @@ class MemoryPlanner {
     plan_.buffer_bytes +=
         std::min(BytesLeft(needs_.buffer_bytes, plan_.buffer_bytes), share() / 10);
     const uint64_t unplaced_bytes = PlaceRequests();
-    PlaceSketch();
     GrowKv(room_.available_bytes / 2, share());
     PlaceLongSteps();
     if (plan_.maps_experts) plan_.expert_cache_bytes = std::min(expert_bytes(), left());
@@ -135,16 +134,6 @@ class MemoryPlanner {
     return excess_bytes;
   }
 
-  // Only where memory is plentiful. Among several models it would crowd one out, and slow each swap.
-  void PlaceSketch() {
-    if (is_shared() || plan_.maps_experts || needs_.sketch_bytes > left() / 2) return;
-    const uint64_t kv_bytes = plan_.kv_is_default
-                                  ? std::min(needs_.kv.most_bytes, room_.available_bytes / 2)
-                                  : plan_.kv_bytes;
-    if (plan_.weight_bytes + kv_bytes + 2 * needs_.sketch_bytes > plan_.room_bytes) return;
-    plan_.sketch_bytes = needs_.sketch_bytes;
-  }
-
   // They come after the KV cache, so that no context shrinks.
   void PlaceLongSteps() {
     if (needs_.long_step_bytes > share()) return;
@@ -176,7 +165,7 @@ std::vector<MemoryPlan::Part> MemoryPlan::parts() const {
           {"kv_bytes", "KV cache", kv_bytes},
           {"encoder_bytes", "vision encoder", encoder_bytes},
           {"draft_bytes", "draft", draft_bytes},
-          {"sketch_bytes", "output head sketch", sketch_bytes},
+          {"sketch_bytes", "", 0},  // Only for programs that read this field.
           {"buffer_bytes", "store buffers", buffer_bytes},
           {"request_bytes", "requests", request_bytes},
           {"working_bytes", "working memory", working_bytes}};

@@ -44,7 +44,6 @@ struct MemoryNeeds {
   // The model works without these.
   uint64_t encoder_bytes = 0;
   uint64_t head_bytes = 0;  // Its own draft head.
-  uint64_t sketch_bytes = 0;
   // What compact panels of IQ1, IQ2 and IQ3 would save, and the experts' part of that.
   uint64_t compact_saving_bytes = 0;
   uint64_t compact_expert_saving_bytes = 0;
@@ -61,7 +60,6 @@ struct MemoryPlan {
   uint64_t kv_bytes = 0;
   uint64_t encoder_bytes = 0;
   uint64_t draft_bytes = 0;  // With the KV of a draft head.
-  uint64_t sketch_bytes = 0;
   uint64_t buffer_bytes = 0;
   uint64_t request_bytes = 0;
   uint64_t working_bytes = 0;  // With the index of the KV cache.

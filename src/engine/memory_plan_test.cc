@@ -25,8 +25,7 @@ constexpr MemoryNeeds kLargeServer = {.weight_bytes = Mib(17000),
                                       .kv = {0, Mib(220), Mib(580), Mib(1800000)},
                                       .least_buffer_bytes = Mib(55),
                                       .buffer_bytes = Mib(890),
-                                      .request_bytes = Mib(1280),
-                                      .sketch_bytes = Mib(450)};
+                                      .request_bytes = Mib(1280)};
 
 TEST(PlanMemory, DefaultsFitEachKindOfLimit) {
   const struct {
@@ -124,15 +123,14 @@ TEST(PlanMemory, LongStepsGetOnlyMemoryThatIsLeftOver) {
   }
 }
 
-TEST(PlanMemory, TheSketchGoesFirstAndTheEncoderLast) {
+TEST(PlanMemory, TheDraftHeadGoesBeforeTheEncoder) {
   MemoryNeeds needs = kSmallServer;
-  needs.encoder_bytes = needs.head_bytes = needs.sketch_bytes = Mib(100);
+  needs.encoder_bytes = needs.head_bytes = Mib(100);
   int kept = 0;
   for (const uint64_t mib : {400, 550, 1000, 4000}) {
     const MemoryPlan plan = PlanMemory(needs, RoomOfMib(mib));
     EXPECT_EQ(plan.encoder_bytes != 0, kept >= 1) << mib;
     EXPECT_EQ(plan.draft_bytes != 0, kept >= 2) << mib;
-    EXPECT_EQ(plan.sketch_bytes != 0, kept >= 3) << mib;
     ++kept;
   }
 }

@@ -51,7 +51,7 @@ kvasir_instruction_set(i8mm aarch64 -march=armv8.2-a+dotprod+i8mm ${in_order})
 file(GLOB_RECURSE scalar_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*scalar.cc)
 set_source_files_properties(${scalar_sources} PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 if(NOT KVASIR_SANITIZE MATCHES "address")
-  set_source_files_properties(${scalar_sources} matmul/compact.cc matmul/head_sketch.cc matmul/pack.cc rotated/rotated.cc
+  set_source_files_properties(${scalar_sources} matmul/compact.cc matmul/pack.cc rotated/rotated.cc
     PROPERTIES COMPILE_OPTIONS "-O3")
 endif()
 

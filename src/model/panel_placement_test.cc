@@ -37,15 +37,12 @@ TEST(PanelPlacement, EveryPageOfAMatrixIsAllocatedBeforeItIsWritten) {
 
 TEST(PanelPlacement, PlacedWeightsHaveTheSameBytes) {
   const auto team = TeamOnThreeNodes();
-  WeightsLoadOptions loading;
-  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
   for (const bool fused : {false, true}) {
     const Experts experts = {
         .routing = {6, 2}, .width = 64, .fused_gate_up = fused, .shared_width = 96};
     const RandomHybrid model(experts, WeightFormat::kQ8_0, 128);
-    const Weights placed = *Weights::Load(model.file(), model.config(), *team, loading);
+    const Weights placed = *Weights::Load(model.file(), model.config(), *team, {});
     EXPECT_TRUE(std::ranges::equal(placed.bytes(), model.weights().bytes()));
-    EXPECT_NE(placed.head_sketch(), nullptr);
     // Experts that stay on the disk are left out.
     const size_t bytes = placed.packed_bytes() - placed.expert_bytes();
     EXPECT_EQ(Weights::Allocate(model.file(), model.config(), *team, bytes, LowBits::kWide)->size(),

@@ -17,7 +17,6 @@ struct StepCounters {
   uint64_t barriers = 0;  // CPU: of the whole team, including the one that ends the step.
   uint64_t launches = 0;  // GPU: kernels.
   // Packed matrices, once for each block of rows that goes through them, and looked-up embedding rows.
-  // A scanned head (model/cpu/head_scan.h) counts as the whole sketch and the panels that were computed.
   uint64_t weight_bytes = 0;
   // K and V units of 16 tokens that attention went through: once for each tile of rows, however
   // many of them share the unit. States count too.

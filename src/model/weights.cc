@@ -98,19 +98,14 @@ class WeightsLoader {
     weights_.bytes_ = repacked ? repacked->bytes : weights_.buffer_.bytes();
     resident_ = repacked ? repacked->resident.data() : weights_.buffer_.data();
     LayOut();  // Addresses exist only now.
-    StartSketch(team);
-    if (repacked.has_value()) {
-      SketchWholeHead(team);
-    } else {
+    if (!repacked.has_value()) {
       KV_ASSIGN_OR_RETURN(weights_.digest_, MoveLeaves(team));
     }
     if (options_.check_source) KV_RETURN_IF_ERROR(options_.check_source());
-    if (sketch_failed_.load()) weights_.head_sketch_.reset();
     return std::move(weights_);
   }
 
  private:
-  using Sketch = WeightsLoadOptions::Sketch;
   enum class Kind : uint8_t { kVector, kMatrix, kExperts };
   struct Target {
     size_t offset;  // In the buffer.
@@ -231,50 +226,6 @@ class WeightsLoader {
     }
   }
 
-  // Before anything is released: looks at the final norm and some rows of the head. Without memory
-  // for a sketch the model works as well.
-  void StartSketch(WorkerTeam& team) {
-    const PackedMatrix& head = weights_.head_;
-    if (options_.head_sketch == Sketch::kOmitted) return;
-    if (options_.head_sketch == Sketch::kIfUseful && weights_.useful_sketch_bytes() == 0) return;
-    if (!HeadSketch::Suits(head.format, head.cols)) return;
-    std::vector<float> channels(head.cols, 1.0f);
-    if (!config_.output_norm.empty()) {
-      DequantizeRow(WeightFormat::kF32, Tensor(config_.output_norm).bytes, channels);
-    }
-    if (options_.prepare) options_.prepare(HeadTensor());
-    StatusOr<HeadSketch> sketch =
-        HeadSketch::Create(head.format, HeadRows(), head.rows, head.cols, channels);
-    if (!sketch.ok()) return;
-    if (!team.nodes().empty()) {
-      PanelPlacement placement(sketch->memory(), team);
-      for (const PackedMatrix& matrix : sketch->matrices()) placement.Add(matrix);
-      placement.Apply();
-    }
-    weights_.head_sketch_.emplace(*std::move(sketch));
-  }
-
-  void SketchPanels(uint32_t begin, uint32_t end) {
-    end = std::min(end, weights_.head_.panel_count());
-    if (!weights_.head_sketch_.has_value() || begin >= end) return;
-    if (!weights_.head_sketch_->BuildPanels(HeadRows(), begin, end)) sketch_failed_ = true;
-  }
-
-  void SketchWholeHead(WorkerTeam& team) {
-    team.Run([&](int) {
-      team.For(weights_.head_.panel_count(), 64,
-               [&](uint32_t begin, uint32_t end) { SketchPanels(begin, end); });
-    });
-    if (options_.release) options_.release(HeadTensor().bytes);
-    if (options_.finish) options_.finish(HeadTensor());
-  }
-
-  const GgufTensor& HeadTensor() const { return Tensor(config_.head_tensor()); }
-  std::span<const std::byte> HeadRows() const {
-    const PackedMatrix& head = weights_.head_;
-    return HeadTensor().bytes.first(head.rows * FileRowBytes(head.format, head.cols));
-  }
-
   // Workers take the digest's leaves in the order of the file, so that the disk is read from front to back.
   // A leaf is hashed, repacked and released before its worker takes the next one.
   StatusOr<Digest> MoveLeaves(WorkerTeam& team) {
@@ -359,7 +310,6 @@ class WeightsLoader {
                                           own_rows * FileRowBytes(tensor.format, cols));
     Produce(target + begin * panel_bytes, (end - begin) * panel_bytes, staging,
             [&](std::span<std::byte> out) { PackPanels(shape, own, out); });
-    if (&tensor == &HeadTensor()) SketchPanels(begin, end);
     return tensor.bytes.first(std::min(tensor.bytes.size(), end * file_panel_bytes))
         .subspan(offset);
   }
@@ -376,7 +326,6 @@ class WeightsLoader {
   Weights::Sink sink_;
   std::atomic<bool> sink_failed_{false};
   Status sink_error_;
-  std::atomic<bool> sketch_failed_{false};
   Weights weights_;
 };
 
@@ -397,19 +346,6 @@ StatusOr<HugeBuffer> Weights::Allocate(const GgufFile& file, const ModelConfig& 
 StatusOr<Digest> Weights::Repack(const GgufFile& file, const ModelConfig& config, WorkerTeam& team,
                                  const WeightsLoadOptions& options, const Sink& sink) {
   return WeightsLoader(file, config, options).Repack(team, sink);
-}
-
-size_t Weights::useful_sketch_bytes() const {
-  // Bytes of a decode step with the whole head, relative to those of a greedy one with a sketch.
-  constexpr double kLeastGain = 1.05;
-  constexpr size_t kLeastHeadBytes = 48 << 20;  // Smaller heads showed no gain.
-  constexpr size_t kRescoredShare = 20;         // A greedy step reads up to 1/20 of the head too.
-  const size_t head_bytes = PackedBytes(head_);
-  if (head_bytes < kLeastHeadBytes || !HeadSketch::Suits(head_.format, head_.cols)) return 0;
-  const size_t bytes = HeadSketch::BytesFor(head_.format, head_.rows, head_.cols);
-  const size_t greedy_bytes = step_bytes() - head_bytes + bytes + head_bytes / kRescoredShare;
-  const double gain = static_cast<double>(step_bytes()) / static_cast<double>(greedy_bytes);
-  return gain >= kLeastGain ? bytes : 0;
 }
 
 void Weights::KeepEmbeddingOnly() {

@@ -23,7 +23,6 @@
 #include "base/status.h"
 #include "base/worker_team.h"
 #include "gguf/file.h"
-#include "kernels/matmul/head_sketch.h"
 #include "kernels/matmul/matmul.h"
 #include "model/config/model_config.h"
 #include "model/config/model_digest.h"
@@ -95,10 +94,6 @@ struct WeightsLoadOptions {
   std::function<void(const Digest&)> keep_digest;
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
-  // When to build the head's sketch (docs/dev/HEAD.md): if decoding reads less with it; for
-  // tests, whenever the head's format allows it; for GPUs, never.
-  enum class Sketch : uint8_t { kIfUseful, kIfPossible, kOmitted };
-  Sketch head_sketch = Sketch::kIfUseful;
   LowBits low_bits = LowBits::kWide;
 };
 
@@ -144,12 +139,8 @@ class Weights {
   std::span<const float> output_norm() const { return output_norm_; }
   const LayerEmbeddingWeights& layer_embedding() const { return layer_embedding_; }
   const DiskTable& table() const { return table_; }
-  // Null when the head does not suit or the sketch would save too little or take too much.
-  const HeadSketch* head_sketch() const { return head_sketch_ ? &*head_sketch_ : nullptr; }
   size_t packed_bytes() const { return packed_bytes_; }
   size_t expert_bytes() const { return stored_expert_bytes_; }  // The last part of packed_bytes().
-  // The size of the head's sketch, built or not; 0 if it would save too little.
-  size_t useful_sketch_bytes() const;
   const std::optional<ExpertPaging>& paging() const { return paging_; }
   // Without paging(), all matrices and vectors lie in this one buffer.
   std::span<const std::byte> bytes() const { return bytes_; }
@@ -189,7 +180,6 @@ class Weights {
   DiskTable table_;
   PackedMatrix head_;
   std::span<const float> output_norm_;
-  std::optional<HeadSketch> head_sketch_;
   size_t stored_expert_bytes_ = 0;
   // These two count a repeated layer each time.
   size_t step_bytes_ = 0;                  // With all experts.

@@ -39,9 +39,7 @@ int LoadAndMeasure(const std::string& path) {
   options.release = [&](std::span<const std::byte> bytes) { file->ReleasePages(bytes); };
   auto weights = Weights::Load(*gguf, *config, team, options);
   if (!weights.ok()) return 3;
-  const HeadSketch* sketch = weights->head_sketch();
-  const uint64_t kept = gguf->tensor_bytes() + (sketch == nullptr ? 0 : sketch->bytes());
-  const uint64_t bound = kept * 115 / 100 + (uint64_t{64} << 20);
+  const uint64_t bound = gguf->tensor_bytes() * 115 / 100 + (uint64_t{64} << 20);
   const uint64_t peak = PeakResidentBytes();
   std::fprintf(stderr, "  peak %.1f MiB, tensors %.1f MiB, bound %.1f MiB\n", peak / 1048576.0,
                gguf->tensor_bytes() / 1048576.0, bound / 1048576.0);

@@ -78,7 +78,7 @@ void StepSampler::Prepare(const StepPlan& plan, const Answer& answer) {
 }
 
 void StepSampler::Sample(const StepPlan& plan) {
-  // AllLogits uses the workers or the GPU, so they cannot call it themselves.
+  // AllLogits uses the GPU, so the workers cannot call it.
   for (size_t i = 0; i < plan.samples.size(); ++i) {
     const PlannedSample& sample = plan.samples[i];
     if (tokens_[i].token == kUndecided && sample.sequence->ReadsAll(sample.ahead)) {

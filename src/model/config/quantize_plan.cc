@@ -67,7 +67,7 @@ bool SteersAttentionOrStreams(std::string_view name) {
                              [&](auto part) { return name.find(part) != std::string_view::npos; });
 }
 
-// The large matrices of layers. The head gains nothing in prefill, and keeps its sketch in Q8_0.
+// The large matrices of layers. The head gains nothing in prefill.
 bool GainsFromRotation(std::string_view name) {
   constexpr std::string_view kNames[] = {
       "attn_q",   "attn_k",        "attn_v",   "attn_qkv", "attn_gate", "attn_output", "attn_q_a",

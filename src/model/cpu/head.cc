@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cstring>
-#include <utility>
 
 #include "base/check.h"
 #include "kernels/rows/row_ops.h"
@@ -24,32 +23,16 @@ void CpuHead::LayOut(ScratchLayout& scratch) {
   hidden_ = scratch.Take<float>(rows * config_.d_model);
 }
 
-Status CpuHead::PrepareScans() {
-  if (weights_.head_sketch() == nullptr) return OkStatus();
-  KV_ASSIGN_OR_RETURN(HeadScan scan,
-                      HeadScan::Create(weights_.head(), *weights_.head_sketch(), step_.team(),
-                                       static_cast<float>(config_.logit_cap)));
-  scan_.emplace(std::move(scan));
-  return OkStatus();
-}
-
 void CpuHead::Plan() {
-  scans_ = scan_.has_value();
-  largest_ = 0;
   slots_.clear();
   sums_wanted_.clear();
   for (const BatchSequence& sequence : step_.batch().sequences) {
     for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i) {
       slots_.push_back(sequence.hidden_only ? kHiddenOnly : projected_rows());
       if (sequence.hidden_only) continue;
-      // A sampler with forbidden tokens reads all logits; a greedy one only if the largest is forbidden.
-      if (sequence.largest_only == 0 || (sequence.largest_only > 1 && sequence.may_read_all))
-        scans_ = false;
-      largest_ = std::max(largest_, sequence.largest_only);
       sums_wanted_.push_back(sequence.wants_log_sums ? 1 : 0);
     }
   }
-  scans_ = scans_ && largest_ > 0 && scan_->Plan(projected_rows(), largest_);
 }
 
 bool CpuHead::ReportsOtherRows(const Batch& batch) const {
@@ -91,9 +74,8 @@ void CpuHead::Run(int worker, const BoundPart& last) {
         std::memcpy(RowOf(hidden_, i, config_.d_model), normed.data(), normed.size_bytes());
         continue;
       }
-      // Scaling the input instead of the logits leaves the bounds of a scan valid.
       if (config_.logit_scale != 1.0) Scale(normed, static_cast<float>(config_.logit_scale));
-      stream_.SetNormed(worker, slots_[i], projected_rows(), normed, /*with_floats=*/scans_);
+      stream_.SetNormed(worker, slots_[i], projected_rows(), normed);
     }
   };
   if (step_.redundant()) {
@@ -102,13 +84,7 @@ void CpuHead::Run(int worker, const BoundPart& last) {
     step_.ShareRows(worker, StepPhase::kHead, rows, body);
   }
   if (projected_rows() == 0) return step_.EndWork(worker, StepPhase::kHead);
-  const Activations input = stream_.Normed(worker, projected_rows());
-  if (scans_) {
-    step_.moved(worker).weights += scan_->Run(input, largest_, logits_, config_.vocab_size, worker);
-    step_.EndWork(worker, StepPhase::kHead);
-    return;
-  }
-  ProjectAll(worker, input);
+  ProjectAll(worker, stream_.Normed(worker, projected_rows()));
   step_.EndPhase(worker, StepPhase::kHead);
 }
 
@@ -156,23 +132,12 @@ std::span<const float> CpuHead::logits(uint32_t row) const {
 
 LogitsRow CpuHead::logits_row(uint32_t row) const {
   const std::span<const float> values = logits(row);
-  if (scans_) return values;
   const size_t blocks = LogitsBlocks(config_.vocab_size);
   const uint32_t slot = SlotOf(row);
   const std::span<const float> sums(sums_ + slot * blocks, blocks);
   return {values,
           {maxima_ + slot * blocks, blocks},
           sums_wanted_[slot] != 0 ? sums : std::span<const float>()};
-}
-
-LogitsRow CpuHead::AllLogits(uint32_t row) {
-  if (std::exchange(scans_, false)) {
-    if (scan_.has_value()) scan_->CountWholeHead();
-    // Worker 0 takes part in every step, so its copy of the normalized rows is complete.
-    const Activations input = stream_.Normed(0, projected_rows());
-    step_.team().RunElastic([&](int worker) { ProjectAll(worker, input); });
-  }
-  return logits_row(row);
 }
 
 std::span<const float> CpuHead::hidden(uint32_t row) const {

@@ -1,19 +1,15 @@
 // CpuHead: the last norm and the product that gives the logits, which it keeps until the next step.
 //
-// If every sequence asks only for its largest logits, and the weights have a sketch of the head, it
-// reads only a part of the head (head_scan.h). Thread: as CpuStep.
+// Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_HEAD_H_
 #define KVASIR_MODEL_CPU_HEAD_H_
 
 #include <cstdint>
-#include <optional>
 #include <span>
 #include <vector>
 
-#include "base/status.h"
 #include "kernels/rows/logits_row.h"
 #include "model/config/model_config.h"
-#include "model/cpu/head_scan.h"
 #include "model/cpu/step.h"
 #include "model/cpu/stream.h"
 #include "model/scratch_layout.h"
@@ -26,8 +22,6 @@ class CpuHead {
   // All references must outlive this object.
   CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
-  // Allocates what a scan needs, if there is a sketch. kResourceExhausted without memory.
-  Status PrepareScans();
 
   // One thread calls Plan before the workers start. `last` is the model's last part.
   void Plan();
@@ -40,7 +34,6 @@ class CpuHead {
   // As in ModelRunner.
   std::span<const float> logits(uint32_t row) const;
   LogitsRow logits_row(uint32_t row) const;
-  LogitsRow AllLogits(uint32_t row);
   std::span<const float> hidden(uint32_t row) const;
 
  private:
@@ -56,9 +49,6 @@ class CpuHead {
   const Weights& weights_;
   CpuStep& step_;
   CpuStream& stream_;
-  std::optional<HeadScan> scan_;
-  bool scans_ = false;    // This step uses scan_,
-  uint32_t largest_ = 0;  // for so many logits of each row.
   // [logits rows] The place among the projected rows, or kHiddenOnly.
   std::vector<uint32_t> slots_;
   std::vector<uint8_t> sums_wanted_;  // [projected rows] The sequence's wants_log_sums.

@@ -53,7 +53,6 @@ StatusOr<std::unique_ptr<CpuModelRunner>> CpuModelRunner::Create(const ModelConf
       new CpuModelRunner(config, weights, std::move(kv), limits, team));
   KV_ASSIGN_OR_RETURN(runner->scratch_, HugeBuffer::Allocate(runner->LayOut(nullptr)));
   runner->LayOut(runner->scratch_.data());
-  KV_RETURN_IF_ERROR(runner->head_.PrepareScans());
   return runner;
 }
 

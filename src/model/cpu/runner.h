@@ -75,7 +75,6 @@ class CpuModelRunner : public ModelRunner {
   }
   std::span<const float> logits(uint32_t row) const override { return head_.logits(row); }
   LogitsRow logits_row(uint32_t row) const override { return head_.logits_row(row); }
-  LogitsRow AllLogits(uint32_t row) override { return head_.AllLogits(row); }
   std::span<const float> hidden(uint32_t row) const override { return head_.hidden(row); }
 
   // Lets batches name these adapters of the runner's weights, which must outlive it.

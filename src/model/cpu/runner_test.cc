@@ -27,13 +27,12 @@ constexpr uint32_t kMostTokens = 560;
 // A tiny model, ready to run.
 class TinyRunner {
  public:
-  TinyRunner(const std::string& arch, const TinyShape& shape, int workers,
-             const WeightsLoadOptions& loading = {}, double logit_scale = 1.0)
+  TinyRunner(const std::string& arch, const TinyShape& shape, int workers, double logit_scale = 1.0)
       : bytes_(TinyModel(arch, shape)), team_(workers) {
     file_ = std::make_unique<GgufFile>(*GgufFile::Parse(BytesOf(bytes_)));
     config_ = *ReadModelConfig(*file_);
     config_.logit_scale = logit_scale;
-    weights_ = std::make_unique<Weights>(*Weights::Load(*file_, config_, team_, loading));
+    weights_ = std::make_unique<Weights>(*Weights::Load(*file_, config_, team_, {}));
     StepLimits limits;
     limits.max_rows = kMostTokens;
     limits.max_sequences = 8;
@@ -192,23 +191,15 @@ TEST(CpuModelRunner, CountsWhatAStepMoves) {
   }
 }
 
-// The largest logit of each row, and the bits of all of them.
 struct LogitsOf {
-  std::vector<uint32_t> largest;
-  std::vector<uint32_t> largest_bits;
   std::vector<float> all;
 
   LogitsOf(CpuModelRunner& runner, const Batch& batch) {
     runner.Run(batch);
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
       const std::span<const float> logits = runner.logits(row);
-      largest.push_back(ArgMax(logits));
-      largest_bits.push_back(std::bit_cast<uint32_t>(logits[largest.back()]));
       all.insert(all.end(), logits.begin(), logits.end());
     }
-  }
-  bool SameLargest(const LogitsOf& other) const {
-    return largest == other.largest && largest_bits == other.largest_bits;
   }
 };
 
@@ -248,82 +239,11 @@ TEST(CpuModelRunner, AWideStepGivesTheLogitsOfSingleSteps) {
   }
 }
 
-// Rows that each worker normalizes itself, a long chunk with few logits, and drafts.
-TEST(CpuModelRunner, AHeadWithASketchIsReadInPartWhereTheLargestIsAllThatIsAskedFor) {
-  struct Case {
-    uint32_t rows;
-    uint32_t logits_rows;
-    bool scans;
-  };
-  const Case cases[] = {{1, 1, true}, {5, 5, true}, {8, 8, true}, {40, 3, true}, {12, 9, false}};
-  const TinyShape shape = {.d_model = 128, .vocab = 1000, .q8_head = true};
-  WeightsLoadOptions loading;
-  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
-  for (const char* arch : {"llama", "gemma3", "gemma2"}) {
-    for (const int workers : {1, 3}) {
-      for (const Case& one : cases) {
-        TinyRunner tiny(arch, shape, workers, loading);
-        const HeadSketch* sketch = tiny.weights().head_sketch();
-        ASSERT_NE(sketch, nullptr);
-        CpuModelRunner& runner = tiny.runner();
-        const Stream stream(runner, 0, RandomTokens(40, 1, shape.vocab));
-        SCOPED_TRACE(testing::Message() << arch << " " << workers << " " << one.rows);
-        Batch batch;
-        batch.sequences = {stream.Rows(0, one.rows, one.rows - one.logits_rows)};
-        const LogitsOf whole(runner, batch);
-        ASSERT_EQ(runner.last_step().weight_bytes, WeightBytes(tiny, one.rows, true));
-        batch.sequences[0].largest_only = 1;
-        const LogitsOf scanned(runner, batch);
-        EXPECT_TRUE(scanned.SameLargest(whole));
-        if (!one.scans) {
-          EXPECT_EQ(scanned.all, whole.all);
-          continue;
-        }
-        // What was read: the sketch, and of the head some panels, one at least.
-        const uint64_t others = WeightBytes(tiny, one.rows, false);
-        const uint64_t sketch_bytes = sketch->panel_count() * sketch->panel_bytes();
-        const uint64_t panel_bytes =
-            MatrixBytes(tiny.weights().head()) / tiny.weights().head().panel_count();
-        ASSERT_GE(runner.last_step().weight_bytes, others + sketch_bytes + panel_bytes);
-        const uint64_t of_head = runner.last_step().weight_bytes - others - sketch_bytes;
-        EXPECT_EQ(of_head % panel_bytes, 0u);
-        EXPECT_LT(of_head, MatrixBytes(tiny.weights().head()));
-        std::vector<float> all;
-        for (uint32_t row = 0; row < one.logits_rows; ++row) {
-          const std::span<const float> values = runner.AllLogits(row).values;
-          all.insert(all.end(), values.begin(), values.end());
-        }
-        EXPECT_EQ(all, whole.all);
-      }
-    }
-  }
-}
-
-TEST(CpuModelRunner, ScansRestIfTheWholeHeadIsReadAfterThem) {
-  WeightsLoadOptions loading;
-  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
-  TinyRunner tiny("llama", {.d_model = 128, .vocab = 1000, .q8_head = true}, 2, loading);
-  const Stream stream(tiny.runner(), 0, RandomTokens(1, 1, 1000));
-  Batch batch;
-  batch.sequences = {stream.Rows(0, 1, 0)};
-  const LogitsOf whole(tiny.runner(), batch);
-  batch.sequences[0].largest_only = 1;
-  int scans = 0;
-  for (int step = 0; step < 20; ++step) {
-    scans += LogitsOf(tiny.runner(), batch).all != whole.all ? 1 : 0;
-    tiny.runner().AllLogits(0);
-  }
-  EXPECT_GE(scans, 1);
-  EXPECT_LE(scans, 5);
-}
-
 // Halving is exact, so the model without the scale is the judge.
-TEST(CpuModelRunner, AScaleOfTheLogitsHoldsInAScanAndSparesTheHiddenState) {
-  WeightsLoadOptions loading;
-  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
+TEST(CpuModelRunner, AScaleOfTheLogitsSparesTheHiddenState) {
   const TinyShape shape = {.d_model = 128, .vocab = 1000, .q8_head = true};
-  TinyRunner plain("llama", shape, 2, loading);
-  TinyRunner halved("llama", shape, 2, loading, /*logit_scale=*/0.5);
+  TinyRunner plain("llama", shape, 2);
+  TinyRunner halved("llama", shape, 2, /*logit_scale=*/0.5);
   const Stream a(plain.runner(), 0, RandomTokens(3, 1, shape.vocab));
   const Stream b(halved.runner(), 0, RandomTokens(3, 1, shape.vocab));
   Batch batch;
@@ -333,10 +253,6 @@ TEST(CpuModelRunner, AScaleOfTheLogitsHoldsInAScanAndSparesTheHiddenState) {
   batch.sequences[0].kv = b.Rows(0, 3, 2).kv;
   const LogitsOf whole(halved.runner(), batch);
   EXPECT_EQ(whole.all, expected);
-  batch.sequences[0].largest_only = 1;
-  const LogitsOf scanned(halved.runner(), batch);
-  EXPECT_NE(scanned.all, whole.all);
-  EXPECT_TRUE(scanned.SameLargest(whole));
   batch.sequences[0].hidden_only = true;
   halved.runner().Run(batch);
   batch.sequences[0].kv = a.Rows(0, 3, 2).kv;
@@ -365,25 +281,6 @@ TEST(CpuModelRunner, HiddenStatesCostNoLogitsAndChangeNoneOfOthers) {
     EXPECT_EQ(copy(runner.hidden(rows - 1)), hidden);
     EXPECT_EQ(copy(runner.logits(rows)), logits);
   }
-}
-
-TEST(CpuModelRunner, OneSequenceThatWantsItsLogitsGetsThemWholeBesideOthers) {
-  WeightsLoadOptions loading;
-  loading.head_sketch = WeightsLoadOptions::Sketch::kIfPossible;
-  TinyRunner tiny("llama", {.d_model = 128, .vocab = 1000, .q8_head = true}, 2, loading);
-  const Stream a(tiny.runner(), 0, RandomTokens(3, 1, 1000));
-  const Stream b(tiny.runner(), 1, RandomTokens(3, 2, 1000));
-  const Stream none(tiny.runner(), 2, RandomTokens(3, 3, 1000));
-  Batch batch;
-  batch.sequences = {a.Rows(0, 3, 2), b.Rows(0, 3, 2), none.Rows(0, 3, 3)};
-  const LogitsOf whole(tiny.runner(), batch);
-  batch.sequences[0].largest_only = 1;
-  EXPECT_EQ(LogitsOf(tiny.runner(), batch).all, whole.all);
-  // One that asks for no logits does not stand in the way.
-  batch.sequences[1].largest_only = 1;
-  const LogitsOf scanned(tiny.runner(), batch);
-  EXPECT_TRUE(scanned.SameLargest(whole));
-  EXPECT_NE(scanned.all, whole.all);
 }
 
 // The same batch over copied and over shared blocks of a prefix that ends inside a chunk: the same

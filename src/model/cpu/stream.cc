@@ -107,9 +107,8 @@ std::span<float> CpuStream::NormalizeRow(int worker, uint32_t row, const BoundPa
   return out;
 }
 
-void CpuStream::SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values,
-                          bool with_floats) {
-  if (with_floats || float_inputs_) {
+void CpuStream::SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values) {
+  if (float_inputs_) {
     std::memcpy(RowOf(NormedOf(worker).values, row, width_), values.data(), values.size_bytes());
   }
   QuantizeRow(values, row, Normed(worker, rows));

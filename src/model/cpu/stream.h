@@ -44,11 +44,10 @@ class CpuStream {
   void Join(uint32_t row, uint32_t first_col, std::span<const float> values);
 
   // The pieces of Normalize, for the head. NormalizeRow returns the worker's own buffer, which its next call
-  // overwrites. SetNormed makes `values` a row of Normed; as floats too if `with_floats`.
+  // overwrites. SetNormed makes `values` a row of Normed.
   std::span<float> NormalizeRow(int worker, uint32_t row, const BoundPart* before,
                                 std::span<const float> norm);
-  void SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values,
-                 bool with_floats);
+  void SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values);
   Activations Normed(int worker, uint32_t rows) const;
 
   // Some part multiplies the rotated form of its input.

@@ -82,9 +82,7 @@ std::vector<float> FloatsOf(const GgufTensor* tensor) {
 
 StatusOr<DraftHeadWeights> RepackHead(const GgufFile& file, const ModelConfig& config,
                                       WorkerTeam& team, uint32_t max_rows) {
-  WeightsLoadOptions options;
-  options.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
-  KV_ASSIGN_OR_RETURN(Weights layers, Weights::Load(file, config, team, options));
+  KV_ASSIGN_OR_RETURN(Weights layers, Weights::Load(file, config, team, {}));
   KV_ASSIGN_OR_RETURN(RowProjection in,
                       RowProjection::Create(*file.FindTensor(kHeadInTensor), max_rows));
   std::optional<RowProjection> out;

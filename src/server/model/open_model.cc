@@ -210,8 +210,6 @@ class ModelOpener {
     MemoryPlan& plan = opened_.plan;
     const uint64_t fixed_bytes = plan.working_bytes + plan.buffer_bytes + plan.draft_bytes;
     options_.host_bytes = plan.room_bytes - std::min(plan.room_bytes, fixed_bytes);
-    if (opened_.plan.sketch_bytes == 0)
-      options_.loading.head_sketch = WeightsLoadOptions::Sketch::kOmitted;
     if (encoder_.has_value()) {
       no_images_ = WithPrefix(LoadModel(OptionsWithEncoder()), "with room for its encoder");
       if (no_images_.ok()) no_images_ = opened_.model->runner().CheckImages();
@@ -335,7 +333,6 @@ class ModelOpener {
                         MeasureNeeds(source_.gguf(), draft, OptionsWithEncoder()));
     if (names_draft()) memory.draft_bytes += std::exchange(memory.head_bytes, 0);
     if (encoder_.has_value()) memory.encoder_bytes = encoder_->bytes;
-    if (needs_.reads_all_logits) memory.sketch_bytes = 0;
     if (!needs_.takes_long_steps) memory.long_step_bytes = memory.long_step_rows = 0;
     adapters_.AddNeeds(OptionsWithEncoder().limits.max_rows, memory);
     if (!needs_.has_stores) memory.least_buffer_bytes = memory.buffer_bytes = 0;

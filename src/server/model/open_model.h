@@ -59,10 +59,9 @@ struct OpenNeeds {
   bool has_stores = false;
   bool stages_packs = false;  // As in StoreFlags.
   bool takes_text_encoder = false;
-  uint32_t thread_count = 0;      // Threads that start after the loading, besides those of stores.
-  ModelPath draft;                // A draft model on this machine; without a path: none.
-  bool own_head = false;          // Without that, the model's draft head is loaded if it has one.
-  bool reads_all_logits = false;  // So a sketch of the output head is of no use.
+  uint32_t thread_count = 0;  // Threads that start after the loading, besides those of stores.
+  ModelPath draft;            // A draft model on this machine; without a path: none.
+  bool own_head = false;      // Without that, the model's draft head is loaded if it has one.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
   // For a model of a multi-model server: the memory of all models, and a function that waits until
