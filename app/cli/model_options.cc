@@ -42,6 +42,11 @@ std::string StrategyProblem(const std::string& text) {
          JoinTexts(kAllKvStrategies, ", ", KvStrategyName);
 }
 
+std::string EncoderTypeProblem(const std::string& text) {
+  if (text == "auto" || text == "R8" || text == "r8") return "";
+  return "'" + text + "' is unknown; use R8 or auto, or give a file of that type as --mmproj";
+}
+
 std::string SpeculationProblem(const std::string& text) {
   const bool known = text == "off" || text == "ngram" || text == "auto";
   return known ? std::string() : "'" + text + "' is unknown; use off, ngram or auto";
@@ -202,6 +207,14 @@ void AddEncoderOptions(Options& options, EncoderFlags& flags) {
            "Vision encoder: an mmproj file, its URL, or a hub folder (default: that of the model's "
            "repository or folder, or the one beside its file)")
       .Type("FILE")
+      .Group("Images");
+  options
+      .Add("--mmproj-type", &flags.type,
+           "R8 runs the vision encoder in 8 bits, which is faster and has its own cache entries; "
+           "auto keeps the type of its file, or uses Q8_0 beside a quantized folder")
+      .Type("TYPE")
+      .Check(EncoderTypeProblem)
+      .ShowDefault()
       .Group("Images");
   options
       .AddFlag("--no-mmproj", &flags.off,

@@ -57,6 +57,31 @@ class ImageFamiliesTest(ProgramTest):
                 with self.subTest(arguments[0].name), Server(*arguments, *SMALL) as server:
                     self.assert_like_transformers(server, name)
                     self.assertNotIn("warning", server.log_text())
+                with self.subTest(arguments[0].name, type="R8"), Server(*arguments, "--mmproj-type", "R8", *SMALL) as server:
+                    self.assert_like_transformers(server, name, max_error=0.3, step_count=1)
+
+    def test_r8_has_its_own_embeddings_and_kv_also_in_a_multi_model_server(self):
+        folder, r8 = self.folder("qwen3_vl"), ("--mmproj-type", "R8")
+
+        def visit(*arguments):
+            with Server(folder, *arguments, *SMALL, "--kv-disk", self.work / "kv") as server:
+                usage, steps = self.ask(server, [[90, 60], "abcdefghij" * 4])
+                server.terminate()
+                server.process.wait()
+            return usage["prompt_tokens"] - usage["prompt_tokens_details"]["cached_tokens"], steps
+
+        (_, original), (computed, rounded) = visit(), visit(*r8)
+        self.assertGreater(computed, 40)
+        self.assertNotEqual(rounded, original)
+        self.assertEqual(visit(self.folder("gemma3"), *r8, "--isa", "scalar"), (1, rounded))
+        self.assertEqual(visit(), (1, original))
+        self.fails("serve", str(folder), "--mmproj-type", "Q4_0", says="use R8 or auto")
+
+    def test_the_log_suggests_faster_types(self):
+        folder = self.folder("qwen3_vl")
+        for flags, advice in ((["--fast"], "--mmproj-type R8"), (["-ctk", "q8_0", "-ctv", "q8_0"], "--kv-type r8")):
+            with Server(folder, *flags, *SMALL) as server:
+                self.assertIn(advice, server.log_text())
 
     def test_text_has_the_same_bits_and_blocks_with_and_without_the_encoder(self):
         folder, answers = self.folder("gemma3"), []

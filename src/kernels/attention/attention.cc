@@ -471,12 +471,12 @@ uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
 }
 
 void WriteKv(std::span<const float> k, std::span<const float> v, std::byte* block, size_t k_offset,
-             size_t v_offset, uint32_t slot) {
+             size_t v_offset, uint32_t slot, KvType type) {
   KV_CHECK_EQ(k.size(), v.size());
   const uint32_t head_dim = static_cast<uint32_t>(k.size());
-  const size_t unit = slot / kUnitTokens * KUnitBytes(KvType::kF16, head_dim);
-  WriteK(KvType::kF16, k, block + k_offset + unit, slot % kUnitTokens);
-  WriteV(KvType::kF16, v, block + v_offset + unit, slot % kUnitTokens);
+  const size_t unit = slot / kUnitTokens * KUnitBytes(type, head_dim);
+  WriteK(type, k, block + k_offset + unit, slot % kUnitTokens);
+  WriteV(type, v, block + v_offset + unit, slot % kUnitTokens);
 }
 
 }  // namespace kvasir

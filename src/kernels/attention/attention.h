@@ -160,9 +160,9 @@ size_t AttendScratchFloats(uint32_t row_count, uint32_t group, uint32_t value_di
 uint32_t Attend(const AttentionTile& tile, float* scratch, float* const* out,
                 const AttentionNext& next = {});
 
-// Writes k and v [head_dim] of one token into slot `slot` (0..block_tokens-1) of an f16 block.
+// Writes k and v [head_dim] of one token into slot `slot` (0..block_tokens-1) of an f16 or r8 block.
 void WriteKv(std::span<const float> k, std::span<const float> v, std::byte* block, size_t k_offset,
-             size_t v_offset, uint32_t slot);
+             size_t v_offset, uint32_t slot, KvType type = KvType::kF16);
 
 }  // namespace kvasir
 

@@ -15,7 +15,7 @@ namespace {
 using StepWeights = EncoderWeights::Step;
 
 std::vector<StepWeights> LayOutEncoder(const GgufFile& file, const EncoderProgram& config,
-                                       bool quantize, ScratchLayout& memory) {
+                                       EncoderType type, ScratchLayout& memory) {
   const auto floats = [&](size_t count) {
     float* const values = memory.Take<float>(count);
     return std::span(values, values == nullptr ? 0 : count);
@@ -35,10 +35,14 @@ std::vector<StepWeights> LayOutEncoder(const GgufFile& file, const EncoderProgra
     WeightFormat format = tensor.format;
     if (!step.addend.empty() || (step.transposed && IsQuantized(format))) {
       format = WeightFormat::kF32;
-    } else if (quantize && in_layers && !IsQuantized(format)) {
+    } else if (type == EncoderType::kR8 && in_layers) {
+      format = WeightFormat::kR8;
+    } else if (type == EncoderType::kQ8_0 && in_layers && !IsQuantized(format)) {
       format = WeightFormat::kQ8_0;
     }
-    weights.matrix = {format, step.width, PaddedWidth(step.in_width)};
+    const uint32_t block =
+        format == WeightFormat::kR8 ? TraitsOf(format).block_values : kActivationBlock;
+    weights.matrix = {format, step.width, (step.in_width + block - 1) / block * block};
     weights.matrix.bytes = memory.Take<std::byte>(kvasir::PackedBytes(weights.matrix));
   }
   return steps;
@@ -114,19 +118,19 @@ std::vector<BlockHash> PackLinear(const EncoderStep& step, const OpenTensor& wei
 }  // namespace
 
 size_t EncoderWeights::PackedBytes(const GgufFile& file, const EncoderProgram& config,
-                                   bool quantize) {
+                                   EncoderType type) {
   ScratchLayout measure(nullptr, 64);
-  LayOutEncoder(file, config, quantize, measure);
+  LayOutEncoder(file, config, type, measure);
   return measure.used();
 }
 
 StatusOr<EncoderWeights> EncoderWeights::Load(const GgufFile& file, const EncoderProgram& config,
                                               const EncoderOptions& options, WorkerTeam& team) {
   EncoderWeights all;
-  KV_ASSIGN_OR_RETURN(all.buffer_,
-                      HugeBuffer::Allocate(PackedBytes(file, config, options.quantize)));
+  all.type_ = options.type;
+  KV_ASSIGN_OR_RETURN(all.buffer_, HugeBuffer::Allocate(PackedBytes(file, config, options.type)));
   ScratchLayout memory(all.buffer_.data(), 64);
-  all.steps_ = LayOutEncoder(file, config, options.quantize, memory);
+  all.steps_ = LayOutEncoder(file, config, options.type, memory);
   std::vector<BlockHash> digests;
   for (size_t i = 0; i < config.steps.size(); ++i) {
     const EncoderStep& step = config.steps[i];

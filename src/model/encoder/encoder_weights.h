@@ -1,6 +1,6 @@
 // EncoderWeights: the tensors of an encoder's steps, in the forms that the kernels read.
 //
-// Rows of matrices are filled up with zeros to a multiple of 32. Nothing refers to the file afterwards.
+// Rows of matrices are filled up with zeros to a multiple of 32, or 64 in R8. Nothing refers to the file afterwards.
 // Thread: immutable after Load.
 #ifndef KVASIR_MODEL_ENCODER_ENCODER_WEIGHTS_H_
 #define KVASIR_MODEL_ENCODER_ENCODER_WEIGHTS_H_
@@ -20,9 +20,16 @@
 
 namespace kvasir {
 
+// The arithmetic of an encoder's layers. Its stem and its projector stay as the file has them.
+enum class EncoderType : uint8_t {
+  kOriginal,
+  kQ8_0,  // For the matrices that are not yet quantized.
+  kR8,    // For all matrices, with r8 attention. Only for images.
+};
+
 struct EncoderOptions {
-  uint32_t max_rows = 0;       // As in ReadEncoderConfig.
-  bool quantize = false;       // The unquantized matrices of the layers become Q8_0.
+  uint32_t max_rows = 0;  // As in ReadEncoderConfig.
+  EncoderType type = EncoderType::kOriginal;
   WeightsLoadOptions loading;  // Only `prepare`, `finish` and `release` are used.
 };
 
@@ -43,8 +50,9 @@ class EncoderWeights {
                                        const EncoderOptions& options, WorkerTeam& team);
 
   // Bytes of the buffer that Load would allocate.
-  static size_t PackedBytes(const GgufFile& file, const EncoderProgram& config, bool quantize);
+  static size_t PackedBytes(const GgufFile& file, const EncoderProgram& config, EncoderType type);
 
+  EncoderType type() const { return type_; }
   const Step& step(uint32_t index) const { return steps_[index]; }  // As EncoderProgram::steps.
 
   // Covers the values that are computed with, and what each step does with them.
@@ -53,6 +61,7 @@ class EncoderWeights {
  private:
   EncoderWeights() = default;
 
+  EncoderType type_ = EncoderType::kOriginal;
   HugeBuffer buffer_;
   std::vector<Step> steps_;
   Digest digest_{};

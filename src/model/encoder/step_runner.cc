@@ -6,6 +6,18 @@
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
+namespace {
+
+// For a matrix in R8 whose padding reaches beyond that of the row.
+void RotateWithZeros(std::span<const float> row, uint32_t r, const Activations& input) {
+  const auto whole = static_cast<uint32_t>(row.size() / kRotationCols * kRotationCols);
+  if (whole > 0) RotateColumns(row.first(whole), r, 0, input);
+  std::array<float, kRotationCols> rest = {};
+  std::ranges::copy(row.subspan(whole), rest.begin());
+  RotateColumns(std::span(rest).first(input.cols - whole), r, whole, input);
+}
+
+}  // namespace
 
 void StepBuffers::LayOut(const EncoderProgram& program, uint32_t rows, size_t min_floats,
                          ScratchLayout& layout) {
@@ -15,7 +27,7 @@ void StepBuffers::LayOut(const EncoderProgram& program, uint32_t rows, size_t mi
   }
   for (float*& buffer : floats)
     buffer = layout.Take<float>(std::max(min_floats, size_t{rows} * widest));
-  quantized = layout.Take<std::byte>(ActivationBytes(rows, widest));
+  quantized = layout.Take<std::byte>(ActivationBytes(rows, widest + kActivationBlock));
 }
 
 EncoderRows StepRunner::Buffer(size_t target, uint32_t count, uint32_t width, const float* kept) {
@@ -83,7 +95,9 @@ void StepRunner::PrepareInput(uint32_t index, const EncoderRows& in, uint32_t r)
   if (bounds != EncoderStep::Bounds()) Clamp(in[r], bounds.low, bounds.high, in[r]);
   const std::span<float> padded(in[r].data(), in.stride());
   std::fill(padded.begin() + in.width, padded.end(), 0.0f);
-  if (IsQuantized(weights_.step(index).matrix.format)) QuantizeRow(padded, r, InputOf(index, in));
+  const PackedMatrix& matrix = weights_.step(index).matrix;
+  if (matrix.cols > padded.size()) return RotateWithZeros(padded, r, InputOf(index, in));
+  if (IsQuantized(matrix.format)) QuantizeRow(padded, r, InputOf(index, in));
 }
 
 void StepRunner::MultiplyRows(uint32_t index, const EncoderRows& in, const EncoderRows& out) {

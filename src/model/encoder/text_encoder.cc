@@ -67,7 +67,7 @@ StatusOr<size_t> TextEncoder::BytesFor(const GgufFile& file, int worker_count) {
   KV_ASSIGN_OR_RETURN(const TextEncoderSettings settings, ReadTextEncoderSettings(file));
   std::vector<StepBuffers> buffers(worker_count);
   const uint32_t rows = kRowsPerWorker * worker_count;
-  return EncoderWeights::PackedBytes(file, settings.program, /*quantize=*/false) +
+  return EncoderWeights::PackedBytes(file, settings.program, EncoderType::kOriginal) +
          LayOutBuffers(settings.program, nullptr, buffers) +
          2 * TextJob().LayOut(settings, std::max(rows, settings.max_tokens), rows);
 }

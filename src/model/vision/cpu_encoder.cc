@@ -20,7 +20,8 @@ namespace {
 // Changes whenever the same weights would give other rows.
 constexpr std::string_view kEncoderDomain = "kvasir image encoder 1";
 constexpr uint64_t kInt8MacsPerFloat = 4;
-constexpr uint32_t kPieceItems = 48;  // Whole register tiles on every instruction set.
+constexpr uint64_t kInt8MacsPerR8 = 2;  // In attention, with its softmax.
+constexpr uint32_t kPieceItems = 48;    // Whole register tiles on every instruction set.
 static_assert(kMaxRunItems % kPieceItems == 0);
 
 struct PlannedPhase {
@@ -45,7 +46,8 @@ std::vector<PlannedPhase> PlanPhases(const EncoderConfig& config, const EncoderW
   using Kind = EncoderPhase::Kind;
   const uint32_t rows = shape.encoded_rows();
   const uint32_t patches = rows * config.patches_per_row();
-  const uint64_t attention = kInt8MacsPerFloat * 2 * patches * config.width;
+  const uint64_t product = weights.type() == EncoderType::kR8 ? kInt8MacsPerR8 : kInt8MacsPerFloat;
+  const uint64_t attention = product * 2 * patches * config.width;
   std::vector<PlannedPhase> phases = {{{Kind::kStem}, patches, macs({config.stem})}};
   uint32_t vector = 0;
   for (const EncoderLayer& layer : config.layers) {
@@ -115,8 +117,8 @@ StatusOr<std::unique_ptr<CpuImageEncoder>> CpuImageEncoder::Create(EncoderConfig
   return InvalidArgument("the file may be damaged: its weights are too large or not numbers");
 }
 
-size_t CpuImageEncoder::MaxJobBytes(const EncoderConfig& config) {
-  return EncoderWork::BytesFor(config, MaxUnitRows(config.images));
+size_t CpuImageEncoder::MaxJobBytes(const EncoderConfig& config, EncoderType type) {
+  return EncoderWork::BytesFor(config, type, MaxUnitRows(config.images));
 }
 
 ImageSettings CpuImageEncoder::SettingsFor(const ImageInput& text) const {
@@ -127,6 +129,7 @@ ImageSettings CpuImageEncoder::SettingsFor(const ImageInput& text) const {
       config_.attention_scale, static_cast<int>(config_.rope), config_.rope_base,
       static_cast<int>(text.bidirectional), text.line_pairs, text.column_pairs, text.padding_token);
   for (const EncoderLayer& layer : config_.layers) identity += layer.deepstack.empty() ? '0' : '1';
+  if (weights_.type() == EncoderType::kR8) identity += " attention r8";
   ImageSettings settings = config_.images;
   settings.digest = std::bit_cast<Digest>(DigestOf(std::as_bytes(std::span(identity))).bytes);
   return settings;

@@ -23,10 +23,10 @@
 namespace kvasir {
 namespace {
 
-// An mmproj file of one layer. Heads of 24 and a network of 48 need padding, as do its patches.
+// An mmproj file of one layer. Heads of 24 and a network of 272 need padding, as do its patches.
 class TinyEncoder {
  public:
-  static constexpr uint64_t kWidth = 96, kHidden = 48, kText = 32;
+  static constexpr uint64_t kWidth = 96, kHidden = 272, kText = 32;
   using Dims = std::vector<uint64_t>;
 
   explicit TinyEncoder(const std::string& family) : family_(family) {
@@ -105,12 +105,13 @@ class TinyEncoder {
     return file_.emplace(GgufFile::Parse(BytesOf(bytes_)).value());
   }
 
-  StatusOr<std::unique_ptr<CpuImageEncoder>> Load(WorkerTeam& team, bool quantize = false,
+  StatusOr<std::unique_ptr<CpuImageEncoder>> Load(WorkerTeam& team,
+                                                  EncoderType type = EncoderType::kOriginal,
                                                   float scale = 1) {
     const GgufFile& file = Write(scale);
     KV_ASSIGN_OR_RETURN(EncoderConfig config, ReadEncoderConfig(file, text));
     KV_ASSIGN_OR_RETURN(EncoderWeights weights,
-                        EncoderWeights::Load(file, config, {0, quantize, {}}, team));
+                        EncoderWeights::Load(file, config, {0, type, {}}, team));
     return CpuImageEncoder::Create(std::move(config), std::move(weights),
                                    std::vector<float>(kText, 7.0f), team);
   }
@@ -129,6 +130,9 @@ class TinyEncoder {
   std::string bytes_;
   std::optional<GgufFile> file_;
 };
+
+constexpr EncoderType kEncoderTypes[] = {EncoderType::kOriginal, EncoderType::kQ8_0,
+                                         EncoderType::kR8};
 
 // 280 patches: more than one run, and than one chunk of attention.
 constexpr UnitShape kTestUnit = {40, 28, 7, 10};
@@ -167,8 +171,8 @@ TEST_P(CpuImageEncoderTest, AgreesWithItsTwin) {
   const GgufFile& file = tiny_.Write();
   const std::vector<std::vector<double>> twin = EncodeImageReference(
       file, ReadEncoderConfig(file, tiny_.text).value(), kTestUnit, TestPixels());
-  for (const bool quantize : {false, true}) {
-    const std::vector<float> rows = EncodeInParts(*tiny_.Load(one_, quantize).value(), 1);
+  for (const EncoderType type : kEncoderTypes) {
+    const std::vector<float> rows = EncodeInParts(*tiny_.Load(one_, type).value(), 1);
     ASSERT_EQ(rows.size(), twin.size() * twin[0].size());
     double error = 0, size = 0;
     for (size_t i = 0; i < rows.size(); ++i) {
@@ -176,15 +180,17 @@ TEST_P(CpuImageEncoderTest, AgreesWithItsTwin) {
       error += (rows[i] - right) * (rows[i] - right);
       size += right * right;
     }
-    EXPECT_LT(std::sqrt(error / size), quantize ? 3e-2 : 1e-3);
+    EXPECT_LT(std::sqrt(error / size), type == EncoderType::kOriginal ? 1e-3
+                                       : type == EncoderType::kQ8_0   ? 3e-2
+                                                                      : 5e-2);
   }
 }
 
 TEST_P(CpuImageEncoderTest, BitsDependOnNeitherPiecesNorWorkersNorInstructionSet) {
   WorkerTeam three(3);
-  for (const bool quantize : {false, true}) {
-    const std::vector<float> whole = EncodeInParts(*tiny_.Load(one_, quantize).value(), 1);
-    const auto encoder = tiny_.Load(three, quantize).value();
+  for (const EncoderType type : kEncoderTypes) {
+    const std::vector<float> whole = EncodeInParts(*tiny_.Load(one_, type).value(), 1);
+    const auto encoder = tiny_.Load(three, type).value();
     for (const Isa isa : SupportedIsas()) {
       SetActiveIsa(isa);
       const std::vector<float> rows = EncodeInParts(*encoder, isa == Isa::kScalar ? 50 : 5);
@@ -213,8 +219,9 @@ TEST(CpuImageEncoder, DigestChangesWithAllThatChangesRowsAndNotWithTheWorkers) {
   const Digest digest = encoder->SettingsFor({}).digest;
   EXPECT_EQ(tiny.Load(two).value()->SettingsFor({}).digest, digest);
   EXPECT_NE(encoder->SettingsFor({.line_pairs = 1}).digest, digest);
-  EXPECT_NE(tiny.Load(one, true).value()->SettingsFor({}).digest, digest);
-  EXPECT_NE(tiny.Load(one, false, 1.01f).value()->SettingsFor({}).digest, digest);
+  for (const EncoderType type : {EncoderType::kQ8_0, EncoderType::kR8})
+    EXPECT_NE(tiny.Load(one, type).value()->SettingsFor({}).digest, digest);
+  EXPECT_NE(tiny.Load(one, EncoderType::kOriginal, 1.01f).value()->SettingsFor({}).digest, digest);
   tiny.numbers["attention.head_count"] = 2;
   EXPECT_NE(tiny.Load(one).value()->SettingsFor({}).digest, digest);
 }
@@ -235,7 +242,7 @@ TEST(CpuImageEncoder, SaysWhatIsWrongWithAFile) {
   const auto expect = [&](const char* text, auto change, float scale = 1) {
     TinyEncoder tiny("qwen3vl_merger");
     change(tiny);
-    EXPECT_THAT(std::string(MessageOf(tiny.Load(team, false, scale).status())),
+    EXPECT_THAT(std::string(MessageOf(tiny.Load(team, EncoderType::kOriginal, scale).status())),
                 testing::HasSubstr(text));
   };
   expect("'mm.2.weight' is missing", [](TinyEncoder& t) { t.tensors.erase("mm.2.weight"); });

@@ -4,7 +4,9 @@
 #include <utility>
 
 #include "kernels/attention/attention.h"
+#include "kernels/attention/head_spread.h"
 #include "kernels/rows/row_ops.h"
+#include "kernels/simd/isa.h"
 
 namespace kvasir {
 namespace {
@@ -12,13 +14,17 @@ namespace {
 // Heads are filled up with zeros.
 uint32_t StoredHeadDim(const EncoderConfig& config) { return (config.head_dim() + 15) / 16 * 16; }
 
+KvType PatchKvType(EncoderType type) {
+  return type == EncoderType::kR8 ? KvType::kR8 : KvType::kF16;
+}
+
 // The keys, or the values, of one head in a block.
-size_t HeadBlockBytes(const EncoderConfig& config) {
-  return size_t{kChunkTokens} * StoredHeadDim(config) * sizeof(uint16_t);
+size_t HeadBlockBytes(const EncoderConfig& config, KvType type) {
+  return kChunkTokens / kUnitTokens * KUnitBytes(type, StoredHeadDim(config));
 }
 
 // Returns the bytes that the memory of `work` has.
-size_t LayOutWork(const EncoderConfig& config, uint32_t rows, EncoderWork& work) {
+size_t LayOutWork(const EncoderConfig& config, EncoderType type, uint32_t rows, EncoderWork& work) {
   const uint32_t patches = rows * config.patches_per_row();
   const uint32_t run = std::min(kMaxRunItems, patches);
   size_t floats = size_t{std::min(kMaxRunItems, rows)} * config.patches_per_row() * config.width;
@@ -26,7 +32,8 @@ size_t LayOutWork(const EncoderConfig& config, uint32_t rows, EncoderWork& work)
   work.x = {layout.Take<float>(size_t{patches} * config.width), patches, config.width};
   work.kv_blocks.resize(config.layers.empty() ? 0 : (patches + kChunkTokens - 1) / kChunkTokens);
   for (std::byte*& block : work.kv_blocks) {
-    block = layout.Take<std::byte>(2 * config.head_count * HeadBlockBytes(config));
+    block =
+        layout.Take<std::byte>(2 * config.head_count * HeadBlockBytes(config, PatchKvType(type)));
   }
   work.buffers.LayOut(config, run, floats, layout);
   return layout.used();
@@ -54,6 +61,7 @@ class PieceWorker {
   PieceWorker(const EncoderWork& work, uint32_t first, WorkerTeam& team)
       : work_(work),
         config_(*work.config),
+        kv_type_(PatchKvType(work.weights->type())),
         first_(first),
         team_(team),
         runner_(config_, *work.weights, work.buffers, &team) {}
@@ -81,23 +89,26 @@ class PieceWorker {
     const EncoderRows normed = runner_.Run(layer.attention_norm, X(count), 0);
     const EncoderRows keys = runner_.Run(layer.key, normed, 1);
     const EncoderRows values = runner_.Run(layer.value, normed, 2);
-    const size_t bytes = HeadBlockBytes(config_);
+    const size_t bytes = HeadBlockBytes(config_, kv_type_);
     const uint32_t dim = config_.head_dim();
     const uint32_t stored = StoredHeadDim(config_);
     // The keys of 16 patches share their cache lines, so one worker writes them.
     team_.For((count + kUnitTokens - 1) / kUnitTokens * config_.head_count, 4,
               [&](uint32_t begin, uint32_t end) {
-                float key[kMaxEncoderHeadDim] = {}, value[kMaxEncoderHeadDim] = {};
+                float key[kMaxEncoderHeadDim], value[kMaxEncoderHeadDim];
                 for (uint32_t unit = begin; unit < end; ++unit) {
                   const size_t head = unit % config_.head_count;
                   const uint32_t from = unit / config_.head_count * kUnitTokens;
                   for (uint32_t r = from; r < std::min(count, from + kUnitTokens); ++r) {
-                    std::copy_n(&keys[r][head * dim], dim, key);
-                    std::copy_n(&values[r][head * dim], dim, value);
+                    std::fill(std::copy_n(&keys[r][head * dim], dim, key), key + stored, 0.0f);
+                    std::fill(std::copy_n(&values[r][head * dim], dim, value), value + stored,
+                              0.0f);
                     Turn({key, dim}, r);
+                    Spread({key, stored});
+                    Spread({value, stored});
                     WriteKv({key, stored}, {value, stored},
                             work_.kv_blocks[(first_ + r) / kChunkTokens], 2 * head * bytes,
-                            (2 * head + 1) * bytes, (first_ + r) % kChunkTokens);
+                            (2 * head + 1) * bytes, (first_ + r) % kChunkTokens, kv_type_);
                   }
                 }
               });
@@ -165,6 +176,11 @@ class PieceWorker {
     Rope(head, {cosine, 2 * pairs}, {sine, 2 * pairs}, RopePairing::kHalves);
   }
 
+  // The rotation of r8, which is its own inverse.
+  void Spread(std::span<float> head) const {
+    if (kv_type_ == KvType::kR8) SpreadHead(kv_type_, head);
+  }
+
   // Replaces one head's queries by its results. The patches are given to the kernel as the heads of
   // a single token, which all see the same keys.
   void AttendInPlace(const EncoderRows& heads, size_t head, uint32_t begin, uint32_t end) const {
@@ -176,6 +192,7 @@ class PieceWorker {
       float* const query = rows + (r - begin) * stored;
       std::fill(std::copy_n(&heads[r][head * dim], dim, query), query + stored, 0.0f);
       Turn({query, dim}, r);
+      Spread({query, stored});
     }
     AttentionRow last;
     last.position = work_.shape.encoded_rows() * config_.patches_per_row() - 1;
@@ -189,10 +206,12 @@ class PieceWorker {
     tile.head_dim = stored;
     tile.scale = config_.attention_scale;
     tile.block_tokens = kChunkTokens;
-    tile.k_offset = 2 * head * HeadBlockBytes(config_);
-    tile.v_offset = tile.k_offset + HeadBlockBytes(config_);
+    tile.k_offset = 2 * head * HeadBlockBytes(config_, kv_type_);
+    tile.v_offset = tile.k_offset + HeadBlockBytes(config_, kv_type_);
+    tile.k_type = tile.v_type = kv_type_;
     Attend(tile, scratch, &in_and_out);
     for (uint32_t r = begin; r < end; ++r) {
+      Spread({rows + (r - begin) * stored, stored});
       std::copy_n(rows + (r - begin) * stored, dim, &heads[r][head * dim]);
     }
   }
@@ -256,6 +275,7 @@ class PieceWorker {
 
   const EncoderWork& work_;
   const EncoderConfig& config_;
+  const KvType kv_type_;
   const uint32_t first_;
   WorkerTeam& team_;
   StepRunner runner_;
@@ -263,9 +283,9 @@ class PieceWorker {
 
 }  // namespace
 
-size_t EncoderWork::BytesFor(const EncoderConfig& config, uint32_t encoded_rows) {
+size_t EncoderWork::BytesFor(const EncoderConfig& config, EncoderType type, uint32_t encoded_rows) {
   EncoderWork measured;
-  return LayOutWork(config, encoded_rows, measured);
+  return LayOutWork(config, type, encoded_rows, measured);
 }
 
 StatusOr<EncoderWork> EncoderWork::Create(const EncoderConfig& config,
@@ -277,8 +297,9 @@ StatusOr<EncoderWork> EncoderWork::Create(const EncoderConfig& config,
   work.shape = shape;
   work.pixels = pixels;
   work.rows = rows;
-  KV_ASSIGN_OR_RETURN(work.memory, HugeBuffer::Allocate(BytesFor(config, shape.encoded_rows())));
-  LayOutWork(config, shape.encoded_rows(), work);
+  KV_ASSIGN_OR_RETURN(work.memory,
+                      HugeBuffer::Allocate(BytesFor(config, weights.type(), shape.encoded_rows())));
+  LayOutWork(config, weights.type(), shape.encoded_rows(), work);
   for (size_t c = 0; c < work.pixel_values.size(); ++c) {
     for (size_t byte = 0; byte < work.pixel_values[c].size(); ++byte) {
       work.pixel_values[c][byte] =
@@ -291,6 +312,7 @@ StatusOr<EncoderWork> EncoderWork::Create(const EncoderConfig& config,
 
 void ComputePiece(const EncoderWork& work, const EncoderPhase& phase, uint32_t first,
                   uint32_t count, WorkerTeam& team) {
+  const StepRows step_rows(count);
   PieceWorker worker(work, first, team);
   switch (phase.kind) {
     case EncoderPhase::Kind::kStem:

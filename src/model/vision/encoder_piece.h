@@ -35,7 +35,7 @@ struct EncoderWork {
   static StatusOr<EncoderWork> Create(const EncoderConfig& config, const EncoderWeights& weights,
                                       const UnitShape& shape, std::span<const uint8_t> pixels,
                                       std::span<float> rows);
-  static size_t BytesFor(const EncoderConfig& config, uint32_t encoded_rows);
+  static size_t BytesFor(const EncoderConfig& config, EncoderType type, uint32_t encoded_rows);
 
   const EncoderConfig* config = nullptr;
   const EncoderWeights* weights = nullptr;

@@ -40,11 +40,15 @@ StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, cons
   const StatusOr<EncoderConfig> config =
       ReadEncoderConfig(source->gguf(), *text_config, flags.max_rows);
   if (!config.ok()) return source->Explain(config.status());
-  plan.quantize = flags.path.empty() && !model.quantized_from.empty() &&
-                  std::ranges::any_of(text.gguf().tensors(), IsQuantized, &GgufTensor::format);
+  if (flags.asks_for_r8()) {
+    plan.type = EncoderType::kR8;
+  } else if (flags.path.empty() && !model.quantized_from.empty() &&
+             std::ranges::any_of(text.gguf().tensors(), IsQuantized, &GgufTensor::format)) {
+    plan.type = EncoderType::kQ8_0;
+  }
   plan.max_rows = config->images.max_rows;
-  plan.bytes = EncoderWeights::PackedBytes(source->gguf(), *config, plan.quantize) +
-               CpuImageEncoder::MaxJobBytes(*config);
+  plan.bytes = EncoderWeights::PackedBytes(source->gguf(), *config, plan.type) +
+               CpuImageEncoder::MaxJobBytes(*config, plan.type);
   if (text_config->images.whole_images()) plan.whole_rows = MaxUnitRows(config->images);
   plan.family = config->family;
   plan.layer_count = static_cast<uint32_t>(config->layers.size());
@@ -57,7 +61,7 @@ Status LoadEncoder(const EncoderPlan& plan, LoadedModel& model) {
   if (source == nullptr) return InvalidArgument("{}: has changed while it was read", plan.path);
   EncoderOptions options;
   options.max_rows = plan.max_rows;
-  options.quantize = plan.quantize;
+  options.type = plan.type;
   source->Connect(options.loading);
   return source->Explain(WithAddressLimit(model.LoadEncoder(source->gguf(), options)));
 }

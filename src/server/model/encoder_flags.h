@@ -14,17 +14,21 @@
 namespace kvasir {
 
 class LoadedModel;
+enum class EncoderType : uint8_t;
 
 struct EncoderFlags {
   std::string path;  // Empty: the model's own encoder, if it has one.
   bool off = true;   // False in the commands that read images.
   uint32_t max_rows = 0;
+  std::string type = "auto";
+
+  bool asks_for_r8() const { return type == "R8" || type == "r8"; }
 };
 
 // An encoder whose settings fit to the model. None of its files is open.
 struct EncoderPlan {
   std::string path;
-  bool quantize = false;
+  EncoderType type = {};
   uint32_t max_rows = 0;    // For one picture.
   uint64_t bytes = 0;       // Its weights, and the working memory of the largest picture.
   uint32_t whole_rows = 0;  // The model must compute so many rows in one step; 0: any number.

@@ -113,6 +113,21 @@ void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedM
                   flags.shown()));
 }
 
+// These change bits, so the user must choose them.
+void SuggestFasterTypes(const ModelFlags& flags, KvTypes kv_types, const LoadedModel& model,
+                        bool has_encoder_layers) {
+  if (model.gpu() != nullptr) return;
+  if ((kv_types.k == KvType::kInt8 || kv_types.v == KvType::kInt8) &&
+      UncoveredAttention(model.config(), KvType::kR8).empty()) {
+    LogLine(
+        "--kv-type r8 has the size of int8 and prefills long prompts faster, but its KV cache "
+        "starts empty");
+  }
+  if (flags.fast && has_encoder_layers && !flags.encoder_flags.asks_for_r8()) {
+    LogLine("--fast does not affect the vision encoder; add --mmproj-type R8 for faster images");
+  }
+}
+
 // Encodes one token. Fails with kDataLoss if the result is not finite.
 Status ProbeEncoder(TextEncoder& encoder) {
   constexpr TokenId kToken{0};
@@ -223,6 +238,8 @@ class ModelOpener {
     WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
     WarnOfUnusedFastTypes(flags_, opened_.model->weights());
     SuggestR8(flags_, source_, *opened_.model);
+    SuggestFasterTypes(flags_, options_.kv_types, *opened_.model,
+                       no_images_.ok() && encoder_.has_value() && encoder_->layer_count > 0);
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
     if (!no_head_.ok())
