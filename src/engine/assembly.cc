@@ -40,6 +40,7 @@ std::unique_ptr<Engine> AssembleEngine(LoadedModel& model, const MemoryPlan& pla
   options.scheduler = scheduler;
   options.scheduler.max_batch_tokens = std::min(scheduler.max_batch_tokens, model.step_rows());
   options.scheduler.long_step_tokens = plan.long_step_rows;
+  options.scheduler.scoring_rows = plan.scoring_rows;
   // Each step waits for the disk, so that a shorter one would end hardly sooner.
   if (plan.maps_experts) options.scheduler.long_step_us = kNever;
   options.cost = model.cost();

@@ -49,7 +49,8 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_batch_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.long_step_tokens, runner.limits().max_rows);
   KV_CHECK_LE(options.scheduler.max_batch, runner.limits().max_sequences);
-  KV_CHECK_LE(options.scheduler.max_logits_rows, runner.limits().max_logits_rows);
+  KV_CHECK_LE(options.scheduler.max_logits_rows + options.scheduler.scoring_rows,
+              runner.limits().max_logits_rows);
   if (options.draft.has_value()) {
     const DraftModel::Target target{kv, scheduler_->cost(), options.cost,
                                     runner.config().vocab_size, values_};

@@ -212,6 +212,7 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   step_rows_ = options.limits.max_rows;
   StepLimits limits = options.limits;
   limits.max_rows = std::max(step_rows_, options.long_step_rows);
+  limits.max_logits_rows += options.scoring_rows;
   KV_ASSIGN_OR_RETURN(runner_, MakeRunner(cache.layout, cache.block_counts, cache.max_sequences,
                                           limits, size.states.slots));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));

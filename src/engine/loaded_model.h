@@ -62,6 +62,7 @@ struct LoadedModelOptions {
   StepLimits limits;
   // The runner also takes steps of so many rows, but the KV memory is sized for those of `limits`.
   uint32_t long_step_rows = 0;
+  uint32_t scoring_rows = 0;  // The runner has so many more rows of logits than `limits`.
   // A draft model that must fit to this one, and for which a part of the KV memory is left.
   std::shared_ptr<const DraftOutline> draft;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the

@@ -90,6 +90,14 @@ StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
   const Weights compact = Weights::Outline(file, config, LowBits::kCompact);
   needs.compact_saving_bytes = weights.packed_bytes() - compact.packed_bytes();
   needs.compact_expert_saving_bytes = weights.expert_bytes() - compact.expert_bytes();
+  // With half as many rows as a step has, scoring takes at most twice the steps of a prefill.
+  needs.scoring_rows = (options.limits.max_rows + 1) / 2;
+  StepLimits scoring = options.limits;
+  scoring.max_logits_rows += needs.scoring_rows;
+  KV_ASSIGN_OR_RETURN(
+      const size_t scoring_bytes,
+      CpuModelRunner::ScratchBytes(config, weights, layout, scoring, *options.team));
+  needs.scoring_row_bytes = (scoring_bytes - scratch_bytes) / needs.scoring_rows + 1;
   StepLimits long_steps = options.limits;
   long_steps.max_rows = LongStepRows(config);
   if (long_steps.max_rows <= options.limits.max_rows) return needs;

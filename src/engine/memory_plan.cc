@@ -47,6 +47,7 @@ class MemoryPlanner {
     const uint64_t unplaced_bytes = PlaceRequests();
     GrowKv(room_.available_bytes / 2, share());
     PlaceLongSteps();
+    PlaceScoring(unplaced_bytes);
     if (plan_.maps_experts) plan_.expert_cache_bytes = std::min(expert_bytes(), left());
     plan_.working_bytes += ScaledBytes(plan_.kv_bytes, kKvIndexShare);
     plan_.draft_bytes += ScaledBytes(plan_.kv_bytes, head_share());
@@ -139,6 +140,15 @@ class MemoryPlanner {
     if (needs_.long_step_bytes > share()) return;
     plan_.long_step_rows = needs_.long_step_rows;
     plan_.working_bytes += needs_.long_step_bytes;
+  }
+
+  // Among several models, these rows could shorten the context of the next one.
+  void PlaceScoring(uint64_t unplaced_bytes) {
+    if (is_shared() || needs_.scoring_row_bytes == 0) return;
+    const uint64_t fitting = BytesLeft(share(), unplaced_bytes) / 2 / needs_.scoring_row_bytes;
+    const uint32_t wanted = std::max(needs_.scoring_rows, plan_.long_step_rows / 2);
+    plan_.scoring_rows = static_cast<uint32_t>(std::min<uint64_t>(wanted, fitting));
+    plan_.working_bytes += plan_.scoring_rows * needs_.scoring_row_bytes;
   }
 
   // Raises a default budget towards `wanted_bytes`, at a cost of at most `spare_bytes`.

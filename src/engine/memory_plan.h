@@ -50,6 +50,9 @@ struct MemoryNeeds {
   // Prefill steps that suit a model with many experts, and their additional working memory; or 0.
   uint32_t long_step_rows = 0;
   uint64_t long_step_bytes = 0;
+  // Further rows of logits for scoring beside usual steps, and the working memory of each; or 0.
+  uint32_t scoring_rows = 0;
+  uint64_t scoring_row_bytes = 0;
 };
 
 // A part that is left out has 0 bytes.
@@ -67,6 +70,7 @@ struct MemoryPlan {
   bool maps_experts = false;
   uint64_t compact_saving_bytes = 0;  // If it is not 0, low-bit weights stay compact.
   uint32_t long_step_rows = 0;        // 0: no step exceeds the usual limit.
+  uint32_t scoring_rows = 0;
   bool kv_is_default = false;      // So the cache may shrink when the machine is short of memory.
   uint64_t file_weight_bytes = 0;  // Weights that every step reads from a mapped file. Set at load.
   uint64_t reserve_bytes = 0;      // The machine is short if less than this is available.

@@ -123,6 +123,26 @@ TEST(PlanMemory, LongStepsGetOnlyMemoryThatIsLeftOver) {
   }
 }
 
+TEST(PlanMemory, ScoringGetsOnlyMemoryThatIsLeftOver) {
+  MemoryNeeds needs = kSmallServer;
+  needs.scoring_rows = 256;
+  needs.scoring_row_bytes = Mib(1);
+  for (uint64_t mib = 300; mib < 8000; mib += 50) {
+    const MemoryPlan plan = PlanMemory(needs, RoomOfMib(mib));
+    const MemoryPlan plain = PlanMemory(kSmallServer, RoomOfMib(mib));
+    SCOPED_TRACE(plan.Text());
+    EXPECT_EQ(plan.total_bytes() - plain.total_bytes(), Mib(plan.scoring_rows));
+    EXPECT_EQ(plan.kv_bytes, plain.kv_bytes);
+    EXPECT_EQ(plan.missing_bytes(), plain.missing_bytes());
+  }
+  MemoryRoom room = RoomOfMib(16000);
+  EXPECT_EQ(PlanMemory(needs, room).scoring_rows, 256u);
+  needs.long_step_rows = 2048;
+  EXPECT_EQ(PlanMemory(needs, room).scoring_rows, 1024u);
+  room.sharers = 2;
+  EXPECT_EQ(PlanMemory(needs, room).scoring_rows, 0u);
+}
+
 TEST(PlanMemory, TheDraftHeadGoesBeforeTheEncoder) {
   MemoryNeeds needs = kSmallServer;
   needs.encoder_bytes = needs.head_bytes = Mib(100);

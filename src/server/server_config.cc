@@ -92,6 +92,7 @@ OpenNeeds ServerConfig::Needs(bool has_parent) const {
   needs.max_sequences = max_batch;
   needs.held_prefixes = StoreLoader::kMaxLoading + MaxSuspended(max_batch);
   needs.max_logits_rows = Scheduling().max_logits_rows;
+  needs.scores_prompts = true;
   needs.takes_text_encoder = true;
   needs.lowers_context = lowers_context;
   needs.max_rows = Scheduling().max_batch_tokens;

@@ -13,6 +13,7 @@
 #include "engine/engine.h"
 #include "engine/letters_for_test.h"
 #include "engine/stores/store_loader.h"
+#include "kernels/simd/isa.h"
 #include "sim/sim_runner.h"
 #include "sim/sim_store.h"
 #include "store/block_codec.h"
@@ -45,7 +46,8 @@ class BusyServer {
     RequestSummary summary;
   };
 
-  BusyServer(const EngineCosts& costs, uint64_t seed) : rng_(seed) {
+  // At first, the engine believes in this share of its real speed.
+  BusyServer(const EngineCosts& costs, uint64_t seed, double believed_speed = 1) : rng_(seed) {
     KvCache::Options cache;
     KvGroup& group = cache.layout.groups.emplace_back();
     group.layers = {0};
@@ -69,6 +71,7 @@ class BusyServer {
     const size_t piece_bytes = BlockCodec::kHeaderBytes + block_bytes;
     options.buffers = BlockBuffers::Create(piece_bytes, 200 * piece_bytes).value();
     options.cost = costs.ForScheduler();
+    options.cost.initial_macs_per_us *= believed_speed;
     engine_ = std::make_unique<Engine>(options, *runner_, *kv_, *tokenizer_, clock_);
     Time({.new_tokens = 100, .answer_tokens = 8});  // It learns its speed.
   }
@@ -193,6 +196,25 @@ TEST(BusyProperty, NoPrefillPrecedesTheFirstTokenOfAHitFromMemoryOrDisk) {
     EXPECT_LE(loaded.first_token_us, 1.1 * from_disk_us);
     EXPECT_LE(server.TakeLongestStepUs(), 2.75 * kBusySecondUs);
   });
+}
+
+// Short steps use the narrow kernels, whose low speed must not keep the steps short.
+TEST(BusyServerTest, PrefillReturnsToTheWideKernelsAfterASlowPhase) {
+  constexpr uint32_t kTokens = 2000;
+  for (const double wide_us : {10e3, 40e3, 150e3, 400e3}) {
+    for (const uint32_t stream_count : {0, 1}) {
+      EngineCosts costs;
+      costs.steps = {{1, 4 * wide_us},
+                     {kMinWideRows - 1, 2.3 * wide_us * (kMinWideRows - 1)},
+                     {kMinWideRows, wide_us * kMinWideRows},
+                     {512, wide_us * 512}};
+      BusyServer server(costs, 1, /*believed_speed=*/0.1);
+      // A job's stream gives way, so the prompt has no reason for short steps.
+      server.AddClients(stream_count, {.answer_tokens = 4000, .flex = true});
+      EXPECT_LT(server.Time({.new_tokens = kTokens}).first_token_us, 1.3 * wide_us * kTokens)
+          << wide_us << " " << stream_count;
+    }
+  }
 }
 
 TEST(BusyProperty, StreamsHardlySlowALoad) {

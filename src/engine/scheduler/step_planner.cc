@@ -414,7 +414,7 @@ void StepPlanner::PlanPrefill(TimeUs now) {
   const double piece_rows = PieceRows();
   const uint32_t long_rows = streams_run ? LongPromptRows() : 0;
   for (Choice* choice : prefill_) {
-    if (plan_.prefill_rows >= max_rows) break;
+    if (plan_.prefill_rows >= max_rows || LogitsRowsLeft() == 0) break;
     // An earlier one of this loop may have needed its blocks.
     if (!IsInBatch(choice->state())) continue;
     if ((answers_hit_ || is_longest_step_) && !IsCacheHit(*choice) && !order_.IsOwed(*choice))
@@ -477,11 +477,9 @@ uint32_t StepPlanner::AddPrompt(Choice& choice, uint32_t rows) {
   return rows;
 }
 
+// Streams come first, and are fewer than the places if a prompt runs. So the first prompt gets a row.
 uint32_t StepPlanner::LogitsRowsLeft() const {
-  // Every running sequence may still ask for the row that chooses its next token.
-  const uint32_t spoken_for =
-      plan_.batch.logits_row_count() + options_.max_batch - static_cast<uint32_t>(planned_.size());
-  return options_.max_logits_rows > spoken_for ? options_.max_logits_rows - spoken_for + 1 : 1;
+  return options_.max_logits_rows + options_.scoring_rows - plan_.batch.logits_row_count();
 }
 
 // A job beside chats.
@@ -512,7 +510,7 @@ bool StepPlanner::PlanJob(double credit_us) {
   for (Choice* row : job_time_.deferred()) {
     const uint32_t row_count = plan_.batch.row_count();
     if (PlannedUs() >= end_us || row_count >= options_.max_batch_tokens ||
-        plan_.prefill_rows >= max_prefill_rows)
+        plan_.prefill_rows >= max_prefill_rows || LogitsRowsLeft() == 0)
       break;
     if (!IsInBatch(row->state())) continue;
     const double left_us = end_us - PlannedUs();

@@ -350,6 +350,7 @@ class ModelOpener {
                         MeasureNeeds(source_.gguf(), draft, OptionsWithEncoder()));
     if (names_draft()) memory.draft_bytes += std::exchange(memory.head_bytes, 0);
     if (encoder_.has_value()) memory.encoder_bytes = encoder_->bytes;
+    if (!needs_.scores_prompts) memory.scoring_row_bytes = 0;
     if (!needs_.takes_long_steps) memory.long_step_bytes = memory.long_step_rows = 0;
     adapters_.AddNeeds(OptionsWithEncoder().limits.max_rows, memory);
     if (!needs_.has_stores) memory.least_buffer_bytes = memory.buffer_bytes = 0;
@@ -424,6 +425,7 @@ class ModelOpener {
   Status LoadModel(LoadedModelOptions options) {
     ProgressBar bar("loading");
     options.long_step_rows = opened_.plan.long_step_rows;
+    options.scoring_rows = opened_.plan.scoring_rows;
     if (is_compact()) options.loading.low_bits = LowBits::kCompact;
     Connect(source_, bar, options.loading);
     // The probe reads all weights once more, so Kvasir's own copies get it only once.
