@@ -51,6 +51,7 @@ struct MarkedText {
   bool exact = false;
   std::span<const std::string> names = {};  // What may stand in a name slot.
   bool any_name = false;                    // So may any other name that passes IsToolName.
+  bool cut = false;                         // A limit has ended the answer, not the model.
 
   // The place behind up to kMaxGapBytes of white space.
   size_t SkipSpace(size_t at) const;

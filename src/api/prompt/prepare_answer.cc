@@ -27,6 +27,7 @@ jinja::Value ArgumentSchema(const jinja::Value* parameters, bool exact) {
 // Divides the tools into those that the answer may call and the others.
 void AddTools(const ChatPromptInput& input, CallGrammarOptions* rules, AnswerParser::Options* out) {
   const ToolChoice& choice = input.tool_choice;
+  out->strict = rules->content.has_value();
   out->guaranteed = choice.required || !rules->parallel || rules->content.has_value();
   for (const jinja::Value& tool : input.callable_tools) {
     const jinja::Value& function = *FindMember(tool, "function");
@@ -41,6 +42,7 @@ void AddTools(const ChatPromptInput& input, CallGrammarOptions* rules, AnswerPar
     const jinja::Value* const strict = FindMember(function, "strict");
     const bool is_strict = strict != nullptr && IsTruthy(*strict);
     out->guaranteed = out->guaranteed || is_strict;
+    out->strict = out->strict || is_strict;
     out->tools.push_back(name);
     out->parameters.push_back(parameters == nullptr ? jinja::Value() : *parameters);
     rules->tools.push_back(

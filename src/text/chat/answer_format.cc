@@ -6,6 +6,7 @@
 
 #include "text/chat/answer_probe.h"
 #include "text/chat/chat_template.h"
+#include "text/chat/harmony.h"
 #include "text/marker.h"
 #include "text/tokenizer/tokenizer.h"
 #include "text/traced_text.h"
@@ -44,10 +45,6 @@ constexpr CallRow ListRow(std::string_view template_has, CallRow::Use use, std::
   return {template_has, use, open, kHermesHead, R"(}, {"name": ")", close};
 }
 
-constexpr CallRow ChannelRow(std::string_view open, std::string_view head) {
-  return {"<|channel|>commentary", CallRow::Use::kVariant, open, head};
-}
-
 constexpr CallRow kCallRows[] = {
     kHermes,
     // Phi 4, Granite 3 and LFM 2 leave past calls to the content of messages.
@@ -59,19 +56,6 @@ constexpr CallRow kCallRows[] = {
     {"[ARGS]", CallRow::Use::kVariant, "[TOOL_CALLS]", "$name[ARGS]", "[TOOL_CALLS]"},
     {"[ARGS]", CallRow::Use::kMistake, "[TOOL_CALLS]", "$name[CALL_ID]$word[ARGS]", "[TOOL_CALLS]"},
     ListRow("[TOOL_CALLS]", CallRow::Use::kVariant, R"([TOOL_CALLS][{"name": ")", "}]"),
-    // gpt-oss names the receiver before or behind the channel.
-    ChannelRow("<|channel|>commentary to=functions.", "$name <|constrain|>json<|message|>"),
-    ChannelRow("<|channel|>commentary to=functions.", "$name<|constrain|>json<|message|>"),
-    ChannelRow("<|channel|>commentary to=functions.", "$name json<|message|>"),
-    ChannelRow("<|channel|>commentary to=functions.", "$name<|message|>"),
-    ChannelRow("to=functions.", "$name<|channel|>commentary <|constrain|>json<|message|>"),
-    ChannelRow("to=functions.", "$name<|channel|>commentary<|message|>"),
-    {"<|channel|>commentary", CallRow::Use::kMistake, "<|channel|>analysis to=functions.",
-     "$name <|constrain|>json<|message|>"},
-    {"<|channel|>commentary", CallRow::Use::kMistake, "<|channel|>analysis to=functions.",
-     "$name $word<|message|>"},
-    {"<|channel|>commentary", CallRow::Use::kMistake, "<|channel|>analysis to=functions.",
-     "$name<|message|>"},
     {"<|tool_call|>", CallRow::Use::kMistake, "functools"},
     {"ipython", CallRow::Use::kMistake, "<|python_tag|>", "", ";"},
     {"ipython", CallRow::Use::kMistake, "<function=", "$name>", nullptr, "</function>"},
@@ -256,9 +240,7 @@ AnswerFormat FindAnswerFormat(const ChatTemplate& parsed) {
   AnswerFormat format;
   AddKnownThoughts(parsed.source(), probe.with_thoughts(), &format);
   probe.Complete(&format);
-  if (format.text.open == "<|channel|>final<|message|>") {
-    format.preamble = "<|channel|>commentary<|message|>";  // gpt-oss renders no such past text.
-  }
+  AddHarmony(parsed.source(), &format);
   // The server describes the form of Hermes where a template hides tools or calls (tool_prompt.h).
   const ShownByTemplate& shown = parsed.shown_by_template();
   AddKnownCalls(parsed.source(), shown.tools == ShownByTemplate::Tools::kNo || !shown.calls,
@@ -270,6 +252,7 @@ AnswerFormat FindAnswerFormat(std::string_view template_source) {
   if (HasPart(template_source, kInklingCall)) return InklingFormat();
   AnswerFormat format;
   AddKnownThoughts(template_source, "", &format);
+  AddHarmony(template_source, &format);
   AddKnownCalls(template_source, /*asks_for_hermes=*/false, &format);
   return format;
 }

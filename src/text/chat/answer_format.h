@@ -86,6 +86,7 @@ struct AnswerFormat {
   bool channels = false;
   // The model writes the header of its first message too, so a prompt must end without one.
   bool writes_header = false;
+  bool is_harmony = false;  // Without a grammar, headers are read by harmony.h.
 };
 
 // The format of the model with this chat template.

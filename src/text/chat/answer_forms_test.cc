@@ -500,6 +500,156 @@ TEST(AnswerForms, PiecesDoNotChangeWhatADamagedAnswerMeans) {
   }
 }
 
+constexpr std::string_view kThreeMembers =
+    R"({"properties": {"a": {"type": "string"}, "b": {"type": "string"}, "n": {"type": "integer"}}})";
+
+// Reads calls of f in the form of Qwen3.5, in pieces and as a whole.
+Json ReadLines(const std::string& text, bool cut = false) {
+  const CallGrammarOptions rules =
+      RulesFor(FormatIn(OwnFolder(), "tag_lines"), OneTool(kThreeMembers), false);
+  const Json whole = Read(rules, text, text.size(), false, cut);
+  EXPECT_EQ(Read(rules, text, 1, false, cut), whole) << text;
+  Json arguments = Json::array();
+  for (const Json& call : whole.at("calls")) arguments.push_back(call[1]);
+  return arguments;
+}
+
+std::string LinesCall(const std::string& members) {
+  return "<job>\n<run=f>\n" + members + "\n</run>\n</job>";
+}
+
+TEST(AnswerForms, AnUnusedKeyOrTheEndingOfTheCallEndsAnOpenValue) {
+  const std::string open = LinesCall("<set=a>\nx"), closed = LinesCall("<set=a>\ny\n</set>");
+  EXPECT_EQ(ReadLines(open), Json::parse(R"([{"a": "x"}])"));
+  for (const char* const between : {"\n", "\nAnd now:\n"}) {
+    EXPECT_EQ(ReadLines(fmt::format("{}{}{}", open, between, closed)),
+              Json::parse(R"([{"a": "x"}, {"a": "y"}])"));
+  }
+  EXPECT_EQ(ReadLines(LinesCall("<set=a>\n<set=n>\n3\n<set=b>\nx\ny\n")),
+            Json::parse(R"([{"a": "", "n": 3, "b": "x\ny\n"}])"));
+}
+
+TEST(AnswerForms, AValueThatMentionsMarkersStaysWhole) {
+  const std::string example = LinesCall("<set=b>\nx\n</set>\n<set=n>\n1\n</set>");
+  const std::string values[] = {
+      "Write <set=n> first.\n<set=colour>\n</run>",
+      "x\n<set=n> is a number",
+      "x\n<set=b>\ny",
+      "x\n</run>\n</job>",
+      "x\n</run>\n</job>\nfollows <set=a> here",
+      "x\n  <set=n>\n1",
+      "<job>\n<run=f>\n<set=a>\nand so on",
+      example,
+      "Two:\n" + example + "\n" + LinesCall("<set=a>\nx\n</set>") + "\nThe end."};
+  for (const std::string& value : values) {
+    const std::string call = LinesCall("<set=a>\n" + value + "\n</set>\n<set=b>\nz\n</set>");
+    const Json wanted = {{"a", value}, {"b", "z"}};
+    EXPECT_EQ(ReadLines(fmt::format("{0}\n{0}", call)), Json::array({wanted, wanted}));
+  }
+}
+
+TEST(AnswerForms, ACallIsIncompleteIfAMarkerMayBeMissingOrMentioned) {
+  for (const std::string value :
+       {"x\n<set=n>\nis a number", "```\n<set=b>\n```", "<set=c>\n<set=b>\nx",
+        "x\n<set=b>\n<set=c>", "x\n\n<set=b>\ny"}) {
+    EXPECT_TRUE(ReadLines(LinesCall("<set=a>\n" + value + "\n</set>")).at(0).is_string()) << value;
+  }
+  EXPECT_TRUE(ReadLines(LinesCall("<set=a>\nx") + "\nends a", /*cut=*/true).at(0).is_string());
+}
+
+// Random calls of f in `form`, in parts. Each part with an odd index is a closing marker.
+std::vector<std::string> RandomCalls(const CallForm& form, Rng& rng, Json* calls) {
+  std::vector<std::string> parts = {form.open};
+  const auto close = [&](std::string_view marker) {
+    parts.insert(parts.end(), {std::string(marker), ""});
+  };
+  const MemberSyntax& members = form.members;
+  for (uint64_t left = form.between.has_value() ? 1 + rng.Below(3) : 1; left-- > 0;) {
+    Json arguments = Json::object();
+    for (const char* const key : {"a", "b"}) {
+      if (rng.Below(3) > 0) arguments[key] = fmt::format("text {}", rng.Below(1000));
+    }
+    if (rng.Below(2) > 0) arguments["n"] = rng.Below(1000);
+    calls->push_back(Json::array({"f", arguments}));
+    parts.back() += form.head;
+    if (form.syntax == CallForm::Syntax::kJson) {
+      parts.back() += arguments.dump();
+      parts.back().pop_back();
+      close("}");
+      arguments.clear();
+    }
+    const std::string gap =
+        !members.pad.empty() || (!members.close.empty() && rng.Below(2) == 0) ? "\n" : "";
+    parts.back() += gap;
+    for (const auto& [key, value] : arguments.items()) {
+      const std::string quote = value.is_string() ? members.quote : "";
+      parts.back() +=
+          fmt::format("{}{}{}{}{}{}", key == arguments.begin().key() ? "" : members.separator,
+                      ReplaceAll(members.key, {&kKeySlot, 1}, key), members.pad, quote,
+                      ReplaceAll(value.dump(), "\"", ""), members.pad);
+      const bool drops_line = !members.pad.empty() && rng.Below(2) == 0;
+      close(quote + ReplaceAll(members.close, {&kKeySlot, 1}, key) + (drops_line ? gap : ""));
+      parts.back() += drops_line ? "" : gap;
+    }
+    const std::string ending = left > 0 ? form.between.value_or("") : form.close;
+    const std::vector<std::string_view> closing = UnitsOf(form.close);
+    for (const std::string_view unit : UnitsOf(TrimLeft(ending))) {
+      if (std::ranges::count(closing, unit) > 0) {
+        close(unit);
+      } else {
+        parts.back() += unit;
+      }
+    }
+  }
+  for (std::string& part : parts) {
+    std::ranges::replace(part, kNameSlot, 'f');
+    std::ranges::replace_if(part, IsSlot, '1');
+  }
+  return parts;
+}
+
+void CheckDroppedMarkers(const CallGrammarOptions& rules, const CallForm& form, uint64_t seed) {
+  Rng rng(Mix64(seed));
+  Json wanted;
+  const std::vector<std::string> parts = RandomCalls(form, rng, &wanted);
+  for (size_t dropped = 1; dropped <= parts.size(); dropped += 2) {
+    std::string text;
+    for (size_t i = 0; i < parts.size(); ++i) text += i == dropped ? "" : parts[i];
+    const Json got = Read(rules, text, text.size(), false);
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}: {} is {}", seed, text, got.dump()));
+    ASSERT_EQ(Read(rules, text, 1 + rng.Below(5), false), got);
+    const Json calls = got.value("calls", Json::array());
+    bool is_visible = got.contains("content");
+    auto next = wanted.begin();
+    for (const Json& call : calls) {
+      is_visible |= call[1].is_string();
+      if (call[1].is_string()) continue;
+      next = std::find(next, wanted.end(), call);
+      ASSERT_NE(next, wanted.end());
+      ++next;
+    }
+    ASSERT_TRUE(calls == wanted || (is_visible && dropped < parts.size()));
+  }
+}
+
+TEST(AnswerForms, WithoutOneClosingMarkerCallsAreRightOrVisiblyIncomplete) {
+  std::vector<std::filesystem::path> folders = {OwnFolder(), KVASIR_TESTDATA_DIR "/templates"};
+  // NOLINTNEXTLINE(concurrency-mt-unsafe)
+  if (const char* const more = std::getenv("KVASIR_TEST_TEMPLATES")) folders.emplace_back(more);
+  for (const std::filesystem::path& folder : folders) {
+    for (const auto& entry : std::filesystem::directory_iterator(folder)) {
+      if (entry.path().extension() != ".jinja") continue;
+      SCOPED_TRACE(entry.path());
+      const CallGrammarOptions rules =
+          RulesFor(FormatIn(folder, entry.path().stem()), OneTool(kThreeMembers), false);
+      for (const CallForm& form : rules.format.calls) {
+        if (!form.written) continue;
+        for (const uint64_t seed : TestSeeds(10)) CheckDroppedMarkers(rules, form, seed);
+      }
+    }
+  }
+}
+
 TEST(AnswerForms, WithheldToolsLeaveOtherTextFree) {
   for (const char* const name : {"tag_lines", "channels", "python_bare"}) {
     CallGrammarOptions rules = RulesFor(FormatIn(OwnFolder(), name), {}, false);

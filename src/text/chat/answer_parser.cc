@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "text/chat/harmony.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -34,6 +35,12 @@ bool TakesAnyName(const CallForm& form) {
                                                      : form.written && !form.open.empty();
 }
 
+// Whether the model's own form has tags, and no form reads bare JSON.
+bool NeedsTags(const AnswerFormat& format) {
+  return !format.calls.empty() && (format.channels || BeginsWithTag(format.calls.front())) &&
+         std::ranges::none_of(format.calls, [](const CallForm& form) { return form.open.empty(); });
+}
+
 // Nine letters and digits that follow from `seed` by splitmix64.
 std::string CallId(uint64_t seed) {
   constexpr std::string_view kDigits =
@@ -63,6 +70,8 @@ AnswerParser::AnswerParser(Options options) : options_(std::move(options)) {
   for (const std::string& name : options_.tools) {
     AppendJsonCharacters(name, &quoted_tools_.emplace_back());
   }
+  if (NeedsTags(options_.format) && !options_.strict && !options_.legacy && options_.begun.empty())
+    bare_.emplace();
   if (!options_.begun.empty()) SkipBegun(std::exchange(options_.begun, {}));
   streams_ = !options_.legacy;
 }
@@ -131,6 +140,7 @@ bool AnswerParser::StepText() {
   const AnswerFormat& format = options_.format;
   for (; scanned_ < pending_.size(); ++scanned_) {
     if (IsBlank(pending_[scanned_])) continue;
+    if (TakeBareCalls() != Fit::kNo) return false;
     Found found = FindCall(scanned_);
     // A bare list of calls begins as the marker [THINK] does, and ">>>all" names no tool.
     const bool may_be_marker =
@@ -142,6 +152,7 @@ bool AnswerParser::StepText() {
     }
     if (found.match.fit == Fit::kNo) {
       at_start_ = false;
+      bare_.reset();
       if (std::exchange(failed_forms_, 0) == 0) continue;
       // Only what follows a failed call may contain another, so that no text is searched twice.
       Emit(AnswerEvent::Kind::kContent, std::exchange(failed_end_, 0));
@@ -171,6 +182,19 @@ bool AnswerParser::StepText() {
   Emit(AnswerEvent::Kind::kContent,
        has_markers && !ended_ ? WithoutSpace(pending_) : pending_.size());
   return false;
+}
+
+Fit AnswerParser::TakeBareCalls() {
+  if (!bare_.has_value()) return Fit::kNo;
+  const Fit fit = bare_->Read(
+      {.bytes = pending_, .ended = ended_, .names = options_.tools, .cut = cut_}, scanned_);
+  if (fit == Fit::kUndecided) return fit;
+  const BareCallReader reader = std::exchange(*bare_, {});
+  // A grammar may be there to allow only one call.
+  if (fit == Fit::kNo || (options_.guaranteed && reader.calls().size() > 1)) return Fit::kNo;
+  for (const ToolCall& call : reader.calls()) EndCall(call);
+  Drop(pending_.size());
+  return fit;
 }
 
 bool AnswerParser::StepThoughts() {
@@ -227,15 +251,24 @@ void AnswerParser::EndOpenThoughts(size_t first_call) {
 }
 
 MarkedText AnswerParser::TextFor(const CallForm& form) const {
-  return {pending_, ended_, options_.guaranteed,
+  return {pending_,
+          ended_,
+          options_.guaranteed,
           HasNameInJson(form) ? quoted_tools_ : options_.tools,
-          !options_.guaranteed && !options_.legacy && TakesAnyName(form)};
+          !options_.guaranteed && !options_.legacy && TakesAnyName(form),
+          cut_};
 }
 
 MarkerMatch AnswerParser::MatchHead(size_t at, std::string_view before,
                                     const CallForm& form) const {
   const MarkedText text = TextFor(form);
-  MarkerMatch match = MatchMarker(text, at, std::string(before) + form.head);
+  MarkerMatch match;
+  if (options_.format.is_harmony && !text.exact && form.at_start && before == form.open) {
+    const HarmonyHeader header = MatchHarmonyHeader(text, at);
+    if (header.is_call || header.match.fit == Fit::kUndecided) match = header.match;
+  } else {
+    match = MatchMarker(text, at, std::string(before) + form.head);
+  }
   if (match.fit != Fit::kYes || form.syntax == CallForm::Syntax::kMembers) return match;
   match.end = text.SkipSpace(match.end);
   match.fit = MatchBytes(text, match.end, "{");
@@ -284,7 +317,9 @@ AnswerParser::Found AnswerParser::FindMarker(size_t at) const {
     const MarkerMatch match = MatchPartMarker({pending_, ended_, options_.guaranteed}, at, marker);
     if (match.fit != Fit::kNo) return {match, next, 0, ends_part};
   }
-  return {};
+  if (!format.is_harmony || options_.guaranteed || !at_start_ || pending_[at] != '<') return {};
+  const HarmonyHeader header = MatchHarmonyHeader({pending_, ended_}, at);
+  return {header.match, header.is_analysis ? State::kThoughts : State::kText};
 }
 
 void AnswerParser::BeginArguments(const Found& found) {
@@ -295,6 +330,7 @@ void AnswerParser::BeginArguments(const Found& found) {
   name_ = is_offered ? options_.tools[found.match.name] : found.match.other_name;
   if (is_whole) name_.clear();
   read_ = found.match.end;
+  bare_.reset();
   json_.reset();
   members_.reset();
   scanner_ = CallScanner(name_);
@@ -311,7 +347,7 @@ void AnswerParser::BeginArguments(const Found& found) {
 
 Fit AnswerParser::ReadArguments() {
   if (members_.has_value()) return members_->Read(TextFor(options_.format.calls[form_]), &read_);
-  if (json_->Read(pending_, &read_)) return Fit::kYes;
+  if (json_->Read({pending_, ended_, options_.guaranteed}, &read_)) return Fit::kYes;
   return ended_ ? Fit::kNo : Fit::kUndecided;
 }
 

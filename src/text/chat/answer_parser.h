@@ -23,6 +23,7 @@
 #include <vector>
 
 #include "text/chat/answer_format.h"
+#include "text/chat/bare_call.h"
 #include "text/chat/call_json.h"
 #include "text/chat/call_members.h"
 #include "text/chat/call_scanner.h"
@@ -66,6 +67,8 @@ class AnswerParser {
     // For a stream that release 0.3.0 has begun: without a guarantee, only complete calls of offered
     // tools are reported, and thoughts open only once.
     bool legacy = false;
+    // The text or a tool has a strict schema, so JSON without the markers of a call stays text.
+    bool strict = false;
   };
 
   explicit AnswerParser(Options options);
@@ -90,6 +93,7 @@ class AnswerParser {
   // Each step decides something about the beginning of pending_. False: more text is needed.
   bool Step();
   bool StepText();
+  Fit TakeBareCalls();
   bool StepThoughts();
   bool StepArguments();
   bool StepAfterCall();
@@ -139,6 +143,8 @@ class AnswerParser {
   bool held_ = false;  // pending_ begins with a call inside the thoughts.
   std::optional<size_t>
       last_calls_;  // Where the calls that no content follows begin in the answer.
+
+  std::optional<BareCallReader> bare_;  // While the answer may still be a call without markers.
 
   // The call that seems to begin at scanned_.
   size_t form_ = 0;

@@ -139,6 +139,24 @@ constexpr Case kCases[] = {
     {"tagged_calls",
      "<tool_call>{\"name\": \"run-code\", \"arguments\": {\"a\": \"x\ny\"}}</tool_call>",
      "[run-code{\"a\": \"x\\u000ay\"}]"},
+    {"tagged_calls",
+     R"(<tool_call>{"name": "weather", "arguments": {"a": "if x:\n v\d+ it\'s", "b": "C:\users"}})",
+     R"([weather{"a": "if x:\n v\\d+ it's", "b": "C:\\users"}])"},
+    // JSON without its tags is a call only if it is the whole answer.
+    {"tagged_calls", R"( {"name": "weather", "arguments": {"a": 1}} )", R"([weather{"a": 1}])"},
+    {"tagged_thoughts",
+     "<think>Hm.</think>\n```json\n{\"arguments\": {}, \"name\": \"weather\"}\n```\n",
+     "(Hm.)[weather{}]"},
+    {"named_calls",
+     R"(```[{"name": "weather", "arguments": {}}, {"name": "get_time", "arguments": {}}]```)",
+     "[weather{}][get_time{}]"},
+    {"tagged_calls", R"({"name": "weather", "arguments": {}} is one)",
+     R"({"name": "weather", "arguments": {}} is one)"},
+    {"tagged_calls", R"(Try {"name": "weather", "arguments": {}})",
+     R"(Try {"name": "weather", "arguments": {}})"},
+    {"tagged_calls", R"({"name": "unknown", "arguments": {}})",
+     R"({"name": "unknown", "arguments": {}})"},
+    {"tagged_calls", R"({"name": "weather"})", R"({"name": "weather"})"},
     // A tool need not be offered, unless the call could be data or code.
     {"tagged_calls", R"(<tool_call>{"name": "unknown", "arguments": {}}</tool_call>)",
      "[unknown{}]"},
@@ -289,6 +307,62 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
     ASSERT_EQ(Parse(formats.at(family), CutAtRandom(text, random), prompt, kTools, guaranteed),
               whole)
         << "round " << round << ", " << family << ": " << text;
+  }
+}
+
+TEST(AnswerParser, ACallWithDoubtfulEscapesStaysIncomplete) {
+  for (const std::string value :
+       {R"(\bv\d)", R"(\sum \frac)", R"(C:\new\data)", R"(dir c:\Program Files\tools)",
+        R"(src\data\raw)", R"(D:\x64)", R"(\\server\share)"}) {
+    const std::string text =
+        R"(<tool_call>{"name": "weather", "arguments": {"a": ")" + value + R"("}}</tool_call>)";
+    const std::string result = Parse(FormatOf("tagged_calls"), {text});
+    EXPECT_THAT(result, testing::EndsWith(text));
+    EXPECT_THAT(result, testing::Not(testing::HasSubstr("]")));
+  }
+}
+
+TEST(AnswerParser, JsonStaysTextIfTheRequestHasASchema) {
+  const std::string text = R"({"name": "weather", "arguments": {}})";
+  AnswerParser parser({.format = FormatOf("tagged_calls"),
+                       .tools = kTools,
+                       .prompt_end = "",
+                       .guaranteed = true,
+                       .strict = true});
+  EXPECT_EQ(Joined(parser.Feed(text)), text);
+}
+
+TEST(AnswerParser, ReadsHarmonysHeadersInAnyOrder) {
+  // Texts and calls begin alike here, as in Ollama's template.
+  const AnswerFormat format =
+      ChatTemplate::ParseGo(
+          "{{ .Tools }}{{ range .Messages }}<|start|>{{ .Role }}{{ if ne .Role `assistant` "
+          "}}<|message|>{{ .Content }}<|end|>"
+          "{{ else }}{{ range .ToolCalls }}<|channel|>{{ `commentary` }} to=functions.{{ "
+          ".Function.Name }}<|message|>{{ .Function.Arguments }}<|call|>"
+          "{{ else }}<|channel|>final<|message|>{{ .Content }}<|end|>{{ end }}{{ end }}{{ end "
+          "}}<|start|>assistant")
+          .value()
+          .answer_format();
+  std::mt19937 random(13);
+  const auto read = [&](const std::string& text) {
+    return Parse(format, CutAtRandom(text, random));
+  };
+  const std::string thought = "<|channel|>analysis<|message|>Hm.<|end|><|start|>assistant";
+  for (const char* const recipient : {" to=functions.weather", " to=weather"}) {
+    std::vector<std::string> parts = {recipient, "<|channel|>analysis code",
+                                      "<|channel|>commentary", "<|constrain|>json"};
+    do {
+      const std::string call = parts[0] + parts[1] + parts[2] + parts[3] + R"(<|message|>{"a":1})";
+      EXPECT_EQ(read(call), R"([weather{"a":1}])") << call;
+      EXPECT_EQ(read(thought + call), R"((Hm.)[weather{"a":1}])") << call;
+    } while (std::next_permutation(parts.begin(), parts.end()));
+  }
+  EXPECT_EQ(read("<|channel|>final<|message|>Hello"), "Hello");
+  EXPECT_EQ(read(thought + "<|channel|>final <|constrain|>json<|message|>{}"), "(Hm.){}");
+  for (const char* const text :
+       {"to=weather.all<|message|>{}", "to=weather to=get_time<|message|>{}", "today"}) {
+    EXPECT_EQ(read(text), text);
   }
 }
 

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "text/chat/call_escapes.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -92,7 +93,8 @@ bool BeginsLikeCall(std::string_view json) { return IsKeyOfCall(json.substr(json
 
 }  // namespace
 
-bool CallJson::Read(std::string_view text, size_t* at) {
+bool CallJson::Read(const MarkedText& marked, size_t* at) {
+  const std::string_view text = marked.bytes;
   constexpr std::string_view kOutsideOfStrings =
       " \t\r\n,:+-.0123456789abcdefghijklmnopqrstuvwxyzE";
   for (; *at < text.size(); ++*at) {
@@ -102,11 +104,24 @@ bool CallJson::Read(std::string_view text, size_t* at) {
         text_ += fmt::format("\\u{:04x}", c);
         continue;
       }
+      if (const std::string_view rest = text.substr(*at); c == '\\' && !marked.exact) {
+        // An answer that ends in the middle of an escape is cut off.
+        const bool is_whole = JsonEscapeBytes(rest) > 0 || rest.size() >= kMaxEscapeBytes ||
+                              rest.find('"') != std::string_view::npos;
+        if (!is_whole) return false;
+        *at += TakeEscape(rest, &text_) - 1;
+        continue;
+      }
       in_string_ = c != '"' || escaped_;
       escaped_ = c == '\\' && !escaped_;
+      if (!in_string_ && !marked.exact &&
+          HasDoubtfulEscapes(text.substr(string_begin_, *at - string_begin_))) {
+        text_ += "\\?";  // This keeps the JSON invalid.
+      }
       if (!in_string_ && std::exchange(check_key_, false) && !BeginsLikeCall(text_)) break;
     } else if (c == '"') {
       in_string_ = true;
+      string_begin_ = *at + 1;
     } else if (c == '{' || c == '[') {
       missing_ += c == '{' ? '}' : ']';
     } else if (c == '}' || c == ']') {

@@ -1,7 +1,7 @@
 // The JSON of tool calls: where it ends, while it is still being generated, and what it says.
 //
 // Small models make a few mistakes that leave no doubt about the meaning. These are corrected: line
-// breaks inside strings, and missing brackets at the end.
+// breaks inside strings, unknown escapes, and missing brackets at the end.
 // Thread: CallJson one at a time; the functions are pure.
 #ifndef KVASIR_TEXT_CHAT_CALL_JSON_H_
 #define KVASIR_TEXT_CHAT_CALL_JSON_H_
@@ -13,6 +13,8 @@
 #include <string_view>
 #include <vector>
 
+#include "text/marker.h"
+
 namespace kvasir {
 
 // Collects an object or an array until its last bracket.
@@ -22,9 +24,9 @@ class CallJson {
   // first member cannot begin a call, reading stops early, so that the text can be shown.
   explicit CallJson(bool has_name) : check_key_(has_name) {}
 
-  // Reads `text` from `*at` on and moves `*at` behind what belongs to the value. Returns whether
+  // Reads the text from `*at` on and moves `*at` behind what belongs to the value. Returns whether
   // the value is complete or given up. The first byte must be a bracket.
-  bool Read(std::string_view text, size_t* at);
+  bool Read(const MarkedText& marked, size_t* at);
 
   // The value so far. Only a JSON parser can tell whether it is valid.
   const std::string& text() const { return text_; }
@@ -35,6 +37,7 @@ class CallJson {
   bool check_key_;
   bool in_string_ = false;
   bool escaped_ = false;
+  size_t string_begin_ = 0;  // In the text that is read.
 };
 
 // Appends `text` as it stands between the quotes of a JSON string.

@@ -1,44 +1,13 @@
 #include "text/chat/call_literal.h"
 
 #include <algorithm>
-#include <cstdint>
-#include <optional>
+#include <utility>
 
+#include "text/chat/call_escapes.h"
 #include "text/chat/call_json.h"
-#include "text/grammar/regex.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
-
-constexpr size_t kMaxEscapeBytes = 12;  // A pair of surrogates.
-
-// Appends the escape that `text` begins with, and returns its size. As in Python, the backslash of
-// an unknown escape stands for itself.
-size_t TakeEscape(std::string_view text, std::string* json) {
-  const char letter = text.size() < 2 ? '\0' : text[1];
-  if (letter == '\'') {
-    *json += letter;
-    return 2;
-  }
-  size_t size = 2;
-  const std::string_view digits = text.substr(std::min(size, text.size()), 4);
-  if (letter == 'u' && digits.size() == 4 &&
-      digits.find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos) {
-    size += digits.size();
-  } else if (letter == 'x' || letter == 'U') {
-    const std::optional<uint32_t> code_point = ReadHexCharacter(text, letter == 'x' ? 2 : 8, &size);
-    std::string character;
-    if (code_point.has_value()) AppendUtf8(*code_point, &character);
-    AppendJsonCharacters(code_point.has_value() ? character : "\\", json);
-    return code_point.has_value() ? size : 1;
-  } else if (std::string_view("\"\\/bfnrt").find(letter) == std::string_view::npos) {
-    AppendJsonCharacters("\\", json);
-    return 1;
-  }
-  *json += text.substr(0, size);
-  return size;
-}
 
 // The size of the key without quotes that `text` begins with; that of `text` if its end is not in
 // sight. A key such as xml:lang can have colons, so it ends at the first one before a value.

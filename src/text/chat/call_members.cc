@@ -24,12 +24,15 @@ MemberReader::MemberReader(CallForm form, const jinja::Value& parameters, bool h
 
 void MemberReader::BeginLevel(bool is_array) {
   std::vector<std::string_view> keys = types_.Keys();
+  std::optional<std::vector<std::string>> unused;
+  if (!keys.empty()) unused.emplace(keys.begin(), keys.end());
+  if (is_array) unused.emplace(1, form_.members.item);
   std::erase_if(keys, [](std::string_view key) {
     return key.find_first_of("<>\"'(){},:=") == std::string_view::npos ||
            std::any_of(key.begin(), key.end(), IsSlot);
   });
   std::sort(keys.begin(), keys.end(), std::greater<>());
-  levels_.push_back({types_, is_array, std::move(keys)});
+  levels_.push_back({types_, is_array, std::move(keys), 0, std::move(unused)});
   json_ += is_array ? '[' : '{';
   state_ = State::kKey;
 }
@@ -107,7 +110,13 @@ Fit MemberReader::StepKey(const MarkedText& text, size_t* at) {
   if (key.fit != Fit::kYes) return key.fit;
   types_ = level.is_array ? level.types.OfItem(level.count) : level.types.OfMember(key.key);
   if (level.count++ > 0) json_ += ", ";
+  // The line break may have been read as the padding of an empty value.
+  const std::string_view gap = text.bytes.substr(*at - 1, text.SkipSpace(*at) - *at + 1);
+  value_ = {.lead = std::string(gap.substr(std::min(gap.size(), gap.rfind('\n')))),
+            .is_inner = is_inner,
+            .follows_unclosed = value_.is_unclosed};
   if (!level.is_array) {
+    if (level.unused_keys.has_value()) std::erase(*level.unused_keys, key.key);
     json_ += '"';
     AppendJsonCharacters(key.key, &json_);
     json_ += "\": ";
@@ -195,12 +204,20 @@ MarkerMatch MemberReader::MatchRawEnd(const MarkedText& text, size_t at) const {
 }
 
 Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
+  if (value_.begin == 0) value_.begin = *at;
+  const ValueSyntax syntax = {form_, quote_, padded_ && !form_.members.pad.empty(),
+                              [&](size_t place) { return MatchRawEnd(text, place); },
+                              levels_.back().unused_keys};
   for (; *at < text.bytes.size(); ++*at) {
-    const MarkerMatch end = MatchRawEnd(text, *at);
+    const std::optional<MarkerMatch> verdict =
+        text.exact ? MatchRawEnd(text, *at) : MatchValueEnd(syntax, text, *at, &value_);
+    if (!verdict.has_value()) return Fit::kNo;
+    const MarkerMatch& end = *verdict;
     if (end.fit == Fit::kUndecided) return end.fit;
     if (end.fit == Fit::kYes) {
       if (is_string_) json_ += '"';
-      if (!is_string_) AppendTyped(raw_);
+      // With a wrong type, this may rather be the rest of the previous value.
+      if (!is_string_ && !AppendTyped(raw_) && value_.follows_unclosed) return Fit::kNo;
       *at = end.end;
       state_ = State::kKey;
       return end.fit;
@@ -224,14 +241,14 @@ bool MemberReader::IsPlainlyString() const {
 }
 
 // A value without quotes is a string, unless it reads as another type that the schema prefers.
-void MemberReader::AppendTyped(std::string_view raw) {
+bool MemberReader::AppendTyped(std::string_view raw) {
   const uint8_t types = types_.types();
   const bool may_be_string = (types & json_schema::kString) != 0;
   const MarkedText text = {.bytes = Trim(raw), .ended = true};
   if (text.bytes.empty() && !may_be_string) {
     const char* const empty = (types & json_schema::kObject) != 0 ? "{}" : "null";
     json_ += (types & json_schema::kArray) != 0 ? "[]" : empty;
-    return;
+    return (types & json_schema::kArray) != 0 && !form_.members.item.empty();
   }
   std::string literal;
   size_t size = 0;
@@ -243,12 +260,13 @@ void MemberReader::AppendTyped(std::string_view raw) {
                       (types & json_schema::TypeOf(*value)) != 0;
     if (fits || (value.ok() && !may_be_string)) {
       json_ += literal;
-      return;
+      return fits;
     }
   }
   json_ += '"';
   AppendJsonCharacters(raw, &json_);
   json_ += '"';
+  return may_be_string;
 }
 
 }  // namespace kvasir

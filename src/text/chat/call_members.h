@@ -2,19 +2,21 @@
 // they are being generated.
 //
 // Such a string has no escapes, so it may contain its own closing marker. That marker ends the string
-// only if another member or the end of the call follows it.
+// only if another member or the end of the call follows it. open_value.h handles a marker that is missing.
 // Thread: one at a time. Cost: linear in the length of the arguments.
 #ifndef KVASIR_TEXT_CHAT_CALL_MEMBERS_H_
 #define KVASIR_TEXT_CHAT_CALL_MEMBERS_H_
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "text/chat/answer_format.h"
 #include "text/chat/call_literal.h"
+#include "text/chat/open_value.h"
 #include "text/grammar/argument_types.h"
 #include "text/marker.h"
 
@@ -41,6 +43,7 @@ class MemberReader {
     bool is_array = false;
     std::vector<std::string_view> odd_keys;  // Those with punctuation, each before its prefixes.
     size_t count = 0;
+    std::optional<std::vector<std::string>> unused_keys = {};  // As in ValueSyntax.
   };
 
   // Each takes one step. kYes: it was taken.
@@ -57,8 +60,8 @@ class MemberReader {
   MarkerMatch MatchKey(const MarkedText& text, size_t at) const;
   // The end of a value without escapes, if it stands at `at`.
   MarkerMatch MatchRawEnd(const MarkedText& text, size_t at) const;
-  bool IsPlainlyString() const;  // Whatever follows raw_.
-  void AppendTyped(std::string_view raw);
+  bool IsPlainlyString() const;            // Whatever follows raw_.
+  bool AppendTyped(std::string_view raw);  // Returns whether the schema allows its type.
 
   CallForm form_;
   bool holds_untyped_;
@@ -73,6 +76,7 @@ class MemberReader {
   bool padded_ = false;
   std::string quote_;  // Stands between the value and the closing marker.
   std::string raw_;
+  OpenValue value_;
   LiteralReader literal_;
   size_t ahead_ = 0;  // StepBrackets has read up to this place.
 };
