@@ -98,6 +98,9 @@ kvasir_entry(vllm/lmcache COMMAND env PIP_NO_DEPS=1 tools/python_with.sh tests/v
 kvasir_entry(sentence_transformers/settings COMMAND tools/python_with.sh tests/sentence_transformers/requirements.txt
   tests/sentence_transformers/settings_test.py -v PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
 
+kvasir_entry(lm_eval/scores COMMAND tools/python_with.sh tests/lm_eval/requirements.txt tests/lm_eval/scores_test.py -v
+  PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
+
 kvasir_entry(peft/adapters COMMAND tools/python_with.sh tests/peft/requirements.txt tests/peft/adapters_test.py
   PROPERTIES FIXTURES_REQUIRED build/release/kvasir TIMEOUT 3600 LABELS extra)
 

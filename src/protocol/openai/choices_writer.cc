@@ -97,9 +97,10 @@ void ChoicesWriter::AddToken(size_t prompt, TokenEvent&& event) {
       added_bytes += kIdBytes;
     }
     // The token that ends an answer is no part of it, but each id in the reply has a log-probability.
+    // With `echo`, evaluations count the entries from the end.
     const SequenceOptions& sequence = parameters_.sequence;
     const bool ends_silently =
-        event.finish == FinishReason::kStop && !parameters_.return_token_ids &&
+        event.finish == FinishReason::kStop && !parameters_.return_token_ids && !parameters_.echo &&
         ((!sequence.ignore_eos && style_.tokenizer->IsEndOfGeneration(event.token)) ||
          std::ranges::count(sequence.stop_tokens, event.token) > 0);
     if (style_.logprobs && !ends_silently) {
