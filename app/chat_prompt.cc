@@ -79,6 +79,10 @@ StatusOr<ModelTemplates> LoadChatTemplate(const TextModel& text, const ModelPres
 StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const ModelPreset& preset,
                                         const std::string& template_path, ChatDefaults defaults) {
   KV_ASSIGN_OR_RETURN(ModelTemplates chosen, LoadChatTemplate(text, preset, template_path));
+  // Only a command with images loads the encoder.
+  if (text.images() != nullptr && !ShowsImages(*chosen.chat, text.images()) &&
+      chosen.spare.has_value())
+    chosen.chat = std::move(chosen.spare);
   chosen.chat->set_defaults(std::move(defaults));
   return ChatPrompt(text, *std::move(chosen.chat), chosen.examples);
 }

@@ -19,7 +19,6 @@
 #include "cli/output.h"
 #include "io/hub_access.h"
 #include "server/model/model_flags.h"
-#include "server/model/model_templates.h"
 #include "server/model/ollama_model.h"
 #include "server/store_flags.h"
 #include "store/disk/kv_by_model.h"
@@ -118,8 +117,7 @@ class ListCommand : public Command {
       if (!IsOllamas(model)) continue;
       const StatusOr<LocalModel> servable = ServableOllamaModel(model, kept_.models_dir);
       if (servable.ok()) model = *servable;
-      const Status problem =
-          servable.ok() ? CheckTemplates(model.files, /*own_source=*/"") : servable.status();
+      const Status problem = servable.ok() ? CheckOllamaModelChats(model) : servable.status();
       model.problem = WithPrefix(problem, "cannot be served");
     }
     json_ ? PrintJson() : PrintTable();

@@ -89,7 +89,9 @@ struct ServedModel {
 
   RequestEngine& any_engine() const { return *request_engine; }
   bool sees_images() const {
-    return chat_template.has_value() && ShowsImages(*chat_template, text->images());
+    return chat_template.has_value() &&
+           ShowsImages(spare_template != nullptr ? *spare_template : *chat_template,
+                       text->images());
   }
   // REQUIRES: MakePrompt has succeeded for `input`.
   const ChatTemplate& TemplateOf(const ChatPromptInput& input) const {

@@ -169,6 +169,9 @@ Status ReadOllamaManifest(const std::filesystem::path& store, const std::string&
   std::ranges::stable_partition(children, [](const LocalModel& one) { return one.problem.ok(); });
   *model = children.front();
   model->alternatives.assign(children.begin() + 1, children.end());
+  // Only the conversion has the vision encoder in a file of its own.
+  if (model->files.encoder.empty() && children.back().problem.ok())
+    model->files.encoder = children.back().files.encoder;
   return model->problem;
 }
 
@@ -219,7 +222,8 @@ std::vector<std::string> OllamaStores() {
   for (const std::string& folder :
        {FirstVariable({"OLLAMA_MODELS"}), std::string("~/.ollama/models"),
         std::string("/usr/share/ollama/.ollama/models"), std::string("/var/lib/ollama"),
-        std::string("/var/lib/ollama/.ollama/models")}) {
+        std::string("/var/lib/ollama/.ollama/models"),
+        std::string("/var/snap/ollama/common/models")}) {
     const StatusOr<std::string> path = ExpandHome(folder);
     if (path.ok() && !path->empty()) stores.push_back(*path);
   }

@@ -65,6 +65,7 @@ constexpr const char* kHarmlessKeys[] = {
     "*.attention.key_length", "*.attention.value_length", "*.full_attention_interval",
     "*.rope.scaling.finetuned", "*.rope.scaling.original_context_length",
     "*.rope.dimension_sections", "*.n_deepstack_layers", "*.nextn_predict_layers",
+    "qwen3*.mrope_sections", "qwen3*.rope.mrope_section",
     "*.pooling_type", "*.classifier.*", "*.vision.*", "*.audio.*", "*.mm.*",
     "nemotron_h*.rope.*", "nemotron_h*.attention.layer_norm_epsilon",
     "granite*.ssm.*", "*.ple.image_token_id", "*.ple.seed", "*.ple.vocab_base",

@@ -3,11 +3,13 @@
 The judges are the logits of Transformers, and the same file in llama.cpp's spelling.
 """
 
+import base64
 import json
 import re
 import unittest
 
 import family_folder
+import image_folder
 from catalog_test import SMALL, TOKENS, CatalogCase, answer, answer_of, judge_file
 from cli_harness import gguf_file
 from families_test import FamilyTest, golden_family
@@ -185,6 +187,41 @@ class StoreTest(CatalogCase):
         self.assertEqual({name: "".join(re.findall(r"`kvasir pull \S+/(\S+)`", text)) for name, text in advice.items()}, wanted)
         self.assertIn(f"about {len(VARIANT)} bytes", advice["mine:latest"])
         self.fails("run", "gemma4:26b", "Hi", env=self.env, says=wanted["gemma4:26b"])
+
+    def test_list_marks_a_model_that_only_ollamas_renderer_lets_chat(self):
+        keys, tensors = gguf_file.read(judge_file(0))
+        config = {"config": {"digest": add_blob(self.store, b'{"renderer": "gemma4"}')}}
+        for name, template in ("gemma4", {}), ("whole", {"tokenizer.chat_template": [STRING, "{{ messages[0].content }}"]}):
+            self.link(name, manifest_of(self.store, model=gguf_file.file_bytes(without(keys, "chat_template") | template, tensors)) | config)
+        listed = self.listed("ollama")
+        self.assertRegex(listed["gemma4:latest"]["marks"][1], "cannot chat .*kvasir pull unsloth/gemma-4")
+        self.assertEqual(listed["whole:latest"]["marks"], ["Ollama"])
+        self.runs("gemma4", 0)
+
+    def test_images_get_the_siblings_projector_and_the_go_template_and_text_stays(self):
+        family, path = image_folder.load("ministral3"), self.work / "m.gguf"
+        self.output("quantize", image_folder.write_folder(family, self.work / "m"), path, "F16")
+        keys, tensors = gguf_file.read(path)
+        blind = "{% for m in messages %}[INST] {{ m.content }}[/INST]{% endfor %}"
+        go = b"{{ range .Messages }}[INST]{{ .Content }}[/INST]{{ end }}"
+        original = manifest_of(self.store, model=gguf_file.file_bytes(keys | {"tokenizer.chat_template": [STRING, blind]}, tensors), template=go)
+        self.link("text", original)
+        self.link("judge", manifest_of(self.store, model=gguf_file.file_bytes(without(keys, "chat_template"), tensors), template=go,
+                                       projector=image_folder.mmproj(family)))
+        family["mmproj_keys"]["clip.vision.projection_dim"] = [U32, 4096]
+        self.link_list("both", ggml=original, llamacpp=manifest_of(self.store, model=VARIANT, projector=image_folder.mmproj(family)))
+        server = self.enterContext(Server("--ollama", *SMALL, env=self.env))
+
+        def ask(model, *parts):
+            return server.chat(image_folder.messages(parts), model=model, max_tokens=1, ignore_eos=True, logprobs=True)["choices"]
+
+        self.assertEqual(ask("both", "Hi"), ask("text", "Hi"))
+        self.assertNotEqual(ask("both", "Hi"), ask("judge", "Hi"))
+        self.assertEqual(ask("both", [40, 30], "Hi"), ask("judge", [40, 30], "Hi"))
+        url = image_folder.messages([[40, 30]])[0]["content"][0]["image_url"]["url"]
+        (self.work / "a.png").write_bytes(base64.b64decode(url.partition(",")[2]))
+        runs = [json.loads(self.output("run", model, "Hi", "--image", self.work / "a.png", "-n", "3", "--json")) for model in ("both", "judge")]
+        self.assertEqual(runs[0]["tokens"], runs[1]["tokens"])
 
     def test_a_cut_blob_and_a_wrong_store_are_named(self):
         manifest = self.manifest(0)

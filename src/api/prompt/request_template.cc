@@ -29,14 +29,14 @@ std::optional<size_t> FindUnknownRole(const ChatTemplate& parsed, const jinja::V
 
 std::optional<ApiError> ChooseByRoles(const ServedModel& model, ChatPromptInput* input) {
   const jinja::Value& messages = input->chat.messages;
-  const std::optional<size_t> unknown = FindUnknownRole(*model.chat_template, messages);
+  const std::optional<size_t> unknown = FindUnknownRole(model.TemplateOf(*input), messages);
   if (!unknown.has_value()) return std::nullopt;
   if (model.spare_template != nullptr &&
       !FindUnknownRole(*model.spare_template, messages).has_value()) {
     input->own_template = model.spare_template;
     return std::nullopt;
   }
-  if (model.takes_other_roles && model.chat_template->shown_by_template().other_roles) {
+  if (model.takes_other_roles && model.TemplateOf(*input).shown_by_template().other_roles) {
     return std::nullopt;
   }
   const std::string path = fmt::format("messages[{}].role", *unknown);
@@ -77,6 +77,8 @@ std::optional<ApiError> ChooseChatTemplate(const ServedModel& model, ChatPromptI
     return std::nullopt;
   }
   if (model.chat_template.has_value()) {
+    if (!input->images.empty() && !ShowsImages(*model.chat_template, model.text->images()))
+      input->own_template = model.spare_template;
     return input->other_roles ? ChooseByRoles(model, input) : std::nullopt;
   }
   if (input->earlier_tokens.has_value()) input->own_template = model.spare_template;

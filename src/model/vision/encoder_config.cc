@@ -235,6 +235,18 @@ constexpr EncoderFamily kEncoderFamilies[] = {
      ReadQwenEncoder,
      {"qwen3vl", "qwen3vlmoe", "qwen35", "qwen35moe", "qwen4", "qwen4exp"}}};
 
+// Ollama's converter writes another number here, so it only explains why the tensors do not fit.
+uint64_t StatedTextWidth(const GgufFile& file, const ModelConfig& text) {
+  return file.FindUint("clip.vision.projection_dim").value_or(text.d_model);
+}
+
+Status ForeignEncoder(const GgufFile& file, std::string_view family, const ModelConfig& text) {
+  return InvalidArgument(
+      "this encoder ({}, embeddings of {}) does not belong to the model ({}, embeddings of {}); "
+      "use the mmproj file from the model's repository",
+      family, StatedTextWidth(file, text), text.architecture, text.d_model);
+}
+
 StatusOr<const EncoderFamily*> EncoderFamilyOf(const GgufFile& file, const ModelConfig& text) {
   std::optional<std::string_view> name = file.FindString("clip.vision.projector_type");
   if (!name.has_value()) name = file.FindString("clip.projector_type");
@@ -243,14 +255,8 @@ StatusOr<const EncoderFamily*> EncoderFamilyOf(const GgufFile& file, const Model
   for (const EncoderFamily& family : kEncoderFamilies) {
     known += fmt::format("{}{}", known.empty() ? "" : ", ", family.name);
     if (family.name != *name) continue;
-    const uint64_t width = file.FindUint("clip.vision.projection_dim").value_or(text.d_model);
-    if (std::ranges::count(family.architectures, text.architecture) > 0 && width == text.d_model) {
-      return &family;
-    }
-    return InvalidArgument(
-        "this encoder ({}, embeddings of {}) does not belong to the model ({}, embeddings of {}); "
-        "use the mmproj file from the model's repository",
-        *name, width, text.architecture, text.d_model);
+    if (std::ranges::count(family.architectures, text.architecture) > 0) return &family;
+    return ForeignEncoder(file, *name, text);
   }
   return Unimplemented("the encoder {} is not supported, only {}", Quoted(*name), known);
 }
@@ -280,6 +286,8 @@ StatusOr<EncoderConfig> ReadEncoderConfig(const GgufFile& mmproj, const ModelCon
   images.max_rows = kMaxImageRows;
   family->read(in, text, config);
   config.projector = in.To(text.d_model);
+  if (!in.status().ok() && StatedTextWidth(mmproj, text) != text.d_model)
+    return ForeignEncoder(mmproj, family->name, text);
 
   config.rope_base = std::max(1.0, in.Positive(kEncoderRopeBaseKey, config.rope_base));
   images.row_pixels = config.patch * config.merge;

@@ -20,7 +20,7 @@ namespace kvasir {
 struct ModelTemplates {
   std::optional<ChatTemplate> chat;
   Status problem;  // Why `chat` is missing although the model has a Jinja template.
-  // A Go template for what `chat` cannot do: other roles, a suffix, or /api/generate without `chat`.
+  // A Go template for what `chat` cannot do: images, other roles, a suffix, or /api/generate without `chat`.
   std::optional<ChatTemplate> spare;
   jinja::Value examples;  // The messages of the Modelfile, or undefined.
   std::string choice;     // For a model from Ollama: which template applies, and why.

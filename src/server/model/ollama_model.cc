@@ -13,6 +13,7 @@
 #include "server/model/adapter_plan.h"
 #include "server/model/model_flags.h"
 #include "server/model/model_room.h"
+#include "server/model/model_templates.h"
 
 namespace kvasir {
 namespace {
@@ -63,6 +64,16 @@ StatusOr<LocalModel> ServableOllamaModel(const LocalModel& model, const std::str
     if (CheckOllamaModel(other, models_dir).ok()) return other;
   }
   return status;
+}
+
+Status CheckOllamaModelChats(const LocalModel& model) {
+  KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model.files));
+  KV_ASSIGN_OR_RETURN(const ModelTemplates templates,
+                      PreviewTemplates(source->gguf(), model.files.preset, /*own_source=*/""));
+  if (templates.chat.has_value() || IsTextEncoder(source->gguf())) return OkStatus();
+  return Unimplemented(
+      "it cannot chat without --chat-template, because its file has no working chat template; {}",
+      AdviceOnOllamaVariant(model));
 }
 
 }  // namespace kvasir

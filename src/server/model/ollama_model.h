@@ -13,6 +13,9 @@ namespace kvasir {
 // why none does, and what to do. Reads no weights, unless they are linked.
 StatusOr<LocalModel> ServableOllamaModel(const LocalModel& model, const std::string& models_dir);
 
+// For a servable model: why it has no chat template, and what to do.
+Status CheckOllamaModelChats(const LocalModel& model);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_SERVER_MODEL_OLLAMA_MODEL_H_
