@@ -25,6 +25,9 @@ namespace {
 
 using CopyState = CopySource::State;
 
+// So many previous copies stay only because of their successor's dates. A good one outlasts two bad saves.
+constexpr int kDoubtfulCopyCount = 2;
+
 // What one path has to do with one copy.
 struct CopyUse {
   std::string copy;
@@ -233,7 +236,11 @@ void ReplacePrevious(const CopyUse& next) {
   const std::vector<CopyUse> uses = ReplaceableBy(next);
   for (const CopyUse& previous : uses) {
     const bool has_failed = previous.last().state == CopyState::kFailed;
-    if (!has_failed && (shards.IsInDoubt() || shards.WasNotedInDoubt())) {
+    const auto newer_count = std::ranges::count_if(uses, [&](const CopyUse& use) {
+      return !use.last().is_unproven() && use.last().noted_ns > previous.last().noted_ns;
+    });
+    if (!has_failed && newer_count < kDoubtfulCopyCount &&
+        (shards.IsInDoubt() || shards.WasNotedInDoubt())) {
       LogLine(
           fmt::format("warning: the shards of {} may be of two saves, so {} stays; "
                       "`touch` them all if they belong together",

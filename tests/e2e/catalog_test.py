@@ -402,6 +402,16 @@ class KeepingTest(CatalogCase):
         self.retrain(1)
         self.assertFalse(self.first.exists())
 
+    def test_only_two_previous_copies_stay_because_of_dates(self):
+        made = list(self.copies())
+        for seed in range(1, 5):
+            train(self.a, seed)
+            for shard, date in (FIRST, 1000), (SECOND, 5000):
+                os.utime(self.a / shard, (date + seed * 10000,) * 2)
+            self.runs(self.name, seed)
+            made += set(self.copies()) - set(made)
+            self.assertEqual(set(self.copies()), set(made[-3:]))
+
     def test_inspect_deletes_nothing_when_its_conversion_fails(self):
         for name in "Q4_0-1.gguf.sources", "R8-3.gguf.0a.part":
             self.first.with_name(name).touch()
