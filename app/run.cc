@@ -1,5 +1,7 @@
 // kvasir run: one prompt, one answer.
+#include <poll.h>
 #include <sys/ioctl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -102,7 +104,7 @@ class RunCommand : public Command {
                         Answerer::Open(flags_, speculate_, stores_));
     LoadedModel& model = answerer->model();
     load_s_ = answerer->load_s();
-    NoteUnreadInput();  // By now, the writer of a pipe has had time.
+    if (std::ranges::count(prompt_files_, "/dev/stdin") == 0) NoteUnreadInput();
 
     SequenceOptions options;
     // A single answer can be repeated: without options it has the most probable tokens.
@@ -146,12 +148,14 @@ class RunCommand : public Command {
   }
 
   // A loop in a shell may still need the standard input, so a TEXT alone never reads it.
-  void NoteUnreadInput() const {
+  static void NoteUnreadInput() {
     int waiting = 0;
-    if (!prompt_files_.empty() || prompt_tokens_.has_value() || IsTerminal(STDIN_FILENO) ||
-        ::ioctl(STDIN_FILENO, FIONREAD, &waiting) != 0 || waiting == 0) {
-      return;
-    }
+    if (IsTerminal(STDIN_FILENO) || ::ioctl(STDIN_FILENO, FIONREAD, &waiting) != 0) return;
+    struct stat file = {};
+    pollfd input = {STDIN_FILENO, POLLIN, 0};
+    const bool is_open_pipe = ::fstat(STDIN_FILENO, &file) == 0 && S_ISFIFO(file.st_mode) &&
+                              ::poll(&input, 1, 0) >= 0 && (input.revents & POLLHUP) == 0;
+    if (waiting == 0 && !is_open_pipe) return;
     LogLine("the standard input was not read; -f - puts it before the prompt");
   }
 
@@ -191,9 +195,11 @@ class RunCommand : public Command {
       KV_ASSIGN_OR_RETURN(prompt_, ReadModelText("-"));
     }
     if (piped ? prompt_->empty() : given != 1) {
-      return InvalidArgument("run: give {} of TEXT, -p TEXT, -f FILE and --prompt-tokens IDS{}",
-                             given == 0 ? "one" : "only one",
-                             given == 0 ? "" : ", or a file and a text");
+      return InvalidArgument(
+          "run: give {} of TEXT, -p TEXT, -f FILE and --prompt-tokens IDS{}",
+          given == 0 ? "one" : "only one",
+          given == 0 ? "; the model comes first, such as HuggingFaceTB/SmolLM2-135M-Instruct"
+                     : ", or a file and a text");
     }
     if (prompt_tokens_.has_value()) {
       if (!system_.empty()) return InvalidArgument("run: --system does not go with token ids");

@@ -153,7 +153,10 @@ class ServeCommand : public Command {
 
   std::vector<std::string> path() const override { return {"serve"}; }
   std::string description() const override {
-    return "Serve one model or several over an OpenAI-compatible HTTP API";
+    return "Serve models over the HTTP APIs of OpenAI, Anthropic and Ollama";
+  }
+  std::string examples() const override {
+    return "Example:\n    kvasir serve HuggingFaceTB/SmolLM3-3B --fast --port 8080\n\n";
   }
   std::vector<std::string> usual_options() const override {
     return {"--host",      "--port",      "--api-key",           "--ctx",

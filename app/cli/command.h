@@ -29,6 +29,8 @@ class Command {
   virtual void Register(Options& options) = 0;
   // The options that help lists first, if the command has many. REQUIRES: Register adds them.
   virtual std::vector<std::string> usual_options() const { return {}; }
+  // A paragraph for the end of the help, with an empty line behind it.
+  virtual std::string examples() const { return ""; }
   // How the usage line shows the arguments of TakeSurplus, after a blank.
   virtual std::string surplus_usage() const { return ""; }
   // Whether the arguments after -- are another program's. TakeSurplus then gets them unread.

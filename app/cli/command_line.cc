@@ -32,7 +32,8 @@ constexpr const char* kVersion = "kvasir " KVASIR_VERSION;
 // all commands takes milliseconds.
 class CommandTree {
  public:
-  CommandTree() : root_("Run and serve large language models on CPUs", "kvasir") {
+  CommandTree()
+      : root_("An LLM inference server whose KV cache is never computed twice", "kvasir") {
     commands_ = MakeCommands();
     AddCommonFlags(root_);
     root_.require_subcommand(0, 1);
@@ -122,9 +123,9 @@ class CommandTree {
     Options options(&app);
     command.Register(options);
     AcceptRetired(app);
-    app.footer(
-        "Most long options can also be set as KVASIR_<OPTION> in the environment or\n"
-        "as `option = value` in the configuration file; the command line comes first.");
+    app.footer(command.examples() +
+               "Most long options can also be set as KVASIR_<OPTION> in the environment or\n"
+               "as `option = value` in the configuration file; the command line comes first.");
     // Unknown options are reported by us, with a hint.
     app.allow_extras();
   }

@@ -133,7 +133,9 @@ std::vector<std::string> RunningRequests::TakeLogLines(TimeUs now) {
   for (const auto& request : Live()) {
     if (!request->TakeLogTurn(now)) continue;
     const Json entry = request->Entry(now);
-    if (TextMember(entry, "state") != "prefill") continue;
+    if (TextMember(entry, "state") != "prefill" ||
+        entry["processed_tokens"] == entry["cached_tokens"])
+      continue;
     lines.push_back(fmt::format("prefill of {} on {}: {}", request->origin().id,
                                 request->origin().model, DescribeProgress(entry)));
     if (entry["waits_for"].is_string()) lines.back() += ", paused";

@@ -33,6 +33,13 @@ TEST(RunningRequests, APrefillIsLoggedAfterFiveSecondsAndThenEveryTen) {
   EXPECT_THAT(lines_at(130), testing::IsEmpty());
 }
 
+TEST(RunningRequests, ARequestThatHasComputedNothingIsNotLogged) {
+  RunningRequests running;
+  const auto request = running.Add({"r1", "/v1/completions", "red", 0, "", 0, 34}, 1);
+  request->NotePrefill(0, {34, 25, 25, 0, std::nullopt}, 0);
+  EXPECT_THAT(running.TakeLogLines(100 * kShownSecondUs), testing::IsEmpty());
+}
+
 TEST(RunningRequests, NoTimeIsShownBeforeAMeasurementOrAfterItHasRunOut) {
   RunningRequest request({"r1", "/v1/completions", "red", 0, "", 0, 288}, 1);
   request.NotePrefill(0, {288, 0, 0, 0, std::nullopt}, 0);

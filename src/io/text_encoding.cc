@@ -24,7 +24,7 @@ constexpr TextSignature kNotText[] = {
      "a ZIP archive or an office document; unpack it, or save it as plain text or CSV"},
     {"\xD0\xCF\x11\xE0", "an office document; save it as plain text or CSV"},
     {"{\\rtf1", "an RTF document; save it as plain text"},
-    {"%PDF-1.", "a PDF document; save it as plain text"},
+    {"%PDF-", "a PDF document; save it as plain text"},
     {"PAR1\x15", "a Parquet file; save it as CSV"},
     {"\x28\xB5\x2F\xFD", "packed by zstd; unpack it"},
     {"\xFD\x37zXZ", "packed by xz; unpack it"},
@@ -49,8 +49,7 @@ const char* WideEncodingOf(std::string_view start) {
 
 Status CheckIsText(std::string_view start, bool takes_sources) {
   for (const TextSignature& signature : kNotText) {
-    const bool is_source = signature.start.front() == '{' || signature.start.front() == '%';
-    if (is_source && takes_sources) continue;
+    if (signature.start.front() == '{' && takes_sources) continue;
     if (start.starts_with(signature.start)) return InvalidArgument("is {}", signature.meaning);
   }
   return OkStatus();

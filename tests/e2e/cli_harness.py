@@ -45,7 +45,8 @@ def kvasir(*args, stdin=b"", env=None, timeout=120):
     """Runs the program to its end; output as bytes."""
     if isinstance(stdin, str):
         stdin = stdin.encode()
-    return subprocess.run([BINARY, *args], input=stdin, capture_output=True, timeout=timeout,
+    source = {"input": stdin} if stdin else {"stdin": subprocess.DEVNULL}
+    return subprocess.run([BINARY, *args], **source, capture_output=True, timeout=timeout,
                           env=env or clean_environment(), check=False)
 
 

@@ -348,7 +348,7 @@ class SavingsTest(PageCase):
         ask(self.browser, "First")
         self.wait_for_answers(1)
         self.wait_for_text("#total", "75 % reused")
-        self.assertEqual(self.texts("button.reuse, #reuse .big"), ["75 of 100 tokens remembered · saved 40 s", "40 s saved"])
+        self.assertEqual(self.texts("button.reuse, #reuse .big"), ["75 of 100 tokens cached · saved 40 s", "40 s saved"])
         line, card, whole = (self.browser.run(f"""[...document.querySelectorAll('{place} .bar i')].map(
             (part) => [getComputedStyle(part).backgroundColor, Math.round(parseFloat(part.style.width))])""")
                              for place in ("button.reuse", "#reuse", "#total"))

@@ -166,7 +166,7 @@ class PageTest(unittest.TestCase):
         # The list of running requests has it too, and its prefill counts in the speed.
         browser.wait("document.querySelector('#requests progress')?.value > 0")
         self.assertRegex(browser.run("document.querySelector('#requests .dim').textContent"),
-                         r"^[\d,]+ of 8,0\d\d tokens read, 0 remembered · .+ left$")
+                         r"^[\d,]+ of 8,0\d\d tokens read, 0 cached · .+ left$")
         browser.wait("Number(document.querySelector('#now > :last-child dd')?.textContent) > 0")
         browser.run("document.getElementById('send').click()")
         browser.wait(f"{IDLE} && !document.querySelector('.reading, #requests li')")

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import unittest
+import warnings
 from unittest import mock
 
 import openai
@@ -56,6 +57,13 @@ class PythonPackageTest(FleetTest):
                 self.assertEqual(self.complete(server, max_tokens=3).usage.completion_tokens, 3)
             self.assertIn("/v1/completions", server.log_path.read_text())
             self.assertRaises(ProcessLookupError, os.kill, server.pid, 0)
+
+    def test_a_second_server_of_a_model_warns_while_the_first_runs(self):
+        with self.serve() as first, self.assertWarnsRegex(UserWarning, f"still runs at {first.url}"):
+            self.serve().close()
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", UserWarning)
+            self.serve().close()
 
     def test_a_running_request_finishes_at_the_end(self):
         with concurrent.futures.ThreadPoolExecutor() as pool, self.serve() as server:

@@ -43,13 +43,15 @@ class RunTest(ProgramTest):
                                     env=clean_environment())
             self.assertRegex(result.stderr, rb"\Akvasir: the standard input was not read; -f - .*\n\Z")
             self.assertEqual(file.read(), "Roses are red.")
+        self.fails("run", "Why is the sky blue?", "-p", "Hi", says=["the model comes first", "OWNER/REPO"])
+        self.fails("run", model, "-f", "-", stdin=b"%PDF-1.7\n%\xe2\xe3", says="is a PDF document")
         for waiting in (b"", b"Roses"):  # The pipe stays open.
             read, write = os.pipe()
             os.write(write, waiting)
             result = subprocess.run([BINARY, "run", model, "Hi", *options], stdin=read, capture_output=True, check=True,
                                     env=clean_environment())
             os.close(write)
-            self.assertEqual((b"not read" in result.stderr, os.read(read, 9)), (bool(waiting), waiting))
+            self.assertEqual((b"not read" in result.stderr, os.read(read, 9)), (True, waiting))
             os.close(read)
 
     def greedy_is_the_same_on_any_threads(self, isa, thread_counts=("1", "2")):

@@ -13,6 +13,7 @@ import sys
 import tempfile
 import threading
 import time
+import warnings
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -118,12 +119,23 @@ class Server:
         return StartError("\n".join([f"kvasir serve {what}; its log is {self.log_path}", *lines[-10:]]))
 
 
+_started: list[tuple[str, Server]] = []  # Each with its model.
+
+
+def _warn_of_running(model: str) -> None:
+    for earlier_model, server in _started:
+        if earlier_model == model and server._parent_pid == os.getpid() and server._process.poll() is None:
+            warnings.warn(f"an earlier server of this model still runs at {server.url}, and keeps its memory; "
+                          f"stop it with its close(), or with os.kill({server.pid}, signal.SIGTERM)", stacklevel=3)
+
+
 def serve(model: str | os.PathLike[str], *options: str | float | os.PathLike[str],
           log_path: str | os.PathLike[str] | None = None, timeout: float | None = None) -> Server:
     """Starts `kvasir serve MODEL OPTION...` on a free loopback port, and returns when it is ready.
 
     The log replaces the file `log_path`, or goes to a new temporary file. `timeout` limits the start, in seconds; by
-    default a download may take any time. Raises StartError if the server ends or the time is up.
+    default a download may take any time. Raises StartError if the server ends or the time is up. Warns if an earlier
+    server of the same model still runs.
     """
     if any(isinstance(word, (list, tuple, dict)) for word in (model, *options)):
         raise TypeError('give each word as an argument of its own, as in serve(MODEL, "--ctx", 4096)')
@@ -132,6 +144,8 @@ def serve(model: str | os.PathLike[str], *options: str | float | os.PathLike[str
         os.close(descriptor)
     Path(log_path).write_bytes(b"")
     words = [os.fspath(word) if isinstance(word, os.PathLike) else str(word) for word in (model, *options)]
+    name = os.path.realpath(model) if os.path.exists(model) else words[0]
+    _warn_of_running(name)
     server = Server(["serve", "--host", "127.0.0.1", "--port", "0", *words], Path(log_path).absolute())
     try:
         server._wait_until_ready(timeout)
@@ -139,6 +153,7 @@ def serve(model: str | os.PathLike[str], *options: str | float | os.PathLike[str
         server._process.kill()
         server.close()
         raise
+    _started.append((name, server))
     return server
 
 

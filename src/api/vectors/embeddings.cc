@@ -9,6 +9,7 @@
 #include "api/generate/generation_exchange.h"
 #include "api/handlers.h"
 #include "api/vectors/text_packer.h"
+#include "io/log.h"
 #include "protocol/ollama/ollama.h"
 #include "protocol/ollama/reply.h"
 #include "protocol/ollama/schema.h"
@@ -49,6 +50,12 @@ void HandleEmbeddings(const ApiCall& call) {
   }
   if (request.inputs.empty()) {  // Ollama's clients load a model in this way.
     return call.Reply(MakeOllamaVectorWriter(request.generation.model, is_single, {})->Finish({}));
+  }
+  if (encoder == nullptr && !settings.pooling.has_value()) {
+    LogOnce(
+        "warning: this model has no pooling setting, so it is probably a chat model, whose "
+        "embeddings are poor for search; add an embedding model to `kvasir serve`, such as "
+        "sentence-transformers/all-MiniLM-L6-v2");
   }
   request.generation.max_tokens = 0;
   request.generation.pooling = settings.pooling.value_or(Pooling::kLast);

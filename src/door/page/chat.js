@@ -44,7 +44,7 @@ function reuseOf(kvasir) {
 }
 
 function reuseLine({ reuse, end }) {
-  const words = [`${reuse.kept} of ${reuse.prompt} tokens remembered`];
+  const words = [`${reuse.kept} of ${reuse.prompt} tokens cached`];
   if (reuse.savedMs >= 10) words.push(`saved ${duration(reuse.savedMs)}`);
   if (reuse.perSecond) words.push(`${reuse.perSecond.toFixed(0)} tokens/s`);
   if (end) words.push(end);

@@ -59,7 +59,7 @@ export class Traffic {
     return (now.written - before.written) / Math.max(now.at - before.at, 0.1);
   }
 
-  // Draws bars of the prompt tokens that were remembered, and below them those that were read.
+  // Draws bars of the prompt tokens that were cached, and below them those that were read.
   draw(chart) {
     const samples = this.#samples;
     const count = CHART_S / BUCKET_S;
@@ -89,6 +89,6 @@ export class Traffic {
     });
     chart.replaceChildren(...bars);
     const sum = (which) => number(buckets.reduce((total, bucket) => total + bucket[which], 0));
-    chart.ariaLabel = `In the last two minutes: ${sum(0)} tokens remembered, ${sum(1)} tokens read`;
+    chart.ariaLabel = `In the last two minutes: ${sum(0)} tokens cached, ${sum(1)} tokens read`;
   }
 }

@@ -18,7 +18,7 @@ function progressOf({ state, prompt_tokens: total, cached_tokens: cached, proces
   if (reason) return [`paused after ${counted(state === 'decode' ? written : done, 'token')} · ${waits}`];
   if (state === 'decode') return [`${counted(written, 'token')} written`];
   return [Object.assign(make('progress'), { max: total - cached, value: done - cached, ariaHidden: 'true' }),
-          `${number(done)} of ${number(total)} tokens read, ${number(cached)} remembered${left ? ' · ' : ''}`,
+          `${number(done)} of ${number(total)} tokens read, ${number(cached)} cached${left ? ' · ' : ''}`,
           make('span', '', left ? `${duration(left)} left` : '')];
 }
 

@@ -13,7 +13,7 @@ export function showCache(visible = !$('cache').classList.contains('open')) {
 
 const introduction = [
   make('h2', '', 'Reading only what is new'),
-  make('p', '', 'Before a model can answer, it has to read the whole conversation. Kvasir remembers what it ' +
+  make('p', '', 'Before a model can answer, it has to read the whole conversation. Kvasir caches what it ' +
     'has read, as long as there is room, so that each answer begins sooner.'),
 ];
 
@@ -44,15 +44,15 @@ export function showReuse(reuse) {
   const children = [
     make('h2', '', 'Reading your message'),
     make('p', 'big', !reuse.kept ? 'Read for the first time'
-      : reuse.savedMs >= 50 ? `${duration(reuse.savedMs)} saved` : `${Math.floor(100 * share)} % remembered`),
+      : reuse.savedMs >= 50 ? `${duration(reuse.savedMs)} saved` : `${Math.floor(100 * share)} % cached`),
     reuseBar(reuse),
   ];
   if (reuse.kept) {
     children.push(make('p', '', `The conversation had ${counted(reuse.prompt, 'token')} (pieces of ` +
-      `words). The model remembered ${number(reuse.kept)}${placesOf(reuse)} and read ${number(fresh)}.`));
+      `words). The server reused ${number(reuse.kept)}${placesOf(reuse)} and read ${number(fresh)}.`));
   } else {
     children.push(make('p', '', `All ${counted(reuse.prompt, 'token')} (pieces of words) were new to the ` +
-      'model. It remembers them now: your next message will need less reading.'));
+      'model. They are cached now: your next message will need less reading.'));
   }
   if (reuse.stateless && reuse.lost?.cause !== 'no_checkpoint') {
     children.push(make('p', 'dim', `${counted(reuse.stateless, 'token')} matched too, but had to be read ` +
@@ -66,8 +66,8 @@ export function showReuse(reuse) {
     const after = readable(reuse.left.text_after);
     children.push(
       make('p', 'dim', reuse.left.retokenized
-        ? 'Here the text was remembered too, but it was cut into other tokens:'
-        : 'Here the remembered text ends and the new text begins:'),
+        ? 'Here the text was cached too, but it was cut into other tokens:'
+        : 'Here the cached text ends and the new text begins:'),
       make('blockquote', 'left', make('span', '', `…${readable(reuse.left.text_before).trimStart()}`),
            make('mark', '', after.trimEnd() + (after.endsWith('\n') ? '' : '…'))));
   }

@@ -1,4 +1,4 @@
-// The router's page: the chat, what each server does, and how much of the prompts it remembered.
+// The router's page: the chat, what each server does, and how much of the prompts was cached.
 
 import './chat.js';
 import { $, make } from './elements.js';
@@ -7,7 +7,7 @@ import { prefillSpeed, watchRequests } from './requests.js';
 import { getJson, getMetrics } from './server.js';
 
 const PAUSE_MS = 2000;
-const COLUMNS = ['Answering', 'Wait', 'Remembered', 'Tokens/s', 'Requests'];
+const COLUMNS = ['Answering', 'Wait', 'Cached', 'Tokens/s', 'Requests'];
 const all = new Traffic();
 const traffic = new Map();  // From the address of a server to its Traffic.
 let requests = [];  // The running ones of this page's key.
@@ -62,8 +62,8 @@ function rowOf(address, numbers, server) {
   const history = traffic.get(address);
   note(history, numbers);
   const { prompt_tokens_total: prompt, cached_tokens_total: kept } = numbers;
-  const remembered = make('td', '', prompt ? `${Math.round(100 * kept / prompt)} %` : '–');
-  if (prompt) remembered.prepend(barOf([['any', kept / prompt], ['fresh', 1 - kept / prompt]]));
+  const cached = make('td', '', prompt ? `${Math.round(100 * kept / prompt)} %` : '–');
+  if (prompt) cached.prepend(barOf([['any', kept / prompt], ['fresh', 1 - kept / prompt]]));
   const failures = numbers.failures_total
     ? [make('span', 'problem', `, ${number(numbers.failures_total)} failed`)] : [];
   const row = make('tr', numbers.engine_up ? '' : 'down',
@@ -71,7 +71,7 @@ function rowOf(address, numbers, server) {
          ...(numbers.engine_up ? [] : [make('span', 'problem', ' does not answer')]), ...modelOf(server)),
     make('td', '', number(numbers.in_flight)),
     make('td', '', numbers.engine_up ? duration(1000 * numbers.pending_seconds) : '–'),
-    remembered,
+    cached,
     make('td', '', rate(history.speed() + prefillSpeed(requests.filter(({ server }) => server === address)))),
     make('td', '', number(numbers.requests_total), ...failures));
   row.querySelectorAll('td').forEach((cell, i) => { cell.dataset.name = COLUMNS[i]; });

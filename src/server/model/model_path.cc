@@ -424,11 +424,15 @@ Status AdviseOnModelName(const std::string& typed) {
         "another file with `kvasir quantize IN OUT TYPE`",
         typed, typed.substr(colon));
   }
-  if (!ParseRepoName(typed.ends_with('/') ? typed + "x" : "x/" + typed)) return OkStatus();
+  const bool is_sentence = typed.find_first_of(" ?") != std::string::npos &&
+                           typed.find('/') >= typed.find(' ') && !typed.ends_with(".gguf");
+  if (!is_sentence && !ParseRepoName(typed.ends_with('/') ? typed + "x" : "x/" + typed))
+    return OkStatus();
   return NotFound(
-      "{}: there is no such file or folder; a model at Hugging Face is called OWNER/REPO, such as "
+      "{}: there is no such file or folder{}; a model at Hugging Face is called OWNER/REPO, such "
+      "as "
       "HuggingFaceTB/SmolLM2-135M-Instruct, and `kvasir list` shows those on this machine",
-      typed);
+      typed, is_sentence ? ", and the model comes first" : "");
 }
 
 // Each of these returns the path of the model in `outline`, or an empty one if it needs no outline.
