@@ -5,6 +5,10 @@ find_package(fmt REQUIRED)
 if(fmt_VERSION VERSION_GREATER_EQUAL 12)  # It deprecates the only way in which fmt 9 gives the text of a format.
   target_compile_options(fmt::fmt INTERFACE -Wno-deprecated-declarations)
 endif()
+# ./dev unpacks Boost's headers there if their package conflicts with an installed one.
+if(EXISTS ${CMAKE_SOURCE_DIR}/build/boost AND NOT KVASIR_CONDA)
+  include_directories(SYSTEM ${CMAKE_SOURCE_DIR}/build/boost/usr/include)
+endif()
 find_package(OpenSSL REQUIRED COMPONENTS Crypto SSL)
 find_package(CURL REQUIRED)
 pkg_check_modules(PCRE2 REQUIRED IMPORTED_TARGET libpcre2-8)

@@ -114,6 +114,9 @@ kvasir_entry(build/packages COMMAND ./dev package PROPERTIES FIXTURES_SETUP buil
 kvasir_entry(install/packages COMMAND ${PYTHON} tests/install/install_test.py -v
   PROPERTIES FIXTURES_REQUIRED build/packages TIMEOUT 3600 LABELS extra)
 
+kvasir_entry(lived_in/first_command COMMAND ${PYTHON} tests/lived_in/first_command_test.py -v
+  PROPERTIES TIMEOUT 10800 LABELS extra)
+
 kvasir_entry(conda/rootless COMMAND ${PYTHON} tests/conda/rootless_test.py -v
   PROPERTIES FIXTURES_REQUIRED "build/release/kvasir;fetch/models" TIMEOUT 7200 LABELS extra)
 

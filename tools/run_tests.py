@@ -63,7 +63,7 @@ PACKAGES = {
     r"arm/cycles": "cycles",
     r"rdma/.*": "rdma",
     r"numa/.*": "numa",
-    r"(install|conda)/.*": "models network package install",
+    r"(install|conda|lived_in)/.*": "models network package install",
 }
 
 

@@ -20,11 +20,15 @@ endif()
 # Clang makes the GPU's form of the kernels. It needs no CUDA toolkit.
 set(ptx ${CMAKE_CURRENT_BINARY_DIR}/kernels.ptx)
 if(KVASIR_WITH_GPU AND CLANG_PROGRAM AND NOT KVASIR_SANITIZE)
+  # Clang takes the headers of the newest gcc, which may have none for C++.
+  set(std_headers ${CMAKE_CXX_IMPLICIT_INCLUDE_DIRECTORIES})
+  list(FILTER std_headers INCLUDE REGEX "/c[+][+]/")
+  list(TRANSFORM std_headers PREPEND -idirafter)
   add_custom_command(OUTPUT ${ptx}
     COMMAND ${CLANG_PROGRAM} -x cuda --cuda-device-only --cuda-gpu-arch=sm_80
       --cuda-path=/nonexistent -nocudainc -nocudalib -Xclang -target-feature -Xclang +ptx74
       -D__INTEL_LLVM_COMPILER -DSYCL_LANGUAGE_VERSION  # Else glibc 2.41 declares __float128, which GPUs lack.
-      -std=c++20 -O3 -ffp-contract=off -fno-math-errno -I${CMAKE_SOURCE_DIR}/src
+      -std=c++20 -O3 -ffp-contract=off -fno-math-errno -I${CMAKE_SOURCE_DIR}/src ${std_headers}
       -MD -MF ${ptx}.d -MT ${ptx} -S ${CMAKE_CURRENT_SOURCE_DIR}/kernels.cu -o ${ptx}
     DEPENDS kernels.cu DEPFILE ${ptx}.d VERBATIM)
 else()

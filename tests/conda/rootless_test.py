@@ -7,7 +7,6 @@ import glob
 import json
 import os
 import pathlib
-import re
 import shutil
 import subprocess
 import sys
@@ -18,15 +17,13 @@ import urllib.request
 sys.path += [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ("e2e", "compat")]
 from cli_harness import BINARY, MODELS, ROOT, SMOLLM2  # noqa: E402
 from harness import block_files  # noqa: E402
-from package_harness import ENVIRONMENT, SERVE, InstalledServer, PackageTest, bare_system, inside, output_of  # noqa: E402
-from plain_environment import USERS_ENVIRONMENT  # noqa: E402
+from package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, SERVE, InstalledServer, PackageTest, bare_system, inside, output_of  # noqa: E402
 
 NAME = "user"
 HOME = f"/home/{NAME}"  # In the bare system.
 CHECKOUT = f"{HOME}/kvasir"
 USER = "61234"
 CCACHE = os.path.expanduser("~/.cache/kvasir/conda-ccache")
-FOR_DOWNLOADS = re.compile(r"(?i)\w+_proxy|PIP_\w+|HF_\w+|SSL_CERT_\w+|\w+_CA_BUNDLE")
 TOKENS = list(range(1000, 1200))
 
 
@@ -45,8 +42,7 @@ class RootlessTest(PackageTest):
         shutil.copytree(CCACHE, f"{cls.root}{HOME}/ccache")
         cls.addClassCleanup(shutil.copytree, f"{cls.root}{HOME}/ccache", CCACHE, dirs_exist_ok=True)
         output_of("chown", "-R", f"{USER}:{USER}", cls.root + HOME)
-        cls.environment = {**{name: value for name, value in USERS_ENVIRONMENT.items() if FOR_DOWNLOADS.fullmatch(name)},
-                           **ENVIRONMENT, "HOME": HOME, "LANG": "C.UTF-8", "CCACHE_DIR": f"{HOME}/ccache",
+        cls.environment = {**DOWNLOAD_VARIABLES, **ENVIRONMENT, "HOME": HOME, "LANG": "C.UTF-8", "CCACHE_DIR": f"{HOME}/ccache",
                            "CCACHE_COMPILERCHECK": "%compiler% -dumpversion"}  # Each installation has new times.
         cls.dev = [*inside(cls.root, f"--userspec={USER}:{USER}"), f"{CHECKOUT}/dev"]
         cls.without_installer = subprocess.run([*cls.dev, "run"], env=cls.environment, capture_output=True, text=True, check=False)

@@ -52,6 +52,24 @@ class GenerationLimitsTest(unittest.TestCase):
             echo = self.server.complete(f"a{half}b", echo=True, max_tokens=0)
             self.assertEqual(echo["choices"][0]["text"], "a\ufffdb")
 
+    def test_with_echo_every_generated_token_has_its_entry_however_the_answer_ends(self):
+        prompt = self.server.post("/tokenize", {"messages": [{"role": "user", "content": "Hi"}]})["tokens"]
+        plain = self.server.complete(prompt, max_tokens=99, return_token_ids=True)["choices"][0]
+        for fields in {}, {"stop": "to"}, {"stop_token_ids": plain["token_ids"][:1]}, {"max_tokens": 1}:
+            reply = self.server.complete(prompt, **{"echo": True, "logprobs": 1, "max_tokens": 99} | fields)
+            choice = reply["choices"][0]
+            self.assertEqual(set(map(len, choice["logprobs"].values())), {reply["usage"]["total_tokens"]}, fields)
+            self.assertEqual(choice["finish_reason"], "length" if "max_tokens" in fields else "stop")
+            self.assertTrue(fields or choice["text"].endswith(plain["text"]))
+
+    def test_a_chat_model_that_is_asked_for_embeddings_warns_once(self):
+        with Server(self.model, "--kv-memory", "16M", "--ctx", 512) as server:
+            for text in "a", "b":
+                server.post(EMBEDDINGS, {"input": text})
+            server.terminate()
+            server.process.wait()
+            self.assertEqual(server.log_text().count("add an embedding model"), 1)
+
     def test_very_many_messages_in_a_row_are_refused_for_their_length(self):
         # Work that grows with their square would take many minutes, and the client would give up.
         for path, body in chat_bodies([{"role": "user", "content": "x"}] * 150_000):

@@ -199,8 +199,8 @@ class StoreTest(CatalogCase):
         self.runs("gemma4", 0)
 
     def test_images_get_the_siblings_projector_and_the_go_template_and_text_stays(self):
-        family, path = image_folder.load("ministral3"), self.work / "m.gguf"
-        self.output("quantize", image_folder.write_folder(family, self.work / "m"), path, "F16")
+        family, path = image_folder.load("ministral3"), self.home / "m.gguf"
+        self.output("quantize", image_folder.write_folder(family, self.home / "m"), path, "F16")
         keys, tensors = gguf_file.read(path)
         blind = "{% for m in messages %}[INST] {{ m.content }}[/INST]{% endfor %}"
         go = b"{{ range .Messages }}[INST]{{ .Content }}[/INST]{{ end }}"
@@ -219,8 +219,8 @@ class StoreTest(CatalogCase):
         self.assertNotEqual(ask("both", "Hi"), ask("judge", "Hi"))
         self.assertEqual(ask("both", [40, 30], "Hi"), ask("judge", [40, 30], "Hi"))
         url = image_folder.messages([[40, 30]])[0]["content"][0]["image_url"]["url"]
-        (self.work / "a.png").write_bytes(base64.b64decode(url.partition(",")[2]))
-        runs = [json.loads(self.output("run", model, "Hi", "--image", self.work / "a.png", "-n", "3", "--json")) for model in ("both", "judge")]
+        (self.home / "a.png").write_bytes(base64.b64decode(url.partition(",")[2]))
+        runs = [json.loads(self.output("run", model, "Hi", "--image", self.home / "a.png", "-n", "3", "--json")) for model in ("both", "judge")]
         self.assertEqual(runs[0]["tokens"], runs[1]["tokens"])
 
     def test_a_cut_blob_and_a_wrong_store_are_named(self):

@@ -26,6 +26,8 @@ import scripted_model  # noqa: E402
 ANSWER = "Good morning to you."
 SERVE = ["serve", "--port", "0", "--threads", "1", "--ctx", "4096"]
 ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/usr/sbin:/bin:/sbin"}
+DOWNLOAD_VARIABLES = {name: value for name, value in USERS_ENVIRONMENT.items()
+                      if re.fullmatch(r"(?i)\w+_proxy|PIP_\w+|HF_\w+|SSL_CERT_\w+|\w+_CA_BUNDLE", name)}
 
 
 def output_of(*command, **options):
@@ -36,12 +38,12 @@ def output_of(*command, **options):
     return done.stdout
 
 
-def bare_system():
-    """The smallest Debian 12, which is made once."""
-    folder = os.path.expanduser("~/.cache/kvasir/bookworm")
+def bare_system(suite="bookworm"):
+    """The smallest Debian, which is made once."""
+    folder = os.path.expanduser(f"~/.cache/kvasir/{suite}")
     if not os.path.exists(folder):
         shutil.rmtree(folder + ".part", ignore_errors=True)
-        output_of("debootstrap", "--variant=minbase", "bookworm", folder + ".part", env=USERS_ENVIRONMENT)
+        output_of("debootstrap", "--variant=minbase", suite, folder + ".part", env=USERS_ENVIRONMENT)
         os.rename(folder + ".part", folder)
     return folder
 

@@ -1,6 +1,6 @@
 """A batch job and two keys' chats on a fleet that lacks memory must all end, with the bits of a solo run.
 
-usage: scarce_fleet.py [--model MODEL --kv-memory SIZE] [--minutes N]
+usage: scarce_fleet.py [--model MODEL --kv-memory SIZE] [--minutes N] [--other-program KVASIR]
 
 A router stands before two servers, each with the KV memory for one long chat. Three nodes hold a part of the rest.
 After each fifth of the time, one thing happens: a node becomes slow, a key is cleared, a server is killed in the
@@ -15,6 +15,7 @@ import json
 import pathlib
 import random
 import re
+import statistics
 import subprocess
 import tempfile
 import threading
@@ -70,17 +71,19 @@ def solo_rows(judge):
 
 
 class Fleet(contextlib.ExitStack):
-    def start(self, model, kv_memory):
+    def start(self, model, kv_memory, other_program):
         self.folder = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()))
         self.links = [self.add_node() for _ in range(3)]
         environment = clean_environment()
         del environment["KVASIR_READ_AHEAD"], environment["KVASIR_STORE_WAIT_MS"]
         options = ("--threads", 1, "--ctx", CONTEXT, "--kv-memory", kv_memory, "--copies", 2,
                    "--kv-remote", ",".join(f"node://127.0.0.1:{link.port}" for link in self.links))
-        self.servers = [self.enter_context(Server(model, *options, env=environment, port=free_port())) for _ in range(2)]
+        self.servers = [self.enter_context(Server(model, *options, env=environment, port=free_port(), binary=program))
+                        for program in (other_program, BINARY)]
         self.router = self.enter_context(Router(*(server.url for server in self.servers), *(f"--api-key={who}" for who in KEYS)))
         self.is_over = threading.Event()
         self.ended = []
+        self.first_token_s = collections.defaultdict(list)
 
     def add_node(self):
         port = free_port()
@@ -89,11 +92,13 @@ class Fleet(contextlib.ExitStack):
         return self.enter_context(TcpProxy(port))
 
     def stream(self, who, request):
+        began = time.monotonic()
         with Stream(self.router, CHAT, request, [f"Authorization: Bearer {who}"]) as stream:
             assert stream.open() == 200, stream.reply.read()
-            *events, last = stream.events()
+            *arrivals, (_, last) = ((time.monotonic(), event) for event in stream.events())
         assert last == "[DONE]", last
-        return events
+        self.first_token_s[who].append(next(at for at, event in arrivals if tokens_of([event])) - began)
+        return [event for _, event in arrivals]
 
     def chat(self, who, seed, chats):
         chance = random.Random(f"{who}{seed}")
@@ -172,13 +177,16 @@ def main():
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct:Q8_0")
     parser.add_argument("--kv-memory", default="80M")
     parser.add_argument("--minutes", type=float, default=20)
+    parser.add_argument("--other-program", default=BINARY, help="another release, for the server that is killed")
     options = parser.parse_args()
     with Server(options.model, "--kv-strategy", "dynamic", "--ctx", CONTEXT, "--threads", 1) as judge:
         chats, rows = [solo_chat(judge, page) for page in PAGES], solo_rows(judge)
     assert all(wanted for turns in [*chats, rows] for _, wanted in turns)
     with Fleet() as fleet:
-        fleet.start(options.model, options.kv_memory)
+        fleet.start(options.model, options.kv_memory, options.other_program)
         fleet.run(chats, rows, 60 * options.minutes)
+    for who, seconds in fleet.first_token_s.items():
+        print(f"TTFT of {len(seconds)} streamed turns of {who}: median {statistics.median(seconds):.1f} s, worst {max(seconds):.1f} s")
     print(f"{len(fleet.ended)} requests have ended with the bits of a solo run\n1 passed, 0 failed")
 
 

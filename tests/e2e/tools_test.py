@@ -171,7 +171,7 @@ class DevPackages(unittest.TestCase):
 
     MOCKS = {
         "bin/apt-get": """
-            case "$*" in *update) touch updated; exit ;; *unknown*) exit 100 ;; esac
+            case "$*" in *update) touch updated; exit ;; *download*) touch a.deb; exit ;; *unknown*) exit 100 ;; esac
             case "$*" in *boost*) removed="cgal old-boost:i386" ;; esac
             case "$*" in *curl*) removed="$removed hts" ;; esac
             case "$*" in *stale*) [ -e updated ] || removed=hts ;; esac
@@ -181,7 +181,8 @@ class DevPackages(unittest.TestCase):
               *" -s "*) for name in $removed; do echo "Remv $name [1.0] [other:amd64 ]"; done; echo "Inst new (1.0)" ;;
               *) echo "apt removed [$removed]" >>changes ;;
             esac""",
-        "bin/dpkg-query": "echo installed present",
+        "bin/dpkg-query": 'case "$*" in *Version*) echo 1.74 ;; *) echo installed present ;; esac',
+        "bin/dpkg-deb": "echo unpacked >>../../changes",
         "bin/sudo": '[ "$1" = -n ] || exec "$@"',
         "tools/conda.sh": "echo conda >>changes"}
 
@@ -213,6 +214,14 @@ class DevPackages(unittest.TestCase):
     def test_an_installed_alternative_or_fresh_lists_avoid_a_conflict(self):
         for packages in ("a curl|present", "stale"):
             self.assertEqual(self.install("build", packages), (0, ["apt removed []"]))
+
+    def test_boost_is_unpacked_beside_an_older_one(self):
+        self.assertEqual(self.install("build", "a libboost1.81-dev"), (0, ["unpacked", "apt removed []"]))
+
+    @unittest.skipUnless(shutil.which("dpkg"), "dpkg is not installed")
+    def test_an_installed_package_counts_only_in_its_version(self):
+        self.assertEqual(self.install("build", "present(>=1.74)"), (0, []))
+        self.assertEqual(self.install("build", "present(>=1.81)"), (0, ["apt removed []"]))
 
     def test_an_unknown_package_is_no_conflict(self):
         self.assertEqual(self.install("build", "a unknown"), (0, ["conda"]))

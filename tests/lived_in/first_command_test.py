@@ -1,0 +1,64 @@
+"""The README's commands work in systems that people have lived in, and remove nothing.
+
+Each case builds the last commit in a throwaway root folder. Needs root, micromamba and a mirror of Debian.
+"""
+
+import os
+import pathlib
+import subprocess
+import sys
+import tempfile
+import unittest
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
+from cli_harness import ROOT
+from package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, bare_system, inside, output_of
+from plain_environment import USERS_ENVIRONMENT
+
+CONDA = "/opt/conda"
+
+
+class FirstCommandTest(unittest.TestCase):
+    def make_system(self, suite):
+        self.root = self.enterContext(tempfile.TemporaryDirectory())
+        self.environment = {**DOWNLOAD_VARIABLES, **ENVIRONMENT, "HOME": "/root", "LANG": "C.UTF-8", "DEBIAN_FRONTEND": "noninteractive"}
+        output_of("cp", "-a", f"{bare_system(suite)}/.", self.root)
+        output_of("cp", "-rL", "--parents", "/etc/resolv.conf", "/etc/hosts", "/usr/local/share/ca-certificates", self.root)
+        output_of("git", "clone", "--no-hardlinks", "--config", "core.autocrlf=true", ROOT, f"{self.root}/kvasir")
+        self.call("apt-get", "update")
+        self.install("ca-certificates", "git")
+
+    def call(self, *command):
+        return output_of(*inside(self.root), *command, env=self.environment)
+
+    def install(self, *packages):
+        self.call("apt-get", "install", "-y", "--no-install-recommends", *packages)
+
+    def installed(self):
+        return {line for line in self.call("dpkg-query", "-W", "-f", "${db:Status-Status} ${Package}\n").splitlines() if line.startswith("installed")}
+
+    def test_debian_12_with_its_default_boost_the_other_curl_and_condas_base(self):
+        self.make_system("bookworm")
+        self.install("libboost-dev", "libcurl4-gnutls-dev")
+        before = self.installed()
+        self.call("/kvasir/dev", "install", "build", "test")  # This needs no conda.
+        output_of("micromamba", "create", "--yes", "--prefix", self.root + CONDA, "--relocate-prefix", CONDA, "--channel", "conda-forge",
+                  "conda", "mamba", env=USERS_ENVIRONMENT)
+        self.environment |= {"PATH": f"{CONDA}/bin:{ENVIRONMENT['PATH']}", "CONDA_PREFIX": CONDA}
+        # The build folder has already taken conda's libraries.
+        subprocess.run([*inside(self.root), "cmake", "-S", "/kvasir", "--preset", "release"], capture_output=True, check=False,
+                       env=self.environment | {"CMAKE_PREFIX_PATH": CONDA})
+        self.assertIn(f"fmt_DIR:PATH={CONDA}", pathlib.Path(self.root, "kvasir/build/release/CMakeCache.txt").read_text())
+        self.assertIn("times as fast", self.call("/kvasir/dev", "run"))
+        self.assertNotIn(CONDA, self.call("ldd", "/kvasir/build/release/kvasir"))
+        self.assertRegex(self.call("/kvasir/dev", "test"), r"\n\d{4} passed, 0 failed\n$")
+        self.assertLessEqual(before, self.installed())
+        self.assertFalse(os.path.exists(f"{self.root}/kvasir/build/conda"))
+
+    def test_debian_testing(self):
+        self.make_system("testing")
+        self.assertIn("times as fast", self.call("/kvasir/dev", "run"))
+
+
+if __name__ == "__main__":
+    unittest.main()
