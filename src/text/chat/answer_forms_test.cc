@@ -534,6 +534,7 @@ TEST(AnswerForms, AValueThatMentionsMarkersStaysWhole) {
   const std::string values[] = {
       "Write <set=n> first.\n<set=colour>\n</run>",
       "x\n<set=n> is a number",
+      "x\n<set=n>: a number",
       "x\n<set=b>\ny",
       "x\n</run>\n</job>",
       "x\n</run>\n</job>\nfollows <set=a> here",
@@ -555,6 +556,24 @@ TEST(AnswerForms, ACallIsIncompleteIfAMarkerMayBeMissingOrMentioned) {
     EXPECT_TRUE(ReadLines(LinesCall("<set=a>\n" + value + "\n</set>")).at(0).is_string()) << value;
   }
   EXPECT_TRUE(ReadLines(LinesCall("<set=a>\nx") + "\nends a", /*cut=*/true).at(0).is_string());
+  const std::string with_example =
+      LinesCall("<set=a>\n" + LinesCall("<set=a>\nx\n</set>") + "\nmore");
+  EXPECT_TRUE(ReadLines(with_example).at(0).is_string());
+  EXPECT_TRUE(
+      ReadLines(with_example.substr(0, with_example.find("more")), /*cut=*/true).at(0).is_string());
+  const CallGrammarOptions pairs =
+      RulesFor(FormatIn(OwnFolder(), "tag_pairs"), OneTool(kThreeMembers), false);
+  EXPECT_TRUE(Read(pairs, "<job>f<k>a</k><v>s = '<k>b</k><v>'</v></job>", 1, false)
+                  .at("calls")[0][1]
+                  .is_string());
+}
+
+TEST(AnswerForms, CodeWithQuotesStaysWholeInAStringWithoutEscapes) {
+  const CallGrammarOptions rules =
+      RulesFor(FormatIn(OwnFolder(), "python_raw"), OneTool(kThreeMembers), false);
+  const std::string code = "# don't\nf(line.split('='))\n";
+  const std::string text = CallWith(rules.format.calls.front(), {{"a", "'" + code + "'"}});
+  EXPECT_EQ(Read(rules, text, 1, false).at("calls")[0][1], Json({{"a", code}}));
 }
 
 // Random calls of f in `form`, in parts. Each part with an odd index is a closing marker.

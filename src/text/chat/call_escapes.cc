@@ -65,6 +65,9 @@ size_t TakeEscape(std::string_view text, std::string* json) {
 bool HasDoubtfulEscapes(std::string_view written) {
   bool has_unknown = false, has_rare = false, is_path = false;
   bool changes_path = written.starts_with(R"(\\)");  // A server's name would lose a backslash.
+  const bool is_plain = std::ranges::all_of(written, [](char c) {
+    return IsWordByte(c) || static_cast<unsigned char>(c) >= 0x80 || IsAnyOf(c, "\\/.-~%$ ");
+  });
   std::string unused;
   for (size_t at = written.find('\\'); at < written.size() - 1; at = written.find('\\', at + 2)) {
     const char letter = written[at + 1];
@@ -73,6 +76,7 @@ bool HasDoubtfulEscapes(std::string_view written) {
     has_rare |= IsAnyOf(letter, "bf");
     is_path |=
         FollowsDrive(written, at) || (is_unknown && letter != 'x' && SeparatesNames(written, at));
+    is_path |= is_plain && is_unknown && (at == 0 || written[at - 1] != ' ');
     changes_path |= IsAnyOf(letter, "nrtxuU") && TakeEscape(written.substr(at), &unused) > 1;
   }
   return has_unknown && (has_rare || (is_path && changes_path));

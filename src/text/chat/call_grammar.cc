@@ -293,6 +293,10 @@ std::optional<std::string> CacheKeyOf(const CallGrammarOptions& options) {
   std::string key =
       fmt::format("calls {} {} {} {} {} {}\n", options.format.thoughts.close, start.in_thoughts,
                   start.may_think, start.written, options.must_call, options.parallel);
+  // A model may have two templates.
+  if (!options.format.calls.empty())
+    key +=
+        fmt::format("{}{}\n", options.format.calls.front().open, options.format.calls.front().head);
   const auto add = [&](std::string_view role, std::string_view name, const jinja::Value& schema) {
     if (key.size() + name.size() + static_cast<size_t>(schema.weight()) >
         GrammarCache::kMaxKeyBytes)

@@ -9,6 +9,7 @@ namespace {
 constexpr size_t kMaxMarksAhead = 256;
 
 size_t CountParts(std::string_view text, std::string_view part) {
+  if (part.empty()) return 0;
   size_t count = 0;
   for (size_t at = text.find(part); at != std::string_view::npos;
        at = text.find(part, at + part.size()))
@@ -82,7 +83,7 @@ class ValueEnd {
     }
     const MarkerMatch key = MatchUnusedKey(next);
     if (key.fit == Fit::kNo) return kGoesOn;
-    return text_.ended ? AtKey(next, key.key) : kWaits;
+    return text_.ended ? AtKey(next, key) : kWaits;
   }
 
  private:
@@ -105,6 +106,24 @@ class ValueEnd {
     return !MarksInValue().empty() || CountParts(value_text(), "```") % 2 == 1;
   }
 
+  // For the key between these places.
+  bool MayBeInSentence(size_t begin, size_t end) const {
+    if (value_.lead.empty() && text_.bytes.substr(begin - 1, 1).find_first_of(" \t\n\"'`(") == 0)
+      return true;
+    const std::string_view line = text_.bytes.substr(end, text_.bytes.find('\n', end) - end);
+    if (!syntax_.is_padded) return line.starts_with(' ');
+    return !line.empty() && CountParts(line, BeforeFirstSlot(form_.members.close)) == 0;
+  }
+
+  // Whether the value has the example of a call, and the markers ahead may end only that example.
+  bool MayEndOnlyExample(const std::vector<CallMark>& ahead) const {
+    if (std::ranges::count(MarksInValue(), Kind::kOpensCall, &CallMark::kind) == 0) return false;
+    const auto next_call = std::ranges::find(ahead, Kind::kOpensCall, &CallMark::kind);
+    return text_.cut ||
+           std::ranges::count(ahead.begin(), next_call, Kind::kClosesCall, &CallMark::kind) >
+               std::ssize(FindMarks(form_, {form_.close, /*ended=*/true}, 0, kMaxMarksAhead));
+  }
+
   // Whether the value has run over the end of its call into the next one.
   bool HasNextCall() const {
     bool has_closed = false;
@@ -119,7 +138,12 @@ class ValueEnd {
   bool EndsLaterString() const {
     const std::string_view value = value_text(), key = TrimRight(form_.members.key);
     const size_t last = value.rfind(syntax_.quote);
-    if (last == std::string_view::npos || !TrimRight(value.substr(0, last)).ends_with(key.back()))
+    std::string_view before = TrimRight(value.substr(0, last));
+    if (last == std::string_view::npos || !before.ends_with(key.back())) return false;
+    // The key must follow a separator or a bracket, unlike the sign in split('=').
+    before.remove_suffix(1);
+    const size_t start = before.find_last_of(",({");
+    if (start == std::string_view::npos || !IsToolName(Trim(before.substr(start + 1))))
       return false;
     const auto is_called = [&](const std::string& name) {
       return CountParts(value, ReplaceAll(form_.head, {&kNameSlot, 1}, name)) > 0;
@@ -149,8 +173,9 @@ class ValueEnd {
     const auto& unused = syntax_.unused_keys;
     if (unused.has_value() && std::ranges::count(*unused, key.key) == 0) return kGoesOn;
     // Where values have their own lines, a key that begins a sentence opens nothing.
-    const Fit space = syntax_.is_padded ? MatchBytes(text_, key.end, " ") : Fit::kNo;
-    return space == Fit::kNo ? key : space == Fit::kYes ? kGoesOn : kWaits;
+    if (key.end == text_.bytes.size() && !text_.ended) return kWaits;
+    return syntax_.is_padded && text_.bytes.substr(key.end, 1).find_first_of(" :,;`") == 0 ? kGoesOn
+                                                                                           : key;
   }
 
   // Looks for a closing marker that no later key accounts for. It is the value's own.
@@ -181,9 +206,9 @@ class ValueEnd {
     }
     if (!value_.has_open_key) return close;
     if (!text_.ended) return kWaits;
-    if (!value_.is_inner && FindOwnClose(FindMarks(form_, text_, close.end, kMaxMarksAhead)))
-      return kGoesOn;
-    return HasNextCall() ? Verdict() : close;
+    const std::vector<CallMark> ahead = FindMarks(form_, text_, close.end, kMaxMarksAhead);
+    if (!value_.is_inner && FindOwnClose(ahead)) return kGoesOn;
+    return HasNextCall() || MayEndOnlyExample(ahead) ? Verdict() : close;
   }
 
   Verdict AtEnding(size_t next, size_t end) {
@@ -199,7 +224,8 @@ class ValueEnd {
     return EndUnclosed(next);
   }
 
-  Verdict AtKey(size_t next, std::string_view key) {
+  Verdict AtKey(size_t next, const MarkerMatch& match) {
+    const std::string_view key = match.key;
     const std::vector<CallMark> ahead = FindMarks(form_, text_, next, kMaxMarksAhead);
     if (!value_.is_inner && FindOwnClose(ahead)) return kGoesOn;
     auto& unused = syntax_.unused_keys;
@@ -210,8 +236,7 @@ class ValueEnd {
       std::erase(*unused, key);
       return kGoesOn;
     }
-    const bool is_in_sentence = value_.lead.empty() && IsBlank(text_.bytes[next - 1]);
-    return is_in_sentence || MayBeExample() ? Verdict() : EndUnclosed(next);
+    return MayBeInSentence(next, match.end) || MayBeExample() ? Verdict() : EndUnclosed(next);
   }
 
   Verdict EndUnclosed(size_t next) {
