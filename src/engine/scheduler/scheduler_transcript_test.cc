@@ -110,6 +110,7 @@ class Transcript {
     options.max_batch = static_cast<uint32_t>(Number(arguments, "batch", 4));
     options.max_batch_tokens = static_cast<uint32_t>(Number(arguments, "rows", 64));
     options.max_logits_rows = static_cast<uint32_t>(Number(arguments, "logits", 16));
+    options.scoring_rows = static_cast<uint32_t>(Number(arguments, "scoring", 0));
     options.max_queue = static_cast<uint32_t>(Number(arguments, "queue", 16));
     options.prefill_chunk = static_cast<uint32_t>(Number(arguments, "chunk", 0));
     options.step_target_us = Number(arguments, "target_ms", 80) * 1000;
@@ -135,7 +136,7 @@ class Transcript {
     fake.vocab_size = kLettersVocab;
     fake.window = 64;
     fake.limits = {std::max(options.max_batch_tokens, options.long_step_tokens), options.max_batch,
-                   options.max_logits_rows};
+                   options.max_logits_rows + options.scoring_rows};
     kv_.states.slots = fake.state_count = static_cast<uint32_t>(Number(arguments, "states", 0));
     if (fake.state_count > 0) fake.state_bytes = 8192;
     options_ = options;
