@@ -4,7 +4,8 @@
 All engines get the same tokens of real text, decode greedily, and run one at a time. The cases:
 
   prompt  time to first token (TTFT) of 8,000 tokens: cold, again, after a restart, on a second server, and from
-          starting the program. Only the first round has the cold prefill; the others use its KV
+          starting the program. Only the first round has the cold prefill; the others use its KV. Kvasir also loads it
+          from disk on a busy server, at a random moment of another client's long prefill
   burst   16 clients arrive together with a cold prefix of 4,000 tokens and 32 of their own; each gets 32 tokens
   agents  8 agents take 4 turns each, in rotation, with KV memory for 4 of them. Each begins with 500 tokens of its
           own; each turn decodes 8 tokens, which the next prompt replaces with 64 more of the text
@@ -29,6 +30,7 @@ import functools
 import json
 import os
 import pathlib
+import random
 import shlex
 import signal
 import subprocess
@@ -38,6 +40,7 @@ import time
 from collections.abc import Callable, Generator, Iterator
 from typing import Any
 
+import busy_work
 import cache_report
 import compare
 from cache_engines import CLIENT_COUNT, Contender, Kvasir, LlamaServer, Setup, Vllm
@@ -120,6 +123,11 @@ def prompt_rounds(contender: Contender, work: Workload) -> Rounds:
                 measure("again", server)
             with running(contender, dataclasses.replace(setup, node=node, is_second=True)) as server:
                 measure("on a second server", server, restores=True)
+            if isinstance(contender, Kvasir):
+                other = busy_work.Work("a long prefill", lambda: busy_work.completion(random.choices(work.tokens, k=work.size(4000)), 1))
+                with running(contender, setup) as server, busy_work.running(other, server, "", lambda _: {}):
+                    time.sleep(random.uniform(4, 8) * min(1, work.scale))
+                    measure("on a busy server", server)
             begin = time.monotonic()
             with contextlib.closing(contender.start(setup)) as server:
                 server.wait()
@@ -236,7 +244,7 @@ def read_options() -> tuple[argparse.Namespace, dict[str, Contender], Runs]:
     parser.add_argument("--rounds", type=int, default=3, help="including saved ones (3); 0 only reports those")
     parser.add_argument("--json", type=pathlib.Path, metavar="FILE", help="every round's figures")
     parser.add_argument("--again", action="store_true", help="discard the saved rounds of the chosen cases and engines")
-    parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="a picture of the medians")
+    parser.add_argument("--chart", type=pathlib.Path, metavar="FILE.svg", help="a picture of the first engine's TTFTs")
     parser.add_argument("--title", help="of the picture (the model and the threads)")
     options = parser.parse_args()
     try:
@@ -252,6 +260,8 @@ def read_options() -> tuple[argparse.Namespace, dict[str, Contender], Runs]:
         runs = earlier_runs(options)
         if options.rounds == 0 and not cache_report.names(runs):
             raise ValueError("--rounds 0 has no saved rounds to report; name the file of an earlier run with --json")
+        if options.chart and not any(runs["prompt"].values()) and ("prompt" not in options.cases or options.rounds == 0):
+            raise ValueError("--chart needs the case `prompt`")
         return options, contenders(options), runs
     except (OSError, ValueError) as error:
         parser.error(str(error))
@@ -286,7 +296,7 @@ def main() -> None:
     measure_missing(options, chosen, runs)
     print(cache_report.table(runs))
     if options.chart:
-        title = options.title or f"{os.path.basename(options.model)}, --threads {options.threads}"
+        title = options.title or f"Time to first token: {os.path.basename(options.model)}, --threads {options.threads}"
         options.chart.write_text(cache_report.chart(runs, title))
 
 

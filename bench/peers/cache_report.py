@@ -1,19 +1,19 @@
 """The table and the picture of cache.py."""
 
-import math
 import pathlib
 import statistics
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from svg_chart import MUTED, Chart
+from svg_chart import Chart
 
 Figures = dict[str, dict[str, float]]  # "seconds" and "computed" of each row of a case, in one round.
 Runs = dict[str, dict[str, list[Figures]]]  # The rounds, by case and engine.
 
-OURS = {"Kvasir": "#0f8a5f", "Kvasir --fast": "#5cc49c"}
-PEER_COLOUR = "#8b95a3"
-BAR_PIXELS = 175  # The whole axis.
+OURS = ("Kvasir", "Kvasir --fast")
+COLD_COLOUR, CACHED_COLOUR = "#8b95a3", "#0f8a5f"
+BARS = ("cold", "again", "after a restart", "on a second server", "on a busy server")
+BAR_PIXELS = 440  # The longest bar.
 
 
 def rows(runs: Runs, figure: str) -> dict[str, dict[str, list[float]]]:
@@ -54,29 +54,15 @@ def table(runs: Runs) -> str:
 
 
 def chart(runs: Runs, title: str) -> str:
-    """SVG: a panel for each row, with a bar for each engine's median. All bars have the same logarithmic axis."""
-    panels, computed = rows(runs, "seconds"), rows(runs, "computed")
-    powers = [math.log10(statistics.median(values)) for by_engine in panels.values() for values in by_engine.values()]
-    lowest, highest = math.ceil(min(powers)) - 1, math.ceil(max(powers))
-    pixels_per_power = BAR_PIXELS / (highest - lowest)
-    panel_height = 50 + 19 * len(names(runs))
-    svg = Chart(840, 62 + panel_height * ((len(panels) + 1) // 2))
-    svg.text(12, 22, title, font_size=15, font_weight=600)
-    svg.text(12, 41, "Shorter is better; the axis is logarithmic. TTFT is time to first token. "
-             "In parentheses: prompt tokens computed.", fill=MUTED)
-    for number, (row, by_engine) in enumerate(panels.items()):
-        x, top = 12 + 416 * (number % 2), 72 + panel_height * (number // 2)
-        medians = {engine: statistics.median(values) for engine, values in by_engine.items()}
-        svg.text(x, top, row, font_weight=600)
-        bottom = top + 7 + 19 * len(medians)
-        for power in range(lowest, highest + 1):
-            mark = x + 104 + pixels_per_power * (power - lowest)
-            svg.line([(mark, top + 6), (mark, bottom)])
-            svg.text(mark, bottom + 11, f"{10 ** power:,g} s", fill=MUTED, font_size=10, text_anchor="middle")
-        for place, (engine, seconds) in enumerate(medians.items()):
-            y, width = top + 20 + 19 * place, max(1, round(pixels_per_power * (math.log10(seconds) - lowest)))
-            svg.text(x, y, engine)
-            svg.rect(x + 104, y - 11, width, 14, OURS.get(engine, PEER_COLOUR))
-            svg.text(x + 110 + width, y, f"{shown(seconds, 'seconds')} s",
-                     (f"({statistics.median(computed[row][engine]):,.0f})", MUTED))
+    """SVG: the first engine's median TTFTs on a linear axis."""
+    engine = names({"prompt": runs["prompt"]})[0]
+    seconds_of = {row.rpartition(", ")[2]: values.get(engine, []) for row, values in rows(runs, "seconds").items()}
+    medians = {bar: statistics.median(seconds_of[bar]) for bar in BARS if seconds_of.get(bar)}
+    svg = Chart(700, 48 + 28 * len(medians))
+    svg.text(12, 24, title, font_size=15, font_weight=600)
+    for number, (row, seconds) in enumerate(medians.items()):
+        y, width = 56 + 28 * number, max(1, round(BAR_PIXELS * seconds / max(medians.values())))
+        svg.text(12, y, row, font_size=14)
+        svg.rect(170, y - 14, width, 18, CACHED_COLOUR if number else COLD_COLOUR)
+        svg.text(178 + width, y, f"{shown(seconds, 'seconds')} s", font_size=14)
     return str(svg)

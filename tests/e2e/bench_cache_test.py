@@ -24,7 +24,7 @@ class BenchCacheTest(unittest.TestCase):
 
         first = bench("--cases", "prompt", "--rounds", "2")
         # Memory and stores have all but the last token.
-        self.assertEqual([[row["computed"] for row in rows.values()] for rows in first["prompt"]], [[400, 1, 1, 1, 1], [1, 1, 1, 1]])
+        self.assertEqual([[row["computed"] for row in rows.values()] for rows in first["prompt"]], [[400, 1, 1, 1, 1, 1], [1, 1, 1, 1, 1]])
         self.assertIsNone(first["burst"])
 
         second = bench("--chart", folder / "cache.svg")
@@ -32,7 +32,7 @@ class BenchCacheTest(unittest.TestCase):
         (burst,), (agents,) = second["burst"][0].values(), second["agents"][0].values()
         self.assertIn(burst["computed"], range(200, 200 + 16 * 16))
         self.assertIn(agents["computed"], range(8 * 25, 8 * 34 + 1))
-        self.assertEqual(len(ElementTree.parse(folder / "cache.svg").findall("{*}rect[@x]")), 7)
+        self.assertEqual(len(ElementTree.parse(folder / "cache.svg").findall("{*}rect[@x]")), 5)
         self.assertEqual(bench("--scale", "0.5", code=2), second)
         self.assertEqual(bench("--text", folder, "--json", folder / "new.json", code=2), second)
         self.assertEqual(bench("--rounds", "0", "--json", folder / "misspelled.json", code=2), second)
