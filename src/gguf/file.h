@@ -10,7 +10,7 @@
 // An error is one line with the field and its byte offset; the caller adds the file's name. Invariant:
 // every view lies inside the span; keys and tensor names are unique; no two tensors share a byte.
 // Thread: immutable. Source: the GGUF specification (ggml repository, docs/gguf.md);
-// docs/MODEL_FILES.md.
+// docs/MODELS.md.
 #ifndef KVASIR_GGUF_FILE_H_
 #define KVASIR_GGUF_FILE_H_
 

@@ -1,5 +1,5 @@
 // ModelSource: a model on the disk, mapped read-only and presented as a GgufFile. It is a GGUF file,
-// the parts of a split one, or a hub folder (docs/MODEL_FILES.md).
+// the parts of a split one, or a hub folder (docs/MODELS.md).
 //
 // Some matrices must be converted before their bytes can be read (converted_tensors.h). Code that
 // reads the bytes of tensors therefore uses Connect, Read or PrepareAll. Thread: any.

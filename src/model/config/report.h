@@ -20,7 +20,7 @@
 
 namespace kvasir {
 
-// How K and V are stored (docs/MODEL_FILES.md has the arithmetic).
+// How K and V are stored (docs/dev/COMPUTE.md has the arithmetic).
 //   int8: one f16 scale per 64 values of a head's vector.
 //   int4: K per channel over blocks of 16 tokens (f16 scale and minimum), V in groups of 64 values.
 

@@ -7,7 +7,7 @@
 // positions at once. Costs about 12 ms a token and 100 million weights on one core, and attention
 // grows with the square of the tokens.
 // Thread: const methods may run concurrently; each starts its own threads.
-// Source: docs/MODEL_FILES.md; the same definition as the golden data in tests/golden.
+// Source: docs/dev/COMPUTE.md; the same definition as the golden data in tests/golden.
 #ifndef KVASIR_MODEL_REFERENCE_FORWARD_H_
 #define KVASIR_MODEL_REFERENCE_FORWARD_H_
 
