@@ -145,7 +145,7 @@ class Copy:
 
 
 class Rules:
-    """The rules of docs/cli/MODELS.md. `weights` has the seed of each folder, and `since` the date of its first copy in a type."""
+    """The rules of docs/dev/RETRAINING.md. `weights` has the seed of each folder, and `since` the date of its first copy in a type."""
 
     def __init__(self):
         self.weights, self.since, self.copies, self.damaged, self.clock = {}, {}, [], set(), 0
