@@ -1,4 +1,4 @@
-"""Random Go templates and chats, from a `random.Random`. They avoid the differences that docs/api/OLLAMA.md lists."""
+"""Random Go templates and chats, from a `random.Random`. They avoid the differences that docs/dev/TOKENIZERS.md lists."""
 
 WORDS = ["tide", "Quay", "a<b>&c", "  spaced ", "two\nlines", 'say "so"', "back\\slash", "Tromsø 港", "{{ .Prompt }}", "100%", "\u2028\t"]
 TEXTS = ["", " ", "\n", " \n\t ", "### ", "[A]", "<b>", "é: ", "}} ", "-"]

@@ -2,7 +2,7 @@
 //
 // Neighbouring messages of one role become one, except for the results of tools. A template that
 // mentions .Messages runs once. Any other runs once for each turn, with .System, .Prompt and
-// .Response; the last turn ends at its response. docs/api/OLLAMA.md lists the differences.
+// .Response; the last turn ends at its response. docs/dev/TOKENIZERS.md lists the differences.
 //
 // Thread: pure functions.
 // Source: Ollama's documentation, "Template", and the prompts of Ollama 0.24 (tests/ollama).
