@@ -2,7 +2,7 @@
 """Time to first token (TTFT) of prompts with images, at a running OpenAI-compatible server.
 
     bench/images.py http://127.0.0.1:8080 [--size 1920x1080] [--rounds 3] [--screenshots 10]
-    bench/images.py --write-encoder FILE --text-width 1024 [--type Q8_0]
+    bench/images.py --write-encoder FILE --text-width 1024 [--type Q8_0] [--layers 27]
 
 The first form sends new images, then each of them again. With --screenshots, an agent then sends so many in turn and keeps the
 last three. The second form writes an mmproj file with random weights and the size of Qwen3.5's larger vision encoder, for a
@@ -69,8 +69,8 @@ def agent(url: str, pictures: list[dict[str, Any]]) -> float:
     return seconds
 
 
-def write_encoder(path: pathlib.Path, text_width: int, quantized: bool) -> None:
-    width, hidden, layers, rng = 1152, 4304, 27, random.Random(1)
+def write_encoder(path: pathlib.Path, text_width: int, quantized: bool, layers: int) -> None:
+    width, hidden, rng = 1152, 4304, random.Random(1)
     shapes = {"v.patch_embd": [16, 16, 3, width], "v.post_ln": [width], "mm.0": [4 * width] * 2, "mm.2": [4 * width, text_width]}
     for i in range(layers):
         shapes |= {f"v.blk.{i}.{name}": dims for name, dims in {
@@ -108,9 +108,10 @@ def main() -> None:
     parser.add_argument("--screenshots", type=int, default=0)
     parser.add_argument("--text-width", type=int, default=1024)
     parser.add_argument("--type", choices=["F16", "Q8_0"], default="F16")
+    parser.add_argument("--layers", type=int, default=27)
     options = parser.parse_args()
     if options.write_encoder:
-        write_encoder(options.write_encoder, options.text_width, options.type == "Q8_0")
+        write_encoder(options.write_encoder, options.text_width, options.type == "Q8_0", options.layers)
         return
     width, height = map(int, options.size.split("x"))
     prompts = [[user("What is this?", new_picture(width, height))] for _ in range(options.rounds)]
