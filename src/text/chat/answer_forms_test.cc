@@ -556,6 +556,9 @@ TEST(AnswerForms, ACallIsIncompleteIfAMarkerMayBeMissingOrMentioned) {
     EXPECT_TRUE(ReadLines(LinesCall("<set=a>\n" + value + "\n</set>")).at(0).is_string()) << value;
   }
   EXPECT_TRUE(ReadLines(LinesCall("<set=a>\nx") + "\nends a", /*cut=*/true).at(0).is_string());
+  for (const std::string end : {"\n</a>", "\n</set", "\n</run>", "<set=n>\n3\n</set>"}) {
+    EXPECT_TRUE(ReadLines(LinesCall("<set=a>\nx" + end)).at(0).is_string()) << end;
+  }
   const std::string with_example =
       LinesCall("<set=a>\n" + LinesCall("<set=a>\nx\n</set>") + "\nmore");
   EXPECT_TRUE(ReadLines(with_example).at(0).is_string());

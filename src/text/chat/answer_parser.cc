@@ -371,9 +371,12 @@ bool AnswerParser::StepArguments() {
 }
 
 void AnswerParser::GiveUpCall() {
+  // A later call of a list that was never reported must at least show as text.
+  const bool would_vanish =
+      !cut_ && !reported_.has_value() && !scanner_.calls().back().name.empty();
   const bool has_begun = std::exchange(reported_, std::nullopt).has_value() || ended_calls_ > 0;
   const bool is_meant = has_begun || (cut_ && BeginsWithTag(options_.format.calls[form_]));
-  if (is_meant && ended_ && !scanner_.failed() && !list_failed_) {
+  if (is_meant && ended_ && !scanner_.failed() && !list_failed_ && !would_vanish) {
     last_calls_.reset();
     state_ = State::kCutOff;
   } else if (has_begun) {  // Another form would report the same call again.

@@ -311,9 +311,10 @@ TEST(AnswerParser, PiecesDoNotChangeTheResultOfNonsense) {
 }
 
 TEST(AnswerParser, ACallWithDoubtfulEscapesStaysIncomplete) {
-  for (const std::string value : {R"(\bv\d)", R"(\sum \frac)", R"(C:\new\data)",
-                                  R"(dir c:\Program Files\tools)", R"(src\data\raw)", R"(D:\x64)",
-                                  R"(src\ui\test.py)", R"(~\My Files\new)", R"(\\server\share)"}) {
+  for (const std::string value :
+       {R"(\bv\d)", R"(\sum \frac)", R"(C:\new\data)", R"(dir c:\Program Files\tools)",
+        R"(src\data\raw)", R"(D:\x64)", R"($\theta + \pi$)", R"(src\ui\test.py)",
+        R"(~\My Files\new)", R"(\\server\share)"}) {
     const std::string text =
         R"(<tool_call>{"name": "weather", "arguments": {"a": ")" + value + R"("}}</tool_call>)";
     const std::string result = Parse(FormatOf("tagged_calls"), {text});

@@ -33,6 +33,14 @@ bool SeparatesNames(std::string_view text, size_t at) {
          std::ranges::all_of(name, in_name);
 }
 
+// Frequent ones that begin like a line break or a tab.
+bool IsTexCommand(std::string_view text) {
+  constexpr std::string_view kCommands[] = {"theta", "times", "text{", "textbf",
+                                            "right", "nabla", "neq"};
+  return std::ranges::any_of(kCommands,
+                             [&](std::string_view name) { return text.starts_with(name); });
+}
+
 }  // namespace
 
 size_t JsonEscapeBytes(std::string_view text) {
@@ -73,7 +81,7 @@ bool HasDoubtfulEscapes(std::string_view written) {
     const char letter = written[at + 1];
     const bool is_unknown = JsonEscapeBytes(written.substr(at)) == 0;
     has_unknown |= is_unknown;
-    has_rare |= IsAnyOf(letter, "bf");
+    has_rare |= IsAnyOf(letter, "bf") || IsTexCommand(written.substr(at + 1));
     is_path |=
         FollowsDrive(written, at) || (is_unknown && letter != 'x' && SeparatesNames(written, at));
     is_path |= is_plain && is_unknown && (at == 0 || written[at - 1] != ' ');

@@ -19,7 +19,7 @@ size_t JsonEscapeBytes(std::string_view text);
 size_t TakeEscape(std::string_view text, std::string* json);
 
 // Whether a string has an unknown escape, and also known ones that were probably not meant as such:
-// \b or \f as in \bword\d, or others in a Windows path such as C:\new\data.
+// \b or \f as in \bword\d, TeX's \theta, or others in a Windows path such as C:\new\data.
 bool HasDoubtfulEscapes(std::string_view written);
 
 }  // namespace kvasir

@@ -14,6 +14,8 @@ namespace {
 using jinja::Kind;
 using jinja::Value;
 
+constexpr std::string_view kKeepsInvalid = "\\?";  // Inside and outside of strings.
+
 struct JsonMember {
   std::string_view key;  // Without quotes; empty in arrays.
   std::string_view value;
@@ -91,6 +93,13 @@ std::optional<ToolCall> ReadToolCall(std::string_view json, std::string_view arg
 // `json` ends with its first key, without the closing quote.
 bool BeginsLikeCall(std::string_view json) { return IsKeyOfCall(json.substr(json.find('"') + 1)); }
 
+// Whether `json` ends with an object whose last member is the string "id".
+bool EndsWithId(std::string_view json) {
+  const size_t key = json.rfind("\"id\"");
+  return key != std::string_view::npos && json.ends_with("\"}") &&
+         std::ranges::count(json.substr(key), '"') == 4;
+}
+
 }  // namespace
 
 bool CallJson::Read(const MarkedText& marked, size_t* at) {
@@ -116,7 +125,7 @@ bool CallJson::Read(const MarkedText& marked, size_t* at) {
       escaped_ = c == '\\' && !escaped_;
       if (!in_string_ && !marked.exact &&
           HasDoubtfulEscapes(text.substr(string_begin_, *at - string_begin_))) {
-        text_ += "\\?";  // This keeps the JSON invalid.
+        text_ += kKeepsInvalid;
       }
       if (!in_string_ && std::exchange(check_key_, false) && !BeginsLikeCall(text_)) break;
     } else if (c == '"') {
@@ -126,6 +135,8 @@ bool CallJson::Read(const MarkedText& marked, size_t* at) {
       missing_ += c == '{' ? '}' : ']';
     } else if (c == '}' || c == ']') {
       if (missing_.rfind(c) == std::string::npos) break;
+      // Mistral writes a call's id behind its arguments, so the missing bracket may belong before it.
+      if (c == ']' && missing_ == "]}" && EndsWithId(text_)) text_ += kKeepsInvalid;
       for (; missing_.back() != c; missing_.pop_back()) text_ += missing_.back();
       missing_.pop_back();
     } else if (kOutsideOfStrings.find(c) == std::string_view::npos) {

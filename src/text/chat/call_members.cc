@@ -112,7 +112,8 @@ Fit MemberReader::StepKey(const MarkedText& text, size_t* at) {
   if (level.count++ > 0) json_ += ", ";
   // The line break may have been read as the padding of an empty value.
   const std::string_view gap = text.bytes.substr(*at - 1, text.SkipSpace(*at) - *at + 1);
-  value_ = {.lead = std::string(gap.substr(std::min(gap.size(), gap.rfind('\n')))),
+  value_ = {.key = std::string(key.key),
+            .lead = std::string(gap.substr(std::min(gap.size(), gap.rfind('\n')))),
             .is_inner = is_inner,
             .follows_unclosed = value_.is_unclosed};
   if (!level.is_array) {
@@ -205,7 +206,10 @@ MarkerMatch MemberReader::MatchRawEnd(const MarkedText& text, size_t at) const {
 
 Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
   if (value_.begin == 0) value_.begin = *at;
-  const ValueSyntax syntax = {form_, quote_, padded_ && !form_.members.pad.empty(),
+  const ValueSyntax syntax = {form_,
+                              call_end_,
+                              quote_,
+                              padded_ && !form_.members.pad.empty(),
                               [&](size_t place) { return MatchRawEnd(text, place); },
                               levels_.back().unused_keys};
   for (; *at < text.bytes.size(); ++*at) {

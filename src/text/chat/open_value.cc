@@ -31,16 +31,20 @@ struct CallMark {
 };
 
 // The first markers from `at` on. A call opens only if a key or its end follows the name.
-std::vector<CallMark> FindMarks(const CallForm& form, const MarkedText& text, size_t at,
+std::vector<CallMark> FindMarks(const ValueSyntax& syntax, const MarkedText& text, size_t at,
                                 size_t max_count) {
   using enum CallMark::Kind;
-  const std::string opening = std::string(FromLastTag(form.open)) + form.head;
-  const std::string_view ending = ThroughFirstTag(TrimLeft(form.close));
+  const CallForm& form = syntax.form;
+  // Where keys are the names of tags, the call's own tags look like them, and so are tried first.
+  const size_t like_key = form.open.rfind(BeforeFirstSlot(form.members.key));
+  const std::string opening = (like_key < form.open.size() ? form.open.substr(like_key)
+                                                           : std::string(FromLastTag(form.open))) +
+                              form.head;
   const std::pair<CallMark::Kind, std::string_view> markers[] = {
-      {kClosesValue, form.members.close},
-      {kClosesCall, ending},
+      {kClosesCall, syntax.call_end},
       {kClosesCall, FromLastTag(form.close)},
       {kOpensCall, opening},
+      {kClosesValue, form.members.close},
       {kKey, form.members.key}};
   std::vector<CallMark> marks;
   for (; at < text.bytes.size() && marks.size() < max_count; ++at) {
@@ -51,7 +55,7 @@ std::vector<CallMark> FindMarks(const CallForm& form, const MarkedText& text, si
         return MatchMarker(text, text.SkipSpace(match.end), next).fit == Fit::kYes;
       };
       if (match.fit != Fit::kYes ||
-          (kind == kOpensCall && !precedes(form.members.key) && !precedes(ending)))
+          (kind == kOpensCall && !precedes(form.members.key) && !precedes(syntax.call_end)))
         continue;
       marks.push_back({kind, at, match.key});
       at = std::max(at + 1, match.end) - 1;
@@ -98,7 +102,7 @@ class ValueEnd {
     MarkedText value = text_;
     value.bytes = value_text();
     value.ended = true;
-    return FindMarks(form_, value, 0, SIZE_MAX);
+    return FindMarks(syntax_, value, 0, SIZE_MAX);
   }
 
   // Whether the value is a text about calls, or stands in the middle of a code block.
@@ -106,10 +110,13 @@ class ValueEnd {
     return !MarksInValue().empty() || CountParts(value_text(), "```") % 2 == 1;
   }
 
+  bool IsSetApart(size_t at) const {
+    return text_.bytes.substr(at - 1, 1).find_first_of(" \t\n\"'`(") == 0;
+  }
+
   // For the key between these places.
   bool MayBeInSentence(size_t begin, size_t end) const {
-    if (value_.lead.empty() && text_.bytes.substr(begin - 1, 1).find_first_of(" \t\n\"'`(") == 0)
-      return true;
+    if (value_.lead.empty() && IsSetApart(begin)) return true;
     const std::string_view line = text_.bytes.substr(end, text_.bytes.find('\n', end) - end);
     if (!syntax_.is_padded) return line.starts_with(' ');
     return !line.empty() && CountParts(line, BeforeFirstSlot(form_.members.close)) == 0;
@@ -121,7 +128,25 @@ class ValueEnd {
     const auto next_call = std::ranges::find(ahead, Kind::kOpensCall, &CallMark::kind);
     return text_.cut ||
            std::ranges::count(ahead.begin(), next_call, Kind::kClosesCall, &CallMark::kind) >
-               std::ssize(FindMarks(form_, {form_.close, /*ended=*/true}, 0, kMaxMarksAhead));
+               std::ssize(FindMarks(syntax_, {form_.close, /*ended=*/true}, 0, kMaxMarksAhead));
+  }
+
+  // Whether the model has closed the value with its key, as in </path>, or with another or a broken marker.
+  bool EndsWithWrongTag() const {
+    constexpr size_t kTellingBytes = 6;
+    const std::string_view tag = FromLastTag(TrimRight(value_text()));
+    if (!tag.starts_with("</") || std::ranges::any_of(tag, IsBlank)) return false;
+    return tag == "</" + value_.key + ">" ||
+           CountParts(form_.members.key + form_.members.close + form_.close,
+                      tag.substr(0, kTellingBytes)) > 0;
+  }
+
+  // Whether the value's last marker is an unused key that no blank or quote sets apart.
+  bool RunsIntoUnusedKey() const {
+    const CallMark last = MarksInValue().back();
+    const auto& unused = syntax_.unused_keys;
+    return unused.has_value() && std::ranges::count(*unused, last.key) > 0 &&
+           !IsSetApart(value_.begin + last.at);
   }
 
   // Whether the value has run over the end of its call into the next one.
@@ -206,14 +231,14 @@ class ValueEnd {
     }
     if (!value_.has_open_key) return close;
     if (!text_.ended) return kWaits;
-    const std::vector<CallMark> ahead = FindMarks(form_, text_, close.end, kMaxMarksAhead);
+    const std::vector<CallMark> ahead = FindMarks(syntax_, text_, close.end, kMaxMarksAhead);
     if (!value_.is_inner && FindOwnClose(ahead)) return kGoesOn;
-    return HasNextCall() || MayEndOnlyExample(ahead) ? Verdict() : close;
+    return HasNextCall() || RunsIntoUnusedKey() || MayEndOnlyExample(ahead) ? Verdict() : close;
   }
 
   Verdict AtEnding(size_t next, size_t end) {
     const std::vector<CallMark> ahead =
-        FindMarks(form_, text_, std::max(next, end), kMaxMarksAhead);
+        FindMarks(syntax_, text_, std::max(next, end), kMaxMarksAhead);
     if (FindOwnClose(ahead)) return kGoesOn;
     const auto first = std::ranges::find_if(
         ahead, [&](const CallMark& mark) { return end != 0 || mark.kind != Kind::kClosesCall; });
@@ -226,7 +251,7 @@ class ValueEnd {
 
   Verdict AtKey(size_t next, const MarkerMatch& match) {
     const std::string_view key = match.key;
-    const std::vector<CallMark> ahead = FindMarks(form_, text_, next, kMaxMarksAhead);
+    const std::vector<CallMark> ahead = FindMarks(syntax_, text_, next, kMaxMarksAhead);
     if (!value_.is_inner && FindOwnClose(ahead)) return kGoesOn;
     auto& unused = syntax_.unused_keys;
     if (!unused.has_value() || value_.is_inner) return std::nullopt;
@@ -244,6 +269,7 @@ class ValueEnd {
     const std::string_view value = value_text();
     if (value_.is_inner || (!value.empty() && value.find('\n') == value.size() - 1))
       return std::nullopt;
+    if (EndsWithWrongTag()) return std::nullopt;
     value_.is_unclosed = true;
     return MarkerMatch{Fit::kYes, next};
   }

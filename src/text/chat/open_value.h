@@ -21,6 +21,7 @@ namespace kvasir {
 
 struct OpenValue {
   size_t begin = 0;
+  std::string key = {};
   std::string lead = {};  // The line break and indentation before its key; empty within a line.
   bool is_inner = false;
   bool follows_unclosed = false;  // Its key has ended the previous value.
@@ -33,7 +34,8 @@ struct OpenValue {
 
 struct ValueSyntax {
   const CallForm& form;
-  std::string_view quote;  // Ends the value, before its closing marker.
+  std::string_view call_end;  // As much of the call's closing marker as identifies it.
+  std::string_view quote;     // Ends the value, before its closing marker.
   bool is_padded;
   // Matches the closing marker at a place, if another member or the end of the call follows it.
   std::function<MarkerMatch(size_t)> match_close;
