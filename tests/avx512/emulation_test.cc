@@ -20,9 +20,9 @@ TEST_F(EmulationTest, Avx512bwComputesOnlyLongStepsAndAvx512AllOfThem) {
   for (const Isa isa : {Isa::kAvx512bw, Isa::kAvx512}) {
     SetActiveIsa(isa);
     const Isa in_short_steps = isa == Isa::kAvx512 ? isa : Isa::kAvx2;
-    for (const uint32_t rows : {1U, 15U, 16U, 512U}) {
+    for (const uint32_t rows : {1U, 8U, 9U, 512U}) {
       const StepRows step(rows);
-      EXPECT_EQ(StepIsa(), rows < 16 ? in_short_steps : isa) << rows;
+      EXPECT_EQ(StepIsa(), rows < 9 ? in_short_steps : isa) << rows;
     }
     EXPECT_EQ(StepIsa(), in_short_steps);
   }

@@ -47,8 +47,9 @@ Isa ActiveIsa();
 void SetActiveIsa(Isa isa);
 
 // Processors that have AVX-512 without VNNI lower their clock for wide instructions. So kAvx512bw
-// computes only steps of at least this many rows, and leaves all other work to kAvx2.
-inline constexpr uint32_t kMinWideRows = 16;
+// computes only steps of at least this many rows, and leaves all other work to kAvx2. It wins as soon
+// as the rows exceed one tile; with a higher limit, a step could be slower than a longer one.
+inline constexpr uint32_t kMinWideRows = 9;
 Isa IsaForRows(uint32_t rows);  // ActiveIsa(), with that exception.
 
 // While it lives, the calling thread computes a step of `rows` rows.
