@@ -161,7 +161,9 @@ TEST(PlanMemory, AnyDefaultsFitIfTheLeastDoes) {
   for (int i = 0; i < 5000; ++i) {
     MemoryNeeds needs = {
         any(), 0,     any(), 0,     any(), any(), {0, any(), any(), any(), 0.2, any()},
-        any(), any(), any(), any(), any(), any(), any()};
+        any(), any(), any(), any(), any(), any()};
+    needs.scoring_rows = 256;
+    needs.scoring_row_bytes = any() / 256;
     const uint64_t least = needs.weight_bytes + needs.adapter_bytes + needs.working_bytes +
                            needs.least_buffer_bytes + needs.kv.least_bytes / 32 * 33;
     needs.request_bytes %= Mib(1280);  // More is no default.

@@ -202,7 +202,7 @@ class StoreTest(CatalogCase):
         family, path = image_folder.load("ministral3"), self.home / "m.gguf"
         self.output("quantize", image_folder.write_folder(family, self.home / "m"), path, "F16")
         keys, tensors = gguf_file.read(path)
-        blind = "{% for m in messages %}[INST] {{ m.content }}[/INST]{% endfor %}"
+        blind = "{% for m in messages %}[INST]a {{ m.content }}[/INST]{% endfor %}"
         go = b"{{ range .Messages }}[INST]{{ .Content }}[/INST]{{ end }}"
         original = manifest_of(self.store, model=gguf_file.file_bytes(keys | {"tokenizer.chat_template": [STRING, blind]}, tensors), template=go)
         self.link("text", original)
@@ -220,7 +220,7 @@ class StoreTest(CatalogCase):
         self.assertEqual(ask("both", [40, 30], "Hi"), ask("judge", [40, 30], "Hi"))
         url = image_folder.messages([[40, 30]])[0]["content"][0]["image_url"]["url"]
         (self.home / "a.png").write_bytes(base64.b64decode(url.partition(",")[2]))
-        runs = [json.loads(self.output("run", model, "Hi", "--image", self.home / "a.png", "-n", "3", "--json")) for model in ("both", "judge")]
+        runs = [json.loads(self.output("run", model, "Hi", "--image", self.home / "a.png", "-n", "3", "--temp", "0", "--json")) for model in ("both", "judge")]
         self.assertEqual(runs[0]["tokens"], runs[1]["tokens"])
 
     def test_a_cut_blob_and_a_wrong_store_are_named(self):
