@@ -89,7 +89,8 @@ def check_text(path, text, problems):
 
 def check_figures(readme: str, problems: list[str]) -> None:
     """The README only repeats figures: neighbouring cells with numbers must be neighbours in the benchmarks too,
-    and a time in seconds must begin a cell there."""
+    and a time in seconds must begin a cell there. Quoted output is exempt."""
+    readme = re.sub(r"(?s)```text\n.*?```", lambda block: "\n" * block[0].count("\n"), readme)
     benchmarks = ""
     if os.path.exists(path := os.path.join(ROOT, "docs", "BENCHMARKS.md")):
         with open(path, encoding="utf-8") as file:
