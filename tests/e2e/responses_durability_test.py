@@ -253,11 +253,11 @@ class DurabilityTest(FleetTest):
         nodes, dead, *others = self.cluster(3)
         server = self.server("--kv-remote", nodes.etcd.url, "--copies", 2)
         nodes.settle()
-        create(server, 12)
+        create(server, 12, metadata={"a": "x" * 5000})
         nodes.kill(dead)
         nodes.wait()
         self.assertEqual(statuses(server, UNKNOWN), {404}, "each response has another copy")
-        crasher = nodes.add()
+        crasher = nodes.add(size="4K")  # With room, it would take copies whenever a pass finds it alive.
 
         def crash_and_look():
             time.sleep(1)

@@ -107,6 +107,18 @@ TEST(PassSchedule, OnlyCountsWhileANodeMayBeRestarting) {
   EXPECT_EQ(schedule.Due(false, 10'000'000), Pass::Mode::kSend);
 }
 
+TEST(PassSchedule, ACrashLoopPostponesRepairOnlySoLong) {
+  for (const TimeUs period : {500'000, 1'500'000}) {
+    PassSchedule schedule;
+    TimeUs now = 0;
+    for (; schedule.Due(false, now) != Pass::Mode::kSend; now += period) {
+      ASSERT_LT(now, PassSchedule::kMaxDelayUs + PassSchedule::kSettleUs);
+      schedule.NoteMap(MapOfLetters(now / period % 2 == 0 ? "abc" : "ab"), now);
+    }
+    EXPECT_TRUE(schedule.IsOverdue(now));
+  }
+}
+
 TEST(PassSchedule, TrimsLastAndNeverRestsWhileANodeFails) {
   PassSchedule schedule;
   schedule.NoteMap(MapOfLetters("ab"), 0);
