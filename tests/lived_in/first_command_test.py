@@ -24,6 +24,8 @@ class FirstCommandTest(unittest.TestCase):
         self.environment = {**DOWNLOAD_VARIABLES, **ENVIRONMENT, "HOME": "/root", "LANG": "C.UTF-8", "DEBIAN_FRONTEND": "noninteractive"}
         output_of("cp", "-a", f"{bare_system(suite)}/.", self.root)
         output_of("cp", "-rL", "--parents", "/etc/resolv.conf", "/etc/hosts", "/usr/local/share/ca-certificates", self.root)
+        mirror_settings = output_of("apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::Check-Valid-Until")
+        pathlib.Path(self.root, "etc/apt/apt.conf.d/host").write_text(mirror_settings)
         output_of("git", "clone", "--no-hardlinks", "--config", "core.autocrlf=true", ROOT, f"{self.root}/kvasir")
         self.call("apt-get", "update")
         self.install("ca-certificates", "git")
