@@ -6,7 +6,8 @@ if(SKBUILD AND EXISTS /var/lib/dpkg/status AND NOT DEFINED ENV{KVASIR_NO_PACKAGE
   string(REPLACE "\n" " " missing "${missing}")
   if(missing)
     message(FATAL_ERROR "Building Kvasir needs packages of the system. Install them as root:\n"
-      "  apt-get install --no-install-recommends ${missing}\n"
+      "  apt-get install --no-install-recommends ${missing}--no-remove\n"
+      "If they conflict with installed ones, run `./dev package` in a clone, and install its wheel.\n"
       "If you have these libraries from elsewhere, set KVASIR_NO_PACKAGES=1.")
   endif()
 elseif(SKBUILD)

@@ -6,8 +6,10 @@ if(fmt_VERSION VERSION_GREATER_EQUAL 12)  # It deprecates the only way in which 
   target_compile_options(fmt::fmt INTERFACE -Wno-deprecated-declarations)
 endif()
 # ./dev unpacks Boost's headers there if their package conflicts with an installed one.
-if(EXISTS ${CMAKE_SOURCE_DIR}/build/boost AND NOT KVASIR_CONDA)
+if(EXISTS ${CMAKE_SOURCE_DIR}/build/boost AND NOT KVASIR_CONDA AND NOT CMAKE_CROSSCOMPILING)
   include_directories(SYSTEM ${CMAKE_SOURCE_DIR}/build/boost/usr/include)
+  set(Boost_DIR ${CMAKE_SOURCE_DIR}/build/boost/usr/lib/${CMAKE_LIBRARY_ARCHITECTURE}/cmake/Boost-1.81.0)
+  set(boost_headers_DIR ${Boost_DIR}/../boost_headers-1.81.0)
 endif()
 find_package(OpenSSL REQUIRED COMPONENTS Crypto SSL)
 find_package(CURL REQUIRED)

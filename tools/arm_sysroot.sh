@@ -4,7 +4,7 @@
 set -euo pipefail
 
 sysroot=$HOME/.cache/kvasir/arm64
-mapfile -t packages < <(awk '($1 == "library" || $1 == "test") && $2 ~ /-dev$/ {print $2}' \
+mapfile -t packages < <(awk '($1 == "library" || $1 == "test") && $2 ~ /-dev($|[(])/ {print $2}' \
   "$(dirname "$0")/debian_packages.txt")
 mkdir -p "$sysroot"
 exec 9>"$sysroot.lock"

@@ -512,10 +512,12 @@ class PullTest(ProgramTest):
         certificate, key = self.certificate_for("localhost")
         server = self.server(lambda h, n: h.serve(cut=5000 if n == 0 else None),
                              certificate=(certificate, key))
-        self.refused(server.url(host="localhost"), "--retries", "5", code=2, says=["not trusted", "self-signed"])
+        is_gnutls = b"libcurl-gnutls" in subprocess.check_output(["ldd", BINARY])
+        unknown, misnamed = ("verification failed", "does not match target") if is_gnutls else ("self-signed", "subject name matches target")
+        self.refused(server.url(host="localhost"), "--retries", "5", code=2, says=["not trusted", unknown])
         trusting = {**self.env, "SSL_CERT_FILE": certificate}
         # The right authority, the wrong name.
-        self.refused(server.url(host="127.0.0.1"), code=2, says=["not trusted", "subject name matches target", " '127.0.0.1'"], env=trusting)
+        self.refused(server.url(host="127.0.0.1"), code=2, says=["not trusted", misnamed, " '127.0.0.1'"], env=trusting)
         self.pulls(server.url(host="localhost"), "--sha256", SUM, env=trusting)
         self.assertEqual(server.seen[-1][1]["Range"], "bytes=5000-")
         shutil.rmtree(self.folder)
