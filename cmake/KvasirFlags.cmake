@@ -49,7 +49,7 @@ target_compile_options(kvasir_plain_flags INTERFACE
   -ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)
 # The tests compile for Arm at -O1 only. A false warning that needs -O2 must not stop the build on an Arm machine.
 if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64"))
-  target_compile_options(kvasir_plain_flags INTERFACE -Werror)
+  list(PREPEND CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_SOURCE_DIR}/tools/fail_on_warning.sh)
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
   # g++ collects its garbage from 256 MiB on, which takes a sixth of its time. Most of our files fit into 800 MiB.
@@ -88,9 +88,6 @@ if(KVASIR_SANITIZE)
   target_compile_options(kvasir_flags INTERFACE -Og
     -fsanitize=${KVASIR_SANITIZE} -fno-omit-frame-pointer -Wno-maybe-uninitialized)
   add_link_options(-fsanitize=${KVASIR_SANITIZE})
-  if(NOT KVASIR_WERROR)  # In CI, stack traces name only functions: line tables cost about a seventh of the build time.
-    target_compile_options(kvasir_flags INTERFACE -g1)
-  endif()
   if(KVASIR_SANITIZE MATCHES "undefined")
     # The address sanitizer finds most of what `null`, `object-size` and `pointer-overflow` find. The first two cost a fifth
     # of the build time, and the last about a tenth, so only the fuzzer has it.

@@ -18,6 +18,7 @@ import re
 import resource
 import subprocess
 import sys
+import tempfile
 import textwrap
 import time
 from collections import Counter, defaultdict
@@ -39,13 +40,13 @@ COMMANDS = ("check", "lint", "compile")
 SHORT_SCRIPTS = (
     r"e2e/(first_run|run|chat|pull|launch|server|web_pages|keys|models|route_keys|openai|anthropic|ollama|responses"
     r"|kv_(disk|login|node)|cluster|fast|draft|tool_calls|thoughts|valid_values|encoder_serving|decisions|image_requests)"
-    r"|compat/(surface|stored|saved_kv|families|gateway|handover|drafts|adapters)")
+    r"|compat/(surface|stored|saved_kv|gateway|handover|drafts|adapters)")
 # `./dev test deep`: other builds and tools, the gates, and all other scripts.
-DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|simulation|allocation)"
+DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|gpu|simulation|allocation|api_corpus)"
                   rf"|(?!({SHORT_SCRIPTS})$)(e2e|compat|bucket)/.*")
 # CI has no time for these, so they run only by name and in `./dev test all`, like the entries with the label `extra`.
-BEYOND_CI = re.compile(r"tsan/(bucket|cluster|hub|route|server)|asan/sim|release/ptx|gpu/.*|compile/bench"
-                       r"|e2e/(bench_.*|perplexity|windows)")
+BEYOND_CI = re.compile(r"tsan/(?!(base|io|store)$).*|asan/(api|api_corpus|bucket|catalog|cluster|door|engine|route|server|sim)"
+                       r"|release/ptx|gpu/.*|compile/bench|e2e/(bench_.*|perplexity|windows)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
 PACKAGES = {
     r"(e2e|compat|clients|current|soak|kubernetes|tour)/.*": "models redis etcd network",
@@ -258,7 +259,8 @@ def run(names: list[str], options: list[str]) -> dict[str, Counts]:
     elif chosen:
         if groups := packages_for(chosen):
             subprocess.run([ROOT / "dev", "install", *groups], check=True)
-        results |= run_queue(BUILD, chosen, test_environment(names, options))
+        with tempfile.TemporaryDirectory(prefix="weights-", dir=BUILD) as weights:  # See tests/e2e/cli_harness.py.
+            results |= run_queue(BUILD, chosen, test_environment(names, options) | {"KVASIR_TEST_WEIGHTS": weights})
     return results
 
 

@@ -3,3 +3,4 @@ kvasir_module(engine ONE_UNIT DEPS base kernels gpu gguf text image kv store mod
   TEST_LIBS kvasir_fake_runner
   RELEASE_ONLY *SchedulerProperty.* RealDistance.*Questions*
   ONE_THREAD RealDistance.* SharedBudgetEngine.* Conversations.* Sampler* DrawToken.* AdjustedRow.* PromptOfChatTest.*)
+kvasir_separate_unit(scheduler stores)

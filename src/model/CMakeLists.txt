@@ -2,6 +2,7 @@
 kvasir_module(model ONE_UNIT PLAIN_IN_TSAN DEPS base kernels gpu gguf image kv LIBS OpenSSL::Crypto
   RELEASE_ONLY AttentionPlanProperty.* ReferenceForward.AgreesWithOneTokenAtATime *.BitsDependOnNeither*)
 kvasir_cold_unit(config/*)
+kvasir_separate_unit(vision encoder reference gpu draft)
 
 add_library(kvasir_fake_runner STATIC EXCLUDE_FROM_ALL testing/fake_runner.cc)
 target_link_libraries(kvasir_fake_runner PUBLIC kvasir_model)

@@ -5,6 +5,7 @@ import pathlib
 import tempfile
 import unittest
 
+import adapter_kv_test
 import tiny_models
 from harness import Server, cli, entries
 from surface_names import paths_in
@@ -16,15 +17,24 @@ ROWS = {"chat": ("/v1/chat/completions", {"messages": [{"role": "user", "content
         "torn": ("/v1/completions", {"prompt": "c", "max_tokens": 2})}
 
 
-def run_job(rows, output, *options):
+def run_job(rows, output, *options, model=None):
     """Returns the finished process, and the text of each file in the output's folder."""
-    with tempfile.TemporaryDirectory() as name, Server(tiny_models.chat_path(), "--threads", 1, "--ctx", 256, "--kv-memory", "16M", *options) as server:
+    with (tempfile.TemporaryDirectory() as name,
+          Server(model or tiny_models.chat_path(), "--threads", 1, "--ctx", 256, "--kv-memory", "16M", *options) as server):
         folder = pathlib.Path(name)
         (folder / "in").write_text("".join(json.dumps({"custom_id": row, "method": "POST", "url": url, "body": body}) + "\n"
                                            for row, (url, body) in rows.items()))
         (folder / "out").write_text(output)
         done = cli.kvasir("batch", "--url", server.url, "-i", f"{folder}/in", "-o", f"{folder}/out")
         return done, {path.name: path.read_text() for path in folder.iterdir()}
+
+
+def run_adapters(output, *options, swapped=False):
+    base, *adapters = adapter_kv_test.files("gguf")
+    plain, activated = reversed(adapters) if swapped else adapters
+    rows = {name: ("/v1/completions", {"prompt": adapter_kv_test.PROMPT, "max_tokens": 2, **fields})
+            for name, fields in adapter_kv_test.CHOICES.items()}
+    return run_job(rows, output, *options, "--lora-modules", f"plain={plain}", f"activated={activated}", model=base)
 
 
 def results_in(output):
@@ -34,7 +44,7 @@ def results_in(output):
 def observe():
     output = run_job(ROWS, "")[1]["out"]
     assert [row for row, result in results_in(output).items() if result["error"]] == ["failed"]
-    return {"output": output}
+    return {"output": output, "tagged": run_adapters("")[1]["out"]}
 
 
 class BatchTest(unittest.TestCase):
@@ -53,6 +63,14 @@ class BatchTest(unittest.TestCase):
         for output in entries("batch", "output"):
             done, files = run_job(ROWS, output, "--kv-type", "int8")
             self.assertEqual((done.returncode, files["out"]), (2, output), done.stderr)
+
+    def test_tags_still_fit_the_same_settings_and_no_others(self):
+        for output in entries("batch", "tagged"):
+            done, files = run_adapters(output[:-20])
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertEqual(files["out"].splitlines()[:-1], output.splitlines()[:-1])
+            for done, _ in (run_adapters(output[:-20], "--temp", 0.3), run_adapters(output[:-20], swapped=True)):
+                self.assertEqual(done.returncode, 2, done.stderr)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,8 @@ from harness import Server, cli, digest, entries, image_folder, packed, records,
 from stores import STORES, blocks_in, disk_store, form_options, left_by, stop
 
 IMAGE = [22, 37]
-STORED = [("disk", "plain"), ("disk", "encrypted"), ("node", "plain"), ("redis", "plain")]
+R8 = ["--mmproj-type", "R8"]
+STORED = [("disk", "plain"), ("disk", "encrypted"), ("node", "plain"), ("redis", "plain"), ("disk", "R8")]
 
 
 def serve(*arguments):
@@ -24,8 +25,8 @@ def ask(server, before="a"):
 
 
 def family_arguments(name, source):
-    if source == "folder":
-        return [tiny_models.vision_path(name)]
+    if source != "gguf":
+        return [tiny_models.vision_path(name), *R8 * (source == "R8")]
     model, mmproj = (pathlib.Path(cli.HOME.name, f"{name}.{part}") for part in ("gguf", "mmproj"))
     cli.kvasir("quantize", tiny_models.vision_path(name), str(model), "F16", "--threads", "1").check_returncode()
     mmproj.write_bytes(image_folder.mmproj(image_folder.load(name)))
@@ -33,7 +34,8 @@ def family_arguments(name, source):
 
 
 def small_arguments(form):
-    return [tiny_models.vision_path("qwen3_vl"), "--kv-type", "int4", "--image-max-tokens", 8, *form_options(form)]
+    return [tiny_models.vision_path("qwen3_vl"), "--kv-type", "int4", "--image-max-tokens", 8,
+            *(R8 if form == "R8" else form_options(form))]
 
 
 def observe_embeddings(kind, arguments):
@@ -55,7 +57,7 @@ def digests(blocks):
 def observe():
     record = {}
     for path in sorted(image_folder.GOLDEN.glob("*.json")):
-        for source in ("folder", "gguf"):
+        for source in ("folder", "gguf", "R8"):
             answer, blocks = observe_embeddings("disk", family_arguments(path.stem, source))
             record[f"family {path.stem} {source}"] = {"answer": answer, "embeddings": sorted(digests(blocks))}
     for kind, form in STORED:

@@ -57,7 +57,7 @@ VALUES = {
     "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
     "serve --truncation": "auto disabled", "serve --numa": "auto off distribute isolate numactl",
     "serve --pooling": "last mean cls", "serve --reply-keepalive": "off 10", "serve --cache-weights": "off",
-    "bench kernels --kernels": "products attention rows"}
+    "serve --mmproj-type": "auto R8", "bench kernels --kernels": "products attention rows"}
 LOAD = "-n 2 --prefix-tokens 4 --tail-tokens 4 --output-tokens 3"
 REPORTS = {
     "run": "MODEL --threads 1 --ctx 256 -p Hello --json", "inspect": "MODEL --json", "sim": "--trace TRACE --json -",

@@ -41,13 +41,20 @@ def clean_environment(**extra):
     return environment
 
 
+def environment_for(args, env=None):
+    """The scripts of one run hash and repack each real model once. A test of loading passes `--cache-weights off`."""
+    env = env or clean_environment()
+    folder = os.environ.get("KVASIR_TEST_WEIGHTS")
+    return {"KVASIR_CACHE_WEIGHTS": folder, **env} if folder and (SMOLLM2 in args or GEMMA in args) else env
+
+
 def kvasir(*args, stdin=b"", env=None, timeout=120):
     """Runs the program to its end; output as bytes."""
     if isinstance(stdin, str):
         stdin = stdin.encode()
     source = {"input": stdin} if stdin else {"stdin": subprocess.DEVNULL}
     return subprocess.run([BINARY, *args], **source, capture_output=True, timeout=timeout,
-                          env=env or clean_environment(), check=False)
+                          env=environment_for(args, env), check=False)
 
 
 def pause_since(start):
@@ -213,7 +220,7 @@ class Terminal:
         self.pid, self.descriptor = pty.fork()
         if self.pid == 0:
             try:
-                os.execve(program, [program, *args], env or clean_environment(TERM="xterm"))
+                os.execve(program, [program, *args], environment_for(args, env))
             finally:
                 os._exit(127)  # Not there: this child must not go on as a second test run.
         self.output = ""

@@ -101,11 +101,6 @@ class FastTest(ProgramTest):
             self.assertIn(words, result.stderr)
         self.assertEqual(list(self.home.rglob("R8-*")), [])
 
-    def test_a_gpu_starts_without_both(self):
-        result = self.logits("o/tiny", "--fast", "--device", "simulated")
-        self.assertEqual(result.stdout, self.logits("o/tiny").stdout)
-        self.assertIn(b"--fast has no effect", result.stderr)
-
     def test_latent_attention_gets_only_the_weights(self):
         folder = family_folder.write_folder(json.loads((family_folder.GOLDEN / "deepseek_v3.json").read_text()), self.home / "latent")
         result = self.logits(folder, "--fast")

@@ -8,7 +8,8 @@ import unittest
 
 import family_folder
 import image_folder
-from cli_harness import ProgramTest
+from cli_harness import ProgramTest, clean_environment
+from hub_names_test import Hub, tiny_folder
 from server_harness import Server
 
 
@@ -61,6 +62,16 @@ class R8KvTest(ProgramTest):
         command = ("logits", self.family("llama"), "--tokens", "3")
         self.fails(*command, "--kv-type", "r8", "--device", "simulated", says=("GPU", "r8", "--device cpu"))
         self.fails(*command, "--kv-type", "k=r8,v=int8", says=("--kv-type", "k=int8,v=int4"))
+
+    def test_with_fast_a_gpu_starts_without_both_types(self):
+        hub = Hub()
+        self.addCleanup(hub.close)
+        hub.repos = {("o/tiny", "main"): tiny_folder()}
+        env = clean_environment(HOME=str(self.work), HF_ENDPOINT=hub.url("/"), no_proxy="*")
+        command = ("logits", "o/tiny", "--tokens", "5,9,17")
+        result = self.works(*command, "--fast", "--device", "simulated", env=env)
+        self.assertEqual(result.stdout, self.works(*command, env=env).stdout)
+        self.assertIn(b"--fast has no effect", result.stderr)
 
 
 if __name__ == "__main__":

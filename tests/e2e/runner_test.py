@@ -168,6 +168,30 @@ class NameTest(unittest.TestCase):
                 self.assertTrue(run_tests.DEEP.fullmatch(entry), entry)
 
 
+class WarningTest(unittest.TestCase):
+    def test_ci_takes_a_users_objects_and_fails_on_their_warnings(self):
+        work = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+        def run(*command):
+            return subprocess.run(command, cwd=work, env={**os.environ, "CCACHE_DIR": str(work / "cache")},
+                                  capture_output=True, text=True)
+
+        for clone, is_ci in (("user", False), ("ci", True)):
+            (work / clone).mkdir()
+            (work / clone / "tools").symlink_to(Path(ROOT, "tools"))
+            project = f"cmake_minimum_required(VERSION 3.25)\nproject(p CXX)\ninclude({ROOT}/cmake/KvasirFlags.cmake)\n"
+            for name, text in (("good", "void F() {}"), ("warns", "void F() { int unused; }"), ("broken", "F")):
+                (work / clone / f"{name}.cc").write_text(text)
+                project += f"add_library({name} {name}.cc)\ntarget_link_libraries({name} kvasir_flags)\n"
+            (work / clone / "CMakeLists.txt").write_text(project)
+            run("cmake", "-GNinja", "-S", clone, "-B", f"{clone}/build", f"-DKVASIR_WERROR={is_ci}").check_returncode()
+            fails = is_ci and os.uname().machine == "x86_64"
+            for target, code in (("good", 0), ("warns", fails), ("warns", fails), ("broken", 1)):
+                done = run("ninja", "-C", f"{clone}/build", target)
+                self.assertEqual(done.returncode, code, done.stdout)
+            self.assertIn("cache_miss\t2", run("ccache", "--print-stats").stdout.splitlines())
+
+
 class LintTest(unittest.TestCase):
     """A planted fault fails each linter, in a tree without git."""
 

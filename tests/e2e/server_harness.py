@@ -9,7 +9,7 @@ import subprocess
 import time
 import urllib.request
 
-from cli_harness import BINARY, clean_environment, pause_since, wait_until
+from cli_harness import BINARY, clean_environment, environment_for, pause_since, wait_until
 from launcher import Service
 
 START_TIMEOUT_S = Service.LIMIT_S
@@ -86,7 +86,7 @@ class Server(HttpService):
 
     def __init__(self, model, *args, wait=True, env=None, port=0, binary=None, prefix=()):
         super().__init__([*prefix, binary or BINARY, "serve", model, "--port", port, *args],
-                         r"listening on https?://127\.0\.0\.1:(?P<port>\d+)", env=env or clean_environment())
+                         r"listening on https?://127\.0\.0\.1:(?P<port>\d+)", env=environment_for([model], env))
         self.url = f"http://127.0.0.1:{self.port}"
         if wait:
             self.wait_for_output("ready on ")

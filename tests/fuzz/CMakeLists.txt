@@ -1,18 +1,22 @@
 # Each NAME_fuzz.cc in this folder is a fuzz target with its seeds in corpus/NAME. With KVASIR_FUZZ each is a
-# libFuzzer program NAME_fuzz; otherwise all are in corpus_test, which feeds them their seeds.
+# libFuzzer program NAME_fuzz; otherwise corpus_test.cc feeds them their seeds.
 file(GLOB fuzz_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*_fuzz.cc)
 set(fuzz_libraries kvasir_base kvasir_io kvasir_http kvasir_gguf kvasir_text kvasir_image kvasir_kv kvasir_store
-  kvasir_model kvasir_hub kvasir_engine kvasir_api kvasir_fake_runner)
+  kvasir_model kvasir_hub kvasir_protocol)
+set(api_libraries kvasir_api kvasir_fake_runner)
 if(KVASIR_FUZZ)
   foreach(source ${fuzz_sources})
     get_filename_component(name ${source} NAME_WE)
     add_executable(${name} ${source})
-    target_link_libraries(${name} PRIVATE kvasir_flags ${fuzz_libraries})
+    target_link_libraries(${name} PRIVATE kvasir_flags ${fuzz_libraries} ${api_libraries})
     target_include_directories(${name} PRIVATE ${CMAKE_SOURCE_DIR})
     target_compile_definitions(${name} PRIVATE KVASIR_FUZZ)
     target_link_options(${name} PRIVATE -fsanitize=fuzzer)
   endforeach()
 else()
+  # This target needs a whole server, which takes long to compile with a sanitizer.
+  list(FILTER fuzz_sources EXCLUDE REGEX "/bookmarks_fuzz.cc$")
+  kvasir_test(api_corpus_test SOURCES corpus_test.cc bookmarks_fuzz.cc LIBS ${api_libraries} WITHOUT tsan)
   kvasir_test(corpus_test SOURCES corpus_test.cc ${fuzz_sources} LIBS ${fuzz_libraries} WITHOUT tsan)
   if(TEST release/corpus)  # Without a sanitizer it finds little.
     set_tests_properties(release/corpus PROPERTIES LABELS extra)
@@ -21,6 +25,8 @@ else()
   if(TEST build/asan/corpus_test)
     set_tests_properties(build/asan/corpus_test PROPERTIES COST 200)
   endif()
-  target_include_directories(corpus_test PRIVATE ${CMAKE_SOURCE_DIR})
-  kvasir_compile_folders(corpus_test)
+  foreach(program corpus_test api_corpus_test)
+    target_include_directories(${program} PRIVATE ${CMAKE_SOURCE_DIR})
+    kvasir_compile_folders(${program})
+  endforeach()
 endif()

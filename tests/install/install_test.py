@@ -139,9 +139,7 @@ class SourceTest(PackageTest):
         self.install = [f"{self.folder}/bin/pip", "install", f"git+file://{ROOT}"]
 
     def test_pip_builds_the_last_commit(self):
-        with open(f"{ROOT}/build/package/CMakeCache.txt", encoding="utf-8") as file:
-            warnings = re.search(r"^KVASIR_WERROR:\w+=(.*)", file.read(), re.M)[1]
-        output_of(*self.install, env={**USERS_ENVIRONMENT, "KVASIR_WERROR": warnings})  # So that ccache has the objects.
+        output_of(*self.install, env=USERS_ENVIRONMENT)
         self.write_model(f"{self.folder}/model.gguf")
         self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
         self.runs_a_batch([f"{self.folder}/bin/kvasir"], f"{self.folder}/model.gguf", self.folder)
