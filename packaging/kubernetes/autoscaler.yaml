@@ -1,5 +1,5 @@
-# Adds servers while requests wait. It needs a Prometheus that scrapes the pods, and prometheus-adapter,
-# whose default rules offer this metric. Remove `replicas` from servers.yaml when you use it.
+# Adds servers while requests wait, or too many run. It needs a Prometheus that scrapes the pods, and prometheus-adapter,
+# whose default rules offer these metrics. Remove `replicas` from servers.yaml when you use it.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
@@ -17,6 +17,8 @@ spec:
     - type: Pods
       pods:
         metric: {name: kvasir_engine_running_sequences}
+        # Streams slow down long before any request waits. Set this to about two thirds of the streams that one server
+        # decodes fast enough (docs/guides/CAPACITY.md).
         target: {type: AverageValue, averageValue: "8"}
   behavior:
     # A new server must load the model before it helps, and one that leaves takes its cache with it.

@@ -33,6 +33,12 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The 90th percentile of time to first token (TTFT) is above 30 s."}
+      - alert: KvasirSlowStreams
+        # 0.2 s is 5 tokens/s. Set it to the decode speed that your users need.
+        expr: rate(kvasir_api_token_gap_seconds_sum[10m]) / rate(kvasir_api_token_gap_seconds_count[10m]) > 0.2
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Answers on {{ $labels.instance }} decode slowly. Unless a batch job runs, lower --max-batch and add servers."}
       - alert: KvasirKvMemoryShort
         expr: rate(kvasir_engine_preemptions_total[10m]) > 0.05
         for: 15m

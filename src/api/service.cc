@@ -74,8 +74,10 @@ HttpHeaders ApiService::LoadHeaders() const {
   const std::shared_ptr<const ServedModel> served = model();
   HttpHeaders headers = {{kSetupField, setup_tag_}};
   if (served == nullptr) return headers;
-  const TimeUs pending_us = served->any_engine().snapshot().scheduler.pending_us;
-  headers.Add(kPendingField, fmt::format("{}", pending_us / 1000));
+  const SchedulerCounters load = served->any_engine().snapshot().scheduler;
+  headers.Add(kPendingField, std::to_string(load.pending_us / 1000));
+  headers.Add(kFlexPendingField, std::to_string(load.flex_pending_us / 1000));
+  headers.Add(kFlexSequencesField, std::to_string(load.flex_sequences));
   return headers;
 }
 

@@ -21,11 +21,14 @@ void Renumber(uint64_t number, std::string* event) {
 
 }  // namespace
 
-// LiteLLM takes every message_delta for the end of the answer. Pings keep it waiting.
+// LiteLLM takes every message_delta for the end of the answer. Load tools, which send aiohttp's default
+// name, take every chunk for a token. Pings and comments keep both waiting.
 bool TakesEmptyEvents(const HttpRequest& request) {
   const std::string* agent = request.headers.Find("User-Agent");
-  return agent == nullptr || !agent->starts_with("litellm") ||
-         &ProtocolOf(request.path) != &kMessagesProtocol;
+  if (agent == nullptr) return true;
+  if (request.path.ends_with("/completions"))
+    return !agent->starts_with("Python/") || agent->find(" aiohttp/") == std::string::npos;
+  return !agent->starts_with("litellm") || &ProtocolOf(request.path) != &kMessagesProtocol;
 }
 
 IdleStream::IdleStream(std::string_view path, std::string_view model, const ReplyOrigin& origin,

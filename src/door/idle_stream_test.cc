@@ -48,6 +48,20 @@ TEST(IdleStream, AStreamThatHasBegunIsNotOpenedAgain) {
   EXPECT_EQ(got + idle.Splice(all.substr(opening)), StreamOfServer("/v1/responses", 1));
 }
 
+TEST(IdleStream, LoadToolsGetNoChunkBeforeTheFirstToken) {
+  const auto takes = [](const char* path, const char* agent) {
+    HttpRequest request;
+    request.path = path;
+    request.headers.Add("User-Agent", agent);
+    return TakesEmptyEvents(request);
+  };
+  for (const char* path : {"/v1/chat/completions", "/chat/completions", "/v1/completions"}) {
+    EXPECT_FALSE(takes(path, "Python/3.11 aiohttp/3.14.5"));
+    EXPECT_TRUE(takes(path, "AsyncOpenAI/Python 3.77.0"));
+  }
+  EXPECT_TRUE(takes("/v1/responses", "Python/3.11 aiohttp/3.14.5"));
+}
+
 TEST(IdleStream, LiteLlmGetsNoEarlyMessageDelta) {
   HttpRequest request;
   request.path = "/v1/messages";

@@ -63,6 +63,7 @@ struct GenerateRequest {
   uint64_t client = 0;           // Divides that share among the clients of a router.
   int32_t priority = 0;          // Lower goes first.
   bool flex = false;        // service_tier "flex": a row of a batch job, for which no user waits.
+  bool is_next_turn = false;  // Its chat has an earlier answer.
   SequenceOptions options;  // Choice i draws with seed + i.
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;

@@ -78,6 +78,8 @@ struct SchedulerCounters {
   uint32_t running = 0;
   uint32_t waiting = 0;
   TimeUs pending_us = 0;  // Predicted time to read all prompts that wait or are being read.
+  uint32_t flex_sequences = 0;  // Part of running and waiting.
+  TimeUs flex_pending_us = 0;  // Part of pending_us.
 };
 
 }  // namespace kvasir

@@ -91,7 +91,7 @@ void Attempt::OnHead(const HttpResponse& head) {
                                ContentTypeOf(head).starts_with(kJsonLines.content_type));
   request_.routed->Note({NumberIn(head.headers, kPromptTokensField).value_or(0), std::nullopt, 0});
   const std::optional<TimeUs> pending_us = ReportedPendingUs(head.headers);
-  if (pending_us.has_value()) fleet_.chooser().OnReport(call_, *pending_us, fleet_.Now());
+  if (pending_us.has_value()) fleet_.chooser().OnReport(call_, *pending_us, fleet_.Now(), ReportedFlexLoad(head.headers));
   const Continuation& frames = answer_.frames;
   if (request_.routed->is_from_router) {
     reply_.exchange().reply_headers().Add(kContextField, std::to_string(context_tokens));

@@ -130,12 +130,13 @@ std::vector<EngineChooser::Prospect> EngineChooser::Prospects(const RoutePrompt&
     const double wasted = repeated * (1 + mean_requests) + (deepest - delaying) * chunk_size;
     // A row in a batch takes about as long as a token of a prompt. This answer waits for the rows of
     // the others, and they wait for its rows.
-    const double per_request = 2 * mean_answer_;
-    const double crowding = per_request * (engine.estimate.in_flight() + 1);
+    const double per_request = 2 * (prompt.is_flex ? mean_flex_answer_ : mean_answer_);
+    const EngineEstimate& queue = engine.QueueFor(prompt);
+    const double crowding = per_request * (queue.in_flight() + 1);
     // The requests of other clients count even if this router's own answers are very short.
     const TimeUs foreign_us =
-        engine.estimate.foreign() * std::max(options_.equal_us, WorkUs(engine, per_request));
-    const TimeUs pending_us = engine.estimate.PendingUs(now);
+        queue.foreign() * std::max(options_.equal_us, WorkUs(engine, per_request));
+    const TimeUs pending_us = queue.PendingUs(now);
     prospects.push_back({.engine = number,
                          .depth = depth,
                          .saved = saved - depth,
@@ -197,7 +198,9 @@ const EngineChooser::Prospect& EngineChooser::PickByTime(
   const auto rank = [&](const Prospect& prospect) {
     const Engine& engine = engines_[prospect.engine];
     const bool lacks_most = 2 * size_t{prospect.depth} <= prompt.chunks.size();
-    return std::tuple(prospect.cost_us > within, lacks_most, !prospect.is_home, engine.requests(),
+    const EngineEstimate& queue = engine.QueueFor(prompt);
+    const bool has_job = engine.requests() > queue.in_flight() + queue.foreign();
+    return std::tuple(prospect.cost_us > within, lacks_most, lacks_most && has_job, !prospect.is_home, engine.requests(),
                       engine.estimate.age());
   };
   return *std::min_element(prospects.begin(), prospects.end(),
@@ -241,6 +244,7 @@ EngineChooser::Call EngineChooser::Send(const RoutePrompt& prompt, const Choice&
   if (prompt.size > 0) Average(static_cast<double>(call.uncached), &mean_uncached_);
   const TimeUs work_us = WorkUs(engine, static_cast<double>(call.uncached));
   engine.estimate.OnSent(call.number, prompt.size - choice.cached, work_us, stream, now);
+  if (!call.is_flex) engine.chats.OnSent(call.number, 0, work_us, stream, now);
   index_.Note(prompt.chunks, choice.engine, engine.estimate.age());
   return call;
 }
@@ -248,16 +252,28 @@ EngineChooser::Call EngineChooser::Send(const RoutePrompt& prompt, const Choice&
 void EngineChooser::OnAnswer(Call* call, TimeUs now) {
   call->answered_at = now;
   index_.Finish(call->chunks, call->is_flex);
+  if (!call->is_flex) engines_[call->engine].chats.OnAnswer(call->number, call->sent_at, now);
   call->busy_us = engines_[call->engine].estimate.OnAnswer(call->number, call->sent_at, now);
 }
 
-void EngineChooser::OnReport(const Call& call, TimeUs pending_us, TimeUs now) {
-  engines_[call.engine].estimate.OnReport(call.number, pending_us, now);
+void EngineChooser::OnReport(const Call& call, TimeUs pending_us, TimeUs now, const std::optional<FlexLoad>& flex) {
+  Engine& engine = engines_[call.engine];
+  engine.estimate.OnReport(call.number, pending_us, now);
+  engine.lets_chats_pass = flex.has_value();
+  if (flex.has_value()) engine.chats.OnReport(call.number, pending_us - flex->pending_us, now);
 }
 
 void EngineChooser::OnLoad(uint32_t engine, const EngineLoad& load, uint32_t own, TimeUs now) {
   Engine& loaded = engines_[engine];
   loaded.estimate.OnLoad(load, own, WorkUs(loaded, mean_uncached_), now);
+  EngineLoad of_chats = load;
+  if (load.pending_us.has_value() && load.flex.has_value()) {
+    loaded.lets_chats_pass = true;
+    of_chats.pending_us = *load.pending_us - load.flex->pending_us;
+    const uint32_t own_flex = loaded.estimate.in_flight() - loaded.chats.in_flight();
+    own = own - std::min(own, own_flex) + load.flex->sequences;  // No flex request is a foreign chat.
+  }
+  loaded.chats.OnLoad(of_chats, own, WorkUs(loaded, mean_uncached_), now);
   // A store is trusted until replies show otherwise.
   if (load.shares_store != std::exchange(loaded.shares_store, load.shares_store)) {
     loaded.loaded_share = load.shares_store ? 1 : 0;
@@ -268,6 +284,7 @@ void EngineChooser::OnEnd(const Call& call, const RouteUsage& usage, TimeUs now)
   Engine& engine = engines_[call.engine];
   ++engine.ended;
   engine.estimate.OnEnd(call.number, now);
+  if (!call.is_flex) engine.chats.OnEnd(call.number, now);
   index_.Release(call.chunks);
   const bool is_counted = usage.prompt_tokens > 0;
   if (is_counted && call.busy_us == 0) index_.Finish(call.chunks, call.is_flex);
@@ -285,7 +302,7 @@ void EngineChooser::OnEnd(const Call& call, const RouteUsage& usage, TimeUs now)
   // The first token comes with the prompt's last step.
   const double answer =
       token_size * static_cast<double>(std::max<uint64_t>(1, usage.answer_tokens) - 1);
-  Average(answer, &mean_answer_);
+  Average(answer, call.is_flex ? &mean_flex_answer_ : &mean_answer_);
   LearnSpeed(call, static_cast<double>(uncached), answer, now);
 }
 

@@ -11,6 +11,7 @@
 //   not finished or not saved yet gets neither discount, but an idle engine may compute the former too.
 // Engines whose costs are nearly equal count as equal. Among them, the policy prefers one that has the
 // prompt cached, then the home of the conversation, then the one with the fewest requests.
+// Chats pass a job's flex requests, so those cost them nothing. They only make an equal engine worse.
 //
 // Several routers need not talk to each other, because a hash gives each conversation a home: an engine
 // that is the same in every router. The home may also have text that other routers have sent. The replies
@@ -110,7 +111,7 @@ class EngineChooser {
   // The first token has come.
   void OnAnswer(Call* call, TimeUs now);
   // The reply said how long the pending prompts of the engine need.
-  void OnReport(const Call& call, TimeUs pending_us, TimeUs now);
+  void OnReport(const Call& call, TimeUs pending_us, TimeUs now, const std::optional<FlexLoad>& flex = {});
   // The request has ended in any way. `usage` is what its reply said.
   void OnEnd(const Call& call, const RouteUsage& usage, TimeUs now);
   // The engine's metrics were read. They may count `own` requests of this router.
@@ -132,12 +133,17 @@ class EngineChooser {
     uint64_t key = 0;  // Hash of its name.
     uint64_t ended = 0;
     EngineEstimate estimate;
+    EngineEstimate chats;  // Its queue without the flex requests.
+    bool lets_chats_pass = false;
     bool has_timed_first_token = false;
     bool shares_store = false;
     // The share of the text of other engines that it loads from a store when it gets their requests.
     double loaded_share = 0;
 
     uint32_t requests() const { return estimate.in_flight() + estimate.foreign(); }
+    const EngineEstimate& QueueFor(const RoutePrompt& prompt) const {
+      return lets_chats_pass && !prompt.is_flex ? chats : estimate;
+    }
   };
   // What a request would meet at one engine.
   struct Prospect {
@@ -172,6 +178,7 @@ class EngineChooser {
   // Averages over recent requests, in the unit of RoutePrompt::size.
   double mean_uncached_ = 0;
   double mean_answer_ = 0;
+  double mean_flex_answer_ = 0;
   // How many times longer writing a text takes than reading it, as streams have shown. The first value
   // suits processors.
   double writing_factor_ = 8;

@@ -206,6 +206,26 @@ TEST_F(ChooserTest, APromptGoesWhereItsPrefixIsUnlessThatTakesLonger) {
   EXPECT_NE(Send(prompt).engine, first.engine);
 }
 
+TEST_F(ChooserTest, AJobsBacklogDelaysRowsButNoChatThatMayPassIt) {
+  const RoutePrompt chat = Prompt(1, 40);  // A second of work.
+  EngineChooser::Call first = Send(chat);
+  chooser_.OnAnswer(&first, now_ += kSecond);
+  chooser_.OnEnd(first, {}, now_);
+  RoutePrompt row = Prompt(2, 400);
+  row.is_flex = true;
+  for (int i = 0; i < 4; ++i) chooser_.Send(row, {.engine = first.engine}, /*stream=*/false, now_);
+  EXPECT_NE(chooser_.Choose(chat, all_, now_).engine, first.engine) << "it may ignore the tier";
+  // Further rows have come directly.
+  chooser_.OnLoad(first.engine, {8, 500, 90 * kSecond, false, FlexLoad{90 * kSecond, 508}}, /*own=*/4, now_);
+  EXPECT_EQ(chooser_.Choose(chat, all_, now_).engine, first.engine);
+  EXPECT_EQ(chooser_.FirstTokenUs(chat, first.engine, now_), 0);
+  EXPECT_EQ(chooser_.FirstTokenUs(row, first.engine, now_), 90 * kSecond);
+  for (uint64_t tag = 3; tag < 20; ++tag)
+    EXPECT_NE(chooser_.Choose(Prompt(tag, 4), all_, now_).engine, first.engine);
+  chooser_.OnReport(first, 90 * kSecond, now_, FlexLoad{80 * kSecond, 500});
+  EXPECT_EQ(chooser_.FirstTokenUs(chat, first.engine, now_), 10 * kSecond);
+}
+
 TEST_F(ChooserTest, AChatMovesAwayFromAShortQueueOnlyIfAStoreHasItsKv) {
   const RoutePrompt prompt = Prompt(1, 40);  // A second of work.
   EngineChooser::Call first = Send(prompt);

@@ -30,6 +30,12 @@
 
 namespace kvasir {
 
+// The flex requests' part of a report. An engine that tells it lets chats pass them.
+struct FlexLoad {
+  TimeUs pending_us = 0;
+  uint32_t sequences = 0;
+};
+
 // What an engine's metrics say, about the requests of all its clients.
 struct EngineLoad {
   static constexpr TimeUs kIntervalUs = 500'000;  // How often a router reads them.
@@ -38,6 +44,7 @@ struct EngineLoad {
   uint32_t waiting = 0;
   std::optional<TimeUs> pending_us;  // As in OnReport.
   bool shares_store = false;         // It can load KV that other engines have computed.
+  std::optional<FlexLoad> flex = {};
 };
 
 class EngineEstimate {

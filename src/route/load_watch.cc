@@ -45,6 +45,12 @@ std::optional<uint32_t> SumOfSamples(std::string_view metrics, std::string_view 
   return static_cast<uint32_t>(std::min(*sum, kMaxShownRequests));
 }
 
+std::optional<uint32_t> BoundedNumberIn(const HttpHeaders& headers, const char* name) {
+  const std::optional<uint64_t> number = NumberIn(headers, name);
+  if (!number.has_value()) return std::nullopt;
+  return std::min<uint64_t>(*number, 1 << 30);
+}
+
 }  // namespace
 
 std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics) {
@@ -62,12 +68,15 @@ std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics) {
 }
 
 std::optional<TimeUs> ReportedPendingUs(const HttpHeaders& headers) {
-  const std::string* text = headers.Find(kPendingField);
-  if (text == nullptr) return std::nullopt;
-  uint64_t ms = 0;
-  const auto read = std::from_chars(text->data(), text->data() + text->size(), ms);
-  if (read.ec != std::errc()) return std::nullopt;
-  return static_cast<TimeUs>(std::min<uint64_t>(ms, 1 << 30)) * 1000;
+  const std::optional<uint32_t> ms = BoundedNumberIn(headers, kPendingField);
+  if (!ms.has_value()) return std::nullopt;
+  return TimeUs{*ms} * 1000;
+}
+
+std::optional<FlexLoad> ReportedFlexLoad(const HttpHeaders& headers) {
+  const std::optional<uint32_t> ms = BoundedNumberIn(headers, kFlexPendingField);
+  if (!ms.has_value()) return std::nullopt;
+  return FlexLoad{TimeUs{*ms} * 1000, BoundedNumberIn(headers, kFlexSequencesField).value_or(0)};
 }
 
 void LoadWatch::OnTime() {
@@ -89,7 +98,10 @@ void LoadWatch::Ask(uint32_t engine) {
   const auto on_end = [=, this](const StatusOr<HttpResponse>& response) {
     std::optional<EngineLoad> load;
     if (response.ok() && response->status == 200) load = ReadEngineLoad(response->body);
-    if (load.has_value()) load->pending_us = ReportedPendingUs(response->headers);
+    if (load.has_value()) {
+      load->pending_us = ReportedPendingUs(response->headers);
+      load->flex = ReportedFlexLoad(response->headers);
+    }
     const TimeUs now = fleet_.Now();
     const EngineChooser::EngineNumbers numbers = fleet_.chooser().numbers(engine, now);
     const auto own = static_cast<uint32_t>(numbers.in_flight + numbers.ended - ended);

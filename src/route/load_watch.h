@@ -23,6 +23,7 @@ std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics);
 
 // How long the prompts of a Kvasir server will take, as each of its replies says.
 std::optional<TimeUs> ReportedPendingUs(const HttpHeaders& headers);
+std::optional<FlexLoad> ReportedFlexLoad(const HttpHeaders& headers);
 
 class LoadWatch {
  public:

@@ -103,6 +103,20 @@ size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   return recognised != 0 ? recognised : std::min(text->size(), begin + kRecognisedBytes);
 }
 
+bool HasEarlierAnswer(const SortedJson& body) {
+  const auto is_answer = [](const SortedJson& item) {
+    const std::string type = TextMember(item, "type");
+    return TextMember(item, "role") == "assistant" || type.ends_with("_call") ||
+           type == "item_reference";
+  };
+  for (const std::string_view key : {"messages", "input", "context"}) {
+    const auto items = body.find(key);
+    if (items == body.end() || !items->is_array() || items->empty()) continue;
+    if (key == "context" || std::any_of(items->begin(), items->end() - 1, is_answer)) return true;
+  }
+  return !TextMember(body, "previous_response_id").empty();
+}
+
 // The entries of the field "lora" that have an effect.
 void AppendChosenAdapter(const SortedJson& lora, std::string* text) {
   for (const SortedJson& entry : lora) {
@@ -198,6 +212,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
   const uint64_t seed = XXH3_64bits(root.data(), root.size());
   request.prompt = NameChunks(text, seed, chunk_bytes);
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
+  request.is_next_turn = HasEarlierAnswer(json);
   request.prompt.is_flex = TextMember(json, "service_tier") == "flex";
   return request;
 }

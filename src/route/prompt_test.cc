@@ -178,5 +178,13 @@ TEST(RouteUsage, OfOtherApisIsUnderstood) {
   EXPECT_EQ(messages.answer_tokens, 7u);
 }
 
+TEST(RouteRequest, ANextTurnHasAnEarlierAnswerInAnyProtocol) {
+  for (const char* body : {R"({"messages":[{"role":"assistant"},{"role":"user"}]})", R"({"input":[{"type":"function_call"},{}]})",
+                           R"({"previous_response_id":"a"})", R"({"context":[1]})"})
+    EXPECT_TRUE(ReadRouteRequest(body, "").is_next_turn) << body;
+  for (const char* body : {R"({"messages":[{"role":"user"},{"role":"assistant"}]})", R"({"input":[1,"a",[]]})", R"({"messages":[],"context":[]})"})
+    EXPECT_FALSE(ReadRouteRequest(body, "").is_next_turn) << body;
+}
+
 }  // namespace
 }  // namespace kvasir

@@ -76,6 +76,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void OnTime() {
     if (!is_open() || is_handed_over()) return;
     const TimeUs now = fleet_.Now();
+    if (ticket_ != nullptr) ticket_->may_pause = ticket_->is_flex && answer_.frames.possible();
     if (const uint64_t count = answer_.reader.event_count();
         std::exchange(seen_events_, count) < count) {
       empty_event_at_ = now + kEmptyEventUs;
@@ -277,7 +278,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     models_left_.erase(models_left_.begin());
     request_.model = all_->host_->name(engine);
     ticket_ = all_->host_->Enter(engine, http().method == "POST" && !request_.Has(kOnlyLooks),
-                                 request_.routed.get());
+                                 request_.routed.get(), request_.route);
     history_.engines_restart = true;
     Resolve();
   }
@@ -285,6 +286,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void Resolve() {
     if (ticket_ != nullptr && !ticket_->ready) {
       if (const std::optional<ApiError> error = ticket_->error) return Fail(*error);
+      if (!ticket_->admitted) EndSearch();  // Its model has been displaced, and must not take it back.
       history_.search.ends_at = kNever;  // Only the request's deadline limits a load.
       is_waiting_ = true;
       return;

@@ -1,168 +1,17 @@
-// A user beside other work, on simulated machines with the costs and the KV of a 3B model. Only the steps
-// and the store move the clock. The judge is the same request on the same server while that is idle.
+// A user beside other work, with the costs and the KV of a 3B model. The judge is the same request on
+// the same server while that is idle.
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <gtest/gtest.h>
 
 #include <algorithm>
-#include <array>
-#include <memory>
-#include <string>
 #include <vector>
 
-#include "base/rng.h"
-#include "engine/engine.h"
-#include "engine/letters_for_test.h"
-#include "engine/stores/store_loader.h"
 #include "kernels/simd/isa.h"
-#include "sim/sim_runner.h"
-#include "sim/sim_store.h"
-#include "store/block_codec.h"
+#include "sim/busy_server_for_test.h"
 
 namespace kvasir {
 namespace {
-
-// Two cores without VNNI, and two with AMX.
-EngineCosts MachineFor3B(bool has_amx) {
-  EngineCosts costs;
-  costs.steps = {{1, 130e3}, {4, 190e3}, {16, 580e3}, {512, 16.5e6}};
-  if (has_amx) costs.steps = {{1, 120e3}, {16, 190e3}, {64, 420e3}, {512, 2.9e6}};
-  costs.us_per_pair = has_amx ? 1 : 3;
-  costs.us_per_read_token = 5;
-  return costs;
-}
-
-class BusyServer {
- public:
-  struct Ask {
-    uint32_t new_tokens = 10;
-    uint32_t answer_tokens = 1;
-    uint32_t history_tokens = 0;  // All requests with so many have the same ones.
-    uint32_t key = 0;
-    bool flex = false;
-  };
-  struct Times {
-    double first_token_us = 0;
-    double decode_us = 0;
-    RequestSummary summary;
-  };
-
-  // At first, the engine believes in this share of its real speed.
-  BusyServer(const EngineCosts& costs, uint64_t seed, double believed_speed = 1) : rng_(seed) {
-    KvCache::Options cache;
-    KvGroup& group = cache.layout.groups.emplace_back();
-    group.layers = {0};
-    group.head_dim = 128;
-    group.kv_heads = 144;  // 72 KiB for each token.
-    Engine::Options options;
-    const SchedulerOptions& limits = options.scheduler;
-    cache.max_sequences = 2 * limits.max_batch + StoreLoader::kMaxLoading;
-    cache.max_sequence_tokens = 16'384;
-    cache.block_counts = {8192};
-    kv_ = KvCache::Create(cache).value();
-    runner_ = std::make_unique<SimRunner>(
-        costs, kv_->layout(),
-        StepLimits{limits.max_batch_tokens, limits.max_batch, limits.max_logits_rows}, clock_);
-    disk_.max_bytes = uint64_t{1} << 40;
-    disk_.bytes_per_us = 2000;
-    disk_.latency_us = 300;
-    const uint64_t block_bytes = kv_->layout().block_bytes();
-    store_ = std::make_unique<SimStore>(BlockStore::Kind::kDisk, block_bytes, disk_, clock_);
-    options.stores = {store_.get()};
-    const size_t piece_bytes = BlockCodec::kHeaderBytes + block_bytes;
-    options.buffers = BlockBuffers::Create(piece_bytes, 200 * piece_bytes).value();
-    options.cost = costs.ForScheduler();
-    options.cost.initial_macs_per_us *= believed_speed;
-    engine_ = std::make_unique<Engine>(options, *runner_, *kv_, *tokenizer_, clock_);
-    Time({.new_tokens = 100, .answer_tokens = 8});  // It learns its speed.
-  }
-
-  // Each of them sends its next request as soon as it has its answer.
-  void AddClients(uint32_t count, const Ask& ask) { clients_.insert(clients_.end(), count, {ask}); }
-  void RunFor(TimeUs us) {
-    for (const TimeUs end = clock_.Now() + us; clock_.Now() < end;) Turn();
-  }
-  // The request arrives between two steps.
-  Times Time(const Ask& ask) {
-    const std::shared_ptr<TokenStream> stream = Submit(ask);
-    const TimeUs asked_at = clock_.Now();
-    for (TimeUs first_at = kNever;;) {
-      Turn();
-      const TokenStream::Batch batch = stream->Take();
-      if (!batch.events.empty()) first_at = std::min(first_at, clock_.Now());
-      if (!batch.end.has_value()) continue;
-      return {static_cast<double>(first_at - asked_at),
-              static_cast<double>(clock_.Now() - first_at), *batch.end};
-    }
-  }
-  Times TimeFromDisk(const Ask& ask) {
-    kv_->listing().Clear(RootOf(ask), {}, UINT32_MAX);
-    return Time(ask);
-  }
-
-  SimNode& disk() { return disk_; }
-  double now_us() const { return static_cast<double>(clock_.Now()); }
-  double TakeLongestStepUs() { return static_cast<double>(std::exchange(longest_step_us_, 0)); }
-  EngineSnapshot snapshot() const { return engine_->snapshot(); }
-  // Those of the clients' finished requests.
-  double tokens(bool flex) const { return tokens_[flex ? 1 : 0]; }
-
- private:
-  struct Client {
-    Ask ask;
-    std::shared_ptr<TokenStream> stream = nullptr;
-  };
-
-  static BlockHash RootOf(const Ask& ask) {
-    return DigestOfText(std::to_string(ask.history_tokens));
-  }
-
-  std::shared_ptr<TokenStream> Submit(const Ask& ask) {
-    GenerateRequest request;
-    request.prompt.tokens.assign(ask.history_tokens, TokenId{1});
-    for (uint32_t i = 0; i < ask.new_tokens; ++i)
-      request.prompt.tokens.push_back(
-          TokenId{static_cast<int32_t>(rng_.Between(2, SimRunner::kVocab - 1))});
-    // So that no new token is cached by chance.
-    request.prompt.tokens[ask.history_tokens] =
-        TokenId{static_cast<int32_t>(2 + submitted_++ % (SimRunner::kVocab - 2))};
-    request.root = RootOf(ask);
-    request.tenant = ask.key;
-    request.flex = ask.flex;
-    request.options.max_new_tokens = ask.answer_tokens;
-    request.options.ignore_eos = true;
-    return engine_->Submit(std::move(request), nullptr).value().stream;
-  }
-
-  void Turn() {
-    for (Client& client : clients_) {
-      if (client.stream != nullptr && !client.stream->Take().end.has_value()) continue;
-      if (client.stream != nullptr)
-        tokens_[client.ask.flex ? 1 : 0] += client.ask.new_tokens + client.ask.answer_tokens;
-      client.stream = Submit(client.ask);
-    }
-    const TimeUs before = clock_.Now();
-    if (engine_->RunOnce()) {
-      longest_step_us_ = std::max(longest_step_us_, clock_.Now() - before);
-    } else {
-      clock_.AdvanceTo(std::clamp(engine_->NextWakeUp(), before + 2'000, before + 100'000));
-    }
-  }
-
-  Rng rng_;
-  SimClock clock_;
-  const std::unique_ptr<Tokenizer> tokenizer_ = Letters();
-  std::unique_ptr<KvCache> kv_;
-  std::unique_ptr<SimRunner> runner_;
-  SimNode disk_;
-  std::unique_ptr<SimStore> store_;
-  std::unique_ptr<Engine> engine_;
-  std::vector<Client> clients_;
-  std::array<double, 2> tokens_{};
-  TimeUs longest_step_us_ = 0;
-  uint32_t submitted_ = 0;
-};
-
-constexpr TimeUs kBusySecondUs = 1'000'000;
 
 // Calls `check` for each seed, with a new server and a function that draws numbers.
 template <typename Check>
@@ -256,6 +105,108 @@ TEST(BusyProperty, AFlowOfShortPromptsLeavesALongerOneItsShare) {
     server.RunFor(draw(1, 30) * kBusySecondUs);
     EXPECT_LE(server.Time(chat).first_token_us, 4 * idle_us);
   });
+}
+
+// The median TTFT over that of the idle server, for five times of arrival.
+template <typename AddWork>
+double SlowdownOf(const BusyServer::Ask& ask, bool has_amx, const AddWork& add_work) {
+  std::vector<double> ratios;
+  for (const int seconds : {3, 8, 13, 19, 27}) {
+    BusyServer server(MachineFor3B(has_amx), /*seed=*/1);
+    server.Time(ask);
+    const double idle_us = server.Time(ask).first_token_us;
+    add_work(server);
+    server.RunFor(seconds * kBusySecondUs);
+    ratios.push_back(server.Time(ask).first_token_us / idle_us);
+  }
+  std::ranges::sort(ratios);
+  fmt::print("TTFT over idle: {:.1f}\n", fmt::join(ratios, " "));
+  return ratios[2];
+}
+
+TEST(ThreeParties, APromptHasItsShareBesideShortOnesAndAnOlderLongOne) {
+  for (const bool has_amx : {false, true}) {
+    for (const uint32_t answer_tokens : {1, 8}) {
+      for (const uint32_t key : {0, 1}) {
+        const auto work = [&](BusyServer& server) {
+          server.AddClients(1, {.new_tokens = 8000, .key = 2 * key});
+          server.AddClients(4, {.new_tokens = 70, .answer_tokens = answer_tokens, .key = key});
+        };
+        EXPECT_LE(SlowdownOf({.new_tokens = 400}, has_amx, work), 4) << has_amx << answer_tokens << key;
+      }
+    }
+  }
+}
+
+TEST(ThreeParties, AHitOrAnUrgentPromptPassesTheLongPromptsOfFourKeys) {
+  const auto work = [](BusyServer& server) {
+    for (const uint32_t key : {1, 2, 3, 4}) server.AddClients(1, {.new_tokens = 8000, .key = key});
+  };
+  for (const bool has_amx : {false, true}) {
+    EXPECT_LE(SlowdownOf({.history_tokens = 2000}, has_amx, work), 1.5);
+    EXPECT_LE(SlowdownOf({.new_tokens = 400, .priority = -1}, has_amx, work), 1.5);
+  }
+}
+
+TEST(ThreeParties, StreamsKeepTheirPaceBesideTwoPrompts) {
+  for (const auto& [first, second] : {std::pair{8000U, 400U}, {1000, 900}}) {
+    BusyServer server(MachineFor3B(/*has_amx=*/false), /*seed=*/1);
+    server.AddClients(4, {.answer_tokens = 4000});
+    server.RunFor(10 * kBusySecondUs);
+    server.AddClients(1, {.new_tokens = first});
+    server.RunFor(3 * kBusySecondUs);
+    server.TakeLongestStepUs();
+    server.Time({.new_tokens = second});
+    const double gap_us = server.TakeLongestStepUs();
+    fmt::print("longest gap: {} us\n", gap_us);
+    EXPECT_LE(gap_us, 0.5 * kBusySecondUs) << first;
+  }
+}
+
+TEST(ThreeParties, ForcedTokensDoNotStallAnAnswerBesideAPrefill) {
+  for (const uint32_t other_answers : {0, 2}) {
+    BusyServer server(MachineFor3B(/*has_amx=*/false), /*seed=*/1);
+    const Grammar::Shared grammar = *Grammar::FromRegex("([ab]{2}x)*");
+    server.AddClients(other_answers, {.answer_tokens = 4000, .grammar = grammar});
+    server.RunFor(3 * kBusySecondUs);
+    const BusyServer::Ask ask = {.answer_tokens = 60, .grammar = grammar};
+    const double alone_us = server.Time(ask).decode_us;
+    server.AddClients(1, {.new_tokens = 8000});
+    server.RunFor(3 * kBusySecondUs);
+    EXPECT_LE(server.Time(ask).decode_us, 2 * alone_us);
+    EXPECT_GE(server.snapshot().scheduler.forced_tokens, 38);
+  }
+}
+
+TEST(ThreeParties, NoNumberOfRequestsStarvesAnotherKeysPrompt) {
+  for (const uint32_t count : {4, 100}) {
+    for (const int32_t priority : {0, -1}) {
+      const auto work = [&](BusyServer& server) {
+        for (const uint32_t tokens : {70, 300, 900})
+          server.AddClients(count, {.new_tokens = tokens, .key = 1, .priority = priority});
+      };
+      EXPECT_LE(SlowdownOf({.new_tokens = 1000}, /*has_amx=*/false, work), priority == 0 ? 4 : 16) << count;
+    }
+  }
+}
+
+TEST(Busy, AStoreIsUsedAtOnceAfterAStallAndAMinuteAfterASlowSpell) {
+  for (const int slow_loads : {1, 4}) {
+    BusyServer server(MachineFor3B(/*has_amx=*/true), /*seed=*/1);
+    const BusyServer::Ask hit = {.history_tokens = 608};
+    const auto loaded = [&] {
+      server.RunFor(kBusySecondUs);
+      server.disk().served_until = 0;
+      return server.TimeFromDisk(hit).summary.stored_tokens.disk;
+    };
+    server.Time(hit);
+    ASSERT_EQ(loaded(), 608);
+    server.disk().bytes_per_us = 0.5;
+    for (int i = 0; i < slow_loads; ++i) EXPECT_LT(loaded(), 608);
+    server.disk().bytes_per_us = 2000;
+    if (slow_loads > 1) server.RunFor(60 * kBusySecondUs);
+    for (int i = 0; i < 3; ++i) EXPECT_EQ(loaded(), 608) << slow_loads;
+  }
 }
 
 TEST(Busy, BesideEndlessChatsAJobGetsAboutATenth) {

@@ -22,6 +22,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <optional>
 #include <vector>
 
 #include "base/clock.h"
@@ -237,8 +238,8 @@ class BlockStore {
   // Whether the store has ever failed, so that it may lack blocks that it was offered. If it pauses
   // between two attempts to connect, this also ends the pause.
   virtual bool Recover() { return false; }
-  // How much KV it can take that may never be used again. It takes no lock.
-  virtual uint64_t spare_bytes() const { return 0; }
+  // How much more KV of batch jobs it takes; nullopt if it has no budget for that. It takes no lock.
+  virtual std::optional<uint64_t> spare_bytes() const { return std::nullopt; }
   virtual StoreNumbers numbers() const = 0;
   // Why the store does not work now; empty if it works.
   virtual std::string problem() const = 0;

@@ -41,6 +41,9 @@ inline constexpr const char* kContextField = "X-Kvasir-Context";  // ModelState:
 // With frames: how often retries may continue this answer. Without it, the answer is not kept.
 inline constexpr const char* kContinuationsField = "X-Kvasir-Continuations";
 inline constexpr const char* kPendingField = "X-Kvasir-Pending-Ms";
+// The flex requests' part of that time, and their running and waiting sequences.
+inline constexpr const char* kFlexPendingField = "X-Kvasir-Flex-Pending-Ms";
+inline constexpr const char* kFlexSequencesField = "X-Kvasir-Flex-Sequences";
 inline constexpr const char* kPromptTokensField = "X-Kvasir-Prompt-Tokens";
 // Why no other server has a response either: it is "erased", or the store is "shared".
 inline constexpr const char* kAbsenceField = "X-Kvasir-Absence";

@@ -1,6 +1,8 @@
 """A batch job beside other users of the stores, and in a fleet. The judges are counts of computed and cached tokens."""
 
 import json
+import os
+import pathlib
 import subprocess
 import sys
 import unittest
@@ -65,6 +67,22 @@ class StoresTest(BatchCase):
                 with self.serve(*store) as server:
                     for chat in (chat_of(1), chat_of(2), marked, [INSTRUCTION, *chat_of(4)]):
                         self.assertGreaterEqual(reused(server, "chat", chat), 96)
+
+    def test_documents_with_two_questions_take_at_most_half_of_the_disk(self):
+        with self.serve("--kv-disk", f"{self.folder}/kv,16M") as server:
+            reused(server, "chat", chat_of(1))
+            self.run_job([message("user", text(seed, 400) + question)] for seed in range(100, 130) for question in ("Why?", "How?"))
+            wait_for_disk(server)
+            self.assertLessEqual(server.metrics()['kvasir_store_written_bytes_total{store="disk"}'], 9 << 20)
+        with self.serve("--kv-disk", f"{self.folder}/kv,16M") as server:
+            self.assertGreaterEqual(reused(server, "chat", chat_of(1)), 96)
+
+    def test_a_second_job_hits_on_a_disk_that_is_full_of_old_kv(self):
+        (old := pathlib.Path(self.folder, "kv", "1" * 64)).mkdir(parents=True)
+        for number in range(60):
+            (old / f"{number:064}").write_bytes(bytes(1 << 20))
+            os.utime(old / f"{number:064}", (1, 1))
+        self.test_a_second_job_hits_while_the_disk_is_less_than_half_full()
 
     def test_a_second_job_hits_while_the_disk_is_less_than_half_full(self):
         for least in (0, 96):

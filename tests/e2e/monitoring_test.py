@@ -26,6 +26,8 @@ SERIES = {
     "KvasirSlowFirstToken": [('kvasir_api_first_token_seconds_bucket{le="30"}', "0+5x60", "0+10x60"),
                              ('kvasir_api_first_token_seconds_bucket{le="60"}', "0+8x60", "0+10x60"),
                              ('kvasir_api_first_token_seconds_bucket{le="+Inf"}', "0+10x60", "0+10x60")],
+    "KvasirSlowStreams": [("kvasir_api_token_gap_seconds_sum", "0+430x60", "0+100x60"),
+                          ("kvasir_api_token_gap_seconds_count", "0+1000x60", "0+1000x60")],
     "KvasirKvMemoryShort": [("kvasir_engine_preemptions_total", "0+10x60", "0+1x60")],
     "KvasirModelRestarts": [('kvasir_model_starts_total{model="a"}', "0+1x60", "20x60")],
     "KvasirStoreDown": [('kvasir_store_up{store="remote"}', "0x60", "1x60")],

@@ -137,12 +137,18 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
   return suspicion;
 }
 
+bool IsAnswer(const jinja::Value& message) { return StringMember(message, "role") == "assistant"; }
+
 // Whether a flex request is an agent's or a chat's, so that a next turn is likely.
 bool HasToolsOrAnswers(const ChatInput& chat) {
-  if (chat.has_tools()) return true;
-  return std::ranges::any_of(chat.messages.items(), [](const jinja::Value& message) {
-    return StringMember(message, "role") == "assistant";
-  });
+  return chat.has_tools() || std::ranges::any_of(chat.messages.items(), IsAnswer);
+}
+
+// An assistant prefill is no earlier answer.
+bool IsNextTurn(const ChatPromptInput& input) {
+  const jinja::ValueList& messages = input.chat.messages.items();
+  if (input.earlier_tokens.has_value()) return !input.earlier_tokens->empty();
+  return !messages.empty() && std::any_of(messages.begin(), messages.end() - 1, IsAnswer);
 }
 
 // Replies with an object that has the count after `members`.
@@ -166,6 +172,7 @@ void HandleChat(const ApiCall& call) {
   const size_t tokens = chat.prompt.tokens.size();
   const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;
   generation.fills_context = !parameters.max_tokens.has_value() || *parameters.max_tokens > room;
+  generation.is_next_turn = IsNextTurn(request.prompt);
   generation.aliases = std::move(request.prompt.aliases);
   Adjustments& adjustments = request.prompt.adjustments;
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;

@@ -308,6 +308,7 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
   request.priority = parameters_.priority;
   request.flex = parameters_.flex;
+  request.is_next_turn = generation_.is_next_turn;
   request.options = parameters_.sequence;
   if (!generation_.infills.empty() && generation_.infills[index])
     AddInfillEnds(*call_.model, &request.options);

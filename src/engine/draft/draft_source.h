@@ -34,7 +34,8 @@ class DraftSource {
     SequenceId in_model{};
     // The numbers of blocks after which later hits may end; empty: the stores get nothing.
     std::vector<uint32_t> saved_ends;
-    uint32_t shared_blocks = UINT32_MAX;  // As in Choice.
+    uint32_t marked_blocks = UINT32_MAX;  // These two are as in Choice.
+    uint32_t shared_blocks = UINT32_MAX;
     BlockHash next_name;  // That of the block after `names`, if the planned step fills it.
     std::shared_ptr<const void> loading;  // Each load from the stores has a copy until it ends.
   };

@@ -31,6 +31,7 @@ HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
 
 void HeadSource::Begin(Text& text, const Choice& choice) {
   text.in_model = choice.kv;
+  text.marked_blocks = choice.marked_blocks;
   text.shared_blocks = choice.shared_blocks;
   if (run_blocks_ == 0 || !choice.request->want.may_save()) return;
   if (choice.request->want.prompt.places.transient) return;
@@ -157,9 +158,10 @@ void HeadSource::Save(const Text& text, uint32_t end) {
   }
   const size_t bytes = memory.options().block_bytes();
   ValueKey key = KeyOf(text, end);
-  key.one_off = end > text.shared_blocks;
+  if (end > text.marked_blocks)
+    key.users = end > text.shared_blocks ? ValueUsers::kOneRow : ValueUsers::kRows;
   if (memory.block(blocks.back()).saved) return values_.Touch(key, blocks.size() * bytes);
-  memory.block(blocks.back()).saved = !key.one_off;
+  memory.block(blocks.back()).saved = key.users != ValueUsers::kOneRow;
   auto value = std::make_shared<std::string>(blocks.size() * bytes, '\0');
   for (size_t i = 0; i < blocks.size(); ++i) {
     memory.Read(blocks[i], std::as_writable_bytes(std::span(*value)).subspan(i * bytes, bytes));

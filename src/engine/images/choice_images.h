@@ -32,7 +32,7 @@ struct UnitRows {
   ClearGeneration generation;
   bool no_store = false;
   PromptImage image;     // From the first prompt that needed it.
-  bool one_off = false;  // Only a job's row has needed it.
+  ValueUsers users = ValueUsers::kOthers;
   State state = State::kAsked;
   StoredValue rows = nullptr;  // Floats, once it is ready.
   ImageTokens untold = {};     // How they came. The first request that gets them reports it.

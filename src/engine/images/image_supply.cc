@@ -127,24 +127,27 @@ bool ImageSupply::Supply(Choice& choice, Scheduler& scheduler) {
 
 std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
                                             const PromptImage& image) {
+  using enum ValueUsers;
+  const bool is_row = request.prompt.places.one_off && request.output != Output::kCache;
+  const ValueUsers sharers = is_row ? kRows : kOthers;
   for (const std::weak_ptr<UnitRows>& each : held_) {
     std::shared_ptr<UnitRows> unit = each.lock();
     if (unit != nullptr && unit->image.name == image.name && unit->root == request.root &&
         unit->generation == request.generation && unit->state != UnitRows::State::kNoMemory) {
-      unit->one_off = false;
+      unit->users = std::max(unit->users, sharers);
       return unit;
     }
   }
   auto unit = std::make_shared<UnitRows>(
       UnitRows{request.root, request.generation, request.no_store, image,
-               request.prompt.places.one_off && request.output != Output::kCache});
+is_row ? kOneRow : kOthers});
   held_.push_back(unit);
-  const ValueKey key{request.root, image.name};
+  const ValueKey key{.root = request.root, .name = image.name, .users = sharers};
   if (const Cached* found = cache_.Find({key.root, key.name})) {
     const Cached cached = *found;
-    unit->one_off = false;
+    unit->users = std::max(cached.users, sharers);
     Keep(*unit, cached.rows);
-    if (cached.one_off && request.may_save() && values_.has_stores()) {
+    if (cached.users < sharers && request.may_save() && values_.has_stores()) {
       values_.Put(key, cached.rows, {}, clock_.Now());
     } else {
       values_.Touch(key, cached.rows->size());
@@ -181,7 +184,7 @@ void ImageSupply::Keep(UnitRows& unit, const StoredValue& rows) {
   unit.rows = rows;
   unit.image.pixels = nullptr;
   if (unit.may_save())
-    cache_.Put({unit.root, unit.image.name}, Cached{rows, unit.one_off}, rows->size());
+    cache_.Put({unit.root, unit.image.name}, Cached{rows, unit.users}, rows->size());
 }
 
 // Encoding.
@@ -228,7 +231,7 @@ bool ImageSupply::Encode(const std::shared_ptr<UnitRows>& wanted, double budget_
   unit->untold.encoded = shape.encoded_rows();
   counters_.encoded_tokens += shape.encoded_rows();
   if (unit->may_save() && values_.has_stores()) {
-    values_.Put({.root = unit->root, .name = unit->image.name, .one_off = unit->one_off},
+    values_.Put({.root = unit->root, .name = unit->image.name, .users = unit->users},
                 unit->rows, {}, clock_.Now());
   }
   EndJob();

@@ -79,7 +79,7 @@ class ImageSupply {
   const Clock& clock_;
   struct Cached {
     StoredValue rows;
-    bool one_off = false;  // As in UnitRows, so stores may lack it.
+    ValueUsers users = ValueUsers::kOthers;  // When it was last offered to the stores.
   };
   LruCache<std::pair<BlockHash, BlockHash>, Cached> cache_;  // By root and name.
   std::vector<std::weak_ptr<UnitRows>> held_;

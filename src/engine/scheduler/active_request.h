@@ -66,7 +66,8 @@ struct Choice {
   StoredPart stored = StoredPart::kUnknown;
   TimeUs started_at = 0;
   uint32_t listed_blocks = 0;
-  uint32_t shared_blocks = 0;   // So many go to all stores.
+  uint32_t marked_blocks = 0;   // So many go to all stores,
+  uint32_t shared_blocks = 0;   // and so many to those without a budget for jobs.
   uint32_t skipped_stores = 0;  // One bit for each store that gets no more of the others.
 
   ChoiceImages images;  // ImageSupply.
@@ -74,8 +75,8 @@ struct Choice {
   // Planning.
   bool planned = false;              // It has rows in the current plan, and cannot be preempted.
   bool is_deferred = false;          // See JobTime.
-  uint32_t passed_steps = 0;         // As the oldest prompt: the steps since its last rows,
-  uint32_t passed_rows = 0;          // and the lead of the later prompts.
+  uint32_t passed_steps = 0;         // As the oldest prompt: the steps since its last rows.
+  uint32_t passed_rows = 0;          // The lead of the prompts that have passed it.
   std::unique_ptr<Drafter> drafter;  // While running, once it was asked for guesses.
   // The last known token and the guesses after it, if the current plan has any.
   std::array<TokenId, kMaxDraftTokens + 1> draft_rows{};

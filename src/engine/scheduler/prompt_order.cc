@@ -1,7 +1,7 @@
 #include "engine/scheduler/prompt_order.h"
 
 #include <algorithm>
-#include <tuple>
+#include <utility>
 
 #include "engine/scheduler/precedence.h"
 #include "engine/scheduler/turns.h"
@@ -11,7 +11,27 @@ namespace {
 
 constexpr uint32_t kMaxPassedSteps = 7;
 constexpr uint32_t kMinPassedRows = 128;  // Even a short prompt may be passed by so many.
-constexpr TimeUs kMaxPassedUs = 3'000'000;
+constexpr uint32_t kUrgentRowsPerPassedRow = 8;
+
+// The few tokens that a grammar has forced are no prompt that could pass or be passed.
+bool IsPrefill(const Choice& choice) {
+  return choice.sequence->generated().empty() || choice.request->summary.preemptions > 0;
+}
+
+bool IsBehind(const Choice& prompt) {
+  return prompt.passed_rows > std::max(kMinPassedRows, prompt.request->uncached_tokens() / 2);
+}
+
+bool HasFewerPlaces(const Choice& prompt, const Choice& other) {
+  const auto [own, rival] = Turns::RivalsOf(prompt, other);
+  return own->places < rival->places;
+}
+
+// Arrival alone would let another key's whole queue go first.
+bool CameBefore(const ActiveRequest& request, const ActiveRequest& other) {
+  return std::pair(request.admitted_at, request.arrival) <
+         std::pair(other.admitted_at, other.arrival);
+}
 
 }  // namespace
 
@@ -19,48 +39,50 @@ uint32_t RowsForEncoding(const Choice& choice, const StepCost& cost) {
   return static_cast<uint32_t>(std::min(choice.images.encoder_us / cost.RowUs(), 1e9));
 }
 
-void PromptOrder::Sort(std::span<Choice*> prompts, TimeUs now) {
-  oldest_ = nullptr;
-  for (Choice* choice : prompts) {
-    for (Party* party : {choice->request->party, choice->request->party->parent}) {
-      party->prefill_waits_since = std::min(party->prefill_waits_since, now);
-    }
-    // The few tokens that a grammar has forced are no prompt that could be passed.
-    if (!choice->sequence->generated().empty() && choice->request->summary.preemptions == 0)
-      continue;
-    if (oldest_ == nullptr || choice->request->arrival < oldest_->request->arrival)
-      oldest_ = choice;
-  }
-  // This step counts as passed until NoteRows says otherwise.
-  if (oldest_ != nullptr) ++oldest_->passed_steps;
-  is_oldest_owed_ =
-      oldest_ != nullptr &&
-      (oldest_->passed_steps > kMaxPassedSteps ||
-       oldest_->passed_rows > std::max(kMinPassedRows, oldest_->request->uncached_tokens() / 2));
-  const auto overdue_since = [now](const Party& party) {
-    return now - party.prefill_waits_since >= kMaxPassedUs ? party.prefill_waits_since : kNever;
-  };
+void PromptOrder::Sort(std::span<Choice*> prompts) {
   const auto order = [&](const Choice* choice) {
-    const Party& client = *choice->request->party;
-    return std::tuple(!IsOwed(*choice), overdue_since(*client.parent), overdue_since(client),
-                      UrgencyOf(*choice, Resource::kStep),
-                      choice->remaining(kv_) + RowsForEncoding(*choice, cost_));
+    return std::pair(UrgencyOf(*choice, Resource::kStep),
+                     choice->remaining(kv_) + RowsForEncoding(*choice, cost_));
   };
   std::ranges::sort(prompts, [&](const Choice* a, const Choice* b) {
     return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*a, *b);
   });
+  prompts_ = prompts;
+  has_passer_ = false;
+  owed_ = FindOwed();
+  if (const auto owed = std::ranges::find(prompts, owed_); owed != prompts.end())
+    std::rotate(prompts.begin(), owed, owed + 1);
 }
 
-void PromptOrder::NoteRows(const Choice& prompt, uint32_t rows, bool is_paced) {
-  Party& client = *prompt.request->party;
-  client.prefill_waits_since = client.parent->prefill_waits_since = kNever;
-  if (oldest_ == nullptr) return;
-  if (&prompt == oldest_) {
-    oldest_->passed_steps = 0;
-    // Paced rows are its share against the streams, not against other prompts.
-    if (!is_paced) oldest_->passed_rows -= std::min(oldest_->passed_rows, rows);
-  } else if (UrgencyOf(*oldest_, Resource::kStep) <= UrgencyOf(prompt, Resource::kStep)) {
-    oldest_->passed_rows += rows;
+Choice* PromptOrder::FindOwed() {
+  Choice *oldest = nullptr, *behind = nullptr;
+  for (Choice* prompt : prompts_) {
+    if (!IsPrefill(*prompt)) continue;
+    if (oldest == nullptr || CameBefore(*prompt->request, *oldest->request)) oldest = prompt;
+    if (IsBehind(*prompt) && (behind == nullptr || HasFewerPlaces(*prompt, *behind))) behind = prompt;
+  }
+  // This step counts as passed until NoteRows says otherwise.
+  return oldest != nullptr && ++oldest->passed_steps > kMaxPassedSteps ? oldest : behind;
+}
+
+void PromptOrder::NoteRows(Choice& prompt, uint32_t rows, bool is_paced) {
+  if (!IsPrefill(prompt)) return;
+  const bool is_owed = IsOwed(prompt);
+  if (!is_owed && (!std::exchange(has_passer_, true) || !is_paced)) passers_were_paced_ = is_paced;
+  const auto repay = [rows](Choice& one) { one.passed_rows -= std::min(one.passed_rows, rows); };
+  prompt.passed_steps = 0;
+  // Other paced rows are its share against the streams, not against other prompts.
+  if (is_owed || !is_paced) repay(prompt);
+  for (Choice* other : prompts_) {
+    if (other == &prompt || !IsInBatch(other->state())) continue;
+    const bool is_shorter = other->remaining(kv_) < prompt.remaining(kv_);
+    const bool has_fewer_places = HasFewerPlaces(*other, prompt);
+    if (is_owed && !has_fewer_places) {
+      if (IsBehind(*other) && !is_shorter) repay(*other);
+    } else if (is_shorter || has_fewer_places || CameBefore(*other->request, *prompt.request)) {
+      const bool is_urgent = UrgencyOf(prompt, Resource::kStep) < UrgencyOf(*other, Resource::kStep);
+      other->passed_rows += is_urgent ? 1 + rows / kUrgentRowsPerPassedRow : rows;
+    }
   }
 }
 

@@ -3,10 +3,10 @@
 // At equal priority and tier, the shortest remaining prompt goes first, so that it does not wait for a
 // long one. Two shares come before that:
 //
-// - The oldest prompt gets at least every eighth step. Once equally urgent prompts have passed it by
-//   half its length, it gets as many rows as they do. Such a share for every prompt that has waited
-//   long would make all of them end late.
-// - A key or client whose prompts have had no rows for three seconds goes next.
+// - The oldest prompt gets at least every eighth step.
+// - A prompt is *behind* once others have passed it by half its length. It then gets as many rows as
+//   they do. Prompts that are behind have that share between them, or all of them would end late.
+//   A key or client with fewer places has its own.
 //
 // Thread: engine thread. Nothing allocates.
 #ifndef KVASIR_ENGINE_SCHEDULER_PROMPT_ORDER_H_
@@ -15,7 +15,6 @@
 #include <cstdint>
 #include <span>
 
-#include "base/clock.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/step_cost.h"
 #include "kv/kv_cache.h"
@@ -30,17 +29,24 @@ class PromptOrder {
   // The references must outlive it.
   PromptOrder(const KvCache& kv, const StepCost& cost) : kv_(kv), cost_(cost) {}
 
-  void Sort(std::span<Choice*> prompts, TimeUs now);
-  // Whether the last Sort has put this prompt first for the oldest's share.
-  bool IsOwed(const Choice& prompt) const { return is_oldest_owed_ && &prompt == oldest_; }
+  // REQUIRES: there are prompts, and they stay in place during the calls of NoteRows.
+  void Sort(std::span<Choice*> prompts);
+  // Whether the last Sort has put this prompt first for its share.
+  bool IsOwed(const Choice& prompt) const { return &prompt == owed_; }
+  // A share is paced like the rows that have passed it.
+  bool IsOwedUnpaced(const Choice& prompt) const { return IsOwed(prompt) && !passers_were_paced_; }
   // The step computes so many rows of a prompt of the last Sort, or encodes for as long.
-  void NoteRows(const Choice& prompt, uint32_t rows, bool is_paced);
+  void NoteRows(Choice& prompt, uint32_t rows, bool is_paced);
 
  private:
+  Choice* FindOwed();
+
   const KvCache& kv_;
   const StepCost& cost_;
-  Choice* oldest_ = nullptr;
-  bool is_oldest_owed_ = false;
+  std::span<Choice*> prompts_;
+  Choice* owed_ = nullptr;
+  bool has_passer_ = false;  // In this step.
+  bool passers_were_paced_ = false;  // In the last step that had any.
 };
 
 }  // namespace kvasir

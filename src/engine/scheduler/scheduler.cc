@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 #include "base/counted.h"
-#include "base/fair_share.h"
+#include "base/queue_bound.h"
 
 namespace kvasir {
 namespace {
@@ -130,32 +130,23 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
         options_.max_batch, options_.max_queue);
   }
   const RequestId group = request.group.value_or(request.id);
-  const auto competes = [group](const GenerateRequest& other) {
-    return other.group.value_or(other.id) != group && other.output != Output::kVector;
-  };
-  size_t waiting = 0, running = 0;
+  QueueBound bound({options_.max_batch, options_.max_queue},
+                   {request.tenant, request.client, request.flex, request.is_next_turn});
+  size_t running = 0;
   for (const auto& [id, other] : requests_) {
-    if (!competes(other->want)) continue;
-    for (const std::unique_ptr<Choice>& choice : other->choices) {
-      running += IsInBatch(choice->state());
-      // Choices that wait for their prompt to be read will wait in the queue, too; those of a
-      // request that is ending have left it.
-      if (other->ending.has_value()) continue;
-      waiting += IsInQueue(choice->state()) || choice->state() == ChoiceState::kBehindStem;
-    }
+    const GenerateRequest& want = other->want;
+    if (want.group.value_or(id) == group || want.output == Output::kVector) continue;
+    if (other->ending.has_value()) continue;  // It leaves before the next step.
+    if (!bound.Add({want.tenant, want.client, want.flex}, other->choices.size() - other->done))
+      continue;
+    for (const auto& choice : other->choices) running += IsInBatch(choice->state());
   }
-  if (running + waiting + own <= all_places) return OkStatus();
-  FairShare share(request.tenant, request.client);
-  for (const auto& [id, other] : requests_) {
-    if (!competes(other->want) || other->ending.has_value()) continue;
-    share.Add(other->want.tenant, other->want.client, other->choices.size() - other->done);
-  }
-  if (share.IsBelowShareOf(all_places)) return OkStatus();
+  if (bound.HasRoomFor(own)) return OkStatus();
   ++counters_.refused;
   return ResourceExhausted(
       "the queue is full (sequences waiting: {}, running: {}, in this request: {}); try again "
       "later. To send a file of requests, use `kvasir batch`",
-      waiting, running, own);
+      bound.taken() - running, running, own);
 }
 
 void Scheduler::Cancel(RequestId id, bool when_saved) {
@@ -319,24 +310,28 @@ TimeUs Scheduler::NextWakeUp(TimeUs now) const {
 }
 
 void Scheduler::CountPlaces() {
-  if (ahead_.running().has_value()) {
-    counters_.running = counters_.waiting = 0;
-    counters_.pending_us = 0;
-    return;
-  }
+  counters_.running = counters_.waiting = counters_.flex_sequences = 0;
+  counters_.pending_us = counters_.flex_pending_us = 0;
+  if (ahead_.running().has_value()) return;
   counters_.running = static_cast<uint32_t>(batch().size());
   counters_.waiting = static_cast<uint32_t>(admission_.queued().size());
+  for (const auto choices : {batch(), admission_.queued()}) {
+    for (const Choice* choice : choices) counters_.flex_sequences += choice->request->want.flex;
+  }
   // The prompts to read, without those that wait for blocks in flight or for the stores.
-  double work = 0;
+  double chat_work = 0, flex_work = 0;
   for (const Choice* choice : admission_.running()) {
+    double& work = choice->request->want.flex ? flex_work : chat_work;
     work += choice->images.encoder_us * cost_.macs_per_us();
     const uint32_t rows = choice->remaining(kv_);
     if (rows > 1) work += cost_.Work(rows, kv_.computed(choice->kv));
   }
   for (const Choice* choice : admission_.queued()) {
+    double& work = choice->request->want.flex ? flex_work : chat_work;
     if (choice->is_backlog()) work += cost_.Work(choice->known_tokens(), 0);
   }
-  counters_.pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(work));
+  counters_.pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(chat_work + flex_work));
+  counters_.flex_pending_us = static_cast<TimeUs>(cost_.MicrosecondsFor(flex_work));
 }
 
 // Committing.

@@ -71,7 +71,7 @@ class Scheduler {
 
   // Takes a request into the queue. kInvalidArgument as Sequence::Create, or if the KV memory or
   // the queue could never hold it; kResourceExhausted if the queue is too full with other requests,
-  // and the client has its share of it (fair_share.h). Then nothing has changed. A request for a
+  // and the client has its share of it (queue_bound.h). Then nothing has changed. A request for a
   // vector finds the queue full only while another of its group is there.
   // REQUIRES: a new id; request.names are those of its prompt.
   Status Submit(GenerateRequest request, TimeUs now);

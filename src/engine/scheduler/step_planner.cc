@@ -41,6 +41,16 @@ bool IsCacheHit(const Choice& choice) {
          request.uncached_tokens() <= std::min(request.summary.cached_tokens, kLeastLongRows);
 }
 
+// Whether a user's answer lacks a few rows, as it does after a grammar has forced tokens.
+bool CatchesUp(const Choice& choice, const KvCache& kv) {
+  return !choice.request->want.flex && !choice.sequence->generated().empty() &&
+         !choice.is_stream(kv) && choice.remaining(kv) <= kLeastLongRows;
+}
+
+bool IsNearToken(const Choice& choice, const KvCache& kv) {
+  return IsCacheHit(choice) || CatchesUp(choice, kv);
+}
+
 bool IsReadyForRows(const Choice& choice) {
   return choice.waits_for == WaitReason::kNone && !choice.is_deferred;
 }
@@ -105,7 +115,7 @@ void StepPlanner::Plan(bool awaits_save, TimeUs now) {
   is_longest_step_ = answers_hit_ = false;
   job_time_.Defer(admission_.running());
   if (PausesForStores(awaits_save, now)) return;
-  PlanRows(now);
+  PlanRows();
   // Only now, because a reason to wait changes the rank.
   for (Choice* choice : stalled_) choice->waits_for = WaitReason::kMemory;
   // Last, because a later reservation may move a sequence to other blocks.
@@ -120,7 +130,7 @@ bool StepPlanner::PausesForStores(bool awaits_save, TimeUs now) {
   bool has_chats = false;
   for (const Choice* choice : admission_.running()) {
     stream_count +=
-        IsReadyForRows(*choice) && (choice->is_stream(kv_) || IsCacheHit(*choice)) ? 1 : 0;
+        IsReadyForRows(*choice) && (choice->is_stream(kv_) || IsNearToken(*choice, kv_)) ? 1 : 0;
     has_chats |= !choice->request->want.flex;
   }
   const StoreLoader::Outlook outlook = loader_.OutlookAt(now, /*with_flex=*/!has_chats);
@@ -133,7 +143,7 @@ bool StepPlanner::PausesForStores(bool awaits_save, TimeUs now) {
 }
 
 // Deferred rows share a step only with streams. So prompts and drafts sit out when a job is owed one.
-void StepPlanner::PlanRows(TimeUs now) {
+void StepPlanner::PlanRows() {
   ChooseStreams();
   ListPrompts();
   const bool has_job = !job_time_.deferred().empty() && !pause_.lasts();
@@ -147,7 +157,7 @@ void StepPlanner::PlanRows(TimeUs now) {
     credit_us = std::min(credit_us, kMaxJobShare * plan_.decode_us);
   job_time_.NoteChats(PlannedUs());
   if (is_job_owed && PlanJob(credit_us)) return;
-  PlanPrefill(now);
+  PlanPrefill();
   const double prompts_us = PlannedUs() - plan_.decode_us;
   job_time_.NoteChats(prompts_us);
   if (!has_job || is_job_owed || prompts_us > 0) return;
@@ -277,7 +287,7 @@ void StepPlanner::ListPrompts() {
   prefill_.clear();
   for (Choice* choice : admission_.running()) {
     if (!IsReadyForRows(*choice) || choice->is_stream(kv_)) continue;
-    if (!pause_.lasts() || IsCacheHit(*choice)) prefill_.push_back(choice);
+    if (!pause_.lasts() || IsNearToken(*choice, kv_)) prefill_.push_back(choice);
   }
 }
 
@@ -296,7 +306,7 @@ bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) cons
   const auto is_long = [&](const Choice& choice) {
     return RowsToRead(choice, kv_) + RowsForEncoding(choice, cost_) > long_rows;
   };
-  if (!is_long(prompt) || order_.IsOwed(prompt)) return false;
+  if (!is_long(prompt) || order_.IsOwedUnpaced(prompt)) return false;
   // No user waits for a job's tokens, nor for those that the client has ranked below the prompt.
   int64_t votes = 0;
   for (const Choice* stream : decode_) {
@@ -305,7 +315,7 @@ bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) cons
     votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
   }
   for (const Choice* other : prefill_) {
-    votes -= IsInBatch(other->state()) && is_long(*other);
+    if (IsInBatch(other->state())) votes += CatchesUp(*other, kv_) ? 1 : is_long(*other) ? -1 : 0;
   }
   for (const Choice* queued : admission_.queued())
     votes -= queued->state() != ChoiceState::kLoading && !queued->request->want.flex;
@@ -401,11 +411,11 @@ uint32_t StepPlanner::MaxStepRows() {
   return rows > usual && admission_.FitsStepsOf(rows) ? rows : usual;
 }
 
-void StepPlanner::PlanPrefill(TimeUs now) {
+void StepPlanner::PlanPrefill() {
   // A job's row may have needed their blocks.
   std::erase_if(prefill_, [](const Choice* choice) { return !IsInBatch(choice->state()); });
   if (prefill_.empty()) return;
-  order_.Sort(prefill_, now);
+  order_.Sort(prefill_);
   const bool streams_run = plan_.decode_rows > 0;
   const bool by_cost = options_.prefill_chunk == 0;
   uint32_t max_rows = MaxStepRows() - plan_.decode_rows;
@@ -417,7 +427,7 @@ void StepPlanner::PlanPrefill(TimeUs now) {
     if (plan_.prefill_rows >= max_rows || LogitsRowsLeft() == 0) break;
     // An earlier one of this loop may have needed its blocks.
     if (!IsInBatch(choice->state())) continue;
-    if ((answers_hit_ || is_longest_step_) && !IsCacheHit(*choice) && !order_.IsOwed(*choice))
+    if ((answers_hit_ || is_longest_step_) && !IsNearToken(*choice, kv_) && !order_.IsOwed(*choice))
       continue;
     const bool is_paced = by_cost && streams_run && KeepsPaceBeside(*choice, long_rows);
     uint32_t rows = std::min(ReadyRows(*choice), max_rows - plan_.prefill_rows);
@@ -563,7 +573,8 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();
   sequence.may_read_all = choice.sequence->MayForbidTokens();
   sequence.hidden_only = want.output == Output::kVector;
-  answers_hit_ |= chunk.ends_known && IsCacheHit(choice);
+  // Without a stream, nothing would pace a prompt that joins the step.
+  answers_hit_ |= chunk.ends_known && (decode_.empty() ? IsNearToken(choice, kv_) : IsCacheHit(choice));
   choice.planned = true;
   planned_.push_back(&choice);
   plan_.members.push_back({want.id, choice.index});

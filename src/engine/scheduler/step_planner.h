@@ -67,7 +67,7 @@ class StepPlanner {
 
  private:
   bool PausesForStores(bool awaits_save, TimeUs now);
-  void PlanRows(TimeUs now);
+  void PlanRows();
   bool ReserveFor(const Choice& choice, uint32_t rows);
   void ChooseStreams();
   void ProposeDrafts();
@@ -84,7 +84,7 @@ class StepPlanner {
   double EncoderUs(const Choice& choice, double piece_rows, bool is_paced) const;
   bool PlanEncoder(const Choice& choice, double encoder_us);
   uint32_t MaxStepRows();
-  void PlanPrefill(TimeUs now);
+  void PlanPrefill();
   uint32_t ReadyRows(const Choice& choice) const;
   uint32_t AddPrompt(Choice& choice, uint32_t rows);
   double PlannedUs() const;

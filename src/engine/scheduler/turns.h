@@ -46,7 +46,6 @@ struct Party {
 
   JobTurn job_turn;
   uint64_t job_ran_in_step = 0;         // JobTime's.
-  TimeUs prefill_waits_since = kNever;  // PromptOrder's.
 };
 
 class Turns {

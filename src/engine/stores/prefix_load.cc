@@ -181,12 +181,13 @@ void PrefixLoad::Stop(StorePrices& prices, TimeUs now) {
   }
   if (is_extra()) return;
   const bool overdue = now >= options_.deadline;
-  if (overdue && !whole) store_us_ += std::max<TimeUs>(0, options_.deadline - heard_at_);
+  if (!whole && !overdue) return;  // A failed connection's timeout is no transfer time.
+  if (!whole) store_us_ += std::max<TimeUs>(0, options_.deadline - heard_at_);
   // The few pieces before a missing one say nothing of the speed, and would rule out the next state.
   if (bytes_ > 0 && !state_is_missing()) {
     prices.MeasureLoad(options_.store, bytes_, store_us_);
   } else if (overdue && 2 * store_us_ >= options_.deadline - options_.began) {
-    prices.HalveSpeed(options_.store);
+    prices.HalveSpeed(options_.store, store_us_);
   }
 }
 

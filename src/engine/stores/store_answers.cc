@@ -34,8 +34,9 @@ StoreAnswers::Candidate StoreAnswers::CandidateOf(size_t store, uint32_t cached)
   if (end <= cached) return {store, cached};
   const double patience_us = prices_.PatienceUs(store, cached, end) + extra_wait_us_;
   const double load_us = prices_.LoadUs(store, std::clamp(kv_blocks_, cached, end), end);
-  // A grace period makes a load worth trying, but must not outbid a store that has more.
-  const double least_gain_us = extra_wait_us_ > 0 ? 1.0 : std::min(1.0, patience_us - load_us);
+  // A grace period or an old speed makes a load worth trying, but must not outbid a store that has more.
+  const bool tries = extra_wait_us_ > 0 || prices_.IsSpeedOld(store);
+  const double least_gain_us = tries ? 1.0 : std::min(1.0, patience_us - load_us);
   return {store, end, patience_us,
           std::max(least_gain_us, prices_.PatienceUs(cached, end) + extra_wait_us_ - load_us)};
 }

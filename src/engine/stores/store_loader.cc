@@ -243,6 +243,7 @@ std::optional<SequenceId> StoreLoader::Hold(Restore& restore, uint32_t end) {
 }
 
 void StoreLoader::Advance(StoreNews& news, bool requests_run, TimeUs now) {
+  prices_.Advance(now);
   for (size_t store = 0; store < news.replies.size(); ++store)
     TakeReplies(store, news.replies[store], now);
   requests_run_ = requests_run;

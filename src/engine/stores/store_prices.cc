@@ -16,7 +16,7 @@ StorePrices::StorePrices(std::span<const BlockStore::Kind> kinds, TimeUs extra_w
       extra_wait_us_(static_cast<double>(extra_wait_us)),
       layout_(layout),
       cost_(cost),
-      speeds_(kinds.size()) {
+      speeds_(kinds.size()), answers_(kinds.size()), loads_(kinds.size()) {
   for (const BlockStore::Kind kind : kinds) has_grace_.push_back(kind != BlockStore::Kind::kRemote);
 }
 
@@ -49,14 +49,35 @@ bool StorePrices::IsWorthAsking(uint32_t begin, uint32_t end) const {
   return false;
 }
 
+bool StorePrices::Measurements::ExcuseStall(TimeUs elapsed_us, TimeUs now) {
+  if (last_at == kNever) return false;
+  stalled_at = std::min(stalled_at, now);
+  return now - elapsed_us < stalled_at;
+}
+
+void StorePrices::Measurements::Add(double value, TimeUs elapsed_us, TimeUs now, double* average) {
+  constexpr double kStallFactor = 10;
+  if (value > kStallFactor * *average && ExcuseStall(elapsed_us, now)) return;
+  // An average would take many loads to forget a slow spell.
+  if (IsOld(now)) *average = std::min(*average, value);
+  Average(average, value);
+  *this = {now};
+}
+
+void StorePrices::HalveSpeed(size_t store, TimeUs elapsed_us) {
+  if (loads_[store].ExcuseStall(elapsed_us, now_)) return;
+  speeds_[store].us_per_byte *= 2;
+  loads_[store].last_at = now_;
+}
+
 void StorePrices::MeasureAnswer(size_t store, TimeUs elapsed_us) {
-  Average(&speeds_[store].latency_us, static_cast<double>(elapsed_us));
+  answers_[store].Add(static_cast<double>(elapsed_us), elapsed_us, now_, &speeds_[store].latency_us);
 }
 
 void StorePrices::MeasureLoad(size_t store, uint64_t bytes, TimeUs elapsed_us) {
   StoreSpeed& speed = speeds_[store];
   const double moving_us = static_cast<double>(elapsed_us) - speed.latency_us;
-  Average(&speed.us_per_byte, std::max(1e-5, moving_us / static_cast<double>(bytes)));
+  loads_[store].Add(std::max(1e-5, moving_us / static_cast<double>(bytes)), elapsed_us, now_, &speed.us_per_byte);
 }
 
 }  // namespace kvasir

@@ -1,7 +1,8 @@
 // StorePrices: predicts how long blocks of a prompt take to compute, and to load from each store.
 //
 // A store's speed is a moving average of what was measured. A store that a bad measurement rules out
-// is not measured again, so that measurement fades each time, until the store gets another try.
+// is not measured again, so that measurement fades each time, until the store gets another try. It also
+// gets one after a minute. A single stall between good measurements does not count.
 //
 // Until the speed of prefill is measured, its estimate must not rule out a store of this machine. Such a
 // store has a grace period on top of every deadline, until it has overrun one.
@@ -56,24 +57,42 @@ class StorePrices {
   // Whether that is worth a question to any store.
   bool IsWorthAsking(uint32_t begin, uint32_t end) const;
 
+  void Advance(TimeUs now) { now_ = now; }
+  bool IsLatencyOld(size_t store) const { return answers_[store].IsOld(now_); }
+  bool IsSpeedOld(size_t store) const { return loads_[store].IsOld(now_); }
+
   void MeasureAnswer(size_t store, TimeUs elapsed_us);
   // REQUIRES: bytes > 0.
   void MeasureLoad(size_t store, uint64_t bytes, TimeUs elapsed_us);
   // A load has brought nothing to measure before its deadline.
-  void HalveSpeed(size_t store) { speeds_[store].us_per_byte *= 2; }
+  void HalveSpeed(size_t store, TimeUs elapsed_us);
   // The store was ruled out by its latency, or by its speed of loading.
   void FadeLatency(size_t store) { speeds_[store].latency_us *= kFade; }
   void FadeSlowness(size_t store) { speeds_[store].us_per_byte *= kFade; }
 
  private:
   static constexpr double kFade = 0.9;
+  static constexpr TimeUs kOldUs = 60'000'000;
+
+  struct Measurements {
+    TimeUs last_at = kNever;
+    TimeUs stalled_at = kNever;  // Since the last one that counted.
+
+    bool IsOld(TimeUs now) const { return now - kOldUs >= last_at; }
+    // Whether a very slow transfer is the first, or has begun before the first one ended.
+    bool ExcuseStall(TimeUs elapsed_us, TimeUs now);
+    void Add(double value, TimeUs elapsed_us, TimeUs now, double* average);
+  };
 
   const std::vector<BlockStore::Kind> kinds_;
   const double extra_wait_us_;
   const KvLayout& layout_;
   const StepCost& cost_;
   std::vector<StoreSpeed> speeds_;
+  std::vector<Measurements> answers_;
+  std::vector<Measurements> loads_;
   std::vector<bool> has_grace_;
+  TimeUs now_ = 0;
 };
 
 }  // namespace kvasir

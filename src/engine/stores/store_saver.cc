@@ -20,11 +20,11 @@ bool IsPrewarming(const GenerateRequest& want) {
   return want.output == Output::kCache && !want.background;
 }
 
-// The blocks from the start that later requests will probably use. REQUIRES: the choice has just started.
-uint32_t CountSharedBlocks(const Choice& choice, uint32_t block_tokens) {
+// The blocks from the start that the client will probably use again.
+uint32_t CountMarkedBlocks(const Choice& choice, uint32_t block_tokens) {
   const GenerateRequest& want = choice.request->want;
   if (!want.prompt.places.one_off || IsPrewarming(want)) return UINT32_MAX;
-  uint32_t count = choice.first_computed;
+  uint32_t count = 0;
   for (const uint32_t mark : want.prompt.places.marks) {
     const bool is_clients = !want.prompt.adapter.has_value() || mark != want.prompt.adapter->start;
     if (is_clients) count = std::max(count, mark / block_tokens);
@@ -125,24 +125,32 @@ uint64_t StoreSaver::QueuedBytes(const Store& store) const {
   return bytes;
 }
 
+// So many blocks from the start go to the store, whatever its budget.
+uint32_t StoreSaver::CountExemptBlocks(const Choice& choice, size_t store) const {
+  if (stores_[store].kind == BlockStore::Kind::kHost) return UINT32_MAX;  // It extends the KV memory.
+  return stores_[store].spare_bytes.has_value() ? choice.marked_blocks : choice.shared_blocks;
+}
+
 // The stores that get `bytes` of the choice's KV, which reach to the block `end`. A store that was
 // skipped stays so, because KV after a gap is of little use.
 uint32_t StoreSaver::StoresFor(Choice& choice, uint32_t end, uint64_t bytes) {
-  if (end <= choice.shared_blocks) return kAllStores;
+  uint32_t stores = kAllStores;
   for (size_t i = 0; i < stores_.size(); ++i) {
-    const Store& store = stores_[i];
-    if (store.kind == BlockStore::Kind::kHost) continue;  // It only extends the KV memory.
-    if (bytes > store.spare_bytes || bytes + QueuedBytes(store) > store.spare_bytes)
+    if (end <= CountExemptBlocks(choice, i)) continue;
+    const uint64_t spare_bytes = stores_[i].spare_bytes.value_or(0);
+    if (bytes > spare_bytes || bytes + QueuedBytes(stores_[i]) > spare_bytes)
       choice.skipped_stores |= 1U << i;
+    stores &= ~(choice.skipped_stores & 1U << i);
   }
-  return ~choice.skipped_stores;
+  return stores;
 }
 
 // From now on the choice saves like a chat.
 void StoreSaver::ListSkipped(Choice& choice) {
-  const uint32_t shared = std::exchange(choice.shared_blocks, UINT32_MAX);
+  const uint32_t marked = std::exchange(choice.marked_blocks, UINT32_MAX);
+  choice.shared_blocks = UINT32_MAX;
   if (std::exchange(choice.skipped_stores, 0) == 0) return;
-  choice.listed_blocks = std::min(choice.listed_blocks, shared);
+  choice.listed_blocks = std::min(choice.listed_blocks, marked);
   List(choice, /*computed=*/true);
 }
 
@@ -150,19 +158,21 @@ void StoreSaver::ListSkipped(Choice& choice) {
 
 void StoreSaver::Start(Choice& choice, TimeUs now) {
   choice.listed_blocks = choice.skipped_stores = 0;
-  choice.shared_blocks = CountSharedBlocks(choice, kv_.layout().block_tokens);
+  choice.marked_blocks = CountMarkedBlocks(choice, kv_.layout().block_tokens);
+  choice.shared_blocks = std::max(choice.marked_blocks, choice.first_computed);
   choice.started_at = now;
   if (stores_.empty()) return;
   if (IsPrewarming(choice.request->want)) RepeatQuestions(choice.request->want.root, now);
   List(choice, /*computed=*/false);
   due_states_.Start(choice);
-  ListDueStates();
+  ListDueStates(&choice);
   AskAfreshIfPrewarming(*choice.request, commands_);
 }
 
 void StoreSaver::Fork(const Choice& stem, Choice& sibling) {
   sibling.started_at = stem.started_at;
   sibling.listed_blocks = stem.listed_blocks;
+  sibling.marked_blocks = stem.marked_blocks;
   sibling.shared_blocks = stem.shared_blocks;
   sibling.skipped_stores = stem.skipped_stores;
   due_states_.Fork(stem, sibling);
@@ -246,14 +256,19 @@ void StoreSaver::List(Choice& choice, bool computed) {
   if (names_.size() <= first) return;  // A staged block gets its name one token later.
   choice.listed_blocks = static_cast<uint32_t>(names_.size());
   const Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
-  const uint32_t shared = std::clamp(choice.shared_blocks, first, choice.listed_blocks);
-  const uint64_t own_count = choice.listed_blocks - shared;
-  const uint32_t stores = StoresFor(choice, choice.listed_blocks, own_count * layout.block_bytes());
+  const uint32_t end = choice.listed_blocks;
+  const uint64_t unmarked = end - std::clamp(choice.marked_blocks, first, end);
+  const uint32_t stores = StoresFor(choice, end, unmarked * layout.block_bytes());
   ListBlocks(use, first, /*repair=*/!computed, stores);
-  unshared_blocks_ += own_count * static_cast<uint64_t>(std::popcount(~stores));
-  if (stores == kAllStores || shared == first) return;
-  names_.resize(shared);
-  ListBlocks(use, first, /*repair=*/!computed, ~stores);
+  for (uint32_t others = ~stores; others != 0; others &= others - 1) {
+    const int store = std::countr_zero(others);
+    const uint32_t exempt = std::max(first, CountExemptBlocks(choice, store));
+    if (computed) unshared_blocks_ += end - exempt;
+    if (exempt == first) continue;
+    kv_.BlockNames(choice.kv, &names_);
+    names_.resize(exempt);
+    ListBlocks(use, first, /*repair=*/!computed, 1U << store);
+  }
 }
 
 void StoreSaver::SaveAgain(uint32_t stores) {
@@ -327,21 +342,24 @@ void StoreSaver::ListTail(Choice& choice) {
         {.offer = {0, want.root, parent, name, block + 1, group, choice.started_at, was_cached},
          .tail = {tokens.begin(), tokens.end()}});
   }
+  const uint32_t reach = was_cached ? choice.shared_blocks : block + 1;
   Ask({0, want.root, {parent, name}, kv_.layout().group_count(), /*first=*/1}, block, groups,
-      tail_stores_ & StoresFor(choice, was_cached ? 0 : block + 1, kv_.layout().block_bytes()));
+      tail_stores_ & StoresFor(choice, reach, kv_.layout().block_bytes()));
 }
 
-// `choice`, if given, has just computed them.
+// `choice`, if given, has just computed or found them.
 void StoreSaver::ListDueStates(Choice* choice) {
   for (DueStates::Prefix& prefix : due_states_.Take()) {
     const uint64_t bytes = prefix.states.size() * kv_.layout().state_slot_bytes();
     const uint32_t stores =
         choice == nullptr ? kAllStores : StoresFor(*choice, prefix.states.back().end, bytes);
     ListStates(prefix, stores);
-    if (stores == kAllStores) continue;
-    std::erase_if(prefix.states,
-                  [choice](const auto& state) { return state.end > choice->shared_blocks; });
-    ListStates(prefix, ~stores);
+    for (uint32_t others = ~stores; others != 0; others &= others - 1) {
+      const int store = std::countr_zero(others);
+      DueStates::Prefix exempt = prefix;
+      std::erase_if(exempt.states, [&](const auto& state) { return state.end > CountExemptBlocks(*choice, store); });
+      ListStates(exempt, 1U << store);
+    }
   }
 }
 

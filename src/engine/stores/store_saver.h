@@ -14,8 +14,8 @@
 // The checkpoints of recurrent layers are listed when they are due (engine/stores/due_states.h), in
 // pieces (engine/stores/state_load.h).
 //
-// A row of a job lists for all stores only what it found cached, what it has marked, and all its KV if
-// it gives way. The rest goes only to a store with spare bytes, so that a job evicts no chat.
+// A row of a job lists for all stores only what it has marked, and all its KV if it gives way. A store
+// with a budget for jobs gets the rest while that lasts. Other stores get what the row found cached.
 //
 // A request from before a clear of its root lists nothing more (GenerateRequest::may_save).
 //
@@ -117,7 +117,7 @@ class StoreSaver {
     // The blocks above, and those that the store is still writing. An answer does not know them.
     std::unordered_set<CopyKey, HashOfCopyKey> under_way;
     uint32_t room = 0;  // For further copies in this plan.
-    uint64_t spare_bytes = 0;
+    std::optional<uint64_t> spare_bytes;
   };
 
   // The end of what a recent request has used.
@@ -135,6 +135,7 @@ class StoreSaver {
   static constexpr uint32_t kAllStores = UINT32_MAX;
 
   uint64_t QueuedBytes(const Store& store) const;
+  uint32_t CountExemptBlocks(const Choice& choice, size_t store) const;
   uint32_t StoresFor(Choice& choice, uint32_t end, uint64_t bytes);
   void ListSkipped(Choice& choice);
   void List(Choice& choice, bool computed);

@@ -113,11 +113,12 @@ bool StoredValues::has_remote_store() const {
 void StoredValues::Put(const ValueKey& key, StoredValue value, std::function<void(bool)> done,
                        TimeUs now) {
   uint32_t stores = has_stores() && value->size() <= kMaxValueBytes ? StoresFor(key) : 0;
-  if (key.one_off) {
+  if (key.users != ValueUsers::kOthers) {
     uint64_t bytes = value->size();
     for (const Putting& put : puts_) bytes += put.value->size();
     for (size_t i = 0; i < stores_.size(); ++i) {
-      if (stores_[i]->spare_bytes() < bytes) stores &= ~(1U << i);
+      const std::optional<uint64_t> spare = stores_[i]->spare_bytes();
+      if (spare.has_value() ? *spare < bytes : key.users == ValueUsers::kOneRow) stores &= ~(1U << i);
     }
     if (stores == 0 && !done) return;
   }

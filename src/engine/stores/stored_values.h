@@ -33,12 +33,15 @@
 
 namespace kvasir {
 
+// Who has needed a value. Stores take those of a job's rows as they take their KV (store_saver.h).
+enum class ValueUsers : uint8_t { kOneRow, kRows, kOthers };
+
 struct ValueKey {
   BlockHash root;
   BlockHash name;
   // Only in the remote store if there is one, so that a removal holds for all servers.
   bool removable = false;
-  bool one_off = false;  // A row of a job has made it. Only stores with spare bytes take it.
+  ValueUsers users = ValueUsers::kOthers;
 };
 
 using StoredValue = std::shared_ptr<const std::string>;

@@ -12,7 +12,6 @@
 #include <utility>
 
 #include "base/byte_size.h"
-#include "base/fair_share.h"
 #include "door/model_list.h"
 #include "http/parser.h"
 
@@ -173,33 +172,32 @@ std::vector<uint32_t> ModelHost::EnginesWithKv() const {
 }
 
 std::optional<ApiError> ModelHost::RefusalOf(const ModelTicket& ticket,
-                                             const RoutedRequest* request) {
-  FairShare share(ticket.tenant, ticket.client);
-  size_t waiting = 0;
+const RoutedRequest* request, bool is_next_turn) {
+  QueueBound bound(offer(ticket.engine).queue,
+                   {ticket.tenant, ticket.client, ticket.is_flex, is_next_turn});
   for (const auto& other : LiveTickets()) {
-    if (other->engine != ticket.engine || other->admitted) continue;
-    share.Add(other->tenant, other->client, 1);
-    ++waiting;
+    if (other->engine == ticket.engine && !other->admitted)
+      bound.Add({other->tenant, other->client, other->is_flex}, 1);
   }
-  const size_t places = models_[ticket.engine].offer.places;
-  if (waiting >= places && !share.IsBelowShareOf(places)) {
+  if (!bound.HasRoomFor(1)) {
     return Overloaded(fmt::format(
-        "the queue is full (requests waiting for the model: {}); try again later", waiting));
+        "the queue is full (requests waiting for the model: {}); try again later", bound.taken()));
   }
   HttpHeaders unused;
   return is_ready(ticket.engine) ? std::nullopt : KeyUse().Begin(request->load_meter, {}, &unused);
 }
 
 std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
-                                              const RoutedRequest* request) {
+                                              const RoutedRequest* request, const RouteRequest& route) {
   auto ticket = std::make_shared<ModelTicket>();
   ticket->engine = engine;
   ticket->is_use = is_use;
+  ticket->is_flex = route.prompt.is_flex;
   if (request != nullptr) {
     ticket->tenant = request->tenant;
     ticket->client = request->client;
     ticket->keep_us = request->keep_us;
-    ticket->error = RefusalOf(*ticket, request);
+    ticket->error = RefusalOf(*ticket, request, route.is_next_turn);
   }
   if (is_use) models_[engine].wants_sleep = false;
   tickets_.push_back(ticket);
@@ -302,12 +300,24 @@ void ModelHost::Plan() {
   if (!plan.wanted.has_value()) return;
   const uint32_t wanted = *plan.wanted;
   if (models_[wanted].state == State::kAsleep) Start(wanted);
-  for (const uint32_t engine : plan.displaced) Stop(engine, "to load " + name(wanted));
+  for (const uint32_t engine : plan.displaced) Displace(engine, wanted);
   if (!plan.may_load || !models_[wanted].kept_asleep.expired()) return;
   models_[wanted].process->LetLoad();
   SetState(wanted, State::kLoading);
   fleet_.options().log(fmt::format("loading {}, with up to {} of memory", name(wanted),
                                    ShownBytes(models_[wanted].bytes)));
+}
+
+// The server hands its flex requests over as it stops. They wait again, behind all others.
+void ModelHost::Displace(uint32_t engine, uint32_t wanted) {
+  Tickets tickets = LiveTickets();
+  const auto stays = [engine](const auto& ticket) { return ticket->engine != engine || !ticket->is_flex; };
+  for (auto it = std::stable_partition(tickets.begin(), tickets.end(), stays); it != tickets.end(); ++it) {
+    models_[engine].paused_requests += std::exchange((*it)->admitted, false) ? 1 : 0;
+    (*it)->ready = false;
+  }
+  tickets_.assign(tickets.begin(), tickets.end());
+  Stop(engine, "to load " + name(wanted));
 }
 
 // Whether new requests wait for the model's new version. Under steady load, an outdated server would
@@ -353,6 +363,8 @@ void ModelHost::Hear(uint32_t engine) {
   if (!ending.has_value()) {
     const Fleet::Engine& known = fleet_.engine(engine);
     if (is_ready(engine) && known.traits.is_kvasir) model.shown = known.traits.models.front();
+    if (known.counts.answer_tokens > model.earlier_tokens)
+      model.first_token_at = std::min(model.first_token_at, fleet_.Now());
     const bool hangs =
         is_ready(engine) && known.silent_checks > 2 && known.heard_at < known.silent_since &&
         fleet_.Now() - known.silent_since >= fleet_.options().hang_timeout.count() * 1000;
@@ -404,6 +416,8 @@ void ModelHost::Join(uint32_t engine) {
 void ModelHost::Start(uint32_t engine) {
   Model& model = models_[engine];
   ++model.starts;
+  model.earlier_tokens = fleet_.engine(engine).counts.answer_tokens;
+  model.first_token_at = kNever;
   model.keep_times = KeepTimes(sleep_after_us_);  // The next plan notes the requests that wait.
   model.is_outdated = false;
   model.drains_until.reset();
@@ -548,6 +562,8 @@ void ModelHost::AppendMetrics(PrometheusText* out) const {
   for_models("declined_unloads_total", kCounter,
              "Unloads that were declined for another key's sake",
              [this](uint32_t i) { return models_[i].declined_unloads; });
+  for_models("paused_requests_total", kCounter, "Flex requests that were paused to load another model",
+             [this](uint32_t i) { return models_[i].paused_requests; });
   for_models("requests_total", kCounter, "Requests sent to the model's server",
              [this](uint32_t i) { return fleet_.engine(i).counts.requests; });
   for_models("prompt_tokens_total", kCounter, "Prompt tokens, as reported in replies",

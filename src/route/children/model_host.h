@@ -20,6 +20,7 @@
 #include "base/growing_pause.h"
 #include "base/json.h"
 #include "base/prometheus_text.h"
+#include "base/queue_bound.h"
 #include "door/savings.h"
 #include "protocol/error.h"
 #include "route/children/keep_times.h"
@@ -53,7 +54,7 @@ struct HostedModel {
   EngineAddress address = {};      // Where its server will listen.
   std::string instructions = {};   // As for ChildProcess::Start.
   std::shared_ptr<ChildDescriptors> descriptors = nullptr;
-  size_t places = SIZE_MAX;  // The requests that its server runs and queues.
+  QueueBound::Limits queue = {};  // Its server's.
   ModelPreview preview = {};
   std::string found_at = {};  // Its file or folder, unless the operator has named the model.
   std::string version = {};   // If it changes, a running server is replaced.
@@ -121,7 +122,7 @@ class ModelHost {
 
   // A `request` that would wait is refused if the model's queue is full, or its key is over a limit.
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,
-                                     const RoutedRequest* request = nullptr);
+                                     const RoutedRequest* request = nullptr, const RouteRequest& route = {});
   // Unloads the model when its requests have ended, unless a new one uses it. Does nothing if another
   // key, or another client of a router, still keeps it (keep_times.h).
   void SleepWhenIdle(uint32_t engine, const RoutedRequest& request);
@@ -149,6 +150,8 @@ class ModelHost {
     std::weak_ptr<void> kept_asleep;
     KeepTimes keep_times;
     uint64_t starts = 0;
+    uint64_t earlier_tokens = 0;  // Those that it generated before its last start.
+    uint64_t paused_requests = 0;
     uint64_t pending_clears = 0;
     uint64_t declined_unloads = 0;
     bool wants_sleep = false;
@@ -169,7 +172,8 @@ class ModelHost {
   Tickets LiveTickets();
   void Plan();
   bool Drains(uint32_t engine, const Tickets& tickets);
-  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
+  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request, bool is_next_turn);
+  void Displace(uint32_t engine, uint32_t wanted);
   void ReleaseIfGone(uint32_t engine);
   void ReadMessages(uint32_t engine);
   void Hear(uint32_t engine);

@@ -9,11 +9,12 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
                    std::span<const SwapTicket> tickets, TimeUs now) {
   using enum SwapModel::State;
   constexpr TimeUs kPatienceUs = 1'000'000;  // A slower start or stop lets later tickets pass.
+  constexpr TimeUs kJobTurnUs = 30'000'000;
   SwapPlan plan;
   size_t first = tickets.size();
   std::vector<bool> is_wanted(models.size()), is_busy(models.size()), closes(models.size());
   for (size_t i = 0; i < tickets.size(); ++i) {
-    const auto [engine, admitted] = tickets[i];
+    const uint32_t engine = tickets[i].engine;
     const SwapModel::State state = models[engine].state;
     const bool is_changing = (state == kMeasuring || state == kStopping) &&
                              now - models[engine].changed_at < kPatienceUs;
@@ -22,7 +23,16 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
       plan.wanted = engine;
     }
     is_wanted[engine] = true;
-    if (i < first || admitted || state != kReady) is_busy[engine] = true;
+  }
+  const bool chat_waits = std::ranges::any_of(tickets, [&](const SwapTicket& ticket) {
+    return !ticket.is_flex && models[ticket.engine].state < kLoading;
+  });
+  for (size_t i = 0; i < tickets.size(); ++i) {
+    const SwapTicket& ticket = tickets[i];
+    const SwapModel& model = models[ticket.engine];
+    const bool pauses = chat_waits && ticket.may_pause && now - kJobTurnUs >= model.first_token_at;
+    if (((i < first || ticket.admitted) && !pauses) || model.state != kReady)
+      is_busy[ticket.engine] = true;
   }
   std::vector<uint32_t> running;
   for (uint32_t engine = 0; engine < models.size(); ++engine) {
@@ -58,8 +68,8 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
     }
   }
   for (size_t i = 0; i < tickets.size(); ++i) {
-    const auto [engine, admitted] = tickets[i];
-    plan.admitted.push_back(admitted ||
+    const uint32_t engine = tickets[i].engine;
+    plan.admitted.push_back(tickets[i].admitted ||
                             (models[engine].state == kReady && (i < first || !closes[engine])));
   }
   return plan;

@@ -2,9 +2,10 @@
 //
 // The oldest ticket whose model does not run decides: its server is started and tells how much memory it
 // needs, and others stop until that is free. Idle ones go first. A busy one admits no newer tickets, and
-// stops when its older ones have ended.
+// stops when its older ones have ended. Against a chat, flex tickets keep it busy only for a turn. That
+// begins with the model's first token, so a job advances even if its prefill is lost each time.
 //
-// Invariant: no server stops while it has an admitted ticket, and all that load or run fit the limits.
+// Invariant: a server stops only if its admitted tickets may pause. All that load or run fit the limits.
 #ifndef KVASIR_ROUTE_CHILDREN_SWAP_PLAN_H_
 #define KVASIR_ROUTE_CHILDREN_SWAP_PLAN_H_
 
@@ -40,11 +41,14 @@ struct SwapModel {
   TimeUs changed_at = 0;
   bool is_encoder = false;    // It displaces other encoders first, and chat models only if it must.
   TimeUs sleeps_at = kNever;  // From then on, it stops if no ticket wants it.
+  TimeUs first_token_at = kNever;  // Since its start.
 };
 
 struct SwapTicket {
   uint32_t engine = 0;
   bool admitted = false;
+  bool is_flex = false;
+  bool may_pause = false;  // It is flex, and its answer can be continued.
 };
 
 struct SwapPlan {

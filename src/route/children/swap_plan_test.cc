@@ -32,6 +32,21 @@ TEST(SwapPlan, AnEncoderUnloadsNoChatModelThatFitsBesideIt) {
   EXPECT_EQ(displaced(10), std::vector{0U});
 }
 
+TEST(SwapPlan, AJobGivesWayToAChatForAnotherModelAfterItsTurn) {
+  std::vector<SwapModel> models = {{kReady}, {kMeasured}};
+  const auto gives_way = [&](const std::vector<SwapTicket>& tickets, TimeUs seconds) {
+    return !PlanSwaps({.max_running = 1}, models, tickets, seconds * 1'000'000).displaced.empty();
+  };
+  const SwapTicket row = {.admitted = true, .is_flex = true, .may_pause = true}, chat = {1};
+  EXPECT_FALSE(gives_way({row, chat}, 999)) << "it has not generated anything yet";
+  models[0].first_token_at = 100'000'000;
+  EXPECT_FALSE(gives_way({row, chat}, 129));
+  EXPECT_TRUE(gives_way({row, row, chat, {.is_flex = true}}, 130));
+  EXPECT_FALSE(gives_way({row, {.engine = 1, .is_flex = true}}, 130));
+  EXPECT_FALSE(gives_way({row, {.admitted = true}, chat}, 130));
+  EXPECT_FALSE(gives_way({row, {.admitted = true, .is_flex = true}, chat}, 130));
+}
+
 TEST(SwapPlan, AStartThatHangsBlocksNoOther) {
   const std::vector<SwapModel> models = {{kMeasuring}, {kMeasured}};
   const std::vector<SwapTicket> tickets = {{0}, {1}};

@@ -209,7 +209,7 @@ Status ModelCatalog::Add(const ServerConfig& config, const ModelPath& files) {
   entries_.push_back({std::move(link),
                       files,
                       {.names = config.served_names,
-                       .places = size_t{config.max_batch} + config.max_queue,
+                       .queue = {config.max_batch, config.max_queue},
                        .adapters = config.model.adapters.Named()}});
   entries_.back().first_target = TargetOfPath(config.model.path);
   return OkStatus();

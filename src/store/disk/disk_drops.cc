@@ -41,11 +41,16 @@ void DiskDrops::Add(const BlockHash& root, const BlockHash& client,
   index_.Tell({&change, 1});
 }
 
-void DiskDrops::Adopt(std::string folder) {
+void DiskDrops::AdoptFolders() {
+  std::set<std::string> folders = files_.DroppedFolders();
   MutexLock lock(mutex_);
+  for (const auto& [root, drop] : drops_) {
+    for (const std::string& own : drop.folders) folders.erase(own);
+  }
+  if (folders.empty()) return;
   Drop& left_over = drops_[BlockHash{}];
   left_over.renamed = true;
-  left_over.folders.push_back(std::move(folder));
+  left_over.folders.insert(left_over.folders.end(), folders.begin(), folders.end());
 }
 
 void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
@@ -129,7 +134,8 @@ void DiskDrops::Delete(const Turn& turn) {
     MutexLock lock(mutex_);
     Drop& drop = drops_[root];
     if (error) {
-      drop.error = error.message();
+      // If another process deletes there too, the next attempt finishes.
+      if (error != std::errc::no_such_file_or_directory) drop.error = error.message();
       drop.has_failed = true;
     } else {
       std::erase(drop.folders, folder);

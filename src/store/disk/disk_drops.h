@@ -33,8 +33,8 @@ class DiskDrops {
   // `root` are deleted too.
   void Add(const BlockHash& root, const BlockHash& client,
            const std::optional<BlockHash>& owner = std::nullopt);
-  // Takes over a dropped folder that another process has left.
-  void Adopt(std::string folder);
+  // Takes over the dropped folders of other processes, which may have been killed. If not, both delete.
+  void AdoptFolders();
   void DeleteFolders();
 
   // Nothing under a hidden root may be found or loaded.

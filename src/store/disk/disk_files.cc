@@ -323,18 +323,17 @@ size_t DiskFiles::Tidy(const std::function<bool(const BlockHash&)>& has_blocks) 
   return kept.size();
 }
 
-std::vector<std::string> DiskFiles::List(bool alone, DiskIndex* index) const {
-  std::vector<std::string> dropped;
+void DiskFiles::List(bool alone, DiskIndex* index) const {
+  for (const BlockHash& root : Roots()) ReadFolder(FolderOf(root), root, alone, index);
+}
+
+std::set<std::string> DiskFiles::DroppedFolders() const {
+  std::set<std::string> dropped;
   const Folder top(::opendir(directory_.c_str()));
   if (top == nullptr) return dropped;
   while (const dirent* folder = ::readdir(top.get())) {
-    const std::string path = directory_ + "/" + folder->d_name;
-    if (const std::optional<BlockHash> root = BlockHashFromHex(folder->d_name)) {
-      ReadFolder(path, *root, alone, index);
-    } else if (std::string_view(folder->d_name).starts_with(kDropped) &&
-               (alone || IsAbandoned(::dirfd(top.get()), folder->d_name))) {
-      dropped.push_back(path);
-    }
+    if (std::string_view(folder->d_name).starts_with(kDropped) && folder->d_type != DT_REG)
+      dropped.insert(directory_ + "/" + folder->d_name);
   }
   return dropped;
 }

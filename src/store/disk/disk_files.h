@@ -18,6 +18,7 @@
 #include <functional>
 #include <map>
 #include <optional>
+#include <set>
 #include <span>
 #include <string>
 #include <utility>
@@ -72,9 +73,10 @@ class DiskFiles {
   // `has_blocks` spares it the visit of folders that are known to be in use.
   size_t Tidy(const std::function<bool(const BlockHash&)>& has_blocks = nullptr) const;
 
-  // Adds all blocks to `index`, and deletes abandoned unfinished files. Returns the abandoned
-  // dropped folders. With `alone` set, no process is at work here, so all of these are abandoned.
-  std::vector<std::string> List(bool alone, DiskIndex* index) const;
+  // Adds all blocks to `index`, and deletes abandoned unfinished files. With `alone` set, no process is
+  // at work here, so all of these are abandoned.
+  void List(bool alone, DiskIndex* index) const;
+  std::set<std::string> DroppedFolders() const;
 
  private:
   std::string PathOf(const Entry& block) const;

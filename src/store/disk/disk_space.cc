@@ -50,8 +50,13 @@ bool DiskSpace::Measure() {
 }
 
 void DiskSpace::NoteFill() {
-  const uint64_t half = std::min(limit_bytes_, quota_.bytes()) / 2;
-  bytes_to_half_.store(half - std::min(half, index_.bytes()));
+  filled_bytes_.store(index_.bytes());
+  half_bytes_.store(std::min(limit_bytes_, quota_.bytes()) / 2);
+}
+
+uint64_t DiskSpace::BytesToHalf(uint64_t written_bytes) const {
+  const uint64_t half = half_bytes_.load();
+  return half - std::min({half, filled_bytes_.load(), written_bytes});
 }
 
 void DiskSpace::EvictToLimit() {

@@ -29,8 +29,9 @@ class DiskSpace {
 
   uint64_t limit_bytes() const;   // 0 until the first Measure.
   uint64_t usable_bytes() const;  // The same, or less at a full quota.
-  // Until the directory is half full, as of the last write or Measure. It takes no lock.
-  uint64_t bytes_to_half() const { return bytes_to_half_.load(); }
+  // Until both the fill and `written_bytes` reach half the limit, as of the last write or Measure.
+  // It takes no lock.
+  uint64_t BytesToHalf(uint64_t written_bytes) const;
   uint64_t evicted_blocks() const;
   uint64_t lowering_count() const { return lowering_count_.load(); }
 
@@ -62,7 +63,8 @@ class DiskSpace {
 
   Mutex lowering_mutex_;  // Held until the evicted files are gone. Taken before mutex_.
   std::atomic<uint64_t> lowering_count_{0};
-  std::atomic<uint64_t> bytes_to_half_{0};
+  std::atomic<uint64_t> half_bytes_{0};
+  std::atomic<uint64_t> filled_bytes_{0};
 
   mutable Mutex mutex_;  // Taken before the index's.
   uint64_t limit_bytes_ KV_GUARDED_BY(mutex_) = 0;

@@ -21,6 +21,7 @@ constexpr int kWorkers = 8;
 constexpr int kNiceness = 10;
 constexpr std::chrono::seconds kKeeperTurn{1};
 constexpr uint32_t kReadEveryTurns = 10;  // By a process that cannot write.
+constexpr uint32_t kAdoptEveryTurns = 60;
 // Tidying lists every root, so it pauses for kTidyPauseUs per kRootsForTidyPause roots.
 constexpr TimeUs kTidyPauseUs = 100'000;
 constexpr size_t kRootsForTidyPause = 100;
@@ -186,6 +187,7 @@ void DiskStore::FollowOthers() {
   const uint64_t written_bytes = index_.FollowOthers();
   MutexLock lock(mutex_);
   budget_.NoteWritesOfOthers(written_bytes);
+written_today_.store(budget_.written_bytes());
 }
 
 // Says why blocks are not saved, once; empty: they are.
@@ -344,6 +346,7 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
     if (stored) numbers_.written_bytes += entry.bytes;
     if (dropped) return;
     budget_.NoteWrite(entry.bytes, error, SteadyNow());
+written_today_.store(budget_.written_bytes());
     write_failure_ = failure;
     has_room_again_ = false;
   }
@@ -413,6 +416,7 @@ void DiskStore::Keep() {
     if (turn == 0) AllowWrites();
     index_.FreeErased();
     if (journal != nullptr) Tidy();
+    if (journal != nullptr && turn % kAdoptEveryTurns == 0) drops_.AdoptFolders();
     drops_.DeleteFolders();
     const std::string failure = drops_.problem();
     const bool is_new = failure != std::exchange(logged_drop_problem, failure);
@@ -466,9 +470,7 @@ std::shared_ptr<DiskJournal> DiskStore::OpenJournal() {
 void DiskStore::ReadDirectory(bool alone) {
   DiskIndex listed(options_.evict_by_uses);
   index_.BeginListing();
-  for (std::string& folder : files_.List(alone, &listed)) {
-    if (index_.journal() != nullptr) drops_.Adopt(std::move(folder));
-  }
+  files_.List(alone, &listed);
   index_.EndListing(std::move(listed));
 }
 
@@ -517,6 +519,7 @@ void DiskStore::RememberToday(const DiskJournal& journal) {
   {
     MutexLock lock(mutex_);
     today = budget_.Today(WallNow());
+written_today_.store(budget_.written_bytes());
   }
   // An idle server writes nothing.
   if (today != std::exchange(remembered_, today)) journal.WriteDay(today);

@@ -75,7 +75,7 @@ class DiskStore final : public BlockStore {
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
   std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override;
   bool Recover() override;
-  uint64_t spare_bytes() const override { return space_.bytes_to_half(); }
+  std::optional<uint64_t> spare_bytes() const override { return space_.BytesToHalf(written_today_.load()); }
   StoreNumbers numbers() const override;
   std::string problem() const override;
 
@@ -163,6 +163,7 @@ class DiskStore final : public BlockStore {
   bool keeper_wanted_ KV_GUARDED_BY(mutex_) = false;
   bool was_read_ KV_GUARDED_BY(mutex_) = false;
   WriteBudget budget_ KV_GUARDED_BY(mutex_){options_.writes_a_day};
+  std::atomic<uint64_t> written_today_{0};  // The budget's, for the engine thread.
   uint64_t offered_bytes_ KV_GUARDED_BY(mutex_) =
       0;  // The last block's. A node's codec has no size.
   // Why the last write has failed. Only a saved block ends that.

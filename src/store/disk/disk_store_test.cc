@@ -385,6 +385,16 @@ TEST_F(DiskStoreTest, DeletingADroppedFolderFollowsNoLink) {
   EXPECT_TRUE(fs::exists(folder / "other/kept"));
 }
 
+TEST_F(DiskStoreTest, TheFolderOfAKilledClearIsDeletedBesideAnotherServer) {
+  const auto other = Open();
+  const fs::path dropped = fs::path(folder_) / "dropped-1-1";
+  fs::create_directories(dropped / "block");
+  const auto restarted = Open();
+  StoreReplies replies;
+  PollUntil(*restarted, &replies, [&] { return !fs::exists(dropped); });
+  EXPECT_FALSE(fs::exists(dropped));
+}
+
 TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {
   const auto store = Open();
   for (int round = 0; round < 50; ++round) {

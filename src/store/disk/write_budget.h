@@ -33,6 +33,7 @@ class WriteBudget {
   // The disk has free space. Returns whether that ends a pause that a full disk has caused.
   bool NoteFreeSpace();
 
+  uint64_t written_bytes() const { return today_.written_bytes; }
   // Continues the day that the journal has recorded, if it has one.
   void Resume(const DiskJournal::Day& day);
   // Begins a new day if the last one is over.
