@@ -42,7 +42,7 @@ option(KVASIR_TIDY "Run clang-tidy on every file that is compiled" OFF)
 set(KVASIR_SANITIZE "" CACHE STRING "Value for -fsanitize=, for instance address,undefined")
 
 list(APPEND CMAKE_MODULE_PATH "${CMAKE_SOURCE_DIR}/cmake")
-include(KvasirIgnoreConda)
+include(KvasirSearchPaths)
 include(KvasirFlags)
 include(KvasirEntries)
 include(KvasirModule)

@@ -31,7 +31,7 @@
 #include "cli/model_options.h"
 #include "cli/network_options.h"
 #include "cli/output.h"
-#include "cli/word_wrap.h"
+#include "answer_display.h"
 #include "io/home_path.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
@@ -61,8 +61,11 @@ std::string HistoryPath() {
 
 // A line about the conversation, not part of it: on standard error, dimmed on a terminal.
 void Note(const std::string& text) {
-  const bool terminal = IsTerminal(STDERR_FILENO);
-  PrintError("{}{}{}\n", terminal ? "\033[2m" : "", text, terminal ? "\033[0m" : "");
+  PrintError("{}\n", Dimmed(text));
+}
+
+std::string DayText(const std::tm& time) {
+  return fmt::format("{:04}-{:02}-{:02}", time.tm_year + 1900, time.tm_mon + 1, time.tm_mday);
 }
 
 class Conversation {
@@ -83,6 +86,7 @@ class Conversation {
 
   void Reset() {
     messages_.clear();
+    day_.reset();
     if (!system_.empty()) messages_.push_back({"system", system_});
   }
 
@@ -93,9 +97,12 @@ class Conversation {
     KV_RETURN_IF_ERROR(ValidateUtf8(text));
     std::vector<ChatMessage> messages = messages_;
     messages.push_back({"user", text});
+    if (!day_.has_value()) day_ = ParseIsoTime(DayText(LocalTimeNow())).value();
+    prompt_->set_day(*day_);
     size_t dropped_count = 0;
+    AnswerParser::Options format;
     KV_ASSIGN_OR_RETURN(Prompt prompt, prompt_->Encode(messages, answerer_.wanted_places(),
-                                                       &options_, &dropped_count));
+                                                       &options_, &format, &dropped_count));
     if (const AdapterChoice adapter = answerer_.adapter();
         adapter.is_activated() && dropped_count > 0) {
       KV_ASSIGN_OR_RETURN(const Prompt whole, prompt_->EncodeWhole(messages));
@@ -114,13 +121,9 @@ class Conversation {
           tokens, context, model_.AdviceFor(tokens + 1));
     }
     const PromptPlaces places = prompt.places;
-    WordWrap lines(STDOUT_FILENO);
-    KV_ASSIGN_OR_RETURN(const Answer answer,
-                        answerer_.Generate(std::move(prompt), options_, [&lines](auto piece) {
-                          Write(stdout, lines.Add(piece));
-                          std::fflush(stdout);
-                        }));
-    PrintOut("{}\n", lines.Flush());
+    AnswerDisplay display(std::move(format), options_, AnswerDisplay::Style::kWrapped);
+    KV_ASSIGN_OR_RETURN(const Answer answer, answerer_.Generate(std::move(prompt), options_, [&display](auto piece) { display.Add(piece); }));
+    display.Finish();
     std::string note = answer.Summary();
     if (dropped_count > 0)
       note += fmt::format(", {} left out", Counted(dropped_count, "old message"));
@@ -130,11 +133,11 @@ class Conversation {
       note += full.empty() ? ", cut at the length limit" : ", " + full + "; /reset starts over";
     }
     Note("[" + note + "]");
-    messages.push_back({"assistant", answer.text});
+    messages.push_back({"assistant", display.content(), {}, display.reasoning()});
     messages_ = std::move(messages);
     // Without a disk, a cut that does not come would have displaced the conversation's only KV.
     answerer_.WorkMeanwhile(reads_ahead_
-                                ? prompt_->PredictNext(messages_, places, answerer_.saves_kv(),
+                                ? prompt_->PredictNext(messages_, answer.text, places, answerer_.saves_kv(),
                                                        !answerer_.adapter().is_activated())
                                 : std::nullopt);
     return OkStatus();
@@ -145,7 +148,10 @@ class Conversation {
     Json json = Json::array();
     for (const ChatMessage& message : messages_) {
       json.push_back({{"role", message.role}, {"content", message.content}});
+      if (!message.reasoning.empty()) json.back()["reasoning_content"] = message.reasoning;
     }
+    // The file stays an array of messages, so the first one has the day.
+    if (!json.empty() && day_.has_value() && prompt_->may_print_day()) json.front()["template_date"] = DayText(*day_);
     std::ofstream file(path, std::ios::binary | std::ios::trunc);
     file << DumpJson(json, 1) << '\n';
     file.close();
@@ -172,7 +178,16 @@ class Conversation {
             name, messages.size() + 1);
       }
       messages.push_back({role.get<std::string>(), content.get<std::string>()});
+      if (const Json reasoning = message.value("reasoning_content", Json()); reasoning.is_string()) messages.back().reasoning = reasoning;
     }
+    std::optional<std::tm> day;
+    if (const Json& dated = file.is_object() || list.empty() ? file : list.front(); dated.contains("template_date")) {
+      const Json& given = dated["template_date"];
+      const StatusOr<std::tm> read = ParseIsoTime(given.is_string() ? given.get<std::string>() : "");
+      if (!read.ok()) return InvalidArgument("{}: template_date must be a day such as 2026-01-31", name);
+      day = *read;
+    }
+    day_ = day;
     system_ = !messages.empty() && messages[0].role == "system" ? messages[0].content : "";
     messages_ = std::move(messages);
     return OkStatus();
@@ -189,6 +204,7 @@ class Conversation {
   const bool reads_ahead_;
   std::string system_;
   std::vector<ChatMessage> messages_;
+  std::optional<std::tm> day_;  // That of the first question, so that the KV outlasts midnight.
 };
 
 bool IsChatCommand(const std::string& line) {

@@ -21,6 +21,7 @@
 #include "request/chat_images.h"
 #include "request/prompt.h"
 #include "server/model/model_templates.h"
+#include "text/chat/answer_parser.h"
 #include "text/chat/chat_template.h"
 
 namespace kvasir {
@@ -29,6 +30,7 @@ struct ChatMessage {
   std::string role;  // "system", "user", "assistant".
   std::string content;
   std::vector<ImageFile> images = {};  // They come before the content.
+  std::string reasoning = {};
 };
 
 // Reads a file, and checks its header. Errors name it.
@@ -64,16 +66,20 @@ class ChatPrompt {
     max_tokens_ = max_tokens;
   }
 
-  // The prompt that asks for the next assistant message. Sets the tracker of that answer's thoughts.
+  // The template gets this day in place of today, unless its defaults name one.
+  void set_day(const std::tm& day) { day_ = day; }
+  bool may_print_day() const { return template_.MayPrintToday({}); }
+
+  // The prompt that asks for the next assistant message. Sets how that answer is generated and read.
   StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places,
-                          SequenceOptions* answer, size_t* dropped_count = nullptr) const;
+                          SequenceOptions* answer, AnswerParser::Options* format, size_t* dropped_count = nullptr) const;
   // The same prompt without truncation.
   StatusOr<Prompt> EncodeWhole(std::span<const ChatMessage> messages) const;
   // PromptBeforeWords, for words that the user adds to the last message.
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
   // PredictNextPrompt, for messages that end with the answer to a prompt with these places. If that
   // finds nothing and `foresees_cuts`, PredictAfterLongQuestion. An activated adapter's answer is not reusable.
-  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages, const PromptPlaces& asked,
+  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages, const std::string& answer_text, const PromptPlaces& asked,
                                     bool foresees_cuts, bool answer_is_reusable) const;
 
  private:
@@ -87,6 +93,7 @@ class ChatPrompt {
   const TextModel* text_;
   ChatTemplate template_;
   jinja::Value examples_;  // As in ModelTemplates.
+  std::optional<std::tm> day_;
   std::optional<uint32_t> context_tokens_;
   std::optional<uint32_t> max_tokens_;
 };

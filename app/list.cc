@@ -18,6 +18,8 @@
 #include "cli/model_options.h"
 #include "cli/output.h"
 #include "io/hub_access.h"
+#include "io/terminal.h"
+#include <unistd.h>
 #include "server/model/model_flags.h"
 #include "server/model/ollama_model.h"
 #include "server/store_flags.h"
@@ -157,8 +159,11 @@ class ListCommand : public Command {
     const auto print = [width](const std::string& name, uint64_t bytes, const std::string& rest) {
       PrintOut("{:{}}  {:>9}{}\n", WithEscapedControls(name), width, ShownBytes(bytes), rest);
     };
+    // On a terminal, the long paths of Kvasir's own files would only wrap.
+    const bool shows_own_paths = !IsTerminal(STDOUT_FILENO);
     for (const LocalModel& model : kept_.models) {
-      std::string rest = "  " + model.place;
+      const bool is_own = !IsOllamas(model) && model.kind != LocalModel::Kind::kForeign;
+      std::string rest = shows_own_paths || !is_own ? "  " + model.place : "";
       for (const std::string& mark : MarksOf(model)) rest += fmt::format(" ({})", mark);
       print(model.name, model.bytes, WithEscapedControls(rest));
     }

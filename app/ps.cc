@@ -16,6 +16,7 @@
 #include "door/savings.h"
 #include "io/terminal.h"
 #include "launch/endpoint.h"
+#include "route/load_watch.h"
 #include "wire/profile.h"
 
 namespace kvasir {
@@ -152,8 +153,11 @@ class PsCommand : public Command {
       return OkStatus();
     }
     PrintPsRows(RowsOfModels(models));
-    PrintOut("\n{}", requests.empty() ? "no running requests\n" : "");
+    const EngineLoad load = ReadEngineLoad(MetricsOf(endpoint)).value_or(EngineLoad());
+    const bool has_others = load.running + load.waiting > requests.size();
+    PrintOut("\n{}", !requests.empty() ? "" : has_others ? "no requests of this key\n" : "no running requests\n");
     if (!requests.empty()) PrintPsRows(RowsOfRequests(requests));
+    if (has_others) PrintOut("\nsequences of all keys: {} running, {} waiting\n", load.running, load.waiting);
     if (const Savings savings = ReadSavings(total); savings.prompt_tokens > 0)
       PrintOut("\nsince the start: {}\n", DescribeSavings(savings));
     for (const Json& name : missing)

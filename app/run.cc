@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "answer.h"
+#include "answer_display.h"
 #include "base/json.h"
 #include "chat.h"
 #include "chat_prompt.h"
@@ -120,21 +121,24 @@ class RunCommand : public Command {
     // Only another run can follow, and only through the disk.
     const WantedPlaces places =
         stores_.disk == "off" ? WantedPlaces::kNone : answerer->wanted_places();
-    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(answerer->text(), places, &options));
+    AnswerParser::Options format;
+    KV_ASSIGN_OR_RETURN(Prompt prompt, EncodePrompt(answerer->text(), places, &options, &format));
+    using enum AnswerDisplay::Style;
+    AnswerDisplay display(std::move(format), options, json_ ? kHidden : kPlain);
 
     CatchInterrupts();
-    KV_ASSIGN_OR_RETURN(const Answer answer,
-                        answerer->Generate(std::move(prompt), options, [this](auto text) {
-                          if (json_) return;
-                          Write(stdout, text);
-                          std::fflush(stdout);
+    KV_ASSIGN_OR_RETURN(Answer answer,
+                        answerer->Generate(std::move(prompt), options, [&display](auto text) {
+display.Add(text);
                           if (OutputFailed()) Interrupted().store(true);
                         }));
+    display.Finish();
     if (OutputFailed()) return Internal("standard output could not be written");
     if (json_) {
-      PrintJson(answer, options.sampling.seed);
+      for (const TokenId marker : options.shown_control_tokens)  // The field `text` has no control tokens.
+ answer.text = ReplaceAll(answer.text, answerer->text().tokenizer().TokenBytes(marker), "");
+      PrintJson(answer, display, options.sampling.seed);
     } else {
-      PrintOut("\n");
       const std::string full = FullContextNote(model, answer, options.max_new_tokens);
       PrintError("{}{}{}\n", answer.Summary(), full.empty() ? "" : ", cut: ", full);
     }
@@ -224,7 +228,7 @@ class RunCommand : public Command {
   }
 
   StatusOr<Prompt> EncodePrompt(const TextModel& text, WantedPlaces places,
-                                SequenceOptions* answer) const {
+                                SequenceOptions* answer, AnswerParser::Options* format) const {
     if (prompt_tokens_.has_value()) {
       KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, ParseTokenIds(*prompt_tokens_));
       return Prompt{std::move(tokens)};
@@ -253,7 +257,7 @@ class RunCommand : public Command {
     const std::string& system = system_.empty() ? flags_.preset.system : system_;
     if (!system.empty()) messages.push_back({"system", system});
     messages.push_back({"user", *prompt_, images_});
-    KV_ASSIGN_OR_RETURN(Prompt prompt, chat.Encode(messages, places, answer));
+    KV_ASSIGN_OR_RETURN(Prompt prompt, chat.Encode(messages, places, answer, format));
     if (marks_files) {
       messages.back().content = files_;
       if (const std::optional<Prompt> begun = chat.EncodeBeforeWords(messages)) {
@@ -263,9 +267,11 @@ class RunCommand : public Command {
     return prompt;
   }
 
-  void PrintJson(const Answer& answer, uint64_t seed) const {
+  void PrintJson(const Answer& answer, const AnswerDisplay& parts, uint64_t seed) const {
     Json json;
     json["text"] = answer.text;
+    json["content"] = parts.content();
+    json["reasoning_content"] = parts.reasoning();
     json["tokens"] = Json::array();
     for (const TokenId token : answer.tokens) json["tokens"].push_back(Index(token));
     json["prompt_tokens"] = answer.prompt_tokens;

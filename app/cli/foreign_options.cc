@@ -69,6 +69,11 @@ OwnValues EffortValue(const std::string& value) {
   return SameValue(fmt::format(R"({{"reasoning_effort": "{}"}})", value));
 }
 
+// Ollama's option takes a switch, a level, or nothing.
+OwnValues ThinkValue(const std::string& value) {
+  return IsAmong(value, "low medium high") ? EffortValue(value) : ThinkingValue(value.empty() ? "on" : value);
+}
+
 // kSwitch: the next word belongs to the option only if it is one of kSwitchWords.
 enum class Takes : uint8_t { kNothing, kValue, kSwitch };
 constexpr std::string_view kSwitchWords = "on off auto 1 0 true false";
@@ -131,6 +136,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("--cors-origins", "--cors-origin"),
     Same("--default-chat-template-kwargs", "--chat-template-kwargs"),
     Same("-rea --reasoning", "--chat-template-kwargs", ThinkingValue),
+    {"--think", Outcome::kSame, Takes::kSwitch, "--chat-template-kwargs", ThinkValue},
     Same("--reasoning-effort", "--chat-template-kwargs", EffortValue),
     Same("--kv-cache-dtype", "--kv-type", KvTypeValue),
     Same("-ctk --cache-type-k", "--kv-type k", KvTypeValue),
@@ -244,7 +250,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-effort",
             kAboutThinking),
     Lacking("--reasoning-budget", kAboutThinking, "-1"),
-    Lacking("-rea --reasoning", kAboutThinking, "auto"),
+    Lacking("-rea --reasoning --think", kAboutThinking, "auto"),
     Lacking("--grammar --grammar-file -j --json-schema",
             "each request to a server sets its own grammar or response_format"),
     Lacking("--generation-config --override-generation-config",

@@ -84,7 +84,10 @@ class LineReader::Editor {
     const char* line = ::el_gets(edit_, &count);
     // First: an empty line that Ctrl-C ended looks like the end of input.
     if (cleared_) return Event::kCleared;
-    if (line == nullptr || count <= 0) return Event::kEnd;
+    if (line == nullptr || count <= 0) {
+      std::fputs("\n", stdout);  // For the shell's prompt.
+      return Event::kEnd;
+    }
     text->assign(line, static_cast<size_t>(count));
     while (!text->empty() && (text->back() == '\n' || text->back() == '\r')) text->pop_back();
     Remember(*text);

@@ -64,9 +64,7 @@ StatusOr<uint64_t> AwaitContextTokens(const Endpoint& endpoint, const std::strin
                          endpoint.url, DumpJson(name));
 }
 
-}  // namespace
-
-StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std::string& body) {
+StatusOr<HttpResponse> SendToEndpoint(const Endpoint& endpoint, const char* path, const std::string& body) {
   using std::chrono::milliseconds;
   constexpr milliseconds kPatience{60'000};
   HttpClient client(endpoint.url, {.connect_timeout = kPatience,
@@ -74,7 +72,18 @@ StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std
                                    .uses_proxy = endpoint.loopback_host.empty()});
   HttpHeaders headers = {{"Content-Type", "application/json"}};
   if (!endpoint.key.empty()) headers.Add("Authorization", "Bearer " + endpoint.key);
-  const auto reply = client.Send({body.empty() ? "GET" : "POST", path, headers, body});
+  return client.Send({body.empty() ? "GET" : "POST", path, headers, body});
+}
+
+}  // namespace
+
+std::string MetricsOf(const Endpoint& endpoint) {
+  const auto reply = SendToEndpoint(endpoint, "/metrics", "");
+  return reply.ok() && reply->status == 200 ? reply->body : "";
+}
+
+StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std::string& body) {
+  const auto reply = SendToEndpoint(endpoint, path, body);
   if (reply.status().code() == StatusCode::kPermissionDenied) {
     return InvalidArgument(
         "the certificate of {} is not trusted, or is for another host; name its CA in "

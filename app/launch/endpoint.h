@@ -33,6 +33,8 @@ StatusOr<Endpoint> ParseEndpoint(const std::string& url, const std::string& key)
 // Sends a GET, or with a body a POST, which may wait for any time. Redirects are not followed.
 // kFailedPrecondition: no server answers. kUnavailable: one has answered with that error code.
 StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std::string& body);
+// The page /metrics; empty if this key cannot read it.
+std::string MetricsOf(const Endpoint& endpoint);
 
 // The model with this name. Without a name, it is the only model, or else the first loaded one.
 // Waits until it is loaded, because its context length can depend on the free memory.

@@ -43,7 +43,7 @@ IdleStream::IdleStream(std::string_view path, std::string_view model, const Repl
   generation.random = origin.random;
   generation.created = origin.created;
   if (&ProtocolOf(path) == &kInfillProtocol) {
-    writer_ = MakeInfillWriter(generation, /*truncated=*/false);
+    writer_ = MakeInfillWriter(generation, /*truncated=*/false, /*context_tokens=*/0);
   } else if (path == "/v1/completions" || path == "/completions") {
     writer_ = std::make_unique<ChoicesWriter>(generation, /*chat=*/false);
   } else {

@@ -65,7 +65,7 @@ class PlaceFinder {
     const StatusOr<RenderedChat> other = Render(std::move(messages), chat_.add_generation_prompt);
     if (!other.ok()) return 0;
     const StatusOr<std::vector<TokenId>> tokens =
-        tokenizer_.EncodePrompt(other->text, /*add_bos=*/true, chat_.stop);
+        tokenizer_.EncodePrompt(other->text, chat_.adds_bos, chat_.stop);
     if (!tokens.ok()) return 0;
     const std::vector<TokenId>& own = rendered_.prompt.tokens;
     const auto end = std::mismatch(own.begin(), own.end(), tokens->begin(), tokens->end());
@@ -164,11 +164,11 @@ Status ExpandImages(ImageReader* images, RenderedChat* chat) {
 // Only what the template wrote can become a control token, whatever the messages spell. Some
 // vocabularies recognize their placeholder in any text, so units are not searched for among the tokens:
 // the text between them is tokenized by itself.
-Status EncodeChat(const Tokenizer& tokenizer, const ImageReader* images, const StopCheck& stop,
+Status EncodeChat(const Tokenizer& tokenizer, const ImageReader* images, const ChatInput& input,
                   RenderedChat* chat) {
   Prompt& prompt = chat->prompt;
   if (chat->units.empty()) {
-    KV_ASSIGN_OR_RETURN(prompt.tokens, tokenizer.EncodePrompt(chat->text, /*add_bos=*/true, stop));
+    KV_ASSIGN_OR_RETURN(prompt.tokens, tokenizer.EncodePrompt(chat->text, input.adds_bos, input.stop));
     return OkStatus();
   }
   const std::string& spelling = images->settings().placeholder;
@@ -177,7 +177,7 @@ Status EncodeChat(const Tokenizer& tokenizer, const ImageReader* images, const S
   size_t begin = 0;
   const auto encode_until = [&](size_t end) -> Status {
     KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens,
-                        tokenizer.EncodePrompt(chat->text.Slice(begin, end), begin == 0, stop));
+                        tokenizer.EncodePrompt(chat->text.Slice(begin, end), begin == 0 && input.adds_bos, input.stop));
     prompt.tokens.insert(prompt.tokens.end(), tokens.begin(), tokens.end());
     return OkStatus();
   };
@@ -222,7 +222,7 @@ StatusOr<RenderedChat> PromptOfChat(const ChatTemplate& chat_template, const Tok
     return rendered;
   }
   Prompt& prompt = rendered.prompt;
-  KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat.stop, &rendered));
+  KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat, &rendered));
   if (!prompt.images.empty() && prompt.tokens.size() > options.context_tokens) {
     rendered.too_many_tokens = prompt.tokens.size();
   } else if (!prompt.images.empty()) {
@@ -246,7 +246,7 @@ StatusOr<uint64_t> CountChatTokens(const ChatTemplate& chat_template, const Toke
       RenderChat(chat_template, chat, options.continue_final_message, options.images));
   const uint64_t least = LeastTokens(tokenizer, rendered.text.view(), options.context_tokens);
   if (least >= options.context_tokens) return least;
-  KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat.stop, &rendered));
+  KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat, &rendered));
   return rendered.prompt.tokens.size();
 }
 

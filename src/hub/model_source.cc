@@ -407,6 +407,10 @@ Status ModelSource::OpenFolder() {
   KV_RETURN_IF_ERROR(model.config.status());
   KV_ASSIGN_OR_RETURN(auto views, table.Finish());
   skipped_tensor_count_ = table.skipped_count();
+  // safetensors' save_model keeps only one of two tied tensors.
+  if (is_tied && !views.contains(std::string(kEmbeddingTensor))) {
+    if (auto only = views.extract(std::string(kOwnHeadTensor))) views.emplace(kEmbeddingTensor, std::move(only.mapped()));
+  }
   const auto embedding = views.find(std::string(kEmbeddingTensor));
   const auto head = views.find(std::string(kOwnHeadTensor));
   if (embedding == views.end()) return InvalidArgument("tensor 'embed_tokens.weight' is missing");

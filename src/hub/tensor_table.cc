@@ -58,11 +58,13 @@ constexpr std::string_view kPrefixesBesideText[] = {
     "visual.",      "vision_", "embed_vision.", "multi_modal_projector.", "mm_projector.", "audio_",
     "embed_audio.", "mtp.",    "connector."};
 
+// Fine-tuning tools may add a wrapper each time that they load and save a model.
 std::string_view WithoutWrappers(std::string_view name) {
-  for (const std::string_view wrapper :
-       {"model.", "language_model.", "text_model.", "llm.", "model.", "backbone.", "bert.",
-        "distilbert.", "roberta.", "mpnet.", "nomic_bert."}) {
-    if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
+  for (size_t before = 0; std::exchange(before, name.size()) != name.size();) {
+    for (const std::string_view wrapper :
+         {"model.", "language_model.", "text_model.", "llm.", "backbone.", "bert.", "distilbert.", "roberta.", "mpnet.", "nomic_bert.", "_orig_mod.", "module."}) {
+      if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
+    }
   }
   return name;
 }

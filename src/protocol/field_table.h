@@ -43,6 +43,8 @@ refused: web search
   web_search_options
 refused: this older form of 'tools' and 'tool_choice'
   functions function_call!=none
+refused: this name for 'n'
+  n_cmpl!=0,1
 refused: beam search
   use_beam_search
 refused: code in a request
@@ -73,8 +75,6 @@ refused: this sampler
   mirostat dynatemp_range samplers=adaptive_p
 refused: this choice of log-probabilities (use 'logprobs')
   n_probs post_sampling_probs
-refused: this name for 'n'
-  n_cmpl!=0,1
 refused: a grammar that starts at a trigger
   grammar_lazy
 refused: a list of control tokens to show (use 'skip_special_tokens')
@@ -82,6 +82,10 @@ refused: a list of control tokens to show (use 'skip_special_tokens')
 harmless: it tunes llama-server's own slots and samplers
   samplers min_keep mirostat_tau mirostat_eta dynatemp_exponent adaptive_target adaptive_decay
   cache_prompt id_slot n_keep n_discard n_cache_reuse t_max_prompt_ms t_max_predict_ms
+
+[infill]
+harmless: the reply has one suggestion, which editors accept in place of a list
+  n_cmpl
 
 [completions]
 read

@@ -194,6 +194,11 @@ void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out) {
   if (const jinja::Value* const variables = fields.ReadObject("chat_template_kwargs")) {
     out->chat.variables = *variables;
   }
+  if (std::string day; fields.ReadString("template_date", kMaxNameBytes, &day)) {
+    const StatusOr<std::tm> date = ParseIsoTime(day);
+    if (!date.ok()) return fields.Fail(BadField("template_date", "'template_date' is '{}', must be a day such as 2026-01-31", day));
+    out->date = *date;
+  }
   Effort& effort = out->chat.effort;
   ReadEffort(fields, &effort);
   // The variables decide, so those that follow from the other fields must agree with them.

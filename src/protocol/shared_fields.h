@@ -42,7 +42,7 @@ void RequireCallOf(RequestFields& fields, std::string_view name, ChatPromptInput
 // "parallel_tool_calls" and "tool_choice" of OpenAI's protocols. REQUIRES: `out` has its tools.
 void ReadToolChoice(RequestFields& fields, ChatPromptInput* out);
 
-// "chat_template_kwargs", and "reasoning_effort" with its counterparts in all protocols.
+// "chat_template_kwargs", "template_date", and "reasoning_effort" with its counterparts in all protocols.
 void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out);
 // Makes the answer continue the last message, as the field `asked_by` asks. REQUIRES: `out` has its
 // messages.

@@ -110,6 +110,7 @@ enum class RequestEnd : uint8_t {
   kTimedOut,   // Its deadline passed, in the queue or while it ran.
   kShutDown,   // The engine stopped before it was done.
   kNoMemory,   // The system refused the memory to decode or encode one of its images.
+  kNotFinite,  // The model has computed logits without a finite maximum.
 };
 
 // Tokens whose KV came from a store, by its kind.

@@ -196,7 +196,7 @@ void Attempt::OnEnd(StatusOr<HttpResponse> response) {
   const Ending ending = EndingOf(*response);
   if (ending == Ending::kStaleSetup && engine().traits.setup_tag == target_.setup_tag)
     fleet_.Forget(target_.engine);
-  const bool blames_engine = answer_.frames.framed() ? answer_.frames.status() == 500
+  const bool blames_engine = answer_.frames.framed() ? answer_.frames.status() == 500 && !answer_.reader.blames_request()
                                                      : !continues_ && (BlamesEngine(*response) ||
                                                                        answer_.reader.has_failed());
   End(ending, blames_engine, *std::move(response));

@@ -1,5 +1,8 @@
 #include "server/server.h"
 
+#include "engine/prompt_of_chat.h"
+#include "text/jinja/json.h"
+
 #include <fmt/ranges.h>
 #include <unistd.h>
 
@@ -50,6 +53,18 @@ bool WouldGainFromFast(LoadedModel& model) {
          model.cpu_runner()->prefill_times().attention_dominated() &&
          model.kv().layout().types == KvTypes{} &&
          UncoveredAttention(model.config(), KvType::kR8).empty();
+}
+
+void SayIfTemplatePrintsDate(const ChatTemplate& chat_template) {
+  const auto text_on = [&](const char* day) {
+    ChatInput chat;
+    chat.messages = jinja::ParseJson(R"([{"role": "user", "content": "Hi"}])").value();
+    chat.now = ParseIsoTime(day).value();
+    const StatusOr<RenderedChat> rendered = RenderChat(chat_template, chat, /*continue_final_message=*/false, nullptr);
+    return rendered.ok() ? rendered->text.bytes() : std::string();
+  };
+  if (text_on("2026-01-01") == text_on("2026-01-02")) return;
+  LogLine("the chat template prints today's date, so cached prompts are computed again after midnight; --template-date YYYY-MM-DD prevents that");
 }
 
 bool IsConvertibleToR8(const ModelPath& model, const ModelConfig& config) {
@@ -216,6 +231,7 @@ Status Server::ServeDecoder(ServedModel* served) {
   if (hosts.ok()) media_ = std::make_unique<MediaFetcher>(*hosts);  // Otherwise the list is empty.
   if (config_.read_ahead == "on") next_turns_ = std::make_unique<NextTurns>();
   KV_RETURN_IF_ERROR(DescribeDecoder(decoder, {}, served));
+  if (served->chat_template.has_value()) SayIfTemplatePrintsDate(*served->chat_template);
   for (const Adapter& adapter : opened_.adapters) {
     if (opened_.adapter_texts[adapter.id] == nullptr ||
         served->adapted.contains(adapter.text_digest))
@@ -292,7 +308,7 @@ void Server::Run(FileWatch& files) {
     Announce(fmt::format("routers that use the same etcd find this server as {}", url));
   }
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
-  bool knows_fast = config_.model.fast || opened_.model == nullptr;
+  bool knows_fast = config_.model.fast || opened_.model == nullptr || opened_.has_large_biases;
   SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn)) {
     files.Poll();

@@ -1,5 +1,7 @@
 #include "wire/reply_reader.h"
 
+#include "wire/fields.h"
+
 #include <algorithm>
 #include <charconv>
 #include <initializer_list>
@@ -54,6 +56,7 @@ bool IsErrorEvent(std::string_view data) {
 }
 
 bool BlamesRequest(std::string_view error) {
+  if (error.find(kNotFiniteMessage) != kNowhere) return true;
   for (const char* name : {"response", "error"}) {
     if (const std::string_view inner = MemberText(error, name); !inner.empty()) error = inner;
   }

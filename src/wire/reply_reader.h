@@ -36,6 +36,7 @@ class ReplyReader {
   bool has_answer() const { return has_events_ ? token_events_ > 0 : !start_.empty(); }
   // Whether the first error event, if any, blames the engine.
   bool has_failed() const { return has_failed_; }
+  bool blames_request() const { return has_error_ && !has_failed_; }
   // Whether the last event is complete, so that another one may follow.
   bool is_between_events() const { return line_.empty() && last_line_ended_event_; }
   // The first string member "id" near the start; empty if there is none.

@@ -131,7 +131,7 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
   if (generation.adapter.is_plain())
     root = DigestOfText(ToHex(root) + ToHex(generation.adapter.From(0).name));
   ChatComparison comparison = call.service.recent_chats().Add(root, ChatOutline(shown, prompt));
-  if (comparison.similar_tokens > 0) return comparison;
+  if (comparison.similar_tokens > 0 || input.date.has_value()) return comparison;
   ChatComparison suspicion = SuspectDate(model, model.TemplateOf(input), std::move(shown), prompt);
   suspicion.is_computed = std::move(comparison.is_computed);
   return suspicion;

@@ -132,7 +132,7 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out) {
   if (auto error = ChooseChatTemplate(model, &input)) return error;
-  input.chat.now = now;
+  input.chat.now = input.date.value_or(now);
   if (!std::exchange(input.has_preset, true)) AddPreset(model, &input);
   PromptOptions options = {.continue_final_message = input.continue_final_message};
   if (use >= PromptUse::kLookUp) options.context_tokens = model.context_tokens;

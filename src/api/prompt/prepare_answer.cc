@@ -120,11 +120,10 @@ std::optional<ApiError> PrepareAnswer(const ServedModel& model, const ChatPrompt
                                       const RenderedChat& chat, GenerationParameters* parameters,
                                       AnswerParser::Options* out, Adjustments* adjustments,
                                       size_t* unenforced_count) {
-  constexpr size_t kPromptEndBytes = 128;
   const ToolChoice& choice = input.tool_choice;
   SequenceOptions& sequence = parameters->sequence;
   const std::string_view head = chat.text.view().substr(0, chat.text.size() - chat.begun_bytes);
-  out->prompt_end = head.substr(head.size() - std::min(head.size(), kPromptEndBytes));
+  out->prompt_end = AnswerParser::EndOfPrompt(head);
   out->begun = chat.text.view().substr(head.size());
   out->format = model.TemplateOf(input).answer_format();
   CallGrammarOptions rules;

@@ -27,7 +27,11 @@ const MARKED_OPTIONS = {
   mangle: false,
   tokenizer: {
     html() {},
-    tag() {},
+    tag(text) {  // A table's cell has no other way to break a line.
+      const found = /^<br *\/?>/i.exec(text);
+      return found ? { type: 'br', raw: found[0] } : undefined;
+    },
+    del: (text) => (text.startsWith('~~') ? false : undefined),  // A single tilde means "about" or "to".
     lheading(text) {  // A line with only = or - in a formula underlines no heading. False asks marked's own rule.
       const heading = this.rules.block.lheading.exec(text);
       return heading && !FORMULA_LINE.test(heading[0]) ? false : undefined;

@@ -141,7 +141,7 @@ function pathsOf(blocks) {
 async function findChats() {
   const found = new Map();
   for (const chat of chats.slice(-MAX_FOUND)) {
-    const reply = await request('v1/kv/find', { model: view.hosted() ?? plainAdapterOf(chat), messages: requestOf(chat).messages, truncation: 'auto' });
+    const reply = await request('v1/kv/find', { ...requestOf(chat), model: view.hosted() ?? plainAdapterOf(chat), truncation: 'auto' });
     if (reply.ok) found.set(chat, (await reply.json()).cached_tokens);
   }
   return found;

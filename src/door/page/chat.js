@@ -17,7 +17,7 @@ const [welcome, opening] = ['welcome', 'opening'].map($);
 let chat = newChat();
 let queued = null;  // {question}, while its attachments are being read.
 let isConnected = false;  // Until then, the key's chats and the kind of server are not known.
-let running = null;  // The AbortController of the answer that is being written.
+const running = new Map();  // By chat, the AbortController of the answer that is being written.
 let states = new Map();  // "loaded" and so on, by model.
 let leaving = false;  // The browser cuts off requests before it leaves the page.
 
@@ -29,7 +29,7 @@ export const view = {
   stateOf: (model) => states.get(model),
   onDemand: false,  // The server loads its models on demand, as its metrics show.
   hosted: () => (view.onDemand ? modelOf(chat) ?? firstEncoder() : undefined),  // The model to watch there.
-  reading: () => (running && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
+  reading: () => (running.has(chat) && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
   onchange: () => {},
 };
 
@@ -121,8 +121,9 @@ function fillAnswer(element, index) {
   const [, , body, actions] = element.children;
   showText(element, message);
   actions.replaceChildren();
-  if (running && index === chat.messages.length - 1) return;
+  if (element.classList.toggle('writing', running.has(chat) && index === chat.messages.length - 1)) return;
   if (message.problem) body.append(make('p', 'problem', message.problem));
+  if (message.isTooLong) body.append(make('p', 'dim', 'Your next message is sent without this question and its files.'));
   const isAmbiguous = message.hadChoice || chat.messages.some(({ model }) => model && model !== message.model);
   if (message.model && (message.uninvoked || isAmbiguous)) actions.append(authorLine(message));
   if (message.reuse) actions.append(reuseLine(message));
@@ -177,6 +178,7 @@ const isAtEnd = () => scroll.scrollHeight - scroll.scrollTop - scroll.clientHeig
 async function answerFrom(index) {
   stop();
   const own = chat;
+  own.day ??= new Date(Date.now() - new Date().getTimezoneOffset() * 60_000).toISOString().slice(0, 10);
   const sent = { ...requestOf({ ...own, messages: own.messages.slice(0, index) }), truncation: 'auto' };
   const message = { role: 'assistant', content: '', thinking: '' };
   addVersion(own, index, message);
@@ -184,26 +186,26 @@ async function answerFrom(index) {
   save(own);
   keepDraft();
   const control = new AbortController();
-  setRunning(control);
+  setRunning(own, control);
   showChat();
   if (!onPhone()) text.focus();
   announce.textContent = 'The answer is being written.';
   view.onchange();
-  const element = log.lastChild;
-  element.classList.add('writing');
+  // The answer goes on while another chat is open.
+  const shown = () => (chat.messages[index] === message ? log.children[index] : null);
   let waiting = 0;
   const show = () => {
     waiting = 0;
-    if (chat !== own) return;
+    if (!shown()) return;
     const follow = isAtEnd();
-    showText(element, message);
+    showText(shown(), message);
     if (follow) scroll.scrollTop = scroll.scrollHeight;
   };
   try {
     if (!modelOf(own) || states.size) await findModels();
     const model = own.model = modelOf(own);
     const loading = progressLine(`Loading ${model}`);
-    if (states.size && states.get(model) !== 'loaded') element.lastChild.append(loading);
+    if (states.size && states.get(model) !== 'loaded') shown()?.lastChild.append(loading);
     for await (const event of streamChat({ ...sent, model }, control.signal)) {
       if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
       const { delta, finish_reason: end } = event.choices?.[0] || {};
@@ -213,12 +215,12 @@ async function answerFrom(index) {
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';
       message.content += delta?.content || '';
       waiting ||= setTimeout(show, 50);
-      if (event.prompt_progress) element.lastChild.replaceChildren(readingLine(event.prompt_progress));
+      if (event.prompt_progress) shown()?.lastChild.replaceChildren(readingLine(event.prompt_progress));
       if (event.kvasir && !message.reuse) {  // It comes with the first token.
         message.reuse = reuseOf(event.kvasir);
         if (event.kvasir.last_block) own.blocks.push(event.kvasir.last_block);
-        element.lastChild.replaceChildren(reuseLine(message));
-        showReuse(message.reuse);
+        shown()?.lastChild.replaceChildren(reuseLine(message));
+        if (shown()) showReuse(message.reuse);
         view.onchange();
       }
       if (event.usage && event.kvasir?.decode_ms) {
@@ -229,27 +231,29 @@ async function answerFrom(index) {
   } catch (error) {
     if (control.signal.aborted || leaving) message.end = 'stopped';
     else message.problem = error instanceof TypeError ? 'The server does not answer.' : error.message;
+    if (error.isTooLong) message.isTooLong = true;
   }
   clearTimeout(waiting);
   if (states.size && states.get(modelOf(own)) !== 'loaded') findModels().catch(() => { /* The labels stay. */ });
-  if (running === control) setRunning(null);
+  if (running.get(own) === control) setRunning(own, null);
   save(own);
   view.onchange();
-  if (chat !== own || !element.isConnected) return;
+  const element = shown();
+  if (!element) return;
   const follow = isAtEnd();
-  element.classList.remove('writing');
-  fillAnswer(element, own.messages.indexOf(message));
+  fillAnswer(element, index);
   if (follow) scroll.scrollTop = scroll.scrollHeight;
   announce.textContent = element.children[2].textContent;
 }
 
-function setRunning(control) {
-  running = control;
+function setRunning(own, control) {
+  if (control) running.set(own, control);
+  else running.delete(own);
   leaving = false;
   showSend();
 }
 
-const isBusy = () => Boolean(running || queued);
+const isBusy = () => running.has(chat) || Boolean(queued);
 
 function showSend() {
   send.textContent = isBusy() ? 'Stop' : 'Send';
@@ -257,15 +261,18 @@ function showSend() {
 }
 
 // A question that still waits for its attachments goes back into the field.
-function stop() {
-  if (queued) {
-    const draft = draftText();
-    queued = null;
-    setText(draft);
-    showChat();
-  }
-  running?.abort();
-  setRunning(null);
+function takeBackQueued() {
+  if (!queued) return;
+  const draft = draftText();
+  queued = null;
+  setText(draft);
+  showChat();
+}
+
+function stop(own = chat) {
+  if (own === chat) takeBackQueued();
+  running.get(own)?.abort();
+  setRunning(own, null);
 }
 
 // --- The draft: the unsent text, and the chat that it belongs to ----------------------------------------
@@ -339,8 +346,9 @@ async function findModels() {
 }
 
 function openChat(other) {
-  stop();
+  takeBackQueued();
   chat = other;
+  showSend();
   keepDraft();
   showChat();
   showModel();
@@ -375,7 +383,8 @@ document.onkeydown = (event) => {
   if (event.key === 'Escape' && isBusy() && !closesOther) stop();
 };
 $('new').onclick = () => openChat(newChat(chat.settings));
-$('show-saved').onclick = () => showSaved(openChat, () => {
+$('show-saved').onclick = () => showSaved(openChat, (changed) => {
+  if (changed.deleted) stop(changed);
   if (chat.deleted) openChat(newChat(chat.settings));
   view.onchange();
 });
@@ -391,18 +400,19 @@ $('show-settings').onclick = () => {
 $('switch').onclick = () => showCache();
 for (const example of $('examples').children) example.onclick = () => ask(example.textContent);
 
-addEventListener('beforeunload', () => { leaving = running !== null; });
+addEventListener('beforeunload', () => { leaving = running.size > 0; });
 addEventListener('pagehide', () => {
-  if (!running) return;
-  chat.messages.at(-1).end = 'stopped';
-  save(chat);
+  for (const own of running.keys()) {
+    own.messages.at(-1).end = 'stopped';
+    save(own);
+  }
 });
 owner.onchange = (before) => {
   reload(chat);
   if (before) {  // The earlier key's draft stays stored under its mark, and the new key must not see it.
     queued = null;
     text.value = '';
-    stop();
+    for (const own of [chat, ...running.keys()]) stop(own);
     chat = newChat();
   } else {  // What was written before the first key moves to that key.
     for (const name of ['draft', 'attachments']) keep(name, null, before);

@@ -1,7 +1,8 @@
 // The conversations that this browser keeps, and the dialog that finds, opens, renames, exports and deletes them.
 //
-// A chat: {id, title, renamed, settings, model, messages, blocks, changed, owner}. A message: {role, content, pictures,
-// files, thinking, reuse, end, problem, versions}. `model` is the one that the page chose, if the settings name none.
+// A chat: {id, title, renamed, settings, model, day, messages, blocks, changed, owner}. A message: {role, content, pictures,
+// files, thinking, reuse, end, problem, isTooLong, versions}. `model` is the one that the page chose, if the settings name none.
+// `day` is that of the first question. Templates that print the date keep it, so the chat stays cached after midnight.
 // `blocks` names the last cached block of each prompt, by which the picture of the cache recognises the chat.
 // Each chat has an item of its own in localStorage, so that tabs do not overwrite each other's. The API key is never
 // among them, only its mark as `owner` (server.js).
@@ -59,10 +60,11 @@ function remove(chat) {
 }
 
 // The body of a request that continues the chat. Many chat templates want questions and answers to
-// alternate, so questions without an answer become one.
-export function requestOf({ settings: { system, ...fields }, model, messages }) {
+// alternate, so questions without an answer become one. Those that were refused for their length are left out.
+export function requestOf({ settings: { system, ...fields }, model, day, messages }) {
   const turns = system ? [{ role: 'system', text: system, urls: [] }] : [];
-  for (const { role, content: typed, thinking, pictures = [], files = [] } of messages) {
+  const fitting = messages.filter((_, index) => !messages[index + 1]?.isTooLong);
+  for (const { role, content: typed, thinking, pictures = [], files = [] } of fitting) {
     // Files come first, so that another question about them reuses their KV.
     const content = files.map(({ name, text }) => `File ${name}:\n${text}\n\n`).join('') + typed;
     if (turns.at(-1)?.role === role) {
@@ -77,7 +79,7 @@ export function requestOf({ settings: { system, ...fields }, model, messages }) 
     ...(thinking && { reasoning_content: thinking }),
     content: urls.length ? [...urls.map((url) => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text,
   }));
-  return { model, ...fields, messages: sent };
+  return { model, ...fields, template_date: day, messages: sent };
 }
 
 // The request of the shown version, the messages of the others, and a title that the user has chosen.

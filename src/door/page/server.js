@@ -73,11 +73,14 @@ export async function getMetrics(query = '') {
   return metrics;
 }
 
+const errorOf = ({ message, code }, status) =>
+  Object.assign(new Error(message), { isTooLong: code === 'context_length_exceeded' || status === 413 });
+
 async function problemOf(reply) {
   try {
-    return (await reply.json()).error.message;
+    return errorOf((await reply.json()).error, reply.status);
   } catch {
-    return `The server replied with status ${reply.status}.`;
+    return errorOf({ message: `The server replied with status ${reply.status}.` }, reply.status);
   }
 }
 
@@ -87,7 +90,7 @@ export async function* streamChat(fields, signal) {
   const reply = await request('v1/chat/completions', {
     ...fields, stream: true, stream_options: { include_usage: true }, kvasir: true, return_progress: true,
   }, signal);
-  if (!reply.ok) throw new Error(await problemOf(reply));
+  if (!reply.ok) throw await problemOf(reply);
   const reader = reply.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = '';
   for (;;) {
@@ -100,7 +103,7 @@ export async function* streamChat(fields, signal) {
       const data = line.slice(5).trim();
       if (data === '[DONE]') return;
       const event = JSON.parse(data);
-      if (event.error) throw new Error(event.error.message);
+      if (event.error) throw errorOf(event.error);
       yield event;
     }
   }

@@ -1,6 +1,7 @@
 #include "engine/sampling/step_sampler.h"
 
 #include <algorithm>
+#include <cmath>
 
 #include "base/check.h"
 #include "base/worker_team.h"
@@ -11,6 +12,8 @@ namespace {
 // In place of a token. No guess equals either of them.
 constexpr TokenId kNotNeeded{-1};  // The sample follows a wrong guess.
 constexpr TokenId kUndecided{-2};  // The second phase chooses it.
+
+bool HasFiniteMaximum(const LogitsRow& logits) { return std::isfinite(logits.values[ArgMax(logits)]); }
 
 }  // namespace
 
@@ -101,6 +104,7 @@ void StepSampler::SampleAnswer(const StepPlan& plan, const Answer& answer,
     if (i > answer.begin && tokens_[i - 1].token != sample.ahead.back()) return;
     const LogitsRow logits = runner_.logits_row(sample.logits_row);
     SampledToken& sampled = tokens_[i];
+    sampled.is_finite = HasFiniteMaximum(logits);
     if (sampled.token == kUndecided) {
       sampled.token = sample.sequence->ChooseAmong(masks_[i], logits, scratch, sample.ahead);
     }
@@ -119,6 +123,7 @@ void StepSampler::Score(const PlannedScore& score, SampledToken& result,
   }
   const LogitsRow logits = runner_.logits_row(score.logits_row);
   result.token = score.next;
+  result.is_finite = HasFiniteMaximum(logits);
   result.logprobs = ReportLogProbs(logits, score.next, score.top_logprobs, scratch);
   result.logprobs.rank = RankOf(logits, score.next);
 }

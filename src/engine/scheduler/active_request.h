@@ -139,6 +139,7 @@ struct ActiveRequest {
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
   RequestSummary summary;
 
+  bool has_failed() const { return ending == RequestEnd::kNotFinite; }
   uint32_t uncached_tokens() const { return summary.prompt_tokens - summary.cached_tokens; }
   // Appends the tokens of want.begun, which leaves the choices finished, or as a preemption does.
   // kInvalidArgument if they do not fit the request.

@@ -230,6 +230,7 @@ void Scheduler::EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now,
     case RequestEnd::kCancelled:
     case RequestEnd::kShutDown:
     case RequestEnd::kNoMemory:
+    case RequestEnd::kNotFinite:
       ++counters_.cancelled;
       break;
   }
@@ -348,6 +349,8 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
   if (plan_.decode_rows > 0) counters_.prompt_rows_beside.Add(plan_.prefill_rows);
   for (size_t i = 0; i < scores.size(); ++i) {
     ActiveRequest& request = *requests_.at(plan_.scores[i].request);
+    if (!scores[i].is_finite) Fail(request.want.id, RequestEnd::kNotFinite);
+    if (request.has_failed()) continue;
     if (!plan_.scores[i].want_hidden) {
       prompt_scores_.Add(request, {plan_.scores[i].next, scores[i].logprobs}, outcome);
       continue;
@@ -468,6 +471,11 @@ size_t Scheduler::StartSiblings(Choice& stem, std::span<const SampledToken> toke
 void Scheduler::Append(Choice& choice, const SampledToken& sampled, TimeUs now,
                        StepOutcome* outcome) {
   ActiveRequest& request = *choice.request;
+  if (!sampled.is_finite) Fail(request.want.id, RequestEnd::kNotFinite);
+  if (request.has_failed()) {
+    choice.sequence->Append(sampled.token);  // The step is committed as usual, but nothing is told.
+    return;
+  }
   ++request.summary.generated_tokens;
   ++counters_.generated_tokens;
   RequestEvent& event = outcome->events.emplace_back();
@@ -501,7 +509,7 @@ void Scheduler::EndUnanswered(Choice& choice, TimeUs now, StepOutcome* outcome) 
   if (request.want.background) return StopReadingAhead(/*interrupted=*/false, now);
   choice.sequence->EndUnanswered();
   request.first_token_at = now;
-  for (uint32_t i = 0; i < request.want.choice_count; ++i) {
+  for (uint32_t i = 0; i < request.want.choice_count && !request.has_failed(); ++i) {
     TokenEvent event;
     event.choice = i;
     event.finish = choice.sequence->finish_reason();
@@ -528,7 +536,7 @@ void Scheduler::EndIfFinished(Choice& choice, TimeUs now, StepOutcome* outcome) 
   LearnResponse(choice);
   admission_.Finish(choice, now);
   if (++request.done == request.choices.size()) {
-    EndRequest(request, RequestEnd::kFinished, now, outcome);
+    EndRequest(request, request.has_failed() ? RequestEnd::kNotFinite : RequestEnd::kFinished, now, outcome);
   }
 }
 

@@ -27,10 +27,10 @@ void ReadInfillFiles(RequestFields& fields, std::vector<InfillRequest::File>* ou
 
 class InfillWriter : public ReplyWriter {
  public:
-  InfillWriter(const Generation& generation, bool truncated)
+  InfillWriter(const Generation& generation, bool truncated, uint32_t context_tokens)
       : model_(generation.model_name),
         stops_(generation.parameters.sequence.stops),
-        truncated_(truncated) {}
+        truncated_(truncated), context_tokens_(context_tokens) {}
 
   void Open(EventStream& stream) override { stream_ = &stream; }
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
@@ -62,6 +62,7 @@ class InfillWriter : public ReplyWriter {
                   {"stopping_word", stopping_word_},
                   {"model", model_},
                   {"truncated", truncated_},
+{"generation_settings", {{"n_ctx", context_tokens_}}},
                   {"tokens_evaluated", usage.prompt_tokens},
                   {"tokens_cached", usage.cached_tokens},
                   {"tokens_predicted", usage.completion_tokens},
@@ -85,6 +86,7 @@ class InfillWriter : public ReplyWriter {
   const std::string model_;
   const std::vector<std::string> stops_;
   const bool truncated_;
+  const uint32_t context_tokens_;
   EventStream* stream_ = nullptr;
   std::string content_;
   std::string stopping_word_;
@@ -121,8 +123,8 @@ std::optional<ApiError> ParseInfillRequest(std::string_view body, const SchemaCo
   return fields.error();
 }
 
-std::unique_ptr<ReplyWriter> MakeInfillWriter(const Generation& generation, bool truncated) {
-  return std::make_unique<InfillWriter>(generation, truncated);
+std::unique_ptr<ReplyWriter> MakeInfillWriter(const Generation& generation, bool truncated, uint32_t context_tokens) {
+  return std::make_unique<InfillWriter>(generation, truncated, context_tokens);
 }
 
 }  // namespace kvasir

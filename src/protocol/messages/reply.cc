@@ -17,6 +17,9 @@ Json MessageUsage(const UsageCounts& usage) {
           {"output_tokens_details", {{"thinking_tokens", usage.reasoning_tokens}}}};
 }
 
+// It proves nothing, and is never checked. But frameworks drop a thinking block that has none.
+constexpr const char* kThinkingSignature = "a3Zhc2ly";
+
 Json MessageHead(const std::string& id, const std::string& model) {
   return {{"id", id},
           {"type", "message"},
@@ -96,7 +99,7 @@ std::string MessagesReply::Whole() const {
     if (block.kind == Kind::kText) {
       content = {{"type", "text"}, {"text", block.text}};
     } else if (block.kind == Kind::kReasoning) {
-      content = {{"type", "thinking"}, {"thinking", block.text}, {"signature", ""}};
+      content = {{"type", "thinking"}, {"thinking", block.text}, {"signature", kThinkingSignature}};
     } else {
       // Partial arguments are no JSON; the call stays visible.
       Json input =
@@ -148,7 +151,11 @@ void MessagesReply::OnText(const Block& block, std::string_view text) {
                                                  {"delta", delta}}));
 }
 
-void MessagesReply::OnEnd(const Block&) {
+void MessagesReply::OnEnd(const Block& block) {
+  if (block.kind == Kind::kReasoning) {
+    const Json delta = {{"type", "signature_delta"}, {"signature", kThinkingSignature}};
+    stream().SendUncounted("content_block_delta", DumpJson({{"type", "content_block_delta"}, {"index", blocks().size() - 1}, {"delta", delta}}));
+  }
   stream().Send("content_block_stop",
                 DumpJson({{"type", "content_block_stop"}, {"index", blocks().size() - 1}}));
 }

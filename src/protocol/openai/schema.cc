@@ -81,6 +81,7 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   if (tools != nullptr) fields.Fail(ReadChatTools(*tools, out));
   ReadToolChoice(fields, out);
   ReadTemplateVariables(fields, out);
+  fields.Try([&] { fields.ReadBool("add_special_tokens", &chat.adds_bos); });
   if (is_openais) ReadTemplateDocuments(fields, context, &chat);
   ReadHistoryFields(fields, context, out);
   // A proxy may pass on "defer_loading" and drop the references, which this protocol does not have.

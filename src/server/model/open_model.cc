@@ -25,6 +25,7 @@
 #include "server/flags/option_values.h"
 #include "server/model/adapter_plan.h"
 #include "server/model/head_plan.h"
+#include "server/model/large_biases.h"
 #include "server/model/model_room.h"
 #include "server/model/team_size.h"
 #include "server/model/weight_cache.h"
@@ -82,6 +83,14 @@ void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
                       KvTypeName(type), kind));
 }
 
+void WarnOfLargeBiases(const ModelFlags& flags, KvType keys) {
+  if (keys == KvType::kR8 || keys == KvType::kInt8) {
+    LogLine(fmt::format("warning: {} KV may spoil this model, because its key and query biases are large; compare it with f16 by `kvasir perplexity`", KvTypeName(keys)));
+  } else if (flags.uses_fast_types() && flags.kv_type.empty()) {
+    LogLine("--fast keeps f16 KV, because this model's key and query biases are too large for 8 bits");
+  }
+}
+
 void WarnOfUnusedFastTypes(const ModelFlags& flags, const Weights& weights) {
   if (!flags.fast || weights.LayersMultiply(InputForm::kRotated)) return;
   LogLine(
@@ -114,10 +123,11 @@ void SuggestR8(const ModelFlags& flags, const ModelSource& source, const LoadedM
 }
 
 // These change bits, so the user must choose them.
-void SuggestFasterTypes(const ModelFlags& flags, KvTypes kv_types, const LoadedModel& model,
+void SuggestFasterTypes(const ModelFlags& flags, KvTypes kv_types, const OpenedModel& opened,
                         bool has_encoder_layers) {
+  const LoadedModel& model = *opened.model;
   if (model.gpu() != nullptr) return;
-  if ((kv_types.k == KvType::kInt8 || kv_types.v == KvType::kInt8) &&
+  if ((kv_types.k == KvType::kInt8 || kv_types.v == KvType::kInt8) && !opened.has_large_biases &&
       UncoveredAttention(model.config(), KvType::kR8).empty()) {
     LogLine(
         "--kv-type r8 has the size of int8 and prefills long prompts faster, but its KV cache "
@@ -147,6 +157,8 @@ class ModelOpener {
   ModelOpener(const ModelFlags& flags, const OpenNeeds& needs, const ModelSource& source,
               LoadedModelOptions options)
       : flags_(flags), needs_(needs), source_(source), options_(std::move(options)) {
+    opened_.has_large_biases = HasLargeAttentionBiases(source);
+    if (opened_.has_large_biases && flags.kv_type.empty()) options_.kv_types = {};
     if (!needs.lowers_context || options_.context_tokens == 0) return;
     if (const StatusOr<ModelConfig> config = ReadModelConfig(source.gguf()); config.ok())
       options_.context_tokens = std::min(options_.context_tokens, config->context_length);
@@ -236,9 +248,10 @@ class ModelOpener {
     opened_.adapters = adapters_.adapters();
     opened_.adapter_texts = adapters_.texts();
     WarnOfUncoveredAttention(opened_.model->config(), options_.kv_types.k);
+    if (opened_.has_large_biases) WarnOfLargeBiases(flags_, options_.kv_types.k);
     WarnOfUnusedFastTypes(flags_, opened_.model->weights());
     SuggestR8(flags_, source_, *opened_.model);
-    SuggestFasterTypes(flags_, options_.kv_types, *opened_.model,
+    SuggestFasterTypes(flags_, options_.kv_types, opened_,
                        no_images_.ok() && encoder_.has_value() && encoder_->layer_count > 0);
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));

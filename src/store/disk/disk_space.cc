@@ -1,6 +1,7 @@
 #include "store/disk/disk_space.h"
 
 #include <sys/statvfs.h>
+#include <sys/utsname.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -17,6 +18,13 @@ bool IsQuotaError(int error, const std::string& directory) {
   struct statvfs disk {};
   return error == EDQUOT || (error == ENOSPC && ::statvfs(directory.c_str(), &disk) == 0 &&
                              disk.f_files != 0 && disk.f_favail < kFewInodes);
+}
+
+// WSL2 reports a virtual disk of 1 TB, whatever the Windows drive has left.
+uint64_t MaxDefaultBytes(uint64_t held_bytes) {
+  utsname system{};
+  const bool is_wsl = ::uname(&system) == 0 && std::string_view(system.release).find("microsoft") != std::string_view::npos;
+  return is_wsl ? std::max(uint64_t{16} << 30, held_bytes) : UINT64_MAX;
 }
 
 }  // namespace
@@ -43,7 +51,8 @@ bool DiskSpace::Measure() {
   const uint64_t spare = std::min(kSpareBytes, uint64_t{disk.f_blocks} * disk.f_frsize / 10);
   MutexLock lock(mutex_);
   const uint64_t all = free_bytes + index_.bytes();
-  limit_bytes_ = max_bytes_ == 0 ? all / 4 : std::min(max_bytes_, all - std::min(all, spare));
+  if (max_default_bytes_ == 0) max_default_bytes_ = MaxDefaultBytes(index_.bytes());
+  limit_bytes_ = max_bytes_ == 0 ? std::min(all / 4, max_default_bytes_) : std::min(max_bytes_, all - std::min(all, spare));
   quota_.LiftIfDue(SteadyClock().Now());
   NoteFill();
   return free_bytes > spare;

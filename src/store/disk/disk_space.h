@@ -68,6 +68,7 @@ class DiskSpace {
 
   mutable Mutex mutex_;  // Taken before the index's.
   uint64_t limit_bytes_ KV_GUARDED_BY(mutex_) = 0;
+  uint64_t max_default_bytes_ KV_GUARDED_BY(mutex_) = 0;  // Set by the first Measure.
   QuotaLimit quota_ KV_GUARDED_BY(mutex_);
   uint64_t reserved_bytes_ KV_GUARDED_BY(mutex_) = 0;
   uint64_t evicted_blocks_ KV_GUARDED_BY(mutex_) = 0;

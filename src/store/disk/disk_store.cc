@@ -203,6 +203,16 @@ void DiskStore::SetProblem(const std::string& reason) {
   options_.log(problem.empty() ? "KV is saved in " + options_.directory + " again" : problem);
 }
 
+// The steady clock stands still while a laptop sleeps. Smaller changes of the difference are noise,
+// which would upset the order of a prefix's blocks.
+TimeUs DiskStore::StampOf(TimeUs steady_time) {
+  constexpr TimeUs kMinSleepUs = 2'000'000;
+  const TimeUs wall_now = WallNow();
+  const TimeUs difference = wall_now - SteadyNow();
+  if (difference > wall_minus_steady_us_.load() + kMinSleepUs) wall_minus_steady_us_.store(difference);
+  return steady_time + wall_minus_steady_us_.load();
+}
+
 // The workers.
 
 void DiskStore::Work() {
@@ -231,7 +241,7 @@ void DiskStore::Do(const DiskQueue::Searches& searches) {
 
 void DiskStore::Do(const StoreFind& find) {
   FollowOthers();
-  const TimeUs now = wall_minus_steady_us_ + SteadyNow();
+  const TimeUs now = StampOf(SteadyNow());
   StoreReplies replies;
   StoreReplies::Found& found = replies.found.emplace_back();
   found.ticket = find.ticket;
@@ -325,7 +335,7 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
   entry.name = codec_.StoredName(offer.name, offer.group);
   entry.root = codec_.StoredRoot(offer.root);
   entry.bytes = BlockBuffers::WholePages(codec_.sealed_bytes(offer.group));
-  entry.stamp = wall_minus_steady_us_ + offer.used_at - static_cast<TimeUs>(offer.index);
+  entry.stamp = StampOf(offer.used_at) - static_cast<TimeUs>(offer.index);
   FollowOthers();
   const bool is_there = !offer.replace && index_.Contains(entry.name);
   const bool writes = !is_there && MayWrite(entry.bytes);

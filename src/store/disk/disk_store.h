@@ -97,7 +97,7 @@ class DiskStore final : public BlockStore {
   // For a node that copies its blocks to others. The index is empty until was_read().
   const DiskFiles& files() const { return files_; }
   const SharedIndex& index() const { return index_; }
-  TimeUs SteadyTimeOf(TimeUs stamp) const { return stamp - wall_minus_steady_us_; }
+  TimeUs SteadyTimeOf(TimeUs stamp) const { return stamp - wall_minus_steady_us_.load(); }
   bool was_read() const;
   uint64_t max_bytes() const { return options_.max_bytes; }
 
@@ -130,6 +130,7 @@ class DiskStore final : public BlockStore {
   void ReadDirectory(bool alone);
   void WarnOfShrinking(bool is_shared);
   void Tidy();
+  TimeUs StampOf(TimeUs steady_time);
   void ReportRoom(bool disk_has_room);
   void RememberToday(const DiskJournal& journal);
 
@@ -137,7 +138,7 @@ class DiskStore final : public BlockStore {
   const BlockCodec codec_;
   // Turns steady times into stamps. Stamps of neighbouring blocks differ by one microsecond, so two
   // clock readings for each block would put blocks in the wrong order.
-  const TimeUs wall_minus_steady_us_;
+  std::atomic<TimeUs> wall_minus_steady_us_;
   StoreMailbox<DiskQueue> mailbox_;
   DiskFiles files_;
   SharedIndex index_;

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "text/chat/harmony.h"
+#include "text/chat/members.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -55,6 +56,11 @@ std::string CallId(uint64_t seed) {
 
 }  // namespace
 
+std::string_view AnswerParser::EndOfPrompt(std::string_view prompt) {
+  constexpr size_t kBytes = 128;
+  return prompt.substr(prompt.size() - std::min(prompt.size(), kBytes));
+}
+
 AnswerParser::AnswerParser(Options options) : options_(std::move(options)) {
   const AnswerStart start = FindAnswerStart(options_.format, options_.prompt_end);
   if (start.in_thoughts) state_ = State::kThoughts;
@@ -97,7 +103,11 @@ std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
     while (Step()) {
     }
   } while (!text.empty());
-  return std::exchange(events_, {});
+  if (ended_ || !example_.has_value()) return std::exchange(events_, {});
+  const auto held = events_.begin() + static_cast<ptrdiff_t>(std::exchange(example_->first_event, 0));
+  std::vector<AnswerEvent> certain(events_.begin(), held);
+  events_.erase(events_.begin(), held);
+  return certain;
 }
 
 std::vector<AnswerEvent> AnswerParser::Finish(bool cut) {
@@ -168,10 +178,13 @@ bool AnswerParser::StepText() {
     state_ = found.next;
     if (state_ == State::kArguments) {
       is_first_ = true;
+      HoldIfInCode(format.calls[found.form]);
       BeginArguments(found);
       return true;
     }
     Drop(found.match.end);
+    code_ = {};
+    example_.reset();
     at_start_ = found.ends_part;
     may_think_ = format.channels || (found.ends_part && may_think_ && !options_.legacy);
     return true;
@@ -184,6 +197,30 @@ bool AnswerParser::StepText() {
   return false;
 }
 
+// A call begins at scanned_, after white space.
+void AnswerParser::HoldIfInCode(const CallForm& form) {
+  const bool has_own_fence = form.open == "```json";
+  for (const char byte : pending_.substr(0, scanned_) + ' ') code_.Add(byte);
+  if (!code_.in_code() && !has_own_fence) return example_.reset();
+  if (!example_.has_value() && streams_ && hidden_ == 0)
+    example_ = Example{events_.size(), call_count_, has_own_fence};
+}
+
+void AnswerParser::FollowCode(std::string_view content) {
+  if (example_.has_value() && example_->earlier_calls == call_count_) example_.reset();
+  for (const char byte : content) {
+    code_.Add(byte);
+    const bool is_word = IsWordByte(byte) || static_cast<uint8_t>(byte) >= 0x80;
+    if (!example_.has_value() || code_.in_code() || !is_word) continue;
+    if (code_.is_closed() || example_->has_own_fence) {
+      events_.resize(example_->first_event);
+      events_.push_back({AnswerEvent::Kind::kContent, example_->text.append(content)});
+      call_count_ = example_->earlier_calls;
+    }
+    example_.reset();
+  }
+}
+
 Fit AnswerParser::TakeBareCalls() {
   if (!bare_.has_value()) return Fit::kNo;
   const Fit fit = bare_->Read(
@@ -192,20 +229,28 @@ Fit AnswerParser::TakeBareCalls() {
   const BareCallReader reader = std::exchange(*bare_, {});
   // A grammar may be there to allow only one call.
   if (fit == Fit::kNo || (options_.guaranteed && reader.calls().size() > 1)) return Fit::kNo;
+  if (EchoesSchema(reader.calls().front())) return Fit::kNo;
   for (const ToolCall& call : reader.calls()) EndCall(call);
   Drop(pending_.size());
   return fit;
 }
 
+MarkerMatch AnswerParser::MatchThoughtsEnd() const {
+  const MarkerMatch close = MatchPartMarker({pending_, ended_, options_.guaranteed}, scanned_, options_.format.thoughts.close);
+  if (close.fit != Fit::kYes || options_.legacy || !code_.MayQuote()) return close;
+  if (close.end == pending_.size()) return ended_ ? close : MarkerMatch{Fit::kUndecided};
+  return code_.Quotes(pending_[close.end]) ? MarkerMatch() : close;
+}
+
 bool AnswerParser::StepThoughts() {
   if (after_marker_) DropSpace();
-  const MarkedText text = {pending_, ended_, options_.guaranteed};
-  for (; scanned_ < pending_.size(); ++scanned_) {
-    const MarkerMatch close = MatchPartMarker(text, scanned_, options_.format.thoughts.close);
+  for (; scanned_ < pending_.size(); code_.Add(pending_[scanned_++])) {
+    const MarkerMatch close = MatchThoughtsEnd();
     if (close.fit == Fit::kYes) {
       const size_t size = close.end - scanned_;
       Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), scanned_}));
       Drop(scanned_ + size);
+      code_ = {};
       held_ = false;
       state_ = State::kText;
       at_start_ = true;
@@ -245,6 +290,7 @@ bool AnswerParser::StepThoughts() {
 void AnswerParser::EndOpenThoughts(size_t first_call) {
   Emit(AnswerEvent::Kind::kReasoning, WithoutSpace({pending_.data(), first_call}));
   Drop(0);
+  code_ = {};
   state_ = State::kText;
   at_start_ = true;
   may_think_ = false;
@@ -397,9 +443,26 @@ bool AnswerParser::IsOffered(std::string_view name) const {
   return std::ranges::count(options_.tools, name) > 0;
 }
 
+jinja::Value AnswerParser::SchemaOf(std::string_view name) const {
+  const auto tool = std::ranges::find(options_.tools, name);
+  return tool == options_.tools.end() ? jinja::Value() : options_.parameters[tool - options_.tools.begin()];
+}
+
+bool AnswerParser::MayEchoSchema(std::string_view name, std::string_view first_arguments) const {
+  const std::string_view key = first_arguments.substr(first_arguments.find('"') + 1);
+  return FindMember(SchemaOf(name), key.substr(0, key.find('"'))) != nullptr;
+}
+
+bool AnswerParser::EchoesSchema(const ToolCall& call) const {
+  if (!MayEchoSchema(call.name, call.arguments)) return false;
+  const StatusOr<jinja::Value> arguments = jinja::ParseJson(call.arguments);
+  return arguments.ok() && jinja::Equals(*arguments, SchemaOf(call.name));
+}
+
 // Without a tag before it, {"name": "Ada"} is an answer.
 bool AnswerParser::IsCall(const ToolCall& call) const {
   const CallForm& form = options_.format.calls[form_];
+  if (!BeginsWithTag(form) && EchoesSchema(call)) return false;
   return IsOffered(call.name) || (TextFor(form).any_name && IsToolName(call.name) &&
                                   (call.is_explicit || BeginsWithTag(form)));
 }
@@ -411,7 +474,8 @@ void AnswerParser::StreamCalls() {
     const std::string_view arguments = call.arguments.In(json());
     // Until its arguments begin, a name that is not offered may be a part of one that is.
     const bool is_due = call.has_value || (cut_ && (arguments.size() > 1 || IsOffered(call.name)));
-    if (is_due && !arguments.empty() && IsCall({call.name, "", /*is_explicit=*/false})) {
+    const bool waits = !BeginsWithTag(options_.format.calls[form_]) && MayEchoSchema(call.name, arguments);
+    if (is_due && !waits && !arguments.empty() && IsCall({call.name, "", /*is_explicit=*/false})) {
       ReportCall(call.name, arguments);
     }
     if (call.object.end == 0) return;
@@ -523,12 +587,18 @@ MarkerMatch AnswerParser::MatchClose(const CallForm& form) const {
   return {Fit::kYes, end};
 }
 
-// Takes a marker that was understood, and what stands before it, from the pending text.
-void AnswerParser::Drop(size_t bytes) {
+void AnswerParser::Consume(size_t bytes) {
+  if (example_.has_value()) example_->text.append(pending_, 0, bytes);
   pending_.erase(0, bytes);
   decided_ += bytes;
-  scanned_ = 0;
   hidden_ -= std::min(hidden_, bytes);
+  scanned_ -= std::min(scanned_, bytes);
+}
+
+// Takes a marker that was understood, and what stands before it, from the pending text.
+void AnswerParser::Drop(size_t bytes) {
+  Consume(bytes);
+  scanned_ = 0;
   after_marker_ = true;
 }
 
@@ -538,10 +608,7 @@ void AnswerParser::DropSpace() {
     space = std::min(
         space, std::string_view(pending_).substr(0, space).find_first_of(options_.kept_blanks));
   }
-  pending_.erase(0, space);
-  decided_ += space;
-  hidden_ -= std::min(hidden_, space);
-  scanned_ -= std::min(scanned_, space);
+  Consume(space);
   if (!pending_.empty()) after_marker_ = false;
 }
 
@@ -551,10 +618,8 @@ void AnswerParser::Emit(AnswerEvent::Kind kind, size_t bytes) {
     events_.push_back({kind, pending_.substr(hidden_, bytes - hidden_), 0, {}});
     last_calls_.reset();
   }
-  hidden_ -= std::min(hidden_, bytes);
-  pending_.erase(0, bytes);
-  decided_ += bytes;
-  scanned_ -= std::min(scanned_, bytes);
+  if (kind == AnswerEvent::Kind::kContent) FollowCode({pending_.data(), bytes});
+  Consume(bytes);
 }
 
 }  // namespace kvasir

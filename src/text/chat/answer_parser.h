@@ -10,6 +10,7 @@
 // understood is dropped; all other text is returned unchanged.
 //
 // A call inside thoughts is a part of them, unless the answer ends with it and never closes them.
+// A call inside Markdown's code is held back. It is text if that code is closed and prose follows.
 //
 // Thread: one at a time. Cost: linear in the length of the text.
 #ifndef KVASIR_TEXT_CHAT_ANSWER_PARSER_H_
@@ -27,6 +28,7 @@
 #include "text/chat/call_json.h"
 #include "text/chat/call_members.h"
 #include "text/chat/call_scanner.h"
+#include "text/chat/code_spans.h"
 #include "text/jinja/value.h"
 #include "text/marker.h"
 
@@ -71,6 +73,9 @@ class AnswerParser {
     bool strict = false;
   };
 
+  // As much of a prompt as Options::prompt_end needs.
+  static std::string_view EndOfPrompt(std::string_view prompt);
+
   explicit AnswerParser(Options options);
 
   // Takes the next piece of the answer. Returns the events that are certain now.
@@ -88,6 +93,14 @@ class AnswerParser {
     State next = State::kText;
     size_t form = 0;         // If a call begins.
     bool ends_part = false;  // Another part may begin behind it.
+  };
+
+  // Calls in code, which may be examples, and what has followed them.
+  struct Example {
+    size_t first_event = 0;  // The events from here on are held back.
+    uint32_t earlier_calls = 0;
+    bool has_own_fence = false;  // The fence is the marker of the call's form.
+    std::string text = {};  // What those events were read from.
   };
 
   // Each step decides something about the beginning of pending_. False: more text is needed.
@@ -109,12 +122,20 @@ class AnswerParser {
   void EndOpenThoughts(size_t first_call);
   void SkipBegun(std::string_view begun);
 
+  void HoldIfInCode(const CallForm& form);
+  void FollowCode(std::string_view content);
+  MarkerMatch MatchThoughtsEnd() const;
+
   void BeginArguments(const Found& found);
   Fit ReadArguments();
   const std::string& json() const {
     return members_.has_value() ? members_->json() : json_->text();
   }
   bool IsOffered(std::string_view name) const;
+  jinja::Value SchemaOf(std::string_view name) const;
+  // Whether the model only repeats the tool's definition.
+  bool EchoesSchema(const ToolCall& call) const;
+  bool MayEchoSchema(std::string_view name, std::string_view first_arguments) const;
   bool IsCall(const ToolCall& call) const;
   bool IsInCallMarker() const;
   void StreamCalls();
@@ -123,6 +144,7 @@ class AnswerParser {
   // Reports what is new of a call. `arguments` begin with those that were reported.
   void ReportCall(const std::string& name, std::string_view arguments);
   void EndCall(const ToolCall& call);
+  void Consume(size_t bytes);
   void Drop(size_t bytes);
   void DropSpace();
   void Emit(AnswerEvent::Kind kind, size_t bytes);
@@ -144,6 +166,8 @@ class AnswerParser {
   std::optional<size_t>
       last_calls_;  // Where the calls that no content follows begin in the answer.
 
+  CodeSpans code_;  // In the current thoughts or text.
+  std::optional<Example> example_;
   std::optional<BareCallReader> bare_;  // While the answer may still be a call without markers.
 
   // The call that seems to begin at scanned_.

@@ -90,4 +90,18 @@ bool HasDoubtfulEscapes(std::string_view written) {
   return has_unknown && (has_rare || (is_path && changes_path));
 }
 
+bool IsPythonString(std::string_view written) {
+  size_t at = 0;
+  while (at < written.size() && !IsAnyOf(written[at], "'\n")) at += written[at] == '\\' ? 2 : 1;
+  return at == written.size() && (written.find("\\'") != written.npos || !HasDoubtfulEscapes(written));
+}
+
+void AppendEscaped(std::string_view written, std::string* json) {
+  while (!written.empty()) {
+    const size_t plain = std::min(written.size(), written.find('\\'));
+    AppendJsonCharacters(written.substr(0, plain), json);
+    written.remove_prefix(plain > 0 ? plain : TakeEscape(written, json));
+  }
+}
+
 }  // namespace kvasir

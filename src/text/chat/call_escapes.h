@@ -22,6 +22,12 @@ size_t TakeEscape(std::string_view text, std::string* json);
 // \b or \f as in \bword\d, TeX's \theta, or others in a Windows path such as C:\new\data.
 bool HasDoubtfulEscapes(std::string_view written);
 
+// Whether Python could have written this between single quotes, and its escapes are not doubtful.
+bool IsPythonString(std::string_view written);
+
+// Appends text with escapes.
+void AppendEscaped(std::string_view written, std::string* json);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_TEXT_CHAT_CALL_ESCAPES_H_

@@ -4,6 +4,7 @@
 #include <functional>
 #include <utility>
 
+#include "text/chat/call_escapes.h"
 #include "text/chat/call_json.h"
 #include "text/grammar/schema_reader.h"
 #include "text/jinja/json.h"
@@ -213,20 +214,22 @@ Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
                               [&](size_t place) { return MatchRawEnd(text, place); },
                               levels_.back().unused_keys};
   for (; *at < text.bytes.size(); ++*at) {
+    if (IsEscapedQuote(text, *at)) continue;
     const std::optional<MarkerMatch> verdict =
         text.exact ? MatchRawEnd(text, *at) : MatchValueEnd(syntax, text, *at, &value_);
     if (!verdict.has_value()) return Fit::kNo;
     const MarkerMatch& end = *verdict;
     if (end.fit == Fit::kUndecided) return end.fit;
     if (end.fit == Fit::kYes) {
-      if (is_string_) json_ += '"';
+      if (is_string_) EndString(text, *at);
       // With a wrong type, this may rather be the rest of the previous value.
       if (!is_string_ && !AppendTyped(raw_) && value_.follows_unclosed) return Fit::kNo;
       *at = end.end;
       state_ = State::kKey;
       return end.fit;
     }
-    if (is_string_) AppendJsonCharacters(text.bytes.substr(*at, 1), &json_);
+    if (first_escape_ == 0 && quote_ == "'" && text.bytes[*at] == '\\') first_escape_ = *at;
+    if (is_string_ && first_escape_ == 0) AppendJsonCharacters(text.bytes.substr(*at, 1), &json_);
     if (!is_string_) raw_ += text.bytes[*at];
     if (!is_string_ && !holds_untyped_ && IsPlainlyString()) {
       is_string_ = true;
@@ -235,6 +238,23 @@ Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
     }
   }
   return text.ended ? Fit::kNo : Fit::kUndecided;
+}
+
+// Without a grammar, the first one may rather end a path that ends with a backslash.
+bool MemberReader::IsEscapedQuote(const MarkedText& text, size_t at) const {
+  if (first_escape_ == 0 || text.bytes[at] != '\'') return false;
+  if ((at - text.bytes.find_last_not_of('\\', at - 1)) % 2 != 0) return false;
+  const size_t earlier = text.bytes.rfind('\'', at - 1);
+  return text.exact || text.bytes[earlier - 1] == '\\';
+}
+
+void MemberReader::EndString(const MarkedText& text, size_t end) {
+  if (const size_t first = std::exchange(first_escape_, 0); first != 0) {
+    const std::string_view all = text.bytes.substr(0, end);
+    const bool has_escapes = text.exact || IsPythonString(all.substr(value_.begin));
+    (has_escapes ? AppendEscaped : AppendJsonCharacters)(all.substr(first), &json_);
+  }
+  json_ += '"';
 }
 
 bool MemberReader::IsPlainlyString() const {

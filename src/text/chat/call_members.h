@@ -3,6 +3,8 @@
 //
 // Such a string has no escapes, so it may contain its own closing marker. That marker ends the string
 // only if another member or the end of the call follows it. open_value.h handles a marker that is missing.
+// Between single quotes, models write Python's escapes even if their template does not. Only the whole
+// string tells, so it is held back from its first backslash on.
 // Thread: one at a time. Cost: linear in the length of the arguments.
 #ifndef KVASIR_TEXT_CHAT_CALL_MEMBERS_H_
 #define KVASIR_TEXT_CHAT_CALL_MEMBERS_H_
@@ -60,6 +62,8 @@ class MemberReader {
   MarkerMatch MatchKey(const MarkedText& text, size_t at) const;
   // The end of a value without escapes, if it stands at `at`.
   MarkerMatch MatchRawEnd(const MarkedText& text, size_t at) const;
+  bool IsEscapedQuote(const MarkedText& text, size_t at) const;
+  void EndString(const MarkedText& text, size_t end);
   bool IsPlainlyString() const;            // Whatever follows raw_.
   bool AppendTyped(std::string_view raw);  // Returns whether the schema allows its type.
 
@@ -76,6 +80,7 @@ class MemberReader {
   bool padded_ = false;
   std::string quote_;  // Stands between the value and the closing marker.
   std::string raw_;
+  size_t first_escape_ = 0;  // Its place in the text; 0: none.
   OpenValue value_;
   LiteralReader literal_;
   size_t ahead_ = 0;  // StepBrackets has read up to this place.

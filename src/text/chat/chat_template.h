@@ -68,6 +68,7 @@ struct ChatInput {
   std::string_view image_marker = {};
   // Whether earlier turns keep their reasoning. A switch in `variables` takes precedence.
   std::optional<bool> preserve_reasoning = {};
+  bool adds_bos = true;  // When it is tokenized, if the model has BOS and the text lacks it.
 
   bool has_tools() const { return tools.is(jinja::Kind::kSequence) && !tools.items().empty(); }
 };

@@ -113,6 +113,11 @@ size_t ThoughtTracker::Add(TokenId token) {
 bool ThoughtTracker::AddByte(char byte) {
   const int ones = std::countl_one(static_cast<uint8_t>(byte));
   missing_bytes_ = std::max(0, (ones == 1 ? missing_bytes_ : ones) - 1);
+  if (phase_ == Phase::kStart && code_.Quotes(byte)) {
+    phase_ = Phase::kThoughts;
+    code_.Add(' ');  // It stands for the marker.
+  }
+  if (!in_thoughts()) code_ = {};
   if (held_bytes_ == 0 && IsBlank(byte) && phase_ != Phase::kText && !in_thoughts()) {
     if (!after_marker_ && ++blank_bytes_ > kMaxGapBytes) phase_ = Phase::kText;
     return after_marker_;
@@ -133,6 +138,7 @@ bool ThoughtTracker::AddByte(char byte) {
     }
     if (may_match && held_bytes_ < held_.size()) break;
     if (!in_thoughts()) phase_ = Phase::kText;
+    if (in_thoughts()) code_.Add(held_.front());
     std::copy(held_.begin() + 1, held_.begin() + held_bytes_, held_.begin());
     --held_bytes_;
   }

@@ -1,5 +1,11 @@
 # CMake also searches beside each folder of PATH. A library from an active conda environment would bring all of its
 # headers, which hide the system's. So an environment counts only if it has the compiler, or CMAKE_PREFIX_PATH names it.
+# Other prefixes, such as Homebrew's or that of another protoc, come after Debian's packages.
+if(EXISTS /var/lib/dpkg/status AND NOT KVASIR_CONDA AND NOT CMAKE_CROSSCOMPILING AND NOT DEFINED ENV{KVASIR_NO_PACKAGES})
+  string(REPLACE ":" ";" named "$ENV{CMAKE_PREFIX_PATH}")
+  list(APPEND CMAKE_PREFIX_PATH ${named} /usr)
+  set(prefers_system ON)
+endif()
 
 # Sets `prefix` to the unwanted environment in which the path lies, or to nothing.
 function(kvasir_foreign_conda path)
@@ -26,7 +32,7 @@ foreach(folder IN LISTS folders)
   endif()
 endforeach()
 
-# An earlier run may have cached what it found there.
+# An earlier run may have cached what it found there. What the user has set with -D stays, unless it is conda's.
 get_cmake_property(cached CACHE_VARIABLES)
 set(pkg_config_results ${cached})
 list(FILTER pkg_config_results INCLUDE REGEX "^__pkg_config_checked_")
@@ -35,7 +41,9 @@ foreach(name IN LISTS cached)
   get_property(type CACHE "${name}" PROPERTY TYPE)
   if(type MATCHES "PATH$")
     kvasir_foreign_conda("${${name}}")
-    if(prefix)
+    get_property(help CACHE "${name}" PROPERTY HELPSTRING)
+    if(prefix OR (prefers_system AND "${${name}}" MATCHES "^/" AND NOT "${${name}}" MATCHES "^/usr/(bin|include|lib|share)"
+                  AND NOT help MATCHES "command line" AND NOT name MATCHES "^KVASIR"))
       foreach(stale ${name} ${pkg_config_results})
         unset(${stale} CACHE)
       endforeach()
