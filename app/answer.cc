@@ -209,7 +209,9 @@ StatusOr<Answer> Answerer::Generate(Prompt prompt, SequenceOptions options,
     if (news.rejected.has_value()) return *news.rejected;
   }
   if (news.end->end == RequestEnd::kNotFinite) {
-    return Internal("the model has computed logits that are not finite; its weights may be damaged, so try another file or type of it");
+    return Internal(
+        "the model has computed logits that are not finite; its weights may be damaged, so try "
+        "another file or type of it");
   }
   if (news.end->end == RequestEnd::kNoMemory) {
     return ResourceExhausted("there is no memory to encode an image; lower --image-max-tokens");

@@ -14,7 +14,8 @@ std::string Dimmed(std::string_view text) {
   return IsTerminal(STDERR_FILENO) ? fmt::format("\033[2m{}\033[0m", text) : std::string(text);
 }
 
-AnswerDisplay::AnswerDisplay(AnswerParser::Options format, const SequenceOptions& options, Style style)
+AnswerDisplay::AnswerDisplay(AnswerParser::Options format, const SequenceOptions& options,
+                             Style style)
     : parser_(std::move(format)),
       style_(style),
       shows_parts_(IsTerminal(STDOUT_FILENO) || !options.shown_control_tokens.empty()),

@@ -22,6 +22,7 @@
 #include <vector>
 
 #include "answer.h"
+#include "answer_display.h"
 #include "base/counted.h"
 #include "base/json.h"
 #include "base/json_shape.h"
@@ -31,7 +32,6 @@
 #include "cli/model_options.h"
 #include "cli/network_options.h"
 #include "cli/output.h"
-#include "answer_display.h"
 #include "io/home_path.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
@@ -60,9 +60,7 @@ std::string HistoryPath() {
 }
 
 // A line about the conversation, not part of it: on standard error, dimmed on a terminal.
-void Note(const std::string& text) {
-  PrintError("{}\n", Dimmed(text));
-}
+void Note(const std::string& text) { PrintError("{}\n", Dimmed(text)); }
 
 std::string DayText(const std::tm& time) {
   return fmt::format("{:04}-{:02}-{:02}", time.tm_year + 1900, time.tm_mon + 1, time.tm_mday);
@@ -122,7 +120,9 @@ class Conversation {
     }
     const PromptPlaces places = prompt.places;
     AnswerDisplay display(std::move(format), options_, AnswerDisplay::Style::kWrapped);
-    KV_ASSIGN_OR_RETURN(const Answer answer, answerer_.Generate(std::move(prompt), options_, [&display](auto piece) { display.Add(piece); }));
+    KV_ASSIGN_OR_RETURN(const Answer answer,
+                        answerer_.Generate(std::move(prompt), options_,
+                                           [&display](auto piece) { display.Add(piece); }));
     display.Finish();
     std::string note = answer.Summary();
     if (dropped_count > 0)
@@ -136,10 +136,10 @@ class Conversation {
     messages.push_back({"assistant", display.content(), {}, display.reasoning()});
     messages_ = std::move(messages);
     // Without a disk, a cut that does not come would have displaced the conversation's only KV.
-    answerer_.WorkMeanwhile(reads_ahead_
-                                ? prompt_->PredictNext(messages_, answer.text, places, answerer_.saves_kv(),
-                                                       !answerer_.adapter().is_activated())
-                                : std::nullopt);
+    answerer_.WorkMeanwhile(reads_ahead_ ? prompt_->PredictNext(messages_, answer.text, places,
+                                                                answerer_.saves_kv(),
+                                                                !answerer_.adapter().is_activated())
+                                         : std::nullopt);
     return OkStatus();
   }
 
@@ -151,7 +151,8 @@ class Conversation {
       if (!message.reasoning.empty()) json.back()["reasoning_content"] = message.reasoning;
     }
     // The file stays an array of messages, so the first one has the day.
-    if (!json.empty() && day_.has_value() && prompt_->may_print_day()) json.front()["template_date"] = DayText(*day_);
+    if (!json.empty() && day_.has_value() && prompt_->may_print_day())
+      json.front()["template_date"] = DayText(*day_);
     std::ofstream file(path, std::ios::binary | std::ios::trunc);
     file << DumpJson(json, 1) << '\n';
     file.close();
@@ -178,13 +179,17 @@ class Conversation {
             name, messages.size() + 1);
       }
       messages.push_back({role.get<std::string>(), content.get<std::string>()});
-      if (const Json reasoning = message.value("reasoning_content", Json()); reasoning.is_string()) messages.back().reasoning = reasoning;
+      if (const Json reasoning = message.value("reasoning_content", Json()); reasoning.is_string())
+        messages.back().reasoning = reasoning;
     }
     std::optional<std::tm> day;
-    if (const Json& dated = file.is_object() || list.empty() ? file : list.front(); dated.contains("template_date")) {
+    if (const Json& dated = file.is_object() || list.empty() ? file : list.front();
+        dated.contains("template_date")) {
       const Json& given = dated["template_date"];
-      const StatusOr<std::tm> read = ParseIsoTime(given.is_string() ? given.get<std::string>() : "");
-      if (!read.ok()) return InvalidArgument("{}: template_date must be a day such as 2026-01-31", name);
+      const StatusOr<std::tm> read =
+          ParseIsoTime(given.is_string() ? given.get<std::string>() : "");
+      if (!read.ok())
+        return InvalidArgument("{}: template_date must be a day such as 2026-01-31", name);
       day = *read;
     }
     day_ = day;

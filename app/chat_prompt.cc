@@ -99,7 +99,8 @@ StatusOr<RenderedChat> ChatPrompt::Render(std::span<const ChatMessage> messages,
     content += RepairUtf8(message.content);
     list.push_back(Value::Dict({{"role", Value::String(message.role, false)},
                                 {"content", Value::String(content, false)}}));
-    if (!message.reasoning.empty()) list.back() = list.back().With("reasoning_content", Value::String(message.reasoning, false));
+    if (!message.reasoning.empty())
+      list.back() = list.back().With("reasoning_content", Value::String(message.reasoning, false));
   }
   ChatInput input;
   input.messages = WithExamples(Value::Sequence(std::move(list)), examples_);
@@ -136,15 +137,17 @@ StatusOr<Prompt> ChatPrompt::EncodeWhole(std::span<const ChatMessage> messages) 
 }
 
 StatusOr<Prompt> ChatPrompt::Encode(std::span<const ChatMessage> messages, WantedPlaces places,
-                                    SequenceOptions* answer, AnswerParser::Options* format, size_t* dropped_count) const {
+                                    SequenceOptions* answer, AnswerParser::Options* format,
+                                    size_t* dropped_count) const {
   KV_ASSIGN_OR_RETURN(RenderedChat chat, Render(messages, places, dropped_count));
   format->format = template_.answer_format();
   format->prompt_end = AnswerParser::EndOfPrompt(chat.text.view());
-  answer->shown_control_tokens = ControlTokensOf(format->format, /*with_calls=*/false, text_->tokenizer());
+  answer->shown_control_tokens =
+      ControlTokensOf(format->format, /*with_calls=*/false, text_->tokenizer());
   if (!format->format.thoughts.open.empty()) {
-    answer->thoughts =
-        ThoughtTracker(format->format, text_->tokenizer(),
-                       {.prompt_end = format->prompt_end, .budget_tokens = template_.BudgetFor({})});
+    answer->thoughts = ThoughtTracker(
+        format->format, text_->tokenizer(),
+        {.prompt_end = format->prompt_end, .budget_tokens = template_.BudgetFor({})});
   }
   return std::move(chat.prompt);
 }
@@ -163,7 +166,8 @@ std::optional<Prompt> ChatPrompt::EncodeBeforeWords(std::vector<ChatMessage> mes
 }
 
 std::optional<Prompt> ChatPrompt::PredictNext(std::vector<ChatMessage> messages,
-                                              const std::string& answer_text, const PromptPlaces& asked, bool foresees_cuts,
+                                              const std::string& answer_text,
+                                              const PromptPlaces& asked, bool foresees_cuts,
                                               bool answer_is_reusable) const {
   const StatusOr<RenderedChat> last =
       Render(std::span(messages).first(messages.size() - 1), WantedPlaces::kNone);

@@ -72,14 +72,16 @@ class ChatPrompt {
 
   // The prompt that asks for the next assistant message. Sets how that answer is generated and read.
   StatusOr<Prompt> Encode(std::span<const ChatMessage> messages, WantedPlaces places,
-                          SequenceOptions* answer, AnswerParser::Options* format, size_t* dropped_count = nullptr) const;
+                          SequenceOptions* answer, AnswerParser::Options* format,
+                          size_t* dropped_count = nullptr) const;
   // The same prompt without truncation.
   StatusOr<Prompt> EncodeWhole(std::span<const ChatMessage> messages) const;
   // PromptBeforeWords, for words that the user adds to the last message.
   std::optional<Prompt> EncodeBeforeWords(std::vector<ChatMessage> messages) const;
   // PredictNextPrompt, for messages that end with the answer to a prompt with these places. If that
   // finds nothing and `foresees_cuts`, PredictAfterLongQuestion. An activated adapter's answer is not reusable.
-  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages, const std::string& answer_text, const PromptPlaces& asked,
+  std::optional<Prompt> PredictNext(std::vector<ChatMessage> messages,
+                                    const std::string& answer_text, const PromptPlaces& asked,
                                     bool foresees_cuts, bool answer_is_reusable) const;
 
  private:

@@ -117,7 +117,8 @@ class InspectCommand : public Command {
     KV_ASSIGN_OR_RETURN(ModelReport report, BuildModelReport(gguf));
     report.skipped_tensor_count = source.skipped_tensor_count();
     if (report.config.has_value()) report.model_problem = MessageOf(CheckRoomFor(source));
-    const StatusOr<std::optional<EncoderPlan>> planned = PlanEncoder(encoder_, model_, source);
+    const StatusOr<std::optional<EncoderPlan>> planned =
+        PlanEncoder(encoder_, model_, source, /*workers=*/1);
     report.encoder_problem = MessageOf(planned.status());
     if (const std::optional<EncoderPlan> plan = planned.value_or(std::nullopt)) {
       report.encoder = {plan->family, plan->layer_count, plan->max_rows, plan->bytes};

@@ -1,4 +1,6 @@
 // kvasir list and kvasir rm: show and remove the models and the KV that Kvasir keeps.
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <map>
@@ -19,7 +21,6 @@
 #include "cli/output.h"
 #include "io/hub_access.h"
 #include "io/terminal.h"
-#include <unistd.h>
 #include "server/model/model_flags.h"
 #include "server/model/ollama_model.h"
 #include "server/store_flags.h"

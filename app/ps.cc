@@ -155,9 +155,12 @@ class PsCommand : public Command {
     PrintPsRows(RowsOfModels(models));
     const EngineLoad load = ReadEngineLoad(MetricsOf(endpoint)).value_or(EngineLoad());
     const bool has_others = load.running + load.waiting > requests.size();
-    PrintOut("\n{}", !requests.empty() ? "" : has_others ? "no requests of this key\n" : "no running requests\n");
+    PrintOut("\n{}", !requests.empty() ? ""
+                     : has_others      ? "no requests of this key\n"
+                                       : "no running requests\n");
     if (!requests.empty()) PrintPsRows(RowsOfRequests(requests));
-    if (has_others) PrintOut("\nsequences of all keys: {} running, {} waiting\n", load.running, load.waiting);
+    if (has_others)
+      PrintOut("\nsequences of all keys: {} running, {} waiting\n", load.running, load.waiting);
     if (const Savings savings = ReadSavings(total); savings.prompt_tokens > 0)
       PrintOut("\nsince the start: {}\n", DescribeSavings(savings));
     for (const Json& name : missing)

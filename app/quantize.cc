@@ -161,10 +161,11 @@ class QuantizeCommand : public Command {
                                      const GgufOutput& layout, WholeFile& target) const {
     KV_ASSIGN_OR_RETURN(const int threads, ApplyMachineFlags(flags_));
     ProgressBar bar("quantizing");
-    return WriteQuantized(source, plan, layout, target, threads, [&](double share) {
-      bar.Update(share);
-      return !Interrupted().load();
-    });
+    return WriteQuantized(source, plan, layout, target, threads, QuantizeError::kMeasure,
+                          [&](double share) {
+                            bar.Update(share);
+                            return !Interrupted().load();
+                          });
   }
 
   // The model works without its head, so only Ctrl-C is an error.

@@ -129,14 +129,15 @@ class RunCommand : public Command {
     CatchInterrupts();
     KV_ASSIGN_OR_RETURN(Answer answer,
                         answerer->Generate(std::move(prompt), options, [&display](auto text) {
-display.Add(text);
+                          display.Add(text);
                           if (OutputFailed()) Interrupted().store(true);
                         }));
     display.Finish();
     if (OutputFailed()) return Internal("standard output could not be written");
     if (json_) {
-      for (const TokenId marker : options.shown_control_tokens)  // The field `text` has no control tokens.
- answer.text = ReplaceAll(answer.text, answerer->text().tokenizer().TokenBytes(marker), "");
+      for (const TokenId marker :
+           options.shown_control_tokens)  // The field `text` has no control tokens.
+        answer.text = ReplaceAll(answer.text, answerer->text().tokenizer().TokenBytes(marker), "");
       PrintJson(answer, display, options.sampling.seed);
     } else {
       const std::string full = FullContextNote(model, answer, options.max_new_tokens);
@@ -227,8 +228,8 @@ display.Add(text);
     return WithPrefix(ValidateUtf8(system_), "--system");
   }
 
-  StatusOr<Prompt> EncodePrompt(const TextModel& text, WantedPlaces places,
-                                SequenceOptions* answer, AnswerParser::Options* format) const {
+  StatusOr<Prompt> EncodePrompt(const TextModel& text, WantedPlaces places, SequenceOptions* answer,
+                                AnswerParser::Options* format) const {
     if (prompt_tokens_.has_value()) {
       KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, ParseTokenIds(*prompt_tokens_));
       return Prompt{std::move(tokens)};

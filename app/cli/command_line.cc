@@ -439,6 +439,17 @@ std::vector<Setting> EnvironmentSettings(CLI::App& app) {
   return settings;
 }
 
+// Those of all commands, since one environment may serve several.
+std::vector<std::string> VariableNames(CommandTree& tree) {
+  std::vector<std::string> names;
+  for (size_t i = 0; i < tree.size(); ++i) {
+    for (const CLI::Option* option : tree.app(i).get_options()) {
+      for (const std::string& name : option->get_lnames()) names.push_back(EnvironmentName(name));
+    }
+  }
+  return names;
+}
+
 void WarnIfCut(CommandTree& tree, CLI::App& app, const Setting& setting) {
   const CLI::Option* option = FindSettable(app, setting.name);
   if (option == nullptr || setting.values.size() < 2 || NamesModels(app, setting.name) ||
@@ -656,6 +667,7 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
     const CLI::App& app = tree.app(located->command);
     WarnOfForeignVariables(app.count("--api-key") + app.count("--api-key-file") > 0);
   }
+  WarnOfMisspeltVariables(VariableNames(tree));
   return ParsedCommandLine{std::move(command), ""};
 }
 

@@ -71,7 +71,8 @@ OwnValues EffortValue(const std::string& value) {
 
 // Ollama's option takes a switch, a level, or nothing.
 OwnValues ThinkValue(const std::string& value) {
-  return IsAmong(value, "low medium high") ? EffortValue(value) : ThinkingValue(value.empty() ? "on" : value);
+  return IsAmong(value, "low medium high") ? EffortValue(value)
+                                           : ThinkingValue(value.empty() ? "on" : value);
 }
 
 // kSwitch: the next word belongs to the option only if it is one of kSwitchWords.

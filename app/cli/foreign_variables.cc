@@ -2,11 +2,13 @@
 
 #include <unistd.h>
 
+#include <algorithm>
 #include <string>
 #include <string_view>
 #include <utility>
 
 #include "cli/output.h"
+#include "text/edit_distance.h"
 
 namespace kvasir {
 
@@ -44,6 +46,23 @@ void WarnOfOllamaVariables() {
       if (name == known) line += fmt::format("; use {}", option);
     }
     LogLine(line);
+  }
+}
+
+void WarnOfMisspeltVariables(std::span<const std::string> known) {
+  constexpr std::string_view kPrefix = "KVASIR_";
+  for (char** entry = environ; *entry != nullptr; ++entry) {
+    const std::string_view variable = *entry;
+    const std::string_view name = variable.substr(0, variable.find('='));
+    if (!name.starts_with(kPrefix)) continue;
+    const auto distance = [&](const std::string& other) -> size_t {
+      return EditDistance(name, other);
+    };
+    const std::string& nearest = *std::ranges::min_element(known, {}, distance);
+    // Scripts and Kubernetes set other variables with this prefix.
+    const size_t most = std::min<size_t>(2, (name.size() - kPrefix.size()) / 4);
+    if (nearest == name || distance(nearest) > most) continue;
+    LogLine(fmt::format("warning: {} is ignored; did you mean {}?", name, nearest));
   }
 }
 

@@ -253,7 +253,8 @@ void AddThinkingOptions(Options& options, ThinkingFlags& flags) {
       .Check(TemplateVariablesProblem);
   options
       .Add("--reasoning-budget", &flags.budget_tokens,
-           "Maximum reasoning tokens (default: -1, no limit); --reasoning on|off, or --think, switches reasoning")
+           "Maximum reasoning tokens (default: -1, no limit); --reasoning on|off, or --think, "
+           "switches reasoning")
       .Type("N")
       .Range(-1, INT32_MAX);
   options.AddFlag("--preserve-reasoning", &flags.preserves,

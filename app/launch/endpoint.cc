@@ -64,7 +64,8 @@ StatusOr<uint64_t> AwaitContextTokens(const Endpoint& endpoint, const std::strin
                          endpoint.url, DumpJson(name));
 }
 
-StatusOr<HttpResponse> SendToEndpoint(const Endpoint& endpoint, const char* path, const std::string& body) {
+StatusOr<HttpResponse> SendToEndpoint(const Endpoint& endpoint, const char* path,
+                                      const std::string& body) {
   using std::chrono::milliseconds;
   constexpr milliseconds kPatience{60'000};
   HttpClient client(endpoint.url, {.connect_timeout = kPatience,

@@ -44,7 +44,8 @@ std::string SkipsText(const StoreSkips& skips) {
   std::string text;
   for (size_t kind = 0; kind < skips.size(); ++kind) {
     if (skips[kind] <= StoreSkip::kNotHeld) continue;
-    text += fmt::format("{}{}:{}", text.empty() ? "" : ",", kStoreKindNames[kind], kStoreSkipNames[static_cast<size_t>(skips[kind])]);
+    text += fmt::format("{}{}:{}", text.empty() ? "" : ",", kStoreKindNames[kind],
+                        kStoreSkipNames[static_cast<size_t>(skips[kind])]);
   }
   return text;
 }
@@ -82,7 +83,8 @@ Json ToJson(const RequestRecord& record) {
     json["host_tokens"] = g.summary.stored_tokens.host;
     json["disk_tokens"] = g.summary.stored_tokens.disk;
     json["remote_tokens"] = g.summary.stored_tokens.remote;
-    if (const std::string skips = SkipsText(g.summary.store_skips); !skips.empty()) json["not_loaded"] = skips;
+    if (const std::string skips = SkipsText(g.summary.store_skips); !skips.empty())
+      json["not_loaded"] = skips;
     if (g.saved_us > 0) json["saved_ms"] = Milliseconds(g.saved_us);
     if (g.lost.has_value()) {
       json["lost_tokens"] = g.lost->tokens;

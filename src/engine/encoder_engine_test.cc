@@ -85,6 +85,25 @@ TEST_F(EncoderEngineTest, RequestsShareFullBatchesAndGetTheirOwnResults) {
   EXPECT_EQ(engine_.Submit({}, {}).status().code(), StatusCode::kUnavailable);
 }
 
+TEST_F(EncoderEngineTest, ALargeTeamSharesALongTextInOneRunWithTheBitsOfOneWorker) {
+  std::vector<TokenId> tokens(400);
+  for (size_t i = 0; i < tokens.size(); ++i) tokens[i] = static_cast<TokenId>(i % 31);
+  std::vector<uint32_t> barriers;  // In the first phase, before the team can shrink.
+  for (const size_t length : {100, 400}) {
+    const std::array texts = {EncoderText{std::span(tokens).first(length)}};
+    WorkerTeam team(16);
+    const auto large = TextEncoder::Load(GgufFile::Parse(BytesOf(file_)).value(), {}, team).value();
+    const auto shared = large->Start(texts).value(), alone = encoder_->Start(texts).value();
+    const uint32_t before = team.barrier_count();
+    ASSERT_FALSE(shared->Advance());
+    barriers.push_back(team.barrier_count() - before);
+    while (!shared->Advance()) continue;
+    while (!alone->Advance()) continue;
+    EXPECT_TRUE(std::ranges::equal(shared->result(0), alone->result(0)));
+  }
+  EXPECT_EQ(barriers[0], barriers[1]);
+}
+
 TEST_F(EncoderEngineTest, ASearchOvertakesATextThatHasBegun) {
   Submit('a', 1, 512);
   engine_.RunOnce();

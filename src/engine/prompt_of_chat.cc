@@ -168,7 +168,8 @@ Status EncodeChat(const Tokenizer& tokenizer, const ImageReader* images, const C
                   RenderedChat* chat) {
   Prompt& prompt = chat->prompt;
   if (chat->units.empty()) {
-    KV_ASSIGN_OR_RETURN(prompt.tokens, tokenizer.EncodePrompt(chat->text, input.adds_bos, input.stop));
+    KV_ASSIGN_OR_RETURN(prompt.tokens,
+                        tokenizer.EncodePrompt(chat->text, input.adds_bos, input.stop));
     return OkStatus();
   }
   const std::string& spelling = images->settings().placeholder;
@@ -177,7 +178,8 @@ Status EncodeChat(const Tokenizer& tokenizer, const ImageReader* images, const C
   size_t begin = 0;
   const auto encode_until = [&](size_t end) -> Status {
     KV_ASSIGN_OR_RETURN(const std::vector<TokenId> tokens,
-                        tokenizer.EncodePrompt(chat->text.Slice(begin, end), begin == 0 && input.adds_bos, input.stop));
+                        tokenizer.EncodePrompt(chat->text.Slice(begin, end),
+                                               begin == 0 && input.adds_bos, input.stop));
     prompt.tokens.insert(prompt.tokens.end(), tokens.begin(), tokens.end());
     return OkStatus();
   };

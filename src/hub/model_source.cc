@@ -409,7 +409,8 @@ Status ModelSource::OpenFolder() {
   skipped_tensor_count_ = table.skipped_count();
   // safetensors' save_model keeps only one of two tied tensors.
   if (is_tied && !views.contains(std::string(kEmbeddingTensor))) {
-    if (auto only = views.extract(std::string(kOwnHeadTensor))) views.emplace(kEmbeddingTensor, std::move(only.mapped()));
+    if (auto only = views.extract(std::string(kOwnHeadTensor)))
+      views.emplace(kEmbeddingTensor, std::move(only.mapped()));
   }
   const auto embedding = views.find(std::string(kEmbeddingTensor));
   const auto head = views.find(std::string(kOwnHeadTensor));
@@ -556,8 +557,14 @@ std::span<const std::byte> ModelSource::Read(const GgufTensor& tensor, uint64_t 
   const TensorView* view = converted().FindUnprepared(tensor.name);
   if (view == nullptr) return tensor.bytes.subspan(offset, size);
   scratch.resize(size);
-  view->Read(offset, scratch, [this](auto range) { ReleasePages(range); });
+  view->Read(offset, scratch, {});
   return scratch;
+}
+
+void ModelSource::ReleaseSources(const GgufTensor& tensor, uint64_t offset, uint64_t size) const {
+  const TensorView* view = converted().FindUnprepared(tensor.name);
+  if (view == nullptr) return ReleasePages(tensor.bytes.subspan(offset, size));
+  view->ReadStored(offset, size, nullptr, [this](auto range) { ReleasePages(range); });
 }
 
 std::function<Status()> ModelSource::WatchForWrites() const {

@@ -96,6 +96,8 @@ class ModelSource {
   std::function<Status()> WatchForWrites() const;
   // Converts all tensors and keeps them in memory.
   void PrepareAll() const;
+  // Releases the pages that Read has touched for these bytes. All rows of a transposed tensor share theirs.
+  void ReleaseSources(const GgufTensor& tensor, uint64_t offset, uint64_t size) const;
   // As MappedFile::ReleasePages. Does nothing if `range` is in no file.
   void ReleasePages(std::span<const std::byte> range) const;
 

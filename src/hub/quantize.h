@@ -36,6 +36,9 @@ struct QuantizeTally {
 };
 using QuantizeTallies = std::array<QuantizeTally, kWeightFormatCount>;
 
+// Whether the tallies' errors are valid. Measuring them takes longer than encoding 8-bit types.
+enum class QuantizeError : uint8_t { kMeasure, kSkip };
+
 // PlanQuantization. A folder must also be a model that Kvasir can run: otherwise the file could be wrong.
 // Its tensors in MXFP4 stay so, unless `allow_requantize` is set.
 StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
@@ -46,7 +49,8 @@ StatusOr<std::vector<PlannedTensor>> PlanQuantization(const ModelSource& source,
 StatusOr<QuantizeTallies> WriteQuantized(const ModelSource& source,
                                          std::span<const PlannedTensor> plan,
                                          const GgufOutput& layout, WholeFile& target,
-                                         int thread_count, const QuantizeProgress& go_on);
+                                         int thread_count, QuantizeError error,
+                                         const QuantizeProgress& go_on);
 
 // All steps for the GGUF file or folder at `source`. `out` appears or is replaced only when it is complete.
 Status QuantizeModel(const std::string& source, const QuantizeType& type, const std::string& out,

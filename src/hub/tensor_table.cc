@@ -62,7 +62,8 @@ constexpr std::string_view kPrefixesBesideText[] = {
 std::string_view WithoutWrappers(std::string_view name) {
   for (size_t before = 0; std::exchange(before, name.size()) != name.size();) {
     for (const std::string_view wrapper :
-         {"model.", "language_model.", "text_model.", "llm.", "backbone.", "bert.", "distilbert.", "roberta.", "mpnet.", "nomic_bert.", "_orig_mod.", "module."}) {
+         {"model.", "language_model.", "text_model.", "llm.", "backbone.", "bert.", "distilbert.",
+          "roberta.", "mpnet.", "nomic_bert.", "_orig_mod.", "module."}) {
       if (name.starts_with(wrapper)) name.remove_prefix(wrapper.size());
     }
   }

@@ -121,7 +121,7 @@ struct ToolChoice {
 struct ChatPromptInput {
   ChatInput chat;  // Without a time. "content" is always a string, which may have marks of images.
   std::optional<std::tm> date;  // The template gets it in place of today.
-  bool sees_images = false;  // Otherwise each image has become a note.
+  bool sees_images = false;     // Otherwise each image has become a note.
   ChatImages images;
   size_t image_bytes = 0;                  // How much of the request's body is images, seen or not.
   const FetchedImages* fetched = nullptr;  // As in SchemaContext. Only for the protocol's reader.

@@ -34,7 +34,7 @@ struct Generation {
   std::vector<bool> infills;     // Likewise: whether the answer fills in a middle.
   AnswerParser::Options answer;  // How to find thoughts and calls in the answer to a chat.
   ToolAliases aliases;
-  bool is_next_turn = false;  // The chat has an earlier answer.
+  bool is_next_turn = false;       // The chat has an earlier answer.
   bool fills_context = false;      // The context ends a long answer, and not "max_tokens".
   std::string log_text;            // The prompts, if they are logged.
   ChatComparison comparison;       // With the most similar earlier chat.

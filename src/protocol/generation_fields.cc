@@ -195,7 +195,8 @@ class GenerationReader {
     int64_t count = 0;
     if (!fields_.ReadInteger(name, -2, INT32_MAX, &count) || count < 0) return;
     // llama.vim warms the cache like this.
-    if (count == 0 && !out_.max_tokens.has_value() && IsName(name, "n_predict")) count = names_.least_max_tokens;
+    if (count == 0 && !out_.max_tokens.has_value() && IsName(name, "n_predict"))
+      count = names_.least_max_tokens;
     // Clients that send every field write 0 for those that they do not mean.
     if (count == 0 && (out_.max_tokens.has_value() || names_.least_max_tokens > 0)) {
       return fields_.Ignore(name, "a limit of 0 tokens counts as none here");

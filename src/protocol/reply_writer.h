@@ -41,7 +41,9 @@ class EventStream {
     ++sent_;
   }
   // For an event that earlier releases lack. Bookmarks have counts, which must agree between releases.
-  void SendUncounted(std::string_view name, std::string_view json) { bytes_ += framing_.frame(name, json); }
+  void SendUncounted(std::string_view name, std::string_view json) {
+    bytes_ += framing_.frame(name, json);
+  }
   uint64_t sent() const { return sent_; }
   std::string Take() { return std::exchange(bytes_, {}); }
   // Drops the events so far, because another server has sent them, and `sent` in all.

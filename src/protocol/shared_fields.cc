@@ -196,7 +196,9 @@ void ReadTemplateVariables(RequestFields& fields, ChatPromptInput* out) {
   }
   if (std::string day; fields.ReadString("template_date", kMaxNameBytes, &day)) {
     const StatusOr<std::tm> date = ParseIsoTime(day);
-    if (!date.ok()) return fields.Fail(BadField("template_date", "'template_date' is '{}', must be a day such as 2026-01-31", day));
+    if (!date.ok())
+      return fields.Fail(BadField(
+          "template_date", "'template_date' is '{}', must be a day such as 2026-01-31", day));
     out->date = *date;
   }
   Effort& effort = out->chat.effort;

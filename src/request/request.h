@@ -62,9 +62,9 @@ struct GenerateRequest {
   uint32_t tenant = 0;           // Index of the API key, for fair shares.
   uint64_t client = 0;           // Divides that share among the clients of a router.
   int32_t priority = 0;          // Lower goes first.
-  bool flex = false;        // service_tier "flex": a row of a batch job, for which no user waits.
+  bool flex = false;          // service_tier "flex": a row of a batch job, for which no user waits.
   bool is_next_turn = false;  // Its chat has an earlier answer.
-  SequenceOptions options;  // Choice i draws with seed + i.
+  SequenceOptions options;    // Choice i draws with seed + i.
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
   uint32_t choice_count = 1;

@@ -77,9 +77,9 @@ struct SchedulerCounters {
   RowHistogram prompt_rows_beside;  // Prompt rows in steps that also decode.
   uint32_t running = 0;
   uint32_t waiting = 0;
-  TimeUs pending_us = 0;  // Predicted time to read all prompts that wait or are being read.
+  TimeUs pending_us = 0;        // Predicted time to read all prompts that wait or are being read.
   uint32_t flex_sequences = 0;  // Part of running and waiting.
-  TimeUs flex_pending_us = 0;  // Part of pending_us.
+  TimeUs flex_pending_us = 0;   // Part of pending_us.
 };
 
 }  // namespace kvasir

@@ -91,7 +91,8 @@ void Attempt::OnHead(const HttpResponse& head) {
                                ContentTypeOf(head).starts_with(kJsonLines.content_type));
   request_.routed->Note({NumberIn(head.headers, kPromptTokensField).value_or(0), std::nullopt, 0});
   const std::optional<TimeUs> pending_us = ReportedPendingUs(head.headers);
-  if (pending_us.has_value()) fleet_.chooser().OnReport(call_, *pending_us, fleet_.Now(), ReportedFlexLoad(head.headers));
+  if (pending_us.has_value())
+    fleet_.chooser().OnReport(call_, *pending_us, fleet_.Now(), ReportedFlexLoad(head.headers));
   const Continuation& frames = answer_.frames;
   if (request_.routed->is_from_router) {
     reply_.exchange().reply_headers().Add(kContextField, std::to_string(context_tokens));
@@ -196,9 +197,10 @@ void Attempt::OnEnd(StatusOr<HttpResponse> response) {
   const Ending ending = EndingOf(*response);
   if (ending == Ending::kStaleSetup && engine().traits.setup_tag == target_.setup_tag)
     fleet_.Forget(target_.engine);
-  const bool blames_engine = answer_.frames.framed() ? answer_.frames.status() == 500 && !answer_.reader.blames_request()
-                                                     : !continues_ && (BlamesEngine(*response) ||
-                                                                       answer_.reader.has_failed());
+  const bool blames_engine =
+      answer_.frames.framed()
+          ? answer_.frames.status() == 500 && !answer_.reader.blames_request()
+          : !continues_ && (BlamesEngine(*response) || answer_.reader.has_failed());
   End(ending, blames_engine, *std::move(response));
 }
 

@@ -200,8 +200,8 @@ const EngineChooser::Prospect& EngineChooser::PickByTime(
     const bool lacks_most = 2 * size_t{prospect.depth} <= prompt.chunks.size();
     const EngineEstimate& queue = engine.QueueFor(prompt);
     const bool has_job = engine.requests() > queue.in_flight() + queue.foreign();
-    return std::tuple(prospect.cost_us > within, lacks_most, lacks_most && has_job, !prospect.is_home, engine.requests(),
-                      engine.estimate.age());
+    return std::tuple(prospect.cost_us > within, lacks_most, lacks_most && has_job,
+                      !prospect.is_home, engine.requests(), engine.estimate.age());
   };
   return *std::min_element(prospects.begin(), prospects.end(),
                            [&](const Prospect& a, const Prospect& b) { return rank(a) < rank(b); });
@@ -256,7 +256,8 @@ void EngineChooser::OnAnswer(Call* call, TimeUs now) {
   call->busy_us = engines_[call->engine].estimate.OnAnswer(call->number, call->sent_at, now);
 }
 
-void EngineChooser::OnReport(const Call& call, TimeUs pending_us, TimeUs now, const std::optional<FlexLoad>& flex) {
+void EngineChooser::OnReport(const Call& call, TimeUs pending_us, TimeUs now,
+                             const std::optional<FlexLoad>& flex) {
   Engine& engine = engines_[call.engine];
   engine.estimate.OnReport(call.number, pending_us, now);
   engine.lets_chats_pass = flex.has_value();
@@ -271,7 +272,8 @@ void EngineChooser::OnLoad(uint32_t engine, const EngineLoad& load, uint32_t own
     loaded.lets_chats_pass = true;
     of_chats.pending_us = *load.pending_us - load.flex->pending_us;
     const uint32_t own_flex = loaded.estimate.in_flight() - loaded.chats.in_flight();
-    own = own - std::min(own, own_flex) + load.flex->sequences;  // No flex request is a foreign chat.
+    own =
+        own - std::min(own, own_flex) + load.flex->sequences;  // No flex request is a foreign chat.
   }
   loaded.chats.OnLoad(of_chats, own, WorkUs(loaded, mean_uncached_), now);
   // A store is trusted until replies show otherwise.

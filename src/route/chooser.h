@@ -111,7 +111,8 @@ class EngineChooser {
   // The first token has come.
   void OnAnswer(Call* call, TimeUs now);
   // The reply said how long the pending prompts of the engine need.
-  void OnReport(const Call& call, TimeUs pending_us, TimeUs now, const std::optional<FlexLoad>& flex = {});
+  void OnReport(const Call& call, TimeUs pending_us, TimeUs now,
+                const std::optional<FlexLoad>& flex = {});
   // The request has ended in any way. `usage` is what its reply said.
   void OnEnd(const Call& call, const RouteUsage& usage, TimeUs now);
   // The engine's metrics were read. They may count `own` requests of this router.

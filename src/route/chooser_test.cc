@@ -216,7 +216,8 @@ TEST_F(ChooserTest, AJobsBacklogDelaysRowsButNoChatThatMayPassIt) {
   for (int i = 0; i < 4; ++i) chooser_.Send(row, {.engine = first.engine}, /*stream=*/false, now_);
   EXPECT_NE(chooser_.Choose(chat, all_, now_).engine, first.engine) << "it may ignore the tier";
   // Further rows have come directly.
-  chooser_.OnLoad(first.engine, {8, 500, 90 * kSecond, false, FlexLoad{90 * kSecond, 508}}, /*own=*/4, now_);
+  chooser_.OnLoad(first.engine, {8, 500, 90 * kSecond, false, FlexLoad{90 * kSecond, 508}},
+                  /*own=*/4, now_);
   EXPECT_EQ(chooser_.Choose(chat, all_, now_).engine, first.engine);
   EXPECT_EQ(chooser_.FirstTokenUs(chat, first.engine, now_), 0);
   EXPECT_EQ(chooser_.FirstTokenUs(row, first.engine, now_), 90 * kSecond);

@@ -36,7 +36,7 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root, uint32_t chunk_byte
 
 // What the router needs to know of a request.
 struct RouteRequest {
-  bool stream = false;  // The answer comes piece by piece.
+  bool stream = false;        // The answer comes piece by piece.
   bool is_next_turn = false;  // The chat has an earlier answer.
   RoutePrompt prompt;
   TimeUs timeout_us = kNever;

@@ -179,10 +179,12 @@ TEST(RouteUsage, OfOtherApisIsUnderstood) {
 }
 
 TEST(RouteRequest, ANextTurnHasAnEarlierAnswerInAnyProtocol) {
-  for (const char* body : {R"({"messages":[{"role":"assistant"},{"role":"user"}]})", R"({"input":[{"type":"function_call"},{}]})",
+  for (const char* body : {R"({"messages":[{"role":"assistant"},{"role":"user"}]})",
+                           R"({"input":[{"type":"function_call"},{}]})",
                            R"({"previous_response_id":"a"})", R"({"context":[1]})"})
     EXPECT_TRUE(ReadRouteRequest(body, "").is_next_turn) << body;
-  for (const char* body : {R"({"messages":[{"role":"user"},{"role":"assistant"}]})", R"({"input":[1,"a",[]]})", R"({"messages":[],"context":[]})"})
+  for (const char* body : {R"({"messages":[{"role":"user"},{"role":"assistant"}]})",
+                           R"({"input":[1,"a",[]]})", R"({"messages":[],"context":[]})"})
     EXPECT_FALSE(ReadRouteRequest(body, "").is_next_turn) << body;
 }
 

@@ -286,7 +286,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   void Resolve() {
     if (ticket_ != nullptr && !ticket_->ready) {
       if (const std::optional<ApiError> error = ticket_->error) return Fail(*error);
-      if (!ticket_->admitted) EndSearch();  // Its model has been displaced, and must not take it back.
+      if (!ticket_->admitted)
+        EndSearch();                     // Its model has been displaced, and must not take it back.
       history_.search.ends_at = kNever;  // Only the request's deadline limits a load.
       is_waiting_ = true;
       return;

@@ -1,8 +1,5 @@
 #include "server/server.h"
 
-#include "engine/prompt_of_chat.h"
-#include "text/jinja/json.h"
-
 #include <fmt/ranges.h>
 #include <unistd.h>
 
@@ -19,6 +16,7 @@
 #include "door/routes.h"
 #include "engine/assembly.h"
 #include "engine/encoder_engine.h"
+#include "engine/prompt_of_chat.h"
 #include "hub/quantize.h"
 #include "io/log.h"
 #include "io/signals.h"
@@ -31,6 +29,7 @@
 #include "server/model/weight_cache.h"
 #include "server/model_card.h"
 #include "server/shelf_link.h"
+#include "text/jinja/json.h"
 
 namespace kvasir {
 namespace {
@@ -60,11 +59,14 @@ void SayIfTemplatePrintsDate(const ChatTemplate& chat_template) {
     ChatInput chat;
     chat.messages = jinja::ParseJson(R"([{"role": "user", "content": "Hi"}])").value();
     chat.now = ParseIsoTime(day).value();
-    const StatusOr<RenderedChat> rendered = RenderChat(chat_template, chat, /*continue_final_message=*/false, nullptr);
+    const StatusOr<RenderedChat> rendered =
+        RenderChat(chat_template, chat, /*continue_final_message=*/false, nullptr);
     return rendered.ok() ? rendered->text.bytes() : std::string();
   };
   if (text_on("2026-01-01") == text_on("2026-01-02")) return;
-  LogLine("the chat template prints today's date, so cached prompts are computed again after midnight; --template-date YYYY-MM-DD prevents that");
+  LogLine(
+      "the chat template prints today's date, so cached prompts are computed again after midnight; "
+      "--template-date YYYY-MM-DD prevents that");
 }
 
 bool IsConvertibleToR8(const ModelPath& model, const ModelConfig& config) {

@@ -47,7 +47,9 @@ class BusyServer {
   };
 
   // At first, the engine believes in this share of its real speed.
-  BusyServer(const EngineCosts& costs, uint64_t seed, double believed_speed = 1, const SchedulerOptions& limits = {}) : rng_(seed) {
+  BusyServer(const EngineCosts& costs, uint64_t seed, double believed_speed = 1,
+             const SchedulerOptions& limits = {})
+      : rng_(seed) {
     KvCache::Options cache;
     KvGroup& group = cache.layout.groups.emplace_back();
     group.layers = {0};

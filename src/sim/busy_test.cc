@@ -132,7 +132,8 @@ TEST(ThreeParties, APromptHasItsShareBesideShortOnesAndAnOlderLongOne) {
           server.AddClients(1, {.new_tokens = 8000, .key = 2 * key});
           server.AddClients(4, {.new_tokens = 70, .answer_tokens = answer_tokens, .key = key});
         };
-        EXPECT_LE(SlowdownOf({.new_tokens = 400}, has_amx, work), 4) << has_amx << answer_tokens << key;
+        EXPECT_LE(SlowdownOf({.new_tokens = 400}, has_amx, work), 4)
+            << has_amx << answer_tokens << key;
       }
     }
   }
@@ -185,7 +186,8 @@ TEST(ThreeParties, NoNumberOfRequestsStarvesAnotherKeysPrompt) {
         for (const uint32_t tokens : {70, 300, 900})
           server.AddClients(count, {.new_tokens = tokens, .key = 1, .priority = priority});
       };
-      EXPECT_LE(SlowdownOf({.new_tokens = 1000}, /*has_amx=*/false, work), priority == 0 ? 4 : 16) << count;
+      EXPECT_LE(SlowdownOf({.new_tokens = 1000}, /*has_amx=*/false, work), priority == 0 ? 4 : 16)
+          << count;
     }
   }
 }

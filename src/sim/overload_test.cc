@@ -87,7 +87,8 @@ class OverloadedServer {
     if (!batch.end.has_value()) return true;
     const uint32_t tokens = batch.end->generated_tokens;
     const auto decode_us = static_cast<double>(batch.end->decode_us);
-    if (now - decode_us - chat.asked_at <= 10e6 && decode_us <= 200e3 * (tokens - 1)) ++counts_.good_turns;
+    if (now - decode_us - chat.asked_at <= 10e6 && decode_us <= 200e3 * (tokens - 1))
+      ++counts_.good_turns;
     if (++chat.turns == 1) ++counts_.begun_chats;
     chat.tokens.insert(chat.tokens.end(), tokens, SimRunner::kAnswerToken);
     AddQuestion(60, chat);
@@ -116,7 +117,9 @@ TEST(Overload, GoodTurnsStayAndBegunChatsGoOn) {
 TEST(Overload, AJobAdvancesAtThreeTimesTheCapacity) {
   for (const uint32_t key : {0, 1}) {
     OverloadedServer overloaded;
-    overloaded.server().AddClients(OverloadedServer::kMaxBatch, {.new_tokens = 200, .answer_tokens = 50, .key = key, .flex = true});
+    overloaded.server().AddClients(
+        OverloadedServer::kMaxBatch,
+        {.new_tokens = 200, .answer_tokens = 50, .key = key, .flex = true});
     const OverloadedServer::Counts counts = overloaded.Run(/*load=*/3, /*hours=*/1);
     fmt::print("the job has {} tokens\n", overloaded.server().tokens(/*flex=*/true));
     EXPECT_GE(overloaded.server().tokens(/*flex=*/true), 100 * 250) << key;
@@ -134,7 +137,8 @@ TEST(Overload, RowsNewChatsAndNextTurnsEachHaveABound) {
     std::vector<std::shared_ptr<TokenStream>> streams(100);
     for (auto& stream : streams) stream = overloaded.Submit(request, {TokenId{1}});
     overloaded.server().RunFor(1);
-    return std::ranges::count_if(streams, [](const auto& stream) { return stream->Take().accepted; });
+    return std::ranges::count_if(streams,
+                                 [](const auto& stream) { return stream->Take().accepted; });
   };
   EXPECT_EQ(accepted(/*flex=*/true, /*is_next_turn=*/true, 0), 12);
   EXPECT_EQ(accepted(/*flex=*/false, /*is_next_turn=*/false, 0), 12);

@@ -49,7 +49,8 @@ inline constexpr const char* kPromptTokensField = "X-Kvasir-Prompt-Tokens";
 inline constexpr const char* kAbsenceField = "X-Kvasir-Absence";
 
 // The start of an error that every server with this model would give. Not every protocol has codes.
-inline constexpr const char* kNotFiniteMessage = "The model has computed logits that are not finite";
+inline constexpr const char* kNotFiniteMessage =
+    "The model has computed logits that are not finite";
 
 inline constexpr int kMisdirectedRequest = 421;  // The request's setup tag is stale.
 inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.

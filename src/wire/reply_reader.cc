@@ -1,13 +1,12 @@
 #include "wire/reply_reader.h"
 
-#include "wire/fields.h"
-
 #include <algorithm>
 #include <charconv>
 #include <initializer_list>
 #include <utility>
 
 #include "wire/client_mark.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {

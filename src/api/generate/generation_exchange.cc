@@ -575,7 +575,8 @@ void GenerationExchange::Complete() {
   }
   if (total.end == RequestEnd::kTimedOut) return Fail(TimedOut());
   if (total.end == RequestEnd::kNotFinite) {
-    return Fail(ErrorFromStatus(Internal("{}; its weights may be damaged, so try another file or type of it", kNotFiniteMessage)));
+    return Fail(ErrorFromStatus(Internal(
+        "{}; its weights may be damaged, so try another file or type of it", kNotFiniteMessage)));
   }
   if (total.end == RequestEnd::kNoMemory) {
     return Fail(NotAvailable("The server has no memory to encode an image; try a smaller one"));

@@ -123,7 +123,8 @@ void HandleInfill(const ApiCall& call) {
   generation.infills = {true};
   error = CheckPrompt(model, generation, 0, "input_prefix", "prompt");
   if (error.has_value()) return call.Fail(*error);
-  auto writer = MakeInfillWriter(generation, truncated || infill.dropped_files(), model.context_tokens);
+  auto writer =
+      MakeInfillWriter(generation, truncated || infill.dropped_files(), model.context_tokens);
   GenerationExchange::Start(call, std::move(generation), std::move(writer));
 }
 

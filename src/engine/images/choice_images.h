@@ -31,7 +31,7 @@ struct UnitRows {
   BlockHash root;
   ClearGeneration generation;
   bool no_store = false;
-  PromptImage image;     // From the first prompt that needed it.
+  PromptImage image;  // From the first prompt that needed it.
   ValueUsers users = ValueUsers::kOthers;
   State state = State::kAsked;
   StoredValue rows = nullptr;  // Floats, once it is ready.

@@ -138,9 +138,8 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
       return unit;
     }
   }
-  auto unit = std::make_shared<UnitRows>(
-      UnitRows{request.root, request.generation, request.no_store, image,
-is_row ? kOneRow : kOthers});
+  auto unit = std::make_shared<UnitRows>(UnitRows{
+      request.root, request.generation, request.no_store, image, is_row ? kOneRow : kOthers});
   held_.push_back(unit);
   const ValueKey key{.root = request.root, .name = image.name, .users = sharers};
   if (const Cached* found = cache_.Find({key.root, key.name})) {
@@ -231,8 +230,8 @@ bool ImageSupply::Encode(const std::shared_ptr<UnitRows>& wanted, double budget_
   unit->untold.encoded = shape.encoded_rows();
   counters_.encoded_tokens += shape.encoded_rows();
   if (unit->may_save() && values_.has_stores()) {
-    values_.Put({.root = unit->root, .name = unit->image.name, .users = unit->users},
-                unit->rows, {}, clock_.Now());
+    values_.Put({.root = unit->root, .name = unit->image.name, .users = unit->users}, unit->rows,
+                {}, clock_.Now());
   }
   EndJob();
   return true;

@@ -13,7 +13,9 @@ namespace {
 constexpr TokenId kNotNeeded{-1};  // The sample follows a wrong guess.
 constexpr TokenId kUndecided{-2};  // The second phase chooses it.
 
-bool HasFiniteMaximum(const LogitsRow& logits) { return std::isfinite(logits.values[ArgMax(logits)]); }
+bool HasFiniteMaximum(const LogitsRow& logits) {
+  return std::isfinite(logits.values[ArgMax(logits)]);
+}
 
 }  // namespace
 

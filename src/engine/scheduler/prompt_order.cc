@@ -59,7 +59,8 @@ Choice* PromptOrder::FindOwed() {
   for (Choice* prompt : prompts_) {
     if (!IsPrefill(*prompt)) continue;
     if (oldest == nullptr || CameBefore(*prompt->request, *oldest->request)) oldest = prompt;
-    if (IsBehind(*prompt) && (behind == nullptr || HasFewerPlaces(*prompt, *behind))) behind = prompt;
+    if (IsBehind(*prompt) && (behind == nullptr || HasFewerPlaces(*prompt, *behind)))
+      behind = prompt;
   }
   // This step counts as passed until NoteRows says otherwise.
   return oldest != nullptr && ++oldest->passed_steps > kMaxPassedSteps ? oldest : behind;
@@ -80,7 +81,8 @@ void PromptOrder::NoteRows(Choice& prompt, uint32_t rows, bool is_paced) {
     if (is_owed && !has_fewer_places) {
       if (IsBehind(*other) && !is_shorter) repay(*other);
     } else if (is_shorter || has_fewer_places || CameBefore(*other->request, *prompt.request)) {
-      const bool is_urgent = UrgencyOf(prompt, Resource::kStep) < UrgencyOf(*other, Resource::kStep);
+      const bool is_urgent =
+          UrgencyOf(prompt, Resource::kStep) < UrgencyOf(*other, Resource::kStep);
       other->passed_rows += is_urgent ? 1 + rows / kUrgentRowsPerPassedRow : rows;
     }
   }

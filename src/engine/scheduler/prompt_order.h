@@ -45,7 +45,7 @@ class PromptOrder {
   const StepCost& cost_;
   std::span<Choice*> prompts_;
   Choice* owed_ = nullptr;
-  bool has_passer_ = false;  // In this step.
+  bool has_passer_ = false;          // In this step.
   bool passers_were_paced_ = false;  // In the last step that had any.
 };
 

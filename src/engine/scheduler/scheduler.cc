@@ -536,7 +536,8 @@ void Scheduler::EndIfFinished(Choice& choice, TimeUs now, StepOutcome* outcome) 
   LearnResponse(choice);
   admission_.Finish(choice, now);
   if (++request.done == request.choices.size()) {
-    EndRequest(request, request.has_failed() ? RequestEnd::kNotFinite : RequestEnd::kFinished, now, outcome);
+    EndRequest(request, request.has_failed() ? RequestEnd::kNotFinite : RequestEnd::kFinished, now,
+               outcome);
   }
 }
 

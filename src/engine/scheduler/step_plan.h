@@ -87,7 +87,7 @@ struct SampledToken {
   TokenId token{};
   LogProbReport logprobs;
   std::vector<float> hidden = {};  // In place of both, for a score with want_hidden.
-  bool is_finite = true;  // The largest of the model's own logits is.
+  bool is_finite = true;           // The largest of the model's own logits is.
 };
 
 struct RequestEvent {

@@ -574,7 +574,8 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   sequence.may_read_all = choice.sequence->MayForbidTokens();
   sequence.hidden_only = want.output == Output::kVector;
   // Without a stream, nothing would pace a prompt that joins the step.
-  answers_hit_ |= chunk.ends_known && (decode_.empty() ? IsNearToken(choice, kv_) : IsCacheHit(choice));
+  answers_hit_ |=
+      chunk.ends_known && (decode_.empty() ? IsNearToken(choice, kv_) : IsCacheHit(choice));
   choice.planned = true;
   planned_.push_back(&choice);
   plan_.members.push_back({want.id, choice.index});

@@ -45,7 +45,7 @@ struct Party {
   Choice* first_in_line = nullptr;
 
   JobTurn job_turn;
-  uint64_t job_ran_in_step = 0;         // JobTime's.
+  uint64_t job_ran_in_step = 0;  // JobTime's.
 };
 
 class Turns {

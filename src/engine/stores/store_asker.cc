@@ -14,7 +14,8 @@ void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
   for (size_t store = 0; store < silences_.size(); ++store) {
     const double patience_us = prices_.PatienceUs(store, cached, blocks) + extra_us;
     const bool too_far =
-        (prices_.speed(store).latency_us >= patience_us && !prices_.IsLatencyOld(store)) || patience_us < StorePrices::kWorthAskingUs;
+        (prices_.speed(store).latency_us >= patience_us && !prices_.IsLatencyOld(store)) ||
+        patience_us < StorePrices::kWorthAskingUs;
     if (too_far) prices_.FadeLatency(store);
     if (extra_us == 0 && (too_far || IsLeftAlone(store, now))) {
       question.answers.Set(store, {});  // As if it had nothing.

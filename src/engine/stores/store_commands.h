@@ -111,7 +111,7 @@ struct StoreNews {
     uint32_t room = 0;                    // So many more copies may be kept for the store.
     std::vector<CopyKey> ended;           // Offers that it has written or dropped.
     std::vector<BlockHash> dropped = {};  // The roots of those that it has dropped.
-    std::optional<uint64_t> spare_bytes;             // As in BlockStore, after the offers of `ended`.
+    std::optional<uint64_t> spare_bytes;  // As in BlockStore, after the offers of `ended`.
   };
   std::vector<StoreReplies> replies;  // [store]; may be empty. Plan moves the replies out.
   std::vector<Saving> saving;         // [store]; as many as `replies`.

@@ -16,7 +16,9 @@ StorePrices::StorePrices(std::span<const BlockStore::Kind> kinds, TimeUs extra_w
       extra_wait_us_(static_cast<double>(extra_wait_us)),
       layout_(layout),
       cost_(cost),
-      speeds_(kinds.size()), answers_(kinds.size()), loads_(kinds.size()) {
+      speeds_(kinds.size()),
+      answers_(kinds.size()),
+      loads_(kinds.size()) {
   for (const BlockStore::Kind kind : kinds) has_grace_.push_back(kind != BlockStore::Kind::kRemote);
 }
 
@@ -71,13 +73,15 @@ void StorePrices::HalveSpeed(size_t store, TimeUs elapsed_us) {
 }
 
 void StorePrices::MeasureAnswer(size_t store, TimeUs elapsed_us) {
-  answers_[store].Add(static_cast<double>(elapsed_us), elapsed_us, now_, &speeds_[store].latency_us);
+  answers_[store].Add(static_cast<double>(elapsed_us), elapsed_us, now_,
+                      &speeds_[store].latency_us);
 }
 
 void StorePrices::MeasureLoad(size_t store, uint64_t bytes, TimeUs elapsed_us) {
   StoreSpeed& speed = speeds_[store];
   const double moving_us = static_cast<double>(elapsed_us) - speed.latency_us;
-  loads_[store].Add(std::max(1e-5, moving_us / static_cast<double>(bytes)), elapsed_us, now_, &speed.us_per_byte);
+  loads_[store].Add(std::max(1e-5, moving_us / static_cast<double>(bytes)), elapsed_us, now_,
+                    &speed.us_per_byte);
 }
 
 }  // namespace kvasir

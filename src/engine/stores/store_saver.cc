@@ -127,7 +127,8 @@ uint64_t StoreSaver::QueuedBytes(const Store& store) const {
 
 // So many blocks from the start go to the store, whatever its budget.
 uint32_t StoreSaver::CountExemptBlocks(const Choice& choice, size_t store) const {
-  if (stores_[store].kind == BlockStore::Kind::kHost) return UINT32_MAX;  // It extends the KV memory.
+  if (stores_[store].kind == BlockStore::Kind::kHost)
+    return UINT32_MAX;  // It extends the KV memory.
   return stores_[store].spare_bytes.has_value() ? choice.marked_blocks : choice.shared_blocks;
 }
 
@@ -357,7 +358,9 @@ void StoreSaver::ListDueStates(Choice* choice) {
     for (uint32_t others = ~stores; others != 0; others &= others - 1) {
       const int store = std::countr_zero(others);
       DueStates::Prefix exempt = prefix;
-      std::erase_if(exempt.states, [&](const auto& state) { return state.end > CountExemptBlocks(*choice, store); });
+      std::erase_if(exempt.states, [&](const auto& state) {
+        return state.end > CountExemptBlocks(*choice, store);
+      });
       ListStates(exempt, 1U << store);
     }
   }

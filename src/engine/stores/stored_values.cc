@@ -118,7 +118,8 @@ void StoredValues::Put(const ValueKey& key, StoredValue value, std::function<voi
     for (const Putting& put : puts_) bytes += put.value->size();
     for (size_t i = 0; i < stores_.size(); ++i) {
       const std::optional<uint64_t> spare = stores_[i]->spare_bytes();
-      if (spare.has_value() ? *spare < bytes : key.users == ValueUsers::kOneRow) stores &= ~(1U << i);
+      if (spare.has_value() ? *spare < bytes : key.users == ValueUsers::kOneRow)
+        stores &= ~(1U << i);
     }
     if (stores == 0 && !done) return;
   }

@@ -177,6 +177,10 @@ template <int kScales, int kMinima, int kBits>
 constexpr uint32_t kExpandedBytes = 64 *
                                     (kBits == kMasked ? kFirstMaskLine + 8 : 8 + kScales + kMinima);
 
+// From one register of a line to the next: the other half of a panel, or with 512 bits the next panel.
+template <int kScales, int kMinima, int kBits>
+constexpr int kPartBytes = kIsWide ? kExpandedBytes<kScales, kMinima, kBits> : 32;
+
 KV_INLINE IntRegister AddPairs(IntRegister pairs) {
   return KV_MM(madd_epi16)(pairs, KV_MM(set1_epi16)(1));
 }
@@ -239,19 +243,19 @@ KV_INLINE IntRegister InOrder(IntRegister x) {
   return x;
 }
 
-// Sums over groups [begin, end) for N rows of a panel. line_at(g, part) returns one register of
-// group g's line of codes.
-template <int kBits, int N, typename LineAt>
+// Sums over groups [begin, end) for N rows and P parts, which share each broadcast. line_at(g, part)
+// returns a part's register of group g's codes.
+template <int kBits, int N, int P, typename LineAt>
 requires(kBits == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
-                                        int begin, int end, IntRegister (&sum)[N][kLineRegisters]) {
+                                        int begin, int end, IntRegister (&sum)[N][P]) {
 #pragma GCC unroll 8
   for (int g = begin; g < end; ++g) {
-    decltype(line_at(g, 0)) lines[kLineRegisters];
+    decltype(line_at(g, 0)) lines[P];
 #pragma GCC unroll 2
-    for (int part = 0; part < kLineRegisters; ++part) lines[part] = line_at(g, part);
-#pragma GCC unroll 12
-    for (int j = 0; j < kLineRegisters * N; ++j) {
-      const int r = j / kLineRegisters, part = j % kLineRegisters;
+    for (int part = 0; part < P; ++part) lines[part] = line_at(g, part);
+#pragma GCC unroll 16
+    for (int j = 0; j < P * N; ++j) {
+      const int r = j / P, part = j % P;
       const IntRegister code = KV_MM(set1_epi32)(ReadInt(records + r * kRecordBytes + 4 * g));
       if (g == begin) sum[r][part] = IntRegister{};
       // In assembly, because avx_vnni_test.cc can emulate only the form with three registers.
@@ -260,17 +264,17 @@ requires(kBits == 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned ch
   }
 }
 
-template <int kBits, int N, typename LineAt>
+template <int kBits, int N, int P, typename LineAt>
 requires(kBits != 0) KV_INLINE void Dot(const LineAt& line_at, const unsigned char* records,
-                                        int begin, int end, IntRegister (&sum)[N][kLineRegisters]) {
+                                        int begin, int end, IntRegister (&sum)[N][P]) {
 #pragma GCC unroll 8
   for (int g = begin; g < end; ++g) {
-    decltype(line_at(g, 0)) lines[kLineRegisters];
+    decltype(line_at(g, 0)) lines[P];
 #pragma GCC unroll 2
-    for (int part = 0; part < kLineRegisters; ++part) lines[part] = line_at(g, part);
-#pragma GCC unroll 12
-    for (int j = 0; j < kLineRegisters * N; ++j) {
-      const int r = j / kLineRegisters, part = j % kLineRegisters;
+    for (int part = 0; part < P; ++part) lines[part] = line_at(g, part);
+#pragma GCC unroll 16
+    for (int j = 0; j < P * N; ++j) {
+      const int r = j / P, part = j % P;
       const auto line = lines[part];
       const IntRegister code = KV_MM(set1_epi32)(ReadInt(records + r * kRecordBytes + 4 * g));
       IntRegister product;
@@ -326,35 +330,35 @@ KV_INLINE FloatRegister Scaled(IntRegister sum, int slot, const unsigned char* r
 }
 
 // acc += minima [16] * the rows' sums, if there are minima, then scales [16] * Scaled.
-template <int kBits, bool kDoubled = false, int N>
-KV_INLINE void AddScaled(const IntRegister (&sum)[N][kLineRegisters], int slot, const float* scales,
-                         const float* minima, const unsigned char* records,
-                         FloatRegister (&acc)[N][kLineRegisters]) {
-#pragma GCC unroll 12
-  for (int j = 0; j < kLineRegisters * N; ++j) {
-    const int r = j / kLineRegisters, part = j % kLineRegisters;
+template <int kBits, bool kDoubled = false, int N, int P>
+KV_INLINE void AddScaled(const IntRegister (&sum)[N][P], int slot, const float* scales,
+                         const float* minima, int part_floats, const unsigned char* records,
+                         FloatRegister (&acc)[N][P]) {
+#pragma GCC unroll 16
+  for (int j = 0; j < P * N; ++j) {
+    const int r = j / P, part = j % P;
     const unsigned char* const record = records + r * kRecordBytes;
     FloatRegister& own = acc[r][part];
     if (minima != nullptr)
       own = KV_MM(fmadd_ps)(BroadcastFloat(record + kSlotScaleSum),
-                            KV_MM(loadu_ps)(minima + kRegisterLanes * part), own);
+                            KV_MM(loadu_ps)(minima + part_floats * part), own);
     own = KV_MM(fmadd_ps)(Scaled<kBits, kDoubled>(sum[r][part], slot, record),
-                          KV_MM(loadu_ps)(scales + kRegisterLanes * part), own);
+                          KV_MM(loadu_ps)(scales + part_floats * part), own);
   }
 }
 
 // Dot for codes of 6 bits with one scale. Only half a block fits int16 lanes, so `sum` is in int32,
 // and lacks the zero code.
-template <int N, typename LineAt>
+template <int N, int P, typename LineAt>
 KV_INLINE void DotByHalves(const LineAt& line_at, const unsigned char* records,
-                           IntRegister (&sum)[N][kLineRegisters]) {
+                           IntRegister (&sum)[N][P]) {
 #pragma GCC unroll 2
   for (int half = 0; half < 2; ++half) {
-    IntRegister lanes[N][kLineRegisters];
+    IntRegister lanes[N][P];
     Dot<6, N>(line_at, records, 4 * half, 4 * half + 4, lanes);
-#pragma GCC unroll 12
-    for (int j = 0; j < kLineRegisters * N; ++j) {
-      const int r = j / kLineRegisters, part = j % kLineRegisters;
+#pragma GCC unroll 16
+    for (int j = 0; j < P * N; ++j) {
+      const int r = j / P, part = j % P;
       const int32_t start =
           ReadInt(records + r * kRecordBytes + (half == 0 ? kSlotPairs32Low : kSlotPairs32High));
       const IntRegister own = AddPairs(KV_MM(add_epi16)(lanes[r][part], KV_MM(set1_epi32)(start)));
@@ -375,9 +379,9 @@ KV_INLINE bool HasLargeSums(const unsigned char* records) {
 
 // acc += the products of N activation rows with a 32-block of a panel. Its scales and minima lie
 // 16 floats apart.
-template <int kScales, int kMinima, int kBits, int kStart, int N, typename LineAt>
+template <int kScales, int kMinima, int kBits, int kStart, int N, int P, typename LineAt>
 KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsigned char* records,
-                        FloatRegister (&acc)[N][kLineRegisters]) {
+                        FloatRegister (&acc)[N][P]) {
   if constexpr (kBits == 7) {
     if (HasLargeSums<N>(records)) [[unlikely]] {
       // Otherwise the compiler loads for both branches in advance, and runs out of registers.
@@ -385,27 +389,29 @@ KV_INLINE void AddBlock(const LineAt& line_at, const float* scales, const unsign
       return AddBlock<kScales, kMinima, kWidened, kStart, N>(line_at, scales, records, acc);
     }
   }
-  IntRegister sum[N][kLineRegisters];
+  IntRegister sum[N][P];
+  constexpr int kStep = kPartBytes<kScales, kMinima, kBits> / sizeof(float);
   constexpr int kLow = kVnni ? kSlotZero32Low : kSlotPairs32Low;
   constexpr int kHigh = kVnni ? kSlotZero32High : kSlotPairs32High;
   if constexpr (kScales == 1 && kBits == 6) {
     DotByHalves<N>(line_at, records, sum);
-    AddScaled<8>(sum, -1, scales, nullptr, records, acc);  // As sums of signed codes.
+    AddScaled<8>(sum, -1, scales, nullptr, kStep, records, acc);  // As sums of signed codes.
   } else if constexpr (kScales == 1) {
     Dot<kBits, N>(line_at, records, 0, 8, sum);
-    AddScaled<kBits>(sum, kStart, scales, kMinima == 0 ? nullptr : scales + 16, records, acc);
+    AddScaled<kBits>(sum, kStart, scales, kMinima == 0 ? nullptr : scales + 16, kStep, records,
+                     acc);
   } else {
     Dot<kBits, N>(line_at, records, 0, 4, sum);
-    AddScaled<kBits, kStart == kDoubledSlots>(sum, kMinima == 0 ? kLow : -1, scales, nullptr,
+    AddScaled<kBits, kStart == kDoubledSlots>(sum, kMinima == 0 ? kLow : -1, scales, nullptr, kStep,
                                               records, acc);
     Dot<kBits, N>(line_at, records, 4, 8, sum);
     AddScaled<kBits, kStart == kDoubledSlots>(sum, kMinima == 0 ? kHigh : -1, scales + 16, nullptr,
-                                              records, acc);
+                                              kStep, records, acc);
   }
   if constexpr (kMinima == 2) {
-    const IntRegister zeros[N][kLineRegisters] = {};
-    AddScaled<kVnni ? 0 : 6>(zeros, kLow, scales + 32, nullptr, records, acc);
-    AddScaled<kVnni ? 0 : 6>(zeros, kHigh, scales + 48, nullptr, records, acc);
+    const IntRegister zeros[N][P] = {};
+    AddScaled<kVnni ? 0 : 6>(zeros, kLow, scales + 32, nullptr, kStep, records, acc);
+    AddScaled<kVnni ? 0 : 6>(zeros, kHigh, scales + 48, nullptr, kStep, records, acc);
   }
 }
 
@@ -449,6 +455,47 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint
           SubTile<kScales, kMinima, kBits, kStart, tile_rows.value>(
               chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
               ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
+        });
+  }
+}
+
+// SubTile for two panels with 512 bits. Their integer sums fill the registers, so acc [N][32] stays in
+// memory. A chunk is too short for the processor to fetch the records of the `next` tile by itself.
+template <int kScales, int kMinima, int kBits, int kStart, int N>
+__attribute__((noinline)) void PairTile(const unsigned char* chunk, const unsigned char* records,
+                                        size_t step, uint32_t block_count, Ahead ahead,
+                                        float* acc) {
+  constexpr size_t kBytes = kExpandedBytes<kScales, kMinima, kBits>;
+  const unsigned char* const end = ahead.bytes + ahead.bytes_per_tile;
+  for (; block_count > 0; --block_count, chunk += 2 * kBytes, records += step) {
+    for (uint32_t i = 0; i < ahead.bytes_per_block && ahead.bytes < end; i += 64) {
+      _mm_prefetch(ahead.bytes, _MM_HINT_T1);
+      _mm_prefetch(ahead.bytes + ahead.panel_stride, _MM_HINT_T1);
+      ahead.bytes += 64;
+    }
+    const auto line_at = [&](int g, int panel) {
+      if (panel == 0) _mm_prefetch(ahead.activations + 64 * g, _MM_HINT_T1);
+      return LoadRegister(chunk + 64 * g + panel * kBytes);
+    };
+    AddBlock<kScales, kMinima, kBits, kStart, N>(
+        line_at, reinterpret_cast<const float*>(chunk + 512), records,
+        *reinterpret_cast<FloatRegister(*)[N][2]>(acc));
+    ahead.activations += step;
+  }
+}
+
+// A TileFn for two panels.
+template <int kScales, int kMinima, int kBits, int kStart>
+void TileOfPair(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
+                uint32_t block_count, const Ahead& ahead, float* acc) {
+  const uint32_t passes = (rows + kManyRowsTile - 1) / kManyRowsTile;
+  const uint32_t most = (rows + passes - 1) / passes;
+  for (uint32_t r = 0; r < rows; r += most) {
+    WithConstant<kManyRowsTile, 3>(
+        static_cast<int>(rows - r < most ? rows - r : most), [&](auto n) {
+          PairTile<kScales, kMinima, kBits, kStart, n.value>(chunk, records + r * kRecordBytes,
+                                                             size_t{rows} * kRecordBytes,
+                                                             block_count, ahead, acc + 32 * r);
         });
   }
 }
@@ -556,14 +603,17 @@ template <WeightFormat F>
 constexpr QuantizedKernels KernelsOf() {
   constexpr int kScales = kTraits<F>.scales;
   constexpr int kMinima = kTraits<F>.minima;
-  QuantizedKernels kernels = {
-      kLayout<F>,
-      kExpandedBytes<kScales, kMinima, kExpandedBits<F>>,
-      -1,
-      ExpandChunk<F>,
-      TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>,
-      {},
-      nullptr};
+  QuantizedKernels kernels = {kLayout<F>, kExpandedBytes<kScales, kMinima, kExpandedBits<F>>,
+                              -1,         ExpandChunk<F>,
+                              nullptr,    {},
+                              nullptr};
+  if constexpr (kIsWide && (F == kQ4_K || F == kQ6_K)) {
+    kernels.tiles = TilesExpanded<TileOfPair<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>, 2>;
+    kernels.panels = 2;
+    kernels.chunk_blocks = kFewRowsChunkBlocks;
+  } else {
+    kernels.tiles = TilesExpanded<TileExpanded<kScales, kMinima, kExpandedBits<F>, kStartSlot<F>>>;
+  }
   if constexpr (!kIsWide) {
     kernels.last_block = AddLastBlock<F>;
     kernels.streams[0] = TileStreams<F, 1>;

@@ -67,7 +67,8 @@ class AvxVnniTest : public testing::Test {
     action.sa_flags = SA_SIGINFO;
     ASSERT_EQ(sigaction(SIGILL, &action, &before_), 0);
     if (std::ranges::count(SupportedIsas(), Isa::kAvx2) == 0) GTEST_SKIP() << "needs AVX2";
-    if (rotated::kAvxVnniKernels.mat_mul == nullptr) GTEST_SKIP() << "./dev test deep builds these kernels";
+    if (rotated::kAvxVnniKernels.mat_mul == nullptr)
+      GTEST_SKIP() << "./dev test deep builds these kernels";
     SetActiveIsa(Isa::kScalar);
   }
   void TearDown() override {

@@ -81,7 +81,7 @@ struct TileSums {
   bool is_last;    // They go to out; otherwise to acc.
   bool add;        // To what out holds.
   uint32_t lanes;  // Outputs of the panels side by side, without the last one's padding.
-  float* acc;      // The first tile's, [rows][kPanelsAtOnce * 16].
+  float* acc;      // The first tile's, [rows][panels * 16].
   float* out;      // The first tile's first row and output.
   size_t out_stride;
 };
@@ -89,7 +89,7 @@ struct TileSums {
 // Unpacks 32-blocks of a panel to what TilesFn reads, chunk_stride apart.
 using ExpandFn = void (*)(const unsigned char* panel, uint32_t first_block, uint32_t block_count,
                           unsigned char* chunk, size_t chunk_stride);
-// Sums of each tile += 32-blocks in order; chunk [block][kPanelsAtOnce].
+// Sums of each tile += 32-blocks in order; chunk [block][panels].
 using TilesFn = void (*)(const unsigned char* chunk, const TileRun& run, Ahead ahead,
                          TileSums sums);
 // acc [rows][16] = the product of a panel with a tile, straight from its packed bytes: all pairs of
@@ -113,6 +113,9 @@ struct QuantizedKernels {
   DirectFn direct[kFewRowsTile];
   LastBlockFn last_block;
   StreamsFn streams[kFewRowsTile] = {};  // An instruction set has these or `direct`.
+  // A format may take two panels instead of one, in chunks that are at most half as long.
+  uint32_t panels = kPanelsAtOnce;
+  uint32_t chunk_blocks = kChunkBlocks;
 };
 
 // acc [rows][acc_stride] to `lanes` outputs of as many rows of `out`.
@@ -146,10 +149,11 @@ void StorePanel(const MatMulArgs& args, uint32_t row, uint32_t tile_rows, uint32
 }
 
 // Blocks of the chunks that `blocks` are cut into: evenly, each starting at a pair or a header.
-uint32_t ChunkBlocks(const PanelLayout& layout, uint32_t blocks, uint32_t rows) {
-  const uint32_t step = layout.header_bytes != 0 ? 2 * kPairsPerHeader : 2;
+uint32_t ChunkBlocks(const QuantizedKernels& kernels, uint32_t blocks, uint32_t rows) {
+  const uint32_t step = kernels.layout.header_bytes != 0 ? 2 * kPairsPerHeader : 2;
   // A whole number of steps, so that rounding up cannot exceed what a chunk holds.
-  const uint32_t most = (rows <= kFewRows ? kFewRowsChunkBlocks : kChunkBlocks) / step * step;
+  const uint32_t most =
+      (rows <= kFewRows ? kFewRowsChunkBlocks : kernels.chunk_blocks) / step * step;
   const uint32_t chunks = (blocks + most - 1) / most;
   return ((blocks + chunks - 1) / chunks + step - 1) / step * step;
 }
@@ -189,26 +193,26 @@ void ExpandChunk(const unsigned char* panel, uint32_t first_block, uint32_t bloc
 void PanelsExpanded(const QuantizedKernels& kernels, const MatMulArgs& args, uint32_t panel,
                     uint32_t panels) {
   alignas(64) unsigned char chunk[kChunkBlocks * kPanelsAtOnce * kMaxExpandedBytes];
-  alignas(64) float acc[kMaxRowBlock * kPanelsAtOnce * 16];
+  alignas(64) float acc[kMaxRowBlock * 2 * 16];
   const unsigned char* weights = args.weights + panel * args.panel_bytes;
   // A single panel that is left over is computed twice; only the first result is stored.
-  const size_t panel_stride = panels == kPanelsAtOnce ? args.panel_bytes : 0;
+  const size_t panel_stride = panels == kernels.panels ? args.panel_bytes : 0;
   const uint32_t blocks = args.cols / 32;
-  const uint32_t chunk_blocks = ChunkBlocks(kernels.layout, blocks, args.rows);
+  const uint32_t chunk_blocks = ChunkBlocks(kernels, blocks, args.rows);
   const uint32_t first_row = TileStart(args.split, args.tile_begin);
   const unsigned char* rows = args.quantized + size_t{first_row} * blocks * kRecordBytes;
   // Also beyond args.panel_end: the next claim usually continues there.
-  const bool has_next = panel + 2 * kPanelsAtOnce <= (args.out_rows + 15) / 16;
+  const bool has_next = panel + 2 * kernels.panels <= (args.out_rows + 15) / 16;
   for (uint32_t b = 0; b < blocks; b += chunk_blocks) {
     const uint32_t count = blocks - b < chunk_blocks ? blocks - b : chunk_blocks;
     const bool last = b + count == blocks;
-    for (uint32_t p = 0; p < kPanelsAtOnce; ++p) {
+    for (uint32_t p = 0; p < kernels.panels; ++p) {
       kernels.expand(weights + p * panel_stride, b, count, chunk + p * kernels.expanded_bytes,
-                     kPanelsAtOnce * kernels.expanded_bytes);
+                     kernels.panels * kernels.expanded_bytes);
     }
     // The next chunk, or the first one of the next panels; the first tile again.
     Ahead ahead = {weights + ChunkOffset(kernels.layout, b + count), args.panel_bytes, 0, 0, rows};
-    if (last) ahead.bytes = weights + kPanelsAtOnce * args.panel_bytes;
+    if (last) ahead.bytes = weights + kernels.panels * args.panel_bytes;
     if (!last || has_next) {
       const size_t lines = (ChunkOffset(kernels.layout, chunk_blocks) + 63) / 64;
       const uint32_t tiles = args.tile_end - args.tile_begin;
@@ -239,8 +243,8 @@ void PanelsExpanded(const QuantizedKernels& kernels, const MatMulArgs& args, uin
                        args.out_stride};
       // With one chunk the sums of one tile after the other use the same lines of the cache.
       if (!sums.is_first || !sums.is_last) {
-        run.acc_step = tile_rows * kPanelsAtOnce * 16;
-        sums.acc += done * kPanelsAtOnce * 16;
+        run.acc_step = tile_rows * kernels.panels * 16;
+        sums.acc += done * kernels.panels * 16;
       }
       kernels.tiles(chunk, run, ahead, sums);
       ahead.bytes += size_t{end - begin} * ahead.bytes_per_tile;
@@ -311,9 +315,9 @@ void MatMulQuantized(const QuantizedKernels& kernels, const MatMulArgs& args) {
     }
     return;
   }
-  for (uint32_t panel = args.panel_begin; panel < args.panel_end; panel += kPanelsAtOnce) {
+  for (uint32_t panel = args.panel_begin; panel < args.panel_end; panel += kernels.panels) {
     const uint32_t left = args.panel_end - panel;
-    PanelsExpanded(kernels, args, panel, left < kPanelsAtOnce ? left : kPanelsAtOnce);
+    PanelsExpanded(kernels, args, panel, left < kernels.panels ? left : kernels.panels);
   }
 }
 

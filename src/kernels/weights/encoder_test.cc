@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <cfloat>
 #include <cmath>
 #include <cstring>
 #include <fstream>
@@ -10,6 +11,7 @@
 #include <vector>
 
 #include "base/rng.h"
+#include "kernels/rows/row_ops.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/rows_for_test.h"
 
@@ -146,6 +148,39 @@ TEST(EncodeRow, KQuantsOfOddBlocksKeepTheirBytesOnEveryInstructionSet) {
       for (const std::byte byte : bytes) hash = (hash ^ static_cast<uint8_t>(byte)) * 0x100000001B3;
       EXPECT_EQ(hash, expected) << TraitsOf(format).name << " with " << IsaName(isa);
     }
+  }
+  SetActiveIsa(before);
+}
+
+// The judge is the format's definition, one value at a time.
+TEST(EncodeRow, Q80RoundsTiesSubnormalsZerosAndTheLargestValuesByDefinition) {
+  std::vector<float> values = OddRow();
+  for (int half = -253; half <= 253; half += 2) {
+    const float tie = static_cast<float>(half) / 2;
+    values.insert(values.end(),
+                  {127, tie, std::nextafter(tie, 0.0f), std::nextafter(tie, 2 * tie)});
+    values.resize(values.size() + 28, -0.0f);
+  }
+  for (const float same : {0.0f, FLT_TRUE_MIN, -FLT_MIN, FLT_MAX, -FLT_MAX})
+    values.resize(values.size() + 32, same);
+  std::vector<std::byte> expected;
+  for (size_t at = 0; at < values.size(); at += 32) {
+    float largest = 0;
+    for (size_t i = 0; i < 32; ++i) largest = std::max(largest, std::fabs(values[at + i]));
+    const float scale = largest / 127, inverse = scale == 0 ? 0 : 1 / scale;
+    const uint16_t half = HalfFromFloat(scale);
+    expected.insert(expected.end(), {std::byte(half & 255), std::byte(half >> 8)});
+    for (size_t i = 0; i < 32; ++i) {
+      const float code = std::round(values[at + i] * inverse);
+      expected.push_back(std::byte(std::isfinite(code) ? static_cast<int>(code) & 255 : 0));
+    }
+  }
+  const Isa before = ActiveIsa();
+  for (const Isa isa : SupportedIsas()) {
+    SetActiveIsa(isa);
+    std::vector<std::byte> bytes(expected.size());
+    EncodeRow(WeightFormat::kQ8_0, values, bytes);
+    EXPECT_TRUE(bytes == expected) << IsaName(isa);
   }
   SetActiveIsa(before);
 }

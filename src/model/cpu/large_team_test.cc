@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "model/adapter_weights.h"
 #include "model/hybrid_for_test.h"
 
 namespace kvasir {
@@ -29,19 +30,22 @@ class TeamSteps {
   }
 
   // Adds `tokens` tokens to the first `sequences` texts. Up to four of each have logits.
-  const CpuStep& Run(int workers, uint32_t sequences, uint32_t tokens) {
+  const CpuStep& Run(int workers, uint32_t sequences, uint32_t tokens,
+                     const AdapterWeights* adapter = nullptr) {
     ModelConfig config = model_.config();
     config.context_length = kTeamContext;
     runner_.reset();
     team_ = *WorkerTeam::Create(workers, nodes_);
     runner_ = *CpuModelRunner::Create(config, model_.weights(), memory_,
                                       {sequences * tokens, sequences, sequences * 4}, *team_);
+    if (adapter != nullptr) KV_CHECK(runner_->UseAdapters({adapter, 1}).ok());
     Batch batch;
     for (uint32_t s = 0; s < sequences; ++s) {
       const uint32_t start = lengths_[s];
       lengths_[s] += tokens;
       batch.sequences.push_back({std::span(text_).subspan(start + s, tokens), start,
                                  tokens - std::min(tokens, 4u), kv_[s].view(start, lengths_[s])});
+      if (adapter != nullptr) batch.sequences.back().adapter = BatchAdapter();
     }
     runner_->Run(batch);
     for (uint32_t row = 0; row < batch.logits_row_count(); ++row) {
@@ -188,6 +192,28 @@ TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
   EXPECT_EQ(steps.Run(1, 1, 1).ClaimCount(StepPhase::kAttention), 1 + 2 + 1u);
   EXPECT_EQ(steps.Run(7, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (1 + 2 + 1u));
   EXPECT_EQ(steps.Run(64, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (8 + 2 + 8u));
+}
+
+TEST(LargeTeam, AnAdaptersFirstProductIsCutByPanelsAndRowsWithTheBitsOfOneWorker) {
+  const RandomHybrid model(FeedForward{704}, WeightFormat::kQ8_0);
+  const uint64_t width = model.config().width, rank = 40;  // Three panels, and one of padding.
+  AdapterSource::Values values = {std::vector<float>(rank * 704), std::vector<float>(width * rank)};
+  Rng rng(4);
+  for (float& value : values.a) value = 0.1f * rng.Normal();
+  for (float& value : values.b) value = 0.1f * rng.Normal();
+  AdapterSource source;
+  source.updates["blk.0.ffn_down.weight"] = {"down", width, 704, rank, 1, [&] { return values; }};
+  WorkerTeam loader(1);
+  const auto adapter = AdapterWeights::Load(source, model.config(), model.weights(), loader);
+  ASSERT_TRUE(adapter.ok()) << adapter.status();
+  std::vector<float> expected;
+  for (const auto& [workers, claims] : {std::pair(1, 4u), {9, 2 * 4u}, {64, 8 * 4u}}) {
+    TeamSteps plain(model), adapted(model);
+    EXPECT_EQ(adapted.Run(workers, kTeamSequences, 1, &*adapter).ClaimCount(StepPhase::kDown),
+              plain.Run(workers, kTeamSequences, 1).ClaimCount(StepPhase::kDown) + claims);
+    if (workers == 1) expected = adapted.logits();
+    EXPECT_TRUE(adapted.logits() == expected && plain.logits() != expected) << workers;
+  }
 }
 
 // The context is seven blocks of random KV in a random order.

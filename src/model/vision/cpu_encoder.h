@@ -30,7 +30,7 @@ class CpuImageEncoder final : public ImageEncoder {
                                                            WorkerTeam& team);
 
   // The working memory of the largest job.
-  static size_t MaxJobBytes(const EncoderConfig& config, EncoderType type);
+  static size_t MaxJobBytes(const EncoderConfig& config, EncoderType type, uint32_t workers);
 
   // The settings for prompts, with their digest. `text` says how the text model treats the rows.
   ImageSettings SettingsFor(const ImageInput& text) const;

@@ -19,6 +19,7 @@
 #include "kernels/simd/isa.h"
 #include "kernels/weights/encoder.h"
 #include "model/testing/reference_encoder.h"
+#include "model/vision/encoder_piece.h"
 
 namespace kvasir {
 namespace {
@@ -198,6 +199,25 @@ TEST_P(CpuImageEncoderTest, BitsDependOnNeitherPiecesNorWorkersNorInstructionSet
           << IsaName(isa);
     }
   }
+}
+
+// Each image gets a new team, because a team that outnumbers the cores soon shrinks.
+TEST_P(CpuImageEncoderTest, ALargeTeamHasTheBitsOfOneWorker) {
+  for (const EncoderType type : kEncoderTypes) {
+    WorkerTeam large(StepRunner::kSmallTeam + 1);
+    EXPECT_TRUE(EncodeInParts(*tiny_.Load(large, type).value(), 1) ==
+                EncodeInParts(*tiny_.Load(one_, type).value(), 1));
+  }
+}
+
+TEST(CpuImageEncoder, OnlyALargeTeamCutsANarrowProductByRows) {
+  const PackedMatrix matrix = {WeightFormat::kR8, 768, 768};
+  const auto tasks = [&](uint32_t workers) {
+    const uint32_t rows = MaxRunItems(workers);
+    return rows / StepRunner::BlockRows(matrix, rows, workers) * matrix.panel_count() / 2;
+  };
+  EXPECT_EQ(tasks(2), 24u);
+  EXPECT_GE(tasks(64), 8 * 64u);
 }
 
 INSTANTIATE_TEST_SUITE_P(Families, CpuImageEncoderTest,

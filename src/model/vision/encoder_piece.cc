@@ -24,10 +24,11 @@ size_t HeadBlockBytes(const EncoderConfig& config, KvType type) {
 }
 
 // Returns the bytes that the memory of `work` has.
-size_t LayOutWork(const EncoderConfig& config, EncoderType type, uint32_t rows, EncoderWork& work) {
+size_t LayOutWork(const EncoderConfig& config, EncoderType type, uint32_t rows, uint32_t workers,
+                  EncoderWork& work) {
   const uint32_t patches = rows * config.patches_per_row();
-  const uint32_t run = std::min(kMaxRunItems, patches);
-  size_t floats = size_t{std::min(kMaxRunItems, rows)} * config.patches_per_row() * config.width;
+  const uint32_t most = MaxRunItems(workers), run = std::min(most, patches);
+  size_t floats = size_t{std::min(most, rows)} * config.patches_per_row() * config.width;
   ScratchLayout layout(work.memory.data(), 64);
   work.x = {layout.Take<float>(size_t{patches} * config.width), patches, config.width};
   work.kv_blocks.resize(config.layers.empty() ? 0 : (patches + kChunkTokens - 1) / kChunkTokens);
@@ -283,23 +284,25 @@ class PieceWorker {
 
 }  // namespace
 
-size_t EncoderWork::BytesFor(const EncoderConfig& config, EncoderType type, uint32_t encoded_rows) {
+size_t EncoderWork::BytesFor(const EncoderConfig& config, EncoderType type, uint32_t encoded_rows,
+                             uint32_t workers) {
   EncoderWork measured;
-  return LayOutWork(config, type, encoded_rows, measured);
+  return LayOutWork(config, type, encoded_rows, workers, measured);
 }
 
 StatusOr<EncoderWork> EncoderWork::Create(const EncoderConfig& config,
                                           const EncoderWeights& weights, const UnitShape& shape,
-                                          std::span<const uint8_t> pixels, std::span<float> rows) {
+                                          std::span<const uint8_t> pixels, std::span<float> rows,
+                                          uint32_t workers) {
   EncoderWork work;
   work.config = &config;
   work.weights = &weights;
   work.shape = shape;
   work.pixels = pixels;
   work.rows = rows;
-  KV_ASSIGN_OR_RETURN(work.memory,
-                      HugeBuffer::Allocate(BytesFor(config, weights.type(), shape.encoded_rows())));
-  LayOutWork(config, weights.type(), shape.encoded_rows(), work);
+  KV_ASSIGN_OR_RETURN(work.memory, HugeBuffer::Allocate(BytesFor(config, weights.type(),
+                                                                 shape.encoded_rows(), workers)));
+  LayOutWork(config, weights.type(), shape.encoded_rows(), workers, work);
   for (size_t c = 0; c < work.pixel_values.size(); ++c) {
     for (size_t byte = 0; byte < work.pixel_values[c].size(); ++byte) {
       work.pixel_values[c][byte] =

@@ -30,7 +30,8 @@ class InfillWriter : public ReplyWriter {
   InfillWriter(const Generation& generation, bool truncated, uint32_t context_tokens)
       : model_(generation.model_name),
         stops_(generation.parameters.sequence.stops),
-        truncated_(truncated), context_tokens_(context_tokens) {}
+        truncated_(truncated),
+        context_tokens_(context_tokens) {}
 
   void Open(EventStream& stream) override { stream_ = &stream; }
   void Explain(const Explanation& explanation) override { explanation_ = explanation; }
@@ -62,7 +63,7 @@ class InfillWriter : public ReplyWriter {
                   {"stopping_word", stopping_word_},
                   {"model", model_},
                   {"truncated", truncated_},
-{"generation_settings", {{"n_ctx", context_tokens_}}},
+                  {"generation_settings", {{"n_ctx", context_tokens_}}},
                   {"tokens_evaluated", usage.prompt_tokens},
                   {"tokens_cached", usage.cached_tokens},
                   {"tokens_predicted", usage.completion_tokens},
@@ -123,7 +124,8 @@ std::optional<ApiError> ParseInfillRequest(std::string_view body, const SchemaCo
   return fields.error();
 }
 
-std::unique_ptr<ReplyWriter> MakeInfillWriter(const Generation& generation, bool truncated, uint32_t context_tokens) {
+std::unique_ptr<ReplyWriter> MakeInfillWriter(const Generation& generation, bool truncated,
+                                              uint32_t context_tokens) {
   return std::make_unique<InfillWriter>(generation, truncated, context_tokens);
 }
 

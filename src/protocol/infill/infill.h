@@ -34,7 +34,8 @@ std::optional<ApiError> ParseInfillRequest(std::string_view body, const SchemaCo
                                            InfillRequest* out);
 
 // `truncated`: the prompt lacks a part of the request's texts.
-std::unique_ptr<ReplyWriter> MakeInfillWriter(const Generation& generation, bool truncated, uint32_t context_tokens);
+std::unique_ptr<ReplyWriter> MakeInfillWriter(const Generation& generation, bool truncated,
+                                              uint32_t context_tokens);
 
 }  // namespace kvasir
 

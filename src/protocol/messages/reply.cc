@@ -154,7 +154,9 @@ void MessagesReply::OnText(const Block& block, std::string_view text) {
 void MessagesReply::OnEnd(const Block& block) {
   if (block.kind == Kind::kReasoning) {
     const Json delta = {{"type", "signature_delta"}, {"signature", kThinkingSignature}};
-    stream().SendUncounted("content_block_delta", DumpJson({{"type", "content_block_delta"}, {"index", blocks().size() - 1}, {"delta", delta}}));
+    stream().SendUncounted("content_block_delta", DumpJson({{"type", "content_block_delta"},
+                                                            {"index", blocks().size() - 1},
+                                                            {"delta", delta}}));
   }
   stream().Send("content_block_stop",
                 DumpJson({{"type", "content_block_stop"}, {"index", blocks().size() - 1}}));

@@ -172,7 +172,7 @@ std::vector<uint32_t> ModelHost::EnginesWithKv() const {
 }
 
 std::optional<ApiError> ModelHost::RefusalOf(const ModelTicket& ticket,
-const RoutedRequest* request, bool is_next_turn) {
+                                             const RoutedRequest* request, bool is_next_turn) {
   QueueBound bound(offer(ticket.engine).queue,
                    {ticket.tenant, ticket.client, ticket.is_flex, is_next_turn});
   for (const auto& other : LiveTickets()) {
@@ -188,7 +188,8 @@ const RoutedRequest* request, bool is_next_turn) {
 }
 
 std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
-                                              const RoutedRequest* request, const RouteRequest& route) {
+                                              const RoutedRequest* request,
+                                              const RouteRequest& route) {
   auto ticket = std::make_shared<ModelTicket>();
   ticket->engine = engine;
   ticket->is_use = is_use;
@@ -311,8 +312,11 @@ void ModelHost::Plan() {
 // The server hands its flex requests over as it stops. They wait again, behind all others.
 void ModelHost::Displace(uint32_t engine, uint32_t wanted) {
   Tickets tickets = LiveTickets();
-  const auto stays = [engine](const auto& ticket) { return ticket->engine != engine || !ticket->is_flex; };
-  for (auto it = std::stable_partition(tickets.begin(), tickets.end(), stays); it != tickets.end(); ++it) {
+  const auto stays = [engine](const auto& ticket) {
+    return ticket->engine != engine || !ticket->is_flex;
+  };
+  for (auto it = std::stable_partition(tickets.begin(), tickets.end(), stays); it != tickets.end();
+       ++it) {
     models_[engine].paused_requests += std::exchange((*it)->admitted, false) ? 1 : 0;
     (*it)->ready = false;
   }
@@ -562,7 +566,8 @@ void ModelHost::AppendMetrics(PrometheusText* out) const {
   for_models("declined_unloads_total", kCounter,
              "Unloads that were declined for another key's sake",
              [this](uint32_t i) { return models_[i].declined_unloads; });
-  for_models("paused_requests_total", kCounter, "Flex requests that were paused to load another model",
+  for_models("paused_requests_total", kCounter,
+             "Flex requests that were paused to load another model",
              [this](uint32_t i) { return models_[i].paused_requests; });
   for_models("requests_total", kCounter, "Requests sent to the model's server",
              [this](uint32_t i) { return fleet_.engine(i).counts.requests; });

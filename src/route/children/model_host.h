@@ -122,7 +122,8 @@ class ModelHost {
 
   // A `request` that would wait is refused if the model's queue is full, or its key is over a limit.
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,
-                                     const RoutedRequest* request = nullptr, const RouteRequest& route = {});
+                                     const RoutedRequest* request = nullptr,
+                                     const RouteRequest& route = {});
   // Unloads the model when its requests have ended, unless a new one uses it. Does nothing if another
   // key, or another client of a router, still keeps it (keep_times.h).
   void SleepWhenIdle(uint32_t engine, const RoutedRequest& request);
@@ -172,7 +173,8 @@ class ModelHost {
   Tickets LiveTickets();
   void Plan();
   bool Drains(uint32_t engine, const Tickets& tickets);
-  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request, bool is_next_turn);
+  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request,
+                                    bool is_next_turn);
   void Displace(uint32_t engine, uint32_t wanted);
   void ReleaseIfGone(uint32_t engine);
   void ReadMessages(uint32_t engine);

@@ -13,7 +13,7 @@
 namespace kvasir {
 
 StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, const ModelPath& model,
-                                                 const ModelSource& text) {
+                                                 const ModelSource& text, uint32_t workers) {
   EncoderPlan plan;
   plan.path = !flags.path.empty()             ? flags.path
               : text.is_folder()              ? model.path
@@ -48,7 +48,7 @@ StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, cons
   }
   plan.max_rows = config->images.max_rows;
   plan.bytes = EncoderWeights::PackedBytes(source->gguf(), *config, plan.type) +
-               CpuImageEncoder::MaxJobBytes(*config, plan.type);
+               CpuImageEncoder::MaxJobBytes(*config, plan.type, workers);
   if (text_config->images.whole_images()) plan.whole_rows = MaxUnitRows(config->images);
   plan.family = config->family;
   plan.layer_count = static_cast<uint32_t>(config->layers.size());

@@ -38,7 +38,7 @@ struct EncoderPlan {
 
 // nullopt if the flags leave it out, or if the model has none. `text` is the opened `model`.
 StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, const ModelPath& model,
-                                                 const ModelSource& text);
+                                                 const ModelSource& text, uint32_t workers);
 
 Status LoadEncoder(const EncoderPlan& plan, LoadedModel& model);
 

@@ -35,8 +35,8 @@ bool HasLargeAttentionBiases(const ModelSource& source) {
     if (shape == nullptr || !shape->qkv_bias || shape->qk_norm) continue;
     const std::vector<double> queries = SquaredBiasNorms(
         source, LayerTensorName(layer, "attn_q.bias"), shape->head_count, shape->head_dim);
-    const std::vector<double> keys = SquaredBiasNorms(
-        source, LayerTensorName(layer, "attn_k.bias"), shape->kv_head_count, shape->head_dim);
+    const std::vector<double> keys = SquaredBiasNorms(source, LayerTensorName(layer, "attn_k.bias"),
+                                                      shape->kv_head_count, shape->head_dim);
     for (size_t head = 0; head < queries.size(); ++head) {
       const double key = keys[head * keys.size() / queries.size()];
       if (queries[head] * key > kMaxBiasProduct * kMaxBiasProduct) return true;

@@ -85,9 +85,13 @@ void WarnOfUncoveredAttention(const ModelConfig& config, KvType type) {
 
 void WarnOfLargeBiases(const ModelFlags& flags, KvType keys) {
   if (keys == KvType::kR8 || keys == KvType::kInt8) {
-    LogLine(fmt::format("warning: {} KV may spoil this model, because its key and query biases are large; compare it with f16 by `kvasir perplexity`", KvTypeName(keys)));
+    LogLine(
+        fmt::format("warning: {} KV may spoil this model, because its key and query biases are "
+                    "large; compare it with f16 by `kvasir perplexity`",
+                    KvTypeName(keys)));
   } else if (flags.uses_fast_types() && flags.kv_type.empty()) {
-    LogLine("--fast keeps f16 KV, because this model's key and query biases are too large for 8 bits");
+    LogLine(
+        "--fast keeps f16 KV, because this model's key and query biases are too large for 8 bits");
   }
 }
 
@@ -178,7 +182,7 @@ class ModelOpener {
     }
     KV_RETURN_IF_ERROR(WithPrefix(FindDraft(), "--draft"));
     StatusOr<std::optional<EncoderPlan>> encoder =
-        PlanEncoder(flags_.encoder_flags, flags_, source_);
+        PlanEncoder(flags_.encoder_flags, flags_, source_, options_.thread_count);
     KV_RETURN_IF_ERROR(NoteEncoder(encoder.status()));
     encoder_ = std::move(encoder).value_or(std::nullopt);
     KV_RETURN_IF_ERROR(Explain(SizeTeam()));

@@ -35,7 +35,7 @@ struct OpenedModel {
   std::vector<Adapter> adapters;         // Those that are not merged, by id.
   std::vector<std::shared_ptr<const TextModel>> adapter_texts;  // As in AdapterPlan::texts.
   MemoryPlan plan;
-  bool has_large_biases = false;  // See large_biases.h.
+  bool has_large_biases = false;                         // See large_biases.h.
   std::vector<std::unique_ptr<Descriptor>> held_copies;  // Those on network file systems.
 
   const TextModel& TextOf(const AdapterChoice& choice) const {

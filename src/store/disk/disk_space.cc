@@ -23,7 +23,8 @@ bool IsQuotaError(int error, const std::string& directory) {
 // WSL2 reports a virtual disk of 1 TB, whatever the Windows drive has left.
 uint64_t MaxDefaultBytes(uint64_t held_bytes) {
   utsname system{};
-  const bool is_wsl = ::uname(&system) == 0 && std::string_view(system.release).find("microsoft") != std::string_view::npos;
+  const bool is_wsl = ::uname(&system) == 0 &&
+                      std::string_view(system.release).find("microsoft") != std::string_view::npos;
   return is_wsl ? std::max(uint64_t{16} << 30, held_bytes) : UINT64_MAX;
 }
 
@@ -52,7 +53,8 @@ bool DiskSpace::Measure() {
   MutexLock lock(mutex_);
   const uint64_t all = free_bytes + index_.bytes();
   if (max_default_bytes_ == 0) max_default_bytes_ = MaxDefaultBytes(index_.bytes());
-  limit_bytes_ = max_bytes_ == 0 ? std::min(all / 4, max_default_bytes_) : std::min(max_bytes_, all - std::min(all, spare));
+  limit_bytes_ = max_bytes_ == 0 ? std::min(all / 4, max_default_bytes_)
+                                 : std::min(max_bytes_, all - std::min(all, spare));
   quota_.LiftIfDue(SteadyClock().Now());
   NoteFill();
   return free_bytes > spare;

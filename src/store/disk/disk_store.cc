@@ -187,7 +187,7 @@ void DiskStore::FollowOthers() {
   const uint64_t written_bytes = index_.FollowOthers();
   MutexLock lock(mutex_);
   budget_.NoteWritesOfOthers(written_bytes);
-written_today_.store(budget_.written_bytes());
+  written_today_.store(budget_.written_bytes());
 }
 
 // Says why blocks are not saved, once; empty: they are.
@@ -209,7 +209,8 @@ TimeUs DiskStore::StampOf(TimeUs steady_time) {
   constexpr TimeUs kMinSleepUs = 2'000'000;
   const TimeUs wall_now = WallNow();
   const TimeUs difference = wall_now - SteadyNow();
-  if (difference > wall_minus_steady_us_.load() + kMinSleepUs) wall_minus_steady_us_.store(difference);
+  if (difference > wall_minus_steady_us_.load() + kMinSleepUs)
+    wall_minus_steady_us_.store(difference);
   return steady_time + wall_minus_steady_us_.load();
 }
 
@@ -356,7 +357,7 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
     if (stored) numbers_.written_bytes += entry.bytes;
     if (dropped) return;
     budget_.NoteWrite(entry.bytes, error, SteadyNow());
-written_today_.store(budget_.written_bytes());
+    written_today_.store(budget_.written_bytes());
     write_failure_ = failure;
     has_room_again_ = false;
   }
@@ -529,7 +530,7 @@ void DiskStore::RememberToday(const DiskJournal& journal) {
   {
     MutexLock lock(mutex_);
     today = budget_.Today(WallNow());
-written_today_.store(budget_.written_bytes());
+    written_today_.store(budget_.written_bytes());
   }
   // An idle server writes nothing.
   if (today != std::exchange(remembered_, today)) journal.WriteDay(today);

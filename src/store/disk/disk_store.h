@@ -75,7 +75,9 @@ class DiskStore final : public BlockStore {
   std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const override;
   std::vector<std::shared_ptr<const OwnerlessSearch>> SearchOwnerless() override;
   bool Recover() override;
-  std::optional<uint64_t> spare_bytes() const override { return space_.BytesToHalf(written_today_.load()); }
+  std::optional<uint64_t> spare_bytes() const override {
+    return space_.BytesToHalf(written_today_.load());
+  }
   StoreNumbers numbers() const override;
   std::string problem() const override;
 

@@ -104,7 +104,8 @@ std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
     }
   } while (!text.empty());
   if (ended_ || !example_.has_value()) return std::exchange(events_, {});
-  const auto held = events_.begin() + static_cast<ptrdiff_t>(std::exchange(example_->first_event, 0));
+  const auto held =
+      events_.begin() + static_cast<ptrdiff_t>(std::exchange(example_->first_event, 0));
   std::vector<AnswerEvent> certain(events_.begin(), held);
   events_.erase(events_.begin(), held);
   return certain;
@@ -236,7 +237,8 @@ Fit AnswerParser::TakeBareCalls() {
 }
 
 MarkerMatch AnswerParser::MatchThoughtsEnd() const {
-  const MarkerMatch close = MatchPartMarker({pending_, ended_, options_.guaranteed}, scanned_, options_.format.thoughts.close);
+  const MarkerMatch close = MatchPartMarker({pending_, ended_, options_.guaranteed}, scanned_,
+                                            options_.format.thoughts.close);
   if (close.fit != Fit::kYes || options_.legacy || !code_.MayQuote()) return close;
   if (close.end == pending_.size()) return ended_ ? close : MarkerMatch{Fit::kUndecided};
   return code_.Quotes(pending_[close.end]) ? MarkerMatch() : close;
@@ -445,7 +447,8 @@ bool AnswerParser::IsOffered(std::string_view name) const {
 
 jinja::Value AnswerParser::SchemaOf(std::string_view name) const {
   const auto tool = std::ranges::find(options_.tools, name);
-  return tool == options_.tools.end() ? jinja::Value() : options_.parameters[tool - options_.tools.begin()];
+  return tool == options_.tools.end() ? jinja::Value()
+                                      : options_.parameters[tool - options_.tools.begin()];
 }
 
 bool AnswerParser::MayEchoSchema(std::string_view name, std::string_view first_arguments) const {
@@ -474,7 +477,8 @@ void AnswerParser::StreamCalls() {
     const std::string_view arguments = call.arguments.In(json());
     // Until its arguments begin, a name that is not offered may be a part of one that is.
     const bool is_due = call.has_value || (cut_ && (arguments.size() > 1 || IsOffered(call.name)));
-    const bool waits = !BeginsWithTag(options_.format.calls[form_]) && MayEchoSchema(call.name, arguments);
+    const bool waits =
+        !BeginsWithTag(options_.format.calls[form_]) && MayEchoSchema(call.name, arguments);
     if (is_due && !waits && !arguments.empty() && IsCall({call.name, "", /*is_explicit=*/false})) {
       ReportCall(call.name, arguments);
     }

@@ -100,7 +100,7 @@ class AnswerParser {
     size_t first_event = 0;  // The events from here on are held back.
     uint32_t earlier_calls = 0;
     bool has_own_fence = false;  // The fence is the marker of the call's form.
-    std::string text = {};  // What those events were read from.
+    std::string text = {};       // What those events were read from.
   };
 
   // Each step decides something about the beginning of pending_. False: more text is needed.

@@ -93,7 +93,8 @@ bool HasDoubtfulEscapes(std::string_view written) {
 bool IsPythonString(std::string_view written) {
   size_t at = 0;
   while (at < written.size() && !IsAnyOf(written[at], "'\n")) at += written[at] == '\\' ? 2 : 1;
-  return at == written.size() && (written.find("\\'") != written.npos || !HasDoubtfulEscapes(written));
+  return at == written.size() &&
+         (written.find("\\'") != written.npos || !HasDoubtfulEscapes(written));
 }
 
 void AppendEscaped(std::string_view written, std::string* json) {

@@ -42,7 +42,8 @@ class CodeSpans {
       open_ = run_;
       mark_ = last_;
       is_closed_ = false;
-    } else if (last_ == mark_ && (open_ < kFence ? run_ == open_ : run_ >= open_ && !IsWordByte(next))) {
+    } else if (last_ == mark_ &&
+               (open_ < kFence ? run_ == open_ : run_ >= open_ && !IsWordByte(next))) {
       open_ = 0;
       is_closed_ = true;
     }

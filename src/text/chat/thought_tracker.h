@@ -76,7 +76,7 @@ class ThoughtTracker {
   size_t held_bytes_ = 0;
   size_t blank_bytes_ = 0;  // White space before the first marker.
   bool after_marker_ = false;
-  CodeSpans code_;  // In the thoughts. It stays for one byte behind their closing marker.
+  CodeSpans code_;         // In the thoughts. It stays for one byte behind their closing marker.
   int missing_bytes_ = 0;  // Those that the last character lacks.
   int64_t thought_tokens_ = 0;
   size_t dictated_tokens_ = 0;  // How much of closing() has been written.
