@@ -6,7 +6,7 @@ import pathlib
 import tempfile
 import unittest
 
-from cli_harness import slim_gemma, slim_model, wait_until
+from cli_harness import clean_environment, kvasir, slim_gemma, slim_model, wait_until
 from server_harness import Server, Stream
 
 PATH = "/v1/completions"
@@ -53,6 +53,28 @@ class AdmissionTest(unittest.TestCase):
                 self.assertIn(reply["usage"]["prompt_tokens_details"]["cached_tokens"] - 3 * 96, (0, 3, 6, 9))
                 alone = server.complete(prompts[3], echo=True, max_tokens=0, no_store=True, **SCORED)
                 self.assertEqual(reply["choices"][3]["logprobs"], alone["choices"][0]["logprobs"])
+
+    def test_a_full_server_refuses_a_new_chat_but_lets_a_next_turn_wait(self):
+        begun = [{"role": role, "content": "Hi"} for role in ("user", "assistant", "user")]
+        for options in ((), ("--sleep-idle-seconds", 600)):
+            with self.subTest(options), Server(slim_model(), "--max-batch", 1, "--max-queue", 63, *options) as server:
+                with Stream(server, PATH, {"prompt": [5], "n": 64, "max_tokens": 8000, "ignore_eos": True}):
+                    wait_until(lambda: [e for e in server.request("GET", "/v1/requests")[2]["data"] if e["state"] == "decode"], "the answer")
+                    self.assertEqual(server.request("POST", "/v1/chat/completions", {"messages": begun[:1]})[0], 429)
+                    waiting = [self.pool.submit(server.chat, begun, max_tokens=1, service_tier=tier) for tier in ("auto", "flex")]
+                    wait_until(lambda: self.reasons(server).count("batch") >= 2, "the queued requests")
+                    self.assertEqual(server.request("POST", "/v1/chat/completions", {"messages": begun})[0], 429)
+                self.assertEqual([one.result()["usage"]["completion_tokens"] for one in waiting], [1, 1])
+
+    def test_ps_counts_the_sequences_of_other_keys(self):
+        with Server(slim_model(), "--max-batch", 1, "--api-key", "one", "--api-key", "two") as server, Stream(
+                server, PATH, {"prompt": [5], "n": 64, "max_tokens": 8000, "ignore_eos": True}, ["Authorization: Bearer one"]) as stream:
+            stream.open()
+            next(stream.events())
+            wait_until(lambda: b"1 running" in kvasir("ps", "--url", server.url, "--api-key", "two").stdout, "the totals")
+            result = kvasir("ps", "--url", server.url, "--api-key", "two", env=clean_environment(KVASIR_KV_MEMROY="1G", KVASIR_HOME="/"))
+            self.assertIn(b"no requests of this key", result.stdout)
+            self.assertRegex(result.stderr, rb"\A.*KVASIR_KV_MEMROY is ignored; did you mean KVASIR_KV_MEMORY\?\n\Z")
 
     def test_replies_name_the_flex_tier(self):
         with Server(slim_model(), "--kv-disk", "off") as server:

@@ -42,7 +42,7 @@ def clean_environment(**extra):
 
 
 def environment_for(args, env=None):
-    """The scripts of one run hash and repack each real model once. A test of loading passes `--cache-weights off`."""
+    """The scripts of one run hash and repack each real model once."""
     env = env or clean_environment()
     folder = os.environ.get("KVASIR_TEST_WEIGHTS")
     return {"KVASIR_CACHE_WEIGHTS": folder, **env} if folder and (SMOLLM2 in args or GEMMA in args) else env

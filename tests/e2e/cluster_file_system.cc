@@ -1,4 +1,4 @@
-// A preloaded library that imitates a cluster's file system, for shared_servers_test.py.
+// A preloaded library that imitates a cluster's file system or a laptop, for shared_servers_test.py.
 //
 //   KVASIR_TEST_LOCKS=nfs     an exclusive lock needs a file that is open for writing
 //   KVASIR_TEST_LOCKS=local   every lock is granted, as if each process had its own machine
@@ -6,11 +6,16 @@
 //   KVASIR_TEST_MOUNTS=FILE   replaces /proc/self/mountinfo
 //   KVASIR_TEST_SUSPEND=1     the process stops itself when it begins to write a GGUF file
 //   KVASIR_TEST_QUOTA=FOLDER  its file `quota` has the most bytes, and the most files and folders
+//   KVASIR_TEST_KERNEL=NAME   the kernel has this release, and every disk has 1 TiB free
+//   KVASIR_TEST_SLEPT=FILE    the date is as many hours ahead as this file has bytes
+#include <dlfcn.h>
 #include <fcntl.h>
 #include <fts.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
+#include <sys/utsname.h>
 #include <unistd.h>
 
 #include <cerrno>
@@ -20,6 +25,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <ctime>
 
 namespace {
 
@@ -51,6 +57,28 @@ bool ExceedsQuota(off_t more_bytes, off_t more_files) {
 }
 
 }  // namespace
+
+int uname(utsname* system) noexcept {
+  const auto result = static_cast<int>(syscall(SYS_uname, system));
+  if (const char* const name = getenv("KVASIR_TEST_KERNEL"))
+    snprintf(system->release, sizeof(system->release), "%s", name);
+  return result;
+}
+
+int statvfs(const char* path, struct statvfs* disk) noexcept {
+  const int result = reinterpret_cast<decltype(&statvfs)>(dlsym(RTLD_NEXT, "statvfs"))(path, disk);
+  if (result == 0 && getenv("KVASIR_TEST_KERNEL") != nullptr)
+    disk->f_blocks = disk->f_bavail = (fsblkcnt_t{1} << 40) / disk->f_frsize;
+  return result;
+}
+
+int clock_gettime(clockid_t clock, timespec* now) noexcept {
+  const auto result = static_cast<int>(syscall(SYS_clock_gettime, clock, now));
+  const char* const slept = clock == CLOCK_REALTIME ? getenv("KVASIR_TEST_SLEPT") : nullptr;
+  if (struct stat about = {}; slept != nullptr && stat(slept, &about) == 0)
+    now->tv_sec += 3600 * about.st_size;
+  return result;
+}
 
 int flock(int file, int how) noexcept {
   if (LocksAre("none")) return Refuse(ENOSYS);

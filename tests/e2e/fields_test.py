@@ -13,6 +13,7 @@ from cli_harness import ROOT, ProgramTest, wait_until  # noqa: E402
 from server_harness import Router, Server, Stream  # noqa: E402
 
 sys.path.insert(0, os.path.join(ROOT, "tools"))
+from gguf_file import BOOL  # noqa: E402
 from scripted_model import ALPHABET, F32, I32, STRING, U32, field, write_file  # noqa: E402
 
 CHAT, COMPLETIONS, RESPONSES, MESSAGES = "/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"
@@ -301,6 +302,11 @@ class InfillTest(unittest.TestCase):
         self.assertEqual([event["stop"] for event in events], [False] * 60 + [True])
         self.assertEqual(events[-1]["tokens_cached"], reply["tokens_evaluated"] - 1)
 
+    def test_the_default_requests_of_editors_work(self):
+        reply = self.server.post("/infill", {"input_prefix": "a", "input_suffix": "", "n_predict": 3, "n_cmpl": 3, "id_slot": 0})
+        self.assertEqual((reply["tokens_predicted"], reply["generation_settings"]["n_ctx"]), (3, 256))
+        self.assertEqual(self.server.chat(TEXT, n_predict=0)["usage"]["completion_tokens"], 1)
+
     def test_infill_ends_at_a_mark_and_drops_the_oldest_files_that_do_not_fit(self):
         reply = self.server.post("/infill", {"input_prefix": "a", "input_suffix": "", "logit_bias": [[261, 99]]})
         self.assertEqual((reply["content"], reply["stop_type"]), ("", "eos"))
@@ -315,6 +321,12 @@ class InfillTest(unittest.TestCase):
 
 
 class RecommendedTest(ProgramTest):
+    def test_a_chat_may_leave_out_bos(self):
+        with serve(model(field("tokenizer.ggml.bos_token_id", U32, 257), field("tokenizer.ggml.add_bos_token", BOOL, True))) as server:
+            prompts = [server.chat("a", max_tokens=1, return_token_ids=True, add_special_tokens=adds)["prompt_token_ids"]
+                       for adds in (None, True, False)]
+            self.assertEqual(prompts, [[257, 97], [257, 97], [97]])
+
     def test_a_model_that_recommends_its_sampling_gets_no_min_p(self):
         with serve(model(field("general.sampling.temp", F32, 1.5))) as server:
             self.assertEqual(answer(server), answer(server, temperature=1.5, min_p=0))

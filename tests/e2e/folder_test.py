@@ -10,8 +10,9 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import family_folder
-from cli_harness import BINARY, ProgramTest, clean_environment
+from cli_harness import BINARY, ProgramTest, clean_environment, wait_until
 from family_folder import GOLDEN, safetensors
+from server_harness import Router, Server
 
 INDEX = "model.safetensors.index.json"
 Settings = dict[str, Any]
@@ -64,6 +65,38 @@ class Folder(ProgramTest):
             (snapshot / file.name).symlink_to(f"../../blobs/{i}")
         self.assertEqual(self.logits(snapshot), logits)
         self.assertEqual(self.quantized(snapshot, "Q4_K_M").read_bytes(), quantized)
+
+    def test_fine_tunes_may_have_further_prefixes_or_only_the_tied_head(self) -> None:
+        folder = self.make("qwen2")
+        logits = self.logits(folder)
+        for old, new in (("model.", "model." + "language_model." * 3), ("model.", "_orig_mod.model."), ("model.embed_tokens", "lm_head")):
+            folder = self.make("qwen2")
+            (folder / "model.safetensors").write_bytes(safetensors({n.replace(old, new, 1): t for n, t in self.tensors.items()}))
+            self.assertEqual(self.logits(folder), logits, new)
+
+    def test_fast_keeps_f16_kv_only_if_one_head_has_large_query_and_key_biases(self) -> None:
+        for query_head, key_head, is_large in ((3, 1, True), (3, 0, False)):
+            folder = self.make("qwen2")
+            for part, head in (("q", query_head), ("k", key_head)):
+                shape, data = self.tensors[name := f"model.layers.1.self_attn.{part}_proj.bias"]
+                self.tensors[name] = shape, data[:64 * head] + struct.pack("<f", 256)[2:] + data[64 * head + 2:]
+            (folder / "model.safetensors").write_bytes(safetensors(self.tensors))
+            fast, f16, r8 = (self.works("logits", str(folder), "--tokens", "5,9,17", "--fast", *more)
+                             for more in ([], ["--kv-type", "f16"], ["--kv-type", "r8"]))
+            self.assertEqual([fast.stdout == f16.stdout, fast.stdout != r8.stdout, b"keeps f16" in fast.stderr,
+                              b"kvasir perplexity" in r8.stderr], [is_large] * 4)
+
+    def test_logits_that_are_not_finite_end_only_their_request(self) -> None:
+        folder = self.make()
+        shape, data = self.tensors[name := "model.embed_tokens.weight"]
+        self.tensors[name] = shape, data[:-2] + struct.pack("<f", float("nan"))[2:]
+        (folder / "model.safetensors").write_bytes(safetensors(self.tensors))
+        with Server(f"{folder}:BF16") as server, Router(server.url) as router:
+            wait_until(lambda: router.request("GET", "/ready")[0] == 200, "the router")
+            for fields in [{"temperature": 0}, {"seed": 1}, {"logprobs": 1}, {"n": 2}] * 3:
+                status, _, reply = router.request("POST", "/v1/completions", {"prompt": [5, 63], **fields})
+                self.assertEqual((status, "not finite" in str(reply)), (500, True), reply)
+            self.assertEqual(router.complete([5, 6], max_tokens=1)["usage"]["completion_tokens"], 1)
 
     def test_text_files_may_be_saved_as_on_windows(self) -> None:
         folder = self.make()

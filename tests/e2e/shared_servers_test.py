@@ -49,6 +49,28 @@ class ClusterCase(MemoryCase):
         return list(self.home.rglob(pattern))
 
 
+class LaptopTest(ClusterCase):
+    def test_on_wsl2_the_disk_cache_grows_only_to_16_gib(self):
+        wsl = "6.6.87.2-microsoft-standard-WSL2"
+        for kernel, size, held_gib, gib in ((wsl, "", 0, 16), (wsl, "", 20, 20), (wsl, ",50G", 0, 50), ("6.1.0", "", 0, 256)):
+            self.move_to(str(gib), KVASIR_TEST_KERNEL=kernel)
+            (root := self.home / "kv" / ("1" * 64)).mkdir(parents=True)
+            for number in range(held_gib):
+                with open(root / f"{number:064}", "w") as file:
+                    file.truncate(1 << 30)
+            with Server(self.model(), "--kv-disk", f"{root.parent}{size}", env=self.env) as server:
+                server.complete([5] * 40, max_tokens=0)
+                self.assertEqual(round(server.metrics()['kvasir_store_limit_bytes{store="disk"}'] / 2**30), gib)
+
+    def test_kv_that_is_saved_after_a_sleep_has_the_new_date(self):
+        self.move_to("laptop", KVASIR_TEST_SLEPT=str(slept := self.work / "slept"))
+        with Server(self.model(), "--kv-disk", self.home / "kv", env=self.env) as server:
+            slept.write_bytes(bytes(48))
+            server.complete([5] * 40, max_tokens=0)
+            ages = {round((path.stat().st_mtime - slept.stat().st_mtime) / 86400) for path in self.files(f"{'?' * 64}/{'?' * 64}")}
+            self.assertEqual(ages, {2})
+
+
 class LocksTest(ClusterCase):
     def begin(self, *args):
         process = self.enterContext(subprocess.Popen([BINARY, *args], env=self.env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))

@@ -3,12 +3,13 @@
 import itertools
 import json
 import os
+import re
 import subprocess
 import tempfile
 import unittest
 
 import thinking_model
-from cli_harness import BINARY, clean_environment
+from cli_harness import BINARY, Terminal, clean_environment, kvasir
 from server_harness import Server
 from thinking_model import ANSWER, FORMS, THOUGHT_TOKENS, THOUGHTS, token_of
 
@@ -66,6 +67,25 @@ class Case(unittest.TestCase):
 
 
 class EachForm:
+    def test_the_terminal_has_the_servers_answer_and_next_prompt(self):
+        model = [model_of(self.FORM), *SMALL, "--temp", "0"]
+        parts = json.loads(kvasir("run", *model, "--json", QUESTION["content"]).stdout)
+        self.assertEqual((parts["reasoning_content"], parts["content"]), self.ask())
+        piped = kvasir("run", *model, QUESTION["content"]).stdout.decode()
+        self.assertEqual(piped, (parts["text"] if "</think>" in self.form.closing else ANSWER) + "\n")
+        saved = os.path.join(FOLDER.name, f"{self.FORM}.json")
+        log = kvasir("chat", *model, stdin=f"{QUESTION['content']}\n/save {saved}\n{QUESTION['content']}\n").stderr.decode()
+        with open(saved) as file:
+            history = json.load(file)
+        self.assertEqual(history, begun(ANSWER, reasoning_content=THOUGHTS))
+        self.assertEqual(int(re.findall(r"(\d+) prompt tokens", log)[1]), self.server.chat([*history, QUESTION])["usage"]["prompt_tokens"])
+
+    def test_a_terminal_dims_the_thoughts(self):
+        terminal = Terminal("run", model_of(self.FORM), *SMALL, QUESTION["content"])
+        self.addCleanup(terminal.close)
+        shown = terminal.read_until(ANSWER).replace("\r", "")
+        self.assertEqual("".join(re.findall(r"\x1b\[2m(.*?)\x1b\[0m", shown, re.S)), THOUGHTS + "\n\n")
+
     def test_a_budget_ends_the_thoughts_and_an_answer_follows(self):
         for budget in (0, 1, 4, 12):
             self.assertEqual(self.ask(thinking_budget=budget, enable_thinking=True, **self.endless), (first_thoughts(budget), ANSWER))

@@ -141,7 +141,7 @@ TEST(MessagesReply, AStreamAndAWholeReplySayTheSame) {
   const nlohmann::json message = nlohmann::json::parse(WriteAnswer(&whole));
   EXPECT_EQ(message["stop_reason"], "tool_use");
   EXPECT_EQ(message["content"], nlohmann::json::parse(R"([
-      {"type": "thinking", "thinking": "hm", "signature": ""}, {"type": "text", "text": "I look"},
+      {"type": "thinking", "thinking": "hm", "signature": "a3Zhc2ly"}, {"type": "text", "text": "I look"},
       {"type": "tool_use", "id": "t1", "name": "get", "input": {"city": "Oslo"}}])"));
   EXPECT_EQ(message["usage"]["input_tokens"], 6);
   EXPECT_EQ(message["usage"]["cache_read_input_tokens"], 4);
@@ -162,7 +162,7 @@ TEST(MessagesReply, AStreamAndAWholeReplySayTheSame) {
     if (event.contains("delta")) arguments += event["delta"].value("partial_json", "");
   }
   EXPECT_EQ(names,
-            "message_start content_block_start content_block_delta content_block_stop "
+            "message_start content_block_start content_block_delta content_block_delta content_block_stop "
             "content_block_start content_block_delta content_block_delta content_block_stop "
             "content_block_start content_block_delta content_block_delta content_block_stop "
             "message_delta message_stop ");

@@ -579,6 +579,18 @@ TEST(AnswerForms, CodeWithQuotesStaysWholeInAStringWithoutEscapes) {
   EXPECT_EQ(Read(rules, text, 1, false).at("calls")[0][1], Json({{"a", code}}));
 }
 
+TEST(AnswerForms, SingleQuotesHavePythonsEscapesIfPythonCouldHaveWrittenThem) {
+  const CallGrammarOptions rules =
+      RulesFor(FormatIn(OwnFolder(), "python_raw"), OneTool(kThreeMembers), false);
+  const std::pair<std::string, std::string> cases[] = {{R"('a\nprint(\'b\')')", "a\nprint('b')"},
+                                                       {"'it's\nv\\n'", "it's\nv\\n"},
+                                                       {R"('C:\new\dir')", R"(C:\new\dir)"}};
+  for (const auto& [written, meant] : cases) {
+    const std::string text = CallWith(rules.format.calls.front(), {{"a", written}});
+    EXPECT_EQ(Read(rules, text, 1, false).at("calls")[0][1], Json({{"a", meant}}));
+  }
+}
+
 // Random calls of f in `form`, in parts. Each part with an odd index is a closing marker.
 std::vector<std::string> RandomCalls(const CallForm& form, Rng& rng, Json* calls) {
   std::vector<std::string> parts = {form.open};

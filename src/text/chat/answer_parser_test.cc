@@ -177,6 +177,16 @@ constexpr Case kCases[] = {
      R"([TOOL_CALLS][{"name": "weather"}, {"function": {"name": "get_time", "arguments": {"a": [1, 2)",
      R"([weather{}][get_time{"a": [1,)"},
     {"tagged_thoughts", "<think>One.</think>\n<think>Two.</think>So.", "(One.Two.)So."},
+    // A call in closed code is an example if prose follows.
+    {"tagged_calls", "So:\n```xml\n<tool_call>{\"name\": \"weather\"}</tool_call>\n```\nNot run.",
+     "So:\n```xml\n<tool_call>{\"name\": \"weather\"}</tool_call>\n```\nNot run."},
+    {"tagged_calls", "`<tool_call>{\"name\": \"weather\"}</tool_call>` or <tool_call>{\"name\": \"get_time\"}</tool_call>",
+     "`<tool_call>{\"name\": \"weather\"}</tool_call>` or[get_time{}]"},
+    {"tagged_calls", "```xml\n<tool_call>{\"name\": \"weather\"}</tool_call>\n```", "```xml[weather{}]```"},
+    {"tagged_calls", "```sh\nls\n<tool_call>{\"name\": \"weather\"}</tool_call>Done.", "```sh\nls[weather{}]Done."},
+    {"tagged_calls", "```\nls\n```\n<tool_call>{\"name\": \"weather\"}</tool_call>Done.", "```\nls\n```[weather{}]Done."},
+    {"tagged_thoughts", "<think>It strips `</think>` too.</think>Yes", "(It strips `</think>` too.)Yes"},
+    {"tagged_thoughts", "<think>So `make`</think>`make` it", "(So `make`)`make` it"},
     // Everything else is text.
     {"tagged_calls", "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>",
      "A \n<tool_call>\n{'name': 'weather'}\n</tool_call>"},
@@ -195,6 +205,11 @@ TEST(AnswerParser, ReadsTheCallsAndThoughtsOfEachFamily) {
   for (const Case& c : kCases) {
     EXPECT_EQ(Parse(FormatOf(c.family), {c.text}, c.prompt), c.want) << c.family << ": " << c.text;
   }
+}
+
+TEST(AnswerParser, OrdinaryCodeStreams) {
+  AnswerParser parser({FormatOf("tagged_calls"), kTools});
+  EXPECT_EQ(Joined(parser.Feed("See:\n```sh\nls -l")), "See:\n```sh\nls -l");
 }
 
 std::vector<std::string> CutAtRandom(std::string_view text, std::mt19937& random) {
