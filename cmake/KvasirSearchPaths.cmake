@@ -4,7 +4,10 @@
 if(EXISTS /var/lib/dpkg/status AND NOT KVASIR_CONDA AND NOT CMAKE_CROSSCOMPILING AND NOT DEFINED ENV{KVASIR_NO_PACKAGES})
   string(REPLACE ":" ";" named "$ENV{CMAKE_PREFIX_PATH}")
   list(APPEND CMAKE_PREFIX_PATH ${named} /usr)
-  set(prefers_system ON)
+  if(NOT KVASIR_PREFERS_SYSTEM)  # Later, a search would have replaced the help text that marks the user's settings.
+    set(purges ON)
+  endif()
+  set(KVASIR_PREFERS_SYSTEM ON CACHE INTERNAL "")
 endif()
 
 # Sets `prefix` to the unwanted environment in which the path lies, or to nothing.
@@ -42,7 +45,7 @@ foreach(name IN LISTS cached)
   if(type MATCHES "PATH$")
     kvasir_foreign_conda("${${name}}")
     get_property(help CACHE "${name}" PROPERTY HELPSTRING)
-    if(prefix OR (prefers_system AND "${${name}}" MATCHES "^/" AND NOT "${${name}}" MATCHES "^/usr/(bin|include|lib|share)"
+    if(prefix OR (purges AND "${${name}}" MATCHES "^/" AND NOT "${${name}}" MATCHES "^/usr/(bin|include|lib|share)"
                   AND NOT help MATCHES "command line" AND NOT name MATCHES "^KVASIR"))
       foreach(stale ${name} ${pkg_config_results})
         unset(${stale} CACHE)

@@ -23,7 +23,8 @@ bool LacksAdapter(const HttpResponse& response) {
 bool BlamesEngine(const HttpResponse& response) {
   if (response.status < 500 || response.status == 501 || LacksAdapter(response)) return false;
   const ApiError error = ReadError(response.status, response.body);
-  return error.type != TimedOut().type && error.code != "store_unavailable";
+  return error.type != TimedOut().type && error.code != "store_unavailable" &&
+         !error.message.starts_with(kNotFiniteMessage);
 }
 
 bool Mentions(const HttpResponse& response, std::string_view word) {
@@ -199,7 +200,8 @@ void Attempt::OnEnd(StatusOr<HttpResponse> response) {
     fleet_.Forget(target_.engine);
   const bool blames_engine =
       answer_.frames.framed()
-          ? answer_.frames.status() == 500 && !answer_.reader.blames_request()
+          ? answer_.frames.status() == 500 && !answer_.reader.blames_request() &&
+                !Mentions(*response, kNotFiniteMessage)
           : !continues_ && (BlamesEngine(*response) || answer_.reader.has_failed());
   End(ending, blames_engine, *std::move(response));
 }

@@ -12,6 +12,7 @@
 #include "engine/loaded_model.h"
 #include "hub/source_digest.h"
 #include "model/kv_memory.h"
+#include "server/model/large_biases.h"
 #include "wire/child_process.h"
 
 namespace kvasir {
@@ -59,7 +60,8 @@ Status EraseSavedKv(const ParentLink& link) {
   if (IsTextEncoder(source->gguf())) return OkStatus();
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(source->gguf(), flags.context_tokens));
-  KV_ASSIGN_OR_RETURN(const KvTypes types, flags.kv_types());
+  KV_ASSIGN_OR_RETURN(KvTypes types, flags.kv_types());
+  if (flags.kv_type.empty() && HasLargeAttentionBiases(*source)) types = {};
   const KvLayout layout = KvLayoutFor(config, LoadedModelOptions().block_tokens, types);
   KV_RETURN_IF_ERROR(layout.Validate());
   KV_RETURN_IF_ERROR(stores.CheckSizes(layout));

@@ -85,17 +85,23 @@ class Folder(ProgramTest):
                              for more in ([], ["--kv-type", "f16"], ["--kv-type", "r8"]))
             self.assertEqual([fast.stdout == f16.stdout, fast.stdout != r8.stdout, b"keeps f16" in fast.stderr,
                               b"kvasir perplexity" in r8.stderr], [is_large] * 4)
+            for path, body in (("/v1/completions", {"prompt": [5] * 40, "max_tokens": 0}), ("/v1/kv/clear", {})):
+                with Server(folder, "--fast", "--kv-disk", self.work / "kv", "--sleep-idle-seconds", 600) as server:
+                    server.post(path, body)
+                    self.assertEqual(any(self.work.glob(f"kv/{'?' * 64}/{'?' * 64}")), bool(body))
 
     def test_logits_that_are_not_finite_end_only_their_request(self) -> None:
         folder = self.make()
         shape, data = self.tensors[name := "model.embed_tokens.weight"]
         self.tensors[name] = shape, data[:-2] + struct.pack("<f", float("nan"))[2:]
         (folder / "model.safetensors").write_bytes(safetensors(self.tensors))
-        with Server(f"{folder}:BF16") as server, Router(server.url) as router:
+        with Server(f"{folder}:BF16") as server, Server(f"{folder}:BF16") as other, Router(server.url, other.url) as router:
             wait_until(lambda: router.request("GET", "/ready")[0] == 200, "the router")
             for fields in [{"temperature": 0}, {"seed": 1}, {"logprobs": 1}, {"n": 2}] * 3:
                 status, _, reply = router.request("POST", "/v1/completions", {"prompt": [5, 63], **fields})
                 self.assertEqual((status, "not finite" in str(reply)), (500, True), reply)
+            self.assertEqual(router.requests_of(server) + router.requests_of(other), 12)
+            self.assertEqual(sum(n for name, n in router.metrics().items() if name.startswith("kvasir_route_failures")), 0)
             self.assertEqual(router.complete([5, 6], max_tokens=1)["usage"]["completion_tokens"], 1)
 
     def test_text_files_may_be_saved_as_on_windows(self) -> None:

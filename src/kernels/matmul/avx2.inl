@@ -459,14 +459,16 @@ void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint
   }
 }
 
-// SubTile for two panels with 512 bits. Their integer sums fill the registers, so acc [N][32] stays in
-// memory. A chunk is too short for the processor to fetch the records of the `next` tile by itself.
+// SubTile for two panels with 512 bits, into acc [N][32]. Their chunks stay in the first-level cache, and
+// so are too short for the processor to fetch the next tile's records by itself.
 template <int kScales, int kMinima, int kBits, int kStart, int N>
 __attribute__((noinline)) void PairTile(const unsigned char* chunk, const unsigned char* records,
                                         size_t step, uint32_t block_count, Ahead ahead,
                                         float* acc) {
   constexpr size_t kBytes = kExpandedBytes<kScales, kMinima, kBits>;
   const unsigned char* const end = ahead.bytes + ahead.bytes_per_tile;
+  FloatRegister sums[N][2];
+  __builtin_memcpy(sums, acc, sizeof sums);
   for (; block_count > 0; --block_count, chunk += 2 * kBytes, records += step) {
     for (uint32_t i = 0; i < ahead.bytes_per_block && ahead.bytes < end; i += 64) {
       _mm_prefetch(ahead.bytes, _MM_HINT_T1);
@@ -478,10 +480,10 @@ __attribute__((noinline)) void PairTile(const unsigned char* chunk, const unsign
       return LoadRegister(chunk + 64 * g + panel * kBytes);
     };
     AddBlock<kScales, kMinima, kBits, kStart, N>(
-        line_at, reinterpret_cast<const float*>(chunk + 512), records,
-        *reinterpret_cast<FloatRegister(*)[N][2]>(acc));
+        line_at, reinterpret_cast<const float*>(chunk + 512), records, sums);
     ahead.activations += step;
   }
+  __builtin_memcpy(acc, sums, sizeof sums);
 }
 
 // A TileFn for two panels.

@@ -162,7 +162,8 @@ TEST(MessagesReply, AStreamAndAWholeReplySayTheSame) {
     if (event.contains("delta")) arguments += event["delta"].value("partial_json", "");
   }
   EXPECT_EQ(names,
-            "message_start content_block_start content_block_delta content_block_delta content_block_stop "
+            "message_start content_block_start content_block_delta content_block_delta "
+            "content_block_stop "
             "content_block_start content_block_delta content_block_delta content_block_stop "
             "content_block_start content_block_delta content_block_delta content_block_stop "
             "message_delta message_stop ");

@@ -584,6 +584,7 @@ TEST(AnswerForms, SingleQuotesHavePythonsEscapesIfPythonCouldHaveWrittenThem) {
       RulesFor(FormatIn(OwnFolder(), "python_raw"), OneTool(kThreeMembers), false);
   const std::pair<std::string, std::string> cases[] = {{R"('a\nprint(\'b\')')", "a\nprint('b')"},
                                                        {"'it's\nv\\n'", "it's\nv\\n"},
+                                                       {R"('s/a\/b/ \033')", "s/a\\/b/ \033"},
                                                        {R"('C:\new\dir')", R"(C:\new\dir)"}};
   for (const auto& [written, meant] : cases) {
     const std::string text = CallWith(rules.format.calls.front(), {{"a", written}});

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <optional>
+#include <utility>
 
 #include "text/chat/call_json.h"
 #include "text/grammar/regex.h"
@@ -39,6 +40,18 @@ bool IsTexCommand(std::string_view text) {
                                             "right", "nabla", "neq"};
   return std::ranges::any_of(kCommands,
                              [&](std::string_view name) { return text.starts_with(name); });
+}
+
+// TakeEscape where JSON has no say. Python's rarer escapes stay: \1 and \v mostly mean a group and a path.
+size_t TakePythonEscape(std::string_view text, std::string* json) {
+  constexpr std::pair<std::string_view, std::string_view> kOwn[] = {
+      {"\\/", R"(\\/)"}, {"\\033", "\\u001b"}, {"\\\n", ""}};
+  for (const auto& [written, meant] : kOwn) {
+    if (!text.starts_with(written)) continue;
+    *json += meant;
+    return written.size();
+  }
+  return TakeEscape(text, json);
 }
 
 }  // namespace
@@ -101,7 +114,7 @@ void AppendEscaped(std::string_view written, std::string* json) {
   while (!written.empty()) {
     const size_t plain = std::min(written.size(), written.find('\\'));
     AppendJsonCharacters(written.substr(0, plain), json);
-    written.remove_prefix(plain > 0 ? plain : TakeEscape(written, json));
+    written.remove_prefix(plain > 0 ? plain : TakePythonEscape(written, json));
   }
 }
 

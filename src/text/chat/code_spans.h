@@ -16,6 +16,7 @@ class CodeSpans {
     if (run_ > 0 && byte != last_) EndRun(byte);
     if (byte == '`' || byte == '~') ++run_;
     if (byte == '\n' && open_ < kFence) open_ = 0;
+    if (byte == ' ' && first_ != '<' && first_ != '[') may_be_prose_ = true;
     last_ = byte;
   }
 
@@ -28,9 +29,10 @@ class CodeSpans {
   // code, or is a whole string in any code. Less would not do, because models leave code open.
   bool Quotes(char next) const {
     CodeSpans inside = *this;
-    inside.Add(' ');
+    inside.Add('<');
     if (!inside.in_code()) return false;
-    return next == '`' ? inside.open_ < kFence : next == last_ && (next == '"' || next == '\'');
+    return next == '`' ? inside.open_ < kFence && !inside.may_be_prose_
+                       : next == last_ && (next == '"' || next == '\'');
   }
   bool MayQuote() const { return Quotes('`') || Quotes(last_); }
 
@@ -38,12 +40,13 @@ class CodeSpans {
   static constexpr uint32_t kFence = 3;
 
   void EndRun(char next) {
+    const bool goes_on = IsWordByte(next) || next == '"' || next == '\'' || next == '\\';
     if (open_ == 0 && (last_ == '`' || run_ >= kFence)) {
       open_ = run_;
       mark_ = last_;
-      is_closed_ = false;
-    } else if (last_ == mark_ &&
-               (open_ < kFence ? run_ == open_ : run_ >= open_ && !IsWordByte(next))) {
+      first_ = next;
+      is_closed_ = may_be_prose_ = false;
+    } else if (last_ == mark_ && (open_ < kFence ? run_ == open_ : run_ >= open_ && !goes_on)) {
       open_ = 0;
       is_closed_ = true;
     }
@@ -54,6 +57,8 @@ class CodeSpans {
   uint32_t open_ = 0;  // So many have opened the code.
   char last_ = 0;
   char mark_ = 0;
+  char first_ = 0;             // In the code.
+  bool may_be_prose_ = false;  // Words follow what may be a stray backtick.
   bool is_closed_ = false;
 };
 

@@ -115,7 +115,7 @@ bool ThoughtTracker::AddByte(char byte) {
   missing_bytes_ = std::max(0, (ones == 1 ? missing_bytes_ : ones) - 1);
   if (phase_ == Phase::kStart && code_.Quotes(byte)) {
     phase_ = Phase::kThoughts;
-    code_.Add(' ');  // It stands for the marker.
+    code_.Add('<');  // It stands for the marker.
   }
   if (!in_thoughts()) code_ = {};
   if (held_bytes_ == 0 && IsBlank(byte) && phase_ != Phase::kText && !in_thoughts()) {
