@@ -7,7 +7,9 @@ import unittest
 
 import adapter_folder
 import family_folder
+import thinking_model
 from browser import Browser
+from cli_harness import wait_until
 from page_test import IDLE, LINES, OLD_CHAT, ask, pdf_of
 from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server
@@ -24,6 +26,25 @@ NO_STORAGE = """for (const name of ['localStorage', 'sessionStorage']) {
 FLAWS = """[...document.querySelectorAll('aside, aside *')].filter((e) => e.checkVisibility() && (
     e.dataset.problem || e.matches('.problem, svg:empty') || getComputedStyle(e).opacity !== '1' ||
     e.matches('.card') && e.innerText.trim() === (e.querySelector('h2')?.innerText ?? ''))).map((e) => e.outerHTML)"""
+# Keeps the body and the status of the last request to each path.
+WATCH_REQUESTS = """window.sent = {};
+  const send = fetch;
+  window.fetch = async (path, options) => {
+    const reply = await send(path, options);
+    if (options?.body) sent[path] = {...JSON.parse(options.body), status: reply.status};
+    return reply;
+  };"""
+# The test writes each answer itself, through `answers`.
+MANUAL_ANSWERS = """window.answers = [];
+  const send = fetch;
+  window.fetch = async (path, options) => (path !== 'v1/chat/completions' ? send(path, options) : new Response(new ReadableStream({
+    start(stream) {
+      const write = (data) => stream.enqueue(new TextEncoder().encode(`data: ${data}\\n\\n`));
+      const kvasir = {prompt_tokens: 9, cached_tokens: {memory: 0, host: 0, disk: 0, remote: 0}};
+      const cut = options.signal.onabort = () => stream.error(new TypeError());
+      answers.push({say: (content) => write(JSON.stringify({choices: [{delta: {content}}], kvasir})),
+                    end: () => write('[DONE]'), cut, signal: options.signal});
+    }})));"""
 
 
 class PageCase(FleetTest):
@@ -115,6 +136,127 @@ class CharsetTest(PageCase):
         self.browser.wait("document.getElementById('unread').children.length >= 2")
         self.wait_until_read()
         self.assertEqual([text.removesuffix("Remove") for text in self.texts("#waiting .chip")], western)
+
+
+class TableTest(PageCase):
+    def test_a_table_scrolls_rather_than_breaking_its_words(self):
+        table = "|Plan|Price|A|B|C|\n|-|-|-|-|-|\n|Basic|$10|" + f"{'Everything that a small team needs. ' * 4}|" * 3
+        self.visit(self.server())
+        ask(self.browser, "First")
+        self.wait_for_answers(1)
+        self.browser.run(f"import('/page/answer.js').then((m) => m.showMarkdown(document.querySelector('.assistant .text'), {table!r}))")
+        for width in (1280, 360):
+            self.browser.resize(width, 800)
+            lines = self.browser.run("""[...document.querySelectorAll('.assistant tr > :nth-child(-n+2)')].map((cell) => {
+                const range = new Range();
+                range.selectNodeContents(cell);
+                return range.getClientRects().length;
+              })""")
+            self.assertEqual((lines, self.browser.run("document.documentElement.scrollWidth")), ([1] * 4, width))
+
+
+class RequestTest(PageCase):
+    def setUp(self):
+        super().setUp()
+        self.before_scripts(WATCH_REQUESTS)
+
+    def sent(self, path="v1/chat/completions"):
+        return self.browser.wait(f"sent[{path!r}]")
+
+    def set_clock(self, time):
+        self.browser.run(f"Date.now = () => Date.parse({time!r})")
+
+    def test_a_question_that_was_too_long_is_left_out_of_later_requests(self):
+        server = self.server()
+        self.visit(server)
+        self.drop("long.txt", b"word " * 2000)
+        ask(self.browser, "What is there?")
+        self.wait_for_text(".assistant", "sent without this question")
+        self.visit(server)
+        ask(self.browser, "Say hi.")
+        self.wait_for_answers(1)
+        self.assertEqual(self.sent()["messages"], [{"role": "user", "content": "Say hi."}])
+
+    def test_a_setting_turns_reasoning_off_and_on_again(self):
+        model = pathlib.Path(self.folder, "thinker.gguf")
+        thinking_model.write(model, thinking_model.FORMS["tags"])
+        self.visit(self.enterContext(Server(model, "--threads", 1, "--kv-memory", "4M")))
+        for count, effort in enumerate(("none", "high", ""), 1):
+            self.click("#show-settings")
+            self.browser.run(f"document.querySelector('[name=reasoning_effort]').value = {effort!r}")
+            self.click("#settings .primary")
+            ask(self.browser, "Add them")
+            self.wait_for_answers(count)
+            self.assertEqual(self.sent().get("reasoning_effort"), effort or None)
+        self.assertEqual(self.texts(".assistant details p"), ["", thinking_model.THOUGHTS, thinking_model.THOUGHTS])
+        self.assertEqual(self.texts(".assistant .text"), [thinking_model.ANSWER] * 3)
+
+    def test_an_old_chat_adopts_the_local_day_and_keeps_it(self):
+        server, browser = self.server(disk="kv"), self.browser
+        browser.call("Emulation.setTimezoneOverride", timezoneId="Asia/Tokyo")
+        browser.call("Page.setDownloadBehavior", behavior="allow", downloadPath=self.folder)
+        self.visit(server)
+        old = OLD_CHAT | {"settings": {"temperature": 0.5, "max_tokens": 50, "seed": 1, "reasoning_effort": "none"}}
+        browser.run(f"localStorage.setItem('kvasir-chat-1-2', {json.dumps(old)!r})")
+        for count, time in enumerate(("2020-01-30T20:00Z", "2020-02-05T03:00Z"), 1):
+            self.visit(server)
+            self.set_clock(time)
+            ask(browser, "More")
+            self.wait_for_answers(count)
+            self.assertEqual(self.sent()["template_date"], "2020-01-31")
+        self.visit(server)
+        lookup = self.sent("v1/kv/find")
+        self.assertEqual((lookup["template_date"], lookup["reasoning_effort"], lookup["status"]), ("2020-01-31", "none", 200))
+        self.click("#new")
+        self.set_clock("2020-02-05T03:00Z")
+        ask(browser, "First")
+        self.wait_for_answers(1)
+        self.click("#show-saved")
+        self.click("#export-all")
+        path = pathlib.Path(self.folder, "chats.json")
+        exported = json.loads(wait_until(lambda: path.exists() and path.read_text(), "the exported chats"))
+        self.assertEqual([chat["template_date"] for chat in exported], ["2020-01-31", "2020-02-05"])
+
+
+class TwoAnswersTest(PageCase):
+    def setUp(self):
+        """Two chats have begun their answers, and the second one is open."""
+        super().setUp()
+        self.before_scripts(MANUAL_ANSWERS)
+        self.visit(self.server())
+        for index, word in enumerate(("One", "Two")):
+            self.click("#new")
+            ask(self.browser, f"Say {word}")
+            self.browser.wait(f"answers.length > {index}")
+            self.browser.run(f"answers[{index}].say({word!r})")
+            self.wait_for_text(".assistant", word)
+
+    def stopped(self):
+        return self.browser.run("answers.map(({signal}) => signal.aborted)")
+
+    def test_an_answer_goes_on_while_another_chat_is_open(self):
+        self.browser.run("answers[0].say(' more')")
+        self.click("#send")
+        self.assertEqual((self.stopped(), self.texts(".assistant .text")), ([False, True], ["Two"]))
+        self.click("#show-saved")
+        self.click("#saved li:last-child .name")
+        self.wait_for_text(".assistant.writing", "One more")
+        self.assertEqual(self.texts(".assistant button, #send"), ["0 of 9 tokens cached", "Stop"])
+        self.browser.run("answers[0].say(' word'); answers[0].end()")
+        self.wait_for_answers(1)
+        self.assertEqual(self.texts(".assistant:not(.writing) .text"), ["One more word"])
+
+    def test_deleting_a_chat_stops_only_its_own_answer(self):
+        self.click("#show-saved")
+        self.click("#saved li:last-child > :last-child")
+        self.assertEqual((self.stopped(), self.texts("#send")), ([True, False], ["Stop"]))
+
+    def test_answers_that_are_cut_off_by_leaving_the_page_count_as_stopped(self):
+        self.browser.run("dispatchEvent(new Event('beforeunload')); answers[0].cut()")
+        self.browser.wait("JSON.stringify(localStorage).includes('stopped')")
+        self.browser.run("answers[1].cut()")
+        self.wait_for_answers(1)
+        self.assertEqual(self.texts(".assistant :is(.problem, .reuse)"), ["0 of 9 tokens cached · stopped"])
 
 
 class WaitingTest(PageCase):

@@ -39,6 +39,9 @@ SHOWN = [
     ("|a|b|\n|-|-|\n|c|*d*|", "<div class=\"wide\"><table><thead><tr><th>a</th><th>b</th></tr></thead>"
                               "<tbody><tr><td>c</td><td><em>d</em></td></tr></tbody></table></div>"),
     ("2 * 3 * 4\n\n---", "<p>2 * 3 * 4</p><hr>"),
+    ("3~4 days or 5~6 weeks, (~2 GB) or (~8 GB) ~~a~b~~", "<p>3~4 days or 5~6 weeks, (~2 GB) or (~8 GB) <del>a~b</del></p>"),
+    ("|a<br>b<BR />c `<br>` <br id=x>|\n|-|", '<div class="wide"><table><thead><tr><th>a<br>b<br>c <code>&lt;br&gt;</code> '
+                                             "&lt;br id=x&gt;</th></tr></thead></table></div>"),
     ("<b>x</b> &amp;", "<p>&lt;b&gt;x&lt;/b&gt; &amp;</p>"),
     ("[x](javascript:alert(1))", "<p><span>x</span></p>"),
     ("[x](JaVa&#x53;cript:alert(1)) ![y](data:text/html,z) [w](/v1/kv)", "<p><span>x</span> <span>y</span> <span>w</span></p>"),

@@ -121,7 +121,10 @@ function fillAnswer(element, index) {
   const [, , body, actions] = element.children;
   showText(element, message);
   actions.replaceChildren();
-  if (element.classList.toggle('writing', running.has(chat) && index === chat.messages.length - 1)) return;
+  if (element.classList.toggle('writing', running.has(chat) && index === chat.messages.length - 1)) {
+    if (message.reuse) actions.append(reuseLine(message));
+    return;
+  }
   if (message.problem) body.append(make('p', 'problem', message.problem));
   if (message.isTooLong) body.append(make('p', 'dim', 'Your next message is sent without this question and its files.'));
   const isAmbiguous = message.hadChoice || chat.messages.some(({ model }) => model && model !== message.model);
@@ -186,6 +189,7 @@ async function answerFrom(index) {
   save(own);
   keepDraft();
   const control = new AbortController();
+  leaving = false;
   setRunning(own, control);
   showChat();
   if (!onPhone()) text.focus();
@@ -249,7 +253,6 @@ async function answerFrom(index) {
 function setRunning(own, control) {
   if (control) running.set(own, control);
   else running.delete(own);
-  leaving = false;
   showSend();
 }
 
