@@ -69,10 +69,12 @@ OwnValues EffortValue(const std::string& value) {
   return SameValue(fmt::format(R"({{"reasoning_effort": "{}"}})", value));
 }
 
+constexpr std::string_view kThinkLevels = "low medium high";
+
 // Ollama's option takes a switch, a level, or nothing.
 OwnValues ThinkValue(const std::string& value) {
-  return IsAmong(value, "low medium high") ? EffortValue(value)
-                                           : ThinkingValue(value.empty() ? "on" : value);
+  return IsAmong(value, kThinkLevels) ? EffortValue(value)
+                                      : ThinkingValue(value.empty() ? "on" : value);
 }
 
 // kSwitch: the next word belongs to the option only if it is one of kSwitchWords.
@@ -364,7 +366,9 @@ class OptionTranslator {
     } else if (option->takes == Takes::kValue) {
       if (rest_.empty()) return InvalidArgument("{} needs a value", name);
       value = Take();
-    } else if (option->takes == Takes::kSwitch && IsAmong(next(), kSwitchWords)) {
+    } else if (option->takes == Takes::kSwitch &&
+               (IsAmong(next(), kSwitchWords) ||
+                (name == "--think" && IsAmong(next(), kThinkLevels)))) {
       value = Take();
     }
     return Apply(*option, name, value);

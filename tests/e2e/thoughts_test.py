@@ -177,6 +177,11 @@ class MessagesTest(EachForm, Case):
 
 
 class TagsTest(EachForm, Case):
+    def test_think_is_ollamas_switch(self):
+        plain, high, off = (json.loads(kvasir("run", model_of("tags"), "Hi", *SMALL, "--json", *more).stdout)
+                            for more in ([], ["--think", "high"], ["--think=false"]))
+        self.assertEqual((high["prompt_tokens"], high["reasoning_content"], off["reasoning_content"]), (plain["prompt_tokens"], THOUGHTS, ""))
+
     def test_the_closing_marker_has_the_templates_line_break(self):
         reply = self.server.chat([QUESTION], thinking_budget=1, return_token_ids=True, max_tokens=4)
         self.assertEqual(reply["choices"][0]["token_ids"], [token_of(text) for text in ("<think>", "First ", "\n", "</think>")])
