@@ -155,9 +155,9 @@ class PsCommand : public Command {
     PrintPsRows(RowsOfModels(models));
     const EngineLoad load = ReadEngineLoad(MetricsOf(endpoint)).value_or(EngineLoad());
     const bool has_others = load.running + load.waiting > requests.size();
-    PrintOut("\n{}", !requests.empty() ? ""
-                     : has_others      ? "no requests of this key\n"
-                                       : "no running requests\n");
+    PrintOut("\n{}", !requests.empty()                     ? ""
+                     : has_others || !endpoint.key.empty() ? "no requests of this key\n"
+                                                           : "no running requests\n");
     if (!requests.empty()) PrintPsRows(RowsOfRequests(requests));
     if (has_others)
       PrintOut("\nsequences of all keys: {} running, {} waiting\n", load.running, load.waiting);

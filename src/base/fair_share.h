@@ -31,11 +31,12 @@ class FairShare {
     if (client == client_) own_places_ += places;
   }
 
-  // False if the client is alone.
-  bool IsBelowShareOf(size_t all_places) const {
+  // False if the client is alone. Requests in `further_places` do not count as overfilling.
+  bool IsBelowShareOf(size_t all_places, size_t further_places = 0) const {
     const size_t share_count = tenants_.size() * clients_.size();
     return share_count > 1 && own_places_ * share_count < all_places &&
-           tenant_places_ < all_places + std::max<size_t>(1, all_places / tenants_.size());
+           tenant_places_ <
+               all_places + further_places + std::max<size_t>(1, all_places / tenants_.size());
   }
 
  private:

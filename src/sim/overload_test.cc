@@ -121,7 +121,6 @@ TEST(Overload, AJobAdvancesAtThreeTimesTheCapacity) {
         OverloadedServer::kMaxBatch,
         {.new_tokens = 200, .answer_tokens = 50, .key = key, .flex = true});
     const OverloadedServer::Counts counts = overloaded.Run(/*load=*/3, /*hours=*/1);
-    fmt::print("the job has {} tokens\n", overloaded.server().tokens(/*flex=*/true));
     EXPECT_GE(overloaded.server().tokens(/*flex=*/true), 100 * 250) << key;
     EXPECT_LE(counts.broken_chats, 0.1 * counts.begun_chats) << key;
   }
@@ -129,20 +128,22 @@ TEST(Overload, AJobAdvancesAtThreeTimesTheCapacity) {
 
 TEST(Overload, RowsNewChatsAndNextTurnsEachHaveABound) {
   OverloadedServer overloaded;
-  const auto accepted = [&](bool flex, bool is_next_turn, uint32_t key) {
+  const auto accepted = [&](bool flex, bool is_next_turn, uint32_t key, uint64_t client = 0) {
     GenerateRequest request;
     request.flex = flex;
     request.is_next_turn = is_next_turn;
     request.tenant = key;
+    request.client = client;
     std::vector<std::shared_ptr<TokenStream>> streams(100);
     for (auto& stream : streams) stream = overloaded.Submit(request, {TokenId{1}});
     overloaded.server().RunFor(1);
     return std::ranges::count_if(streams,
                                  [](const auto& stream) { return stream->Take().accepted; });
   };
-  EXPECT_EQ(accepted(/*flex=*/true, /*is_next_turn=*/true, 0), 12);
+  EXPECT_EQ(accepted(/*flex=*/true, /*is_next_turn=*/false, 0), 12);
   EXPECT_EQ(accepted(/*flex=*/false, /*is_next_turn=*/false, 0), 12);
   EXPECT_EQ(accepted(/*flex=*/false, /*is_next_turn=*/true, 0), 12);
+  EXPECT_EQ(accepted(/*flex=*/false, /*is_next_turn=*/false, 0, /*client=*/1), 6);
   EXPECT_EQ(accepted(/*flex=*/false, /*is_next_turn=*/false, 1), 6);
 }
 

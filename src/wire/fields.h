@@ -10,7 +10,9 @@ inline constexpr const char* kReplyField = "X-Kvasir-Reply";           // A Repl
 inline constexpr const char* kClearTimeField = "X-Kvasir-Clear-Time";  // Unix microseconds.
 inline constexpr const char* kClientField = "X-Kvasir-Client";         // A RouterClient.
 inline constexpr const char* kParentField = "X-Kvasir-Parent";  // The secret of a child's parent.
-inline constexpr const char* kKeyField = "X-Kvasir-Key";        // A CheckedKey.
+// The request has waited for its model in the parent's queue, so the child counts it as a next turn.
+inline constexpr const char* kQueuedField = "X-Kvasir-Queued";
+inline constexpr const char* kKeyField = "X-Kvasir-Key";  // A CheckedKey.
 // The bookmarks are those of an abandoned answer, which began so many microseconds ago.
 inline constexpr const char* kRetryField = "X-Kvasir-Retry";
 // The server is to refuse the request if it lacks the last referenced item, which another may have.

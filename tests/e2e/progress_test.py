@@ -41,7 +41,7 @@ class PsTest(FleetTest, ProgramTest):
         self.assertEqual((entry["id"], entry["state"], entry["prompt_tokens"]), ("mine", "prefill", 8000))
         self.assertRegex(self.ps(server, "alpha"), r"\nmine +small .* prefill +\d+ of 8000 tokens \(\d+ cached\), .* left\n")
         self.assertEqual(self.requests(server, "beta"), [])
-        self.assertIn("no running requests", self.ps(server, "beta"))
+        self.assertIn("no requests of this key", self.ps(server, "beta"))
         self.fails("ps", "--url", server.url, says="needs a key")
         return connection, entry
 

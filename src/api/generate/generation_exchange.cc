@@ -15,6 +15,7 @@
 #include "base/counted.h"
 #include "request/reported_skip.h"
 #include "text/utf8.h"
+#include "wire/fields.h"
 #include "wire/frames.h"
 #include "wire/reply_origin.h"
 
@@ -308,7 +309,8 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
   request.priority = parameters_.priority;
   request.flex = parameters_.flex;
-  request.is_next_turn = generation_.is_next_turn;
+  request.is_next_turn = (generation_.is_next_turn && !request.flex) ||
+                         call_.request().headers.Find(kQueuedField) != nullptr;
   request.options = parameters_.sequence;
   if (!generation_.infills.empty() && generation_.infills[index])
     AddInfillEnds(*call_.model, &request.options);

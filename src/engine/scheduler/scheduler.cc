@@ -137,7 +137,8 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
     const GenerateRequest& want = other->want;
     if (want.group.value_or(id) == group || want.output == Output::kVector) continue;
     if (other->ending.has_value()) continue;  // It leaves before the next step.
-    if (!bound.Add({want.tenant, want.client, want.flex}, other->choices.size() - other->done))
+    if (!bound.Add({want.tenant, want.client, want.flex, want.is_next_turn},
+                   other->choices.size() - other->done))
       continue;
     for (const auto& choice : other->choices) running += IsInBatch(choice->state());
   }

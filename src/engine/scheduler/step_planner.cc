@@ -51,6 +51,12 @@ bool IsNearToken(const Choice& choice, const KvCache& kv) {
   return IsCacheHit(choice) || CatchesUp(choice, kv);
 }
 
+// Whether a long prompt would stretch the step that gives a more urgent one its first token.
+bool WouldDelay(const Choice& prompt, const Choice& first, const KvCache& kv) {
+  return first.request->want.priority < prompt.request->want.priority &&
+         first.sequence->generated().empty() && prompt.remaining(kv) > kLeastLongRows;
+}
+
 bool IsReadyForRows(const Choice& choice) {
   return choice.waits_for == WaitReason::kNone && !choice.is_deferred;
 }
@@ -429,6 +435,7 @@ void StepPlanner::PlanPrefill() {
     if (!IsInBatch(choice->state())) continue;
     if ((answers_hit_ || is_longest_step_) && !IsNearToken(*choice, kv_) && !order_.IsOwed(*choice))
       continue;
+    if (plan_.prefill_rows > 0 && WouldDelay(*choice, *prefill_.front(), kv_)) continue;
     const bool is_paced = by_cost && streams_run && KeepsPaceBeside(*choice, long_rows);
     uint32_t rows = std::min(ReadyRows(*choice), max_rows - plan_.prefill_rows);
     if (rows == 0) {

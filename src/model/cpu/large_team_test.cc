@@ -196,7 +196,7 @@ TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
 
 TEST(LargeTeam, AnAdaptersFirstProductIsCutByPanelsAndRowsWithTheBitsOfOneWorker) {
   const RandomHybrid model(FeedForward{704}, WeightFormat::kQ8_0);
-  const uint64_t width = model.config().width, rank = 40;  // Three panels, and one of padding.
+  const uint64_t width = model.config().d_model, rank = 40;  // Three panels, and one of padding.
   AdapterSource::Values values = {std::vector<float>(rank * 704), std::vector<float>(width * rank)};
   Rng rng(4);
   for (float& value : values.a) value = 0.1f * rng.Normal();

@@ -172,12 +172,13 @@ std::vector<uint32_t> ModelHost::EnginesWithKv() const {
 }
 
 std::optional<ApiError> ModelHost::RefusalOf(const ModelTicket& ticket,
-                                             const RoutedRequest* request, bool is_next_turn) {
+                                             const RoutedRequest* request) {
   QueueBound bound(offer(ticket.engine).queue,
-                   {ticket.tenant, ticket.client, ticket.is_flex, is_next_turn});
+                   {ticket.tenant, ticket.client, ticket.is_flex, ticket.is_next_turn});
   for (const auto& other : LiveTickets()) {
-    if (other->engine == ticket.engine && !other->admitted)
-      bound.Add({other->tenant, other->client, other->is_flex}, 1);
+    // A flex request may be paused, and then needs its place again.
+    if (other->engine == ticket.engine && (!other->admitted || other->is_flex))
+      bound.Add({other->tenant, other->client, other->is_flex, other->is_next_turn}, 1);
   }
   if (!bound.HasRoomFor(1)) {
     return Overloaded(fmt::format(
@@ -198,7 +199,8 @@ std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
     ticket->tenant = request->tenant;
     ticket->client = request->client;
     ticket->keep_us = request->keep_us;
-    ticket->error = RefusalOf(*ticket, request, route.is_next_turn);
+    ticket->is_next_turn = route.is_next_turn && !ticket->is_flex;
+    ticket->error = RefusalOf(*ticket, request);
   }
   if (is_use) models_[engine].wants_sleep = false;
   tickets_.push_back(ticket);

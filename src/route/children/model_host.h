@@ -65,6 +65,7 @@ struct HostedModel {
 struct ModelTicket : SwapTicket {
   uint32_t tenant = 0;
   uint64_t client = 0;
+  bool is_next_turn = false;
   std::optional<TimeUs> keep_us;  // As in RoutedRequest.
   bool is_use = true;  // Otherwise it only looks at the model, and does not keep it from sleeping.
   bool ready = false;  // The request may be sent now.
@@ -173,8 +174,7 @@ class ModelHost {
   Tickets LiveTickets();
   void Plan();
   bool Drains(uint32_t engine, const Tickets& tickets);
-  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request,
-                                    bool is_next_turn);
+  std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
   void Displace(uint32_t engine, uint32_t wanted);
   void ReleaseIfGone(uint32_t engine);
   void ReadMessages(uint32_t engine);

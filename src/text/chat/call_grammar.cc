@@ -45,10 +45,6 @@ std::vector<Notation> NotationsOf(const CallForm& form) {
     value.json_strings = quote != "\"";
     value.quotings = {{quote, quote, {quote + close}}};
     if (close.empty()) value.quotings.front().forbidden = {quote + members.separator, ends_call};
-    if (quote == "'") {  // A backslash is then always Python's escape.
-      value.quotings.front().forbidden.emplace_back("\\");
-      value.quotings.push_back(inner.quotings.front());
-    }
   }
   Notation outer = inner;
   outer.members = {members.key + members.pad, members.pad + members.close, members.separator,

@@ -1,11 +1,13 @@
 #include "text/chat/call_members.h"
 
 #include <algorithm>
+#include <array>
 #include <functional>
 #include <utility>
 
 #include "text/chat/call_escapes.h"
 #include "text/chat/call_json.h"
+#include "text/chat/members.h"
 #include "text/grammar/schema_reader.h"
 #include "text/jinja/json.h"
 
@@ -240,18 +242,25 @@ Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
   return text.ended ? Fit::kNo : Fit::kUndecided;
 }
 
-// Without a grammar, the first one may rather end a path that ends with a backslash.
+// The first one may rather end a path that ends with a backslash. A grammar knows no escaped quotes.
 bool MemberReader::IsEscapedQuote(const MarkedText& text, size_t at) const {
-  if (first_escape_ == 0 || text.bytes[at] != '\'') return false;
+  if (text.exact || first_escape_ == 0 || text.bytes[at] != '\'') return false;
   if ((at - text.bytes.find_last_not_of('\\', at - 1)) % 2 != 0) return false;
   const size_t earlier = text.bytes.rfind('\'', at - 1);
-  return text.exact || text.bytes[earlier - 1] == '\\';
+  return text.bytes[earlier - 1] == '\\';
 }
 
 void MemberReader::EndString(const MarkedText& text, size_t end) {
   if (const size_t first = std::exchange(first_escape_, 0); first != 0) {
     const std::string_view all = text.bytes.substr(0, end);
-    const bool has_escapes = text.exact || IsPythonString(all.substr(value_.begin));
+    // A grammar has checked such a string as it is written.
+    const bool is_checked =
+        text.exact && std::ranges::any_of(types_.schemas(), [](const auto* schema) {
+          return std::ranges::any_of(
+              std::array{"enum", "const", "pattern", "format", "minLength"},
+              [&](const char* key) { return FindMember(*schema, key) != nullptr; });
+        });
+    const bool has_escapes = !is_checked && IsPythonString(all.substr(value_.begin));
     (has_escapes ? AppendEscaped : AppendJsonCharacters)(all.substr(first), &json_);
   }
   json_ += '"';
