@@ -196,7 +196,7 @@ TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
 
 TEST(LargeTeam, AnAdaptersFirstProductIsCutByPanelsAndRowsWithTheBitsOfOneWorker) {
   const RandomHybrid model(FeedForward{704}, WeightFormat::kQ8_0);
-  const uint64_t width = model.config().d_model, rank = 40;  // Three panels, and one of padding.
+  const uint64_t width = model.config().d_model, rank = 40;  // Two panels and a half.
   AdapterSource::Values values = {std::vector<float>(rank * 704), std::vector<float>(width * rank)};
   Rng rng(4);
   for (float& value : values.a) value = 0.1f * rng.Normal();
@@ -207,7 +207,7 @@ TEST(LargeTeam, AnAdaptersFirstProductIsCutByPanelsAndRowsWithTheBitsOfOneWorker
   const auto adapter = AdapterWeights::Load(source, model.config(), model.weights(), loader);
   ASSERT_TRUE(adapter.ok()) << adapter.status();
   std::vector<float> expected;
-  for (const auto& [workers, claims] : {std::pair(1, 4u), {9, 2 * 4u}, {64, 8 * 4u}}) {
+  for (const auto& [workers, claims] : {std::pair(1, 3u), {9, 3 * 3u}, {64, 8 * 3u}}) {
     TeamSteps plain(model), adapted(model);
     EXPECT_EQ(adapted.Run(workers, kTeamSequences, 1, &*adapter).ClaimCount(StepPhase::kDown),
               plain.Run(workers, kTeamSequences, 1).ClaimCount(StepPhase::kDown) + claims);

@@ -217,7 +217,7 @@ TEST(AnswerParser, ReadsTheCallsAndThoughtsOfEachFamily) {
 }
 
 TEST(AnswerParser, OrdinaryCodeStreams) {
-  AnswerParser parser({FormatOf("tagged_calls"), kTools});
+  AnswerParser parser({FormatOf("tagged_calls"), kTools, ""});
   EXPECT_EQ(Joined(parser.Feed("See:\n```sh\nls -l")), "See:\n```sh\nls -l");
 }
 
