@@ -95,7 +95,7 @@ class Folder(ProgramTest):
         shape, data = self.tensors[name := "model.embed_tokens.weight"]
         self.tensors[name] = shape, data[:-2] + struct.pack("<f", float("nan"))[2:]
         (folder / "model.safetensors").write_bytes(safetensors(self.tensors))
-        with Server(f"{folder}:BF16") as server, Server(f"{folder}:BF16") as other, Router(server.url, other.url) as router:
+        with Server(f"{folder}:F32") as server, Server(f"{folder}:F32") as other, Router(server.url, other.url) as router:
             wait_until(lambda: router.request("GET", "/ready")[0] == 200, "the router")
             for fields in [{"temperature": 0}, {"seed": 1}, {"logprobs": 1}, {"n": 2}] * 3:
                 status, _, reply = router.request("POST", "/v1/completions", {"prompt": [5, 63], **fields})
