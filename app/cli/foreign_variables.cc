@@ -55,6 +55,8 @@ void WarnOfMisspeltVariables(std::span<const std::string> known) {
     const std::string_view variable = *entry;
     const std::string_view name = variable.substr(0, variable.find('='));
     if (!name.starts_with(kPrefix)) continue;
+    // ReadKeys makes these an error.
+    if (name.starts_with("KVASIR_API_KEY") || name.starts_with("KVASIR_APIKEY")) continue;
     const auto distance = [&](const std::string& other) -> size_t {
       return EditDistance(name, other);
     };
