@@ -16,9 +16,7 @@ sys.path.append(os.path.join(ROOT, "tools"))
 import scripted_model  # noqa: E402
 
 POEM = 'Dark is the "night" 🌙,\nand long; a fox runs home. HALT across fields of snow.'
-SCHEMA = {"type": "object", "properties": {"q": {"type": "string"}}}
 ANSWERS = {
-    "echo": json.dumps({"name": "find", "parameters": SCHEMA}, indent=1),
     "poem": "<tool_call>\n" + json.dumps({"name": "write", "arguments": {"text": POEM}}) + "\n</tool_call>",
     "patch": "<tool_call>" + json.dumps({"name": "apply_patch", "arguments": {"input": POEM[::-1]}}) + "</tool_call>",
     "broken": '<tool_call> {"name":"write","arguments":{"text":"say "hi" twice"}}</tool_call>',
@@ -53,11 +51,6 @@ class StreamedCallsTest(unittest.TestCase):
             for question, call in (("poem", ("write", {"text": POEM})), ("patch", ("apply_patch", {"input": POEM[::-1]}))):
                 self.assertEqual(self.ask(path, question), ("", [call], CALLED[path]))
                 self.assertGreater(sum(event.type.endswith(("arguments.delta", "input_json")) for event in self.events), 15)
-
-    def test_an_answer_that_only_repeats_the_schema_is_text(self):
-        for schema, end in ((SCHEMA, "stop"), ({"type": "object"}, "tool_calls")):
-            reply = self.server.chat("echo", tools=[{"type": "function", "function": {"name": "find", "parameters": schema}}])
-            self.assertEqual(reply["choices"][0]["finish_reason"], end)
 
     def test_a_call_that_is_cut_off_is_incomplete(self):
         for path in PATHS:

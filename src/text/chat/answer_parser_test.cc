@@ -12,6 +12,7 @@
 #include <vector>
 
 #include "text/chat/chat_for_test.h"
+#include "text/jinja/json.h"
 
 namespace kvasir {
 namespace {
@@ -213,6 +214,21 @@ constexpr Case kCases[] = {
 TEST(AnswerParser, ReadsTheCallsAndThoughtsOfEachFamily) {
   for (const Case& c : kCases) {
     EXPECT_EQ(Parse(FormatOf(c.family), {c.text}, c.prompt), c.want) << c.family << ": " << c.text;
+  }
+}
+
+TEST(AnswerParser, AnAnswerThatOnlyRepeatsTheSchemaIsText) {
+  const std::string schema = R"({"type": "object", "required": ["city"]})";
+  const std::string text = R"({"name": "weather", "parameters": )" + schema + "}";
+  for (const char* const family : {"tagged_calls", "bare_calls"}) {
+    for (const bool repeats : {true, false}) {
+      AnswerParser::Options options = {FormatOf(family), {"weather"}, ""};
+      options.parameters = {jinja::ParseJson(repeats ? schema : R"({"type": "object"})").value()};
+      AnswerParser parser(options);
+      std::vector<AnswerEvent> events = parser.Feed(text);
+      for (const AnswerEvent& event : parser.Finish()) events.push_back(event);
+      EXPECT_EQ(Joined(events), repeats ? text : "[weather" + schema + "]") << family;
+    }
   }
 }
 
