@@ -84,6 +84,9 @@ Status BatchJob::Prepare(const BatchServer& server) {
     max_open_groups_ = !is_kvasir           ? SIZE_MAX
                        : server_count_ == 1 ? 1
                                             : kOpenGroupsPerServer * server_count_;
+    // If the first rows had to check their model, later ones would overtake them, and idle servers
+    // would all begin the same document. After a failure, each row repeats the check.
+    if (server_count_ > 1) CheckModel(sender, requests_.rows().front().model).IgnoreError();
     MutexLock lock(mutex_);
     for (auto& [name, model] : models_) KV_RETURN_IF_ERROR(CheckEarlier(sender, list, name, model));
     for (auto& [name, model] : former_models_)
