@@ -61,7 +61,7 @@ Status EraseSavedKv(const ParentLink& link) {
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(source->gguf(), flags.context_tokens));
   KV_ASSIGN_OR_RETURN(KvTypes types, flags.kv_types());
-  if (flags.kv_type.empty() && HasLargeAttentionBiases(*source)) types = {};
+  types = SafeKvTypes(types, flags, *source);
   const KvLayout layout = KvLayoutFor(config, LoadedModelOptions().block_tokens, types);
   KV_RETURN_IF_ERROR(layout.Validate());
   KV_RETURN_IF_ERROR(stores.CheckSizes(layout));

@@ -438,25 +438,32 @@ __attribute__((noinline)) void SubTile(const unsigned char* chunk, const unsigne
     KV_MM(storeu_ps)(acc_out + kRegisterLanes * j, acc[j / kLineRegisters][j % kLineRegisters]);
 }
 
+// Some sums of four rows live in memory. That costs less than loading the weights more often.
+KV_INLINE uint32_t PassCount(uint32_t rows) { return (rows + kManyRowsTile - 1) / kManyRowsTile; }
+
+// Calls pass(first row, row count as a constant) for each pass over a tile.
+template <typename Pass>
+KV_INLINE void ForPasses(uint32_t rows, const Pass& pass) {
+  // Wide passes are even. They get no tile of fewer than 3 rows.
+  const uint32_t most = kIsWide ? (rows + PassCount(rows) - 1) / PassCount(rows) : kManyRowsTile;
+  for (uint32_t r = 0; r < rows; r += most) {
+    WithConstant<kManyRowsTile, kIsWide ? 3 : 1>(
+        static_cast<int>(rows - r < most ? rows - r : most), [&](auto count) { pass(r, count); });
+  }
+}
+
 // A TileFn.
 template <int kScales, int kMinima, int kBits, int kStart>
 void TileExpanded(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
                   uint32_t block_count, const Ahead& ahead, float* acc) {
-  // Some sums of four rows live in memory. That costs less than loading the weights more often.
-  constexpr uint32_t kMost = kManyRowsTile;
-  const uint32_t passes = (rows + kMost - 1) / kMost;
-  // Wide passes are even. They get no tile of fewer than 3 rows.
-  const uint32_t most = kIsWide ? (rows + passes - 1) / passes : kMost;
-  const uint32_t lines = (ahead.bytes_per_block / 64 + passes - 1) / passes;
+  const uint32_t lines = (ahead.bytes_per_block / 64 + PassCount(rows) - 1) / PassCount(rows);
   uint32_t fetched = 0;
-  for (uint32_t r = 0; r < rows; r += most, fetched += 64 * lines * block_count) {
-    WithConstant<kMost, kIsWide ? 3 : 1>(
-        static_cast<int>(rows - r < most ? rows - r : most), [&](auto tile_rows) {
-          SubTile<kScales, kMinima, kBits, kStart, tile_rows.value>(
-              chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
-              ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
-        });
-  }
+  ForPasses(rows, [&](uint32_t r, auto count) {
+    SubTile<kScales, kMinima, kBits, kStart, count.value>(
+        chunk, records + r * kRecordBytes, size_t{rows} * kRecordBytes, block_count,
+        ahead.bytes + fetched, fetched < ahead.bytes_per_tile ? lines : 0, acc + 16 * r);
+    fetched += 64 * lines * block_count;
+  });
 }
 
 // SubTile for two panels with 512 bits, into acc [N][32]. Their chunks stay in the first-level cache, and
@@ -490,16 +497,11 @@ __attribute__((noinline)) void PairTile(const unsigned char* chunk, const unsign
 template <int kScales, int kMinima, int kBits, int kStart>
 void TileOfPair(const unsigned char* chunk, const unsigned char* records, uint32_t rows,
                 uint32_t block_count, const Ahead& ahead, float* acc) {
-  const uint32_t passes = (rows + kManyRowsTile - 1) / kManyRowsTile;
-  const uint32_t most = (rows + passes - 1) / passes;
-  for (uint32_t r = 0; r < rows; r += most) {
-    WithConstant<kManyRowsTile, 3>(
-        static_cast<int>(rows - r < most ? rows - r : most), [&](auto n) {
-          PairTile<kScales, kMinima, kBits, kStart, n.value>(chunk, records + r * kRecordBytes,
-                                                             size_t{rows} * kRecordBytes,
-                                                             block_count, ahead, acc + 32 * r);
-        });
-  }
+  ForPasses(rows, [&](uint32_t r, auto count) {
+    PairTile<kScales, kMinima, kBits, kStart, count.value>(chunk, records + r * kRecordBytes,
+                                                           size_t{rows} * kRecordBytes, block_count,
+                                                           ahead, acc + 32 * r);
+  });
 }
 
 // The passes of a tile of R rows over each pair. Up to kDirectRows take one, even if sums spill.

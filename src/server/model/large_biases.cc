@@ -45,4 +45,8 @@ bool HasLargeAttentionBiases(const ModelSource& source) {
   return false;
 }
 
+KvTypes SafeKvTypes(KvTypes types, const ModelFlags& flags, const ModelSource& source) {
+  return flags.kv_type.empty() && HasLargeAttentionBiases(source) ? KvTypes() : types;
+}
+
 }  // namespace kvasir

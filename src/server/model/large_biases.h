@@ -5,11 +5,15 @@
 #define KVASIR_SERVER_MODEL_LARGE_BIASES_H_
 
 #include "hub/model_source.h"
+#include "server/model/model_flags.h"
 
 namespace kvasir {
 
 // The same on every machine, and in every release: the types of --fast, and so block names, follow it.
 bool HasLargeAttentionBiases(const ModelSource& source);
+
+// `types`, or f16 for such a model, unless the user has named a KV type.
+KvTypes SafeKvTypes(KvTypes types, const ModelFlags& flags, const ModelSource& source);
 
 }  // namespace kvasir
 

@@ -162,7 +162,7 @@ class ModelOpener {
               LoadedModelOptions options)
       : flags_(flags), needs_(needs), source_(source), options_(std::move(options)) {
     opened_.has_large_biases = HasLargeAttentionBiases(source);
-    if (opened_.has_large_biases && flags.kv_type.empty()) options_.kv_types = {};
+    options_.kv_types = SafeKvTypes(options_.kv_types, flags, source);
     if (!needs.lowers_context || options_.context_tokens == 0) return;
     if (const StatusOr<ModelConfig> config = ReadModelConfig(source.gguf()); config.ok())
       options_.context_tokens = std::min(options_.context_tokens, config->context_length);
