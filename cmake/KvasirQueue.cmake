@@ -134,7 +134,7 @@ if(architecture STREQUAL "x86_64")
     set_tests_properties(build/arm/${target} PROPERTIES FIXTURES_REQUIRED fetch/arm)
   endforeach()
   set(selection SameBits* *.NonFinite* *.ExtremeValues/* *.UnpackRow* *.*AtTheEnds *.*DoNotLeak* *.*Half*
-    StoredKv.* HeadSpreadTest.* RecurrentKernels.* Routing.* QuantizeRow.* EncodeRow.Standard* WeightFormat.*)
+    StoredKv.* HeadSpreadTest.* RecurrentKernels.* Routing.* QuantizeRow.* EncodeRow.Standard* EncodeRow.Q80* WeightFormat.*)
   string(REPLACE ";" ":" selection "${selection}")
   kvasir_entry(arm/kernels COMMAND ${KVASIR_PLAIN} tools/on_arm.sh build/arm/src/kernels/kernels_test --gtest_filter=${selection}
     PROPERTIES FIXTURES_REQUIRED build/arm/kernels_test LABELS extra)

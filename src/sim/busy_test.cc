@@ -1,7 +1,6 @@
 // A user beside other work, with the costs and the KV of a 3B model. The judge is the same request on
 // the same server while that is idle.
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -120,7 +119,6 @@ double SlowdownOf(const BusyServer::Ask& ask, bool has_amx, const AddWork& add_w
     ratios.push_back(server.Time(ask).first_token_us / idle_us);
   }
   std::ranges::sort(ratios);
-  fmt::print("TTFT over idle: {:.1f}\n", fmt::join(ratios, " "));
   return ratios[2];
 }
 
@@ -158,9 +156,7 @@ TEST(ThreeParties, StreamsKeepTheirPaceBesideTwoPrompts) {
     server.RunFor(3 * kBusySecondUs);
     server.TakeLongestStepUs();
     server.Time({.new_tokens = second});
-    const double gap_us = server.TakeLongestStepUs();
-    fmt::print("longest gap: {} us\n", gap_us);
-    EXPECT_LE(gap_us, 0.5 * kBusySecondUs) << first;
+    EXPECT_LE(server.TakeLongestStepUs(), 0.5 * kBusySecondUs) << first;
   }
 }
 

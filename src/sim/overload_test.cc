@@ -1,5 +1,4 @@
 // New chats arrive at random at a simulated server, with the settings of docs/guides/CAPACITY.md.
-#include <fmt/format.h>
 #include <gtest/gtest.h>
 
 #include <cmath>
@@ -32,8 +31,6 @@ class OverloadedServer {
       for (auto chat = chats_.begin(); chat != chats_.end();)
         chat = Advance(*chat) ? std::next(chat) : chats_.erase(chat);
     }
-    fmt::print("load {}: {} good turns; {} of {} chats broke off\n", load, counts_.good_turns,
-               counts_.broken_chats, counts_.begun_chats);
     return counts_;
   }
 
@@ -115,14 +112,17 @@ TEST(Overload, GoodTurnsStayAndBegunChatsGoOn) {
 }
 
 TEST(Overload, AJobAdvancesAtThreeTimesTheCapacity) {
-  for (const uint32_t key : {0, 1}) {
+  for (const auto& [key, priority] : {std::pair{0U, 0}, {1, 0}, {1, 1}}) {
+    SCOPED_TRACE(testing::Message() << "key " << key << ", priority " << priority);
     OverloadedServer overloaded;
     overloaded.server().AddClients(
         OverloadedServer::kMaxBatch,
-        {.new_tokens = 200, .answer_tokens = 50, .key = key, .flex = true});
+        {.new_tokens = 200, .answer_tokens = 50, .key = key, .flex = true, .priority = priority});
     const OverloadedServer::Counts counts = overloaded.Run(/*load=*/3, /*hours=*/1);
-    EXPECT_GE(overloaded.server().tokens(/*flex=*/true), 100 * 250) << key;
-    EXPECT_LE(counts.broken_chats, 0.1 * counts.begun_chats) << key;
+    EXPECT_GE(overloaded.server().tokens(/*flex=*/true), 100 * 250);
+    EXPECT_LE(counts.broken_chats, 0.1 * counts.begun_chats);
+    const bool has_half_of_places = key != 0 && priority == 0;
+    EXPECT_TRUE(has_half_of_places || counts.good_turns >= 900) << counts.good_turns;
   }
 }
 

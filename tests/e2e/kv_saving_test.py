@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import re
 import tempfile
 import unittest
 
@@ -101,6 +102,7 @@ class KvSavingTest(unittest.TestCase):
         wait_until(lambda: server.metrics()['kvasir_store_up{store="remote"}'] == 0, "the failure")
         reply = server.complete(story(5, 40), max_tokens=1, kvasir=True)
         self.assertEqual(reply["kvasir"]["not_loaded"], {"remote": "failed"})
+        wait_until(lambda: re.search(r"not_loaded=\W*remote\W+failed", server.log_text()), "the log's line")
         self.assertEqual(server.metrics()['kvasir_store_skips_total{store="remote",reason="failed"}'], 1)
 
 

@@ -178,6 +178,21 @@ class ModelsTest(FleetTest):
             deltas = [event["choices"][0]["delta"] for event in stream.events() if event != "[DONE]"]
         self.assertEqual("".join(delta.get("content") or "" for delta in deltas), ANSWERS["blue"])
 
+    def test_a_model_takes_all_requests_that_have_waited_for_it(self):
+        server = self.parent("--models-max", 1, "--max-batch", 4, "--max-queue", 0)
+        ask(server, "red")
+        os.kill(slow := children_of(server)["red"], signal.SIGSTOP)
+        begun = [{"role": role, "content": "Hi"} for role in ("user", "assistant", "user")]
+        # The new chats take longer to tokenize, so the next turns tend to reach the engine first.
+        new, waiting = [{"role": "user", "content": "Hi " * 2000}], []
+        with ThreadPoolExecutor(8) as pool:
+            for messages in new, begun:
+                waiting += [pool.submit(server.chat, messages, model="blue", max_tokens=500, ignore_eos=True) for _ in range(4)]
+                wait_until(lambda: len(server.request("GET", "/v1/requests")[2]["data"]) == len(waiting), "the waiting requests")
+                self.assertEqual(server.request("POST", "/v1/chat/completions", {"model": "blue", "messages": messages})[0], 429)
+            os.kill(slow, signal.SIGCONT)
+        self.assertEqual([one.result()["usage"]["completion_tokens"] for one in waiting], [500] * 8)
+
     def test_memory_decides_too_and_a_model_that_cannot_start_says_why(self):
         mib = int(re.search(r"models in (\d+) MiB", self.parent().output())[1])
         broken = pathlib.Path(self.folder, "broken.gguf")
