@@ -18,6 +18,7 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kWriteBytes = size_t{64} << 20;  // Linux writes at most 2 GiB at once.
+constexpr ssize_t kEarlyWritebackBytes = 1 << 20;
 
 Status CannotWrite(const std::string& path, int error) {
   StatusCode code = StatusCode::kInternal;
@@ -92,6 +93,9 @@ Status WholeFile::WriteAt(uint64_t offset, std::span<const std::byte> bytes) con
                                      static_cast<off_t>(offset));
     if (written < 0 && errno == EINTR) continue;
     if (written <= 0) return CannotWrite(path_, written < 0 ? errno : ENOSPC);
+    // The disk then writes while the caller computes, and Commit has little left to wait for.
+    if (written >= kEarlyWritebackBytes)
+      ::sync_file_range(descriptor_, static_cast<off_t>(offset), written, SYNC_FILE_RANGE_WRITE);
     offset += static_cast<uint64_t>(written);
     bytes = bytes.subspan(static_cast<size_t>(written));
   }
