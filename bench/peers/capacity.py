@@ -86,13 +86,20 @@ def warm_up(options: argparse.Namespace, url: str, system: str, users: int) -> N
         list(pool.map(ask, range(users)))
 
 
+def field_against_eos(options: argparse.Namespace, url: str) -> str:
+    """Only llama-server suppresses EOS for `ignore_eos`. Others would generate it, and AIPerf times only tokens with text."""
+    request = urllib.request.Request(f"{url}/v1/models", headers={"Authorization": f"Bearer {options.api_key}"})
+    with urllib.request.urlopen(request, timeout=engines.PATIENCE_S) as reply:
+        return "ignore_eos:true" if b'"llamacpp"' in reply.read() else f"min_tokens:{options.answer}"
+
+
 def aiperf_command(options: argparse.Namespace, url: str, system: str, users: int, seed: int) -> list[str]:
     patience_s = 4 * (options.ttft + options.answer / options.speed)  # Then a turn ends as an error.
     chats = users * (2 + int((options.ramp + options.seconds) / (options.pause * (options.turns - 1))))
     return list(map(str, [
         pathlib.Path(sys.executable).with_name("aiperf"), "profile", "--url", url, "--model", options.model,
         "--api-key", options.api_key, "--tokenizer", options.tokenizer, "--endpoint-type", "chat", "--streaming",
-        "--use-server-token-count", "--extra-inputs", "ignore_eos:true", "--system-prompt", system,
+        "--use-server-token-count", "--extra-inputs", field_against_eos(options, url), "--system-prompt", system,
         "--isl", options.question, "--osl", options.answer, "--conversation-turn-mean", options.turns,
         "--conversation-turn-delay-mean", 1000 * options.pause, "--conversation-turn-delay-stddev", 250 * options.pause,
         "--num-dataset-entries", 2 * chats, "--random-seed", seed, "--concurrency", users,
@@ -100,7 +107,7 @@ def aiperf_command(options: argparse.Namespace, url: str, system: str, users: in
         "--request-timeout-seconds", patience_s, "--benchmark-grace-period", patience_s + 5,
         # Without a rate, AIPerf spins on a core while its users pause.
         "--request-rate", max(20, 2 * users / options.pause), "--arrival-pattern", "constant",
-        "--no-gpu-telemetry", "--no-server-metrics", "--ui", "none", "--artifact-dir", "."]))
+        "--workers-max", 1, "--no-gpu-telemetry", "--no-server-metrics", "--ui", "none", "--artifact-dir", "."]))
 
 
 def run_aiperf(command: list[str]) -> tuple[list[Any], list[tuple[float, float]]]:
@@ -127,6 +134,9 @@ def count_turns(options: argparse.Namespace, users: int, records: list[Any], usa
     begin = min(record["metadata"]["request_start_ns"] for record in records) / 1e9 + options.ramp
     turns = [record for record in records if record["metadata"]["request_start_ns"] / 1e9 >= begin]
     answered = [turn["metrics"] for turn in turns if not turn.get("error") and "inter_token_latency" in turn["metrics"]]
+    if len(answered) < len(turns):
+        reason = next((turn["error"] for turn in turns if turn.get("error")), "the streams had no text, or no usage")
+        print(f"{len(turns) - len(answered)} turns got no answer: {reason!s:.200}", file=sys.stderr)
     ttfts = [metrics["time_to_first_token"]["value"] / 1000 for metrics in answered]
     speeds = [1000 / max(1e-3, metrics["inter_token_latency"]["value"]) for metrics in answered]
     good = sum(ttft <= options.ttft and speed >= options.speed for ttft, speed in zip(ttfts, speeds, strict=True))
@@ -157,7 +167,8 @@ def verdict(name: str, points: list[Point]) -> str:
     users = max((point.users for point in points if point.is_served), default=0)
     if users == 0 and points[0].users > 1:
         return f"{name}: fewer than {points[0].users} users"
-    return f"{name}: {'at least ' if points[-1].is_served else ''}{users} user{'' if users == 1 else 's'}"
+    misses = "".join(f", but not {point.users}" for point in points if point.users < users and not point.is_served)
+    return f"{name}: {'at least ' if points[-1].is_served else ''}{users} user{'' if users == 1 else 's'}{misses}"
 
 
 def draw(options: argparse.Namespace, curves: dict[str, list[Point]]) -> Chart:
