@@ -53,11 +53,12 @@ class Point:
 
 
 @contextlib.contextmanager
-def kvasir(options: argparse.Namespace, more: list[str], _users: int) -> Iterator[str]:
-    with tempfile.TemporaryDirectory() as disk, contextlib.closing(
-            engines.Server([options.kvasir, "serve", options.model, "--kv-disk", disk, *more])) as server:
-        server.wait()
-        yield server.url
+def kvasir(options: argparse.Namespace, caches: bool, _users: int) -> Iterator[str]:
+    with tempfile.TemporaryDirectory() as disk:
+        cache = ["--kv-disk", disk] if caches else ["--no-enable-prefix-caching"]
+        with contextlib.closing(engines.Server([options.kvasir, "serve", options.model, *cache])) as server:
+            server.wait()
+            yield server.url
 
 
 @contextlib.contextmanager
@@ -239,8 +240,8 @@ def main() -> None:
         options.kvasir = compare.program(options.kvasir)
         if not os.path.isabs(options.model) and subprocess.run([options.kvasir, "pull", options.model], stdout=subprocess.DEVNULL).returncode:
             sys.exit(f"`kvasir pull {options.model}` failed")
-        servers["Kvasir"] = functools.partial(kvasir, options, [])
-        servers["Kvasir without prefix caching"] = functools.partial(kvasir, options, ["--no-enable-prefix-caching"])
+        servers["Kvasir"] = functools.partial(kvasir, options, True)
+        servers["Kvasir without prefix caching"] = functools.partial(kvasir, options, False)
     for program, *more in options.llama:
         servers[shlex.join(["llama-server", *more])] = functools.partial(llama, options, [compare.program(program), *more])
     curves = measure(options, servers)
