@@ -18,9 +18,7 @@ std::optional<size_t> RowQueue::Take(size_t max_open_groups) {
   auto group = std::ranges::find_if(open_, &Group::is_released);
   if (group == open_.end()) {
     const bool may_begin = open_.size() < max_open_groups && begun_count_ < groups_.size();
-    const auto sent_count = [](const Group& one) { return one.next - one.first; };
-    group = may_begin ? open_.insert(open_.end(), groups_[begun_count_++])
-                      : std::ranges::min_element(open_, {}, sent_count);
+    group = may_begin ? open_.insert(open_.end(), groups_[begun_count_++]) : open_.begin();
   }
   if (group == open_.end()) return std::nullopt;
   const size_t row = rows_[group->next++];

@@ -3,7 +3,6 @@
 // Neighbours that share most of their prompt form a group, such as the questions about one document.
 // While a group's first row has no result, its others are held back, and the next group starts. So a
 // fleet computes different documents side by side. A row is held only while another one can be sent.
-// Otherwise the groups take turns, so that their servers look equally busy to a router.
 #ifndef KVASIR_BATCH_ROW_QUEUE_H_
 #define KVASIR_BATCH_ROW_QUEUE_H_
 

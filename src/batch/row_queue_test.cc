@@ -22,8 +22,8 @@ std::vector<size_t> TakeAll(RowQueue queue, size_t max_open_groups) {
 }
 
 TEST(RowQueue, StartsOtherDocumentsFirstButHoldsNoRowIfThereIsNoneToStart) {
-  EXPECT_THAT(TakeAll(QueueOfQuestions(), 9), testing::ElementsAre(0, 3, 6, 1, 4, 7, 2, 5, 8));
-  EXPECT_THAT(TakeAll(QueueOfQuestions(), 2), testing::ElementsAre(0, 3, 1, 4, 2, 6, 7, 5, 8));
+  EXPECT_THAT(TakeAll(QueueOfQuestions(), 9), testing::ElementsAre(0, 3, 6, 1, 2, 4, 5, 7, 8));
+  EXPECT_THAT(TakeAll(QueueOfQuestions(), 2), testing::ElementsAre(0, 3, 1, 2, 6, 4, 5, 7, 8));
   EXPECT_THAT(TakeAll(QueueOfQuestions(), 1), testing::ElementsAre(0, 1, 2, 3, 4, 5, 6, 7, 8));
 }
 
@@ -32,7 +32,7 @@ TEST(RowQueue, TheQuestionsAboutAComputedDocumentGoFirst) {
   EXPECT_EQ(queue.Take(9), 0U);
   EXPECT_EQ(queue.Take(9), 3U);
   queue.NoteEnded(3);
-  EXPECT_THAT(TakeAll(queue, 9), testing::ElementsAre(4, 5, 6, 1, 7, 2, 8));
+  EXPECT_THAT(TakeAll(queue, 9), testing::ElementsAre(4, 5, 6, 1, 2, 7, 8));
 }
 
 }  // namespace
