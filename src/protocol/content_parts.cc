@@ -271,7 +271,7 @@ std::optional<ApiError> ReadContent(const std::string& path, const Value* conten
 std::string UnreadableNote(const std::string& path, std::string_view what, Adjustments* adjustments,
                            std::string_view why) {
   adjustments->Omit(Adjustments::kUnreadablePart, path,
-                    fmt::format("{} became a note, because {}", what, why));
+                    fmt::format("{} was left out, because {}", what, why));
   return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
 }
 

@@ -43,7 +43,7 @@ Status ReplaceDamagedImages(ImageReader& reader, bool decodes, ChatPromptInput* 
           .append("[An image was here. You cannot see it, because its file cannot be read.]");
       copied = mark->end;
       input->adjustments.Omit(Adjustments::kUnreadablePart, input->images.Find(mark->id)->path,
-                              "An image became a note, because it " + damage);
+                              "An image was left out, because it " + damage);
     }
     if (copied > 0)
       message = message.With("content", UntrustedString(replaced.append(text, copied)));

@@ -139,7 +139,7 @@ class InputItems {
     prompt_.adjustments.made.set(Adjustments::kStoredItem);
     if (!id.starts_with("rs_")) {
       prompt_.adjustments.Omit(Adjustments::kStoredItem, path,
-                               "An item became a note, because it is not stored");
+                               "An item was left out, because it is not stored");
       Answer(Last::kWords)
           .texts.emplace_back("[An earlier item was here. Its text is not available.]");
     }
