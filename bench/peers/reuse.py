@@ -78,7 +78,7 @@ def jobs_for(model: Model, scale: float) -> dict[str, Job]:
         "questions": Job("five questions per document, in one string, in order", reuse_jobs.questions(scaled(50, 2))),
         "shuffled": crowded("the same, shuffled, 16 at once, with little memory and a disk", reuse_jobs.shuffled(reuse_jobs.questions(scaled(50, 14)))),
         "marked": crowded("the same, sorted and marked", reuse_jobs.questions(scaled(50, 14), marked=True)),
-        "notes": Job("an agent with a passing note at each prompt's end", reuse_jobs.agent_with_notes(scaled(20, 12)),
+        "notes": Job("an agent with a temporary suffix at each prompt's end", reuse_jobs.agent_with_notes(scaled(20, 12)),
                      peer_options=("--swa-full", "--ubatch-size", "104")),
         "echo": Job("multiple choice, scored with `echo`", reuse_jobs.choices(scaled(10, 2), echo=True, logprobs=1), has_peer=False),
         "prompt_logprobs": Job("the same with `prompt_logprobs`", reuse_jobs.choices(scaled(10, 2), prompt_logprobs=1), has_peer=False),
