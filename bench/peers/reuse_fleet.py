@@ -15,6 +15,7 @@ import json
 import os
 import pathlib
 import re
+import shlex
 import signal
 import statistics
 import sys
@@ -102,14 +103,15 @@ def send(job: FleetJob, router: Server, program: str, folder: str, batch_options
 
 
 def start_router(name: str, options: argparse.Namespace, urls: list[str]) -> Server:
-    if name != "sglang-router":
+    if name in POLICIES:
         return Server([options.kvasir, "route", *urls, "--policy", name])
-    return Server([options.sglang, "-m", "sglang_router.launch_router", "--worker-urls", *urls, "--policy", "cache_aware",
-                   "--prometheus-host", "127.0.0.1", "--prometheus-port", free_port()])
+    python, *own = options.sglang[name]
+    return Server([python, "-m", "sglang_router.launch_router", "--worker-urls", *urls, "--policy", "cache_aware",
+                   "--prometheus-host", "127.0.0.1", "--prometheus-port", free_port(), *own])
 
 
 def working_count(name: str, router: Server) -> int:
-    path, flag = ("workers", "is_healthy") if name == "sglang-router" else ("servers", "works")
+    path, flag = ("servers", "works") if name in POLICIES else ("workers", "is_healthy")
     return sum(each[flag] for each in json.loads(request(router.url, "GET", f"/{path}")[1])[path])
 
 
@@ -136,7 +138,7 @@ def run(options: argparse.Namespace, job: FleetJob, router_name: str, count: int
         router = started(start_router(router_name, options, [server.url for server in servers]))
         router.wait_for(lambda: working_count(router_name, router) == count, "all servers")
         # Only Kvasir's router tells the job how many servers it has.
-        send(job, router, options.kvasir, folder, ["--parallel", 16 * count] if router_name == "sglang-router" else [])
+        send(job, router, options.kvasir, folder, ["--parallel", 16 * count] if router_name in options.sglang else [])
         computed = [reuse.metric(server, reuse.COMPUTED) for server in servers]
         decoded = sum(each["max_tokens"] - 1 for each in job.requests())
         return {"work": (sum(computed) - decoded) / reuse_jobs.minimum(job.requests()), "tokens": computed,
@@ -156,7 +158,8 @@ def parse_options() -> argparse.Namespace:
     names = list(fleet_jobs(1))
     parser = argparse.ArgumentParser(prog="./dev bench reuse fleet", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kvasir", required=True, help="the program")
-    parser.add_argument("--sglang", metavar="PYTHON", help="a Python with the package sglang-router, which is then measured too")
+    parser.add_argument("--sglang", action="append", default=[], metavar="'PYTHON [OPTION...]'",
+                        help="a Python with the package sglang-router, which is then measured too; repeat it for other options")
     parser.add_argument("--policies", nargs="*", choices=POLICIES, default=POLICIES[:2], help="of Kvasir's router (time, which is its default, and round-robin)")
     parser.add_argument("--jobs", nargs="+", choices=names, default=names)
     parser.add_argument("--servers", nargs="+", type=int, default=[1, 2, 4, 8], help="the sizes of the fleets; speed-ups need 1")
@@ -171,7 +174,9 @@ def parse_options() -> argparse.Namespace:
     if not os.path.exists(SLOW_CPU):
         parser.error("build the library first: ./dev build release slow_cpu")
     compare.check_writable(options.json)
-    options.kvasir, options.sglang = compare.program(options.kvasir), options.sglang and compare.program(options.sglang)
+    options.kvasir = compare.program(options.kvasir)
+    commands = [[text] if os.path.isfile(text) else shlex.split(text) for text in options.sglang]
+    options.sglang = {" ".join(["sglang-router", *own]): [compare.program(python), *own] for python, *own in filter(None, commands)}
     return options
 
 
@@ -186,7 +191,7 @@ def main() -> None:
             return [run(options, jobs[key], router, count) for _ in range(options.rounds)]
 
         alone = rounds("time", 1) if 1 in options.servers else []
-        for router in [*options.policies, *(["sglang-router"] if options.sglang else [])]:
+        for router in [*options.policies, *options.sglang]:
             row = figures[f"{key}, {router}"] = {count: rounds(router, count) if count > 1 else alone for count in options.servers}
             print(f"| {jobs[key].title} | {router} | {' | '.join(cell(runs, alone) for runs in row.values())} |", flush=True)
     if options.json:
