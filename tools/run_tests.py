@@ -45,7 +45,8 @@ SHORT_SCRIPTS = (
 DEEP = re.compile(r"(asan|tsan|lint)/.*|release/(gate/.*|avx512|gpu|simulation|allocation|api_corpus)"
                   rf"|(?!({SHORT_SCRIPTS})$)(e2e|compat|bucket)/.*")
 # CI has no time for these, so they run only by name and in `./dev test all`, like the entries with the label `extra`.
-BEYOND_CI = re.compile(r"tsan/(?!(base|io|store)$).*|asan/(api|api_corpus|bucket|catalog|cluster|door|engine|route|server|sim)"
+BEYOND_CI = re.compile(r"tsan/(?!(base|io|store)$).*"
+                       r"|asan/(api|api_corpus|bucket|catalog|cluster|door|engine|kv|model|route|server|sim)"
                        r"|release/ptx|gpu/.*|compile/bench|e2e/(bench_.*|perplexity|windows)")
 # The groups of tools/debian_packages.txt that entries need, besides those of their build.
 PACKAGES = {
