@@ -29,10 +29,10 @@ from typing import Any
 from http_client import Process, is_up, request
 
 sys.path.extend(str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ("tools", "tests/e2e"))
+from support.launcher import Service  # noqa: E402
+from support.ports import free_port  # noqa: E402
 import gguf_file  # noqa: E402
 from gguf_file import ARRAY, F32, STRING, U32  # noqa: E402
-from launcher import Service  # noqa: E402
-from ports import free_port  # noqa: E402
 
 RANK, STREAMS, PREFILL, DECODE = 16, 8, 256, 32
 CALL = [11, 12, 13]  # Invokes the activated adapter.

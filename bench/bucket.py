@@ -25,7 +25,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "tests" 
 from s3_servers import aws_environment, client_of, keys_of, s3_server
 
 # isort: split
-from fault_proxy import TcpProxy
+from support.fault_proxy import TcpProxy
 from server_harness import Server
 
 

@@ -38,12 +38,11 @@ sys.path.insert(0, str(ROOT / "tests" / "e2e"))
 os.environ["KVASIR_BINARY"] = os.path.abspath(ARGS.kvasir)
 
 from cli_harness import wait_until  # noqa: E402  (needs the path and the variable)
-from fault_proxy import TcpProxy  # noqa: E402
-from hybrid_model import TEMPLATE, WIDTH, Shapes, write_layers  # noqa: E402
-from kv_disk_test import whole  # noqa: E402
-from kv_link_test import start_redis_cluster  # noqa: E402
-from kv_node_test import Node  # noqa: E402
 from server_harness import Server  # noqa: E402
+from support.fault_proxy import TcpProxy  # noqa: E402
+from support.stores import Node, start_redis_cluster  # noqa: E402
+from support.stories import whole  # noqa: E402
+from hybrid_model import TEMPLATE, WIDTH, Shapes, write_layers  # noqa: E402
 
 LAYERS, HEADS, HEAD_DIM = 36, 4, 128
 TOKEN_BYTES = LAYERS * HEADS * HEAD_DIM * 2 * 2

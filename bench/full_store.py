@@ -22,12 +22,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests" / "e2e")
 os.environ.setdefault("KVASIR_BINARY", os.path.abspath("build/release/kvasir"))
 
 from cli_harness import BINARY, process_file, wait_until
-from cluster_faults_test import Process
-from kv_remote_test import Redis
-from ports import free_port
-from repair_harness import call, digest
-from route_harness import key
 from server_harness import Server
+from support.cluster import Process
+from support.ports import free_port
+from support.repair_harness import call, digest
+from support.route_harness import key
+from support.stores import Redis
 from tiny_models import chat_path
 
 LINKS_OF_FILE = 10_000

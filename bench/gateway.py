@@ -21,9 +21,9 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests" / "e2e"))
 os.environ["KVASIR_BINARY"] = os.path.abspath(sys.argv[1]) if sys.argv[2:] in (["memory"], ["disk"]) else sys.exit(__doc__)
 
-from cluster_faults_test import Process  # noqa: E402  (needs the path and the variable)
-from gateway_harness import MIB, Gateways, encoded  # noqa: E402
-from ports import free_port  # noqa: E402
+from support.cluster import Process  # noqa: E402  (needs the path and the variable)
+from support.gateway_harness import MIB, Gateways, encoded  # noqa: E402
+from support.ports import free_port  # noqa: E402
 
 CONNECTIONS = 8
 Side = Callable[[int, int], None]  # Moves one value, given the numbers of its connection and key.

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-from launcher import READY, NotReady, Service
+from support.launcher import READY, NotReady, Service
 
 
 @contextlib.contextmanager

@@ -22,9 +22,9 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path.insert(0, os.path.join(ROOT, "tests", "e2e"))
 os.environ["KVASIR_BINARY"] = os.path.abspath(sys.argv[1]) if len(sys.argv) == 2 else sys.exit(__doc__)
 
-from cluster_faults_test import Cluster  # noqa: E402  (needs the path and the variable)
+from support.cluster import Cluster  # noqa: E402  (needs the path and the variable)
 from cli_harness import SMOLLM2  # noqa: E402
-from kv_disk_test import ask, story  # noqa: E402
+from support.stories import ask, story  # noqa: E402
 from server_harness import Server  # noqa: E402
 
 KILLED_AT, BACK_AT, END = 10, 20, 30

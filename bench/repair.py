@@ -18,7 +18,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "tests" / "e2e")
 os.environ["KVASIR_BINARY"] = os.path.abspath(sys.argv[1]) if len(sys.argv) == 2 else sys.exit(__doc__)
 
 from cli_harness import kvasir, wait_until  # noqa: E402  (needs the path and the variable)
-from repair_harness import Nodes, call, digest, set_command  # noqa: E402
+from support.repair_harness import Nodes, call, digest, set_command  # noqa: E402
 
 BLOCK = 360 * 1024
 

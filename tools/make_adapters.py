@@ -19,10 +19,7 @@ import torch
 import transformers
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import adapter_folder
-import encoder_folders
-import family_folder
-import vector_folders
+from support.models import adapter_folder, encoder_folders, family_folder, vector_folders
 
 POSITIONS = [3, 19]
 TOKENS = list(range(40, 4, -2))

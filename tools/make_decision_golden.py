@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/decisions.json: how Transformers' "decision" pipeline answers with tests/e2e/decision_folders.py.
+"""Writes tests/golden/decisions.json: how Transformers' "decision" pipeline answers with tests/e2e/support/models/decision_folders.py.
 
 usage: make_decision_golden.py
 needs the packages torch and transformers 5.27; nothing is downloaded
@@ -13,8 +13,7 @@ import torch
 import transformers
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import decision_folders as made  # noqa: E402
-import vector_folders  # noqa: E402
+from support.models import decision_folders as made, vector_folders  # noqa: E402
 
 
 def main() -> None:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/encoders.json: what the models of tests/e2e/encoder_folders.py compute in float64.
+"""Writes tests/golden/encoders.json: what the models of tests/e2e/support/models/encoder_folders.py compute in float64.
 
 sentence-transformers computes the models that have its modules, and Transformers the others.
 
@@ -19,8 +19,8 @@ import torch
 import transformers
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import encoder_folders as made  # noqa: E402
-from vector_folders import write  # noqa: E402
+from support.models import encoder_folders as made  # noqa: E402
+from support.models.vector_folders import write  # noqa: E402
 
 
 def record(files: made.Files, work: pathlib.Path) -> dict[str, Any]:

@@ -29,7 +29,7 @@ import transformers
 from hub_families import FAMILIES, WITHOUT_CONVERTER, Settings
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import family_folder
+from support.models import family_folder
 
 TOKENS = 80  # Five KV blocks, and more than one step of `kvasir logits`.
 POSITIONS = [0, 17, 40, 63, 79]

@@ -30,7 +30,7 @@ import transformers
 from hub_families import FULL, LINEAR, SWA, Settings
 from PIL import Image, ImageOps
 
-image_folder = importlib.import_module("image_folder")  # make_hub_families has put it on the path.
+image_folder = importlib.import_module("support.models.image_folder")  # make_hub_families has put it on the path.
 family_folder = image_folder.family_folder
 PROMPTS = [["ab", [61, 45], "cd"], ["e", [150, 19], [22, 37], "fgh"]]
 STEPS, TOP = 3, 12

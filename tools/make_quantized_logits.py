@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/quantized-folders.json: Transformers' logits for the folders of tests/e2e/quantized_folders.py.
+"""Writes tests/golden/quantized-folders.json: Transformers' logits for the folders of tests/e2e/support/models/quantized_folders.py.
 
 Transformers dequantizes the weights to the folder's dtype, and then computes in float32.
 
@@ -16,7 +16,7 @@ import transformers
 from transformers.integrations.finegrained_fp8 import _dequantize_fp8_weight
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import quantized_folders
+from support.models import quantized_folders
 
 # Without a GPU, from_pretrained takes no ragged blocks, and compressed-tensors is another package.
 DEQUANTIZED_FIRST = ("deepseek_v3", "llama")

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/vector-settings.json: what sentence-transformers computes for the cases of tests/e2e/setting_cases.py.
+"""Writes tests/golden/vector-settings.json: what sentence-transformers computes for the cases of tests/e2e/support/models/setting_cases.py.
 
 usage: make_settings_golden.py
 needs the packages of tests/sentence_transformers/requirements.txt; nothing is downloaded
@@ -14,8 +14,8 @@ import sentence_transformers
 import torch
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import setting_cases as cases  # noqa: E402
-from vector_folders import write  # noqa: E402
+from support.models import setting_cases as cases  # noqa: E402
+from support.models.vector_folders import write  # noqa: E402
 
 
 def embed(model: Any, request: dict[str, Any]) -> list[float]:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/vectors.json: the embeddings and relevance scores of the folders of tests/e2e/vector_folders.py.
+"""Writes tests/golden/vectors.json: the embeddings and relevance scores of the folders of tests/e2e/support/models/vector_folders.py.
 
 sentence-transformers computes what its own files describe. The other rerankers are run with Transformers, as the model
 card of Qwen3-Reranker does it. Scores are log-odds.
@@ -18,7 +18,7 @@ import torch
 import transformers
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import vector_folders as made  # noqa: E402
+from support.models import vector_folders as made  # noqa: E402
 
 FLOATS = {"dtype": torch.float32}
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes tests/golden/released-encoders.json: what sentence-transformers computes for tests/e2e/encoder_cases.py.
+"""Writes tests/golden/released-encoders.json: what sentence-transformers computes for tests/e2e/support/models/encoder_cases.py.
 
 usage: record_encoders.py
 needs the package sentence-transformers 6, and downloads two models
@@ -11,7 +11,7 @@ import sys
 import sentence_transformers
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import encoder_cases as cases  # noqa: E402
+from support.models import encoder_cases as cases  # noqa: E402
 
 
 def main() -> None:

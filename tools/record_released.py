@@ -35,8 +35,8 @@ from make_hub_families import with_published_layer_types
 from transformers.core_model_loading import revert_weight_conversion
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "tests" / "e2e"))
-import released_files
-from released_files import Row
+from support.models import released_files
+from support.models.released_files import Row
 
 SAMPLING = ("temperature", "top_k", "top_p", "min_p", "repetition_penalty")
 OTHER_SENSES = re.compile("vis(ion|ual)|audio|projector")

@@ -15,8 +15,8 @@ from typing import Any, NoReturn
 
 sys.path.extend(str(pathlib.Path(__file__).resolve().parents[2] / folder) for folder in ("bench", "tests/e2e"))
 from http_client import is_up, open_reply
-from launcher import NotReady, Service, listens
-from ports import free_port
+from support.launcher import NotReady, Service, listens
+from support.ports import free_port
 
 Request = dict[str, Any]  # The body of a completion or of a chat.
 PRIVATE = {"DO_NOT_TRACK": "1", "VLLM_NO_USAGE_STATS": "1", "OPENVINO_TELEMETRY_OPTOUT": "1", "HF_HUB_OFFLINE": "1",

@@ -17,8 +17,8 @@ from typing import Any
 import shapes
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tests" / "e2e"))
+from support.models import released_files
 import gguf_file
-import released_files
 
 MACHINES_GIB = (8, 16, 32, 64)
 SYSTEM_GIB = 2  # Left to Linux and other programs.

@@ -29,7 +29,7 @@ import reuse
 import reuse_jobs
 from engines import Request, Server
 from http_client import request
-from ports import free_port
+from support.ports import free_port
 from reuse import hybrid_model
 from reuse_jobs import QUESTION_COUNT, message, prose
 

@@ -3,7 +3,7 @@
 import dataclasses
 import json
 
-from fault_proxy import HttpProxy, forward
+from support.fault_proxy import HttpProxy, forward
 
 GENERATING = ("/v1/messages", "/v1/responses", "/v1/chat/completions")
 

@@ -12,8 +12,8 @@ from unittest import mock
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path += [str(ROOT / "tests" / "compat"), str(ROOT / "tests" / "e2e")]
 import cli_harness  # noqa: E402
-import family_folder  # noqa: E402
 import server_harness  # noqa: E402
+from support.models import family_folder  # noqa: E402
 import tiny_models  # noqa: E402
 from harness import block_files  # noqa: E402
 

@@ -2,8 +2,8 @@
 
 import collections
 
-from fault_proxy import HttpProxy, Reply, forward
-from ports import free_port
+from support.fault_proxy import HttpProxy, Reply, forward
+from support.ports import free_port
 
 Request = collections.namedtuple("Request", "kind path headers")
 

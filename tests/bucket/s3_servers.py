@@ -16,8 +16,8 @@ from typing import Any
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "e2e"))
 from cli_harness import HOME, clean_environment, wait_until
-from launcher import Service, listens
-from ports import free_port
+from support.launcher import Service, listens
+from support.ports import free_port
 
 os.environ["XDG_CACHE_HOME"] = os.path.expanduser("~/.cache")  # Downloaded models are still found.
 PROGRAMS = pathlib.Path("~/.cache/kvasir/programs").expanduser()  # tools/with_programs.sh installs them there.

@@ -18,11 +18,11 @@ import uuid
 from s3_servers import KEY_ID, REGION, SECRET, aws_environment, client_of, keys_of, program_of, s3_server
 
 # isort: split
-import image_folder
-import together_models
+from support.models import image_folder
 from cli_harness import ProgramTest, kvasir, wait_until
-from fault_proxy import Reply
-from ports import free_port
+from support.fault_proxy import Reply
+from support.models import together_models
+from support.ports import free_port
 from s3_proxy import Proxy
 from server_harness import Server
 

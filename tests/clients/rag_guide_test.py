@@ -7,7 +7,7 @@ import tempfile
 import unittest
 
 from client_harness import ROOT, Server, scripted_model
-from encoder_cases import EMBEDDER, QUERY, RERANKER, released
+from support.models.encoder_cases import EMBEDDER, QUERY, RERANKER, released
 
 PAGES = {
     "bees": "A honey bee that has found flowers returns to the hive and dances on the comb.",

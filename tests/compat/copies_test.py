@@ -136,7 +136,7 @@ def observe_namesakes():
 
 
 def observe():
-    from hub_names_test import Hub  # noqa: PLC0415
+    from support.hub_mock import Hub  # noqa: PLC0415
 
     hub = Hub()
     with tempfile.TemporaryDirectory() as folder:

@@ -12,27 +12,19 @@ from typing import Any
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path += [str(HERE.parent / "e2e"), str(HERE.parent.parent / "tools")]
 
-import adapter_folder  # noqa: E402
 import cli_harness as cli  # noqa: E402
-import decision_folders  # noqa: E402
-import encoder_folders  # noqa: E402
-import family_folder  # noqa: E402
-import fault_proxy  # noqa: E402
+from cli_harness import wait_until  # noqa: E402
+from server_harness import Router, Server, Stream, is_idle  # noqa: E402
+from support import fault_proxy  # noqa: E402
+from support.cluster import Process  # noqa: E402
+from support.models import (adapter_folder, decision_folders, encoder_folders, family_folder,  # noqa: E402
+                            image_folder, narrow_files, quantized_folders, vector_folders)
+from support.ports import free_port  # noqa: E402
+from support.postgres_harness import Postgres  # noqa: E402
+from support.stores import Etcd, Node, Redis  # noqa: E402
 import gguf_file  # noqa: E402
 import hybrid_model  # noqa: E402
-import image_folder  # noqa: E402
-import narrow_files  # noqa: E402
-import quantized_folders  # noqa: E402
 import scripted_model as gguf  # noqa: E402
-import vector_folders  # noqa: E402
-from cli_harness import wait_until  # noqa: E402
-from cluster_faults_test import Process  # noqa: E402
-from cluster_test import Etcd  # noqa: E402
-from kv_node_test import Node  # noqa: E402
-from kv_remote_test import Redis  # noqa: E402
-from ports import free_port  # noqa: E402
-from postgres_harness import Postgres  # noqa: E402
-from server_harness import Router, Server, Stream, is_idle  # noqa: E402
 
 __all__ = ["Etcd", "Node", "Postgres", "Process", "Redis", "Router", "Server", "Stream", "adapter_folder", "cli",
            "decision_folders", "encoder_folders", "family_folder", "fault_proxy", "free_port", "gguf", "gguf_file", "hybrid_model",

@@ -17,7 +17,8 @@ import urllib.request
 sys.path += [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ("e2e", "compat")]
 from cli_harness import BINARY, MODELS, ROOT, SMOLLM2  # noqa: E402
 from harness import block_files  # noqa: E402
-from package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, SERVE, InstalledServer, PackageTest, bare_system, inside, output_of  # noqa: E402
+from support.package_harness import (DOWNLOAD_VARIABLES, ENVIRONMENT, SERVE, InstalledServer, PackageTest,  # noqa: E402
+                                     bare_system, inside, output_of)
 
 NAME = "user"
 HOME = f"/home/{NAME}"  # In the bare system.

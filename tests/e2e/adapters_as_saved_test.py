@@ -6,15 +6,14 @@ import shutil
 import struct
 import unittest
 
-import adapter_folder
-import family_folder
-import gguf_file
-import hub_names_test
-from adapter_folder import tensors_of, write_adapter, write_gguf_adapter, write_random_adapter
-from adapters_per_request_test import CALL, LLAMA, PROMPT, TEXT, AdapterTest, answer
 from cli_harness import clean_environment, kvasir, wait_until
-from ollama_store import add_model, serve_store
 from server_harness import Router, Server
+from support import hub_mock
+from support.adapters import CALL, LLAMA, PROMPT, TEXT, AdapterTest, answer
+from support.models import adapter_folder, family_folder
+from support.models.adapter_folder import tensors_of, write_adapter, write_gguf_adapter, write_random_adapter
+from support.ollama_store import add_model, serve_store
+import gguf_file
 
 HI = [{"role": "user", "content": "hi"}]
 CHAT, COMPLETE = "/v1/chat/completions", "/v1/completions"
@@ -239,7 +238,7 @@ class Files(SavedTest):
             self.assertEqual(self.logits(f"{self.base}:Q8_0", LLAMA, *options), expected)
 
     def test_only_the_named_folder_of_a_repository_is_fetched(self):
-        hub = hub_names_test.Hub()
+        hub = hub_mock.Hub()
         self.addCleanup(hub.close)
         folders = {"task/lora": self.plain, "task/alora": self.called, "other": self.plain}
         hub.repos["o/lib", "main"] = {f"{name}/{file.name}": file.read_bytes() for name, folder in folders.items() for file in folder.iterdir()}

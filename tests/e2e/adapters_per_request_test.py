@@ -3,41 +3,13 @@ import concurrent.futures
 import json
 import unittest
 
-import adapter_folder
-import families_test
-import family_folder
-import gguf_file
-from adapter_folder import tensors_of, write_adapter, write_gguf_adapter, write_random_adapter
 from cli_harness import wait_until
-from families_test import FAST_KL, divergence
 from server_harness import Router, Server
-
-CASES = json.loads(adapter_folder.GOLDEN.read_text())
-LLAMA = CASES["llama"]
-CALL = [5, 5, 6]
-TEXT = list(range(10, 60)) * 2
-PROMPT = TEXT[:70] + CALL + TEXT[:30]
-TEMPLATE = "{% for m in messages %}<s>{{ m.content }}</s>{% endfor %}{% if add_generation_prompt %}<s>ccd{% endif %}"  # Ends in CALL.
-
-
-class AdapterTest(families_test.FamilyTest):
-    def setUp(self):
-        super().setUp()
-        self.base = self.base_of("llama")
-        (self.base / "chat_template.jinja").write_text(TEMPLATE)
-        self.plain = write_random_adapter(self.work / "plain", self.base)
-        self.called = write_random_adapter(self.work / "called", self.base, alora_invocation_tokens=CALL)
-        self.modules = "--lora-modules", f"plain={self.plain}", f"called={self.called}"
-
-    def base_of(self, family):
-        folder = self.work / family
-        return folder if folder.exists() else family_folder.write_folder(adapter_folder.family(family), folder)
-
-    def logits(self, model, family, *options):
-        return super().logits(model, family, "--models-dir", str(self.work / "models"), "--threads", "1", *map(str, options))
-
-    def serve(self, *options):
-        return Server(self.base, "--threads", 1, "--kv-memory", "16M", *options)
+from support.adapters import CALL, CASES, LLAMA, PROMPT, TEXT, AdapterTest, answer
+from support.family_logits import FAST_KL, divergence
+from support.models import family_folder
+from support.models.adapter_folder import tensors_of, write_adapter, write_gguf_adapter, write_random_adapter
+import gguf_file
 
 
 class Values(AdapterTest):
@@ -111,12 +83,6 @@ class Refusals(AdapterTest):
         self.refused("is taken", f"llama={self.plain}")
         self.refused("is taken", f"a={self.plain}", f"a={self.called}")
         self.refused("adapter_config.json", f"a={self.base}")
-
-
-def answer(server, model, prompt=PROMPT, **fields):
-    """What must have the same bits, and the cache report."""
-    reply = server.complete(prompt, model=model, kvasir=True, **{"max_tokens": 6, "logprobs": 2, "ignore_eos": True} | fields)
-    return reply["choices"], reply["kvasir"]
 
 
 def cached(report):

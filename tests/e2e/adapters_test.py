@@ -6,15 +6,12 @@ import shutil
 import unittest
 from unittest import mock
 
-import adapter_folder
-import encoder_folders
-import families_test
-import family_folder
-import gguf_file
-import hub_names_test
-from adapter_folder import tensors_of, write_adapter
-from families_test import FAST_KL, divergence
 from server_harness import Server
+from support import family_logits, hub_mock
+from support.family_logits import FAST_KL, divergence
+from support.models import adapter_folder, encoder_folders, family_folder
+from support.models.adapter_folder import tensors_of, write_adapter
+import gguf_file
 
 CASES = json.loads(adapter_folder.GOLDEN.read_text())
 CLASSIFIERS = json.loads(adapter_folder.CLASSIFIERS.read_text())
@@ -32,7 +29,7 @@ def named(tensors, name):
     return {renamed(key): tensor for key, tensor in tensors.items()}
 
 
-class HubWithOldName(hub_names_test.Hub):
+class HubWithOldName(hub_mock.Hub):
     """Redirects "base" to "o/base", as the hub does for its first models."""
 
     def answer(self, handler, *more):
@@ -45,7 +42,7 @@ class HubWithOldName(hub_names_test.Hub):
         return handler.end_headers()
 
 
-class AdapterTest(families_test.FamilyTest):
+class AdapterTest(family_logits.FamilyTest):
     def setUp(self):
         super().setUp()
         self.hub = HubWithOldName()

@@ -7,7 +7,6 @@ import base64
 import contextlib
 import json
 import os
-import sys
 import tempfile
 import unittest
 
@@ -15,11 +14,8 @@ import anthropic
 import openai
 import pydantic
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import ROOT, wait_until
+from cli_harness import wait_until
 from server_harness import Router, Server, Stream
-
-sys.path.insert(0, os.path.join(ROOT, "tools"))
 import scripted_model
 
 CHAT, MESSAGES, RESPONSES = "/v1/chat/completions", "/v1/messages", "/v1/responses"

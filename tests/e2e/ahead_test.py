@@ -5,23 +5,20 @@ import os
 import pathlib
 import re
 import signal
-import sys
 import tempfile
 import unittest
 
 import anthropic
-import image_folder
+from support.models import image_folder
 import openai
-import thinking_model
-from cli_harness import ROOT, ProgramTest, Terminal, clean_environment, small_model, wait_until
-from fault_proxy import TcpProxy
-from kv_node_test import Node
+from cli_harness import ProgramTest, Terminal, clean_environment, small_model, wait_until
 from server_harness import Server, Stream
-from states_test import cached, message, text
-
-sys.path.append(os.path.join(ROOT, "tools"))
-import hybrid_model  # noqa: E402
-import scripted_model  # noqa: E402
+from support.fault_proxy import TcpProxy
+from support.models import thinking_model
+from support.states import cached, message, text
+from support.stores import Node
+import hybrid_model
+import scripted_model
 
 SMALL = ["--threads", "1", "--kv-memory", "32M", "--speculate", "off"]
 READ, USED = "kvasir_read_ahead_tokens_total", "kvasir_read_ahead_used_tokens_total"

@@ -7,9 +7,8 @@ import shutil
 import unittest
 
 from cli_harness import kvasir, wait_until
-from kv_node_test import Node
-from kv_remote_test import Redis
-from route_harness import FleetTest, key, story
+from support.route_harness import FleetTest, key, story
+from support.stores import Node, Redis
 
 USES = [(who, salt) for who in ("alice", "bob") for salt in ("", "one")]
 KEYS = ("--api-key", "alice", "--api-key", "bob")

@@ -8,19 +8,16 @@ import concurrent.futures
 import contextlib
 import gzip
 import http.server
-import os
 import pathlib
-import sys
 import tempfile
 import threading
 import unittest
 import urllib.parse
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import image_folder
 from cli_harness import ProgramTest, clean_environment, wait_until
-from image_requests_test import CHAT, OPTIONS, QUESTION, noise, png, saved, url, user
 from server_harness import Router, Server
+from support.images import CHAT, OPTIONS, QUESTION, noise, png, saved, url, user
+from support.models import image_folder
 
 FILE = saved(noise())
 BASE64 = base64.b64encode(FILE).decode()

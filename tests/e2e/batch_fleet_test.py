@@ -7,12 +7,14 @@ import subprocess
 import sys
 import unittest
 
-from batch_test import BatchCase, row
-from checkpoints_test import MARK, hybrid_model, message, reused, text, wait_for_disk
 from cli_harness import BINARY, ROOT, clean_environment
-from launcher import NODE_READY, Service
-from ports import free_port
 from server_harness import Server
+from support.batch import BatchCase, row
+from support.checkpoints import MARK, reused, wait_for_disk
+from support.launcher import NODE_READY, Service
+from support.ports import free_port
+from support.states import message, text
+import hybrid_model
 
 INSTRUCTION = message("system", text(99, 100))
 

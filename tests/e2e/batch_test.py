@@ -1,9 +1,7 @@
 """`kvasir batch`. The judges are single requests to the same server, and a scripted server's record of what it got."""
 
-import contextlib
 import fcntl
 import gzip
-import http.server
 import itertools
 import json
 import os
@@ -14,101 +12,16 @@ import shutil
 import signal
 import subprocess
 import sys
-import threading
 import unittest
 
-from adapter_folder import write_gguf_adapter
-from cli_harness import BINARY, ROOT, clean_environment, kvasir, wait_until
-from ports import free_port
-from route_harness import ANSWERS, FleetTest, key
+from cli_harness import BINARY, ROOT, clean_environment, wait_until
 from server_harness import WAIT_LIMIT_S, Server, Stream, words
+from support.batch import BatchCase, Scripted, lines_of, row
+from support.models.adapter_folder import write_gguf_adapter
+from support.ports import free_port
+from support.route_harness import ANSWERS, key
 
 ENDLESS = {"prompt": ["a"] * 64, "max_tokens": 8000, "ignore_eos": True, "stream": False}
-
-
-def row(name, url="/v1/completions", **body):
-    return {"custom_id": name, "method": "POST", "url": url, "body": body or {"prompt": name}}
-
-
-def lines_of(rows):
-    return "".join(json.dumps(each, ensure_ascii=False) + "\n" for each in rows)
-
-
-class Scripted(http.server.ThreadingHTTPServer):
-    """Repeats each body in its reply. Before that, a prompt meets its `faults`: a status, "cut", "spaces", "hold", "swap" or a function."""
-
-    request_queue_size = 128
-    model = "m"
-
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), ScriptedExchange)
-        self.url, self.bodies, self.faults = f"http://127.0.0.1:{self.server_port}", [], {}
-        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
-
-    def take_prompts(self):
-        bodies, self.bodies = self.bodies, []
-        return [body["prompt"] for body in bodies]
-
-    def __exit__(self, *_):
-        self.shutdown()
-        self.server_close()
-
-
-class ScriptedExchange(http.server.BaseHTTPRequestHandler):
-    def reply(self, status, text, missing=0):
-        with contextlib.suppress(ConnectionError):
-            self.wfile.write(f"HTTP/1.0 {status} \r\nContent-Length: {len(text) + missing}\r\n\r\n{text}".encode())
-
-    def do_GET(self):
-        self.reply(200, json.dumps({"data": [{"id": self.server.model}]}))
-
-    def do_POST(self):
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        fault = (self.server.faults.get(body.get("prompt")) or [None]).pop(0)
-        self.server.bodies.append(body)
-        if callable(fault):
-            fault()
-            self.reply(200, json.dumps(body))
-        elif fault == "hold":
-            self.rfile.read()
-        elif fault == "swap":
-            self.server.model = "other"
-            self.reply(429, "{}")
-        elif fault in ("cut", "spaces"):
-            self.reply(200, "  ", missing=fault == "cut")
-        else:
-            self.reply(fault or 200, "  " + json.dumps({"error": {"message": "no", "code": "why"}} if fault else body, indent=1))
-
-
-class BatchCase(FleetTest):
-    def setUp(self):
-        super().setUp()
-        self.input, self.output = pathlib.Path(self.folder, "in.jsonl"), pathlib.Path(self.folder, "out.jsonl")
-        self.scripted = self.enterContext(Scripted())
-        self.url = self.scripted.url
-
-    def write(self, rows):
-        self.input.write_text(lines_of(rows), encoding="utf-8")
-
-    def arguments(self, *options):
-        return list(map(str, ("batch", "-i", self.input, "-o", self.output, "--url", self.url, *options)))
-
-    def batch(self, *options, code=0, stdin=b""):
-        done = kvasir(*self.arguments(*options), stdin=stdin)
-        self.assertEqual((done.returncode, done.stdout), (code, b""), done.stderr)
-        return done.stderr.decode()
-
-    def begin(self, *options, stderr=subprocess.PIPE, **how):
-        process = self.enterContext(subprocess.Popen([BINARY, *self.arguments(*options)], stderr=stderr, text=True,
-                                                     env=clean_environment(), **how))
-        self.addCleanup(process.kill)
-        return process
-
-    def results(self):
-        return list(map(json.loads, self.output.read_bytes().splitlines()))
-
-    def answers(self):
-        return [result["response"]["body"]["prompt"] for result in self.results()]
 
 
 class FilesTest(BatchCase):

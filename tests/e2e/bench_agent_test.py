@@ -3,14 +3,12 @@
 import concurrent.futures
 import json
 import os
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import SMOLLM2, ProgramTest, kvasir, need, small_model, wait_until  # noqa: E402
-from ports import free_port  # noqa: E402
-from server_harness import Server  # noqa: E402
+from cli_harness import SMOLLM2, ProgramTest, kvasir, need, small_model, wait_until
+from server_harness import Server
+from support.ports import free_port
 
 SIZES = ("--prefix-tokens", 200, "--tail-tokens", 60, "--output-tokens", 4, "--ignore-eos", "--warmup", 0)
 

@@ -3,19 +3,16 @@
 import json
 import os
 import re
-import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
-import hybrid_model
 from cli_harness import kvasir, process_file, wait_until
-from memory_test import LimitedServer, MemoryCase
-from ports import free_port
 from server_harness import Server
-from states_test import cached, text
+from support.memory_limits import LimitedServer, MemoryCase
+from support.ports import free_port
+from support.states import cached, text
+import hybrid_model
 
 MIB = 1 << 20
 

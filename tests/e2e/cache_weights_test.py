@@ -10,12 +10,7 @@ import tempfile
 import unittest
 
 from cli_harness import BINARY, kvasir, slim_model
-
-
-def flip_a_bit(path, offset):
-    with open(path, "r+b") as file:
-        byte = os.pread(file.fileno(), 1, offset)[0]
-        os.pwrite(file.fileno(), bytes([byte ^ 128]), offset)
+from support.file_damage import flip_a_bit
 
 
 class CacheWeightsTest(unittest.TestCase):

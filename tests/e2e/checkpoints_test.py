@@ -2,42 +2,20 @@
 
 import json
 import os
-import sys
 import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
-import hybrid_model
 from cli_harness import ProgramTest, kvasir, wait_until
-from fault_proxy import HttpProxy, Reply
 from server_harness import Server
-from states_test import message, text
+from support.checkpoints import MARK, reused, wait_for_disk
+from support.fault_proxy import HttpProxy, Reply
+from support.states import message, text
+import hybrid_model
 
 DROPS_THOUGHTS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "src", "text", "testdata",
                               "templates", "tagged_thoughts.jinja")
-MARK = {"cache_control": {"type": "ephemeral"}}
-
-
-def reused(server, protocol, messages, **fields):
-    """The tokens of the prompt that were not computed."""
-    if protocol == "chat":
-        return server.chat(messages, max_tokens=2, **fields)["usage"]["prompt_tokens_details"]["cached_tokens"]
-    if protocol == "messages":
-        return server.post("/v1/messages", {"messages": messages, "max_tokens": 2, **fields})["usage"]["cache_read_input_tokens"]
-    reply = server.post("/v1/responses", {"input": messages, "max_output_tokens": 16, **fields})
-    return reply["usage"]["input_tokens_details"]["cached_tokens"]
-
-
-def wait_for_disk(server):
-    """A request without output ends when the stores have all that is under way, or else counts as late."""
-    def is_in_time():
-        late = server.metrics()["kvasir_store_late_saves_total"]
-        server.complete([5], max_tokens=0)
-        return server.metrics()["kvasir_store_late_saves_total"] == late
-    wait_until(is_in_time, "the disk")
 
 
 class Lockstep(HttpProxy):

@@ -14,7 +14,7 @@ import unittest
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.append(os.path.join(ROOT, "tools"))
-import cut_models  # noqa: E402
+from support.models import cut_models  # noqa: E402
 import gguf_file  # noqa: E402
 import plain_environment  # noqa: E402
 

@@ -2,53 +2,10 @@
 
 import json
 import os
-import subprocess
-import tempfile
 import unittest
-import urllib.request
 
-from cli_harness import ProgramTest, need_program, wait_until
-from ports import free_port
-
-
-class Etcd:
-    """A real etcd on free ports."""
-
-    def __init__(self):
-        self.folder = tempfile.TemporaryDirectory()
-        self.server = f"127.0.0.1:{free_port()}"
-        peer = f"http://127.0.0.1:{free_port()}"
-        self.process = subprocess.Popen(
-            ["etcd", "--data-dir", self.folder.name, "--listen-client-urls", f"http://{self.server}",
-             "--advertise-client-urls", f"http://{self.server}", "--listen-peer-urls", peer,
-             "--initial-advertise-peer-urls", peer, "--initial-cluster", f"default={peer}", "--log-level", "error",
-             "--heartbeat-interval", "20", "--election-timeout", "200"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_until(self.answers, "the start of etcd")
-
-    def answers(self):
-        """Its port is open before it has written its files and elected itself."""
-        try:
-            with urllib.request.urlopen(f"http://{self.server}/health", timeout=60):
-                return True
-        except OSError:
-            return False
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-        self.folder.cleanup()
-
-    @property
-    def url(self):
-        return f"etcd://{self.server}"
-
-    def ctl(self, *words):
-        return subprocess.run(["etcdctl", "--endpoints", self.server, *words], capture_output=True, text=True,
-                              env=dict(os.environ, ETCDCTL_API="3"), check=True).stdout
+from cli_harness import ProgramTest, need_program
+from support.stores import Etcd
 
 
 class ClusterCommandTest(ProgramTest):

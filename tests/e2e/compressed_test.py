@@ -6,11 +6,11 @@ import json
 import shutil
 import unittest
 
-import fields_test
+from support import byte_model
 import zstandard
 from cli_harness import wait_until
-from fields_test import CHAT, MESSAGES, PATHS, WORK, body_of, serve, text_in
 from server_harness import Router
+from support.byte_model import CHAT, MESSAGES, PATHS, WORK, body_of, serve, text_in
 
 MIB = 1 << 20
 CODINGS = {"gzip": gzip.compress, "zstd": zstandard.compress}
@@ -34,7 +34,7 @@ class CompressedTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.addClassCleanup(WORK.cleanup)
-        cls.model = fields_test.model()
+        cls.model = byte_model.model()
         cls.server = cls.enterClassContext(serve(cls.model, "--max-body", "1M"))
         cls.router = cls.enterClassContext(Router(cls.server.url))
         wait_until(lambda: cls.router.request("GET", "/ready")[0] == 200, "the router")
@@ -85,7 +85,7 @@ class CompressedTest(unittest.TestCase):
 
     def test_request_memory_applies_to_the_decoded_size(self):
         endless = json.dumps(body_of(CHAT, max_tokens=None, ignore_eos=True)).encode().ljust(MIB)
-        with serve(fields_test.model(context=50_000), "--request-memory", "8M", "--max-body", "1M") as server:
+        with serve(byte_model.model(context=50_000), "--request-memory", "8M", "--max-body", "1M") as server:
             with contextlib.ExitStack() as running:
                 for count in range(1, 8):
                     connection = running.enter_context(contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.port)))

@@ -14,10 +14,10 @@ import random
 import unittest
 
 from cli_harness import wait_until
-from contract_faults import use_private_mounts
-from contract_fleet import KEYS, Fleet, wait
-from contract_stores import STORES
-from route_harness import FleetTest
+from support.contract_faults import use_private_mounts
+from support.contract_fleet import KEYS, Fleet, wait
+from support.contract_stores import STORES
+from support.route_harness import FleetTest
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("KVASIR_CONTRACT_SEEDS", "").partition("-")
 STEP_COUNT = 30

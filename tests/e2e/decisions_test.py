@@ -6,14 +6,12 @@ import string
 import tempfile
 import unittest
 
-import decision_folders as made
-import family_folder
-import image_folder
+from support.models import decision_folders as made, family_folder, image_folder
 import openai
-import vector_folders
 from cli_harness import ProgramTest, slim_gemma, slim_model
-from decision_folders import HEADER, MODELS, QUESTIONS, STATES, TURNS
 from server_harness import Router, Server, words
+from support.models import vector_folders
+from support.models.decision_folders import HEADER, MODELS, QUESTIONS, STATES, TURNS
 
 GOLDEN = json.loads(made.GOLDEN.read_text())
 DECISIONS, SYSTEM_ONE = "/v1/decisions", "/v1/systemone"

@@ -5,10 +5,10 @@ import subprocess
 import unittest
 
 from cli_harness import BINARY, ProgramTest, clean_environment, wait_until
-from dns_harness import NameServer, in_private_network
-from launcher import Service, listens
-from route_harness import FleetTest, story
 from server_harness import HttpService
+from support.dns_harness import NameServer, in_private_network
+from support.launcher import Service, listens
+from support.route_harness import FleetTest, story
 
 
 def working(router):

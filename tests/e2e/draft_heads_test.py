@@ -6,16 +6,14 @@ import itertools
 import json
 import pathlib
 import struct
-import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-import families_test
-import family_folder
-import gguf_file
 from cli_harness import clean_environment, wait_until
-from hub_names_test import Hub
 from server_harness import Server
+from support import family_logits
+from support.hub_mock import Hub
+from support.models import family_folder
+import gguf_file
 
 HEADS = family_folder.GOLDEN.parent / "heads"
 MTP, ASSISTED = ["qwen3_5", "qwen3_5_moe", "glm4_moe", "glm4_moe_lite", "deepseek_v3"], ["gemma4", "gemma4_e"]
@@ -39,10 +37,10 @@ def imitating(family, head):
                       last_norm: tensors.get("model.norm.weight") or tensors["model.language_model.norm.weight"]}
 
 
-class HeadTest(families_test.FamilyTest):
+class HeadTest(family_logits.FamilyTest):
     def files(self, name, change=lambda tensors: tensors, imitates=False):
         """(family, head, arguments that load the two from folders)"""
-        family, head = families_test.golden_family(name), json.loads((HEADS / f"{name}.json").read_text())
+        family, head = family_logits.golden_family(name), json.loads((HEADS / f"{name}.json").read_text())
         head["tensors"] = change(head["tensors"])
         if name in ASSISTED:
             return family, head, [self.folder(family), "--draft", self.folder(head)]
@@ -118,7 +116,7 @@ class LogitsTest(HeadTest):
     def test_a_quantized_folder_has_its_head_too(self):
         family, head, (folder,) = self.files("qwen3_5")
         found, _ = self.guesses([f"{folder}:Q8_0", "--models-dir", self.work / "kept"], family, head["positions"])
-        self.assertLess(families_test.divergence(head["logits"], found), 0.05)
+        self.assertLess(family_logits.divergence(head["logits"], found), 0.05)
 
     def test_quantizing_keeps_the_head_and_leaves_the_models_file_as_it_was(self):
         for name in "qwen3_5_moe", "deepseek_v3":
@@ -182,7 +180,7 @@ class AnswersTest(HeadTest):
         assistant = self.files("gemma4")[2][2]
         self.fails("run", assistant, "hello", says=["give it to its model with --draft"])
         for name, says in ("llama", "is an assistant of Gemma 4"), ("gemma4_e", "this model's own assistant"):
-            self.fails("run", self.folder(families_test.golden_family(name)), "hello", "--draft", assistant, says=[says])
+            self.fails("run", self.folder(family_logits.golden_family(name)), "hello", "--draft", assistant, says=[says])
 
 
 class ServerTest(HeadTest):

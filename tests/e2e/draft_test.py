@@ -3,14 +3,12 @@
 import json
 import pathlib
 import re
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-import family_folder
 from cli_harness import ProgramTest, slim_model
 from server_harness import Server
+from support.models import family_folder
 
 PROMPT = ",".join(str(3 + i * i % 59) for i in range(40))
 SAMPLING = ("--temperature", "0.9", "--seed", "5", "--repeat-penalty", "1.1")

@@ -1,18 +1,15 @@
 """The families of text encoders, against what Transformers and sentence-transformers compute in float64."""
 import json
 import pathlib
-import sys
 import tempfile
 import unittest
 
-import encoder_folders as made
 from cli_harness import ProgramTest, clean_environment
-from encoder_folders import MODELS, TEXTS
 from server_harness import Server
-from vector_folders import modules, write
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
-import gguf_file  # noqa: E402
+from support.models import encoder_folders as made
+from support.models.encoder_folders import MODELS, TEXTS
+from support.models.vector_folders import modules, write
+import gguf_file
 
 GOLDEN = json.loads(made.GOLDEN.read_text())
 

@@ -4,10 +4,10 @@ import os
 import shutil
 
 from cli_harness import clean_environment, kvasir, wait_until
-from encoder_cases import EMBEDDER, embed, released, write_tiny
-from models_test import states_of
-from route_harness import FleetTest
 from server_harness import Server
+from support.metrics import states_of
+from support.models.encoder_cases import EMBEDDER, embed, released, write_tiny
+from support.route_harness import FleetTest
 
 REQUESTS = {
     "red": ("/v1/chat/completions", {"messages": [{"role": "user", "content": "Hi"}], "max_tokens": 1}),

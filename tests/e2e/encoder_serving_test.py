@@ -6,11 +6,11 @@ import pathlib
 import tempfile
 import unittest
 
-import encoder_cases as cases
+from support.models import encoder_cases as cases
 import openai
 from cli_harness import kvasir
-from encoder_cases import CLOSING, OPENING, TINY_LIMIT, embed, scores
 from server_harness import Server, Stream
+from support.models.encoder_cases import CLOSING, OPENING, TINY_LIMIT, embed, scores
 
 GOLDEN = json.loads(cases.GOLDEN.read_text())
 ONE_THREAD = ("--threads", "1")

@@ -9,9 +9,9 @@ import tempfile
 import unittest
 
 from cli_harness import HOME, ProgramTest, clean_environment, small_model, wait_until
-from ports import free_port
 from server_harness import Server, Stream
-from slow_answers_test import CHAT_PATH, ENDLESS, GENERATED, LONG, REPLIES, Setup, SlowCase, TooLate, bearer, in_time
+from support.ports import free_port
+from support.slow_answers import CHAT_PATH, ENDLESS, GENERATED, LONG, REPLIES, Setup, SlowCase, TooLate, bearer, in_time
 
 SHORT = {**LONG, "max_tokens": 4}
 LOOP = {**ENDLESS, "logit_bias": {str(ord("a")): 100}}

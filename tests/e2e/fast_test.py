@@ -6,10 +6,10 @@ import struct
 import tempfile
 import unittest
 
-import family_folder
 from cli_harness import ProgramTest, clean_environment, gguf_file, kvasir
-from hub_names_test import Hub, tiny_folder
 from server_harness import Server
+from support.hub_mock import Hub, tiny_folder
+from support.models import family_folder
 
 BF16 = 30  # GGUF's number.
 

@@ -7,11 +7,8 @@ import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import BINARY, HOME, ROOT, clean_environment, kvasir
-from hub_names_test import Hub, tiny_folder
-
-sys.path.insert(0, os.path.join(ROOT, "tools"))
+from support.hub_mock import Hub, tiny_folder
 import scripted_model
 
 

@@ -7,10 +7,10 @@ import random
 import struct
 import unittest
 
-import family_folder
-from memory_test import MemoryCase
-from narrow_files import NARROW, WIDTH, narrow_blocks
 from server_harness import Server
+from support.memory_limits import MemoryCase
+from support.models import family_folder
+from support.models.narrow_files import NARROW, WIDTH, narrow_blocks
 
 IQ3 = {"IQ3_XXS": (18, 98), "IQ3_S": (21, 110)}
 F32, F16 = 0, 1

@@ -8,11 +8,10 @@ import tempfile
 import unittest
 from typing import Any
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-import family_folder
 from cli_harness import BINARY, ProgramTest, clean_environment, wait_until
-from family_folder import GOLDEN, safetensors
 from server_harness import Router, Server
+from support.models import family_folder
+from support.models.family_folder import GOLDEN, safetensors
 
 INDEX = "model.safetensors.index.json"
 Settings = dict[str, Any]

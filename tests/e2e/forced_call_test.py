@@ -2,15 +2,11 @@
 
 import json
 import os
-import sys
 import tempfile
 import unittest
 
-from cli_harness import ROOT
 from server_harness import Server
-
-sys.path.append(os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+import scripted_model
 
 ARGUMENTS = {"name": "Ada", "age": 36}
 PARAMETERS = {"type": "object", "properties": {"name": {"type": "string"}, "age": {"type": "integer"}},

@@ -5,7 +5,7 @@ import tempfile
 import unittest
 
 from cli_harness import ProgramTest, gguf_file
-from narrow_files import narrow_llama
+from support.models.narrow_files import narrow_llama
 
 
 class ForeignFilesTest(ProgramTest):

@@ -5,8 +5,8 @@ import pathlib
 import unittest
 
 from cli_harness import ProgramTest, clean_environment, wait_until
-from route_harness import FleetTest, key
 from server_harness import Router, Server
+from support.route_harness import FleetTest, key
 
 
 class ForeignSettingsTest(FleetTest, ProgramTest):

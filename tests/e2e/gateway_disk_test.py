@@ -9,10 +9,10 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from cli_harness import BINARY, ProgramTest, process_file, wait_until
-from cluster_faults_test import Process
-from gateway_harness import NIL, OK, Gateways, encoded, metric
-from memory_test import PRIVATE_MOUNTS
-from ports import free_port
+from support.cluster import Process
+from support.gateway_harness import NIL, OK, Gateways, encoded, metric
+from support.memory_limits import PRIVATE_MOUNTS
+from support.ports import free_port
 
 
 class SmallDisk:

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import redis
 from cli_harness import ProgramTest, clean_environment, freeze, make_certificate, process_file, wait_until
-from cluster_faults_test import Process
-from gateway_harness import MIB, NIL, OK, Client, Gateways, encoded, metric
-from ports import free_port
-from repair_harness import call, digest, held, set_command
+from support.cluster import Process
+from support.gateway_harness import MIB, NIL, OK, Client, Gateways, encoded, metric
+from support.ports import free_port
+from support.repair_harness import call, digest, held, set_command
 
 
 def value(seed, size):

@@ -3,17 +3,12 @@
 import json
 import os
 import resource
-import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import ROOT  # noqa: E402
-from server_harness import Server, Stream  # noqa: E402
-
-sys.path.insert(0, os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+from server_harness import Server, Stream
+import scripted_model
 
 CHAT, MESSAGES, RESPONSES = "/v1/chat/completions", "/v1/messages", "/v1/responses"
 COMPLETIONS, EMBEDDINGS = "/v1/completions", "/v1/embeddings"

@@ -1,18 +1,14 @@
 """Models from Ollama with Go templates and MESSAGE. tests/ollama lets the real Ollama judge such prompts."""
 
 import json
-import os
 import pathlib
-import sys
 import tempfile
 import unittest
 
-from cli_harness import HOME, ROOT, ProgramTest, clean_environment
-from ollama_store import add_blob, add_model, logged_prompt, serve_store, without_jinja
+from cli_harness import HOME, ProgramTest, clean_environment
 from server_harness import Server
-
-sys.path.append(os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+from support.ollama_store import add_blob, add_model, logged_prompt, serve_store, without_jinja
+import scripted_model
 
 CALL = '<ponder>The table knows.</ponder><use>{"tool": "tide", "with": {"port": "Vik"}}</use>'
 ANSWERS = {"French": "Bonjour à tous.", "tide": CALL, "": "Good morning."}

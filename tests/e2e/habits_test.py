@@ -5,16 +5,12 @@ import os
 import re
 import resource
 import subprocess
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, HOME, ROOT, ProgramTest, Terminal, clean_environment, kvasir  # noqa: E402
-from server_harness import Server  # noqa: E402
-
-sys.path.insert(0, os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+from cli_harness import BINARY, HOME, ROOT, ProgramTest, Terminal, clean_environment, kvasir
+from server_harness import Server
+import scripted_model
 
 MODEL = os.path.join(HOME.name, "model.gguf")
 SMALL = ("-t", "1", "-c", "2048")

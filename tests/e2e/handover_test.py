@@ -3,9 +3,7 @@
 KVASIR_HANDOVERS is the number of kills and drains in the drill, and KVASIR_TEST_SEED chooses their places.
 """
 
-import contextlib
 import functools
-import http.client
 import json
 import os
 import pathlib
@@ -19,14 +17,13 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-import encoder_folders
-import image_folder
-import vector_folders
 from cli_harness import freeze, wait_until
-from handover_fleet import KINDS, STORY, HandoverCase, comparable, request_of, without_keep_alives
-from kv_node_test import Node
-from ports import free_port
 from server_harness import Router, Stream, text_of
+from support.handover_fleet import KINDS, STORY, HandoverCase, comparable, request_of
+from support.handovers import ask_as_router, events_in
+from support.models import encoder_folders, image_folder, vector_folders
+from support.ports import free_port
+from support.stores import Node
 
 FAULTS = int(os.environ.get("KVASIR_HANDOVERS", "0"))
 SEED = int(os.environ.get("KVASIR_TEST_SEED", "1"))
@@ -34,23 +31,6 @@ CONTINUED, GENERATED = "kvasir_route_continued_total", "kvasir_engine_generated_
 RECOMPUTED = "kvasir_engine_recomputed_tokens_total"
 # The server that ends an answer reports its own cache hits and its own time.
 OF_THE_LAST_SERVER = re.compile(r'("(\w*(cache\w*|input)_tokens|completed_at)": )\d+')
-
-
-def ask_as_router(server, path, body, bookmarks=b""):
-    """The status, and the (bookmark, data) of each frame or else the error."""
-    connection = http.client.HTTPConnection("127.0.0.1", server.port, timeout=300)
-    connection.request("POST", path, bookmarks + json.dumps(body).encode(),
-                       {"Content-Type": "application/json", "X-Kvasir-Router": str(len(bookmarks))})
-    with contextlib.closing(connection), connection.getresponse() as reply:
-        if reply.status != 200:
-            return reply.status, json.load(reply)["error"]["message"]
-        heads = (line.split() for line in iter(reply.readline, b"") if line.startswith(b":kvasir "))
-        return 200, [(reply.read(int(head[2])), reply.read(int(head[3]))) for head in heads]
-
-
-def events_in(frames):
-    lines = b"".join(data for _, data in frames).split(b"\n")
-    return without_keep_alives([json.loads(line[line.index(b"{"):]) for line in lines if b"{" in line])
 
 
 class BookmarksTest(HandoverCase):

@@ -7,8 +7,8 @@ import subprocess
 import unittest
 
 from cli_harness import BINARY, clean_environment, wait_until
-from launcher import READY, Service
-from route_harness import FleetTest
+from support.launcher import READY, Service
+from support.route_harness import FleetTest
 
 
 class HangUpTest(FleetTest):

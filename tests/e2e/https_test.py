@@ -9,7 +9,7 @@ import unittest
 
 import openai
 from cli_harness import BINARY, clean_environment, make_certificate, wait_until
-from route_harness import ANSWERS, FleetTest
+from support.route_harness import ANSWERS, FleetTest
 
 
 def url_of(server):

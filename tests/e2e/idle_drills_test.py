@@ -3,18 +3,15 @@
 import os
 import shutil
 import signal
-import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from assembled import CHAT, MESSAGES, PATHS, RESPONSES, Clients, body_of
-from cli_harness import ROOT, wait_until
-from route_harness import children_of
+from cli_harness import wait_until
 from server_harness import Router, Server, Stream, text_of
-
-sys.path.append(os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+from support.assembled import CHAT, MESSAGES, PATHS, RESPONSES, Clients, body_of
+from support.route_harness import children_of
+import scripted_model
 
 ANSWERS = {"": '<tool_call>{"name": "write", "arguments": {"text": "Dark is the night"}}</tool_call>'}
 OPENING_EVENTS = {CHAT: 0, MESSAGES: 1, RESPONSES: 2}

@@ -5,10 +5,10 @@ import pathlib
 import tempfile
 import unittest
 
-import image_folder
 from cli_harness import ProgramTest, clean_environment
-from hub_names_test import Hub
 from server_harness import Server
+from support.hub_mock import Hub
+from support.models import image_folder
 
 MAX_ERROR = 0.02
 ENCODED = "kvasir_image_encoded_tokens_total"

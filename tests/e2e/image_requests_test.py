@@ -8,44 +8,18 @@ import base64
 import concurrent.futures
 import io
 import json
-import os
 import pathlib
 import random
-import struct
-import sys
 import tempfile
 import unittest
-import zlib
 
 from PIL import Image, ImageOps
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import image_folder  # noqa: E402
-from cli_harness import ProgramTest  # noqa: E402
-from limits_test import capped  # noqa: E402
-from server_harness import Router, Server  # noqa: E402
-
-OPTIONS = ("--threads", 1, "--kv-memory", "16M", "--kv-disk", "off")
-SIZE = (72, 64)  # The model reads this size as it is, in 72 tokens.
-QUESTION = "WhatIsInThisPicture"  # It is longer than a block.
-CHAT = "/v1/chat/completions"
-
-
-def noise(mode="RGB", size=SIZE, seed=0):
-    return Image.frombytes(mode, size, random.Random(seed).randbytes(size[0] * size[1] * 4))
-
-
-def saved(picture, kind="PNG", **options):
-    file = io.BytesIO()
-    picture.save(file, kind, **options)
-    return file.getvalue()
-
-
-def png(size, depth, colours, lines, interlaced=0):
-    """For the kinds that Pillow does not write."""
-    chunks = [b"IHDR" + struct.pack(">IIBBBBB", *size, depth, colours, 0, 0, interlaced),
-              b"IDAT" + zlib.compress(b"".join(b"\0" + line for line in lines), 1), b"IEND"]
-    return b"\x89PNG\r\n\x1a\n" + b"".join(struct.pack(">I", len(c) - 4) + c + struct.pack(">I", zlib.crc32(c)) for c in chunks)
+from cli_harness import ProgramTest
+from server_harness import Router, Server
+from support.images import CHAT, OPTIONS, QUESTION, SIZE, noise, png, saved, url, user
+from support.memory_limits import capped
+from support.models import image_folder
 
 
 def blank(width, height):
@@ -55,17 +29,6 @@ def blank(width, height):
 def as_seen(file):
     picture = ImageOps.exif_transpose(Image.open(io.BytesIO(file))).convert("RGBA")
     return saved(Image.alpha_composite(Image.new("RGBA", picture.size, "white"), picture).convert("RGB"))
-
-
-def url(file):
-    return "data:image/png;base64," + base64.b64encode(file).decode()
-
-
-def user(*parts):
-    """A part is a file, a URL or a text."""
-    parts = [url(part) if isinstance(part, bytes) else part for part in parts]
-    return {"role": "user", "content": [{"type": "image_url", "image_url": {"url": part}} if ":" in part else
-                                        {"type": "text", "text": part} for part in parts]}
 
 
 class ImageRequestsTest(ProgramTest):

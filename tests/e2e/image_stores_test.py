@@ -7,10 +7,10 @@ import pathlib
 import tempfile
 import unittest
 
-import image_folder
-from kv_clear_test import DiskNode, block_files
-from kv_remote_test import Redis
 from server_harness import Server
+from support.clears import DiskNode, block_files
+from support.models import image_folder
+from support.stores import Redis
 
 PICTURE = [72, 64]
 QUESTION = "WhatIsInThisPicture"  # It is longer than a block.

@@ -6,12 +6,12 @@ import tempfile
 import unittest
 
 import anthropic
-import inkling_model
+from support.models import inkling_model
 import openai
-from handover_fleet import comparable
-from handover_test import ask_as_router, events_in
-from inkling_model import CONTROLS, END, THINK, token_of
 from server_harness import Server
+from support.handover_fleet import comparable
+from support.handovers import ask_as_router, events_in
+from support.models.inkling_model import CONTROLS, END, THINK, token_of
 
 SCHEMAS = {"visit": {"type": "object", "properties": {"city": {"enum": ["Oslo", "Rome"]}, "by": {"const": "ship"}}, "required": ["city"]},
            "rest": {"type": "object", "properties": {}, "additionalProperties": False}}

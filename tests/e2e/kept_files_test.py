@@ -10,10 +10,10 @@ import subprocess
 import tempfile
 import unittest
 
-from cache_weights_test import flip_a_bit
 from cli_harness import BINARY, ProgramTest, clean_environment
-from hub_names_test import Hub, tiny_folder
 from server_harness import Server
+from support.file_damage import flip_a_bit
+from support.hub_mock import Hub, tiny_folder
 
 PROMPT = list(range(3, 103))
 

@@ -8,23 +8,17 @@ import re
 import select
 import signal
 import unittest
-import urllib.request
 
 from cli_harness import ProgramTest, clean_environment, kvasir, wait_until
-from kv_node_test import Node
-from kv_remote_test import Redis
-from ports import free_port
-from route_harness import FleetTest, key, story
 from server_harness import Server, Stream
+from support.metrics import scrape
+from support.ports import free_port
+from support.route_harness import FleetTest, key, story
+from support.stores import Node, Redis
 
 # An idle server waits for more requests, so those that it has accepted stay in its queue.
 WAITING = ("--batch-wait-ms", 10000, "--max-batch", 16, "--max-queue", 0)
 PROMPT = {"prompt": "a", "max_tokens": 1}
-
-
-def scrape(port):
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=60) as reply:
-        return reply.read().decode()
 
 
 class KeysTest(FleetTest, ProgramTest):

@@ -4,36 +4,18 @@ import glob
 import os
 import unittest
 
-from cli_harness import BINARY, clean_environment, freeze, need_program, wait_until
-from cluster_test import Etcd
-from kv_remote_test import Redis
-from launcher import NODE_READY, Service
-from ports import free_port
-from route_harness import FleetTest, key, story
+from cli_harness import freeze, need_program, wait_until
+from support.clears import BLOCKS, PROMPT, WHOLE, DiskNode, block_files
+from support.ports import free_port
+from support.route_harness import FleetTest, key, story
+from support.stores import Etcd, Redis
 
-PROMPT = story("private")
-WHOLE = len(PROMPT) // 16 * 16  # The tokens in full blocks.
-BLOCKS = WHOLE // 16 + 1  # With the tail.
 NOWHERE = {"memory": 0, "host": 0, "disk": 0, "remote": 0}
-
-
-def block_files(folder):
-    return glob.glob(os.path.join(folder, "*", "[0-9a-f]" * 64))
 
 
 def stop(process):
     process.terminate()
     process.wait()
-
-
-class DiskNode(Service):
-    """`kvasir store` with a directory. It can be stopped and started again."""
-
-    def __init__(self, folder, *options):
-        self.url = f"node://127.0.0.1:{free_port()}"
-        self.folder = os.path.join(folder, self.url.rsplit(":", 1)[1])
-        super().__init__([BINARY, "store", "--listen", self.url.removeprefix("node://"), "--memory", "32M", "--disk", self.folder,
-                          *options], NODE_READY, env=clean_environment())
 
 
 class ClearTest(FleetTest):

@@ -13,12 +13,12 @@ import random
 import signal
 import unittest
 
-import s3_mock
-from contract_faults import Disk, use_private_mounts
-from contract_fleet import KEYS
-from kv_contract_fleet import PROBE_KEY, Fleet, wait
-from kv_contract_stores import STORES
-from route_harness import FleetTest
+from support import s3_mock
+from support.contract_faults import Disk, use_private_mounts
+from support.contract_fleet import KEYS
+from support.kv_contract_fleet import PROBE_KEY, Fleet, wait
+from support.kv_contract_stores import STORES
+from support.route_harness import FleetTest
 
 FIRST_SEED, _, LAST_SEED = os.environ.get("KVASIR_CONTRACT_SEEDS", "").partition("-")
 CHOSEN = os.environ.get("KVASIR_CONTRACT_STORES", ",".join(STORES)).split(",")

@@ -12,11 +12,9 @@ import time
 import unittest
 
 from cli_harness import slim_model, wait_until
-from fault_proxy import TcpProxy
-from kv_disk_test import ask, story, wait_saved
-from kv_node_test import Node
-from kv_remote_test import Redis
-from ports import free_port
+from support.fault_proxy import TcpProxy
+from support.stores import Node, Redis, start_redis_cluster
+from support.stories import ask, story, wait_saved
 from server_harness import Server, Stream
 
 
@@ -83,20 +81,6 @@ class Link:
             if not data:
                 return
             time.sleep(max(0.0, arrives - now - 0.05))  # A cable stores little.
-
-
-def start_redis_cluster(stack, count, add_link):
-    """Masters with equal shares of the slots. Each announces the port of add_link(master). Returns those links."""
-    buses = [str(free_port()) for _ in range(count)]
-    masters = [stack.enter_context(Redis("--cluster-enabled", "yes", "--cluster-port", bus)) for bus in buses]
-    links = list(map(add_link, masters))
-    for i, master in enumerate(masters):
-        master.cli("config", "set", "cluster-announce-port", str(links[i].port))
-        master.cli("cluster", "addslotsrange", str(16384 * i // count), str(16384 * (i + 1) // count - 1))
-        for link, bus in zip(links[:i], buses):
-            master.cli("cluster", "meet", "127.0.0.1", str(link.port), bus)
-    wait_until(lambda: all("cluster_state:ok" in each.cli("cluster", "info") for each in masters), "the Redis Cluster")
-    return links
 
 
 class KvLinkTest(unittest.TestCase):

@@ -7,12 +7,11 @@ import subprocess
 import unittest
 
 from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, make_certificate, need_program, wait_until
-from cluster_test import Etcd
-from kv_clear_test import BLOCKS, PROMPT, block_files
-from kv_remote_test import Redis
-from launcher import Service
-from ports import free_port
-from route_harness import FleetTest, story
+from support.clears import BLOCKS, PROMPT, block_files
+from support.launcher import Service
+from support.ports import free_port
+from support.route_harness import FleetTest, story
+from support.stores import Etcd, Redis, redis_cli
 
 PASSWORD = "s3cret #word"
 UP = 'kvasir_store_up{store="remote"}'
@@ -21,11 +20,6 @@ UP = 'kvasir_store_up{store="remote"}'
 def listening_ports(process):
     lines = subprocess.run(["ss", "-Hltnp"], capture_output=True, text=True, check=True).stdout.splitlines()
     return sorted(int(line.split()[3].rsplit(":", 1)[1]) for line in lines if f"pid={process.pid}," in line)
-
-
-def redis_cli(port, *words):
-    return subprocess.run(["redis-cli", "-p", str(port), "--no-auth-warning", *words], capture_output=True,
-                          text=True, errors="replace", timeout=60, check=False).stdout.strip()
 
 
 class LoginTest(FleetTest, ProgramTest):

@@ -2,9 +2,9 @@
 
 import unittest
 
-from catalog_test import SMALL, CatalogCase, files_of, judge_file, train
-from ollama_store import add_model
 from server_harness import Server
+from support.catalog import SMALL, CatalogCase, files_of, judge_file, train
+from support.ollama_store import add_model
 
 PROMPT = "x" * 40
 

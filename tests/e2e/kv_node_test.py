@@ -9,64 +9,12 @@ import socket
 import subprocess
 import tempfile
 import unittest
-import urllib.request
 
 from cli_harness import BINARY, clean_environment, freeze, slim_model, wait_until
-from kv_disk_test import ask, story
-from ports import free_port
+from support.ports import free_port
+from support.stores import Node, check_outages_are_logged_once
+from support.stories import ask, story
 from server_harness import Server
-
-
-class Node:
-    """`kvasir store` on free ports, with a directory of its own."""
-
-    def __init__(self, memory="256M", disk=True):
-        self.port, self.metrics_port = free_port(), free_port()
-        self.folder = tempfile.TemporaryDirectory()
-        self.options = ["--memory", memory, *(["--disk", self.folder.name + "/kv"] if disk else [])]
-        self.start()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.send_signal(signal.SIGCONT)
-        self.process.kill()
-        self.process.wait()
-        self.process.stdout.close()
-        self.folder.cleanup()
-
-    def start(self):
-        self.process = subprocess.Popen(
-            [BINARY, "store", "--listen", f"127.0.0.1:{self.port}", *self.options, "--metrics-port", str(self.metrics_port)],
-            stdout=subprocess.PIPE, env=clean_environment(), text=True)
-        self.first_line = self.process.stdout.readline()
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-        self.process.stdout.close()
-
-    def get(self, path):
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics_port}{path}", timeout=30) as reply:
-            return reply.read().decode()
-
-    def block_files(self):
-        return [os.path.join(folder, name) for folder, _, names in os.walk(self.folder.name) for name in names
-                if len(name) == 64]
-
-    def metric(self, name):
-        return int(self.get("/metrics").split(f"\n{name} ")[1].split()[0])
-
-    def wait_for(self, name, at_least):
-        wait_until(lambda: self.metric(name) >= at_least, f"{name} to reach {at_least}")
-
-
-def check_outages_are_logged_once(test, server):
-    """Each has one line at its beginning and one at its end. A slow machine may add outages of its own."""
-    said = [line for line in server.log_lines() if "--kv-remote" in line]
-    test.assertGreaterEqual(len(said), 2, said)
-    test.assertEqual(["the store works again" in line for line in said], [i % 2 == 1 for i in range(len(said))], said)
 
 
 class KvNodeTest(unittest.TestCase):

@@ -5,54 +5,13 @@ import itertools
 import os
 import re
 import signal
-import socket
 import subprocess
-import tempfile
 import unittest
 
 from cli_harness import BINARY, ROOT, clean_environment, freeze, slim_model, wait_until
-from kv_disk_test import ask, story, wait_saved
-from kv_node_test import Node, check_outages_are_logged_once
-from ports import free_port
+from support.stores import Node, Redis, check_outages_are_logged_once
+from support.stories import ask, story, wait_saved
 from server_harness import Server, ask_as_printed
-
-
-class Redis:
-    """A real redis-server on a free port, without persistence."""
-
-    def __init__(self, *options, port=None):
-        self.port = port or free_port()
-        self.options = options
-        self.folder = tempfile.TemporaryDirectory()
-        self.start()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.send_signal(signal.SIGCONT)
-        self.process.kill()
-        self.process.wait()
-        self.folder.cleanup()
-
-    def start(self):
-        self.process = subprocess.Popen(
-            [os.environ.get("KVASIR_TEST_REDIS", "redis-server"),
-             "--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--dir", self.folder.name,
-             *self.options], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-        wait_until(self.listens, "the start of redis-server")
-
-    def listens(self):
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
-
-    def cli(self, *words):
-        return subprocess.run(["redis-cli", "-p", str(self.port), *words], capture_output=True, text=True,
-                              check=True).stdout
-
-    def data_keys(self):
-        """All keys but the tombstones of clears, which hold no data."""
-        return [key for key in self.cli("keys", "*").split() if not key.endswith(":tombstone")]
 
 
 class KvRemoteTest(unittest.TestCase):

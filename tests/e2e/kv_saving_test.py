@@ -7,11 +7,10 @@ import tempfile
 import unittest
 
 from cli_harness import GEMMA, need, slim_model, small_model, wait_until
-from fault_proxy import TcpProxy
-from kv_disk_test import ask, story, wait_saved, whole
-from kv_node_test import Node
-from kv_remote_test import Redis
 from server_harness import Server, Stream
+from support.fault_proxy import TcpProxy
+from support.stores import Node, Redis
+from support.stories import ask, story, wait_saved, whole
 
 
 class KvSavingTest(unittest.TestCase):

@@ -12,9 +12,9 @@ import tempfile
 import tomllib
 import unittest
 
-import thinking_model
 from cli_harness import BINARY, ProgramTest, kvasir, make_certificate, wait_until
 from server_harness import Router, Server
+from support.models import thinking_model
 
 AGENTS = ("claude", "codex", "vibe", "aider")
 NAME = "a \"b\" 'c' \\n $(touch x) `touch x`; <key> {0} %s\nsandbox_mode=1 \x1b[2J \x9b2J \u202e é "

@@ -1,34 +1,18 @@
 """Under a cap of 2 GiB, no request and no crowd ends a server or a router, and work for a client that left stops."""
 
 import concurrent.futures
-import contextlib
 import json
-import os
-import resource
 import socket
-import sys
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import process_file, small_model, wait_until  # noqa: E402
-from server_harness import Router, Server, Stream  # noqa: E402
+from cli_harness import process_file, small_model, wait_until
+from server_harness import Router, Server, Stream
+from support.memory_limits import MIB, capped
 
-MIB = 1 << 20
 HELLO = [{"role": "user", "content": "Hello"}]
 WITH_BODY = ("/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages", "/v1/messages/count_tokens",
              "/v1/embeddings", "/tokenize", "/detokenize", "/apply-template", "/v1/kv/find", "/v1/kv/pin",
              "/v1/kv/unpin", "/v1/kv/clear")
-
-
-@contextlib.contextmanager
-def capped():
-    """Processes that are started inside have `ulimit -v 2097152`."""
-    before = resource.getrlimit(resource.RLIMIT_AS)
-    resource.setrlimit(resource.RLIMIT_AS, (2048 * MIB, before[1]))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_AS, before)
 
 
 def compact(body):

@@ -2,19 +2,14 @@
 
 import itertools
 import json
-import os
 import pathlib
 import re
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import thinking_model
-from cli_harness import ROOT, ProgramTest, clean_environment
+from cli_harness import ProgramTest, clean_environment
 from server_harness import Server
-
-sys.path.insert(0, os.path.join(ROOT, "tools"))
+from support.models import thinking_model
 import scripted_model
 
 CHAT, MESSAGES, RESPONSES = "/v1/chat/completions", "/v1/messages", "/v1/responses"

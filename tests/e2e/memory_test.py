@@ -5,49 +5,12 @@ import os
 import pathlib
 import re
 import signal
-import subprocess
 import tempfile
 import unittest
 
-import family_folder
-from cache_weights_test import flip_a_bit
-from cli_harness import BINARY, SMOLLM2, ProgramTest, clean_environment, need, process_file, wait_until
-from server_harness import Server
-
-PRIVATE_MOUNTS = ["unshare", "--map-root-user", "--mount"]
-
-
-def after(command):
-    """The words that run a program after a command of the shell."""
-    return ["sh", "-c", command + ' && exec "$@"', "sh"]
-
-
-class LimitedServer(Server):
-    def __init__(self, prefix, *args):
-        super().__init__(*args, prefix=prefix)
-
-
-class MemoryCase(ProgramTest):
-    def setUp(self):
-        self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-
-    def tiny(self, family):
-        return family_folder.write_folder(json.loads((family_folder.GOLDEN / f"{family}.json").read_text()), self.work / family)
-
-    def machine(self, available_kib, total_kib=1 << 20):
-        """A prefix under which the program alone reads another /proc/meminfo."""
-        file = self.work / "meminfo"
-        file.write_text(f"MemTotal: {total_kib} kB\nMemAvailable: {available_kib} kB\n")
-        prefix = [*PRIVATE_MOUNTS, *after(f"mount --bind {file} /proc/meminfo")]
-        if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
-            self.skipTest("needs mount namespaces")
-        return prefix
-
-    def under(self, prefix, *args, code=0):
-        result = subprocess.run([*prefix, BINARY, *args, "--models-dir", self.work], capture_output=True, text=True,
-                                env=clean_environment(), timeout=120, check=False)
-        self.assertEqual(result.returncode, code, result.stderr)
-        return result
+from cli_harness import SMOLLM2, need, process_file, wait_until
+from support.file_damage import flip_a_bit
+from support.memory_limits import LimitedServer, MemoryCase, after
 
 
 class PlanTest(MemoryCase):

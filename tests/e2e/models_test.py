@@ -13,9 +13,10 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 from cli_harness import SMOLLM2, clean_environment, gguf_file, kvasir, need, wait_until
-from kv_remote_test import Redis
-from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server, Stream
+from support.metrics import states_of
+from support.route_harness import ANSWERS, FleetTest, children_of, key, story
+from support.stores import Redis
 
 PROMPT = story("kept")
 WHOLE = len(PROMPT) // 16 * 16
@@ -27,10 +28,6 @@ def is_alive(process_id):
         return pathlib.Path(f"/proc/{process_id}/stat").read_text().rsplit(") ", 1)[1][0] != "Z"
     except OSError:
         return False
-
-
-def states_of(server, who=None):
-    return {model["id"]: model["status"]["value"] for model in server.request("GET", "/v1/models", None, key(who))[2]["data"]}
 
 
 def ask(server, model, who=None):

@@ -9,11 +9,11 @@ import urllib.parse
 import urllib.request
 
 from cli_harness import ROOT, make_certificate, wait_until
-from keys_test import scrape
-from launcher import Service
-from ports import free_port
-from route_harness import FleetTest, key, story
-from secrets_test import Store
+from support.launcher import Service
+from support.metrics import scrape
+from support.ports import free_port
+from support.route_harness import FleetTest, key, story
+from support.stores import Store
 
 ALERTS = os.path.join(ROOT, "packaging", "monitoring", "alerts.yaml")
 # For each alert: its series with their values of one hour, first in trouble and then healthy, in promtool's notation.

@@ -12,9 +12,9 @@ import unittest
 from unittest import mock
 
 from cli_harness import BINARY, ProgramTest, slim_model, wait_until
-from repair_harness import Nodes, call, digest, held, set_command
-from repair_moves_test import record, settle_and_catch_up
 from server_harness import Server
+from support.repair_harness import Nodes, call, digest, held, set_command
+from support.repair_moves import record, settle_and_catch_up
 
 OLD_BINARY = os.environ.get("KVASIR_TEST_OLD_BINARY")
 
@@ -94,7 +94,7 @@ if OLD_BINARY:
 
         def test_everything_stays_reachable_and_the_epoch_settles(self):
             nodes = self.enterContext(Nodes())
-            with mock.patch("repair_harness.BINARY", OLD_BINARY):
+            with mock.patch("support.repair_harness.BINARY", OLD_BINARY):
                 for host, size in [("localhost", "1G"), ("localhost", "128M"), ("127.0.0.1", "256M"), ("127.0.0.1", "512M")]:
                     nodes.add("64M", size=size, host=host)
             old_server = self.enterContext(self.serve(OLD_BINARY, nodes))

@@ -8,14 +8,13 @@ import json
 import re
 import unittest
 
-import family_folder
-import image_folder
-from catalog_test import SMALL, TOKENS, CatalogCase, answer, answer_of, judge_file
 from cli_harness import gguf_file
-from families_test import FamilyTest, golden_family
-from gguf_file import BOOL, F32, I32, STRING, U32
-from ollama_store import add_blob, add_model, manifest_of
 from server_harness import Server
+from support.catalog import SMALL, TOKENS, CatalogCase, answer, answer_of, judge_file
+from support.family_logits import FamilyTest, golden_family
+from support.models import family_folder, image_folder
+from support.ollama_store import add_blob, add_model, manifest_of
+from gguf_file import BOOL, F32, I32, STRING, U32
 
 SPELLINGS = {"gemma3.rope.freq_base": "gemma3.rope.global.freq_base", "gemma3.rope.freq_base_swa": "gemma3.rope.local.freq_base",
              "mistral3.rope.scaling.yarn_beta_fast": "mistral3.rope.scaling.beta_fast",

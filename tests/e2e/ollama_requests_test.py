@@ -5,20 +5,17 @@ A byte is a token, and the chat template only joins the messages. So a completio
 
 import json
 import pathlib
-import sys
 import unittest
 from datetime import datetime, timedelta
 
-import fields_test
-from cli_harness import HOME, ROOT, clean_environment, kvasir, wait_until
-from ollama_store import add_blob, add_model, serve_store, without_jinja
+from cli_harness import HOME, clean_environment, kvasir, wait_until
 from server_harness import Router
+from support import byte_model
+from support.ollama_store import add_blob, add_model, serve_store, without_jinja
+import gguf_file
+from scripted_model import STRING, U32, field
 
-sys.path.append(str(pathlib.Path(ROOT, "tools")))
-import gguf_file  # noqa: E402
-from scripted_model import STRING, U32, field  # noqa: E402
-
-WORK = pathlib.Path(fields_test.WORK.name)
+WORK = pathlib.Path(byte_model.WORK.name)
 STORE = WORK / "store"
 CHAT, GENERATE, EMBED = "/api/chat", "/api/generate", "/api/embed"
 CONTEXT = 256
@@ -29,7 +26,7 @@ OPTIONS = {"temperature": 0, "num_predict": 4}
 
 
 def weights(*fields, **settings):
-    return pathlib.Path(fields_test.model(*fields, **settings)).read_bytes()
+    return pathlib.Path(byte_model.model(*fields, **settings)).read_bytes()
 
 
 def add_linked(name, content, target_content):
@@ -57,7 +54,7 @@ def setUpModule():
 
 
 def tearDownModule():
-    fields_test.WORK.cleanup()
+    byte_model.WORK.cleanup()
 
 
 def chat_of(*texts):
@@ -180,7 +177,7 @@ class FinalMessageTest(unittest.TestCase):
         template = WORK / "turns.jinja"
         template.write_text("{% for m in messages %}[{{ m.content }}]{% endfor %}{% if add_generation_prompt %}[{% endif %}")
         messages, continued, anew = chat_of("Hi", "Once"), len("[Hi][Once"), len("[Hi][Once][")
-        with serve_store(STORE, fields_test.model(), "--chat-template", template, "--kv-disk", "off") as server:
+        with serve_store(STORE, byte_model.model(), "--chat-template", template, "--kv-disk", "off") as server:
             for name, wanted in (("tiny", continued), ("random", anew)):
                 self.assertEqual(server.post(CHAT, body_of(model=name, messages=messages))["prompt_eval_count"], continued)
                 self.assertEqual(server.chat(messages, model=name, max_tokens=1)["usage"]["prompt_tokens"], wanted)

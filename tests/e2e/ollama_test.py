@@ -8,26 +8,20 @@ import json
 import os
 import pathlib
 import socket
-import sys
 import unittest
 
-import encoder_folders
-import family_folder
-import fields_test
-import image_folder
+from support import byte_model
+from support.models import encoder_folders, family_folder, image_folder
 import ollama
-import thinking_model
-import vector_folders
-from cli_harness import ROOT, clean_environment, kvasir, wait_until
-from handover_fleet import CHAT, SCHEMA, HandoverCase
-from ollama_store import add_blob, add_manifest, add_model, serve_store
+from cli_harness import clean_environment, kvasir, wait_until
 from server_harness import Router, Server, Stream
+from support.handover_fleet import CHAT, SCHEMA, HandoverCase
+from support.models import thinking_model, vector_folders
+from support.ollama_store import add_blob, add_manifest, add_model, serve_store
+import gguf_file
+import scripted_model
 
-sys.path.append(os.path.join(ROOT, "tools"))
-import gguf_file  # noqa: E402
-import scripted_model  # noqa: E402
-
-WORK = pathlib.Path(fields_test.WORK.name)
+WORK = pathlib.Path(byte_model.WORK.name)
 SMALL = ("--threads", 1, "--kv-memory", "16M")
 HELLO = "Good morning\u2028to you all."  # httpx ends a line at this character.
 CALLS = "".join(f'<tool_call>\n{{"name": "weather", "arguments": {{"city": "{city}"}}}}\n</tool_call>' for city in ("Oslo", "Bergen"))
@@ -36,7 +30,7 @@ EQUAL_SETTINGS = {"seed": 5, "temperature": 1, "top_k": 20, "top_p": 0.8, "min_p
 
 
 def tearDownModule():
-    fields_test.WORK.cleanup()
+    byte_model.WORK.cleanup()
 
 
 def user(text, **more):
@@ -120,7 +114,7 @@ class ScriptedTest(OllamaCase):
 class RandomModelTest(OllamaCase):
     @classmethod
     def setUpClass(cls):
-        cls.server = cls.enterClassContext(fields_test.serve(fields_test.model()))
+        cls.server = cls.enterClassContext(byte_model.serve(byte_model.model()))
         cls.client = client_of(cls.server)
 
     def test_equal_settings_give_the_tokens_of_v1_and_share_its_kv(self):
@@ -174,7 +168,7 @@ class StoreTest(OllamaCase):
     @classmethod
     def setUpClass(cls):
         cls.store = store = WORK / "store"
-        cls.file = pathlib.Path(fields_test.model())
+        cls.file = pathlib.Path(byte_model.model())
         cls.weights = weights = cls.file.read_bytes()
         cls.manifest = add_model(store, "master:latest", model=weights, system=cls.SYSTEM.encode(), params=json.dumps(cls.PARAMETERS).encode())
         add_model(store, "hf.co/me/stops:Q8", model=weights, params=json.dumps({"stop": list("abcdefghijklmnopqrstuvwxyz")}).encode())
@@ -230,7 +224,7 @@ class StoreTest(OllamaCase):
         self.assertEqual(self.loaded(), before)
 
     def test_the_system_text_and_the_parameters_are_defaults_in_every_protocol(self):
-        with fields_test.serve(self.file) as plain:
+        with byte_model.serve(self.file) as plain:
             wanted = plain.chat(self.SYSTEM + "Hi", max_tokens=30, seed=9, temperature=1.5, top_p=0.9, min_p=0)["choices"][0]["message"]["content"]
         self.assertEqual(self.client.chat("master", user("Hi")).message.content, wanted)
         self.assertEqual(self.client.generate("master", "Hi").response, wanted)

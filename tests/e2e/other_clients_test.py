@@ -7,10 +7,11 @@ import shutil
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-import thinking_model
 from cli_harness import ProgramTest, wait_until
-from fields_test import CHAT, COMPLETIONS, MESSAGES, PATHS, QWEN, RESPONSES, U32, WORK, field, model
 from server_harness import Router, Server, words
+from support.byte_model import CHAT, COMPLETIONS, MESSAGES, PATHS, QWEN, RESPONSES, WORK, model
+from support.models import thinking_model
+from scripted_model import U32, field
 
 OPTIONS = ("--kv-memory", "2M", "--threads", "1", "--max-batch", "4", "--max-queue", "4")
 INFILL, EMBEDDINGS = "/infill", "/v1/embeddings"

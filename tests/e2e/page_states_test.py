@@ -5,14 +5,12 @@ import pathlib
 import tempfile
 import unittest
 
-import adapter_folder
-import family_folder
-import thinking_model
 from browser import Browser
 from cli_harness import wait_until
-from page_test import IDLE, LINES, OLD_CHAT, ask, pdf_of
-from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server
+from support.models import adapter_folder, family_folder, thinking_model
+from support.page import IDLE, LINES, OLD_CHAT, ask, pdf_of
+from support.route_harness import ANSWERS, FleetTest, children_of, key, story
 
 PDF = pdf_of("BT /F 12 Tf 20 150 Td (Tea) Tj ET")
 # Notes whether the welcome text was ever visible, from the first parsed element on.

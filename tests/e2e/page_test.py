@@ -10,17 +10,15 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-import image_folder  # noqa: E402
-import vector_folders  # noqa: E402
+from support.models import image_folder, vector_folders  # noqa: E402
 from browser import Browser  # noqa: E402
 from cli_harness import SMALL_SHARE, SMOLLM2, need, slim_model, small_model, wait_until  # noqa: E402
-from encoder_cases import write_tiny  # noqa: E402
-from route_harness import ANSWERS, FleetTest, children_of  # noqa: E402
+from support.models.encoder_cases import write_tiny  # noqa: E402
+from support.route_harness import ANSWERS, FleetTest, children_of  # noqa: E402
 from server_harness import Router, Server, words  # noqa: E402
+from support.page import IDLE, LINES, OLD_CHAT, ask, pdf_of  # noqa: E402
 
 OPTIONS = ("--kv-memory", "64M", "--ctx", "2048", "--max-batch", "4")
-IDLE = "document.getElementById('send').textContent === 'Send'"
-LINES = "[...document.querySelectorAll('article.assistant .reuse')]"
 # The page sets no limit; a small model may never end its answer by itself.
 SHORT_ANSWERS = """
   const send = fetch;
@@ -72,33 +70,6 @@ x
 - \begin{pmatrix} 1 & 2 \\ 3 & 4 \end{pmatrix}
 $$
 $\href{javascript:window.bad=1}{x} \includegraphics{https://example.com/x.png} \htmlId{send}{x}$ $\edef\a{x}\a$"""
-# As release 0.5.0 stored it.
-OLD_CHAT = {"id": "1-2", "title": "First", "settings": {}, "blocks": [], "changed": 1, "owner": "", "messages": [
-    {"role": "user", "content": "First", "pictures": [], "files": [{"name": "a.txt", "text": "Quill"}]},
-    {"role": "assistant", "content": "One", "thinking": ""},
-    {"role": "user", "content": "Second", "pictures": [], "files": []},
-    {"role": "assistant", "content": "Two", "thinking": ""}]}
-
-
-def pdf_of(*pages):
-    """A PDF with these content streams, and a script that runs when a viewer opens it."""
-    objects = ["<</Type/Catalog/Pages 2 0 R/OpenAction<</S/JavaScript/JS(window.bad=1)>>>>",
-               f"<</Type/Pages/Count {len(pages)}/Kids[{' '.join(f'{3 + 2 * i} 0 R' for i in range(len(pages)))}]>>"]
-    for page in pages:
-        objects += [f"<</Type/Page/Parent 2 0 R/MediaBox[0 0 300 200]/Contents {len(objects) + 2} 0 R"
-                    "/Resources<</Font<</F<</Type/Font/Subtype/Type1/BaseFont/Helvetica/Encoding/WinAnsiEncoding>>>>>>>>",
-                    f"<</Length {len(page)}>>stream\n{page}\nendstream"]
-    text, table = "%PDF-1.4\n", f"xref\n0 {len(objects) + 1}\n0000000000 65535 f \n"
-    for number, body in enumerate(objects, 1):
-        table += f"{len(text):010} 00000 n \n"
-        text += f"{number} 0 obj\n{body}\nendobj\n"
-    return f"{text}{table}trailer<</Size {len(objects) + 1}/Root 1 0 R>>\nstartxref\n{len(text)}\n%%EOF".encode("latin-1")
-
-
-def ask(browser, text):
-    browser.run("document.getElementById('text').focus()")
-    browser.type(text)
-    browser.press("Enter")
 
 
 def wait_for_picture(browser, title):

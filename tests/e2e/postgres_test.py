@@ -12,22 +12,13 @@ import threading
 import unittest
 
 from cli_harness import clean_environment, kvasir, wait_until
-from ports import free_port
-from postgres_harness import PASSWORD, Postgres
-from route_harness import FleetTest, key
 from server_harness import Server
+from support.ports import free_port
+from support.postgres_harness import PASSWORD, Postgres
+from support.route_harness import FleetTest, key
+from support.stored_turns import status, turn
 
 DATABASES = (f"db{number}" for number in itertools.count())
-TEXT = "Quillfeather'); DROP TABLE kvasir_store; -- \\ \0 $1 é"
-
-
-def turn(server, previous=None, who=None, **fields):
-    body = {"model": "red", "input": TEXT, "max_output_tokens": 2, "previous_response_id": previous and previous["id"]}
-    return server.post("/v1/responses", {**body, **fields}, key(who))
-
-
-def status(server, response, method="GET", who=None, query=""):
-    return server.request(method, f"/v1/responses/{response['id']}{query}", headers=key(who))[0]
 
 
 class PostgresTest(FleetTest):

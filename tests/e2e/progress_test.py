@@ -10,9 +10,9 @@ import urllib.error
 import urllib.request
 
 from cli_harness import ProgramTest, Terminal, clean_environment, freeze, small_model, wait_until
-from encoder_cases import write_tiny
-from route_harness import FleetTest, children_of, key
 from server_harness import Server
+from support.models.encoder_cases import write_tiny
+from support.route_harness import FleetTest, children_of, key
 
 SLOW = ("--threads", 1, "--isa", "scalar", "--max-batch-tokens", 32, "--kv-memory", "64M", "--ctx", 8192)
 KEYS = ("--api-key", "alpha", "--api-key", "beta")

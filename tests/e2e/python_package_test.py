@@ -16,9 +16,9 @@ from unittest import mock
 
 import openai
 from cli_harness import BINARY, clean_environment
-from ports import free_port
-from route_harness import FleetTest
 from server_harness import WAIT_LIMIT_S
+from support.ports import free_port
+from support.route_harness import FleetTest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SMALL = ("--threads", 1, "--kv-memory", "32M")

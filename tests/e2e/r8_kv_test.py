@@ -6,11 +6,10 @@ import pathlib
 import tempfile
 import unittest
 
-import family_folder
-import image_folder
 from cli_harness import ProgramTest, clean_environment
-from hub_names_test import Hub, tiny_folder
 from server_harness import Server
+from support.hub_mock import Hub, tiny_folder
+from support.models import family_folder, image_folder
 
 
 class R8KvTest(ProgramTest):

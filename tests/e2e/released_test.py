@@ -5,13 +5,11 @@ Transformers has computed the expected values. tools/record_released.py describe
 import json
 import pathlib
 import re
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-import released_files
 from cli_harness import ProgramTest, kvasir
+from support.models import released_files
 
 # Kvasir also stops at these if generation_config.json does not list them.
 OTHER_ENDS = {"<|endoftext|>", "<|end_of_text|>", "<|eom_id|>", "<|eot_id|>", "<|im_end|>", "<|end|>"}

@@ -4,13 +4,12 @@ import os
 import pathlib
 import random
 import signal
-import subprocess
-import time
 import unittest
 from collections import Counter
 
 from cli_harness import freeze, wait_until
-from repair_harness import Nodes, call, digest, held, set_command
+from support.repair_harness import Nodes, call, digest, held, set_command
+from support.repair_moves import record, settle_and_catch_up
 
 
 def fill(node, count, size=4096):
@@ -18,21 +17,6 @@ def fill(node, count, size=4096):
     keys = [f"{digest('root')}:{digest(i)}" for i in range(count)]
     call(node, *[set_command(key, i // 4, size, age_ms=5000 * i) for i, key in enumerate(keys)])
     return keys
-
-
-def record(name, client, text):
-    scope, now = digest(client)[:32], time.time_ns() // 1000
-    return "REC.MERGE", f"KVREC1 {name} {scope} {scope} {scope} {now} {now + 10**11} {'text' if text else 'tombstone'}\n{text}"
-
-
-def settle_and_catch_up(nodes):
-    """A node withholds moved blocks until it is current. If a peer dies before any node is, that takes ten minutes."""
-    def is_current(node):
-        said = subprocess.check_output(["redis-cli", "-p", str(node.port), "REC.TOMBSTONES", "0"])
-        _, epoch, current_epoch, *_ = said.split()
-        return epoch == current_epoch
-    nodes.settle()
-    wait_until(lambda: all(map(is_current, nodes.live)), "current nodes")
 
 
 class History:

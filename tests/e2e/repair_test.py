@@ -5,9 +5,9 @@ import unittest
 from pathlib import Path
 
 from cli_harness import make_certificate
-from kv_disk_test import story, wait_saved
-from repair_harness import Nodes, call
-from route_harness import FleetTest
+from support.repair_harness import Nodes, call
+from support.route_harness import FleetTest
+from support.stories import story, wait_saved
 
 PROMPTS = [story(number, 20) for number in range(6)]
 

@@ -8,11 +8,11 @@ import subprocess
 import unittest
 
 from cli_harness import clean_environment, kvasir, wait_until
-from ports import free_port
-from postgres_harness import PASSWORD, Postgres
-from postgres_test import status, turn
-from route_harness import FleetTest
 from server_harness import Server
+from support.ports import free_port
+from support.postgres_harness import PASSWORD, Postgres
+from support.route_harness import FleetTest
+from support.stored_turns import status, turn
 
 UNPRIVILEGED = ["setpriv", "--bounding-set=-dac_override"] * (os.getuid() == 0)  # File modes then bind root too.
 

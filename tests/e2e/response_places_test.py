@@ -6,11 +6,11 @@ import shutil
 import unittest
 
 from cli_harness import clean_environment, wait_until
-from kv_remote_test import Redis
-from ports import free_port
-from postgres_test import status, turn
-from route_harness import FleetTest
 from server_harness import Server
+from support.ports import free_port
+from support.route_harness import FleetTest
+from support.stored_turns import status, turn
+from support.stores import Redis
 
 CACHE, STATE = "cache/kvasir/kv", "state/kvasir/responses"
 

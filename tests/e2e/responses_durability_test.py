@@ -12,15 +12,14 @@ import time
 import unittest
 
 from cli_harness import wait_until
-from cluster_test import Etcd
-from fault_proxy import TcpProxy
-from kv_clear_test import DiskNode
-from kv_remote_test import Redis
-from launcher import listens
-from memory_test import PRIVATE_MOUNTS, LimitedServer, after
-from ports import free_port
-from repair_harness import Nodes, call, digest, held, set_command
-from route_harness import FleetTest, key
+from support.clears import DiskNode
+from support.fault_proxy import TcpProxy
+from support.launcher import listens
+from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
+from support.ports import free_port
+from support.repair_harness import Nodes, call, digest, held, set_command
+from support.route_harness import FleetTest, key
+from support.stores import Etcd, Redis
 
 UNKNOWN = ["resp_" + "0" * 16]
 

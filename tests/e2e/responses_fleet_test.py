@@ -4,10 +4,10 @@ import pathlib
 import unittest
 
 from cli_harness import wait_until
-from cluster_faults_test import Cluster
-from kv_remote_test import Redis
-from ports import free_port
-from route_harness import FleetTest
+from support.cluster import Cluster
+from support.ports import free_port
+from support.route_harness import FleetTest
+from support.stores import Redis
 
 
 def create(server, count):

@@ -9,11 +9,11 @@ import unittest
 
 import openai
 from cli_harness import freeze, wait_until
-from kv_clear_test import DiskNode
-from kv_remote_test import Redis
-from memory_test import PRIVATE_MOUNTS, LimitedServer, after
-from ports import free_port
-from route_harness import ANSWERS, FleetTest, key, story
+from support.clears import DiskNode
+from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
+from support.ports import free_port
+from support.route_harness import ANSWERS, FleetTest, key, story
+from support.stores import Redis
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
 

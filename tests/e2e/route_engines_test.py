@@ -7,8 +7,8 @@ import threading
 import unittest
 
 from cli_harness import freeze, wait_until
-from route_harness import ANSWERS, FleetTest, story
 from server_harness import Stream, text_of
+from support.route_harness import ANSWERS, FleetTest, story
 
 USAGE = {"prompt_tokens": 90, "completion_tokens": 4, "prompt_tokens_details": {"cached_tokens": 80}}
 TOKENS = ["One", " two", " three", " four"]

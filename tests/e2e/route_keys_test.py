@@ -9,8 +9,8 @@ import threading
 import unittest
 
 from cli_harness import need_program, wait_until
-from cluster_test import Etcd
-from route_harness import ANSWERS, FleetTest, key, story
+from support.route_harness import ANSWERS, FleetTest, key, story
+from support.stores import Etcd
 
 BOTH = ("--api-key", "ann", "--api-key", "ben")
 

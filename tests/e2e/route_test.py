@@ -13,7 +13,7 @@ import openai
 
 from browser import Browser
 from cli_harness import ProgramTest, make_certificate, need_program, slim_model
-from cluster_test import Etcd
+from support.stores import Etcd
 from server_harness import Router, Server, Stream, words
 
 

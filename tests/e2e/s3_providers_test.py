@@ -12,12 +12,12 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-import together_models
 from cli_harness import wait_until
-from fault_proxy import Reply
-from route_harness import FleetTest
-from s3_mock import URL, Bucket, Front, error, is_pack
 from server_harness import Server
+from support.fault_proxy import Reply
+from support.models import together_models
+from support.route_harness import FleetTest
+from support.s3_mock import URL, Bucket, Front, error, is_pack
 
 PAUSE_S = int(os.environ.get("KVASIR_TEST_PAUSE_S", 0))
 TURN_TOKENS = 80

@@ -6,9 +6,9 @@ import threading
 import unittest
 
 from cli_harness import ProgramTest, clean_environment, wait_until
-from route_harness import FleetTest, children_of, key, story
 from server_harness import Stream
-from slow_answers_test import Setup, in_time
+from support.route_harness import FleetTest, children_of, key, story
+from support.slow_answers import Setup, in_time
 
 KEYS = ("--api-key", "alpha", "--api-key", "beta")
 TALK = [{"role": "user", "content": story("secret")}]

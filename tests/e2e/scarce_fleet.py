@@ -22,11 +22,11 @@ import threading
 import time
 
 from cli_harness import BINARY, ROOT, clean_environment, wait_until
-from fault_proxy import TcpProxy
-from launcher import NODE_READY, Service
-from ports import free_port
-from route_harness import key
 from server_harness import Router, Server, Stream
+from support.fault_proxy import TcpProxy
+from support.launcher import NODE_READY, Service
+from support.ports import free_port
+from support.route_harness import key
 
 CHAT = "/v1/chat/completions"
 KEYS = ("ann", "ben")

@@ -9,16 +9,16 @@ import unittest
 
 import anthropic
 import cohere
-import decision_folders
-import fields_test
+from support import byte_model
+from support.models import decision_folders
 import ollama
 import openai
-import sdk_types
+from support import sdk_types
 import typing_extensions
-import vector_folders
 from cli_harness import ROOT
-from fields_test import WORK, serve
-from sdk_types import ABSENT
+from support.byte_model import WORK, serve
+from support.models import vector_folders
+from support.sdk_types import ABSENT
 
 TABLE = pathlib.Path(ROOT, "src/protocol/field_table.h").read_text().split('R"(')[1].split(')";')[0]
 QUESTION = {"role": "user", "content": "Why?"}
@@ -188,7 +188,7 @@ class ServerTest(unittest.TestCase):
         cls.addClassCleanup(WORK.cleanup)
         template = pathlib.Path(WORK.name, "all.jinja")
         template.write_text(TEMPLATE)
-        cls.server = cls.enterClassContext(serve(fields_test.model(context=2048), "--chat-template", template))
+        cls.server = cls.enterClassContext(serve(byte_model.model(context=2048), "--chat-template", template))
         judge = vector_folders.write(decision_folders.model("llama", TEMPLATE), pathlib.Path(WORK.name, "judge"))
         cls.judge = cls.enterClassContext(serve(judge))
         cls.reranker = cls.enterClassContext(serve(vector_folders.write(vector_folders.RERANKERS["one_label"], pathlib.Path(WORK.name, "reranker"))))
@@ -236,7 +236,7 @@ class ServerTest(unittest.TestCase):
         if any(self.result(kind, field.body(value)) != plain for value in [*field.values, [[None]]]):
             return True
         # The reply names each field of the body itself that no reader has taken.
-        return field.path.isidentifier() and field.path not in fields_test.ignored_in(self.send(kind, field.body(field.values[0]))[1])
+        return field.path.isidentifier() and field.path not in byte_model.ignored_in(self.send(kind, field.body(field.values[0]))[1])
 
     def test_fields_that_are_read_have_an_effect(self):
         idle = [f"{kind}: {path}" for kind, path, fields in self.decided("read")

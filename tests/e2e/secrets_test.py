@@ -9,22 +9,11 @@ import tempfile
 import threading
 import unittest
 
-from cli_harness import BINARY, ProgramTest, clean_environment, make_certificate, need_program, wait_until
-from cluster_test import Etcd
-from kv_login_test import redis_cli
-from kv_remote_test import Redis
-from launcher import NODE_READY, Service
-from ports import free_port
-from route_harness import ANSWERS, FleetTest, key, story
-
-
-class Store(Service):
-    """`kvasir store` on a free port."""
-
-    def __init__(self, *args):
-        self.port = free_port()
-        super().__init__([BINARY, "store", "--listen", f"localhost:{self.port}", "--memory", "64M", *args], NODE_READY,
-                         env=clean_environment())
+from cli_harness import ProgramTest, make_certificate, need_program, wait_until
+from support.launcher import Service
+from support.ports import free_port
+from support.route_harness import ANSWERS, FleetTest, key, story
+from support.stores import Etcd, Redis, Store, redis_cli
 
 
 class SecretsTest(FleetTest, ProgramTest):

@@ -10,7 +10,7 @@ import time
 import urllib.request
 
 from cli_harness import BINARY, clean_environment, environment_for, pause_since, wait_until
-from launcher import Service
+from support.launcher import Service
 
 START_TIMEOUT_S = Service.LIMIT_S
 WAIT_LIMIT_S = 120  # It only ends a test that would hang.

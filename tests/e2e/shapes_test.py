@@ -8,12 +8,12 @@ import unittest
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
-import image_folder
 from cli_harness import clean_environment, wait_until
-from kv_node_test import Node
-from ports import free_port
-from route_harness import ANSWERS, FleetTest, children_of, key, story
 from server_harness import Server, Stream, text_of
+from support.models import image_folder
+from support.ports import free_port
+from support.route_harness import ANSWERS, FleetTest, children_of, key, story
+from support.stores import Node
 
 COMPLETIONS, RESPONSES = "/v1/completions", "/v1/responses"
 SHORT = {"model": "red", "prompt": "a", "max_tokens": 1}

@@ -11,12 +11,12 @@ import subprocess
 import threading
 import unittest
 
-import adapter_folder
 from cli_harness import BINARY, ROOT, clean_environment, wait_until
-from hub_names_test import Hub, tiny_folder
-from memory_test import LimitedServer, MemoryCase, after
-from pull_test import Server as FileServer
 from server_harness import Server
+from support.file_server import Server as FileServer
+from support.hub_mock import Hub, tiny_folder
+from support.memory_limits import LimitedServer, MemoryCase, after
+from support.models import adapter_folder
 
 LOGITS = ["--tokens", "5,9", "--threads", "1"]
 PLENTY = 1 << 40

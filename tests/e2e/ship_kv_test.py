@@ -6,16 +6,14 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import tarfile
 import tempfile
 import unittest
 from contextlib import chdir
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
-import hybrid_model
 from cli_harness import ROOT, clean_environment, slim_model
 from server_harness import WAIT_LIMIT_S, Server, words
+import hybrid_model
 
 GUIDE = pathlib.Path(ROOT, "docs/guides/SHIP_KV.md").read_text()
 SERVE_LARGE, PREFILL, PACK, UNPACK, SERVE_SMALL, ASK = "".join(re.findall(r"(?s)```sh\n(.*?) *```", GUIDE)).replace("|\n", "|").splitlines()

@@ -7,7 +7,7 @@ import tempfile
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from bench_evict_test import lru, small_trace  # noqa: E402
+from support.traces import lru, small_trace  # noqa: E402
 from cli_harness import ProgramTest, slim_model  # noqa: E402
 
 FAST = ["--engine", "1000xh200:llama-8b"]  # Computing takes next to no time: only the cache matters.

@@ -18,7 +18,7 @@ import unittest
 
 from cli_harness import need_program, process_file, small_model, wait_until
 from server_harness import Router, Server, Stream
-from soak_fleet import FAULTS, SERVER, Nodes, NotManaged, Servers, Valkey
+from support.soak_fleet import FAULTS, SERVER, Nodes, NotManaged, Servers, Valkey
 
 SECONDS = int(os.environ.get("KVASIR_SOAK_S", "60"))
 SEED = int(os.environ.get("KVASIR_SOAK_SEED", "1"))

@@ -5,17 +5,15 @@ import json
 import os
 import random
 import shutil
-import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-sys.path.insert(0, os.path.join(sys.path[0], "..", "..", "tools"))
-import hybrid_model
 from cli_harness import ProgramTest, wait_until
-from kv_node_test import Node
 from server_harness import Server
+from support.states import cached, message, text
+from support.stores import Node
+import hybrid_model
 
 # As Qwen's does, it begins an answer with a thought, and drops the thoughts before the user's last message. Here the
 # whole answer is the thought. The model has one token for each byte.
@@ -26,18 +24,6 @@ THINKING = (
     "{% elif loop.index > seen.user %}Let me think about this at length: {{ m.content }}{% else %}Done.{% endif %}"
     "<|im_end|>\n{% endfor %}{% if add_generation_prompt %}" + HEADER + "Let me think about this at length: {% endif %}")
 THINKING_HEADER_TOKENS = 1 + len("assistant\nLet me think about this at length: ")
-
-
-def text(seed, tokens):
-    return "".join(random.Random(seed).choices("abcdefghijklmnopqrstuvwxyz  ", k=tokens))
-
-
-def message(role, content):
-    return {"role": role, "content": content}
-
-
-def cached(reply):
-    return reply["usage"]["prompt_tokens_details"]["cached_tokens"]
 
 
 def answer(reply):

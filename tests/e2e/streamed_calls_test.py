@@ -2,18 +2,14 @@
 
 import json
 import os
-import sys
 import tempfile
 import unittest
 
 import openai
 
-from assembled import CHAT, MESSAGES, PATHS, RESPONSES, Clients, body_of
-from cli_harness import ROOT
 from server_harness import Router, Server
-
-sys.path.append(os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+from support.assembled import CHAT, MESSAGES, PATHS, RESPONSES, Clients, body_of
+import scripted_model
 
 POEM = 'Dark is the "night" 🌙,\nand long; a fox runs home. HALT across fields of snow.'
 ANSWERS = {

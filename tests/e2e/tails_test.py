@@ -6,10 +6,9 @@ import tempfile
 import unittest
 
 from cli_harness import ProgramTest, slim_model, wait_until
-from kv_clear_test import block_files
-from kv_node_test import Node
-from kv_remote_test import Redis
 from server_harness import Server
+from support.clears import block_files
+from support.stores import Node, Redis
 
 HEADER_BYTES = 4096
 LENGTHS = (7, 32, 33, 34, 47)

@@ -7,14 +7,12 @@ import re
 import shutil
 import ssl
 import subprocess
-import sys
 import tempfile
 import threading
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import BINARY, clean_environment, make_certificate, need_debians_libraries  # noqa: E402
-from package_harness import ENVIRONMENT, SERVE, PackageTest, inside, output_of  # noqa: E402
+from cli_harness import BINARY, clean_environment, make_certificate, need_debians_libraries
+from support.package_harness import ENVIRONMENT, SERVE, PackageTest, inside, output_of
 
 PLACE = "/any folder"
 

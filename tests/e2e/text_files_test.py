@@ -3,17 +3,13 @@
 import codecs
 import gzip
 import json
-import os
 import pathlib
-import sys
 import tempfile
 import unittest
 
-from cli_harness import ROOT, ProgramTest, clean_environment, kvasir
+from cli_harness import ProgramTest, clean_environment, kvasir
 from server_harness import Router, Server
-
-sys.path.append(os.path.join(ROOT, "tools"))
-import scripted_model  # noqa: E402
+import scripted_model
 
 ENCODINGS = {
     "mark": lambda text: codecs.BOM_UTF8 + text.encode(),

@@ -8,10 +8,10 @@ import subprocess
 import tempfile
 import unittest
 
-import thinking_model
 from cli_harness import BINARY, Terminal, clean_environment, kvasir
 from server_harness import Server
-from thinking_model import ANSWER, FORMS, THOUGHT_TOKENS, THOUGHTS, token_of
+from support.models import thinking_model
+from support.models.thinking_model import ANSWER, FORMS, THOUGHTS, THOUGHT_TOKENS, token_of
 
 QUESTION = {"role": "user", "content": "What are four and five?"}
 CONTINUE = {"continue_final_message": True}

@@ -24,11 +24,11 @@ import threading
 import time
 
 from cli_harness import BINARY, wait_until
-from launcher import NotReady, Service, listens
-from ports import free_port
-from route_harness import children_of
-from together_clients import CONTEXT, IN_FLIGHT, KEYS, STRANGER, call, converse
-from together_models import ADAPTERS, FAMILIES, write_models
+from support.launcher import NotReady, Service, listens
+from support.models.together_models import ADAPTERS, FAMILIES, write_models
+from support.ports import free_port
+from support.route_harness import children_of
+from support.together_clients import CONTEXT, IN_FLIGHT, KEYS, STRANGER, call, converse
 
 # The first value of each is the plainest. Shapes: one server; a router and two servers; `serve A B C --models-max 1`; a router and two of those.
 CHOICES = {"shape": ["single", "router", "router", "models", "nested"], "model": [*FAMILIES, "recurrent", "looped"], "kv": ["f16", "int8", "int4", "r8"],

@@ -2,15 +2,12 @@
 import base64
 import json
 import pathlib
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-import family_folder
-import released_files
 from cli_harness import ProgramTest
-from released_files import BYTE, CONTROL, NORMAL, USER_DEFINED
+from support.models import family_folder, released_files
+from support.models.released_files import BYTE, CONTROL, NORMAL, USER_DEFINED
 
 RANKED = [base64.b64encode(token).decode() for token in (b"a", b"b", b"c", b" ", b"bc", b"ab", b" ab", b"cab", b"cc")]
 TOOLS = [{"type": "function", "function": {"name": "f", "description": "é", "parameters": {}}}]

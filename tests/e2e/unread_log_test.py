@@ -10,10 +10,10 @@ import termios
 import unittest
 
 from cli_harness import BINARY, clean_environment
-from kv_node_test import Node
-from ports import free_port
-from route_harness import ANSWERS, FleetTest
 from server_harness import WAIT_LIMIT_S, HttpService
+from support.ports import free_port
+from support.route_harness import ANSWERS, FleetTest
+from support.stores import Node
 
 SMALL = ("--threads", 1, "--kv-memory", "32M", "--ctx", 8192)
 

@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import sys
 import tempfile
 import unittest
 
@@ -11,8 +10,7 @@ import hypothesis
 from hypothesis import provisional, strategies
 from hypothesis_jsonschema import from_schema
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import kvasir  # noqa: E402
+from cli_harness import kvasir
 
 SEED = int(os.environ.get("KVASIR_TEST_SEED", 1))
 INTEGER, STRING = {"type": "integer"}, {"type": "string"}

@@ -6,10 +6,9 @@ import string
 import tempfile
 import unittest
 
-import setting_cases as cases
-import vector_folders as made
-from encoder_cases import embed, scores, write_tiny
 from server_harness import Server
+from support.models import setting_cases as cases, vector_folders as made
+from support.models.encoder_cases import embed, scores, write_tiny
 
 GOLDEN = json.loads(cases.GOLDEN.read_text())
 PROMPTS, INPUT = "config_sentence_transformers.json", "sentence_bert_config.json"

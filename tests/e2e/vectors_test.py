@@ -2,17 +2,14 @@
 import json
 import math
 import pathlib
-import sys
 import tempfile
 import unittest
 
-import vector_folders as made
 from cli_harness import ProgramTest
 from server_harness import Router, Server
-from vector_folders import DOCUMENTS, EMBEDDERS, QUERY, RERANKERS, TEXTS
-
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "tools"))
-import gguf_file  # noqa: E402
+from support.models import vector_folders as made
+from support.models.vector_folders import DOCUMENTS, EMBEDDERS, QUERY, RERANKERS, TEXTS
+import gguf_file
 
 GOLDEN = json.loads(made.GOLDEN.read_text())
 EMBEDDINGS, RERANK = "/v1/embeddings", "/v1/rerank"

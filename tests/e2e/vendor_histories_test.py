@@ -10,7 +10,6 @@ import itertools
 import json
 import os
 import re
-import sys
 import tempfile
 import typing
 import unittest
@@ -20,11 +19,8 @@ import openai.types.chat
 import openai.types.responses
 import typing_extensions
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import ROOT, wait_until
+from cli_harness import wait_until
 from server_harness import Server
-
-sys.path.insert(0, os.path.join(ROOT, "tools"))
 import scripted_model
 
 CHAT, MESSAGES, RESPONSES = "/v1/chat/completions", "/v1/messages", "/v1/responses"

@@ -3,15 +3,12 @@
 import contextlib
 import http.client
 import json
-import os
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import slim_model, wait_until  # noqa: E402
-from kv_node_test import Node  # noqa: E402
-from server_harness import Router, Server  # noqa: E402
+from cli_harness import slim_model, wait_until
+from server_harness import Router, Server
+from support.stores import Node
 
 SECRET = "The password of the garden gate is marmalade, and it must be kept from every stranger who asks for it. " * 2
 SMALL = ("--kv-memory", "32M", "--ctx", "256", "--threads", "1", "--kv-show-text")

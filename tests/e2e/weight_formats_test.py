@@ -1,19 +1,16 @@
 """Weights that are converted while they are loaded: folders in FP8 and FP4, and GGUF files in narrow formats."""
 import json
 import math
-import pathlib
 import struct
 import subprocess
 import sys
 import unittest
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
-import family_folder
-import quantized_folders
 from cli_harness import BINARY, clean_environment
-from families_test import REFERENCE_ERROR, divergence, golden_family
-from memory_test import MemoryCase
-from narrow_files import NARROW, narrow_llama
+from support.family_logits import REFERENCE_ERROR, divergence, golden_family
+from support.memory_limits import MemoryCase
+from support.models import family_folder, quantized_folders
+from support.models.narrow_files import NARROW, narrow_llama
 
 
 def nvfp4_and_floats(name, count, scale):

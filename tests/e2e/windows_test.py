@@ -1,11 +1,9 @@
 """Gemma with a long context in little memory, where most window blocks are evicted at once."""
 
 import os
-import sys
 import tempfile
 import unittest
 
-sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import GEMMA, ProgramTest, need, wait_until
 from server_harness import Server
 

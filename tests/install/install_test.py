@@ -14,9 +14,10 @@ import unittest
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "e2e"))
 from cli_harness import ROOT, Terminal  # noqa: E402
-from kv_node_test import free_port  # noqa: E402
-from launcher import Service  # noqa: E402
-from package_harness import ANSWER, ENVIRONMENT, SERVE, InstalledServer, PackageTest, bare_system, inside, output_of  # noqa: E402
+from support.launcher import Service  # noqa: E402
+from support.package_harness import (ANSWER, ENVIRONMENT, SERVE, InstalledServer, PackageTest,  # noqa: E402
+                                     bare_system, inside, output_of)
+from support.ports import free_port  # noqa: E402
 from plain_environment import USERS_ENVIRONMENT  # noqa: E402
 
 USER = "--userspec=61234:61234"  # Like a dynamic user of systemd, it has no entry in /etc/passwd.

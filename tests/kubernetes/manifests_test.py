@@ -19,9 +19,9 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 sys.path.insert(0, os.path.join(ROOT, "tests", "e2e"))
 
 from cli_harness import BINARY, clean_environment, wait_until  # noqa: E402  (needs the path)
-from dns_harness import GATEWAY, NameServer, in_private_network  # noqa: E402
-from launcher import Service  # noqa: E402
-from route_harness import ANSWERS, FleetTest, story  # noqa: E402
+from support.dns_harness import GATEWAY, NameServer, in_private_network  # noqa: E402
+from support.launcher import Service  # noqa: E402
+from support.route_harness import ANSWERS, FleetTest, story  # noqa: E402
 
 KEY = "the-key"
 SECRET = {"api-key": KEY, "store-password": "secret", "store-key": "5e" * 32}

@@ -12,7 +12,7 @@ import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
 from cli_harness import ROOT
-from package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, bare_system, inside, output_of
+from support.package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, bare_system, inside, output_of
 from plain_environment import USERS_ENVIRONMENT
 
 CONDA = "/opt/conda"

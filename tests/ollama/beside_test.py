@@ -13,9 +13,9 @@ import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
 from cli_harness import SMOLLM2, kvasir, need, wait_until  # noqa: E402
-from ollama_store import serve_store  # noqa: E402
-from real_ollama import RealOllama  # noqa: E402
 from server_harness import Server  # noqa: E402
+from support.ollama_store import serve_store  # noqa: E402
+from real_ollama import RealOllama  # noqa: E402
 
 NAME = "pirate:latest"
 OPTIONS = {"num_predict": 3, "temperature": 0}

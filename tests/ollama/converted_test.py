@@ -6,9 +6,9 @@ import sys
 import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
-import family_folder  # noqa: E402
 from cli_harness import clean_environment  # noqa: E402
-from families_test import FAST_KL, FamilyTest, divergence, golden_family  # noqa: E402
+from support.family_logits import FAST_KL, FamilyTest, divergence, golden_family  # noqa: E402
+from support.models import family_folder  # noqa: E402
 from real_ollama import RealOllama  # noqa: E402
 
 # Ollama reads RoPE's settings only as Transformers 4 wrote them, except for Ministral.

@@ -16,7 +16,7 @@ import tempfile
 import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
-from ollama_store import logged_prompt, serve_store, without_jinja  # noqa: E402
+from support.ollama_store import logged_prompt, serve_store, without_jinja  # noqa: E402
 
 import random_templates  # noqa: E402
 import scripted_model  # noqa: E402

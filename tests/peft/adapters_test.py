@@ -30,10 +30,10 @@ from peft.tuners.lora.variants import calculate_alora_offsets
 
 ROOT = Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests" / "e2e"), str(ROOT / "tools")]
-import family_folder  # noqa: E402
-import make_hub_families  # noqa: E402
 from cli_harness import BINARY  # noqa: E402
-from launcher import READY, NotReady, Service  # noqa: E402
+from support.launcher import READY, NotReady, Service  # noqa: E402
+from support.models import family_folder  # noqa: E402
+import make_hub_families  # noqa: E402
 
 MAX_ERROR = 0.05  # Of any logprob, with float weights and f16 KV.
 MIN_EFFECT = 4 * MAX_ERROR  # Of each mistake that the checks must notice.

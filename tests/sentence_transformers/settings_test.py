@@ -8,9 +8,9 @@ import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 sys.path[:0] = [str(ROOT / "tests" / "e2e"), str(ROOT / "tools")]
-import setting_cases as cases  # noqa: E402
+from support.models import setting_cases as cases  # noqa: E402
+from support.models.vector_folders import write  # noqa: E402
 from make_settings_golden import expected  # noqa: E402
-from vector_folders import write  # noqa: E402
 
 ONLY = os.environ.get("KVASIR_TEST_SEED")
 SEEDS = [int(ONLY)] if ONLY else range(int(os.environ.get("KVASIR_TEST_SEEDS", "200")))

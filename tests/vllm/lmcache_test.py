@@ -21,16 +21,16 @@ os.environ.update(DO_NOT_TRACK="1", VLLM_NO_USAGE_STATS="1", LMCACHE_TRACK_USAGE
 # ruff: noqa: E402  (the imports need the path and the variables)
 import redis
 import torch
-from cluster_faults_test import wait_for
-from gateway_harness import MIB, Gateways, metric
-from hub_download import snapshot
+from support.cluster import wait_for
+from support.gateway_harness import MIB, Gateways, metric
+from support.hub_download import snapshot
 from lmcache.utils import CacheEngineKey
 from lmcache.v1.config import LMCacheEngineConfig
 from lmcache.v1.metadata import LMCacheMetadata
 from lmcache.v1.storage_backend.connector import CreateConnector
 from lmcache.v1.storage_backend.local_cpu_backend import LocalCPUBackend
 from lmcache.v1.storage_backend.native_clients.resp_client import RESPClient
-from ports import free_port
+from support.ports import free_port
 
 PROMPT = "The code is 9090. " + "The grass is green. The sky is blue. " * 80 + "The code is"
 STORED_TOKENS = 768  # Three whole chunks.

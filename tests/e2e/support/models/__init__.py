@@ -1,0 +1,1 @@
+"""Builders of tiny models, as folders and as GGUF files."""

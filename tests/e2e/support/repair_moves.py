@@ -1,0 +1,22 @@
+"""Waiting for a cluster's repair."""
+
+import subprocess
+import time
+
+from cli_harness import wait_until
+from support.repair_harness import digest
+
+
+def record(name, client, text):
+    scope, now = digest(client)[:32], time.time_ns() // 1000
+    return "REC.MERGE", f"KVREC1 {name} {scope} {scope} {scope} {now} {now + 10**11} {'text' if text else 'tombstone'}\n{text}"
+
+
+def settle_and_catch_up(nodes):
+    """A node withholds moved blocks until it is current. If a peer dies before any node is, that takes ten minutes."""
+    def is_current(node):
+        said = subprocess.check_output(["redis-cli", "-p", str(node.port), "REC.TOMBSTONES", "0"])
+        _, epoch, current_epoch, *_ = said.split()
+        return epoch == current_epoch
+    nodes.settle()
+    wait_until(lambda: all(map(is_current, nodes.live)), "current nodes")
