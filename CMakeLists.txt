@@ -2,6 +2,12 @@ cmake_minimum_required(VERSION 3.25)
 
 # pip cannot install the system's packages, so all that are missing are named before anything fails.
 if(SKBUILD AND EXISTS /var/lib/dpkg/status AND NOT DEFINED ENV{KVASIR_NO_PACKAGES})
+  execute_process(COMMAND ${CMAKE_SOURCE_DIR}/tools/packages.sh outdated build OUTPUT_VARIABLE outdated)
+  if(outdated)
+    message(FATAL_ERROR "Too old for Kvasir: ${outdated}"
+      "Run `./dev package` in a clone, which takes conda-forge's packages, and install its wheel.\n"
+      "If you have newer ones from elsewhere, set KVASIR_NO_PACKAGES=1.")
+  endif()
   execute_process(COMMAND ${CMAKE_SOURCE_DIR}/tools/packages.sh missing build OUTPUT_VARIABLE missing)
   string(REPLACE "\n" " " missing "${missing}")
   if(missing)
@@ -68,4 +74,5 @@ elseif(KVASIR_TESTS)
   add_subdirectory(bench EXCLUDE_FROM_ALL)  # `./dev test` compiles it.
 endif()
 
+include(KvasirLocalHeaders)
 include(KvasirInstall)

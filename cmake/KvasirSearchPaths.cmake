@@ -1,6 +1,7 @@
 # CMake also searches beside each folder of PATH. A library from an active conda environment would bring all of its
 # headers, which hide the system's. So an environment counts only if it has the compiler, or CMAKE_PREFIX_PATH names it.
-# Other prefixes, such as Homebrew's or that of another protoc, come after Debian's packages.
+# Other prefixes, such as Homebrew's or that of another protoc, come after Debian's packages. So does /usr/local,
+# and KvasirLocalHeaders.cmake makes the compiler agree.
 if(EXISTS /var/lib/dpkg/status AND NOT KVASIR_CONDA AND NOT CMAKE_CROSSCOMPILING AND NOT DEFINED ENV{KVASIR_NO_PACKAGES})
   string(REPLACE ":" ";" named "$ENV{CMAKE_PREFIX_PATH}")
   list(APPEND CMAKE_PREFIX_PATH ${named} /usr)
@@ -8,6 +9,7 @@ if(EXISTS /var/lib/dpkg/status AND NOT KVASIR_CONDA AND NOT CMAKE_CROSSCOMPILING
     set(purges ON)
   endif()
   set(KVASIR_PREFERS_SYSTEM ON CACHE INTERNAL "")
+  set(KVASIR_USES_PACKAGES ON)
 endif()
 
 # Sets `prefix` to the unwanted environment in which the path lies, or to nothing.

@@ -6,7 +6,8 @@ set -euo pipefail
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 folder=$ROOT/build/conda
 wanted=$(echo "# $folder" && cat "$ROOT/tools/conda_environment.yml")
-[[ $HOSTTYPE == x86_64 ]] || wanted=${wanted//linux-64/linux-$HOSTTYPE}
+machine=$(uname -m)
+[[ $machine == x86_64 ]] || wanted=${wanted//linux-64/linux-$machine}
 is_complete() { [[ -f $folder/complete && $(<"$folder/complete") == "$wanted" ]]; }
 is_complete && exit
 [[ ! -s $folder/complete ]] || echo "dev: the checkout has moved, or its list of conda-forge's packages has changed" >&2

@@ -4,7 +4,6 @@ import contextlib
 import importlib.util
 import io
 import os
-import pathlib
 import shutil
 import subprocess
 import sys
@@ -12,6 +11,8 @@ import tempfile
 import textwrap
 import unittest
 import zipfile
+
+from support.mock_apt import ConflictingSystem
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
@@ -166,41 +167,8 @@ class Dev(unittest.TestCase):
             self.assertIn(f"did you mean '{nearest}'?", done.stderr)
 
 
-class DevPackages(unittest.TestCase):
+class DevPackages(ConflictingSystem):
     """A copy of ./dev, on a system where `boost` and `curl` conflict with installed packages."""
-
-    MOCKS = {
-        "bin/apt-get": """
-            case "$*" in *update) touch updated; exit ;; *download*) touch a.deb; exit ;; *unknown*) exit 100 ;; esac
-            case "$*" in *boost*) removed="cgal old-boost:i386" ;; esac
-            case "$*" in *curl*) removed="$removed hts" ;; esac
-            case "$*" in *stale*) [ -e updated ] || removed=hts ;; esac
-            case "$*" in *" -y "*sudden*) removed=hts ;; esac
-            case "$*" in *--no-remove*) [ -z "$removed" ] || exit 100 ;; esac
-            case "$*" in
-              *" -s "*) for name in $removed; do echo "Remv $name [1.0] [other:amd64 ]"; done; echo "Inst new (1.0)" ;;
-              *) echo "apt removed [$removed]" >>changes ;;
-            esac""",
-        "bin/dpkg-query": 'case "$*" in *Version*) echo 1.74 ;; *) echo installed present ;; esac',
-        "bin/dpkg-deb": "echo unpacked >>../../changes",
-        "bin/sudo": '[ "$1" = -n ] || exec "$@"',
-        "tools/conda.sh": "echo conda >>changes"}
-
-    def install(self, group, packages, **variables):
-        """Returns the exit code and the changes to the system, and keeps the messages in self.said."""
-        root = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for name, text in self.MOCKS.items():
-            (root / name).parent.mkdir(exist_ok=True)
-            (root / name).write_text(f"#!/bin/sh\n{text}\n")
-            (root / name).chmod(0o755)
-        for name in ("dev", "tools/packages.sh"):
-            shutil.copy(os.path.join(ROOT, name), root / name)
-        (root / "tools/debian_packages.txt").write_text("".join(f"{group} {name}\n" for name in packages.split()))
-        (root / "changes").touch()
-        done = subprocess.run([root / "dev", "install", group], cwd=root, capture_output=True, text=True, check=False,
-                              env={"PATH": f"{root}/bin:{os.environ['PATH']}", **variables})
-        self.said = done.stderr
-        return done.returncode, (root / "changes").read_text().splitlines()
 
     def test_a_conflict_removes_nothing_and_is_named_with_the_ways_out(self):
         for group, variables, outcome in (("build", {}, (0, ["conda"])), ("build", {"CI": "true"}, (1, [])), ("redis", {}, (0, []))):

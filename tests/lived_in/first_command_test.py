@@ -5,6 +5,7 @@ Each case builds the last commit in a throwaway root folder. Needs root, microma
 
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -16,6 +17,7 @@ from support.package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, bare_system
 from plain_environment import USERS_ENVIRONMENT
 
 CONDA = "/opt/conda"
+FAULTY_RELEASE = "ad17d4e7"  # 0.10.0 fails in two of these systems. What it leaves behind must not stop the last commit.
 
 
 class FirstCommandTest(unittest.TestCase):
@@ -32,6 +34,14 @@ class FirstCommandTest(unittest.TestCase):
 
     def call(self, *command):
         return output_of(*inside(self.root), *command, env=self.environment)
+
+    def failure_of(self, *command):
+        done = subprocess.run([*inside(self.root), *command], env=self.environment, capture_output=True, text=True, check=False)
+        self.assertNotEqual(done.returncode, 0, done.stdout)
+        return done.stdout + done.stderr
+
+    def check_out(self, commit):
+        self.call("git", "-C", "/kvasir", "checkout", commit)
 
     def install(self, *packages):
         self.call("apt-get", "install", "-y", "--no-install-recommends", *packages)
@@ -55,6 +65,37 @@ class FirstCommandTest(unittest.TestCase):
         self.assertNotIn(CONDA, self.call("ldd", "/kvasir/build/release/kvasir"))
         self.assertRegex(self.call("/kvasir/dev", "test"), r"\n\d{4} passed, 0 failed\n$")
         self.assertLessEqual(before, self.installed())
+        self.assertFalse(os.path.exists(f"{self.root}/kvasir/build/conda"))
+
+    def test_an_older_system_that_has_every_package_by_name(self):
+        """Debian 11 stands in for Ubuntu 22.04. It lacks only CLI11, and that alone would already lead to conda-forge."""
+        self.make_system("bullseye")
+        output_of("apt-get", "download", "libcli11-dev", cwd=f"{self.root}/tmp")
+        self.call("sh", "-c", "dpkg --install /tmp/libcli11-dev_*.deb")
+        before = self.installed()
+        self.assertRegex(self.failure_of("/kvasir/dev", "run"), r"(?s)too old for Kvasir: .*needs micromamba, mamba or conda")
+        self.assertEqual(self.installed(), before)
+        self.assertFalse(os.path.exists(f"{self.root}/kvasir/build"))
+
+        shutil.copy(shutil.which("micromamba"), f"{self.root}/usr/local/bin")
+        self.check_out(FAULTY_RELEASE)
+        self.assertRegex(self.failure_of("/kvasir/dev", "run"), r"(?s)installing .*libboost-dev.*CMake Error")
+        self.check_out("-")
+        before = self.installed()
+        self.environment["HOSTTYPE"] = f"{os.uname().machine}-linux"  # As tcsh sets it.
+        self.assertIn("times as fast", self.call("/kvasir/dev", "run"))
+        self.assertEqual(self.installed(), before)
+
+    def test_debian_12_with_a_newer_fmt_in_usr_local(self):
+        self.make_system("bookworm")
+        output_of("micromamba", "create", "--yes", "--prefix", f"{self.root}/tmp/fmt", "--relocate-prefix", "/usr/local",
+                  "--channel", "conda-forge", "--no-deps", "fmt=11.0", env=USERS_ENVIRONMENT)
+        self.call("sh", "-c", "cp -a /tmp/fmt/include /tmp/fmt/lib /usr/local && ldconfig")
+        self.check_out(FAULTY_RELEASE)
+        # The smallest program shows the fault that `./dev run` meets only after compiling everything.
+        self.assertIn("undefined symbol: fmt::v11::", self.failure_of("/kvasir/dev", "build", "release", "base_test"))
+        self.check_out("-")
+        self.assertIn("times as fast", self.call("/kvasir/dev", "run"))
         self.assertFalse(os.path.exists(f"{self.root}/kvasir/build/conda"))
 
     def test_debian_testing(self):
