@@ -12,7 +12,7 @@ class LmEvalTest(ClientTest):
                                     tokenizer=None)
         requests = [Instance("loglikelihood", {}, pair, 0) for pair in (("Good", " morning"), ("Good", " evening"))]
         scores = model.loglikelihood(requests)
-        self.assertTrue(all(score < 0 for score, _ in scores))
+        self.assertEqual([score < 0 for score, _ in scores], [True, True])
 
     def test_chat(self):
         model = LocalChatCompletion(model="scripted", base_url=self.url + "/chat/completions")

@@ -8,9 +8,9 @@ import tempfile
 import unittest
 
 from server_harness import Server
-from support.clears import DiskNode, block_files
+from support.clears import block_files
 from support.models import image_folder
-from support.stores import Redis
+from support.stores import Redis, StorageNode
 
 PICTURE = [72, 64]
 QUESTION = "WhatIsInThisPicture"  # It is longer than a block.
@@ -63,7 +63,7 @@ class ImageStoresTest(unittest.TestCase):
             self.check("remote", "--kv-disk", "off", "--kv-remote", f"redis://127.0.0.1:{redis.port}")
 
     def test_node(self):
-        with DiskNode(self.folder) as node:
+        with StorageNode(disk_in=self.folder) as node:
             self.check("remote", "--kv-disk", "off", "--kv-remote", node.url)
 
     def test_damaged_rows_are_encoded_again(self):

@@ -5,10 +5,10 @@ import os
 import unittest
 
 from cli_harness import freeze, need_program, wait_until
-from support.clears import BLOCKS, PROMPT, WHOLE, DiskNode, block_files
+from support.clears import BLOCKS, PROMPT, WHOLE, block_files
 from support.ports import free_port
 from support.route_harness import FleetTest, key, story
-from support.stores import Etcd, Redis
+from support.stores import Etcd, Redis, StorageNode
 
 NOWHERE = {"memory": 0, "host": 0, "disk": 0, "remote": 0}
 
@@ -20,7 +20,7 @@ def stop(process):
 
 class ClearTest(FleetTest):
     def node(self, *options):
-        return self.enterContext(DiskNode(self.folder, *options))
+        return self.enterContext(StorageNode(*options, disk_in=self.folder))
 
     @staticmethod
     def clear(server, who=None):

@@ -13,7 +13,7 @@ from support.launcher import Service
 from support.metrics import scrape
 from support.ports import free_port
 from support.route_harness import FleetTest, key, story
-from support.stores import Store
+from support.stores import StorageNode
 
 ALERTS = os.path.join(ROOT, "packaging", "monitoring", "alerts.yaml")
 # For each alert: its series with their values of one hour, first in trouble and then healthy, in promtool's notation.
@@ -70,8 +70,8 @@ class MonitoringTest(FleetTest):
     def test_every_query_has_data_from_a_fleet(self):
         ports = [free_port() for _ in range(6)]
         certificate, private_key = make_certificate(self.folder, "localhost")
-        node = self.enterContext(Store("--metrics-port", str(ports[0]), "--disk", f"{self.folder}/node", "--tls-cert", certificate,
-                                       "--tls-key", private_key))
+        node = self.enterContext(StorageNode("--metrics-port", str(ports[0]), "--disk", f"{self.folder}/node", "--tls-cert", certificate,
+                                             "--tls-key", private_key))
         servers = [self.server("--kv-remote", f"node://localhost:{node.port}", "--store-ca", certificate, "--metrics-port", port,
                                "--api-key", "alice")
                    for port in ports[1:3]]

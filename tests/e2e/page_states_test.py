@@ -9,7 +9,7 @@ from browser import Browser
 from cli_harness import wait_until
 from server_harness import Server
 from support.models import adapter_folder, family_folder, thinking_model
-from support.page import IDLE, LINES, OLD_CHAT, ask, pdf_of
+from support.page import IDLE, LINES, OLD_CHAT, WATCH_REQUESTS, ask, pdf_of
 from support.route_harness import ANSWERS, FleetTest, children_of, key, story
 
 PDF = pdf_of("BT /F 12 Tf 20 150 Td (Tea) Tj ET")
@@ -24,14 +24,6 @@ NO_STORAGE = """for (const name of ['localStorage', 'sessionStorage']) {
 FLAWS = """[...document.querySelectorAll('aside, aside *')].filter((e) => e.checkVisibility() && (
     e.dataset.problem || e.matches('.problem, svg:empty') || getComputedStyle(e).opacity !== '1' ||
     e.matches('.card') && e.innerText.trim() === (e.querySelector('h2')?.innerText ?? ''))).map((e) => e.outerHTML)"""
-# Keeps the body and the status of the last request to each path.
-WATCH_REQUESTS = """window.sent = {};
-  const send = fetch;
-  window.fetch = async (path, options) => {
-    const reply = await send(path, options);
-    if (options?.body) sent[path] = {...JSON.parse(options.body), status: reply.status};
-    return reply;
-  };"""
 # The test writes each answer itself, through `answers`.
 MANUAL_ANSWERS = """window.answers = [];
   const send = fetch;

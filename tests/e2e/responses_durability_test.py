@@ -12,14 +12,13 @@ import time
 import unittest
 
 from cli_harness import wait_until
-from support.clears import DiskNode
 from support.fault_proxy import TcpProxy
 from support.launcher import listens
 from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.ports import free_port
 from support.repair_harness import Nodes, call, digest, held, set_command
 from support.route_harness import FleetTest, key
-from support.stores import Etcd, Redis
+from support.stores import Etcd, Redis, StorageNode
 
 UNKNOWN = ["resp_" + "0" * 16]
 
@@ -103,7 +102,7 @@ class DurabilityTest(FleetTest):
         self.assertIn("waited for another --kv-remote", server.log_text())
 
     def test_what_waits_for_a_running_servers_store_goes_to_no_other(self):
-        own, foreign = (self.enterContext(DiskNode(self.folder)) for _ in range(2))
+        own, foreign = (self.enterContext(StorageNode(disk_in=self.folder)) for _ in range(2))
         stop(own)
         ids = create(self.server("--kv-remote", own.url, disk="disk"), 2)
         create(self.server("--kv-remote", foreign.url, disk="disk"), 1)
@@ -195,7 +194,7 @@ class DurabilityTest(FleetTest):
             self.assertEqual(statuses(server, [each], "DELETE"), {200})
 
     def test_a_deletion_during_an_outage_takes_effect(self):
-        node = self.enterContext(DiskNode(self.folder))
+        node = self.enterContext(StorageNode(disk_in=self.folder))
         ids = create(self.server("--kv-remote", node.url), 2)
         server = self.server("--kv-remote", node.url)
         stop(node)

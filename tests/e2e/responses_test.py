@@ -9,11 +9,10 @@ import unittest
 
 import openai
 from cli_harness import freeze, wait_until
-from support.clears import DiskNode
 from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.ports import free_port
 from support.route_harness import ANSWERS, FleetTest, key, story
-from support.stores import Redis
+from support.stores import Redis, StorageNode
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
 
@@ -141,7 +140,7 @@ class StoredResponsesTest(FleetTest):
         self.assertEqual(self.api(self.server(disk="disk")).retrieve(response.id), response)
 
     def test_servers_with_one_store_share_responses_and_their_deletion(self):
-        for store in (self.enterContext(Redis()), self.enterContext(DiskNode(self.folder))):
+        for store in (self.enterContext(Redis()), self.enterContext(StorageNode(disk_in=self.folder))):
             with self.subTest(type(store).__name__):
                 url = getattr(store, "url", None) or f"redis://127.0.0.1:{store.port}"
                 one, other = (self.api(self.server("--kv-remote", url, disk=name)) for name in "ab")
@@ -228,7 +227,7 @@ class StoredResponsesTest(FleetTest):
                          rf'^KVREC1 {text} {scope} {name("owner ")} {name("account ")} \d+ \d+ text {name("model red")}\nP\w{{16}}{{"version":2,')
 
     def test_what_was_erased_does_not_come_back_with_a_node(self):
-        nodes = [self.enterContext(DiskNode(self.folder)) for _ in range(3)]
+        nodes = [self.enterContext(StorageNode(disk_in=self.folder)) for _ in range(3)]
         remote = ("--kv-remote", ",".join(node.url for node in nodes), "--copies", 2)
         server = self.server(*remote)
         api, reader = self.api(server), self.api(self.server(*remote))
@@ -250,7 +249,7 @@ class StoredResponsesTest(FleetTest):
         self.check_whole(reader, kept[-1].id, QUESTIONS[1:])
 
     def test_a_clear_that_names_a_model_leaves_the_responses_of_others(self):
-        node, redis = self.enterContext(DiskNode(self.folder)), self.enterContext(Redis())
+        node, redis = self.enterContext(StorageNode(disk_in=self.folder)), self.enterContext(Redis())
         for number, remote in enumerate([(), ("--kv-remote", node.url), ("--kv-remote", f"redis://127.0.0.1:{redis.port}")]):
             door = self.router(self.server(self.models["blue"], *remote, disk=f"disk{number}").url)
             api = self.api(door)

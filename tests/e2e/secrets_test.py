@@ -13,7 +13,7 @@ from cli_harness import ProgramTest, make_certificate, need_program, wait_until
 from support.launcher import Service
 from support.ports import free_port
 from support.route_harness import ANSWERS, FleetTest, key, story
-from support.stores import Etcd, Redis, Store, redis_cli
+from support.stores import Etcd, Redis, StorageNode, redis_cli
 
 
 class SecretsTest(FleetTest, ProgramTest):
@@ -78,7 +78,7 @@ class SecretsTest(FleetTest, ProgramTest):
         password = ("--store-password-file", self.write("password", "old-word"))
         trust = ("--store-ca", self.write("ca.pem", old_certificate))
         tls = ("--tls-cert", self.write("node.pem", old_certificate), "--tls-key", self.write("node.key", old_key))
-        nodes = [self.enterContext(Store("--etcd", etcd.url, *password, *tls)) for _ in range(2)]
+        nodes = [self.enterContext(StorageNode("--etcd", etcd.url, *password, *tls, host="localhost")) for _ in range(2)]
         self.write("server.keys", "inner-old name=router")
 
         def serve(store_key):
@@ -170,7 +170,7 @@ class SecretsTest(FleetTest, ProgramTest):
                        says="no comment")
 
     def test_a_server_starts_if_any_store_accepts_it(self):
-        nodes = [self.enterContext(Store("--store-password-file", self.write(word, word))) for word in ("old", "new")]
+        nodes = [self.enterContext(StorageNode("--store-password-file", self.write(word, word))) for word in ("old", "new")]
         server = self.server("--kv-remote", ",".join(f"node://localhost:{node.port}" for node in nodes), "--store-password", "old")
         wait_until(lambda: "WRONGPASS" in server.log_text(), "the refusal in the log")
         self.change(nodes[1:], ("new", "new", "old"))
@@ -179,12 +179,12 @@ class SecretsTest(FleetTest, ProgramTest):
     def test_an_expired_certificate_gets_a_warning_and_replaces_no_other(self):
         certificate, private_key = self.certificate()
         files = ("--tls-cert", self.write("node.pem", certificate), "--tls-key", self.write("node.key", private_key))
-        node = self.enterContext(Store(*files))
+        node = self.enterContext(StorageNode(*files))
         expired = subprocess.run(["openssl", "x509", "-in", files[1], "-signkey", files[3], "-days", "-1"],
                                  capture_output=True, text=True, check=True).stdout
         self.change([node], ("node.pem", expired), logged="has expired")
         self.assertEqual(redis_cli(node.port, "--tls", "--cacert", self.write("ca.pem", certificate), "ping"), "PONG")
-        self.assertIn("warning: " + files[1] + " has expired", self.enterContext(Store(*files)).log_text())
+        self.assertIn("warning: " + files[1] + " has expired", self.enterContext(StorageNode(*files)).log_text())
 
 
 if __name__ == "__main__":

@@ -16,10 +16,9 @@ import os
 import sqlite3
 
 from cli_harness import wait_until
-from support.clears import DiskNode
 from support.contract_faults import Disk, refuse_writes
 from support.postgres_harness import Postgres
-from support.stores import Redis
+from support.stores import Redis, StorageNode
 
 FILLER, FILLER_COUNT = "f111e700", 4000  # How their names begin.
 
@@ -100,7 +99,7 @@ class NodeStore(Tables):
 
     def open(self):
         self.disks = [self.enter_context(Disk()) for _ in range(2)]
-        self.nodes = [self.enter_context(DiskNode(disk.folder)) for disk in self.disks]
+        self.nodes = [self.enter_context(StorageNode(disk_in=disk.folder)) for disk in self.disks]
         self.files = [f"{node.folder}/responses.db" for node in self.nodes]
         self.ports = [int(node.url.rsplit(":", 1)[1]) for node in self.nodes]
         self.victims = itertools.cycle(self.nodes)

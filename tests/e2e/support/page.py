@@ -2,6 +2,14 @@
 
 IDLE = "document.getElementById('send').textContent === 'Send'"
 LINES = "[...document.querySelectorAll('article.assistant .reuse')]"
+# Keeps the body and the status of the last request to each path.
+WATCH_REQUESTS = """window.sent = {};
+  const send = fetch;
+  window.fetch = async (path, options) => {
+    const reply = await send(path, options);
+    if (options?.body) sent[path] = {...JSON.parse(options.body), status: reply.status};
+    return reply;
+  };"""
 # As release 0.5.0 stored it.
 OLD_CHAT = {"id": "1-2", "title": "First", "settings": {}, "blocks": [], "changed": 1, "owner": "", "messages": [
     {"role": "user", "content": "First", "pictures": [], "files": [{"name": "a.txt", "text": "Quill"}]},

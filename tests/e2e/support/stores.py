@@ -2,13 +2,12 @@
 
 import os
 import signal
-import socket
 import subprocess
 import tempfile
 import urllib.request
 
 from cli_harness import BINARY, clean_environment, wait_until
-from support.launcher import NODE_READY, Service
+from support.launcher import NODE_READY, Service, listens
 from support.ports import free_port
 
 
@@ -52,34 +51,38 @@ class Etcd:
                               env=dict(os.environ, ETCDCTL_API="3"), check=True).stdout
 
 
-class Node:
-    """`kvasir store` on free ports, with a directory of its own."""
+class StorageNode(Service):
+    """`kvasir store` on a free port. With `disk_in`, it keeps its blocks in a folder of its own below that one."""
+
+    def __init__(self, *options, host="127.0.0.1", memory="32M", disk_in=None, **popen_options):
+        self.port = free_port()
+        self.url = f"node://{host}:{self.port}"
+        if disk_in is not None:
+            self.folder = os.path.join(disk_in, str(self.port))
+            options = ("--disk", self.folder, *options)
+        super().__init__([BINARY, "store", "--listen", f"{host}:{self.port}", "--memory", memory, *options], NODE_READY,
+                         env=clean_environment(), **popen_options)
+
+
+class Node(StorageNode):
+    """A storage node with metrics, and with a temporary directory. Its standard output is a pipe."""
 
     def __init__(self, memory="256M", disk=True):
-        self.port, self.metrics_port = free_port(), free_port()
+        self.metrics_port = free_port()
         self.folder = tempfile.TemporaryDirectory()
-        self.options = ["--memory", memory, *(["--disk", self.folder.name + "/kv"] if disk else [])]
-        self.start()
-
-    def __enter__(self):
-        return self
+        super().__init__(*(["--disk", self.folder.name + "/kv"] if disk else []), "--metrics-port", self.metrics_port,
+                         memory=memory, stdout=subprocess.PIPE, text=True)
 
     def __exit__(self, *_):
-        self.process.send_signal(signal.SIGCONT)
-        self.process.kill()
-        self.process.wait()
-        self.process.stdout.close()
+        self.kill()
         self.folder.cleanup()
 
-    def start(self):
-        self.process = subprocess.Popen(
-            [BINARY, "store", "--listen", f"127.0.0.1:{self.port}", *self.options, "--metrics-port", str(self.metrics_port)],
-            stdout=subprocess.PIPE, env=clean_environment(), text=True)
+    def wait_until_ready(self):
         self.first_line = self.process.stdout.readline()
+        assert NODE_READY in self.first_line, self.first_line + self.last_words()
 
     def kill(self):
-        self.process.kill()
-        self.process.wait()
+        super().kill()
         self.process.stdout.close()
 
     def get(self, path):
@@ -127,11 +130,7 @@ class Redis:
             [os.environ.get("KVASIR_TEST_REDIS", "redis-server"),
              "--port", str(self.port), "--bind", "127.0.0.1", "--save", "", "--dir", self.folder.name,
              *self.options], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
-        wait_until(self.listens, "the start of redis-server")
-
-    def listens(self):
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+        wait_until(lambda: listens(self.port), "the start of redis-server")
 
     def cli(self, *words):
         return subprocess.run(["redis-cli", "-p", str(self.port), *words], capture_output=True, text=True,
@@ -159,12 +158,3 @@ def start_redis_cluster(stack, count, add_link):
 def redis_cli(port, *words):
     return subprocess.run(["redis-cli", "-p", str(port), "--no-auth-warning", *words], capture_output=True,
                           text=True, errors="replace", timeout=60, check=False).stdout.strip()
-
-
-class Store(Service):
-    """`kvasir store` on a free port."""
-
-    def __init__(self, *args):
-        self.port = free_port()
-        super().__init__([BINARY, "store", "--listen", f"localhost:{self.port}", "--memory", "64M", *args], NODE_READY,
-                         env=clean_environment())
