@@ -11,14 +11,22 @@
 namespace kvasir {
 namespace {
 
-std::string SamplingText(const SamplingOptions& s) {
-  std::string text = fmt::format(
-      "{} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {}", s.temperature, s.top_k, s.top_p,
-      s.min_p, s.top_n_sigma, s.typical_p, s.xtc_probability, s.xtc_threshold, s.repetition_penalty,
-      s.presence_penalty, s.frequency_penalty, s.repeat_last_n, s.dry.multiplier, s.dry.base,
-      s.dry.allowed_length, s.dry.last_n, DumpJson(s.dry.breakers));
-  for (const auto& [id, bias] : s.logit_bias) text += fmt::format(" {}:{}", Index(id), bias);
-  for (const TokenId id : s.suppressed) text += fmt::format(" {}", Index(id));
+// The bindings name every field, so a new one does not compile until it is decided on here. If it
+// changes answers, append it to the text only when it is switched on. Leaving it out would let a
+// resumed job mix results, and always writing it would change the tags of existing results.
+std::string SamplingText(const SamplingOptions& sampling) {
+  // `seed` and `choice` stay out. Without --seed, each start of a server draws another seed.
+  const auto& [temperature, top_k, top_p, min_p, top_n_sigma, typical_p, xtc_probability,
+               xtc_threshold, repetition_penalty, presence_penalty, frequency_penalty,
+               repeat_last_n, dry, logit_bias, suppressed, seed, choice] = sampling;
+  const auto& [dry_multiplier, dry_base, dry_allowed_length, dry_last_n, dry_breakers] = dry;
+  std::string text =
+      fmt::format("{} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {} {}", temperature, top_k, top_p,
+                  min_p, top_n_sigma, typical_p, xtc_probability, xtc_threshold, repetition_penalty,
+                  presence_penalty, frequency_penalty, repeat_last_n, dry_multiplier, dry_base,
+                  dry_allowed_length, dry_last_n, DumpJson(dry_breakers));
+  for (const auto& [id, bias] : logit_bias) text += fmt::format(" {}:{}", Index(id), bias);
+  for (const TokenId id : suppressed) text += fmt::format(" {}", Index(id));
   return text;
 }
 
