@@ -3,8 +3,8 @@
 
 usage: KVASIR_BINARY=PROGRAM tests/compat/record.py RELEASE [PART...]
 
-PART is the name of a test without _test.py; the default is all. Those with responses need Debian's libfaketime,
-and erasure_notes also needs strace.
+PART is the name of a test without _test.py; the default is all. Those with responses or chats need Debian's
+libfaketime, erasure_notes also needs strace, and chats a browser.
 A record is written once, with the release's own program. Never record again to make a test pass.
 It leaves out what the record of another release has alike, so that nothing is tested twice.
 """

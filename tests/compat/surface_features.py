@@ -26,7 +26,8 @@ FIELDS = {"n_predict": 2, "truncate_prompt_tokens": 4, "typical_p": 0.5, "top_n_
           "reasoning_budget_tokens": 1, "suffix": "b", "input_suffix": "b", "input_extra": [{"filename": "f", "text": "c"}],
           "seed": 1, "top_k": 2, "min_p": 0.1, "min_tokens": 1, "ignore_eos": True, "logit_bias": [["a", 1]], "stop": ["a"],
           "presence_penalty": 1, "frequency_penalty": 1, "repetition_penalty": 2, "guided_regex": "a+",
-          "guided_choice": ["a"], "cache_salt": "a", "no_store": True, "no_such_field": 1}
+          "guided_choice": ["a"], "cache_salt": "a", "no_store": True, "template_date": "2020-02-29",
+          "add_special_tokens": False, "no_such_field": 1}
 RERANK_FIELDS = ("query", "documents", "top_n", "instruction", "truncate_prompt_tokens", "return_documents",
                  "use_activation", "raw_scores", "return_text", "truncate", "max_tokens_per_doc", "max_tokens_per_query",
                  "max_chunks_per_doc", "rank_fields", "top_k", "truncation_side", "truncation_direction")
