@@ -1,4 +1,4 @@
-# An image of Kvasir that runs without root. docs/KUBERNETES.md says how to build and run it.
+# An image of Kvasir that runs without root. docs/INSTALLING.md says how to build and run it.
 ARG BASE=debian:12-slim
 
 FROM ${BASE} AS build
