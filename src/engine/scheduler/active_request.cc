@@ -10,10 +10,11 @@ namespace kvasir {
 namespace {
 
 // Whether the prompt and the cached branch go on with the same bytes, at least to the end of the
-// first token of each.
+// first token of each. The cache then missed only because the same text was tokenized differently.
 bool ContinuesWithSameText(const Tokenizer& tokenizer, std::span<const TokenId> prompt,
                            const KvDivergence& divergence) {
-  if (prompt[divergence.at] == divergence.cached[0]) return false;  // Their marks differ.
+  // Equal tokens diverge only if their marks differ, as the placeholders of two images do.
+  if (prompt[divergence.at] == divergence.cached[0]) return false;
   std::string cached, own;
   for (uint32_t i = 0; i < divergence.cached_count; ++i) {
     cached += tokenizer.TokenBytes(divergence.cached[i]);
@@ -54,6 +55,7 @@ Status ActiveRequest::TakeBegun(uint32_t vocab_size, TimeUs now) {
     if (text != begun.text) {
       return InvalidArgument("the tokens of choice {} spell another text here", choice->index);
     }
+    // Another server has computed these tokens, so the choice enters the queue as a preempted one.
     if (!begun.tokens.empty()) choice->computed_before = choice->known_tokens() - 1;
   }
   if (done == choices.size()) return InvalidArgument("all choices are finished");

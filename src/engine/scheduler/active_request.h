@@ -29,15 +29,18 @@ namespace kvasir {
 struct ActiveRequest;
 struct Party;
 
+// One of a request's `n` answers. It is the unit that is queued, admitted and preempted.
 struct Choice {
   ActiveRequest* request = nullptr;
   uint32_t index = 0;
   std::unique_ptr<Sequence> sequence;
 
   // Admission.
-  WaitReason waits_for = WaitReason::kNone;  // In this round. A running choice then gets no rows.
-  TimeUs passed_at = -1;  // When it started before a choice that lacked memory; -1: it did not.
-  bool has_run = false;   // It has computed a token here.
+  // Why the choice waits in this round of admissions. A running choice that waits gets no rows.
+  WaitReason waits_for = WaitReason::kNone;
+  // When it started ahead of a choice that lacked memory, and so became a passer; -1: it did not.
+  TimeUs passed_at = -1;
+  bool has_run = false;        // It has computed a token here.
   bool has_jobs_turn = false;  // See JobTurn.
   // Names of the full blocks of the known tokens, if it was preempted after it had generated some.
   std::vector<BlockHash> own_names;
@@ -45,40 +48,43 @@ struct Choice {
   // Admission, while it waits.
   BlockHash awaited;             // The block in flight, in the state kAwaitingPrefix.
   TimeUs blocked_at = kNever;    // When it was first in line without fitting, for the first time.
-  uint32_t missing_tokens = 0;   // Those that it will compute, as known when it began to wait.
+  uint32_t missing_tokens = 0;   // The tokens that it must compute, as known when it began to wait.
   uint32_t computed_before = 0;  // Its computed tokens when it was preempted.
-  uint32_t yielded_tokens = 0;   // The same, if that was for another's turn; otherwise 0.
-  bool load_lacked_memory = false;
+  uint32_t yielded_tokens = 0;   // The same, if it gave way for another's turn; otherwise 0.
+  bool load_lacked_memory = false;  // One of its loads has already ended for lack of KV memory.
 
   // Admission, while it has a sequence.
   SequenceId kv{};
-  uint32_t first_computed = 0;         // Its own blocks begin here.
+  uint32_t first_computed = 0;         // The first block that it did not find in the cache.
   int64_t rank = 0;                    // Its priority at admission, with ageing.
-  int64_t inherited_rank = INT64_MAX;  // The best of those that wait for its blocks.
-  uint32_t pause_at = 0;               // With so many tokens computed, it asks the stores again.
-  uint32_t paused_at = 0;              // The block at which it last did so.
-  uint32_t place_in_key = 0;           // So many of its key's choices rank before it,
-  uint32_t place_in_client = 0;        // and so many of its client's.
-  bool holds_up_chat = false;          // A chat waits for its blocks or its memory.
-  bool was_suspended = false;
+  int64_t inherited_rank = INT64_MAX;  // The best priority of the choices that await its blocks.
+  // If not 0, the choice pauses when it has computed so many tokens, and asks the stores again.
+  // This is the end of a hole (engine/stores/store_loader.h).
+  uint32_t pause_at = 0;
+  uint32_t paused_at = 0;        // The block of its latest pause, be it planned or past.
+  uint32_t place_in_key = 0;     // How many running choices of its key rank before it.
+  uint32_t place_in_client = 0;  // How many running choices of its client do.
+  bool holds_up_chat = false;    // A chat waits for its blocks or its memory.
+  bool was_suspended = false;    // It has been suspended since its sequence was opened.
 
   // Saving.
   StoredPart stored = StoredPart::kUnknown;
   TimeUs started_at = 0;
-  uint32_t listed_blocks = 0;
-  uint32_t marked_blocks = 0;   // So many go to all stores,
-  uint32_t shared_blocks = 0;   // and so many to those without a budget for jobs.
-  uint32_t skipped_stores = 0;  // One bit for each store that gets no more of the others.
+  uint32_t listed_blocks = 0;  // StoreSaver has considered so many of its first blocks.
+  // These three limit what a flex request saves (engine/stores/store_saver.h).
+  uint32_t marked_blocks = 0;   // So many of its first blocks go to all stores.
+  uint32_t shared_blocks = 0;   // So many go to the stores without a budget for jobs.
+  uint32_t skipped_stores = 0;  // One bit for each store that gets no blocks beyond those.
 
   ChoiceImages images;  // ImageSupply.
 
   // Planning.
-  bool planned = false;              // It has rows in the current plan, and cannot be preempted.
-  bool is_deferred = false;          // See JobTime.
-  uint32_t passed_steps = 0;         // As the oldest prompt: the steps since its last rows.
-  uint32_t passed_rows = 0;          // The lead of the prompts that have passed it.
-  std::unique_ptr<Drafter> drafter;  // While running, once it was asked for guesses.
-  // The last known token and the guesses after it, if the current plan has any.
+  bool planned = false;       // It has rows in the current plan, and cannot be preempted.
+  bool is_deferred = false;   // See JobTime.
+  uint32_t passed_steps = 0;  // The steps without rows for it, while it is the oldest prompt.
+  uint32_t passed_rows = 0;   // By how many rows other prompts have passed it (PromptOrder).
+  std::unique_ptr<Drafter> drafter;  // Created when the running choice first needs draft tokens.
+  // The last known token and the draft tokens after it, if the current plan has any.
   std::array<TokenId, kMaxDraftTokens + 1> draft_rows{};
 
   ChoiceState state() const { return state_; }
@@ -93,11 +99,14 @@ struct Choice {
   bool is_stream(const KvCache& cache) const {
     return remaining(cache) == 1 && images.ReadyRows(known_tokens() - 1, 1) == 1;
   }
-  // A staged block gets its name one token later, and so does a recurrent layer reach the block's end.
+  // How many tokens beyond a block's end must be computed before a store can have all of it. A
+  // block with staged keys gets its name one token late. The state of a recurrent layer also
+  // reaches the block's end one token late.
   static uint32_t BorderLag(const KvLayout& layout) {
     return layout.staged() || layout.has_states() ? 1 : 0;
   }
-  // The computed tokens after the last border at which a store can have all of a sequence.
+  // How many of `computed` tokens lie beyond the last border. A border is a point at which a store
+  // can have all the KV of a sequence, so a choice that gives way runs on until this is 0.
   static uint32_t BeyondBorder(const KvLayout& layout, uint32_t computed) {
     return (computed - std::min(computed, BorderLag(layout))) % layout.block_tokens;
   }
@@ -127,13 +136,16 @@ struct ActiveRequest {
   TimeUs first_token_at = -1;
   std::optional<KvDivergence> divergence;  // Where the prompt left the cached text at admission.
   uint32_t done = 0;                       // Choices with a finish reason.
-  bool siblings_started = false;
-  bool is_continued = false;  // It has taken begun choices.
-  bool keeps_memory = false;  // Giving way has cost it KV, or a store has failed it then.
-  bool has_failed_to_save = false;
-  WaitReason told_wait = WaitReason::kNone;  // The last one that its stream got.
+  bool siblings_started = false;           // The choices after choice 0 have been forked or queued.
+  bool is_continued = false;               // It continues answers that another server has begun.
+  // The request no longer gives up its memory in turns, because that has cost it KV, or because no
+  // store confirmed its save. Otherwise two long prompts could evict each other from a small store
+  // without end.
+  bool keeps_memory = false;
+  bool has_failed_to_save = false;           // No store confirmed its KV when it was to give way.
+  WaitReason told_wait = WaitReason::kNone;  // The reason that was last reported to its stream.
   uint32_t scored = 0;                       // So many rows of the prompt have given their results.
-  std::vector<RowScore> block_scores;        // The scores of those that fill no block yet.
+  std::vector<RowScore> block_scores;        // The scores of the block that is not yet complete.
   VectorPool pool;
   PrefillPace pace;
   std::optional<RequestEnd> ending;  // Cancelled or shut down: ends at the next Plan.
@@ -141,7 +153,8 @@ struct ActiveRequest {
 
   bool has_failed() const { return ending == RequestEnd::kNotFinite; }
   uint32_t uncached_tokens() const { return summary.prompt_tokens - summary.cached_tokens; }
-  // Appends the tokens of want.begun, which leaves the choices finished, or as a preemption does.
+  // Appends the tokens that another server has generated (want.begun). Each choice is then either
+  // finished, or in the same state as after a preemption.
   // kInvalidArgument if they do not fit the request.
   Status TakeBegun(uint32_t vocab_size, TimeUs now);
   // kNone if one of its choices is being computed. Otherwise the reason of the first that waits.
@@ -166,7 +179,8 @@ inline uint32_t Choice::given_max_tokens() const {
   return request->want.length_given ? sequence->max_tokens() : 0;
 }
 
-// Hidden states are not remembered, as scores are.
+// A cached token has no row in a step, and so gives no result. PromptScores remembers scores, but
+// nothing remembers hidden states, so a request that pools all of them cannot reuse KV.
 inline bool Choice::reuses() const {
   return request->want.scores() || !request->want.needs_every_row();
 }

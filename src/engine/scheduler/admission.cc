@@ -11,7 +11,8 @@
 namespace kvasir {
 namespace {
 
-// A decision looks up a whole prompt. So after so many have failed, the rest of the queue waits too.
+// Each decision looks up a whole prompt in the cache, so a long queue would slow down every step.
+// After so many decisions of a round have failed, the rest of the queue waits without one.
 constexpr uint32_t kMaxFailedDecisions = 8;
 
 // Gives names to the blocks of generated tokens too, so that the choice finds them when it resumes.
@@ -28,10 +29,11 @@ void NameKnownBlocks(Choice& choice, size_t block_tokens) {
   }
 }
 
-// Scored prompts come in sets that differ near their ends, as the answers of a multiple choice do. With
-// checkpoints before the last eighth, quarter and half of the new text, the second prompt repeats little
-// more than its answer's length. If `rival_count` choices make states scarce, these guesses would only
-// evict the checkpoints for which some of them wait.
+// Requests checkpoints where the answer within a scored prompt may begin. Such prompts come in sets
+// that differ near their ends, as the answers of a multiple choice do. With checkpoints before the
+// last eighth, quarter and half of the new text, the second prompt repeats little more than its
+// answer's length. If `rival_count` choices make state slots scarce, fewer checkpoints are
+// requested, because they would only evict those for which some of these choices wait.
 void GuessAnswerStarts(const Choice& choice, size_t rival_count, KvCache& kv) {
   const uint32_t end = choice.request->summary.prompt_tokens;
   const uint32_t start = kv.MatchKvTokens(choice.prompt());
@@ -65,17 +67,26 @@ Admission::Admission(const SchedulerOptions& options, KvCache& kv, BlocksInFligh
 
 void Admission::Admit(TimeUs now) {
   snapshot_.now = now;
-  ForgetLastRound();  // First, because Turns forgets a party that is neither queued nor placed.
+  // This comes first, because it returns choices to their lists, and Turns::Advance deletes each
+  // party that has neither a queued choice nor a place.
+  ForgetLastRound();
   turns_.Advance(lists_.queued(), now);
   JobTurn::Assign(lists_.running(), lists_.queued());
   PauseAfterHoles();
+  // Loading choices have their places already, so they go on before any other is considered. One
+  // that starts or returns to the queue leaves the list, and its successor takes its index.
   for (size_t i = 0; i < lists_.loading().size();) {
     Choice& choice = *lists_.loading()[i];
     const std::optional<uint32_t> block = policy_.AwaitedBlock(choice);
-    block.has_value() ? Await(choice, *block) : Load(choice);
+    if (block.has_value()) {
+      Await(choice, *block);
+    } else {
+      Load(choice);
+    }
     if (choice.state() == ChoiceState::kLoading) ++i;
   }
-  if (WaitsForMoreRequests()) {
+  UpdateBatchWait();
+  if (wait_until_ != kNever) {
     for (Choice* choice : lists_.queued()) Wait(*choice, WaitReason::kPlace);
     return;
   }
@@ -86,16 +97,19 @@ void Admission::Admit(TimeUs now) {
   }
   if (const Choice* const growing = policy_.OnlyGrowing()) {
     for (Choice* choice : lists_.running()) {
-      // One that yields must reach its border, because the growing one may be waiting at its own.
-      if (choice != growing && choice->state() == ChoiceState::kRunning)
+      // A yielding choice is not paused. The growing one may stand at its own border and wait for
+      // it, which would be a deadlock.
+      if (choice != growing && choice->state() == ChoiceState::kRunning) {
         choice->waits_for = WaitReason::kMemory;
+      }
     }
   }
   InheritUrgency();
   lists_.Rank();
 }
 
-// A decision holds for one round, so nothing stays paused for a choice that has left.
+// Undoes the pauses and waits of the last round. Those that are still needed are decided again, so
+// no victim stays paused for a choice that has left the queue.
 void Admission::ForgetLastRound() {
   snapshot_.blocked = nullptr;
   failed_count_ = 0;
@@ -114,7 +128,8 @@ void Admission::ForgetLastRound() {
   }
 }
 
-// Choices that have computed a hole keep their places, and load the blocks after it.
+// A hole is a stretch of blocks that no store has. A choice that has computed its hole keeps its
+// place, and loads the blocks after it.
 void Admission::PauseAfterHoles() {
   for (size_t i = lists_.running().size(); i-- > 0;) {
     Choice& choice = *lists_.running()[i];
@@ -126,16 +141,19 @@ void Admission::PauseAfterHoles() {
   }
 }
 
-bool Admission::WaitsForMoreRequests() {
+// With batch_wait_us, an idle engine lets requests gather, so that they start in one batch. The
+// wait ends early when they would fill the batch.
+void Admission::UpdateBatchWait() {
   if (lists_.place_count() == 0 && !queued().empty() && options_.batch_wait_us > 0) {
     if (wait_until_ == kNever) wait_until_ = now() + options_.batch_wait_us;
-    if (now() < wait_until_ && queued().size() < options_.max_batch) return true;
+    if (now() < wait_until_ && queued().size() < options_.max_batch) return;
   }
   wait_until_ = kNever;
-  return false;
 }
 
-// Slowing a choice down would only prolong the wait of those that need its blocks or its memory.
+// Priority inheritance: a running choice becomes as urgent as the choices that wait for its blocks.
+// A flex choice also runs at full speed while others wait for its memory. Slowing such a choice
+// down would only prolong their wait.
 void Admission::InheritUrgency() {
   const bool has_victims = std::ranges::any_of(
       running(), [](const Choice* one) { return one->state() != ChoiceState::kRunning; });
@@ -143,6 +161,7 @@ void Admission::InheritUrgency() {
       snapshot_.blocked != nullptr && !snapshot_.blocked->request->want.flex;
   for (Choice* choice : lists_.running()) {
     choice->inherited_rank = INT64_MAX;
+    // Once victims are chosen, only those on their way to a border delay the waiting choice.
     choice->holds_up_chat = has_victims ? RunsToBorder(choice->state()) : is_chat_blocked;
   }
   for (const Choice* waiter : lists_.queued()) {
@@ -168,36 +187,43 @@ void Admission::Apply(Choice& choice, const AdmissionDecision& decision) {
 void Admission::Wait(Choice& choice, WaitReason reason) {
   if (choice.waits_for != WaitReason::kNone) return;
   choice.waits_for = reason;
-  // It may have asked the stores before it awaited a prefix. That answer would grow stale.
+  // The choice may have asked the stores before it awaited a prefix. Their answer would grow stale
+  // during this wait, so the choice asks again when it gets a place.
   if (!loader_.Began(choice)) return;
   loader_.End(choice, now());
   loader_.ListHeld(&snapshot_.loads);
 }
 
-// Gives the same reason to the choices that must not, or cannot, start before this one.
+// `choice` has to wait. Gives its reason to the queued choices that must not, or cannot, start
+// before it, so that this round spends no decision on them.
 void Admission::HoldUpOthers(Choice& choice, const AdmissionDecision& decision) {
   const bool lacks_memory = decision.waits_for == WaitReason::kMemory;
   if (lacks_memory && snapshot_.blocked == nullptr) {
     snapshot_.blocked = &choice;
     choice.blocked_at = std::min(choice.blocked_at, now());
   }
-  const bool gives_up = ++failed_count_ >= kMaxFailedDecisions;
+  ++failed_count_;
+  const bool gives_up = failed_count_ >= kMaxFailedDecisions;
+  const auto may_start_first = [&](const Choice& other) {
+    if (gives_up) return false;
+    // If every choice that fits could start, a large request would never find enough memory.
+    if (lacks_memory) return decision.may_be_passed && policy_.MayPass(other, choice);
+    // A client's choices start in their order, but another client may have a better claim.
+    if (other.request->party == choice.request->party) return false;
+    // Finding the next in line reads the whole queue, so hundreds of keys must not each try in
+    // vain. The round's first failure sorts out those that can find no place.
+    return failed_count_ > 1 || policy_.MayFindPlace(other);
+  };
   for (Choice* other : lists_.queued()) {
-    // A suspended choice has its memory, and may be all that could run.
-    if (other->waits_for != WaitReason::kNone || other->state() == ChoiceState::kSuspended)
-      continue;
-    bool may_start = !gives_up;
-    if (lacks_memory) {
-      may_start = may_start && decision.may_be_passed && policy_.MayPass(*other, choice);
-    } else {
-      may_start = may_start && other->request->party != choice.request->party &&
-                  (failed_count_ > 1 || policy_.MayFindPlace(*other));
-    }
-    if (!may_start) Wait(*other, decision.waits_for);
+    if (other->waits_for != WaitReason::kNone) continue;
+    // A suspended choice has its memory, and may be the only one that can run.
+    if (other->state() == ChoiceState::kSuspended) continue;
+    if (!may_start_first(*other)) Wait(*other, decision.waits_for);
   }
 }
 
-// With recurrent layers, it also asks the block's owner for a checkpoint there.
+// Lets the choice wait for a block that is in flight for another one. With recurrent layers a hit
+// needs the state at that block's end, so the block's owner is asked for a checkpoint there.
 void Admission::Await(Choice& choice, uint32_t block) {
   lists_.Move(choice, ChoiceState::kAwaitingPrefix);
   choice.awaited = choice.request->want.names[block];
@@ -210,9 +236,10 @@ void Admission::Await(Choice& choice, uint32_t block) {
   }
 }
 
-// Brings the victims to their borders, and has them saved there.
+// Lets each victim that must save its KV run to its next block border, and starts the save there.
+// The victims keep their memory until a later round finds them all saved.
 void Admission::Prepare(const Choice& choice, const AdmissionDecision& decision) {
-  Choice* undrained = nullptr;
+  Choice* undrained = nullptr;  // A suspended victim that stands between two borders.
   for (Choice* victim : decision.victims) {
     if (!policy_.SavesFirst(*victim, choice)) continue;
     const bool is_at_border = Choice::BeyondBorder(kv_.layout(), kv_.computed(victim->kv)) == 0;
@@ -225,7 +252,9 @@ void Admission::Prepare(const Choice& choice, const AdmissionDecision& decision)
     if (victim->state() != ChoiceState::kYielding) victim->waits_for = WaitReason::kTurn;
   }
   if (undrained == nullptr) return;
-  // Unless a victim pauses at its border, the choice whose place is to be taken lends it.
+  // A suspended victim needs a place to reach its border. If the batch is full, another choice
+  // pauses and lends it one: a running victim that saves nothing, or else the choice that is to be
+  // suspended.
   const auto is_running = [](const Choice* one) { return one->state() == ChoiceState::kRunning; };
   const auto unsaved = std::ranges::find_if(decision.victims, is_running);
   Choice* const lender = unsaved != decision.victims.end() ? *unsaved : decision.suspended;
@@ -248,6 +277,7 @@ size_t Admission::CountUnpaused() const {
 
 void Admission::Start(Choice& choice, const AdmissionDecision& decision) {
   for (Choice* victim : decision.victims) {
+    // Only a better priority of the same client preempts outright. Every other victim yields.
     const bool is_turn = !Outranks(choice, *victim);
     Preempt(*victim, is_turn);
     counters_.yields += is_turn ? 1 : 0;
@@ -269,35 +299,48 @@ void Admission::Start(Choice& choice, const AdmissionDecision& decision) {
 
 // Runs a loading choice, unless it must still wait for the stores.
 void Admission::Load(Choice& choice) {
-  if (!loader_.has_stores() || choice.request->want.no_store || !choice.reuses())
-    return Run(choice);
+  const bool may_load = loader_.has_stores() && !choice.request->want.no_store && choice.reuses();
+  if (!may_load) return Run(choice);
   if (!loader_.Began(choice)) loader_.Begin(choice, now());
-  if (loader_.Waits(choice, now())) {
+  const bool waits_for_store = loader_.Waits(choice, now());
+  if (waits_for_store) {
     choice.waits_for = WaitReason::kStore;
     return;
   }
   if (!loader_.LackedMemory(choice)) return Run(choice);
-  // If its load finds no room twice although it fits, as beside pins, it starts without the rest.
+  // The load has found no memory, so the choice returns to the queue and tries again. But the
+  // outlook may keep saying that it fits, as beside pinned blocks. After the second failure, such a
+  // choice starts and computes the rest.
   loader_.ListHeld(&snapshot_.loads);
   const bool fits = policy_.outlook().AllCanGrow({.loads = snapshot_.loads}, /*tokens=*/1);
-  if (std::exchange(choice.load_lacked_memory, true) && fits) return Run(choice);
+  const bool has_failed_before = choice.load_lacked_memory;
+  choice.load_lacked_memory = true;
+  if (has_failed_before && fits) return Run(choice);
   loader_.End(choice, now());
   Enqueue(choice);
 }
 
+// Opens the choice's sequence with all that is cached by now, and moves it into the batch.
 void Admission::Run(Choice& choice) {
   const StoreLoader::Result loaded = loader_.End(choice, now());
-  std::optional<SequenceId> id;
+  const auto open = [&] {
+    return kv_.Open(choice.prompt(), choice.given_max_tokens(), choice.reuses());
+  };
+  std::optional<SequenceId> id = open();
   // The policy has left a sequence for it, but another choice's load may have borrowed that.
-  while (!(id = kv_.Open(choice.prompt(), choice.given_max_tokens(), choice.reuses()))) {
-    KV_CHECK(loader_.GiveUpMemory(now()));
+  while (!id.has_value()) {
+    const bool has_ended_load = loader_.GiveUpMemory(now());
+    KV_CHECK(has_ended_load);
+    id = open();
   }
   choice.kv = *id;
   lists_.Move(choice, ChoiceState::kRunning);
   CountStart(choice, kv_, loaded, now(), counters_);
   const KvLayout& layout = kv_.layout();
   const uint32_t computed = kv_.computed(choice.kv);
-  if (computed + Choice::BorderLag(layout) < choice.yielded_tokens) {
+  // A request loses KV in at most one turn. Otherwise it might never end beside a small store.
+  const bool has_lost_kv = computed + Choice::BorderLag(layout) < choice.yielded_tokens;
+  if (has_lost_kv) {
     choice.request->keeps_memory = true;
     ++counters_.lossy_yields;
   }
@@ -305,7 +348,8 @@ void Admission::Run(Choice& choice) {
   choice.load_lacked_memory = choice.was_suspended = false;
   choice.blocked_at = kNever;
   choice.first_computed = computed / layout.block_tokens;
-  // Each pause is later than the one before, so that evictions cannot make it go in circles.
+  // The choice is to pause at the end of a hole. Each pause must be later than the one before, or
+  // evictions could make it compute and load the same blocks over and over.
   if (loaded.pause_at > std::max(choice.paused_at, choice.first_computed)) {
     choice.paused_at = loaded.pause_at;
     // A staged block gets its name one token later, and the prompt's last token needs a step.
@@ -320,12 +364,13 @@ void Admission::Run(Choice& choice) {
   saver_.Start(choice, now());
 }
 
+// A fork takes a place without passing through the queue. So it gets none while a suspended choice
+// needs one back, or while a client without any place waits for memory.
 uint32_t Admission::CountPlacesForForks() const {
   const Choice* const blocked = snapshot_.blocked;
   const bool drains = std::ranges::count(running(), ChoiceState::kDraining, &Choice::state) > 0;
-  if (drains || !lists_.suspended().empty() ||
-      (blocked != nullptr && blocked->request->party->places == 0))
-    return 0;
+  const bool blocked_has_no_place = blocked != nullptr && blocked->request->party->places == 0;
+  if (drains || !lists_.suspended().empty() || blocked_has_no_place) return 0;
   return options_.max_batch - static_cast<uint32_t>(lists_.place_count());
 }
 
@@ -350,16 +395,19 @@ void Admission::Enqueue(Choice& choice) {
   const bool has_started = HasSequence(choice.state()) || choice.computed_before > 0;
   lists_.Move(choice, has_started ? ChoiceState::kPreempted : ChoiceState::kQueued);
   NameKnownBlocks(choice, kv_.layout().block_tokens);
+  // Tokens that were yielded count as cached, because a store is expected to return them.
   const uint32_t cached = std::max(choice.yielded_tokens, kv_.MatchTokens(choice.prompt()));
   choice.missing_tokens = choice.known_tokens() - (choice.reuses() ? cached : 0);
   choice.waits_for = WaitReason::kNone;
 }
 
 bool Admission::FreeMemoryFor(const Choice& choice) {
-  if (loader_.GiveUpMemory(now())) return true;
+  const bool has_ended_load = loader_.GiveUpMemory(now());
+  if (has_ended_load) return true;
   Choice* const victim = policy_.VictimOfGrowth(choice);
   if (victim == nullptr) return false;
-  // A row gives way to later requests of its key only until that has cost it KV.
+  // A flex request gives way to later requests of its key only until that has cost it KV. So this
+  // preemption counts as a turn, whose loss Run will notice.
   const ActiveRequest &loser = *victim->request, &winner = *choice.request;
   const bool gives_way =
       loser.want.flex && loser.want.tenant == winner.want.tenant && loser.arrival < winner.arrival;
@@ -367,6 +415,8 @@ bool Admission::FreeMemoryFor(const Choice& choice) {
   return true;
 }
 
+// Closes the choice's sequence, which leaves its KV cached but evictable. `is_turn`: the choice
+// gives way, and expects to get all its KV back.
 void Admission::Preempt(Choice& choice, bool is_turn) {
   choice.computed_before = kv_.computed(choice.kv);
   choice.yielded_tokens = is_turn ? choice.computed_before : 0;

@@ -36,11 +36,12 @@ class Admission {
             StoreLoader& loader, StoreSaver& saver, StoreProbes& probes,
             SchedulerCounters& counters);
 
+  // Puts a choice into the queue. If it has a sequence, that is closed.
   void Enqueue(Choice& choice);
   // Starts the queued choices that can run now, and sorts running() by rank.
   void Admit(TimeUs now);
-  // Starts `sibling` with the computed tokens of `stem`. False if the cache has no sequence for it.
-  // REQUIRES: the batch has a place.
+  // Starts `sibling` with the computed tokens of `stem`, the choice that has prefilled their
+  // prompt. False if the cache has no sequence for it. REQUIRES: the batch has a place.
   bool Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* copies);
   // Frees some memory for a running choice: that of a load, or of a choice that ranks after it and
   // has no rows in the plan. False if there is neither. Entries of running() before it stay.
@@ -62,10 +63,10 @@ class Admission {
   void CheckInvariants() const;
 
  private:
-  TimeUs now() const { return snapshot_.now; }  // That of the last round.
+  TimeUs now() const { return snapshot_.now; }  // The time of the last call of Admit.
   void ForgetLastRound();
   void PauseAfterHoles();
-  bool WaitsForMoreRequests();
+  void UpdateBatchWait();
   void InheritUrgency();
   void Apply(Choice& choice, const AdmissionDecision& decision);
   void Wait(Choice& choice, WaitReason reason);

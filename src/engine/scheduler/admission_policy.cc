@@ -15,11 +15,14 @@ using Claim = Turns::Claim;
 constexpr uint32_t kShortAnswerTokens = 128;
 // About so many steps pass until a store has confirmed a victim's last block.
 constexpr uint32_t kSavingSteps = 8;
-// A passer with so few tokens to go ends hardly later than it could yield, so its save would be in vain.
+// A passer is a choice that has started ahead of one that lacked memory. With so few tokens to go,
+// it ends hardly later than it could yield, so its save would be in vain.
 constexpr uint32_t kEndingTokens = 2 * (kUnitTokens + kSavingSteps);
 
 bool IsSuspended(const Choice& choice) { return choice.state() == ChoiceState::kSuspended; }
 
+// Whether `holder` is a passer of `choice`: it started out of turn, after `choice` had begun to
+// wait for memory. An older or more urgent request of the same client was ahead anyway.
 bool HasPassed(const Choice& holder, const Choice& choice) {
   if (holder.passed_at < choice.blocked_at) return false;
   if (holder.request->party == choice.request->party) {
@@ -35,7 +38,8 @@ bool ServesAsPrefix(const Choice& owner, const Choice& choice) {
   return !needs.scores() || (has.scores() && has.top_logprobs == needs.top_logprobs);
 }
 
-// Whether its prefill and the start of its answer take at most half the tokens of the other's.
+// Whether `choice` is short enough to pass `other`: its prefill and the start of its answer take at
+// most half as many tokens. A flex request never counts as short.
 bool IsShortBeside(const Choice& choice, const Choice& other) {
   const auto answer = [](const Choice& one) {
     return std::min(one.sequence->room(), kShortAnswerTokens);
@@ -44,8 +48,10 @@ bool IsShortBeside(const Choice& choice, const Choice& other) {
          2 * (choice.missing_tokens + answer(choice)) <= other.known_tokens() + answer(other);
 }
 
-// Whether a long prefill would take the states that its client's earlier choices need when their prefix
-// is ready. These would then evict its checkpoint before its own followers could start.
+// With recurrent layers, followers are choices that await the checkpoint of a shared prefix, such
+// as questions about one document. Returns whether `choice` is a long prefill that would take the
+// state slots which its client's earlier followers need. They would then evict its checkpoint
+// before its own followers could start, and its document would be computed again.
 bool CrowdsOutFollowers(const AdmissionSnapshot& at, const Choice& choice, size_t max_batch) {
   constexpr uint32_t kLongPrefillTokens = 256;
   if (!at.kv.layout().has_states() || at.in_flight.empty()) return false;
@@ -56,7 +62,7 @@ bool CrowdsOutFollowers(const AdmissionSnapshot& at, const Choice& choice, size_
            earlier.arrival < own.arrival && earlier.want.priority <= own.want.priority &&
            (own.want.flex || !earlier.want.flex);
   });
-  // With the prefix's owner and this choice. Each may take a state and a checkpoint.
+  // The followers, the prefix's owner and this choice may each take a state and a checkpoint.
   const size_t slots = 2 * std::min(followers + 2, max_batch);
   return followers > 0 && at.kv.available_blocks(at.kv.layout().state_group()) < slots &&
          at.kv.MatchTokens(choice.prompt()) + kLongPrefillTokens <= choice.known_tokens();
@@ -75,12 +81,14 @@ AdmissionPolicy::AdmissionPolicy(const SchedulerOptions& options, const Admissio
 
 AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
   if (IsSuspended(choice)) {
+    // A suspended choice has its memory, so a free place is all that it needs.
     if (!is_full()) return {.guards_suspended = at_.guards_suspended};
   } else if (const std::optional<uint32_t> block = AwaitedBlock(choice)) {
     return {.waits_for = WaitReason::kPrefix, .awaited_block = block};
   } else if (CrowdsOutFollowers(at_, choice, max_batch_)) {
     return {.waits_for = WaitReason::kPrefix};
   }
+  // First try without preempting any choice, and only then with as few victims as possible.
   const AdmissionDecision unaided = TryWith(choice, {});
   AdmissionDecision decision = unaided;
   probed_.clear();
@@ -95,18 +103,20 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
             .probed = probed_};
   }
   if (decision.victims.empty() && decision.suspended == nullptr) return decision;
-  // It would get its place only to wait for that other choice.
+  // No choice gives way for one that would then only wait for another choice's load.
   if (SharesUnloadedBlocks(choice)) {
     return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory,
             .may_be_passed = true};
   }
   if (AreReady(choice, decision)) return decision;
+  // The victims must first save their KV. The decision names them, but the choice still waits.
   decision.waits_for = unaided.waits_for;
   decision.probed = probed_;
   return decision;
 }
 
-// Whether the choice could start if exactly these gave up their memory.
+// Whether the choice could start if exactly `victims` gave up their memory. If a place is still
+// missing then, the decision also names a choice to suspend.
 AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
                                            std::span<Choice* const> victims) const {
   AdmissionDecision decision = {.victims = victims};
@@ -119,19 +129,23 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
     const size_t open = at_.lists.place_count() + at_.lists.suspended().size() - victims.size();
     if (open >= at_.kv.max_computing()) return {.waits_for = WaitReason::kPlace};
     const bool overtakes = at_.blocked != nullptr && !at_.turns.IsStarved(choice, *at_.blocked);
-    // A job's row needs room to spare too. It would be preempted first, and then fill the stores.
+    // How far all answers must be able to grow. A passer needs room to spare, and so does a flex
+    // request: growth would preempt it first, and its saved KV would then fill the stores.
     uint32_t tokens = overtakes || choice.request->want.flex ? kShortAnswerTokens : 1;
-    // The others grow while the victims get ready, and must not make that useless.
+    // The other choices grow while a victim runs to its border and saves. Without room for that,
+    // the victim would pause for a choice that no longer fits.
     for (const Choice* victim : victims) {
       if (!SavesFirst(*victim, choice) || victim->stored >= StoredPart::kRestUnderWay) continue;
       const uint32_t beyond = Choice::BeyondBorder(at_.kv.layout(), at_.kv.computed(victim->kv));
-      tokens = std::max(tokens,
-                        (beyond == 0 ? 0 : at_.kv.layout().block_tokens - beyond) + kSavingSteps);
+      const uint32_t to_border = beyond == 0 ? 0 : at_.kv.layout().block_tokens - beyond;
+      tokens = std::max(tokens, to_border + kSavingSteps);
     }
-    if (!outlook_.AllCanGrow({.newcomer = &choice, .victims = victims, .loads = at_.loads}, tokens))
-      return {.waits_for = WaitReason::kMemory};
+    const MemoryOutlook::Change change = {
+        .newcomer = &choice, .victims = victims, .loads = at_.loads};
+    if (!outlook_.AllCanGrow(change, tokens)) return {.waits_for = WaitReason::kMemory};
   }
-  if (ProtectsSuspended(choice, &decision)) return decision;
+  const bool is_safe = ProtectsSuspended(choice, &decision);
+  if (is_safe) return decision;
   return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory};
 }
 
@@ -148,6 +162,7 @@ AdmissionDecision AdmissionPolicy::TryWithFewest(const Choice& choice) const {
   return TryWith(choice, candidates_);
 }
 
+// Whether a store has confirmed the KV of every victim that must save it.
 bool AdmissionPolicy::AreReady(const Choice& choice, const AdmissionDecision& decision) const {
   return std::ranges::all_of(decision.victims, [&](const Choice* victim) {
     return !SavesFirst(*victim, choice) || victim->stored == StoredPart::kAll;
@@ -156,6 +171,7 @@ bool AdmissionPolicy::AreReady(const Choice& choice, const AdmissionDecision& de
 
 // Victims.
 
+// Whether the holder's KV could go to a store, and be loaded from there when it returns.
 bool AdmissionPolicy::MayBeStored(const Choice& holder) const {
   const GenerateRequest& want = holder.request->want;
   return at_.has_stores && want.may_save() && holder.reuses() && !want.prompt.places.transient &&
@@ -167,36 +183,82 @@ bool AdmissionPolicy::SavesFirst(const Choice& victim, const Choice& choice) con
          victim.stored >= StoredPart::kEarlierBlocks;
 }
 
-// The places of `victims`, and of those that yield to an earlier choice, count as given up already.
+// Like Turns::ClaimOn, but the places of `victims`, and of the choices that already yield to an
+// earlier one, count as given up. Otherwise a key would lose more places than its share allows.
 Claim AdmissionPolicy::ClaimOn(const Choice& choice, const Choice& holder,
                                std::span<Choice* const> victims) const {
   if (at_.turns.ClaimOn(choice, holder, /*lost_places=*/0) == Claim::kNone) return Claim::kNone;
   const Party* const rival = Turns::RivalsOf(choice, holder).second;
   uint32_t lost_places = 0;
   for (const Choice* other : at_.lists.running()) {
-    if (other->state() == ChoiceState::kRunning && std::ranges::count(victims, other) == 0)
-      continue;
-    lost_places +=
-        HasPlace(other->state()) && Turns::RivalsOf(choice, *other).second == rival ? 1 : 0;
+    const bool stays =
+        other->state() == ChoiceState::kRunning && std::ranges::count(victims, other) == 0;
+    if (stays || !HasPlace(other->state())) continue;
+    if (Turns::RivalsOf(choice, *other).second == rival) ++lost_places;
   }
   return at_.turns.ClaimOn(choice, holder, lost_places);
 }
 
-// Whether it is the choice's turn to have the holder's memory, after that of candidates_.
+// Whether it is the choice's turn to have the holder's memory, in addition to that of the
+// candidates that are listed so far.
 bool AdmissionPolicy::ClaimsMemory(const Choice& choice, const Choice& holder) const {
   const Claim claim = ClaimOn(choice, holder, candidates_);
   if (claim == Claim::kNone) return false;
+  // The lead is positive if the waiting choice has the better priority.
   const int64_t lead = holder.effective_rank() - choice.request->want.priority;
   if (lead > 0) return true;
+  // At equal priority, a prefill yields only to a shorter one. Otherwise turns would double its
+  // wait, and not help the other.
   const bool prefills = holder.sequence->generated().empty();
   if (lead == 0 && prefills && choice.missing_tokens >= holder.remaining(at_.kv)) return false;
-  // Neither a slow load nor a long prefill uses up the turn, or the answer would wait just before its end.
+  // For memory, the turn on a key's last place counts from the holder's load and from its first
+  // token. If a slow load or a long prefill used it up, the answer would wait just before its end.
   const TimeUs since = std::max(holder.started_at, holder.request->first_token_at);
   return claim != Claim::kLastPlace || at_.now >= since + Turns::kTurnUs;
 }
 
-// Fills candidates_ and probed_.
+// Fills candidates_ with the choices that may give up their memory for `choice`, and probed_ with
+// those whose KV the stores should be asked for.
 void AdmissionPolicy::ListCandidates(const Choice& choice) const {
+  ListHolders(choice);
+  candidates_.clear();
+  probed_.clear();
+  bool awaits_probe_of_row = false;
+  for (Choice* holder : holders_) {
+    if (Outranks(choice, *holder)) {
+      if (!awaits_probe_of_row) candidates_.push_back(holder);
+      continue;
+    }
+    const bool is_row = Displaces(choice, *holder, Resource::kMemory);
+    const bool ends_soon = holder->is_stream(at_.kv) && holder->sequence->room() <= kEndingTokens;
+    // Passers yield only to the first choice in line that lacks memory.
+    const bool has_passed = at_.blocked == nullptr && HasPassed(*holder, choice) && !ends_soon;
+    if (holder->request->keeps_memory) continue;
+    const bool must_give_way = is_row || has_passed || ClaimsMemory(choice, *holder);
+    if (!must_give_way) continue;
+    if (MayBeStored(*holder)) probed_.push_back(holder);
+    // A holder whose KV no store takes usually finishes first. But a flex request or a long passer
+    // could then hold up the choice for hours, so it is preempted at the risk of losing its KV.
+    const bool is_unsaved = !MayBeStored(*holder) || holder->stored == StoredPart::kTooLittle;
+    const bool is_long_passer = has_passed && IsShortBeside(*holder, choice) &&
+                                holder->known_tokens() < choice.known_tokens() &&
+                                holder->sequence->room() > kShortAnswerTokens;
+    const bool risks_kv = is_unsaved && (is_row || is_long_passer);
+    const bool has_nothing_to_lose = at_.kv.computed(holder->kv) == 0;
+    if (SavesFirst(*holder, choice) || risks_kv || has_nothing_to_lose) {
+      candidates_.push_back(holder);
+    } else {
+      // A flex request is to give way before any chat, so the chats after it are spared until the
+      // stores have answered its probe.
+      awaits_probe_of_row |= is_row;
+    }
+  }
+}
+
+// Fills holders_ with the running and suspended choices on which `choice` has any claim, in the
+// order in which they give way: its own client's less urgent choices, then its passers, then the
+// others. Within each kind, suspended choices go first, and then those that rank last.
+void AdmissionPolicy::ListHolders(const Choice& choice) const {
   const auto is_own_to_take = [&choice](const Choice& holder) {
     return Outranks(choice, holder) || Displaces(choice, holder, Resource::kMemory);
   };
@@ -216,32 +278,6 @@ void AdmissionPolicy::ListCandidates(const Choice& choice) const {
   std::ranges::sort(holders_, [&](const Choice* a, const Choice* b) {
     return order(a) != order(b) ? order(a) < order(b) : RanksBefore(*b, *a);
   });
-  candidates_.clear();
-  probed_.clear();
-  bool awaits_probe_of_row = false;
-  for (Choice* holder : holders_) {
-    if (Outranks(choice, *holder)) {
-      if (!awaits_probe_of_row) candidates_.push_back(holder);
-      continue;
-    }
-    const bool is_row = Displaces(choice, *holder, Resource::kMemory);
-    const bool ends_soon = holder->is_stream(at_.kv) && holder->sequence->room() <= kEndingTokens;
-    const bool has_passed = at_.blocked == nullptr && HasPassed(*holder, choice) && !ends_soon;
-    if (holder->request->keeps_memory || !(is_row || has_passed || ClaimsMemory(choice, *holder)))
-      continue;
-    if (MayBeStored(*holder)) probed_.push_back(holder);
-    // A row or a passer that no store takes could hold up the choice for hours, so it risks its KV.
-    const bool is_unsaved = !MayBeStored(*holder) || holder->stored == StoredPart::kTooLittle;
-    const bool is_long_passer = has_passed && IsShortBeside(*holder, choice) &&
-                                holder->known_tokens() < choice.known_tokens() &&
-                                holder->sequence->room() > kShortAnswerTokens;
-    const bool risks_kv = is_unsaved && (is_row || is_long_passer);
-    if (SavesFirst(*holder, choice) || risks_kv || at_.kv.computed(holder->kv) == 0) {
-      candidates_.push_back(holder);
-    } else {
-      awaits_probe_of_row |= is_row;  // That row is to go before a chat does.
-    }
-  }
 }
 
 // Suspension.
@@ -249,18 +285,19 @@ void AdmissionPolicy::ListCandidates(const Choice& choice) const {
 // The running choice that would be suspended for this one; nullptr if none may be.
 Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
                                         std::span<Choice* const> victims) const {
-  Choice *worst = nullptr, *row = nullptr;
+  Choice* worst = nullptr;  // The last in rank of those on which Turns gives a claim.
+  Choice* row = nullptr;    // The last in rank of its own client's less urgent flex choices.
   bool outranks_any = false;
   for (Choice* holder : at_.lists.running()) {
     if (holder->state() != ChoiceState::kRunning) continue;
     outranks_any |= Outranks(choice, *holder);
-    if (Displaces(choice, *holder, Resource::kPlace) &&
-        (row == nullptr || RanksBefore(*row, *holder)))
-      row = holder;
+    const bool is_row = Displaces(choice, *holder, Resource::kPlace);
+    if (is_row && (row == nullptr || RanksBefore(*row, *holder))) row = holder;
     if (at_.turns.ClaimOn(choice, *holder, /*lost_places=*/0) == Claim::kNone) continue;
     if (worst == nullptr || RanksBefore(*worst, *holder)) worst = holder;
   }
-  if (row != nullptr || outranks_any) worst = row;  // Its own client makes way first.
+  // Its own client makes way first. A chat that it outranks is preempted, and not suspended.
+  if (row != nullptr || outranks_any) worst = row;
   if (worst == nullptr) return nullptr;
   const Claim claim = worst == row ? Claim::kShare : ClaimOn(choice, *worst, victims);
   if (claim == Claim::kNone) return nullptr;
@@ -268,15 +305,19 @@ Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
   const uint32_t max_count = MaxSuspended(max_batch_) / (claim == Claim::kFirstPlace ? 1 : 2);
   const bool has_room = at_.lists.suspended().size() - victims.size() < max_count;
   if (!has_room && !IsSuspended(choice)) return nullptr;
-  // ProtectsSuspended would say so too, but only after a lookup of the prompt.
+  // A key's last place is taken only if all sequences fit up to their max_tokens. ProtectsSuspended
+  // checks that too, but only after a lookup of the prompt, which would be repeated in every step.
   const bool is_hopeless = claim == Claim::kLastPlace &&
                            !outlook_.AllCanFinish({.victims = victims, .loads = at_.loads});
   return is_hopeless ? nullptr : worst;
 }
 
-// False if the start would endanger KV that is safe without any suspension. Sets guards_suspended.
+// A suspended choice keeps its KV while the others grow. Returns false if starting `choice` would
+// endanger KV that is safe without any suspension. Otherwise sets decision->guards_suspended, which
+// says whether running choices must pause to protect that KV (see OnlyGrowing).
 bool AdmissionPolicy::ProtectsSuspended(const Choice& choice, AdmissionDecision* decision) const {
   const Choice* const newest = decision->suspended;
+  // These three describe the choices that would be suspended after the start.
   bool has_suspended = newest != nullptr;
   bool has_last_place =
       has_suspended && ClaimOn(choice, *newest, decision->victims) == Claim::kLastPlace;
@@ -290,18 +331,23 @@ bool AdmissionPolicy::ProtectsSuspended(const Choice& choice, AdmissionDecision*
   const MemoryOutlook::Change change = {
       .newcomer = &choice, .victims = decision->victims, .loads = at_.loads};
   if (!has_suspended) {
+    // The guard may still protect a choice that has returned from suspension. It then keeps no
+    // request out, but ends if the new one leaves too little room.
     decision->guards_suspended = IsGuarding() && outlook_.EachCanFinish(change);
     return true;
   }
   decision->guards_suspended = true;
   if (outlook_.AllCanFinish(change)) return true;
+  // Not all can reach their max_tokens together. That rules out taking a key's last place. For
+  // other places, it suffices that each choice could finish while the rest pause.
   if (has_last_place) return false;
   if (has_lost_kv) return outlook_.EachCanFinish(change);
-  // Where growth may preempt anyway, a refusal would protect nothing, and let one key shut out all others.
+  // Where growth may preempt anyway, a refusal would protect nothing, and would let one key shut
+  // out all others. So the guard is kept only if the choices could finish without this start.
   const bool is_unguarded = !at_.lists.suspended().empty() && !at_.guards_suspended;
   if (!is_unguarded && !outlook_.IsOvercommitted({.without_suspended = true, .loads = at_.loads})) {
     if (outlook_.EachCanFinish(change)) return true;
-    // The same holds if the choice has no max_tokens, and could take most of the memory.
+    // A choice without max_tokens could take most of a small memory, and would never get a place.
     const bool is_open_ended = !choice.request->want.length_given && !outlook_.holds_two_contexts();
     if (!is_open_ended) return false;
   }
@@ -315,8 +361,9 @@ bool AdmissionPolicy::IsGuarding() const {
                                   std::ranges::any_of(at_.lists.running(), &Choice::was_suspended));
 }
 
-// The banker's algorithm: the choice that is nearest to its end can reach it, and then frees more
-// memory than it has taken meanwhile.
+// The banker's algorithm: when the choices are about to lose the room to finish, only the one that
+// is nearest to its end runs. It can reach that end, and then frees more memory than it has taken
+// meanwhile.
 const Choice* AdmissionPolicy::OnlyGrowing() const {
   if (!IsGuarding() || at_.lists.running().size() < 2) return nullptr;
   const MemoryOutlook::Change none = {.loads = at_.loads};
@@ -328,8 +375,8 @@ const Choice* AdmissionPolicy::OnlyGrowing() const {
 
 // Waiting.
 
-// Without states it is the first block that the cache lacks. With states only a checkpoint helps, so
-// it is the last block in flight at whose end the choice could start.
+// Without recurrent layers, the choice awaits only the first block that the cache lacks. With them,
+// a hit needs a checkpoint, so it awaits the last block in flight at whose end it could start.
 std::optional<uint32_t> AdmissionPolicy::AwaitedBlock(const Choice& choice) const {
   if (at_.in_flight.empty() || !choice.reuses()) return std::nullopt;
   const KvLayout& layout = at_.kv.layout();
@@ -361,6 +408,8 @@ bool AdmissionPolicy::MayFindPlace(const Choice& choice) const {
   return !candidates_.empty() || !probed_.empty();
 }
 
+// Whether the choice could not start even if its passers were gone. Only then may more pass it.
+// Otherwise an endless flow of short requests would starve it.
 // REQUIRES: candidates_ has all candidates.
 bool AdmissionPolicy::LacksMemoryWithoutPassers(const Choice& choice) const {
   const size_t count = candidates_.size();
@@ -371,14 +420,16 @@ bool AdmissionPolicy::LacksMemoryWithoutPassers(const Choice& choice) const {
       }
     }
   }
-  return candidates_.size() == count || TryWith(choice, candidates_).waits_for != WaitReason::kNone;
+  const bool has_added_passers = candidates_.size() > count;
+  return !has_added_passers || TryWith(choice, candidates_).waits_for != WaitReason::kNone;
 }
 
 bool AdmissionPolicy::MayPass(const Choice& choice, const Choice& blocked) const {
   const bool is_short = choice.state() == ChoiceState::kQueued && IsShortBeside(choice, blocked);
   if (!is_short && !at_.turns.IsStarved(choice, blocked)) return false;
   if (at_.now - Turns::kTurnUs < blocked.blocked_at) return true;
-  // A key gets its turn only while it has no place. So it stops passing itself if a rival has the memory.
+  // `blocked` has waited for a whole turn. Its key gets a turn only while it has no place, so the
+  // key's own passers would keep it waiting. They stop if another key holds the memory.
   return std::ranges::none_of(at_.lists.running(), [&](const Choice* holder) {
     const auto [own, other] = Turns::RivalsOf(blocked, *holder);
     return own != other && own == Turns::RivalsOf(choice, *holder).first &&
@@ -388,8 +439,10 @@ bool AdmissionPolicy::MayPass(const Choice& choice, const Choice& blocked) const
 
 // Growth.
 
-// Suspended choices rank after each key's best, and only the top-ranked one takes their memory. But a
-// chat takes that of its client's suspended rows first.
+// The victim is the running choice that ranks last, if it ranks after `choice` and has no rows in
+// the plan. Suspended choices give up their memory before any key's best running choice does, but
+// only to the top-ranked one. Before all that, a chat takes the memory of its own client's
+// suspended flex choices.
 Choice* AdmissionPolicy::VictimOfGrowth(const Choice& choice) const {
   for (Choice* row : at_.lists.suspended()) {
     if (!row->request->keeps_memory && Displaces(choice, *row, Resource::kMemory)) return row;
@@ -407,6 +460,7 @@ Choice* AdmissionPolicy::VictimOfGrowth(const Choice& choice) const {
   const std::span<Choice* const> suspended = at_.lists.suspended();
   if (suspended.empty() || (worst != nullptr && worst->place_in_key > 0)) return worst;
   if (!is_first) return nullptr;
+  // A suspended request that has lost KV before is taken only if there is no other victim.
   Choice* const victim = std::ranges::min(
       suspended, {}, [](const Choice* each) { return each->request->keeps_memory; });
   return victim->request->keeps_memory && worst != nullptr ? worst : victim;

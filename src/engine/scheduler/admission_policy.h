@@ -1,6 +1,9 @@
 // AdmissionPolicy: decides whether a waiting choice starts and which choices give way for it, or why
 // it waits. It reads a snapshot, changes nothing, and returns each decision whole.
 //
+// Here `choice` is the one that waits, and a holder is one that has a place or KV memory. A victim
+// is a holder that gives up its memory. A row is a flex request, which belongs to a job.
+//
 // The rules (docs/dev/SCHEDULING.md has the reasons, and argues why every request ends):
 //
 // - A choice whose next block is in flight for another one waits for that block.
@@ -45,16 +48,18 @@ struct AdmissionSnapshot {
   TimeUs now = 0;
   std::vector<SequenceId> loads = {};  // As in MemoryOutlook::Change.
   const Choice* blocked = nullptr;     // The first in line that lacks memory in this round.
-  bool guards_suspended = false;       // As in the last decision that started a choice.
+  bool guards_suspended = false;       // Copied from the last decision that started a choice.
 };
 
 // Its spans are valid until the next decision.
 struct AdmissionDecision {
   WaitReason waits_for = WaitReason::kNone;  // kNone: the choice starts now.
-  // If the choice waits, the victims get ready: they run to a block border, and save their KV.
-  std::span<Choice* const> victims = {};  // They are preempted.
-  Choice* suspended = nullptr;            // It gives up only its place.
-  // Each choice with KV can still finish, so running ones must pause rather than evict a suspended one.
+  // The choices that are preempted for this one. If it still waits, they get ready for that: they
+  // run to a block border, and save their KV.
+  std::span<Choice* const> victims = {};
+  Choice* suspended = nullptr;  // The choice that gives up its place, but keeps its KV.
+  // Each choice with KV can still finish, so running choices must pause instead of preempting a
+  // suspended one.
   bool guards_suspended = false;
 
   std::optional<uint32_t> awaited_block = {};  // With kPrefix.
@@ -71,7 +76,8 @@ class AdmissionPolicy {
   AdmissionDecision Decide(const Choice& choice) const;
   // The index of the block in flight that the choice should wait for. O(its prompt).
   std::optional<uint32_t> AwaitedBlock(const Choice& choice) const;
-  // These two look up no prompt. False means that the choice need not be decided on in this round.
+  // Cheap tests that look up no prompt: whether the choice might get a place, and whether it may
+  // start ahead of `blocked`, which lacks memory. If not, it needs no decision in this round.
   bool MayFindPlace(const Choice& choice) const;
   bool MayPass(const Choice& choice, const Choice& blocked) const;
 
@@ -90,6 +96,7 @@ class AdmissionPolicy {
                        std::span<Choice* const> victims) const;
   bool ClaimsMemory(const Choice& choice, const Choice& holder) const;
   void ListCandidates(const Choice& choice) const;
+  void ListHolders(const Choice& choice) const;
   Choice* PlaceVictimFor(const Choice& choice, std::span<Choice* const> victims) const;
   AdmissionDecision TryWith(const Choice& choice, std::span<Choice* const> victims) const;
   bool ProtectsSuspended(const Choice& choice, AdmissionDecision* decision) const;
@@ -103,7 +110,7 @@ class AdmissionPolicy {
   const AdmissionSnapshot& at_;
   const MemoryOutlook outlook_;
   mutable std::vector<Choice*> holders_;     // Scratch, like the next two.
-  mutable std::vector<Choice*> candidates_;  // Possible victims, the first to go first.
+  mutable std::vector<Choice*> candidates_;  // Possible victims, in the order in which they go.
   mutable std::vector<Choice*> probed_;
 };
 

@@ -9,6 +9,7 @@
 namespace kvasir {
 namespace {
 
+// The state diagram of docs/dev/SCHEDULING.md, with the rare transitions that it omits.
 bool IsTransition(ChoiceState from, ChoiceState to) {
   using enum ChoiceState;
   if (to == kDone) return true;
@@ -65,13 +66,15 @@ void ChoiceLists::Move(Choice& choice, ChoiceState to) {
   if (HasPlace(from) && !HasPlace(to)) Turns::LeavePlace(choice);
   if (HasPlace(to) && !HasPlace(from)) {
     choice.inherited_rank = INT64_MAX;
+    // Until the next Rank, the newcomer counts as the last of its client and of its key.
     choice.place_in_client = choice.request->party->places;
     choice.place_in_key = choice.request->party->parent->places;
     turns_.TakePlace(choice);
   }
 
   const std::vector<BlockHash>& names = choice.request->want.names;
-  // A fork has the whole prompt already.
+  // A choice from the queue will compute the rest of its prompt, so others may await those blocks.
+  // A fork does not come from the queue, and has the whole prompt already.
   if (IsInBatch(to) && IsInQueue(from)) {
     in_flight_.Add(choice, names, kv_.passed_blocks(choice.kv), SIZE_MAX);
   }
@@ -83,6 +86,8 @@ void ChoiceLists::Move(Choice& choice, ChoiceState to) {
   if (HasSequence(from) && !HasSequence(to)) kv_.Close(choice.kv);
 }
 
+// This takes two sorts, because RanksBefore needs each choice's position within its key and its
+// client, and those positions follow from the precedence.
 void ChoiceLists::Rank() {
   std::ranges::sort(running_, {},
                     [](const Choice* one) { return PrecedenceOf(*one, Resource::kMemory); });

@@ -7,6 +7,7 @@
 
 namespace kvasir {
 
+// The order matters: the functions below test for ranges of states.
 enum class ChoiceState : uint8_t {
   kBehindStem,      // A further choice that waits for the prefill of choice 0, the stem.
   kQueued,          // It waits to start, and holds nothing.
@@ -16,8 +17,8 @@ enum class ChoiceState : uint8_t {
   kLoading,         // A place and memory are set aside for it, while the stores deliver its KV.
   kRunning,
   kYielding,  // It runs to its next block border, where it is to give way.
-  kSaving,    // It pauses until the KV of all that give way with it is in a store.
-  kDraining,  // It is suspended, but runs to its border on the place of one that pauses.
+  kSaving,    // It pauses until a store has the KV of every victim, or it lends its place.
+  kDraining,  // It was suspended, and runs to its border on the place of a choice that pauses.
   kDone,
 };
 
@@ -42,7 +43,7 @@ constexpr bool HasSequence(ChoiceState state) {
 enum class StoredPart : uint8_t {
   kUnknown,
   kTooLittle,
-  kEarlierBlocks,  // All that had reached it lately. So it will probably take the rest.
+  kEarlierBlocks,  // It has the blocks that were sent so far, so it will probably take the rest.
   kRestUnderWay,   // The choice stands at a block border, and the store is writing the rest.
   kAll,            // All that the choice needs to go on from the border at which it stands.
 };

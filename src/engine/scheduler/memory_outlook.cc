@@ -27,9 +27,11 @@ bool MemoryOutlook::Fits(const Change& change, uint32_t step_tokens, const Growt
                         (change.without_suspended && choice.state() == ChoiceState::kSuspended);
     const uint32_t generated = std::min(choice.sequence->room(), growth(choice));
     const uint32_t tokens = std::min(choice.known_tokens() + generated, max_tokens_);
-    if (HasSequence(choice.state())) {
-      leaves ? closed_.push_back(choice.kv) : demands_.push_back({choice.kv, tokens});
-    } else if (!leaves) {
+    if (leaves) {
+      if (HasSequence(choice.state())) closed_.push_back(choice.kv);
+    } else if (HasSequence(choice.state())) {
+      demands_.push_back({choice.kv, tokens});
+    } else {
       newcomers_.push_back({choice.prompt(), choice.given_max_tokens(), choice.reuses(), tokens});
     }
   };
@@ -63,7 +65,8 @@ bool MemoryOutlook::EachCanFinish(const Change& change) const {
          std::ranges::all_of(lists_.loading(), can_finish);
 }
 
-// The margin keeps a batch that just fits, as by default, from counting because of rounding.
+// Only three quarters of each answer count. By default a full batch just fits, and without this
+// margin, rounding could make it look overcommitted.
 bool MemoryOutlook::IsOvercommitted(const Change& change) const {
   return !Fits(change, step_tokens_,
                [](const Choice& choice) { return choice.sequence->room() / 4 * 3; });

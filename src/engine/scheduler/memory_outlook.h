@@ -18,10 +18,11 @@ namespace kvasir {
 class MemoryOutlook {
  public:
   struct Change {
-    const Choice* newcomer = nullptr;
+    const Choice* newcomer = nullptr;       // The choice that would start.
     std::span<Choice* const> victims = {};  // They give up their memory.
     bool without_suspended = false;         // So do all suspended choices.
-    // The sequences that protect loaded blocks. Those count for the choices that will use them.
+    // The sequences with which StoreLoader protects loaded blocks. They count as closed, because
+    // their blocks are already counted for the loading choices.
     std::span<const SequenceId> loads = {};
   };
 
@@ -41,7 +42,7 @@ class MemoryOutlook {
   bool holds_two_contexts() const { return holds_two_contexts_; }
 
  private:
-  // `growth` gives the tokens that a choice generates.
+  // Whether all choices fit after the change, if each generates `growth(choice)` more tokens.
   template <typename Growth>
   bool Fits(const Change& change, uint32_t step_tokens, const Growth& growth) const;
 

@@ -10,6 +10,8 @@ namespace kvasir {
 Tier TierOf(const Choice& choice, Resource resource) {
   if (!choice.request->want.flex) return Tier::kDefault;
   if (resource == Resource::kPlace) return choice.has_jobs_turn ? Tier::kJobsTurn : Tier::kFlex;
+  // A flex choice holds its memory like a chat during its job's turn, and once it has lost KV. It
+  // gets rows like a chat while a chat waits for it.
   const bool is_exempt = resource == Resource::kMemory
                              ? choice.has_jobs_turn || choice.request->keeps_memory
                              : choice.holds_up_chat;
@@ -19,7 +21,8 @@ Tier TierOf(const Choice& choice, Resource resource) {
 Precedence PrecedenceOf(const Choice& choice, Resource resource, int64_t priority) {
   const ActiveRequest& request = *choice.request;
   const Tier tier = TierOf(choice, resource);
-  // Otherwise endless chats of a better priority would starve the row all the same.
+  // A flex choice that has left its tier also gets its client's best priority. Priority counts
+  // before the tier, so endless chats of a better priority would otherwise still starve it.
   const bool is_protected = request.want.flex && tier != Tier::kFlex && resource != Resource::kStep;
   if (is_protected) priority = std::min(priority, request.party->best_priority);
   return {{priority, tier}, request.arrival, choice.index};
@@ -33,7 +36,8 @@ Urgency UrgencyOf(const Choice& choice, Resource resource) {
   return PrecedenceOf(choice, resource).urgency;
 }
 
-// The places within a key follow its precedence. Between keys, the tier does not count for memory.
+// The tier is not compared here. Within a key it is already part of place_in_key, and between keys
+// it does not count for memory.
 bool RanksBefore(const Choice& a, const Choice& b) {
   const auto order = [](const Choice& choice) {
     const Precedence own = PrecedenceOf(choice, Resource::kMemory);

@@ -34,7 +34,7 @@ struct Precedence {
   auto operator<=>(const Precedence&) const = default;
 };
 
-// A flex choice leaves its tier where that would starve it, or delay a chat.
+// A flex choice is in kFlex, unless that would starve it or delay a chat.
 Tier TierOf(const Choice& choice, Resource resource);
 // For a waiting choice, whose priority ages.
 Precedence PrecedenceOf(const Choice& choice, Resource resource, int64_t priority);
@@ -46,8 +46,11 @@ Urgency UrgencyOf(const Choice& choice, Resource resource);
 // ranks before the others of all keys, and paused choices rank last.
 bool RanksBefore(const Choice& a, const Choice& b);
 
-// These two compare a choice with a holder of the same client. Ageing and a job's turn give no claim.
-// Whether the holder has the worse priority, and is preempted at once.
+// The next two compare a waiting choice with a holder: a choice that has a place or memory. Both
+// are false for holders of another client. The waiting choice counts with the priority and tier
+// that its request has asked for, so ageing and a job's turn let it preempt no other.
+//
+// Whether the holder is a chat of worse priority. It is preempted at once.
 bool Outranks(const Choice& choice, const Choice& holder);
 // Whether the holder is a less urgent flex choice. It keeps its KV if it can.
 bool Displaces(const Choice& choice, const Choice& holder, Resource resource);

@@ -13,6 +13,7 @@ QueueOrder::QueueOrder(const ChoiceLists& lists, const Turns& turns, TimeUs agei
   KV_CHECK_GT(ageing_us, 0);
 }
 
+// Finds the limits of ageing for each client, and resets each key's first_in_line.
 void QueueOrder::FindBestPriorities() {
   for (const auto choices : {lists_.queued(), lists_.running()}) {
     for (const Choice* choice : choices) {
@@ -42,7 +43,8 @@ int64_t QueueOrder::PriorityOf(const Choice& choice, TimeUs now) const {
   return std::max(aged, is_flex ? request.party->best_flex_priority : request.party->best_priority);
 }
 
-// Finds the first choice of each key, and then the first of those.
+// Finds the first choice of each key by comparing its clients, and then the first of those by
+// comparing the keys.
 Choice* QueueOrder::Next(TimeUs now) {
   FindBestPriorities();
   const auto keep_first = [&](Choice* choice, Choice*& first, bool of_keys) {

@@ -23,7 +23,7 @@ class QueueOrder {
 
   // The first of the queued choices that have no reason to wait; nullptr if there is none. O(queue).
   Choice* Next(TimeUs now);
-  // With ageing. REQUIRES: Next has seen the choice.
+  // The choice's priority after ageing. REQUIRES: Next has seen the choice.
   int64_t PriorityOf(const Choice& choice, TimeUs now) const;
 
  private:

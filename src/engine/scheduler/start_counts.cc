@@ -33,7 +33,8 @@ void CountReuse(RequestSummary& summary, uint32_t reused, const StoreLoader::Res
   }
 }
 
-// A scored prompt needs both KV and scores. It has found both for `found` tokens.
+// A scored prompt hits only where it has both KV and remembered scores, which holds for its first
+// `found` tokens. Counts the further tokens for which just one of the two was missing.
 void CountScoringMisses(const Choice& choice, const KvCache& kv, uint32_t found) {
   ActiveRequest& request = *choice.request;
   KvPrompt prompt = choice.prompt();
@@ -52,6 +53,7 @@ void CountStart(const Choice& choice, const KvCache& kv, const StoreLoader::Resu
   const uint32_t computed = kv.computed(choice.kv);
   const uint32_t kept = std::min(computed, choice.computed_before);
   counters.recomputed_tokens += choice.computed_before - kept;
+  // Another server has computed a continued answer, so whatever is missing here is recomputed.
   if (request.is_continued && !choice.has_run && choice.pause_at == 0) {
     summary.recomputed_tokens += choice.known_tokens() - 1 - computed;
   }
@@ -61,11 +63,13 @@ void CountStart(const Choice& choice, const KvCache& kv, const StoreLoader::Resu
     request.admitted_at = now;
     counters.prompt_tokens += summary.prompt_tokens;
     if (kv.layout().has_states() && choice.reuses()) {
+      // These tokens have cached KV, but are computed again for lack of a checkpoint.
       summary.stateless_tokens = std::max(kv.MatchKvTokens(choice.prompt()), computed) - computed;
     }
     counters.stateless_tokens += summary.stateless_tokens;
     if (request.want.scores()) CountScoringMisses(choice, kv, computed + summary.stateless_tokens);
   }
+  // Blocks that are loaded after a hole are hits too. What a preempted choice finds again is not.
   const bool after_hole = choice.pause_at != 0 && request.first_token_at < 0;
   if (first || after_hole) CountReuse(summary, computed - kept, loaded, counters);
 }

@@ -25,27 +25,29 @@
 
 namespace kvasir {
 
-// A key, or one of its clients. A request belongs to a client, also if its key has only one.
+// A party is an API key, or one of the clients that a router serves with that key. Parties form a
+// tree: a root, the keys, and their clients. A request always belongs to a client, even if its key
+// has only one.
 struct Party {
   Party* parent = nullptr;
   std::map<uint64_t, std::unique_ptr<Party>> members;
-  uint32_t places = 0;
-  bool was_placed = false;  // It has had a place since the last Advance.
-  bool is_queued = false;
-  TimeUs waits_since = 0;
-  TimeUs waited_us = 0;  // Rises while it waits without a place, and falls while it has one.
-  TimeUs turn_began_at = 0;
-  TimeUs protected_until = 0;
-  bool has_starved_member = false;
-  TimeUs next_due_at = 0;  // No member is due before that.
+  uint32_t places = 0;         // The places that its choices have, including those of its members.
+  bool was_placed = false;     // It has had a place since the last Advance.
+  bool is_queued = false;      // It has a choice in the queue. Valid within Advance.
+  TimeUs waits_since = 0;      // The last time at which it had a place, or nothing queued.
+  TimeUs waited_us = 0;        // Rises while it waits without a place, and falls otherwise.
+  TimeUs turn_began_at = 0;    // Since then, it has had a place in every round.
+  TimeUs protected_until = 0;  // The end of the turn that it got for being due.
+  bool has_starved_member = false;  // A member has waited for seconds without any place.
+  TimeUs next_due_at = 0;           // No member is due before that.
 
-  // QueueOrder's.
-  int64_t best_priority = 0;
-  int64_t best_flex_priority = 0;
-  Choice* first_in_line = nullptr;
+  // QueueOrder writes these three.
+  int64_t best_priority = 0;        // The best among a client's choices. Ageing ends there.
+  int64_t best_flex_priority = 0;   // The same among its flex choices.
+  Choice* first_in_line = nullptr;  // A key's next choice.
 
   JobTurn job_turn;
-  uint64_t job_ran_in_step = 0;  // JobTime's.
+  uint64_t job_ran_in_step = 0;  // The last step in which JobTime gave its job rows.
 };
 
 class Turns {
@@ -67,9 +69,9 @@ class Turns {
   // What a queued choice may ask of another that holds a place or memory.
   enum class Claim : uint8_t {
     kNone,
-    kLastPlace,
-    kShare,       // Both keep a place.
-    kFirstPlace,  // The other keeps a place.
+    kLastPlace,   // The holder's party is left without a place.
+    kShare,       // Both parties have a place, before and after.
+    kFirstPlace,  // The waiting party gets its first place, and takes no party's last.
   };
   // The holder's party is taken to have `lost_places` fewer.
   Claim ClaimOn(const Choice& choice, const Choice& holder, uint32_t lost_places) const;
@@ -80,7 +82,8 @@ class Turns {
 
  private:
   void Advance(Party& party, TimeUs elapsed_us);
-  // The wait of a party without a place, if it arrived during a step and must wait for one more.
+  // How long a party has lacked a place, plus two steps: it may have arrived during the last one,
+  // and must wait for the next if it gets no place now.
   TimeUs WaitOf(const Party& party) const;
   bool HasWaitedForTurn(const Party& party) const;
   bool IsDue(const Party& party) const;
