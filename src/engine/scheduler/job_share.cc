@@ -11,7 +11,9 @@ namespace {
 
 // Chats get so many parts of the engine for each part that a job gets.
 constexpr int64_t kChatParts = 9;
-// A turn must repay a load from a store, but a chat may have to wait for its end.
+// A job's turn begins when the job is kMinTurnTokens behind its share, because a shorter turn would
+// not repay a load from a store. Its credit is limited to kMaxTurnTokens, because a chat may have
+// to wait for the end of the turn.
 constexpr int64_t kMinTurnTokens = 32, kMaxTurnTokens = 512;
 
 }  // namespace
@@ -22,6 +24,7 @@ void JobTurn::Assign(std::span<Choice* const> running, std::span<Choice* const> 
       for (Choice* choice : choices) visit(choice->request->party->job_turn, *choice);
     }
   };
+  // The clients are reached through their choices, so each pass may visit a client several times.
   for_all([](JobTurn& turn, const Choice&) {
     turn.first_row_ = nullptr;
     turn.has_waiting_chat_ = false;
@@ -33,6 +36,7 @@ void JobTurn::Assign(std::span<Choice* const> running, std::span<Choice* const> 
   });
 }
 
+// Finds the flex choice that would get the turn, and notes whether a chat is waiting.
 void JobTurn::Consider(const Choice& choice) {
   const auto order = [](const Choice& row) {
     return std::tuple(!HasPlace(row.state()), row.request->arrival, row.index);
@@ -44,6 +48,7 @@ void JobTurn::Consider(const Choice& choice) {
   }
 }
 
+// Begins or ends the turn. A client without flex requests saves up no credit.
 void JobTurn::Settle() {
   credit_ = std::min(credit_, first_row_ == nullptr ? 0 : kChatParts * kMaxTurnTokens);
   lasts_ = lasts_ ? credit_ > 0 : credit_ >= kChatParts * kMinTurnTokens;
@@ -54,7 +59,8 @@ void JobTurn::NoteComputed(const Choice& choice, uint32_t tokens) {
     credit_ += tokens;
     return;
   }
-  // A job runs into debt only at the cost of a waiting chat.
+  // A job runs into debt only at the cost of a waiting chat. What it computes while no chat waits
+  // does not postpone its next turn.
   const int64_t cost = kChatParts * tokens;
   credit_ -= has_waiting_chat_ ? cost : std::clamp<int64_t>(credit_, 0, cost);
 }
@@ -73,6 +79,7 @@ void JobTime::Defer(std::span<Choice* const> running) {
     if (choice->is_deferred && choice->waits_for == WaitReason::kNone) deferred_.push_back(choice);
   }
   if (deferred_.empty()) Reset();
+  // The key whose job has gone longest without rows comes first, and likewise within a key.
   std::ranges::sort(deferred_, {}, [](const Choice* row) {
     const Party& client = *row->request->party;
     return std::tuple(client.parent->job_ran_in_step, client.job_ran_in_step,

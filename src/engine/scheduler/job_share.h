@@ -1,7 +1,8 @@
-// The tenth of the engine that a job's rows, which are flex requests, keep beside chats.
+// A job is a set of flex requests, which are called its rows. It gives way to other requests
+// (chats), but keeps a tenth of the engine, so that endless chats cannot starve it.
 //
-// JobTurn gets a row a place and memory, against the chats of its own client. JobTime gets running
-// rows a part of the steps, against the chats of all keys.
+// JobTurn secures a place and memory for one row, against the chats of its own client. JobTime
+// secures a part of the steps for the running rows, against the chats of all keys.
 //
 // Thread: engine thread. Nothing allocates after construction.
 #ifndef KVASIR_ENGINE_SCHEDULER_JOB_SHARE_H_
@@ -27,9 +28,9 @@ class JobTurn {
   void Consider(const Choice& choice);
   void Settle();
 
-  int64_t credit_ = 0;  // In tokens of chats.
-  bool lasts_ = false;
-  const Choice* first_row_ = nullptr;  // Valid within Assign.
+  int64_t credit_ = 0;  // The chats' tokens for which the job has not had its share yet.
+  bool lasts_ = false;  // The job has its turn.
+  const Choice* first_row_ = nullptr;  // The row that gets the turn. Valid within Assign.
   bool has_waiting_chat_ = false;
 };
 
@@ -43,7 +44,8 @@ class JobTime {
   // In the order in which they get time: keys in rotation, and then by precedence.
   std::span<Choice* const> deferred() const { return deferred_; }
   double credit_us() const { return credit_us_; }
-  // These two book parts of the planned step.
+  // These two take predicted times of the planned step. The chats' time earns the job credit, and
+  // its own time spends it.
   void NoteChats(double us);
   void NoteJob(double us);
   void Reset() { credit_us_ = 0; }

@@ -10,7 +10,6 @@
 #define KVASIR_ENGINE_SCHEDULER_LOAD_PAUSE_H_
 
 #include <algorithm>
-#include <utility>
 
 #include "base/clock.h"
 
@@ -20,26 +19,33 @@ class LoadPause {
  public:
   // Call it in each plan. `is_wanted`: work runs, and a store's reply is expected soon.
   void Advance(bool is_wanted, TimeUs now) {
-    const TimeUs elapsed_us = std::max<TimeUs>(0, now - std::exchange(planned_at_, now));
+    const TimeUs elapsed_us = std::max<TimeUs>(0, now - planned_at_);
+    planned_at_ = now;
+    // Two seconds of work earn one second of pause, which limits pauses to a third of the time.
     budget_us_ = std::min(kMaxPauseUs, budget_us_ + (lasts_ ? -elapsed_us : elapsed_us / 2));
-    idle_us_ = std::exchange(is_idle_, false) ? idle_us_ + elapsed_us : 0;
+    idle_us_ = is_idle_ ? idle_us_ + elapsed_us : 0;
+    is_idle_ = false;
     paused_us_ += lasts_ ? elapsed_us : 0;
     lasts_ = is_wanted && budget_us_ > 0;
   }
   bool lasts() const { return lasts_; }
-  // Whether this plan is to stay empty, if streams may wait so long between two steps.
-  bool HoldStreams(TimeUs max_idle_us) { return is_idle_ = lasts_ && idle_us_ < max_idle_us; }
+  // Decides whether this plan stays empty, and returns that. Streams may wait for `max_idle_us`
+  // between two steps.
+  bool HoldStreams(TimeUs max_idle_us) {
+    is_idle_ = lasts_ && idle_us_ < max_idle_us;
+    return is_idle_;
+  }
   TimeUs paused_us() const { return paused_us_; }  // Since construction.
 
  private:
   static constexpr TimeUs kMaxPauseUs = 2'000'000;
 
   TimeUs planned_at_ = kNever;
-  TimeUs budget_us_ = 0;
-  TimeUs idle_us_ = 0;  // Since the last step.
+  TimeUs budget_us_ = 0;  // How long a pause may still last.
+  TimeUs idle_us_ = 0;    // Since the last step.
   TimeUs paused_us_ = 0;
   bool lasts_ = false;
-  bool is_idle_ = false;
+  bool is_idle_ = false;  // HoldStreams has kept the last plan empty.
 };
 
 }  // namespace kvasir

@@ -1,6 +1,7 @@
 // PrefillPace: predicts the rest of one prompt's prefill from its own latest steps.
 //
-// Their time includes what other requests took meanwhile. A row at depth d costs 1 + d * depth_cost.
+// The measured time includes what other requests took between those steps. A row with d tokens
+// before it costs 1 + d * depth_cost.
 // Deterministic. Thread: one at a time.
 #ifndef KVASIR_ENGINE_SCHEDULER_PREFILL_PACE_H_
 #define KVASIR_ENGINE_SCHEDULER_PREFILL_PACE_H_
@@ -42,7 +43,7 @@ class PrefillPace {
   }
 
  private:
-  // Pairs of such a row and a token before it.
+  // The work of attention for the rows [begin, end): the pairs of a row and a token before it.
   static double Pairs(double begin, double end) { return (end - begin) * (begin + end - 1) / 2; }
 
   double us_ = 0;  // These three are sums over the steps, in which older ones fade.

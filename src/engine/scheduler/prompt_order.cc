@@ -9,11 +9,15 @@
 namespace kvasir {
 namespace {
 
+// The oldest prompt goes first after so many steps without rows, so that every prompt ends.
 constexpr uint32_t kMaxPassedSteps = 7;
-constexpr uint32_t kMinPassedRows = 128;  // Even a short prompt may be passed by so many.
+// Even a short prompt is behind only after others have passed it by so many rows.
+constexpr uint32_t kMinPassedRows = 128;
+// So many rows of a more urgent prompt count as one, so that priority still matters.
 constexpr uint32_t kUrgentRowsPerPassedRow = 8;
 
-// The few tokens that a grammar has forced are no prompt that could pass or be passed.
+// An answer also lacks several rows after a grammar has forced tokens. Those few rows are not a
+// prefill, so they neither pass a prompt nor are passed.
 bool IsPrefill(const Choice& choice) {
   return choice.sequence->generated().empty() || choice.request->summary.preemptions > 0;
 }
@@ -27,7 +31,8 @@ bool HasFewerPlaces(const Choice& prompt, const Choice& other) {
   return own->places < rival->places;
 }
 
-// Arrival alone would let another key's whole queue go first.
+// The time of admission counts first. By arrival alone, another key's whole queue would be older
+// than a request that has just got its place.
 bool CameBefore(const ActiveRequest& request, const ActiveRequest& other) {
   return std::pair(request.admitted_at, request.arrival) <
          std::pair(other.admitted_at, other.arrival);
@@ -50,37 +55,49 @@ void PromptOrder::Sort(std::span<Choice*> prompts) {
   prompts_ = prompts;
   has_passer_ = false;
   owed_ = FindOwed();
-  if (const auto owed = std::ranges::find(prompts, owed_); owed != prompts.end())
-    std::rotate(prompts.begin(), owed, owed + 1);
+  const auto owed = std::ranges::find(prompts, owed_);
+  if (owed != prompts.end()) std::rotate(prompts.begin(), owed, owed + 1);
 }
 
+// Returns the prompt that is owed this step, or nullptr. Among those that are behind, it is the
+// first in the sorted order, unless another's key or client has fewer places.
 Choice* PromptOrder::FindOwed() {
   Choice *oldest = nullptr, *behind = nullptr;
   for (Choice* prompt : prompts_) {
     if (!IsPrefill(*prompt)) continue;
     if (oldest == nullptr || CameBefore(*prompt->request, *oldest->request)) oldest = prompt;
-    if (IsBehind(*prompt) && (behind == nullptr || HasFewerPlaces(*prompt, *behind)))
-      behind = prompt;
+    if (!IsBehind(*prompt)) continue;
+    if (behind == nullptr || HasFewerPlaces(*prompt, *behind)) behind = prompt;
   }
-  // This step counts as passed until NoteRows says otherwise.
-  return oldest != nullptr && ++oldest->passed_steps > kMaxPassedSteps ? oldest : behind;
+  if (oldest == nullptr) return nullptr;
+  // The oldest prompt counts as passed in this step. NoteRows resets the count if it gets rows.
+  ++oldest->passed_steps;
+  return oldest->passed_steps > kMaxPassedSteps ? oldest : behind;
 }
 
 void PromptOrder::NoteRows(Choice& prompt, uint32_t rows, bool is_paced) {
   if (!IsPrefill(prompt)) return;
   const bool is_owed = IsOwed(prompt);
-  if (!is_owed && (!std::exchange(has_passer_, true) || !is_paced)) passers_were_paced_ = is_paced;
+  if (!is_owed) {
+    // A prompt that catches up is paced only if all prompts that passed it in the step were paced.
+    passers_were_paced_ = is_paced && (passers_were_paced_ || !has_passer_);
+    has_passer_ = true;
+  }
   const auto repay = [rows](Choice& one) { one.passed_rows -= std::min(one.passed_rows, rows); };
   prompt.passed_steps = 0;
-  // Other paced rows are its share against the streams, not against other prompts.
+  // Paced rows that were not owed are the prompt's share beside the streams. They do not make up
+  // for the rows by which other prompts have passed it.
   if (is_owed || !is_paced) repay(prompt);
   for (Choice* other : prompts_) {
     if (other == &prompt || !IsInBatch(other->state())) continue;
     const bool is_shorter = other->remaining(kv_) < prompt.remaining(kv_);
     const bool has_fewer_places = HasFewerPlaces(*other, prompt);
     if (is_owed && !has_fewer_places) {
+      // The prompts that are behind have one share between them, so these rows count for the longer
+      // ones too. With a share for each, all of them would end late.
       if (IsBehind(*other) && !is_shorter) repay(*other);
     } else if (is_shorter || has_fewer_places || CameBefore(*other->request, *prompt.request)) {
+      // The other prompt had a reason to go first, so these rows have passed it.
       const bool is_urgent =
           UrgencyOf(prompt, Resource::kStep) < UrgencyOf(*other, Resource::kStep);
       other->passed_rows += is_urgent ? 1 + rows / kUrgentRowsPerPassedRow : rows;

@@ -8,6 +8,9 @@
 //   they do. Prompts that are behind have that share between them, or all of them would end late.
 //   A key or client with fewer places has its own.
 //
+// The prompt that goes first because of one of these shares is *owed* the step. The other prompts
+// that get rows are its *passers*.
+//
 // Thread: engine thread. Nothing allocates.
 #ifndef KVASIR_ENGINE_SCHEDULER_PROMPT_ORDER_H_
 #define KVASIR_ENGINE_SCHEDULER_PROMPT_ORDER_H_
@@ -33,7 +36,8 @@ class PromptOrder {
   void Sort(std::span<Choice*> prompts);
   // Whether the last Sort has put this prompt first for its share.
   bool IsOwed(const Choice& prompt) const { return &prompt == owed_; }
-  // A share is paced like the rows that have passed it.
+  // Whether the prompt is owed the step, and may take it without regard to the streams' pace. Its
+  // passers did so too, and paced rows could not keep up with theirs.
   bool IsOwedUnpaced(const Choice& prompt) const { return IsOwed(prompt) && !passers_were_paced_; }
   // The step computes so many rows of a prompt of the last Sort, or encodes for as long.
   void NoteRows(Choice& prompt, uint32_t rows, bool is_paced);
@@ -45,8 +49,8 @@ class PromptOrder {
   const StepCost& cost_;
   std::span<Choice*> prompts_;
   Choice* owed_ = nullptr;
-  bool has_passer_ = false;          // In this step.
-  bool passers_were_paced_ = false;  // In the last step that had any.
+  bool has_passer_ = false;          // A prompt that is not owed has rows in this step.
+  bool passers_were_paced_ = false;  // All passers were paced, in the last step that had any.
 };
 
 }  // namespace kvasir

@@ -7,7 +7,8 @@
 namespace kvasir {
 
 void PromptScores::Add(ActiveRequest& request, RowScore score, StepOutcome* outcome) {
-  constexpr uint64_t kEntryBytes = 256, kAllocationBytes = 24;  // The containers' own.
+  // Estimates of what the cache's entries and the allocator add to the scores.
+  constexpr uint64_t kEntryBytes = 256, kAllocationBytes = 24;
   const GenerateRequest& want = request.want;
   TokenEvent event;
   event.of_prompt = true;
@@ -15,7 +16,8 @@ void PromptScores::Add(ActiveRequest& request, RowScore score, StepOutcome* outc
   event.logprobs = score.logprobs;
   outcome->events.push_back({want.id, std::move(event)});
   request.block_scores.push_back(std::move(score));
-  const size_t block = request.scored++ / block_tokens_;
+  const size_t block = request.scored / block_tokens_;
+  ++request.scored;
   // The prompt's last row has no score.
   const bool is_last = request.scored + 1 == request.summary.prompt_tokens;
   if (request.scored % block_tokens_ != 0 && !is_last) return;
@@ -40,7 +42,8 @@ void PromptScores::DropRoot(const BlockHash& root) {
   branches_.EraseFrom({root, 0, {}, {}}, has_root);
 }
 
-// nullopt if an image or an adapter begins in the block: then equal tokens do not mean equal scores.
+// Returns nullopt if an image or an adapter begins in the block, because equal tokens then do not
+// mean equal scores.
 std::optional<PromptScores::BranchKey> PromptScores::BranchKeyOf(const ActiveRequest& request,
                                                                  size_t block) const {
   const GenerateRequest& want = request.want;
@@ -55,7 +58,8 @@ const RowScore* PromptScores::FindNext(const ActiveRequest& request) {
   if (request.scored + 1 >= request.summary.prompt_tokens) return nullptr;
   const GenerateRequest& want = request.want;
   const size_t block = request.scored / block_tokens_, row = request.scored % block_tokens_;
-  // Even a block's name does not cover the token that its last row scores.
+  // Each row scores the token after it, so a block's name does not cover the token that its last
+  // row scores. A branch key covers even less. So the scored tokens themselves are compared.
   const std::span<const TokenId> scored =
       request.choices[0]->sequence->known().subspan(block * block_tokens_ + 1, row + 1);
   const auto score_in = [&](const Rows* rows) -> const RowScore* {

@@ -36,6 +36,7 @@ class PromptScores {
   static constexpr uint64_t kMaxBranchBytes = 1 << 20;
   using Rows = std::vector<RowScore>;
   using Key = std::tuple<BlockHash, uint32_t, BlockHash>;  // Root, top_logprobs and block.
+  // Root, top_logprobs, the block before it, and the block's first token.
   using BranchKey = std::tuple<BlockHash, uint32_t, BlockHash, TokenId>;
 
   std::optional<BranchKey> BranchKeyOf(const ActiveRequest& request, size_t block) const;
@@ -43,8 +44,8 @@ class PromptScores {
 
   const uint32_t block_tokens_;
   LruCache<Key, Rows> blocks_{SIZE_MAX, kMaxBlockBytes};
-  // The newest blocks again, full or not, by their parent and their first token. They serve a prompt
-  // that leaves them or ends within them.
+  // A second index of the newest blocks, full or not. It serves a prompt that diverges or ends
+  // within a block, and so does not know that block's name.
   LruCache<BranchKey, Rows> branches_{SIZE_MAX, kMaxBranchBytes};
 };
 

@@ -6,18 +6,21 @@
 namespace kvasir {
 namespace {
 
-// With room for a wrong prediction, no step takes five seconds. Only on a machine that needs a second
-// for each token is it as long as so many steps of decoding, or prefill would be mostly overhead.
+// The limit leaves room for a wrong prediction, so that no step takes five seconds. On a machine
+// that needs about a second for each token, a step may take as long as kLongestStepDecodes decode
+// steps instead. Otherwise its prefill would be mostly overhead.
 constexpr double kLongestStepUs = 3'500'000;
 constexpr double kLongestStepDecodes = 4;
-// A few rows read nearly as many experts as many do. No cut makes each row cost more than this factor.
+// In an MoE model, a few rows read nearly as many experts as many rows do. So cutting a step may
+// raise the cost of a row by at most this factor.
 constexpr double kMaxCutCost = 1.25;
 // Until the speed is measured, the machine may be so many times slower than is assumed.
 constexpr double kMaxUnknownSlowness = 64;
 // Cutting a short prompt delays its first token by a whole step, so the step may stretch for it.
 constexpr uint32_t kShortPromptRows = 48;
 constexpr double kShortPromptGraceUs = 1'000'000;
-// Shorter steps may cost this share of the throughput. They have whole tiles of the kernels.
+// A lone prompt's steps are shortened so that a new request can join sooner. That may cost this
+// share of the throughput. Such steps consist of whole tiles of the matrix kernels.
 constexpr double kMaxShorteningLoss = 0.02;
 constexpr uint32_t kTileRows = 16, kMinShortenedRows = 64;
 
@@ -45,7 +48,8 @@ uint32_t ShortenedRows(const StepCost& cost, uint32_t longest) {
 
 uint32_t RowsWithinLongestStep(const SchedulerOptions& options, const StepCost& cost,
                                const StepPlan& plan, uint32_t depth, uint32_t rows) {
-  if (options.long_step_us == kNever) return rows;  // Each step reads the experts from the disk.
+  // kNever means that the experts are on disk. Every step reads them again, so no step is cut.
+  if (options.long_step_us == kNever) return rows;
   const bool is_short = rows <= kShortPromptRows;
   if (is_short && !cost.knows_rate()) return rows;
   double budget_us = kLongestStepUs / kMaxUnknownSlowness;
@@ -53,6 +57,7 @@ uint32_t RowsWithinLongestStep(const SchedulerOptions& options, const StepCost& 
   if (cost.knows_rate()) {
     const double decode_us = cost.decode_measured() ? cost.PredictDecode(1) : 0;
     budget_us = std::max(kLongestStepUs, kLongestStepDecodes * decode_us);
+    // The streams' time counts against the limit, but leaves at least half of it to the prompts.
     budget_us -= plan.decode_rows > 0 ? std::min(plan.decode_us, budget_us / 2) : 0;
     least = LeastCutRows(cost, depth, rows);
     // Beside streams and other prompts, the size of a piece limits the step instead.
@@ -64,10 +69,11 @@ uint32_t RowsWithinLongestStep(const SchedulerOptions& options, const StepCost& 
     }
   }
   budget_us -= cost.MicrosecondsFor(plan.prefill_work);
-  if (is_short && cost.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows)
-    return rows;
-  return std::max(plan.prefill_rows == 0 ? std::min(rows, least) : 0,
-                  cost.RowsWithin(budget_us, depth, rows));
+  const bool stays_whole =
+      is_short && cost.RowsWithin(budget_us + kShortPromptGraceUs, depth, rows) == rows;
+  if (stays_whole) return rows;
+  const uint32_t guaranteed = plan.prefill_rows == 0 ? std::min(rows, least) : 0;
+  return std::max(guaranteed, cost.RowsWithin(budget_us, depth, rows));
 }
 
 }  // namespace kvasir

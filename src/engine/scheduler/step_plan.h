@@ -18,7 +18,7 @@
 
 namespace kvasir {
 
-// A row of logits to choose a token from, for one choice of one request. Each guessed token adds a
+// A row of logits to choose a token from, for one choice of one request. Each draft token adds a
 // sample after that of the known tokens. Its result counts only if the samples before it chose
 // exactly the tokens of `ahead`. If they did not, the caller may skip it (its SampledToken is not
 // read).
@@ -27,7 +27,7 @@ struct PlannedSample {
   uint32_t choice = 0;
   uint32_t logits_row = 0;
   const Sequence* sequence = nullptr;  // Chooses the token; valid until Commit.
-  std::span<const TokenId> ahead;      // Guesses between the known tokens and this one.
+  std::span<const TokenId> ahead;      // Draft tokens between the known tokens and this one.
   bool want_logprobs = false;
   uint32_t top_logprobs = 0;
 };
@@ -52,7 +52,8 @@ struct StepPlan {
   StoreCommands stores;
   std::vector<KvCopy> copies;
 
-  // The encoder works for this unit, in place of prompt rows. Also if the batch is empty.
+  // The vision encoder works on this unit of an image for about `encoder_us`, in place of prompt
+  // rows. It does so even if the batch is empty.
   std::weak_ptr<UnitRows> encoded;
   double encoder_us = 0;
 
@@ -61,7 +62,7 @@ struct StepPlan {
   std::vector<PlannedSample> samples;  // In batch order.
   std::vector<PlannedScore> scores;    // In batch order.
   uint32_t decode_rows = 0;            // Rows of sequences that were one token behind.
-  uint32_t draft_rows = 0;             // Rows of guesses, which follow those.
+  uint32_t draft_rows = 0;             // Rows of draft tokens, which follow those.
   uint32_t prefill_rows = 0;           // All others.
   double decode_us = 0;                // Predicted time of the decode and draft rows alone.
   double prefill_work = 0;             // Predicted work of the prefill rows (StepCost).
@@ -87,7 +88,7 @@ struct SampledToken {
   TokenId token{};
   LogProbReport logprobs;
   std::vector<float> hidden = {};  // In place of both, for a score with want_hidden.
-  bool is_finite = true;           // The largest of the model's own logits is.
+  bool is_finite = true;           // False if the model's largest logit is NaN or infinite.
 };
 
 struct RequestEvent {
@@ -109,7 +110,7 @@ struct RequestEnded {
 
 // What Plan or Commit reports: first progress, then all events, then the requests that ended.
 struct StepOutcome {
-  std::vector<RequestWait> waits;  // Those that have changed, in no order.
+  std::vector<RequestWait> waits;  // The requests whose reason to wait has changed, in no order.
   std::vector<RequestProgress> progress;
   std::vector<RequestEvent> events;
   std::vector<RequestEnded> ended;

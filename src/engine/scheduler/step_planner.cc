@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cmath>
-#include <utility>
 
 #include "base/check.h"
 #include "engine/scheduler/precedence.h"
@@ -11,23 +10,26 @@
 namespace kvasir {
 namespace {
 
-// The bounds of a piece, in overheads of its step. With the lower one the overhead delays a first
-// token by an eighth. Beyond the upper one a larger piece gains little, and streams wait for it.
-// sim/default_plan_test.cc judges them.
+// The bounds of a piece, which is the prefill chunk of one step, in multiples of the step's
+// overhead. At the lower bound, the overhead delays a first token by an eighth. Beyond the upper
+// one, a larger piece gains little, and streams wait for it. sim/default_plan_test.cc judges both.
 constexpr double kLeastOverheads = 8.0;
 constexpr double kMostOverheads = 14.0;
-// A long prompt has more rows than this, and so many times those of the streams' own prompts.
+// A prompt is long if it has more than kLeastLongRows rows, and more than kLongFactor times as many
+// as the streams' own prompts had on average.
 constexpr uint32_t kLeastLongRows = 256;
 constexpr uint32_t kLongFactor = 4;
 
-// While the streams keep their pace, the prompts' part of a step is at least this share of the streams' part.
+// In a paced step, the prompts get at least this share of the time that the streams take.
 constexpr double kLeastPromptShare = 0.5;
-// A step beside streams reads at least this many prompt tokens, even if they are predicted to take too long.
+// A paced step computes at least so many prompt rows, even if they are predicted to take too long.
 constexpr uint32_t kMinPrefillRows = 2;
+// The length of a background request's step, for which a client's request may have to wait.
 constexpr double kBackgroundStepUs = 50'000;
 // A job leaves one of so many steps to the streams alone, so that their time stays measured.
 constexpr uint64_t kStepsPerMeasurement = 8;
-// Further rows overlap only about this share of the streams' wait for the weights.
+// Decode is limited by memory bandwidth. Further rows can use only about this share of the time in
+// which it leaves the arithmetic idle.
 constexpr double kUsableIdleShare = 0.5;
 constexpr double kMaxJobShare = 0.25;  // A job's credit adds at most so much to a step of streams.
 
@@ -41,12 +43,15 @@ bool IsCacheHit(const Choice& choice) {
          request.uncached_tokens() <= std::min(request.summary.cached_tokens, kLeastLongRows);
 }
 
-// Whether a user's answer lacks a few rows, as it does after a grammar has forced tokens.
+// Whether a chat's answer needs a few rows before its next token, as it does after a grammar has
+// forced tokens.
 bool CatchesUp(const Choice& choice, const KvCache& kv) {
   return !choice.request->want.flex && !choice.sequence->generated().empty() &&
          !choice.is_stream(kv) && choice.remaining(kv) <= kLeastLongRows;
 }
 
+// Whether a user is a few rows away from the next token. Such a choice is treated like a stream: it
+// does not sit out a pause for the stores, and may join a step that is closed to other prompts.
 bool IsNearToken(const Choice& choice, const KvCache& kv) {
   return IsCacheHit(choice) || CatchesUp(choice, kv);
 }
@@ -61,7 +66,8 @@ bool IsReadyForRows(const Choice& choice) {
   return choice.waits_for == WaitReason::kNone && !choice.is_deferred;
 }
 
-// All rows that a choice has to read before its next token, with those that it has read of them.
+// The length of the choice's current prefill, including the rows that it has computed already. So a
+// long prompt stays long until its end.
 uint32_t RowsToRead(const Choice& choice, const KvCache& kv) {
   const bool answers = !choice.sequence->generated().empty();
   return std::max(choice.remaining(kv), answers ? 0 : choice.request->uncached_tokens());
@@ -79,7 +85,7 @@ void AddScores(const Choice& choice, const BatchSequence& sequence, uint32_t log
       choice.sequence->known().first(choice.sequence->prompt_tokens());
   for (size_t i = sequence.logits_begin; i < sequence.tokens.size(); ++i, ++logits_row) {
     const size_t next = sequence.start + i + 1;
-    // A row is computed again if its KV is gone, but its result is told once.
+    // A row is computed again if its KV is gone, but its result is reported only once.
     if (next <= request.scored) continue;
     if (!sequence.hidden_only && next >= prompt.size()) return;
     scores->push_back({request.want.id, logits_row, sequence.hidden_only ? TokenId{} : prompt[next],
@@ -120,35 +126,42 @@ void StepPlanner::Plan(bool awaits_save, TimeUs now) {
   planned_forks_ = 0;
   is_longest_step_ = answers_hit_ = false;
   job_time_.Defer(admission_.running());
-  if (PausesForStores(awaits_save, now)) return;
+  const bool stays_empty = PauseForStores(awaits_save, now);
+  if (stays_empty) return;
   PlanRows();
-  // Only now, because a reason to wait changes the rank.
+  // A reason to wait lowers a choice's rank, so it is set only after all victims have been chosen.
   for (Choice* choice : stalled_) choice->waits_for = WaitReason::kMemory;
-  // Last, because a later reservation may move a sequence to other blocks.
+  // The views of the KV come last, because a later reservation may move a sequence to other blocks.
   for (size_t i = 0; i < planned_.size(); ++i) {
     plan_.batch.sequences[i].kv = kv_.view(planned_[i]->kv);
   }
 }
 
-// Returns whether the plan stays empty. A hit that is ready waits no longer than a stream.
-bool StepPlanner::PausesForStores(bool awaits_save, TimeUs now) {
+// Begins, continues or ends the pause for the stores (LoadPause). Returns whether the plan stays
+// empty. A cache hit that is ready counts as a stream, and so waits no longer than one.
+bool StepPlanner::PauseForStores(bool awaits_save, TimeUs now) {
   uint32_t stream_count = 0;
   bool has_chats = false;
   for (const Choice* choice : admission_.running()) {
-    stream_count +=
-        IsReadyForRows(*choice) && (choice->is_stream(kv_) || IsNearToken(*choice, kv_)) ? 1 : 0;
+    const bool counts_as_stream =
+        IsReadyForRows(*choice) && (choice->is_stream(kv_) || IsNearToken(*choice, kv_));
+    if (counts_as_stream) ++stream_count;
     has_chats |= !choice->request->want.flex;
   }
+  // Chats do not pause for the loads of a job.
   const StoreLoader::Outlook outlook = loader_.OutlookAt(now, /*with_flex=*/!has_chats);
   is_loading_ = outlook.loads;
   pause_.Advance((outlook.expects_reply || awaits_save) && !admission_.running().empty(), now);
   if (stream_count == 0) return pause_.HoldStreams(kNever);
+  // A pause may delay the streams' next tokens as much as a paced prefill would.
   const bool stretches = cost_.decode_measured() && !options_.always_keep_pace;
   const double stretch_us = stretches ? (kMaxStretch - 1) * cost_.PredictDecode(stream_count) : 0;
   return pause_.HoldStreams(std::max(options_.step_target_us, static_cast<TimeUs>(stretch_us)));
 }
 
-// Deferred rows share a step only with streams. So prompts and drafts sit out when a job is owed one.
+// Fills the step with the chats' streams, and then with either their prompts or a job's deferred
+// choices. The job shares a step only with streams. So prompts and draft tokens sit out once it has
+// earned the credit for a step.
 void StepPlanner::PlanRows() {
   ChooseStreams();
   ListPrompts();
@@ -162,7 +175,10 @@ void StepPlanner::PlanRows() {
   if (!decode_.empty() && (prefill_.empty() || options_.always_keep_pace))
     credit_us = std::min(credit_us, kMaxJobShare * plan_.decode_us);
   job_time_.NoteChats(PlannedUs());
-  if (is_job_owed && PlanJob(credit_us)) return;
+  if (is_job_owed) {
+    const bool has_job_rows = PlanJob(credit_us);
+    if (has_job_rows) return;
+  }
   PlanPrefill();
   const double prompts_us = PlannedUs() - plan_.decode_us;
   job_time_.NoteChats(prompts_us);
@@ -171,8 +187,11 @@ void StepPlanner::PlanRows() {
     // The chats lack memory or images, so this step costs them nothing.
     PlanJob(JobStepUs());
     job_time_.Reset();
-  } else if (!answers_hit_ && plan_.draft_rows == 0 && ++step_count_ % kStepsPerMeasurement != 0) {
-    PlanJob(credit_us);
+  } else if (!answers_hit_ && plan_.draft_rows == 0) {
+    // The step has only streams, so the job may use its credit and their idle arithmetic.
+    ++step_count_;
+    const bool measures_streams = step_count_ % kStepsPerMeasurement == 0;
+    if (!measures_streams) PlanJob(credit_us);
   }
 }
 
@@ -181,7 +200,8 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
     cost_.ObserveDecode(plan_.batch.row_count(), elapsed_us);
   } else if (plan_.decode_rows == 0) {
     cost_.ObservePrompts(plan_.prefill_work, plan_.prefill_rows, elapsed_us);
-    // Otherwise a rate that allows only such small steps would never rise.
+    // Such a small step usually says too little about the rate of prefill. But if the time limit
+    // has cut it, it must count, or a rate that is too low would allow only small steps for ever.
     if (is_longest_step_ && plan_.prefill_rows < StepCost::kRateRows)
       cost_.ObserveLargeStep(plan_.prefill_work, elapsed_us);
     kv_.SetDepthCost(cost_.depth_cost());
@@ -189,17 +209,21 @@ void StepPlanner::Learn(TimeUs elapsed_us) {
     cost_.ObserveLargeStep(BatchWork(), elapsed_us);
   } else if (plan_.prefill_rows >= StepCost::kInformativeRows || plan_.time_cuts_prompts ||
              options_.prefill_chunk != 0) {
-    // Pieces that were cut always count. Otherwise a rate that is too low would never rise.
+    // A piece that pacing has cut always counts, or a rate that is too low would never rise.
     cost_.ObservePromptsBesideStreams(plan_.prefill_work,
                                       elapsed_us - static_cast<TimeUs>(plan_.decode_us));
   }
 }
 
+// Reserves KV for the choice's next rows, and frees memory until they fit. That may preempt other
+// choices. Returns false if nothing more can be freed.
 bool StepPlanner::ReserveFor(const Choice& choice, uint32_t rows) {
-  while (!kv_.Reserve(choice.kv, rows, &plan_.copies)) {
-    if (!admission_.FreeMemoryFor(choice)) return false;
+  while (true) {
+    const bool is_reserved = kv_.Reserve(choice.kv, rows, &plan_.copies);
+    if (is_reserved) return true;
+    const bool has_freed = admission_.FreeMemoryFor(choice);
+    if (!has_freed) return false;
   }
-  return true;
 }
 
 // Streams.
@@ -207,11 +231,12 @@ bool StepPlanner::ReserveFor(const Choice& choice, uint32_t rows) {
 // Reserves a row for each choice that is one token behind.
 void StepPlanner::ChooseStreams() {
   decode_.clear();
-  // By index, because ReserveFor may preempt later entries.
+  // The loop uses an index, because ReserveFor may preempt later entries of the list.
   for (size_t i = 0; i < admission_.running().size(); ++i) {
     Choice& choice = *admission_.running()[i];
     if (!IsReadyForRows(choice) || !choice.is_stream(kv_)) continue;
-    if (!ReserveFor(choice, 1)) {
+    const bool is_reserved = ReserveFor(choice, 1);
+    if (!is_reserved) {
       stalled_.push_back(&choice);
       continue;
     }
@@ -221,19 +246,22 @@ void StepPlanner::ChooseStreams() {
   plan_.decode_rows = static_cast<uint32_t>(decode_.size());
 }
 
-// Finds the guesses that the streams are granted.
+// Collects draft tokens for the streams, and decides how many of them the step verifies.
 void StepPlanner::ProposeDrafts() {
   drafts_.clear();
   if (options_.speculate == Speculation::kOff || decode_.empty()) return;
   for (Choice* choice : decode_) {
-    // The row that chooses the first token also starts other choices or has scores to tell.
+    // A choice that is to give way must stop exactly at its border.
+    if (RunsToBorder(choice->state())) continue;
+    // The row that chooses the first token may also start other choices, or have scores to report.
     const ActiveRequest& request = *choice->request;
     const bool plain = request.choices.size() == 1 && request.want.output == Output::kTokens;
-    if (RunsToBorder(choice->state()) || (choice->sequence->generated().empty() && !plain))
-      continue;
+    if (choice->sequence->generated().empty() && !plain) continue;
     Draft& draft = drafts_.emplace_back();
     const ResponseTable* earlier = responses_.Find(request.want.root);
-    if (ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft, earlier)) {
+    const bool has_draft =
+        ProposeDraft(*choice->sequence, kv_, choice->kv, &choice->drafter, &draft, earlier);
+    if (has_draft) {
       drafting_.push_back(choice);
     } else {
       drafts_.pop_back();
@@ -248,21 +276,29 @@ void StepPlanner::ProposeDrafts() {
   }
 }
 
-// Adds the row of each stream to the batch, followed by its guesses.
+// Reserves KV for a stream's row and `count` draft tokens. Returns for how many it has found room.
+// REQUIRES: the row itself is reserved.
+uint32_t StepPlanner::ReserveDrafts(const Choice& choice, uint32_t count) {
+  if (count == 0) return 0;
+  const bool fits_all = kv_.Reserve(choice.kv, 1 + count, &plan_.copies);
+  if (fits_all) return count;
+  // No sequence is preempted for a draft token, so only those in the row's own block are kept.
+  const uint32_t block_tokens = kv_.layout().block_tokens;
+  const uint32_t kept = std::min(count, block_tokens - 1 - kv_.computed(choice.kv) % block_tokens);
+  const bool fits_kept = kv_.Reserve(choice.kv, 1 + kept, &plan_.copies);
+  KV_CHECK(fits_kept);
+  return kept;
+}
+
+// Adds the row of each stream to the batch, followed by its draft tokens.
 void StepPlanner::AddStreams() {
   size_t next_draft = 0;
   for (Choice* choice : decode_) {
     uint32_t draft_rows = 0;
     if (next_draft < drafting_.size() && drafting_[next_draft] == choice) {
-      const Draft& draft = drafts_[next_draft++];
-      draft_rows = draft.count;
-      if (draft_rows > 0 && !kv_.Reserve(choice->kv, 1 + draft_rows, &plan_.copies)) {
-        // No sequence is preempted for a guess. The block of the row itself is there already.
-        const uint32_t block_tokens = kv_.layout().block_tokens;
-        draft_rows =
-            std::min(draft_rows, block_tokens - 1 - kv_.computed(choice->kv) % block_tokens);
-        KV_CHECK(kv_.Reserve(choice->kv, 1 + draft_rows, &plan_.copies));
-      }
+      const Draft& draft = drafts_[next_draft];
+      ++next_draft;
+      draft_rows = ReserveDrafts(*choice, draft.count);
       choice->draft_rows[0] = choice->sequence->known().back();
       std::copy_n(draft.tokens.begin(), draft_rows, choice->draft_rows.begin() + 1);
     }
@@ -297,34 +333,45 @@ void StepPlanner::ListPrompts() {
   }
 }
 
-// A prompt with more rows is long. The streams have made others wait for their own prompts, so they
-// wait for prompts of about that length, too. REQUIRES: there are streams.
+// Returns the number of rows above which a prompt is long. The streams have made others wait for
+// their own prompts, so they must put up with prompts of a similar length.
+// REQUIRES: there are streams.
 uint32_t StepPlanner::LongPromptRows() const {
   uint64_t rows = 0;
   for (const Choice* stream : decode_) rows += stream->request->uncached_tokens();
   return std::max(kLeastLongRows, static_cast<uint32_t>(kLongFactor * rows / decode_.size()));
 }
 
-// Keeping the pace makes a prompt up to three times as slow. The streams keep it only beside a long
-// prompt, and only if it serves at least as many clients as it delays.
+// Whether the prompt's rows are paced: limited so that the streams get their tokens at a steady
+// rate. That makes the prefill up to three times as slow. So only a long prompt is paced, and only
+// if that serves at least as many clients as it delays.
 bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
   if (options_.always_keep_pace) return true;
   const auto is_long = [&](const Choice& choice) {
     return RowsToRead(choice, kv_) + RowsForEncoding(choice, cost_) > long_rows;
   };
   if (!is_long(prompt) || order_.IsOwedUnpaced(prompt)) return false;
-  // No user waits for a job's tokens, nor for those that the client has ranked below the prompt.
-  int64_t votes = 0;
+  int64_t votes = 0;  // The choices that pacing serves, less those that it delays.
   for (const Choice* stream : decode_) {
+    // No user waits for a job's tokens, nor for those that the client has ranked below the prompt.
     if (TierOf(*stream, Resource::kStep) == Tier::kFlex || Outranks(prompt, *stream)) continue;
-    // Streams that came in one burst with the prompt count for it: the burst ends with its answer.
+    // A stream that was admitted with the prompt votes against pacing, because their burst of
+    // requests ends only with the prompt's answer.
     votes += stream->request->admitted_at == prompt.request->admitted_at ? -1 : 1;
   }
   for (const Choice* other : prefill_) {
-    if (IsInBatch(other->state())) votes += CatchesUp(*other, kv_) ? 1 : is_long(*other) ? -1 : 0;
+    if (!IsInBatch(other->state())) continue;
+    if (CatchesUp(*other, kv_)) {
+      ++votes;
+    } else if (is_long(*other)) {
+      --votes;
+    }
   }
-  for (const Choice* queued : admission_.queued())
-    votes -= queued->state() != ChoiceState::kLoading && !queued->request->want.flex;
+  for (const Choice* queued : admission_.queued()) {
+    const bool is_waiting_chat =
+        queued->state() != ChoiceState::kLoading && !queued->request->want.flex;
+    if (is_waiting_chat) --votes;
+  }
   return votes >= 0;
 }
 
@@ -336,8 +383,10 @@ double StepPlanner::PaceBudgetUs() const {
   return std::max(target_us - plan_.decode_us, kLeastPromptShare * plan_.decode_us);
 }
 
-// With W waiting rows and pieces of r rows, the overhead o of the steps delays a client by o * W / r.
-// A client also waits for half a piece, because it cannot join a step that has begun. The sum is
+// The number of prompt rows in a step that minimizes the clients' waiting.
+//
+// With W waiting rows and pieces of r rows, the overhead o of the steps delays a client by o * W /
+// r. A client also waits for half a piece, because it cannot join a step that has begun. The sum is
 // least at r = sqrt(2 * o * W).
 double StepPlanner::PieceRows() const {
   double waiting = 0;
@@ -355,9 +404,13 @@ double StepPlanner::PieceRows() const {
 // end of a prompt, so that a first token waits neither for a small rest nor for another prompt.
 uint32_t StepPlanner::RowsInPiece(uint32_t rows, uint32_t remaining, double piece_rows) const {
   const double taken = plan_.prefill_rows;
+  // Without streams, the first prompt takes all available rows.
   if (taken == 0 && decode_.empty()) return rows;
+  // A further prompt joins whole if at least half of it fits, and not at all if the piece is
+  // already more than half full.
   if (taken > 0 && taken + rows / 2.0 <= piece_rows) return rows;
   if (taken > piece_rows / 2) return 0;
+  // Otherwise the prompt is divided into equal pieces, so that no small rest needs its own step.
   const double pieces = std::max(1.0, std::round((taken + remaining) / piece_rows));
   const double even = std::ceil((taken + remaining) / pieces);
   return std::min(rows, static_cast<uint32_t>(std::max(0.0, even - taken)));
@@ -382,6 +435,7 @@ uint32_t StepPlanner::CutAtImages(const Choice& choice, uint32_t rows) const {
   return plan_.prefill_rows == 0 ? image.end() - depth : 0;
 }
 
+// How long the vision encoder may work for the choice: about as long as a piece of its prompt.
 double StepPlanner::EncoderUs(const Choice& choice, double piece_rows, bool is_paced) const {
   const auto time_of = [&](double rows) {
     rows = std::clamp<double>(rows, 1, options_.max_batch_tokens);
@@ -393,7 +447,8 @@ double StepPlanner::EncoderUs(const Choice& choice, double piece_rows, bool is_p
   return is_paced ? PaceBudgetUs() : time_of(piece_rows);
 }
 
-// Gives the step to the encoder if the choice waits for that and no prompt has rows in it.
+// Gives the step to the vision encoder, if the choice's next image must be encoded and the step has
+// no prompt rows yet. Returns whether it has done so.
 bool StepPlanner::PlanEncoder(const Choice& choice, double encoder_us) {
   const uint32_t depth = kv_.computed(choice.kv);
   const std::shared_ptr<UnitRows>& unit = choice.images.held[choice.images.IndexFrom(depth)];
@@ -405,6 +460,8 @@ bool StepPlanner::PlanEncoder(const Choice& choice, double encoder_us) {
   return true;
 }
 
+// A step without streams may be longer than usual. An MoE model reads nearly all its experts in
+// each step, and more rows repay that better.
 uint32_t StepPlanner::MaxStepRows() {
   const uint32_t usual = options_.max_batch_tokens;
   if (options_.long_step_tokens <= usual || !decode_.empty()) return usual;
@@ -417,8 +474,9 @@ uint32_t StepPlanner::MaxStepRows() {
   return rows > usual && admission_.FitsStepsOf(rows) ? rows : usual;
 }
 
+// Gives the prompts their rows, in the order of PromptOrder, until the step is full.
 void StepPlanner::PlanPrefill() {
-  // A job's row may have needed their blocks.
+  // The reservations for a job may have preempted some prompts since they were listed.
   std::erase_if(prefill_, [](const Choice* choice) { return !IsInBatch(choice->state()); });
   if (prefill_.empty()) return;
   order_.Sort(prefill_);
@@ -426,22 +484,26 @@ void StepPlanner::PlanPrefill() {
   const bool by_cost = options_.prefill_chunk == 0;
   uint32_t max_rows = MaxStepRows() - plan_.decode_rows;
   if (streams_run && !by_cost) max_rows = std::min(max_rows, options_.prefill_chunk);
+  // A store gets its next requests only between steps, so steps stay short while it sends KV.
   if (is_loading_) max_rows = std::min(max_rows, LeastPieceRows(cost_));
   const double piece_rows = PieceRows();
   const uint32_t long_rows = streams_run ? LongPromptRows() : 0;
   for (Choice* choice : prefill_) {
     if (plan_.prefill_rows >= max_rows || LogitsRowsLeft() == 0) break;
-    // An earlier one of this loop may have needed its blocks.
+    // The reservation for an earlier prompt of this loop may have preempted this one.
     if (!IsInBatch(choice->state())) continue;
-    if ((answers_hit_ || is_longest_step_) && !IsNearToken(*choice, kv_) && !order_.IsOwed(*choice))
-      continue;
+    // More prefill would delay a cache hit's first token, or lengthen a step that was just cut.
+    const bool is_step_closed = answers_hit_ || is_longest_step_;
+    if (is_step_closed && !IsNearToken(*choice, kv_) && !order_.IsOwed(*choice)) continue;
     if (plan_.prefill_rows > 0 && WouldDelay(*choice, *prefill_.front(), kv_)) continue;
     const bool is_paced = by_cost && streams_run && KeepsPaceBeside(*choice, long_rows);
     uint32_t rows = std::min(ReadyRows(*choice), max_rows - plan_.prefill_rows);
     if (rows == 0) {
-      if (!PlanEncoder(*choice, EncoderUs(*choice, piece_rows, is_paced))) continue;
-      return order_.NoteRows(*choice, static_cast<uint32_t>(plan_.encoder_us / cost_.RowUs()),
-                             is_paced);
+      const bool encodes = PlanEncoder(*choice, EncoderUs(*choice, piece_rows, is_paced));
+      if (!encodes) continue;
+      const auto encoder_rows = static_cast<uint32_t>(plan_.encoder_us / cost_.RowUs());
+      order_.NoteRows(*choice, encoder_rows, is_paced);
+      return;
     }
     if (choice->request->want.background) rows = std::min(rows, BackgroundRows(*choice));
     uint32_t cut_to = 0;  // Rows that the time allows, if there are more.
@@ -462,31 +524,36 @@ void StepPlanner::PlanPrefill() {
   }
 }
 
-// The rows before the choice must wait for an image or a store. 0: it waits for an image.
+// How many rows the choice can compute before it must wait for an image's embeddings, or ask the
+// stores again after a hole. 0 means that it waits for an image now.
 uint32_t StepPlanner::ReadyRows(const Choice& choice) const {
   const uint32_t depth = kv_.computed(choice.kv);
   const uint32_t ready = choice.images.ReadyRows(depth, choice.remaining(kv_));
   return choice.pause_at == 0 ? ready : std::min(ready, choice.pause_at - depth);
 }
 
-// Adds about so many rows, as the limits of every step allow. Returns how many.
+// Adds about `rows` rows of a prompt to the batch, within the limits that hold for every step.
+// Returns how many it has added.
 uint32_t StepPlanner::AddPrompt(Choice& choice, uint32_t rows) {
   const uint32_t depth = kv_.computed(choice.kv);
-  const uint32_t wanted =
-      std::exchange(rows, RowsWithinLongestStep(options_, cost_, plan_, depth, rows));
+  const uint32_t wanted = rows;
+  rows = RowsWithinLongestStep(options_, cost_, plan_, depth, wanted);
   is_longest_step_ |= rows < wanted;
   if (choice.request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
+  // A choice that is to give way stops at a border, where a store can take all its KV.
   const uint32_t beyond = Choice::BeyondBorder(kv_.layout(), depth + rows);
   if (RunsToBorder(choice.state()) && beyond < rows) rows -= beyond;
   rows = CutAtImages(choice, rows);
   if (rows == 0) return 0;
-  if (!ReserveFor(choice, rows)) {
+  bool is_reserved = ReserveFor(choice, rows);
+  if (!is_reserved) {
     // Try a smaller chunk: with one block's worth of rows it can continue while others finish.
     rows = CutAtImages(choice, std::min(rows, kv_.layout().block_tokens));
-    if (rows == 0 || !ReserveFor(choice, rows)) {
-      stalled_.push_back(&choice);
-      return 0;
-    }
+    if (rows > 0) is_reserved = ReserveFor(choice, rows);
+  }
+  if (!is_reserved) {
+    stalled_.push_back(&choice);
+    return 0;
   }
   plan_.prefill_work += cost_.Work(rows, depth);
   plan_.prefill_rows += rows;
@@ -494,7 +561,8 @@ uint32_t StepPlanner::AddPrompt(Choice& choice, uint32_t rows) {
   return rows;
 }
 
-// Streams come first, and are fewer than the places if a prompt runs. So the first prompt gets a row.
+// At least one row is left for the first prompt: max_logits_rows is at least max_batch, and the
+// streams cannot have all places while a prompt runs.
 uint32_t StepPlanner::LogitsRowsLeft() const {
   return options_.max_logits_rows + options_.scoring_rows - plan_.batch.logits_row_count();
 }
@@ -505,7 +573,8 @@ double StepPlanner::PlannedUs() const {
   return plan_.decode_us + cost_.MicrosecondsFor(plan_.prefill_work) + plan_.encoder_us;
 }
 
-// The credit that is worth a step.
+// The credit at which a job is owed a step: the time of the streams' step, or else of the smallest
+// piece of prefill.
 double StepPlanner::JobStepUs() const {
   if (!decode_.empty() && cost_.decode_measured()) return cost_.PredictDecode(plan_.decode_rows);
   return LeastPieceRows(cost_) * cost_.RowUs();
@@ -519,16 +588,19 @@ double StepPlanner::IdleUs() const {
   return kUsableIdleShare * std::max(0.0, plan_.decode_us - cost_.MicrosecondsFor(BatchWork()));
 }
 
-// Adds deferred rows until they have used up the credit and the idle time. Returns whether it has added any.
+// Adds rows of the deferred choices until they have used up the credit and the streams' idle time.
+// Returns whether it has added any.
 bool StepPlanner::PlanJob(double credit_us) {
-  const double chats_us = PlannedUs(), free_us = chats_us + IdleUs(), end_us = free_us + credit_us;
+  const double chats_us = PlannedUs();
+  const double free_us = chats_us + IdleUs();  // Up to here, the job only uses idle arithmetic.
+  const double end_us = free_us + credit_us;
   const uint32_t max_prefill_rows =
       options_.prefill_chunk == 0 ? UINT32_MAX : options_.prefill_chunk;
   for (Choice* row : job_time_.deferred()) {
     const uint32_t row_count = plan_.batch.row_count();
-    if (PlannedUs() >= end_us || row_count >= options_.max_batch_tokens ||
-        plan_.prefill_rows >= max_prefill_rows || LogitsRowsLeft() == 0)
-      break;
+    const bool is_step_full = row_count >= options_.max_batch_tokens ||
+                              plan_.prefill_rows >= max_prefill_rows || LogitsRowsLeft() == 0;
+    if (PlannedUs() >= end_us || is_step_full) break;
     if (!IsInBatch(row->state())) continue;
     const double left_us = end_us - PlannedUs();
     if (row->is_stream(kv_)) {
@@ -537,12 +609,13 @@ bool StepPlanner::PlanJob(double credit_us) {
       const uint32_t most = std::min(
           {ready, options_.max_batch_tokens - row_count, max_prefill_rows - plan_.prefill_rows});
       AddPrompt(*row, 1 + cost_.RowsWithin(left_us, kv_.computed(row->kv), most - 1));
-    } else if (PlanEncoder(*row, left_us)) {
-      break;
+    } else {
+      const bool encodes = PlanEncoder(*row, left_us);
+      if (encodes) break;
     }
   }
-  // A job that uses less pays for the streams' step, and one that cannot run loses its credit. Otherwise
-  // prompts would always sit out.
+  // Prompts sit out while the job is owed a step, so its credit must always shrink. A job that has
+  // used little pays for the streams' step all the same, and one that cannot run loses its credit.
   const bool has_added = PlannedUs() > chats_us;
   const double least_us = has_added ? std::min(credit_us, chats_us) : credit_us;
   job_time_.NoteJob(std::max({0.0, least_us, PlannedUs() - free_us}));
@@ -550,8 +623,10 @@ bool StepPlanner::PlanJob(double credit_us) {
 }
 
 void StepPlanner::AddJobStream(Choice& row) {
-  if (!ReserveFor(row, 1)) return stalled_.push_back(&row);
-  const uint32_t count = ++plan_.decode_rows;
+  const bool is_reserved = ReserveFor(row, 1);
+  if (!is_reserved) return stalled_.push_back(&row);
+  ++plan_.decode_rows;
+  const uint32_t count = plan_.decode_rows;
   const double by_work_us =
       plan_.decode_us + cost_.MicrosecondsFor(cost_.Work(1, kv_.computed(row.kv)));
   plan_.decode_us = std::max(by_work_us, cost_.decode_measured() ? cost_.PredictDecode(count) : 0);
@@ -560,6 +635,8 @@ void StepPlanner::AddJobStream(Choice& row) {
 
 // The batch.
 
+// Adds the choice's next rows to the batch, with the scores and samples that they give.
+// REQUIRES: their KV is reserved.
 void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows) {
   const Sequence::Chunk chunk = choice.sequence->NextChunk(kv_.computed(choice.kv), rows);
   KV_CHECK(draft_rows == 0 || (rows == 1 && chunk.ends_known));
@@ -575,12 +652,14 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   if (const std::optional<PromptAdapter>& adapter = want.prompt.adapter) {
     sequence.adapter = BatchAdapter{adapter->id, adapter->scale, adapter->start};
   }
+  // Usually only the row of the last known token needs logits. A value of `rows` means none.
   sequence.logits_begin = chunk.ends_known && want.output != Output::kCache ? rows - 1 : rows;
   sequence.wants_log_sums = want.want_logprobs || want.scores();
   sequence.largest_only = sequence.wants_log_sums ? 0 : choice.sequence->largest_read();
   sequence.may_read_all = choice.sequence->MayForbidTokens();
   sequence.hidden_only = want.output == Output::kVector;
-  // Without a stream, nothing would pace a prompt that joins the step.
+  // Without a stream, nothing would pace a prompt that joins the step. So an answer that catches up
+  // with its forced tokens then closes the step as a hit does.
   answers_hit_ |=
       chunk.ends_known && (decode_.empty() ? IsNearToken(choice, kv_) : IsCacheHit(choice));
   choice.planned = true;
@@ -588,6 +667,7 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   plan_.members.push_back({want.id, choice.index});
   if (choice.index == 0 && chunk.start < choice.sequence->prompt_tokens()) {
     if (want.needs_every_row()) {
+      // Every row of this prompt needs logits, except those whose results were already reported.
       const uint32_t told = request.scored - std::min(request.scored, chunk.start);
       sequence.logits_begin = std::min(sequence.logits_begin, told);
     }

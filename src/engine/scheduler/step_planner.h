@@ -7,18 +7,18 @@
 // - Once a step gives a cache hit its first token, only other hits join it.
 // - While a store delivers KV, the steps pause (LoadPause), or are short.
 // - Beside chats, a job gets a tenth of the time (JobTime), and the arithmetic that streams leave idle.
-// - A step reads one piece of the waiting prompts. Its size weighs the overhead of more steps
-//   against the waiting that a long step causes.
-// - Beside a long prompt, the streams keep their pace: step_target_us and the time of a step
-//   without prompts limit the time for it.
+// - A step computes one piece (prefill chunk) of the waiting prompts. Its size weighs the overhead
+//   of more steps against the waiting that a long step causes.
+// - Beside a long prompt, the step is paced, so that the streams keep a steady rate: step_target_us
+//   and the time of a step without prompts limit the time for prefill.
 // - If prefill_chunk is set, it limits the prompt rows beside streams instead of both.
 // - Without streams, a step may have long_step_tokens rows, as far as time and KV memory allow.
 // - A new request must wait for the running step, so that is as short as step_length.h allows.
-// - A prompt stops at an image that lacks its rows. If those must be encoded, a piece of that work
-//   takes the place of the step's prompt rows, and counts like them in these rules.
+// - A prompt stops at an image that lacks its embeddings. If those must be encoded, a piece of that
+//   work takes the place of the step's prompt rows, and counts like them in these rules.
 // - With whole_images, no step ends inside an image. It may exceed all of these limits for that.
-// - A step without prompts may verify guessed tokens (engine/draft/speculation.h). A stream then gets
-//   several tokens in one step, with the same text. Guesses never preempt a choice.
+// - A step without prompts may verify draft tokens (engine/draft/speculation.h). A stream then gets
+//   several tokens in one step, with the same text. Draft tokens never preempt a choice.
 // - A background request gets short steps, because a client's request may have to wait for one.
 //
 // Thread: engine thread. A step of streams alone allocates nothing.
@@ -66,11 +66,12 @@ class StepPlanner {
   TimeUs paused_us() const { return pause_.paused_us(); }
 
  private:
-  bool PausesForStores(bool awaits_save, TimeUs now);
+  bool PauseForStores(bool awaits_save, TimeUs now);
   void PlanRows();
   bool ReserveFor(const Choice& choice, uint32_t rows);
   void ChooseStreams();
   void ProposeDrafts();
+  uint32_t ReserveDrafts(const Choice& choice, uint32_t count);
   void AddStreams();
   double BatchWork() const;
   double PredictStreams() const;
@@ -108,15 +109,15 @@ class StepPlanner {
   LoadPause pause_;
   std::vector<Choice*> decode_;    // The streams of this step, without deferred ones.
   std::vector<Choice*> prefill_;   // Likewise the prompts, in the order in which they get rows.
-  std::vector<Choice*> drafting_;  // By entry of drafts_.
+  std::vector<Choice*> drafting_;  // The stream of each entry of drafts_.
   std::vector<Draft> drafts_;
   std::vector<Choice*> planned_;
   std::vector<Choice*> stalled_;  // They have found no memory for a row.
   uint32_t planned_forks_ = 0;    // Siblings that Commit will start.
   bool is_longest_step_ = false;  // RowsWithinLongestStep has cut a prompt.
   bool answers_hit_ = false;      // The step gives a cache hit its first token.
-  bool is_loading_ = false;       // A store needs new requests soon.
-  uint64_t step_count_ = 0;
+  bool is_loading_ = false;       // A store is sending KV, and needs its next requests soon.
+  uint64_t step_count_ = 0;       // Counts the steps of streams whose idle time a job may use.
 };
 
 }  // namespace kvasir
