@@ -1,7 +1,9 @@
 // DueStates: decides which checkpoints go to the stores, and when.
 //
-// A state is as large as the KV of a whole distance between checkpoints. So a turn that computes a
-// distance or more saves all its checkpoints as they are taken, and a shorter one saves only:
+// A checkpoint is a copy of the recurrent layers' state. It is as large as the KV between two
+// regular checkpoints, whose spacing is called the distance. Here a turn is one request of a chat.
+// A turn that computes a distance or more saves all its checkpoints as they are taken, and a
+// shorter one saves only:
 //
 //   - those that other chats share, and in the long first prompt of a chat its question and marks;
 //   - the one that serves the next turn. If the turns of a chat follow each other within seconds,
@@ -32,7 +34,7 @@ namespace kvasir {
 
 class DueStates {
  public:
-  // Turns follow each other soon if less time lies between them.
+  // A chat rests when no turn has followed its last one for so long.
   static constexpr TimeUs kRestUs = 10'000'000;
 
   struct State {
@@ -51,7 +53,8 @@ class DueStates {
   // The references must outlive it.
   DueStates(const KvCache& kv, const StepCost& cost) : kv_(kv), cost_(cost) {}
 
-  // These four follow StoreSaver's. They do nothing if the layout has no states.
+  // StoreSaver calls these four from its methods of the same names. They do nothing if the model
+  // has no recurrent layers.
   void Start(const Choice& choice);
   void Fork(const Choice& stem, const Choice& sibling);
   void Continue(const Choice& choice);
@@ -71,9 +74,9 @@ class DueStates {
  private:
   // A running choice.
   struct Turn {
-    bool continues = false;  // An earlier turn of its chat is known,
-    bool soon = false;       // and has only just ended.
-    uint32_t seen_blocks = 0;
+    bool continues = false;       // An earlier turn of its chat is known.
+    bool soon = false;            // That turn ended less than kRestUs before this one began.
+    uint32_t seen_blocks = 0;     // The checkpoints within so many blocks have been considered.
     std::vector<uint32_t> saved;  // The ends of its prefix at which a state was due.
   };
   // The last turn of a chat.
@@ -86,7 +89,7 @@ class DueStates {
 
   bool Concerns(const Choice& choice) const;
   Turn& TurnOf(const Choice& choice);
-  bool TakeOver(const Chat& chat, const Choice& choice, Turn* turn);
+  void TakeOver(const Chat& chat, const Choice& choice, Turn* turn);
   Prefix PrefixOf(const Choice& choice, uint32_t after) const;
   bool IsDue(const Choice& choice, const Turn& turn, const State& state) const;
   void AddDue(const Choice& choice, const Prefix& prefix, bool all_states);

@@ -30,6 +30,8 @@ PrefixLoad::PrefixLoad(Choice& choice, const Options& options, KvCache& kv,
       kv.layout(), StoredState(prompt.root, prompt.names.first(options.end)), state, commands);
 }
 
+// Requests all missing blocks. No request crosses the end of a run, because a sharded store keeps
+// each run on its own nodes.
 void PrefixLoad::RequestRuns() {
   const KvLayout& layout = kv_.layout();
   const KvPrompt prompt = choice_.prompt();
@@ -45,6 +47,7 @@ void PrefixLoad::RequestRuns() {
     const uint32_t stop = std::min({end(), run + kRunBlocks, block + options_.max_load_blocks});
     for (; block < stop; ++block) {
       for (uint32_t group = 0; group < layout.group_count(); ++group) {
+        // A group with a sliding window needs only the blocks of the last window.
         if (block < FirstBlockFor(layout, group, end())) continue;
         command.blocks.push_back({prompt.names[block], group});
       }
@@ -52,7 +55,9 @@ void PrefixLoad::RequestRuns() {
   }
 }
 
-// The store gets its next requests only when the engine takes its replies, which may be a step later.
+// Adds the time until the store's latest reply to store_us_. The engine may take that reply a whole
+// step later, and only then does the store get its next requests. That wait is left out, or a fast
+// store would look slow beside long steps.
 void PrefixLoad::TimeReplies(const StoreReplies& replies, TimeUs now) {
   std::optional<TimeUs> last;
   const auto note = [&](TimeUs ended_at) {
@@ -88,8 +93,10 @@ std::optional<StoreSkip> PrefixLoad::Insert(uint64_t* byte_budget, TimeUs now) {
   std::optional<StoreSkip> ending;
   if (lacks_state()) ending = InsertState(byte_budget, now);
   if (!ending.has_value()) ending = InsertRuns(byte_budget);
-  // Without a new reply, this part has been waiting for the engine, and has held the store's buffers.
+  // Inserting counts as progress even without a new reply. These bytes have waited for the engine
+  // and held the store's buffers, so the store is not charged for that time.
   if (bytes_ > bytes_before) heard_at_ = now;
+  // With recurrent layers, the load spares tokens only once both the state and all KV are there.
   if (ending == StoreSkip::kNone && state_ != nullptr) {
     kv_.AppendStoredState(options_.held);
     loaded_tokens_ = uint64_t{end() - options_.cached} * kv_.layout().block_tokens;
@@ -115,6 +122,7 @@ std::optional<StoreSkip> PrefixLoad::InsertState(uint64_t* byte_budget, TimeUs n
   return std::nullopt;
 }
 
+// Inserts the replies in the prompt's order. One that has come early waits in arrived_.
 std::optional<StoreSkip> PrefixLoad::InsertRuns(uint64_t* byte_budget) {
   while (*byte_budget > 0) {
     const auto arrived = std::find_if(arrived_.begin(), arrived_.end(), [&](const StoreLoad& each) {
@@ -125,11 +133,14 @@ std::optional<StoreSkip> PrefixLoad::InsertRuns(uint64_t* byte_budget) {
     arrived_.erase(arrived);
     const uint64_t bytes_before = bytes_;
     uint32_t next = 0;
-    while (next < load.loaded && InsertBlock(load, &next)) {
+    while (next < load.loaded) {
+      const bool is_inserted = InsertBlock(load, &next);
+      if (!is_inserted) break;
     }
     in_flight_.Remove(choice_, choice_.prompt().names, load.first, next_block_);
     *byte_budget -= std::min(*byte_budget, bytes_ - bytes_before);
     if (next < load.blocks.size()) {
+      // If the store has delivered everything, it was the cache that had no room.
       if (load.loaded == load.blocks.size()) return StoreSkip::kNoRoom;
       return load.ended_at >= load.deadline ? StoreSkip::kLoadLate : StoreSkip::kLoadFailed;
     }
@@ -144,16 +155,16 @@ bool PrefixLoad::InsertBlock(StoreLoad& load, uint32_t* next) {
   const KvLayout& layout = kv_.layout();
   uint32_t groups = 0, stop = *next;
   while (stop < load.blocks.size() && load.blocks[stop].name == load.blocks[*next].name) {
-    groups |= 1u << load.blocks[stop++].group;
+    groups |= 1u << load.blocks[stop].group;
+    ++stop;
   }
   if (stop > load.loaded) return false;
   std::array<BlockId, kMaxKvGroups> to_fill{};
   const std::span<const TokenId> tokens = choice_.sequence->known().subspan(
       size_t{next_block_} * layout.block_tokens, layout.block_tokens);
-  if (!kv_.AppendStored(options_.held, tokens, groups,
-                        std::span(to_fill).first(layout.group_count()))) {
-    return false;
-  }
+  const bool is_appended = kv_.AppendStored(options_.held, tokens, groups,
+                                            std::span(to_fill).first(layout.group_count()));
+  if (!is_appended) return false;
   bool filled = false;  // The cache may have had the block in some groups, or in all.
   for (; *next < stop; ++*next) {
     StoreLoad::Block& block = load.blocks[*next];
@@ -163,8 +174,9 @@ bool PrefixLoad::InsertBlock(StoreLoad& load, uint32_t* next) {
     filled = true;
   }
   ++next_block_;
-  // With states, blocks save nothing until the last of them is there.
+  // With recurrent layers, Insert counts all tokens at the end of the load.
   if (!filled || state_ != nullptr) return true;
+  // The prompt's last token is computed anyway, because its logits are needed.
   const bool has_last_token = next_block_ * layout.block_tokens == choice_.known_tokens();
   loaded_tokens_ += layout.block_tokens - (has_last_token ? 1 : 0);
   return true;
@@ -179,6 +191,7 @@ void PrefixLoad::Stop(StorePrices& prices, TimeUs now) {
                   [&](const auto& each) { return each.load.ticket == options_.ticket; });
     commands_.stopped.push_back(options_.ticket);
   }
+  // The rest updates the store's measured speed.
   if (is_extra()) return;
   const bool overdue = now >= options_.deadline;
   if (!whole && !overdue) return;  // A failed connection's timeout is no transfer time.
@@ -187,6 +200,7 @@ void PrefixLoad::Stop(StorePrices& prices, TimeUs now) {
   if (bytes_ > 0 && !state_is_missing()) {
     prices.MeasureLoad(options_.store, bytes_, store_us_);
   } else if (overdue && 2 * store_us_ >= options_.deadline - options_.began) {
+    // There is nothing to measure, but the store itself has used at least half of the time.
     prices.HalveSpeed(options_.store, store_us_);
   }
 }

@@ -31,7 +31,8 @@ class PrefixLoad {
  public:
   struct Options {
     size_t store = 0;
-    // That of the question, so that a store knows which of its parts answered.
+    // The ticket of the lookup that found these blocks. By it, a sharded store knows which of its
+    // nodes have answered.
     uint64_t ticket = 0;
     uint64_t state_ticket = 0;  // As StateLoad::Options::ticket.
     SequenceId held{};          // From KvCache::Hold. The load begins at its end.
@@ -58,7 +59,8 @@ class PrefixLoad {
   uint32_t next_block() const { return next_block_; }  // The first that was not inserted.
   uint32_t end() const { return options_.end; }
   bool is_extra() const { return options_.is_extra; }
-  TimeUs heard_at() const { return heard_at_; }  // Its start, last reply or last insertion.
+  // The time of its start, its last reply or its last insertion, whichever is latest.
+  TimeUs heard_at() const { return heard_at_; }
   uint64_t loaded_tokens() const { return loaded_tokens_; }
   bool lacks_state() const { return state_ != nullptr && !state_->complete(); }
   bool state_is_missing() const { return state_ != nullptr && state_->missing(); }
@@ -80,7 +82,8 @@ class PrefixLoad {
   const uint32_t first_block_;
   uint32_t next_block_;
   TimeUs heard_at_;
-  TimeUs store_us_ = 0;  // Up to then, without the time in which replies waited for the engine.
+  // The time that the store has taken, without that in which its replies waited for the engine.
+  TimeUs store_us_ = 0;
   uint64_t bytes_ = 0;
   uint64_t loaded_tokens_ = 0;
   std::vector<StoreLoad> arrived_;

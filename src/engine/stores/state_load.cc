@@ -10,6 +10,8 @@ StoredState::StoredState(const BlockHash& root, std::span<const BlockHash> names
   first_ = {names[index - index % kRunBlocks], names[index], index};
 }
 
+// Piece 0 lies with the block at whose end the state is. The others form a prefix of their own, in
+// which piece 1 has the index 0.
 StoredState::Piece StoredState::piece(uint32_t number) const {
   if (number == 0) return first_;
   const uint32_t index = number - 1;
@@ -37,12 +39,13 @@ StateLoad::StateLoad(const KvLayout& layout, const StoredState& state, const Opt
   }
 }
 
-// The first ticket is that of the question. Piece 0 was no part of it, and has the second.
+// Pieces 1 and later are loaded with the ticket of the lookup that found them. Piece 0 was no part
+// of that lookup, and has the second ticket. CopyIn tells them apart by that.
 void StateLoad::RequestPieces() {
   for (uint32_t number = 0; number < layout_.state_pieces(); ++number) {
     const StoredState::Piece piece = state_.piece(number);
-    if (number == 0 || piece.index % kRunBlocks == 0 ||
-        commands_.loads.back().blocks.size() == options_.max_load_pieces) {
+    const bool begins_run = number == 0 || piece.index % kRunBlocks == 0;
+    if (begins_run || commands_.loads.back().blocks.size() == options_.max_load_pieces) {
       StoreCommands::Load& command = commands_.loads.emplace_back();
       command.store = options_.store;
       command.load.ticket = options_.ticket + (number == 0 ? 1 : 0);
@@ -60,6 +63,7 @@ void StateLoad::Take(StoreReplies& replies) {
     if (found.ticket != options_.ticket) continue;
     const auto held = std::count_if(found.groups.begin(), found.groups.end(),
                                     [](uint8_t groups) { return groups != 0; });
+    // The lookup has left out piece 0, which the answer for the prompt has already shown.
     missing_ = held + 1 != layout_.state_pieces();
     if (!missing_) RequestPieces();
   }
@@ -78,7 +82,8 @@ uint64_t StateLoad::CopyIn(uint64_t max_bytes) {
     uint32_t number = load.ticket == options_.ticket ? load.first + 1 : 0;
     for (StoreLoad::Block& piece : load.blocks) {
       commands_.copies_in.push_back(
-          {group, layout_.StatePiece(options_.slot, number++), std::move(piece.buffer)});
+          {group, layout_.StatePiece(options_.slot, number), std::move(piece.buffer)});
+      ++number;
       bytes += layout_.block_bytes(group);
       ++copied_;
     }

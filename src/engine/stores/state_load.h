@@ -34,7 +34,7 @@ class StoredState {
     uint32_t index = 0;
   };
   Piece piece(uint32_t number) const;
-  // Asks for the pieces after the first.
+  // Returns the lookup for all pieces but piece 0.
   StoreFind Question(const KvLayout& layout, uint64_t ticket) const;
 
   const BlockHash& root() const { return root_; }
@@ -53,7 +53,7 @@ class StateLoad {
     size_t store = 0;
     uint64_t ticket = 0;  // The first of kTickets that nothing else uses.
     BlockId slot{};
-    uint32_t max_load_pieces = 1;  // In one load, so that its buffers can be had.
+    uint32_t max_load_pieces = 1;  // A larger load might never get all its buffers at once.
     TimeUs deadline = kNever;
   };
   // Starts at once. The references must outlive it.

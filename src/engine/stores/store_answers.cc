@@ -11,9 +11,12 @@ uint32_t StoredPrefixEnd(const KvLayout& layout, std::span<const uint8_t> held, 
   const auto holds = [&](uint32_t block, uint32_t group) {
     return block < held.size() && (held[block] >> group & 1) != 0;
   };
+  // Group 0 is needed for every block, so its first gap limits the prefix.
   const uint32_t begin = std::max(cached, std::min(kv_blocks, most));
   uint32_t end = begin;
   while (end < most && holds(end, 0)) ++end;
+  // A hit also needs the state and the sliding windows at its end. Stores have those only at some
+  // places, so go back to the last end that has them all.
   for (; end > cached; --end) {
     bool complete = !layout.has_states() || holds(end - 1, layout.state_group());
     for (uint32_t group = 1; complete && group < layout.group_count(); ++group) {
@@ -34,7 +37,9 @@ StoreAnswers::Candidate StoreAnswers::CandidateOf(size_t store, uint32_t cached)
   if (end <= cached) return {store, cached};
   const double patience_us = prices_.PatienceUs(store, cached, end) + extra_wait_us_;
   const double load_us = prices_.LoadUs(store, std::clamp(kv_blocks_, cached, end), end);
-  // A grace period or an old speed makes a load worth trying, but must not outbid a store that has more.
+  // Some loads are worth a try even if they look slower than computing: for a choice that returns
+  // from a turn, with a speed that was measured long ago, and within a grace period. They get a
+  // nominal gain of 1 us, which cannot outbid a store that really saves time.
   const bool tries = extra_wait_us_ > 0 || prices_.IsSpeedOld(store);
   const double least_gain_us = tries ? 1.0 : std::min(1.0, patience_us - load_us);
   return {store, end, patience_us,
@@ -58,16 +63,19 @@ uint32_t StoreAnswers::EndOfHole(uint32_t cached) const {
     const std::optional<std::vector<uint8_t>>& answer = held_[store];
     if (!answer.has_value()) continue;
     const std::vector<uint8_t>& held = *answer;
+    // The choice must ask again after the hole, so loading has to gain more than that lookup costs.
     const double asking_us = prices_.GraceUs(store) > 0
                                  ? 0
                                  : prices_.speed(store).latency_us + StorePrices::kWorthAskingUs;
     for (uint32_t at = cached + 1; at < held.size() && (first == 0 || at < first); ++at) {
-      // Within a stretch of group 0, only a block with all its windows can begin something new.
+      // Only two kinds of block are worth pricing: the first of a stretch that the store has in
+      // group 0, and one that it has with all its sliding windows.
       const bool begins = (held[at] & 1) != 0 && ((held[at - 1] & 1) == 0 || at == cached + 1);
       const bool has_windows = all_groups > 1 && (held[at] & all_groups) == all_groups;
       if (!begins && !has_windows) continue;
       const Candidate candidate = CandidateOf(store, at);
       if (candidate.gain_us > asking_us) first = at;
+      // Skip the blocks that this candidate has covered.
       at = std::max(at + 1, candidate.end) - 1;
     }
   }

@@ -57,7 +57,7 @@ class StoreAnswers {
   Candidate CandidateOf(size_t store, uint32_t cached) const;
   // The candidate that gains most. Its gain is 0 if computing is faster than every store.
   Candidate Best(uint32_t cached) const;
-  // The first block after `cached` from which on loading pays for a second question; 0: none.
+  // The first block after `cached` from which loading would repay a second lookup; 0: none.
   uint32_t EndOfHole(uint32_t cached) const;
   // The end of the longest prefix whose group 0 the cache and one store have, with or without the
   // windows and the state that a hit needs.

@@ -13,10 +13,13 @@ void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
   question.deadline = now + static_cast<TimeUs>(prices_.PatienceUs(cached, blocks) + extra_us);
   for (size_t store = 0; store < silences_.size(); ++store) {
     const double patience_us = prices_.PatienceUs(store, cached, blocks) + extra_us;
+    // A lookup is pointless if computing would end before the answer comes. A store that is not
+    // asked is not measured either, so its latency fades until it gets another try.
     const bool too_far =
         (prices_.speed(store).latency_us >= patience_us && !prices_.IsLatencyOld(store)) ||
         patience_us < StorePrices::kWorthAskingUs;
     if (too_far) prices_.FadeLatency(store);
+    // A choice that returns from a turn has an extra wait, and asks every store.
     if (extra_us == 0 && (too_far || IsLeftAlone(store, now))) {
       question.answers.Set(store, {});  // As if it had nothing.
       question.answers.Skip(store, too_far ? StoreSkip::kComputingFaster : StoreSkip::kNoAnswer);
@@ -36,6 +39,8 @@ void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
 void StoreAsker::Hear(size_t store, const StoreReplies::Found& found, TimeUs now) {
   Silence& silence = silences_[store];
   silence.pause.Reset();
+  // An answer that missed its deadline still tells the latency, so the next prompt need not wait
+  // for this store in vain.
   if (found.ticket == silence.ticket) Measure(store, found, silence.asked_at, now);
 }
 
@@ -56,6 +61,8 @@ void StoreAsker::Measure(size_t store, const StoreReplies::Found& found, TimeUs 
 
 bool StoreAsker::HasWaitedEnough(StoreQuestion& question, uint32_t cached, TimeUs now) {
   StoreAnswers& answers = question.answers;
+  // The most time that any store before the current one would save. It shortens the wait for the
+  // later stores.
   double gain_us = 0;
   for (size_t store = 0; store < silences_.size(); ++store) {
     const TimeUs deadline = question.deadline + prices_.GraceUs(store);
@@ -66,6 +73,7 @@ bool StoreAsker::HasWaitedEnough(StoreQuestion& question, uint32_t cached, TimeU
       if (is_host && candidate.end == answers.max_blocks()) break;
       gain_us = std::max(gain_us, candidate.gain_us);
     } else if (now >= deadline) {
+      // The store has stayed silent. It counts as empty, and is not asked for a while.
       prices_.EndGrace(store);
       Silence& silence = silences_[store];
       silence.pause.Begin(now);

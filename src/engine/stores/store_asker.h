@@ -22,7 +22,7 @@
 
 namespace kvasir {
 
-// The question for one prompt.
+// The lookup of one prompt in all stores. Each reply carries the ticket of its question.
 struct StoreQuestion {
   StoreAnswers answers;
   uint64_t ticket = 0;  // 0: it was not asked.
@@ -44,7 +44,8 @@ class StoreAsker {
   void Hear(size_t store, const StoreReplies::Found& found, TimeUs now);
   // Moves the answer into the question, if the question still waits for it.
   void Take(StoreQuestion& question, size_t store, StoreReplies::Found& found, TimeUs now);
-  // Whether it is time to choose among the stores that have answered.
+  // Whether it is time to choose among the stores that have answered. It also gives up on each
+  // store whose deadline has passed, and begins that store's pause.
   bool HasWaitedEnough(StoreQuestion& question, uint32_t cached, TimeUs now);
   bool IsLeftAlone(size_t store, TimeUs now) const { return silences_[store].pause.Lasts(now); }
   void LeaveAlone(size_t store, TimeUs now) { silences_[store].pause.Begin(now); }

@@ -34,7 +34,7 @@ inline void Average(double* average, double value) { *average += 0.3 * (value - 
 // The stores that the scheduler plans with. The first of equally fast ones is preferred.
 struct StoreSetup {
   std::vector<BlockStore::Kind> kinds;    // [store]
-  uint32_t max_load_blocks = kRunBlocks;  // In one load, so that its buffers can be had.
+  uint32_t max_load_blocks = kRunBlocks;  // A larger load might never get all its buffers.
   uint32_t tail_stores = 0;               // One bit for each that keeps tails (kv/tails.h).
 };
 
@@ -44,7 +44,7 @@ struct StoreCommands {
   struct CopyOut {
     CopyKey key;
     BlockId from{};
-    uint32_t stores = 0;     // One bit for each.
+    uint32_t stores = 0;     // One bit for each store that gets the copy.
     uint32_t tail_rows = 0;  // If not 0, the copy's later rows are zeroed.
   };
   // Copies a loaded block into the KV memory.

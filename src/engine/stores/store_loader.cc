@@ -11,12 +11,14 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kMinLoadUs = 20'000;  // The shortest deadline for loading.
-constexpr uint32_t kMaxLoads = 8;      // For one question.
-// A choice that has given way gets its KV back, even if computing looks faster.
+constexpr uint32_t kMaxLoads = 8;      // The most attempts to load after one lookup.
+// A choice that has given way waits for its KV up to this much longer than computing would take.
 constexpr double kReturnWaitUs = 5'000'000;
-// While requests run: the bytes that one plan inserts before it stops.
+// While requests run, one plan inserts only about so many loaded bytes, because their step waits
+// for the copies.
 constexpr uint64_t kInsertedBytesATurn = 16 << 20;
-// Otherwise: the memory that these bytes replace is given back only after they are written.
+// An idle engine has a limit too, because the memory that these bytes replace is given back only
+// after they are written.
 constexpr uint64_t kInsertedBytesAnIdleTurn = 32 << 20;
 // A store's next reply is worth waiting for during a share of the time that its KV would save. Most
 // lookups miss, so their share is small.
@@ -79,7 +81,8 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
       Restore{choice, {StoreAnswers(prices_, blocks, returns ? kReturnWaitUs : 0)}}));
   const uint32_t cached = CountCached(prompt);
   restore.heard_at = now;
-  // It has given way at a border, and its blocks could be evicted while it waited for a tail.
+  // A choice that returns with all its blocks asks for no tail. It has given way at a border, and
+  // another load could evict its last block while it waited.
   if (cached >= blocks && returns) return;
   if (cached >= blocks) return AskForTail(restore, blocks, StoresForLoneTail(blocks, now), now);
   if (!returns && !prices_.IsWorthAsking(cached, blocks)) {
@@ -94,7 +97,8 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
   asker_.Ask(restore.question, prompt.root, prompt.names.first(blocks), cached, now);
 }
 
-// The prompt's full blocks to which no store can add anything.
+// The prompt's full blocks to which no store can add anything. A hit never includes the prompt's
+// last token, so a prompt that lacks only that one counts as whole.
 uint32_t StoreLoader::CountCached(const KvPrompt& prompt) const {
   const uint32_t tokens = kv_.MatchTokens(prompt);
   const bool whole = tokens + 1 == prompt.tokens.size();
@@ -114,12 +118,15 @@ uint32_t StoreLoader::StoresForLoneTail(uint32_t block, TimeUs now) const {
   return stores;
 }
 
+// Asks `stores` for the partial block that follows the first `block` full ones. Those are expected
+// in the cache by `blocks_due_at`.
 void StoreLoader::AskForTail(Restore& restore, uint32_t block, uint32_t stores,
                              TimeUs blocks_due_at) {
   restore.tail.reset();
   const KvPrompt prompt = restore.choice.prompt();
   stores &= tail_stores_;
   if (stores == 0 || !kv_.has_tails() || prompt.places.transient) return;
+  // A scored prompt can reuse KV only as far as its scores are known.
   if (prompt.max_hit_tokens < prompt.tokens.size()) return;
   // The stores share one deadline, so a remote one among them ends the grace period.
   double shortest_us = HUGE_VAL;
@@ -138,6 +145,7 @@ void StoreLoader::AskForTail(Restore& restore, uint32_t block, uint32_t stores,
 void StoreLoader::InsertTail(Restore& restore, TimeUs now) {
   TailLoad& tail = *restore.tail;
   const KvPrompt prompt = restore.choice.prompt();
+  // The tail is of use only if the cached blocks end exactly where it begins.
   if (CountCached(prompt) != tail.block()) return restore.tail.reset();
   const std::optional<StoreSkip> ending = tail.Insert(prompt, now);
   if (!ending.has_value()) return;
@@ -165,9 +173,14 @@ void StoreLoader::Choose(Restore& restore, TimeUs now) {
   const uint32_t cached = CountCached(prompt);
   const bool has_states = kv_.layout().has_states();
   if (has_states) answers.set_kv_blocks(kv_.MatchKvTokens(prompt) / block_tokens_);
-  if (restore.tries == 0 && !asker_.HasWaitedEnough(restore.question, cached, now)) return;
+  if (restore.tries == 0) {
+    const bool may_choose = asker_.HasWaitedEnough(restore.question, cached, now);
+    if (!may_choose) return;
+  }
   const StoreAnswers::Candidate best = answers.Best(cached);
   if (best.gain_us <= 0) return ChooseComputing(restore, cached);
+  // The limit on loads is lifted while one of them waits for a slow node. Otherwise a few such
+  // loads would keep out the prompts whose blocks are on healthy nodes.
   const bool is_extra = loading_ >= kMaxLoading;
   if (is_extra && !awaits_slow_member_) {
     // Waiting for others' loads must not take longer than computing.
@@ -205,10 +218,12 @@ void StoreLoader::Choose(Restore& restore, TimeUs now) {
 void StoreLoader::ChooseComputing(Restore& restore, uint32_t cached) {
   StoreAnswers& answers = restore.question.answers;
   restore.choosing_since = kNever;
-  // Whatever failed, nothing is computed because of it.
+  // If all blocks are cached by now, no earlier failure has cost anything, so none is reported.
   if (cached >= answers.max_blocks()) return answers.ClearSkips();
   restore.pause_at = answers.EndOfHole(cached);
-  // Without a load or more KV in a store, the cache knows the fork itself.
+  // The fork is where the prompt leaves the stored KV. The cache keeps a window or a checkpoint
+  // there, so that later hits can end at it. If nothing was loaded, and no store has more KV than
+  // the cache, the cache finds that place itself.
   const uint32_t end = answers.EndOfKv(cached);
   const bool beyond = restore.tries > 0 || end > std::max(cached, answers.kv_blocks());
   restore.fork_at = beyond && restore.pause_at == 0 ? end : 0;
@@ -217,6 +232,7 @@ void StoreLoader::ChooseComputing(Restore& restore, uint32_t cached) {
     if (!answers.HasAnswered(store)) {
       answers.Skip(store, StoreSkip::kNoAnswer);
     } else if (candidate.gain_us > 0) {
+      // Loading would have paid, but there was no memory for it, or too many loads were running.
       answers.Skip(store, StoreSkip::kNoRoom);
     } else if (candidate.end > cached) {
       answers.Skip(store, StoreSkip::kComputingFaster);
@@ -232,14 +248,17 @@ void StoreLoader::ChooseComputing(Restore& restore, uint32_t cached) {
 std::optional<SequenceId> StoreLoader::Hold(Restore& restore, uint32_t end) {
   KvPrompt prompt = restore.choice.prompt();
   Checkpoints* checkpoints = kv_.checkpoints();
-  if (checkpoints != nullptr) {  // The state may lie within the cached KV.
+  if (checkpoints != nullptr) {
+    // The stored state may lie within the cached KV, and the held sequence must end at that state.
     prompt.tokens = prompt.tokens.first(size_t{end} * block_tokens_ + 1);
     prompt.names = prompt.names.first(end);
   }
   if (restore.held.has_value()) kv_.Close(*restore.held);
-  const std::optional<SequenceId> held = restore.held = kv_.Hold(prompt);
+  const std::optional<SequenceId> held = kv_.Hold(prompt);
+  restore.held = held;
   if (!held.has_value() || checkpoints == nullptr) return held;
-  return checkpoints->SlotForStored(*held) != kNoBlock ? held : std::nullopt;
+  const BlockId slot = checkpoints->SlotForStored(*held);
+  return slot != kNoBlock ? held : std::nullopt;
 }
 
 void StoreLoader::Advance(StoreNews& news, bool requests_run, TimeUs now) {
@@ -256,6 +275,7 @@ void StoreLoader::Advance(StoreNews& news, bool requests_run, TimeUs now) {
     if (ending.has_value()) EndLoad(*restore, *ending, now);
   }
   for (const std::unique_ptr<Restore>& restore : restores_) {
+    // A tail waits until the full blocks before it are in the cache.
     if (restore->tail != nullptr && restore->load == nullptr) InsertTail(*restore, now);
   }
 }
@@ -269,7 +289,7 @@ void StoreLoader::TakeReplies(size_t store, StoreReplies& replies, TimeUs now) {
     if (restore->load != nullptr && restore->source == store) restore->load->Take(replies, now);
     if (restore->tail != nullptr) restore->tail->Take(store, replies);
   }
-  replies.Clear();  // The others came too late.
+  replies.Clear();  // Any reply that was not taken has come too late.
 }
 
 // Ends a load that is whole, or else for the reason `why`. Then a store is chosen again, because
@@ -279,7 +299,8 @@ void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
   const std::unique_ptr<PrefixLoad> load = StopLoading(restore, now);
   if (load->is_extra() && why == StoreSkip::kNone)
     AskForTail(restore, load->end(), 1u << restore.source, now);
-  // This does not count as an attempt: each time, the answer has one state fewer.
+  // A missing state does not count as an attempt. The retries still end, because each one strikes a
+  // state from the answer.
   if (load->state_is_missing()) restore.tries = std::max(restore.tries - 1, 1u);
   // The store may have kept up, while long steps of other requests used up the time.
   const bool goes_on = why == StoreSkip::kLoadLate && load->KeptUp(prices_);
@@ -287,8 +308,10 @@ void StoreLoader::EndLoad(Restore& restore, StoreSkip why, TimeUs now) {
   if (why == StoreSkip::kLoadLate) prices_.EndGrace(restore.source);
   restore.lacked_memory = why == StoreSkip::kNoRoom;
   if (restore.lacked_memory || restore.tries >= kMaxLoads) return;
+  // Strike what has failed from the store's answer, so that the next attempt does not repeat it.
   if (why == StoreSkip::kLoadLate && !goes_on) {
-    // A short load is easily late. What follows a hole after it is worth its own attempt.
+    // Only the blocks of this load are struck, and not the whole store. A short load is easily
+    // late, and the blocks after a later hole are worth an attempt of their own.
     answers.Strike(restore.source, 0, load->end());
   } else if (why == StoreSkip::kLoadFailed && load->lacks_state()) {
     answers.Strike(restore.source, load->end() - 1, load->end(),
@@ -318,8 +341,10 @@ StoreLoader::Result StoreLoader::Release(Restore& restore, TimeUs now) {
   for (size_t kind = 0; kind < skips.size(); ++kind) {
     skips[kind] = ReportedSkip(skips[kind], restore.tail_skips[kind]);
   }
-  return {std::exchange(restore.tokens, {}), skips, std::exchange(restore.pause_at, 0),
-          std::exchange(restore.fork_at, 0)};
+  const Result result = {restore.tokens, skips, restore.pause_at, restore.fork_at};
+  restore.tokens = {};
+  restore.pause_at = restore.fork_at = 0;
+  return result;
 }
 
 StoreLoader::Result StoreLoader::End(const Choice& choice, TimeUs now) {
@@ -331,7 +356,7 @@ StoreLoader::Result StoreLoader::End(const Choice& choice, TimeUs now) {
 }
 
 bool StoreLoader::GiveUpMemory(TimeUs now) {
-  // The newest: those before it start earlier.
+  // The newest load gives up its memory, because the choices before it start earlier.
   const auto newest = std::find_if(restores_.rbegin(), restores_.rend(),
                                    [](const auto& each) { return each->held.has_value(); });
   if (newest == restores_.rend()) return false;

@@ -48,12 +48,12 @@ class StoreLoader {
     StoredTokens tokens;    // What was loaded.
     StoreSkips skips{};     // Why no more was.
     uint32_t pause_at = 0;  // The block at which a hole ends; 0: there is none.
-    uint32_t fork_at = 0;   // The block at which the prompt leaves what the stores have; likewise.
+    uint32_t fork_at = 0;   // The block at which the prompt leaves the stored KV; 0: none.
   };
 
-  // What a step would hold up.
+  // The loads and lookups that a step would delay, since replies are taken only between steps.
   struct Outlook {
-    bool expects_reply = false;  // So soon that waiting for it pays.
+    bool expects_reply = false;  // A reply is expected so soon that waiting for it pays.
     bool loads = false;          // A store is sending KV, at whatever speed.
   };
 
@@ -70,7 +70,8 @@ class StoreLoader {
   // asking is not worth the wait. Call End before the choice's tokens change.
   void Begin(Choice& choice, TimeUs now);
   bool Began(const Choice& choice) const { return Find(choice) != nullptr; }
-  // Whether the choice should go on waiting. If so, ask again in the next plan.
+  // Starts the choice's next load if the stores' answers allow that. Returns whether the choice
+  // should go on waiting. If so, call it again in the next plan.
   bool Waits(const Choice& choice, TimeUs now);
   // The choice has started, or never will.
   Result End(const Choice& choice, TimeUs now);
@@ -82,6 +83,7 @@ class StoreLoader {
   // Ends the searches and loads under a root as misses, and lets the cache evict what they loaded.
   void DropRoot(const BlockHash& root, TimeUs now);
 
+  // Without `with_flex`, the loads of flex requests are left out.
   Outlook OutlookAt(TimeUs now, bool with_flex) const;
   bool has_stores() const { return prices_.store_count() > 0; }
   bool busy() const;                                   // It expects replies.
@@ -93,14 +95,14 @@ class StoreLoader {
   struct Restore {
     Choice& choice;
     StoreQuestion question;
-    TimeUs choosing_since = kNever;
-    TimeUs heard_at = 0;  // Its last question or progress.
-    double stake_us = 0;  // The time to compute what it may load.
+    TimeUs choosing_since = kNever;  // kNever unless it is choosing a store.
+    TimeUs heard_at = 0;             // The time of its last lookup or progress.
+    double stake_us = 0;             // The time to compute what it may load.
     std::unique_ptr<PrefixLoad> load = nullptr;
     std::unique_ptr<TailLoad> tail = nullptr;
-    size_t source = 0;   // The store of the latest load.
-    uint32_t tries = 0;  // Attempts to load.
-    std::optional<SequenceId> held = std::nullopt;
+    size_t source = 0;                              // The store of the latest load.
+    uint32_t tries = 0;                             // Attempts to load.
+    std::optional<SequenceId> held = std::nullopt;  // Protects the loaded blocks from eviction.
     bool lacked_memory = false;
     StoreSkips tail_skips = {};
     StoredTokens tokens = {};  // These three as in Result.

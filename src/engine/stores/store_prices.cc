@@ -51,6 +51,8 @@ bool StorePrices::IsWorthAsking(uint32_t begin, uint32_t end) const {
   return false;
 }
 
+// One stall must not rule out a store that was fast before. All transfers that were in flight
+// during it are slow, so they count as the same stall.
 bool StorePrices::Measurements::ExcuseStall(TimeUs elapsed_us, TimeUs now) {
   if (last_at == kNever) return false;
   stalled_at = std::min(stalled_at, now);
@@ -59,15 +61,21 @@ bool StorePrices::Measurements::ExcuseStall(TimeUs elapsed_us, TimeUs now) {
 
 void StorePrices::Measurements::Add(double value, TimeUs elapsed_us, TimeUs now, double* average) {
   constexpr double kStallFactor = 10;
-  if (value > kStallFactor * *average && ExcuseStall(elapsed_us, now)) return;
-  // An average would take many loads to forget a slow spell.
+  if (value > kStallFactor * *average) {
+    const bool is_excused = ExcuseStall(elapsed_us, now);
+    if (is_excused) return;
+  }
+  // After a long time without measurements, a better value replaces the average. That would
+  // otherwise take many loads to forget a slow spell.
   if (IsOld(now)) *average = std::min(*average, value);
   Average(average, value);
-  *this = {now};
+  last_at = now;
+  stalled_at = kNever;
 }
 
 void StorePrices::HalveSpeed(size_t store, TimeUs elapsed_us) {
-  if (loads_[store].ExcuseStall(elapsed_us, now_)) return;
+  const bool is_excused = loads_[store].ExcuseStall(elapsed_us, now_);
+  if (is_excused) return;
   speeds_[store].us_per_byte *= 2;
   loads_[store].last_at = now_;
 }

@@ -75,11 +75,12 @@ class StorePrices {
   static constexpr TimeUs kOldUs = 60'000'000;
 
   struct Measurements {
-    TimeUs last_at = kNever;
-    TimeUs stalled_at = kNever;  // Since the last one that counted.
+    TimeUs last_at = kNever;     // The time of the last measurement that counted.
+    TimeUs stalled_at = kNever;  // The end of the first very slow transfer since then.
 
     bool IsOld(TimeUs now) const { return now - kOldUs >= last_at; }
-    // Whether a very slow transfer is the first, or has begun before the first one ended.
+    // Notes a very slow transfer, and returns whether to ignore it. It is ignored if it is the
+    // first since a measurement that counted, or has begun before that first one ended.
     bool ExcuseStall(TimeUs elapsed_us, TimeUs now);
     void Add(double value, TimeUs elapsed_us, TimeUs now, double* average);
   };

@@ -36,7 +36,8 @@ void StoreProbes::AskForEarlierBlocks(Choice& choice, TimeUs now) {
   if (probe.unanswered != 0 || is_fresh) return;
   if (probe.border_tokens == 0) {
     kv_.BlockNames(choice.kv, &probe.names);
-    // A fast store may vouch for blocks that are still under way to a slow one.
+    // Ask only for blocks that are no longer under way to at least one store, or the answer would
+    // report them missing. A fast store may vouch for blocks that a slow one is still writing.
     const auto has_arrived = [this](const BlockHash& name) {
       for (size_t store = 0; store < store_count_; ++store) {
         if (!saver_.IsUnderWay(store, {name, 0})) return true;
@@ -67,7 +68,9 @@ void StoreProbes::Begin(Probe& probe, TimeUs now) {
   AskStores(probe, now);
 }
 
-// The last probe waits for each store's writes. A state's first piece is written after its others.
+// Sends the probe to the stores that have not got it yet. The last probe, at the border, goes to a
+// store only when that has finished writing the choice's KV. It need not list a state's other
+// pieces, because the first piece is written after them.
 void StoreProbes::AskStores(Probe& probe, TimeUs now) {
   const uint32_t group_count = probe.border_tokens != 0 ? kv_.layout().stored_group_count() : 1;
   for (size_t store = 0; store < store_count_; ++store) {
@@ -78,9 +81,9 @@ void StoreProbes::AskStores(Probe& probe, TimeUs now) {
       }
       return false;
     };
-    if (probe.border_tokens != 0 &&
-        std::any_of(probe.names.rbegin(), probe.names.rend(), is_under_way))
-      continue;
+    const bool is_writing = probe.border_tokens != 0 &&
+                            std::any_of(probe.names.rbegin(), probe.names.rend(), is_under_way);
+    if (is_writing) continue;
     probe.unasked &= ~(1U << store);
     if (probe.unasked == 0) probe.deadline = now + kMaxProbeUs;
     commands_.finds.push_back(
@@ -88,49 +91,65 @@ void StoreProbes::AskStores(Probe& probe, TimeUs now) {
   }
 }
 
+// At the border, the store must also have the windows and the state that a hit needs. Before that,
+// group 0 suffices.
 bool StoreProbes::HoldsAll(const Probe& probe, std::span<const uint8_t> groups) const {
   const auto count = static_cast<uint32_t>(probe.names.size());
   if (probe.border_tokens != 0) return StoredPrefixEnd(kv_.layout(), groups, 0, count) == count;
   return std::ranges::count_if(groups, [](uint8_t bits) { return (bits & 1) != 0; }) == count;
 }
 
+// Records the probe's result in its choice. `is_held`: a store has all that the probe asked for.
 void StoreProbes::End(Probe& probe, bool is_held, TimeUs now) {
   const bool is_last = probe.border_tokens != 0;
   const StoredPart part = is_last ? StoredPart::kAll : StoredPart::kEarlierBlocks;
   probe.choice->stored = is_held ? part : StoredPart::kTooLittle;
   ActiveRequest& request = *probe.choice->request;
   request.has_failed_to_save |= is_last && !is_held;
-  // A row has not lost its KV yet, so it still gives way to its client's chats.
+  // After a failed save, a chat keeps its memory, so that it pauses in vain only once. A flex
+  // request has not lost its KV yet, so it still gives way to its client's chats.
   request.keeps_memory |= request.has_failed_to_save && !request.want.flex;
   failed_count_ += is_last && !is_held ? 1 : 0;
   probe.unasked = probe.unanswered = 0;
   probe.answered_at = now;
 }
 
+// The first store that has everything ends the probe. It fails when all have said otherwise.
+void StoreProbes::TakeAnswer(Probe& probe, size_t store, const StoreReplies::Found& found,
+                             TimeUs now) {
+  if (found.ticket != probe.ticket || probe.unanswered == 0) return;
+  probe.unanswered &= ~(1U << store);
+  // A flex request saves its blocks only once it is chosen to yield. Until then, a working store
+  // suffices.
+  const bool saves_later = probe.choice->skipped_stores != 0;
+  const bool is_held = saves_later ? !found.failed : HoldsAll(probe, found.groups);
+  if (!is_held && probe.unanswered != 0) return;
+  End(probe, is_held, now);
+  if (is_held || found.failed || probe.repair_pause.Lasts(now)) return;
+  // The store works but lacks blocks, so they are saved again. It may have restarted, or dropped a
+  // write.
+  probe.repair_pause.Begin(now);
+  saver_.Repair(*probe.choice);
+}
+
 void StoreProbes::Advance(std::span<const StoreReplies> replies, TimeUs now) {
   for (Probe& probe : probes_) {
     Choice& choice = *probe.choice;
-    // The waiting choice has left, or has found other victims.
-    if (probe.border_tokens != 0 && probe.border_tokens != kv_.computed(choice.kv)) {
+    // A choice runs on from its border if the one that waited for it has left, or has found other
+    // victims. The stores then lack its newest tokens.
+    const bool has_left_border =
+        probe.border_tokens != 0 && probe.border_tokens != kv_.computed(choice.kv);
+    if (has_left_border) {
       probe.border_tokens = probe.unasked = probe.unanswered = 0;
       choice.stored = std::min(choice.stored, StoredPart::kEarlierBlocks);
     }
     for (size_t store = 0; store < replies.size(); ++store) {
       for (const StoreReplies::Found& found : replies[store].found) {
-        if (found.ticket != probe.ticket || probe.unanswered == 0) continue;
-        probe.unanswered &= ~(1U << store);
-        // A row saves its blocks only once it is chosen to yield. Until then, a working store suffices.
-        const bool saves_later = choice.skipped_stores != 0;
-        const bool is_held = saves_later ? !found.failed : HoldsAll(probe, found.groups);
-        if (is_held || probe.unanswered == 0) End(probe, is_held, now);
-        // The store may have restarted, or dropped a write.
-        if (is_held || found.failed || probe.unanswered != 0 || probe.repair_pause.Lasts(now))
-          continue;
-        probe.repair_pause.Begin(now);
-        saver_.Repair(choice);
+        TakeAnswer(probe, store, found, now);
       }
     }
     if (probe.unanswered == 0) {
+      // A store may evict blocks at any time, so an old answer expires.
       if (now >= probe.answered_at + kProbeLifeUs) choice.stored = StoredPart::kUnknown;
     } else if (now >= probe.deadline) {
       End(probe, /*is_held=*/false, now);

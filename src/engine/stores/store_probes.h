@@ -41,9 +41,8 @@ class StoreProbes {
   // Reads the stores' answers ([store]), and asks those that have finished writing.
   void Advance(std::span<const StoreReplies> replies, TimeUs now);
   bool saving() const;  // A choice waits for the end of SaveAll.
-  uint64_t failed_count() const {
-    return failed_count_;
-  }  // Ends of SaveAll without a confirmation.
+  // How often SaveAll has ended without a store's confirmation.
+  uint64_t failed_count() const { return failed_count_; }
 
  private:
   struct Probe {
@@ -51,11 +50,12 @@ class StoreProbes {
     uint64_t ticket = 0;
     std::vector<BlockHash> names = {};
     uint32_t border_tokens = 0;  // Where the choice stands, after SaveAll; otherwise 0.
-    uint32_t unasked = 0;        // One bit for each store, like the next.
-    uint32_t unanswered = 0;
+    uint32_t unasked = 0;        // One bit for each store that has not been asked yet.
+    uint32_t unanswered = 0;     // One bit for each store whose answer is still awaited.
     TimeUs deadline = kNever;
     TimeUs answered_at = -1;
-    // Between saves of missing blocks, which a store that is too small would get over and over.
+    // The pause between two saves of missing blocks. Without it, a store that is too small would
+    // get them over and over.
     GrowingPause repair_pause{1'000'000, 600'000'000};
   };
 
@@ -63,6 +63,7 @@ class StoreProbes {
   void Begin(Probe& probe, TimeUs now);
   void AskStores(Probe& probe, TimeUs now);
   bool HoldsAll(const Probe& probe, std::span<const uint8_t> groups) const;
+  void TakeAnswer(Probe& probe, size_t store, const StoreReplies::Found& found, TimeUs now);
   void End(Probe& probe, bool is_held, TimeUs now);
 
   const size_t store_count_;

@@ -11,28 +11,32 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kMaxLacking = 32'768;  // Blocks that wait for one store.
-constexpr size_t kMaxRecentRequests = 1024;
-// Then a question counts as failed. No request waits for it, only its copies do.
+constexpr size_t kMaxLacking = 32'768;       // The most blocks that wait for room in one store.
+constexpr size_t kMaxRecentRequests = 1024;  // SaveAgain reaches back so far.
+// A lookup without an answer after this time counts as failed. No request waits for it, but the
+// copies of its blocks occupy buffers.
 constexpr TimeUs kMaxAnswerUs = 2'500'000;
 
 bool IsPrewarming(const GenerateRequest& want) {
   return want.output == Output::kCache && !want.background;
 }
 
-// The blocks from the start that the client will probably use again.
+// The blocks from the start that the client will probably use again. For a chat these are all. For
+// a row of a job, they end at the last place that the client has marked.
 uint32_t CountMarkedBlocks(const Choice& choice, uint32_t block_tokens) {
   const GenerateRequest& want = choice.request->want;
   if (!want.prompt.places.one_off || IsPrewarming(want)) return UINT32_MAX;
   uint32_t count = 0;
   for (const uint32_t mark : want.prompt.places.marks) {
+    // The start of an adapter is a mark too, but not one that the client has set.
     const bool is_clients = !want.prompt.adapter.has_value() || mark != want.prompt.adapter->start;
     if (is_clients) count = std::max(count, mark / block_tokens);
   }
   return count;
 }
 
-// The reply to prewarming says that the stores have the KV, which another server may have cleared.
+// The reply to prewarming says that the stores have the KV. Another server may have cleared it
+// since a store last listed its contents, so these lookups must not rely on an older listing.
 void AskAfreshIfPrewarming(const ActiveRequest& request, StoreCommands& commands) {
   if (!IsPrewarming(request.want)) return;
   for (auto& [store, find] : commands.finds) {
@@ -107,9 +111,10 @@ void StoreSaver::NoteFailure(size_t store, const BlockHash& root, SaveFailure wh
   failures_.Put(root, failures);
 }
 
-// A row's own KV.
+// The limits on what a row of a job saves, so that jobs leave the stores to chats.
 
-// What the store is about to write. It probably has the cached blocks for which it is being asked.
+// The bytes that the store is about to write. Blocks that a request found in the cache are left out
+// while the store is being asked for them, because it probably has them.
 uint64_t StoreSaver::QueuedBytes(const Store& store) const {
   const KvLayout& layout = kv_.layout();
   uint64_t bytes = 0;
@@ -132,25 +137,29 @@ uint32_t StoreSaver::CountExemptBlocks(const Choice& choice, size_t store) const
   return stores_[store].spare_bytes.has_value() ? choice.marked_blocks : choice.shared_blocks;
 }
 
-// The stores that get `bytes` of the choice's KV, which reach to the block `end`. A store that was
-// skipped stays so, because KV after a gap is of little use.
+// Returns a bit for each store that gets `bytes` more of the choice's KV, which reach to the block
+// `end`. A store without enough budget for jobs is noted in choice.skipped_stores. It stays
+// skipped, because KV after a gap is of little use.
 uint32_t StoreSaver::StoresFor(Choice& choice, uint32_t end, uint64_t bytes) {
   uint32_t stores = kAllStores;
   for (size_t i = 0; i < stores_.size(); ++i) {
     if (end <= CountExemptBlocks(choice, i)) continue;
     const uint64_t spare_bytes = stores_[i].spare_bytes.value_or(0);
-    if (bytes > spare_bytes || bytes + QueuedBytes(stores_[i]) > spare_bytes)
-      choice.skipped_stores |= 1U << i;
+    const bool is_over_budget =
+        bytes > spare_bytes || bytes + QueuedBytes(stores_[i]) > spare_bytes;
+    if (is_over_budget) choice.skipped_stores |= 1U << i;
     stores &= ~(choice.skipped_stores & 1U << i);
   }
   return stores;
 }
 
-// From now on the choice saves like a chat.
+// Lifts the limits for a row of a job, and lists the blocks that they have held back. From now on
+// the choice saves like a chat.
 void StoreSaver::ListSkipped(Choice& choice) {
-  const uint32_t marked = std::exchange(choice.marked_blocks, UINT32_MAX);
-  choice.shared_blocks = UINT32_MAX;
-  if (std::exchange(choice.skipped_stores, 0) == 0) return;
+  const uint32_t marked = choice.marked_blocks;
+  choice.marked_blocks = choice.shared_blocks = UINT32_MAX;
+  if (choice.skipped_stores == 0) return;
+  choice.skipped_stores = 0;
   choice.listed_blocks = std::min(choice.listed_blocks, marked);
   List(choice, /*computed=*/true);
 }
@@ -199,7 +208,7 @@ void StoreSaver::SaveBorder(Choice& choice) {
   kv_.BlockNames(choice.kv, &names_);
   const auto end = static_cast<uint32_t>(names_.size());
   if (layout.max_window() > 0) {
-    // The windows at a prompt's end are always saved.
+    // The border is passed as the end of a prompt, because the windows there are always saved.
     const Recent use = {
         root, names_.back(), choice.started_at, {.places = {}, .prompt = kv_.computed(choice.kv)}};
     ListBlocks(use, end - std::min(end, layout.BlocksFor(layout.max_window())), /*repair=*/false,
@@ -217,6 +226,8 @@ void StoreSaver::SaveAllStates() {
 void StoreSaver::Stop(Choice& choice, bool preempted) {
   const GenerateRequest& want = choice.request->want;
   if (stores_.empty() || !want.may_save()) return;
+  // A preempted choice needs its KV back. The other requests promise their clients that it is
+  // saved.
   const bool saves_all = preempted || IsPrewarming(want) || want.ends_when_saved;
   if (saves_all) ListSkipped(choice);
   due_states_.Stop(choice, saves_all);
@@ -227,24 +238,28 @@ void StoreSaver::Stop(Choice& choice, bool preempted) {
   if (choice.listed_blocks == 0) return;
   Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
   use.ends.answer = kv_.computed(choice.kv);
+  // SaveAgain ignores the limits for jobs, so only requests that were within them are remembered.
   if (choice.listed_blocks <= choice.shared_blocks) recent_.push_back(use);
   // A prefill that was cut short will go on from its last window.
   const uint32_t window = kv_.layout().BlocksFor(kv_.layout().max_window());
-  if (window > 0 &&
-      use.ends.answer + WindowEnds::kSavedEndTokens <= use.ends.prompt + kUnitTokens) {
+  const bool stopped_early =
+      use.ends.answer + WindowEnds::kSavedEndTokens <= use.ends.prompt + kUnitTokens;
+  if (window > 0 && stopped_early) {
     const uint32_t first = choice.listed_blocks - std::min(choice.listed_blocks, window);
     ListBlocks(use, first, /*repair=*/false, ~choice.skipped_stores);
   }
   if (recent_.size() > kMaxRecentRequests) recent_.pop_front();
   if (choice.listed_blocks <= choice.first_computed) return;
-  // To a store, a question is a use of all its blocks. So it does not evict the first ones of a
-  // prefix before those that it got later.
+  // A store counts a lookup as a use of all its blocks. This one wants no answer. It only keeps the
+  // store from evicting a prefix's first blocks before the later ones, which are useless alone.
   for (size_t store = 0; store < stores_.size(); ++store) {
     commands_.finds.push_back(
         {store, {/*ticket=*/0, choice.request->want.root, names_, kv_.layout().group_count()}});
   }
 }
 
+// Lists the choice's full blocks that are not listed yet. `computed`: the choice has just computed
+// them. Otherwise it has found them in the cache, and the stores probably have them.
 void StoreSaver::List(Choice& choice, bool computed) {
   const GenerateRequest& want = choice.request->want;
   const KvLayout& layout = kv_.layout();
@@ -263,6 +278,7 @@ void StoreSaver::List(Choice& choice, bool computed) {
   ListBlocks(use, first, /*repair=*/!computed, stores);
   for (uint32_t others = ~stores; others != 0; others &= others - 1) {
     const int store = std::countr_zero(others);
+    // A store that was skipped still gets the blocks that are exempt from its budget.
     const uint32_t exempt = std::max(first, CountExemptBlocks(choice, store));
     if (computed) unshared_blocks_ += end - exempt;
     if (exempt == first) continue;
@@ -277,7 +293,11 @@ void StoreSaver::SaveAgain(uint32_t stores) {
   for (auto recent = recent_.rbegin(); stores != 0 && recent != recent_.rend(); ++recent) {
     names_ = kv_.listing().Names(recent->root, recent->last_block);
     auto first = static_cast<uint32_t>(names_.size());
-    while (first > 0 && listed.insert(names_[first - 1]).second) --first;
+    // Requests share prefixes, so go back only to the last block that a newer request has listed.
+    while (first > 0 && !listed.contains(names_[first - 1])) {
+      --first;
+      listed.insert(names_[first]);
+    }
     if (first == names_.size()) continue;
     ListBlocks(*recent, first, /*repair=*/true, stores);
     if (!kv_.layout().has_states()) continue;
@@ -290,10 +310,13 @@ void StoreSaver::SaveAgain(uint32_t stores) {
   }
 }
 
-// Lists the blocks of names_ from `first` on.
+// Lists the blocks of names_ from `first` on, in one lookup for each of `stores`. With `repair`,
+// the blocks are not new, and are copied out only after a store has said that it lacks them.
 void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
   const BlockHash& root = use.root;
+  // A lookup begins at the start of a run, because that name tells a sharded store which nodes to
+  // ask.
   const uint32_t begin = first / kRunBlocks * kRunBlocks;
   for (size_t store = 0; store < stores_.size(); ++store) {
     if ((stores >> store & 1) == 0) continue;
@@ -312,7 +335,8 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
       if (place->blocks[group] == kNoBlock || !use.ends.Saves(layout, group, i)) continue;
       for (size_t store = 0; store < stores_.size(); ++store) {
         if ((stores >> store & 1) == 0) continue;
-        if (!stores_[store].under_way.insert({names_[i], group}).second) continue;
+        const bool is_new = stores_[store].under_way.insert({names_[i], group}).second;
+        if (!is_new) continue;
         stores_[store].questions.back().blocks.push_back(
             {{store, root, run, names_[i], i, group, use.used_at, repair}});
       }
@@ -320,6 +344,8 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
   }
 }
 
+// Lists the partial block at the end of the prompt, so that a repeated prompt computes only its
+// last token. If the prompt needs none, it lists that of the answer.
 // REQUIRES: names_ are those of the choice's full blocks.
 void StoreSaver::ListTail(Choice& choice) {
   constexpr uint32_t kMinRows = 2;  // A single row spares a repeated prompt nothing.
@@ -338,7 +364,8 @@ void StoreSaver::ListTail(Choice& choice) {
   const bool was_cached = summary.cached_tokens + 1 >= end;
   std::vector<Listed> groups;
   for (uint32_t group = 0; group < kv_.layout().group_count(); ++group) {
-    // The question counts `parent` as the block `block`.
+    // The lookup has two names, `parent` and the tail. It gives `parent` the index `block`, so the
+    // tail has the next one.
     groups.push_back(
         {.offer = {0, want.root, parent, name, block + 1, group, choice.started_at, was_cached},
          .tail = {tokens.begin(), tokens.end()}});
@@ -348,7 +375,8 @@ void StoreSaver::ListTail(Choice& choice) {
       tail_stores_ & StoresFor(choice, reach, kv_.layout().block_bytes()));
 }
 
-// `choice`, if given, has just computed or found them.
+// Lists the checkpoints that have become due. If `choice` is given, it has just computed or found
+// them, and its limits apply.
 void StoreSaver::ListDueStates(Choice* choice) {
   for (DueStates::Prefix& prefix : due_states_.Take()) {
     const uint64_t bytes = prefix.states.size() * kv_.layout().state_slot_bytes();
@@ -366,7 +394,8 @@ void StoreSaver::ListDueStates(Choice* choice) {
   }
 }
 
-// The last state goes first and whole, because it saves most.
+// The last state is listed first and with all its pieces, because it spares the most tokens. So it
+// can be found before the earlier ones are written.
 void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
   std::vector<Listed> pieces;
@@ -382,7 +411,8 @@ void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
                         number});
     }
     Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, std::span(pieces).subspan(1), stores);
-    // The first piece says that its state is there, so it follows the others.
+    // A store finds a state by its first piece, so that piece follows the others. Otherwise a crash
+    // could leave a state that looks saved, but is mostly unwritten.
     const uint32_t last = due->end - 1;
     const uint32_t begin = last - last % kRunBlocks;
     Ask({0,
@@ -399,26 +429,31 @@ void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const List
                      uint32_t stores) {
   for (size_t store = 0; store < stores_.size() && !blocks.empty(); ++store) {
     if ((stores >> store & 1) == 0) continue;
+    const uint64_t ticket = next_ticket_++;
     commands_.finds.push_back({store, find});
-    const uint64_t ticket = commands_.finds.back().find.ticket = next_ticket_++;
+    commands_.finds.back().find.ticket = ticket;
     stores_[store].questions.push_back({ticket, begin, kNever, {}, find});
     for (Listed block : blocks) {
-      if (!stores_[store].under_way.insert({block.offer.name, block.offer.group}).second) continue;
+      const bool is_new =
+          stores_[store].under_way.insert({block.offer.name, block.offer.group}).second;
+      if (!is_new) continue;
       block.offer.store = store;
       stores_[store].questions.back().blocks.push_back(block);
     }
   }
 }
 
-// A block stays with the first question that lists it, whose answer may be too old for prewarming.
-// Each question is repeated only once, so that many such requests cannot postpone it forever.
+// Sends the open lookups under a root again, for a prewarming request. A block stays with the first
+// lookup that lists it, whose answer may be older than another server's clear. Each lookup is
+// repeated only once, so that many such requests cannot postpone its save for ever.
 void StoreSaver::RepeatQuestions(const BlockHash& root, TimeUs now) {
   for (size_t store = 0; store < stores_.size(); ++store) {
     for (Question& question : stores_[store].questions) {
       const bool was_sent = question.deadline != kNever;
       if (!was_sent || question.blocks.empty()) continue;
       if (!question.to_repeat.has_value() || question.to_repeat->root != root) continue;
-      question.ticket = question.to_repeat->ticket = next_ticket_++;
+      question.ticket = next_ticket_++;
+      question.to_repeat->ticket = question.ticket;
       question.deadline = now + kMaxAnswerUs;
       question.answer.reset();
       commands_.finds.push_back({store, *std::move(question.to_repeat)});
@@ -430,14 +465,16 @@ void StoreSaver::RepeatQuestions(const BlockHash& root, TimeUs now) {
 void StoreSaver::DropRoot(const BlockHash& root) {
   due_states_.DropRoot(root);
   std::erase_if(recent_, [&](const Recent& each) { return each.root == root; });
-  const auto forgets = [&](const Listed& block) {
-    if (block.offer.root != root) return false;
-    Forget(block);
-    return true;
+  const auto has_root = [&root](const Listed& block) { return block.offer.root == root; };
+  const auto drop_from = [&](auto& blocks) {
+    for (const Listed& block : blocks) {
+      if (has_root(block)) Forget(block);
+    }
+    std::erase_if(blocks, has_root);
   };
   for (Store& store : stores_) {
-    std::erase_if(store.lacking, forgets);
-    for (Question& question : store.questions) std::erase_if(question.blocks, forgets);
+    drop_from(store.lacking);
+    for (Question& question : store.questions) drop_from(question.blocks);
   }
 }
 
@@ -459,18 +496,28 @@ void StoreSaver::Advance(const StoreNews& news, TimeUs now) {
   ListDueStates();
   for (Store& store : stores_) {
     for (Question& question : store.questions) {
+      // A lookup has no deadline until the plan that sends it.
       if (question.deadline != kNever) continue;
       question.deadline = now + kMaxAnswerUs;
-      for (Listed& block : question.blocks) {
-        const BlockId from = block.offer.repair ? kNoBlock : PlaceOf(block);
-        if (from != kNoBlock && !Copy(block, from)) break;
-      }
+      CopyNewBlocks(question);
     }
   }
   for (size_t i = 0; i < stores_.size(); ++i) OfferLacking(i);
   const KvLayout& layout = kv_.layout();
   for (const StoreCommands::Offer& offer : commands_.offers) {
     if (offer.group == layout.state_group()) saved_state_bytes_ += layout.block_bytes(offer.group);
+  }
+}
+
+// Copies a lookup's new blocks out of the KV memory at once, because the next step may evict them
+// before the answer comes. Those that find no room wait in the cache.
+void StoreSaver::CopyNewBlocks(Question& question) {
+  for (Listed& block : question.blocks) {
+    if (block.offer.repair) continue;
+    const BlockId from = PlaceOf(block);
+    if (from == kNoBlock) continue;
+    const bool is_copied = Copy(block, from);
+    if (!is_copied) return;
   }
 }
 
@@ -487,7 +534,8 @@ void StoreSaver::TakeAnswers(size_t store, const StoreNews& news, TimeUs now) {
     if (oldest && !question->answer.has_value() && now >= question->deadline) {
       question->answer.emplace().failed = true;
     }
-    // Short questions are answered sooner, but a state's first piece must not overtake the others.
+    // Answers are taken in any order, except that the lookup for a state's first piece waits until
+    // it is the oldest. It is short and so is answered early, but that piece must be written last.
     const std::optional<StoreReplies::Found>& answer = question->answer;
     if (answer.has_value() && (oldest || !EndsState(*question))) {
       TakeAnswer(store, *question, *answer);
@@ -498,13 +546,17 @@ void StoreSaver::TakeAnswers(size_t store, const StoreNews& news, TimeUs now) {
   }
 }
 
+// Whether the lookup is for the first piece of a state, whose write completes that state.
 bool StoreSaver::EndsState(const Question& question) const {
   if (question.blocks.empty()) return false;
   const Listed& block = question.blocks.front();
   return block.offer.group == kv_.layout().state_group() && block.piece == 0;
 }
 
+// Offers the lookup's blocks that the store lacks or has too few replicas of, and forgets the
+// others.
 void StoreSaver::TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found) {
+  // An answer has eight bits for the groups of a block, so this key is unique.
   const auto place = [](uint32_t block, uint32_t group) { return block * 8 + group; };
   std::unordered_map<uint32_t, uint32_t> holders;
   for (const StoreReplies::TooFewCopies& each : found.too_few_copies) {
@@ -534,22 +586,24 @@ void StoreSaver::TakeAnswer(size_t store, Question& question, const StoreReplies
   }
 }
 
+// Copies and offers the blocks that the store lacks, in their order, until there is no more room.
 void StoreSaver::OfferLacking(size_t store) {
-  for (std::deque<Listed>& lacking = stores_[store].lacking; !lacking.empty();
-       lacking.pop_front()) {
+  std::deque<Listed>& lacking = stores_[store].lacking;
+  while (!lacking.empty()) {
     Listed& block = lacking.front();
     const BlockId from = PlaceOf(block);
     if (from == kNoBlock) {
       Lose(block);
-    } else if (Copy(block, from)) {
-      commands_.offers.push_back(block.offer);
     } else {
-      return;
+      const bool is_copied = Copy(block, from);
+      if (!is_copied) return;
+      commands_.offers.push_back(block.offer);
     }
+    lacking.pop_front();
   }
 }
 
-// kNoBlock if it was evicted.
+// Where the listed block lies in the KV memory now; kNoBlock if it was evicted.
 BlockId StoreSaver::PlaceOf(const Listed& block) const {
   const StoreCommands::Offer& offer = block.offer;
   if (offer.group == kv_.layout().state_group()) {
@@ -561,13 +615,15 @@ BlockId StoreSaver::PlaceOf(const Listed& block) const {
   return place.has_value() ? place->blocks[offer.group] : kNoBlock;
 }
 
-// False if the plan or the block's store has no room for the copy.
+// Adds a command that copies the block out of the KV memory. Returns false if no buffer is free, or
+// if the block's store has its share of the buffers already.
 bool StoreSaver::Copy(Listed& block, BlockId from) {
   const StoreCommands::Offer& offer = block.offer;
   Store& store = stores_[offer.store];
   if (store.room == 0) return false;
   const CopyKey key = {offer.name, offer.group};
-  // Sealing may encrypt a buffer, and the host's memory keeps blocks as they are.
+  // Stores share one copy of a block. The host's memory needs its own, because it keeps blocks as
+  // they are, while sealing may encrypt the shared buffer.
   const bool shares = store.kind != BlockStore::Kind::kHost;
   if (const auto copy = copies_.find(key); shares && copy != copies_.end()) {
     commands_.copies_out[copy->second].stores |= 1u << offer.store;
@@ -589,8 +645,10 @@ void StoreSaver::Forget(const Listed& block) {
   if (block.copied) commands_.discards.push_back({block.offer.store, key});
 }
 
+// Gives up a block that its store lacks.
 void StoreSaver::Lose(const Listed& block) {
   Forget(block);
+  // If the store has the block and only wanted another replica, the save has not failed.
   if (block.offer.holders == 0)
     NoteFailure(block.offer.store, block.offer.root, SaveFailure::kEvicted);
   ++lost_blocks_;

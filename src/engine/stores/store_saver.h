@@ -1,9 +1,10 @@
 // StoreSaver: decides which blocks are offered to the stores.
 //
-// Blocks are listed when a choice starts with them, and when it has computed them. Each store is
-// asked which of them it lacks, and gets exactly those. The answer takes a step or more, in which a
-// block may be evicted. So the next plan copies a new block out, once for all stores, and the copy
-// waits for the answer. Other blocks are copied when a store has said that it lacks them.
+// To list a block is to put it on the way to the stores. Blocks are listed when a choice starts
+// with them, and when it has computed them. Each store is asked which of them it lacks (a lookup,
+// or question), and gets exactly those. The answer takes a step or more, in which a block may be
+// evicted. So the next plan copies a new block out, once for all stores, and the copy waits for the
+// answer. Other blocks are copied when a store has said that it lacks them.
 //
 // A store has room for a limited number of copies. Blocks beyond that wait in the cache, and are
 // counted as lost if they are evicted first. So nothing waits for a store.
@@ -14,8 +15,10 @@
 // The checkpoints of recurrent layers are listed when they are due (engine/stores/due_states.h), in
 // pieces (engine/stores/state_load.h).
 //
-// A row of a job lists for all stores only what it has marked, and all its KV if it gives way. A store
-// with a budget for jobs gets the rest while that lasts. Other stores get what the row found cached.
+// A row of a job, which is a flex request, saves less, so that jobs leave the stores to chats.
+// Every store gets the prefix that the client has marked, and all the row's KV if it gives way. A
+// store with a budget for jobs gets the rest while that lasts. Other stores also get the prefix
+// that the row found in the cache.
 //
 // A request from before a clear of its root lists nothing more (GenerateRequest::may_save).
 //
@@ -52,6 +55,7 @@ class StoreSaver {
 
   // A choice has started to run: lists the cached blocks that it uses.
   void Start(Choice& choice, TimeUs now);
+  // `sibling` was forked from `stem`, and goes on from the blocks that `stem` has listed.
   void Fork(const Choice& stem, Choice& sibling);
   // A step of the choice was committed: lists the blocks that it has filled.
   void Continue(Choice& choice);
@@ -63,6 +67,7 @@ class StoreSaver {
   void SaveBorder(Choice& choice);
   // The server is about to stop: lists the checkpoints that were withheld, and withholds no more.
   void SaveAllStates();
+  // Memory is short: for a while, no state for a chat's next turn is withheld.
   void Hurry() { due_states_.Hurry(); }
   // Lists the cached blocks and states of recent requests once more, the newest first. `stores` has a
   // bit for each store that may have missed or lost them.
@@ -113,11 +118,12 @@ class StoreSaver {
   struct Store {
     BlockStore::Kind kind{};
     std::deque<Question> questions;
-    std::deque<Listed> lacking;  // They wait for room.
-    // The blocks above, and those that the store is still writing. An answer does not know them.
+    std::deque<Listed> lacking;  // The store lacks them, and they wait for a buffer.
+    // The blocks of `questions` and `lacking`, and those that the store is still writing. A lookup
+    // would report them missing, so they are not listed a second time.
     std::unordered_set<CopyKey, HashOfCopyKey> under_way;
-    uint32_t room = 0;  // For further copies in this plan.
-    std::optional<uint64_t> spare_bytes;
+    uint32_t room = 0;                    // So many more copies may be made for it in this plan.
+    std::optional<uint64_t> spare_bytes;  // What is left of its budget for jobs, if it has one.
   };
 
   // The end of what a recent request has used.
@@ -127,7 +133,7 @@ class StoreSaver {
     TimeUs used_at = 0;
     WindowEnds ends;
   };
-  // The last ones under a root.
+  // The latest failure to save under one root, for each kind of store.
   struct Failures {
     SaveFailures why{};
     std::array<TimeUs, kStoreKindNames.size()> at{};
@@ -145,6 +151,7 @@ class StoreSaver {
   void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
   void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks, uint32_t stores);
   void RepeatQuestions(const BlockHash& root, TimeUs now);
+  void CopyNewBlocks(Question& question);
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);
   bool EndsState(const Question& question) const;
   void TakeAnswers(size_t store, const StoreNews& news, TimeUs now);

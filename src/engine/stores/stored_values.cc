@@ -35,6 +35,8 @@ TimeUs UnseenUs(TimeUs ended_at, TimeUs now) {
 
 }  // namespace
 
+// A Put in progress. It offers all pieces, waits until the stores have let go of their buffers, and
+// then looks the pieces up, if the caller wants to know the result.
 // Here and in Getting, a set of stores has one bit for each.
 struct StoredValues::Putting {
   ValueKey key;
@@ -43,26 +45,28 @@ struct StoredValues::Putting {
   uint32_t stores = 0;  // They get the value, and may have it until they answer otherwise.
   TimeUs used_at = 0;
   TimeUs deadline = 0;
-  uint32_t offered = 0;  // Pieces.
-  std::vector<std::weak_ptr<const void>> buffers =
-      {};               // Each expires when the stores let go of it.
-  uint64_t ticket = 0;  // Identifies the question whether they have it.
+  uint32_t offered = 0;  // The number of pieces that have been offered.
+  // Each expires when the stores let go of it.
+  std::vector<std::weak_ptr<const void>> buffers = {};
+  uint64_t ticket = 0;  // That of the final lookup; 0 until it is sent.
   bool stored = false;
 };
 
+// A Get in progress. It looks up the first piece, which has the value's length, and then loads the
+// pieces in their order from one store at a time.
 struct StoredValues::Getting {
   ValueKey key;
   std::function<void(StoredValue)> done;
   TimeUs deadline = 0;
   uint64_t ticket = 0;       // Identifies the question for the first piece.
-  uint32_t awaited = 0;      // They have not answered it.
-  uint32_t holders = 0;      // They have that piece, and have not failed since.
-  uint32_t lacking = 0;      // They work, and lack some of the value.
-  size_t store = 0;          // The last one that was asked to load,
-  uint64_t load_ticket = 0;  // and the load that is under way, if any.
+  uint32_t awaited = 0;      // The stores that have not answered it.
+  uint32_t holders = 0;      // The stores that have that piece, and have not failed since.
+  uint32_t lacking = 0;      // The stores that work, but lack some of the value.
+  size_t store = 0;          // The last store that was asked to load.
+  uint64_t load_ticket = 0;  // The load that is under way; 0: none.
   uint32_t pieces = 1;       // Known when the first piece has come, like `bytes`.
   size_t bytes = 0;
-  uint32_t loaded = 0;  // Pieces.
+  uint32_t loaded = 0;  // The number of pieces in `value`.
   std::shared_ptr<std::string> value = std::make_shared<std::string>();
 
   bool complete() const { return loaded == pieces; }
@@ -83,6 +87,7 @@ StoredValues::StoredValues(std::vector<BlockStore*> stores, const KvLayout& layo
 
 StoredValues::~StoredValues() = default;
 
+// One bit for each store that keeps values with this key.
 uint32_t StoredValues::StoresFor(const ValueKey& key) const {
   uint32_t all = 0, remote = 0;
   for (size_t i = 0; i < stores_.size(); ++i) {
@@ -114,12 +119,14 @@ void StoredValues::Put(const ValueKey& key, StoredValue value, std::function<voi
                        TimeUs now) {
   uint32_t stores = has_stores() && value->size() <= kMaxValueBytes ? StoresFor(key) : 0;
   if (key.users != ValueUsers::kOthers) {
+    // Only jobs have needed this value. A store with a budget for jobs takes it while that lasts,
+    // and other stores take it only if several rows share it.
     uint64_t bytes = value->size();
     for (const Putting& put : puts_) bytes += put.value->size();
     for (size_t i = 0; i < stores_.size(); ++i) {
       const std::optional<uint64_t> spare = stores_[i]->spare_bytes();
-      if (spare.has_value() ? *spare < bytes : key.users == ValueUsers::kOneRow)
-        stores &= ~(1U << i);
+      const bool is_skipped = spare.has_value() ? *spare < bytes : key.users == ValueUsers::kOneRow;
+      if (is_skipped) stores &= ~(1U << i);
     }
     if (stores == 0 && !done) return;
   }
@@ -148,18 +155,21 @@ void StoredValues::Remove(const ValueKey& key, size_t bytes) {
   }
 }
 
-// Ends the work for which `ends` returns true. A `done` may begin new work.
-template <typename Ends>
-void StoredValues::End(const Ends& ends) {
+// Calls `visit` on each Get and Put in progress, and ends those for which it returns true. A `done`
+// callback may begin new work, which is why the work is kept in lists with stable iterators.
+template <typename Visit>
+void StoredValues::End(const Visit& visit) {
   for (auto each = gets_.begin(); each != gets_.end();) {
     const auto get = each++;
-    if (!ends(*get)) continue;
+    const bool has_ended = visit(*get);
+    if (!has_ended) continue;
     get->done(get->complete() ? get->value : nullptr);
     gets_.erase(get);
   }
   for (auto each = puts_.begin(); each != puts_.end();) {
     const auto put = each++;
-    if (!ends(*put)) continue;
+    const bool has_ended = visit(*put);
+    if (!has_ended) continue;
     if (put->done) put->done(put->stored);
     puts_.erase(put);
   }
@@ -211,15 +221,19 @@ void StoredValues::Take(size_t store, const StoreReplies::Found& found, TimeUs n
 bool StoredValues::Continue(Putting& put, TimeUs now) {
   if (put.stored) return false;
   const uint32_t pieces = PieceCount(put.value->size());
-  while (put.stores != 0 && put.offered < pieces && OfferNext(put)) {
+  while (put.stores != 0 && put.offered < pieces) {
+    const bool has_offered = OfferNext(put);
+    if (!has_offered) break;
     put.deadline = now + kValueSavingUs;
   }
   std::erase_if(put.buffers, [](const auto& each) { return each.expired(); });
   if (put.offered == pieces && put.ticket == 0) {
-    if (!put.done) return false;  // The stores count what they drop.
+    // No caller waits for a confirmation, and the stores themselves count what they drop.
+    if (!put.done) return false;
     if (put.buffers.empty()) {
       put.deadline = now + kValueSavingUs;
-      Ask(put.key, pieces, put.stores, put.ticket = next_ticket_++);
+      put.ticket = next_ticket_++;
+      Ask(put.key, pieces, put.stores, put.ticket);
     }
   }
   if (put.stores != 0 && now < put.deadline) return true;
@@ -227,7 +241,8 @@ bool StoredValues::Continue(Putting& put, TimeUs now) {
   return false;
 }
 
-// False if no buffer is free.
+// Offers the value's next piece to its stores. Returns false if that would take a buffer from the
+// half that is kept for loads.
 bool StoredValues::OfferNext(Putting& put) {
   std::optional<BlockBuffer> buffer = buffers_->Take(/*spare=*/buffers_->count() / 2);
   if (!buffer.has_value()) return false;
@@ -260,10 +275,12 @@ bool StoredValues::OfferNext(Putting& put) {
 
 // Loading.
 
+// False if the work has ended.
 bool StoredValues::Continue(Getting& get, TimeUs now) {
   if (get.complete()) {
     Touch(get.key, get.bytes);
     if (get.lacking != 0 && !get.key.removable) {
+      // Repair the stores that lack the value.
       Put(get.key, get.value, {}, now);
       puts_.back().stores = get.lacking;
     }
@@ -284,7 +301,8 @@ void StoredValues::LoadNext(Getting& get) {
     load.blocks.push_back({PieceName(get.key, piece), 0, *std::move(buffer)});
   }
   if (load.blocks.empty()) return;
-  load.ticket = get.load_ticket = next_ticket_++;
+  get.load_ticket = next_ticket_++;
+  load.ticket = get.load_ticket;
   load.root = get.key.root;
   load.run = RunOfPiece(get.key, get.loaded);
   load.first = get.loaded;
@@ -301,7 +319,10 @@ void StoredValues::Take(const StoreLoad& load, TimeUs now) {
     for (size_t i = 0; i < load.blocks.size(); ++i) {
       const std::span<const std::byte> piece =
           load.blocks[i].buffer.bytes().subspan(BlockCodec::kHeaderBytes, piece_bytes_);
-      if (i < load.loaded && Append(get, piece)) continue;
+      if (i < load.loaded) {
+        const bool is_appended = Append(get, piece);
+        if (is_appended) continue;
+      }
       // Another store may go on from here.
       get.holders &= ~(1u << get.store);
       get.lacking |= 1u << get.store;

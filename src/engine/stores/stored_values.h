@@ -33,13 +33,15 @@
 
 namespace kvasir {
 
-// Who has needed a value. Stores take those of a job's rows as they take their KV (store_saver.h).
+// The requests that have needed a value: one row of a job, several rows, or any other request.
+// Stores take the values of a job's rows by the same rules as their KV (store_saver.h).
 enum class ValueUsers : uint8_t { kOneRow, kRows, kOthers };
 
 struct ValueKey {
   BlockHash root;
   BlockHash name;
-  // Only in the remote store if there is one, so that a removal holds for all servers.
+  // A removable value is kept only in the remote store if there is one, so that its removal holds
+  // for all servers.
   bool removable = false;
   ValueUsers users = ValueUsers::kOthers;
 };
@@ -91,8 +93,8 @@ class StoredValues {
   bool OfferNext(Putting& put);
   void LoadNext(Getting& get);
   bool Append(Getting& get, std::span<const std::byte> piece) const;
-  template <typename Ends>
-  void End(const Ends& ends);
+  template <typename Visit>
+  void End(const Visit& visit);
   bool Continue(Putting& put, TimeUs now);
   bool Continue(Getting& get, TimeUs now);
   void Take(size_t store, const StoreReplies::Found& found, TimeUs now);

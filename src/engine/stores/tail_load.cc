@@ -15,8 +15,10 @@ TailLoad::TailLoad(const KvPrompt& prompt, const Options& options, KvCache& kv,
   const std::span<const TokenId> tokens = TailTokens(prompt, options.block, prompt.tokens.size());
   const uint32_t begin = options.block * kUnitTokens;
   min_rows_ = std::max(kv.MatchTokens(prompt), begin) - begin + 1;
-  // The prompt's last token is computed anyway.
+  // Ask only if a tail could add a token to the hit. The prompt's last token is computed anyway.
   if (min_rows_ > tokens.size() || begin + min_rows_ >= prompt.tokens.size()) return;
+  // A tail is named by its tokens, and the stored one may be shorter than this prompt's. So the
+  // lookup has a name for every length.
   const BlockHash parent = options.block == 0 ? root_ : prompt.names[options.block - 1];
   names_.push_back(parent);
   for (size_t rows = 1; rows <= tokens.size(); ++rows) {
@@ -40,6 +42,8 @@ void TailLoad::Take(size_t store, StoreReplies& replies) {
   }
 }
 
+// Loads the longest tail that the store has in all groups. If there is one, the other stores are no
+// longer awaited.
 void TailLoad::RequestLongest(size_t store, const StoreReplies::Found& found) {
   const uint32_t group_count = kv_.layout().group_count();
   for (uint32_t rows = min_rows_; rows < std::min(names_.size(), found.groups.size()); ++rows) {
@@ -63,6 +67,8 @@ void TailLoad::RequestLongest(size_t store, const StoreReplies::Found& found) {
 std::optional<StoreSkip> TailLoad::Insert(const KvPrompt& prompt, TimeUs now) {
   if (stores_ == 0) return StoreSkip::kNone;
   if (!arrived_.has_value()) {
+    // The wait begins with the first call, when the full blocks are there and only the tail is
+    // missing.
     gives_up_at_ = std::min(gives_up_at_, now + options_.patience_us);
     if (now < gives_up_at_) return std::nullopt;
     return rows_ == 0 ? StoreSkip::kNoAnswer : StoreSkip::kLoadLate;
@@ -71,7 +77,8 @@ std::optional<StoreSkip> TailLoad::Insert(const KvPrompt& prompt, TimeUs now) {
     return now < options_.deadline ? StoreSkip::kLoadFailed : StoreSkip::kLoadLate;
   }
   const uint32_t cached = kv_.MatchTokens(prompt);
-  if (!Append(prompt, *arrived_)) return StoreSkip::kNoRoom;
+  const bool is_appended = Append(prompt, *arrived_);
+  if (!is_appended) return StoreSkip::kNoRoom;
   loaded_tokens_ = std::max(kv_.MatchTokens(prompt), cached) - cached;
   return StoreSkip::kNone;
 }
@@ -82,9 +89,11 @@ bool TailLoad::Append(const KvPrompt& prompt, StoreLoad& load) {
   if (!held.has_value()) return false;
   const uint32_t begin = options_.block * kUnitTokens;
   std::array<BlockId, kMaxKvGroups> to_fill{};
-  const bool appended = kv_.computed(*held) == begin &&
-                        kv_.AppendStored(*held, prompt.tokens.subspan(begin, rows_), UINT32_MAX,
-                                         std::span(to_fill).first(load.blocks.size()));
+  bool appended = false;
+  if (kv_.computed(*held) == begin) {
+    appended = kv_.AppendStored(*held, prompt.tokens.subspan(begin, rows_), UINT32_MAX,
+                                std::span(to_fill).first(load.blocks.size()));
+  }
   kv_.Close(*held);
   for (StoreLoad::Block& block : load.blocks) {
     if (!appended || to_fill[block.group] == kNoBlock) continue;

@@ -25,7 +25,7 @@ class TailLoad {
  public:
   struct Options {
     uint64_t ticket = 0;
-    uint32_t block = 0;
+    uint32_t block = 0;   // The tail's index in the prompt, in blocks.
     uint32_t stores = 0;  // One bit for each that is asked.
     TimeUs patience_us = 0;
     TimeUs deadline = kNever;  // For the store's load.
@@ -52,9 +52,9 @@ class TailLoad {
   KvCache& kv_;
   StoreCommands& commands_;
   const BlockHash root_;
-  std::vector<BlockHash> names_;  // [rows]; [0] is the block before.
+  std::vector<BlockHash> names_;  // By the tail's length; [0] is the block before it.
   uint32_t min_rows_ = 0;         // Shorter tails add nothing to the cache.
-  uint32_t rows_ = 0;             // In the tail that is loaded; 0: none was found yet.
+  uint32_t rows_ = 0;             // The length of the tail that is loaded; 0: none was found yet.
   uint32_t stores_ = 0;
   uint32_t loaded_tokens_ = 0;
   TimeUs gives_up_at_ = kNever;
