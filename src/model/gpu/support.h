@@ -1,7 +1,8 @@
 // Which models a GPU can compute.
 //
-// The GPU's units name the settings that they apply. So a kind of part or a setting that is added
-// for the CPU is refused here until the GPU has it too.
+// GpuAttention, GpuFeedForward and GpuStep each list the model settings that they implement, in
+// kSettings. A model with any other setting or kind of sublayer is refused. So a feature that is
+// added only for the CPU gives an error on a GPU, instead of being ignored.
 #ifndef KVASIR_MODEL_GPU_SUPPORT_H_
 #define KVASIR_MODEL_GPU_SUPPORT_H_
 

@@ -97,8 +97,10 @@ class RecordStore final : public RecordKeeper {
   GrowingPause outbox_pause_{1'000'000, 60'000'000};
   GrowingPause unsaved_pause_{1'000'000, 60'000'000};
   GrowingPause probe_pause_{1'000'000, 60'000'000};
-  size_t down_count_ = 0;       // Members that failed when the outbox was last tried.
-  std::string outbox_problem_;  // Why texts wait. Only a text that gets all its copies ends it.
+  size_t down_count_ = 0;  // Members that failed when the outbox was last tried.
+  // The message that says why stored responses wait in the outbox. It is logged once, and is
+  // cleared only when the remote store has taken all copies of a response.
+  std::string outbox_problem_;
   std::string remote_problem_;
   uint64_t corrupt_count_ = 0;
   RecordLog log_{options_.log};
