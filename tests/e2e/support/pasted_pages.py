@@ -5,7 +5,6 @@ import re
 import signal
 import socket
 import subprocess
-import textwrap
 from typing import NamedTuple
 
 from cli_harness import wait_until
@@ -13,7 +12,7 @@ from plain_environment import USERS_ENVIRONMENT
 
 FOR_DOWNLOADS = {name: value for name, value in USERS_ENVIRONMENT.items()
                  if name.startswith("HF_") or name.lower() == "https_proxy"}
-HEADING_OR_BLOCK = re.compile(r"(?m)^#+ (?P<heading>.*)|^ *```(?P<language>.*)\n(?P<code>(?s:.*?))^ *```$")
+HEADING_OR_BLOCK = re.compile(r"(?m)^#+ (?P<heading>.*)|^(?P<indent> *)```(?P<language>.*)\n(?P<code>(?s:.*?))^ *```$")
 
 
 class Step(NamedTuple):
@@ -29,10 +28,12 @@ def steps_of(page):
     for match in HEADING_OR_BLOCK.finditer(page):
         if match["heading"]:
             heading = match["heading"]
-        elif match["language"] == "text" and end_of_step and page[end_of_step:match.start()].isspace():
-            steps[-1] = steps[-1]._replace(shown=textwrap.dedent(match["code"]))
+            continue
+        code = re.sub(f"(?m)^{match['indent']}", "", match["code"])  # A block may be part of a list.
+        if match["language"] == "text" and end_of_step and page[end_of_step:match.start()].isspace():
+            steps[-1] = steps[-1]._replace(shown=code)
         else:
-            steps.append(Step(heading, match["language"], textwrap.dedent(match["code"])))
+            steps.append(Step(heading, match["language"], code))
             end_of_step = match.end()
     return steps
 
