@@ -1,7 +1,6 @@
 #include "engine/truncation.h"
 
 #include <algorithm>
-#include <map>
 #include <numeric>
 #include <set>
 #include <span>
@@ -10,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "engine/chat_cuts.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"
@@ -21,27 +21,7 @@ jinja::Value PlainMessage(std::string_view role, std::string_view text) {
   return jinja::Value::Dict({{"role", UntrustedString(role)}, {"content", UntrustedString(text)}});
 }
 
-// For each message, whether a cut before it would separate a result from its call.
-std::vector<bool> FindOpenCalls(std::span<const jinja::Value> messages) {
-  std::map<std::string_view, size_t> callers;
-  std::vector<size_t> last_result(messages.size());
-  for (size_t i = 0; i < messages.size(); ++i) {
-    for (const jinja::Value& call : ArrayMember(messages[i], "tool_calls"))
-      callers[StringMember(call, "id")] = i;
-    if (StringMember(messages[i], "role") != "tool") continue;
-    const auto caller = callers.find(StringMember(messages[i], "tool_call_id"));
-    if (caller != callers.end()) last_result[caller->second] = i;
-  }
-  std::vector<bool> open(messages.size());
-  for (size_t i = 1, until = 0; i < messages.size(); ++i) {
-    until = std::max(until, last_result[i - 1]);
-    open[i] = i <= until;
-  }
-  return open;
-}
-
-// A cut is the index of the message from which on all stay. Estimated lengths place the cuts, and
-// rendering decides whether one makes room.
+// Estimated lengths place the cuts (chat_cuts.h), and rendering decides whether one makes room.
 class ChatCutter {
  public:
   ChatCutter(const ChatTemplate& chat_template, const Tokenizer& tokenizer, const ChatInput& chat,
@@ -52,10 +32,10 @@ class ChatCutter {
         options_(options),
         messages_(chat.messages.items()),
         first_(std::ranges::find_if_not(messages_, IsInstruction) - messages_.begin()),
-        context_(options.context_tokens),
-        open_calls_(FindOpenCalls(messages_)) {}
+        context_(options.context_tokens) {}
 
   TruncatedChat Truncate(std::optional<uint32_t> max_tokens) {
+    if (first_ == messages_.size()) return After(first_);
     const int64_t asked = RoomForAnswer(options_.context_tokens, max_tokens);
     // Some templates take quadratic time, so a chat of many contexts is never rendered whole.
     const bool is_small = chat_.messages.weight() < kSmallBytesPerToken * context_;
@@ -68,29 +48,49 @@ class ChatCutter {
     jinja::ValueList fixed(messages_.begin(), messages_.begin() + static_cast<ptrdiff_t>(first_));
     fixed.push_back(PlainMessage("user", "?"));
     room_ = std::max<int64_t>(context_ - CountOther(std::move(fixed), chat_.tools), 0);
-    // Only three sizes, so that the cuts stay in place if the limit varies between requests.
-    const int64_t reserve = std::max<int64_t>(1, room_ / (asked <= context_ / 8 ? 8
-                                                          : asked <= room_ / 4  ? 4
-                                                                                : 2));
-    const int64_t wanted = std::max(reserve, std::min(asked, room_ / 2));
-    const std::vector<size_t> all = Cuts(0);
-    if (all.empty()) return After(first_);
-    if (!Leaves(all.back(), wanted)) return After(all.back());
-    // Smaller steps are needed only if the newest messages are very long.
-    for (int64_t step = (room_ - reserve) * 5 / 8; step > 0; step /= 2) {
-      const std::vector<size_t> cuts = Cuts(step);
-      size_t fitting = cuts.size();
-      while (fitting > 0 && cuts.size() - fitting < kMaxKeptSteps &&
-             Leaves(cuts[fitting - 1], wanted))
-        --fitting;
-      if (fitting < cuts.size()) return After(cuts[fitting]);
-    }
-    return After(all.back());
+    return After(ChooseCut(asked));
   }
 
  private:
   static constexpr int64_t kSmallBytesPerToken = 16;
   static constexpr size_t kMaxKeptSteps = 8;  // Two fill the context, unless estimates are far off.
+
+  // The answer always gets the room that it `needs`. Turns before the anchor stay only while it has
+  // `enough`, and they go earlier if a cut at a whole step gives it `plenty`.
+  size_t ChooseCut(int64_t asked) const {
+    // Only three sizes, so that the steps stay in place if the limit varies between requests.
+    const int64_t reserve = std::max<int64_t>(1, room_ / (asked <= context_ / 8 ? 8
+                                                          : asked <= room_ / 4  ? 4
+                                                                                : 2));
+    const int64_t needs = std::max<int64_t>(1, std::min(asked, room_ / 2));
+    const int64_t enough = std::max(needs, room_ / 8);
+    const int64_t plenty = std::max(needs, reserve);
+    const ChatCuts places(messages_, first_, lengths_);
+    const size_t anchor = FindAnchor(places, needs);
+    if (!Leaves(anchor, enough)) return anchor;
+    // room_ has lost the frame of one message, which the lengths include too.
+    const int64_t history = room_ + framing_;
+    // Smaller steps are needed only if the estimates are too low.
+    for (int64_t step = (room_ - reserve) * 5 / 8; step > 0; step /= 2) {
+      std::vector<size_t> cuts = places.Replay({step, history - enough, history - needs});
+      std::erase_if(cuts, [anchor](size_t cut) { return cut > anchor; });
+      if (cuts.empty() || !Leaves(cuts.back(), enough)) continue;
+      size_t chosen = cuts.size() - 1;
+      while (chosen > 0 && cuts.size() - chosen < kMaxKeptSteps && Leaves(cuts[chosen - 1], plenty))
+        --chosen;
+      return cuts[chosen];
+    }
+    return anchor;
+  }
+
+  // The first anchor that leaves `tokens`, or else the deepest cut.
+  size_t FindAnchor(const ChatCuts& places, int64_t tokens) const {
+    const std::vector<size_t> anchors = places.Anchors(messages_.size());
+    return *std::find_if(anchors.begin(), anchors.end() - 1, [&](size_t anchor) {
+      const bool is_worth_rendering = places.KeptTokens(anchor, messages_.size()) < 2 * context_;
+      return is_worth_rendering && Leaves(anchor, tokens);
+    });
+  }
 
   // A chat that the template refuses counts as too long.
   int64_t Count(const ChatInput& chat, const PromptOptions& options) const {
@@ -150,29 +150,6 @@ class ChatCutter {
     return index;
   }
 
-  // Cuts with at least `step` tokens between them, and somewhat more if that lets ten answers
-  // share a cut. Only a long turn is cut within.
-  std::vector<size_t> Cuts(int64_t step) const {
-    const auto is_answer = [&](size_t i) {
-      return StringMember(messages_[i], "role") == "assistant";
-    };
-    std::vector<size_t> cuts;
-    int64_t since_cut = 0, since_question = 0, answer_count = 0;
-    for (size_t i = first_ + 1; i < messages_.size(); ++i) {
-      since_cut += lengths_[i - 1];
-      since_question = BeginsTurn(messages_, i - 1) ? 0 : since_question + lengths_[i - 1];
-      const bool begins_round = since_question > step / 2 && is_answer(i) && !is_answer(i - 1) &&
-                                !ArrayMember(messages_[i], "tool_calls").empty();
-      answer_count += is_answer(i - 1) ? 1 : 0;
-      const int64_t least = answer_count > 10 ? step : step * 4 / 3;
-      if (since_cut < least || open_calls_[i] || !(begins_round || BeginsTurn(messages_, i)))
-        continue;
-      cuts.push_back(i);
-      since_cut = answer_count = 0;
-    }
-    return cuts;
-  }
-
   // The distinct instructions among the messages before `cut`, newest first. Some agents add one in
   // every step, so they get only a quarter of the room.
   jinja::ValueList LateInstructions(size_t cut, size_t question) const {
@@ -210,7 +187,6 @@ class ChatCutter {
   const std::span<const jinja::Value> messages_;
   const size_t first_;  // The first message after the leading instructions.
   const int64_t context_;
-  const std::vector<bool> open_calls_;
   std::vector<int64_t> lengths_;  // Estimated tokens, by message.
   int64_t framing_ = 0;           // The tokens that the template adds to a message.
   int64_t room_ = 0;              // The context without tools and leading instructions.

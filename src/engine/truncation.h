@@ -1,11 +1,12 @@
 // TruncateChat: drops the oldest turns of a chat that leaves no room for its answer.
 //
-// A cut invalidates all KV after the instructions. So the possible cuts lie more than half a context
-// apart, counted from the chat's beginning, and the first one that makes room is taken. They depend only
-// on the messages before them, so later requests make the same cut although nothing is remembered.
+// Tools, instructions and the last question stay. So does the previous turn, whenever it fits beside
+// them, the rest of the last turn and the answer's room. A call stays or goes with its results. A turn
+// that is too long by itself loses its oldest calls, and keeps its question.
 //
-// Tools, instructions and the last question stay. A call stays or goes with its results. A long turn of an
-// agent can lose its oldest calls, and then keeps its question.
+// A cut invalidates all KV after the instructions. So it drops more than half a context if the previous
+// turn allows that, and later requests make the same cut while it leaves room. Nothing is remembered:
+// the cuts follow from the messages (chat_cuts.h).
 // Thread: any. Cost: tokenizes all messages once, and renders about a context a few times.
 #ifndef KVASIR_ENGINE_TRUNCATION_H_
 #define KVASIR_ENGINE_TRUNCATION_H_

@@ -167,6 +167,13 @@ class LongSessionsTest(ProgramTest):
         status, _, reply = self.server.request("POST", CHAT, {"messages": [*turns(2), say("user", "x" * CONTEXT)], "truncation": "auto"})
         self.assertEqual((status, reply["error"]["code"]), (400, "context_length_exceeded"))
 
+    def test_truncation_keeps_a_document_that_was_just_pasted(self):
+        document = "A long report. " * 60
+        history = [*turns(30), say("assistant", "Yes."), say("user", document), say("assistant", "I have read it."), say("user", "Sum it up.")]
+        for path in (CHAT, MESSAGES, RESPONSES):
+            prompt = self.ask(path, history, truncation="auto")
+            self.assertEqual((document in prompt, "user 0 " in prompt), (True, False))
+
     def test_an_agents_long_turn_keeps_its_task_and_pairs_of_calls_and_results(self):
         for path, count in itertools.product((CHAT, MESSAGES, RESPONSES), (20, 47)):
             rounds = [item for i in range(count) for item in call(path, f"call{i}", f"result{i} " + "x" * (i * 37 % 200), "Hm.")]
