@@ -103,7 +103,8 @@ std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
     while (Step()) {
     }
   } while (!text.empty());
-  if (ended_ || !example_.has_value()) return std::exchange(events_, {});
+  if (ended_) EndExample(/*is_before_prose=*/false);
+  if (!example_.has_value()) return std::exchange(events_, {});
   const auto held =
       events_.begin() + static_cast<ptrdiff_t>(std::exchange(example_->first_event, 0));
   std::vector<AnswerEvent> certain(events_.begin(), held);
@@ -183,9 +184,9 @@ bool AnswerParser::StepText() {
       BeginArguments(found);
       return true;
     }
+    EndExample(/*is_before_prose=*/false);
     Drop(found.match.end);
     code_ = {};
-    example_.reset();
     at_start_ = found.ends_part;
     may_think_ = format.channels || (found.ends_part && may_think_ && !options_.legacy);
     return true;
@@ -202,8 +203,8 @@ bool AnswerParser::StepText() {
 void AnswerParser::HoldIfInCode(const CallForm& form) {
   const bool has_own_fence = form.open == "```json";
   for (const char byte : pending_.substr(0, scanned_) + ' ') code_.Add(byte);
-  if (!code_.in_code() && !has_own_fence) return example_.reset();
-  if (!example_.has_value() && streams_ && hidden_ == 0)
+  if (!code_.in_code() && !has_own_fence) return EndExample(/*is_before_prose=*/false);
+  if (!example_.has_value() && verdict_ != Verdict::kCalls && streams_ && hidden_ == 0)
     example_ = Example{events_.size(), call_count_, has_own_fence};
 }
 
@@ -212,14 +213,24 @@ void AnswerParser::FollowCode(std::string_view content) {
   for (const char byte : content) {
     code_.Add(byte);
     const bool is_word = IsWordByte(byte) || static_cast<uint8_t>(byte) >= 0x80;
-    if (!example_.has_value() || code_.in_code() || !is_word) continue;
-    if (code_.is_closed() || example_->has_own_fence) {
-      events_.resize(example_->first_event);
-      events_.push_back({AnswerEvent::Kind::kContent, example_->text.append(content)});
-      call_count_ = example_->earlier_calls;
-    }
-    example_.reset();
+    if (is_word && !code_.in_code()) EndExample(/*is_before_prose=*/true, content);
   }
+}
+
+// Releases the events that were held back, or replaces them by the text that they were read from.
+// `last_content` has its event already, but has not been consumed.
+void AnswerParser::EndExample(bool is_before_prose, std::string_view last_content) {
+  std::optional<Example> example = std::exchange(example_, std::nullopt);
+  if (!example.has_value() || example->earlier_calls == call_count_) return;
+  // A backtick that its line does not close was a stray one, and says nothing about other calls.
+  const bool was_code = code_.in_code() || code_.is_closed() || example->has_own_fence;
+  if (verdict_ == Verdict::kNone && was_code)
+    verdict_ = is_before_prose ? Verdict::kText : Verdict::kCalls;
+  if (verdict_ != Verdict::kText) return;
+  events_.resize(example->first_event);
+  events_.push_back({AnswerEvent::Kind::kContent, example->text.append(last_content)});
+  call_count_ = example->earlier_calls;
+  last_calls_.reset();
 }
 
 Fit AnswerParser::TakeBareCalls() {

@@ -11,6 +11,7 @@
 //
 // A call inside thoughts is a part of them, unless the answer ends with it and never closes them.
 // A call inside Markdown's code is held back. It is text if that code is closed and prose follows.
+// The first such call decides for all later ones in code, so that a client never runs half a plan.
 //
 // Thread: one at a time. Cost: linear in the length of the text.
 #ifndef KVASIR_TEXT_CHAT_ANSWER_PARSER_H_
@@ -95,6 +96,9 @@ class AnswerParser {
     bool ends_part = false;  // Another part may begin behind it.
   };
 
+  // What the calls in code are, in one answer.
+  enum class Verdict : uint8_t { kNone, kCalls, kText };
+
   // Calls in code, which may be examples, and what has followed them.
   struct Example {
     size_t first_event = 0;  // The events from here on are held back.
@@ -124,6 +128,7 @@ class AnswerParser {
 
   void HoldIfInCode(const CallForm& form);
   void FollowCode(std::string_view content);
+  void EndExample(bool is_before_prose, std::string_view last_content = {});
   MarkerMatch MatchThoughtsEnd() const;
 
   void BeginArguments(const Found& found);
@@ -168,6 +173,7 @@ class AnswerParser {
 
   CodeSpans code_;  // In the current thoughts or text.
   std::optional<Example> example_;
+  Verdict verdict_ = Verdict::kNone;
   std::optional<BareCallReader> bare_;  // While the answer may still be a call without markers.
 
   // The call that seems to begin at scanned_.

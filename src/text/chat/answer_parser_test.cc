@@ -248,6 +248,37 @@ std::vector<std::string> CutAtRandom(std::string_view text, std::mt19937& random
   return pieces;
 }
 
+TEST(AnswerParser, OfSeveralCallsInCodeAllAreCallsOrNoneIs) {
+  const std::string call = R"(<tool_call>{"name": "weather"}</tool_call>)";
+  const std::string fenced = "```xml\n" + call + "\n```\n";
+  const std::string plain = "<tool_call>{\"name\": \"get_time\"}</tool_call>\n";
+  const std::string parts[] = {fenced, "`" + call + "`\n", "Then:\n", plain, "```sh\nls\n```\n"};
+  const AnswerFormat format = FormatOf("tagged_calls");
+  const auto count = [](const std::string& text, const std::string& word) {
+    size_t found = 0;
+    for (size_t at = text.find(word); at != text.npos; at = text.find(word, at + 1)) ++found;
+    return found;
+  };
+  std::mt19937 random(14);
+  for (int round = 0; round < 500; ++round) {
+    std::string text;
+    for (size_t left = 2 + random() % 5; left > 0; --left)
+      text += parts[random() % std::size(parts)];
+    if (random() % 4 == 0) text += "```\n" + call;  // The fence stays open.
+    const std::string result = Parse(format, {text});
+    const size_t as_calls = count(result, "[weather{}]"), as_text = count(result, call);
+    EXPECT_EQ(as_calls + as_text, count(text, call)) << text;
+    EXPECT_TRUE(as_calls == 0 || as_text == 0) << text;
+    EXPECT_EQ(count(result, "[get_time{}]"), count(text, plain)) << text;
+    ASSERT_EQ(Parse(format, CutAtRandom(text, random)), result) << text;
+  }
+  EXPECT_EQ(Parse(format, {fenced + "Then:\n" + fenced}), fenced + "Then:\n" + fenced);
+  EXPECT_EQ(count(Parse(format, {fenced + fenced}), "[weather{}]"), 2u);
+  const std::string own_fence = "```json\n{\"name\": \"weather\", \"parameters\": {}}\n```";
+  const std::string twice = own_fence + "\nThen:\n" + own_fence;
+  EXPECT_EQ(Parse(FormatOf("two_speakers"), CutAtRandom(twice, random)), twice);
+}
+
 // What a template shows of a past call is what its model was trained to write.
 TEST(AnswerParser, ReadsTheCallsThatTemplatesShow) {
   // These two test the interpreter, and change all text that they show.
