@@ -110,7 +110,7 @@ enum class RequestEnd : uint8_t {
   kTimedOut,   // Its deadline passed, in the queue or while it ran.
   kShutDown,   // The engine stopped before it was done.
   kNoMemory,   // The system refused the memory to decode or encode one of its images.
-  kNotFinite,  // The model has computed logits without a finite maximum.
+  kNotFinite,  // The model has computed NaN or infinity in place of logits or an embedding.
 };
 
 // Tokens whose KV came from a store, by its kind.

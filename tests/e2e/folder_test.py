@@ -89,7 +89,7 @@ class Folder(ProgramTest):
                     server.post(path, body)
                     self.assertEqual(any(self.work.glob(f"kv/{'?' * 64}/{'?' * 64}")), bool(body))
 
-    def test_logits_that_are_not_finite_end_only_their_request(self) -> None:
+    def test_logits_and_embeddings_that_are_not_finite_end_only_their_request(self) -> None:
         folder = self.make()
         shape, data = self.tensors[name := "model.embed_tokens.weight"]
         self.tensors[name] = shape, data[:-2] + struct.pack("<f", float("nan"))[2:]
@@ -99,9 +99,13 @@ class Folder(ProgramTest):
             for fields in [{"temperature": 0}, {"seed": 1}, {"logprobs": 1}, {"n": 2}] * 3:
                 status, _, reply = router.request("POST", "/v1/completions", {"prompt": [5, 63], **fields})
                 self.assertEqual((status, "not finite" in str(reply)), (500, True), reply)
-            self.assertEqual(router.requests_of(server) + router.requests_of(other), 12)
+            for fields in {}, {"encoding_format": "base64"}, {"input": [[5, 6], [63, 5], [7]]}:
+                status, _, reply = router.request("POST", "/v1/embeddings", {"input": [5, 63], **fields})
+                self.assertEqual((status, "not finite" in str(reply)), (500, True), reply)
+            self.assertEqual(router.requests_of(server) + router.requests_of(other), 15)
             self.assertEqual(sum(n for name, n in router.metrics().items() if name.startswith("kvasir_route_failures")), 0)
             self.assertEqual(router.complete([5, 6], max_tokens=1)["usage"]["completion_tokens"], 1)
+            self.assertEqual(len(router.post("/v1/embeddings", {"input": [5, 6]})["data"]), 1)
 
     def test_text_files_may_be_saved_as_on_windows(self) -> None:
         folder = self.make()

@@ -121,6 +121,8 @@ void StepSampler::Score(const PlannedScore& score, SampledToken& result,
   if (score.want_hidden) {
     const std::span<const float> hidden = runner_.hidden(score.logits_row);
     result.hidden.assign(hidden.begin(), hidden.end());
+    result.is_finite =
+        std::ranges::all_of(hidden, [](float value) { return std::isfinite(value); });
     return;
   }
   const LogitsRow logits = runner_.logits_row(score.logits_row);

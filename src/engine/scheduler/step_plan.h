@@ -88,7 +88,7 @@ struct SampledToken {
   TokenId token{};
   LogProbReport logprobs;
   std::vector<float> hidden = {};  // In place of both, for a score with want_hidden.
-  bool is_finite = true;           // False if the model's largest logit is NaN or infinite.
+  bool is_finite = true;           // False if the largest logit or any of `hidden` is not finite.
 };
 
 struct RequestEvent {
