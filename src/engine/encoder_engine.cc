@@ -66,18 +66,26 @@ void EncoderEngine::UpdateRequests(TimeUs now) {
   }
 }
 
-// A key's share is divided among its clients, and a client's among its requests.
+// A key's share is divided among its clients. Half of a client's share goes to its oldest request, and
+// the others divide the rest. With equal parts, the batches of an indexer would all end together, and
+// its time limit would fail them all. With everything for the oldest, no short request could pass it.
 void EncoderEngine::QueueNextText(Request& request) {
   std::set<uint64_t> clients;
   uint64_t request_count = 0;
+  const Request* oldest = nullptr;  // Only the best priority in this lane can use the half.
   for (const auto& other : requests_) {
     if (!other->waits() || other->want.tenant != request.want.tenant) continue;
     clients.insert(other->want.client);
-    request_count += other->want.client == request.want.client;
+    if (other->want.client != request.want.client) continue;
+    ++request_count;
+    if (&LaneOf(*other) != &LaneOf(request)) continue;
+    if (oldest == nullptr || other->want.priority < oldest->want.priority) oldest = other.get();
   }
+  uint64_t parts = 1;  // The request gets one of so many parts of its client's share.
+  if (request_count > 1) parts = &request == oldest ? 2 : 2 * (request_count - 1);
   const uint32_t tokens = request.want.prompt.texts[request.next].token_count;
   request.queued_at = LaneOf(request).virtual_time;
-  request.cost = tokens * clients.size() * request_count;
+  request.cost = tokens * clients.size() * parts;
 }
 
 // Only a client's requests with its best priority compete. Its others join them by ageing, for one text.

@@ -8,6 +8,7 @@
 // lanes advance in turns and share the work equally, so a search never waits for a whole batch of
 // documents. Within a lane, priority decides, and then fair queueing by key, client and request.
 // But after a second, the keys and clients with worse priorities get a third of the work together.
+// A client's oldest request gets half of that client's share, so that its batches end in turn.
 // Thread: Run and RunOnce by one thread; everything else by any.
 #ifndef KVASIR_ENGINE_ENCODER_ENGINE_H_
 #define KVASIR_ENGINE_ENCODER_ENGINE_H_

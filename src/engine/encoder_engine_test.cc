@@ -120,6 +120,35 @@ TEST_F(EncoderEngineTest, AFewDocumentsOvertakeMany) {
   EXPECT_EQ(ended_, "ba");
 }
 
+TEST_F(EncoderEngineTest, TheOldestOfAClientsBatchesEndsEarly) {
+  for (const char name : std::string("abcdefgh")) Submit(name, 8 * batch_);
+  while (ended_.empty()) engine_.RunOnce();
+  EXPECT_EQ(ended_, "a");
+  EXPECT_LE(engine_.snapshot().scheduler.steps, 17u) << "of 64; it has half of each step";
+  Submit('s', 10);
+  Drain();
+  EXPECT_EQ(ended_.substr(0, 3), "asb") << "a few documents still overtake many";
+}
+
+TEST_F(EncoderEngineTest, AKeyKeepsItsShareWhateverItsOldestRequestIs) {
+  // Two keys get half each, so the texts of 'b' end after twice their own work.
+  for (const int32_t oldest_priority : {0, 1}) {
+    ended_.clear();
+    next_.tenant = 0;
+    next_.priority = oldest_priority;
+    Submit('a', 8 * batch_);
+    next_.priority = 0;
+    for (int i = 0; i < 7; ++i) Submit('a', 8 * batch_);
+    next_.tenant = 1;
+    Submit('b', 6 * batch_);
+    const uint64_t before = engine_.snapshot().scheduler.steps;
+    while (ended_.empty()) engine_.RunOnce();
+    EXPECT_EQ(ended_, "b");
+    EXPECT_NEAR(static_cast<double>(engine_.snapshot().scheduler.steps - before), 12, 1);
+    while (engine_.RunOnce()) continue;
+  }
+}
+
 TEST_F(EncoderEngineTest, SearchesDoNotStarveDocuments) {
   Submit('a', batch_);
   for (uint32_t i = 0; i < 3 * batch_; ++i) Submit('s', 1);
