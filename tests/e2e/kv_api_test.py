@@ -9,7 +9,7 @@ import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import SMALL_SHARE, SMOLLM2, need, slim_model, small_model, wait_until  # noqa: E402
-from server_harness import Server, words  # noqa: E402
+from server_harness import Router, Server, words  # noqa: E402
 
 BLOCK = 16
 SMALL_MEMORY = ("--kv-memory", 16 * 2**20 // SMALL_SHARE)  # About 700 tokens of the slim model.
@@ -179,6 +179,23 @@ class PressureTest(KvApiTest):
         self.fill("second")
         self.assertEqual(self.ask(kept)[0], 0, "its time is over")
         self.post("/v1/kv/unpin", {"hash": pin["hash"]}, status=404, code="not_pinned")
+
+    def test_a_pin_tells_how_much_of_its_prompt_it_keeps(self):
+        known = words("known", 10)
+        self.ask(known)
+        router = self.enterContext(Router(self.server.url))
+        wait_until(lambda: router.request("GET", "/ready")[0] == 200, "the router")
+        for door, prompt in (self.server, known), (self.server, f"{known} {words('new', 40)}"), (router, f"{known} {words('other', 50)}"):
+            pin = door.post("/v1/kv/pin", {"prompt": prompt})
+            self.assertEqual(pin["prompt_tokens"], self.post("/v1/kv/find", {"prompt": prompt})["prompt_tokens"])
+            self.assertEqual(2 * pin["tokens"] < pin["prompt_tokens"], prompt != known)
+            if prompt != known:
+                warning = f"keeps only {pin['tokens']} of its prompt's {pin['prompt_tokens']} tokens"
+                wait_until(lambda warning=warning: warning in self.server.log_text(), "the warning")
+            self.assertNotIn("prompt_tokens", door.post("/v1/kv/pin", {"hash": pin["hash"]}))
+            door.post("/v1/kv/unpin", {"hash": pin["hash"]})
+        self.assertEqual(self.server.log_text().count("keeps only"), 2)
+        self.assertEqual(sum(n for name, n in router.metrics().items() if name.startswith("kvasir_route_prompt_tokens")), 0)
 
     def test_unpinned_is_like_any_other(self):
         prompt = words("briefly", 30)

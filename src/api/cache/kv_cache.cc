@@ -19,6 +19,7 @@
 #include "base/json.h"
 #include "door/adapter_clears.h"
 #include "engine/engine.h"
+#include "io/log.h"
 #include "protocol/cache/kv_schema.h"
 #include "text/utf8.h"
 
@@ -325,6 +326,15 @@ void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root,
   pending->stream = submitted->stream;
 }
 
+// Every chat shares the template's first tokens, so the pin of an uncached one succeeds with those.
+void WarnOfShortPin(const KvPin& pin, size_t prompt_tokens) {
+  if (2 * size_t{pin.tokens} >= prompt_tokens) return;
+  LogLine(fmt::format(
+      "warning: the pin {} keeps only {} of its prompt's {} tokens, because the rest is not cached "
+      "in memory; send a request with this prompt first, then pin it again",
+      ToHex(pin.hash), pin.tokens, prompt_tokens));
+}
+
 void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Wanted>& wanted,
              TimeUs ttl) {
   pending->over = false;
@@ -346,7 +356,7 @@ void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Want
                                              : cache.pins().Pin(wanted->prompt(), terms);
         return true;
       },
-      [pending, made, ttl](Json* reply) {
+      [pending, wanted, made, ttl](Json* reply) {
         const KvPin& pin = made->pin;
         if (!FindsBlocksOfOthers(made->strategy)) {
           return std::optional<ApiError>(Refused(
@@ -360,6 +370,10 @@ void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Want
                   {"hash", ToHex(pin.hash)},
                   {"tokens", pin.tokens},
                   {"blocks", pin.blocks}};
+        if (!wanted->hash.has_value()) {
+          (*reply)["prompt_tokens"] = wanted->content.tokens.size();
+          WarnOfShortPin(pin, wanted->content.tokens.size());
+        }
         (*reply)["expires_at"] = pending->service.UnixTimeOf(made->now + ttl, made->now);
         (*reply)["ttl_s"] = static_cast<double>(ttl) / 1e6;
         return std::optional<ApiError>();
