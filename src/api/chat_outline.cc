@@ -193,12 +193,15 @@ std::optional<ChatDifference> ChatOutline::MessageDifference(const ChatOutline& 
   };
   const std::string& role = messages_[at].name;
   const std::string message = fmt::format("message {} ({})", at + 1, role);
-  if (comes_later(messages_[at], earlier.messages_)) {
+  const bool moved_up = comes_later(messages_[at], earlier.messages_);
+  const bool moved_down = comes_later(earlier.messages_[at], messages_);
+  if (moved_up && moved_down) {
+    return {{LossCause::kMessageList, fmt::format("{} was moved", message)}};
+  }
+  if (moved_up) {
     return {{LossCause::kMessageList, fmt::format("messages before {} were removed", message)}};
   }
-  if (comes_later(earlier.messages_[at], messages_)) {
-    return {{LossCause::kMessageList, fmt::format("{} was inserted", message)}};
-  }
+  if (moved_down) return {{LossCause::kMessageList, fmt::format("{} was inserted", message)}};
   const bool system = role == "system" || role == "developer";
   return {{system ? LossCause::kSystemChanged : LossCause::kMessageChanged,
            fmt::format("{} has changed", message)}};

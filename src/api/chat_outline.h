@@ -25,6 +25,8 @@ class ChatOutline {
 
   // Whether this chat is `earlier` with further messages, or the same again.
   bool Continues(const ChatOutline& earlier) const;
+  // With how many equal tokens both prompts begin, rounded down.
+  uint32_t SameTokens(const ChatOutline& earlier) const;
   // About how many tokens of this prompt stand for text that `earlier` has too, in any place.
   uint32_t SimilarTokens(const ChatOutline& earlier) const;
   ChatComparison CompareWith(const ChatOutline& earlier) const;
@@ -46,7 +48,6 @@ class ChatOutline {
   static void Digest(const jinja::Value& value, Part* part);
   // The bytes of `part` that this chat has too.
   size_t BytesFound(const Part& part) const;
-  uint32_t SameTokens(const ChatOutline& earlier) const;
   std::optional<ChatDifference> ToolDifference(const ChatOutline& earlier) const;
   std::optional<ChatDifference> MessageDifference(const ChatOutline& earlier) const;
 

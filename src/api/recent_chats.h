@@ -10,6 +10,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <span>
 
 #include "api/chat_outline.h"
 #include "base/lru_cache.h"
@@ -24,7 +25,7 @@ class RecentChats {
   static constexpr size_t kMaxChats = 64;
   static constexpr size_t kMaxBytes = 8 << 20;
 
-  // Compares a request with the most similar earlier one, and keeps it for later ones.
+  // Compares a request with the earlier one from which it stems, and keeps it for later ones.
   ChatComparison Add(const BlockHash& root, ChatOutline outline) KV_EXCLUDES(mutex_);
 
  private:
@@ -34,6 +35,9 @@ class RecentChats {
     std::shared_ptr<const std::atomic<bool>> is_computed;
     uint32_t computed_tokens;  // By earlier requests.
   };
+
+  // nullptr if no chat has any of the request's text.
+  static const ChatOutline* FindNearest(const ChatOutline& outline, std::span<const Chat> earlier);
 
   Mutex mutex_;
   LruCache<const ChatOutline*, Chat> chats_ KV_GUARDED_BY(mutex_){kMaxChats, kMaxBytes};

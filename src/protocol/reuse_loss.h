@@ -42,11 +42,14 @@ inline constexpr std::array<LossWords, 12> kLossWords = {{
     {"tool_changed", "a tool has changed",
      "keep text that changes out of the descriptions and schemas of tools"},
     {"system_changed", "the system message has changed",
-     "move text that changes, such as the time, into the last message"},
-    {"message_changed", "an earlier message has changed",
-     "send earlier messages back as they were, and only append"},
-    {"message_list", "earlier messages were inserted or removed",
-     "only append, and shorten a history seldom and by much"},
+     "put text that repeats first, in the same order, and text that changes, such as the time, "
+     "last"},
+    {"message_changed", "a message has changed",
+     "put text that repeats first, in the same order, and text that changes last; leave a chat's "
+     "history unchanged"},
+    {"message_list", "messages were inserted, removed or reordered",
+     "put messages that repeat first, in the same order; shorten a chat's history seldom and by "
+     "much"},
     {"template_options", "reasoning_effort or chat_template_kwargs have changed",
      "keep them the same within a conversation"},
     {"template", "the chat template wrote the same messages differently",
@@ -93,7 +96,7 @@ struct NearMisses {
 
 // A chat request beside the earlier one that is most like it.
 struct ChatComparison {
-  uint32_t same_tokens = 0;     // Both prompts begin with these.
+  uint32_t same_tokens = 0;     // That one, or another recent prompt, begins with these too.
   uint32_t similar_tokens = 0;  // About this many would be the same without `difference`.
   std::optional<ChatDifference> difference;
   // Not 0: no earlier chat is known, and `difference` is the cause only if the hit ends exactly here.

@@ -43,6 +43,7 @@ LOSSES = [
     ({"messages": [SYSTEM, TURNS[0], say("assistant", "Cut."), *TURNS[2:]]}, "message_changed", "message 3 (assistant)"),
     ({"messages": [SYSTEM, *TURNS[2:]]}, "message_list", "messages before message 2 (user) were removed"),
     ({"messages": [SYSTEM, say("user", "Hi."), say("assistant", "Hello."), *TURNS]}, "message_list", "was inserted"),
+    ({"messages": [SYSTEM, *TURNS[2:4], *TURNS[:2], TURNS[4]]}, "message_list", "message 2 (user) was moved"),
 ]
 HARMLESS = [
     {},
@@ -96,6 +97,54 @@ class LostReuseTest(unittest.TestCase):
         server = self.start()
         for number, changes in enumerate(HARMLESS):
             self.assertNotIn("lost", self.second(server, f"salt{number}", changes), changes)
+
+    def lost(self, server, *messages):
+        return server.chat(list(messages), max_tokens=1, kvasir=True)["kvasir"].get("lost")
+
+    def test_an_agent_of_a_group_chat_is_compared_with_its_own_request(self):
+        server = self.start()
+        for is_cleared in (False, True):
+            task, draft, review = (rules(f"{topic} {is_cleared}", 20) for topic in ("Task", "Draft", "Review"))
+            writer = [say("system", "Write."), say("user", task)]
+            tokens = server.chat(writer, max_tokens=1)["usage"]["prompt_tokens"]
+            self.lost(server, say("system", "Check."), say("user", task), say("user", draft))
+            if is_cleared:
+                server.post("/v1/kv/clear", {})
+            lost = self.lost(server, *writer, say("assistant", draft), say("user", review))
+            if is_cleared:
+                self.assertEqual(lost["cause"], "not_kept")
+                self.assertAlmostEqual(lost["tokens"], tokens, delta=32)
+            else:
+                self.assertIsNone(lost)
+
+    def test_a_prefix_is_not_kept_whichever_chat_has_computed_it(self):
+        server, texts = self.start(), [rules(f"Part{i}", 20) for i in range(4)]
+        for form, count in ("Choose.", 2), ("Select.", 3):
+            self.lost(server, say("user", " ".join([form, *texts[:count]])))
+        server.post("/v1/kv/clear", {})
+        self.assertEqual(self.lost(server, say("user", " ".join(["Choose.", *texts])))["cause"], "not_kept")
+
+    def test_an_edited_answer_is_named_although_the_first_question_was_asked_again(self):
+        server = self.start()
+        self.lost(server, SYSTEM, *TURNS)
+        self.lost(server, SYSTEM, TURNS[0])
+        lost = self.lost(server, SYSTEM, TURNS[0], say("assistant", "Cut."), *TURNS[2:])
+        self.assertEqual(lost["cause"], "message_changed")
+
+    def test_the_advice_fits_a_template_and_reordered_passages(self):
+        server, advice = self.start(), "put text that repeats first, in the same order"
+        text, first, second = (rules(topic, 20) for topic in ("Text", "First", "Second"))
+        for earlier, later, cause in (
+                ([say("user", f"Code 1. {text}")], [say("user", f"Code 2. {text}")], "message_changed"),
+                ([say("system", f"{first} {second}"), say("user", "Why?")],
+                 [say("system", f"{second} {first}"), say("user", "When?")], "system_changed")):
+            self.lost(server, *earlier)
+            lost = self.lost(server, *later)
+            self.assertEqual(lost["cause"], cause)
+            self.assertIn(advice, lost["reason"])
+            server.wait_for_metric(f'kvasir_api_lost_tokens_total{{cause="{cause}"}}', lambda n: n > 0)
+        listed = server.request("GET", "/v1/kv/losses")[2]["data"]
+        self.assertEqual([advice in row["advice"] and "earlier" not in row["what"] for row in listed], [True, True])
 
     def test_a_chat_is_not_compared_with_those_of_another_salt(self):
         self.assertNotIn("lost", self.second(self.start(), "mine", {"cache_salt": "yours", "tools": tools("read")}))
