@@ -8,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
 #include "protocol/answer_grammar.h"
 #include "protocol/logit_bias.h"
 
@@ -95,12 +96,7 @@ class GenerationReader {
     ExtensionNumber("xtc_probability", 0.0, 1.0, &sampling_.xtc_probability);
     fields_.Try([this] { Number("xtc_threshold", 0.0, 1.0, &sampling_.xtc_threshold); });
     fields_.Try([this] { Number("top_n_sigma", -1.0, 100.0, &sampling_.top_n_sigma); });
-    out_.seed_given = context_.has_seed && !fields_.Has("seed");
-    // To llama-server, vLLM and Ollama, -1 asks for a random seed.
-    if (Integer("seed", INT64_MIN, INT64_MAX, &integer) && integer != -1) {
-      sampling_.seed = static_cast<uint64_t>(integer);
-      out_.seed_given = true;
-    }
+    ReadSeed();
   }
 
   void ReadPenalties() {
@@ -127,6 +123,25 @@ class GenerationReader {
  private:
   static bool IsName(const char* own, std::string_view name) {
     return own != nullptr && own == name;
+  }
+
+  void ReadSeed() {
+    const jinja::Value* const value = fields_.ReadValue("seed");
+    out_.seed_given = context_.has_seed && value == nullptr;
+    if (value == nullptr) return;
+    const bool is_large = ParseNumber<uint64_t>(value->long_digits()).has_value();
+    uint64_t seed = 0;
+    if (Clamps("seed") && !is_large) {
+      int64_t clamped = 0;
+      Integer("seed", INT64_MIN, INT64_MAX, &clamped);
+      seed = static_cast<uint64_t>(clamped);
+    } else if (!fields_.ReadBits64("seed", &seed)) {
+      return;
+    }
+    // To llama-server, vLLM and Ollama, -1 asks for a random seed. 2^64 - 1 only has the same bits.
+    if (seed == UINT64_MAX && !is_large) return;
+    sampling_.seed = seed;
+    out_.seed_given = true;
   }
 
   // Reads a field that some protocols have always refused unless it was off.

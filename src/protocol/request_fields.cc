@@ -2,6 +2,7 @@
 
 #include <cmath>
 
+#include "base/strings.h"
 #include "protocol/field_rules.h"
 #include "text/jinja/json.h"
 
@@ -243,6 +244,21 @@ bool RequestFields::ReadInteger(std::string_view name, int64_t low, int64_t high
     return false;
   }
   *out = *number;
+  return true;
+}
+
+bool RequestFields::ReadBits64(std::string_view name, uint64_t* out) {
+  const Value* value = FindUnlessFailed(name);
+  if (value == nullptr) return false;
+  std::optional<uint64_t> bits = ParseNumber<uint64_t>(value->long_digits());
+  if (const std::optional<int64_t> number = AsInteger(*value, INT64_MIN, INT64_MAX))
+    bits = static_cast<uint64_t>(*number);
+  if (!bits.has_value()) {
+    Fail(BadField(name, "'{}' is {}, must be a whole number from {} to {}", name, Shown(*value),
+                  INT64_MIN, UINT64_MAX));
+    return false;
+  }
+  *out = *bits;
   return true;
 }
 

@@ -76,6 +76,8 @@ class RequestFields {
   bool ReadString(std::string_view name, size_t max_bytes, std::string* out);
   // Whole numbers, also written as 16.0. True when `out` was set.
   bool ReadInteger(std::string_view name, int64_t low, int64_t high, int64_t* out);
+  // Any signed or unsigned 64-bit integer. A negative one counts as 2^64 more.
+  bool ReadBits64(std::string_view name, uint64_t* out);
   bool ReadNumber(std::string_view name, double low, double high, double* out);
   // A string or an array of at most `max_count` strings. An empty one is an error, or is skipped.
   bool ReadStrings(std::string_view name, size_t max_count, std::vector<std::string>* out,

@@ -4,7 +4,7 @@ import pathlib
 import tempfile
 import unittest
 
-from cli_harness import ProgramTest, wait_until
+from cli_harness import ProgramTest, kvasir, wait_until
 from server_harness import Router, Stream
 from support.byte_model import (CHAT, COMPLETIONS, MESSAGES, PATHS, QWEN, RESPONSES, TEXT, WORK, body_of, ignored_in,
                                 model, serve, text_in)
@@ -49,6 +49,15 @@ class FieldsTest(unittest.TestCase):
     def test_each_sampler_has_an_effect_and_the_same_in_all_protocols(self):
         texts = [self.everywhere(**fields) for fields in [{}, *SAMPLERS]]
         self.assertEqual(len(set(texts)), len(texts), texts)
+
+    def test_every_seed_of_run_gives_the_same_answer_in_all_protocols(self):
+        as_in_the_api = "-n 60 --temp 0.8 --top-k 40 --top-p 0.95 --min-p 0.05 --threads 1 --kv-disk off".split()
+        for seed in (2**63, 2**64 - 12345, 2**64 - 1):
+            ran = kvasir("run", self.model, "-p", TEXT, "--seed", str(seed), "--json", *as_in_the_api)
+            self.assertEqual(self.everywhere(seed=seed), json.loads(ran.stdout)["text"])
+        self.assertEqual(self.everywhere(seed=-12345), self.everywhere(seed=2**64 - 12345))
+        choices = self.server.post(COMPLETIONS, body_of(COMPLETIONS, seed=2**64 - 1, n=2))["choices"]
+        self.assertEqual([choice["text"] for choice in choices], [answer(self.server, seed=seed) for seed in (2**64 - 1, 0)])
 
     def test_guesses_change_no_answer(self):
         text, guessed = "abcabcabc" + answer(self.server, temperature=0), 0

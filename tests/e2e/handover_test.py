@@ -101,7 +101,7 @@ class BookmarksTest(HandoverCase):
 
 
 class OneStreamTest(HandoverCase):
-    BODY = {"prompt": STORY * 4, "max_tokens": 3000, "ignore_eos": True, "temperature": 1, "seed": 7,
+    BODY = {"prompt": STORY * 4, "max_tokens": 3000, "ignore_eos": True, "temperature": 1, "seed": 2**64 - 1,
             "stream_options": {"include_usage": True}}
 
     def disturbed(self, router, servers, number, after_signal=None, before_signal=None):

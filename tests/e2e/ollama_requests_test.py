@@ -124,6 +124,14 @@ class RequestTest(unittest.TestCase):
         self.assertNotEqual(answer(temperature=50), answer(temperature=2))
         self.assertEqual(self.server.request("POST", "/v1/completions", {"model": "tiny", "prompt": "a", "temperature": 3})[0], 400)
 
+    def test_large_seeds_keep_all_their_bits(self):
+        def answer(seed):
+            return self.ask(GENERATE, prompt="Hi", options={"seed": seed, "num_predict": 30, "temperature": 2})[0]["response"]
+
+        self.assertEqual(answer(2**64 - 2), answer(-2))
+        self.assertNotEqual(answer(2**64 - 2), answer(2**64 - 3))
+        self.assertEqual(answer(2**64 - 1), answer(2**64 - 1))
+
     def test_other_spellings_work_at_a_parent_and_a_router(self):
         wanted = self.ask(CHAT, messages=chat_of("Hi"))[0]["message"]
         with Router(self.server.url) as router:

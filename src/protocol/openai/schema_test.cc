@@ -67,6 +67,24 @@ TEST(OpenAiSchema, Defaults) {
   EXPECT_TRUE(Completion(R"({"prompt": "x"})").parse_special);
 }
 
+TEST(OpenAiSchema, ASeedIsAnySignedOrUnsigned64BitInteger) {
+  const std::pair<std::string, uint64_t> seeds[] = {{"7.0", 7},
+                                                    {"-2", UINT64_MAX - 1},
+                                                    {"-9223372036854775808", uint64_t{1} << 63},
+                                                    {"9223372036854775808", uint64_t{1} << 63},
+                                                    {"18446744073709551615", UINT64_MAX}};
+  for (const auto& [text, seed] : seeds) {
+    const GenerationParameters generation = Chat(R"("seed": )" + text).generation;
+    EXPECT_TRUE(generation.seed_given) << text;
+    EXPECT_EQ(generation.sequence.sampling.seed, seed);
+  }
+  EXPECT_FALSE(Chat(R"("seed": -1)").generation.seed_given);
+  for (const std::string text : {"18446744073709551616", "-9223372036854775809", "1e19"}) {
+    EXPECT_THAT(ErrorOf(ChatBody(R"("seed": )" + text)).message,
+                testing::EndsWith("from -9223372036854775808 to 18446744073709551615"));
+  }
+}
+
 TEST(OpenAiSchema, EveryFieldArrives) {
   const ChatRequest request = Chat(R"(
     "model": "m", "max_tokens": 7, "temperature": 0.5, "top_p": 0.25, "top_k": 40, "min_p": 0.125,
