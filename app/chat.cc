@@ -7,11 +7,9 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <cerrno>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
-#include <fstream>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -33,6 +31,7 @@
 #include "cli/network_options.h"
 #include "cli/output.h"
 #include "io/home_path.h"
+#include "io/save_file.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
 #include "server/model/model_path.h"
@@ -153,11 +152,7 @@ class Conversation {
     // The file stays an array of messages, so the first one has the day.
     if (!json.empty() && day_.has_value() && prompt_->may_print_day())
       json.front()["template_date"] = DayText(*day_);
-    std::ofstream file(path, std::ios::binary | std::ios::trunc);
-    file << DumpJson(json, 1) << '\n';
-    file.close();
-    if (!file) return Internal("{}: cannot be written: {}", path, std::strerror(errno));
-    return OkStatus();
+    return SaveFile(path, DumpJson(json, 1) + '\n');
   }
 
   // Reads what Save or the page's export has written. On an error the conversation is as before.

@@ -13,12 +13,12 @@
 #include <filesystem>
 #include <limits>
 #include <nlohmann/json.hpp>
-#include <span>
 #include <system_error>
 #include <utility>
 
 #include "base/json.h"
 #include "cli/output.h"
+#include "io/save_file.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
@@ -116,15 +116,7 @@ Status WriteText(const std::string& path, const std::string& text) {
     Write(stdout, text);
     return OkStatus();
   }
-  if (IsSpecial(path)) {
-    std::FILE* const file = std::fopen(path.c_str(), "wb");
-    if (file == nullptr) return CannotWrite(path);
-    const bool written = std::fwrite(text.data(), 1, text.size(), file) == text.size();
-    return (std::fclose(file) == 0 && written) ? OkStatus() : CannotWrite(path);
-  }
-  KV_ASSIGN_OR_RETURN(WholeFile file, NewFile(path));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
-  return file.Commit();
+  return SaveFile(path, text);
 }
 
 }  // namespace

@@ -3,6 +3,7 @@
 #include <histedit.h>
 #include <langinfo.h>
 #include <sys/ioctl.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
 #include <clocale>
@@ -15,6 +16,7 @@
 #include <string_view>
 #include <utility>
 
+#include "io/save_file.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
 
@@ -141,7 +143,21 @@ class LineReader::Editor {
     if (text.empty()) return;
     HistEvent event;
     ::history(history_, &event, H_ENTER, text.c_str());
-    if (!history_path_.empty()) ::history(history_, &event, H_SAVE, history_path_.c_str());
+    if (!history_path_.empty()) SaveHistory();
+  }
+
+  // H_SAVE would empty the file first, and so lose the history on a full disk.
+  void SaveHistory() {
+    // libedit sets the mode of the stream's file, so it fails with open_memstream.
+    std::FILE* const memory = ::fdopen(::memfd_create("history", MFD_CLOEXEC), "w+");
+    if (memory == nullptr) return;
+    HistEvent event;
+    ::history(history_, &event, H_SAVE_FP, memory);
+    const bool is_written = std::fflush(memory) == 0 && std::ferror(memory) == 0;
+    std::string text(is_written ? static_cast<size_t>(std::ftell(memory)) : 0, '\0');
+    const bool is_read = ::pread(::fileno(memory), text.data(), text.size(), 0) == std::ssize(text);
+    (void)std::fclose(memory);
+    if (is_read && !text.empty()) SaveFile(history_path_, text, 0600).IgnoreError();
   }
 
   QuietInput quiet_;  // Restores the terminal's own modes after edit_ is gone.

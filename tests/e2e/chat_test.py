@@ -3,16 +3,18 @@
 import fcntl
 import json
 import os
+import pathlib
 import re
 import signal
 import struct
+import subprocess
 import sys
 import tempfile
 import termios
 import unittest
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
-from cli_harness import (SMOLLM2, ProgramTest, Terminal, clean_environment, kvasir, need,  # noqa: E402
+from cli_harness import (BINARY, SMOLLM2, ProgramTest, Terminal, clean_environment, kvasir, need,  # noqa: E402
                          process_file, slim_gemma, slim_model, wait_until)
 
 STATUS = r"\[(\d+) prompt tokens? \((\d+) reused\), (\d+) generated, [\d.]+ tokens/s[^\]]*\]"
@@ -73,6 +75,16 @@ class ChatTest(ProgramTest):
         self.assertRegex(result.stderr.decode(), r"3 messages loaded.*\n.*message 2 needs.*\nkvasir: .*cx")
         with open(first, encoding="utf-8") as continued, open(second, encoding="utf-8") as unbroken:
             self.assertEqual(continued.read(), unbroken.read())
+
+    def test_a_save_that_fails_leaves_the_earlier_file(self):
+        path = pathlib.Path(self.folder.name, "chat.json")
+        earlier = json.dumps([{"role": "system", "content": "word " * 1000}])
+        path.write_text(earlier, encoding="utf-8")
+        result = subprocess.run(["prlimit", "--fsize=1024", BINARY, "chat", slim_model()], input=f"/load {path}\n/save {path}\n",
+                                text=True, capture_output=True, env=clean_environment(), check=False,
+                                restore_signals=False)  # SIGXFSZ stays ignored, so the write fails as on a full disk.
+        self.assertIn("chat.json: cannot be written: File too large", result.stderr)
+        self.assertEqual(path.read_text(encoding="utf-8"), earlier)
 
     def test_interrupt_stops_the_answer_and_clears_the_line(self):
         terminal = self.open("--logit-bias", "2:-inf", model=SMOLLM2)  # Without its end token, the answer waits for Ctrl-C.
