@@ -1,6 +1,7 @@
 // kvasir pull: downloads a model.
 #include <chrono>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -36,10 +37,12 @@ class PullCommand : public Command {
     options.AddFlag("--force", &options_.force, "Download again and replace a file that is there");
     options.AddFlag("--no-mmproj", &no_encoder_, "Leave out the repository's vision encoder");
     options.AddFlag("--quiet", &quiet_, "No progress, only errors");
-    options.Add("--retries", &retries_, "Maximum retries without progress")
+    options
+        .Add("--retries", &retries_,
+             "Maximum retries without progress (default: 5, but a download that has begun "
+             "waits 5 minutes for the network)")
         .Type("N")
-        .Range(0, 1000)
-        .ShowDefault();
+        .Range(0, 1000);
     options.Add("--timeout", &timeout_s_, "How long the server may be silent")
         .Type("SECONDS")
         .Range(1, 3600)
@@ -48,7 +51,7 @@ class PullCommand : public Command {
 
   StatusOr<int> Run() override {
     options_.folder = ModelsFolder(models_dir_);
-    options_.retries = static_cast<int>(retries_);
+    if (retries_.has_value()) options_.retries = static_cast<int>(*retries_);
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
     KV_ASSIGN_OR_RETURN(const ModelPath model, PullModel(options_, quiet_, WithoutType::kQuantized,
                                                          {.encoder = !no_encoder_, .head = true}));
@@ -61,7 +64,7 @@ class PullCommand : public Command {
   std::string models_dir_;
   bool quiet_ = false;
   bool no_encoder_ = false;
-  uint32_t retries_ = 5;
+  std::optional<uint32_t> retries_;
   uint32_t timeout_s_ = 60;
 };
 

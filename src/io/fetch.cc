@@ -21,9 +21,10 @@
 
 #include "base/check.h"
 #include "base/counted.h"
-#include "base/growing_pause.h"
 #include "base/strings.h"
 #include "io/curl_handle.h"
+#include "io/fetch_patience.h"
+#include "io/log.h"
 #include "io/mapped_file.h"
 #include "io/whole_file.h"
 #include "io/writer_lock.h"
@@ -44,8 +45,6 @@ constexpr uint64_t kMinRangeBytes = uint64_t{4} << 20;
 constexpr long kMaxRedirects = 10;
 constexpr int kMaxChanges = 3;  // A file that changes more often during one call is given up.
 constexpr milliseconds kPoll{100};
-constexpr GrowingPause kFetchPause{500'000, 30'000'000};  // After attempts that bring no new byte.
-constexpr std::chrono::seconds kMaxRetryAfter{120};
 // How long to listen for surplus bytes if the server keeps the connection open.
 constexpr milliseconds kLinger{200};
 
@@ -77,8 +76,8 @@ bool IsGoodFileName(std::string_view name) {
 // What NAME or NAME.part is a copy of; the content of the .origin files.
 struct Record {
   std::string url;
-  // A strong ETag, else Last-Modified. Empty: the server names no version, so that a part of the
-  // file cannot be continued.
+  // A strong ETag, else Last-Modified. Empty: the bytes have no single version, so that a part of the
+  // file can be continued only with a checksum.
   std::string version;
   std::optional<uint64_t> length;
 
@@ -228,9 +227,15 @@ class Fetcher {
   }
   const char* sum_name() const { return options_.sha256.empty() ? "SHA-1" : "SHA-256"; }
   StatusOr<std::string> SumOf(const std::string& path) const;
+  bool CanResume() const { return !wanted_sum().empty() || !record_.version.empty(); }
+  bool IsAnotherFile(Record file) const;
+  Status GetMissingBytes();
+  Status CompletePart();
 
   void SetUpCurl();
   Status AskUntilDone();
+  FetchPatience::Failure KindOfFailure(uint64_t fetched_before, int changes_before) const;
+  Status GiveUp(const Status& failure, int failure_count) const;
   Status AskInRangesIfRefused();
   Status AskWithOrWithoutToken();
   Status Ask();
@@ -271,13 +276,13 @@ class Fetcher {
   char curl_error_[CURL_ERROR_SIZE] = "";
 
   std::unique_ptr<PartFile> part_;
-  Record record_;          // The file that is being downloaded.
-  uint64_t received_ = 0;  // Its bytes at the start of NAME.part.
-  uint64_t best_ = 0;      // The most that received_ has been: only more is progress.
-  uint64_t fetched_ = 0;   // Bytes received in this call.
-  int changes_ = 0;        // How often the server had another version.
-  int failures_ = 0;       // Attempts in a row without progress.
-  milliseconds retry_after_{0};
+  Record record_;              // The file that is being downloaded.
+  uint64_t received_ = 0;      // Its bytes at the start of NAME.part.
+  uint64_t best_ = 0;          // The most that received_ has been: only more is progress.
+  uint64_t fetched_ = 0;       // Bytes received in this call.
+  int changes_ = 0;            // How often the server had another version.
+  bool is_patchwork_ = false;  // NAME.part may have bytes of another file.
+  std::chrono::seconds retry_after_{0};
   uint64_t range_bytes_ = 0;  // The most that one request asks for; 0: no limit.
 
   // The current request.
@@ -302,26 +307,40 @@ StatusOr<FetchResult> Fetcher::Run() {
     if (there) return FetchResult{part_->path(), 0, 0, true};
   }
   if (received_ > 0) Report(fmt::format("continuing at byte {}", received_));
-  if (received_ == 0 || received_ != record_.length) {
-    const Status status = AskUntilDone();
-    if (!status.ok() && (received_ == 0 || status.code() == StatusCode::kDataLoss)) return status;
-    if (!status.ok()) {
-      return Error(status.code(), "{}; {}{} bytes are kept, the same command goes on from there",
-                   MessageOf(status), received_,
-                   record_.length ? fmt::format(" of {}", *record_.length) : "");
-    }
-  }
-  if (!wanted_sum().empty()) {
+  KV_RETURN_IF_ERROR(CompletePart());
+  KV_RETURN_IF_ERROR(part_->Finish(record_));
+  return FetchResult{part_->path(), received_, fetched_, false};
+}
+
+// OK if NAME.part is the whole file, with the wanted checksum.
+Status Fetcher::CompletePart() {
+  for (bool is_first_round = true;; is_first_round = false) {
+    KV_RETURN_IF_ERROR(GetMissingBytes());
+    if (wanted_sum().empty()) return OkStatus();
     KV_ASSIGN_OR_RETURN(const std::string sum, SumOf(part_->part()));
-    if (strcasecmp(sum.c_str(), wanted_sum().c_str()) != 0) {
+    if (strcasecmp(sum.c_str(), wanted_sum().c_str()) == 0) return OkStatus();
+    if (!is_patchwork_ || !is_first_round) {
       part_->Discard();
       return Error(StatusCode::kDataLoss,
                    "{}: the {} of the downloaded file is {}, not {}; it is not kept",
                    url_.WithoutQuery(), sum_name(), sum, wanted_sum());
     }
+    Report(fmt::format("{}: the resumed file has the wrong {}; downloading all of it again",
+                       url_.WithoutQuery(), sum_name()));
+    record_ = {origin_, "", std::nullopt};
+    received_ = best_ = 0;
+    KV_RETURN_IF_ERROR(part_->Begin(0, record_));
   }
-  KV_RETURN_IF_ERROR(part_->Finish(record_));
-  return FetchResult{part_->path(), received_, fetched_, false};
+}
+
+Status Fetcher::GetMissingBytes() {
+  if (received_ > 0 && received_ == record_.length) return OkStatus();
+  const Status status = AskUntilDone();
+  if (status.ok() || status.code() == StatusCode::kDataLoss || received_ == 0 || !CanResume())
+    return status;
+  return Error(status.code(), "{}; {}{} bytes are kept, the same command goes on from there",
+               MessageOf(status), received_,
+               record_.length ? fmt::format(" of {}", *record_.length) : "");
 }
 
 StatusOr<HubPage> Fetcher::Page(const std::string& path) {
@@ -430,11 +449,13 @@ Status Fetcher::OpenPart(const std::string& name) {
   if (!open) return Stopped();
   const std::optional<Record> record = ReadRecord(part_->part() + ".origin");
   const uint64_t bytes = part_->bytes();
-  if (record && record->url == origin_ && !record->version.empty() &&
-      bytes <= record->length.value_or(bytes)) {
-    record_ = *record;
-    received_ = best_ = bytes;
-  }
+  if (!record || bytes > record->length.value_or(bytes)) return OkStatus();
+  // A version means nothing at another URL, such as that of the repository's next commit.
+  const std::string version = record->url == origin_ ? record->version : "";
+  if (version.empty() && wanted_sum().empty()) return OkStatus();
+  record_ = {origin_, version, record->length};
+  received_ = best_ = bytes;
+  is_patchwork_ = bytes > 0;
   return OkStatus();
 }
 
@@ -497,6 +518,9 @@ void Fetcher::SetUpCurl() {
   set(CURLOPT_ERRORBUFFER, curl_error_);
   set(CURLOPT_HTTP_VERSION, long{CURL_HTTP_VERSION_1_1});
   set(CURLOPT_FORBID_REUSE, 1L);
+#if CURL_AT_LEAST_VERSION(7, 87, 0)
+  set(CURLOPT_QUICK_EXIT, 1L);  // Otherwise Ctrl-C would wait for a name server that is silent.
+#endif
   set(CURLOPT_FOLLOWLOCATION, 1L);
   set(CURLOPT_MAXREDIRS, kMaxRedirects);
   // An address that begins with https never leads to plain http.
@@ -540,29 +564,49 @@ Status Fetcher::AskUntilDone() {
     return NotFound("{}: is not on this machine, and HF_HUB_OFFLINE forbids downloads",
                     url_.WithoutQuery());
   }
-  failures_ = 0;
-  GrowingPause pause = kFetchPause;
+  FetchPatience patience(options_.retries);
   while (true) {
-    retry_after_ = milliseconds(0);
+    retry_after_ = std::chrono::seconds(0);
+    const uint64_t fetched_before = fetched_;
+    const int changes_before = changes_;
     const Status status = AskInRangesIfRefused();
     if (status.code() != StatusCode::kUnavailable &&
         status.code() != StatusCode::kDeadlineExceeded) {
       return status;
     }
-    failures_ = received_ > best_ ? 0 : failures_ + 1;
+    const std::optional<milliseconds> pause =
+        patience.PauseAfter(KindOfFailure(fetched_before, changes_before), retry_after_);
+    if (!pause) return GiveUp(status, patience.failure_count());
     best_ = std::max(best_, received_);
-    if (failures_ > options_.retries) {
-      return Error(status.code(), "{}; given up after {} without progress", MessageOf(status),
-                   Counted(static_cast<uint64_t>(failures_), "attempt"));
+    if (!CanResume()) received_ = 0;
+    const std::string note = fmt::format("{}; trying again in {:.1f} s", MessageOf(status),
+                                         std::chrono::duration<double>(*pause).count());
+    if (options_.logs_waits && retry_after_.count() > 0) {
+      LogLine(note);
+    } else {
+      Report(note);
     }
-    if (record_.version.empty()) received_ = 0;
-    if (failures_ <= 0) pause.Reset();
-    const milliseconds wait =
-        std::max(failures_ > 0 ? milliseconds(pause.Next() / 1000) : kPoll, retry_after_);
-    Report(fmt::format("{}; trying again in {:.1f} s", MessageOf(status),
-                       std::chrono::duration<double>(wait).count()));
-    KV_RETURN_IF_ERROR(Sleep(wait));
+    KV_RETURN_IF_ERROR(Sleep(*pause));
   }
+}
+
+// The arguments are fetched_ and changes_ from before the failed attempt.
+FetchPatience::Failure Fetcher::KindOfFailure(uint64_t fetched_before, int changes_before) const {
+  using enum FetchPatience::Failure;
+  // The attempt that finds another version of the file does not count.
+  if (received_ > best_ || changes_ > changes_before) return kAfterProgress;
+  // If a server sends the same bytes again and again, waiting for the network would not help.
+  return options_.has_begun->load() && fetched_ == fetched_before ? kOutage : kWithoutProgress;
+}
+
+Status Fetcher::GiveUp(const Status& failure, int failure_count) const {
+  std::string message(MessageOf(failure));
+  if (retry_after_.count() > 0)
+    message += fmt::format("; the server asks to wait for {} s", retry_after_.count());
+  if (retry_after_ > FetchPatience::kMaxAskedPause) return ResourceExhausted("{}", message);
+  if (failure_count == 0) return MakeStatus(failure.code(), message);
+  return Error(failure.code(), "{}; given up after {} without progress", message,
+               Counted(static_cast<uint64_t>(failure_count), "attempt"));
 }
 
 // The hub answers 400 to a request for hundreds of gigabytes.
@@ -602,8 +646,8 @@ Status Fetcher::Ask() {
   curl_error_[0] = '\0';
   curl_slist* headers = curl_slist_append(nullptr, "Connection: close");
   std::string range;
-  if (received_ > 0) {
-    range = fmt::format("{}-", received_);
+  if (received_ > 0) range = fmt::format("{}-", received_);
+  if (received_ > 0 && wanted_sum().empty()) {
     headers = curl_slist_append(headers, fmt::format("If-Range: {}", record_.version).c_str());
   }
   if (range_bytes_ > 0) range = fmt::format("{}-{}", received_, received_ + range_bytes_ - 1);
@@ -664,11 +708,18 @@ Status Fetcher::CheckHead() {
                  "not be noticed; with --sha256 it can be downloaded",
                  Here());
   }
-  if (now.Contradicts(record_)) KV_RETURN_IF_ERROR(ForgetVersion());
+  if (IsAnotherFile(now)) KV_RETURN_IF_ERROR(ForgetVersion());
   record_ = now;
   received_ = 0;
+  is_patchwork_ = false;
   end_ = now.length;
   return OkStatus();
+}
+
+// A checksum replaces the version, because some CDNs send another ETag with each answer.
+bool Fetcher::IsAnotherFile(Record file) const {
+  if (!wanted_sum().empty()) file.version.clear();
+  return file.Contradicts(record_);
 }
 
 // For an answer to a request for the bytes after received_.
@@ -678,7 +729,7 @@ Status Fetcher::CheckRange(const Record& now) {
   const int fields = std::sscanf(range.c_str(), "bytes %llu-%llu/%llu", &first, &last, &total);
   Record file = {now.url, now.version, std::nullopt};
   if (fields == 3) file.length = total;
-  if (file.Contradicts(record_)) return Changed();
+  if (IsAnotherFile(file)) return Changed();
   const uint64_t bytes = last - first + 1;
   const bool needs_length = range_bytes_ > 0 && !record_.length;
   if (fields < (needs_length ? 3 : 2) || first != received_ || last < first ||
@@ -690,9 +741,17 @@ Status Fetcher::CheckRange(const Record& now) {
   }
   if (!record_.length) record_.length = file.length;
   end_ = last + 1;
-  if (received_ > 0) return BeginPart();
-  record_ = {now.url, now.version, record_.length};
-  return OkStatus();  // Take looks at the first bytes.
+  if (received_ == 0) {
+    record_ = {now.url, now.version, record_.length};
+    is_patchwork_ = false;
+    return OkStatus();  // Take looks at the first bytes.
+  }
+  const bool is_same_version = !now.version.empty() && now.version == record_.version;
+  if (!wanted_sum().empty() && !is_same_version) {
+    record_.version.clear();  // A later call without the checksum must not trust these bytes.
+    is_patchwork_ = true;
+  }
+  return BeginPart();
 }
 
 // A server that ignores ranges sends the file from its start.
@@ -716,7 +775,6 @@ Status Fetcher::CheckPiece(long code, const Record& now) {
 Status Fetcher::ForgetVersion() {
   record_ = Record();
   received_ = best_ = 0;
-  failures_ = -1;  // The attempt that finds this out does not count as one.
   if (++changes_ <= kMaxChanges) return OkStatus();
   return Error(StatusCode::kDataLoss, "{}: the file changes while it is fetched", Here());
 }
@@ -737,9 +795,6 @@ Status Fetcher::Refusal(long code) {
       seconds = std::max<curl_off_t>(seconds, SecondsOfRateLimit(Header("RateLimit")));
       advice = options_.hub.token.empty() ? "; the hub's rate limit is higher with HF_TOKEN"
                                           : "; the hub's rate limit is reached";
-    }
-    if (seconds > kMaxRetryAfter.count()) {
-      return ResourceExhausted("{}: the server asks to wait for {} s{}", what, seconds, advice);
     }
     retry_after_ = std::chrono::seconds(seconds);
     return MakeStatus(StatusCode::kUnavailable, what + advice);
@@ -782,6 +837,7 @@ Status Fetcher::Take(std::string_view bytes) {
   const Status status = part_->Append(bytes);
   fetched_ += part_->bytes() - received_;
   received_ = part_->bytes();
+  if (received_ > 0) options_.has_begun->store(true);
   return status;
 }
 

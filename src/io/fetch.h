@@ -7,15 +7,18 @@
 //   NAME.origin        which URL and version NAME is a copy of
 //   NAME.part          the bytes that have arrived; locked while a process works on them
 //   NAME.part.origin   which URL and version NAME.part is the beginning of
-// A process may be killed at any time: the next call continues with what is there.
+// A process may be killed at any time: the next call continues with what is there. That needs a
+// checksum, or else the same URL and an unchanged ETag or Last-Modified.
 // Thread: any; the call blocks until the file is there or an error ends it.
 // Source: RFC 9110, 13.1.5 (If-Range) and 14 (ranges); RFC 6266 (Content-Disposition).
 #ifndef KVASIR_IO_FETCH_H_
 #define KVASIR_IO_FETCH_H_
 
+#include <atomic>
 #include <chrono>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -44,7 +47,13 @@ struct FetchOptions {
   bool must_be_gguf = true;
   bool may_rename = false;  // If a file from another URL has the name, choose another name.
   HubAccess hub;            // For hf: URLs. Its token also goes to https://huggingface.co.
-  int retries = 5;          // Attempts after one that brought no new byte.
+  // Attempts after one that brought no new byte. io/fetch_patience.h has the default.
+  std::optional<int> retries;
+  // Whether bytes of a file have arrived. Copies of the options share it, so that an outage between
+  // two files of a model is treated like one within a file.
+  std::shared_ptr<std::atomic<bool>> has_begun = std::make_shared<std::atomic<bool>>(false);
+  // A wait that the server asks for is told in the log, for callers that show no progress notes.
+  bool logs_waits = false;
   std::chrono::milliseconds idle_timeout{60'000};  // Longest silence of the server.
   // Called several times a second; the download stops when it returns false.
   std::function<bool(const FetchProgress&)> progress;

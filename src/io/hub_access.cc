@@ -1,10 +1,13 @@
 #include "io/hub_access.h"
 
+#include <absl/strings/str_split.h>
 #include <strings.h>
 
 #include <algorithm>
-#include <charconv>
+#include <optional>
+#include <vector>
 
+#include "base/strings.h"
 #include "io/home_path.h"
 #include "io/text_file.h"
 
@@ -24,6 +27,24 @@ std::string Below(const std::string& folder, std::string_view name) {
 }
 
 bool IsVisible(char c) { return c > ' ' && c < 0x7f; }
+
+// A text of the hub that is safe to print.
+std::string ShownHubText(std::string_view text) {
+  std::string shown(text.substr(0, 200));
+  std::replace_if(
+      shown.begin(), shown.end(), [](char c) { return !IsVisible(c); }, ' ');
+  return shown;
+}
+
+// The number behind `start` in an item such as `"api";r=0;t=55`.
+std::optional<uint32_t> ParameterOfLimit(const std::string& limit, std::string_view start) {
+  const std::vector<std::string> parameters = absl::StrSplit(limit, ';');
+  for (const std::string& parameter : parameters) {
+    const std::string_view text = WithoutBlanks(parameter);
+    if (text.starts_with(start)) return ParseNumber<uint32_t>(text.substr(start.size()));
+  }
+  return std::nullopt;
+}
 
 StatusOr<std::string> FindHubToken(const std::string& home) {
   if (MeansYes(FirstVariable({"HF_HUB_DISABLE_IMPLICIT_TOKEN"}))) return "";
@@ -86,9 +107,11 @@ Status HubAccess::Refusal(int64_t status, std::string_view code, std::string_vie
                     token.empty() ? ", and set HF_TOKEN if it is private"
                                   : ", and whether your token may read it");
   }
-  std::string shown(message.substr(0, 200));
-  std::replace_if(
-      shown.begin(), shown.end(), [](char c) { return !IsVisible(c); }, ' ');
+  const std::string shown = ShownHubText(message.empty() && status == 402 ? code : message);
+  if (status == 402) {
+    return denied(shown.empty() ? "a limit of your account at the hub is reached"
+                                : "a limit of your account at the hub is reached: " + shown);
+  }
   if (status != 403) return OkStatus();
   return denied(shown.empty() ? "access denied; the model may need HF_TOKEN, or a proxy forbids it"
                               : "access denied: " + shown);
@@ -96,9 +119,10 @@ Status HubAccess::Refusal(int64_t status, std::string_view code, std::string_vie
 
 uint32_t SecondsOfRateLimit(std::string_view header) {
   uint32_t seconds = 0;
-  const size_t at = header.rfind("t=");
-  if (at != std::string_view::npos) {
-    std::from_chars(header.data() + at + 2, header.data() + header.size(), seconds);
+  const std::vector<std::string> limits = absl::StrSplit(std::string(header), ',');
+  for (const std::string& limit : limits) {
+    if (ParameterOfLimit(limit, "r=") != 0u) continue;
+    seconds = std::max(seconds, ParameterOfLimit(limit, "t=").value_or(0));
   }
   return seconds;
 }

@@ -32,7 +32,8 @@ struct HubAccess {
   Status Refusal(int64_t status, std::string_view code, std::string_view message) const;
 };
 
-// The seconds to wait according to a header such as `RateLimit: "api";r=0;t=55`, or 0.
+// The seconds to wait according to a header such as `RateLimit: "api";r=0;t=55`. Every answer of the
+// hub has that header, so this is 0 while requests remain (`r`).
 uint32_t SecondsOfRateLimit(std::string_view header);
 
 }  // namespace kvasir

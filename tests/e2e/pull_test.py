@@ -163,12 +163,43 @@ class PullTest(ProgramTest):
         def drop(handler, n):
             handler.serve(cut=cuts[n] if n < len(cuts) else None)
 
-        server = self.server(drop)
-        error = self.pulls(server.url(), "--sha256", SUM, "--retries", "1")
-        self.assertEqual(error.count("trying again"), len(cuts))
-        self.assertEqual([fields.get("Range") for _, fields in server.seen],
-                         [None] + [f"bytes={cut}-" for cut in cuts])
-        self.assertTrue(all(fields["If-Range"] == '"one"' for _, fields in server.seen[1:]))
+        for checksum, condition in (([], '"one"'), (["--sha256", SUM], None)):
+            shutil.rmtree(self.folder)
+            server = self.server(drop)
+            error = self.pulls(server.url(), *checksum, "--retries", "1")
+            self.assertEqual(error.count("trying again"), len(cuts))
+            self.assertEqual([fields.get("Range") for _, fields in server.seen],
+                             [None] + [f"bytes={cut}-" for cut in cuts])
+            self.assertEqual({fields.get("If-Range") for _, fields in server.seen[1:]}, {condition})
+
+    def test_a_checksum_resumes_whatever_validators_come(self):
+        for validators in (lambda n: {"etag": None}, lambda n: {"etag": f'"{n}"'}, lambda n: {"etag": 'W/"weak"'},
+                           lambda n: {"etag": None, "Last_Modified": f"Mon, 01 Jan 2024 00:00:0{n} GMT"}):
+            shutil.rmtree(self.folder)
+            server = self.server(lambda h, n, fields=validators: h.serve(cut=60_001 * (n + 1), **fields(n)))
+            self.pulls(server.url(), "--sha256", SUM, "--retries", "0")
+            self.assertEqual([fields.get("Range") for _, fields in server.seen],
+                             [None] + [f"bytes={60_001 * n}-" for n in range(1, 5)])
+
+    def test_a_part_of_another_file_is_found_out_and_replaced(self):
+        self.refused(self.server(lambda h, n: h.serve(cut=5000)).url(), code=1, says="are kept", kept=5000)
+        other = b"GGUF" + bytes(len(BODY) - 4)
+        server = self.server(lambda h, n: h.serve(body=other))
+        error = self.pulls(server.url(), "--sha256", hashlib.sha256(other).hexdigest(), body=other)
+        self.assertIn("downloading all of it again", error)
+        self.assertEqual([fields.get("Range") for _, fields in server.seen], ["bytes=5000-", None])
+
+    def test_a_wrong_checksum_repeats_a_resumed_download_only_once(self):
+        server = self.server(lambda h, n: h.serve(etag=None, cut=None if n % 2 else 5000))
+        self.refused(server.url(), "--sha256", "ab" * 32, code=1, says=[SUM, "not kept"])
+        self.assertEqual(len(server.seen), 4)
+
+    def test_a_part_of_two_versions_is_not_resumed_without_the_checksum(self):
+        server = self.server(lambda h, n: h.serve(etag=f'"{n}"', cut=9000 if n else 5000))
+        self.refused(server.url(), "--sha256", SUM, code=1, says="9000 of 300004 bytes are kept", kept=9000)
+        server.http.behaviour = lambda h, n: h.serve(etag='"0"')
+        self.pulls(server.url())
+        self.assertNotIn("Range", server.seen[-1][1])
 
     def test_progress_is_no_failure(self):
         server = self.server(lambda h, n: h.serve(cut=100_000 if n == 0 else None))
@@ -235,6 +266,9 @@ class PullTest(ProgramTest):
         server = self.server(lambda h, n: h.serve(etag=None, cut=5000 if n == 0 else None))
         self.pulls(server.url())
         self.assertNotIn("Range", server.seen[1][1])
+        shutil.rmtree(self.folder)
+        server = self.server(lambda h, n: h.serve(etag=None, cut=5000))
+        self.assertNotIn("goes on from there", self.refused(server.url(), code=1, says="without progress", kept=5000))
 
     def test_416_begins_anew(self):
         server = self.server(lambda h, n: h.serve(cut=5000 if n == 0 else None) if n != 1 else
