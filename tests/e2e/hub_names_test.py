@@ -9,6 +9,7 @@ import pathlib
 import random
 import resource
 import shutil
+import signal
 import struct
 import subprocess
 import sys
@@ -18,6 +19,7 @@ import unittest
 from cli_harness import BINARY, ProgramTest, Terminal, clean_environment, kvasir
 from server_harness import Server as ModelServer
 from support.hub_mock import Hub, tiny_folder
+from support.launcher import Service
 from support.models import encoder_folders
 
 
@@ -362,10 +364,46 @@ class NamesTest(ProgramTest):
         self.assertEqual(pathlib.Path(self.pull("o/gguf", "--no-mmproj")).read_bytes(), gguf(1))
         self.assertEqual(self.hub.seen[-1][1]["Range"], "bytes=9000-")
 
+    def test_a_download_continues_after_a_commit_that_changes_another_file(self):
+        self.hub.meddle = lambda handler, file: file and (handler.serve(gguf(1), etag=None, cut=9000) or True)
+        self.refused("o/gguf", "9000 of 50004 bytes are kept", code=1)
+        self.hub.repos["o/gguf", "main"]["README.md"] = b"New"
+        self.hub.meddle = lambda handler, file: False
+        self.hub.seen.clear()
+        self.assertEqual(pathlib.Path(self.pull("o/gguf", "--no-mmproj")).read_bytes(), gguf(1))
+        self.assertEqual([fields.get("Range") for path, fields in self.hub.seen if "/resolve/" in path], ["bytes=9000-"])
+
+    def limit(self, remaining, seconds, is_limited=lambda file: True):
+        self.hub.meddle = lambda handler, file: is_limited(file) and (
+            handler.head(429, Content_Length=0, RateLimit=f'"api";r={remaining};t={seconds}') or True)
+
+    def test_the_wait_for_a_limit_is_announced_and_ends_with_ctrl_c(self):
+        for args, is_limited in ((["pull", "o/gguf"], lambda file: True), (["pull", "o/gguf"], bool),
+                                 (["run", "o/folder", "Hi"], lambda file: True), (["inspect", "o/folder"], bool),
+                                 (["serve", "hf:o/gguf/m-F16.gguf", "--port", "0"], bool)):
+            self.limit(0, 299, is_limited)
+            with self.subTest(args=args), Service([BINARY, *args], env=self.env) as command:
+                command.wait_for(lambda: "HF_TOKEN; trying again in 299.0 s" in command.log_text(), "the line")
+                self.assertEqual(command.kill(signal.SIGINT), 130)
+
+    def test_a_limit_that_is_not_used_up_is_not_waited_for(self):
+        self.limit(2990, 200, lambda file: len(self.hub.seen) == 1)
+        self.assertIn(b"trying again in 0.5 s", self.works("pull", "o/gguf", env=self.env).stderr)
+
+    def test_a_cached_model_waits_for_no_limit(self):
+        wanted = self.logits("o/folder").stdout
+        self.hub.repos["o/folder", "main"] = tiny_folder(seed=2)
+        for is_limited in (lambda file: True, bool):  # All requests, or those for the new commit's files.
+            self.limit(0, 299, is_limited)
+            result = self.logits("o/folder")
+            self.assertEqual(result.stdout, wanted)
+            self.assertNotIn(b"trying again", result.stderr)
+
     def test_refusals_are_explained(self):
         self.refused("o/typo", ["o/typo", "no such repository", "check its name"])
         for status, fields, says in ((401, {"X_Error_Code": "GatedRepo"}, ["gated", "HF_TOKEN"]),
                                      (429, {"RateLimit": '"api";r=0;t=300'}, ["rate limit", "300 s"]),
+                                     (402, {"X_Error_Message": "Egress limit reached"}, "Egress limit reached"),
                                      (401, {"X_Error_Message": "Invalid credentials in header"}, "rejects your token")):
             self.hub.meddle = lambda handler, _, s=status, f=fields: handler.head(s, Content_Length=0, **f) or True
             self.refused("o/gguf", says, code=1 if status == 429 else 2)

@@ -497,6 +497,7 @@ StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& mo
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
   options.retries = 1;  // FetchModel is more patient.
+  options.logs_waits = true;
   options.idle_timeout = kHubPatience;
   options.progress = [](const FetchProgress&) { return !Interrupted().load(); };
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
