@@ -19,6 +19,7 @@
 #include "base/status.h"
 #include "cli/command_line.h"
 #include "cli/output.h"
+#include "io/signals.h"
 #include "io/thread_stacks.h"
 #include "server/model/model_room.h"
 #include "server/parent_link.h"
@@ -89,8 +90,13 @@ void OccupyStandardStreams() {
   }
 }
 
-// Runs before the shared libraries set themselves up, because gRPC already opens a descriptor then.
-[[gnu::section(".preinit_array"), gnu::used]] void (*occupy_first)() = OccupyStandardStreams;
+// Runs before the shared libraries set themselves up. gRPC already opens a descriptor then, and a
+// container may be stopped meanwhile.
+void PrepareProcess() {
+  ObeySignalsAsFirstProcess();
+  OccupyStandardStreams();
+}
+[[gnu::section(".preinit_array"), gnu::used]] void (*prepare_first)() = PrepareProcess;
 
 // The OpenSSL and libcurl in Kvasir's packages know only where Debian keeps the trusted
 // certificates. REQUIRES: no other thread runs yet.

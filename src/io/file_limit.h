@@ -1,4 +1,4 @@
-// The limit of open files of a process that relays: each client may need a connection to a server too.
+// The limit of open files. A server needs one for each client, and a process that relays needs two.
 #ifndef KVASIR_IO_FILE_LIMIT_H_
 #define KVASIR_IO_FILE_LIMIT_H_
 
@@ -15,6 +15,9 @@ struct RelayRoom {
 RelayRoom RaiseFileLimit();
 
 size_t FilesToRelay(size_t connection_count);
+
+// For a server that answers by itself: raises the limit, and warns if it is still too low.
+void RaiseFileLimitToServe(size_t connection_count);
 
 }  // namespace kvasir
 

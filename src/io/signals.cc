@@ -7,6 +7,7 @@
 #include <atomic>
 #include <cerrno>
 #include <ctime>
+#include <initializer_list>
 
 namespace kvasir {
 namespace {
@@ -64,6 +65,14 @@ bool TakeReloadSignal() {
     ends_with_terminal.store(false);
   }
   return asked;
+}
+
+void ObeySignalsAsFirstProcess() {
+  if (::getpid() != 1) return;
+  for (const int number : {SIGINT, SIGTERM}) {
+    const auto before = ::signal(number, [](int received) { ::_exit(128 + received); });
+    if (before == SIG_IGN) ::signal(number, SIG_IGN);
+  }
 }
 
 void BlockSignals() {

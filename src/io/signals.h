@@ -6,6 +6,11 @@
 
 namespace kvasir {
 
+// Linux sends the first process of a container only the signals that it handles or blocks. In such a
+// process, this makes SIGINT and SIGTERM end it, with the exit code that a shell would show.
+// It is only a default: later handlers and BlockSignals override it.
+void ObeySignalsAsFirstProcess();
+
 // Blocks both signals in this thread and in the threads that it starts later. Also ignores SIGPIPE
 // and SIGXFSZ, so that a closed output pipe or `ulimit -f` does not end the process.
 void BlockSignals();

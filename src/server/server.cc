@@ -18,6 +18,7 @@
 #include "engine/encoder_engine.h"
 #include "engine/prompt_of_chat.h"
 #include "hub/quantize.h"
+#include "io/file_limit.h"
 #include "io/log.h"
 #include "io/signals.h"
 #include "model/config/kv_support.h"
@@ -118,6 +119,8 @@ Status Server::Listen(const ClientAccess& access) {
     KV_ASSIGN_OR_RETURN(etcd_, etcd.Access(*etcd.url, "--etcd"));
     KV_ASSIGN_OR_RETURN(advertised_host_, etcd.AdvertisedHost(config_.host, "--host"));
   }
+  // A child has its parent's limit, and the parent warns for all.
+  if (parent_ == nullptr) RaiseFileLimitToServe(http.max_connections);
   ShareOneHeap();
   BlockSignals();
   if (parent_ != nullptr) {

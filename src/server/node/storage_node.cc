@@ -209,7 +209,6 @@ StatusOr<std::unique_ptr<Gateway>> OpenGateway(const NodeConfig& config,
   if (config.redis_port == 0) return nullptr;
   if (options.in_cluster)
     return InvalidArgument("--redis-port is for a single node; use `kvasir gateway`");
-  RaiseFileLimit();
   auto listener = Listener::Open({options.listen.host, static_cast<uint16_t>(config.redis_port)});
   if (!listener.ok()) return WithPrefix(listener.status(), "--redis-port");
   return Gateway::Open(*std::move(listener), options.door, GatewayInside(node));
@@ -247,6 +246,7 @@ Status RunStorageNode(const NodeConfig& config, FileWatch& files,
   KV_ASSIGN_OR_RETURN(ControlLogin login, config.login.Control());
   KV_ASSIGN_OR_RETURN(const StoreAccess peers,
                       node.in_cluster ? config.login.PeerAccess() : StoreAccess());
+  RaiseFileLimitToServe(config.max_connections);
   std::unique_ptr<DiskStore> disk;
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(disk, OpenNodeDisk(config));
