@@ -19,6 +19,7 @@
 #include "base/unix_time.h"
 #include "io/file_lock.h"
 #include "io/log.h"
+#include "io/private_folder.h"
 #include "store/quota_room.h"
 
 namespace kvasir {
@@ -100,6 +101,7 @@ int64_t ClaimedByteOfMarks(const std::string& name_start) {
 MarkFiles::MarkFiles(std::string directory, std::string_view kind, std::string_view address,
                      std::string_view endpoint)
     : directory_(std::move(directory)),
+      device_(DeviceOfFolder(directory_)),
       kind_start_(fmt::format("{}-", kind)),
       name_starts_(MarkNameStarts(kind, address, endpoint)) {}
 
@@ -195,7 +197,7 @@ std::optional<MarkFiles::Mark> MarkFiles::Get(const BlockHash& root) const {
 
 Status MarkFiles::Put(const BlockHash& root, TimeUs time, const Details& details) const {
   if (directory_.empty()) return OkStatus();
-  ::mkdir(directory_.c_str(), 0700);
+  EnsurePrivateFolder(directory_, device_);  // If that fails, so does the write.
   const std::string path = PathOf(name_starts_.front(), root);
   const int error = QuotaRoom::Write(directory_, [&] {
     if (!details.empty() && PutWithDetails(path, time, details)) return 0;

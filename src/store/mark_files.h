@@ -40,7 +40,8 @@ class MarkFiles {
     Details details = {};
   };
 
-  // With an empty `directory`, nothing is kept. A missing one is created for the first mark.
+  // With an empty `directory`, nothing is kept. A missing one is created for the first mark,
+  // unless its disk was unmounted (io/private_folder.h).
   // `endpoint` tells stores with the same address apart.
   MarkFiles(std::string directory, std::string_view kind, std::string_view address,
             std::string_view endpoint = "");
@@ -78,6 +79,7 @@ class MarkFiles {
   bool PutWithDetails(const std::string& path, TimeUs time, const Details& details) const;
 
   const std::string directory_;
+  const uint64_t device_;  // The directory's, at the start.
   const std::string kind_start_;
   const std::vector<std::string> name_starts_;  // New marks get the first one.
   TimeUs poll_at_ = 0;

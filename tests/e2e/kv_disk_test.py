@@ -170,6 +170,38 @@ class KvDiskTest(unittest.TestCase):
             self.assertIn("KV is not saved in", server.request("GET", "/health")[2]["stores"]["disk"])
             self.assertEqual(server.log_text().count("KV is not saved in"), 1)
 
+    def test_a_deleted_directory_comes_back_with_private_parents(self):
+        parent, self.folder = self.folder, os.path.join(self.folder, "below")
+        with self.serve() as server:
+            ask(server, story(11))
+            wait_saved(server, "disk", story(11))
+            os.rename(parent, parent + ".deleted")  # Unlike rmtree, it cannot collide with the server's writes.
+            wait_until(lambda: os.path.exists(os.path.join(self.folder, "lock")), "the new directory")
+            ask(server, story(12))
+            wait_until(self.files, "new blocks")
+        self.assertEqual([stat.S_IMODE(os.stat(path).st_mode) for path in (parent, self.folder)], [0o700, 0o700])
+
+    def test_an_unmounted_disk_is_not_replaced(self):
+        disk = self.enterContext(tempfile.TemporaryDirectory(dir="/dev/shm"))
+        mount, self.folder = self.folder, os.path.join(self.folder, "kv")
+        if os.stat(disk).st_dev == os.stat(os.path.dirname(mount)).st_dev:
+            self.skipTest("it needs two file systems")
+        os.symlink(disk, mount)  # A link stands in for the mount, which would need privileges.
+
+        def health():
+            return server.request("GET", "/health")[2]["stores"]["disk"]
+
+        with self.serve() as server:
+            os.remove(mount)
+            os.mkdir(mount)
+            wait_until(lambda: "seems to be unmounted" in health(), "the problem")
+            ask(server, story(13))
+            server.request("POST", "/v1/responses", {"input": "Hi", "max_output_tokens": 1})
+            server.request("POST", "/v1/kv/clear", {})
+            os.rmdir(mount)  # It fails unless nothing was created there.
+            os.symlink(disk, mount)
+            wait_until(lambda: health() == "ok", "the recovery")
+
     def test_requests_that_want_no_trace_leave_none(self):
         with self.serve() as server:
             ask(server, story(9), no_store=True)

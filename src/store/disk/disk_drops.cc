@@ -11,6 +11,7 @@
 
 #include "base/status.h"
 #include "base/unix_time.h"
+#include "store/disk/disk_watch.h"
 
 namespace kvasir {
 namespace {
@@ -54,6 +55,7 @@ void DiskDrops::AdoptFolders() {
 }
 
 void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
+  DiskWatch::BeginStep();
   const std::string from = files_.FolderOf(root);
   const std::string to = files_.NewDroppedFolder();
   const int error = ::rename(from.c_str(), to.c_str()) == 0 ? 0 : errno;
@@ -73,10 +75,12 @@ void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
 }
 
 void DiskDrops::AdoptMarks() {
+  DiskWatch::BeginStep();
   if (auto roots = marks_.PollRoots(SteadyClock().Now())) marked_roots_ = *std::move(roots);
   MutexLock lock(mutex_);
   if (marked_roots_.empty() || marks_.IsClaimedByOthers()) return;
   for (const BlockHash& root : std::exchange(marked_roots_, {})) {
+    DiskWatch::BeginStep();
     const std::optional<MarkFiles::Mark> mark = marks_.Get(root);
     if (!mark.has_value()) continue;
     drops_[root].renamed = false;
@@ -122,14 +126,17 @@ std::map<BlockHash, DiskDrops::Turn> DiskDrops::NextTurns() {
 void DiskDrops::Delete(const Turn& turn) {
   size_t count = 0;
   for (const auto& [root, folder] : turn) {
+    DiskWatch::BeginStep();
     std::error_code error;
     const bool is_link = std::filesystem::is_symlink(folder, error);  // It is not followed.
     for (std::filesystem::directory_iterator file(folder, error), end;
          !is_link && !error && file != end; file.increment(error)) {
       if (count == kDeletedFilesInTurn) return;
+      DiskWatch::BeginStep();
       std::error_code ignored;  // It recurs below.
       if (std::filesystem::remove(file->path(), ignored)) ++count;
     }
+    DiskWatch::BeginStep();
     std::filesystem::remove_all(folder, error);
     MutexLock lock(mutex_);
     Drop& drop = drops_[root];

@@ -16,9 +16,12 @@
 #include <string_view>
 #include <unordered_map>
 #include <unordered_set>
+#include <utility>
 
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "io/private_folder.h"
+#include "store/disk/disk_watch.h"
 #include "store/root_owners.h"
 
 namespace kvasir {
@@ -44,6 +47,11 @@ struct CloseFolder {
 };
 using Folder = std::unique_ptr<DIR, CloseFolder>;
 
+const dirent* NextFileIn(const Folder& folder) {
+  DiskWatch::BeginStep();
+  return ::readdir(folder.get());
+}
+
 bool IsAbandoned(int folder, const char* name) {
   struct stat status {};
   return ::fstatat(folder, name, &status, AT_SYMLINK_NOFOLLOW) == 0 &&
@@ -55,7 +63,7 @@ std::vector<BlockHash> HashesIn(const std::string& path, std::string_view prefix
   std::vector<BlockHash> hashes;
   const Folder folder(::opendir(path.c_str()));
   if (folder == nullptr) return hashes;
-  while (const dirent* file = ::readdir(folder.get())) {
+  while (const dirent* file = NextFileIn(folder)) {
     const std::string_view name = file->d_name;
     if (!name.starts_with(prefix)) continue;
     if (const auto hash = BlockHashFromHex(name.substr(prefix.size()))) hashes.push_back(*hash);
@@ -73,7 +81,7 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers,
   const Folder folder(::opendir(path.c_str()));
   if (folder == nullptr) return;
   const int folder_file = ::dirfd(folder.get());
-  while (const dirent* file = ::readdir(folder.get())) {
+  while (const dirent* file = NextFileIn(folder)) {
     if (const std::optional<BlockHash> name = BlockHashFromHex(file->d_name)) {
       files.push_back({file->d_ino, *name});
     } else if (std::string_view(file->d_name).starts_with(kUnfinished) &&
@@ -85,6 +93,7 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers,
   std::sort(files.begin(), files.end(),
             [](const File& a, const File& b) { return a.inode < b.inode; });
   for (const File& file : files) {
+    DiskWatch::BeginStep();
     struct stat status {};
     if (::fstatat(folder_file, ToHex(file.name).c_str(), &status, AT_SYMLINK_NOFOLLOW) != 0 ||
         !S_ISREG(status.st_mode)) {
@@ -99,6 +108,7 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers,
 ssize_t ReadAll(int file, std::span<std::byte> to) {
   size_t done = 0;
   while (done < to.size()) {
+    DiskWatch::BeginStep();
     const ssize_t got = ::pread(file, to.data() + done, to.size() - done, static_cast<off_t>(done));
     if (got < 0 && errno == EINTR) continue;
     if (got < 0) return -1;
@@ -112,6 +122,7 @@ ssize_t ReadAll(int file, std::span<std::byte> to) {
 int WriteAll(int file, std::span<const std::byte> from) {
   size_t done = 0;
   while (done < from.size()) {
+    DiskWatch::BeginStep();
     const ssize_t put =
         ::pwrite(file, from.data() + done, from.size() - done, static_cast<off_t>(done));
     if (put < 0 && errno == EINTR) continue;
@@ -123,6 +134,7 @@ int WriteAll(int file, std::span<const std::byte> from) {
 
 int FillBlockFile(int file, std::span<const std::byte> pages, TimeUs stamp) {
   if (const int error = WriteAll(file, pages)) return error;
+  DiskWatch::BeginStep();
   struct stat status {};
   if (::fstat(file, &status) == 0 && status.st_size > std::ssize(pages) &&
       ::ftruncate(file, std::ssize(pages)) != 0) {
@@ -134,10 +146,14 @@ int FillBlockFile(int file, std::span<const std::byte> pages, TimeUs stamp) {
 
 // 0 if the folder is there afterwards, or the error.
 int EnsureFolder(const std::string& path) {
+  DiskWatch::BeginStep();
   return ::mkdir(path.c_str(), 0700) == 0 || errno == EEXIST ? 0 : errno;
 }
 
 }  // namespace
+
+DiskFiles::DiskFiles(std::string directory)
+    : directory_(std::move(directory)), device_(DeviceOfFolder(directory_)) {}
 
 std::string DiskFiles::FolderOf(const BlockHash& stored_root) const {
   return directory_ + "/" + ToHex(stored_root);
@@ -151,11 +167,20 @@ std::string DiskFiles::NewDroppedFolder() {
   return fmt::format("{}/{}{}-{}", directory_, kDropped, ::getpid(), next_dropped_.fetch_add(1));
 }
 
+int DiskFiles::RestoreDirectory() const {
+  DiskWatch::BeginStep();
+  return EnsurePrivateFolder(directory_, device_);
+}
+
 bool DiskFiles::Exists(const Entry& block) const {
+  DiskWatch::BeginStep();
   return ::access(PathOf(block).c_str(), F_OK) == 0;
 }
 
-void DiskFiles::Remove(const Entry& block) const { ::unlink(PathOf(block).c_str()); }
+void DiskFiles::Remove(const Entry& block) const {
+  DiskWatch::BeginStep();
+  ::unlink(PathOf(block).c_str());
+}
 
 // If a stamp cannot be set, the block only seems to have been used at another time.
 void DiskFiles::SetStamp(const Entry& block) const {
@@ -173,7 +198,7 @@ bool DiskFiles::AnyBlock(const BlockHash& stored_root,
                          const std::function<bool(const BlockHash&)>& test) const {
   const Folder folder(::opendir(FolderOf(stored_root).c_str()));
   if (folder == nullptr) return false;
-  while (const dirent* file = ::readdir(folder.get())) {
+  while (const dirent* file = NextFileIn(folder)) {
     const std::optional<BlockHash> name = BlockHashFromHex(file->d_name);
     if (name.has_value() && test(*name)) return true;
   }
@@ -208,6 +233,7 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
         ::open(unfinished.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW | flags, 0600);
     if (file < 0) return errno;
     const int error = FillBlockFile(file, pages, block.stamp);
+    DiskWatch::BeginStep();
     // NFS may report a full quota only when the file is closed.
     if (::close(file) != 0 && error == 0) return errno;
     if (error != 0) return error;
@@ -219,8 +245,8 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
   const int direct = direct_.load() ? O_DIRECT : 0;
   int error = write(direct);
   for (int attempt = 0; error == ENOENT && attempt < kMaxFolderAttempts; ++attempt) {
-    ::mkdir(directory_.c_str(), 0700);
-    error = EnsureFolder(folder);
+    error = RestoreDirectory();
+    if (error == 0) error = EnsureFolder(folder);
     if (error == 0) error = write(direct);
   }
   if (error == EINVAL && direct != 0) {
@@ -240,7 +266,7 @@ std::string DiskFiles::NotePath(const BlockHash& stored_root, const BlockHash& s
 }
 
 void DiskFiles::MakeFolder(const BlockHash& stored_root) const {
-  ::mkdir(FolderOf(stored_root).c_str(), 0700);
+  EnsureFolder(FolderOf(stored_root));
 }
 
 bool DiskFiles::HasFolder(const BlockHash& stored_root) const {
@@ -248,6 +274,7 @@ bool DiskFiles::HasFolder(const BlockHash& stored_root) const {
 }
 
 int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const {
+  DiskWatch::BeginStep();
   const std::string path = NotePath(stored_root, stored_owner);
   if (::access(path.c_str(), F_OK) == 0 || !HasFolder(stored_root)) return 0;
   int error = ENOENT;
@@ -299,6 +326,7 @@ void DiskFiles::NoteModel(const BlockHash& stored_root, const std::string& model
 }
 
 std::optional<std::string> DiskFiles::ModelOf(const BlockHash& stored_root) const {
+  DiskWatch::BeginStep();
   char name[PATH_MAX];
   const ssize_t size =
       ::getxattr(FolderOf(stored_root).c_str(), kModelAttribute, name, sizeof(name));
@@ -310,10 +338,12 @@ std::vector<BlockHash> DiskFiles::Roots() const { return HashesIn(directory_, ""
 size_t DiskFiles::Tidy(const std::function<bool(const BlockHash&)>& has_blocks) const {
   std::unordered_set<BlockHash, HashOfName> kept;
   for (const BlockHash& root : Roots()) {
+    DiskWatch::BeginStep();
     if ((has_blocks && has_blocks(root)) || ::rmdir(FolderOf(root).c_str()) != 0) kept.insert(root);
   }
   for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
     for (const BlockHash& root : RootsOf(owner)) {
+      DiskWatch::BeginStep();
       if (kept.contains(root) || HasFolder(root)) continue;
       ::unlink(NotePath(root, owner).c_str());
       NoteOwner(root, owner);  // A writer may have made the folder meanwhile, and seen the note.
@@ -331,7 +361,7 @@ std::set<std::string> DiskFiles::DroppedFolders() const {
   std::set<std::string> dropped;
   const Folder top(::opendir(directory_.c_str()));
   if (top == nullptr) return dropped;
-  while (const dirent* folder = ::readdir(top.get())) {
+  while (const dirent* folder = NextFileIn(top)) {
     if (std::string_view(folder->d_name).starts_with(kDropped) && folder->d_type != DT_REG)
       dropped.insert(directory_ + "/" + folder->d_name);
   }

@@ -8,7 +8,7 @@
 //
 // A file gets its final name when it is complete, so complete files survive a crash of the process.
 // Its modification time is the block's stamp (disk_index.h).
-// Thread: any. Every call but the first three waits for the file system.
+// Thread: any. Every call but the first three waits for the file system, in steps (disk_watch.h).
 #ifndef KVASIR_STORE_DISK_DISK_FILES_H_
 #define KVASIR_STORE_DISK_DISK_FILES_H_
 
@@ -21,7 +21,6 @@
 #include <set>
 #include <span>
 #include <string>
-#include <utility>
 #include <vector>
 
 #include "store/disk/disk_index.h"
@@ -32,12 +31,15 @@ class DiskFiles {
  public:
   using Entry = DiskIndex::Entry;
 
-  explicit DiskFiles(std::string directory) : directory_(std::move(directory)) {}
+  explicit DiskFiles(std::string directory);
 
   const std::string& directory() const { return directory_; }
   std::string FolderOf(const BlockHash& stored_root) const;
   // A new name for the folder of a dropped root.
   std::string NewDroppedFolder();
+
+  // Creates the directory again if it was deleted. Returns as EnsurePrivateFolder does.
+  int RestoreDirectory() const;
 
   bool Exists(const Entry& block) const;
   void Remove(const Entry& block) const;
@@ -85,6 +87,7 @@ class DiskFiles {
   bool HasFolder(const BlockHash& stored_root) const;
 
   const std::string directory_;
+  const uint64_t device_;           // The directory's, at the start.
   std::atomic<bool> direct_{true};  // Until the file system refuses O_DIRECT.
   std::atomic<uint64_t> next_dropped_{1};
 };

@@ -28,6 +28,8 @@ constexpr size_t kRootsForTidyPause = 100;
 // A use updates the time of the block's file only if that time is older by more than this.
 constexpr TimeUs kRememberUseUs = 600'000'000;
 constexpr size_t kSampledFiles = 16;  // For each question.
+constexpr const char* kUnmountedDisk =
+    "the directory is gone, and its disk seems to be unmounted; mount it, or create the directory";
 
 TimeUs SteadyNow() { return SteadyClock().Now(); }
 
@@ -78,12 +80,18 @@ DiskStore::DiskStore(Options options, BlockCodec codec)
       space_(options_.max_bytes, files_, index_),
       drops_(files_, index_, options_.keeps_clears) {
   threads_.emplace_back([this] { Keep(); });
+  threads_.emplace_back([this] { Watch(); });
   for (int i = 0; i < kWorkers; ++i) threads_.emplace_back([this] { Work(); });
 }
 
 DiskStore::~DiskStore() {
   mailbox_.Close();
   WakeKeeper();
+  {
+    MutexLock lock(mutex_);
+    watcher_ends_ = true;
+    watcher_woken_.NotifyAll();
+  }
   for (std::thread& thread : threads_) thread.join();
 }
 
@@ -168,6 +176,7 @@ StoreNumbers DiskStore::numbers() const {
 }
 
 std::string DiskStore::problem() const {
+  if (watch_.hangs()) return HangProblem();
   if (std::string failure = drops_.problem(); !failure.empty()) return failure;
   MutexLock lock(mutex_);
   return problem_;
@@ -218,8 +227,11 @@ TimeUs DiskStore::StampOf(TimeUs steady_time) {
 
 void DiskStore::Work() {
   ::setpriority(PRIO_PROCESS, 0, kNiceness);  // On Linux, of this thread.
+  const DiskWatch::Thread watched(watch_);
   while (const std::optional<DiskQueue::Job> job = mailbox_.Take()) {
+    DiskWatch::BeginStep();
     std::visit([this](const auto& each) { Do(each); }, *job);
+    DiskWatch::Rest();
   }
 }
 
@@ -408,8 +420,10 @@ void DiskStore::WakeKeeper() {
 }
 
 void DiskStore::Keep() {
+  const DiskWatch::Thread watched(watch_);
   std::string logged_drop_problem;
   for (uint32_t turn = 0;; ++turn) {
+    DiskWatch::BeginStep();
     // The first turn has normal priority, because the first requests may need blocks on the disk.
     if (turn == 1) ::setpriority(PRIO_PROCESS, 0, kNiceness);
     const std::shared_ptr<DiskJournal> journal = OpenJournal();
@@ -432,6 +446,7 @@ void DiskStore::Keep() {
     const std::string failure = drops_.problem();
     const bool is_new = failure != std::exchange(logged_drop_problem, failure);
     if (is_new && !failure.empty() && options_.log) options_.log(failure);
+    DiskWatch::Rest();
     if (!WaitForNextTurn()) return;
   }
 }
@@ -464,9 +479,11 @@ std::shared_ptr<DiskJournal> DiskStore::OpenJournal() {
     journal->Trim();
     return journal;
   }
-  ::mkdir(options_.directory.c_str(), 0700);
+  const bool is_unmounted = files_.RestoreDirectory() == ENODEV;
+  DiskWatch::BeginStep();
   const StatusOr<std::shared_ptr<DiskJournal>> opened = DiskJournal::Open(options_.directory);
-  SetProblem(std::string(MessageOf(opened.status())));
+  SetProblem(is_unmounted && !opened.ok() ? kUnmountedDisk
+                                          : std::string(MessageOf(opened.status())));
   journal = opened.ok() ? *opened : nullptr;
   remembered_ = opened.ok() ? journal->ReadDay() : DiskJournal::Day();
   {
@@ -534,6 +551,34 @@ void DiskStore::RememberToday(const DiskJournal& journal) {
   }
   // An idle server writes nothing.
   if (today != std::exchange(remembered_, today)) journal.WriteDay(today);
+}
+
+// The watcher.
+
+void DiskStore::Watch() {
+  while (WaitForWatchTurn()) WatchOneTurn();
+}
+
+// False if the store ends.
+bool DiskStore::WaitForWatchTurn() {
+  const auto wake = std::chrono::steady_clock::now() + DiskWatch::kTurn;
+  MutexLock lock(mutex_);
+  while (!watcher_ends_ && watcher_woken_.WaitUntil(mutex_, wake)) {
+  }
+  return !watcher_ends_;
+}
+
+void DiskStore::WatchOneTurn() {
+  watch_.CountTurn();
+  const bool hangs = watch_.hangs();
+  const bool hung = warned_of_hang_.exchange(hangs);
+  if (hangs == hung || !options_.log) return;
+  options_.log(hangs ? HangProblem() : "the disk of " + options_.directory + " answers again");
+}
+
+std::string DiskStore::HangProblem() const {
+  return fmt::format("KV is not saved in {}: the disk has not answered for {} s",
+                     options_.directory, (DiskWatch::kHangTurns * DiskWatch::kTurn).count());
 }
 
 }  // namespace kvasir

@@ -10,9 +10,11 @@
 //   DiskSpace     the size limit, and eviction
 //   WriteBudget   how much may be written in a day, and the pause after a failure
 //   DiskDrops     deleting the blocks of dropped roots
+//   DiskWatch     whether the disk hangs
 //
 // Thread: as BlockStore. Eight threads of low priority read and write blocks. One more, the keeper,
-// lists the directory, and keeps it within its size limit.
+// lists the directory, and keeps it within its size limit. The last one, the watcher, never uses the
+// disk, so it can report that the others hang.
 #ifndef KVASIR_STORE_DISK_DISK_STORE_H_
 #define KVASIR_STORE_DISK_DISK_STORE_H_
 
@@ -33,6 +35,7 @@
 #include "store/disk/disk_files.h"
 #include "store/disk/disk_queue.h"
 #include "store/disk/disk_space.h"
+#include "store/disk/disk_watch.h"
 #include "store/disk/shared_index.h"
 #include "store/disk/write_budget.h"
 #include "store/root_owners.h"
@@ -105,6 +108,8 @@ class DiskStore final : public BlockStore {
 
   // Waits until the directory has been read, for tests and measurements.
   void WaitUntilRead();
+  // One turn of the watcher, which calls it every DiskWatch::kTurn.
+  void WatchOneTurn();
 
  private:
   DiskStore(Options options, BlockCodec codec);
@@ -136,6 +141,10 @@ class DiskStore final : public BlockStore {
   void ReportRoom(bool disk_has_room);
   void RememberToday(const DiskJournal& journal);
 
+  void Watch();
+  bool WaitForWatchTurn();
+  std::string HangProblem() const;
+
   const Options options_;
   const BlockCodec codec_;
   // Turns steady times into stamps. Stamps of neighbouring blocks differ by one microsecond, so two
@@ -146,6 +155,7 @@ class DiskStore final : public BlockStore {
   SharedIndex index_;
   DiskSpace space_;
   DiskDrops drops_;
+  DiskWatch watch_;
 
   // Held from the end of a write until the index shows it, and taken before all other locks.
   Mutex write_end_mutex_;
@@ -159,10 +169,13 @@ class DiskStore final : public BlockStore {
   TimeUs next_tidy_at_ = 0;
 
   std::atomic<bool> warned_of_quota_{false};
+  std::atomic<bool> warned_of_hang_{false};
   std::atomic<bool> untidy_{true};  // Notes may have lost their folders.
 
   mutable Mutex mutex_;   // No other lock is taken while it is held.
   CondVar keeper_woken_;  // Also when the directory has been read.
+  CondVar watcher_woken_;
+  bool watcher_ends_ KV_GUARDED_BY(mutex_) = false;
   bool keeper_wanted_ KV_GUARDED_BY(mutex_) = false;
   bool was_read_ KV_GUARDED_BY(mutex_) = false;
   WriteBudget budget_ KV_GUARDED_BY(mutex_){options_.writes_a_day};

@@ -1,5 +1,6 @@
 #include "store/disk/disk_store.h"
 
+#include <fcntl.h>
 #include <gtest/gtest.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -9,12 +10,14 @@
 #include <cstring>
 #include <filesystem>
 #include <fstream>
+#include <future>
 #include <map>
 #include <string>
 #include <thread>
 #include <vector>
 
 #include "base/rng.h"
+#include "io/descriptor.h"
 
 namespace kvasir {
 namespace {
@@ -44,7 +47,10 @@ class DiskStoreTest : public ::testing::Test {
     options.directory = folder_;
     options.max_bytes = max_blocks * FileBytes();
     options.owners = owners_;
-    options.log = [this](const std::string& line) { log_ += line + "\n"; };
+    options.log = [this](const std::string& line) {
+      MutexLock lock(log_mutex_);
+      log_ += line + "\n";
+    };
     auto store = DiskStore::Open(options, codec_);
     EXPECT_TRUE(store.ok()) << MessageOf(store.status());
     (*store)->WaitUntilRead();
@@ -151,6 +157,7 @@ class DiskStoreTest : public ::testing::Test {
   std::shared_ptr<BlockBuffers> buffers_;
   const std::shared_ptr<RootOwners> owners_ = std::make_shared<RootOwners>();
   BlockHash offered_root_ = Root();
+  Mutex log_mutex_;
   std::string log_;
 };
 
@@ -327,6 +334,50 @@ TEST_F(DiskStoreTest, GoesOnWhenTheDirectoryIsRemoved) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
   EXPECT_EQ(Load(*store, 1, 1), 1u);
+}
+
+TEST_F(DiskStoreTest, AReadThatHangsIsReportedUntilItEnds) {
+  const auto store = Open();
+  const auto watch_until = [&](const std::string& last_line) {
+    for (int turn = 0; turn < 60'000; ++turn) {
+      store->WatchOneTurn();
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+      MutexLock lock(log_mutex_);
+      if (log_.ends_with(last_line + "\n")) return true;
+    }
+    return false;
+  };
+  // Opening a pipe waits until it has a writer.
+  const std::string pipe = folder_ + "/pipe";
+  ASSERT_EQ(::mkfifo(pipe.c_str(), 0600), 0);
+  std::promise<void> begun;
+  store->Ask([&] {
+    begun.set_value();
+    const Descriptor reader(::open(pipe.c_str(), O_RDONLY));
+  });
+  begun.get_future().wait();
+  for (int turn = 0; turn < DiskWatch::kHangTurns; ++turn) store->WatchOneTurn();
+  const std::string hang = "KV is not saved in " + folder_ + ": the disk has not answered for 30 s";
+  EXPECT_EQ(store->problem(), hang);
+  EXPECT_TRUE(watch_until(hang));
+  const Descriptor writer(::open(pipe.c_str(), O_WRONLY));
+  EXPECT_TRUE(watch_until("the disk of " + folder_ + " answers again"));
+  EXPECT_EQ(store->problem(), "");
+}
+
+TEST_F(DiskStoreTest, AnIdleStoreIsNotTakenForAHangingOne) {
+  const auto store = Open();
+  Offer(*store, 1, 0);
+  Settle();
+  ASSERT_EQ(Load(*store, 1, 1), 1u);
+  // The keeper has a turn each second, and these turns of the watcher may fall into one of its steps.
+  bool was_well = false;
+  for (int i = 0; i < 6000 && !was_well; ++i) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+    for (int turn = 0; turn < 2 * DiskWatch::kHangTurns; ++turn) store->WatchOneTurn();
+    was_well = store->problem().empty();
+  }
+  EXPECT_TRUE(was_well);
 }
 
 TEST_F(DiskStoreTest, AFullDiskIsReportedOnceAndBlocksAreDropped) {

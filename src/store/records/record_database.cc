@@ -6,9 +6,10 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <filesystem>
+#include <utility>
 
 #include "io/descriptor.h"
+#include "io/private_folder.h"
 #include "store/quota_room.h"
 
 namespace kvasir {
@@ -91,6 +92,9 @@ bool IsQuotaOfFilesFull(const std::string& directory) {
 
 }  // namespace
 
+RecordDatabase::RecordDatabase(std::string directory)
+    : directory_(std::move(directory)), device_(DeviceOfFolder(directory_)) {}
+
 int64_t RecordDatabase::Row::Number(int column) const {
   return sqlite3_column_int64(statement, column);
 }
@@ -129,8 +133,7 @@ Status RecordDatabase::Open() {
   const bool on_disk = !directory_.empty();
   const std::string path = on_disk ? directory_ + kRecordsFile : ":memory:";
   if (on_disk) {  // SQLite would create a file that all users can read.
-    std::error_code ignored;
-    if (std::filesystem::create_directories(directory_, ignored)) ::chmod(directory_.c_str(), 0700);
+    EnsurePrivateFolder(directory_, device_);  // If that fails, so does SQLite.
     const Descriptor created(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   }
   const auto execute = [this](const char* sql) {

@@ -9,7 +9,6 @@
 #include <map>
 #include <string>
 #include <string_view>
-#include <utility>
 #include <variant>
 
 #include "base/status.h"
@@ -35,7 +34,7 @@ class RecordDatabase {
   static constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
 
   // With an empty `directory`, it is in memory.
-  explicit RecordDatabase(std::string directory) : directory_(std::move(directory)) {}
+  explicit RecordDatabase(std::string directory);
   ~RecordDatabase() { Close(); }
 
   // `work` is repeated if the disk is full. A read skips it while nothing was ever written.
@@ -68,6 +67,7 @@ class RecordDatabase {
   Status LastError();
 
   const std::string directory_;
+  const uint64_t device_;  // The directory's, at the start.
   DiskReserve reserve_;
   sqlite3* database_ = nullptr;
   bool keeps_conversations_ = false;
