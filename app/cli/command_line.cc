@@ -215,6 +215,15 @@ std::vector<std::string> NextWords(CommandTree& tree, const Args& words) {
   return next;
 }
 
+std::string CommandHint(const std::string& typed, const std::vector<std::string>& known) {
+  if (typed == "stop") return "; Ctrl-C stops a server, and `ollama stop MODEL` unloads a model";
+  if (typed == "cache" || typed == "clear") {
+    return "; `kvasir rm --kv MODEL` deletes a model's KV cache on disk, and POST /v1/kv/clear "
+           "clears that of a running server";
+  }
+  return DidYouMean(typed, known);
+}
+
 // nullopt: help or version was asked for before a command was complete.
 StatusOr<std::optional<Located>> Locate(CommandTree& tree, const Args& args) {
   Args words;
@@ -235,10 +244,8 @@ StatusOr<std::optional<Located>> Locate(CommandTree& tree, const Args& args) {
     const std::vector<std::string> next = NextWords(tree, words);
     words.push_back(arg);
     if (std::find(next.begin(), next.end(), arg) == next.end()) {
-      return InvalidArgument(
-          "unknown command '{}'{}", JoinTexts(words, " "),
-          arg == "stop" ? "; Ctrl-C stops a server, and `ollama stop MODEL` unloads a model"
-                        : DidYouMean(arg, next));
+      return InvalidArgument("unknown command '{}'{}", JoinTexts(words, " "),
+                             CommandHint(arg, next));
     }
     for (size_t i = 0; i < tree.size(); ++i) {
       if (tree.path(i) == words) return std::optional<Located>(Located{i, at + 1});
@@ -300,6 +307,19 @@ Status CheckForOneModel(CLI::App& serve, const Setting& setting) {
                          setting.name);
 }
 
+// The hint for an unknown key. The file may be one of variables, as systemd and Docker read them.
+std::string KeyHint(const std::string& key, const std::vector<std::string>& known) {
+  for (const std::string_view start : {"kvasir-", "export kvasir-"}) {
+    if (!key.starts_with(start)) continue;
+    const std::string option = key.substr(start.size());
+    const std::string nearest = NearestName(option, known);
+    return fmt::format(
+        "; {} is the name of an environment variable, so set it there, or write `{} = ...` here",
+        EnvironmentName(option), nearest.empty() ? "option" : nearest);
+  }
+  return DidYouMean(key, known);
+}
+
 // Every section and key of the file must mean something to some command.
 Status CheckSettingNames(CommandTree& tree, const std::vector<Setting>& settings) {
   for (const Setting& setting : settings) {
@@ -322,7 +342,7 @@ Status CheckSettingNames(CommandTree& tree, const std::vector<Setting>& settings
     }
     if (!name_known) {
       return InvalidArgument("{}: unknown key {}{}", setting.source, setting.name,
-                             DidYouMean(setting.name, names));
+                             KeyHint(setting.name, names));
     }
   }
   return OkStatus();

@@ -13,6 +13,12 @@
 namespace kvasir {
 namespace {
 
+// CLI11 2.6 drops the commas of a number, and so reads 0,7 as 7.
+std::string CommaProblem(const std::string& text) {
+  if (text.find(',') == std::string::npos) return {};
+  return "must be a number without commas (decimals follow a point), is " + text;
+}
+
 // CLI11 reads "-1" into an unsigned number, and what is too large into the largest.
 template <typename Unsigned>
 std::string UnsignedProblem(const std::string& text) {
@@ -43,10 +49,18 @@ std::string ExpandPath(std::string& text) {
   return {};
 }
 
+OptionHandle AsSigned(CLI::Option* option) {
+  return OptionHandle(option->transform(WithoutZeroDecimals)->check(CommaProblem));
+}
+
 template <typename Unsigned>
 OptionHandle AsUnsigned(CLI::Option* option) {
-  return OptionHandle(option->transform(WithoutZeroDecimals)->check(UnsignedProblem<Unsigned>),
-                      /*is_unsigned=*/true);
+  option->transform(WithoutZeroDecimals)->check(CommaProblem)->check(UnsignedProblem<Unsigned>);
+  return OptionHandle(option, /*is_unsigned=*/true);
+}
+
+OptionHandle AsFloat(CLI::Option* option) {
+  return OptionHandle(option->check(CommaProblem)->check(NumberProblem));
 }
 
 }  // namespace
@@ -68,6 +82,7 @@ OptionHandle& OptionHandle::Group(const char* title) {
 OptionHandle& OptionHandle::Range(double low, double high) {
   // transform() puts it before the check for a whole number, whose range is the wider one.
   const auto problem = [low, high, is_unsigned = is_unsigned_](std::string& text) {
+    if (std::string comma = CommaProblem(text); !comma.empty()) return comma;
     double value = 0.0;
     const bool number = CLI::detail::lexical_cast(text, value);
     const char* kind = number ? "" : "a plain number ";
@@ -130,7 +145,7 @@ OptionHandle Options::Add(const char* names, std::string* value, const char* des
 }
 
 OptionHandle Options::Add(const char* names, int* value, const char* description) {
-  return OptionHandle(app_->add_option(names, *value, description)->transform(WithoutZeroDecimals));
+  return AsSigned(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, uint32_t* value, const char* description) {
@@ -138,7 +153,7 @@ OptionHandle Options::Add(const char* names, uint32_t* value, const char* descri
 }
 
 OptionHandle Options::Add(const char* names, float* value, const char* description) {
-  return OptionHandle(app_->add_option(names, *value, description)->check(NumberProblem));
+  return AsFloat(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, std::optional<std::string>* value,
@@ -147,7 +162,7 @@ OptionHandle Options::Add(const char* names, std::optional<std::string>* value,
 }
 
 OptionHandle Options::Add(const char* names, std::optional<int>* value, const char* description) {
-  return OptionHandle(app_->add_option(names, *value, description)->transform(WithoutZeroDecimals));
+  return AsSigned(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, std::optional<uint32_t>* value,
@@ -156,7 +171,7 @@ OptionHandle Options::Add(const char* names, std::optional<uint32_t>* value,
 }
 
 OptionHandle Options::Add(const char* names, std::optional<float>* value, const char* description) {
-  return OptionHandle(app_->add_option(names, *value, description)->check(NumberProblem));
+  return AsFloat(app_->add_option(names, *value, description));
 }
 
 OptionHandle Options::Add(const char* names, std::optional<uint64_t>* value,

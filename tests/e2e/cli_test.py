@@ -91,6 +91,10 @@ class HintTest(ProgramTest):
         self.fails("run", "m.gguf", "-p", "x", "--thread=2", says=("--thread;", "did you mean --threads?"))
         self.fails("inspect", "--jsno", "m.gguf", says="did you mean --json?")
 
+    def test_clearing_the_cache_is_explained(self):
+        for words in (["cache", "clear"], ["clear"]):
+            self.fails(*words, says=("`kvasir rm --kv MODEL`", "POST /v1/kv/clear"))
+
     def test_names_that_resemble_nothing_get_no_hint(self):
         self.assertNotIn("did you mean", self.fails("run", "m.gguf", "--xyzzyxyzzy"))
 
@@ -232,6 +236,8 @@ class SettingsTest(ProgramTest):
     def test_mistakes_name_file_line_and_key(self):
         for text, says in [
                 ("threads = 1\nthraeds = 2\n", (":2:", "thraeds", "did you mean threads?")),
+                ("KVASIR_MODEL=m.gguf\n", (":1:", "KVASIR_MODEL is the name of an environment variable", "`model = ...`")),
+                ("export KVASIR_KV_MEMORY=4G\n", (":1:", "KVASIR_KV_MEMORY is", "`kv-memory = ...`")),
                 ("# fine\n\n[logits]\ntop = many\n", (":4:", "top", "many")),
                 ("threads = 0\n", (":1:", "threads")),
                 ("threads\n", (":1:", "threads")),
@@ -246,6 +252,14 @@ class SettingsTest(ProgramTest):
                    env=clean_environment(KVASIR_THREADS="two"))
         self.fails("logits", self.model, "--tokens", "1", "--config", "/nonexistent/c.ini",
                    says="/nonexistent/c.ini")
+
+    def test_a_number_with_a_comma_is_refused_from_every_source(self):
+        for name, value in (("temp", "0,7"), ("top-k", "4,0"), ("ctx", "4,096"), ("max-tokens", "1,000"), ("seed", "1,5")):
+            with self.subTest(name=name):
+                run, says = ("run", self.model, "Hi"), (name, "without commas", value)
+                self.fails(*run, f"--{name}", value, says=says)
+                self.fails(*run, "--config", self.config(f"{name} = {value}\n"), says=says)
+                self.fails(*run, env=clean_environment(**{"KVASIR_" + name.upper().replace("-", "_"): value}), says=says)
 
     def test_a_file_that_is_none(self):
         fifo = os.path.join(self.folder.name, "fifo")
