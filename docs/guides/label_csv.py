@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import re
+import shutil
 import subprocess
 import sys
 
@@ -48,11 +49,14 @@ def read_table(path: str, column: str) -> tuple[list[list[str]], str]:
     data = pathlib.Path(path).read_bytes()
     text = data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig")
     csv.field_size_limit(sys.maxsize)
+    headers: list[list[str]] = []
     for delimiter in ",;\t":
         rows = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter)
-        if column in next((row for row in rows if any(map(str.strip, row))), []):
+        headers.append(next((row for row in rows if any(map(str.strip, row))), []))
+        if column in headers[-1]:
             return read_rows(path, text, delimiter), delimiter
-    sys.exit(f"{path}: the first row has no column {column!r}")
+    found = ", ".join(repr(name) for name in max(headers, key=len)) or "none"
+    sys.exit(f"{path}: the first row has no column {column!r}; it has {found}. Capitals and spaces count")
 
 
 def read_results(path: str) -> tuple[dict[str, str], dict[str, str]]:
@@ -95,20 +99,32 @@ def ask(texts: list[str], target: str) -> tuple[dict[str, str], dict[str, str]]:
     return read_results(str(results))
 
 
+def write_table(target: str, rows: list[list[str]], delimiter: str) -> None:
+    """An earlier file, which may be the input, is replaced only when the new one is whole."""
+    path = pathlib.Path(target).resolve()
+    unfinished = path.with_name(f"{path.name}.part")
+    try:
+        with unfinished.open("w", encoding="utf-8-sig", newline="") as file:  # Excel needs the byte order mark.
+            if path.exists():
+                shutil.copymode(path, unfinished)
+            csv.writer(file, delimiter=delimiter).writerows(map(as_text, row) for row in rows)
+        unfinished.replace(path)
+    finally:
+        unfinished.unlink(missing_ok=True)
+
+
 def main(source: str, column: str, target: str) -> int:
     (header, *rows), delimiter = read_table(source, column)
     texts = [row[header.index(column)] for row in rows]
     asked = [text for text in dict.fromkeys(texts) if text.strip()]
     labels, problems = ask(asked, target) if asked else ({}, {})
-    # Excel needs the byte order mark.
-    with open(target, "w", encoding="utf-8-sig", newline="") as file:
-        writer = csv.writer(file, delimiter=delimiter)
-        writer.writerow(map(as_text, [*header, "label"]))
-        for number, (row, text) in enumerate(zip(rows, texts), 2):
-            label = labels.get(id_for(text), "") if text.strip() else ""
-            writer.writerow(map(as_text, [*row, label]))
-            if not label:
-                print(f"{target}: row {number} has no label: {problems.get(id_for(text), 'its text is empty')}", file=sys.stderr)
+    table = [[*header, "label"]]
+    for number, (row, text) in enumerate(zip(rows, texts), 2):
+        label = labels.get(id_for(text), "") if text.strip() else ""
+        table.append([*row, label])
+        if not label:
+            print(f"{target}: row {number} has no label: {problems.get(id_for(text), 'its text is empty')}", file=sys.stderr)
+    write_table(target, table, delimiter)
     return 0 if all(id_for(text) in labels for text in asked) else 1
 
 

@@ -367,11 +367,11 @@ class GuideTest(BatchCase):
         self.labelled = pathlib.Path(self.folder, "out.csv")
         pathlib.Path(self.folder, "kvasir").symlink_to(os.path.abspath(BINARY))
 
-    def label(self, text, code=0):
+    def label(self, text, code=0, prefix=()):
         table = pathlib.Path(self.folder, "in.csv")
         table.write_bytes(text.encode("utf-8-sig"))
-        done = subprocess.run([sys.executable, f"{ROOT}/docs/guides/label_csv.py", table, "text", self.labelled], capture_output=True,
-                              text=True, env=clean_environment(PATH=self.folder, KVASIR_URL=self.url))
+        done = subprocess.run([*prefix, sys.executable, f"{ROOT}/docs/guides/label_csv.py", table, "text", self.labelled],
+                              capture_output=True, text=True, env=clean_environment(PATH=self.folder, KVASIR_URL=self.url))
         self.assertEqual(done.returncode, code, done.stderr)
         return done.stderr
 
@@ -388,6 +388,21 @@ class GuideTest(BatchCase):
         said = self.label(f"@n,text\n-5.5,=1+1\n-1+2, \n+3e2,{'a' * 9000}\n", code=1)
         self.assertRegex(said, "(?s)row 3 has no label: its text is empty.*row 4 has no label: .*context")
         self.assertRegex(self.labelled.read_text("utf-8-sig"), r"\A'@n,text,label\n-5.5,'=1\+1,\w+\n'-1\+2, ,\n\+3e2,a+,\n\Z")
+
+    def test_a_missing_column_lists_those_that_there_are(self):
+        self.assertIn("no column 'text'; it has 'id', ' text'.", self.label("id, text\n1, a\n", code=1))
+        self.assertIn("it has 'id', 'Text'.", self.label("id;Text\n1;a\n", code=1))
+
+    def test_an_earlier_table_stays_whole_on_a_full_disk_and_keeps_its_link_and_mode(self):
+        earlier = pathlib.Path(self.folder, "earlier.csv")
+        earlier.write_text("earlier")
+        earlier.chmod(0o600)
+        self.labelled.symlink_to(earlier)
+        table = f"id,text\n{'1' * 2000},\n"  # It has nothing to ask.
+        self.assertIn("File too large", self.label(table, code=1, prefix=[shutil.which("prlimit"), "--fsize=1024"]))
+        self.assertEqual(earlier.read_text(), "earlier")
+        self.label(table)
+        self.assertEqual((earlier.read_text("utf-8-sig")[:14], earlier.stat().st_mode & 0o777), ("id,text,label\n", 0o600))
 
     def test_a_row_with_wrong_quotes_is_named_before_anything_is_sent(self):
         for rest in ('2,"open\n3,c\n', '2,"open\n3,"c"\n', "2,b,c\n"):
