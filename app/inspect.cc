@@ -1,5 +1,4 @@
 // kvasir inspect: what is in a model file.
-#include <filesystem>
 #include <string>
 
 #include "base/byte_size.h"
@@ -10,7 +9,7 @@
 #include "gguf/file.h"
 #include "hub/model_source.h"
 #include "model/config/report.h"
-#include "server/model/model_path.h"
+#include "server/model/model_headers.h"
 #include "server/model/model_room.h"
 #include "server/model/model_templates.h"
 #include "server/server_config.h"
@@ -35,17 +34,9 @@ class InspectCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    OutlinedModel outlined;
-    std::error_code error;
-    // FOLDER:TYPE needs no download, and scripts use it to quantize a folder in advance.
-    if (!std::filesystem::is_directory(model_.path.substr(0, model_.path.rfind(':')), error)) {
-      KV_ASSIGN_OR_RETURN(outlined, OutlineModel(model_.path, models_dir_));
-    }
-    if (outlined.outline != nullptr) {
-      model_ = outlined.model;
-    } else {
-      KV_RETURN_IF_ERROR(FetchModel(&model_, models_dir_));
-    }
+    const Companions with = {.encoder = !encoder_.off && encoder_.path.empty(), .head = true};
+    KV_ASSIGN_OR_RETURN(const OutlinedModel outlined, FetchHeaders(model_.path, models_dir_, with));
+    model_ = outlined.model;
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model_));
     PrintWarnings(*source);
     const StatusOr<ModelReport> report = Report(*source);
@@ -73,19 +64,34 @@ class InspectCommand : public Command {
                        {"repetition_penalty", sampling.repetition_penalty}};
   }
 
+  FitReport FitOf(const StatusOr<PlannedModel>& planned, const ModelReport& report) const {
+    if (!planned.ok()) return {std::string(MessageOf(planned.status()))};
+    const MemoryPlan& plan = planned->plan;
+    if (plan.missing_bytes() != 0) {
+      return {fmt::format("it needs at least {}, but only {} are available",
+                          ShownBytes(plan.total_bytes()), ShownBytes(plan.room_bytes))};
+    }
+    if (planned->context_tokens == 0) return {"the weights leave no room for the KV cache"};
+    // --available-memory may ask about a larger machine.
+    if (!report.model_problem.empty() && available_memory_.empty()) return {report.model_problem};
+    return {"", planned->context_tokens, plan.maps_experts};
+  }
+
   // The plan of `kvasir serve` with default settings.
   void AddMemoryPlan(const ModelSource& source, ModelReport& report) const {
     ModelFlags flags;
     static_cast<ModelPath&>(flags) = model_;
     flags.available_memory = available_memory_;
     flags.encoder_flags = encoder_;
-    const StatusOr<MemoryPlan> plan =
+    const StatusOr<PlannedModel> planned =
         PlanModel(flags, ServerConfig().Needs(/*has_parent=*/false), source);
-    if (!plan.ok()) return;
-    report.memory_plan = plan->Text();
-    for (const MemoryPlan::Part& part : plan->parts()) report.memory_bytes[part.key] = part.bytes;
-    report.memory_bytes["total_bytes"] = plan->total_bytes();
-    const uint64_t saving_bytes = plan->compact_saving_bytes;
+    report.fit = FitOf(planned, report);
+    if (!planned.ok()) return;
+    const MemoryPlan& plan = planned->plan;
+    report.memory_plan = plan.Text();
+    for (const MemoryPlan::Part& part : plan.parts()) report.memory_bytes[part.key] = part.bytes;
+    report.memory_bytes["total_bytes"] = plan.total_bytes();
+    const uint64_t saving_bytes = plan.compact_saving_bytes;
     report.memory_bytes["compact_saving_bytes"] = saving_bytes;
     if (saving_bytes != 0) {
       ReportAsCompact(source.gguf(), report);
@@ -93,7 +99,7 @@ class InspectCommand : public Command {
           fmt::format("; IQ1, IQ2 and IQ3 stay compact, which saves {}", ShownBytes(saving_bytes));
     }
     const uint64_t disk_bytes =
-        plan->maps_experts
+        plan.maps_experts
             ? Weights::Outline(source.gguf(), *report.config).packed_bytes() - saving_bytes
             : 0;
     report.memory_bytes["disk_bytes"] = disk_bytes;

@@ -34,7 +34,8 @@ bool IsOllamas(const LocalModel& model) { return model.kind == LocalModel::Kind:
 std::vector<std::string> MarksOf(const LocalModel& model) {
   const std::string moved = "moved to " + model.input;
   const std::pair<bool, std::string_view> all[] = {
-      {model.kind == LocalModel::Kind::kOriginal, "original"},
+      {model.kind == LocalModel::Kind::kOriginal && !model.lacks_weights, "original"},
+      {model.lacks_weights, "settings only"},
       {IsOllamas(model), "Ollama"},
       {!model.is_finished, "unfinished"},
       {model.is_superseded, "superseded"},
@@ -206,6 +207,11 @@ class RemoveCommand : public Command {
     KV_RETURN_IF_ERROR(RemoveModels());
     for (const std::string& name : chosen_kv_) KV_RETURN_IF_ERROR(HandleKv(name, kept_.kv[name]));
     if (removes_kv_ && chosen_kv_.empty()) PrintOut("no KV is saved under that name\n");
+    if (removes_kv_) {
+      PrintOut(
+          "a running server keeps the KV in its memory, and may save it again; POST /v1/kv/clear "
+          "erases that too\n");
+    }
     return kExitOk;
   }
 

@@ -41,8 +41,9 @@ struct LocalModel {
   int64_t noted_ns = 0;  // When the source of a local copy last got its weights.
 
   bool is_finished = true;
-  bool has_namesake = false;  // So its name has its path or version.
-  bool is_shared = false;     // Another source has the same file.
+  bool lacks_weights = false;  // Only the settings of an original were downloaded.
+  bool has_namesake = false;   // So its name has its path or version.
+  bool is_shared = false;      // Another source has the same file.
   bool is_superseded = false;
   bool is_kept = false;      // Newer weights do not replace this copy.
   bool is_unproven = false;  // The copy has yet to compute finite logits.
@@ -67,7 +68,8 @@ struct LocalModel {
   const std::string& served_name() const { return owns_short_name ? short_name : name; }
 };
 
-// What Kvasir has downloaded or made, by name, and then Ollama's models. Reads no weights or headers.
+// What Kvasir has downloaded or made, by name, and then Ollama's models. Reads no weights. It
+// reads headers only to choose among several versions of a repository's model (hub/repo_version.h).
 std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places);
 
 // The models that `serve --all` can offer without a download, under their served names: those of

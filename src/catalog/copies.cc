@@ -9,7 +9,7 @@
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
 #include "hub/quantized_copy.h"
-#include "hub/repo_files.h"
+#include "hub/repo_model.h"
 #include "io/text_file.h"
 
 namespace kvasir {
@@ -31,13 +31,43 @@ void NameByVersion(LocalModel& model) {
   for (std::string& alias : model.aliases) alias += ":" + model.version;
 }
 
-// Each revision belongs to one copy of a type: main's to that of its commit, or else to the newest.
+// The copies that main runs because its own commit is passed over.
+struct FallbackCopies {
+  std::map<std::string, std::string> path_by_type;
+  bool is_certain = true;  // As in CachedModel.
+};
+
+FallbackCopies FindFallbackCopies(const std::vector<NotedCopy>& copies, const std::string& repo,
+                                  const CatalogPlaces& places) {
+  const std::vector<RepoFiles> snapshots =
+      RepoFiles::InCache({.repo = repo, .type = ""}, places.hub_cache);
+  std::set<std::string> types;
+  for (const NotedCopy& copy : copies) types.insert(copy.model.type);
+  FallbackCopies fallbacks;
+  for (const std::string& type : types) {
+    // The type may lead to a GGUF file, while the name without one leads to the safetensors.
+    for (const std::string& wanted : {type, std::string(kSafetensorsType)}) {
+      const CachedModel cached = ChooseCachedModel(snapshots, wanted).value_or(CachedModel());
+      fallbacks.is_certain &= cached.is_certain;
+      if (cached.passed_over.empty()) continue;
+      const std::string path = QuantizedCopy(places.models_folder, cached.path, repo, type).Path();
+      if (!VersionOfFile(path).empty()) fallbacks.path_by_type.emplace(type, path);
+    }
+  }
+  return fallbacks;
+}
+
+// Each revision belongs to one copy of a type: main's to that of the commit that it runs, or else to
+// the newest.
 std::vector<LocalModel> NameRepoCopies(std::vector<NotedCopy> copies, const std::string& repo,
-                                       const std::string& hub_cache) {
+                                       const CatalogPlaces& places) {
   const std::string main = RepoName().revision;
   const std::string head =
-      ReadText(hub_cache + "/" + CacheFolderOfRepo(repo) + "/refs/" + main).value_or("");
-  const auto is_of_head = [&head](const NotedCopy& copy) {
+      ReadText(places.hub_cache + "/" + CacheFolderOfRepo(repo) + "/refs/" + main).value_or("");
+  const FallbackCopies fallbacks = FindFallbackCopies(copies, repo, places);
+  const auto is_of_head = [&](const NotedCopy& copy) {
+    const auto fallback = fallbacks.path_by_type.find(copy.model.type);
+    if (fallback != fallbacks.path_by_type.end()) return fallback->second == copy.model.place;
     return IsCommit(head) && std::ranges::any_of(copy.notes, [&](const CopySource& note) {
              return CommitInPath(note.folder) == head;
            });
@@ -56,6 +86,8 @@ std::vector<LocalModel> NameRepoCopies(std::vector<NotedCopy> copies, const std:
     std::vector<std::string> revisions = QuantizedCopy::RevisionsOf(model.place);
     // Releases before 0.6.0 noted no revisions.
     if (is_of_head(copy) || (revisions.empty() && !model.lacks_source)) revisions.push_back(main);
+    if (fallbacks.path_by_type.contains(model.type) && !is_of_head(copy))
+      std::erase(revisions, main);
     std::ranges::stable_partition(revisions, [&](const std::string& one) { return one == main; });
     if (revisions.empty()) revisions.push_back(CommitInPath(adapter.empty() ? folder : adapter));
     for (const std::string& revision : revisions) {
@@ -63,8 +95,8 @@ std::vector<LocalModel> NameRepoCopies(std::vector<NotedCopy> copies, const std:
           revision == main ? model.short_name : fmt::format("{}@{}:{}", repo, revision, model.type);
       if (!revision.empty() && taken.insert(name).second) model.aliases.push_back(name);
     }
-    model.is_of_other_commit = std::ranges::count(model.aliases, model.short_name) == 0;
-    model.owns_short_name = !model.is_of_other_commit;
+    model.owns_short_name = std::ranges::count(model.aliases, model.short_name) > 0;
+    model.is_of_other_commit = !model.owns_short_name && fallbacks.is_certain;
     model.name = model.aliases.empty() ? fmt::format("{}@{}:{}", repo, model.version, model.type)
                                        : model.aliases.front();
     if (!model.aliases.empty() && !model.lacks_source) model.argument = "hf:" + model.name;
@@ -239,7 +271,7 @@ std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const Cata
   }
   const std::string repo = RepoOfCacheFolder(home.filename());
   std::vector<LocalModel> models =
-      repo.empty() ? NameLocalCopies(copies) : NameRepoCopies(copies, repo, places.hub_cache);
+      repo.empty() ? NameLocalCopies(copies) : NameRepoCopies(copies, repo, places);
   for (LocalModel& model : models) FollowRename(model, places.models_folder);
   std::ranges::move(unused, std::back_inserter(models));
   return models;

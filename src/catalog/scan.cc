@@ -8,73 +8,16 @@
 #include "base/strings.h"
 #include "catalog/catalog.h"
 #include "catalog/copies.h"
+#include "catalog/downloads.h"
 #include "catalog/ollama_store.h"
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
 #include "hub/folder_weights.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
-#include "io/text_file.h"
 
 namespace kvasir {
 namespace {
-
-using ModelsByName = std::map<std::string, LocalModel>;
-
-LocalModel& AddDownload(const Download& download, const std::string& name, ModelsByName& found) {
-  LocalModel& model = found[name];
-  model.kind = LocalModel::Kind::kDownload;
-  model.name = model.short_name = name;
-  model.bytes += download.bytes;
-  model.is_finished = model.is_finished && download.finished();
-  model.downloads.push_back(download.path);
-  return model;
-}
-
-void AddDownloadedFiles(const std::string& models_folder, ModelsByName& found) {
-  for (const Download& download : ListDownloads(models_folder)) {
-    std::filesystem::path path = download.path;
-    if (!download.finished()) path.replace_extension();
-    if (const std::optional<PartName> part = ReadPartName(path.native()))
-      path = NameOfPart(*part, 1);
-    LocalModel& model = AddDownload(download, path.filename(), found);
-    model.place = model.argument = model.input = model.files.path = path;
-    std::error_code error;
-    model.source = std::filesystem::absolute(path, error).lexically_normal();
-    model.aliases = {model.source, model.name + ":ORIGINAL"};
-  }
-}
-
-void AddRepo(const std::filesystem::path& folder, ModelsByName& found) {
-  const std::string repo = RepoOfCacheFolder(folder.filename());
-  if (repo.empty()) return;
-  for (const Download& download : ListDownloads(folder / "blobs")) {
-    const std::string type = !InCapitals(download.url).ends_with(".GGUF") ? ""
-                             : IsEncoderGguf(download.url)                ? "MMPROJ"
-                             : IsHeadGguf(download.url)                   ? "MTP"
-                                                        : TypeInFileName(download.url);
-    LocalModel& model =
-        AddDownload(download, type.empty() ? repo : fmt::format("{}:{}", repo, type), found);
-    model.source = repo;
-    model.type = type;
-    model.place = folder;
-    model.argument = "hf:" + model.name;
-    model.aliases = {model.name + ":ORIGINAL"};
-  }
-  if (!found.contains(repo)) return;
-  LocalModel& original = found[repo];
-  original.kind = LocalModel::Kind::kOriginal;
-  std::vector<std::filesystem::path> snapshots = EntriesOf(folder / "snapshots");
-  const std::string head = ReadText(folder / "refs" / RepoName().revision).value_or("");
-  if (IsCommit(head)) snapshots.insert(snapshots.begin(), folder / "snapshots" / head);
-  for (const std::filesystem::path& snapshot : snapshots) {
-    if (original.type.empty() && !VersionOfFile(snapshot / "config.json").empty())
-      original.type = StoredType(original.argument = snapshot);
-  }
-  // The repository may also have a GGUF file of that type.
-  const bool has_type = !original.type.empty() && !found.contains(repo + ":" + original.type);
-  original.name = has_type ? repo + ":" + original.type : original.aliases.front();
-}
 
 bool LeadsToGguf(const RepoName& name, const std::string& hub_cache) {
   return IsLanguageGguf(
@@ -84,7 +27,11 @@ bool LeadsToGguf(const RepoName& name, const std::string& hub_cache) {
 // A repository's GGUF file and a copy of its safetensors have the same type. The name stays with the
 // one that it runs, and the other gets a revision.
 void SeparateNames(LocalModel& file, LocalModel& copy, const std::string& hub_cache) {
-  const bool runs_file = LeadsToGguf({.repo = file.source, .type = file.type}, hub_cache);
+  const RepoName name = {.repo = file.source, .type = file.type};
+  const bool runs_file = file.is_of_other_commit || LeadsToGguf(name, hub_cache);
+  // Without a type, the repository's name may still run the copy.
+  const bool is_usual = runs_file && !copy.is_of_other_commit &&
+                        UsualTypeOf(RepoFiles::InCache(name, hub_cache)) == kSafetensorsType;
   LocalModel& other = runs_file ? copy : file;
   std::string revision = copy.version;
   if (!runs_file) {
@@ -97,7 +44,7 @@ void SeparateNames(LocalModel& file, LocalModel& copy, const std::string& hub_ca
   other.name = fmt::format("{}@{}:{}", other.source, revision, other.type);
   other.argument = runs_file ? copy.place : "hf:" + file.name;
   other.owns_short_name = false;
-  other.is_of_other_commit = true;
+  other.is_of_other_commit = !is_usual;
   std::erase_if(other.aliases,
                 [&](const std::string& alias) { return alias.starts_with(other.short_name); });
 }
@@ -193,10 +140,7 @@ std::string KeptNameInRepo(const std::string& path, const std::string& repo,
 }  // namespace
 
 std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
-  ModelsByName downloads;
-  AddDownloadedFiles(places.models_folder, downloads);
-  for (const std::filesystem::path& folder : EntriesOf(places.hub_cache))
-    AddRepo(folder, downloads);
+  std::map<std::string, LocalModel> downloads = ScanDownloads(places);
   std::multimap<std::pair<std::string, bool>, LocalModel> sorted;
   for (const std::filesystem::path& home : EntriesOf(places.models_folder + "/quantized")) {
     for (LocalModel& copy : ScanCopies(home, places)) {
@@ -210,7 +154,7 @@ std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
     }
   }
   for (auto& [name, model] : downloads)
-    sorted.emplace(std::pair(name, !model.owns_short_name), std::move(model));
+    sorted.emplace(std::pair(model.short_name, !model.owns_short_name), std::move(model));
   std::vector<LocalModel> models;
   for (auto& [order, model] : sorted) models.push_back(std::move(model));
   models = WithRepacked(std::move(models), places.models_folder);

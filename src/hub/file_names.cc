@@ -5,6 +5,9 @@
 #include <xxhash.h>
 
 #include <algorithm>
+#include <optional>
+
+#include "io/mapped_parts.h"
 
 namespace kvasir {
 namespace {
@@ -32,6 +35,23 @@ std::string VersionOfFile(const std::string& path) {
   struct stat file = {};
   if (::stat(path.c_str(), &file) != 0) return "";
   return fmt::format("{} {}.{}", file.st_size, file.st_ctim.tv_sec, file.st_ctim.tv_nsec);
+}
+
+std::string VersionOfProgram() {
+  // The program's ctime differs in each container of an image.
+  struct stat program = {};
+  (void)::stat("/proc/self/exe", &program);
+  return fmt::format("{} {}\n", program.st_size, program.st_mtime);
+}
+
+std::vector<std::filesystem::path> PartsOfFile(const std::string& file) {
+  const std::optional<PartName> part = ReadPartName(file);
+  if (!part.has_value()) return {file};
+  std::vector<std::filesystem::path> paths;
+  for (uint32_t number = 1; number <= std::min(part->count, kMaxFileParts); ++number) {
+    paths.emplace_back(NameOfPart(*part, number));
+  }
+  return paths;
 }
 
 std::string CachedWeightsPath(const std::string& folder, const std::string& source) {

@@ -1,4 +1,4 @@
-// The names of the files that Kvasir derives from a model, and two ways to look at files.
+// The names of the files that Kvasir derives from a model, and some ways to look at files.
 //
 //   MODELS/quantized/LABEL/TYPE-FINGERPRINT.gguf   a copy; each file beside it begins with its name
 //   MODELS/repacked/NAME-HASH.weights, .digest     repacked weights, named after their source's path
@@ -16,6 +16,10 @@ namespace kvasir {
 std::vector<std::filesystem::path> EntriesOf(const std::filesystem::path& folder);
 // A line that changes with every write to the file, and with its mode. Empty if it is missing.
 std::string VersionOfFile(const std::string& path);
+// A line that changes when this program is replaced by another build.
+std::string VersionOfProgram();
+// All parts of a GGUF file, whether they exist or not.
+std::vector<std::filesystem::path> PartsOfFile(const std::string& file);
 
 // Where the repacked weights of the model whose first file is `source` are kept: in the folder of
 // --cache-weights, or among the models.

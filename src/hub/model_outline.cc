@@ -5,11 +5,14 @@
 #include <cstring>
 #include <filesystem>
 #include <fstream>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string_view>
+#include <utility>
 #include <vector>
 
+#include "base/byte_size.h"
 #include "gguf/output.h"
 #include "gguf/parser.h"
 #include "hub/model_source.h"
@@ -60,35 +63,40 @@ std::optional<ByteRanges> RangesAfterHeader(const MappedFile& file, uint64_t kno
 
 }  // namespace
 
-StatusOr<std::unique_ptr<ModelOutline>> ModelOutline::Create() {
+ModelOutline::ModelOutline() {
   std::error_code error;
   std::string folder = std::filesystem::temp_directory_path(error) / "kvasir-outline-XXXXXX";
-  if (error || mkdtemp(folder.data()) == nullptr) return Internal("there is no temporary folder");
-  return std::unique_ptr<ModelOutline>(new ModelOutline(std::move(folder)));
+  if (!error && mkdtemp(folder.data()) != nullptr) folder_ = std::move(folder);
 }
 
 ModelOutline::~ModelOutline() {
   std::error_code error;
-  std::filesystem::remove_all(folder_, error);
+  if (!folder_.empty()) std::filesystem::remove_all(folder_, error);
 }
 
-std::string ModelOutline::PlaceFor(const std::string& name) const {
+StatusOr<std::string> ModelOutline::PlaceFor(const std::string& name) const {
+  if (folder_.empty()) return Internal("there is no temporary folder for its headers; set TMPDIR");
   const std::filesystem::path path = folder_ + "/" + name;
   std::error_code error;  // Writing the file reports it.
   std::filesystem::create_directories(path.parent_path(), error);
-  return path;
+  return path.string();
 }
 
 Status ModelOutline::AddRemote(const std::string& name, const FetchOptions& file) {
-  const std::string path = PlaceFor(name);
+  KV_ASSIGN_OR_RETURN(const std::string path, PlaceFor(name));
   for (uint64_t known = 0; known < kMaxOutlineBytes;) {
     KV_ASSIGN_OR_RETURN(const FilePiece piece,
                         FetchBytes(file, known, std::max(known, kFirstPieceBytes)));
     KV_RETURN_IF_ERROR(WriteSparse(path, piece.file_bytes, known, piece.bytes));
     known += piece.bytes.size();
     if (known == piece.file_bytes) return OkStatus();
-    KV_ASSIGN_OR_RETURN(const MappedFile mapped, MappedFile::Open(path));
-    const std::optional<ByteRanges> ranges = RangesAfterHeader(mapped, known);
+    const StatusOr<MappedFile> mapped = MappedFile::Open(path);
+    if (absl::IsResourceExhausted(mapped.status())) {
+      return ResourceExhausted("there is not enough memory to map a file of {}",
+                               ShownBytes(piece.file_bytes));
+    }
+    KV_RETURN_IF_ERROR(mapped.status());
+    const std::optional<ByteRanges> ranges = RangesAfterHeader(*mapped, known);
     if (!ranges.has_value()) continue;
     for (const auto& [offset, count] : *ranges) {
       if (offset + count <= known) continue;
@@ -97,12 +105,14 @@ Status ModelOutline::AddRemote(const std::string& name, const FetchOptions& file
     }
     return OkStatus();
   }
-  return InvalidArgument("{}: its header has no end", name);
+  return InvalidArgument("{} is damaged or cut off, or its header is longer than {}", name,
+                         ShownBytes(kMaxOutlineBytes));
 }
 
 Status ModelOutline::AddLink(const std::string& name, const std::string& target) {
+  KV_ASSIGN_OR_RETURN(const std::string place, PlaceFor(name));
   std::error_code error;
-  std::filesystem::create_symlink(std::filesystem::absolute(target, error), PlaceFor(name), error);
+  std::filesystem::create_symlink(std::filesystem::absolute(target, error), place, error);
   return error ? Internal("{}: cannot create a link: {}", folder_, error.message()) : OkStatus();
 }
 
@@ -112,7 +122,7 @@ StatusOr<std::string> ModelOutline::AddQuantized(const std::string& source,
   KV_ASSIGN_OR_RETURN(const std::vector<PlannedTensor> plan,
                       PlanQuantization(*model, type, /*allow_requantize=*/false));
   const GgufOutput layout = LayOutGguf(model->gguf(), plan, type.file_type);
-  std::string path = PlaceFor(".quantized");
+  KV_ASSIGN_OR_RETURN(std::string path, PlaceFor(".quantized"));
   KV_RETURN_IF_ERROR(WriteSparse(path, layout.file_bytes, 0, layout.header));
   for (size_t i = 0; i < plan.size(); ++i) {
     if (!IsRopeFactors(*plan[i].tensor)) continue;

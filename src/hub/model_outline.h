@@ -6,9 +6,7 @@
 #ifndef KVASIR_HUB_MODEL_OUTLINE_H_
 #define KVASIR_HUB_MODEL_OUTLINE_H_
 
-#include <memory>
 #include <string>
-#include <utility>
 
 #include "base/status.h"
 #include "io/fetch.h"
@@ -18,12 +16,16 @@ namespace kvasir {
 
 class ModelOutline {
  public:
-  static StatusOr<std::unique_ptr<ModelOutline>> Create();
+  // If no temporary folder can be created, folder() is empty, and adding a file fails.
+  ModelOutline();
   ~ModelOutline();
   ModelOutline(const ModelOutline&) = delete;
   ModelOutline& operator=(const ModelOutline&) = delete;
 
   const std::string& folder() const { return folder_; }
+  bool Contains(const std::string& path) const {
+    return !folder_.empty() && path.starts_with(folder_);
+  }
 
   // Adds the header of the GGUF or safetensors file at `file.url`. Fails like FetchBytes.
   Status AddRemote(const std::string& name, const FetchOptions& file);
@@ -33,10 +35,9 @@ class ModelOutline {
   StatusOr<std::string> AddQuantized(const std::string& source, const QuantizeType& type);
 
  private:
-  explicit ModelOutline(std::string folder) : folder_(std::move(folder)) {}
-  std::string PlaceFor(const std::string& name) const;
+  StatusOr<std::string> PlaceFor(const std::string& name) const;
 
-  const std::string folder_;
+  std::string folder_;
 };
 
 }  // namespace kvasir

@@ -25,7 +25,6 @@
 #include "hub/source_digest.h"
 #include "io/file_lock.h"
 #include "io/log.h"
-#include "io/mapped_parts.h"
 #include "io/read_faults.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
@@ -95,17 +94,6 @@ std::vector<std::filesystem::path> AddedWeightsOf(const std::string& folder,
   for (const std::filesystem::path& path : entries) {
     if (path.native().ends_with("_Dense") || path.native().ends_with("_LayerNorm"))
       paths.push_back(path / "model.safetensors");
-  }
-  return paths;
-}
-
-// All parts of a GGUF file.
-std::vector<std::filesystem::path> PartsOf(const std::string& file) {
-  const std::optional<PartName> part = ReadPartName(file);
-  if (!part.has_value()) return {file};
-  std::vector<std::filesystem::path> paths;
-  for (uint32_t number = 1; number <= std::min(part->count, kMaxFileParts); ++number) {
-    paths.emplace_back(NameOfPart(*part, number));
   }
   return paths;
 }
@@ -214,7 +202,7 @@ QuantizedCopy::QuantizedCopy(std::string models_folder, const std::string& folde
       is_file_ ? WholePathOfFile(folder) : std::filesystem::canonical(folder, error);
   std::string all, weights, adapter;
   if (is_file_) {
-    for (const auto& path : PartsOf(folder)) weights += FactsOfFile(path, is_repo);
+    for (const auto& path : PartsOfFile(folder)) weights += FactsOfFile(path, is_repo);
     all = weights;
   }
   const std::vector<std::filesystem::path> entries = EntriesOf(whole);
@@ -280,7 +268,7 @@ std::string QuantizedCopy::HashContent() const {
   std::string sums;
   const std::vector<std::filesystem::path> entries = EntriesOf(folder_);
   std::vector<std::filesystem::path> paths =
-      is_file_ ? PartsOf(folder_) : AddedWeightsOf(folder_, entries);
+      is_file_ ? PartsOfFile(folder_) : AddedWeightsOf(folder_, entries);
   for (const std::filesystem::path& path : entries) {
     const std::string name = path.filename();
     if (path.extension() == ".safetensors" || name == "config.json" ||
@@ -544,7 +532,7 @@ std::string QuantizedCopy::NameOf(const std::string& copy) {
 std::vector<std::string> QuantizedCopy::InputsOf(const std::string& folder) {
   const std::vector<std::filesystem::path> entries = EntriesOf(folder);
   std::vector<std::filesystem::path> paths =
-      entries.empty() ? PartsOf(folder) : AddedWeightsOf(folder, entries);
+      entries.empty() ? PartsOfFile(folder) : AddedWeightsOf(folder, entries);
   std::ranges::copy_if(entries, std::back_inserter(paths), IsFingerprinted);
   return {paths.begin(), paths.end()};
 }

@@ -183,10 +183,12 @@ std::vector<std::string> RepoFiles::CachedRevisions(const std::string& repo,
 bool RepoFiles::IsKept(const std::string& path) const {
   const auto found = files_.find(path);
   if (found == files_.end() || options_.force) return false;
-  const auto& [hash, bytes] = found->second;
-  std::error_code error;
-  return !download_ ||
-         (std::filesystem::file_size(root_ + "/blobs/" + hash, error) == bytes && !error);
+  const File& file = found->second;
+  const auto is_whole = [&file](const std::string& place) {
+    std::error_code error;
+    return std::filesystem::file_size(place, error) == file.bytes && !error;
+  };
+  return !download_ || is_whole(root_ + "/blobs/" + file.hash) || is_whole(folder() + "/" + path);
 }
 
 StatusOr<std::string> RepoFiles::Get(const std::string& path) const {
@@ -223,17 +225,21 @@ std::string RepoFiles::UrlOf(const std::string& path) const {
   return fmt::format("hf:{}@{}/{}", name_.repo, commit_, path);
 }
 
+StatusOr<std::string> RepoFiles::GetHeader(const std::string& path, ModelOutline& outline) const {
+  if (IsKept(path) || !files_.contains(path)) return Get(path);
+  FetchOptions options = options_;
+  options.url = UrlOf(path);
+  KV_RETURN_IF_ERROR(outline.AddRemote(path, options));
+  return outline.folder() + "/" + path;
+}
+
 Status RepoFiles::Outline(const std::vector<std::string>& weights, ModelOutline& outline) const {
+  for (const std::string& path : weights) KV_RETURN_IF_ERROR(GetHeader(path, outline).status());
   for (const auto& [path, file] : files_) {
     const std::string place = folder() + "/" + path;
     std::error_code error;
-    if (std::filesystem::file_size(place, error) == file.bytes && !error) {
+    if (std::filesystem::file_size(place, error) == file.bytes && !error)
       KV_RETURN_IF_ERROR(outline.AddLink(path, place));
-    } else if (std::ranges::count(weights, path) > 0) {
-      FetchOptions options = options_;
-      options.url = UrlOf(path);
-      KV_RETURN_IF_ERROR(outline.AddRemote(path, options));
-    }
   }
   return OkStatus();
 }

@@ -6,6 +6,7 @@
 //   refs/REVISION           the commit of a branch or tag
 //   kvasir/REVISION.commits its earlier commits, whose snapshots may have files that the newest lacks
 //   kvasir/REVISION.type    the type that the name without one has meant so far
+//   kvasir-checks/HASH      how well one version of a model works (repo_version.h)
 // Several processes may download at once, and may be killed at any time. Thread: one at a time.
 #ifndef KVASIR_HUB_REPO_FILES_H_
 #define KVASIR_HUB_REPO_FILES_H_
@@ -51,7 +52,9 @@ class RepoFiles {
   // Downloads the file unless it is there, and returns its path, which is in folder().
   StatusOr<std::string> Get(const std::string& path) const;
 
-  // Adds to `outline` the files that are in folder(), and the headers of those `weights` that are not.
+  // Get, if that needs no download. Otherwise adds the header to `outline`, and returns its path there.
+  StatusOr<std::string> GetHeader(const std::string& path, ModelOutline& outline) const;
+  // Adds to `outline` the files that are in folder(), and the headers of those `weights` that are not kept.
   Status Outline(const std::vector<std::string>& weights, ModelOutline& outline) const;
 
   // Lets InCache find this commit. Call it last, so that an unfinished download hides no earlier one.

@@ -16,6 +16,7 @@
 #include "hub/file_pieces.h"
 #include "hub/folder_weights.h"
 #include "hub/lora.h"
+#include "hub/model_outline.h"
 #include "hub/safetensors.h"
 #include "hub/text_files.h"
 #include "hub/vector_files.h"
@@ -275,6 +276,15 @@ StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& typ
   return model.file.empty() ? repo.folder() : repo.folder() + "/" + model.file;
 }
 
+StatusOr<std::string> OutlineRepoModel(const RepoFiles& repo, const std::string& type,
+                                       ModelOutline& outline) {
+  KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, type));
+  const auto is_kept = [&repo](const std::string& file) { return repo.IsKept(file); };
+  if (std::ranges::all_of(model.weights, is_kept)) return GetRepoModel(repo, type);
+  KV_RETURN_IF_ERROR(repo.Outline(model.weights, outline));
+  return model.file.empty() ? outline.folder() : outline.folder() + "/" + model.file;
+}
+
 std::vector<std::string> GgufModelsOf(const RepoFiles& repo) {
   std::vector<std::string> paths;
   for (const GgufChoice& choice : GgufChoices(repo)) paths.push_back(choice.path);
@@ -290,11 +300,12 @@ Status GetImageSettings(const RepoFiles& repo) {
 }
 
 StatusOr<std::string> GetRepoCompanion(const RepoFiles& repo, Companion kind,
-                                       const std::string& model) {
+                                       const std::string& model, ModelOutline* outline) {
   std::map<std::string, uint64_t> bytes_by_path;
   for (const auto& [path, file] : repo.files()) bytes_by_path[path] = file.bytes;
   const std::string path = ChooseCompanion(kind, model, bytes_by_path).path;
-  return path.empty() ? path : repo.Get(path);
+  if (path.empty()) return path;
+  return outline != nullptr ? repo.GetHeader(path, *outline) : repo.Get(path);
 }
 
 Status RememberWithDownloads(const RepoFiles& repo) {
@@ -307,15 +318,23 @@ Status RememberWithDownloads(const RepoFiles& repo) {
   return repo.Remember();
 }
 
-StatusOr<std::string> FindCachedModel(std::span<const RepoFiles> snapshots,
-                                      const std::string& type) {
+StatusOr<CachedModel> ChooseCachedModel(std::span<const RepoFiles> snapshots,
+                                        const std::string& type) {
   Status first;
+  std::vector<std::string> versions;
   for (const RepoFiles& snapshot : snapshots) {
-    StatusOr<std::string> path = GetRepoModel(snapshot, type);
-    if (path.ok()) return path;
+    const StatusOr<std::string> path = GetRepoModel(snapshot, type);
+    if (path.ok()) versions.push_back(*path);
     first.Update(path.status());
   }
-  return first.ok() ? NotFound("it is not in the hub's cache") : first;
+  if (versions.empty()) return first.ok() ? NotFound("it is not in the hub's cache") : first;
+  return BestVersionOf(versions);
+}
+
+StatusOr<std::string> FindCachedModel(std::span<const RepoFiles> snapshots,
+                                      const std::string& type) {
+  KV_ASSIGN_OR_RETURN(const CachedModel cached, ChooseCachedModel(snapshots, type));
+  return cached.path;
 }
 
 std::string FindCachedCompanion(std::span<const RepoFiles> snapshots, Companion kind,

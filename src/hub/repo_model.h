@@ -16,6 +16,7 @@
 #include "hub/model_source.h"
 #include "hub/repo_files.h"
 #include "hub/repo_name.h"
+#include "hub/repo_version.h"
 
 namespace kvasir {
 
@@ -41,6 +42,9 @@ StatusOr<RepoModel> ChooseRepoModel(const RepoFiles& repo, const std::string& ty
 
 // Also gets the weights, and returns the path of a GGUF file or of a folder.
 StatusOr<std::string> GetRepoModel(const RepoFiles& repo, const std::string& type);
+// The same without a download of weights. If some are not kept, the path is in `outline`.
+StatusOr<std::string> OutlineRepoModel(const RepoFiles& repo, const std::string& type,
+                                       ModelOutline& outline);
 
 // Gets the PEFT adapter in a folder of the repository, and returns that folder's path. kNotFound names
 // some folders that have one.
@@ -52,13 +56,17 @@ std::vector<std::string> GgufModelsOf(const RepoFiles& repo);
 // Gets the settings that a folder needs for images.
 Status GetImageSettings(const RepoFiles& repo);
 // Gets the companion of the GGUF file called `model`. The path is empty if there is none.
+// With an `outline`, it is like RepoFiles::GetHeader.
 StatusOr<std::string> GetRepoCompanion(const RepoFiles& repo, Companion kind,
-                                       const std::string& model);
+                                       const std::string& model, ModelOutline* outline = nullptr);
 
 // RepoFiles::Remember, with the earlier downloads that this commit has left unchanged.
 Status RememberWithDownloads(const RepoFiles& repo);
 
-// These take RepoFiles::InCache, and look into each snapshot in turn.
+// These take RepoFiles::InCache, and look into each snapshot in turn. The model is the BestVersionOf
+// those that are whole.
+StatusOr<CachedModel> ChooseCachedModel(std::span<const RepoFiles> snapshots,
+                                        const std::string& type);
 StatusOr<std::string> FindCachedModel(std::span<const RepoFiles> snapshots,
                                       const std::string& type);
 std::string FindCachedCompanion(std::span<const RepoFiles> snapshots, Companion kind,

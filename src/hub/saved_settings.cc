@@ -1,6 +1,5 @@
 #include "hub/saved_settings.h"
 
-#include <sys/stat.h>
 #include <xxhash.h>
 
 #include <cstring>
@@ -32,10 +31,7 @@ uint64_t SettingsChecksum(std::string_view file) {
 }  // namespace
 
 uint64_t SavedSettings::StampOf(const std::string& folder) {
-  // The program's ctime differs in each container of an image.
-  struct stat program = {};
-  (void)::stat("/proc/self/exe", &program);
-  std::string versions = fmt::format("{} {}\n", program.st_size, program.st_mtime);
+  std::string versions = VersionOfProgram();
   std::error_code error;
   for (const std::string& place : {folder, AdapterOf(folder)}) {
     for (const std::filesystem::path& path : EntriesOf(std::filesystem::canonical(place, error))) {

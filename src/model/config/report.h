@@ -66,6 +66,13 @@ struct EncoderReport {
   uint64_t memory_bytes = 0;
 };
 
+// Whether a server with default settings has the memory for the model.
+struct FitReport {
+  std::string problem;          // Empty: it fits.
+  uint32_t context_tokens = 0;  // What the server then offers.
+  bool maps_experts = false;
+};
+
 struct ModelReport {
   std::string architecture;
   std::string name;
@@ -93,6 +100,7 @@ struct ModelReport {
   // The memory plan of a server on this machine, in words and by part. The caller fills these in.
   std::string memory_plan;
   std::map<std::string, uint64_t> memory_bytes;
+  std::optional<FitReport> fit;
 
   // Why this build cannot compute the model, read the tokenizer or render the chat template; empty if
   // it can, or if the file has none. The caller fills in the last two, because this module cannot use

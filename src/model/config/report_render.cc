@@ -224,6 +224,13 @@ std::string VerdictText(bool is_there, const std::string& problem, std::string_v
   return std::string(is_there ? "yes" : absent);
 }
 
+std::string FitText(const FitReport& fit, bool is_too_large_here) {
+  if (!fit.problem.empty()) return "no: " + Printable(fit.problem);
+  return fmt::format("yes, with a context of {} tokens{}{}", Grouped(fit.context_tokens),
+                     fit.maps_experts ? " and its experts on disk" : "",
+                     is_too_large_here ? ", but not on this machine" : "");
+}
+
 // Whether this build can use the file, the most important reason first.
 void AddVerdicts(const ModelReport& report, Lines& lines) {
   lines.Gap();
@@ -378,6 +385,8 @@ std::string RenderText(const ModelReport& report) {
     lines.Add("images", "disabled: " + Printable(report.encoder_problem));
   }
   if (!report.memory_plan.empty()) lines.Add("memory plan", report.memory_plan);
+  if (report.fit.has_value())
+    lines.Add("fits", FitText(*report.fit, !report.model_problem.empty()));
   AddVerdicts(report, lines);
   AddTemplate(report, lines);
   for (const std::string& name : report.unused_tensors) {
@@ -416,6 +425,7 @@ std::string RenderJson(const ModelReport& report) {
   } else if (!report.encoder_problem.empty()) {
     images = {{"problem", report.encoder_problem}};
   }
+  const bool fits = report.fit.has_value() && report.fit->problem.empty();
   Json support = {
       {"runnable", report.is_runnable()},
       {"model", VerdictJson(report.has_model(), report.model_problem)},
@@ -443,6 +453,8 @@ std::string RenderJson(const ModelReport& report) {
       {"template_choice",
        report.template_choice.empty() ? Json(nullptr) : Json(report.template_choice)},
       {"memory_plan", report.memory_bytes},
+      {"fits", report.fit.has_value() ? Json(fits) : Json(nullptr)},
+      {"context_tokens", fits ? Json(report.fit->context_tokens) : Json(nullptr)},
       {"images", std::move(images)},
       {"unused_tensors", report.unused_tensors},
       {"skipped_tensors", report.skipped_tensor_count},

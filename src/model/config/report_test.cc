@@ -53,6 +53,25 @@ TEST(ModelReport, TextOfAModel) {
   EXPECT_THAT(text, HasSubstr("{{ messages }}\n"));
 }
 
+TEST(ModelReport, SaysWhetherTheModelFits) {
+  ModelReport report = Report(TinyModel("llama")).value();
+  const auto in_json = [&report] {
+    const nlohmann::json json = nlohmann::json::parse(RenderJson(report));
+    return json.at("fits").dump() + " " + json.at("context_tokens").dump();
+  };
+  EXPECT_THAT(RenderText(report), Not(HasSubstr("\nfits")));
+  EXPECT_EQ(in_json(), "null null");
+  report.fit = FitReport{"it is too large"};
+  EXPECT_THAT(RenderText(report), HasSubstr("\nfits              no: it is too large\n"));
+  EXPECT_EQ(in_json(), "false null");
+  report.fit = FitReport{"", 5504, /*maps_experts=*/true};
+  EXPECT_THAT(RenderText(report),
+              HasSubstr("yes, with a context of 5,504 tokens and its experts on disk\n"));
+  EXPECT_EQ(in_json(), "true 5504");
+  report.model_problem = "its weights need more than this machine has";
+  EXPECT_THAT(RenderText(report), HasSubstr("on disk, but not on this machine\n"));
+}
+
 TEST(ModelReport, JsonOfAModel) {
   const std::string bytes = TinyModel("llama");
   const auto report = Report(bytes);

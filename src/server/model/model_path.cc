@@ -3,15 +3,12 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <atomic>
-#include <chrono>
 #include <filesystem>
 #include <functional>
 #include <optional>
 #include <string_view>
 #include <utility>
 
-#include "base/clock.h"
 #include "base/worker_team.h"
 #include "catalog/ollama_store.h"
 #include "catalog/removal.h"
@@ -19,7 +16,6 @@
 #include "catalog/replacement.h"
 #include "catalog/resolve.h"
 #include "catalog/shard_set.h"
-#include "engine/text_model.h"
 #include "gguf/quoted_text.h"
 #include "hub/adapted_folder.h"
 #include "hub/folder_weights.h"
@@ -27,76 +23,21 @@
 #include "hub/quantize.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
+#include "hub/repo_version.h"
 #include "io/log.h"
-#include "io/mapped_parts.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
 #include "model/config/encoders.h"
-#include "model/draft/head_file.h"
 #include "server/model/encoder_flags.h"
 #include "server/model/fetch_adapters.h"
-#include "server/model/model_room.h"
+#include "server/model/hub_download.h"
+#include "server/model/model_headers.h"
+#include "server/model/model_text.h"
 #include "server/model/ollama_model.h"
-#include "server/model/pull_progress.h"
+#include "server/model/repo_update.h"
 
 namespace kvasir {
 namespace {
-
-// How long the hub may be silent before a model that is in the cache is used without asking.
-constexpr std::chrono::milliseconds kHubPatience{10'000};
-
-std::string TypeFor(WithoutType without_type, const std::string& folder) {
-  return without_type == WithoutType::kFast ? "R8" : DefaultFolderType(folder);
-}
-
-bool PathExists(const std::string& path) {
-  std::error_code error;
-  return std::filesystem::exists(std::filesystem::symlink_status(path, error));
-}
-
-bool IsFolder(const std::string& path) {
-  std::error_code error;
-  return std::filesystem::is_directory(path, error);
-}
-
-// A URL may have a secret in its query.
-std::string ShownName(const std::string& typed) { return typed.substr(0, typed.find('?')); }
-
-// Takes FOLDER:TYPE and OWNER/REPO:TYPE apart. Other text has an empty type.
-std::pair<std::string, std::string> SplitType(const std::string& typed) {
-  const std::string name = typed.substr(0, typed.rfind(':'));
-  const bool has_type = ParseRepoName(name) || (IsFolder(name) && !LooksLikeUrl(typed));
-  if (name == typed || PathExists(typed) || !has_type) return {typed, ""};
-  return {name, InCapitals(typed.substr(name.size() + 1))};
-}
-
-// A small file shows only why it waits.
-StatusOr<FetchResult> PullFile(FetchOptions options, bool quiet, bool is_small = false) {
-  PullProgress progress(quiet);
-  options.progress = [&progress, is_small](const FetchProgress& now) {
-    if (!is_small || !now.note.empty()) progress.Update(now);
-    return !Interrupted().load();
-  };
-  StatusOr<FetchResult> result = Fetch(options);
-  if (result.ok() && !is_small) progress.Finish(*result);
-  return result;
-}
-
-StatusOr<std::string> PullUrl(FetchOptions options, bool quiet) {
-  const size_t query = std::min(options.url.find_first_of("?#"), options.url.size());
-  const std::string rest = options.url.substr(query);
-  const std::optional<PartName> part = ReadPartName(std::string_view(options.url).substr(0, query));
-  // A checksum or a name can only be meant for one file.
-  const bool one =
-      !part || !options.sha256.empty() || !options.name.empty() || part->count > kMaxFileParts;
-  std::string named;
-  for (uint32_t number = 1; number <= (one ? 1 : part->count); ++number) {
-    if (!one) options.url = NameOfPart(*part, number) + rest;
-    KV_ASSIGN_OR_RETURN(const FetchResult result, PullFile(options, quiet));
-    if (one || number == part->number) named = result.path;
-  }
-  return named;
-}
 
 // The file of FILE:R8; empty if the text has another form.
 std::string FileToConvert(const std::string& typed, const std::string& models_folder) {
@@ -165,128 +106,6 @@ StatusOr<ModelPath> InR8(ModelPath model, const std::string& repo, const std::st
   return model;
 }
 
-bool IsHubDown(const Status& status) {
-  return absl::IsUnavailable(status) || absl::IsDeadlineExceeded(status);
-}
-
-// For a caller that can do without the hub's answer.
-FetchOptions Impatient(FetchOptions options) {
-  options.retries = 0;
-  options.idle_timeout = std::min(options.idle_timeout, kHubPatience);
-  return options;
-}
-
-// Once the hub has let this process wait in vain, impatient callers leave it alone for a while.
-StatusOr<RepoFiles> AskForFiles(const RepoName& name, FetchOptions options, bool quiet) {
-  constexpr TimeUs kLongWaitUs = 3'000'000, kHubRestUs = 600'000'000;
-  static std::atomic<TimeUs> silent_until{0};
-  const TimeUs asked_at = SteadyClock().Now();
-  if (options.retries == 0 && asked_at < silent_until.load())
-    return MakeStatus(StatusCode::kUnavailable, "the hub did not answer an earlier request");
-  options.progress = [waiting = std::make_shared<PullProgress>(quiet)](const FetchProgress& now) {
-    if (!now.note.empty()) waiting->Update(now);
-    return !Interrupted().load();
-  };
-  const auto download = [repo = name.repo, quiet](const FetchOptions& file) {
-    const std::string_view path = std::string_view(file.url).substr(EndOfRepository(file.url) + 1);
-    if (!quiet) PrintError("downloading {} from {}\n", path, repo);
-    // Progress is worth showing only for the weights.
-    return PullFile(file, quiet, /*is_small=*/file.sha256.empty());
-  };
-  StatusOr<RepoFiles> repo = RepoFiles::AtHub(name, options, download);
-  const TimeUs now = SteadyClock().Now();
-  silent_until.store(IsHubDown(repo.status()) && now - asked_at >= kLongWaitUs ? now + kHubRestUs
-                                                                               : 0);
-  return repo;
-}
-
-// Only Ctrl-C is an error. `file` is the model's name in the repository.
-Status GetCompanions(const RepoFiles& repo, const std::string& file, Companions with,
-                     ModelPath* model) {
-  if (with.encoder) {
-    const StatusOr<std::string> path = GetRepoCompanion(repo, Companion::kEncoder, file);
-    if (path.status().code() == StatusCode::kCancelled) return path.status();
-    WarnOfNoImages(WithPrefix(path.status(), "its encoder cannot be fetched"));
-    model->encoder = path.value_or("");
-  }
-  if (with.head) {
-    const StatusOr<std::string> path = GetRepoCompanion(repo, Companion::kHead, file);
-    if (path.status().code() == StatusCode::kCancelled) return path.status();
-    if (!path.ok())
-      LogLine(fmt::format("warning: the model's MTP head cannot be fetched: {}",
-                          MessageOf(path.status())));
-    model->head = path.value_or("");
-  }
-  return OkStatus();
-}
-
-// For a model that was downloaded as a single file. It is never updated, so neither are these.
-Status AddCompanionsOfFile(const RepoFile& file, bool may_download, Companions with,
-                           ModelPath* model) {
-  FetchOptions options;
-  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
-  const std::vector<RepoFiles> cache = RepoFiles::InCache(file.name, options.hub.cache);
-  model->encoder = FindCachedCompanion(cache, Companion::kEncoder, file.path);
-  model->head = FindCachedCompanion(cache, Companion::kHead, file.path);
-  with = {with.encoder && model->encoder.empty(), with.head && model->head.empty()};
-  if (!may_download || options.hub.offline || (!with.encoder && !with.head)) return OkStatus();
-  const StatusOr<RepoFiles> repo = AskForFiles(file.name, Impatient(options), /*quiet=*/false);
-  if (repo.status().code() == StatusCode::kCancelled) return repo.status();
-  if (!repo.ok()) {
-    LogLine(fmt::format("cannot look for an mmproj file or an MTP head in {}: {}", file.name.repo,
-                        MessageOf(repo.status())));
-    return OkStatus();
-  }
-  KV_RETURN_IF_ERROR(GetCompanions(*repo, file.path, with, model));
-  const bool has_more =
-      (with.encoder && !model->encoder.empty()) || (with.head && !model->head.empty());
-  return has_more ? RememberWithDownloads(*repo) : OkStatus();
-}
-
-// `type` is that of the name, or the usual one.
-StatusOr<ModelPath> PullFromHub(const RepoName& name, const std::string& type,
-                                const FetchOptions& options, bool quiet, Companions with) {
-  KV_ASSIGN_OR_RETURN(const RepoFiles repo, AskForFiles(name, options, quiet));
-  ModelPath model;
-  KV_ASSIGN_OR_RETURN(model.path, GetRepoModel(repo, type));
-  if (!IsFolder(model.path)) {
-    KV_RETURN_IF_ERROR(
-        GetCompanions(repo, model.path.substr(repo.folder().size() + 1), with, &model));
-  } else if (with.encoder) {
-    const Status settings = GetImageSettings(repo);
-    if (settings.code() == StatusCode::kCancelled) return settings;
-    WarnOfNoImages(WithPrefix(settings, "its encoder cannot be fetched"));
-  }
-  KV_RETURN_IF_ERROR(RememberWithDownloads(repo));
-  if (name.type.empty()) RememberUsualType(repo, model.path);
-  return model;
-}
-
-// The newest version of the repository's model, or the one in the cache if the hub cannot be asked.
-StatusOr<ModelPath> PullRepo(const RepoName& name, const FetchOptions& options, bool quiet,
-                             Companions with) {
-  const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
-  const std::string type = name.type.empty() && !options.force ? UsualTypeOf(cache) : name.type;
-  if (!options.force) {
-    if (const auto path = FindRepoDownload({name.repo, name.revision, type}, options.folder)) {
-      return ModelPath{*path, ""};
-    }
-  }
-  const StatusOr<std::string> path = FindCachedModel(cache, type);
-  StatusOr<ModelPath> cached =
-      path.ok() ? StatusOr<ModelPath>(WithCachedCompanions(*path, cache)) : path.status();
-  if (options.hub.offline) {
-    if (cached.status().code() != StatusCode::kNotFound) return cached;
-    return WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
-  }
-  if (!cached.ok() || options.force) return PullFromHub(name, type, options, quiet, with);
-  StatusOr<ModelPath> newest = PullFromHub(name, type, Impatient(options), quiet, with);
-  if (newest.ok() || newest.status().code() == StatusCode::kCancelled) return newest;
-  PrintError("kvasir: {}: using the version in the cache: {}\n", name.repo,
-             MessageOf(newest.status()));
-  return cached;
-}
-
 // [hf:]OWNER/REPO[@REVISION]/FOLDER. nullopt for a GGUF file, and for what may be a local path.
 std::optional<RepoFile> SubfolderAt(std::string typed) {
   if (typed.ends_with('/')) typed.pop_back();
@@ -295,24 +114,6 @@ std::optional<RepoFile> SubfolderAt(std::string typed) {
       (!is_marked && (LooksLikeUrl(typed) || PathExists(typed.substr(0, typed.find('/') + 1)))))
     return std::nullopt;
   return RepoFileAt(is_marked ? typed : "hf:" + typed);
-}
-
-// As PullRepo, for the adapter in one folder of a repository.
-StatusOr<std::string> PullSubfolder(const RepoFile& folder, FetchOptions options, bool quiet) {
-  StatusOr<std::string> cached = NotFound("it is not in the cache");
-  for (const RepoFiles& snapshot : RepoFiles::InCache(folder.name, options.hub.cache)) {
-    if (!cached.ok()) cached = GetRepoAdapter(snapshot, folder.path);
-  }
-  if (options.hub.offline)
-    return cached.ok() ? cached : WithPrefix(cached.status(), "HF_HUB_OFFLINE forbids downloads");
-  if (cached.ok()) options = Impatient(options);
-  const StatusOr<RepoFiles> repo = AskForFiles(folder.name, options, quiet);
-  StatusOr<std::string> newest = repo.ok() ? GetRepoAdapter(*repo, folder.path) : repo.status();
-  if (newest.ok()) KV_RETURN_IF_ERROR(RememberWithDownloads(*repo));
-  if (newest.ok() || !cached.ok() || absl::IsCancelled(newest.status())) return newest;
-  PrintError("kvasir: {}: using the version in the cache: {}\n", folder.name.repo,
-             MessageOf(newest.status()));
-  return cached;
 }
 
 // The base that an adapter's settings name. A snapshot in the trainer's hub cache means its repository.
@@ -358,61 +159,32 @@ StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
                   Quoted(ShownName(base), 200), MessageOf(path.status())));
 }
 
-StatusOr<ModelPath> PullName(RepoName name, const FetchOptions& options, bool quiet,
+// Whether a commit in the cache has been quantized as the name asks. `folder` is one of them.
+bool HasQuantizedCommit(const RepoName& name, const std::string& folder,
+                        const FetchOptions& options, WithoutType without_type) {
+  const std::string type = name.type.empty() ? TypeFor(without_type, folder) : name.type;
+  return std::ranges::any_of(
+      RepoFiles::InCache(name, options.hub.cache), [&](const RepoFiles& one) {
+        return PathExists(QuantizedCopy(options.folder, one.folder(), name.repo, type).Path());
+      });
+}
+
+StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
                              WithoutType without_type, Companions with) {
   if (!options.sha256.empty() || !options.name.empty()) {
     return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
   }
-  KV_ASSIGN_OR_RETURN(const ModelPath model, PullRepo(name, options, quiet, with));
-  std::string path = model.path;
-  if (!IsFolder(path))
-    return name.type == "R8" ? InR8(model, name.repo, options.folder, quiet) : model;
-  if (IsAdapter(path)) {
-    KV_ASSIGN_OR_RETURN(path, PullAdapted(path, "", options, quiet, with));
-    name.repo.clear();  // Its files are not those of one repository.
-  }
-  if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
-  if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
-  const std::string type = TypeFor(without_type, path);
-  // A person needs to hear it only when the copy is made.
-  const bool is_known = IsTerminal(STDERR_FILENO) &&
-                        PathExists(QuantizedCopy(options.folder, path, name.repo, type).Path());
-  if (!quiet && !is_known) {
-    PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n", type,
-               options.url, StoredType(path));
-  }
-  return InType(path, name.repo, type, options.folder, quiet);
-}
-
-// The file of hf:OWNER/REPO[@REVISION]/FILE, if huggingface_hub has downloaded all of it.
-std::optional<std::string> FileInHubCache(const std::string& url) {
-  const std::optional<RepoFile> file = RepoFileAt(url);
-  const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
-  if (!url.starts_with("hf:") || !file || !hub.ok()) return {};
-  for (const RepoFiles& snapshot : RepoFiles::InCache(file->name, hub->cache)) {
-    const StatusOr<std::string> path = snapshot.Get(file->path);
-    if (path.ok() && MappedParts::Open(*path).ok()) return *path;
-  }
-  return {};
-}
-
-// Turns the address of a page at Hugging Face into the name of its repository or file. Other text,
-// and the address of a download, stay as they are.
-std::string WithoutHubPage(const std::string& typed) {
-  std::string_view rest = typed;
-  const bool has_scheme = rest.starts_with("https://");
-  if (has_scheme) rest.remove_prefix(8);
-  const std::string_view host = rest.substr(0, rest.find('/'));
-  if ((host != "huggingface.co" && host != "hf.co") || host == rest) return typed;
-  rest = rest.substr(host.size() + 1, rest.find_first_of("?#") - host.size() - 1);
-  if (rest.ends_with('/')) rest.remove_suffix(1);
-  const std::string_view repo = rest.substr(0, EndOfRepository(rest));
-  const std::string_view page = rest.substr(repo.size());
-  if (!ParseRepoName(repo)) return typed;
-  if (page.empty() || page == "/tree/main") return std::string(repo);
-  if (page.starts_with("/tree/")) return fmt::format("{}@{}", repo, page.substr(6));
-  if (page.starts_with("/blob/")) return fmt::format("hf:{}@{}", repo, page.substr(6));
-  return typed;
+  KV_ASSIGN_OR_RETURN(const ModelPath newest, PullRepo(name, options, quiet, with));
+  StatusOr<ModelPath> model = InTypeOfName(newest, name, options, quiet, without_type, with);
+  // Weights that are not numbers show only when they are quantized. If the type has worked for another
+  // commit, the fault is this one's.
+  if (!absl::IsInvalidArgument(model.status()) || options.force ||
+      !HasQuantizedCommit(name, newest.path, options, without_type))
+    return model;
+  if (!ModelVersion(newest.path).NoteBroken(std::string(MessageOf(model.status())))) return model;
+  KV_ASSIGN_OR_RETURN(const ModelPath older, PullRepo(name, options, quiet, with));
+  if (older.path == newest.path) return model;
+  return InTypeOfName(older, name, options, quiet, without_type, with);
 }
 
 // For text that is no file, folder, name or URL: an error if its form shows what the user meant.
@@ -433,116 +205,6 @@ Status AdviseOnModelName(const std::string& typed) {
       "as "
       "HuggingFaceTB/SmolLM2-135M-Instruct, and `kvasir list` shows those on this machine",
       typed, is_sentence ? ", and the model comes first" : "");
-}
-
-// Each of these returns the path of the model in `outline`, or an empty one if it needs no outline.
-
-StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& kept_folder,
-                                  const std::string& repo, const std::string& type,
-                                  const std::string& models_folder, ModelOutline& outline) {
-  if (IsAdapter(folder)) return ModelPath();
-  const bool is_whole = folder == kept_folder;
-  if (IsStoredType(folder, type)) return ModelPath{is_whole ? "" : folder, ""};
-  KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
-  if (is_whole && PathExists(QuantizedCopy(models_folder, folder, repo, type).Path()))
-    return ModelPath();
-  const StatusOr<std::string> path = outline.AddQuantized(folder, *FindQuantizeType(type));
-  // A folder that cannot be quantized says why when it is opened.
-  return path.ok() ? ModelPath{*path, folder} : ModelPath{folder, ""};
-}
-
-StatusOr<ModelPath> OutlineRepo(const RepoName& name, const FetchOptions& options,
-                                WithoutType without_type, ModelOutline& outline) {
-  if (FindRepoDownload(name, options.folder)) return ModelPath();
-  const auto in_type = [&](const std::string& folder, const std::string& kept_folder) {
-    const std::string type = name.type.empty() ? TypeFor(without_type, folder) : name.type;
-    return OutlineInType(folder, kept_folder, name.repo, type, options.folder, outline);
-  };
-  const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
-  const std::string chosen = name.type.empty() ? UsualTypeOf(cache) : name.type;
-  const StatusOr<std::string> cached = FindCachedModel(cache, chosen);
-  if (cached.ok() && IsFolder(*cached)) return in_type(*cached, *cached);
-  // Without a type, the hub may have a better choice than the cache.
-  if (cached.ok() && !chosen.empty()) return ModelPath();
-  KV_ASSIGN_OR_RETURN(
-      const RepoFiles repo,
-      AskForFiles(name, cached.ok() ? Impatient(options) : options, /*quiet=*/true));
-  KV_ASSIGN_OR_RETURN(const RepoModel model, ChooseRepoModel(repo, name.type));
-  KV_RETURN_IF_ERROR(repo.Outline(model.weights, outline));
-  if (!model.file.empty()) return ModelPath{outline.folder() + "/" + model.file, ""};
-  return in_type(outline.folder(), "");
-}
-
-StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
-  KV_ASSIGN_OR_RETURN(const Url url, ParseHttpUrl(options.url));
-  const auto is_it = [&](const Download& file) { return file.finished() && file.url == url.text; };
-  // A link with a query may be valid only once.
-  if (!options.url.ends_with(".gguf") || options.url.find('?') != std::string::npos ||
-      FileInHubCache(options.url) || std::ranges::any_of(ListDownloads(options.folder), is_it)) {
-    return ModelPath();
-  }
-  const std::optional<PartName> part = ReadPartName(options.url);
-  std::string name = "model.gguf";
-  for (uint32_t number = part ? std::min(part->count, kMaxFileParts) : 1; number > 0; --number) {
-    if (part) options.url = NameOfPart(*part, number);
-    if (part) name = NameOfPart({"model", number, part->count}, number);
-    KV_RETURN_IF_ERROR(outline.AddRemote(name, options));
-  }
-  return ModelPath{outline.folder() + "/" + name, ""};
-}
-
-StatusOr<ModelPath> OutlineTyped(const std::string& typed, const std::string& models_dir,
-                                 WithoutType without_type, ModelOutline& outline) {
-  FetchOptions options;
-  options.url = typed;
-  options.folder = ModelsFolder(models_dir);
-  options.retries = 1;  // FetchModel is more patient.
-  options.logs_waits = true;
-  options.idle_timeout = kHubPatience;
-  options.progress = [](const FetchProgress&) { return !Interrupted().load(); };
-  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
-  if (const auto [folder, type] = SplitType(typed); IsFolder(folder))
-    return OutlineInType(folder, folder, "", type, options.folder, outline);
-  if (const auto name = ParseRepoName(typed))
-    return OutlineRepo(*name, options, without_type, outline);
-  return LooksLikeUrl(typed) ? OutlineUrl(options, outline) : ModelPath();
-}
-
-// What loading would find before it reads the weights.
-Status CheckLoadable(const ModelSource& source) {
-  if (DraftHeadFile::IsAloneIn(source.gguf())) return OkStatus();  // Its model will judge it.
-  KV_RETURN_IF_ERROR(CheckModel(source.gguf()));
-  KV_RETURN_IF_ERROR(TextModel::Load(source.gguf()).status());
-  return CheckRoomFor(source);
-}
-
-std::optional<LocalModel> FindInCatalog(const std::string& typed, const std::string& models_dir,
-                                        WithoutType without_type) {
-  const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
-  if (typed.empty() || !hub.ok()) return std::nullopt;
-  const std::string usual_type = without_type == WithoutType::kFast ? "R8"
-                                 : without_type == WithoutType::kOriginal
-                                     ? std::string(kSafetensorsType)
-                                     : "";
-  const CatalogPlaces places = {ModelsFolder(models_dir), hub->cache, OllamaStores()};
-  const std::string name = WithoutHubPage(typed);
-  std::optional<LocalModel> model = ResolveToRun(name, usual_type, places);
-  // Ollama's names may begin with hf.co.
-  if (model.has_value() || name == typed) return model;
-  const std::optional<RepoName> repo = ParseRepoName(name);
-  const bool is_cached =
-      repo && FindCachedModel(RepoFiles::InCache(*repo, hub->cache), repo->type).ok();
-  return is_cached ? std::nullopt : ResolveToRun(typed, usual_type, places);
-}
-
-std::string SuggestionFor(const std::string& typed, const std::string& models_dir) {
-  const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
-  if (typed.empty() || LooksLikeUrl(typed) || !hub.ok()) return "";
-  std::vector<std::string> names;
-  for (const LocalModel& model : ScanOffers({ModelsFolder(models_dir), hub->cache, OllamaStores()}))
-    names.push_back(model.has_namesake && !model.aliases.empty() ? model.aliases.front()
-                                                                 : model.name);
-  return SuggestKeptName(typed, names);
 }
 
 Status FetchTyped(ModelPath* model, const std::string& models_dir, WithoutType without_type,
@@ -685,8 +347,7 @@ const LocalModel* FindCopyOfLastTarget(const std::string& name, const LocalModel
 
 Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType without_type,
                   Companions with) {
-  if (InCapitals(model->path).ends_with(kRepackedSuffix) && !PathExists(model->path))
-    model->path.resize(model->path.rfind(':'));
+  model->path = WithoutRepacked(model->path);
   const std::string typed = model->path;
   if (model->lora.empty()) {
     if (std::optional<LocalModel> listed = FindInCatalog(typed, models_dir, without_type)) {
@@ -699,12 +360,10 @@ Status FetchModel(ModelPath* model, const std::string& models_dir, WithoutType w
   if (model->lost_folder.empty() || QuantizedCopy::LacksWeights(model->lost_folder))
     KeepIfWithoutSource(*model, ModelsFolder(models_dir));
   const Status status = FetchTyped(model, models_dir, without_type, with);
-  const bool is_missing = absl::IsNotFound(status) || absl::IsPermissionDenied(status) ||
-                          (status.ok() && !PathExists(model->path));
-  const std::string suggestion = is_missing ? SuggestionFor(typed, models_dir) : "";
-  if (suggestion.empty()) return status;
-  if (status.ok()) return NotFound("{}: there is no such file or folder{}", typed, suggestion);
-  return MakeStatus(status.code(), std::string(MessageOf(status)) + suggestion);
+  if (!status.ok() || PathExists(model->path)) return WithSuggestion(status, typed, models_dir);
+  const std::string suggestion = SuggestionFor(typed, models_dir);
+  if (suggestion.empty()) return OkStatus();
+  return NotFound("{}: there is no such file or folder{}", typed, suggestion);
 }
 
 bool UseLastCopy(ModelFlags& model, bool only_after_nan) {
@@ -734,30 +393,9 @@ bool UseLastCopy(ModelFlags& model, bool only_after_nan) {
   return true;
 }
 
-StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir,
-                                     WithoutType without_type) {
-  if (typed.empty() || PathExists(typed)) return OutlinedModel();
-  if (FindInCatalog(typed, models_dir, without_type).has_value()) return OutlinedModel();
-  StatusOr<std::unique_ptr<ModelOutline>> outline = ModelOutline::Create();
-  if (!outline.ok()) return OutlinedModel();
-  CatchInterrupts();
-  StatusOr<ModelPath> model =
-      OutlineTyped(WithoutHubPage(typed), models_dir, without_type, **outline);
-  if (model.status().code() == StatusCode::kCancelled) return model.status();
-  if (!model.ok() || model->path.empty()) return OutlinedModel();
-  model->typed = ShownName(typed);
-  return OutlinedModel{*std::move(outline), *std::move(model)};
-}
-
 Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with,
                         WithoutType without_type) {
-  KV_ASSIGN_OR_RETURN(OutlinedModel outlined, OutlineModel(model->path, models_dir, without_type));
-  if (outlined.outline != nullptr) {
-    KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source,
-                        ModelSource::Open(outlined.model));
-    KV_RETURN_IF_ERROR(source->Explain(CheckLoadable(*source)));
-    outlined.outline.reset();
-  }
+  KV_RETURN_IF_ERROR(CheckBeforeFetching(model->path, models_dir, without_type));
   const std::string typed = model->path;
   KV_RETURN_IF_ERROR(FetchModel(model, models_dir, without_type, with));
   if (!model->preset.is_ollamas()) return OkStatus();
@@ -776,6 +414,28 @@ Status FetchModelToLoad(ModelFlags& model, Companions with) {
   return FetchModelToLoad(&model, model.models_dir, with, WithoutType::kFast);
 }
 
+StatusOr<ModelPath> InTypeOfName(const ModelPath& model, RepoName name, const FetchOptions& options,
+                                 bool quiet, WithoutType without_type, Companions with) {
+  std::string path = model.path;
+  if (!IsFolder(path))
+    return name.type == "R8" ? InR8(model, name.repo, options.folder, quiet) : model;
+  if (IsAdapter(path)) {
+    KV_ASSIGN_OR_RETURN(path, PullAdapted(path, "", options, quiet, with));
+    name.repo.clear();  // Its files are not those of one repository.
+  }
+  if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
+  if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
+  const std::string type = TypeFor(without_type, path);
+  // A person needs to hear it only when the copy is made.
+  const bool is_known = IsTerminal(STDERR_FILENO) &&
+                        PathExists(QuantizedCopy(options.folder, path, name.repo, type).Path());
+  if (!quiet && !is_known) {
+    PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n", type,
+               options.url, StoredType(path));
+  }
+  return InType(path, name.repo, type, options.folder, quiet);
+}
+
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
                               Companions with) {
   CatchInterrupts();
@@ -789,12 +449,7 @@ StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType with
   StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with);
   if (path.ok() && QuantizedCopy::IsKept(path->path, options.folder))
     QuantizedCopy::NoteRevision(path->path, name->revision);
-  if (path.ok() || path.status().code() == StatusCode::kCancelled) return path;
-  // In "models/llama", the user has more likely mistyped a path.
-  const bool may_be_path = IsFolder(name->repo.substr(0, name->repo.find('/')));
-  return WithPrefix(
-      path.status(),
-      may_be_path ? options.url + " is no file or folder, and as a name at the hub" : options.url);
+  return path.ok() ? path : WithNameAtHub(path.status(), *name, options.url);
 }
 
 StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model) {

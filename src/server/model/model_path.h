@@ -4,12 +4,11 @@
 #define KVASIR_SERVER_MODEL_MODEL_PATH_H_
 
 #include <cstdint>
-#include <memory>
 #include <string>
 
 #include "base/status.h"
-#include "hub/model_outline.h"
 #include "hub/model_source.h"
+#include "hub/repo_name.h"
 #include "io/fetch.h"
 #include "server/model/speculation_flag.h"
 
@@ -29,16 +28,6 @@ struct Companions {
 Status FetchModel(ModelPath* model, const std::string& models_dir,
                   WithoutType without_type = WithoutType::kQuantized, Companions with = {});
 
-// The model as FetchModel will give it, but without its weights.
-struct OutlinedModel {
-  // Null if the model is ready on this machine, or after an error, which FetchModel will report.
-  std::unique_ptr<ModelOutline> outline;
-  ModelPath model;
-};
-// Downloads only settings and headers, and quantizes nothing. Fails only with kCancelled.
-StatusOr<OutlinedModel> OutlineModel(const std::string& typed, const std::string& models_dir,
-                                     WithoutType without_type = WithoutType::kQuantized);
-
 // FetchModel for a model that is to be loaded. One that Kvasir cannot run, or that is too large for
 // this machine, is refused before it is downloaded or quantized.
 Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Companions with = {},
@@ -55,6 +44,10 @@ bool UseLastCopy(ModelFlags& model, bool only_after_nan);
 // has a checksum or a name.
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
                               Companions with);
+
+// Gives a repository's file or folder, which is on this machine, the type that `name` asks for.
+StatusOr<ModelPath> InTypeOfName(const ModelPath& model, RepoName name, const FetchOptions& options,
+                                 bool quiet, WithoutType without_type, Companions with);
 
 // The MTP head in the repository `typed` that fits the file `model` best. Empty if there is none.
 StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model);

@@ -27,6 +27,7 @@
 #include "server/model/head_plan.h"
 #include "server/model/large_biases.h"
 #include "server/model/model_room.h"
+#include "server/model/repo_update.h"
 #include "server/model/team_size.h"
 #include "server/model/weight_cache.h"
 
@@ -205,6 +206,20 @@ class ModelOpener {
     return opened_.plan;
   }
 
+  // In place of Plan and Load.
+  StatusOr<PlannedModel> PlanWithContext() {
+    KV_ASSIGN_OR_RETURN(const MemoryPlan plan, Plan());
+    if (is_text_encoder()) {
+      KV_ASSIGN_OR_RETURN(const auto settings, ReadTextEncoderSettings(source_.gguf()));
+      return PlannedModel{plan, ContextOf(settings)};
+    }
+    KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                        ReadModelConfig(source_.gguf(), options_.context_tokens));
+    StatusOr<KvSize> size = SizePlannedKv(OptionsWithEncoder(), config);
+    if (!size.ok()) size = SizePlannedKv(options_, config);  // Load also tries without the encoder.
+    return PlannedModel{plan, size.ok() ? size->context_tokens : 0};
+  }
+
   // In place of Plan and Load. If there is no plan, the context is the one that was asked for.
   StatusOr<ExpectedModel> Expect() {
     is_quiet_ = true;
@@ -219,10 +234,7 @@ class ModelOpener {
     const uint32_t asked =
         options_.context_tokens > 0 ? options_.context_tokens : config.context_length;
     if (options_.gpu.has_value() || !Plan().ok()) return ExpectedModel{asked};
-    options_.kv_bytes_cap = opened_.plan.kv_bytes;
-    const StatusOr<KvSize> size =
-        SizeKv(OptionsWithEncoder(), config,
-               KvLayoutFor(config, options_.block_tokens, options_.kv_types));
+    const StatusOr<KvSize> size = SizePlannedKv(OptionsWithEncoder(), config);
     return ExpectedModel{size.ok() ? size->context_tokens : asked,
                          size.ok() && encoder_.has_value(),
                          "",
@@ -286,7 +298,7 @@ class ModelOpener {
   Status NoteProbe(const Status& status, const ModelPath& model) const {
     if (status.code() != StatusCode::kDataLoss) return status;
     NoteFailedLoad(model, ModelsFolder(flags_.models_dir));
-    return InvalidArgument("{}", MessageOf(status));
+    return InvalidArgument("{}{}", MessageOf(status), NoteBrokenCommit(model, status));
   }
 
   // Each trial has a real team, so that its stacks count against a limit of addresses.
@@ -359,6 +371,13 @@ class ModelOpener {
           std::max(options.limits.max_rows, encoder_->whole_rows + needs_.max_sequences);
     }
     return options;
+  }
+
+  StatusOr<KvSize> SizePlannedKv(LoadedModelOptions options, const ModelConfig& config) const {
+    options.kv_bytes_cap = opened_.plan.kv_bytes;
+    const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
+    KV_RETURN_IF_ERROR(layout.Validate());
+    return SizeKv(options, config, layout);
   }
 
   Status Divide() {
@@ -538,10 +557,10 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   return opened;
 }
 
-StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
-                               const ModelSource& source) {
+StatusOr<PlannedModel> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
+                                 const ModelSource& source) {
   KV_ASSIGN_OR_RETURN(LoadedModelOptions options, LoadOptions(flags, needs));
-  return ModelOpener(flags, needs, source, std::move(options)).Plan();
+  return ModelOpener(flags, needs, source, std::move(options)).PlanWithContext();
 }
 
 StatusOr<ExpectedModel> ExpectModel(const ModelFlags& flags, const OpenNeeds& needs,

@@ -82,9 +82,13 @@ StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
 // a second. Errors are prefixed with the file's name.
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs);
 
+struct PlannedModel {
+  MemoryPlan plan;
+  uint32_t context_tokens = 0;  // 0: the plan's KV cache is too small to start with.
+};
 // The plan that OpenModel would follow now. `source` is the opened model of `flags`.
-StatusOr<MemoryPlan> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
-                               const ModelSource& source);
+StatusOr<PlannedModel> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,
+                                 const ModelSource& source);
 
 struct ExpectedModel {
   uint32_t context_tokens = 0;

@@ -1,0 +1,65 @@
+// ModelVersion: one commit's version of a repository's model, and how well it works with this program.
+//
+// A check opens the files, builds the tokenizer and renders a plain chat. It reads no weights. In the
+// hub's cache its result is saved, and holds until the program or one of the files changes.
+// Thread: one at a time; several processes may check the same version.
+#ifndef KVASIR_HUB_REPO_VERSION_H_
+#define KVASIR_HUB_REPO_VERSION_H_
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+
+namespace kvasir {
+
+class ModelVersion {
+ public:
+  // From the worst to the best. A model that has no use for a chat template gets kWorks without one.
+  enum class Grade : uint8_t { kBroken, kCannotChat, kWorks };
+  struct Verdict {
+    Grade grade = Grade::kWorks;
+    std::string problem = {};
+  };
+
+  // `path` is a GGUF file or a hub folder, in a snapshot or in a ModelOutline.
+  explicit ModelVersion(std::string path);
+
+  // This version's problem, if `older` has a better grade. Otherwise it is empty. Fails if this process
+  // cannot open one of them for reasons of its own, such as `ulimit -v`.
+  StatusOr<std::string> RegressionFrom(ModelVersion& older);
+
+  // Saves a problem that has shown only in the weights. False if the version is not in the hub's cache,
+  // or that cannot be written.
+  bool NoteBroken(const std::string& problem) const;
+
+ private:
+  StatusOr<Verdict> Check();
+  std::string VerdictPath() const;  // Empty outside the hub's cache.
+  std::optional<Verdict> ReadVerdict() const;
+  bool WriteVerdict(const Verdict& verdict) const;
+
+  std::string path_;
+  std::string content_;  // A fingerprint that is equal for commits with the same files.
+  std::string stamp_;    // A fingerprint of the program and of the files' dates.
+  std::optional<Verdict> verdict_;
+};
+
+struct CachedModel {
+  std::string path;
+  std::string passed_over = {};  // The newest commit that has a worse version, and why; or empty.
+  bool is_certain = true;        // False if this process could not compare the versions.
+};
+
+// The newest of the versions with the best grade. A single version is not checked.
+// REQUIRES: there is a path, and the newest comes first.
+CachedModel BestVersionOf(const std::vector<std::string>& paths);
+
+// For the log. `path` is the commit's snapshot, or a file in it.
+std::string PassedOverText(const std::string& path, const std::string& problem);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_HUB_REPO_VERSION_H_
