@@ -40,8 +40,7 @@ function(kvasir_unhide_headers system links)
   endif()
 endfunction()
 
-# A user who names /usr/local in CMAKE_PREFIX_PATH gets its libraries, and so needs its headers.
-if(KVASIR_USES_PACKAGES AND NOT ";${CMAKE_PREFIX_PATH};" MATCHES ";/usr/local/?;")
+if(KVASIR_SKIPS_USR_LOCAL)
   kvasir_unhide_headers(/usr/include/${CMAKE_LIBRARY_ARCHITECTURE} ${CMAKE_BINARY_DIR}/system_headers/architecture)
   kvasir_unhide_headers(/usr/include ${CMAKE_BINARY_DIR}/system_headers/common)
 endif()

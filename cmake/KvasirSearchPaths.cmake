@@ -9,7 +9,17 @@ if(EXISTS /var/lib/dpkg/status AND NOT KVASIR_CONDA AND NOT CMAKE_CROSSCOMPILING
     set(purges ON)
   endif()
   set(KVASIR_PREFERS_SYSTEM ON CACHE INTERNAL "")
-  set(KVASIR_USES_PACKAGES ON)
+  if(NOT ";${CMAKE_PREFIX_PATH};" MATCHES ";/usr/local/?;")  # A user who names it gets its libraries.
+    set(KVASIR_SKIPS_USR_LOCAL ON)
+  endif()
+endif()
+
+# pkg-config would search these folders before /usr. It still finds what only /usr/local has.
+if(KVASIR_SKIPS_USR_LOCAL AND DEFINED ENV{PKG_CONFIG_PATH})
+  string(REPLACE ":" ";" folders "$ENV{PKG_CONFIG_PATH}")
+  list(FILTER folders EXCLUDE REGEX "^/usr/local/(lib|share)")
+  list(JOIN folders ":" folders)
+  set(ENV{PKG_CONFIG_PATH} "${folders}")
 endif()
 
 # Sets `prefix` to the unwanted environment in which the path lies, or to nothing.
@@ -47,7 +57,11 @@ foreach(name IN LISTS cached)
   if(type MATCHES "PATH$")
     kvasir_foreign_conda("${${name}}")
     get_property(help CACHE "${name}" PROPERTY HELPSTRING)
-    if(prefix OR (purges AND "${${name}}" MATCHES "^/" AND NOT "${${name}}" MATCHES "^/usr/(bin|include|lib|share)"
+    set(is_passed_over OFF)
+    if(KVASIR_SKIPS_USR_LOCAL AND name MATCHES "^pkgcfg_lib_" AND "${${name}}" MATCHES "^/usr/local/lib")
+      set(is_passed_over ON)
+    endif()
+    if(prefix OR is_passed_over OR (purges AND "${${name}}" MATCHES "^/" AND NOT "${${name}}" MATCHES "^/usr/(bin|include|lib|share)"
                   AND NOT help MATCHES "command line" AND NOT name MATCHES "^KVASIR"))
       foreach(stale ${name} ${pkg_config_results})
         unset(${stale} CACHE)

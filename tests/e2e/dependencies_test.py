@@ -124,13 +124,17 @@ project(small CXX)
 include("{ROOT}/cmake/KvasirSearchPaths.cmake")
 add_library(kvasir_plain_flags INTERFACE)
 find_package(fmt REQUIRED)
+find_package(PkgConfig REQUIRED)
+pkg_check_modules(FMT REQUIRED fmt)
+file(WRITE build/pkg_config_prefix ${{FMT_PREFIX}})
 add_executable(small small.cc)
 target_link_libraries(small PRIVATE kvasir_plain_flags fmt::fmt)
 include("{ROOT}/cmake/KvasirLocalHeaders.cmake")
 """
 SOURCE = '#include <fmt/core.h>\n#include <cstdio>\nint main() { std::printf("%d", FMT_VERSION); }\n'
 LOCAL_FMT = {"include/fmt/core.h": "#define FMT_VERSION 7\n",
-             "lib/cmake/fmt/fmt-config.cmake": "add_library(fmt::fmt INTERFACE IMPORTED)\n"}
+             "lib/cmake/fmt/fmt-config.cmake": "add_library(fmt::fmt INTERFACE IMPORTED)\n",
+             "lib/pkgconfig/fmt.pc": "prefix=/usr/local\nName: fmt\nDescription: another fmt\nVersion: 7\n"}
 
 
 @unittest.skipUnless(os.path.exists("/usr/include/fmt/core.h") and os.path.exists("/usr/bin/cmake"), "needs Debian's fmt and CMake")
@@ -166,6 +170,11 @@ class LocalLibraryTest(unittest.TestCase):
         (self.folder / "build/CMakeFiles/small.dir/small.cc.o").unlink()
         self.assertEqual(self.built_version(), debians)
         self.assertNotEqual(debians, 7)
+
+    def test_pkg_config_takes_debians_library_too(self):
+        self.install_local_fmt()
+        self.run_inside("PKG_CONFIG_PATH=/usr/local/lib/pkgconfig cmake -G Ninja -B build")
+        self.assertEqual((self.folder / "build/pkg_config_prefix").read_text(), "/usr")
 
     def test_a_user_who_chooses_the_local_library_gets_its_headers(self):
         self.install_local_fmt()
