@@ -68,8 +68,11 @@ class InspectCommand : public Command {
     if (!planned.ok()) return {std::string(MessageOf(planned.status()))};
     const MemoryPlan& plan = planned->plan;
     if (plan.missing_bytes() != 0) {
+      // Rounded up, so that a user who provides this amount has enough.
+      constexpr uint64_t kMiB = 1 << 20;
+      const uint64_t needed_bytes = (plan.total_bytes() + kMiB - 1) / kMiB * kMiB;
       return {fmt::format("it needs at least {}, but only {} are available",
-                          ShownBytes(plan.total_bytes()), ShownBytes(plan.room_bytes))};
+                          ShownBytes(needed_bytes), ShownBytes(plan.room_bytes))};
     }
     if (planned->context_tokens == 0) return {"the weights leave no room for the KV cache"};
     // --available-memory may ask about a larger machine.

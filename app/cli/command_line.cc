@@ -312,10 +312,10 @@ std::string KeyHint(const std::string& key, const std::vector<std::string>& know
   for (const std::string_view start : {"kvasir-", "export kvasir-"}) {
     if (!key.starts_with(start)) continue;
     const std::string option = key.substr(start.size());
-    const std::string nearest = NearestName(option, known);
+    if (std::ranges::count(known, option) == 0) return DidYouMean(option, known);
     return fmt::format(
         "; {} is the name of an environment variable, so set it there, or write `{} = ...` here",
-        EnvironmentName(option), nearest.empty() ? "option" : nearest);
+        EnvironmentName(option), option);
   }
   return DidYouMean(key, known);
 }

@@ -238,6 +238,7 @@ class SettingsTest(ProgramTest):
                 ("threads = 1\nthraeds = 2\n", (":2:", "thraeds", "did you mean threads?")),
                 ("KVASIR_MODEL=m.gguf\n", (":1:", "KVASIR_MODEL is the name of an environment variable", "`model = ...`")),
                 ("export KVASIR_KV_MEMORY=4G\n", (":1:", "KVASIR_KV_MEMORY is", "`kv-memory = ...`")),
+                ("KVASIR_THRAEDS=2\n", (":1:", "did you mean threads?")),
                 ("# fine\n\n[logits]\ntop = many\n", (":4:", "top", "many")),
                 ("threads = 0\n", (":1:", "threads")),
                 ("threads\n", (":1:", "threads")),
