@@ -151,18 +151,21 @@ std::vector<std::string> RepoFiles::CachedCommits() const {
   for (const std::string_view line : TrimmedLines(lines)) {
     if (IsCommit(line) && std::ranges::count(commits, line) == 0) commits.emplace_back(line);
   }
-  // Other programs and earlier releases move a branch without a note.
-  if (name_.revision == RepoName().revision && !commits.empty()) {
-    std::ranges::copy(UnnamedCommits(root_), std::back_inserter(commits));
-  }
   return commits;
 }
 
 std::vector<RepoFiles> RepoFiles::InCache(const RepoName& name, const std::string& cache) {
   std::vector<RepoFiles> snapshots;
   RepoFiles repo(name, cache);
-  for (const std::string& commit : repo.CachedCommits()) {
-    repo.commit_ = commit;
+  std::vector<std::string> commits = repo.CachedCommits();
+  const size_t named_count = commits.size();
+  // Other programs and earlier releases move a branch without a note.
+  if (name.revision == RepoName().revision && !commits.empty()) {
+    std::ranges::copy(UnnamedCommits(repo.root_), std::back_inserter(commits));
+  }
+  for (size_t i = 0; i < commits.size(); ++i) {
+    repo.commit_ = commits[i];
+    repo.is_unnamed_ = i >= named_count;
     repo.files_ = FilesBelow(repo.folder());
     if (!repo.files_.empty()) snapshots.push_back(repo);
   }

@@ -48,6 +48,8 @@ class RepoFiles {
   const std::map<std::string, File>& files() const { return files_; }  // By path.
   bool has_encoder_gguf() const { return has_encoder_gguf_; }  // False if the hub was not asked.
   std::string folder() const { return root_ + "/snapshots/" + commit_; }
+  // True for a snapshot that no branch is known to have had. InCache lists those last, for main.
+  bool is_unnamed() const { return is_unnamed_; }
 
   // Downloads the file unless it is there, and returns its path, which is in folder().
   StatusOr<std::string> Get(const std::string& path) const;
@@ -77,6 +79,7 @@ class RepoFiles {
   std::string commit_;
   std::map<std::string, File> files_;
   bool has_encoder_gguf_ = false;
+  bool is_unnamed_ = false;
   FetchOptions options_;
   Downloader download_;  // Empty for InCache.
 };

@@ -321,12 +321,22 @@ Status RememberWithDownloads(const RepoFiles& repo) {
 StatusOr<CachedModel> ChooseCachedModel(std::span<const RepoFiles> snapshots,
                                         const std::string& type) {
   Status first;
-  std::vector<std::string> versions;
+  std::vector<std::string> versions, unnamed;
   for (const RepoFiles& snapshot : snapshots) {
     const StatusOr<std::string> path = GetRepoModel(snapshot, type);
-    if (path.ok()) versions.push_back(*path);
+    if (path.ok()) (snapshot.is_unnamed() ? unnamed : versions).push_back(*path);
     first.Update(path.status());
   }
+  // An unnamed snapshot may be another branch's model that the user has pulled by its commit. So it
+  // only stands in if none of the branch's own versions can run at all.
+  if (!versions.empty()) {
+    CachedModel own = BestVersionOf(versions);
+    if (unnamed.empty()) return own;
+    const StatusOr<bool> is_broken = ModelVersion(own.path).IsBroken();
+    own.is_certain &= is_broken.ok();
+    if (!is_broken.value_or(false)) return own;
+  }
+  versions.insert(versions.end(), unnamed.begin(), unnamed.end());
   if (versions.empty()) return first.ok() ? NotFound("it is not in the hub's cache") : first;
   return BestVersionOf(versions);
 }

@@ -106,7 +106,7 @@ std::string WithoutPlace(std::string_view problem, const std::filesystem::path& 
 ModelVersion::ModelVersion(std::string path) : path_(std::move(path)) {
   std::vector<std::filesystem::path> files = EntriesOf(path_);
   if (files.empty()) files = PartsOfFile(path_);
-  std::string targets, dates = VersionOfProgram();
+  std::string targets, dates;
   for (const std::filesystem::path& file : files) {
     // A snapshot's files are links to blobs, whose names are their checksums.
     std::error_code error;
@@ -115,7 +115,8 @@ ModelVersion::ModelVersion(std::string path) : path_(std::move(path)) {
     dates += VersionOfFile(file) + "\n";
   }
   content_ = HashOfFacts(targets);
-  stamp_ = HashOfFacts(dates);
+  files_stamp_ = HashOfFacts(dates);
+  check_stamp_ = HashOfFacts(VersionOfProgram() + dates);
 }
 
 StatusOr<std::string> ModelVersion::RegressionFrom(ModelVersion& older) {
@@ -126,8 +127,13 @@ StatusOr<std::string> ModelVersion::RegressionFrom(ModelVersion& older) {
   return own.grade < other.grade ? own.problem : std::string();
 }
 
+StatusOr<bool> ModelVersion::IsBroken() {
+  KV_ASSIGN_OR_RETURN(const Verdict verdict, Check());
+  return verdict.grade == Grade::kBroken;
+}
+
 bool ModelVersion::NoteBroken(const std::string& problem) const {
-  return WriteVerdict({Grade::kBroken, WithoutPlace(problem, path_)});
+  return WriteVerdict(files_stamp_, {Grade::kBroken, WithoutPlace(problem, path_)});
 }
 
 StatusOr<ModelVersion::Verdict> ModelVersion::Check() {
@@ -137,7 +143,7 @@ StatusOr<ModelVersion::Verdict> ModelVersion::Check() {
   if (IsFaultOfMachine(tried.status())) return tried.status();
   verdict_ =
       tried.value_or(Verdict{Grade::kBroken, WithoutPlace(MessageOf(tried.status()), path_)});
-  WriteVerdict(*verdict_);  // In a read-only cache, each process checks again.
+  WriteVerdict(check_stamp_, *verdict_);  // In a read-only cache, each process checks again.
   return *verdict_;
 }
 
@@ -150,16 +156,18 @@ std::string ModelVersion::VerdictPath() const {
 std::optional<ModelVersion::Verdict> ModelVersion::ReadVerdict() const {
   const std::string text = ReadText(VerdictPath()).value_or("");
   for (const Grade grade : {Grade::kBroken, Grade::kCannotChat, Grade::kWorks}) {
-    const std::string heading = VerdictHeading(stamp_, grade);
-    if (text.starts_with(heading)) return Verdict{grade, text.substr(heading.size())};
+    for (const std::string& stamp : {files_stamp_, check_stamp_}) {
+      const std::string heading = VerdictHeading(stamp, grade);
+      if (text.starts_with(heading)) return Verdict{grade, text.substr(heading.size())};
+    }
   }
   return std::nullopt;
 }
 
-bool ModelVersion::WriteVerdict(const Verdict& verdict) const {
+bool ModelVersion::WriteVerdict(const std::string& stamp, const Verdict& verdict) const {
   const std::string place = VerdictPath();
   return !place.empty() &&
-         KeepText(place, VerdictHeading(stamp_, verdict.grade) + verdict.problem).ok();
+         KeepText(place, VerdictHeading(stamp, verdict.grade) + verdict.problem).ok();
 }
 
 CachedModel BestVersionOf(const std::vector<std::string>& paths) {

@@ -31,19 +31,24 @@ class ModelVersion {
   // cannot open one of them for reasons of its own, such as `ulimit -v`.
   StatusOr<std::string> RegressionFrom(ModelVersion& older);
 
+  // Fails as RegressionFrom does.
+  StatusOr<bool> IsBroken();
+
   // Saves a problem that has shown only in the weights. False if the version is not in the hub's cache,
-  // or that cannot be written.
+  // or that cannot be written. It holds for later programs too, because their check would miss it: they
+  // would fail once more, and `list` would offer the version that works for removal.
   bool NoteBroken(const std::string& problem) const;
 
  private:
   StatusOr<Verdict> Check();
   std::string VerdictPath() const;  // Empty outside the hub's cache.
   std::optional<Verdict> ReadVerdict() const;
-  bool WriteVerdict(const Verdict& verdict) const;
+  bool WriteVerdict(const std::string& stamp, const Verdict& verdict) const;
 
   std::string path_;
-  std::string content_;  // A fingerprint that is equal for commits with the same files.
-  std::string stamp_;    // A fingerprint of the program and of the files' dates.
+  std::string content_;      // A fingerprint that is equal for commits with the same files.
+  std::string files_stamp_;  // A fingerprint of the files' dates.
+  std::string check_stamp_;  // A fingerprint of those and of the program.
   std::optional<Verdict> verdict_;
 };
 

@@ -4,11 +4,14 @@ import functools
 import hashlib
 import json
 import pathlib
+import re
 import resource
+import shutil
 import struct
 import subprocess
 import tempfile
 import unittest
+from unittest import mock
 
 from cli_harness import BINARY, HOME, kvasir
 from server_harness import Server
@@ -185,6 +188,33 @@ class BadCommitTest(HubCase):
             self.tidy()
             self.assertNotIn("quantizing", self.runs_offline(REPO, 0))
 
+    def test_another_build_still_knows_that_weights_compute_nan(self):
+        self.publish({FILE: gguf(0)})
+        self.runs(REPO, 0)
+        self.publish({FILE: gguf(BROKEN)})
+        self.assertIn("start again", self.call("logits", REPO, *LOGITS).stderr)
+        with mock.patch("support.catalog.BINARY", shutil.copy(BINARY, self.home)):  # The copy has another date.
+            self.tidy()
+            self.runs_offline(REPO, 0)
+
+    def test_another_branchs_commit_does_not_replace_a_main_that_cannot_chat(self):
+        self.publish({FILE: gguf(0, None)})
+        self.runs(REPO, 0)
+        commit = self.publish({FILE: gguf(1)}, branch="instruct")
+        self.runs(f"{REPO}@{commit}", 1)
+        self.assertNotIn("passed over", self.runs(REPO, 0) + self.runs_offline(REPO, 0))
+        self.tidy()
+        self.runs_offline(REPO, 0)
+
+    def test_a_version_stands_in_although_another_program_has_moved_the_branch(self):
+        self.publish({FILE: gguf(0)})
+        self.runs(REPO, 0)
+        self.publish({FILE: gguf(1)[:-1000]})
+        self.output("pull", REPO, "--force")
+        next(self.home.glob("hf/hub/*/kvasir/main.commits")).unlink()  # huggingface_hub keeps no earlier commits of a branch.
+        self.assertEqual(self.marks()[f"{REPO}:Q8_0"], [])
+        self.runs_offline(REPO, 0)
+
 
 class OlderVersionsTest(HubCase):
     def test_each_older_file_has_a_name_that_runs_and_removes_it(self):
@@ -284,6 +314,11 @@ class InspectTest(HubCase):
         self.assertRegex(self.output(*words), r"\nfits +no: it needs at least \d+ MiB, but only .* are available\n\nusable: model +yes")
         report = json.loads(self.output(*words, "--json"))
         self.assertEqual((report["fits"], report["context_tokens"], report["support"]["runnable"]), (False, None, True))
+
+    def test_the_memory_that_it_asks_for_is_enough(self):
+        self.publish({FILE: gguf(0)})
+        needed = re.search(r"it needs at least (\d+) MiB", self.output("inspect", REPO, "--available-memory", "1M"))[1]
+        self.assertRegex(self.output("inspect", REPO, "--available-memory", f"{needed}M"), r"\nfits +yes")
 
     def test_it_shows_the_version_that_would_run_and_downloads_none(self):
         newer = TEMPLATE + "{# new #}"
