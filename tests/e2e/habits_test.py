@@ -177,10 +177,11 @@ class TerminalTest(unittest.TestCase):
         self.terminal.read_until(STATUS + ".*> ")
 
     def messages(self):
-        with tempfile.NamedTemporaryFile() as file:
-            self.terminal.type(f"/save {file.name}\r")
+        with tempfile.TemporaryDirectory() as folder:
+            self.terminal.type(f"/save {folder}/chat\r")
             self.terminal.read_until("saved to .*> ")
-            return [(message["role"], message["content"]) for message in json.load(file)]
+            with open(f"{folder}/chat", encoding="utf-8") as file:
+                return [(message["role"], message["content"]) for message in json.load(file)]
 
     def test_run_without_a_prompt_chats(self):
         self.send("Hello\r")
