@@ -34,7 +34,8 @@
 namespace kvasir {
 namespace {
 
-constexpr uint32_t kStoreThreadCount = 10;
+// Under `ulimit -v`, their stacks need room: ten for a disk, and one for a remote store.
+constexpr uint32_t kStoreThreadCount = 11;
 
 uint64_t WeightCountOf(const GgufFile& file) {
   uint64_t count = 0;
