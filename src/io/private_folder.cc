@@ -11,7 +11,7 @@ namespace {
 
 struct MissingFolders {
   std::vector<std::filesystem::path> paths;  // The outermost one first.
-  uint64_t device = 0;                       // Of the folder that exists above them.
+  uint64_t device = 0;                       // The device of their nearest existing parent.
   int error = 0;                             // Why that folder is unknown.
 };
 

@@ -108,7 +108,7 @@ void DueStates::Start(const Choice& choice) {
     if (is_row) {
       state.saved = IsDueInRow(choice, turn.saved, state);
     } else if (turn.continues) {
-      // Of the states that earlier turns have saved, one in each checkpoint distance is enough.
+      // Earlier turns have saved many states. One in each checkpoint distance is enough.
       const bool first = turn.saved.empty() || turn.saved.back() / distance < state.end / distance;
       state.saved = state.place == StatePlace::kShared || state.end == last_saved ||
                     ((placed || first) && HasEnd(saved, state.end));

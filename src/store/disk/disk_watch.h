@@ -47,7 +47,7 @@ class DiskWatch {
 
  private:
   mutable Mutex mutex_;
-  std::vector<std::atomic<int64_t>*> step_turns_ KV_GUARDED_BY(mutex_);  // Of each Thread.
+  std::vector<std::atomic<int64_t>*> step_turns_ KV_GUARDED_BY(mutex_);  // One for each Thread.
 };
 
 }  // namespace kvasir
