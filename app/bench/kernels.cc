@@ -198,7 +198,7 @@ class Product {
       for (size_t i = first; i < first + count; ++i) {
         const PackedMatrix w = matrices.at(i % matrices.copies());
         const uint32_t panels = w.panel_count();
-        const uint32_t grain = PanelGrain(panels, activations_.rows, team.worker_count());
+        const uint32_t grain = PanelGrain(w.format, panels, activations_.rows, team.worker_count());
         const uint32_t units = panels * RowBlocks(activations_.rows, activations_.cols);
         team.ClaimNear(worker, units, grain, [&](uint32_t begin, uint32_t end) {
           ForRowBlocks(panels, begin, end, [&](uint32_t block, uint32_t from, uint32_t to) {

@@ -6,6 +6,7 @@
 #include "kernels/peak/table.h"
 #include "kernels/recurrent/table.h"
 #include "kernels/rotated/layout.h"
+#include "kernels/row_signs/row_signs.h"
 #include "kernels/rows/table.h"
 
 namespace kvasir {
@@ -24,6 +25,7 @@ const matmul::Kernels matmul::kAvx512bwKernels = {};
 const PeakTable kPeakAvx512bw = {};
 const RecurrentTable kRecurrentAvx512bw = {};
 const rotated::Kernels rotated::kAvx512bwKernels = {};
+const row_signs::MatMulFn row_signs::kAvx512bwMatMul = nullptr;
 const RowOpsTable kRowOpsAvx512bw = {};
 #endif
 

@@ -42,7 +42,7 @@ struct Way {
   uint32_t block_tokens = 16;
   uint32_t chunk = 64;
   uint32_t first_chunk = 0;  // 0: as long as the others.
-  KvTypes types;
+  KvTypes types = {};
 };
 
 constexpr uint32_t kStrangers = 4;
@@ -440,6 +440,24 @@ TEST(InvarianceGate, R8WeightsWithRealHeads) {
                        RealHeadsTokens(80), {});
   ExpectSameInEveryWay(LoadRealHeads("latent_5", LatentKeys(5), WeightFormat::kR8),
                        RealHeadsTokens(80), {});
+}
+
+// AVX2 has kernels of its own for a few rows: sweeps of Q8_0, and tiles of Q4_0 for 6 to 8 rows.
+TEST(InvarianceGate, StepsOfAFewRowsOnEveryInstructionSet) {
+  for (const WeightFormat format : {WeightFormat::kQ8_0, WeightFormat::kQ4_0}) {
+    const GoldenModel model = LoadRealHeads("gemma4", Gemma4Keys(), format);
+    const std::vector<TokenId> tokens = RealHeadsTokens(80);
+    const Outcome expected = Compute(model, tokens, {.chunk = 512});
+    for (const Isa isa : SupportedIsas()) {
+      if (isa == Isa::kScalar) continue;
+      for (const uint32_t chunk : {3, 6, 7, 8, 16, 40}) {
+        // A single worker's claims are large enough for sweeps.
+        const Outcome outcome = Compute(model, tokens, {.isa = isa, .threads = 1, .chunk = chunk});
+        EXPECT_TRUE(outcome.kv == expected.kv) << IsaName(isa) << ", chunk " << chunk;
+        EXPECT_TRUE(SameBits(outcome.logits, expected.logits)) << IsaName(isa) << ", " << chunk;
+      }
+    }
+  }
 }
 
 TEST(InvarianceGate, R8WeightsInEveryKind) {

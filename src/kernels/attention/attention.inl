@@ -5,6 +5,8 @@
 //   kExpVectors  exponentials that go side by side (1, 2 or 4)
 //   kDirectRows  up to this many rows read half precision straight into the tile; more rows share a
 //                panel converted to float once.
+//   kWholeTilesFitTails  whole_chunk.inl also computes a sequence's last chunk, and has wide tiles for
+//                three rows. True where that was measured to be faster.
 //
 // Both products are C[row][16 columns] += A[row][depth] * B[depth][16 columns], one chain of fused
 // multiply-adds per element in order of depth: for the scores the columns are tokens and the depth

@@ -334,6 +334,17 @@ TEST_F(AttentionTest, WholeChunksOfAnAnswer) {
   CheckShape({512, 32, 8, 2, 300, 0}, 1, 9);
 }
 
+// A sequence's last chunk: around the ends of a unit and of a group of four, with one row and with
+// rows whose ends lie in different units.
+TEST_F(AttentionTest, LastChunksOfAnAnswer) {
+  for (const uint32_t last : {14u, 15u, 16u, 31u, 62u, 63u, 64u, 79u, 130u, 252u}) {
+    for (const uint32_t group : {1u, 2u, 3u, 4u}) {
+      CheckShape({64, 16, group, 1, last, 0}, 1, last);
+      CheckShape({128, 32, group, 4, last, 0}, 1, last);
+    }
+  }
+}
+
 // The judge is the ordinary kernel on values that are a copy of the keys.
 TEST_F(AttentionTest, LatentValuesGiveTheBitsOfACopyOfTheKeys) {
   for (const auto& [shape, latent_dim] : {std::pair(Shape{576, 16, 20, 3, 254, 0}, 512u),
@@ -532,16 +543,21 @@ class SharedPages {
   }
   uint32_t row_count() const { return static_cast<uint32_t>(rows_.size()); }
 
-  // Different units of 16 tokens that rows see, K and V.
-  size_t DistinctUnits() const {
-    std::set<const std::byte*> units;
-    for (const AttentionRow& row : rows_) {
+  // How many units of 16 tokens the rows must read, K and V. Sequences read a unit together if they
+  // share its chunk to the end, which shows in the last block that they hold of that chunk.
+  size_t UnitsToRead() const {
+    std::set<std::pair<const std::byte*, const std::byte*>> reads;
+    for (size_t i = 0; i < rows_.size(); ++i) {
+      const AttentionRow& row = rows_[i];
+      const std::vector<std::byte*>& blocks = all_[sequence_[i]];
       for (uint32_t p = shape_.first_seen(row.position); p <= row.position; ++p) {
         const size_t unit = p % shape_.block_tokens / kUnitTokens;
-        units.insert(row.blocks[p / shape_.block_tokens] + unit);
+        const size_t chunk_end = (p / kChunkTokens + 1) * kChunkTokens / shape_.block_tokens;
+        reads.emplace(row.blocks[p / shape_.block_tokens] + unit,
+                      blocks[std::min(chunk_end, blocks.size()) - 1]);
       }
     }
-    return 2 * units.size();
+    return 2 * reads.size();
   }
 
  private:
@@ -597,9 +613,9 @@ TEST_F(AttentionTest, SharedUnitsAreReadOnceAndChangeNothing) {
       const uint32_t units = AttendInto(pages.Tile(0, rows), together.data(), stride);
       EXPECT_TRUE(SameBytes(together, alone)) << IsaName(isa);
       if (shape.window == 0) {
-        EXPECT_EQ(units, pages.DistinctUnits());
+        EXPECT_EQ(units, pages.UnitsToRead());
       } else {
-        EXPECT_GE(units, pages.DistinctUnits());
+        EXPECT_GE(units, pages.UnitsToRead());
       }
     }
   }

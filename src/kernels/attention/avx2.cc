@@ -9,6 +9,7 @@ constexpr int kTileRows = 6;
 constexpr int kTileCols = 1;
 constexpr int kExpVectors = 2;
 constexpr int kDirectRows = 6;
+constexpr bool kWholeTilesFitTails = true;
 // The order of these matters.
 // clang-format off
 #include "kernels/simd/vec16_avx2.inl"

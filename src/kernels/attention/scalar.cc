@@ -7,6 +7,7 @@ constexpr int kTileCols = 1;
 constexpr int kExpVectors = 1;
 constexpr int kDirectRows =
     0;  // Converting half precision is dear here: once a unit, not in place.
+constexpr bool kWholeTilesFitTails = false;
 // The order of these matters.
 // clang-format off
 #include "kernels/simd/half.inl"

@@ -626,11 +626,13 @@ constexpr QuantizedKernels KernelsOf() {
     kernels.streams[3] = TileStreams<F, 4>;
     kernels.streams[4] = TileStreams<F, 5>;
   }
-  // Unpacking to magnitudes and masks writes twice the weights' size, which takes more rows to repay.
-  if constexpr (F == kQ8_0 && !kVnni && !kIsWide) {
+  // These formats repay unpacking only with more rows. For Q6_K, the same tiles were slower.
+  if constexpr ((F == kQ8_0 || F == kQ4_0 || F == kQ4_K) && !kVnni && !kIsWide) {
     kernels.streams[5] = TileStreams<F, 6>;
-    kernels.streams[6] = TileStreams<F, 7>;
-    kernels.streams[7] = TileStreams<F, 8>;
+    if constexpr (F != kQ4_K) {
+      kernels.streams[6] = TileStreams<F, 7>;
+      kernels.streams[7] = TileStreams<F, 8>;
+    }
   }
   return kernels;
 }

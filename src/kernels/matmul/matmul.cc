@@ -10,6 +10,7 @@
 #include "kernels/matmul/compact.h"
 #include "kernels/matmul/layout.h"
 #include "kernels/rotated/rotated.h"
+#include "kernels/row_signs/row_signs.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/block.h"
 #include "kernels/weights/narrow_formats.h"
@@ -50,6 +51,43 @@ const matmul::Kernels& KernelsOf(Isa isa) {
 }
 
 const matmul::Kernels& ActiveKernels() { return KernelsOf(StepIsa()); }
+
+// The kernel of row_signs.h, if it is the faster one for claims of at least kMinSweepPanels; else null.
+row_signs::MatMulFn RowSignsFor(Isa isa, WeightFormat format, uint32_t rows) {
+  if (format != WeightFormat::kQ8_0 || rows < row_signs::kMinRows) return nullptr;
+#if defined(__x86_64__)
+  if (isa == Isa::kAvx2 && rows <= row_signs::kMaxRows) return row_signs::kAvx2MatMul;
+  if (isa == Isa::kAvx512bw && rows <= row_signs::kMaxWideRows) return row_signs::kAvx512bwMatMul;
+#endif
+  return nullptr;
+}
+
+// The claim with which that kernel ends first, or 0 if the workers have too few panels for it. A
+// larger claim divides the cost of splitting the rows, and a smaller one divides the panels more evenly.
+uint32_t SweepGrain(uint32_t panels, uint32_t workers) {
+  constexpr uint32_t kMinClaims = 3;  // For each worker, so that others can relieve a slow one.
+  uint32_t best = 0, least_time = UINT32_MAX;
+  for (uint32_t grain = row_signs::kMinSweepPanels; grain <= row_signs::kMaxSweepPanels; ++grain) {
+    const uint32_t round = grain * workers;
+    if (panels < kMinClaims * round) break;
+    // In halves of a panel's time, which is about what the splitting takes.
+    const uint32_t time = (panels + round - 1) / round * (2 * grain + 1);
+    if (time >= least_time) continue;
+    least_time = time;
+    best = grain;
+  }
+  return best;
+}
+
+// The claim for all other kernels. `share` is the panels of one worker.
+uint32_t StreamGrain(uint32_t share, uint32_t rows) {
+  if (rows > matmul::kFewRows) return share >= 16 ? 2 : MinPanelGrain(rows);
+  // Only products that are limited by memory bandwidth give up some balance for longer streams.
+  constexpr uint32_t kMemoryBoundRows = 5;
+  const uint32_t min_claims = rows <= kMemoryBoundRows ? 2 : 16;
+  if (share < min_claims * matmul::kStreams) return MinPanelGrain(rows);
+  return std::clamp(share / 8 / matmul::kStreams, 1u, 16u) * matmul::kStreams;
+}
 
 // The layout of activations must not depend on the step, since any thread may quantize them.
 uint32_t ManyRowsTile(uint32_t rows) { return KernelsOf(IsaForRows(rows)).tile_rows; }
@@ -92,6 +130,7 @@ size_t RowBlockBytes() {
 // Each row block reads and unpacks all weights again. For wide matrices, that costs more than taking
 // the activations from the third-level cache.
 constexpr uint32_t kMinRowBlock = 256;
+static_assert(row_signs::kMaxRows <= kMinRowBlock, "That kernel computes all rows as one block.");
 
 uint32_t FirstTile(const Activations& x, uint32_t row_block) {
   return SplitOf(x.rows).count * row_block / RowBlocks(x.rows, x.cols);
@@ -247,6 +286,9 @@ void MatMulRowBlock(const PackedMatrix& w, const Activations& x, uint32_t row_bl
   args.add = store == Store::kAdd;
   args.out = out;
   args.out_stride = out_stride;
+  if (panel_end >= panel_begin + row_signs::kMinSweepPanels) {
+    if (const auto mat_mul = RowSignsFor(StepIsa(), w.format, x.rows)) return mat_mul(args);
+  }
   if (w.format != WeightFormat::kR8) return ActiveKernels().mat_mul(w.format, args);
   rotated::MatMul({args.weights, args.panel_bytes, w.rows, panel_begin, panel_end, RotatedOf(x),
                    TileStart(args.split, args.tile_begin), TileStart(args.split, args.tile_end),
@@ -260,14 +302,19 @@ uint32_t MinPanelGrain(uint32_t rows) {
   return rows > matmul::kFewRowsTile && is_wide ? 2 : 1;
 }
 
-uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers) {
-  const uint32_t share = panels / static_cast<uint32_t>(workers);
-  if (rows > matmul::kFewRows) return share >= 16 ? 2 : MinPanelGrain(rows);
-  // Only products that are limited by memory bandwidth give up some balance for longer streams.
-  constexpr uint32_t kMemoryBoundRows = 5;
-  const uint32_t min_claims = rows <= kMemoryBoundRows ? 2 : 16;
-  if (share < min_claims * matmul::kStreams) return MinPanelGrain(rows);
-  return std::clamp(share / 8 / matmul::kStreams, 1u, 16u) * matmul::kStreams;
+uint32_t PanelGrain(WeightFormat format, uint32_t panels, uint32_t rows, int workers) {
+  const auto worker_count = static_cast<uint32_t>(workers);
+  const uint32_t grain = StreamGrain(panels / worker_count, rows);
+  if (RowSignsFor(IsaForRows(rows), format, rows) == nullptr) return grain;
+  // A large claim consists of whole sweeps.
+  constexpr uint32_t kSweep = row_signs::kMaxSweepPanels;
+  if (grain >= kSweep) return grain / kSweep * kSweep;
+  return std::max(grain, SweepGrain(panels, worker_count));
+}
+
+bool SweepsPanels(WeightFormat format, uint32_t panels, uint32_t rows, int workers) {
+  return RowSignsFor(IsaForRows(rows), format, rows) != nullptr &&
+         SweepGrain(panels, static_cast<uint32_t>(workers)) != 0;
 }
 
 std::vector<double> ActivationRow(const Activations& x, uint32_t row, InputForm form) {

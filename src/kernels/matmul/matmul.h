@@ -162,8 +162,12 @@ uint32_t MinPanelGrain(uint32_t rows);
 
 // How many units a worker should claim at once if `workers` of them compute `panels` panels. Larger
 // claims read memory in longer streams; smaller ones let all workers finish at the same time. The
-// result is a multiple of MinPanelGrain.
-uint32_t PanelGrain(uint32_t panels, uint32_t rows, int workers);
+// result is a multiple of MinPanelGrain, unless the format's kernel takes any number of panels.
+uint32_t PanelGrain(WeightFormat format, uint32_t panels, uint32_t rows, int workers);
+
+// Whether such a product reads the packed weights directly, although it has many rows. Then it is as
+// fast for each row as a larger one, if memory keeps up.
+bool SweepsPanels(WeightFormat format, uint32_t panels, uint32_t rows, int workers);
 
 // For tests: row `row` as the products see it: exact values of codes times scales, or the floats.
 std::vector<double> ActivationRow(const Activations& x, uint32_t row, InputForm form);

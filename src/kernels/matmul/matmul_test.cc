@@ -295,15 +295,65 @@ TEST_P(MatMulFormatTest, PanelsSideBySideGiveTheBitsOfThePortableCode) {
   }
 }
 
+// The kernel of row_signs.h: every width of a sweep and of its tiles, several sweeps, an odd number
+// of blocks, and the rows on both sides of each limit. It adds, and begins behind the first panel.
+TEST(MatMul, SweepsOfQ8GiveTheBitsOfThePortableCode) {
+  const IsaRestorer restorer;
+  Rng rng(12);
+  const uint32_t out_rows = 19 * kPanelRows - 5, cols = 96, stride = out_rows + 3;
+  const Packed packed =
+      Pack(WeightFormat::kQ8_0,
+           RandomFile(WeightFormat::kQ8_0, out_rows, cols, Scales::kOrdinary, rng), out_rows, cols);
+  for (const uint32_t rows : {2u, 3u, 4u, 5u, 8u, 9u, 13u, 25u, 48u, 49u, 64u, 65u}) {
+    const std::vector<float> x = RandomRows(rows, cols, rng);
+    const auto multiply = [&](Isa isa, uint32_t step_rows, uint32_t first_panel) {
+      SetActiveIsa(isa);
+      const StepRows step(step_rows);
+      AlignedBytes quantized(ActivationBytes(rows, cols));
+      const Activations input{rows, cols, x.data(), quantized.data()};
+      QuantizeRows(x.data(), cols, cols, 0, rows, 0, input);
+      std::vector<float> out(size_t{rows} * stride, 0.5f);
+      MatMulPanels(packed.matrix, input, first_panel, 19, Store::kAdd, out.data(), stride);
+      return out;
+    };
+    for (const uint32_t panels : {3u, 4u, 5u, 6u, 7u, 8u, 9u, 18u}) {
+      const std::vector<float> expected = multiply(Isa::kScalar, rows, 19 - panels);
+      for (const Isa isa : SupportedIsas()) {
+        // In a long step, the few rows of an expert or of the head get the wide registers too.
+        for (const uint32_t step_rows : {rows, std::max(rows, kMinWideRows)}) {
+          EXPECT_TRUE(SameBits(multiply(isa, step_rows, 19 - panels), expected))
+              << IsaName(isa) << ", " << rows << " rows, " << panels << " panels";
+        }
+      }
+    }
+  }
+}
+
+TEST(PanelGrain, SweepsLeaveEachWorkerSeveralClaims) {
+  const IsaRestorer restorer;
+  for (const Isa isa : SupportedIsas()) {
+    SetActiveIsa(isa);
+    for (const int workers : {1, 2, 8, 16, 64}) {
+      for (uint32_t panels = 1; panels < 1000; ++panels) {
+        const uint32_t grain = PanelGrain(WeightFormat::kQ8_0, panels, 16, workers);
+        if (grain == PanelGrain(WeightFormat::kQ4_0, panels, 16, workers)) continue;
+        ASSERT_GE(panels / grain, 3u * workers) << IsaName(isa) << ", " << panels << " panels";
+      }
+    }
+  }
+}
+
 // Equal codes times activations of the largest magnitude fill a sum of 16 bits to its end.
 TEST_P(MatMulFormatTest, TheLargestIntegerSumsAreExact) {
   // These bytes exceed the limits of R8, which has a test of its own.
   if (InputFormOf(GetParam()) != InputForm::kBlocks) return;
-  const uint32_t out_rows = 16, cols = 256;
+  const uint32_t out_rows = 4 * kPanelRows, cols = 256;  // Enough for a sweep of Q8_0.
   const size_t block_bytes = TraitsOf(GetParam()).block_bytes;
   std::vector<std::byte> file(out_rows * FileRowBytes(GetParam(), cols));
   for (size_t at = 0; at < file.size(); ++at) {
-    file[at] = static_cast<std::byte>(at / (file.size() / out_rows) * 0x11);
+    // Each panel has the 16 bytes with equal nibbles, but the last one has the extremes of int8.
+    const size_t row = at / (file.size() / out_rows);
+    file[at] = static_cast<std::byte>(row < 3 * kPanelRows ? row % 16 * 0x11 : 0x7F + row % 2);
   }
   for (size_t block = 0; block < file.size(); block += block_bytes) {
     const uint16_t one = HalfFromFloat(1.0f);

@@ -79,7 +79,8 @@ void CpuExpertRouter::Multiply(int worker, const Experts& experts, const BoundPa
   const uint32_t tiles =
       std::max((rows + kRowsAtOnce - 1) / kRowsAtOnce,
                std::min(node.size() / std::max(panels, 1u), rows / kMinTileRows));
-  const uint32_t grain = PanelGrain(panels * tiles, rows / tiles, static_cast<int>(node.size()));
+  const uint32_t grain = PanelGrain(products_from(0).front().matrix->format, panels * tiles,
+                                    rows / tiles, static_cast<int>(node.size()));
   uint32_t normalized = tiles;
   Activations input;
   const auto multiply = [&](uint32_t tile, uint32_t from, uint32_t to) {

@@ -284,7 +284,8 @@ TEST(CpuModelRunner, HiddenStatesCostNoLogitsAndChangeNoneOfOthers) {
 }
 
 // The same batch over copied and over shared blocks of a prefix that ends inside a chunk: the same
-// logits and KV, and the prefix is read once instead of five times. One row a sequence, and drafts.
+// logits and KV, and the prefix's whole chunk is read once instead of five times. One row a sequence,
+// and drafts.
 TEST(CpuModelRunner, SharedBlocksAreReadOnceAndChangeNothing) {
   constexpr uint32_t kPrefix = 300;
   constexpr uint32_t kSharedBlocks = kPrefix / kBlockTokens;
@@ -332,8 +333,8 @@ TEST(CpuModelRunner, SharedBlocksAreReadOnceAndChangeNothing) {
       EXPECT_EQ(together.barriers, alone.barriers);
       uint32_t full_layers = 0;
       for (const Layer& layer : tiny.config().layers) full_layers += layer.Kept()->window == 0;
-      const uint64_t once = uint64_t{kSharedBlocks} * full_layers * 2 *
-                            AttentionOf(tiny.config()).kv_width() * kBlockTokens * sizeof(uint16_t);
+      const uint64_t once = uint64_t{kChunkTokens} * full_layers * 2 *
+                            AttentionOf(tiny.config()).kv_width() * sizeof(uint16_t);
       const uint64_t saved = alone.kv_read_bytes - together.kv_read_bytes;
       if (full_layers == tiny.config().layer_count()) {
         EXPECT_EQ(saved, (kSequences - 1) * once);

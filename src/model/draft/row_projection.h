@@ -33,7 +33,7 @@ class RowProjection {
         }
       });
       const uint32_t panels = matrix_.panel_count();
-      team.For(panels, PanelGrain(panels, rows, team.elastic_count()),
+      team.For(panels, PanelGrain(matrix_.format, panels, rows, team.elastic_count()),
                [&](uint32_t begin, uint32_t end) {
                  MatMulPanels(matrix_, input, begin, end, Store::kAssign, results_, matrix_.rows);
                });
