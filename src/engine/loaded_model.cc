@@ -39,6 +39,20 @@ StepCost::Options CostOfLayers(const ModelConfig& config) {
   return cost;
 }
 
+// Whether a short step of prompt rows unpacks any of the layers' matrices.
+bool UnpacksWeights(const ModelConfig& config, const Weights& weights, const WorkerTeam& team) {
+  // Workers share the panels of a whole phase, which has at least about d_model outputs.
+  const uint32_t panels = config.d_model / kPanelRows;
+  for (const BoundPart& part : weights.Bind(config)) {
+    for (const PackedMatrix& matrix : part.weights.matrices) {
+      if (matrix.rows == 0) continue;
+      if (!SweepsPanels(matrix.format, panels, StepCost::kRateRows, team.worker_count()))
+        return true;
+    }
+  }
+  return false;
+}
+
 KvRope RopeOf(const ModelConfig& config, const KvGroup& group) {
   KvRope rope;
   if (const Attention* attention = config.layers[group.layers.front()].Find<Attention>()) {
@@ -264,7 +278,11 @@ StatusOr<uint64_t> LoadedModel::GpuMemoryForKv(const LoadedModelOptions& options
   return shares_memory ? std::min(spare, std::max(free / 2, least_kv)) : spare;
 }
 
-StepCost::Options LoadedModel::cost() const { return CostOfLayers(config_); }
+StepCost::Options LoadedModel::cost() const {
+  StepCost::Options cost = CostOfLayers(config_);
+  cost.unpacks_weights = gpu_ != nullptr || UnpacksWeights(config_, *weights_, *team_);
+  return cost;
+}
 
 std::string LoadedModel::AdviceFor(uint64_t tokens) const {
   // config_ may be for the context that was asked for (Phi-3); the file has the longest.

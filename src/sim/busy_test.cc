@@ -250,6 +250,25 @@ TEST(Busy, NeitherAFlowOfHitsNorASlowOrSilentStoreStopsAPrefillOrAStream) {
   }
 }
 
+// After many steps of a full batch, the engine knows as little about a step of one row as a new one.
+TEST(Busy, ALonePrefillMeasuresItsOverheadAfterABusyPhase) {
+  EngineCosts costs = MachineFor3B(/*has_amx=*/false);
+  costs.us_per_pair = costs.us_per_read_token = 0;
+  BusyServer server(costs, /*seed=*/1);
+  std::vector<std::shared_ptr<TokenStream>> streams(16);
+  for (std::shared_ptr<TokenStream>& stream : streams) {
+    GenerateRequest request;
+    request.prompt.tokens.assign(1, TokenId{2});
+    request.options.max_new_tokens = 2000;
+    request.options.ignore_eos = true;
+    stream = server.engine().Submit(std::move(request), nullptr).value().stream;
+  }
+  while (!streams.back()->Take().end.has_value()) server.RunFor(1);
+  server.TakeLongestStepUs();
+  server.Time({.new_tokens = 1024});
+  EXPECT_LE(server.TakeLongestStepUs(), costs.RowsUs(64 + 16));
+}
+
 TEST(Busy, ALonePrefillKeepsItsThroughputInShorterSteps) {
   for (const bool has_amx : {false, true}) {
     EngineCosts costs = MachineFor3B(has_amx);

@@ -24,6 +24,8 @@ constexpr double kMacsPerRead = 8.0;
 // A step of few rows waits for memory while its arithmetic is idle. Prompt rows use that time, except
 // for this share: between 0.3 and 0.7 with the kernels for x86.
 constexpr double kLostShare = 0.5;
+// Most of that loss is the unpacking of weights. This part of it remains without.
+constexpr double kLostWithoutUnpacking = 0.3;
 // The overhead of a step until it is measured. It is that of a machine with much arithmetic, because
 // pieces that are too large cost less than pieces that are too small.
 constexpr double kAssumedOverheadRows = 20.0;
@@ -72,16 +74,19 @@ void StepCost::ObserveDecode(uint32_t rows, TimeUs elapsed_us) {
       std::clamp(static_cast<double>(elapsed_us), expected / kMaxSurprise, expected * kMaxSurprise);
   double& average = average_us_[rows];
   // What drifted is an estimate: the first measurement puts it right at once.
-  const bool fresh = average > 0.0 && step_count_ - measured_at_[rows] < kFresh;
-  average = fresh ? average + kSmoothing * (elapsed - average) : elapsed;
+  average = IsFresh(rows) ? average + kSmoothing * (elapsed - average) : elapsed;
   decode_measured_ = true;
   count_[rows] = std::min(count_[rows] + 1, kEnough);
   measured_at_[rows] = ++step_count_;
   for (uint32_t other = 1; other <= kMaxRows; ++other) {
-    if (average_us_[other] == 0.0 || step_count_ - measured_at_[other] < kFresh) continue;
+    if (average_us_[other] == 0.0 || IsFresh(other)) continue;
     const double assumed = average * ShapeOf(other) / ShapeOf(rows);
     average_us_[other] += kDrift * (assumed - average_us_[other]);
   }
+}
+
+bool StepCost::IsFresh(uint32_t rows) const {
+  return average_us_[rows] > 0.0 && step_count_ - measured_at_[rows] < kFresh;
 }
 
 bool StepCost::KnowsDecode(uint32_t rows) const {
@@ -137,6 +142,10 @@ double StepCost::OverheadRows(uint32_t stream_count, double streams_work) const 
   const double alone = PredictDecode(std::max(stream_count, 1u)) * macs_per_us_;
   const double busy = std::min(alone, streams_work);
   return (busy + kLostShare * (alone - busy)) / options_.linear_macs + experts_rows;
+}
+
+double StepCost::LoneOverheadRows() const {
+  return OverheadRows(0, 0) * (options_.unpacks_weights ? 1.0 : kLostWithoutUnpacking);
 }
 
 void StepCost::LearnRate(double work, TimeUs elapsed_us) {

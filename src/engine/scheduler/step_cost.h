@@ -45,6 +45,8 @@ class StepCost {
     double expert_macs = 0.0;   // The share of linear_macs in routed experts.
     double chosen_share = 1.0;  // The share of those experts that one row uses.
     bool knows_rate = false;    // Otherwise initial_macs_per_us is a guess, and may be far off.
+    bool unpacks_weights =
+        true;  // False if the kernels of a short prefill step read them directly.
   };
   explicit StepCost(const Options& options);
 
@@ -61,6 +63,8 @@ class StepCost {
   // waiting for a measurement is pointless: above kMaxRows, and while there is no measurement at
   // all.
   bool KnowsDecode(uint32_t rows) const;
+  // Whether a step of so many rows was measured lately. REQUIRES: rows <= kMaxRows.
+  bool IsFresh(uint32_t rows) const;
 
   // Prompt rows.
 
@@ -73,6 +77,8 @@ class StepCost {
   // The time that is lost if prompts are read in one more step, in prompt rows. The step also has
   // the rows of `stream_count` streams, whose Work is `streams_work`. Above 0.
   double OverheadRows(uint32_t stream_count, double streams_work) const;
+  // The same for a step of one prompt alone, which gives no token.
+  double LoneOverheadRows() const;
   // A step beside streams had prompt rows of this `work`, and they made it `elapsed_us` longer.
   void ObservePromptsBesideStreams(double work, TimeUs elapsed_us);
   // The time of fewer prompt rows than this is lost in the variation between steps.

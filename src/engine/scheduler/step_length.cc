@@ -22,7 +22,11 @@ constexpr double kShortPromptGraceUs = 1'000'000;
 // A lone prompt's steps are shortened so that a new request can join sooner. That may cost this
 // share of the throughput. Such steps consist of whole tiles of the matrix kernels.
 constexpr double kMaxShorteningLoss = 0.02;
-constexpr uint32_t kTileRows = 16, kMinShortenedRows = 64;
+constexpr uint32_t kTileRows = 16, kMinShortenedRows = 32;
+// A prompt gets a probe if it has so many rows that this costs about a hundredth of its time, and if
+// it takes so long that shorter steps matter.
+constexpr uint32_t kMinRowsForProbe = 256;
+constexpr double kMinUsForProbe = 1'000'000;
 
 // The fewest rows to which a step of `rows` may be cut. Only models with experts need many.
 uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
@@ -38,13 +42,26 @@ uint32_t LeastCutRows(const StepCost& cost, uint32_t depth, uint32_t rows) {
 // kMaxShorteningLoss more than `longest` does.
 uint32_t ShortenedRows(const StepCost& cost, uint32_t longest) {
   const double rows =
-      1 / (1.0 / std::max(longest, 1U) + kMaxShorteningLoss / cost.OverheadRows(0, 0));
+      1 / (1.0 / std::max(longest, 1U) + kMaxShorteningLoss / cost.LoneOverheadRows());
   return std::max(
       kMinShortenedRows,
       static_cast<uint32_t>(std::ceil(rows / cost.overlap_gain() / kTileRows)) * kTileRows);
 }
 
+// Whether the steps of the plan's first prompt are shortened for requests that may arrive.
+bool ShortensSteps(const SchedulerOptions& options, const StepCost& cost, const StepPlan& plan) {
+  // Beside streams and other prompts, the size of a piece limits the step instead.
+  const bool is_alone = plan.batch.sequences.empty();
+  return is_alone && cost.knows_rate() && !cost.has_experts() && options.prefill_chunk == 0;
+}
+
 }  // namespace
+
+bool NeedsOverheadProbe(const SchedulerOptions& options, const StepCost& cost, const StepPlan& plan,
+                        uint32_t depth, uint32_t rows) {
+  return ShortensSteps(options, cost, plan) && !cost.IsFresh(1) && rows >= kMinRowsForProbe &&
+         cost.MicrosecondsFor(cost.Work(rows, depth)) >= kMinUsForProbe;
+}
 
 uint32_t RowsWithinLongestStep(const SchedulerOptions& options, const StepCost& cost,
                                const StepPlan& plan, uint32_t depth, uint32_t rows) {
@@ -60,9 +77,7 @@ uint32_t RowsWithinLongestStep(const SchedulerOptions& options, const StepCost& 
     // The streams' time counts against the limit, but leaves at least half of it to the prompts.
     budget_us -= plan.decode_rows > 0 ? std::min(plan.decode_us, budget_us / 2) : 0;
     least = LeastCutRows(cost, depth, rows);
-    // Beside streams and other prompts, the size of a piece limits the step instead.
-    const bool is_alone = plan.batch.sequences.empty();
-    if (is_alone && cost.decode_measured() && !cost.has_experts() && options.prefill_chunk == 0) {
+    if (ShortensSteps(options, cost, plan) && cost.decode_measured()) {
       const uint32_t most =
           ShortenedRows(cost, cost.RowsWithin(budget_us, depth, options.max_batch_tokens));
       if (rows > most + kTileRows) rows = most;

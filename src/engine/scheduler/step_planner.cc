@@ -196,7 +196,9 @@ void StepPlanner::PlanRows() {
 }
 
 void StepPlanner::Learn(TimeUs elapsed_us) {
-  if (plan_.prefill_rows == 0) {
+  // A prompt's single row takes as long as a stream's. That is how a probe measures the overhead.
+  const bool is_probe = is_longest_step_ && plan_.batch.row_count() == 1;
+  if (plan_.prefill_rows == 0 || is_probe) {
     cost_.ObserveDecode(plan_.batch.row_count(), elapsed_us);
   } else if (plan_.decode_rows == 0) {
     cost_.ObservePrompts(plan_.prefill_work, plan_.prefill_rows, elapsed_us);
@@ -538,6 +540,9 @@ uint32_t StepPlanner::AddPrompt(Choice& choice, uint32_t rows) {
   const uint32_t depth = kv_.computed(choice.kv);
   const uint32_t wanted = rows;
   rows = RowsWithinLongestStep(options_, cost_, plan_, depth, wanted);
+  // Beside other prompts, a probe is not needed: the first one's answer will measure the same.
+  const bool is_only_prompt = prefill_.size() == 1 && prefill_.front() == &choice;
+  if (is_only_prompt && NeedsOverheadProbe(options_, cost_, plan_, depth, wanted)) rows = 1;
   is_longest_step_ |= rows < wanted;
   if (choice.request->want.needs_every_row()) rows = std::min(rows, LogitsRowsLeft());
   // A choice that is to give way stops at a border, where a store can take all its KV.

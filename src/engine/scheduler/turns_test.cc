@@ -512,7 +512,10 @@ TEST(StepLength, ProgressMovesEveryFiveSecondsAndHasNoEstimateBeforeAMeasurement
     const auto& request = contest.Submit({.prompt_tokens = 1000});
     contest.Finish();
     EXPECT_LT(contest.longest_step_us(), 5 * kSecondUs);
-    EXPECT_GT(contest.longest_step_us(), 3 * kSecondUs);
+    // The engine is new, and finds out that its steps have hardly any overhead. So they are as short
+    // as they may be: 32 rows, and up to 16 more at the prompt's end.
+    EXPECT_GE(contest.longest_step_us(), 32 * row_us);
+    EXPECT_LE(contest.longest_step_us(), 48 * row_us);
     EXPECT_NEAR(request.progress.front().left_us.value_or(0), 960 * row_us, 200 * row_us);
   }
   ManualClock clock;
