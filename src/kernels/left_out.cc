@@ -3,10 +3,10 @@
 #include "kernels/attention/r8_job.h"
 #include "kernels/attention/table.h"
 #include "kernels/matmul/layout.h"
+#include "kernels/matmul/row_signs.h"
 #include "kernels/peak/table.h"
 #include "kernels/recurrent/table.h"
 #include "kernels/rotated/layout.h"
-#include "kernels/row_signs/row_signs.h"
 #include "kernels/rows/table.h"
 
 namespace kvasir {

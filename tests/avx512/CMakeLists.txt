@@ -1,6 +1,6 @@
 # The tests of src/kernels with the AVX-512 and AMX kernels, on any processor that has AVX2 (on_avx2.h). The linker prefers
 # the objects of this folder to those in the library of kernels.
-file(GLOB kernels CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/src/kernels/*/avx512*.cc ${CMAKE_SOURCE_DIR}/src/kernels/*/amx.cc)
+file(GLOB_RECURSE kernels CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/src/kernels/avx512*.cc ${CMAKE_SOURCE_DIR}/src/kernels/amx.cc)
 set(isa ${CMAKE_SOURCE_DIR}/src/kernels/simd/isa.cc)
 add_library(kvasir_emulated_avx512 OBJECT EXCLUDE_FROM_ALL ${kernels} ${isa})
 target_link_libraries(kvasir_emulated_avx512 PRIVATE kvasir_plain_flags)

@@ -1,18 +1,18 @@
 #include <immintrin.h>
 
-#include "kernels/row_signs/row_signs.h"
+#include "kernels/matmul/row_signs.h"
 
 namespace kvasir::row_signs {
 namespace {
 // The order of these matters.
 // clang-format off
-#include "kernels/simd/register256.inl"
-#include "kernels/simd/vec16_avx2.inl"
+#include "kernels/simd/register512.inl"
+#include "kernels/simd/vec16_avx512.inl"
 #include "kernels/simd/with_constant.inl"
-#include "kernels/row_signs/product.inl"
+#include "kernels/matmul/row_signs/product.inl"
 // clang-format on
 }  // namespace
 
-const MatMulFn kAvx2MatMul = MatMul;
+const MatMulFn kAvx512bwMatMul = MatMul;
 
 }  // namespace kvasir::row_signs

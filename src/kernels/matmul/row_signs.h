@@ -7,8 +7,8 @@
 //
 // Its integer sums, and so its bits, are those of the other kernels (matmul/matmul.inl).
 // Thread: pure functions. As in matmul/layout.h, nothing here may be inline code.
-#ifndef KVASIR_KERNELS_ROW_SIGNS_ROW_SIGNS_H_
-#define KVASIR_KERNELS_ROW_SIGNS_ROW_SIGNS_H_
+#ifndef KVASIR_KERNELS_MATMUL_ROW_SIGNS_H_
+#define KVASIR_KERNELS_MATMUL_ROW_SIGNS_H_
 
 #include "kernels/matmul/layout.h"
 
@@ -31,4 +31,4 @@ extern const MatMulFn kAvx512bwMatMul;
 
 }  // namespace kvasir::row_signs
 
-#endif  // KVASIR_KERNELS_ROW_SIGNS_ROW_SIGNS_H_
+#endif  // KVASIR_KERNELS_MATMUL_ROW_SIGNS_H_
