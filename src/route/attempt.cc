@@ -263,6 +263,9 @@ void Attempt::Abandon() {
 }
 
 void Attempt::End(Ending ending, bool blames_engine, HttpResponse response) {
+  // A client that leaves during the prefill does not come here, since its prompt stays cached.
+  const bool is_refused = ending == Ending::kBusy || response.status / 100 == 4;
+  if (is_refused && call_.answered_at == 0) fleet_.chooser().OnRefusal(call_);
   ending == Ending::kDrained ? Settle() : Cancel();
   engine().counts.failures += blames_engine ? 1 : 0;
   events_.on_end({target_.engine, ending, blames_engine, !reply_.has_begun(), continues_,

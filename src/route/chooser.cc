@@ -245,13 +245,23 @@ EngineChooser::Call EngineChooser::Send(const RoutePrompt& prompt, const Choice&
   const TimeUs work_us = WorkUs(engine, static_cast<double>(call.uncached));
   engine.estimate.OnSent(call.number, prompt.size - choice.cached, work_us, stream, now);
   if (!call.is_flex) engine.chats.OnSent(call.number, 0, work_us, stream, now);
-  index_.Note(prompt.chunks, choice.engine, engine.estimate.age());
+  call.noted_age = engine.estimate.age();
+  index_.Note(prompt.chunks, choice.engine, call.noted_age);
   return call;
+}
+
+void EngineChooser::NoteFinished(const Call& call) {
+  index_.Confirm(call.chunks, call.engine, call.noted_age);
+  index_.Finish(call.chunks, call.is_flex);
+}
+
+void EngineChooser::OnRefusal(const Call& call) {
+  index_.Revert(call.chunks, call.engine, call.noted_age, call.ages);
 }
 
 void EngineChooser::OnAnswer(Call* call, TimeUs now) {
   call->answered_at = now;
-  index_.Finish(call->chunks, call->is_flex);
+  NoteFinished(*call);
   if (!call->is_flex) engines_[call->engine].chats.OnAnswer(call->number, call->sent_at, now);
   call->busy_us = engines_[call->engine].estimate.OnAnswer(call->number, call->sent_at, now);
 }
@@ -289,7 +299,7 @@ void EngineChooser::OnEnd(const Call& call, const RouteUsage& usage, TimeUs now)
   if (!call.is_flex) engine.chats.OnEnd(call.number, now);
   index_.Release(call.chunks);
   const bool is_counted = usage.prompt_tokens > 0;
-  if (is_counted && call.busy_us == 0) index_.Finish(call.chunks, call.is_flex);
+  if (is_counted && call.busy_us == 0) NoteFinished(call);
   if (call.size == 0 || (!is_counted && call.busy_us == 0)) return;
   const double token_size =
       is_counted ? static_cast<double>(call.size) / static_cast<double>(usage.prompt_tokens)

@@ -18,7 +18,7 @@
 // show how much this is on average, and the estimate for the home counts it as cached. With a single
 // router it is 0.
 //
-// Requests go through Choose, Send, [OnAnswer], [OnReport], OnEnd. All of them take the time as an
+// Requests go through Choose, Send, [OnAnswer or OnRefusal], [OnReport], OnEnd. All of them take the time as an
 // argument and do no I/O, so that the router and a simulation can use the same code.
 // Deterministic: the same calls give the same choices. Thread: one at a time.
 #ifndef KVASIR_ROUTE_CHOOSER_H_
@@ -100,9 +100,10 @@ class EngineChooser {
     bool is_flex = false;
     TimeUs sent_at = 0;
     TimeUs answered_at = 0;
-    double shared_us = 0;  // EngineEstimate::SharedUs when it was sent.
-    TimeUs busy_us = 0;    // How long the engine worked on this prompt; 0: not known.
-    uint64_t age = 0;      // How much the engine had read before this request.
+    double shared_us = 0;    // EngineEstimate::SharedUs when it was sent.
+    TimeUs busy_us = 0;      // How long the engine worked on this prompt; 0: not known.
+    uint64_t age = 0;        // How much the engine had read before this request.
+    uint64_t noted_age = 0;  // The same, with this request.
     std::vector<uint64_t> chunks;
     std::vector<uint64_t> ages;  // When it had read the chunks of this prompt.
   };
@@ -110,6 +111,8 @@ class EngineChooser {
   Call Send(const RoutePrompt& prompt, const Choice& choice, bool stream, TimeUs now);
   // The first token has come.
   void OnAnswer(Call* call, TimeUs now);
+  // The engine has not worked on the request, and so has no more of its prompt than before.
+  void OnRefusal(const Call& call);
   // The reply said how long the pending prompts of the engine need.
   void OnReport(const Call& call, TimeUs pending_us, TimeUs now,
                 const std::optional<FlexLoad>& flex = {});
@@ -164,6 +167,7 @@ class EngineChooser {
                                   TimeUs now) const;
   const Prospect& Pick(const RoutePrompt& prompt, std::span<const Prospect> prospects);
   const Prospect& PickByTime(const RoutePrompt& prompt, std::span<const Prospect> prospects) const;
+  void NoteFinished(const Call& call);
   void LearnFromCached(const Call& call, uint64_t cached);
   void LearnSpeed(const Call& call, double uncached, double answer, TimeUs now);
 

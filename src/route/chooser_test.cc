@@ -206,6 +206,30 @@ TEST_F(ChooserTest, APromptGoesWhereItsPrefixIsUnlessThatTakesLonger) {
   EXPECT_NE(Send(prompt).engine, first.engine);
 }
 
+TEST_F(ChooserTest, AnEngineKeepsOnlyWhatItHadBeforeARefusal) {
+  const std::vector<uint32_t> one = {1};
+  const auto send = [&](size_t chunks) {
+    const RoutePrompt prompt = Prompt(1, chunks);
+    return chooser_.Send(prompt, chooser_.Choose(prompt, one, now_), /*stream=*/true, now_);
+  };
+  const auto cached_chunks = [&] {
+    return chooser_.Choose(Prompt(1, 50), one, now_).cached / RoutePrompt().chunk_size;
+  };
+  chooser_.OnEnd(send(10), {}, now_);  // Its client has left during the prefill.
+  const EngineChooser::Call refused = send(40);
+  EXPECT_EQ(cached_chunks(), 40U);
+  chooser_.OnRefusal(refused);
+  chooser_.OnEnd(refused, {}, now_);
+  EXPECT_EQ(cached_chunks(), 10U);
+
+  // Two requests with the same new text: the first is refused, and the second is answered.
+  const EngineChooser::Call first = send(40);
+  EngineChooser::Call second = send(40);
+  chooser_.OnRefusal(first);
+  chooser_.OnAnswer(&second, now_);
+  EXPECT_EQ(cached_chunks(), 40U);
+}
+
 TEST_F(ChooserTest, AJobsBacklogDelaysRowsButNoChatThatMayPassIt) {
   const RoutePrompt chat = Prompt(1, 40);  // A second of work.
   EngineChooser::Call first = Send(chat);

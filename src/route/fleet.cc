@@ -154,7 +154,7 @@ bool Fleet::HasSent(const HttpRequest& request) const {
 }
 
 void Fleet::Failed(uint32_t number, bool by_check, std::string_view reason) {
-  if (roster_.OnFailure(number, by_check, Now())) {
+  if (roster_.OnFailure(number, by_check, Now(), engine(number).check_pause_us())) {
     options_.log(fmt::format("{} is ejected until it answers again: {}", url(number), reason));
   }
 }

@@ -80,7 +80,14 @@ class Fleet {
     EngineLoad load;         // From its last metrics.
     TimeUs load_due_at = 0;  // When its metrics are read next; kNever while they are being read.
 
+    // Its last health check has shown that it is no hosted service, or has reached no service.
+    bool is_free_to_check = false;
+
     bool is_hosted() const { return address.url.tls && !traits.is_kvasir; }
+    // Between two health checks. Hosted services count requests.
+    TimeUs check_pause_us() const {
+      return is_hosted() && !is_free_to_check ? 30'000'000 : 2'000'000;
+    }
   };
 
   // `clock` must outlive it.

@@ -5,6 +5,7 @@
 #include <string>
 
 #include "protocol/error.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 namespace {
@@ -14,9 +15,6 @@ constexpr std::array<const char*, 2> kHealthPaths = {"/ready", "/health"};  // T
 constexpr uint32_t kSilentChecks = 3;
 // SGLang answers /health only when its scheduler gives output, and waits up to 20 s for that.
 constexpr std::chrono::milliseconds kBusyHealthTimeout{25'000};
-// Between two health checks of an engine that works. Hosted ones count requests.
-constexpr TimeUs kCheckUs = 2'000'000;
-constexpr TimeUs kHostedCheckUs = 30'000'000;
 
 }  // namespace
 
@@ -47,6 +45,10 @@ void HealthChecks::Check(uint32_t engine, size_t path_index) {
       lives ? kBusyHealthTimeout : fleet_.options().check_timeout;
   const TimeUs asked_at = fleet_.Now();
   fleet_.Ask(engine, request, key, timeout, [=, this](const StatusOr<HttpResponse>& response) {
+    // A Kvasir server behind HTTPS looks hosted until it has listed its models.
+    fleet_.engine(engine).is_free_to_check = response.ok()
+                                                 ? response->headers.Find(kSetupField) != nullptr
+                                                 : IsRefusedConnection(response.status());
     if (!response.ok()) return OnSilence(engine, response.status(), lives ? kNever : asked_at);
     EndSilence(engine);
     const int status = response->status;
@@ -100,7 +102,7 @@ void HealthChecks::ReadList(uint32_t engine, bool was_refused) {
 }
 
 void HealthChecks::Passed(uint32_t engine) {
-  const TimeUs pause_us = fleet_.engine(engine).is_hosted() ? kHostedCheckUs : kCheckUs;
+  const TimeUs pause_us = fleet_.engine(engine).check_pause_us();
   if (fleet_.roster().OnSuccess(engine, fleet_.Now(), pause_us)) {
     fleet_.options().log(fmt::format("{} is healthy again", fleet_.url(engine)));
   }

@@ -99,6 +99,37 @@ void PrefixIndex::Release(std::span<const uint64_t> chunks) {
   }
 }
 
+void PrefixIndex::Revert(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age,
+                         std::span<const uint64_t> ages) {
+  for (size_t i = 0; i < chunks.size(); ++i) {
+    const auto found = chunks_.find(chunks[i]);
+    if (found == chunks_.end()) return;
+    std::vector<Reader>& readers = found->second.readers;
+    const auto reader = std::ranges::find(readers, engine, &Reader::engine);
+    if (reader == readers.end()) continue;
+    if (i >= ages.size()) {
+      // A later request with this chunk may be refused too. If not, its answer confirms the chunk.
+      readers.erase(reader);
+    } else if (reader->age == age) {
+      reader->age = ages[i];
+    }
+  }
+}
+
+void PrefixIndex::Confirm(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age) {
+  for (const uint64_t name : chunks) {
+    const auto found = chunks_.find(name);
+    if (found == chunks_.end()) return;
+    std::vector<Reader>& readers = found->second.readers;
+    const auto reader = std::ranges::find(readers, engine, &Reader::engine);
+    if (reader == readers.end()) {
+      readers.push_back({engine, age});
+    } else {
+      reader->age = std::max(reader->age, age);
+    }
+  }
+}
+
 void PrefixIndex::Unlink(Chunk* chunk) {
   (chunk->newer != nullptr ? chunk->newer->older : newest_) = chunk->older;
   (chunk->older != nullptr ? chunk->older->newer : oldest_) = chunk->newer;

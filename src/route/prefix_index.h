@@ -54,6 +54,12 @@ class PrefixIndex {
   // The engine reads all these chunks now, at that age. The request uses them until Release.
   void Note(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age);
   void Release(std::span<const uint64_t> chunks);
+  // Takes back a Note at `age`, because the engine has refused the request. `ages` is what AgesOf
+  // returned before that Note.
+  void Revert(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age,
+              std::span<const uint64_t> ages);
+  // The engine has read these chunks at `age` or later, even if another request was reverted.
+  void Confirm(std::span<const uint64_t> chunks, uint32_t engine, uint64_t age);
 
   size_t size() const { return chunks_.size(); }
 

@@ -108,13 +108,13 @@ std::vector<uint32_t> EngineRoster::Candidates(std::string_view model,
   })};
 }
 
-bool EngineRoster::OnFailure(uint32_t number, bool by_check, TimeUs now) {
+bool EngineRoster::OnFailure(uint32_t number, bool by_check, TimeUs now, TimeUs max_pause_us) {
   Engine& engine = engines_[number];
   const bool change = engine.working;
   // All requests of an engine fail together, which is one failure.
   if (!change && !by_check) return false;
   engine.working = false;
-  engine.check_at = now + engine.pause.Next();
+  engine.check_at = now + std::min(engine.pause.Next(), max_pause_us);
   return change;
 }
 

@@ -1,7 +1,7 @@
 // EngineRoster: which engines there are, which of them work, and which models they have.
 //
 // An engine that fails gets no requests until a health check succeeds. The pauses between the checks
-// grow from half a second to half a minute. If no engine works, requests still try the one that is
+// grow from half a second to the pause between the checks of a working engine. If no engine works, requests still try the one that is
 // checked next, because it may be back already.
 // An engine that answers three requests in a row with an error rests, whatever its health checks say:
 // for two seconds, and twice as long after each further error, up to a minute.
@@ -71,8 +71,8 @@ class EngineRoster {
   std::vector<uint32_t> Candidates(std::string_view model, std::span<const uint32_t> tried) const;
 
   // A request or a health check found that the engine does not work, or that it does. True if that
-  // is a change.
-  bool OnFailure(uint32_t engine, bool by_check, TimeUs now);
+  // is a change. The next check comes after `max_pause_us` at the latest.
+  bool OnFailure(uint32_t engine, bool by_check, TimeUs now, TimeUs max_pause_us = kNever);
   // `check_after`: the time until the next check.
   bool OnSuccess(uint32_t engine, TimeUs now, TimeUs check_after);
   // A request was answered. An engine that was thought not to work is checked at once.

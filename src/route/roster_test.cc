@@ -83,6 +83,13 @@ TEST_F(EngineRosterTest, AnEngineThatFailsIsCheckedInGrowingPauses) {
   EXPECT_THAT(For(""), ElementsAre(0, 1, 2));
 }
 
+TEST_F(EngineRosterTest, TheCallerLimitsThosePauses) {
+  for (TimeUs now = 0; now < 60'000'000; now = roster_.engines()[0].check_at) {
+    roster_.OnFailure(0, true, now, /*max_pause_us=*/2'000'000);
+    EXPECT_LE(roster_.engines()[0].check_at, now + 2'000'000);
+  }
+}
+
 TEST_F(EngineRosterTest, AnEngineThatAnswersThreeRequestsWithErrorsRestsEverLonger) {
   for (const uint32_t engine : roster_.TakeChecks(0)) roster_.OnSuccess(engine, 0, kNever / 2);
   EXPECT_FALSE(roster_.OnError(0, 0));

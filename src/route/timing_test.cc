@@ -310,6 +310,15 @@ TEST_F(RetryTiming, ARetryStaysWhileItAdvancesOrItsEngineHasNoQueueOrTheOtherHas
   EXPECT_TRUE(HasRequest(other_));
 }
 
+TEST_F(RouteTiming, AnEngineThatWasDownForLongGetsRequestsWithinSeconds) {
+  engines_[0].checks = PuppetEngine::Checks::kIgnored;
+  Pass(45);
+  ASSERT_FALSE(Works(0));
+  engines_[0].checks = PuppetEngine::Checks::kAnswered;
+  Pass(4.5);  // A check that has just begun fails after 2 s, and the next one follows 2 s later.
+  EXPECT_TRUE(Works(0));
+}
+
 TEST_F(RouteTiming, ASilentEngineLosesItsRequestAfterThreeChecksAndComesBack) {
   const uint32_t silent = Ask(), other = 1 - silent;
   engines_[silent].checks = PuppetEngine::Checks::kIgnored;
