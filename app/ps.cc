@@ -101,6 +101,33 @@ Json EntriesOfList(const Json& list) {
   return entries;
 }
 
+// By model on a server with several, and by server on a router. A single server's has no name.
+Json UtilizationsIn(std::string_view metrics) {
+  Json entries = Json::array();
+  for (const char* gauge : {"kvasir_engine_utilization", "kvasir_route_utilization"}) {
+    for (const GaugeSample& sample : SamplesOf(metrics, gauge)) {
+      // The only label's value is quoted like a string of JSON.
+      const size_t begin = sample.labels.find('"');
+      const std::string_view quoted =
+          begin == std::string_view::npos
+              ? ""
+              : sample.labels.substr(begin, sample.labels.size() - 1 - begin);
+      const Json name = Json::parse(quoted, nullptr, /*allow_exceptions=*/false);
+      entries.push_back({{"name", name.is_string() ? name : Json("")}, {"value", sample.value}});
+    }
+  }
+  return entries;
+}
+
+void PrintUtilizations(const Json& entries) {
+  if (!entries.empty()) PrintOut("\n");
+  for (const Json& entry : entries) {
+    const std::string name = TextMember(entry, "name");
+    PrintOut("utilization{}: {:.0f} %\n", name.empty() ? "" : " of " + WithEscapedControls(name),
+             100 * entry["value"].get<double>());
+  }
+}
+
 bool IsUnanswered(const Status& status) { return status.code() == StatusCode::kFailedPrecondition; }
 
 class PsCommand : public Command {
@@ -144,16 +171,19 @@ class PsCommand : public Command {
     const Json requests = EntriesOfList(*request_list);
     const Json missing = request_list->value("not_reached", Json::array());
     const Json total = request_list->value("total", Json());  // Release 0.6.0 has none.
+    const std::string metrics = MetricsOf(endpoint);
     if (json_) {
       PrintOut("{}\n", DumpJson({{"models", models},
                                  {"requests", requests},
                                  {"not_reached", missing},
                                  {"total", total},
+                                 {"utilization", UtilizationsIn(metrics)},
                                  {"recent", request_list->value("recent", Json::array())}}));
       return OkStatus();
     }
     PrintPsRows(RowsOfModels(models));
-    const EngineLoad load = ReadEngineLoad(MetricsOf(endpoint)).value_or(EngineLoad());
+    PrintUtilizations(UtilizationsIn(metrics));
+    const EngineLoad load = ReadEngineLoad(metrics).value_or(EngineLoad());
     const bool has_others = load.running + load.waiting > requests.size();
     PrintOut("\n{}", !requests.empty()                     ? ""
                      : has_others || !endpoint.key.empty() ? "no requests of this key\n"

@@ -162,7 +162,7 @@ class ServeCommand : public Command {
     return {"--host",      "--port",      "--api-key",           "--ctx",
             "--kv-memory", "--kv-type",   "--kv-disk",           "--threads",
             "--device",    "--max-batch", "--served-model-name", "--draft",
-            "--fast"};
+            "--fast",      "--min-speed"};
   }
   std::string surplus_usage() const override { return " [MODEL...]"; }
 
@@ -268,11 +268,22 @@ class ServeCommand : public Command {
     return OkStatus();
   }
 
+  // `typed` names the model whose sections count, or is empty.
+  Status CheckOneQueueLimit(const ServerConfig& config, const std::string& typed) const {
+    const std::optional<std::string> queue = sections_.SourceOf("max-queue", typed);
+    if (config.min_speed == 0 || !queue.has_value()) return OkStatus();
+    return InvalidArgument(
+        "serve: --min-speed (from {}) and --max-queue (from {}) both decide when a chat is "
+        "refused; remove one of them",
+        sections_.SourceOf("min-speed", typed).value(), *queue);
+  }
+
   // The settings of one model: those of all, with its sections of the configuration file on top.
   StatusOr<ServerConfig> ConfigFor(const std::string& typed) const {
     ServeCommand copy;
     ServerConfig& own = copy.config_ = config_;
     KV_RETURN_IF_ERROR(sections_.Apply(typed, copy));
+    KV_RETURN_IF_ERROR(CheckOneQueueLimit(own, typed));
     own.model.path = typed;
     own.port = copy.port_.value_or(own.port);
     if (own.template_path != config_.template_path) own.template_source.clear();
@@ -328,6 +339,7 @@ class ServeCommand : public Command {
           "--etcd announces only a server whose model is always loaded; give the router this "
           "server's URL");
     }
+    if (parent_.searches()) KV_RETURN_IF_ERROR(CheckOneQueueLimit(config_, ""));
     KV_RETURN_IF_ERROR(config_.Check());
     KV_RETURN_IF_ERROR(ReadFilesOf(config_));
     return StoreOpener(config_.stores).Prepare(config_.model.device, config_.model.strategy());
@@ -417,6 +429,13 @@ class ServeCommand : public Command {
           .ShowDefault()
           .Group("Continuous batching");
     };
+    options
+        .Add("--min-speed", &config_.min_speed,
+             "Keep each answer at this many tokens/s, and refuse new chats beyond that with 429 "
+             "(default: 0, no goal)")
+        .Type("N")
+        .Range(0, 1'000'000)
+        .Group("Continuous batching");
     add("--max-batch", &config_.max_batch, 1, 1024, "Maximum sequences in a batch");
     options
         .Add("--max-batch-tokens", &config_.max_batch_tokens,

@@ -520,6 +520,8 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
   });
 
   const std::vector<std::string> given = GivenOptions(located.command, args, sections);
+  for (const Setting& setting : settings) sections->other_sources[setting.name] = setting.source;
+  for (const std::string& name : given) sections->other_sources[name] = "the command line";
   Args result;
   for (size_t i = 0; i < settings.size(); ++i) {
     Args setting_args = AsArguments(*FindSettable(app, settings[i].name), settings[i]);
@@ -738,6 +740,22 @@ Status ModelSections::Apply(const std::string& typed, Command& serve) const {
     return InvalidArgument("serve: {}", error.what());
   }
   return OkStatus();
+}
+
+std::optional<std::string> ModelSections::SourceOf(const std::string& option,
+                                                   const std::string& typed) const {
+  std::optional<std::string> source;
+  if (const auto found = other_sources.find(option); found != other_sources.end()) {
+    source = found->second;
+  }
+  size_t best_fit = 1;  // As in Apply, the most exact name counts.
+  for (const Setting& setting : settings) {
+    const size_t fit = setting.name == option ? FitOfSection(setting.model, typed) : 0;
+    if (fit < best_fit) continue;
+    best_fit = fit;
+    source = setting.source;
+  }
+  return source;
 }
 
 std::map<std::string, std::string> ModelSections::Sources() const {

@@ -8,6 +8,7 @@
 
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -31,6 +32,11 @@ struct ModelSections {
   // The values of the command line's repeatable options, to which a section adds its own.
   std::map<std::string, std::vector<std::string>> lists;
 
+  // For each option that is set outside these sections: the command line, a variable or a file's line.
+  std::map<std::string, std::string> other_sources;
+
+  // Where this model's option ("max-queue") is set; nullopt if it has its default.
+  std::optional<std::string> SourceOf(const std::string& option, const std::string& typed) const;
   // Sets the options of `serve` that the sections for this model have (see FitOfSection).
   Status Apply(const std::string& typed, Command& serve) const;
   // Each NAME, with the place of its first setting.

@@ -1,4 +1,4 @@
-# Adds servers while requests wait, or too many run. It needs a Prometheus that scrapes the pods, and prometheus-adapter,
+# Adds servers while chats fill them, or requests wait. It needs a Prometheus that scrapes the pods, and prometheus-adapter,
 # whose default rules offer these metrics. Remove `replicas` from servers.yaml when you use it.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -12,18 +12,24 @@ spec:
   metrics:
     - type: Pods
       pods:
+        metric: {name: kvasir_engine_utilization}
+        # At 1, chats slow down to --min-speed (docs/guides/CAPACITY.md).
+        target: {type: AverageValue, averageValue: 700m}
+    # The utilization counts only chats. These two keep servers that are busy with jobs or embeddings.
+    - type: Pods
+      pods:
         metric: {name: kvasir_engine_waiting_sequences}
         target: {type: AverageValue, averageValue: "2"}
     - type: Pods
       pods:
-        metric: {name: kvasir_engine_running_sequences}
-        # Streams slow down long before any request waits. Set this to about two thirds of the streams that one server
-        # decodes fast enough (docs/guides/CAPACITY.md).
+        # A job sends each server fewer rows than a batch holds, so they run without waiting.
+        metric: {name: kvasir_engine_other_sequences}
         target: {type: AverageValue, averageValue: "8"}
   behavior:
     # A new server must load the model before it helps, and one that leaves takes its cache with it.
+    # Agents make the utilization swing widely, so it must stay high for some minutes.
     scaleUp:
-      stabilizationWindowSeconds: 60
+      stabilizationWindowSeconds: 180
       policies: [{type: Pods, value: 2, periodSeconds: 120}]
     scaleDown:
       stabilizationWindowSeconds: 600

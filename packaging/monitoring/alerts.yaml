@@ -38,7 +38,7 @@ groups:
         expr: rate(kvasir_api_token_gap_seconds_sum[10m]) / rate(kvasir_api_token_gap_seconds_count[10m]) > 0.2
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "Answers on {{ $labels.instance }} decode slowly. Unless a batch job runs, lower --max-batch and add servers."}
+        annotations: {summary: "Answers on {{ $labels.instance }} decode slowly. Unless a batch job runs, set --min-speed and add servers."}
       - alert: KvasirKvMemoryShort
         expr: rate(kvasir_engine_preemptions_total[10m]) > 0.05
         for: 15m

@@ -61,6 +61,13 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
              "Prefill tokens in a step that also decodes", s.prompt_rows_beside, out);
   out->Gauge("kvasir_engine_running_sequences", "Sequences in the batch", s.running);
   out->Gauge("kvasir_engine_waiting_sequences", "Sequences in the queue", s.waiting);
+  out->Gauge("kvasir_engine_other_sequences",
+             "Sequences in the batch that are no chats, such as rows of jobs and embeddings",
+             s.running - s.running_chats);
+  out->Gauge("kvasir_engine_utilization",
+             "Load of chats in the last 30 s; at 1, they slow to --min-speed, or without it to a "
+             "third of a lone stream's speed",
+             engine.utilization);
   out->Gauge("kvasir_engine_workers", "Worker threads in use; fewer under CPU contention",
              engine.workers);
   out->Gauge("kvasir_engine_max_workers", "Worker threads that were started", engine.max_workers);

@@ -252,6 +252,12 @@ void Engine::StopTransfers(const BlockHash& root, TimeUs now) {
   if (draft_.has_value()) draft_->Clear(root);
 }
 
+EngineSnapshot Engine::snapshot() const {
+  EngineSnapshot snapshot = snapshot_.Read();
+  snapshot.utilization = snapshot.scheduler.utilization.At(clock_.Now());
+  return snapshot;
+}
+
 bool Engine::RunOnce() {
   const TimeUs turn = clock_.Now();
   const uint64_t submitted = scheduler_->counters().submitted;

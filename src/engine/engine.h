@@ -110,7 +110,7 @@ class Engine final : public RequestEngine {
     return has_states() || kv_.layout().max_window() > 0 ? WantedPlaces::kAll : WantedPlaces::kNone;
   }
 
-  EngineSnapshot snapshot() const override { return snapshot_.Read(); }
+  EngineSnapshot snapshot() const override;
 
   void Run() override;
   // One turn. False if there was nothing to do.

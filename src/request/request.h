@@ -64,6 +64,7 @@ struct GenerateRequest {
   int32_t priority = 0;          // Lower goes first.
   bool flex = false;          // service_tier "flex": a row of a batch job, for which no user waits.
   bool is_next_turn = false;  // Its chat has an earlier answer.
+  bool has_waited = false;    // A parent has kept it in its queue while the model loaded.
   SequenceOptions options;    // Choice i draws with seed + i.
   // Whether max_new_tokens was set by the client: only then may memory be reserved for all of it.
   bool length_given = true;
@@ -89,6 +90,8 @@ struct GenerateRequest {
   bool may_save() const { return !no_store && !generation.has_ended(); }
   bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }
   bool generates() const { return output == Output::kTokens || output == Output::kScoresAndTokens; }
+  // Whether a user waits for its tokens. --min-speed is about these requests.
+  bool is_chat() const { return generates() && !flex; }
   // Whether every token of the prompt has a result.
   bool needs_every_row() const {
     return scores() || (output == Output::kVector && pooling != Pooling::kLast);

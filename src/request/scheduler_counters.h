@@ -9,6 +9,7 @@
 
 #include "base/clock.h"
 #include "request/request.h"
+#include "request/utilization.h"
 
 namespace kvasir {
 
@@ -80,6 +81,9 @@ struct SchedulerCounters {
   TimeUs pending_us = 0;        // Predicted time to read all prompts that wait or are being read.
   uint32_t flex_sequences = 0;  // Part of running and waiting.
   TimeUs flex_pending_us = 0;   // Part of pending_us.
+  uint32_t running_chats = 0;   // Part of running.
+  Utilization utilization;      // These two are as in SpeedGoal.
+  double reachable_speed = 0;   // 0 unless the goal is unreachable.
 };
 
 }  // namespace kvasir

@@ -51,6 +51,7 @@ struct StepTimes {
 // Published needs it.
 struct EngineSnapshot {
   SchedulerCounters scheduler;
+  double utilization = 0;  // That of `scheduler`, at the time at which the snapshot was read.
   KvCounters kv;
   KvUsage kv_usage;
   struct Group {

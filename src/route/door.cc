@@ -428,6 +428,15 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   for_engines("kvasir_route_pending_seconds", kGauge,
               "Estimated prefill time of the prompts that wait there",
               [&](uint32_t i) { return static_cast<double>(numbers(i).pending_us) * 1e-6; });
+  // A parent passes on the gauges of its models themselves.
+  if (host_ == nullptr) {
+    text.Begin("kvasir_route_utilization", kGauge, "kvasir_engine_utilization of a working engine");
+    for (uint32_t i = 0; i < fleet_.size(); ++i) {
+      const std::optional<double> utilization = fleet_.engine(i).load.utilization;
+      if (!utilization.has_value() || !fleet_.state(i).listed || !fleet_.state(i).working) continue;
+      text.Sample(*utilization, {{"engine", fleet_.url(i)}});
+    }
+  }
   for_engines("kvasir_route_prompt_bytes_per_second", kGauge, "Prefill throughput",
               [&](uint32_t i) { return numbers(i).speed * 1e6; });
   for_engines("kvasir_route_requests_total", kCounter, "Requests sent to the engine",

@@ -45,6 +45,7 @@ struct EngineLoad {
   std::optional<TimeUs> pending_us;  // As in OnReport.
   bool shares_store = false;         // It can load KV that other engines have computed.
   std::optional<FlexLoad> flex = {};
+  std::optional<double> utilization = {};  // Of its fullest model. It is only shown.
 };
 
 class EngineEstimate {

@@ -28,18 +28,9 @@ constexpr std::array<LoadNames, 5> kLoadNames = {{
 // several replicas of its model has a sample for each.
 std::optional<uint32_t> SumOfSamples(std::string_view metrics, std::string_view name,
                                      std::string_view label = "") {
-  constexpr size_t kNone = std::string_view::npos;
   std::optional<double> sum;
-  for (size_t at = 0; (at = metrics.find(name, at)) != kNone; at += name.size()) {
-    std::string_view line = metrics.substr(at + name.size());
-    line = line.substr(0, line.find('\n'));
-    const bool is_sample = (at == 0 || metrics[at - 1] == '\n') && line.find_first_of("{ ") == 0;
-    if (!is_sample || line.find(label) == kNone) continue;
-    if (line.starts_with('{')) line.remove_prefix(line.rfind('}') + 1);
-    line.remove_prefix(std::min(line.find_first_not_of(' '), line.size()));
-    double value = -1;
-    std::from_chars(line.data(), line.data() + line.size(), value);
-    if (value >= 0 && value <= kMaxShownRequests) sum = sum.value_or(0) + value;
+  for (const GaugeSample& sample : SamplesOf(metrics, name)) {
+    if (sample.labels.find(label) != std::string_view::npos) sum = sum.value_or(0) + sample.value;
   }
   if (!sum.has_value()) return std::nullopt;
   return static_cast<uint32_t>(std::min(*sum, kMaxShownRequests));
@@ -53,6 +44,23 @@ std::optional<uint32_t> BoundedNumberIn(const HttpHeaders& headers, const char* 
 
 }  // namespace
 
+std::vector<GaugeSample> SamplesOf(std::string_view metrics, std::string_view name) {
+  constexpr size_t kNone = std::string_view::npos;
+  std::vector<GaugeSample> samples;
+  for (size_t at = 0; (at = metrics.find(name, at)) != kNone; at += name.size()) {
+    std::string_view line = metrics.substr(at + name.size());
+    line = line.substr(0, line.find('\n'));
+    const bool is_sample = (at == 0 || metrics[at - 1] == '\n') && line.find_first_of("{ ") == 0;
+    if (!is_sample) continue;
+    GaugeSample sample = {line.substr(0, line.starts_with('{') ? line.rfind('}') + 1 : 0), -1};
+    line.remove_prefix(sample.labels.size());
+    line.remove_prefix(std::min(line.find_first_not_of(' '), line.size()));
+    std::from_chars(line.data(), line.data() + line.size(), sample.value);
+    if (sample.value >= 0 && sample.value <= kMaxShownRequests) samples.push_back(sample);
+  }
+  return samples;
+}
+
 std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics) {
   for (const LoadNames& names : kLoadNames) {
     const std::optional<uint32_t> running = SumOfSamples(metrics, names.running);
@@ -62,6 +70,9 @@ std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics) {
     load.running = running.value_or(0);
     load.waiting = waiting.value_or(0);
     load.shares_store = SumOfSamples(metrics, "kvasir_store_up", "store=\"remote\"") > 0U;
+    for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_engine_utilization")) {
+      load.utilization = std::max(load.utilization.value_or(0), sample.value);
+    }
     return load;
   }
   return std::nullopt;

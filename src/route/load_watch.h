@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <optional>
 #include <string_view>
+#include <vector>
 
 #include "base/clock.h"
 #include "http/parser.h"
@@ -17,6 +18,13 @@
 #include "route/fleet.h"
 
 namespace kvasir {
+
+struct GaugeSample {
+  std::string_view labels;  // As they are written, with their braces; may be empty.
+  double value = 0;
+};
+// The samples of one gauge in Prometheus' text format, without negative or absurd values.
+std::vector<GaugeSample> SamplesOf(std::string_view metrics, std::string_view name);
 
 // The load in a page of Prometheus metrics; nullopt if the page has no known name.
 std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics);

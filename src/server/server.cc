@@ -55,6 +55,17 @@ bool WouldGainFromFast(LoadedModel& model) {
          UncoveredAttention(model.config(), KvType::kR8).empty();
 }
 
+// Returns whether it has warned.
+bool WarnOfUnreachableGoal(const ServerConfig& config, const EngineSnapshot& engine) {
+  const double speed = engine.scheduler.reachable_speed;
+  if (speed == 0) return false;
+  LogLine(fmt::format(
+      "warning: --min-speed {} cannot be reached: {} decodes {:.1f} tokens/s for a single chat. "
+      "The server aims at two thirds of that instead; lower --min-speed, or use a smaller model",
+      config.min_speed, config.served_names.front(), speed));
+  return true;
+}
+
 void SayIfTemplatePrintsDate(const ChatTemplate& chat_template) {
   const auto text_on = [&](const char* day) {
     ChatInput chat;
@@ -314,12 +325,14 @@ void Server::Run(FileWatch& files) {
   }
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
   bool knows_fast = config_.model.fast || opened_.model == nullptr || opened_.has_large_biases;
+  bool knows_goal = config_.min_speed == 0;
   SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn)) {
     files.Poll();
     source.Poll(std::chrono::steady_clock::now());
     for (const std::string& line : service_->running().TakeLogLines(SteadyClock().Now()))
       LogLine(line);
+    if (!knows_goal) knows_goal = WarnOfUnreachableGoal(config_, engine_->snapshot());
     if (knows_fast || !WouldGainFromFast(*opened_.model)) continue;
     knows_fast = true;
     LogLine(FastHint(config_.served_names.front(), config_.model,

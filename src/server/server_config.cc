@@ -74,6 +74,7 @@ SchedulerOptions ServerConfig::Scheduling() const {
   options.max_batch_tokens = max_batch_tokens.value_or(StepLimits().max_rows);
   options.max_logits_rows = std::max(max_batch, 64U);
   options.max_queue = max_queue;
+  options.min_speed = min_speed;
   options.prefill_chunk =
       prefill_chunk == "auto" ? 0 : static_cast<uint32_t>(std::stoul(prefill_chunk));
   options.always_keep_pace = step_target_ms != 0;

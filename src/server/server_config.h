@@ -43,6 +43,7 @@ struct ServerConfig {
   std::string prefill_chunk = "auto";
   uint32_t step_target_ms = 0;  // 0: not given.
   uint32_t max_queue = 512;
+  float min_speed = 0;  // In tokens/s; 0: no goal.
 
   std::string template_path;
   std::string template_source;  // The text of that file.

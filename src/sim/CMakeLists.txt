@@ -1,3 +1,4 @@
-# A simulation has one thread. The cases that are left out repeat others for further sizes of models.
+# A simulation has one thread. The cases that are left out repeat others for further sizes of models,
+# or take hours on the virtual clock.
 kvasir_module(sim DEPS base kv model text gguf store engine route LIBS absl::time
-  WITHOUT tsan RELEASE_ONLY Sizes/*/8B Sizes/*/135M)
+  WITHOUT tsan RELEASE_ONLY Sizes/*/8B Sizes/*/135M MinSpeedTrials.*)

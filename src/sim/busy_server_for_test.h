@@ -46,15 +46,16 @@ class BusyServer {
     RequestSummary summary;
   };
 
-  // At first, the engine believes in this share of its real speed.
+  // At first, the engine believes in this share of its real speed. Each KV head takes 512 bytes for
+  // each token.
   BusyServer(const EngineCosts& costs, uint64_t seed, double believed_speed = 1,
-             const SchedulerOptions& limits = {})
+             const SchedulerOptions& limits = {}, uint32_t kv_heads = 144)
       : rng_(seed) {
     KvCache::Options cache;
     KvGroup& group = cache.layout.groups.emplace_back();
     group.layers = {0};
     group.head_dim = 128;
-    group.kv_heads = 144;  // 72 KiB for each token.
+    group.kv_heads = kv_heads;
     Engine::Options options;
     options.scheduler = limits;
     cache.max_sequences = 2 * limits.max_batch + StoreLoader::kMaxLoading;

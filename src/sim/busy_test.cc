@@ -18,7 +18,9 @@ void ForBusySeeds(const Check& check) {
   for (const uint64_t seed : TestSeeds(20)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
     Rng rng(Mix64(seed));
-    BusyServer server(MachineFor3B(/*has_amx=*/seed % 2 == 0), seed);
+    // Every third server has a speed goal, which is low enough to refuse none of these requests.
+    BusyServer server(MachineFor3B(/*has_amx=*/seed % 2 == 0), seed, /*believed_speed=*/1,
+                      {.min_speed = seed % 3 == 0 ? 0.01 : 0});
     check(server, [&rng](int64_t low, int64_t high) {
       return static_cast<uint32_t>(rng.Between(low, high));
     });

@@ -309,8 +309,10 @@ GenerateRequest GenerationExchange::RequestFor(size_t index) {
   request.client = std::hash<std::string>()(RouterClientOf(call_.request()).id);
   request.priority = parameters_.priority;
   request.flex = parameters_.flex;
-  request.is_next_turn = (generation_.is_next_turn && !request.flex) ||
-                         call_.request().headers.Find(kQueuedField) != nullptr;
+  // An answer that another server has begun must not break off either.
+  const bool has_begun = generation_.is_next_turn || call_.begun != nullptr;
+  request.is_next_turn = has_begun && !request.flex;
+  request.has_waited = call_.request().headers.Find(kQueuedField) != nullptr;
   request.options = parameters_.sequence;
   if (!generation_.infills.empty() && generation_.infills[index])
     AddInfillEnds(*call_.model, &request.options);

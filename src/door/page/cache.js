@@ -33,6 +33,7 @@ function showLoad() {
   const lastStep = answering && get('last_step_seconds') && get('last_step_rows') / get('last_step_seconds');
   showFacts($('now'), [
     [answering, 'answering'], [get('waiting_sequences'), 'waiting'],
+    [`${Math.round(100 * get('utilization'))} %`, 'utilization'],
     [rate(traffic.speed() + prefillSpeed(requests) || lastStep), 'tokens/s'],
   ]);
 }

@@ -90,7 +90,13 @@ async function refresh() {
   if (!engines.size) return;
   note(all, sum);
   all.draw($('chart'));
-  showFacts($('now'), [[sum.in_flight, 'answering'], [rate(all.speed() + prefillSpeed(requests)), 'tokens/s']]);
+  // Only Kvasir's servers report a utilization.
+  const reporting = [...engines.values()].filter((numbers) => 'utilization' in numbers).length;
+  showFacts($('now'), [
+    [sum.in_flight, 'answering'],
+    ...(reporting ? [[`${Math.round(100 * sum.utilization / reporting)} %`, 'utilization']] : []),
+    [rate(all.speed() + prefillSpeed(requests)), 'tokens/s'],
+  ]);
   $('engine-count').textContent = sum.engine_up === engines.size ? counted(engines.size, 'server')
     : `${sum.engine_up} of ${counted(engines.size, 'server')} answer`;
   $('engines').replaceChildren(...[...engines].map(

@@ -204,7 +204,10 @@ void Admission::HoldUpOthers(Choice& choice, const AdmissionDecision& decision) 
   }
   ++failed_count_;
   const bool gives_up = failed_count_ >= kMaxFailedDecisions;
+  const bool waits_for_goal = !lacks_memory && policy_.PlacesWithinGoal(choice) == 0;
   const auto may_start_first = [&](const Choice& other) {
+    // A speed goal limits only chats.
+    if (waits_for_goal && !other.request->want.is_chat()) return true;
     if (gives_up) return false;
     // If every choice that fits could start, a large request would never find enough memory.
     if (lacks_memory) return decision.may_be_passed && policy_.MayPass(other, choice);
@@ -366,12 +369,13 @@ void Admission::Run(Choice& choice) {
 
 // A fork takes a place without passing through the queue. So it gets none while a suspended choice
 // needs one back, or while a client without any place waits for memory.
-uint32_t Admission::CountPlacesForForks() const {
+uint32_t Admission::CountPlacesForForks(const Choice& stem) const {
   const Choice* const blocked = snapshot_.blocked;
   const bool drains = std::ranges::count(running(), ChoiceState::kDraining, &Choice::state) > 0;
   const bool blocked_has_no_place = blocked != nullptr && blocked->request->party->places == 0;
   if (drains || !lists_.suspended().empty() || blocked_has_no_place) return 0;
-  return options_.max_batch - static_cast<uint32_t>(lists_.place_count());
+  const uint32_t free_places = options_.max_batch - static_cast<uint32_t>(lists_.place_count());
+  return std::min(free_places, policy_.PlacesWithinGoal(stem));
 }
 
 bool Admission::Fork(const Choice& stem, Choice& sibling, std::vector<KvCopy>* copies) {

@@ -38,6 +38,8 @@ class Admission {
 
   // Puts a choice into the queue. If it has a sequence, that is closed.
   void Enqueue(Choice& choice);
+  // From now on, a chat starts only if fewer than so many have places, or in the place of one.
+  void LimitChats(uint32_t places) { snapshot_.max_chat_places = places; }
   // Starts the queued choices that can run now, and sorts running() by rank.
   void Admit(TimeUs now);
   // Starts `sibling` with the computed tokens of `stem`, the choice that has prefilled their
@@ -51,11 +53,12 @@ class Admission {
   // Takes a choice out of the queue or the batch for good.
   void Finish(Choice& choice, TimeUs now);
 
-  // How many new siblings may take free places. The others go through the queue.
-  uint32_t CountPlacesForForks() const;
+  // How many new siblings of `stem` may take free places. The others go through the queue.
+  uint32_t CountPlacesForForks(const Choice& stem) const;
 
   std::span<Choice* const> running() const { return lists_.running(); }
-  std::span<Choice* const> queued() const { return lists_.queued(); }  // In no particular order.
+  std::span<Choice* const> queued() const { return lists_.queued(); }    // In no particular order.
+  std::span<Choice* const> loading() const { return lists_.loading(); }  // A part of queued().
   // The end of the wait for more requests; kNever if there is no such wait.
   TimeUs wait_until() const { return wait_until_; }
 

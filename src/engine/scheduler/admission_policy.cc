@@ -77,12 +77,27 @@ AdmissionPolicy::AdmissionPolicy(const SchedulerOptions& options, const Admissio
   }
 }
 
+// Places.
+
+uint32_t AdmissionPolicy::PlacesWithinGoal(const Choice& choice) const {
+  if (at_.max_chat_places == UINT32_MAX || !choice.request->want.is_chat()) return UINT32_MAX;
+  uint32_t taken = 0;
+  for (const auto choices : {at_.lists.running(), at_.lists.loading()}) {
+    for (const Choice* holder : choices) taken += holder->request->want.is_chat() ? 1 : 0;
+  }
+  return at_.max_chat_places - std::min(at_.max_chat_places, taken);
+}
+
+bool AdmissionPolicy::IsFullFor(const Choice& choice) const {
+  return at_.lists.place_count() >= max_batch_ || PlacesWithinGoal(choice) == 0;
+}
+
 // The decision.
 
 AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
   if (IsSuspended(choice)) {
     // A suspended choice has its memory, so a free place is all that it needs.
-    if (!is_full()) return {.guards_suspended = at_.guards_suspended};
+    if (!IsFullFor(choice)) return {.guards_suspended = at_.guards_suspended};
   } else if (const std::optional<uint32_t> block = AwaitedBlock(choice)) {
     return {.waits_for = WaitReason::kPrefix, .awaited_block = block};
   } else if (CrowdsOutFollowers(at_, choice, max_batch_)) {
@@ -105,7 +120,7 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
   if (decision.victims.empty() && decision.suspended == nullptr) return decision;
   // No choice gives way for one that would then only wait for another choice's load.
   if (SharesUnloadedBlocks(choice)) {
-    return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory,
+    return {.waits_for = IsFullFor(choice) ? WaitReason::kPlace : WaitReason::kMemory,
             .may_be_passed = true};
   }
   if (AreReady(choice, decision)) return decision;
@@ -120,8 +135,11 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
 AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
                                            std::span<Choice* const> victims) const {
   AdmissionDecision decision = {.victims = victims};
-  const auto has_place = [](const Choice* victim) { return HasPlace(victim->state()); };
-  if (is_full() && std::ranges::none_of(victims, has_place)) {
+  const bool needs_chats_place = PlacesWithinGoal(choice) == 0;
+  const auto has_place = [needs_chats_place](const Choice* victim) {
+    return HasPlace(victim->state()) && (!needs_chats_place || victim->request->want.is_chat());
+  };
+  if (IsFullFor(choice) && std::ranges::none_of(victims, has_place)) {
     decision.suspended = PlaceVictimFor(choice, victims);
     if (decision.suspended == nullptr) return {.waits_for = WaitReason::kPlace};
   }
@@ -146,7 +164,7 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
   }
   const bool is_safe = ProtectsSuspended(choice, &decision);
   if (is_safe) return decision;
-  return {.waits_for = is_full() ? WaitReason::kPlace : WaitReason::kMemory};
+  return {.waits_for = IsFullFor(choice) ? WaitReason::kPlace : WaitReason::kMemory};
 }
 
 // Tries all candidates, and then spares each that is not needed, the last ones first.
@@ -288,8 +306,10 @@ Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
   Choice* worst = nullptr;  // The last in rank of those on which Turns gives a claim.
   Choice* row = nullptr;    // The last in rank of its own client's less urgent flex choices.
   bool outranks_any = false;
+  const bool needs_chats_place = PlacesWithinGoal(choice) == 0;
   for (Choice* holder : at_.lists.running()) {
     if (holder->state() != ChoiceState::kRunning) continue;
+    if (needs_chats_place && !holder->request->want.is_chat()) continue;
     outranks_any |= Outranks(choice, *holder);
     const bool is_row = Displaces(choice, *holder, Resource::kPlace);
     if (is_row && (row == nullptr || RanksBefore(*row, *holder))) row = holder;
@@ -303,7 +323,8 @@ Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
   if (claim == Claim::kNone) return nullptr;
   // Half of the room for suspended choices is kept for keys that need their first place.
   const uint32_t max_count = MaxSuspended(max_batch_) / (claim == Claim::kFirstPlace ? 1 : 2);
-  const bool has_room = at_.lists.suspended().size() - victims.size() < max_count;
+  const auto freed = std::ranges::count(victims, ChoiceState::kSuspended, &Choice::state);
+  const bool has_room = at_.lists.suspended().size() < max_count + static_cast<size_t>(freed);
   if (!has_room && !IsSuspended(choice)) return nullptr;
   // A key's last place is taken only if all sequences fit up to their max_tokens. ProtectsSuspended
   // checks that too, but only after a lookup of the prompt, which would be repeated in every step.
@@ -403,7 +424,7 @@ bool AdmissionPolicy::SharesUnloadedBlocks(const Choice& choice) const {
 }
 
 bool AdmissionPolicy::MayFindPlace(const Choice& choice) const {
-  if (!is_full() || PlaceVictimFor(choice, {}) != nullptr) return true;
+  if (!IsFullFor(choice) || PlaceVictimFor(choice, {}) != nullptr) return true;
   ListCandidates(choice);
   return !candidates_.empty() || !probed_.empty();
 }

@@ -16,6 +16,8 @@
 //   priority that has at least as much left.
 // - A choice that lacks memory holds up those behind it. Short ones may pass it for as long as it could
 //   not start without them either, and then yield to it.
+// - With a speed goal, chats have fewer places than the batch. At that limit, a chat can start only
+//   in the place of another chat.
 // - A running choice that needs memory preempts the one that ranks last.
 //
 // Thread: engine thread. Nothing allocates after construction.
@@ -46,9 +48,10 @@ struct AdmissionSnapshot {
   const BlocksInFlight& in_flight;
   const bool has_stores;
   TimeUs now = 0;
-  std::vector<SequenceId> loads = {};  // As in MemoryOutlook::Change.
-  const Choice* blocked = nullptr;     // The first in line that lacks memory in this round.
-  bool guards_suspended = false;       // Copied from the last decision that started a choice.
+  std::vector<SequenceId> loads = {};     // As in MemoryOutlook::Change.
+  const Choice* blocked = nullptr;        // The first in line that lacks memory in this round.
+  bool guards_suspended = false;          // Copied from the last decision that started a choice.
+  uint32_t max_chat_places = UINT32_MAX;  // From SpeedGoal. More chats may have a place already.
 };
 
 // Its spans are valid until the next decision.
@@ -81,6 +84,9 @@ class AdmissionPolicy {
   bool MayFindPlace(const Choice& choice) const;
   bool MayPass(const Choice& choice, const Choice& blocked) const;
 
+  // How many more choices of this kind max_chat_places allows.
+  uint32_t PlacesWithinGoal(const Choice& choice) const;
+
   // The choice that is preempted so that a running one can grow; nullptr if that one must wait.
   Choice* VictimOfGrowth(const Choice& choice) const;
   // The only choice that may grow now, if the growth of all would endanger a suspended one's KV.
@@ -90,7 +96,7 @@ class AdmissionPolicy {
   const MemoryOutlook& outlook() const { return outlook_; }
 
  private:
-  bool is_full() const { return at_.lists.place_count() >= max_batch_; }
+  bool IsFullFor(const Choice& choice) const;
   bool MayBeStored(const Choice& holder) const;
   Turns::Claim ClaimOn(const Choice& choice, const Choice& holder,
                        std::span<Choice* const> victims) const;

@@ -37,10 +37,12 @@ constexpr std::string_view NameOf(ChoiceState state) {
 
 class Scarcity {
  public:
-  Scarcity(uint64_t seed, Reached& reached) : rng_(seed), reached_(reached) {
+  Scarcity(uint64_t seed, Reached& reached, bool has_goal) : rng_(seed), reached_(reached) {
     for (int32_t& priority : priorities_) priority = std::array{-1, 0, 0, 0, 0, 5}[Below(6)];
     SchedulerOptions options = {.max_batch = 1 + Below(4), .max_batch_tokens = 64};
     options.speculate = Below(4) == 0 ? Speculation::kNgram : Speculation::kOff;
+    // From many places down to one, and beyond a lone stream's 4 tokens/s.
+    if (has_goal) options.min_speed = std::array{0.3, 0.6, 1.0, 3.0, 5.0}[Below(5)];
     BuildCache(options);
     store_ = std::make_unique<FaultyStore>(cache_->layout(), seed);
     store_->set_faults(store_kind_ == Store::kFlaky);
@@ -153,9 +155,15 @@ class Scarcity {
     want.options.ignore_eos = true;
     want.options.sampling.temperature = 1;
     want.options.sampling.seed = next_id_;
+    // A speed goal refuses few next turns, so that many wait for its places.
+    want.is_next_turn = !want.flex;
     requests_.emplace(want.id, Request{want});
     unused_roots_.erase(want.root);
-    KV_CHECK(scheduler_->Submit(std::move(want), now_).ok());
+    const RequestId id = want.id;
+    const Status status = scheduler_->Submit(std::move(want), now_);
+    if (status.ok()) return;
+    KV_CHECK(MessageOf(status).find("--min-speed") != std::string::npos);
+    requests_.erase(id);
   }
 
   void Clear(uint32_t key) {
@@ -356,7 +364,7 @@ TEST(ScarceSchedulerProperty, EveryRequestEndsTurnsLoseKvAtMostOnceAndClearsHold
   Reached reached;
   for (const uint64_t seed : TestSeeds(200)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
-    Scarcity(seed, reached).Run();
+    Scarcity(seed, reached, /*has_goal=*/false).Run();
     if (HasFailure()) return;
   }
   for (const auto& [what, count] : reached) fmt::print("{:>8}  {}\n", count, what);
@@ -364,6 +372,15 @@ TEST(ScarceSchedulerProperty, EveryRequestEndsTurnsLoseKvAtMostOnceAndClearsHold
   // Nine states and six events. Schedules that miss one would prove little.
   EXPECT_EQ(reached.size(), 15U);
   for (const auto& [what, count] : reached) EXPECT_GT(count, 3U) << what;
+}
+
+TEST(ScarceSchedulerProperty, TheSameHoldsWithASpeedGoal) {
+  Reached reached;
+  for (const uint64_t seed : TestSeeds(200)) {
+    SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
+    Scarcity(seed, reached, /*has_goal=*/true).Run();
+    if (HasFailure()) return;
+  }
 }
 
 }  // namespace

@@ -30,6 +30,7 @@ Scheduler::Scheduler(const SchedulerOptions& options, const StepCost::Options& c
       tokenizer_(tokenizer),
       vocab_size_(vocab_size),
       cost_(cost),
+      goal_(WithinMemory(options, kv), cost_, kv),
       loader_(stores, options.store_wait_us, kv, cost_, in_flight_, store_commands_),
       saver_(stores, kv, cost_, store_commands_),
       probes_(stores.kinds.size(), kv, saver_, store_commands_),
@@ -44,7 +45,9 @@ Status Scheduler::Submit(GenerateRequest request, TimeUs now) {
   KV_CHECK_GT(request.choice_count, 0u);
   KV_CHECK(!requests_.contains(request.id));
   StopReadingAhead(/*interrupted=*/true, now);
-  KV_RETURN_IF_ERROR(CheckPlaces(request));
+  // The parent has applied the queue's bounds already, but cannot know those of a speed goal.
+  request.is_next_turn |= request.has_waited && !(goal_.is_set() && request.is_chat());
+  KV_RETURN_IF_ERROR(CheckPlaces(request, now));
   ahead_.NoteRequest(request);
   KV_RETURN_IF_ERROR(Accept(std::move(request), now));
   ++counters_.submitted;
@@ -118,7 +121,7 @@ Status Scheduler::CheckDocumentPlaces(const GenerateRequest& request) const {
   return ResourceExhausted("the queue is full of documents; try again when one has ended");
 }
 
-Status Scheduler::CheckPlaces(const GenerateRequest& request) {
+Status Scheduler::CheckPlaces(const GenerateRequest& request, TimeUs now) {
   if (request.output == Output::kVector) return CheckDocumentPlaces(request);
   const uint32_t own = std::max(request.group_sequences, request.choice_count);
   const size_t all_places = size_t{options_.max_queue} + options_.max_batch;
@@ -130,20 +133,33 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request) {
         options_.max_batch, options_.max_queue);
   }
   const RequestId group = request.group.value_or(request.id);
-  QueueBound bound({options_.max_batch, options_.max_queue},
-                   {request.tenant, request.client, request.flex, request.is_next_turn});
+  const bool has_goal = goal_.is_set() && request.is_chat();
+  const QueueBound::Limits limits =
+      has_goal ? goal_.AcceptedChats(admission_.running(), now)
+               : QueueBound::Limits{options_.max_batch, options_.max_queue};
+  QueueBound bound(limits, {request.tenant, request.client, request.flex, request.is_next_turn});
   size_t running = 0;
   for (const auto& [id, other] : requests_) {
     const GenerateRequest& want = other->want;
     if (want.group.value_or(id) == group || want.output == Output::kVector) continue;
     if (other->ending.has_value()) continue;  // It leaves before the next step.
+    if (has_goal && !want.is_chat()) continue;
     if (!bound.Add({want.tenant, want.client, want.flex, want.is_next_turn},
                    other->choices.size() - other->done))
       continue;
     for (const auto& choice : other->choices) running += IsInBatch(choice->state());
   }
-  if (bound.HasRoomFor(own)) return OkStatus();
+  if (has_goal && !request.is_next_turn && bound.taken() >= limits.max_batch) goal_.NoteFull(now);
+  // The goal's places change, and may be fewer than the request's choices. Those then wait.
+  if (bound.HasRoomFor(has_goal ? 1 : own)) return OkStatus();
   ++counters_.refused;
+  if (has_goal) {
+    return ResourceExhausted(
+        "the server is full: more answers would fall below --min-speed {:.7g} (sequences waiting: "
+        "{}, "
+        "running: {}); try again later",
+        options_.min_speed, bound.taken() - running, running);
+  }
   return ResourceExhausted(
       "the queue is full (sequences waiting: {}, running: {}, in this request: {}); try again "
       "later. To send a file of requests, use `kvasir batch`",
@@ -269,6 +285,7 @@ void Scheduler::StopReadingAhead(bool interrupted, TimeUs now) {
 // Planning.
 
 StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
+  EndPlan(now);  // A plan without a batch has had no Commit.
   plan_.Clear();
   plan_.copies.swap(fork_copies_);
   // Blocks are copied out, then in, before the step. So these come before any reservation,
@@ -283,8 +300,10 @@ StepPlan& Scheduler::Plan(TimeUs now, StoreNews& news, StepOutcome* outcome) {
   for (const Choice* choice : admission_.queued()) {
     if (choice->request->want.scores()) prompt_scores_.Recall(*choice->request, outcome);
   }
+  admission_.LimitChats(goal_.RunningChats(admission_.running()));
   idle() ? PlanAhead(now) : admission_.Admit(now);
   planner_.Plan(probes_.saving(), now);
+  goal_.NotePlan(plan_, planner_.planned(), admission_.running(), admission_.loading(), now);
   counters_.load_pause_us = planner_.paused_us();
   for (const Choice* choice : admission_.running()) {
     if (choice->request->admitted_at == now) ReportProgress(*choice, now, outcome);
@@ -311,12 +330,19 @@ TimeUs Scheduler::NextWakeUp(TimeUs now) const {
   return std::min({earliest_deadline_, admission_.wait_until(), stores, ahead});
 }
 
+void Scheduler::EndPlan(TimeUs now) {
+  goal_.EndPlan(now);
+  counters_.utilization = goal_.utilization();
+  counters_.reachable_speed = goal_.reachable_speed().value_or(0);
+}
+
 void Scheduler::CountPlaces() {
-  counters_.running = counters_.waiting = counters_.flex_sequences = 0;
+  counters_.running = counters_.running_chats = counters_.waiting = counters_.flex_sequences = 0;
   counters_.pending_us = counters_.flex_pending_us = 0;
   if (ahead_.running().has_value()) return;
   counters_.running = static_cast<uint32_t>(batch().size());
   counters_.waiting = static_cast<uint32_t>(admission_.queued().size());
+  for (const Choice* choice : batch()) counters_.running_chats += choice->request->want.is_chat();
   for (const auto choices : {batch(), admission_.queued()}) {
     for (const Choice* choice : choices) counters_.flex_sequences += choice->request->want.flex;
   }
@@ -394,6 +420,7 @@ void Scheduler::Commit(std::span<const SampledToken> tokens, std::span<const Sam
       EndIfFinished(one, now, outcome);
     }
   }
+  EndPlan(now);
   CountPlaces();
 }
 
@@ -477,6 +504,7 @@ void Scheduler::Append(Choice& choice, const SampledToken& sampled, TimeUs now,
     choice.sequence->Append(sampled.token);  // The step is committed as usual, but nothing is told.
     return;
   }
+  if (request.want.is_chat() && !choice.sequence->generated().empty()) goal_.NoteToken();
   ++request.summary.generated_tokens;
   ++counters_.generated_tokens;
   RequestEvent& event = outcome->events.emplace_back();

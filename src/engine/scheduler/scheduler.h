@@ -6,8 +6,9 @@
 // same decisions, and tests and simulations can replay them.
 //
 // There is no prefill phase and no decode phase: a sequence has known tokens and computed ones, and
-// each step computes some of the missing ones. Four parts make the decisions:
+// each step computes some of the missing ones. Five parts make the decisions:
 //
+//   SpeedGoal     how many chats may run, with --min-speed
 //   Admission     which choices run, and which wait
 //   StepPlanner   which of their rows the step computes
 //   StoreLoader   what is loaded for waiting choices
@@ -47,6 +48,7 @@
 #include "engine/scheduler/blocks_in_flight.h"
 #include "engine/scheduler/prompt_scores.h"
 #include "engine/scheduler/scheduler_options.h"
+#include "engine/scheduler/speed_goal.h"
 #include "engine/scheduler/step_cost.h"
 #include "engine/scheduler/step_plan.h"
 #include "engine/scheduler/step_planner.h"
@@ -127,7 +129,7 @@ class Scheduler {
   void CheckInvariants() const;
 
  private:
-  Status CheckPlaces(const GenerateRequest& request);
+  Status CheckPlaces(const GenerateRequest& request, TimeUs now);
   Status CheckDocumentPlaces(const GenerateRequest& request) const;
   Status Accept(GenerateRequest request, TimeUs now);
   void PlanAhead(TimeUs now);
@@ -136,6 +138,7 @@ class Scheduler {
   void ReportWaits(StepOutcome* outcome);
   void ExpireRequests(TimeUs now, StepOutcome* outcome);
   void EndRequest(ActiveRequest& request, RequestEnd end, TimeUs now, StepOutcome* outcome);
+  void EndPlan(TimeUs now);
   void CountPlaces();
   size_t CountSamples(const Choice& choice, size_t first) const;
   uint32_t TakeSamples(Choice& choice, std::span<const SampledToken> tokens, TimeUs now,
@@ -160,6 +163,7 @@ class Scheduler {
 
   // What the parts share, and then the parts.
   StepCost cost_;
+  SpeedGoal goal_;
   StepPlan plan_;
   StoreCommands store_commands_;  // For the next plan that is returned.
   SchedulerCounters counters_;

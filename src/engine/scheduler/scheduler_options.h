@@ -22,6 +22,7 @@ struct SchedulerOptions {
   uint32_t prefill_chunk = 0;       // Prompt rows in a step with running streams; 0: by cost.
   TimeUs step_target_us = 80'000;   // The time limit of a paced step (step_planner.h).
   bool always_keep_pace = false;    // If false, steps are paced only beside a long prompt.
+  double min_speed = 0;             // The goal for each chat in tokens/s (speed_goal.h); 0: none.
   TimeUs ageing_us = 5'000'000;     // Waiting this long is worth one level of priority.
   TimeUs batch_wait_us = 0;         // When nothing runs: wait this long for more requests.
   TimeUs store_wait_us = 0;         // Stores may take this much longer than computing.

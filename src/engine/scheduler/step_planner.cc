@@ -349,6 +349,8 @@ uint32_t StepPlanner::LongPromptRows() const {
 // if that serves at least as many clients as it delays.
 bool StepPlanner::KeepsPaceBeside(const Choice& prompt, uint32_t long_rows) const {
   if (options_.always_keep_pace) return true;
+  // A speed goal limits only the chats, so other prompts, such as embeddings, could come without end.
+  if (options_.min_speed > 0 && !prompt.request->want.generates()) return true;
   const auto is_long = [&](const Choice& choice) {
     return RowsToRead(choice, kv_) + RowsForEncoding(choice, cost_) > long_rows;
   };
@@ -687,7 +689,7 @@ void StepPlanner::AddToBatch(Choice& choice, uint32_t rows, uint32_t draft_rows)
   if (choice.index != 0 || request.siblings_started) return;
   // The end of the prompt: siblings that find a place draw their first token from the same row.
   for (size_t i = 1; i < request.choices.size(); ++i) {
-    if (planned_forks_ >= admission_.CountPlacesForForks()) break;
+    if (planned_forks_ >= admission_.CountPlacesForForks(choice)) break;
     ++planned_forks_;
     AddSample(*request.choices[i], logits_row, 0);
   }
