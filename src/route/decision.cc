@@ -117,8 +117,11 @@ void AttemptHistory::Add(AttemptResult result) {
   // If a fitting engine was only busy, the client should hear that and try again.
   const bool one_was_busy = refusal.has_value() && refusal->ending == kBusy &&
                             refusal->context_tokens >= min_context_tokens;
-  // An engine that starts or stops keeps no pin, so the others' "not cached" is the answer.
-  if (refusal.has_value() && refusal->ending == kNoPrefix && result.reply.status == 503) return;
+  // An engine that starts or stops keeps no pin, so the others' "not cached" is the answer. Nor does
+  // it hide that the working ones are full.
+  const bool is_known =
+      refusal.has_value() && (refusal->ending == kNoPrefix || refusal->reply.status == 429);
+  if (is_known && result.reply.status == 503) return;
   const bool settles = ending == kNoPrefix && refusal.has_value() && refusal->reply.status == 503;
   if (!is_lost && ending != kDrained && (settles || !one_was_busy || ending == kBusy))
     refusal = std::move(result);

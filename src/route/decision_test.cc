@@ -66,6 +66,15 @@ TEST_F(RouteDecision, AServerThatStartsDoesNotHideThatAPromptIsNotCached) {
   EXPECT_EQ(history.refusal.value_or(starting).ending, kNoPrefix);
 }
 
+TEST_F(RouteDecision, AServerThatStartsDoesNotHideThatTheOthersAreFull) {
+  AttemptResult full = {0, kBusy}, starting = {1, kBusy};
+  full.reply.status = 429;
+  starting.reply.status = 503;
+  AttemptHistory history;
+  for (const AttemptResult& result : {starting, full, starting}) history.Add(result);
+  EXPECT_EQ(history.refusal.value_or(starting).reply.status, 429);
+}
+
 TEST_F(RouteDecision, AnAnswerGoesToAnEqualThenBackThenToAShorterContext) {
   has_begun_ = true;
   EXPECT_EQ(Transcript({kBroken, kBroken, kBroken}),
