@@ -17,7 +17,7 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
   out->Counter("kvasir_engine_requests_submitted_total", "Requests taken into the queue",
                s.submitted);
   out->Counter("kvasir_engine_requests_refused_total",
-               "Requests refused because the queue was full", s.refused);
+               "Requests refused because the server or its queue was full", s.refused);
   out->Counter("kvasir_engine_requests_finished_total", "Requests whose answer is complete",
                s.finished);
   out->Counter("kvasir_engine_requests_cancelled_total", "Requests whose client disconnected",
@@ -65,8 +65,8 @@ void AppendScheduler(const EngineSnapshot& engine, PrometheusText* out) {
              "Sequences in the batch that are no chats, such as rows of jobs and embeddings",
              s.running - s.running_chats);
   out->Gauge("kvasir_engine_utilization",
-             "Load of chats in the last 30 s; at 1, they slow to --min-speed, or without it to a "
-             "third of a lone stream's speed",
+             "Load of chats in the last 30 s; at 1, --min-speed allows no more, or without it they "
+             "slow to a third of a lone stream's speed",
              engine.utilization);
   out->Gauge("kvasir_engine_workers", "Worker threads in use; fewer under CPU contention",
              engine.workers);

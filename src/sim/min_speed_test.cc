@@ -1,6 +1,7 @@
 // --min-speed on a virtual clock. The judge is the best of three values of --max-batch, with
 // --max-queue 0 and the same traffic.
 #include <fmt/format.h>
+#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -264,6 +265,15 @@ TEST(MinSpeed, UsersWithAKeyEachAreRefusedAlsoBehindARouter) {
   }
 }
 
+TEST(MinSpeed, ARefusalNamesTheOptionThatLimits) {
+  for (const auto& [max_batch, says] : {std::pair{32U, "--min-speed 5 "}, {2U, "--max-batch 2 "}}) {
+    ChatLoad users(MachineFor8B(), {.max_batch = max_batch, .min_speed = 5});
+    std::optional<Status> refusal;
+    for (int i = 0; i < 40 && !refusal.has_value(); ++i) refusal = Send(users)->Take().rejected;
+    EXPECT_THAT(MessageOf(refusal.value_or(OkStatus())), testing::HasSubstr(says));
+  }
+}
+
 TEST(MinSpeed, OnlyAnUnreachableGoalNamesALoneStreamsSpeed) {
   for (const double speed : {0.0, 14.0, 20.0}) {
     ChatLoad users(MachineFor8B(), {.min_speed = speed});
@@ -291,6 +301,13 @@ TEST(Utilization, GrowsWithTheTrafficAndFadesOnAnIdleServer) {
   EXPECT_NEAR(high, 0.7, 0.2);
   many.server().RunFor(600 * kBusySecondUs);
   EXPECT_LT(many.server().snapshot().utilization, 0.001);
+}
+
+TEST(Utilization, AServerThatRefusesMostChatsIsAboveTheAutoscalersTarget) {
+  for (const auto& [speed, max_batch] : {std::pair{5.0, 32U}, {11.0, 32U}, {1.0, 2U}}) {
+    ChatLoad users(MachineFor8B(), {.max_batch = max_batch, .min_speed = speed});
+    EXPECT_GT(MeanUtilization(users, /*load=*/3), 0.8) << speed << " tokens/s";
+  }
 }
 
 TEST(Utilization, AJobAndALoneStreamLeaveTheServerEmpty) {

@@ -53,7 +53,7 @@ class MinSpeedTest(CapacityCase):
                 with self.fill(setup, len(setup.workers)):
                     status, _, reply = setup.front.request("POST", CHAT_PATH, SHORT, bearer("ann"))
                     self.assertEqual(status, 429)
-                    self.assertIn("--min-speed 1 ", reply["error"]["message"])
+                    self.assertIn("the server is full: --max-batch 1 allows no further chat", reply["error"]["message"])
                     begun = {**SHORT, "messages": [{"role": role, "content": "Hi"} for role in ("user", "assistant", "user")]}
                     later = [pool.submit(setup.front.post, CHAT_PATH, body, bearer(key)) for body, key in ((begun, "ann"), (SHORT, "bob"))]
                     wait_until(lambda setup=setup: setup.total(WAITING) == 2, "the next turn and the other key")

@@ -162,7 +162,7 @@ class Scarcity {
     const RequestId id = want.id;
     const Status status = scheduler_->Submit(std::move(want), now_);
     if (status.ok()) return;
-    KV_CHECK(MessageOf(status).find("--min-speed") != std::string::npos);
+    KV_CHECK(MessageOf(status).find("the server is full") != std::string::npos);
     requests_.erase(id);
   }
 

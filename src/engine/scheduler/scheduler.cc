@@ -154,11 +154,13 @@ Status Scheduler::CheckPlaces(const GenerateRequest& request, TimeUs now) {
   if (bound.HasRoomFor(has_goal ? 1 : own)) return OkStatus();
   ++counters_.refused;
   if (has_goal) {
+    const std::string limit = limits.max_batch == options_.max_batch
+                                  ? fmt::format("--max-batch {}", options_.max_batch)
+                                  : fmt::format("--min-speed {:.7g}", options_.min_speed);
     return ResourceExhausted(
-        "the server is full: more answers would fall below --min-speed {:.7g} (sequences waiting: "
-        "{}, "
-        "running: {}); try again later",
-        options_.min_speed, bound.taken() - running, running);
+        "the server is full: {} allows no further chat (sequences waiting: {}, running: {}); try "
+        "again later",
+        limit, bound.taken() - running, running);
   }
   return ResourceExhausted(
       "the queue is full (sequences waiting: {}, running: {}, in this request: {}); try again "

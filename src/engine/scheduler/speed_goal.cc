@@ -213,7 +213,14 @@ void SpeedGoal::LearnUtilization(TimeUs elapsed_us, double tokens, TimeUs now) {
   const double used = std::max(0.0, chats_us - tokens * lone_us_) / us;
   // A goal near a lone stream's speed leaves almost no time, which would make the ratio jump.
   const double goal_us = std::max(GoalUs(), kUnreachableStretch * lone_us_);
-  utilization_.Add(used / (1 - lone_us_ / goal_us), elapsed_us, now);
+  double load = used / (1 - lone_us_ / goal_us);
+  // A goal refuses chats before their speed falls. Such a server is full too, and must say so, or
+  // no autoscaler would add another. Its places count as taken when those for new chats are.
+  if (is_set()) {
+    load = std::max(load,
+                    std::min(1.0, 1.0 * interval_.chat_count / AcceptedChats({}, now).max_batch));
+  }
+  utilization_.Add(load, elapsed_us, now);
 }
 
 }  // namespace kvasir
