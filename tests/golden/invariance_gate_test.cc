@@ -445,7 +445,7 @@ TEST(InvarianceGate, R8WeightsWithRealHeads) {
 // AVX2 has kernels of its own for a few rows: sweeps of Q8_0, and tiles of Q4_0 for 6 to 8 rows.
 TEST(InvarianceGate, StepsOfAFewRowsOnEveryInstructionSet) {
   for (const WeightFormat format : {WeightFormat::kQ8_0, WeightFormat::kQ4_0}) {
-    const GoldenModel model = LoadRealHeads("gemma4", Gemma4Keys(), format);
+    const GoldenModel& model = LoadRealHeads("gemma4", Gemma4Keys(), format);
     const std::vector<TokenId> tokens = RealHeadsTokens(80);
     const Outcome expected = Compute(model, tokens, {.chunk = 512});
     for (const Isa isa : SupportedIsas()) {
