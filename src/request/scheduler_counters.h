@@ -82,8 +82,8 @@ struct SchedulerCounters {
   uint32_t flex_sequences = 0;  // Part of running and waiting.
   TimeUs flex_pending_us = 0;   // Part of pending_us.
   uint32_t running_chats = 0;   // Part of running.
-  Utilization utilization;      // These two are as in SpeedGoal.
-  double reachable_speed = 0;   // 0 unless the goal is unreachable.
+  Utilization utilization;      // As SpeedGoal measures it.
+  double reachable_speed = 0;   // The single-stream speed if it is below --min-speed; else 0.
 };
 
 }  // namespace kvasir

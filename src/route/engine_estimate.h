@@ -45,7 +45,8 @@ struct EngineLoad {
   std::optional<TimeUs> pending_us;  // As in OnReport.
   bool shares_store = false;         // It can load KV that other engines have computed.
   std::optional<FlexLoad> flex = {};
-  std::optional<double> utilization = {};  // Of its fullest model. It is only shown.
+  // The highest utilization among the engine's models. The router displays it, but does not route by it.
+  std::optional<double> utilization = {};
 };
 
 class EngineEstimate {

@@ -80,7 +80,8 @@ class Fleet {
     EngineLoad load;         // From its last metrics.
     TimeUs load_due_at = 0;  // When its metrics are read next; kNever while they are being read.
 
-    // Its last health check has shown that it is no hosted service, or has reached no service.
+    // Its last health check was answered by Kvasir, or its connection was refused. Neither counts
+    // against a hosted service's quota.
     bool is_free_to_check = false;
 
     bool is_hosted() const { return address.url.tls && !traits.is_kvasir; }

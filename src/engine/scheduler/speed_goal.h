@@ -55,10 +55,11 @@ class SpeedGoal {
                 std::span<Choice* const> running, std::span<Choice* const> loading, TimeUs now);
   // A running stream of a chat has got a token from that plan.
   void NoteToken() { ++interval_.token_count; }
-  // The plan has been carried out. Does nothing if that has been said already.
+  // The plan has been carried out. A second call for the same plan does nothing.
   void EndPlan(TimeUs now);
 
-  // At 1, the chats slow down to the goal, or without one to a third of a lone stream's speed.
+  // At 1, the goal allows no further chat. Without a goal, 1 means that chats decode at a third of
+  // the single-stream speed.
   const Utilization& utilization() const { return utilization_; }
   // In tokens/s: a lone stream's speed, if that is known to be below the goal.
   std::optional<double> reachable_speed() const;
