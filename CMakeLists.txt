@@ -20,7 +20,7 @@ elseif(SKBUILD)
   message(STATUS "Kvasir needs what the groups `build` and `library` in tools/debian_packages.txt list")
 endif()
 
-# KVASIR_CONDA is the conda environment that g++ comes from, if any. Everything else must come from there too.
+# KVASIR_CONDA is the conda environment that g++ comes from, if any. The libraries must come from there too.
 find_program(KVASIR_GXX g++ NO_CMAKE_SYSTEM_PATH)
 string(REGEX REPLACE "/bin/[^/]*$" "" prefix "${KVASIR_GXX}")
 if(IS_DIRECTORY ${prefix}/conda-meta)
@@ -28,7 +28,16 @@ if(IS_DIRECTORY ${prefix}/conda-meta)
   list(PREPEND CMAKE_PREFIX_PATH ${KVASIR_CONDA})
   find_program(CLANG_PROGRAM clang++ PATHS ${KVASIR_CONDA}/bin NO_DEFAULT_PATH)
   find_path(KVASIR_KATEX katex.min.css PATHS ${KVASIR_CONDA}/lib/node_modules/katex/dist)
-  list(APPEND CMAKE_IGNORE_PATH /usr/share/javascript/marked /usr/share/javascript/pdf/build /usr/share/nodejs/prismjs/components)
+  # conda-forge lacks three of the page's scripts. Debian's are taken if all are installed, and new enough.
+  if(EXISTS /var/lib/dpkg/status)
+    execute_process(COMMAND ${CMAKE_SOURCE_DIR}/tools/packages.sh installed page OUTPUT_VARIABLE listing ERROR_QUIET)
+    string(REGEX MATCHALL "[^\n]+" KVASIR_PAGE_PACKAGES "${listing}")
+  endif()
+  list(LENGTH KVASIR_PAGE_PACKAGES count)
+  if(count LESS 3)
+    set(KVASIR_PAGE_PACKAGES "")
+    list(APPEND CMAKE_IGNORE_PATH /usr/share/javascript/marked /usr/share/javascript/pdf/build /usr/share/nodejs/prismjs/components)
+  endif()
 endif()
 
 # Clang makes the GPU's kernels, and compiles everything for the linter and the fuzzer.

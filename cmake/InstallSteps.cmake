@@ -1,5 +1,6 @@
 # The steps of KvasirInstall.cmake that run while installing. It sets KVASIR_PROGRAM, the program in the build
-# folder, KVASIR_DATA, the folder `share`, and KVASIR_CONDA.
+# folder, KVASIR_DATA, the folder `share`, KVASIR_CONDA, and KVASIR_PAGE_PACKAGES, which a build with conda
+# takes from Debian.
 cmake_policy(VERSION 3.25)
 
 # kvasir_install_text(PATH TEXT). PATH is absolute, or relative to the prefix.
@@ -84,6 +85,9 @@ endfunction()
 function(kvasir_install_licenses_of_program)
   if(KVASIR_CONDA)
     kvasir_install_conda_licenses()
+    if(KVASIR_PAGE_PACKAGES)
+      kvasir_install_licenses(PAGE ${KVASIR_PAGE_PACKAGES})
+    endif()
     return()
   endif()
   execute_process(COMMAND "${CMAKE_CURRENT_FUNCTION_LIST_DIR}/../tools/packages.sh" installed library

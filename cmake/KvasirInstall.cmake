@@ -25,6 +25,7 @@ install(FILES packaging/kvasir.service packaging/kvasir-node.service packaging/k
 set(steps "include(\"${CMAKE_SOURCE_DIR}/cmake/InstallSteps.cmake\")
   set(KVASIR_PROGRAM \"$<TARGET_FILE:kvasir>\")
   set(KVASIR_CONDA \"${KVASIR_CONDA}\")
+  set(KVASIR_PAGE_PACKAGES \"${KVASIR_PAGE_PACKAGES}\")
   set(KVASIR_DATA \"${CMAKE_INSTALL_DATADIR}\")\n")
 if(NOT CMAKE_CROSSCOMPILING)  # These steps run the program.
   install(CODE "${steps} kvasir_install_manuals()" COMPONENT program)

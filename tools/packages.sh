@@ -38,6 +38,7 @@ satisfies() {
 read_choices() {
   local groups=" $* " group choice
   [[ $groups != *" build "* ]] || groups+="library "
+  [[ $groups != *" library "* ]] || groups+="page "
   while read -r group choice; do
     [[ $choice == libboost* && -d $tools/../build/boost ]] && continue  # ./dev has unpacked it.
     if [[ -n $choice && $groups == *" $group "* && " ${choices[*]:-} " != *" $choice "* ]]; then choices+=("$choice"); fi

@@ -70,8 +70,8 @@ def start_servers(options: argparse.Namespace, stack: contextlib.ExitStack) -> d
     options.kvasir = compare.program(options.kvasir)
     if not os.path.isabs(options.model) and subprocess.run([options.kvasir, "pull", options.model], stdout=subprocess.DEVNULL).returncode:
         sys.exit(f"`kvasir pull {options.model}` failed")
-    servers: dict[str, Start] = {}
-    for more in [[], *options.serve]:
+    servers: dict[str, Start] = {"Kvasir": functools.partial(kvasir, options, [])}
+    for more in options.serve:
         servers[shlex.join(["Kvasir", *more])] = functools.partial(kvasir, options, more)
     for program, *more in options.llama:
         servers[shlex.join(["llama-server", *more])] = functools.partial(llama, options, [compare.program(program), *more])

@@ -96,7 +96,7 @@ class DecisionTest(unittest.TestCase):
 
     def test_every_library_names_its_oldest_version(self):
         for line in (ROOT / "tools/debian_packages.txt").read_text().splitlines():
-            if line.startswith("library "):
+            if line.startswith(("library ", "page ")):
                 for alternative in line.split()[1].split("|"):
                     self.assertRegex(alternative, r"\(>=[\d.]+\)$|^libboost1\.\d+-dev$")
 
