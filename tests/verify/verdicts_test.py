@@ -140,6 +140,12 @@ class VerdictsTest(unittest.TestCase):
         replace(folder / "config.json", '"model_type": "lfm2"', '"model_type": "unheard_of"')
         self.assertRegex(self.verify(folder, 1), "FAILED .*unheard_of")
 
+    def test_a_kvasir_that_is_killed_gives_no_verdict(self):
+        program = self.work / "kvasir"
+        program.write_text(f'#!/bin/sh\n[ "$1" = serve ] && kill -KILL $$\nexec "{BINARY}" "$@"\n')
+        program.chmod(0o755)
+        self.assertIn("lack of memory", self.verify(write_model("lfm2", self.work / "model"), 4, program))
+
     def test_the_code_of_a_repository_does_not_run(self):
         folder, trace = write_model("lfm2", self.work / "model"), self.work / "has_run"
         (folder / "own.py").write_text(f"open({str(trace)!r}, 'w')\n")

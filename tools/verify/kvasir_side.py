@@ -12,6 +12,7 @@ from typing import Any
 
 import http_client
 import samples
+from outcome import NOT_JUDGED, Stop
 from support.launcher import READY, NotReady, Service
 
 LogProbs = dict[int, float]  # Of one position, by token.
@@ -22,7 +23,13 @@ class KvasirError(Exception):
     """Kvasir has refused something, or has crashed."""
 
 
+def stop_if_killed(exit_code: int | None) -> None:
+    if exit_code == -signal.SIGKILL:
+        raise Stop(NOT_JUDGED, "Kvasir was killed, probably for lack of memory")
+
+
 def error_of(done: subprocess.CompletedProcess[str]) -> KvasirError:
+    stop_if_killed(done.returncode)
     last_line = "".join(done.stderr.splitlines()[-1:])
     return KvasirError(f"`kvasir {done.args[1]}` ended with {done.returncode}: {last_line}")
 
@@ -30,10 +37,19 @@ def error_of(done: subprocess.CompletedProcess[str]) -> KvasirError:
 class Server(Service):
     LIMIT_S = 3600  # A large model loads for minutes.
 
+    def wait_until_ready(self) -> None:
+        try:
+            super().wait_until_ready()
+        except NotReady as error:
+            stop_if_killed(self.process.poll())
+            raise KvasirError(f"the server did not start: {str(error).splitlines()[-1]}") from error
+
     def post(self, path: str, body: dict[str, Any]) -> Any:
         try:
             status, reply = http_client.request(self.port, "POST", path, body, self.LIMIT_S)
         except OSError as error:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                stop_if_killed(self.process.wait(1))
             raise KvasirError(f"{path} gave no reply ({error}): {self.last_words()[-500:]}") from error
         if status != 200:
             raise KvasirError(f"{path} answered {status}: {reply.decode(errors='replace'):.500}")
@@ -81,10 +97,6 @@ class Kvasir:
         """All servers share one folder for KV. Each stops gracefully, and so saves what it has computed."""
         command = [self.program, "serve", model, "--port", 0, "--ctx", context, "--no-mmproj", "--template-date", samples.DATE,
                    "--kv-disk", self.work / "kv", "--store-wait-ms", 60000]
-        try:
-            server = Server(command, READY, env=self.environment)
-        except NotReady as error:
-            raise KvasirError(f"the server did not start: {str(error).splitlines()[-1]}") from error
-        with server:
+        with Server(command, READY, env=self.environment) as server:
             yield server
             server.kill(signal.SIGTERM)

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import huggingface_hub
+from huggingface_hub.constants import ENDPOINT, HF_HUB_OFFLINE
 from outcome import NOT_FETCHED, WRONG_USE, Stop
 
 SETTINGS = re.compile(r"[^/]+\.(json|jinja|txt|model)|additional_chat_templates/[^/]+\.jinja")
@@ -48,17 +49,18 @@ def read_object(path: pathlib.Path) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def fetching(repository: str) -> Iterator[None]:
+def fetching(name: str) -> Iterator[None]:
     try:
         yield
     except Exception as error:  # The library passes on the errors of its HTTP client, of Xet and of the disk.
-        reason = " ".join(str(error).split()) or type(error).__name__
-        raise Stop(NOT_FETCHED, f"cannot fetch {repository}: {reason:.400}\n"
-                                "Check the name and the network. A gated or private model needs HF_TOKEN.") from error
+        reason = "".join(str(error).strip().splitlines()[:1]) or type(error).__name__
+        advice = ("To check a downloaded model offline, name its folder below `snapshots` in Hugging Face's cache." if HF_HUB_OFFLINE else
+                  "No folder has that name either. Check the name and the network; a gated or private model needs HF_TOKEN.")
+        raise Stop(NOT_FETCHED, f"cannot fetch {name} from {ENDPOINT}: {reason:.300}\n{advice}") from error
 
 
 def from_hub(repository: str, revision: str) -> ModelFiles:
-    with fetching(repository):
+    with fetching(f"{repository}@{revision}" if revision else repository):
         listing = huggingface_hub.model_info(repository, revision=revision or None)
     names = {file.rfilename for file in listing.siblings or []}
     if "config.json" not in names or not {INDEX, "model.safetensors"} & names:
@@ -82,11 +84,13 @@ def from_hub(repository: str, revision: str) -> ModelFiles:
 def find(model: str) -> ModelFiles:
     """As in Kvasir, an existing path wins over a repository of the same name."""
     path = pathlib.Path(model)
+    if path.is_file() and (path.parent / "config.json").is_file() and path.suffix != ".gguf":
+        raise Stop(WRONG_USE, f"{model} is a single file; name its folder, {path.parent}")
     if model and path.exists():
         if not (path / "config.json").is_file() or not any(path.glob("*.safetensors")):
             raise Stop(WRONG_USE, f"{model} {NO_ORIGINAL}")
         return ModelFiles(str(path.absolute()), path.absolute(), {})
-    if name := re.fullmatch(r"(\w[\w.-]*/\w[\w.-]*)(?:@([\w./-]+))?", model):
+    if name := re.fullmatch(r"(?:(?:https://)?(?:huggingface|hf)\.co/)?(\w[\w.-]*/\w[\w.-]*)(?:@([\w./-]+))?/?", model):
         return from_hub(name[1], name[2] or "")
-    raise Stop(WRONG_USE, f"{model!r} is neither a folder nor a name such as OWNER/REPO or OWNER/REPO@REVISION. "
-                          "Give no :TYPE, since the check chooses the types itself")
+    advice = ". Give no :TYPE, since the check chooses the types itself" if re.search(r":\w+$", model) else ""
+    raise Stop(WRONG_USE, f"{model!r} is neither an existing folder nor a name such as OWNER/REPO or OWNER/REPO@REVISION{advice}")

@@ -8,7 +8,7 @@ exit codes:
   1  a check has failed, or Kvasir refuses the model
   2  MODEL is nothing that can be checked
   3  the model cannot be fetched
-  4  there is no verdict: memory or disk is short, or Transformers cannot run the model
+  4  there is no verdict: memory or disk is short, or Transformers cannot be installed or cannot run the model
 """
 
 import argparse
@@ -24,7 +24,8 @@ import tempfile
 from collections.abc import Callable
 from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+HERE = pathlib.Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 sys.path += [str(ROOT / folder) for folder in ("tools", "bench", "tests/e2e")]
 import checks  # noqa: E402
 import model_files  # noqa: E402
@@ -60,20 +61,32 @@ def processor() -> str:
     return f"{name[1] if name else platform.machine()}, {len(os.sched_getaffinity(0))} CPUs"
 
 
-def ask_transformers(folder: pathlib.Path, token_count: int, work: pathlib.Path) -> Any:
-    here, out = pathlib.Path(__file__).resolve().parent, work / "transformers.json"
-    print("Transformers runs first; the first time, pip installs it.", file=sys.stderr)
+def run_with_transformers(*arguments: object) -> tuple[int, str]:
+    """Runs the Python that has Transformers, which pip first installs if need be. Returns the exit code and the last lines."""
+    command = [ROOT / "tools/python_with.sh", HERE / "transformers_requirements.txt", *arguments]
     # Offline, Transformers can fetch neither code nor kernels, whatever the model's settings name.
-    done = subprocess.run(
-        [ROOT / "tools/python_with.sh", here / "transformers_requirements.txt", here / "transformers_side.py", folder,
-         str(token_count), out],
-        env={**os.environ, "HF_HUB_OFFLINE": "1", "USE_HUB_KERNELS": "0"}, stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace", check=False)
-    if done.returncode == -signal.SIGKILL:
+    with subprocess.Popen(list(map(str, command)), env={**os.environ, "HF_HUB_OFFLINE": "1", "USE_HUB_KERNELS": "0"},
+                          stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          errors="replace", start_new_session=True) as process:
+        try:
+            output, _ = process.communicate()
+        except BaseException:
+            os.killpg(process.pid, signal.SIGKILL)  # pip is a child of the script.
+            raise
+    return process.returncode, "\n".join(output.splitlines()[-8:])
+
+
+def ask_transformers(folder: pathlib.Path, token_count: int, work: pathlib.Path) -> Any:
+    print("Starting Transformers. If it is not installed yet, that takes some minutes.", file=sys.stderr)
+    code, last_lines = run_with_transformers("--version")
+    if code:
+        raise Stop(NOT_JUDGED, f"pip cannot install Transformers; check the network, and the disk of ~/.cache:\n{last_lines}")
+    out = work / "transformers.json"
+    code, last_lines = run_with_transformers(HERE / "transformers_side.py", folder, token_count, out)
+    if code == -signal.SIGKILL:
         raise Stop(NOT_JUDGED, "Transformers was killed, probably for lack of memory")
-    if done.returncode:
-        last_lines = "\n".join(done.stdout.splitlines()[-8:])
-        raise Stop(NOT_JUDGED, f"Transformers cannot be installed, or cannot run this model without its own code:\n{last_lines}")
+    if code:
+        raise Stop(NOT_JUDGED, f"Transformers cannot run this model, at least not without the repository's code:\n{last_lines}")
     return json.loads(out.read_bytes())
 
 
@@ -114,7 +127,7 @@ def verify(report: Report, program: str, model: str, work: pathlib.Path) -> None
     files.fetch_weights()
 
     expected = ask_transformers(files.folder, plan.tokens, work)
-    report.say("judge", f"Transformers {expected['version']} in float32, on {len(expected['tokens']):,} tokens{plan.reach}")
+    report.say("reference", f"Transformers {expected['version']} in float32, on {len(expected['tokens']):,} tokens{plan.reach}")
     check_servers(report, kvasir, str(files.folder), expected, min(plan.tokens + 1024, outline["config"]["context_length"]))
     check_logprobs(report, kvasir, str(files.folder), expected)
 
@@ -124,7 +137,7 @@ def main() -> int:
     parser.add_argument("model", metavar="MODEL", help="OWNER/REPO[@REVISION] at Hugging Face, or a folder with safetensors")
     parser.add_argument("--kvasir", default=str(ROOT / "build/release/kvasir"), metavar="PROGRAM", help="the program to check")
     options = parser.parse_args()
-    if not os.access(options.kvasir, os.X_OK):
+    if not (os.path.isfile(options.kvasir) and os.access(options.kvasir, os.X_OK)):
         parser.error(f"{options.kvasir} is no program")
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda received, _: sys.exit(128 + received))  # Stops the engines, and deletes the work.
@@ -134,7 +147,7 @@ def main() -> int:
         with tempfile.TemporaryDirectory(prefix="verify-", dir=ROOT / "build") as work:  # /tmp may be in memory.
             verify(report, os.path.abspath(options.kvasir), options.model, pathlib.Path(work))
     except KvasirError as error:
-        report.add("running", Line("FAILED", " ".join(str(error).split())))
+        report.add("kvasir", Line("FAILED", " ".join(str(error).split())))
     except Stop as stop:
         report.say("verdict", f"none: {stop}")
         return stop.code
@@ -143,4 +156,8 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except OSError as error:  # Such as a full disk, or a closed pipe.
+        print(f"./dev verify: {error}", file=sys.stderr, flush=True)
+        os._exit(NOT_JUDGED)  # sys.exit would try the output again.
