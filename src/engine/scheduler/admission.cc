@@ -77,12 +77,7 @@ void Admission::Admit(TimeUs now) {
   // that starts or returns to the queue leaves the list, and its successor takes its index.
   for (size_t i = 0; i < lists_.loading().size();) {
     Choice& choice = *lists_.loading()[i];
-    const std::optional<uint32_t> block = policy_.AwaitedBlock(choice);
-    if (block.has_value()) {
-      Await(choice, *block);
-    } else {
-      Load(choice);
-    }
+    AwaitOrLoad(choice);
     if (choice.state() == ChoiceState::kLoading) ++i;
   }
   UpdateBatchWait();
@@ -133,12 +128,19 @@ void Admission::ForgetLastRound() {
 void Admission::PauseAfterHoles() {
   for (size_t i = lists_.running().size(); i-- > 0;) {
     Choice& choice = *lists_.running()[i];
-    if (choice.pause_at == 0 || kv_.computed(choice.kv) < choice.pause_at) continue;
-    choice.computed_before = choice.paused_at * kv_.layout().block_tokens;
-    probes_.Forget(choice);
-    lists_.Move(choice, ChoiceState::kLoading);
-    ++counters_.holes;
+    if (HasComputedHole(choice)) PauseAfterHole(choice);
   }
+}
+
+bool Admission::HasComputedHole(const Choice& choice) const {
+  return choice.pause_at != 0 && kv_.computed(choice.kv) >= choice.pause_at;
+}
+
+void Admission::PauseAfterHole(Choice& choice) {
+  choice.computed_before = choice.paused_at * kv_.layout().block_tokens;
+  probes_.Forget(choice);
+  lists_.Move(choice, ChoiceState::kLoading);
+  ++counters_.holes;
 }
 
 // With batch_wait_us, an idle engine lets requests gather, so that they start in one batch. The
@@ -294,9 +296,24 @@ void Admission::Start(Choice& choice, const AdmissionDecision& decision) {
   }
   snapshot_.guards_suspended = decision.guards_suspended;
   choice.rank = order_.PriorityOf(choice, now());
-  if (choice.state() == ChoiceState::kSuspended) return lists_.Move(choice, ChoiceState::kRunning);
+  if (choice.state() == ChoiceState::kSuspended) return Resume(choice);
   choice.passed_at = snapshot_.blocked != nullptr ? now() : -1;
   lists_.Move(choice, ChoiceState::kLoading);
+  Load(choice);
+}
+
+// A draining choice runs to a block's border without a place, and may pass the end of its hole. It
+// could not pause then, because a loading choice needs a place. So it pauses now.
+void Admission::Resume(Choice& choice) {
+  lists_.Move(choice, ChoiceState::kRunning);
+  if (!HasComputedHole(choice)) return;
+  PauseAfterHole(choice);
+  AwaitOrLoad(choice);
+}
+
+void Admission::AwaitOrLoad(Choice& choice) {
+  const std::optional<uint32_t> block = policy_.AwaitedBlock(choice);
+  if (block.has_value()) return Await(choice, *block);
   Load(choice);
 }
 
