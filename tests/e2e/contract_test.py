@@ -113,10 +113,16 @@ class ContractTest(FleetTest):
             self.on_every_store(lambda fleet, *_, seed=seed: run_seed(fleet, seed), seed=seed)
 
     def test_a_large_clear_that_was_promised_survives_a_kill(self):
+        def clears_after_search(fleet, member):
+            """While a store is still searched for older KV, the reply promises nothing, and asks for the clear again."""
+            known = len(fleet.unreached)
+            fleet.clear(member)
+            return not any("still searching" in place["reason"] for place in fleet.unreached[known:])
+
         def case(fleet, a, b):
             fleet.add_fillers(b)
             fleet.slow_down(a)
-            fleet.clear(a)
+            wait_until(lambda: clears_after_search(fleet, a), "the end of the search for older KV")
             self.assertTrue(fleet.filler.erasers, "the clear was neither confirmed nor promised")
             fleet.restart(a)
             fleet.release(a)
