@@ -1,6 +1,7 @@
 #include "engine/load_heads.h"
 
 #include <algorithm>
+#include <cmath>
 #include <utility>
 
 #include "gguf/quoted_text.h"
@@ -68,6 +69,12 @@ StatusOr<RelevanceHead> LoadRelevanceHead(const GgufFile& file, const ModelConfi
     for (size_t row = 0; row < classifier->rows(); ++row) {
       DequantizeRow(classifier->format, classifier->bytes.subspan(row * row_bytes, row_bytes),
                     rows.emplace_back(config.d_model));
+      // The probe at loading computes only the logits, so it never reads these rows.
+      if (!std::ranges::all_of(rows.back(), [](float weight) { return std::isfinite(weight); })) {
+        return InvalidArgument(
+            "its classifier has weights that are not finite numbers; the file may be damaged, so "
+            "try another file or type of it");
+      }
     }
     if (settings.relevant_label == 1) std::swap(rows.front(), rows.back());
     for (std::vector<float>& row : rows) head.Add(std::move(row));

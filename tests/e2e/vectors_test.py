@@ -2,6 +2,7 @@
 import json
 import math
 import pathlib
+import struct
 import tempfile
 import unittest
 
@@ -131,6 +132,17 @@ class RerankTest(VectorsTest):
         path = self.work / "converted.gguf"
         path.write_bytes(gguf_file.file_bytes(keys, tensors))
         self.assert_ranks(self.serve(str(path)), GOLDEN["causal"]["instructed"])
+
+    def test_a_classifier_that_is_not_finite_is_refused(self):
+        keys, tensors = gguf_file.read(self.gguf(RERANKERS["two_labels"]))
+        shape, kind, rows = tensors["cls.output.weight"]
+        code = {2: "<e", 4: "<f"}[len(rows) // math.prod(shape)]
+        for number in (math.nan, math.inf):
+            with self.subTest(number=number):
+                damaged = rows[:-struct.calcsize(code)] + struct.pack(code, number)
+                path = self.work / f"{number}.gguf"
+                path.write_bytes(gguf_file.file_bytes(keys, tensors | {"cls.output.weight": (shape, kind, damaged)}))
+                self.assertIn("its classifier has weights that are not finite", self.refusal(self.serve(str(path)), RERANK, PAIRS))
 
     def test_a_client_may_write_the_whole_prompt_but_texts_are_no_control_tokens(self):
         server = self.serve(RERANKERS["causal"])
