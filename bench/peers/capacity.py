@@ -58,7 +58,8 @@ def llama(options: argparse.Namespace, command: list[str], users: int) -> Iterat
 def vllm(options: argparse.Namespace, command: list[str], stack: contextlib.ExitStack) -> Start:
     """vLLM needs minutes to compile a model, so one server takes all points, and idles during those of the others."""
     python, folder, *more = command
-    settings = ["--served-model-name", options.model, "--max-model-len", str(context_tokens(options)), "--max-num-seqs", "256"]
+    settings = ["--served-model-name", options.model, "--max-model-len", str(context_tokens(options)), "--max-num-seqs", "256",
+                "--kv-cache-memory-bytes", str(4 << 30)]
     server = engines.vllm(compare.program(python), compare.existing(folder), len(os.sched_getaffinity(0)), [*settings, *more])
     stack.enter_context(contextlib.closing(server)).wait()
     return lambda _: contextlib.nullcontext(server.url)
