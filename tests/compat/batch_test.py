@@ -15,6 +15,7 @@ ROWS = {"chat": ("/v1/chat/completions", {"messages": [{"role": "user", "content
         "failed": ("/v1/completions", {"prompt": "a", "max_tokens": "many"}),
         "changed": ("/v1/completions", {"prompt": [97, 98], "max_tokens": 2}),
         "torn": ("/v1/completions", {"prompt": "c", "max_tokens": 2})}
+LARGE_SEEDS = (2**63, 2**63 + 1, 2**64 - 1)  # Since 0.11.0. A double cannot tell the first two apart.
 
 
 def run_job(rows, output, *options, model=None):
@@ -37,6 +38,16 @@ def run_adapters(output, *options, swapped=False):
     return run_job(rows, output, *options, "--lora-modules", f"plain={plain}", f"activated={activated}", model=base)
 
 
+def run_seeds(output, seeds=LARGE_SEEDS):
+    rows = {f"row {index}": ("/v1/completions", {"prompt": "a", "max_tokens": 12, "temperature": 2, "seed": seed})
+            for index, seed in enumerate(seeds)}
+    return run_job(rows, output)
+
+
+def texts_in(output):
+    return {row: result["response"]["body"]["choices"][0]["text"] for row, result in results_in(output).items()}
+
+
 def results_in(output):
     return {result["custom_id"]: result for result in map(json.loads, output.splitlines())}
 
@@ -44,7 +55,7 @@ def results_in(output):
 def observe():
     output = run_job(ROWS, "")[1]["out"]
     assert [row for row, result in results_in(output).items() if result["error"]] == ["failed"]
-    return {"output": output, "tagged": run_adapters("")[1]["out"]}
+    return {"output": output, "tagged": run_adapters("")[1]["out"], "large seeds": run_seeds("")[1]["out"]}
 
 
 class BatchTest(unittest.TestCase):
@@ -71,6 +82,16 @@ class BatchTest(unittest.TestCase):
             self.assertEqual(files["out"].splitlines()[:-1], output.splitlines()[:-1])
             for done, _ in (run_adapters(output[:-20], "--temp", 0.3), run_adapters(output[:-20], swapped=True)):
                 self.assertEqual(done.returncode, 2, done.stderr)
+
+    def test_results_of_large_seeds_stay_unless_the_seed_changes(self):
+        for output in entries("batch", "large seeds"):
+            first, second, third = LARGE_SEEDS
+            done, files = run_seeds(output, (second, first, third))
+            self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertEqual(results_in(files["out"])["row 2"], results_in(output)["row 2"])
+            old = texts_in(output)
+            self.assertEqual(len(set(old.values())), len(LARGE_SEEDS))
+            self.assertEqual(texts_in(files["out"]), old | {"row 0": old["row 1"], "row 1": old["row 0"]})
 
 
 if __name__ == "__main__":
