@@ -6,7 +6,9 @@ constexpr int kWidth = 8;
 #else
 constexpr int kWidth = 4;
 #endif
-using Floats = float __attribute__((vector_size(4 * kWidth), aligned(4), may_alias));
+using Floats = float __attribute__((vector_size(4 * kWidth)));
+// Only for pointers into arrays. On Arm, g++ from 14 on crashes if a function takes such a type.
+using FloatsInMemory = float __attribute__((vector_size(4 * kWidth), aligned(4), may_alias));
 using Words = uint32_t __attribute__((vector_size(4 * kWidth)));
 constexpr int kBlockRegisters = kBlockCols / kWidth;
 
@@ -85,8 +87,8 @@ void RoundSpan(const float* x, CodeLimits limits, Record* records, size_t step) 
   for (int first = 0; first < kBlocks * kBlockRegisters; first += kBlockRegisters) {
 #pragma GCC unroll 16
     for (int i = 0; i < kBlockRegisters; ++i) {
-      const Floats flipped = reinterpret_cast<const Floats*>(x)[first + i] *
-                             reinterpret_cast<const Floats*>(kSigns.of)[first + i];
+      const Floats flipped = reinterpret_cast<const FloatsInMemory*>(x)[first + i] *
+                             reinterpret_cast<const FloatsInMemory*>(kSigns.of)[first + i];
       y[first + i] = Butterflies<4>(Butterflies<2>(Butterflies<1>(flipped)));
     }
     Butterflies<kBlockRegisters, 1>(y + first);
@@ -102,7 +104,7 @@ void RoundSpan(const float* x, CodeLimits limits, Record* records, size_t step) 
     alignas(64) uint32_t codes[kBlockCols];
     const Words starts = uint32_t{kCodeOffset} * -LaneSums([&](int i) {
                            const Floats rounded = y[b * kBlockRegisters + i] * inverse + 0x1.8p23f;
-                           return Words(reinterpret_cast<Floats*>(codes)[i] = rounded);
+                           return Words(reinterpret_cast<FloatsInMemory*>(codes)[i] = rounded);
                          });
     Record& record = records[b * step];
     for (uint32_t k = 0; k < kBlockCols; ++k) record.codes[k] = static_cast<int8_t>(codes[k]);

@@ -5,6 +5,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 #elif defined(__aarch64__)
+#include <asm/hwcap.h>  // glibc 2.28 itself lacks HWCAP2_I8MM.
 #include <sys/auxv.h>
 #endif
 
