@@ -47,7 +47,7 @@ target_compile_options(kvasir_plain_flags INTERFACE
   ${architecture_flags} -ffp-contract=off -fno-math-errno
   $<$<NOT:$<BOOL:$<TARGET_PROPERTY:KVASIR_CATCHES>>>:-fno-exceptions>
   -ffile-prefix-map=${CMAKE_SOURCE_DIR}=.)
-# The tests compile for Arm at -O1 only. A false warning that needs -O2 must not stop the build on an Arm machine.
+# The tests refuse warnings for Arm at -O1 only. A false warning that needs -O2 must not stop the build on an Arm machine.
 if(KVASIR_WERROR AND (CMAKE_CROSSCOMPILING OR CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64"))
   list(PREPEND CMAKE_CXX_COMPILER_LAUNCHER ${CMAKE_SOURCE_DIR}/tools/fail_on_warning.sh)
 endif()
@@ -62,9 +62,11 @@ endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 13)
   # It suspects each function that takes a temporary and returns a reference, such as a look-up by name.
   target_compile_options(kvasir_plain_flags INTERFACE -Wno-dangling-reference)
+  # -O2 implies these. Without them, a unit with less optimization rejects the precompiled headers.
   if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64")
-    # -O2 implies these. Without them, a unit with less optimization rejects the precompiled headers.
     set(KVASIR_AS_PRECOMPILED -munroll-only-small-loops -mvzeroupper)
+  elseif(CMAKE_SYSTEM_PROCESSOR STREQUAL "aarch64" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 14)
+    set(KVASIR_AS_PRECOMPILED -mearly-ra=all)
   endif()
 endif()
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # arm_sysroot.sh: unpacks the arm64 forms of the libraries in debian_packages.txt into ~/.cache/kvasir/arm64, where
-# the preset `arm` finds them. apt keeps a state of its own for this, so the system's packages are not changed.
+# the presets for Arm find them. apt keeps a state of its own for this, so the system's packages are not changed.
 set -euo pipefail
 
 sysroot=$HOME/.cache/kvasir/arm64

@@ -1,7 +1,11 @@
-"""The program for aarch64, on an emulated processor, computes the bits of the one for x86, and they exchange KV."""
+"""The program for aarch64, on an emulated processor, computes the bits of the one for x86, and they exchange KV.
+
+KVASIR_TEST_ARM_PRESET names the build: `arm`, which is the default, or `arm_conda`.
+"""
 
 import contextlib
 import json
+import os
 import pathlib
 import shlex
 import sys
@@ -18,12 +22,13 @@ import tiny_models  # noqa: E402
 from harness import block_files  # noqa: E402
 
 WORK = pathlib.Path(cli_harness.HOME.name)
+PRESET = os.environ.get("KVASIR_TEST_ARM_PRESET", "arm")
 X86, ARM = cli_harness.BINARY, str(WORK / "arm")
 RATE_TOKENS = 40  # A prompt from which a server learns its speed: StepCost::kRateRows or more.
 
 
 def setUpModule():
-    command = shlex.join([str(ROOT / "tools" / "on_arm.sh"), str(ROOT / "build" / "arm" / "kvasir")])
+    command = shlex.join([str(ROOT / "tools" / "on_arm.sh"), str(ROOT / "build" / PRESET / "kvasir")])
     pathlib.Path(ARM).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
     pathlib.Path(ARM).chmod(0o700)
 
