@@ -4,7 +4,8 @@
 # headers, or may be an Abseil that Debian's gRPC was not built for.
 #
 # `-isystem /usr/include` breaks libstdc++'s #include_next. So the compiler gets folders with links to just those of
-# Debian's headers that /usr/local/include would hide. Include this file after all searches for libraries.
+# Debian's headers that /usr/local/include would hide. Include this file after all searches for libraries,
+# and after all targets.
 
 # Sets `result` to whether CMake has taken the library of this header or folder from /usr/local, as with -Dfmt_DIR.
 function(kvasir_is_from_usr_local header result)
@@ -17,6 +18,16 @@ function(kvasir_is_from_usr_local header result)
     if((lower STREQUAL "${library}_dir" OR lower STREQUAL "${library}_include_dir") AND "${${name}}" MATCHES "^/usr/local/")
       set(${result} ON PARENT_SCOPE)
     endif()
+  endforeach()
+endfunction()
+
+# Gives a compile option to every target in and below the source folder, also to those that take none of our flags.
+function(kvasir_add_option_below folder option)
+  get_directory_property(targets DIRECTORY "${folder}" BUILDSYSTEM_TARGETS)
+  set_property(TARGET ${targets} APPEND PROPERTY COMPILE_OPTIONS "${option}")
+  get_directory_property(subfolders DIRECTORY "${folder}" SUBDIRECTORIES)
+  foreach(subfolder IN LISTS subfolders)
+    kvasir_add_option_below("${subfolder}" "${option}")
   endforeach()
 endfunction()
 
@@ -36,7 +47,7 @@ function(kvasir_unhide_headers system links)
   endforeach()
   if(EXISTS ${links})
     # An option follows all include directories, so libraries from other prefixes keep their own headers.
-    target_compile_options(kvasir_plain_flags INTERFACE "SHELL:-isystem \"${links}\"")
+    kvasir_add_option_below("${CMAKE_SOURCE_DIR}" "SHELL:-isystem \"${links}\"")
   endif()
 endfunction()
 

@@ -3,8 +3,10 @@
 apt is imitated, with the versions of package_versions.txt. tests/lived_in runs the same commands in real systems.
 """
 
+import json
 import os
 import pathlib
+import shlex
 import shutil
 import subprocess
 import tempfile
@@ -122,13 +124,12 @@ PROJECT = f"""
 cmake_minimum_required(VERSION 3.25)
 project(small CXX)
 include("{ROOT}/cmake/KvasirSearchPaths.cmake")
-add_library(kvasir_plain_flags INTERFACE)
 find_package(fmt REQUIRED)
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(FMT REQUIRED fmt)
 file(WRITE build/pkg_config_prefix ${{FMT_PREFIX}})
 add_executable(small small.cc)
-target_link_libraries(small PRIVATE kvasir_plain_flags fmt::fmt)
+target_link_libraries(small PRIVATE fmt::fmt)
 include("{ROOT}/cmake/KvasirLocalHeaders.cmake")
 """
 SOURCE = '#include <fmt/core.h>\n#include <cstdio>\nint main() { std::printf("%d", FMT_VERSION); }\n'
@@ -170,6 +171,15 @@ class LocalLibraryTest(unittest.TestCase):
         (self.folder / "build/CMakeFiles/small.dir/small.cc.o").unlink()
         self.assertEqual(self.built_version(), debians)
         self.assertNotEqual(debians, 7)
+
+    @unittest.skipUnless(os.path.exists("/usr/include/grpcpp"), "needs Debian's libraries")
+    def test_every_compile_command_of_kvasir_gets_debians_headers(self):
+        for library in ("google", "grpcpp"):
+            (self.folder / "local/include" / library).mkdir()
+        self.run_inside(f"cmake -G Ninja -S {shlex.quote(str(ROOT))} -B build")
+        commands = json.loads((self.folder / "build/compile_commands.json").read_text())
+        self.assertTrue(any("kvasir_protocols" in entry["file"] for entry in commands))
+        self.assertEqual([entry["file"] for entry in commands if "/system_headers/common" not in entry["command"]], [])
 
     def test_pkg_config_takes_debians_library_too(self):
         self.install_local_fmt()
