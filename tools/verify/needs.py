@@ -6,7 +6,6 @@ import pathlib
 import shutil
 from typing import Any
 
-import jobs
 from huggingface_hub.constants import HF_HUB_CACHE
 from model_files import ModelFiles
 from outcome import NOT_JUDGED, Stop
@@ -47,30 +46,32 @@ def landmarks(files: ModelFiles, report: dict[str, Any]) -> dict[str, int]:
     return found
 
 
-def estimate(files: ModelFiles, report: dict[str, Any]) -> Needs:
-    """`report` comes from `kvasir inspect --json`."""
-    parameters = report["parameter_count"]
+def memory_for(tokens: int, parameters: int, heads: int) -> float:
+    """Transformers needs the most: the weights, its libraries, the activations, and two matrices of scores for each head."""
+    return 4.2 * parameters + 1.5 * GB + 0.5e6 * tokens + 8 * heads * tokens**2
+
+
+def estimate(files: ModelFiles, report: dict[str, Any], free_memory_bytes: int) -> Needs:
+    """`report` comes from `kvasir inspect --json`. The prompt grows to pass a landmark only if the memory allows that."""
+    parameters, heads = report["parameter_count"], files.text_config().get("num_attention_heads", 32)
     context = report["config"]["context_length"] - 32  # Leaves room for an answer.
     tokens = min(max(MIN_TOKENS, int(USUAL_COST / parameters)), USUAL_TOKENS, context)
     affordable = min(max(tokens, int(LONG_COST / parameters)), MAX_TOKENS, context)
     reach = ""
     for name, distance in landmarks(files, report).items():
-        is_passed = distance + TOKENS_BEYOND <= affordable
-        tokens = max(tokens, distance + TOKENS_BEYOND) if is_passed else tokens
+        wanted = max(tokens, distance + TOKENS_BEYOND)
+        is_passed = wanted <= affordable and memory_for(wanted, parameters, heads) <= free_memory_bytes
+        tokens = wanted if is_passed else tokens
         reach += f", {'past' if is_passed else 'short of'} the {name} of {distance:,}"
-    # Transformers needs the most: the weights, its libraries, the activations, and two matrices of scores for each head.
-    heads = files.text_config().get("num_attention_heads", 32)
-    memory_bytes = 4.2 * parameters + 1.5 * GB + 0.5e6 * tokens + 8 * heads * tokens**2
     # One quantized copy at a time, and the prompt's KV.
     kv_bytes = tokens * (report["kv_bytes_per_token"]["f16"] + report["window_kv_bytes_per_token"]["f16"])
     temporary_bytes = 1.1 * parameters + 2 * kv_bytes + 4 * report["state_bytes"]
-    return Needs(tokens, reach, memory_bytes, sum(files.missing.values()), temporary_bytes)
+    return Needs(tokens, reach, memory_for(tokens, parameters, heads), sum(files.missing.values()), temporary_bytes)
 
 
-def check_room(needs: Needs, work: pathlib.Path) -> None:
-    memory_bytes = jobs.this_machine().free_bytes
-    if needs.memory_bytes > memory_bytes:
-        raise Stop(NOT_JUDGED, f"only {memory_bytes / GB:.1f} GB of memory are available; try a smaller model of the same family")
+def check_room(needs: Needs, free_memory_bytes: int, work: pathlib.Path) -> None:
+    if needs.memory_bytes > free_memory_bytes:
+        raise Stop(NOT_JUDGED, f"only {free_memory_bytes / GB:.1f} GB of memory are available; try a smaller model of the same family")
     for folder, wanted in ((HF_HUB_CACHE, needs.download_bytes), (work, needs.temporary_bytes)):
         if wanted and (free := shutil.disk_usage(folder).free) < wanted:
             raise Stop(NOT_JUDGED, f"only {free / GB:.1f} GB are free in {folder}; make room there")

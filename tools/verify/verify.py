@@ -28,6 +28,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 sys.path += [str(ROOT / folder) for folder in ("tools", "bench", "tests/e2e")]
 import checks  # noqa: E402
+import jobs  # noqa: E402
 import model_files  # noqa: E402
 import needs  # noqa: E402
 from checks import Line  # noqa: E402
@@ -120,10 +121,11 @@ def verify(report: Report, program: str, model: str, work: pathlib.Path) -> None
     outline = kvasir.inspect(files.name if files.missing else str(files.folder))
     if outline["kv_bytes_per_token"] is None:
         raise Stop(WRONG_USE, f"{model} is a text encoder; only models that generate text can be checked")
-    plan = needs.estimate(files, outline)
+    free_memory_bytes = jobs.this_machine().free_bytes
+    plan = needs.estimate(files, outline, free_memory_bytes)
     report.say("architecture", f"{outline['architecture']}, {outline['parameter_count']:,} parameters")
     report.say("needs", str(plan))
-    needs.check_room(plan, work)
+    needs.check_room(plan, free_memory_bytes, work)
     files.fetch_weights()
 
     expected = ask_transformers(files.folder, plan.tokens, work)
