@@ -443,7 +443,8 @@ class GemmaTest(unittest.TestCase):
 
 
 class UnitFileTest(unittest.TestCase):
-    def test_systemd_accepts_the_unit(self):
+    def verify(self, more_lines=""):
+        """Returns systemd's exit code, and what it says about this unit. It also warns of the machine's other units."""
         if shutil.which("systemd-analyze") is None:
             self.skipTest("systemd-analyze is not installed")
         with open(os.path.join(ROOT, "packaging", "kvasir.service"), encoding="utf-8") as file:
@@ -452,9 +453,18 @@ class UnitFileTest(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             path = os.path.join(folder, "kvasir.service")
             with open(path, "w", encoding="utf-8") as file:
-                file.write(unit.replace("ExecStart=kvasir ", f"ExecStart={BINARY} "))
+                file.write(unit.replace("ExecStart=kvasir ", f"ExecStart={BINARY} ") + more_lines)
+            with open(os.path.join(folder, "other.service"), "w", encoding="utf-8") as file:
+                file.write("[Service]\nExecStart=/bin/true\nNoSuchSetting=1\n")
             done = subprocess.run(["systemd-analyze", "verify", "--man=no", path], capture_output=True, timeout=60, check=False)
-        self.assertEqual((done.returncode, done.stderr.decode()), (0, ""))
+        return done.returncode, [line for line in done.stderr.decode().splitlines() if "kvasir.service" in line]
+
+    def test_systemd_accepts_the_unit(self):
+        self.assertEqual(self.verify(), (0, []))
+
+    def test_only_warnings_about_this_unit_count(self):
+        self.assertEqual(self.verify("[Unit]\nWants=other.service\n"), (0, []))
+        self.assertIn("NoSuchSetting", "".join(self.verify("[Service]\nNoSuchSetting=1\n")[1]))
 
 
 class LoadingTest(unittest.TestCase):
