@@ -19,6 +19,7 @@
 #include <thread>
 #include <unordered_map>
 #include <utility>
+#include <vector>
 
 #include "base/check.h"
 #include "base/mutex.h"
@@ -84,7 +85,7 @@ class HttpServer::Core : public std::enable_shared_from_this<HttpServer::Core> {
   void Forget(uint64_t id) KV_EXCLUDES(mutex_);
 
  private:
-  Status TryListen(const Tcp::endpoint& endpoint);
+  ErrorCode TryListen(const Tcp::endpoint& endpoint);
   void Accept();
   void OnAccept(const ErrorCode& error, Socket socket) KV_EXCLUDES(mutex_);
   bool Admit(Socket socket) KV_EXCLUDES(mutex_);
@@ -317,18 +318,29 @@ Status HttpServer::Core::Listen() {
     return InvalidArgument("cannot listen on {}: {}; give an address of this machine", options.host,
                            error ? error.message() : "no such host");
   }
-  Status status = OkStatus();
-  for (const auto& entry : found) {
-    status = TryListen(entry.endpoint());
-    if (status.ok()) break;
+  // IPv4 comes first: "localhost" may have both kinds, and clients look for a server at 127.0.0.1.
+  std::vector<Tcp::endpoint> endpoints(found.begin(), found.end());
+  std::stable_partition(endpoints.begin(), endpoints.end(),
+                        [](const Tcp::endpoint& each) { return each.address().is_v4(); });
+  Tcp::endpoint tried;
+  for (const Tcp::endpoint& endpoint : endpoints) {
+    tried = endpoint;
+    error = TryListen(endpoint);
+    // If the port is taken, clients of this name would reach the other program.
+    if (!error || error == asio::error::address_in_use) break;
   }
-  if (status.ok() && Unmapped(endpoint_.address()).is_loopback() && !options.has_keys) {
+  if (error) {
+    return MakeStatus(StatusCode::kUnavailable,
+                      fmt::format("cannot listen on {}: {}; choose another address or port",
+                                  ToText(tried), error.message()));
+  }
+  if (Unmapped(endpoint_.address()).is_loopback() && !options.has_keys) {
     service_->origins.GuardHost(options.host);
   }
-  return status;
+  return OkStatus();
 }
 
-Status HttpServer::Core::TryListen(const Tcp::endpoint& endpoint) {
+ErrorCode HttpServer::Core::TryListen(const Tcp::endpoint& endpoint) {
   ErrorCode error;
   acceptor_.open(endpoint.protocol(), error);
   if (error == asio::error::address_family_not_supported && endpoint.address().is_v6() &&
@@ -342,12 +354,9 @@ Status HttpServer::Core::TryListen(const Tcp::endpoint& endpoint) {
   if (!error) acceptor_.bind(endpoint, error);
   if (!error) acceptor_.listen(asio::socket_base::max_listen_connections, error);
   if (!error) endpoint_ = acceptor_.local_endpoint(error);
-  if (!error) return OkStatus();
   ErrorCode ignored;
-  acceptor_.close(ignored);
-  return MakeStatus(StatusCode::kUnavailable,
-                    fmt::format("cannot listen on {}: {}; choose another address or port",
-                                ToText(endpoint), error.message()));
+  if (error) acceptor_.close(ignored);
+  return error;
 }
 
 void HttpServer::Core::Start() {

@@ -1,10 +1,11 @@
 """The router finds servers, and servers find stores, through a DNS name that changes."""
 
+import pathlib
 import socket
 import subprocess
 import unittest
 
-from cli_harness import BINARY, ProgramTest, clean_environment, wait_until
+from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, wait_until
 from server_harness import HttpService
 from support.dns_harness import NameServer, in_private_network
 from support.launcher import Service, listens
@@ -55,6 +56,17 @@ class DnsTest(FleetTest):
             r"open http://127\.0\.0\.1:(?P<port>\d+) in a browser", env=clean_environment(KVASIR_HOST="::")))
         server.post("/v1/completions", {"prompt": "a", "max_tokens": 1}, {"X-Request-Id": "four"})
         self.assertRegex(server.log_of("four")["peer"], r"^127\.0\.0\.1:")
+
+    @in_private_network
+    def test_a_name_with_both_kinds_of_address_means_ipv4_even_if_that_port_is_taken(self):
+        hosts = pathlib.Path(self.folder, "hosts")
+        hosts.write_text("::1 localhost\n127.0.0.1 localhost\n")
+        subprocess.run(["mount", "--bind", hosts, "/etc/hosts"], check=True)  # Only in this test's mount namespace.
+        command = ["serve", self.models["red"], "--host", "localhost", "--port", "8080", "--kv-memory", "32M", "--threads", "1"]
+        self.enterContext(Service([BINARY, *command], "ready on ", env=clean_environment()))
+        self.assertTrue(listens(8080))
+        second = kvasir(*command)
+        self.assertIn("cannot listen on 127.0.0.1:8080", second.stderr.decode())
 
     @in_private_network
     def test_the_router_follows_a_name(self):
