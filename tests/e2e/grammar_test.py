@@ -9,13 +9,13 @@ import tempfile
 import unittest
 from typing import Annotated, Dict, List, Literal, Optional, Union
 
-import jsonschema
 import openai
 import pydantic
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 from cli_harness import GEMMA, SMOLLM2, ProgramTest, kvasir, need, slim_model  # noqa: E402
 from server_harness import Server, Stream, text_of  # noqa: E402
+from support.schema_judge import violations  # noqa: E402
 
 
 class Ingredient(pydantic.BaseModel):
@@ -56,7 +56,9 @@ SCHEMAS = [
      "additionalProperties": False, "$defs": {"node": {
          "type": "object", "properties": {"value": {"enum": ["a", 2, None]},
                                           "next": {"anyOf": [{"$ref": "#/$defs/node"}, {"type": "null"}]}},
-         "required": ["value", "next"], "additionalProperties": False}}}]
+         "required": ["value", "next"], "additionalProperties": False}}},
+    {"type": "object", "required": ["unit"], "additionalProperties": False,
+     "properties": {name: {"type": ["string", "null"], "enum": ["F", "C"]} for name in ("unit", "other_unit")}}]
 
 MESSAGES = [{"role": "user", "content": "Write a short recipe for pancakes as JSON."}]
 FORMAT = {"type": "json_schema", "json_schema": {"name": "recipe", "schema": Recipe.model_json_schema()}}
@@ -100,7 +102,7 @@ class ConstrainedAnswersTest(unittest.TestCase):
             self.assertTrue(done, reply)
             for text in done:
                 with self.subTest(text=text):
-                    jsonschema.Draft202012Validator(schema).validate(json.loads(text))
+                    self.assertEqual(violations(schema, json.loads(text)), [])
 
     def test_the_reply_names_a_misspelled_keyword(self):
         schema = {"type": "object", "properties": {"a": {"type": "string", "maxLenght": 3, "widget": "line"}}}

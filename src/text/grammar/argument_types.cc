@@ -16,6 +16,18 @@ constexpr size_t kMaxSchemasOfValue = 512;
 using json_schema::EntriesOf;
 using json_schema::ListOf;
 
+bool HasString(std::span<const jinja::Value> list, std::string_view text) {
+  return std::ranges::any_of(list, [&](const jinja::Value& item) {
+    return item.is(jinja::Kind::kString) && item.view() == text;
+  });
+}
+
+// Without quotes, such a choice could not be told from the null of json_schema::AddsNull.
+bool HasChoiceLikeNull(const jinja::Value& schema) {
+  const std::span<const jinja::Value> choices = ListOf(schema, "enum");
+  return HasString(choices, "null") || HasString(choices, "None");
+}
+
 }  // namespace
 
 struct ArgumentTypes::Document {
@@ -36,14 +48,18 @@ ArgumentTypes::ArgumentTypes(const jinja::Value& parameters)
 
 ArgumentTypes ArgumentTypes::OfMember(std::string_view key) const {
   ArgumentTypes member(document_, schemas_.size());
+  bool is_required = false;
   for (const jinja::Value* const schema : schemas_) {
+    const std::span<const jinja::Value> required = ListOf(*schema, "required");
+    is_required = is_required || HasString(required, key);
+    member.step_count_ += required.size() / 16;
     const jinja::Value* const properties = json_schema::Find(*schema, "properties");
     const jinja::Value* const own =
         properties == nullptr ? nullptr : json_schema::Find(*properties, key);
     member.Add(own);
     if (own == nullptr) member.AddUnnamed(*schema);
   }
-  member.FindTypes();
+  member.FindTypes(is_required);
   return member;
 }
 
@@ -114,24 +130,29 @@ void ArgumentTypes::AddUnnamed(const jinja::Value& object_schema) {
   for (const auto& entry : EntriesOf(object_schema, "patternProperties")) Add(&entry.second);
 }
 
-void ArgumentTypes::FindTypes() {
+void ArgumentTypes::FindTypes(bool is_required) {
   constexpr uint64_t kMaxSteps = 1'000'000;
   if (schemas_.size() > kMaxSchemasOfValue) schemas_.clear();
   WorkBudget budget("reading a schema", kMaxSteps, {});
   const json_schema::SchemaReader reader(&document_->root, &budget);
   for (const jinja::Value* const schema : schemas_) {
     if (!budget.Spend(schema->dict().entries.size())) break;
-    const json_schema::Together alone = {{schema, ""}};
+    json_schema::Together alone = {{schema, ""}};
+    alone.front().is_required = is_required && !HasChoiceLikeNull(*schema);
     const json_schema::Literals literals = reader.LiteralsOf(alone).value_or(std::nullopt);
     if (literals.has_value()) {
       for (const jinja::Value* const literal : *literals) types_ |= json_schema::TypeOf(*literal);
       continue;
     }
-    const uint8_t types = reader.TypesOf(alone, /*implied=*/true).value_or(json_schema::kAnyType);
+    const StatusOr<uint8_t> named = reader.TypesOf(alone, /*implied=*/true);
+    const uint8_t types = named.value_or(json_schema::kAnyType);
     // A schema that only refers to others allows every type by itself.
-    if (types != json_schema::kAnyType || !ListOf(*schema, "type").empty()) types_ |= types;
+    if (types == json_schema::kAnyType && ListOf(*schema, "type").empty()) continue;
+    types_ |= types;
+    if (!named.ok()) is_untyped_ = true;
   }
-  if (types_ == json_schema::kNoType || !budget.status().ok()) types_ = json_schema::kAnyType;
+  if (types_ == json_schema::kNoType || !budget.status().ok()) is_untyped_ = true;
+  if (is_untyped_) types_ = json_schema::kAnyType;
   step_count_ += budget.spent();
 }
 

@@ -29,7 +29,8 @@ class ArgumentTypes {
   // The names of the properties. They are valid as long as the parameters are.
   std::vector<std::string_view> Keys() const;
 
-  uint8_t types() const { return types_; }  // A set of json_schema::Type.
+  uint8_t types() const { return types_; }         // A set of json_schema::Type.
+  bool is_untyped() const { return is_untyped_; }  // The schemas tell no type, so all are allowed.
   // All that apply, or apply in one branch. They determine the types of members and items too.
   const std::vector<const jinja::Value*>& schemas() const { return schemas_; }
   uint64_t step_count() const { return step_count_; }  // The work that finding the types took.
@@ -40,11 +41,12 @@ class ArgumentTypes {
   ArgumentTypes(std::shared_ptr<Document> document, uint64_t step_count);
   void Add(const jinja::Value* schema);
   void AddUnnamed(const jinja::Value& object_schema);
-  void FindTypes();
+  void FindTypes(bool is_required = false);
 
   std::shared_ptr<Document> document_;
   std::vector<const jinja::Value*> schemas_;
   uint8_t types_ = 0;
+  bool is_untyped_ = false;
   uint64_t step_count_ = 0;
 };
 

@@ -79,7 +79,8 @@ class SchemaCompiler {
  private:
   using Member = GrammarBuilder::Member;
   // The schemas of a flat list that restrict the value, and the cases that were taken in them.
-  using RuleKey = std::vector<std::tuple<const Value*, Origin, Located::Decided>>;
+  // The flags are Located::is_test, and whether Located::is_required can change the values.
+  using RuleKey = std::vector<std::tuple<const Value*, Origin, Located::Decided, bool, bool>>;
   using PlaceKey = std::tuple<const JsonText*, uint8_t, uint8_t, bool, std::vector<const Value*>>;
   // Sums over all cases of one value.
   struct Tally {
@@ -221,7 +222,10 @@ StatusOr<Piece> SchemaCompiler::Compile(const Together& others, Together flat) {
   bool may_recur = *refers;
   for (const Located& located : flat) {
     if (OnlyRefers(*located.schema)) continue;
-    key.second.emplace_back(located.schema, located.origin, located.decided);
+    const bool has_branches = Find(*located.schema, "anyOf") || Find(*located.schema, "oneOf");
+    const bool may_add_null = AddsNull(located) || (located.is_required && has_branches);
+    key.second.emplace_back(located.schema, located.origin, located.decided, located.is_test,
+                            may_add_null);
     // A negation follows references too, without adding them to the flat list.
     may_recur = may_recur || (is_whole_value && located.origin == Origin::kNegation);
   }

@@ -60,7 +60,15 @@ StatusOr<Cases> CasesOf(SchemaReader& reader, SchemaValidator& validator, const 
   const std::string_view keyword = decision.keyword;
   const Value& given = *Find(*owner.schema, keyword);
   const auto part = [&](const Value& schema, std::string_view place, Origin origin) {
-    return Located{&schema, owner.At(place), std::max(origin, owner.origin)};
+    return Located{.schema = &schema,
+                   .path = owner.At(place),
+                   .origin = std::max(origin, owner.origin),
+                   .is_test = owner.is_test};
+  };
+  const auto tested = [&](const Value& schema, std::string_view place) {
+    Located condition = part(schema, place, Origin::kCondition);
+    condition.is_test = true;
+    return condition;
   };
   const auto negated = [&](const Value& schema) {
     return part(reader.Derive("not", schema), keyword, Origin::kNegation);
@@ -69,7 +77,7 @@ StatusOr<Cases> CasesOf(SchemaReader& reader, SchemaValidator& validator, const 
     return FindViolations(reader, validator, flat, part(given, keyword, Origin::kNegation));
   Cases cases;
   if (keyword == "if") {
-    cases = {{part(given, keyword, Origin::kCondition)}, {negated(given)}};
+    cases = {{tested(given, keyword)}, {negated(given)}};
     for (const auto& [i, result] : {std::pair(0u, "then"), std::pair(1u, "else")}) {
       const Value* const schema = Find(*owner.schema, result);
       if (schema != nullptr) cases[i].push_back(part(*schema, result, Origin::kCondition));
@@ -84,15 +92,15 @@ StatusOr<Cases> CasesOf(SchemaReader& reader, SchemaValidator& validator, const 
         reader.Derive("properties", reader.Derive(name.view(), Value::Bool(false)));
     return Cases{
         {part(absent, place, Origin::kNegation)},
-        {part(reader.Derive("required", reader.DeriveList({name})), place, Origin::kCondition),
+        {tested(reader.Derive("required", reader.DeriveList({name})), place),
          part(IsList(then) ? reader.Derive("required", then) : then, place, Origin::kCondition)}};
   }
   if (!IsList(given)) return Wrong(owner.At(keyword), "must be an array");
   Together branches;
   for (size_t i = 0; i < given.items().size(); ++i) {
     KV_RETURN_IF_ERROR(reader.budget().Pay(owner.path.size()));
-    branches.push_back(part(given.items()[i], fmt::format("{}/{}", keyword, i), Origin::kSchema));
-    branches.back().named_by = static_cast<int>(decision.index);
+    branches.push_back(
+        owner.Named(&given.items()[i], owner.At(fmt::format("{}/{}", keyword, i)), decision.index));
     branches.back().is_branch = true;
     cases.push_back({branches.back()});
   }

@@ -152,6 +152,14 @@ bool OnlyRefers(const Value& schema) {
   return schema.is(Kind::kDict) && std::ranges::none_of(schema.dict().entries, restricts);
 }
 
+bool AddsNull(const Located& located) {
+  const auto is_null = [](const Value& name) {
+    return name.is(Kind::kString) && name.view() == "null";
+  };
+  return located.is_required && Find(*located.schema, "enum") != nullptr &&
+         std::ranges::any_of(ListOf(*located.schema, "type"), is_null);
+}
+
 const Value* FindNegated(const Located& located, std::string_view keyword) {
   const Value* const negated = Find(*located.schema, "not");
   const Value* const given = negated == nullptr ? nullptr : Find(*negated, keyword);
@@ -163,7 +171,19 @@ std::string Located::At(std::string_view keyword) const {
 }
 
 Located Located::Inner(const Value* inner, std::string_view place) const {
-  return {inner, At(place), origin == Origin::kNegation ? origin : Origin::kSchema};
+  return {.schema = inner,
+          .path = At(place),
+          .origin = origin == Origin::kNegation ? origin : Origin::kSchema,
+          .is_test = is_test};
+}
+
+Located Located::Named(const Value* named, std::string named_path, size_t index) const {
+  return {.schema = named,
+          .path = std::move(named_path),
+          .origin = origin,
+          .named_by = static_cast<int>(index),
+          .is_test = is_test,
+          .is_required = is_required};
 }
 
 const Value& SchemaReader::Keep(const Value& value) {
@@ -236,7 +256,7 @@ Status SchemaReader::Add(const Located& located, int depth, Flattening* state) {
     }
     return OkStatus();
   }
-  const int index = static_cast<int>(flat.size());
+  const size_t index = flat.size();
   flat.push_back(located);
   for (const std::string_view keyword : kReferences) {
     const Value* const reference = Find(schema, keyword);
@@ -246,13 +266,13 @@ Status SchemaReader::Add(const Located& located, int depth, Flattening* state) {
     state->refers = true;
     const std::string_view path =
         located.origin == Origin::kNegation ? located.path : reference->view();
-    KV_RETURN_IF_ERROR(Add({*target, std::string(path), located.origin, index}, depth + 1, state));
+    KV_RETURN_IF_ERROR(Add(located.Named(*target, std::string(path), index), depth + 1, state));
   }
   if (const Value* const all = Find(schema, "allOf")) {
     if (!IsList(*all)) return Wrong(located.At("allOf"), "must be an array");
     for (size_t i = 0; i < all->items().size(); ++i) {
-      const Located part{&all->items()[i], located.At(fmt::format("allOf/{}", i)), located.origin,
-                         index};
+      const Located part =
+          located.Named(&all->items()[i], located.At(fmt::format("allOf/{}", i)), index);
       KV_RETURN_IF_ERROR(Add(part, depth + 1, state));
     }
   }
@@ -328,6 +348,8 @@ StatusOr<Literals> SchemaReader::LiteralsOf(const Together& flat) const {
         }
         allowed.clear();
         for (const Value& item : given->items()) allowed.push_back(&item);
+        const auto is_null = [](const Value* value) { return value->is(Kind::kNone); };
+        if (AddsNull(located) && std::ranges::none_of(allowed, is_null)) allowed.push_back(&null_);
       }
       // KeyOf copies a nested value once for each level.
       const int64_t copied = given->weight() * (1 + given->container_depth());
@@ -411,6 +433,7 @@ StatusOr<Properties> SchemaReader::PropertiesOf(const Together& flat) const {
       KV_RETURN_IF_ERROR(add(located, name.view()));
       Occurrence& occurrence =
           properties.required.try_emplace(name.view(), Occurrence::kOnce).first->second;
+      if (located.describes()) properties.mandatory.insert(name.view());
       const bool selects = SelectsProperty(flat, i, properties, name.view());
       if (located.origin == Origin::kSchema && !selects) occurrence = Occurrence::kInOrder;
     }
@@ -443,6 +466,9 @@ StatusOr<Together> SchemaReader::SchemasOfProperty(const Together& flat,
     if (others != nullptr && schemas.size() == before) {
       schemas.push_back(located.Inner(others, "additionalProperties"));
     }
+  }
+  if (properties.mandatory.contains(name)) {
+    for (Located& each : schemas) each.is_required = each.describes();
   }
   return schemas;
 }

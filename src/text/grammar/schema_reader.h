@@ -59,10 +59,16 @@ struct Located {
   int named_by = -1;  // Index, in its Together, of the schema whose keyword refers to it.
   Decided decided = {};
   bool is_branch = false;  // It stands in an anyOf or a oneOf.
+  // It only tests the value, as `if` does, or lies inside such a schema.
+  bool is_test = false;
+  bool is_required = false;  // It describes a required property, which matters for AddsNull.
 
+  bool describes() const { return origin != Origin::kNegation && !is_test; }
   std::string At(std::string_view keyword) const;
   // A schema of a member or an item, which stands at `place` in this one.
   Located Inner(const jinja::Value* inner, std::string_view place) const;
+  // A schema of the same value, which this one names. `index` is that of this one in its Together.
+  Located Named(const jinja::Value* named, std::string named_path, size_t index) const;
 };
 // Schemas that one value must satisfy together. All but `true` are objects or `false`. The list is
 // called flat when it has everything that their $ref and allOf name.
@@ -79,6 +85,7 @@ struct Properties {
   std::vector<std::string_view> names;              // In the order of the schemas.
   std::unordered_set<std::string_view> named;       // The same names.
   std::map<std::string_view, Occurrence> required;  // Only a negation requires unnamed ones.
+  std::unordered_set<std::string_view> mandatory;   // Those that a describing schema requires.
   bool others = false;                              // It may have properties with other names,
   bool any_name = false;  // and these need not match one of patternProperties.
   // Indexes in the flat list: the schemas that describe a name, and those that describe the others.
@@ -119,6 +126,10 @@ std::optional<uint32_t> CountOf(const jinja::Value& value);
 ItemKeywords ItemKeywordsOf(const jinja::Value& schema);
 // Whether a schema has only annotations, $ref and allOf, so that it adds nothing to a flat list.
 bool OnlyRefers(const jinja::Value& schema);
+// The one exception to the standard. OpenAI's guide writes an optional choice as a required property
+// with {"type": ["string", "null"], "enum": ["a"]}. By the standard, a model would have to invent a
+// value. So this says whether null counts as a value of the schema's enum.
+bool AddsNull(const Located& located);
 
 class SchemaReader {
  public:
@@ -176,6 +187,7 @@ class SchemaReader {
   SchemaReferences references_;
   PatternSearch patterns_;
   std::unordered_map<std::string, jinja::Value> derived_;
+  const jinja::Value null_ = jinja::Value::None();  // LiteralsOf points to it.
   WorkBudget& budget_;
 };
 

@@ -26,6 +26,13 @@ bool IsDecided(const Located& located, std::string_view keyword) {
          (decided.dependency_count > 0 && IsDependency(keyword));
 }
 
+// A schema at `keyword` that the standard alone judges.
+Located TestIn(const Located& located, const Value& schema, std::string_view keyword) {
+  Located test = located.Inner(&schema, keyword);
+  test.is_test = true;
+  return test;
+}
+
 }  // namespace
 
 StatusOr<bool> SchemaValidator::IsValid(const Together& schemas, const Value& value) {
@@ -72,8 +79,9 @@ StatusOr<bool> SchemaValidator::Satisfies(const Together& flat, const Value& val
 StatusOr<bool> SchemaValidator::Holds(const Located& located, std::string_view keyword,
                                       const Value& given, const Value& value) {
   const auto is_valid = [&](const Value& schema, const Value& part) {
-    return IsValid({located.Inner(&schema, keyword)}, part);
+    return IsValid({TestIn(located, schema, keyword)}, part);
   };
+  if (keyword == "enum" && value.is(Kind::kNone) && AddsNull(located)) return true;
   if (keyword == "enum" || keyword == "const") {
     const auto [keys, is_new] = enums_.try_emplace(&given);
     if (is_new) {
@@ -101,15 +109,9 @@ StatusOr<bool> SchemaValidator::Holds(const Located& located, std::string_view k
     if (keyword == "not") return !valid;
     return IsValid(SchemaReader::SchemasOf({located}, valid ? "then" : "else"), value);
   }
-  size_t count = 0;
-  if (keyword == "anyOf" || keyword == "oneOf") {
-    for (const Value& branch : given.items()) {
-      KV_ASSIGN_OR_RETURN(const bool valid, is_valid(branch, value));
-      count += valid ? 1 : 0;
-    }
-    return keyword == "anyOf" ? count > 0 : count == 1;
-  }
+  if (keyword == "anyOf" || keyword == "oneOf") return BranchesHold(located, keyword, value);
   if (keyword == "contains") {
+    size_t count = 0;
     for (const Value& item : value.items()) {
       KV_ASSIGN_OR_RETURN(const bool valid, is_valid(given, item));
       count += valid ? 1 : 0;
@@ -127,6 +129,25 @@ StatusOr<bool> SchemaValidator::Holds(const Located& located, std::string_view k
         located.Inner(IsList(*then) ? &reader_.Derive("required", *then) : then, keyword));
   }
   return IsValid(needed, value);
+}
+
+StatusOr<bool> SchemaValidator::BranchesHold(const Located& located, std::string_view keyword,
+                                             const Value& value) {
+  size_t count = 0;
+  for (const Value& branch : ListOf(*located.schema, keyword)) {
+    KV_ASSIGN_OR_RETURN(const bool valid, IsValid({TestIn(located, branch, keyword)}, value));
+    count += valid ? 1 : 0;
+  }
+  if (count > 0) return keyword == "anyOf" || count == 1;
+  // AddsNull counts only now, so that it cannot make a valid null match two branches of a oneOf.
+  if (!located.is_required || !value.is(Kind::kNone)) return false;
+  for (const Value& branch : ListOf(*located.schema, keyword)) {
+    Located part = located.Inner(&branch, keyword);
+    part.is_required = true;
+    KV_ASSIGN_OR_RETURN(const bool valid, IsValid({part}, value));
+    if (valid) return true;
+  }
+  return false;
 }
 
 StatusOr<bool> SchemaValidator::MatchesPattern(const Located& located, std::string_view keyword,
@@ -184,8 +205,9 @@ StatusOr<uint8_t> SchemaValidator::PossibleTypes(const Together& schemas, const 
   if (!(types & kObject) || depth == kMaxProofDepth) return types;
   KV_ASSIGN_OR_RETURN(const Properties properties, reader_.PropertiesOf(flat));
   for (const auto& entry : properties.required) {
-    KV_ASSIGN_OR_RETURN(const Together inner,
-                        reader_.SchemasOfProperty(flat, properties, entry.first));
+    KV_ASSIGN_OR_RETURN(Together inner, reader_.SchemasOfProperty(flat, properties, entry.first));
+    // Even if only a test requires the property here, a case that is taken later may require it too.
+    for (Located& each : inner) each.is_required = each.describes();
     // A single schema rarely contradicts itself.
     if (inner.empty() || (inner.size() == 1 && !IsFalse(*inner[0].schema))) continue;
     KV_ASSIGN_OR_RETURN(const uint8_t of_member, PossibleTypes(inner, {}, depth + 1));

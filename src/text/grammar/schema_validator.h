@@ -1,5 +1,5 @@
 // SchemaValidator: judges known values, such as those of an enum, and proves that schemas exclude
-// each other. It follows the standard alone, without the grammar's stricter rules.
+// each other. It follows the standard and AddsNull, without the grammar's stricter rules.
 // Errors as SchemaReader. Thread: one.
 #ifndef KVASIR_TEXT_GRAMMAR_SCHEMA_VALIDATOR_H_
 #define KVASIR_TEXT_GRAMMAR_SCHEMA_VALIDATOR_H_
@@ -28,6 +28,8 @@ class SchemaValidator {
  private:
   StatusOr<bool> Holds(const Located& located, std::string_view keyword, const jinja::Value& given,
                        const jinja::Value& value);
+  StatusOr<bool> BranchesHold(const Located& located, std::string_view keyword,
+                              const jinja::Value& value);
   StatusOr<bool> PartsHold(const Together& flat, const jinja::Value& value);
   StatusOr<bool> MatchesPattern(const Located& located, std::string_view keyword,
                                 std::string_view text);
