@@ -137,6 +137,7 @@ struct ChatPromptInput {
   // The last item of the history that sets the format of later answers, or none.
   jinja::Value format_update = jinja::Value::None();
   ToolChoice tool_choice;
+  bool quotes_untyped_numbers = false;  // As for AnswerParser.
   ToolAliases aliases;
   Adjustments adjustments;
   std::vector<TextMark> cache_marks;

@@ -28,6 +28,7 @@ jinja::Value ArgumentSchema(const jinja::Value* parameters, bool exact) {
 void AddTools(const ChatPromptInput& input, CallGrammarOptions* rules, AnswerParser::Options* out) {
   const ToolChoice& choice = input.tool_choice;
   out->strict = rules->content.has_value();
+  out->quotes_untyped_numbers = input.quotes_untyped_numbers;
   out->guaranteed = choice.required || !rules->parallel || rules->content.has_value();
   for (const jinja::Value& tool : input.callable_tools) {
     const jinja::Value& function = *FindMember(tool, "function");
@@ -45,8 +46,10 @@ void AddTools(const ChatPromptInput& input, CallGrammarOptions* rules, AnswerPar
     out->strict = out->strict || is_strict;
     out->tools.push_back(name);
     out->parameters.push_back(parameters == nullptr ? jinja::Value() : *parameters);
-    rules->tools.push_back(
-        {std::move(name), ArgumentSchema(parameters, is_strict || choice.required), is_strict});
+    const bool is_exact = is_strict || choice.required;
+    // A number that the grammar has checked against the schema may be invalid as a string.
+    if (is_exact) out->quotes_untyped_numbers = false;
+    rules->tools.push_back({std::move(name), ArgumentSchema(parameters, is_exact), is_strict});
   }
 }
 

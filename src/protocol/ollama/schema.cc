@@ -96,9 +96,22 @@ jinja::Value MessageFromOllama(jinja::Value message) {
   return WithoutMember(message, "tool_name");
 }
 
-jinja::Value ToolFromOllama(const jinja::Value& tool) {
-  const bool lacks_type = tool.is(jinja::Kind::kDict) && StringMember(tool, "type").empty();
-  return lacks_type ? tool.With("type", UntrustedString("function")) : tool;
+// Gives `object` the type `usual`, if its own is empty or differs only in the case of letters.
+jinja::Value WithUsualType(const jinja::Value& object, std::string_view usual) {
+  const std::string type = LowerCase(StringMember(object, "type"));
+  return type.empty() || type == usual ? object.With("type", UntrustedString(usual)) : object;
+}
+
+// Ollama checks neither type, so its clients write "Function", or "" for the parameters.
+jinja::Value ToolFromOllama(jinja::Value tool) {
+  if (!tool.is(jinja::Kind::kDict)) return tool;
+  tool = WithUsualType(tool, "function");
+  const jinja::Value* const function = FindMember(tool, "function");
+  const jinja::Value* const schema =
+      function == nullptr ? nullptr : FindMember(*function, "parameters");
+  const jinja::Value* const type = schema == nullptr ? nullptr : FindMember(*schema, "type");
+  if (type == nullptr || !type->is(jinja::Kind::kString)) return tool;
+  return tool.With("function", function->With("parameters", WithUsualType(*schema, "object")));
 }
 
 // Reads the rest of a request that goes through the chat template.
@@ -131,6 +144,8 @@ std::optional<ApiError> ParseOllamaChat(std::string_view body, const SchemaConte
     for (const jinja::Value& item : given->items()) tools.push_back(ToolFromOllama(item));
   }
   out->prompt.other_roles = true;
+  // Ollama's package for Python drops `anyOf`, and so the type of every optional parameter.
+  out->prompt.quotes_untyped_numbers = true;
   return ReadOllamaChat(fields, context, std::move(messages), std::move(tools), out);
 }
 

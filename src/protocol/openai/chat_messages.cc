@@ -54,7 +54,8 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
   const std::string at = path + ".content";
   const Value* const content = FindMember(message, "content");
   const std::string_view role = StringMember(message, "role");
-  if (content == nullptr && role != "assistant" && role != "function") {
+  // Clients in Go leave out the content of an empty result.
+  if (content == nullptr && role != "assistant" && role != "tool" && role != "function") {
     return WrongMember(at, content, "a string");
   }
   std::vector<std::string> texts;

@@ -44,11 +44,13 @@ TEST(ChatMessages, TextPartsAreJoinedByNewlines) {
             R"([{"role":"assistant","content":"no"}])");
 }
 
-TEST(ChatMessages, OnlyAnAssistantMaySayNothing) {
+TEST(ChatMessages, OnlyAnAssistantOrAToolMaySayNothing) {
   EXPECT_EQ(Normalized(R"([{"role":"assistant","content":null}])"),
             R"([{"role":"assistant","content":""}])");
   EXPECT_EQ(ParamOf(R"([{"role":"user","content":null}])"), "messages[0].content");
-  EXPECT_EQ(ParamOf(R"([{"role":"tool"}])"), "messages[0].content");
+  EXPECT_EQ(ParamOf(R"([{"role":"system"}])"), "messages[0].content");
+  EXPECT_EQ(Normalized(R"([{"role":"tool"}])"), R"([{"role":"tool","content":""}])");
+  EXPECT_EQ(Normalized(R"([{"role":"tool","content":null}])"), R"([{"role":"tool","content":""}])");
 }
 
 TEST(ChatMessages, DeveloperIsSystemWhereTheTemplateDoesNotKnowIt) {

@@ -396,8 +396,10 @@ void AnswerParser::BeginArguments(const Found& found) {
   ended_calls_ = 0;
   list_failed_ = false;
   if (form.syntax == CallForm::Syntax::kMembers) {
-    members_.emplace(form, is_offered ? options_.parameters[found.match.name] : jinja::Value(),
-                     /*holds_untyped=*/options_.legacy);
+    members_.emplace(
+        form, is_offered ? options_.parameters[found.match.name] : jinja::Value(),
+        MemberReader::Options{.holds_untyped = options_.legacy,
+                              .quotes_untyped_numbers = options_.quotes_untyped_numbers});
   } else {
     json_.emplace(/*has_name=*/is_whole && form.head.empty());
   }

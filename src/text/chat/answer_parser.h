@@ -72,6 +72,8 @@ class AnswerParser {
     bool legacy = false;
     // The text or a tool has a strict schema, so JSON without the markers of a call stays text.
     bool strict = false;
+    // As in Ollama, a number between tags is a string if its parameter has no known type.
+    bool quotes_untyped_numbers = false;
   };
 
   // As much of a prompt as Options::prompt_end needs.

@@ -15,8 +15,8 @@ namespace kvasir {
 
 bool HasOwnLiterals(const MemberSyntax& members) { return members.quote.size() > 1; }
 
-MemberReader::MemberReader(CallForm form, const jinja::Value& parameters, bool holds_untyped)
-    : form_(std::move(form)), holds_untyped_(holds_untyped), types_(parameters) {
+MemberReader::MemberReader(CallForm form, const jinja::Value& parameters, Options options)
+    : form_(std::move(form)), options_(options), types_(parameters) {
   // A key may begin with the same tag.
   const std::string_view close = TrimLeft(form_.close);
   while (call_end_.size() < close.size() && form_.members.key.starts_with(call_end_)) {
@@ -128,6 +128,8 @@ Fit MemberReader::StepKey(const MarkedText& text, size_t* at) {
   const bool says_string = !key.word.empty() && key.word == form_.members.string_type;
   is_string_ = types_.types() == json_schema::kString ||
                (says_string && (types_.types() & json_schema::kString) != 0);
+  // Where a key has a word for the type, the model itself has told a number from a string.
+  quotes_number_ = options_.quotes_untyped_numbers && types_.is_untyped() && key.word.empty();
   *at = key.end;
   state_ = State::kValue;
   return Fit::kYes;
@@ -233,7 +235,7 @@ Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
     if (first_escape_ == 0 && quote_ == "'" && text.bytes[*at] == '\\') first_escape_ = *at;
     if (is_string_ && first_escape_ == 0) AppendJsonCharacters(text.bytes.substr(*at, 1), &json_);
     if (!is_string_) raw_ += text.bytes[*at];
-    if (!is_string_ && !holds_untyped_ && IsPlainlyString()) {
+    if (!is_string_ && !options_.holds_untyped && IsPlainlyString()) {
       is_string_ = true;
       json_ += '"';
       AppendJsonCharacters(raw_, &json_);
@@ -275,7 +277,8 @@ bool MemberReader::IsPlainlyString() const {
 
 // A value without quotes is a string, unless it reads as another type that the schema prefers.
 bool MemberReader::AppendTyped(std::string_view raw) {
-  const uint8_t types = types_.types();
+  uint8_t types = types_.types();
+  if (quotes_number_) types &= static_cast<uint8_t>(~json_schema::kNumber);
   const bool may_be_string = (types & json_schema::kString) != 0;
   const MarkedText text = {.bytes = Trim(raw), .ended = true};
   if (text.bytes.empty() && !may_be_string) {

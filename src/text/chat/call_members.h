@@ -26,9 +26,14 @@ namespace kvasir {
 
 class MemberReader {
  public:
-  // `parameters` is the tool's schema, or undefined. With `holds_untyped`, a value for which it allows
-  // several types is not added before its end, even if it can only be a string.
-  MemberReader(CallForm form, const jinja::Value& parameters, bool holds_untyped);
+  struct Options {
+    // A value that may have several types is not added before its end, even if it can only be a string.
+    bool holds_untyped = false;
+    bool quotes_untyped_numbers = false;  // As for AnswerParser.
+  };
+
+  // `parameters` is the tool's schema, or undefined.
+  MemberReader(CallForm form, const jinja::Value& parameters, Options options);
 
   // Reads from `*at` on and moves `*at` behind what it has read. kYes: the arguments are complete,
   // and the call's closing marker follows. Each call must get the text of the last one, or more.
@@ -68,7 +73,7 @@ class MemberReader {
   bool AppendTyped(std::string_view raw);  // Returns whether the schema allows its type.
 
   CallForm form_;
-  bool holds_untyped_;
+  Options options_;
   std::string call_end_;  // As much of the call's closing marker as identifies it.
   State state_ = State::kKey;
   std::vector<Level> levels_;
@@ -76,7 +81,8 @@ class MemberReader {
 
   // The value that is being read.
   ArgumentTypes types_;
-  bool is_string_ = false;  // Otherwise its type is decided when it is complete.
+  bool is_string_ = false;      // Otherwise its type is decided when it is complete.
+  bool quotes_number_ = false;  // If it reads as a number, it is a string nevertheless.
   bool padded_ = false;
   std::string quote_;  // Stands between the value and the closing marker.
   std::string raw_;
