@@ -313,7 +313,7 @@ class ChatCommand : public Command {
   std::vector<std::string> path() const override { return {"chat"}; }
   std::string description() const override { return "Chat with a model in the terminal"; }
   std::vector<std::string> usual_options() const override {
-    return {"--system", "--max-tokens", "--temp", "--ctx", "--threads", "--device"};
+    return {"--system", "--max-tokens", "--temp", "--ctx", "--threads", "--device", "--fast"};
   }
 
   void Register(Options& options) override {

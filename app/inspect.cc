@@ -1,5 +1,9 @@
 // kvasir inspect: what is in a model file.
+#include <unistd.h>
+
+#include <memory>
 #include <string>
+#include <utility>
 
 #include "base/byte_size.h"
 #include "cli/command.h"
@@ -8,10 +12,12 @@
 #include "engine/text_model.h"
 #include "gguf/file.h"
 #include "hub/model_source.h"
+#include "io/terminal.h"
 #include "model/config/report.h"
 #include "server/model/model_headers.h"
 #include "server/model/model_room.h"
 #include "server/model/model_templates.h"
+#include "server/model/model_text.h"
 #include "server/server_config.h"
 #include "text/chat/chat_template.h"
 
@@ -27,6 +33,8 @@ class InspectCommand : public Command {
 
   void Register(Options& options) override {
     AddModelPath(options, &model_.path, &models_dir_);
+    AddFast(options, &fast_);
+    AddKvType(options, &kv_type_);
     encoder_.off = false;
     AddEncoderOptions(options, encoder_);
     AddAvailableMemory(options, &available_memory_);
@@ -34,14 +42,14 @@ class InspectCommand : public Command {
   }
 
   StatusOr<int> Run() override {
-    const Companions with = {.encoder = !encoder_.off && encoder_.path.empty(), .head = true};
-    KV_ASSIGN_OR_RETURN(const OutlinedModel outlined, FetchHeaders(model_.path, models_dir_, with));
+    KV_ASSIGN_OR_RETURN(const OutlinedModel outlined, Outline());
     model_ = outlined.model;
     KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(model_));
     PrintWarnings(*source);
     const StatusOr<ModelReport> report = Report(*source);
     if (!report.ok()) return source->Explain(report.status());
-    PrintOut("{}", json_ ? RenderJson(*report) + "\n" : RenderText(*report));
+    const bool for_terminal = IsTerminal(STDOUT_FILENO);
+    PrintOut("{}", json_ ? RenderJson(*report) + "\n" : RenderText(*report, for_terminal));
     const std::string& problem =
         report->model_problem.empty() ? report->tokenizer_problem : report->model_problem;
     if (problem.empty()) return kExitOk;
@@ -52,6 +60,23 @@ class InspectCommand : public Command {
   }
 
  private:
+  // The model that `kvasir serve` would load.
+  StatusOr<OutlinedModel> Outline() const {
+    const Companions with = {.encoder = !encoder_.off && encoder_.path.empty(), .head = true};
+    const WithoutType without_type = fast_ ? WithoutType::kFast : WithoutType::kQuantized;
+    KV_ASSIGN_OR_RETURN(OutlinedModel outlined,
+                        FetchHeaders(model_.path, models_dir_, without_type, with));
+    if (!fast_ || !IsFolder(model_.path)) return outlined;
+    // A server would quantize the folder. The plan needs only the headers of that copy.
+    outlined.outline = std::make_unique<ModelOutline>();
+    ModelPath& model = outlined.model;
+    const StatusOr<std::string> copy =
+        outlined.outline->AddQuantized(model.path, *FindQuantizeType("R8"));
+    // A folder that cannot be quantized says why when it is opened.
+    if (copy.ok()) model.quantized_from = std::exchange(model.path, *copy);
+    return outlined;
+  }
+
   static void AddDefaults(const TextModel& text, TokenizerReport& report) {
     const Tokenizer& tokenizer = text.tokenizer();
     if (tokenizer.adds_bos()) report.first_id = Index(*tokenizer.bos());
@@ -80,11 +105,13 @@ class InspectCommand : public Command {
     return {"", planned->context_tokens, plan.maps_experts};
   }
 
-  // The plan of `kvasir serve` with default settings.
+  // The plan of `kvasir serve` with these options, and otherwise its defaults.
   void AddMemoryPlan(const ModelSource& source, ModelReport& report) const {
     ModelFlags flags;
     static_cast<ModelPath&>(flags) = model_;
     flags.available_memory = available_memory_;
+    flags.fast = fast_;
+    flags.kv_type = kv_type_;
     flags.encoder_flags = encoder_;
     const StatusOr<PlannedModel> planned =
         PlanModel(flags, ServerConfig().Needs(/*has_parent=*/false), source);
@@ -149,6 +176,8 @@ class InspectCommand : public Command {
   EncoderFlags encoder_;
   std::string models_dir_;
   std::string available_memory_;
+  std::string kv_type_;
+  bool fast_ = false;
   bool json_ = false;
 };
 

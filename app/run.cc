@@ -36,8 +36,8 @@ class RunCommand : public Command {
     return "Answer one prompt; without one, start a chat";
   }
   std::vector<std::string> usual_options() const override {
-    return {"--prompt", "--file", "--image",   "--system", "--max-tokens",
-            "--temp",   "--ctx",  "--threads", "--device", "--json"};
+    return {"--prompt", "--file",    "--image",  "--system", "--max-tokens", "--temp",
+            "--ctx",    "--threads", "--device", "--fast",   "--json"};
   }
 
   void Register(Options& options) override {

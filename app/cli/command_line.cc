@@ -77,7 +77,7 @@ class CommandTree {
   std::vector<std::string> path(size_t i) const { return commands_[i]->path(); }
   const Command& command(size_t i) const { return *commands_[i]; }
   std::unique_ptr<Command> Take(size_t i) { return std::move(commands_[i]); }
-  // One for each retired setting that the parse has met, and for each list that it has cut.
+  // One for each retired or ignored setting that the parse has met, and for each list that it has cut.
   std::set<std::string>& warnings() { return warnings_; }
 
  private:
@@ -166,6 +166,8 @@ std::vector<std::string> NamesOf(const CLI::Option& option) {
 
 // The hint for an unknown option. One letter is near every other, so short names are left out.
 std::string OptionHint(const std::string& typed, const CLI::App& app) {
+  if (typed == "--fast" && app.get_name() == "pull")
+    return "; write MODEL:R8 to get the weights that --fast uses";
   std::vector<std::string> names;
   for (const CLI::Option* option : app.get_options()) {
     if (option->get_group().empty()) continue;  // Retired.
@@ -491,6 +493,29 @@ void WarnOfRepeats(CommandTree& tree, CLI::App& app, const Args& args) {
   }
 }
 
+// Processes cannot share a port, and these shared settings have always been the node's. Removes them
+// for another command, with a warning unless that command has got a value of its own.
+void DropSettingsOfNodes(CommandTree& tree, const std::string& command,
+                         const std::vector<std::string>& given, std::vector<Setting>* settings) {
+  const auto is_of_nodes = [](const Setting& setting) {
+    return (setting.name == "metrics-port" || setting.name == "listen") && setting.section.empty();
+  };
+  for (const Setting& setting : *settings) {
+    const auto replaces = [&](const Setting& other) {
+      return other.name == setting.name && !is_of_nodes(other);
+    };
+    if (!is_of_nodes(setting) || std::ranges::count(given, setting.name) > 0 ||
+        std::ranges::any_of(*settings, replaces)) {
+      continue;
+    }
+    tree.warnings().insert(
+        fmt::format("warning: {0}: this setting is ignored, because it is only for `kvasir store`; "
+                    "give --{1}, or write {1} under [{2}] in the configuration file",
+                    setting.source, setting.name, command));
+  }
+  std::erase_if(*settings, is_of_nodes);
+}
+
 // The arguments that stand for file and environment: each option from the strongest source.
 StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, const Args& args,
                                    ModelSections* sections) {
@@ -513,13 +538,9 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, const Located& located, co
     settings.push_back(std::move(setting));
   }
   for (Setting& setting : EnvironmentSettings(app)) settings.push_back(std::move(setting));
-  // Processes cannot share a port, and these shared settings have always been the node's.
-  std::erase_if(settings, [&path](const Setting& setting) {
-    return (setting.name == "metrics-port" || setting.name == "listen") &&
-           setting.section.empty() && path.front() != "store";
-  });
 
   const std::vector<std::string> given = GivenOptions(located.command, args, sections);
+  if (path.front() != "store") DropSettingsOfNodes(tree, JoinTexts(path, " "), given, &settings);
   for (const Setting& setting : settings) sections->other_sources[setting.name] = setting.source;
   for (const std::string& name : given) sections->other_sources[name] = "the command line";
   Args result;

@@ -150,6 +150,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("--predict --n-predict", "--max-tokens", CountValue),
     Same("-s", "--seed", SeedValue),
     Same("--repetition-penalty", "--repeat-penalty"),
+    SameFlag("--reasoning-preserve", "--preserve-reasoning"),
     SameFlag("--no-webui --no-ui", "--no-page"),
     SameFlag("--no-enable-prefix-caching --no-cache-prompt", "--kv-strategy=dynamic"),
 
@@ -162,6 +163,7 @@ constexpr ForeignOption kForeignOptions[] = {
     NeedlessFlag("--enable-chunked-prefill", "chunked prefill is always on"),
     NeedlessFlag("-kvu --kv-unified", "all requests share one KV cache"),
     NeedlessFlag("--swa-full", "prefix caching works for sliding-window models without it"),
+    NeedlessFlag("--no-reasoning-preserve", "the chat template decides which reasoning is kept"),
     NeedlessFlag("--no-context-shift", "the context is never shifted"),
     NeedlessFlag("--metrics", "a server always has /metrics"),
     NeedlessFlag("--slots --no-slots --props", "there are no slots; GET /v1/kv shows the cache"),
@@ -250,7 +252,8 @@ constexpr ForeignOption kForeignOptions[] = {
             "a full context ends the answer; --ctx sets its size, and `serve --truncation auto` "
             "drops old turns"),
     Lacking("--no-jinja", "--chat-template takes another Jinja template"),
-    Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-effort",
+    Lacking("--chat-template-kwargs --default-chat-template-kwargs --reasoning-effort "
+            "--reasoning-preserve",
             kAboutThinking),
     Lacking("--reasoning-budget", kAboutThinking, "-1"),
     Lacking("-rea --reasoning --think", kAboutThinking, "auto"),

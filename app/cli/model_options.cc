@@ -130,6 +130,22 @@ void AddAvailableMemory(Options& options, std::string* size) {
       .Group("Machine");
 }
 
+void AddFast(Options& options, bool* fast) {
+  options.AddFlag("--fast", fast,
+                  "Trade a little quality for faster prefill, by computing in 8 bits. Selects "
+                  "--kv-type r8, and MODEL:R8 for safetensors, unless you name other types");
+}
+
+void AddKvType(Options& options, std::string* type) {
+  options
+      .Add("--kv-type", type,
+           "KV cache quantization: f16 (default), r8 (fastest), int8, int4, or a mix such as "
+           "k=int8,v=int4")
+      .Type("TYPE")
+      .Check(KvTypeProblem)
+      .Group("KV cache");
+}
+
 void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context,
                      const char* context_help) {
   AddModelPath(options, &flags.path, &flags.models_dir);
@@ -138,9 +154,7 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
       .Add("--pooling", &flags.pooling,
            "Refuse a model whose embeddings are pooled otherwise: last, mean or cls")
       .Type("NAME");
-  options.AddFlag("--fast", &flags.fast,
-                  "Faster prefill in 8-bit arithmetic: KV of type r8, and weights of type R8 for "
-                  "safetensors; an explicit type wins");
+  AddFast(options, &flags.fast);
   AddDevice(options, &flags.device);
   options
       .Add("--threads", &flags.threads,
@@ -179,13 +193,7 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
       .Type("SIZE")
       .Check(ParseProblem<ParseByteSize>)
       .Group("KV cache");
-  options
-      .Add("--kv-type", &flags.kv_type,
-           "KV cache quantization: f16 (default), r8 (fastest), int8, int4, or a mix such as "
-           "k=int8,v=int4")
-      .Type("TYPE")
-      .Check(KvTypeProblem)
-      .Group("KV cache");
+  AddKvType(options, &flags.kv_type);
   options.Add("--kv-evict", &flags.kv_evict, "Eviction policy of the KV cache: lru, lfu or gdsf")
       .Type("NAME")
       .Check(KvEvictProblem)

@@ -23,6 +23,8 @@ void AddLora(Options& options, ModelPath& model);
 void AddAdapterOptions(Options& options, AdapterFlags& flags);
 void AddDevice(Options& options, std::string* name);
 void AddAvailableMemory(Options& options, std::string* size);
+void AddFast(Options& options, bool* fast);
+void AddKvType(Options& options, std::string* type);
 void AddReadAhead(Options& options, std::string* name);
 void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context = 1,
                      const char* context_help = "Context length in tokens (default: the model's)");

@@ -2,6 +2,7 @@
 
 import json
 import pathlib
+import re
 import struct
 import tempfile
 import unittest
@@ -49,6 +50,23 @@ class FastTest(ProgramTest):
             result = self.logits(model, "--fast")
             self.assertEqual(result.stdout, self.logits(model, "--kv-type", "r8").stdout)
             self.assertRegex(result.stderr, rb"--fast: the weights of \S*tiny\S* are not R8, so it affects only KV")
+
+    def test_inspect_plans_as_serve_does_and_quantizes_nothing(self):
+        def plan(model, *options):
+            text = self.works("inspect", str(model), "--available-memory", "1G", *options, env=self.env).stdout.decode()
+            return re.findall(r"(?m)^(?:tensors|memory plan|fits) .*", text)
+
+        fast = [plan(model, "--fast") for model in (self.folder, "o/tiny")]
+        self.assertEqual(list(self.home.rglob("R8-*")), [])
+        self.assertEqual(fast, [plan(f"{model}:R8", "--kv-type", "r8") for model in (self.folder, "o/tiny")])
+        self.assertNotIn(plan("o/tiny:R8"), fast)
+        self.assertEqual(plan("o/tiny:Q4_0", "--fast", "--kv-type", "f16"), plan("o/tiny:Q4_0"))
+
+    def test_help_names_its_cost_and_pull_names_its_type(self):
+        for command in ("serve", "run", "chat"):
+            common = self.works("help", command).stdout.decode().partition("Common options:")[2].partition("\n\n")[0]
+            self.assertRegex(common, "--fast .*quality")
+        self.fails("pull", "o/tiny", "--fast", env=self.env, says="MODEL:R8")
 
     def file(self, name, kind, *options, source=None):
         self.works("quantize", str(source or self.folder), str(self.home / name), kind, *options)

@@ -38,6 +38,15 @@ class OptionsTest(ProgramTest):
             self.assertEqual(server.request("GET", "/")[0], 404)
             self.assertEqual(re.findall(r"(\S+) has no effect: ", server.log_text()), ["--jinja", "-ngl", "-fa"])
 
+    def test_both_switches_of_llama_server_for_past_reasoning(self):
+        def answers_tag(*options):
+            with Server(MODEL, *SMALL, *options) as server:
+                reply = server.request("POST", "/v1/completions", {"prompt": "a", "max_tokens": 1}, {"X-Kvasir-Batch": "1"})
+                return reply[1]["X-Kvasir-Model"]
+
+        self.assertEqual(answers_tag("--reasoning-preserve"), answers_tag("--preserve-reasoning"))
+        self.assertNotEqual(answers_tag("--reasoning-preserve"), answers_tag("--no-reasoning-preserve"))
+
     def test_a_command_line_of_vllm(self):
         with Server(MODEL, *"""--max_model_len=2k --max-num-seqs 5 --kv-cache-dtype fp8 --tensor-parallel-size 1 --seed 3
                     --served_model_name mine --no-enable-prefix-caching --dtype auto --threads 1""".split()) as server:
@@ -164,6 +173,18 @@ class CommandsTest(ProgramTest):
     def test_a_server_without_a_place_for_kv_says_so(self):
         with Server(MODEL, *SMALL, env=clean_environment(HOME="", XDG_CACHE_HOME="", KVASIR_KV_DISK="auto")) as server:
             self.assertRegex(server.log_text(), "KV is not saved on the disk: .*--kv-disk DIR")
+
+
+class InspectTest(ProgramTest):
+    def test_only_a_pipe_gets_the_text_of_the_template(self):
+        arguments = ("inspect", MODEL, "--available-memory", "1G")
+        fields, _, template = self.works(*arguments).stdout.decode().rpartition(" bytes\n")
+        self.assertIn("{%- endif", template)
+        # The last line is the shell's, and shows that nothing else follows.
+        terminal = Terminal("-c", '"$@" && echo ended', "sh", BINARY, *arguments, program="/bin/sh")
+        self.addCleanup(terminal.close)
+        shown = terminal.read_until("(?m)^ended").replace("\r\n", "\n")
+        self.assertEqual(shown, fields + " bytes; add `| less` to this command to read it\nended")
 
 
 class TerminalTest(unittest.TestCase):

@@ -144,7 +144,10 @@ class KeysTest(FleetTest, ProgramTest):
                 file.write(f"metrics-port = {node.metrics_port}\n[route]\nmetrics-port = {(own := free_port())}\n")
             shared = clean_environment(KVASIR_METRICS_PORT=str(node.metrics_port), KVASIR_CONFIG=config)
             server = self.enterContext(Server(self.models["red"], "--kv-memory", "32M", env=shared))
-            self.router(server.url, "--config", config)
+            router = self.router(server.url, "--config", config)
+            for source in ("KVASIR_METRICS_PORT", "config.ini:1"):
+                self.assertRegex(server.log_text(), rf"{source}: this setting is ignored.* --metrics-port.* \[serve\]")
+            self.assertNotIn("is ignored", router.log_text())  # It has a port of its own.
             self.assertIn("kvasir_route_engine_up", scrape(own))
             self.assertIn(b"--metrics-port", kvasir("store", "--listen", f"127.0.0.1:{free_port()}", env=shared).stderr)
 

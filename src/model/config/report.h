@@ -122,7 +122,9 @@ StatusOr<ModelReport> BuildModelReport(const GgufFile& file);
 // Lists the tensors of IQ1 and IQ2 with their types and sizes in the file, instead of the widened ones.
 void ReportAsCompact(const GgufFile& file, ModelReport& report);
 
-std::string RenderText(const ModelReport& report);  // Lines ending in '\n'; control codes escaped.
+// Lines ending in '\n'; control codes escaped. `for_terminal` leaves out the chat template's text,
+// which would scroll the verdicts off the screen.
+std::string RenderText(const ModelReport& report, bool for_terminal = false);
 std::string RenderJson(const ModelReport& report);  // One object, indented by two.
 
 }  // namespace kvasir

@@ -204,7 +204,7 @@ void AddTokenizer(const TokenizerReport& tokenizer, Lines& lines) {
   lines.Add("sampling", sampling);
 }
 
-void AddTemplate(const ModelReport& report, Lines& lines) {
+void AddTemplate(const ModelReport& report, bool for_terminal, Lines& lines) {
   const std::optional<std::string>& chat_template = report.chat_template;
   lines.Gap();
   if (!report.template_choice.empty()) lines.Add("prompts follow", report.template_choice);
@@ -213,7 +213,9 @@ void AddTemplate(const ModelReport& report, Lines& lines) {
     return;
   }
   if (!report.tool_arguments.empty()) lines.Add("tool arguments", report.tool_arguments);
-  lines.Add("chat template", fmt::format("{} bytes", Grouped(chat_template->size())));
+  const char* const advice = for_terminal ? "; add `| less` to this command to read it" : "";
+  lines.Add("chat template", fmt::format("{} bytes{}", Grouped(chat_template->size()), advice));
+  if (for_terminal) return;
   std::string text = Printable(*chat_template, /*keep_newlines=*/true);
   if (text.empty() || text.back() != '\n') text += '\n';
   lines.Raw(text);
@@ -346,7 +348,7 @@ Json TokenizerJson(const TokenizerReport& tokenizer) {
 
 }  // namespace
 
-std::string RenderText(const ModelReport& report) {
+std::string RenderText(const ModelReport& report, bool for_terminal) {
   Lines lines;
   lines.Add("architecture", Printable(report.architecture));
   if (!report.name.empty()) lines.Add("name", Printable(report.name));
@@ -388,7 +390,7 @@ std::string RenderText(const ModelReport& report) {
   if (report.fit.has_value())
     lines.Add("fits", FitText(*report.fit, !report.model_problem.empty()));
   AddVerdicts(report, lines);
-  AddTemplate(report, lines);
+  AddTemplate(report, for_terminal, lines);
   for (const std::string& name : report.unused_tensors) {
     lines.Add("unused tensor", Printable(name));
   }

@@ -121,23 +121,24 @@ StatusOr<ModelPath> OutlineToLoad(const std::string& typed, const std::string& m
 // Unlike those above, this also returns a model that is ready, since FetchModel would ask the hub again,
 // and might then download a new commit. The path is empty only for an adapter, which must be merged.
 StatusOr<ModelPath> OutlineRepoToShow(const RepoName& name, const FetchOptions& options,
-                                      Companions with, ModelOutline& outline) {
-  constexpr WithoutType kUsual = WithoutType::kQuantized;
+                                      WithoutType without_type, Companions with,
+                                      ModelOutline& outline) {
   KV_ASSIGN_OR_RETURN(const ChosenVersion version,
                       OutlineRepoVersion(name, options, with, outline));
   if (IsAdapter(version.model.path)) return ModelPath();
   LogWhyCached(name, version.why_cached);
   KV_ASSIGN_OR_RETURN(ModelPath model,
-                      OutlineInTypeOfName(version.model, name, options, kUsual, outline));
+                      OutlineInTypeOfName(version.model, name, options, without_type, outline));
   if (!model.path.empty()) return model;
-  return InTypeOfName(version.model, name, options, /*quiet=*/false, kUsual, with);
+  return InTypeOfName(version.model, name, options, /*quiet=*/false, without_type, with);
 }
 
 StatusOr<ModelPath> OutlineToShow(const std::string& typed, const std::string& models_dir,
-                                  Companions with, ModelOutline& outline) {
+                                  WithoutType without_type, Companions with,
+                                  ModelOutline& outline) {
   KV_ASSIGN_OR_RETURN(const FetchOptions options, OptionsForHeaders(typed, models_dir));
   if (const std::optional<RepoName> name = ParseRepoName(typed)) {
-    StatusOr<ModelPath> model = OutlineRepoToShow(*name, options, with, outline);
+    StatusOr<ModelPath> model = OutlineRepoToShow(*name, options, without_type, with, outline);
     return model.ok() ? model : WithNameAtHub(model.status(), *name, typed);
   }
   StatusOr<ModelPath> model = OutlineUrl(options, outline);
@@ -180,23 +181,24 @@ Status CheckBeforeFetching(const std::string& typed, const std::string& models_d
 }
 
 StatusOr<OutlinedModel> FetchHeaders(const std::string& argument, const std::string& models_dir,
-                                     Companions with) {
+                                     WithoutType without_type, Companions with) {
   const std::string typed = WithoutRepacked(argument), name = WithoutHubPage(typed);
   OutlinedModel outlined = {nullptr, {typed, ""}};
   // FOLDER:TYPE needs no download, and scripts use it to quantize a folder in advance.
   const bool is_local = PathExists(typed) || PathExists(typed.substr(0, typed.rfind(':'))) ||
                         (!ParseRepoName(name) && !LooksLikeUrl(name)) ||
-                        FindInCatalog(typed, models_dir, WithoutType::kQuantized);
+                        FindInCatalog(typed, models_dir, without_type);
   if (is_local) {
-    KV_RETURN_IF_ERROR(FetchModel(&outlined.model, models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&outlined.model, models_dir, without_type));
     return outlined;
   }
   outlined.outline = std::make_unique<ModelOutline>();
   CatchInterrupts();
-  const StatusOr<ModelPath> model = OutlineToShow(name, models_dir, with, *outlined.outline);
+  const StatusOr<ModelPath> model =
+      OutlineToShow(name, models_dir, without_type, with, *outlined.outline);
   if (!model.ok()) return WithSuggestion(WithLimitOnHeaders(model.status()), typed, models_dir);
   if (model->path.empty()) {
-    KV_RETURN_IF_ERROR(FetchModel(&outlined.model, models_dir));
+    KV_RETURN_IF_ERROR(FetchModel(&outlined.model, models_dir, without_type));
   } else {
     outlined.model = *model;
     outlined.model.typed = ShownName(typed);

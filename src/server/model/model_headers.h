@@ -24,7 +24,7 @@ struct OutlinedModel {
 // The model as FetchModel would give it, for `kvasir inspect`. Downloads only settings and headers,
 // also if it fails. The exception is an adapter, which must be merged with its base.
 StatusOr<OutlinedModel> FetchHeaders(const std::string& argument, const std::string& models_dir,
-                                     Companions with);
+                                     WithoutType without_type, Companions with);
 
 }  // namespace kvasir
 
