@@ -17,6 +17,7 @@
 #include "gguf/parser.h"
 #include "hub/model_source.h"
 #include "hub/quantize.h"
+#include "hub/safetensors.h"
 #include "io/mapped_file.h"
 
 namespace kvasir {
@@ -25,7 +26,14 @@ namespace {
 constexpr uint64_t kFirstPieceBytes = uint64_t{256} << 10;
 constexpr uint64_t kMaxOutlineBytes = uint64_t{32} << 20;  // Gemma 4's header has half of this.
 
-bool IsRopeFactors(const GgufTensor& tensor) { return tensor.name.starts_with("rope_"); }
+// The tensors that are read when a model is opened, by their names in a GGUF file or in a folder. With
+// zeros in them, a good model would look broken. tests/e2e/outlines_test.py notices a missing name.
+bool HoldsSetting(std::string_view name) {
+  const auto endings = {"_outer_scale_denominator", ".layer_multipliers", ".ngram_heads_offsets",
+                        ".ngram_heads_vocab_sizes"};
+  return name.starts_with("rope_") ||
+         std::ranges::any_of(endings, [name](const char* end) { return name.ends_with(end); });
+}
 
 // Writes into a sparse file of `file_bytes`, which is created if it is missing.
 Status WriteSparse(const std::string& path, uint64_t file_bytes, uint64_t offset,
@@ -45,19 +53,25 @@ Status WriteSparse(const std::string& path, uint64_t file_bytes, uint64_t offset
 using ByteRanges = std::vector<std::pair<uint64_t, uint64_t>>;
 std::optional<ByteRanges> RangesAfterHeader(const MappedFile& file, uint64_t known) {
   const std::span<const std::byte> bytes = file.bytes();
+  ByteRanges ranges;
+  const auto add = [&](std::string_view name, std::span<const std::byte> tensor) {
+    // A setting is a few numbers. Opening the model refuses a tensor of another size.
+    if (HoldsSetting(name) && !tensor.empty() && tensor.size() <= kFirstPieceBytes)
+      ranges.emplace_back(static_cast<uint64_t>(tensor.data() - bytes.data()), tensor.size());
+  };
   if (file.path().ends_with(".safetensors")) {
     uint64_t header_bytes = 0;
     std::memcpy(&header_bytes, bytes.data(), sizeof(header_bytes));
-    return header_bytes <= known - sizeof(header_bytes) ? std::optional(ByteRanges())
-                                                        : std::nullopt;
+    if (header_bytes > known - sizeof(header_bytes)) return std::nullopt;
+    const StatusOr<std::vector<Safetensor>> tensors = ReadSafetensors(file.path(), bytes);
+    if (!tensors.ok()) return ranges;  // Opening the model reports the damage.
+    for (const Safetensor& tensor : *tensors) add(tensor.name, tensor.bytes);
+    return ranges;
   }
   const StatusOr<GgufFile> gguf = GgufParser(bytes, NarrowTensors::kAccept).Run();
-  if (gguf.status().code() == StatusCode::kUnimplemented) return ByteRanges();
+  if (gguf.status().code() == StatusCode::kUnimplemented) return ranges;
   if (!gguf.ok() || gguf->data_begin() > known) return std::nullopt;
-  ByteRanges ranges;
-  for (const GgufTensor& tensor : gguf->tensors()) {
-    if (IsRopeFactors(tensor)) ranges.emplace_back(tensor.data_offset, tensor.bytes.size());
-  }
+  for (const GgufTensor& tensor : gguf->tensors()) add(tensor.name, tensor.bytes);
   return ranges;
 }
 
@@ -100,8 +114,8 @@ Status ModelOutline::AddRemote(const std::string& name, const FetchOptions& file
     if (!ranges.has_value()) continue;
     for (const auto& [offset, count] : *ranges) {
       if (offset + count <= known) continue;
-      KV_ASSIGN_OR_RETURN(const FilePiece factors, FetchBytes(file, offset, count));
-      KV_RETURN_IF_ERROR(WriteSparse(path, piece.file_bytes, offset, factors.bytes));
+      KV_ASSIGN_OR_RETURN(const FilePiece setting, FetchBytes(file, offset, count));
+      KV_RETURN_IF_ERROR(WriteSparse(path, piece.file_bytes, offset, setting.bytes));
     }
     return OkStatus();
   }
@@ -125,7 +139,7 @@ StatusOr<std::string> ModelOutline::AddQuantized(const std::string& source,
   KV_ASSIGN_OR_RETURN(std::string path, PlaceFor(".quantized"));
   KV_RETURN_IF_ERROR(WriteSparse(path, layout.file_bytes, 0, layout.header));
   for (size_t i = 0; i < plan.size(); ++i) {
-    if (!IsRopeFactors(*plan[i].tensor)) continue;
+    if (!HoldsSetting(plan[i].tensor->name)) continue;
     const std::span<const std::byte> bytes = plan[i].tensor->bytes;
     KV_RETURN_IF_ERROR(WriteSparse(path, layout.file_bytes, layout.offsets[i],
                                    {reinterpret_cast<const char*>(bytes.data()), bytes.size()}));

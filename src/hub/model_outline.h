@@ -1,8 +1,8 @@
 // ModelOutline: a model without its weights, for judging it before it is downloaded or quantized.
 //
 // It is a temporary folder of sparse files that have the names, sizes and headers of the real ones.
-// ModelSource opens them as usual. Their tensors are zero, apart from RoPE's factors, which are
-// settings. The destructor removes the folder. Thread: one at a time.
+// ModelSource opens them as usual. Their tensors are zero, apart from the few that hold settings,
+// such as RoPE's factors. The destructor removes the folder. Thread: one at a time.
 #ifndef KVASIR_HUB_MODEL_OUTLINE_H_
 #define KVASIR_HUB_MODEL_OUTLINE_H_
 
