@@ -91,7 +91,7 @@ StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, Speculatio
   needs.check_layout = [&stores](const KvLayout& layout) { return stores.CheckSizes(layout); };
   std::unique_ptr<Answerer> answerer(new Answerer());
   const double start = NowSeconds();
-  KV_ASSIGN_OR_RETURN(answerer->opened_, OpenModel(flags, needs));
+  KV_ASSIGN_OR_RETURN(answerer->opened_, OpenModelOrEarlier(flags, needs));
   answerer->load_s_ = NowSeconds() - start;
   KV_RETURN_IF_ERROR(answerer->OpenEngine(flags, speculate.value(), stores));
   return answerer;

@@ -142,7 +142,7 @@ class LogitsCommand : public Command {
     needs.max_logits_rows = kLogitsRows;
     needs.context_tokens = static_cast<uint32_t>(tokens.size());
     needs.context_advice = "give fewer --tokens";
-    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
+    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModelOrEarlier(flags_, needs));
     LoadedModel& model = *opened.model;
     if (!model.text().vectors().has_head) return InvalidArgument("{}", kNoHeadRefusal);
     KV_RETURN_IF_ERROR(CheckFits(tokens, model.config()));
@@ -187,7 +187,7 @@ class LogitsCommand : public Command {
     needs.context_advice = "give fewer --tokens";
     needs.draft = draft_;
     needs.own_head = true;
-    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModel(flags_, needs));
+    KV_ASSIGN_OR_RETURN(const OpenedModel opened, OpenModelOrEarlier(flags_, needs));
     LoadedModel& model = *opened.model;
     if (model.head() == nullptr) {
       return InvalidArgument(

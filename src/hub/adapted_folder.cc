@@ -28,6 +28,18 @@ bool IsAdapter(const std::string& folder) {
          !CanReach(folder + "/model.safetensors.index.json");
 }
 
+std::string AdaptedFolderOf(const std::string& base, const std::string& adapter,
+                            const std::string& models_folder) {
+  namespace fs = std::filesystem;
+  std::error_code error;
+  const fs::path below = fs::canonical(base, error), above = fs::canonical(adapter, error);
+  const std::string both = below.string() + '\0' + above.string();
+  // `kvasir list` names quantized copies after this folder, so it has the adapter's name.
+  const bool is_repo = above.parent_path().filename() == "snapshots";
+  return fmt::format("{}/.adapted/{:016x}/{}", models_folder, XXH3_64bits(both.data(), both.size()),
+                     (is_repo ? above.parent_path().parent_path() : above).filename().string());
+}
+
 StatusOr<std::string> LinkAdaptedFolder(const std::string& base, const std::string& adapter,
                                         const std::string& models_folder) {
   namespace fs = std::filesystem;
@@ -38,12 +50,7 @@ StatusOr<std::string> LinkAdaptedFolder(const std::string& base, const std::stri
     return Unimplemented("is quantized to {}", model.weights.quantized_type);
   std::error_code error;
   const fs::path below = fs::canonical(base, error), above = fs::canonical(adapter, error);
-  const std::string both = below.string() + '\0' + above.string();
-  // `kvasir list` names quantized copies after this folder, so it has the adapter's name.
-  const bool is_repo = above.parent_path().filename() == "snapshots";
-  const std::string folder =
-      fmt::format("{}/.adapted/{:016x}/{}", models_folder, XXH3_64bits(both.data(), both.size()),
-                  (is_repo ? above.parent_path().parent_path() : above).filename().string());
+  const std::string folder = AdaptedFolderOf(base, adapter, models_folder);
   for (const fs::path& link : EntriesOf(folder)) {
     if (!CanReach(link)) fs::remove(link, error);
   }

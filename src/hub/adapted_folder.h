@@ -16,6 +16,9 @@ inline constexpr const char* kAdapterWeightsFile = "adapter_model.safetensors";
 // A folder that also has a model's weights is that model, since the adapter may be merged already.
 bool IsAdapter(const std::string& folder);
 
+// Where the adapted folder of the two is, or would be.
+std::string AdaptedFolderOf(const std::string& base, const std::string& adapter,
+                            const std::string& models_folder);
 // Creates or updates the adapted folder of the two, and returns its path. Refuses a quantized base.
 StatusOr<std::string> LinkAdaptedFolder(const std::string& base, const std::string& adapter,
                                         const std::string& models_folder);

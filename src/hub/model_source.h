@@ -57,6 +57,9 @@ struct ModelPath {
   std::vector<std::string> lora = {};  // The values of --lora, until the model is fetched.
   ModelPreset preset = {};
   std::string lost_folder = {};  // In place of `quantized_from`, if that is gone.
+  // The earlier versions of a repository's model that need no download or conversion, the newest
+  // first. They stand in if this one does not load.
+  std::vector<ModelPath> earlier = {};
 
   const std::string& shown() const { return typed.empty() ? path : typed; }
 };

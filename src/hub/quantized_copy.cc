@@ -580,11 +580,17 @@ std::string QuantizedCopy::BindToSnapshot(const std::string& copy, const std::st
   std::string note;
   for (const std::string& revision : revisions) {
     const auto snapshots = RepoFiles::InCache({name->repo, revision, name->type}, hub_cache);
-    const std::string folder = FindCachedModel(snapshots, name->type).value_or("");
+    std::string folder = FindCachedModel(snapshots, name->type).value_or("");
     std::error_code error;
     if (!std::filesystem::is_directory(folder, error)) continue;
-    const QuantizedCopy own(models_folder, folder, name->repo, name->type);
-    if (!std::filesystem::equivalent(own.Path(), file, error)) continue;
+    const auto own_copy = [&] {
+      return QuantizedCopy(models_folder, folder, name->repo, name->type).Path();
+    };
+    // While its newest commit has no copy, a revision runs that of an earlier one.
+    for (const RepoFiles& earlier : snapshots) {
+      if (!earlier.is_unnamed() && VersionOfFile(own_copy()).empty()) folder = earlier.folder();
+    }
+    if (!std::filesystem::equivalent(own_copy(), file, error)) continue;
     if (chosen.empty()) chosen = folder;
     if (chosen == folder) note += revision + '\n';
   }

@@ -51,6 +51,12 @@ class RepoFiles {
   // True for a snapshot that no branch is known to have had. InCache lists those last, for main.
   bool is_unnamed() const { return is_unnamed_; }
 
+  // Later downloads get the retries and the timeout of `options`.
+  void SetPatience(const FetchOptions& options) {
+    options_.retries = options.retries;
+    options_.idle_timeout = options.idle_timeout;
+  }
+
   // Downloads the file unless it is there, and returns its path, which is in folder().
   StatusOr<std::string> Get(const std::string& path) const;
 

@@ -132,8 +132,8 @@ StatusOr<bool> ModelVersion::IsBroken() {
   return verdict.grade == Grade::kBroken;
 }
 
-bool ModelVersion::NoteBroken(const std::string& problem) const {
-  return WriteVerdict(files_stamp_, {Grade::kBroken, WithoutPlace(problem, path_)});
+void ModelVersion::NoteBroken(const std::string& problem) const {
+  WriteVerdict(files_stamp_, {Grade::kBroken, WithoutPlace(problem, path_)});
 }
 
 StatusOr<ModelVersion::Verdict> ModelVersion::Check() {
@@ -164,10 +164,10 @@ std::optional<ModelVersion::Verdict> ModelVersion::ReadVerdict() const {
   return std::nullopt;
 }
 
-bool ModelVersion::WriteVerdict(const std::string& stamp, const Verdict& verdict) const {
+void ModelVersion::WriteVerdict(const std::string& stamp, const Verdict& verdict) const {
   const std::string place = VerdictPath();
-  return !place.empty() &&
-         KeepText(place, VerdictHeading(stamp, verdict.grade) + verdict.problem).ok();
+  if (!place.empty())
+    KeepText(place, VerdictHeading(stamp, verdict.grade) + verdict.problem).IgnoreError();
 }
 
 CachedModel BestVersionOf(const std::vector<std::string>& paths) {

@@ -27,6 +27,9 @@ class ModelVersion {
   // `path` is a GGUF file or a hub folder, in a snapshot or in a ModelOutline.
   explicit ModelVersion(std::string path);
 
+  // Equal for commits that have the same files.
+  const std::string& content() const { return content_; }
+
   // This version's problem, if `older` has a better grade. Otherwise it is empty. Fails if this process
   // cannot open one of them for reasons of its own, such as `ulimit -v`.
   StatusOr<std::string> RegressionFrom(ModelVersion& older);
@@ -34,19 +37,19 @@ class ModelVersion {
   // Fails as RegressionFrom does.
   StatusOr<bool> IsBroken();
 
-  // Saves a problem that has shown only in the weights. False if the version is not in the hub's cache,
-  // or that cannot be written. It holds for later programs too, because their check would miss it: they
-  // would fail once more, and `list` would offer the version that works for removal.
-  bool NoteBroken(const std::string& problem) const;
+  // Saves a problem that has shown only in the weights, if the version is in the hub's cache and that
+  // can be written. It holds for later programs too, because their check would miss it: they would load
+  // it in vain once more, and `list` would offer the version that works for removal.
+  void NoteBroken(const std::string& problem) const;
 
  private:
   StatusOr<Verdict> Check();
   std::string VerdictPath() const;  // Empty outside the hub's cache.
   std::optional<Verdict> ReadVerdict() const;
-  bool WriteVerdict(const std::string& stamp, const Verdict& verdict) const;
+  void WriteVerdict(const std::string& stamp, const Verdict& verdict) const;
 
   std::string path_;
-  std::string content_;      // A fingerprint that is equal for commits with the same files.
+  std::string content_;
   std::string files_stamp_;  // A fingerprint of the files' dates.
   std::string check_stamp_;  // A fingerprint of those and of the program.
   std::optional<Verdict> verdict_;

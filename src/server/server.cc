@@ -204,7 +204,7 @@ Status Server::LoadEngine(ServedModel* served) {
                            flags.shown()));
     };
   }
-  KV_ASSIGN_OR_RETURN(opened_, OpenModel(flags, needs));
+  KV_ASSIGN_OR_RETURN(opened_, OpenModelOrEarlier(flags, needs));
   return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
 }
 

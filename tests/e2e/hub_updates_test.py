@@ -3,19 +3,23 @@
 import functools
 import hashlib
 import json
+import math
 import pathlib
 import re
 import resource
 import shutil
+import signal
 import struct
 import subprocess
 import tempfile
 import unittest
 from unittest import mock
 
-from cli_harness import BINARY, HOME, kvasir
+from cli_harness import BINARY, HOME, kvasir, wait_until
 from server_harness import Server
-from support.catalog import BROKEN, FIRST, LOGITS, SMALL, CatalogCase, answer, answer_of, files_of
+from support.catalog import BROKEN, FIRST, LOGITS, SECOND, SMALL, TOKENS, CatalogCase, answer, answer_of, files_of, judge_file, logits_of
+from support.memory_limits import PRIVATE_MOUNTS, after
+from support.models import adapter_folder, family_folder
 
 REPO, FILE = "o/tiny", "tiny-Q8_0.gguf"
 TEMPLATE = "{% for m in messages %}{{ m.content | trim }}{% endfor %}"
@@ -177,14 +181,14 @@ class BadCommitTest(HubCase):
         self.assertNotIn("quantizing", self.runs_offline(REPO, 0))
         self.assertEqual(self.marks()[f"{REPO}:Q8_0"], [])
 
-    def test_weights_that_compute_nan_fail_only_one_start(self):
+    def test_weights_that_compute_nan_fail_no_start(self):
         for good, bad in (({FILE: gguf(0)}, {FILE: gguf(BROKEN)}), (folder(0), folder(BROKEN))):
             self.setUp()
             self.publish(good)
             self.runs(REPO, 0)
             commit = self.publish(bad)
-            self.assertIn("start again", self.call("logits", REPO, *LOGITS).stderr)
-            self.assertRegex(self.runs(REPO, 0), f"commit {commit} is passed over: .*not numbers")
+            for _ in range(2):  # The first start finds out, and the second one remembers.
+                self.assertRegex(self.runs(REPO, 0), f"commit {commit} is passed over: .*not numbers")
             self.tidy()
             self.assertNotIn("quantizing", self.runs_offline(REPO, 0))
 
@@ -192,7 +196,7 @@ class BadCommitTest(HubCase):
         self.publish({FILE: gguf(0)})
         self.runs(REPO, 0)
         self.publish({FILE: gguf(BROKEN)})
-        self.assertIn("start again", self.call("logits", REPO, *LOGITS).stderr)
+        self.assertIn("not numbers", self.runs(REPO, 0))
         with mock.patch("support.catalog.BINARY", shutil.copy(BINARY, self.home)):  # The copy has another date.
             self.tidy()
             self.runs_offline(REPO, 0)
@@ -214,6 +218,198 @@ class BadCommitTest(HubCase):
         next(self.home.glob("hf/hub/*/kvasir/main.commits")).unlink()  # huggingface_hub keeps no earlier commits of a branch.
         self.assertEqual(self.marks()[f"{REPO}:Q8_0"], [])
         self.runs_offline(REPO, 0)
+
+
+class FailedUpdateTest(HubCase):
+    """A model that has run still runs, whatever becomes of its update. A good commit is not held against the next start."""
+
+    SHORT = {"config.json": json.dumps(json.loads(folder(1)["config.json"]) | {"max_position_embeddings": 32}).encode()}
+    COPY_BYTES = 45_000  # More than a shard, and less than their copy.
+
+    def hindered(self, *words, prefix=(), file_bytes=resource.RLIM_INFINITY):
+        """Runs a command that can write no file above `file_bytes`, as on a full disk."""
+        def limit():
+            signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+            resource.setrlimit(resource.RLIMIT_FSIZE, (file_bytes, file_bytes))
+        return subprocess.run([*prefix, BINARY, *map(str, words)], env=self.env, capture_output=True, text=True, check=False,
+                              preexec_fn=limit)
+
+    def keeps_running(self, name, wanted, says, *options, **hindrance):
+        for self.env["HF_HUB_OFFLINE"] in "01":
+            done = self.hindered("logits", name, *LOGITS, *options, **hindrance)
+            self.assertEqual((done.returncode, done.stdout), (0, wanted), done.stderr)
+            if self.env["HF_HUB_OFFLINE"] == "0":
+                self.assertRegex(done.stderr, f"using the version in the cache: .*{says}")
+        self.env["HF_HUB_OFFLINE"] = "0"
+
+    def in_namespace(self, command):
+        prefix = [*PRIVATE_MOUNTS, *after(command)]
+        if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("needs mount namespaces")
+        return prefix
+
+    def ran_before(self, old, new, name=REPO):
+        """Returns the logits of the old version."""
+        self.publish(old)
+        logits = self.output("logits", name, *LOGITS)
+        self.publish(new)
+        return logits
+
+    def test_no_room_for_the_download_or_for_the_copy(self):
+        for file_bytes in (0, 10_000, self.COPY_BYTES):
+            with self.subTest(file_bytes):
+                self.setUp()
+                self.ran_before(folder(0), folder(1))
+                self.keeps_running(REPO, logits_of(0), "next start tries it again: .*too large", file_bytes=file_bytes)
+                self.assertEqual(self.marks()[f"{REPO}:Q8_0"], [])
+                self.runs(REPO, 1)
+
+    def test_no_room_for_two_updates_in_a_row_or_for_a_file_in_r8(self):
+        old = self.ran_before(folder(0), folder(1))
+        self.keeps_running(REPO, old, "too large", file_bytes=self.COPY_BYTES)
+        self.publish(folder(2))
+        self.keeps_running(REPO, old, "too large", file_bytes=self.COPY_BYTES)
+        self.setUp()
+        old = self.ran_before({FILE: gguf(0)}, {FILE: gguf(1)}, f"{REPO}:R8")
+        self.output("pull", f"{REPO}:Q8_0")  # Another type moves the branch.
+        self.keeps_running(f"{REPO}:R8", old, "too large", file_bytes=self.COPY_BYTES)
+
+    def test_the_earlier_copy_keeps_its_name_when_the_original_is_removed_to_make_room(self):
+        self.keeps_running(REPO, self.ran_before(folder(0), folder(1)), "too large", file_bytes=self.COPY_BYTES)
+        self.output("rm", f"{REPO}:ORIGINAL")
+        self.runs_offline(REPO, 0)
+
+    def test_a_named_commit_and_force_get_the_error(self):
+        self.ran_before(folder(0), folder(1))
+        for words in (["logits", f"{REPO}@{self.publish(folder(1))}", *LOGITS], ["pull", REPO, "--force"]):
+            done = self.hindered(*words, file_bytes=self.COPY_BYTES)
+            self.assertEqual((done.returncode, done.stdout), (1, ""))
+            self.assertIn("too large", done.stderr)
+
+    def test_read_only_folders(self):
+        for place in ("hf", "cache"):
+            with self.subTest(place):
+                self.setUp()
+                self.ran_before(folder(0), folder(1))
+                prefix = self.in_namespace(f"mount --bind -o ro {self.home / place} {self.home / place}")
+                self.keeps_running(REPO, logits_of(0), "Read-only", prefix=prefix)
+                self.runs(REPO, 1)
+
+    def test_a_version_that_is_too_large_for_the_memory(self):
+        shapes = {"model.embed_tokens.weight": [1 << 17, 64]}
+        for shard in (FIRST, SECOND):
+            header = folder(1)[shard][8:8 + int.from_bytes(folder(1)[shard][:8], "little")]
+            shapes = {name: entry["shape"] for name, entry in json.loads(header).items()} | shapes
+        weights = family_folder.safetensors({name: (shape, bytes(2 * math.prod(shape))) for name, shape in shapes.items()})
+        config = json.dumps(json.loads(folder(1)["config.json"]) | {"vocab_size": 1 << 17}).encode()
+        name = f"{REPO}:BF16"
+        old = self.ran_before(folder(0), folder(1) | {"model.safetensors": weights, "config.json": config}, name)
+        (self.home / "meminfo").write_text("MemTotal: 12000 kB\nMemAvailable: 12000 kB\n")
+        prefix = self.in_namespace(f"mount --bind {self.home}/meminfo /proc/meminfo")
+        self.keeps_running(name, old, "memory", prefix=prefix)
+        self.assertNotEqual(self.output("logits", name, *LOGITS), old)
+
+    def test_a_version_that_the_options_do_not_fit(self):
+        self.ran_before(folder(0), folder(1) | self.SHORT)
+        self.keeps_running(REPO, logits_of(0), "a context of 64")
+        self.output("run", REPO, "Hi", "-n", 1, "--ctx", 64, *SMALL)
+        with Server(REPO, "--ctx", 64, *SMALL, env=self.env) as server:
+            self.assertEqual(answer(server), answer_of(0))
+        self.fails("logits", REPO, "--tokens", "5", "--ctx", "9000", env=self.env, says=["9000", "32"])
+        self.assertEqual(self.output("logits", REPO, *LOGITS[:-1], 32), logits_of(1))
+
+    def test_a_server_says_once_that_it_listens_and_a_draft_falls_back_too(self):
+        self.ran_before(folder(0), folder(BROKEN))
+        with Server(REPO, *SMALL, env=self.env) as server:
+            self.assertEqual((answer(server), server.log_text().count("listening on")), (answer_of(0), 1))
+        self.publish({**folder(BROKEN), "generation_config.json": b"{}"})
+        with Server(judge_file(1), "--draft", REPO, *SMALL, env=self.env) as server:
+            self.assertEqual(answer(server), answer_of(1))
+            self.assertIn("not numbers", server.log_text())
+
+    def test_a_clear_reaches_the_version_that_stands_in_for_a_sleeping_model(self):
+        def is_cached():
+            usage = server.complete(TOKENS * 20, model=REPO, max_tokens=1)["usage"]
+            server.post("/api/generate", {"model": REPO, "keep_alive": 0})
+            wait_until(lambda: server.metrics()[f'kvasir_model_memory_bytes{{model="{REPO}"}}'] == 0, "the unloading")
+            return usage["prompt_tokens_details"]["cached_tokens"] > 0
+
+        self.ran_before(folder(0), folder(1) | self.SHORT)
+        disk = "--kv-disk", self.home / "kv", "--store-wait-ms", 20000
+        with Server(REPO, "--sleep-idle-seconds", 3600, "--ctx", 64, *disk, *SMALL, env=self.env) as server:
+            self.assertEqual([is_cached(), is_cached()], [False, True])
+            self.assertEqual(server.post("/v1/kv/clear", {"model": REPO})["not_reached"], [])
+            self.assertFalse(is_cached())
+
+    def test_errors_of_the_hub(self):
+        self.ran_before(folder(0), folder(1))
+        for status in (401, 403, 404, 429, 500, 503):
+            for is_refused in (lambda file: True, lambda file: file.endswith(".safetensors")):
+                self.hub.meddle = lambda handler, file, s=status, f=is_refused: f(file) and (handler.head(s, Content_Length=0) or True)
+                self.assertNotIn("trying again", self.runs(REPO, 0))
+        self.hub.meddle = lambda handler, file: file == FIRST and (handler.serve(folder(2)[FIRST]) or True)
+        self.assertIn("SHA-256", self.runs(REPO, 0))
+        self.hub.meddle = lambda handler, file: False
+        self.runs(REPO, 1)
+
+    def test_commits_without_a_usable_model(self):
+        config = json.loads(folder(1)["config.json"])
+        self.ran_before(folder(0), folder(1))
+        for files in ({"README.md": b"moved"}, {name: data for name, data in folder(1).items() if name != FIRST},
+                      folder(1) | {"config.json": b"{"}, folder(1) | {"tokenizer.json": b"[]"},
+                      *(folder(1) | {"config.json": json.dumps(config | change).encode()}
+                        for change in ({"model_type": "of_next_year"}, {"hidden_size": 32}))):
+            self.publish(files)
+            self.assertIn("passed over", self.runs(REPO, 0))
+            self.runs_offline(REPO, 0)
+
+    def test_an_update_does_not_cost_a_model_its_encoder(self):
+        self.publish({FILE: gguf(0), "mmproj-F16.gguf": b"eye"})
+        old = self.output("pull", REPO)
+        self.publish({FILE: gguf(1), "mmproj-F16.gguf": b"new eye"})
+        self.hub.meddle = lambda handler, file: "mmproj" in file and (handler.head(503, Content_Length=0) or True)
+        self.assertEqual(self.output("pull", REPO, "--retries", 0), old)
+        self.hub.meddle = lambda handler, file: False
+        self.assertNotEqual(self.output("pull", REPO), old)
+
+    def test_a_merged_adapter_outlasts_an_update_of_itself_or_of_its_base(self):
+        def publish(repo, place):
+            self.hub.repos[repo, "main"] = {file.name: file.read_bytes() for file in place.iterdir()}
+
+        case = json.loads(adapter_folder.GOLDEN.read_text())["llama"]
+        base = family_folder.write_folder(adapter_folder.family(case["family"]), self.home / "base")
+        publish("o/base", base)
+        publish("o/tuned", adapter_folder.write_adapter(case, self.home / "tuned", "o/base"))
+        old = self.output("logits", "o/tuned", *LOGITS)
+        weights = (base / "model.safetensors").read_bytes()
+        (base / "model.safetensors").write_bytes(weights[:-2] + b"\x80\x3f")
+        publish("o/base", base)
+        self.output("pull", "o/base:F32")
+        for name, *options in (["o/tuned"], ["o/base", "--lora", "o/tuned"]):
+            self.keeps_running(name, old, "too large", *options, file_bytes=self.COPY_BYTES)
+        publish("o/tuned", adapter_folder.write_adapter(case, self.home / "tuned", "o/gone"))
+        self.keeps_running("o/tuned", old, "o/gone")
+
+    def test_pull_retries_an_update_and_a_start_does_not(self):
+        def fail_once(is_it):
+            def meddle(handler, file):
+                if not is_it(handler, file):
+                    return False
+                self.hub.meddle = lambda handler, file: False
+                return handler.head(503, Content_Length=0) or True
+            self.hub.meddle = meddle
+
+        def is_download(handler, file):
+            return file == FILE and not handler.piece
+
+        self.ran_before({FILE: gguf(0)}, {FILE: gguf(1)})
+        fail_once(is_download)
+        self.assertNotIn("passed over", self.runs(REPO, 0))
+        for seed, is_it, options in ((1, is_download, ()), (2, is_download, ("--retries", 3)),
+                                     (0, lambda handler, file: not file, ("--retries", 3))):
+            self.publish({FILE: gguf(seed)})
+            fail_once(is_it)
+            self.assertEqual(pathlib.Path(self.output("pull", REPO, *options).strip()).read_bytes(), gguf(seed))
 
 
 class OlderVersionsTest(HubCase):

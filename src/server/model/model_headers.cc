@@ -9,12 +9,12 @@
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
 #include "hub/folder_weights.h"
-#include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
 #include "io/mapped_parts.h"
 #include "io/terminal.h"
 #include "model/config/encoders.h"
 #include "model/draft/head_file.h"
+#include "server/model/earlier_versions.h"
 #include "server/model/hub_download.h"
 #include "server/model/model_flags.h"
 #include "server/model/model_room.h"
@@ -24,13 +24,6 @@
 namespace kvasir {
 namespace {
 
-// Whether a folder on this machine needs no quantizing.
-bool IsReadyInType(const std::string& folder, const std::string& repo, const std::string& type,
-                   const std::string& models_folder) {
-  return IsStoredType(folder, type) ||
-         PathExists(QuantizedCopy(models_folder, folder, repo, type).Path());
-}
-
 // Whether the cache has a version that can be loaded as it is. PullRepo checks any newer one.
 bool IsReadyInCache(const RepoName& name, const FetchOptions& options, WithoutType without_type) {
   const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
@@ -39,35 +32,35 @@ bool IsReadyInCache(const RepoName& name, const FetchOptions& options, WithoutTy
   if (!cached.ok()) return false;
   // Without a type, the hub may have a better choice than the cache.
   if (!IsFolder(*cached)) return !chosen.empty();
-  const std::string type = name.type.empty() ? TypeFor(without_type, *cached) : name.type;
-  return IsAdapter(*cached) || IsReadyInType(*cached, name.repo, type, options.folder);
+  const std::string type = TypeOfName(name, without_type, *cached);
+  return IsAdapter(*cached) || ReadyInType({*cached, ""}, name.repo, type, options.folder) ||
+         !EarlierVersionsOf(*cached, name, options, without_type).empty();
 }
 
-// Each of these returns the path of the model in `outline`, or an empty one if it needs no outline.
+// Whether the file or folder `source` has yet to be downloaded or quantized. An adapter has no outline,
+// because it must be merged with its base.
+bool NeedsOutline(const std::string& source, const std::string& repo, const std::string& type,
+                  const std::string& models_folder, const ModelOutline& outline) {
+  if (IsAdapter(source)) return false;
+  return outline.Contains(source) ||
+         (IsFolder(source) && !ReadyInType({source, ""}, repo, type, models_folder));
+}
 
-StatusOr<ModelPath> OutlineInType(const std::string& folder, const std::string& repo,
-                                  const std::string& type, const std::string& models_folder,
+// REQUIRES: NeedsOutline.
+StatusOr<ModelPath> OutlineInType(const ModelPath& source, const std::string& type,
                                   ModelOutline& outline) {
-  if (IsAdapter(folder)) return ModelPath();
-  if (!outline.Contains(folder) && IsReadyInType(folder, repo, type, models_folder))
-    return ModelPath();
-  if (IsStoredType(folder, type)) return ModelPath{folder, ""};
+  const std::string& folder = source.path;
+  if (!IsFolder(folder) || IsStoredType(folder, type)) return source;
   KV_RETURN_IF_ERROR(CheckFolderType(folder, type));
   const StatusOr<std::string> path = outline.AddQuantized(folder, *FindQuantizeType(type));
   // A folder that cannot be quantized says why when it is opened.
-  return path.ok() ? ModelPath{*path, folder} : ModelPath{folder, ""};
+  return path.ok() ? ModelPath{*path, folder} : source;
 }
 
-// `model` is what OutlineRepoVersion has chosen.
-StatusOr<ModelPath> OutlineInTypeOfName(const ModelPath& model, const RepoName& name,
-                                        const FetchOptions& options, WithoutType without_type,
-                                        ModelOutline& outline) {
-  if (!IsFolder(model.path)) return outline.Contains(model.path) ? model : ModelPath();
-  const std::string type = name.type.empty() ? TypeFor(without_type, model.path) : name.type;
-  return OutlineInType(model.path, name.repo, type, options.folder, outline);
-}
+// A model for judging, or nullopt if it is left to FetchModel.
+using MaybeOutlined = StatusOr<std::optional<ModelPath>>;
 
-StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
+MaybeOutlined OutlineUrl(FetchOptions options, ModelOutline& outline) {
   const size_t query = std::min(options.url.find_first_of("?#"), options.url.size());
   const std::string first = options.url.substr(0, query), rest = options.url.substr(query);
   const std::vector<std::filesystem::path> parts = PartsOfFile(first);
@@ -78,7 +71,7 @@ StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
              return file.finished() && file.url == url->text;
            });
   };
-  if (FileInHubCache(options.url) || std::ranges::all_of(parts, is_downloaded)) return ModelPath();
+  if (FileInHubCache(options.url) || std::ranges::all_of(parts, is_downloaded)) return std::nullopt;
   const std::optional<PartName> part = ReadPartName(first);
   std::string name = "model.gguf";
   for (auto number = static_cast<uint32_t>(parts.size()); number > 0; --number) {
@@ -89,8 +82,8 @@ StatusOr<ModelPath> OutlineUrl(FetchOptions options, ModelOutline& outline) {
   return ModelPath{outline.folder() + "/" + name, ""};
 }
 
-StatusOr<FetchOptions> OptionsForHeaders(const std::string& typed, const std::string& models_dir) {
-  FetchOptions options;
+StatusOr<PullOptions> OptionsForHeaders(const std::string& typed, const std::string& models_dir) {
+  PullOptions options;
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
   options.logs_waits = true;
@@ -99,49 +92,52 @@ StatusOr<FetchOptions> OptionsForHeaders(const std::string& typed, const std::st
   return options;
 }
 
-StatusOr<ModelPath> OutlineToLoad(const std::string& typed, const std::string& models_dir,
-                                  WithoutType without_type, ModelOutline& outline) {
-  KV_ASSIGN_OR_RETURN(FetchOptions options, OptionsForHeaders(typed, models_dir));
+MaybeOutlined OutlineToLoad(const std::string& typed, const std::string& models_dir,
+                            WithoutType without_type, ModelOutline& outline) {
+  KV_ASSIGN_OR_RETURN(PullOptions options, OptionsForHeaders(typed, models_dir));
   options.retries = 1;  // FetchModel is more patient.
   options.idle_timeout = kHubPatience;
-  if (const auto [folder, type] = SplitType(typed); IsFolder(folder))
-    return OutlineInType(folder, "", type, options.folder, outline);
+  if (const auto [folder, type] = SplitType(typed); IsFolder(folder)) {
+    if (!NeedsOutline(folder, "", type, options.folder, outline)) return std::nullopt;
+    return OutlineInType({folder, ""}, type, outline);
+  }
   if (const auto name = ParseRepoName(typed)) {
-    if (IsReadyInCache(*name, options, without_type)) return ModelPath();
+    if (IsReadyInCache(*name, options, without_type)) return std::nullopt;
     KV_ASSIGN_OR_RETURN(const ChosenVersion version,
                         OutlineRepoVersion(*name, options, /*with=*/{}, outline));
-    return OutlineInTypeOfName(version.model, *name, options, without_type, outline);
+    const std::string type = TypeOfName(*name, without_type, version.model.path);
+    if (!NeedsOutline(version.model.path, name->repo, type, options.folder, outline))
+      return std::nullopt;
+    return OutlineInType(version.model, type, outline);
   }
   // A link with a query may be valid only once.
   if (!LooksLikeUrl(typed) || !typed.ends_with(".gguf") || typed.find('?') != std::string::npos)
-    return ModelPath();
+    return std::nullopt;
   return OutlineUrl(options, outline);
 }
 
-// Unlike those above, this also returns a model that is ready, since FetchModel would ask the hub again,
-// and might then download a new commit. The path is empty only for an adapter, which must be merged.
-StatusOr<ModelPath> OutlineRepoToShow(const RepoName& name, const FetchOptions& options,
-                                      WithoutType without_type, Companions with,
-                                      ModelOutline& outline) {
+// This also returns a model that is ready, since FetchModel would ask the hub again, and might then
+// download a new commit.
+MaybeOutlined OutlineRepoToShow(const RepoName& name, const PullOptions& options,
+                                WithoutType without_type, Companions with, ModelOutline& outline) {
   KV_ASSIGN_OR_RETURN(const ChosenVersion version,
                       OutlineRepoVersion(name, options, with, outline));
-  if (IsAdapter(version.model.path)) return ModelPath();
-  LogWhyCached(name, version.why_cached);
-  KV_ASSIGN_OR_RETURN(ModelPath model,
-                      OutlineInTypeOfName(version.model, name, options, without_type, outline));
-  if (!model.path.empty()) return model;
+  if (IsAdapter(version.model.path)) return std::nullopt;
+  LogWhyCached(name.repo, version.why_cached);
+  const std::string type = TypeOfName(name, without_type, version.model.path);
+  if (NeedsOutline(version.model.path, name.repo, type, options.folder, outline))
+    return OutlineInType(version.model, type, outline);
   return InTypeOfName(version.model, name, options, /*quiet=*/false, without_type, with);
 }
 
-StatusOr<ModelPath> OutlineToShow(const std::string& typed, const std::string& models_dir,
-                                  WithoutType without_type, Companions with,
-                                  ModelOutline& outline) {
-  KV_ASSIGN_OR_RETURN(const FetchOptions options, OptionsForHeaders(typed, models_dir));
+MaybeOutlined OutlineToShow(const std::string& typed, const std::string& models_dir,
+                            WithoutType without_type, Companions with, ModelOutline& outline) {
+  KV_ASSIGN_OR_RETURN(const PullOptions options, OptionsForHeaders(typed, models_dir));
   if (const std::optional<RepoName> name = ParseRepoName(typed)) {
-    StatusOr<ModelPath> model = OutlineRepoToShow(*name, options, without_type, with, outline);
+    MaybeOutlined model = OutlineRepoToShow(*name, options, without_type, with, outline);
     return model.ok() ? model : WithNameAtHub(model.status(), *name, typed);
   }
-  StatusOr<ModelPath> model = OutlineUrl(options, outline);
+  MaybeOutlined model = OutlineUrl(options, outline);
   if (!absl::IsUnimplemented(model.status())) return model;
   return Unimplemented("{}; download the whole file with `kvasir pull`", MessageOf(model.status()));
 }
@@ -169,12 +165,13 @@ Status CheckBeforeFetching(const std::string& typed, const std::string& models_d
   ModelOutline outline;
   if (outline.folder().empty()) return OkStatus();
   CatchInterrupts();
-  StatusOr<ModelPath> model =
+  const MaybeOutlined outlined =
       OutlineToLoad(WithoutHubPage(typed), models_dir, without_type, outline);
-  if (absl::IsCancelled(model.status())) return model.status();
-  if (absl::IsResourceExhausted(model.status()) && AreAddressesLimited())
-    return WithPrefix(WithLimitOnHeaders(model.status()), ShownName(typed));
-  if (!model.ok() || model->path.empty()) return OkStatus();
+  if (absl::IsCancelled(outlined.status())) return outlined.status();
+  if (absl::IsResourceExhausted(outlined.status()) && AreAddressesLimited())
+    return WithPrefix(WithLimitOnHeaders(outlined.status()), ShownName(typed));
+  std::optional<ModelPath> model = outlined.value_or(std::nullopt);
+  if (!model.has_value()) return OkStatus();
   model->typed = ShownName(typed);
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<ModelSource> source, ModelSource::Open(*model));
   return source->Explain(CheckLoadable(*source));
@@ -194,13 +191,13 @@ StatusOr<OutlinedModel> FetchHeaders(const std::string& argument, const std::str
   }
   outlined.outline = std::make_unique<ModelOutline>();
   CatchInterrupts();
-  const StatusOr<ModelPath> model =
+  const MaybeOutlined model =
       OutlineToShow(name, models_dir, without_type, with, *outlined.outline);
   if (!model.ok()) return WithSuggestion(WithLimitOnHeaders(model.status()), typed, models_dir);
-  if (model->path.empty()) {
+  if (!model->has_value()) {
     KV_RETURN_IF_ERROR(FetchModel(&outlined.model, models_dir, without_type));
   } else {
-    outlined.model = *model;
+    outlined.model = **model;
     outlined.model.typed = ShownName(typed);
   }
   std::optional<RepoFile> file = RepoFileAt(name);

@@ -23,11 +23,11 @@
 #include "hub/quantize.h"
 #include "hub/quantized_copy.h"
 #include "hub/repo_model.h"
-#include "hub/repo_version.h"
 #include "io/log.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
 #include "model/config/encoders.h"
+#include "server/model/earlier_versions.h"
 #include "server/model/encoder_flags.h"
 #include "server/model/fetch_adapters.h"
 #include "server/model/hub_download.h"
@@ -129,7 +129,7 @@ std::string BaseNamedBy(const HubConfig& settings) {
 // Gets an adapter and its base, and returns their adapted folder. An empty `base` means the one that
 // the adapter names. kUnimplemented: the two cannot be merged, but the adapter may run unmerged.
 StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
-                                  const FetchOptions& options, bool quiet, Companions with) {
+                                  const PullOptions& options, bool quiet, Companions with) {
   const auto pull = [&](const std::string& typed, bool needs_owner) -> StatusOr<ModelPath> {
     if (IsFolder(typed)) return ModelPath{typed, ""};
     std::optional<RepoName> name = ParseRepoName(typed, needs_owner);
@@ -159,32 +159,94 @@ StatusOr<std::string> PullAdapted(const std::string& adapter, std::string base,
                   Quoted(ShownName(base), 200), MessageOf(path.status())));
 }
 
-// Whether a commit in the cache has been quantized as the name asks. `folder` is one of them.
-bool HasQuantizedCommit(const RepoName& name, const std::string& folder,
-                        const FetchOptions& options, WithoutType without_type) {
-  const std::string type = name.type.empty() ? TypeFor(without_type, folder) : name.type;
-  return std::ranges::any_of(
-      RepoFiles::InCache(name, options.hub.cache), [&](const RepoFiles& one) {
-        return PathExists(QuantizedCopy(options.folder, one.folder(), name.repo, type).Path());
-      });
+// The folders that an adapter's or a base's name may have meant so far, the newest first.
+std::vector<std::string> FoldersOfName(const std::string& typed, const std::string& hub_cache) {
+  if (IsFolder(typed)) return {typed};
+  const std::optional<RepoName> name = ParseRepoName(typed, /*needs_owner=*/false);
+  const std::optional<RepoFile> place = name ? RepoFile{*name, ""} : SubfolderAt(typed);
+  std::vector<std::string> folders;
+  if (!place) return folders;
+  for (const RepoFiles& snapshot : RepoFiles::InCache(place->name, hub_cache))
+    folders.push_back(snapshot.folder() + "/" + place->path);
+  return folders;
 }
 
-StatusOr<ModelPath> PullName(const RepoName& name, const FetchOptions& options, bool quiet,
+// The adapted folders that earlier commits of the adapter or of its base have left, the newest first.
+std::vector<std::string> EarlierAdaptedFolders(const std::string& adapter, const std::string& base,
+                                               const FetchOptions& options) {
+  std::vector<std::string> folders;
+  const std::vector<std::string> adapters = FoldersOfName(adapter, options.hub.cache);
+  for (const std::string& own : adapters) {
+    const StatusOr<HubConfig> config =
+        HubConfig::Parse("", ReadText(own + "/" + kAdapterConfigFile).value_or(""));
+    const std::string named = base.empty() && config.ok() ? BaseNamedBy(*config) : base;
+    const std::vector<std::string> bases = FoldersOfName(named, options.hub.cache);
+    for (const std::string& below : bases) {
+      if (own == adapters.front() && below == bases.front()) continue;
+      const std::string folder = AdaptedFolderOf(below, own, options.folder);
+      if (IsFolder(folder)) folders.push_back(folder);
+    }
+  }
+  return folders;
+}
+
+// Gives `adapted`, which PullAdapted has returned for `adapter` and `base`, a type.
+StatusOr<ModelPath> AdaptedInType(const StatusOr<std::string>& adapted, const std::string& adapter,
+                                  const std::string& base, const std::string& type,
+                                  const FetchOptions& options, bool quiet,
+                                  WithoutType without_type) {
+  const RepoName name = {.repo = "", .type = type};  // Its files are not those of one repository.
+  StatusOr<ModelPath> newest =
+      adapted.ok()
+          ? InType(*adapted, "", TypeOfName(name, without_type, *adapted), options.folder, quiet)
+          : adapted.status();
+  // With a named base, the newest adapter can still run unmerged.
+  if (options.force || (absl::IsUnimplemented(newest.status()) && !base.empty())) return newest;
+  std::vector<ModelPath> earlier;
+  for (const std::string& folder : EarlierAdaptedFolders(adapter, base, options)) {
+    const std::optional<ModelPath> ready =
+        ReadyInType({folder, ""}, "", TypeOfName(name, without_type, folder), options.folder);
+    if (ready && folder != adapted.value_or("")) earlier.push_back(*ready);
+  }
+  return NewestOrEarlier(std::move(newest), std::move(earlier), adapted.value_or(""),
+                         ShownName(adapter), options.folder);
+}
+
+// For a name without a type. A person needs to hear it only when the copy is made.
+void SayUsualType(const std::string& folder, const std::string& repo, const FetchOptions& options,
+                  WithoutType without_type) {
+  if (without_type == WithoutType::kOriginal || !IsFolder(folder)) return;
+  const std::string type = TypeFor(without_type, folder);
+  if (IsTerminal(STDERR_FILENO) &&
+      PathExists(QuantizedCopy(options.folder, folder, repo, type).Path()))
+    return;
+  PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n", type,
+             options.url, StoredType(folder));
+}
+
+StatusOr<ModelPath> PullName(const RepoName& name, const PullOptions& options, bool quiet,
                              WithoutType without_type, Companions with) {
   if (!options.sha256.empty() || !options.name.empty()) {
     return InvalidArgument("--sha256 and --name are for the URL of one file; leave them out");
   }
   KV_ASSIGN_OR_RETURN(const ModelPath newest, PullRepo(name, options, quiet, with));
-  StatusOr<ModelPath> model = InTypeOfName(newest, name, options, quiet, without_type, with);
-  // Weights that are not numbers show only when they are quantized. If the type has worked for another
-  // commit, the fault is this one's.
-  if (!absl::IsInvalidArgument(model.status()) || options.force ||
-      !HasQuantizedCommit(name, newest.path, options, without_type))
-    return model;
-  if (!ModelVersion(newest.path).NoteBroken(std::string(MessageOf(model.status())))) return model;
-  KV_ASSIGN_OR_RETURN(const ModelPath older, PullRepo(name, options, quiet, with));
-  if (older.path == newest.path) return model;
-  return InTypeOfName(older, name, options, quiet, without_type, with);
+  return InTypeOfName(newest, name, options, quiet, without_type, with);
+}
+
+StatusOr<ModelPath> PullUrlOrName(PullOptions options, bool quiet, WithoutType without_type,
+                                  Companions with) {
+  CatchInterrupts();
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  options.url = WithoutHubPage(options.url);
+  const std::optional<RepoName> name = ParseRepoName(options.url);
+  if (!name) {
+    KV_ASSIGN_OR_RETURN(std::string file, PullUrl(options, quiet));
+    return ModelPath{std::move(file), ""};
+  }
+  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with);
+  if (path.ok() && QuantizedCopy::IsKept(path->path, options.folder))
+    QuantizedCopy::NoteRevision(path->path, name->revision);
+  return path.ok() ? path : WithNameAtHub(path.status(), *name, options.url);
 }
 
 // For text that is no file, folder, name or URL: an error if its form shows what the user meant.
@@ -226,33 +288,34 @@ Status FetchTyped(ModelPath* model, const std::string& models_dir, WithoutType w
     if (!file) file = OriginOfDownload(*path, ModelsFolder(models_dir));
     return file ? AddCompanionsOfFile(*file, may_download, with, model) : OkStatus();
   };
-  auto [name, type] = SplitType(typed);
+  const auto [name, type] = SplitType(typed);
   const std::vector<std::string> lora = model->lora;
   if (lora.size() > 1) return InvalidArgument("--lora takes one adapter; serve each as a model");
   const bool is_adapted = !lora.empty() || IsAdapter(name);
   if (PathExists(*path) && !is_adapted) return add_companions(/*may_download=*/false);
   const std::string shown = ShownName(*path);
-  FetchOptions options;
+  PullOptions options;
   options.url = typed;
   options.folder = ModelsFolder(models_dir);
   options.may_rename = true;
   const std::string pulled = options.folder + "/" + typed;
-  if (is_adapted || (name != typed && IsFolder(name))) {
+  if (is_adapted) {
     CatchInterrupts();
-    if (is_adapted) {
-      KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
-      const std::string adapter = lora.empty() ? name : WithoutHubPage(lora[0]);
-      const auto both = PullAdapted(adapter, lora.empty() ? "" : name, options, false, with);
-      KV_RETURN_IF_ERROR(WithPrefix(both.status(), ShownName(adapter)));
-      const bool is_original = IsFolder(name) || without_type == WithoutType::kOriginal;
-      if (type.empty()) type = is_original ? StoredType(*both) : TypeFor(without_type, *both);
-      name = *both;
-    }
+    KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+    const std::string adapter = lora.empty() ? name : WithoutHubPage(lora[0]);
+    const std::string base = lora.empty() ? "" : name;
+    StatusOr<std::string> both = PullAdapted(adapter, base, options, /*quiet=*/false, with);
+    if (!both.ok()) both = WithPrefix(both.status(), ShownName(adapter));
+    if (IsFolder(name)) without_type = WithoutType::kOriginal;
+    KV_ASSIGN_OR_RETURN(
+        *model, AdaptedInType(both, adapter, base, type, options, /*quiet=*/false, without_type));
+  } else if (name != typed && IsFolder(name)) {
+    CatchInterrupts();
     KV_ASSIGN_OR_RETURN(*model, InType(name, "", type, options.folder, /*quiet=*/false));
   } else if (const std::optional<std::string> cached = FileInHubCache(typed)) {
     *path = *cached;
   } else if (LooksLikeUrl(typed) || ParseRepoName(typed)) {
-    KV_ASSIGN_OR_RETURN(*model, PullModel(options, /*quiet=*/false, without_type, with));
+    KV_ASSIGN_OR_RETURN(*model, PullUrlOrName(options, /*quiet=*/false, without_type, with));
   } else if (typed.find('/') == std::string::npos && PathExists(pulled) && !IsFolder(pulled)) {
     *path = pulled;
   } else {
@@ -414,42 +477,32 @@ Status FetchModelToLoad(ModelFlags& model, Companions with) {
   return FetchModelToLoad(&model, model.models_dir, with, WithoutType::kFast);
 }
 
-StatusOr<ModelPath> InTypeOfName(const ModelPath& model, RepoName name, const FetchOptions& options,
-                                 bool quiet, WithoutType without_type, Companions with) {
-  std::string path = model.path;
-  if (!IsFolder(path))
-    return name.type == "R8" ? InR8(model, name.repo, options.folder, quiet) : model;
+StatusOr<ModelPath> InTypeOfName(const ModelPath& model, const RepoName& name,
+                                 const PullOptions& options, bool quiet, WithoutType without_type,
+                                 Companions with) {
+  const std::string& path = model.path;
+  const bool says_type = !quiet && name.type.empty();
   if (IsAdapter(path)) {
-    KV_ASSIGN_OR_RETURN(path, PullAdapted(path, "", options, quiet, with));
-    name.repo.clear();  // Its files are not those of one repository.
+    const StatusOr<std::string> adapted = PullAdapted(path, "", options, quiet, with);
+    if (says_type && adapted.ok()) SayUsualType(*adapted, "", options, without_type);
+    const std::string adapter = fmt::format("hf:{}@{}", name.repo, name.revision);
+    return AdaptedInType(adapted, adapter, "", name.type, options, quiet, without_type);
   }
-  if (!name.type.empty()) return InType(path, name.repo, name.type, options.folder, quiet);
-  if (without_type == WithoutType::kOriginal) return ModelPath{path, ""};
-  const std::string type = TypeFor(without_type, path);
-  // A person needs to hear it only when the copy is made.
-  const bool is_known = IsTerminal(STDERR_FILENO) &&
-                        PathExists(QuantizedCopy(options.folder, path, name.repo, type).Path());
-  if (!quiet && !is_known) {
-    PrintError("using {}, which has faster prefill; {}:{} keeps the original weights\n", type,
-               options.url, StoredType(path));
+  if (says_type) SayUsualType(path, name.repo, options, without_type);
+  const std::string type = TypeOfName(name, without_type, path);
+  StatusOr<ModelPath> newest = model;
+  if (IsFolder(path)) {
+    newest = InType(path, name.repo, type, options.folder, quiet);
+  } else if (!type.empty()) {
+    newest = InR8(model, name.repo, options.folder, quiet);
   }
-  return InType(path, name.repo, type, options.folder, quiet);
+  return NewestOrEarlier(std::move(newest), EarlierVersionsOf(path, name, options, without_type),
+                         path, name.repo, options.folder);
 }
 
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
                               Companions with) {
-  CatchInterrupts();
-  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
-  options.url = WithoutHubPage(options.url);
-  const std::optional<RepoName> name = ParseRepoName(options.url);
-  if (!name) {
-    KV_ASSIGN_OR_RETURN(std::string file, PullUrl(options, quiet));
-    return ModelPath{std::move(file), ""};
-  }
-  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with);
-  if (path.ok() && QuantizedCopy::IsKept(path->path, options.folder))
-    QuantizedCopy::NoteRevision(path->path, name->revision);
-  return path.ok() ? path : WithNameAtHub(path.status(), *name, options.url);
+  return PullUrlOrName({std::move(options), /*awaits_update=*/true}, quiet, without_type, with);
 }
 
 StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model) {
@@ -464,7 +517,7 @@ StatusOr<std::string> FetchHead(const std::string& typed, const std::string& mod
 
 StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::string& models_dir) {
   if (PathExists(typed)) return typed;
-  FetchOptions options;
+  PullOptions options;
   options.url = WithoutHubPage(typed);
   options.folder = ModelsFolder(models_dir);
   options.may_rename = true;
@@ -482,7 +535,7 @@ StatusOr<std::string> FetchAdapterFiles(const std::string& typed, const std::str
   const RepoName original = {name->repo, name->revision, std::string(kSafetensorsType)};
   const bool is_cached =
       FindCachedModel(RepoFiles::InCache(*name, options.hub.cache), name->type).ok();
-  if (is_cached) options = Impatient(options);
+  if (is_cached) options = {Impatient(options)};
   StatusOr<ModelPath> found = PullRepo(name->type.empty() ? original : *name, options, false, {});
   if (name->type.empty() &&
       (absl::IsNotFound(found.status()) || (is_cached && IsHubDown(found.status()))))

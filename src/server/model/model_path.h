@@ -23,6 +23,11 @@ struct Companions {
   bool head = false;
 };
 
+struct PullOptions : FetchOptions {
+  // Whether the update of a cached model gets the retries. Only `kvasir pull` has the time for them.
+  bool awaits_update = false;
+};
+
 // Replaces model->path by that of a file or folder on this machine. Shows progress on standard error.
 // kCancelled: the user pressed Ctrl-C, which is caught from here on.
 Status FetchModel(ModelPath* model, const std::string& models_dir,
@@ -45,9 +50,11 @@ bool UseLastCopy(ModelFlags& model, bool only_after_nan);
 StatusOr<ModelPath> PullModel(FetchOptions options, bool quiet, WithoutType without_type,
                               Companions with);
 
-// Gives a repository's file or folder, which is on this machine, the type that `name` asks for.
-StatusOr<ModelPath> InTypeOfName(const ModelPath& model, RepoName name, const FetchOptions& options,
-                                 bool quiet, WithoutType without_type, Companions with);
+// Gives a repository's file or folder, which is on this machine, the type that `name` asks for. If that
+// fails, an earlier version may stand in (earlier_versions.h).
+StatusOr<ModelPath> InTypeOfName(const ModelPath& model, const RepoName& name,
+                                 const PullOptions& options, bool quiet, WithoutType without_type,
+                                 Companions with);
 
 // The MTP head in the repository `typed` that fits the file `model` best. Empty if there is none.
 StatusOr<std::string> FetchHead(const std::string& typed, const std::string& model);

@@ -15,6 +15,7 @@
 #include "engine/memory_needs.h"
 #include "engine/stores/stored_values.h"
 #include "hub/quantized_copy.h"
+#include "hub/repo_version.h"
 #include "hub/source_digest.h"
 #include "io/address_limits.h"
 #include "io/file_lock.h"
@@ -24,6 +25,7 @@
 #include "model/config/kv_support.h"
 #include "server/flags/option_values.h"
 #include "server/model/adapter_plan.h"
+#include "server/model/earlier_versions.h"
 #include "server/model/head_plan.h"
 #include "server/model/large_biases.h"
 #include "server/model/model_room.h"
@@ -299,7 +301,8 @@ class ModelOpener {
   Status NoteProbe(const Status& status, const ModelPath& model) const {
     if (status.code() != StatusCode::kDataLoss) return status;
     NoteFailedLoad(model, ModelsFolder(flags_.models_dir));
-    return InvalidArgument("{}{}", MessageOf(status), NoteBrokenCommit(model, status));
+    ModelVersion(SourceOfModel(model)).NoteBroken(std::string(MessageOf(status)));
+    return InvalidArgument("{}", MessageOf(status));
   }
 
   // Each trial has a real team, so that its stacks count against a limit of addresses.
@@ -526,6 +529,15 @@ class ModelOpener {
   OpenedModel opened_;
 };
 
+// `model` itself, and then the versions that may stand in for it.
+std::vector<ModelPath> VersionsAfter(const Status& failure, const ModelPath& model,
+                                     const std::string& models_dir) {
+  std::vector<ModelPath> versions = StandInsAfter(failure, model.earlier, ModelsFolder(models_dir));
+  for (ModelPath& version : versions) version.typed = model.typed;
+  versions.insert(versions.begin(), model);
+  return versions;
+}
+
 }  // namespace
 
 StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
@@ -556,6 +568,37 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
   NoteGoodLoad(flags, ModelsFolder(flags.models_dir));
   if (opened.draft_source != nullptr) NoteGoodLoad(needs.draft, ModelsFolder(flags.models_dir));
   return opened;
+}
+
+StatusOr<OpenedModel> OpenModelOrEarlier(const ModelFlags& flags, const OpenNeeds& needs) {
+  OpenNeeds own_needs = needs;
+  bool has_said_loading = false;
+  own_needs.on_loading = [&] {
+    if (needs.on_loading && !has_said_loading) needs.on_loading();
+    has_said_loading = true;
+  };
+  StatusOr<OpenedModel> newest = OpenModel(flags, own_needs);
+  if (newest.ok()) return newest;
+  const Status failure = newest.status();
+  const auto say_why = [&failure](const ModelPath& replaced) {
+    LogWhyCached(replaced.shown(), WhyNotTaken(SourceOfModel(replaced), failure));
+  };
+  // The failure may be that of either model, or of the two together. So each pair is tried.
+  const std::vector<ModelPath> models = VersionsAfter(failure, flags, flags.models_dir);
+  const std::vector<ModelPath> drafts = VersionsAfter(failure, needs.draft, flags.models_dir);
+  ModelFlags own_flags = flags;
+  for (size_t pair = 1; pair < models.size() * drafts.size(); ++pair) {
+    const size_t model = pair / drafts.size(), draft = pair % drafts.size();
+    static_cast<ModelPath&>(own_flags) = models[model];
+    own_needs.draft = drafts[draft];
+    StatusOr<OpenedModel> opened = OpenModel(own_flags, own_needs);
+    if (absl::IsCancelled(opened.status())) return opened;
+    if (!opened.ok()) continue;
+    if (model > 0) say_why(flags);
+    if (draft > 0) say_why(needs.draft);
+    return opened;
+  }
+  return failure;
 }
 
 StatusOr<PlannedModel> PlanModel(const ModelFlags& flags, const OpenNeeds& needs,

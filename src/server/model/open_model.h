@@ -81,6 +81,9 @@ StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
 // Maps and loads the model, with a progress bar on a terminal's standard error when that takes over
 // a second. Errors are prefixed with the file's name.
 StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs);
+// The same for a command that answers. If the model or its draft does not load, their earlier versions
+// are tried (earlier_versions.h). If none loads, the error is that of the newest.
+StatusOr<OpenedModel> OpenModelOrEarlier(const ModelFlags& flags, const OpenNeeds& needs);
 
 struct PlannedModel {
   MemoryPlan plan;

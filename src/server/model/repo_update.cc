@@ -1,14 +1,15 @@
 #include "server/model/repo_update.h"
 
+#include <algorithm>
 #include <functional>
 #include <vector>
 
-#include "hub/file_names.h"
-#include "hub/quantized_copy.h"
+#include "hub/encoder_folder.h"
 #include "hub/repo_version.h"
 #include "io/log.h"
 #include "server/model/encoder_flags.h"
 #include "server/model/hub_download.h"
+#include "server/model/model_text.h"
 
 namespace kvasir {
 namespace {
@@ -21,11 +22,29 @@ Status CheckUpdate(const std::string& path, const std::string& cached) {
   return problem.empty() ? OkStatus() : InvalidArgument("{}", problem);
 }
 
+bool HasImageFiles(const ModelPath& model) {
+  const auto is_there = [&model](std::string_view name) {
+    return PathExists(fmt::format("{}/{}", model.path, name));
+  };
+  return !model.encoder.empty() || std::ranges::any_of(kImageFileNames, is_there);
+}
+
+// AskForFiles for a model that is in the cache. A hub that is down delays no command that has not asked
+// for retries. Once the hub has answered, `kvasir pull` downloads with all its patience.
+StatusOr<RepoFiles> AskForUpdate(const RepoName& name, const PullOptions& options, bool quiet) {
+  if (options.awaits_update && options.retries.has_value())
+    return AskForFiles(name, options, quiet);
+  StatusOr<RepoFiles> repo = AskForFiles(name, Impatient(options), quiet);
+  if (repo.ok() && options.awaits_update) repo->SetPatience(options);
+  return repo;
+}
+
 // One commit at the hub, and what a name wants of it.
 struct Update {
   const RepoFiles& repo;
-  std::string type;    // That of the name, or the usual one.
-  std::string cached;  // The version that it would replace; empty if there is none.
+  std::string type;            // That of the name, or the usual one.
+  std::string cached;          // The version that it would replace; empty if there is none.
+  bool needs_encoder = false;  // That version reads images, so this one is incomplete without.
 
   // Spares the download of a bad version. If its headers cannot be had, the whole files will tell.
   Status CheckHeaders() const {
@@ -37,10 +56,10 @@ struct Update {
     return ends ? path.status() : OkStatus();
   }
 
-  // Only Ctrl-C is an error.
+  // Only Ctrl-C is an error, unless the encoder is needed.
   Status GetSettingsOfEncoder() const {
     const Status settings = GetImageSettings(repo);
-    if (absl::IsCancelled(settings)) return settings;
+    if (needs_encoder || absl::IsCancelled(settings)) return settings;
     WarnOfNoImages(WithPrefix(settings, "its encoder cannot be fetched"));
     return OkStatus();
   }
@@ -52,6 +71,8 @@ struct Update {
     KV_RETURN_IF_ERROR(CheckUpdate(model.path, cached));
     if (model.path != repo.folder()) {
       const std::string file = model.path.substr(repo.folder().size() + 1);
+      if (with.encoder && needs_encoder)
+        KV_RETURN_IF_ERROR(GetRepoCompanion(repo, Companion::kEncoder, file).status());
       KV_RETURN_IF_ERROR(GetCompanions(repo, file, with, &model));
     } else if (with.encoder) {
       KV_RETURN_IF_ERROR(GetSettingsOfEncoder());
@@ -78,13 +99,13 @@ std::string WhyCached(const CachedModel& cached, const StatusOr<RepoFiles>& repo
                       const Status& failure) {
   const std::string problem(MessageOf(failure));
   if (repo.ok() && !cached.path.starts_with(repo->folder()))
-    return PassedOverText(repo->folder(), problem);
+    return WhyNotTaken(repo->folder(), failure);
   return cached.passed_over.empty() ? problem : problem + "; " + cached.passed_over;
 }
 
 // `take` gets the hub's version, or says why it cannot.
 StatusOr<ChosenVersion> ChooseVersion(
-    const RepoName& name, const FetchOptions& options, bool quiet,
+    const RepoName& name, const PullOptions& options, bool quiet,
     const std::function<StatusOr<ModelPath>(const Update&)>& take) {
   const std::vector<RepoFiles> cache = RepoFiles::InCache(name, options.hub.cache);
   const std::string type = name.type.empty() && !options.force ? UsualTypeOf(cache) : name.type;
@@ -104,8 +125,9 @@ StatusOr<ChosenVersion> ChooseVersion(
   }
   ChosenVersion version = {WithCachedCompanions(cached->path, cache), cached->passed_over};
   if (options.hub.offline) return version;
-  const StatusOr<RepoFiles> repo = AskForFiles(name, Impatient(options), quiet);
-  const StatusOr<ModelPath> newest = repo.ok() ? take({*repo, type, cached->path}) : repo.status();
+  const StatusOr<RepoFiles> repo = AskForUpdate(name, options, quiet);
+  const StatusOr<ModelPath> newest =
+      repo.ok() ? take({*repo, type, cached->path, HasImageFiles(version.model)}) : repo.status();
   if (newest.ok()) return ChosenVersion{*newest};
   if (absl::IsCancelled(newest.status())) return newest.status();
   version.why_cached = WhyCached(*cached, repo, newest.status());
@@ -114,11 +136,19 @@ StatusOr<ChosenVersion> ChooseVersion(
 
 }  // namespace
 
-void LogWhyCached(const RepoName& name, const std::string& why) {
-  if (!why.empty()) LogLine(fmt::format("{}: using the version in the cache: {}", name.repo, why));
+void LogWhyCached(const std::string& name, const std::string& why) {
+  if (!why.empty()) LogLine(fmt::format("{}: using the version in the cache: {}", name, why));
 }
 
-StatusOr<ModelPath> PullRepo(const RepoName& name, const FetchOptions& options, bool quiet,
+std::string WhyNotTaken(const std::string& path, const Status& failure) {
+  const std::string problem(MessageOf(failure));
+  const bool is_refused = absl::IsInvalidArgument(failure) || absl::IsUnimplemented(failure) ||
+                          absl::IsNotFound(failure);
+  if (is_refused && !CommitInPath(path).empty()) return PassedOverText(path, problem);
+  return "the update has failed, and the next start tries it again: " + problem;
+}
+
+StatusOr<ModelPath> PullRepo(const RepoName& name, const PullOptions& options, bool quiet,
                              Companions with) {
   const auto download = [&](const Update& update) {
     StatusOr<ModelPath> model = update.Download(with);
@@ -126,11 +156,12 @@ StatusOr<ModelPath> PullRepo(const RepoName& name, const FetchOptions& options, 
     return model;
   };
   KV_ASSIGN_OR_RETURN(const ChosenVersion version, ChooseVersion(name, options, quiet, download));
-  LogWhyCached(name, version.why_cached);
+  LogWhyCached(name.repo, version.why_cached);
   return version.model;
 }
 
-StatusOr<std::string> PullSubfolder(const RepoFile& folder, FetchOptions options, bool quiet) {
+StatusOr<std::string> PullSubfolder(const RepoFile& folder, const PullOptions& options,
+                                    bool quiet) {
   Status missing = NotFound("it is not in the cache");
   std::vector<std::string> versions;
   for (const RepoFiles& snapshot : RepoFiles::InCache(folder.name, options.hub.cache)) {
@@ -141,34 +172,23 @@ StatusOr<std::string> PullSubfolder(const RepoFile& folder, FetchOptions options
   const CachedModel cached = versions.empty() ? CachedModel() : BestVersionOf(versions);
   if (options.hub.offline) {
     if (versions.empty()) return WithPrefix(missing, "HF_HUB_OFFLINE forbids downloads");
-    LogWhyCached(folder.name, cached.passed_over);
+    LogWhyCached(folder.name.repo, cached.passed_over);
     return cached.path;
   }
-  if (!versions.empty()) options = Impatient(options);
-  const StatusOr<RepoFiles> repo = AskForFiles(folder.name, options, quiet);
+  const StatusOr<RepoFiles> repo = versions.empty() ? AskForFiles(folder.name, options, quiet)
+                                                    : AskForUpdate(folder.name, options, quiet);
   StatusOr<std::string> newest = repo.ok() ? GetRepoAdapter(*repo, folder.path) : repo.status();
   const Status taken = newest.ok() ? CheckUpdate(*newest, cached.path) : newest.status();
   if (taken.ok()) KV_RETURN_IF_ERROR(RememberWithDownloads(*repo));
   if (taken.ok() || versions.empty() || absl::IsCancelled(taken)) return newest;
-  LogWhyCached(folder.name, WhyCached(cached, repo, taken));
+  LogWhyCached(folder.name.repo, WhyCached(cached, repo, taken));
   return cached.path;
 }
 
-StatusOr<ChosenVersion> OutlineRepoVersion(const RepoName& name, const FetchOptions& options,
+StatusOr<ChosenVersion> OutlineRepoVersion(const RepoName& name, const PullOptions& options,
                                            Companions with, ModelOutline& outline) {
   return ChooseVersion(name, options, /*quiet=*/true,
                        [&](const Update& update) { return update.Outline(with, outline); });
-}
-
-std::string NoteBrokenCommit(const ModelPath& model, const Status& failure) {
-  std::string source = model.quantized_from;
-  if (source.empty()) source = QuantizedCopy::FolderOf(model.path);
-  if (source.empty()) source = model.path;
-  if (!ModelVersion(source).NoteBroken(std::string(MessageOf(failure)))) return "";
-  const std::string commit = CommitInPath(source);
-  const bool names_commit = model.shown().find(commit) != std::string::npos;
-  if (names_commit || EntriesOf(source.substr(0, source.rfind(commit))).size() < 2) return "";
-  return "; start again to use the previous commit in the cache";
 }
 
 }  // namespace kvasir

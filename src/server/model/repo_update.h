@@ -17,25 +17,23 @@
 namespace kvasir {
 
 // Returns a GGUF file or a folder. The log says why if that is not the newest version.
-StatusOr<ModelPath> PullRepo(const RepoName& name, const FetchOptions& options, bool quiet,
+StatusOr<ModelPath> PullRepo(const RepoName& name, const PullOptions& options, bool quiet,
                              Companions with);
 // The same for the adapter in one folder of a repository.
-StatusOr<std::string> PullSubfolder(const RepoFile& folder, FetchOptions options, bool quiet);
+StatusOr<std::string> PullSubfolder(const RepoFile& folder, const PullOptions& options, bool quiet);
 
 struct ChosenVersion {
   ModelPath model;
   std::string why_cached = {};  // Empty if it is the newest version that is known.
 };
 // What PullRepo would return. Files with weights that it would download are in `outline`.
-StatusOr<ChosenVersion> OutlineRepoVersion(const RepoName& name, const FetchOptions& options,
+StatusOr<ChosenVersion> OutlineRepoVersion(const RepoName& name, const PullOptions& options,
                                            Companions with, ModelOutline& outline);
 
 // Does nothing if `why` is empty.
-void LogWhyCached(const RepoName& name, const std::string& why);
-
-// For a model whose weights have failed: lets later starts pass its commit over. Returns the end of the
-// error message, which is empty if the next start cannot choose another commit.
-std::string NoteBrokenCommit(const ModelPath& model, const Status& failure);
+void LogWhyCached(const std::string& name, const std::string& why);
+// A `why` for the version at `path`. It blames the commit only if `failure` does.
+std::string WhyNotTaken(const std::string& path, const Status& failure);
 
 }  // namespace kvasir
 
