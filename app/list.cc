@@ -68,19 +68,15 @@ struct KeptFiles {
   void Register(Options& options) {
     AddModelsDir(options, &models_dir);
     options.Add("--kv-disk", &kv_disk, "Where KV is saved, as for `kvasir serve`")
-        .Type("auto|off|DIR[,SIZE]")
+        .Type("auto[,SIZE]|off|DIR[,SIZE]")
         .ShowDefault();
   }
 
   Status Read() {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
     models = ScanCatalog({ModelsFolder(models_dir), hub.cache, OllamaStores()});
-    if (kv_disk == "auto") {
-      kv_directory = DefaultKvDirectory();
-    } else if (kv_disk != "off") {
-      KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--kv-disk", kv_disk));
-      kv_directory = disk.directory;
-    }
+    KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseKvDisk(kv_disk));
+    kv_directory = disk.directory;
     if (kv_directory.empty()) return OkStatus();
     for (const auto& [name, own] : ListKvByModel(kv_directory)) {
       KvOfModel& listed = kv[name == kUnknownModel ? name : ListedNameOf(name, models)];
@@ -88,6 +84,15 @@ struct KeptFiles {
       listed.blocks.insert(listed.blocks.end(), own.blocks.begin(), own.blocks.end());
     }
     return OkStatus();
+  }
+
+  // Only the default directory may be missing, because no KV was saved yet.
+  Status CheckKvIsListed() const {
+    std::error_code ignored;
+    const bool is_unused = kv_directory == DefaultKvDirectory() &&
+                           std::filesystem::symlink_status(kv_directory, ignored).type() ==
+                               std::filesystem::file_type::not_found;
+    return kv_directory.empty() || is_unused ? OkStatus() : CheckKvIsListable(kv_directory);
   }
 
   uint64_t TotalBytes() const {
@@ -202,6 +207,7 @@ class RemoveCommand : public Command {
   StatusOr<int> Run() override {
     names_.insert(names_.begin(), first_name_);
     KV_RETURN_IF_ERROR(kept_.Read());
+    if (removes_kv_) KV_RETURN_IF_ERROR(kept_.CheckKvIsListed());
     NameKv();
     for (const std::string& name : names_) KV_RETURN_IF_ERROR(Choose(name));
     KV_RETURN_IF_ERROR(RemoveModels());

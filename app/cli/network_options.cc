@@ -179,8 +179,8 @@ void AddDiskOptions(Options& options, StoreFlags& flags) {
   options
       .Add("--kv-disk", &flags.disk,
            "Save KV on the disk, for use after a restart: auto (in ~/.cache/kvasir/kv, at most a "
-           "quarter of the free space), off, or a directory and its largest size")
-      .Type("auto|off|DIR[,SIZE]")
+           "quarter of the free space), off, or a directory; SIZE sets the largest size")
+      .Type("auto[,SIZE]|off|DIR[,SIZE]")
       .ShowDefault()
       .Group(kStoreGroup);
   AddStoreKey(options, flags, kStoreGroup);

@@ -6,25 +6,27 @@
 // names no key, and servers can share it. A collision only makes an answer start afresh.
 //
 // Invariant: a file that may have missed a clear is deleted, or is not trusted.
-// Thread:    any.
+// Thread:    any. A disk that hangs holds up the callers once, for a second (io/disk_calls.h).
 #ifndef KVASIR_DOOR_CLEAR_TIMES_H_
 #define KVASIR_DOOR_CLEAR_TIMES_H_
 
 #include <cstddef>
+#include <memory>
 #include <string>
-#include <utility>
 
 #include "base/clock.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
 
+class DiskCalls;
+
 class ClearTimes {
  public:
   static constexpr size_t kSlotCount = 4096;
 
   // With an empty path there is no file.
-  explicit ClearTimes(std::string path = "") : path_(std::move(path)) {}
+  explicit ClearTimes(std::string path = "");
 
   // Does nothing if the file exists.
   void Create(TimeUs complete_since) const;
@@ -35,6 +37,7 @@ class ClearTimes {
 
  private:
   std::string path_;
+  std::shared_ptr<DiskCalls> calls_;
 };
 
 }  // namespace kvasir

@@ -27,14 +27,29 @@ MissingFolders FindMissingFolders(std::filesystem::path path) {
   return missing;
 }
 
+bool IsMountPoint(const std::string& path) {
+  struct stat folder = {}, parent = {};
+  return ::stat(path.c_str(), &folder) == 0 && ::stat((path + "/..").c_str(), &parent) == 0 &&
+         folder.st_dev != parent.st_dev;
+}
+
+bool HasLeftDisk(const FolderDisk& disk, const MissingFolders& missing) {
+  if (missing.error != 0 || missing.device == disk.device) return false;
+  return !missing.paths.empty() || (disk.is_mount_point && !IsMountPoint(disk.path));
+}
+
 }  // namespace
 
-uint64_t DeviceOfFolder(const std::string& path) { return FindMissingFolders(path).device; }
+FolderDisk FolderDisk::Of(const std::string& path) {
+  return {path, FindMissingFolders(path).device, !path.empty() && IsMountPoint(path)};
+}
 
-int EnsurePrivateFolder(const std::string& path, uint64_t device) {
-  const MissingFolders missing = FindMissingFolders(path);
+bool FolderDisk::IsUnmounted() const { return HasLeftDisk(*this, FindMissingFolders(path)); }
+
+int EnsurePrivateFolder(const FolderDisk& disk) {
+  const MissingFolders missing = FindMissingFolders(disk.path);
+  if (HasLeftDisk(disk, missing)) return ENODEV;
   if (missing.paths.empty()) return missing.error;
-  if (missing.device != device) return ENODEV;
   for (const std::filesystem::path& folder : missing.paths) {
     // Another thread or process may create them at the same time.
     if (::mkdir(folder.c_str(), 0700) != 0 && errno != EEXIST) return errno;

@@ -23,33 +23,45 @@ TEST_F(PrivateFolderTest, MissingParentsArePrivateAndOthersKeepTheirMode) {
   using std::filesystem::perms;
   std::filesystem::permissions(top_, perms::all);
   const std::string path = top_ + "/a/b/c/";
-  ASSERT_EQ(EnsurePrivateFolder(path, DeviceOfFolder(path)), 0);
+  ASSERT_EQ(EnsurePrivateFolder(FolderDisk::Of(path)), 0);
   for (const char* created : {"/a", "/a/b", "/a/b/c"})
     EXPECT_EQ(std::filesystem::status(top_ + created).permissions(), perms::owner_all) << created;
   EXPECT_EQ(std::filesystem::status(top_).permissions(), perms::all);
 }
 
 TEST_F(PrivateFolderTest, NothingIsCreatedOnAnotherDevice) {
-  const uint64_t other_device = DeviceOfFolder(top_) + 1;
-  EXPECT_EQ(EnsurePrivateFolder(top_ + "/a", other_device), ENODEV);
-  EXPECT_EQ(EnsurePrivateFolder(top_ + "/a/b", other_device), ENODEV);
+  const uint64_t other_device = FolderDisk::Of(top_).device + 1;
+  EXPECT_EQ(EnsurePrivateFolder({top_ + "/a", other_device}), ENODEV);
+  EXPECT_EQ(EnsurePrivateFolder({top_ + "/a/b", other_device}), ENODEV);
   EXPECT_TRUE(std::filesystem::is_empty(top_));
 }
 
 // A disk that is mounted again may get another number.
 TEST_F(PrivateFolderTest, AnExistingFolderMayBeOnAnyDevice) {
-  EXPECT_EQ(EnsurePrivateFolder(top_, DeviceOfFolder(top_) + 1), 0);
+  EXPECT_EQ(EnsurePrivateFolder({top_, FolderDisk::Of(top_).device + 1}), 0);
+}
+
+TEST_F(PrivateFolderTest, AMountPointThatIsNoneAnyMoreHasLostItsDisk) {
+  const FolderDisk disk = {top_, FolderDisk::Of(top_).device + 1, /*is_mount_point=*/true};
+  EXPECT_TRUE(disk.IsUnmounted());
+  EXPECT_EQ(EnsurePrivateFolder(disk), ENODEV);
+}
+
+TEST_F(PrivateFolderTest, ADeletedFolderHasNotLostItsDisk) {
+  const FolderDisk disk = FolderDisk::Of(top_);
+  std::filesystem::remove(top_);
+  EXPECT_FALSE(disk.IsUnmounted());
 }
 
 TEST_F(PrivateFolderTest, ARelativePathBeginsInTheWorkingFolder) {
-  EXPECT_EQ(DeviceOfFolder("no such folder/below"), DeviceOfFolder("."));
+  EXPECT_EQ(FolderDisk::Of("no such folder/below").device, FolderDisk::Of(".").device);
 }
 
 TEST_F(PrivateFolderTest, AFileOrADeadLinkInTheWayIsAnError) {
   std::ofstream(top_ + "/file").close();
   std::filesystem::create_directory_symlink(top_ + "/unmounted/disk", top_ + "/link");
-  EXPECT_EQ(EnsurePrivateFolder(top_ + "/file/kv", DeviceOfFolder(top_)), ENOTDIR);
-  EXPECT_EQ(EnsurePrivateFolder(top_ + "/link/kv", DeviceOfFolder(top_)), ENOENT);
+  EXPECT_EQ(EnsurePrivateFolder({top_ + "/file/kv", FolderDisk::Of(top_).device}), ENOTDIR);
+  EXPECT_EQ(EnsurePrivateFolder({top_ + "/link/kv", FolderDisk::Of(top_).device}), ENOENT);
 }
 
 }  // namespace

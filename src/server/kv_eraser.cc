@@ -58,6 +58,12 @@ Status EraseSavedKv(const ParentLink& link) {
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
   KV_ASSIGN_OR_RETURN(const auto source, ModelSource::Open(flags));
   if (IsTextEncoder(source->gguf())) return OkStatus();
+  if (!stores.disk_absence().empty()) {
+    const UnconfirmedDrop drop = {stores.DiskDirectory(), stores.disk_absence(),
+                                  /*will_retry=*/false};
+    ParentLink::SayMissed(DumpJson(PlacesAsJson({{BlockStore::Kind::kDisk, drop}}).front()));
+    stores.disk = "off";
+  }
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(source->gguf(), flags.context_tokens));
   KV_ASSIGN_OR_RETURN(KvTypes types, flags.kv_types());
@@ -79,7 +85,7 @@ Status EraseSavedKv(const ParentLink& link) {
   }
   for (Json& place : PlacesAsJson(erasure.NotReached())) {
     // This process ends now, and the parent goes on with what is in files.
-    if (link.CountClears() == 0) place["will_retry"] = false;
+    if (CountPendingClears(opened.clears_directory) == 0) place["will_retry"] = false;
     ParentLink::SayMissed(DumpJson(place));
   }
   opened.Close();
@@ -90,6 +96,8 @@ Status FinishClears(const ParentLink& link) {
   const ModelFlags& flags = link.config.model;
   StoreOpener stores(link.config.stores);
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  if (!stores.disk_absence().empty())
+    return Internal("{}: {}", stores.DiskDirectory(), stores.disk_absence());
   KvLayout layout;  // Any will do, because no block is read or written.
   layout.groups.push_back({.layers = {0}, .kv_heads = 1, .head_dim = 64});
   KV_ASSIGN_OR_RETURN(OpenedStores opened,

@@ -51,11 +51,7 @@ std::string ParentLink::SpareDirectory() const {
 }
 
 size_t ParentLink::CountClears() const {
-  const std::string& disk = config.stores.disk;
-  const StatusOr<DiskStore::Options> given = ParseDirectory("--kv-disk", disk);
-  const std::string usual = disk == "auto" ? DefaultKvDirectory() : "";
-  return CountPendingClears(given.ok() ? given->directory : usual) +
-         CountPendingClears(SpareDirectory());
+  return CountPendingClears(config.stores.DiskDirectory()) + CountPendingClears(SpareDirectory());
 }
 
 Status ParentLink::Reserve(const MemoryPlan& plan) const {

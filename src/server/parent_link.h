@@ -33,7 +33,7 @@ struct ParentLink {
 
   // A temporary one, in which pending clears outlast the sleep of a model that has no disk.
   std::string SpareDirectory() const;
-  // The pending clears there and on the model's disk.
+  // The pending clears there and on the model's disk. It waits for that disk.
   size_t CountClears() const;
 
   MemoryRoom room() const {

@@ -45,14 +45,17 @@ bool HasResponseTable(const std::string& directory) {
 // Sets the tables that --kv-disk implies. Cleaners delete cache folders, so `auto` avoids them.
 Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options) {
   if (flags.disk == "off") return OkStatus();
-  if (flags.disk != "auto") {
-    KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseDirectory("--kv-disk", flags.disk));
-    if (DiskStore::MakeDirectory(folder).ok())  // Otherwise StoreOpener::Prepare ends the start.
+  const bool is_unmounted = flags.has_noted_disk() && flags.disk_at_start.IsUnmounted();
+  if (!flags.has_default_disk()) {
+    KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseKvDisk(flags.disk));
+    // If the directory cannot be made, StoreOpener::Prepare ends the start.
+    if (is_unmounted || DiskStore::MakeDirectory(folder).ok())
       options->local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
+    if (is_unmounted) options->local.absent_disk = flags.disk_at_start;
     return OkStatus();
   }
   const std::string state = ResponseStateFolder(), cache = DefaultKvDirectory();
-  const bool has_cache = MakeWritableFolder(cache).ok();
+  const bool has_cache = !is_unmounted && MakeWritableFolder(cache).ok();
   if (MakeWritableFolder(state).ok()) {
     options->local = {state, RecordQuotaBeside(0)};
     if (has_cache || HasResponseTable(cache)) options->former = {cache, RecordQuotaBeside(0)};
@@ -77,16 +80,36 @@ Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options)
   return OkStatus();
 }
 
+// Whether responses may be in a folder other than the `chosen` one.
+bool HasResponsesLeft(const std::string& directory, const std::string& chosen) {
+  std::error_code ignored;
+  if (std::filesystem::equivalent(directory, chosen, ignored)) return false;
+  return RecordTable({directory}).HasTexts().value_or(true);
+}
+
+// For a --kv-disk other than auto, which takes the responses away from their default folders.
+void LogDefaultResponsesLeft(const StoreFlags& flags, const RecordStore::Options& usual,
+                             const std::string& chosen) {
+  // A child's parent may use those folders, and otherwise it has warned.
+  if (flags.has_default_disk() || !flags.spare_directory.empty()) return;
+  for (const std::string& directory : {ResponseStateFolder(), DefaultKvDirectory()}) {
+    std::error_code ignored;
+    if (std::filesystem::equivalent(directory, usual.local.directory, ignored)) continue;
+    if (!HasResponseTable(directory) || !HasResponsesLeft(directory, chosen)) continue;
+    usual.log(fmt::format(
+        "warning: stored responses remain in {0}; with --kv-disk {1} they are neither read nor "
+        "erased. To keep using them, give --responses {0}, or --kv-disk auto[,SIZE] alone",
+        directory, flags.disk));
+  }
+}
+
 // `usual` has the places without --responses. Searching a remote store would delay the start.
 void LogResponsesLeft(const RecordStore::Options& usual, const std::string& chosen) {
   constexpr const char* kAdvice =
       "with --responses they are neither read nor erased (docs/RESPONSES.md says how to erase "
       "them)";
   for (const RecordTable::Options& table : {usual.local, usual.former}) {
-    if (std::error_code ignored; std::filesystem::equivalent(table.directory, chosen, ignored))
-      continue;
-    const StatusOr<int64_t> room = RecordTable(table).RoomFor("");
-    if (!room.ok() || std::cmp_less(*room, table.max_bytes))
+    if (HasResponsesLeft(table.directory, chosen))
       usual.log(
           fmt::format("warning: stored responses remain in {}; {}", table.directory, kAdvice));
   }
@@ -133,11 +156,15 @@ std::unique_ptr<RecordKeeper> OpenResponseTables(const RecordStore::Options& opt
 StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
                                                            RecordStore::Options options) {
   KV_RETURN_IF_ERROR(ChooseLocalTables(flags, &options));
-  if (!flags.responses.has_value()) return OpenResponseTables(options);
+  if (!flags.responses.has_value()) {
+    LogDefaultResponsesLeft(flags, options, /*chosen=*/"");
+    return OpenResponseTables(options);
+  }
   const std::string& place = *flags.responses;
   if (IsPostgresUrl(place)) {
     StatusOr<std::unique_ptr<RecordKeeper>> keeper = OpenResponseDatabase(place, options);
     if (!keeper.ok()) return WithPrefix(keeper.status(), "--responses");
+    LogDefaultResponsesLeft(flags, options, /*chosen=*/"");
     return keeper;
   }
   // The value is not shown, because it may be a mistyped address with a password.
@@ -151,6 +178,7 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& fla
   KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseDirectory("--responses", place));
   KV_RETURN_IF_ERROR(WithPrefix(MakeWritableFolder(folder.directory), "--responses"));
   LogResponsesLeft(options, folder.directory);
+  LogDefaultResponsesLeft(flags, options, folder.directory);
   options.local = {folder.directory,
                    folder.max_bytes != 0 ? folder.max_bytes : RecordQuotaBeside(0)};
   options.former = {};

@@ -1,5 +1,6 @@
 #include "server/store_flags.h"
 
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -17,6 +18,7 @@
 #include "catalog/catalog.h"
 #include "cluster/dns_members.h"
 #include "cluster/membership.h"
+#include "io/disk_calls.h"
 #include "io/home_path.h"
 #include "io/hub_access.h"
 #include "io/log.h"
@@ -77,6 +79,23 @@ void WarnOfClearsForOtherStores(const std::string& directory,
                   directory));
 }
 
+// Empty if the disk is mounted and answers.
+std::string AbsenceOf(const FolderDisk& disk) {
+  constexpr TimeUs kProbePatienceUs = 5'000'000;
+  const auto probe = [disk] {
+    struct statvfs ignored {};
+    ::statvfs(disk.path.c_str(), &ignored);  // NFS answers a stat from its cache, but not this.
+    return std::string(disk.IsUnmounted() ? kUnmountedDisk : "");
+  };
+  return DiskCalls(kProbePatienceUs).Ask(probe).value_or("the disk does not answer");
+}
+
+// Whether the directory of "DIRECTORY,SIZE" has the first digits of a size such as 1,5G.
+bool EndsInPartOfSize(const std::string& directory) {
+  const size_t last = directory.find_last_not_of("0123456789");
+  return last != std::string::npos && last + 1 < directory.size() && directory[last] == ',';
+}
+
 }  // namespace
 
 size_t CountPendingClears(const std::string& directory) {
@@ -110,13 +129,35 @@ StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::
   if (options.directory.find('/') == std::string::npos) {
     return InvalidArgument(
         "{} '{}': use {}DIRECTORY[,SIZE]; a directory needs a slash, such as ./kv", option, text,
-        option == "--kv-disk" ? "auto, off or " : "");
+        option == "--kv-disk" ? "auto[,SIZE], off or " : "");
   }
   if (comma == std::string::npos) return options;
+  if (EndsInPartOfSize(options.directory)) {
+    return InvalidArgument(
+        "{} '{}': a size takes a decimal point, as in 1.5G; if the comma belongs to the "
+        "directory, end its name with a slash",
+        option, text);
+  }
   const StatusOr<uint64_t> bytes = ParseByteSize(text.substr(comma + 1));
   if (!bytes.ok()) {
     return InvalidArgument("{} '{}': {}; the form is DIRECTORY,SIZE, such as /data/kv,20G", option,
                            text, MessageOf(bytes.status()));
+  }
+  options.max_bytes = *bytes;
+  return options;
+}
+
+StatusOr<DiskStore::Options> ParseKvDisk(const std::string& text) {
+  constexpr std::string_view kAutoWithSize = "auto,";
+  DiskStore::Options options;
+  if (text == "off") return options;
+  options.directory = DefaultKvDirectory();
+  if (text == "auto") return options;
+  if (!text.starts_with(kAutoWithSize)) return ParseDirectory("--kv-disk", text);
+  const StatusOr<uint64_t> bytes = ParseByteSize(text.substr(kAutoWithSize.size()));
+  if (!bytes.ok()) {
+    return InvalidArgument("--kv-disk '{}': {}; the form is auto,SIZE, such as auto,20G", text,
+                           MessageOf(bytes.status()));
   }
   options.max_bytes = *bytes;
   return options;
@@ -176,10 +217,7 @@ Status StoreOpener::Prepare(const std::string& device, KvStrategy strategy) {
         "{} needs --kv-strategy shared or paged: with {} no request reuses the KV of another",
         wanted, KvStrategyName(strategy));
   }
-  if (given(disk)) {
-    KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseDirectory("--kv-disk", disk));
-    KV_RETURN_IF_ERROR(WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk"));
-  }
+  KV_RETURN_IF_ERROR(PrepareDisk());
   if (!remote.has_value()) return OkStatus();
   if (has_bucket()) return WithPrefix(PrepareBucket(), "--kv-remote");
   if (!discovers_stores()) return CheckUrls();
@@ -188,6 +226,13 @@ Status StoreOpener::Prepare(const std::string& device, KvStrategy strategy) {
   if (!source.ok()) return WithPrefix(source.status(), "--kv-remote");
   map_source_ = *std::move(source);
   return OkStatus();
+}
+
+Status StoreOpener::PrepareDisk() {
+  KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseKvDisk(disk));
+  if (has_noted_disk()) disk_absence_ = AbsenceOf(disk_at_start);
+  if (disk == "auto" || options.directory.empty() || !disk_absence_.empty()) return OkStatus();
+  return WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk");
 }
 
 bool StoreOpener::discovers_stores() const {
@@ -217,11 +262,14 @@ StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_par
   return std::make_shared<ResponseShelf>(std::move(keeper));
 }
 
+std::string StoreFlags::DiskDirectory() const {
+  return ParseKvDisk(disk).value_or(DiskStore::Options()).directory;
+}
+
+void StoreFlags::NoteDisk() { disk_at_start = FolderDisk::Of(DiskDirectory()); }
+
 std::string StoreFlags::ClearTimesPath() const {
-  if (disk == "off") return "";
-  const std::string directory =
-      disk == "auto" ? DefaultKvDirectory()
-                     : ParseDirectory("--kv-disk", disk).value_or(DiskStore::Options()).directory;
+  const std::string directory = DiskDirectory();
   return directory.empty() ? directory : directory + "/answer-clears";
 }
 
@@ -276,7 +324,7 @@ Status StoreOpener::CheckSizes(const KvLayout& layout) const {
   if (host_bytes.ok() && *host_bytes < plain_bytes) {
     return too_small("--kv-host-memory", host_memory, plain_bytes);
   }
-  const StatusOr<DiskStore::Options> folder = ParseDirectory("--kv-disk", disk);
+  const StatusOr<DiskStore::Options> folder = ParseKvDisk(disk);
   const size_t sealed_bytes = BlockCodec(layout, key).largest_sealed_bytes();
   if (folder.ok() && folder->max_bytes != 0 && folder->max_bytes < sealed_bytes) {
     return too_small("--kv-disk", disk, sealed_bytes);
@@ -341,11 +389,8 @@ void StoreOpener::NameModel(const ModelFlags& model, const std::string& served_n
 Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
                              OpenedStores* opened) const {
   const bool wanted = disk != "auto";
-  DiskStore::Options options;
-  options.directory = DefaultKvDirectory();
-  if (wanted) {
-    KV_ASSIGN_OR_RETURN(options, ParseDirectory("--kv-disk", disk));
-  }
+  KV_ASSIGN_OR_RETURN(DiskStore::Options options, ParseKvDisk(disk));
+  if (!disk_absence_.empty()) options.absent_disk = disk_at_start;
   options.evict_by_uses = evict_by_uses;
   options.log = LogLine;
   options.owners = opened->owners;
@@ -363,6 +408,7 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   if (store.ok()) {
     opened->stores.push_back(*std::move(store));
     opened->places += (opened->places.empty() ? "" : ", ") + directory;
+    if (!disk_absence_.empty()) return OkStatus();
     opened->directory = directory;
     OldBlocksUntil(directory);  // Before this release adds blocks.
     return OkStatus();
@@ -484,7 +530,9 @@ StatusOr<OpenedStores> StoreOpener::Open(const KvLayout& layout, gpu::Device* gp
     KV_RETURN_IF_ERROR(OpenHostMemory(layout, allocate, evict_by_uses, &opened));
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
-  opened.clears_directory = opened.directory.empty() ? spare_directory : opened.directory;
+  // Once an absent disk is back, no process would look for marks in the spare directory.
+  const bool uses_spare = opened.directory.empty() && disk_absence_.empty();
+  opened.clears_directory = uses_spare ? spare_directory : opened.directory;
   LateWrites::RemoveExpiredFiles(opened.clears_directory, UnixTimeUs());
   if (map_source_ != nullptr) {
     OpenCluster(codec, &opened);

@@ -45,6 +45,10 @@ std::string DefaultKvDirectory();
 // Reads "DIRECTORY" or "DIRECTORY,SIZE", the value of `option`.
 StatusOr<DiskStore::Options> ParseDirectory(std::string_view option, const std::string& text);
 
+// Reads the value of --kv-disk, which may also be off, auto or "auto,SIZE". The result's directory
+// is empty if there is none.
+StatusOr<DiskStore::Options> ParseKvDisk(const std::string& text);
+
 // The addresses in "URL,URL". A part without a scheme belongs to the cluster before it.
 std::vector<std::string> SplitUrls(const std::string& text);
 
@@ -85,7 +89,18 @@ struct StoreFlags {
   uint32_t wait_ms = 0;
   std::string available_memory;  // As in ModelSettings.
   std::string spare_directory;   // For pending clears, if there is no disk. A parent provides it.
+  FolderDisk disk_at_start;      // From NoteDisk.
 
+  // Whether --kv-disk is auto, with or without a size.
+  bool has_default_disk() const { return disk == "auto" || disk.starts_with("auto,"); }
+  // The directory of --kv-disk; empty if there is none, or the value is wrong.
+  std::string DiskDirectory() const;
+  // Notes which disk has that directory. A parent does it for the processes that it starts later,
+  // which could not tell an unmounted disk from a new directory.
+  void NoteDisk();
+  bool has_noted_disk() const {
+    return !disk_at_start.path.empty() && disk_at_start.path == DiskDirectory();
+  }
   bool has_stores(const std::string& device) const {
     return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");
   }
@@ -111,6 +126,8 @@ class StoreOpener : public StoreFlags {
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
   // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
   Status Prepare(const std::string& device, KvStrategy strategy);
+  // Why Prepare could not reach the disk that a parent has noted; empty if it could.
+  const std::string& disk_absence() const { return disk_absence_; }
   // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
   Status CheckSizes(const KvLayout& layout) const;
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
@@ -136,6 +153,7 @@ class StoreOpener : public StoreFlags {
   StoreMap FixedMap() const;
   Status CheckHostMemory(const std::string& device) const;
   Status CheckUrls() const;
+  Status PrepareDisk();
   Status PrepareBucket();
   Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
                         OpenedStores* opened) const;
@@ -147,6 +165,7 @@ class StoreOpener : public StoreFlags {
   void OpenCluster(const BlockCodec& codec, OpenedStores* opened);
 
   std::string model_name_;
+  std::string disk_absence_;
   bool has_secrets_ = false;
   StoreAccess access_;
   BucketAddress bucket_;  // These two are set by Prepare, if there is a bucket.

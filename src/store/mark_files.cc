@@ -19,7 +19,6 @@
 #include "base/unix_time.h"
 #include "io/file_lock.h"
 #include "io/log.h"
-#include "io/private_folder.h"
 #include "store/quota_room.h"
 
 namespace kvasir {
@@ -98,10 +97,13 @@ int64_t ClaimedByteOfMarks(const std::string& name_start) {
 
 }  // namespace
 
-MarkFiles::MarkFiles(std::string directory, std::string_view kind, std::string_view address,
+MarkFiles::MarkFiles(const std::string& directory, std::string_view kind, std::string_view address,
                      std::string_view endpoint)
-    : directory_(std::move(directory)),
-      device_(DeviceOfFolder(directory_)),
+    : MarkFiles(FolderDisk::Of(directory), kind, address, endpoint) {}
+
+MarkFiles::MarkFiles(FolderDisk disk, std::string_view kind, std::string_view address,
+                     std::string_view endpoint)
+    : disk_(std::move(disk)),
       kind_start_(fmt::format("{}-", kind)),
       name_starts_(MarkNameStarts(kind, address, endpoint)) {}
 
@@ -197,7 +199,8 @@ std::optional<MarkFiles::Mark> MarkFiles::Get(const BlockHash& root) const {
 
 Status MarkFiles::Put(const BlockHash& root, TimeUs time, const Details& details) const {
   if (directory_.empty()) return OkStatus();
-  EnsurePrivateFolder(directory_, device_);  // If that fails, so does the write.
+  // After another failure, the write fails too.
+  if (EnsurePrivateFolder(disk_) == ENODEV) return Internal("{}: {}", directory_, kUnmountedDisk);
   const std::string path = PathOf(name_starts_.front(), root);
   const int error = QuotaRoom::Write(directory_, [&] {
     if (!details.empty() && PutWithDetails(path, time, details)) return 0;

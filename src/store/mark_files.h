@@ -24,11 +24,16 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "io/descriptor.h"
+#include "io/private_folder.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
 
 inline constexpr std::string_view kClearMarks = "clear";  // The kind of pending clears.
+
+// Marks are written by threads that may hang with the disk. After this time without progress, the
+// reply to a clear no longer promises a retry. It is less than kMaxDropWaitUs.
+inline constexpr TimeUs kMarkPatienceUs = 1'500'000;
 
 class MarkFiles {
  public:
@@ -43,7 +48,10 @@ class MarkFiles {
   // With an empty `directory`, nothing is kept. A missing one is created for the first mark,
   // unless its disk was unmounted (io/private_folder.h).
   // `endpoint` tells stores with the same address apart.
-  MarkFiles(std::string directory, std::string_view kind, std::string_view address,
+  MarkFiles(const std::string& directory, std::string_view kind, std::string_view address,
+            std::string_view endpoint = "");
+  // The same without a call to the disk.
+  MarkFiles(FolderDisk disk, std::string_view kind, std::string_view address,
             std::string_view endpoint = "");
 
   // The marks of this kind, for all stores, without their details.
@@ -54,6 +62,8 @@ class MarkFiles {
   // A shell pattern for the marks of each other endpoint with this address.
   std::set<std::string> PatternsOfOtherEndpoints() const;
 
+  // If so, a missing mark may return.
+  bool IsUnmounted() const { return disk_.IsUnmounted(); }
   bool Has(const BlockHash& root) const;
   std::optional<Mark> Get(const BlockHash& root) const;
   // Leaves the details out if the disk has no room for them.
@@ -78,8 +88,8 @@ class MarkFiles {
   bool IsOwn(const std::string& name) const;
   bool PutWithDetails(const std::string& path, TimeUs time, const Details& details) const;
 
-  const std::string directory_;
-  const uint64_t device_;  // The directory's, at the start.
+  const FolderDisk disk_;
+  const std::string directory_ = disk_.path;
   const std::string kind_start_;
   const std::vector<std::string> name_starts_;  // New marks get the first one.
   TimeUs poll_at_ = 0;

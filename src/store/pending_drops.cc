@@ -47,18 +47,37 @@ PendingDrops::PendingDrops(const std::string& directory, std::string_view addres
   }
 }
 
+void PendingDrops::SetClaim(bool claims) {
+  mutex_.Unlock();
+  files_.SetClaim(claims);
+  mutex_.Lock();
+}
+
+bool PendingDrops::IsClaimedByOthers() {
+  return Unlocked([this] { return files_.IsClaimedByOthers(); });
+}
+
+std::optional<MarkFiles::Mark> PendingDrops::Get(const MarkFiles& files, const BlockHash& root) {
+  return Unlocked([&] { return files.Get(root); });
+}
+
+void PendingDrops::Remove(const MarkFiles& files, const BlockHash& root, TimeUs time) {
+  mutex_.Unlock();
+  files.Remove(root, time);
+  mutex_.Lock();
+}
+
 Status PendingDrops::Add(const Order& order) {
   MutexLock lock(mutex_);
   if (entries_.size() >= kMaxCount && !entries_.contains(order.root)) {
     return ResourceExhausted("a clear is not kept, because {} wait for the store", kMaxCount);
   }
-  // Under the lock, so that End cannot come between the order and its file.
   return WithPrefix(WriteMark(Keep(order)),
                     "a clear would not survive a restart until its mark can be written");
 }
 
 PendingDrops::Entry& PendingDrops::Keep(const Order& order) {
-  files_.SetClaim(!is_read_only_);
+  SetClaim(!is_read_only_);
   watched_.erase(order.root);
   Entry& entry = entries_.try_emplace(order.root, Entry{order}).first->second;
   entry.is_adopted = entry.was_swept = false;
@@ -89,8 +108,9 @@ void PendingDrops::Adopt(const BlockHash& root) {
 // Takes in a later clear that another process has marked. False if another has finished the order.
 bool PendingDrops::FollowMark(Entry& entry) {
   Order& order = entry.order;
-  std::optional<MarkFiles::Mark> mark = files_.Get(order.root);
-  if (!mark.has_value()) return !entry.is_adopted;
+  std::optional<MarkFiles::Mark> mark = Get(files_, order.root);
+  if (!mark.has_value())
+    return !entry.is_adopted || Unlocked([this] { return files_.IsUnmounted(); });
   const bool is_swept = !mark->details.empty();
   if (mark->time > order.at) {
     order.at = mark->time;
@@ -107,9 +127,9 @@ bool PendingDrops::FollowMark(Entry& entry) {
 void PendingDrops::FollowReceipt(Entry& entry) {
   Order& order = entry.order;
   if (entry.was_swept || order.is_awaited) return;
-  const std::optional<MarkFiles::Mark> receipt = receipts_.Get(order.root);
+  const std::optional<MarkFiles::Mark> receipt = Get(receipts_, order.root);
   if (!receipt.has_value() || receipt->time < order.at || receipt->details != network_) return;
-  if (std::optional<MarkFiles::Mark> mark = files_.Get(order.root)) {
+  if (std::optional<MarkFiles::Mark> mark = Get(files_, order.root)) {
     if (mark->details.empty()) return;
     order.keys.merge(mark->details);
   }
@@ -125,12 +145,16 @@ void PendingDrops::NoteWrite(const BlockHash& root, const std::string& key) {
 
 Status PendingDrops::WriteMark(Entry& entry) {
   const Order& order = entry.order;
+  if (!FollowMark(entry)) {
+    unmarked_.erase(order.root);
+    return OkStatus();
+  }
+  const Status status = Unlocked([&] {
+    return files_.Put(order.root, order.at, order.is_whole() ? MarkFiles::Details() : order.keys);
+  });
   unmarked_.erase(order.root);
-  if (!FollowMark(entry)) return OkStatus();
-  const Status status =
-      files_.Put(order.root, order.at, order.is_whole() ? MarkFiles::Details() : order.keys);
   if (!status.ok() && !entry.is_adopted) unmarked_.insert(order.root);
-  files_.SetClaim(!is_read_only_);  // The directory may be new.
+  SetClaim(!is_read_only_);  // The directory may be new.
   return status;
 }
 
@@ -141,11 +165,12 @@ void PendingDrops::Erase(BlockHash root) {
   Queue& queue = queues_[entry.order.client];
   if (entry.due_at.has_value()) queue.waiting.erase({*entry.due_at, root});
   if (queue.waiting.empty() && queue.running_count == 0) queues_.erase(entry.order.client);
-  if (entries_.empty()) files_.SetClaim(false);
+  if (entries_.empty()) SetClaim(false);
 }
 
 void PendingDrops::Refresh(const BlockHash& root) {
   const bool is_marked = files_.Has(root);
+  if (!is_marked && Contains(root) && files_.IsUnmounted()) return;
   MutexLock lock(mutex_);
   if (const auto found = entries_.find(root); found != entries_.end()) {
     if (!is_marked && found->second.is_adopted && found->second.due_at.has_value()) Erase(root);
@@ -163,9 +188,9 @@ void PendingDrops::Tend(TimeUs now) {
     while (!unmarked_.empty() && WriteMark(entries_[*unmarked_.begin()]).ok()) {
     }
     AdoptUnclaimed(now);
-    if (!left_receipts_.empty() && !files_.IsClaimedByOthers()) {
+    if (!left_receipts_.empty() && !IsClaimedByOthers()) {
       for (const auto& [root, time] : std::exchange(left_receipts_, {}))
-        receipts_.Remove(root, time);
+        Remove(receipts_, root, time);
     }
     if (!roots.has_value()) return;
     for (const auto& [root, was_seen] : watched_) roots->insert(root);
@@ -178,7 +203,7 @@ void PendingDrops::Tend(TimeUs now) {
 void PendingDrops::AdoptUnclaimed(TimeUs now) {
   if (watched_.empty() || now < adopt_at_) return;
   adopt_at_ = now + kAdoptionPauseUs;
-  if (files_.IsClaimedByOthers()) return;
+  if (IsClaimedByOthers()) return;
   for (auto next = watched_.begin(); next != watched_.end();) {
     const auto each = next++;  // Adopt erases it.
     if (std::exchange(each->second, true)) Adopt(each->first);
@@ -241,12 +266,12 @@ void PendingDrops::End(const Order& order, bool has_worked, TimeUs now) {
   }
   const bool is_swept = has_worked && entry.order.number == order.number;
   entry.was_swept |= is_swept;
-  if (is_swept && order.is_whole() && files_.IsClaimedByOthers() &&
-      receipts_.Put(order.root, entry.order.at, network_).ok()) {
+  if (is_swept && order.is_whole() && IsClaimedByOthers() &&
+      Unlocked([&] { return receipts_.Put(order.root, entry.order.at, network_); }).ok()) {
     left_receipts_[order.root] = entry.order.at;
   }
   if (is_swept && order.is_final()) {
-    files_.Remove(order.root, entry.order.at);
+    Remove(files_, order.root, entry.order.at);
     return Erase(order.root);
   }
   if (is_swept) {

@@ -9,7 +9,7 @@
 // gone. It adopts them at its start, and later if no other process works on them: a second sweep
 // could delete what was saved after the first. If several do have the order, the first to sweep leaves a
 // receipt, and the others delete only late writes. A missing mark proves nothing: users delete caches.
-// Thread: any, but only one may call Tend.
+// Thread: one, but any may call the const methods, which never wait for the disk.
 #ifndef KVASIR_STORE_PENDING_DROPS_H_
 #define KVASIR_STORE_PENDING_DROPS_H_
 
@@ -103,6 +103,20 @@ class PendingDrops {
     size_t running_count = 0;
     GrowingPause pause{100'000, 4'000'000};  // After a failure.
   };
+
+  // Makes a call to the disk, which may hang, without the lock. Other threads change nothing.
+  template <typename Call>
+  auto Unlocked(const Call& call) KV_REQUIRES(mutex_) {
+    mutex_.Unlock();
+    auto result = call();
+    mutex_.Lock();
+    return result;
+  }
+  void SetClaim(bool claims) KV_REQUIRES(mutex_);
+  bool IsClaimedByOthers() KV_REQUIRES(mutex_);
+  std::optional<MarkFiles::Mark> Get(const MarkFiles& files, const BlockHash& root)
+      KV_REQUIRES(mutex_);
+  void Remove(const MarkFiles& files, const BlockHash& root, TimeUs time) KV_REQUIRES(mutex_);
 
   Entry& Keep(const Order& order) KV_REQUIRES(mutex_);
   void Adopt(const BlockHash& root) KV_REQUIRES(mutex_);

@@ -84,13 +84,40 @@ void ThreadedStore::Recall(uint64_t ticket) {
 void ThreadedStore::DropRoot(const BlockHash& root) { DropRootAsOf(root, UnixTimeUs()); }
 
 void ThreadedStore::DropRootAsOf(const BlockHash& root, TimeUs at) {
-  const Status kept = drops_.Add({codec_.StoredRoot(root), owners().ClientOf(root), at});
-  if (!kept.ok()) options_.log(fmt::format("--kv-remote: {}", MessageOf(kept)));
+  const Drop drop = {codec_.StoredRoot(root), owners().ClientOf(root), at};
+  MutexLock lock(mutex_);
+  if (ordered_drops_.empty()) order_progress_at_ = SteadyClock().Now();
+  Drop& ordered = ordered_drops_.try_emplace(drop.root, drop).first->second;
+  ordered.at = std::max(ordered.at, at);
   Wake();
+}
+
+// An order stays in ordered_drops_ until drops_ has it, so that it never looks confirmed.
+void ThreadedStore::KeepOrderedDrops() {
+  std::map<BlockHash, Drop> orders;
+  {
+    MutexLock lock(mutex_);
+    orders = ordered_drops_;
+  }
+  for (const auto& [root, order] : orders) {
+    const Status kept = drops_.Add(order);
+    if (!kept.ok()) options_.log(fmt::format("--kv-remote: {}", MessageOf(kept)));
+    MutexLock lock(mutex_);
+    if (ordered_drops_.at(root).at == order.at) ordered_drops_.erase(root);
+    order_progress_at_ = SteadyClock().Now();
+  }
 }
 
 std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& root) const {
   const BlockHash stored = codec_.StoredRoot(root);
+  if (MutexLock lock(mutex_); ordered_drops_.contains(stored)) {
+    const bool is_stalled = SteadyClock().Now() >= order_progress_at_ + kMarkPatienceUs;
+    if (!is_stalled || options_.drops_directory.empty()) return {{address(), condition_.problem}};
+    return {{address(),
+             fmt::format("the clear could not be recorded in {}, whose disk may hang",
+                         options_.drops_directory),
+             /*will_retry=*/false}};
+  }
   const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
   if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
   if (!kept) return {{address(), "too many clears wait for it", false}};
@@ -124,10 +151,9 @@ bool ThreadedStore::Recover() {
 }
 
 StoreNumbers ThreadedStore::numbers() const {
-  const size_t pending_drops = drops_.count();
   MutexLock lock(mutex_);
   StoreNumbers numbers = numbers_;
-  numbers.pending_drops = pending_drops;
+  numbers.pending_drops = drops_.count() + ordered_drops_.size();
   return numbers;
 }
 
@@ -147,6 +173,7 @@ void ThreadedStore::Run() {
     const TimeUs now = clock.Now();
     if (mailbox_.closed()) close_at = std::min(close_at, now + kMaxClosingUs);
     Inbox taken = mailbox_.With([](Inbox& inbox) { return std::exchange(inbox, {}); });
+    KeepOrderedDrops();  // After the messages are taken, so that none overtakes an earlier drop.
     drops_.Tend(now);
     RefreshDrops(taken.messages);
     for (Message& message : taken.messages) Deliver(std::move(message), now);

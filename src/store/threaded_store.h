@@ -135,6 +135,7 @@ class ThreadedStore : public BlockStore {
 
   void Post(Message message);
   void Run();
+  void KeepOrderedDrops();
   void StartDrops(TimeUs now);
   void TakeSearches();
   std::vector<BlockHash> StoredRootAndOwners(const BlockHash& root) const;
@@ -164,6 +165,9 @@ class ThreadedStore : public BlockStore {
   bool refusal_logged_ KV_GUARDED_BY(mutex_) = false;
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
   std::shared_ptr<OwnerlessSearch> next_search_ KV_GUARDED_BY(mutex_);  // Its callers share it.
+  // The drops that wait for the store's thread, which writes their marks. By root.
+  std::map<BlockHash, Drop> ordered_drops_ KV_GUARDED_BY(mutex_);
+  TimeUs order_progress_at_ KV_GUARDED_BY(mutex_) = 0;  // When the first has come or one has left.
 
   std::thread thread_;
 };

@@ -1,4 +1,5 @@
-// A preloaded library that imitates a cluster's file system or a laptop, for shared_servers_test.py.
+// A preloaded library that imitates a cluster's file system or a laptop, for shared_servers_test.py
+// and absent_disks_test.py.
 //
 //   KVASIR_TEST_LOCKS=nfs     an exclusive lock needs a file that is open for writing
 //   KVASIR_TEST_LOCKS=local   every lock is granted, as if each process had its own machine
@@ -8,6 +9,8 @@
 //   KVASIR_TEST_QUOTA=FOLDER  its file `quota` has the most bytes, and the most files and folders
 //   KVASIR_TEST_KERNEL=NAME   the kernel has this release, and every disk has 1 TiB free
 //   KVASIR_TEST_SLEPT=FILE    the date is as many hours ahead as this file has bytes
+//   KVASIR_TEST_HANG=FOLDER   calls with a path below it wait while the file FOLDER.hangs exists
+#include <dirent.h>
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <fts.h>
@@ -38,6 +41,14 @@ int Refuse(int error) {
   return -1;
 }
 
+void WaitOutHang(const char* path) {
+  const char* const folder = getenv("KVASIR_TEST_HANG");
+  if (folder == nullptr || strncmp(path, folder, strlen(folder)) != 0) return;
+  char flag[PATH_MAX];
+  snprintf(flag, sizeof(flag), "%s.hangs", folder);
+  while (faccessat(AT_FDCWD, flag, F_OK, 0) == 0) usleep(100'000);
+}
+
 bool ExceedsQuota(off_t more_bytes, off_t more_files) {
   char* const folders[] = {getenv("KVASIR_TEST_QUOTA"), nullptr};
   if (folders[0] == nullptr) return false;
@@ -66,6 +77,7 @@ int uname(utsname* system) noexcept {
 }
 
 int statvfs(const char* path, struct statvfs* disk) noexcept {
+  WaitOutHang(path);
   const int result = reinterpret_cast<decltype(&statvfs)>(dlsym(RTLD_NEXT, "statvfs"))(path, disk);
   if (result == 0 && getenv("KVASIR_TEST_KERNEL") != nullptr)
     disk->f_blocks = disk->f_bavail = (fsblkcnt_t{1} << 40) / disk->f_frsize;
@@ -94,7 +106,33 @@ FILE* fopen64(const char* path, const char* mode) {
                mode);
 }
 
+int stat(const char* path, struct stat* about) noexcept {
+  WaitOutHang(path);
+  return fstatat(AT_FDCWD, path, about, 0);
+}
+
+int access(const char* path, int mode) noexcept {
+  WaitOutHang(path);
+  return faccessat(AT_FDCWD, path, mode, 0);
+}
+
+int rename(const char* from, const char* to) noexcept {
+  WaitOutHang(from);
+  return renameat(AT_FDCWD, from, AT_FDCWD, to);
+}
+
+int unlink(const char* path) noexcept {
+  WaitOutHang(path);
+  return unlinkat(AT_FDCWD, path, 0);
+}
+
+DIR* opendir(const char* path) {
+  WaitOutHang(path);
+  return reinterpret_cast<decltype(&opendir)>(dlsym(RTLD_NEXT, "opendir"))(path);
+}
+
 int mkdir(const char* path, mode_t mode) noexcept {
+  WaitOutHang(path);
   if (access(path, F_OK) != 0 && ExceedsQuota(0, 1)) return Refuse(EDQUOT);
   return mkdirat(AT_FDCWD, path, mode);
 }
@@ -104,6 +142,7 @@ int open(const char* path, int flags, ...) {
   va_start(rest, flags);
   const mode_t mode = va_arg(rest, mode_t);
   va_end(rest);
+  WaitOutHang(path);
   if ((flags & O_CREAT) != 0 && strstr(path, "/clear-") != nullptr && ExceedsQuota(0, 1))
     return Refuse(EDQUOT);
   return openat(AT_FDCWD, path, flags, mode);

@@ -73,6 +73,27 @@ class ResponsePlacesTest(FleetTest):
         self.assertIn(f"stored responses remain in {self.folder}/{STATE}", server.log_text())
         self.assertEqual(status(server, first), 200)
 
+    def test_another_kv_disk_warns_of_the_responses_in_the_default_folder(self):
+        server = self.automatic()
+        turn(server)
+        warning = f"warning: stored responses remain in {self.folder}/{STATE}"
+        moved = ("--kv-disk", f"{self.folder}/moved,100M")
+        for options in moved, ("--kv-disk", "off"), (*moved, "--responses", f"{self.folder}/named"):
+            self.assertEqual(self.automatic(*options).log_text().count(warning), 1, options)
+        self.assertNotIn(warning, self.automatic(*moved, "--responses", f"{self.folder}/{STATE}").log_text())
+        server.post("/v1/kv/clear", {"all_salts": True})
+        self.assertNotIn(warning, self.automatic(*moved).log_text())
+
+    def test_a_size_for_the_default_cache_moves_nothing(self):
+        first = turn(self.automatic())
+        server = self.automatic("--kv-disk", "auto,20M")
+        self.assertEqual((status(server, first), self.holders()), (200, {STATE}))
+        self.assertIn(f"KV is kept in {self.folder}/{CACHE}", server.output() + server.log_text())
+        self.assertNotIn("responses remain", server.log_text())
+        self.assertEqual(server.metrics()["kvasir_responses_limit_bytes"], 1 << 30)
+        limit = 'kvasir_store_limit_bytes{store="disk"}'
+        self.assertEqual(server.wait_for_metric(limit, lambda value: value > 0), 20 << 20)
+
 
 if __name__ == "__main__":
     unittest.main()

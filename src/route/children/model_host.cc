@@ -473,6 +473,7 @@ std::vector<EngineAddress> ModelHost::ListedAddresses() const {
 
 Json ModelHost::Stores(bool with_problems) const {
   Json stores = Json::object();
+  if (!disk_problem_.empty()) stores["disk"] = HealthOfStore(disk_problem_, with_problems);
   for (const Model& model : models_) {
     for (const ServerProfile::Store& store : model.shown.profile.stores) {
       if (stores.value(store.kind, "ok") == "ok")

@@ -114,6 +114,8 @@ class ModelHost {
   void set_pending_clears(uint32_t engine, uint64_t count) {
     models_[engine].pending_clears = count;
   }
+  // Why the disk of the sleeping models does not work; empty if it does.
+  void set_disk_problem(std::string problem) { disk_problem_ = std::move(problem); }
   Fleet& fleet() { return fleet_; }
   // All engines; those that are ready come first.
   std::vector<uint32_t> Engines() const;
@@ -195,6 +197,7 @@ class ModelHost {
   Fleet& fleet_;
   ModelLists& lists_;
   std::vector<Model> models_;
+  std::string disk_problem_;
   Aliases aliases_;
   Aliases refusals_;
   std::vector<std::weak_ptr<ModelTicket>> tickets_;  // The oldest first.

@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <chrono>
 #include <csignal>
+#include <cstdlib>
 #include <random>
 #include <utility>
 
@@ -12,6 +13,7 @@
 #include "base/counted.h"
 #include "base/machine_share.h"
 #include "catalog/ollama_store.h"
+#include "io/disk_calls.h"
 #include "io/file_limit.h"
 #include "io/hub_access.h"
 #include "io/log.h"
@@ -23,6 +25,7 @@ namespace kvasir {
 namespace {
 
 constexpr std::chrono::milliseconds kParentTurn{50};
+constexpr TimeUs kCloseShelfUs = 10'000'000;
 
 // A tenth stays for the system, the parent and the bodies of requests.
 uint64_t MemoryForChildren(const ModelSettings& model) {
@@ -132,6 +135,7 @@ Status Parent::Listen(const ClientAccess& access) {
 
   ApiService::Options api = config_.ApiOptions(access);
   KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/true));
+  shelf_ = api.responses;
   requests_.emplace(api.responses, options_.models_keep_responses);
   RouteDoor::Options door = DoorOptions(api);
   KV_ASSIGN_OR_RETURN(shelf_server_,
@@ -175,6 +179,11 @@ void Parent::Run(FileWatch& files) {
     if (turn % (FileWatch::kTurn / kParentTurn) == 0 && files.Poll()) door_->SignalChildren(SIGHUP);
   }
   DrainRouter(*http_, *door_, config_.drain_timeout_s);
+  DiskCalls closing(kCloseShelfUs);
+  closing.Post([shelf = shelf_] { shelf->Close(); });
+  if (closing.Wait()) return;
+  PrintError("kvasir: stopped before all stored responses and deletions were saved\n");
+  std::quick_exit(kExitOk);
 }
 
 }  // namespace kvasir

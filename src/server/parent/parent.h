@@ -54,6 +54,7 @@ class Parent {
   StoreOpener opener_;
   SteadyClock clock_;
   std::optional<ModelCatalog> catalog_;
+  std::shared_ptr<ResponseShelf> shelf_;
   std::optional<ParentRequests> requests_;
   std::unique_ptr<HttpServer> shelf_server_;
   std::optional<RouteDoor> door_;

@@ -1,6 +1,7 @@
 #include "server/parent/sleeping_clears.h"
 
 #include <algorithm>
+#include <chrono>
 #include <filesystem>
 #include <optional>
 #include <system_error>
@@ -14,6 +15,7 @@ namespace {
 
 constexpr TimeUs kClearCountPauseUs = 500'000, kFinisherPauseUs = 10'000'000;
 constexpr TimeUs kWatchMarksPauseUs = 3'000'000;
+constexpr TimeUs kMaxWatchMarksPauseUs = 60'000'000;  // A count may have waited out a hang.
 
 }  // namespace
 
@@ -41,6 +43,40 @@ void SleepingClears::OnTime(ModelHost& host) {
   for (auto& [stores, finishing] : finishing_) {
     finishing.is_done ? Watch(finishing) : Tend(host, finishing);
   }
+  host.set_disk_problem(DiskProblem());
+}
+
+// A model that is awake reports its disk itself.
+std::string SleepingClears::DiskProblem() const {
+  constexpr std::chrono::seconds kHangTime = DiskWatch::kHangTurns * DiskWatch::kTurn;
+  for (const auto& [stores, finishing] : finishing_) {
+    const Disk& disk = *finishing.disk;
+    const bool hangs = std::chrono::microseconds(disk.calls.silence_us()) >= kHangTime;
+    if (!hangs && !disk.is_unmounted) continue;
+    return fmt::format("KV is not saved in {}: {}", finishing.link.config.stores.DiskDirectory(),
+                       hangs ? fmt::format("the disk has not answered for {} s", kHangTime.count())
+                             : std::string(kUnmountedDisk));
+  }
+  return "";
+}
+
+// Begins a count unless one runs. nullopt: it has not ended yet.
+std::optional<SleepingClears::Count> SleepingClears::TakeCount(Finishing& finishing) {
+  if (!finishing.counting.has_value()) {
+    finishing.disk->calls.Post([link = finishing.link, result = finishing.counting.emplace()] {
+      const TimeUs began_at = SteadyClock().Now();
+      const StoreFlags& stores = link.config.stores;
+      const size_t clears = link.CountClears();
+      const bool is_unmounted = stores.has_noted_disk() && stores.disk_at_start.IsUnmounted();
+      result.Set({clears, is_unmounted, SteadyClock().Now() - began_at});
+    });
+    finishing.disk->calls.Wait();
+  }
+  if (finishing.counting->version() == 0) return std::nullopt;
+  const Count count = finishing.counting->get();
+  finishing.counting.reset();
+  finishing.disk->is_unmounted = count.is_unmounted;
+  return count;
 }
 
 // A process knows only the clears that were there at its start, so a running one is replaced.
@@ -53,29 +89,36 @@ void SleepingClears::Look(ModelHost& host, uint32_t engine) {
   const auto [entry, is_new] =
       finishing_.try_emplace(stores.disk + " " + stores.remote.value_or(""));
   if (!is_new) host.set_pending_clears(entry->second.engine, 0);
-  entry->second = {engine, *std::move(link)};
+  Disk& disk = disks_[stores.DiskDirectory()];
+  entry->second = {engine, *std::move(link), &disk};
 }
 
 // New marks are left to their own server for one pause. Listing takes under 1 % of the time.
 void SleepingClears::Watch(Finishing& finishing) {
   const TimeUs now = SteadyClock().Now();
   if (now < finishing.due_at) return;
-  const size_t count = finishing.link.CountClears();
-  finishing.due_at = now + std::max(kWatchMarksPauseUs, 100 * (SteadyClock().Now() - now));
+  const std::optional<Count> counted = TakeCount(finishing);
+  if (!counted.has_value()) return;
+  const size_t count = counted->clears;
+  finishing.due_at =
+      now + std::clamp(100 * counted->took_us, kWatchMarksPauseUs, kMaxWatchMarksPauseUs);
   finishing.left_count = std::min(finishing.left_count, count);
   const bool has_more = count > finishing.left_count;
   if (std::exchange(finishing.has_seen_more, has_more) && has_more) {
-    finishing = {finishing.engine, std::move(finishing.link)};
+    finishing = {finishing.engine, std::move(finishing.link), finishing.disk};
   }
 }
 
 void SleepingClears::Tend(ModelHost& host, Finishing& finishing) {
   const TimeUs now = SteadyClock().Now();
   if (now < finishing.due_at) return;
+  const std::optional<Count> counted = TakeCount(finishing);
+  if (!counted.has_value()) return;
   finishing.due_at = now + kClearCountPauseUs;
+  if (counted->is_unmounted) return;  // The marks return with the disk.
   const std::optional<ChildEnding> ending =
       finishing.process == nullptr ? std::nullopt : finishing.process->Ending();
-  const size_t count = finishing.link.CountClears();
+  const size_t count = counted->clears;
   finishing.is_done = count == 0 || (ending.has_value() && ending->is_success);
   host.set_pending_clears(finishing.engine, finishing.is_done ? 0 : count);
   if (finishing.is_done) {

@@ -18,28 +18,37 @@ namespace {
 
 constexpr size_t kDeletedFoldersInTurn = 64, kDeletedFilesInTurn = 1024;
 
+std::string ReasonOfDropError(int error) {
+  if (error == 0) return "";
+  return error == ENODEV ? kUnmountedDisk : std::generic_category().message(error);
+}
+
 }  // namespace
 
 DiskDrops::DiskDrops(DiskFiles& files, SharedIndex& index, bool survives_restart)
     : files_(files),
       index_(index),
-      marks_(survives_restart ? files.directory() : "", kClearMarks, "disk") {
-  MutexLock lock(mutex_);
+      marks_(survives_restart ? files.disk() : FolderDisk(), kClearMarks, "disk") {}
+
+void DiskDrops::AdoptEarlierMarks() {
   for (const MarkFiles::Mark& mark : marks_.List()) {
+    MutexLock lock(mutex_);
     if (mark.is_own) drops_[mark.root].marked_at = mark.time;
   }
 }
 
-void DiskDrops::Add(const BlockHash& root, const BlockHash& client,
-                    const std::optional<BlockHash>& owner) {
-  {
-    MutexLock lock(mutex_);
-    drops_[root].client = client;
-    Rename(root, &drops_[root]);
-    if (owner.has_value()) owned_.emplace(*owner, root);
-  }
-  const DiskChange change = {DiskChange::Kind::kRootErased, {{}, root}};
-  index_.Tell({&change, 1});
+void DiskDrops::Order(const BlockHash& root, const BlockHash& client) {
+  MutexLock lock(mutex_);
+  Drop& drop = drops_[root];
+  ++drop.order_count;
+  drop.client = client;
+  drop.error.clear();
+}
+
+void DiskDrops::CarryOut(const BlockHash& root, const std::function<void()>& on_step) {
+  RenameWithOwned(root, on_step);
+  MutexLock lock(mutex_);
+  --drops_[root].order_count;
 }
 
 void DiskDrops::AdoptFolders() {
@@ -54,52 +63,103 @@ void DiskDrops::AdoptFolders() {
   left_over.folders.insert(left_over.folders.end(), folders.begin(), folders.end());
 }
 
-void DiskDrops::Rename(const BlockHash& root, Drop* drop) {
+// The owner comes last, because it hides its roots until they have drops of their own.
+void DiskDrops::RenameWithOwned(const BlockHash& root, const std::function<void()>& on_step) {
   DiskWatch::BeginStep();
+  std::vector<BlockHash> owned_roots;
+  const int listing_error = files_.ListRootsOf(root, &owned_roots);
+  for (const BlockHash& owned : owned_roots) {
+    {
+      MutexLock lock(mutex_);
+      drops_[owned].client = drops_[root].client;
+      ++drops_[owned].order_count;
+      owned_.emplace(root, owned);
+    }
+    Rename(owned, /*listing_error=*/0);
+    on_step();
+    MutexLock lock(mutex_);
+    --drops_[owned].order_count;
+  }
+  Rename(root, listing_error);
+  on_step();
+}
+
+// With a `listing_error`, some roots that it owns may be unknown, so the drop is tried again.
+void DiskDrops::Rename(const BlockHash& root, int listing_error) {
+  DiskWatch::BeginStep();
+  MutexLock marking(marks_mutex_);
   const std::string from = files_.FolderOf(root);
   const std::string to = files_.NewDroppedFolder();
-  const int error = ::rename(from.c_str(), to.c_str()) == 0 ? 0 : errno;
-  if (error == 0) drop->folders.push_back(to);
+  const int refusal = ::rename(from.c_str(), to.c_str()) == 0 ? 0 : errno;
   // A read-only file system refuses even if there is no such folder.
-  drop->renamed =
-      error == 0 || error == ENOENT || (::access(from.c_str(), F_OK) != 0 && errno == ENOENT);
-  drop->error = drop->renamed ? "" : std::generic_category().message(error);
-  index_.Apply({DiskChange::Kind::kRootErased, {{}, root}});
-  if (drop->renamed && drop->marked_at != 0) {
-    marks_.Remove(root, std::exchange(drop->marked_at, 0));
-  } else if (!drop->renamed && drop->marked_at == 0) {
+  const bool is_missing =
+      refusal == ENOENT || (refusal != 0 && ::access(from.c_str(), F_OK) != 0 && errno == ENOENT);
+  int error = refusal;
+  if (is_missing) error = files_.disk().IsUnmounted() ? ENODEV : 0;
+  if (error == 0) error = listing_error;
+
+  Drop before;
+  {
+    MutexLock lock(mutex_);
+    before = drops_[root];
+  }
+  const DiskChange change = {DiskChange::Kind::kRootErased, {{}, root}};
+  index_.Apply(change);
+  if (error == 0 || before.order_count > 0) index_.Tell({&change, 1});
+  TimeUs marked_at = before.marked_at;
+  if (error == 0 && marked_at != 0) {
+    marks_.Remove(root, std::exchange(marked_at, 0));
+  } else if (error != 0 && marked_at == 0) {
     const TimeUs now = UnixTimeUs();
     marks_.SetClaim(true);
-    if (marks_.Put(root, now).ok()) drop->marked_at = now;
+    if (marks_.Put(root, now).ok()) marked_at = now;
   }
+
+  MutexLock lock(mutex_);
+  Drop& drop = drops_[root];
+  if (refusal == 0) drop.folders.push_back(to);
+  drop.renamed = error == 0;
+  drop.error = ReasonOfDropError(error);
+  drop.marked_at = marked_at;
 }
 
 void DiskDrops::AdoptMarks() {
   DiskWatch::BeginStep();
   if (auto roots = marks_.PollRoots(SteadyClock().Now())) marked_roots_ = *std::move(roots);
-  MutexLock lock(mutex_);
+  MutexLock marking(marks_mutex_);
   if (marked_roots_.empty() || marks_.IsClaimedByOthers()) return;
   for (const BlockHash& root : std::exchange(marked_roots_, {})) {
     DiskWatch::BeginStep();
     const std::optional<MarkFiles::Mark> mark = marks_.Get(root);
     if (!mark.has_value()) continue;
+    MutexLock lock(mutex_);
     drops_[root].renamed = false;
     drops_[root].marked_at = mark->time;
   }
 }
 
-void DiskDrops::DeleteFolders() {
-  AdoptMarks();
+void DiskDrops::RetryRenames() {
+  std::vector<BlockHash> roots;
   {
     MutexLock lock(mutex_);
-    bool has_marks = false;
     for (auto& [root, drop] : drops_) {
-      if (!drop.renamed) Rename(root, &drop);
+      if (!drop.renamed && drop.order_count == 0) roots.push_back(root);
       drop.has_failed = false;
-      has_marks |= drop.marked_at != 0;
     }
-    marks_.SetClaim(has_marks);
   }
+  for (const BlockHash& root : roots) RenameWithOwned(root, /*on_step=*/[] {});
+  MutexLock marking(marks_mutex_);
+  bool has_marks = false;
+  {
+    MutexLock lock(mutex_);
+    for (const auto& [root, drop] : drops_) has_marks |= drop.marked_at != 0;
+  }
+  marks_.SetClaim(has_marks);
+}
+
+void DiskDrops::DeleteFolders() {
+  AdoptMarks();
+  RetryRenames();
   for (auto turns = NextTurns(); !turns.empty(); turns = NextTurns()) {
     for (const auto& [client, turn] : turns) Delete(turn);
   }
@@ -108,8 +168,10 @@ void DiskDrops::DeleteFolders() {
 // Confirms the drops that are done, and returns a turn for each client that has others.
 std::map<BlockHash, DiskDrops::Turn> DiskDrops::NextTurns() {
   MutexLock lock(mutex_);
-  std::erase_if(
-      drops_, [](const auto& each) { return each.second.renamed && each.second.folders.empty(); });
+  std::erase_if(drops_, [](const auto& each) {
+    const Drop& drop = each.second;
+    return drop.order_count == 0 && drop.renamed && drop.folders.empty();
+  });
   for (auto pair = owned_.begin(); pair != owned_.end();)
     pair = drops_.contains(pair->second) ? std::next(pair) : owned_.erase(pair);
   std::map<BlockHash, Turn> turns;
@@ -138,11 +200,13 @@ void DiskDrops::Delete(const Turn& turn) {
     }
     DiskWatch::BeginStep();
     std::filesystem::remove_all(folder, error);
+    if (files_.disk().IsUnmounted()) error = std::make_error_code(std::errc::no_such_device);
     MutexLock lock(mutex_);
     Drop& drop = drops_[root];
     if (error) {
       // If another process deletes there too, the next attempt finishes.
-      if (error != std::errc::no_such_file_or_directory) drop.error = error.message();
+      if (error != std::errc::no_such_file_or_directory)
+        drop.error = ReasonOfDropError(error.value());
       drop.has_failed = true;
     } else {
       std::erase(drop.folders, folder);
@@ -151,10 +215,13 @@ void DiskDrops::Delete(const Turn& turn) {
 }
 
 bool DiskDrops::IsHidden(const BlockHash& root) const {
-  if (marks_.Has(root)) return true;
+  return AwaitsRename(root) || marks_.Has(root);
+}
+
+bool DiskDrops::AwaitsRename(const BlockHash& root) const {
   MutexLock lock(mutex_);
   const auto drop = drops_.find(root);
-  return drop != drops_.end() && !drop->second.renamed;
+  return drop != drops_.end() && (drop->second.order_count > 0 || !drop->second.renamed);
 }
 
 std::vector<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const {
@@ -166,7 +233,9 @@ std::vector<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const
     if (drop == drops_.end() || drop->second.error.empty()) drop = drops_.find(pair->second);
   }
   if (drop == drops_.end()) return {};
-  return {{files_.directory(), drop->second.error}};
+  // An unmounted disk takes no mark, so a restart would forget the drop.
+  const std::string& error = drop->second.error;
+  return {{files_.directory(), error, /*will_retry=*/error != kUnmountedDisk}};
 }
 
 size_t DiskDrops::count() const {

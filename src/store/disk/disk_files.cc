@@ -20,7 +20,6 @@
 
 #include "base/status.h"
 #include "io/descriptor.h"
-#include "io/private_folder.h"
 #include "store/disk/disk_watch.h"
 #include "store/root_owners.h"
 
@@ -47,8 +46,10 @@ struct CloseFolder {
 };
 using Folder = std::unique_ptr<DIR, CloseFolder>;
 
+// At the end of the folder, errno is 0.
 const dirent* NextFileIn(const Folder& folder) {
   DiskWatch::BeginStep();
+  errno = 0;
   return ::readdir(folder.get());
 }
 
@@ -58,16 +59,21 @@ bool IsAbandoned(int folder, const char* name) {
          status.st_ctime + kAbandonedSeconds < ::time(nullptr);
 }
 
-// The names in a folder that consist of `prefix` and a hash.
-std::vector<BlockHash> HashesIn(const std::string& path, std::string_view prefix) {
-  std::vector<BlockHash> hashes;
+// Adds the names in a folder that consist of `prefix` and a hash. Returns 0 or the errno.
+int ListHashes(const std::string& path, std::string_view prefix, std::vector<BlockHash>* hashes) {
   const Folder folder(::opendir(path.c_str()));
-  if (folder == nullptr) return hashes;
+  if (folder == nullptr) return errno;
   while (const dirent* file = NextFileIn(folder)) {
     const std::string_view name = file->d_name;
     if (!name.starts_with(prefix)) continue;
-    if (const auto hash = BlockHashFromHex(name.substr(prefix.size()))) hashes.push_back(*hash);
+    if (const auto hash = BlockHashFromHex(name.substr(prefix.size()))) hashes->push_back(*hash);
   }
+  return errno;
+}
+
+std::vector<BlockHash> HashesIn(const std::string& path, std::string_view prefix) {
+  std::vector<BlockHash> hashes;
+  ListHashes(path, prefix, &hashes);
   return hashes;
 }
 
@@ -152,9 +158,6 @@ int EnsureFolder(const std::string& path) {
 
 }  // namespace
 
-DiskFiles::DiskFiles(std::string directory)
-    : directory_(std::move(directory)), device_(DeviceOfFolder(directory_)) {}
-
 std::string DiskFiles::FolderOf(const BlockHash& stored_root) const {
   return directory_ + "/" + ToHex(stored_root);
 }
@@ -169,12 +172,18 @@ std::string DiskFiles::NewDroppedFolder() {
 
 int DiskFiles::RestoreDirectory() const {
   DiskWatch::BeginStep();
-  return EnsurePrivateFolder(directory_, device_);
+  return EnsurePrivateFolder(disk_);
 }
 
 bool DiskFiles::Exists(const Entry& block) const {
   DiskWatch::BeginStep();
   return ::access(PathOf(block).c_str(), F_OK) == 0;
+}
+
+bool DiskFiles::IsGone(const Entry& block) const {
+  DiskWatch::BeginStep();
+  const std::string path = PathOf(block);
+  return ::access(path.c_str(), F_OK) != 0 && errno == ENOENT && !disk_.IsUnmounted();
 }
 
 void DiskFiles::Remove(const Entry& block) const {
@@ -288,6 +297,12 @@ int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_o
 
 std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner) const {
   return HashesIn(NotesOf(stored_owner), kOwnerNote);
+}
+
+int DiskFiles::ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const {
+  const int error = ListHashes(NotesOf(stored_owner), kOwnerNote, roots);
+  if (error != ENOENT) return error;
+  return disk_.IsUnmounted() ? ENODEV : 0;
 }
 
 std::map<BlockHash, std::vector<BlockHash>> DiskFiles::OwnersByRoot() const {

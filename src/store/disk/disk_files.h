@@ -8,7 +8,7 @@
 //
 // A file gets its final name when it is complete, so complete files survive a crash of the process.
 // Its modification time is the block's stamp (disk_index.h).
-// Thread: any. Every call but the first three waits for the file system, in steps (disk_watch.h).
+// Thread: any. Every call but the first four waits for the file system, in steps (disk_watch.h).
 #ifndef KVASIR_STORE_DISK_DISK_FILES_H_
 #define KVASIR_STORE_DISK_DISK_FILES_H_
 
@@ -21,8 +21,10 @@
 #include <set>
 #include <span>
 #include <string>
+#include <utility>
 #include <vector>
 
+#include "io/private_folder.h"
 #include "store/disk/disk_index.h"
 
 namespace kvasir {
@@ -31,8 +33,10 @@ class DiskFiles {
  public:
   using Entry = DiskIndex::Entry;
 
-  explicit DiskFiles(std::string directory);
+  explicit DiskFiles(const std::string& directory) : DiskFiles(FolderDisk::Of(directory)) {}
+  explicit DiskFiles(FolderDisk disk) : disk_(std::move(disk)) {}
 
+  const FolderDisk& disk() const { return disk_; }
   const std::string& directory() const { return directory_; }
   std::string FolderOf(const BlockHash& stored_root) const;
   // A new name for the folder of a dropped root.
@@ -42,6 +46,8 @@ class DiskFiles {
   int RestoreDirectory() const;
 
   bool Exists(const Entry& block) const;
+  // Unlike !Exists, this is false if the folder is unreadable or its disk is unmounted.
+  bool IsGone(const Entry& block) const;
   void Remove(const Entry& block) const;
   void SetStamp(const Entry& block) const;
   // Reads the start of a block through the page cache. False if it has fewer bytes.
@@ -60,6 +66,8 @@ class DiskFiles {
   // Notes an owner of a root, if the root has a folder. Returns 0 or the errno.
   int NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const;
   std::vector<BlockHash> RootsOf(const BlockHash& stored_owner) const;
+  // The same, but returns the errno if roots may be missing: ENODEV if the disk is unmounted.
+  int ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const;
   std::map<BlockHash, std::vector<BlockHash>> OwnersByRoot() const;
   // Those of `roots` that are ownerless by their notes (store/root_owners.h). It lists all notes.
   std::vector<BlockHash> OwnerlessAmong(std::vector<BlockHash> roots) const;
@@ -86,8 +94,8 @@ class DiskFiles {
   std::string NotePath(const BlockHash& stored_root, const BlockHash& stored_owner) const;
   bool HasFolder(const BlockHash& stored_root) const;
 
-  const std::string directory_;
-  const uint64_t device_;           // The directory's, at the start.
+  const FolderDisk disk_;
+  const std::string directory_ = disk_.path;
   std::atomic<bool> direct_{true};  // Until the file system refuses O_DIRECT.
   std::atomic<uint64_t> next_dropped_{1};
 };

@@ -28,8 +28,6 @@ constexpr size_t kRootsForTidyPause = 100;
 // A use updates the time of the block's file only if that time is older by more than this.
 constexpr TimeUs kRememberUseUs = 600'000'000;
 constexpr size_t kSampledFiles = 16;  // For each question.
-constexpr const char* kUnmountedDisk =
-    "the directory is gone, and its disk seems to be unmounted; mount it, or create the directory";
 
 TimeUs SteadyNow() { return SteadyClock().Now(); }
 
@@ -62,7 +60,7 @@ Status DiskStore::MakeDirectory(const Options& options) {
 }
 
 StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec codec) {
-  KV_RETURN_IF_ERROR(MakeDirectory(options));
+  if (!options.absent_disk.has_value()) KV_RETURN_IF_ERROR(MakeDirectory(options));
   if (options.max_bytes != 0 && options.max_bytes < codec.largest_sealed_bytes()) {
     return InvalidArgument("{}: {} are less than one block of KV, which has {}; give more",
                            options.directory, ShownBytes(options.max_bytes),
@@ -75,16 +73,19 @@ DiskStore::DiskStore(Options options, BlockCodec codec)
     : options_(std::move(options)),
       codec_(std::move(codec)),
       wall_minus_steady_us_(WallNow() - SteadyNow()),
-      files_(options_.directory),
+      files_(options_.absent_disk.has_value() ? *options_.absent_disk
+                                              : FolderDisk::Of(options_.directory)),
       index_(options_.evict_by_uses),
       space_(options_.max_bytes, files_, index_),
       drops_(files_, index_, options_.keeps_clears) {
+  if (!options_.absent_disk.has_value()) drops_.AdoptEarlierMarks();
   threads_.emplace_back([this] { Keep(); });
   threads_.emplace_back([this] { Watch(); });
   for (int i = 0; i < kWorkers; ++i) threads_.emplace_back([this] { Work(); });
 }
 
 DiskStore::~DiskStore() {
+  drop_calls_.Finish();
   mailbox_.Close();
   WakeKeeper();
   {
@@ -101,17 +102,38 @@ void DiskStore::Load(StoreLoad load) {
 }
 
 void DiskStore::DropRoot(const BlockHash& root) {
+  OrderDrop(root);
+  drop_calls_.Post([this, root] { CarryOutDrop(root, [this] { drop_calls_.NoteProgress(); }); });
+}
+
+void DiskStore::DropRootNow(const BlockHash& root, const std::function<void()>& on_step) {
+  OrderDrop(root);
+  CarryOutDrop(root, on_step);
+}
+
+void DiskStore::OrderDrop(const BlockHash& root) {
+  mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
+  drops_.Order(codec_.StoredRoot(root), options_.owners->ClientOf(root));
+}
+
+void DiskStore::CarryOutDrop(const BlockHash& root, const std::function<void()>& on_step) {
   {
     // A write that has left the queue must reach the index before its root is erased there.
     MutexLock lock(write_end_mutex_);
     mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
   }
-  const BlockHash stored_root = codec_.StoredRoot(root);
-  const BlockHash client = options_.owners->ClientOf(root);
-  drops_.Add(stored_root, client);
-  for (const BlockHash& owned : RootsOf(stored_root)) drops_.Add(owned, client, stored_root);
+  drops_.CarryOut(codec_.StoredRoot(root), on_step);
   untidy_.store(true);
   WakeKeeper();
+}
+
+// The roots of a dropped owner have no drops of their own until the disk has listed them.
+bool DiskStore::IsHidden(const BlockHash& root) const {
+  const auto is_dropped = [this](const BlockHash& owner) {
+    return drops_.AwaitsRename(codec_.StoredRoot(owner));
+  };
+  return (drops_.count() > 0 && std::ranges::any_of(options_.owners->OwnersOf(root), is_dropped)) ||
+         drops_.IsHidden(codec_.StoredRoot(root));
 }
 
 std::vector<BlockHash> DiskStore::RootsOf(const BlockHash& stored_owner) const {
@@ -153,7 +175,12 @@ bool DiskStore::Contains(const BlockHash& stored_root, const BlockHash& stored_n
 }
 
 std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
-  return drops_.Unconfirmed(codec_.StoredRoot(root));
+  const BlockHash stored_root = codec_.StoredRoot(root);
+  if (drop_calls_.is_stalled() && drops_.AwaitsRename(stored_root)) {
+    return {{options_.directory, "the disk does not answer, so a restart would forget the clear",
+             /*will_retry=*/false}};
+  }
+  return drops_.Unconfirmed(stored_root);
 }
 
 bool DiskStore::Recover() {
@@ -260,7 +287,7 @@ void DiskStore::Do(const StoreFind& find) {
   found.ticket = find.ticket;
   std::vector<DiskChange> changes;
   const BlockHash stored_root = codec_.StoredRoot(find.root);
-  const size_t count = drops_.IsHidden(stored_root) ? 0 : find.names.size();
+  const size_t count = IsHidden(find.root) ? 0 : find.names.size();
   // The user may delete files. So those that may be loaded are checked, and the last few others.
   // The index answers for the rest, unless a file was missing.
   size_t samples = find.ticket == 0 ? 0 : kSampledFiles;
@@ -303,7 +330,7 @@ bool DiskStore::Holds(const DiskIndex::Entry& block, bool checks_file,
 void DiskStore::Do(const DiskQueue::BlockRead& job) {
   StoreLoad& shared = job.reading->load;
   const bool read = job.wanted && !mailbox_.closed() && SteadyNow() < shared.deadline &&
-                    Read(codec_.StoredRoot(shared.root), shared.blocks[job.block]);
+                    Read(shared.root, shared.blocks[job.block]);
   std::optional<StoreLoad> load =
       mailbox_.With([&](DiskQueue& queue) { return queue.EndRead(job, read); });
   if (!load.has_value()) return;
@@ -321,8 +348,9 @@ void DiskStore::Do(const DiskQueue::BlockRead& job) {
   mailbox_.Reply(&replies);
 }
 
-bool DiskStore::Read(const BlockHash& stored_root, const StoreLoad::Block& block) {
-  if (drops_.IsHidden(stored_root)) return false;
+bool DiskStore::Read(const BlockHash& root, const StoreLoad::Block& block) {
+  if (IsHidden(root)) return false;
+  const BlockHash stored_root = codec_.StoredRoot(root);
   const BlockHash name = codec_.StoredName(block.name, block.group);
   const std::span<std::byte> buffer = block.buffer.bytes();
   const size_t bytes = codec_.sealed_bytes(block.group);
@@ -481,9 +509,9 @@ std::shared_ptr<DiskJournal> DiskStore::OpenJournal() {
   }
   const bool is_unmounted = files_.RestoreDirectory() == ENODEV;
   DiskWatch::BeginStep();
-  const StatusOr<std::shared_ptr<DiskJournal>> opened = DiskJournal::Open(options_.directory);
-  SetProblem(is_unmounted && !opened.ok() ? kUnmountedDisk
-                                          : std::string(MessageOf(opened.status())));
+  StatusOr<std::shared_ptr<DiskJournal>> opened = Internal("{}", kUnmountedDisk);
+  if (!is_unmounted) opened = DiskJournal::Open(options_.directory);
+  SetProblem(std::string(MessageOf(opened.status())));
   journal = opened.ok() ? *opened : nullptr;
   remembered_ = opened.ok() ? journal->ReadDay() : DiskJournal::Day();
   {

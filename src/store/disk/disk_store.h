@@ -14,7 +14,7 @@
 //
 // Thread: as BlockStore. Eight threads of low priority read and write blocks. One more, the keeper,
 // lists the directory, and keeps it within its size limit. The last one, the watcher, never uses the
-// disk, so it can report that the others hang.
+// disk, so it can report that the others hang. The first DropRoot starts another thread for renames.
 #ifndef KVASIR_STORE_DISK_DISK_STORE_H_
 #define KVASIR_STORE_DISK_DISK_STORE_H_
 
@@ -29,6 +29,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "io/disk_calls.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/disk/disk_drops.h"
@@ -58,6 +59,9 @@ class DiskStore final : public BlockStore {
     std::string model = {};  // For `kvasir list`. Empty: the roots get no name.
     // A clear that fails is repeated after a restart. A storage node leaves that to its servers.
     bool keeps_clears = false;
+    // Set if the directory's disk is unmounted or hangs. Then Open makes no call to it, and the store
+    // begins to work when the disk is back.
+    std::optional<FolderDisk> absent_disk = {};
   };
 
   // Creates the directory. An error says why it cannot be used.
@@ -90,6 +94,8 @@ class DiskStore final : public BlockStore {
   void Search(DiskQueue::Search search) { mailbox_.Post(std::move(search)); }
   // Drops the offers of a block, and waits for a write that has begun.
   void CancelWrites(const BlockHash& name);
+  // As DropRoot, but it waits for the renames, and calls `on_step` after each.
+  void DropRootNow(const BlockHash& root, const std::function<void()>& on_step);
   // These three take names as the codec gives them, and may wait for the file system.
   void Erase(const BlockHash& stored_root, const BlockHash& stored_name);
   bool Contains(const BlockHash& stored_root, const BlockHash& stored_name) const;
@@ -114,6 +120,9 @@ class DiskStore final : public BlockStore {
  private:
   DiskStore(Options options, BlockCodec codec);
 
+  void OrderDrop(const BlockHash& root);
+  void CarryOutDrop(const BlockHash& root, const std::function<void()>& on_step);
+  bool IsHidden(const BlockHash& root) const;
   void FollowOthers();
   void SetProblem(const std::string& reason);
 
@@ -125,7 +134,7 @@ class DiskStore final : public BlockStore {
   void Do(const DiskQueue::BlockRead& job);
   void Do(const std::shared_ptr<DiskQueue::Writing>& writing);
   bool Holds(const DiskIndex::Entry& block, bool checks_file, std::vector<DiskChange>* changes);
-  bool Read(const BlockHash& stored_root, const StoreLoad::Block& block);
+  bool Read(const BlockHash& root, const StoreLoad::Block& block);
   bool MayWrite(uint64_t bytes);
   int Write(const StoreOffer& offer, const DiskIndex::Entry& entry);
 
@@ -156,6 +165,7 @@ class DiskStore final : public BlockStore {
   DiskSpace space_;
   DiskDrops drops_;
   DiskWatch watch_;
+  DiskCalls drop_calls_{kMarkPatienceUs};
 
   // Held from the end of a write until the index shows it, and taken before all other locks.
   Mutex write_end_mutex_;

@@ -453,12 +453,32 @@ TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {
     std::this_thread::sleep_for(std::chrono::microseconds(round * 20));
     store->DropRoot(Root());
     Settle();
+    while (!store->UnconfirmedDrops(Root()).empty()) std::this_thread::yield();
     std::error_code error;  // The store may delete the folder at any moment.
     const bool is_empty = fs::is_empty(FileOf(1, 0).parent_path(), error);
     EXPECT_TRUE(is_empty || error == std::errc::no_such_file_or_directory) << "round " << round;
     EXPECT_EQ(store->numbers().blocks, 0u) << "round " << round;
     EXPECT_EQ(Load(*store, 1, 6), 0u);
   }
+}
+
+TEST_F(DiskStoreTest, TheDropOfAnOwnerWhoseNotesCannotBeListedHidesItsRootsAndWaits) {
+  const BlockHash owner = Root(9);
+  ASSERT_FALSE(owners_->Add(Root(), owner, /*tenant=*/0).has_value());
+  const auto store = Open();
+  Offer(*store, 1, 0);
+  Settle();
+  const fs::path notes = folder_ + "/owner-" + ToHex(codec_.StoredRoot(owner));
+  fs::rename(notes, folder_ + "/notes");
+  fs::create_symlink(notes, notes);  // Unlike a lack of permissions, a loop also stops root.
+  store->DropRootNow(owner, /*on_step=*/[] {});
+  EXPECT_NE(store->UnconfirmedDrops(owner).at(0).reason, "");
+  EXPECT_EQ(Load(*store, 1, 1), 0u);
+  fs::create_directory_symlink("notes", folder_ + "/link");
+  fs::rename(folder_ + "/link", notes);
+  StoreReplies none;
+  PollUntil(*store, &none, [&] { return store->UnconfirmedDrops(owner).empty(); });
+  EXPECT_FALSE(fs::exists(FileOf(1, 0)));
 }
 
 TEST_F(DiskStoreTest, LeavesTheModeOfADirectoryAsItIs) {

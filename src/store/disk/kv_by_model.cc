@@ -1,7 +1,11 @@
 #include "store/disk/kv_by_model.h"
 
+#include <unistd.h>
+
+#include <cerrno>
 #include <ctime>
 #include <memory>
+#include <system_error>
 
 #include "store/disk/disk_files.h"
 #include "store/disk/disk_journal.h"
@@ -25,6 +29,20 @@ std::map<std::string, KvOfModel> ListKvByModel(const std::string& directory) {
   return by_model;
 }
 
+Status CheckKvIsListable(const std::string& directory) {
+  const DiskFiles files(directory);
+  std::vector<std::string> folders = {directory};
+  for (const BlockHash& root : files.Roots()) folders.push_back(files.FolderOf(root));
+  for (const std::string& folder : folders) {
+    const int error = ::access(folder.c_str(), R_OK | X_OK) == 0 ? 0 : errno;
+    // A running server may just have removed a root's folder.
+    if (error == 0 || (error == ENOENT && folder != directory)) continue;
+    return Internal("{}: cannot look for KV: {}; check the path, its permissions and its disk",
+                    folder, std::generic_category().message(error));
+  }
+  return OkStatus();
+}
+
 StatusOr<uint64_t> RemoveKv(const std::string& directory, const KvOfModel& kv) {
   const StatusOr<std::shared_ptr<DiskJournal>> journal = DiskJournal::Open(directory);
   if (!journal.ok())
@@ -38,7 +56,7 @@ StatusOr<uint64_t> RemoveKv(const std::string& directory, const KvOfModel& kv) {
     const DiskChange change = {DiskChange::Kind::kErased, block};
     (*journal)->Append({&change, 1});
     files.Remove(block);
-    if (files.Exists(block))
+    if (!files.IsGone(block))
       return Internal("{}: cannot remove KV; check its permissions", files.FolderOf(block.root));
     bytes += block.bytes;
   }

@@ -23,6 +23,8 @@ struct KvOfModel {
 inline constexpr const char* kUnknownModel = "unknown";
 
 std::map<std::string, KvOfModel> ListKvByModel(const std::string& directory);
+// Fails if that list may lack KV, because the directory is missing or a folder is unreadable.
+Status CheckKvIsListable(const std::string& directory);
 
 // Deletes the blocks, tells the servers, and returns the freed bytes. Blocks that may be unexpired
 // responses of release 0.3.0 stay (store/records/old_blocks.h).

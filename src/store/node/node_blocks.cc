@@ -26,6 +26,12 @@ uint32_t NodeGroupOf(size_t sealed_bytes) {
   return static_cast<uint32_t>(sealed_bytes - BlockCodec::kHeaderBytes);
 }
 
+// kNever if the file cannot be read.
+TimeUs WriteTimeOfFile(const DiskFiles& files, const NodeKey& key) {
+  std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
+  return files.ReadStart({key.name, key.root}, start) ? BlockLabel::Read(start).written_at : kNever;
+}
+
 }  // namespace
 
 bool IsSoundBlock(const BlockHash& name, std::span<std::byte> sealed) {
@@ -33,13 +39,15 @@ bool IsSoundBlock(const BlockHash& name, std::span<std::byte> sealed) {
          BlockCodec::ForNode().Open(name, NodeGroupOf(sealed.size()), sealed);
 }
 
-NodeBlocks::NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster)
+NodeBlocks::NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster,
+                       TimeUs disk_patience_us)
     : table_(std::move(table)),
       disk_(std::move(disk)),
+      disk_calls_(std::make_shared<DiskCalls>(disk_patience_us)),
       writing_bytes_(std::make_shared<std::atomic<size_t>>(0)),
       in_cluster_(in_cluster),
       started_at_(UnixTimeUs()),
-      tombstones_(disk_ != nullptr ? disk_->files().directory() : "") {}
+      tombstones_(disk_ != nullptr ? disk_->files().directory() : "", disk_calls_) {}
 
 NodeNumbers NodeBlocks::numbers() const {
   NodeNumbers numbers = totals_;
@@ -72,8 +80,14 @@ std::shared_ptr<const NodeBlocks::Finding> NodeBlocks::Find(const BlockHash& roo
 }
 
 bool NodeBlocks::Contains(const NodeKey& key) const {
-  return !IsWithheld(key) &&
-         (table_.Contains(key.name) || (disk_ != nullptr && disk_->Contains(key.root, key.name)));
+  return !IsWithheld(key) && (table_.Contains(key.name) || IsOnDisk(key));
+}
+
+// Until the directory has been read, only the file can tell.
+bool NodeBlocks::IsOnDisk(const NodeKey& key) const {
+  if (disk_ == nullptr) return false;
+  const auto contains = [disk = disk_.get(), key] { return disk->Contains(key.root, key.name); };
+  return disk_->was_read() ? contains() : disk_calls_->Ask(contains).value_or(false);
 }
 
 void NodeBlocks::Use(const NodeKey& key, TimeUs now) {
@@ -83,7 +97,7 @@ void NodeBlocks::Use(const NodeKey& key, TimeUs now) {
 
 NodeBlocks::Polled<NodeBlocks::Header> NodeBlocks::HeaderOf(const NodeKey& key, TimeUs now) {
   const Replaceable<std::optional<Header>> on_disk;
-  if (table_.Contains(key.name) || disk_ == nullptr || !disk_->Contains(key.root, key.name)) {
+  if (table_.Contains(key.name) || !IsOnDisk(key)) {
     on_disk.Set(Header());
   } else {
     disk_->Ask([&files = disk_->files(), key, on_disk] {
@@ -225,23 +239,44 @@ Status NodeBlocks::Erase(const NodeKey& key) {
   if (disk_ == nullptr) return OkStatus();
   // A load or a write that is under way would bring the block back.
   for (const auto& [ticket, transfer] : readings_) transfer->dropped |= transfer->key == key;
-  disk_->CancelWrites(key.name);
-  disk_->Erase(key.root, key.name);
-  if (!disk_->files().Exists({key.name, key.root})) return OkStatus();
+  const std::optional<bool> is_gone = disk_calls_->Ask([disk = disk_.get(), key] {
+    disk->CancelWrites(key.name);
+    disk->Erase(key.root, key.name);
+    return disk->files().IsGone({key.name, key.root});
+  });
+  if (!is_gone.has_value()) return Internal("the disk of {} does not answer", disk_->address());
+  if (*is_gone) return OkStatus();
   return Internal("cannot delete files in {}", disk_->files().FolderOf(key.root));
 }
 
 void NodeBlocks::Own(const BlockHash& owner, const BlockHash& root) {
   const bool is_new = std::ranges::count(owners_->OwnersOf(root), owner) == 0;
   if (const auto forgotten = owners_->Add(root, owner, /*tenant=*/0)) EraseFromMemory({*forgotten});
-  if (is_new && disk_ != nullptr) disk_->NoteOwners(root);
+  if (is_new && disk_ != nullptr)
+    disk_calls_->Ask([disk = disk_.get(), root] { return disk->NoteOwners(root); });
+}
+
+// Empty if the disk hangs.
+std::vector<BlockHash> NodeBlocks::NotedRootsOf(const BlockHash& owner) const {
+  const auto list = [disk = disk_.get(), owner] { return disk->RootsOf(owner); };
+  return disk_calls_->Ask(list).value_or(std::vector<BlockHash>());
+}
+
+// False if the disk hangs or has refused.
+bool NodeBlocks::DropFromDisk(const BlockHash& root) {
+  const auto drop = [disk = disk_.get(), &calls = *disk_calls_, root] {
+    disk->DropRootNow(root, /*on_step=*/[&calls] { calls.NoteProgress(); });
+    const auto has_failed = [](const UnconfirmedDrop& each) { return !each.reason.empty(); };
+    return std::ranges::none_of(disk->UnconfirmedDrops(root), has_failed);
+  };
+  return disk_calls_->Ask(drop).value_or(false);
 }
 
 std::set<BlockHash> NodeBlocks::WithOwnedRoots(const BlockHash& root) const {
   std::set<BlockHash> roots = {root};
   const auto add = std::inserter(roots, roots.end());
   std::ranges::copy(owners_->RootsOf(root), add);
-  if (disk_ != nullptr) std::ranges::copy(disk_->RootsOf(root), add);
+  if (disk_ != nullptr) std::ranges::copy(NotedRootsOf(root), add);
   return roots;
 }
 
@@ -259,13 +294,11 @@ bool NodeBlocks::DropRoot(const BlockHash& root) {
   if (disk_ == nullptr) return true;
   // The disk may lack a note, as while it writes a root's first block. Emptied roots need no drop.
   const bool index_lags = *writing_bytes_ > 0 || !disk_->was_read();
+  bool dropped = true;
   for (const BlockHash& owned : owners_->RootsOf(root)) {
-    if (index_lags || disk_->index().HasRoot(owned)) disk_->DropRoot(owned);
+    if (index_lags || disk_->index().HasRoot(owned)) dropped &= DropFromDisk(owned);
   }
-  disk_->DropRoot(root);
-  const std::vector<UnconfirmedDrop> drops = disk_->UnconfirmedDrops(root);
-  return std::all_of(drops.begin(), drops.end(),
-                     [](const UnconfirmedDrop& drop) { return drop.reason.empty(); });
+  return DropFromDisk(root) && dropped;
 }
 
 bool NodeBlocks::Delete(const NodeKey& key) {
@@ -283,12 +316,12 @@ bool NodeBlocks::ClearSlice(const BlockHash& owner, TimeUs age_us) {
   constexpr size_t kRootsInSlice = 128;
   if (disk_ == nullptr || PrecedesStart(age_us)) return false;
   std::set<BlockHash> slice;
-  for (const BlockHash& root : disk_->RootsOf(owner)) {
+  for (const BlockHash& root : NotedRootsOf(owner)) {
     if (slice.size() < kRootsInSlice && disk_->index().HasRoot(root)) slice.insert(root);
   }
   if (slice.size() < kRootsInSlice) return false;
   EraseFromMemory(slice);
-  for (const BlockHash& root : slice) disk_->DropRoot(root);
+  for (const BlockHash& root : slice) DropFromDisk(root);  // Clear reports what has failed.
   return true;
 }
 
@@ -330,19 +363,11 @@ bool NodeBlocks::EraseCleared(const Tombstone& clear) {
   bool dropped = true;
   for (const BlockHash& root : WithOwnedRoots(clear.key.root)) {
     std::vector<BlockHash> covered;
-    // True ends the search.
-    const auto check = [&](const BlockHash& name, TimeUs written_at) {
-      if (written_at <= clear.at) covered.push_back(name);
-      return was_missed && !covered.empty();
-    };
     table_.AnyBlock(root, [&](const BlockHash& name, const BlockLabel& label) {
-      return check(name, label.written_at);
+      if (label.written_at <= clear.at) covered.push_back(name);
+      return was_missed && !covered.empty();  // True ends the search.
     });
-    if (disk_ != nullptr) {
-      disk_->files().AnyBlock(root, [&](const BlockHash& name) {
-        return check(name, WrittenAt({root, name}));
-      });
-    }
+    if (disk_ != nullptr) dropped &= AddCoveredFiles(root, clear.at, was_missed, &covered);
     if (was_missed && !covered.empty()) {
       dropped &= DropRoot(root);
     } else {
@@ -352,14 +377,38 @@ bool NodeBlocks::EraseCleared(const Tombstone& clear) {
   return dropped;
 }
 
-// kNever if there is no such block.
+// Adds the root's files that were written until `at`, or only the first if it `needs_one`. False if
+// the disk hangs or is unmounted.
+bool NodeBlocks::AddCoveredFiles(const BlockHash& root, TimeUs at, bool needs_one,
+                                 std::vector<BlockHash>* covered) const {
+  const auto names = std::make_shared<std::vector<BlockHash>>();
+  const auto list = [&files = disk_->files(), &calls = *disk_calls_, root, at, needs_one, names] {
+    files.AnyBlock(root, [&](const BlockHash& name) {
+      calls.NoteProgress();
+      if (WriteTimeOfFile(files, {root, name}) <= at) names->push_back(name);
+      return needs_one && !names->empty();
+    });
+    return !files.disk().IsUnmounted();
+  };
+  if (!disk_calls_->Ask(list).value_or(false)) return false;
+  covered->insert(covered->end(), names->begin(), names->end());
+  return true;
+}
+
+// kNever if there is no such block. One that may be on an absent disk counts as older than all.
 TimeUs NodeBlocks::WrittenAt(const NodeKey& key) const {
-  std::array<std::byte, BlockLabel::kOffset + sizeof(BlockLabel)> start{};
-  if (disk_ != nullptr && disk_->files().ReadStart({key.name, key.root}, start)) {
-    return BlockLabel::Read(start).written_at;
+  std::optional<TimeUs> on_disk = kNever;
+  if (disk_ != nullptr) {
+    const auto read = [&files = disk_->files(), key]() -> std::optional<TimeUs> {
+      const TimeUs at = WriteTimeOfFile(files, key);
+      if (at == kNever && files.disk().IsUnmounted()) return std::nullopt;
+      return at;
+    };
+    on_disk = disk_calls_->Ask(read).value_or(std::nullopt);
   }
+  if (on_disk.has_value() && *on_disk != kNever) return *on_disk;
   const auto buffer = table_.Get(key.name, table_.SizeOf(key.name).value_or(0));
-  return buffer.has_value() ? BlockLabel::Read(buffer->bytes()).written_at : kNever;
+  return buffer.has_value() ? BlockLabel::Read(buffer->bytes()).written_at : on_disk.value_or(0);
 }
 
 TimeUs NodeBlocks::ErasedAt(const NodeKey& key) const {

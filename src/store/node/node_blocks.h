@@ -5,6 +5,7 @@
 // share it. Blocks that were evicted from memory are read from the disk again.
 //
 // Find and Get do not wait for the disk. They return an object that is ready now, or after a later Turn.
+// Changes wait for it through DiskCalls. While the disk hangs they fail, and memory is still served.
 // Invariant: a change succeeds only if a restart cannot undo it: the earlier block's file is gone,
 //            and the tombstone is saved. A change that fails may still hide the earlier block.
 // Thread:    one; any may call disk().
@@ -27,6 +28,7 @@
 
 #include "base/clock.h"
 #include "base/status.h"
+#include "io/disk_calls.h"
 #include "store/block_codec.h"
 #include "store/disk/disk_store.h"
 #include "store/node/block_label.h"
@@ -101,7 +103,10 @@ class NodeBlocks {
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory.
   // Only a node `in_cluster` labels its blocks and keeps their tombstones.
-  NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster);
+  // `disk_patience_us` is as for DiskCalls.
+  NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster,
+             TimeUs disk_patience_us = 0);
+  ~NodeBlocks() { disk_calls_->Finish(); }
 
   std::shared_ptr<const Finding> Find(const BlockHash& root, std::vector<BlockHash> names,
                                       TimeUs now);
@@ -169,6 +174,9 @@ class NodeBlocks {
 
  private:
   bool Confirm(Status erasure = OkStatus());
+  bool IsOnDisk(const NodeKey& key) const;
+  std::vector<BlockHash> NotedRootsOf(const BlockHash& owner) const;
+  bool DropFromDisk(const BlockHash& root);
   std::set<BlockHash> WithOwnedRoots(const BlockHash& root) const;
   void EraseFromMemory(const std::set<BlockHash>& roots);
   bool PrecedesStart(TimeUs age_us) const;
@@ -177,6 +185,8 @@ class NodeBlocks {
   void WriteToDisk();
   void OfferToDisk(const DiskIndex::Entry& entry);
   bool EraseCleared(const Tombstone& clear);
+  bool AddCoveredFiles(const BlockHash& root, TimeUs at, bool needs_one,
+                       std::vector<BlockHash>* covered) const;
   TimeUs WrittenAt(const NodeKey& key) const;
   bool HasLiveFile(const BlockHash& name) const;
   bool IsWithheld(const NodeKey& key) const {
@@ -185,6 +195,7 @@ class NodeBlocks {
 
   NodeTable table_;
   const std::unique_ptr<DiskStore> disk_;
+  const std::shared_ptr<DiskCalls> disk_calls_;
   const std::shared_ptr<RootOwners> owners_ =
       disk_ != nullptr ? disk_->owners() : std::make_shared<RootOwners>();
   // Bytes of blocks that the disk has not written yet. Shared with their buffers.

@@ -18,6 +18,7 @@ constexpr ptrdiff_t kMaxGuests = 256;  // Connections that have not logged in.
 constexpr int kAcceptsAtOnce = 16;
 constexpr TimeUs kAcceptPause = 100'000;  // While the process has no descriptor left.
 constexpr TimeUs kServerTurn = 1'000'000;
+constexpr TimeUs kNodeDiskPatienceUs = 4'000'000;  // A server gives a node up after 5 s of silence.
 constexpr TimeUs kLogRefusalsEvery = 60'000'000;
 
 }  // namespace
@@ -39,7 +40,7 @@ NodeServer::NodeServer(const Options& options, Listener listener, BlockMemory me
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       listener_(std::move(listener)),
       blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk),
-              options.in_cluster),
+              options.in_cluster, kNodeDiskPatienceUs),
       records_(options.records, {options.in_cluster, options.log}, wake_.get()) {
   KV_CHECK(wake_.get() >= 0);
   Publish();

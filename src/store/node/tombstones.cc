@@ -35,6 +35,27 @@ void ReserveBehindEnd(int file) {
 // The line end comes first, so that a torn line does not spoil the next.
 std::string LineOf(const Tombstone& tombstone) { return '\n' + tombstone.Text(); }
 
+struct AppendedLines {
+  size_t count = 0;
+  std::string failure = {};  // Why the other lines are not written.
+};
+
+AppendedLines AppendLines(const FolderDisk& disk, const std::string& path,
+                          const std::vector<std::string>& lines) {
+  const auto failure = [](size_t count, int error) {
+    return AppendedLines{count, std::generic_category().message(error)};
+  };
+  if (disk.IsUnmounted()) return {0, kUnmountedDisk};
+  const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
+  if (file.get() < 0) return failure(0, errno);
+  for (size_t i = 0; i < lines.size(); ++i) {
+    const ssize_t written = ::write(file.get(), lines[i].data(), lines[i].size());
+    if (written != std::ssize(lines[i])) return failure(i, written < 0 ? errno : ENOSPC);
+  }
+  ReserveBehindEnd(file.get());
+  return {lines.size()};
+}
+
 }  // namespace
 
 // Each tombstone is stored once, and B-trees order pointers to it: about 112 bytes in all.
@@ -78,8 +99,11 @@ std::optional<Tombstone> Tombstone::Parse(std::string_view text) {
   return Tombstone{*key, *at};
 }
 
-Tombstones::Tombstones(const std::string& directory)
-    : path_(directory.empty() ? "" : directory + "/tombstones"), table_(std::make_unique<Table>()) {
+Tombstones::Tombstones(const std::string& directory, std::shared_ptr<DiskCalls> calls)
+    : calls_(std::move(calls)),
+      disk_(FolderDisk::Of(directory)),
+      path_(directory.empty() ? "" : directory + "/tombstones"),
+      table_(std::make_unique<Table>()) {
   if (path_.empty()) return;
   std::ifstream file(path_);
   for (std::string line; std::getline(file, line); ++line_count_) {
@@ -122,33 +146,39 @@ Status Tombstones::Save() {
   return Append();
 }
 
-Status Tombstones::Append() {
-  const auto failure = [this](int error) {
-    return Internal("cannot write {}: {}", path_, std::generic_category().message(error));
-  };
-  const Descriptor file(::open(path_.c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
-  if (file.get() < 0) return failure(errno);
-  for (auto row = table_->FirstAfter(saved_number_); row != table_->by_number.end(); ++row) {
-    const std::string line = LineOf(**row);
-    const ssize_t written = ::write(file.get(), line.data(), line.size());
-    if (written != std::ssize(line)) return failure(written < 0 ? errno : ENOSPC);
-    saved_number_ = (*row)->number;
-    ++line_count_;
-  }
-  ReserveBehindEnd(file.get());
+Status Tombstones::Append() { return AppendRows(path_, &saved_number_, &line_count_); }
+
+// Writes the rows after the number `last_written`, a page at a time, and advances both counters.
+Status Tombstones::AppendRows(const std::string& path, uint64_t* last_written, size_t* line_count) {
+  auto row = table_->FirstAfter(*last_written);
+  do {
+    std::vector<std::string> lines;
+    for (auto next = row; next != table_->by_number.end() && lines.size() < kPageCount; ++next)
+      lines.push_back(LineOf(**next));
+    const std::optional<AppendedLines> appended = calls_->Ask(
+        [disk = disk_, path, lines = std::move(lines)] { return AppendLines(disk, path, lines); });
+    if (!appended.has_value()) return Internal("cannot write {}: the disk does not answer", path);
+    for (size_t i = 0; i < appended->count; ++i, ++row) *last_written = (*row)->number;
+    *line_count += appended->count;
+    if (!appended->failure.empty()) return Internal("cannot write {}: {}", path, appended->failure);
+  } while (row != table_->by_number.end());
   return OkStatus();
 }
 
 // If the disk has no room for a second file, the first one grows until the next try.
 void Tombstones::Compact() {
   const std::string new_path = path_ + ".new";
-  std::ofstream file(new_path);
-  for (const Table::Row* row : table_->by_number) file << LineOf(*row);
-  file.close();
-  if (file.good() && ::rename(new_path.c_str(), path_.c_str()) == 0) {
+  const auto remove_new = [new_path] { return ::unlink(new_path.c_str()); };
+  const auto replace = [new_path, path = path_] {
+    return ::rename(new_path.c_str(), path.c_str());
+  };
+  uint64_t last_written = 0;
+  size_t line_count = 0;
+  if (calls_->Ask(remove_new).has_value() &&
+      AppendRows(new_path, &last_written, &line_count).ok() && calls_->Ask(replace) == 0) {
     saved_number_ = last_number_;
   } else {
-    ::unlink(new_path.c_str());
+    calls_->Ask(remove_new);
   }
   line_count_ = table_->rows.size();
 }

@@ -18,6 +18,8 @@
 
 #include "base/clock.h"
 #include "base/status.h"
+#include "io/disk_calls.h"
+#include "io/private_folder.h"
 #include "store/node/node_protocol.h"
 
 namespace kvasir {
@@ -35,7 +37,10 @@ class Tombstones {
   static constexpr size_t kMaxCount = size_t{1} << 18;
   static constexpr size_t kPageCount = 256;
 
-  explicit Tombstones(const std::string& directory);  // Empty: in memory only.
+  // With an empty `directory`, they are only in memory. The file is written through `calls`.
+  explicit Tombstones(
+      const std::string& directory,
+      std::shared_ptr<DiskCalls> calls = std::make_shared<DiskCalls>(/*patience_us=*/0));
   ~Tombstones();
 
   TimeUs TimeOf(const NodeKey& key) const;  // -1: there is none.
@@ -49,8 +54,11 @@ class Tombstones {
   struct Table;
 
   Status Append();
+  Status AppendRows(const std::string& path, uint64_t* last_written, size_t* line_count);
   void Compact();
 
+  const std::shared_ptr<DiskCalls> calls_;
+  const FolderDisk disk_;
   const std::string path_;
   const std::unique_ptr<Table> table_;
   size_t line_count_ = 0;

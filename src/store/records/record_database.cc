@@ -9,7 +9,6 @@
 #include <utility>
 
 #include "io/descriptor.h"
-#include "io/private_folder.h"
 #include "store/quota_room.h"
 
 namespace kvasir {
@@ -92,8 +91,7 @@ bool IsQuotaOfFilesFull(const std::string& directory) {
 
 }  // namespace
 
-RecordDatabase::RecordDatabase(std::string directory)
-    : directory_(std::move(directory)), device_(DeviceOfFolder(directory_)) {}
+RecordDatabase::RecordDatabase(FolderDisk disk) : disk_(std::move(disk)) {}
 
 int64_t RecordDatabase::Row::Number(int column) const {
   return sqlite3_column_int64(statement, column);
@@ -110,16 +108,19 @@ bool RecordDatabase::ProbeWrite() {
 }
 
 void RecordDatabase::FillReserve() {
-  if (!directory_.empty()) reserve_.Fill(directory_);
+  if (!directory_.empty() && !disk_.IsUnmounted()) reserve_.Fill(directory_);
 }
 
 // Reading must not create the database, so that it also works on a full disk.
 bool RecordDatabase::IsUnused() const {
   if (directory_.empty()) return database_ == nullptr;
   struct stat file = {};
-  if (::stat((directory_ + kRecordsFile).c_str(), &file) != 0)
-    return errno == ENOENT || errno == ENOTDIR;
-  return file.st_size == 0;
+  const bool is_unused = ::stat((directory_ + kRecordsFile).c_str(), &file) == 0
+                             ? file.st_size == 0
+                             : errno == ENOENT || errno == ENOTDIR;
+  // The responses on an unmounted disk return with it.
+  if (!is_unused || !disk_.IsUnmounted()) was_unused_ = is_unused;
+  return was_unused_;
 }
 
 Status RecordDatabase::Open() {
@@ -132,8 +133,11 @@ Status RecordDatabase::Open() {
   }
   const bool on_disk = !directory_.empty();
   const std::string path = on_disk ? directory_ + kRecordsFile : ":memory:";
-  if (on_disk) {  // SQLite would create a file that all users can read.
-    EnsurePrivateFolder(directory_, device_);  // If that fails, so does SQLite.
+  if (on_disk) {
+    // After another failure, SQLite fails too.
+    if (EnsurePrivateFolder(disk_) == ENODEV) return Internal("{}: {}", path, kUnmountedDisk);
+    was_unused_ = false;
+    // SQLite would create a file that all users can read.
     const Descriptor created(::open(path.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   }
   const auto execute = [this](const char* sql) {

@@ -13,6 +13,7 @@
 
 #include "base/status.h"
 #include "io/disk_reserve.h"
+#include "io/private_folder.h"
 
 struct sqlite3;
 struct sqlite3_stmt;
@@ -33,8 +34,8 @@ class RecordDatabase {
   using OnRow = std::function<void(const Row&)>;
   static constexpr StatusCode kDiskIsFull = StatusCode::kUnavailable;
 
-  // With an empty `directory`, it is in memory.
-  explicit RecordDatabase(std::string directory);
+  // With an empty path, it is in memory.
+  explicit RecordDatabase(FolderDisk disk);
   ~RecordDatabase() { Close(); }
 
   // `work` is repeated if the disk is full. A read skips it while nothing was ever written.
@@ -66,8 +67,9 @@ class RecordDatabase {
   Status TransactWithReserve(Purpose purpose, const std::function<Status()>& work);
   Status LastError();
 
-  const std::string directory_;
-  const uint64_t device_;  // The directory's, at the start.
+  const FolderDisk disk_;
+  const std::string directory_ = disk_.path;
+  mutable bool was_unused_ = false;  // When its disk was last seen mounted.
   DiskReserve reserve_;
   sqlite3* database_ = nullptr;
   bool keeps_conversations_ = false;

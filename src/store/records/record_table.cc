@@ -319,6 +319,12 @@ StatusOr<int64_t> RecordTable::RoomFor(const std::string& name) {
   return static_cast<int64_t>(options_.max_bytes) - used;
 }
 
+StatusOr<bool> RecordTable::HasTexts() {
+  KV_ASSIGN_OR_RETURN(const int64_t found,
+                      database_.Read("SELECT 1 FROM records WHERE is_tombstone = 0 LIMIT 1"));
+  return found != 0;
+}
+
 Status RecordTable::MarkSent(const std::vector<Record>& records) {
   if (records.empty()) return OkStatus();
   return database_.Transact(kErase, [&] {

@@ -33,6 +33,7 @@ class RecordTable {
   struct Options {
     std::string directory = {};  // Empty: in memory.
     uint64_t max_bytes = kMemoryRecordsBytes;
+    std::optional<FolderDisk> absent_disk = {};  // Set if the directory's disk is unmounted.
   };
   static constexpr int64_t kRowBytes = 512;  // Charged for each text, besides its bytes.
 
@@ -59,6 +60,7 @@ class RecordTable {
   StatusOr<std::vector<Record>> TombstonesAfter(int64_t* cursor);
   // The room within the quota for a text, which would replace one of the same name.
   StatusOr<int64_t> RoomFor(const std::string& name);
+  StatusOr<bool> HasTexts();
 
   // Takes records out of their outbox. Texts are removed, and tombstones stay.
   Status MarkSent(const std::vector<Record>& records);
@@ -90,7 +92,7 @@ class RecordTable {
   bool BoundTombstones();
 
   const Options options_;
-  RecordDatabase database_{options_.directory};
+  RecordDatabase database_{options_.absent_disk.value_or(FolderDisk::Of(options_.directory))};
   RecordNumbers numbers_;
   std::string store_problem_;
   int64_t last_id_ = 0;

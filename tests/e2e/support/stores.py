@@ -54,14 +54,14 @@ class Etcd:
 class StorageNode(Service):
     """`kvasir store` on a free port. With `disk_in`, it keeps its blocks in a folder of its own below that one."""
 
-    def __init__(self, *options, host="127.0.0.1", memory="32M", disk_in=None, **popen_options):
+    def __init__(self, *options, host="127.0.0.1", memory="32M", disk_in=None, env=None, **popen_options):
         self.port = free_port()
         self.url = f"node://{host}:{self.port}"
         if disk_in is not None:
             self.folder = os.path.join(disk_in, str(self.port))
             options = ("--disk", self.folder, *options)
         super().__init__([BINARY, "store", "--listen", f"{host}:{self.port}", "--memory", memory, *options], NODE_READY,
-                         env=clean_environment(), **popen_options)
+                         env=env or clean_environment(), **popen_options)
 
 
 class Node(StorageNode):
