@@ -41,6 +41,8 @@ enum class Tag : uint8_t {
   kImageName = 0x23,
   kAdapterOffset = 0x24,
   kAdapterName = 0x25,
+  kMemberOffset = 0x26,
+  kMemberName = 0x27,
   kBlock = 0x30,
   kBlockGroup = 0x31,
   kStatePiece = 0x32,
@@ -87,6 +89,15 @@ class Digest {
  private:
   SHA256_CTX context_;
 };
+
+struct MarkTags {
+  Tag offset;
+  Tag name;
+};
+constexpr MarkTags kMarkTags[] = {  // By KvMark::Kind.
+    {Tag::kImageOffset, Tag::kImageName},
+    {Tag::kAdapterOffset, Tag::kAdapterName},
+    {Tag::kMemberOffset, Tag::kMemberName}};
 
 }  // namespace
 
@@ -164,6 +175,11 @@ size_t TokensBeforeMark(std::span<const KvMark> marks, size_t begin, size_t coun
   return marks.empty() ? count : marks.front().offset - begin;
 }
 
+const KvMark* FindMemberMark(std::span<const KvMark> marks) {
+  const auto found = std::ranges::find(marks, KvMark::Kind::kMember, &KvMark::kind);
+  return found == marks.end() ? nullptr : &*found;
+}
+
 BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens,
                     std::span<const KvMark> marks) {
   KV_CHECK(!tokens.empty());
@@ -172,10 +188,9 @@ BlockHash ChildHash(const BlockHash& parent, std::span<const TokenId> tokens,
   digest.Field(Tag::kParent, parent.bytes.data(), parent.bytes.size());
   digest.Field(Tag::kTokens, tokens.data(), tokens.size_bytes());
   for (const KvMark& mark : marks) {
-    const bool is_image = mark.kind == KvMark::Kind::kImage;
-    digest.Number(is_image ? Tag::kImageOffset : Tag::kAdapterOffset, mark.offset);
-    digest.Field(is_image ? Tag::kImageName : Tag::kAdapterName, mark.name.bytes.data(),
-                 mark.name.bytes.size());
+    const MarkTags& tags = kMarkTags[static_cast<size_t>(mark.kind)];
+    digest.Number(tags.offset, mark.offset);
+    digest.Field(tags.name, mark.name.bytes.data(), mark.name.bytes.size());
   }
   return digest.Finish();
 }

@@ -72,10 +72,11 @@ BlockHash RootHash(const KvFormat& format);
 // in the process; blocks under such a root never leave it.
 BlockHash PrivateRoot(const BlockHash& root, uint64_t number);
 
-// The place in a prompt from which its KV depends on more than its tokens: where an image, a tile or
-// an adapter begins. The block with that place has the mark in its hash, and later blocks inherit it.
+// The place in a prompt from which equal tokens no longer mean shared KV. From an image, a tile or an
+// adapter on, the KV has other bytes. From a member's mark on, it belongs to one of the keys that
+// share a root. The block with that place has the mark in its hash, and later blocks inherit it.
 struct KvMark {
-  enum class Kind : uint8_t { kImage, kAdapter };
+  enum class Kind : uint8_t { kImage, kAdapter, kMember };
 
   uint32_t offset = 0;  // In tokens.
   BlockHash name;
@@ -86,6 +87,8 @@ struct KvMark {
 std::span<const KvMark> MarksWithin(std::span<const KvMark> marks, size_t begin, size_t count);
 // How many of these tokens come before the first of those marks.
 size_t TokensBeforeMark(std::span<const KvMark> marks, size_t begin, size_t count);
+// The mark of the kind kMember, of which a prompt has at most one; null if it has none.
+const KvMark* FindMemberMark(std::span<const KvMark> marks);
 
 // The name of `tokens` after `parent`; `marks` lie within them. A partial block has a name of its
 // own. REQUIRES: tokens is not empty.

@@ -172,6 +172,10 @@ uint32_t KvCache::MatchKvTokens(const KvPrompt& prompt) const {
 uint32_t KvCache::Continuation(SequenceId id, std::span<const TokenId> next,
                                std::span<TokenId> out) const {
   const Sequence& sequence = At(id);
+  // Until a member has filled the block with its mark, the branches below are other members' too.
+  const bool is_among_members =
+      !tree_.member(sequence.tail).has_value() && FindMemberMark(sequence.marks) != nullptr;
+  if (is_among_members) return 0;
   return FindContinuation(tree_, sequence.tail, sequence.tail_tokens, next, out);
 }
 
@@ -650,8 +654,7 @@ NodeId KvCache::InsertNode(const Sequence& sequence, const BlockHash& name,
   const NodeId node =
       blocks_.Insert(sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()));
   blocks_.set_transient(blocks[0], sequence.transient);
-  const size_t text = TokensBeforeMark(sequence.marks, tree_.depth(node), tokens.size());
-  tree_.SetComparableTokens(node, static_cast<uint32_t>(text));
+  tree_.SetMarks(node, sequence.marks);
   return node;
 }
 

@@ -11,17 +11,30 @@ constexpr uint32_t kMaxListedPlaces = 4096;
 
 }  // namespace
 
-KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out) const {
+// REQUIRES: the node lies under the root of that member's group.
+bool KvListing::IsListedFor(const BlockHash& member_name, NodeId node) const {
+  const std::optional<KvMark>& member = tree_.member(node);
+  if (!member.has_value() || member->name == member_name) return true;
+  return pins_.pin_count(0, tree_.block(node, 0)) > 0 && pins_.expiry(node) != 0;
+}
+
+KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out,
+                       const std::optional<BlockHash>& group_root) const {
   KvPage page;
   const std::optional<NodeId> root_node = tree_.FindRoot(root);
-  if (!root_node.has_value() || out.empty()) return page;
+  const std::optional<NodeId> group_node =
+      group_root.has_value() ? tree_.FindRoot(*group_root) : std::nullopt;
+  if ((!root_node.has_value() && !group_node.has_value()) || out.empty()) return page;
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0;
        place < places && looked_at < kMaxListedPlaces && page.count < out.size();
        ++place, ++looked_at) {
     const std::optional<NodeId> node = tree_.node_at(place);
-    if (!node.has_value() || tree_.root(*node) != *root_node) continue;
+    if (!node.has_value()) continue;
+    const bool in_group = tree_.root(*node) == group_node;
+    const bool is_listed = in_group ? IsListedFor(root, *node) : tree_.root(*node) == root_node;
+    if (!is_listed) continue;
     KvCachedEntry& entry = out[page.count++];
     const BlockId block = tree_.block(*node, 0);
     const uint32_t pins = pins_.pin_count(0, block);
@@ -30,6 +43,7 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
     entry.parent = tree_.hash(tree_.parent(*node));
     entry.depth = tree_.depth(*node);
     entry.tokens = static_cast<uint32_t>(tree_.tokens(*node).size());
+    entry.in_group = in_group;
     entry.uses = tree_.uses(*node);
     entry.last_use = tree_.last_use(*node);
     entry.pinned = pins > 0;
@@ -43,6 +57,11 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
   }
   if (place < places) page.next = KvCursor{place};
   return page;
+}
+
+std::optional<KvMark> KvListing::MemberOf(const BlockHash& root, const BlockHash& hash) const {
+  const std::optional<NodeId> node = tree_.FindNode(root, hash);
+  return node.has_value() ? tree_.member(*node) : std::nullopt;
 }
 
 uint32_t KvListing::Tokens(const BlockHash& root, const BlockHash& hash,

@@ -1,6 +1,7 @@
 // KvListing: lists or clears what one tenant has cached, in pages that fit between two steps.
 //
-// Every call sees and touches only what is cached under one root, which stands for the tenant.
+// Every call sees and touches only what is cached under the roots that it names. A root stands for
+// the tenant, or for its group.
 // Thread: engine thread. Nothing allocates.
 #ifndef KVASIR_KV_LISTING_H_
 #define KVASIR_KV_LISTING_H_
@@ -26,6 +27,7 @@ struct KvCachedEntry {
   uint32_t depth = 0;       // Tokens before it.
   uint32_t tokens = 0;      // Tokens in this block.
   uint64_t bytes = 0;       // In all groups.
+  bool in_group = false;    // It lies under the root of the tenant's group.
   bool has_state = false;   // A checkpoint lies at its end, and counts in `bytes`.
   uint32_t uses = 0;        // Sequences that had it, including the one that computed it.
   TimeUs last_use = 0;      // When a sequence last began or ended to use it.
@@ -55,7 +57,12 @@ class KvListing {
 
   // Writes at most out.size() entries, and looks at a bounded number of blocks. A block that stays
   // cached from the first page to the last is listed once, in no particular order.
-  KvPage List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out) const;
+  // Under `group_root` it lists the shared blocks, those behind the member mark that has the name
+  // `root`, and the last block of each pin, whose name any member needs to end that pin.
+  KvPage List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out,
+              const std::optional<BlockHash>& group_root = std::nullopt) const;
+  // The member mark that lies in a cached block or before it.
+  std::optional<KvMark> MemberOf(const BlockHash& root, const BlockHash& hash) const;
   // Copies the tokens of a cached block, at most out.size(); 0 if it is not cached any more.
   uint32_t Tokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
   // All tokens up to the end of a cached block; empty if it is not cached. This one allocates.
@@ -73,6 +80,8 @@ class KvListing {
   KvCleared Clear(std::span<const BlockHash> roots, KvCursor from, uint32_t max_looked_at);
 
  private:
+  bool IsListedFor(const BlockHash& member_name, NodeId node) const;
+
   const KvLayout& layout_;
   CachedBlocks& blocks_;
   const PrefixTree& tree_;

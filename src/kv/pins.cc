@@ -62,7 +62,14 @@ void KvPins::End(size_t index) {
 }
 
 KvPin KvPins::Pin(const KvPrompt& prompt, KvPinTerms terms) {
-  return PinPath(FindCachedTokens(tree_, layout_, prompt, prompt.tokens.size(), &path_), terms);
+  uint32_t tokens = FindCachedTokens(tree_, layout_, prompt, prompt.tokens.size(), &path_);
+  if (tokens == 0) return {};
+  // The hit may end in the block that has some member's mark. A pin would keep that member's text
+  // from being cleared, so it ends before that block.
+  const NodeId last = path_[layout_.BlocksFor(tokens) - 1];
+  const std::optional<KvMark>& member = tree_.member(last);
+  if (member.has_value() && tokens <= member->offset) tokens = tree_.depth(last);
+  return PinPath(tokens, terms);
 }
 
 KvPin KvPins::Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms) {
@@ -172,6 +179,8 @@ std::optional<BlockHash> KvPins::Unpin(const KvPrompt& prompt) {
     if (depth < followed) return path_[depth / layout_.block_tokens] == node;
     // A pin may end inside a block that continues with other tokens than the prompt.
     const std::span<const TokenId> tokens = tree_.tokens(node);
+    // The reply would confirm a guess at the text behind another member's mark.
+    if (tree_.open_tokens(node).size() < tokens.size()) return false;
     return tree_.parent(node) == (path_.empty() ? *root : path_.back()) && !rest.empty() &&
            std::equal(rest.begin(), rest.begin() + std::min(rest.size(), tokens.size()),
                       tokens.begin());

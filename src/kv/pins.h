@@ -3,7 +3,7 @@
 // A pin references the blocks that a hit at its end needs: all blocks of the prefix, and in a group
 // with a window those of the last window. With recurrent layers, the hit ends at the prefix's last
 // checkpoint, whose state the pin keeps too. Every call sees only what is cached under one root, which
-// stands for a tenant.
+// stands for a tenant, or for a group of them.
 //
 // Invariant: all pins together hold at most half of the blocks of each group, and of the budget.
 // Thread:    engine thread. Only the first pin of an owner allocates.
@@ -30,7 +30,7 @@ namespace kvasir {
 // pins are few, each counts as one of at most 16 owners: most of 10,000 keys never pin.
 struct KvPinTerms {
   TimeUs until = 0;
-  uint32_t owner = 0;  // Index of an API key.
+  uint32_t owner = 0;  // The number of an API key, or of a group of keys.
   uint32_t owner_count = 1;
 };
 enum class KvPinOutcome : uint8_t {

@@ -115,7 +115,7 @@ std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPromp
     shared = partial->token_count;
   }
   if (next == kNoNode || followed + shared == 0) return std::nullopt;
-  std::span<const TokenId> branch = tree.tokens(next).subspan(shared);
+  std::span<const TokenId> branch = tree.open_tokens(next).subspan(shared);
   if (branch.empty() || rest.size() == shared) return std::nullopt;
   KvDivergence divergence;
   divergence.at = static_cast<uint32_t>(followed) + shared;
@@ -124,9 +124,10 @@ std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPromp
       if (divergence.cached_count == divergence.cached.size()) return divergence;
       divergence.cached[divergence.cached_count++] = token;
     }
+    const bool is_at_member_mark = tree.open_tokens(next).size() < tree.tokens(next).size();
     next = tree.newest_child(next);
-    if (next == kNoNode) return divergence;
-    branch = tree.tokens(next);
+    if (is_at_member_mark || next == kNoNode) return divergence;
+    branch = tree.open_tokens(next);
   }
 }
 

@@ -56,7 +56,8 @@ uint32_t CutToWindows(const PrefixTree& tree, const KvLayout& layout, uint32_t t
                       std::vector<NodeId>* path);
 
 // The first token at which the prompt leaves the cached branch that it follows longest. nullopt if
-// nothing of it is cached, or if it ends or continues where the cached branch ends.
+// nothing of it is cached, or if it ends or continues where the cached branch ends. A branch also ends
+// at a member mark that the prompt has not passed, because the text behind it may be another key's.
 std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPrompt& prompt);
 
 // Finds the newest cached branch that has the tokens `partial` and then `next` after the full block

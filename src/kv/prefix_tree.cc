@@ -220,6 +220,7 @@ NodeId PrefixTree::Insert(NodeId parent_node, const BlockHash& hash,
   above.first_child = id;
   node.token_count = node.comparable_tokens = static_cast<uint32_t>(tokens.size());
   node.root = above.root;
+  node.member = above.member;
   node.depth = above.depth + above.token_count;
   node.uses = 1;
   node.last_use = now_;
@@ -235,6 +236,14 @@ NodeId PrefixTree::Insert(NodeId parent_node, const BlockHash& hash,
             tokens_.begin() + static_cast<ptrdiff_t>(Index(blocks[0]) * size_t{block_tokens_}));
   ++node_count_;
   return id;
+}
+
+void PrefixTree::SetMarks(NodeId id, std::span<const KvMark> marks) {
+  Node& node = At(id);
+  marks = MarksWithin(marks, node.depth, node.token_count);
+  if (marks.empty()) return;
+  node.comparable_tokens = marks.front().offset - node.depth;
+  if (const KvMark* const mark = FindMemberMark(marks)) node.member = *mark;
 }
 
 void PrefixTree::Erase(NodeId id) {
@@ -349,6 +358,12 @@ std::span<const TokenId> PrefixTree::tokens(NodeId id) const {
   if (node.token_count == 0) return {};
   return std::span<const TokenId>(tokens_).subspan(Index(node.blocks[0]) * size_t{block_tokens_},
                                                    node.token_count);
+}
+
+std::span<const TokenId> PrefixTree::open_tokens(NodeId id) const {
+  const Node& node = At(id);
+  if (!node.member.has_value() || node.member->offset < node.depth) return tokens(id);
+  return tokens(id).first(node.member->offset - node.depth);
 }
 
 void PrefixTree::CheckNode(NodeId id) const {

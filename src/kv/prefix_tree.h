@@ -7,6 +7,9 @@
 // prompt leaves a cached branch and to notice a wrong name. The group 0 block of a node exists as
 // long as the node; blocks of the other groups may be missing.
 //
+// Several keys may share a root. The nodes from a key's member mark on are that key's own. Their names
+// hide them from other keys, and a search that compares tokens instead must stop at that mark.
+//
 // A node is referenced in a group while a sequence or a pin uses its block there; the caller says
 // when that changes. Unreferenced blocks may be evicted, the one with the lowest rank first: in group
 // 0 leaves only (eviction.h), in the other groups any, since a lost window block costs only the hits
@@ -15,7 +18,7 @@
 // Invariant: in group 0 the descendants of an unreferenced node are unreferenced (whatever uses a
 //            node uses its ancestors), so all of them can be freed by evicting leaves.
 // Thread:    engine thread; nothing allocates after construction.
-// Cost:      O(1) look-up and insertion, O(log nodes) for a change of references; about 280 bytes a
+// Cost:      O(1) look-up and insertion, O(log nodes) for a change of references; about 320 bytes a
 //            node, and its tokens.
 #ifndef KVASIR_KV_PREFIX_TREE_H_
 #define KVASIR_KV_PREFIX_TREE_H_
@@ -83,8 +86,8 @@ class PrefixTree {
   // 0 < tokens.size() <= block_tokens.
   NodeId Insert(NodeId parent, const BlockHash& hash, std::span<const TokenId> tokens,
                 std::span<const BlockId> blocks);
-  // An image begins in the node after so many of its tokens, unless those are all.
-  void SetComparableTokens(NodeId node, uint32_t count) { At(node).comparable_tokens = count; }
+  // Notes which of its prompt's marks lie in a new node. REQUIRES: it has no children yet.
+  void SetMarks(NodeId node, std::span<const KvMark> marks);
   // Removes a node without children, and its root if nothing uses that any more.
   void Erase(NodeId node);
   // Call before Erase if the node is erased because memory is needed. REQUIRES: it is Victim(0).
@@ -136,6 +139,11 @@ class PrefixTree {
   const BlockHash& hash(NodeId node) const { return At(node).hash; }
   BlockId block(NodeId node, uint32_t group) const { return At(node).blocks[group]; }
   std::span<const TokenId> tokens(NodeId node) const;
+  // The member mark that lies in the node or before it.
+  const std::optional<KvMark>& member(NodeId node) const { return At(node).member; }
+  // The node's tokens that belong to every request that has found its parent: all of them, or those
+  // before the member mark if that lies in this node.
+  std::span<const TokenId> open_tokens(NodeId node) const;
   uint32_t block_tokens() const { return block_tokens_; }
   uint32_t node_count() const { return node_count_; }  // Without roots.
   uint32_t root_count() const { return root_count_; }
@@ -159,8 +167,9 @@ class PrefixTree {
     std::array<BlockId, kMaxKvGroups> blocks{};
     std::array<bool, kMaxKvGroups> unreferenced{};
     bool used = false;
-    uint32_t token_count = 0;  // 0: a root.
-    uint32_t comparable_tokens = 0;
+    uint32_t token_count = 0;        // 0: a root.
+    uint32_t comparable_tokens = 0;  // Those before its first mark.
+    std::optional<KvMark> member;
     uint32_t root_users = 0;
     uint32_t depth = 0;
     uint32_t uses = 0;
