@@ -95,7 +95,7 @@ void Handle(const ApiCall& call) {
   }
 }
 
-// Sets the tenant and the key's name.
+// Sets the tenant, its group and the key's name.
 std::optional<ApiError> Authenticate(ApiCall* call) {
   ApiService& service = call->service;
   const HttpRequest& request = call->request();
@@ -112,6 +112,7 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
   const bool may_route = !tenant.has_value() || service.keys().account(*tenant).may_route;
   if (tenant.has_value()) {
     call->tenant = *tenant;
+    call->group = service.keys().GroupOf(*tenant, request);
     call->key_name =
         may_route ? service.KeyNameOf(*tenant, request) : service.keys().account(*tenant).name;
   }

@@ -56,6 +56,9 @@ void HandlePage(const ApiCall& call);
 // To be called before anything is kept under `root`, the root of the call's `cache_salt`.
 // Returns the generation in which the call has arrived.
 ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root);
+// The same for the root of the call's group, whose generation also ends when any member clears its own
+// root. REQUIRES: the call has a group.
+ClearGeneration NoteUseOfGroup(const ApiCall& call);
 
 // The call as stored responses need it.
 ResponseCall ResponsesOf(const ApiCall& call);

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <charconv>
 #include <map>
+#include <set>
 #include <string_view>
 
 #include "base/check.h"
@@ -46,7 +47,6 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     numbers[accounts_[number].digest] = number;
   }
   listed_.clear();
-  key_count_ = entries.size();
   const bool marks_routers = std::ranges::any_of(entries, &KeyEntry::is_router);
   for (const KeyEntry& entry : entries) {
     const BlockHash digest = DigestOfText(entry.key);
@@ -58,17 +58,37 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     account.meter->SetLimits(entry.limits);
     account.may_route = entry.is_router || !marks_routers;
     account.min_priority = entry.min_priority;
+    account.group = entry.group;
   }
+  std::set<uint32_t> groups;
+  for (const uint32_t number : listed_) {
+    const std::string group = accounts_[number].group;
+    if (group.empty()) continue;
+    const uint32_t group_number = NumberOfGroup(group);
+    accounts_[number].group_number = group_number;
+    groups.insert(group_number);
+  }
+  owner_count_ = entries.size() + groups.size();
+}
+
+// A new group takes the number of an empty account, which is never listed.
+uint32_t ApiKeys::NumberOfGroup(const std::string& group) {
+  const auto [known, is_new] =
+      group_numbers_.emplace(group, static_cast<uint32_t>(accounts_.size()));
+  if (is_new) accounts_.emplace_back();
+  return known->second;
 }
 
 HttpHeaders ApiKeys::IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const {
   HttpHeaders identity;
   if (number.has_value()) {
-    identity.Add(kKeyField,
-                 FormatCheckedKey({*number, static_cast<uint32_t>(size()), account(*number).name}));
+    const Account key = account(*number);
+    identity.Add(kKeyField, FormatCheckedKey({*number, static_cast<uint32_t>(owner_count()),
+                                              key.name, key.group_number, key.group}));
   }
   if (const std::string* client = request.headers.Find(kClientField))
     identity.Add(kClientField, *client);
+  AddRouterGroup(RouterClientOf(request).group, &identity);
   return identity;
 }
 
@@ -76,7 +96,9 @@ void ApiKeys::Adopt(const CheckedKey& checked, std::string_view key) {
   MutexLock lock(mutex_);
   if (checked.number >= accounts_.size()) accounts_.resize(size_t{checked.number} + 1);
   accounts_[checked.number] = {DigestOfText(key), checked.name, nullptr};
-  key_count_ = checked.key_count;
+  accounts_[checked.number].group = checked.group;
+  accounts_[checked.number].group_number = checked.group_number;
+  owner_count_ = checked.key_count;
 }
 
 std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) const {
@@ -87,9 +109,23 @@ std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) cons
   return salt;
 }
 
-size_t ApiKeys::size() const {
+// The salt of a key is empty, or begins with a hexadecimal digit or a slash. So none is that of a group.
+// And a group's name has no slash, so a router's group is never one of this server's own.
+CacheGroup ApiKeys::GroupOf(uint32_t number, const HttpRequest& request) const {
+  const Account key = account(number);
+  const RouterClient client = RouterClientOf(request);
+  if (client.id.empty()) {
+    return key.group.empty() ? CacheGroup() : CacheGroup{"group " + key.group, key.group_number};
+  }
+  // The group of the router's own key does not count, or each of its clients could clear that.
+  if (client.group.empty()) return {};
+  // The pins of all a router's clients count towards the router's key.
+  return {"group " + SaltOf(number, client.group), number, client.id};
+}
+
+size_t ApiKeys::owner_count() const {
   MutexLock lock(mutex_);
-  return key_count_;
+  return owner_count_;
 }
 
 ApiKeys::Account ApiKeys::account(uint32_t number) const {

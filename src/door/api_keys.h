@@ -2,12 +2,14 @@
 //
 // Each key has a number, which is at first its position in the list. The list can be replaced while
 // requests run. A key keeps its number as long as the process lives, also if it leaves the list.
+// A group of keys owns pins as a key does, so it gets a number from the same series.
 // Thread: any.
 #ifndef KVASIR_DOOR_API_KEYS_H_
 #define KVASIR_DOOR_API_KEYS_H_
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -28,6 +30,21 @@ struct KeyEntry {
   KeyLimits limits = {};
   bool is_router = false;
   std::optional<int32_t> min_priority = {};
+  std::string group = {};  // Its members share the KV of system prompts and tools. Empty: none.
+};
+
+// The group of a request's sender. The default value means that it has none.
+struct CacheGroup {
+  // Names the group's root. Stored KV is named after it, so it must stay the same in all releases.
+  std::string salt;
+  uint32_t pin_owner = 0;
+  // The `cache_salt` with which a request arrives if its sender has set none: a router's mark, or empty.
+  std::string unset_cache_salt = {};
+
+  // Whether the group shares in a request with this `cache_salt`.
+  bool Covers(const std::string& cache_salt) const {
+    return !salt.empty() && cache_salt == unset_cache_salt;
+  }
 };
 
 class ApiKeys {
@@ -38,6 +55,8 @@ class ApiKeys {
     std::shared_ptr<KeyMeter> meter;
     bool may_route = true;  // False if the list marks routers, and this key is none.
     std::optional<int32_t> min_priority = {};
+    std::string group = {};
+    uint32_t group_number = 0;
   };
 
   explicit ApiKeys(const std::vector<KeyEntry>& entries);
@@ -50,7 +69,8 @@ class ApiKeys {
   void Adopt(const CheckedKey& checked, std::string_view key) KV_EXCLUDES(mutex_);
 
   bool empty() const { return empty_; }  // Then no key is asked for.
-  size_t size() const KV_EXCLUDES(mutex_);
+  // The listed keys and their groups. Each has an equal share of the room for pins.
+  size_t owner_count() const KV_EXCLUDES(mutex_);
   // The number of the key in the header Authorization or X-Api-Key; nullopt: it is not in the list.
   // The running time does not reveal where a wrong key differs from a right one.
   std::optional<uint32_t> Find(const HttpRequest& request) const KV_EXCLUDES(mutex_);
@@ -59,13 +79,18 @@ class ApiKeys {
   Account account(uint32_t number) const KV_EXCLUDES(mutex_);
   // The salt of a key's KV names, divided further by the request's own salt.
   std::string SaltOf(uint32_t number, const std::string& cache_salt) const KV_EXCLUDES(mutex_);
+  // The group of a request with this key. That of a router's client is the one that the router names.
+  CacheGroup GroupOf(uint32_t number, const HttpRequest& request) const KV_EXCLUDES(mutex_);
 
  private:
+  uint32_t NumberOfGroup(const std::string& group) KV_REQUIRES(mutex_);
+
   const bool empty_;
   mutable Mutex mutex_;
   std::vector<Account> accounts_ KV_GUARDED_BY(mutex_);  // [number]
   std::vector<uint32_t> listed_ KV_GUARDED_BY(mutex_);
-  size_t key_count_ KV_GUARDED_BY(mutex_) = 0;
+  std::map<std::string, uint32_t> group_numbers_ KV_GUARDED_BY(mutex_);
+  size_t owner_count_ KV_GUARDED_BY(mutex_) = 0;
 };
 
 // The priority of a request that asks for `wanted`, within the limits of its key and of its routers.

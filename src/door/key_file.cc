@@ -71,7 +71,7 @@ bool IsWordWithApi(std::string_view line) {
 const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
   if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
     return "has several words; write one key in each line, and # before a title or a note. Only "
-           "name=, role=, min-priority=, max-requests=, tokens-per-minute= and "
+           "name=, cache=, role=, min-priority=, max-requests=, tokens-per-minute= and "
            "computed-tokens-per-minute= may follow a key";
   }
   if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
@@ -127,6 +127,7 @@ bool IsInOtherScript(std::string_view line) {
 // Whether the line has had this setting already; nullopt if `name` is none.
 std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
   if (name == "name=") return !entry.name.empty();
+  if (name == "cache=") return !entry.group.empty();
   if (name == "role=") return entry.is_router;
   if (name == "min-priority=") return entry.min_priority.has_value();
   if (name == "max-requests=") return entry.limits.max_requests != 0;
@@ -150,6 +151,13 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
     entry->name = value;
     if (IsKeyName(value)) return OkStatus();
     return InvalidArgument("name= needs 1 to 64 letters (a to z), digits or . _ - @");
+  }
+  if (name == "cache=") {
+    entry->group = value;
+    if (IsKeyName(value)) return OkStatus();
+    return InvalidArgument(
+        "cache= needs the name of a group, with 1 to 64 letters (a to z), digits or . _ - @; for a "
+        "key that shares nothing, leave it out");
   }
   if (name == "min-priority=") {
     if (read(entry->min_priority.emplace())) return OkStatus();
@@ -228,6 +236,11 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
     }
     if (!quoted && (key.starts_with("«") || key.starts_with("»")))
       LogLine("warning: " + where + ": « and » are part of the key; only \" and ' are quotes");
+    if (!quoted && HasKeySetting(key.substr(0, key.find('=') + 1), {}).has_value()) {
+      LogLine("warning: " + where +
+              ": the line looks like a setting, but counts as a key that anyone can guess; write "
+              "the setting behind each key, or if it is a key, put it in quotes");
+    }
     if (is_first && count > 1 && one_with_api && IsWordWithApi(lines[i])) {
       LogLine("warning: " + where +
               ": the line looks like a title, but counts as a key that anyone can guess; put # "

@@ -38,11 +38,13 @@ TEST(KeyFile, ItsKeysFollowThoseOfTheOption) {
 
 TEST(KeyFile, SettingsBelongToTheKeyOfTheirLine) {
   const auto keys = KeysOfFile(
-      "sk-1 name=bob role=router max-requests=2 tokens-per-minute=30 "
+      "sk-1 name=bob cache=r.and-d role=router max-requests=2 tokens-per-minute=30 "
       "computed-tokens-per-minute=400\nsk-2\n");
   ASSERT_EQ(keys.status(), OkStatus());
   ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("sk-2")));
   EXPECT_EQ(keys->front().name, "bob");
+  EXPECT_EQ(keys->front().group, "r.and-d");
+  EXPECT_EQ(keys->back().group, "");
   EXPECT_TRUE(keys->front().is_router);
   EXPECT_EQ(keys->front().limits.max_requests, 2U);
   EXPECT_EQ(keys->front().limits.tokens_per_minute, 30U);
@@ -59,6 +61,10 @@ TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
                                       {"sk-hidden max-requests=0", "above 0"},
                                       {"sk-hidden max-requests=99999999999999999999", "above 0"},
                                       {"sk-hidden name=a name=b", "twice"},
+                                      {"sk-hidden cache=a cache=b", "twice"},
+                                      {"sk-hidden cache=", "name of a group"},
+                                      {"sk-hidden cache=a/b", "name of a group"},
+                                      {"sk-hidden cache=a,b", "name of a group"},
                                       {"sk-hidden max-requests＝4", "＝"},
                                       {"sk-hidden role=admin", "must be router"},
                                       {"name=hidden role=router", "no key before"},

@@ -252,8 +252,8 @@ std::string IgnoredFieldLog::NewAmong(std::span<const IgnoredField> fields) {
   return text;
 }
 
-std::vector<uint64_t> TraceBlocks(const BlockHash& root, const Prompt& prompt) {
-  const std::vector<KvMark> marks = MarksOf(prompt);
+std::vector<uint64_t> TraceBlocks(const BlockHash& own_root, const Prompt& prompt) {
+  const auto [root, marks] = ChainOf(own_root, prompt);
   std::vector<BlockHash> names = HashBlocks(root, prompt.tokens, kTraceBlockTokens, marks);
   const size_t begin = names.size() * kTraceBlockTokens;
   if (const auto rest = std::span(prompt.tokens).subspan(begin); !rest.empty()) {

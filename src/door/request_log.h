@@ -103,7 +103,7 @@ inline constexpr uint32_t kTraceBlockTokens = 512;
 
 // A number for each block of the prompt, which may end with a partial one. Equal numbers mean equal
 // prompts up to the end of the block. They have 48 bits, so that the log stays short.
-std::vector<uint64_t> TraceBlocks(const BlockHash& root, const Prompt& prompt);
+std::vector<uint64_t> TraceBlocks(const BlockHash& own_root, const Prompt& prompt);
 
 // The beginning of every line that FormatTraced returns. No other line contains it, because quotes
 // from clients are escaped.

@@ -103,9 +103,21 @@ Status Engine::Identify(GenerateRequest& request) {
   const uint64_t number = next_id_.fetch_add(1, std::memory_order_relaxed);
   request.id = RequestId{number};
   if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
-  if (request.no_store) request.root = PrivateRoot(request.root, number);
+  if (request.no_store) {
+    request.root = PrivateRoot(request.root, number);
+    prompt.group.reset();
+  }
+  if (prompt.group.has_value()) {
+    request.member_root = request.root;
+    // The other members leave the prompt there, which is earlier if the template left a doubt.
+    const uint32_t shared = prompt.group->shared_tokens;
+    if (shared != prompt.places.system_tokens && !prompt.places.one_off)
+      prompt.places.AddMark(shared);
+  }
+  KvChain chain = ChainOf(request.root, prompt);
+  request.root = chain.root;
+  request.marks = std::move(chain.marks);
   if (!request.generation.is_noted()) request.generation = generations_.Note(request.root);
-  request.marks = MarksOf(prompt);
   request.names = HashBlocks(request.root, prompt.tokens, kv_.layout().block_tokens, request.marks);
   return OkStatus();
 }

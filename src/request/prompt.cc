@@ -1,6 +1,7 @@
 #include "request/prompt.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace kvasir {
 
@@ -31,6 +32,17 @@ std::vector<KvMark> MarksOf(const Prompt& prompt) {
   marks.insert(std::ranges::upper_bound(marks, offset, {}, &KvMark::offset),
                {offset, prompt.adapter->name, KvMark::Kind::kAdapter});
   return marks;
+}
+
+KvChain ChainOf(const BlockHash& own_root, const Prompt& prompt) {
+  std::vector<KvMark> marks = MarksOf(prompt);
+  if (!prompt.group.has_value()) return {own_root, std::move(marks)};
+  // If the prompt was cut before the mark, its answer must still lie behind it.
+  const auto offset =
+      static_cast<uint32_t>(std::min<size_t>(prompt.group->shared_tokens, prompt.tokens.size()));
+  marks.insert(std::ranges::lower_bound(marks, offset, {}, &KvMark::offset),
+               {offset, own_root, KvMark::Kind::kMember});
+  return {prompt.group->root, std::move(marks)};
 }
 
 }  // namespace kvasir

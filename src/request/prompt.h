@@ -40,6 +40,12 @@ struct PromptAdapter {
   BlockHash name;      // Covers its weights, `scale` and `start`.
 };
 
+// The group of keys that shares the beginning of a chat's prompt.
+struct PromptGroup {
+  BlockHash root;
+  uint32_t shared_tokens = 0;  // The later ones, and the answer, are the sender's own.
+};
+
 struct Prompt {
   std::vector<TokenId> tokens;
   PromptPlaces places = {};
@@ -53,6 +59,7 @@ struct Prompt {
   // For a text encoder, `tokens` is a series of independent texts. A decoder that embeds has one.
   std::vector<Text> texts = {};
   std::optional<PromptAdapter> adapter = {};
+  std::optional<PromptGroup> group = {};
 };
 
 // The name of a unit's content. `encoder` is ImageSettings::digest. Decoders that disagree about a
@@ -60,8 +67,17 @@ struct Prompt {
 BlockHash NameOfUnit(std::span<const std::byte, 32> encoder, const UnitShape& shape,
                      std::span<const uint8_t> pixels);
 
-// What HashBlocks and KvPrompt need to know about the images and the adapter.
+// The marks that change the prompt's KV: those of the images and the adapter.
 std::vector<KvMark> MarksOf(const Prompt& prompt);
+
+// What HashBlocks and KvPrompt need besides the tokens.
+struct KvChain {
+  BlockHash root;
+  std::vector<KvMark> marks;
+};
+// `own_root` is the root of the sender's key and salt. A prompt with a group lies under the group's
+// root instead, and `own_root` becomes the name of its member mark. Only the key gives that name.
+KvChain ChainOf(const BlockHash& own_root, const Prompt& prompt);
 
 }  // namespace kvasir
 

@@ -54,7 +54,10 @@ struct GenerateRequest {
   Prompt prompt;
   Output output = Output::kTokens;
   Pooling pooling = Pooling::kLast;  // For Output::kVector.
-  BlockHash root{};              // Names model, KV format and tenant. Only equal roots share KV.
+  // Names model, KV format and tenant. Only equal roots share KV. If the prompt has a group,
+  // Engine::Submit moves this root to `member_root`, and puts the group's here.
+  BlockHash root{};
+  std::optional<BlockHash> member_root;
   ClearGeneration generation;    // The root's. Engine::Submit notes it, unless the caller has.
   bool no_store = false;         // Neither finds cached KV nor leaves any for others.
   std::vector<BlockHash> names;  // HashBlocks(root, prompt); Engine::Submit fills them in.
@@ -86,6 +89,8 @@ struct GenerateRequest {
   bool ends_when_saved = false;
   bool background = false;  // It has no client and no stream; Engine::Predict sets it.
 
+  // The root of all that a group does not share: image embeddings, scores and learned n-grams.
+  const BlockHash& own_root() const { return member_root.has_value() ? *member_root : root; }
   // Whether its KV, states and image embeddings may still go to the stores. Every save asks this.
   bool may_save() const { return !no_store && !generation.has_ended(); }
   bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }
@@ -102,7 +107,7 @@ struct GenerateRequest {
 struct Prediction {
   GenerateRequest
       request;          // Its prompt and tenant, and the answered request's root and generation.
-  uint64_t client = 0;  // Tells apart the programs that use one root.
+  uint64_t client = 0;  // Tells apart the programs that use one key and salt.
   std::optional<BlockHash> asked_block;  // The answered request's Submitted::last_block.
 };
 

@@ -70,11 +70,14 @@ std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearReque
   return error;
 }
 
-void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange) {
+void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& group) {
   Order order;
   order.given_at = UnixTimeUs();
   order.client_key = ShownKey(exchange->request());
-  order.outer_client = RouterClientOf(exchange->request()).id;
+  order.group = group;
+  const RouterClient outer = RouterClientOf(exchange->request());
+  order.outer_client = outer.id;
+  order.outer_group = outer.group;
   if (const std::optional<uint64_t> at = NumberIn(exchange->request().headers, kClearTimeField)) {
     order.given_at = static_cast<TimeUs>(std::min(*at, static_cast<uint64_t>(order.given_at)));
     order.is_repeated = true;
@@ -183,9 +186,10 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   HttpClientRequest request = {"POST", "/v1/kv/clear", {}, ""};
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
+  const RouterClient outer = {order.outer_client, "", order.outer_group};
   const ToldClient client =
-      ToldClient::For(fleet_, engine, order.client_key, {order.outer_client, ""});
-  if (!client.field.empty()) request.headers.Add(kClientField, client.field);
+      ToldClient::For(fleet_, engine, order.client_key, outer, /*name=*/"", order.group);
+  client.AddTo(&request.headers);
   if (order.is_repeated) request.headers.Add(kClearTimeField, std::to_string(order.given_at));
   Json body = {
       {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};

@@ -32,7 +32,8 @@ class Clears {
   Clears(Fleet& fleet, ModelLists& lists) : fleet_(fleet), lists_(lists) {}
 
   // Replies when each engine has answered or failed. The reply names those that have failed.
-  void Handle(const std::shared_ptr<HttpExchange>& exchange);
+  // `group` is that of the client's key, or empty.
+  void Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& group);
   // Any engine may have the response, so each gets the deletion after its next health check.
   void KeepDeletion(const HttpRequest& request, const std::string& id);
   // For a router that stops.
@@ -54,11 +55,15 @@ class Clears {
     std::string response_id = {};   // If set, it deletes only this response, and
     std::string query = {};         // this is from the request for that.
     std::string outer_client = {};  // The id of the client of a router in front of this one.
+    // These two are the groups as they were when the client asked.
+    std::string group = {};
+    std::string outer_group = {};
 
     friend bool operator<(const Order& a, const Order& b) {
       return std::tie(a.response_id, a.client_key, a.cache_salt, a.model, a.all_salts,
-                      a.outer_client) < std::tie(b.response_id, b.client_key, b.cache_salt, b.model,
-                                                 b.all_salts, b.outer_client);
+                      a.outer_client, a.group, a.outer_group) <
+             std::tie(b.response_id, b.client_key, b.cache_salt, b.model, b.all_salts,
+                      b.outer_client, b.group, b.outer_group);
     }
   };
   struct Missed {

@@ -183,6 +183,7 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
     if (!is_metered) routed->load_meter = account.meter;
   }
+  routed->group = account.group;
   if (account.min_priority.has_value())
     routed->identity.Add(kMinPriorityField, std::to_string(*account.min_priority));
   if (!routed->error.has_value())
@@ -252,7 +253,10 @@ void RouteDoor::Close() {
   fleet_.upstream().Post([this] { fleet_.upstream().Close(); });
 }
 
-void RouteDoor::HandleClear(const Exchange& exchange) { clears_.Handle(exchange); }
+void RouteDoor::HandleClear(const Exchange& exchange) {
+  const std::optional<uint32_t> key = keys_.Find(exchange->request());
+  clears_.Handle(exchange, key.has_value() ? keys_.account(*key).group : "");
+}
 
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
 void RouteDoor::HandleModels(const Exchange& exchange) {
@@ -262,6 +266,8 @@ void RouteDoor::HandleModels(const Exchange& exchange) {
     const size_t count = host_ != nullptr ? 1 : fleet_.roster().Candidates(model, {}).size();
     exchange->reply_headers().Add(kServersField, std::to_string(std::max<size_t>(count, 1)));
   }
+  if (exchange->request().headers.Find(kRouterField) != nullptr)
+    exchange->reply_headers().Add(kGroupField, "1");
   if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
     const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
     // Routers of 0.3.0 know only one profile for a server.

@@ -103,6 +103,27 @@ size_t AppendPrompt(const SortedJson& prompt, std::string* text) {
   return recognised != 0 ? recognised : std::min(text->size(), begin + kRecognisedBytes);
 }
 
+// How much of a chat's text a group shares: the `head_bytes` of its tools and instructions, and its
+// leading system messages. It only guides the choice of a server, which decides for itself.
+size_t CountSharedBytes(const SortedJson& body, size_t head_bytes) {
+  const auto items = body.find(body.contains("messages") ? "messages" : "input");
+  if (items == body.end() || !TextMember(body, "cache_salt").empty()) return 0;
+  if (!items->is_array() || body.contains("documents")) return head_bytes;
+  std::string leading;
+  for (const SortedJson& message : *items) {
+    const std::string role = TextMember(message, "role");
+    if (role != "system" && role != "developer") break;
+    AppendText(message, &leading);
+  }
+  return head_bytes + leading.size();
+}
+
+// `rest` has the model and all else that divides the KV of one owner.
+uint64_t SeedOf(std::string_view owner, const std::string& rest) {
+  const std::string root = std::string(owner) + rest;
+  return XXH3_64bits(root.data(), root.size());
+}
+
 bool HasEarlierAnswer(const SortedJson& body) {
   const auto is_answer = [](const SortedJson& item) {
     const std::string type = TextMember(item, "type");
@@ -160,7 +181,7 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root, uint32_t chunk_byte
 
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
                               bool streams_by_default, const std::string& kv_owner,
-                              uint32_t chunk_bytes) {
+                              uint32_t chunk_bytes, std::string_view group) {
   RouteRequest request;
   const std::string shorter = WithImagesAsHashes(body);
   if (!shorter.empty()) body = shorter;
@@ -193,6 +214,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
     const auto found = json.find(key);
     if (found != json.end()) AppendText(*found, &text);
   }
+  const size_t shared_bytes = group.empty() ? 0 : CountSharedBytes(json, text.size());
   if (json.contains("messages") && json.contains("documents")) AppendText(json["documents"], &text);
   size_t recognised = 0;
   for (const char* key : {"messages", "prompt", "inputs", "input", "query", "state"}) {
@@ -205,12 +227,17 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
   if (json.contains("questions")) AppendText(json["questions"], &text);
   // An editor's requests differ in all that follows the other files.
   if (json.contains("input_prefix")) recognised = std::min(text.size(), kRecognisedBytes);
-  std::string root(client);
-  root += kEndOfString + (kv_owner.empty() ? TextMember(json, "model") : kv_owner);
+  std::string root = kEndOfString + (kv_owner.empty() ? TextMember(json, "model") : kv_owner);
   root += kEndOfString + TextMember(json, "cache_salt");
   if (kv_owner.empty() && json.contains("lora")) AppendChosenAdapter(json["lora"], &root);
-  const uint64_t seed = XXH3_64bits(root.data(), root.size());
+  const uint64_t seed = SeedOf(client, root);
   request.prompt = NameChunks(text, seed, chunk_bytes);
+  // A name covers all earlier text, so the client's own names may follow those of its group. No key has
+  // a control character, and so none has the seed of a group.
+  const RoutePrompt shared =
+      NameChunks(std::string_view(text).substr(0, shared_bytes),
+                 SeedOf(kEndOfString + std::string(group), root), chunk_bytes);
+  std::ranges::copy(shared.chunks, request.prompt.chunks.begin());
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
   request.is_next_turn = HasEarlierAnswer(json);
   request.prompt.is_flex = TextMember(json, "service_tier") == "flex";

@@ -47,10 +47,11 @@ struct RouteRequest {
 // Reads the body of a request to an API like OpenAI's, Anthropic's or Ollama's. If it is not
 // JSON, or has too many values to be read quickly (base/json_shape.h), the prompt is empty.
 // Requests with different `client`s, such as API keys, share no cached KV. `kv_owner` is as in
-// ModelState; if it is set, it takes the place of the request's model.
+// ModelState; if it is set, it takes the place of the request's model. Clients with the same `group`
+// share the chunks of a chat's leading system messages and tools.
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
                               bool streams_by_default = false, const std::string& kv_owner = "",
-                              uint32_t chunk_bytes = kRouteChunkBytes);
+                              uint32_t chunk_bytes = kRouteChunkBytes, std::string_view group = "");
 
 // Whether a server may have to fetch an image for this body.
 bool MayLinkImage(std::string_view body);

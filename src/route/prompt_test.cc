@@ -42,6 +42,21 @@ TEST(RoutePrompt, TheNextTurnBeginsWithAllChunksOfTheTurnBefore) {
   EXPECT_EQ(SharedChunks(a, b), a.chunks.size());
 }
 
+TEST(RoutePrompt, MembersOfAGroupShareOnlyTheChunksOfAnUnsaltedSystemPrompt) {
+  const auto prompt = [](std::string_view key, std::string_view group, const std::string& more) {
+    const std::string messages =
+        Message("system", Words("rule", 200)) + "," + Message("user", Words("secret", 400));
+    return ReadRouteRequest(Chat(messages, more), key, false, "", kRouteChunkBytes, group).prompt;
+  };
+  const RoutePrompt ann = prompt("ann", "team", ""), ben = prompt("ben", "team", "");
+  EXPECT_EQ(SharedChunks(ann, ben), Words("rule", 200).size() / kRouteChunkBytes);
+  EXPECT_NE(ann.conversation, ben.conversation);
+  EXPECT_EQ(SharedChunks(ann, prompt("ben", "other", "")), 0u);
+  EXPECT_EQ(SharedChunks(ann, prompt("team", "", "")), 0u);
+  const std::string salted = R"(, "cache_salt": "s")";
+  EXPECT_EQ(SharedChunks(prompt("ann", "team", salted), prompt("ben", "team", salted)), 0u);
+}
+
 TEST(RoutePrompt, AnImageCountsTheSameWhateverItsSizeAndDiffersByAnyByte) {
   const auto prompt = [](const std::string& file) {
     const std::string before = Message("user", Words("say \\\"", 100) + "\\\\");

@@ -6,10 +6,24 @@
 #include "io/url.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
-#include "route/told_client.h"
 #include "wire/frames.h"
 
 namespace kvasir {
+namespace {
+
+// Called for a member's request, so that a group from a reloaded key file gets the warning too.
+void WarnIfGroupIsIgnored(Fleet& fleet, uint32_t number) {
+  Fleet::Engine& engine = fleet.engine(number);
+  const bool is_known = fleet.state(number).models.has_value();
+  if (!is_known || engine.traits.knows_groups || engine.was_warned_of_groups) return;
+  engine.was_warned_of_groups = true;
+  fleet.options().log(fmt::format(
+      "warning: {} does not know groups of keys (cache= in the key file), so their members share "
+      "no KV there; that needs Kvasir 0.12.0 or later",
+      fleet.url(number)));
+}
+
+}  // namespace
 
 // Fields that concern one connection only, or that HttpUpstream and HttpServer write themselves. The
 // router must be able to read answers, so that they may not be compressed. It has checked Origin
@@ -36,6 +50,7 @@ bool IsOfConnection(std::string_view name) {
                                      kRetryField,
                                      kWaitedField,
                                      kClientField,
+                                     kGroupField,
                                      kReplyField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
@@ -57,7 +72,7 @@ void RelayRequest::Read(const Fleet& fleet) {
     response_id = fields->previous_response_id;
     if (!Has(kNoPrompt))
       route = ReadRouteRequest(body, client_key, /*streams_by_default=*/generates,
-                               fleet.KvOwnerOf(model));
+                               fleet.KvOwnerOf(model), kRouteChunkBytes, routed->group);
   }
   const std::string& parameter = http.path_parameter;
   if (model.empty()) model = Has(kModelInPath) ? parameter : QueryValue(http.query, "model");
@@ -85,8 +100,9 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
                                           RelayTarget* target) const {
   const Fleet::Traits& traits = fleet.engine(engine).traits;
   *target = {engine, traits.is_kvasir, traits.setup_tag};
-  target->client =
-      ToldClient::For(fleet, engine, client_key, RouterClientOf(http), routed->key_name).field;
+  target->client = ToldClient::For(fleet, engine, client_key, RouterClientOf(http),
+                                   routed->key_name, routed->group);
+  if (!routed->group.empty()) WarnIfGroupIsIgnored(fleet, engine);
   if (!fleet.KeysOf(engine).NeedsMark(client_key)) return std::nullopt;
   if (traits.cache_salt == Fleet::Traits::Salt::kRefused) return std::nullopt;
   if (Has(kSaltInQuery)) {
@@ -131,7 +147,7 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   fleet.Sign(&headers);
   if (!target.setup_tag.empty()) headers.Add(kSetupField, target.setup_tag);
   if (target.is_kvasir) {
-    if (!target.client.empty()) headers.Add(kClientField, target.client);
+    target.client.AddTo(&headers);
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
     const auto waited_us = static_cast<uint64_t>(SteadyClock().Now() - http.received_us);
     if (retry_age_us.has_value())

@@ -11,6 +11,7 @@
 
 #include "route/fleet.h"
 #include "route/request_book.h"
+#include "route/told_client.h"
 #include "wire/reply_origin.h"
 
 namespace kvasir {
@@ -36,7 +37,7 @@ struct RelayTarget {
   bool is_kvasir = false;
   std::string setup_tag = {};  // The setup for which the mark was decided.
   std::string mark = {};       // Empty: the body goes unchanged.
-  std::string client = {};     // For kClientField.
+  ToldClient client = {};
 };
 
 struct RelayRequest {

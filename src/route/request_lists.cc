@@ -90,7 +90,7 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
     HttpHeaders identity;
     // A server that has come back with other keys may need another identity, and then refuses.
     if (!traits.setup_tag.empty()) identity.Add(kSetupField, traits.setup_tag);
-    if (!client.field.empty()) identity.Add(kClientField, client.field);
+    client.AddTo(&identity);
     sources.push_back({engine, fleet.url(engine), identity});
   }
   // A client learns the address of a hidden server only if the router or a server has accepted its key.

@@ -24,6 +24,7 @@ struct SavedPin {
   KvPinEntry pin;
   size_t token_count = 0;
   std::optional<PromptAdapter> adapter = {};
+  std::optional<KvMark> member = {};
   // Without them, a clear of all salts would not find the restored KV.
   size_t root_owner_count = 0;
   std::array<BlockHash, RootOwners::kMaxOwnersOfRoot> root_owners = {};
@@ -39,6 +40,14 @@ bool WriteToPinsFile(std::span<T> items) {
   return ::write(kPinsFile, items.data(), items.size_bytes()) == std::ssize(std::as_bytes(items));
 }
 
+// Gives the prompt of a pin its member mark, if it has one, and returns the root of its request.
+BlockHash RestoreMember(const KvPinEntry& pin, const std::optional<KvMark>& member,
+                        Prompt* prompt) {
+  if (!member.has_value()) return pin.root;
+  prompt->group = {pin.root, member->offset};
+  return member->name;
+}
+
 // The prompt that leads to the pin's blocks. The cache keeps only their tokens and names, so this tries
 // the base, and then each adapter in the first block that is not the base's.
 std::optional<Prompt> PromptOfPin(const KvCache& cache, const KvPinEntry& pin,
@@ -46,8 +55,11 @@ std::optional<Prompt> PromptOfPin(const KvCache& cache, const KvPinEntry& pin,
   const uint32_t block_tokens = cache.layout().block_tokens;
   const std::vector<BlockHash> names = cache.listing().Names(pin.root, pin.hash);
   Prompt prompt = {cache.listing().Prefix(pin.root, pin.hash)};
+  const BlockHash own_root =
+      RestoreMember(pin, cache.listing().MemberOf(pin.root, pin.hash), &prompt);
   const auto count_equal_tokens = [&] {
-    const auto own = HashBlocks(pin.root, prompt.tokens, block_tokens, MarksOf(prompt));
+    const auto own =
+        HashBlocks(pin.root, prompt.tokens, block_tokens, ChainOf(own_root, prompt).marks);
     return static_cast<uint32_t>(std::ranges::mismatch(own, names).in1 - own.begin()) *
            block_tokens;
   };
@@ -96,7 +108,8 @@ void SavePins(KvCache& cache, const RootOwners& root_owners, std::span<const Ada
       continue;
     }
     const std::vector<BlockHash> owners = root_owners.OwnersOf(pin.root);
-    SavedPin saved = {pin, prompt->tokens.size(), prompt->adapter, owners.size()};
+    SavedPin saved = {pin, prompt->tokens.size(), prompt->adapter,
+                      cache.listing().MemberOf(pin.root, pin.hash), owners.size()};
     std::ranges::copy(owners, saved.root_owners.begin());
     if (!WriteToPinsFile(std::span(&saved, 1)) || !WriteToPinsFile(std::span(prompt->tokens))) {
       LogLine(fmt::format("the pin {} ends, because it cannot be saved", ToHex(pin.hash)));
@@ -119,7 +132,9 @@ void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
     // These roots were in one table before the sleep, so they fit.
     for (const BlockHash& owner : std::span(saved.root_owners).first(saved.root_owner_count))
       std::ignore = root_owners.Add(pin.root, owner, /*tenant=*/pin.owner);
-    FillCache(engine, pin.root, {.tokens = std::move(tokens), .adapter = saved.adapter});
+    Prompt prompt = {.tokens = std::move(tokens), .adapter = saved.adapter};
+    const BlockHash own_root = RestoreMember(pin, saved.member, &prompt);
+    FillCache(engine, own_root, std::move(prompt));
     const KvPinTerms terms = {pin.until, pin.owner, std::max(owner_count, pin.owner + 1)};
     if (cache.pins().Pin(pin.root, pin.hash, terms).outcome != KvPinOutcome::kPinned) {
       LogLine(fmt::format("the pin {} ends, because it has no room", ToHex(pin.hash)));

@@ -173,7 +173,7 @@ Status Server::Load() {
   KV_RETURN_IF_ERROR(loader.get());
   if (served->sees_images() && !config_.http.request_memory.has_value())
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
-  const auto owner_count = static_cast<uint32_t>(service_->keys().size());
+  const auto owner_count = static_cast<uint32_t>(service_->keys().owner_count());
   if (parent_ != nullptr && opened_.model != nullptr)
     RestorePins(*served->engine, opened_.model->kv(), *stores_.owners, opened_.adapters, clock_,
                 owner_count);

@@ -28,9 +28,20 @@ std::string ReasonOf(Finding finding, bool is_bucket) {
 
 }  // namespace
 
+std::vector<std::string> KvClearOrder::Salts() const {
+  if (group_salt.empty()) return {salt};
+  return {salt, group_salt};
+}
+
 std::vector<BlockHash> KvClearOrder::Roots(const RootOfSalt& root) const {
-  if (!all_salts) return {root(salt)};
-  return {root(salt), OwnerInFormat(salt, root), OwnerInModel(salt, model)};
+  std::vector<BlockHash> roots;
+  for (const std::string& each : Salts()) {
+    roots.push_back(root(each));
+    if (!all_salts) continue;
+    roots.push_back(OwnerInFormat(each, root));
+    roots.push_back(OwnerInModel(each, model));
+  }
+  return roots;
 }
 
 std::vector<BlockHash> KvClearOrder::OldRoots(std::span<const RootOfSalt> other_kv_types) const {

@@ -26,7 +26,12 @@ struct KvClearOrder {
   std::string salt;  // With `all_salts`, that of the client's requests without a cache_salt.
   bool all_salts = false;
   std::string model = {};  // With `all_salts`, the only model whose KV goes. Empty: every model.
+  // The salt of the client's group, if the clear covers that. The group is an owner of its own, since
+  // a root could not remember all its members.
+  std::string group_salt = {};
 
+  // `salt`, and that of the group if there is one. The order means the same for each.
+  std::vector<std::string> Salts() const;
   // The roots and owners to drop, apart from the roots that only a process's RootOwners knows.
   std::vector<BlockHash> Roots(const RootOfSalt& root) const;
   // What KV without an owner may be under. Empty unless `all_salts` is set.

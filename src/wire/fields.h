@@ -12,7 +12,7 @@ inline constexpr const char* kClientField = "X-Kvasir-Client";         // A Rout
 inline constexpr const char* kParentField = "X-Kvasir-Parent";  // The secret of a child's parent.
 // The request has waited for its model in the parent's queue, so the child counts it as a next turn.
 inline constexpr const char* kQueuedField = "X-Kvasir-Queued";
-inline constexpr const char* kKeyField = "X-Kvasir-Key";  // A CheckedKey.
+inline constexpr const char* kKeyField = "X-Kvasir-Key";  // A CheckedKey, or kKeyOfRouter.
 // The bookmarks are those of an abandoned answer, which began so many microseconds ago.
 inline constexpr const char* kRetryField = "X-Kvasir-Retry";
 // The server is to refuse the request if it lacks the last referenced item, which another may have.
@@ -26,6 +26,8 @@ inline constexpr const char* kBatchField = "X-Kvasir-Batch";
 
 // In both directions.
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
+// In a request, RouterClient::group. With a list of models, it says that the sender knows groups.
+inline constexpr const char* kGroupField = "X-Kvasir-Group";
 
 // In replies.
 inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers

@@ -25,7 +25,17 @@ RouterClient RouterClientOf(const HttpRequest& request) {
   if (!BlockHashFromHex(client.id).has_value()) return {};
   const std::string name = value->substr(std::min(client.id.size() + 1, value->size()));
   if (IsKeyName(name)) client.name = name;
+  const std::string* group = request.headers.Find(kGroupField);
+  const bool is_vouched_for = request.headers.Find(kKeyField) != nullptr;
+  if (group != nullptr && is_vouched_for && IsKeyName(*group)) client.group = *group;
   return client;
+}
+
+void AddRouterGroup(const std::string& group, HttpHeaders* headers) {
+  if (group.empty()) return;
+  headers->Add(kGroupField, group);
+  // A parent with keys has already told its child which one it has checked.
+  if (headers->Find(kKeyField) == nullptr) headers->Add(kKeyField, kKeyOfRouter);
 }
 
 bool IsKeyName(std::string_view name) {
@@ -41,7 +51,8 @@ std::string NameWithClient(const std::string& key_name, const HttpRequest& reque
 }
 
 std::string FormatCheckedKey(const CheckedKey& key) {
-  return fmt::format("{} {} {}", key.number, key.key_count, key.name);
+  const std::string own = fmt::format("{} {} {}", key.number, key.key_count, key.name);
+  return key.group.empty() ? own : fmt::format("{} {} {}", own, key.group_number, key.group);
 }
 
 std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request) {
@@ -50,8 +61,14 @@ std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request) {
   std::string_view rest = *value;
   const std::optional<uint64_t> number = TakeDecimal(&rest), count = TakeDecimal(&rest);
   if (!number.has_value() || !count.has_value()) return std::nullopt;
-  return CheckedKey{static_cast<uint32_t>(*number), static_cast<uint32_t>(*count),
-                    std::string(rest)};
+  CheckedKey key = {static_cast<uint32_t>(*number), static_cast<uint32_t>(*count),
+                    std::string(rest.substr(0, rest.find(' ')))};
+  rest.remove_prefix(std::min(key.name.size() + 1, rest.size()));
+  if (const std::optional<uint64_t> group_number = TakeDecimal(&rest)) {
+    key.group_number = static_cast<uint32_t>(*group_number);
+    key.group = rest;
+  }
+  return key;
 }
 
 bool IsFromParent(const HttpRequest& request, std::string_view pass) {

@@ -25,17 +25,28 @@ std::string ClientMark(std::string_view key, std::string_view cache_salt);
 struct RouterClient {
   std::string id;  // ClientMark of its key without a salt. Empty: the request has no valid header.
   std::string name;  // May be empty.
+  // From kGroupField: the group with which it shares system prompts. May be empty. It too only counts
+  // within the request's own key.
+  std::string group = {};
 };
 std::string FormatRouterClient(std::string_view key, std::string_view name);
 RouterClient RouterClientOf(const HttpRequest& request);
+// Adds the headers that name a client's group, unless `group` is empty. Routers before 0.12.0 would pass
+// on a kGroupField that a client has forged. But they remove kKeyField, so a group counts only in a
+// request that has both.
+inline constexpr const char* kKeyOfRouter = "router";
+void AddRouterGroup(const std::string& group, HttpHeaders* headers);
 // The name in log and metrics: that of the key, followed by that of a router's client.
 std::string NameWithClient(const std::string& key_name, const HttpRequest& request);
 
-// A parent checks keys for its children, and sends the result in kKeyField: "NUMBER COUNT NAME".
+// A parent checks keys for its children, and sends the result in kKeyField: "NUMBER COUNT NAME", and
+// for a member of a group also " GROUP_NUMBER GROUP".
 struct CheckedKey {
   uint32_t number = 0;
-  uint32_t key_count = 0;
+  uint32_t key_count = 0;  // ApiKeys::owner_count.
   std::string name;
+  uint32_t group_number = 0;
+  std::string group = {};
 };
 std::string FormatCheckedKey(const CheckedKey& key);
 // REQUIRES: IsFromParent.

@@ -74,10 +74,10 @@ class KvContractTest(FleetTest):
         super().setUpClass()
         cls.stores = {name: cls.enterClassContext(STORES[name]()) for name in CHOSEN}
 
-    def on_stores(self, case, names=STORES, **labels):
+    def on_stores(self, case, names=STORES, has_group=False, **labels):
         """Runs case(fleet, a, b) on these stores at once, because it mostly waits. In the end, all promises must be kept."""
         def run(store):
-            with Fleet(self.models, store) as fleet:
+            with Fleet(self.models, store, has_group) as fleet:
                 try:
                     case(fleet, *fleet.open())
                     fleet.settle()
@@ -105,7 +105,7 @@ class KvContractTest(FleetTest):
             fleet.restart(member, sleeps=True)
 
         for seed in range(int(FIRST_SEED), int(LAST_SEED or FIRST_SEED) + 1):
-            self.on_stores(lambda fleet, *_, seed=seed: case(fleet, seed), seed=seed)
+            self.on_stores(lambda fleet, *_, seed=seed: case(fleet, seed), has_group=seed % 2 == 0, seed=seed)
 
     def test_rule_1_a_clear_outlasts_a_late_write_also_after_a_restart(self):
         def case(fleet, a, b):
@@ -118,6 +118,18 @@ class KvContractTest(FleetTest):
             if hasattr(fleet.store, "bucket"):
                 wait(lambda: len(fleet.store.bucket.packs()) == 1, "a sweep before the last one")
         self.on_stores(case, REMOTE)
+
+    def test_rules_1_and_2_hold_for_the_chats_of_a_group(self):
+        def case(fleet, a, b):
+            fleet.save(b, "ben", "s")
+            fleet.save(b, "ben")
+            fleet.save(a, "ann")
+            wait(lambda: fleet.clear(a, "ann", ""), "a confirmed clear")
+            fleet.check_store()
+            fleet.save(a, "ben")
+            lose_a_write(fleet, a, "ann", "", None)
+            fleet.restart(a, sleeps=True)
+        self.on_stores(case, has_group=True)
 
     def test_rule_1_a_late_write_without_a_name_is_swept_with_its_root(self):
         def case(fleet, a, _):

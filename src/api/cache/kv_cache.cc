@@ -14,6 +14,7 @@
 #include "api/handlers.h"
 #include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
+#include "api/prompt/shared_start.h"
 #include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
@@ -83,9 +84,17 @@ void Ask(const std::shared_ptr<Pending>& pending, Work work, Formatter format) {
   });
 }
 
-// The name of the empty prefix, under which all blocks are cached that the request's key may see.
-BlockHash RootFor(const Pending& pending, const std::string& cache_salt) {
-  return pending.model->root(pending.service.SaltOf(pending.tenant, cache_salt));
+// The roots under which all blocks are cached that a request may see.
+struct VisibleRoots {
+  BlockHash own;
+  std::optional<BlockHash> group;
+};
+
+VisibleRoots RootsFor(const Pending& pending, const std::string& cache_salt) {
+  const RootOfSalt& root = pending.model->root;
+  VisibleRoots roots = {root(pending.service.SaltOf(pending.tenant, cache_salt)), std::nullopt};
+  if (pending.group.Covers(cache_salt)) roots.group = root(pending.group.salt);
+  return roots;
 }
 
 // The prompt that a request names. A text is cut to the longest context.
@@ -102,6 +111,9 @@ std::optional<ApiError> NamedPrompt(const Pending& pending, KvPrefixRequest& req
     }
     if (chat.too_many_tokens.has_value())
       return model.TooLong(*chat.too_many_tokens, 0, "messages");
+    if (pending.group.Covers(request.cache_salt))
+      ShareWithGroup(model, model.root(pending.group.salt), *request.chat, &chat.prompt);
+    out->group = chat.prompt.group;
     tokens = std::move(chat.prompt.tokens);
     out->images = std::move(chat.prompt.images);
   } else if (std::optional<ApiError> too_large = pending.CheckBodyBytes(0)) {
@@ -154,18 +166,18 @@ struct Listing {
 };
 
 // Adds a page; true if the list is complete.
-bool ListPage(const KvCache& cache, const BlockHash& root, uint32_t limit, bool with_tokens,
+bool ListPage(const KvCache& cache, const VisibleRoots& roots, uint32_t limit, bool with_tokens,
               Listing* list) {
   const size_t before = list->entries.size();
   list->entries.resize(before + std::min<size_t>(limit - before, kPageEntries));
-  const KvPage page =
-      cache.listing().List(root, *list->next, std::span(list->entries).subspan(before));
+  const KvPage page = cache.listing().List(roots.own, *list->next,
+                                           std::span(list->entries).subspan(before), roots.group);
   list->entries.resize(before + page.count);
   list->next = page.next;
   for (size_t i = before; with_tokens && i < list->entries.size(); ++i) {
     std::vector<TokenId>& tokens = list->tokens.emplace_back();
     tokens.resize(std::min(list->entries[i].tokens, kMaxShownTokens));
-    tokens.resize(cache.listing().Tokens(root, list->entries[i].hash, tokens));
+    tokens.resize(cache.listing().Tokens(roots.own, list->entries[i].hash, tokens));
   }
   return !page.next.has_value() || list->entries.size() >= limit;
 }
@@ -187,7 +199,8 @@ Json EntryJson(const Pending& pending, const Listing& list, size_t index) {
   if (entry.pinned_until != 0) {
     json["pin_expires_at"] = pending.service.UnixTimeOf(entry.pinned_until, list.now);
   }
-  if (index < list.tokens.size()) {
+  if (entry.in_group) json["group"] = true;
+  if (index < list.tokens.size() && !entry.in_group) {
     json["text"] =
         RepairUtf8(pending.model->text->tokenizer().Decode(list.tokens[index], {.special = true}));
   }
@@ -206,8 +219,8 @@ Json ListJson(const Pending& pending, const Listing& list) {
   return json;
 }
 
-// Why a pin was refused.
-std::optional<ApiError> PinError(const KvPin& pin) {
+// Why a pin was refused. `owner` is "key" or "group".
+std::optional<ApiError> PinError(const KvPin& pin, std::string_view owner) {
   switch (pin.outcome) {
     case KvPinOutcome::kPinned:
       return std::nullopt;
@@ -217,31 +230,30 @@ std::optional<ApiError> PinError(const KvPin& pin) {
     case KvPinOutcome::kOverLimit:
       if (pin.of_states) {
         return Refused(409, "pin_limit",
-                       fmt::format("All pins of a key can keep at most {} of the recurrent layers; "
+                       fmt::format("All pins of a {} can keep at most {} of the recurrent layers; "
                                    "{}give the server more --kv-memory",
-                                   Counted(pin.limit, "state"),
+                                   owner, Counted(pin.limit, "state"),
                                    pin.limit == 0 ? "" : "unpin another one first, or "));
       }
       if (pin.of_window) {
-        return Refused(
-            409, "pin_limit",
-            fmt::format("This prompt needs {} of the layers with a sliding window, and "
-                        "all pins of a key can keep at most {} of those together; {}give "
-                        "the server more --kv-memory",
-                        Counted(pin.blocks, "block"), pin.limit,
-                        pin.blocks > pin.limit ? "" : "unpin another one first, or "));
+        return Refused(409, "pin_limit",
+                       fmt::format("This prompt needs {} of the layers with a sliding window, and "
+                                   "all pins of a {} can keep at most {} of those together; {}give "
+                                   "the server more --kv-memory",
+                                   Counted(pin.blocks, "block"), owner, pin.limit,
+                                   pin.blocks > pin.limit ? "" : "unpin another one first, or "));
       }
       if (pin.blocks > pin.limit) {
         return Refused(409, "pin_limit",
-                       fmt::format("This prompt has {}, and all pins of a key can keep at most {} "
+                       fmt::format("This prompt has {}, and all pins of a {} can keep at most {} "
                                    "together; pin a shorter one, or give the server more "
                                    "--kv-memory",
-                                   Counted(pin.blocks, "block"), pin.limit));
+                                   Counted(pin.blocks, "block"), owner, pin.limit));
       }
       return Refused(409, "pin_limit",
-                     fmt::format("All pins of a key can keep at most {} together, and this prompt "
+                     fmt::format("All pins of a {} can keep at most {} together, and this prompt "
                                  "has {}; unpin another one first",
-                                 Counted(pin.limit, "block"), pin.blocks));
+                                 owner, Counted(pin.limit, "block"), pin.blocks));
     case KvPinOutcome::kTooMany:
       break;
   }
@@ -250,13 +262,20 @@ std::optional<ApiError> PinError(const KvPin& pin) {
 
 // What pin and unpin ask for: a block by its name, or a prompt.
 struct Wanted {
-  BlockHash root{};
+  VisibleRoots visible;
+  BlockHash root{};  // One of those. For a `hash`, it is known only after Locate.
   std::optional<BlockHash> hash;
   Prompt content;
   std::vector<KvMark> marks;
   std::vector<BlockHash> names;
 
   KvPrompt prompt() const { return {root, content.tokens, names, {}, marks}; }
+  bool is_in_group() const { return root == visible.group; }
+  // A block's name does not tell under which root it lies. On the engine thread.
+  void Locate(const KvCache& cache) {
+    if (!hash.has_value() || !visible.group.has_value()) return;
+    root = cache.FindBlock(*visible.group, *hash).has_value() ? *visible.group : visible.own;
+  }
 };
 
 // nullptr, having replied, if the request is wrong.
@@ -270,40 +289,58 @@ std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
     pending.Fail(*error);
     return nullptr;
   }
-  wanted->root = RootFor(pending, request->cache_salt);
+  wanted->visible = RootsFor(pending, request->cache_salt);
   wanted->hash = request->hash;
   wanted->content.adapter = pending.adapter.For(wanted->content.tokens);
-  wanted->marks = MarksOf(wanted->content);
+  KvChain chain = ChainOf(wanted->visible.own, wanted->content);
+  wanted->root = chain.root;
+  wanted->marks = std::move(chain.marks);
   wanted->names =
       HashBlocks(wanted->root, wanted->content.tokens, pending.model->block_tokens, wanted->marks);
   return wanted;
 }
 
-// A prompt that leaves a checkpoint at the end of what a pin will keep. Empty if one is near enough.
-Prompt PromptForMissingState(const KvCache& cache, const Wanted& wanted) {
-  Prompt missing = wanted.content;
+// The root and the prompt of a request that leads to the wanted blocks.
+GenerateRequest RequestForBlocks(const KvCache& cache, const Wanted& wanted) {
+  GenerateRequest request;
+  request.root = wanted.visible.own;
+  Prompt& prompt = request.prompt = wanted.content;
+  if (!wanted.hash.has_value()) return request;
+  prompt.tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
+  if (!wanted.is_in_group()) return request;
+  prompt.group = {wanted.root, static_cast<uint32_t>(prompt.tokens.size())};
+  // The block may be another member's, whose text must stay behind that member's mark.
+  if (const std::optional<KvMark> member = cache.listing().MemberOf(wanted.root, *wanted.hash)) {
+    prompt.group = {wanted.root, member->offset};
+    request.root = member->name;
+  }
+  return request;
+}
+
+// A request that leaves a checkpoint at the end of what a pin will keep. It has no tokens if a
+// checkpoint is near enough.
+GenerateRequest RequestForMissingState(const KvCache& cache, const Wanted& wanted) {
+  GenerateRequest request = RequestForBlocks(cache, wanted);
+  Prompt& missing = request.prompt;
   std::vector<TokenId>& tokens = missing.tokens;
-  if (wanted.hash.has_value()) tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
   const uint32_t block_tokens = cache.layout().block_tokens;
+  const KvChain chain = ChainOf(request.root, missing);
   const std::vector<BlockHash> names =
-      wanted.hash.has_value() ? HashBlocks(wanted.root, tokens, block_tokens, wanted.marks)
+      wanted.hash.has_value() ? HashBlocks(chain.root, tokens, block_tokens, chain.marks)
                               : wanted.names;
-  const KvPrompt prompt{wanted.root, tokens, names, {}, wanted.marks};
+  const KvPrompt prompt{chain.root, tokens, names, {}, chain.marks};
   const uint32_t cached = cache.MatchKvTokens(prompt);
   const uint32_t hit = cache.MatchTokens(prompt);
   if (cached < hit + (hit == 0 ? 1 : 2) * block_tokens) return {};
   std::erase_if(missing.images, [&](const PromptImage& image) { return image.offset > cached; });
   tokens.resize(std::max(cached + 1, missing.images.empty() ? 0 : missing.images.back().end()));
-  return missing;
+  return request;
 }
 
 // Has the engine read a prompt, and then runs `then` on the exchange's strand.
-void ComputeThen(const std::shared_ptr<Pending>& pending, const BlockHash& root, Prompt prompt,
+void ComputeThen(const std::shared_ptr<Pending>& pending, GenerateRequest request,
                  std::function<void()> then) {
-  GenerateRequest request;
-  request.prompt = std::move(prompt);
   request.output = Output::kCache;
-  request.root = root;
   request.generation = pending->generation;
   request.tenant = pending->tenant;
   request.deadline =
@@ -345,10 +382,13 @@ void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Want
   };
   auto made = std::make_shared<Made>();
   const uint32_t owners =
-      static_cast<uint32_t>(std::max<size_t>(1, pending->service.keys().size()));
+      static_cast<uint32_t>(std::max<size_t>(1, pending->service.keys().owner_count()));
   Ask(
       pending,
-      [wanted, made, owners, owner = pending->tenant, ttl](KvCache& cache, TimeUs now) {
+      [wanted, made, owners, key = pending->tenant, group = pending->group.pin_owner, ttl](
+          KvCache& cache, TimeUs now) {
+        wanted->Locate(cache);
+        const uint32_t owner = wanted->is_in_group() ? group : key;
         const KvPinTerms terms{now + ttl, owner, owners};
         made->now = now;
         made->strategy = cache.strategy();
@@ -365,7 +405,8 @@ void MakePin(const std::shared_ptr<Pending>& pending, const std::shared_ptr<Want
                           "nothing to pin; use shared or paged",
                           KvStrategyName(made->strategy))));
         }
-        if (std::optional<ApiError> error = PinError(pin)) return error;
+        const char* const owner = wanted->is_in_group() ? "group" : "key";
+        if (std::optional<ApiError> error = PinError(pin, owner)) return error;
         *reply = {{"object", "kv.pin"},
                   {"hash", ToHex(pin.hash)},
                   {"tokens", pin.tokens},
@@ -415,10 +456,10 @@ void HandleKvList(const ApiCall& call) {
   const bool with_tokens = call.service.options().kv_show_text && !withheld;
   Ask(
       pending,
-      [list, root = RootFor(*pending, request.cache_salt), limit = request.limit, with_tokens](
+      [list, roots = RootsFor(*pending, request.cache_salt), limit = request.limit, with_tokens](
           const KvCache& cache, TimeUs now) {
         list->now = now;
-        return ListPage(cache, root, limit, with_tokens, list.get());
+        return ListPage(cache, roots, limit, with_tokens, list.get());
       },
       [pending, list, withheld](Json* reply) {
         *reply = ListJson(*pending, *list);
@@ -484,17 +525,18 @@ void HandleKvPin(const ApiCall& call) {
   if (wanted == nullptr) return;
   const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
   if (!call.model->engine->has_states()) return pin();
-  pending->generation = NoteUseOfRoot(call, wanted->root);
-  auto missing = std::make_shared<Prompt>();
+  pending->generation = NoteUseOfRoot(call, wanted->visible.own);
+  if (wanted->visible.group.has_value()) pending->generation = NoteUseOfGroup(call);
+  auto missing = std::make_shared<GenerateRequest>();
   AskThen(
       pending,
       [wanted, missing](const KvCache& cache, TimeUs) {
-        *missing = PromptForMissingState(cache, *wanted);
+        wanted->Locate(cache);
+        *missing = RequestForMissingState(cache, *wanted);
         return true;
       },
-      [pending, wanted, missing, pin] {
-        missing->tokens.empty() ? pin()
-                                : ComputeThen(pending, wanted->root, std::move(*missing), pin);
+      [pending, missing, pin] {
+        missing->prompt.tokens.empty() ? pin() : ComputeThen(pending, std::move(*missing), pin);
       });
 }
 
@@ -508,6 +550,7 @@ void HandleKvUnpin(const ApiCall& call) {
   Ask(
       pending,
       [wanted, unpinned](KvCache& cache, TimeUs) {
+        wanted->Locate(cache);
         if (!wanted->hash.has_value()) {
           *unpinned = cache.pins().Unpin(wanted->prompt());
         } else if (cache.pins().Unpin(wanted->root, *wanted->hash)) {
@@ -533,13 +576,15 @@ void HandleKvClear(const ApiCall& call) {
   call.service.abandoned().Clear(call.ScopesOf(request.cache_salt), request.all_salts);
   const auto clearing = std::make_shared<KvClearing>();
   const std::string& name = call.service.options().served_names.front();
-  clearing->order = ClearOrderOf(ResponsesOf(call), request, request.model.empty() ? "" : name);
+  clearing->order =
+      ClearOrderOf(ResponsesOf(call), call.group, request, request.model.empty() ? "" : name);
   const auto reply = [clearing, pending](const Json& not_reached) {
     ReplyWhenDropped(*pending, clearing, not_reached);
   };
   if (call.model->engine == nullptr) return ResponsesOf(*pending).Clear(request, reply);
   // So the stores know whose turn this clear takes.
   if (!request.all_salts) NoteUseOfRoot(call, call.model->root(clearing->order.salt));
+  if (!request.all_salts && !clearing->order.group_salt.empty()) NoteUseOfGroup(call);
   const auto roots =
       std::make_shared<const std::vector<BlockHash>>(RootsToClear(*call.model, clearing->order));
   AskThen(

@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "api/prompt/make_prompt.h"
+#include "api/prompt/shared_start.h"
 #include "base/rng.h"
 #include "engine/ahead/next_prompt.h"
 #include "engine/engine.h"
@@ -143,6 +144,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   turn->text = prompt_text;
   turn->answer_at = prompt_text.size();
   turn->places = generation.prompts.front().places;
+  turn->group = generation.prompts.front().group;
   Prediction& prediction = turn->prediction;
   prediction.request.root =
       call.model->root(call.service.SaltOf(call.tenant, parameters.cache_salt));
@@ -215,6 +217,9 @@ void NextTurns::Predict(OpenTurn& turn) const {
       return std::nullopt;
     }
     if (turn.adapter.is_plain()) rendered.prompt.adapter = turn.adapter.From(0);
+    // Some templates move the system prompt with each turn, so the shared part is found anew.
+    if (turn.group.has_value() && !text_only)
+      ShareWithGroup(model, turn.group->root, turn.input, &rendered.prompt);
     return rendered;
   };
   // The next prompt invokes an activated adapter anew, and needs the base's KV of this answer.

@@ -11,6 +11,7 @@
 #include <ctime>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <thread>
 
@@ -30,6 +31,7 @@ struct OpenTurn {
   std::string text;  // The prompt's, and then the answer's.
   size_t answer_at = 0;
   PromptPlaces places;
+  std::optional<PromptGroup> group;
   AdapterChoice adapter;
   size_t input_bytes = 0;
   Prediction prediction;  // Without its prompt.

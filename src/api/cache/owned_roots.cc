@@ -29,30 +29,44 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
   });
 }
 
-}  // namespace
-
-ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root) {
+// `salt` is that of the client or group that owns the root.
+ClearGeneration NoteOwnedRoot(const ApiCall& call, const BlockHash& root, const std::string& salt) {
   const ServedModel& model = *call.model;
   if (model.engine == nullptr) return {};
   const std::string& name = call.service.options().served_names.front();
-  const std::string salt = SaltOfClient(call.service.keys(), call.tenant, call.request());
   if (const auto forgotten = model.owners->AddClient(root, salt, name, model.root, call.tenant)) {
     RemoveFromMemory(*model.engine, *forgotten);
   }
   return call.generation.is_noted() ? call.generation : model.engine->NoteGeneration(root);
 }
 
-KvClearOrder ClearOrderOf(const ResponseCall& call, const KvClearRequest& request,
-                          const std::string& model) {
-  if (!request.all_salts) return {call.keys.SaltOf(call.tenant, request.cache_salt)};
-  return {SaltOfClient(call.keys, call.tenant, call.request()), /*all_salts=*/true, model};
+}  // namespace
+
+ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root) {
+  return NoteOwnedRoot(call, root, SaltOfClient(call.service.keys(), call.tenant, call.request()));
+}
+
+ClearGeneration NoteUseOfGroup(const ApiCall& call) {
+  return NoteOwnedRoot(call, call.model->root(call.group.salt), call.group.salt);
+}
+
+// Stores cannot tell the blocks of one member from those of the others, so a clear takes all of them.
+KvClearOrder ClearOrderOf(const ResponseCall& call, const CacheGroup& group,
+                          const KvClearRequest& request, const std::string& model) {
+  if (request.all_salts) {
+    return {SaltOfClient(call.keys, call.tenant, call.request()), /*all_salts=*/true, model,
+            group.salt};
+  }
+  return {.salt = call.keys.SaltOf(call.tenant, request.cache_salt),
+          .group_salt = group.Covers(request.cache_salt) ? group.salt : ""};
 }
 
 std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order) {
   std::vector<BlockHash> roots = order.Roots(model.root);
   if (order.all_salts) {
-    for (const BlockHash& root : model.owners->RootsOf(OwnerInModel(order.salt, order.model))) {
-      roots.push_back(root);
+    for (const std::string& salt : order.Salts()) {
+      const std::vector<BlockHash> owned = model.owners->RootsOf(OwnerInModel(salt, order.model));
+      roots.insert(roots.end(), owned.begin(), owned.end());
     }
   }
   std::ranges::sort(roots);

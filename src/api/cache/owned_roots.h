@@ -1,5 +1,6 @@
 // The roots of all salts that a client has used (store/root_owners.h). A client is a key, or one of a
-// router's clients within that key. REQUIRES: the calls have a model. Thread: any.
+// router's clients within that key. A group of clients owns its root itself.
+// REQUIRES: the calls have a model. Thread: any.
 #ifndef KVASIR_API_CACHE_OWNED_ROOTS_H_
 #define KVASIR_API_CACHE_OWNED_ROOTS_H_
 
@@ -15,8 +16,8 @@ namespace kvasir {
 
 // What stores must drop for a clear. `model` is the first name of the model that the request names,
 // or empty. This needs no model.
-KvClearOrder ClearOrderOf(const ResponseCall& call, const KvClearRequest& request,
-                          const std::string& model);
+KvClearOrder ClearOrderOf(const ResponseCall& call, const CacheGroup& group,
+                          const KvClearRequest& request, const std::string& model);
 
 // The order's roots, with those that this process knows as owned by them. Sorted.
 std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order);

@@ -13,6 +13,7 @@
 #include "api/handlers.h"
 #include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
+#include "api/prompt/shared_start.h"
 #include "engine/truncation.h"
 #include "text/chat/members.h"
 #include "wire/fields.h"
@@ -198,6 +199,8 @@ void HandleChat(const ApiCall& call) {
       !generation.adapter.is_activated()) {
     generation.comparison = CompareWithEarlier(call, input, generation);
   }
+  if (is_chat && !parameters.no_store && call.group.Covers(parameters.cache_salt))
+    ShareWithGroup(model, model.root(call.group.salt), input, &generation.prompts.front());
   if (is_chat)
     generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);

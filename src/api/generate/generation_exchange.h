@@ -116,7 +116,7 @@ class GenerationExchange : public std::enable_shared_from_this<GenerationExchang
   const bool has_documents_ = parameters_.pooling.has_value();
   EventStream events_;
   std::unique_ptr<ReplyWriter> writer_;
-  const BlockHash root_;  // The name of the empty prefix, from which those of the blocks follow.
+  const BlockHash root_;  // That of its key and salt, from which the names of the blocks follow.
   ClearGeneration clear_generation_;
   uint64_t seed_;
   const bool explain_;

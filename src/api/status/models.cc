@@ -63,6 +63,8 @@ Json ModelEntries(const ApiCall& call) {
 void HandleModels(const ApiCall& call) {
   if (call.request().headers.Find(kBatchField) != nullptr)
     call.exchange->reply_headers().Add(kServersField, "1");
+  if (call.request().headers.Find(kRouterField) != nullptr)
+    call.exchange->reply_headers().Add(kGroupField, "1");
   const Json entries = ModelEntries(call);
   if (call.model == nullptr || call.request().headers.Find(kRouterField) == nullptr) {
     return call.Reply(FormatModelList(call.request(), entries));

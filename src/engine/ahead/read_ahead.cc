@@ -31,7 +31,7 @@ void ReadAhead::Add(Prediction prediction, TimeUs now) {
   if (!request.may_save() || !IsWorthComputing(request)) return;
   // The last tokens may merge with the user's words, so the block before them decides.
   const auto block = static_cast<uint32_t>(std::max<size_t>(request.names.size(), 2) - 2);
-  records_.push_back({request.id, request.root, prediction.client,
+  records_.push_back({request.id, request.own_root(), prediction.client,
                       static_cast<uint32_t>(request.prompt.tokens.size()), block,
                       request.names[block]});
   if (records_.size() > kMaxPredictionRecords) records_.pop_front();
@@ -68,7 +68,8 @@ ReadAhead::Record* ReadAhead::RecordOf(RequestId id) {
 bool ReadAhead::KeepsMissing(const Prediction& prediction) const {
   uint32_t doubt = 0;
   for (const Record& record : records_) {
-    const bool own = record.root == prediction.request.root && record.client == prediction.client;
+    const bool own =
+        record.root == prediction.request.own_root() && record.client == prediction.client;
     doubt += own ? record.doubt : 0;
   }
   return doubt >= kMaxDoubt;
@@ -78,7 +79,7 @@ void ReadAhead::NoteRequest(const GenerateRequest& request) {
   Record* newest = nullptr;
   for (size_t i = records_.size(); i-- > 0;) {
     Record& record = records_[i];
-    if (record.root != request.root) continue;
+    if (record.root != request.own_root()) continue;
     if (record.block < request.names.size() && request.names[record.block] == record.name) {
       return TakeHit(record, request);
     }
@@ -127,6 +128,11 @@ void ReadAhead::EvictReplacedTurn(Prediction& prediction) {
   const auto missing = static_cast<uint32_t>(request.prompt.tokens.size()) - cached;
   const std::optional<BlockHash> asked_block = std::exchange(prediction.asked_block, std::nullopt);
   if (!asked_block.has_value() || kv_.free_blocks(0) > kv_.layout().BlocksFor(missing)) return;
+  // After a short question, the last full block is one that a group shares. The newest branch through
+  // it may then be another member's chat.
+  const bool is_shared = request.member_root.has_value() &&
+                         !kv_.listing().MemberOf(request.root, *asked_block).has_value();
+  if (is_shared) return;
   kv_.listing().EvictBranch(request.root, *asked_block, /*kept=*/request.names);
 }
 

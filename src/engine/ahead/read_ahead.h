@@ -62,7 +62,7 @@ class ReadAhead {
   // What is kept of a prediction until a request hits it.
   struct Record {
     RequestId id{};
-    BlockHash root;
+    BlockHash root;  // GenerateRequest::own_root.
     uint64_t client = 0;
     uint32_t tokens = 0;
     uint32_t block = 0;  // A request that has `name` at this index is a hit.

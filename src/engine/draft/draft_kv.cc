@@ -19,15 +19,22 @@ BlockHash DraftKv::RootOf(const BlockHash& request_root) const {
   return DigestOf(std::as_bytes(std::span(both)));
 }
 
+// The draft sees neither images nor adapters, so it needs no other mark.
+void DraftKv::Begin(Text& text, const Choice& choice) {
+  if (const KvMark* const mark = FindMemberMark(choice.request->want.marks)) text.marks = {*mark};
+}
+
 KvPrompt DraftKv::PromptOf(Text& text, std::span<const TokenId> known) const {
   const BlockHash root = RootOf(text.request_root);
   const size_t block_tokens = kv_.layout().block_tokens;
   std::vector<BlockHash>& names = text.names;
   while (names.size() < known.size() / block_tokens) {
+    const size_t begin = names.size() * block_tokens;
     names.push_back(ChildHash(names.empty() ? root : names.back(),
-                              known.subspan(names.size() * block_tokens, block_tokens)));
+                              known.subspan(begin, block_tokens),
+                              MarksWithin(text.marks, begin, block_tokens)));
   }
-  return {root, known, names};
+  return {root, known, names, {}, text.marks};
 }
 
 uint32_t DraftKv::Computed(Text& text, std::span<const TokenId> known) {

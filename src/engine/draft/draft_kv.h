@@ -1,9 +1,9 @@
 // DraftKv: runs a draft model over texts, and keeps their KV in the draft's own cache.
 //
 // The cache is a KvCache like the model's, so a system prompt or an earlier turn is read only once.
-// Its roots are derived from those of the requests, which keeps tenants apart. Only known tokens are
-// committed. The rows of guesses lie in reserved slots after them, until Accept commits the right
-// ones; later rows overwrite the others.
+// Its roots are derived from those of the requests, and it takes over their member marks, which keeps
+// tenants apart. Only known tokens are committed. The rows of guesses lie in reserved slots after
+// them, until Accept commits the right ones; later rows overwrite the others.
 //
 // Thread: engine thread. Only the first use of a text allocates.
 #ifndef KVASIR_ENGINE_DRAFT_DRAFT_KV_H_
@@ -29,6 +29,7 @@ class DraftKv : public DraftSource {
   DraftKv(ModelRunner& runner, KvCache& kv, const BlockHash& root);
 
   void AdvanceTo(TimeUs now) override { kv_.AdvanceTo(now); }
+  void Begin(Text& text, const Choice& choice) override;
   uint32_t Computed(Text& text, std::span<const TokenId> known) override;
   // REQUIRES: the cache has a free sequence.
   void Open(Text& text, std::span<const TokenId> known) override;

@@ -27,6 +27,7 @@ class DraftSource {
     std::vector<BlockHash> names;  // The names of its first full blocks.
 
     // For a small model.
+    std::vector<KvMark> marks;     // The request's member mark, if it has one.
     std::optional<SequenceId> id;  // Set from Open until Close.
     uint32_t guessed_rows = 0;     // Computed after the committed tokens.
 

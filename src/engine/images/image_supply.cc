@@ -132,16 +132,16 @@ std::shared_ptr<UnitRows> ImageSupply::Hold(const GenerateRequest& request,
   const ValueUsers sharers = is_row ? kRows : kOthers;
   for (const std::weak_ptr<UnitRows>& each : held_) {
     std::shared_ptr<UnitRows> unit = each.lock();
-    if (unit != nullptr && unit->image.name == image.name && unit->root == request.root &&
+    if (unit != nullptr && unit->image.name == image.name && unit->root == request.own_root() &&
         unit->generation == request.generation && unit->state != UnitRows::State::kNoMemory) {
       unit->users = std::max(unit->users, sharers);
       return unit;
     }
   }
   auto unit = std::make_shared<UnitRows>(UnitRows{
-      request.root, request.generation, request.no_store, image, is_row ? kOneRow : kOthers});
+      request.own_root(), request.generation, request.no_store, image, is_row ? kOneRow : kOthers});
   held_.push_back(unit);
-  const ValueKey key{.root = request.root, .name = image.name, .users = sharers};
+  const ValueKey key{.root = request.own_root(), .name = image.name, .users = sharers};
   if (const Cached* found = cache_.Find({key.root, key.name})) {
     const Cached cached = *found;
     unit->users = std::max(cached.users, sharers);

@@ -27,7 +27,7 @@ void PromptScores::Add(ActiveRequest& request, RowScore score, StepOutcome* outc
       sizeof(RowScore) + kAllocationBytes + want.top_logprobs * sizeof(TokenLogProb);
   const uint64_t bytes = kEntryBytes + block_tokens_ * row_bytes;
   if (block < want.names.size())
-    blocks_.Put({want.root, want.top_logprobs, want.names[block]}, rows, bytes);
+    blocks_.Put({want.own_root(), want.top_logprobs, want.names[block]}, rows, bytes);
   if (const std::optional<BranchKey> key = BranchKeyOf(request, block))
     branches_.Put(*key, std::move(rows), bytes);
 }
@@ -42,14 +42,15 @@ void PromptScores::DropRoot(const BlockHash& root) {
   branches_.EraseFrom({root, 0, {}, {}}, has_root);
 }
 
-// Returns nullopt if an image or an adapter begins in the block, because equal tokens then do not
-// mean equal scores.
+// Returns nullopt if the block has a mark. Behind that of an image or an adapter, equal tokens do
+// not mean equal scores.
 std::optional<PromptScores::BranchKey> PromptScores::BranchKeyOf(const ActiveRequest& request,
                                                                  size_t block) const {
   const GenerateRequest& want = request.want;
   const size_t begin = block * block_tokens_;
   if (!MarksWithin(want.marks, begin, block_tokens_).empty()) return std::nullopt;
-  return BranchKey{want.root, want.top_logprobs, block == 0 ? want.root : want.names[block - 1],
+  return BranchKey{want.own_root(), want.top_logprobs,
+                   block == 0 ? want.root : want.names[block - 1],
                    request.choices[0]->sequence->known()[begin]};
 }
 
@@ -69,7 +70,7 @@ const RowScore* PromptScores::FindNext(const ActiveRequest& request) {
     return is_same ? &(*rows)[row] : nullptr;
   };
   if (block < want.names.size()) {
-    const Key key = {want.root, want.top_logprobs, want.names[block]};
+    const Key key = {want.own_root(), want.top_logprobs, want.names[block]};
     if (const RowScore* score = score_in(blocks_.Find(key))) return score;
   }
   const std::optional<BranchKey> key = BranchKeyOf(request, block);

@@ -2,7 +2,7 @@
 //
 // KV holds no logits. So a request that scores its prompt can reuse KV only as far as it has the
 // scores. A block's name covers all that its rows depend on, so remembered scores have the same bits
-// as computed ones. They stay in memory, and only requests of the same root find them.
+// as computed ones. They stay in memory, and only requests of the same key and salt find them.
 //
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_SCHEDULER_PROMPT_SCORES_H_

@@ -1,6 +1,7 @@
 """Two servers with two keys on one store of KV, and the judging of their replies by the rules of docs/dev/ERASING.md.
 
 The model knows only what clients were told. A new server without faults says what the store has.
+If the two keys form a group, their prompts without a salt are chats with one system prompt.
 """
 
 import contextlib
@@ -19,6 +20,7 @@ from support.route_harness import key
 
 PROBE_KEY = "probe"  # It is never cleared.
 PROMPT_TOKENS, WHOLE_TOKENS = 65, 64
+SYSTEM, SHARED_TOKENS = "Answer in rhymes.", 32  # With the template's "system: " and "\nuser: ".
 WAIT_LIMIT_S = int(os.environ.get("KVASIR_TEST_WAIT_S", 120))  # A planted bug makes some waits endless.
 
 
@@ -41,15 +43,17 @@ class Prompt:
 
 
 class Fleet(contextlib.ExitStack):
-    def __init__(self, models, store):
+    def __init__(self, models, store, has_group=False):
         super().__init__()
-        self.models, self.store = models, store
+        self.models, self.store, self.has_group = models, store, has_group
         self.members, self.prompts, self.trace = [], [], []
         self.numbers = itertools.count()
         self.retains = None  # What each clear must report.
 
     def open(self):
         self.store.renew()
+        self.key_file = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()), "keys")
+        self.key_file.write_text("".join(f"{who}{' cache=team' * self.is_in_group(who, '')}\n" for who in (*KEYS, PROBE_KEY)))
         self.direct = self.enter_context(self.store.Link(self.store))
         for name in "AB":
             member = Member(name, self.enter_context(tempfile.TemporaryDirectory()), relays=None)
@@ -63,8 +67,16 @@ class Fleet(contextlib.ExitStack):
     def log(self, *words):
         self.trace.append(" ".join(map(str, words)))
 
+    def is_in_group(self, who, salt):
+        return self.has_group and who in KEYS and not salt
+
+    def body_of(self, text, who, salt):
+        if self.is_in_group(who, salt):
+            return {"messages": [{"role": "system", "content": SYSTEM}, {"role": "user", "content": text}]}
+        return {"prompt": text, "cache_salt": salt}
+
     def serve(self, link, *options):
-        keys = [word for who in (*KEYS, PROBE_KEY) for word in ("--api-key", who)]
+        keys = ("--api-key-file", self.key_file)
         return Server(self.models["red"], *options, "--kv-memory", "32M", "--ctx", 1024, "--threads", 1, *keys, *link.options(),
                       env={**link.environment(), "KVASIR_STORE_WAIT_MS": "0" if link is not self.direct else "20000"})
 
@@ -100,8 +112,10 @@ class Fleet(contextlib.ExitStack):
             return True
 
     def tokens_at(self, server, prompt):
-        found = server.post("/v1/kv/find", {"prompt": prompt.text, "cache_salt": prompt.salt}, key(prompt.who))
-        return found["cached_tokens"][self.store.kind]
+        """Without the system prompt of a group, which any later chat saves again."""
+        found = server.post("/v1/kv/find", self.body_of(prompt.text, prompt.who, prompt.salt), key(prompt.who))
+        shared = SHARED_TOKENS if self.is_in_group(prompt.who, prompt.salt) else 0
+        return max(0, found["cached_tokens"][self.store.kind] - shared)
 
     # Requests.
 
@@ -110,7 +124,8 @@ class Fleet(contextlib.ExitStack):
             self.restart(member)
         may_be_swept = any(map(self.will_sweep_a_root, self.members))
         text = text or f"{next(self.numbers)} ".ljust(PROMPT_TOKENS, "x")
-        reply = member.server.post("/v1/completions", {"prompt": text, "max_tokens": 0, "cache_salt": salt}, key(who))
+        path = "/v1/chat/completions" if self.is_in_group(who, salt) else "/v1/completions"
+        reply = member.server.post(path, {**self.body_of(text, who, salt), "max_tokens": 0}, key(who))
         places = [place for place in reply.get("not_saved", []) if place["store"] == self.store.kind]
         self.log(member.name, "prewarms", text[:3], who, repr(salt), places)
         assert all(place["address"] and place["reason"] for place in places), "rule 6: a place has no address or reason"
@@ -136,7 +151,9 @@ class Fleet(contextlib.ExitStack):
             assert any(self.retains in place["reason"] for place in places), "rule 3: the clear hides what the store may retain"
         places = [place for place in places if not (self.retains and self.retains in place["reason"])]
         for prompt in self.prompts:
-            if prompt.who != who or salt not in (None, prompt.salt):
+            is_own = prompt.who == who and salt in (None, prompt.salt)
+            is_of_group = self.is_in_group(who, salt) and self.is_in_group(prompt.who, prompt.salt)
+            if not is_own and not is_of_group:
                 continue
             prompt.is_saved = False
             prompt.is_in_memory &= member is not prompt.writer
