@@ -111,7 +111,7 @@ class ClearsTest(GroupCase):
         def ben_shares_with(who):
             system = text(who, 100)
             ask(server, who, chat("Hello", system))
-            return found(server, BEN, chat("Hello", system))["memory"] > 0
+            return found(server, BEN, chat("Hello", system))["memory"] > len(system)
 
         for more_models in ((), (f"{self.models}/deeper.gguf",)):
             self.write("keys", *KEY_LINES)

@@ -131,20 +131,21 @@ class PrivacyTest(GroupCase):
         return self.server(*self.keys, "--chat-template", self.write("template.jinja", template), *args)
 
     def test_a_right_guess_at_a_members_text_looks_like_a_wrong_one(self):
-        def seen_by(who, guess):
-            places = found(server, who, chat(guess))
-            report = ask(server, who, chat(guess))["kvasir"]
+        def seen_with(guess, model, disk):
+            """Each guess gets a server with the same past, since the first to ask after a restart warms its memory."""
+            server = self.server(*self.keys, model=model, disk=disk)
+            ask(server, ANN, chat(SECRET))
+            self.stop(server)
+            server = self.server(*self.keys, model=model, disk=disk)
+            ask(server, ANN, chat(SECRET))
+            places = found(server, BEN, chat(guess))
+            report = ask(server, BEN, chat(guess))["kvasir"]
             return places, report["cached_tokens"], report["diverged_at"], report.get("lost")
 
         for model in ("dense", "hybrid", "windows"):
             with self.subTest(model):
-                server = self.server(*self.keys, model=model, disk=model)
-                save(server, ANN, chat(SECRET), "disk") if model == "dense" else ask(server, ANN, chat(SECRET))
-                self.stop(server)
-                server = self.server(*self.keys, model=model, disk=model)
-                ask(server, ANN, chat(SECRET))
-                right, wrong = seen_by(BEN, SECRET), seen_by(CARL, text("guess", len(SECRET)))
-                self.assertEqual(right, wrong)
+                right = seen_with(SECRET, model, f"{model}-right")
+                self.assertEqual(right, seen_with(text("guess", len(SECRET)), model, f"{model}-wrong"))
                 self.assertLessEqual(max(right[0].values()), SHARED)
 
     def test_a_system_prompt_cannot_stand_in_for_a_guess(self):

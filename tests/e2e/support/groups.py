@@ -38,7 +38,8 @@ def found(door, who, messages, **fields):
 def save(door, who, messages, place, **fields):
     """Asks, and waits until that place has all full blocks of the prompt."""
     reply = ask(door, who, messages, **fields)
-    whole = reply["usage"]["prompt_tokens"] // 16 * 16
+    # Unlike the reply, this count leaves out the tokens that open the answer.
+    whole = door.post("/v1/kv/find", {"messages": messages, **fields}, key(who))["prompt_tokens"] // 16 * 16
     wait_until(lambda: found(door, who, messages, **fields)[place] >= whole, f"the prompt in the {place} store")
     return reply
 
