@@ -37,7 +37,7 @@ class Negation {
     Settle(static_cast<uint8_t>(~possible), {});
     std::erase_if(other, [&](const Located& located) {
       return std::ranges::any_of(
-          flat_, [&](const Located& own) { return Same(own.schema, located.schema); });
+          flat_, [&](const Located& own) { return Repeats(own, *located.schema); });
     });
     if (open_types_ & kObject) KV_RETURN_IF_ERROR(AddObjects(other));
     if (open_types_ & kArray) KV_RETURN_IF_ERROR(AddArrays(other));
@@ -86,9 +86,15 @@ class Negation {
            (reader_.budget().Spend(static_cast<uint64_t>(a->weight())) && jinja::Equals(*a, *b) &&
             KeyOf(*a) == KeyOf(*b) && reader_.references().ReferAlike(*a, *b));
   }
+  // Whether no value of `own` violates `schema`, because they are the same. The null of an optional
+  // choice does violate its enum.
+  bool Repeats(const Located& own, const Value& schema) const {
+    return !AddsNull(own) && Same(own.schema, &schema);
+  }
   // Whether the flat list has this keyword of `schema` too, so that no value violates it.
   bool IsShared(const Value& schema, std::string_view keyword) const {
     return std::ranges::any_of(flat_, [&](const Located& own) {
+      if (keyword == "enum" && AddsNull(own)) return false;
       return Same(Find(*own.schema, keyword), Find(schema, keyword));
     });
   }
@@ -114,7 +120,7 @@ class Negation {
     if (AllowsAll(schema)) return false;
     KV_ASSIGN_OR_RETURN(const Together flat, reader_.Flattened(own));
     if (std::ranges::any_of(flat, [&](const Located& each) {
-          return IsFalse(*each.schema) || Same(each.schema, &schema);
+          return IsFalse(*each.schema) || Repeats(each, schema);
         }))
       return false;
     if (depth_ == kMaxLookDepth || !IsSettled(flat)) return true;
