@@ -20,7 +20,7 @@ HttpRequest RoutedForGroup(const std::string& group) {
 
 // A change here means that no saved KV of a group is found, or erased, any more.
 TEST(ApiKeys, TheSaltOfAGroupStaysTheSame) {
-  const ApiKeys keys({{.key = "abc", .group = "team"}});
+  const ApiKeys keys({KeyEntry{.key = "abc", .group = "team"}});
   EXPECT_EQ(keys.GroupOf(0, HttpRequest()).salt, "group team");
   // The SHA-256 of "abc" is the first example of FIPS 180.
   EXPECT_EQ(keys.GroupOf(0, RoutedForGroup("team")).salt,
@@ -28,7 +28,7 @@ TEST(ApiKeys, TheSaltOfAGroupStaysTheSame) {
 }
 
 TEST(ApiKeys, TheClientsOfARouterDoNotGetTheGroupOfItsKey) {
-  const ApiKeys keys({{.key = "router", .group = "team"}});
+  const ApiKeys keys({KeyEntry{.key = "router", .group = "team"}});
   EXPECT_EQ(keys.GroupOf(0, RoutedForGroup("")).salt, "");
 }
 

@@ -155,7 +155,7 @@ class CommandsTest(ProgramTest):
                 (["--ctx", "100000"], "more than the model's"), (["--kv-memory", "1K"], "too small"),
                 (["--chat-template", written("empty.jinja", "\n")], "template is empty"),
                 (["--chat-template", written("open.jinja", "{% if x %}")], "open.jinja"),
-                (["--chat-template", "chatml"], "Jinja file"), (["--kv-disk", "of"], "auto, off"),
+                (["--chat-template", "chatml"], "Jinja file"), (["--kv-disk", "of"], "auto[,SIZE], off"),
                 (["--kv-disk", f"{MODEL}/kv"], "another directory"), (["--store-key", "/nonexistent"], "--store-key"),
                 (["--kv-remote", "ftp://127.0.0.1"], "--kv-remote"), (["--kv-remote", "dns+node://localhost"], "port"),
                 (["--kv-remote", "node://127.0.0.1:1", "--copies", "2"], "--copies"),

@@ -315,13 +315,15 @@ class FailedUpdateTest(HubCase):
         self.output("run", REPO, "Hi", "-n", 1, "--ctx", 64, *SMALL)
         with Server(REPO, "--ctx", 64, *SMALL, env=self.env) as server:
             self.assertEqual(answer(server), answer_of(0))
-        self.fails("logits", REPO, "--tokens", "5", "--ctx", "9000", env=self.env, says=["9000", "32"])
+        refused = self.call("logits", REPO, "--tokens", "5", "--ctx", "9000")
+        self.assertEqual((refused.returncode, refused.stdout), (2, ""))
+        self.assertIn("a context of 9000 tokens is more than the model's 32", refused.stderr)
         self.assertEqual(self.output("logits", REPO, *LOGITS[:-1], 32), logits_of(1))
 
     def test_a_server_says_once_that_it_listens_and_a_draft_falls_back_too(self):
         self.ran_before(folder(0), folder(BROKEN))
         with Server(REPO, *SMALL, env=self.env) as server:
-            self.assertEqual((answer(server), server.log_text().count("listening on")), (answer_of(0), 1))
+            self.assertEqual((answer(server), server.output().count("listening on")), (answer_of(0), 1))
         self.publish({**folder(BROKEN), "generation_config.json": b"{}"})
         with Server(judge_file(1), "--draft", REPO, *SMALL, env=self.env) as server:
             self.assertEqual(answer(server), answer_of(1))

@@ -84,8 +84,10 @@ class KeysTest(FleetTest, ProgramTest):
         server = self.server("--api-key-file", self.key_file('"a name=b"', "name=c", "d # name=e", '"f g"\tname=h'))
         for who in ("a name=b", "name=c", "d", "f g"):
             server.post("/v1/completions", PROMPT, key(who))
-        wait_until(lambda: len(server.log_lines()) == 4, "the log")
-        self.assertEqual(sorted(line.split(" key=")[1].split()[0] for line in server.log_lines()), ["h", "key-0", "key-1", "key-2"])
+        wait_until(lambda: len(server.log_lines()) == 5, "the log")
+        warning, *requests = server.log_lines()
+        self.assertIn("keys:2: the line looks like a setting", warning)
+        self.assertEqual(sorted(line.split(" key=")[1].split()[0] for line in requests), ["h", "key-0", "key-1", "key-2"])
         for line, says in (("sk-1 name=a/b", "name= needs"), ("sk-1 max-requests=0", "above 0"), ("sk-1 max-requests=2k", "above 0"),
                            ("sk-1 name=a name=b", "twice"), ("name=a max-requests=1", "no key"), ("sk-1 rpm=5", "may follow a key")):
             error = self.fails("route", "http://127.0.0.1:1", "--api-key-file", self.key_file("other", line), says=("keys:2:", says))

@@ -5,6 +5,7 @@ The whole download is the judge. A family that reads a setting from a tensor fai
 
 import json
 import pathlib
+import re
 import struct
 import unittest
 
@@ -50,8 +51,8 @@ class OutlinesTest(CatalogCase):
         return f"o/{name}"
 
     def report(self, model):
-        """Without what follows the memory that is free at that moment."""
-        report = json.loads(self.output("inspect", model, "--json"))
+        """Without what follows the memory that is free at that moment, and without the folder that a message begins with."""
+        report = json.loads(re.sub(r'"/[^":]+: ', '"', self.output("inspect", model, "--json")))
         return report | {"memory_plan": report["memory_plan"]["weight_bytes"], "context_tokens": None}
 
     def check(self, name, files):
@@ -86,7 +87,7 @@ class OutlinesTest(CatalogCase):
         for name, texts in encoder_folders.MODELS.items():
             with self.subTest(name):
                 files = {file: data if isinstance(data, bytes) else json.dumps(data).encode() for file, data in texts.items()}
-                self.check(name, files | {WEIGHTS: encoder_folders.weights(golden[name]["shapes"])})
+                self.check(re.sub(r"\W", "-", name), files | {WEIGHTS: encoder_folders.weights(golden[name]["shapes"])})
 
     def test_a_model_with_settings_in_its_tensors_starts_and_is_updated(self):
         def logits(model):
@@ -94,15 +95,15 @@ class OutlinesTest(CatalogCase):
 
         quantized_folders.write_folder("inkling2_loop", self.home / "inkling")
         family_folder.write_folder(golden_family("qwen4_exp"), self.home / "qwen4")
-        for name, kind in (("inkling", "NVFP4"), ("qwen4", "Q8_0")):
+        for name, head_name in (("inkling", "unembed"), ("qwen4", "embed_tokens")):
             with self.subTest(name):
                 path, results = pathlib.Path(self.home, name, WEIGHTS), []
                 for _ in range(2):
                     results.append(logits(self.publish(name, files_in(path.parent))))
-                    self.assertEqual(results[-1], logits(f"{path.parent}:{kind}"))
+                    self.assertEqual(results[-1], logits(f"{path.parent}:Q8_0"))
                     weights = bytearray(path.read_bytes())
                     start = 8 + int.from_bytes(weights[:8], "little")
-                    head = next(entry for key, entry in json.loads(weights[8:start]).items() if "lm_head" in key or "unembed" in key)
+                    head = next(entry for key, entry in json.loads(weights[8:start]).items() if head_name in key)
                     weights[start + head["data_offsets"][0] + 1] ^= 0x80  # The sign of a weight.
                     path.write_bytes(weights)
                 self.assertNotEqual(*results)
