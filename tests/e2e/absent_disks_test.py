@@ -27,7 +27,7 @@ def blocks_in(folder):
 def clear(server, **fields):
     """The entries of not_reached, without those that a slow machine may add."""
     places = server.post("/v1/kv/clear", fields, timeout=120)["not_reached"]
-    return [place for place in places if "still" not in place["reason"]]
+    return [place for place in places if not place["reason"].startswith("it is still")]
 
 
 def health_of_disk(server):
@@ -82,7 +82,9 @@ class UnmountedDiskTest(DiskTest):
         server = self.serve(self.kv)
         deleted, kept = turn(server), turn(server)
         self.unmount()
+        os.rename(f"{self.disk}/kv", f"{self.disk}/away")  # SQLite has followed the link, and would still reach its file.
         self.assertEqual((status(server, kept), status(server, deleted, "DELETE")), (503, 503))
+        os.rename(f"{self.disk}/away", f"{self.disk}/kv")
         self.mount()
         self.assertEqual((status(server, kept), status(server, deleted)), (200, 404))
 
