@@ -9,7 +9,7 @@ import unittest
 import urllib.request
 
 from cli_harness import ROOT, clean_environment, kvasir, wait_until
-from server_harness import Server
+from server_harness import UNPRIVILEGED, Server
 from support.ports import free_port
 from support.route_harness import FleetTest
 from support.stored_turns import status, turn
@@ -35,9 +35,9 @@ def health_of_disk(server):
 
 
 class DiskTest(FleetTest):
-    def serve(self, folder, *args, env=None):
+    def serve(self, folder, *args, **options):
         return self.enterContext(Server(self.models["red"], *args, "--kv-memory", "32M", "--ctx", "8192", "--threads", "1",
-                                        "--kv-disk", folder, env=env))
+                                        "--kv-disk", folder, **options))
 
     def save(self, server, folder, **fields):
         self.cached(server, story(1, 5), model="red", **fields)
@@ -136,6 +136,24 @@ class UnmountedDiskTest(DiskTest):
         done = kvasir("rm", "--kv", self.models["red"], "--kv-disk", self.kv)
         self.assertNotEqual(done.returncode, 0)
         self.assertIn(f"{self.kv}: cannot look for KV", done.stderr.decode())
+
+
+class RefusingDiskTest(DiskTest):
+    def test_files_that_an_earlier_server_could_not_delete_are_still_reported(self):
+        disk = f"{self.folder}/kv"
+        with self.serve(disk, prefix=UNPRIVILEGED) as earlier:
+            self.cached(earlier, story(1, 5))
+            wait_saved(earlier, "disk", story(1, 5))
+            for folder, _, names in os.walk(disk):
+                if any(len(name) == 64 for name in names):
+                    os.chmod(folder, 0o500)
+            self.assertTrue(earlier.post("/v1/kv/clear", {})["not_reached"])
+        server = self.serve(disk, prefix=UNPRIVILEGED)
+        wait_until(lambda: health_of_disk(server) != "ok", "the problem")
+        self.assertEqual([place["reason"] for place in clear(server)], ["Permission denied"])
+        for folder, _, _ in os.walk(disk):
+            os.chmod(folder, 0o700)
+        wait_until(lambda: not blocks_in(disk) and not clear(server), "the erasure")
 
 
 class HangingDiskTest(DiskTest):

@@ -1,20 +1,17 @@
 """Mistakes around the place of stored responses must not show a password, lose text or erase the wrong text."""
 
 import contextlib
-import os
 import pathlib
 import shutil
 import subprocess
 import unittest
 
 from cli_harness import clean_environment, kvasir, wait_until
-from server_harness import Server
+from server_harness import UNPRIVILEGED, Server
 from support.ports import free_port
 from support.postgres_harness import PASSWORD, Postgres
 from support.route_harness import FleetTest
 from support.stored_turns import status, turn
-
-UNPRIVILEGED = ["setpriv", "--bounding-set=-dac_override"] * (os.getuid() == 0)  # File modes then bind root too.
 
 
 class ResponseMistakesTest(FleetTest):

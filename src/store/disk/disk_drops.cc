@@ -232,7 +232,11 @@ std::vector<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const
        ++pair) {
     if (drop == drops_.end() || drop->second.error.empty()) drop = drops_.find(pair->second);
   }
-  if (drop == drops_.end()) return {};
+  // A folder that an earlier process has dropped, and that cannot be deleted, may be this root's.
+  if (drop == drops_.end()) {
+    drop = drops_.find(BlockHash{});
+    if (drop == drops_.end() || drop->second.error.empty()) return {};
+  }
   // An unmounted disk takes no mark, so a restart would forget the drop.
   const std::string& error = drop->second.error;
   return {{files_.directory(), error, /*will_retry=*/error != kUnmountedDisk}};
