@@ -36,8 +36,8 @@ class Negation {
       Settle(kFraction, {Not(Derive("multipleOf", Value::Int(1)))});
     Settle(static_cast<uint8_t>(~possible), {});
     std::erase_if(other, [&](const Located& located) {
-      return std::ranges::any_of(
-          flat_, [&](const Located& own) { return Repeats(own, *located.schema); });
+      return std::ranges::any_of(flat_,
+                                 [&](const Located& own) { return Repeats(own, *located.schema); });
     });
     if (open_types_ & kObject) KV_RETURN_IF_ERROR(AddObjects(other));
     if (open_types_ & kArray) KV_RETURN_IF_ERROR(AddArrays(other));
