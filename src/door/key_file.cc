@@ -5,6 +5,7 @@
 #include <algorithm>
 #include <cctype>
 #include <charconv>
+#include <map>
 #include <optional>
 #include <string_view>
 #include <utility>
@@ -124,6 +125,13 @@ bool IsInOtherScript(std::string_view line) {
   return std::ranges::any_of(line, [](unsigned char c) { return c > 0xC3; });
 }
 
+// Whoever writes cache=off wants no sharing, but all such keys would form a group.
+bool IsLikeSwitch(std::string_view value) {
+  const auto words = {"on",    "off",  "yes",  "no",       "true",
+                      "false", "none", "null", "disabled", "private"};
+  return std::ranges::count(words, LowerCase(value)) > 0;
+}
+
 // Whether the line has had this setting already; nullopt if `name` is none.
 std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
   if (name == "name=") return !entry.name.empty();
@@ -154,10 +162,12 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
   }
   if (name == "cache=") {
     entry->group = value;
-    if (IsKeyName(value)) return OkStatus();
+    if (IsKeyName(value) && !IsLikeSwitch(value)) return OkStatus();
     return InvalidArgument(
-        "cache= needs the name of a group, with 1 to 64 letters (a to z), digits or . _ - @; for a "
-        "key that shares nothing, leave it out");
+        "cache= needs the name of a group, with 1 to 64 letters (a to z), digits or . _ - @, "
+        "without "
+        "quotes, and other than a word such as on or off; for a key that shares nothing, leave it "
+        "out");
   }
   if (name == "min-priority=") {
     if (read(entry->min_priority.emplace())) return OkStatus();
@@ -205,6 +215,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   const bool one_word = std::count_if(lines.begin(), lines.end(), IsCapitalizedWord) == 1;
   const bool one_with_api = std::ranges::count_if(lines, IsWordWithApi) == 1;
   const size_t keys_before = keys->size();
+  std::map<std::string_view, std::string> group_by_key;
   for (size_t i = 0; i < lines.size(); ++i) {
     if (lines[i].empty()) continue;
     const bool is_first = keys->size() == keys_before;
@@ -247,6 +258,11 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
               "before it, or if it is a key, put it in quotes");
     }
     entry.key = key;
+    // Otherwise the last line would decide in silence with whom the key shares its prompts.
+    if (group_by_key.emplace(key, entry.group).first->second != entry.group) {
+      return InvalidArgument(
+          "{}: an earlier line has this key, but not the same cache=; keep one of the two", where);
+    }
     keys->push_back(std::move(entry));
   }
   if (keys->size() == keys_before) return InvalidArgument("{}: contains no key", InputName(path));

@@ -65,6 +65,8 @@ TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
                                       {"sk-hidden cache=", "name of a group"},
                                       {"sk-hidden cache=a/b", "name of a group"},
                                       {"sk-hidden cache=a,b", "name of a group"},
+                                      {"sk-hidden cache=Off", "leave it out"},
+                                      {"sk-1 cache=a", "not the same cache="},
                                       {"sk-hidden max-requests＝4", "＝"},
                                       {"sk-hidden role=admin", "must be router"},
                                       {"name=hidden role=router", "no key before"},
