@@ -80,12 +80,15 @@ uint32_t CachedBlocks::WorthOf(NodeId node, uint32_t group) const {
 }
 
 NodeId CachedBlocks::Insert(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
-                            std::span<const BlockId> blocks) {
+                            std::span<const BlockId> blocks, std::span<const KvMark> marks) {
   const NodeId node = tree_.Insert(parent, name, tokens, blocks);
+  tree_.SetMarks(node, marks);
   for (uint32_t group = 0; group < group_count(); ++group) {
     if (blocks[group] != kNoBlock) budget_.pool(group).Pin(blocks[group]);
   }
-  while (const std::optional<NodeId> shorter = tree_.FindUnreferencedPrefix(parent, tokens)) {
+  // A leaf that went because of the tokens behind a member's mark would confirm a guess at them.
+  const std::span<const TokenId> open = tree_.open_tokens(node);
+  while (const std::optional<NodeId> shorter = tree_.FindUnreferencedPrefix(parent, open)) {
     Forget(*shorter);
   }
   return node;

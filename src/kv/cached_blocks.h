@@ -58,9 +58,9 @@ class CachedBlocks {
   void RemoveReference(uint32_t group, BlockId id);
 
   // Adds a node whose blocks the caller references (PrefixTree::Insert), and erases the unreferenced
-  // partial leaves with which its tokens begin.
+  // partial leaves with which its tokens begin. `marks` are those of its prompt.
   NodeId Insert(NodeId parent, const BlockHash& name, std::span<const TokenId> tokens,
-                std::span<const BlockId> blocks);
+                std::span<const BlockId> blocks, std::span<const KvMark> marks);
   // Gives a node a block that it lacks and the caller references. REQUIRES: group > 0.
   void Attach(NodeId node, uint32_t group, BlockId id);
   // The tree gives up the node's block of one group; for group 0, the whole node.

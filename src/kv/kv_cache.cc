@@ -651,10 +651,9 @@ NodeId KvCache::InsertNode(const Sequence& sequence, const BlockHash& name,
                            std::span<const TokenId> tokens,
                            std::array<BlockId, kMaxKvGroups> blocks) {
   std::fill(blocks.begin() + group_count(), blocks.end(), kNoBlock);
-  const NodeId node =
-      blocks_.Insert(sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()));
+  const NodeId node = blocks_.Insert(
+      sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()), sequence.marks);
   blocks_.set_transient(blocks[0], sequence.transient);
-  tree_.SetMarks(node, sequence.marks);
   return node;
 }
 

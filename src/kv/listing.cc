@@ -11,10 +11,16 @@ constexpr uint32_t kMaxListedPlaces = 4096;
 
 }  // namespace
 
-// REQUIRES: the node lies under the root of that member's group.
-bool KvListing::IsListedFor(const BlockHash& member_name, NodeId node) const {
+BlockHash VeiledName(const BlockHash& name) {
+  return DigestOfText({reinterpret_cast<const char*>(name.bytes.data()), name.bytes.size()});
+}
+
+bool KvListing::IsOfOtherMember(const BlockHash& member_name, NodeId node) const {
   const std::optional<KvMark>& member = tree_.member(node);
-  if (!member.has_value() || member->name == member_name) return true;
+  return member.has_value() && member->name != member_name;
+}
+
+bool KvListing::EndsPin(NodeId node) const {
   return pins_.pin_count(0, tree_.block(node, 0)) > 0 && pins_.expiry(node) != 0;
 }
 
@@ -33,14 +39,19 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
     const std::optional<NodeId> node = tree_.node_at(place);
     if (!node.has_value()) continue;
     const bool in_group = tree_.root(*node) == group_node;
-    const bool is_listed = in_group ? IsListedFor(root, *node) : tree_.root(*node) == root_node;
-    if (!is_listed) continue;
+    if (!in_group && tree_.root(*node) != root_node) continue;
+    const bool is_veiled = IsOfOtherMember(root, *node);
+    if (is_veiled && !EndsPin(*node)) continue;
     KvCachedEntry& entry = out[page.count++];
     const BlockId block = tree_.block(*node, 0);
     const uint32_t pins = pins_.pin_count(0, block);
     entry = KvCachedEntry{};
     entry.hash = tree_.hash(*node);
     entry.parent = tree_.hash(tree_.parent(*node));
+    if (is_veiled) {
+      entry.hash = VeiledName(entry.hash);
+      entry.parent = VeiledName(entry.parent);
+    }
     entry.depth = tree_.depth(*node);
     entry.tokens = static_cast<uint32_t>(tree_.tokens(*node).size());
     entry.in_group = in_group;

@@ -49,6 +49,10 @@ struct KvCleared {
   std::optional<KvCursor> next;  // nullopt: the clearing is complete.
 };
 
+// Stands for the name of a block behind another member's mark. With the real names of a block and its
+// parent, one could try guesses at its tokens until their hash fits.
+BlockHash VeiledName(const BlockHash& name);
+
 class KvListing {
  public:
   // All must outlive it.
@@ -58,7 +62,8 @@ class KvListing {
   // Writes at most out.size() entries, and looks at a bounded number of blocks. A block that stays
   // cached from the first page to the last is listed once, in no particular order.
   // Under `group_root` it lists the shared blocks, those behind the member mark that has the name
-  // `root`, and the last block of each pin, whose name any member needs to end that pin.
+  // `root`, and the last block of each pin, so that any member can end that pin. Behind another
+  // member's mark, such a block and its parent have their VeiledName.
   KvPage List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out,
               const std::optional<BlockHash>& group_root = std::nullopt) const;
   // The member mark that lies in a cached block or before it.
@@ -80,7 +85,8 @@ class KvListing {
   KvCleared Clear(std::span<const BlockHash> roots, KvCursor from, uint32_t max_looked_at);
 
  private:
-  bool IsListedFor(const BlockHash& member_name, NodeId node) const;
+  bool IsOfOtherMember(const BlockHash& member_name, NodeId node) const;
+  bool EndsPin(NodeId node) const;
 
   const KvLayout& layout_;
   CachedBlocks& blocks_;

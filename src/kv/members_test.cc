@@ -121,7 +121,16 @@ TEST_F(MembersTest, AListHasOtherMembersBlocksOnlyWhereAPinEnds) {
   EXPECT_THAT(ListedFor(alice_), ::testing::UnorderedElementsAreArray(names.begin(), names.end()));
   EXPECT_THAT(ListedFor(bob_), ::testing::UnorderedElementsAre(names[0], names[1]));
   ASSERT_EQ(cache_->pins().Pin(kRoot, names[4], kTerms).outcome, KvPinOutcome::kPinned);
-  EXPECT_THAT(ListedFor(bob_), ::testing::UnorderedElementsAre(names[0], names[1], names[4]));
+  EXPECT_THAT(ListedFor(bob_),
+              ::testing::UnorderedElementsAre(names[0], names[1], VeiledName(names[4])));
+}
+
+TEST_F(MembersTest, ALeafWithARightGuessStaysWhenTheOtherMemberAsks) {
+  const std::vector<TokenId> guess = ChatTokens(Prompt(4, 3));
+  cache_->Close(Compute(cache_.Named(guess)));
+  const std::vector<BlockHash> before = ListedFor(bob_);
+  cache_->Close(Compute(Chat(alice_, Prompt(4, 30))));
+  EXPECT_EQ(ListedFor(bob_), before);
 }
 
 }  // namespace

@@ -136,6 +136,21 @@ class PinsTest(GroupCase):
         code, _, reply = door.request("POST", f"/v1/kv/{path}", fields, key(who))
         return reply if code == 200 else reply["error"]
 
+    @staticmethod
+    def blocks(door, who):
+        return door.request("GET", "/v1/kv", headers=key(who))[2]["data"]
+
+    def test_a_pin_gives_other_members_no_name_to_try_guesses_with_and_no_block_to_keep(self):
+        for model in ("dense", "hybrid", "windows"):
+            with self.subTest(model):
+                server = self.server(*self.keys, model=model)
+                ask(server, ANN, chat(SECRET))
+                self.pin(server, ANN, messages=chat(SECRET))
+                private = {block["hash"] for block in self.blocks(server, ANN) if block["depth"] >= SHARED_IN_BLOCKS}
+                [shown] = [block for block in self.blocks(server, BEN) if block["depth"] >= SHARED_IN_BLOCKS]
+                self.assertFalse(private & {shown["hash"], shown["parent"]})
+                self.assertEqual({self.pin(server, BEN, hash=name)["code"] for name in (*private, shown["hash"])}, {"not_cached"})
+
     def test_any_member_removes_a_pin(self):
         for model in ("dense", "hybrid", "windows"):
             with self.subTest(model):
@@ -143,11 +158,12 @@ class PinsTest(GroupCase):
                 ask(server, ANN, chat(SECRET))
                 pin = self.pin(server, ANN, messages=chat(SECRET))
                 self.assertGreater(pin["tokens"], SHARED + 150)
-                listed = server.request("GET", "/v1/kv", headers=key(BEN))[2]["data"]
-                self.assertEqual([block["hash"] for block in listed if "pin_expires_at" in block], [pin["hash"]])
-                self.assertEqual(self.pin(server, RIVAL, "unpin", hash=pin["hash"])["code"], "not_pinned")
+                [listed] = [block["hash"] for block in self.blocks(server, BEN) if "pin_expires_at" in block]
                 self.assertEqual(self.pin(server, BEN, "unpin", messages=chat(SECRET))["code"], "not_pinned")
-                self.assertEqual(self.pin(server, BEN, "unpin", hash=pin["hash"])["hash"], pin["hash"])
+                for name in (listed, pin["hash"]):
+                    self.pin(server, ANN, hash=pin["hash"])
+                    self.assertEqual(self.pin(server, RIVAL, "unpin", hash=name)["code"], "not_pinned")
+                    self.assertEqual(self.pin(server, BEN, "unpin", hash=name)["hash"], name)
                 shared = self.pin(server, CARL, messages=chat("Hello"))
                 self.assertEqual(shared["tokens"], SHARED_IN_BLOCKS)
                 self.assertEqual(self.pin(server, BEN, "unpin", messages=chat("Bye"))["hash"], shared["hash"])

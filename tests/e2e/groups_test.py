@@ -92,6 +92,11 @@ class ReachTest(GroupCase):
                 self.assertTrue(any(reply["kvasir"]["cached_tokens"]["remote"] for reply in together))
                 self.assertEqual(cached(ask(router, RIVAL, self.CHATS[0])), 0)
 
+    def test_the_system_prompt_that_a_template_writes_by_itself(self):
+        server = self.server(*self.keys, "--chat-template", self.write("template.jinja", "Be kind. " * 20 + hybrid_model.TEMPLATE))
+        hits = [cached(ask(server, who, [message("user", SECRET)])) for who in (ANN, BEN)]
+        self.assertEqual(hits, [0, len("Be kind. " * 20 + "<user\n")])
+
     def test_with_several_models(self):
         parent = self.server(f"{self.models}/deeper.gguf", *self.keys)
         behind = self.router(self.server(f"{self.models}/deeper.gguf").url, *self.keys)
@@ -177,7 +182,7 @@ class PrivacyTest(GroupCase):
         history = [message("user", text("long", 4000)), message("assistant", "Yes."), message("system", SECRET), message("user", "Hi")]
         for start in ([], [message("system", SYSTEM)]):
             ask(server, ANN, [*start, *history])
-            self.assertLessEqual(cached(ask(server, BEN, [*start, *history])), SHARED if start else 0)
+            self.assertLessEqual(cached(ask(server, BEN, [*start, *history])), SHARED if start else len("<system\n"))
 
     def test_salted_requests_and_those_that_are_no_chats_keep_their_names(self):
         server = self.server("--api-key-file", self.write("apart", ANN, BEN), disk="kv")

@@ -271,12 +271,26 @@ struct Wanted {
 
   KvPrompt prompt() const { return {root, content.tokens, names, {}, marks}; }
   bool is_in_group() const { return root == visible.group; }
-  // A block's name does not tell under which root it lies. On the engine thread.
+  // A block's name does not tell under which root it lies. Another member's block is not found,
+  // since a pin would keep it through that member's clear. On the engine thread.
   void Locate(const KvCache& cache) {
     if (!hash.has_value() || !visible.group.has_value()) return;
-    root = cache.FindBlock(*visible.group, *hash).has_value() ? *visible.group : visible.own;
+    const std::optional<KvMark> member = cache.listing().MemberOf(*visible.group, *hash);
+    const bool is_found = member.has_value() ? member->name == visible.own
+                                             : cache.FindBlock(*visible.group, *hash).has_value();
+    root = is_found ? *visible.group : visible.own;
   }
 };
+
+// Any member may end a pin of its group, also by the name that its list shows.
+bool UnpinByName(KvPins& pins, const VisibleRoots& roots, const BlockHash& name) {
+  if (pins.Unpin(roots.own, name)) return true;
+  for (const KvPinEntry& pin : pins.List()) {
+    if (pin.root == roots.group && (pin.hash == name || VeiledName(pin.hash) == name))
+      return pins.Unpin(pin.root, pin.hash);
+  }
+  return false;
+}
 
 // nullptr, having replied, if the request is wrong.
 std::shared_ptr<Wanted> ReadWanted(Pending& pending, KvPrefixRequest* request) {
@@ -308,12 +322,9 @@ GenerateRequest RequestForBlocks(const KvCache& cache, const Wanted& wanted) {
   if (!wanted.hash.has_value()) return request;
   prompt.tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
   if (!wanted.is_in_group()) return request;
-  prompt.group = {wanted.root, static_cast<uint32_t>(prompt.tokens.size())};
-  // The block may be another member's, whose text must stay behind that member's mark.
-  if (const std::optional<KvMark> member = cache.listing().MemberOf(wanted.root, *wanted.hash)) {
-    prompt.group = {wanted.root, member->offset};
-    request.root = member->name;
-  }
+  const std::optional<KvMark> mark = cache.listing().MemberOf(wanted.root, *wanted.hash);
+  prompt.group = {wanted.root,
+                  mark.has_value() ? mark->offset : static_cast<uint32_t>(prompt.tokens.size())};
   return request;
 }
 
@@ -550,10 +561,9 @@ void HandleKvUnpin(const ApiCall& call) {
   Ask(
       pending,
       [wanted, unpinned](KvCache& cache, TimeUs) {
-        wanted->Locate(cache);
         if (!wanted->hash.has_value()) {
           *unpinned = cache.pins().Unpin(wanted->prompt());
-        } else if (cache.pins().Unpin(wanted->root, *wanted->hash)) {
+        } else if (UnpinByName(cache.pins(), wanted->visible, *wanted->hash)) {
           *unpinned = wanted->hash;
         }
         return true;

@@ -41,7 +41,6 @@ std::span<const jinja::Value> LeadingInstructions(const ChatInput& chat) {
 size_t CountSharedTokens(const ServedModel& model, const ChatPromptInput& input,
                          const Prompt& prompt) {
   const std::span<const jinja::Value> instructions = LeadingInstructions(input.chat);
-  if (instructions.empty() && !input.chat.has_tools()) return 0;
   if (!input.go_template.empty()) return 0;  // A client's own template may have any text in it.
   std::span<const TokenId> shared = prompt.tokens;
   // Equal tokens say nothing about an image, whose embeddings are the key's own.

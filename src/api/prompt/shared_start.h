@@ -1,5 +1,5 @@
 // Finds the start of a chat's prompt that a group of keys may share: its leading system messages and
-// its tools.
+// its tools, or the system prompt that the template writes by itself.
 //
 // Hits are exact to the token, so a member can reconstruct by trial all that lies in the shared part.
 // Only the template knows where that part ends, and it may put a user's text anywhere. So it renders
