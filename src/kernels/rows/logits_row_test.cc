@@ -2,9 +2,11 @@
 
 #include <gtest/gtest.h>
 
+#include <algorithm>
 #include <bit>
 #include <cmath>
 #include <limits>
+#include <numeric>
 #include <vector>
 
 #include "base/rng.h"
@@ -119,6 +121,38 @@ TEST_F(LogitsRowTest, NotesChangeNothing) {
           ASSERT_EQ(BestOf(row.noted(), count), BestOf(row.plain(), count))
               << "seed " << seed << " size " << size << " count " << count;
         }
+      }
+    }
+  }
+}
+
+// All indices in the order of TopK.
+std::vector<uint32_t> StablySorted(std::span<const float> x) {
+  const auto value = [x](uint32_t id) { return std::isnan(x[id]) ? -kInfinity : x[id]; };
+  std::vector<uint32_t> ids(x.size());
+  std::iota(ids.begin(), ids.end(), 0u);
+  std::stable_sort(ids.begin(), ids.end(),
+                   [&](uint32_t a, uint32_t b) { return value(a) > value(b); });
+  return ids;
+}
+
+// The counts lie around the limits of the radix sort and of the threshold. That sort needs more room
+// in `out` than `count`.
+TEST_F(LogitsRowTest, LongRankingsAreThoseOfAStableSort) {
+  constexpr uint32_t kSize = 16 * 1024 + 5;
+  for (const uint64_t seed : TestSeeds(12)) {
+    Rng rng(seed);
+    std::vector<float> x = NastyLogits(rng, kSize);
+    for (const float tiny : {0.0f, -0.0f, 1e-42f, -1e-42f}) {
+      for (int i = 0; i < 20; ++i) x[rng.Below(kSize)] = tiny;
+    }
+    const std::vector<uint32_t> expected = StablySorted(x);
+    for (const uint32_t count : {511u, 512u, 1024u, 1025u, kSize - 1, kSize}) {
+      for (const uint32_t room : {count, kSize}) {
+        std::vector<uint32_t> scratch(kSize), out(room);
+        ASSERT_EQ(TopK(x, count, scratch, out), count);
+        ASSERT_TRUE(std::equal(out.begin(), out.begin() + count, expected.begin()))
+            << "seed " << seed << " count " << count << " room " << room;
       }
     }
   }
