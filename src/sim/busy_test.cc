@@ -6,7 +6,6 @@
 #include <algorithm>
 #include <vector>
 
-#include "kernels/simd/isa.h"
 #include "sim/busy_server_for_test.h"
 
 namespace kvasir {
@@ -48,15 +47,16 @@ TEST(BusyProperty, NoPrefillPrecedesTheFirstTokenOfAHitFromMemoryOrDisk) {
   });
 }
 
-// Short steps use the narrow kernels, whose low speed must not keep the steps short.
+// If short steps have slower kernels, their low speed must not keep the steps short.
 TEST(BusyServerTest, PrefillReturnsToTheWideKernelsAfterASlowPhase) {
   constexpr uint32_t kTokens = 2000;
+  constexpr uint32_t kFastRows = 9;
   for (const double wide_us : {10e3, 40e3, 150e3, 400e3}) {
     for (const uint32_t stream_count : {0, 1}) {
       EngineCosts costs;
       costs.steps = {{1, 4 * wide_us},
-                     {kMinWideRows - 1, 2.3 * wide_us * (kMinWideRows - 1)},
-                     {kMinWideRows, wide_us * kMinWideRows},
+                     {kFastRows - 1, 2.3 * wide_us * (kFastRows - 1)},
+                     {kFastRows, wide_us * kFastRows},
                      {512, wide_us * 512}};
       BusyServer server(costs, 1, /*believed_speed=*/0.1);
       // A job's stream gives way, so the prompt has no reason for short steps.

@@ -83,6 +83,7 @@ HALVES(xor_ps, ps)
 HALVES(add_epi32, si)
 HALVES(sub_epi32, si)
 HALVES(add_epi16, si)
+HALVES(add_epi8, si)
 HALVES(sub_epi8, si)
 HALVES(mullo_epi16, si)
 HALVES(mulhi_epu16, si)
@@ -102,6 +103,7 @@ LANES(and_si512, (A a, A b), si, a.si[k] & b.si[k])
 LANES(or_si512, (A a, A b), si, a.si[k] | b.si[k])
 LANES(xor_si512, (A a, A b), si, a.si[k] ^ b.si[k])
 LANES(andnot_si512, (A a, A b), si, ~a.si[k] & b.si[k])
+LANES(abs_epi8, (A a), si, _mm256_abs_epi8(a.si[k]))
 LANES(slli_epi16, (A a, int n), si, _mm256_slli_epi16(a.si[k], n))
 LANES(srli_epi16, (A a, int n), si, _mm256_srli_epi16(a.si[k], n))
 LANES(slli_epi32, (A a, int n), si, _mm256_slli_epi32(a.si[k], n))
@@ -144,6 +146,15 @@ LANES(mask_shuffle_epi8, (A old, __mmask64 m, A a, A at), b,
       !(m >> k & 1)   ? old.b[k]
       : at.b[k] & 128 ? 0
                       : a.b[(k & 48) | (at.b[k] & 15)])
+constexpr int64_t kOnes = 0x0101010101010101;
+inline __m256i HasBits(__m256i v, __m256i bits) { return _mm256_cmpeq_epi8(v & bits, bits); }
+// Each byte takes the mask's byte that has its bit, and tests that bit.
+LANES(movm_epi8, (__mmask64 m), si,
+      HasBits(_mm256_shuffle_epi8(_mm256_set1_epi32(m >> 32 * k),
+                                  _mm256_setr_epi64x(0, kOnes, 2 * kOnes, 3 * kOnes)),
+              _mm256_set1_epi64x(0x8040201008040201)))
+LANES(mask_sub_epi8, (A old, __mmask64 m, A a, A b), si,
+      _mm256_blendv_epi8(old.si[k], _mm256_sub_epi8(a.si[k], b.si[k]), _mm512_movm_epi8(m).si[k]))
 LANES(permutexvar_epi32, (A at, A a), i, a.i[at.i[k] & 15])
 LANES(permutexvar_ps, (A at, A a), i, a.i[at.i[k] & 15])
 LANES(shuffle_ps, (A a, A b, int at), i, (k & 2 ? b : a).i[(k & 12) | (at >> k % 4 * 2 & 3)])
@@ -180,6 +191,10 @@ inline __m256i _mm512_cvtepi32_epi16(A a) {
   __v16hu r{};
   for (int k = 0; k < 16; ++k) r[k] = a.i[k];
   return __m256i(r);
+}
+inline __mmask64 _mm512_movepi8_mask(A a) {
+  const uint32_t low = _mm256_movemask_epi8(a.si[0]), high = _mm256_movemask_epi8(a.si[1]);
+  return __mmask64{high} << 32 | low;
 }
 inline int _mm512_reduce_add_epi32(A a) {
   uint32_t sum = 0;

@@ -8,12 +8,14 @@
 
 #include <algorithm>
 #include <array>
+#include <cmath>
 #include <cstring>
 #include <functional>
 #include <string_view>
 
 #include "base/rng.h"
 #include "kernels/simd/isa.h"
+#include "kernels/weights/random_file_for_test.h"
 #include "kernels/weights/random_low_bits_for_test.h"
 #include "kv/kv_cache.h"
 #include "kv/tails.h"
@@ -456,6 +458,46 @@ TEST(InvarianceGate, StepsOfAFewRowsOnEveryInstructionSet) {
         EXPECT_TRUE(outcome.kv == expected.kv) << IsaName(isa) << ", chunk " << chunk;
         EXPECT_TRUE(SameBits(outcome.logits, expected.logits)) << IsaName(isa) << ", " << chunk;
       }
+    }
+  }
+}
+
+// As in published files, the matrices take turns with several formats. Each has tiles of its own for a
+// few rows, and an expert gets fewer rows than its step has.
+TEST(InvarianceGate, FewRowsOfExpertsInMixedFormats) {
+  using enum WeightFormat;
+  constexpr WeightFormat kFormats[] = {kQ3_K, kQ4_K, kQ5_K, kQ6_K, kIQ4_XS, kMXFP4, kQ5_0};
+  const RandomHybrid hybrid(Experts{.routing = {5, 2}, .width = 256, .shared_width = 256}, kQ4_0,
+                            256);
+  std::vector<GgufTensor> tensors(hybrid.file().tensors().begin(), hybrid.file().tensors().end());
+  std::vector<std::vector<std::byte>> matrices;
+  Rng rng(3);
+  for (GgufTensor& tensor : tensors) {
+    if (tensor.format != kQ4_0) continue;
+    const WeightFormat format = kFormats[matrices.size() % std::size(kFormats)];
+    // Super-blocks multiply these scales by large integers.
+    const Scales scales =
+        TraitsOf(format).has_super_blocks() ? Scales::kSubnormal : Scales::kOrdinary;
+    tensor.format = format;
+    tensor.bytes = matrices.emplace_back(
+        RandomFile(format, static_cast<uint32_t>(tensor.rows()), 256, scales, rng));
+  }
+  ASSERT_GE(matrices.size(), 2 * std::size(kFormats));
+  const std::string header = GgufWriter().Finish();
+  GgufFile file = *GgufFile::Assemble(BytesOf(header), tensors, 0);
+  WorkerTeam team(1);
+  Weights weights = *Weights::Load(file, hybrid.config(), team, {});
+  const GoldenModel model = {MappedFile(), std::move(file), hybrid.config(), std::move(weights)};
+
+  const std::vector<TokenId> tokens = RandomHybrid::Text(4, 30);
+  const Outcome expected = Compute(model, tokens, {.isa = Isa::kScalar});
+  ASSERT_TRUE(std::ranges::all_of(expected.logits, [](float x) { return std::isfinite(x); }));
+  for (const Isa isa : SupportedIsas()) {
+    if (isa == Isa::kScalar) continue;
+    for (uint32_t chunk = 1; chunk <= 13; ++chunk) {
+      const Outcome outcome = Compute(model, tokens, {.isa = isa, .chunk = chunk});
+      EXPECT_TRUE(outcome.kv == expected.kv) << IsaName(isa) << ", chunk " << chunk;
+      EXPECT_TRUE(SameBits(outcome.logits, expected.logits)) << IsaName(isa) << ", " << chunk;
     }
   }
 }

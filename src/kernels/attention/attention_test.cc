@@ -279,6 +279,9 @@ void ExpectNearTwin(const Shape& shape, const Tokens& tokens, const Output& got)
 class AttentionTest : public ::testing::Test {
  protected:
   ~AttentionTest() override { SetActiveIsa(SupportedIsas().back()); }
+
+ private:
+  const StepRows long_step_{kMinWideRows};
 };
 
 // Everything that must not change a bit, on one shape.
@@ -327,7 +330,7 @@ TEST_F(AttentionTest, HeadsOf512) { CheckShape({512, 16, 8, 3, 254, 0}, 1, 1); }
 
 // Every height of a tile, and several blocks of rows, over two whole chunks and the start of a third.
 TEST_F(AttentionTest, WholeChunksOfAnAnswer) {
-  for (const uint32_t group : {1u, 2u, 3u, 4u, 5u, 6u, 8u, 16u}) {
+  for (const uint32_t group : {1u, 2u, 3u, 4u, 5u, 6u, 7u, 8u, 12u, 16u}) {
     CheckShape({group == 8 ? 256u : 64u, 16, group, 1, 515, 0, group == 2 ? 30.0f : 0.0f}, 1,
                group);
   }
@@ -342,6 +345,7 @@ TEST_F(AttentionTest, LastChunksOfAnAnswer) {
       CheckShape({64, 16, group, 1, last, 0}, 1, last);
       CheckShape({128, 32, group, 4, last, 0}, 1, last);
     }
+    CheckShape({64, 16, 8, 1, last, 0}, 1, last);  // Whole chunks would have one wide tile.
   }
 }
 

@@ -29,6 +29,8 @@ struct AttentionJob {
   };
 
   KvType k_type, v_type;
+  // Whether AVX-512 may use whole_chunk.inl. That has won only on processors without VNNI.
+  bool allows_wide_whole_tiles;
   int rows;
   int segments;
   int head_dim;

@@ -16,6 +16,7 @@ constexpr uint32_t kManyRowsTile = 14;  // Two tiles of avx512.cc. The float sum
 constexpr uint32_t kMaxExpandedBytes = 640;
 constexpr uint32_t kChunkBlocks = 8, kFewRowsChunkBlocks = 8;
 constexpr int kFloatRows = 1, kFloatPanels = 1;  // Unused: avx512.cc multiplies floats.
+constexpr uint32_t kMinRowsForFloatPanels = 1;
 constexpr uint32_t kDirectRows = 0;
 constexpr bool kExpandsSigned = true;  // So that all sums can start at kMagicBits.
 

@@ -16,6 +16,7 @@ constexpr uint32_t kManyRowsTile = 7;
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr uint32_t kChunkBlocks = 20, kFewRowsChunkBlocks = 20;  // To fit the first-level cache.
 constexpr int kFloatRows = 8, kFloatPanels = 2;
+constexpr uint32_t kMinRowsForFloatPanels = kFewRows + 1;
 constexpr uint32_t kDirectRows = kFewRows;
 constexpr bool kExpandsSigned = false;
 

@@ -16,6 +16,7 @@ constexpr uint32_t kManyRowsTile = 12;
 constexpr uint32_t kMaxExpandedBytes = 1024;
 constexpr uint32_t kChunkBlocks = 32, kFewRowsChunkBlocks = 32;  // To fit the first-level cache.
 constexpr int kFloatRows = 1, kFloatPanels = 1;
+constexpr uint32_t kMinRowsForFloatPanels = 1;
 constexpr uint32_t kDirectRows = 0;
 constexpr uint32_t kMinRows = 8;  // With fewer, smmla saves less than its unpacking costs.
 

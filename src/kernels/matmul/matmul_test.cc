@@ -272,24 +272,26 @@ TEST_P(MatMulFormatTest, MatchesReferenceOnEveryIsa) {
 
 // Two runs of panels in each stream and some left over, the last one in part.
 TEST_P(MatMulFormatTest, PanelsSideBySideGiveTheBitsOfThePortableCode) {
+  const StepRows long_step(kMinWideRows);
   Rng rng(10);
-  const uint32_t out_rows = 10 * kPanelRows - 3;
-  const uint32_t cols =
-      TraitsOf(GetParam()).has_super_blocks() ? 512 : WholeBlocks(GetParam(), 160);
-  const std::vector<std::byte> file =
-      RandomFile(GetParam(), out_rows, cols, Scales::kOrdinary, rng);
-  for (const uint32_t some_rows : {out_rows, 4 * kPanelRows - 1}) {
-    const std::vector<std::byte> some(file.data(),
-                                      file.data() + some_rows * FileRowBytes(GetParam(), cols));
-    const Packed packed = Pack(GetParam(), some, some_rows, cols);
-    for (uint32_t rows = 1; rows <= 9; ++rows) {
-      const std::vector<float> x = RandomRows(rows, cols, rng);
-      SetActiveIsa(Isa::kScalar);
-      const std::vector<float> expected = Multiply(packed.matrix, x.data(), rows);
-      for (const Isa isa : SupportedIsas()) {
-        SetActiveIsa(isa);
-        EXPECT_TRUE(SameBits(Multiply(packed.matrix, x.data(), rows), expected))
-            << IsaName(isa) << " rows " << rows;
+  const uint32_t out_rows = 11 * kPanelRows - 3;
+  // The wide tiles over packed weights leave an odd number of 32-blocks to other kernels.
+  for (const uint32_t cols : {512u, WholeBlocks(GetParam(), 160)}) {
+    const std::vector<std::byte> file =
+        RandomFile(GetParam(), out_rows, cols, Scales::kOrdinary, rng);
+    for (const uint32_t some_rows : {out_rows, 4 * kPanelRows - 1}) {
+      const std::vector<std::byte> some(file.data(),
+                                        file.data() + some_rows * FileRowBytes(GetParam(), cols));
+      const Packed packed = Pack(GetParam(), some, some_rows, cols);
+      for (uint32_t rows = 1; rows <= 9; ++rows) {
+        const std::vector<float> x = RandomRows(rows, cols, rng);
+        SetActiveIsa(Isa::kScalar);
+        const std::vector<float> expected = Multiply(packed.matrix, x.data(), rows);
+        for (const Isa isa : SupportedIsas()) {
+          SetActiveIsa(isa);
+          EXPECT_TRUE(SameBits(Multiply(packed.matrix, x.data(), rows), expected))
+              << IsaName(isa) << " rows " << rows << " cols " << cols;
+        }
       }
     }
   }
@@ -450,12 +452,13 @@ TEST_P(MatMulFormatTest, RowsDoNotDependOnBlocking) {
 }
 
 TEST_P(MatMulFormatTest, PanelRangesAndStore) {
+  const StepRows long_step(kMinWideRows);
   Rng rng(5);
   const uint32_t out_rows = 55, cols = 256, stride = 61;
   const std::vector<std::byte> file =
       RandomFile(GetParam(), out_rows, cols, Scales::kOrdinary, rng);
   const Packed packed = Pack(GetParam(), file, out_rows, cols);
-  for (const uint32_t rows : {11u, 33u}) {
+  for (const uint32_t rows : {4u, 11u, 33u}) {
     const std::vector<float> x = RandomRows(rows, cols, rng);
     for (const Isa isa : SupportedIsas()) {
       SetActiveIsa(isa);

@@ -15,6 +15,7 @@ constexpr uint32_t kManyRowsTile = 12;
 constexpr uint32_t kMaxExpandedBytes = 768;
 constexpr uint32_t kChunkBlocks = 32, kFewRowsChunkBlocks = 32;  // To fit the first-level cache.
 constexpr int kFloatRows = 6, kFloatPanels = 1;
+constexpr uint32_t kMinRowsForFloatPanels = 1;
 constexpr uint32_t kDirectRows = 4;
 constexpr int kRowsInRegisters = 4;
 

@@ -11,6 +11,7 @@ constexpr uint32_t kManyRowsTile = kFewRowsTile;
 constexpr uint32_t kMaxExpandedBytes = 1280;
 constexpr uint32_t kChunkBlocks = 32, kFewRowsChunkBlocks = 32;  // To fit the first-level cache.
 constexpr int kFloatRows = 1, kFloatPanels = 1;
+constexpr uint32_t kMinRowsForFloatPanels = 1;
 constexpr uint32_t kDirectRows = 0;
 
 #include "kernels/simd/half.inl"

@@ -13,7 +13,6 @@
 #include <atomic>
 #include <cstdlib>
 #include <string>
-#include <utility>
 
 #include "base/check.h"
 
@@ -157,7 +156,10 @@ Isa IsaForRows(uint32_t rows) {
   return isa == Isa::kAvx512bw && rows < kMinWideRows ? Isa::kAvx2 : isa;
 }
 
-StepRows::StepRows(uint32_t rows) : before_(std::exchange(step_rows, rows)) {}
+StepRows::StepRows(uint32_t rows, uint32_t f16_tokens) : before_(step_rows) {
+  step_rows = f16_tokens >= kMinWideF16Tokens ? std::max(rows, kMinWideRows) : rows;
+}
+
 StepRows::~StepRows() { step_rows = before_; }
 
 Isa StepIsa() { return IsaForRows(step_rows); }
