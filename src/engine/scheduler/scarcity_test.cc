@@ -374,13 +374,6 @@ TEST(ScarceSchedulerProperty, EveryRequestEndsTurnsLoseKvAtMostOnceAndClearsHold
   for (const auto& [what, count] : reached) EXPECT_GT(count, 3U) << what;
 }
 
-// Only about one seed in some thousands has this order of events.
-TEST(ScarceScheduler, AChoiceThatHasDrainedToTheEndOfItsHoleGoesOn) {
-  Reached reached;
-  Scarcity(/*seed=*/2485, reached, /*has_goal=*/true).Run();
-  EXPECT_GT(reached["state draining"], 0U) << "the seed no longer reaches the case";
-}
-
 TEST(ScarceSchedulerProperty, TheSameHoldsWithASpeedGoal) {
   Reached reached;
   for (const uint64_t seed : TestSeeds(200)) {

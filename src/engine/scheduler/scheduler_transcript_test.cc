@@ -15,6 +15,8 @@
 //          Prompts are runs of letters and words. The model says what `says` says, then something
 //          that follows from all tokens before; | in it is the token that ends the text, which
 //          counts with eos=1. salt=1: another tenant's cache. system=0 header=0: as in KvPrompt.
+//          keys=1: so many keys, from `tenant` on, each submit this request.
+//   decisions: how many decisions of the last plan have found no place or no memory
 //   cancel NAME | sleep MS | step [COUNT]: a step takes 10 ms
 //   restart: the cache is empty, the store keeps its blocks | store lose | store hang | store wake
 //   store lose prompt=a*32 group=0: it loses only the last block of this prompt
@@ -61,7 +63,8 @@ class Transcript {
       }
     }
     if (verb == "setup") return SetUp(arguments);
-    if (verb == "submit") return Submit(name, arguments);
+    if (verb == "submit") return SubmitForKeys(name, arguments);
+    if (verb == "decisions") return fmt::format("failed {}\n", scheduler_->failed_decisions());
     if (verb == "cancel") {
       scheduler_->Cancel(ids_.at(name));
       return "";
@@ -148,6 +151,8 @@ class Transcript {
     kv_.block_counts = {blocks, static_cast<uint32_t>(Number(arguments, "window_blocks", blocks))};
     if (Number(arguments, "store", 0) != 0) {
       kv_.max_sequences += StoreLoader::kMaxLoading;
+      // A suspended choice may use one of these sequences, and then keeps its state's inputs.
+      if (fake.state_count > 0) fake_.limits.max_sequences = kv_.max_sequences;
       store_ = std::make_unique<FaultyStore>(kv_.layout, /*seed=*/1);
       store_->set_faults(false);
     }
@@ -169,6 +174,15 @@ class Transcript {
         std::make_unique<StoreClient>(stores, *BlockBuffers::Create(piece, 64 * piece), *runner_);
     scheduler_ = std::make_unique<Scheduler>(options_, cost_, *cache_, *tokenizer_, kLettersVocab,
                                              stores_->setup());
+  }
+
+  std::string SubmitForKeys(const std::string& name, Arguments arguments) {
+    std::string out;
+    for (int64_t left = Number(arguments, "keys", 1); left > 0; --left) {
+      out += Submit(name, arguments);
+      arguments["tenant"] = std::to_string(Number(arguments, "tenant", 0) + 1);
+    }
+    return out;
   }
 
   std::string Submit(const std::string& name, const Arguments& arguments) {

@@ -6,152 +6,16 @@
 #include <algorithm>
 #include <array>
 #include <cstdlib>
-#include <list>
 #include <map>
-#include <memory>
 #include <string>
 #include <vector>
 
 #include "base/rng.h"
 #include "engine/fake_engine_for_test.h"
-#include "store/store_for_test.h"
+#include "engine/scheduler/contest_for_test.h"
 
 namespace kvasir {
 namespace {
-
-constexpr TimeUs kSecondUs = 1'000'000;
-constexpr uint32_t kAmpleBlocks = 1024;
-constexpr uint32_t kBlocksForOne = 48;  // 768 tokens.
-
-class Contest {
- public:
-  struct Rules {
-    uint32_t places = 1;
-    uint32_t blocks = kAmpleBlocks;
-    bool has_store = false;
-    bool by_clients = false;  // The rivals are a router's clients, and have one key.
-    TimeUs row_us = 100'000;
-    uint32_t computing = 0;  // As in FakeEngine.
-  };
-  struct Ask {
-    uint32_t rival = 0;
-    uint32_t tokens = 1;
-    int32_t priority = 0;
-    uint32_t choices = 1;
-    uint32_t prompt_tokens = 4;
-    bool no_store = false;
-    bool flex = false;
-  };
-  struct Request {
-    Ask ask;
-    std::shared_ptr<TokenStream> stream;
-    uint32_t tokens = 0;
-    TimeUs first_token_at = kNever;
-    TimeUs ended_at = kNever;
-    std::vector<PromptProgress> progress = {};
-  };
-  struct Rival {
-    uint32_t open_requests = 0;
-    TimeUs waits_since = 0;  // Its last progress, or its first open request.
-    TimeUs longest_wait_us = 0;
-    uint64_t tokens = 0;
-    uint32_t places = 0;  // As the last step has shown them.
-  };
-
-  explicit Contest(const Rules& rules)
-      : rules_(rules),
-        fake_({.scheduler = {.max_batch = rules.places},
-               .stores =
-                   rules.has_store ? std::vector<BlockStore*>{&store_} : std::vector<BlockStore*>(),
-               .block_count = rules.blocks,
-               .row_us = rules.row_us,
-               .computing = rules.computing},
-              clock_) {
-    store_.set_faults(false);
-  }
-
-  const Request& Submit(const Ask& ask) {
-    GenerateRequest request;
-    request.prompt.tokens.assign(ask.prompt_tokens, TokenId{0});
-    request.root = DigestOfText(std::to_string(requests_.size()));
-    request.tenant = rules_.by_clients ? 0 : ask.rival;
-    request.client = rules_.by_clients ? ask.rival : 0;
-    request.priority = ask.priority;
-    request.choice_count = ask.choices;
-    request.no_store = ask.no_store;
-    request.flex = request.prompt.places.one_off = ask.flex;
-    request.options.max_new_tokens = ask.tokens;
-    request.options.sampling.temperature = 1;
-    request.want_progress = true;
-    Rival& rival = rivals_[ask.rival];
-    if (rival.open_requests++ == 0) rival.waits_since = now();
-    const auto stream = fake_.engine().Submit(std::move(request), nullptr).value().stream;
-    return requests_.emplace_back(Request{ask, stream});
-  }
-
-  void Step() {
-    const TimeUs before = now();
-    if (!fake_.engine().RunOnce()) clock_.Advance(10'000);
-    longest_step_us_ = std::max(longest_step_us_, now() - before);
-    for (auto& [number, rival] : rivals_) {
-      rival.places = 0;
-      if (rival.open_requests == 0) continue;
-      rival.longest_wait_us = std::max(rival.longest_wait_us, before - rival.waits_since);
-    }
-    for (Request& request : requests_) {
-      if (request.ended_at == kNever) Read(request);
-    }
-  }
-  void RunFor(TimeUs us) {
-    for (const TimeUs end = now() + us; now() < end;) Step();
-  }
-  bool is_over() const { return std::ranges::count(requests_, kNever, &Request::ended_at) == 0; }
-  void Finish() {
-    for (int i = 0; i < 100'000 && !is_over(); ++i) Step();
-    ASSERT_TRUE(is_over());
-  }
-
-  // The rows beyond one for each token that a choice has had to read. REQUIRES: all have ended.
-  int64_t surplus_rows() {
-    int64_t needed = 0;
-    for (const Request& request : requests_) {
-      needed += int64_t{request.ask.choices} * (request.ask.prompt_tokens + request.ask.tokens - 1);
-    }
-    return static_cast<int64_t>(counters().computed_tokens) - needed;
-  }
-  SchedulerCounters counters() { return fake_.engine().snapshot().scheduler; }
-  KvCounters kv_counters() { return fake_.engine().snapshot().kv; }
-  TimeUs now() const { return clock_.Now(); }
-  TimeUs longest_step_us() const { return longest_step_us_; }
-  const std::map<uint32_t, Rival>& rivals() const { return rivals_; }
-  const Rival& rival(uint32_t number) const { return rivals_.at(number); }
-  FaultyStore& store() { return store_; }
-
- private:
-  void Read(Request& request) {
-    const TokenStream::Batch batch = request.stream->Take();
-    EXPECT_FALSE(batch.rejected.has_value());
-    Rival& rival = rivals_[request.ask.rival];
-    rival.places += static_cast<uint32_t>(batch.events.size());
-    rival.tokens += batch.events.size();
-    request.tokens += static_cast<uint32_t>(batch.events.size());
-    if (batch.progress.has_value()) request.progress.push_back(*batch.progress);
-    if (batch.progress.has_value() || !batch.events.empty()) rival.waits_since = now();
-    if (!batch.events.empty()) request.first_token_at = std::min(request.first_token_at, now());
-    if (!batch.end.has_value()) return;
-    EXPECT_EQ(request.tokens, request.ask.choices * request.ask.tokens);
-    request.ended_at = now();
-    --rival.open_requests;
-  }
-
-  const Rules rules_;
-  ManualClock clock_;
-  FaultyStore store_{FakeEngine::Layout(), /*seed=*/1};
-  FakeEngine fake_;
-  std::list<Request> requests_;
-  std::map<uint32_t, Rival> rivals_;
-  TimeUs longest_step_us_ = 0;
-};
 
 TEST(Turns, AQuietKeyGetsAPlaceWithinFiveSecondsAndTheSizeOfAPriorityDoesNotMatter) {
   for (const bool by_clients : {false, true}) {
@@ -422,72 +286,99 @@ TEST(Turns, ASuspendedSequenceKeepsItsKvAfterItsReturnToo) {
   EXPECT_EQ(contest.surplus_rows(), 0);
 }
 
-TEST(Flex, ARowAndNoChatIsSuspendedForAChatOfAnyBetterOrEqualPriority) {
-  for (const int32_t priority : {0, -10}) {
-    Contest contest({.places = 2, .row_us = 1000});
-    const auto& row = contest.Submit({.tokens = 200, .flex = true});
-    contest.Submit({.tokens = 200});
-    for (int i = 0; i < 50; ++i) contest.Step();
-    const auto& chat = contest.Submit({.tokens = 5, .priority = priority});
-    contest.Step();
-    EXPECT_EQ(chat.tokens, 1U);
-    EXPECT_EQ(row.stream->waits_for()->load(), WaitReason::kTurn);
-    contest.Finish();
-    EXPECT_EQ(contest.counters().preemptions, 0U);
-  }
+TEST(Turns, AQuietKeyWaitsAtMostTwoSlowSteps) {
+  Contest contest({.places = 8, .row_us = 350'000});
+  const auto& busy = contest.Submit({.rival = 0, .tokens = 20, .priority = -1, .choices = 8});
+  contest.RunUntilToken(busy, 40);
+  const auto& quiet = contest.Submit({.rival = 1, .prompt_tokens = 1});
+  for (int i = 0; i < 2; ++i) contest.Step();
+  EXPECT_EQ(quiet.tokens, 1U);
 }
 
-TEST(Flex, ARowYieldsItsMemoryThroughAStoreOrElseLosesItsKvOnce) {
-  for (const bool has_store : {false, true}) {
-    Contest contest({.places = 4, .blocks = kBlocksForOne, .has_store = has_store, .row_us = 1000});
-    const auto& row = contest.Submit({.tokens = 600, .prompt_tokens = 100, .flex = true});
-    for (uint32_t round = 0; round < 2; ++round) {
-      while (row.tokens < 100 + 200 * round) contest.Step();
-      const uint32_t before = row.tokens;
-      const auto& chat = contest.Submit({.prompt_tokens = 700});
-      while (chat.ended_at == kNever) contest.Step();
-      EXPECT_EQ(row.tokens < before + 20, has_store || round == 0);
-    }
-    contest.Finish();
-    EXPECT_EQ(contest.counters().lossy_yields, has_store ? 0U : 1U);
-    EXPECT_EQ(contest.surplus_rows() == 0, has_store);
+TEST(Turns, QuietKeysStillGetPlacesAfterABetterPriorityHasSuspendedOthers) {
+  Contest contest({.places = 8, .row_us = 10'000});
+  for (const int32_t priority : {0, -1}) {
+    const auto rival = static_cast<uint32_t>(-priority);
+    for (int i = 0; i < 8; ++i)
+      contest.Submit({.rival = rival, .tokens = 200, .priority = priority});
+    contest.RunFor(kSecondUs);
   }
-}
-
-TEST(Flex, EarlierRowsDoNotGrowIntoTheMemoryOfAChat) {
-  Contest contest({.places = 8, .blocks = kBlocksForOne, .row_us = 1000});
-  for (int i = 0; i < 6; ++i) contest.Submit({.tokens = 300, .prompt_tokens = 30, .flex = true});
-  for (int i = 0; i < 60; ++i) contest.Step();
-  const auto& chat = contest.Submit({.tokens = 200, .prompt_tokens = 200});
-  for (int i = 0; i < 220; ++i) contest.Step();
-  EXPECT_EQ(chat.tokens, 200U);
+  for (const uint32_t rival : {2, 3, 4}) contest.Submit({.rival = rival, .tokens = 200});
   contest.Finish();
+  for (const uint32_t rival : {2, 3, 4})
+    EXPECT_LT(contest.rival(rival).longest_wait_us, 5 * kSecondUs) << "key " << rival;
 }
 
-TEST(Flex, BesideEndlessChatsEveryRowEndsWithAboutATenthOfTheTokens) {
-  for (const uint32_t places : {1, 4}) {
-    for (const uint32_t blocks : {kAmpleBlocks, 20U}) {
-      for (const bool has_store : {false, true}) {
-        SCOPED_TRACE(fmt::format("{} places, {} blocks, store: {}", places, blocks, has_store));
-        Contest contest(
-            {.places = places, .blocks = blocks, .has_store = has_store, .row_us = 1000});
-        std::vector<const Contest::Request*> rows(6);
-        for (auto& row : rows)
-          row = &contest.Submit({.tokens = 50, .prompt_tokens = 100, .flex = true});
-        const auto open_rows = [&rows] {
-          return std::ranges::count(rows, kNever, &Contest::Request::ended_at);
-        };
-        while (open_rows() > 0) {
-          while (contest.rival(0).open_requests < open_rows() + 6)
-            contest.Submit({.tokens = 10, .priority = has_store ? 0 : -1000, .prompt_tokens = 240});
-          contest.Step();
-          ASSERT_LT(contest.counters().computed_tokens, 20U * 6 * 150);
-        }
-        EXPECT_GT(contest.counters().computed_tokens, 7U * 6 * 150);
-        EXPECT_LE(contest.counters().lossy_yields, rows.size());
-      }
-    }
+// Without a store, no request can give way, so only the order of the queue helps the quiet key.
+TEST(Turns, FreedMemoryGoesToAStarvedKeyBeforeTheBacklogOfABetterPriority) {
+  Contest contest({.places = 4, .blocks = kBlocksForOne, .row_us = 5'000});
+  for (uint32_t i = 0; i < 20; ++i) {
+    contest.Submit(
+        {.rival = 0, .tokens = 20 + i, .priority = -1, .prompt_tokens = 330, .shared_tokens = 32});
   }
+  contest.RunFor(5 * kSecondUs);
+  contest.Submit({.rival = 1, .prompt_tokens = 300});
+  contest.Finish();
+  EXPECT_LT(contest.rival(1).longest_wait_us, 8 * kSecondUs);
+}
+
+// The second key outranks the quiet client, and the first key's other client outranks the second key.
+TEST(Turns, AQuietClientKeepsItsOnlyPlaceWhileAnotherClientOfItsKeyHasSeveral) {
+  Contest contest({.places = 4, .row_us = 10'000});
+  for (int i = 0; i < 4; ++i) {
+    contest.Submit({.rival = 0, .tokens = 500, .priority = -1});
+    contest.Submit({.rival = 1, .tokens = 500});
+  }
+  contest.RunFor(5 * kSecondUs);
+  const auto& quiet = contest.Submit({.rival = 0, .tokens = 50, .priority = 1, .client = 1});
+  contest.RunFor(7 * kSecondUs);
+  EXPECT_EQ(quiet.tokens, 50U);
+}
+
+TEST(Turns, AKeyDoesNotLoseAllItsPlacesAtOnceToOneLargeRequest) {
+  Contest contest({.places = 4, .blocks = kBlocksForOne, .has_store = true, .row_us = 20'000});
+  contest.Submit({.rival = 0, .tokens = 150, .prompt_tokens = 200});
+  contest.RunUntilToken(contest.Submit({.rival = 0, .tokens = 150, .prompt_tokens = 200}));
+  contest.Submit({.rival = 1, .prompt_tokens = 700});
+  contest.Finish();
+  EXPECT_LT(contest.rival(0).longest_wait_us, kSecondUs);
+}
+
+TEST(Turns, APromptThatHasNotBegunGivesUpItsMemoryWithoutAStore) {
+  Contest contest({.places = 4, .blocks = kBlocksForOne});
+  for (int i = 0; i < 2; ++i) contest.Submit({.rival = 0, .tokens = 20, .prompt_tokens = 350});
+  contest.Step();
+  contest.Submit({.rival = 1, .prompt_tokens = 100});
+  contest.Finish();
+  EXPECT_LT(contest.rival(1).longest_wait_us, 5 * kSecondUs);
+  EXPECT_EQ(contest.surplus_rows(), 0);
+}
+
+TEST(Turns, FurtherChoicesDoNotForkAheadOfAKeyThatWaitsForMemory) {
+  Contest contest({.places = 8, .blocks = kBlocksForOne, .row_us = 1000});
+  const auto& many = contest.Submit({.rival = 0, .tokens = 60, .choices = 6, .prompt_tokens = 660});
+  contest.Step();
+  contest.RunUntilToken(contest.Submit({.rival = 1, .prompt_tokens = 400}));
+  EXPECT_EQ(many.tokens, 60U);
+}
+
+// A save needs several plans. If a step of the third key's prefill lay between each two, the victim
+// and the urgent request would wait for all these steps.
+TEST(Turns, APrefillDoesNotDrawOutTheSaveOfARequestThatGivesWay) {
+  Contest contest({.places = 4, .blocks = 80, .has_store = true});
+  const auto& victim = contest.Submit({.rival = 0, .tokens = 200, .prompt_tokens = 390});
+  contest.RunUntilToken(victim, 5);
+  contest.Submit({.rival = 1, .prompt_tokens = 800, .no_store = true});
+  contest.Step();
+  const auto& urgent = contest.Submit({.rival = 2, .priority = -1, .prompt_tokens = 100});
+  while (victim.stream->waits_for()->load() != WaitReason::kTurn) {
+    ASSERT_EQ(urgent.tokens, 0U);
+    contest.Step();
+  }
+  const TimeUs paused_at = contest.now();
+  contest.RunUntilToken(urgent);
+  const TimeUs prefill_us = urgent.ask.prompt_tokens * Contest::Rules().row_us;
+  EXPECT_LT(urgent.first_token_at - paused_at - prefill_us, 5 * kSecondUs);
 }
 
 TEST(PromptOrder, PriorityComesBeforeLength) {
