@@ -3,8 +3,10 @@
 #include <algorithm>
 
 namespace kvasir {
+namespace {
 
-// A name covers its whole prefix, so all names after the first difference differ.
+// The number of full blocks with which both prompts begin. A name covers its whole prefix, so all
+// names after the first difference differ.
 uint32_t CountCommonBlocks(const KvPrompt& a, const KvPrompt& b) {
   const std::span<const BlockHash> names = a.names.first(std::min(a.names.size(), b.names.size()));
   const auto is_common = [&](const BlockHash& name) {
@@ -12,6 +14,8 @@ uint32_t CountCommonBlocks(const KvPrompt& a, const KvPrompt& b) {
   };
   return static_cast<uint32_t>(std::ranges::partition_point(names, is_common) - names.begin());
 }
+
+}  // namespace
 
 KvFit::KvFit(const KvCache& kv) : kv_(kv), layout_(kv.layout()), trial_(kv.blocks_) {}
 

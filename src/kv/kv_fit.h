@@ -32,9 +32,6 @@ struct KvNewcomer {
   uint32_t tokens = 0;
 };
 
-// The number of full blocks with which both prompts begin. O(log blocks).
-uint32_t CountCommonBlocks(const KvPrompt& a, const KvPrompt& b);
-
 class KvFit {
  public:
   struct Question {

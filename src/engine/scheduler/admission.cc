@@ -11,8 +11,9 @@
 namespace kvasir {
 namespace {
 
-// Each decision looks up a whole prompt in the cache, so a long queue would slow down every step.
-// After so many decisions of a round have failed, the rest of the queue waits without one.
+// Each decision reads the whole queue and looks up a prompt in the cache, so hundreds of waiting keys
+// would slow down every step. After so many decisions of a round have failed, the rest of the queue
+// waits without one.
 constexpr uint32_t kMaxFailedDecisions = 8;
 
 // Gives names to the blocks of generated tokens too, so that the choice finds them when it resumes.
@@ -214,10 +215,7 @@ void Admission::HoldUpOthers(Choice& choice, const AdmissionDecision& decision) 
     // If every choice that fits could start, a large request would never find enough memory.
     if (lacks_memory) return decision.may_be_passed && policy_.MayPass(other, choice);
     // A client's choices start in their order, but another client may have a better claim.
-    if (other.request->party == choice.request->party) return false;
-    // Finding the next in line reads the whole queue, so hundreds of keys must not each try in
-    // vain. The round's first failure sorts out those that can find no place.
-    return failed_count_ > 1 || policy_.MayFindPlace(other);
+    return other.request->party != choice.request->party;
   };
   for (Choice* other : lists_.queued()) {
     if (other->waits_for != WaitReason::kNone) continue;

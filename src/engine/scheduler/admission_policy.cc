@@ -13,11 +13,9 @@ using Claim = Turns::Claim;
 // A choice that overtakes a blocked one must leave room for so many tokens of every answer.
 // A choice with no more than these to generate is about to end.
 constexpr uint32_t kShortAnswerTokens = 128;
-// About so many steps pass until a store has confirmed a victim's last block.
-constexpr uint32_t kSavingSteps = 8;
 // A passer is a choice that has started ahead of one that lacked memory. With so few tokens to go,
-// it ends hardly later than it could yield, so its save would be in vain.
-constexpr uint32_t kEndingTokens = 2 * (kUnitTokens + kSavingSteps);
+// it ends hardly later than it could reach a border and save its KV, so that save would be in vain.
+constexpr uint32_t kEndingTokens = 3 * kUnitTokens;
 
 bool IsSuspended(const Choice& choice) { return choice.state() == ChoiceState::kSuspended; }
 
@@ -117,12 +115,6 @@ AdmissionDecision AdmissionPolicy::Decide(const Choice& choice) const {
             .may_be_passed = lacks_memory && LacksMemoryWithoutPassers(choice),
             .probed = probed_};
   }
-  if (decision.victims.empty() && decision.suspended == nullptr) return decision;
-  // No choice gives way for one that would then only wait for another choice's load.
-  if (SharesUnloadedBlocks(choice)) {
-    return {.waits_for = IsFullFor(choice) ? WaitReason::kPlace : WaitReason::kMemory,
-            .may_be_passed = true};
-  }
   if (AreReady(choice, decision)) return decision;
   // The victims must first save their KV. The decision names them, but the choice still waits.
   decision.waits_for = unaided.waits_for;
@@ -149,15 +141,7 @@ AdmissionDecision AdmissionPolicy::TryWith(const Choice& choice,
     const bool overtakes = at_.blocked != nullptr && !at_.turns.IsStarved(choice, *at_.blocked);
     // How far all answers must be able to grow. A passer needs room to spare, and so does a flex
     // request: growth would preempt it first, and its saved KV would then fill the stores.
-    uint32_t tokens = overtakes || choice.request->want.flex ? kShortAnswerTokens : 1;
-    // The other choices grow while a victim runs to its border and saves. Without room for that,
-    // the victim would pause for a choice that no longer fits.
-    for (const Choice* victim : victims) {
-      if (!SavesFirst(*victim, choice) || victim->stored >= StoredPart::kRestUnderWay) continue;
-      const uint32_t beyond = Choice::BeyondBorder(at_.kv.layout(), at_.kv.computed(victim->kv));
-      const uint32_t to_border = beyond == 0 ? 0 : at_.kv.layout().block_tokens - beyond;
-      tokens = std::max(tokens, to_border + kSavingSteps);
-    }
+    const uint32_t tokens = overtakes || choice.request->want.flex ? kShortAnswerTokens : 1;
     const MemoryOutlook::Change change = {
         .newcomer = &choice, .victims = victims, .loads = at_.loads};
     if (!outlook_.AllCanGrow(change, tokens)) return {.waits_for = WaitReason::kMemory};
@@ -325,12 +309,7 @@ Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
   const uint32_t max_count = MaxSuspended(max_batch_) / (claim == Claim::kFirstPlace ? 1 : 2);
   const auto freed = std::ranges::count(victims, ChoiceState::kSuspended, &Choice::state);
   const bool has_room = at_.lists.suspended().size() < max_count + static_cast<size_t>(freed);
-  if (!has_room && !IsSuspended(choice)) return nullptr;
-  // A key's last place is taken only if all sequences fit up to their max_tokens. ProtectsSuspended
-  // checks that too, but only after a lookup of the prompt, which would be repeated in every step.
-  const bool is_hopeless = claim == Claim::kLastPlace &&
-                           !outlook_.AllCanFinish({.victims = victims, .loads = at_.loads});
-  return is_hopeless ? nullptr : worst;
+  return has_room || IsSuspended(choice) ? worst : nullptr;
 }
 
 // A suspended choice keeps its KV while the others grow. Returns false if starting `choice` would
@@ -413,22 +392,6 @@ std::optional<uint32_t> AdmissionPolicy::AwaitedBlock(const Choice& choice) cons
   return std::nullopt;
 }
 
-// Whether a choice that is still asking the stores will bring blocks that this one lacks.
-bool AdmissionPolicy::SharesUnloadedBlocks(const Choice& choice) const {
-  if (at_.lists.loading().empty() || IsSuspended(choice) || !choice.reuses()) return false;
-  const KvPrompt prompt = choice.prompt();
-  const uint32_t cached = at_.kv.MatchTokens(prompt) / at_.kv.layout().block_tokens;
-  return std::ranges::any_of(at_.lists.loading(), [&](const Choice* other) {
-    return CountCommonBlocks(other->prompt(), prompt) > cached;
-  });
-}
-
-bool AdmissionPolicy::MayFindPlace(const Choice& choice) const {
-  if (!IsFullFor(choice) || PlaceVictimFor(choice, {}) != nullptr) return true;
-  ListCandidates(choice);
-  return !candidates_.empty() || !probed_.empty();
-}
-
 // Whether the choice could not start even if its passers were gone. Only then may more pass it.
 // Otherwise an endless flow of short requests would starve it.
 // REQUIRES: candidates_ has all candidates.
@@ -480,11 +443,7 @@ Choice* AdmissionPolicy::VictimOfGrowth(const Choice& choice) const {
   }
   const std::span<Choice* const> suspended = at_.lists.suspended();
   if (suspended.empty() || (worst != nullptr && worst->place_in_key > 0)) return worst;
-  if (!is_first) return nullptr;
-  // A suspended request that has lost KV before is taken only if there is no other victim.
-  Choice* const victim = std::ranges::min(
-      suspended, {}, [](const Choice* each) { return each->request->keeps_memory; });
-  return victim->request->keeps_memory && worst != nullptr ? worst : victim;
+  return is_first ? suspended.front() : nullptr;
 }
 
 }  // namespace kvasir
