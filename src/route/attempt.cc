@@ -269,7 +269,8 @@ void Attempt::End(Ending ending, bool blames_engine, HttpResponse response) {
   ending == Ending::kDrained ? Settle() : Cancel();
   engine().counts.failures += blames_engine ? 1 : 0;
   events_.on_end({target_.engine, ending, blames_engine, !reply_.has_begun(), continues_,
-                  engine().traits.Of(request_.model).context_tokens, std::move(response)});
+                  engine().traits.Of(request_.model).context_tokens, std::move(response),
+                  target_.is_kvasir});
 }
 
 }  // namespace kvasir

@@ -47,14 +47,19 @@ std::vector<uint32_t> WithoutNeedlessLoads(const Situation& situation,
 }
 
 std::vector<uint32_t> Starters(const AttemptHistory& history, const Situation& situation) {
+  // A full Kvasir server uses no attempt. Those with the prompt are asked first, so three of them
+  // would otherwise hide an idle one.
+  const uint32_t used_attempts = history.failure_count - history.full_count;
   if (!history.retry_is_safe || history.stale_count > kMaxAttempts ||
-      std::max(history.failure_count, history.death_count) >= kMaxAttempts) {
+      std::max(used_attempts, history.death_count) >= kMaxAttempts) {
     return {};
   }
   const auto engines = EnginesThat(situation, history.tried, [&](const EngineView& view) {
     return view.may_know_key && view.has_default_model &&
            (view.is_untried || view.context_tokens >= history.min_context_tokens);
   });
+  // A server that is down may take long to fail, which would delay every 429 of a full fleet.
+  if (history.failure_count >= kMaxAttempts && !AreWorking(situation, engines)) return {};
   if (situation.home.has_value() && std::ranges::count(engines, *situation.home) > 0)
     return {*situation.home};
   return WithoutNeedlessLoads(situation, engines);
@@ -113,6 +118,7 @@ void AttemptHistory::Add(AttemptResult result) {
   if (const std::string* absence = result.reply.headers.Find(kAbsenceField))
     (*absence == "erased" ? is_erased : has_shared_store) = true;
   failure_count += is_lost || ending == kBusy || ending == kError ? 1 : 0;
+  full_count += ending == kBusy && result.is_kvasir && result.reply.status == 429 ? 1 : 0;
   if (ending == kTooLong) min_context_tokens = result.context_tokens + 1;
   // If a fitting engine was only busy, the client should hear that and try again.
   const bool one_was_busy = refusal.has_value() && refusal->ending == kBusy &&

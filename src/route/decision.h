@@ -36,6 +36,7 @@ struct AttemptResult {
   bool continued = false;     // The attempt was to continue another one's answer.
   uint64_t context_tokens = 0;
   HttpResponse reply = {};
+  bool is_kvasir = false;
 };
 
 struct AttemptHistory {
@@ -44,6 +45,7 @@ struct AttemptHistory {
   bool engines_restart = false;  // They are children, so the request waits for one that has died.
   std::vector<uint32_t> tried = {};
   uint32_t failure_count = 0;
+  uint32_t full_count = 0;  // Part of failure_count: Kvasir's servers that have answered 429.
   uint32_t death_count = 0;
   uint32_t stale_count = 0;
   uint64_t min_context_tokens = 0;

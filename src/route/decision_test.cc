@@ -35,8 +35,15 @@ class RouteDecision : public ::testing::Test {
       if (i == endings.size()) return text;
       text += ", ";
       if (endings[i] >= kUnreachable) roster.OnFailure(engines[0], false, 0);
-      history.Add({engines[0], endings[i], false, !has_begun_, step == Decision::Step::kContinue,
-                   engines_[engines[0]].context_tokens});
+      AttemptResult result = {engines[0],
+                              endings[i],
+                              false,
+                              !has_begun_,
+                              step == Decision::Step::kContinue,
+                              engines_[engines[0]].context_tokens};
+      if (endings[i] == kBusy) result.reply.status = busy_status_;
+      result.is_kvasir = is_kvasir_;
+      history.Add(result);
       if (has_begun_) situation.begun_context_tokens = 100;
     }
   }
@@ -44,6 +51,8 @@ class RouteDecision : public ::testing::Test {
   EngineRoster roster_;
   std::vector<EngineView> engines_;
   bool has_begun_ = false;
+  bool is_kvasir_ = true;
+  int busy_status_ = 503;
 };
 
 TEST_F(RouteDecision, FailuresAreRetriedTwiceAndDoubtIsNeverNotFound) {
@@ -55,6 +64,18 @@ TEST_F(RouteDecision, FailuresAreRetriedTwiceAndDoubtIsNeverNotFound) {
             "send 0123, send 123, send 23, send 3, give up");
   engines_[2].context_tokens = 200;
   EXPECT_EQ(Transcript({kTooLong, kTooLong}), "send 0123, send 2, refusal of 2");
+}
+
+TEST_F(RouteDecision, EveryWorkingKvasirServerIsAskedBeforeTheClientGets429) {
+  busy_status_ = 429;
+  EXPECT_EQ(Transcript({kBusy, kBusy, kBusy, kBusy}),
+            "send 0123, send 123, send 23, send 3, refusal of 3");
+  EXPECT_EQ(Transcript({kError, kBusy, kError}), "send 0123, send 123, send 23, send 3");
+  is_kvasir_ = false;
+  EXPECT_EQ(Transcript({kBusy, kBusy, kBusy}), "send 0123, send 123, send 23, refusal of 2");
+  is_kvasir_ = true;
+  roster_.OnFailure(3, false, 0);
+  EXPECT_EQ(Transcript({kBusy, kBusy, kBusy}), "send 012, send 12, send 2, refusal of 2");
 }
 
 TEST_F(RouteDecision, AServerThatStartsDoesNotHideThatAPromptIsNotCached) {

@@ -15,6 +15,7 @@ from support.slow_answers import CHAT_PATH, ENDLESS, LONG, Setup, SlowCase, bear
 SHORT = {**LONG, "max_tokens": 40, "seed": 1}
 UNREACHABLE = ("--min-speed", 1_000_000)
 RUNNING, WAITING = "kvasir_engine_running_sequences", "kvasir_engine_waiting_sequences"
+REFUSED = "kvasir_engine_requests_refused_total"
 
 
 class CapacityCase(SlowCase, ProgramTest):
@@ -97,6 +98,18 @@ class FullFleetTest(CapacityCase):
                     wait_until(lambda setup=setup, rest=rest: rest.done() or setup.total(WAITING) == 1, "the handed-over answer")
                 self.assertEqual(rest.result()[0], 200)
                 self.assertEqual(events_in(frames[:cut] + rest.result()[1]), events_in(frames))
+
+    def test_the_router_asks_every_server_once_before_it_refuses(self):
+        servers = [self.server(*self.LIMITS[1], context=60000) for _ in range(4)]
+        fleet = self.routed(servers)
+        for server in servers[:3]:
+            self.fill(Setup(server), 1)
+        for _ in servers:  # Each server is the first to be asked.
+            fleet.front.post(CHAT_PATH, SHORT)
+        self.fill(Setup(servers[3]), 1)
+        before = [Setup(server).total(REFUSED) for server in servers]
+        self.assertEqual(fleet.front.request("POST", CHAT_PATH, SHORT)[0], 429)
+        wait_until(lambda: [Setup(server).total(REFUSED) - 1 for server in servers] == before, "one refusal by each server")
 
     def test_the_router_forgets_a_prompt_that_a_server_has_refused(self):
         servers = [self.server(*self.LIMITS[0], context=60000) for _ in "ab"]
