@@ -124,16 +124,37 @@ uint64_t SeedOf(std::string_view owner, const std::string& rest) {
   return XXH3_64bits(root.data(), root.size());
 }
 
-bool HasEarlierAnswer(const SortedJson& body) {
-  const auto is_answer = [](const SortedJson& item) {
-    const std::string type = TextMember(item, "type");
-    return TextMember(item, "role") == "assistant" || type.ends_with("_call") ||
-           type == "item_reference";
+// In Chat Completions and Ollama's API, in Messages, or in Responses.
+bool CallsTool(const SortedJson& item) {
+  const auto calls = item.find("tool_calls");
+  if (calls != item.end() && calls->is_array() && !calls->empty()) return true;
+  const auto older_call = item.find("function_call");
+  if (older_call != item.end() && older_call->is_object()) return true;
+  const auto content = item.find("content");
+  const auto is_call = [](const SortedJson& part) {
+    return TextMember(part, "type") == "tool_use";
   };
+  if (content != item.end() && std::any_of(content->begin(), content->end(), is_call)) return true;
+  return TextMember(item, "type").ends_with("_call");
+}
+
+// As a server decides it (api/generate/chat.cc). The last item may be an assistant prefill.
+bool HasEarlierAnswer(const SortedJson& items) {
+  bool has_question = false;
+  for (size_t i = 0; i + 1 < items.size(); ++i) {
+    const std::string role = TextMember(items[i], "role");
+    if (role == "assistant" && has_question) return true;
+    if (CallsTool(items[i]) || TextMember(items[i], "type") == "item_reference") return true;
+    has_question |= role == "user";
+  }
+  return false;
+}
+
+bool IsNextTurn(const SortedJson& body) {
   for (const std::string_view key : {"messages", "input", "context"}) {
     const auto items = body.find(key);
     if (items == body.end() || !items->is_array() || items->empty()) continue;
-    if (key == "context" || std::any_of(items->begin(), items->end() - 1, is_answer)) return true;
+    if (key == "context" || HasEarlierAnswer(*items)) return true;
   }
   return !TextMember(body, "previous_response_id").empty();
 }
@@ -239,7 +260,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
                  SeedOf(kEndOfString + std::string(group), root), chunk_bytes);
   std::ranges::copy(shared.chunks, request.prompt.chunks.begin());
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
-  request.is_next_turn = HasEarlierAnswer(json);
+  request.is_next_turn = IsNextTurn(json);
   request.prompt.is_flex = TextMember(json, "service_tier") == "flex";
   return request;
 }

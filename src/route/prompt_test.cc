@@ -194,12 +194,26 @@ TEST(RouteUsage, OfOtherApisIsUnderstood) {
 }
 
 TEST(RouteRequest, ANextTurnHasAnEarlierAnswerInAnyProtocol) {
-  for (const char* body : {R"({"messages":[{"role":"assistant"},{"role":"user"}]})",
-                           R"({"input":[{"type":"function_call"},{}]})",
-                           R"({"previous_response_id":"a"})", R"({"context":[1]})"})
+  for (const char* body :
+       {R"({"messages":[{"role":"user"},{"role":"assistant"},{"role":"user"}]})",
+        R"({"messages":[{"role":"assistant","tool_calls":[{}]},{"role":"tool"}]})",
+        R"({"messages":[{"role":"assistant","function_call":{}},{"role":"function"}]})",
+        R"({"messages":[{"role":"assistant","content":[{"type":"tool_use"}]},{"role":"user"}]})",
+        R"({"input":[{"type":"function_call"},{}]})", R"({"previous_response_id":"a"})",
+        R"({"context":[1]})"})
     EXPECT_TRUE(ReadRouteRequest(body, "").is_next_turn) << body;
   for (const char* body : {R"({"messages":[{"role":"user"},{"role":"assistant"}]})",
                            R"({"input":[1,"a",[]]})", R"({"messages":[],"context":[]})"})
+    EXPECT_FALSE(ReadRouteRequest(body, "").is_next_turn) << body;
+}
+
+TEST(RouteRequest, AnOpeningGreetingIsNoEarlierAnswer) {
+  for (
+      const char* body :
+      {R"({"messages":[{"role":"system"},{"role":"assistant","content":"Hi"},{"role":"user"}]})",
+       R"({"messages":[{"role":"assistant","tool_calls":[],"function_call":null},{"role":"user"}]})",
+       R"({"messages":[{"role":"assistant","content":[{"type":"text"}]},{"role":"user"}]})",
+       R"({"input":[{"type":"message","role":"assistant"},{"role":"user"}]})"})
     EXPECT_FALSE(ReadRouteRequest(body, "").is_next_turn) << body;
 }
 

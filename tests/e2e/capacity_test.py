@@ -4,12 +4,14 @@ import contextlib
 import json
 import pathlib
 import re
+import select
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from cli_harness import ProgramTest, clean_environment, wait_until
 from support.handovers import ask_as_router, events_in
+from support.ollama_store import add_model, serve_store
 from support.slow_answers import CHAT_PATH, ENDLESS, LONG, Setup, SlowCase, bearer
 
 SHORT = {**LONG, "max_tokens": 40, "seed": 1}
@@ -67,6 +69,54 @@ class MinSpeedTest(CapacityCase):
                 setup.front.post(CHAT_PATH, {**SHORT, "max_tokens": 200})
                 wait_until(lambda setup=setup: "cannot be reached" in setup.front.log_text(), "the warning")
             self.assertEqual(len(re.findall(r"--min-speed 1000000 cannot be reached: tiny decodes [\d.]+ tokens/s", setup.front.log_text())), 1)
+
+
+class NextTurnTest(CapacityCase):
+    """A full server refuses a new chat, and lets a next turn wait."""
+
+    LIMITS = ("--max-batch", 1, "--min-speed", 1)
+    GREETING, QUESTION = {"role": "assistant", "content": "How can I help?"}, {"role": "user", "content": "Hi"}
+
+    def assert_waits(self, setup, path, body):
+        with setup.send(path, body):
+            wait_until(lambda: setup.total(WAITING) == 1, "the next turn")
+        wait_until(lambda: setup.total(WAITING) == 0, "its end")
+
+    def assert_refused(self, setup, path, body):
+        with setup.send(path, body) as connection:
+            wait_until(lambda: select.select([connection.sock], [], [], 0)[0] or setup.total(WAITING) > 0, "the decision")
+            self.assertEqual(setup.total(WAITING), 0)
+            self.assertEqual(connection.getresponse().status, 429)
+
+    def test_a_greeting_begins_no_chat_in_any_api_but_an_answer_or_a_call_does(self):
+        function = {"name": "tide", "arguments": "{}"}
+        calls = {
+            CHAT_PATH: [{"role": "assistant", "tool_calls": [{"id": "a", "type": "function", "function": function}]},
+                        {"role": "tool", "tool_call_id": "a", "content": "Low"}],
+            "/api/chat": [{"role": "assistant", "tool_calls": [{"function": {**function, "arguments": {}}}]},
+                          {"role": "tool", "content": "Low"}],
+            "/v1/messages": [{"role": "assistant", "content": [{"type": "tool_use", "id": "a", "name": "tide", "input": {}}]},
+                             {"role": "user", "content": [{"type": "tool_result", "tool_use_id": "a", "content": "Low"}]}],
+            "/v1/responses": [{"type": "function_call", "call_id": "a", **function},
+                              {"type": "function_call_output", "call_id": "a", "output": "Low"}]}
+        setup = Setup(self.server(*self.LIMITS, context=60000))
+        with self.fill(setup, 1):
+            for path, call in calls.items():
+                with self.subTest(path):
+                    field = "input" if path == "/v1/responses" else "messages"
+                    body = {"model": "tiny", "stream": False, **({"max_tokens": 9} if path == "/v1/messages" else {})}
+                    self.assert_refused(setup, path, {**body, field: [self.GREETING, self.QUESTION]})
+                    self.assert_waits(setup, path, {**body, field: [self.GREETING, self.QUESTION] * 2})
+                    self.assert_waits(setup, path, {**body, field: call})
+
+    def test_a_models_own_examples_begin_no_chat(self):
+        store = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        add_model(store, "tiny:latest", model=pathlib.Path(self.recurrent).read_bytes(),
+                  messages=json.dumps([self.QUESTION, self.GREETING]).encode())
+        setup = Setup(self.enterContext(serve_store(store, "--ctx", 60000, "--kv-memory", "32M", *self.LIMITS)))
+        with self.fill(setup, 1):
+            self.assert_refused(setup, CHAT_PATH, SHORT)
+            self.assert_waits(setup, CHAT_PATH, {**SHORT, "messages": [self.QUESTION, self.GREETING, self.QUESTION]})
 
 
 class UtilizationTest(CapacityCase):

@@ -45,12 +45,15 @@ void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, Prom
   prompt->places = {};
 }
 
-std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest* request,
-                                 RenderedChat* chat) {
-  std::optional<ApiError> error =
-      call.route.protocol->read(call.TakeBody(), call.schema_context(), request);
-  if (!error.has_value()) error = call.service.CheckModelName(request->generation.model);
-  if (error.has_value()) return error;
+std::optional<ApiError> ReadChat(const ApiCall& call, ChatRequest* request) {
+  if (auto error = call.route.protocol->read(call.TakeBody(), call.schema_context(), request))
+    return error;
+  return call.service.CheckModelName(request->generation.model);
+}
+
+// Adds the model's system text and examples to the request's messages, and makes the prompt.
+std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRequest* request,
+                                      RenderedChat* chat) {
   request->prompt.chat.stop = call.stop_check(request->generation.timeout_s);
   const ServedModel& model = *call.model;
   std::optional<std::string> salt;
@@ -58,7 +61,7 @@ std::optional<ApiError> ReadChat(const ApiCall& call, PromptUse use, ChatRequest
   // Finding marks takes time. Without states or windows, they only say what a job's row saves.
   if (!request->generation.flex && model.any_engine().wanted_places() == WantedPlaces::kNone)
     request->prompt.cache_marks = {};
-  error = MakePrompt(call, request->prompt, use, salt, chat);
+  std::optional<ApiError> error = MakePrompt(call, request->prompt, use, salt, chat);
   const bool too_long = error.has_value() && error->overflow.has_value();
   if (too_long && request->generation.truncate_prompt_tokens != 0) {
     error = MakePrompt(call, request->prompt, PromptUse::kTokens, salt, chat);
@@ -145,18 +148,28 @@ bool HasToolsOrAnswers(const ChatInput& chat) {
   return chat.has_tools() || std::ranges::any_of(chat.messages.items(), IsAnswer);
 }
 
-// An assistant prefill is no earlier answer.
+// Whether the client's chat has an earlier answer. An opening greeting is none, and neither is an
+// assistant prefill. A parent decides the same before it has a model (route/prompt.cc).
 bool IsNextTurn(const ChatPromptInput& input) {
-  const jinja::ValueList& messages = input.chat.messages.items();
   if (input.earlier_tokens.has_value()) return !input.earlier_tokens->empty();
-  return !messages.empty() && std::any_of(messages.begin(), messages.end() - 1, IsAnswer);
+  if (!input.chat.messages.is(jinja::Kind::kSequence)) return false;
+  const jinja::ValueList& messages = input.chat.messages.items();
+  bool has_question = false;
+  for (size_t i = 0; i + 1 < messages.size(); ++i) {
+    const bool calls_tool = !ArrayMember(messages[i], "tool_calls").empty();
+    if (IsAnswer(messages[i]) && (has_question || calls_tool)) return true;
+    has_question |= StringMember(messages[i], "role") == "user";
+  }
+  return false;
 }
 
 // Replies with an object that has the count after `members`.
 void ReplyTokenCount(const ApiCall& call, std::string_view members) {
   ChatRequest request;
   RenderedChat chat;
-  if (auto error = ReadChat(call, PromptUse::kLookUp, &request, &chat)) return call.Fail(*error);
+  if (auto error = ReadChat(call, &request)) return call.Fail(*error);
+  if (auto error = RenderRequest(call, PromptUse::kLookUp, &request, &chat))
+    return call.Fail(*error);
   call.Reply(fmt::format(R"({{{}"input_tokens":{}}})", members, chat.prompt.tokens.size()));
 }
 
@@ -167,13 +180,16 @@ void HandleChat(const ApiCall& call) {
   const ServedModel& model = *call.model;
   ChatRequest request;
   RenderedChat chat;
-  if (auto error = ReadChat(call, PromptUse::kCompute, &request, &chat)) return call.Fail(*error);
+  if (auto error = ReadChat(call, &request)) return call.Fail(*error);
+  const bool is_next_turn = IsNextTurn(request.prompt);  // The model's examples must not count.
+  if (auto error = RenderRequest(call, PromptUse::kCompute, &request, &chat))
+    return call.Fail(*error);
   Generation generation = BeginGeneration(call, std::move(request.generation), 1);
   GenerationParameters& parameters = generation.parameters;
   const size_t tokens = chat.prompt.tokens.size();
   const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;
   generation.fills_context = !parameters.max_tokens.has_value() || *parameters.max_tokens > room;
-  generation.is_next_turn = IsNextTurn(request.prompt);
+  generation.is_next_turn = is_next_turn;
   generation.aliases = std::move(request.prompt.aliases);
   Adjustments& adjustments = request.prompt.adjustments;
   adjustments.made[Adjustments::kSimplerSchemas] = chat.fallbacks.schemas != SchemaForm::kShown;
