@@ -10,6 +10,7 @@
 
 #include "api/running_requests.h"
 #include "base/control_characters.h"
+#include "base/counted.h"
 #include "base/json.h"
 #include "cli/command.h"
 #include "cli/output.h"
@@ -101,31 +102,74 @@ Json EntriesOfList(const Json& list) {
   return entries;
 }
 
-// By model on a server with several, and by server on a router. A single server's has no name.
-Json UtilizationsIn(std::string_view metrics) {
+// A gauge by model on a server with several, and by server on a router. A single server's has no name.
+Json EntriesOfGauge(std::string_view metrics, std::string_view gauge) {
   Json entries = Json::array();
-  for (const char* gauge : {"kvasir_engine_utilization", "kvasir_route_utilization"}) {
-    for (const GaugeSample& sample : SamplesOf(metrics, gauge)) {
-      // The only label's value is quoted like a string of JSON.
-      const size_t begin = sample.labels.find('"');
-      const std::string_view quoted =
-          begin == std::string_view::npos
-              ? ""
-              : sample.labels.substr(begin, sample.labels.size() - 1 - begin);
-      const Json name = Json::parse(quoted, nullptr, /*allow_exceptions=*/false);
-      entries.push_back({{"name", name.is_string() ? name : Json("")}, {"value", sample.value}});
-    }
+  for (const GaugeSample& sample : SamplesOf(metrics, gauge)) {
+    // The only label's value is quoted like a string of JSON.
+    const size_t begin = sample.labels.find('"');
+    const std::string_view quoted =
+        begin == std::string_view::npos
+            ? ""
+            : sample.labels.substr(begin, sample.labels.size() - 1 - begin);
+    const Json name = Json::parse(quoted, nullptr, /*allow_exceptions=*/false);
+    entries.push_back({{"name", name.is_string() ? name : Json("")}, {"value", sample.value}});
   }
   return entries;
 }
 
-void PrintUtilizations(const Json& entries) {
-  if (!entries.empty()) PrintOut("\n");
-  for (const Json& entry : entries) {
-    const std::string name = TextMember(entry, "name");
-    PrintOut("utilization{}: {:.0f} %\n", name.empty() ? "" : " of " + WithEscapedControls(name),
-             100 * entry["value"].get<double>());
+Json UtilizationsIn(std::string_view metrics) {
+  const Json of_servers = EntriesOfGauge(metrics, "kvasir_route_utilization");
+  return of_servers.empty() ? EntriesOfGauge(metrics, "kvasir_engine_utilization") : of_servers;
+}
+
+// Those of the models that have --min-speed.
+Json SpeedGoalsIn(std::string_view metrics) {
+  Json goals = Json::array();
+  for (const Json& speed : EntriesOfGauge(metrics, "kvasir_engine_min_speed_tokens_per_second")) {
+    for (const Json& places : EntriesOfGauge(metrics, "kvasir_engine_chat_places")) {
+      if (places["name"] != speed["name"] || speed["value"] == 0) continue;
+      goals.push_back({{"name", speed["name"]},
+                       {"min_speed", speed["value"]},
+                       {"places", places["value"].get<uint64_t>()}});
+    }
   }
+  return goals;
+}
+
+// The requests that this process has answered with 429. A parent also shows its models' counters,
+// but those lack its own refusals, and start again with each load.
+uint64_t CountRefusals(std::string_view metrics) {
+  constexpr double kMaxCount = 1e15;
+  std::vector<GaugeSample> replies = SamplesOf(metrics, "kvasir_route_replies_total", kMaxCount);
+  if (replies.empty()) replies = SamplesOf(metrics, "kvasir_api_replies_total", kMaxCount);
+  uint64_t count = 0;
+  for (const GaugeSample& sample : replies) {
+    if (sample.labels.find("status=\"429\"") != std::string_view::npos)
+      count += static_cast<uint64_t>(sample.value);
+  }
+  return count;
+}
+
+// Prints the lines that say how full the server is.
+void PrintFullness(std::string_view metrics) {
+  const auto whose = [](const Json& entry) {
+    const std::string name = TextMember(entry, "name");
+    return name.empty() ? "" : " of " + WithEscapedControls(name);
+  };
+  std::string lines;
+  for (const Json& entry : UtilizationsIn(metrics)) {
+    lines +=
+        fmt::format("utilization{}: {:.0f} %\n", whose(entry), 100 * entry["value"].get<double>());
+  }
+  for (const Json& goal : SpeedGoalsIn(metrics)) {
+    lines += fmt::format("speed goal{}: {:.7g} tokens/s, with places for {}\n", whose(goal),
+                         goal["min_speed"].get<double>(),
+                         Counted(goal["places"].get<uint64_t>(), "chat"));
+  }
+  if (const uint64_t count = CountRefusals(metrics); count > 0)
+    lines += fmt::format("refused with 429 since the start: {}\n", Counted(count, "request"));
+  if (!lines.empty()) PrintOut("\n{}", lines);
 }
 
 bool IsUnanswered(const Status& status) { return status.code() == StatusCode::kFailedPrecondition; }
@@ -178,11 +222,13 @@ class PsCommand : public Command {
                                  {"not_reached", missing},
                                  {"total", total},
                                  {"utilization", UtilizationsIn(metrics)},
+                                 {"speed_goals", SpeedGoalsIn(metrics)},
+                                 {"refused", CountRefusals(metrics)},
                                  {"recent", request_list->value("recent", Json::array())}}));
       return OkStatus();
     }
     PrintPsRows(RowsOfModels(models));
-    PrintUtilizations(UtilizationsIn(metrics));
+    PrintFullness(metrics);
     const EngineLoad load = ReadEngineLoad(metrics).value_or(EngineLoad());
     const bool has_others = load.running + load.waiting > requests.size();
     PrintOut("\n{}", !requests.empty()                     ? ""

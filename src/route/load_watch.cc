@@ -9,7 +9,6 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kWithoutMetricsUs = 30'000'000;
-constexpr double kMaxShownRequests = 1e6;  // A sample that claims more is wrong.
 
 struct LoadNames {
   std::string_view running;
@@ -44,7 +43,8 @@ std::optional<uint32_t> BoundedNumberIn(const HttpHeaders& headers, const char* 
 
 }  // namespace
 
-std::vector<GaugeSample> SamplesOf(std::string_view metrics, std::string_view name) {
+std::vector<GaugeSample> SamplesOf(std::string_view metrics, std::string_view name,
+                                   double max_value) {
   constexpr size_t kNone = std::string_view::npos;
   std::vector<GaugeSample> samples;
   for (size_t at = 0; (at = metrics.find(name, at)) != kNone; at += name.size()) {
@@ -56,7 +56,7 @@ std::vector<GaugeSample> SamplesOf(std::string_view metrics, std::string_view na
     line.remove_prefix(sample.labels.size());
     line.remove_prefix(std::min(line.find_first_not_of(' '), line.size()));
     std::from_chars(line.data(), line.data() + line.size(), sample.value);
-    if (sample.value >= 0 && sample.value <= kMaxShownRequests) samples.push_back(sample);
+    if (sample.value >= 0 && sample.value <= max_value) samples.push_back(sample);
   }
   return samples;
 }

@@ -34,6 +34,9 @@ class CapacityCase(SlowCase, ProgramTest):
         wait_until(lambda: setup.total(RUNNING) + setup.total(WAITING) == count, "the answers")
         return stack
 
+    def ps(self, server, *args):
+        return self.works("ps", "--url", server.url, *args).stdout.decode()
+
 
 class MinSpeedTest(CapacityCase):
     def test_both_limits_together_are_an_error_that_names_their_sources(self):
@@ -62,6 +65,23 @@ class MinSpeedTest(CapacityCase):
                     wait_until(lambda setup=setup: setup.total(WAITING) == 2, "the next turn and the other key")
                 self.assertEqual(later[0].result()["usage"]["completion_tokens"], 40)
                 self.assertEqual(later[1].result()["choices"], wanted)
+
+    def test_ps_shows_the_goal_the_places_and_the_refusals(self):
+        for name, setup in self.setups(context=60000, of_servers=("--min-speed", 0.5, "--max-batch", 1)):
+            with self.subTest(name):
+                if name == "alone":  # Even before its first step.
+                    self.assertIn("\nspeed goal: 0.5 tokens/s, with places for 1 chat\n\n", self.ps(setup.front))
+                setup.front.post(CHAT_PATH, SHORT)
+                self.assertNotIn("refused", self.ps(setup.front))
+                with self.fill(setup, len(setup.workers)):
+                    for path in (CHAT_PATH, CHAT_PATH, "/v1/messages"):
+                        self.assertEqual(setup.front.request("POST", path, SHORT)[0], 429)
+                wait_until(lambda setup=setup: "\nrefused with 429 since the start: 3 requests\n" in self.ps(setup.front), "the count")
+                self.assertRegex(self.ps(setup.workers[0]), r"\nspeed goal( of tiny)?: 0.5 tokens/s, with places for 1 chat\n")
+                shown = json.loads(self.ps(setup.workers[0], "--json"))
+                self.assertEqual([(goal["min_speed"], goal["places"]) for goal in shown["speed_goals"]], [(0.5, 1)])
+                self.assertEqual(shown["refused"], 3)
+        self.assertNotIn("speed goal", self.ps(self.server()))
 
     def test_an_unreachable_goal_gets_one_warning_and_its_answers(self):
         for setup in (self.alone(*UNREACHABLE), self.parent(*UNREACHABLE)):
