@@ -47,9 +47,9 @@ class BusyServer {
   };
 
   // At first, the engine believes in this share of its real speed. Each KV head takes 512 bytes for
-  // each token.
+  // each token. A new server has not yet measured a step.
   BusyServer(const EngineCosts& costs, uint64_t seed, double believed_speed = 1,
-             const SchedulerOptions& limits = {}, uint32_t kv_heads = 144)
+             const SchedulerOptions& limits = {}, uint32_t kv_heads = 144, bool is_new = false)
       : rng_(seed) {
     KvCache::Options cache;
     KvGroup& group = cache.layout.groups.emplace_back();
@@ -76,7 +76,7 @@ class BusyServer {
     options.cost = costs.ForScheduler();
     options.cost.initial_macs_per_us *= believed_speed;
     engine_ = std::make_unique<Engine>(options, *runner_, *kv_, *tokenizer_, clock_);
-    Time({.new_tokens = 100, .answer_tokens = 8});  // It learns its speed.
+    if (!is_new) Time({.new_tokens = 100, .answer_tokens = 8});  // It learns its speed.
   }
 
   // Each of them sends its next request as soon as it has its answer.
@@ -84,6 +84,10 @@ class BusyServer {
   void RunFor(TimeUs us) {
     for (const TimeUs end = clock_.Now() + us; clock_.Now() < end;) Turn();
   }
+  // Time passes between two steps, as on a suspended machine.
+  void Stall(TimeUs us) { clock_.AdvanceTo(clock_.Now() + us); }
+  // From now on, so much time passes before each step, as for a draft model.
+  void StallEachStep(TimeUs us) { stall_us_ = us; }
   // The request arrives between two steps.
   Times Time(const Ask& ask) {
     const std::shared_ptr<TokenStream> stream = Submit(ask);
@@ -146,6 +150,7 @@ class BusyServer {
         tokens_[client.ask.flex ? 1 : 0] += client.ask.new_tokens + client.ask.answer_tokens;
       client.stream = Submit(client.ask);
     }
+    Stall(stall_us_);
     const TimeUs before = clock_.Now();
     if (engine_->RunOnce()) {
       longest_step_us_ = std::max(longest_step_us_, clock_.Now() - before);
@@ -164,6 +169,7 @@ class BusyServer {
   std::unique_ptr<Engine> engine_;
   std::vector<Client> clients_;
   std::array<double, 2> tokens_{};
+  TimeUs stall_us_ = 0;
   TimeUs longest_step_us_ = 0;
   uint32_t submitted_ = 0;
 };
