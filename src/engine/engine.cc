@@ -188,6 +188,7 @@ void Engine::Run() {
   waker_.emplace();
   while (true) {
     const bool worked = RunOnce();
+    if (runner_.has_failed()) return Abandon();
     if (mailbox_.closed() && (cancel_all_.load() || (scheduler_->idle() && mailbox_.finished()))) {
       break;
     }
@@ -210,6 +211,31 @@ void Engine::Run() {
   PublishSnapshot(0, 0);
   waker_.reset();
   FinishSaving();
+  values_.Stop();
+}
+
+// The scheduler may hold a step that was planned but not computed, so it must not plan again.
+void Engine::Abandon() {
+  mailbox_.Close();
+  commands_.clear();
+  mailbox_.Drain(&commands_);
+  for (Command& command : commands_) {
+    if (const NewRequest* submitted = std::get_if<NewRequest>(&command)) {
+      if (submitted->stream->PushRejected(Refusal())) submitted->stream->Wake();
+    } else if (const ValueCommand* act = std::get_if<ValueCommand>(&command)) {
+      (*act)(clock_.Now());
+    } else if (Question* question = std::get_if<Question>(&command)) {
+      questions_.push_back(std::move(*question));
+    }
+  }
+  for (const Question& question : questions_) question(Refusal(), clock_.Now());
+  questions_.clear();
+  RequestSummary summary;
+  summary.end = RequestEnd::kShutDown;
+  for (const auto& [id, stream] : std::exchange(streams_, {})) {
+    if (stream->PushEnd(summary)) stream->Wake();
+  }
+  waker_.reset();
   values_.Stop();
 }
 
@@ -245,7 +271,8 @@ void Engine::FinishSaving() {
   const bool has_bucket = std::ranges::any_of(stores(), &BlockStore::is_bucket);
   size_t left = SIZE_MAX;
   TimeUs stalled_at = kNever;
-  while (!stop_now_.load() && clock_.Now() < std::min(deadline, stalled_at)) {
+  while (!stop_now_.load() && !runner_.has_failed() &&
+         clock_.Now() < std::min(deadline, stalled_at)) {
     const size_t before = std::exchange(left, scheduler_->saver().under_way_count());
     if (left == 0 && !stores_.copying() && !values_.busy()) return;
     if (left != before && !has_bucket) stalled_at = clock_.Now() + kMaxSavingStallUs;
@@ -292,8 +319,10 @@ bool Engine::RunOnce() {
   const uint64_t rows = plan.batch.row_count();
   const TimeUs images_us = images_.has_value() ? clock_.Now() - planned : 0;
   const TimeUs end = Act(plan, planned + images_us);
+  if (runner_.has_failed()) return false;
   outcome_.Clear();
-  scheduler_->Commit(sampler_.tokens(), sampler_.scores(), end, end - start - images_us, &outcome_);
+  const TimeUs step_us = end - start - images_us + runner_.overlap_us();
+  scheduler_->Commit(sampler_.tokens(), sampler_.scores(), end, step_us, &outcome_);
   // The snapshot comes first: a reader of a request's last event finds that request counted.
   PublishSnapshot(rows, end - start);
   Deliver();
@@ -415,6 +444,7 @@ TimeUs Engine::Act(const StepPlan& plan, TimeUs start) {
   };
   runner_.Run(plan.batch);
   latest_.times.model_us += lap();
+  if (runner_.has_failed()) return now;
   sampler_.FollowGrammars(plan);
   latest_.times.grammar_us += lap();
   sampler_.Sample(plan);

@@ -112,6 +112,7 @@ class Engine final : public RequestEngine {
 
   EngineSnapshot snapshot() const override;
 
+  // Also returns if the runner fails. All requests then end with an error, and nothing more is saved.
   void Run() override;
   // One turn. False if there was nothing to do.
   bool RunOnce();
@@ -150,6 +151,7 @@ class Engine final : public RequestEngine {
   void PublishSnapshot(uint64_t rows, TimeUs elapsed_us);
   uint32_t RecoverStores();
   void FinishSaving();
+  void Abandon();
 
   ModelRunner& runner_;
   KvCache& kv_;

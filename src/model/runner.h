@@ -2,7 +2,8 @@
 //
 // It owns the KV memory and knows no requests, no cache policy and no sampling: the caller says
 // which tokens of which sequence to compute and in which blocks their KV lies. CpuModelRunner
-// (model/cpu/runner.h) computes on this machine's cores, GpuModelRunner (model/gpu/runner.h) on a GPU.
+// (model/cpu/runner.h) computes on this machine's cores, GpuModelRunner (model/gpu/runner.h) on a GPU,
+// and StagedRunner (stages/runner.h) on several machines.
 //
 // Invariant: the logits and KV bytes of a token depend on the model, its adapter, the KV format and
 // the tokens before it only; not on what else is in the batch, how the prompt was cut into steps,
@@ -15,6 +16,7 @@
 #include <cstdint>
 #include <span>
 
+#include "base/clock.h"
 #include "base/ids.h"
 #include "base/status.h"
 #include "kernels/rows/logits_row.h"
@@ -53,6 +55,12 @@ class ModelRunner {
   // config().context_length; every sequence has at least one token and blocks for all its
   // positions. Allocates nothing.
   virtual void Run(const Batch& batch) = 0;
+  // Whether the runner has lost a part of the model, which is for ever. No call waits then, no
+  // further copy ends, and the results of the last Run must not be used.
+  virtual bool has_failed() const { return false; }
+  // If steps overlap, a Run returns before its step has ended, or waits for earlier ones. Adding this
+  // to the duration of the last Run gives the time that its step would take alone.
+  virtual TimeUs overlap_us() const { return 0; }
 
   // Whether batches may have images. If not, the status says why, for the log.
   virtual Status CheckImages() const {
@@ -67,12 +75,12 @@ class ModelRunner {
   virtual void PrepareKv(uint32_t begin, uint32_t end) {}
 
   // Copies a block's KV out of the KV memory, or into it. Both may return before the copy has ended.
-  // Until KvIsCopied() returns true, do not read or free `to`, and do not change or free `from`.
+  // Until it has, do not read or free `to`, and do not change or free `from`.
   // Later steps and copies see the finished result. REQUIRES: kv_layout().block_bytes(group) bytes.
   virtual void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) = 0;
   virtual void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) = 0;
-  // Whether all copies that ReadKv and WriteKv started have ended.
-  virtual bool KvIsCopied() { return true; }
+  // All copies that ReadKv and WriteKv started have ended, except for at most so many of the latest.
+  virtual size_t UnfinishedKvCopies() { return 0; }
 
   // Logits row i of the last Run, [vocab_size] float32, rows in batch order. Valid until the next
   // Run. For a sequence with largest_only, only so many of the largest values are exact, with their

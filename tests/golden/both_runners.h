@@ -207,7 +207,7 @@ class BothRunners {
 
  private:
   void WaitForCopies() {
-    while (!gpu_->KvIsCopied()) {
+    while (gpu_->UnfinishedKvCopies() > 0) {
     }
   }
 

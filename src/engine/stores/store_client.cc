@@ -32,7 +32,7 @@ StoreClient::StoreClient(std::vector<BlockStore*> stores, std::shared_ptr<BlockB
 }
 
 StoreClient::~StoreClient() {
-  while (!EndCopies()) {  // Unfinished copies still use the buffers.
+  while (!EndCopies() && !runner_.has_failed()) {  // Unfinished copies still use the buffers.
   }
 }
 
@@ -98,7 +98,7 @@ void StoreClient::CarryOut(StoreCommands& commands) {
   for (const StoreCommands::CopyOut& copy : commands.copies_out) CopyOut(copy);
   for (StoreCommands::CopyIn& copy : commands.copies_in) {
     runner_.WriteKv(copy.group, copy.to, KvBytes(copy.from, copy.group));
-    in_transfer_.push_back(std::move(copy.from));
+    in_transfer_.push_back({std::move(copy.from)});
   }
   for (const StoreCommands::Offer& offer : commands.offers) Offer(offer);
   for (const size_t store : commands.lost) stores_[store]->NoteMissedCopies(1);
@@ -118,15 +118,12 @@ void StoreClient::CopyOut(const StoreCommands::CopyOut& copy) {
   copied_.push_back(owner);
   BlockBuffer buffer(owner->bytes(), owner);
   runner_.ReadKv(copy.key.group, copy.from, KvBytes(buffer, copy.key.group));
-  if (copy.tail_rows > 0) {
-    tails_.push_back({copy.key.group, copy.tail_rows, KvBytes(buffer, copy.key.group)});
-  }
   const auto sealing = std::make_shared<std::once_flag>();
   for (size_t i = 0; i < stores_.size(); ++i) {
     if ((copy.stores >> i & 1) != 0)
       copies_[i].kept.emplace(copy.key, Copy{buffer.Share(), sealing});
   }
-  in_transfer_.push_back(std::move(buffer));
+  in_transfer_.push_back({std::move(buffer), copy.key.group, copy.tail_rows});
 }
 
 void StoreClient::Offer(const StoreCommands::Offer& offer) {
@@ -137,18 +134,18 @@ void StoreClient::Offer(const StoreCommands::Offer& offer) {
   // With holders, the store has the block already, and only wants a further copy.
   const auto receipt = std::make_shared<std::atomic<bool>>(offer.holders != 0);
   copies.offered.push_back({copy.key(), offer.root, owner, receipt});
-  offers_.emplace_back(stores_[offer.store],
-                       StoreOffer{.root = offer.root,
-                                  .run = offer.run,
-                                  .name = offer.name,
-                                  .index = offer.index,
-                                  .group = offer.group,
-                                  .used_at = offer.used_at,
-                                  .buffer = BlockBuffer(owner->bytes(), owner),
-                                  .repair = offer.repair,
-                                  .holders = offer.holders,
-                                  .sealing = std::move(copy.mapped().sealing),
-                                  .receipt = receipt});
+  offers_.push_back({ended_copies_ + in_transfer_.size(), stores_[offer.store],
+                     StoreOffer{.root = offer.root,
+                                .run = offer.run,
+                                .name = offer.name,
+                                .index = offer.index,
+                                .group = offer.group,
+                                .used_at = offer.used_at,
+                                .buffer = BlockBuffer(owner->bytes(), owner),
+                                .repair = offer.repair,
+                                .holders = offer.holders,
+                                .sealing = std::move(copy.mapped().sealing),
+                                .receipt = receipt}});
 }
 
 void StoreClient::Flush() {
@@ -156,7 +153,7 @@ void StoreClient::Flush() {
 }
 
 void StoreClient::DropRoot(const BlockHash& root) {
-  std::erase_if(offers_, [&](const auto& each) { return each.second.root == root; });
+  std::erase_if(offers_, [&](const auto& each) { return each.offer.root == root; });
 }
 
 // Starts each prompt's loads in their order, each when all its buffers can be had.
@@ -256,16 +253,19 @@ bool StoreClient::PrepareKv(const KvCache& kv, bool is_unused) {
 }
 
 // Gives the stores what the runner has copied out, and frees the buffers of what it has copied in.
-// False if it still copies.
+// False if it still copies. Copies end one by one, because with stages some are always in flight.
 bool StoreClient::EndCopies() {
   if (!copying()) return true;
-  if (!runner_.KvIsCopied()) return false;
-  for (const CopiedTail& tail : tails_) ZeroUnusedRows(layout_, tail.group, tail.rows, tail.bytes);
-  tails_.clear();
-  for (auto& [store, offer] : offers_) store->Offer(std::move(offer));
-  offers_.clear();
-  in_transfer_.clear();
-  return true;
+  const size_t unfinished = runner_.UnfinishedKvCopies();
+  for (; in_transfer_.size() > unfinished; in_transfer_.pop_front()) {
+    const auto& [buffer, group, tail_rows] = in_transfer_.front();
+    if (tail_rows > 0) ZeroUnusedRows(layout_, group, tail_rows, KvBytes(buffer, group));
+    ++ended_copies_;
+  }
+  for (; !offers_.empty() && offers_.front().after_copies <= ended_copies_; offers_.pop_front()) {
+    offers_.front().store->Offer(std::move(offers_.front().offer));
+  }
+  return !copying();
 }
 
 std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, const StepCost& cost,

@@ -97,10 +97,16 @@ class StoreClient {
     uint64_t bytes = 0;
     std::weak_ptr<const void> buffers;  // Expires when the load is copied in or dropped.
   };
-  struct CopiedTail {
+  // A copy that the runner may not have ended.
+  struct Transfer {
+    BlockBuffer buffer;
     uint32_t group = 0;
-    uint32_t rows = 0;
-    std::span<std::byte> bytes;  // In a buffer of in_transfer_.
+    uint32_t tail_rows = 0;  // As in StoreCommands::CopyOut.
+  };
+  struct WaitingOffer {
+    uint64_t after_copies = 0;  // It waits until so many copies have ended, among them its own.
+    BlockStore* store = nullptr;
+    StoreOffer offer;
   };
 
   void AnswerSearches(size_t store, std::span<const StoreReplies::Found> replies);
@@ -122,9 +128,9 @@ class StoreClient {
   std::deque<StoreCommands::Load> loads_;          // They wait for buffers.
   std::vector<Copies> copies_;                     // [store]
   std::vector<std::weak_ptr<const void>> copied_;  // One for each buffer with a copy.
-  std::vector<BlockBuffer> in_transfer_;           // The runner may still copy from or to them.
-  std::vector<std::pair<BlockStore*, StoreOffer>> offers_;  // They wait for the runner.
-  std::vector<CopiedTail> tails_;                           // Likewise.
+  std::deque<Transfer> in_transfer_;               // In the order of their copies.
+  uint64_t ended_copies_ = 0;
+  std::deque<WaitingOffer> offers_;
   std::vector<LoadInFlight> in_flight_;
   uint64_t stored_bytes_ = 0;  // What the stores had at the start, as far as PrepareKv cares.
   uint32_t prepared_blocks_ = 0;

@@ -294,10 +294,10 @@ void GpuModelRunner::WriteKv(uint32_t group, BlockId block, std::span<const std:
   device_.CopyAside(memory.blocks + Index(block) * memory.block_bytes, from.data(), from.size());
 }
 
-bool GpuModelRunner::KvIsCopied() {
-  if (!device_.copies_aside_ended()) return false;
+size_t GpuModelRunner::UnfinishedKvCopies() {
+  if (!device_.copies_aside_ended()) return SIZE_MAX;
   ForgetCopies();
-  return true;
+  return 0;
 }
 
 void GpuModelRunner::ForgetCopies() {

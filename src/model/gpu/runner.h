@@ -56,7 +56,7 @@ class GpuModelRunner : public ModelRunner {
   void CopyKv(std::span<const KvCopy> copies) override;
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override;
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
-  bool KvIsCopied() override;
+  size_t UnfinishedKvCopies() override;
   std::span<const float> logits(uint32_t row) const override { return head_.logits(row); }
   LogitsRow logits_row(uint32_t row) const override { return head_.logits_row(row); }
   LogitsRow AllLogits(uint32_t row) override { return head_.AllLogits(row); }

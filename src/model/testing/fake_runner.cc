@@ -162,9 +162,9 @@ void FakeModelRunner::EndCopies() {
   late_copies_.clear();
 }
 
-bool FakeModelRunner::KvIsCopied() {
+size_t FakeModelRunner::UnfinishedKvCopies() {
   if (std::exchange(asked_if_copied_, true)) EndCopies();
-  return late_copies_.empty();
+  return late_copies_.size();
 }
 
 // What a row adds to the digest: its token, if no image concerns it.

@@ -52,7 +52,7 @@ class FakeModelRunner : public ModelRunner {
   void ShrinkKv(const KvShrink& shrink) override;
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override;
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
-  bool KvIsCopied() override;
+  size_t UnfinishedKvCopies() override;
   std::span<const float> logits(uint32_t row) const override;
   std::span<const float> hidden(uint32_t row) const override { return logits(row); }
 
@@ -76,7 +76,7 @@ class FakeModelRunner : public ModelRunner {
   StepLimits limits_;
   const bool copies_late_;
   std::vector<std::function<void()>> late_copies_;
-  bool asked_if_copied_ = false;  // KvIsCopied was called since late_copies_ last grew.
+  bool asked_if_copied_ = false;  // UnfinishedKvCopies was called since late_copies_ last grew.
   std::vector<float> logits_;
   uint64_t rows_computed_ = 0;
 };
