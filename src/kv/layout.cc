@@ -132,6 +132,7 @@ uint32_t KvLayout::max_window() const {
 }
 
 uint32_t KvLayout::state_pieces() const {
+  if (block_bytes(0) == 0) return 1;  // The layers of a stage may have states but no such KV.
   return static_cast<uint32_t>((state.bytes + block_bytes(0) - 1) / block_bytes(0));
 }
 

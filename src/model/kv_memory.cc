@@ -25,6 +25,7 @@ void CopyTogether(WorkerTeam* team, int max_workers, List list) {
       std::max<size_t>(std::min(total / kMinClaimBytes, static_cast<size_t>(max_workers)), 1));
   const auto copy_slice = [&](uint32_t begin, uint32_t end) {
     list([&](std::byte* to, const std::byte* from, size_t bytes) {
+      if (bytes == 0) return;  // An empty group has no memory.
       const auto border = [&](uint32_t claim) {
         return claim == claims ? bytes : bytes / kLineBytes * claim / claims * kLineBytes;
       };
@@ -52,10 +53,30 @@ KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes t
   return layout;
 }
 
+KvLayout KvLayoutOfRange(const ModelConfig& config, const KvLayout& whole, LayerRange layers) {
+  KvLayout layout = whole;
+  for (KvGroup& group : layout.groups) {
+    std::erase_if(group.layers, [&](uint32_t layer) { return !layers.contains(layer); });
+  }
+  ModelConfig own;
+  own.layers.assign(config.layers.begin() + layers.begin,
+                    config.layers.begin() + std::min(layers.end, config.layer_count()));
+  const StateLayout state = StateLayoutOf(own);
+  layout.state.bytes = state.bytes;
+  layout.state.inputs_bytes = state.inputs_bytes;
+  return layout;
+}
+
 StatusOr<KvMemory> KvMemory::Allocate(const KvLayout& layout,
                                       std::span<const uint32_t> block_counts,
                                       uint32_t max_sequences, uint32_t state_count) {
   KV_RETURN_IF_ERROR(layout.Validate());
+  return AllocateRange(layout, block_counts, max_sequences, state_count);
+}
+
+StatusOr<KvMemory> KvMemory::AllocateRange(const KvLayout& layout,
+                                           std::span<const uint32_t> block_counts,
+                                           uint32_t max_sequences, uint32_t state_count) {
   KV_CHECK_EQ(block_counts.size(), layout.groups.size());
   KvMemory memory;
   memory.layout_ = layout;

@@ -21,12 +21,17 @@
 #include "kv/kv_view.h"
 #include "kv/layout.h"
 #include "model/config/model_config.h"
+#include "model/layer_range.h"
 
 namespace kvasir {
 
 // The KV groups that a model needs (GroupKvLayers), and the sizes of its states. A model that r8 does
 // not cover (UncoveredAttention) gets f16 in its place.
 KvLayout KvLayoutFor(const ModelConfig& config, uint32_t block_tokens, KvTypes types = {});
+
+// What some layers keep of the model's valid layout `whole`. Every group keeps its number, even if
+// it has no layer left. So block tables mean the same in both layouts.
+KvLayout KvLayoutOfRange(const ModelConfig& config, const KvLayout& whole, LayerRange layers);
 
 class KvMemory {
  public:
@@ -35,6 +40,10 @@ class KvMemory {
   // kInvalidArgument if the layout is wrong, kResourceExhausted if the memory cannot be mapped.
   static StatusOr<KvMemory> Allocate(const KvLayout& layout, std::span<const uint32_t> block_counts,
                                      uint32_t max_sequences, uint32_t state_count = 0);
+  // The same for the result of KvLayoutOfRange, which Validate would refuse if a group is empty.
+  static StatusOr<KvMemory> AllocateRange(const KvLayout& layout,
+                                          std::span<const uint32_t> block_counts,
+                                          uint32_t max_sequences, uint32_t state_count = 0);
 
   // Spreads the pages over these nodes, since any worker may read any block. Call it before use.
   void Interleave(std::span<const NumaNode> nodes) const;

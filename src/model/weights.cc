@@ -16,8 +16,9 @@
 namespace kvasir {
 namespace {
 
-WeightsLoadOptions OptionsWith(LowBits low_bits) {
+WeightsLoadOptions OptionsWith(LowBits low_bits, LayerRange layers = {}) {
   WeightsLoadOptions options;
+  options.layers = layers;
   options.low_bits = low_bits;
   return options;
 }
@@ -29,6 +30,7 @@ class WeightsLoader {
  public:
   WeightsLoader(const GgufFile& file, const ModelConfig& config, const WeightsLoadOptions& options)
       : file_(file), config_(config), options_(options) {
+    weights_.layers_ = {options.layers.begin, std::min(options.layers.end, config.layer_count())};
     LayOut();
     experts_begin_ = resident_end_;
     LayOut();
@@ -122,6 +124,7 @@ class WeightsLoader {
   }
 
   const std::byte* Place(const GgufTensor& tensor, size_t bytes, Kind kind) {
+    if (!places_) return nullptr;
     size_t& end = kind == Kind::kExperts ? weights_.packed_bytes_ : resident_end_;
     const std::byte* base = kind == Kind::kExperts ? weights_.bytes_.data() : resident_;
     const size_t padded = (bytes + 63) / 64 * 64;
@@ -167,7 +170,7 @@ class WeightsLoader {
       }
       const Kind kind = use.read_share < 1.0 ? Kind::kExperts : Kind::kMatrix;
       if (use.first_row == 0) whole = Matrix(use.name, kind);
-      if (kind == Kind::kExperts)
+      if (kind == Kind::kExperts && places_)
         weights_.expert_bytes_[use.read_share] += kvasir::PackedBytes(whole);
       KV_CHECK_EQ(use.first_row % kPanelRows, 0u);  // Widths are multiples of 16.
       PackedMatrix& piece = placed.matrices[use.role] = whole;
@@ -186,16 +189,19 @@ class WeightsLoader {
     weights_.packed_bytes_ = experts_begin_;
     weights_.parts_.clear();
     weights_.expert_bytes_.clear();
+    places_ = weights_.layers_.has_head();
     const bool embeds_layers = config_.Largest<LayerEmbedding>(&LayerEmbedding::width) != 0;
     if (embeds_layers) {
       weights_.layer_embedding_.projection = Matrix(LayerEmbedding::kProjectionTensor);
       weights_.layer_embedding_.norm = Vector(LayerEmbedding::kNormTensor);
     }
     for (uint32_t i = 0; i < config_.layer_count(); ++i) {
+      places_ = weights_.layers_.contains(i);
       for (const Part& part : config_.layers[i].parts) {
         weights_.parts_.push_back(LayOutPart(i, part));
       }
     }
+    places_ = weights_.layers_.has_head();
     if (!config_.output_norm.empty()) weights_.output_norm_ = Vector(config_.output_norm);
     weights_.head_ = Matrix(config_.head_tensor());
     weights_.head_.rows -= config_.padding_rows;
@@ -241,7 +247,8 @@ class WeightsLoader {
         const GgufTensor& tensor = digester.tensor_of(leaf);
         // The table may be too large to be converted as a whole.
         const bool is_table = &tensor == table_;
-        if (options_.prepare && !is_table) options_.prepare(tensor);
+        const bool is_read = !options_.known_digest.has_value() || targets_.contains(&tensor);
+        if (options_.prepare && is_read && !is_table) options_.prepare(tensor);
         if (!options_.known_digest.has_value()) {
           const std::span<const std::byte> bytes = digester.blocks(leaf);
           digester.HashLeaf(leaf, is_table ? weights_.table_.ReadPart(bytes, converted) : bytes);
@@ -320,6 +327,7 @@ class WeightsLoader {
   std::map<const GgufTensor*, Target> targets_;
   const std::byte* resident_ = nullptr;
   const GgufTensor* table_ = nullptr;
+  bool places_ = true;  // The tensors that LayOut visits now get memory.
   size_t resident_end_ = 0;
   size_t visited_bytes_ = 0;
   size_t experts_begin_ = 0;  // Known after the first LayOut.
@@ -329,8 +337,9 @@ class WeightsLoader {
   Weights weights_;
 };
 
-Weights Weights::Outline(const GgufFile& file, const ModelConfig& config, LowBits low_bits) {
-  return WeightsLoader(file, config, OptionsWith(low_bits)).Outline();
+Weights Weights::Outline(const GgufFile& file, const ModelConfig& config, LowBits low_bits,
+                         LayerRange layers) {
+  return WeightsLoader(file, config, OptionsWith(low_bits, layers)).Outline();
 }
 
 std::string Weights::DescribeLayout(const GgufFile& file, const ModelConfig& config,
@@ -359,16 +368,20 @@ void Weights::KeepEmbeddingOnly() {
 
 std::vector<BoundPart> Weights::Bind(const ModelConfig& config) const {
   std::vector<BoundPart> bound;
-  size_t keeping = 0;
+  size_t index = 0, keeping = 0, first_own = 0;
   for (uint32_t i = 0; i < config.layer_count(); ++i) {
     for (const Part& part : config.layers[i].parts) {
-      KV_CHECK_LT(bound.size(), parts_.size());
-      if (part.keeps_something()) keeping = bound.size();
-      bound.push_back({i, part, parts_[bound.size()]});
+      KV_CHECK_LT(index, parts_.size());
+      if (part.keeps_something()) keeping = index;
+      if (i < layers_.begin) ++first_own;
+      if (layers_.contains(i)) bound.push_back({i, part, parts_[index]});
+      ++index;
     }
   }
-  KV_CHECK_EQ(bound.size(), parts_.size());
-  bound[keeping].keeps_last = true;
+  KV_CHECK_EQ(index, parts_.size());
+  if (keeping >= first_own && keeping - first_own < bound.size()) {
+    bound[keeping - first_own].keeps_last = true;
+  }
   return bound;
 }
 

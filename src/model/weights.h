@@ -27,6 +27,7 @@
 #include "model/config/model_config.h"
 #include "model/config/model_digest.h"
 #include "model/disk_table.h"
+#include "model/layer_range.h"
 
 namespace kvasir {
 
@@ -95,6 +96,9 @@ struct WeightsLoadOptions {
   // Called on the loading thread with the share of bytes done, in [0, 1]. May be empty.
   std::function<void(double)> progress;
   LowBits low_bits = LowBits::kWide;
+  // Only these layers get memory. The digest still covers the whole file. REQUIRES: all layers, or
+  // no `repacked`.
+  LayerRange layers;
 };
 
 class Weights {
@@ -106,7 +110,7 @@ class Weights {
 
   // Weights with all sizes, but empty vectors and matrices without bytes. Reads no tensor. REQUIRES: as Load.
   static Weights Outline(const GgufFile& file, const ModelConfig& config,
-                         LowBits low_bits = LowBits::kWide);
+                         LowBits low_bits = LowBits::kWide, LayerRange layers = {});
 
   // Bytes that differ if two programs would repack these tensors differently. REQUIRES: as Load.
   static std::string DescribeLayout(const GgufFile& file, const ModelConfig& config,
@@ -130,9 +134,14 @@ class Weights {
   Weights(Weights&&) = default;
   Weights& operator=(Weights&&) = default;
 
-  // All parts of all layers, in order. They refer to `config` and to this object. REQUIRES: the
+  // All parts of layers(), in order. They refer to `config` and to this object. REQUIRES: the
   // weights were loaded for an equal configuration.
   std::vector<BoundPart> Bind(const ModelConfig& config) const;
+
+  // The other layers' matrices have shapes but no bytes, so that a runner chooses its forms of
+  // arithmetic as for the whole model. The same holds for the embedding and the head, unless
+  // layers().has_head().
+  LayerRange layers() const { return layers_; }
 
   const PackedMatrix& token_embedding() const { return token_embedding_; }  // [vocab, d_model]
   const PackedMatrix& head() const { return head_; }  // token_embedding() itself when tied
@@ -174,7 +183,8 @@ class Weights {
   std::function<void()> check_intact_;
   HugeBuffer buffer_;
   std::shared_ptr<const void> owner_;
-  std::vector<PartWeights> parts_;
+  LayerRange layers_;
+  std::vector<PartWeights> parts_;  // Of all layers.
   PackedMatrix token_embedding_;
   LayerEmbeddingWeights layer_embedding_;
   DiskTable table_;

@@ -74,8 +74,9 @@ uint32_t GatesWidth(const Attention& shape) {
 
 }  // namespace
 
-CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
-                           CpuRelative& relative, CpuStep& step, CpuStream& stream)
+CpuAttention::CpuAttention(const ModelConfig& config, LayerRange layers, const KvMemory& kv,
+                           const CpuKeyIndex& index, CpuRelative& relative, CpuStep& step,
+                           CpuStream& stream)
     : config_(config),
       kv_(kv),
       layout_(kv.layout()),
@@ -90,7 +91,7 @@ CpuAttention::CpuAttention(const ModelConfig& config, const KvMemory& kv, const 
       latent_(config, step),
       places_(config.layer_count()),
       own_(step.worker_count()) {
-  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+  for (uint32_t i = layers.begin; i < layers.end; ++i) {
     const Attention* shape = config.layers[i].Find<Attention>();
     if (shape == nullptr) continue;
     places_[i].kv = layout_.PlaceOf(shape->kv_layer.value_or(i));

@@ -38,8 +38,8 @@ class CpuAttention {
   static constexpr StepPhase kNormPhase = StepPhase::kNorm;
 
   // All references must outlive this object.
-  CpuAttention(const ModelConfig& config, const KvMemory& kv, const CpuKeyIndex& index,
-               CpuRelative& relative, CpuStep& step, CpuStream& stream);
+  CpuAttention(const ModelConfig& config, LayerRange layers, const KvMemory& kv,
+               const CpuKeyIndex& index, CpuRelative& relative, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 

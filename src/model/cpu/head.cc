@@ -16,7 +16,7 @@ CpuHead::CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& ste
 }
 
 void CpuHead::LayOut(ScratchLayout& scratch) {
-  const size_t rows = step_.limits().max_logits_rows;
+  const size_t rows = weights_.layers().has_head() ? step_.limits().max_logits_rows : 0;
   logits_ = scratch.Take<float>(rows * config_.vocab_size);
   maxima_ = scratch.Take<float>(rows * LogitsBlocks(config_.vocab_size));
   sums_ = scratch.Take<float>(rows * LogitsBlocks(config_.vocab_size));
@@ -60,12 +60,12 @@ void CpuHead::ReportOtherRows(int worker, const BoundPart& last) {
   if (worker == 0) body(0, step_.rows());
 }
 
-void CpuHead::Run(int worker, const BoundPart& last) {
+void CpuHead::Run(int worker, const BoundPart* last) {
   const uint32_t rows = step_.logits_rows();
   const auto body = [&](uint32_t begin, uint32_t end) {
     for (uint32_t i = begin; i < end; ++i) {
       const std::span<float> normed =
-          stream_.NormalizeRow(worker, step_.logits_sources()[i], &last, weights_.output_norm());
+          stream_.NormalizeRow(worker, step_.logits_sources()[i], last, weights_.output_norm());
       // With few rows, every worker computes all of them.
       const bool writes = !step_.redundant() || worker == 0;
       if (writes) Report(step_.logits_sources()[i], normed);

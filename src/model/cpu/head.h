@@ -23,9 +23,10 @@ class CpuHead {
   CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
 
-  // One thread calls Plan before the workers start. `last` is the model's last part.
+  // One thread calls Plan before the workers start. `last` is the model's last part, or null
+  // if x includes its result already.
   void Plan();
-  void Run(int worker, const BoundPart& last);
+  void Run(int worker, const BoundPart* last);
   // Whether a row without logits has a place in BatchSequence::hidden_out. If so, the step must keep
   // all rows, and every worker calls ReportOtherRows before Run.
   bool ReportsOtherRows(const Batch& batch) const;

@@ -85,6 +85,16 @@ class CpuModelRunner : public ModelRunner {
   // In place of Run: computes nothing but the KV of the first layer. REQUIRES: it has attention.
   void KeepFirstKv(const Batch& batch);
 
+  // These two take the place of Run if the weights have only some layers, and the KV memory has
+  // their KvLayoutOfRange. Passing a batch through all ranges and then the head gives Run's bits.
+  // REQUIRES: as Run; no images, adapters or hidden_out; the model passes ReadStagedConfig.
+  //
+  // `in` is x before these layers, [rows, d_model], or empty for the first range. `out` gets x
+  // after them. For the last range, it has only the rows that need logits.
+  void RunLayers(const Batch& batch, std::span<const float> in, std::span<float> out);
+  // Computes the logits from the last range's `out`. REQUIRES: the first range; `in` is not empty.
+  void RunHead(const Batch& batch, std::span<const float> in);
+
   const KvMemory& kv_memory() const { return kv_; }
   const std::shared_ptr<KvMemory>& shared_kv_memory() const { return shared_kv_; }
 
@@ -102,6 +112,8 @@ class CpuModelRunner : public ModelRunner {
   size_t LayOut(std::byte* base);
   void Program(int worker, bool reports_other_rows);
   void Embed(int worker);
+  // Returns false if no row is left, because none needs logits.
+  bool RunParts(int worker);
 
   CpuRecurrent& UnitFor(const Recurrent auto&) { return recurrent_; }
   CpuStreamMixer& UnitFor(const StreamMixer&) { return mixer_; }

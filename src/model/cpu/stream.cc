@@ -46,6 +46,10 @@ void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
 
 void CpuStream::LookUp(uint32_t row, float* x) const {
   const std::span<float> values(RowOf(x, row, width_), width_);
+  if (!input_.empty()) {
+    std::copy_n(&input_[size_t{row} * width_], width_, values.begin());
+    return;
+  }
   if (const std::span<const float> image = step_.image_row(row); !image.empty()) {
     std::copy_n(image.begin(), width_, values.begin());
     return;
@@ -63,6 +67,18 @@ void CpuStream::EmbedOwnRows(int worker) {
 void CpuStream::EmbedRow(int worker, uint32_t row) {
   if (!has_own_x()) LookUp(row, x_);
   step_.moved(worker).weights += PackedPanelBytes(embedding_) / kPanelRows;
+}
+
+void CpuStream::CopyOut(int worker, const BoundPart& last, std::span<float> out) {
+  const auto rows = static_cast<uint32_t>(out.size() / width_);
+  const auto body = [&](uint32_t begin, uint32_t end) {
+    for (uint32_t i = begin; i < end; ++i) {
+      const uint32_t row = rows == step_.rows() ? i : step_.logits_sources()[i];
+      std::ranges::copy(NormalizeRow(worker, row, &last, {}), RowOf(out.data(), i, width_));
+    }
+  };
+  if (!step_.redundant()) return step_.ShareRows(worker, StepPhase::kNorm, rows, body);
+  if (worker == 0) body(0, rows);
 }
 
 void CpuStream::AddImageRows(int worker, uint32_t layer) {

@@ -29,6 +29,11 @@ class CpuStream {
   // x begins as the embeddings. Every worker calls EmbedOwnRows, and one worker EmbedRow for each row.
   void EmbedOwnRows(int worker);
   void EmbedRow(int worker, uint32_t row);
+  // From now on, x begins as these rows [rows, d_model] instead. Empty, as at first: it does not.
+  void set_input(std::span<const float> rows) { input_ = rows; }
+  // The last phase if later layers run elsewhere: copies x to `out`, with the result of `last` added.
+  // `out` has all rows of the step, or else only those that need logits.
+  void CopyOut(int worker, const BoundPart& last, std::span<float> out);
   // The phase after a layer, if images have a further vector for it (DeepStack).
   void AddImageRows(int worker, uint32_t layer);
 
@@ -94,6 +99,7 @@ class CpuStream {
   const bool float_inputs_;  // Some matrix multiplies floats, not their int8 form.
   const bool quantizes_;     // Some part multiplies int8 blocks.
   const bool rotates_;
+  std::span<const float> input_;
   float* x_ = nullptr;              // [rows, d_model]
   float* branch_ = nullptr;         // likewise
   NormedRows normed_;               // likewise
