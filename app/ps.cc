@@ -102,18 +102,46 @@ Json EntriesOfList(const Json& list) {
   return entries;
 }
 
+// The value of a sample's only label, which is quoted like a string of JSON. Empty if it has none.
+std::string LabelOfSample(const GaugeSample& sample) {
+  const size_t begin = sample.labels.find('"');
+  if (begin == std::string_view::npos) return "";
+  const Json name = Json::parse(sample.labels.substr(begin, sample.labels.size() - 1 - begin),
+                                nullptr, /*allow_exceptions=*/false);
+  return name.is_string() ? name.get<std::string>() : "";
+}
+
+// The server itself comes first. Empty if it has no stages.
+Json StagesIn(std::string_view metrics) {
+  Json entries = Json::array();
+  uint64_t first_layer = 0;
+  for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_stage_layers")) {
+    const auto count = static_cast<uint64_t>(sample.value);
+    entries.push_back({{"name", LabelOfSample(sample)},
+                       {"first_layer", first_layer},
+                       {"last_layer", first_layer + count - 1}});
+    first_layer += count;
+  }
+  return entries;
+}
+
+void PrintStages(const Json& entries) {
+  if (entries.empty()) return;
+  PsRows rows = {{"STAGE", "LAYERS"}};
+  for (const Json& entry : entries) {
+    rows.push_back(
+        {TextMember(entry, "name"), fmt::format("{} to {}", entry["first_layer"].get<uint64_t>(),
+                                                entry["last_layer"].get<uint64_t>())});
+  }
+  PrintOut("\n");
+  PrintPsRows(rows);
+}
+
 // A gauge by model on a server with several, and by server on a router. A single server's has no name.
 Json EntriesOfGauge(std::string_view metrics, std::string_view gauge) {
   Json entries = Json::array();
   for (const GaugeSample& sample : SamplesOf(metrics, gauge)) {
-    // The only label's value is quoted like a string of JSON.
-    const size_t begin = sample.labels.find('"');
-    const std::string_view quoted =
-        begin == std::string_view::npos
-            ? ""
-            : sample.labels.substr(begin, sample.labels.size() - 1 - begin);
-    const Json name = Json::parse(quoted, nullptr, /*allow_exceptions=*/false);
-    entries.push_back({{"name", name.is_string() ? name : Json("")}, {"value", sample.value}});
+    entries.push_back({{"name", LabelOfSample(sample)}, {"value", sample.value}});
   }
   return entries;
 }
@@ -224,10 +252,12 @@ class PsCommand : public Command {
                                  {"utilization", UtilizationsIn(metrics)},
                                  {"speed_goals", SpeedGoalsIn(metrics)},
                                  {"refused", CountRefusals(metrics)},
+                                 {"stages", StagesIn(metrics)},
                                  {"recent", request_list->value("recent", Json::array())}}));
       return OkStatus();
     }
     PrintPsRows(RowsOfModels(models));
+    PrintStages(StagesIn(metrics));
     PrintFullness(metrics);
     const EngineLoad load = ReadEngineLoad(metrics).value_or(EngineLoad());
     const bool has_others = load.running + load.waiting > requests.size();

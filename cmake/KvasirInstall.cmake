@@ -20,7 +20,7 @@ install(FILES LICENSE DESTINATION ${docs} RENAME copyright COMPONENT program)  #
 install(DIRECTORY docs DESTINATION ${docs} COMPONENT program)
 install(DIRECTORY packaging/kubernetes packaging/monitoring DESTINATION ${docs}/packaging COMPONENT program)
 install(FILES packaging/kvasir.service packaging/kvasir-node.service packaging/kvasir-router.service
-  packaging/kvasir-gateway.service DESTINATION lib/systemd/system COMPONENT units)
+  packaging/kvasir-gateway.service packaging/kvasir-stage.service DESTINATION lib/systemd/system COMPONENT units)
 
 set(steps "include(\"${CMAKE_SOURCE_DIR}/cmake/InstallSteps.cmake\")
   set(KVASIR_PROGRAM \"$<TARGET_FILE:kvasir>\")

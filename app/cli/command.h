@@ -60,6 +60,7 @@ std::unique_ptr<Command> MakeBatchCommand();
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();
 std::unique_ptr<Command> MakeStoreCommand();
+std::unique_ptr<Command> MakeStageCommand();
 std::unique_ptr<Command> MakeGatewayCommand();
 std::unique_ptr<Command> MakeClusterStatusCommand();
 std::unique_ptr<Command> MakeClusterDrainCommand();

@@ -19,6 +19,7 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeRouteCommand());
   commands.push_back(MakeSimCommand());
   commands.push_back(MakeStoreCommand());
+  commands.push_back(MakeStageCommand());
   commands.push_back(MakeGatewayCommand());
   commands.push_back(MakeClusterStatusCommand());
   commands.push_back(MakeClusterDrainCommand());
@@ -49,7 +50,7 @@ const char* HelpGroupOf(const std::string& name) {
   };
   if (is_among({"run", "chat", "serve", "ps", "batch", "pull", "list", "rm", "launch"}))
     return "Subcommands";
-  if (is_among({"route", "sim", "store", "gateway", "cluster", "trace"}))
+  if (is_among({"route", "sim", "store", "stage", "gateway", "cluster", "trace"}))
     return "Subcommands for several machines";
   return "Subcommands for measuring and inspecting";
 }

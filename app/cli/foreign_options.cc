@@ -227,12 +227,15 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("-s --seed", "each request brings its own seed"),
 
     Lacking("-n --predict --n-predict", "this command generates no text", "-1"),
-    Lacking("-tp --tensor-parallel-size -pp --pipeline-parallel-size",
+    Lacking("-pp --pipeline-parallel-size --rpc",
+            "run `kvasir stage` on each further machine, and name them in `kvasir serve --stages`",
+            "1"),
+    Lacking("-tp --tensor-parallel-size",
             "a model runs on one device; `kvasir route` spreads requests over several servers",
             "1"),
     Lacking("-dp --data-parallel-size", "start several servers behind `kvasir route`", "1"),
     Lacking("-sm --split-mode -ts --tensor-split -mg --main-gpu -ot --override-tensor -cmoe "
-            "--cpu-moe -ncmoe --n-cpu-moe --cpu-offload-gb -dev --rpc",
+            "--cpu-moe -ncmoe --n-cpu-moe --cpu-offload-gb -dev",
             "the whole model runs on what --device names; CUDA_VISIBLE_DEVICES chooses a GPU"),
     Lacking("-q --quantization", "name the type after the model, as in OWNER/REPO:Q4_K_M"),
     Lacking("-hft --hf-token", "set HF_TOKEN"),

@@ -146,16 +146,7 @@ void AddKvType(Options& options, std::string* type) {
       .Group("KV cache");
 }
 
-void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context,
-                     const char* context_help) {
-  AddModelPath(options, &flags.path, &flags.models_dir);
-  AddLora(options, flags);
-  options
-      .Add("--pooling", &flags.pooling,
-           "Refuse a model whose embeddings are pooled otherwise: last, mean or cls")
-      .Type("NAME");
-  AddFast(options, &flags.fast);
-  AddDevice(options, &flags.device);
+void AddCoreOptions(Options& options, ModelFlags& flags) {
   options
       .Add("--threads", &flags.threads,
            "Worker threads (default: the physical cores, fewer for a small model)")
@@ -174,6 +165,19 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
       .Check(NumaProblem)
       .ShowDefault()
       .Group("Machine");
+}
+
+void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context,
+                     const char* context_help) {
+  AddModelPath(options, &flags.path, &flags.models_dir);
+  AddLora(options, flags);
+  options
+      .Add("--pooling", &flags.pooling,
+           "Refuse a model whose embeddings are pooled otherwise: last, mean or cls")
+      .Type("NAME");
+  AddFast(options, &flags.fast);
+  AddDevice(options, &flags.device);
+  AddCoreOptions(options, flags);
   options
       .Add("--cache-weights", &flags.cache_weights,
            "Keep the repacked weights in this folder for faster starts, or nowhere (default: only "

@@ -22,6 +22,8 @@ void AddModelsDir(Options& options, std::string* models_dir);
 void AddLora(Options& options, ModelPath& model);
 void AddAdapterOptions(Options& options, AdapterFlags& flags);
 void AddDevice(Options& options, std::string* name);
+// --threads, --isa and --numa.
+void AddCoreOptions(Options& options, ModelFlags& flags);
 void AddAvailableMemory(Options& options, std::string* size);
 void AddFast(Options& options, bool* fast);
 void AddKvType(Options& options, std::string* type);

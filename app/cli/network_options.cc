@@ -126,9 +126,11 @@ void AddNodeEtcdOptions(Options& options, EtcdFlags& flags, const char* group) {
 }
 
 void AddClientLogin(Options& options, StoreLoginFlags& flags, const char* group) {
-  AddPasswordOptions(options, flags, group,
-                     "File with the password of the stores whose address has none");
-  options.AddFlag("--store-tls", &flags.uses_tls, "Reach all stores with TLS").Group(group);
+  AddPasswordOptions(
+      options, flags, group,
+      "File with the password of the stages, and of the stores whose address has none");
+  options.AddFlag("--store-tls", &flags.uses_tls, "Reach all stores and stages with TLS")
+      .Group(group);
   options
       .Add("--store-ca", &flags.ca_file,
            "As --store-tls, and trust only this CA (default: those of the system)")
@@ -158,6 +160,12 @@ void AddNodeLogin(Options& options, StoreLoginFlags& flags, const char* group) {
       .Type("FILE")
       .NotEmpty()
       .Group(group);
+}
+
+void AddStageLogin(Options& options, StoreLoginFlags& flags, const char* group) {
+  AddPasswordOptions(options, flags, group,
+                     "File with the password that the server must give; required beyond loopback");
+  AddOwnCertificate(options, flags, group);
 }
 
 void AddGatewayAccess(Options& options, StoreLoginFlags& door, StoreFlags& nodes) {

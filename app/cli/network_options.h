@@ -14,6 +14,7 @@ void AddEtcdOptions(Options& options, EtcdFlags& flags, const char* group);
 void AddNodeEtcdOptions(Options& options, EtcdFlags& flags, const char* group);
 void AddClientLogin(Options& options, StoreLoginFlags& flags, const char* group);
 void AddNodeLogin(Options& options, StoreLoginFlags& flags, const char* group);
+void AddStageLogin(Options& options, StoreLoginFlags& flags, const char* group);
 void AddGatewayAccess(Options& options, StoreLoginFlags& door, StoreFlags& nodes);
 void AddRdma(Options& options, StoreLoginFlags& flags, const char* group);
 // For commands that use no other store.

@@ -33,6 +33,7 @@
 namespace kvasir {
 
 class Engine;
+class PrometheusText;
 class MediaFetcher;
 class NextTurns;
 
@@ -58,6 +59,7 @@ struct ServedModel {
   NextTurns* next_turns = nullptr;               // Null: the server does not read ahead.
   MediaFetcher* media = nullptr;                 // Null: the server fetches no images.
   const Clock* clock = nullptr;                  // The engine's; deadlines are on it.
+  std::function<void(PrometheusText*)> append_stage_metrics;  // Empty without stages.
   // The name of the empty prefix for a salt. Requests share KV only if this name is the same.
   RootOfSalt root;
   std::vector<RootOfSalt> other_kv_types;  // The same for the KV types that are not in use.

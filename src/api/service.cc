@@ -107,12 +107,13 @@ std::string ApiService::KeyNameOf(uint32_t tenant, const HttpRequest& request) c
 std::string ApiService::MetricsText(const std::optional<std::string>& only_key) const {
   std::optional<EngineSnapshot> engine;
   std::vector<StoreState> stores;
+  PrometheusText more;
   if (const std::shared_ptr<const ServedModel> served = model()) {
     engine = served->any_engine().snapshot();
     engine->unsaved_values += responses_->unsaved_count();
     stores = StatesOf(served->any_engine());
+    if (served->append_stage_metrics) served->append_stage_metrics(&more);
   }
-  PrometheusText more;
   metrics_.keys().AppendTo("kvasir_api_key", only_key, &more);
   abandoned_.AppendMetrics("kvasir_api", &more);
   AppendLogMetrics("kvasir_api", &more);

@@ -1,8 +1,8 @@
 # protoc writes C++ for the messages and services of the .proto files into the build folder. That code is
 # not ours: it gets no warnings, sanitizers or clang-tidy. The headers of gRPC take many seconds to compile,
-# so that code is compiled as one file, and nothing here is optimized much: it handles a few messages a second.
+# so that code is compiled as one file, and nothing here is optimized much: the libraries copy the large messages.
 set(generated "")
-foreach(proto etcd control)
+foreach(proto etcd control stage)
   set(outputs "")
   foreach(ending pb.cc pb.h grpc.pb.cc grpc.pb.h)
     list(APPEND outputs ${CMAKE_CURRENT_BINARY_DIR}/${proto}.${ending})

@@ -1,17 +1,14 @@
 #include "cluster/etcd_client.h"
 
 #include <etcd.grpc.pb.h>
-#include <grpc/support/log.h>
 #include <grpcpp/grpcpp.h>
-#include <grpcpp/version_info.h>
-#if GRPC_CPP_VERSION_MINOR >= 65  // It logs through Abseil.
-#include <absl/log/globals.h>
-#endif
 
 #include <algorithm>
 #include <chrono>
 #include <thread>
 #include <utility>
+
+#include "cluster/grpc_log.h"
 
 namespace kvasir {
 namespace {
@@ -72,14 +69,7 @@ struct EtcdClient::Connection {
   pb::Auth::Stub auth;
 };
 
-EtcdClient::EtcdClient(EtcdAccess access) : access_(std::move(access)) {
-  // Errors are returned; gRPC would also print them, again and again.
-#if GRPC_CPP_VERSION_MINOR >= 65
-  absl::SetMinLogLevel(absl::LogSeverityAtLeast::kFatal);
-#else
-  gpr_set_log_function([](gpr_log_func_args*) {});
-#endif
-}
+EtcdClient::EtcdClient(EtcdAccess access) : access_(std::move(access)) { SilenceGrpcLog(); }
 
 EtcdClient::~EtcdClient() = default;
 

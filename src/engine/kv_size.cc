@@ -107,7 +107,10 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
         options.context_advice.empty() ? fmt::format("--ctx {}", most_context)
                                        : options.context_advice);
   }
-  if (layout.stored_group_count() > 1 && !options.gpu.has_value() && !options.limited_addresses) {
+  // Stages cannot trade blocks of one group for those of another, whose sizes differ on each stage.
+  const bool is_fixed =
+      options.gpu.has_value() || options.limited_addresses || options.make_staged_runner != nullptr;
+  if (layout.stored_group_count() > 1 && !is_fixed) {
     // A suspended sequence keeps its newest inputs.
     SharedCounts shared =
         SharedCountsIn(layout, bytes - newest_bytes, options.max_sequences + options.held_prefixes);

@@ -21,24 +21,6 @@
 namespace kvasir {
 namespace {
 
-StepCost::Options CostOfLayers(const ModelConfig& config) {
-  // Attention multiplies floats, a quarter as many at a time as the int8 values of the matrices.
-  constexpr double kInt8PerFloat = 4.0;
-  StepCost::Options cost;
-  cost.linear_macs = cost.attention_macs = 0.0;
-  for (const Layer& layer : config.layers) {
-    for (const Part& part : layer.parts) {
-      const PartCost own = part.Cost(config.d_model);
-      const double per_seen = kInt8PerFloat * static_cast<double>(own.macs_per_seen);
-      cost.linear_macs += static_cast<double>(own.matrix_macs) + per_seen * own.max_seen_tokens;
-      if (own.max_seen_tokens == 0) cost.attention_macs += per_seen;
-      cost.expert_macs += static_cast<double>(own.expert_macs);
-      cost.chosen_share = std::min(cost.chosen_share, own.chosen_share);
-    }
-  }
-  return cost;
-}
-
 // Whether a short step of prompt rows unpacks any of the layers' matrices.
 bool UnpacksWeights(const ModelConfig& config, const Weights& weights, const WorkerTeam& team) {
   // Workers share the panels of a whole phase, which has at least about d_model outputs.
@@ -71,6 +53,24 @@ StatusOr<TokenId> ImageTokenOf(const Tokenizer& tokenizer, const std::string& te
 }
 
 }  // namespace
+
+StepCost::Options CostOfLayers(const ModelConfig& config, LayerRange layers) {
+  // Attention multiplies floats, a quarter as many at a time as the int8 values of the matrices.
+  constexpr double kInt8PerFloat = 4.0;
+  StepCost::Options cost;
+  cost.linear_macs = cost.attention_macs = 0.0;
+  for (uint32_t i = layers.begin; i < std::min(layers.end, config.layer_count()); ++i) {
+    for (const Part& part : config.layers[i].parts) {
+      const PartCost own = part.Cost(config.d_model);
+      const double per_seen = kInt8PerFloat * static_cast<double>(own.macs_per_seen);
+      cost.linear_macs += static_cast<double>(own.matrix_macs) + per_seen * own.max_seen_tokens;
+      if (own.max_seen_tokens == 0) cost.attention_macs += per_seen;
+      cost.expert_macs += static_cast<double>(own.expert_macs);
+      cost.chosen_share = std::min(cost.chosen_share, own.chosen_share);
+    }
+  }
+  return cost;
+}
 
 LoadedModel::LoadedModel(GgufFile file) : file_(std::move(file)) {}
 LoadedModel::~LoadedModel() = default;
@@ -131,6 +131,7 @@ Status LoadedModel::LoadDraft(GgufFile gguf, LoadedModelOptions options) {
   options.draft = nullptr;
   options.team = team_;
   options.gpu.reset();
+  options.make_staged_runner = nullptr;
   options.kv_strategy = KvStrategy::kPaged;
   options.kv_bytes = draft_share_.DraftBytes(kv_bytes_);
   options.context_tokens = options.held_prefixes = 0;
@@ -199,6 +200,7 @@ Status LoadedModel::RefuseWeightsOfNaN() {
   sequence.tokens = {&kToken, 1};
   for (uint32_t g = 0; g < kv_->layout().group_count(); ++g) sequence.kv.blocks[g] = {&kBlock, 1};
   runner_->Run(batch);
+  if (runner_->has_failed()) return Internal("a stage has failed");
   const std::span<const float> logits = runner_->logits(0);
   const auto bad = std::find_if_not(logits.begin(), logits.end(),
                                     [](float logit) { return std::isfinite(logit); });
@@ -227,8 +229,10 @@ Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {
   StepLimits limits = options.limits;
   limits.max_rows = std::max(step_rows_, options.long_step_rows);
   limits.max_logits_rows += options.scoring_rows;
-  KV_ASSIGN_OR_RETURN(runner_, MakeRunner(cache.layout, cache.block_counts, cache.max_sequences,
-                                          limits, size.states.slots));
+  KV_ASSIGN_OR_RETURN(runner_, options.make_staged_runner
+                                   ? options.make_staged_runner(config_, *weights_, cache, limits)
+                                   : MakeRunner(cache.layout, cache.block_counts,
+                                                cache.max_sequences, limits, size.states.slots));
   KV_ASSIGN_OR_RETURN(kv_, KvCache::Create(cache));
   newest_keys_bytes_ = cache.layout.newest_keys_bytes() * options.max_sequences;
   kv_bytes_ = kv_->usage().total + newest_keys_bytes_ +

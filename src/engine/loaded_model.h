@@ -71,6 +71,10 @@ struct LoadedModelOptions {
   bool probes_weights = true;  // With one token, whose logits must be finite.
 
   WeightsLoadOptions loading;
+  // Makes the runner if `loading` has only the first layers, and stages have the others.
+  std::function<StatusOr<std::unique_ptr<ModelRunner>>(const ModelConfig&, const Weights&,
+                                                       const KvCache::Options&, const StepLimits&)>
+      make_staged_runner;
 };
 
 class LoadedModel {
@@ -179,6 +183,9 @@ class LoadedModel {
   std::unique_ptr<DraftHead> head_;              // Refers to runner_.
   std::unique_ptr<ImageEncoder> image_encoder_;  // Refers to team_.
 };
+
+// The arithmetic of one row in these layers.
+StepCost::Options CostOfLayers(const ModelConfig& config, LayerRange layers = {});
 
 // LoadedModel::Root, for a model that is not loaded.
 BlockHash KvRootOf(const Digest& digest, const ModelConfig& config, const KvLayout& layout,

@@ -204,8 +204,27 @@ Status Server::LoadEngine(ServedModel* served) {
                            flags.shown()));
     };
   }
-  KV_ASSIGN_OR_RETURN(opened_, OpenModelOrEarlier(flags, needs));
+  KV_ASSIGN_OR_RETURN(opened_, config_.stages.given() ? OpenWithStages(std::move(needs))
+                                                      : OpenModelOrEarlier(flags, needs));
   return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
+}
+
+// No earlier version of the model stands in, because the stages would not have it.
+StatusOr<OpenedModel> Server::OpenWithStages(OpenNeeds needs) {
+  KV_ASSIGN_OR_RETURN(const std::vector<std::string> addresses, config_.stages.Addresses());
+  KV_ASSIGN_OR_RETURN(const ControlLogin login, opener_.login.Control());
+  KV_ASSIGN_OR_RETURN(needs.stage_layer_counts, config_.stages.LayerCounts());
+  needs.connect_stages = [&]() -> StatusOr<StageChain*> {
+    KV_ASSIGN_OR_RETURN(stages_, StageChain::Connect(addresses, login));
+    return stages_.get();
+  };
+  StatusOr<OpenedModel> opened = OpenModel(config_.model, needs);
+  KV_RETURN_IF_ERROR(stage_failure());
+  return opened;
+}
+
+Status Server::stage_failure() const {
+  return stages_ != nullptr ? stages_->failure() : OkStatus();
 }
 
 void Server::FinishDescription(ServedModel* served) const {
@@ -294,6 +313,9 @@ Status Server::DescribeDecoder(Engine& engine, const AdapterChoice& choice, Serv
   served->block_tokens = model.kv().layout().block_tokens;
   served->cost = model.cost();
   served->next_turns = next_turns_.get();
+  if (stages_ != nullptr) {
+    served->append_stage_metrics = std::bind_front(&StageChain::AppendMetrics, stages_.get());
+  }
   FinishDescription(served);
   return OkStatus();
 }
@@ -327,7 +349,7 @@ void Server::Run(FileWatch& files) {
   bool knows_fast = config_.model.fast || opened_.model == nullptr || opened_.has_large_biases;
   bool knows_goal = config_.min_speed == 0;
   SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
-  while (!SignalWithin(FileWatch::kTurn)) {
+  while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
     files.Poll();
     source.Poll(std::chrono::steady_clock::now());
     for (const std::string& line : service_->running().TakeLogLines(SteadyClock().Now()))
@@ -341,9 +363,13 @@ void Server::Run(FileWatch& files) {
   service_->BeginDrain();
   if (media_ != nullptr) media_->Stop();
   announcement.reset();
-  if (parent_ == nullptr)
+  if (const Status failure = stage_failure(); !failure.ok()) {
+    LogLine(fmt::format("{}; all requests end, and the server stops", MessageOf(failure)));
+    engine_->Stop(/*drain=*/false);
+  } else if (parent_ == nullptr) {
     PrintError("kvasir: draining for up to {} s; a second signal stops now\n",
                config_.drain_timeout_s);
+  }
   const TimeUs deadline = clock_.Now() + static_cast<TimeUs>(config_.drain_timeout_s * 1e6);
   bool cut = false;
   while (!HasEnded(engine)) {
@@ -400,7 +426,7 @@ void Server::Close() {
   while (!HasEnded(closer)) {
     if (SignalWithin(std::chrono::milliseconds(2)) || std::chrono::steady_clock::now() > deadline) {
       PrintError("kvasir: stopped before all KV was saved\n");
-      std::quick_exit(kExitOk);
+      std::quick_exit(stage_failure().ok() ? kExitOk : kExitFailure);
     }
   }
 }

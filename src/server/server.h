@@ -12,6 +12,7 @@
 #include "api/cache/next_turns.h"
 #include "io/media_fetcher.h"
 #include "server/parent_link.h"
+#include "stages/chain.h"
 
 namespace kvasir {
 
@@ -25,10 +26,12 @@ class Server {
   // Blocks the signals, and answers 503 until the model is loaded.
   Status Listen(const ClientAccess& access);
   Status Load();
-  // Serves until a signal. Then lets running requests end, or move to other servers.
+  // Serves until a signal, or until a stage fails. Then lets running requests end, or move to other servers.
   void Run(FileWatch& files);
   // Saves the KV, the pins and the responses that are left.
   void Close();
+  // Why Run has ended, if that was a stage's fault.
+  Status stage_failure() const;
 
   ApiService& service() { return *service_; }
   const HttpServer& http() const { return *http_; }
@@ -37,6 +40,7 @@ class Server {
 
  private:
   Status LoadEngine(ServedModel* served);
+  StatusOr<OpenedModel> OpenWithStages(OpenNeeds needs);
   Status ServeEncoder(ServedModel* served);
   Status ServeDecoder(ServedModel* served);
   // The decoder as the requests for `choice` see it.
@@ -53,6 +57,7 @@ class Server {
   std::string advertised_host_;  // Empty without --etcd.
   SteadyClock clock_;
   std::optional<ApiService> service_;
+  std::unique_ptr<StageChain> stages_;  // Null without --stages.
   OpenedModel opened_;
   OpenedStores stores_;
   std::unique_ptr<RequestEngine> engine_;

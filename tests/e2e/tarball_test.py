@@ -57,7 +57,8 @@ class TarballTest(PackageTest):
         self.has_documents(self.prefix)
         self.has_licences_of(self.prefix, os.listdir(f"{self.prefix}/lib/kvasir"))
         self.assertEqual(sorted(os.listdir(f"{self.prefix}/lib/systemd/system")),
-                         ["kvasir-gateway.service", "kvasir-node.service", "kvasir-router.service", "kvasir.service"])
+                         ["kvasir-gateway.service", "kvasir-node.service", "kvasir-router.service", "kvasir-stage.service",
+                          "kvasir.service"])
 
     def test_it_trusts_the_certificates_of_each_kind_of_system(self):
         folder = self.new_folder()

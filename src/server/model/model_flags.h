@@ -39,6 +39,7 @@ struct ModelSettings {
   std::string pooling;
   EncoderFlags encoder_flags;  // Commands that read images register these too.
   AdapterFlags adapters;
+  bool is_staged = false;  // This process holds only some layers, so the model need not fit here.
 
   // The size of --available-memory, or else `measured`.
   uint64_t StatedBytesOr(uint64_t measured) const {

@@ -471,10 +471,12 @@ Status FetchModelToLoad(ModelPath* model, const std::string& models_dir, Compani
 }
 
 Status FetchModelToLoad(ModelFlags& model, Companions with) {
-  if (!model.uses_fast_types()) return FetchModelToLoad(&model, model.models_dir, with);
+  const WithoutType type = model.uses_fast_types() ? WithoutType::kFast : WithoutType::kQuantized;
   // Unlike a repository, a folder without a type would be loaded as it is.
-  if (IsFolder(model.path)) model.path += ":" + TypeFor(WithoutType::kFast, model.path);
-  return FetchModelToLoad(&model, model.models_dir, with, WithoutType::kFast);
+  if (type == WithoutType::kFast && IsFolder(model.path))
+    model.path += ":" + TypeFor(type, model.path);
+  if (model.is_staged) return FetchModel(&model, model.models_dir, type, with);
+  return FetchModelToLoad(&model, model.models_dir, with, type);
 }
 
 StatusOr<ModelPath> InTypeOfName(const ModelPath& model, const RepoName& name,

@@ -32,18 +32,15 @@
 #include "server/model/repo_update.h"
 #include "server/model/team_size.h"
 #include "server/model/weight_cache.h"
+#include "stages/plan.h"
+#include "stages/runner.h"
+#include "stages/support.h"
 
 namespace kvasir {
 namespace {
 
 // Under `ulimit -v`, their stacks need room: ten for a disk, and one for a remote store.
 constexpr uint32_t kStoreThreadCount = 11;
-
-uint64_t WeightCountOf(const GgufFile& file) {
-  uint64_t count = 0;
-  for (const GgufTensor& tensor : file.tensors()) count += tensor.rows() * tensor.cols();
-  return count;
-}
 
 StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeeds& needs) {
   LoadedModelOptions options;
@@ -62,7 +59,7 @@ StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeed
   KV_ASSIGN_OR_RETURN(options.kv_types, flags.kv_types());
   if (!flags.kv_memory.empty()) {
     KV_ASSIGN_OR_RETURN(options.kv_bytes, ParseByteSize(flags.kv_memory));
-    if (flags.device != "gpu") {
+    if (flags.device != "gpu" && !flags.is_staged) {
       KV_RETURN_IF_ERROR(CheckMachineHolds("--kv-memory", flags.kv_memory, options.kv_bytes));
     }
   }
@@ -178,6 +175,7 @@ class ModelOpener {
                                              : AdapterPlan::Outline(flags_, source_));
     // glibc would reserve 64 MiB of addresses for each thread that allocates.
     if (options_.limited_addresses) mallopt(M_ARENA_MAX, 1);
+    if (needs_.connect_stages) return PlanWithStages();
     if (is_text_encoder()) {
       if (!needs_.takes_text_encoder) return Explain(ReadModelConfig(source_.gguf()).status());
       KV_RETURN_IF_ERROR(Explain(StartWorkers()));
@@ -252,7 +250,7 @@ class ModelOpener {
       KV_RETURN_IF_ERROR(Explain(LoadTextEncoder(opened_.encoder.emplace())));
       return std::move(opened_);
     }
-    options_.kv_bytes_cap = opened_.plan.kv_bytes;
+    if (!needs_.connect_stages) options_.kv_bytes_cap = opened_.plan.kv_bytes;
     MemoryPlan& plan = opened_.plan;
     const uint64_t fixed_bytes = plan.working_bytes + plan.buffer_bytes + plan.draft_bytes;
     options_.host_bytes = plan.room_bytes - std::min(plan.room_bytes, fixed_bytes);
@@ -384,7 +382,63 @@ class ModelOpener {
     return SizeKv(options, config, layout);
   }
 
+  // Logs what stages must do without, or fails if the user has named it.
+  Status LeaveOutForStages() {
+    if (!flags_.adapters.fetched.empty()) {
+      return InvalidArgument("stages do not support adapters; serve it on one machine");
+    }
+    KV_RETURN_IF_ERROR(WithPrefix(FindDraft(), "--draft"));
+    if (options_.head != nullptr) {
+      no_head_ = Unimplemented("stages do not support MTP heads; --draft can name a small model");
+      if (names_draft()) return WithPrefix(no_head_, "--draft");
+      options_.head = nullptr;
+      head_ = {};
+    }
+    const StatusOr<std::optional<EncoderPlan>> encoder =
+        PlanEncoder(flags_.encoder_flags, flags_, source_, options_.thread_count);
+    if (encoder.ok() && !encoder->has_value()) return OkStatus();
+    return NoteEncoder(Unimplemented("stages do not support image input"));
+  }
+
+  // In place of the rest of Plan. The stages then begin to load.
+  StatusOr<MemoryPlan> PlanWithStages() {
+    KV_RETURN_IF_ERROR(Explain(ReadStagedConfig(source_.gguf(), options_.context_tokens).status()));
+    KV_RETURN_IF_ERROR(LeaveOutForStages());
+    if (flags_.threads == 0) {
+      options_.thread_count = ThreadCountFor(WeightCountOf(source_.gguf()), options_.thread_count);
+    }
+    KV_RETURN_IF_ERROR(Explain(StartWorkers()));
+    const StatusOr<MemoryNeeds> memory = Needs();
+    KV_RETURN_IF_ERROR(Explain(memory.status()));
+    SayLoading();
+    KV_ASSIGN_OR_RETURN(StageChain* const chain, needs_.connect_stages());
+    LoadedModelOptions probing = options_;
+    source_.Connect(probing.loading);
+    KV_ASSIGN_OR_RETURN(const StagedPlan plan,
+                        PlanStages(*chain, source_.gguf(), probing, *memory, RoomFor(*memory),
+                                   needs_.stage_layer_counts));
+    LogLine(plan.text);
+    if (NamesWeightFolder(flags_)) LogLine("--cache-weights has no effect with --stages");
+    chain->Assign(plan.ranges);
+    own_layers_ = plan.ranges.front();
+    options_.kv_bytes_cap = plan.kv_bytes;
+    options_.make_staged_runner = [chain, team = options_.team.get()](
+                                      const ModelConfig& config, const Weights& weights,
+                                      const KvCache::Options& cache, const StepLimits& limits) {
+      return StagedRunner::Create(config, weights, cache, limits, *team, *chain);
+    };
+    return opened_.plan = plan.server;
+  }
+
   Status Divide() {
+    KV_ASSIGN_OR_RETURN(const MemoryNeeds memory, Needs());
+    opened_.plan = PlanMemory(memory, RoomFor(memory));
+    // The cache must not shrink by the readings that the user has overruled.
+    opened_.plan.kv_is_default &= flags_.available_memory.empty();
+    return OkStatus();
+  }
+
+  StatusOr<MemoryNeeds> Needs() {
     const GgufFile* draft = opened_.draft_source ? &opened_.draft_source->gguf() : nullptr;
     KV_ASSIGN_OR_RETURN(MemoryNeeds memory,
                         MeasureNeeds(source_.gguf(), draft, OptionsWithEncoder()));
@@ -404,6 +458,10 @@ class ModelOpener {
     memory.image_request_bytes = needs_.image_request_bytes;
     memory.stack_bytes =
         kThreadStackBytes * (needs_.thread_count + (needs_.has_stores ? kStoreThreadCount : 0));
+    return memory;
+  }
+
+  MemoryRoom RoomFor(const MemoryNeeds& memory) {
     if (!room_.has_value()) {
       room_ = needs_.shared_room.value_or(MemoryRoom{flags_.StatedBytesOr(AvailableMemoryBytes()),
                                                      flags_.StatedBytesOr(CapacityBytes())});
@@ -416,10 +474,7 @@ class ModelOpener {
     const uint64_t data_bytes = std::max(FreeDataBytes(), idle_bytes) - idle_bytes;
     room.available_bytes = std::min(room.available_bytes, data_bytes);
     room.capacity_bytes = std::min(room.capacity_bytes, data_bytes);
-    opened_.plan = PlanMemory(memory, room);
-    // The cache must not shrink by the readings that the user has overruled.
-    opened_.plan.kv_is_default &= flags_.available_memory.empty();
-    return OkStatus();
+    return room;
   }
 
   // Waits for the checks of the model, so that no mistake follows these lines.
@@ -453,6 +508,10 @@ class ModelOpener {
       SayLoading();
       bar.Update(share);
     };
+    if (&source == &source_ && needs_.connect_stages) {
+      loading.layers = own_layers_;
+      return;  // A repacked file has all layers.
+    }
     UseWeightFile(source, flags_, &source == &source_ && opened_.plan.maps_experts, loading);
     loading.repacked = [this, find = loading.repacked](const auto& config, WorkerTeam& team) {
       auto found = find(config, team);
@@ -524,6 +583,7 @@ class ModelOpener {
   Status no_head_;  // Why these are left out.
   Status no_images_;
   std::optional<MemoryRoom> room_;  // Read once, so that plans can be compared.
+  LayerRange own_layers_;
   bool is_quiet_ = false;
   bool said_loading_ = false;
   OpenedModel opened_;
@@ -539,6 +599,12 @@ std::vector<ModelPath> VersionsAfter(const Status& failure, const ModelPath& mod
 }
 
 }  // namespace
+
+uint64_t WeightCountOf(const GgufFile& file) {
+  uint64_t count = 0;
+  for (const GgufTensor& tensor : file.tensors()) count += tensor.rows() * tensor.cols();
+  return count;
+}
 
 StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,
                                                  const std::string& models_dir) {

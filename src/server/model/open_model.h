@@ -19,6 +19,8 @@
 
 namespace kvasir {
 
+class StageChain;
+
 struct OpenedEncoder {
   std::shared_ptr<WorkerTeam> team;
   std::unique_ptr<TextModel> text;
@@ -64,6 +66,9 @@ struct OpenNeeds {
   uint32_t thread_count = 0;  // Threads that start after the loading, besides those of stores.
   ModelPath draft;            // A draft model on this machine; without a path: none.
   bool own_head = false;      // Without that, the model's draft head is loaded if it has one.
+  // Connects to the stages that compute the later layers. They must outlive the model. Empty: none.
+  std::function<StatusOr<StageChain*>()> connect_stages;
+  std::vector<uint32_t> stage_layer_counts;  // As in PlanStages.
   // Judges the layout of the KV before the weights are read. Its error ends the opening.
   std::function<Status(const KvLayout&)> check_layout;
   // For a model of a multi-model server: the memory of all models, and a function that waits until
@@ -73,6 +78,8 @@ struct OpenNeeds {
   // Called at most once, when the file and the flags have passed their checks and weights are read.
   std::function<void()> on_loading;
 };
+
+uint64_t WeightCountOf(const GgufFile& file);
 
 // ModelSource::Open for a reader of weights. It waits or fails if the shards are half written.
 StatusOr<std::unique_ptr<ModelSource>> OpenWhole(const ModelPath& model,

@@ -1,0 +1,111 @@
+#include "server/stage_process.h"
+
+#include <arpa/inet.h>
+#include <malloc.h>
+#include <netinet/in.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cstdlib>
+#include <utility>
+
+#include "base/counted.h"
+#include "base/machine_share.h"
+#include "hub/quantized_copy.h"
+#include "io/address_limits.h"
+#include "io/log.h"
+#include "io/signals.h"
+#include "io/socket_address.h"
+#include "server/model/model_path.h"
+#include "server/model/model_room.h"
+#include "server/model/open_model.h"
+#include "stages/session.h"
+#include "stages/support.h"
+
+namespace kvasir {
+namespace {
+
+bool IsLoopbackAddress(const SocketAddress& address) {
+  if (address.storage.ss_family == AF_INET6) {
+    return IN6_IS_ADDR_LOOPBACK(&reinterpret_cast<const sockaddr_in6*>(address.any())->sin6_addr);
+  }
+  const in_addr& ip = reinterpret_cast<const sockaddr_in*>(address.any())->sin_addr;
+  return ntohl(ip.s_addr) >> 24 == IN_LOOPBACKNET;
+}
+
+// Any client could read the rows and the KV of its choice, and keep the real server out.
+Status CheckStageAccess(const ServerAddress& address, const ControlLogin& login) {
+  const StatusOr<std::vector<SocketAddress>> resolved = ResolveHost(address);
+  if (!resolved.ok()) {
+    return InvalidArgument("--listen {}: {}", address.Text(), MessageOf(resolved.status()));
+  }
+  if (std::ranges::all_of(*resolved, IsLoopbackAddress)) return OkStatus();
+  if (login.passwords.empty()) {
+    return InvalidArgument(
+        "--listen {} lets other machines connect, so it needs a password; give this stage and its "
+        "server --store-password-file",
+        address.Text());
+  }
+  if (login.tls) return OkStatus();
+  LogLine(
+      "warning: without TLS, the network sees the password, and activations that reveal the "
+      "prompts; give --tls-cert and --tls-key");
+  return OkStatus();
+}
+
+void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags& flags,
+                  const ModelSource& source, WorkerTeam& team) {
+  LogLine(fmt::format("a server has connected from {}", peer));
+  const auto read_config = [&source](uint32_t context_tokens) {
+    return ReadStagedConfig(source.gguf(), context_tokens);
+  };
+  StageMachine machine = {source.gguf(), read_config, {}, team};
+  source.Connect(machine.loading);
+  machine.available_bytes =
+      std::min({flags.StatedBytesOr(AvailableMemoryBytes()), FreeAddressBytes(), FreeDataBytes()});
+  const Status end = ServeOneServer(stream, std::move(machine));
+  LogLine(fmt::format("the server is gone: {}. Its KV is forgotten; waiting for the next server",
+                      MessageOf(end)));
+}
+
+}  // namespace
+
+Status RunStage(StageConfig config) {
+  const std::optional<ServerAddress> address = ParseServerAddress(config.listen, kStagePort);
+  if (!address.has_value()) {
+    return InvalidArgument("--listen {}: write HOST:PORT, such as 0.0.0.0:{}", config.listen,
+                           kStagePort);
+  }
+  KV_RETURN_IF_ERROR(config.login.Door().status());  // It checks the certificate.
+  KV_ASSIGN_OR_RETURN(const ControlLogin login, config.login.Control());
+  KV_RETURN_IF_ERROR(CheckStageAccess(*address, login));
+
+  ModelFlags& flags = config.model;
+  flags.is_staged = true;
+  KV_RETURN_IF_ERROR(FetchModelToLoad(flags));
+  BlockSignals();
+  // glibc would reserve 64 MiB of addresses for each thread that allocates.
+  if (AreAddressesLimited()) mallopt(M_ARENA_MAX, 1);
+  const std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(flags.path);
+  KV_ASSIGN_OR_RETURN(const auto source, OpenWhole(flags, flags.models_dir));
+  PrintWarnings(*source);
+  KV_RETURN_IF_ERROR(source->Explain(ReadStagedConfig(source->gguf()).status()));
+  KV_ASSIGN_OR_RETURN(int thread_count, ApplyMachineFlags(flags));
+  if (flags.threads == 0)
+    thread_count = ThreadCountFor(WeightCountOf(source->gguf()), thread_count);
+  KV_ASSIGN_OR_RETURN(const auto team, StartTeam(flags, thread_count));
+
+  const auto serve = [&](StageStream& stream, const std::string& peer) {
+    ServeAsStage(stream, peer, flags, *source, *team);
+  };
+  KV_ASSIGN_OR_RETURN(const auto listener,
+                      StageListener::Listen(address->Text(), login, stages::kVersion, serve));
+  Announce(fmt::format("kvasir {}: stage of {} waiting for a server at {} ({})", KVASIR_VERSION,
+                       flags.shown(), address->Text(), Counted(team->worker_count(), "thread")));
+  while (!SignalWithin(std::chrono::seconds(1))) continue;
+  // A stage has nothing to save, so it need not wait for a load or a step.
+  LogLine("stopped");
+  std::quick_exit(kExitOk);
+}
+
+}  // namespace kvasir

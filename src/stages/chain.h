@@ -1,0 +1,123 @@
+// StageChain: a server's connections to its stages, in the order of their layers.
+//
+// Each stage has a thread here, which passes its rows on to the next stage. Every stage gets the
+// commands in the order of the calls, even though a step's rows reach a late stage much later.
+//
+// The first fault of any stage ends all connections for good. A new stage would have empty KV under
+// valid names, so there is no reconnecting. From then on no call waits, and no read ends.
+// Thread: one thread gives commands; any may ask for the failure and the metrics.
+#ifndef KVASIR_STAGES_CHAIN_H_
+#define KVASIR_STAGES_CHAIN_H_
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <optional>
+#include <span>
+#include <string>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "stages/link.h"
+
+namespace kvasir {
+
+class PrometheusText;
+
+class StageChain {
+ public:
+  // Waits for stages that do not listen yet or still have another server, and logs that. Errors
+  // name the stage, here and below.
+  static StatusOr<std::unique_ptr<StageChain>> Connect(std::span<const std::string> addresses,
+                                                       const ControlLogin& login);
+  // A chain with room for so many stages. REQUIRES: Add is called for each before any command.
+  explicit StageChain(size_t stage_count) { stages_.reserve(stage_count); }
+  ~StageChain();
+  void Add(std::string address, std::unique_ptr<StageStream> stream);
+
+  size_t size() const { return stages_.size(); }
+  std::string NameOf(size_t stage) const { return "stage " + stages_[stage].address; }
+  bool has_failed() const { return has_failed_.load(); }
+  Status failure() const;
+
+  // For commands without an answer.
+  void Send(size_t stage, stages::Packet packet) { stages_[stage].link->Send(std::move(packet)); }
+  // Waits for the answer to Hello or Allocate.
+  template <typename Answer>
+  StatusOr<Answer> Ask(size_t stage, stages::Message question) {
+    KV_ASSIGN_OR_RETURN(stages::Message answer, Exchange(stage, std::move(question)));
+    if (Answer* expected = std::get_if<Answer>(&answer)) return std::move(*expected);
+    return Internal("{}: it has sent a message out of order", NameOf(stage));
+  }
+  // Tells each stage to load its range. The first range is the server's.
+  void Assign(std::span<const LayerRange> ranges);
+  std::vector<LayerRange> ranges() const;
+
+  struct StepState {
+    size_t row_bytes = 0;     // Of the rows between two stages.
+    size_t result_bytes = 0;  // Of the last stage's rows.
+    TimeUs server_us = 0;     // The time that the server's layers took.
+    TimeUs stages_us = 0;     // The same for all stages that have ended the step.
+    std::string result = {};
+  };
+  void StartStep(const stages::Step& step, std::string rows, size_t result_bytes, TimeUs server_us);
+  size_t steps_in_flight() const;
+  // Returns when at most so many steps are in flight.
+  void AwaitSteps(size_t max_count);
+  StepState TakeEndedStep();  // The latest one that has ended.
+  // How many times as long as the server the stages have lately taken for a step.
+  double stages_per_server() const;
+
+  // Asks a stage for its slice of a block. `to` must stay valid until the read has ended, or the
+  // chain has failed. `number` must not fall from call to call.
+  void StartRead(size_t stage, stages::Read read, std::span<std::byte> to, uint64_t number);
+  // The number of the oldest read that has not ended.
+  std::optional<uint64_t> OldestRead() const;
+
+  void AppendMetrics(PrometheusText* text) const;
+
+ private:
+  struct OpenRead {
+    std::span<std::byte> to;
+    uint64_t number = 0;
+  };
+  struct Stage {
+    std::string address;
+    std::unique_ptr<StageStream> stream;
+    std::unique_ptr<StageLink> link;
+    std::thread relay = {};
+    // The others are guarded by mutex_.
+    std::optional<stages::Message> answer = {};
+    std::deque<OpenRead> reads = {};
+    uint64_t step_count = 0;  // Steps that it has ended.
+    TimeUs busy_us = 0;
+  };
+
+  StatusOr<stages::Message> Exchange(size_t stage, stages::Message question);
+  void Relay(size_t stage, StageLink& link);
+  Status Take(size_t stage, stages::Packet packet) KV_REQUIRES(mutex_);
+  bool EndStep(size_t stage, uint64_t computed_us, std::string rows) KV_REQUIRES(mutex_);
+
+  std::vector<Stage> stages_;
+  mutable Mutex mutex_;
+  CondVar changed_;
+  Status failure_ KV_GUARDED_BY(mutex_);
+  std::atomic<bool> has_failed_{false};
+  std::vector<LayerRange> ranges_ KV_GUARDED_BY(mutex_);
+  std::deque<StepState> steps_ KV_GUARDED_BY(mutex_);  // In flight, the oldest first.
+  StepState ended_step_ KV_GUARDED_BY(mutex_);
+  TimeUs server_busy_us_ KV_GUARDED_BY(mutex_) = 0;
+  // Sums over the steps that have ended, in which the older ones fade.
+  double recent_server_us_ KV_GUARDED_BY(mutex_) = 0;
+  double recent_stages_us_ KV_GUARDED_BY(mutex_) = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STAGES_CHAIN_H_

@@ -1,0 +1,200 @@
+#include "stages/plan.h"
+
+#include <algorithm>
+#include <cmath>
+#include <numeric>
+
+#include "base/byte_size.h"
+#include "base/counted.h"
+#include "engine/kv_size.h"
+#include "stages/range_runner.h"
+#include "stages/ranges.h"
+#include "stages/support.h"
+
+namespace kvasir {
+namespace {
+
+double RatioOf(size_t part, size_t whole) {
+  return whole == 0 ? 0 : static_cast<double>(part) / static_cast<double>(whole);
+}
+
+// The first layer's weights include the embedding and the head.
+std::vector<LayerNeeds> NeedsByLayer(const GgufFile& file, const ModelConfig& config,
+                                     const KvLayout& whole) {
+  constexpr double kUsualDepth = 2048;  // Tokens before a row of a long prompt.
+  // In a prefill, the last layer computes little more than its KV.
+  constexpr double kLastLayerShare = 0.25;
+  std::vector<LayerNeeds> layers(config.layer_count());
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    const LayerRange range = {i, i + 1};
+    const StepCost::Options cost = CostOfLayers(config, range);
+    layers[i].work = cost.linear_macs + kUsualDepth * cost.attention_macs;
+    layers[i].weight_bytes = Weights::Outline(file, config, LowBits::kWide, range).packed_bytes();
+    const KvLayout own = KvLayoutOfRange(config, whole, range);
+    auto& shares = layers[i].pool_shares;
+    for (uint32_t g = 0; g < whole.group_count(); ++g) {
+      shares[g] = RatioOf(own.groups[g].layers.size(), whole.groups[g].layers.size());
+    }
+    shares[whole.state_group()] = RatioOf(own.state.bytes, whole.state.bytes);
+    shares[whole.inputs_pool()] = RatioOf(own.state.inputs_bytes, whole.state.inputs_bytes);
+  }
+  if (config.layers.back().Kept().has_value()) layers.back().work *= kLastLayerShare;
+  return layers;
+}
+
+Status CheckLayerCounts(std::span<const uint32_t> counts, size_t process_count,
+                        uint32_t layer_count) {
+  if (process_count > layer_count) {
+    return InvalidArgument("the model has only {} for {} processes; name fewer in --stages",
+                           Counted(layer_count, "layer"), process_count);
+  }
+  const uint64_t sum = std::accumulate(counts.begin(), counts.end(), uint64_t{0});
+  if (counts.empty() || sum == layer_count) return OkStatus();
+  return InvalidArgument("--stage-layers adds up to {}, but the model has {}; make them equal", sum,
+                         Counted(layer_count, "layer"));
+}
+
+class StagePlanner {
+ public:
+  StagePlanner(StageChain& chain, const MemoryNeeds& needs, const MemoryRoom& room,
+               std::vector<LayerNeeds> layers)
+      : chain_(chain), needs_(needs), room_(room), layers_(std::move(layers)) {}
+
+  void AddServer(double speed, double draft_ratio) {
+    machines_.push_back({speed, std::min(room_.available_bytes, room_.address_bytes),
+                         needs_.working_bytes + needs_.least_buffer_bytes + needs_.draft_bytes,
+                         draft_ratio / (1 + draft_ratio)});
+  }
+
+  // One after another, because stages that share a machine would disturb each other's speed.
+  Status AddStages(const stages::Hello& hello, const std::string& outline_hash) {
+    for (size_t stage = 0; stage < chain_.size(); ++stage) {
+      KV_ASSIGN_OR_RETURN(const stages::Offer offer, chain_.Ask<stages::Offer>(stage, hello));
+      if (offer.outline_hash != outline_hash) {
+        return InvalidArgument(
+            "{} has another model, or another type of it; give it the same MODEL, and --fast if "
+            "the server has it",
+            chain_.NameOf(stage));
+      }
+      // The server's working memory is an upper estimate. The stage checks its own need later.
+      machines_.push_back({std::isnormal(offer.speed) ? std::abs(offer.speed) : 1,
+                           offer.available_bytes, needs_.working_bytes + needs_.long_step_bytes});
+    }
+    // Small differences are noise, and would give equal machines other ranges at each start.
+    constexpr double kEqualSpeedShare = 0.85;
+    const double fastest = std::ranges::max(machines_, {}, &StageRoom::speed).speed;
+    for (StageRoom& machine : machines_) {
+      machine.speed = machine.speed >= kEqualSpeedShare * fastest ? 1 : machine.speed / fastest;
+    }
+    return OkStatus();
+  }
+
+  StatusOr<StagedPlan> Plan(std::span<const uint32_t> layer_counts) const {
+    StagedPlan plan;
+    plan.ranges = RangesFor(layer_counts);
+    KV_RETURN_IF_ERROR(CheckFit(plan.ranges, /*are_given=*/!layer_counts.empty()));
+    plan.kv_bytes = needs_.kv.given_bytes != 0 ? needs_.kv.given_bytes : needs_.kv.most_bytes;
+    for (size_t m = 0; m < machines_.size(); ++m) {
+      const LayerRange range = plan.ranges[m];
+      const double share = KvShareOf(m, range);
+      const MemoryPlan own = PlanOf(m, range);
+      if (m == 0) plan.server = own;
+      if (own.kv_is_default && share > 0) {
+        const auto held = static_cast<uint64_t>(static_cast<double>(own.kv_bytes) / share);
+        plan.kv_bytes = std::min(plan.kv_bytes, std::max(held, needs_.kv.least_bytes));
+      }
+      plan.text += fmt::format("{}{} to {} on {}", m == 0 ? "layers " : ", ", range.begin,
+                               range.end - 1, NameOf(m));
+      if (machines_[m].speed < 1) {
+        plan.text += fmt::format(" ({:.0f} % as fast)", 100 * machines_[m].speed);
+      }
+    }
+    plan.server.kv_bytes = Scaled(plan.kv_bytes, KvShareOf(0, plan.ranges[0]));
+    plan.server.kv_is_default = false;  // The stages' memory cannot shrink with the server's.
+    return plan;
+  }
+
+ private:
+  static uint64_t Scaled(uint64_t bytes, double share) {
+    return static_cast<uint64_t>(std::ceil(static_cast<double>(bytes) * share));
+  }
+  std::string NameOf(size_t m) const { return m == 0 ? "this server" : chain_.NameOf(m - 1); }
+  double KvShareOf(size_t m, LayerRange range) const {
+    return machines_[m].KvShareFor(NeedsOfRange(layers_, range));
+  }
+  uint64_t least_kv_bytes() const {
+    return needs_.kv.given_bytes != 0 ? needs_.kv.given_bytes : needs_.kv.least_bytes;
+  }
+
+  std::vector<LayerRange> RangesFor(std::span<const uint32_t> layer_counts) const {
+    std::vector<LayerRange> ranges;
+    for (const uint32_t count : layer_counts) {
+      const uint32_t begin = ranges.empty() ? 0 : ranges.back().end;
+      ranges.push_back({begin, begin + count});
+    }
+    if (!ranges.empty()) return ranges;
+    // Room for one long conversation comes before speed.
+    if (needs_.kv.given_bytes == 0) {
+      const uint64_t usual_bytes = std::max(needs_.kv.usual_bytes, needs_.kv.least_bytes);
+      ranges = ChooseRanges(layers_, machines_, usual_bytes);
+      if (CheckFit(ranges, /*are_given=*/false).ok()) return ranges;
+    }
+    return ChooseRanges(layers_, machines_, least_kv_bytes());
+  }
+
+  Status CheckFit(std::span<const LayerRange> ranges, bool are_given) const {
+    for (size_t m = 0; m < machines_.size(); ++m) {
+      const LayerNeeds own = NeedsOfRange(layers_, ranges[m]);
+      const uint64_t bytes = machines_[m].BytesFor(own, least_kv_bytes());
+      if (bytes <= machines_[m].available_bytes) continue;
+      return ResourceExhausted(
+          "{} has {} of memory, but needs {} for layers {} to {}, whose weights take {}; {}, "
+          "lower --kv-memory or --ctx, or use a smaller type of the model",
+          NameOf(m), ShownBytes(machines_[m].available_bytes), ShownBytes(bytes), ranges[m].begin,
+          ranges[m].end - 1, ShownBytes(own.weight_bytes),
+          are_given ? "change --stage-layers" : "add a stage");
+    }
+    return OkStatus();
+  }
+
+  MemoryPlan PlanOf(size_t m, LayerRange range) const {
+    MemoryNeeds own = m == 0 ? needs_ : MemoryNeeds{.working_bytes = machines_[m].fixed_bytes};
+    own.weight_bytes = NeedsOfRange(layers_, range).weight_bytes;
+    // Experts on the disk and compact weights are for a model that has only one machine.
+    own.expert_bytes = own.compact_saving_bytes = own.compact_expert_saving_bytes = 0;
+    const double share = KvShareOf(m, range);
+    own.kv = {Scaled(needs_.kv.given_bytes, share), Scaled(needs_.kv.least_bytes, share),
+              Scaled(needs_.kv.usual_bytes, share), Scaled(needs_.kv.most_bytes, share)};
+    const uint64_t available = machines_[m].available_bytes;
+    return PlanMemory(own, m == 0 ? room_ : MemoryRoom{available, available});
+  }
+
+  StageChain& chain_;
+  const MemoryNeeds& needs_;
+  const MemoryRoom& room_;
+  const std::vector<LayerNeeds> layers_;
+  std::vector<StageRoom> machines_;  // The server, and then the stages.
+};
+
+}  // namespace
+
+StatusOr<StagedPlan> PlanStages(StageChain& chain, const GgufFile& file,
+                                const LoadedModelOptions& options, const MemoryNeeds& needs,
+                                const MemoryRoom& room, std::span<const uint32_t> layer_counts) {
+  KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadStagedConfig(file, options.context_tokens));
+  const size_t process_count = chain.size() + 1;
+  KV_RETURN_IF_ERROR(CheckLayerCounts(layer_counts, process_count, config.layer_count()));
+  const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
+  const bool wants_speed = layer_counts.empty() && process_count < config.layer_count();
+  double speed = 1;
+  if (wants_speed) {
+    KV_ASSIGN_OR_RETURN(speed, MeasureSpeed(file, config, options.loading, *options.team));
+  }
+  StagePlanner planner(chain, needs, room, NeedsByLayer(file, config, layout));
+  planner.AddServer(speed, ShareOfDraft(options, config, layout).ratio);
+  KV_RETURN_IF_ERROR(planner.AddStages({options.context_tokens, static_cast<uint8_t>(wants_speed)},
+                                       OutlineHashOf(file, config)));
+  return planner.Plan(layer_counts);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,76 @@
+// RangeRunner: computes a range of a model's layers, and keeps their slice of every KV block.
+//
+// The server has one for the first layers, and each stage has one for its own. All of them use the
+// groups and block numbers of the whole model.
+// Thread: one at a time.
+#ifndef KVASIR_STAGES_RANGE_RUNNER_H_
+#define KVASIR_STAGES_RANGE_RUNNER_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <vector>
+
+#include "base/status.h"
+#include "model/cpu/runner.h"
+#include "stages/messages.h"
+
+namespace kvasir {
+
+// Finds the bytes of some layers in a block of the whole model, as the stores keep it.
+class KvSlicer {
+ public:
+  struct Slice {
+    size_t offset = 0;      // In the whole block.
+    size_t bytes = 0;       // May be 0.
+    size_t own_offset = 0;  // In the range's own block, or in its own state.
+  };
+
+  KvSlicer(const ModelConfig& config, const KvLayout& whole, LayerRange layers);
+  // In the group of states, `block` is a piece. REQUIRES: group < whole.stored_group_count().
+  Slice Of(uint32_t group, BlockId block) const;
+
+ private:
+  std::vector<Slice> groups_;
+  Slice state_;
+  size_t piece_bytes_ = 0;
+  uint32_t piece_count_ = 0;
+};
+
+class RangeRunner {
+ public:
+  // The layers are those of `weights`. It and `team` must outlive the runner. kResourceExhausted if
+  // the memory cannot be had. REQUIRES: `whole` is valid, and `sizes` has a count for each group.
+  static StatusOr<std::unique_ptr<RangeRunner>> Create(const ModelConfig& config,
+                                                       const Weights& weights,
+                                                       const KvLayout& whole,
+                                                       const stages::Allocate& sizes,
+                                                       WorkerTeam& team);
+  // The memory that it would take if all blocks were used.
+  static StatusOr<uint64_t> BytesFor(const ModelConfig& config, const Weights& weights,
+                                     const KvLayout& whole, const stages::Allocate& sizes,
+                                     WorkerTeam& team);
+
+  CpuModelRunner& cpu() const { return *cpu_; }
+  void CopyKv(std::span<const KvCopy> copies);
+  // This range's slice of a block, in its KV memory.
+  std::span<std::byte> SliceOf(uint32_t group, BlockId block) const;
+
+ private:
+  RangeRunner(const KvLayout& whole, KvSlicer slicer, std::unique_ptr<CpuModelRunner> cpu);
+
+  const KvLayout whole_;
+  const KvSlicer slicer_;
+  const std::unique_ptr<CpuModelRunner> cpu_;
+  std::vector<KvCopy> own_copies_;
+};
+
+// How fast `team` prefills the model's second layer, in rows a second. Only ratios between machines
+// mean something. It loads that layer for a moment. REQUIRES: the model has at least three layers.
+StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
+                              WeightsLoadOptions loading, WorkerTeam& team);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STAGES_RANGE_RUNNER_H_

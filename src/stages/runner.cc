@@ -1,0 +1,153 @@
+#include "stages/runner.h"
+
+#include <algorithm>
+#include <cstring>
+#include <string>
+#include <utility>
+
+#include "base/check.h"
+#include "engine/loaded_model.h"
+
+namespace kvasir {
+namespace {
+
+stages::Step StepOf(const Batch& batch, const KvLayout& layout) {
+  stages::Step step;
+  for (const BatchSequence& sequence : batch.sequences) {
+    KV_CHECK(sequence.images.empty() && !sequence.adapter && sequence.hidden_out.empty());
+    const KvView& kv = sequence.kv;
+    stages::Sequence& sent = step.sequences.emplace_back();
+    sent.start = sequence.start;
+    sent.token_count = static_cast<uint32_t>(sequence.tokens.size());
+    sent.logits_begin = sequence.logits_begin;
+    for (uint32_t group = 0; group < layout.group_count(); ++group) {
+      const auto used = kv.blocks[group].first(layout.BlocksFor(sent.start + sent.token_count));
+      sent.blocks.emplace_back(used.begin(), used.end());
+    }
+    sent.id = kv.sequence;
+    sent.newest_keys_complete = kv.newest_keys_complete ? 1 : 0;
+    sent.state_at = kv.state.at;
+    sent.state_from = kv.state.from;
+    sent.state_to.assign(kv.state.to.begin(), kv.state.to.end());
+    sent.state_inputs = kv.state.inputs;
+  }
+  return step;
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<ModelRunner>> StagedRunner::Create(const ModelConfig& config,
+                                                            const Weights& weights,
+                                                            const KvCache::Options& cache,
+                                                            const StepLimits& limits,
+                                                            WorkerTeam& team, StageChain& chain) {
+  // The other half of a frame is for the block tables.
+  const size_t most_rows = kMaxStageFrameBytes / 2 / (config.d_model * sizeof(float));
+  if (limits.max_rows > most_rows) {
+    return InvalidArgument(
+        "steps of {} tokens are too large for stages; give --max-batch-tokens {}", limits.max_rows,
+        most_rows);
+  }
+  const stages::Allocate sizes = {.kv_types = KvTypesName(cache.layout.types),
+                                  .block_counts = cache.block_counts,
+                                  .state_count = cache.states.slots,
+                                  .sequence_ids = cache.max_sequences,
+                                  .max_rows = limits.max_rows,
+                                  .max_sequences = limits.max_sequences,
+                                  .max_logits_rows = limits.max_logits_rows};
+  const std::string root = ToHex(KvRootOf(weights.digest(), config, cache.layout, ""));
+  for (size_t stage = 0; stage < chain.size(); ++stage) {
+    KV_ASSIGN_OR_RETURN(const stages::Ready ready, chain.Ask<stages::Ready>(stage, sizes));
+    if (ready.kv_root == root) continue;
+    return InvalidArgument(
+        "{} has other weights or other numerics; give it the same model file and the same release "
+        "of Kvasir",
+        chain.NameOf(stage));
+  }
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<RangeRunner> own,
+                      RangeRunner::Create(config, weights, cache.layout, sizes, team));
+  return std::unique_ptr<ModelRunner>(new StagedRunner(cache.layout, std::move(own), chain));
+}
+
+StagedRunner::StagedRunner(const KvLayout& layout, std::unique_ptr<RangeRunner> own,
+                           StageChain& chain)
+    : layout_(layout),
+      own_(std::move(own)),
+      chain_(chain),
+      all_layers_(own_->cpu().config(), layout, {}) {
+  for (const LayerRange layers : chain.ranges()) {
+    if (!layers.has_head()) slicers_.emplace_back(own_->cpu().config(), layout, layers);
+  }
+}
+
+void StagedRunner::Run(const Batch& batch) {
+  overlap_us_ = 0;
+  if (has_failed() || batch.sequences.empty()) return;
+  const SteadyClock clock;
+  const TimeUs start = clock.Now();
+  const bool runs_alone = chain_.steps_in_flight() == 0;
+  const size_t row_bytes = config().d_model * sizeof(float);
+  std::string rows(batch.row_count() * row_bytes, '\0');
+  own_->cpu().RunLayers(batch, {}, stages::FloatsOf(rows));
+  totals_ = own_->cpu().totals();
+  const TimeUs server_us = clock.Now() - start;
+
+  // One step more than there are stages evens out their times. Further ones would only delay others.
+  chain_.AwaitSteps(chain_.size());
+  const size_t result_bytes = batch.logits_row_count() * row_bytes;
+  chain_.StartStep(StepOf(batch, layout_), std::move(rows), result_bytes, server_us);
+  if (result_bytes == 0) {
+    const double stages_us = static_cast<double>(server_us) * chain_.stages_per_server();
+    overlap_us_ = server_us + static_cast<TimeUs>(stages_us) - (clock.Now() - start);
+    return;
+  }
+  chain_.AwaitSteps(0);
+  if (has_failed()) return;
+  StageChain::StepState step = chain_.TakeEndedStep();
+  if (!runs_alone) overlap_us_ = server_us + step.stages_us - (clock.Now() - start);
+  own_->cpu().RunHead(batch, stages::FloatsOf(step.result));
+}
+
+void StagedRunner::CopyKv(std::span<const KvCopy> copies) {
+  if (copies.empty()) return;
+  for (size_t stage = 0; stage < chain_.size(); ++stage) {
+    chain_.Send(stage, {stages::Copy{{copies.begin(), copies.end()}}});
+  }
+  own_->CopyKv(copies);
+}
+
+void StagedRunner::ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) {
+  KV_CHECK_EQ(to.size(), layout_.block_bytes(group));
+  // No layer has the padding. It is zero on one server too.
+  std::ranges::fill(to.subspan(all_layers_.Of(group, block).bytes), std::byte{0});
+  if (const std::span<const std::byte> own = own_->SliceOf(group, block); !own.empty()) {
+    std::memcpy(to.data(), own.data(), own.size());
+  }
+  for (size_t stage = 0; stage < chain_.size(); ++stage) {
+    const KvSlicer::Slice slice = slicers_[stage].Of(group, block);
+    if (slice.bytes == 0) continue;
+    chain_.StartRead(stage, {group, block}, to.subspan(slice.offset, slice.bytes), copy_count_);
+  }
+  ++copy_count_;
+}
+
+// It ends at once, because the messages have copies of the slices.
+void StagedRunner::WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) {
+  KV_CHECK_EQ(from.size(), layout_.block_bytes(group));
+  for (size_t stage = 0; stage < chain_.size(); ++stage) {
+    const KvSlicer::Slice slice = slicers_[stage].Of(group, block);
+    if (slice.bytes == 0) continue;
+    const char* const bytes = reinterpret_cast<const char*>(from.data()) + slice.offset;
+    chain_.Send(stage, {stages::Write{group, block}, std::string(bytes, slice.bytes)});
+  }
+  if (const std::span<std::byte> own = own_->SliceOf(group, block); !own.empty()) {
+    std::memcpy(own.data(), from.data(), own.size());
+  }
+  ++copy_count_;
+}
+
+size_t StagedRunner::UnfinishedKvCopies() {
+  return copy_count_ - chain_.OldestRead().value_or(copy_count_);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,64 @@
+// StagedRunner: the forward pass on several machines.
+//
+// The server computes the embedding, the first layers and the head, and its stages the other layers.
+// A step without logits returns as soon as the server has done its part. So the steps of a long
+// prompt fill the pipeline, and every stage sees the batches that one server would.
+//
+// The engine commits such a step before the stages have run it. That is safe because every later
+// use of its blocks is queued behind it, and a read ends only when all of its slices have arrived.
+// Unlike other runners, it allocates its messages in each step.
+// Thread: one at a time.
+#ifndef KVASIR_STAGES_RUNNER_H_
+#define KVASIR_STAGES_RUNNER_H_
+
+#include <memory>
+#include <span>
+#include <vector>
+
+#include "kv/kv_cache.h"
+#include "model/runner.h"
+#include "stages/chain.h"
+#include "stages/range_runner.h"
+
+namespace kvasir {
+
+class StagedRunner final : public ModelRunner {
+ public:
+  // Waits until the stages have loaded their layers. Fails if one lacks memory, or would not compute
+  // the same KV. The references must outlive the runner. REQUIRES: `chain` was assigned ranges, the
+  // first of which is that of `weights`.
+  static StatusOr<std::unique_ptr<ModelRunner>> Create(const ModelConfig& config,
+                                                       const Weights& weights,
+                                                       const KvCache::Options& cache,
+                                                       const StepLimits& limits, WorkerTeam& team,
+                                                       StageChain& chain);
+
+  const ModelConfig& config() const override { return own_->cpu().config(); }
+  const KvLayout& kv_layout() const override { return layout_; }
+  const StepLimits& limits() const override { return own_->cpu().limits(); }
+  void Run(const Batch& batch) override;
+  bool has_failed() const override { return chain_.has_failed(); }
+  TimeUs overlap_us() const override { return overlap_us_; }
+  void CopyKv(std::span<const KvCopy> copies) override;
+  void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override;
+  void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
+  size_t UnfinishedKvCopies() override;
+  std::span<const float> logits(uint32_t row) const override { return own_->cpu().logits(row); }
+  LogitsRow logits_row(uint32_t row) const override { return own_->cpu().logits_row(row); }
+  std::span<const float> hidden(uint32_t row) const override { return own_->cpu().hidden(row); }
+
+ private:
+  StagedRunner(const KvLayout& layout, std::unique_ptr<RangeRunner> own, StageChain& chain);
+
+  const KvLayout layout_;
+  const std::unique_ptr<RangeRunner> own_;
+  StageChain& chain_;
+  std::vector<KvSlicer> slicers_;  // By stage.
+  const KvSlicer all_layers_;
+  uint64_t copy_count_ = 0;  // Calls of ReadKv and WriteKv.
+  TimeUs overlap_us_ = 0;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STAGES_RUNNER_H_

@@ -1,0 +1,69 @@
+// StageSession: what a stage does for one server: it loads its layers, and carries out commands.
+//
+// Every value of every message is checked before it reaches the runner. The weights and the KV end
+// with the session, so no later server can find KV that it has not written.
+// Thread: one at a time.
+#ifndef KVASIR_STAGES_SESSION_H_
+#define KVASIR_STAGES_SESSION_H_
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "cluster/stage_stream.h"
+#include "stages/messages.h"
+#include "stages/range_runner.h"
+
+namespace kvasir {
+
+// What a process has for computing layers. The references must outlive its users.
+struct StageMachine {
+  const GgufFile& file;
+  std::function<StatusOr<ModelConfig>(uint32_t context_tokens)> read_config;
+  WeightsLoadOptions loading;
+  WorkerTeam& team;
+  uint64_t available_bytes = 0;
+};
+
+class StageSession {
+ public:
+  using Answer = StatusOr<std::optional<stages::Packet>>;
+
+  explicit StageSession(StageMachine machine) : machine_(std::move(machine)) {}
+
+  // Returns the answer, if the message has one. After an error, the session must end.
+  Answer Handle(stages::Packet packet);
+
+ private:
+  Answer Greet(const stages::Hello& hello);
+  Answer Load(LayerRange layers);
+  Answer Allocate(const stages::Allocate& sizes);
+  Answer Step(const stages::Step& step, std::string& rows);
+  Answer Copy(const stages::Copy& copy);
+
+  Status CheckRoom(uint64_t bytes, const char* purpose) const;
+  bool IsValid(const stages::Sequence& sequence) const;
+  bool HasValidState(const stages::Sequence& sequence) const;
+  bool IsValid(const KvCopy& copy) const;
+  // Nullopt if there is no such block.
+  std::optional<std::span<std::byte>> SliceOf(uint32_t group, BlockId block) const;
+
+  const StageMachine machine_;
+  std::optional<ModelConfig> config_;  // From Hello on.
+  std::optional<Weights> weights_;     // From Load on.
+  KvLayout layout_;                    // The others from Allocate on. It is the whole model's.
+  stages::Allocate sizes_;
+  std::unique_ptr<RangeRunner> runner_;
+  std::vector<TokenId> tokens_;  // Zeros, in place of those that the server keeps.
+};
+
+// Runs a session until its server goes or is refused. Returns the reason.
+Status ServeOneServer(StageStream& stream, StageMachine machine);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_STAGES_SESSION_H_
