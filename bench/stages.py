@@ -1,0 +1,157 @@
+#!/usr/bin/env python3
+"""One model on several processes, beside one server: cold TTFT, decode, a hit after a restart, and peak memory.
+
+    bench/stages.py MODEL.gguf [--processes 2] [--tokens 4000] [--rounds 3] [-- OPTIONS OF SERVE]
+
+Each process has one thread and a core of its own. Servers have a fresh disk cache, and the rounds alternate.
+With --slowdown N, processes are not pinned. Instead each computes N times more slowly and sleeps for the difference,
+so that more processes than cores fit. The output then shows for each process that it was slowed.
+"""
+
+import argparse
+import collections
+import concurrent.futures
+import contextlib
+import json
+import os
+import pathlib
+import random
+import re
+import signal
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from http_client import READY, Service, open_reply, request
+
+# isort: split
+from support.fault_proxy import TcpProxy
+from support.ports import free_port
+
+DECODED_TOKENS = 24
+WAITING = r"waiting for a server at \S+:(?P<port>\d+)"
+
+
+def launch(options: argparse.Namespace, number: int, words: list[object], ready: str) -> Service:
+    command = [options.kvasir, words[0], options.model, "--threads", 1, *words[1:]]
+    if not options.slowdown:
+        return Service(["taskset", "-c", sorted(os.sched_getaffinity(0))[number], *command], ready)
+    return Service(command, ready, env={**os.environ, "LD_PRELOAD": options.slow_cpu, "SLOWDOWN": str(options.slowdown)})
+
+
+def slow_link(port: int) -> TcpProxy:
+    """Only the direction with the KV that is saved has a limit, because the rows need far less."""
+    link = TcpProxy(port, latency_s=0.001)
+    link.reply_bytes_per_s = 1e9 / 8
+    return link
+
+
+@contextlib.contextmanager
+def serve(options: argparse.Namespace, count: int, disk: str) -> Iterator[list[Service]]:
+    """The server, and then its stages."""
+    with contextlib.ExitStack() as stack:
+        stages = [stack.enter_context(launch(options, number, ["stage", "--listen", f"127.0.0.1:{free_port()}"], WAITING))
+                  for number in range(1, count)]
+        ports = [stack.enter_context(slow_link(stage.port)).port if options.gigabit else stage.port for stage in stages]
+        staged = ["--stages", ",".join(f"127.0.0.1:{port}" for port in ports)] if stages else []
+        server = stack.enter_context(launch(options, 0, ["serve", "--port", 0, "--kv-disk", disk, *staged, *options.serve], READY))
+        yield [server, *stages]
+        server.kill(signal.SIGTERM)
+
+
+def prompt_of(seed: int, count: int) -> list[int]:
+    return random.Random(seed).choices(range(1000, 20000), k=count)
+
+
+def first_token(server: Service, prompt: list[int]) -> tuple[float, Any]:
+    start = time.monotonic()
+    body = {"prompt": prompt, "max_tokens": 1, "temperature": 0, "logprobs": 5, "kvasir": True}
+    reply = json.loads(request(server.port, "POST", "/v1/completions", body)[1])
+    return time.monotonic() - start, reply
+
+
+def decode_rate(server: Service, streams: int) -> float:
+    """Tokens/s of all streams together, while all of them run."""
+    def token_times(seed: int) -> list[float]:
+        body = {"prompt": prompt_of(seed, 4), "max_tokens": DECODED_TOKENS, "seed": seed, "temperature": 1.5,
+                "ignore_eos": True, "logprobs": 0, "stream": True}
+        with open_reply(server.port, "POST", "/v1/completions", body) as reply:
+            return [time.monotonic() for line in reply if b'"token_logprobs"' in line]
+
+    with concurrent.futures.ThreadPoolExecutor(streams) as pool:
+        times = list(pool.map(token_times, range(streams, 2 * streams)))
+    begin, end = max(own[0] for own in times), min(own[-1] for own in times)
+    return sum(begin < moment <= end for own in times for moment in own) / (end - begin)
+
+
+def peak_mib(process: Service) -> float:
+    status = pathlib.Path(f"/proc/{process.process.pid}/status").read_text(encoding="ascii")
+    return int(status.split("VmHWM:")[1].split()[0]) / 1024
+
+
+def cpu_seconds(process: Service) -> float:
+    fields = pathlib.Path(f"/proc/{process.process.pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def measure(options: argparse.Namespace, count: int) -> tuple[dict[str, float], Any]:
+    """The figures of one round, and its answer."""
+    prompt, figures = prompt_of(0, options.tokens), {}
+    with tempfile.TemporaryDirectory() as disk:
+        with serve(options, count, disk) as processes:
+            server = processes[0]
+            before = [cpu_seconds(process) for process in processes]
+            figures["cold TTFT, s"], reply = first_token(server, prompt)
+            metrics = request(server.port, "GET", "/metrics")[1].decode()
+            busy = re.findall(r"^kvasir_stage_busy_seconds_total\S* (\S+)", metrics, re.M) or [figures["cold TTFT, s"]]
+            for number, process in enumerate(processes):
+                figures[f"process {number}: busy, s"] = float(busy[number])
+                figures[f"process {number}: CPU, s"] = cpu_seconds(process) - before[number]
+            if "decode" in options.also:
+                figures["one stream, tokens/s"] = decode_rate(server, 1)
+                figures["eight streams, tokens/s"] = decode_rate(server, 8)
+            figures["largest peak memory, MiB"] = max(map(peak_mib, processes))
+            print(*re.findall(r"layers 0 to .*", server.log_text()), figures, flush=True)
+        if "restart" in options.also:
+            with serve(options, count, disk) as processes:
+                figures["TTFT after a restart, s"], again = first_token(processes[0], prompt)
+                figures["tokens from the disk"] = again["kvasir"]["cached_tokens"]["disk"]
+                assert again["choices"] == reply["choices"], "the restart has changed the answer"
+    return figures, reply["choices"]
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("model")
+    parser.add_argument("serve", nargs="*", help="further options of the servers")
+    parser.add_argument("--kvasir", default="build/release/kvasir")
+    parser.add_argument("--processes", type=int, default=2)
+    parser.add_argument("--tokens", type=int, default=4000)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--also", default="decode,restart", help="what is measured besides the cold prompt")
+    parser.add_argument("--gigabit", action="store_true", help="a proxy adds 1 ms each way, and limits replies to 1 Gbit/s")
+    parser.add_argument("--slowdown", type=int, default=0)
+    parser.add_argument("--slow-cpu", default="build/release/bench/cores/libslow_cpu.so", help="./dev build release slow_cpu")
+    options = parser.parse_intermixed_args()
+    counts = (1, options.processes)
+    figures: dict[str, dict[int, list[float]]] = collections.defaultdict(lambda: collections.defaultdict(list))
+    answers = []
+    for _ in range(options.rounds):
+        for count in counts:
+            own, answer = measure(options, count)
+            answers.append(answer)
+            for name, value in own.items():
+                figures[name][count].append(value)
+    assert all(answer == answers[0] for answer in answers), "the answers differ"
+    print(f"\n| median [least, most] | one server | {options.processes} processes | ratio |\n|---|---|---|---|")
+    for name, values in figures.items():
+        cells = [f"{statistics.median(runs):.2f} [{min(runs):.2f}, {max(runs):.2f}]" if (runs := values[count]) else ""
+                 for count in counts]
+        ratio = statistics.median(values[counts[1]]) / statistics.median(values[1]) if any(values[1]) else None
+        print(f"| {name} | {cells[0]} | {cells[1]} | {'' if ratio is None else f'{ratio:.2f}'} |")
+
+
+if __name__ == "__main__":
+    main()
