@@ -215,7 +215,10 @@ void Admission::HoldUpOthers(Choice& choice, const AdmissionDecision& decision) 
     // If every choice that fits could start, a large request would never find enough memory.
     if (lacks_memory) return decision.may_be_passed && policy_.MayPass(other, choice);
     // A client's choices start in their order, but another client may have a better claim.
-    return other.request->party != choice.request->party;
+    if (other.request->party == choice.request->party) return false;
+    // Keys that can find no place must not use up the round's decisions, or a chat could not take
+    // the place of its own key's job. The round's first failure sorts them out.
+    return failed_count_ > 1 || policy_.MayFindPlace(other);
   };
   for (Choice* other : lists_.queued()) {
     if (other->waits_for != WaitReason::kNone) continue;

@@ -309,7 +309,12 @@ Choice* AdmissionPolicy::PlaceVictimFor(const Choice& choice,
   const uint32_t max_count = MaxSuspended(max_batch_) / (claim == Claim::kFirstPlace ? 1 : 2);
   const auto freed = std::ranges::count(victims, ChoiceState::kSuspended, &Choice::state);
   const bool has_room = at_.lists.suspended().size() < max_count + static_cast<size_t>(freed);
-  return has_room || IsSuspended(choice) ? worst : nullptr;
+  if (!has_room && !IsSuspended(choice)) return nullptr;
+  // A key's last place is taken only if all sequences fit up to their max_tokens. ProtectsSuspended
+  // checks that too, but such claims would then pass MayFindPlace, and use up a round's decisions.
+  const bool is_hopeless = claim == Claim::kLastPlace &&
+                           !outlook_.AllCanFinish({.victims = victims, .loads = at_.loads});
+  return is_hopeless ? nullptr : worst;
 }
 
 // A suspended choice keeps its KV while the others grow. Returns false if starting `choice` would
@@ -390,6 +395,12 @@ std::optional<uint32_t> AdmissionPolicy::AwaitedBlock(const Choice& choice) cons
     if (owner != nullptr && ServesAsPrefix(*owner, choice)) return block;
   }
   return std::nullopt;
+}
+
+bool AdmissionPolicy::MayFindPlace(const Choice& choice) const {
+  if (!IsFullFor(choice) || PlaceVictimFor(choice, {}) != nullptr) return true;
+  ListCandidates(choice);
+  return !candidates_.empty() || !probed_.empty();
 }
 
 // Whether the choice could not start even if its passers were gone. Only then may more pass it.
