@@ -6,6 +6,7 @@
 #include <xxhash.h>
 
 #include <algorithm>
+#include <cctype>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <vector>
@@ -142,10 +143,11 @@ bool CallsTool(const SortedJson& item) {
 bool HasEarlierAnswer(const SortedJson& items) {
   bool has_question = false;
   for (size_t i = 0; i + 1 < items.size(); ++i) {
-    const std::string role = TextMember(items[i], "role");
+    std::string role = TextMember(items[i], "role");
+    std::ranges::transform(role, role.begin(), [](unsigned char c) { return std::tolower(c); });
     if (role == "assistant" && has_question) return true;
     if (CallsTool(items[i]) || TextMember(items[i], "type") == "item_reference") return true;
-    has_question |= role == "user";
+    has_question |= !role.empty() && role != "system" && role != "developer" && role != "assistant";
   }
   return false;
 }

@@ -200,7 +200,8 @@ TEST(RouteRequest, ANextTurnHasAnEarlierAnswerInAnyProtocol) {
         R"({"messages":[{"role":"assistant","function_call":{}},{"role":"function"}]})",
         R"({"messages":[{"role":"assistant","content":[{"type":"tool_use"}]},{"role":"user"}]})",
         R"({"input":[{"type":"function_call"},{}]})", R"({"previous_response_id":"a"})",
-        R"({"context":[1]})"})
+        R"({"context":[1]})",
+        R"({"messages":[{"role":"human"},{"role":"Assistant"},{"role":"human"}]})"})
     EXPECT_TRUE(ReadRouteRequest(body, "").is_next_turn) << body;
   for (const char* body : {R"({"messages":[{"role":"user"},{"role":"assistant"}]})",
                            R"({"input":[1,"a",[]]})", R"({"messages":[],"context":[]})"})

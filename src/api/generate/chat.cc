@@ -158,7 +158,9 @@ bool IsNextTurn(const ChatPromptInput& input) {
   for (size_t i = 0; i + 1 < messages.size(); ++i) {
     const bool calls_tool = !ArrayMember(messages[i], "tool_calls").empty();
     if (IsAnswer(messages[i]) && (has_question || calls_tool)) return true;
-    has_question |= StringMember(messages[i], "role") == "user";
+    // Ollama's clients and templates also have other names for the user, such as "human".
+    const auto role = StringMember(messages[i], "role");
+    has_question |= role != "system" && role != "developer" && role != "assistant";
   }
   return false;
 }
