@@ -53,7 +53,7 @@ class HelpTest(ProgramTest):
         self.assertEqual(first["bench model"], ["--prefill", "--decode", "--batch"])
 
     def test_wrapped_help_keeps_every_word(self):
-        self.assertIn("auto (in ~/.cache/kvasir/kv, at most a quarter of the free space), off, or a directory and its",
+        self.assertIn("auto (in ~/.cache/kvasir/kv, at most a quarter of the free space), off, or a directory; SIZE",
                       " ".join(self.works("serve", "--help").stdout.decode().split()))
 
     def test_every_documented_option_of_run_is_in_its_help(self):
