@@ -10,6 +10,7 @@
 
 #include "base/control_characters.h"
 #include "cluster/grpc_log.h"
+#include "io/log.h"
 #include "store/node/node_protocol.h"
 
 namespace kvasir {
@@ -96,7 +97,8 @@ Status WhyNotAdmitted(const grpc::Status& status) {
   const std::string text = WithEscapedControls(status.error_message());
   switch (status.error_code()) {
     case grpc::StatusCode::UNAUTHENTICATED:
-      return InvalidArgument("it refuses the login; give its password with --store-password-file");
+      return InvalidArgument(
+          "it refuses the login; give this server and that stage the same --store-password-file");
     case grpc::StatusCode::FAILED_PRECONDITION:
     case grpc::StatusCode::UNIMPLEMENTED:
       return InvalidArgument(
@@ -110,8 +112,8 @@ Status WhyNotAdmitted(const grpc::Status& status) {
        {"Ssl handshake failed", "Tls handshake failed", "Peer name"}) {
     if (text.find(sign) == std::string::npos) continue;
     return InvalidArgument(
-        "TLS has failed ({}); its --tls-cert must have this host's name, and --store-ca must "
-        "verify it",
+        "TLS has failed ({}); the stage needs a --tls-cert for its name in --stages, and "
+        "--store-ca must verify that",
         text);
   }
   return MakeStatus(
@@ -149,6 +151,7 @@ struct StageListener::Service : stage::Stage::Service {
   grpc::Status Serve(grpc::ServerContext* context, AcceptedStream::Frames* frames) override {
     const std::string_view password = StageHeaderOf(*context, kStagePasswordHeader);
     if (password.empty() ? !passwords.empty() : !IsAcceptedPassword(password, passwords)) {
+      LogLine(fmt::format("refused {}, because it lacks the password", context->peer()));
       return {grpc::StatusCode::UNAUTHENTICATED, ""};
     }
     if (StageHeaderOf(*context, kStageVersionHeader) != version) {

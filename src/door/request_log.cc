@@ -35,6 +35,8 @@ const char* NameOf(RequestEnd end) {
       return "no_memory";
     case RequestEnd::kNotFinite:
       return "not_finite";
+    case RequestEnd::kStageFailed:
+      return "stage_failed";
   }
   return "?";
 }

@@ -230,9 +230,9 @@ void Engine::Abandon() {
   }
   for (const Question& question : questions_) question(Refusal(), clock_.Now());
   questions_.clear();
-  RequestSummary summary;
-  summary.end = RequestEnd::kShutDown;
   for (const auto& [id, stream] : std::exchange(streams_, {})) {
+    RequestSummary summary = scheduler_->SummarySoFar(id, clock_.Now());
+    summary.end = RequestEnd::kStageFailed;
     if (stream->PushEnd(summary)) stream->Wake();
   }
   waker_.reset();

@@ -34,6 +34,18 @@ std::string FixedKvBytesText(const KvLayout& layout, uint32_t max_sequences) {
   return text;
 }
 
+// Fixed numbers of blocks and states, with room for one sequence of at least `tokens`.
+KvSize DivideOnce(const KvLayout& layout, uint64_t bytes, uint64_t tokens,
+                  const LoadedModelOptions& options) {
+  const uint32_t step_tokens = options.limits.max_rows;
+  KvSize size;
+  size.states = StateCountsIn(layout, bytes, KvSequenceBytes(layout, tokens, step_tokens),
+                              options.max_sequences);
+  size.block_counts =
+      KvBlockCounts(layout, bytes - StateBytes(layout, size.states), tokens, step_tokens);
+  return size;
+}
+
 }  // namespace
 
 KvLayout DraftLayout(const ModelConfig& draft, const LoadedModelOptions& options) {
@@ -119,12 +131,17 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
     return KvSize{std::move(shared.blocks), static_cast<uint32_t>(context), shared.states,
                   bytes - newest_bytes};
   }
-  const StateCounts states =
-      StateCountsIn(layout, bytes - newest_bytes, least, options.max_sequences);
-  std::vector<uint32_t> counts = KvBlockCounts(
-      layout, bytes - newest_bytes - StateBytes(layout, states), least_context, step_tokens);
-  const uint64_t context = std::min(wanted_context, layout.SequenceTokens(counts[0]));
-  return KvSize{std::move(counts), static_cast<uint32_t>(context), states};
+  // Stages exist for contexts that outgrow one machine, so theirs comes first. A quarter of the
+  // memory stays for the windows and states of other sequences.
+  const uint64_t staged_context =
+      options.make_staged_runner == nullptr
+          ? 0
+          : std::min(wanted_context, KvSequenceTokens(layout, block_bytes / 4 * 3, step_tokens));
+  KvSize size =
+      DivideOnce(layout, bytes - newest_bytes, std::max(least_context, staged_context), options);
+  size.context_tokens =
+      static_cast<uint32_t>(std::min(wanted_context, layout.SequenceTokens(size.block_counts[0])));
+  return size;
 }
 
 Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const KvSize& plain,

@@ -54,8 +54,12 @@ Status CheckStageAccess(const ServerAddress& address, const ControlLogin& login)
 }
 
 void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags& flags,
-                  const ModelSource& source, WorkerTeam& team) {
+                  WorkerTeam& team) {
   LogLine(fmt::format("a server has connected from {}", peer));
+  // Opened for each server, which may have restarted because the model's files were replaced.
+  const StatusOr<std::unique_ptr<ModelSource>> opened = OpenWhole(flags, flags.models_dir);
+  if (!opened.ok()) return LogLine(fmt::format("cannot serve it: {}", MessageOf(opened.status())));
+  const ModelSource& source = **opened;
   const auto read_config = [&source](uint32_t context_tokens) {
     return ReadStagedConfig(source.gguf(), context_tokens);
   };
@@ -72,7 +76,8 @@ void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags
 
 Status RunStage(StageConfig config) {
   const std::optional<ServerAddress> address = ParseServerAddress(config.listen, kStagePort);
-  if (!address.has_value()) {
+  const bool is_only_port = config.listen.find_first_not_of("0123456789") == std::string::npos;
+  if (!address.has_value() || is_only_port) {
     return InvalidArgument("--listen {}: write HOST:PORT, such as 0.0.0.0:{}", config.listen,
                            kStagePort);
   }
@@ -87,16 +92,17 @@ Status RunStage(StageConfig config) {
   // glibc would reserve 64 MiB of addresses for each thread that allocates.
   if (AreAddressesLimited()) mallopt(M_ARENA_MAX, 1);
   const std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(flags.path);
-  KV_ASSIGN_OR_RETURN(const auto source, OpenWhole(flags, flags.models_dir));
+  KV_ASSIGN_OR_RETURN(auto source, OpenWhole(flags, flags.models_dir));
   PrintWarnings(*source);
   KV_RETURN_IF_ERROR(source->Explain(ReadStagedConfig(source->gguf()).status()));
   KV_ASSIGN_OR_RETURN(int thread_count, ApplyMachineFlags(flags));
   if (flags.threads == 0)
     thread_count = ThreadCountFor(WeightCountOf(source->gguf()), thread_count);
   KV_ASSIGN_OR_RETURN(const auto team, StartTeam(flags, thread_count));
+  source.reset();
 
   const auto serve = [&](StageStream& stream, const std::string& peer) {
-    ServeAsStage(stream, peer, flags, *source, *team);
+    ServeAsStage(stream, peer, flags, *team);
   };
   KV_ASSIGN_OR_RETURN(const auto listener,
                       StageListener::Listen(address->Text(), login, stages::kVersion, serve));

@@ -9,6 +9,7 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kMaxQueuedBytes = size_t{16} << 20;
+constexpr int64_t kMaxSilentBeats = kStageSilence.count();  // A beat takes a second.
 
 // The checksum of TCP is too weak for bytes that the stores will keep under a valid name.
 uint64_t ChecksumOf(const StageFrame& frame) {
@@ -35,7 +36,7 @@ StageLink::~StageLink() {
 void StageLink::Send(stages::Packet packet) {
   StageFrame frame = {stages::Encode(packet.message), std::move(packet.payload)};
   MutexLock lock(mutex_);
-  // A stage does not listen while it waits here, so it would never notice that its server hangs.
+  // This wait counts as silence, because a stage does not call Receive meanwhile.
   while (!is_closed_ && queued_bytes_ > kMaxQueuedBytes) {
     ++waiting_count_;
     queue_changed_.Wait(mutex_);
@@ -70,7 +71,7 @@ StatusOr<stages::Packet> StageLink::Receive() {
     ++waiting_count_;
     const bool is_open = stream_.Read(&frame);
     --waiting_count_;
-    if (silent_beats_.exchange(0) > kStageSilence.count()) {
+    if (silent_beats_.exchange(0) > kMaxSilentBeats) {
       return Internal("it was silent for {} seconds", kStageSilence.count());
     }
     if (!is_open) return Internal("the connection has ended");
@@ -123,7 +124,7 @@ void StageLink::WatchForSilence() {
     MutexLock lock(mutex_);
     while (!is_closed_) {
       if (closed_.WaitUntil(mutex_, std::chrono::steady_clock::now() + beat_)) continue;
-      if (waiting_count_ > 0 && ++silent_beats_ > kStageSilence.count()) break;
+      if (waiting_count_ > 0 && ++silent_beats_ > kMaxSilentBeats) break;
     }
   }
   Close();

@@ -43,6 +43,14 @@ bool TakeBytes(void* to, size_t size, std::string_view& in) {
   return true;
 }
 
+// These items take several times as much memory as bytes of a message, so their lists are limited.
+template <typename Item>
+constexpr uint32_t kMaxItems = UINT32_MAX;
+template <>
+constexpr uint32_t kMaxItems<Sequence> = kMaxSequences;
+template <>
+constexpr uint32_t kMaxItems<std::vector<BlockId>> = kMaxKvGroups;
+
 // A list grows only with the items that are there, whatever count it announces.
 template <typename T>
 bool Take(T& value, std::string_view& in) {
@@ -52,7 +60,7 @@ bool Take(T& value, std::string_view& in) {
   } else if constexpr (List<T>) {
     using Item = typename T::value_type;
     uint32_t count = 0;
-    if (!Take(count, in)) return false;
+    if (!Take(count, in) || count > kMaxItems<Item>) return false;
     if constexpr (Number<Item>) {
       if (count > in.size() / sizeof(Item)) return false;
       value.resize(count);

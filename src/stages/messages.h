@@ -25,6 +25,7 @@
 namespace kvasir::stages {
 
 inline constexpr uint32_t kVersion = 1;
+inline constexpr uint32_t kMaxSequences = 1024;  // In one step.
 
 // Either side sends it after a second without another message.
 struct Alive {};

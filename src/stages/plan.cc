@@ -73,7 +73,7 @@ class StagePlanner {
       if (offer.outline_hash != outline_hash) {
         return InvalidArgument(
             "{} has another model, or another type of it; give it the same MODEL, and --fast if "
-            "the server has it",
+            "the server has it, and restart it",
             chain_.NameOf(stage));
       }
       // The server's working memory is an upper estimate. The stage checks its own need later.
@@ -152,7 +152,7 @@ class StagePlanner {
           "lower --kv-memory or --ctx, or use a smaller type of the model",
           NameOf(m), ShownBytes(machines_[m].available_bytes), ShownBytes(bytes), ranges[m].begin,
           ranges[m].end - 1, ShownBytes(own.weight_bytes),
-          are_given ? "change --stage-layers" : "add a stage");
+          are_given ? "change --stage-layers" : "give it more memory, add a stage");
     }
     return OkStatus();
   }

@@ -112,8 +112,13 @@ StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
   const KvLayout layout = KvLayoutFor(config, kUnitTokens);
   const uint32_t rows = std::min(kRows, config.context_length);
   const std::vector<BlockId> blocks = {BlockId{0}, BlockId{1}, BlockId{2}, BlockId{3}};
-  const stages::Allocate sizes = {"", std::vector<uint32_t>(layout.group_count(), 4), 4, 1, rows, 1,
-                                  1};
+  const stages::Allocate sizes = {.kv_types = "",
+                                  .block_counts = std::vector<uint32_t>(layout.group_count(), 4),
+                                  .state_count = 4,
+                                  .sequence_ids = 1,
+                                  .max_rows = rows,
+                                  .max_sequences = 1,
+                                  .max_logits_rows = 1};
   KV_ASSIGN_OR_RETURN(const auto runner, RangeRunner::Create(config, weights, layout, sizes, team));
 
   const std::vector<TokenId> tokens(rows);

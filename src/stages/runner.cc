@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "engine/loaded_model.h"
+#include "io/log.h"
 
 namespace kvasir {
 namespace {
@@ -57,6 +58,7 @@ StatusOr<std::unique_ptr<ModelRunner>> StagedRunner::Create(const ModelConfig& c
                                   .max_logits_rows = limits.max_logits_rows};
   const std::string root = ToHex(KvRootOf(weights.digest(), config, cache.layout, ""));
   for (size_t stage = 0; stage < chain.size(); ++stage) {
+    LogLine(fmt::format("waiting for {} to load its layers", chain.NameOf(stage)));
     KV_ASSIGN_OR_RETURN(const stages::Ready ready, chain.Ask<stages::Ready>(stage, sizes));
     if (ready.kv_root == root) continue;
     return InvalidArgument(

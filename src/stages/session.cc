@@ -21,7 +21,7 @@ Status Invalid(std::string_view what) {
 
 // The bounds are above all that the options of `kvasir serve` allow.
 bool AreValid(const stages::Allocate& sizes, const KvLayout& layout) {
-  constexpr uint32_t kMaxSequences = 1024, kMaxRows = 1 << 16, kMaxOthers = 1 << 17;
+  constexpr uint32_t kMaxRows = 1 << 16, kMaxOthers = 1 << 17;
   const auto is_within = [](uint64_t value, uint64_t most) { return value >= 1 && value <= most; };
   return sizes.block_counts.size() == layout.group_count() &&
          std::ranges::all_of(sizes.block_counts,
@@ -29,7 +29,7 @@ bool AreValid(const stages::Allocate& sizes, const KvLayout& layout) {
          (layout.has_states() ? is_within(sizes.state_count, kMaxKvBlocks / layout.state_pieces())
                               : sizes.state_count == 0) &&
          is_within(sizes.max_rows, kMaxRows) &&
-         is_within(sizes.max_sequences, std::min(kMaxSequences, sizes.max_rows)) &&
+         is_within(sizes.max_sequences, std::min(stages::kMaxSequences, sizes.max_rows)) &&
          is_within(sizes.max_logits_rows, kMaxOthers) && is_within(sizes.sequence_ids, kMaxOthers);
 }
 

@@ -43,6 +43,17 @@ std::vector<stages::Packet> ValidSession(const StagedModel& model, const KvLayou
           {stages::Step{{next, other}}, rows(10)}};
 }
 
+TEST(StageMessages, ListsThatWouldSwellInMemoryAreRefused) {
+  stages::Step step;
+  step.sequences.resize(stages::kMaxSequences);
+  step.sequences[0].blocks.resize(kMaxKvGroups);
+  EXPECT_TRUE(stages::Decode(stages::Encode(step)).has_value());
+  step.sequences[0].blocks.emplace_back();
+  EXPECT_FALSE(stages::Decode(stages::Encode(step)).has_value());
+  step.sequences.assign(stages::kMaxSequences + 1, {});
+  EXPECT_FALSE(stages::Decode(stages::Encode(step)).has_value());
+}
+
 // False if the packet is no message any more.
 bool Mutate(stages::Packet& packet, Rng& rng) {
   std::string head = stages::Encode(packet.message);

@@ -166,6 +166,17 @@ class Features(StagesCase):
                 found.append((answer, cached, blocks))
             self.assertEqual(found[1], found[0], name)
 
+    def test_windows_and_states_leave_most_of_the_memory_to_the_context(self) -> None:
+        for name in ("gemma3", "qwen3_5"):
+            family = golden_family(name)
+            family["config"].get("text_config", family["config"])["max_position_embeddings"] = 1 << 20
+            model = family_folder.write_folder(family, self.work / name)
+            contexts = []
+            for stages in ([], [self.stage(model)]):
+                with self.serve(model, stages, "--kv-memory", "16M") as server:
+                    contexts.append(server.request("GET", "/v1/models")[2]["data"][0]["max_model_len"])
+            self.assertGreater(contexts[1], 0.7 * contexts[0], name)
+
     def test_keys_have_their_own_caches_behind_a_router(self) -> None:
         model = self.model("llama")
         body = {"prompt": tokens(1), "max_tokens": 5, "temperature": 0}
@@ -207,6 +218,7 @@ class Starting(StagesCase):
         self.fails("serve", model, "--stages", f"{address},", says="HOST:PORT")
         self.fails("serve", model, "--stage-layers", "1,2", says="needs --stages")
         self.fails("stage", model, "--listen", f"0.0.0.0:{free_port()}", says="needs a password")
+        self.fails("stage", model, "--listen", "7480", says="HOST:PORT")
         self.fails("stage", model, "--listen", "a:b", says="HOST:PORT")
 
     def test_a_stage_that_does_not_fit_is_named_and_waits_for_the_next_server(self) -> None:
@@ -223,7 +235,8 @@ class Starting(StagesCase):
         weights[-2] ^= 1
         (other / "model.safetensors").write_bytes(weights)
         self.refused(other, *staged, says=[f"{name} has other weights", "the same model file"])
-        with self.serve(model, [stage]) as server:
+        (other / "model.safetensors").replace(model / "model.safetensors")
+        with self.serve(model, [stage]) as server:  # The stage takes the new weights without a restart.
             ask(server, tokens(1))
 
     def test_a_stage_with_little_memory_gets_few_layers(self) -> None:
@@ -311,6 +324,35 @@ class Faults(StagesCase):
                     found = [ask(server, prompt) for prompt in asked]
                     self.assertEqual([answer for answer, _ in found], [ask(alone, prompt)[0] for prompt in asked])
                     self.assertGreater(sum(cached["disk"] for _, cached in found), 0)
+
+    def test_a_router_moves_a_stream_to_another_server(self) -> None:
+        model = self.model("llama")
+        body = {"prompt": tokens(1, 150), "max_tokens": 300, "ignore_eos": True, "temperature": 0}
+        row_bytes = 4 * golden_family("llama")["config"]["hidden_size"]
+        broken = []
+
+        class Link(TcpProxy):
+            """The first link that carries the prompt and part of the answer breaks."""
+
+            sent_bytes = 0
+
+            def passes(self, client, server, data):
+                self.sent_bytes += len(data)
+                if not broken and self.sent_bytes > 300 * row_bytes:
+                    broken.append(self)
+                return self not in broken
+
+        links = [self.enterContext(Link(self.stage(model).port)) for _ in range(2)]
+        with self.serve(model, links[:1]) as one, self.serve(model, links[1:]) as two, \
+                Router(one.url, two.url) as router, Stream(router, "/v1/completions", body) as stream:
+            self.assertEqual(stream.open(), 200)
+            events = list(stream.events())
+            failed, other = (one, two) if broken == links[:1] else (two, one)
+            self.ends_for(failed, broken[0])
+            self.assertEqual([event for event in events if "error" in event], [])
+            self.assertEqual("".join(event["choices"][0]["text"] for event in events[:-1]),
+                             other.post("/v1/completions", body)["choices"][0]["text"])
+            self.assertRegex(failed.log_text(), r"end=stage_failed .*prompt_tokens=150 .*generated_tokens=[1-9]")
 
     def test_silence_ends_a_server_and_frees_a_stage_but_idleness_does_not(self) -> None:
         model = self.model("llama")

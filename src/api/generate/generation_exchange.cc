@@ -514,7 +514,9 @@ void GenerationExchange::Fail(const ApiError& error) {
   for (Part& part : parts_) part.stream = nullptr;
   if (!open_) return call_.Fail(error);
   const HttpCork cork(*call_.exchange);
-  if (is_framed() && call_.service.draining() && error.status == ShuttingDown().status) {
+  // A stage's failure ends the requests before the server has begun to drain.
+  const bool is_leaving = call_.service.draining() || Total().end == RequestEnd::kStageFailed;
+  if (is_framed() && is_leaving && error.status == ShuttingDown().status) {
     call_.exchange->OnDisconnect([self = shared_from_this()] {});  // Keeps the answer listed.
     delivery_->HandOver();
     return RecordEnd(kHandedOver, Total(), "handed over to the router");
@@ -587,6 +589,9 @@ void GenerationExchange::Complete() {
   }
   if (total.end == RequestEnd::kNoMemory) {
     return Fail(NotAvailable("The server has no memory to encode an image; try a smaller one"));
+  }
+  if (total.end == RequestEnd::kStageFailed) {
+    return Fail(NotAvailable("A stage of this server has failed; retry once it has restarted"));
   }
   if (total.end != RequestEnd::kFinished || !unsent_.empty()) return Fail(ShuttingDown());
   Explanation explanation = explain_ ? Explain(total) : Explanation();
