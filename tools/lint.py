@@ -150,6 +150,7 @@ def unit_of(path: str) -> str:
 def tidy(paths: list[str], checked: list[str]) -> bool:
     """Runs clang-tidy on `paths`. It also reports what it finds in other files of `checked`."""
     flags = compile_flags()
+    flags["cmake/single_threaded.cc"] = ("-std=c++20",)  # A toolchain file adds it to each link, so no target has it.
     groups: dict[tuple[str, Flags], list[str]] = {}
     for path in dict.fromkeys(includer_of(path) if path.endswith(".inl") else path for path in paths):
         source = source_for(path, list(flags)) if path.endswith(".h") else path

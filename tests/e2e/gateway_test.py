@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import redis
-from cli_harness import ProgramTest, clean_environment, freeze, make_certificate, process_file, wait_until
+from cli_harness import ProgramTest, clean_environment, freeze, kvasir, make_certificate, process_file, wait_until
 from support.cluster import Process
 from support.gateway_harness import MIB, NIL, OK, Client, Gateways, encoded, metric
 from support.ports import free_port
@@ -423,7 +423,9 @@ class GatewayTest(ProgramTest):
         self.fails("gateway", node.url.replace("node", "redis"), says="node://HOST:PORT")
         self.fails("gateway", node.url, "--listen", f"127.0.0.1:{node.port}", says="--listen")
         # The variable is the node's, so its wrong value is not even read.
-        self.fails("gateway", node.url, "--copies", "2", says="--copies 2", env=clean_environment(KVASIR_LISTEN="no:port"))
+        done = kvasir("gateway", node.url, "--copies", "2", env=clean_environment(KVASIR_LISTEN="no:port"))
+        self.assertEqual(done.returncode, 2)
+        self.assertRegex(done.stderr.decode(), r"\A.* KVASIR_LISTEN: this setting is ignored.*\nkvasir: .*--copies 2.*\n\Z")
         self.fails("store", "--listen", f"127.0.0.1:{free_port()}", "--redis-port", str(free_port()), "--etcd", self.all.etcd.url,
                    says="kvasir gateway")
 
