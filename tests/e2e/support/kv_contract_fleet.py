@@ -124,8 +124,12 @@ class Fleet(contextlib.ExitStack):
             self.restart(member)
         may_be_swept = any(map(self.will_sweep_a_root, self.members))
         text = text or f"{next(self.numbers)} ".ljust(PROMPT_TOKENS, "x")
-        path = "/v1/chat/completions" if self.is_in_group(who, salt) else "/v1/completions"
-        reply = member.server.post(path, {**self.body_of(text, who, salt), "max_tokens": 0}, key(who))
+        body = self.body_of(text, who, salt)
+        if self.is_in_group(who, salt):
+            path, body = "/v1/responses", {"input": body["messages"], "store": False, "prompt_cache_options": {"prewarm": True}}
+        else:
+            path, body = "/v1/completions", {**body, "max_tokens": 0}
+        reply = member.server.post(path, body, key(who))
         places = [place for place in reply.get("not_saved", []) if place["store"] == self.store.kind]
         self.log(member.name, "prewarms", text[:3], who, repr(salt), places)
         assert all(place["address"] and place["reason"] for place in places), "rule 6: a place has no address or reason"
