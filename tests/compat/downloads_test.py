@@ -18,6 +18,8 @@ from support.hub_mock import Hub  # harness has put tests/e2e on the path.
 
 FILE = "m-Q8_0.gguf"
 KEPT_BYTES = 5000
+# A start that probes the weights again passes over a bad commit too. These words tell that it has read the grade instead.
+REASON, RECORDED_REASON = "not numbers", "not numbers, as recorded"
 
 
 @contextlib.contextmanager
@@ -56,7 +58,7 @@ def observe_grades():
             logits[name] = home.logits(name)
             hub.repos[branch] = files | {weights: files[weights].replace(one * 64, nan * 64)}
             done = cli.kvasir("logits", name, "--tokens", str(TOKENS[0]), env=home.environment)
-            assert b"start again" in done.stderr, done.stderr
+            assert REASON.encode() in done.stderr, done.stderr
         for grade, stamp, placeholder in list(versions_in(home)):
             if grade.exists():
                 grade.with_name(placeholder).write_text(grade.read_text().replace(stamp, "STAMP"))
@@ -67,7 +69,7 @@ def observe_grades():
 def restore_grades(home):
     for grade, stamp, placeholder in versions_in(home):
         if (recorded := grade.with_name(placeholder)).exists():
-            grade.write_text(recorded.read_text().replace("STAMP", stamp))
+            grade.write_text(recorded.read_text().replace("STAMP", stamp).replace(REASON, RECORDED_REASON))
             recorded.unlink()
 
 
@@ -104,18 +106,24 @@ class DownloadsTest(unittest.TestCase):
         home.restore(record)
         return home
 
+    def log_of_start(self, home, name):
+        done = cli.kvasir("logits", name, "--tokens", str(TOKENS[0]), env=home.environment)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stderr.decode()
+
     def test_a_commit_that_has_computed_nan_is_not_tried_again(self):
         for record in entries("downloads", "grades"):
             home = self.restored(record)
             restore_grades(home)
+            for name in record["logits"]:
+                self.assertIn(RECORDED_REASON, self.log_of_start(home, name))
             self.assertEqual({name: home.logits(name) for name in record["logits"]}, record["logits"])
 
-    def test_only_the_grade_reveals_such_a_commit(self):
+    def test_without_its_grade_such_a_commit_is_probed_again(self):
         for record in entries("downloads", "grades"):
             home = self.restored(record)  # Under the placeholder's name, a grade is not found.
             for name in record["logits"]:
-                with self.assertRaisesRegex(AssertionError, "start again"):
-                    home.logits(name)
+                self.assertIn(f"{REASON} (after token", self.log_of_start(home, name))
 
     def test_a_part_resumes_by_its_checksum_from_another_server_and_commit(self):
         file = gguf_bytes()
