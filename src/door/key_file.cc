@@ -125,7 +125,7 @@ bool IsInOtherScript(std::string_view line) {
   return std::ranges::any_of(line, [](unsigned char c) { return c > 0xC3; });
 }
 
-// Whoever writes cache=off wants no sharing, but all such keys would form a group.
+// cache=off is meant to prevent sharing, but all such keys would form a group.
 bool IsLikeSwitch(std::string_view value) {
   const auto words = {"on",    "off",  "yes",  "no",       "true",
                       "false", "none", "null", "disabled", "private"};

@@ -184,7 +184,7 @@ class Weights {
   HugeBuffer buffer_;
   std::shared_ptr<const void> owner_;
   LayerRange layers_;
-  std::vector<PartWeights> parts_;  // Of all layers.
+  std::vector<PartWeights> parts_;  // The parts of all layers.
   PackedMatrix token_embedding_;
   LayerEmbeddingWeights layer_embedding_;
   DiskTable table_;

@@ -60,8 +60,8 @@ class StageChain {
   std::vector<LayerRange> ranges() const;
 
   struct StepState {
-    size_t row_bytes = 0;     // Of the rows between two stages.
-    size_t result_bytes = 0;  // Of the last stage's rows.
+    size_t row_bytes = 0;     // The size of the rows between two stages.
+    size_t result_bytes = 0;  // The size of the last stage's rows.
     TimeUs server_us = 0;     // The time that the server's layers took.
     TimeUs stages_us = 0;     // The same for all stages that have ended the step.
     std::string result = {};

@@ -49,7 +49,7 @@ std::vector<LayerRange> ChooseRanges(std::span<const LayerNeeds> layers,
                                      std::span<const StageRoom> machines, uint64_t kv_bytes) {
   struct Best {
     Burden worst = {HUGE_VAL, HUGE_VAL};
-    uint32_t begin = 0;  // Of the last range.
+    uint32_t begin = 0;  // The first layer of the last range.
   };
   const auto layer_count = static_cast<uint32_t>(layers.size());
   // best[m][n] is the best way to give the first n layers to the first m machines.
