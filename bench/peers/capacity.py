@@ -6,7 +6,8 @@ A turn is good if it meets --ttft and --speed; refused and unfinished turns are 
 
   chats      Each user holds short chats behind a shared system prompt, and pauses between turns. All fit in memory.
   returning  Each user comes back to a long history that was sent beforehand. Every server has KV memory for
-             --kv-tokens, which a few users fill. Kvasir also runs after a restart, and without its disk cache.
+             --kv-tokens, which a few users fill. Kvasir also runs after a restart and without its disk cache,
+             and llama-server also with a slot for each user.
   summaries  Four clients send new texts without a pause, so no cache can help. The result is answers a minute.
 
 Without --url, it starts Kvasir with its defaults but without speculation, and a further server for each --serve, --llama

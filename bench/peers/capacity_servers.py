@@ -61,14 +61,12 @@ def kvasir(options: argparse.Namespace, more: list[str], stack: contextlib.ExitS
     return Candidate(lambda _: running(engines.Server(command)), restarts)
 
 
-def llama(workload: Workload, command: list[str], users: int) -> contextlib.AbstractContextManager[Running]:
-    """Each user has a slot, as far as --kv-tokens allows. The prompt cache would be further memory, so that option turns it off."""
+def llama(workload: Workload, command: list[str], kv_tokens: int | None, users: int) -> contextlib.AbstractContextManager[Running]:
+    """Each user has a slot, as far as `kv_tokens` allows."""
     options, context = workload.options, workload.context_tokens()
     program, *more = command
-    slots = users
-    if options.kv_tokens:
-        slots = max(1, min(users, options.kv_tokens // context))
-        context = options.kv_tokens // slots
+    slots = max(1, min(users, kv_tokens // context)) if kv_tokens else users
+    if options.kv_tokens:  # Its prompt cache would be further KV memory.
         more = ["--cache-ram", "0", "--threads-http", str(users + 2), *more]
     return running(engines.llama_server([program, *more], options.model, len(os.sched_getaffinity(0)), None, context, slots))
 
@@ -101,7 +99,10 @@ def candidates(workload: Workload, stack: contextlib.ExitStack) -> dict[str, Can
     for more in options.serve:
         found[shlex.join(["Kvasir", *more])] = kvasir(options, more, stack)
     for program, *more in options.llama:
-        found[shlex.join(["llama-server", *more])] = Candidate(functools.partial(llama, workload, [compare.program(program), *more]))
+        name, start = shlex.join(["llama-server", *more]), functools.partial(llama, workload, [compare.program(program), *more])
+        found[name] = Candidate(functools.partial(start, options.kv_tokens))
+        if options.kv_tokens:
+            found[f"{name}, with ample memory"] = Candidate(functools.partial(start, None))
     for command in options.vllm:
         found[shlex.join(["vLLM", *command[2:]])] = vllm(workload, command, stack)
     return found
