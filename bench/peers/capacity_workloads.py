@@ -20,6 +20,11 @@ def words(seed: int | str, count: int) -> str:
     return " ".join(random.Random(seed).choices(WORDS, k=count))
 
 
+def rate_options(needed_rate: float) -> list[object]:
+    """Without a rate of requests, AIPerf spins on a core. This one is high enough to delay nobody."""
+    return ["--request-rate", max(20, 2 * needed_rate), "--arrival-pattern", "constant"]
+
+
 def script_options(folder: pathlib.Path, chats: list[list[dict[str, Any]]]) -> list[object]:
     """Lets AIPerf play each of these chats once, and begin them in this order."""
     path = folder / "chats.jsonl"
@@ -69,8 +74,7 @@ class Workload:
 
     def pausing_options(self, users: int, ramp_s: float) -> list[object]:
         return ["--system-prompt", self.system_prompt(), "--concurrency", users, "--concurrency-ramp-duration", ramp_s,
-                # Without a rate, AIPerf spins on a core while its users pause.
-                "--request-rate", max(20, 2 * users / self.options.pause), "--arrival-pattern", "constant"]
+                *rate_options(users / self.options.pause)]
 
 
 class Chats(Workload):
@@ -150,7 +154,7 @@ class Summaries(Workload):
         options = self.options
         chats = [[{"text": words(f"{seed} {number}", options.question), "output_length": options.answer}]
                  for number in range(users * options.turns)]
-        return ["--concurrency", users, *script_options(folder, chats)]
+        return ["--concurrency", users, *rate_options(users), *script_options(folder, chats)]
 
 
 WORKLOADS: dict[str, type[Workload]] = {"chats": Chats, "returning": Returning, "summaries": Summaries}
