@@ -6,17 +6,20 @@
 Each process has one thread and a core of its own. Servers have a fresh disk cache, and the rounds alternate.
 With --slowdown N, processes are not pinned. Instead each computes N times more slowly and sleeps for the difference,
 so that more processes than cores fit. The output then shows for each process that it was slowed.
+With --llama, llama-server takes turns too: alone, and with all layers on as many of its RPC servers.
 """
 
 import argparse
 import collections
 import concurrent.futures
 import contextlib
+import functools
 import json
 import os
 import pathlib
 import random
 import re
+import shlex
 import signal
 import statistics
 import tempfile
@@ -24,20 +27,25 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from http_client import READY, Service, open_reply, request
+from http_client import READY, Service, is_up, open_reply, request
 
 # isort: split
 from support.fault_proxy import TcpProxy
+from support.launcher import listens
 from support.ports import free_port
 
 DECODED_TOKENS = 24
 WAITING = r"waiting for a server at \S+:(?P<port>\d+)"
 
 
+def on_core(number: int, command: list[object]) -> list[object]:
+    return ["taskset", "-c", sorted(os.sched_getaffinity(0))[number], *command]
+
+
 def launch(options: argparse.Namespace, number: int, words: list[object], ready: str) -> Service:
     command = [options.kvasir, words[0], options.model, "--threads", 1, *words[1:]]
     if not options.slowdown:
-        return Service(["taskset", "-c", sorted(os.sched_getaffinity(0))[number], *command], ready)
+        return Service(on_core(number, command), ready)
     return Service(command, ready, env={**os.environ, "LD_PRELOAD": options.slow_cpu, "SLOWDOWN": str(options.slowdown)})
 
 
@@ -122,6 +130,30 @@ def measure(options: argparse.Namespace, count: int) -> tuple[dict[str, float], 
     return figures, reply["choices"]
 
 
+def measure_llama(options: argparse.Namespace, count: int) -> dict[str, float]:
+    """Beside RPC servers, llama-server only coordinates, so it needs no core of its own."""
+    program, *more = options.llama
+    port, rpc_ports = free_port(), [free_port() for _ in range(count if count > 1 else 0)]
+    command: list[object] = [program, "-m", options.model, "-t", 1, "-c", options.tokens + 256, "-np", 1, "--port", port, *more]
+    with contextlib.ExitStack() as stack:
+        processes = []
+        for number, rpc_port in enumerate(rpc_ports):
+            worker = on_core(number, [pathlib.Path(program).with_name("ggml-rpc-server"), "-t", 1, "-p", rpc_port])
+            processes.append(stack.enter_context(Service(worker)))
+            processes[-1].wait_for(functools.partial(listens, rpc_port), "its port")
+        addresses = ",".join(f"127.0.0.1:{rpc_port}" for rpc_port in rpc_ports)
+        server = stack.enter_context(Service([*command, "--rpc", addresses, "-ngl", 999] if rpc_ports else on_core(0, command)))
+        server.wait_for(functools.partial(is_up, port), "the model")
+
+        def timings(prompt: list[int], tokens: int) -> Any:
+            body = {"prompt": prompt, "max_tokens": tokens, "ignore_eos": True}
+            return json.loads(request(port, "POST", "/v1/completions", body, timeout=3600)[1])["timings"]
+
+        return {"llama.cpp: cold TTFT, s": timings(prompt_of(0, options.tokens), 1)["prompt_ms"] / 1000,
+                "llama.cpp: one stream, tokens/s": timings(prompt_of(1, 4), DECODED_TOKENS)["predicted_per_second"],
+                "llama.cpp: largest peak memory, MiB": max(map(peak_mib, [server, *processes]))}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("model")
@@ -134,7 +166,10 @@ def main() -> None:
     parser.add_argument("--gigabit", action="store_true", help="a proxy adds 1 ms each way, and limits replies to 1 Gbit/s")
     parser.add_argument("--slowdown", type=int, default=0)
     parser.add_argument("--slow-cpu", default="build/release/bench/cores/libslow_cpu.so", help="./dev build release slow_cpu")
+    parser.add_argument("--llama", type=shlex.split, metavar="'PROGRAM [OPTION...]'", help="a llama-server with ggml-rpc-server beside it")
     options = parser.parse_intermixed_args()
+    if options.llama and (options.slowdown or options.gigabit):
+        parser.error("--slowdown and --gigabit would slow only Kvasir; leave them or --llama out")
     counts = (1, options.processes)
     figures: dict[str, dict[int, list[float]]] = collections.defaultdict(lambda: collections.defaultdict(list))
     answers = []
@@ -142,6 +177,8 @@ def main() -> None:
         for count in counts:
             own, answer = measure(options, count)
             answers.append(answer)
+            if options.llama:
+                own |= measure_llama(options, count)
             for name, value in own.items():
                 figures[name][count].append(value)
     assert all(answer == answers[0] for answer in answers), "the answers differ"
