@@ -1,17 +1,22 @@
 #!/usr/bin/env python3
 """Finds how many users a server can serve, with NVIDIA's AIPerf.
 
-A turn is good if it meets --ttft and --speed; refused and unfinished turns are not. The capacity is the most users with
-90 % good turns. Without --users, it searches for each server's capacity until that is known within a quarter. The workloads:
+A turn is good if it meets --ttft and --speed; refused and unfinished turns are
+not. The capacity is the most users with 90 % good turns. Without --users, it
+searches for each server's capacity until that is known within a quarter.
+The workloads:
 
-  chats      Each user holds short chats behind a shared system prompt, and pauses between turns. All fit in memory.
-  returning  Each user comes back to a long history that was sent beforehand. Every server has KV memory for
-             --kv-tokens, which a few users fill. Kvasir also runs after a restart and without its disk cache,
+  chats      Each user holds short chats behind a shared system prompt, and
+             pauses between turns. All fit in memory.
+  returning  Each user comes back to a long history that was sent beforehand.
+             Every server has KV memory for --kv-tokens, which a few users
+             fill. Kvasir also runs after a restart and without its disk cache,
              and llama-server also with a slot for each user.
-  summaries  Four clients send new texts without a pause, so no cache can help. The result is answers a minute.
+  summaries  Four clients send new texts without a pause, so no cache can help.
+             The result is answers a minute.
 
-Without --url, it starts Kvasir with its defaults but without speculation, and a further server for each --serve, --llama
-and --vllm.
+Without --url, it starts Kvasir with its defaults but without speculation, and
+a further server for each --serve, --llama and --vllm.
 """
 
 import argparse
@@ -109,9 +114,9 @@ def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="./dev bench capacity", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     small = "HuggingFaceTB/SmolLM2-135M-Instruct"
     parser.add_argument("model", nargs="?", default=small, metavar="MODEL", help="with --url, its name there (%(default)s)")
-    parser.add_argument("--workload", choices=WORKLOADS, default="chats", help="(%(default)s)")
+    parser.add_argument("--workload", choices=WORKLOADS, default="chats", help="one of those above (%(default)s)")
     parser.add_argument("--url", help="measure only this running server; its key is read from KVASIR_API_KEY")
-    parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM")
+    parser.add_argument("--kvasir", default="build/release/kvasir", metavar="PROGRAM", help="the Kvasir to start (%(default)s)")
     parser.add_argument("--serve", type=shlex.split, action="append", default=[], metavar="'OPTION...'",
                         help="also measure Kvasir with these options, as in --serve='--min-speed 10'")
     parser.add_argument("--llama", type=shlex.split, action="append", default=[], metavar="'PROGRAM [OPTION...]'",
@@ -124,7 +129,8 @@ def make_parser() -> argparse.ArgumentParser:
     for name, (kind, meaning) in NUMBERS.items():
         defaults = ", ".join(f"{key}: {workload.DEFAULTS[name]:g}" for key, workload in WORKLOADS.items() if name in workload.DEFAULTS)
         parser.add_argument(flag_of(name), type=kind, metavar="N", help=f"{meaning} ({defaults})")
-    parser.add_argument("--chart", type=pathlib.Path, default="build/capacity.svg", metavar="FILE", help="(%(default)s)")
+    parser.add_argument("--chart", type=pathlib.Path, default="build/capacity.svg", metavar="FILE",
+                        help="where to draw the results (%(default)s)")
     return parser
 
 
