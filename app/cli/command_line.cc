@@ -164,10 +164,21 @@ std::vector<std::string> NamesOf(const CLI::Option& option) {
   return names;
 }
 
+bool ServeHas(CommandTree& tree, const std::string& option) {
+  for (size_t i = 0; i < tree.size(); ++i) {
+    if (tree.path(i) == Args{"serve"}) return tree.app(i).get_option_no_throw(option) != nullptr;
+  }
+  return false;
+}
+
 // The hint for an unknown option. One letter is near every other, so short names are left out.
-std::string OptionHint(const std::string& typed, const CLI::App& app) {
+std::string OptionHint(const std::string& typed, const CLI::App& app, CommandTree& tree) {
   if (typed == "--fast" && app.get_name() == "pull")
     return "; write MODEL:R8 to get the weights that --fast uses";
+  if ((typed == "--host" || typed == "--port") && app.get_option_no_throw("--listen") != nullptr)
+    return "; give the address as --listen HOST:PORT";
+  if (app.get_name() == "stage" && ServeHas(tree, typed))
+    return "; it is an option of the server, `kvasir serve`";
   std::vector<std::string> names;
   for (const CLI::Option* option : app.get_options()) {
     if (option->get_group().empty()) continue;  // Retired.
@@ -238,7 +249,7 @@ StatusOr<std::optional<Located>> Locate(CommandTree& tree, const Args& args) {
     }
     if (arg.rfind("--config=", 0) == 0) continue;
     if (arg.size() > 1 && arg[0] == '-') {
-      const std::string hint = OptionHint(arg, tree.root());
+      const std::string hint = OptionHint(arg, tree.root(), tree);
       return InvalidArgument(
           "unknown option {} before a command{}", arg,
           hint.empty() ? "; the command comes first, as in `kvasir serve MODEL`" : hint);
@@ -618,7 +629,7 @@ StatusOr<Args> SurplusWords(CommandTree& tree, size_t command) {
     const bool passes_on = tree.command(command).passes_arguments_on();
     return InvalidArgument("{}: unknown option {}{}{}", JoinTexts(tree.path(command), " "), option,
                            passes_on ? "; options to pass on come after --" : "",
-                           OptionHint(option, app));
+                           OptionHint(option, app, tree));
   }
   if (mark != words.end()) words.erase(mark);
   return words;

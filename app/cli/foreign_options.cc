@@ -186,7 +186,7 @@ constexpr ForeignOption kForeignOptions[] = {
     NeedlessFlag("--mmproj-auto", "a repository's vision encoder is fetched by default"),
     Same("-mm -mmu --mmproj-url", "--mmproj"),
     NeedlessFlag("--enable-expert-parallel --disable-custom-all-reduce",
-                 "a model runs on one device"),
+                 "each layer runs on one device"),
     NeedlessFlag("-v --verbose --log-disable --log-prefix --log-timestamps --disable-log-* "
                  "--enable-log-requests --disable-uvicorn-access-log",
                  kAboutTheLog),
@@ -231,7 +231,8 @@ constexpr ForeignOption kForeignOptions[] = {
             "run `kvasir stage` on each further machine, and name them in `kvasir serve --stages`",
             "1"),
     Lacking("-tp --tensor-parallel-size",
-            "a model runs on one device; `kvasir route` spreads requests over several servers",
+            "each layer runs on one device; `kvasir serve --stages` spreads a model's layers over "
+            "several machines, and `kvasir route` spreads requests",
             "1"),
     Lacking("-dp --data-parallel-size", "start several servers behind `kvasir route`", "1"),
     Lacking("-sm --split-mode -ts --tensor-split -mg --main-gpu -ot --override-tensor -cmoe "

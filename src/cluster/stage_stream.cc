@@ -151,7 +151,8 @@ struct StageListener::Service : stage::Stage::Service {
   grpc::Status Serve(grpc::ServerContext* context, AcceptedStream::Frames* frames) override {
     const std::string_view password = StageHeaderOf(*context, kStagePasswordHeader);
     if (password.empty() ? !passwords.empty() : !IsAcceptedPassword(password, passwords)) {
-      LogLine(fmt::format("refused {}, because it lacks the password", context->peer()));
+      LogLine(fmt::format("refused {}, because it has {} password", context->peer(),
+                          password.empty() ? "no" : "another"));
       return {grpc::StatusCode::UNAUTHENTICATED, ""};
     }
     if (StageHeaderOf(*context, kStageVersionHeader) != version) {

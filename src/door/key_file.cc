@@ -70,10 +70,15 @@ bool IsWordWithApi(std::string_view line) {
 
 // Titles, comments in other styles and the like must not become keys, because anyone can guess them.
 const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
-  if (line.find_first_of(" \t") != line.npos || line.find("\xC2\xA0") != line.npos) {
-    return "has several words; write one key in each line, and # before a title or a note. Only "
-           "name=, cache=, role=, min-priority=, max-requests=, tokens-per-minute= and "
-           "computed-tokens-per-minute= may follow a key";
+  const size_t blank = std::min(line.find_first_of(" \t"), line.find("\xC2\xA0"));
+  if (line.find('=', blank) != line.npos) {
+    return "has a setting that is unknown, or has a blank in or after it; only name=, cache=, "
+           "role=, min-priority=, max-requests=, tokens-per-minute= and "
+           "computed-tokens-per-minute= may follow a key, and # goes before a note";
+  }
+  if (blank != line.npos) {
+    return "has several words; write one key in each line, with settings such as name=bob after "
+           "it, and # before a title or a note";
   }
   if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
     return "looks like a comment; begin comments with #";
@@ -158,16 +163,15 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
   if (name == "name=") {
     entry->name = value;
     if (IsKeyName(value)) return OkStatus();
-    return InvalidArgument("name= needs 1 to 64 letters (a to z), digits or . _ - @");
+    return InvalidArgument("name= needs 1 to 64 letters (A to Z, a to z), digits or . _ - @");
   }
   if (name == "cache=") {
     entry->group = value;
     if (IsKeyName(value) && !IsLikeSwitch(value)) return OkStatus();
     return InvalidArgument(
-        "cache= needs the name of a group, with 1 to 64 letters (a to z), digits or . _ - @, "
-        "without "
-        "quotes, and other than a word such as on or off; for a key that shares nothing, leave it "
-        "out");
+        "cache= needs the name of a group, with 1 to 64 letters (A to Z, a to z), digits or "
+        ". _ - @, without quotes, and other than a word such as on or off; for a key that shares "
+        "nothing, leave it out");
   }
   if (name == "min-priority=") {
     if (read(entry->min_priority.emplace())) return OkStatus();

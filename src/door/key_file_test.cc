@@ -55,6 +55,9 @@ TEST(KeyFile, SettingsBelongToTheKeyOfTheirLine) {
 
 TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
   for (const auto& [line, problem] : {std::pair{"sk-hidden for bob", "several words"},
+                                      {"sk-hidden name=a cahce=b", "setting that is unknown"},
+                                      {"sk-hidden cache = b", "has a blank"},
+                                      {"sk-hidden cache=\"my team\"", "has a blank"},
                                       {"API_KEY=sk-hidden", "names a variable"},
                                       {"${hidden}", "placeholder"},
                                       {";sk-hidden", "comment"},

@@ -56,7 +56,7 @@ inline constexpr std::array<LossWords, 12> kLossWords = {{
      "some templates drop earlier reasoning or print the time; see --preserve-reasoning, "
      "--template-date and --chat-template"},
     {"not_kept", "the same text was computed before, but its KV was not at hand",
-     "see --kv-memory and --kv-disk"},
+     "unless a request has cleared the cache, see --kv-memory and --kv-disk"},
     {"template_date", "the chat template prints today's date, so KV of other days does not match",
      "fix the date with --template-date"},
     {"no_checkpoint", "the recurrent layers had no checkpoint where the shared text ends",

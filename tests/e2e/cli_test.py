@@ -91,6 +91,11 @@ class HintTest(ProgramTest):
         self.fails("run", "m.gguf", "-p", "x", "--thread=2", says=("--thread;", "did you mean --threads?"))
         self.fails("inspect", "--jsno", "m.gguf", says="did you mean --json?")
 
+    def test_host_and_port_lead_to_listen(self):
+        for command in (["stage", "m.gguf"], ["store"], ["gateway"]):
+            for option in (["--host", "127.0.0.1"], ["--port=7000"]):
+                self.fails(*command, *option, says="--listen HOST:PORT")
+
     def test_clearing_the_cache_is_explained(self):
         for words in (["cache", "clear"], ["clear"]):
             self.fails(*words, says=("`kvasir rm --kv MODEL`", "POST /v1/kv/clear"))

@@ -216,6 +216,8 @@ class Starting(StagesCase):
             self.fails("serve", model, *options, "--port", "0", "--stages", address, says=says)
         self.fails("serve", model, "--stages", f"{address},{address}", says="twice")
         self.fails("serve", model, "--stages", f"{address},", says="HOST:PORT")
+        self.fails("serve", model, "--stages", address, "127.0.0.1:7481", says=("'127.0.0.1:7481'", "commas"))
+        self.fails("stage", model, "--kv-memory", "1G", says="an option of the server")
         self.fails("serve", model, "--stage-layers", "1,2", says="needs --stages")
         self.fails("stage", model, "--listen", f"0.0.0.0:{free_port()}", says="needs a password")
         self.fails("stage", model, "--listen", "7480", says="HOST:PORT")
@@ -268,6 +270,7 @@ class Starting(StagesCase):
         staged = ["--stages", f"localhost:{stage.port}"]
         for password in ([], ["--store-password", "wrong"]):
             self.refused(model, *staged, "--store-ca", certificate, *password, says=["refuses the login", staged[1]])
+        self.assertRegex(stage.log_text(), r"(?s)it has no password.*it has another password")
         login = ["--store-password", "right"]
         self.refused(model, *staged, *login, "--store-ca", stranger, says=["TLS has failed", staged[1]])
         self.refused(model, "--stages", addresses(stage), *login, "--store-ca", certificate, says=["TLS has failed"])
