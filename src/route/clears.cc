@@ -268,8 +268,10 @@ void Clears::SendMissed(uint32_t engine) {
     if (missed.orders.find(order)->given_at == order.given_at) missed.orders.erase(order);
     missed.deletion_count -= order.response_id.empty() ? 0U : 1U;
     if (result.kind == Result::Kind::kWrongKey || result.kind == Result::Kind::kUnsupported) {
-      fleet_.options().log(fmt::format("a clear that {} has missed is given up: {}",
-                                       fleet_.url(engine), result.text));
+      fleet_.options().log(fmt::format(
+          "warning: a clear that {} has missed is given up, because {}; the data may remain "
+          "there, so repeat the request once the server accepts it",
+          fleet_.url(engine), result.text));
     }
     SendMissed(engine);
   });

@@ -183,6 +183,17 @@ class KeysTest(FleetTest):
         self.cached(router, story("after"), "ann")
         self.assertEqual(self.cached(router, story("after"), "ben"), 0)
 
+    def test_a_missed_clear_of_a_key_that_is_then_removed_is_warned_of(self):
+        server = self.server(*BOTH)
+        router = self.router(server.url, self.server(*BOTH).url)
+        server.process.kill()
+        server.process.wait()
+        [missed] = router.post("/v1/kv/clear", "", key("ann"))["not_reached"]
+        self.assertTrue(missed["will_retry"])
+        self.server("--port", server.port, "--api-key", "ben")
+        warning = f"warning: a clear that {server.url} has missed is given up, because it refuses the key; the data may remain"
+        wait_until(lambda: warning in router.log_text(), "the warning")
+
     def test_probes_need_no_key_and_checks_fill_no_log(self):
         server = self.server("--api-key", "ann")
         router = self.router(server.url, "--api-key", "ann")
