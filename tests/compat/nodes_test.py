@@ -214,6 +214,12 @@ class TodaysNodeTest(unittest.TestCase):
             self.check_has_labels_and_tombstones(node.ask)
 
 
+class LastReleasesNodeTest(TodaysNodeTest):
+    """Repeats those tests with the record of 0.12.0."""
+
+    RELEASE = "50da974"
+
+
 class OldNodeTest(TodaysNodeTest):
     """Repeats those tests with the record of 0.4.0, whose node OldNode imitates."""
 

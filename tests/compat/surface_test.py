@@ -1,6 +1,6 @@
 """Every command, option, route, field and metric of earlier releases is still there. Additions are free.
 
-The record of b3edb19 is complete, and the others list only what it lacks. That of f6c7ba9 was written from its source.
+The record of 50da974 is complete, and later ones list only what it lacks.
 """
 
 import functools
