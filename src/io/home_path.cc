@@ -43,4 +43,28 @@ std::string UserFolder(const char* variable, std::string_view below_home) {
   return ExpandHome(fmt::format("~/{}", below_home)).value_or("");
 }
 
+std::string StateFolder() {
+  const std::string of_unit = FirstVariable({"STATE_DIRECTORY"});  // It is a list.
+  const bool is_given = ExpandHome(FirstVariable({"XDG_STATE_HOME"})).value_or("").starts_with('/');
+  if (of_unit.starts_with('/') && !is_given) return of_unit.substr(0, of_unit.find(':'));
+  const std::string state = UserFolder("XDG_STATE_HOME", ".local/state");
+  return state.empty() ? state : state + "/kvasir";
+}
+
+Status CheckFolderIsExpanded(std::string_view folder) {
+  constexpr const char* kAdvice = "If the folder really has that name, put ./ before it";
+  for (const std::string_view quote : {"\"", "'", "`", "\\\"", "“", "”", "„", "‘", "’", "«", "»"}) {
+    if (!folder.starts_with(quote)) continue;
+    return InvalidArgument(
+        "the value begins with a quote, which Docker's --env-file, for example, does not remove; "
+        "write it without quotes. {}",
+        kAdvice);
+  }
+  if (!folder.starts_with('$') && !folder.starts_with('%')) return OkStatus();
+  return InvalidArgument(
+      "the value begins with a variable that was not expanded; write the whole path, or begin it "
+      "with ~/. {}",
+      kAdvice);
+}
+
 }  // namespace kvasir

@@ -24,6 +24,14 @@ StatusOr<std::string> ExpandHome(std::string_view path);
 // variable is set. A relative path counts as none, as the XDG specification demands.
 std::string UserFolder(const char* variable, std::string_view below_home);
 
+// The folder for data that must outlast a cleaned cache: `kvasir` in XDG_STATE_HOME, or else systemd's
+// STATE_DIRECTORY, or else ~/.local/state/kvasir. Empty if no variable names one. It may not exist yet.
+std::string StateFolder();
+
+// Refuses a folder that begins with a quote or a variable, which a shell would have replaced. The
+// error does not show the value, because that may be an address with a password.
+Status CheckFolderIsExpanded(std::string_view folder);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_IO_HOME_PATH_H_

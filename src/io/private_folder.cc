@@ -1,10 +1,22 @@
 #include "io/private_folder.h"
 
+#include <fmt/ranges.h>
+#include <openssl/sha.h>
 #include <sys/stat.h>
 
+#include <array>
 #include <cerrno>
 #include <filesystem>
+#include <fstream>
+#include <span>
+#include <system_error>
+#include <utility>
 #include <vector>
+
+#include "base/status.h"
+#include "io/home_path.h"
+#include "io/mount_points.h"
+#include "io/save_file.h"
 
 namespace kvasir {
 namespace {
@@ -27,21 +39,56 @@ MissingFolders FindMissingFolders(std::filesystem::path path) {
   return missing;
 }
 
-bool IsMountPoint(const std::string& path) {
-  struct stat folder = {}, parent = {};
-  return ::stat(path.c_str(), &folder) == 0 && ::stat((path + "/..").c_str(), &parent) == 0 &&
-         folder.st_dev != parent.st_dev;
+bool HasLeftDisk(const FolderDisk& disk, const MissingFolders& missing) {
+  const bool is_on_other_device = !missing.paths.empty() && missing.device != disk.device;
+  return is_on_other_device || !AreMounted(disk.mount_points);
 }
 
-bool HasLeftDisk(const FolderDisk& disk, const MissingFolders& missing) {
-  if (missing.error != 0 || missing.device == disk.device) return false;
-  return !missing.paths.empty() || (disk.is_mount_point && !IsMountPoint(disk.path));
+// Machines that share a home have their own mounts, so the name covers the machine too.
+// Empty if there is no state folder.
+std::string RecordOfMounts(const std::string& folder) {
+  const std::string state = StateFolder();
+  if (state.empty()) return "";
+  std::string machine;
+  std::ifstream("/etc/machine-id") >> machine;
+  std::error_code ignored;
+  const std::string name =
+      machine + (std::filesystem::absolute(folder, ignored) / "").lexically_normal().string();
+  std::array<unsigned char, SHA256_DIGEST_LENGTH> digest = {};
+  ::SHA256(reinterpret_cast<const unsigned char*>(name.data()), name.size(), digest.data());
+  return fmt::format("{}/mounts/{:02x}", state, fmt::join(std::span(digest).first(8), ""));
+}
+
+std::vector<std::string> RecordedMounts(const std::string& folder) {
+  std::vector<std::string> mount_points;
+  std::ifstream record(RecordOfMounts(folder));
+  for (std::string line; record >> line;) mount_points.push_back(line);
+  return mount_points;
 }
 
 }  // namespace
 
 FolderDisk FolderDisk::Of(const std::string& path) {
-  return {path, FindMissingFolders(path).device, !path.empty() && IsMountPoint(path)};
+  if (path.empty()) return {};
+  // This comes first, because it lets an automounter mount the disk.
+  const uint64_t device = FindMissingFolders(path).device;
+  std::vector<std::string> recorded = RecordedMounts(path);
+  return {path, device, AreMounted(recorded) ? MountPointsAbove(path) : std::move(recorded)};
+}
+
+FolderDisk FolderDisk::AtStart(const std::string& path) {
+  FolderDisk disk = Of(path);
+  const std::string record = path.empty() ? "" : RecordOfMounts(path);
+  if (record.empty() || disk.mount_points == RecordedMounts(path)) return disk;
+  // A process without a writable state folder still notices an unmount while it runs.
+  EnsurePrivateFolder(Of(std::filesystem::path(record).parent_path()));
+  SaveFile(record, fmt::format("{}\n", fmt::join(disk.mount_points, "\n")), 0600).IgnoreError();
+  return disk;
+}
+
+std::string FolderDisk::Advice() const {
+  return fmt::format("{}: {}. If that disk is gone for good, delete {} and restart", path,
+                     kUnmountedDisk, RecordOfMounts(path));
 }
 
 bool FolderDisk::IsUnmounted() const { return HasLeftDisk(*this, FindMissingFolders(path)); }

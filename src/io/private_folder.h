@@ -6,22 +6,28 @@
 
 #include <cstdint>
 #include <string>
+#include <vector>
 
 namespace kvasir {
 
 inline constexpr const char* kUnmountedDisk = "its disk seems to be unmounted; mount it again";
 
-// The disk that a folder was on when the server started.
+// The disk that a folder is on, or was on at an earlier start.
 struct FolderDisk {
   static FolderDisk Of(const std::string& path);
+  // The same, for a folder that this process will write to. It leaves a record in the state folder,
+  // without which a later start could not tell an empty mount point from a new folder.
+  static FolderDisk AtStart(const std::string& path);
 
-  // True if the folder is missing and its nearest existing parent is on another device, or if it
-  // was a mount point and no longer is. A disk that is mounted again may have another number.
+  // True if one of its mount points is none any more, or if the folder is missing and its nearest
+  // existing parent is on another device. A disk that is mounted again may have another number.
   bool IsUnmounted() const;
+  // What the operator can do about a disk that is unmounted at the start.
+  std::string Advice() const;
 
   std::string path = {};
   uint64_t device = 0;  // The folder's or, if that was missing, its nearest existing parent's.
-  bool is_mount_point = false;
+  std::vector<std::string> mount_points = {};  // Those that lead to it (io/mount_points.h).
 };
 
 // Creates the folder and its parents where they are missing, so that only this user can enter them.

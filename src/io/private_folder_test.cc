@@ -42,7 +42,7 @@ TEST_F(PrivateFolderTest, AnExistingFolderMayBeOnAnyDevice) {
 }
 
 TEST_F(PrivateFolderTest, AMountPointThatIsNoneAnyMoreHasLostItsDisk) {
-  const FolderDisk disk = {top_, FolderDisk::Of(top_).device + 1, /*is_mount_point=*/true};
+  const FolderDisk disk = {top_, FolderDisk::Of(top_).device, /*mount_points=*/{top_}};
   EXPECT_TRUE(disk.IsUnmounted());
   EXPECT_EQ(EnsurePrivateFolder(disk), ENODEV);
 }
