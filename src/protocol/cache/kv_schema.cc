@@ -3,7 +3,6 @@
 #include <absl/strings/str_split.h>
 
 #include <algorithm>
-#include <array>
 #include <utility>
 
 #include "base/strings.h"
@@ -54,30 +53,23 @@ std::optional<ApiError> ReadListField(std::string_view name, const std::string& 
   return std::nullopt;
 }
 
-// Other unknown fields, such as a reason or an API version, are harmless.
-bool MayNameUser(std::string_view field) {
-  constexpr std::array kWords = {"salt", "cache", "user", "identifier", "metadata", "extra_body"};
-  const std::string name = LowerCase(field);
-  return std::ranges::any_of(
-      kWords, [&name](const char* word) { return name.find(word) != std::string::npos; });
-}
-
-// A clear without a salt erases all that was sent without one. Its client may have meant a single user.
-std::optional<ApiError> CheckUnsaltedClear(const RequestFields& fields, std::string_view query) {
+// An ignored field could have been meant to narrow the clear, which would then erase too much.
+std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::string_view query) {
   const auto refuse = [](std::string_view name, std::string_view place) {
     return BadField(name,
-                    "'{}' in the {} does not choose what to clear, so nothing was erased. Put "
-                    "'cache_salt' or 'all_salts' into the JSON body",
+                    "'{}' in the {} does not choose what to clear, so nothing was erased. Remove "
+                    "it; a clear takes only 'cache_salt', 'all_salts' and 'model' in its JSON body",
                     name, place);
   };
-  for (const auto pair : absl::StrSplit(absl::string_view(query.data(), query.size()), '&')) {
+  for (const auto pair :
+       absl::StrSplit(absl::string_view(query.data(), query.size()), '&', absl::SkipEmpty())) {
     const std::string name(pair.substr(0, pair.find('=')));
-    if (MayNameUser(name)) return refuse(RepairUtf8(name), "query");
+    // Clients for Azure add this one to every URL.
+    if (name != "api-version") return refuse(RepairUtf8(name), "query");
   }
-  for (const IgnoredField& field : fields.Ignored()) {
-    if (MayNameUser(field.name)) return refuse(field.name, "body");
-  }
-  return std::nullopt;
+  const std::vector<IgnoredField> ignored = fields.Ignored();
+  if (ignored.empty()) return std::nullopt;
+  return refuse(ignored.front().name, "body");
 }
 
 }  // namespace
@@ -148,7 +140,7 @@ std::optional<ApiError> ParseKvClearRequest(std::string_view body, std::string_v
   fields.ReadString("model", kMaxKvNameBytes, &out->model);
   fields.ReadString("cache_salt", kMaxKvNameBytes, &out->cache_salt);
   fields.ReadBool("all_salts", &out->all_salts);
-  if (out->cache_salt.empty() && !out->all_salts) fields.Fail(CheckUnsaltedClear(fields, query));
+  fields.Fail(CheckNothingIsIgnored(fields, query));
   return fields.error();
 }
 
