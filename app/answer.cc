@@ -119,9 +119,8 @@ Status Answerer::OpenEngine(const ModelFlags& flags, Speculation speculate, Stor
   const RootOfSalt root = [this](const std::string& salt) { return model().Root(salt); };
   prediction_.request.root = root("");
   // The KV belongs to the clients of a server without keys. One root never fills the table.
-  std::ignore =
-      stores_.owners->AddClient(root(""), "", NameOfModel(flags.shown(), flags.path), root,
-                                /*tenant=*/0);
+  std::ignore = stores_.owners->AddClient({"", "", NameOfModel(flags.shown(), flags.path)}, root,
+                                          /*tenant=*/0);
   return OkStatus();
 }
 

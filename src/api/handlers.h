@@ -53,9 +53,9 @@ void HandleKvClear(const ApiCall& call);
 void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 
-// To be called before anything is kept under `root`, the root of the call's `cache_salt`.
+// To be called before anything is kept under the root of the call's `cache_salt`.
 // Returns the generation in which the call has arrived.
-ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root);
+ClearGeneration NoteUseOfRoot(const ApiCall& call, const std::string& cache_salt);
 // The same for the root of the call's group, whose generation also ends when any member clears its own
 // root. REQUIRES: the call has a group.
 ClearGeneration NoteUseOfGroup(const ApiCall& call);

@@ -64,7 +64,9 @@ struct ServedModel {
   RootOfSalt root;
   std::vector<RootOfSalt> other_kv_types;  // The same for the KV types that are not in use.
   std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // Shared with the stores.
-  uint32_t vocab_size = 0;                                              // Rows of logits.
+  // The engine does not use these, but they may have KV of earlier runs, which a clear must reach.
+  std::vector<BlockStore*> unused_stores;
+  uint32_t vocab_size = 0;      // Rows of logits.
   uint32_t embedding_size = 0;  // Numbers in a hidden state.
   uint32_t context_tokens = 0;
   // The model's own context, if the KV memory is too small for a sequence of that length; else 0.

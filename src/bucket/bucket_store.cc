@@ -116,9 +116,9 @@ void BucketStore::Take(const StoreFind& find, TimeUs now) {
     new_replies_.found.push_back({find.ticket, std::vector<uint8_t>(find.names.size(), UINT8_MAX)});
     return;
   }
-  index_.Find(find, [this, root = find.root](StoreReplies::Found found,
-                                             const std::vector<std::string>& old_packs) {
-    if (!read_only_ && !found.groups.empty()) writer_.NoteUse(root, old_packs);
+  index_.Find(find, [this, root = find.root, member = find.member](
+                        StoreReplies::Found found, const std::vector<std::string>& old_packs) {
+    if (!read_only_ && !found.groups.empty()) writer_.NoteUse(root, member, old_packs);
     if (found.ticket != 0) new_replies_.found.push_back(std::move(found));
   });
 }

@@ -33,11 +33,11 @@ void PackWriter::Add(StoreOffer offer, TimeUs now) {
   const uint32_t index = offer.index % kRunBlocks;
   auto open = std::ranges::find_if(open_, [&](const std::shared_ptr<Staged>& each) {
     return each->pack.end() == index && each->pack.group == offer.group &&
-           each->pack.folder == folder;
+           each->pack.folder == folder && each->member == offer.member;
   });
   if (open == open_.end()) {
-    open = open_.insert(open,
-                        std::make_shared<Staged>(Staged{offer.root, {folder, offer.group, index}}));
+    open = open_.insert(open, std::make_shared<Staged>(
+                                  Staged{offer.root, offer.member, {folder, offer.group, index}}));
     index_.Stage((*open)->pack);
   }
   Staged& staged = **open;
@@ -68,7 +68,8 @@ void PackWriter::Work(TimeUs now) {
     if (now >= staged->due_at) due_roots.insert(staged->root);
     lacks_memory |= staged->borrows;
   }
-  std::map<BlockHash, std::vector<std::shared_ptr<Staged>>> going;
+  using RootAndMember = std::pair<BlockHash, std::optional<BlockHash>>;
+  std::map<RootAndMember, std::vector<std::shared_ptr<Staged>>> going;
   for (auto next = open_.begin(); next != open_.end();) {
     const std::shared_ptr<Staged> staged = *next;
     const bool is_dropped = store_.IsBeingDropped(staged->root);
@@ -83,10 +84,10 @@ void PackWriter::Work(TimeUs now) {
       continue;
     }
     next = open_.erase(next);
-    is_dropped ? Discard(*staged) : going[staged->root].push_back(staged);
+    is_dropped ? Discard(*staged) : going[{staged->root, staged->member}].push_back(staged);
   }
-  for (auto& [root, packs] : going)
-    BeginBatch(std::make_shared<Batch>(Batch{root, std::move(packs)}));
+  for (auto& [key, packs] : going)
+    BeginBatch(std::make_shared<Batch>(Batch{key.first, key.second, std::move(packs)}));
   if (failed_renewals_.empty() || repeats_renewal_ || renewal_pause_.Lasts(now)) return;
   repeats_renewal_ = true;
   Renew(failed_renewals_.front().first, failed_renewals_.front().second, /*is_repeated=*/true);
@@ -96,7 +97,7 @@ void PackWriter::Work(TimeUs now) {
 void PackWriter::BeginBatch(const std::shared_ptr<Batch>& batch) {
   batch->joins_packs = std::ranges::any_of(
       batch->packs, [this](const auto& staged) { return index_.HasPacks(staged->pack.folder); });
-  AfterNote(batch->root, [this, batch](bool may_write) {
+  AfterNote(batch->root, batch->member, [this, batch](bool may_write) {
     for (const auto& staged : batch->packs) may_write ? Upload(staged, batch) : Discard(*staged);
   });
 }
@@ -123,7 +124,7 @@ void PackWriter::Upload(const std::shared_ptr<Staged>& staged,
 // This check joins none that is in flight, because that may be older than the packs.
 void PackWriter::EndBatch(const std::shared_ptr<Batch>& batch) {
   if (batch->packs.empty() && store_.IsBeingDropped(batch->root)) return;
-  const std::string key = NoteKey(batch->root);
+  const std::string key = NoteKey(batch->root, batch->member);
   const auto end = [this, batch, key](bool is_there) {
     if (!is_there) written_notes_.Erase(key);  // The root's next use writes it.
     for (const auto& staged : batch->packs) End(*staged, /*is_saved=*/true);
@@ -145,9 +146,10 @@ void PackWriter::End(const Staged& staged, bool is_saved) {
   for (const auto& receipt : staged.receipts) receipt->store(true);
 }
 
-void PackWriter::NoteUse(const BlockHash& root, const std::vector<std::string>& old_packs) {
-  if (old_packs.empty() && written_notes_.Find(NoteKey(root)) != nullptr) return;
-  AfterNote(root, [this, root, old_packs](bool may_write) {
+void PackWriter::NoteUse(const BlockHash& root, const std::optional<BlockHash>& member,
+                         const std::vector<std::string>& old_packs) {
+  if (old_packs.empty() && written_notes_.Find(NoteKey(root, member)) != nullptr) return;
+  AfterNote(root, member, [this, root, old_packs](bool may_write) {
     if (!may_write) return;
     for (const std::string& key : old_packs) Renew(root, key, /*is_repeated=*/false);
   });
@@ -171,17 +173,19 @@ void PackWriter::Renew(const BlockHash& root, const std::string& key, bool is_re
 }
 
 // Empty if the root has no owners.
-std::string PackWriter::NoteKey(const BlockHash& root) const {
+std::string PackWriter::NoteKey(const BlockHash& root,
+                                const std::optional<BlockHash>& member) const {
   OwnersNote note = {codec_.StoredRoot(root)};
-  for (const BlockHash& owner : options_.owners->OwnersOf(root)) {
+  for (const BlockHash& owner : options_.owners->OwnersOf(root, member)) {
     note.owners.push_back(OwnersNote::ShortName(codec_.StoredRoot(owner)));
   }
   return note.owners.empty() ? "" : note.key();
 }
 
-void PackWriter::AfterNote(const BlockHash& root, std::function<void(bool)> then) {
+void PackWriter::AfterNote(const BlockHash& root, const std::optional<BlockHash>& member,
+                           std::function<void(bool)> then) {
   if (store_.IsBeingDropped(root)) return then(false);
-  const std::string key = NoteKey(root);
+  const std::string key = NoteKey(root, member);
   if (key.empty()) return then(true);
   const auto [waiting, is_new] = after_notes_.try_emplace(key);
   waiting->second.push_back(std::move(then));

@@ -22,6 +22,7 @@
 #include <list>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -54,7 +55,8 @@ class PackWriter {
   // The open packs go as soon as their offers pause.
   void Flush();
   // Blocks of the root were found. Notes its owners if they are new, and renews `old_packs`.
-  void NoteUse(const BlockHash& root, const std::vector<std::string>& old_packs);
+  void NoteUse(const BlockHash& root, const std::optional<BlockHash>& member,
+               const std::vector<std::string>& old_packs);
   // Starts the uploads that are due, and discards the open packs of dropped roots.
   void Work(TimeUs now);
 
@@ -66,6 +68,7 @@ class PackWriter {
  private:
   struct Staged {
     BlockHash root;
+    std::optional<BlockHash> member;  // As in StoreOffer. Each member has a note of its own.
     Pack pack;
     std::vector<BlockBuffer> blocks = {};
     std::vector<std::shared_ptr<std::atomic<bool>>> receipts = {};
@@ -73,9 +76,10 @@ class PackWriter {
     TimeUs grown_at = 0;
     TimeUs due_at = 0;
   };
-  // The packs of one root that are uploaded together.
+  // The packs of one root and member that are uploaded together.
   struct Batch {
     BlockHash root;
+    std::optional<BlockHash> member;
     std::vector<std::shared_ptr<Staged>> packs;  // Those that fail leave it.
     size_t upload_count = 0;                     // In flight.
     bool joins_packs = false;
@@ -87,8 +91,9 @@ class PackWriter {
     std::function<void(bool is_there)> done;
   };
 
-  std::string NoteKey(const BlockHash& root) const;
-  void AfterNote(const BlockHash& root, std::function<void(bool may_write)> then);
+  std::string NoteKey(const BlockHash& root, const std::optional<BlockHash>& member) const;
+  void AfterNote(const BlockHash& root, const std::optional<BlockHash>& member,
+                 std::function<void(bool may_write)> then);
   void CheckNote(const NoteCheck& check);
   void WriteNote(const NoteCheck& check, bool is_missing);
   void ReadNote(const NoteCheck& check);

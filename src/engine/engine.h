@@ -100,7 +100,8 @@ class Engine final : public RequestEngine {
   // For work that begins before its Submit, or goes on after its end. Any thread may call it.
   ClearGeneration NoteGeneration(const BlockHash& root) { return generations_.Note(root); }
   // For use in questions, before a root is cleared: ends its generation and its transfers, so only
-  // later requests save anything under it. The draft model forgets it too, and so does the cache of
+  // later requests save anything under it. The blocks of running requests are hidden, and evicted
+  // when these end. The draft model forgets it too, and so does the cache of
   // image embeddings.
   void StopTransfers(const BlockHash& root, TimeUs now);
   // The stores, in the order of Options::stores.

@@ -227,6 +227,7 @@ void KvCache::Start(Sequence& sequence, const KvPrompt& prompt, uint32_t token_c
   sequence.computes = true;
   sequence.expected = prompt.counted && !prompt.places.transient;
   sequence.transient = prompt.places.transient;
+  sequence.is_cleared = prompt.is_cleared;
   sequence.ends.places = prompt.places;
   sequence.began = false;
   sequence.hit = tree_.block(sequence.tail, 0);
@@ -328,6 +329,7 @@ std::optional<SequenceId> KvCache::Fork(SequenceId id, std::vector<KvCopy>* copi
   sequence.ends = source.ends;
   sequence.expected = source.expected;
   sequence.transient = source.transient;
+  sequence.is_cleared = source.is_cleared;
   sequence.began = true;
   sequence.hit = source.hit;
   sequence.turn = source.turn;
@@ -389,6 +391,19 @@ void KvCache::DropRoot(const BlockHash& root) {
     if (node == *found) return;
     KV_CHECK(tree_.unreferenced(node, 0));
     blocks_.Forget(node);
+  }
+}
+
+void KvCache::HideUsed(const BlockHash& root) {
+  const std::optional<NodeId> top = tree_.FindRoot(root);
+  if (!top.has_value()) return;
+  for (Sequence& sequence : sequences_) {
+    if (!sequence.open || sequence.root != *top) continue;
+    sequence.is_cleared = true;
+    for (const BlockId block : sequence.tables[0].ids()) {
+      const NodeId node = tree_.owner(0, block);
+      if (node != kNoNode) tree_.set_cleared(node, true);
+    }
   }
 }
 
@@ -616,6 +631,11 @@ void KvCache::NameFullBlock(Sequence& sequence) {
   KeepWindows(sequence, sequence.tail);
 }
 
+// A request that came after the clear has sent the node's tokens again, so it is that request's now.
+void KvCache::NoteUseOfTwin(const Sequence& sequence, NodeId twin) {
+  if (!sequence.is_cleared) tree_.set_cleared(twin, false);
+}
+
 // Another sequence computed the same block first. The bytes are equal, so this one continues with the
 // first block and its own is free again.
 void KvCache::UseTwin(Sequence& sequence, NodeId twin) {
@@ -634,6 +654,7 @@ void KvCache::UseTwin(Sequence& sequence, NodeId twin) {
   }
   sequence.tail = twin;
   tree_.NoteUse(twin);
+  NoteUseOfTwin(sequence, twin);
 }
 
 // Adds a node with the tail tokens and their blocks, which the tree references from then on.
@@ -654,6 +675,7 @@ NodeId KvCache::InsertNode(const Sequence& sequence, const BlockHash& name,
   const NodeId node = blocks_.Insert(
       sequence.tail, name, tokens, std::span(blocks).first(blocks_.group_count()), sequence.marks);
   blocks_.set_transient(blocks[0], sequence.transient);
+  tree_.set_cleared(node, sequence.is_cleared);
   return node;
 }
 
@@ -717,6 +739,7 @@ bool KvCache::AppendStored(SequenceId id, std::span<const TokenId> tokens, uint3
     if (node.has_value()) blocks_.Attach(*node, group, blocks[group]);
   }
   if (!node.has_value()) node = InsertNode(sequence, name, tokens, blocks);
+  NoteUseOfTwin(sequence, *node);
   for (uint32_t group = 0; group < group_count(); ++group) {
     BlockTable& table = sequence.tables[group];
     if (blocks[group] != kNoBlock) {

@@ -163,6 +163,11 @@ class KvCache {
   // REQUIRES: no sequence under it is open. O(its blocks).
   void DropRoot(const BlockHash& root);
 
+  // For a root that is being cleared: the blocks of its open sequences, and those that they will
+  // compute, become cleared nodes (prefix_tree.h). Call KvListing::EvictCleared when their requests
+  // end. A later request that computes the same block keeps it as its own.
+  void HideUsed(const BlockHash& root);
+
   // Evicts everything that no sequence or pin uses; returns how many blocks of group 0.
   uint32_t EvictAll() { return blocks_.EvictAll(); }
 
@@ -240,9 +245,10 @@ class KvCache {
     bool computes = true;    // False: made by Hold; may lack blocks that the next token would need.
     bool expected = true;    // It is neither read ahead nor a text to embed.
     bool transient = false;  // As in PromptPlaces.
-    bool began = false;      // It has computed a token.
-    BlockId hit = kNoBlock;  // The last full block of group 0 that it reused.
-    ChatPace::Turn turn;     // Once it began.
+    bool is_cleared = false;  // As in KvPrompt.
+    bool began = false;       // It has computed a token.
+    BlockId hit = kNoBlock;   // The last full block of group 0 that it reused.
+    ChatPace::Turn turn;      // Once it began.
     NodeId root = kNoNode;
     NodeId tail = kNoNode;    // Node of the last named block; `root` if there is none.
     uint32_t computed = 0;    // Tokens with KV.
@@ -286,6 +292,7 @@ class KvCache {
   NodeId InsertTail(const Sequence& sequence, const BlockHash& name);
   NodeId InsertNode(const Sequence& sequence, const BlockHash& name,
                     std::span<const TokenId> tokens, std::array<BlockId, kMaxKvGroups> blocks);
+  void NoteUseOfTwin(const Sequence& sequence, NodeId twin);
   void UseTwin(Sequence& sequence, NodeId twin);
 
   bool NeedsCopy(const Sequence& sequence, uint32_t group) const;

@@ -137,6 +137,57 @@ TEST(KvListing, ClearDropsATenantsIdleBlocksInPages) {
   EXPECT_FALSE(cache->listing().Clear(BlockHash{{9}}, {}, 10).next.has_value());
 }
 
+class ClearedInUse : public testing::Test {
+ protected:
+  // The running sequence has ten full blocks and half of one more from the cache.
+  ClearedInUse() {
+    RunThrough(cache_, Prompt(1, 320));
+    running_ = *cache_.Open(Prompt(1, 169));
+    some_block_ = List(*cache_, kRoot, 100).front().hash;
+    cache_->HideUsed(kRoot);
+    cache_->listing().Clear(kRoot, {}, 1000);
+  }
+
+  void ComputeAndClose(uint32_t token_count) {
+    ASSERT_TRUE(cache_.Reserve(running_, token_count));
+    const std::vector<TokenId> tokens = Prompt(1, cache_->computed(running_) + token_count);
+    cache_->Commit(running_, std::span(tokens).last(token_count));
+    cache_->Close(running_);
+  }
+
+  CheckedCache cache_{Make(100, 32)};
+  SequenceId running_{};
+  BlockHash some_block_;
+};
+
+TEST_F(ClearedInUse, LaterRequestsFindNothingAndTheEndOfTheRequestEvictsAll) {
+  EXPECT_EQ(cache_.Match(Prompt(1, 320)), 0u);
+  EXPECT_TRUE(List(*cache_, kRoot, 100).empty());
+  EXPECT_EQ(cache_->pins().Pin(kRoot, some_block_, {100}).outcome, KvPinOutcome::kNotCached);
+  ComputeAndClose(40);
+  EXPECT_EQ(cache_.Match(Prompt(1, 320)), 0u);
+  cache_->listing().EvictCleared(kRoot);
+  cache_->CheckInvariants();
+  EXPECT_EQ(cache_->usage().reserved, 0u);
+}
+
+TEST_F(ClearedInUse, APreemptedRequestResumesFromItsBlocks) {
+  ComputeAndClose(40);
+  const std::vector<TokenId> known = Prompt(1, 209);
+  KvPrompt resumed = cache_.Named(known);
+  resumed.is_cleared = true;
+  EXPECT_EQ(cache_->MatchTokens(resumed), 208u);
+}
+
+TEST_F(ClearedInUse, ALaterRequestKeepsWhatItHasComputedAgain) {
+  RunThrough(cache_, Prompt(1, 64));
+  ComputeAndClose(40);
+  cache_->listing().EvictCleared(kRoot);
+  cache_->CheckInvariants();
+  EXPECT_EQ(List(*cache_, kRoot, 100).size(), 4u);
+  EXPECT_EQ(cache_->usage().reserved, cache_->usage().evictable);
+}
+
 TEST(KvPins, KeepAPrefixUntilTheirTimeIsOver) {
   for (const uint32_t window : {0u, 40u}) {
     CheckedCache cache(Make(40, window));
@@ -193,9 +244,10 @@ TEST(KvPins, OverlapAndEndOneByOne) {
   cache->CheckInvariants();
   cache->EvictAll();
   EXPECT_EQ(cache.Match(Prompt(1, 160)), 64u);
-  EXPECT_EQ(cache->listing().Clear(kRoot, {}, 1000).blocks, 0u) << "pins outlive clearing";
-  EXPECT_TRUE(cache->pins().Unpin(kRoot, part.hash));
-  EXPECT_EQ(cache->listing().Clear(kRoot, {}, 1000).blocks, 4u);
+  EXPECT_EQ(cache->listing().Clear(OtherRoot(), {}, 1000).blocks, 0u);
+  EXPECT_EQ(cache->pins().List().size(), 1u);
+  EXPECT_EQ(cache->listing().Clear(kRoot, {}, 1000).blocks, 4u) << "a clear ends the pins";
+  EXPECT_FALSE(cache->pins().Unpin(kRoot, part.hash));
 }
 
 TEST(KvPins, AreFoundAgainByTheirPrompt) {

@@ -37,7 +37,7 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
        place < places && looked_at < kMaxListedPlaces && page.count < out.size();
        ++place, ++looked_at) {
     const std::optional<NodeId> node = tree_.node_at(place);
-    if (!node.has_value()) continue;
+    if (!node.has_value() || tree_.is_cleared(*node)) continue;
     const bool in_group = tree_.root(*node) == group_node;
     if (!in_group && tree_.root(*node) != root_node) continue;
     const bool is_veiled = IsOfOtherMember(root, *node);
@@ -106,12 +106,16 @@ std::vector<BlockHash> KvListing::Names(const BlockHash& root, const BlockHash& 
   return names;
 }
 
+NodeId KvListing::NewestLeafFrom(NodeId node) const {
+  while (tree_.has_children(node)) node = tree_.newest_child(node);
+  return node;
+}
+
 void KvListing::EvictBranch(const BlockHash& root, const BlockHash& hash,
                             std::span<const BlockHash> kept) {
   const std::optional<NodeId> found = tree_.FindNode(root, hash);
   if (!found.has_value()) return;
-  NodeId node = *found;
-  while (tree_.has_children(node)) node = tree_.newest_child(node);
+  NodeId node = NewestLeafFrom(*found);
   while (tree_.unreferenced(node, 0) && !tree_.has_children(node)) {
     const uint32_t index = tree_.depth(node) / layout_.block_tokens;
     if (index < kept.size() && kept[index] == tree_.hash(node)) return;
@@ -125,6 +129,7 @@ void KvListing::EvictBranch(const BlockHash& root, const BlockHash& hash,
 KvCleared KvListing::Clear(std::span<const BlockHash> roots, KvCursor from,
                            uint32_t max_looked_at) {
   KvCleared cleared;
+  pins_.EndUnder(roots);  // On every page, because a client may pin between two of them.
   blocks_.budget().ReleaseFreeBlocks();
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
@@ -146,6 +151,20 @@ KvCleared KvListing::Clear(std::span<const BlockHash> roots, KvCursor from,
   }
   if (place < places) cleared.next = KvCursor{place};
   return cleared;
+}
+
+// Visits each node after its children, so that it is a leaf once they have gone.
+void KvListing::EvictCleared(const BlockHash& root) {
+  const std::optional<NodeId> top = tree_.FindRoot(root);
+  if (!top.has_value()) return;
+  blocks_.budget().ReleaseFreeBlocks();
+  for (NodeId node = NewestLeafFrom(*top); node != *top;) {
+    const NodeId sibling = tree_.older_sibling(node);
+    const NodeId next = sibling != kNoNode ? NewestLeafFrom(sibling) : tree_.parent(node);
+    const bool is_idle_leaf = tree_.unreferenced(node, 0) && !tree_.has_children(node);
+    if (tree_.is_cleared(node) && is_idle_leaf) blocks_.Forget(node);
+    node = next;
+  }
 }
 
 }  // namespace kvasir

@@ -56,7 +56,7 @@ BlockHash VeiledName(const BlockHash& name);
 class KvListing {
  public:
   // All must outlive it.
-  KvListing(const KvLayout& layout, CachedBlocks& blocks, const KvPins& pins)
+  KvListing(const KvLayout& layout, CachedBlocks& blocks, KvPins& pins)
       : layout_(layout), blocks_(blocks), tree_(blocks.tree()), pins_(pins) {}
 
   // Writes at most out.size() entries, and looks at a bounded number of blocks. A block that stays
@@ -77,21 +77,25 @@ class KvListing {
   // Evicts the newest branch through a cached block, from its end back to where a sequence, a pin,
   // another branch or the prefix with the names `kept` needs it.
   void EvictBranch(const BlockHash& root, const BlockHash& hash, std::span<const BlockHash> kept);
-  // Evicts what no sequence or pin uses, in pages that look at `max_looked_at` blocks each.
+  // Ends the root's pins, and evicts what no sequence uses, in pages that look at `max_looked_at`
+  // blocks each. KvCache::HideUsed takes care of the rest.
   KvCleared Clear(const BlockHash& root, KvCursor from, uint32_t max_looked_at) {
     return Clear({&root, 1}, from, max_looked_at);
   }
   // The same for several roots in one pass. REQUIRES: they are sorted.
   KvCleared Clear(std::span<const BlockHash> roots, KvCursor from, uint32_t max_looked_at);
+  // Evicts the root's cleared nodes that no sequence uses any more. O(blocks of the root).
+  void EvictCleared(const BlockHash& root);
 
  private:
+  NodeId NewestLeafFrom(NodeId node) const;
   bool IsOfOtherMember(const BlockHash& member_name, NodeId node) const;
   bool EndsPin(NodeId node) const;
 
   const KvLayout& layout_;
   CachedBlocks& blocks_;
   const PrefixTree& tree_;
-  const KvPins& pins_;
+  KvPins& pins_;
 };
 
 }  // namespace kvasir

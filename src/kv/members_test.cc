@@ -105,7 +105,7 @@ TEST_F(MembersTest, DraftTokensComeOnlyFromTheMembersOwnChats) {
 
 TEST_F(MembersTest, APinOfTheSharedPartKeepsNoMembersText) {
   EXPECT_EQ(cache_->pins().Pin(Chat(bob_, secret_), kTerms).tokens, 32U);
-  EXPECT_EQ(cache_->listing().Clear(kRoot, {}, 1000).blocks, 4U);
+  EXPECT_EQ(cache_->EvictAll(), 4U);
   EXPECT_TRUE(cache_->pins().Unpin(Chat(alice_, Prompt(3, 5))).has_value());
 }
 

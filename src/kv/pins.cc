@@ -74,7 +74,7 @@ KvPin KvPins::Pin(const KvPrompt& prompt, KvPinTerms terms) {
 
 KvPin KvPins::Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms) {
   const std::optional<NodeId> node = tree_.FindNode(root, hash);
-  if (!node.has_value()) return {};
+  if (!node.has_value() || tree_.is_cleared(*node)) return {};
   path_.clear();
   for (NodeId at = *node; !tree_.is_root(at); at = tree_.parent(at)) path_.push_back(at);
   std::reverse(path_.begin(), path_.end());
@@ -165,6 +165,13 @@ bool KvPins::Unpin(const BlockHash& root, const BlockHash& hash) {
   const std::optional<size_t> index = IndexOf(tree_.FindNode(root, hash).value_or(kNoNode));
   if (index.has_value()) End(*index);
   return index.has_value();
+}
+
+void KvPins::EndUnder(std::span<const BlockHash> roots) {
+  for (size_t i = pins_.size(); i-- > 0;) {
+    const BlockHash& root = tree_.hash(tree_.root(pins_[i].node));
+    if (std::binary_search(roots.begin(), roots.end(), root)) End(i);
+  }
 }
 
 std::optional<BlockHash> KvPins::Unpin(const KvPrompt& prompt) {

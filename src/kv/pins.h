@@ -75,6 +75,9 @@ class KvPins {
   // Ends the pin that holds the longest prefix of the prompt; returns its name.
   std::optional<BlockHash> Unpin(const KvPrompt& prompt);
 
+  // Ends all pins under these roots. REQUIRES: they are sorted.
+  void EndUnder(std::span<const BlockHash> roots);
+
   std::vector<KvPinEntry> List() const;
 
   // Ends the pins whose time is over.

@@ -14,8 +14,10 @@ constexpr uint32_t kMaxBranches = 32;
 std::optional<NodeId> ChildOf(const PrefixTree& tree, const KvPrompt& prompt, NodeId parent,
                               size_t index) {
   const size_t block_tokens = tree.block_tokens();
-  return tree.FindChild(parent, prompt.names[index],
-                        prompt.tokens.subspan(index * block_tokens, block_tokens));
+  const std::optional<NodeId> child = tree.FindChild(
+      parent, prompt.names[index], prompt.tokens.subspan(index * block_tokens, block_tokens));
+  const bool is_hidden = child.has_value() && tree.is_cleared(*child) && !prompt.is_cleared;
+  return is_hidden ? std::nullopt : child;
 }
 
 // The tokens of the prompt's block at `begin` that may match a part of another block. From a mark
@@ -78,8 +80,9 @@ uint32_t FindCachedTokens(const PrefixTree& tree, const KvLayout& layout, const 
   // prompt that begins like it; but staged keys are quantized a unit at a time.
   const std::optional<NodeId> root = tree.FindRoot(prompt.root);
   if (root.has_value() && !layout.staged()) {
-    const auto partial = tree.LongestPartialMatch(path->empty() ? *root : path->back(),
-                                                  ComparableTokens(tree, prompt, token_count));
+    const auto partial =
+        tree.LongestPartialMatch(path->empty() ? *root : path->back(),
+                                 ComparableTokens(tree, prompt, token_count), prompt.is_cleared);
     if (partial.has_value()) {
       path->push_back(partial->node);
       token_count += partial->token_count;
@@ -114,7 +117,7 @@ std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPromp
     next = partial->node;
     shared = partial->token_count;
   }
-  if (next == kNoNode || followed + shared == 0) return std::nullopt;
+  if (next == kNoNode || tree.is_cleared(next) || followed + shared == 0) return std::nullopt;
   std::span<const TokenId> branch = tree.open_tokens(next).subspan(shared);
   if (branch.empty() || rest.size() == shared) return std::nullopt;
   KvDivergence divergence;
@@ -126,7 +129,7 @@ std::optional<KvDivergence> FindDivergence(const PrefixTree& tree, const KvPromp
     }
     const bool is_at_member_mark = tree.open_tokens(next).size() < tree.tokens(next).size();
     next = tree.newest_child(next);
-    if (is_at_member_mark || next == kNoNode) return divergence;
+    if (is_at_member_mark || next == kNoNode || tree.is_cleared(next)) return divergence;
     branch = tree.open_tokens(next);
   }
 }

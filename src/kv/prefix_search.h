@@ -24,6 +24,8 @@ struct KvPrompt {
   std::span<const KvMark> marks = {};
   bool counted = true;                   // In the cache's look-ups and hits.
   uint32_t max_hit_tokens = UINT32_MAX;  // The later ones must be computed, cached or not.
+  // Its root has been cleared since its request began. It finds cleared nodes, and adds only such.
+  bool is_cleared = false;
 };
 
 // Where a prompt leaves a cached branch.

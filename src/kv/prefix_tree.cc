@@ -175,11 +175,12 @@ std::optional<NodeId> PrefixTree::node_at(uint32_t place) const {
 }
 
 std::optional<PrefixTree::PartialMatch> PrefixTree::LongestPartialMatch(
-    NodeId parent_node, std::span<const TokenId> tokens) const {
+    NodeId parent_node, std::span<const TokenId> tokens, bool with_cleared) const {
   PartialMatch best;
   uint32_t scanned = 0;
   for (NodeId child = At(parent_node).first_child;
        child != kNoNode && scanned < kMaxScannedChildren; child = At(child).next, ++scanned) {
+    if (At(child).is_cleared && !with_cleared) continue;
     const uint32_t common =
         CommonPrefix(this->tokens(child).first(At(child).comparable_tokens), tokens);
     if (common > best.token_count) best = PartialMatch{child, common};

@@ -67,13 +67,13 @@ class PrefixTree {
 
   // The child that shares the most first tokens with `tokens`, if any shares one; ties go to the
   // newest. Looks at the newest kMaxScannedChildren children only, and only at their tokens before
-  // an image begins.
+  // an image begins. Cleared children count only `with_cleared`.
   struct PartialMatch {
     NodeId node = kNoNode;
     uint32_t token_count = 0;
   };
-  std::optional<PartialMatch> LongestPartialMatch(NodeId parent,
-                                                  std::span<const TokenId> tokens) const;
+  std::optional<PartialMatch> LongestPartialMatch(NodeId parent, std::span<const TokenId> tokens,
+                                                  bool with_cleared = false) const;
   static constexpr uint32_t kMaxScannedChildren = 256;
 
   // An unreferenced partial child whose tokens are a proper prefix of `tokens`. Searches only the
@@ -119,6 +119,11 @@ class PrefixTree {
 
   // The node whose block of `group` is evicted next; for group 0 it has no children.
   std::optional<NodeId> Victim(uint32_t group) const;
+
+  // A *cleared* node stays only for the requests that were running when its root was cleared.
+  // Later requests do not find it.
+  bool is_cleared(NodeId node) const { return At(node).is_cleared; }
+  void set_cleared(NodeId node, bool is_cleared) { At(node).is_cleared = is_cleared; }
 
   // The node that holds this block, or kNoNode.
   NodeId owner(uint32_t group, BlockId block) const { return owner_[group][Index(block)]; }
@@ -167,6 +172,7 @@ class PrefixTree {
     std::array<BlockId, kMaxKvGroups> blocks{};
     std::array<bool, kMaxKvGroups> unreferenced{};
     bool used = false;
+    bool is_cleared = false;
     uint32_t token_count = 0;        // 0: a root.
     uint32_t comparable_tokens = 0;  // Those before its first mark.
     std::optional<KvMark> member;

@@ -145,9 +145,10 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
       if (result.kind == Result::Kind::kCleared) {
         summary->AddReply(server, result.text);
       } else if (result.kind != Result::Kind::kOtherModel) {
-        const bool kept = result.kind == Result::Kind::kFailed && Keep(engine, order);
+        if (result.kind == Result::Kind::kFailed) Keep(engine, order);
+        // A kept order is lost if this router restarts, or if the client's key is removed.
         summary->not_reached.push_back(
-            {{"server", server}, {"reason", result.text}, {"will_retry", kept}});
+            {{"server", server}, {"reason", result.text}, {"will_retry", false}});
       }
       if (--summary->awaited > 0) return;
       if (summary->any_wrong_key && !summary->any_cleared) {
@@ -235,18 +236,17 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   fleet_.Ask(engine, request, fleet_.KeyFor(engine, order.client_key), kClearTimeout, on_end);
 }
 
-// False if there is no room for the order.
-bool Clears::Keep(uint32_t engine, const Order& order) {
+void Clears::Keep(uint32_t engine, const Order& order) {
   std::set<Order>& orders = missed_[engine].orders;
   if (const auto kept = orders.find(order); kept != orders.end()) {
     kept->given_at = std::max(kept->given_at, order.given_at);
-    return true;
+    return;
   }
   // Each kind has its own bound, so that deletions leave room for clears.
   const bool deletes = !order.response_id.empty();
   size_t& deletion_count = missed_[engine].deletion_count;
   const size_t count = deletes ? deletion_count : orders.size() - deletion_count;
-  if (count >= kMaxMissedOrders) return false;
+  if (count >= kMaxMissedOrders) return;
   orders.insert(order);
   deletion_count += deletes ? 1 : 0;
   if (count + 1 == kMaxMissedOrders) {
@@ -254,7 +254,6 @@ bool Clears::Keep(uint32_t engine, const Order& order) {
                                      fleet_.url(engine), kMaxMissedOrders,
                                      deletes ? "deletions" : "clears"));
   }
-  return true;
 }
 
 void Clears::SendMissed(uint32_t engine) {

@@ -78,7 +78,7 @@ class Clears {
   void SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& exchange);
   void Send(uint32_t engine, const Order& order, const OnResult& done);
   void Post(uint32_t engine, const Order& order, const OnResult& done);
-  bool Keep(uint32_t engine, const Order& order);
+  void Keep(uint32_t engine, const Order& order);
 
   Fleet& fleet_;
   ModelLists& lists_;

@@ -18,6 +18,24 @@
 namespace kvasir {
 namespace {
 
+// The owners of a root. Without them, a clear would find neither the saved pin nor its restored KV.
+struct SavedOwners {
+  static SavedOwners Of(const std::vector<BlockHash>& owners) {
+    SavedOwners saved = {.count = owners.size()};
+    std::ranges::copy(owners, saved.names.begin());
+    return saved;
+  }
+  std::span<const BlockHash> all() const { return std::span(names).first(count); }
+  bool HasAnyOf(std::span<const BlockHash> owners) const {
+    return std::ranges::any_of(all(), [owners](const BlockHash& name) {
+      return std::ranges::find(owners, name) != owners.end();
+    });
+  }
+
+  size_t count = 0;
+  std::array<BlockHash, RootOwners::kMaxOwnersOfRoot> names = {};
+};
+
 // The file has this for each pin, followed by its tokens. Only the same program reads it, and the
 // steady clock is that of the whole machine.
 struct SavedPin {
@@ -25,19 +43,54 @@ struct SavedPin {
   size_t token_count = 0;
   std::optional<PromptAdapter> adapter = {};
   std::optional<KvMark> member = {};
-  // Without them, a clear of all salts would not find the restored KV.
-  size_t root_owner_count = 0;
-  std::array<BlockHash, RootOwners::kMaxOwnersOfRoot> root_owners = {};
+  SavedOwners root_owners = {};
+  SavedOwners member_owners = {};
+};
+
+struct PinWithTokens {
+  SavedPin saved;
+  std::vector<TokenId> tokens;
 };
 
 template <typename T>
-bool ReadFromPinsFile(std::span<T> items) {
-  return ::read(kPinsFile, items.data(), items.size_bytes()) == std::ssize(std::as_bytes(items));
+bool ReadFromPinsFile(int file, std::span<T> items) {
+  return ::read(file, items.data(), items.size_bytes()) == std::ssize(std::as_bytes(items));
 }
 
 template <typename T>
-bool WriteToPinsFile(std::span<T> items) {
-  return ::write(kPinsFile, items.data(), items.size_bytes()) == std::ssize(std::as_bytes(items));
+bool WriteToPinsFile(int file, std::span<T> items) {
+  return ::write(file, items.data(), items.size_bytes()) == std::ssize(std::as_bytes(items));
+}
+
+std::vector<PinWithTokens> ReadPins(int file) {
+  std::vector<PinWithTokens> pins;
+  ::lseek(file, 0, SEEK_SET);
+  for (SavedPin saved; ReadFromPinsFile(file, std::span(&saved, 1));) {
+    std::vector<TokenId> tokens(saved.token_count);
+    if (!ReadFromPinsFile(file, std::span(tokens))) break;
+    pins.push_back({saved, std::move(tokens)});
+  }
+  return pins;
+}
+
+void AppendPin(int file, const SavedPin& saved, std::span<const TokenId> tokens) {
+  if (WriteToPinsFile(file, std::span(&saved, 1)) && WriteToPinsFile(file, tokens)) return;
+  LogLine(fmt::format("the pin {} ends, because it cannot be saved", ToHex(saved.pin.hash)));
+}
+
+void EmptyPinsFile(int file) {
+  if (::ftruncate(file, 0) == 0) ::lseek(file, 0, SEEK_SET);
+}
+
+// These roots were in one table before the sleep, so they fit.
+void RestoreOwners(const SavedPin& saved, RootOwners& root_owners) {
+  const KvPinEntry& pin = saved.pin;
+  for (const BlockHash& owner : saved.root_owners.all())
+    std::ignore = root_owners.Add(pin.root, owner, /*tenant=*/pin.owner);
+  if (!saved.member.has_value()) return;
+  for (const BlockHash& owner : saved.member_owners.all())
+    std::ignore = root_owners.Add(saved.member->name, owner, /*tenant=*/pin.owner);
+  std::ignore = root_owners.AddMember(pin.root, saved.member->name);
 }
 
 // Gives the prompt of a pin its member mark, if it has one, and returns the root of its request.
@@ -107,31 +160,34 @@ void SavePins(KvCache& cache, const RootOwners& root_owners, std::span<const Ada
                           adapters.empty() ? "" : " or a scaled adapter"));
       continue;
     }
-    const std::vector<BlockHash> owners = root_owners.OwnersOf(pin.root);
     SavedPin saved = {pin, prompt->tokens.size(), prompt->adapter,
-                      cache.listing().MemberOf(pin.root, pin.hash), owners.size()};
-    std::ranges::copy(owners, saved.root_owners.begin());
-    if (!WriteToPinsFile(std::span(&saved, 1)) || !WriteToPinsFile(std::span(prompt->tokens))) {
-      LogLine(fmt::format("the pin {} ends, because it cannot be saved", ToHex(pin.hash)));
-    }
+                      cache.listing().MemberOf(pin.root, pin.hash),
+                      SavedOwners::Of(root_owners.OwnersOf(pin.root))};
+    if (saved.member.has_value())
+      saved.member_owners = SavedOwners::Of(root_owners.OwnersOf(saved.member->name));
+    AppendPin(kPinsFile, saved, prompt->tokens);
+  }
+}
+
+void DropSavedPins(int file, std::span<const BlockHash> owners) {
+  const std::vector<PinWithTokens> pins = ReadPins(file);
+  EmptyPinsFile(file);
+  for (const auto& [saved, tokens] : pins) {
+    if (saved.root_owners.HasAnyOf(owners) || saved.member_owners.HasAnyOf(owners)) continue;
+    AppendPin(file, saved, tokens);
   }
 }
 
 void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
                  std::span<const Adapter> adapters, const Clock& clock, uint32_t owner_count) {
-  ::lseek(kPinsFile, 0, SEEK_SET);
-  for (SavedPin saved; ReadFromPinsFile(std::span(&saved, 1));) {
+  for (auto& [saved, tokens] : ReadPins(kPinsFile)) {
     const KvPinEntry& pin = saved.pin;
-    std::vector<TokenId> tokens(saved.token_count);
-    if (!ReadFromPinsFile(std::span(tokens))) break;
     if (pin.until <= clock.Now() || tokens.empty()) continue;
     if (saved.adapter.has_value() && !IsStillLoaded(*saved.adapter, adapters)) {
       LogLine(fmt::format("the pin {} ends, because its adapter has changed", ToHex(pin.hash)));
       continue;
     }
-    // These roots were in one table before the sleep, so they fit.
-    for (const BlockHash& owner : std::span(saved.root_owners).first(saved.root_owner_count))
-      std::ignore = root_owners.Add(pin.root, owner, /*tenant=*/pin.owner);
+    RestoreOwners(saved, root_owners);
     Prompt prompt = {.tokens = std::move(tokens), .adapter = saved.adapter};
     const BlockHash own_root = RestoreMember(pin, saved.member, &prompt);
     FillCache(engine, own_root, std::move(prompt));
@@ -141,7 +197,7 @@ void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
     }
   }
   // Pins that end from now on must not come back after a crash.
-  if (::ftruncate(kPinsFile, 0) == 0) ::lseek(kPinsFile, 0, SEEK_SET);
+  EmptyPinsFile(kPinsFile);
 }
 
 }  // namespace kvasir

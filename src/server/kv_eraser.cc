@@ -13,6 +13,7 @@
 #include "hub/source_digest.h"
 #include "model/kv_memory.h"
 #include "server/model/large_biases.h"
+#include "server/unused_stores.h"
 #include "wire/child_process.h"
 
 namespace kvasir {
@@ -52,34 +53,44 @@ std::vector<RootOfSalt> RootsOfOtherKvTypes(const Digest& digest, const ModelCon
   return roots;
 }
 
-Status EraseSavedKv(const ParentLink& link) {
+namespace {
+
+// Begins to erase. Without a decoder, it drops the owners alone.
+StatusOr<KvErasure> BeginErasure(const ParentLink& link, std::span<BlockStore* const> stores) {
   const ModelFlags& flags = link.config.model;
-  StoreOpener stores(link.config.stores);
-  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  const KvClearOrder order = link.clear.value_or(KvClearOrder());
   KV_ASSIGN_OR_RETURN(const auto source, ModelSource::Open(flags));
-  if (IsTextEncoder(source->gguf())) return OkStatus();
-  if (!stores.disk_absence().empty()) {
-    const UnconfirmedDrop drop = {stores.DiskDirectory(), stores.disk_absence(),
-                                  /*will_retry=*/false};
-    ParentLink::SayMissed(DumpJson(PlacesAsJson({{BlockStore::Kind::kDisk, drop}}).front()));
-    stores.disk = "off";
-  }
+  if (IsTextEncoder(source->gguf()))
+    return KvErasure(stores, order.Owners(), order.OldRoots({}), kErasePatienceUs);
   KV_ASSIGN_OR_RETURN(const ModelConfig config,
                       ReadModelConfig(source->gguf(), flags.context_tokens));
   KV_ASSIGN_OR_RETURN(KvTypes types, flags.kv_types());
   types = SafeKvTypes(types, flags, *source);
   const KvLayout layout = KvLayoutFor(config, LoadedModelOptions().block_tokens, types);
   KV_RETURN_IF_ERROR(layout.Validate());
-  KV_RETURN_IF_ERROR(stores.CheckSizes(layout));
   const Digest digest = KeptDigest(*source);
-  KV_ASSIGN_OR_RETURN(OpenedStores opened,
-                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", /*buffer_bytes=*/0));
-  const KvClearOrder order = link.clear.value_or(KvClearOrder());
   const RootOfSalt root = [&](const std::string& salt) {
     return KvRootOf(digest, config, layout, salt);
   };
-  KvErasure erasure(opened.pointers(), order.Roots(root),
-                    order.OldRoots(RootsOfOtherKvTypes(digest, config, layout)), kErasePatienceUs);
+  return KvErasure(stores, order.Roots(root),
+                   order.OldRoots(RootsOfOtherKvTypes(digest, config, layout)), kErasePatienceUs);
+}
+
+}  // namespace
+
+Status EraseSavedKv(const ParentLink& link) {
+  const ModelFlags& flags = link.config.model;
+  StoreOpener stores(link.config.stores);
+  KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
+  if (!stores.disk_absence().empty()) {
+    const UnconfirmedDrop drop = {stores.DiskDirectory(), stores.disk_absence(),
+                                  /*will_retry=*/false};
+    ParentLink::SayMissed(DumpJson(PlacesAsJson({{BlockStore::Kind::kDisk, drop}}).front()));
+    stores.disk = "off";
+  }
+  KV_ASSIGN_OR_RETURN(OpenedStores opened, OpenToErase(stores));
+  if (opened.stores.empty()) return OkStatus();
+  KV_ASSIGN_OR_RETURN(KvErasure erasure, BeginErasure(link, opened.pointers()));
   while (!erasure.Poll(SteadyClock().Now())) {
     std::this_thread::sleep_for(std::chrono::milliseconds(5));
   }
@@ -98,10 +109,7 @@ Status FinishClears(const ParentLink& link) {
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
   if (!stores.disk_absence().empty())
     return Internal("{}: {}", stores.DiskDirectory(), stores.disk_absence());
-  KvLayout layout;  // Any will do, because no block is read or written.
-  layout.groups.push_back({.layers = {0}, .kv_heads = 1, .head_dim = 64});
-  KV_ASSIGN_OR_RETURN(OpenedStores opened,
-                      stores.Open(layout, nullptr, flags.kv_evict == "lfu", /*buffer_bytes=*/0));
+  KV_ASSIGN_OR_RETURN(OpenedStores opened, OpenToErase(stores));
   const auto is_busy = [](BlockStore* store) {
     StoreReplies none;
     store->Poll(&none);  // It takes a new map of the cluster.

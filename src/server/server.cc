@@ -30,6 +30,7 @@
 #include "server/model/weight_cache.h"
 #include "server/model_card.h"
 #include "server/shelf_link.h"
+#include "server/unused_stores.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -206,6 +207,11 @@ Status Server::LoadEngine(ServedModel* served) {
   }
   KV_ASSIGN_OR_RETURN(opened_, config_.stages.given() ? OpenWithStages(std::move(needs))
                                                       : OpenModelOrEarlier(flags, needs));
+  if (opened_.model != nullptr && FindsBlocksOfOthers(flags.strategy())) {
+    KV_RETURN_IF_ERROR(AddDefaultFolderToErase(opener_, &unused_stores_));
+  } else {
+    KV_ASSIGN_OR_RETURN(unused_stores_, OpenToErase(opener_));
+  }
   return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
 }
 
@@ -234,6 +240,7 @@ void Server::FinishDescription(ServedModel* served) const {
       fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   served->truncates = config_.truncation == "auto";
   served->clock = &clock_;
+  served->unused_stores = unused_stores_.pointers();
 }
 
 Status Server::ServeEncoder(ServedModel* served) {
@@ -351,6 +358,8 @@ void Server::Run(FileWatch& files) {
   SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
     files.Poll();
+    StoreReplies none;
+    for (const auto& store : unused_stores_.stores) store->Poll(&none);  // It takes new maps.
     source.Poll(std::chrono::steady_clock::now());
     for (const std::string& line : service_->running().TakeLogLines(SteadyClock().Now()))
       LogLine(line);
@@ -421,6 +430,7 @@ void Server::Close() {
     media_.reset();
     engine_.reset();
     stores_.Close();
+    unused_stores_.Close();
   });
   const auto deadline = std::chrono::steady_clock::now() + kCloseStores;
   while (!HasEnded(closer)) {

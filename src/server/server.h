@@ -60,6 +60,7 @@ class Server {
   std::unique_ptr<StageChain> stages_;  // Null without --stages.
   OpenedModel opened_;
   OpenedStores stores_;
+  OpenedStores unused_stores_;  // Only clears use these.
   std::unique_ptr<RequestEngine> engine_;
   std::unique_ptr<NextTurns> next_turns_;  // Null with --read-ahead off.
   std::unique_ptr<MediaFetcher> media_;    // Null without --allowed-media-domains.

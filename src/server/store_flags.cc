@@ -230,6 +230,7 @@ Status StoreOpener::Prepare(const std::string& device, KvStrategy strategy) {
 
 Status StoreOpener::PrepareDisk() {
   KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseKvDisk(disk));
+  NoteDisk();
   if (has_noted_disk()) disk_absence_ = AbsenceOf(disk_at_start);
   if (disk == "auto" || options.directory.empty() || !disk_absence_.empty()) return OkStatus();
   return WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk");
@@ -251,6 +252,7 @@ StoreMap StoreOpener::FixedMap() const {
 
 StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_parent) {
   KV_RETURN_IF_ERROR(ReadSecrets());
+  NoteDisk();
   RecordStore::Options options;
   options.log = LogLine;
   options.key = key;
@@ -266,7 +268,11 @@ std::string StoreFlags::DiskDirectory() const {
   return ParseKvDisk(disk).value_or(DiskStore::Options()).directory;
 }
 
-void StoreFlags::NoteDisk() { disk_at_start = FolderDisk::Of(DiskDirectory()); }
+void StoreFlags::NoteDisk() {
+  if (has_noted_disk()) return;
+  disk_at_start = FolderDisk::AtStart(DiskDirectory());
+  if (disk_at_start.IsUnmounted()) LogLine(disk_at_start.Advice());
+}
 
 std::string StoreFlags::ClearTimesPath() const {
   const std::string directory = DiskDirectory();
@@ -395,6 +401,7 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   options.log = LogLine;
   options.owners = opened->owners;
   options.keeps_clears = true;
+  options.only_erases = only_erases;
   options.writes_a_day = disk_writes_per_day;
   if (!key.has_value()) options.model = model_name_;
   if (options.directory.empty()) {
@@ -410,7 +417,7 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
     opened->places += (opened->places.empty() ? "" : ", ") + directory;
     if (!disk_absence_.empty()) return OkStatus();
     opened->directory = directory;
-    OldBlocksUntil(directory);  // Before this release adds blocks.
+    if (!only_erases) OldBlocksUntil(directory);  // Before this release adds blocks.
     return OkStatus();
   }
   if (wanted) return WithPrefix(store.status(), "--kv-disk");
@@ -451,6 +458,7 @@ RemoteStoreOptions StoreOpener::RemoteOptions(const OpenedStores& opened) const 
   RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.clears_directory,
                                 access_};
   options.owners = opened.owners;
+  options.has_lasting_drops = !opened.directory.empty();
   return options;
 }
 

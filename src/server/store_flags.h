@@ -90,13 +90,14 @@ struct StoreFlags {
   std::string available_memory;  // As in ModelSettings.
   std::string spare_directory;   // For pending clears, if there is no disk. A parent provides it.
   FolderDisk disk_at_start;      // From NoteDisk.
+  bool only_erases = false;      // As in DiskStore::Options.
 
   // Whether --kv-disk is auto, with or without a size.
   bool has_default_disk() const { return disk == "auto" || disk.starts_with("auto,"); }
   // The directory of --kv-disk; empty if there is none, or the value is wrong.
   std::string DiskDirectory() const;
-  // Notes which disk has that directory. A parent does it for the processes that it starts later,
-  // which could not tell an unmounted disk from a new directory.
+  // Notes which disk has that directory, unless that is known. A parent does it for the processes
+  // that it starts later.
   void NoteDisk();
   bool has_noted_disk() const {
     return !disk_at_start.path.empty() && disk_at_start.path == DiskDirectory();
@@ -126,7 +127,7 @@ class StoreOpener : public StoreFlags {
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
   // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
   Status Prepare(const std::string& device, KvStrategy strategy);
-  // Why Prepare could not reach the disk that a parent has noted; empty if it could.
+  // Why Prepare could not reach the disk; empty if it could.
   const std::string& disk_absence() const { return disk_absence_; }
   // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
   Status CheckSizes(const KvLayout& layout) const;

@@ -86,6 +86,11 @@ BlockHash BlockCodec::StoredRoot(const BlockHash& root) const {
   return keys_.has_value() ? HiddenName(keys_->names, root) : root;
 }
 
+std::vector<BlockHash> BlockCodec::ClearedRoots(const BlockHash& root) const {
+  if (!keys_.has_value()) return {root};
+  return {StoredRoot(root), root};
+}
+
 size_t BlockCodec::largest_sealed_bytes() const {
   if (for_node_) return kHeaderBytes;
   return kHeaderBytes + *std::max_element(block_bytes_.begin(), block_bytes_.end());

@@ -31,6 +31,7 @@
 #include <optional>
 #include <span>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "kv/block_hash.h"
@@ -58,6 +59,8 @@ class BlockCodec {
   // What stores call a block or a root.
   BlockHash StoredName(const BlockHash& name, uint32_t group) const;
   BlockHash StoredRoot(const BlockHash& root) const;
+  // The names that a clear drops: StoredRoot, and the one from before a key was added.
+  std::vector<BlockHash> ClearedRoots(const BlockHash& root) const;
 
   size_t block_bytes(uint32_t group) const { return for_node_ ? group : block_bytes_[group]; }
   size_t sealed_bytes(uint32_t group) const { return kHeaderBytes + block_bytes(group); }

@@ -5,8 +5,8 @@
 namespace kvasir {
 
 StoreOffer StoreOffer::Share() const {
-  return {root,           run,    name,    index,   group,   used_at,
-          buffer.Share(), repair, replace, holders, sealing, receipt};
+  return {root,   run,     name,    index,   group,   used_at, buffer.Share(),
+          repair, replace, holders, sealing, receipt, member};
 }
 
 std::span<const std::byte> StoreOffer::Sealed(const BlockCodec& codec) const {

@@ -53,6 +53,7 @@ struct StoreFind {
   TimeUs patience_us = 2'000'000;
   // The answer relies on no listing from before this time, on the steady clock.
   TimeUs fresh_since = 0;
+  std::optional<BlockHash> member = {};  // As in StoreOffer.
 };
 
 // Asks for blocks of one run.
@@ -89,6 +90,8 @@ struct StoreOffer {
   // The offer has ended when the store holds neither this nor the buffer. So a store that copies
   // the block keeps the receipt until the copy is written or dropped. It is set if the block is saved.
   std::shared_ptr<std::atomic<bool>> receipt = nullptr;
+  // Under a group's root: the own root of the member whose request has the block (root_owners.h).
+  std::optional<BlockHash> member = {};
 
   void NoteSaved() const {
     if (receipt != nullptr) receipt->store(true);
@@ -173,6 +176,7 @@ struct UnconfirmedDrop {
   std::string address;  // Or directory.
   std::string reason;   // Empty: nothing has failed, and the store is still at work.
   bool will_retry = true;
+  bool is_recorded = true;  // Otherwise the retries end with this process.
 };
 
 // The search of one place for blocks under ownerless roots (root_owners.h).
@@ -229,7 +233,7 @@ class BlockStore {
   virtual void Poll(StoreReplies* replies) = 0;
 
   // Deletes all blocks under a root, soon. They are not found or loaded any more, even if the place
-  // that has them is down now and comes back.
+  // that has them is down now and comes back. With a key, so are those that were saved without one.
   virtual void DropRoot(const BlockHash& root) = 0;
   // The places that have not yet confirmed the last DropRoot of this root.
   virtual std::vector<UnconfirmedDrop> UnconfirmedDrops(const BlockHash& root) const { return {}; }

@@ -33,20 +33,26 @@ std::vector<std::string> KvClearOrder::Salts() const {
   return {salt, group_salt};
 }
 
+std::vector<BlockHash> KvClearOrder::Owners() const {
+  std::vector<BlockHash> owners;
+  for (const std::string& each : Salts())
+    owners.push_back(all_salts ? OwnerInModel(each, model) : OwnerOfSalt(each, model));
+  return owners;
+}
+
 std::vector<BlockHash> KvClearOrder::Roots(const RootOfSalt& root) const {
-  std::vector<BlockHash> roots;
+  std::vector<BlockHash> roots = Owners();
   for (const std::string& each : Salts()) {
     roots.push_back(root(each));
-    if (!all_salts) continue;
-    roots.push_back(OwnerInFormat(each, root));
-    roots.push_back(OwnerInModel(each, model));
+    if (all_salts) roots.push_back(OwnerInFormat(each, root));
   }
   return roots;
 }
 
-std::vector<BlockHash> KvClearOrder::OldRoots(std::span<const RootOfSalt> other_kv_types) const {
+std::optional<std::vector<BlockHash>> KvClearOrder::OldRoots(
+    std::span<const RootOfSalt> other_kv_types) const {
+  if (!all_salts) return std::nullopt;
   std::vector<BlockHash> roots;
-  if (!all_salts) return roots;
   for (const RootOfSalt& root : other_kv_types) {
     roots.push_back(root(salt));
     roots.push_back(OwnerInFormat(salt, root));
@@ -55,7 +61,7 @@ std::vector<BlockHash> KvClearOrder::OldRoots(std::span<const RootOfSalt> other_
 }
 
 KvErasure::KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
-                     std::vector<BlockHash> old_roots, TimeUs patience_us)
+                     std::optional<std::vector<BlockHash>> old_roots, TimeUs patience_us)
     : old_roots_(std::move(old_roots)), patience_us_(patience_us) {
   for (BlockStore* store : stores) {
     for (const BlockHash& root : roots) store->DropRoot(root);
@@ -80,7 +86,7 @@ bool KvErasure::Advance(Progress& progress, TimeUs waited_us) const {
     if (std::ranges::any_of(drops, &UnconfirmedDrop::will_retry)) break;
     progress.given_up.insert(progress.given_up.end(), drops.begin(), drops.end());
   }
-  if (old_roots_.empty()) return roots.empty();
+  if (!old_roots_.has_value()) return roots.empty();
   if (roots.empty() && !std::exchange(progress.has_searched, true)) {
     progress.searches = store.SearchOwnerless();
   }
@@ -94,8 +100,8 @@ bool KvErasure::Advance(Progress& progress, TimeUs waited_us) const {
   if (progress.has_dropped_old || (has_ended && !has_doubt)) return has_ended;
   // A slow store gets the old roots early, so that its other members confirm them in time.
   if (!has_ended && waited_us < patience_us_ / 2) return false;
-  for (const BlockHash& root : old_roots_) store.DropRoot(root);
-  roots.insert(roots.end(), old_roots_.begin(), old_roots_.end());
+  for (const BlockHash& root : *old_roots_) store.DropRoot(root);
+  roots.insert(roots.end(), old_roots_->begin(), old_roots_->end());
   progress.searches.clear();
   progress.has_searched = false;
   progress.has_dropped_old = true;
@@ -106,6 +112,7 @@ std::vector<KvErasure::Place> KvErasure::NotReached() const {
   std::vector<Place> places;
   const auto add = [&places](BlockStore::Kind kind, UnconfirmedDrop drop) {
     if (drop.reason.empty()) drop.reason = "it is still at work";
+    drop.will_retry &= drop.is_recorded;
     const auto is_same = [&drop](const Place& place) {
       return place.drop.address == drop.address && place.drop.will_retry == drop.will_retry;
     };

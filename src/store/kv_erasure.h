@@ -25,17 +25,19 @@ namespace kvasir {
 struct KvClearOrder {
   std::string salt;  // With `all_salts`, that of the client's requests without a cache_salt.
   bool all_salts = false;
-  std::string model = {};  // With `all_salts`, the only model whose KV goes. Empty: every model.
-  // The salt of the client's group, if the clear covers that. The group is an owner of its own, since
-  // a root could not remember all its members.
+  std::string model = {};  // The only model whose KV goes. Empty: every model.
+  // The salt of the client's group, if the clear covers that. The group is an owner of its own.
   std::string group_salt = {};
 
   // `salt`, and that of the group if there is one. The order means the same for each.
   std::vector<std::string> Salts() const;
-  // The roots and owners to drop, apart from the roots that only a process's RootOwners knows.
+  // The owners to drop that span models and types. They need no model.
+  std::vector<BlockHash> Owners() const;
+  // Those, and the roots and owners in one model, apart from the roots that only a process's
+  // RootOwners knows.
   std::vector<BlockHash> Roots(const RootOfSalt& root) const;
-  // What KV without an owner may be under. Empty unless `all_salts` is set.
-  std::vector<BlockHash> OldRoots(std::span<const RootOfSalt> other_kv_types) const;
+  // What KV without an owner may be under. nullopt unless `all_salts` is set.
+  std::optional<std::vector<BlockHash>> OldRoots(std::span<const RootOfSalt> other_kv_types) const;
 };
 
 class KvErasure {
@@ -47,12 +49,13 @@ class KvErasure {
 
   // Drops `roots`. The stores must outlive this object. Without `old_roots`, no store is searched.
   KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
-            std::vector<BlockHash> old_roots, TimeUs patience_us);
+            std::optional<std::vector<BlockHash>> old_roots, TimeUs patience_us);
 
   // Takes the next steps. True if all stores have answered, or the patience has ended. The patience
   // counts from the first call, because no search begins before it.
   bool Poll(TimeUs now);
-  // The places that may still have some of the KV, each with a reason.
+  // The places that may still have some of the KV, each with a reason. A retry is promised only if
+  // it outlasts a restart.
   std::vector<Place> NotReached() const;
 
  private:
@@ -68,7 +71,7 @@ class KvErasure {
   bool Advance(Progress& progress, TimeUs waited_us) const;
 
   std::vector<Progress> progress_;
-  const std::vector<BlockHash> old_roots_;
+  const std::optional<std::vector<BlockHash>> old_roots_;
   const TimeUs patience_us_;
   std::optional<TimeUs> first_poll_at_;
 };

@@ -42,6 +42,7 @@ struct RemoteStoreOptions {
   // The URL comes from etcd or DNS. Opening hardly waits, and fails only if the URL is malformed.
   bool discovered = false;
   std::shared_ptr<const RootOwners> owners = std::make_shared<RootOwners>();
+  bool has_lasting_drops = false;  // Whether `drops_directory` outlasts a restart.
 };
 
 StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(const RemoteStoreOptions& options,

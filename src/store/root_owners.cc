@@ -1,6 +1,7 @@
 #include "store/root_owners.h"
 
 #include <algorithm>
+#include <iterator>
 #include <span>
 
 #include "base/status.h"
@@ -17,6 +18,10 @@ BlockHash OwnerInFormat(const std::string& salt, const RootOfSalt& root) {
   return root("owner " + salt);
 }
 
+BlockHash OwnerOfSalt(const std::string& salt, std::string_view model) {
+  return DigestOfText(fmt::format("kvasir salt {} {}{}", model.size(), model, salt));
+}
+
 std::optional<BlockHash> RootOwners::Add(const BlockHash& root, const BlockHash& owner,
                                          uint32_t tenant) {
   MutexLock lock(mutex_);
@@ -26,10 +31,14 @@ std::optional<BlockHash> RootOwners::Add(const BlockHash& root, const BlockHash&
   std::list<BlockHash>& own = by_tenant_[tenant];
   place.tenant = tenant;
   place.position = own.insert(own.end(), root);
-  if (by_owner_.emplace(owner, root).second) place.owners.push_back(owner);
+  const bool was_further = place.further_owners.erase(owner) > 0;
+  if (was_further) --further_count_;
+  const bool is_new_owner = by_owner_.emplace(owner, root).second;
+  if (is_new_owner || was_further) place.owners.push_back(owner);
   if (place.owners.size() > kMaxOwnersOfRoot) {
-    by_owner_.erase({place.owners.front(), root});
+    const BlockHash displaced = place.owners.front();
     place.owners.erase(place.owners.begin());
+    return AddFurther(root, place, displaced);
   }
   if (by_root_.size() <= kMaxCount) return std::nullopt;
   const auto largest =
@@ -39,34 +48,83 @@ std::optional<BlockHash> RootOwners::Add(const BlockHash& root, const BlockHash&
   return oldest;
 }
 
-// A storage node of 0.5.0 keeps in memory only the owner that it was told last.
-std::optional<BlockHash> RootOwners::AddClient(const BlockHash& root, const std::string& salt,
-                                               std::string_view model,
-                                               const RootOfSalt& root_of_salt, uint32_t tenant) {
+std::optional<BlockHash> RootOwners::AddClient(const Origin& origin, const RootOfSalt& root_of_salt,
+                                               uint32_t tenant) {
+  const auto& [salt, client, model] = origin;
+  const BlockHash root = root_of_salt(salt);
   std::optional<BlockHash> forgotten;
   for (const BlockHash& owner :
-       {OwnerInModel(salt, ""), OwnerInModel(salt, model), OwnerInFormat(salt, root_of_salt)}) {
+       {OwnerInModel(client, ""), OwnerInModel(client, model), OwnerInFormat(client, root_of_salt),
+        OwnerOfSalt(salt, ""), OwnerOfSalt(salt, model)}) {
     if (const std::optional<BlockHash> oldest = Add(root, owner, tenant)) forgotten = oldest;
   }
   return forgotten;
 }
 
+std::optional<BlockHash> RootOwners::AddMember(const BlockHash& group, const BlockHash& member) {
+  MutexLock lock(mutex_);
+  const auto found = by_root_.find(group);
+  if (found == by_root_.end()) return std::nullopt;  // Another thread has just displaced it.
+  return AddFurther(group, found->second, member);
+}
+
+std::optional<BlockHash> RootOwners::AddFurther(const BlockHash& root, Place& place,
+                                                const BlockHash& owner) {
+  by_owner_.emplace(owner, root);
+  const bool is_new = place.further_owners.insert(owner).second;
+  if (is_new) ++further_count_;
+  if (further_count_ <= kMaxCount) return std::nullopt;
+  Erase(root);
+  return root;
+}
+
+void RootOwners::ForgetMembers(const BlockHash& root) {
+  MutexLock lock(mutex_);
+  const auto found = by_root_.find(root);
+  if (found != by_root_.end()) EraseFurther(root, found->second);
+}
+
+void RootOwners::EraseFurther(const BlockHash& root, Place& place) {
+  further_count_ -= place.further_owners.size();
+  for (const BlockHash& owner : std::exchange(place.further_owners, {}))
+    by_owner_.erase({owner, root});
+}
+
 void RootOwners::Erase(const BlockHash& root) {
   const auto found = by_root_.find(root);
+  EraseFurther(root, found->second);
   for (const BlockHash& owner : found->second.owners) by_owner_.erase({owner, root});
   by_tenant_[found->second.tenant].erase(found->second.position);
   by_root_.erase(found);
 }
 
-std::vector<BlockHash> RootOwners::OwnersOf(const BlockHash& root) const {
+// The root's own come last, so that a node with room for only a few keeps those.
+std::vector<BlockHash> RootOwners::OwnersOf(const BlockHash& root,
+                                            const std::optional<BlockHash>& member) const {
+  std::vector<BlockHash> owners = member.has_value() ? OwnersOf(*member) : std::vector<BlockHash>();
   MutexLock lock(mutex_);
   const auto found = by_root_.find(root);
-  return found == by_root_.end() ? std::vector<BlockHash>() : found->second.owners;
+  if (found != by_root_.end()) std::ranges::copy(found->second.owners, std::back_inserter(owners));
+  return owners;
 }
 
-BlockHash RootOwners::ClientOf(const BlockHash& root) const {
-  const std::vector<BlockHash> owners = OwnersOf(root);
-  return owners.empty() ? root : owners.front();
+std::vector<BlockHash> RootOwners::AllOwnersOf(const BlockHash& root) const {
+  MutexLock lock(mutex_);
+  const auto found = by_root_.find(root);
+  if (found == by_root_.end()) return {};
+  const Place& place = found->second;
+  std::vector<BlockHash> owners(place.further_owners.begin(), place.further_owners.end());
+  std::ranges::copy(place.owners, std::back_inserter(owners));
+  return owners;
+}
+
+BlockHash RootOwners::ClientOf(const BlockHash& name) const {
+  MutexLock lock(mutex_);
+  auto root = by_root_.find(name);
+  const auto owned = by_owner_.lower_bound({name, {}});
+  if (root == by_root_.end() && owned != by_owner_.end() && owned->first == name)
+    root = by_root_.find(owned->second);
+  return root == by_root_.end() ? name : root->second.owners.front();
 }
 
 std::vector<BlockHash> RootOwners::RootsOf(const BlockHash& owner) const {

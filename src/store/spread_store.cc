@@ -233,6 +233,7 @@ void SpreadStore::AskParts(const StoreFind& find, uint64_t number, Question& que
     const std::vector<uint32_t>& runs = question.parts[i].runs;
     StoreFind part;
     part.root = find.root;
+    part.member = find.member;
     part.group_count = find.group_count;
     part.first = runs[0] == 0 ? std::min(find.first, kRunBlocks) : 0;
     part.names.reserve(runs.size() * kRunBlocks);
@@ -565,7 +566,8 @@ bool SpreadStore::Recover() {
 
 std::vector<UnconfirmedDrop> SpreadStore::UnconfirmedDrops(const BlockHash& root) const {
   MutexLock lock(mutex_);
-  if (stores_.empty()) return {{"", "no storage node is known yet"}};
+  if (stores_.empty())
+    return {{.address = "", .reason = "no storage node is known yet", .is_recorded = false}};
   std::vector<UnconfirmedDrop> all;
   for (const auto& [address, owned] : stores_) {
     for (UnconfirmedDrop& drop : owned.store->UnconfirmedDrops(root))

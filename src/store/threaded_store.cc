@@ -84,11 +84,13 @@ void ThreadedStore::Recall(uint64_t ticket) {
 void ThreadedStore::DropRoot(const BlockHash& root) { DropRootAsOf(root, UnixTimeUs()); }
 
 void ThreadedStore::DropRootAsOf(const BlockHash& root, TimeUs at) {
-  const Drop drop = {codec_.StoredRoot(root), owners().ClientOf(root), at};
+  const BlockHash client = owners().ClientOf(root);
   MutexLock lock(mutex_);
   if (ordered_drops_.empty()) order_progress_at_ = SteadyClock().Now();
-  Drop& ordered = ordered_drops_.try_emplace(drop.root, drop).first->second;
-  ordered.at = std::max(ordered.at, at);
+  for (const BlockHash& stored : codec_.ClearedRoots(root)) {
+    Drop& ordered = ordered_drops_.try_emplace(stored, Drop{stored, client, at}).first->second;
+    ordered.at = std::max(ordered.at, at);
+  }
   Wake();
 }
 
@@ -109,17 +111,25 @@ void ThreadedStore::KeepOrderedDrops() {
 }
 
 std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& root) const {
-  const BlockHash stored = codec_.StoredRoot(root);
+  std::vector<UnconfirmedDrop> drops;
+  for (const BlockHash& stored : codec_.ClearedRoots(root)) {
+    if (auto drop = UnconfirmedDropOf(stored)) drops.push_back(*std::move(drop));
+  }
+  return drops;
+}
+
+std::optional<UnconfirmedDrop> ThreadedStore::UnconfirmedDropOf(const BlockHash& stored) const {
   if (MutexLock lock(mutex_); ordered_drops_.contains(stored)) {
     const bool is_stalled = SteadyClock().Now() >= order_progress_at_ + kMarkPatienceUs;
-    if (!is_stalled || options_.drops_directory.empty()) return {{address(), condition_.problem}};
+    if (!is_stalled || options_.drops_directory.empty())
+      return {{.address = address(), .reason = condition_.problem, .is_recorded = false}};
     return {{address(),
              fmt::format("the clear could not be recorded in {}, whose disk may hang",
                          options_.drops_directory),
              /*will_retry=*/false}};
   }
   const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
-  if (!kept && drops_.count() < PendingDrops::kMaxCount) return {};
+  if (!kept && drops_.count() < PendingDrops::kMaxCount) return std::nullopt;
   if (!kept) return {{address(), "too many clears wait for it", false}};
   std::string reason = problem();
   if (drops_.AwaitsLostWrite(stored)) {
@@ -131,7 +141,8 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
     reason += fmt::format(". Until a file can be created in {}, a restart would forget the clear",
                           options_.drops_directory);
   }
-  return {{address(), std::move(reason)}};
+  const bool is_recorded = options_.has_lasting_drops && !drops_.lacks_marks();
+  return {{.address = address(), .reason = std::move(reason), .is_recorded = is_recorded}};
 }
 
 std::vector<std::shared_ptr<const OwnerlessSearch>> ThreadedStore::SearchOwnerless() {

@@ -18,6 +18,7 @@
 #include <cstddef>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <thread>
@@ -136,6 +137,7 @@ class ThreadedStore : public BlockStore {
   void Post(Message message);
   void Run();
   void KeepOrderedDrops();
+  std::optional<UnconfirmedDrop> UnconfirmedDropOf(const BlockHash& stored) const;
   void StartDrops(TimeUs now);
   void TakeSearches();
   std::vector<BlockHash> StoredRootAndOwners(const BlockHash& root) const;

@@ -62,7 +62,7 @@ class AllSaltsTest(FleetTest):
                     self.check_left(store, ALL, model="blue")
                     self.assertEqual(self.clear(server, "alice"), [])
                 self.check_left(store, BOBS, model="blue")
-        self.assertEqual(len(redis.cli("keys", "*:owns-*").split()), 2 * 2 * 3)  # Bob's models, salts and owners.
+        self.assertEqual(len(redis.cli("keys", "*:owns-*").split()), 2 * 2 * 5)  # Bob's models, salts and owners.
 
     def test_kv_without_owners_is_erased_in_other_kv_types_and_otherwise_reported(self):
         redis = self.enterContext(Redis())
@@ -87,19 +87,21 @@ class AllSaltsTest(FleetTest):
                     self.assertEqual(self.clear(server, "bob"), [])
                 self.check_left(store, [False] * 4)
 
-    def test_a_clear_with_a_misplaced_or_misspelt_salt_erases_nothing(self):
+    def test_a_clear_with_an_unknown_or_misplaced_field_erases_nothing(self):
         server = self.server()
         for front in server, self.router(server.url):
             self.cached(front, story("c"), "alice")
-            for query, body, field in (("?cache_salt=one", None, "cache_salt"), ("?a=1&all_salts=true", {}, "all_salts"),
+            for query, body, field in (("?cache_salt=one", None, "cache_salt"), ("?api-version=1&all_salts=true", {}, "all_salts"),
                                        ("?salt=one", None, "salt"), ("", {"extra_body": {"cache_salt": "one"}}, "extra_body"),
                                        ("", {"cache_salt": "", "user": "one"}, "user"),
-                                       *(("", {name: "one"}, name) for name in ("cache_slat", "Salt", "user_id"))):
+                                       *(("", {name: "one"}, name) for name in ("cache_slat", "Salt", "user_id", "key", "name", "reason")),
+                                       ("?dry_run=true", {}, "dry_run"), ("", {"all_salts": True, "key": "bob"}, "key"),
+                                       ("", {"cache_salt": "one", "dry_run": True}, "dry_run")):
                 status, _, reply = front.request("POST", f"/v1/kv/clear{query}", body, key("alice"))
                 self.assertEqual((status, reply["error"]["param"]), (400, field))
-            front.post("/v1/kv/clear?cache_salt=one", {"cache_salt": "one", "user": "one"}, key("alice"))
+            front.post("/v1/kv/clear", {"cache_salt": "one", "user": None}, key("alice"))
             self.assertGreater(self.cached(front, story("c"), "alice"), 0)
-            front.post("/v1/kv/clear?api-version=1", {"reason": "asked"}, key("alice"))
+            front.post("/v1/kv/clear?api-version=1", {}, key("alice"))
             self.assertEqual(self.cached(front, story("c"), "alice"), 0)
 
     def test_a_server_without_keys_erases_what_kvasir_run_has_saved(self):

@@ -13,7 +13,7 @@ from support.states import cached, text
 from support.stored_turns import status
 from support.stores import Node
 
-LAST = MEMBERS[-1]  # A root remembers only eight owners.
+LAST = MEMBERS[-1]
 
 
 def block_count(folder):

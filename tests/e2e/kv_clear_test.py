@@ -41,7 +41,7 @@ class ClearTest(FleetTest):
         stop(servers[2].process)
         reply = router.post("/v1/kv/clear", "", key("ann"))
         self.assertGreaterEqual(reply["blocks"], 2 * WHOLE // 16)
-        self.assertEqual([(one["server"], one["will_retry"]) for one in reply["not_reached"]], [(servers[2].url, True)])
+        self.assertEqual([(one["server"], one["will_retry"]) for one in reply["not_reached"]], [(servers[2].url, False)])
         self.assertEqual([len(block_files(os.path.join(self.folder, name))) // (WHOLE // 16) for name in "abc"],
                          [1, 1, 2])
 
@@ -63,7 +63,7 @@ class ClearTest(FleetTest):
         self.save(server, *(node.folder for node in nodes))
         stop(nodes[1].process)
         [missed] = self.clear(server)
-        self.assertEqual((missed["store"], missed["address"], missed["will_retry"]), ("remote", nodes[1].url, True))
+        self.assertEqual((missed["store"], missed["address"], missed["will_retry"]), ("remote", nodes[1].url, False))  # It has no disk.
         self.assertTrue(block_files(nodes[1].folder))
         nodes[1].start()
 
@@ -81,7 +81,7 @@ class ClearTest(FleetTest):
         server = self.server("--kv-remote", node.url, disk="kv")
         self.save(server, node.folder)
         freeze(node.process)
-        self.assertEqual([one["address"] for one in self.clear(server)], [node.url])
+        wait_until(lambda: [(one["address"], one["will_retry"]) for one in self.clear(server)] == [(node.url, True)], "the promise")
         for process in (server.process, node.process):
             process.kill()
             process.wait()

@@ -270,7 +270,7 @@ class StoredResponsesTest(FleetTest):
             api = self.api(door)
             [before] = self.talk(api, QUESTIONS[:1])
             stop(two)
-            self.assertEqual([place["will_retry"] for place in door.post("/v1/kv/clear", {})["not_reached"]], [True])
+            self.assertEqual([place["will_retry"] for place in door.post("/v1/kv/clear", {})["not_reached"]], [False])
             [later] = self.talk(api, QUESTIONS[:1])
             self.server(*others, "--port", two.port, disk="disk")
             self.assertEqual(door.wait_for_metric(f'kvasir_route_missed_clears{{engine="{two.url}"}}', lambda count: count == 0), 0)

@@ -189,7 +189,7 @@ class KeysTest(FleetTest):
         server.process.kill()
         server.process.wait()
         [missed] = router.post("/v1/kv/clear", "", key("ann"))["not_reached"]
-        self.assertTrue(missed["will_retry"])
+        self.assertFalse(missed["will_retry"])
         self.server("--port", server.port, "--api-key", "ben")
         warning = f"warning: a clear that {server.url} has missed is given up, because it refuses the key; the data may remain"
         wait_until(lambda: warning in router.log_text(), "the warning")
@@ -354,7 +354,7 @@ class RoutersInARowTest(FleetTest):
         """A router gives up on a server that pauses, so this repeats the clear until its outcome is final."""
         def final_reply():
             reply = router.post("/v1/kv/clear", {"all_salts": True}, key(who))
-            return not any(place["will_retry"] for place in reply["not_reached"]) and reply
+            return all("role=router" in place["reason"] for place in reply["not_reached"]) and reply
         return wait_until(final_reply, "a final clear")["not_reached"]
 
     def test_each_key_sees_and_clears_only_its_own(self):

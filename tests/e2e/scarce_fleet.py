@@ -133,8 +133,8 @@ class Fleet(contextlib.ExitStack):
             return any(self.router.post("/v1/kv/find", probe, key(KEYS[1]))["cached_tokens"].values())
 
         wait_until(lambda: self.router.post(CHAT, probe | {"max_tokens": 1}, key(KEYS[1])) and is_cached(), "the probe's KV")
-        reply = self.router.post("/v1/kv/clear", {"all_salts": True}, key(KEYS[1]))
-        assert all(place["will_retry"] for place in reply["not_reached"]), reply
+        wait_until(lambda: all(place["will_retry"] for place in
+                               self.router.post("/v1/kv/clear", {"all_salts": True}, key(KEYS[1]))["not_reached"]), "a promised clear")
         assert not is_cached()
 
     def kill_a_server(self):

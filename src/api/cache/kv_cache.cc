@@ -444,8 +444,10 @@ std::optional<ApiError> CheckClearedModel(const ApiService& service, const std::
 }
 
 // Takes as many of `roots` as fit into the turn that began at `now`. True if none is left.
-bool StopSomeTransfers(const ServedModel& model, std::span<const BlockHash>* roots, TimeUs now) {
+bool StopSomeTransfers(const ServedModel& model, std::span<const BlockHash>* roots,
+                       bool is_last_pass, TimeUs now) {
   while (!roots->empty()) {
+    if (is_last_pass) model.owners->ForgetMembers(roots->front());
     model.engine->StopTransfers(roots->front(), now);
     *roots = roots->subspan(1);
     if (model.clock->Now() >= now + kStopTransfersUs) break;
@@ -536,7 +538,7 @@ void HandleKvPin(const ApiCall& call) {
   if (wanted == nullptr) return;
   const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
   if (!call.model->engine->has_states()) return pin();
-  pending->generation = NoteUseOfRoot(call, wanted->visible.own);
+  pending->generation = NoteUseOfRoot(call, request.cache_salt);
   if (wanted->visible.group.has_value()) pending->generation = NoteUseOfGroup(call);
   auto missing = std::make_shared<GenerateRequest>();
   AskThen(
@@ -591,9 +593,13 @@ void HandleKvClear(const ApiCall& call) {
   const auto reply = [clearing, pending](const Json& not_reached) {
     ReplyWhenDropped(*pending, clearing, not_reached);
   };
-  if (call.model->engine == nullptr) return ResponsesOf(*pending).Clear(request, reply);
+  if (call.model->engine == nullptr) {
+    clearing->erasure.emplace(call.model->unused_stores, clearing->order.Owners(),
+                              clearing->order.OldRoots({}), kMaxDropWaitUs);
+    return ResponsesOf(*pending).Clear(request, reply);
+  }
   // So the stores know whose turn this clear takes.
-  if (!request.all_salts) NoteUseOfRoot(call, call.model->root(clearing->order.salt));
+  if (!request.all_salts) NoteUseOfRoot(call, request.cache_salt);
   if (!request.all_salts && !clearing->order.group_salt.empty()) NoteUseOfGroup(call);
   const auto roots =
       std::make_shared<const std::vector<BlockHash>>(RootsToClear(*call.model, clearing->order));
@@ -601,18 +607,21 @@ void HandleKvClear(const ApiCall& call) {
       pending,
       [clearing, roots, pending, next = std::optional(KvCursor()), before = std::span(*roots),
        after = std::span(*roots)](KvCache& cache, TimeUs now) mutable {
-        if (!StopSomeTransfers(*pending->model, &before, now)) return false;
+        if (!StopSomeTransfers(*pending->model, &before, /*is_last_pass=*/false, now)) return false;
         if (next.has_value()) {
           const KvCleared page = cache.listing().Clear(*roots, *next, kClearBlocks);
           clearing->blocks += page.blocks;
           next = page.next;
         }
-        return !next.has_value() && StopSomeTransfers(*pending->model, &after, now);
+        return !next.has_value() &&
+               StopSomeTransfers(*pending->model, &after, /*is_last_pass=*/true, now);
       },
       [clearing, roots, pending, request, reply] {
         const ServedModel& model = *pending->model;
-        clearing->erasure.emplace(model.engine->stores(), *roots,
-                                  clearing->order.OldRoots(model.other_kv_types), kMaxDropWaitUs);
+        std::vector<BlockStore*> stores = model.engine->stores();
+        stores.insert(stores.end(), model.unused_stores.begin(), model.unused_stores.end());
+        clearing->erasure.emplace(stores, *roots, clearing->order.OldRoots(model.other_kv_types),
+                                  kMaxDropWaitUs);
         ResponsesOf(*pending).Clear(request, reply);
       });
 }

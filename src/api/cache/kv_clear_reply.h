@@ -17,7 +17,7 @@ namespace kvasir {
 struct KvClearing {
   KvClearOrder order;
   uint64_t blocks = 0;               // Removed from the KV memory.
-  std::optional<KvErasure> erasure;  // nullopt: the model has no KV.
+  std::optional<KvErasure> erasure;  // Set once the memory is cleared.
 };
 
 // The entries of "not_reached" for these places.

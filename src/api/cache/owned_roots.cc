@@ -1,6 +1,7 @@
 #include "api/cache/owned_roots.h"
 
 #include <algorithm>
+#include <iterator>
 #include <optional>
 
 #include "api/handlers.h"
@@ -29,25 +30,38 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
   });
 }
 
-// `salt` is that of the client or group that owns the root.
-ClearGeneration NoteOwnedRoot(const ApiCall& call, const BlockHash& root, const std::string& salt) {
+void NoteOwners(const ApiCall& call, const std::string& salt, const std::string& client_salt) {
   const ServedModel& model = *call.model;
-  if (model.engine == nullptr) return {};
-  const std::string& name = call.service.options().served_names.front();
-  if (const auto forgotten = model.owners->AddClient(root, salt, name, model.root, call.tenant)) {
+  const RootOwners::Origin origin = {salt, client_salt,
+                                     call.service.options().served_names.front()};
+  if (const auto forgotten = model.owners->AddClient(origin, model.root, call.tenant))
     RemoveFromMemory(*model.engine, *forgotten);
-  }
-  return call.generation.is_noted() ? call.generation : model.engine->NoteGeneration(root);
+}
+
+ClearGeneration GenerationOf(const ApiCall& call, const BlockHash& root) {
+  return call.generation.is_noted() ? call.generation : call.model->engine->NoteGeneration(root);
 }
 
 }  // namespace
 
-ClearGeneration NoteUseOfRoot(const ApiCall& call, const BlockHash& root) {
-  return NoteOwnedRoot(call, root, SaltOfClient(call.service.keys(), call.tenant, call.request()));
+ClearGeneration NoteUseOfRoot(const ApiCall& call, const std::string& cache_salt) {
+  if (call.model->engine == nullptr) return {};
+  const std::string salt = call.service.SaltOf(call.tenant, cache_salt);
+  NoteOwners(call, salt, SaltOfClient(call.service.keys(), call.tenant, call.request()));
+  return GenerationOf(call, call.model->root(salt));
 }
 
 ClearGeneration NoteUseOfGroup(const ApiCall& call) {
-  return NoteOwnedRoot(call, call.model->root(call.group.salt), call.group.salt);
+  const ServedModel& model = *call.model;
+  if (model.engine == nullptr) return {};
+  NoteOwners(call, call.group.salt, call.group.salt);
+  const BlockHash group = model.root(call.group.salt);
+  const BlockHash member =
+      model.root(call.service.SaltOf(call.tenant, call.group.unset_cache_salt));
+  // The generation comes first, so that a clear which forgets this member also ends it.
+  ClearGeneration generation = GenerationOf(call, group);
+  if (model.owners->AddMember(group, member).has_value()) RemoveFromMemory(*model.engine, group);
+  return generation;
 }
 
 // Stores cannot tell the blocks of one member from those of the others, so a clear takes all of them.
@@ -58,16 +72,16 @@ KvClearOrder ClearOrderOf(const ResponseCall& call, const CacheGroup& group,
             group.salt};
   }
   return {.salt = call.keys.SaltOf(call.tenant, request.cache_salt),
+          .model = model,
           .group_salt = group.Covers(request.cache_salt) ? group.salt : ""};
 }
 
 std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order) {
   std::vector<BlockHash> roots = order.Roots(model.root);
-  if (order.all_salts) {
-    for (const std::string& salt : order.Salts()) {
-      const std::vector<BlockHash> owned = model.owners->RootsOf(OwnerInModel(salt, order.model));
-      roots.insert(roots.end(), owned.begin(), owned.end());
-    }
+  // The first round finds the client's own roots, and the second the groups in which it has been.
+  for (int round = 0; round < 2; ++round) {
+    for (const BlockHash& owner : std::vector(roots))
+      std::ranges::copy(model.owners->RootsOf(owner), std::back_inserter(roots));
   }
   std::ranges::sort(roots);
   roots.erase(std::unique(roots.begin(), roots.end()), roots.end());

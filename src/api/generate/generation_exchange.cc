@@ -156,7 +156,8 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (!refusal.has_value()) refusal = self->BeginBookmarks();
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
-  if (!self->parameters_.no_store) self->clear_generation_ = NoteUseOfRoot(call, self->root_);
+  if (!self->parameters_.no_store)
+    self->clear_generation_ = NoteUseOfRoot(call, self->parameters_.cache_salt);
   const auto has_group = [](const Prompt& prompt) { return prompt.group.has_value(); };
   if (std::ranges::any_of(self->generation_.prompts, has_group))
     self->clear_generation_ = NoteUseOfGroup(call);

@@ -107,8 +107,7 @@ bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&), Chat
     return false;
   ApiCall noted = call;
   if (!request.generation.no_store) {
-    const std::string salt = call.service.SaltOf(call.tenant, request.generation.cache_salt);
-    noted.generation = NoteUseOfRoot(call, call.model->root(salt));
+    noted.generation = NoteUseOfRoot(call, request.generation.cache_salt);
     if (call.group.Covers(request.generation.cache_salt)) noted.generation = NoteUseOfGroup(call);
   }
   std::make_shared<ImageFetch>(noted, handler, std::move(request.prompt.unfetched_urls),

@@ -34,7 +34,11 @@ KvPrompt DraftKv::PromptOf(Text& text, std::span<const TokenId> known) const {
                               known.subspan(begin, block_tokens),
                               MarksWithin(text.marks, begin, block_tokens)));
   }
-  return {root, known, names, {}, text.marks};
+  return {.root = root,
+          .tokens = known,
+          .names = names,
+          .marks = text.marks,
+          .is_cleared = text.generation.has_ended()};
 }
 
 uint32_t DraftKv::Computed(Text& text, std::span<const TokenId> known) {
@@ -118,6 +122,7 @@ void DraftKv::Close(Text& text) {
 
 void DraftKv::Clear(const BlockHash& request_root) {
   const BlockHash root = RootOf(request_root);
+  kv_.HideUsed(root);
   for (std::optional<KvCursor> next = KvCursor(); next.has_value();) {
     next = kv_.listing().Clear(root, *next, /*max_looked_at=*/4096).next;
   }

@@ -42,6 +42,9 @@ class DraftKv : public DraftSource {
   void Accept(Text& text, std::span<const TokenId> right) override;
   void Close(Text& text) override;
   void DropRoot(const BlockHash& request_root) override { kv_.DropRoot(RootOf(request_root)); }
+  void EvictCleared(const BlockHash& request_root) override {
+    kv_.listing().EvictCleared(RootOf(request_root));
+  }
   void Clear(const BlockHash& request_root) override;
   KvUsage usage() const override { return kv_.usage(); }
 

@@ -84,6 +84,7 @@ void DraftModel::Begin(Stream& stream, Choice& choice) {
   stream.no_store = want.no_store;
   stream.sampled = !choice.sequence->greedy();
   stream.text.request_root = want.root;
+  stream.text.generation = want.generation;
   stream.acceptance = {policy_.acceptance(stream.sampled), /*prior_weight=*/12, /*window=*/32};
   source_->Begin(stream.text, choice);
 }
@@ -94,6 +95,7 @@ void DraftModel::End(Stream& stream) {
   stream.choice = nullptr;
   if (stream.generated > 0) policy_.ObserveAnswer(stream.generated);
   source_->Close(stream.text);
+  if (stream.text.generation.has_ended()) source_->EvictCleared(stream.text.request_root);
   if (!stream.no_store) return;
   const bool has_sibling = std::any_of(streams_.begin(), streams_.end(), [&](const Stream& other) {
     return other.choice != nullptr && other.request == stream.request;

@@ -24,6 +24,7 @@ class DraftSource {
   // The draft's view of one answer. Below, `known` are the answer's prompt and tokens so far.
   struct Text {
     BlockHash request_root;
+    ClearGeneration generation;
     std::vector<BlockHash> names;  // The names of its first full blocks.
 
     // For a small model.
@@ -75,6 +76,8 @@ class DraftSource {
   virtual void DropRoot(const BlockHash& request_root) {}
   // As DropRoot, but keeps the open texts, and looks at all cached blocks.
   virtual void Clear(const BlockHash& request_root) {}
+  // Forgets the texts that Clear has kept, as far as they are closed now.
+  virtual void EvictCleared(const BlockHash& request_root) {}
 
   virtual KvUsage usage() const = 0;
   // Guesses so far that were made without a part of their text.

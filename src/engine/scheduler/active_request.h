@@ -172,7 +172,8 @@ inline KvPrompt Choice::prompt() const {
           want.prompt.places,
           want.marks,
           /*counted=*/!want.background,
-          lacks_scores ? request->scored : UINT32_MAX};
+          lacks_scores ? request->scored : UINT32_MAX,
+          /*is_cleared=*/want.generation.has_ended()};
 }
 
 inline uint32_t Choice::given_max_tokens() const {

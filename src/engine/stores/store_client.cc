@@ -145,7 +145,8 @@ void StoreClient::Offer(const StoreCommands::Offer& offer) {
                                 .repair = offer.repair,
                                 .holders = offer.holders,
                                 .sealing = std::move(copy.mapped().sealing),
-                                .receipt = receipt}});
+                                .receipt = receipt,
+                                .member = offer.member}});
 }
 
 void StoreClient::Flush() {

@@ -64,6 +64,7 @@ struct StoreCommands {
     TimeUs used_at = 0;
     bool repair = false;
     uint32_t holders = 0;
+    std::optional<BlockHash> member = {};
   };
   struct Discard {
     size_t store = 0;

@@ -209,8 +209,11 @@ void StoreSaver::SaveBorder(Choice& choice) {
   const auto end = static_cast<uint32_t>(names_.size());
   if (layout.max_window() > 0) {
     // The border is passed as the end of a prompt, because the windows there are always saved.
-    const Recent use = {
-        root, names_.back(), choice.started_at, {.places = {}, .prompt = kv_.computed(choice.kv)}};
+    const Recent use = {root,
+                        names_.back(),
+                        choice.started_at,
+                        {.places = {}, .prompt = kv_.computed(choice.kv)},
+                        choice.request->want.member_root};
     ListBlocks(use, end - std::min(end, layout.BlocksFor(layout.max_window())), /*repair=*/false,
                kAllStores);
   }
@@ -236,7 +239,8 @@ void StoreSaver::Stop(Choice& choice, bool preempted) {
   kv_.BlockNames(choice.kv, &names_);
   if (!preempted) ListTail(choice);
   if (choice.listed_blocks == 0) return;
-  Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
+  Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv),
+                want.member_root};
   use.ends.answer = kv_.computed(choice.kv);
   // SaveAgain ignores the limits for jobs, so only requests that were within them are remembered.
   if (choice.listed_blocks <= choice.shared_blocks) recent_.push_back(use);
@@ -271,7 +275,8 @@ void StoreSaver::List(Choice& choice, bool computed) {
   kv_.BlockNames(choice.kv, &names_);
   if (names_.size() <= first) return;  // A staged block gets its name one token later.
   choice.listed_blocks = static_cast<uint32_t>(names_.size());
-  const Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv)};
+  const Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv),
+                      want.member_root};
   const uint32_t end = choice.listed_blocks;
   const uint64_t unmarked = end - std::clamp(choice.marked_blocks, first, end);
   const uint32_t stores = StoresFor(choice, end, unmarked * layout.block_bytes());
@@ -325,6 +330,7 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
                       {names_.begin() + begin, names_.end()},
                       layout.group_count(),
                       first - begin};
+    find.member = use.member;
     stores_[store].questions.push_back({find.ticket, begin, kNever, {}, find});
     commands_.finds.push_back({store, std::move(find)});
   }
@@ -338,7 +344,8 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
         const bool is_new = stores_[store].under_way.insert({names_[i], group}).second;
         if (!is_new) continue;
         stores_[store].questions.back().blocks.push_back(
-            {{store, root, run, names_[i], i, group, use.used_at, repair}});
+            {{store, root, run, names_[i], i, group, use.used_at, repair, /*holders=*/0,
+              use.member}});
       }
     }
   }

@@ -132,6 +132,7 @@ class StoreSaver {
     BlockHash last_block;
     TimeUs used_at = 0;
     WindowEnds ends;
+    std::optional<BlockHash> member;  // GenerateRequest::member_root.
   };
   // The latest failure to save under one root, for each kind of store.
   struct Failures {

@@ -5,6 +5,7 @@
 #include <csignal>
 #include <nlohmann/json.hpp>
 
+#include "server/kept_pins.h"
 #include "server/packed.h"
 
 namespace kvasir {
@@ -71,7 +72,10 @@ void ChildClears::Send(ModelHost& host, const Order& order) {
 void ChildClears::Erase(const Order& order, ParentLink link, ChildDescriptors* descriptors,
                         std::shared_ptr<void> keeps_asleep) {
   const StoreFlags& stores = link.config.stores;
-  if (!FindsBlocksOfOthers(link.config.model.strategy()) || !stores.has_stores("cpu"))
+  if (descriptors != nullptr) DropSavedPins(descriptors->pins.get(), order.clear.Owners());
+  const bool saves_kv =
+      FindsBlocksOfOthers(link.config.model.strategy()) && stores.has_stores("cpu");
+  if (descriptors == nullptr && !saves_kv)
     return order.done({{"blocks", 0}, {"not_reached", Json::array()}});
   link.clear = order.clear;
   if (descriptors == nullptr)

@@ -94,8 +94,8 @@ void DiskDrops::Rename(const BlockHash& root, int listing_error) {
   // A read-only file system refuses even if there is no such folder.
   const bool is_missing =
       refusal == ENOENT || (refusal != 0 && ::access(from.c_str(), F_OK) != 0 && errno == ENOENT);
-  int error = refusal;
-  if (is_missing) error = files_.disk().IsUnmounted() ? ENODEV : 0;
+  int error = is_missing ? 0 : refusal;
+  if (files_.disk().IsUnmounted()) error = ENODEV;  // Also if a folder lay under the mount point.
   if (error == 0) error = listing_error;
 
   Drop before;
@@ -224,22 +224,28 @@ bool DiskDrops::AwaitsRename(const BlockHash& root) const {
   return drop != drops_.end() && (drop->second.order_count > 0 || !drop->second.renamed);
 }
 
-std::vector<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const {
+std::optional<UnconfirmedDrop> DiskDrops::Unconfirmed(const BlockHash& root) const {
   MutexLock lock(mutex_);
+  // The next start deletes renamed folders, and repeats the drops that have marks.
+  const auto outlasts_restart = [](const Drop& drop) {
+    return (drop.renamed && drop.order_count == 0) || drop.marked_at != 0;
+  };
   auto drop = drops_.find(root);
+  bool is_recorded = drop == drops_.end() || outlasts_restart(drop->second);
   // A drop that has failed is reported rather than one that is under way.
   for (auto pair = owned_.lower_bound({root, {}}); pair != owned_.end() && pair->first == root;
        ++pair) {
+    is_recorded &= outlasts_restart(drops_.at(pair->second));
     if (drop == drops_.end() || drop->second.error.empty()) drop = drops_.find(pair->second);
   }
   // A folder that an earlier process has dropped, and that cannot be deleted, may be this root's.
   if (drop == drops_.end()) {
     drop = drops_.find(BlockHash{});
-    if (drop == drops_.end() || drop->second.error.empty()) return {};
+    if (drop == drops_.end() || drop->second.error.empty()) return std::nullopt;
   }
   // An unmounted disk takes no mark, so a restart would forget the drop.
   const std::string& error = drop->second.error;
-  return {{files_.directory(), error, /*will_retry=*/error != kUnmountedDisk}};
+  return {{files_.directory(), error, /*will_retry=*/error != kUnmountedDisk, is_recorded}};
 }
 
 size_t DiskDrops::count() const {

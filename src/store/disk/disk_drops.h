@@ -48,7 +48,7 @@ class DiskDrops {
   bool IsHidden(const BlockHash& root) const;
   // The same without the marks of other processes.
   bool AwaitsRename(const BlockHash& root) const;
-  std::vector<UnconfirmedDrop> Unconfirmed(const BlockHash& root) const;
+  std::optional<UnconfirmedDrop> Unconfirmed(const BlockHash& root) const;
   size_t count() const;
   // Why a drop has failed; empty if none has.
   std::string problem() const;

@@ -301,8 +301,8 @@ std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner) const {
 
 int DiskFiles::ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const {
   const int error = ListHashes(NotesOf(stored_owner), kOwnerNote, roots);
-  if (error != ENOENT) return error;
-  return disk_.IsUnmounted() ? ENODEV : 0;
+  if (disk_.IsUnmounted()) return ENODEV;
+  return error == ENOENT ? 0 : error;
 }
 
 std::map<BlockHash, std::vector<BlockHash>> DiskFiles::OwnersByRoot() const {

@@ -60,7 +60,8 @@ Status DiskStore::MakeDirectory(const Options& options) {
 }
 
 StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec codec) {
-  if (!options.absent_disk.has_value()) KV_RETURN_IF_ERROR(MakeDirectory(options));
+  if (!options.absent_disk.has_value() && !options.only_erases)
+    KV_RETURN_IF_ERROR(MakeDirectory(options));
   if (options.max_bytes != 0 && options.max_bytes < codec.largest_sealed_bytes()) {
     return InvalidArgument("{}: {} are less than one block of KV, which has {}; give more",
                            options.directory, ShownBytes(options.max_bytes),
@@ -81,7 +82,8 @@ DiskStore::DiskStore(Options options, BlockCodec codec)
   if (!options_.absent_disk.has_value()) drops_.AdoptEarlierMarks();
   threads_.emplace_back([this] { Keep(); });
   threads_.emplace_back([this] { Watch(); });
-  for (int i = 0; i < kWorkers; ++i) threads_.emplace_back([this] { Work(); });
+  const int worker_count = options_.only_erases ? 1 : kWorkers;
+  for (int i = 0; i < worker_count; ++i) threads_.emplace_back([this] { Work(); });
 }
 
 DiskStore::~DiskStore() {
@@ -113,7 +115,8 @@ void DiskStore::DropRootNow(const BlockHash& root, const std::function<void()>& 
 
 void DiskStore::OrderDrop(const BlockHash& root) {
   mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
-  drops_.Order(codec_.StoredRoot(root), options_.owners->ClientOf(root));
+  for (const BlockHash& stored : codec_.ClearedRoots(root))
+    drops_.Order(stored, options_.owners->ClientOf(root));
 }
 
 void DiskStore::CarryOutDrop(const BlockHash& root, const std::function<void()>& on_step) {
@@ -122,7 +125,7 @@ void DiskStore::CarryOutDrop(const BlockHash& root, const std::function<void()>&
     MutexLock lock(write_end_mutex_);
     mailbox_.With([&](DiskQueue& queue) { queue.DropRoot(root); });
   }
-  drops_.CarryOut(codec_.StoredRoot(root), on_step);
+  for (const BlockHash& stored : codec_.ClearedRoots(root)) drops_.CarryOut(stored, on_step);
   untidy_.store(true);
   WakeKeeper();
 }
@@ -140,9 +143,9 @@ std::vector<BlockHash> DiskStore::RootsOf(const BlockHash& stored_owner) const {
   return files_.RootsOf(stored_owner);
 }
 
-int DiskStore::NoteOwners(const BlockHash& root) const {
+int DiskStore::NoteOwners(const BlockHash& root, const std::optional<BlockHash>& member) const {
   files_.NoteModel(codec_.StoredRoot(root), options_.model);
-  for (const BlockHash& owner : options_.owners->OwnersOf(root)) {
+  for (const BlockHash& owner : options_.owners->OwnersOf(root, member)) {
     if (const int error = files_.NoteOwner(codec_.StoredRoot(root), codec_.StoredRoot(owner))) {
       return error;
     }
@@ -175,12 +178,15 @@ bool DiskStore::Contains(const BlockHash& stored_root, const BlockHash& stored_n
 }
 
 std::vector<UnconfirmedDrop> DiskStore::UnconfirmedDrops(const BlockHash& root) const {
-  const BlockHash stored_root = codec_.StoredRoot(root);
-  if (drop_calls_.is_stalled() && drops_.AwaitsRename(stored_root)) {
-    return {{options_.directory, "the disk does not answer, so a restart would forget the clear",
-             /*will_retry=*/false}};
+  std::vector<UnconfirmedDrop> drops;
+  for (const BlockHash& stored_root : codec_.ClearedRoots(root)) {
+    if (drop_calls_.is_stalled() && drops_.AwaitsRename(stored_root)) {
+      return {{options_.directory, "the disk does not answer, so a restart would forget the clear",
+               /*will_retry=*/false}};
+    }
+    if (auto drop = drops_.Unconfirmed(stored_root)) drops.push_back(*std::move(drop));
   }
-  return drops_.Unconfirmed(stored_root);
+  return drops;
 }
 
 bool DiskStore::Recover() {
@@ -305,7 +311,8 @@ void DiskStore::Do(const StoreFind& find) {
     }
   }
   index_.Tell(changes);
-  if (!found.groups.empty()) NoteOwners(find.root);  // An earlier release may have saved them.
+  // An earlier release may have saved them.
+  if (!found.groups.empty()) NoteOwners(find.root, find.member);
   if (find.ticket == 0) return;
   replies.Stamp(SteadyNow());
   mailbox_.Reply(&replies);
@@ -408,10 +415,10 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
 int DiskStore::Write(const StoreOffer& offer, const DiskIndex::Entry& entry) {
   const auto write = [&](const std::optional<DiskIndex::Entry>& evicted) {
     files_.MakeFolder(entry.root);
-    NoteOwners(offer.root);
+    NoteOwners(offer.root, offer.member);
     int error = files_.Write(entry, offer.buffer.bytes().first(entry.bytes), evicted);
     // A block without its notes would escape a clear, and the empty folder may have lost them.
-    if (error == 0 && (error = NoteOwners(offer.root)) != 0) files_.Remove(entry);
+    if (error == 0 && (error = NoteOwners(offer.root, offer.member)) != 0) files_.Remove(entry);
     if (error == 0 && !evicted.has_value()) space_.NoteNewFile();
     return error;
   };
@@ -456,16 +463,7 @@ void DiskStore::Keep() {
     if (turn == 1) ::setpriority(PRIO_PROCESS, 0, kNiceness);
     const std::shared_ptr<DiskJournal> journal = OpenJournal();
     FollowOthers();
-    if (index_.must_list() || (journal == nullptr && turn % kReadEveryTurns == 0)) {
-      ReadDirectory(/*alone=*/turn == 0 && journal != nullptr && !journal->IsShared());
-    }
-    const bool disk_has_room = space_.Measure();
-    if (journal != nullptr) {
-      if (turn == 0 || journal->IsShared()) WarnOfShrinking(journal->IsShared());
-      space_.EvictToLimit();
-      ReportRoom(disk_has_room);
-      RememberToday(*journal);
-    }
+    if (!options_.only_erases) TendBlocks(journal.get(), turn);
     if (turn == 0) AllowWrites();
     index_.FreeErased();
     if (journal != nullptr) Tidy();
@@ -477,6 +475,19 @@ void DiskStore::Keep() {
     DiskWatch::Rest();
     if (!WaitForNextTurn()) return;
   }
+}
+
+// Lists the directory if that is due, and keeps it within its limit. `journal` may be null.
+void DiskStore::TendBlocks(const DiskJournal* journal, uint32_t turn) {
+  if (index_.must_list() || (journal == nullptr && turn % kReadEveryTurns == 0)) {
+    ReadDirectory(/*alone=*/turn == 0 && journal != nullptr && !journal->IsShared());
+  }
+  const bool disk_has_room = space_.Measure();
+  if (journal == nullptr) return;
+  if (turn == 0 || journal->IsShared()) WarnOfShrinking(journal->IsShared());
+  space_.EvictToLimit();
+  ReportRoom(disk_has_room);
+  RememberToday(*journal);
 }
 
 // Before the directory has been read, a block may be there without our knowing it.
@@ -503,10 +514,12 @@ bool DiskStore::WaitForNextTurn() {
 // Opens it at the start, and again if the directory was removed. nullptr if that fails.
 std::shared_ptr<DiskJournal> DiskStore::OpenJournal() {
   std::shared_ptr<DiskJournal> journal = index_.journal();
-  if (journal != nullptr && !journal->WasRemoved()) {
+  // Another folder of the same name may lie under the mount point, and must get no blocks.
+  if (journal != nullptr && !journal->WasRemoved() && !files_.disk().IsUnmounted()) {
     journal->Trim();
     return journal;
   }
+  if (options_.only_erases && ::access(options_.directory.c_str(), F_OK) != 0) return nullptr;
   const bool is_unmounted = files_.RestoreDirectory() == ENODEV;
   DiskWatch::BeginStep();
   StatusOr<std::shared_ptr<DiskJournal>> opened = Internal("{}", kUnmountedDisk);

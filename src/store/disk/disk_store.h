@@ -62,6 +62,8 @@ class DiskStore final : public BlockStore {
     // Set if the directory's disk is unmounted or hangs. Then Open makes no call to it, and the store
     // begins to work when the disk is back.
     std::optional<FolderDisk> absent_disk = {};
+    // The store only carries out clears. It neither creates, lists nor limits the directory.
+    bool only_erases = false;
   };
 
   // Creates the directory. An error says why it cannot be used.
@@ -103,7 +105,7 @@ class DiskStore final : public BlockStore {
 
   const std::shared_ptr<RootOwners>& owners() const { return options_.owners; }
   // Writes the notes of a root that has owners and a folder here. Returns 0 or the errno.
-  int NoteOwners(const BlockHash& root) const;
+  int NoteOwners(const BlockHash& root, const std::optional<BlockHash>& member = {}) const;
 
   // For a node that copies its blocks to others. The index is empty until was_read().
   const DiskFiles& files() const { return files_; }
@@ -140,6 +142,7 @@ class DiskStore final : public BlockStore {
 
   void WakeKeeper();
   void Keep();
+  void TendBlocks(const DiskJournal* journal, uint32_t turn);
   void AllowWrites();
   bool WaitForNextTurn();
   std::shared_ptr<DiskJournal> OpenJournal();

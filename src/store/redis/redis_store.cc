@@ -204,6 +204,7 @@ void RedisStore::Take(const StoreFind& find, TimeUs now) {
   finding->found = {find.ticket, std::vector<uint8_t>(find.names.size())};
   finding->group_count = find.group_count;
   finding->root = find.root;
+  finding->member = find.member;
   if (is_node_) {
     TellClearsOfOthers();
     FindInNode(find, finding);
@@ -282,7 +283,7 @@ void RedisStore::EndQuestion(Finding* finding) {
   if (--finding->awaited > 0) return;
   std::vector<uint8_t>& groups = finding->found.groups;
   while (!groups.empty() && groups.back() == 0) groups.pop_back();
-  if (!groups.empty()) NoteOwners(finding->root);
+  if (!groups.empty()) NoteOwners(finding->root, finding->member);
   if (finding->found.ticket != 0) new_replies_.found.push_back(std::move(finding->found));
 }
 
@@ -385,7 +386,7 @@ void RedisStore::Take(StoreOffer offer, TimeUs now) {
     ++totals_.dropped_blocks;
     return;
   }
-  NoteOwners(offer.root);
+  NoteOwners(offer.root, offer.member);
   const auto kept = std::make_shared<StoreOffer>(std::move(offer));
   const std::span<const std::byte> sealed = kept->Sealed(codec_);
   RedisCommand command;
@@ -442,8 +443,8 @@ void RedisStore::Take(const StoreErase& erase, TimeUs now) {
   }
 }
 
-void RedisStore::NoteOwners(const BlockHash& root) {
-  for (const BlockHash& owner : owners().OwnersOf(root)) {
+void RedisStore::NoteOwners(const BlockHash& root, const std::optional<BlockHash>& member) {
+  for (const BlockHash& owner : owners().OwnersOf(root, member)) {
     NoteOwner(ToHex(codec_.StoredRoot(root)), ToHex(codec_.StoredRoot(owner)));
   }
 }

@@ -69,6 +69,7 @@ class RedisStore final : public ThreadedStore {
   struct Finding {
     StoreReplies::Found found;
     BlockHash root;
+    std::optional<BlockHash> member;
     uint32_t group_count = 1;
     size_t awaited = 1;  // Replies, and one more until all questions are sent.
 
@@ -142,7 +143,7 @@ class RedisStore final : public ThreadedStore {
   void ReturnLoad(const std::shared_ptr<Loading>& loading);
   void EndSet(const std::string& key, size_t bytes, const RespReply& reply);
 
-  void NoteOwners(const BlockHash& root);
+  void NoteOwners(const BlockHash& root, const std::optional<BlockHash>& member);
   void NoteOwner(const std::string& root, const std::string& owner);
   std::string KeyStart(const BlockHash& root, const BlockHash& run) const;
   Node* NodeAt(const ServerAddress& address);

@@ -93,7 +93,7 @@ class BlockPass {
         Block& block = batch.emplace_back(Block{{entry.root, entry.name}, now - entry.stamp});
         const auto noted = noted_owners_.find(entry.root);
         block.owners =
-            noted != noted_owners_.end() ? noted->second : blocks.owners().OwnersOf(entry.root);
+            noted != noted_owners_.end() ? noted->second : blocks.owners().AllOwnersOf(entry.root);
         block.erased_at = ErasedAt(blocks, block);
         if (const auto buffer = blocks.table().Get(entry.name, entry.bytes)) {
           block.bytes = entry.bytes;
