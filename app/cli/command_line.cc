@@ -17,6 +17,7 @@
 #include "cli/help.h"
 #include "cli/nearest_name.h"
 #include "cli/output.h"
+#include "cli/secret_checks.h"
 #include "cli/settings.h"
 #include "io/home_path.h"
 
@@ -408,8 +409,13 @@ std::vector<std::string> GivenOptions(size_t command, const Args& args, ModelSec
 StatusOr<std::string> ConfigPathGiven(const Args& args) {
   std::optional<std::string> path;
   for (size_t at = 0; at < args.size() && args[at] != "--"; ++at) {
-    if (args[at] == "--config" && at + 1 < args.size()) path = args[++at];
-    if (args[at].rfind("--config=", 0) == 0) path = args[at].substr(9);
+    const bool has_next = args[at] == "--config" && at + 1 < args.size();
+    if (!has_next && !args[at].starts_with("--config=")) continue;
+    if (path.has_value()) {
+      return InvalidArgument(
+          "--config is given twice, but only one file is read; put all settings into one file");
+    }
+    path = has_next ? args[++at] : args[at].substr(9);
   }
   // The file that was meant may have the keys of a server.
   if (path == "") return InvalidArgument("--config is empty; is a shell variable not set?");
@@ -496,7 +502,7 @@ void WarnIfCut(CommandTree& tree, CLI::App& app, const Setting& setting) {
 
 // A later option usually overrides an earlier one on purpose, but these look as if they added up.
 void WarnOfRepeats(CommandTree& tree, CLI::App& app, const Args& args) {
-  for (const std::string name : {"--api-key-file", "--cors-origin", "--kv-remote"}) {
+  for (const std::string name : {"--cors-origin", "--kv-remote", "--stages"}) {
     Setting given = {"", name.substr(2), args, "the command line"};
     std::erase_if(given.values,
                   [&](const std::string& arg) { return arg.substr(0, arg.find('=')) != name; });
@@ -659,6 +665,15 @@ Args TakePassedOn(Args* args) {
   return passed_on;
 }
 
+OptionValues ValuesOf(const CLI::App& app) {
+  OptionValues values;
+  for (const CLI::Option* option : app.get_options()) {
+    if (!option->get_lnames().empty())
+      values["--" + option->get_lnames().front()] = option->results();
+  }
+  return values;
+}
+
 // `notes` gets the lines for the log.
 StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, Args* notes) {
   Args args = WithOwnCommand(given);
@@ -717,11 +732,10 @@ StatusOr<ParsedCommandLine> ParseWithTree(CommandTree& tree, const Args& given, 
   if (const CLI::Option* json = tree.app(located->command).get_option_no_throw("--log-json")) {
     StartLog(json->count() > 0 && json->as<bool>());
   }
-  if (name == "serve" || name == "route") {
-    const CLI::App& app = tree.app(located->command);
-    WarnOfForeignVariables(app.count("--api-key") + app.count("--api-key-file") > 0);
-  }
-  WarnOfMisspeltVariables(VariableNames(tree));
+  const std::vector<std::string> variables = VariableNames(tree);
+  KV_RETURN_IF_ERROR(CheckSecrets(ValuesOf(tree.app(located->command)), variables));
+  if (name == "serve" || name == "route") WarnOfForeignVariables();
+  WarnOfMisspeltVariables(variables);
   return ParsedCommandLine{std::move(command), ""};
 }
 

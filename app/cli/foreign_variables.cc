@@ -12,18 +12,12 @@
 
 namespace kvasir {
 
-void WarnOfForeignVariables(bool has_key) {
+void WarnOfForeignVariables() {
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view variable = *entry;
     const std::string_view name = variable.substr(0, variable.find('='));
     if (!name.starts_with("LLAMA_") && !name.starts_with("VLLM_")) continue;
-    if (name.find("API_KEY") == name.npos) {
-      LogLine(fmt::format("{} is ignored; Kvasir's variables are called KVASIR_<OPTION>", name));
-      continue;
-    }
-    LogLine(fmt::format("warning: {} is ignored{}; set KVASIR_API_KEY{} instead", name,
-                        has_key ? "" : ", so this server has no API key and is open to anyone",
-                        name.ends_with("_FILE") ? "_FILE" : ""));
+    LogLine(fmt::format("{} is ignored; Kvasir's variables are called KVASIR_<OPTION>", name));
   }
 }
 
@@ -49,22 +43,26 @@ void WarnOfOllamaVariables() {
   }
 }
 
-void WarnOfMisspeltVariables(std::span<const std::string> known) {
+std::optional<std::string> MisspeltVariable(std::string_view name,
+                                            std::span<const std::string> known) {
   constexpr std::string_view kPrefix = "KVASIR_";
+  if (!name.starts_with(kPrefix)) return std::nullopt;
+  const auto distance = [&](const std::string& other) -> size_t {
+    return EditDistance(name, other);
+  };
+  const std::string& nearest = *std::ranges::min_element(known, {}, distance);
+  // Scripts and Kubernetes set other variables with this prefix.
+  const size_t most = std::min<size_t>(2, (name.size() - kPrefix.size()) / 4);
+  if (nearest == name || distance(nearest) > most) return std::nullopt;
+  return nearest;
+}
+
+void WarnOfMisspeltVariables(std::span<const std::string> known) {
   for (char** entry = environ; *entry != nullptr; ++entry) {
     const std::string_view variable = *entry;
     const std::string_view name = variable.substr(0, variable.find('='));
-    if (!name.starts_with(kPrefix)) continue;
-    // ReadKeys makes these an error.
-    if (name.starts_with("KVASIR_API_KEY") || name.starts_with("KVASIR_APIKEY")) continue;
-    const auto distance = [&](const std::string& other) -> size_t {
-      return EditDistance(name, other);
-    };
-    const std::string& nearest = *std::ranges::min_element(known, {}, distance);
-    // Scripts and Kubernetes set other variables with this prefix.
-    const size_t most = std::min<size_t>(2, (name.size() - kPrefix.size()) / 4);
-    if (nearest == name || distance(nearest) > most) continue;
-    LogLine(fmt::format("warning: {} is ignored; did you mean {}?", name, nearest));
+    if (const std::optional<std::string> meant = MisspeltVariable(name, known))
+      LogLine(fmt::format("warning: {} is ignored; did you mean {}?", name, *meant));
   }
 }
 

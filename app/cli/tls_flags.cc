@@ -1,6 +1,5 @@
 #include "cli/tls_flags.h"
 
-#include <cstdlib>
 #include <ctime>
 
 #include "cli/output.h"
@@ -35,8 +34,6 @@ Status TlsFlags::Apply(FileWatch& files, const HttpServer::Options& http) const 
     KV_RETURN_IF_ERROR(ReadCertificate(http.tls));
     files.Add("the HTTPS certificates", {certificate_file_, key_file_},
               [*this, to = http.tls] { return ReadCertificate(to); });
-  } else if (std::getenv("KVASIR_TLS_CERT") != nullptr) {
-    return InvalidArgument("KVASIR_TLS_CERT is empty; give it a value, or remove the variable");
   }
   if (ca_file_.empty()) return OkStatus();
   const auto read = [file = ca_file_, to = http.upstream_tls] {

@@ -1,7 +1,5 @@
 #include "door/key_file.h"
 
-#include <unistd.h>
-
 #include <algorithm>
 #include <cctype>
 #include <charconv>
@@ -13,10 +11,14 @@
 #include "base/strings.h"
 #include "io/charset.h"
 #include "io/log.h"
+#include "io/secret_text.h"
 #include "io/text_file.h"
 
 namespace kvasir {
 namespace {
+
+// An unquoted key without a digit needs this many characters, which titles rarely have.
+constexpr size_t kMinKeyCharacters = 20;
 
 bool IsNameForKeys(std::string_view text) {
   std::string name = BareName(text);
@@ -41,35 +43,47 @@ const char* KeyProblem(std::string_view key) {
 
 // A value that a script or a spreadsheet writes where the key is missing.
 bool IsPlaceholder(std::string_view line) {
-  constexpr std::string_view kOfVariables = "$%{}()_ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
-  const bool is_variable = (line.starts_with('$') || line.starts_with('%')) &&
-                           line.find_first_not_of(kOfVariables) == line.npos;
   const std::string word = BareName(line);
-  return is_variable || line.starts_with("${") || line.starts_with("sep=") || word == "null" ||
-         word == "none" || word == "undefined" || word == "nan" || word == "na";
+  return IsOnlyVariable(line) || line.starts_with("${") || line.starts_with("sep=") ||
+         word == "null" || word == "none" || word == "undefined" || word == "nan" || word == "na";
 }
 
-// "Name", "Column1" or "Schlüssel": a capital, small letters, and perhaps a number.
+// "Column1" or "Schlüssel": a capital, small letters, and perhaps a number below 100.
 bool IsCapitalizedWord(std::string_view line) {
   const std::string_view word = line.substr(0, line.find_last_not_of("0123456789") + 1);
-  return word.size() > 1 && std::isupper(static_cast<unsigned char>(word.front())) != 0 &&
+  return word.size() > 1 && line.size() <= word.size() + 2 &&
+         std::isupper(static_cast<unsigned char>(word.front())) != 0 &&
          std::all_of(word.begin() + 1, word.end(),
                      [](unsigned char c) { return std::islower(c) != 0 || c >= 0x80; });
 }
 
-// "API-Schlüssel", "API-nycklar" or "Clés-API".
-bool IsWordWithApi(std::string_view line) {
-  const bool begins =
-      line.starts_with("API-") || line.starts_with("API_") || line.starts_with("Api-");
-  if (!begins && !line.ends_with("-API") && !line.ends_with("_API")) return false;
-  const std::string_view word = line.substr(begins ? 4 : 0, line.size() - 4);
-  return word.size() > 1 && std::ranges::all_of(word.substr(1), [](unsigned char c) {
-           return std::islower(c) != 0 || c >= 0x80;
-         });
+bool IsShortWithoutDigit(std::string_view line) {
+  const auto begins_character = [](unsigned char c) { return (c & 0xC0) != 0x80; };  // In UTF-8.
+  return line.find_first_of("0123456789") == line.npos &&
+         std::cmp_less(std::ranges::count_if(line, begins_character), kMinKeyCharacters);
+}
+
+// Whether the line has had this setting already; nullopt if `name` is none.
+std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
+  if (name == "name=") return !entry.name.empty();
+  if (name == "cache=") return !entry.group.empty();
+  if (name == "role=") return entry.is_router;
+  if (name == "min-priority=") return entry.min_priority.has_value();
+  if (name == "max-requests=") return entry.limits.max_requests != 0;
+  if (name == "tokens-per-minute=") return entry.limits.tokens_per_minute != 0;
+  if (name == "computed-tokens-per-minute=") return entry.limits.computed_tokens_per_minute != 0;
+  return std::nullopt;
+}
+
+// Also in a spelling that is not accepted behind a key, such as MAX_REQUESTS=4.
+bool IsLikeKeySetting(std::string_view word) {
+  std::string name = LowerCase(word.substr(0, word.find('=') + 1));
+  std::ranges::replace(name, '_', '-');
+  return HasKeySetting(name, {}).has_value();
 }
 
 // Titles, comments in other styles and the like must not become keys, because anyone can guess them.
-const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_heading) {
+const char* KeyLineProblem(std::string_view line, bool may_be_title) {
   const size_t blank = std::min(line.find_first_of(" \t"), line.find("\xC2\xA0"));
   if (line.find('=', blank) != line.npos) {
     return "has a setting that is unknown, or has a blank in or after it; only name=, cache=, "
@@ -83,7 +97,8 @@ const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_hea
   if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
     return "looks like a comment; begin comments with #";
   }
-  if (line.starts_with("\xE2\x80")) return "begins with a typographic character; remove it";
+  if (line.starts_with("\xE2\x80") || line.starts_with("«") || line.starts_with("»"))
+    return "begins with a typographic character; remove it";
   if (BareName(line).empty() || line.front() == '[' || line.front() == '{') {
     return "does not look like a key; write one key in each line, and # before other lines";
   }
@@ -91,19 +106,18 @@ const char* KeyLineProblem(std::string_view line, bool may_be_title, bool is_hea
     if (IsNameForKeys(line.substr(0, end))) return "names a variable; write only the key";
   }
   if (IsPlaceholder(line)) return "has a variable or a placeholder instead of a key";
+  if (IsLikeKeySetting(line)) return "has a setting, but no key; write the setting behind each key";
   constexpr const char* kTitle = "looks like a title; remove it, or put # before it";
-  if (may_be_title && (is_heading || line.back() == ':')) return kTitle;
+  if (IsCapitalizedWord(line) || (may_be_title && line.back() == ':')) return kTitle;
   for (size_t begin = 0; may_be_title && begin < line.size();) {
     const std::string_view cell = line.substr(begin, line.find_first_of(",;", begin) - begin);
     if (IsNameForKeys(cell)) return kTitle;
     begin += cell.size() + 1;
   }
-  return KeyProblem(line);
-}
-
-bool IsQuoted(std::string_view line) {
-  return line.size() >= 2 && (line.front() == '"' || line.front() == '\'') &&
-         line.find(line.front(), 1) == line.size() - 1;
+  if (const char* problem = KeyProblem(line)) return problem;
+  if (!IsShortWithoutDigit(line)) return nullptr;
+  return "may be a title, because it has no digit and fewer than 20 characters; put # before a "
+         "title";
 }
 
 // Gives full-width spaces and comment signs their ASCII forms. A quoted key keeps its bytes.
@@ -135,18 +149,6 @@ bool IsLikeSwitch(std::string_view value) {
   const auto words = {"on",    "off",  "yes",  "no",       "true",
                       "false", "none", "null", "disabled", "private"};
   return std::ranges::count(words, LowerCase(value)) > 0;
-}
-
-// Whether the line has had this setting already; nullopt if `name` is none.
-std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
-  if (name == "name=") return !entry.name.empty();
-  if (name == "cache=") return !entry.group.empty();
-  if (name == "role=") return entry.is_router;
-  if (name == "min-priority=") return entry.min_priority.has_value();
-  if (name == "max-requests=") return entry.limits.max_requests != 0;
-  if (name == "tokens-per-minute=") return entry.limits.tokens_per_minute != 0;
-  if (name == "computed-tokens-per-minute=") return entry.limits.computed_tokens_per_minute != 0;
-  return std::nullopt;
 }
 
 // REQUIRES: HasKeySetting knows `name`.
@@ -188,7 +190,7 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
 
 // Moves the settings at the end of a line, such as "name=bob", into `entry`.
 Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
-  for (bool took = false; !IsQuoted(*line); took = true) {
+  for (bool took = false; !IsInQuotes(*line); took = true) {
     const size_t start = line->find_last_of(" \t") + 1;
     const std::string_view word = line->substr(start);
     const size_t wide = word.find("＝");
@@ -197,7 +199,7 @@ Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
       return InvalidArgument("a setting has the full-width sign ＝; write =");
     const std::string_view name = word.substr(0, word.find('=') + 1);
     const std::optional<bool> is_repeated = HasKeySetting(name, *entry);
-    // A single word is a key, whatever it looks like.
+    // KeyLineProblem judges a line with a single word.
     if (!is_repeated.has_value() || (start == 0 && !took)) break;
     if (start == 0) return InvalidArgument("the line has settings, but no key before them");
     if (*is_repeated) return InvalidArgument("the line has {} twice", name);
@@ -215,19 +217,14 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   std::ranges::transform(lines, plain_lines.begin(), WithAsciiSyntax);
   std::ranges::transform(plain_lines, lines.begin(), WithoutComment);
   const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
-  // A word above keys of another form is the heading of a column.
-  const bool one_word = std::count_if(lines.begin(), lines.end(), IsCapitalizedWord) == 1;
-  const bool one_with_api = std::ranges::count_if(lines, IsWordWithApi) == 1;
   const size_t keys_before = keys->size();
   std::map<std::string_view, std::string> group_by_key;
   for (size_t i = 0; i < lines.size(); ++i) {
     if (lines[i].empty()) continue;
-    const bool is_first = keys->size() == keys_before;
-    const bool is_heading = one_word && is_first && IsCapitalizedWord(lines[i]);
     const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
     KeyEntry entry;
     KV_RETURN_IF_ERROR(WithPrefix(TakeKeySettings(&lines[i], &entry), where));
-    const bool quoted = IsQuoted(lines[i]);
+    const bool quoted = IsInQuotes(lines[i]);
     if (!quoted && IsInOtherScript(lines[i])) {
       const std::string problem =
           where +
@@ -239,27 +236,16 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
       continue;
     }
     const std::string_view key = quoted ? lines[i].substr(1, lines[i].size() - 2) : lines[i];
-    const bool literal = quoted && !IsNameForKeys(key);
+    // A spreadsheet may quote its heading too.
+    const bool literal = quoted && (count == 1 || !IsNameForKeys(key));
     if (const char* problem =
-            literal || key.empty() ? KeyProblem(key) : KeyLineProblem(key, count > 1, is_heading)) {
+            literal || key.empty() ? KeyProblem(key) : KeyLineProblem(key, count > 1)) {
       return InvalidArgument(
           "{}: the line {}{}", where, problem,
-          KeyProblem(key) == nullptr ? " (if it is a key, put it in quotes)" : "");
+          !quoted && KeyProblem(key) == nullptr ? " (if it is a key, put it in quotes)" : "");
     }
     if (!quoted && key.find_first_of(",;") != key.npos) {
       LogLine(where + ": the whole line is one key, with its comma or semicolon");
-    }
-    if (!quoted && (key.starts_with("«") || key.starts_with("»")))
-      LogLine("warning: " + where + ": « and » are part of the key; only \" and ' are quotes");
-    if (!quoted && HasKeySetting(key.substr(0, key.find('=') + 1), {}).has_value()) {
-      LogLine("warning: " + where +
-              ": the line looks like a setting, but counts as a key that anyone can guess; write "
-              "the setting behind each key, or if it is a key, put it in quotes");
-    }
-    if (is_first && count > 1 && one_with_api && IsWordWithApi(lines[i])) {
-      LogLine("warning: " + where +
-              ": the line looks like a title, but counts as a key that anyone can guess; put # "
-              "before it, or if it is a key, put it in quotes");
     }
     entry.key = key;
     // Otherwise the last line would decide in silence with whom the key shares its prompts.
@@ -270,27 +256,6 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
     keys->push_back(std::move(entry));
   }
   if (keys->size() == keys_before) return InvalidArgument("{}: contains no key", InputName(path));
-  return OkStatus();
-}
-
-// A variable that was meant to give keys but gave none: it is empty or misspelt.
-Status CheckNoKeyVariable() {
-  for (char** entry = environ; *entry != nullptr; ++entry) {
-    const std::string_view variable = *entry;
-    const std::string_view name = variable.substr(0, variable.find('='));
-    // The configuration file that was meant may have the keys.
-    if (variable == "KVASIR_CONFIG=") {
-      return InvalidArgument(
-          "KVASIR_CONFIG is empty and no key is given, so anyone could use the server; name a "
-          "file, or remove the variable");
-    }
-    const std::string letters = BareName(name);
-    if (!letters.starts_with("kvasirapikey") && !letters.starts_with("kvasirkey")) continue;
-    return InvalidArgument(
-        "{} is {}, so anyone could use the server; set KVASIR_API_KEY or KVASIR_API_KEY_FILE, or "
-        "remove the variable",
-        name, variable.size() <= name.size() + 1 ? "empty" : "not a known variable");
-  }
   return OkStatus();
 }
 
@@ -309,7 +274,6 @@ StatusOr<std::vector<KeyEntry>> ReadKeys(const std::vector<std::string>& keys,
     all.push_back({key});
   }
   if (!file.empty()) KV_RETURN_IF_ERROR(ReadKeyFile(file, &all));
-  if (all.empty()) KV_RETURN_IF_ERROR(CheckNoKeyVariable());
   return all;
 }
 

@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include <cstdio>
-#include <cstdlib>
 #include <fstream>
 #include <string>
 #include <utility>
@@ -92,35 +91,44 @@ TEST(KeyFile, FullWidthSpacesAndCommentSignsAreSyntaxOutsideQuotes) {
 TEST(KeyFile, ALineInAnotherScriptIsAHeadingAndNeverOpensTheServer) {
   for (const std::string heading :
        {"API密钥：", "Ключи API", "キー", "API\xC3\xDC\xD4\xBF\xA3\xBA"}) {
-    const auto keys = KeysOfFile(heading + "\nsk-1\nsk-é\nsk-\xE9\n");
+    const auto keys = KeysOfFile(heading + "\nsk-1\nsk-2é\nsk-3\xE9\n");
     ASSERT_EQ(keys.status(), OkStatus());
-    EXPECT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("sk-é"), IsKey("sk-\xE9")));
+    EXPECT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("sk-2é"), IsKey("sk-3\xE9")));
     EXPECT_FALSE(KeysOfFile(heading).ok());
     EXPECT_FALSE(KeysOfFile(heading + " role=router\nsk-1\n").ok());
   }
 }
 
-TEST(KeyFile, AWordWithApiAboveOtherKeysStaysAKey) {
-  for (const std::string title : {"API-Schlüssel", "API-sleutels", "Clés-API"}) {
-    EXPECT_THAT(KeysOfFile(title + "\nsk-1\n").value_or(std::vector<KeyEntry>()),
-                testing::ElementsAre(IsKey(title), IsKey("sk-1")));
+TEST(KeyFile, ATitleOrASettingIsNoKeyOnAnyLine) {
+  for (const char* line : {"Sales", "PRODUCTION", "alice name=alice", "sk-master", "API-Schlüssel",
+                           "nineteen-characters", "ääääääääää-ä", "Column1", "cache=team1",
+                           "max-requests=4", "Tokens_Per_Minute=4", "«sk-2»"}) {
+    for (const std::string& text :
+         {fmt::format("{}\nsk-1\n", line), fmt::format("sk-1\n{}\n", line), std::string(line)}) {
+      EXPECT_THAT(std::string(MessageOf(KeysOfFile(text).status())), HasSubstr("put it in quotes"))
+          << text;
+    }
   }
-  for (const char* keys : {"API-alice\nAPI-bob\n", "API-81c4f\nsk-1\n", "\"API-alice\"\nsk-1\n"})
-    EXPECT_EQ(KeysOfFile(keys).status(), OkStatus()) << keys;
+}
+
+TEST(KeyFile, AKeyHasADigitOrTwentyCharactersOrQuotes) {
+  const auto keys =
+      KeysOfFile("Secret123\na1\n$2b9xQ\ntwenty-of-characters\n\"Sales\"\n'cache=a'\n");
+  ASSERT_EQ(keys.status(), OkStatus());
+  EXPECT_THAT(*keys, ElementsAre(IsKey("Secret123"), IsKey("a1"), IsKey("$2b9xQ"),
+                                 IsKey("twenty-of-characters"), IsKey("Sales"), IsKey("cache=a")));
+  EXPECT_EQ(KeysOfFile("\"secret\"\n").status(), OkStatus());
 }
 
 TEST(KeyFile, NoSourceWithoutKeysOpensTheServer) {
   EXPECT_FALSE(KeysOfFile("# none yet\n").ok());
   EXPECT_FALSE(ReadKeys({""}, "").ok());
   EXPECT_FALSE(ReadKeys({}, ::testing::TempDir() + "kvasir-no-such-file").ok());
-  ::setenv("KVASIR_APIKEY", "sk-1", /*replace=*/1);
-  EXPECT_THAT(std::string(MessageOf(ReadKeys({}, "").status())), HasSubstr("KVASIR_APIKEY"));
-  ::unsetenv("KVASIR_APIKEY");
 }
 
 // The address sanitizer judges the reads at the ends of these texts.
 TEST(KeyFile, AFileThatIsCutAnywhereGivesKeysOrAnError) {
-  const std::string text = "Key\n'sk 1' name=bob max-requests=2 # x\n\"sk-2\" role=router\n";
+  const std::string text = "# Key\n'sk 1' name=bob max-requests=2 # x\n\"sk-2\" role=router\n";
   for (size_t begin = 0; begin < text.size(); ++begin) {
     for (const std::string& part : {text.substr(0, begin), text.substr(begin)}) {
       const auto keys = KeysOfFile(part);

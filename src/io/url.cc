@@ -6,6 +6,7 @@
 #include <memory>
 
 #include "base/strings.h"
+#include "io/secret_text.h"
 
 namespace kvasir {
 namespace {
@@ -181,6 +182,7 @@ StatusOr<Url> ParseServiceUrl(std::string_view text, uint16_t default_port) {
                              url.scheme);
     }
     url.user = PercentDecoded(login.substr(0, colon));
+    KV_RETURN_IF_ERROR(CheckSecretIsExpanded("the password", login.substr(colon + 1)));
     url.password = PercentDecoded(login.substr(colon + 1));
     text.remove_prefix(at + 1);
   }

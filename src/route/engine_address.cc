@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "io/secret_text.h"
+
 namespace kvasir {
 
 StatusOr<EngineAddress> ParseEngineAddress(std::string_view text) {
@@ -26,6 +28,7 @@ StatusOr<EngineAddress> ParseEngineAddress(std::string_view text) {
         "write the address without quotes, commas and semicolons, and a blank before the key");
   }
   KV_ASSIGN_OR_RETURN(engine.url, ParseHttpUrl(address));
+  KV_RETURN_IF_ERROR(CheckSecretIsExpanded("the key behind the address", engine.key));
   if (!is_visible(engine.key)) {
     return InvalidArgument(
         "{}: the key behind the address may only have visible ASCII characters, and no spaces",

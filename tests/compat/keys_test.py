@@ -1,10 +1,13 @@
-"""A key file of an earlier release gives the same keys, names and limits, at a server and at a router."""
+"""A key file of an earlier release gives the same keys, names and limits, at a server and at a router.
+
+A short key without a digit needs quotes. A file that lacks them is refused with that step."""
 
 import pathlib
 import unittest
 
 import tiny_models
 from harness import Router, Server, bearer, cli, entries, wait_until
+from support.key_files import with_quoted_keys
 
 FILE = """# The team
 sk-plain
@@ -30,9 +33,14 @@ def treatment(process, key):
             "limits": [headers[f"X-RateLimit-Limit-{unit}"] for unit in ("Requests", "Tokens")]}
 
 
-def observe_file(text, keys):
+def file_with(text):
     file = pathlib.Path(cli.HOME.name, "recorded.keys")
     file.write_bytes(text.encode())
+    return file
+
+
+def observe_file(text, keys):
+    file = file_with(with_quoted_keys(text))
     model = tiny_models.chat_path(), "--threads", 1, "--ctx", 256, "--kv-memory", "16M"
     with (Server(*model, "--api-key-file", file) as server, Server(*model) as behind,
           Router(behind.url, "--api-key-file", file) as router):
@@ -45,12 +53,18 @@ def observe():
     return {"file": observe_file(FILE, KEYS)}
 
 
-class KeysTest(unittest.TestCase):
+class KeysTest(cli.ProgramTest):
     maxDiff = None
 
     def test_each_key_keeps_its_name_and_limits(self):
         for record in entries("keys", "file"):
             self.assertEqual(observe_file(record["text"], record["server"]), record)
+
+    def test_a_short_key_without_quotes_is_refused_with_the_upgrade_step(self):
+        for record in entries("keys", "file"):
+            error = self.fails("route", "http://127.0.0.1:1", "--api-key-file", str(file_with(record["text"])),
+                               says=("recorded.keys:2:", "put it in quotes"))
+            self.assertNotIn("sk-", error.replace(cli.HOME.name, ""))
 
 
 if __name__ == "__main__":

@@ -12,26 +12,25 @@ from support.route_harness import FleetTest, key
 class ForeignSettingsTest(FleetTest, ProgramTest):
     def test_variables_are_named_once_without_their_values(self):
         variables = dict.fromkeys(["LLAMA_API_KEY", "VLLM_API_KEY", "LLAMA_ARG_CTX_SIZE", "VLLM_PORT"], "s3cret")
-        for keys in ({}, {"KVASIR_API_KEY": "own"}):
-            env = clean_environment(**variables, **keys)
-            with (Server(self.models["red"], env=env) as one, Server(*self.models.values(), env=env) as several,
-                  Router(one.url, environment=variables | keys) as router):
-                self.cached(several, "a", "own")
-                for log in (process.log_text() for process in (one, several, router)):
-                    self.assertEqual([log.count(f"{name} is ignored") for name in variables], [1] * 4)
-                    self.assertEqual("no API key and is open to anyone" in log, not keys)
-                    self.assertNotIn("s3cret", log)
+        keys = {"KVASIR_API_KEY": "own"}
+        env = clean_environment(**variables, **keys)
+        with (Server(self.models["red"], env=env) as one, Server(*self.models.values(), env=env) as several,
+              Router(one.url, environment=variables | keys) as router):
+            self.cached(several, "a", "own")
+            for log in (process.log_text() for process in (one, several, router)):
+                self.assertEqual([log.count(f"{name} is ignored") for name in variables], [1] * 4)
+                self.assertNotIn("s3cret", log)
 
     def test_a_list_for_a_single_setting_is_not_cut_in_silence(self):
-        first, last, settings = (pathlib.Path(self.folder, name) for name in ("first", "last", "k.ini"))
-        first.write_text("sk-first")
-        last.write_text("sk-last")
-        settings.write_text(f"api-key-file = [{first}, {last}]\napi-key = [a, b]\ntop-p = [1]\n[model red]\ntop-k = [1, 2]\n")
+        settings = pathlib.Path(self.folder, "k.ini")
+        settings.write_text("top-p = [0.5, 1]\napi-key = [a, b]\nmin-p = [0]\n[model red]\ntop-k = [1, 2]\n")
         server = self.server("--config", settings)
-        self.assertEqual([server.request("GET", "/v1/models", None, key(who))[0] for who in ("sk-first", "sk-last", "a")], [401, 200, 200])
+        self.assertEqual([server.request("GET", "/v1/models", None, key(who))[0] for who in ("a", "b", "c")], [200, 200, 401])
         self.assertEqual([line.split("k.ini:")[1].split()[:2] for line in server.log_lines() if "only the last" in line],
-                         [["1:", "api-key-file"], ["5:", "top-k"]])
-        self.assertRegex(self.server("--api-key-file", first, "--api-key-file", last).log_text(), "api-key-file .* only the last")
+                         [["1:", "top-p"], ["5:", "top-k"]])
+        self.assertRegex(self.server("--stages", "127.0.0.1:1", "--stages", "").log_text(), "stages .* only the last")
+        settings.write_text("api-key-file = [first, last]\n")
+        self.fails("serve", self.models["red"], "--config", str(settings), says="into one file")
 
     def test_a_key_with_a_comma_stays_one_key(self):
         server = self.server("--api-key", "sk-a,sk-b")

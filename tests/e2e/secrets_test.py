@@ -79,29 +79,29 @@ class SecretsTest(FleetTest, ProgramTest):
         trust = ("--store-ca", self.write("ca.pem", old_certificate))
         tls = ("--tls-cert", self.write("node.pem", old_certificate), "--tls-key", self.write("node.key", old_key))
         nodes = [self.enterContext(StorageNode("--etcd", etcd.url, *password, *tls, host="localhost")) for _ in range(2)]
-        self.write("server.keys", "inner-old name=router")
+        self.write("server.keys", "inner-1 name=router")
 
         def serve(store_key):
             return self.server("--kv-remote", etcd.url, *password, *trust, "--api-key-file", self.path("server.keys"),
                                "--store-key", self.write("store.key", store_key * 32))
 
         servers = [serve("aa"), serve("aa")]
-        router = self.router("--engines", self.write("engines", *(f"{server.url} inner-old" for server in servers)),
-                             "--api-key-file", self.write("router.keys", "outer-old name=alice"))
-        self.client_key = "outer-old"
+        router = self.router("--engines", self.write("engines", *(f"{server.url} inner-1" for server in servers)),
+                             "--api-key-file", self.write("router.keys", "outer-1 name=alice"))
+        self.client_key = "outer-1"
         go_on = self.load(router)
         go_on()
 
-        self.change([router], ("router.keys", "outer-old name=alice", "outer-new name=alice"))
-        self.client_key = "outer-new"
+        self.change([router], ("router.keys", "outer-1 name=alice", "outer-2 name=alice"))
+        self.client_key = "outer-2"
         go_on()
-        self.change([router], ("router.keys", "outer-new name=alice"))
-        self.assertEqual(router.request("GET", "/v1/models", headers=key("outer-old"))[0], 401)
+        self.change([router], ("router.keys", "outer-2 name=alice"))
+        self.assertEqual(router.request("GET", "/v1/models", headers=key("outer-1"))[0], 401)
 
-        self.change(servers, ("server.keys", "inner-old name=router", "inner-new name=router"))
-        self.change([router], ("engines", *(f"{server.url} inner-new" for server in servers)), logged="in the list")
+        self.change(servers, ("server.keys", "inner-1 name=router", "inner-2 name=router"))
+        self.change([router], ("engines", *(f"{server.url} inner-2" for server in servers)), logged="in the list")
         go_on()
-        self.change(servers, ("server.keys", "inner-new name=router"))
+        self.change(servers, ("server.keys", "inner-2 name=router"))
 
         self.change(servers, ("ca.pem", old_certificate, new_certificate))
         self.change(nodes, ("node.pem", new_certificate), logged="stay as they are")  # Its key is still the old one.
@@ -112,7 +112,7 @@ class SecretsTest(FleetTest, ProgramTest):
         self.change(nodes + servers, ("password", "old-word", "new-word"))
         go_on()
         self.change(nodes + servers, ("password", "new-word"))
-        self.shares_kv(*servers, "inner-new", "password")
+        self.shares_kv(*servers, "inner-2", "password")
         self.assertEqual([redis_cli(nodes[0].port, "--tls", "--cacert", trust[1], "-a", word, "ping") == "PONG"
                           for word in ("old-word", "new-word")], [False, True])
         status = json.loads(self.works("cluster", "status", "--json", "--etcd", etcd.url, *password, *trust).stdout)
@@ -120,11 +120,11 @@ class SecretsTest(FleetTest, ProgramTest):
 
         for index, old in enumerate(servers):
             servers[index] = serve("bb")
-            self.change([router], ("engines", *(f"{server.url} inner-new" for server in servers)), logged="in the list")
+            self.change([router], ("engines", *(f"{server.url} inner-2" for server in servers)), logged="in the list")
             old.terminate()
             self.assertEqual(old.process.wait(), 0)
             go_on()
-        self.shares_kv(*servers, "inner-new", "key")
+        self.shares_kv(*servers, "inner-2", "key")
         for process in (*nodes, *servers):
             process.process.send_signal(signal.SIGHUP)
         go_on()

@@ -140,12 +140,12 @@ class KeysTest(FilesTest):
                 self.assertNotIn("sk-", error.replace(str(self.folder), ""))
 
     def test_only_the_keys_of_a_file_are_accepted(self):
-        text = '# staff\nsk-alice # Alice\n\n\t sk-b#b\u00a0\n\ufeff# joined\n"two words"\n'
+        text = '# staff\nsk-alice1 # Alice\n\n\t sk-b#b2\u00a0\n\ufeff# joined\n"two words"\n'
         for name, saved in FORMS.items():
             with self.subTest(form=name), Server(self.model, *SMALL, "--api-key-file", self.file(saved(text))) as server:
-                for key in ("sk-alice", "sk-b#b", "two words", "", "# staff", "\ufeff# staff", "\ufeff# joined", "sk-b"):
+                for key in ("sk-alice1", "sk-b#b2", "two words", "", "# staff", "\ufeff# staff", "\ufeff# joined", "sk-b"):
                     status = server.request("GET", "/v1/models", headers={"Authorization": f"Bearer {key}".encode()})[0]
-                    self.assertEqual(status, 200 if key in ("sk-alice", "sk-b#b", "two words") else 401, key)
+                    self.assertEqual(status, 200 if key in ("sk-alice1", "sk-b#b2", "two words") else 401, key)
 
     def test_an_empty_option_variable_or_setting_is_refused(self):
         for option in ("api-key", "api-key-file"):
@@ -181,10 +181,27 @@ class KeysTest(FilesTest):
         (folder / "config.ini").symlink_to("gone")
         self.refused(says="config.ini", XDG_CONFIG_HOME=str(folder.parent))
 
-    def test_words_are_keys_among_their_like(self):
-        with Server(self.model, *SMALL, "--api-key-file", self.file("Alice\nBob\n$2b9xQ\n")) as server:
-            for key in ("Alice", "Bob", "$2b9xQ"):
-                self.assertEqual(server.request("GET", "/v1/models", headers={"Authorization": f"Bearer {key}"})[0], 200)
+    def test_a_secret_that_would_not_count_is_refused(self):
+        for value, says in (("${KEY}", "name of a variable"), ("$(KEY)", "name of a variable"), ('"sk-1"', "quotes")):
+            self.refused(says=("--api-key", says), KVASIR_API_KEY=value)
+            self.fails("store", env=clean_environment(KVASIR_STORE_PASSWORD=value), says=("--store-password", says))
+        self.fails("ps", "--api-key", "$KEY", says="name of a variable")
+        self.fails("store", "--store-password-file", self.file("${PASSWORD}\n"), says="name of a variable")
+        self.refused("--config", self.file("api-key = ${KEY}\n"), says="name of a variable")
+        self.refused("--config", self.file("api-key = sk-1\n"), "--config", self.file(""), says="--config is given twice")
+        self.refused("--api-key-file", self.file("sk-1"), "--api-key-file", self.file("sk-2"), says="into one file")
+        for name in ("VLLM_API_KEY", "LLAMA_API_KEY", "LLAMA_ARG_API_KEY_FILE", "KVASIR_API_KYE"):
+            self.refused("--open", says=(name, "use KVASIR_API_KEY"), **{name: "sk-1"})
+        for name in ("KVASIR_TLS_CERT_FILE", "LLAMA_ARG_SSL_KEY_FILE"):
+            self.refused(says=(name, "use KVASIR_TLS_CERT"), **{name: "file"})
+        for command in (["serve", self.model], ["run", self.model, "Hi"], ["gateway", "node://127.0.0.1:1"]):
+            self.fails(*command, env=clean_environment(KVASIR_STORE_KEY_FILE="file"), says="unencrypted; use KVASIR_STORE_KEY")
+        self.fails("store", env=clean_environment(KVASIR_STORE_PASS="word"), says="use KVASIR_STORE_PASSWORD")
+
+    def test_variables_that_give_no_secret_are_harmless(self):
+        variables = {"VLLM_API_KEY": "", "KVASIR_TLS_SERVICE_HOST": "10.0.0.1", "KVASIR_STORE_KEY_FILE": "for the servers"}
+        with Router("http://127.0.0.1:9", environment=variables) as router:
+            self.assertEqual(router.request("GET", "/version")[0], 200)
 
     def test_a_file_without_keys_is_refused(self):
         for content in (b"", codecs.BOM_UTF8, codecs.BOM_UTF16_LE, b"\r\n \r\n", FORMS["mark"]("# none yet\n")):

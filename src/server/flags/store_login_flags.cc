@@ -1,28 +1,18 @@
 #include "server/flags/store_login_flags.h"
 
-#include <cstdlib>
 #include <ctime>
 #include <utility>
 #include <vector>
 
 #include "io/home_path.h"
 #include "io/log.h"
+#include "io/secret_text.h"
 #include "io/text_file.h"
 #include "io/tls_context.h"
 #include "store/node/node_protocol.h"
 #include "store/redis/rdma.h"
 
 namespace kvasir {
-namespace {
-
-// An empty variable counts as not set, which here would switch a protection off.
-Status CheckNotEmptyVariable(const char* name) {
-  const char* const value = std::getenv(name);
-  if (value == nullptr || *value != '\0') return OkStatus();
-  return InvalidArgument("{} is empty; give it a value, or remove the variable", name);
-}
-
-}  // namespace
 
 Status StoreLoginFlags::ReadPasswords() const {
   if (password_text.has_value() && password_file.has_value()) {
@@ -47,14 +37,11 @@ Status StoreLoginFlags::ReadPasswords() const {
     }
   }
   for (const std::string& password : passwords) {
+    KV_RETURN_IF_ERROR(CheckSecretIsExpanded("the password of the stores", password));
     if (password.size() <= kMaxStorePasswordBytes) continue;
     return InvalidArgument(
         "the password of the stores has more than {} bytes; choose a shorter one",
         kMaxStorePasswordBytes);
-  }
-  if (passwords.empty()) {
-    KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_PASSWORD"));
-    KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_PASSWORD_FILE"));
   }
   current_passwords.Set(std::move(passwords));
   return OkStatus();
@@ -114,7 +101,6 @@ StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
   if (client_certificate_file.empty() != client_key_file.empty()) {
     return InvalidArgument("--store-client-cert and --store-client-key must be given together");
   }
-  if (!access.tls) KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_STORE_CA"));
   KV_RETURN_IF_ERROR(ReadClientCertificates());
   access.certificates = certificates;
   if (urls.starts_with("etcd") || urls.find("node://") != std::string_view::npos) {
@@ -134,9 +120,7 @@ StatusOr<NodeDoor> StoreLoginFlags::Door() const {
   if (certificate_file.empty() != key_file.empty()) {
     return InvalidArgument("--tls-cert and --tls-key must be given together");
   }
-  if (certificate_file.empty()) {
-    KV_RETURN_IF_ERROR(CheckNotEmptyVariable("KVASIR_TLS_CERT"));
-  } else {
+  if (!certificate_file.empty()) {
     KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
     if (tls.expires_at() < std::time(nullptr)) {
       LogLine(fmt::format("warning: {} has expired, so servers will refuse this node; replace it",

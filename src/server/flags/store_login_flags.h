@@ -34,6 +34,8 @@ struct StoreLoginFlags {
   Replaceable<std::optional<TlsContext>> certificates;
   Replaceable<std::optional<TlsContext>> peer_authorities;
 
+  bool has_password() const { return password_text.has_value() || password_file.has_value(); }
+
   // For a client of the stores in `urls`. Errors of all three name the option.
   StatusOr<StoreAccess> Access(std::string_view urls) const;
   StatusOr<NodeDoor> Door() const;
