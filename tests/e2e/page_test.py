@@ -393,6 +393,24 @@ class PageTest(unittest.TestCase):
             browser.wait("document.getElementById('model').textContent.startsWith('slim')")
             self.assertEqual(browser.run("document.querySelectorAll('article').length"), count)
 
+    def test_the_key_is_remembered_only_on_request(self):
+        server, browser = self.start("--api-key", "alpha")
+        shows_model = "document.getElementById('model').textContent.startsWith('slim')"
+        for remembers in (False, True):
+            browser.open(f"{server.url}/?{remembers}")
+            browser.wait("document.getElementById('key-dialog').open")
+            browser.run(f"document.getElementById('key-remember').checked = {str(remembers).lower()}")
+            browser.run("document.getElementById('key').focus()")
+            browser.type("alpha")
+            browser.press("Enter")
+            browser.wait(shows_model)
+            self.assertEqual(browser.run("Object.values(localStorage).includes('alpha')"), remembers)
+        browser.open(f"{server.url}/?again")
+        browser.wait(shows_model)
+        browser.run("document.getElementById('key-forget').click()")
+        browser.wait("document.getElementById('key-dialog')?.open")
+        self.assertFalse(browser.run("Object.values(localStorage).includes('alpha')"))
+
     def test_headers_and_the_way_to_turn_it_off(self):
         with Server(slim_model(), *OPTIONS) as server:
             status, headers, _ = server.request("GET", "/")

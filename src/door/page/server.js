@@ -1,9 +1,34 @@
-// The server's API, as the page uses it. Asks for the key when the server wants one, and keeps it only in
-// memory: the browser writes even sessionStorage to the disk.
+// The server's API, as the page uses it. Asks for the key when the server wants one. The key stays in memory
+// unless the user lets the browser remember it: a browser writes even sessionStorage to the disk.
 
 const dialog = document.getElementById('key-dialog');
 const field = document.getElementById('key');
-let key = '';
+const remember = document.getElementById('key-remember');
+const forget = document.getElementById('key-forget');
+
+// A proxy may show several servers under one origin.
+const KEY_ITEM = `kvasir-key-${location.pathname}`;
+
+function withStorage(use) {
+  try {
+    return use(localStorage);
+  } catch {
+    return null;  // The browser allows no storage.
+  }
+}
+
+// An empty text forgets the key.
+function storeKey(text) {
+  withStorage((storage) => (text ? storage.setItem(KEY_ITEM, text) : storage.removeItem(KEY_ITEM)));
+  forget.hidden = !text;
+}
+
+let key = withStorage((storage) => storage.getItem(KEY_ITEM)) ?? '';
+forget.hidden = !key;
+forget.onclick = () => {
+  storeKey('');
+  location.reload();
+};
 let asking = null;
 
 // `mark` tells the keys that the server has accepted apart, and is too short to give one away. `onchange` gets
@@ -25,9 +50,13 @@ function askForKey() {
     document.getElementById('key-problem').textContent =
       key ? 'The server does not accept this key.' : '';
     field.value = '';
+    storeKey('');
     dialog.showModal();
     // "close" comes later, perhaps only after the next question was sent.
-    dialog.firstElementChild.onsubmit = () => { key = field.value.trim(); };
+    dialog.firstElementChild.onsubmit = () => {
+      key = field.value.trim();
+      if (remember.checked) storeKey(key);
+    };
     dialog.onclose = () => {
       asking = null;
       resolve();
