@@ -15,6 +15,7 @@ COPY --from=build /image /
 RUN install -d -o 10001 -g 10001 /cache /data
 # The user and the folders are those of packaging/kubernetes. Models, KV and stored responses go to /cache.
 USER 10001:10001
+# A published port reaches only a server that listens on all addresses. That needs an API key, or --open.
 ENV XDG_CACHE_HOME=/cache XDG_STATE_HOME=/cache/state KVASIR_HOST=::
 EXPOSE 8080
 ENTRYPOINT ["kvasir"]

@@ -6,6 +6,7 @@
 #include "io/dns_watch.h"
 #include "io/file_limit.h"
 #include "io/signals.h"
+#include "server/flags/listen_access.h"
 
 namespace kvasir {
 namespace {
@@ -35,6 +36,7 @@ class GatewayCommand : public Command {
     AddMetricsPort(options, metrics_port_);
     options.AddFlag("--log-json", &log_json_, "Write the log as JSON");
     AddGatewayAccess(options, door_, nodes_);
+    AddOpenFlag(options, &is_open_).Group("Access");
   }
 
   StatusOr<int> Run() override {
@@ -43,14 +45,13 @@ class GatewayCommand : public Command {
     RaiseFileLimit();
     std::optional<ServerAddress> address = ParseServerAddress(listen_, kRedisPort);
     if (!address.has_value()) return InvalidArgument("--listen {}: write HOST:PORT", listen_);
+    KV_RETURN_IF_ERROR(CheckListenAccess(ListenerKind::kGateway, address->host,
+                                         nodes_.login.has_password(), is_open_));
     KV_ASSIGN_OR_RETURN(NodeDoor door, door_.Door());
     door.passwords = nodes_.login.current_passwords;
     KV_RETURN_IF_ERROR(PrepareValues());
     StatusOr<Listener> listener = Listener::Open(*address);
     if (!listener.ok()) return WithPrefix(listener.status(), "--listen");
-    if (!listener->is_loopback && door.passwords.get().empty())
-      LogLine("warning: every machine that reaches " + listen_ +
-              " can read, replace and delete the values. Give --store-password-file");
     KV_ASSIGN_OR_RETURN(const auto gateway, Gateway::Open(*std::move(listener), door, {values_}));
     const auto source = [&gateway](const auto& done) { done(gateway->Metrics()); };
     KV_ASSIGN_OR_RETURN(const auto metrics, metrics_port_.Serve(address->host, files, source));
@@ -88,6 +89,7 @@ class GatewayCommand : public Command {
   NodeValues::Options values_;
   std::string listen_ = "127.0.0.1:6379";
   MetricsPort metrics_port_;
+  bool is_open_ = false;
   bool log_json_ = false;
 };
 

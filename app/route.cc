@@ -33,6 +33,7 @@
 #include "io/signals.h"
 #include "io/terminal.h"
 #include "route/door.h"
+#include "server/flags/listen_access.h"
 #include "server/parent/router_drain.h"
 
 namespace kvasir {
@@ -115,6 +116,8 @@ class RouteCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    KV_RETURN_IF_ERROR(
+        CheckListenAccess(ListenerKind::kRouter, host_, keys_.given(), keys_.is_open));
     FileWatch files;
     std::unique_ptr<EngineList> announced;
     if (etcd_.url.has_value()) {
@@ -183,7 +186,6 @@ class RouteCommand : public Command {
     options.log_json = log_json_;
     options.log_short = IsTerminal(STDERR_FILENO) && !log_json_;
     if (options.log_short) options.log_request = LogLine;
-    options.hides_other_keys = keys_.given() && metrics_port_.given();
     return options;
   }
 
@@ -296,7 +298,6 @@ class RouteCommand : public Command {
 
   // Enough for requests with images. Engines have limits of their own.
   static constexpr size_t kMaxBodyBytes = 64 << 20;
-  // Standard streams, the event loop, health checks, connections that are being refused.
 
   std::vector<std::string> urls_;
   std::optional<std::string> engines_file_;

@@ -9,6 +9,7 @@
 #include "cluster/cluster_map.h"
 #include "io/log.h"
 #include "io/signals.h"
+#include "server/flags/listen_access.h"
 #include "server/flags/option_values.h"
 #include "server/node/storage_node.h"
 
@@ -72,6 +73,7 @@ class StoreCommand : public Command {
         .Range(1, 100'000)
         .ShowDefault();
     AddNodeLogin(options, config_.login, "Access");
+    AddOpenFlag(options, &is_open_).Group("Access");
     AddRdma(options, config_.login, "Access");
     const char* group = "Cluster";
     AddNodeEtcdOptions(options, config_.etcd, group);
@@ -92,6 +94,11 @@ class StoreCommand : public Command {
   }
 
   StatusOr<int> Run() override {
+    // RunStorageNode refuses a malformed address.
+    if (const auto address = ParseServerAddress(config_.listen, kNodePort)) {
+      KV_RETURN_IF_ERROR(CheckListenAccess(ListenerKind::kNode, address->host,
+                                           config_.login.has_password(), is_open_));
+    }
     FileWatch files;
     BlockSignals();
     KV_RETURN_IF_ERROR(
@@ -101,6 +108,7 @@ class StoreCommand : public Command {
 
  private:
   NodeConfig config_;
+  bool is_open_ = false;
   bool log_json_ = false;
 };
 

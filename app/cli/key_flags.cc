@@ -2,6 +2,8 @@
 
 #include <utility>
 
+#include "cli/network_options.h"
+
 namespace kvasir {
 
 void KeyFlags::Register(Options& options, const char* group) {
@@ -19,6 +21,7 @@ void KeyFlags::Register(Options& options, const char* group) {
       .Type("FILE")
       .NotEmpty()
       .Group(group);
+  AddOpenFlag(options, &is_open).Group(group);
 }
 
 void KeyFlags::Watch(FileWatch& files,

@@ -16,6 +16,7 @@ namespace kvasir {
 struct KeyFlags {
   std::vector<std::string> keys;
   std::string file;
+  bool is_open = false;
 
   void Register(Options& options, const char* group);
   // Whether clients need a key.

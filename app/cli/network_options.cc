@@ -265,6 +265,11 @@ void AddStoreOptions(Options& options, StoreFlags& flags) {
   AddEtcdTls(options, flags.etcd, group);
 }
 
+OptionHandle AddOpenFlag(Options& options, bool* is_open) {
+  return options.AddFlag("--open", is_open,
+                         "Allow listening beyond loopback without a key or password");
+}
+
 OptionHandle AddMetricsPort(Options& options, MetricsPort& flags) {
   return options
       .Add("--metrics-port", &flags.port,

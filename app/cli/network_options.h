@@ -22,6 +22,7 @@ void AddDiskOptions(Options& options, StoreFlags& flags);
 void AddStoreOptions(Options& options, StoreFlags& flags);
 
 OptionHandle AddMetricsPort(Options& options, MetricsPort& flags);
+OptionHandle AddOpenFlag(Options& options, bool* is_open);
 
 }  // namespace kvasir
 

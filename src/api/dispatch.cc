@@ -9,9 +9,11 @@
 #include "api/adapter_choice.h"
 #include "api/answers_tag.h"
 #include "api/handlers.h"
+#include "api/status/profile.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
 #include "door/routes.h"
+#include "io/url.h"
 #include "wire/client_mark.h"
 #include "wire/fields.h"
 
@@ -142,6 +144,21 @@ bool MayUseAdapter(const ApiRoute& route) {
   return std::string_view(route.method) == "POST" || route.endpoint == ApiEndpoint::kTokenizerInfo;
 }
 
+// Another model's vectors or scores would look right, and a clear would erase the wrong model's data.
+std::optional<ApiError> CheckMeantModel(const ApiCall& call) {
+  const bool is_clear = call.route.endpoint == ApiEndpoint::kKvClear;
+  if (!is_clear && TaskOfPath(call.route.path).empty()) return std::nullopt;
+  const std::string* const weights = call.request().headers.Find(kWeightsField);
+  if (weights != nullptr && *weights != ProfileOf(*call.model).weights) {
+    return NotAvailable(
+        "This server has other weights than those that the router uses for this model's name; give "
+        "each version a name of its own with --served-model-name");
+  }
+  return call.service.CheckKnownModel(
+      call.request().method == "GET" ? QueryValue(call.request().query, "model")
+                                     : ReadBodyFields(call.body()).value_or(BodyFields()).model);
+}
+
 // REQUIRES: the call has a model, and has chosen its adapter.
 void TellBatchTheModel(const ApiCall& call) {
   if (call.request().headers.Find(kBatchField) == nullptr) return;
@@ -164,6 +181,7 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (const std::optional<ApiError> error = ReadBegunAnswer(&call)) return call.Fail(*error);
   const std::optional<ApiError> too_large = call.CheckBodyBytes(0);
   if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
+  if (const std::optional<ApiError> error = CheckMeantModel(call)) return call.Fail(*error);
   if (call.model != nullptr && MayUseAdapter(route)) {
     if (const std::optional<ApiError> error = ChooseAdapter(&call)) return call.Fail(*error);
     TellBatchTheModel(call);

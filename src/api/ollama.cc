@@ -14,9 +14,9 @@ void HandleOllamaPrompt(const ApiCall& call) {
   if (ask == OllamaAsk::kChat) return HandleChat(call);
   if (auto error = call.CheckBodyBytes(0)) return call.Fail(*error);
   if (ask == OllamaAsk::kCompletion) return HandleCompletion(call);
-  if (auto error = call.service.CheckModelName(OllamaModelOf(call.body())))
-    return call.Fail(*error);
-  call.Reply(FormatOllamaLoad(call.route.path, call.body(), ask));
+  const std::string name = OllamaModelOf(call.body());
+  if (auto error = call.service.CheckModelName(name)) return call.Fail(*error);
+  call.Reply(FormatOllamaLoad(call.route.path, call.service.ReplyName(name), ask));
 }
 
 void HandleOllamaModels(const ApiCall& call) {

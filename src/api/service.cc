@@ -81,16 +81,20 @@ HttpHeaders ApiService::LoadHeaders() const {
   return headers;
 }
 
+std::optional<ApiError> ApiService::CheckKnownModel(const std::string& name) const {
+  const bool trusts_parent = !options_.parent_pass.empty() && !options_.strict_model;
+  if (trusts_parent || name.empty() || FindName(name) != nullptr) return std::nullopt;
+  return ModelNotFound(Excerpt(name), names_);
+}
+
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {
-  // An adapter's misspelt name must not reach the base. A parent has checked that, and knows more names.
-  const bool is_strict =
-      options_.strict_model || (!options_.adapters.empty() && options_.parent_pass.empty());
-  if (!is_strict || name.empty() || FindName(name) != nullptr) return std::nullopt;
-  return ModelNotFound(name, names_);
+  // An adapter's misspelt name must not reach the base.
+  const bool is_strict = options_.strict_model || !options_.adapters.empty();
+  return is_strict ? CheckKnownModel(name) : std::nullopt;
 }
 
 std::string ApiService::ReplyName(const std::string& name) const {
-  return name.empty() ? options_.served_names.front() : name;
+  return !name.empty() && FindName(name) != nullptr ? name : options_.served_names.front();
 }
 
 std::optional<uint32_t> ApiService::TenantOf(const HttpRequest& request) const {
@@ -114,7 +118,7 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
     stores = StatesOf(served->any_engine());
     if (served->append_stage_metrics) served->append_stage_metrics(&more);
   }
-  metrics_.keys().AppendTo("kvasir_api_key", only_key, &more);
+  metrics_.keys().AppendTo("kvasir_api_key", keys_.ListedNames(), only_key, &more);
   abandoned_.AppendMetrics("kvasir_api", &more);
   AppendLogMetrics("kvasir_api", &more);
   if (!options_.tell_parent) savings_.AppendMetrics("kvasir_api", &more);

@@ -41,11 +41,10 @@ class ApiService {
   struct Options {
     std::vector<std::string> served_names;  // At least one; the first stands in replies.
     std::vector<NamedAdapter> adapters;
-    bool strict_model = false;       // Accept no other model names; many clients send a fixed one.
-    bool is_ollamas = false;         // The model is from Ollama's store.
-    std::vector<KeyEntry> api_keys;  // Those of the start. Empty: no key is asked for.
-    bool hides_other_keys = false;   // GET /metrics has only the counts of the request's key.
-    TimeUs request_timeout_us = 0;   // Longest a request may take; 0: no limit.
+    bool strict_model = false;                 // Chats must name a known model too.
+    bool is_ollamas = false;                   // The model is from Ollama's store.
+    std::vector<KeyEntry> api_keys;            // Those of the start. Empty: no key is asked for.
+    TimeUs request_timeout_us = 0;             // Longest a request may take; 0: no limit.
     size_t max_text_bytes = size_t{16} << 20;  // The limit for a body without its images.
     std::string parent_pass;  // Not empty: only requests with it in kParentField are answered.
     std::string version;
@@ -97,9 +96,11 @@ class ApiService {
   const std::vector<std::string>& names() const { return names_; }
   // Which of them a request means; null if none.
   const std::string* FindName(const std::string& name) const;
-  // 404 unless requests may name this model; empty stands for the default.
+  // 404 for a name that is neither known nor empty. A parent has checked that, and knows more names.
+  std::optional<ApiError> CheckKnownModel(const std::string& name) const;
+  // The same for chats, whose clients often send a fixed name. A single model takes any.
   std::optional<ApiError> CheckModelName(const std::string& name) const;
-  // The model name for the reply to a request that asked for `name`.
+  // The name of the model that answers a request for `name`.
   std::string ReplyName(const std::string& name) const;
 
   // The tenant of a request: the number of its key, or 0 when no keys are asked for. nullopt: a

@@ -110,14 +110,23 @@ TEST(KeyMeter, AKeyWaitsForTheTokensThatItHasOverdrawn) {
   EXPECT_EQ(*headers.Find("x-ratelimit-remaining-tokens"), "600");
 }
 
-TEST(KeyCounts, NamesBeyondTheLimitShareOneLabel) {
+TEST(KeyCounts, ClientsBeyondTheLimitCountUnderTheirKey) {
   KeyCounts counts;
-  for (size_t i = 0; i < KeyCounts::kMaxNames + 50; ++i) counts.Add(std::to_string(i), 200, {3});
-  PrometheusText out;
-  counts.AppendTo("p", std::nullopt, &out);
-  const std::string text = out.Take();
-  EXPECT_NE(text.find("p_prompt_tokens_total{key=\"(others)\"} 150\n"), std::string::npos);
-  EXPECT_EQ(text.find("key=\"200\""), std::string::npos);
+  for (size_t i = 0; i < KeyCounts::kMaxClients + 50; ++i) {
+    counts.Add(fmt::format("router/{}", i), 200, {3});
+    counts.Add(fmt::format("router{}", i), 200, {1});
+  }
+  const auto text_for = [&counts](const std::optional<std::string>& only) {
+    PrometheusText out;
+    counts.AppendTo("p", std::vector<std::string>{"idle"}, only, &out);
+    return out.Take();
+  };
+  const std::string all = text_for(std::nullopt), own = text_for("router");
+  for (const char* sample : {"router\"} 150\n", "router249\"} 1\n", "idle\"} 0\n"})
+    EXPECT_NE(all.find(std::string("p_prompt_tokens_total{key=\"") + sample), all.npos) << sample;
+  EXPECT_EQ(all.find("router/200"), all.npos);
+  EXPECT_NE(own.find("router/199"), own.npos);
+  EXPECT_EQ(own.find("router1"), own.npos);
 }
 
 TEST(ApiService, ModelNames) {
@@ -129,7 +138,10 @@ TEST(ApiService, ModelNames) {
   EXPECT_EQ(service.CheckModelName("three")->status, 404);
   EXPECT_EQ(service.ReplyName(""), "one");
   EXPECT_EQ(service.ReplyName("two"), "two");
-  EXPECT_FALSE(ApiService(TestOptions()).CheckModelName("three").has_value());
+  const ApiService lenient(TestOptions());
+  EXPECT_FALSE(lenient.CheckModelName("three").has_value());
+  EXPECT_TRUE(lenient.CheckKnownModel("three").has_value());
+  EXPECT_EQ(lenient.ReplyName("three"), "one");
 }
 
 TEST(ApiService, AMomentHasOneUnixTime) {

@@ -123,6 +123,14 @@ CacheGroup ApiKeys::GroupOf(uint32_t number, const HttpRequest& request) const {
   return {"group " + SaltOf(number, client.group), number, client.id};
 }
 
+std::vector<std::string> ApiKeys::ListedNames() const {
+  MutexLock lock(mutex_);
+  std::vector<std::string> names;
+  names.reserve(listed_.size());
+  for (const uint32_t number : listed_) names.push_back(accounts_[number].name);
+  return names;
+}
+
 size_t ApiKeys::owner_count() const {
   MutexLock lock(mutex_);
   return owner_count_;

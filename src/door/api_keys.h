@@ -69,6 +69,7 @@ class ApiKeys {
   void Adopt(const CheckedKey& checked, std::string_view key) KV_EXCLUDES(mutex_);
 
   bool empty() const { return empty_; }  // Then no key is asked for.
+  std::vector<std::string> ListedNames() const KV_EXCLUDES(mutex_);
   // The listed keys and their groups. Each has an equal share of the room for pins.
   size_t owner_count() const KV_EXCLUDES(mutex_);
   // The number of the key in the header Authorization or X-Api-Key; nullopt: it is not in the list.

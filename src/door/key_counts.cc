@@ -7,16 +7,10 @@ namespace kvasir {
 void KeyCounts::Add(const std::string& name, int status, const TokenCounts& tokens) {
   if (name.empty()) return;
   MutexLock lock(mutex_);
-  std::string counted = name;
-  if (!totals_.contains(name)) {
-    const std::string key = name.substr(0, name.find('/'));
-    if (name_counts_.size() >= kMaxNames && !name_counts_.contains(key)) {
-      counted = kOthers;
-    } else if (++name_counts_[key] > kMaxNames) {
-      counted = key;
-    }
-  }
-  Totals& totals = totals_[counted];
+  const std::string key = name.substr(0, name.find('/'));
+  const bool is_new_client = name != key && !totals_.contains(name);
+  if (is_new_client) ++client_counts_[key];
+  Totals& totals = totals_[is_new_client && client_counts_[key] > kMaxClients ? key : name];
   ++totals.requests;
   totals.refused += status == 429 ? 1 : 0;
   totals.prompt_tokens += tokens.prompt;
@@ -24,14 +18,24 @@ void KeyCounts::Add(const std::string& name, int status, const TokenCounts& toke
   totals.generated_tokens += tokens.generated;
 }
 
-void KeyCounts::AppendTo(std::string_view prefix, const std::optional<std::string>& only,
-                         PrometheusText* out) const {
+void KeyCounts::AppendTo(std::string_view prefix, std::span<const std::string> listed,
+                         const std::optional<std::string>& only, PrometheusText* out) const {
   struct Row {
     const char* name;
     const char* help;
     uint64_t Totals::*number;
   };
+  const auto is_shown = [&only](const std::string& name) {
+    return !only.has_value() || name == *only || name.starts_with(*only + "/");
+  };
+  std::map<std::string, Totals> shown;
+  for (const std::string& name : listed) {
+    if (is_shown(name)) shown[name] = {};
+  }
   MutexLock lock(mutex_);
+  for (const auto& [name, totals] : totals_) {
+    if (is_shown(name)) shown[name] = totals;
+  }
   for (const Row& row : {
            Row{"requests", "Requests with the key", &Totals::requests},
            Row{"refused", "Requests with the key that got 429", &Totals::refused},
@@ -41,9 +45,7 @@ void KeyCounts::AppendTo(std::string_view prefix, const std::optional<std::strin
            Row{"generated_tokens", "Tokens generated for the key", &Totals::generated_tokens},
        }) {
     out->Begin(fmt::format("{}_{}_total", prefix, row.name), MetricType::kCounter, row.help);
-    for (const auto& [name, totals] : totals_) {
-      if (!only.has_value() || *only == name) out->Sample(totals.*row.number, {{"key", name}});
-    }
+    for (const auto& [name, totals] : shown) out->Sample(totals.*row.number, {{"key", name}});
   }
 }
 

@@ -178,10 +178,9 @@ std::string OllamaModelOf(std::string_view body) {
   return name.is_string() ? name.get<std::string>() : "";
 }
 
-std::string FormatOllamaLoad(std::string_view path, std::string_view body, OllamaAsk ask) {
-  return FormatOllamaDone(path == "/api/chat" ? OllamaForm::kChat : OllamaForm::kText,
-                          OllamaModelOf(body), std::time(nullptr),
-                          ask == OllamaAsk::kLoad ? "load" : "unload");
+std::string FormatOllamaLoad(std::string_view path, const std::string& model, OllamaAsk ask) {
+  return FormatOllamaDone(path == "/api/chat" ? OllamaForm::kChat : OllamaForm::kText, model,
+                          std::time(nullptr), ask == OllamaAsk::kLoad ? "load" : "unload");
 }
 
 OllamaAnswer AnswerOllamaRoute(const HttpRequest& request, const std::string& model,

@@ -34,7 +34,7 @@ std::optional<TimeUs> OllamaKeepAliveOf(std::string_view path, std::string_view 
 std::string OllamaModelOf(std::string_view body);
 
 // The reply to kLoad or kUnload.
-std::string FormatOllamaLoad(std::string_view path, std::string_view body, OllamaAsk ask);
+std::string FormatOllamaLoad(std::string_view path, const std::string& model, OllamaAsk ask);
 
 struct OllamaAnswer {
   std::optional<ApiError> error = {};

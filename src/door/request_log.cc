@@ -66,9 +66,11 @@ Json ToJson(const RequestRecord& record) {
   if (record.relay.has_value()) {
     json["server"] = record.relay->server;
     json["attempts"] = record.relay->attempts;
-    json["prompt_tokens"] = record.relay->tokens.prompt;
-    json["cached_tokens"] = record.relay->tokens.cached;
-    json["generated_tokens"] = record.relay->tokens.generated;
+    if (const std::optional<TokenCounts>& tokens = record.relay->tokens) {
+      json["prompt_tokens"] = tokens->prompt;
+      json["cached_tokens"] = tokens->cached;
+      json["generated_tokens"] = tokens->generated;
+    }
   }
   if (record.generation.has_value()) {
     const GenerationRecord& g = *record.generation;
@@ -232,8 +234,8 @@ std::string FormatShortRecord(const RequestRecord& record) {
               : fmt::format(" {} in {:.1f} s", record.status, record.total_ms / 1000);
   if (!record.key.empty()) line += ", key " + record.key;
   if (const std::optional<RelayRecord>& relay = record.relay) {
-    line += ", " + relay->server +
-            ShortTokens(relay->tokens, fmt::format("{} cached", relay->tokens.cached));
+    const TokenCounts tokens = relay->tokens.value_or(TokenCounts());
+    line += ", " + relay->server + ShortTokens(tokens, fmt::format("{} cached", tokens.cached));
   }
   if (record.generation.has_value())
     line += ShortGeneration(*record.generation, record.resumed_tokens);

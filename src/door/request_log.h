@@ -47,7 +47,7 @@ struct GenerationRecord {
 struct RelayRecord {
   std::string server;  // The one that was tried last.
   uint32_t attempts = 0;
-  TokenCounts tokens;
+  std::optional<TokenCounts> tokens;
 };
 
 struct RequestRecord {

@@ -345,7 +345,6 @@ void HttpConnection::Dispatch() {
     request.request_id = request_id_;
     request.received_us = Now();
     request.path_parameter = std::move(match.parameter);
-    request.foreign_host = service_->origins.HasForeignHost(request.headers);
     const auto& has_right_key = service_->options.has_right_key;
     if (!request.body.empty() && has_right_key && !has_right_key(request)) {
       Release(&request.body);

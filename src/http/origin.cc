@@ -30,16 +30,16 @@ std::optional<Authority> AuthorityOf(std::string_view origin, std::string_view s
   return SplitAuthority(origin.substr(scheme.size()));
 }
 
-// Names that no DNS server can point at another machine.
-bool IsLoopbackName(std::string_view name) {
-  constexpr std::string_view kDomain = ".localhost";
-  if (name == "[::1]" || EqualsIgnoreCase(name, kDomain.substr(1))) return true;
-  if (name.size() > kDomain.size() &&
-      EqualsIgnoreCase(name.substr(name.size() - kDomain.size()), kDomain)) {
-    return true;
+// IP addresses, names without a dot, and the top-level domains that cannot be registered, as in
+// host.docker.internal.
+bool IsOutsidePublicDns(const std::string& name) {
+  const size_t dot = name.rfind('.');
+  if (dot == name.npos || name.starts_with('[')) return true;
+  for (const std::string_view reserved : {".localhost", ".internal", ".local"}) {
+    if (EqualsIgnoreCase(std::string_view(name).substr(dot), reserved)) return true;
   }
   in_addr address{};
-  return name.starts_with("127.") && inet_pton(AF_INET, std::string(name).c_str(), &address) == 1;
+  return inet_pton(AF_INET, name.c_str(), &address) == 1;
 }
 
 bool IsLocalhostOrigin(std::string_view origin) {
@@ -119,12 +119,14 @@ bool OriginPolicy::IsListed(std::string_view origin) const {
 }
 
 bool OriginPolicy::IsForeign(std::string_view host) const {
-  if (!own_name_.has_value() || host.empty()) return false;
-  const std::string_view name = SplitAuthority(host).name;
-  if (IsLoopbackName(name) || EqualsIgnoreCase(name, *own_name_)) return false;
-  return std::none_of(origins_.begin(), origins_.end(), [host](const std::string& listed) {
-    return listed == "*" || IsHostOf(listed, host);
-  });
+  if (own_names_.empty() || host.empty()) return false;
+  std::string name(SplitAuthority(host).name);
+  if (name.ends_with('.')) name.pop_back();
+  const auto is_same = [&name](const std::string& own) { return EqualsIgnoreCase(name, own); };
+  if (IsOutsidePublicDns(name) || std::ranges::any_of(own_names_, is_same)) return false;
+  const auto is_its_page = [host](const std::string& listed) { return IsHostOf(listed, host); };
+  return std::ranges::none_of(origins_, is_its_page) && !IsListed(fmt::format("http://{}", host)) &&
+         !IsListed(fmt::format("https://{}", host));
 }
 
 bool OriginPolicy::IsOwnPage(std::string_view origin, const HttpHeaders& request) const {
@@ -149,11 +151,13 @@ std::optional<HttpError> OriginPolicy::Check(const HttpHeaders& request) const {
                                  "them, start it with --cors-origin {0}",
                                  Excerpt(origin))};
   }
-  return std::nullopt;
-}
-
-bool OriginPolicy::HasForeignHost(const HttpHeaders& request) const {
-  return IsForeign(FieldOf(request, "Host")) || request.Find(kForeignHostField) != nullptr;
+  const std::string_view host = FieldOf(request, "Host");
+  if (!IsForeign(host)) return std::nullopt;
+  return HttpError{403, "host_not_allowed",
+                   fmt::format("This server has no API key, so it refuses the host name {0}, which "
+                               "a web page may have pointed at it. Use localhost or an IP address, "
+                               "or start the server with --api-key or --cors-origin http://{0}",
+                               Excerpt(host))};
 }
 
 HttpHeaders OriginPolicy::ReplyFields(const HttpHeaders& request) const {

@@ -5,9 +5,9 @@
 // server's own. Programs send no Origin and are not concerned.
 //
 // A page can also point its own name at 127.0.0.1 (DNS rebinding). For the browser it is then the
-// server's own page, and its GET requests have no Origin. Only Host gives it away. That matters if
-// nothing but the loopback address protects the server. It cannot be done with https, because the
-// server has no certificate for the name, so pages behind a reverse proxy with TLS are own pages.
+// server's own page, and its GET requests have no Origin. Only Host gives it away. So if nothing but
+// the loopback address protects the server, it refuses a foreign Host: a name that a stranger's DNS
+// server could answer for.
 //
 // Thread: immutable.
 // Source: the WHATWG Fetch standard (Origin, CORS); W3C Fetch Metadata; RFC 6761, 6.3 (localhost).
@@ -28,10 +28,6 @@ namespace kvasir {
 // As an origin: pages of http://localhost, http://127.0.0.1 and http://[::1], on any port.
 inline constexpr std::string_view kLocalhostOrigins = "http://localhost:*";
 
-// A router replaces Host, so it marks requests with a foreign one by this field. Any client may
-// send it, because it only takes rights away.
-inline constexpr const char* kForeignHostField = "X-Kvasir-Foreign-Host";
-
 class OriginPolicy {
  public:
   // Allows only the server's own pages.
@@ -41,15 +37,12 @@ class OriginPolicy {
   // kInvalidArgument: an entry that is empty, or cannot stand in a header.
   static StatusOr<OriginPolicy> Create(std::string_view origins);
 
-  // For a server that listens on loopback and asks for no key. Only localhost, loopback
-  // addresses, `own_name` and the hosts of listed origins then name this server.
-  void GuardHost(std::string own_name) { own_name_ = std::move(own_name); }
+  // For a server that listens on loopback and asks for no key. Only IP addresses, names outside the
+  // public DNS, `own_names` and the hosts of listed origins then name this server.
+  void GuardHost(std::vector<std::string> own_names) { own_names_ = std::move(own_names); }
 
-  // 403 if the request comes from a page that may not use the server.
+  // 403 if the request has a foreign Host, or comes from a page that may not use the server.
   std::optional<HttpError> Check(const HttpHeaders& request) const;
-
-  // Whether the request may come from a page that has pointed its name at this machine.
-  bool HasForeignHost(const HttpHeaders& request) const;
 
   // Whether pages other than the server's own may use it.
   bool lists_origins() const { return !origins_.empty(); }
@@ -63,7 +56,7 @@ class OriginPolicy {
   bool IsOwnPage(std::string_view origin, const HttpHeaders& request) const;
 
   std::vector<std::string> origins_;
-  std::optional<std::string> own_name_;  // nullopt: every Host names this server.
+  std::vector<std::string> own_names_;  // Empty: every Host names this server.
 };
 
 }  // namespace kvasir

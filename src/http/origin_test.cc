@@ -19,7 +19,7 @@ using ::testing::StartsWith;
 
 OriginPolicy PolicyOf(std::string_view origins, bool guarded) {
   OriginPolicy policy = origins.empty() ? OriginPolicy() : OriginPolicy::Create(origins).value();
-  if (guarded) policy.GuardHost("box");
+  if (guarded) policy.GuardHost({"box.example"});
   return policy;
 }
 
@@ -43,7 +43,7 @@ TEST(OriginPolicy, PagesThatAreNotListedAreRefusedWithAdvice) {
     EXPECT_TRUE(Serves(policy, "http://localhost:3000", "127.0.0.1:8080"));
     EXPECT_TRUE(Serves(policy, "http://[::1]:3000", "127.0.0.1:8080"));
     EXPECT_FALSE(Serves(policy, "null", "localhost", {{"Origin", "http://localhost"}}));
-    EXPECT_FALSE(policy.Check({{"Host", "other.example"}}).has_value()) << "a program";
+    EXPECT_FALSE(policy.Check({{"Host", "localhost"}}).has_value()) << "a program";
   }
   const HttpError error = OriginPolicy().Check({{"origin", "https://a.example"}}).value();
   EXPECT_EQ(error.status, 403);
@@ -53,9 +53,10 @@ TEST(OriginPolicy, PagesThatAreNotListedAreRefusedWithAdvice) {
 TEST(OriginPolicy, TheServersOwnPageNeedsNoEntry) {
   const OriginPolicy policy = PolicyOf("", /*guarded=*/true);
   for (const char* host : {"localhost:8080", "127.0.0.1:8080", "127.0.0.2", "[::1]:8080", "box:80",
-                           "chat.localhost"}) {
+                           "chat.localhost", "Box.Example", "host.docker.internal:8080",
+                           "localhost.", "mac.local", "10.0.0.7:8080", "[fd00::2]:8080"}) {
     EXPECT_TRUE(Serves(policy, ("http://" + std::string(host)).c_str(), host)) << host;
-    EXPECT_FALSE(policy.HasForeignHost({{"Host", host}})) << host;
+    EXPECT_FALSE(policy.Check({{"Host", host}}).has_value()) << host;
   }
   EXPECT_FALSE(Serves(policy, "http://localhost:3000", "localhost:8080"));
   EXPECT_FALSE(Serves(policy, "http://localhost:3000", "localhost"));
@@ -63,10 +64,11 @@ TEST(OriginPolicy, TheServersOwnPageNeedsNoEntry) {
 
 TEST(OriginPolicy, ANameThatPointsToLoopbackIsNotTheServersOwn) {
   const OriginPolicy guarded = PolicyOf(kLocalhostOrigins, true);
-  for (const char* host : {"other.example:8080", "127.0.0.1.other.example",
-                           "localhost.other.example", "notlocalhost", "[::2]:8080"}) {
+  for (const char* host :
+       {"other.example:8080", "127.0.0.1.other.example", "localhost.other.example",
+        "a.notlocalhost", "internal.example", "other.example."}) {
     const std::string origin = "http://" + std::string(host);
-    EXPECT_TRUE(guarded.HasForeignHost({{"Host", host}, {"X-Forwarded-Host", "localhost"}}))
+    EXPECT_TRUE(guarded.Check({{"Host", host}, {"X-Forwarded-Host", "localhost"}}).has_value())
         << host;
     EXPECT_FALSE(Serves(guarded, origin.c_str(), host,
                         {{"X-Forwarded-Host", host}, {"Sec-Fetch-Site", "same-origin"}}))
@@ -74,13 +76,13 @@ TEST(OriginPolicy, ANameThatPointsToLoopbackIsNotTheServersOwn) {
     EXPECT_TRUE(Serves(PolicyOf("", /*guarded=*/false), origin.c_str(), host)) << host;
     const OriginPolicy listed = PolicyOf("https://a.example, " + origin + "/", true);
     EXPECT_TRUE(Serves(listed, origin.c_str(), host)) << host;
-    EXPECT_FALSE(listed.HasForeignHost({{"Host", host}})) << host;
+    EXPECT_FALSE(listed.Check({{"Host", host}}).has_value()) << host;
   }
-  EXPECT_TRUE(OriginPolicy().HasForeignHost({{"Host", "localhost"}, {kForeignHostField, "1"}}));
+  EXPECT_FALSE(PolicyOf("https://*.a.example", true).Check({{"Host", "b.a.example"}}).has_value());
 }
 
 TEST(OriginPolicy, PagesBehindAProxyWithTlsAreOwnPages) {
-  const OriginPolicy policy = PolicyOf("", /*guarded=*/true);
+  const OriginPolicy policy = PolicyOf("", /*guarded=*/false);
   const char* page = "https://chat.example";
   EXPECT_TRUE(Serves(policy, page, "chat.example"));
   EXPECT_TRUE(Serves(policy, page, "Chat.Example:443"));
@@ -130,16 +132,16 @@ TEST(OriginPolicy, OnlyAServerOnLoopbackWithoutKeysDistrustsAHost) {
     options.has_keys = has_keys;
     options.threads = 1;
     const HttpHandler tell = [](const std::shared_ptr<HttpExchange>& exchange) {
-      exchange->Reply(200, "text/plain", exchange->request().foreign_host ? "foreign" : "own");
+      exchange->Reply(200, "text/plain", "own");
     };
     const std::unique_ptr<HttpServer> server =
         HttpServer::Create(std::move(options), {{"GET", "/hello", tell}}).value();
     server->Start();
     RawClientForTest client(server->port());
-    client.Send(kGet);
+    client.Send("GET /hello HTTP/1.1\r\nHost: other.example\r\n\r\n");
     return client.ReadReply();
   };
-  EXPECT_THAT(verdict("127.0.0.1", false), EndsWith("foreign"));
+  EXPECT_THAT(verdict("127.0.0.1", false), StartsWith("HTTP/1.1 403"));
   EXPECT_THAT(verdict("127.0.0.1", true), EndsWith("own"));
   EXPECT_THAT(verdict("0.0.0.0", false), EndsWith("own"));
 }

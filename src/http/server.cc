@@ -10,6 +10,7 @@
 #include <boost/asio/dispatch.hpp>
 #include <boost/asio/executor_work_guard.hpp>
 #include <boost/asio/io_context.hpp>
+#include <boost/asio/ip/host_name.hpp>
 #include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/ip/v6_only.hpp>
 #include <boost/asio/post.hpp>
@@ -335,7 +336,7 @@ Status HttpServer::Core::Listen() {
                                   ToText(tried), error.message()));
   }
   if (Unmapped(endpoint_.address()).is_loopback() && !options.has_keys) {
-    service_->origins.GuardHost(options.host);
+    service_->origins.GuardHost({options.host, asio::ip::host_name(error)});
   }
   return OkStatus();
 }

@@ -21,9 +21,11 @@ ApiError ModelNotFound(std::string_view model, std::span<const std::string> serv
   for (const std::string& name : served.first(std::min(served.size(), kMaxShownNames)))
     names += (names.empty() ? ": " : ", ") + name;
   if (served.size() > kMaxShownNames) names += ", and more";
-  ApiError error = BadField(
-      "model", "There is no model '{}'; GET /v1/models lists the names that this server knows{}",
-      model, names);
+  ApiError error =
+      BadField("model",
+               "There is no model '{}'; GET /v1/models lists the names that this server knows{}. "
+               "Send one of them, or add this name with --served-model-name",
+               model, names);
   error.status = 404;
   error.code = "model_not_found";
   return error;

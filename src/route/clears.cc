@@ -88,20 +88,16 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const std::st
   lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
     if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
-    const bool is_unknown =
-        !order.model.empty() && fleet_.roster().MatchOf(order.model) == EngineRoster::Match::kAny;
-    if (is_unknown) resolved.model.clear();
-    // A wrong name must not clear all models of a server that has several, or of a shared store.
-    for (uint32_t engine = 0; engine < fleet_.size() && is_unknown; ++engine) {
-      const Fleet::Traits& traits = fleet_.engine(engine).traits;
-      const EngineRoster::Engine& state = fleet_.state(engine);
-      if (!state.listed || !traits.is_kvasir) continue;
-      if (traits.models.size() != 1)
-        return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
-      if (order.all_salts && state.models.has_value() && !state.models->empty())
-        resolved.model = state.models->front();
+    resolved.model = fleet_.roster().ListedSpelling(order.model);
+    // A wrong name must not clear another model.
+    const std::vector<EngineRoster::Engine>& engines = fleet_.roster().engines();
+    const auto may_have = [&](const auto& one) {
+      return one.listed && one.MayHave(resolved.model);
+    };
+    if (!order.model.empty() && std::ranges::any_of(engines, &EngineRoster::Engine::listed) &&
+        std::ranges::none_of(engines, may_have)) {
+      return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
     }
-    if (order.all_salts && is_unknown && resolved.model.empty()) resolved.model = order.model;
     const bool may_be_adapter =
         !resolved.model.empty() &&
         std::ranges::any_of(fleet_.roster().engines(), &EngineRoster::Engine::has_adapters);

@@ -55,7 +55,7 @@ std::vector<uint32_t> Starters(const AttemptHistory& history, const Situation& s
     return {};
   }
   const auto engines = EnginesThat(situation, history.tried, [&](const EngineView& view) {
-    return view.may_know_key && view.has_default_model &&
+    return view.may_know_key && view.has_default_model && !view.has_other_weights &&
            (view.is_untried || view.context_tokens >= history.min_context_tokens);
   });
   // A server that is down may take long to fail, which would delay every 429 of a full fleet.

@@ -68,8 +68,9 @@ struct AttemptHistory {
 struct EngineView {
   bool is_barred = false;  // It has missed the client's clear, or is another model's child.
   bool may_know_key = true;
-  bool has_default_model = true;  // It matters only for a request that names no model.
-  bool answers_alike = false;     // As the engine that began the answer.
+  bool has_default_model = true;   // It matters only for a request that names no model.
+  bool has_other_weights = false;  // Its vectors or scores would not fit those of the others.
+  bool answers_alike = false;      // As the engine that began the answer.
   uint32_t in_flight = 0;
   // These are as in ModelState.
   uint64_t context_tokens = 0;

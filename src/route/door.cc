@@ -62,7 +62,6 @@ struct RouteDoor::Route {
 
 RouteDoor::RouteDoor(const Options& options, const Clock& clock)
     : keys_(options.api_keys),
-      hides_other_keys_(options.hides_other_keys),
       responses_(options.responses),
       book_(options),
       version_(options.version),
@@ -324,8 +323,9 @@ bool RouteDoor::UnloadIfAsked(HttpExchange& exchange, const RoutedRequest& route
   const std::optional<uint32_t> engine = host_->Find(name);
   if (!engine.has_value() || host_->WhyRefused(name).has_value()) return false;
   host_->SleepWhenIdle(*engine, routed);
-  exchange.Reply(200, "application/json",
-                 FormatOllamaLoad(request.path, request.body, OllamaAsk::kUnload));
+  exchange.Reply(
+      200, "application/json",
+      FormatOllamaLoad(request.path, host_->ReplyName(*engine, name), OllamaAsk::kUnload));
   return true;
 }
 
@@ -385,11 +385,9 @@ void RouteDoor::HandlePage(const Exchange& exchange) {
 }
 
 void RouteDoor::HandleMetrics(const Exchange& exchange) {
-  std::optional<std::string> only_key;
-  if (hides_other_keys_) {
-    const std::optional<uint32_t> key = keys_.Find(exchange->request());
-    only_key = key.has_value() ? keys_.account(*key).name : "";
-  }
+  const std::optional<uint32_t> key = keys_.Find(exchange->request());
+  const std::string only_key =
+      key.has_value() ? NameWithClient(keys_.account(*key).name, exchange->request()) : "";
   const auto reply = [exchange](std::string text) {
     exchange->Reply(200, PrometheusText::kContentType, std::move(text));
   };
@@ -465,7 +463,7 @@ std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {
   if (responses_ != nullptr) responses_().AppendTo(&text);
   text.Gauge("kvasir_route_known_chunks", "Chunks of text in the prefix tree",
              fleet_.chooser().chunk_count());
-  book_.AppendMetrics(only_key, host_ != nullptr, &text);
+  book_.AppendMetrics(keys_.ListedNames(), only_key, host_ != nullptr, &text);
   return text.Take();
 }
 

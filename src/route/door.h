@@ -48,7 +48,6 @@ class RouteDoor {
     std::function<RecordNumbers()> responses;
     bool page = true;
     bool greets_as_ollama = false;  // GET / does, unless the client accepts HTML.
-    bool hides_other_keys = false;  // GET /metrics has only the counts of the request's key.
   };
   // `clock` must outlive it.
   RouteDoor(const Options& options, const Clock& clock);
@@ -115,7 +114,6 @@ class RouteDoor {
   uint32_t WorkingEngineCount() const;
 
   ApiKeys keys_;
-  const bool hides_other_keys_;
   const std::function<RecordNumbers()> responses_;
   RequestBook book_;
   const std::string version_;

@@ -29,6 +29,11 @@ ModelState& Fleet::Traits::Of(std::string_view model) {
       return IsSameModelName(one.name, model, /*is_ollamas=*/true);
     });
   }
+  if (found == models.end()) {  // A parent also takes a name without its type.
+    found = std::ranges::find_if(models, [model](const ModelState& one) {
+      return one.has_parent && one.name.substr(0, one.name.rfind(':')) == model;
+    });
+  }
   if (found == models.end()) found = std::ranges::find(models, "", &ModelState::task);
   return found != models.end() ? *found : models.front();
 }
@@ -82,6 +87,24 @@ std::optional<std::string> Fleet::FirstModel(const std::string& task) const {
     if (state(number).listed) break;
   }
   return name;
+}
+
+std::string Fleet::ChooseWeights(const std::string& model) {
+  std::vector<std::string> served;
+  for (uint32_t number = 0; number < size(); ++number) {
+    const std::map<std::string, std::string>& weights = engines_[number].weights;
+    if (state(number).listed && weights.contains(model)) served.push_back(weights.at(model));
+  }
+  if (served.empty()) return "";
+  std::string& chosen = chosen_weights_[model];
+  if (std::ranges::count(served, chosen) > 0) return chosen;
+  if (!chosen.empty()) {
+    options_.log(fmt::format(
+        "warning: no server has the earlier weights of '{}' any more; embed your texts again",
+        model));
+  }
+  chosen = served.front();
+  return chosen;
 }
 
 std::string Fleet::KvOwnerOf(std::string_view model) const {

@@ -75,6 +75,8 @@ class Fleet {
     // The first model of each task in its last list. It outlasts the traits, so that a failed
     // embedder's requests do not go to another model, whose embeddings would not be comparable.
     std::map<std::string, std::string> first_models;
+    // For the same reason, the last ServerProfile::weights that it has shown for each of its models.
+    std::map<std::string, std::string> weights;
     TimeUs heard_at = 0;           // When it last sent a part of an answer.
     TimeUs silent_since = kNever;  // The start of the first health check in a row without a reply.
     uint32_t silent_checks = 0;
@@ -107,6 +109,10 @@ class Fleet {
 
   // The first model of a task. Engines that have left the list come last.
   std::optional<std::string> FirstModel(const std::string& task) const;
+
+  // The weights that compute the vectors and scores of a model, so that all are comparable. The first
+  // engine decides, and the choice stays while any engine in the list has them. Empty: none are known.
+  std::string ChooseWeights(const std::string& model);
 
   // The base of an activated adapter, whose KV that uses. Empty for any other model.
   std::string KvOwnerOf(std::string_view model) const;
@@ -151,6 +157,7 @@ class Fleet {
   EngineChooser chooser_;
   EngineRoster roster_;
   std::vector<Engine> engines_;
+  std::map<std::string, std::string> chosen_weights_;  // By model.
   std::unique_ptr<HttpUpstream> upstream_;
 };
 

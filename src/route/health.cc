@@ -61,6 +61,10 @@ void HealthChecks::Check(uint32_t engine, size_t path_index) {
       return fleet_.Failed(engine, /*by_check=*/true,
                            "it speaks HTTPS; give its address with https://");
     }
+    if (status == 403 && ReadError(status, response->body).code == "host_not_allowed") {
+      return fleet_.Failed(engine, /*by_check=*/true,
+                           "it has no API key, and refuses this host name; give its IP address");
+    }
     if (status >= 500) {
       return fleet_.Failed(engine, /*by_check=*/true, fmt::format("{} says {}", path, status));
     }

@@ -123,6 +123,11 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
   for (size_t i = 0; i < models.size(); ++i) traits.models[i] = ReadModelState(whole, models[i]);
   auto& firsts = fleet_.engine(engine).first_models = {};
   for (const ModelState& model : traits.models) firsts.emplace(model.task, model.name);
+  std::map<std::string, std::string>& weights = fleet_.engine(engine).weights;
+  std::erase_if(weights, [&](const auto& one) { return !fleet_.state(engine).Lists(one.first); });
+  for (const ModelState& model : traits.models) {
+    if (!model.profile.weights.empty()) weights[model.name] = model.profile.weights;
+  }
   WarnOfDifferences(engine);
   if (traits.is_kvasir || AreOwnedBy(models, "vllm")) {
     traits.cache_salt = Fleet::Traits::Salt::kHonoured;
@@ -226,6 +231,21 @@ std::optional<ApiError> ModelLists::ErrorFor(const std::string& model, const Out
       "No server for the model '{}' answers at the moment; try again later, or name a model that "
       "GET /v1/models lists",
       Excerpt(model)));
+}
+
+std::optional<ApiError> ModelLists::RefuseUnlisted(const std::string& model) const {
+  const bool is_unlisted =
+      !model.empty() && fleet_.roster().MatchOf(model) == EngineRoster::Match::kAny;
+  if (!is_unlisted) return std::nullopt;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const EngineRoster::Engine& state = fleet_.state(engine);
+    if (!state.listed || !state.models.has_value() || state.models->empty()) continue;
+    // These know more names than they list, and refuse the others themselves.
+    Fleet::Engine& known = fleet_.engine(engine);
+    if (known.is_hosted() || known.traits.Of(model).has_parent) continue;
+    return ModelNotFound(Excerpt(model), *state.models);
+  }
+  return std::nullopt;
 }
 
 void ModelLists::FindVisible(const std::string& client_key, const OnVisible& done) {

@@ -41,6 +41,9 @@ class ModelLists {
   // engines must be asked first. `error` is the reply if the name rules out all engines.
   void Resolve(const std::string& model, const std::string& client_key,
                const std::function<void(const std::optional<ApiError>& error)>& done);
+  // 404 for a name that Resolve has accepted only because there is no other model. For the requests
+  // that a single model does not take under any name.
+  std::optional<ApiError> RefuseUnlisted(const std::string& model) const;
 
   // Calls `done` with the engines whose lists a client may see, and with those that are hidden only
   // because they have not answered.

@@ -61,8 +61,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                             });
     }
     if (all_->host_ == nullptr) return Resolve();
-    const std::optional<uint32_t> named =
-        all_->host_->Find(request_.model, TaskOfPath(http().path));
+    const bool needs_known_name = !task_.empty() && !request_.model.empty();
+    const std::optional<uint32_t> named = needs_known_name
+                                              ? all_->host_->FindNamed(request_.model)
+                                              : all_->host_->Find(request_.model, task_);
     if (const auto refusal = all_->host_->WhyRefused(request_.model)) return Fail(*refusal);
     if (!named.has_value())
       return Fail(ModelNotFound(Excerpt(request_.model), all_->host_->OfferedNames()));
@@ -270,12 +272,13 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const bool knows_id = ticket_ != nullptr || asks_parent_ || reply_.has_begun();
     if (!is_own_stream || !knows_id || now < empty_event_at_) return;
     empty_event_at_ = now + kEmptyEventUs;
-    reply_.WriteEmptyEvent(request_.model, *request_.origin);
+    reply_.WriteEmptyEvent(reply_name_, *request_.origin);
   }
 
   void EnterNextModel() {
     const uint32_t engine = models_left_.front();
     models_left_.erase(models_left_.begin());
+    reply_name_ = all_->host_->ReplyName(engine, request_.model);
     request_.model = all_->host_->name(engine);
     ticket_ = all_->host_->Enter(engine, http().method == "POST" && !request_.Has(kOnlyLooks),
                                  request_.routed.get(), request_.route);
@@ -297,23 +300,47 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (ticket_ != nullptr || (answer_.frames.possible() && !is_retry())) return Act();
     all_->lists_.Resolve(request_.model, request_.client_key,
                          [self = shared_from_this()](const std::optional<ApiError>& error) {
-                           error.has_value() ? self->Fail(*error) : self->Act();
+                           self->OnResolved(error);
                          });
   }
 
-  // A request without a model is for the first encoder of its task, or else for any chat model.
+  void OnResolved(std::optional<ApiError> error) {
+    if (!error.has_value() && !task_.empty()) error = all_->lists_.RefuseUnlisted(request_.model);
+    error.has_value() ? Fail(*error) : Act();
+  }
+
+  // A request without a model is for the first encoder of its task, or else for the first chat model.
   void ChooseDefaultModel() {
-    default_task_ = TaskOfPath(http().path);
-    if (!default_task_->empty()) request_.model = fleet_.FirstModel(*default_task_).value_or("");
-    if (request_.model.empty()) default_task_ = "";
-    if (!fleet_.FirstModel(*default_task_)) default_task_.reset();
+    if (!task_.empty()) request_.model = fleet_.FirstModel(task_).value_or("");
+    default_task_ = request_.model.empty() ? "" : task_;
+    default_model_ = fleet_.FirstModel(default_task_);
   }
 
   // The body stays as it is, so the engine must make the same choice.
   bool HasDefaultModel(const Fleet::Engine& engine) const {
-    if (!default_task_ || engine.first_models.empty()) return true;
-    return engine.first_models.contains(*default_task_) &&
-           (default_task_->empty() || engine.first_models.at(*default_task_) == request_.model);
+    if (!default_model_.has_value() || engine.first_models.empty()) return true;
+    const auto first = engine.first_models.find(default_task_);
+    if (first == engine.first_models.end()) return false;
+    // A stored response or a pinned block may be that of any chat model.
+    const bool names_only_block = request_.Has(kOnOneEngine) && request_.route.prompt.size == 0;
+    return first->second == *default_model_ || !request_.response_id.empty() || names_only_block;
+  }
+
+  // The request's model, as the engines list it.
+  std::string ListedModel() const {
+    return default_model_.value_or(std::string(fleet_.roster().ListedSpelling(request_.model)));
+  }
+
+  bool HasOtherWeights(const Fleet::Engine& engine) const {
+    if (request_.weights.empty()) return false;
+    const auto own = engine.weights.find(ListedModel());
+    return own != engine.weights.end() && own->second != request_.weights;
+  }
+
+  // Whether the engine that answers is the first to load the model, and so decides on its weights.
+  bool DecidesOnWeights(uint32_t engine) const {
+    return !task_.empty() && request_.weights.empty() &&
+           fleet_.engine(engine).traits.Of(request_.model).is_untried;
   }
 
   Situation Survey() const {
@@ -330,6 +357,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                !visible_.has_value() || (known.traits.checks_keys && known.address.key.empty() &&
                                          std::ranges::count(*visible_, engine) > 0),
            .has_default_model = HasDefaultModel(known),
+           .has_other_weights = HasOtherWeights(known),
            .answers_alike = model.profile.answers == answer_.frames.answers(),
            .in_flight = fleet_.in_flight(engine),
            .context_tokens = model.context_tokens,
@@ -356,6 +384,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       ends_at = std::min(ends_at, fleet_.Now() + fleet_.options().hang_timeout.count() * 1000);
     }
     if (request_.model.empty()) ChooseDefaultModel();
+    if (!task_.empty() && all_->host_ == nullptr)
+      request_.weights = fleet_.ChooseWeights(ListedModel());
     if (is_retry()) SteerRetry();
     Decision decision = Decide(history_, Survey());
     is_waiting_ = decision.step == kWait;
@@ -363,7 +393,8 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (is_retry()) RefuseRetry();
       EndSearch();
       answer_ = RelayedAnswer();
-      if (request_.Has(kFirstEngine)) decision.engines.resize(1);
+      if (request_.Has(kFirstEngine) || DecidesOnWeights(decision.engines.front()))
+        decision.engines.resize(1);
       if (request_.routed->attempts > 0) ++all_->retries_;
     }
     if (!decision.engines.empty()) return Start(decision.engines);
@@ -420,7 +451,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     }
     wakes_model_ =
         !request_.Has(kResponseInPath) && fleet_.engine(choice.engine).traits.Wake(request_.model);
-    asks_parent_ = fleet_.engine(choice.engine).traits.Of(request_.model).has_parent;
+    const ModelState& model = fleet_.engine(choice.engine).traits.Of(request_.model);
+    asks_parent_ = model.has_parent;
+    if (ticket_ == nullptr) reply_name_ = model.name.empty() ? request_.model : model.name;
     const auto self = shared_from_this();
     last_engine_ = choice.engine;
     const auto attempt = std::make_shared<Attempt>(
@@ -521,7 +554,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   std::shared_ptr<ModelTicket> ticket_;  // At a parent, like the next.
   std::vector<uint32_t> models_left_;    // These may have the block that the request names.
   std::optional<std::vector<uint32_t>> visible_;  // To the client's key, once an engine refused it.
-  std::optional<std::string> default_task_;       // Set if the router has chosen the model.
+  const std::string task_ = TaskOfPath(http().path);
+  std::optional<std::string> default_model_;  // Set if the router has chosen the model.
+  std::string default_task_;                  // The task of that model.
+  std::string reply_name_;  // The model that answers, for the router's own events.
 
   AttemptHistory history_;
   std::weak_ptr<Attempt> attempt_;

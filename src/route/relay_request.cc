@@ -153,10 +153,10 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
     if (retry_age_us.has_value())
       headers.Add(kRetryField, std::to_string(*retry_age_us + waited_us));
     if (!fleet.options().parent_pass.empty()) headers.Add(kWaitedField, std::to_string(waited_us));
+    if (!weights.empty()) headers.Add(kWeightsField, weights);
     if (needs_item) headers.Add(kNeedsItemField, "1");
     if (origin.has_value()) headers.Add(kReplyField, FormatReplyOrigin(*origin));
   }
-  if (http.foreign_host) headers.Add(kForeignHostField, "1");
   // Clients of Anthropic's API use a field of their own.
   const bool own_field = http.headers.Find("X-Api-Key") != nullptr;
   if (!engine.key.empty() && own_field) headers.Add("X-Api-Key", engine.key);

@@ -62,6 +62,7 @@ struct RelayRequest {
   std::optional<BodyFields> fields = {};
   RouteRequest route = {};
   std::string model = {};
+  std::string weights = {};      // For kWeightsField; empty: any may answer.
   std::string response_id = {};  // A stored response that it refers to.
   bool needs_item = false;       // It refers only to an item of that response, and can do without.
   bool generates = false;

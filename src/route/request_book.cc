@@ -79,6 +79,8 @@ struct RequestBook::Totals {
       if (record.relay.has_value() && !routed.error.has_value()) return;
       record.relay.reset();
     }
+    // Otherwise, sums over the log would count every token twice.
+    if (options.servers_share_log && record.relay.has_value()) record.relay->tokens.reset();
     Log(record);
   }
 };
@@ -120,7 +122,8 @@ void RequestBook::AddRejection(const HttpRejection& rejection) {
   totals_->Log(RecordOfRejection(rejection));
 }
 
-void RequestBook::AppendMetrics(const std::optional<std::string>& only_key, bool is_server,
+void RequestBook::AppendMetrics(std::span<const std::string> key_names,
+                                const std::optional<std::string>& only_key, bool is_server,
                                 PrometheusText* out) const {
   out->Begin("kvasir_route_replies_total", MetricType::kCounter, "Replies by route and status");
   for (const auto& [key, count] : totals_->replies) {
@@ -130,8 +133,8 @@ void RequestBook::AppendMetrics(const std::optional<std::string>& only_key, bool
       "kvasir_route_first_token_seconds",
       "Time to first token (TTFT), or to the whole reply if it is not streamed", {}, out);
   totals_->duration.AppendTo("kvasir_route_request_seconds", "End-to-end request latency", {}, out);
-  totals_->keys.AppendTo("kvasir_route_key", only_key, out);
-  if (is_server) totals_->keys.AppendTo("kvasir_api_key", only_key, out);
+  totals_->keys.AppendTo("kvasir_route_key", key_names, only_key, out);
+  if (is_server) totals_->keys.AppendTo("kvasir_api_key", key_names, only_key, out);
 }
 
 }  // namespace kvasir

@@ -8,6 +8,7 @@
 #include <functional>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 
@@ -59,7 +60,7 @@ class RequestBook {
     std::function<void(const std::string& line)> log_request;  // May be empty.
     bool log_json = false;
     bool log_short = false;          // The log has FormatShortRecord's lines, for a terminal.
-    bool servers_share_log = false;  // They are children, whose short lines are not repeated.
+    bool servers_share_log = false;  // They are children, whose lines have the token counts.
   };
   explicit RequestBook(Options options);
 
@@ -70,8 +71,9 @@ class RequestBook {
   // For a request that the HTTP server has answered itself.
   void AddRejection(const HttpRejection& rejection);
 
-  // `only_key` is as for KeyCounts::AppendTo.
-  void AppendMetrics(const std::optional<std::string>& only_key, bool is_server,
+  // `key_names` and `only_key` are for KeyCounts::AppendTo.
+  void AppendMetrics(std::span<const std::string> key_names,
+                     const std::optional<std::string>& only_key, bool is_server,
                      PrometheusText* out) const;
 
  private:

@@ -58,6 +58,8 @@ class EngineRoster {
     kWrong,      // There are several models, and none has this name.
   };
   Match MatchOf(std::string_view model) const;
+  // The name as engines list it, which may differ in Ollama's default parts, or else `model` itself.
+  std::string_view ListedSpelling(std::string_view model) const;
 
   // Replaces the list. Engines keep their numbers, which begin at 0 and are never given again.
   // Returns those that are new.
@@ -93,8 +95,6 @@ class EngineRoster {
   const std::vector<Engine>& engines() const { return engines_; }  // By number.
 
  private:
-  std::string_view ListedSpelling(std::string_view model) const;
-
   std::vector<Engine> engines_;
   std::set<std::string, std::less<>> ever_listed_;  // Names of models.
 };

@@ -1,8 +1,6 @@
 #include "server/stage_process.h"
 
-#include <arpa/inet.h>
 #include <malloc.h>
-#include <netinet/in.h>
 
 #include <algorithm>
 #include <chrono>
@@ -15,7 +13,8 @@
 #include "io/address_limits.h"
 #include "io/log.h"
 #include "io/signals.h"
-#include "io/socket_address.h"
+#include "io/url.h"
+#include "server/flags/listen_access.h"
 #include "server/model/model_path.h"
 #include "server/model/model_room.h"
 #include "server/model/open_model.h"
@@ -25,28 +24,10 @@
 namespace kvasir {
 namespace {
 
-bool IsLoopbackAddress(const SocketAddress& address) {
-  if (address.storage.ss_family == AF_INET6) {
-    return IN6_IS_ADDR_LOOPBACK(&reinterpret_cast<const sockaddr_in6*>(address.any())->sin6_addr);
-  }
-  const in_addr& ip = reinterpret_cast<const sockaddr_in*>(address.any())->sin_addr;
-  return ntohl(ip.s_addr) >> 24 == IN_LOOPBACKNET;
-}
-
-// Any client could read the rows and the KV of its choice, and keep the real server out.
 Status CheckStageAccess(const ServerAddress& address, const ControlLogin& login) {
-  const StatusOr<std::vector<SocketAddress>> resolved = ResolveHost(address);
-  if (!resolved.ok()) {
-    return InvalidArgument("--listen {}: {}", address.Text(), MessageOf(resolved.status()));
-  }
-  if (std::ranges::all_of(*resolved, IsLoopbackAddress)) return OkStatus();
-  if (login.passwords.empty()) {
-    return InvalidArgument(
-        "--listen {} lets other machines connect, so it needs a password; give this stage and its "
-        "server --store-password-file",
-        address.Text());
-  }
-  if (login.tls) return OkStatus();
+  KV_RETURN_IF_ERROR(CheckListenAccess(ListenerKind::kStage, address.host, !login.passwords.empty(),
+                                       /*is_open=*/false));
+  if (login.tls || IsLoopbackHost(address.host)) return OkStatus();
   LogLine(
       "warning: without TLS, the network sees the password, and activations that reveal the "
       "prompts; give --tls-cert and --tls-key");

@@ -21,6 +21,8 @@ inline constexpr const char* kNeedsItemField = "X-Kvasir-Needs-Item";
 inline constexpr const char* kWaitedField = "X-Kvasir-Waited";
 // The request's priority is at least this. Each router or parent may add one.
 inline constexpr const char* kMinPriorityField = "X-Kvasir-Min-Priority";
+// The server is to refuse the request unless this is its ServerProfile::weights.
+inline constexpr const char* kWeightsField = "X-Kvasir-Weights";
 // From `kvasir batch`: no next turn follows, and the reply is to have kModelField or kServersField.
 inline constexpr const char* kBatchField = "X-Kvasir-Batch";
 

@@ -49,6 +49,6 @@ class OpenAiTest(ClientTest):
         self.assertEqual(text, WEATHER)
 
     def test_embeddings(self):
-        data = self.client.embeddings.create(model="gpt-4o", input=["Good morning", "Good evening"]).data
+        data = self.client.embeddings.create(model="scripted", input=["Good morning", "Good evening"]).data
         self.assertEqual([item.index for item in data], [0, 1])
         self.assertAlmostEqual(sum(x * x for x in data[0].embedding), 1, places=4)

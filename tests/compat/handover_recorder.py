@@ -38,7 +38,7 @@ def serve(*options: Any, env: dict[str, str] | None = None) -> Server:
 def routing(*urls: str) -> Iterator[Router]:
     """Only the router checks keys, so it also tells the servers who the client is."""
     keys = pathlib.Path(cli.HOME.name, "router.keys")
-    keys.write_text("sk-alice name=alice\n")
+    keys.write_text('"sk-alice" name=alice\n')
     with Router(*urls, "--api-key-file", keys) as router:
         wait_until(lambda: sum(bool(each["works"] and each["models"])
                                for each in router.request("GET", "/servers", None, KEY)[2]["servers"]) == len(urls), "the servers")

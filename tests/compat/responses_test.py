@@ -22,7 +22,7 @@ METADATA = {"second": dict.fromkeys("abc", "A secret. " * 50)}  # This response 
 
 def serve(form, *options, env=None):
     keys = pathlib.Path(cli.HOME.name, "two.keys")
-    keys.write_text(f"{ALICE}\n{BOB}\n")
+    keys.write_text(f'"{ALICE}"\n"{BOB}"\n')
     return Server(tiny_models.chat_path(), *options, "--threads", 1, "--ctx", 256, "--kv-memory", "16M", "--kv-type",
                   KV_TYPES[form], "--api-key-file", keys, *form_options(form), env=env)
 

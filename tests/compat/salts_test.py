@@ -16,8 +16,8 @@ SALTS = [("sk-alice", "one"), ("sk-alice", "two"), ("sk-bob", "one"), ("sk-carol
 def fleet(form, options):
     """Yields the process that each key asks. Only the router knows Carol and Dave, and it has a key of its own."""
     own, routed, engines = (pathlib.Path(cli.HOME.name, name) for name in ("server.keys", "router.keys", "engines"))
-    own.write_text("sk-alice\nsk-bob\nsk-router\n")
-    routed.write_text("sk-carol\nsk-dave\n")
+    own.write_text('"sk-alice"\n"sk-bob"\n"sk-router"\n')
+    routed.write_text('"sk-carol"\n"sk-dave"\n')
     with Server(tiny_models.chat_path(), "--threads", 1, "--ctx", 256, "--kv-memory", "16M", "--kv-type", "int8",
                 "--api-key-file", own, *form_options(form), *options) as server:
         engines.write_text(f"{server.url} sk-router\n")

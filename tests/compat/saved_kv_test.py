@@ -28,7 +28,7 @@ MODEL_ATTRIBUTE = "user.kvasir.model"
 
 def serve(form, *options, model=None, kv_type="k=int8,v=int4", env=None):
     keys = pathlib.Path(cli.HOME.name, "three.keys")
-    keys.write_text("sk-alice\nsk-bob\nsk-carol\n")
+    keys.write_text('"sk-alice"\n"sk-bob"\n"sk-carol"\n')
     return Server(model or tiny_models.write(tiny_models.two_group_shape()), "--threads", 1, "--ctx", 512, "--kv-memory", "16M",
                   "--kv-type", kv_type, "--api-key-file", keys, *form_options(form), *options, env=env)
 

@@ -150,7 +150,7 @@ def observe_adapters_and_savings() -> Surface:
 
 def observe_keys() -> Surface:
     file, key = pathlib.Path(cli.HOME.name, "named.keys"), bearer("sk-alice")
-    file.write_text("sk-alice name=alice max-requests=4 tokens-per-minute=20000 computed-tokens-per-minute=20000\n")
+    file.write_text('"sk-alice" name=alice max-requests=4 tokens-per-minute=20000 computed-tokens-per-minute=20000\n')
     options, surface = ("--api-key-file", file, "--log-json"), {}
     ports = {"server": free_port(), "router": free_port()}
     with (Server(tiny_models.chat_path(), *SMALL, *options, "--metrics-port", ports["server"]) as server,

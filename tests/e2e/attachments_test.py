@@ -202,7 +202,7 @@ class AttachmentsTest(ProgramTest):
 
     def test_a_key_beyond_its_limits_fetches_nothing(self):
         keys = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "keys")
-        keys.write_text("one max-requests=1\nspent tokens-per-minute=1\n")
+        keys.write_text('"one" max-requests=1\n"spent" tokens-per-minute=1\n')
         for is_routed in (False, True):
             web, limits = self.enterContext(Web()), ("--api-key-file", keys)
             door = self.enterContext(Server(self.model, *OPTIONS, "--allowed-media-domains", web.host, *(() if is_routed else limits),

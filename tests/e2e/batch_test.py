@@ -272,7 +272,7 @@ class RealServerTest(BatchCase):
 
         self.write(row(name, "/v1/chat/completions", messages=[{"role": "user", "content": name}], temperature=0) for name in "abcd")
         keys = pathlib.Path(self.folder, "keys")
-        keys.write_text("ann max-requests=1")
+        keys.write_text('"ann" max-requests=1')
         with serve("red", "--api-key-file", keys) as server, Stream(server, "/v1/completions", ENDLESS, ["Authorization: Bearer ann"]):
             self.url = server.url
             wait_until(lambda: server.request("GET", "/v1/requests", None, key("ann"))[2]["data"], "the key's other request")

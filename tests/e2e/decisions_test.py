@@ -245,7 +245,7 @@ class CacheTest(DecisionsTest):
             self.assertGreater(cached(server.post(path, body | {"cache_salt": str(salt)})), count - 32)
 
     def test_keys_and_salts_keep_inputs_apart_and_limits_apply(self):
-        (self.work / "keys").write_text("first\nsecond\npoor tokens-per-minute=1\n")
+        (self.work / "keys").write_text('"first"\n"second"\n"poor" tokens-per-minute=1\n')
         keys = ("--api-key-file", self.work / "keys")
         for door in (self.serve(MODELS["llama"], *keys), self.enterContext(Router(self.serve(MODELS["llama"]).url, *keys))):
             for key, fields, hits in (("first", {}, False), ("first", {}, True), ("second", {}, False), ("poor", {}, False),

@@ -38,8 +38,8 @@ class DnsTest(FleetTest):
         dns = NameServer()
         dns.addresses = {"node-0": ["::1"], "servers": ["::1"]}
         dns.services["_resp._tcp.nodes"] = [("node-0", 7400)]
-        self.start("127.0.0.1", 7400, BINARY, "store", "--listen=[::]:7400", "--memory", "32M", "--metrics-port=7401")
-        self.start("127.0.0.1", 8080, BINARY, "serve", self.models["red"], "--host=::", "--port=8080", "--metrics-port=8081",
+        self.start("127.0.0.1", 7400, BINARY, "store", "--listen=[::]:7400", "--open", "--memory", "32M", "--metrics-port=7401")
+        self.start("127.0.0.1", 8080, BINARY, "serve", self.models["red"], "--host=::", "--open", "--port=8080", "--metrics-port=8081",
                    "--kv-memory", "32M", "--threads", "1", "--kv-remote", "dnssrv+node://_resp._tcp.nodes")
         router = self.router("dns+http://servers:8080")
         wait_until(lambda: router.request("GET", "/ready")[0] == 200 and working(router) == ["http://[::1]:8080"], "the server")
@@ -53,7 +53,7 @@ class DnsTest(FleetTest):
         subprocess.run(["ip", "-6", "address", "flush", "dev", "lo"], check=True)
         server = self.enterContext(HttpService(
             [BINARY, "serve", self.models["red"], "--kv-memory", "32M", "--threads", "1", "--kv-disk", "off"],
-            r"open http://127\.0\.0\.1:(?P<port>\d+) in a browser", env=clean_environment(KVASIR_HOST="::")))
+            r"open http://127\.0\.0\.1:(?P<port>\d+) in a browser", env=clean_environment(KVASIR_HOST="::", KVASIR_OPEN="1")))
         server.post("/v1/completions", {"prompt": "a", "max_tokens": 1}, {"X-Request-Id": "four"})
         self.assertRegex(server.log_of("four")["peer"], r"^127\.0\.0\.1:")
 

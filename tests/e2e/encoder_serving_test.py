@@ -9,7 +9,7 @@ import unittest
 from support.models import encoder_cases as cases
 import openai
 from cli_harness import kvasir
-from server_harness import Server, Stream
+from server_harness import Router, Server, Stream
 from support.models.encoder_cases import CLOSING, OPENING, TINY_LIMIT, embed, scores
 
 GOLDEN = json.loads(cases.GOLDEN.read_text())
@@ -20,10 +20,10 @@ class ReleasedTest(unittest.TestCase):
     def test_embeddings_are_those_of_sentence_transformers(self):
         with Server(cases.released(cases.EMBEDDER), *ONE_THREAD, "--truncation", "auto") as server, \
                 openai.OpenAI(base_url=f"{server.url}/v1", api_key="none") as client:
-            found = client.embeddings.create(model="any", input=cases.TEXTS).data
+            found = client.embeddings.create(model="", input=cases.TEXTS).data
             for item, text, expected in zip(found, cases.TEXTS, GOLDEN["embeddings"], strict=True):
                 self.assertLess(math.dist(item.embedding, expected), 0.003)
-                self.assertEqual(client.embeddings.create(model="any", input=text).data[0].embedding, item.embedding)
+                self.assertEqual(client.embeddings.create(model="", input=text).data[0].embedding, item.embedding)
 
     def test_scores_are_those_of_sentence_transformers(self):
         with Server(cases.released(cases.RERANKER), *ONE_THREAD, "--truncation", "auto") as server:
@@ -112,11 +112,25 @@ class TinyTest(unittest.TestCase):
 
     def test_a_key_pays_for_its_tokens(self):
         keys = pathlib.Path(self.folder, "keys")
-        keys.write_text("secret tokens-per-minute=1\n")
+        keys.write_text('"secret" tokens-per-minute=1\n')
         with Server(self.model, *ONE_THREAD, "--api-key-file", keys) as server:
             statuses = [server.request("POST", "/v1/embeddings", {"input": ["a"] * 99}, {"X-Api-Key": key})[0]
                         for key in ("wrong", "secret", "secret")]
         self.assertEqual(statuses, [401, 200, 429])
+
+    def test_behind_a_router_a_name_means_one_set_of_weights(self):
+        other = cases.write_tiny(f"{self.folder}/other", layer_norm_eps=0.5)
+        renamed = (other, *ONE_THREAD, "--served-model-name", "embedder")
+        # A parent shows its weights only once it has loaded them.
+        with (Server(self.model, *ONE_THREAD) as first, Server(*renamed) as second,
+              Server(*renamed, "--sleep-idle-seconds", 600) as parent,
+              Router(first.url, second.url, parent.url, "--policy", "round-robin") as router):
+            self.assertNotEqual(embed(first, "a"), embed(second, "a"))
+            for fields in ({}, {"model": "embedder"}):
+                self.assertEqual([embed(router, "a", **fields) for _ in range(3)], [embed(first, "a")] * 3)
+            first.kill()
+            for _ in range(3):
+                self.refusal("/v1/embeddings", {"input": "a"}, 503, router)
 
     def test_options_for_a_chat_model_do_no_harm(self):
         for context, limit in ((8192, TINY_LIMIT), (32, 32)):

@@ -46,7 +46,7 @@ class KeysTest(FairCase):
                 self.assertEqual(setup.total("kvasir_engine_recomputed_tokens_total"), 0)
 
     def test_min_priority_caps_a_key_wherever_it_is_checked(self):
-        keys = ("--api-key-file", self.file("keys", "ann min-priority=-2\nbob\nlow min-priority=5\n"))
+        keys = ("--api-key-file", self.file("keys", '"ann" min-priority=-2\n"bob"\n"low" min-priority=5\n'))
         for setup in (self.alone(*keys), self.parent(*keys), self.routed([self.alone().front], *keys)):
             for number, (key, asked, wanted) in enumerate((("ann", -9, -2), ("ann", 3, 3), ("bob", -9, -9), ("low", 0, 5))):
                 headers = {**bearer(key), "X-Request-Id": f"r{number}", "X-Kvasir-Min-Priority": "-100"}

@@ -198,7 +198,7 @@ class PrivacyTest(GroupCase):
             self.assertEqual((ann >= len(SYSTEM), ben), (True, 0))
 
     def test_no_name_or_salt_leads_to_a_group(self):
-        server = self.server("--api-key-file", self.write("names", *KEY_LINES, "team", '"group team"'))
+        server = self.server("--api-key-file", self.write("names", *KEY_LINES, '"team"', '"group team"'))
         ask(server, ANN, chat("Hello"))
         for who in (LONER, RIVAL, "team", "group team"):
             for salt in ("", "team", "group team"):
@@ -269,13 +269,13 @@ class RoutersTest(GroupCase):
             self.assertGreater(self.hits(door, ANN), SHARED)
 
     def test_a_routers_group_counts_only_within_its_key(self):
-        server = self.server("--api-key-file", self.write("inner", "one role=router cache=team", "two role=router", "direct cache=team"))
+        server = self.server("--api-key-file", self.write("inner", '"one" role=router cache=team', '"two" role=router', '"direct" cache=team'))
         one, two = (self.behind(server, own_key, *self.keys) for own_key in ("one", "two"))
         asked = [(one, ANN), (two, BEN), (server, "direct"), (one, LONER), (one, BEN), (two, CARL)]
         self.assertEqual([self.hits(*pair) for pair in asked], [0, 0, 0, 0, SHARED, SHARED])
 
     def test_routers_in_a_row_pass_a_group_on(self):
-        inner = self.router(self.server().url, "--api-key-file", self.write("inner", "outer role=router", "direct cache=team"))
+        inner = self.router(self.server().url, "--api-key-file", self.write("inner", '"outer" role=router', '"direct" cache=team'))
         outer = self.behind(inner, "outer", *self.keys)
         asked = [(outer, ANN), (inner, "direct"), (outer, LONER), (outer, BEN)]
         self.assertEqual([self.hits(*pair) for pair in asked], [0, 0, 0, SHARED])

@@ -15,7 +15,7 @@ class HangUpTest(FleetTest):
     def start(self, wrapper, *options):
         """Returns the window's end of the server's terminal."""
         keys = pathlib.Path(self.folder, "keys")
-        keys.write_text("ann\n")
+        keys.write_text('"ann"\n')
         window, terminal = os.openpty()
         self.addCleanup(os.close, terminal)
         self.service = self.enterContext(Service(

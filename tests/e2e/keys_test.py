@@ -12,6 +12,7 @@ import unittest
 from cli_harness import ProgramTest, clean_environment, kvasir, wait_until
 from server_harness import Server, Stream
 from support.metrics import scrape
+from support.key_files import with_quoted_keys
 from support.ports import free_port
 from support.route_harness import FleetTest, key, story
 from support.stores import Node, Redis
@@ -25,7 +26,7 @@ class KeysTest(FleetTest, ProgramTest):
     def key_file(self, *lines):
         path = os.path.join(self.folder, "keys")
         with open(path + ".new", "w", encoding="utf-8") as file:
-            file.write("".join(line + "\n" for line in lines))
+            file.write(with_quoted_keys("".join(line + "\n" for line in lines)))
         os.replace(path + ".new", path)
         return path
 
@@ -84,12 +85,11 @@ class KeysTest(FleetTest, ProgramTest):
         server = self.server("--api-key-file", self.key_file('"a name=b"', "name=c", "d # name=e", '"f g"\tname=h'))
         for who in ("a name=b", "name=c", "d", "f g"):
             server.post("/v1/completions", PROMPT, key(who))
-        wait_until(lambda: len(server.log_lines()) == 5, "the log")
-        warning, *requests = server.log_lines()
-        self.assertIn("keys:2: the line looks like a setting", warning)
+        wait_until(lambda: len(server.log_lines()) == 4, "the log")
+        requests = server.log_lines()
         self.assertEqual(sorted(line.split(" key=")[1].split()[0] for line in requests), ["h", "key-0", "key-1", "key-2"])
         for line, says in (("sk-1 name=a/b", "name= needs"), ("sk-1 max-requests=0", "above 0"), ("sk-1 max-requests=2k", "above 0"),
-                           ("sk-1 name=a name=b", "twice"), ("name=a max-requests=1", "no key"), ("sk-1 rpm=5", "may follow a key")):
+                           ("sk-1 name=a name=b", "twice"), (" name=a max-requests=1", "no key"), ("sk-1 rpm=5", "may follow a key")):
             error = self.fails("route", "http://127.0.0.1:1", "--api-key-file", self.key_file("other", line), says=("keys:2:", says))
             self.assertNotIn("sk-1", error)
 
@@ -138,6 +138,30 @@ class KeysTest(FleetTest, ProgramTest):
         self.assertNotIn("page", records[0])
         self.assertEqual((records[0]["r2"]["status"], "key" in records[0]["r2"]), (401, False))
         self.assertEqual((records[1]["r1"]["key"], records[1]["r1"]["tenant"]), ("bob", 0))
+
+    def test_a_key_sees_only_its_own_usage_which_begins_at_zero(self):
+        keys = ("--api-key-file", self.key_file("sk-1 name=alice", "sk-2 name=bob"))
+        parent = self.server(self.models["blue"], *keys)
+        for door in (self.server(*keys), parent, self.router(self.server().url, *keys)):
+            self.cached(door, "a", "sk-2")
+            text = door.request("GET", "/metrics", headers=key("sk-1"))[2]
+            self.assertIn('_key_prompt_tokens_total{key="alice"} 0\n', text)
+            self.assertNotIn("bob", text)
+        wait_until(lambda: parent.log_text().count("path=/v1/completions") == 2, "the lines of parent and child")
+        self.assertEqual(parent.log_text().count(" prompt_tokens="), 1)
+
+    def test_no_process_listens_beyond_loopback_without_a_secret(self):
+        absent = "192.0.2.1"  # No machine has this address, so a process that may listen there fails later.
+        for command, secret in ((["serve", self.models["red"], "--host", absent], "--api-key"),
+                                (["serve", *self.models.values(), "--host", absent], "--api-key"),
+                                (["route", "http://127.0.0.1:1", "--host", absent], "--api-key"),
+                                (["store", "--listen", f"{absent}:7400"], "--store-password"),
+                                (["gateway", "node://127.0.0.1:1", "--listen", f"{absent}:6379"], "--store-password")):
+            self.fails(*command, says=("lets other machines connect", secret, "--open"))
+            for remedy in (["--open"], [secret, "sk-1"]):
+                self.assertIn(b"assign requested address", kvasir(*command, *remedy).stderr, (command, remedy))
+        for host in ("0.0.0.0", "::", "0"):
+            self.fails("route", "http://127.0.0.1:1", env=clean_environment(KVASIR_HOST=host), says="/v1/kv/clear")
 
     def test_a_shared_metrics_port_is_only_the_nodes(self):
         with Node() as node:

@@ -127,7 +127,7 @@ class KvNodeTest(unittest.TestCase):
             port = taken.getsockname()[1]
             for args, wanted in [(["--listen", f"127.0.0.1:{port}"], "already in use"),
                                  (["--listen", "here:there"], "HOST:PORT"),
-                                 (["--listen", "192.0.2.1:7400"], "--listen"),
+                                 (["--listen", "192.0.2.1:7400", "--open"], "--listen"),
                                  (["--listen", f"127.0.0.1:{free_port()}", "--metrics-port", str(port)],
                                   "--metrics-port"),
                                  (["--disk", file.name + "/kv"], "choose another directory"),

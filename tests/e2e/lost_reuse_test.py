@@ -152,7 +152,7 @@ class LostReuseTest(unittest.TestCase):
     def test_a_chat_is_not_compared_with_those_of_another_key(self):
         keys = os.path.join(self.folder.name, "keys")
         with open(keys, "w", encoding="ascii") as file:
-            file.write("mine\nyours\n")
+            file.write('"mine"\n"yours"\n')
         server = self.start("--api-key-file", keys)
 
         def explanation(key, **changes):

@@ -358,7 +358,7 @@ class StoreTest(OllamaCase):
 
     def test_a_router_lists_shows_stops_and_charges(self):
         keys = WORK / "keys"
-        keys.write_text("secret name=ada\n")
+        keys.write_text('"secret" name=ada\n')
         # On the shared server, the router's key could not stop a model that other tests have used.
         with serve_store(self.store, "--kv-disk", "off", "--ctx", 200) as server, Router(server.url, "--api-key-file", keys) as router:
             self.refused(router, "/api/tags", None, "key", 401, method="GET")

@@ -4,9 +4,11 @@ import hashlib
 import http.server
 import json
 import pathlib
+import re
 import tempfile
 import threading
 import unittest
+import urllib.request
 
 from cli_harness import need_program, wait_until
 from support.route_harness import ANSWERS, FleetTest, key, story
@@ -328,9 +330,30 @@ class ModelsTest(FleetTest):
         wait_until(lambda: "1 server in the list" in router.log_text(), "the shorter list")
         self.assertEqual([self.ask(router, name) for name in ("red", "blue")], [ANSWERS["red"], 503])
 
-    def test_with_one_model_any_name_is_accepted(self):
-        router = self.router(self.server().url, self.server().url)
-        self.assertEqual(self.ask(router, "gpt-4"), ANSWERS["red"])
+    def test_with_one_model_only_chats_take_any_name_and_replies_have_the_true_one(self):
+        server, parent = self.server(), self.server("--sleep-idle-seconds", 600)
+        chat = {"model": "gpt-4", "messages": [{"role": "user", "content": "Hi"}], "input": "Hi", "max_tokens": 2}
+        for door in (server, parent, self.router(server.url, self.server().url), self.router(parent.url)):
+            self.assertEqual(self.ask(door, "gpt-4"), ANSWERS["red"])
+            for path in ("/v1/chat/completions", "/v1/messages", "/v1/responses", "/api/chat"):
+                for stream in (False, True):
+                    body = {name: value for name, value in chat.items() if name != ("messages" if "responses" in path else "input")}
+                    request = urllib.request.Request(door.url + path, json.dumps(body | {"stream": stream}).encode())
+                    with urllib.request.urlopen(request) as reply:
+                        self.assertEqual(set(re.findall(r'"model": ?"([^"]*)"', reply.read().decode())), {"red"}, path)
+            for path in ("/v1/embeddings", "/api/embed", "/v1/rerank", "/classify", "/v1/kv/clear"):
+                status, _, reply = door.request("POST", path, {"model": "gpt-4"})
+                self.assertEqual(status, 404, path)
+                self.assertIn("--served-model-name", json.dumps(reply))
+
+    def test_a_request_without_a_model_is_for_the_first_chat_model(self):
+        red, blue = self.server(), self.server(model="blue")
+        router = self.router(red.url, blue.url, "--policy", "round-robin")
+        self.assertEqual([self.ask(router, None) for _ in range(4)], [ANSWERS["red"]] * 4)
+        stored = blue.post("/v1/responses", {"input": "Hi"})["id"]
+        self.assertEqual(router.request("GET", f"/v1/responses/{stored}")[0], 200)
+        red.kill()
+        self.assertEqual(self.ask(router, None), 503)
 
 
 class RoutersInARowTest(FleetTest):
@@ -358,7 +381,7 @@ class RoutersInARowTest(FleetTest):
         return wait_until(final_reply, "a final clear")["not_reached"]
 
     def test_each_key_sees_and_clears_only_its_own(self):
-        for setup in ({}, {"server_key": "outer"}, {"inner_keys": "outer role=router"}):
+        for setup in ({}, {"server_key": "outer"}, {"inner_keys": '"outer" role=router'}):
             with self.subTest(setup):
                 outer, _ = self.row(**setup)
                 for who in ("ann", "ben"):
@@ -368,7 +391,7 @@ class RoutersInARowTest(FleetTest):
                 self.assertEqual([self.cached(outer, story("a"), who, cache_salt="s") > 0 for who in ("ann", "ben")], [False, True])
 
     def test_an_ordinary_key_of_the_inner_router_shows_nothing_and_clears_no_other_client(self):
-        outer, inner = self.row(inner_keys="outer")
+        outer, inner = self.row(inner_keys='"outer"')
         listed = self.listed(outer, "ann")
         self.assertEqual((listed["recent"], listed["total"]["requests"], listed["not_reached"]), ([], 0, [inner.url]))
         [place] = self.not_reached_by_clear(outer, "ann")

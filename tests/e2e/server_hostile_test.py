@@ -112,7 +112,7 @@ class SurroundingsTest(unittest.TestCase):
         self.assertEqual(ended.returncode, 2, ended.stderr)
         self.assertIn("more than the", ended.stderr)
         with tempfile.NamedTemporaryFile("w") as keys:
-            keys.write("# ours\n \talpha \r\n\n  # indented\nbeta")
+            keys.write('# ours\n \t"alpha" \r\n\n  # indented\n"beta"')
             keys.flush()
             with Server(SMOLLM2, "--kv-memory", "64M", "--api-key-file", keys.name) as server:
                 for key, status in (("alpha", 200), ("beta", 200), ("# indented", 401), ("ours", 401)):

@@ -166,7 +166,7 @@ class OpenAiClientTest(ServerTest):
     def test_models_and_errors_as_exceptions(self):
         self.assertEqual([m.id for m in self.client.models.list()], [MODEL])
         self.assertEqual(self.client.models.retrieve(MODEL).id, MODEL)
-        self.assertEqual(self.chat(model="gpt-4o").model, "gpt-4o", "many clients send a fixed name")
+        self.assertEqual(self.chat(model="gpt-4o").model, MODEL, "many clients send a fixed name")
         with self.assertRaises(openai.NotFoundError) as caught:
             self.client.models.retrieve("gpt-4o")
         self.assertEqual(caught.exception.code, "model_not_found")

@@ -12,6 +12,7 @@ from cli_harness import clean_environment, wait_until
 from server_harness import Server, Stream, text_of
 from support.models import image_folder
 from support.ports import free_port
+from support.key_files import with_quoted_keys
 from support.route_harness import ANSWERS, FleetTest, children_of, key, story
 from support.stores import Node
 
@@ -39,7 +40,7 @@ class Shape:
 
     def keys(self, *lines):
         path = pathlib.Path(self.folder, "keys")
-        path.with_suffix(".new").write_text("\n".join(lines))
+        path.with_suffix(".new").write_text(with_quoted_keys("\n".join(lines)))
         return "--api-key-file", path.with_suffix(".new").replace(path)
 
     def serve(self, *options, **more):

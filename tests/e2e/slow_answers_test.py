@@ -223,7 +223,7 @@ class RetryTest(SlowCase):
             self.assertGreater(setup.resumed(body), 0)
 
         keys = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "keys")
-        keys.write_text("ann max-requests=1\n")
+        keys.write_text('"ann" max-requests=1\n')
         alone = self.alone("--api-key-file", keys, context=60000)
         for setup in (alone, self.routed([alone.front]), self.parent("--api-key-file", keys, context=60000)):
             in_time(lambda salt, setup=setup: trial(setup, salt))

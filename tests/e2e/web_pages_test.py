@@ -40,21 +40,24 @@ class WithoutKeysTest(unittest.TestCase):
                     self.assertNotIn("Access-Control-Allow-Origin", headers)
         self.assertIn("marmalade", listed(self.server))
 
-    def test_a_foreign_host_is_served_but_gets_no_cached_text(self):
+    def test_a_foreign_host_is_refused(self):
         for process in (self.server, self.router):
-            self.assertIn("marmalade", listed(process, Host=f"localhost:{process.port}"))
+            for host in (f"localhost:{process.port}", "host.docker.internal", "172.17.0.1:8080"):
+                self.assertIn("marmalade", listed(process, Host=host))
             for more in ({}, {"X-Forwarded-Host": "localhost", "X-Forwarded-Proto": "https"}):
-                reply = listed(process, Host="other.example", **more)
-                self.assertNotIn("marmalade", reply)
-                self.assertIn("--cors-origin", json.loads(reply)["text_withheld"])
+                status, _, reply = process.request("GET", "/v1/kv", None, {"Host": "other.example", **more})
+                self.assertEqual((status, reply["error"]["code"]), (403, "host_not_allowed"))
+                self.assertIn("--cors-origin http://other.example", reply["error"]["message"])
+
+    def test_an_explanation_shows_no_cached_text(self):
+        for process in (self.server, self.router):
             # An explanation quotes the request's own prompt, and not the cached one that it left.
-            reply = process.post("/v1/completions", {"prompt": SECRET[:34] + " wrong", "max_tokens": 1, "kvasir": True},
-                                 {"Host": "other.example"})
+            reply = process.post("/v1/completions", {"prompt": SECRET[:34] + " wrong", "max_tokens": 1, "kvasir": True})
             self.assertNotIn("marm", json.dumps(reply["kvasir"]))
 
     def test_own_pages_local_pages_and_pages_behind_a_proxy_work(self):
         for process in (self.server, self.router):
-            for page in ({"Origin": process.url}, {"Origin": "https://chat.example", "Host": "chat.example"},
+            for page in ({"Origin": process.url}, {"Origin": "https://chat.internal", "Host": "chat.internal"},
                          {"Origin": "https://chat.example", "Sec-Fetch-Site": "same-origin"}):
                 self.assertEqual(process.request("POST", "/tokenize", {"content": "a"}, page)[0], 200, page)
             local = {"Origin": "http://localhost:3000", "Access-Control-Request-Method": "POST"}
@@ -66,7 +69,7 @@ class WithoutKeysTest(unittest.TestCase):
         with Node() as node:
             connection = http.client.HTTPConnection("127.0.0.1", node.metrics_port, timeout=300)
             self.addCleanup(connection.close)
-            for headers, wanted in (({"Origin": "https://other.example"}, 403), ({"Host": "other.example"}, 200)):
+            for headers, wanted in (({"Origin": "https://other.example"}, 403), ({"Host": "other.example"}, 403), ({}, 200)):
                 connection.request("GET", "/metrics", headers=headers)
                 with connection.getresponse() as reply:
                     reply.read()
@@ -100,7 +103,7 @@ class WithKeysTest(unittest.TestCase):
             print(server.url, "k", file=engines, flush=True)
             router = stack.enter_context(Router("--engines", engines.name))
             self.assertIn("marmalade", listed(router))
-            self.assertNotIn("marmalade", listed(router, Host="other.example"))
+            self.assertEqual(router.request("GET", "/v1/kv", None, {"Host": "other.example"})[0], 403)
 
 
 if __name__ == "__main__":

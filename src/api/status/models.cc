@@ -107,9 +107,7 @@ void HandleAdapters(const ApiCall& call) {
 }
 
 void HandleMetrics(const ApiCall& call) {
-  std::optional<std::string> only_key;
-  if (call.service.options().hides_other_keys) only_key = call.key_name;
-  call.Reply(call.service.MetricsText(only_key), PrometheusText::kContentType);
+  call.Reply(call.service.MetricsText(call.key_name), PrometheusText::kContentType);
 }
 
 void HandleRequests(const ApiCall& call) {

@@ -143,6 +143,16 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view 
   return matches.front();
 }
 
+std::string ModelHost::ReplyName(uint32_t engine, const std::string& asked) const {
+  const HostedModel& model = offer(engine);
+  const auto is_same = [&](const std::string& own) {
+    return IsSameModelName(own, asked, /*is_ollamas=*/!model.preview.digest.empty());
+  };
+  const bool is_own = std::ranges::any_of(model.names, is_same) ||
+                      std::ranges::any_of(model.adapters, is_same, &NamedAdapter::name);
+  return is_own ? asked : name(engine);
+}
+
 std::vector<uint32_t> ModelHost::Engines() const {
   std::vector<uint32_t> engines(models_.size());
   std::iota(engines.begin(), engines.end(), 0);

@@ -102,6 +102,8 @@ class ModelHost {
   std::optional<uint32_t> Find(std::string_view name, std::string_view task = "") const;
   // The same, but nullopt for a name that no model has in any spelling.
   std::optional<uint32_t> FindNamed(std::string_view name) const;
+  // The name that the replies of `engine` have, if the request names `asked`.
+  std::string ReplyName(uint32_t engine, const std::string& asked) const;
   bool Lists(std::string_view name) const;
   const std::string& name(uint32_t engine) const { return models_[engine].offer.names.front(); }
   const HostedModel& offer(uint32_t engine) const { return models_[engine].offer; }

@@ -21,8 +21,6 @@ struct MetricsPort {
 
   std::optional<uint32_t> port;
 
-  bool given() const { return port.has_value(); }
-
   // Starts a server for GET /metrics and `routes`, which `files` must outlive. nullptr: the option is
   // not given.
   StatusOr<std::unique_ptr<HttpServer>> Serve(const std::string& host, const FileWatch& files,

@@ -73,7 +73,6 @@ RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
   door.log_json = api.log_json;
   door.log_short = api.log_short;
   door.servers_share_log = true;
-  door.hides_other_keys = api.hides_other_keys;
   door.responses = [shelf = api.responses] { return shelf->numbers(); };
   door.page = api.page;
   door.greets_as_ollama = options_.is_ollama;

@@ -61,7 +61,7 @@ void ParentRequests::Clear(const ResponseCall& call) {
   KvClearRequest request;
   if (const auto error = ParseKvClearRequest(call.request().body, call.request().query, &request))
     return call.fail(*error);
-  const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->Find(request.model);
+  const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->FindNamed(request.model);
   if (!named.has_value()) return call.fail(ModelNotFound(Excerpt(request.model)));
   if (const auto error = RefuseClearOfAdapter(host_->Entries(/*for_router=*/true), request.model))
     return call.fail(*error);

@@ -61,7 +61,7 @@ class Cluster:
     def add_node(self, name, host=None):
         address = host.address if host else "127.0.0.1"
         command = [BINARY, "store", "--listen", f"{address}:{free_port()}", "--disk", f"./{name},1G", "--memory", "64M",
-                   "--etcd", self.url(host.here if host else "127.0.0.1")]
+                   "--etcd", self.url(host.here if host else "127.0.0.1"), *(["--open"] if host else [])]
         node = Process(self.folder, name, host.inside(*command) if host else command, "keeping KV at ")
         node.address = command[3]
         self.nodes[name] = node

@@ -12,7 +12,7 @@ import hybrid_model
 
 MEMBERS = [f"member-{number}" for number in range(13)]
 ANN, BEN, CARL = MEMBERS[:3]
-LONER, RIVAL = "loner", "rival"  # One has no group, and the other has another.
+LONER, RIVAL = "loner-1", "rival-1"  # One has no group, and the other has another.
 KEY_LINES = [*(f"{who} name={who} cache=team" for who in MEMBERS), f"{LONER} name=team", f"{RIVAL} cache=rivals"]
 SYSTEM = text("system", 600)
 SHARED = len("<system\n" + SYSTEM + ">\n<user\n")  # Each of ChatML's marks is one token.

@@ -53,7 +53,7 @@ class Fleet(contextlib.ExitStack):
     def open(self):
         self.store.renew()
         self.key_file = pathlib.Path(self.enter_context(tempfile.TemporaryDirectory()), "keys")
-        self.key_file.write_text("".join(f"{who}{' cache=team' * self.is_in_group(who, '')}\n" for who in (*KEYS, PROBE_KEY)))
+        self.key_file.write_text("".join(f"'{who}'{' cache=team' * self.is_in_group(who, '')}\n" for who in (*KEYS, PROBE_KEY)))
         self.direct = self.enter_context(self.store.Link(self.store))
         for name in "AB":
             member = Member(name, self.enter_context(tempfile.TemporaryDirectory()), relays=None)
