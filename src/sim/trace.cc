@@ -26,6 +26,8 @@ constexpr size_t kMaxTitleLines = 30;               // Above the names of a tabl
 enum TraceField : uint8_t { kTimestamp, kInputLength, kOutputLength, kHashIds, kTraceFieldCount };
 constexpr std::array<const char*, kTraceFieldCount> kTraceFieldNames = {
     "timestamp", "input_length", "output_length", "hash_ids"};
+// Unix time in seconds, from the year 2001 to 2096.
+constexpr double kMinUnixSeconds = 1e9, kMaxUnixSeconds = 4e9;
 // The members of one request; null: absent.
 using TraceFields = std::array<const SortedJson*, kTraceFieldCount>;
 
@@ -47,6 +49,9 @@ std::optional<TraceField> FieldNamed(std::string_view name) {
   }
   return std::nullopt;
 }
+
+// Only the Qwen Bailian traces have this member. They count seconds from their beginning.
+bool IsOfBailian(std::string_view name) { return BareName(name) == "parentchatid"; }
 
 // Also 600.0, as far as a double holds every whole number.
 std::optional<uint64_t> WholeNumber(const SortedJson& json) {
@@ -137,6 +142,17 @@ class TraceReader {
 
   // After an error, line() is where it was.
   Status Read(std::string_view text) {
+    KV_RETURN_IF_ERROR(ReadAnyForm(text));
+    ConvertToSeconds();
+    return OkStatus();
+  }
+
+  size_t line() const { return line_; }
+  bool used_order() const { return dates_.used_order(); }
+  std::vector<TraceEntry>& entries() { return entries_; }
+
+ private:
+  Status ReadAnyForm(std::string_view text) {
     const size_t begin = std::min(text.find_first_not_of(" \t\r\n"), text.size());
     if (text.substr(begin).starts_with('[')) {
       const SortedJson all = ReadSortedJson(text);
@@ -150,11 +166,15 @@ class TraceReader {
     return start == '{' || start == '[' ? ReadJsonLines(text) : ReadTable(text);
   }
 
-  size_t line() const { return line_; }
-  bool used_order() const { return dates_.used_order(); }
-  std::vector<TraceEntry>& entries() { return entries_; }
+  // Until here, start_s has the numbers of the timestamps, whose unit only the whole trace shows.
+  void ConvertToSeconds() {
+    if (has_dates_.value_or(true)) return;
+    const auto [first, last] = std::ranges::minmax_element(entries_, {}, &TraceEntry::start_s);
+    const bool may_be_seconds = !names_ms_ && last->start_s < kMaxUnixSeconds;
+    if (may_be_seconds && (is_bailian_ || first->start_s >= kMinUnixSeconds)) return;
+    for (TraceEntry& entry : entries_) entry.start_s /= 1000.0;
+  }
 
- private:
   Status ReadArray(const SortedJson& all) {
     for (const SortedJson& request : all) {
       ++line_;
@@ -192,6 +212,9 @@ class TraceReader {
           "not JSON, and not a table whose first lines name its columns, such as "
           "timestamp,input_length,output_length or TIMESTAMP,ContextTokens,GeneratedTokens");
     }
+    is_bailian_ = std::ranges::any_of(columns->names, IsOfBailian);
+    if (const std::optional<size_t> place = columns->places[kTimestamp])
+      names_ms_ = BareName(columns->names[*place]) == "timestampms";
     while (TakeLine(text, &line, &line_)) {
       KV_ASSIGN_OR_RETURN(std::vector<std::string> cells, SplitRow(line, columns->separator));
       rounded_ = HasExponent(line);
@@ -212,7 +235,9 @@ class TraceReader {
       const std::optional<TraceField> field = FieldNamed(member.key());
       if (field && (fields[*field] == nullptr || member.key() == kTraceFieldNames[*field])) {
         fields[*field] = &member.value();
+        if (*field == kTimestamp) names_ms_ = BareName(member.key()) == "timestampms";
       }
+      is_bailian_ = is_bailian_ || IsOfBailian(member.key());
     }
     return Add(fields);
   }
@@ -255,14 +280,15 @@ class TraceReader {
         BareName(columns.names[*columns.places[field]]) == "timestamp";
     if (!from_azure || *number >= 1e12) return SortedJson(*number);
     // Azure writes dates, so another program has made this number. Only Unix time shows its unit.
-    if (*number >= 1e9 && *number < 4e9) return SortedJson(*number * 1000);
+    if (*number >= kMinUnixSeconds && *number < kMaxUnixSeconds) return SortedJson(*number * 1000);
     return InvalidArgument(
         "the unit of {} is unknown; write dates such as 2023-11-16 18:15:46.68, or milliseconds "
         "in a column timestamp_ms",
         cell);
   }
 
-  StatusOr<double> SecondsOf(const SortedJson& timestamp) {
+  // Seconds for a date, and otherwise the number as it is.
+  StatusOr<double> TimeOf(const SortedJson& timestamp) {
     const bool is_date = timestamp.is_string();
     const std::optional<int64_t> date =
         is_date ? dates_.Read(timestamp.get_ref<const std::string&>()) : std::nullopt;
@@ -283,7 +309,7 @@ class TraceReader {
       return InvalidArgument("\"timestamp\" must be milliseconds from 0 to {}, is {}",
                              kMaxTimestampMs, DumpSortedJson(timestamp));
     }
-    return ms / 1000.0;
+    return ms;
   }
 
   Status Add(const TraceFields& fields) {
@@ -298,7 +324,7 @@ class TraceReader {
     TraceEntry entry;
     entry.line = line_;
     if (fields[kTimestamp] != nullptr) {
-      KV_ASSIGN_OR_RETURN(entry.start_s, SecondsOf(*fields[kTimestamp]));
+      KV_ASSIGN_OR_RETURN(entry.start_s, TimeOf(*fields[kTimestamp]));
     }
     KV_ASSIGN_OR_RETURN(entry.input_tokens, TokenCount(fields, kInputLength, 1));
     KV_ASSIGN_OR_RETURN(entry.output_tokens, TokenCount(fields, kOutputLength, 0));
@@ -329,6 +355,8 @@ class TraceReader {
   const TraceNeeds needs_;
   TraceDates dates_;
   std::optional<bool> has_dates_;
+  bool names_ms_ = false;  // The member is called timestamp_ms.
+  bool is_bailian_ = false;
   int64_t first_date_ = 0;
   uint64_t own_ids_ = 0;
   bool rounded_ = false;  // The text of the request has a number with an exponent.

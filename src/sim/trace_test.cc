@@ -107,5 +107,27 @@ TEST(Trace, LengthsAloneAreEnoughForCountingBlocks) {
             "0.000000 513 0 [ 0 1 ] 0.000000 1 0 [ 2 ] ");
 }
 
+TEST(Trace, UnixTimeAndBailiansTimestampsCountSeconds) {
+  const auto check = [](const char* name, const char* first, const char* second,
+                        const char* other = "note") {
+    constexpr std::string_view kRow =
+        R"({{"{}": {}, "input_length": {}, "output_length": {}, "{}": -1}})"
+        "\n";
+    EXPECT_EQ(TraceAsText(fmt::format(kRow, name, first, 1200, 10, other) +
+                          fmt::format(kRow, name, second, 30, 0, other)),
+              kTwoRequests);
+    EXPECT_EQ(TraceAsText(fmt::format("{},input_length,output_length,{}\n{},1200,10,-1\n{},30,0,-1",
+                                      name, other, first, second)),
+              kTwoRequests);
+  };
+  check("timestamp", "1767225600.25", "1767225661.75");
+  check("timestamp", "0", "61.5", "parent_chat_id");
+  check("timestamp", "1767225600000", "1767225661500");
+  check("timestamp", "999999000", "1000060500");
+  check("timestamp", "3999999000", "4000060500");
+  check("timestamp_ms", "1767225600", "1767287100");
+  check("timestamp_ms", "0", "61500", "parent_chat_id");
+}
+
 }  // namespace
 }  // namespace kvasir
