@@ -149,7 +149,8 @@ std::string DisabledVibeTools() {
 }
 
 // A project's .env file outranks the OPENAI_ variables, but not these settings. Under Python 3.13,
-// installers pick a release that is years old.
+// installers pick a release that is years old. By default, aider ranks its repository map anew for
+// each question, and the map stands so early in the prompt that little of the cache is reused.
 Agent Aider() {
   return {"aider",
           "uv tool install --python 3.12 aider-chat",
@@ -157,7 +158,8 @@ Agent Aider() {
           {.variables = {{"AIDER_OPENAI_API_KEY", "<key>"}},
            .arguments = {"--openai-api-base", "<v1_url>", "--set-env", "OPENAI_BASE_URL=<v1_url>",
                          "--model", "<openai_model>", "--weak-model", "<openai_model>",
-                         "--editor-model", "<openai_model>", "--timeout", "<timeout>"},
+                         "--editor-model", "<openai_model>", "--timeout", "<timeout>",
+                         "--map-refresh", "files"},
            .file_option = "--model-metadata-file",
            .file_text = R"({<openai_model:json>:{"litellm_provider":"openai","mode":"chat",)"
                         R"("max_input_tokens":<context>,"max_output_tokens":<max_output>,)"

@@ -28,14 +28,7 @@ StatusOr<Agent> AgentCalled(const std::string& name) {
 }
 
 // Names the two cases in which the settings cannot keep the agent from its provider.
-void WarnOfOtherProviders(const Agent& agent, const OfferedModel& model,
-                          const std::vector<std::string>& arguments) {
-  if (std::ranges::count(agent.hosted_models, model.name) > 0) {
-    PrintError(
-        "warning: {} may send text to its provider's model of the same name; restart the server "
-        "with another --served-model-name\n",
-        agent.program);
-  }
+void WarnOfOwnSettings(const Agent& agent, const std::vector<std::string>& arguments) {
   for (const std::string& argument : arguments) {
     if (argument.substr(0, argument.find('=')) != "--settings") continue;
     PrintError(
@@ -78,13 +71,19 @@ class LaunchCommand : public Command {
     KV_ASSIGN_OR_RETURN(Endpoint endpoint, ParseEndpoint(url_, key_));
     KV_ASSIGN_OR_RETURN(const std::string program, prints_ ? agent.program : FindProgram(agent));
     KV_ASSIGN_OR_RETURN(const OfferedModel model, AwaitModel(endpoint, model_));
+    if (std::ranges::count(agent.hosted_models, model.name) > 0) {
+      return InvalidArgument(
+          "{} may send text to its provider's model of the same name; restart the server with "
+          "another --served-model-name",
+          agent.program);
+    }
     PrintError("{} uses {} at {}, with a context of {} tokens\n", agent.program,
                WithEscapedControls(DumpJson(model.name)), endpoint.url, model.context_tokens);
     if (model.context_tokens < agent.min_context_tokens) {
       PrintError("warning: {} needs about {} tokens; restart the server with a longer context\n",
                  agent.program, agent.min_context_tokens);
     }
-    WarnOfOtherProviders(agent, model, arguments_);
+    WarnOfOwnSettings(agent, arguments_);
     if (prints_ && !key_.empty()) endpoint.key = "YOUR_API_KEY";
     AgentSettings settings = SettingsFor(agent, endpoint, model);
     settings.arguments.insert(settings.arguments.end(), arguments_.begin(), arguments_.end());

@@ -112,10 +112,13 @@ class LaunchTest(ProgramTest):
         [pattern] = json.loads(variables["VIBE_ALLOWED_MODELS"])
         self.assertEqual([bool(re.fullmatch(pattern.strip().removeprefix("re:"), name, re.I)) for name in (NAME, NAME.upper())], [True, False])
 
-    def test_a_warning_says_when_a_provider_may_still_get_text(self):
+    def test_a_provider_gets_no_text_unnoticed(self):
         self.assertIn(b"would get the text", kvasir("launch", "claude", "--", "--settings={}", env=self.env).stderr)
         with Server(self.models[0], "--served-model-name", "mistral-small-latest") as server:
-            self.assertIn(b"may send text", kvasir("launch", "vibe", "--url", server.url, env=self.env).stderr)
+            self.fails("launch", "vibe", "--url", server.url, env=self.env, says="another --served-model-name")
+
+    def test_aiders_repository_map_does_not_change_with_each_question(self):
+        self.assertEqual(self.launch("aider")["arguments"][-2:], ["--map-refresh", "files"])
 
     def test_arguments_after_the_mark_are_the_agents(self):
         words = ["--help", "--print", "--config", "none", "-c", "--url=", "", "--", "serve", "++", "[a,b]", "--version"]
