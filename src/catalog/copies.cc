@@ -57,6 +57,15 @@ FallbackCopies FindFallbackCopies(const std::vector<NotedCopy>& copies, const st
   return fallbacks;
 }
 
+// A models folder that was moved or restored still names the snapshots of another hub cache.
+bool IsMissingInCache(const std::string& source, const std::string& repo,
+                      const std::string& hub_cache) {
+  const size_t at = source.rfind("/snapshots/");
+  if (hub_cache.empty() || at == std::string::npos) return false;
+  const std::string own = hub_cache + "/" + CacheFolderOfRepo(repo) + source.substr(at);
+  return !IsAdapter(own) && QuantizedCopy::LacksWeights(own);
+}
+
 // Each revision belongs to one copy of a type: main's to that of the commit that it runs, or else to
 // the newest.
 std::vector<LocalModel> NameRepoCopies(std::vector<NotedCopy> copies, const std::string& repo,
@@ -82,10 +91,12 @@ std::vector<LocalModel> NameRepoCopies(std::vector<NotedCopy> copies, const std:
     const std::string folder = copy.notes.empty() ? "" : copy.notes.back().folder;
     const std::string adapter = AdapterOf(folder);
     model.source = repo;
-    model.lacks_source = QuantizedCopy::LacksWeights(folder);
+    const bool has_weights = !QuantizedCopy::LacksWeights(folder);
+    model.lacks_source = !has_weights || IsMissingInCache(adapter.empty() ? folder : adapter, repo,
+                                                          places.hub_cache);
     std::vector<std::string> revisions = QuantizedCopy::RevisionsOf(model.place);
     // Releases before 0.6.0 noted no revisions.
-    if (is_of_head(copy) || (revisions.empty() && !model.lacks_source)) revisions.push_back(main);
+    if (is_of_head(copy) || (revisions.empty() && has_weights)) revisions.push_back(main);
     if (fallbacks.path_by_type.contains(model.type) && !is_of_head(copy))
       std::erase(revisions, main);
     std::ranges::stable_partition(revisions, [&](const std::string& one) { return one == main; });

@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <optional>
+#include <set>
 
 #include "io/mapped_parts.h"
 
@@ -66,6 +67,24 @@ std::string RepackedPath(const std::string& models_folder, const std::string& so
   const std::filesystem::path model =
       file.extension() == ".safetensors" ? file.parent_path() : file;
   return models_folder + "/repacked/" + WeightFileName(model.filename(), file);
+}
+
+void FollowMoveOfRepacked(const std::string& models_folder, const std::string& copy) {
+  const std::string path = RepackedPath(models_folder, copy);
+  std::error_code error;
+  if (std::filesystem::exists(path, error)) return;
+  // Copies with equal content have equal names, each in the folder of its model.
+  std::set<std::string> owned;
+  for (const std::filesystem::path& home : EntriesOf(models_folder + "/quantized"))
+    owned.insert(RepackedPath(models_folder, home / std::filesystem::path(copy).filename()));
+  const std::string start = path.substr(0, path.rfind('-') + 1);
+  for (const std::filesystem::path& file : EntriesOf(models_folder + "/repacked")) {
+    if (!file.native().starts_with(start) || file.extension() != ".weights" || owned.contains(file))
+      continue;
+    std::filesystem::rename(file, path, error);
+    std::filesystem::remove(DigestNotePath(file), error);
+    return;
+  }
 }
 
 std::string DigestNotePath(const std::string& repacked) {

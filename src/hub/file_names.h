@@ -25,6 +25,9 @@ std::vector<std::filesystem::path> PartsOfFile(const std::string& file);
 // --cache-weights, or among the models.
 std::string CachedWeightsPath(const std::string& folder, const std::string& source);
 std::string RepackedPath(const std::string& models_folder, const std::string& source);
+// That name depends on the source's path. If the models folder has moved, this gives the repacked file
+// of a quantized copy its new name. Its content is verified when it is used.
+void FollowMoveOfRepacked(const std::string& models_folder, const std::string& copy);
 // The file of the model's CachedDigest, beside a repacked file that need not exist.
 std::string DigestNotePath(const std::string& repacked);
 

@@ -20,6 +20,7 @@
 #include "base/mutex.h"
 #include "hub/checked_mapping.h"
 #include "hub/file_names.h"
+#include "hub/quantized_copy.h"
 #include "io/page_reader.h"
 #include "io/read_faults.h"
 #include "io/whole_file.h"
@@ -158,6 +159,10 @@ StatusOr<WeightFile> WeightFile::For(const ModelSource& source, const ModelConfi
   std::error_code error;
   std::filesystem::create_directories(folder, error);
   if (error) return InvalidArgument("cannot create the folder {}: {}", folder, error.message());
+  const std::string models_folder = std::filesystem::path(folder).parent_path();
+  if (const std::string& file = source.files()[0].path();
+      QuantizedCopy::IsKept(file, models_folder))
+    FollowMoveOfRepacked(models_folder, file);
   return WeightFile(source, config, team, std::move(options));
 }
 

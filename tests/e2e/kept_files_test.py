@@ -47,6 +47,13 @@ class KeptFilesCase(ProgramTest):
 
 
 class RepackedTest(KeptFilesCase):
+    def test_a_models_folder_runs_in_a_new_home_without_the_hubs_cache(self):
+        expected, new = self.logits("o/tiny:Q8_0"), self.home / "new"
+        self.models = shutil.copytree(self.models, new / ".cache/kvasir/models")
+        self.env["HOME"] = str(new)
+        self.assertEqual([self.logits("o/tiny:Q8_0", HF_HUB_OFFLINE="1"), self.logits("o/tiny")], [expected] * 2)
+        self.assertEqual((sorted(self.listed()), len(self.repacked())), (["o/tiny:Q8_0", "o/tiny:Q8_0:REPACKED"], 1))
+
     def test_only_a_quantized_copy_is_repacked_unasked_and_only_once(self):
         expected = self.logits("o/tiny", "--cache-weights", "off")
         own = shutil.copy(self.run_text("pull", "o/tiny").strip(), self.home / "own.gguf")
