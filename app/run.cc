@@ -1,7 +1,4 @@
 // kvasir run: one prompt, one answer.
-#include <poll.h>
-#include <sys/ioctl.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -48,7 +45,8 @@ class RunCommand : public Command {
                                           const char* type, const char* description) {
       return options.Add(name, value, description).Type(type).CommandLineOnly().Group("Prompt");
     };
-    options.Add("TEXT", &words_, "The prompt, in one or several words").Type("TEXT");
+    options.Add("TEXT", &words_, "The prompt, in one or several words; piped input comes before it")
+        .Type("TEXT");
     prompt_option("-p,--prompt", &prompt_, "TEXT", "The prompt");
     options
         .Add("-f,--file", &prompt_files_,
@@ -105,7 +103,6 @@ class RunCommand : public Command {
                         Answerer::Open(flags_, speculate_, stores_));
     LoadedModel& model = answerer->model();
     load_s_ = answerer->load_s();
-    if (std::ranges::count(prompt_files_, "/dev/stdin") == 0) NoteUnreadInput();
 
     SequenceOptions options;
     // A single answer can be repeated: without options it has the most probable tokens.
@@ -152,16 +149,10 @@ class RunCommand : public Command {
     return std::max(texts, int{!prompt_files_.empty()}) + int{prompt_tokens_.has_value()};
   }
 
-  // A loop in a shell may still need the standard input, so a TEXT alone never reads it.
-  static void NoteUnreadInput() {
-    int waiting = 0;
-    if (IsTerminal(STDIN_FILENO) || ::ioctl(STDIN_FILENO, FIONREAD, &waiting) != 0) return;
-    struct stat file = {};
-    pollfd input = {STDIN_FILENO, POLLIN, 0};
-    const bool is_open_pipe = ::fstat(STDIN_FILENO, &file) == 0 && S_ISFIFO(file.st_mode) &&
-                              ::poll(&input, 1, 0) >= 0 && (input.revents & POLLHUP) == 0;
-    if (waiting == 0 && !is_open_pipe) return;
-    LogLine("the standard input was not read; -f - puts it before the prompt");
+  // Whether an option names the standard input, under any path.
+  bool NamesStandardInput() const {
+    return std::ranges::any_of(prompt_files_, IsStandardInput) ||
+           std::ranges::any_of(image_paths_, IsStandardInput) || IsStandardInput(template_path_);
   }
 
   Status ReadImages() {
@@ -174,9 +165,8 @@ class RunCommand : public Command {
     return OkStatus();
   }
 
-  // The files come first, so that several questions about them begin alike.
-  Status ReadFiles() {
-    std::string all;
+  // The piped input and the files come first, so that several questions about them begin alike.
+  Status ReadFiles(std::string all) {
     const auto append = [&all](const std::string& text) {
       if (!all.empty()) all += all.ends_with('\n') ? "\n" : "\n\n";
       all += text;
@@ -215,9 +205,13 @@ class RunCommand : public Command {
     }
     std::string source = piped ? InputName("-") : words_.has_value() ? "TEXT" : "-p";
     if (words_.has_value()) prompt_ = words_;
-    if (!prompt_files_.empty()) {
+    std::string input;
+    if (!piped && !NamesStandardInput()) {
+      KV_ASSIGN_OR_RETURN(input, ReadRedirectedInput());
+    }
+    if (!input.empty() || !prompt_files_.empty()) {
       KV_RETURN_IF_ERROR(WithPrefix(ValidateUtf8(prompt_.value_or("")), source));
-      KV_RETURN_IF_ERROR(ReadFiles());
+      KV_RETURN_IF_ERROR(ReadFiles(std::move(input)));
     }
     if (prompt_->empty()) return InvalidArgument("{}: the prompt is empty", source);
     if (raw_ && !system_.empty()) return InvalidArgument("run: --system does not go with --raw");

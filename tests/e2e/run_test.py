@@ -39,20 +39,20 @@ class RunTest(ProgramTest):
             file.write("Roses are red.")
             file.seek(0)
             self.assertEqual(tokens("-f", file.name, "-p", "Summarize this"), wanted)
-            result = subprocess.run([BINARY, "run", model, "Hi", *options], stdin=file, capture_output=True, check=True,
-                                    env=clean_environment())
-            self.assertRegex(result.stderr, rb"\Akvasir: the standard input was not read; -f - .*\n\Z")
-            self.assertEqual(file.read(), "Roses are red.")
+            for words in (["Summarize this"], ["-f", "/dev/stdin", "Summarize this"]):  # The file is read once.
+                file.seek(0)
+                result = subprocess.run([BINARY, "run", model, *words, *options], stdin=file, capture_output=True, check=True,
+                                        env=clean_environment())
+                self.assertEqual(json.loads(result.stdout)["prompt_tokens"], wanted[0])
+            self.assertEqual(tokens("-f", file.name, stdin="Hi"), tokens("Hi\n\nRoses are red."))
+        self.assertEqual(tokens("Summarize this", stdin="Roses are red.\n"), wanted)
+        self.assertEqual(tokens("Hi", stdin="\n"), tokens("Hi"))
         self.fails("run", "Why is the sky blue?", "-p", "Hi", says=["the model comes first", "OWNER/REPO"])
         self.fails("run", model, "-f", "-", stdin=b"%PDF-1.7\n%\xe2\xe3", says="is a PDF document")
-        for waiting in (b"", b"Roses"):  # The pipe stays open.
-            read, write = os.pipe()
-            os.write(write, waiting)
-            result = subprocess.run([BINARY, "run", model, "Hi", *options], stdin=read, capture_output=True, check=True,
-                                    env=clean_environment())
-            os.close(write)
-            self.assertEqual((b"not read" in result.stderr, os.read(read, 9)), (True, waiting))
-            os.close(read)
+        with subprocess.Popen([BINARY, "run", model, "Summarize this", *options], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                              stderr=subprocess.PIPE, env=clean_environment()) as slow:
+            self.assertIn(b"< /dev/null", slow.stderr.readline())
+            self.assertEqual(json.loads(slow.communicate(b"Roses are red.")[0])["prompt_tokens"], wanted[0])
 
     def greedy_is_the_same_on_any_threads(self, isa, thread_counts=("1", "2")):
         env = clean_environment(KVASIR_ISA=isa)
