@@ -419,11 +419,11 @@ Status ModelSource::OpenFolder() {
   const bool is_encoder = IsEncoderConfig(model.config);
   if (is_encoder) {
     const auto read_bytes = [this](const std::string& name) { return MapFile(name); };
-    KV_RETURN_IF_ERROR(AddEncoderModules(read_text, read_bytes, model, metadata, views, warnings_));
+    KV_RETURN_IF_ERROR(AddEncoderModules(read_text, read_bytes, model, metadata, views));
   } else if (model.classifies && !views.contains(std::string(kClassifierTensor))) {
     return InvalidArgument("tensor 'score.weight' is missing, which a model that classifies has");
   }
-  const bool pools = is_encoder || WriteVectorKeys(read_text, model, metadata, warnings_);
+  const bool pools = is_encoder || WriteVectorKeys(read_text, model, metadata);
   if (head == views.end() && !is_tied) {
     if (!pools && !model.classifies && !IsSavedWithoutHead(model.config, tensors)) {
       return InvalidArgument(

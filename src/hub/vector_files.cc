@@ -50,9 +50,8 @@ constexpr std::string_view kAppliedInputSettings[] = {
 
 class VectorFiles {
  public:
-  VectorFiles(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
-              std::vector<std::string>& warnings)
-      : read_(read), model_(model), keys_(keys), warnings_(warnings) {}
+  VectorFiles(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys)
+      : read_(read), model_(model), keys_(keys) {}
 
   // The modules come first, because pools() must be right even after an error in another file.
   Status Write() {
@@ -73,7 +72,8 @@ class VectorFiles {
     if (is_encoder_ || modules.has_value() || pools_ || !input.json().empty())
       KV_RETURN_IF_ERROR(WriteLimit(input, tokenizer));
     WriteInputForm(input);
-    NoteUnread(input, "", input.Has("processor_kwargs") ? "processor_kwargs." : "tokenizer_args.");
+    RefuseUnread(input, "",
+                 input.Has("processor_kwargs") ? "processor_kwargs." : "tokenizer_args.");
     return input.status();
   }
 
@@ -105,9 +105,7 @@ class VectorFiles {
     if (!prompt.empty()) keys_.String(kDefaultPromptKey, prompt);
     // These two always exist, and are empty unless the file has them.
     if (!prompts.Has(name) && name != "query" && name != "document") {
-      warnings_.push_back(fmt::format(
-          "{}: default_prompt_name is {}, which is none of its prompts, so texts get no prompt",
-          kPromptsFile, Quoted(name)));
+      file.Fail("default_prompt_name", "is none of its prompts; correct it, or set it to null");
     }
     return file.status();
   }
@@ -143,22 +141,18 @@ class VectorFiles {
     keys_.Bool(kMessagesKey, has_header);
   }
 
-  // An encoder is refused for a setting that nothing has read. A decoder has other uses.
+  // Refuses a setting that nothing has read, because it may change the embeddings.
   // `path` leads to the object, and `arguments` to the tokenizer's arguments that count.
-  void NoteUnread(const HubConfig& object, const std::string& path, std::string_view arguments) {
+  void RefuseUnread(const HubConfig& object, const std::string& path, std::string_view arguments) {
     for (const auto& [key, value] : object.json().items()) {
       if (value.empty() || std::ranges::count(kHarmlessInputSettings, key) > 0) continue;
       if (path == arguments && (key == "model_max_length" || key == "truncation_side")) continue;
       const std::string name = path + key;
       if (std::ranges::count(kAppliedInputSettings, name) > 0) continue;
       if (value.is_object()) {
-        NoteUnread(object.Child(key), name + ".", arguments);
-      } else if (is_encoder_) {
-        object.Refuse(key);
+        RefuseUnread(object.Child(key), name + ".", arguments);
       } else {
-        warnings_.push_back(fmt::format(
-            "{} has {}, which Kvasir ignores; vectors may differ from sentence-transformers'",
-            kInputFile, Quoted(name)));
+        object.Refuse(key);
       }
     }
   }
@@ -249,7 +243,6 @@ class VectorFiles {
   const ReadFolderText& read_;
   const FolderModel& model_;
   GgufMetadata& keys_;
-  std::vector<std::string>& warnings_;
   const bool is_encoder_ = IsEncoderConfig(model_.config);
   std::map<std::string, std::string> module_paths_;  // Files of tensors, by their name in GGUF.
   uint32_t dense_number_ = 1;                        // That of the last module; Pooling has 1.
@@ -259,7 +252,7 @@ class VectorFiles {
 };
 
 // Only its own code tells which attention such a model has. That of gte-Qwen2 is bidirectional.
-Status CheckAttention(const HubConfig& config, bool pools, std::vector<std::string>& warnings) {
+Status CheckAttention(const HubConfig& config, bool pools) {
   const auto says = [&](std::string_view key, bool value) {
     const SortedJson* found = config.Find(key);
     return found != nullptr && *found == value;
@@ -271,14 +264,9 @@ Status CheckAttention(const HubConfig& config, bool pools, std::vector<std::stri
   const SortedJson* classes = config.Find("auto_map");
   if (!pools || says("is_causal", true) || classes == nullptr || !classes->contains("AutoModel"))
     return OkStatus();
-  const std::string code = DumpSortedJson(classes->at("AutoModel"));
-  const std::string doubt =
+  return Unimplemented(
       "config.json: auto_map names the model's own code, which may have bidirectional attention. "
-      "Kvasir's is causal, so embeddings may be wrong; if the model's is too, add \"is_causal\": "
-      "true";
-  warnings.push_back(doubt);
-  const bool is_known = code.find("modeling_qwen.Qwen2Model") != std::string::npos;
-  return is_known ? Unimplemented("{}", doubt) : OkStatus();
+      "Kvasir's is causal; if the model's is too, add \"is_causal\": true");
 }
 
 // Transformers leaves out the names of the labels if there are two unnamed ones.
@@ -304,12 +292,11 @@ bool IsVectorFile(std::string_view path) {
           path.ends_with("_LayerNorm/model.safetensors"));
 }
 
-bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
-                     std::vector<std::string>& warnings) {
+bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys) {
   if (model.classifies) WriteClassifier(model, keys);
-  VectorFiles files(read, model, keys, warnings);
+  VectorFiles files(read, model, keys);
   const Status written = files.Write();
-  Status status = CheckAttention(model.config, files.pools(), warnings);
+  Status status = CheckAttention(model.config, files.pools());
   status.Update(written);
   if (!status.ok()) keys.String(kVectorProblemKey, MessageOf(status));
   return files.pools();
@@ -317,9 +304,8 @@ bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufM
 
 Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_bytes,
                          FolderModel& model, GgufMetadata& keys,
-                         std::map<std::string, TensorView>& views,
-                         std::vector<std::string>& warnings) {
-  VectorFiles files(read, model, keys, warnings);
+                         std::map<std::string, TensorView>& views) {
+  VectorFiles files(read, model, keys);
   KV_RETURN_IF_ERROR(files.Write());
   for (const auto& [module, path] : files.module_paths()) {
     KV_ASSIGN_OR_RETURN(const auto bytes, read_bytes(path));

@@ -8,7 +8,6 @@
 #include <optional>
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "base/status.h"
 #include "gguf/metadata.h"
@@ -24,15 +23,13 @@ using ReadFolderText = std::function<StatusOr<std::optional<std::string_view>>(c
 
 // Returns whether the files describe a model for embeddings. What is wrong with them or is not
 // supported becomes a key as well, because it must not keep the model from generating.
-bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys,
-                     std::vector<std::string>& warnings);
+bool WriteVectorKeys(const ReadFolderText& read, const FolderModel& model, GgufMetadata& keys);
 
 // The same for an encoder, whose Dense and LayerNorm modules join `views`. If they give scores, the
 // model classifies. What is not supported is an error here.
 Status AddEncoderModules(const ReadFolderText& read, const ReadFolderText& read_bytes,
                          FolderModel& model, GgufMetadata& keys,
-                         std::map<std::string, TensorView>& views,
-                         std::vector<std::string>& warnings);
+                         std::map<std::string, TensorView>& views);
 
 }  // namespace kvasir
 

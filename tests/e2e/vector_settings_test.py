@@ -84,12 +84,11 @@ class EmbeddingsTest(FolderTest):
             counts = [server.post("/v1/embeddings", {"input": mark} | more)["usage"]["prompt_tokens"] for more in ({}, {"parse_special": True})]
             self.assertEqual(counts, [around + len(mark), around + 1])
 
-    def test_a_decoders_arguments_that_are_not_applied_are_named(self):
+    def test_a_decoders_arguments_that_are_not_applied_are_refused(self):
         for name in ("tokenizer_args", "processor_kwargs", "model_args"):
             settings = {INPUT: {"do_lower_case": False, name: {"do_lower_case": False}}}
             server = self.serve(made.EMBEDDERS["last"] | settings)
-            embed(server, "a")
-            self.assertIn(f"{name}.do_lower_case", server.log_text())
+            self.assertIn(f"{name}.do_lower_case", self.refusal(server, {"input": "a"}))
 
     def test_every_model_has_the_prompts_query_and_document(self):
         server = self.serve(made.EMBEDDERS["last"])
@@ -118,13 +117,13 @@ class EmbeddingsTest(FolderTest):
         for side, part in (("right", text[:200]), ("left", text[-200:])):
             self.assertEqual(*embed(server, [text, part], truncate=True, truncation_side=side))
 
-    def test_a_decoders_own_limit_cuts_and_its_settings_leave_generation_alone(self):
+    def test_a_decoders_own_limit_applies_and_its_settings_leave_generation_alone(self):
         chat = made.model(made.weights("model."), tie_word_embeddings=True)
         for settings in ({"max_seq_length": 4}, {"max_seq_length": 9, "tokenizer_args": {"model_max_length": 4}},
                          {"processing_kwargs": {"text": {"max_length": 4}}}):
             server = self.serve(chat | {INPUT: settings | {"do_lower_case": True}})
-            self.assertEqual(*embed(server, ["ABCDEF", "abcd"]))
-        self.assertIn("is 4 tokens", self.refusal(server, {"input": "abcde", "truncate": False}))
+            self.assertEqual(*embed(server, ["ABCDEF", "abcd"], truncate=True))
+        self.assertIn("is 4 tokens", self.refusal(server, {"input": "abcde"}))
         self.assertEqual(server.complete("ABCDEF", max_tokens=1, return_token_ids=True)["choices"][0]["prompt_token_ids"], list(b"ABCDEF"))
         server = self.serve(chat | {"tokenizer_config.json": chat["tokenizer_config.json"] | {"model_max_length": 4}})
         self.assertEqual(server.post("/v1/embeddings", {"input": "abcdef"})["usage"]["prompt_tokens"], 6)
@@ -133,27 +132,22 @@ class EmbeddingsTest(FolderTest):
         server = self.serve(made.embedder({"pooling_mode": "mean", "include_prompt": False}, [], **made.prompts("", "q: ")))
         self.assertIn("include_prompt", self.refusal(server, {"input": ["a", ""]}))
 
-    def test_ids_without_the_models_own_tokens_get_one_warning(self):
+    def test_ids_without_the_models_own_tokens_are_embedded_only_on_request(self):
         server = self.serve(made.EMBEDDERS["last"])
         self.assertEqual(embed(server, [97, made.TOKENS.index("<|endoftext|>")]), embed(server, "a"))
-        self.assertNotIn(ADVICE, server.log_text())
-        embed(server, [[97], [98]])
-        self.assertEqual(server.log_text().count(ADVICE), 1)
+        self.assertIn(ADVICE, self.refusal(server, {"input": [[97], [98]]}))
+        self.assertEqual(embed(server, [97], add_special_tokens=False), embed(server, "a", add_special_tokens=False))
         self.assertIn(ADVICE, self.refusal(server, {"input": [90_000]}))
 
-    def test_doubtful_settings_are_named(self):
+    def test_doubtful_settings_are_refused(self):
         def own_code(name, **more):
             files = made.EMBEDDERS["last"]
             return files | {"config.json": files["config.json"] | {"auto_map": {"AutoModel": name}, **more}}
 
-        self.assertIn("is_causal", self.refusal(self.serve(own_code("modeling_qwen.Qwen2Model")), {"input": "a"}))
-        for files, word, is_named in ((own_code("other.Model"), "auto_map", True),
-                                      (own_code("modeling_qwen.Qwen2Model", is_causal=True), "auto_map", False),
-                                      (made.EMBEDDERS["last"] | {INPUT: {"query_length": 8}}, "query_length", True),
-                                      (made.EMBEDDERS["last"] | {PROMPTS: {"default_prompt_name": "x"}}, "default_prompt_name", True)):
-            server = self.serve(files)
-            embed(server, "a")
-            self.assertEqual(word in server.log_text(), is_named, word)
+        embed(self.serve(own_code("other.Model", is_causal=True)), "a")
+        for files, word in ((own_code("other.Model"), "is_causal"), (made.EMBEDDERS["last"] | {INPUT: {"query_length": 8}}, "query_length"),
+                            (made.EMBEDDERS["last"] | {PROMPTS: {"default_prompt_name": "x"}}, "default_prompt_name")):
+            self.assertIn(word, self.refusal(self.serve(files), {"input": "a"}))
 
     def test_the_routes_of_text_embeddings_inference(self):
         for (files, _, _), pooling in zip(embedders(), ("mean", "last_token"), strict=True):
@@ -197,8 +191,9 @@ class RerankTest(FolderTest):
     def test_a_decoder_takes_its_limit_and_a_named_prompt_from_its_folder(self):
         files = made.RERANKERS["cross_encoder"]
         server = self.serve(files | {INPUT: files[INPUT] | {"max_seq_length": 20}, PROMPTS: {"prompts": {"short": "Do"}}})
-        self.assertEqual(scores(server, "q", ["a" * 99], prompt_name="short"), scores(server, "q", ["a" * 13], instruction="Do"))
-        self.assertEqual(server.post("/rerank", {"query": "q" * 99, "documents": ["a"]})["usage"]["prompt_tokens"], 20)
+        self.assertEqual(scores(server, "q", ["a" * 99], prompt_name="short", truncate=True), scores(server, "q", ["a" * 13], instruction="Do"))
+        self.assertEqual(server.post("/rerank", {"query": "q" * 99, "documents": ["a"], "truncate": True})["usage"]["prompt_tokens"], 20)
+        self.assertIn("is 20 tokens", self.refusal(server, {"query": "q", "documents": ["a" * 99]}, "/rerank"))
 
     def test_rank_fields_choose_the_members_and_top_k_is_top_n(self):
         server, documents = self.encoder(), [{"title": "b", "text": "c"}, {"title": "d"}, "e"]

@@ -62,7 +62,7 @@ class EmbeddingsTest(VectorsTest):
     def test_a_text_may_fill_the_context(self):
         server = self.serve(EMBEDDERS["last"], "--ctx", "64")
         for body in ({"input": "a" * 63}, {"input": "a" * 9000, "truncate_prompt_tokens": -1},
-                     {"input": [97] * 99, "truncate_prompt_tokens": 70}):
+                     {"input": [97] * 99, "truncate_prompt_tokens": 70, "add_special_tokens": False}):
             self.assertEqual(server.post(EMBEDDINGS, body)["usage"]["prompt_tokens"], 64)
         self.assertIn("65", self.refusal(server, EMBEDDINGS, {"input": "a" * 64}))
         self.assertEqual(server.metrics()["kvasir_engine_generated_tokens_total"], 0)

@@ -18,8 +18,7 @@ struct TextLimit {
     tokens = model.TruncatedLength(parameters).value_or(model.context_tokens);
     is_folders = settings.max_tokens < tokens;
     tokens = std::min(tokens, settings.max_tokens);
-    cuts = parameters.truncate_prompt_tokens != 0 ||
-           options.cuts.value_or(model.truncates || is_folders);
+    cuts = parameters.truncate_prompt_tokens != 0 || options.cuts.value_or(model.truncates);
     kept = options.cuts_left.value_or(settings.cuts_left) ? KeptEnd::kEnd : KeptEnd::kStart;
   }
 
@@ -27,7 +26,7 @@ struct TextLimit {
   size_t counted_tokens() const { return size_t{tokens} + (cuts ? 1 : 16384); }
 
   uint32_t tokens;  // With the special tokens.
-  bool is_folders;  // A decoder's folder sets it below the context. Then texts are cut by default.
+  bool is_folders;  // A decoder's folder sets it below the context.
   bool cuts;        // Otherwise a longer text is refused.
   KeptEnd kept;
 };

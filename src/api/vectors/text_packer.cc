@@ -94,7 +94,14 @@ class TextPacker {
       return Refuse(fmt::format("must begin with this model's opening token; {}", kAdviceOnIds));
     const bool is_framed = frame.opening == opening && frame.closing == closing &&
                            !(opening.empty() && closing.empty());
-    if (!is_framed && options_.add_special) WarnOfBareIds();
+    // Without the model's own tokens around them, ids may be those of any tokenizer.
+    const bool is_marked = is_framed || (model_.encoder != nullptr && !opening.empty());
+    if (!is_marked && options_.add_special) {
+      return Refuse(
+          fmt::format("has token ids that may come from another model's tokenizer; {}. For this "
+                      R"(model's own ids, send "add_special_tokens": false)",
+                      kAdviceOnIds));
+    }
     Add(frame, ids, {}, 0);
     if (!failed())
       error_ = CheckInvocationKept(call_, call_.adapter.InvocationsIn(ids),
@@ -209,16 +216,6 @@ class TextPacker {
     }
     error_->message +=
         R"( To have it cut, send "truncate": true, or serve with --truncation auto.)";
-  }
-
-  // Without the model's own tokens around them, ids may be those of any tokenizer.
-  void WarnOfBareIds() {
-    const IgnoredField once = {"(token ids)", ""};
-    if (call_.service.ignored_field_log().NewAmong({&once, 1}).empty()) return;
-    call_.service.options().warn(
-        fmt::format("warning: a client embeds token ids that may come from another model's "
-                    "tokenizer; if so, {}",
-                    kAdviceOnIds));
   }
 
   const ApiCall& call_;
