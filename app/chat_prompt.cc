@@ -12,6 +12,7 @@
 #include "image/decode.h"
 #include "io/text_file.h"
 #include "text/chat/template_choice.h"
+#include "text/jinja/json.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -59,8 +60,16 @@ StatusOr<std::string> ReadChatTemplate(const std::string& template_path) {
   if (source->find_first_not_of(" \t\r\n") == std::string::npos) {
     return InvalidArgument("{}: the chat template is empty; {}", InputName(template_path), kAdvice);
   }
-  const Status parsed = ChatTemplate::Parse(*source).status();
-  if (!parsed.ok()) return TemplateProblem(parsed, InputName(template_path));
+  // JSON around a template may be valid Jinja, and would then become a part of each prompt.
+  if (jinja::ParseJson(*source).ok() || jinja::ParseJson("{" + *source + "}").ok()) {
+    return InvalidArgument(
+        "{}: is JSON, and not a Jinja template; if it has one, take that out, as with "
+        "`jq -r .chat_template`",
+        InputName(template_path));
+  }
+  const StatusOr<ChatTemplate> parsed = ChatTemplate::Parse(*source);
+  if (!parsed.ok()) return TemplateProblem(parsed.status(), InputName(template_path));
+  KV_RETURN_IF_ERROR(WithPrefix(CheckShowsQuestion(*parsed), InputName(template_path)));
   return source;
 }
 
@@ -83,6 +92,7 @@ StatusOr<ChatPrompt> ChatPrompt::Create(const TextModel& text, const ModelPreset
   if (text.images() != nullptr && !ShowsImages(*chosen.chat, text.images()) &&
       chosen.spare.has_value())
     chosen.chat = std::move(chosen.spare);
+  if (chosen.chat->ignores_user()) return InvalidArgument("{}", kIgnoresUser);
   chosen.chat->set_defaults(std::move(defaults));
   return ChatPrompt(text, *std::move(chosen.chat), chosen.examples);
 }

@@ -51,7 +51,7 @@ Status TemplateProblem(const Status& status, std::string_view prefix);
 StatusOr<ModelTemplates> LoadChatTemplate(const TextModel& text, const ModelPreset& preset,
                                           const std::string& template_path);
 
-// The text of a template that parses, for a caller that wants a file's mistakes before it has a model.
+// The text of a usable template, for a caller that wants a file's mistakes before it has a model.
 StatusOr<std::string> ReadChatTemplate(const std::string& template_path);
 
 class ChatPrompt {

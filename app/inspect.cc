@@ -20,6 +20,7 @@
 #include "server/model/model_text.h"
 #include "server/server_config.h"
 #include "text/chat/chat_template.h"
+#include "text/chat/template_choice.h"
 
 namespace kvasir {
 namespace {
@@ -144,6 +145,7 @@ class InspectCommand : public Command {
     if (!chosen.ok()) return;
     report.template_choice = chosen->choice;
     if (!chosen->chat.has_value()) return;
+    report.template_problem = MessageOf(CheckShowsQuestion(*chosen->chat));
     report.chat_template = chosen->chat->source();
     report.tool_arguments = NameOf(chosen->chat->tool_argument_form());
   }

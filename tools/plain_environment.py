@@ -36,6 +36,8 @@ def enter() -> None:
     os.environ.update(FIXED)
     locale.setlocale(locale.LC_CTYPE, FIXED["LANG"])
     time.tzset()
+    if not os.isatty(0):  # `kvasir run` would read an inherited pipe.
+        os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
 
 
 if __name__ == "__main__":

@@ -69,6 +69,20 @@ OwnValues EffortValue(const std::string& value) {
   return SameValue(fmt::format(R"({{"reasoning_effort": "{}"}})", value));
 }
 
+// llama-server's list of drafting methods. Kvasir chooses among those that it has.
+OwnValues SpecTypeValue(const std::string& value) {
+  bool is_off = false;
+  for (const std::string_view type : SplitList(value)) {
+    is_off = is_off || type == "none";
+    if (!IsAmong(type, "none mtp draft-mtp draft-simple") && !type.starts_with("ngram")) {
+      return InvalidArgument(
+          "Kvasir drafts with an MTP head, n-grams, or the model that --draft names; give "
+          "draft-mtp, ngram-simple, draft-simple or none");
+    }
+  }
+  return is_off ? SameValue("off") : DefaultValue();
+}
+
 constexpr std::string_view kThinkLevels = "low medium high";
 
 // Ollama's option takes a switch, a level, or nothing.
@@ -89,6 +103,8 @@ struct ForeignOption {
   const char* text;  // For kSame, Kvasir's option; otherwise the reason or the advice.
   OwnValues (*value)(const std::string&) = SameValue;
   const char* harmless = nullptr;  // For kLacking: a value that asks for nothing.
+  const char* about_default =
+      nullptr;  // For kSame: why a value that asks for the default is needless.
 };
 
 constexpr ForeignOption Same(std::string_view names, const char* own,
@@ -115,6 +131,8 @@ constexpr ForeignOption Lacking(std::string_view names, const char* advice,
 
 constexpr const char* kAboutThinking = "only run, chat and serve answer a chat";
 constexpr const char* kAboutSamplers = "--help lists Kvasir's samplers, whose order is fixed";
+constexpr const char* kAboutDrafting =
+    "Kvasir drafts with an MTP head, a --draft model or n-grams by itself; see --speculate";
 constexpr const char* kAboutTheLog =
     "a server logs one line for each request, without the prompt unless it is asked to";
 
@@ -150,6 +168,8 @@ constexpr ForeignOption kForeignOptions[] = {
     Same("--predict --n-predict", "--max-tokens", CountValue),
     Same("-s", "--seed", SeedValue),
     Same("--repetition-penalty", "--repeat-penalty"),
+    {"--spec-type", Outcome::kSame, Takes::kValue, "--speculate", SpecTypeValue, nullptr,
+     kAboutDrafting},
     SameFlag("--reasoning-preserve", "--preserve-reasoning"),
     SameFlag("--no-webui --no-ui", "--no-page"),
     SameFlag("--no-enable-prefix-caching --no-cache-prompt", "--kv-strategy=dynamic"),
@@ -217,6 +237,8 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--draft-max --draft-min --draft-n --draft-n-min --draft-p-min --spec-draft-n-max "
              "--spec-draft-n-min --spec-draft-p-min --num-speculative-tokens",
              "--speculate auto chooses the number of draft tokens"),
+    Needless("--spec-ngram-*", kAboutDrafting),
+    NeedlessFlag("--spec-default", kAboutDrafting),
     Needless("-ngld --gpu-layers-draft --n-gpu-layers-draft --spec-draft-ngl -devd --device-draft "
              "-cd --ctx-size-draft -td --threads-draft",
              "the draft model runs on the CPU, with the model's threads and context"),
@@ -235,7 +257,10 @@ constexpr ForeignOption kForeignOptions[] = {
             "several machines, and `kvasir route` spreads requests",
             "1"),
     Lacking("-dp --data-parallel-size", "start several servers behind `kvasir route`", "1"),
-    Lacking("-sm --split-mode -ts --tensor-split -mg --main-gpu -ot --override-tensor -cmoe "
+    Lacking("-ts --tensor-split",
+            "a machine runs its layers on one device, and CUDA_VISIBLE_DEVICES chooses a GPU; "
+            "`kvasir serve --stage-layers` divides the layers among the machines of --stages"),
+    Lacking("-sm --split-mode -mg --main-gpu -ot --override-tensor -cmoe "
             "--cpu-moe -ncmoe --n-cpu-moe --cpu-offload-gb -dev",
             "the whole model runs on what --device names; CUDA_VISIBLE_DEVICES chooses a GPU"),
     Lacking("-q --quantization", "name the type after the model, as in OWNER/REPO:Q4_K_M"),
@@ -422,6 +447,8 @@ class OptionTranslator {
     const OwnValues own_values = option.value(value);
     KV_RETURN_IF_ERROR(
         WithPrefix(own_values.status(), fmt::format("{} {} is not supported", name, value)));
+    if (own_values->empty() && option.about_default != nullptr)
+      result_.notes.push_back(fmt::format("{} has no effect: {}", name, option.about_default));
     has_model_ = has_model_ || OwnName(option) == "--model";
     for (const std::string& own_value : *own_values) {
       if (const size_t blank = text.find(' '); blank != std::string::npos) {

@@ -38,7 +38,6 @@ std::string VerdictHeading(const std::string& stamp, ModelVersion::Grade grade) 
 }
 
 Status CheckPlainChat(const TokenizerFields& fields, const Tokenizer& tokenizer) {
-  constexpr std::string_view kQuestion = "Why is the sky blue?";
   if (!fields.chat_template.has_value()) return NotFound("it has no chat template");
   const auto text_of = [&tokenizer](std::optional<TokenId> id) {
     return id.has_value() ? tokenizer.vocabulary().text(*id) : std::string_view();
@@ -47,12 +46,11 @@ Status CheckPlainChat(const TokenizerFields& fields, const Tokenizer& tokenizer)
       std::string(*fields.chat_template), text_of(tokenizer.bos()), text_of(tokenizer.eos()));
   KV_RETURN_IF_ERROR(WithPrefix(parsed.status(), "its chat template cannot be read"));
   ChatInput chat;
-  chat.messages =
-      jinja::ParseJson(fmt::format(R"([{{"role": "user", "content": "{}"}}])", kQuestion)).value();
+  chat.messages = jinja::ParseJson(R"([{"role": "user", "content": "Why?"}])").value();
   chat.now = ParseIsoTime("2026-01-01").value();
   const StatusOr<TracedText> prompt = parsed->Render(chat);
   KV_RETURN_IF_ERROR(WithPrefix(prompt.status(), "its chat template cannot render a plain chat"));
-  if (prompt->view().find(kQuestion) != std::string_view::npos) return OkStatus();
+  if (!parsed->ignores_user()) return OkStatus();
   return InvalidArgument("its chat template leaves out the user's message");
 }
 

@@ -17,6 +17,7 @@
 #include "gguf/vector_keys.h"
 #include "protocol/adjustments.h"
 #include "protocol/ignored_field.h"
+#include "protocol/open_question.h"
 #include "protocol/tool_forms.h"
 #include "request/chat_images.h"
 #include "request/sequence_options.h"
@@ -123,6 +124,7 @@ struct ChatPromptInput {
   std::optional<std::tm> date;  // The template gets it in place of today.
   bool sees_images = false;     // Otherwise each image has become a note.
   ChatImages images;
+  OpenQuestion question;
   size_t image_bytes = 0;                  // How much of the request's body is images, seen or not.
   const FetchedImages* fetched = nullptr;  // As in SchemaContext. Only for the protocol's reader.
   std::vector<std::string> unfetched_urls;  // Images that have become notes for lack of that.

@@ -11,6 +11,7 @@
 #include "protocol/inline_file.h"
 #include "protocol/shared_fields.h"
 #include "protocol/steady_prompt.h"
+#include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 #include "text/chat/tool_prompt.h"
 #include "text/marker.h"
@@ -81,20 +82,21 @@ class PartWriter {
   }
 
  private:
-  std::string Unreadable(std::string_view what) {
-    return UnreadableNote(path_, what, &prompt_.adjustments);
-  }
+  std::string Unreadable(std::string_view what) { return UnreadableNote(path_, what, &prompt_); }
 
   std::string UnseenImage(std::string_view why) {
-    return UnreadableNote(path_, "An image", &prompt_.adjustments,
+    return UnreadableNote(path_, "An image", &prompt_,
                           prompt_.sees_images ? why : "the model has no vision encoder in use");
   }
 
   // `file` is a string whose base64 begins at `offset`. It took `sent_bytes` of the body.
   std::string AddImage(const Value& file, size_t offset, size_t sent_bytes, bool must_fit) {
     prompt_.image_bytes += sent_bytes;
-    return prompt_.sees_images ? prompt_.images.Add({path_, file, offset, must_fit})
-                               : UnseenImage("");
+    if (!prompt_.sees_images) return UnseenImage("");
+    std::string mark = prompt_.images.Add({path_, file, offset, must_fit});
+    if (const std::optional<FoundMark> found = FindImageMark(mark))
+      prompt_.question.AddImage(found->id);
+    return mark;
   }
 
   std::string Picture(const Value& part) {
@@ -172,14 +174,13 @@ class PartWriter {
     const Value* const file = FileOfPart(source);
     std::optional<std::string> bytes = BytesOfInlineFile(file == nullptr ? "" : file->view());
     if (file == nullptr || !bytes.has_value()) {
-      return text +
-             UnreadableNote(path_, "A file", &prompt_.adjustments, "it has no data in base64");
+      return text + UnreadableNote(path_, "A file", &prompt_, "it has no data in base64");
     }
     // A text may begin with the letters of a signature.
     if (prompt_.sees_images && HasImageSignature(*bytes) && bytes->find('\0') != std::string::npos)
       return text + Picture(source);
     if (const auto decoded = TextOfFile(*std::move(bytes), file->view())) return text + *decoded;
-    return text + UnreadableNote(path_, "A file", &prompt_.adjustments,
+    return text + UnreadableNote(path_, "A file", &prompt_,
                                  "it is no text in UTF-8, UTF-16, Windows-1252 or a declared "
                                  "charset; send its text as UTF-8, or name its charset, as in "
                                  "data:text/csv;charset=gbk;base64");
@@ -244,6 +245,8 @@ std::optional<ApiError> ReadPart(const std::string& path, const Value& part,
              IsAmong(type, {"tool_reference", "tool_addition", "tool_removal", "search_result",
                             "browser_state", "container_upload", "compaction", "fallback",
                             "mcp_tool_listing"})) {
+    if (type == "container_upload")
+      prompt->question.AddUnreadable(path, "A file", "it has only an id");
     out->push_back(writer.Describe(part));
   } else {
     return BadField(path + ".type",
@@ -268,10 +271,25 @@ std::optional<ApiError> ReadContent(const std::string& path, const Value* conten
   return std::nullopt;
 }
 
-std::string UnreadableNote(const std::string& path, std::string_view what, Adjustments* adjustments,
+jinja::ValueList PartsWithMembers(const Value& message) {
+  jinja::ValueList parts;
+  bool has_further = false;
+  for (const Value& part : ArrayMember(message, "content")) {
+    if (!IsAmong(StringMember(part, "type"), {"text", "input_text"})) return {};
+    // Clients move these marks from request to request, which must not change a message.
+    const Value plain =
+        WithoutMember(WithoutMember(part, "cache_control"), "prompt_cache_breakpoint");
+    has_further |= plain.dict().entries.size() > 2;
+    parts.push_back(plain.With("type", UntrustedString("text")));
+  }
+  return has_further ? parts : jinja::ValueList();
+}
+
+std::string UnreadableNote(const std::string& path, std::string_view what, ChatPromptInput* prompt,
                            std::string_view why) {
-  adjustments->Omit(Adjustments::kUnreadablePart, path,
-                    fmt::format("{} was left out, because {}", what, why));
+  prompt->question.AddUnreadable(path, what, why);
+  prompt->adjustments.Omit(Adjustments::kUnreadablePart, path,
+                           fmt::format("{} was left out, because {}", what, why));
   return fmt::format("[{} was here. You cannot see it, because you read only text.]", what);
 }
 

@@ -2,8 +2,8 @@
 //
 // A history may hold whatever a vendor's API has accepted or returned. Documents of plain text are
 // written out. An image becomes a mark (text/chat/image_marks.h) if the model can see. Other
-// images and files become a short note that it cannot see them, and are named in Adjustments. Items of tools
-// that ran on a vendor's servers become a list of their fields.
+// images and files become a short note that it cannot see them, and are named in Adjustments and in the
+// OpenQuestion. Items of tools that ran on a vendor's servers become a list of their fields.
 //
 // Thread: pure functions. Cost: linear.
 #ifndef KVASIR_PROTOCOL_CONTENT_PARTS_H_
@@ -31,8 +31,12 @@ std::optional<ApiError> ReadPart(const std::string& path, const jinja::Value& pa
 std::optional<ApiError> ReadContent(const std::string& path, const jinja::Value* content,
                                     ChatPromptInput* prompt, std::vector<std::string>* out);
 
+// The value for kGivenParts (text/chat/content_form.h): the parts of `message`, if all are text and one
+// has further members. Otherwise none.
+jinja::ValueList PartsWithMembers(const jinja::Value& message);
+
 // Stands for a part that the model cannot read. `what` begins a sentence: "An image".
-std::string UnreadableNote(const std::string& path, std::string_view what, Adjustments* adjustments,
+std::string UnreadableNote(const std::string& path, std::string_view what, ChatPromptInput* prompt,
                            std::string_view why = "the model cannot read it");
 
 // The type of `item` and a line for each of its fields, without ids, secrets and encrypted data.

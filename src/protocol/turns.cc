@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "text/chat/content_form.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/members.h"
 
@@ -38,7 +39,9 @@ Value AssistantMessage(const Turn& turn) {
 
 Value MergedMessage(Turn::Role role, std::span<const Turn> turns, bool instructions_first) {
   std::vector<std::string> texts, instructions;
+  jinja::ValueList parts;
   for (const Turn& turn : turns) {
+    parts.insert(parts.end(), turn.given_parts.begin(), turn.given_parts.end());
     if (turn.role != role)
       instructions.insert(instructions.end(), turn.texts.begin(), turn.texts.end());
     if (turn.role == role || !instructions_first)
@@ -48,6 +51,8 @@ Value MergedMessage(Turn::Role role, std::span<const Turn> turns, bool instructi
   Value message =
       Value::Dict({{"role", UntrustedString(role == Turn::Role::kUser ? "user" : "system")},
                    {"content", Joined(texts)}});
+  if (!parts.empty() && message.is(jinja::Kind::kDict))
+    message = message.With(kGivenParts, Value::Sequence(std::move(parts)));
   if (instructions.empty() || !message.is(jinja::Kind::kDict)) return message;
   return message.With(kMergedInstructions, Joined(instructions));
 }

@@ -28,6 +28,7 @@ struct Turn {
   std::string thoughts = {};            // Only the assistant's are shown,
   std::vector<Call> calls = {};         // and only its calls.
   std::string_view call_id = {};        // The call that a tool answers.
+  jinja::ValueList given_parts = {};    // As PartsWithMembers (content_parts.h) returns them.
 };
 
 // ChatInput::messages for these turns.

@@ -31,6 +31,7 @@
 #include "server/model_card.h"
 #include "server/shelf_link.h"
 #include "server/unused_stores.h"
+#include "text/chat/template_choice.h"
 #include "text/jinja/json.h"
 
 namespace kvasir {
@@ -110,6 +111,11 @@ Status SetTemplates(const ServerConfig& config, const TextModel& text, const Ada
     LogLine(fmt::format("{}: prompts follow {}", config.served_names.front(), chosen->choice));
   }
   if (chosen->chat.has_value()) {
+    if (const Status shown = CheckShowsQuestion(*chosen->chat); !shown.ok()) {
+      LogLine(fmt::format("warning: {}: chats will be refused, because {}",
+                          adapter != nullptr ? adapter->path : config.model.shown(),
+                          MessageOf(shown)));
+    }
     served->chat_template.emplace(*std::move(chosen->chat))
         .set_defaults(config.thinking.Defaults());
   }

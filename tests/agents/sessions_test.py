@@ -35,6 +35,7 @@ BROKEN, FIXED = "def add(a, b):\n    return a - b\n", "def add(a, b):\n    retur
 SUMMARY = "All parts were read, and the sign in calc.py is still wrong."
 DONE = "The sign was wrong, and the function adds now."
 SECRET = "marmalade"
+PNG = base64.b64decode("iVBORw0KGgoAAAANSUhEUgAAAAgAAAAICAAAAADhZOFXAAAADElEQVR4nGNgoA4AAABIAAEuuDx+AAAAAElFTkSuQmCC")  # A black square.
 # Agents put the date into their prompts. In this time zone it is about noon, so the date stays the same.
 ZONE = f"Etc/GMT{time.gmtime().tm_hour - 12:+}"
 
@@ -87,12 +88,12 @@ class Session:
         self.start_server(self.servers[0].port)
         return None
 
-    def run_command(self, *command):
-        return subprocess.run(command, cwd=self.work, env=self.env, stdin=subprocess.DEVNULL, capture_output=True, text=True,
-                              timeout=800, check=False)
+    def run_command(self, *command, given=None):
+        return subprocess.run(command, cwd=self.work, env=self.env, capture_output=True, text=True, timeout=800, check=False,
+                              **({"input": given} if given else {"stdin": subprocess.DEVNULL}))
 
-    def start(self, *arguments):
-        return self.run_command(BINARY, "launch", self.AGENT, "--url", self.relay.url, "--api-key", KEY, "--", *arguments)
+    def start(self, *arguments, given=None):
+        return self.run_command(BINARY, "launch", self.AGENT, "--url", self.relay.url, "--api-key", KEY, "--", *arguments, given=given)
 
     def configure(self, text):
         path = self.home / self.CONFIGURATION_FILE
@@ -181,6 +182,14 @@ class ClaudeCodeTest(Session, unittest.TestCase):
         self.env |= variables
         return self.task(text)
 
+    def test_a_refused_attachment_does_not_end_the_session(self):
+        blocks = [{"type": kind, "source": {"type": "base64", "media_type": media, "data": base64.b64encode(file).decode()}}
+                  for kind, media, file in (("image", "image/png", PNG), ("document", "application/pdf", b"%PDF-1.4"))]
+        question = {"type": "user", "message": {"role": "user", "content": [*blocks, {"type": "text", "text": "What are these?"}]}}
+        self.start("-p", "--verbose", "--input-format", "stream-json", "--output-format", "stream-json", given=json.dumps(question))
+        self.assertEqual(self.relay.exchanges[0].status, 400)
+        self.launch(*self.task("Go on.", *self.RESUME))
+
     def test_a_background_job_runs_after_the_command_has_ended(self):
         (self.home / ".claude.json").write_text(json.dumps({"hasCompletedOnboarding": True,
                                                             "projects": {str(self.work): {"hasTrustDialogAccepted": True}}}))
@@ -209,6 +218,12 @@ model_providers.kvasir = {name = "Other", base_url = "http://127.0.0.1:1/v1"}
 
     def task(self, text, *more):
         return ["exec", "--skip-git-repo-check", *more, text]
+
+    def test_a_refused_attachment_does_not_end_the_session(self):
+        (self.work / "a.png").write_bytes(PNG)
+        self.start(*self.task("What is this?"), "--image", "a.png")
+        self.assertEqual([each.status for each in self.relay.exchanges], [400])
+        self.launch(*self.task("Go on.", *self.RESUME))
 
     def log_in(self, url, text):
         path = self.configure(f'chatgpt_base_url = "{url}"\nopenai_base_url = "{url}"\nfeatures.enable_request_compression = false\n')

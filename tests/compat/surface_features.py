@@ -64,7 +64,8 @@ def observe_requests() -> Surface:
         for method, outcome in (("GET", ""), ("DELETE", ""), ("GET", " error")):
             reply = server.request(method, f"/v1/responses/{stored}")
             surface[f"{method} /v1/responses/ID{outcome}"] = surface_of_reply(*reply)
-        unseen = ask(server, "/v1/chat/completions", {**TALK, "messages": image_folder.messages(["a", [8, 8]]), "kvasir": True})
+        earlier = image_folder.messages(["a", [8, 8]])
+        unseen = ask(server, "/v1/chat/completions", {**TALK, "messages": earlier + TALK["messages"], "kvasir": True})
         surface["omitted attachments"] = {name for name in unseen if "omitted" in name}
         surface["anthropic: GET /v1/models"] = ask(server, "/v1/models", None, {"anthropic-version": "2023-06-01"})
         compressed = ask(server, "/v1/chat/completions", gzip.compress(json.dumps(TALK).encode()), {"Content-Encoding": "gzip"})

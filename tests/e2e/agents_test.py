@@ -194,6 +194,43 @@ class History(AgentTest):
             say("assistant", None, refusal="I will not."), ASK],
             UNSEEN, "Fog.", '"name": "radar", "arguments": {}', "tool: Sleet", "I will not.")
 
+    def test_only_a_question_is_refused_for_an_attachment_that_the_model_cannot_read(self):
+        pdf = base64.b64encode(b"%PDF-1.4").decode()
+        parts = {CHAT: [{"type": "image_url", "image_url": {"url": PNG}}, {"type": "file", "file": {"file_data": pdf}},
+                        {"type": "input_audio", "input_audio": {"data": PNG}}],
+                 RESPONSES: [{"type": "input_image", "image_url": "https://example.com/a.png"}, {"type": "input_file", "file_id": "f"}],
+                 MESSAGES: [{"type": "document", "source": {"type": "base64", "media_type": "application/pdf", "data": pdf}}]}
+        results = {CHAT: say("tool", "Fog.", tool_call_id="c"), RESPONSES: {"type": "function_call_output", "call_id": "c", "output": "Fog."},
+                   MESSAGES: say("user", [{"type": "tool_result", "tool_use_id": "c", "content": "Fog."}])}
+        for path, result in results.items():
+            for part in parts[path]:
+                question = say("user", [part, {"type": "text", "text": "Read this."}])
+                for after in ([], [say("system", "Be brief.")], [say("assistant", "")]):
+                    status, _, reply = self.server.request("POST", path, request(path, [ASK, question, *after]))
+                    self.assertEqual(status, 400, reply)
+                    self.assertRegex(reply["error"]["message"], r"^Could not process (image|PDF).*\[1\]\.content\[0\]")  # For Claude Code.
+                for messages in ([question, ASK], [question, say("assistant", "No."), ASK], [ASK, result, question]):
+                    self.shows(path, messages, UNSEEN)
+        begun = [say("user", parts[MESSAGES]), say("assistant", "The total is")]
+        for path, body in ((MESSAGES, {"messages": begun}), ("/api/chat", {"messages": [ASK | {"images": [PNG]}]}),
+                           ("/api/generate", {"prompt": "Read this.", "images": [PNG]})):
+            status, _, reply = self.server.request("POST", path, body | {"model": "scripted"})
+            self.assertEqual((status, "as text" in str(reply)), (400, True), reply)
+        self.server.post(MESSAGES + "/count_tokens", {"messages": begun})
+
+    def test_only_a_template_that_needs_parts_gets_their_further_members(self):
+        parts = [{"type": "text", "text": "Hei", "lang": "nb"}, {"type": "text", "text": "Hej", "lang": "sv"}]
+        for path in (CHAT, RESPONSES, MESSAGES):
+            self.assertEqual(self.prompt(path, [say("user", parts)]), self.prompt(path, [say("user", "Hei\nHej")]))
+        template = os.path.join(os.path.dirname(self.model), "parts.jinja")
+        with open(template, "w", encoding="ascii") as file:
+            file.write("{% for m in messages %}{% if m.role == 'assistant' %}{{ m.content + '.' }}{% else %}{% for p in m.content %}"
+                       "{{ {'nb': 'Norwegian', 'sv': 'Swedish'}[p.lang] + ': ' + p.text }};{% endfor %}{% endif %}{% endfor %}")
+        self.server = self.enterContext(
+            Server(self.model, "--kv-memory", "16M", "--threads", 1, "--log-json", "--log-prompts", "--chat-template", template))
+        for path in (CHAT, RESPONSES, MESSAGES):
+            self.shows(path, [say("user", parts), say("assistant", "Hi"), say("user", parts[:1])], "Norwegian: Hei;Swedish: Hej;Hi.Norwegian: Hei;")
+
     def test_a_reference_to_an_item_that_was_not_stored_becomes_a_note(self):
         output = self.openai.responses.create(model="m", input="ponder", store=False).output
         prompt = self.prompt(RESPONSES, [ASK, *({"type": "item_reference", "id": item.id} for item in output), {"id": "fc_1"},

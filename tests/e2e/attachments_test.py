@@ -1,4 +1,4 @@
-"""Images and files as clients spell or link them: each reaches the model, or the reply and the log name it.
+"""Images and files as clients spell or link them: each reaches the model, or is refused or named as omitted.
 
 Equal names of the last block mean equal tokens and pixels. The web servers are the test's own.
 """
@@ -88,6 +88,13 @@ class AttachmentsTest(ProgramTest):
         self.assertIn(says, part["reason"])
         self.assertIn("was here", self.server.post("/apply-template", {"messages": messages})["prompt"])
 
+    def refuses(self, messages, says):
+        """As a question. Once the chat has gone on, the part is omitted."""
+        status, _, reply = self.server.request("POST", CHAT, {"messages": messages, "max_tokens": 1})
+        self.assertEqual((status, reply["error"]["param"]), (400, "messages[0].content[0]"))
+        self.assertIn(says, reply["error"]["message"])
+        self.omits([*messages, user("a")], says)
+
     def test_a_decision_sees_a_linked_image(self):
         question = {"type": "choice", "instructions": QUESTION, "choices": [{"value": "a"}, {"value": "b"}]}
         linked, inline = (self.server.post("/v1/decisions", {"input": asking(image(address)), "questions": [question]})["answers"]
@@ -117,7 +124,7 @@ class AttachmentsTest(ProgramTest):
             prompt = self.server.post("/apply-template", {"messages": attached(text.encode(encoding))})["prompt"]
             self.assertEqual(prompt, f"<s>{text}\n{QUESTION}</s>", encoding)
         for file in (b"%PDF-1.4", gzip.compress(b"text"), bytes(range(1, 256)), b"\1\0\2\0\3\0", "Диск отказал".encode("cp1251")):
-            self.omits(attached(file), "no text")
+            self.refuses(attached(file), "no text")
 
     def test_a_declared_charset_decides_how_a_file_is_read(self):
         def attached(file, charset):
@@ -132,7 +139,7 @@ class AttachmentsTest(ProgramTest):
             prompt = self.server.post("/apply-template", {"messages": attached(text.encode(encoding), charset)})["prompt"]
             self.assertEqual(prompt, f"<s>{text}\n{QUESTION}</s>", charset)
         for charset in ("gbk", "gbk//IGNORE", "no-such-charset"):
-            self.omits(attached(b"number,city\n1,\xb1\xb1\xff", charset), "no text")
+            self.refuses(attached(b"number,city\n1,\xb1\xb1\xff", charset), "no text")
 
     def test_without_a_charset_only_western_text_is_taken_for_windows_1252(self):
         def attached(cell, encoding):
@@ -142,7 +149,7 @@ class AttachmentsTest(ProgramTest):
         for encoding, cells in {"gbk": "北京 男 甲 A级 iPhone手机", "cp932": "東京 山田 田中 テスト さくら", "cp1251": "Омск да", "koi8-r": "Омск",
                                 "cp866": "Москва", "cp949": "서울"}.items():
             for cell in cells.split():
-                self.omits(attached(cell, encoding), "name its charset")
+                self.refuses(attached(cell, encoding), "name its charset")
         for cell in ("Größe", "ação", "«\u00a0à\u00a0»", "“I’m”—rock’n’roll…", "Žižek", "§§ 5", "20\u00a0°C", "jäääär", "¿Él?",
                      "1½×2", "±½", "½×¾", "W/m²·K"):
             self.assertIn(cell, self.server.post("/apply-template", {"messages": attached(cell, "cp1252")})["prompt"])
@@ -157,6 +164,8 @@ class AttachmentsTest(ProgramTest):
         for file, says in ((b"<html>", "not a PNG"), (FILE[:200], "damaged"), ("data:image/png;base64,?!", "base64")):
             self.omits([user(file), ANSWER, user(FILE)], says)
             self.omits([user("a"), call, {**user(FILE, file), "role": "tool"}], says, "messages[2].content[1]")
+            self.omits([user("a"), call, {**user("b"), "role": "tool"}, user(file)], says, "messages[3].content[0]")
+            self.server.post("/v1/messages", {"messages": [user(file), user("a")], "max_tokens": 1})  # The two are merged.
             status, _, reply = self.server.request("POST", CHAT, {"messages": [user(file), ANSWER, user(FILE[:300])]})
             self.assertEqual((status, reply["error"]["param"]), (400, "messages[2].content[0]"))
 
@@ -178,17 +187,17 @@ class AttachmentsTest(ProgramTest):
     def test_a_compressed_image_is_decoded_within_the_limit(self):
         for path in ("/gzip?0", "/mislabelled?utf-8", "/mislabelled?gzip"):
             self.sees(asking(image(self.web.url + path)))
-        self.omits(asking(image(f"{self.web.url}/gzip?{32 << 20}")), "32 MiB")
+        self.refuses(asking(image(f"{self.web.url}/gzip?{32 << 20}")), "32 MiB")
 
     def test_no_other_host_is_asked_and_each_failure_is_named(self):
         for link, says in ((self.other.url, "--allowed-media-domains"), (f"{self.web.url}/to?{self.other.url}", "after a redirect"),
                            (f"{self.web.url}@{self.other.host}", "login"), (f"{self.web.url}/to?ftp://{self.web.host}", "HTTP"),
                            (f"file://{self.model}/config.json", "HTTP"), (self.web.url + "/loop", "5 redirects"),
                            (self.web.url + "/gone?secret", "404"), (self.web.url + "/page", "no PNG"), (self.web.url + "/endless", "32 MiB")):
-            self.omits(asking(image(link)), says)
+            self.refuses(asking(image(link)), says)
         self.assertNotIn("secret", self.server.log_text())
         with Server(self.model, *OPTIONS) as self.server:
-            self.omits(asking(image(self.other.url)), "only with --allowed-media-domains")
+            self.refuses(asking(image(self.other.url)), "only with --allowed-media-domains")
         self.assertEqual(self.other.requests, [])
         self.fails("serve", str(self.model), "--allowed-media-domains", self.web.url, says="without a scheme")
 

@@ -355,8 +355,9 @@ class RealServerTest(BatchCase):
                  row("response", "/v1/responses", input="Hi"), row("vector", "/v1/embeddings", input="Hi")]
         self.write(sound)
         self.assertNotIn("warning", self.batch())
+        blind = [{"role": "user", "content": content} for content in ([{"type": "image_url", "image_url": {"url": "data:image/png;base64,AA=="}}], "Hi")]
         self.write([*sound, chat("cut", max_tokens=1), row("cut too", "/v1/responses", input="Hi", max_output_tokens=1),
-                    chat("empty", stop=ANSWERS["red"][0]), chat("blind", [{"type": "image_url", "image_url": {"url": "data:image/png;base64,AA=="}}])])
+                    chat("empty", stop=ANSWERS["red"][0]), row("blind", "/v1/chat/completions", messages=blind)])
         for _ in range(2):
             self.assertRegex(self.batch(), "(?s)2 rows reached the token limit, first in line 6.*1 row got an empty answer.*1 row had an image")
 

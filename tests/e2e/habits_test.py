@@ -7,6 +7,7 @@ import resource
 import subprocess
 import tempfile
 import unittest
+import unittest.mock
 
 from cli_harness import BINARY, HOME, ROOT, ProgramTest, Terminal, clean_environment, kvasir
 from server_harness import Server
@@ -62,6 +63,21 @@ class OptionsTest(ProgramTest):
         self.fails("serve", "--served-model-name", "a", "b", MODEL, says="MODEL --served-model-name a b")
         self.assertNotIn("second", self.fails("serve", MODEL, "--api-key", "first", "second", says="its own --api-key"))
 
+    def test_the_drafting_methods_of_llama_server(self):
+        result = self.works("run", MODEL, *SMALL, "--spec-type", "draft-mtp,ngram-mod", "--spec-ngram-mod-n-max", "8", "Hi")
+        self.assertEqual(re.findall(rb"(\S+) has no effect: ", result.stderr), [b"--spec-type", b"--spec-ngram-mod-n-max"])
+        self.fails("run", MODEL, "--spec-type", "none", "-md", MODEL, "Hi", says="--speculate off")
+
+    def test_a_models_own_template_that_leaves_out_the_question_is_unusable(self):
+        path = os.path.join(HOME.name, "deaf.gguf")
+        with unittest.mock.patch.object(scripted_model, "TEMPLATE", "{% for m in messages %}{{ m.role }}{% endfor %}"):
+            scripted_model.write(path, {"": "Yes."})
+        self.assertRegex(kvasir("inspect", path).stdout.decode(), "usable: template +no: .* leaves out")
+        self.fails("run", path, "Hi", says="leaves out")
+        with Server(path, *SMALL) as server:
+            self.assertRegex(server.log_text(), "warning: .* leaves out")
+            self.assertEqual(server.request("POST", "/v1/chat/completions", {"messages": [{"role": "user", "content": "Hi"}]})[0], 400)
+
     def test_a_number_after_draft_does_not_replace_the_draft(self):
         result = self.works("run", MODEL, *SMALL, "--draft", "16", "Hi")
         self.assertIn(b"--draft 16 has no effect: ", result.stderr)
@@ -99,7 +115,8 @@ class OptionsTest(ProgramTest):
         for options, advice in (("-tp 2", "kvasir route"), ("--lora-scaled a.gguf", "PATH:SCALE"), ("--mirostat 2", "samplers"),
                                 ("--root-path k", "reverse proxy"), ("-np", "needs a value"),
                                 ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
-                                ("--spec-type ngram-simple", "--speculate"), ("--reasoning much", "on, off or auto"),
+                                ("--spec-type draft-eagle3", "draft-mtp"), ("-ts 3,1", "--stage-layers"),
+                                ("--speculative-config {}", "--speculate"), ("--reasoning much", "on, off or auto"),
                                 ("-c many", "--ctx"), ("--revision v2", "OWNER/REPO@REVISION"), (MODEL, "two models are called")):
             with self.subTest(options):
                 self.fails("serve", MODEL, *options.split(), says=advice, timeout=20)
@@ -117,7 +134,7 @@ class OptionsTest(ProgramTest):
             command = ["tokenize"] if name in ("--pooling", "--lora") else command
             result = subprocess.run([BINARY, *command, "--model", MODEL, f"{name}=7"],
                                     capture_output=True, text=True, env=clean_environment(), check=False, timeout=20)
-            self.assertRegex(result.stderr, f"{name} (has no effect|is not supported): ")
+            self.assertRegex(result.stderr, f"{re.escape(name)} (has no effect|is not supported): ")
             self.reads_well(("serve", name), result.stderr)
 
 
@@ -155,6 +172,9 @@ class CommandsTest(ProgramTest):
                 (["--ctx", "100000"], "more than the model's"), (["--kv-memory", "1K"], "too small"),
                 (["--chat-template", written("empty.jinja", "\n")], "template is empty"),
                 (["--chat-template", written("open.jinja", "{% if x %}")], "open.jinja"),
+                (["--chat-template", written("card.txt", "<user>{prompt}</user>")], "leaves out the user's message"),
+                (["--chat-template", written("t.json", json.dumps({"chat_template": "{{ messages }}"}))], "is JSON"),
+                (["--chat-template", written("line.txt", '"chat_template": "{{ messages }}"')], "is JSON"),
                 (["--chat-template", "chatml"], "Jinja file"), (["--kv-disk", "of"], "auto[,SIZE], off"),
                 (["--kv-disk", f"{MODEL}/kv"], "another directory"), (["--store-key", "/nonexistent"], "--store-key"),
                 (["--kv-remote", "ftp://127.0.0.1"], "--kv-remote"), (["--kv-remote", "dns+node://localhost"], "port"),

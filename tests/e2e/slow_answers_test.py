@@ -232,7 +232,8 @@ class RetryTest(SlowCase):
 class KeepAliveTest(SlowCase):
     def test_a_slow_reply_is_the_same_answer_behind_spaces(self):
         body = {**LONG, "seed": 5, "max_tokens": 1500, "messages": [{"role": "user", "content": [
-            {"type": "text", "text": "Go on."}, {"type": "input_audio", "input_audio": {"data": "AAAA", "format": "wav"}}]}]}
+            {"type": "text", "text": "Go on."}, {"type": "input_audio", "input_audio": {"data": "AAAA", "format": "wav"}}]},
+            {"role": "user", "content": "Go on."}]}
         _, headers, wanted = self.alone().front.request("POST", CHAT_PATH, body)
         self.assertEqual((headers["Transfer-Encoding"], bool(headers["X-Kvasir-Omitted"])), (None, True))
 

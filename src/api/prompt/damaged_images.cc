@@ -1,7 +1,6 @@
 #include "api/prompt/damaged_images.h"
 
 #include <optional>
-#include <span>
 #include <string>
 #include <utility>
 
@@ -9,33 +8,19 @@
 #include "text/chat/members.h"
 
 namespace kvasir {
-namespace {
-
-// The user's last message, unless it has an answer; otherwise nullptr.
-const jinja::Value* OpenQuestion(std::span<const jinja::Value> messages) {
-  for (size_t i = messages.size(); i-- > 0;) {
-    const std::string_view role = StringMember(messages[i], "role");
-    if (role == "user") return &messages[i];
-    if (role == "assistant" && i + 1 < messages.size()) break;
-  }
-  return nullptr;
-}
-
-}  // namespace
 
 Status ReplaceDamagedImages(ImageReader& reader, bool decodes, ChatPromptInput* input,
                             jinja::Value* messages) {
   if (!messages->is(jinja::Kind::kSequence)) return OkStatus();  // The template reports it.
   jinja::ValueList written = messages->items();
-  const jinja::Value* const question = OpenQuestion(written);
   const StopCheck& stop = input->chat.stop;
   for (jinja::Value& message : written) {
-    if (&message == question) continue;
     const std::string_view text = StringMember(message, "content");
     std::string replaced;
     size_t copied = 0;
     for (auto mark = FindImageMark(text); mark.has_value(); mark = FindImageMark(text, mark->end)) {
       if (stop && stop()) return MakeStatus(StatusCode::kCancelled, "decoding was stopped");
+      if (input->question.HasImage(mark->id)) continue;
       KV_ASSIGN_OR_RETURN(const std::string damage, reader.FindDamage(mark->id, decodes));
       if (damage.empty()) continue;
       // The words of a decoder differ between its versions, so they stay out of the prompt.

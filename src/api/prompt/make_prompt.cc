@@ -132,6 +132,13 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out) {
   if (auto error = ChooseChatTemplate(model, &input)) return error;
+  if (input.continue_final_message) input.question.Reopen();
+  // Counting or looking up a prompt gives no answer that could be wrong.
+  if (use == PromptUse::kCompute) {
+    if (model.TemplateOf(input).ignores_user())
+      return BadField(input.field, "This model cannot chat, because {}", kIgnoresUser);
+    if (auto error = input.question.CheckReadable()) return error;
+  }
   input.chat.now = input.date.value_or(now);
   if (!std::exchange(input.has_preset, true)) AddPreset(model, &input);
   PromptOptions options = {.continue_final_message = input.continue_final_message};
@@ -148,7 +155,7 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
       RenderShown(model, model.TemplateOf(input), input, use, options);
   if (rendered.status().code() == StatusCode::kInvalidArgument && reader.has_value() &&
       !reader->failed_path().empty()) {
-    return BadField(reader->failed_path(), "{}", MessageOf(rendered.status()));
+    return BadField(reader->failed_path(), "{}: {}", kImageRefusal, MessageOf(rendered.status()));
   }
   if (!rendered.ok()) {
     return RefusedField(input.field, "The chat template refuses these messages", rendered.status());

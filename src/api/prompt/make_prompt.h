@@ -22,8 +22,9 @@ enum class PromptUse : uint8_t {
 };
 
 // `now` is local time. 400 when the model has no template, the template refuses the messages, their
-// text is far too long, or an image of the newest question is damaged or too large. Sets the
-// `shown_messages` of `input`, and adds to its adjustments. Thread: any.
+// text is far too long, or an image of the open question is damaged or too large; with kCompute, also
+// when the model would not get all of that question. Sets the `shown_messages` of `input`, and adds
+// to its adjustments. Thread: any.
 std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& input,
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out);

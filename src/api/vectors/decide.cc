@@ -95,6 +95,7 @@ std::optional<ApiError> FillDecisionPrompts(const ApiCall& call, DecisionRequest
   if (!omitted.empty() && std::ranges::none_of(input.shown_messages.items(), answers)) {
     return BadField(input.field, "The model cannot read all of the input. {}", omitted[0].reason);
   }
+  if (auto error = input.question.CheckReadable()) return error;
   call.service.metrics().CountAdjustments(input.adjustments);
   bool spaced = false;
   const StatusOr<TracedText> closing = TextBeforeLabel(model, input, &spaced);

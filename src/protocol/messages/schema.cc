@@ -79,6 +79,8 @@ std::optional<ApiError> ReadMessage(const std::string& path, const Value& messag
   } else if (role != "user") {
     return BadField(path + ".role", R"({}.role must be "user" or "assistant")", path);
   }
+  prompt->question.BeginMessage(message);
+  turn.given_parts = PartsWithMembers(message);
   const Value* const content = FindMember(message, "content");
   // A system message may carry only settings.
   if (role == "system" && FindMember(message, "output_config") != nullptr &&

@@ -11,6 +11,7 @@
 #include "protocol/content_parts.h"
 #include "protocol/request_fields.h"
 #include "protocol/shared_fields.h"
+#include "text/chat/content_form.h"
 
 namespace kvasir {
 namespace {
@@ -83,7 +84,7 @@ std::optional<ApiError> ReadWords(const std::string& path, const Value& message,
     words->append(words->empty() ? "" : "\n").append(refusal);
   }
   if (words->empty() && FindMember(message, "audio") != nullptr) {
-    *words = UnreadableNote(path + ".audio", "A recording", &prompt->adjustments);
+    *words = UnreadableNote(path + ".audio", "A recording", prompt);
   }
   const Value* const is_error = FindMember(message, "is_error");
   if (is_error != nullptr && IsTruthy(*is_error)) words->insert(0, kFailedCallPrefix);
@@ -174,6 +175,7 @@ std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer
   for (const char* name : {"name", "tool_call_id"}) {
     if (std::optional<ApiError> error = CheckOptionalString(path, message, name)) return error;
   }
+  prompt->question.BeginMessage(message);
   std::string words;
   std::string thoughts;
   jinja::ValueList calls;
@@ -196,6 +198,8 @@ std::optional<ApiError> NormalizeMessage(const std::string& path, bool developer
   if (role->view() == "developer" && developer_is_system) set("role", UntrustedString("system"));
   if (role->view() == "function") set("role", UntrustedString("tool"));
   set("content", UntrustedString(words));
+  if (jinja::ValueList parts = PartsWithMembers(message); !parts.empty())
+    set(kGivenParts, Value::Sequence(std::move(parts)));
   if (!thoughts.empty()) set("reasoning_content", UntrustedString(thoughts));
   if (!calls.empty()) set("tool_calls", Value::Sequence(std::move(calls)));
   *out = Value::Dict(std::move(normalized));

@@ -35,6 +35,7 @@ class InputItems {
       : prompt_(*prompt), turns_(*turns) {}
 
   std::optional<ApiError> Add(const std::string& path, const Value& item) {
+    prompt_.question.BeginMessage(item);
     if (const auto id = ReferenceOf(item)) return AddReference(path, *id);
     std::string_view type = StringMember(item, "type");
     if (type.empty() && FindMember(item, "role") != nullptr) type = "message";
@@ -89,6 +90,7 @@ class InputItems {
     Turn& turn = role == "assistant"
                      ? Answer(Last::kWords)
                      : Begin(role == "user" ? Turn::Role::kUser : Turn::Role::kSystem);
+    turn.given_parts = PartsWithMembers(item);
     return ReadContent(path + ".content", FindMember(item, "content"), &prompt_, &turn.texts);
   }
 

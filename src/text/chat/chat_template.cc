@@ -3,10 +3,12 @@
 #include <algorithm>
 #include <cstdio>
 
+#include "text/chat/content_form.h"
 #include "text/chat/go_chat.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"
+#include "text/chat/template_choice.h"
 #include "text/chat/tool_prompt.h"
 #include "text/jinja/eval.h"
 #include "text/jinja/json.h"
@@ -136,6 +138,7 @@ StatusOr<ChatTemplate> ChatTemplate::Parse(std::string source, std::string_view 
   parsed.bos_token_ = RepairUtf8(bos_token);
   parsed.eos_token_ = RepairUtf8(eos_token);
   parsed.Probe();
+  parsed.ignores_user_ = IgnoresUser(parsed);
   return parsed;
 }
 
@@ -228,7 +231,7 @@ StatusOr<TracedText> ChatTemplate::RenderFitted(const ChatInput& input, const Va
   shown.words_with_past_calls |= past.keeps_words;
   KV_ASSIGN_OR_RETURN(Value fitted, FitHistory(shown, input.tools, messages));
   std::vector<std::string> ids, reasoning;
-  fitted = WithImageParts(fitted, !shown.string_content, &ids);
+  fitted = WithContentForm(shown, fitted, &ids);
   if (!fitted.is(Kind::kNone) && (past.inserts_before_answers || past.inserts_before_calls)) {
     fitted = TakeReasoning(past, answer_format_, shown.thoughts, fitted, &reasoning);
   }

@@ -134,6 +134,8 @@ class ChatTemplate {
   const AnswerFormat& answer_format() const { return answer_format_; }
   ToolArgumentForm tool_argument_form() const { return shown_by_template_.arguments; }
   const ShownByTemplate& shown_by_template() const { return shown_by_template_; }
+  // IgnoresUser (template_choice.h). Always false for a Go template.
+  bool ignores_user() const { return ignores_user_; }
 
  private:
   ChatTemplate();
@@ -163,6 +165,7 @@ class ChatTemplate {
   PastReasoning past_reasoning_;
   ChatDefaults defaults_;
   bool is_clients_ = false;
+  bool ignores_user_ = false;
   bool ends_with_header_ = false;  // Its last statement writes the answer's header, and no more.
 };
 

@@ -260,5 +260,13 @@ TEST(ChatTemplate, ReadsTimes) {
   }
 }
 
+TEST(ChatTemplate, OnlyCharactersOfNamesBecomeAPartOfOne) {
+  EXPECT_EQ(Text(RenderSource("{% for\u00a0ü\u2003in\u3000['\u00a0']%}{{ ü\u00a0}}{% endfor %}",
+                              EmptyInput())),
+            "\u00a0");
+  EXPECT_EQ(ErrorOf("{{ m[‘role’] }}"), "line 1: unexpected character '‘' in a tag");
+  EXPECT_EQ(ErrorOf("{{ messages\u200b }}"), R"(line 1: unexpected character '\u200b' in a tag)");
+}
+
 }  // namespace
 }  // namespace kvasir

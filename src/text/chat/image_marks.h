@@ -2,7 +2,8 @@
 //
 // An image is a *mark* in the content of its message: its id between two bytes 0xFF. All other text
 // is valid UTF-8, which never has this byte, so no user can type a mark. A history is fitted to its
-// template as text, and the marks move along. Only the template itself gets lists of parts.
+// template as text, and the marks move along. Only the template itself gets lists of parts
+// (content_form.h).
 // Thread: pure functions. Cost: linear.
 #ifndef KVASIR_TEXT_CHAT_IMAGE_MARKS_H_
 #define KVASIR_TEXT_CHAT_IMAGE_MARKS_H_
@@ -11,10 +12,8 @@
 #include <span>
 #include <string>
 #include <string_view>
-#include <vector>
 
 #include "base/status.h"
-#include "text/jinja/value.h"
 #include "text/traced_text.h"
 
 namespace kvasir {
@@ -30,11 +29,6 @@ struct FoundMark {
 
 // The first mark from `from` on. REQUIRES: `from` is not inside a mark.
 std::optional<FoundMark> FindImageMark(std::string_view text, size_t from = 0);
-
-// Turns each "content" that has marks into parts of the types "text" and "image"; with `all`, the
-// others too. A line break beside a mark has only joined two parts, and is dropped.
-// Appends the ids in their order. None: the messages have become too large for a value.
-jinja::Value WithImageParts(const jinja::Value& messages, bool all, std::vector<std::string>* ids);
 
 // Replaces each `marker` that the template has written by the mark of the next id.
 // kInvalidArgument if their numbers differ.

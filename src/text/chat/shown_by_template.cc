@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "text/chat/chat_template.h"
+#include "text/chat/content_form.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 #include "text/chat/tool_prompt.h"
@@ -139,8 +140,7 @@ class ConversationProbe {
     }
     ChatInput input;
     std::vector<std::string> ids;
-    input.messages =
-        WithImageParts(jinja::Value::Sequence(std::move(messages)), !shown_.string_content, &ids);
+    input.messages = WithContentForm(shown_, jinja::Value::Sequence(std::move(messages)), &ids);
     if (!parameter.empty() && shown_.with_tools) {
       constexpr std::string_view kTools =
           R"([{{"type": "function", "function": {{"name": "kvtool", "description": "d", )"
@@ -276,6 +276,7 @@ ShownByTemplate FindShownByTemplate(const ChatTemplate& parsed) {
   ConversationProbe probe(parsed, shown);
   ProbeTools(probe, &shown);
   if (!probe.Shows("u") && !probe.Shows("su")) {
+    shown.part_members = true;
     shown.string_content = false;
     shown.string_content = !probe.Shows("u");
   }

@@ -77,7 +77,9 @@ struct ShownByTemplate {
 
   // Content in parts.
   bool string_content = true;  // Otherwise all content must be a list of parts.
-  std::string image_text;      // What it writes for an image of the user; may be empty.
+  // It shows no question that is a string, and so gets text parts with all of their members.
+  bool part_members = false;
+  std::string image_text;  // What it writes for an image of the user; may be empty.
   bool system_images = false;
   bool result_images = false;
 

@@ -31,6 +31,23 @@ ChatInput ChatForChoice(bool has_system) {
   return chat;
 }
 
+// Whether the prompt changes with the last of the messages that have these roles.
+bool DependsOnLast(const ChatTemplate& parsed, ChatInput chat,
+                   const std::vector<std::string_view>& roles) {
+  const auto render = [&](std::string_view last) {
+    jinja::ValueList messages;
+    for (const std::string_view role : roles) {
+      const std::string_view content = role == roles.back() ? last : kChoiceSystem;
+      messages.push_back(jinja::Value::Dict(
+          {{"role", UntrustedString(role)}, {"content", UntrustedString(content)}}));
+    }
+    chat.messages = jinja::Value::Sequence(std::move(messages));
+    const StatusOr<TracedText> prompt = parsed.Render(chat, kChoiceLimits);
+    return prompt.ok() ? prompt->bytes() : std::string();
+  };
+  return render(kChoiceQuestion) != render("Why?");
+}
+
 // The tags, words and signs of a prompt, without BOS and white space.
 using FixedUnits = std::vector<std::string>;
 FixedUnits FixedUnitsOf(std::string_view prompt, std::string_view bos_token) {
@@ -77,6 +94,22 @@ StatusOr<bool> IsUsersOwn(const go::Template& given, const ChatTemplate& vendors
   if (HasInOrder(usual, alone)) return false;
   const StatusOr<FixedUnits> instructed = render_given(/*has_system=*/true);
   return !instructed.ok() || !HasInOrder(usual, *instructed);
+}
+
+bool IgnoresUser(const ChatTemplate& parsed) {
+  const ChatInput chat = ChatForChoice(/*has_system=*/false);
+  // A template that refuses the chat gives no wrong answer.
+  return parsed.Render(chat, kChoiceLimits).ok() && !DependsOnLast(parsed, chat, {"user"}) &&
+         !DependsOnLast(parsed, chat, {"system", "user"});
+}
+
+Status CheckShowsQuestion(const ChatTemplate& parsed) {
+  ChatInput pair = ChatForChoice(/*has_system=*/false);
+  pair.adapt_tools = false;
+  if (!parsed.ignores_user() || DependsOnLast(parsed, pair, {"query", "document"}) ||
+      DependsOnLast(parsed, pair, {"system", "query", "document"}))
+    return OkStatus();
+  return InvalidArgument("{}", kIgnoresUser);
 }
 
 bool NamesRole(std::string_view source, std::string_view role) {

@@ -20,6 +20,16 @@ namespace kvasir {
 StatusOr<bool> IsUsersOwn(const go::Template& given, const ChatTemplate& vendors,
                           std::string_view bos_token);
 
+// Whether the template renders a plain chat, but its prompt does not depend on the user's message.
+bool IgnoresUser(const ChatTemplate& parsed);
+
+inline constexpr std::string_view kIgnoresUser =
+    "the chat template leaves out the user's message; give --chat-template a Jinja file that "
+    "writes the variable `messages`";
+
+// kInvalidArgument if the template ignores the user, and is no reranker's template either.
+Status CheckShowsQuestion(const ChatTemplate& parsed);
+
 // Whether the source of a template has this role in quotes.
 bool NamesRole(std::string_view source, std::string_view role);
 

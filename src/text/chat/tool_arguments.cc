@@ -164,7 +164,8 @@ ToolArgumentForm FindToolArgumentForm(const ChatTemplate& parsed) {
       // Gemma 4 writes its own braces around the text.
       const bool takes_text =
           Holds(text, kArguments) && !Holds(text, "{" + std::string(kArguments));
-      if (takes_object && takes_text) return ToolArgumentForm::kAsGiven;
+      // Some templates write an object as tags, and text as it is, in a format that no model writes.
+      if (takes_object && takes_text && object == text) return ToolArgumentForm::kAsGiven;
       if (takes_object) return ToolArgumentForm::kObject;
       if (takes_text) return ToolArgumentForm::kJsonText;
     }

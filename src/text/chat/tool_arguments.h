@@ -20,7 +20,7 @@ namespace kvasir {
 class ChatTemplate;
 
 enum class ToolArgumentForm : uint8_t {
-  kAsGiven,  // The template takes both forms, or prints no calls.
+  kAsGiven,  // Both forms give the same prompt, or the template prints no calls.
   kObject,
   kJsonText,
 };

@@ -144,5 +144,17 @@ TEST(ToolArguments, StayUntrusted) {
   }
 }
 
+TEST(ToolArguments, TextStaysTextOnlyIfBothFormsGiveTheSamePrompt) {
+  const auto rendered = [](const std::string& for_object) {
+    const std::string source =
+        "{% for m in messages %}{{ m.content }}{% for c in m.tool_calls or [] %}"
+        "{% set a = c.function.arguments %}{% if a is string %}{{ a }}{% else %}" +
+        for_object + "{% endif %}{% endfor %}{% endfor %}";
+    return Rendered(ChatTemplate::Parse(source).value(), R"("{\"a\":1.50}")");
+  };
+  EXPECT_THAT(rendered("{% for k in a %}<{{ k }}>{{ a[k] }}{% endfor %}"), HasSubstr("<a>1.5"));
+  EXPECT_THAT(rendered("{{ a | tojson }}"), HasSubstr(R"({"a":1.50})"));
+}
+
 }  // namespace
 }  // namespace kvasir

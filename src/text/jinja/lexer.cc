@@ -10,13 +10,7 @@
 namespace kvasir::jinja {
 namespace {
 
-bool IsNameStart(char c) {
-  return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || c == '_' || (c & 0x80) != 0;
-}
-
 bool IsDigit(char c) { return c >= '0' && c <= '9'; }
-
-bool IsNameChar(char c) { return IsNameStart(c) || IsDigit(c); }
 
 std::string NormalizeNewlines(std::string_view source) {
   std::string out;
@@ -193,9 +187,10 @@ class Lexer {
     const char c = at(pos_);
     if (c == '"' || c == '\'') return LexString(c);
     if (IsDigit(c)) return LexNumber();
-    if (IsNameStart(c)) {
-      size_t end = pos_;
-      while (IsNameChar(at(end)) && end < source_.size()) ++end;
+    if (StartsIdentifier(CodePointAt(source_, pos_))) {
+      size_t end = pos_ + CharLength(source_, pos_);
+      while (end < source_.size() && ContinuesIdentifier(CodePointAt(source_, end)))
+        end += CharLength(source_, end);
       Emit(TokenKind::kName, source_.substr(pos_, end - pos_));
       AdvanceTo(end);
       return OkStatus();
@@ -208,7 +203,11 @@ class Lexer {
       }
     }
     if (std::string_view("+-/*%~[](){}<>=.:|,;").find(c) == std::string_view::npos) {
-      return InvalidArgument("line {}: unexpected character '{}' in a tag", line_, c);
+      // Templates from web pages have typographic quotes and invisible characters.
+      const uint32_t code = CodePointAt(source_, pos_);
+      return InvalidArgument(
+          "line {}: unexpected character '{}' in a tag", line_,
+          IsPrintable(code) ? source_.substr(pos_, CharLength(source_, pos_)) : PythonEscape(code));
     }
     KV_RETURN_IF_ERROR(TrackBracket(c, brackets));
     Emit(TokenKind::kOperator, std::string(1, c));

@@ -1,0 +1,58 @@
+// OpenQuestion: the attachments of the message that the model is to answer.
+//
+// An answer without the question's attachment would be wrong, so such a request is refused. But clients
+// resend their history, and agents cannot take back a tool's result, so no other message is refused.
+// The question is the user's newest message as the client sent it, before neighbours are merged. It has
+// no answer yet, and neither holds nor directly follows a tool's result.
+//
+// Thread: a value.
+#ifndef KVASIR_PROTOCOL_OPEN_QUESTION_H_
+#define KVASIR_PROTOCOL_OPEN_QUESTION_H_
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+
+#include "protocol/error.h"
+#include "text/jinja/value.h"
+
+namespace kvasir {
+
+// Claude Code joins a refused message with the user's next one, and so would be refused for ever. After
+// an error with these words, it removes the attachment instead.
+inline constexpr std::string_view kImageRefusal = "Could not process image";
+inline constexpr std::string_view kFileRefusal = "Could not process PDF or other file";
+
+class OpenQuestion {
+ public:
+  // A protocol's reader calls this with each message or item, before it reads the parts.
+  void BeginMessage(const jinja::Value& message);
+  // These two note a part of that message. `what` and `why` are as in UnreadableNote.
+  void AddUnreadable(std::string_view path, std::string_view what, std::string_view why);
+  void AddImage(std::string_view id);
+
+  // The request continues the final answer, so that answer does not close the question.
+  void Reopen() { is_answered_ = false; }
+
+  // 400 if the model cannot read a part of the question.
+  std::optional<ApiError> CheckReadable() const { return is_answered_ ? std::nullopt : refusal_; }
+  bool HasImage(std::string_view id) const { return !is_answered_ && image_ids_.contains(id); }
+
+ private:
+  // Returns whether the attachment is the question's.
+  bool NoteAttachment();
+
+  enum class Place : uint8_t { kElsewhere, kQuestion, kBehindResult };
+  Place place_ = Place::kElsewhere;  // Where the reader is.
+  bool follows_result_ = false;      // For the user's next message.
+  bool is_answered_ = false;
+  std::optional<ApiError> refusal_;  // For the first unreadable part.
+  std::set<std::string, std::less<>> image_ids_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_PROTOCOL_OPEN_QUESTION_H_
