@@ -236,7 +236,7 @@ void AddStoreOptions(Options& options, StoreFlags& flags) {
   options
       .Add("--responses", &flags.responses,
            "Keep stored responses apart from KV: in this directory, or in PostgreSQL "
-           "(postgresql://USER@HOST/DATABASE). A size after a comma sets their quota (1G)")
+           "(postgresql://USER@HOST/DATABASE). A size after a comma sets their quota")
       .Type("DIR|URL[,SIZE]")
       .NotEmpty()
       .Group(group);

@@ -49,6 +49,10 @@ std::string ExpandPath(std::string& text) {
   return {};
 }
 
+std::string FolderProblem(const std::string& text) {
+  return std::string(MessageOf(CheckFolderIsExpanded(text)));
+}
+
 OptionHandle AsSigned(CLI::Option* option) {
   return OptionHandle(option->transform(WithoutZeroDecimals)->check(CommaProblem));
 }
@@ -71,6 +75,7 @@ OptionHandle& OptionHandle::Type(const char* name) {
     if (std::string_view(name).find(path) == std::string_view::npos) continue;
     option_->transform(CLI::Validator(ExpandPath, ""));
   }
+  if (std::string_view(name).find("DIR") != std::string_view::npos) option_->check(FolderProblem);
   return *this;
 }
 

@@ -5,10 +5,11 @@
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #
 # Other providers than AWS also need AWS_ENDPOINT_URL. With EKS Pod Identity, leave out the two keys.
-# A bucket holds no stored responses. To keep them, add --responses=postgresql://... in servers.yaml.
+# A bucket holds no stored responses, so they go to the database of postgres.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: kvasir-stores
 data:
   url: s3://your-bucket/kvasir
+  responses: postgresql://kvasir@kvasir-postgres/kvasir,15G

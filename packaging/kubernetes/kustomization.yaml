@@ -5,6 +5,7 @@ resources:
   - router.yaml
   - servers.yaml
   - nodes.yaml  # Or valkey.yaml, or bucket.yaml.
+  # - postgres.yaml  # Those two need it, for stored responses.
   # - autoscaler.yaml
 # patches: [{path: with-etcd.yaml}]  # Nodes that repair themselves, and scale down without loss.
 images:

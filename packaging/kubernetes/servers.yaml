@@ -60,9 +60,17 @@ spec:
             # OWNER/REPO on Hugging Face, a URL, or the path of a model in a volume that you add.
             - {name: MODEL, value: HuggingFaceTB/SmolLM2-135M-Instruct}
             - {name: XDG_CACHE_HOME, value: /cache}
+            - {name: XDG_STATE_HOME, value: /cache/state}
             - name: STORES
               valueFrom:
                 configMapKeyRef: {name: kvasir-stores, key: url}
+            # Without these two, stored responses go to the disks of the storage nodes.
+            - name: KVASIR_RESPONSES
+              valueFrom:
+                configMapKeyRef: {name: kvasir-stores, key: responses, optional: true}
+            - name: PGPASSWORD
+              valueFrom:
+                secretKeyRef: {name: kvasir, key: postgres-password, optional: true}
           envFrom:
             - secretRef: {name: kvasir-bucket, optional: true}  # Only for bucket.yaml.
           ports:

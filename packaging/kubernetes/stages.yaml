@@ -133,6 +133,7 @@ spec:
             - "--host=::"
             - --port=8080
             - --api-key-file=/secret/api-key
+            - --responses=/data/responses
             - --stages=kvasir-stage-0.kvasir-stage:7480,kvasir-stage-1.kvasir-stage:7480
           ports:
             - {name: http, containerPort: 8080}
@@ -148,6 +149,7 @@ spec:
             limits: {memory: 3Gi}
           volumeMounts:
             - {name: cache, mountPath: /cache}
+            - {name: responses, mountPath: /data}
             - {name: secret, mountPath: /secret, readOnly: true}
           securityContext:
             allowPrivilegeEscalation: false
@@ -157,6 +159,17 @@ spec:
         # It outlasts a restart of the container, and so do the model and the saved KV.
         - name: cache
           emptyDir: {}
+        - name: responses
+          persistentVolumeClaim: {claimName: kvasir-pipeline}
         - name: secret
           secret:
             secretName: kvasir
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: kvasir-pipeline
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 20Gi}

@@ -72,8 +72,6 @@ struct HttpRequest {
   std::string peer;        // "127.0.0.1:54321", "[::1]:54321".
   std::string request_id;  // The client's X-Request-Id, or a new one. See IsSaneRequestId.
   TimeUs received_us = 0;  // SteadyClock, when the last byte had arrived.
-  // OriginPolicy::HasForeignHost. The reply must not show what other requests have sent.
-  bool foreign_host = false;
 };
 
 // The key in the header Authorization or X-Api-Key; empty if the request shows none.
@@ -124,8 +122,8 @@ class HttpRequestParser {
   bool keep_alive() const;
 
   // The request so far. Method, version and headers are complete from kBody on, the body in kDone;
-  // in kFailed any of them may be missing. peer, request_id, path_parameter, received_us and
-  // foreign_host are not set.
+  // in kFailed any of them may be missing. peer, request_id, path_parameter and received_us are
+  // not set.
   HttpRequest& request();
 
   // The memory that request() takes.

@@ -3,32 +3,34 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cctype>
-#include <cstdlib>
+#include <cerrno>
 #include <filesystem>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "io/descriptor.h"
 #include "io/file_lock.h"
 #include "io/home_path.h"
+#include "io/log.h"
 #include "server/flags/option_values.h"
 #include "store/postgres/postgres_records.h"
+#include "store/records/folder_notes.h"
+#include "store/records/record_chain.h"
 
 namespace kvasir {
 namespace {
 
-// Empty if no variable names one. systemd sets STATE_DIRECTORY, as a list.
-std::string ResponseStateFolder() {
-  const char* const of_unit = std::getenv("STATE_DIRECTORY");
-  if (of_unit != nullptr && *of_unit == '/' &&
-      !ExpandHome(FirstVariable({"XDG_STATE_HOME"})).value_or("").starts_with('/')) {
-    const std::string folders = of_unit;
-    return folders.substr(0, folders.find(':')) + "/responses";
-  }
-  const std::string state = UserFolder("XDG_STATE_HOME", ".local/state");
-  return state.empty() ? state : state + "/kvasir/responses";
+// Empty if there is no state folder.
+std::string InStateFolder(const char* name) {
+  const std::string state = StateFolder();
+  return state.empty() ? state : state + "/" + name;
 }
+
+std::string DefaultResponseFolder() { return InStateFolder("responses"); }
+std::string ResponseNotesFolder() { return InStateFolder("response-folders"); }
 
 Status MakeWritableFolder(const std::string& directory) {
   DiskStore::Options folder;
@@ -38,87 +40,93 @@ Status MakeWritableFolder(const std::string& directory) {
   return InvalidArgument("{} is not writable; change its owner, or name another", directory);
 }
 
-bool HasResponseTable(const std::string& directory) {
-  return !directory.empty() && ::access((directory + "/responses.db").c_str(), R_OK) == 0;
+// Creates the table's folder, unless its disk is unmounted. The table then fails until that is back.
+StatusOr<RecordTable::Options> PrepareTable(const std::string& directory, uint64_t max_bytes) {
+  if (directory.empty()) return InvalidArgument("neither HOME nor XDG_STATE_HOME is set");
+  if (const FolderDisk disk = FolderDisk::AtStart(directory); disk.IsUnmounted()) {
+    LogLine(disk.Advice());
+    return RecordTable::Options{directory, max_bytes, disk};
+  }
+  KV_RETURN_IF_ERROR(MakeWritableFolder(directory));
+  return RecordTable::Options{directory, max_bytes};
 }
 
-// Sets the tables that --kv-disk implies. Cleaners delete cache folders, so `auto` avoids them.
-Status ChooseLocalTables(const StoreFlags& flags, RecordStore::Options* options) {
-  if (flags.disk == "off") return OkStatus();
-  const bool is_unmounted = flags.has_noted_disk() && flags.disk_at_start.IsUnmounted();
-  if (!flags.has_default_disk()) {
+// The table that --kv-disk implies. Cleaners delete cache folders, so `auto` avoids them.
+StatusOr<RecordTable::Options> UsualTable(const StoreFlags& flags,
+                                          const RecordStore::Options& options) {
+  // Only without any other store does `off` ask for a server that saves nothing.
+  if (flags.disk == "off" && !flags.remote.has_value() && !flags.responses.has_value())
+    return RecordTable::Options();
+  const FolderDisk disk =
+      flags.has_noted_disk() ? flags.disk_at_start : FolderDisk::Of(flags.DiskDirectory());
+  const bool is_unmounted = !disk.path.empty() && disk.IsUnmounted();
+  if (flags.disk != "off" && !flags.has_default_disk()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseKvDisk(flags.disk));
+    RecordTable::Options table = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
+    if (is_unmounted) table.absent_disk = disk;
     // If the directory cannot be made, StoreOpener::Prepare ends the start.
-    if (is_unmounted || DiskStore::MakeDirectory(folder).ok())
-      options->local = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
-    if (is_unmounted) options->local.absent_disk = flags.disk_at_start;
-    return OkStatus();
+    return is_unmounted || DiskStore::MakeDirectory(folder).ok() ? table : RecordTable::Options();
   }
-  const std::string state = ResponseStateFolder(), cache = DefaultKvDirectory();
-  const bool has_cache = !is_unmounted && MakeWritableFolder(cache).ok();
-  if (MakeWritableFolder(state).ok()) {
-    options->local = {state, RecordQuotaBeside(0)};
-    if (has_cache || HasResponseTable(cache)) options->former = {cache, RecordQuotaBeside(0)};
-    // Release 0.5.0 followed a relative path.
-    const std::string given = FirstVariable({"XDG_STATE_HOME"}, "/");
-    if (!given.starts_with('/') && HasResponseTable(given + "/kvasir/responses"))
-      options->former = {given + "/kvasir/responses", RecordQuotaBeside(0)};
-    return OkStatus();
+  StatusOr<RecordTable::Options> state = PrepareTable(DefaultResponseFolder(), /*max_bytes=*/0);
+  if (state.ok()) return state;
+  const bool has_cache = !disk.path.empty() && !is_unmounted && MakeWritableFolder(disk.path).ok();
+  if (options.remote.name.empty() && !flags.responses.has_value()) {
+    options.log(fmt::format(
+        "warning: stored responses {}, because {}; give --responses DIR",
+        has_cache ? "stay in the cache folder " + disk.path : "last only until a restart",
+        StateFolder().empty() ? "neither HOME nor XDG_STATE_HOME is set"
+                              : DefaultResponseFolder() + " cannot be written"));
   }
-  if (has_cache) options->local = {cache, RecordQuotaBeside(0)};
-  // The responses in a read-only folder must not seem deleted, and then return.
-  if (HasResponseTable(state)) {
-    options->former = {state, RecordQuotaBeside(0)};
-  } else if (!has_cache && HasResponseTable(cache)) {
-    options->former = {cache, RecordQuotaBeside(0)};
-  }
-  if (!options->remote.name.empty() || flags.responses.has_value()) return OkStatus();
-  options->log(fmt::format(
-      "warning: stored responses {}, because {}; give --responses DIR",
-      has_cache ? "stay in the cache folder " + cache : "last only until a restart",
-      state.empty() ? "neither HOME nor XDG_STATE_HOME is set" : state + " cannot be written"));
-  return OkStatus();
+  return has_cache ? RecordTable::Options{disk.path, /*max_bytes=*/0} : RecordTable::Options();
 }
 
-// Whether responses may be in a folder other than the `chosen` one.
-bool HasResponsesLeft(const std::string& directory, const std::string& chosen) {
-  std::error_code ignored;
-  if (std::filesystem::equivalent(directory, chosen, ignored)) return false;
-  return RecordTable({directory}).HasTexts().value_or(true);
-}
-
-// For a --kv-disk other than auto, which takes the responses away from their default folders.
-void LogDefaultResponsesLeft(const StoreFlags& flags, const RecordStore::Options& usual,
-                             const std::string& chosen) {
-  // A child's parent may use those folders, and otherwise it has warned.
-  if (flags.has_default_disk() || !flags.spare_directory.empty()) return;
-  for (const std::string& directory : {ResponseStateFolder(), DefaultKvDirectory()}) {
-    std::error_code ignored;
-    if (std::filesystem::equivalent(directory, usual.local.directory, ignored)) continue;
-    if (!HasResponseTable(directory) || !HasResponsesLeft(directory, chosen)) continue;
-    usual.log(fmt::format(
-        "warning: stored responses remain in {0}; with --kv-disk {1} they are neither read nor "
-        "erased. To keep using them, give --responses {0}, or --kv-disk auto[,SIZE] alone",
-        directory, flags.disk));
+// All folders but those `in_use` in which this user's servers may have left responses.
+std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
+                                                     std::vector<std::string> in_use) {
+  std::vector<RecordStore::FormerFolder> folders;
+  const auto add = [&](const std::string& directory, const std::string& note) {
+    const auto is_same = [&](const std::string& other) {
+      std::error_code ignored;
+      return directory == other || std::filesystem::equivalent(directory, other, ignored);
+    };
+    if (directory.empty() || std::ranges::any_of(in_use, is_same)) return;
+    in_use.push_back(directory);
+    folders.push_back({directory, note});
+  };
+  // A home that this user cannot enter is another user's.
+  const auto is_barred = [](const std::string& directory) {
+    return ::access(directory.c_str(), F_OK) != 0 && errno == EACCES;
+  };
+  if (!is_barred(DefaultResponseFolder())) add(DefaultResponseFolder(), "");
+  std::vector<std::string> others = {flags.DiskDirectory(), DefaultKvDirectory()};
+  // Release 0.5.0 followed a relative path.
+  if (const std::string given = FirstVariable({"XDG_STATE_HOME"}, "/"); !given.starts_with('/'))
+    others.push_back(given + "/kvasir/responses");
+  for (const std::string& directory : others) {
+    // Responses must not depend on the disk of the KV, which may hang, unless it has some.
+    if (!is_barred(directory) && !RecordTable({directory}).IsSpent()) add(directory, "");
   }
+  for (const auto& [directory, note] : ReadFolderNotes(ResponseNotesFolder())) add(directory, note);
+  return folders;
 }
 
-// `usual` has the places without --responses. Searching a remote store would delay the start.
-void LogResponsesLeft(const RecordStore::Options& usual, const std::string& chosen) {
-  constexpr const char* kAdvice =
-      "with --responses they are neither read nor erased (docs/RESPONSES.md says how to erase "
-      "them)";
-  for (const RecordTable::Options& table : {usual.local, usual.former}) {
-    if (HasResponsesLeft(table.directory, chosen))
-      usual.log(
-          fmt::format("warning: stored responses remain in {}; {}", table.directory, kAdvice));
+// Makes the chain's current store, with its new responses in `options.local`.
+void OpenResponseTables(const RecordStore::Options& options, RecordChain::Options* chain) {
+  const std::string& directory = options.local.directory;
+  const Descriptor folder(::open(directory.c_str(), O_RDONLY | O_CLOEXEC));
+  if (folder.get() >= 0 && LockReachOf(folder.get()) == LockReach::kUncertain) {
+    options.log(fmt::format(
+        "warning: the locks of {} may not reach other machines; if several store responses there, "
+        "give --responses a local folder or PostgreSQL",
+        directory));
   }
-  if (!usual.remote.name.empty())
-    usual.log(fmt::format("if stored responses remain in {}, then {}", usual.remote.name, kAdvice));
+  if (!directory.empty() && directory != DefaultResponseFolder() && !StateFolder().empty())
+    chain->claim = NoteFolder(ResponseNotesFolder(), directory);
+  chain->current = std::make_unique<RecordStore>(options);
 }
 
-StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseDatabase(std::string url,
-                                                             const RecordStore::Options& usual) {
+Status OpenResponseDatabase(std::string url, const RecordStore::Options& usual,
+                            RecordChain::Options* chain) {
   PostgresRecords::Options options;
   // A comma may also separate hosts, but no host is a number with a unit.
   const size_t comma = url.rfind(',');
@@ -129,44 +137,20 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseDatabase(std::string url,
   KV_ASSIGN_OR_RETURN(options.address, PostgresAddress(url));
   options.url = std::move(url);
   if (const std::string outbox = usual.local.directory + "/postgresql";
-      !usual.local.directory.empty() &&
-      (MakeWritableFolder(outbox).ok() || HasResponseTable(outbox)))
+      !usual.local.directory.empty() && !usual.local.absent_disk.has_value() &&
+      (MakeWritableFolder(outbox).ok() || !RecordTable({outbox}).IsUnused()))
     options.outbox.directory = outbox;
+  chain->saves_erasures = !options.outbox.directory.empty();
   options.key = usual.key;
   options.log = usual.log;
   auto records = std::make_unique<PostgresRecords>(std::move(options));
   KV_RETURN_IF_ERROR(records->CheckAccess());
-  LogResponsesLeft(usual, "");
-  return records;
+  chain->current = std::move(records);
+  return OkStatus();
 }
 
-std::unique_ptr<RecordKeeper> OpenResponseTables(const RecordStore::Options& options) {
-  const Descriptor folder(::open(options.local.directory.c_str(), O_RDONLY | O_CLOEXEC));
-  if (folder.get() >= 0 && LockReachOf(folder.get()) == LockReach::kUncertain) {
-    options.log(fmt::format(
-        "warning: the locks of {} may not reach other machines; if several store responses there, "
-        "give --responses a local folder or PostgreSQL",
-        options.local.directory));
-  }
-  return std::make_unique<RecordStore>(options);
-}
-
-}  // namespace
-
-StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
-                                                           RecordStore::Options options) {
-  KV_RETURN_IF_ERROR(ChooseLocalTables(flags, &options));
-  if (!flags.responses.has_value()) {
-    LogDefaultResponsesLeft(flags, options, /*chosen=*/"");
-    return OpenResponseTables(options);
-  }
-  const std::string& place = *flags.responses;
-  if (IsPostgresUrl(place)) {
-    StatusOr<std::unique_ptr<RecordKeeper>> keeper = OpenResponseDatabase(place, options);
-    if (!keeper.ok()) return WithPrefix(keeper.status(), "--responses");
-    LogDefaultResponsesLeft(flags, options, /*chosen=*/"");
-    return keeper;
-  }
+// The table of a --responses that names no database.
+StatusOr<RecordTable::Options> NamedTable(const std::string& place) {
   // The value is not shown, because it may be a mistyped address with a password.
   const size_t slash = place.find('/');
   if (slash == std::string::npos || place.find_first_of(":=@") < slash ||
@@ -176,14 +160,49 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& fla
         "postgresql://USER@HOST/DATABASE");
   }
   KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseDirectory("--responses", place));
-  KV_RETURN_IF_ERROR(WithPrefix(MakeWritableFolder(folder.directory), "--responses"));
-  LogResponsesLeft(options, folder.directory);
-  LogDefaultResponsesLeft(flags, options, folder.directory);
-  options.local = {folder.directory,
-                   folder.max_bytes != 0 ? folder.max_bytes : RecordQuotaBeside(0)};
-  options.former = {};
-  options.remote = {};
-  return OpenResponseTables(options);
+  StatusOr<RecordTable::Options> table = PrepareTable(folder.directory, folder.max_bytes);
+  if (!table.ok()) return WithPrefix(table.status(), "--responses");
+  return table;
+}
+
+// Makes --responses the chain's current store, and the `usual` places its earlier one.
+Status OpenNamedPlace(const StoreFlags& flags, const std::string& place, RecordStore::Options usual,
+                      RecordChain::Options* chain) {
+  RecordStore::Options named = {.local = {}, .remote = {}, .key = usual.key, .log = usual.log};
+  if (IsPostgresUrl(place)) {
+    KV_RETURN_IF_ERROR(WithPrefix(OpenResponseDatabase(place, usual, chain), "--responses"));
+  } else {
+    KV_ASSIGN_OR_RETURN(named.local, NamedTable(place));
+    OpenResponseTables(named, chain);
+    chain->saves_erasures = !named.local.absent_disk.has_value();
+    usual.local = {};
+    if (chain->saves_erasures) usual.local = {named.local.directory + "/remote", /*max_bytes=*/0};
+  }
+  // Only a remote store needs an outbox. Without one, a folder that has no texts is not written.
+  if (usual.remote.name.empty()) usual.local = {};
+  usual.former = FormerFolders(flags, {named.local.directory, usual.local.directory});
+  usual.reports_old_blocks = false;
+  usual.gets_new_texts = false;
+  chain->earlier = std::make_unique<RecordStore>(usual);
+  return OkStatus();
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
+                                                           RecordStore::Options options) {
+  KV_ASSIGN_OR_RETURN(options.local, UsualTable(flags, options));
+  RecordChain::Options chain = {.current = nullptr,
+                                .has_key = options.key.has_value(),
+                                .saves_erasures = !options.local.directory.empty()};
+  if (flags.responses.has_value()) {
+    KV_RETURN_IF_ERROR(OpenNamedPlace(flags, *flags.responses, std::move(options), &chain));
+  } else {
+    options.former = FormerFolders(flags, {options.local.directory});
+    options.kv_directory = flags.DiskDirectory();
+    OpenResponseTables(options, &chain);
+  }
+  return std::make_unique<RecordChain>(std::move(chain));
 }
 
 }  // namespace kvasir

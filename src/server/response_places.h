@@ -1,4 +1,4 @@
-// Chooses where a server keeps stored responses: in `--responses`, or else beside its KV.
+// Chooses where a server keeps new stored responses, and in which places it looks for earlier ones.
 // Thread: the one that starts the server.
 #ifndef KVASIR_SERVER_RESPONSE_PLACES_H_
 #define KVASIR_SERVER_RESPONSE_PLACES_H_
@@ -11,7 +11,7 @@
 
 namespace kvasir {
 
-// `options` has all but the local tables. Logs where responses stay behind, or will not last.
+// `options` has all but the folders. Warns if responses will not last.
 StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
                                                            RecordStore::Options options);
 

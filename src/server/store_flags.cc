@@ -282,11 +282,15 @@ std::string StoreFlags::ClearTimesPath() const {
 bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
   if (responses.has_value() || other.responses.has_value())
     return responses == other.responses && key_file == other.key_file;
+  const auto folder = [](const StoreFlags& flags) {
+    const bool uses_state_folder = flags.disk == "off" && flags.remote.has_value();
+    return uses_state_folder ? "auto" : flags.disk.substr(0, flags.disk.rfind(','));
+  };
   const auto shared = [](const StoreFlags& flags) {
     return flags.has_bucket() ? std::nullopt : flags.remote;
   };
-  return disk.substr(0, disk.rfind(',')) == other.disk.substr(0, other.disk.rfind(',')) &&
-         shared(*this) == shared(other) && key_file == other.key_file;
+  return folder(*this) == folder(other) && shared(*this) == shared(other) &&
+         key_file == other.key_file;
 }
 
 StatusOr<RemoteRecords::Options> StoreOpener::RemoteRecordOptions() const {

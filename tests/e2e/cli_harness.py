@@ -11,6 +11,7 @@ import sys
 import tempfile
 import time
 import unittest
+import uuid
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 sys.path.append(os.path.join(ROOT, "tools"))
@@ -27,13 +28,14 @@ SMOLLM2 = os.path.join(MODELS, "SmolLM2-135M-Instruct.Q4_1.gguf")
 GEMMA = os.path.join(MODELS, "gemma-3-270m-q4_k_m.gguf")
 
 HOME = tempfile.TemporaryDirectory()  # Empty, and gone with this process.
+os.environ["XDG_STATE_HOME"] = HOME.name  # A clear on any server also erases the responses in the state folder.
 
 
 def clean_environment(**extra):
     """For a Kvasir under test. It has none of the tests' own settings either."""
     environment = {k: v for k, v in os.environ.items() if not k.startswith("KVASIR_")}
     environment["XDG_CONFIG_HOME"] = HOME.name
-    environment["XDG_STATE_HOME"] = HOME.name
+    environment["XDG_STATE_HOME"] = os.path.join(HOME.name, "states", uuid.uuid4().hex)  # As on a machine of its own.
     environment["KVASIR_KV_DISK"] = "off"  # What one test computes another one must not find.
     environment["KVASIR_READ_AHEAD"] = "off"  # What is computed must not depend on the pauses of a test.
     environment["KVASIR_STORE_WAIT_MS"] = "20000"  # A pause of the machine must not prevent reuse.

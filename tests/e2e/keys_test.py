@@ -15,7 +15,7 @@ from support.metrics import scrape
 from support.key_files import with_quoted_keys
 from support.ports import free_port
 from support.route_harness import FleetTest, key, story
-from support.stores import Node, Redis
+from support.stores import LASTING, Node, Redis
 
 # An idle server waits for more requests, so those that it has accepted stay in its queue.
 WAITING = ("--batch-wait-ms", 10000, "--max-batch", 16, "--max-queue", 0)
@@ -182,7 +182,7 @@ class KeysTest(FleetTest, ProgramTest):
             file.write("ab" * 32)
         keys = ("--api-key", "alice", "--api-key", "bob")
         uses = [(who, salt) for who in ("alice", "bob") for salt in ("", "one", "two")]
-        node, redis = self.enterContext(Node()), self.enterContext(Redis())
+        node, redis = self.enterContext(Node()), self.enterContext(Redis(*LASTING))
         for place, options, routed in (("disk", ("--kv-disk", f"{self.folder}/kv"), False),
                                        ("remote", ("--kv-remote", f"node://127.0.0.1:{node.port}"), True),
                                        ("remote", ("--kv-remote", f"redis://127.0.0.1:{redis.port}"), False)):

@@ -16,7 +16,7 @@ from cli_harness import SMOLLM2, clean_environment, gguf_file, kvasir, need, wai
 from server_harness import Server, Stream
 from support.metrics import states_of
 from support.route_harness import ANSWERS, FleetTest, children_of, key, story
-from support.stores import Redis
+from support.stores import LASTING, Redis
 
 PROMPT = story("kept")
 WHOLE = len(PROMPT) // 16 * 16
@@ -295,7 +295,7 @@ class ModelsTest(FleetTest):
             self.assertEqual(reply["prompt"], start + "Hi")
 
     def test_a_previous_response_is_read_from_the_store_once(self):
-        redis = self.enterContext(Redis("--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"))
+        redis = self.enterContext(Redis(*LASTING, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"))
         server = self.server(self.models["blue"], "--kv-remote", f"redis://127.0.0.1:{redis.port}")
         first = server.post("/v1/responses", {"input": "Hi"})["id"]
         server.post("/v1/responses", {"input": "Hi", "previous_response_id": first})  # Its hourly renewal rewrites it.

@@ -57,6 +57,14 @@ class PostgresTest(FleetTest):
     def quota(self):
         return int(self.sql("SELECT max_bytes FROM kvasir_store"))
 
+    def test_without_a_size_nothing_is_displaced_and_earlier_responses_are_still_read_and_erased(self):
+        with self.server(disk="disk") as earlier:
+            first, deleted = turn(earlier), turn(earlier)
+        server = self.server("--responses", self.url, disk="disk")
+        self.assertEqual((status(server, turn(server, first)), status(server, deleted, "DELETE"), self.quota()), (200, 200, 1 << 50))
+        self.assertEqual(server.post("/v1/kv/clear", {})["not_reached"], [])
+        self.assertNotIn(b"Quillfeather", pathlib.Path(self.folder, "disk", "responses.db").read_bytes())
+
     def wait_for_health(self, server, up):
         self.assertEqual(server.wait_for_metric("kvasir_responses_up", lambda value: value == up), up)
 

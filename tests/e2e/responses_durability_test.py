@@ -18,7 +18,7 @@ from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.ports import free_port
 from support.repair_harness import Nodes, call, digest, held, set_command
 from support.route_harness import FleetTest, key
-from support.stores import Etcd, Redis, StorageNode
+from support.stores import LASTING, Etcd, Redis, StorageNode
 
 UNKNOWN = ["resp_" + "0" * 16]
 
@@ -297,7 +297,7 @@ class DurabilityTest(FleetTest):
             self.assertIn("restore the file", problem(server))
 
     def test_a_turn_renews_its_history_in_redis_and_runs_while_another_key_clears(self):
-        redis = self.enterContext(Redis())
+        redis = self.enterContext(Redis(*LASTING))
         server = self.server("--kv-remote", f"redis://127.0.0.1:{redis.port}", "--api-key", "ann", "--api-key", "ben")
         [first] = create(server, 1, "ben")
         names = redis.cli("keys", "*:text").split() + redis.cli("keys", "*:of:*").split()

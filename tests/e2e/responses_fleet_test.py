@@ -7,7 +7,7 @@ from cli_harness import wait_until
 from support.cluster import Cluster
 from support.ports import free_port
 from support.route_harness import FleetTest
-from support.stores import Redis
+from support.stores import LASTING, Redis
 
 
 def create(server, count):
@@ -21,7 +21,7 @@ def statuses(server, method, paths):
 
 class ResponsesDrillsTest(FleetTest):
     def test_a_redis_cluster_with_a_dead_seed(self):
-        masters = [self.enterContext(Redis("--cluster-enabled", "yes", "--cluster-port", str(free_port()))) for _ in range(3)]
+        masters = [self.enterContext(Redis(*LASTING, "--cluster-enabled", "yes", "--cluster-port", str(free_port()))) for _ in range(3)]
         addresses = [f"127.0.0.1:{master.port}" for master in masters]
         masters[0].cli("--cluster", "create", *addresses, "--cluster-yes")
         wait_until(lambda: all("cluster_state:ok" in master.cli("cluster", "info") for master in masters), "the cluster")
@@ -35,7 +35,7 @@ class ResponsesDrillsTest(FleetTest):
         self.assertEqual(statuses(one, "GET", paths), {404})
 
     def test_a_redis_without_eval_erases_with_one_warning(self):
-        redis = self.enterContext(Redis())
+        redis = self.enterContext(Redis(*LASTING))
         redis.cli("ACL", "SETUSER", "default", "-eval")
         server = self.server("--kv-remote", f"redis://127.0.0.1:{redis.port}")
         paths = create(server, 2)

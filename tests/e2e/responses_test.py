@@ -4,6 +4,7 @@ import hmac
 import os
 import pathlib
 import resource
+import shutil
 import subprocess
 import unittest
 
@@ -12,7 +13,7 @@ from cli_harness import freeze, wait_until
 from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.ports import free_port
 from support.route_harness import ANSWERS, FleetTest, key, story
-from support.stores import Redis, StorageNode
+from support.stores import LASTING, Redis, StorageNode
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
 
@@ -140,7 +141,7 @@ class StoredResponsesTest(FleetTest):
         self.assertEqual(self.api(self.server(disk="disk")).retrieve(response.id), response)
 
     def test_servers_with_one_store_share_responses_and_their_deletion(self):
-        for store in (self.enterContext(Redis()), self.enterContext(StorageNode(disk_in=self.folder))):
+        for store in (self.enterContext(Redis(*LASTING)), self.enterContext(StorageNode(disk_in=self.folder))):
             with self.subTest(type(store).__name__):
                 url = getattr(store, "url", None) or f"redis://127.0.0.1:{store.port}"
                 one, other = (self.api(self.server("--kv-remote", url, disk=name)) for name in "ab")
@@ -188,7 +189,7 @@ class StoredResponsesTest(FleetTest):
         self.check_whole(api, first.id, QUESTIONS[:1])
 
     def test_a_conversation_outlasts_an_outage_of_redis_and_a_kill_during_it(self):
-        redis = self.enterContext(Redis())
+        redis = self.enterContext(Redis(*LASTING))
         remote = ("--kv-remote", f"redis://127.0.0.1:{redis.port}", "--store-wait-ms", 0)
         server = self.server(*remote, disk="disk")
         one, other = self.api(server), self.api(self.server(*remote))
@@ -199,7 +200,8 @@ class StoredResponsesTest(FleetTest):
         for call in (other.retrieve, lambda previous: self.talk(other, ["On."], previous)):
             self.check_unavailable(call, first.id)
         self.check_unavailable(other.delete, "resp_" + "0" * 16)
-        redis.start()  # It is empty.
+        shutil.rmtree(f"{redis.folder.name}/appendonlydir")
+        redis.start()
         self.check_whole(one, second.id, QUESTIONS[:2])
         self.assertEqual([other.retrieve(each.id) for each in (first, second)], [first, second])
         stop(redis)
@@ -210,11 +212,11 @@ class StoredResponsesTest(FleetTest):
         wait_until(lambda: not self.files_with_the_name(), "the delivery")
         self.assertEqual(other.retrieve(third.id), third)
 
-    def test_a_clean_stop_delivers_what_waited_in_memory_in_the_documented_format(self):
+    def test_a_clean_stop_delivers_what_waited_in_the_documented_format(self):
         def name(text):
             return hmac.new(bytes(32), text.encode(), "sha256").hexdigest()[:32]
 
-        redis = self.enterContext(Redis())
+        redis = self.enterContext(Redis(*LASTING))
         server = self.server("--kv-remote", f"redis://127.0.0.1:{redis.port}")
         stop(redis)
         [response] = self.talk(self.api(server), QUESTIONS[:1], extra_body={"cache_salt": "s"})
@@ -239,7 +241,7 @@ class StoredResponsesTest(FleetTest):
             self.check_unavailable(api.delete, response.id)
         self.assertEqual([place["address"] for place in server.post("/v1/kv/clear", {"cache_salt": "s"})["not_reached"]],
                          [nodes[0].url])
-        server.kill()  # With it go the orders for that node.
+        server.kill()  # No other server has its orders for that node.
         nodes[0].start()
         for response in deleted:
             self.check_gone(reader, response.id)
@@ -249,7 +251,7 @@ class StoredResponsesTest(FleetTest):
         self.check_whole(reader, kept[-1].id, QUESTIONS[1:])
 
     def test_a_clear_that_names_a_model_leaves_the_responses_of_others(self):
-        node, redis = self.enterContext(StorageNode(disk_in=self.folder)), self.enterContext(Redis())
+        node, redis = self.enterContext(StorageNode(disk_in=self.folder)), self.enterContext(Redis(*LASTING))
         for number, remote in enumerate([(), ("--kv-remote", node.url), ("--kv-remote", f"redis://127.0.0.1:{redis.port}")]):
             door = self.router(self.server(self.models["blue"], *remote, disk=f"disk{number}").url)
             api = self.api(door)

@@ -87,7 +87,8 @@ class ManifestsTest(FleetTest):
 
     def deploy(self, store):
         manifests = shutil.copytree(MANIFESTS, f"{self.folder}/{store}")
-        subprocess.run(["sed", "-i", f"s/- nodes.yaml/- {store}.yaml/; s/# - autoscaler/- autoscaler/",
+        optional = "autoscaler" if store == "nodes" else "autoscaler|postgres"
+        subprocess.run(["sed", "-Ei", f"s/- nodes.yaml/- {store}.yaml/; s/# - ({optional})/- \\1/",
                         f"{manifests}/kustomization.yaml"], check=True)
         return self.apply(store, "-k", manifests)
 
@@ -102,6 +103,8 @@ class ManifestsTest(FleetTest):
                 values |= objects["ConfigMap", source["configMapRef"]["name"]]["data"]
         for variable in container.get("env", []):
             source = variable.get("valueFrom", {})
+            if any(entry.get("optional") for entry in source.values()):
+                continue  # These name the database, whose pod does not run here.
             if "secretKeyRef" in source:
                 values[variable["name"]] = SECRET[source["secretKeyRef"]["key"]]
             elif "configMapKeyRef" in source:
@@ -130,7 +133,7 @@ class ManifestsTest(FleetTest):
 
     def run_pods(self, objects, dns, network):
         """Starts stores, servers and routers. Returns the addresses of the pods behind each Service."""
-        workloads = [item for item in objects.values() if "template" in item.get("spec", {})]
+        workloads = [item for (_, name), item in objects.items() if "template" in item.get("spec", {}) and name != "kvasir-postgres"]
         order = {"kvasir-server": 1, "kvasir-router": 2}
         for index, workload in enumerate(sorted(workloads, key=lambda item: order.get(item["metadata"]["name"], 0))):
             name, template = workload["metadata"]["name"], workload["spec"]["template"]
@@ -148,16 +151,24 @@ class ManifestsTest(FleetTest):
                 dns.services[f"_{port['name']}._tcp.{domain}"] = [(pod, port["targetPort"]) for pod in hosts]
         return dns.addresses
 
+    def check_responses_have_a_volume(self, objects):
+        stores = objects["ConfigMap", "kvasir-stores"]["data"]
+        holder = re.search(r"kvasir-\w+", stores.get("responses", stores["url"]))[0]
+        self.assertTrue(objects["StatefulSet", holder]["spec"]["volumeClaimTemplates"])
+
     @in_private_network
     def test_the_manifests_are_accepted_and_their_processes_share_kv(self):
         dns = NameServer()
         self.start_api_server()
         with_bucket = self.deploy("bucket")  # Its address is only an example, so its pods do not run.
         self.assertEqual({name for kind, name in with_bucket if kind in ("Deployment", "StatefulSet")},
-                         {"kvasir-router", "kvasir-server"})
+                         {"kvasir-router", "kvasir-server", "kvasir-postgres"})
         self.assertTrue(with_bucket["ConfigMap", "kvasir-stores"]["data"]["url"].startswith("s3://"))
+        self.check_responses_have_a_volume(with_bucket)
         for network, store in (("fd77::{}:{}", "nodes"), ("127.2.{}.{}", "valkey")):
-            pods = self.run_pods(self.deploy(store), dns, network)
+            objects = self.deploy(store)
+            self.check_responses_have_a_volume(objects)
+            pods = self.run_pods(objects, dns, network)
             addresses = {name: list(map(in_url, hosts)) for name, hosts in pods.items()}
             body = {"messages": [{"role": "user", "content": story(store)}], "temperature": 0}
             for router in addresses["kvasir"]:

@@ -465,8 +465,7 @@ void HandleKvList(const ApiCall& call) {
   if (error.has_value()) return pending->Fail(*error);
   auto list = std::make_shared<Listing>();
   list->next = KvCursor{request.cursor};
-  const bool withheld = call.service.options().kv_show_text && call.request().foreign_host;
-  const bool with_tokens = call.service.options().kv_show_text && !withheld;
+  const bool with_tokens = call.service.options().kv_show_text;
   Ask(
       pending,
       [list, roots = RootsFor(*pending, request.cache_salt), limit = request.limit, with_tokens](
@@ -474,12 +473,8 @@ void HandleKvList(const ApiCall& call) {
         list->now = now;
         return ListPage(cache, roots, limit, with_tokens, list.get());
       },
-      [pending, list, withheld](Json* reply) {
+      [pending, list](Json* reply) {
         *reply = ListJson(*pending, *list);
-        if (withheld) {
-          (*reply)["text_withheld"] =
-              "The request's Host is not a name of this machine; list it in --cors-origin";
-        }
         return std::nullopt;
       });
 }
@@ -582,7 +577,6 @@ void HandleKvClear(const ApiCall& call) {
   KvClearRequest request;
   std::optional<ApiError> error =
       ParseKvClearRequest(call.request().body, call.request().query, &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.model);
   if (!error.has_value()) error = CheckClearedModel(call.service, request.model);
   if (error.has_value()) return pending->Fail(*error);
   call.service.abandoned().Clear(call.ScopesOf(request.cache_salt), request.all_salts);

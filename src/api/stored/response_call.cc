@@ -118,7 +118,9 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
     std::vector<std::string> ids;
     for (; !unasked_.empty() && ids.size() < kMaxEarlierIds; unasked_.pop_back())
       ids.push_back(unasked_.back());
-    call_.shelf.Run(call_.exchange, ShelfRequest(call_, salt_, RecordRequest::Kind::kGet, ids),
+    RecordRequest lookup = ShelfRequest(call_, salt_, RecordRequest::Kind::kGet, ids);
+    lookup.precedes_deletion = call_.request().method == "DELETE";
+    call_.shelf.Run(call_.exchange, std::move(lookup),
                     [self = shared_from_this(), ids](RecordResult result) {
                       self->last_ = std::move(result);
                       for (const std::string& id : ids) self->Take(id);

@@ -19,6 +19,7 @@
 #include "io/file_limit.h"
 #include "io/log.h"
 #include "server/flags/option_values.h"
+#include "server/node/node_response_folder.h"
 #include "server/store_flags.h"
 #include "store/repair/mover_thread.h"
 
@@ -158,7 +159,6 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
                            config.memory, ShownBytes(kLeastMemory), ShownBytes(all));
   }
   options.evict_by_uses = config.eviction == "lfu";
-  options.records.max_bytes = RecordQuotaBeside(options.memory_bytes);
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--disk", *config.disk));
     // In the empty mount point, the node would confirm erasures that its disk never sees.
@@ -245,28 +245,26 @@ StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const NodeConfig& config,
 Status RunStorageNode(const NodeConfig& config, FileWatch& files,
                       const std::function<bool()>& wait_for_stop) {
   Replaceable<MoverNumbers> moves;
-  KV_ASSIGN_OR_RETURN(const NodeServer::Options node, NodeOptions(config));
+  KV_ASSIGN_OR_RETURN(NodeServer::Options node, NodeOptions(config));
   KV_ASSIGN_OR_RETURN(ControlLogin login, config.login.Control());
   KV_ASSIGN_OR_RETURN(const StoreAccess peers,
                       node.in_cluster ? config.login.PeerAccess() : StoreAccess());
   RaiseFileLimitToServe(config.max_connections);
+  NodeResponseFolder responses(node.listen);
   std::unique_ptr<DiskStore> disk;
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(disk, OpenNodeDisk(config));
+    KV_RETURN_IF_ERROR(responses.MoveInto(node.records));
+  } else {
+    node.records = responses.Use();
   }
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<NodeServer> server,
                       NodeServer::Open(node, std::move(disk)));
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<Gateway> gateway, OpenGateway(config, node, *server));
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> metrics,
                       ServeMetrics(config, node, files, *server, gateway.get(), moves));
-  if (!server->is_loopback() && node.door.passwords.get().empty()) {
-    PrintError(
-        "kvasir: warning: every machine that reaches {} can read, replace and delete the KV. "
-        "Give "
-        "this node and its servers --store-password-file\n",
-        config.listen);
-  }
-  SavedMap saved(node.records.directory);
+  // Without a disk, a restart forgets the tombstones of blocks, so the node is never known to be current.
+  SavedMap saved(config.disk.has_value() ? node.records.directory : "");
   const auto announce = [&] {
     Announce(fmt::format("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}",
                          KVASIR_VERSION, node.listen.Text(), ShownBytes(node.memory_bytes),

@@ -24,6 +24,7 @@ class StorageNodeTest : public ::testing::Test {
 
   void SetUp() override {
     ASSERT_NE(::mkdtemp(folder.data()), nullptr);
+    ::setenv("XDG_STATE_HOME", (folder + "/state").c_str(), /*replace=*/1);
     config.listen = host + ":19001";
     config.memory = "16M";
     config.disk = folder + ",64M";

@@ -52,17 +52,18 @@ void PostgresRecords::SetTime(TimeUs now) { steady_minus_unix_ = SteadyClock().N
 RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
   SetTime(now);
-  Record record = {"", codec_.Name("scope", request.scope), codec_.Name("owner", request.owner),
-                   codec_.Name("account", request.account)};
-  if (!request.model.empty()) record.model = codec_.Name("model", request.model);
+  const RecordCodec& codec = request.ignores_key ? unkeyed_codec_ : codec_;
+  Record record = {"", codec.Name("scope", request.scope), codec.Name("owner", request.owner),
+                   codec.Name("account", request.account)};
+  if (!request.model.empty()) record.model = codec.Name("model", request.model);
   std::vector<std::string> names;
-  for (const std::string& id : request.ids) names.push_back(codec_.Name("text", record.scope + id));
+  for (const std::string& id : request.ids) names.push_back(codec.Name("text", record.scope + id));
   const TimeUs used_at = request.used_at != 0 ? request.used_at : now;
 
   RecordResult result;
   Status status;
   if (request.kind == kGet) {
-    status = Get(record, request.ids, &result);
+    status = Get(codec, record, request.ids, &result);
   } else if (request.kind == kPut) {
     record.name = names.front();
     status = Put(std::move(record), request.text, used_at, &result);
@@ -89,8 +90,8 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
   return result;
 }
 
-Status PostgresRecords::Get(const Record& client, const std::vector<std::string>& ids,
-                            RecordResult* result) {
+Status PostgresRecords::Get(const RecordCodec& codec, const Record& client,
+                            const std::vector<std::string>& ids, RecordResult* result) {
   std::vector<std::string> names = client.ClearNames();
   for (const std::string& name : names) {
     KV_ASSIGN_OR_RETURN(const TimeUs stamp, WaitingStamp(name));
@@ -98,7 +99,7 @@ Status PostgresRecords::Get(const Record& client, const std::vector<std::string>
   }
   std::map<std::string, std::string> id_of;
   for (const std::string& id : ids)
-    id_of[names.emplace_back(codec_.Name("text", client.scope + id))] = id;
+    id_of[names.emplace_back(codec.Name("text", client.scope + id))] = id;
   KV_ASSIGN_OR_RETURN(Rows rows, database_.Query(kSelectResponses, {SqlList(names)}));
   Status status;
   for (std::vector<std::string>& row : rows) {
@@ -114,7 +115,7 @@ Status PostgresRecords::Get(const Record& client, const std::vector<std::string>
       KV_ASSIGN_OR_RETURN(const TimeUs cleared_at, WaitingStamp(name));
       is_erased |= cleared_at > 0 && stamp <= cleared_at;
     }
-    if (std::optional<std::string> text = is_erased ? "" : codec_.Open(found)) {
+    if (std::optional<std::string> text = is_erased ? "" : codec.Open(found)) {
       result->texts[id_of[found.name]] = *std::move(text);
     } else {
       ++numbers_.corrupt_count;
@@ -210,11 +211,20 @@ bool PostgresRecords::RepeatErasure() {
   return done.ok() && (!*done || waiting_.Remove(Record(erasure->tombstone)));
 }
 
+// A client cannot see the database's free space. So without a size, the 1 GiB with which the tables
+// are created give way to a quota that no disk reaches.
 Status PostgresRecords::SetQuota() {
   if (!must_set_quota_) return OkStatus();
-  const StatusOr<Rows> rows = database_.Write(
-      "UPDATE kvasir_store SET max_bytes = $1 WHERE max_bytes <> $1 OR next_at IS NOT NULL",
-      {static_cast<int64_t>(options_.max_bytes)});
+  constexpr int64_t kNoQuotaBytes = int64_t{1} << 50;
+  const StatusOr<Rows> rows = options_.max_bytes == 0
+                                  ? database_.Write(
+                                        "UPDATE kvasir_store SET max_bytes = $1 WHERE max_bytes = "
+                                        "1 << 30 AND next_at IS NULL",
+                                        {kNoQuotaBytes})
+                                  : database_.Write(
+                                        "UPDATE kvasir_store SET max_bytes = $1 WHERE max_bytes <> "
+                                        "$1 OR next_at IS NOT NULL",
+                                        {static_cast<int64_t>(options_.max_bytes)});
   must_set_quota_ = !rows.ok();
   return rows.status();
 }
@@ -263,10 +273,10 @@ void PostgresRecords::Flush(TimeUs now) {
   database_.EndPause();
   for (bool more = true; more;) more = RepeatErasure();
   if (options_.outbox.directory.empty() && waiting_.First() != nullptr) {
-    options_.log(
-        fmt::format("some deletions have not reached {}, and are lost without --kv-disk; "
-                    "repeat them after the next start",
-                    options_.address));
+    options_.log(fmt::format(
+        "some deletions have not reached {}, and are lost without a writable state folder; "
+        "repeat them after the next start",
+        options_.address));
   }
 }
 

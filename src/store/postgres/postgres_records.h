@@ -25,7 +25,7 @@ class PostgresRecords final : public RecordKeeper {
   struct Options {
     std::string url;
     std::string address;     // From PostgresAddress.
-    uint64_t max_bytes = 0;  // Sets the quota for all servers; 0 keeps it.
+    uint64_t max_bytes = 0;  // Sets the quota for all servers; 0 keeps one that was set.
     RecordTable::Options outbox;
     std::optional<BlockCodec::Key> key;
     std::function<void(const std::string& line)> log;
@@ -47,7 +47,8 @@ class PostgresRecords final : public RecordKeeper {
   using Erasure = WaitingErasures::Erasure;
   using Rows = PostgresDatabase::Rows;
 
-  Status Get(const Record& client, const std::vector<std::string>& ids, RecordResult* result);
+  Status Get(const RecordCodec& codec, const Record& client, const std::vector<std::string>& ids,
+             RecordResult* result);
   StatusOr<TimeUs> WaitingStamp(const std::string& name);
   Status Put(Record record, const std::string& text, TimeUs used_at, RecordResult* result);
   RecordResult Erase(std::vector<Erasure> erasures, TimeUs now);
@@ -61,9 +62,10 @@ class PostgresRecords final : public RecordKeeper {
 
   const Options options_;
   const RecordCodec codec_{options_.key};
+  const RecordCodec unkeyed_codec_{std::nullopt};
   WaitingErasures waiting_{options_.outbox, codec_.Name("outbox", options_.address)};
   PostgresDatabase database_{options_.url, options_.address};
-  bool must_set_quota_ = options_.max_bytes != 0;
+  bool must_set_quota_ = true;
   uint64_t warned_quota_ = 0;     // The lower quota that waits for its hour.
   Record probe_;                  // The names of the last text.
   int64_t probe_bytes_ = 0;       // Its size, up to a limit.

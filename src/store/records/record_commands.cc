@@ -103,6 +103,33 @@ bool IsFromOldNode(const RespPeer::Call& call) {
   return call.failed() && call.reply.text.starts_with("ERR unknown command 'REC.");
 }
 
+// It asks with INFO, because hosted services forbid CONFIG.
+Status CheckKeepsTexts(RespPeer& peer) {
+  if (peer.is_node()) return OkStatus();
+  KV_ASSIGN_OR_RETURN(const std::vector<ServerAddress> masters, peer.Masters());
+  for (const ServerAddress& master : masters) {
+    std::vector<RespPeer::Call> calls = {
+        {.peer = &peer, .words = {"INFO", "memory"}, .server = master},
+        {.peer = &peer, .words = {"INFO", "persistence"}, .server = master}};
+    RespPeer::Run(calls);
+    const auto refusal = [](const std::string& reason) {
+      return MakeStatus(StatusCode::kFailedPrecondition, reason);
+    };
+    for (const RespPeer::Call& call : calls) {
+      if (!call.failed()) continue;
+      const std::string& error = call.reply.text;
+      const bool is_forbidden =
+          !call.server.host.empty() && (error.starts_with("NOPERM") || error.starts_with("ERR"));
+      return is_forbidden ? refusal("it refuses INFO") : Internal("{}", error);
+    }
+    if (calls[0].reply.text.find("\nmaxmemory_policy:noeviction") == std::string::npos)
+      return refusal("its maxmemory-policy is not noeviction");
+    if (calls[1].reply.text.find("\naof_enabled:1") == std::string::npos)
+      return refusal("its appendonly is not yes");
+  }
+  return OkStatus();
+}
+
 StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now, bool replaces) {
   if (!peer.is_node()) {
     std::vector<RespPeer::Call> calls;

@@ -16,6 +16,10 @@ RespPeer::Call FindRecordCall(RespPeer& peer, const std::string& name, bool is_t
 // Whether a storage node has replied that is too old for the command. Before 0.4.0, it has no records.
 bool IsFromOldNode(const RespPeer::Call& call);
 
+// kFailedPrecondition: Redis does not confirm that it neither evicts keys nor forgets them at a
+// restart. Other errors: it has not answered. Nodes are not asked, because they keep texts on disk.
+Status CheckKeepsTexts(RespPeer& peer);
+
 // As RecordTable::Merge, but Redis also takes a text that is covered, and overwrites one only with
 // `replaces`. kUnimplemented: an old node. kAborted: a draining one. kFailedPrecondition: the node
 // refuses the record, for example because it is full. REQUIRES: Redis gets a text.

@@ -1,9 +1,10 @@
-// RecordKeeper: keeps the texts of clients by id. It is a RecordStore, or a link to that of another process.
+// RecordKeeper: keeps the texts of clients by id. It is a store, a chain of stores, or a link to another process.
 // docs/dev/ERASING.md says what its results promise.
 // Thread: one, which must have SIGPIPE blocked. Calls wait for disk and network.
 #ifndef KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
 #define KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
 
+#include <algorithm>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -33,6 +34,12 @@ struct RecordRequest {
   TimeUs used_at = 0;            // 0: now.
   std::string previous_id = {};  // For kPut: the text that this one continues.
   TimeUs deadline = kNever;      // The caller gives up then, so a clear must leave later texts.
+  // For kGet: the texts are about to be deleted, so those from before the store key count too.
+  bool precedes_deletion = false;
+  bool ignores_key = false;  // It concerns the texts that were stored without a store key.
+  // For kGet: the stamps of the client's clears that another place knows, of all models and of `model`.
+  TimeUs cleared_at = 0;
+  TimeUs model_cleared_at = 0;
 };
 
 struct RecordResult {
@@ -47,6 +54,18 @@ struct RecordResult {
   // If set, the request is not finished. Call it for the next step; other requests may run in between.
   // Without `failures`, the erasure already survives a restart. The other fields mean nothing.
   std::function<RecordResult(TimeUs now)> resume = nullptr;
+
+  // Keeps one failure for each address: the first, unless a later one promises no retry.
+  void AddFailures(const std::vector<UnconfirmedDrop>& more) {
+    for (const UnconfirmedDrop& failure : more) {
+      const auto same = std::ranges::find(failures, failure.address, &UnconfirmedDrop::address);
+      if (same == failures.end()) {
+        failures.push_back(failure);
+      } else if (!failure.will_retry) {
+        *same = failure;
+      }
+    }
+  }
 };
 
 class RecordKeeper {

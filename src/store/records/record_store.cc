@@ -8,6 +8,7 @@
 #include "base/byte_size.h"
 #include "io/file_lock.h"
 #include "store/records/erasure_notes.h"
+#include "store/records/folder_notes.h"
 #include "store/records/old_blocks.h"
 
 namespace kvasir {
@@ -24,13 +25,34 @@ RecordQuery TombstonesFor(const std::vector<Record>& records) {
   return {{}, {names.begin(), names.end()}};
 }
 
-// Takes a step of each erasure. One list of failures is enough, if it promises no more than the others.
+// The tombstones of those clears, for the scope and the model of `client`.
+std::vector<Record> ClearsKnownElsewhere(const RecordRequest& request, const Record& client) {
+  std::vector<Record> tombstones;
+  const auto add = [&](const std::string& name, const std::string& model, TimeUs stamp) {
+    if (stamp == 0) return;
+    tombstones.push_back({name, client.scope, client.owner, client.account, stamp,
+                          stamp + kTombstoneLifeUs, "", model});
+  };
+  add(client.scope, "", request.cleared_at);
+  if (!client.model.empty()) add(client.ClearNames()[2], client.model, request.model_cleared_at);
+  return tombstones;
+}
+
+UnconfirmedDrop FailureOf(const RecordTable& table, const Status& status) {
+  return {table.directory(), std::string(MessageOf(status)), /*will_retry=*/false};
+}
+
+// The byte of its directory that a server claims for its outbox.
+int64_t ByteOfOutbox(const std::string& outbox) {
+  return std::strtoll(outbox.substr(0, 15).c_str(), nullptr, 16);
+}
+
+// Takes a step of each erasure.
 RecordResult ContinueErasures(std::vector<std::shared_ptr<RecordErasure>> erasures,
                               RecordResult result, TimeUs now) {
   std::erase_if(erasures, [&](const auto& erasure) {
     if (erasure->Step(now)) return false;
-    if (!erasure->failures().empty() && (result.failures.empty() || !erasure->is_saved()))
-      result.failures = erasure->failures();
+    result.AddFailures(erasure->failures());
     return true;
   });
   if (erasures.empty()) return result;
@@ -95,26 +117,39 @@ RecordStore::RecordStore(Options options, std::shared_ptr<RecordTable> local,
       outbox_(options_.remote.name.empty() ? "" : codec_.Name("outbox", options_.remote.name)),
       local_(std::move(local)),
       cache_(std::move(cache)),
-      remote_(options_.remote) {}
+      remote_(options_.remote) {
+  for (const FormerFolder& folder : options_.former)
+    formers_.emplace_back(folder, *cache_, remote_);
+}
+
+std::vector<RecordStore::Former*> RecordStore::FormersInUse() {
+  std::vector<Former*> in_use;
+  for (Former& former : formers_) {
+    if (!IsFolderNoteClaimed(former.note) && !former.table.IsUnused()) in_use.push_back(&former);
+  }
+  return in_use;
+}
 
 RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
   now_ = now;
   AdoptNotedErasures();
-  Record record = {"", codec_.Name("scope", request.scope), codec_.Name("owner", request.owner),
-                   codec_.Name("account", request.account)};
-  if (!request.model.empty()) record.model = codec_.Name("model", request.model);
+  const RecordCodec& codec = request.ignores_key ? unkeyed_codec_ : codec_;
+  Record record = {"", codec.Name("scope", request.scope), codec.Name("owner", request.owner),
+                   codec.Name("account", request.account)};
+  if (!request.model.empty()) record.model = codec.Name("model", request.model);
   const std::vector<std::string> clears = record.ClearNames();
   RecordQuery query;
   for (const std::string& id : request.ids)
-    query.texts.push_back(codec_.Name("text", record.scope + id));
+    query.texts.push_back(codec.Name("text", record.scope + id));
   const TimeUs expires_at = (request.used_at != 0 ? request.used_at : now) + kRecordLifeUs;
   if (request.kind == kRenew) return {.failures = Renew(query.texts, expires_at)};
   query.tombstones = query.texts;
   if (!request.previous_id.empty() && !outbox_.empty())
-    query.texts.push_back(codec_.Name("text", record.scope + request.previous_id));
+    query.texts.push_back(codec.Name("text", record.scope + request.previous_id));
   query.tombstones.insert(query.tombstones.end(), clears.begin(), clears.end());
   View view;
+  view.Add(ClearsKnownElsewhere(request, record), now);
   Look(query, &view);
 
   RecordResult result;
@@ -128,12 +163,15 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   const auto erase = [&](const Record& tombstone, bool is_new) {
     const std::optional<TimeUs> deadline = is_new ? std::optional(request.deadline) : std::nullopt;
     erasures.push_back(BeginErasure(tombstone, deadline));
-    if (!former_.IsUnused())
-      erasures.push_back(std::make_shared<RecordErasure>(former_places_, tombstone, deadline));
+    for (Former* former : FormersInUse()) {
+      if (former->table.HasTexts().value_or(true))
+        erasures.push_back(std::make_shared<RecordErasure>(former->places, tombstone, deadline));
+    }
   };
   if (request.kind == kGet) {
     for (size_t i = 0; i < request.ids.size(); ++i) {
-      if (auto text = Read(query.texts[i], &view)) result.texts[request.ids[i]] = *std::move(text);
+      if (auto text = Read(codec, query.texts[i], &view))
+        result.texts[request.ids[i]] = *std::move(text);
     }
     result.failures = std::move(view.failures);
   } else if (request.kind == kPut) {
@@ -161,12 +199,14 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
 
 void RecordStore::Look(const RecordQuery& query, View* view) {
   view->asked.insert(query.tombstones.begin(), query.tombstones.end());
-  for (RecordTable* table : {local_.get(), &former_, cache_.get()}) {
+  std::vector<RecordTable*> tables = {local_.get(), cache_.get()};
+  for (Former* former : FormersInUse()) tables.push_back(&former->table);
+  for (RecordTable* table : tables) {
     StatusOr<std::vector<Record>> found = table->Find(query);
     if (found.ok()) {
       view->Add(*std::move(found), now_);
     } else {
-      view->failures.push_back(LocalFailure(found.status()));
+      view->failures.push_back(FailureOf(*table, found.status()));
       view->lacks_outbox |= table == local_.get() && !outbox_.empty();
     }
   }
@@ -178,13 +218,14 @@ void RecordStore::Look(const RecordQuery& query, View* view) {
 }
 
 // Returns an empty text if it was erased.
-std::optional<std::string> RecordStore::Read(const std::string& name, View* view) {
+std::optional<std::string> RecordStore::Read(const RecordCodec& codec, const std::string& name,
+                                             View* view) {
   std::vector<View::Copy> copies = std::exchange(view->texts[name], {});
   std::optional<std::string> text;
   Record* best = nullptr;
   std::vector<std::string> holders, corrupt_holders;
   for (View::Copy& copy : copies) {
-    std::optional<std::string> opened = codec_.Open(copy);
+    std::optional<std::string> opened = codec.Open(copy);
     if (!copy.holder.empty())
       (opened.has_value() ? holders : corrupt_holders).push_back(copy.holder);
     if (!opened.has_value()) {
@@ -212,8 +253,9 @@ std::optional<std::string> RecordStore::Read(const std::string& name, View* view
   if (remote_.has_etcd() && holders.empty() && !view->failures.empty()) return std::nullopt;
   best->checksum = ChecksumOf(*best);
   for (const std::string& holder : corrupt_holders) remote_.Replace(*best, holder, now_);
-  if (view->failures.empty() && holders.size() + corrupt_holders.size() < view->possible_copies)
-    remote_.Store(*best, holders, now_);
+  const bool lacks_copies = holders.size() + corrupt_holders.size() < view->possible_copies;
+  const bool may_copy = is_shared() && options_.gets_new_texts && &codec == &codec_;
+  if (view->failures.empty() && lacks_copies && may_copy) remote_.Store(*best, holders, now_);
   return text;
 }
 
@@ -235,15 +277,17 @@ RecordResult RecordStore::Put(Record record, const std::string& text, const std:
   RemoteRecords::Merged merged;
   if (!outbox_.empty()) merged = SendText(record, preferred);
   if (merged.complete) return {};
-  const Status status = local_->Merge(record, outbox_).status();
+  const Status status = local_->Merge(record, is_shared() ? outbox_ : "").status();
   if (status.ok() || merged.copies > 0) return {};
-  return {.failures = {LocalFailure(status)}, .may_be_stored = !merged.failures.empty()};
+  return {.failures = {FailureOf(*local_, status)}, .may_be_stored = !merged.failures.empty()};
 }
 
 RemoteRecords::Merged RecordStore::SendText(const Record& text,
                                             const std::vector<std::string>& preferred) {
   RemoteRecords::Merged merged = remote_.Store(text, preferred, now_);
-  if (merged.complete) {
+  if (!is_shared()) {
+    outbox_problem_.clear();
+  } else if (merged.complete) {
     outbox_problem_.clear();
     local_->EndStoreProblem();
     cache_->Merge(text).IgnoreError();
@@ -260,9 +304,11 @@ RemoteRecords::Merged RecordStore::SendText(const Record& text,
 RecordStore::Failures RecordStore::Renew(const std::vector<std::string>& names, TimeUs expires_at) {
   Failures failures = outbox_.empty() ? Failures() : remote_.Renew(names, expires_at, now_);
   cache_->Renew(names, expires_at, now_).IgnoreError();
-  for (RecordTable* table : {local_.get(), &former_}) {
+  std::vector<RecordTable*> tables = {local_.get()};
+  for (Former* former : FormersInUse()) tables.push_back(&former->table);
+  for (RecordTable* table : tables) {
     if (const Status status = table->Renew(names, expires_at, now_); !status.ok())
-      failures.push_back(LocalFailure(status));
+      failures.push_back(FailureOf(*table, status));
   }
   return failures;
 }
@@ -319,20 +365,23 @@ bool RecordStore::RepeatUnsavedErasure() {
   return !repeated_.empty();
 }
 
-// Also moves the records that wait there for a remote store to the local table. True if more is to do.
-bool RecordStore::TendFormer() {
-  if (former_.IsUnused()) return false;
+// Also moves the records that wait there for a remote store to the local table, unless the server of
+// another store has claimed them. True if more is to do.
+bool RecordStore::TendFormer(RecordTable& former) {
+  const Descriptor folder(::open(former.directory().c_str(), O_RDONLY | O_CLOEXEC));
+  const bool can_send = !outbox_.empty() && !local_->directory().empty();
   std::vector<Record> moved;
-  for (const std::string& outbox : former_.Outboxes()) {
+  for (const std::string& outbox : can_send ? former.Outboxes() : std::vector<std::string>()) {
+    if (UseOfByte(folder.get(), ByteOfOutbox(outbox)) == FileUse::kUsed) continue;
     int64_t cursor = 0;
-    for (const Record& listed : former_.List(outbox, 1, &cursor).value_or(std::vector<Record>())) {
+    for (const Record& listed : former.List(outbox, 1, &cursor).value_or(std::vector<Record>())) {
       const std::vector<Record> whole =
           listed.is_tombstone() ? std::vector{listed}
-                                : former_.Find({{listed.name}, {}}).value_or(std::vector<Record>());
+                                : former.Find({{listed.name}, {}}).value_or(std::vector<Record>());
       if (!whole.empty() && local_->Merge(whole.front(), outbox).ok()) moved.push_back(listed);
     }
   }
-  return (!moved.empty() && former_.MarkSent(moved).ok()) || former_.Tend(now_);
+  return (!moved.empty() && former.MarkSent(moved).ok()) || former.Tend(now_);
 }
 
 // While the remote store works, no text is written here, so nothing else would end a past failure.
@@ -350,12 +399,9 @@ void RecordStore::ProbeOutbox() {
 void RecordStore::AdoptOutboxes() {
   const int folder =
       outbox_lock_.emplace(::open(options_.local.directory.c_str(), O_RDONLY | O_CLOEXEC)).get();
-  const auto byte_of = [](const std::string& outbox) {
-    return std::strtoll(outbox.substr(0, 15).c_str(), nullptr, 16);
-  };
-  const bool is_claimed = ClaimByte(folder, byte_of(outbox_));
+  const bool is_claimed = ClaimByte(folder, ByteOfOutbox(outbox_));
   for (const std::string& other : local_->Outboxes()) {
-    if (other == outbox_ || UseOfByte(folder, byte_of(other)) == FileUse::kUsed) continue;
+    if (other == outbox_ || UseOfByte(folder, ByteOfOutbox(other)) == FileUse::kUsed) continue;
     if (folder >= 0 && (!is_claimed || LockReachOf(folder) != LockReach::kLocalDisk)) {
       options_.log(
           "warning: stored responses and deletions wait for another --kv-remote, and stay for it, "
@@ -369,7 +415,7 @@ void RecordStore::AdoptOutboxes() {
 
 RecordNumbers RecordStore::numbers() const {
   RecordNumbers numbers = local_->numbers();
-  if (numbers.problem.empty() && !former_.IsUnused()) numbers.problem = former_.numbers().problem;
+  if (numbers.problem.empty()) numbers.problem = former_problem_;
   if (numbers.problem.empty())
     numbers.problem = remote_problem_.empty() ? outbox_problem_ : remote_problem_;
   numbers.corrupt_count = corrupt_count_;
@@ -380,22 +426,38 @@ bool RecordStore::Tend(TimeUs now) {
   now_ = now;
   AdoptNotedErasures();
   if (options_.reports_old_blocks && !old_blocks_until_.has_value()) {
-    const std::string& directory =
-        (options_.former.directory.empty() ? options_.local : options_.former).directory;
+    const std::string& directory = options_.kv_directory;
     old_blocks_until_ = !outbox_.empty()    ? OldBlocksUntil(remote_, codec_, now)
                         : directory.empty() ? 0
                                             : OldBlocksUntil(directory);
   }
-  const bool has_more = local_->Tend(now) || cache_->Tend(now) || TendFormer();
+  bool has_more = local_->Tend(now) || cache_->Tend(now);
+  former_problem_.clear();
+  for (Former* former : FormersInUse()) {
+    has_more = has_more || TendFormer(former->table);
+    if (former_problem_.empty()) former_problem_ = former->table.numbers().problem;
+  }
   log_.Note(local_->numbers(), now);
   if (has_more || StepRepeatedErasure() || RepeatUnsavedErasure()) return true;
   if (outbox_.empty()) return false;
   ProbeOutbox();
   if (!outbox_lock_.has_value()) AdoptOutboxes();
+  if (options_.gets_new_texts) FollowRefusal();
   if (SendOutbox()) return true;
   AuditCache();
   remote_problem_ = remote_.FindProblem(now);
   return false;
+}
+
+// The first check comes before the first text, so that the log and a router learn where texts go.
+void RecordStore::FollowRefusal() {
+  if (!remote_.has_verdict()) remote_.CheckMembers(now_);
+  if (std::exchange(logged_refusal_, remote_.refusal()) == remote_.refusal()) return;
+  if (is_shared()) return options_.log("new stored responses go to " + options_.remote.name);
+  options_.log(fmt::format(
+      "new stored responses stay on this server, because {}. A router finds them here; to share "
+      "them among servers, give --responses postgresql://...",
+      remote_.refusal()));
 }
 
 void RecordStore::Flush(TimeUs now) {
@@ -415,9 +477,10 @@ void RecordStore::Flush(TimeUs now) {
   cursor = 0;
   if (options_.local.directory.empty() &&
       !local_->List(outbox_, 1, &cursor).value_or(std::vector<Record>()).empty()) {
-    options_.log(fmt::format(
-        "some stored responses or deletions have not reached {}, and are lost without --kv-disk",
-        options_.remote.name));
+    options_.log(
+        fmt::format("some stored responses or deletions have not reached {}, and are lost without "
+                    "a writable state folder",
+                    options_.remote.name));
   }
 }
 
@@ -444,6 +507,7 @@ bool RecordStore::SendOutbox() {
     } else if (!pauses && view.possible_copies > 0) {
       for (const Record& text : local_->Find({{record.name}, {}}).value_or(std::vector<Record>())) {
         if (SendText(text, {}).complete) sent.push_back(record);
+        if (!is_shared()) progress |= local_->MarkKept(text.name).ok();
       }
     }
   }
@@ -464,10 +528,6 @@ void RecordStore::AuditCache() {
     if (const Record* const tombstone = view.TombstoneOf(text))
       cache_->Merge(*tombstone).IgnoreError();
   }
-}
-
-UnconfirmedDrop RecordStore::LocalFailure(const Status& status) const {
-  return {options_.local.directory, std::string(MessageOf(status)), /*will_retry=*/false};
 }
 
 }  // namespace kvasir

@@ -2,12 +2,14 @@
 //
 // With a remote store, the local table is an outbox for what that store has not taken yet. The texts
 // that this process wrote also stay in a cache, for the time when the store is down or comes back empty.
+// If Redis could lose texts, they stay in the local table, and Redis is only read, renewed and erased.
 // Every read asks all places for tombstones, and repairs the copies that disagree.
 // Thread: as RecordKeeper. Design: docs/dev/RECORDS.md.
 #ifndef KVASIR_STORE_RECORDS_RECORD_STORE_H_
 #define KVASIR_STORE_RECORDS_RECORD_STORE_H_
 
 #include <functional>
+#include <list>
 #include <map>
 #include <memory>
 #include <optional>
@@ -27,14 +29,22 @@ namespace kvasir {
 
 class RecordStore final : public RecordKeeper {
  public:
+  // A directory in which `local` used to be. Its texts are read, renewed and erased, but none are added.
+  struct FormerFolder {
+    std::string directory;
+    std::string note =
+        {};  // While another process claims this note (folder_notes.h), it is left alone.
+  };
   struct Options {
     RecordTable::Options local;
     RemoteRecords::Options remote;
     std::optional<BlockCodec::Key> key;
     bool reports_old_blocks = false;                   // In RecordResult.
     std::function<void(const std::string& line)> log;  // Needed with a remote store.
-    // Where `local` used to be. Its texts are read, renewed and erased, but none are added.
-    RecordTable::Options former = {};
+    std::vector<FormerFolder> former = {};
+    std::string kv_directory = {};  // For `reports_old_blocks`, if there is no remote store.
+    // False for the earlier store of a chain, whose reads must not copy texts to the remote store.
+    bool gets_new_texts = true;
   };
 
   explicit RecordStore(const Options& options);
@@ -48,15 +58,26 @@ class RecordStore final : public RecordKeeper {
   std::string address() const override {
     return outbox_.empty() ? options_.local.directory : options_.remote.name;
   }
-  bool is_shared() const override { return !outbox_.empty(); }
+  bool is_shared() const override { return !outbox_.empty() && remote_.refusal().empty(); }
 
  private:
   struct View;
+  struct Former {
+    Former(const FormerFolder& folder, RecordTable& cache, RemoteRecords& remote)
+        : note(folder.note),
+          table({folder.directory, /*max_bytes=*/0}),
+          places{table, cache, remote, folder.directory, ""} {}
+
+    const std::string note;
+    RecordTable table;
+    const RecordErasure::Places places;
+  };
   static constexpr const char* kUnsaved = "unsaved";  // As in RecordErasure::Places.
   using Failures = std::vector<UnconfirmedDrop>;
 
+  std::vector<Former*> FormersInUse();
   void Look(const RecordQuery& query, View* view);
-  std::optional<std::string> Read(const std::string& name, View* view);
+  std::optional<std::string> Read(const RecordCodec& codec, const std::string& name, View* view);
   RecordResult Put(Record record, const std::string& text, const std::string& previous,
                    const View& view);
   RemoteRecords::Merged SendText(const Record& text, const std::vector<std::string>& preferred);
@@ -67,24 +88,23 @@ class RecordStore final : public RecordKeeper {
   bool StepRepeatedErasure();
   void AdoptNotedErasures();
   bool RepeatUnsavedErasure();
-  bool TendFormer();
+  bool TendFormer(RecordTable& former);
+  void FollowRefusal();
   void ProbeOutbox();
   void AdoptOutboxes();
   bool SendOutbox();
   void AuditCache();
-  UnconfirmedDrop LocalFailure(const Status& status) const;
 
   const Options options_;
   const RecordCodec codec_;
+  const RecordCodec unkeyed_codec_{std::nullopt};
   const std::string outbox_;  // Empty without a remote store.
   const std::shared_ptr<RecordTable> local_;
   const std::shared_ptr<RecordTable> cache_;
   RemoteRecords remote_;
   const RecordErasure::Places places_{*local_, *cache_, remote_, options_.local.directory,
                                       outbox_, kUnsaved};
-  RecordTable former_{options_.former};
-  const RecordErasure::Places former_places_{former_, *cache_, remote_, options_.former.directory,
-                                             ""};
+  std::list<Former> formers_;
   std::optional<Descriptor> outbox_lock_;
   std::map<std::string, std::weak_ptr<RecordErasure>> erasures_;  // Those under way, by name.
   std::vector<std::shared_ptr<RecordErasure>> repeated_;  // Those of them that Tend continues.
@@ -102,6 +122,8 @@ class RecordStore final : public RecordKeeper {
   // cleared only when the remote store has taken all copies of a response.
   std::string outbox_problem_;
   std::string remote_problem_;
+  std::string former_problem_;
+  std::string logged_refusal_;
   uint64_t corrupt_count_ = 0;
   RecordLog log_{options_.log};
 };

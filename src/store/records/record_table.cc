@@ -1,5 +1,7 @@
 #include "store/records/record_table.h"
 
+#include <sys/statvfs.h>
+
 #include <algorithm>
 
 #include "base/byte_size.h"
@@ -66,8 +68,20 @@ Record RecordOfRow(const RecordRow& row) {
 }  // namespace
 
 uint64_t RecordQuotaBeside(uint64_t kv_bytes) {
-  if (kv_bytes == 0) return uint64_t{1} << 30;
   return std::max(kv_bytes / 10, std::min(kv_bytes, kMemoryRecordsBytes));
+}
+
+uint64_t RecordQuotaWithin(uint64_t free_bytes, uint64_t used_bytes) {
+  return std::max({uint64_t{1} << 30, (free_bytes + used_bytes) / 4, used_bytes});
+}
+
+uint64_t RecordTable::MeasureQuota(int64_t used_bytes) {
+  if (options_.max_bytes != 0) return options_.max_bytes;
+  struct statvfs disk = {};
+  const bool is_known = ::statvfs(options_.directory.c_str(), &disk) == 0;
+  numbers_.limit_bytes = RecordQuotaWithin(is_known ? uint64_t{disk.f_bavail} * disk.f_frsize : 0,
+                                           static_cast<uint64_t>(std::max<int64_t>(used_bytes, 0)));
+  return numbers_.limit_bytes;
 }
 
 StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbox) {
@@ -148,9 +162,11 @@ Status RecordTable::Insert(const Record& record, TimeUs expires_at, std::string_
 
 // If the new text's own conversation is next, the transaction fails, which brings the others back.
 Status RecordTable::Displace(const Record& added, uint64_t* count) {
+  KV_ASSIGN_OR_RETURN(const int64_t with_added, database_.Run(kUsedBytes));
+  const uint64_t max_bytes = MeasureQuota(with_added - kRowBytes - std::ssize(added.sealed));
   for (*count = 0;;) {
     KV_ASSIGN_OR_RETURN(const int64_t bytes, database_.Run(kUsedBytes));
-    if (std::cmp_less_equal(bytes, options_.max_bytes)) {
+    if (std::cmp_less_equal(bytes, max_bytes)) {
       numbers_.bytes = static_cast<uint64_t>(bytes);
       return OkStatus();
     }
@@ -176,7 +192,7 @@ Status RecordTable::Displace(const Record& added, uint64_t* count) {
     if (changed == 0) {
       return ResourceExhausted(
           "its conversation does not fit its key's share of the {} for stored responses",
-          ShownBytes(options_.max_bytes));
+          ShownBytes(max_bytes));
     }
   }
 }
@@ -316,7 +332,7 @@ StatusOr<int64_t> RecordTable::RoomFor(const std::string& name) {
                       database_.Read("SELECT bytes - (SELECT total(bytes) FROM records WHERE name "
                                      "= ?) FROM shares WHERE parent = ''",
                                      {name}));
-  return static_cast<int64_t>(options_.max_bytes) - used;
+  return static_cast<int64_t>(MeasureQuota(used)) - used;
 }
 
 StatusOr<bool> RecordTable::HasTexts() {
@@ -336,6 +352,13 @@ Status RecordTable::MarkSent(const std::vector<Record>& records) {
       KV_RETURN_IF_ERROR(database_.Do(sql, {record.name, record.stamp}));
     }
     return OkStatus();
+  });
+}
+
+Status RecordTable::MarkKept(const std::string& name) {
+  return database_.Transact(kErase, [&] {
+    return database_.Do("UPDATE records SET outbox = x'' WHERE name = ? AND is_tombstone = 0",
+                        {name});
   });
 }
 
@@ -378,7 +401,7 @@ StatusOr<bool> RecordTable::Expire(TimeUs now) {
 // True if it has dropped some.
 bool RecordTable::BoundTombstones() {
   const auto max_count =
-      static_cast<int64_t>(std::max(options_.max_bytes / 4, kMemoryRecordsBytes) / kRowBytes);
+      static_cast<int64_t>(std::max(numbers_.limit_bytes / 4, kMemoryRecordsBytes) / kRowBytes);
   const int64_t excess =
       database_.Read("SELECT count(*) FROM records WHERE is_tombstone = 1").value_or(0) - max_count;
   uint64_t count = 0;
@@ -403,6 +426,9 @@ bool RecordTable::Tend(TimeUs now) {
         .IgnoreError();
     return name;
   };
+  const int64_t used_bytes = database_.Read(kUsedBytes).value_or(0);
+  numbers_.bytes = static_cast<uint64_t>(used_bytes);
+  MeasureQuota(used_bytes);
   if (std::abs(now - tidied_at_) >= kTidyUs) {
     database_.FillReserve();
     const std::string shredded = unfinished(/*is_tombstone=*/false);
@@ -411,7 +437,6 @@ bool RecordTable::Tend(TimeUs now) {
       return true;
     tidied_at_ = now;
   }
-  numbers_.bytes = static_cast<uint64_t>(database_.Read(kUsedBytes).value_or(0));
   const std::string tombstone = unfinished(/*is_tombstone=*/true);
   return (!tombstone.empty() && Sweep(tombstone).ok()) || Expire(now).value_or(false);
 }
@@ -419,7 +444,6 @@ bool RecordTable::Tend(TimeUs now) {
 RecordNumbers RecordTable::numbers() const {
   RecordNumbers numbers = numbers_;
   numbers.problem = database_.problem().empty() ? store_problem_ : database_.problem();
-  numbers.limit_bytes = options_.max_bytes;
   return numbers;
 }
 

@@ -25,14 +25,16 @@ namespace kvasir {
 
 inline constexpr uint64_t kMemoryRecordsBytes = uint64_t{64} << 20;
 
-// The quota for records beside `kv_bytes` of KV; 0 stands for a disk without a stated size.
+// The quota for records beside `kv_bytes` of KV. In both, 0 stands for no stated size.
 uint64_t RecordQuotaBeside(uint64_t kv_bytes);
+// The quota without a stated size. It never falls below `used_bytes`, so other files displace nothing.
+uint64_t RecordQuotaWithin(uint64_t free_bytes, uint64_t used_bytes);
 
 class RecordTable {
  public:
   struct Options {
-    std::string directory = {};  // Empty: in memory.
-    uint64_t max_bytes = kMemoryRecordsBytes;
+    std::string directory = {};                  // Empty: in memory.
+    uint64_t max_bytes = kMemoryRecordsBytes;    // 0: it follows the disk's free space.
     std::optional<FolderDisk> absent_disk = {};  // Set if the directory's disk is unmounted.
   };
   static constexpr int64_t kRowBytes = 512;  // Charged for each text, besides its bytes.
@@ -61,9 +63,13 @@ class RecordTable {
   // The room within the quota for a text, which would replace one of the same name.
   StatusOr<int64_t> RoomFor(const std::string& name);
   StatusOr<bool> HasTexts();
+  // Whether it is known to have no text, and nothing in an outbox.
+  bool IsSpent() { return !HasTexts().value_or(true) && Outboxes().empty(); }
 
   // Takes records out of their outbox. Texts are removed, and tombstones stay.
   Status MarkSent(const std::vector<Record>& records);
+  // Takes a text out of its outbox, and keeps it.
+  Status MarkKept(const std::string& name);
   std::vector<std::string> Outboxes();
   Status RenameOutbox(std::string_view from, std::string_view to);
 
@@ -77,6 +83,7 @@ class RecordTable {
   void EndStoreProblem() { store_problem_.clear(); }
   bool ProbeWrite() { return database_.ProbeWrite(); }
   bool IsUnused() const { return database_.IsUnused(); }
+  const std::string& directory() const { return options_.directory; }
 
  private:
   using enum RecordDatabase::Purpose;
@@ -90,10 +97,11 @@ class RecordTable {
   StatusOr<bool> DeleteBatch(std::string_view select, RecordDatabase::Values values,
                              uint64_t* text_count);
   bool BoundTombstones();
+  uint64_t MeasureQuota(int64_t used_bytes);
 
   const Options options_;
   RecordDatabase database_{options_.absent_disk.value_or(FolderDisk::Of(options_.directory))};
-  RecordNumbers numbers_;
+  RecordNumbers numbers_ = {.limit_bytes = options_.max_bytes};
   std::string store_problem_;
   int64_t last_id_ = 0;
   TimeUs tidied_at_ = 0;

@@ -8,6 +8,7 @@
 #include <random>
 #include <set>
 
+#include "store/records/record_chain.h"
 #include "store/records/record_store.h"
 #include "store/root_owners.h"
 
@@ -288,6 +289,51 @@ TEST_F(RecordsOnDisk, OnlyAStoredTextEndsTheProblemOfOneThatFailed) {
   EXPECT_NE(table.numbers().problem, "");
   ASSERT_TRUE(table.Merge(TextRecord(2, 0, 0, 2)).ok());
   EXPECT_EQ(table.numbers().problem, "");
+}
+
+TEST(Records, WithoutASizeTheQuotaFollowsTheFreeSpaceButOtherFilesDisplaceNothing) {
+  constexpr uint64_t kGiB = uint64_t{1} << 30;
+  EXPECT_EQ(RecordQuotaWithin(38 * kGiB, 2 * kGiB), 10 * kGiB);
+  EXPECT_EQ(RecordQuotaWithin(kGiB, 0), kGiB);
+  EXPECT_EQ(RecordQuotaWithin(0, 5 * kGiB), 5 * kGiB);
+}
+
+TEST(RecordChain, AClearTakesAllStepsInEveryPlaceAndPromisesNoRetryFromMemory) {
+  using enum RecordRequest::Kind;
+  auto earlier = std::make_unique<RecordStore>(RecordStore::Options());
+  RecordStore& old = *earlier;
+  for (int id = 0; id < 600; ++id) old.Run({kPut, "key", "client", "salt", {Digits(id)}, "old"}, 1);
+  RecordChain chain({.current = std::make_unique<RecordStore>(RecordStore::Options()),
+                     .earlier = std::move(earlier),
+                     .saves_erasures = false});
+  EXPECT_EQ(chain.Run({kGet, "key", "client", "salt", {Digits(7)}}, 2).texts[Digits(7)], "old");
+  RecordResult result = chain.Run({kClearScope, "key", "client", "salt"}, 3);
+  ASSERT_EQ(result.failures.size(), 1U);
+  EXPECT_FALSE(result.failures.front().will_retry);
+  while (result.resume != nullptr) result = result.resume(4);
+  EXPECT_TRUE(result.failures.empty());
+  old.Tend(5);
+  EXPECT_EQ(old.numbers().bytes, 0U);
+}
+
+TEST(RecordChain, AClearThatHasMissedTheEarlierStoreStillHidesExactlyItsTexts) {
+  using enum RecordRequest::Kind;
+  auto current = std::make_unique<RecordStore>(RecordStore::Options());
+  auto earlier = std::make_unique<RecordStore>(RecordStore::Options());
+  const auto put = [&](const char* id, const char* model, TimeUs now) {
+    earlier->Run({kPut, "key", "client", "salt", {id}, "text", model}, now);
+  };
+  put("first", "blue", 1);
+  current->Run({kClearOwner, "key", "client", "other salt"}, 2);
+  put("red", "red", 3);
+  put("blue", "blue", 3);
+  current->Run({kClearScope, "key", "client", "salt", {}, "", "red"}, 4);
+  put("last", "red", 5);
+  RecordChain chain({.current = std::move(current), .earlier = std::move(earlier)});
+  const std::map<std::string, std::string> wanted = {
+      {"first", ""}, {"red", ""}, {"blue", "text"}, {"last", "text"}};
+  const std::vector<std::string> ids = {"first", "red", "blue", "last"};
+  EXPECT_EQ(chain.Run({kGet, "key", "client", "salt", ids, "", "red"}, 6).texts, wanted);
 }
 
 class RecordStoreTest : public testing::Test {

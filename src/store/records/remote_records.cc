@@ -129,11 +129,29 @@ void RemoteRecords::ReadNotes(const std::vector<Record>& records) {
   }
 }
 
+std::map<std::string, std::string> RemoteRecords::CheckMembers(TimeUs now) {
+  FollowMap(now);
+  std::map<std::string, std::string> errors;
+  std::string refusal;
+  for (const StoreMap::Node& node : map_.nodes) {
+    const Status status = CheckKeepsTexts(*members_[node.address].peer);
+    has_verdict_ |= status.ok() || absl::IsFailedPrecondition(status);
+    if (!status.ok()) errors[node.address] = MessageOf(status);
+    if (absl::IsFailedPrecondition(status))
+      refusal = fmt::format("{} could lose them: {}", node.address, MessageOf(status));
+  }
+  // A member that is down may be the one that has refused.
+  if (!refusal.empty() || (errors.empty() && !map_.nodes.empty())) refusal_ = refusal;
+  return errors;
+}
+
 RemoteRecords::Merged RemoteRecords::Store(const Record& text,
                                            const std::vector<std::string>& preferred, TimeUs now) {
   Merged merged;
   merged.failures = FollowMap(now);
   if (!merged.failures.empty()) return merged;
+  const std::map<std::string, std::string> errors = CheckMembers(now);
+  if (!refusal_.empty()) return merged;
   const Placement placement(map_.partitioner, map_.nodes);
   std::vector<uint32_t> owners =
       placement.Owners(DigestOf(std::as_bytes(std::span(text.name))), UINT32_MAX);
@@ -143,7 +161,9 @@ RemoteRecords::Merged RemoteRecords::Store(const Record& text,
   SpreadOverZones(placement.zones(), &owners);
   for (size_t i = 0; i < owners.size() && !merged.complete; ++i) {
     const std::string& address = map_.nodes[owners[i]].address;
-    const Status status = MergeRecordAt(*members_[address].peer, text, now).status();
+    const Status status = errors.contains(address)
+                              ? Internal("{}", errors.at(address))
+                              : MergeRecordAt(*members_[address].peer, text, now).status();
     if (!status.ok()) merged.failures.push_back({address, std::string(MessageOf(status))});
     merged.copies += status.ok() ? 1U : 0U;
     merged.complete = merged.copies == std::min<size_t>(map_.copies, owners.size());

@@ -51,7 +51,14 @@ class RemoteRecords {
   explicit RemoteRecords(Options options) : options_(std::move(options)) {}
 
   Found Find(const RecordQuery& query, TimeUs now);
-  // Sends a text to the `preferred` members, and then to its owners, until it has all copies.
+  // Asks every member whether it keeps texts (record_commands.h), and sets `refusal`. Returns the
+  // errors of the members that have not confirmed it, by address.
+  std::map<std::string, std::string> CheckMembers(TimeUs now);
+  // Why the members get no texts, as of the last check. Empty if they do, or if none has answered yet.
+  const std::string& refusal() const { return refusal_; }
+  bool has_verdict() const { return has_verdict_; }  // A member has answered a check.
+  // Sends a text to the `preferred` members, and then to its owners, until it has all copies. It begins
+  // with CheckMembers, because Redis can be reconfigured at any time. After a refusal, it sends nothing.
   Merged Store(const Record& text, const std::vector<std::string>& preferred, TimeUs now);
   void Replace(const Record& text, const std::string& address, TimeUs now);
   std::vector<UnconfirmedDrop> Renew(const std::vector<std::string>& names, TimeUs expires_at,
@@ -88,6 +95,8 @@ class RemoteRecords {
   StoreMap map_;
   uint64_t nodes_epoch_ = 0;  // The latest reply to REC.EPOCH.
   std::string problem_;
+  std::string refusal_;
+  bool has_verdict_ = false;
   std::string erasure_problem_;  // Why the last tombstone was refused, until a write succeeds.
   std::map<std::string, Member> members_;  // By address.
 };

@@ -18,7 +18,7 @@ import sqlite3
 from cli_harness import wait_until
 from support.contract_faults import Disk, refuse_writes
 from support.postgres_harness import Postgres
-from support.stores import Redis, StorageNode
+from support.stores import LASTING, Redis, StorageNode
 
 FILLER, FILLER_COUNT = "f111e700", 4000  # How their names begin.
 
@@ -131,7 +131,7 @@ class RedisStore(Store):
     has_outbox = True
 
     def open(self):
-        self.redis = self.enter_context(Redis("--appendonly", "yes", "--appendfsync", "no"))
+        self.redis = self.enter_context(Redis(*LASTING))
         self.ports = [self.redis.port]
 
     def option(self, ports):

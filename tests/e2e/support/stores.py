@@ -107,8 +107,11 @@ def check_outages_are_logged_once(test, server):
     test.assertEqual(["the store works again" in line for line in said], [i % 2 == 1 for i in range(len(said))], said)
 
 
+LASTING = ("--appendonly", "yes", "--appendfsync", "no")  # Only such a Redis gets stored responses.
+
+
 class Redis:
-    """A real redis-server on a free port, without persistence."""
+    """A real redis-server on a free port, by default without persistence."""
 
     def __init__(self, *options, port=None):
         self.port = port or free_port()
