@@ -12,6 +12,7 @@ from server_harness import Server, Stream
 from support.clears import block_files
 from support.groups import ANN, BEN, KEY_LINES, LONER, MEMBERS, RIVAL, SECRET, SHARED, GroupCase, ask, chat, found, save
 from support.models import encoder_folders, vector_folders
+from support.ports import free_port
 from support.route_harness import key
 from support.states import cached, text
 from support.stored_turns import status
@@ -45,7 +46,8 @@ class MemoryTest(GroupCase):
         for who in (BEN, LONER, RIVAL):
             ask(parent, who, CHAT, model="dense")
             parent.post("/v1/kv/pin", {"messages": CHAT, "model": "dense"}, key(who))
-        parent.post("/api/generate", {"model": "dense", "keep_alive": 0}, key(ANN))
+        for who in (BEN, LONER, RIVAL):
+            parent.post("/api/generate", {"model": "dense", "keep_alive": 0}, key(who))
         wait_until(lambda: not parent.request("GET", "/api/ps", headers=key(ANN))[2]["models"], "the unloading")
         clear(parent, ANN)
         clear(parent, LONER, all_salts=True)
@@ -197,7 +199,7 @@ class MountTest(GroupCase):
         self.check_confirms_nothing(server, response)
         self.stop(server)
         self.assertEqual(os.listdir(self.kv), [])
-        for command in (("store", "--listen", "127.0.0.1:0", "--disk"), ("rm", "--kv", f"{self.models}/dense.gguf", "--kv-disk")):
+        for command in (("store", "--listen", f"127.0.0.1:{free_port()}", "--disk"), ("rm", "--kv", f"{self.models}/dense.gguf", "--kv-disk")):
             self.assertIn(b"unmounted", kvasir(*command, self.kv, env=os.environ | self.home).stderr)
         pathlib.Path(re.search(r"gone for good, delete (\S+)", server.log_text()).group(1)).unlink()
         clear(self.serve(is_mounted=False), LONER)
