@@ -110,7 +110,12 @@ class CpuModelRunner : public ModelRunner {
                  const StepLimits& limits, WorkerTeam& team);
   // Places all scratch memory from `base` on and returns its size. With a null base it only measures.
   size_t LayOut(std::byte* base);
-  void Program(int worker, bool reports_other_rows);
+  // The most tokens that any layer attends to for the step's first row; 0 unless the KV is f16.
+  uint32_t LongestF16Attention() const;
+  // Takes the step that has begun through this runner's layers, and ends it. Each worker calls
+  // `finish` after the last layer, unless no row is left.
+  template <typename Finish>
+  void RunStep(const Finish& finish);
   void Embed(int worker);
   // Returns false if no row is left, because none needs logits.
   bool RunParts(int worker);
