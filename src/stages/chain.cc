@@ -12,6 +12,10 @@
 namespace kvasir {
 namespace {
 
+constexpr uint64_t kMaxStepUs = uint64_t{1} << 36;  // Larger times could overflow their sums.
+
+Status UnaskedAnswer() { return Internal("it has sent an answer that fits no command"); }
+
 StatusOr<std::unique_ptr<StageStream>> AwaitStage(const std::string& address,
                                                   const ControlLogin& login) {
   constexpr std::chrono::milliseconds kPause{250};
@@ -158,45 +162,46 @@ Status StageChain::Take(size_t stage, stages::Packet packet) {
   if (const auto* refusal = std::get_if<stages::Refusal>(&packet.message)) {
     return Internal("{}", WithEscapedControls(refusal->reason));
   }
-  if (const auto* step = std::get_if<stages::StepResult>(&packet.message)) {
-    if (EndStep(stage, step->computed_us, std::move(packet.payload))) return OkStatus();
+  if (const auto* result = std::get_if<stages::StepResult>(&packet.message)) {
+    StepState* const step = StepAt(stage);
+    const bool fits =
+        step != nullptr && result->computed_us <= kMaxStepUs &&
+        packet.payload.size() == (IsLast(stage) ? step->result_bytes : step->row_bytes);
+    if (!fits) return UnaskedAnswer();
+    EndStep(stage, *step, static_cast<TimeUs>(result->computed_us), std::move(packet.payload));
   } else if (std::holds_alternative<stages::ReadResult>(packet.message)) {
-    if (!own.reads.empty() && own.reads.front().to.size() == packet.payload.size()) {
-      std::memcpy(own.reads.front().to.data(), packet.payload.data(), packet.payload.size());
-      own.reads.pop_front();
-      return OkStatus();
-    }
-  } else if (!own.answer.has_value()) {
+    if (own.reads.empty() || own.reads.front().to.size() != packet.payload.size())
+      return UnaskedAnswer();
+    std::memcpy(own.reads.front().to.data(), packet.payload.data(), packet.payload.size());
+    own.reads.pop_front();
+  } else {
+    if (own.answer.has_value()) return UnaskedAnswer();
     own.answer = std::move(packet.message);
-    return OkStatus();
   }
-  return Internal("it has sent an answer that fits no command");
+  return OkStatus();
 }
 
-bool StageChain::EndStep(size_t stage, uint64_t computed_us, std::string rows) {
-  constexpr uint64_t kMaxStepUs = uint64_t{1} << 36;
+// Steps pass the stages in order, and leave `steps_` when the last stage has ended them. So the steps
+// that a stage has ended, and the last one has not, are the first ones there.
+StageChain::StepState* StageChain::StepAt(size_t stage) {
+  const auto passed_count = [this](size_t each) -> size_t {
+    return stages_[each].step_count - stages_.back().step_count;
+  };
+  const size_t given_count = stage == 0 ? steps_.size() : passed_count(stage - 1);
+  return passed_count(stage) < given_count ? &steps_[passed_count(stage)] : nullptr;
+}
+
+void StageChain::EndStep(size_t stage, StepState& step, TimeUs computed_us, std::string rows) {
   constexpr double kKept = 0.75;
-  const uint64_t ended_count = stages_.back().step_count;
-  const uint64_t given_count =
-      stage == 0 ? ended_count + steps_.size() : stages_[stage - 1].step_count;
-  Stage& own = stages_[stage];
-  if (own.step_count == given_count || computed_us > kMaxStepUs) return false;
-  StepState& step = steps_[own.step_count - ended_count];
-  const bool is_last = stage + 1 == size();
-  if (rows.size() != (is_last ? step.result_bytes : step.row_bytes)) return false;
-  ++own.step_count;
-  own.busy_us += static_cast<TimeUs>(computed_us);
-  step.stages_us += static_cast<TimeUs>(computed_us);
-  if (!is_last) {
-    stages_[stage + 1].link->Fill(std::move(rows));
-    return true;
-  }
+  ++stages_[stage].step_count;
+  stages_[stage].busy_us += computed_us;
+  step.stages_us += computed_us;
+  if (!IsLast(stage)) return stages_[stage + 1].link->Fill(std::move(rows));
   recent_server_us_ = kKept * recent_server_us_ + static_cast<double>(step.server_us);
   recent_stages_us_ = kKept * recent_stages_us_ + static_cast<double>(step.stages_us);
   step.result = std::move(rows);
   ended_step_ = std::move(step);
   steps_.pop_front();
-  return true;
 }
 
 void StageChain::AppendMetrics(PrometheusText* text) const {

@@ -102,7 +102,12 @@ class StageChain {
   StatusOr<stages::Message> Exchange(size_t stage, stages::Message question);
   void Relay(size_t stage, StageLink& link);
   Status Take(size_t stage, stages::Packet packet) KV_REQUIRES(mutex_);
-  bool EndStep(size_t stage, uint64_t computed_us, std::string rows) KV_REQUIRES(mutex_);
+  bool IsLast(size_t stage) const { return stage + 1 == size(); }
+  // The oldest step whose rows the stage has been sent, and has not returned; null if there is none.
+  StepState* StepAt(size_t stage) KV_REQUIRES(mutex_);
+  // Passes the rows of that step on to the next stage, or keeps them as its result.
+  void EndStep(size_t stage, StepState& step, TimeUs computed_us, std::string rows)
+      KV_REQUIRES(mutex_);
 
   std::vector<Stage> stages_;
   mutable Mutex mutex_;

@@ -49,11 +49,11 @@ BatchSequence BatchSequenceOf(const stages::Sequence& sent, std::span<const Toke
 
 StageSession::Answer StageSession::Handle(stages::Packet packet) {
   const stages::Message* message = &packet.message;
-  if (!config_.has_value()) {
+  if (phase_ == Phase::kNew) {
     if (const auto* hello = std::get_if<stages::Hello>(message)) return Greet(*hello);
-  } else if (!weights_.has_value()) {
+  } else if (phase_ == Phase::kGreeted) {
     if (const auto* load = std::get_if<stages::Load>(message)) return Load(load->layers);
-  } else if (runner_ == nullptr) {
+  } else if (phase_ == Phase::kLoaded) {
     if (const auto* sizes = std::get_if<stages::Allocate>(message)) return Allocate(*sizes);
   } else if (const auto* step = std::get_if<stages::Step>(message)) {
     return Step(*step, packet.payload);
@@ -82,6 +82,7 @@ StageSession::Answer StageSession::Greet(const stages::Hello& hello) {
     KV_ASSIGN_OR_RETURN(offer.speed,
                         MeasureSpeed(machine_.file, *config_, machine_.loading, machine_.team));
   }
+  phase_ = Phase::kGreeted;
   return stages::Packet{std::move(offer)};
 }
 
@@ -95,6 +96,7 @@ StageSession::Answer StageSession::Load(LayerRange layers) {
   WeightsLoadOptions loading = machine_.loading;
   loading.layers = layers;
   KV_ASSIGN_OR_RETURN(weights_, Weights::Load(machine_.file, *config_, machine_.team, loading));
+  phase_ = Phase::kLoaded;
   return std::nullopt;
 }
 
@@ -109,6 +111,7 @@ StageSession::Answer StageSession::Allocate(const stages::Allocate& sizes) {
   KV_RETURN_IF_ERROR(CheckRoom(weights_->packed_bytes() + bytes, "weights, KV and steps"));
   KV_ASSIGN_OR_RETURN(runner_,
                       RangeRunner::Create(*config_, *weights_, layout_, sizes, machine_.team));
+  phase_ = Phase::kServing;
   sizes_ = sizes;
   tokens_.resize(sizes.max_rows);
   LogLine(fmt::format("serving: weights {}, KV cache and working memory {}",

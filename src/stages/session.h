@@ -2,6 +2,12 @@
 //
 // Every value of every message is checked before it reaches the runner. The weights and the KV end
 // with the session, so no later server can find KV that it has not written.
+//
+// A session goes through four phases, and refuses the messages of any other:
+//   1. kNew        Hello gives it the model's configuration.
+//   2. kGreeted    Load gives it the weights of its layers.
+//   3. kLoaded     Allocate gives it KV and a runner.
+//   4. kServing    It takes Step, Copy, Read and Write until the server goes.
 // Thread: one at a time.
 #ifndef KVASIR_STAGES_SESSION_H_
 #define KVASIR_STAGES_SESSION_H_
@@ -39,6 +45,8 @@ class StageSession {
   Answer Handle(stages::Packet packet);
 
  private:
+  enum class Phase : uint8_t { kNew, kGreeted, kLoaded, kServing };
+
   Answer Greet(const stages::Hello& hello);
   Answer Load(LayerRange layers);
   Answer Allocate(const stages::Allocate& sizes);
@@ -53,9 +61,10 @@ class StageSession {
   std::optional<std::span<std::byte>> SliceOf(uint32_t group, BlockId block) const;
 
   const StageMachine machine_;
-  std::optional<ModelConfig> config_;  // From Hello on.
-  std::optional<Weights> weights_;     // From Load on.
-  KvLayout layout_;                    // The others from Allocate on. It is the whole model's.
+  Phase phase_ = Phase::kNew;
+  std::optional<ModelConfig> config_;
+  std::optional<Weights> weights_;
+  KvLayout layout_;  // The whole model's.
   stages::Allocate sizes_;
   std::unique_ptr<RangeRunner> runner_;
   std::vector<TokenId> tokens_;  // Zeros, in place of those that the server keeps.
