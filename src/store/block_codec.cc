@@ -76,9 +76,9 @@ StatusOr<BlockCodec::Key> BlockCodec::ParseKey(std::string_view text) {
       "a key is 64 hexadecimal digits; make one with: openssl rand -hex 32 > FILE");
 }
 
-BlockHash BlockCodec::StoredName(const BlockHash& name, uint32_t group) const {
+BlockHash BlockCodec::StoredName(const BlockHash& name, Kind kind) const {
   if (for_node_) return name;
-  const BlockHash own = GroupHash(name, group);
+  const BlockHash own = GroupHash(name, kind);
   return keys_.has_value() ? HiddenName(keys_->names, own) : own;
 }
 
@@ -131,14 +131,13 @@ void BlockCodec::WriteHeader(const BlockHash& stored_name, uint32_t group,
   PutNumber(header, kMethodAt, keys_.has_value() ? kAes256Gcm : kChecksum);
 }
 
-void BlockCodec::Seal(const BlockHash& stored_name, uint32_t group,
-                      std::span<std::byte> sealed) const {
+void BlockCodec::Seal(const BlockHash& stored_name, Kind kind, std::span<std::byte> sealed) const {
   if (for_node_) return;
-  KV_CHECK_LT(group, group_count_);
-  KV_CHECK_EQ(sealed.size(), sealed_bytes(group));
+  KV_CHECK_LT(kind, group_count_);
+  KV_CHECK_EQ(sealed.size(), sealed_bytes(kind));
   const std::span<std::byte> header = sealed.first(kHeaderBytes);
   std::fill(header.begin(), header.end(), std::byte{0});
-  WriteHeader(stored_name, group, header);
+  WriteHeader(stored_name, kind, header);
   if (keys_.has_value()) {
     Encrypt(keys_->blocks, BlockMessage(sealed));
   } else {
@@ -146,13 +145,12 @@ void BlockCodec::Seal(const BlockHash& stored_name, uint32_t group,
   }
 }
 
-bool BlockCodec::Open(const BlockHash& stored_name, uint32_t group,
-                      std::span<std::byte> sealed) const {
-  if (for_node_) return OpenAtNode(stored_name, group, sealed);
-  KV_CHECK_LT(group, group_count_);
-  if (sealed.size() != sealed_bytes(group)) return false;
+bool BlockCodec::Open(const BlockHash& stored_name, Kind kind, std::span<std::byte> sealed) const {
+  if (for_node_) return OpenAtNode(stored_name, kind, sealed);
+  KV_CHECK_LT(kind, group_count_);
+  if (sealed.size() != sealed_bytes(kind)) return false;
   std::array<std::byte, kTagEnd> wanted{};
-  WriteHeader(stored_name, group, wanted);
+  WriteHeader(stored_name, kind, wanted);
   if (std::memcmp(wanted.data(), sealed.data(), kNonceAt) != 0) return false;
   if (keys_.has_value()) return Decrypt(keys_->blocks, BlockMessage(sealed));
   PutNumber(std::span(wanted), kTagAt, Checksum(sealed));

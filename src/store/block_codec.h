@@ -43,27 +43,30 @@ class BlockCodec {
  public:
   static constexpr size_t kHeaderBytes = 4096;
   using Key = std::array<uint8_t, 32>;
+  // Tells the sizes of blocks apart. On a server, it is the block's KV group. A storage node knows no
+  // model, so there it is the block's length in bytes.
+  using Kind = uint32_t;
 
   BlockCodec(const KvLayout& layout, const std::optional<Key>& key);
 
   // The codec of a storage node, which receives blocks of any model already sealed. Names stay as
-  // they are, and `group` is the length of the block's bytes. Seal does nothing. Open checks
-  // everything except authentication tags, because a node has no key.
+  // they are, and Seal does nothing. Open checks everything except authentication tags, because a
+  // node has no key.
   static BlockCodec ForNode();
-  // For one value of a gateway, as group 0. It encrypts with `key` itself.
+  // For one value of a gateway, of kind 0. It encrypts with `key` itself.
   static BlockCodec ForValue(size_t sealed_bytes, const std::optional<Key>& key);
 
   // What a key file contains: 64 hexadecimal digits.
   static StatusOr<Key> ParseKey(std::string_view text);
 
   // What stores call a block or a root.
-  BlockHash StoredName(const BlockHash& name, uint32_t group) const;
+  BlockHash StoredName(const BlockHash& name, Kind kind) const;
   BlockHash StoredRoot(const BlockHash& root) const;
   // The names that a clear drops: StoredRoot, and the one from before a key was added.
   std::vector<BlockHash> ClearedRoots(const BlockHash& root) const;
 
-  size_t block_bytes(uint32_t group) const { return for_node_ ? group : block_bytes_[group]; }
-  size_t sealed_bytes(uint32_t group) const { return kHeaderBytes + block_bytes(group); }
+  size_t block_bytes(Kind kind) const { return for_node_ ? kind : block_bytes_[kind]; }
+  size_t sealed_bytes(Kind kind) const { return kHeaderBytes + block_bytes(kind); }
   // Only kHeaderBytes in a storage node, which does not know its largest block.
   size_t largest_sealed_bytes() const;
 
@@ -71,10 +74,10 @@ class BlockCodec {
   static std::optional<uint64_t> SealedBytesOf(std::span<const std::byte, kHeaderBytes> header);
 
   // Writes the header before the block's bytes, and encrypts the block in place if there is a key.
-  // REQUIRES: `sealed` has sealed_bytes(group) bytes.
-  void Seal(const BlockHash& stored_name, uint32_t group, std::span<std::byte> sealed) const;
+  // REQUIRES: `sealed` has sealed_bytes(kind) bytes.
+  void Seal(const BlockHash& stored_name, Kind kind, std::span<std::byte> sealed) const;
   // Decrypts the block in place. False if `sealed` is not exactly the block of that name.
-  [[nodiscard]] bool Open(const BlockHash& stored_name, uint32_t group,
+  [[nodiscard]] bool Open(const BlockHash& stored_name, Kind kind,
                           std::span<std::byte> sealed) const;
 
  private:

@@ -1,6 +1,10 @@
-// CpuRelative: what relative attention (RelativeShape) computes before the scores.
+// CpuRelative: prepares the queries, keys and values of relative attention, before the scores.
 //
-// Two phases: all products; then the convolutions and clips, one KV head of a row at a time.
+// Relative attention has no RoPE. It learns the order of the tokens from short convolutions over keys
+// and values, and from a bias of each score that depends on the distance between query and key.
+// RelativeShape has the formulas.
+//
+// There are two phases: all products; then the convolutions and clips, one KV head of a row at a time.
 // Thread: as CpuStep.
 #ifndef KVASIR_MODEL_CPU_RELATIVE_H_
 #define KVASIR_MODEL_CPU_RELATIVE_H_
