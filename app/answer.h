@@ -20,7 +20,7 @@
 #include "server/flags/sampling_flags.h"
 #include "server/model/open_model.h"
 #include "server/model/speculation_flag.h"
-#include "server/store_flags.h"
+#include "server/store_opener.h"
 
 namespace kvasir {
 

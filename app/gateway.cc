@@ -7,6 +7,7 @@
 #include "io/file_limit.h"
 #include "io/signals.h"
 #include "server/flags/listen_access.h"
+#include "server/store_opener.h"
 
 namespace kvasir {
 namespace {

@@ -13,7 +13,6 @@
 #include "model/config/model_config.h"
 #include "model/config/quantize_plan.h"
 #include "model/encoder/text_settings.h"
-#include "protocol/ollama/schema.h"
 #include "text/go_template/parser.h"
 #include "text/infill.h"
 
@@ -101,26 +100,9 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
   if (!task.empty() && file.FindTensor(kOwnHeadTensor) == nullptr) card["decoder_task"] = task;
   const SamplingOptions sampling =
       recommended != nullptr ? *recommended : RecommendedSampling(file);
-  if (ServedModel model; SetRequestDefaults(config, sampling, &model).ok())
+  if (ServedModel model; config.SetRequestDefaults(sampling, &model).ok())
     card["default_sampling"] = DefaultSampling(model);
   return DumpJson(card);
-}
-
-Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,
-                          ServedModel* served) {
-  const ModelPreset& preset = config.model.preset;
-  KV_ASSIGN_OR_RETURN(const GenerationParameters ollamas,
-                      ReadOllamaParameters(preset.parameters, recommended));
-  KV_ASSIGN_OR_RETURN(served->ollama_sampling, config.sampling.Defaults(ollamas.sequence.sampling));
-  KV_ASSIGN_OR_RETURN(served->sampling, config.sampling.Defaults(recommended));
-  if (preset.is_ollamas()) served->sampling = served->ollama_sampling;
-  served->has_seed = ollamas.seed_given;
-  served->stops = ollamas.sequence.stops;
-  served->system = preset.system;
-  served->max_tokens = ollamas.max_tokens;
-  served->is_limit_of_model = config.n_predict <= 0;
-  if (config.n_predict > 0) served->max_tokens = static_cast<uint32_t>(config.n_predict);
-  return OkStatus();
 }
 
 }  // namespace kvasir

@@ -6,7 +6,6 @@
 #include <optional>
 #include <string>
 
-#include "api/served_model.h"
 #include "hub/model_source.h"
 #include "server/server_config.h"
 #include "text/chat/chat_template.h"
@@ -18,10 +17,6 @@ namespace kvasir {
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
                    const ChatTemplate* spare_template, const ServerConfig& config,
                    const SamplingOptions* recommended = nullptr);
-
-// For what requests do not say. The command's options come before the model's own settings.
-Status SetRequestDefaults(const ServerConfig& config, const SamplingOptions& recommended,
-                          ServedModel* served);
 
 }  // namespace kvasir
 

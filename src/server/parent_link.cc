@@ -15,6 +15,7 @@
 #include "io/log.h"
 #include "io/text_file.h"
 #include "server/packed.h"
+#include "server/store_opener.h"
 #include "wire/child_process.h"
 
 namespace kvasir {

@@ -322,7 +322,7 @@ Status Server::DescribeDecoder(Engine& engine, const AdapterChoice& choice, Serv
   if (model.memory_limits_context()) {
     served->unlimited_context_tokens = model.config().context_length;
   }
-  KV_RETURN_IF_ERROR(SetRequestDefaults(config_, text.sampling(), served));
+  KV_RETURN_IF_ERROR(config_.SetRequestDefaults(text.sampling(), served));
   served->block_tokens = model.kv().layout().block_tokens;
   served->cost = model.cost();
   served->next_turns = next_turns_.get();

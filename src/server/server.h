@@ -12,6 +12,7 @@
 #include "api/cache/next_turns.h"
 #include "io/media_fetcher.h"
 #include "server/parent_link.h"
+#include "server/store_opener.h"
 #include "stages/chain.h"
 
 namespace kvasir {

@@ -5,7 +5,7 @@
 #define KVASIR_SERVER_UNUSED_STORES_H_
 
 #include "base/status.h"
-#include "server/store_flags.h"
+#include "server/store_opener.h"
 
 namespace kvasir {
 

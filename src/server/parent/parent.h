@@ -13,6 +13,7 @@
 #include "route/door.h"
 #include "server/parent/model_watch.h"
 #include "server/parent/parent_requests.h"
+#include "server/store_opener.h"
 
 namespace kvasir {
 

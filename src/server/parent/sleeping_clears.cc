@@ -9,6 +9,7 @@
 
 #include "io/log.h"
 #include "server/packed.h"
+#include "server/store_opener.h"
 
 namespace kvasir {
 namespace {

@@ -1,0 +1,111 @@
+// StoreOpener: checks the stores that StoreFlags name, and opens them for KV and for stored responses.
+// Thread: the one that starts the process.
+#ifndef KVASIR_SERVER_STORE_OPENER_H_
+#define KVASIR_SERVER_STORE_OPENER_H_
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "api/stored/response_shelf.h"
+#include "bucket/aws_settings.h"
+#include "cluster/cluster_stores.h"
+#include "gpu/device.h"
+#include "kv/kv_cache.h"
+#include "server/store_flags.h"
+#include "store/records/record_store.h"
+
+namespace kvasir {
+
+struct ModelFlags;
+
+inline constexpr const char* kLostClearsWarning =
+    "a store has not confirmed every /v1/kv/clear, and without --kv-disk these orders are lost; "
+    "repeat them after the next start";
+
+// The clears that wait in a directory, for any store.
+size_t CountPendingClears(const std::string& directory);
+
+struct OpenedStores {
+  std::unique_ptr<SteadyClock> clock = std::make_unique<SteadyClock>();  // Used by the stores.
+  std::vector<std::unique_ptr<BlockStore>> stores;
+  std::unique_ptr<ClusterStores> cluster;  // Updates one of `stores`; nullptr without a cluster.
+  std::shared_ptr<BlockBuffers> buffers;
+  std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // The stores read it.
+  std::string directory;  // The one of --kv-disk; empty: there is none.
+  std::string places;     // Their directories and addresses, for people; empty: there are none.
+
+  std::string clears_directory;  // Where pending clears wait; empty: only in memory.
+
+  // As ServedModel::store_key and remote_store.
+  std::string key_digest;
+  std::string remote;
+
+  std::vector<BlockStore*> pointers() const;
+  // Saves what was offered, and disconnects.
+  void Close();
+};
+
+class StoreOpener : public StoreFlags {
+ public:
+  explicit StoreOpener(StoreFlags flags) : StoreFlags(std::move(flags)) {}
+
+  // Lets the disk note whose KV it has, unless that is encrypted. Call it before Open.
+  void NameModel(const ModelFlags& model, const std::string& served_name = "");
+
+  // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
+  // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
+  Status Prepare(const std::string& device, KvStrategy strategy);
+  // Why Prepare could not reach the disk; empty if it could.
+  const std::string& disk_absence() const { return disk_absence_; }
+  // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
+  Status CheckSizes(const KvLayout& layout) const;
+  // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
+  // outlive them. With `evict_by_uses`, memory and disk evict the least used blocks first. Fails if a
+  // directory is wrong, or if a store on another machine refuses this process and none accepts it.
+  // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
+  StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses,
+                              size_t buffer_bytes);
+  // The same without a cache, for erasing.
+  StatusOr<OpenedStores> Open(const KvLayout& layout, gpu::Device* gpu, bool evict_by_uses,
+                              size_t buffer_bytes);
+  // Needs no Prepare.
+  // REQUIRES: signals are blocked.
+  StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent);
+  // How blocking calls reach the stores of --kv-remote. REQUIRES: Prepare has succeeded.
+  StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
+
+ private:
+  using OpenMap = std::function<StatusOr<std::unique_ptr<MapSource>>()>;
+
+  Status ReadSecrets();
+  bool discovers_stores() const;
+  StoreMap FixedMap() const;
+  Status CheckHostMemory(const std::string& device) const;
+  Status CheckUrls() const;
+  Status PrepareDisk();
+  Status PrepareBucket();
+  Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
+                        OpenedStores* opened) const;
+  Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
+  RemoteStoreOptions RemoteOptions(const OpenedStores& opened) const;
+  Status OpenRemote(const BlockCodec& codec, OpenedStores* opened) const;
+  Status OpenBucket(const BlockCodec& codec, size_t staging_bytes, OpenedStores* opened) const;
+  StatusOr<OpenMap> MapOpener(const std::function<void(std::string_view)>& log) const;
+  void OpenCluster(const BlockCodec& codec, OpenedStores* opened);
+
+  std::string model_name_;
+  std::string disk_absence_;
+  bool has_secrets_ = false;
+  StoreAccess access_;
+  BucketAddress bucket_;  // These two are set by Prepare, if there is a bucket.
+  AwsCredentials bucket_credentials_;
+  std::unique_ptr<MapSource> map_source_;  // From Prepare to Open, if etcd or DNS names the stores.
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_SERVER_STORE_OPENER_H_
