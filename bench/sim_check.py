@@ -84,7 +84,7 @@ def main():
         with open(engine, "w", encoding="utf-8") as file:
             json.dump(costs, file)
         with open(trace, "w", encoding="utf-8") as file:
-            file.write(conversations(costs["prefill_tok_s"]))
+            file.write(conversations(costs["prefill"]["prefill_tok_s"]))
         memory = KV_TOKENS * costs["cost"]["kv_bytes_per_token"]
         servers = [on_core(core, lambda: Server(MODEL, "--threads", "1", "--ctx", "4096", "--kv-memory", memory))
                    for core in cores]
@@ -99,7 +99,7 @@ def main():
         simulated = [run("sim", "--trace", trace, "--trace-block", str(BLOCK), "--block-tokens", "16", "--engine", engine,
                          "--engine-count", "2", "--kv-tokens", str(KV_TOKENS), "--max-batch", "32", "--max-batch-tokens",
                          "512", "--seed", str(seed), "--json", "-")["variants"][0] for seed in range(1, 10)]
-    print(f"{real['succeeded']} of {REQUESTS} requests answered; prefill {costs['prefill_tok_s']:.0f} tokens/s")
+    print(f"{real['succeeded']} of {REQUESTS} requests answered; prefill {costs['prefill']['prefill_tok_s']:.0f} tokens/s")
     print(f"{'':32}real  simulated: median of 9 seeds [lowest, highest]")
 
     def show(name, measured, values):

@@ -9,7 +9,6 @@
 #include <utility>
 #include <vector>
 
-#include "api/retired.h"
 #include "base/counted.h"
 #include "base/json.h"
 #include "base/strings.h"
@@ -54,8 +53,7 @@ struct NamedPolicy {
 StatusOr<std::vector<NamedPolicy>> ParsePolicies(std::string_view text) {
   std::vector<NamedPolicy> policies;
   for (const std::string_view item : SplitList(text)) {
-    const std::optional<KvEvict> evict =
-        IsRetiredEvict(item) ? kRetiredEvictSuccessor : KvEvictFromName(item);
+    const std::optional<KvEvict> evict = KvEvictFromName(item);
     if (!evict.has_value() && item != "belady") {
       return InvalidArgument("policy '{}' is unknown; use lru, lfu, gdsf, belady", item);
     }
@@ -132,9 +130,6 @@ class BenchEvictCommand : public Command {
   StatusOr<int> Run() override {
     KV_ASSIGN_OR_RETURN(const std::vector<uint64_t> capacities, ParseCapacities(capacities_));
     KV_ASSIGN_OR_RETURN(const std::vector<NamedPolicy> policies, ParsePolicies(policies_));
-    for (const NamedPolicy& policy : policies) {
-      if (IsRetiredEvict(policy.name)) LogLine(RetiredEvictWarning(policy.name));
-    }
     KV_ASSIGN_OR_RETURN(const std::vector<TraceEntry> entries,
                         ReadTraceFile(trace_, trace_block_, TraceNeeds::kBlocks));
     const RequestTrace trace = BlocksOf(entries);
@@ -180,7 +175,6 @@ class BenchEvictCommand : public Command {
       }
       out["hit_rate"] = row.result.hit_rate();
       out["compute_saved"] = row.result.compute_saved();
-      if (IsRetiredEvict(row.policy)) AddRetiredEvictFields(row.result.evictions, &out);
       json["rows"].push_back(std::move(out));
     }
     PrintOut("{}\n", DumpJson(json, 1));
@@ -195,11 +189,8 @@ class BenchEvictCommand : public Command {
     for (const Row& row : rows) {
       if (before != 0 && row.capacity != before) PrintOut("\n");
       before = row.capacity;
-      PrintOut("{:>10}  {:<9}{:>9.2f}%{:>14.2f}%{}\n", CapacityText(row.capacity), row.policy,
-               100.0 * row.result.hit_rate(), 100.0 * row.result.compute_saved(),
-               IsRetiredEvict(row.policy)
-                   ? fmt::format("  (means {})", KvEvictName(kRetiredEvictSuccessor))
-                   : "");
+      PrintOut("{:>10}  {:<9}{:>9.2f}%{:>14.2f}%\n", CapacityText(row.capacity), row.policy,
+               100.0 * row.result.hit_rate(), 100.0 * row.result.compute_saved());
     }
   }
 

@@ -387,7 +387,6 @@ class BenchModelCommand : public Command {
     json["model"] = flags_.path;
     json["isa"] = std::string(IsaName(ActiveIsa()));
     json["threads"] = model.team().worker_count();
-    json["prefill_tok_s"] = prefill.tok_s;
     json["prefill"] = {{"tokens", prefill_tokens_},
                        {"prefill_tok_s", prefill.tok_s},
                        {"spread", prefill.timing.spread},

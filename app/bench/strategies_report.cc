@@ -5,8 +5,6 @@
 #include <map>
 #include <utility>
 
-#include "api/retired.h"
-
 namespace kvasir {
 namespace {
 
@@ -59,7 +57,7 @@ ReportFields Counts(const StrategyOutcome& outcome) {
       used.peak * kMiB / static_cast<double>(std::max<uint64_t>(outcome.bytes_per_token, 1));
   uint64_t evictions = 0;
   for (const uint64_t blocks : outcome.kv.evictions) evictions += blocks;
-  ReportFields fields = {
+  return {
       {"most_at_once", running.peak, kAtOnce, "most"},
       {"mean_at_once", running.mean, kAtOnce, "mean", 2},
       {"mean_waiting", waiting.mean, kAtOnce, "waiting, mean", 2},
@@ -80,8 +78,6 @@ ReportFields Counts(const StrategyOutcome& outcome) {
       {"copies", outcome.kv.copies, kEvents, "copies on write, blocks"},
       {"evictions", evictions, kEvents, "evictions, blocks"},
   };
-  for (const auto& [key, value] : RetiredCounts(evictable.mean)) fields.push_back({key, value});
-  return fields;
 }
 
 ReportFields Timeline(const std::vector<StrategySample>& samples) {
@@ -103,9 +99,6 @@ ReportFields Timeline(const std::vector<StrategySample>& samples) {
   add("used_bytes", [](const S& s) { return s.usage.used; });
   add("evictable_bytes", [](const S& s) { return s.usage.evictable; });
   add("needed_bytes", [](const S& s) { return s.usage.reserved - s.usage.evictable; });
-  for (const auto& series : RetiredSeries()) {
-    add(series.first, [&](const S& s) { return series.second(s.usage); });
-  }
   return fields;
 }
 

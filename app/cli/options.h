@@ -1,5 +1,5 @@
 // Options: how a command says which options it has, without the parser's headers, which take many
-// seconds to compile: only options.cc, command_line.cc and help.cc see CLI11.
+// seconds to compile: only some files of this folder see CLI11.
 //
 // Add binds a variable; its value at that time is the default. The handle that Add returns sets
 // further properties and is used at once:

@@ -62,9 +62,6 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   if (options.encoder != nullptr) {
     images_.emplace(*options.encoder, runner, values_, kv, options.scheduler, clock);
   }
-  latest_.max_batch = options.scheduler.max_batch;
-  if (has_states()) latest_.max_batch = std::min(latest_.max_batch, kv.max_computing());
-  latest_.evict = kv.evict();
   PublishSnapshot(0, 0);
 }
 

@@ -175,7 +175,6 @@ std::vector<MemoryPlan::Part> MemoryPlan::parts() const {
           {"kv_bytes", "KV cache", kv_bytes},
           {"encoder_bytes", "vision encoder", encoder_bytes},
           {"draft_bytes", "draft", draft_bytes},
-          {"sketch_bytes", "", 0},  // Only for programs that read this field.
           {"buffer_bytes", "store buffers", buffer_bytes},
           {"request_bytes", "requests", request_bytes},
           {"working_bytes", "working memory", working_bytes}};

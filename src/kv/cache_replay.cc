@@ -91,7 +91,6 @@ std::optional<BlockId> CacheReplay::TakeBlock() {
     free_.push_back(tree_.block(*victim, 0));
     tree_.NoteEviction(*victim);
     tree_.Erase(*victim);
-    ++result_.evictions;
   }
   const BlockId block = free_.back();
   free_.pop_back();

@@ -55,7 +55,6 @@ struct ReplayResult {
   uint64_t hits = 0;
   double cost = 0.0;   // The cost of all references,
   double saved = 0.0;  // and of the hits.
-  uint64_t evictions = 0;
   double hit_rate() const {
     return references == 0 ? 0.0 : static_cast<double>(hits) / static_cast<double>(references);
   }

@@ -85,7 +85,6 @@ StatusOr<std::unique_ptr<KvCache>> KvCache::Create(const Options& options) {
 KvCache::KvCache(const Options& options)
     : layout_(options.layout),
       strategy_(options.strategy),
-      evict_(options.evict),
       max_sequence_tokens_(options.max_sequence_tokens),
       blocks_(
           {layout_.block_tokens, StoredBlockCounts(options), options.max_sequences, options.evict},

@@ -219,7 +219,6 @@ class KvCache {
 
   const KvLayout& layout() const { return layout_; }
   KvStrategy strategy() const { return strategy_; }
-  KvEvict evict() const { return evict_; }
   uint32_t max_sequence_tokens() const { return max_sequence_tokens_; }
   // How many sequences can compute at once.
   uint32_t max_computing() const;
@@ -308,7 +307,6 @@ class KvCache {
 
   const KvLayout layout_;
   const KvStrategy strategy_;
-  const KvEvict evict_;
   const uint32_t max_sequence_tokens_;
   CachedBlocks blocks_;
   PrefixTree& tree_;  // That of blocks_.

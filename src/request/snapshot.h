@@ -8,7 +8,6 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
-#include "kv/eviction.h"
 #include "kv/kv_counters.h"
 #include "request/scheduler_counters.h"
 
@@ -71,10 +70,8 @@ struct EngineSnapshot {
     uint64_t saved_bytes = 0;  // As StoreSaver::saved_state_bytes.
   };
   States states;
-  uint32_t max_batch = 0;
   uint32_t workers = 1;  // Threads that compute the next step.
   uint32_t max_workers = 1;
-  KvEvict evict = KvEvict::kGdsf;
   uint64_t last_step_rows = 0;
   TimeUs last_step_us = 0;
   StepTimes times;

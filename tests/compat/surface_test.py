@@ -1,6 +1,6 @@
-"""Every command, option, route, field and metric of earlier releases is still there. Additions are free.
+"""Every command, option, route, field and metric of 0.12.0 is still there. Additions are free.
 
-The record of 50da974 is complete, and later ones list only what it lacks.
+The record of 50da974 lacks only what CHANGELOG.md names as removed. Later ones list only their additions.
 """
 
 import functools
@@ -8,6 +8,7 @@ import itertools
 import json
 import os
 import pathlib
+import re
 import tempfile
 import unittest
 
@@ -46,13 +47,13 @@ REQUEST_FIELDS = """model messages prompt input instructions system max_tokens m
     reasoning_effort output_config include_stop_str_in_output add_special_tokens prompt_cache_options truncation
     previous_response_id store suffix truncation_side skip_special_tokens lora documents""".split()
 VALUES = {
-    "serve --kv-type": "f16 int8 int4 r8 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf s3fifo adaptive",
+    "serve --kv-type": "f16 int8 int4 r8 k=int8,v=int4", "serve --kv-evict": "lru lfu gdsf",
     "serve --kv-strategy": "static dynamic shared paged", "serve --speculate": "off ngram auto",
     "serve --placement": "consistent hash range", "serve --replication": "primary-replica multi-primary",
     "serve --isa": "scalar", "serve --device": "cpu gpu simulated", "serve --prefill-chunk": "auto 64",
-    "serve --kv-host-memory": "auto off 1M", "store --eviction": "lru lfu", "serve --kv-adapt": "on off",
+    "serve --kv-host-memory": "auto off 1M", "store --eviction": "lru lfu",
     "route --policy": "time hash longest-prefix least-busy two-choices random round-robin",
-    "bench evict --policies": "lru lfu gdsf belady s3fifo adaptive", "bench strategies --kv-evict": "lru s3fifo adaptive",
+    "bench evict --policies": "lru lfu gdsf belady", "bench strategies --kv-evict": "lru",
     "bench strategies --scenario": "mixed shared chat unique", "bench serve --scenario": "shared chat unique replay agent",
     "bench serve --endpoint": "chat completions messages responses", "serve --read-ahead": "on off",
     "serve --truncation": "auto disabled", "serve --numa": "auto off distribute isolate numactl",
@@ -201,11 +202,8 @@ class SurfaceTest(unittest.TestCase):
     def test_nothing_of_an_earlier_release_is_missing(self):
         for release, record in records("surface").items():
             for group in record.keys() - {"version"}:
-                missing = set(record[group]) - set(observe().get(group, ()))
-                if group.startswith("kvasir "):  # Retired options are not in the help.
-                    missing = {name for name in missing if not accepts(group.removeprefix("kvasir "), (name, 1))}
                 with self.subTest(release=release, group=group):
-                    self.assertEqual(missing, set())
+                    self.assertEqual(set(record[group]) - set(observe().get(group, ())), set())
 
     def test_a_wrong_option_or_value_would_be_noticed(self):
         self.assertFalse(accepts("serve", ("--no-such-option", 1)))
@@ -222,45 +220,17 @@ class SurfaceTest(unittest.TestCase):
             self.assertNotEqual(observe()["version"], record["version"])
 
 
-class RetiredTest(unittest.TestCase):
-    def test_a_retired_setting_gives_one_warning_from_any_source(self):
+class OldFilesTest(unittest.TestCase):
+    def test_a_configuration_file_with_retired_settings_opens(self):
         settings = pathlib.Path(cli.HOME.name, "old.ini")
-        settings.write_text("head-sketch = true\nkv_evict = s3fifo\nany-model = true\n[serve]\nkv-adapt = on\n")
+        settings.write_text("head-sketch = true\nkv_evict = s3fifo\nany-model = true\n[serve]\nkv-adapt = on\n"
+                            "[model a]\nstep-stretch = 9\nkv-evict = adaptive\n")
         command = "logits MODEL --threads 1 --ctx 256 --tokens 1,2"
-        for options, variables in [("--head-sketch --kv-evict s3fifo", {}), (f"--config {settings} --head-sketch", {}),
-                                   ("", {"KVASIR_HEAD_SKETCH": "1", "KVASIR_KV_EVICT": "s3fifo"})]:
-            done = run(f"{command} {options}", variables)
-            self.assertEqual(done.stdout, run(command).stdout)
-            self.assertRegex(done.stderr.decode(), r"\A.*--head-sketch.*\n.*s3fifo.*gdsf.*\n\Z")
-        self.assertNotIn(b"--head-sketch", run("logits --help").stdout)
-
-    def test_retired_policies_are_gdsf_and_the_report_says_so(self):
-        command = "bench evict --trace TRACE --capacities 2 --policies gdsf,s3fifo,adaptive"
-        gdsf, *retired = json.loads(run(command + " --json").stdout)["rows"]
-        for row, name in zip(retired, ("s3fifo", "adaptive"), strict=True):
-            # The second and the third request each push one block out.
-            self.assertEqual(row, {**gdsf, "policy": name, "ruling": "gdsf", "switches": 0,
-                                   "evictions": {"lru": 0, "lfu": 0, "gdsf": 2, "s3fifo": 0}})
-        self.assertEqual(run(command).stdout.count(b"(means gdsf)"), 2)
-
-    def test_retired_metrics_and_fields_are_true(self):
-        with serve("--kv-evict", "lfu", "--max-batch", 5, "--kv-memory", "600K", "--any-model", "--step-stretch", 9,
-                   "--kv-adapt", "on") as server:
-            replies = [server.complete(letter * 1001, max_tokens=2, n=2) for letter in "aabcd"]
-            server.wait_for_metric("kvasir_engine_requests_finished_total", lambda count: count == len(replies))
-            now, usage = server.metrics(), server.request("GET", "/v1/kv")[2]["usage"]
-            for option in ("--any-model", "--step-stretch", "--kv-adapt"):
-                self.assertEqual(sum(option in line for line in server.log_lines()), 1, option)
-        evictions = now['kvasir_kv_evictions_total{group="0"}']
-        cached = sum(reply["usage"]["prompt_tokens_details"]["cached_tokens"] for reply in replies)
-        self.assertGreater(min(evictions, cached, now['kvasir_kv_copies_total{reason="copy_on_write"}']), 0)
-        for name, value in {
-                'kvasir_kv_policy_rules{policy="lfu"}': 1, 'kvasir_kv_policy_rules{policy="gdsf"}': 0,
-                'kvasir_kv_policy_evictions_total{policy="lfu"}': evictions, "kvasir_adapt_running_limit": 5,
-                'kvasir_kv_policy_saved_ratio{policy="lfu"}': cached / 5005, "kvasir_adapt_step_stretch": 3,
-                'kvasir_kv_bytes{state="largest_free"}': now['kvasir_kv_bytes{state="free"}']}.items():
-            self.assertEqual(now[name], value, name)
-        self.assertEqual(usage["largest_free_bytes"], usage["total_bytes"] - usage["reserved_bytes"])
+        done = run(f"{command} --config {settings}")
+        self.assertEqual((done.returncode, done.stdout), (0, run(command).stdout))
+        self.assertEqual(re.findall(r"old\.ini:(\d): (\S+) (?:has no effect|means gdsf)", done.stderr.decode()),
+                         [("1", "head-sketch"), ("2", "s3fifo"), ("3", "any-model"), ("5", "kv-adapt"), ("7", "step-stretch"),
+                          ("8", "adaptive")])
 
     def test_the_token_that_ends_a_message_ends_an_answer(self):
         path = os.path.join(cli.HOME.name, "eom.gguf")

@@ -35,7 +35,6 @@ class OptionsTest(ProgramTest):
         with Server(f"-m={MODEL}", *"-c 1024 -t 1 -np 3 -a mine --jinja -ngl 99 -fa on -ctk q8_0 --no-webui".split()) as server:
             self.assertRegex(server.output(), r"context 1024 tokens, .* of k=int8,v=f16, .*; 1 thread")
             self.assertEqual(server.request("GET", "/v1/models")[2]["data"][0]["id"], "mine")
-            self.assertEqual(server.metrics()["kvasir_adapt_running_limit"], 3)
             self.assertEqual(server.request("GET", "/")[0], 404)
             self.assertEqual(re.findall(r"(\S+) has no effect: ", server.log_text()), ["--jinja", "-ngl", "-fa"])
 
@@ -53,7 +52,10 @@ class OptionsTest(ProgramTest):
                     --served_model_name mine --no-enable-prefix-caching --dtype auto --threads 1""".split()) as server:
             self.assertRegex(server.output(), r"context 2000 tokens, .* of int8, .* dynamic;")
             self.assertEqual(server.request("GET", "/v1/models")[2]["data"][0]["id"], "mine")
-            self.assertEqual(server.metrics()["kvasir_adapt_running_limit"], 5)
+
+    def test_both_names_of_the_batch_size(self):
+        for option in ("-np", "--max-num-seqs"):
+            self.fails("serve", MODEL, option, "33", "--max-batch-tokens", "16", says="is less than --max-batch 33")
 
     def test_several_names_of_the_model(self):
         for words in ((MODEL, "--served-model-name", "a", "b"), (f"-m={MODEL}", "--alias", "a,b"),

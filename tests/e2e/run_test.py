@@ -373,7 +373,7 @@ class BenchTest(ProgramTest):
     def test_json(self):
         result = json.loads(self.works("bench", "model", slim_model(), "-p", "64", "-n", "4", "-b", "1,3", "--context",
                                        "16", "-r", "2", "--json").stdout)
-        self.assertGreater(result["prefill_tok_s"], 0)
+        self.assertGreater(result["prefill"]["prefill_tok_s"], 0)
         self.assertEqual([row["batch"] for row in result["decode"]], [1, 3])
         for row in result["decode"]:
             self.assertGreater(row["decode_tok_s"], 0)
