@@ -239,11 +239,6 @@ void GenerationExchange::KeepForRetry() {
 
 std::optional<ApiError> GenerationExchange::Replay() {
   generation_.comparison = {};  // It would explain the reuse of the first server.
-  if (!generation_.answer.format.calls.empty() &&
-      ContinuesLegacyStream(call_, generation_, explain_)) {
-    generation_.answer.legacy = true;
-    writer_ = call_.route.protocol->make_writer(generation_);
-  }
   if (parameters_.stream) writer_->Open(events_);
   if (std::optional<ApiError> error = bookmarks_->Replay()) return error;
   if (!is_framed() || call_.request().headers.Find(kRetryField) != nullptr)

@@ -159,19 +159,6 @@ bool FitsBegunAnswer(const ApiCall& call, const Generation& generation) {
   return call.begun->digest == DigestOfPrompts(AnswersTag(*call.model), generation.prompts);
 }
 
-bool ContinuesLegacyStream(const ApiCall& call, const Generation& generation, bool explains) {
-  if (call.begun == nullptr || !generation.parameters.stream) return false;
-  EventStream stream(call.route.protocol->framing);
-  const std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);
-  writer->Open(stream);
-  const auto write = [&](size_t prompt, TokenEvent&& event) {
-    if (event.of_prompt) return;
-    if (event.start.has_value() && explains) writer->Explain({});
-    writer->AddToken(prompt, std::move(event));
-  };
-  return Bookmarks(call, generation, /*seed=*/0, stream, write).Replay().has_value();
-}
-
 bool ContinuesLoop(const ApiCall& call, const Generation& generation) {
   EventStream stream(call.route.protocol->framing);
   Bookmarks trial(call, generation, /*seed=*/0, stream, [](size_t, TokenEvent&&) {});

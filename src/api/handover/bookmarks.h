@@ -49,10 +49,6 @@ struct BegunAnswer {
 // Whether the answer was begun with this model, its settings and these prompts. REQUIRES: call.begun.
 bool FitsBegunAnswer(const ApiCall& call, const Generation& generation);
 
-// Whether a chat continues a stream that needs AnswerParser::Options::legacy. Bookmarks name no release,
-// so this replays them on trial. `explains`: the stream has an explanation.
-bool ContinuesLegacyStream(const ApiCall& call, const Generation& generation, bool explains);
-
 // Whether an unfinished choice of the answer is in a loop. REQUIRES: call.begun; it is not streamed.
 bool ContinuesLoop(const ApiCall& call, const Generation& generation);
 

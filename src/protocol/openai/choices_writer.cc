@@ -165,7 +165,7 @@ void ChoicesWriter::AddFound(Choice& choice, AnswerEvent event) {
   using enum AnswerEvent::Kind;
   if (event.kind == kArguments && choice.custom_call.has_value()) {
     choice.custom_call->arguments += event.text;
-    if (stream_ != nullptr && !answer_.legacy) ShowCustomCall(choice, /*ended=*/false);
+    if (stream_ != nullptr) ShowCustomCall(choice, /*ended=*/false);
     return;
   }
   ShowCustomCall(choice, /*ended=*/true);

@@ -30,7 +30,6 @@ ResponsesReply::ResponsesReply(const Generation& generation)
       created_(generation.created),
       settings_(generation.parameters.repeated_json),
       aliases_(generation.aliases),
-      holds_input_(generation.answer.legacy),
       stored_(generation.parameters.stored_json) {}
 
 std::string ResponsesReply::Finish(const UsageCounts& usage) {
@@ -225,9 +224,8 @@ void ResponsesReply::OnBegin(const Block& block) {
 }
 
 void ResponsesReply::SendCustomInput(const Block& block, bool ended) {
-  if (holds_input_ && !ended) return;
   const std::string input = custom_input_.Next(block.text, ended);
-  if (input.empty() && !holds_input_) return;
+  if (input.empty()) return;
   const size_t index = blocks().size() - 1;
   SendNumbered("response.custom_tool_call_input.delta",
                DumpJson({{"item_id", ItemId(index)}, {"output_index", index}, {"delta", input}}));

@@ -55,7 +55,6 @@ class ResponsesReply : public BlockReply {
   int64_t completed_ = 0;
   std::string settings_;  // GenerationParameters::repeated_json.
   const ToolAliases aliases_;
-  const bool holds_input_;  // AnswerParser::Options::legacy.
   CustomInput custom_input_;
   std::string stored_;  // GenerationParameters::stored_json.
 };

@@ -76,10 +76,9 @@ AnswerParser::AnswerParser(Options options) : options_(std::move(options)) {
   for (const std::string& name : options_.tools) {
     AppendJsonCharacters(name, &quoted_tools_.emplace_back());
   }
-  if (NeedsTags(options_.format) && !options_.strict && !options_.legacy && options_.begun.empty())
-    bare_.emplace();
+  if (NeedsTags(options_.format) && !options_.strict && options_.begun.empty()) bare_.emplace();
   if (!options_.begun.empty()) SkipBegun(std::exchange(options_.begun, {}));
-  streams_ = !options_.legacy;
+  streams_ = true;
 }
 
 void AnswerParser::SkipBegun(std::string_view begun) {
@@ -113,7 +112,7 @@ std::vector<AnswerEvent> AnswerParser::Feed(std::string_view text) {
 }
 
 std::vector<AnswerEvent> AnswerParser::Finish(bool cut) {
-  cut_ = cut && !options_.legacy;
+  cut_ = cut;
   if (cut_ && IsInCallMarker()) state_ = State::kCutOff;
   ended_ = true;
   return Feed({});
@@ -188,7 +187,7 @@ bool AnswerParser::StepText() {
     Drop(found.match.end);
     code_ = {};
     at_start_ = found.ends_part;
-    may_think_ = format.channels || (found.ends_part && may_think_ && !options_.legacy);
+    may_think_ = format.channels || (found.ends_part && may_think_);
     return true;
   }
   // White space is held back if a marker may follow it.
@@ -250,7 +249,7 @@ Fit AnswerParser::TakeBareCalls() {
 MarkerMatch AnswerParser::MatchThoughtsEnd() const {
   const MarkerMatch close = MatchPartMarker({pending_, ended_, options_.guaranteed}, scanned_,
                                             options_.format.thoughts.close);
-  if (close.fit != Fit::kYes || options_.legacy || !code_.MayQuote()) return close;
+  if (close.fit != Fit::kYes || !code_.MayQuote()) return close;
   if (close.end == pending_.size()) return ended_ ? close : MarkerMatch{Fit::kUndecided};
   return code_.Quotes(pending_[close.end]) ? MarkerMatch() : close;
 }
@@ -267,7 +266,7 @@ bool AnswerParser::StepThoughts() {
       held_ = false;
       state_ = State::kText;
       at_start_ = true;
-      may_think_ = options_.format.channels || !options_.legacy;
+      may_think_ = true;
       return true;
     }
     const Fit call = close.fit == Fit::kNo && !held_ ? FindCall(scanned_).match.fit : Fit::kNo;
@@ -314,7 +313,7 @@ MarkedText AnswerParser::TextFor(const CallForm& form) const {
           ended_,
           options_.guaranteed,
           HasNameInJson(form) ? quoted_tools_ : options_.tools,
-          !options_.guaranteed && !options_.legacy && TakesAnyName(form),
+          !options_.guaranteed && TakesAnyName(form),
           cut_};
 }
 
@@ -396,10 +395,8 @@ void AnswerParser::BeginArguments(const Found& found) {
   ended_calls_ = 0;
   list_failed_ = false;
   if (form.syntax == CallForm::Syntax::kMembers) {
-    members_.emplace(
-        form, is_offered ? options_.parameters[found.match.name] : jinja::Value(),
-        MemberReader::Options{.holds_untyped = options_.legacy,
-                              .quotes_untyped_numbers = options_.quotes_untyped_numbers});
+    members_.emplace(form, is_offered ? options_.parameters[found.match.name] : jinja::Value(),
+                     options_.quotes_untyped_numbers);
   } else {
     json_.emplace(/*has_name=*/is_whole && form.head.empty());
   }

@@ -67,9 +67,6 @@ class AnswerParser {
     std::string begun = {};
     // White space that stays content behind a marker, because the content's grammar has counted it.
     std::string kept_blanks = {};
-    // For a stream that release 0.3.0 has begun: without a guarantee, only complete calls of offered
-    // tools are reported, and thoughts open only once.
-    bool legacy = false;
     // The text or a tool has a strict schema, so JSON without the markers of a call stays text.
     bool strict = false;
     // As in Ollama, a number between tags is a string if its parameter has no known type.
@@ -161,7 +158,7 @@ class AnswerParser {
   State state_ = State::kText;
   bool ended_ = false;
   bool cut_ = false;
-  bool streams_ = false;  // Calls without a guarantee are reported before their end.
+  bool streams_ = false;  // Calls without a guarantee are reported early, but not in `begun`.
   std::string pending_;   // Text that is not decided yet.
   size_t scanned_ = 0;    // No marker begins in this many bytes of it.
   size_t hidden_ = 0;     // This many bytes at its beginning belong to the prompt.

@@ -438,13 +438,6 @@ TEST(AnswerParser, ReadsHarmonysHeadersInAnyOrder) {
   }
 }
 
-TEST(AnswerParser, AStreamOfAnOldReleaseGetsItsCallsWhole) {
-  AnswerParser parser(
-      {.format = FormatOf("tagged_calls"), .tools = kTools, .prompt_end = "", .legacy = true});
-  EXPECT_EQ(Joined(parser.Feed(R"(<tool_call>{"name": "weather", "arguments": {"a": "x)")), "");
-  EXPECT_EQ(Joined(parser.Feed(R"("}})")), R"([weather{"a": "x"}])");
-}
-
 TEST(AnswerParser, TextWithoutToolsIsUnchanged) {
   for (const Case& c : kCases) {
     const std::string family = c.family;

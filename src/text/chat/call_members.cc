@@ -15,8 +15,9 @@ namespace kvasir {
 
 bool HasOwnLiterals(const MemberSyntax& members) { return members.quote.size() > 1; }
 
-MemberReader::MemberReader(CallForm form, const jinja::Value& parameters, Options options)
-    : form_(std::move(form)), options_(options), types_(parameters) {
+MemberReader::MemberReader(CallForm form, const jinja::Value& parameters,
+                           bool quotes_untyped_numbers)
+    : form_(std::move(form)), quotes_untyped_numbers_(quotes_untyped_numbers), types_(parameters) {
   // A key may begin with the same tag.
   const std::string_view close = TrimLeft(form_.close);
   while (call_end_.size() < close.size() && form_.members.key.starts_with(call_end_)) {
@@ -129,7 +130,7 @@ Fit MemberReader::StepKey(const MarkedText& text, size_t* at) {
   is_string_ = types_.types() == json_schema::kString ||
                (says_string && (types_.types() & json_schema::kString) != 0);
   // Where a key has a word for the type, the model itself has told a number from a string.
-  quotes_number_ = options_.quotes_untyped_numbers && types_.is_untyped() && key.word.empty();
+  quotes_number_ = quotes_untyped_numbers_ && types_.is_untyped() && key.word.empty();
   *at = key.end;
   state_ = State::kValue;
   return Fit::kYes;
@@ -235,7 +236,7 @@ Fit MemberReader::StepRaw(const MarkedText& text, size_t* at) {
     if (first_escape_ == 0 && quote_ == "'" && text.bytes[*at] == '\\') first_escape_ = *at;
     if (is_string_ && first_escape_ == 0) AppendJsonCharacters(text.bytes.substr(*at, 1), &json_);
     if (!is_string_) raw_ += text.bytes[*at];
-    if (!is_string_ && !options_.holds_untyped && IsPlainlyString()) {
+    if (!is_string_ && IsPlainlyString()) {
       is_string_ = true;
       json_ += '"';
       AppendJsonCharacters(raw_, &json_);

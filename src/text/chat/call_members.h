@@ -26,14 +26,8 @@ namespace kvasir {
 
 class MemberReader {
  public:
-  struct Options {
-    // A value that may have several types is not added before its end, even if it can only be a string.
-    bool holds_untyped = false;
-    bool quotes_untyped_numbers = false;  // As for AnswerParser.
-  };
-
-  // `parameters` is the tool's schema, or undefined.
-  MemberReader(CallForm form, const jinja::Value& parameters, Options options);
+  // `parameters` is the tool's schema, or undefined. `quotes_untyped_numbers` is as for AnswerParser.
+  MemberReader(CallForm form, const jinja::Value& parameters, bool quotes_untyped_numbers);
 
   // Reads from `*at` on and moves `*at` behind what it has read. kYes: the arguments are complete,
   // and the call's closing marker follows. Each call must get the text of the last one, or more.
@@ -73,7 +67,7 @@ class MemberReader {
   bool AppendTyped(std::string_view raw);  // Returns whether the schema allows its type.
 
   CallForm form_;
-  Options options_;
+  bool quotes_untyped_numbers_;
   std::string call_end_;  // As much of the call's closing marker as identifies it.
   State state_ = State::kKey;
   std::vector<Level> levels_;
