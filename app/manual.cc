@@ -4,7 +4,6 @@
 #include <functional>
 #include <map>
 #include <memory>
-#include <sstream>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -83,10 +82,9 @@ README.md and the folder docs in /usr/share/doc/kvasir, or in share/doc/kvasir o
 // The fixed words among an option's values, with blanks between them: "auto off" for auto|off|SIZE.
 std::string FixedValues(const OptionHelp& option) {
   std::string words;
-  std::istringstream parts(option.value);
-  for (std::string part; std::getline(parts, part, '|');) {
+  for (const std::string_view part : SplitWords(option.value, "|")) {
     if (std::islower(static_cast<unsigned char>(part[0])) == 0) continue;
-    words += (words.empty() ? "" : " ") + part;
+    words.append(words.empty() ? "" : " ").append(part);
   }
   return words;
 }

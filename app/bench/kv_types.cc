@@ -44,15 +44,12 @@ StatusOr<Contestant> Prepare(LoadedModel& model, KvTypes types, const KvTypeLoad
 
 StatusOr<std::vector<KvTypes>> ParseKvTypeList(const std::string& text) {
   std::vector<KvTypes> all;
-  for (size_t begin = 0; begin <= text.size();) {
-    const size_t end = std::min(text.find(';', begin), text.size());
-    const std::string_view item = std::string_view(text).substr(begin, end - begin);
+  for (const std::string_view item : SplitList(text, ';')) {
     const bool apart = item.find('=') != std::string_view::npos;
     for (const std::string_view name : apart ? std::vector{item} : SplitList(item)) {
       KV_ASSIGN_OR_RETURN(const KvTypes types, ParseKvTypes(name));
       all.push_back(types);
     }
-    begin = end + 1;
   }
   return all;
 }

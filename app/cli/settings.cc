@@ -274,11 +274,7 @@ std::string DefaultSettingsPath() {
 }
 
 std::string EnvironmentName(std::string_view option) {
-  std::string name = "KVASIR_";
-  for (const char c : option) {
-    name.push_back(c == '-' ? '_' : static_cast<char>(std::toupper(static_cast<unsigned char>(c))));
-  }
-  return name;
+  return "KVASIR_" + UpperCase(ReplaceAll(option, "-", "_"));
 }
 
 }  // namespace kvasir

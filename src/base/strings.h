@@ -1,13 +1,14 @@
-// Small conversions of ASCII text that several modules need. Thread: pure functions.
+// Small functions of ASCII text that several modules need. Most are Abseil's, whose string_view is
+// not the standard one on Debian. Returned views point into `text`. Thread: pure functions.
 #ifndef KVASIR_BASE_STRINGS_H_
 #define KVASIR_BASE_STRINGS_H_
 
-#include <cctype>
 #include <charconv>
 #include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 namespace kvasir {
 
@@ -22,18 +23,29 @@ std::optional<Number> ParseNumber(std::string_view text, auto... format) {
   return number;
 }
 
-inline std::string LowerCase(std::string_view text) {
-  std::string lower(text);
-  for (char& c : lower) c = static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
-  return lower;
-}
+std::string LowerCase(std::string_view text);
+std::string UpperCase(std::string_view text);
+bool EqualsIgnoreCase(std::string_view a, std::string_view b);
+bool StartsWithIgnoreCase(std::string_view text, std::string_view start);
 
 // Only the letters and digits, in lower case. It makes "max_length" and "maxLength" equal.
-inline std::string BareName(std::string_view name) {
-  std::string bare = LowerCase(name);
-  std::erase_if(bare, [](unsigned char c) { return std::isalnum(c) == 0; });
-  return bare;
-}
+std::string BareName(std::string_view name);
+
+// These remove spaces, tabs and line ends.
+std::string_view TrimLeft(std::string_view text);
+std::string_view TrimRight(std::string_view text);
+std::string_view Trim(std::string_view text);
+
+std::string ReplaceAll(std::string_view text, std::string_view from, std::string_view to);
+
+// Replaces "%40" by "@", and so on. A '%' without two hexadecimal digits stays.
+std::string PercentDecoded(std::string_view text);
+bool HasMalformedPercentCode(std::string_view text);
+
+// A text with n separators has n + 1 parts, so an empty text has one.
+std::vector<std::string_view> SplitList(std::string_view text, char separator = ',');
+// Splits at each of the `separators`, and leaves out empty parts.
+std::vector<std::string_view> SplitWords(std::string_view text, const char* separators);
 
 // The items' texts with `separator` between them. `text_of` is a function or a pointer to a member.
 template <typename Items, typename TextOf = std::identity>

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
 #include "hub/file_names.h"
 #include "hub/folder_weights.h"
 #include "hub/repo_model.h"
@@ -56,7 +57,7 @@ void AddDownloadedFiles(const std::string& models_folder, ModelsByName& found) {
 
 // Empty for the files of a hub folder.
 std::string ListedTypeOf(const std::string& file) {
-  if (!InCapitals(file).ends_with(".GGUF")) return "";
+  if (!UpperCase(file).ends_with(".GGUF")) return "";
   if (IsEncoderGguf(file)) return "MMPROJ";
   return IsHeadGguf(file) ? "MTP" : TypeInFileName(file);
 }

@@ -6,6 +6,7 @@
 #include <span>
 #include <utility>
 
+#include "base/strings.h"
 #include "catalog/catalog.h"
 #include "catalog/ollama_store.h"
 #include "hub/adapted_folder.h"
@@ -111,7 +112,7 @@ class LocalSearch {
         continue;
       }
       const std::optional<PartName> part = ReadPartName(relative.native());
-      if (!InCapitals(file).ends_with(".GGUF") || (part && part->number != 1) || !Visit(path))
+      if (!UpperCase(file).ends_with(".GGUF") || (part && part->number != 1) || !Visit(path))
         continue;
       AddFile(part ? part->stem : (below / path.stem()).string(), path);
     }

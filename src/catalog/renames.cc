@@ -57,7 +57,7 @@ std::filesystem::path PathBeforeType(const std::string& typed) {
 
 // As one of the notes of moves, it follows its target, and goes with that folder's last copy.
 std::string LinkNotePath(const std::string& typed, const std::string& models_folder) {
-  const std::string type = InCapitals(typed.substr(typed.rfind(':') + 1));
+  const std::string type = UpperCase(typed.substr(typed.rfind(':') + 1));
   return MoveNotePath(PathBeforeType(typed).string() + ":" + type, models_folder);
 }
 

@@ -22,7 +22,7 @@ size_t TypeStart(const std::string& name) {
 }
 
 std::string WithTypeInCapitals(const std::string& name) {
-  return name.substr(0, TypeStart(name)) + InCapitals(name.substr(TypeStart(name)));
+  return name.substr(0, TypeStart(name)) + UpperCase(name.substr(TypeStart(name)));
 }
 
 // The text as it is, and as a path without and with its links followed.
@@ -47,8 +47,8 @@ std::vector<const LocalModel*> MatchesOf(const std::string& text,
     const bool is_ollamas = model.kind == LocalModel::Kind::kOllama;
     const auto fits = [&](const std::string& name) {
       // Ollama ignores the case of a whole name.
-      const std::string own = is_ollamas ? InCapitals(name) : WithTypeInCapitals(name);
-      const std::string start = is_ollamas ? InCapitals(text) : wanted;
+      const std::string own = is_ollamas ? UpperCase(name) : WithTypeInCapitals(name);
+      const std::string start = is_ollamas ? UpperCase(text) : wanted;
       // The name of a parent folder may have a colon too.
       return own == start || (naming == Naming::kAllParts && own.starts_with(start + ":") &&
                               own.find('/', start.size()) == std::string::npos);
@@ -149,7 +149,7 @@ StatusOr<std::vector<const LocalModel*>> Resolve(const std::string& text,
     return InvalidArgument("{}: several models have this name; write one of these: {}", text,
                            JoinTexts(candidates, ", "));
   }
-  if (!InCapitals(text).ends_with(kRepackedSuffix)) LeaveSharedFiles(models, matches);
+  if (!UpperCase(text).ends_with(kRepackedSuffix)) LeaveSharedFiles(models, matches);
   return matches;
 }
 
@@ -187,7 +187,7 @@ std::optional<LocalModel> ResolveToRun(const std::string& text, const std::strin
 std::string SuggestKeptName(const std::string& typed, const std::vector<std::string>& names) {
   constexpr size_t kMinPartLength = 3;
   const auto core = [](const std::string& name) {
-    const std::string stem = InCapitals(name.substr(0, TypeStart(name)));
+    const std::string stem = UpperCase(name.substr(0, TypeStart(name)));
     const std::string last = stem.substr(stem.rfind('/') + 1);
     return last.substr(0, last.rfind(".GGUF"));
   };

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cctype>
-#include <charconv>
 #include <map>
 #include <optional>
 #include <string_view>
@@ -153,10 +152,6 @@ bool IsLikeSwitch(std::string_view value) {
 
 // REQUIRES: HasKeySetting knows `name`.
 Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* entry) {
-  const auto read = [value](auto& number) {
-    const auto [end, error] = std::from_chars(value.begin(), value.end(), number);
-    return error == std::errc() && end == value.end();
-  };
   if (name == "role=") {
     entry->is_router = true;
     if (value == "router") return OkStatus();
@@ -176,7 +171,8 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
         "nothing, leave it out");
   }
   if (name == "min-priority=") {
-    if (read(entry->min_priority.emplace())) return OkStatus();
+    entry->min_priority = ParseNumber<int32_t>(value);
+    if (entry->min_priority.has_value()) return OkStatus();
     return InvalidArgument("{} needs a 32-bit integer, such as 0; for no limit, leave it out",
                            name);
   }
@@ -184,7 +180,8 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
   uint64_t& limit = name == "max-requests="        ? limits.max_requests
                     : name == "tokens-per-minute=" ? limits.tokens_per_minute
                                                    : limits.computed_tokens_per_minute;
-  if (read(limit) && limit > 0) return OkStatus();
+  limit = ParseNumber<uint64_t>(value).value_or(0);
+  if (limit > 0) return OkStatus();
   return InvalidArgument("{} needs a whole number above 0; for no limit, leave it out", name);
 }
 

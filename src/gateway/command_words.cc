@@ -45,9 +45,9 @@ StatusOr<TimeUs> ExpiryAfter(std::string_view word, bool in_seconds, std::string
 }  // namespace
 
 std::string CommandNameOf(CommandWords words) {
-  std::string name = UpperCaseWord(ShownWord(words[0]));
+  std::string name = UpperCase(ShownWord(words[0]));
   if (name != "CLIENT" && name != "SELECT") return name;
-  return name + "|" + (words.size() > 1 ? UpperCaseWord(ShownWord(words[1])) : "");
+  return name + "|" + (words.size() > 1 ? UpperCase(ShownWord(words[1])) : "");
 }
 
 bool IsServedCommand(std::string_view name, size_t word_count) {
@@ -70,7 +70,7 @@ StatusOr<TimeUs> ExpiryOf(CommandWords words) {
   const std::string name = CommandNameOf(words);
   if (name != "SET") return ExpiryAfter(words[2], /*in_seconds=*/name == "SETEX", name);
   if (words.size() == 3) return kNever;
-  const std::string unit = UpperCaseWord(words[3]);
+  const std::string unit = UpperCase(words[3]);
   if (const size_t end = unit == "EX" || unit == "PX" ? 5 : 3; words.size() > end)
     return InvalidArgument("SET takes one EX or PX, and no option '{}'", ShownWord(words[end]));
   if (words.size() == 4) return InvalidArgument("syntax error");
@@ -80,7 +80,7 @@ StatusOr<TimeUs> ExpiryOf(CommandWords words) {
 bool HasUnservedOption(CommandWords words) {
   return CommandNameOf(words) == "SET" && words.size() > 3 &&
          std::ranges::any_of(words.subspan(3), [](const std::string& word) {
-           return std::ranges::count(kUnservedOptions, UpperCaseWord(word)) > 0;
+           return std::ranges::count(kUnservedOptions, UpperCase(word)) > 0;
          });
 }
 

@@ -4,6 +4,7 @@
 // nil. So a connection is *terse* until it sends something that this client never does: its errors
 // have that length, and a value that vanishes after EXISTS is an error too.
 #include "base/byte_size.h"
+#include "base/strings.h"
 #include "gateway/command_queue.h"
 #include "gateway/command_words.h"
 #include "gateway/gateway.h"
@@ -249,7 +250,7 @@ class GatewaySession {
     const size_t count = words_.size();
     if (count > 1 && words_[1] != "2" && words_[1] != "3") return "-NOPROTO HELLO takes 2 or 3\r\n";
     for (size_t at = 2; at < count;) {
-      const std::string option = UpperCaseWord(words_[at]);
+      const std::string option = UpperCase(words_[at]);
       at += option == "AUTH" ? 3U : 2U;
       if (at > count || (option != "AUTH" && option != "SETNAME")) return "-ERR syntax error\r\n";
       if (option == "AUTH" && !LogIn(words_[at - 2], words_[at - 1])) return kWrongLogin;

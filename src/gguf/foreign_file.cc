@@ -2,11 +2,11 @@
 
 #include <algorithm>
 #include <array>
-#include <cctype>
 #include <string>
 #include <string_view>
 
 #include "base/counted.h"
+#include "base/strings.h"
 #include "gguf/quoted_text.h"
 
 namespace kvasir {
@@ -32,8 +32,7 @@ constexpr std::array<Signature, 9> kSignatures = {{
 }};
 
 bool LooksLikeHtml(std::string_view head) {
-  std::string lower(head);
-  for (char& c : lower) c = static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
+  const std::string lower = LowerCase(head);
   const size_t begin = lower.find_first_not_of("\xef\xbb\xbf \t\r\n");
   if (begin == std::string::npos || lower[begin] != '<') return false;
   return lower.find("<!doctype") != std::string::npos || lower.find("<html") != std::string::npos ||

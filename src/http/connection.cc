@@ -89,7 +89,7 @@ bool IsDecidedByServer(std::string_view name) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
   constexpr std::string_view kCors = "Access-Control-";
-  return EqualsIgnoreCase(name.substr(0, kCors.size()), kCors);
+  return StartsWithIgnoreCase(name, kCors);
 }
 
 StatusOr<std::shared_ptr<HttpService>> HttpService::Create(HttpServer::Options options,

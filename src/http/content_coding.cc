@@ -90,9 +90,8 @@ std::string CodingsOf(const HttpHeaders& headers) {
   std::string codings;
   for (const auto& [name, value] : headers) {
     if (!EqualsIgnoreCase(name, kCodingField)) continue;
-    for (size_t at = 0, end = 0; at < value.size(); at = end + 1) {
-      end = std::min(value.find(',', at), value.size());
-      std::string coding = LowerCase(value.substr(at, end - at));
+    for (const std::string_view item : SplitList(value)) {
+      std::string coding = LowerCase(item);
       std::erase_if(coding, [](char c) { return c == ' ' || c == '\t'; });
       if (std::ranges::count(kPlain, coding) > 0) continue;
       codings += codings.empty() ? coding : ", " + coding;

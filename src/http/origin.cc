@@ -26,7 +26,7 @@ Authority SplitAuthority(std::string_view text) {
 
 // The host and port of an origin with this scheme, which includes "://".
 std::optional<Authority> AuthorityOf(std::string_view origin, std::string_view scheme) {
-  if (!EqualsIgnoreCase(origin.substr(0, scheme.size()), scheme)) return std::nullopt;
+  if (!StartsWithIgnoreCase(origin, scheme)) return std::nullopt;
   return SplitAuthority(origin.substr(scheme.size()));
 }
 
@@ -87,10 +87,8 @@ std::string_view FieldOf(const HttpHeaders& headers, std::string_view name) {
 
 StatusOr<OriginPolicy> OriginPolicy::Create(std::string_view origins) {
   OriginPolicy policy;
-  for (size_t begin = 0, end = 0; begin <= origins.size(); begin = end + 1) {
-    end = std::min(origins.find(',', begin), origins.size());
-    std::string_view origin = origins.substr(begin, end - begin);
-    while (origin.starts_with(' ')) origin.remove_prefix(1);
+  for (const std::string_view item : SplitList(origins)) {
+    std::string_view origin = TrimLeft(item);
     // An address that is copied from a browser ends with a slash, but an origin never does.
     if (origin.ends_with('/') && !origin.ends_with("://")) origin.remove_suffix(1);
     // An origin may have the same characters as a request id.

@@ -8,6 +8,7 @@
 // Under the address sanitizer g++ 12 takes an empty boost::optional for one that is read.
 #pragma GCC diagnostic ignored "-Wmaybe-uninitialized"
 #endif
+#include <absl/strings/ascii.h>
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -15,8 +16,6 @@
 #include <boost/beast/http/error.hpp>
 #include <boost/beast/http/status.hpp>
 #include <utility>
-
-#include "base/strings.h"
 
 namespace kvasir {
 namespace {
@@ -30,26 +29,6 @@ constexpr size_t kMaxErrorBytes = 16 << 20;  // An error's body goes into memory
 
 std::string_view View(BeastView text) { return {text.data(), text.size()}; }
 
-// nullopt: a '%' without two hexadecimal digits, or a control character in the result.
-std::optional<std::string> PercentDecode(std::string_view text) {
-  std::string out;
-  out.reserve(text.size());
-  for (size_t i = 0; i < text.size(); ++i) {
-    char c = text[i];
-    if (c == '%') {
-      if (i + 2 >= text.size()) return std::nullopt;
-      const std::optional<uint8_t> code = ParseNumber<uint8_t>(text.substr(i + 1, 2), 16);
-      if (!code.has_value()) return std::nullopt;
-      c = static_cast<char>(*code);
-      i += 2;
-    }
-    const auto byte = static_cast<unsigned char>(c);
-    if (byte < 0x20 || byte == 0x7f) return std::nullopt;
-    out.push_back(c);
-  }
-  return out;
-}
-
 // Fills path and query from the request target: origin form, absolute form, or "*" of OPTIONS.
 // False when it is none of these.
 bool ParseTarget(std::string_view target, HttpRequest* request) {
@@ -58,7 +37,7 @@ bool ParseTarget(std::string_view target, HttpRequest* request) {
     return true;
   }
   for (const std::string_view scheme : {"http://", "https://"}) {
-    if (!EqualsIgnoreCase(target.substr(0, scheme.size()), scheme)) continue;
+    if (!StartsWithIgnoreCase(target, scheme)) continue;
     const size_t slash = target.find_first_of("/?", scheme.size());
     if (slash == scheme.size()) return false;  // No host.
     target = slash == std::string_view::npos ? "/" : target.substr(slash);
@@ -68,9 +47,10 @@ bool ParseTarget(std::string_view target, HttpRequest* request) {
   const size_t mark = std::min(target.find('?'), target.size());
   const std::string_view raw = target.substr(0, mark);
   if (target.find('#') != std::string_view::npos) return false;
-  std::optional<std::string> path = PercentDecode(raw.empty() && mark < target.size() ? "/" : raw);
-  if (!path || path->empty() || path->front() != '/') return false;
-  request->path = *std::move(path);
+  std::string path = PercentDecoded(raw.empty() && mark < target.size() ? "/" : raw);
+  const bool has_control = std::ranges::any_of(path, absl::ascii_iscntrl);
+  if (HasMalformedPercentCode(raw) || has_control || !path.starts_with('/')) return false;
+  request->path = std::move(path);
   if (mark < target.size()) request->query = target.substr(mark + 1);
   return true;
 }
@@ -93,8 +73,6 @@ bool NamesOtherVersion(std::string_view request) {
          digit(version[7]);
 }
 
-char Lower(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c + ('a' - 'A')) : c; }
-
 HttpError BadRequest(std::string code, std::string message) {
   return {400, std::move(code), std::move(message)};
 }
@@ -105,16 +83,11 @@ std::string Excerpt(std::string_view text) {
   return text.size() <= 200 ? std::string(text) : std::string(text.substr(0, 200)) + "...";
 }
 
-bool EqualsIgnoreCase(std::string_view a, std::string_view b) {
-  return a.size() == b.size() && std::equal(a.begin(), a.end(), b.begin(),
-                                            [](char x, char y) { return Lower(x) == Lower(y); });
-}
-
 std::string_view ShownKey(const HttpRequest& request) {
   constexpr std::string_view kBearer = "Bearer ";
   if (const std::string* value = request.headers.Find("Authorization")) {
     const std::string_view text = *value;
-    if (text.size() > kBearer.size() && EqualsIgnoreCase(text.substr(0, kBearer.size()), kBearer)) {
+    if (text.size() > kBearer.size() && StartsWithIgnoreCase(text, kBearer)) {
       return text.substr(kBearer.size());
     }
     return {};
@@ -125,7 +98,7 @@ std::string_view ShownKey(const HttpRequest& request) {
 
 bool IsHttpToken(std::string_view text) {
   return !text.empty() && std::all_of(text.begin(), text.end(), [](char c) {
-    return (c >= '0' && c <= '9') || (Lower(c) >= 'a' && Lower(c) <= 'z') ||
+    return absl::ascii_isalnum(c) ||
            std::string_view("!#$%&'*+-.^_`|~").find(c) != std::string_view::npos;
   });
 }

@@ -23,11 +23,9 @@
 
 #include "base/clock.h"
 #include "base/status.h"
+#include "base/strings.h"
 
 namespace kvasir {
-
-// True if `a` and `b` are equal apart from the case of ASCII letters.
-bool EqualsIgnoreCase(std::string_view a, std::string_view b);
 
 // True if `text` is a token (RFC 9110, 5.6.2): a method or a field name.
 bool IsHttpToken(std::string_view text);

@@ -8,6 +8,7 @@
 #include <tuple>
 #include <vector>
 
+#include "base/strings.h"
 #include "hub/file_names.h"
 #include "hub/repo_name.h"
 #include "io/mapped_parts.h"
@@ -16,7 +17,7 @@ namespace kvasir {
 namespace {
 
 std::string FileNameInCapitals(const std::string& path) {
-  return InCapitals(std::filesystem::path(path).filename().string());
+  return UpperCase(std::filesystem::path(path).filename().string());
 }
 
 // "GEMMA34B" for both gemma-3-4b-Q4_0.gguf and mmproj-Gemma3_4B-f16.gguf. Empty for mmproj-F16.gguf.
@@ -24,7 +25,7 @@ std::string BaseNameOf(const std::string& path) {
   // With the prefix, TypeInFileName tells a name that is only a type from one without a type.
   const std::string file = "X-" + std::filesystem::path(path).filename().string();
   const std::string type = TypeInFileName(file);
-  std::string name = InCapitals(file);
+  std::string name = UpperCase(file);
   name = (type.starts_with("X-") ? type : name.substr(0, name.rfind(type))).substr(2);
   for (const std::string_view word : {"MMPROJ", "MTP", "MODEL", ".I1"}) {
     if (const size_t at = name.find(word); at != std::string::npos) name.erase(at, word.size());

@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/json_shape.h"
+#include "base/strings.h"
 #include "gguf/quoted_text.h"
 
 namespace kvasir {
@@ -86,12 +87,9 @@ std::optional<std::string> TextIn(const SortedJson& value) {
 
 // The first of the spellings in `key` that `object` has a value for, or else the first of all.
 std::string_view SpellingIn(const SortedJson& object, std::string_view key) {
-  for (size_t begin = 0; begin <= key.size();) {
-    const size_t end = std::min(key.find('|', begin), key.size());
-    const std::string_view spelling = key.substr(begin, end - begin);
+  for (const std::string_view spelling : SplitList(key, '|')) {
     const auto found = object.find(std::string(spelling));
     if (found != object.end() && !found->is_null()) return spelling;
-    begin = end + 1;
   }
   return key.substr(0, key.find('|'));
 }
@@ -128,10 +126,8 @@ StatusOr<HubConfig> HubConfig::Parse(std::string_view name, std::string_view tex
 }
 
 const SortedJson* HubConfig::Find(std::string_view key) const {
-  for (std::string_view rest = key; !rest.empty();) {
-    const std::string_view spelling = rest.substr(0, rest.find('|'));
+  for (const std::string_view spelling : SplitWords(key, "|")) {
     if (!WasAsked(spelling)) asked_->emplace(spelling);
-    rest.remove_prefix(std::min(spelling.size() + 1, rest.size()));
   }
   const auto found = json_->find(std::string(SpellingIn(*json_, key)));
   return found == json_->end() || found->is_null() ? nullptr : &*found;

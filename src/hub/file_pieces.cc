@@ -4,6 +4,7 @@
 
 #include <filesystem>
 
+#include "base/strings.h"
 #include "hub/repo_name.h"
 
 namespace kvasir {
@@ -12,7 +13,7 @@ std::string WholeOfPiece(const std::string& path) {
   // The endings of publishers and of split(1). An unfinished download ends in .part or .partial.
   constexpr const char* kPiece =
       "*.GGUF?([._-])?(PART|SPLIT)?([._-])@(+([0-9])?(?(-)OF?(-)+([0-9]))|?(A)[A-Z])";
-  const std::string name = InCapitals(path);
+  const std::string name = UpperCase(path);
   if (fnmatch(kPiece, name.c_str(), FNM_EXTMATCH) != 0) return "";
   return path.substr(0, name.rfind(".GGUF") + 5);
 }

@@ -59,8 +59,8 @@ std::string OtherCompression(const HubConfig& settings, Fp8Settings& fp8) {
 
 // The name of the method if it cannot be read, or an empty one.
 std::string ReadMethod(const HubConfig& settings, FolderWeights& weights) {
-  const std::string method = InCapitals(settings.Text("quant_method", ""));
-  const std::string algorithm = InCapitals(settings.Text("quant_algo", ""));  // Model Optimizer's.
+  const std::string method = UpperCase(settings.Text("quant_method", ""));
+  const std::string algorithm = UpperCase(settings.Text("quant_algo", ""));  // Model Optimizer's.
   weights.quantized_type = method == "MXFP4" ? "MXFP4" : "FP8";
   ReadBlockSize(settings, "weight_block_size", weights.fp8);
   if (!algorithm.empty()) {

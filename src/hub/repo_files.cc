@@ -1,6 +1,5 @@
 #include "hub/repo_files.h"
 
-#include <absl/strings/str_replace.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -12,6 +11,7 @@
 
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "base/strings.h"
 #include "hub/model_outline.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
@@ -268,7 +268,7 @@ void RepoFiles::SetUsualType(const std::string& type) const {
 }
 
 std::string CacheFolderOfRepo(const std::string& repo) {
-  return std::string(kRepoFolderPrefix) + absl::StrReplaceAll(repo, {{"/", "--"}});
+  return std::string(kRepoFolderPrefix) + ReplaceAll(repo, "/", "--");
 }
 
 std::string RepoOfCacheFolder(const std::string& folder) {

@@ -31,7 +31,7 @@ namespace {
 bool MayBeAccessory(const std::string& path) {
   const auto words = {"MTP",       "DFLASH", "DSPARK",  "EAGLE",     "DRAFT",  "SPECULATOR",
                       "ASSISTANT", "VISION", "ENCODER", "PROJECTOR", "IMATRIX"};
-  const std::string name = InCapitals(path);
+  const std::string name = UpperCase(path);
   return std::ranges::any_of(
       words, [&](const char* word) { return name.find(word) != std::string::npos; });
 }
@@ -75,7 +75,7 @@ std::vector<GgufChoice> WithoutDrafts(std::vector<GgufChoice> choices, const Rep
   for (const std::string_view word :
        {"DFLASH", "DSPARK", "EAGLE3", "EAGLE", "DRAFT", "SPECULATOR"}) {
     const auto has_word = [pattern = fmt::format("*[!A-Z]{}*", word)](const GgufChoice& choice) {
-      return fnmatch(pattern.c_str(), InCapitals("/" + choice.path).c_str(), 0) == 0;
+      return fnmatch(pattern.c_str(), UpperCase("/" + choice.path).c_str(), 0) == 0;
     };
     const bool is_method = word == "DFLASH" || word == "DSPARK" || word == "EAGLE3";
     if (!std::ranges::all_of(choices, has_word) || (is_method && !has_word({repo.folder(), ""})))
@@ -312,7 +312,7 @@ Status RememberWithDownloads(const RepoFiles& repo) {
   for (const auto& [path, file] : repo.files()) {
     // Not the weights of a folder, which would then look complete without its changed settings.
     const bool stands_alone =
-        InCapitals(path).ends_with(".GGUF") || std::ranges::count(kImageFileNames, path) > 0;
+        UpperCase(path).ends_with(".GGUF") || std::ranges::count(kImageFileNames, path) > 0;
     if (stands_alone && repo.IsKept(path)) repo.Get(path).IgnoreError();
   }
   return repo.Remember();

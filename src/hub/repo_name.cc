@@ -4,6 +4,7 @@
 #include <cctype>
 #include <filesystem>
 
+#include "base/strings.h"
 #include "io/mapped_parts.h"
 #include "io/url.h"
 
@@ -24,7 +25,7 @@ bool IsRepoWord(std::string_view word) {
 }
 
 bool LooksLikeFile(std::string_view name) {
-  const std::string ending = InCapitals(std::filesystem::path(name).extension().string());
+  const std::string ending = UpperCase(std::filesystem::path(name).extension().string());
   const auto endings = {".GGUF", ".SAFETENSORS", ".BIN", ".JSON", ".PART", ".TXT"};
   return std::find(endings.begin(), endings.end(), ending) != endings.end();
 }
@@ -45,7 +46,7 @@ std::optional<RepoName> ParseRepoName(std::string_view text, bool needs_owner) {
   if (is_marked) text.remove_prefix(text.starts_with("hf://") ? 5 : 3);
   RepoName name;
   if (const size_t colon = text.find(':'); colon != std::string_view::npos) {
-    name.type = InCapitals(text.substr(colon + 1));
+    name.type = UpperCase(text.substr(colon + 1));
     if (!IsRepoWord(name.type)) return {};
     text = text.substr(0, colon);
   }
@@ -75,7 +76,7 @@ bool IsPlainRepoPath(std::string_view path) {
 std::string TypeInFileName(std::string_view path) {
   const std::string file = std::filesystem::path(path).filename();
   const std::optional<PartName> part = ReadPartName(file);
-  std::string stem = InCapitals(part ? part->stem : file.substr(0, file.rfind('.')));
+  std::string stem = UpperCase(part ? part->stem : file.substr(0, file.rfind('.')));
   for (size_t at = stem.size(); at-- > 0;) {
     const bool begins_word =
         at == 0 || std::string_view("-._").find(stem[at - 1]) != std::string::npos;
@@ -83,12 +84,6 @@ std::string TypeInFileName(std::string_view path) {
     return stem.substr(stem.substr(0, at).ends_with("-UD-") ? at - 3 : at);
   }
   return stem;
-}
-
-std::string InCapitals(std::string_view text) {
-  std::string capitals(text);
-  for (char& c : capitals) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-  return capitals;
 }
 
 }  // namespace kvasir

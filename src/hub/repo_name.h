@@ -28,8 +28,6 @@ bool IsPlainRepoPath(std::string_view path);
 // If the name has none, all of it without its folder and ending, in capitals.
 std::string TypeInFileName(std::string_view path);
 
-std::string InCapitals(std::string_view text);
-
 }  // namespace kvasir
 
 #endif  // KVASIR_HUB_REPO_NAME_H_

@@ -1,7 +1,5 @@
 #include "hub/text_files.h"
 
-#include <absl/strings/ascii.h>
-
 #include <algorithm>
 #include <nlohmann/json.hpp>
 #include <optional>
@@ -10,6 +8,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
 #include "gguf/vector_keys.h"
 #include "hub/generation_settings.h"
 #include "hub/ranked_tokens.h"
@@ -46,7 +45,7 @@ std::string RewriteVocabTxt(std::string_view text, const HubConfig& settings) {
     vocab[line.substr(0, line.find('\r'))] = id;
   }
   for (const std::string role : {"cls", "sep", "unk", "pad", "mask"}) {
-    const std::string key = role + "_token", usual = "[" + absl::AsciiStrToUpper(role) + "]";
+    const std::string key = role + "_token", usual = "[" + UpperCase(role) + "]";
     const std::string token = settings.Has(key) ? TokenText(settings, key) : usual;
     if (!vocab.contains(token)) continue;
     json["added_tokens"].push_back({{"id", vocab[token]}, {"content", token}, {"special", true}});

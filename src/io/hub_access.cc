@@ -1,11 +1,7 @@
 #include "io/hub_access.h"
 
-#include <absl/strings/str_split.h>
-#include <strings.h>
-
 #include <algorithm>
 #include <optional>
-#include <vector>
 
 #include "base/strings.h"
 #include "io/home_path.h"
@@ -18,8 +14,7 @@ constexpr size_t kMaxTokenFileBytes = 4096;
 
 bool MeansYes(const std::string& value) {
   const auto words = {"1", "on", "yes", "true"};
-  return std::any_of(words.begin(), words.end(),
-                     [&](const char* word) { return strcasecmp(value.c_str(), word) == 0; });
+  return std::ranges::count(words, LowerCase(value)) > 0;
 }
 
 std::string Below(const std::string& folder, std::string_view name) {
@@ -37,9 +32,8 @@ std::string ShownHubText(std::string_view text) {
 }
 
 // The number behind `start` in an item such as `"api";r=0;t=55`.
-std::optional<uint32_t> ParameterOfLimit(const std::string& limit, std::string_view start) {
-  const std::vector<std::string> parameters = absl::StrSplit(limit, ';');
-  for (const std::string& parameter : parameters) {
+std::optional<uint32_t> ParameterOfLimit(std::string_view limit, std::string_view start) {
+  for (const std::string_view parameter : SplitList(limit, ';')) {
     const std::string_view text = WithoutBlanks(parameter);
     if (text.starts_with(start)) return ParseNumber<uint32_t>(text.substr(start.size()));
   }
@@ -119,8 +113,7 @@ Status HubAccess::Refusal(int64_t status, std::string_view code, std::string_vie
 
 uint32_t SecondsOfRateLimit(std::string_view header) {
   uint32_t seconds = 0;
-  const std::vector<std::string> limits = absl::StrSplit(std::string(header), ',');
-  for (const std::string& limit : limits) {
+  for (const std::string_view limit : SplitList(header)) {
     if (ParameterOfLimit(limit, "r=") != 0u) continue;
     seconds = std::max(seconds, ParameterOfLimit(limit, "t=").value_or(0));
   }

@@ -1,12 +1,13 @@
 #include "io/media_fetcher.h"
 
 #include <curl/curl.h>
-#include <strings.h>
 
 #include <algorithm>
 #include <map>
 #include <optional>
 #include <utility>
+
+#include "base/strings.h"
 
 namespace kvasir {
 namespace {
@@ -79,15 +80,14 @@ MediaFetcher::~MediaFetcher() {
 }
 
 StatusOr<Url> MediaFetcher::Check(std::string_view url) const {
-  const std::string scheme(SchemeOf(url));
+  const std::string scheme = LowerCase(SchemeOf(url));
   StatusOr<Url> parsed = ParseHttpUrl(url);
-  if (!parsed.ok() ||
-      (strcasecmp(scheme.c_str(), "http") != 0 && strcasecmp(scheme.c_str(), "https") != 0)) {
+  if (!parsed.ok() || (scheme != "http" && scheme != "https")) {
     return InvalidArgument("its address is not an HTTP or HTTPS URL without a login");
   }
   const ServerAddress& server = parsed->server();
   for (const ServerAddress& allowed : hosts_) {
-    if (strcasecmp(allowed.host.c_str(), server.host.c_str()) == 0 &&
+    if (EqualsIgnoreCase(allowed.host, server.host) &&
         (allowed.port == 0 || allowed.port == server.port)) {
       return parsed;
     }

@@ -75,11 +75,7 @@ size_t EndOfRepository(std::string_view text) {
   return std::min(end, text.size());
 }
 
-std::string WithEncodedSlashes(std::string_view text) {
-  std::string encoded;
-  for (const char c : text) encoded += c == '/' ? "%2F" : std::string(1, c);
-  return encoded;
-}
+std::string WithEncodedSlashes(std::string_view text) { return ReplaceAll(text, "/", "%2F"); }
 
 std::string QueryValue(std::string_view query, std::string_view name) {
   const std::string start = fmt::format("&{}=", name);
@@ -87,18 +83,7 @@ std::string QueryValue(std::string_view query, std::string_view name) {
   const size_t found = all.rfind(start);
   if (found == std::string::npos) return "";
   const size_t begin = found + start.size();
-  std::string value = all.substr(begin, all.find('&', begin) - begin);
-  std::replace(value.begin(), value.end(), '+', ' ');
-  return PercentDecoded(value);
-}
-
-std::string PercentDecoded(std::string_view text) {
-  if (text.empty()) return {};  // To libcurl, length 0 means that the text ends with a zero byte.
-  int size = 0;
-  char* decoded = curl_easy_unescape(nullptr, text.data(), static_cast<int>(text.size()), &size);
-  std::string result(decoded == nullptr ? "" : decoded, static_cast<size_t>(size));
-  curl_free(decoded);
-  return result;
+  return PercentDecoded(ReplaceAll(all.substr(begin, all.find('&', begin) - begin), "+", " "));
 }
 
 StatusOr<Url> ParseHttpUrl(std::string_view text) {
@@ -188,19 +173,15 @@ StatusOr<Url> ParseServiceUrl(std::string_view text, uint16_t default_port) {
   }
   const size_t slash = text.find('/');
   url.path = slash == std::string_view::npos ? "/" : text.substr(slash);
-  text = text.substr(0, slash);
-  while (true) {
-    const size_t comma = text.find(',');
-    const std::string_view part = text.substr(0, comma);
+  for (const std::string_view part : SplitList(text.substr(0, slash))) {
     const std::optional<ServerAddress> server = ParseServerAddress(part, default_port);
     if (!server.has_value()) {
       return InvalidArgument("server {} of the address is wrong; write HOST or HOST:PORT",
                              url.servers.size() + 1);
     }
     url.servers.push_back(*server);
-    if (comma == std::string_view::npos) return url;
-    text.remove_prefix(comma + 1);
   }
+  return url;
 }
 
 }  // namespace kvasir

@@ -71,9 +71,6 @@ size_t EndOfRepository(std::string_view text);
 // Replaces "/" by "%2F".
 std::string WithEncodedSlashes(std::string_view text);
 
-// Replaces "%40" by "@", and so on.
-std::string PercentDecoded(std::string_view text);
-
 // The value of the last parameter `name` in a query; empty if there is none.
 std::string QueryValue(std::string_view query, std::string_view name);
 

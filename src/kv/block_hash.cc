@@ -1,5 +1,7 @@
 #include "kv/block_hash.h"
 
+#include <absl/strings/escaping.h>
+
 // The EVP interface of OpenSSL 3.0 allocates at every EVP_DigestInit, and names are computed inside
 // the step; the plain functions work on a context of ours (same code, same SHA instructions).
 #define OPENSSL_SUPPRESS_DEPRECATED
@@ -102,14 +104,8 @@ constexpr MarkTags kMarkTags[] = {  // By KvMark::Kind.
 }  // namespace
 
 std::string ToHex(const BlockHash& hash) {
-  constexpr char kDigits[] = "0123456789abcdef";
-  std::string text;
-  text.reserve(2 * hash.bytes.size());
-  for (const uint8_t byte : hash.bytes) {
-    text.push_back(kDigits[byte >> 4]);
-    text.push_back(kDigits[byte & 15]);
-  }
-  return text;
+  return absl::BytesToHexString(
+      {reinterpret_cast<const char*>(hash.bytes.data()), hash.bytes.size()});
 }
 
 std::optional<BlockHash> BlockHashFromHex(std::string_view text) {

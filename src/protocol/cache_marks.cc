@@ -4,6 +4,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/strings.h"
 #include "kv/prompt_places.h"
 #include "protocol/steady_prompt.h"
 #include "text/chat/members.h"
@@ -74,12 +75,9 @@ class CacheMarkReader {
   }
 
   void Add(std::string_view text, bool of_user) {
-    constexpr std::string_view kSpace = " \t\r\n";
-    text = WithoutBillingHeader(text);
-    const size_t begin = text.find_first_not_of(kSpace);
-    if (begin == std::string_view::npos) return;
-    texts_.push_back({text.substr(begin, text.find_last_not_of(kSpace) + 1 - begin), of_user,
-                      /*before=*/std::exchange(marks_next_, false)});
+    text = Trim(WithoutBillingHeader(text));
+    if (text.empty()) return;
+    texts_.push_back({text, of_user, /*before=*/std::exchange(marks_next_, false)});
   }
 
   std::vector<MarkedText> texts_;

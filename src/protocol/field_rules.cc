@@ -5,20 +5,11 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/strings.h"
 #include "protocol/field_table.h"
 
 namespace kvasir {
 namespace {
-
-// Empty pieces are left out.
-std::vector<std::string_view> PiecesBetween(char separator, std::string_view text) {
-  std::vector<std::string_view> pieces;
-  for (size_t at = 0, end = 0; at < text.size(); at = end + 1) {
-    end = std::min(text.find(separator, at), text.size());
-    if (end > at) pieces.push_back(text.substr(at, end - at));
-  }
-  return pieces;
-}
 
 FieldRefusal ParseRefusal(std::string_view field, std::string_view what) {
   FieldRefusal refusal;
@@ -27,7 +18,7 @@ FieldRefusal ParseRefusal(std::string_view field, std::string_view what) {
   KV_CHECK(refusal.path.find_first_of("<*") == std::string::npos);
   if (refusal.path == field) return refusal;
   refusal.values_pass = field[refusal.path.size()] == '!';
-  for (const std::string_view value : PiecesBetween(',', field.substr(field.find('=') + 1))) {
+  for (const std::string_view value : SplitWords(field.substr(field.find('=') + 1), ",")) {
     refusal.values.emplace_back(value);
   }
   return refusal;
@@ -56,9 +47,9 @@ const FieldRules& FieldRules::Of(std::string_view kind) {
     std::map<std::string_view, FieldRules> by_kind;
     std::vector<std::string_view> kinds;
     std::string_view decision;
-    for (const std::string_view line : PiecesBetween('\n', kFieldTable)) {
+    for (const std::string_view line : SplitWords(kFieldTable, "\n")) {
       if (line.starts_with('[')) {
-        kinds = PiecesBetween(' ', line.substr(1, line.size() - 2));
+        kinds = SplitWords(line.substr(1, line.size() - 2), " ");
       } else if (line.starts_with(' ')) {
         for (const std::string_view each : kinds) by_kind[each].Add(decision, line);
       } else {
@@ -78,7 +69,7 @@ void FieldRules::Add(std::string_view decision, std::string_view line) {
   KV_CHECK(refused || decision.starts_with("harmless: "));
   const std::string_view reason = decision.substr(decision.find(' ') + 1);
   std::string start;
-  for (const std::string_view word : PiecesBetween(' ', line)) {
+  for (const std::string_view word : SplitWords(line, " ")) {
     if (word.ends_with(':')) {
       start = word;
       start.back() = '.';

@@ -1,7 +1,6 @@
 #include "protocol/text_options.h"
 
-#include <absl/strings/ascii.h>
-
+#include "base/strings.h"
 #include "protocol/chat_request.h"
 
 namespace kvasir {
@@ -11,7 +10,7 @@ namespace {
 std::string ReadLowercase(RequestFields& fields, const char* name) {
   std::string word;
   fields.ReadString(name, kMaxNameBytes, &word);
-  return absl::AsciiStrToLower(word);
+  return LowerCase(word);
 }
 
 // A word names the end that is lost.

@@ -1,18 +1,16 @@
 #include "route/prompt.h"
 
-#include <absl/strings/ascii.h>
-#include <absl/strings/match.h>
 #include <fmt/core.h>
 #include <xxhash.h>
 
 #include <algorithm>
-#include <cctype>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <vector>
 
 #include "base/json.h"
 #include "base/json_shape.h"
+#include "base/strings.h"
 #include "protocol/steady_prompt.h"
 
 namespace kvasir {
@@ -143,8 +141,7 @@ bool CallsTool(const SortedJson& item) {
 bool HasEarlierAnswer(const SortedJson& items) {
   bool has_question = false;
   for (size_t i = 0; i + 1 < items.size(); ++i) {
-    std::string role = TextMember(items[i], "role");
-    std::ranges::transform(role, role.begin(), [](unsigned char c) { return std::tolower(c); });
+    const std::string role = LowerCase(TextMember(items[i], "role"));
     if (role == "assistant" && has_question) return true;
     if (CallsTool(items[i]) || TextMember(items[i], "type") == "item_reference") return true;
     has_question |= !role.empty() && role != "system" && role != "developer" && role != "assistant";
@@ -171,9 +168,8 @@ void AppendChosenAdapter(const SortedJson& lora, std::string* text) {
 // Clients have many spellings for an image's address, so only members that are text are ruled out.
 bool HasLink(const SortedJson& json) {
   if (json.is_string()) {
-    const auto text = absl::StripLeadingAsciiWhitespace(json.get_ref<const std::string&>());
-    return absl::StartsWithIgnoreCase(text, "http://") ||
-           absl::StartsWithIgnoreCase(text, "https://");
+    const std::string_view text = TrimLeft(json.get_ref<const std::string&>());
+    return StartsWithIgnoreCase(text, "http://") || StartsWithIgnoreCase(text, "https://");
   }
   if (!json.is_structured()) return false;
   for (const auto& [key, member] : json.items()) {

@@ -104,8 +104,7 @@ bool TakeLine(std::string_view& text, std::string_view* line, size_t* number) {
     *line = text.substr(0, text.find('\n'));
     text.remove_prefix(std::min(line->size() + 1, text.size()));
     ++*number;
-    const size_t first = line->find_first_not_of(" \t\r");
-    const std::string_view start = line->substr(std::min(first, line->size()));
+    const std::string_view start = TrimLeft(*line);
     // A row may begin with an error of a spreadsheet, such as #N/A.
     const bool is_comment = start.starts_with("# ") || start.starts_with("//") ||
                             start.starts_with("```") ||
@@ -153,8 +152,7 @@ class TraceReader {
 
  private:
   Status ReadAnyForm(std::string_view text) {
-    const size_t begin = std::min(text.find_first_not_of(" \t\r\n"), text.size());
-    if (text.substr(begin).starts_with('[')) {
+    if (TrimLeft(text).starts_with('[')) {
       const SortedJson all = ReadSortedJson(text);
       rounded_ = HasExponent(text);
       if (all.is_array() && (all.empty() || all[0].is_object())) return ReadArray(all);
@@ -162,7 +160,7 @@ class TraceReader {
     std::string_view rest = text, first;
     size_t first_number = 0;
     if (!TakeLine(rest, &first, &first_number)) return OkStatus();
-    const char start = first[first.find_first_not_of(" \t\r")];
+    const char start = TrimLeft(first).front();
     return start == '{' || start == '[' ? ReadJsonLines(text) : ReadTable(text);
   }
 

@@ -3,8 +3,9 @@
 #include <absl/time/time.h>
 
 #include <algorithm>
-#include <charconv>
 #include <cmath>
+
+#include "base/strings.h"
 
 namespace kvasir {
 namespace {
@@ -78,11 +79,9 @@ StatusOr<std::optional<double>> CellNumber(std::string_view cell, char separator
     std::erase_if(text, [](char c) { return kCellDigits.find(c) == kCellDigits.npos; });
   }
   std::replace(text.begin(), text.end(), ',', '.');
-  double value = 0;
-  const char* const end = text.data() + text.size();
-  const auto parsed = std::from_chars(text.data() + (text.starts_with('+') ? 1 : 0), end, value);
-  const bool is_number = parsed.ec == std::errc() && parsed.ptr == end && std::isfinite(value);
-  return is_number ? std::optional(value) : std::nullopt;
+  if (text.starts_with('+')) text.erase(0, 1);
+  const double value = ParseNumber<double>(text).value_or(NAN);
+  return std::isfinite(value) ? std::optional(value) : std::nullopt;
 }
 
 std::optional<int64_t> TraceDates::Read(std::string_view text) {

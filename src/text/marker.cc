@@ -132,16 +132,6 @@ class MarkerWalk {
 
 }  // namespace
 
-std::string ReplaceAll(std::string_view text, std::string_view from, std::string_view to) {
-  std::string changed;
-  size_t done = 0;
-  for (size_t at = text.find(from); at != std::string_view::npos; at = text.find(from, done)) {
-    changed.append(text, done, at - done).append(to);
-    done = at + from.size();
-  }
-  return changed.append(text, done);
-}
-
 std::string MarkerOf(std::string_view text) {
   constexpr std::pair<std::string_view, char> kSlots[] = {
       {"$name", kNameSlot}, {"$key", kKeySlot}, {"$word", kWordSlot}, {"$number", kNumberSlot}};
@@ -159,18 +149,6 @@ bool IsWordByte(char c) {
 bool IsToolName(std::string_view name) {
   return !name.empty() && name.size() <= kMaxToolNameBytes && std::ranges::all_of(name, IsNameByte);
 }
-
-std::string_view TrimLeft(std::string_view text) {
-  while (!text.empty() && IsBlank(text.front())) text.remove_prefix(1);
-  return text;
-}
-
-std::string_view TrimRight(std::string_view text) {
-  while (!text.empty() && IsBlank(text.back())) text.remove_suffix(1);
-  return text;
-}
-
-std::string_view Trim(std::string_view text) { return TrimLeft(TrimRight(text)); }
 
 std::vector<std::string_view> UnitsOf(std::string_view marker) {
   std::vector<std::string_view> units;

@@ -13,6 +13,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/strings.h"
+
 namespace kvasir {
 
 inline constexpr char kNameSlot = '\1';    // The name of a tool.
@@ -26,15 +28,11 @@ inline constexpr size_t kMaxKeyBytes = 1024;
 
 // `text` with slots in place of $name, $key, $word and $number.
 std::string MarkerOf(std::string_view text);
-std::string ReplaceAll(std::string_view text, std::string_view from, std::string_view to);
 
 bool IsSlot(char c);
 bool IsBlank(char c);
 bool IsWordByte(char c);
 bool IsToolName(std::string_view name);  // Letters, digits, "_", "-" and ".".
-std::string_view TrimLeft(std::string_view text);
-std::string_view TrimRight(std::string_view text);
-std::string_view Trim(std::string_view text);
 
 std::vector<std::string_view> UnitsOf(std::string_view marker);
 bool IsTag(std::string_view unit);

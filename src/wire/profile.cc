@@ -25,7 +25,7 @@ ServerProfile ReadProfile(const Json& json) {
 
 std::string_view WithoutDefaultParts(std::string_view name) {
   for (const std::string_view start : {"https://", "http://", "registry.ollama.ai/", "library/"}) {
-    if (EqualsIgnoreCase(name.substr(0, start.size()), start)) name.remove_prefix(start.size());
+    if (StartsWithIgnoreCase(name, start)) name.remove_prefix(start.size());
   }
   const size_t colon = name.rfind(':');
   const bool is_latest = colon != name.npos && EqualsIgnoreCase(name.substr(colon), ":latest");

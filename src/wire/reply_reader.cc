@@ -5,6 +5,7 @@
 #include <initializer_list>
 #include <utility>
 
+#include "base/strings.h"
 #include "wire/client_mark.h"
 #include "wire/fields.h"
 
@@ -18,14 +19,10 @@ constexpr size_t kMaxUsageBytes = 2048;
 // Quotes within JSON strings are escaped, so that such a text is always the name of a member.
 constexpr std::string_view kUsageName = "\"usage\":";
 
-std::string_view WithoutBlanks(std::string_view text) {
-  return text.substr(std::min(text.find_first_not_of(" \t\r\n"), text.size()));
-}
-
 // The text from the value of the first member `name` on; empty if there is none.
 std::string_view ValueOf(std::string_view json, std::string_view name) {
   const size_t found = json.find(name);
-  return found == kNowhere ? std::string_view() : WithoutBlanks(json.substr(found + name.size()));
+  return found == kNowhere ? std::string_view() : TrimLeft(json.substr(found + name.size()));
 }
 
 // Whether one of these members is a string that is not empty.
@@ -131,7 +128,7 @@ void ReplyReader::ReadLines(std::string_view piece) {
     last_line_ended_event_ = line_.empty() || line_ == "\r" || line_.starts_with('{');
     constexpr std::string_view kData = "data:";
     const std::string_view line = line_;
-    if (line.starts_with(kData)) ReadEvent(WithoutBlanks(line.substr(kData.size())));
+    if (line.starts_with(kData)) ReadEvent(TrimLeft(line.substr(kData.size())));
     if (line.starts_with('{')) ReadEvent(line);
     line_.clear();
   }

@@ -43,10 +43,6 @@ StatusOr<const Architecture*> ArchitectureOf(const GgufFile& file) {
   return architecture;
 }
 
-bool StartsWith(std::string_view text, std::string_view begin) {
-  return text.substr(0, begin.size()) == begin;
-}
-
 // The CPU keeps the staged keys of only the latest layer in each KV group, so no other can be shared.
 Status CheckSharedKv(const ModelConfig& config) {
   if (config.architecture == kAssistantArchitecture) return OkStatus();  // It is another model's.
@@ -191,8 +187,8 @@ Status RefuseOtherTensors(const GgufFile& file, const ModelConfig& config) {
   for (const GgufTensor& tensor : file.tensors()) {
     const std::string_view name = tensor.name;
     const bool is_bias = name.ends_with(".bias");
-    const bool is_rope = StartsWith(name, "rope_f");
-    const bool is_layer = StartsWith(name, "blk.") && !name.ends_with("attn_rot_embd.weight");
+    const bool is_rope = name.starts_with("rope_f");
+    const bool is_layer = name.starts_with("blk.") && !name.ends_with("attn_rot_embd.weight");
     const bool is_scale =
         name.ends_with(".scale") &&
         file.FindTensor(fmt::format("{}.weight", name.substr(0, name.rfind('.')))) != nullptr;

@@ -2,10 +2,10 @@
 
 #include <algorithm>
 #include <array>
-#include <charconv>
 #include <optional>
 #include <string>
 
+#include "base/strings.h"
 #include "gguf/quoted_text.h"
 #include "kernels/weights/narrow_formats.h"
 #include "model/config/model_config.h"
@@ -30,8 +30,6 @@ constexpr std::array<QuantizeType, 9> kTypes = {{
     Plain(WeightFormat::kQ4_1, 3),
     Plain(WeightFormat::kQ4_0, 2),
 }};
-
-char Upper(char c) { return c >= 'a' && c <= 'z' ? static_cast<char>(c - 'a' + 'A') : c; }
 
 // Half of the layers: the first and the last eighth, whose errors cost most, and every third
 // between.
@@ -106,19 +104,15 @@ bool IsMatrix(std::string_view name, uint64_t rows) {
 }
 
 std::optional<uint32_t> LayerOfTensor(std::string_view name) {
-  if (!name.starts_with(kLayerPrefix)) return std::nullopt;
-  uint32_t layer = 0;
-  const auto [end, error] =
-      std::from_chars(name.data() + kLayerPrefix.size(), name.data() + name.size(), layer);
-  if (error != std::errc() || end == name.data() + name.size() || *end != '.') return std::nullopt;
-  return layer;
+  const size_t dot = name.find('.', kLayerPrefix.size());
+  if (!name.starts_with(kLayerPrefix) || dot == name.npos) return std::nullopt;
+  return ParseNumber<uint32_t>(name.substr(0, dot).substr(kLayerPrefix.size()));
 }
 
 std::span<const QuantizeType> QuantizeTypes() { return kTypes; }
 
 const QuantizeType* FindQuantizeType(std::string_view name) {
-  std::string upper;
-  for (const char c : name) upper += Upper(c);
+  const std::string upper = UpperCase(name);
   const auto at = std::find_if(kTypes.begin(), kTypes.end(),
                                [&](const QuantizeType& type) { return type.name == upper; });
   return at == kTypes.end() ? nullptr : &*at;

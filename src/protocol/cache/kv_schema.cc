@@ -1,7 +1,5 @@
 #include "protocol/cache/kv_schema.h"
 
-#include <absl/strings/str_split.h>
-
 #include <algorithm>
 #include <utility>
 
@@ -12,23 +10,6 @@ namespace kvasir {
 namespace {
 
 constexpr size_t kMaxKvNameBytes = 1024;
-
-// nullopt for a '%' without two digits.
-std::optional<std::string> DecodedQueryPart(std::string_view text) {
-  std::string out;
-  for (size_t i = 0; i < text.size(); ++i) {
-    if (text[i] != '%') {
-      out.push_back(text[i] == '+' ? ' ' : text[i]);
-      continue;
-    }
-    if (i + 2 >= text.size()) return std::nullopt;
-    const std::optional<uint8_t> byte = ParseNumber<uint8_t>(text.substr(i + 1, 2), 16);
-    if (!byte.has_value()) return std::nullopt;
-    out.push_back(static_cast<char>(*byte));
-    i += 2;
-  }
-  return out;
-}
 
 std::optional<ApiError> ReadListField(std::string_view name, const std::string& value,
                                       KvListRequest* out) {
@@ -61,9 +42,8 @@ std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::
                     "it; a clear takes only 'cache_salt', 'all_salts' and 'model' in its JSON body",
                     name, place);
   };
-  for (const auto pair :
-       absl::StrSplit(absl::string_view(query.data(), query.size()), '&', absl::SkipEmpty())) {
-    const std::string name(pair.substr(0, pair.find('=')));
+  for (const std::string_view pair : SplitWords(query, "&")) {
+    const std::string_view name = pair.substr(0, pair.find('='));
     // Clients for Azure add this one to every URL.
     if (name != "api-version") return refuse(RepairUtf8(name), "query");
   }
@@ -75,15 +55,14 @@ std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::
 }  // namespace
 
 std::optional<ApiError> ParseKvListRequest(std::string_view query, KvListRequest* out) {
-  while (!query.empty()) {
-    const std::string_view field = query.substr(0, query.find('&'));
-    query.remove_prefix(std::min(query.size(), field.size() + 1));
+  for (const std::string_view field : SplitWords(query, "&")) {
     const size_t equals = std::min(field.find('='), field.size());
     const std::string_view name = field.substr(0, equals);
     const std::string_view sent = field.substr(std::min(field.size(), equals + 1));
-    const std::optional<std::string> value = DecodedQueryPart(sent);
-    if (!value.has_value()) return BadField(name, "the query holds a malformed percent code");
-    std::optional<ApiError> error = ReadListField(name, *value, out);
+    if (HasMalformedPercentCode(sent))
+      return BadField(name, "the query holds a malformed percent code");
+    const std::string value = PercentDecoded(ReplaceAll(sent, "+", " "));
+    std::optional<ApiError> error = ReadListField(name, value, out);
     if (error.has_value()) return error;
   }
   return std::nullopt;

@@ -3,10 +3,10 @@
 #include <malloc.h>
 
 #include <algorithm>
-#include <charconv>
 #include <cmath>
 
 #include "base/byte_size.h"
+#include "base/strings.h"
 #include "server/flags/option_values.h"
 
 namespace kvasir {
@@ -36,9 +36,8 @@ Status HttpFlags::Apply(bool has_keys, HttpServer::Options* http) const {
 
 StatusOr<std::chrono::milliseconds> ParseReplyKeepalive(std::string_view text) {
   if (text == "off") return std::chrono::milliseconds(0);
-  double seconds = 0;
-  const char* const end = text.data() + text.size();
-  if (std::from_chars(text.data(), end, seconds).ptr == end && seconds > 0 && seconds <= 86'400)
+  const double seconds = ParseNumber<double>(text).value_or(0);
+  if (seconds > 0 && seconds <= 86'400)
     return std::chrono::milliseconds(static_cast<int64_t>(std::ceil(seconds * 1000)));
   return InvalidArgument("must be off, or seconds above 0 and up to 86400, is {}", text);
 }

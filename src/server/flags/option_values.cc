@@ -4,26 +4,15 @@
 #include <limits>
 #include <optional>
 
-#include "base/strings.h"
 #include "kernels/simd/isa.h"
 
 namespace kvasir {
-namespace {
-
-std::string_view TrimValue(std::string_view text) {
-  constexpr std::string_view kBlank = " \t\r\n";
-  const size_t begin = text.find_first_not_of(kBlank);
-  if (begin == std::string_view::npos) return {};
-  return text.substr(begin, text.find_last_not_of(kBlank) - begin + 1);
-}
-
-}  // namespace
 
 StatusOr<uint64_t> ParseByteSize(std::string_view text) {
-  const std::string_view trimmed = TrimValue(text);
+  const std::string_view trimmed = Trim(text);
   const size_t digits = std::min(trimmed.find_first_not_of("0123456789."), trimmed.size());
   const std::optional<double> number = ParseNumber<double>(trimmed.substr(0, digits));
-  std::string_view unit = TrimValue(trimmed.substr(digits));
+  std::string_view unit = Trim(trimmed.substr(digits));
   int power = 0;
   constexpr std::string_view kUnits = "KMGT";
   if (!unit.empty()) {
@@ -47,7 +36,7 @@ StatusOr<uint64_t> ParseByteSize(std::string_view text) {
 StatusOr<std::vector<int64_t>> ParseIntegers(std::string_view text) {
   std::vector<int64_t> numbers;
   for (const std::string_view part : SplitList(text)) {
-    const std::string_view item = TrimValue(part);
+    const std::string_view item = Trim(part);
     const std::optional<int64_t> number = ParseNumber<int64_t>(item);
     if (!number.has_value()) {
       return InvalidArgument("item {} of the list is '{}', not a whole number", numbers.size() + 1,
@@ -86,9 +75,9 @@ StatusOr<std::vector<uint32_t>> ParseCounts(std::string_view text) {
 
 StatusOr<std::pair<TokenId, float>> ParseLogitBias(std::string_view text) {
   const size_t colon = text.find(':');
-  const std::optional<int32_t> id = ParseNumber<int32_t>(TrimValue(text.substr(0, colon)));
+  const std::optional<int32_t> id = ParseNumber<int32_t>(Trim(text.substr(0, colon)));
   std::optional<float> bias;
-  if (colon != std::string_view::npos) bias = ParseNumber<float>(TrimValue(text.substr(colon + 1)));
+  if (colon != std::string_view::npos) bias = ParseNumber<float>(Trim(text.substr(colon + 1)));
   if (!id.has_value() || *id < 0 || !bias.has_value()) {
     return InvalidArgument("'{}' is not TOKEN:BIAS, for instance 42:-5 or 42:-inf", text);
   }
@@ -110,16 +99,6 @@ std::string IsaProblem(const std::string& text) {
   }
   return "'" + text + "' is not supported by this CPU; its fastest is " +
          std::string(IsaName(SupportedIsas().back()));
-}
-
-std::vector<std::string_view> SplitList(std::string_view text) {
-  std::vector<std::string_view> items;
-  while (true) {
-    const size_t comma = text.find(',');
-    items.push_back(text.substr(0, comma));
-    if (comma == std::string_view::npos) return items;
-    text.remove_prefix(comma + 1);
-  }
 }
 
 Status CheckTokenIds(const std::vector<TokenId>& ids, uint32_t vocab_size) {

@@ -10,6 +10,7 @@
 
 #include "base/ids.h"
 #include "base/status.h"
+#include "base/strings.h"
 
 namespace kvasir {
 
@@ -21,9 +22,6 @@ std::string ParseProblem(const std::string& text) {
 
 // "1048576", "512K", "1.5G", "2GiB", "100MB": powers of 1024 in every spelling. At least 1 byte.
 StatusOr<uint64_t> ParseByteSize(std::string_view text);
-
-// Splits "a,b,c" into views of `text`. A text with n commas has n + 1 parts.
-std::vector<std::string_view> SplitList(std::string_view text);
 
 // "1,2,3"; blanks are allowed around numbers. At least one.
 StatusOr<std::vector<int64_t>> ParseIntegers(std::string_view text);

@@ -9,24 +9,11 @@
 #include "io/url.h"
 
 namespace kvasir {
-namespace {
-
-// None for an empty text.
-std::vector<std::string_view> ItemsBetweenCommas(std::string_view text) {
-  std::vector<std::string_view> items;
-  for (size_t begin = 0; !text.empty() && begin <= text.size();) {
-    const size_t end = std::min(text.find(',', begin), text.size());
-    items.push_back(text.substr(begin, end - begin));
-    begin = end + 1;
-  }
-  return items;
-}
-
-}  // namespace
 
 StatusOr<std::vector<std::string>> StageFlags::Addresses() const {
   std::vector<std::string> all;
-  for (const std::string_view item : ItemsBetweenCommas(addresses)) {
+  if (addresses.empty()) return all;
+  for (const std::string_view item : SplitList(addresses)) {
     const std::optional<ServerAddress> address = ParseServerAddress(item, kStagePort);
     if (!address.has_value()) {
       return InvalidArgument("--stages: '{}' is no address; write HOST:PORT, such as 10.0.0.2:{}",
@@ -44,10 +31,10 @@ StatusOr<std::vector<uint32_t>> StageFlags::LayerCounts() const {
   std::vector<uint32_t> counts;
   if (layers.empty()) return counts;
   if (!given()) return InvalidArgument("--stage-layers needs --stages");
-  for (const std::string_view item : ItemsBetweenCommas(layers)) {
+  for (const std::string_view item : SplitList(layers)) {
     counts.push_back(ParseNumber<uint32_t>(item).value_or(0));
   }
-  const size_t process_count = ItemsBetweenCommas(addresses).size() + 1;
+  const size_t process_count = SplitList(addresses).size() + 1;
   if (counts.size() == process_count && std::ranges::count(counts, 0u) == 0) return counts;
   return InvalidArgument(
       "--stage-layers {}: write {} numbers above 0 with commas between them: the layers of this "

@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
 #include "gguf/quoted_text.h"
 #include "hub/adapted_folder.h"
 #include "hub/config.h"
@@ -42,10 +43,8 @@ std::vector<std::string> SplitAdapterLists(const std::vector<std::string>& lists
   for (const std::string& list : lists) {
     std::error_code error;
     const bool is_one = list.find("://") != list.npos || std::filesystem::exists(list, error);
-    for (size_t begin = 0, end = 0; end != list.npos; begin = end + 1) {
-      end = is_one ? list.npos : list.find(',', begin);
-      paths.push_back(list.substr(begin, end - begin));
-    }
+    const auto parts = is_one ? std::vector<std::string_view>{list} : SplitList(list);
+    paths.insert(paths.end(), parts.begin(), parts.end());
   }
   return paths;
 }
@@ -92,7 +91,7 @@ Status AddOllamasAdapter(const ModelFlags& model, std::vector<AdapterPath>& adap
 std::string PlainRepoName(const std::string& typed) {
   const std::optional<RepoName> name = ParseRepoName(typed);
   if (std::error_code error; !name.has_value() || std::filesystem::exists(typed, error)) return "";
-  const std::string plain = InCapitals(name->repo.substr(name->repo.find('/') + 1));
+  const std::string plain = UpperCase(name->repo.substr(name->repo.find('/') + 1));
   return plain.substr(0, std::min(plain.find("-GGUF"), plain.find("-BNB-")));
 }
 

@@ -9,6 +9,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/strings.h"
 #include "base/worker_team.h"
 #include "catalog/ollama_store.h"
 #include "catalog/removal.h"
@@ -42,7 +43,7 @@ namespace {
 // The file of FILE:R8; empty if the text has another form.
 std::string FileToConvert(const std::string& typed, const std::string& models_folder) {
   const size_t colon = typed.rfind(':');
-  if (colon == std::string::npos || InCapitals(typed.substr(colon)) != ":R8" || PathExists(typed))
+  if (colon == std::string::npos || UpperCase(typed.substr(colon)) != ":R8" || PathExists(typed))
     return "";
   std::string file = typed.substr(0, colon);
   if (!PathExists(file) && file.find('/') == std::string::npos) file = models_folder + "/" + file;
@@ -110,7 +111,7 @@ StatusOr<ModelPath> InR8(ModelPath model, const std::string& repo, const std::st
 std::optional<RepoFile> SubfolderAt(std::string typed) {
   if (typed.ends_with('/')) typed.pop_back();
   const bool is_marked = typed.starts_with("hf:");
-  if (InCapitals(typed).ends_with(".GGUF") ||
+  if (UpperCase(typed).ends_with(".GGUF") ||
       (!is_marked && (LooksLikeUrl(typed) || PathExists(typed.substr(0, typed.find('/') + 1)))))
     return std::nullopt;
   return RepoFileAt(is_marked ? typed : "hf:" + typed);
@@ -361,7 +362,7 @@ Status FetchListed(const LocalModel& listed, ModelPath* model, const std::string
     KV_RETURN_IF_ERROR(
         WithPrefix(CheckLinkedWeights(listed, ModelsFolder(models_dir)), listed.name));
   }
-  if (listed.has_namesake && InCapitals(typed) == InCapitals(listed.short_name)) {
+  if (listed.has_namesake && UpperCase(typed) == UpperCase(listed.short_name)) {
     LogLine(fmt::format("{} means {}; `kvasir list` shows the other models of that name", typed,
                         listed.name));
   }
@@ -396,7 +397,7 @@ const LocalModel* FindCopyOfLastTarget(const std::string& name, const LocalModel
   if (present != nullptr &&
       (present->source == target || (!present->is_unproven && !present->is_outdated)))
     return nullptr;
-  const std::string type = InCapitals(name.substr(name.rfind(':') + 1));
+  const std::string type = UpperCase(name.substr(name.rfind(':') + 1));
   const LocalModel* last = nullptr;
   for (const LocalModel& copy : models) {
     if (copy.kind != LocalModel::Kind::kCopy || copy.source != target || copy.type != type)
@@ -556,10 +557,10 @@ std::string NameOfModel(const std::string& typed, const std::string& path) {
     const bool is_listed = typed != path && !LooksLikeUrl(typed);
     const std::string last = typed.substr(typed.rfind('/') + 1);
     const std::string label = last.substr(0, last.find(':'));
-    if (is_listed && label != last && InCapitals(typed).find(".GGUF") == typed.npos &&
+    if (is_listed && label != last && UpperCase(typed).find(".GGUF") == typed.npos &&
         !PathExists(typed.substr(0, typed.rfind(':'))) && !PathExists(typed))
       return label;
-    const bool is_converted = typed != path && InCapitals(typed).ends_with(":R8");
+    const bool is_converted = typed != path && UpperCase(typed).ends_with(":R8");
     return std::filesystem::path(is_converted ? typed.substr(0, typed.rfind(':')) : path).stem();
   }
   std::error_code error;

@@ -4,6 +4,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/strings.h"
 #include "catalog/ollama_store.h"
 #include "catalog/resolve.h"
 #include "hub/folder_weights.h"
@@ -33,7 +34,7 @@ std::pair<std::string, std::string> SplitType(const std::string& typed) {
   const std::string name = typed.substr(0, typed.rfind(':'));
   const bool has_type = ParseRepoName(name) || (IsFolder(name) && !LooksLikeUrl(typed));
   if (name == typed || PathExists(typed) || !has_type) return {typed, ""};
-  return {name, InCapitals(typed.substr(name.size() + 1))};
+  return {name, UpperCase(typed.substr(name.size() + 1))};
 }
 
 Status WithNameAtHub(const Status& status, const RepoName& name, const std::string& typed) {
@@ -109,7 +110,7 @@ Status WithSuggestion(const Status& status, const std::string& typed,
 }
 
 std::string WithoutRepacked(const std::string& typed) {
-  const bool has_suffix = InCapitals(typed).ends_with(kRepackedSuffix) && !PathExists(typed);
+  const bool has_suffix = UpperCase(typed).ends_with(kRepackedSuffix) && !PathExists(typed);
   return has_suffix ? typed.substr(0, typed.rfind(':')) : typed;
 }
 

@@ -61,11 +61,6 @@ std::string WrongArgumentCount(std::string_view name) {
   return fmt::format("-ERR wrong number of arguments for '{}' command\r\n", LowerCase(name));
 }
 
-std::string UpperCaseWord(std::string word) {
-  for (char& c : word) c = static_cast<char>(std::toupper(static_cast<unsigned char>(c)));
-  return word;
-}
-
 TimeUs NodeReply::wait_to() const {
   if (record != nullptr) return record->ready.load() ? 0 : kNever;
   if (finding != nullptr) return finding->wait_to;

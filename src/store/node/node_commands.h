@@ -27,7 +27,6 @@ inline constexpr const char* kRespDiskFails = "-ERR its disk fails; see its log\
 std::string ShownWord(std::string_view word);
 std::string UnknownCommand(std::string_view name);      // The encoded error.
 std::string WrongArgumentCount(std::string_view name);  // The same, only for commands of Redis.
-std::string UpperCaseWord(std::string word);
 
 // A text, or an answer for which the disk may still be working.
 struct NodeReply {

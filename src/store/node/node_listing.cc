@@ -1,13 +1,12 @@
 #include "store/node/node_listing.h"
 
 #include <fnmatch.h>
-#include <strings.h>
 
 #include <algorithm>
 #include <array>
-#include <charconv>
 #include <cstdlib>
 
+#include "base/strings.h"
 #include "store/redis/resp.h"
 
 namespace kvasir {
@@ -94,15 +93,14 @@ std::string NodeSummary(const NodeBlocks& blocks) {
 }
 
 std::string ScanNode(const NodeTable& table, const std::vector<std::string>& words) {
-  uint64_t cursor = 0;
-  const char* const end = words[1].data() + words[1].size();
-  const auto [stop, error] = std::from_chars(words[1].data(), end, cursor);
-  if (error != std::errc() || stop != end) return "-ERR invalid cursor\r\n";
+  const std::optional<uint64_t> given = ParseNumber<uint64_t>(words[1]);
+  if (!given.has_value()) return "-ERR invalid cursor\r\n";
+  uint64_t cursor = *given;
   std::string pattern = "*";
   uint64_t count = 100;
   for (size_t i = 2; i + 1 < words.size(); i += 2) {
-    if (strcasecmp(words[i].c_str(), "MATCH") == 0) pattern = words[i + 1];
-    if (strcasecmp(words[i].c_str(), "COUNT") == 0) {
+    if (EqualsIgnoreCase(words[i], "MATCH")) pattern = words[i + 1];
+    if (EqualsIgnoreCase(words[i], "COUNT")) {
       count =
           std::clamp<uint64_t>(std::strtoull(words[i + 1].c_str(), nullptr, 10), 1, kMaxScanCount);
     }

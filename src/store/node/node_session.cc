@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/strings.h"
 #include "store/node/node_protocol.h"
 
 namespace kvasir {
@@ -115,7 +116,7 @@ StatusOr<bool> NodeSession::TakeCommands() {
 
 Status NodeSession::TakeCommand(const RespCommand& command) {
   const Words& words = command.words;
-  const std::string name = UpperCaseWord(words[0]);
+  const std::string name = UpperCase(words[0]);
   const bool is_auth = name == "AUTH" && command.value_bytes == 0;
   if (!logged_in_ || is_auth) {
     KV_RETURN_IF_ERROR(LogIn(name, words));

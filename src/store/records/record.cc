@@ -3,7 +3,8 @@
 #include <fmt/core.h>
 
 #include <algorithm>
-#include <charconv>
+
+#include "base/strings.h"
 
 namespace kvasir {
 
@@ -12,9 +13,7 @@ namespace {
 constexpr std::string_view kNameDigits = "0123456789abcdef";
 
 bool IsRecordName(std::string_view name) {
-  return name.size() == kRecordNameDigits && std::ranges::all_of(name, [](char c) {
-           return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
-         });
+  return name.size() == kRecordNameDigits && name.find_first_not_of(kNameDigits) == name.npos;
 }
 
 // The exclusive or, which a node can compute without the key.
@@ -90,10 +89,8 @@ std::optional<Record> Record::Decode(std::string_view bytes) {
 }
 
 std::optional<TimeUs> ParseRecordTime(std::string_view digits) {
-  TimeUs time = 0;
-  const char* const end = digits.data() + digits.size();
-  const auto [stop, error] = std::from_chars(digits.data(), end, time);
-  if (error != std::errc() || stop != end || time < 0 || time > kNever / 2) return std::nullopt;
+  const TimeUs time = ParseNumber<TimeUs>(digits).value_or(-1);
+  if (time < 0 || time > kNever / 2) return std::nullopt;
   return time;
 }
 

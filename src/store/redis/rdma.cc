@@ -16,6 +16,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
+
 namespace kvasir {
 
 // clang-format off
@@ -42,16 +44,6 @@ constexpr const char* kUcxFile = "libucp.so.0";
 constexpr std::chrono::milliseconds kUcxCloseLimit{200};
 // Rounds of UCX's work in one call, so that one busy peer does not hold up the others.
 constexpr int kUcxRoundsAtOnce = 64;
-
-std::vector<std::string_view> UcxList(std::string_view text) {
-  std::vector<std::string_view> items;
-  while (!text.empty()) {
-    const size_t end = std::min(text.find(','), text.size());
-    if (end > 0) items.push_back(text.substr(0, end));
-    text.remove_prefix(std::min(end + 1, text.size()));
-  }
-  return items;
-}
 
 void AddToUcxList(std::string_view item, std::string* list) {
   *list += fmt::format("{}{}", list->empty() ? "" : ",", item);
@@ -110,23 +102,23 @@ RdmaSettings ChooseRdma(std::string_view option, std::string_view ucx_tls,
   RdmaSettings settings;
   // "^a,b" is all transports but these.
   const std::vector<std::string_view> excluded =
-      UcxList(ucx_tls.starts_with('^') ? ucx_tls.substr(1) : "");
+      SplitWords(ucx_tls.starts_with('^') ? ucx_tls.substr(1) : "", ",");
   if (!excluded.empty()) {
     ucx_tls = std::any_of(excluded.begin(), excluded.end(), IsRdmaTransport) ? "" : "rc";
   }
-  for (std::string_view name : UcxList(ucx_tls)) {
+  for (std::string_view name : SplitWords(ucx_tls, ",")) {
     if (name == "all") name = "rc";
     AddToUcxList(name, IsRdmaTransport(name) ? &settings.transports : &settings.ignored);
   }
   // UCX calls the ports of RDMA devices NAME:PORT, and Ethernet devices NAME.
-  for (const std::string_view name : UcxList(ucx_net_devices)) {
+  for (const std::string_view name : SplitWords(ucx_net_devices, ",")) {
     if (name == "all") continue;
     const bool has_port = name.find(':') != std::string_view::npos;
     AddToUcxList(name, has_port ? &settings.devices : &settings.ignored);
   }
   if (!option.empty()) {
     settings.devices.clear();
-    for (const std::string_view name : UcxList(option)) {
+    for (const std::string_view name : SplitWords(option, ",")) {
       const bool has_port = name.find(':') != std::string_view::npos;
       AddToUcxList(fmt::format("{}{}", name, has_port ? "" : ":1"), &settings.devices);
     }
@@ -142,7 +134,7 @@ RdmaSettings ChooseRdma(std::string_view option, std::string_view ucx_tls,
 }
 
 Status CheckRdmaDevices(std::string_view devices) {
-  for (const std::string_view device : UcxList(devices)) {
+  for (const std::string_view device : SplitWords(devices, ",")) {
     if (device == "all") continue;
     const size_t colon = device.find(':');
     std::ifstream file(fmt::format("/sys/class/infiniband/{}/ports/{}/state",

@@ -206,12 +206,7 @@ StatusOr<std::optional<RespCommand>> RespReader::TakeTypedLine(std::string_view 
   // Redis would remove them.
   if (line.find_first_of("\"'") != line.npos) return InvalidArgument("for quotes, use redis-cli");
   RespCommand command;
-  constexpr std::string_view kBlanks = " \t\r";
-  for (size_t at = line.find_first_not_of(kBlanks); at != std::string_view::npos;) {
-    const size_t stop = line.find_first_of(kBlanks, at);
-    command.words.emplace_back(line.substr(at, stop - at));
-    at = line.find_first_not_of(kBlanks, stop);
-  }
+  for (const std::string_view word : SplitWords(line, " \t\r")) command.words.emplace_back(word);
   if (command.words.empty() || command.words.size() > kMaxWords) return NotResp();
   // Otherwise a web page could send commands in the body of a request.
   if (command.words.back().starts_with("HTTP/")) return InvalidArgument("this port has no HTTP");

@@ -5,6 +5,7 @@
 #include <optional>
 #include <utility>
 
+#include "base/strings.h"
 #include "text/chat/call_json.h"
 #include "text/grammar/regex.h"
 #include "text/marker.h"
@@ -60,10 +61,7 @@ size_t JsonEscapeBytes(std::string_view text) {
   if (text.size() < 2) return 0;
   if (text[1] != 'u') return IsAnyOf(text[1], "\"\\/bfnrt") ? 2 : 0;
   const std::string_view digits = text.substr(2, 4);
-  return digits.size() == 4 &&
-                 digits.find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos
-             ? 6
-             : 0;
+  return digits.size() == 4 && ParseNumber<uint16_t>(digits, 16).has_value() ? 6 : 0;
 }
 
 size_t TakeEscape(std::string_view text, std::string* json) {

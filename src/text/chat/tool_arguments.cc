@@ -1,12 +1,12 @@
 #include "text/chat/tool_arguments.h"
 
-#include <charconv>
 #include <memory>
 #include <optional>
 #include <string>
 #include <utility>
 
 #include "base/json_shape.h"
+#include "base/strings.h"
 #include "text/chat/chat_template.h"
 #include "text/chat/members.h"
 #include "text/jinja/json.h"
@@ -67,9 +67,7 @@ constexpr size_t kUnitEscapeBytes = 6;
 // The UTF-16 unit of the \uXXXX with which the text begins; 0 if there is none.
 uint32_t LeadingEscapedUnit(std::string_view text) {
   if (text.size() < kUnitEscapeBytes || !text.starts_with("\\u")) return 0;
-  const char* const end = text.data() + kUnitEscapeBytes;
-  uint32_t unit = 0;
-  return std::from_chars(text.data() + 2, end, unit, 16).ptr == end ? unit : 0;
+  return ParseNumber<uint32_t>(text.substr(2, 4), 16).value_or(0);
 }
 
 std::string WithoutOptionalEscapes(std::string_view json) {

@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/strings.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -322,11 +323,9 @@ StatusOr<std::optional<RepeatCount>> ReadRepeatCount(std::string_view text, size
   if (end == std::string_view::npos || text[end] != '}') return std::nullopt;
   const std::string_view counts = text.substr(*at + 1, end - *at - 1);
   const size_t comma = counts.find(',');
-  const auto number = [](std::string_view digits) -> std::optional<uint32_t> {
-    if (digits.empty() || digits.size() > 10) return std::nullopt;
-    if (digits.find_first_not_of("0123456789") != std::string_view::npos) return std::nullopt;
-    const uint64_t value = std::stoull(std::string(digits));
-    return value <= kMaxRepeats ? std::optional(static_cast<uint32_t>(value)) : std::nullopt;
+  const auto number = [](std::string_view digits) {
+    const std::optional<uint32_t> value = ParseNumber<uint32_t>(digits);
+    return value <= kMaxRepeats ? value : std::nullopt;
   };
   const std::string_view low = counts.substr(0, comma);
   const std::string_view high = comma == std::string_view::npos ? low : counts.substr(comma + 1);
@@ -344,13 +343,11 @@ StatusOr<std::optional<RepeatCount>> ReadRepeatCount(std::string_view text, size
 
 std::optional<uint32_t> ReadHexCharacter(std::string_view text, size_t digits, size_t* at) {
   const std::string_view number = text.substr(*at, digits);
-  const bool hex = number.size() == digits &&
-                   number.find_first_not_of("0123456789abcdefABCDEF") == std::string_view::npos;
-  if (!hex) return std::nullopt;
-  const uint64_t value = std::stoull(std::string(number), nullptr, 16);
+  if (number.size() != digits) return std::nullopt;
+  const uint32_t value = ParseNumber<uint32_t>(number, 16).value_or(UINT32_MAX);
   if (value > 0x10FFFF || (value >= 0xD800 && value <= 0xDFFF)) return std::nullopt;
   *at += digits;
-  return static_cast<uint32_t>(value);
+  return value;
 }
 
 }  // namespace kvasir

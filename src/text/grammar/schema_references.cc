@@ -5,39 +5,21 @@
 #include <filesystem>
 #include <string>
 
-#include "text/grammar/regex.h"
+#include "base/strings.h"
 #include "text/grammar/schema_reader.h"
 
 namespace kvasir::json_schema {
 namespace {
 
-// Other characters than those of URLs are written as %20.
-std::string PercentDecoded(std::string_view text) {
-  std::string decoded;
-  for (size_t at = 0; at < text.size();) {
-    const char c = text[at++];
-    const std::optional<uint32_t> byte = c == '%' ? ReadHexCharacter(text, 2, &at) : std::nullopt;
-    decoded += byte.has_value() ? static_cast<char>(*byte) : c;
-  }
-  return decoded;
-}
-
 // Follows a JSON pointer (RFC 6901); nullptr if it leads nowhere.
 const jinja::Value* FollowPointer(const jinja::Value* target, std::string_view pointer) {
   while (!pointer.empty() && target != nullptr) {
     const size_t end = std::min(pointer.find('/', 1), pointer.size());
-    std::string key;
-    for (size_t i = 1; i < end; ++i) {
-      const std::string_view code = pointer.substr(i, 2);
-      const bool escape = code == "~0" || code == "~1";
-      key += escape ? (code == "~0" ? '~' : '/') : pointer[i];
-      if (escape) ++i;
-    }
+    const std::string key =
+        ReplaceAll(ReplaceAll(pointer.substr(1, end - 1), "~1", "/"), "~0", "~");
     pointer.remove_prefix(end);
     if (target->is(jinja::Kind::kSequence)) {
-      const bool index = !key.empty() && key.size() < 8 &&
-                         key.find_first_not_of("0123456789") == std::string::npos;
-      const size_t i = index ? std::stoul(key) : SIZE_MAX;
+      const size_t i = ParseNumber<size_t>(key).value_or(SIZE_MAX);
       target = i < target->items().size() ? &target->items()[i] : nullptr;
     } else {
       target = target->is(jinja::Kind::kDict) ? target->dict().Find(key) : nullptr;
