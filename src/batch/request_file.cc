@@ -17,7 +17,6 @@
 #include "base/json_shape.h"
 #include "io/log.h"
 #include "io/text_file.h"
-#include "io/text_lines.h"
 #include "route/prompt.h"
 #include "text/utf8.h"
 

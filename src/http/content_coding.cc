@@ -1,20 +1,18 @@
 #include "http/content_coding.h"
 
 #include <fmt/format.h>
-#define ZLIB_CONST
-#include <zlib.h>
 #include <zstd.h>
 #include <zstd_errors.h>
 
 #include <algorithm>
 #include <array>
-#include <functional>
 #include <memory>
 #include <string>
 #include <utility>
 
 #include "base/check.h"
 #include "base/strings.h"
+#include "io/text_encoding.h"
 
 namespace kvasir {
 namespace {
@@ -23,35 +21,9 @@ constexpr std::string_view kCodingField = "Content-Encoding";
 constexpr int kMaxZstdWindowLog = 23;
 using DecodedPiece = std::array<char, size_t{32} << 10>;
 
-// Gets the decoded body piece by piece, and stops the decoding by returning false.
-using PieceSink = std::function<bool(std::string_view)>;
-
 HttpError Undecodable(std::string_view coding, std::string_view why) {
   return {400, "undecodable_body",
           fmt::format("The body is not valid {}: {}. Check its Content-Encoding.", coding, why)};
-}
-
-std::optional<HttpError> DecodeGzip(std::string_view body, const PieceSink& sink) {
-  z_stream stream{};
-  KV_CHECK_EQ(::inflateInit2(&stream, MAX_WBITS + 16), Z_OK);  // 16 selects gzip's framing.
-  const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, ::inflateEnd);
-  DecodedPiece piece{};
-  while (true) {
-    stream.next_in = reinterpret_cast<const Bytef*>(body.data());
-    stream.avail_in = static_cast<uInt>(std::min<size_t>(body.size(), UINT32_MAX));
-    stream.next_out = reinterpret_cast<Bytef*>(piece.data());
-    stream.avail_out = piece.size();
-    const uInt offered = stream.avail_in;
-    const int result = ::inflate(&stream, Z_NO_FLUSH);
-    body.remove_prefix(offered - stream.avail_in);
-    if (result != Z_OK && result != Z_STREAM_END) {
-      return Undecodable("gzip", stream.msg == nullptr ? "it is cut off" : stream.msg);
-    }
-    if (!sink({piece.data(), piece.size() - stream.avail_out})) return std::nullopt;
-    if (result != Z_STREAM_END) continue;
-    if (body.empty()) return std::nullopt;
-    ::inflateReset(&stream);  // Another member follows.
-  }
 }
 
 std::optional<HttpError> DecodeZstd(std::string_view body, const PieceSink& sink) {
@@ -79,7 +51,10 @@ std::optional<HttpError> DecodeZstd(std::string_view body, const PieceSink& sink
 
 std::optional<HttpError> DecodePieces(BodyCoding::Kind kind, std::string_view body,
                                       const PieceSink& sink) {
-  return kind == BodyCoding::Kind::kGzip ? DecodeGzip(body, sink) : DecodeZstd(body, sink);
+  if (kind != BodyCoding::Kind::kGzip) return DecodeZstd(body, sink);
+  const Status status = Gunzip(body, sink);
+  if (status.ok()) return std::nullopt;
+  return Undecodable("gzip", MessageOf(status));
 }
 
 // The codings in all fields of that name, in lower case and with ", " between them.

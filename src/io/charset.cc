@@ -3,6 +3,7 @@
 #include <iconv.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <cstddef>
 #include <cstdint>
 #include <memory>
@@ -77,6 +78,11 @@ bool IsRunOfOtherScript(std::string_view bytes, size_t begin, size_t end) {
 }  // namespace
 
 StatusOr<std::string> ConvertToUtf8(std::string bytes, const std::string& encoding) {
+  return ConvertPieceToUtf8(bytes, encoding, /*offset=*/0, /*is_last=*/true);
+}
+
+StatusOr<std::string> ConvertPieceToUtf8(std::string& bytes, const std::string& encoding,
+                                         uint64_t offset, bool is_last) {
   const iconv_t opened = ::iconv_open("UTF-8", encoding.c_str());
   if (reinterpret_cast<intptr_t>(opened) == -1) {
     return InvalidArgument("is {}, which this system cannot convert; save it as UTF-8", encoding);
@@ -87,10 +93,12 @@ StatusOr<std::string> ConvertToUtf8(std::string bytes, const std::string& encodi
   char* to = text.data();
   size_t unread = bytes.size();
   size_t room = text.size();
-  if (::iconv(converter.get(), &from, &unread, &to, &room) == static_cast<size_t>(-1)) {
+  const size_t result = ::iconv(converter.get(), &from, &unread, &to, &room);
+  if (result == static_cast<size_t>(-1) && (is_last || errno != EINVAL)) {
     return InvalidArgument("begins as {}, but byte {} does not fit that; save it as UTF-8",
-                           encoding, bytes.size() - unread);
+                           encoding, offset + bytes.size() - unread);
   }
+  bytes.erase(0, bytes.size() - unread);
   // For Hebrew and Vietnamese, iconv holds the last letter back, because an accent may follow.
   ::iconv(converter.get(), nullptr, nullptr, &to, &room);
   text.resize(text.size() - room);

@@ -2,6 +2,7 @@
 #ifndef KVASIR_IO_CHARSET_H_
 #define KVASIR_IO_CHARSET_H_
 
+#include <cstdint>
 #include <string>
 #include <string_view>
 
@@ -11,6 +12,11 @@ namespace kvasir {
 
 // `encoding` is a name of iconv. An error's message continues the name of the file.
 StatusOr<std::string> ConvertToUtf8(std::string bytes, const std::string& encoding);
+
+// The same for the piece of a file that begins at byte `offset`. Unless it is the last piece, a
+// character that is cut off stays in `bytes`. REQUIRES: the encoding has no state, as UTF-16LE.
+StatusOr<std::string> ConvertPieceToUtf8(std::string& bytes, const std::string& encoding,
+                                         uint64_t offset, bool is_last);
 
 // Whether bytes that are not UTF-8 may be Windows-1252. Any bytes are valid there, so it goes by their
 // look: Western text has accents inside ASCII words, where other scripts have whole words beyond ASCII.

@@ -1,6 +1,7 @@
 #include "io/text_file.h"
 
 #include <sys/stat.h>
+#include <unistd.h>
 #define ZLIB_CONST
 #include <zlib.h>
 
@@ -26,28 +27,15 @@ Status TooLong(size_t max_bytes) {
   return InvalidArgument("is longer than {} MiB; give a part of it", max_bytes >> 20);
 }
 
-StatusOr<std::string> Gunzip(std::string_view packed, size_t max_bytes) {
-  z_stream stream{};
-  if (::inflateInit2(&stream, MAX_WBITS + 16) != Z_OK) return Internal("zlib does not start");
-  const std::unique_ptr<z_stream, int (*)(z_stream*)> end(&stream, ::inflateEnd);
-  stream.next_in = reinterpret_cast<const Bytef*>(packed.data());
-  stream.avail_in = static_cast<uInt>(std::min<size_t>(packed.size(), UINT32_MAX));
+StatusOr<std::string> UnpackedText(std::string_view packed, size_t max_bytes) {
   std::string text;
-  std::array<char, kTextChunkBytes> chunk{};
-  while (text.size() <= max_bytes) {
-    stream.next_out = reinterpret_cast<Bytef*>(chunk.data());
-    stream.avail_out = chunk.size();
-    const int result = ::inflate(&stream, Z_NO_FLUSH);
-    if (result != Z_OK && result != Z_STREAM_END) {
-      return InvalidArgument("is a gzip file that is {}; fetch or pack it again",
-                             result == Z_BUF_ERROR ? "cut off" : "damaged");
-    }
-    text.append(chunk.data(), chunk.size() - stream.avail_out);
-    if (result != Z_STREAM_END) continue;
-    if (stream.avail_in == 0 && text.size() <= max_bytes) return text;
-    ::inflateReset(&stream);  // Several packed files were joined.
-  }
-  return TooLong(max_bytes);
+  const Status status = Gunzip(
+      packed, [&](std::string_view piece) { return text.append(piece).size() <= max_bytes; });
+  if (!status.ok())
+    return InvalidArgument("is a gzip file that is damaged ({}); fetch or pack it again",
+                           MessageOf(status));
+  if (text.size() > max_bytes) return TooLong(max_bytes);
+  return text;
 }
 
 void UnifyLines(std::string& text) {
@@ -81,6 +69,39 @@ StatusOr<std::string> ReadBytes(std::FILE* file, size_t max_bytes) {
   return bytes;
 }
 
+// The text of a file in UTF-8, piece by piece. zlib passes a file that is not packed through.
+class TextPieces {
+ public:
+  explicit TextPieces(gzFile file) : file_(file, ::gzclose) {}
+
+  // Empty at the end. Errors do not name the file.
+  StatusOr<std::string> Next() {
+    std::string bytes(kTextChunkBytes, '\0');
+    const int count = ::gzread(file_.get(), bytes.data(), static_cast<unsigned>(bytes.size()));
+    int error = Z_OK;
+    ::gzerror(file_.get(), &error);
+    if (error == Z_ERRNO) return NotFound("cannot be read: {}", std::strerror(errno));
+    if (error != Z_OK)
+      return InvalidArgument("is a gzip file that is cut off or damaged; fetch or pack it again");
+    bytes.resize(static_cast<size_t>(count));
+    if (read_bytes_ == 0) {
+      KV_RETURN_IF_ERROR(CheckIsText(bytes, /*takes_sources=*/false));
+      encoding_ = WideEncodingOf(bytes);
+    }
+    read_bytes_ += bytes.size();
+    if (encoding_ == nullptr) return bytes;
+    wide_ += bytes;
+    return ConvertPieceToUtf8(wide_, encoding_, read_bytes_ - wide_.size(),
+                              /*is_last=*/bytes.size() < kTextChunkBytes);
+  }
+
+ private:
+  const std::unique_ptr<gzFile_s, int (*)(gzFile)> file_;
+  const char* encoding_ = nullptr;  // Null for UTF-8.
+  std::string wide_;                // Not converted yet.
+  uint64_t read_bytes_ = 0;
+};
+
 }  // namespace
 
 StatusOr<std::string> ReadBinary(const std::string& path, size_t max_bytes) {
@@ -102,9 +123,45 @@ StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends, size
   return text;
 }
 
+Status VisitTextLines(const std::string& path, const LineVisitor& visit) {
+  const gzFile file =
+      path == "-" ? ::gzdopen(::dup(STDIN_FILENO), "r") : ::gzopen(path.c_str(), "re");
+  if (file == nullptr)
+    return NotFound("{}: cannot be opened: {}", InputName(path), std::strerror(errno));
+  TextPieces pieces(file);
+  std::string line;
+  uint64_t number = 1;
+  const auto end_line = [&]() -> Status {
+    if (const std::string_view text = WithoutBlanks(line); !text.empty())
+      KV_RETURN_IF_ERROR(visit(number, text));
+    line.clear();
+    ++number;
+    return OkStatus();
+  };
+  for (char previous = 0;;) {
+    const StatusOr<std::string> piece = pieces.Next();
+    KV_RETURN_IF_ERROR(WithPrefix(piece.status(), InputName(path)));
+    if (piece->empty()) break;
+    for (const char c : *piece) {
+      if (c != '\r' && c != '\n') {
+        line += c;
+      } else if (c == '\r' || previous != '\r') {
+        KV_RETURN_IF_ERROR(end_line());
+      }
+      previous = c;
+    }
+    if (line.size() > kMaxTextBytes) {
+      return InvalidArgument("{}: line {} is longer than {} MiB; is it the right file?",
+                             InputName(path), number, kMaxTextBytes >> 20);
+    }
+  }
+  if (line.ends_with('\x1A')) line.pop_back();  // `copy a+b` of Windows ends a file with Ctrl-Z.
+  return end_line();
+}
+
 StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends, size_t max_bytes) {
   if (bytes.starts_with(kGzipMagic)) {
-    KV_ASSIGN_OR_RETURN(bytes, Gunzip(bytes, max_bytes));
+    KV_ASSIGN_OR_RETURN(bytes, UnpackedText(bytes, max_bytes));
   }
   // A model may be asked about the source of a document.
   KV_RETURN_IF_ERROR(CheckIsText(bytes, /*takes_sources=*/line_ends == LineEnds::kKeep));

@@ -9,6 +9,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -32,6 +33,13 @@ inline constexpr size_t kMaxTextBytes = size_t{256} << 20;
 // kNotFound: it cannot be read. kInvalidArgument: it is no text, damaged, or has over `max_bytes`.
 StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends = LineEnds::kUnify,
                                size_t max_bytes = kMaxTextBytes);
+
+// It gets a line in UTF-8, without the blanks around it. The first line has the number 1.
+using LineVisitor = std::function<Status(uint64_t number, std::string_view line)>;
+
+// Reads a file of any size line by line. Visits the lines that are not empty, and stops at the first
+// error. `path` and its own errors are as for ReadText, whose limit applies to each line.
+Status VisitTextLines(const std::string& path, const LineVisitor& visit);
 
 // The bytes of a file that is no text. `path` and the errors are as for ReadText.
 StatusOr<std::string> ReadBinary(const std::string& path, size_t max_bytes);

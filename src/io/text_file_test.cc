@@ -3,6 +3,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
+#include <cstdio>
 #include <string>
 #include <string_view>
 
@@ -82,6 +83,27 @@ TEST(TextFile, ErrorsNameTheCause) {
   EXPECT_EQ(MessageOf(ReadText("/").status()), "/: is a directory");
   EXPECT_THAT(std::string(MessageOf(ReadText("/dev/zero", LineEnds::kKeep, 1 << 20).status())),
               testing::HasSubstr("longer than 1 MiB"));
+}
+
+TEST(TextFile, AWideCharacterMaySpanTwoPiecesOfALongFile) {
+  // The first 64 KiB end between the two halves of the emoji.
+  const std::u16string text = u"\uFEFF" + std::u16string(32'766, u'a') + u"\U0001F600\nb";
+  std::FILE* const file = std::tmpfile();
+  const auto lines_after_adding = [file](const std::string& bytes) {
+    std::fwrite(bytes.data(), 1, bytes.size(), file);
+    std::fflush(file);
+    std::string lines;
+    const Status status = VisitTextLines(fmt::format("/proc/self/fd/{}", ::fileno(file)),
+                                         [&lines](uint64_t number, std::string_view line) {
+                                           lines += fmt::format("{} {} ", number, line);
+                                           return OkStatus();
+                                         });
+    return status.ok() ? lines : std::string(MessageOf(status));
+  };
+  EXPECT_THAT(lines_after_adding(BytesOf<char16_t>(text, false)),
+              testing::EndsWith("a\U0001F600 2 b "));
+  EXPECT_THAT(lines_after_adding("c"), testing::HasSubstr("UTF-16LE, but byte 65542"));
+  std::fclose(file);
 }
 
 TEST(TextFile, LinesLoseVisibleAndInvisibleBlanks) {
