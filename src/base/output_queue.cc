@@ -8,7 +8,8 @@
 #include <algorithm>
 #include <cerrno>
 #include <chrono>
-#include <csignal>
+
+#include "base/start_thread.h"
 
 namespace kvasir {
 namespace {
@@ -58,12 +59,9 @@ std::unique_ptr<OutputQueue> OutputQueue::Start(int descriptor, size_t max_bytes
     return nullptr;
   };
   // The thread must not take the process's SIGTERM, nor raise SIGPIPE or SIGTTOU.
-  sigset_t all, before;
-  ::sigfillset(&all);
-  ::pthread_sigmask(SIG_SETMASK, &all, &before);
+  const NoSignals no_signals;
   pthread_t thread = {};
   const int error = ::pthread_create(&thread, nullptr, run, queue.get());
-  ::pthread_sigmask(SIG_SETMASK, &before, nullptr);
   if (error != 0) return nullptr;
   queue->thread_ = thread;
   return queue;

@@ -1,78 +1,41 @@
 #include "io/disk_calls.h"
 
-#include <pthread.h>
-
 #include <chrono>
-#include <csignal>
 #include <cstdint>
-#include <deque>
-#include <thread>
 
 #include "base/mutex.h"
 
 namespace kvasir {
 
-// The thread shares it, so that it can be left behind.
+// The calls share it, because they may outlive their DiskCalls.
 struct DiskCalls::State {
-  // Returns null if the thread is to end.
-  std::function<void()> TakeCall() {
-    MutexLock lock(mutex);
-    while (calls.empty() && !is_closed) posted.Wait(mutex);
-    if (calls.empty()) return nullptr;
-    std::function<void()> call = std::move(calls.front());
-    calls.pop_front();
-    return call;
-  }
-
-  void Work() {
-    sigset_t all;
-    ::sigfillset(&all);
-    ::pthread_sigmask(SIG_BLOCK, &all, nullptr);
-    while (const std::function<void()> call = TakeCall()) {
-      call();
-      MutexLock lock(mutex);
-      ++ended_count;
-      progress_at = SteadyClock().Now();
-      ended.NotifyAll();
-    }
-  }
-
   Mutex mutex;
-  CondVar posted;
   CondVar ended;
-  std::deque<std::function<void()>> calls KV_GUARDED_BY(mutex);
   uint64_t posted_count KV_GUARDED_BY(mutex) = 0;
   uint64_t ended_count KV_GUARDED_BY(mutex) = 0;
   TimeUs progress_at KV_GUARDED_BY(mutex) = 0;
-  bool is_closed KV_GUARDED_BY(mutex) = false;
-  std::thread thread;  // The first Post starts it.
 };
 
 DiskCalls::DiskCalls(TimeUs patience_us)
     : patience_us_(patience_us), state_(std::make_shared<State>()) {}
 
 DiskCalls::~DiskCalls() {
-  if (!state_->thread.joinable()) return;
-  {
-    MutexLock lock(state_->mutex);
-    state_->is_closed = true;
-    state_->posted.NotifyOne();
-  }
-  if (Wait()) {
-    state_->thread.join();
-  } else {
-    state_->thread.detach();
-  }
+  if (thread_.has_value() && !Wait()) thread_->Detach();
 }
 
 void DiskCalls::Post(std::function<void()> call) {
   if (patience_us_ == 0) return call();
   MutexLock lock(state_->mutex);
-  if (state_->posted_count == 0) state_->thread = std::thread([state = state_] { state->Work(); });
+  if (!thread_.has_value()) thread_.emplace();
   if (state_->posted_count == state_->ended_count) state_->progress_at = SteadyClock().Now();
   ++state_->posted_count;
-  state_->calls.push_back(std::move(call));
-  state_->posted.NotifyOne();
+  thread_->Post([state = state_, call = std::move(call)] {
+    call();
+    MutexLock ending(state->mutex);
+    ++state->ended_count;
+    state->progress_at = SteadyClock().Now();
+    state->ended.NotifyAll();
+  });
 }
 
 bool DiskCalls::Wait() const {

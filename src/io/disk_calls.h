@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "base/clock.h"
+#include "io/job_thread.h"
 
 namespace kvasir {
 
@@ -55,6 +56,7 @@ class DiskCalls {
 
   const TimeUs patience_us_;
   const std::shared_ptr<State> state_;
+  std::optional<JobThread> thread_;  // The first Post starts it, under the lock of state_.
 };
 
 }  // namespace kvasir

@@ -3,18 +3,17 @@
 #include <arpa/nameser.h>
 #include <netdb.h>
 #include <netinet/in.h>
-#include <pthread.h>
 #include <resolv.h>
 
 #include <algorithm>
 #include <array>
 #include <cctype>
 #include <chrono>
-#include <csignal>
 #include <set>
 #include <thread>
 
 #include "base/mutex.h"
+#include "base/start_thread.h"
 #include "io/url.h"
 
 namespace kvasir {
@@ -184,13 +183,10 @@ StatusOr<std::unique_ptr<DnsWatch>> DnsWatch::Open(std::string_view url, Options
                            shared->of_services ? "remove the port, because SRV records have one"
                                                : "add the port of the servers, as in NAME:PORT");
   }
-  // The thread must not take the signals that the main thread waits for.
-  sigset_t all;
-  sigset_t before;
-  sigfillset(&all);
-  pthread_sigmask(SIG_SETMASK, &all, &before);
-  std::thread([shared] { shared->Run(); }).detach();
-  pthread_sigmask(SIG_SETMASK, &before, nullptr);
+  {
+    const NoSignals no_signals;
+    std::thread([shared] { shared->Run(); }).detach();
+  }
   const TimeUs deadline = SteadyClock().Now() + kDnsIntervalUs;
   MutexLock lock(shared->mutex);
   while (!shared->has_answer && shared->Wait(deadline)) continue;

@@ -1,7 +1,6 @@
 #include "io/file_lease.h"
 
 #include <fcntl.h>
-#include <signal.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -159,12 +158,8 @@ void FileLease::StartRenewing() {
       (void)::utimensat(AT_FDCWD, link_.c_str(), nullptr, AT_SYMLINK_NOFOLLOW);
     }
   };
-  // The thread must not receive the signals that the program waits for.
-  sigset_t all, before;
-  ::sigfillset(&all);
-  ::pthread_sigmask(SIG_SETMASK, &all, &before);
+  const NoSignals no_signals;
   (void)TryStartThread(renew, renewer_);
-  ::pthread_sigmask(SIG_SETMASK, &before, nullptr);
   if (renewer_.empty() && !only_cleans_up_) {
     LogOnce(
         fmt::format("warning: no thread can be started to renew {}, so another machine may take "

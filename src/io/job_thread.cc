@@ -1,55 +1,69 @@
 #include "io/job_thread.h"
 
-#include <pthread.h>
-
 #include <chrono>
-#include <csignal>
+#include <deque>
 #include <utility>
+
+#include "base/mutex.h"
+#include "base/start_thread.h"
 
 namespace kvasir {
 
-JobThread::JobThread(std::function<TimeUs()> upkeep) : upkeep_(std::move(upkeep)) {
-  sigset_t all, before;
-  ::sigfillset(&all);
-  ::sigdelset(&all, SIGBUS);  // A job may read a mapped file (read_faults.h).
-  ::pthread_sigmask(SIG_BLOCK, &all, &before);
-  thread_ = std::thread([this] { Run(); });
-  ::pthread_sigmask(SIG_SETMASK, &before, nullptr);
+// The thread shares it, so that it can be left behind.
+struct JobThread::Queue {
+  void Close() {
+    MutexLock lock(mutex);
+    is_closed = true;
+    changed.NotifyOne();
+  }
+
+  void Run(const std::function<TimeUs()>& upkeep) {
+    using std::chrono::steady_clock;
+    constexpr TimeUs kNoUpkeepUs = 3'600'000'000;
+    for (steady_clock::time_point upkeep_at;;) {
+      if (steady_clock::now() >= upkeep_at) {
+        const std::chrono::microseconds pause(upkeep ? upkeep() : kNoUpkeepUs);
+        upkeep_at = steady_clock::now() + pause;
+      }
+      std::function<void()> job;
+      {
+        MutexLock lock(mutex);
+        if (jobs.empty() && !is_closed) (void)changed.WaitUntil(mutex, upkeep_at);
+        if (jobs.empty() && is_closed) return;
+        if (jobs.empty()) continue;
+        job = std::move(jobs.front());
+        jobs.pop_front();
+      }
+      job();
+    }
+  }
+
+  Mutex mutex;
+  CondVar changed;
+  std::deque<std::function<void()>> jobs KV_GUARDED_BY(mutex);
+  bool is_closed KV_GUARDED_BY(mutex) = false;
+};
+
+JobThread::JobThread(std::function<TimeUs()> upkeep) : queue_(std::make_shared<Queue>()) {
+  const NoSignals no_signals(
+      /*except_sigbus=*/true);  // A job may read a mapped file (read_faults.h).
+  thread_ = std::thread([queue = queue_, upkeep = std::move(upkeep)] { queue->Run(upkeep); });
 }
 
 void JobThread::Post(std::function<void()> job) {
-  MutexLock lock(mutex_);
-  if (!stopping_) jobs_.push_back(std::move(job));
-  changed_.NotifyOne();
+  MutexLock lock(queue_->mutex);
+  if (!queue_->is_closed) queue_->jobs.push_back(std::move(job));
+  queue_->changed.NotifyOne();
 }
 
 void JobThread::Stop() {
-  {
-    MutexLock lock(mutex_);
-    stopping_ = true;
-    changed_.NotifyOne();
-  }
+  queue_->Close();
   if (thread_.joinable()) thread_.join();
 }
 
-void JobThread::Run() {
-  using std::chrono::steady_clock;
-  for (steady_clock::time_point upkeep_at;;) {
-    if (steady_clock::now() >= upkeep_at) {
-      const std::chrono::microseconds pause(upkeep_());
-      upkeep_at = steady_clock::now() + pause;
-    }
-    std::function<void()> job;
-    {
-      MutexLock lock(mutex_);
-      if (jobs_.empty() && !stopping_) (void)changed_.WaitUntil(mutex_, upkeep_at);
-      if (jobs_.empty() && stopping_) return;
-      if (jobs_.empty()) continue;
-      job = std::move(jobs_.front());
-      jobs_.pop_front();
-    }
-    job();
-  }
+void JobThread::Detach() {
+  queue_->Close();
+  thread_.detach();
 }
 
 }  // namespace kvasir

@@ -3,34 +3,31 @@
 #ifndef KVASIR_IO_JOB_THREAD_H_
 #define KVASIR_IO_JOB_THREAD_H_
 
-#include <deque>
 #include <functional>
+#include <memory>
 #include <thread>
 
 #include "base/clock.h"
-#include "base/mutex.h"
 
 namespace kvasir {
 
 class JobThread {
  public:
-  // `upkeep` runs between the jobs, and returns the pause until its next call.
-  explicit JobThread(std::function<TimeUs()> upkeep);
+  // `upkeep`, if given, runs between the jobs, and returns the pause until its next call.
+  explicit JobThread(std::function<TimeUs()> upkeep = nullptr);
   ~JobThread() { Stop(); }
 
   // After Stop, the job is destroyed without running.
-  void Post(std::function<void()> job) KV_EXCLUDES(mutex_);
+  void Post(std::function<void()> job);
   // Waits for all posted jobs. May be called again, but not by two threads at once.
-  void Stop() KV_EXCLUDES(mutex_);
+  void Stop();
+  // Like Stop, but does not wait. The remaining jobs still run, so they must own what they use.
+  void Detach();
 
  private:
-  void Run() KV_EXCLUDES(mutex_);
+  struct Queue;
 
-  const std::function<TimeUs()> upkeep_;
-  Mutex mutex_;
-  CondVar changed_;
-  std::deque<std::function<void()>> jobs_ KV_GUARDED_BY(mutex_);
-  bool stopping_ KV_GUARDED_BY(mutex_) = false;
+  const std::shared_ptr<Queue> queue_;
   std::thread thread_;
 };
 

@@ -1,16 +1,15 @@
 #include "store/threaded_store.h"
 
-#include <pthread.h>
 #include <sys/eventfd.h>
 #include <sys/resource.h>
 
 #include <algorithm>
 #include <chrono>
-#include <csignal>
 #include <set>
 #include <utility>
 
 #include "base/check.h"
+#include "base/start_thread.h"
 #include "base/unix_time.h"
 #include "io/url.h"
 
@@ -175,9 +174,7 @@ std::string ThreadedStore::problem() const {
 
 void ThreadedStore::Run() {
   setpriority(PRIO_PROCESS, 0, kStoreThreadNice);  // On Linux, 0 is this thread.
-  sigset_t all;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, nullptr);
+  const NoSignals no_signals;
   const SteadyClock clock;
   TimeUs close_at = kNever;
   while (true) {

@@ -14,12 +14,10 @@ namespace kvasir {
 namespace {
 
 constexpr TimeUs kSearchForRoutersUs = 5'000'000;
-constexpr TimeUs kNoUpkeepUs = 3'600'000'000;
 
 }  // namespace
 
-ModelWatch::ModelWatch(ModelCatalog& catalog, ModelHost& host)
-    : catalog_(catalog), host_(host), thread_([] { return kNoUpkeepUs; }) {}
+ModelWatch::ModelWatch(ModelCatalog& catalog, ModelHost& host) : catalog_(catalog), host_(host) {}
 
 std::set<std::string> ModelWatch::LoadedNames() const {
   std::set<std::string> names;

@@ -1,15 +1,14 @@
 #include "store/node/node_server.h"
 
-#include <pthread.h>
 #include <sys/eventfd.h>
 
 #include <algorithm>
 #include <cerrno>
-#include <csignal>
 #include <ctime>
 #include <utility>
 
 #include "base/check.h"
+#include "base/start_thread.h"
 
 namespace kvasir {
 namespace {
@@ -90,9 +89,7 @@ void NodeServer::RunJobs() {
 }
 
 void NodeServer::Run() {
-  sigset_t all;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, nullptr);
+  const NoSignals no_signals;
   uint64_t passwords_version = 0;
   while (!stopping_.load()) {
     if (const uint64_t version = door_.passwords.version(); version != passwords_version) {

@@ -1,14 +1,12 @@
 #include "store/redis/rdma.h"
 
 #include <dlfcn.h>
-#include <pthread.h>
 #include <ucp/api/ucp.h>
 #include <ucs/config/global_opts.h>
 
 #include <algorithm>
 #include <array>
 #include <chrono>
-#include <csignal>
 #include <cstdlib>
 #include <cstring>
 #include <deque>
@@ -16,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/start_thread.h"
 #include "base/strings.h"
 
 namespace kvasir {
@@ -86,13 +85,8 @@ StatusOr<Ucx> LoadUcx() {
 // UCX starts a thread, which must not take the signals that others wait for.
 template <typename Call>
 ucs_status_t WithoutSignals(const Call& call) {
-  sigset_t all;
-  sigset_t before;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, &before);
-  const ucs_status_t status = call();
-  pthread_sigmask(SIG_SETMASK, &before, nullptr);
-  return status;
+  const NoSignals no_signals;
+  return call();
 }
 
 }  // namespace

@@ -1,12 +1,12 @@
 #include "store/repair/mover_thread.h"
 
-#include <pthread.h>
 #include <sys/resource.h>
 
 #include <algorithm>
 #include <chrono>
-#include <csignal>
 #include <utility>
+
+#include "base/start_thread.h"
 
 namespace kvasir {
 namespace {
@@ -38,9 +38,7 @@ void MoverThread::Follow(const StoreMap& map) {
 
 void MoverThread::Run() {
   setpriority(PRIO_PROCESS, 0, kMoverNice);  // On Linux, 0 is this thread.
-  sigset_t all;
-  sigfillset(&all);
-  pthread_sigmask(SIG_BLOCK, &all, nullptr);
+  const NoSignals no_signals;
   while (true) {
     const TimeUs pause = mover_.due_at() - SteadyClock().Now();
     if (Wait(std::max(pause, kLeastMoverPauseUs))) {
