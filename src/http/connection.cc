@@ -173,7 +173,7 @@ void HttpConnection::OnWritten(size_t count) {
   if (phase_ == Phase::kFlushing) AfterFlush();
 }
 
-void HttpConnection::OnWriteFailed() {
+void HttpConnection::OnBroken() {
   in_flight_ = 0;
   if (phase_ == Phase::kHandling) {
     Disconnect(HttpDisconnect::kHungUp);

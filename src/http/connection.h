@@ -96,8 +96,8 @@ class HttpConnection : public std::enable_shared_from_this<HttpConnection> {
   void OnBytes(std::string_view bytes);
   void OnReadEnd();              // The client closed, or reading failed.
   void OnWritten(size_t count);  // `count` bytes of what TakeOutput returned have been sent.
-  void OnWriteFailed();
-  void OnTime();  // deadline() may have passed.
+  void OnBroken();               // Writing or TLS has failed, or the handshake has taken too long.
+  void OnTime();                 // deadline() may have passed.
   void Drain();
   void Stop();
 

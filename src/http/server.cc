@@ -39,8 +39,6 @@ using Timer = asio::basic_waitable_timer<std::chrono::steady_clock,
                                          asio::wait_traits<std::chrono::steady_clock>, Strand>;
 
 constexpr size_t kReadBytes = 16 << 10;
-constexpr size_t kEncryptBytes = 16 << 10;  // At a time, so that no reply is in memory twice.
-constexpr char kTlsHandshakeByte = 22;
 constexpr size_t kMinHeaderBytes = 256;
 // Connections above the limit that may wait for their 503 at the same time.
 constexpr size_t kMaxRefusing = 64;
@@ -129,11 +127,11 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
     Call([refused](TcpConnection* self) {
       const Options& options = self->core_->options();
       if (const std::optional<TlsContext> tls = options.tls.get()) {
-        self->tls_ = std::make_unique<TlsFilter>(*tls);
-        self->handshake_by_ =
-            self->Now() + (refused ? kLingerUs : options.header_timeout.count() * 1000);
+        const TimeUs limit_us = refused ? kLingerUs : options.header_timeout.count() * 1000;
+        self->tls_ = std::make_unique<TlsFilter>(*tls, self->Now() + limit_us);
       }
-      refused ? self->OnOpenRefused() : self->OnOpen();
+      if (refused) return self->OnOpenRefused();
+      self->OnOpen();
     });
   }
   void BeginDrain() {
@@ -167,6 +165,7 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
     return ::poll(&watched, 1, 0) > 0;
   }
 
+  // Starts the write, the shutdown, the read and the timer that the connection now wants.
   void Pump() override {
     if (socket_closed_) return;
     if (closed()) {
@@ -187,29 +186,22 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
     ArmTimer();
   }
 
+  // TLS also has output of its own, such as its half of the handshake.
   std::string NextCipherText() {
-    if (plain_.empty() && tls_->established() && has_output()) plain_ = TakeOutput();
-    plain_in_buffer_ = std::min(plain_.size() - encrypted_, kEncryptBytes);
-    if (plain_in_buffer_ > 0)
-      tls_->Encrypt(std::string_view(plain_).substr(encrypted_, plain_in_buffer_));
-    encrypted_ += plain_in_buffer_;
-    if (encrypted_ == plain_.size()) {
-      std::string().swap(plain_);
-      encrypted_ = 0;
-    }
+    if (tls_->wants_plain() && has_output()) tls_->Queue(TakeOutput());
+    plain_in_buffer_ = tls_->EncryptPiece();
     if (wants_shutdown()) tls_->Shutdown();
-    if (tls_->failed()) Call([](TcpConnection* self) { self->OnWriteFailed(); });
+    if (tls_->failed()) Call([](TcpConnection* self) { self->OnBroken(); });
     return tls_->TakeOutput();
   }
 
   void OnCipherText(std::string_view bytes) {
-    if (!std::exchange(has_read_, true) && !bytes.starts_with(kTlsHandshakeByte)) {
+    if (tls_->IsPlainText(bytes)) {
       tls_.reset();
       return OnPlainText();
     }
     const std::string plain = tls_->Decrypt(bytes);
-    if (tls_->failed()) return OnWriteFailed();
-    if (tls_->established()) handshake_by_ = kNever;
+    if (tls_->failed()) return OnBroken();
     if (!plain.empty()) OnBytes(plain);
     if (tls_->ended()) OnReadEnd();
   }
@@ -254,7 +246,7 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
     writing_ = false;
     if (socket_closed_) return;
     if (error) {
-      OnWriteFailed();
+      OnBroken();
     } else {
       written_ += count;
       if (written_ < buffer_.size()) {
@@ -262,24 +254,33 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
       } else {
         std::string().swap(buffer_);  // An idle connection must not keep a large reply's memory.
       }
+      // Encrypted bytes do not map to those of the reply, so a piece counts only when it is whole.
       if (tls_ != nullptr) count = writing_ ? 0 : plain_in_buffer_;
       if (count > 0) OnWritten(count);
     }
     Pump();
   }
 
+  TimeUs handshake_deadline() const {
+    return tls_ == nullptr ? kNever : tls_->handshake_deadline();
+  }
+
   // Waits for the earliest deadline. If the deadline moves further away, the timer is not changed:
   // it fires, finds nothing to do and is set again. That is cheaper than setting it for every
   // token.
   void ArmTimer() {
-    const TimeUs next = std::min(deadline(), handshake_by_);
+    const TimeUs next = std::min(deadline(), handshake_deadline());
     if (next >= armed_for_) return;
     armed_for_ = next;
     timer_.expires_at(std::chrono::steady_clock::time_point(std::chrono::microseconds(next)));
     timer_.async_wait([self = Self()](ErrorCode error) {
       if (error || self->socket_closed_) return;
       self->armed_for_ = kNever;
-      self->Now() < self->handshake_by_ ? self->OnTime() : self->OnWriteFailed();
+      if (self->Now() >= self->handshake_deadline()) {
+        self->OnBroken();
+      } else {
+        self->OnTime();
+      }
       self->Pump();
     });
   }
@@ -297,13 +298,8 @@ class HttpServer::Core::TcpConnection final : public HttpConnection {
   bool writing_ = false;
   bool shut_ = false;
   bool socket_closed_ = false;
-
-  std::unique_ptr<TlsFilter> tls_;  // Null without TLS; the rest is then unused.
-  TimeUs handshake_by_ = kNever;
-  bool has_read_ = false;
-  std::string plain_;     // From TakeOutput.
-  size_t encrypted_ = 0;  // Bytes of plain_.
-  size_t plain_in_buffer_ = 0;
+  std::unique_ptr<TlsFilter> tls_;  // Null without TLS.
+  size_t plain_in_buffer_ = 0;      // With TLS, the bytes of the reply that buffer_ carries.
 };
 
 // --- listening ---
