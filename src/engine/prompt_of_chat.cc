@@ -35,8 +35,18 @@ void AddDate(const ChatTemplate& chat_template, ChatInput* chat) {
 }
 
 // Hardly any real question begins like this one, and no template trims it away.
-jinja::Value OtherQuestion() {
-  return jinja::Value::Dict({{"role", UntrustedString("user")}, {"content", UntrustedString("~")}});
+constexpr std::string_view kOtherQuestion = "~";
+
+// `chat` with its first `count` messages, and then the user's `question` if it is not empty.
+ChatInput ChatUpTo(ChatInput chat, size_t count, std::string_view question = "") {
+  const std::span<const jinja::Value> first = std::span(chat.messages.items()).first(count);
+  jinja::ValueList messages(first.begin(), first.end());
+  if (!question.empty()) {
+    messages.push_back(jinja::Value::Dict(
+        {{"role", UntrustedString("user")}, {"content", UntrustedString(question)}}));
+  }
+  chat.messages = jinja::Value::Sequence(std::move(messages));
+  return chat;
 }
 
 // Finds the places in a prompt. Only the template knows them, so it renders other chats, and a place
@@ -55,14 +65,9 @@ class PlaceFinder {
   // The template may put the system messages and tools into a turn of their own, into the first
   // message of the user, or near the end. So it renders them with another question.
   uint32_t SystemTokens() const {
-    jinja::ValueList messages;
-    for (const jinja::Value& message : chat_.messages.items()) {
-      if (!IsInstruction(message)) break;
-      messages.push_back(message);
-    }
-    if (messages.empty() && chat_.tools.is(jinja::Kind::kNone)) return 0;
-    messages.push_back(OtherQuestion());
-    const StatusOr<RenderedChat> other = Render(std::move(messages), chat_.add_generation_prompt);
+    ChatInput stand_in = WithFirstQuestion(chat_, kOtherQuestion);
+    if (stand_in.messages.items().size() == 1 && chat_.tools.is(jinja::Kind::kNone)) return 0;
+    const StatusOr<RenderedChat> other = Render(std::move(stand_in));
     if (!other.ok()) return 0;
     const StatusOr<std::vector<TokenId>> tokens =
         tokenizer_.EncodePrompt(other->text, chat_.adds_bos, chat_.stop);
@@ -75,20 +80,17 @@ class PlaceFinder {
   // Where the first `count` messages end, if no answer is asked for.
   uint32_t TokensOfFirst(size_t count) const {
     if (count == 0) return 0;
-    const std::span<const jinja::Value> all = chat_.messages.items();
-    if (count == all.size() && rendered_.header_at.has_value()) {
+    if (count == chat_.messages.items().size() && rendered_.header_at.has_value()) {
       return TokensBefore(*rendered_.header_at);
     }
-    const std::span<const jinja::Value> first = all.first(count);
-    return CommonTokens({first.begin(), first.end()}, /*add_generation_prompt=*/false);
+    ChatInput first = ChatUpTo(chat_, count);
+    first.add_generation_prompt = false;
+    return CommonTokens(std::move(first));
   }
 
   // Where the words of the user's message `index` begin.
   uint32_t TokensBeforeQuestion(size_t index) const {
-    const std::span<const jinja::Value> before = std::span(chat_.messages.items()).first(index);
-    jinja::ValueList messages(before.begin(), before.end());
-    messages.push_back(OtherQuestion());
-    return CommonTokens(std::move(messages), chat_.add_generation_prompt);
+    return CommonTokens(ChatUpTo(chat_, index, kOtherQuestion));
   }
 
   void AddMarks(std::span<const TextMark> marks, PromptPlaces* places) const {
@@ -96,15 +98,12 @@ class PlaceFinder {
   }
 
  private:
-  StatusOr<RenderedChat> Render(jinja::ValueList messages, bool add_generation_prompt) const {
-    ChatInput other = chat_;
-    other.messages = jinja::Value::Sequence(std::move(messages));
-    other.add_generation_prompt = add_generation_prompt;
+  StatusOr<RenderedChat> Render(ChatInput other) const {
     return RenderChat(template_, std::move(other), /*continue_final_message=*/false, images_);
   }
 
-  uint32_t CommonTokens(jinja::ValueList messages, bool add_generation_prompt) const {
-    const StatusOr<RenderedChat> rendered = Render(std::move(messages), add_generation_prompt);
+  uint32_t CommonTokens(ChatInput chat) const {
+    const StatusOr<RenderedChat> rendered = Render(std::move(chat));
     if (!rendered.ok()) return 0;
     const std::string_view own = rendered_.text.view(), other = rendered->text.view();
     const auto end = std::mismatch(own.begin(), own.end(), other.begin(), other.end());
@@ -250,6 +249,12 @@ StatusOr<uint64_t> CountChatTokens(const ChatTemplate& chat_template, const Toke
   if (least >= options.context_tokens) return least;
   KV_RETURN_IF_ERROR(EncodeChat(tokenizer, options.images, chat, &rendered));
   return rendered.prompt.tokens.size();
+}
+
+ChatInput WithFirstQuestion(ChatInput chat, std::string_view question) {
+  const jinja::ValueList& messages = chat.messages.items();
+  const size_t count = std::ranges::find_if_not(messages, IsInstruction) - messages.begin();
+  return ChatUpTo(std::move(chat), count, question);
 }
 
 uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t context_tokens) {

@@ -55,6 +55,10 @@ StatusOr<RenderedChat> RenderChat(const ChatTemplate& chat_template, ChatInput c
 StatusOr<uint64_t> CountChatTokens(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
                                    const ChatInput& chat, const PromptOptions& options);
 
+// `chat` with `question` in place of all that follows its leading system messages. Its prompt leaves
+// that of `chat` where the system prompt ends, which only the template knows.
+ChatInput WithFirstQuestion(ChatInput chat, std::string_view question);
+
 // A lower bound for the tokens of a text that is far too long for the context; 0 for other texts.
 // Tokenizing a body of 16 MiB takes seconds, and this costs nothing for texts that may fit.
 uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t context_tokens);

@@ -5,12 +5,9 @@
 #include <cstdint>
 #include <span>
 #include <string_view>
-#include <utility>
 
 #include "engine/prompt_of_chat.h"
 #include "text/chat/effort.h"
-#include "text/chat/history_fit.h"
-#include "text/chat/members.h"
 
 namespace kvasir {
 namespace {
@@ -32,26 +29,16 @@ jinja::Value SwitchesAmong(const jinja::Value& variables) {
   return switches;
 }
 
-// This looks at the messages before truncation, which can bring a later system message to the front.
-std::span<const jinja::Value> LeadingInstructions(const ChatInput& chat) {
-  const jinja::ValueList& messages = chat.messages.items();
-  return {messages.begin(), std::ranges::find_if_not(messages, IsInstruction)};
-}
-
 size_t CountSharedTokens(const ServedModel& model, const ChatPromptInput& input,
                          const Prompt& prompt) {
-  const std::span<const jinja::Value> instructions = LeadingInstructions(input.chat);
   if (!input.go_template.empty()) return 0;  // A client's own template may have any text in it.
   std::span<const TokenId> shared = prompt.tokens;
   // Equal tokens say nothing about an image, whose embeddings are the key's own.
   if (!prompt.images.empty()) shared = shared.first(prompt.images.front().offset);
-  ChatInput stand_in = input.chat;
-  stand_in.variables = SwitchesAmong(input.chat.variables);
   for (const std::string_view question : kStandInQuestions) {
-    jinja::ValueList messages(instructions.begin(), instructions.end());
-    messages.push_back(jinja::Value::Dict(
-        {{"role", UntrustedString("user")}, {"content", UntrustedString(question)}}));
-    stand_in.messages = jinja::Value::Sequence(std::move(messages));
+    // This takes the messages before truncation, which can bring a later system message to the front.
+    ChatInput stand_in = WithFirstQuestion(input.chat, question);
+    stand_in.variables = SwitchesAmong(input.chat.variables);
     const StatusOr<RenderedChat> other =
         PromptOfChat(model.TemplateOf(input), model.text->tokenizer(), stand_in,
                      {.context_tokens = model.context_tokens});
