@@ -106,23 +106,6 @@ uint64_t SumOverNodes(const std::vector<NodeStatus>& nodes, uint64_t NodeReport:
   return sum;
 }
 
-void PrintTable(const std::vector<std::vector<std::string>>& rows) {
-  std::vector<size_t> widths(rows[0].size());
-  for (const std::vector<std::string>& row : rows) {
-    for (size_t i = 0; i < row.size(); ++i) widths[i] = std::max(widths[i], row[i].size());
-  }
-  for (const std::vector<std::string>& row : rows) {
-    std::string line;
-    // Names to the left, numbers to the right.
-    for (size_t i = 0; i < row.size(); ++i) {
-      line += i < 2 ? fmt::format("{:<{}}  ", row[i], widths[i])
-                    : fmt::format("{:>{}}  ", row[i], widths[i]);
-    }
-    line.erase(line.find_last_not_of(' ') + 1);
-    PrintOut("{}\n", line);
-  }
-}
-
 // Says so if one zone is far larger than the room that the others have for its further copies.
 std::optional<std::string> ImbalanceWarning(const ClusterState& state) {
   const uint32_t copies = state.map.has_value() ? state.map->copies : 1;
@@ -156,17 +139,11 @@ bool IsHalfFull(const NodeStatus& node) {
 // Why the placement does not follow the nodes' capacities or zones.
 std::vector<std::string> PlacementWarnings(const ClusterState& state,
                                            const std::vector<NodeStatus>& nodes) {
-  size_t old_count = 0, derived_count = 0;
+  size_t derived_count = 0;
   std::set<std::string> zones;
   for (const ClusterNode& node : state.nodes) {
-    old_count += node.zone.empty() ? 1U : 0U;
     derived_count += node.derived_weight != 0 ? 1U : 0U;
     if (!node.draining) zones.insert(node.zone);
-  }
-  if (old_count > 0) {
-    return {
-        fmt::format("Capacities and zones are ignored until you upgrade {} of 0.7.0 or earlier.",
-                    Counted(old_count, "node"))};
   }
   std::vector<std::string> warnings;
   if (derived_count > 0 && derived_count < state.nodes.size()) {
@@ -196,9 +173,9 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
     all_blocks += node.blocks();
     all_bytes += node.bytes();
   }
-  std::vector<std::vector<std::string>> rows = {
-      {"node", "state", "blocks", "", "size", "", "memory full", "disk full", "hits in memory",
-       "on disk", "misses", "repairs", "uptime", "transport", "weight", "zone"}};
+  TableRows rows = {{"node", "state", "blocks", "", "size", "", "memory full", "disk full",
+                     "hits in memory", "on disk", "misses", "repairs", "uptime", "transport",
+                     "weight", "zone"}};
   for (const NodeStatus& node : nodes) {
     std::vector<std::string> row = {node.node.address, node.state()};
     if (node.report.has_value()) {
@@ -220,7 +197,7 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
     row.push_back(node.node.zone.empty() ? "-" : node.node.zone);
     rows.push_back(std::move(row));
   }
-  PrintTable(rows);
+  PrintColumns(rows, /*first_number_column=*/2);
   PrintOut("\nThe shares beside blocks and size are those of the whole cluster.\n");
   const bool has_all = std::all_of(nodes.begin(), nodes.end(),
                                    [](const NodeStatus& node) { return node.report.has_value(); });
@@ -332,8 +309,7 @@ class ClusterStatusCommand : public ClusterCommand {
       StatusOr<NodeReport> report = FetchNodeReport(node.node.control, login);
       if (report.ok()) {
         node.report = *report;
-        node.moving = report->moves_blocks && state.map.has_value() &&
-                      report->settled_epoch < state.map->epoch;
+        node.moving = state.map.has_value() && report->settled_epoch < state.map->epoch;
       } else {
         node.moving = node.in_map;  // If it has died, the others do not know yet what they lack.
         LogLine(fmt::format("{}: {}", node.node.address, MessageOf(report.status())));
@@ -399,12 +375,7 @@ class ClusterDrainCommand : public ClusterCommand {
     KV_ASSIGN_OR_RETURN(const NodeReport report, FetchNodeReport(node.control, login));
     PrintOut("{} is out of the map and gets no new KV.\n", node.address);
     if (const auto warning = ImbalanceWarning(state)) LogLine("warning: " + *warning);
-    if (!report.moves_blocks) {
-      const std::string why =
-          "the node is too old to hand its data over; upgrade it, and drain it again";
-      if (wait_) return Internal("{}", why);
-      LogLine("warning: " + why);
-    } else if (wait_) {
+    if (wait_) {
       KV_RETURN_IF_ERROR(
           WaitForHandover(node, login, state.map.value_or(StoreMap()).epoch, report));
     } else {

@@ -160,11 +160,9 @@ class ListCommand : public Command {
   void PrintTable() const {
     if (kept_.models.empty()) PrintError("no models yet; `kvasir pull OWNER/REPO` downloads one\n");
     if (kept_.models.empty() && kept_.TotalBytes() == 0) return;
-    size_t width = 0;
-    for (const LocalModel& model : kept_.models) width = std::max(width, model.name.size());
-    for (const auto& [name, own] : kept_.kv) width = std::max(width, name.size());
-    const auto print = [width](const std::string& name, uint64_t bytes, const std::string& rest) {
-      PrintOut("{:{}}  {:>9}{}\n", WithEscapedControls(name), width, ShownBytes(bytes), rest);
+    TableRows rows;
+    const auto add = [&rows](const std::string& name, uint64_t bytes, const std::string& rest) {
+      rows.push_back({name, fmt::format("{:>9}{}", ShownBytes(bytes), rest)});
     };
     // On a terminal, the long paths of Kvasir's own files would only wrap.
     const bool shows_own_paths = !IsTerminal(STDOUT_FILENO);
@@ -172,11 +170,12 @@ class ListCommand : public Command {
       const bool is_own = !IsOllamas(model) && model.kind != LocalModel::Kind::kForeign;
       std::string rest = shows_own_paths || !is_own ? "  " + model.place : "";
       for (const std::string& mark : MarksOf(model)) rest += fmt::format(" ({})", mark);
-      print(model.name, model.bytes, WithEscapedControls(rest));
+      add(model.name, model.bytes, rest);
     }
     for (const auto& [name, own] : kept_.kv)
-      print(name, own.bytes, fmt::format("  {} (KV)", kept_.kv_directory));
-    print("total", kept_.TotalBytes(), "");
+      add(name, own.bytes, fmt::format("  {} (KV)", kept_.kv_directory));
+    add("total", kept_.TotalBytes(), "");
+    PrintColumns(rows);
   }
 
   KeptFiles kept_;

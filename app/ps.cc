@@ -23,24 +23,6 @@
 namespace kvasir {
 namespace {
 
-using PsRows = std::vector<std::vector<std::string>>;
-
-// The first row has the headings. Columns without a value are left out.
-void PrintPsRows(const PsRows& rows) {
-  std::vector<std::string> lines(rows.size());
-  for (size_t column = 0; column < rows.front().size(); ++column) {
-    const auto is_empty = [column](const auto& row) { return row[column].empty(); };
-    if (std::all_of(rows.begin() + 1, rows.end(), is_empty)) continue;
-    const size_t width = std::ranges::max(lines, {}, &std::string::size).size();
-    for (size_t i = 0; i < rows.size(); ++i) {
-      lines[i].resize(width == 0 ? 0 : width + 2, ' ');
-      lines[i] += WithEscapedControls(rows[i][column]);
-    }
-  }
-  for (const std::string& line : lines)
-    PrintOut("{}\n", line.substr(0, line.find_last_not_of(' ') + 1));
-}
-
 bool IsAdapterOfListed(const Json& entry, const Json& models) {
   const std::string parent = TextMember(entry, "parent");
   return !parent.empty() && std::any_of(models.begin(), models.end(), [&](const Json& base) {
@@ -48,8 +30,8 @@ bool IsAdapterOfListed(const Json& entry, const Json& models) {
   });
 }
 
-PsRows RowsOfModels(const Json& models) {
-  PsRows rows = {{"MODEL", "STATE", "TASK", "CONTEXT"}};
+TableRows RowsOfModels(const Json& models) {
+  TableRows rows = {{"MODEL", "STATE", "TASK", "CONTEXT"}};
   for (const Json& entry : models) {
     if (IsAdapterOfListed(entry, models)) continue;
     const ModelState model = ReadModelState(Json::object(), entry);
@@ -69,9 +51,9 @@ PsRows RowsOfModels(const Json& models) {
 }
 
 // Queued requests beyond the oldest few get one row for each model and reason to wait.
-PsRows RowsOfRequests(const Json& requests) {
+TableRows RowsOfRequests(const Json& requests) {
   constexpr size_t kMaxQueuedRows = 10;
-  PsRows rows = {{"REQUEST", "MODEL", "SERVER", "AGE", "STATE", "WAITS FOR", "PROGRESS"}};
+  TableRows rows = {{"REQUEST", "MODEL", "SERVER", "AGE", "STATE", "WAITS FOR", "PROGRESS"}};
   std::map<std::array<std::string, 3>, size_t> further;
   size_t queued_count = 0;
   for (const Json& entry : requests) {
@@ -127,14 +109,14 @@ Json StagesIn(std::string_view metrics) {
 
 void PrintStages(const Json& entries) {
   if (entries.empty()) return;
-  PsRows rows = {{"STAGE", "LAYERS"}};
+  TableRows rows = {{"STAGE", "LAYERS"}};
   for (const Json& entry : entries) {
     rows.push_back(
         {TextMember(entry, "name"), fmt::format("{} to {}", entry["first_layer"].get<uint64_t>(),
                                                 entry["last_layer"].get<uint64_t>())});
   }
   PrintOut("\n");
-  PrintPsRows(rows);
+  PrintColumns(rows);
 }
 
 // A gauge by model on a server with several, and by server on a router. A single server's has no name.
@@ -237,12 +219,11 @@ class PsCommand : public Command {
   Status Show(const Endpoint& endpoint) const {
     KV_ASSIGN_OR_RETURN(const Json model_list, AskEndpoint(endpoint, "/v1/models", ""));
     const StatusOr<Json> request_list = AskEndpoint(endpoint, "/v1/requests", "");
-    KV_RETURN_IF_ERROR(
-        WithPrefix(request_list.status(), "cannot list requests, which needs Kvasir 0.6 or later"));
+    KV_RETURN_IF_ERROR(WithPrefix(request_list.status(), "cannot list requests"));
     const Json models = EntriesOfList(model_list);
     const Json requests = EntriesOfList(*request_list);
     const Json missing = request_list->value("not_reached", Json::array());
-    const Json total = request_list->value("total", Json());  // Release 0.6.0 has none.
+    const Json total = request_list->value("total", Json());
     const std::string metrics = MetricsOf(endpoint);
     if (json_) {
       PrintOut("{}\n", DumpJson({{"models", models},
@@ -256,7 +237,7 @@ class PsCommand : public Command {
                                  {"recent", request_list->value("recent", Json::array())}}));
       return OkStatus();
     }
-    PrintPsRows(RowsOfModels(models));
+    PrintColumns(RowsOfModels(models));
     PrintStages(StagesIn(metrics));
     PrintFullness(metrics);
     const EngineLoad load = ReadEngineLoad(metrics).value_or(EngineLoad());
@@ -264,7 +245,7 @@ class PsCommand : public Command {
     PrintOut("\n{}", !requests.empty()                     ? ""
                      : has_others || !endpoint.key.empty() ? "no requests of this key\n"
                                                            : "no running requests\n");
-    if (!requests.empty()) PrintPsRows(RowsOfRequests(requests));
+    if (!requests.empty()) PrintColumns(RowsOfRequests(requests));
     if (has_others)
       PrintOut("\nsequences of all keys: {} running, {} waiting\n", load.running, load.waiting);
     if (const Savings savings = ReadSavings(total); savings.prompt_tokens > 0)
