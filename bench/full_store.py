@@ -145,7 +145,7 @@ def clear_root(folder: Path) -> None:
         node = start_node(stack, folder)
 
         def clear() -> None:
-            call(node, ["KV.DROP", digest("root", 0)])
+            call(node, ["KV.DROP", digest("root", 0), 0])
             wait_until(lambda: not any(folder.glob("dropped-*")), "the deletion", limit_s=3600)
 
         measure("one of the other roots, node", [node], lambda: call(node, ["DBSIZE"]), clear)

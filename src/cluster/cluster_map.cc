@@ -48,8 +48,8 @@ void ReadTraits(const Json& object, Node* node) {
   if (std::string zone = TextMember(object, "zone"); IsZoneName(zone)) node->zone = std::move(zone);
 }
 
-// A node that knows no traits would order the owners differently, and two nodes could then each delete
-// a block in reliance on the other. Traits without an effect go too, which spares changes of the map.
+// Derived weights cannot be compared with a given one. Traits without an effect go too, which spares
+// changes of the map.
 void RemoveUnusedTraits(const std::vector<ClusterNode>& live, std::vector<StoreMap::Node>* nodes) {
   std::set<uint32_t> weights;
   std::set<std::string> zones;
@@ -58,11 +58,8 @@ void RemoveUnusedTraits(const std::vector<ClusterNode>& live, std::vector<StoreM
     zones.insert(node.zone);
   }
   bool uses_weights = weights.size() > 1;
-  bool uses_zones = zones.size() > 1 && zones.size() < nodes->size();
-  for (const ClusterNode& node : live) {
-    uses_weights &= node.derived_weight != 0;
-    uses_zones &= !node.zone.empty();
-  }
+  const bool uses_zones = zones.size() > 1 && zones.size() < nodes->size();
+  for (const ClusterNode& node : live) uses_weights &= node.derived_weight != 0;
   for (StoreMap::Node& node : *nodes) {
     if (!uses_weights) node.derived_weight = 0;
     if (!uses_zones) node.zone.clear();

@@ -6,8 +6,7 @@
 // Both are JSON. Their contents are input, like a request: what cannot be used counts as missing.
 //
 // Zones and derived weights come from the nodes' entries. The map repeats them, so that one epoch means
-// one placement. Processes of 0.7.0 ignore them there, and leave them out of the maps that they write;
-// the next map then restores them.
+// one placement. A stored map may lack them, and the next map then restores them.
 // Everything here is a pure function. Thread: any.
 #ifndef KVASIR_CLUSTER_CLUSTER_MAP_H_
 #define KVASIR_CLUSTER_CLUSTER_MAP_H_
@@ -33,8 +32,8 @@ struct ClusterNode {
   uint32_t weight = 1;    // Likewise.
   std::string control;    // HOST:PORT of its control service (cluster/control.h); may be empty.
   bool draining = false;  // Leaves the map, and still answers.
-  uint32_t derived_weight = 0;  // 0: its weight was given, or it runs 0.7.0 or earlier.
-  std::string zone = {};        // Empty: it runs 0.7.0 or earlier.
+  uint32_t derived_weight = 0;  // 0: its weight was given.
+  std::string zone = {};
 
   friend bool operator==(const ClusterNode&, const ClusterNode&) = default;
 };
@@ -63,8 +62,8 @@ ClusterState ReadClusterState(const EtcdEntries& entries);
 
 // Returns the map that should replace `current`: without nodes that are gone or draining, and with
 // new ones. Returns `current` itself if it is right. If no node would be left, the map keeps its
-// nodes, because it is better to wait for their return. The map has zones only if all live nodes
-// have one and they affect the placement; likewise derived weights.
+// nodes, because it is better to wait for their return. The map has zones and derived weights
+// only if they affect the placement, and the latter only if all live nodes have one.
 StoreMap NextMap(const StoreMap& current, const std::vector<ClusterNode>& live,
                  const MapWishes& wishes);
 

@@ -69,19 +69,11 @@ TEST(ClusterMapTest, DrainingNodesStayInTheMapAsLongAsTheyLive) {
   EXPECT_EQ(after.previous, map.previous);
 }
 
-// What 0.7.0 reads of a map or of a node's entry.
-std::string WithoutTraits(std::string json) {
-  for (const char* field : {"zone", "derived_weight"}) {
-    for (size_t at = 0; (at = json.find(field, at)) != std::string::npos;) json[at] = '_';
-  }
-  return json;
-}
-
 ClusterNode Sized(const std::string& host, int port, uint32_t derived_weight) {
   return {fmt::format("node://{}:{}", host, port), 1, "", false, derived_weight, host};
 }
 
-TEST(ClusterMapTest, DerivedWeightsAndZonesCountOnlyIfAllNodesHaveThem) {
+TEST(ClusterMapTest, DerivedWeightsCountOnlyIfAllNodesHaveThem) {
   const auto beside = [](const ClusterNode& third) {
     EXPECT_EQ(NodeFromJson(third.address, NodeToJson(third)), third);
     const StoreMap map = NextMap({}, {Sized("a", 1, 256), Sized("a", 2, 32), third}, {});
@@ -93,11 +85,10 @@ TEST(ClusterMapTest, DerivedWeightsAndZonesCountOnlyIfAllNodesHaveThem) {
   };
   EXPECT_EQ(beside(Sized("b", 1, 64)), "256a 32a 64b ");
   EXPECT_EQ(beside({"node://b:1", 3, "", false, 0, "b"}), "1a 1a 3b ");
-  EXPECT_EQ(beside(Living("node://b:1")), "1 1 1 ");
   EXPECT_EQ(beside(Living("node://b:1", 1, /*draining=*/true)), "1 1 ");
 }
 
-TEST(ClusterMapTest, UpgradingLikeNodesOnTheirOwnHostsChangesNoMap) {
+TEST(ClusterMapTest, LikeNodesOnTheirOwnHostsNeedNoZonesOrWeightsInTheMap) {
   const StoreMap map = NextMap({}, {Living("node://a:1"), Living("node://b:1")}, {});
   EXPECT_EQ(NextMap(map,
                     {Sized("a", 1, DerivedWeight(uint64_t{500} << 30)),
@@ -106,13 +97,15 @@ TEST(ClusterMapTest, UpgradingLikeNodesOnTheirOwnHostsChangesNoMap) {
             map);
 }
 
-TEST(ClusterMapTest, RestoringWhatAnOldServerLeftOutKeepsThePreviousNodes) {
+TEST(ClusterMapTest, RestoringWhatAStoredMapLacksKeepsThePreviousNodes) {
   std::vector<ClusterNode> live = {Sized("a", 1, 256), Sized("a", 2, 32), Sized("b", 1, 32),
                                    Sized("b", 2, 32)};
   const StoreMap first = NextMap({}, live, {});
   live.pop_back();
   const StoreMap second = NextMap(first, live, {});
-  const StoreMap third = NextMap(*MapFromJson(WithoutTraits(MapToJson(second))), live, {});
+  StoreMap stored = second;
+  for (StoreMap::Node& node : stored.nodes) node = {node.address, node.weight};
+  const StoreMap third = NextMap(stored, live, {});
   EXPECT_EQ(third.epoch, 3U);
   EXPECT_EQ(third.nodes, second.nodes);
   EXPECT_EQ(AddressesOf(third.previous), AddressesOf(first.nodes));
@@ -228,7 +221,7 @@ TEST(MapAgreementTest, TwoMapsOfOneEpochAreReplacedByANewOne) {
 // A model of etcd, and processes that see its changes late, in random order.
 class ClusterSimulation {
  public:
-  explicit ClusterSimulation(uint64_t seed) : rng_(seed), has_old_(seed % 3 == 0) {
+  explicit ClusterSimulation(uint64_t seed) : rng_(seed) {
     for (int i = 0; i < kProcesses; ++i) processes_.push_back(NewProcess());
   }
 
@@ -265,9 +258,7 @@ class ClusterSimulation {
 
   void CheckAgreement() const {
     const StoreMap& map = processes_[0].agreement.map();
-    const StoreMap old_map = MapFromJson(WithoutTraits(MapToJson(map))).value_or(map);
-    for (size_t i = 0; i < processes_.size(); ++i)
-      EXPECT_EQ(processes_[i].agreement.map(), IsOld(i) ? old_map : map);
+    for (const Process& process : processes_) EXPECT_EQ(process.agreement.map(), map);
     std::vector<std::string> expected;
     for (size_t i = 0; i < processes_.size(); ++i) {
       if (processes_[i].announces && !processes_[i].draining) expected.push_back(AddressOf(i));
@@ -297,7 +288,6 @@ class ClusterSimulation {
     return {MapAgreement(wishes), rng_.Below(2) == 0, false, seen, 0};
   }
 
-  bool IsOld(size_t process) const { return has_old_ && process >= 4; }  // It runs 0.7.0.
   static std::string AddressOf(size_t process) { return fmt::format("node://{}:1", process); }
 
   void Write(const std::string& key, const std::string& value) {
@@ -327,10 +317,7 @@ class ClusterSimulation {
   void Act(size_t index) {
     Process& process = processes_[index];
     Announce(index);
-    EtcdEntries entries = history_[static_cast<size_t>(process.seen)];
-    if (IsOld(index)) {
-      for (auto& [key, entry] : entries) entry.value = WithoutTraits(entry.value);
-    }
+    const EtcdEntries& entries = history_[static_cast<size_t>(process.seen)];
     const std::optional<MapAgreement::Swap> swap = process.agreement.Plan(entries, now_);
     ASSERT_GE(process.agreement.map().epoch, process.epoch) << "the epoch never goes back";
     process.epoch = process.agreement.map().epoch;
@@ -346,15 +333,13 @@ class ClusterSimulation {
     const Process& process = processes_[index];
     if (!process.announces) return Remove(AddressOf(index));
     const std::string key = kNodePrefixText + AddressOf(index);
-    std::string value = NodeToJson(
+    const std::string value = NodeToJson(
         {AddressOf(index), 1, "", process.draining, 16U << index % 3, std::to_string(index % 2)});
-    if (IsOld(index)) value = WithoutTraits(value);
     const auto entry = history_.back().find(key);
     if (entry == history_.back().end() || entry->second.value != value) Write(key, value);
   }
 
   Rng rng_;
-  const bool has_old_;
   TimeUs now_ = 0;
   int64_t revision_ = 1;
   std::vector<EtcdEntries> history_ = {EtcdEntries()};

@@ -39,7 +39,7 @@ wire::NumbersReply ToReply(const NodeReport& report) {
   reply.set_tcp_connections(report.tcp_connections);
   reply.set_tls_connections(report.tls_connections);
   reply.set_rdma_connections(report.rdma_connections);
-  reply.set_moves_blocks(report.moves_blocks);
+  reply.set_moves_blocks(true);  // `kvasir cluster drain --wait` of 0.12.0 fails without it.
   reply.set_settled_epoch(report.settled_epoch);
   reply.set_lacking_blocks(report.lacking_blocks);
   reply.set_lacking_responses(report.lacking_responses);
@@ -72,7 +72,6 @@ NodeReport ToReport(const wire::NumbersReply& reply) {
   report.tcp_connections = reply.tcp_connections();
   report.tls_connections = reply.tls_connections();
   report.rdma_connections = reply.rdma_connections();
-  report.moves_blocks = reply.moves_blocks();
   report.settled_epoch = reply.settled_epoch();
   report.lacking_blocks = reply.lacking_blocks();
   report.lacking_responses = reply.lacking_responses();

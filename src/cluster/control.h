@@ -36,8 +36,7 @@ struct NodeReport {
   uint64_t tcp_connections = 0;  // Engines, by how their blocks travel.
   uint64_t tls_connections = 0;
   uint64_t rdma_connections = 0;
-  bool moves_blocks = false;  // False for a node of 0.3.0. The rest is as in MoverNumbers.
-  uint64_t settled_epoch = 0;
+  uint64_t settled_epoch = 0;  // This and the rest are as in MoverNumbers.
   uint64_t lacking_blocks = 0;
   uint64_t lacking_responses = 0;
   uint64_t stranded_blocks = 0;

@@ -249,8 +249,6 @@ bool NodeValues::HasFailed(const std::string& node) {
 // Returns the node's problem, if it has one, and logs each change.
 std::string NodeValues::NoteHealth(const std::string& node, const RespPeer::Call& call) {
   std::string problem = call.failed() ? call.reply.text : "";
-  if (IsUnknownToOldNode(problem))
-    problem = node + " is too old for a gateway (0.4.0 or earlier), and gets no values; upgrade it";
   MutexLock lock(mutex_);
   if (std::exchange(is_up_[node], problem.empty()) != problem.empty())
     options_.log(problem.empty() ? node + " works again" : problem);

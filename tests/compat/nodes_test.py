@@ -1,8 +1,7 @@
 """A cluster can be upgraded one process at a time.
 
 A record has what two servers said to a node, that node's folder, and what it said to another node while it drained.
-Today's node gets these commands, and today's servers and nodes work with a model of the recorded node.
-They may send it new commands, if they cope with the refusal.
+Today's node opens every such folder, and gets the commands of 0.12.0.
 """
 
 import contextlib
@@ -14,7 +13,6 @@ import unittest
 
 import resp
 from harness import Etcd, Process, bearer, cli, free_port, packed, postdating_environment, records, unpacked, wait_until
-from old_node import OldNode
 from responses_test import ALICE, BOB, serve
 from stores import read_files, stop, write_files
 from surface_names import paths_in
@@ -23,8 +21,6 @@ from tombstones_test import RESPONSES, create_all, erase_all_but_one, has_only
 FORM = "encrypted"
 PROMPT, STORED_TOKENS = {"prompt": "This prompt fills two blocks of KV.", "cache_salt": "pepper"}, 32
 LABEL = slice(96, 112)  # In a block: its run, and then the time at which it was written.
-FUTURE_COMMANDS = [["KV.LATER", "a"], ["REC.LATER", "a"], ["REC.TEXT", "a", "b"], ["REC.MERGE", "KVREC9\n"], ["REC.HAS", "KVREC9\n"],
-                   ["KV.HELLO", "9"]]
 
 
 class Cluster(contextlib.ExitStack):
@@ -52,17 +48,7 @@ class Cluster(contextlib.ExitStack):
 
         node = self.add_node(host="127.0.0.2")
         self.enter_context(resp.listening(relay, ("127.0.0.2", node.port)))
-        return self.without_control_port(node)
-
-    def add_old_node(self, exchanges=()):
-        node = OldNode()
-        for command, _ in exchanges:
-            node(command)
-        node.url = f"node://127.0.0.1:{self.enter_context(resp.listening(node))}"
-        return self.without_control_port(node)
-
-    def without_control_port(self, node):
-        """Lists the node in etcd so that `cluster drain` does not ask whether it is alive."""
+        # Without a control port, `cluster drain` does not ask whether it is alive.
         self.etcd.ctl("put", f"kvasir/nodes/{node.url}", json.dumps({"weight": 1, "control": "", "draining": False}))
         return node
 
@@ -122,7 +108,6 @@ def observe():
         record["responses"] = fill(cluster.server(postdating_environment()))
         record["answer"] = read_back(reader := cluster.server(postdating_environment()), record["responses"])
         stop(reader)
-        record["refusals"] = [[command, node.ask(command)] for command in FUTURE_COMMANDS]
         node.kill(signal.SIGTERM)
         files = read_files(f"{node.folder}/kv")
     with Cluster() as cluster:
@@ -156,10 +141,10 @@ def is_busy(reply):
     return str(reply).startswith("-TRYAGAIN")
 
 
-class TodaysNodeTest(unittest.TestCase):
-    """The record of 0.5.0 has records of version 2, and a node's copy of the cluster map."""
+class FolderTest(unittest.TestCase):
+    """The folder is that of 0.4.0."""
 
-    RELEASE = "23c1876"
+    RELEASE = "f92707a"
 
     def setUp(self):
         entry = records("nodes")[self.RELEASE]["cluster"]
@@ -168,15 +153,8 @@ class TodaysNodeTest(unittest.TestCase):
         self.blocks = {key: block for _, key, _, _, block in sent(self.record["from a node"], "KV.SET")}
         self.tombstones = set(self.files["tombstones"].decode().split())
 
-    def replay(self, exchanges, ask, epoch=1):
-        for command, recorded in self.record[exchanges]:
-            if not is_busy(recorded):
-                words = [command[0], str(epoch), *command[2:]] if command[0] == "KV.STOCK" else command
-                [reply] = wait_until(lambda: not is_busy(reply := ask(words)) and [reply], "an idle node")
-                self.assertEqual(meaning_of(command, reply), meaning_of(command, recorded), ascii(command)[:400])
-
-    def check_serves(self, cluster, responses=None, tokens=STORED_TOKENS):
-        self.assertEqual(read_back(cluster.server(), responses or self.record["responses"]), [self.record["answer"][0], tokens])
+    def check_serves(self, cluster):
+        self.assertEqual(read_back(cluster.server(), self.record["responses"]), self.record["answer"])
 
     def check_has_labels_and_tombstones(self, ask):
         self.assertEqual({key: ask(["GET", key])[1:] for key in self.blocks}, self.blocks)
@@ -189,14 +167,30 @@ class TodaysNodeTest(unittest.TestCase):
             self.check_has_labels_and_tombstones(node.ask)
             self.assertLessEqual(set(self.record["status"]), paths_in(json.loads(cluster.command("status", "--json"))))
 
+
+class FolderWithMapTest(FolderTest):
+    """That of 0.5.0 has records of version 2, and a node's copy of the cluster map."""
+
+    RELEASE = "23c1876"
+
+
+class LastReleaseTest(FolderTest):
+    """Servers and nodes of 0.12.0 may also run beside today's node."""
+
+    RELEASE = "50da974"
+
+    def replay(self, exchanges, ask, epoch=1):
+        for command, recorded in self.record[exchanges]:
+            if not is_busy(recorded):
+                words = [command[0], str(epoch), *command[2:]] if command[0] == "KV.STOCK" else command
+                [reply] = wait_until(lambda: not is_busy(reply := ask(words)) and [reply], "an idle node")
+                self.assertEqual(meaning_of(command, reply), meaning_of(command, recorded), ascii(command)[:400])
+
     def test_a_node_answers_recorded_servers(self):
         with Cluster() as cluster:
             node = cluster.add_node()
             wait_until(lambda: node.ask(["REC.EPOCH", "0"]) == node.epoch, "the node's map")
             self.replay("from servers", node.ask)
-            # Released programs match these words.
-            self.assertRegex(node.ask(["REC.LATER", "a"]), r"^-ERR unknown command 'REC\.")
-            self.assertRegex(node.ask(["KV.SET", f"{'3' * 64}:{'4' * 64}", "0", "MOVE", "x" * 8192]), "^-ERR the value")
             self.check_serves(cluster)
             for key, block in self.blocks.items():
                 self.assertEqual(node.ask(["GET", key])[1:][LABEL][:8], block[LABEL][:8])
@@ -204,54 +198,13 @@ class TodaysNodeTest(unittest.TestCase):
     def test_a_node_takes_over_from_a_recorded_node(self):
         with Cluster() as cluster:
             node = cluster.add_node()
-            # Since 0.5.0, a new node fetches the tombstones of responses itself, which the relay does not see.
-            if sent(self.record["from a node"], "REC.TOMBSTONES"):
-                for command in sent(self.record["from servers"], "REC.MERGE"):
-                    if " tombstone" in command[1].partition("\n")[0]:
-                        self.assertEqual(node.ask(command), 0)
+            # A new node fetches the tombstones of responses itself, which the relay does not see.
+            for command in sent(self.record["from servers"], "REC.MERGE"):
+                if " tombstone" in command[1].partition("\n")[0]:
+                    self.assertEqual(node.ask(command), 0)
             self.replay("from a node", node.ask, node.epoch)
             self.check_serves(cluster)
             self.check_has_labels_and_tombstones(node.ask)
-
-
-class LastReleasesNodeTest(TodaysNodeTest):
-    """Repeats those tests with the record of 0.12.0."""
-
-    RELEASE = "50da974"
-
-
-class OldNodeTest(TodaysNodeTest):
-    """Repeats those tests with the record of 0.4.0, whose node OldNode imitates."""
-
-    RELEASE = "f92707a"
-
-    def test_the_model_replies_as_the_recorded_node_did(self):
-        for exchanges in ("from servers", "from a node", "refusals"):
-            self.replay(exchanges, OldNode())
-
-    def test_a_node_drains_to_an_old_node_and_learns_its_tombstones(self):
-        with Cluster() as cluster:
-            old, tombstone = cluster.add_old_node(), f"{'2' * 64}:{'0' * 64}@5"
-            old(["KV.BURY", tombstone])
-            node = cluster.add_node(self.files)
-            cluster.epoch_with(old.url)
-            cluster.command("drain", node.url, "--wait")
-            self.assertIn(tombstone, block_tombstones(node.ask))
-            self.check_has_labels_and_tombstones(old)
-            self.assertLessEqual({record for _, record in sent(self.record["from a node"], "REC.MERGE")},
-                                 {record.raw for record in (*old.texts.values(), *old.tombstones.values())})
-
-    def test_servers_read_what_an_old_node_has(self):
-        with Cluster() as cluster:
-            cluster.add_old_node(self.record["from servers"])
-            self.check_serves(cluster)
-
-    def test_servers_store_and_erase_on_an_old_node(self):
-        with Cluster() as cluster:
-            old = cluster.add_old_node()
-            self.check_serves(cluster, fill(cluster.server()), tokens=len(PROMPT["prompt"]) - 1)
-            self.assertLessEqual(self.blocks.keys(), old.blocks.keys())
-            self.assertEqual(len(old.blocks), len(self.blocks) + 3)  # The tails of PROMPT, and of the responses without a salt.
 
 
 if __name__ == "__main__":

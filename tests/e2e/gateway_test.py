@@ -344,22 +344,6 @@ class GatewayTest(ProgramTest):
         node.start()
         wait_until(lambda: asker("SET", "k", "v") == OK, "the node's return")
 
-    def test_an_old_node_is_named_and_gets_no_value(self):
-        seen = set()
-
-        class OldNode(socketserver.StreamRequestHandler):
-            def handle(self):
-                self.input, self.read = self.rfile, types.MethodType(Client.read, self)
-                while words := self.read():
-                    seen.add(words[0])
-                    self.wfile.write(b"+OK\r\n" if words[0] == b"KV.HELLO" else b"-ERR unknown command '%s'\r\n" % words[0])
-        url = self.stand_in(OldNode)
-        gateway = self.all.gateway(url=f"{url},{self.all.add(joins=False).url}")
-        client = self.all.client(gateway)
-        self.verify(client, self.fill(client))
-        self.assertEqual(gateway.text().count(f"{url} is too old"), 1)
-        self.assertEqual(seen, {b"KV.HELLO", b"KV.HAS"})
-
     def test_a_failed_node_is_probed_but_gets_no_commands(self):
         asked, works = [], threading.Event()
 

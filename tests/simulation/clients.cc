@@ -34,20 +34,20 @@ void Clients::Report(const std::string& promise) {
   broken.insert(promise);
 }
 
-// The assumption that a server with an old map reaches an upgraded node with the current one.
+// The assumption that a server with an old map reaches a node with the current one.
 bool Clients::CanServe(const ServerProcess& server) const {
   return server.runs && server.clock.use_count == 0 && world_.CanCheckMap(server);
 }
 
 // The assumption about partitions: the server reaches no tombstone, and a copy's holder cannot know that
-// there may be one. That holder is a node that has not noticed its absence, or one of 0.4.0.
+// there may be one. That holder is a node that has not noticed its absence.
 bool Clients::MayMissErasures(const ServerProcess& server, const Response& response) const {
   const RecordQuery query = {
       {}, {response.name, codec_.Name("scope", std::to_string(response.client))}};
   bool has_source = false;
   for (const NodeProcess& node : world_.nodes) {
     if (!World::Reaches(server, node)) continue;
-    has_source |= node.is_unaware || world_.has_old_nodes;
+    has_source |= node.is_unaware;
     if (world_.loses_messages || !World::IsIn(server.map, node)) continue;
     const std::vector<Record> tombstones = node.drive->table->Find(query).value();
     for (const Record& tombstone : tombstones) {
@@ -138,7 +138,7 @@ void Clients::Create(bool continues) {
     request.kind = kRenew;
     request.used_at = World::now() + server.clock.skew;
     request.previous_id = response.previous->id;
-    const bool is_renewed = world_.Run(server, request).failures.empty() && !world_.has_old_nodes;
+    const bool is_renewed = world_.Run(server, request).failures.empty();
     for (Response* each = response.previous; each != nullptr; each = each->previous) {
       each->last_used_at = World::now();
       if (is_renewed) each->renewed_at = World::now();
@@ -171,13 +171,11 @@ void Clients::Read(Response& response, bool is_calm) {
     return HttpStatusOf(presence);
   });
   if (promise.state == kStored && response.state != kStored) return;  // An erasure overlapped it.
-  // An absent holder is not awaited if a map of 0.4.0 does not name it, or if its note relies on a copy
-  // that was destroyed or displaced.
+  // An absent holder is not awaited if its note relies on a copy that was destroyed or displaced.
   const bool may_have_note =
       world_.copies > 1 || std::ranges::any_of(world_.nodes, &NodeProcess::drains);
   const bool is_unawaited =
-      world_.has_old_nodes ||
-      (world_.has_nodes && may_have_note && (response.has_lost_copy || response.may_be_lost));
+      world_.has_nodes && may_have_note && (response.has_lost_copy || response.may_be_lost);
   if (status == 404 && !is_calm && is_unawaited && !IsHeldInMap(response)) return;
   const bool has_copy = CopiesOf(response) > 0 || world_.servers[response.writer].drive->SoundUntil(
                                                       response.name) > World::now();
@@ -282,7 +280,7 @@ void Clients::WriteBlock() {
 }
 
 void Clients::ReadBlock(const Block& block) {
-  if (block.state != kErased || world_.has_old_nodes) return;
+  if (block.state != kErased) return;
   for (NodeProcess& node : world_.nodes) {
     const RespPeer::Call get = {nullptr,
                                 {"KV.GET", block.key.Text(), std::to_string(kSealedBytes), "1000"}};
@@ -293,8 +291,7 @@ void Clients::ReadBlock(const Block& block) {
 }
 
 void Clients::Corrupt(NodeProcess& node) {
-  // A node of 0.4.0 cannot replace a copy.
-  if (responses_.empty() || world_.has_old_nodes) return;
+  if (responses_.empty()) return;
   Response& response = responses_[world_.Below(responses_.size())];
   if (node.drive->SoundUntil(response.name) == 0) return;
   world_.Log(fmt::format("corrupt {} on {}", response.id, node.address));

@@ -33,8 +33,6 @@ Gateways::Gateways(World& world, Clients& reports) : world_(world), reports_(rep
   }
   world.after_ok = [this](const Process& from, const NodeProcess& node,
                           const RespPeer::Call& call) {
-    if (node.is_old && call.block != nullptr && BlockLabel::Read(call.block->bytes()).is_value())
-      reports_.Report("an old node has got a value");
     Write* const write = in_flight_[&from];
     if (write == nullptr) return;
     if (call.words[0] == "KV.HAS") write->confirmers.clear();
@@ -77,8 +75,8 @@ void Gateways::Change(size_t gateway, size_t key, bool deletes) {
   in_flight_[&server] = nullptr;
   if (write.is_acknowledged && write.confirmers.empty())
     reports_.Report("a change was acknowledged that no node has confirmed");
-  // The assumptions that a gateway knows of drains, and that a drained node has an upgraded successor.
-  write.may_be_lost = server.map.epoch != world_.map().epoch || world_.has_old_nodes;
+  // The assumption that a gateway knows of drains.
+  write.may_be_lost = server.map.epoch != world_.map().epoch;
   for (const Write& earlier : writes_[key]) {
     // The assumption about clocks: they decide only if no node tells the gateway the earlier stamp.
     const TimeUs margin = world_.has_skew && !HasWitness(earlier, server) ? World::kMaxSkew : 0;

@@ -111,8 +111,7 @@ class Scenario {
         return;
       case kDrain:
         if (may_add && !HasSuccessor(node)) world_.AddNode();
-        if (!node.drains && !node.is_old && HasSuccessor(node))
-          Toggle(node.drains, "drains: " + node.address);
+        if (!node.drains && HasSuccessor(node)) Toggle(node.drains, "drains: " + node.address);
         if (world_.OneIn(3)) Inject(kCutServerFromEtcd);
         return;
       case kFillDisk:
@@ -193,8 +192,6 @@ class Scenario {
     std::ranges::for_each(world_.servers, mend);
     if (world_.OneIn(3)) clients_.ReadAll(/*is_calm=*/false);
     if (world_.OneIn(2)) gateways_.ReadAll(/*is_calm=*/false);
-    // Only its hourly pass makes a node of 0.4.0 pass on what it alone has got.
-    if (std::exchange(world_.has_unchecked_delivery, false)) Skip(60 * kMinute);
     // Corruption is found by the hourly audit. Everything else is repaired even beside a crash loop.
     if (!clients_.has_corrupted && !Await([this] { return !clients_.LacksCopies(); }))
       clients_.Report("copies are not restored");

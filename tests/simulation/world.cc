@@ -22,17 +22,6 @@ void AwaitDisk(NodeProcess& node) {
   } while (node.blocks->is_writing());
 }
 
-// What a node of 0.4.0 says to a command that came later; empty if it knows the command.
-std::string RefusalOfOldNode(const RespPeer::Call& call) {
-  static const std::set<std::string> known = {"REC.TEXT", "REC.TOMBSTONE", "REC.MERGE", "REC.HAS",
-                                              "REC.ROOM"};
-  const std::string& name = call.words[0];
-  if ((name.starts_with("REC.") && !known.contains(name)) || name == "KV.HAS" || name == "KV.PUT")
-    return "ERR unknown command '" + name + "', or wrong arguments for it";
-  const std::string& last = call.value != nullptr ? *call.value : call.words.back();
-  return last.starts_with("KVREC2") ? "ERR the value is not a record of version 1" : "";
-}
-
 }  // namespace
 
 class World::Peer final : public RespPeer {
@@ -91,14 +80,13 @@ NodeProcess& World::AddNode() {
   NodeProcess& node = nodes.emplace_back();
   node.address = fmt::format("node://n{}:1", nodes.size() - 1);
   node.clock.disk = &node.block_disk;
-  node.is_old = has_old_nodes && OneIn(2);
   node.drive = RecordDisk::Take(has_small_quotas && !OneIn(4) ? 2500 : kMemoryRecordsBytes);
   Start(node);
   return node;
 }
 
 void World::Start(NodeProcess& node) {
-  Log("start " + node.address + (node.is_old ? " of 0.4.0" : ""));
+  Log("start " + node.address);
   ++MachineClock::true_time;
   node.clock.skew = has_skew ? static_cast<TimeUs>(Below(kMaxSkew)) : 0;
   const MachineClock::Use use(node.clock);
@@ -153,8 +141,7 @@ bool World::CanCheckMap(const Process& server) const {
   const uint64_t epoch = map().epoch;
   return server.map.epoch == epoch || server.map.epoch == 0 ||
          std::ranges::any_of(nodes, [&](const NodeProcess& node) {
-           return IsIn(server.map, node) && Reaches(server, node) && !node.is_old &&
-                  node.map.epoch == epoch;
+           return IsIn(server.map, node) && Reaches(server, node) && node.map.epoch == epoch;
          });
 }
 
@@ -176,7 +163,6 @@ void World::TurnEtcd() {
   }
   if (!has_changed && now() < agreement_.wake_at()) return;
   while (auto swap = agreement_.Plan(etcd_, now(), now())) {
-    if (has_old_nodes && OneIn(2)) swap->map.terms.clear();  // A process of 0.4.0 has won.
     const std::string json = MapToJson(swap->map);
     etcd_[std::string(kClusterMapKey)] = {"", json, swap->revision + 1, 1};
     agreement_.Commit();
@@ -253,12 +239,6 @@ RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call
   ++MachineClock::true_time;
   NodeProcess& node = *std::ranges::find(nodes, to, &NodeProcess::address);
   if (!from.runs || !Reaches(from, node)) return ErrorReply("it does not answer");
-  // Refusing its new commands makes an old node's repair fall back to the old ones.
-  if (from.is_old || node.is_old) {
-    if (std::string refusal = RefusalOfOldNode(call); !refusal.empty()) return ErrorReply(refusal);
-  }
-  has_unchecked_delivery |= node.is_old && call.words[0] == "REC.MERGE" &&
-                            from.address.starts_with("server") && !CanCheckMap(from);
   const std::string bytes = Answer(node, call);
   digest = 31 * digest + std::hash<std::string>()(to) + call.words[0].size() +
            static_cast<uint8_t>(bytes[0]);
@@ -279,10 +259,6 @@ RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call
 
 std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
   const MachineClock::Use use(node.clock);
-  if (node.is_old) {  // It neither withholds nor refuses anything.
-    node.records->set_standing({});
-    node.blocks->WithholdBefore(0);
-  }
   NodeCommands commands(*node.blocks,
                         [&node](const std::string& command, const std::string& argument) {
                           auto answer = std::make_shared<NodeRecords::Answer>();

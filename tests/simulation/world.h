@@ -30,7 +30,6 @@ struct Process {
   bool runs = false;
   bool has_etcd = true;
   std::set<std::string> cut_from;  // It cannot call these addresses.
-  bool is_old = false;             // It speaks the protocol of 0.4.0.
   TimeUs lease_ends_at = 0;
   TimeUs tend_at = 0;
 };
@@ -108,7 +107,6 @@ class World {
   const bool has_nodes = !Varies(12);  // Otherwise each server keeps its own responses.
   const uint32_t copies = layout_.has_value() ? layout_->copies : OneIn(4) ? 1 : OneIn(6) ? 3 : 2;
   const bool has_small_quotas = Varies(5);
-  const bool has_old_nodes = Varies(8);
   const bool has_skew = Varies(3);
   const std::optional<BlockCodec::Key> key =
       Varies(2) ? std::optional(BlockCodec::Key{1}) : std::nullopt;
@@ -117,8 +115,6 @@ class World {
   std::deque<ServerProcess> servers;
   bool loses_messages = false;
   bool has_lost_unwritten = false;  // A node has restarted after its disk had refused a block.
-  // An outbox has sent a record to a node of 0.4.0, by an old map that it could not check.
-  bool has_unchecked_delivery = false;
   std::function<void()> between_messages = [] {};
   std::function<void(const Process& from, const NodeProcess& to, const RespPeer::Call&)> after_ok =
       [](auto&&...) {};

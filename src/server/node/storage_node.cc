@@ -127,7 +127,6 @@ NodeReport ReportOf(const NodeNumbers& now, const MoverNumbers& moves) {
   report.tcp_connections = ConnectionsOver(now, "tcp");
   report.tls_connections = ConnectionsOver(now, "tls");
   report.rdma_connections = ConnectionsOver(now, "rdma");
-  report.moves_blocks = true;
   report.settled_epoch = moves.settled_epoch;
   report.lacking_blocks = moves.blocks.lacking;
   report.lacking_responses = moves.responses.lacking;

@@ -16,7 +16,6 @@ constexpr TimeUs kLoadFromDisk = 1'500'000;
 constexpr TimeUs kAwaitDiskUs = 3'000'000;
 constexpr size_t kWritingShare = 8;  // Up to 1 / kWritingShare of the memory waits for the disk.
 constexpr TimeUs kServesUs = 1'000'000;  // After a load.
-constexpr TimeUs kJoiningUs = 10'000'000;
 // Each node dates a clear itself, so one clear has several times: usually, and at most, so far apart.
 constexpr TimeUs kUsualJitterUs = 100'000, kMaxJitterUs = 5'000'000;
 constexpr uint64_t kSpareShare = 64;  // Not offered to other nodes, since several may send at once.
@@ -325,15 +324,12 @@ bool NodeBlocks::ClearSlice(const BlockHash& owner, TimeUs age_us) {
   return true;
 }
 
-bool NodeBlocks::Clear(const BlockHash& root, std::optional<TimeUs> age_us) {
+bool NodeBlocks::Clear(const BlockHash& root, TimeUs age_us) {
   if (!in_cluster_) return DropRoot(root);
-  const TimeUs at = UnixTimeUs() - age_us.value_or(0);
-  if (PrecedesStart(age_us.value_or(0))) return RepeatClear(root, age_us.value_or(0));
+  const TimeUs at = UnixTimeUs() - age_us;
+  if (PrecedesStart(age_us)) return RepeatClear(root, age_us);
   if (!DropRoot(root)) return false;
-  // Old servers repeat their clears too. Dated now, these would cover live blocks on all nodes.
-  const bool is_repeated =
-      !age_us.has_value() && totals_.stored_blocks == 0 && at < started_at_ + kJoiningUs;
-  if (!is_repeated) tombstones_.Add({{root, {}}, at});
+  tombstones_.Add({{root, {}}, at});
   return Confirm();
 }
 

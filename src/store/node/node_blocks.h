@@ -132,8 +132,8 @@ class NodeBlocks {
 
   // The next four also keep a tombstone. They may read and write the disk, and are false if it fails.
   bool Delete(const NodeKey& key);
-  // For a clear that a client asked for `age_us` ago. Servers of 0.3.0 tell no age.
-  bool Clear(const BlockHash& root, std::optional<TimeUs> age_us);
+  // For a clear that a client asked for `age_us` ago.
+  bool Clear(const BlockHash& root, TimeUs age_us);
   // Drops a few of the roots that Clear would, since each costs a rename on the disk. False if so
   // few are left that Clear is quick.
   bool ClearSlice(const BlockHash& owner, TimeUs age_us);

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cctype>
-#include <charconv>
 #include <cstring>
 
 #include "base/strings.h"
@@ -17,18 +16,26 @@ constexpr size_t kMaxSearchesOfClient = 64;
 constexpr const char* kWrongKey =
     "-WRONGKEY this is a storage node of Kvasir, and its keys are ROOT:NAME\r\n";
 
-template <typename Number = uint32_t>
-std::optional<Number> WordAsNumber(std::string_view word) {
-  Number number = 0;
-  const auto [stop, error] = std::from_chars(word.data(), word.data() + word.size(), number);
-  if (error != std::errc() || stop != word.data() + word.size()) return std::nullopt;
-  return number;
-}
+// Takes a command's arguments in the order in which node_protocol.h lists them.
+class NodeArguments {
+ public:
+  explicit NodeArguments(const NodeCommands::Words& words) : rest_(std::span(words).subspan(1)) {}
 
-// The names in a command's words from the third on.
-std::optional<std::vector<BlockHash>> NamesIn(const std::vector<std::string>& words) {
+  size_t count() const { return rest_.size(); }  // Those that are left.
+  // Empty if none is left.
+  std::string_view Take() {
+    if (rest_.empty()) return {};
+    return std::exchange(rest_, rest_.subspan(1)).front();
+  }
+
+ private:
+  std::span<const std::string> rest_;
+};
+
+// Takes all remaining arguments, which are the bytes of names.
+std::optional<std::vector<BlockHash>> TakeNames(NodeArguments& arguments) {
   std::string joined;
-  for (size_t i = 2; i < words.size(); ++i) joined += words[i];
+  while (arguments.count() > 0) joined += arguments.Take();
   const size_t count = joined.size() / sizeof(BlockHash);
   if (joined.size() % sizeof(BlockHash) != 0 || count > kMaxNodeFindNames) return std::nullopt;
   std::vector<BlockHash> names(count);
@@ -40,7 +47,11 @@ std::optional<std::vector<BlockHash>> NamesIn(const std::vector<std::string>& wo
 
 NodeBlocks::Origin OriginOf(std::string_view kind) {
   return {kind.starts_with("REPAIR"), kind == "MOVE",
-          WordAsNumber<uint64_t>(kind.substr(kind.find(':') + 1)).value_or(0)};
+          ParseNumber<uint64_t>(kind.substr(kind.find(':') + 1)).value_or(0)};
+}
+
+NodeCommands::Value DiscardedValue(std::string reply) {
+  return {{}, [text = std::move(reply)](TimeUs) { return NodeReply{text}; }};
 }
 
 }  // namespace
@@ -52,7 +63,7 @@ std::string ShownWord(std::string_view word) {
   return shown;
 }
 
-// Other releases match the words up to the name, which are those of Redis.
+// Clients match the words up to the name, which are those of Redis.
 std::string UnknownCommand(std::string_view name) {
   return fmt::format("-ERR unknown command '{}', or wrong arguments for it\r\n", ShownWord(name));
 }
@@ -75,58 +86,72 @@ NodeReply NodeCommands::Answer(std::string_view name, const Words& words, TimeUs
   return reply.has_value() ? *std::move(reply) : NodeReply{UnknownCommand(name)};
 }
 
-// nullopt: it is none of these commands, or its arguments are wrong.
 std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const Words& words) {
-  if (words.size() < 2) return std::nullopt;
+  NodeArguments arguments(words);
+  if (arguments.count() == 0) return std::nullopt;
+  if (name == "KV.FIND") return Find(words);
+  if (name == "KV.GET") return Get(words);
+  if (name == "KV.DROP") return Drop(words);
+  if (name == "KV.HAS" && arguments.count() == 1) return AnswerForKeys(name, words);
+  if (RecordService::Knows(name) && arguments.count() == 1) {
+    return NodeReply{.record = begin_record_(std::string(name), words.back()),
+                     .bytes = kRecordReplyBytes};
+  }
   if (name == "KV.HELLO") {
-    return NodeReply{words[1] == kNodeProtocolVersion
+    return NodeReply{arguments.Take() == kNodeProtocolVersion
                          ? kRespOk
                          : "-VERSION the node is of another release of Kvasir\r\n"};
   }
-  if (RecordService::Knows(name) && words.size() == 2) {
-    return NodeReply{.record = begin_record_(std::string(name), words[1]),
-                     .bytes = kRecordReplyBytes};
-  }
-  if (name == "KV.FIND") return Find(words);
-  if (name == "KV.HAS" && words.size() == 2) return AnswerForKeys(name, words);
-  if (name == "KV.GET" && (words.size() == 4 || words.size() == 5)) {
-    const std::optional<NodeKey> key = NodeKey::Parse(words[1]);
-    const size_t bytes = WordAsNumber(words[2]).value_or(0);
-    const std::optional<uint32_t> ms = WordAsNumber(words[3]);
-    if (!key.has_value() || bytes == 0 || bytes > kMaxNodeBlockBytes || !ms.has_value()) {
-      return std::nullopt;
-    }
-    // The file of a later value may have another size, and would then be deleted as damaged.
-    const bool is_old = words.size() == 5 && ParseRecordTime(words[4]) <= blocks_.ErasedAt(*key);
-    if (is_old && blocks_.table().SizeOf(key->name) != bytes) return NodeReply{kRespNil};
-    return NodeReply{.block = blocks_.Get(*key, bytes, now_), .send_by = now_ + TimeUs{*ms} * 1000};
-  }
-  if (name == "KV.DROP") {
-    const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
-    if (!root.has_value()) return std::nullopt;
-    const auto age_us = words.size() > 2 ? ParseRecordTime(words[2]) : std::nullopt;
-    if (words.back() == "SLICE" && blocks_.ClearSlice(*root, age_us.value_or(0)))
-      return NodeReply{kRespNil};
-    return NodeReply{blocks_.Clear(*root, age_us) ? kRespOk : kRespDiskFails};
-  }
-  if (name == "KV.OWN" && words.size() == 3) {
-    const auto owner = BlockHashFromHex(words[1]), root = BlockHashFromHex(words[2]);
+  if (name == "KV.OWN" && arguments.count() == 2) {
+    const std::optional<BlockHash> owner = BlockHashFromHex(arguments.Take());
+    const std::optional<BlockHash> root = BlockHashFromHex(arguments.Take());
     if (!owner.has_value() || !root.has_value()) return std::nullopt;
     blocks_.Own(*owner, *root);
     return NodeReply{kRespOk};
   }
-  if (name == "KV.OWNERLESS") return SearchOwnerless(WordAsNumber<uint64_t>(words[1]).value_or(0));
-  if (name != "KV.MISSED" || !WordAsNumber(words[1]).has_value()) return std::nullopt;
-  blocks_.totals().missed_copies += WordAsNumber(words[1]).value_or(0);
+  if (name == "KV.OWNERLESS")
+    return SearchOwnerless(ParseNumber<uint64_t>(arguments.Take()).value_or(0));
+  if (name != "KV.MISSED") return std::nullopt;
+  const std::optional<uint32_t> missed_count = ParseNumber<uint32_t>(arguments.Take());
+  if (!missed_count.has_value()) return std::nullopt;
+  blocks_.totals().missed_copies += *missed_count;
   return NodeReply{kRespOk};
 }
 
-NodeReply NodeCommands::Find(const Words& words) {
-  const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
-  std::optional<std::vector<BlockHash>> names = NamesIn(words);
-  if (!root.has_value() || !names.has_value()) return {UnknownCommand("KV.FIND")};
+std::optional<NodeReply> NodeCommands::Find(const Words& words) {
+  NodeArguments arguments(words);
+  const std::optional<BlockHash> root = BlockHashFromHex(arguments.Take());
+  std::optional<std::vector<BlockHash>> names = TakeNames(arguments);
+  if (!root.has_value() || !names.has_value()) return std::nullopt;
   const size_t bytes = names->size() * sizeof(BlockHash);
-  return {.finding = blocks_.Find(*root, *std::move(names), now_), .bytes = bytes};
+  return NodeReply{.finding = blocks_.Find(*root, *std::move(names), now_), .bytes = bytes};
+}
+
+std::optional<NodeReply> NodeCommands::Get(const Words& words) {
+  NodeArguments arguments(words);
+  const std::optional<NodeKey> key = NodeKey::Parse(arguments.Take());
+  const size_t bytes = ParseNumber<uint32_t>(arguments.Take()).value_or(0);
+  const std::optional<uint32_t> wait_ms = ParseNumber<uint32_t>(arguments.Take());
+  const std::string_view stamp = arguments.Take();  // Only a gateway sends one.
+  if (!key.has_value() || bytes == 0 || bytes > kMaxNodeBlockBytes || !wait_ms.has_value() ||
+      arguments.count() > 0) {
+    return std::nullopt;
+  }
+  // The file of a later value may have another size, and would then be deleted as damaged.
+  const bool is_replaced = !stamp.empty() && ParseRecordTime(stamp) <= blocks_.ErasedAt(*key);
+  if (is_replaced && blocks_.table().SizeOf(key->name) != bytes) return NodeReply{kRespNil};
+  return NodeReply{.block = blocks_.Get(*key, bytes, now_),
+                   .send_by = now_ + TimeUs{*wait_ms} * 1000};
+}
+
+std::optional<NodeReply> NodeCommands::Drop(const Words& words) {
+  NodeArguments arguments(words);
+  const std::optional<BlockHash> root = BlockHashFromHex(arguments.Take());
+  const std::optional<TimeUs> age_us = ParseRecordTime(arguments.Take());
+  const bool may_slice = arguments.Take() == "SLICE";
+  if (!root.has_value() || !age_us.has_value()) return std::nullopt;
+  if (may_slice && blocks_.ClearSlice(*root, *age_us)) return NodeReply{kRespNil};
+  return NodeReply{blocks_.Clear(*root, *age_us) ? kRespOk : kRespDiskFails};
 }
 
 NodeReply NodeCommands::SearchOwnerless(uint64_t number) {
@@ -135,7 +160,7 @@ NodeReply NodeCommands::SearchOwnerless(uint64_t number) {
     if (searches_.size() == kMaxSearchesOfClient) searches_.erase(searches_.begin());
     searches_[number] = SearchOwnerlessKv(blocks_);
   }
-  const TimeUs until = number == 0 ? kNever : now_ + kAwaitSearchUs;
+  const TimeUs until = now_ + kAwaitSearchUs;
   return {.deferred = [this, number, until](TimeUs now) -> std::optional<NodeReply> {
     const OwnerlessSearch::Result result = searches_.at(number)->result.load();
     if (result == OwnerlessSearch::Result::kRunning)
@@ -146,28 +171,30 @@ NodeReply NodeCommands::SearchOwnerless(uint64_t number) {
 }
 
 std::optional<NodeReply> NodeCommands::AnswerNode(std::string_view name, const Words& words) {
-  if (name == "KV.BURY" && words.size() == 2) {
-    const std::optional<Tombstone> tombstone = Tombstone::Parse(words[1]);
+  NodeArguments arguments(words);
+  if (name == "KV.BURY" && arguments.count() == 1) {
+    const std::optional<Tombstone> tombstone = Tombstone::Parse(arguments.Take());
     if (!tombstone.has_value()) return std::nullopt;
     return NodeReply{blocks_.Bury(*tombstone) ? kRespOk : kRespDiskFails};
   }
-  if (name == "KV.CLEARED" && words.size() == 3) {
-    const std::optional<BlockHash> root = BlockHashFromHex(words[1]);
-    const std::optional<TimeUs> age_us = ParseRecordTime(words[2]);
+  if (name == "KV.CLEARED" && arguments.count() == 2) {
+    const std::optional<BlockHash> root = BlockHashFromHex(arguments.Take());
+    const std::optional<TimeUs> age_us = ParseRecordTime(arguments.Take());
     if (!root.has_value() || !age_us.has_value()) return std::nullopt;
     blocks_.RepeatClear(*root, *age_us);
     return NodeReply{kRespOk};
   }
-  if (name == "KV.TOMBSTONES" && words.size() == 3) {
+  if (name == "KV.TOMBSTONES" && arguments.count() == 2) {
     const std::string start = std::to_string(blocks_.started_at());
-    uint64_t cursor = words[1] == start ? WordAsNumber<uint64_t>(words[2]).value_or(0) : 0;
+    const bool is_same_start = arguments.Take() == start;
+    uint64_t cursor = is_same_start ? ParseNumber<uint64_t>(arguments.Take()).value_or(0) : 0;
     Words texts = blocks_.tombstones().After(&cursor);
     texts.insert(texts.begin(), {start, std::to_string(cursor)});
     return NodeReply{EncodeRespCommand(texts)};
   }
-  if (name != "KV.STOCK" || words.size() < 2) return std::nullopt;
-  const std::optional<uint64_t> epoch = WordAsNumber<uint64_t>(words[1]);
-  const std::optional<std::vector<BlockHash>> names = NamesIn(words);
+  if (name != "KV.STOCK") return std::nullopt;
+  const std::optional<uint64_t> epoch = ParseNumber<uint64_t>(arguments.Take());
+  const std::optional<std::vector<BlockHash>> names = TakeNames(arguments);
   if (!epoch.has_value() || !names.has_value()) return std::nullopt;
   const std::optional<NodeBlocks::Stock> stock = blocks_.StockOf(*epoch, *names, now_);
   if (!stock.has_value())
@@ -180,7 +207,7 @@ std::optional<NodeReply> NodeCommands::AnswerPerson(std::string_view name, const
   const size_t count = words.size();
   if (name == "PING" && count == 1) return NodeReply{"+PONG\r\n"};
   if ((name == "PING" || name == "ECHO") && count == 2)
-    return NodeReply{EncodeRespString(words[1])};
+    return NodeReply{EncodeRespString(words.back())};
   if (name == "QUIT" || name == "CLIENT" || (name == "SELECT" && words.back() == "0")) {
     return NodeReply{kRespOk};
   }
@@ -231,41 +258,42 @@ NodeReply NodeCommands::ConfirmPut(TimeUs now) {
   }};
 }
 
-// A block is received straight into the node's memory. Unknown values are thrown away.
+// Unknown values are thrown away.
 NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCommand& command) {
-  const Words& words = command.words;
-  const bool is_own = name == "KV.SET" && words.size() == 4, is_put = name == "KV.PUT";
-  const bool is_set = is_own || ((is_put || name == "SET") && words.size() == 2);
-  const std::optional<NodeKey> key = is_set ? NodeKey::Parse(words[1]) : std::nullopt;
-  Value arriving;
-  if (key.has_value()) {
-    const auto transfer = blocks_.BeginSet(*key, command.value_bytes, /*replaces=*/!is_own);
-    if (transfer->buffer.has_value()) {
-      arriving.place = transfer->buffer->bytes().first(command.value_bytes);
-    }
-    const TimeUs age = is_own ? TimeUs{WordAsNumber(words[2]).value_or(0)} * 1000 : 0;
-    arriving.finish = [=, this, origin = OriginOf(is_own ? words[3] : "")](TimeUs now) {
-      const NodeBlocks::Stored stored = blocks_.EndSet(*transfer, now - age, origin);
-      if (stored == NodeBlocks::Stored::kDamaged) {
-        // Nodes of 0.4.0 to 0.7.0 match "ERR the value", and then delete their damaged copy.
-        return NodeReply{"-ERR the value is not the sealed block of that name\r\n"};
-      }
-      if (stored == NodeBlocks::Stored::kDiskFails) return NodeReply{kRespDiskFails};
-      if (stored == NodeBlocks::Stored::kNo) return NodeReply{kRespNil};
-      return is_put ? ConfirmPut(now) : NodeReply{kRespOk};
-    };
-  } else if (RecordService::Knows(name) && words.size() == 1 &&
-             command.value_bytes <= kMaxRecordBytes) {
+  const size_t count = NodeArguments(command.words).count();
+  if ((name == "KV.SET" && count == 3) || ((name == "KV.PUT" || name == "SET") && count == 1))
+    return BeginBlock(name, command);
+  if (RecordService::Knows(name) && count == 0 && command.value_bytes <= kMaxRecordBytes) {
     const auto value = std::make_shared<std::string>(command.value_bytes, '\0');
-    arriving.place = std::as_writable_bytes(std::span(*value));
-    arriving.finish = [this, value, verb = std::string(name), bytes = value->size()](TimeUs) {
-      return NodeReply{.record = begin_record_(verb, std::move(*value)), .bytes = bytes};
-    };
-  } else {
-    // With PING and a value, a client tries the path of its blocks.
-    const std::string other = name == "PING" ? "+PONG\r\n" : UnknownCommand(name);
-    arriving.finish = [text = is_set ? kWrongKey : other](TimeUs) { return NodeReply{text}; };
+    return {std::as_writable_bytes(std::span(*value)),
+            [this, value, verb = std::string(name), bytes = value->size()](TimeUs) {
+              return NodeReply{.record = begin_record_(verb, std::move(*value)), .bytes = bytes};
+            }};
   }
+  // With PING and a value, a client tries the path of its blocks.
+  return DiscardedValue(name == "PING" ? "+PONG\r\n" : UnknownCommand(name));
+}
+
+// The block is received straight into the node's memory.
+NodeCommands::Value NodeCommands::BeginBlock(std::string_view name, const RespCommand& command) {
+  NodeArguments arguments(command.words);
+  const std::optional<NodeKey> key = NodeKey::Parse(arguments.Take());
+  // Only KV.SET has these two.
+  const TimeUs age_us = TimeUs{ParseNumber<uint32_t>(arguments.Take()).value_or(0)} * 1000;
+  const NodeBlocks::Origin origin = OriginOf(arguments.Take());
+  if (!key.has_value()) return DiscardedValue(kWrongKey);
+  const auto transfer = blocks_.BeginSet(*key, command.value_bytes, /*replaces=*/name != "KV.SET");
+  Value arriving;
+  if (transfer->buffer.has_value())
+    arriving.place = transfer->buffer->bytes().first(command.value_bytes);
+  arriving.finish = [this, transfer, age_us, origin, is_put = name == "KV.PUT"](TimeUs now) {
+    const NodeBlocks::Stored stored = blocks_.EndSet(*transfer, now - age_us, origin);
+    if (stored == NodeBlocks::Stored::kDamaged)
+      return NodeReply{"-ERR the value is not the sealed block of that name\r\n"};
+    if (stored == NodeBlocks::Stored::kDiskFails) return NodeReply{kRespDiskFails};
+    if (stored == NodeBlocks::Stored::kNo) return NodeReply{kRespNil};
+    return is_put ? ConfirmPut(now) : NodeReply{kRespOk};
+  };
   return arriving;
 }
 

@@ -62,10 +62,15 @@ class NodeCommands {
   NodeReply ConfirmPut(TimeUs now);
 
  private:
+  // These give nullopt for a command that is not theirs, or whose arguments are wrong.
   std::optional<NodeReply> AnswerServer(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerNode(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerPerson(std::string_view name, const Words& words);
-  NodeReply Find(const Words& words);
+  std::optional<NodeReply> Find(const Words& words);
+  std::optional<NodeReply> Get(const Words& words);
+  std::optional<NodeReply> Drop(const Words& words);
+
+  Value BeginBlock(std::string_view name, const RespCommand& command);
   NodeReply SearchOwnerless(uint64_t number);
   NodeReply AnswerFromHeader(std::string_view name, const NodeKey& key);
   NodeReply AnswerForKeys(std::string_view name, const Words& words);

@@ -10,13 +10,12 @@
 //   KV.SET key age_ms kind block  OK; nil if there is no memory. `kind` is NEW, or REPAIR if another
 //                                 node had the block and this one lacked it; ":RUN" may follow
 //                                 (BlockLabel::run). With MOVE, a node sends it with its label.
-//   KV.DROP root [age_us [SLICE]] Deletes all blocks of the root, and of the roots that it owns.
+//   KV.DROP root age_us [SLICE]   Deletes all blocks of the root, and of the roots that it owns.
 //                                 The client asked for that `age_us` ago. With SLICE, nil means
-//                                 that only some roots are gone; send it again. 0.7.0 ignores SLICE.
+//                                 that only some roots are gone; send it again.
 //   KV.OWN owner root             Notes an owner of a root (store/root_owners.h).
 //   KV.OWNERLESS number           1 if an ownerless root has blocks, else 0. Values do not count.
-//                                 Nil: the search goes on; ask again with the same number. With the
-//                                 number 0, the reply waits for the result.
+//                                 Nil: the search goes on; ask again with the same number.
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
 //   REC.MERGE record              RecordTable::Merge; the reply is its number (docs/dev/RECORDS.md).
@@ -40,7 +39,7 @@
 //   REC.ROOM name                 RecordTable::RoomFor.
 //   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, tombstones...]; see RecordService::Standing.
 //
-// Gateways add KV.HAS and KV.PUT (docs/dev/WIRE.md).
+// Gateways add KV.HAS, KV.PUT and a stamp for KV.GET (docs/dev/WIRE.md).
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,
 // EXISTS, TOUCH, TYPE, STRLEN, GET, SET, UNLINK and DEL. Replies come in the order of the commands.
 // Thread: any.
@@ -85,11 +84,6 @@ struct NodeKey {
     return NodeKey{*root, *name};
   }
 };
-
-// Whether `error` is the reply of an earlier release to a command that it lacks.
-inline bool IsUnknownToOldNode(std::string_view error) {
-  return error.starts_with("ERR unknown command");
-}
 
 // Compares in a time that tells nothing about the right password.
 bool IsSamePassword(std::string_view given, std::string_view right);

@@ -338,15 +338,13 @@ TEST_F(NodeStoreTest, ASearchOfTheDiskHoldsUpNoCommand) {
   std::ofstream(root + "/" + ToHex(NumberedName(2))) << std::string(4096, '\0');
   StartNode(/*with_disk=*/true);
   std::promise<void> disk_goes_on = HoldSearches(*server_);
-  const RawClient old_server(server_->port()), client(server_->port());
-  old_server.Send(EncodeRespCommand({"KV.OWNERLESS", "0"}));
+  const RawClient client(server_->port());
   std::string reply = client.Ask({"KV.OWNERLESS", "7"});
   EXPECT_EQ(reply, "$-1\r\n");
   EXPECT_EQ(client.Ask({"PING"}), "+PONG\r\n");
   disk_goes_on.set_value();
   while (reply == "$-1\r\n") reply = client.Ask({"KV.OWNERLESS", "7"});
   EXPECT_EQ(reply, ":1\r\n");
-  EXPECT_EQ(old_server.Read("\r\n"), ":1\r\n");
 }
 
 TEST_F(NodeStoreTest, CountsRepairs) {
@@ -469,7 +467,7 @@ TEST_F(NodeStoreTest, NothingIsDoneBeforeTheLogin) {
                                              {"INFO"},
                                              {"GET", key},
                                              {"UNLINK", key},
-                                             {"KV.DROP", ToHex(kRoot)},
+                                             {"KV.DROP", ToHex(kRoot), "0"},
                                              {"KV.RDMA", "x"}}) {
     const RawClient client(port_);
     EXPECT_THAT(client.Ask(words), HasSubstr("-NOAUTH"));

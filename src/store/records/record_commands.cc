@@ -12,9 +12,6 @@
 namespace kvasir {
 namespace {
 
-// What a node of 0.4.0 replies to a record with a checksum.
-constexpr std::string_view kOldNodeLacksChecksums = "ERR the value is not a record of version 1";
-
 std::string RedisRecordKey(std::string_view name, std::string_view kind) {
   return fmt::format("kvasir:{{{}}}:{}", name, kind);
 }
@@ -35,7 +32,7 @@ std::string SecondsLeft(const Record& record, TimeUs now) {
   return std::to_string(std::max<TimeUs>(0, record.expires_at - now) / 1'000'000 + 1);
 }
 
-// Redis gets version 1, because servers of 0.4.0 read it directly. `condition` is NX or XX.
+// Redis gets version 1, because servers check the seal itself. `condition` is NX or XX.
 void AddRedisText(RespPeer& peer, const Record& text, const char* condition, TimeUs now,
                   std::vector<RespPeer::Call>* calls) {
   const std::string seconds = SecondsLeft(text, now);
@@ -99,10 +96,6 @@ RespPeer::Call FindRecordCall(RespPeer& peer, const std::string& name, bool is_t
   return {&peer, {"GET", RedisRecordKey(name, is_tombstone ? "tombstone" : "text")}};
 }
 
-bool IsFromOldNode(const RespPeer::Call& call) {
-  return call.failed() && call.reply.text.starts_with("ERR unknown command 'REC.");
-}
-
 // It asks with INFO, because hosted services forbid CONFIG.
 Status CheckKeepsTexts(RespPeer& peer) {
   if (peer.is_node()) return OkStatus();
@@ -140,11 +133,6 @@ StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now,
   RespPeer::Call call = {
       &peer, {"REC.MERGE"}, std::make_shared<std::string>(record.EncodeWithChecksum())};
   RespPeer::Run({&call, 1});
-  if (call.reply.text == kOldNodeLacksChecksums) {
-    call.value = std::make_shared<std::string>(record.Encode());
-    RespPeer::Run({&call, 1});
-  }
-  if (IsFromOldNode(call)) return Unimplemented("the storage node is too old for them; upgrade it");
   if (call.reply.text.starts_with("LEAVING"))
     return MakeStatus(StatusCode::kAborted, call.reply.text);
   if (call.reply.text.starts_with("ERR"))
@@ -156,12 +144,9 @@ StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now,
 Status RenewRecordsAt(RespPeer& peer, const std::vector<std::string>& names, TimeUs expires_at,
                       TimeUs now) {
   if (!peer.is_node()) return RenewInRedis(peer, names, expires_at, now);
-  RespPeer::Call call = {
-      &peer,
-      {"REC.RENEW"},
-      std::make_shared<std::string>(fmt::format("{} {}", expires_at, fmt::join(names, "")))};
-  RespPeer::Run({&call, 1});
-  return call.failed() && !IsFromOldNode(call) ? Internal("{}", call.reply.text) : OkStatus();
+  const auto argument =
+      std::make_shared<std::string>(fmt::format("{} {}", expires_at, fmt::join(names, "")));
+  return RunRecordCalls({{&peer, {"REC.RENEW"}, argument}});
 }
 
 bool RemoteSweep::Step(RespPeer& peer, const Record& tombstone, TimeUs now) {
@@ -181,7 +166,7 @@ StatusOr<bool> RemoteSweep::StepAtNode(RespPeer& peer, const Record& tombstone, 
   }
   RespPeer::Call call = {&peer, {"REC.SWEEP", tombstone.name}};
   RespPeer::Run({&call, 1});
-  if (call.failed() && !IsFromOldNode(call)) return Internal("{}", call.reply.text);
+  if (call.failed()) return Internal("{}", call.reply.text);
   return call.reply.number == 1;
 }
 

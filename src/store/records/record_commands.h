@@ -13,19 +13,17 @@ namespace kvasir {
 
 // The reply is the encoded record, or nothing.
 RespPeer::Call FindRecordCall(RespPeer& peer, const std::string& name, bool is_tombstone);
-// Whether a storage node has replied that is too old for the command. Before 0.4.0, it has no records.
-bool IsFromOldNode(const RespPeer::Call& call);
 
 // kFailedPrecondition: Redis does not confirm that it neither evicts keys nor forgets them at a
 // restart. Other errors: it has not answered. Nodes are not asked, because they keep texts on disk.
 Status CheckKeepsTexts(RespPeer& peer);
 
 // As RecordTable::Merge, but Redis also takes a text that is covered, and overwrites one only with
-// `replaces`. kUnimplemented: an old node. kAborted: a draining one. kFailedPrecondition: the node
-// refuses the record, for example because it is full. REQUIRES: Redis gets a text.
+// `replaces`. kAborted: the node is draining. kFailedPrecondition: the node refuses the record, for
+// example because it is full. REQUIRES: Redis gets a text.
 StatusOr<TimeUs> MergeRecordAt(RespPeer& peer, const Record& record, TimeUs now,
                                bool replaces = false);
-// As RecordTable::Renew. A node of 0.4.0 does nothing.
+// As RecordTable::Renew.
 Status RenewRecordsAt(RespPeer& peer, const std::vector<std::string>& names, TimeUs expires_at,
                       TimeUs now);
 

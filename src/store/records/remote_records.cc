@@ -82,7 +82,7 @@ RemoteRecords::Found RemoteRecords::Find(const RecordQuery& query, TimeUs now) {
     for (size_t i = 0; call != calls.end() && call->peer == member.peer.get(); ++i, ++call) {
       if (call->failed()) {
         takes_texts &= i == names.size();
-        if (!IsFromOldNode(*call)) errors[address] = call->reply.text;
+        errors[address] = call->reply.text;
       } else if (i == names.size()) {
         // A former member's address may belong to another cluster by now.
         if (member.is_in_force())
@@ -218,9 +218,7 @@ bool RemoteRecords::Deliver(const Record& tombstone, TimeUs now, Delivery* deliv
     const RemoteSweep& sweep = delivery->sweeps[address];
     const Status& status = sweep.status();
     merged.survivor = std::max(merged.survivor, sweep.survivor());
-    if (status.ok() || absl::IsUnimplemented(status) ||
-        (absl::IsAborted(status) && !member.is_in_force()))
-      continue;
+    if (status.ok() || (absl::IsAborted(status) && !member.is_in_force())) continue;
     merged.complete &= !member.IsMissed(now);
     if (member.is_in_force()) merged.failures.push_back({address, std::string(MessageOf(status))});
   }

@@ -134,10 +134,6 @@ class BlockPass {
     std::vector<size_t> asked;
     for (size_t node = 0; node < stocks.size(); ++node) {
       if (pass_.nodes[node].peer == nullptr) continue;
-      if (pass_.nodes[node].is_old) {
-        stocks[node] = AskOld(node, batch);
-        continue;
-      }
       calls.push_back(
           {pass_.nodes[node].peer, {"KV.STOCK", std::to_string(pass_.map.epoch), names}});
       asked.push_back(node);
@@ -160,27 +156,8 @@ class BlockPass {
     return stocks;
   }
 
-  // An old node counts as crowded. So it gets only the copies for which no other node has room.
-  std::optional<NodeBlocks::Stock> AskOld(size_t node, const std::vector<Block>& batch) {
-    std::vector<RespPeer::Call> calls;
-    calls.reserve(batch.size());
-    for (const Block& block : batch)
-      calls.push_back({pass_.nodes[node].peer, {"EXISTS", block.key.Text()}});
-    RespPeer::Run(calls);
-    NodeBlocks::Stock stock = {"", 0, kNever};
-    for (const RespPeer::Call& call : calls) {
-      if (call.failed()) {
-        pass_.Fail(node, call.reply.text);
-        return std::nullopt;
-      }
-      stock.held.push_back(call.reply.number == 1 ? 'o' : '0');
-    }
-    return stock;
-  }
-
   static CopyState StateOf(const Block& block, char held, const NodeBlocks::Stock& stock) {
     if (held == '1') return CopyState::kHeld;
-    if (held == 'o') return CopyState::kHeldByOld;
     if (held == 'w') return CopyState::kWriting;
     if (std::cmp_greater_equal(stock.free_bytes, block.bytes)) return CopyState::kRoom;
     return block.age_us + kClearlyOlderUs < stock.victim_age_us ? CopyState::kCrowded
@@ -195,10 +172,8 @@ class BlockPass {
     CopyFacts facts = pass_.FactsOf(place, /*stays=*/block.label.run == 0);
     if (block.label.copies != 0) facts.copies = static_cast<uint32_t>(block.label.copies);
     for (size_t node = 0; node < stocks.size(); ++node) {
-      const bool takes_it = pass_.nodes[node].takes_values || !block.label.is_value();
       if (const auto& stock = stocks[node])
-        facts.states[node] =
-            takes_it ? StateOf(block, stock->held[index], *stock) : CopyState::kFull;
+        facts.states[node] = StateOf(block, stock->held[index], *stock);
     }
     return PlanCopies(facts);
   }
@@ -286,7 +261,6 @@ class BlockPass {
       if (calls[i].block == nullptr) continue;
       if (reply.type == RespReply::Type::kText) {
         pass_.sent_bytes += sent[i].block->bytes;
-        if (pass_.nodes[sent[i].node].is_old) RecallIfErased(*sent[i].block, *calls[i].peer);
       } else if (calls[i].failed() &&
                  !IsSoundBlock(sent[i].block->key.name, calls[i].block->bytes())) {
         Erase(*sent[i].block);  // No node would ever take it.
@@ -294,13 +268,6 @@ class BlockPass {
         pass_.Fail(sent[i].node, reply.text);
       }
     }
-  }
-
-  // An old node has no tombstones, so it takes a block that a clear has overtaken.
-  void RecallIfErased(const Block& block, RespPeer& peer) {
-    TimeUs erased_at = 0;
-    pass_.server.WithBlocks([&](NodeBlocks& blocks) { erased_at = ErasedAt(blocks, block); });
-    if (block.label.written_at <= erased_at) peer.Ask({"UNLINK", block.key.Text()}).IgnoreError();
   }
 
   Pass& pass_;

@@ -23,14 +23,12 @@ std::vector<uint32_t> KeepersOf(const CopyFacts& facts) {
 
 // A draining node comes first, because it has nothing else to do.
 uint32_t SenderOf(const CopyFacts& facts) {
-  const auto can_send = [&](uint32_t node) {
-    return IsHolder(facts.states[node]) && facts.states[node] != CopyState::kHeldByOld;
-  };
+  const auto holds = [&](uint32_t node) { return IsHolder(facts.states[node]); };
   for (auto node = static_cast<uint32_t>(facts.order.size()); node < facts.states.size(); ++node) {
-    if (can_send(node)) return node;
+    if (holds(node)) return node;
   }
   // The last one, since a node that has just got a copy is early in the order and has not listed it.
-  const auto last = std::find_if(facts.order.rbegin(), facts.order.rend(), can_send);
+  const auto last = std::find_if(facts.order.rbegin(), facts.order.rend(), holds);
   return last == facts.order.rend() ? facts.self : *last;
 }
 
@@ -42,7 +40,7 @@ CopyPlan PlanCopies(const CopyFacts& facts) {
   for (const uint32_t node : keepers) {
     const CopyState state = facts.states[node];
     if (state == CopyState::kRoom || state == CopyState::kCrowded) plan.targets.push_back(node);
-    plan.settled &= state == CopyState::kHeld || state == CopyState::kHeldByOld;
+    plan.settled &= state == CopyState::kHeld;
   }
   for (const uint32_t node : facts.order)
     plan.holder_count += IsHolder(facts.states[node]) ? 1U : 0U;

@@ -15,10 +15,9 @@ namespace kvasir {
 
 enum class CopyState : uint8_t {
   kHeld,
-  kHeldByOld,  // By a node of 0.3.0, which sends nothing.
-  kWriting,    // Held, but not on the node's disk yet.
-  kRoom,       // Not held, like the next two.
-  kCrowded,    // It would displace blocks that were used less recently.
+  kWriting,  // Held, but not on the node's disk yet.
+  kRoom,     // Not held, like the next two.
+  kCrowded,  // It would displace blocks that were used less recently.
   kFull,
   kUnknown,  // The node has not answered.
 };

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "store/records/node_notes.h"
-#include "store/records/record_commands.h"
 
 namespace kvasir {
 namespace {
@@ -116,15 +115,8 @@ bool Mover::FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch) {
   for (Status status; status.ok() && wait_(0);) {
     RespPeer::Call call = {peer.link.get(), {"REC.TOMBSTONES", peer.record_cursor}};
     RespPeer::Run({&call, 1});
-    // A node of 0.4.0 sends its tombstones in its passes instead.
-    if (IsFromOldNode(call)) {
-      peer.takes_values = false;
-      *current_epoch = map_.epoch;
-      return true;
-    }
     const std::vector<RespReply>& words = call.reply.elements;
     if (words.size() < kHeadWords) return false;
-    peer.takes_values = true;
     *current_epoch = static_cast<uint64_t>(ParseRecordTime(words[2].text).value_or(0));
     if (words.size() == kHeadWords)
       return std::cmp_greater_equal(ParseRecordTime(words[1].text).value_or(0), map_.epoch);
@@ -145,9 +137,8 @@ bool Mover::FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch) {
 bool Mover::FetchTombstonesOf(Peer& peer) {
   while (wait_(0)) {
     const StatusOr<RespReply> reply = peer.link->Ask({"KV.TOMBSTONES", peer.start, peer.cursor});
-    peer.is_old = IsUnknownToOldNode(MessageOf(reply.status()));
-    peer.problem = peer.is_old ? "" : MessageOf(reply.status());
-    if (!reply.ok() || reply->elements.size() < 2) return peer.is_old;
+    peer.problem = MessageOf(reply.status());
+    if (!reply.ok() || reply->elements.size() < 2) return false;
     peer.start = reply->elements[0].text;
     peer.cursor = reply->elements[1].text;
     const std::span<const RespReply> page = std::span(reply->elements).subspan(2);
@@ -185,7 +176,7 @@ void Mover::HandOverTombstones(Pass& pass) {
   do {
     server_.WithBlocks([&](NodeBlocks& blocks) { texts = blocks.tombstones().After(&cursor); });
     for (size_t node = 0; node < map_.nodes.size() && !texts.empty(); ++node) {
-      if (pass.nodes[node].peer == nullptr || pass.nodes[node].is_old) continue;
+      if (pass.nodes[node].peer == nullptr) continue;
       std::vector<RespPeer::Call> calls;
       calls.reserve(texts.size());
       for (const std::string& text : texts)
@@ -211,7 +202,7 @@ void Mover::PassIfDue() {
     pass.nodes.push_back({address});
     if (address == options_.address) continue;
     const Peer& peer = peers_.at(address);
-    pass.nodes.back() = {address, peer.link.get(), peer.is_old, peer.takes_values};
+    pass.nodes.back().peer = peer.link.get();
     if (!peer.problem.empty()) pass.Fail(pass.nodes.size() - 1, peer.problem);
   }
   bool goes_on = true;

@@ -60,8 +60,6 @@ class Mover {
     std::string start = "0";  // These two as in KV.TOMBSTONES.
     std::string cursor = "0";
     std::string record_cursor = "0";  // As in REC.TOMBSTONES.
-    bool is_old = false;
-    bool takes_values = false;
     std::string problem = {};
   };
 

@@ -41,8 +41,6 @@ struct Pass {
   struct Node {
     std::string address;
     RespPeer* peer = nullptr;  // nullptr for this node, and for one that has failed.
-    bool is_old = false;       // It runs release 0.3.0.
-    bool takes_values = true;  // It is later than 0.4.0.
   };
 
   NodeStorage& server;

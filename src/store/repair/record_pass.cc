@@ -22,12 +22,9 @@ std::vector<CopyFacts> AskForRecords(Pass& pass, const std::vector<Record>& reco
     facts.push_back(pass.FactsOf(DigestOf(std::as_bytes(std::span(&records[i].expires_at, 1))),
                                  /*stays=*/true));
     for (size_t node = 0; node < pass.nodes.size(); ++node) {
-      if (pass.nodes[node].is_old) {
-        facts[i].states[node] = CopyState::kFull;
-      } else if (pass.nodes[node].peer != nullptr) {
-        calls.push_back({pass.nodes[node].peer, {"REC.HAS", records[i].Encode()}});
-        asked.emplace_back(i, node);
-      }
+      if (pass.nodes[node].peer == nullptr) continue;
+      calls.push_back({pass.nodes[node].peer, {"REC.HAS", records[i].Encode()}});
+      asked.emplace_back(i, node);
     }
   }
   RespPeer::Run(calls);
@@ -134,9 +131,7 @@ void LeaveNote(Pass& pass) {
     return;
   const Record note = RecordOfNote(pass.drains() ? NodeNote::kDrained : NodeNote::kReplicated,
                                    pass.nodes[pass.self].address, pass.map.epoch, UnixTimeUs());
-  for (uint32_t node = 0; node < pass.map.nodes.size(); ++node) {
-    if (!pass.nodes[node].is_old) SendRecord(pass, node, note);
-  }
+  for (uint32_t node = 0; node < pass.map.nodes.size(); ++node) SendRecord(pass, node, note);
 }
 
 }  // namespace kvasir
