@@ -174,7 +174,7 @@ class PostgresTest(FleetTest):
         self.assertEqual((turn(typo)["store"], self.text_count(), self.quota()), (True, 11, 1 << 20))
         self.server("--responses", self.url + ",1M")
         self.assertEqual(self.sql("SELECT count(next_at) FROM kvasir_store"), "0")
-        self.sql("UPDATE kvasir_store SET max_bytes = 5000")  # As a server of 0.5.0 does.
+        self.sql("UPDATE kvasir_store SET max_bytes = 5000")
         self.assertEqual(self.sql("SELECT max_bytes, round(extract(epoch FROM next_at - now()) / 3600) FROM kvasir_store"), "1048576|1")
         self.sql("UPDATE kvasir_store SET next_at = next_at - interval '1 hour'")
         wait_until(lambda: self.quota() == 5000, "the new quota")
@@ -236,7 +236,7 @@ class PostgresTest(FleetTest):
         self.server("--responses", self.url).kill()
         with self.postgres.transaction(self.database, "SELECT FROM kvasir_responses"):
             before = self.sql("SELECT ctid FROM kvasir_store")
-            self.sql("SELECT kvasir_put(n::text, 's', 'o', 'a', 'm', n, 'P') FROM generate_series(1, 100) n")
+            self.sql("SELECT kvasir_add(n::text, 's', 'o', 'a', 'm', n, 'P', kvasir_now(), '{}') FROM generate_series(1, 100) n")
             self.assertEqual((self.sql("SELECT ctid FROM kvasir_store"), self.text_count()), (before, 100))
 
     def test_any_server_obeys_and_finishes_a_clear_that_another_has_begun(self):
@@ -246,9 +246,10 @@ class PostgresTest(FleetTest):
         self.sql("WITH old AS (DELETE FROM kvasir_responses WHERE used_at IN (SELECT max(used_at) FROM kvasir_responses GROUP BY scope) "
                  "RETURNING *) INSERT INTO kvasir_responses TABLE old")  # The real responses are now swept last.
         server.kill()
-        # A server of 0.5.0 takes the first step, and is gone.
-        self.assertEqual(self.sql("SELECT kvasir_erase(scope, scope, owner, account, '', 0, scope, 0) IS NULL "
-                                  "FROM (SELECT * FROM kvasir_responses ORDER BY stamp LIMIT 1) first"), "t")
+        # Another server takes the first step, and is gone.
+        self.assertEqual(self.sql("SELECT is_done "
+                                  "FROM (SELECT * FROM kvasir_responses ORDER BY stamp LIMIT 1) first, "
+                                  "kvasir_remove(scope, scope, owner, account, '', scope, kvasir_now())"), "f")
         with self.postgres.transaction(self.database, "SELECT FROM kvasir_store FOR UPDATE"):
             server = self.server("--responses", self.url)
             self.assertEqual((status(server, cleared), self.text_count()), (404, 1502))

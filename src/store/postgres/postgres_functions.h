@@ -246,25 +246,6 @@ BEGIN
   GET DIAGNOSTICS dropped = ROW_COUNT;
   RETURN dropped;
 END $$;
-
--- Only servers of 0.5.0 call the last three.
-CREATE OR REPLACE FUNCTION kvasir_put(_name text, _scope text, _owner text, _account text, _model text,
-    _used_at bigint, _sealed bytea) RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN kvasir_add(_name, _scope, _owner, _account, _model, _used_at, _sealed, kvasir_now(), '{}');
-END $$;
-
-CREATE OR REPLACE FUNCTION kvasir_erase(_name text, _scope text, _owner text, _account text, _model text,
-    _used_at bigint, cleared text, age_us bigint) RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (SELECT 0 FROM kvasir_remove(_name, _scope, _owner, _account, _model, cleared, kvasir_us(now()) - age_us)
-          WHERE is_done);
-END $$;
-
-CREATE OR REPLACE FUNCTION kvasir_expire() RETURNS bigint LANGUAGE plpgsql AS $$
-BEGIN
-  RETURN (SELECT expired FROM kvasir_tend());
-END $$;
 )sql";
 
 }  // namespace kvasir

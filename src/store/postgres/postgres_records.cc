@@ -132,7 +132,7 @@ StatusOr<TimeUs> PostgresRecords::WaitingStamp(const std::string& name) {
   return erasure == nullptr ? 0 : DatabaseStamp(erasure);
 }
 
-// The text is sealed with the stamp 0, as 0.5.0 expects.
+// Every text in the database is sealed with the stamp 0.
 Status PostgresRecords::Put(Record record, const std::string& text, TimeUs used_at,
                             RecordResult* result) {
   if (text.size() + RecordTable::kRowBytes > kMaxRecordBytes)

@@ -1,8 +1,8 @@
 // The tables in which PostgreSQL keeps stored responses, and the triggers that keep their sums.
 // See docs/dev/RECORDS.md.
 //
-// Servers of 0.5.0 use the same tables, and `pg_restore --clean` drops the objects in its dumps by
-// name. So no object of 0.5.0 is renamed, and no table or view is added.
+// A dump of 0.5.0 must still be restored, and `pg_restore --clean` drops its objects by name. So no
+// table, index or trigger of 0.5.0 is renamed, and no table or view is added.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 
