@@ -259,19 +259,16 @@ TEST_F(CatalogTest, RemovingOneSourceOfAnOldCopyDoesNotMakeItTheNewestOfAnother)
   EXPECT_EQ(WeightsOf(root_ + "a/final:Q8_0"), "2");
 }
 
-TEST_F(CatalogTest, LinksBackupsAndTheWritesOfOtherMachinesAreNotDead) {
+TEST_F(CatalogTest, LinksAndBackupsAreNotDeadButUnfinishedWritesAre) {
   const std::string first = Train("final", "1"), home = "models/quantized/final/";
   std::ofstream(first + ".old.gguf") << "mine";
   std::filesystem::create_symlink(root_ + "unmounted/file", root_ + home + "Q4_0-1.gguf");
-  for (const char* file : {"Q4_0-1.gguf.sources", "R8-2.gguf.0a.part", "R8-3.gguf.0a.part"})
-    Write(home + file, "x");
-  std::filesystem::last_write_time(root_ + home + "R8-3.gguf.0a.part",
-                                   std::chrono::file_clock::now() - std::chrono::hours(24));
+  for (const char* file : {"Q4_0-1.gguf.sources", "R8-3.gguf.0a.part"}) Write(home + file, "x");
   Train("final", "22");
   EXPECT_FALSE(std::filesystem::exists(first) || Exists(home + "R8-3.gguf.0a.part"));
   EXPECT_TRUE(std::filesystem::exists(first + ".old.gguf"));
   EXPECT_TRUE(std::filesystem::is_symlink(root_ + home + "Q4_0-1.gguf"));
-  EXPECT_TRUE(Exists(home + "Q4_0-1.gguf.sources") && Exists(home + "R8-2.gguf.0a.part"));
+  EXPECT_TRUE(Exists(home + "Q4_0-1.gguf.sources"));
 }
 
 TEST_F(CatalogTest, ANameWithATypeNeverRemovesAnotherRevision) {

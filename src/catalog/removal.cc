@@ -3,7 +3,6 @@
 #include <fnmatch.h>
 
 #include <algorithm>
-#include <chrono>
 #include <filesystem>
 #include <map>
 
@@ -46,7 +45,7 @@ void PruneRefs(const std::filesystem::path& path, const std::filesystem::path& s
 }
 
 bool IsHeldCopy(const std::string& path) {
-  const FileUse use = QuantizedCopy::MayBeUsedUnheld(path) ? FileUse::kUnknown : UseOfFile(path);
+  const FileUse use = UseOfFile(path);
   if (use == FileUse::kUnknown) {
     LogLine(
         fmt::format("a newer copy replaces {}, but this file system's locks cannot show that it is "
@@ -56,17 +55,10 @@ bool IsHeldCopy(const std::string& path) {
   return use != FileUse::kUnused;
 }
 
-// The lock of a folder does not exclude releases up to 0.7.0 on other machines.
-bool IsBeingWritten(const std::string& file) {
-  std::error_code error;
-  return file.ends_with(".part") && std::filesystem::last_write_time(file, error) >
-                                        std::chrono::file_clock::now() - std::chrono::hours(1);
-}
-
-// What a killed writer has left beside a copy that another has finished.
+// What a killed writer has left beside a copy that another has finished. REQUIRES: the folder's lock.
 void RemoveOldParts(const std::vector<std::string>& files) {
   for (const std::string& file : files) {
-    if (file.ends_with(".part") && !IsBeingWritten(file)) ::unlink(file.c_str());
+    if (file.ends_with(".part")) ::unlink(file.c_str());
   }
 }
 
@@ -123,7 +115,7 @@ void RemoveDeadFiles(const std::string& copy) {
   }
   for (auto& [path, files] : files_of_copy) {
     if (!IsMissingCopy(path)) RemoveOldParts(files);
-    if (!IsDeadCopy(path) || std::ranges::any_of(files, IsBeingWritten)) continue;
+    if (!IsDeadCopy(path)) continue;
     // The notes go last, so that the next call completes an interrupted one.
     const std::string repacked = RepackedPath(home.parent_path().parent_path(), path);
     files.insert(files.begin(), {repacked, DigestNotePath(repacked)});

@@ -43,9 +43,8 @@ constexpr std::string_view kFingerprintedFiles[] = {
 
 // The whole note of a copy without a source. An empty note may be that of an interrupted release 0.6.0.
 constexpr const char* kUnusedNote = "unused";
-// Follows the version in the checksum note of a new copy on a network file system. Release 0.7.0
-// takes that for a changed copy, and writes the note anew. So the mark proves that no process of
-// 0.7.0 has used the copy.
+// Follows the version in the checksum note of a new copy on a network file system. Without it,
+// release 0.12.0 never deletes the copy.
 constexpr const char* kAlwaysHeldMark = " held";
 
 std::string Fingerprint(std::string_view facts) {
@@ -435,11 +434,6 @@ bool QuantizedCopy::IsIntact(const std::string& copy) {
     return note[2] == VersionOfFile(copy) + mark || SealCopy(copy, note[0], mark);
   }
   return HasItsFirstTensors(copy) && (!HasWritableFolder(copy) || SealCopy(copy, ""));
-}
-
-bool QuantizedCopy::MayBeUsedUnheld(const std::string& copy) {
-  const std::vector<std::string> note = LinesOfNote(ChecksumPath(copy));
-  return !IsOnLocalDisk(copy) && (note.empty() || !note.back().ends_with(kAlwaysHeldMark));
 }
 
 void QuantizedCopy::Distrust(const std::string& copy) {

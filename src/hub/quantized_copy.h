@@ -71,8 +71,6 @@ class QuantizedCopy {
   // Excludes other writers from the folder of a label's copies. Null if that is missing, or busy
   // without `waits`, or after Ctrl-C.
   static std::unique_ptr<WriterLock> Lock(const std::string& home, bool waits);
-  // Whether a server of an earlier release, which holds no lock, may use it on another machine.
-  static bool MayBeUsedUnheld(const std::string& copy);
   // Takes a folder out of the note. REQUIRES: Lock.
   static Status Release(const std::string& copy, const std::string& folder);
   // Changes a folder's lines of the note. REQUIRES: Lock.

@@ -1,6 +1,6 @@
 // WriterLock: lets one process at a time produce a file, so that the others can use its result.
 //
-// It takes a file lock, which earlier releases respect too, and a FileLease, which also works where
+// It takes a file lock, and a FileLease, which also works where
 // locks are missing or stay on their machine. Thread: one at a time.
 #ifndef KVASIR_IO_WRITER_LOCK_H_
 #define KVASIR_IO_WRITER_LOCK_H_

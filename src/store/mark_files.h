@@ -7,8 +7,8 @@
 // the mark's time.
 //
 // A mark may be empty, so it needs no room. Otherwise it has lines of details, and its time as the
-// last line. Releases up to 0.7.0 only raise the modification time, which makes the details void.
-// Their marks name no endpoint, and apply to all.
+// last line. A later modification time makes the details void. The marks of releases up to 0.7.0
+// name no endpoint, and apply to all.
 // Thread: any for the const methods, and one at a time for each of the others.
 #ifndef KVASIR_STORE_MARK_FILES_H_
 #define KVASIR_STORE_MARK_FILES_H_

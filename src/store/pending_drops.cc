@@ -175,7 +175,7 @@ void PendingDrops::Refresh(const BlockHash& root) {
   if (const auto found = entries_.find(root); found != entries_.end()) {
     if (!is_marked && found->second.is_adopted && found->second.due_at.has_value()) Erase(root);
   } else if (is_marked) {
-    watched_.try_emplace(root, false);
+    watched_.insert(root);
   } else {
     watched_.erase(root);
   }
@@ -193,21 +193,18 @@ void PendingDrops::Tend(TimeUs now) {
         Remove(receipts_, root, time);
     }
     if (!roots.has_value()) return;
-    for (const auto& [root, was_seen] : watched_) roots->insert(root);
+    roots->insert(watched_.begin(), watched_.end());
     for (const auto& [root, entry] : entries_) roots->insert(root);
   }
   for (const BlockHash& root : *roots) Refresh(root);
 }
 
-// Releases up to 0.7.0 make no claims, so a new mark is first left to its process for one pause.
 void PendingDrops::AdoptUnclaimed(TimeUs now) {
   if (watched_.empty() || now < adopt_at_) return;
   adopt_at_ = now + kAdoptionPauseUs;
   if (IsClaimedByOthers()) return;
-  for (auto next = watched_.begin(); next != watched_.end();) {
-    const auto each = next++;  // Adopt erases it.
-    if (std::exchange(each->second, true)) Adopt(each->first);
-  }
+  // Adopt erases from `watched_`, so this goes through a copy.
+  for (const BlockHash& root : std::set(watched_)) Adopt(root);
 }
 
 void PendingDrops::SetSweepsInBatch(size_t count) {

@@ -138,8 +138,8 @@ class PendingDrops {
   std::map<BlockHash, Queue> queues_ KV_GUARDED_BY(mutex_);   // By client.
   BlockHash last_client_ KV_GUARDED_BY(mutex_);               // Its sweep has begun last.
   std::set<BlockHash> unmarked_ KV_GUARDED_BY(mutex_);  // Entries whose marks could not be written.
-  // Roots that have a mark but no entry. True for those that AdoptUnclaimed has seen before.
-  std::map<BlockHash, bool> watched_ KV_GUARDED_BY(mutex_);
+  // Roots that have a mark but no entry.
+  std::set<BlockHash> watched_ KV_GUARDED_BY(mutex_);
   // The receipts that go once no other process has orders.
   std::map<BlockHash, TimeUs> left_receipts_ KV_GUARDED_BY(mutex_);
   TimeUs adopt_at_ KV_GUARDED_BY(mutex_) = 0;

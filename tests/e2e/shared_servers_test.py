@@ -128,19 +128,10 @@ class LocksTest(ClusterCase):
         with Server(f"{self.model(1)}:Q8_0", "--threads", 1, env=self.env):
             self.retrain(2)
             self.assertEqual(len(self.files("*.gguf")), 2)
+        self.files("*.gguf")[0].with_suffix(".gguf.sources.0a.part").touch()
         self.retrain(3)
-        self.assertEqual(len(self.files("*.gguf")), 1)
-
-    def test_a_copy_on_nfs_stays_if_an_earlier_release_has_opened_it(self):
-        self.move_to("nfs", KVASIR_TEST_LOCKS="nfs", KVASIR_TEST_MOUNTS=self.mounted_as("nfs4", "rw,local_lock=none"))
-        self.retrain(1)
-        note, = self.files("*.checksum")
-        note.write_text(note.read_text().replace(" held", ""))  # As release 0.7.0 does.
-        part = note.with_suffix(".sources.0a.part")
-        part.touch()
-        os.utime(part, (0, 0))
-        self.assertIn("delete it when no server uses it", self.retrain(2))
-        self.assertEqual((len(self.files("*.gguf")), part.exists()), (2, False))
+        self.assertEqual((len(self.files("*.gguf")), self.files("*.part")), (1, []))
+        self.assertTrue(self.files("*.checksum")[0].read_text().endswith(" held\n"))  # Or 0.12.0 never deletes the copy.
 
     def test_a_resumed_quantizer_uses_its_successors_copy(self):
         self.move_to("none", KVASIR_TEST_LOCKS="none", KVASIR_TEST_SUSPEND="1")

@@ -46,7 +46,7 @@ END;
 PRAGMA user_version = 1;
 COMMIT)";
 
-// These leave the version and the columns as they are, so that 0.4.0 can still share the file.
+// A file of 0.4.0 lacks these, and gets them when it is opened.
 // `unfinished` has the tombstones whose texts are not all deleted, and the texts that are only shredded.
 constexpr std::string_view kAddedTables = R"(
 CREATE {0} TABLE IF NOT EXISTS checksums(id INTEGER PRIMARY KEY, checksum);
@@ -59,7 +59,7 @@ CREATE {0} TRIGGER IF NOT EXISTS recharge AFTER UPDATE OF bytes ON records BEGIN
   UPDATE shares SET bytes = bytes + new.bytes - old.bytes WHERE parent = ''
     OR (parent = 'all' AND name = old.account) OR (parent = old.account AND name = old.owner);
 END)";
-// See record_renewal.h. Earlier releases ignore these, but the triggers also follow their deletions.
+// See record_renewal.h.
 constexpr std::string_view kConversationTables = R"(
 SAVEPOINT adding;
 CREATE {0} TABLE IF NOT EXISTS conversations(id INTEGER PRIMARY KEY, renewed_until);
@@ -79,6 +79,9 @@ constexpr const char* kAddedIndexes = R"(
 CREATE INDEX IF NOT EXISTS tombstones ON records(is_tombstone) WHERE is_tombstone = 1;
 CREATE INDEX IF NOT EXISTS by_use ON records(owner, is_tombstone, expires_at);
 DROP INDEX IF EXISTS by_owner)";
+// Release 0.4.0 has charged its tombstones to the quota.
+constexpr const char* kRefundTombstones =
+    "UPDATE records SET bytes = 0 WHERE is_tombstone = 1 AND bytes > 0";
 
 // If SQLite cannot create a file, it tries to read it, which overwrites the errno.
 bool IsQuotaOfFilesFull(const std::string& directory) {
@@ -158,6 +161,7 @@ Status RecordDatabase::Open() {
     if (!execute(fmt::format(kAddedTables, "").c_str()).ok())
       KV_RETURN_IF_ERROR(execute(fmt::format(kAddedTables, "TEMP").c_str()));
     execute(kAddedIndexes).IgnoreError();
+    execute(kRefundTombstones).IgnoreError();
     const bool is_added = execute(fmt::format(kConversationTables, "").c_str()).ok();
     keeps_conversations_ = is_added && on_disk;
     if (is_added) return OkStatus();

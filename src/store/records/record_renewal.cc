@@ -7,9 +7,6 @@
 namespace kvasir {
 namespace {
 
-// Earlier releases may share the file, and read only a text's own expiry. It lags by at most this.
-constexpr TimeUs kMaxExpiryLagUs = TimeUs{7} * 86'400'000'000;
-
 using ConversationsOfTexts = std::map<int64_t, int64_t>;  // By id; 0 if a text has none.
 
 // Returns the conversation that most of `texts` have, after its other texts have left it. If those
@@ -42,12 +39,9 @@ StatusOr<int64_t> ConversationFor(RecordDatabase& database, const ConversationsO
 Status RenewConversation(RecordDatabase& database, const std::vector<std::string>& names,
                          TimeUs expires_at, TimeUs now) {
   ConversationsOfTexts texts;
-  std::vector<int64_t> lagging;
   const auto add = [&](const RecordDatabase::Row& row) {
     const TimeUs held = std::max(row.Number(1), row.Number(2));
-    if (held <= now || held >= expires_at) return;
-    texts[row.Number(0)] = row.Number(3);
-    if (row.Number(1) < expires_at - kMaxExpiryLagUs) lagging.push_back(row.Number(0));
+    if (held > now && held < expires_at) texts[row.Number(0)] = row.Number(3);
   };
   for (const std::string& name : names) {
     KV_RETURN_IF_ERROR(
@@ -65,9 +59,6 @@ Status RenewConversation(RecordDatabase& database, const std::vector<std::string
     KV_RETURN_IF_ERROR(database.Do("DELETE FROM turns WHERE id = ?", {id}));
     KV_RETURN_IF_ERROR(database.Do("INSERT INTO turns VALUES (?, ?)", {id, target}));
   }
-  for (const int64_t id : lagging)
-    KV_RETURN_IF_ERROR(
-        database.Do("UPDATE records SET expires_at = ? WHERE id = ?", {expires_at, id}));
   return database.Do("UPDATE conversations SET renewed_until = ? WHERE id = ?",
                      {expires_at, target});
 }

@@ -184,10 +184,6 @@ Status RecordTable::Displace(const Record& added, uint64_t* count) {
           changed, database_.Run("DELETE FROM records WHERE owner = ? AND is_tombstone = 0 AND "
                                  "expires_at = ? RETURNING 1",
                                  {owner, earliest}, [count](const RecordRow&) { ++*count; }));
-    } else {  // Release 0.4.0 has charged its tombstones to the quota.
-      KV_ASSIGN_OR_RETURN(changed, database_.Run("UPDATE records SET bytes = 0 WHERE owner = ? AND "
-                                                 "is_tombstone = 1 AND bytes > 0 RETURNING 1",
-                                                 {owner}));
     }
     if (changed == 0) {
       return ResourceExhausted(

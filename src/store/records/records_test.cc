@@ -9,6 +9,7 @@
 #include <set>
 
 #include "store/records/record_chain.h"
+#include "store/records/record_commands.h"
 #include "store/records/record_store.h"
 #include "store/root_owners.h"
 
@@ -72,6 +73,34 @@ TEST(Records, MergingInAnyOrderGivesTheSameTexts) {
       for (const Record& record : records) ASSERT_TRUE(table.Merge(record).ok());
       EXPECT_EQ(HeldTexts(table), (std::set{2, 7, 8, 9, 10, 11})) << seed;
     }
+  }
+}
+
+class NodeThatLacks final : public RespPeer {
+ public:
+  explicit NodeThatLacks(std::string command)
+      : RespPeer(*ParseStoreUrl("node://a:1"), {}), command_(std::move(command)) {}
+
+ private:
+  void Exchange(std::span<Call> calls) override {
+    for (Call& call : calls) {
+      if (call.words[0] == command_)
+        call.reply = {
+            RespReply::Type::kError, fmt::format("ERR unknown command '{}'", command_), 0, {}};
+    }
+  }
+
+  const std::string command_;
+};
+
+TEST(Records, ANodeThatLacksACommandHasNotConfirmedAClear) {
+  Record clear = TextRecord(1000, 0, 0, 1);
+  clear.sealed.clear();
+  for (const char* command : {"REC.MERGE", "REC.SWEEP"}) {
+    NodeThatLacks node(command);
+    RemoteSweep sweep;
+    EXPECT_FALSE(sweep.Step(node, clear, 1));
+    EXPECT_FALSE(sweep.status().ok()) << command;
   }
 }
 
@@ -253,14 +282,13 @@ TEST_F(RecordsOnDisk, BranchingConversationsExpireAndAreDisplacedAsInMemory) {
   }
 }
 
-TEST_F(RecordsOnDisk, AnEarlierReleaseFindsAnExpiryThatIsAtMostAWeekBehind) {
-  constexpr TimeUs kDay = 86'400'000'000;
-  RecordTable table({folder_});
-  ASSERT_TRUE(table.Merge(TextRecord(0, 0, 0, 30 * kDay)).ok());
-  for (TimeUs day = 1; day < 40; ++day) {
-    ASSERT_TRUE(table.Renew({Digits(0)}, (day + 30) * kDay, day * kDay).ok());
-    EXPECT_GE(Sql("SELECT expires_at FROM records"), (day + 23) * kDay);
-  }
+TEST_F(RecordsOnDisk, TheTombstonesOfAnEarlierReleaseLeaveTheQuotaToTexts) {
+  Record deletion = TextRecord(0, 0, 0, 0);
+  deletion.sealed.clear();
+  ASSERT_TRUE(RecordTable({folder_}).Merge(deletion).ok());
+  Sql("UPDATE records SET bytes = 1000");
+  RecordTable table({folder_, 1500});
+  EXPECT_EQ(table.Merge(TextRecord(1, 0, 0, 1)).status(), OkStatus());
 }
 
 TEST_F(RecordsOnDisk, AnEarlierReleasesFileOpensWhileNothingCanBeWritten) {
