@@ -123,7 +123,7 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
   return std::nullopt;
 }
 
-// Ollama refuses such a request, but earlier releases have answered it.
+// Ollama refuses such a request, but docs/api/OLLAMA.md promises an answer.
 void WarnOfMalformedKeepAlive(const ApiCall& call) {
   const std::string_view path = call.route.path;
   if (!path.starts_with("/api/")) return;
@@ -171,10 +171,8 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   NormalizeOllamaBody(route.path, exchange->mutable_body());
   ApiCall call = {service, route, std::move(exchange), service.model()};
   if (const std::optional<ApiError> error = Authenticate(&call)) return call.Fail(*error);
-  if (call.model == nullptr && !route.has(kWhileLoading)) {
-    // `kvasir launch` of 0.4.0 matches "is being loaded".
+  if (call.model == nullptr && !route.has(kWhileLoading))
     return call.Fail(NotAvailable("The model is being loaded"));
-  }
   if ((route.traits & (kNoKey | kWhileLoading | kEncoders)) == 0 && call.model->encoder != nullptr)
     return call.Fail(call.WrongModel());
   call.local_time = service.LocalTime();

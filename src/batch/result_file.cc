@@ -28,7 +28,7 @@ constexpr std::string_view kResultStart = R"({"id":"batch_req_)";
 
 std::string ResultIdOf(const BatchRow& row) { return fmt::format("batch_req_{:016x}", row.digest); }
 
-// The member "kvasir". Its tags are those of this reply, which an older server does not give.
+// The member "kvasir". Its tags are those of this reply, which another engine does not give.
 Json OriginOf(const BatchRow& row, const RowResult& result, const AnsweringModel& model) {
   Json origin = {{"model", model.name}, {"weights", model.weights}};
   if (!result.ok()) return origin;

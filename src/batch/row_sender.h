@@ -35,7 +35,7 @@ class RowSender {
 
   // The list for AnsweringModel. It fails unless the server is ready.
   StatusOr<Json> ListModels(std::string_view counted_model = "");
-  // The servers of the last ListModels' model. nullopt: it is no Kvasir, or a release before 0.9.0.
+  // The servers of the last ListModels' model. nullopt: it is no Kvasir.
   std::optional<uint64_t> server_count() const { return server_count_; }
   // Asks for RowResult::tags without computing anything. This loads a sleeping model.
   StatusOr<RowAttempt> Probe(std::string_view model, std::string_view lora);

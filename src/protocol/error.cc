@@ -69,7 +69,7 @@ ApiError TimedOut() {
 ApiError ContextLengthExceeded(uint32_t context_tokens, uint64_t prompt_tokens,
                                uint64_t completion_tokens, std::string_view where, bool at_least) {
   const char* bound = at_least ? "at least " : "";
-  // Routers of 0.6.0 and 0.7.0 match the first five words.
+  // Clients of OpenAI match "maximum context length".
   ApiError error = BadField(
       where,
       "This model's maximum context length is {} tokens. However, you requested {}{} tokens ({}{} "

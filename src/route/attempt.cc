@@ -31,20 +31,13 @@ bool Mentions(const HttpResponse& response, std::string_view word) {
   return response.body.find(word) != std::string::npos;
 }
 
-// Servers up to 0.7.0 send no kTooLongField, and Messages and Ollama's API have no codes.
-bool IsTooLongForOldServer(const ApiError& error) {
-  return error.code == "context_length_exceeded" ||
-         error.message.starts_with("prompt is too long:") ||
-         error.message.starts_with("This model's maximum context length");
-}
-
 // Whether a server with a larger context may accept a request that has got this 400.
 bool LacksContext(const HttpResponse& response, bool is_kvasir) {
   // Other engines share no code for it.
   if (!is_kvasir) return Mentions(response, "context") || Mentions(response, "length");
-  const ApiError error = ReadError(response.status, response.body);
-  if (response.headers.Find(kTooLongField) != nullptr || IsTooLongForOldServer(error)) return true;
+  if (response.headers.Find(kTooLongField) != nullptr) return true;
   // The context also bounds two fields.
+  const ApiError error = ReadError(response.status, response.body);
   return error.param == "min_tokens" || error.param.value_or("").starts_with("documents[");
 }
 

@@ -190,18 +190,14 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   if (order.is_repeated) request.headers.Add(kClearTimeField, std::to_string(order.given_at));
   Json body = {
       {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};
-  if (order.all_salts && !client.is_shared) {
-    // An engine without a tag may not tell a router's clients apart, and would clear them all.
-    if (client.field.empty() || !tag.empty()) {
-      body["all_salts"] = true;
-    } else if (fleet_.engine(engine).traits.is_kvasir) {
-      request.headers.Add(kAllSaltsField, "1");
-    }
-  }
+  // Another engine may not tell a router's clients apart, and would clear them all.
+  const bool spares_others =
+      client.field.empty() || !tag.empty() || fleet_.engine(engine).traits.is_kvasir;
+  if (order.all_salts && !client.is_shared && spares_others) body["all_salts"] = true;
   const char* const why_one_salt =
       client.is_shared
           ? "to clear all salts, the outer router's key needs role=router at the inner router"
-          : "it is too old to clear all salts";
+          : "it cannot clear all salts";
   if (!order.model.empty()) body["model"] = order.model;
   request.body = DumpJson(body);
   const bool deletes = !order.response_id.empty();

@@ -51,7 +51,7 @@ void ClientReply::Write(std::string_view data, int status, std::string_view book
 
 void ClientReply::WriteEmptyEvent(std::string_view model, const ReplyOrigin& origin) {
   const HttpRequest& request = exchange_.request();
-  // A server of release 0.3.0 chooses its own id.
+  // Other engines choose their own ids.
   const std::string_view id = reader_.id();
   const bool has_other_id = !id.empty() && !IsOllama(ProtocolOf(request.path)) &&
                             !id.ends_with(fmt::format("{:016x}", origin.random));

@@ -269,7 +269,7 @@ void RouteDoor::HandleModels(const Exchange& exchange) {
     exchange->reply_headers().Add(kGroupField, "1");
   if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
     const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
-    // Routers of 0.3.0 know only one profile for a server.
+    // From a profile at the top, `kvasir batch` learns that there is one model.
     const bool has_one =
         !entries.empty() && entries[0].contains("kvasir") && host_->Engines().size() == 1;
     return exchange->Reply(

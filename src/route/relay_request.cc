@@ -19,7 +19,7 @@ void WarnIfGroupIsIgnored(Fleet& fleet, uint32_t number) {
   engine.was_warned_of_groups = true;
   fleet.options().log(fmt::format(
       "warning: {} does not know groups of keys (cache= in the key file), so their members share "
-      "no KV there; that needs Kvasir 0.12.0 or later",
+      "no KV there",
       fleet.url(number)));
 }
 

@@ -32,13 +32,6 @@ Json EmptyRequestList() {
           {"recent", Json::array()}};
 }
 
-// Servers, which have a setup tag, tell clients apart. Routers up to 0.7.0 list the requests of all.
-bool IsListOfClient(const ListSource& source, const HttpResponse& response) {
-  return source.identity.Find(kClientField) == nullptr ||
-         response.headers.Find(kSetupField) != nullptr ||
-         response.headers.Find(kClientField) != nullptr;
-}
-
 // Each entry gets the name of its source as the member `label`.
 void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, const char* label,
                       const Json& own_list, const std::shared_ptr<HttpExchange>& exchange) {
@@ -49,8 +42,8 @@ void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, cons
   };
   for (const ListSource& source : sources) {
     const auto add = [=, name = source.name](const StatusOr<HttpResponse>& response) {
-      const bool has_list = response.ok() && response->status == 200 &&
-                            IsListOfClient(source, *response) && HasSaneShape(response->body);
+      const bool has_list =
+          response.ok() && response->status == 200 && HasSaneShape(response->body);
       Json list = has_list ? ReadJson(response->body) : Json();
       if (!list.contains("data")) list = {{"data", Json::array()}};
       if (list["not_reached"] != Json::array()) (*joined)["not_reached"].push_back(name);
@@ -76,6 +69,7 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
                            const std::shared_ptr<HttpExchange>& exchange) {
   const std::string_view key = ShownKey(exchange->request());
   const RouterClient outer = RouterClientOf(exchange->request());
+  // Without this header, an outer router of 0.12.0 drops the list.
   if (!outer.id.empty()) exchange->reply_headers().Add(kClientField, outer.id);
   Json own_list = EmptyRequestList();
   std::vector<ListSource> sources;

@@ -16,8 +16,7 @@
 
 namespace kvasir {
 
-// A router has no setup tag, and releases up to 0.7.0 drop kClientField. Those ignore this header, which
-// stands for `all_salts` in the body, instead of clearing the data of all clients.
+// An outer router of 0.12.0 sends this header in place of `all_salts` in the body.
 inline constexpr const char* kAllSaltsField = "X-Kvasir-All-Salts";
 
 struct ToldClient {

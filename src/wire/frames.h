@@ -39,7 +39,7 @@ struct FrameHead {
   int status = kMoreFrames;
   uint64_t bookmark_bytes = 0;
   uint64_t data_bytes = 0;
-  TokenCounts usage = {};  // The whole answer's, so far. Version 0.3.0 sends none.
+  TokenCounts usage = {};  // The whole answer's, so far.
 };
 
 std::string FormatFrame(int status, std::string_view bookmark, std::string_view data,

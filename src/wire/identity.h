@@ -31,9 +31,8 @@ struct RouterClient {
 };
 std::string FormatRouterClient(std::string_view key, std::string_view name);
 RouterClient RouterClientOf(const HttpRequest& request);
-// Adds the headers that name a client's group, unless `group` is empty. Routers before 0.12.0 would pass
-// on a kGroupField that a client has forged. But they remove kKeyField, so a group counts only in a
-// request that has both.
+// Adds the headers that name a client's group, unless `group` is empty. A group counts only in a
+// request whose kKeyField has this value.
 inline constexpr const char* kKeyOfRouter = "router";
 void AddRouterGroup(const std::string& group, HttpHeaders* headers);
 // The name in log and metrics: that of the key, followed by that of a router's client.

@@ -55,7 +55,7 @@ struct ModelState {
   bool is_loaded = true;
   bool sleeps = false;      // It is neither loaded nor loading.
   bool needs_swap = false;  // Loading it would unload another model.
-  bool has_parent = false;  // A parent newer than release 0.3.0 loads it.
+  bool has_parent = false;  // A parent loads it.
   bool is_untried = false;  // Its parent has never loaded it, and so lacks its profile.
   ServerProfile profile;
   std::string default_sampling;  // That member of its entry, as JSON; empty if it has none.

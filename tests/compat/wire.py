@@ -1,7 +1,7 @@
 """Records and replays the HTTP exchanges between a router and its servers.
 
 An exchange is {"request": {"method", "path", "headers", "body"}, "reply": {"status", "headers", "body", "broken"}}.
-Names of headers are in lower case. The frames are those of src/wire/frames.h, as version 0.3.0 reads them.
+Names of headers are in lower case. The frames are those of src/wire/frames.h.
 """
 
 import contextlib

@@ -1,8 +1,6 @@
 """The totals and recent requests of GET /v1/requests and `kvasir ps`. The judge is the sum of the replies' usage."""
 
-import http.server
 import json
-import threading
 import unittest
 
 from cli_harness import ProgramTest, clean_environment, wait_until
@@ -50,20 +48,6 @@ def listed(server, who, count):
         found = server.request("GET", "/v1/requests", None, key(who))[2]
         return found["total"]["requests"] >= count and found
     return wait_until(look, f"{count} requests in the total")
-
-
-class OldServer(http.server.BaseHTTPRequestHandler):
-    """Replies as an idle server of release 0.6.0."""
-
-    def do_GET(self):
-        body = b'{"object": "list", "data": [], "not_reached": []}' if "requests" in self.path else b'{"data": [{"id": "old"}]}'
-        self.send_response(200)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *_):
-        pass
 
 
 class SavingsTest(FleetTest, ProgramTest):
@@ -175,14 +159,6 @@ class SavingsTest(FleetTest, ProgramTest):
         self.assertEqual([place["server"] for place in router.post("/v1/kv/clear", {}, key("alpha"))["not_reached"]], [second.url])
         first.kill()
         self.assertEqual(not_reached(router, "alpha"), ["a server"] * 2)
-
-    def test_ps_works_with_a_server_that_has_no_totals(self):
-        server = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), OldServer))
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.addCleanup(server.shutdown)
-        url = f"http://127.0.0.1:{server.server_port}"
-        self.assertTrue(self.ps(url, "").endswith("\nno running requests\n"))
-        self.assertIsNone(json.loads(self.ps(url, "", "--json"))["total"])
 
 
 if __name__ == "__main__":

@@ -288,7 +288,6 @@ TEST_F(GenerationExchangeTest, RequestsGet503UntilTheModelIsLoaded) {
     EXPECT_EQ(early.status, 503);
     EXPECT_THAT(early.body, ::testing::HasSubstr(R"("type":"unavailable_error")"));
   }
-  // `kvasir launch` of 0.4.0 waits as long as it finds these words.
   EXPECT_THAT(Send("/tokenize", {{"prompt", "a"}}).body, ::testing::HasSubstr("is being loaded"));
   LoadModel();
   RunEngine();

@@ -149,7 +149,7 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
   }
 
   // A child copies the response to the shelf, for the other models. A single server does not, so
-  // that a deletion by a server of release 0.3.0 still holds.
+  // that no copy outlives a deletion of the block by another server.
   void TakeOld(const std::string& id, const StatusOr<std::string>& record) {
     const auto done = [self = shared_from_this()](const RecordResult& /*copied*/) {
       --self->awaited_;

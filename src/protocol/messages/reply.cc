@@ -55,7 +55,6 @@ std::string FormatMessagesError(const ApiError& error) {
   std::string message = error.message;
   if (error.overflow.has_value()) {
     // Agents shorten their history when they find these words, by as much as the numbers say.
-    // Routers of 0.5.0 to 0.7.0 match them too.
     message = fmt::format("prompt is too long: {} tokens > {} maximum. {}",
                           error.overflow->prompt_tokens, error.overflow->max_tokens, message);
   }
