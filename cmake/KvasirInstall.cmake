@@ -15,7 +15,7 @@ target_link_options(kvasir PRIVATE LINKER:--disable-new-dtags)
 
 set(docs ${CMAKE_INSTALL_DATADIR}/doc/kvasir)
 install(TARGETS kvasir RUNTIME DESTINATION bin COMPONENT program)
-install(FILES README.md CONTRIBUTING.md SECURITY.md LICENSE DESTINATION ${docs} COMPONENT program)
+install(FILES README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE DESTINATION ${docs} COMPONENT program)
 install(FILES LICENSE DESTINATION ${docs} RENAME copyright COMPONENT program)  # Where Debian looks.
 install(DIRECTORY docs DESTINATION ${docs} COMPONENT program)
 install(DIRECTORY packaging/kubernetes packaging/monitoring DESTINATION ${docs}/packaging COMPONENT program)

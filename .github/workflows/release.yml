@@ -49,7 +49,7 @@ jobs:
           cat SHA256SUMS-* > SHA256SUMS
           gh release create "$GITHUB_REF_NAME" kvasir* SHA256SUMS --draft --verify-tag \
             --title "Kvasir ${GITHUB_REF_NAME#v}" \
-            --notes "Before you update, read $GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/docs/UPGRADING.md"
+            --notes "Before you update, read $GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md"
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

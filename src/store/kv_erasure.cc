@@ -17,13 +17,12 @@ std::string ReasonOf(Finding finding, bool is_bucket) {
   if (finding == Finding::kSome) {
     return fmt::format(
         "it holds {}, whose key is unknown; see {}", kv,
-        is_bucket ? R"("Clearing" in BUCKET.md)" : R"("Clearing older KV" in UPGRADING.md)");
+        is_bucket ? R"("Clearing" in BUCKET.md)" : R"("Clearing older KV" in CHANGELOG.md)");
   }
   if (finding == Finding::kRunning) {
     return fmt::format("it is still searching for {}; repeat the clear", kv);
   }
-  return fmt::format("it could not be searched for {}; {}repeat the clear", kv,
-                     is_bucket ? "" : "upgrade it, or ");
+  return fmt::format("it could not be searched for {}; repeat the clear", kv);
 }
 
 }  // namespace
