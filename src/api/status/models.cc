@@ -3,7 +3,7 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
-#include "api/status/profile.h"
+#include "api/profile.h"
 #include "base/json.h"
 #include "door/model_list.h"
 #include "text/utf8.h"

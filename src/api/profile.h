@@ -1,6 +1,6 @@
 // The profile of a served model (wire/profile.h).
-#ifndef KVASIR_API_STATUS_PROFILE_H_
-#define KVASIR_API_STATUS_PROFILE_H_
+#ifndef KVASIR_API_PROFILE_H_
+#define KVASIR_API_PROFILE_H_
 
 #include "wire/profile.h"
 
@@ -12,4 +12,4 @@ ServerProfile ProfileOf(const ServedModel& model);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_STATUS_PROFILE_H_
+#endif  // KVASIR_API_PROFILE_H_

@@ -1,4 +1,4 @@
-#include "api/status/profile.h"
+#include "api/profile.h"
 
 #include "api/answers_tag.h"
 #include "api/metrics.h"
