@@ -27,7 +27,7 @@ StatusOr<Agent> AgentCalled(const std::string& name) {
   return InvalidArgument("launch: unknown agent '{}'; choose one of {}", name, AgentNames());
 }
 
-// Names the two cases in which the settings cannot keep the agent from its provider.
+// The user's own settings replace those that keep the agent from its provider.
 void WarnOfOwnSettings(const Agent& agent, const std::vector<std::string>& arguments) {
   for (const std::string& argument : arguments) {
     if (argument.substr(0, argument.find('=')) != "--settings") continue;
@@ -74,7 +74,7 @@ class LaunchCommand : public Command {
     if (std::ranges::count(agent.hosted_models, model.name) > 0) {
       return InvalidArgument(
           "{} may send text to its provider's model of the same name; restart the server with "
-          "another --served-model-name",
+          "another served model name",
           agent.program);
     }
     PrintError("{} uses {} at {}, with a context of {} tokens\n", agent.program,

@@ -152,6 +152,9 @@ def observe_servers():
             "--kv-show-text", "--log-json", "--kv-disk", disk, "--kv-remote", f"node://127.0.0.1:{node.port}") as server:
         surface = observe_requests(server) | surface_ollama.observe(server)
         surface["metrics"] = surface_of_metrics(server.request("GET", "/metrics")[2])
+        unread = {"role": "user", "content": [{"type": "file", "file": {"file_id": "file-1"}}]}
+        server.chat([unread, {"role": "user", "content": "Hi"}], max_tokens=1)
+        wait_until(lambda: "omitted" in server.log_text(), "the log line of an unread file")
         surface["log"] = surface_of_log(server.log_lines())
         surface["node metrics"] = surface_of_metrics(node.get("/metrics"))
         with Router(server.url) as router:

@@ -115,7 +115,7 @@ class LaunchTest(ProgramTest):
     def test_a_provider_gets_no_text_unnoticed(self):
         self.assertIn(b"would get the text", kvasir("launch", "claude", "--", "--settings={}", env=self.env).stderr)
         with Server(self.models[0], "--served-model-name", "mistral-small-latest") as server:
-            self.fails("launch", "vibe", "--url", server.url, env=self.env, says="another --served-model-name")
+            self.fails("launch", "vibe", "--url", server.url, env=self.env, says="another served model name")
 
     def test_aiders_repository_map_does_not_change_with_each_question(self):
         self.assertEqual(self.launch("aider")["arguments"][-2:], ["--map-refresh", "files"])

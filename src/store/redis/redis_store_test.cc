@@ -296,7 +296,7 @@ TEST_F(RedisStoreTest, FindsAndLoadsWhatWasOffered) {
   store_->DropRoot(kRoot);
   EXPECT_TRUE(FindFront(20).empty());
   EXPECT_TRUE(Await([&] { return store_->UnconfirmedDrops(kRoot).empty(); }));
-  EXPECT_THAT(redis.Cli("DBSIZE"), HasSubstr("36")) << "the blocks under the other root stay";
+  EXPECT_EQ(redis.Cli("DBSIZE"), "0") << "the blocks from before the key go too";
   EXPECT_TRUE(log().empty());
 }
 
