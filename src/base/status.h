@@ -31,6 +31,13 @@ Status MakeStatus(StatusCode code, std::string_view message);
 // The same from a format and its arguments. `cold` keeps the code of error paths small.
 [[gnu::cold]] Status FormatStatus(StatusCode code, fmt::string_view format, fmt::format_args args);
 
+// For the codes that have no function of their own below.
+template <typename First, typename... Args>
+Status MakeStatus(StatusCode code, fmt::format_string<First, Args...> format, First&& first,
+                  Args&&... args) {
+  return FormatStatus(code, format, fmt::make_format_args(first, args...));
+}
+
 // The message of `status` as a std type; empty for OK. Lives as long as `status`.
 std::string_view MessageOf(const Status& status);
 

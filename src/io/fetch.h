@@ -1,16 +1,11 @@
 // Fetch: downloads a model file into a folder, where it appears under its name only when it is
 // whole.
 //
-// libcurl speaks HTTP. This module names the file, resumes, retries and checks what arrived. The
-// folder has these files for a download called NAME:
-//   NAME               the finished file, renamed from NAME.part
-//   NAME.origin        which URL and version NAME is a copy of
-//   NAME.part          the bytes that have arrived; locked while a process works on them
-//   NAME.part.origin   which URL and version NAME.part is the beginning of
+// It names the file (download_name.h), asks for it (curl_transfer.h), resumes, and checks what arrived.
 // A process may be killed at any time: the next call continues with what is there. That needs a
 // checksum, or else the same URL and an unchanged ETag or Last-Modified.
 // Thread: any; the call blocks until the file is there or an error ends it.
-// Source: RFC 9110, 13.1.5 (If-Range) and 14 (ranges); RFC 6266 (Content-Disposition).
+// Source: RFC 9110, 13.1.5 (If-Range) and 14 (ranges).
 #ifndef KVASIR_IO_FETCH_H_
 #define KVASIR_IO_FETCH_H_
 
@@ -21,10 +16,9 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <string_view>
-#include <vector>
 
 #include "base/status.h"
+#include "io/download_folder.h"
 #include "io/hub_access.h"
 #include "io/url.h"
 
@@ -90,26 +84,6 @@ struct FilePiece {
 // to the disk. Fails like Fetch; kUnimplemented: the server cannot send this piece alone.
 // REQUIRES: count > 0.
 StatusOr<FilePiece> FetchBytes(const FetchOptions& options, uint64_t offset, uint64_t count);
-
-// A file that Fetch has downloaded, or begun to download.
-struct Download {
-  std::string path;  // Ends in ".part" if it is not finished.
-  std::string url;   // For hf: URLs, their address at huggingface.co, whatever the endpoint was.
-  uint64_t bytes = 0;
-
-  bool finished() const { return !path.ends_with(".part"); }
-  std::string record_path() const { return path + ".origin"; }
-};
-
-// The downloads in a folder, sorted by path. Empty if the folder cannot be read.
-std::vector<Download> ListDownloads(const std::string& folder);
-
-// A harmless file name made from a name that a server chose: its part after the last slash, without
-// leading dots, unusual characters replaced by '_', ending in ".gguf". Empty if nothing is left.
-std::string SafeFileName(std::string_view name);
-
-// The file name in a Content-Disposition header, as the server wrote it. Empty if there is none.
-std::string DispositionFileName(std::string_view header);
 
 }  // namespace kvasir
 

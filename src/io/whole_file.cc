@@ -137,4 +137,11 @@ Status WholeFile::Link() {
   return OkStatus();
 }
 
+Status WriteWholeFile(const std::string& path, std::string_view bytes, uint32_t mode) {
+  KV_ASSIGN_OR_RETURN(WholeFile file,
+                      WholeFile::Create(path, bytes.size(), WholeFile::Existing::kReplace, mode));
+  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(bytes))));
+  return file.Commit();
+}
+
 }  // namespace kvasir

@@ -10,6 +10,7 @@
 #include <cstdint>
 #include <span>
 #include <string>
+#include <string_view>
 
 #include "base/status.h"
 
@@ -43,6 +44,9 @@ class WholeFile {
   int descriptor_ = -1;
   Existing existing_ = Existing::kRefuse;
 };
+
+// Replaces the file at `path` by one with these bytes. Fails like WholeFile.
+Status WriteWholeFile(const std::string& path, std::string_view bytes, uint32_t mode = 0666);
 
 }  // namespace kvasir
 

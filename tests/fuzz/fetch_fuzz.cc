@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "base/check.h"
-#include "io/fetch.h"
+#include "io/download_name.h"
 #include "tests/fuzz/fuzz_target.h"
 
 namespace kvasir {

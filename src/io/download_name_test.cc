@@ -1,5 +1,5 @@
 // Downloads themselves are tested against hostile servers in tests/e2e/pull_test.py.
-#include "io/fetch.h"
+#include "io/download_name.h"
 
 #include <gtest/gtest.h>
 
