@@ -183,9 +183,8 @@ class BatchCommand : public Command {
     ReportFlaws(*requests, *results);
     if (status.ok()) status = results->Finish();
     if (!status.ok()) {
-      return MakeStatus(status.code(),
-                        fmt::format("{}. Finished rows are saved; repeat the command to resume",
-                                    MessageOf(status)));
+      return MakeStatus(status.code(), "{}. Finished rows are saved; repeat the command to resume",
+                        MessageOf(status));
     }
     if (const uint64_t count = job.progress().failed_count; count > 0) {
       return Internal("{} failed; {} has the errors, and the same command retries only those rows",

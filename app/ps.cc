@@ -210,8 +210,7 @@ class PsCommand : public Command {
     if (second.ok()) return kExitOk;
     if (IsUnanswered(second)) return status;
     if (IsUnanswered(status)) return second;
-    return MakeStatus(status.code(),
-                      fmt::format("{}. Ollama's port: {}", MessageOf(status), MessageOf(second)));
+    return MakeStatus(status.code(), "{}. Ollama's port: {}", MessageOf(status), MessageOf(second));
   }
 
  private:

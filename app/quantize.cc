@@ -1,9 +1,8 @@
 // kvasir quantize: a model file with its matrices in another format.
 #include "hub/quantize.h"
 
-#include <sys/stat.h>
-
 #include <algorithm>
+#include <filesystem>
 #include <nlohmann/json.hpp>
 #include <string>
 #include <utility>
@@ -35,13 +34,6 @@ constexpr uint32_t kCheckLogitsRows = 64;
 std::string TypeProblem(const std::string& text) {
   if (FindQuantizeType(text) != nullptr) return {};
   return "'" + text + "' is unknown; the types are " + QuantizeTypeNames();
-}
-
-bool IsSameFile(const std::string& a, const std::string& b) {
-  struct stat of_a = {};
-  struct stat of_b = {};
-  return ::stat(a.c_str(), &of_a) == 0 && ::stat(b.c_str(), &of_b) == 0 &&
-         of_a.st_dev == of_b.st_dev && of_a.st_ino == of_b.st_ino;
 }
 
 // Tensors with rows of `cols` values that got `format` instead of `wanted`, the type's own.
@@ -121,7 +113,7 @@ class QuantizeCommand : public Command {
                         OpenWhole(in_, flags_.models_dir));
     PrintWarnings(*source);
     for (const MappedFile& file : source->files()) {
-      if (IsSameFile(file.path(), out_)) {
+      if (std::error_code absent; std::filesystem::equivalent(file.path(), out_, absent)) {
         return InvalidArgument("{}: input and output are the same file; choose another output",
                                out_);
       }

@@ -229,10 +229,9 @@ StatusOr<SortedJson> Exchange(const LoadTarget& target, const HttpClientRequest&
     return MakeStatus(StatusCode::kUnavailable, MessageOf(response.status()));
   }
   if (response->status != 200) {
-    return MakeStatus(StatusCode::kUnavailable,
-                      fmt::format("{} port {}: {} {} answered {}: {}", target.url.server().host,
-                                  target.url.server().port, request.method, request.target,
-                                  response->status, ErrorText(response->body)));
+    return MakeStatus(StatusCode::kUnavailable, "{} port {}: {} {} answered {}: {}",
+                      target.url.server().host, target.url.server().port, request.method,
+                      request.target, response->status, ErrorText(response->body));
   }
   return ReadSortedJson(response->body);
 }
@@ -294,9 +293,9 @@ Status AwaitReady(const LoadTarget& target) {
       const double share = (NowSeconds() - start_s) / target.timeout_s;
       if (share >= 1.0) {
         return MakeStatus(StatusCode::kDeadlineExceeded,
-                          fmt::format("{} port {}: not ready after {} s (--timeout): {}",
-                                      target.url.server().host, target.url.server().port,
-                                      target.timeout_s, ErrorText(response->body)));
+                          "{} port {}: not ready after {} s (--timeout): {}",
+                          target.url.server().host, target.url.server().port, target.timeout_s,
+                          ErrorText(response->body));
       }
       bar.Update(share);
       std::this_thread::sleep_for(kPause);
@@ -313,10 +312,9 @@ StatusOr<std::string> AskModelName(const LoadTarget& target) {
   for (size_t i = 0; models.is_array() && i < models.size(); ++i) {
     if (!models[i].contains("task") && AppendText(Member(models[i], "id"), &name)) return name;
   }
-  return MakeStatus(
-      StatusCode::kUnavailable,
-      fmt::format("{} port {}: GET {}/v1/models lists no model; use --model",
-                  target.url.server().host, target.url.server().port, target.url.path));
+  return MakeStatus(StatusCode::kUnavailable,
+                    "{} port {}: GET {}/v1/models lists no model; use --model",
+                    target.url.server().host, target.url.server().port, target.url.path);
 }
 
 std::optional<uint64_t> AskTokenCount(const LoadTarget& target, const std::string& text) {

@@ -93,9 +93,9 @@ StatusOr<Json> AskEndpoint(const Endpoint& endpoint, const char* path, const std
   }
   if (!reply.ok()) {
     return MakeStatus(StatusCode::kFailedPrecondition,
-                      fmt::format("no server answers at {}; start one with `kvasir serve MODEL`, "
-                                  "or give its address with --url",
-                                  MessageOf(reply.status())));
+                      "no server answers at {}; start one with `kvasir serve MODEL`, "
+                      "or give its address with --url",
+                      MessageOf(reply.status()));
   }
   const int status = reply->status;
   if (status == 401) {

@@ -1,10 +1,10 @@
 #include "api/call.h"
 
 #include <algorithm>
-#include <chrono>
 #include <utility>
 
 #include "base/clock.h"
+#include "base/unix_time.h"
 #include "protocol/ollama/ollama.h"
 #include "wire/fields.h"
 #include "wire/frames.h"
@@ -22,12 +22,11 @@ bool CountsInSavings(const ApiCall& call, int status, const GenerationRecord& ge
 
 EndedRequest EndedRequestOf(const ApiCall& call, int status, const GenerationRecord& generation,
                             const TokenCounts& tokens) {
-  const auto now = std::chrono::system_clock::now().time_since_epoch();
   const std::string* agent = call.request().headers.Find("User-Agent");
   return {.tenant = call.tenant,
           .client = RouterClientOf(call.request()).id,
           .id = call.request().request_id,
-          .ended_at_ms = static_cast<uint64_t>(now / std::chrono::milliseconds(1)),
+          .ended_at_ms = static_cast<uint64_t>(UnixTimeUs() / 1000),
           .model = generation.model,
           .path = call.route.path,
           .user_agent = agent != nullptr ? *agent : "",

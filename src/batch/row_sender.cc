@@ -94,10 +94,9 @@ void RowSender::Cancel() {
 }
 
 Status RowSender::RefusedKey() const {
-  return MakeStatus(
-      StatusCode::kPermissionDenied,
-      fmt::format("{} {}; give one of its keys with KVASIR_API_KEY or --api-key", server_.url,
-                  server_.key.empty() ? "needs a key" : "refuses this key"));
+  return MakeStatus(StatusCode::kPermissionDenied,
+                    "{} {}; give one of its keys with KVASIR_API_KEY or --api-key", server_.url,
+                    server_.key.empty() ? "needs a key" : "refuses this key");
 }
 
 }  // namespace kvasir

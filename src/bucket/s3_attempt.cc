@@ -197,7 +197,7 @@ Status S3Attempt::ErrorOf(long status) const {
   if (status == 429 || status == 503 || error.code == "SlowDown") {
     code = StatusCode::kResourceExhausted;
   }
-  return MakeStatus(code, fmt::format("HTTP {}{}{}", status, said, advice));
+  return MakeStatus(code, "HTTP {}{}{}", status, said, advice);
 }
 
 S3Reply S3Attempt::End(int result) {

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <bit>
 #include <charconv>
-#include <span>
 
 #include "io/text_file.h"
 #include "io/whole_file.h"
@@ -30,11 +29,7 @@ uint64_t ReadFirstQuota(const std::string& directory) {
 }
 
 Status SaveFirstQuota(const std::string& directory, uint64_t bytes) {
-  const std::string text = fmt::format("{}\n", bytes);
-  KV_ASSIGN_OR_RETURN(WholeFile file, WholeFile::Create(directory + kFirstQuotaFile, text.size(),
-                                                        WholeFile::Existing::kReplace, 0600));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
-  return file.Commit();
+  return WriteWholeFile(directory + kFirstQuotaFile, fmt::format("{}\n", bytes), 0600);
 }
 
 }  // namespace kvasir

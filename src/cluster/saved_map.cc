@@ -1,7 +1,5 @@
 #include "cluster/saved_map.h"
 
-#include <span>
-
 #include "cluster/cluster_map.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
@@ -15,11 +13,7 @@ SavedMap::SavedMap(const std::string& directory)
 void SavedMap::Save(const StoreMap& map) {
   if (path_.empty() || map.epoch <= map_.epoch) return;
   map_ = map;
-  const std::string json = MapToJson(map);
-  StatusOr<WholeFile> file =
-      WholeFile::Create(path_, json.size(), WholeFile::Existing::kReplace, 0600);
-  if (file.ok() && file->WriteAt(0, std::as_bytes(std::span(json))).ok())
-    file->Commit().IgnoreError();
+  WriteWholeFile(path_, MapToJson(map), 0600).IgnoreError();
 }
 
 }  // namespace kvasir

@@ -116,11 +116,10 @@ Status WhyNotAdmitted(const grpc::Status& status) {
         "--store-ca must verify that",
         text);
   }
-  return MakeStatus(
-      StatusCode::kUnavailable,
-      fmt::format("it does not answer ({}). Start `kvasir stage` there; if it runs with "
-                  "--tls-cert, give --store-tls or --store-ca here",
-                  text));
+  return MakeStatus(StatusCode::kUnavailable,
+                    "it does not answer ({}). Start `kvasir stage` there; if it runs with "
+                    "--tls-cert, give --store-tls or --store-ca here",
+                    text);
 }
 
 // Empty if there is no such header.

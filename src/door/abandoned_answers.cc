@@ -4,12 +4,12 @@
 
 #include <algorithm>
 #include <array>
-#include <chrono>
 #include <initializer_list>
 #include <map>
 #include <optional>
 #include <utility>
 
+#include "base/unix_time.h"
 #include "door/api_keys.h"
 #include "wire/frames.h"
 #include "wire/identity.h"
@@ -128,9 +128,7 @@ void AbandonedAnswers::ExpectRouterRetries() {
 }
 
 TimeUs AbandonedAnswers::UnixUsOf(TimeUs moment) const {
-  const auto now = std::chrono::system_clock::now().time_since_epoch();
-  return std::chrono::duration_cast<std::chrono::microseconds>(now).count() -
-         (clock_.Now() - moment);
+  return UnixTimeUs() - (clock_.Now() - moment);
 }
 
 bool AbandonedAnswers::IsCleared(const AnswerScopes& scopes, TimeUs began_at) const {

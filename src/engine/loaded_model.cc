@@ -206,10 +206,10 @@ Status LoadedModel::RefuseWeightsOfNaN() {
                                     [](float logit) { return std::isfinite(logit); });
   if (bad == logits.end()) return OkStatus();
   return MakeStatus(StatusCode::kDataLoss,
-                    fmt::format("the file may be damaged: its weights are too large or not numbers "
-                                "(after token 0, the logit "
-                                "of token {} is {})",
-                                bad - logits.begin(), *bad));
+                    "the file may be damaged: its weights are too large or not numbers "
+                    "(after token 0, the logit "
+                    "of token {} is {})",
+                    bad - logits.begin(), *bad);
 }
 
 Status LoadedModel::CreateRunner(const LoadedModelOptions& options) {

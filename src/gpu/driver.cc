@@ -55,11 +55,10 @@ StatusOr<Driver> Load() {
   KVASIR_FIND(cuLaunchKernel);
 #undef KVASIR_FIND
   if (missing != nullptr) {
-    return MakeStatus(
-        StatusCode::kUnavailable,
-        fmt::format("the NVIDIA driver is too old: it has no {}; version 470 or newer "
-                    "is needed",
-                    missing));
+    return MakeStatus(StatusCode::kUnavailable,
+                      "the NVIDIA driver is too old: it has no {}; version 470 or newer "
+                      "is needed",
+                      missing);
   }
   return driver;
 }

@@ -78,8 +78,7 @@ Status HttpClient::Perform() {
                     static_cast<int>(std::clamp<int64_t>(left_ms, 0, 60'000)), &count);
     if (count > 0) active_at = SteadyClock().Now();
     if (count == 0 && left_ms <= 0)
-      return MakeStatus(StatusCode::kDeadlineExceeded,
-                        fmt::format("no progress for {} ms", idle_ms));
+      return MakeStatus(StatusCode::kDeadlineExceeded, "no progress for {} ms", idle_ms);
   }
   return MakeStatus(StatusCode::kCancelled, "cancelled");
 }
@@ -92,9 +91,8 @@ Status HttpClient::Explain(int result) const {
       return OkStatus();
     case CURLE_COULDNT_CONNECT:
       curl_easy_getinfo(curl_.get(), CURLINFO_OS_ERRNO, &error);
-      return MakeStatus(StatusCode::kUnavailable,
-                        fmt::format("cannot connect: {}",
-                                    error != 0 ? std::strerror(static_cast<int>(error)) : reason));
+      return MakeStatus(StatusCode::kUnavailable, "cannot connect: {}",
+                        error != 0 ? std::strerror(static_cast<int>(error)) : reason);
     case CURLE_PARTIAL_FILE:
       return MakeStatus(StatusCode::kUnavailable, "the connection was closed amid the response");
     case CURLE_PEER_FAILED_VERIFICATION:

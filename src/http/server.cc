@@ -328,8 +328,8 @@ Status HttpServer::Core::Listen() {
   }
   if (error) {
     return MakeStatus(StatusCode::kUnavailable,
-                      fmt::format("cannot listen on {}: {}; choose another address or port",
-                                  ToText(tried), error.message()));
+                      "cannot listen on {}: {}; choose another address or port", ToText(tried),
+                      error.message());
   }
   if (Unmapped(endpoint_.address()).is_loopback() && !options.has_keys) {
     service_->origins.GuardHost({options.host, asio::ip::host_name(error)});

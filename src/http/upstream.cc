@@ -99,7 +99,7 @@ class HttpUpstream::Connection : public std::enable_shared_from_this<HttpUpstrea
     const auto on_end = std::move(events_.on_end);
     owner_->calls_.erase(id_);
     Abandon();
-    on_end(MakeStatus(code, fmt::format("{}: {}", url_.server().Text(), reason)));
+    on_end(MakeStatus(code, "{}: {}", url_.server().Text(), reason));
   }
 
   // Whether the server has closed the connection, or sent data without a request.

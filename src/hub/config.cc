@@ -142,7 +142,7 @@ void HubConfig::Report(StatusCode code, std::string_view key, std::string_view w
     shown = ": " + Quoted(TextIn(*value).value_or(DumpSortedJson(*value)), 120);
   }
   const std::string path = path_ + std::string(SpellingIn(*json_, key));
-  *status_ = MakeStatus(code, fmt::format("{}: key {}{} {}", name_, Quoted(path), shown, why));
+  *status_ = MakeStatus(code, "{}: key {}{} {}", name_, Quoted(path), shown, why);
 }
 
 void HubConfig::Refuse(std::string_view key, std::string_view why) const {

@@ -110,11 +110,10 @@ Status WithNoteOnOllama(const Status& status, const std::string& path, const Ggu
     }
   }
   if (!is_ollamas) return status;
-  return MakeStatus(
-      status.code(),
-      fmt::format("{}; this seems to be a file of Ollama, which has its own variant of "
-                  "GGUF for some models: name the model's repository at Hugging Face instead",
-                  MessageOf(status)));
+  return MakeStatus(status.code(),
+                    "{}; this seems to be a file of Ollama, which has its own variant of "
+                    "GGUF for some models: name the model's repository at Hugging Face instead",
+                    MessageOf(status));
 }
 
 // The tensor of an NVFP4 matrix whose name has `ending` in place of "weight", or null.

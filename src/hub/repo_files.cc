@@ -6,7 +6,6 @@
 #include <filesystem>
 #include <nlohmann/json.hpp>
 #include <random>
-#include <span>
 #include <utility>
 
 #include "base/json.h"
@@ -289,10 +288,7 @@ std::string CommitInPath(const std::string& path) {
 Status KeepText(const std::string& path, const std::string& text) {
   if (ReadText(path).value_or("") == text) return OkStatus();
   KV_RETURN_IF_ERROR(MakeParentOf(path));
-  KV_ASSIGN_OR_RETURN(WholeFile file,
-                      WholeFile::Create(path, text.size(), WholeFile::Existing::kReplace));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
-  return file.Commit();
+  return WriteWholeFile(path, text);
 }
 
 }  // namespace kvasir

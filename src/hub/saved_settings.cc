@@ -4,7 +4,6 @@
 
 #include <cstring>
 #include <filesystem>
-#include <span>
 #include <string_view>
 
 #include "base/status.h"
@@ -72,9 +71,7 @@ void SavedSettings::Write(const std::string& path) const {
   bytes.append(1, '\0').append(header);
   start.checksum = SettingsChecksum(bytes);
   std::memcpy(bytes.data(), &start, sizeof(start));
-  StatusOr<WholeFile> file = WholeFile::Create(path, bytes.size(), WholeFile::Existing::kReplace);
-  if (file.ok() && file->WriteAt(0, std::as_bytes(std::span(bytes))).ok())
-    file->Commit().IgnoreError();
+  WriteWholeFile(path, bytes).IgnoreError();
 }
 
 }  // namespace kvasir

@@ -23,7 +23,7 @@ Status FromErrno(const std::string& path, int error) {
   if (error == EACCES || error == EPERM) code = StatusCode::kPermissionDenied;
   if (error == EMFILE || error == ENFILE || error == ENOMEM) code = StatusCode::kResourceExhausted;
   if (error == ELOOP || error == ENAMETOOLONG) code = StatusCode::kInvalidArgument;
-  return MakeStatus(code, fmt::format("{}: cannot open the file: {}", path, std::strerror(error)));
+  return MakeStatus(code, "{}: cannot open the file: {}", path, std::strerror(error));
 }
 
 int AdvisePages(std::span<const std::byte> range, int advice) {

@@ -8,7 +8,6 @@
 #include <cerrno>
 #include <cstring>
 #include <filesystem>
-#include <span>
 
 #include "io/descriptor.h"
 #include "io/whole_file.h"
@@ -49,13 +48,6 @@ Status SaveToStream(const std::string& path, std::string_view text) {
   return error == 0 ? OkStatus() : NotSaved(path, error);
 }
 
-Status SaveAsNewFile(const std::string& path, std::string_view text, uint32_t mode) {
-  KV_ASSIGN_OR_RETURN(WholeFile file, WholeFile::Create(TargetOfLinks(path), text.size(),
-                                                        WholeFile::Existing::kReplace, mode));
-  KV_RETURN_IF_ERROR(file.WriteAt(0, std::as_bytes(std::span(text))));
-  return file.Commit();
-}
-
 // After a failure, it writes the earlier bytes back, for which the file already has room.
 // Unlike a new file, that does not help if the process is killed.
 Status SaveInPlace(const std::string& path, std::string_view text, off_t earlier_bytes) {
@@ -86,7 +78,7 @@ Status SaveOver(const std::string& path, std::string_view text, const struct sta
   if (::access(path.c_str(), W_OK) != 0) return NotSaved(path, errno);
   if (MustStayInPlace(path, earlier)) return SaveInPlace(path, text, earlier.st_size);
   const mode_t mode = earlier.st_mode & 0777;
-  Status replaced = SaveAsNewFile(path, text, mode);
+  Status replaced = WriteWholeFile(TargetOfLinks(path), text, mode);
   if (replaced.ok()) ::chmod(path.c_str(), mode);  // The umask may have taken bits away.
   if (replaced.ok() || replaced.code() == StatusCode::kResourceExhausted) return replaced;
   // The folder may be read-only, or the file may be mounted into a container by itself.
@@ -99,7 +91,8 @@ Status SaveFile(const std::string& path, std::string_view text, uint32_t new_mod
   struct stat earlier = {};
   const bool exists = ::stat(path.c_str(), &earlier) == 0;
   if (!exists && errno != ENOENT) return NotSaved(path, errno);
-  const Status saved = exists ? SaveOver(path, text, earlier) : SaveAsNewFile(path, text, new_mode);
+  const Status saved =
+      exists ? SaveOver(path, text, earlier) : WriteWholeFile(TargetOfLinks(path), text, new_mode);
   return saved.ok() ? saved : MakeStatus(StatusCode::kInternal, MessageOf(saved));
 }
 

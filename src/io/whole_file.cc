@@ -26,7 +26,7 @@ Status CannotWrite(const std::string& path, int error) {
   if (error == EACCES || error == EPERM || error == EROFS) code = StatusCode::kPermissionDenied;
   if (error == EEXIST) code = StatusCode::kAlreadyExists;
   if (error == ENOSPC || error == EDQUOT || error == EFBIG) code = StatusCode::kResourceExhausted;
-  return MakeStatus(code, fmt::format("{}: cannot be written: {}", path, std::strerror(error)));
+  return MakeStatus(code, "{}: cannot be written: {}", path, std::strerror(error));
 }
 
 // A temporary name in the folder of `path`. It is random, because containers repeat process ids.

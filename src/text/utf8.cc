@@ -1,5 +1,7 @@
 #include "text/utf8.h"
 
+#include <utf8proc.h>
+
 #include "base/check.h"
 
 namespace kvasir {
@@ -49,18 +51,9 @@ Utf8Char DecodeUtf8(std::string_view text, size_t offset) {
 
 void AppendUtf8(uint32_t code_point, std::string* out) {
   KV_CHECK(code_point <= 0x10FFFF && (code_point < 0xD800 || code_point > 0xDFFF));
-  const auto trailing = [code_point](uint32_t shift) {
-    return static_cast<char>(0x80 | (code_point >> shift & 0x3F));
-  };
-  if (code_point < 0x80) {
-    out->push_back(static_cast<char>(code_point));
-  } else if (code_point < 0x800) {
-    *out += {static_cast<char>(0xC0 | code_point >> 6), trailing(0)};
-  } else if (code_point < 0x10000) {
-    *out += {static_cast<char>(0xE0 | code_point >> 12), trailing(6), trailing(0)};
-  } else {
-    *out += {static_cast<char>(0xF0 | code_point >> 18), trailing(12), trailing(6), trailing(0)};
-  }
+  utf8proc_uint8_t bytes[4];
+  out->append(reinterpret_cast<const char*>(bytes),
+              utf8proc_encode_char(static_cast<int32_t>(code_point), bytes));
 }
 
 std::optional<size_t> FindInvalidUtf8(std::string_view text) {

@@ -13,6 +13,7 @@
 #include "api/generate/saved_time.h"
 #include "api/handlers.h"
 #include "base/counted.h"
+#include "base/unix_time.h"
 #include "request/reported_skip.h"
 #include "text/utf8.h"
 #include "wire/fields.h"
@@ -726,14 +727,13 @@ void GenerationExchange::RecordEnd(int status, const RequestSummary& total,
 // A line for each answer, except those that were cancelled before they began. A trace has no
 // empty answers, so a prompt that was only read counts as answered with one token.
 void GenerationExchange::LogTrace() const {
-  using std::chrono::duration_cast, std::chrono::milliseconds, std::chrono::system_clock;
-  const auto now = duration_cast<milliseconds>(system_clock::now().time_since_epoch());
+  const TimeUs now = UnixTimeUs();
   const TimeUs age = SteadyClock().Now() - call_.request().received_us;
   for (const Part& part : parts_) {
     if (!part.end.has_value()) continue;
     if (part.end->generated_tokens == 0 && part.end->end != RequestEnd::kFinished) continue;
     const auto choices = static_cast<uint32_t>(part.choices.size());
-    const TracedRequest traced = {now.count() - age / 1000, part.end->prompt_tokens,
+    const TracedRequest traced = {now / 1000 - age / 1000, part.end->prompt_tokens,
                                   std::max(1u, part.end->generated_tokens / choices),
                                   part.trace_blocks};
     for (uint32_t i = 0; i < choices; ++i) call_.service.options().log(FormatTraced(traced));

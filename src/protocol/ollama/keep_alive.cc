@@ -1,36 +1,20 @@
 #include "protocol/ollama/keep_alive.h"
 
-#include <algorithm>
+#include <absl/time/time.h>
+
 #include <cmath>
-#include <iterator>
 
 #include "base/strings.h"
 
 namespace kvasir {
 namespace {
 
-struct DurationUnit {
-  std::string_view name;
-  double us;
-};
-constexpr DurationUnit kDurationUnits[] = {{"ns", 1e-3}, {"us", 1},  {"\u00b5s", 1}, {"\u03bcs", 1},
-                                           {"ms", 1e3},  {"s", 1e6}, {"m", 6e7},     {"h", 3.6e9}};
-
-// The sum of numbers with units, in microseconds.
+// In microseconds. Abseil reads Go's durations, except for the two spellings of "us" with a mu.
 std::optional<double> SumOfDurations(std::string_view text) {
-  constexpr std::string_view kDigits = "0123456789.";
-  double us = 0;
-  do {
-    const std::string_view digits = text.substr(0, text.find_first_not_of(kDigits));
-    text.remove_prefix(digits.size());
-    const std::string_view name = text.substr(0, text.find_first_of(kDigits));
-    text.remove_prefix(name.size());
-    const std::optional<double> count = ParseNumber<double>(digits);
-    const auto* const unit = std::ranges::find(kDurationUnits, name, &DurationUnit::name);
-    if (!count.has_value() || unit == std::end(kDurationUnits)) return std::nullopt;
-    us += *count * unit->us;
-  } while (!text.empty());
-  return us;
+  const std::string ascii = ReplaceAll(ReplaceAll(text, "\u00b5", "u"), "\u03bc", "u");
+  absl::Duration sum;
+  if (!absl::ParseDuration(ascii, &sum)) return std::nullopt;
+  return absl::ToDoubleMicroseconds(sum);
 }
 
 }  // namespace

@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "base/byte_size.h"
+#include "base/unix_time.h"
 
 namespace kvasir {
 namespace {
@@ -30,12 +31,6 @@ constexpr TimeUs kRememberUseUs = 600'000'000;
 constexpr size_t kSampledFiles = 16;  // For each question.
 
 TimeUs SteadyNow() { return SteadyClock().Now(); }
-
-TimeUs WallNow() {
-  return std::chrono::duration_cast<std::chrono::microseconds>(
-             std::chrono::system_clock::now().time_since_epoch())
-      .count();
-}
 
 }  // namespace
 
@@ -73,7 +68,7 @@ StatusOr<std::unique_ptr<DiskStore>> DiskStore::Open(Options options, BlockCodec
 DiskStore::DiskStore(Options options, BlockCodec codec)
     : options_(std::move(options)),
       codec_(std::move(codec)),
-      wall_minus_steady_us_(WallNow() - SteadyNow()),
+      wall_minus_steady_us_(UnixTimeUs() - SteadyNow()),
       files_(options_.absent_disk.has_value() ? *options_.absent_disk
                                               : FolderDisk::Of(options_.directory)),
       index_(options_.evict_by_uses),
@@ -249,7 +244,7 @@ void DiskStore::SetProblem(const std::string& reason) {
 // which would upset the order of a prefix's blocks.
 TimeUs DiskStore::StampOf(TimeUs steady_time) {
   constexpr TimeUs kMinSleepUs = 2'000'000;
-  const TimeUs wall_now = WallNow();
+  const TimeUs wall_now = UnixTimeUs();
   const TimeUs difference = wall_now - SteadyNow();
   if (difference > wall_minus_steady_us_.load() + kMinSleepUs)
     wall_minus_steady_us_.store(difference);
@@ -587,7 +582,7 @@ void DiskStore::RememberToday(const DiskJournal& journal) {
   DiskJournal::Day today;
   {
     MutexLock lock(mutex_);
-    today = budget_.Today(WallNow());
+    today = budget_.Today(UnixTimeUs());
     written_today_.store(budget_.written_bytes());
   }
   // An idle server writes nothing.

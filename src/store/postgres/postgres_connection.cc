@@ -208,8 +208,8 @@ Status PostgresConnection::AwaitResult() {
     pollfd socket = {PQsocket(connection_), POLLIN, 0};
     if (unsent == 1) socket.events |= POLLOUT;
     if (::poll(&socket, 1, kPostgresSilenceMs) == 0) {
-      return MakeStatus(StatusCode::kDeadlineExceeded,
-                        fmt::format("no answer within {} s", kPostgresSilenceMs / 1000));
+      return MakeStatus(StatusCode::kDeadlineExceeded, "no answer within {} s",
+                        kPostgresSilenceMs / 1000);
     }
     if (PQconsumeInput(connection_) == 0) return BrokenConnection(connection_);
   }

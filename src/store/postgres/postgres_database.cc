@@ -19,9 +19,9 @@ SELECT privilege, name FROM unnest('{kvasir_responses,kvasir_shares,kvasir_store
 WHERE NOT has_table_privilege(name, privilege)
   AND NOT (name = 'kvasir_store' AND privilege IN ('INSERT', 'DELETE')))sql"));
   if (missing.empty()) return OkStatus();
-  return MakeStatus(
-      StatusCode::kPermissionDenied,
-      fmt::format("the role lacks the privilege {} on {}; grant it", missing[0][0], missing[0][1]));
+  return MakeStatus(StatusCode::kPermissionDenied,
+                    "the role lacks the privilege {} on {}; grant it", missing[0][0],
+                    missing[0][1]);
 }
 
 }  // namespace

@@ -151,9 +151,8 @@ StatusOr<size_t> RespLink::TlsResult(int result) {
   if (error == SSL_ERROR_WANT_WRITE || error == SSL_ERROR_WANT_READ) return 0;
   const auto verified = SSL_get_verify_result(tls_.get());
   if (verified != X509_V_OK) {
-    return MakeStatus(StatusCode::kUnauthenticated,
-                      fmt::format("its certificate is not accepted: {}",
-                                  X509_verify_cert_error_string(verified)));
+    return MakeStatus(StatusCode::kUnauthenticated, "its certificate is not accepted: {}",
+                      X509_verify_cert_error_string(verified));
   }
   const char* reason = ERR_reason_error_string(ERR_peek_error());
   return reason == nullptr ? LinkClosed() : Internal("TLS: {}", reason);
