@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "io/download_name.h"
+#include "io/url.h"
 #include "tests/fuzz/fuzz_target.h"
 
 namespace kvasir {
