@@ -43,8 +43,11 @@ const char* KeyProblem(std::string_view key) {
 // A value that a script or a spreadsheet writes where the key is missing.
 bool IsPlaceholder(std::string_view line) {
   const std::string word = BareName(line);
-  return IsOnlyVariable(line) || line.starts_with("${") || line.starts_with("sep=") ||
-         word == "null" || word == "none" || word == "undefined" || word == "nan" || word == "na";
+  const bool is_from_example = (line.starts_with('<') && line.ends_with('>')) ||
+                               (word.find("your") != word.npos && word.find("key") != word.npos);
+  return is_from_example || IsOnlyVariable(line) || line.starts_with("${") ||
+         line.starts_with("sep=") || word == "null" || word == "none" || word == "undefined" ||
+         word == "nan" || word == "na";
 }
 
 // "Column1" or "Schlüssel": a capital, small letters, and perhaps a number below 100.

@@ -100,9 +100,10 @@ TEST(KeyFile, ALineInAnotherScriptIsAHeadingAndNeverOpensTheServer) {
 }
 
 TEST(KeyFile, ATitleOrASettingIsNoKeyOnAnyLine) {
-  for (const char* line : {"Sales", "PRODUCTION", "alice name=alice", "sk-master", "API-Schlüssel",
-                           "nineteen-characters", "ääääääääää-ä", "Column1", "cache=team1",
-                           "max-requests=4", "Tokens_Per_Minute=4", "«sk-2»"}) {
+  for (const char* line :
+       {"Sales", "PRODUCTION", "alice name=alice", "sk-master", "API-Schlüssel",
+        "nineteen-characters", "ääääääääää-ä", "Column1", "cache=team1", "max-requests=4",
+        "Tokens_Per_Minute=4", "«sk-2»", "<API_KEY_1>", "your-api-key-goes-here"}) {
     for (const std::string& text :
          {fmt::format("{}\nsk-1\n", line), fmt::format("sk-1\n{}\n", line), std::string(line)}) {
       EXPECT_THAT(std::string(MessageOf(KeysOfFile(text).status())), HasSubstr("put it in quotes"))

@@ -30,13 +30,12 @@ std::optional<Authority> AuthorityOf(std::string_view origin, std::string_view s
   return SplitAuthority(origin.substr(scheme.size()));
 }
 
-// IP addresses, names without a dot, and the top-level domains that cannot be registered, as in
+// IP addresses, names without a dot, and the domains that cannot be registered, as in
 // host.docker.internal.
 bool IsOutsidePublicDns(const std::string& name) {
-  const size_t dot = name.rfind('.');
-  if (dot == name.npos || name.starts_with('[')) return true;
-  for (const std::string_view reserved : {".localhost", ".internal", ".local"}) {
-    if (EqualsIgnoreCase(std::string_view(name).substr(dot), reserved)) return true;
+  if (name.find('.') == name.npos || name.starts_with('[')) return true;
+  for (const char* reserved : {".localhost", ".internal", ".local", ".home.arpa", ".lan", ".svc"}) {
+    if (LowerCase(name).ends_with(reserved)) return true;
   }
   in_addr address{};
   return inet_pton(AF_INET, name.c_str(), &address) == 1;

@@ -52,9 +52,10 @@ TEST(OriginPolicy, PagesThatAreNotListedAreRefusedWithAdvice) {
 
 TEST(OriginPolicy, TheServersOwnPageNeedsNoEntry) {
   const OriginPolicy policy = PolicyOf("", /*guarded=*/true);
-  for (const char* host : {"localhost:8080", "127.0.0.1:8080", "127.0.0.2", "[::1]:8080", "box:80",
-                           "chat.localhost", "Box.Example", "host.docker.internal:8080",
-                           "localhost.", "mac.local", "10.0.0.7:8080", "[fd00::2]:8080"}) {
+  for (const char* host :
+       {"localhost:8080", "127.0.0.1:8080", "127.0.0.2", "[::1]:8080", "box:80", "chat.localhost",
+        "Box.Example", "host.docker.internal:8080", "localhost.", "mac.local", "llm.home.arpa",
+        "kvasir.default.svc", "10.0.0.7:8080", "[fd00::2]:8080"}) {
     EXPECT_TRUE(Serves(policy, ("http://" + std::string(host)).c_str(), host)) << host;
     EXPECT_FALSE(policy.Check({{"Host", host}}).has_value()) << host;
   }

@@ -5,20 +5,32 @@
 #include <algorithm>
 #include <filesystem>
 #include <fstream>
+#include <map>
 #include <set>
 #include <system_error>
 
 namespace kvasir {
 namespace {
 
+// Leaves out the root, and a folder that is mounted on itself, as systemd's sandboxes have them.
 std::set<std::string> ReadMountPoints() {
-  std::set<std::string> mount_points;
+  struct Mount {
+    std::string id, parent, device, source_folder, point;
+  };
+  std::map<std::string, Mount> mounts;
   std::ifstream lines("/proc/self/mountinfo");
-  // ID PARENT DEVICE SOURCE_FOLDER MOUNT_POINT ...
-  for (std::string skipped, source, mount_point;
-       lines >> skipped >> skipped >> skipped >> source >> mount_point;
-       std::getline(lines, skipped)) {
-    if (mount_point != "/" && mount_point != source) mount_points.insert(mount_point);
+  std::string rest;
+  for (Mount mount;
+       lines >> mount.id >> mount.parent >> mount.device >> mount.source_folder >> mount.point;
+       std::getline(lines, rest)) {
+    mounts[mount.id] = mount;
+  }
+  std::set<std::string> mount_points;
+  for (const auto& [id, mount] : mounts) {
+    const auto parent = mounts.find(mount.parent);
+    const bool is_on_itself = mount.point == mount.source_folder && parent != mounts.end() &&
+                              parent->second.device == mount.device;
+    if (mount.point != "/" && !is_on_itself) mount_points.insert(mount.point);
   }
   return mount_points;
 }

@@ -44,7 +44,6 @@ void OpenQuestion::BeginMessage(const jinja::Value& message) {
     *this = {};
     place_ = place;
   } else if (IsGivenAnswer(message)) {
-    is_answered_ = true;
     follows_result_ = false;
   }
 }

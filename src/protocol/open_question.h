@@ -2,8 +2,8 @@
 //
 // An answer without the question's attachment would be wrong, so such a request is refused. But clients
 // resend their history, and agents cannot take back a tool's result, so no other message is refused.
-// The question is the user's newest message as the client sent it, before neighbours are merged. It has
-// no answer yet, and neither holds nor directly follows a tool's result.
+// The question is the user's newest message as the client sent it, before neighbours are merged, unless
+// that holds or directly follows a tool's result, or a result follows it.
 //
 // Thread: a value.
 #ifndef KVASIR_PROTOCOL_OPEN_QUESTION_H_
@@ -34,12 +34,9 @@ class OpenQuestion {
   void AddUnreadable(std::string_view path, std::string_view what, std::string_view why);
   void AddImage(std::string_view id);
 
-  // The request continues the final answer, so that answer does not close the question.
-  void Reopen() { is_answered_ = false; }
-
   // 400 if the model cannot read a part of the question.
-  std::optional<ApiError> CheckReadable() const { return is_answered_ ? std::nullopt : refusal_; }
-  bool HasImage(std::string_view id) const { return !is_answered_ && image_ids_.contains(id); }
+  std::optional<ApiError> CheckReadable() const { return refusal_; }
+  bool HasImage(std::string_view id) const { return image_ids_.contains(id); }
 
  private:
   // Returns whether the attachment is the question's.
@@ -48,7 +45,6 @@ class OpenQuestion {
   enum class Place : uint8_t { kElsewhere, kQuestion, kBehindResult };
   Place place_ = Place::kElsewhere;  // Where the reader is.
   bool follows_result_ = false;      // For the user's next message.
-  bool is_answered_ = false;
   std::optional<ApiError> refusal_;  // For the first unreadable part.
   std::set<std::string, std::less<>> image_ids_;
 };

@@ -13,7 +13,7 @@ namespace {
 // The number of the refused message, or "" if there is none. A letter spells each message:
 //   u user   F with an unreadable file   a answer   c call   r result   R with such a file
 //   H a user's message with a result and such a file   s system   e, E an empty answer and question
-std::string RefusedIn(std::string_view letters, bool continues = false) {
+std::string RefusedIn(std::string_view letters) {
   OpenQuestion question;
   for (size_t i = 0; i < letters.size(); ++i) {
     const char letter = letters[i];
@@ -30,25 +30,23 @@ std::string RefusedIn(std::string_view letters, bool continues = false) {
     if (letter == 'F' || letter == 'R' || letter == 'H')
       question.AddUnreadable(std::to_string(i), "A file", "it is no text");
   }
-  if (continues) question.Reopen();
   return question.CheckReadable().value_or(ApiError()).param.value_or("");
 }
 
-TEST(OpenQuestion, TheNewestUnansweredMessageOfTheUserIsRefused) {
+TEST(OpenQuestion, TheNewestMessageOfTheUserIsRefused) {
   EXPECT_EQ(RefusedIn("F"), "0");
   EXPECT_EQ(RefusedIn("FaF"), "2");
   EXPECT_EQ(RefusedIn("ucraF"), "4");
   EXPECT_EQ(RefusedIn("ucruF"), "4");
-  for (const char* letters : {"Fs", "Fe", "FE"}) EXPECT_EQ(RefusedIn(letters), "0") << letters;
-  EXPECT_EQ(RefusedIn("Fa", /*continues=*/true), "0");
+  for (const char* letters : {"Fs", "Fe", "FE", "Fa"})
+    EXPECT_EQ(RefusedIn(letters), "0") << letters;
 }
 
 TEST(OpenQuestion, NeitherARefusedMessageNorAResultEndsAChat) {
   for (const char* letters :
-       {"Fu", "Feu", "Fa", "Fau", "Fcr", "ucR", "ucH", "ucrF", "ucrsF", "uccrrFF"}) {
+       {"Fu", "Feu", "Fcra", "Fau", "Fcr", "ucR", "ucH", "ucrF", "ucrsF", "uccrrFF"}) {
     EXPECT_EQ(RefusedIn(letters), "") << letters;
   }
-  EXPECT_EQ(RefusedIn("Fcra", /*continues=*/true), "");
 }
 
 }  // namespace

@@ -32,6 +32,13 @@ std::string InStateFolder(const char* name) {
 std::string DefaultResponseFolder() { return InStateFolder("responses"); }
 std::string ResponseNotesFolder() { return InStateFolder("response-folders"); }
 
+// The default folder is always searched, and needs no note.
+std::shared_ptr<Descriptor> NoteResponseFolder(const std::string& directory) {
+  if (directory.empty() || directory == DefaultResponseFolder() || StateFolder().empty())
+    return nullptr;
+  return NoteFolder(ResponseNotesFolder(), directory);
+}
+
 Status MakeWritableFolder(const std::string& directory) {
   DiskStore::Options folder;
   folder.directory = directory;
@@ -120,9 +127,27 @@ void OpenResponseTables(const RecordStore::Options& options, RecordChain::Option
         "give --responses a local folder or PostgreSQL",
         directory));
   }
-  if (!directory.empty() && directory != DefaultResponseFolder() && !StateFolder().empty())
-    chain->claim = NoteFolder(ResponseNotesFolder(), directory);
+  chain->claims.push_back(NoteResponseFolder(directory));
   chain->current = std::make_unique<RecordStore>(options);
+}
+
+// The folder of the erasures that wait for a database. Those from before a change of --kv-disk keep
+// their folder in use, until they are done.
+std::string DatabaseOutboxFolder(const RecordStore::Options& usual, const std::string& address) {
+  constexpr const char* kName = "/postgresql";
+  std::vector<std::string> folders = {usual.local.directory, DefaultResponseFolder()};
+  for (const auto& [folder, note] : ReadFolderNotes(ResponseNotesFolder()))
+    folders.push_back(folder);
+  const std::string outbox = RecordCodec(usual.key).Name("outbox", address);
+  for (const std::string& folder : folders) {
+    RecordTable table({folder + kName});
+    if (!folder.empty() && !table.IsUnused() && std::ranges::count(table.Outboxes(), outbox) > 0)
+      return folder + kName;
+  }
+  const std::string own = usual.local.directory + kName;
+  const bool is_usable = !usual.local.directory.empty() && !usual.local.absent_disk.has_value() &&
+                         (MakeWritableFolder(own).ok() || !RecordTable({own}).IsUnused());
+  return is_usable ? own : "";
 }
 
 Status OpenResponseDatabase(std::string url, const RecordStore::Options& usual,
@@ -136,10 +161,7 @@ Status OpenResponseDatabase(std::string url, const RecordStore::Options& usual,
   }
   KV_ASSIGN_OR_RETURN(options.address, PostgresAddress(url));
   options.url = std::move(url);
-  if (const std::string outbox = usual.local.directory + "/postgresql";
-      !usual.local.directory.empty() && !usual.local.absent_disk.has_value() &&
-      (MakeWritableFolder(outbox).ok() || !RecordTable({outbox}).IsUnused()))
-    options.outbox.directory = outbox;
+  options.outbox.directory = DatabaseOutboxFolder(usual, options.address);
   chain->saves_erasures = !options.outbox.directory.empty();
   options.key = usual.key;
   options.log = usual.log;
@@ -169,6 +191,7 @@ StatusOr<RecordTable::Options> NamedTable(const std::string& place) {
 Status OpenNamedPlace(const StoreFlags& flags, const std::string& place, RecordStore::Options usual,
                       RecordChain::Options* chain) {
   RecordStore::Options named = {.local = {}, .remote = {}, .key = usual.key, .log = usual.log};
+  NoteResponseFolder(usual.local.directory);  // It may have texts of a release that left no notes.
   if (IsPostgresUrl(place)) {
     KV_RETURN_IF_ERROR(WithPrefix(OpenResponseDatabase(place, usual, chain), "--responses"));
   } else {
@@ -180,6 +203,7 @@ Status OpenNamedPlace(const StoreFlags& flags, const std::string& place, RecordS
   }
   // Only a remote store needs an outbox. Without one, a folder that has no texts is not written.
   if (usual.remote.name.empty()) usual.local = {};
+  chain->claims.push_back(NoteResponseFolder(usual.local.directory));
   usual.former = FormerFolders(flags, {named.local.directory, usual.local.directory});
   usual.reports_old_blocks = false;
   usual.gets_new_texts = false;

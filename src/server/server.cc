@@ -214,7 +214,7 @@ Status Server::LoadEngine(ServedModel* served) {
   KV_ASSIGN_OR_RETURN(opened_, config_.stages.given() ? OpenWithStages(std::move(needs))
                                                       : OpenModelOrEarlier(flags, needs));
   if (opened_.model != nullptr && FindsBlocksOfOthers(flags.strategy())) {
-    KV_RETURN_IF_ERROR(AddDefaultFolderToErase(opener_, &unused_stores_));
+    KV_RETURN_IF_ERROR(AddEarlierFoldersToErase(opener_, &unused_stores_));
   } else {
     KV_ASSIGN_OR_RETURN(unused_stores_, OpenToErase(opener_));
   }

@@ -38,7 +38,8 @@ struct OpenedStores {
   std::string directory;  // The one of --kv-disk; empty: there is none.
   std::string places;     // Their directories and addresses, for people; empty: there are none.
 
-  std::string clears_directory;  // Where pending clears wait; empty: only in memory.
+  std::string clears_directory;              // Where pending clears wait; empty: only in memory.
+  std::shared_ptr<Descriptor> folder_claim;  // From NoteFolder.
 
   // As ServedModel::store_key and remote_store.
   std::string key_digest;

@@ -5,6 +5,9 @@
 #include <system_error>
 #include <utility>
 
+#include "io/home_path.h"
+#include "store/records/folder_notes.h"
+
 namespace kvasir {
 namespace {
 
@@ -15,22 +18,37 @@ KvLayout LayoutForErasing() {
   return layout;
 }
 
-}  // namespace
-
-Status AddDefaultFolderToErase(const StoreFlags& flags, OpenedStores* opened) {
-  DiskStore::Options options;
-  options.directory = DefaultKvDirectory();
-  options.keeps_clears = options.only_erases = true;
+Status AddFolderToErase(const std::string& folder, const StoreFlags& flags, OpenedStores* opened) {
   std::error_code ignored;
-  const bool is_in_use =
-      flags.disk_at_start.path == options.directory || flags.has_default_disk() ||
-      std::filesystem::equivalent(flags.DiskDirectory(), options.directory, ignored);
-  const bool may_have_kv = std::filesystem::is_directory(options.directory, ignored) ||
-                           FolderDisk::Of(options.directory).IsUnmounted();
+  const bool is_in_use = flags.disk_at_start.path == folder ||
+                         std::filesystem::equivalent(flags.DiskDirectory(), folder, ignored);
+  const bool may_have_kv =
+      std::filesystem::is_directory(folder, ignored) || FolderDisk::Of(folder).IsUnmounted();
   if (is_in_use || !may_have_kv) return OkStatus();
+  DiskStore::Options options;
+  options.directory = folder;
+  options.keeps_clears = options.only_erases = true;
   KV_ASSIGN_OR_RETURN(std::unique_ptr<DiskStore> store,
                       DiskStore::Open(options, BlockCodec(LayoutForErasing(), flags.key)));
   opened->stores.push_back(std::move(store));
+  return OkStatus();
+}
+
+}  // namespace
+
+Status AddEarlierFoldersToErase(const StoreFlags& flags, OpenedStores* opened) {
+  if (!flags.has_default_disk())
+    KV_RETURN_IF_ERROR(AddFolderToErase(DefaultKvDirectory(), flags, opened));
+  if (StateFolder().empty()) return OkStatus();
+  const std::string notes = StateFolder() + "/kv-folders";
+  if (!flags.has_default_disk() && !flags.DiskDirectory().empty())
+    opened->folder_claim = NoteFolder(notes, flags.DiskDirectory());
+  for (const auto& [folder, note] : ReadFolderNotes(notes)) {
+    if (IsFolderNoteClaimed(note) || folder == DefaultKvDirectory()) continue;
+    const std::string advice =
+        fmt::format("an earlier --kv-disk cannot be erased; correct that, or delete {}", note);
+    KV_RETURN_IF_ERROR(WithPrefix(AddFolderToErase(folder, flags, opened), advice));
+  }
   return OkStatus();
 }
 
@@ -39,7 +57,7 @@ StatusOr<OpenedStores> OpenToErase(StoreOpener& opener) {
   KV_ASSIGN_OR_RETURN(OpenedStores opened,
                       opener.Open(LayoutForErasing(), /*gpu=*/nullptr, /*evict_by_uses=*/false,
                                   /*buffer_bytes=*/0));
-  KV_RETURN_IF_ERROR(AddDefaultFolderToErase(opener, &opened));
+  KV_RETURN_IF_ERROR(AddEarlierFoldersToErase(opener, &opened));
   return opened;
 }
 

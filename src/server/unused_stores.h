@@ -9,10 +9,11 @@
 
 namespace kvasir {
 
-// Adds the default folder of KV, if it exists and --kv-disk names another place or none.
-Status AddDefaultFolderToErase(const StoreFlags& flags, OpenedStores* opened);
+// Notes the folder of --kv-disk for later starts, and adds the earlier ones: the default folder, and
+// each noted one that no running server uses.
+Status AddEarlierFoldersToErase(const StoreFlags& flags, OpenedStores* opened);
 
-// Opens that folder and all the stores of `opener` for a process that has no KV to save.
+// Opens those folders and all the stores of `opener` for a process that has no KV to save.
 // REQUIRES: Prepare has succeeded.
 StatusOr<OpenedStores> OpenToErase(StoreOpener& opener);
 

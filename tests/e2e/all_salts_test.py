@@ -93,7 +93,7 @@ class AllSaltsTest(FleetTest):
             self.cached(front, story("c"), "alice")
             for query, body, field in (("?cache_salt=one", None, "cache_salt"), ("?api-version=1&all_salts=true", {}, "all_salts"),
                                        ("?salt=one", None, "salt"), ("", {"extra_body": {"cache_salt": "one"}}, "extra_body"),
-                                       ("", {"cache_salt": "", "user": "one"}, "user"),
+                                       ("", {"cache_salt": "", "user": "one"}, "user"), ("", {"key": None}, "key"),
                                        *(("", {name: "one"}, name) for name in ("cache_slat", "Salt", "user_id", "key", "name", "reason")),
                                        ("?dry_run=true", {}, "dry_run"), ("", {"all_salts": True, "key": "bob"}, "key"),
                                        ("", {"cache_salt": "one", "dry_run": True}, "dry_run")):

@@ -7,7 +7,7 @@ import re
 import subprocess
 import unittest
 
-from cli_harness import kvasir, wait_until
+from cli_harness import clean_environment, kvasir, wait_until
 from server_harness import Server, Stream
 from support.clears import block_files
 from support.groups import ANN, BEN, KEY_LINES, LONER, MEMBERS, RIVAL, SECRET, SHARED, GroupCase, ask, chat, found, save
@@ -155,6 +155,20 @@ class EarlierSettingsTest(GroupCase):
                 clear(server, LONER)
                 self.assertEqual(block_files(f"{self.folder}/cache/kvasir/kv"), [])
                 self.stop(server)
+
+    def test_an_earlier_kv_disk_is_erased_unless_a_running_server_uses_it(self):
+        home = clean_environment(XDG_STATE_HOME=f"{self.folder}/state")
+
+        def serve(disk):
+            return self.enterContext(Server(f"{self.models}/dense.gguf", "--threads", 1, *self.keys, "--kv-memory", "64M", "--ctx", 4096,
+                                            "--kv-disk", f"{self.folder}/{disk}", env=home))
+
+        servers = {disk: serve(disk) for disk in ("earlier", "running")}
+        for server in servers.values():
+            save(server, LONER, CHAT, "disk")
+        self.stop(servers["earlier"])
+        clear(serve("new"), LONER)
+        self.assertEqual([bool(block_files(f"{self.folder}/{disk}")) for disk in servers], [False, True])
 
 
 @unittest.skipIf(subprocess.run(["unshare", "-rm", "true"], capture_output=True, check=False).returncode != 0, "it needs namespaces")

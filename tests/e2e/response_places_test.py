@@ -101,6 +101,15 @@ class FoldersTest(PlacesTest):
             other = self.automatic("--kv-disk", f"{self.folder}/other")
             self.assertEqual((status(other, kept), clear(other), status(live, kept)), (404, [], 200))
 
+    def test_a_folder_that_was_away_for_one_start_is_found_again(self):
+        folder = pathlib.Path(self.folder, "one")
+        with self.automatic("--responses", folder) as server:
+            first = turn(server)
+        folder.rename(f"{folder}-away")
+        self.automatic().kill()
+        pathlib.Path(f"{folder}-away").rename(folder)
+        self.assertEqual(status(self.automatic(), first), 200)
+
     def test_a_damaged_earlier_folder_is_reported(self):
         with self.automatic("--kv-disk", f"{self.folder}/one") as server:
             first = turn(server)
@@ -167,6 +176,24 @@ class RemoteStoresTest(PlacesTest):
         self.assertEqual([status(router, made[0], method) for method in ("DELETE", "GET")], [200, 404])
         two.kill()
         self.assertEqual(status(self.router(one.url, two.url), made[2]), 503)
+
+    def test_a_kept_response_obeys_another_servers_clear_before_redis_forgets_it(self):
+        remote = ("--kv-remote", f"redis://127.0.0.1:{self.enterContext(Redis()).port}")
+        one, two = (self.automatic(*remote, XDG_STATE_HOME=f"{self.folder}/{name}") for name in "ab")
+        turn(one)
+        self.assertEqual((len(self.holders()), clear(two)), (1, []))
+        wait_until(lambda: not self.holders(), "the erasure on the other server's disk")
+
+    def test_a_deletion_that_waits_beside_a_named_folder_outlasts_a_change_of_it(self):
+        node = self.enterContext(StorageNode(disk_in=self.folder))
+        made = turn(self.server("--kv-remote", node.url))
+        with self.automatic("--kv-remote", node.url, "--responses", f"{self.folder}/one") as server:
+            node.kill()
+            self.assertIn(True, [place["will_retry"] for place in clear(server)])
+        node.start()
+        self.automatic("--kv-remote", node.url, "--responses", f"{self.folder}/two")
+        other = self.server("--kv-remote", node.url)
+        wait_until(lambda: status(other, made) == 404, "the erasure")
 
     def test_the_remote_store_is_still_read_and_erased_beside_a_named_folder(self):
         redis = self.enterContext(Redis(*LASTING))

@@ -132,7 +132,6 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out) {
   if (auto error = ChooseChatTemplate(model, &input)) return error;
-  if (input.continue_final_message) input.question.Reopen();
   // Counting or looking up a prompt gives no answer that could be wrong.
   if (use == PromptUse::kCompute) {
     if (model.TemplateOf(input).ignores_user())

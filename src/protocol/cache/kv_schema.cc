@@ -47,9 +47,14 @@ std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::
     // Clients for Azure add this one to every URL.
     if (name != "api-version") return refuse(RepairUtf8(name), "query");
   }
-  const std::vector<IgnoredField> ignored = fields.Ignored();
-  if (ignored.empty()) return std::nullopt;
-  return refuse(ignored.front().name, "body");
+  if (!fields.body().is(jinja::Kind::kDict)) return std::nullopt;
+  // A null counts too: it is what a script sends whose lookup of the user has failed.
+  for (const auto& [key, value] : fields.body().dict().entries) {
+    const std::string_view name = key.view();
+    if (name != "model" && name != "cache_salt" && name != "all_salts")
+      return refuse(Excerpt(name), "body");
+  }
+  return std::nullopt;
 }
 
 }  // namespace

@@ -1,6 +1,7 @@
 #include "store/records/folder_notes.h"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <chrono>
@@ -8,6 +9,7 @@
 #include <span>
 
 #include "io/file_lock.h"
+#include "io/log.h"
 #include "io/private_folder.h"
 #include "io/text_file.h"
 #include "kv/block_hash.h"
@@ -16,27 +18,30 @@
 namespace kvasir {
 namespace {
 
-bool HasOutlivedItsUse(const std::string& note, const std::string& folder) {
-  if (IsFolderNoteClaimed(note) || FolderDisk::Of(folder).IsUnmounted()) return false;
+// A note's time is the last one at which its folder was known to be there.
+bool IsOldNote(const std::string& note) {
   std::error_code error;
-  if (!std::filesystem::exists(folder, error)) return !error;
-  // A recent note stays even if its table is empty, because its server may be starting right now.
   const auto age =
       std::filesystem::file_time_type::clock::now() - std::filesystem::last_write_time(note, error);
-  return !error && age >= std::chrono::microseconds(kRecordLifeUs) &&
-         RecordTable({folder}).IsSpent();
+  return !error && age >= std::chrono::microseconds(kRecordLifeUs) && !IsFolderNoteClaimed(note);
 }
 
 }  // namespace
 
-std::unique_ptr<Descriptor> NoteFolder(const std::string& notes, const std::string& folder) {
+std::shared_ptr<Descriptor> NoteFolder(const std::string& notes, const std::string& folder) {
   std::error_code error;
   const std::string path = std::filesystem::absolute(folder, error);
   if (error || EnsurePrivateFolder(FolderDisk::Of(notes)) != 0) return nullptr;
   const std::string name =
       ToHex(DigestOf(std::as_bytes(std::span(path)))).substr(0, kRecordNameDigits);
-  auto note = std::make_unique<Descriptor>(
-      ::open((notes + "/" + name).c_str(), O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
+  const auto release = [](Descriptor* file) {
+    ::futimens(file->get(), nullptr);
+    delete file;
+  };
+  std::shared_ptr<Descriptor> note(
+      new Descriptor(
+          ::open((notes + "/" + name).c_str(), O_RDWR | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600)),
+      release);
   ClaimByte(note->get(), 0);
   // Each process writes the same bytes, so readers find the note either empty or whole.
   if (::pwrite(note->get(), path.data(), path.size(), 0) != std::ssize(path)) return nullptr;
@@ -59,11 +64,17 @@ std::map<std::string, std::string> ReadFolderNotes(const std::string& notes) {
     const std::string note = file->path();
     const std::string folder = ReadBinary(note, kMaxPathBytes).value_or("");
     if (!folder.starts_with('/')) continue;
-    if (HasOutlivedItsUse(note, folder)) {
+    const bool is_unmounted = FolderDisk::Of(folder).IsUnmounted();
+    if (!is_unmounted && ::access(folder.c_str(), F_OK) == 0) {
+      ::utimensat(AT_FDCWD, note.c_str(), nullptr, 0);
+    } else if (IsOldNote(note)) {
       ::unlink(note.c_str());
-    } else {
-      found[folder] = note;
+      continue;
     }
+    if (is_unmounted)
+      LogOnce(fmt::format("{} was used earlier, and {}. If it is gone for good, delete {}", folder,
+                          kUnmountedDisk, note));
+    found[folder] = note;
   }
   return found;
 }

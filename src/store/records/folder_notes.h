@@ -1,5 +1,5 @@
-// Notes of the folders in which this user's servers have stored responses, so that a server still
-// finds them after its options have changed.
+// Notes of the folders in which this user's servers have stored data, so that a server still finds it
+// after its options have changed.
 //
 //   NOTES/<32 hexadecimal digits>    holds the absolute path of one folder, whose digest is the name
 //
@@ -17,11 +17,11 @@
 namespace kvasir {
 
 // Writes the note, and claims it while the result lives. nullptr: it cannot be written.
-std::unique_ptr<Descriptor> NoteFolder(const std::string& notes, const std::string& folder);
+std::shared_ptr<Descriptor> NoteFolder(const std::string& notes, const std::string& folder);
 bool IsFolderNoteClaimed(const std::string& note);  // False for an empty path.
 
-// The paths of the notes, by folder. It removes the note of a folder that was deleted, and that of an
-// empty table in which no server has started for 30 days. The note of an unmounted disk stays.
+// The paths of the notes, by folder. It logs how to remove the note of an unmounted disk. That of a
+// missing or unmounted folder goes by itself, once no server has used or seen the folder for 30 days.
 std::map<std::string, std::string> ReadFolderNotes(const std::string& notes);
 
 }  // namespace kvasir

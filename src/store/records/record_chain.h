@@ -23,7 +23,8 @@ class RecordChain final : public RecordKeeper {
     std::unique_ptr<RecordKeeper> earlier = nullptr;  // May be null.
     bool has_key = false;
     bool saves_erasures = true;  // False if they wait only in memory. No retry is promised then.
-    std::unique_ptr<Descriptor> claim = nullptr;  // From NoteFolder; it ends with the chain.
+    std::vector<std::shared_ptr<Descriptor>> claims =
+        {};  // From NoteFolder; they end with the chain.
   };
 
   explicit RecordChain(Options options);

@@ -160,11 +160,13 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   record.stamp = std::max(now, result.cleared_at + 1);  // The clearing server's clock may be ahead.
   record.expires_at = record.stamp + kTombstoneLifeUs;
   std::vector<std::shared_ptr<RecordErasure>> erasures;
+  // An id has one text. Once that is found, an earlier folder that cannot be read has none.
+  const bool is_found = request.kind == kDelete && view.texts.contains(record.name);
   const auto erase = [&](const Record& tombstone, bool is_new) {
     const std::optional<TimeUs> deadline = is_new ? std::optional(request.deadline) : std::nullopt;
     erasures.push_back(BeginErasure(tombstone, deadline));
     for (Former* former : FormersInUse()) {
-      if (former->table.HasTexts().value_or(true))
+      if (former->table.HasTexts().value_or(!is_found))
         erasures.push_back(std::make_shared<RecordErasure>(former->places, tombstone, deadline));
     }
   };
@@ -444,7 +446,12 @@ bool RecordStore::Tend(TimeUs now) {
   if (!outbox_lock_.has_value()) AdoptOutboxes();
   if (options_.gets_new_texts) FollowRefusal();
   if (SendOutbox()) return true;
-  AuditCache();
+  for (const Record& tombstone : ErasedElsewhere(*cache_, &cache_cursor_))
+    cache_->Merge(tombstone).IgnoreError();
+  if (!is_shared()) {
+    for (const Record& tombstone : ErasedElsewhere(*local_, &local_cursor_))
+      RepeatErasure(tombstone);
+  }
   remote_problem_ = remote_.FindProblem(now);
   return false;
 }
@@ -516,18 +523,19 @@ bool RecordStore::SendOutbox() {
   return progress || !repeated_.empty();
 }
 
-// Drops the cached texts that other servers have erased, so that an outage does not bring them back.
-void RecordStore::AuditCache() {
-  std::vector<Record> batch =
-      cache_->List("", kAuditBatch, &cache_cursor_).value_or(std::vector<Record>());
+// The remote store's tombstones for the next texts of a table. Those must go here too, or they would
+// return once the store is down or has forgotten.
+std::vector<Record> RecordStore::ErasedElsewhere(RecordTable& table, int64_t* cursor) {
+  std::vector<Record> batch = table.List("", kAuditBatch, cursor).value_or(std::vector<Record>());
   std::erase_if(batch, [](const Record& record) { return record.is_tombstone(); });
-  if (batch.empty()) return;
+  if (batch.empty()) return {};
   View view;
   view.Add(remote_.Find(TombstonesFor(batch), now_).records, now_);
+  std::vector<Record> tombstones;
   for (const Record& text : batch) {
-    if (const Record* const tombstone = view.TombstoneOf(text))
-      cache_->Merge(*tombstone).IgnoreError();
+    if (const Record* const tombstone = view.TombstoneOf(text)) tombstones.push_back(*tombstone);
   }
+  return tombstones;
 }
 
 }  // namespace kvasir

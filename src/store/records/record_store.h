@@ -93,7 +93,7 @@ class RecordStore final : public RecordKeeper {
   void ProbeOutbox();
   void AdoptOutboxes();
   bool SendOutbox();
-  void AuditCache();
+  std::vector<Record> ErasedElsewhere(RecordTable& table, int64_t* cursor);
 
   const Options options_;
   const RecordCodec codec_;
@@ -113,6 +113,7 @@ class RecordStore final : public RecordKeeper {
   TimeUs now_ = 0;
   std::optional<TimeUs> old_blocks_until_;
   int64_t cache_cursor_ = 0;
+  int64_t local_cursor_ = 0;
   int64_t outbox_cursor_ = 0;
   GrowingPause outbox_pause_{1'000'000, 60'000'000};
   GrowingPause unsaved_pause_{1'000'000, 60'000'000};
