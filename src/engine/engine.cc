@@ -52,8 +52,8 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_logits_rows + options.scheduler.scoring_rows,
               runner.limits().max_logits_rows);
   if (options.draft.has_value()) {
-    const DraftModel::Target target{kv, scheduler_->cost(), options.cost,
-                                    runner.config().vocab_size, values_};
+    const DraftModel::Target target{
+        kv, scheduler_->cost(), options.cost, runner.config().vocab_size, tokenizer, values_};
     draft_.emplace(*options.draft, target, options.scheduler, clock);
     if (options.draft->kv != nullptr)
       caches_.emplace_back(options.draft->kv, options.draft->runner);

@@ -55,7 +55,7 @@ KvLayout DraftLayout(const ModelConfig& draft, const LoadedModelOptions& options
 
 DraftKvShare ShareOfDraft(const LoadedModelOptions& options, const ModelConfig& config,
                           const KvLayout& layout) {
-  if (options.draft == nullptr) return {};
+  if (options.draft == nullptr || options.draft->needs_windows) return {};
   const KvLayout draft = DraftLayout(options.draft->config, options);
   if (!draft.Validate().ok()) return {};  // LoadDraft will say why.
   const uint32_t context =
@@ -87,7 +87,7 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
                                  : std::min(share.Total(wanted_bytes), options.kv_bytes_cap);
   const uint64_t bytes = share.ModelBytes(all_bytes);
   const std::string newest = FixedKvBytesText(layout, options.max_sequences) +
-                             (options.draft != nullptr ? " together with its draft" : "");
+                             (share.least_bytes != 0 ? " together with its draft" : "");
   const uint64_t least_states = StateBytes(layout, kLeastStates);
   const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes + least_states);
   // In a fixed division, only a context that was asked for takes memory from the windows.

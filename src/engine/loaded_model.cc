@@ -9,6 +9,7 @@
 
 #include "base/byte_size.h"
 #include "base/check.h"
+#include "engine/draft/window_source.h"
 #include "engine/kv_size.h"
 #include "engine/load_heads.h"
 #include "kv/sizing.h"
@@ -100,10 +101,6 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
     KV_ASSIGN_OR_RETURN(options.kv_bytes_cap, model->GpuMemoryForKv(options, layout));
   }
   KV_ASSIGN_OR_RETURN(const KvSize size, SizeKv(options, model->config_, layout));
-  if (options.draft != nullptr) {
-    KV_RETURN_IF_ERROR(
-        options.draft->CheckFits(model->text_->tokenizer().vocabulary(), size.context_tokens));
-  }
   if (options.head != nullptr) {
     model->head_room_ = MakeRoomForHead(model->config_, layout, size, options);
   }
@@ -127,16 +124,37 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
 
 Status LoadedModel::LoadDraft(GgufFile gguf, LoadedModelOptions options) {
   KV_CHECK(options.draft != nullptr);
-  options.kv_types = DraftLayout(options.draft->config, options).types;
-  options.draft = nullptr;
+  const std::shared_ptr<const DraftOutline> outline = std::exchange(options.draft, nullptr);
   options.team = team_;
   options.gpu.reset();
   options.make_staged_runner = nullptr;
   options.kv_strategy = KvStrategy::kPaged;
-  options.kv_bytes = draft_share_.DraftBytes(kv_bytes_);
   options.context_tokens = options.held_prefixes = 0;
+  if (outline->needs_windows)
+    return LoadDraftInWindows(std::move(gguf), std::move(options), outline->config);
+  options.kv_types = DraftLayout(outline->config, options).types;
+  options.kv_bytes = draft_share_.DraftBytes(kv_bytes_);
   options.limits = DraftModel::LimitsFor(options.max_sequences);
   KV_ASSIGN_OR_RETURN(draft_, Load(std::move(gguf), options));
+  return OkStatus();
+}
+
+// The draft's own runner and cache only probe its weights, so they are as small as possible.
+Status LoadedModel::LoadDraftInWindows(GgufFile gguf, LoadedModelOptions options,
+                                       const ModelConfig& config) {
+  auto sizes = std::make_unique<const WindowSizes>(config, options.max_sequences);
+  options.kv_types = {};
+  options.kv_bytes = 0;
+  options.kv_bytes_cap = UINT64_MAX;
+  options.context_tokens = kUnitTokens;
+  options.max_sequences = 1;
+  options.limits = {kUnitTokens, 1, 1};
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<LoadedModel> draft, Load(std::move(gguf), options));
+  KV_ASSIGN_OR_RETURN(window_runner_,
+                      draft->MakeRunner(sizes->layout, sizes->block_counts, sizes->count,
+                                        sizes->limits, sizes->state_count));
+  draft_ = std::move(draft);
+  windows_ = std::move(sizes);
   return OkStatus();
 }
 
@@ -189,6 +207,13 @@ std::optional<DraftParts> LoadedModel::DraftForEngine() const {
     return DraftParts{.root = {}, .cost = CostOfLayers(head_->head_config()), .head = head_.get()};
   }
   if (draft_ == nullptr) return std::nullopt;
+  if (windows_ != nullptr) {
+    return DraftParts{.runner = window_runner_.get(),
+                      .root = {},
+                      .cost = draft_->cost(),
+                      .windows = windows_.get(),
+                      .tokenizer = &draft_->text().tokenizer()};
+  }
   return DraftParts{&draft_->runner(), &draft_->kv(), draft_->Root(""), draft_->cost()};
 }
 

@@ -63,7 +63,7 @@ struct LoadedModelOptions {
   // The runner also takes steps of so many rows, but the KV memory is sized for those of `limits`.
   uint32_t long_step_rows = 0;
   uint32_t scoring_rows = 0;  // The runner has so many more rows of logits than `limits`.
-  // A draft model that must fit to this one, and for which a part of the KV memory is left.
+  // A draft model. Unless it runs in windows, a part of the KV memory is left for it.
   std::shared_ptr<const DraftOutline> draft;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
   // model's.
@@ -95,7 +95,8 @@ class LoadedModel {
   // Loads the draft model, which computes on this model's workers, on the CPU. Fails as Load does.
   // REQUIRES: `options` are those of Load, with `draft`; only `loading` is the draft's own.
   Status LoadDraft(GgufFile gguf, LoadedModelOptions options);
-  LoadedModel* draft() const { return draft_.get(); }  // Null: there is none.
+  LoadedModel* draft() const { return draft_.get(); }                  // Null: there is none.
+  const WindowSizes* draft_windows() const { return windows_.get(); }  // Null: it has none.
   // Loads options.head of Load. After an error the model works as before. It is one if the head
   // would have shortened the context. REQUIRES: the cache was not used yet.
   Status LoadHead(const DraftHeadFile& file, const WeightsLoadOptions& loading);
@@ -151,6 +152,7 @@ class LoadedModel {
 
  private:
   explicit LoadedModel(GgufFile file);
+  Status LoadDraftInWindows(GgufFile gguf, LoadedModelOptions options, const ModelConfig& config);
   // Allocates the KV memory; creates the runner and the cache.
   Status CreateRunner(const LoadedModelOptions& options);
   // Computes one token and fails if a logit is not finite. No size or checksum shows such damage,
@@ -178,6 +180,8 @@ class LoadedModel {
   uint64_t newest_keys_bytes_ = 0;  // Part of kv_bytes_: not in blocks.
   DraftKvShare draft_share_;
   std::unique_ptr<LoadedModel> draft_;
+  std::unique_ptr<const WindowSizes> windows_;
+  std::unique_ptr<ModelRunner> window_runner_;   // Refers to draft_.
   Status head_room_;                             // Why the KV memory has no room for the head.
   uint32_t sequence_ids_ = 0;                    // Ids of sequences are below it.
   std::unique_ptr<DraftHead> head_;              // Refers to runner_.

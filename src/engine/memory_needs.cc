@@ -4,6 +4,7 @@
 #include <optional>
 
 #include "engine/draft/response_tables.h"
+#include "engine/draft/window_source.h"
 #include "engine/kv_size.h"
 #include "engine/sampling/step_sampler.h"
 #include "model/draft/head_file.h"
@@ -41,12 +42,16 @@ void MeasureBuffers(const KvLayout& layout, MemoryNeeds& needs) {
 uint64_t DraftModelBytes(const GgufFile& file, const LoadedModelOptions& options) {
   const ModelConfig& config = options.draft->config;
   const Weights weights = Weights::Outline(file, config);
+  const uint64_t bytes = weights.packed_bytes() + config.vocab_size * kVocabularyBytesPerToken;
   // LoadDraft reports an invalid layout.
-  const StatusOr<size_t> scratch =
-      CpuModelRunner::ScratchBytes(config, weights, DraftLayout(config, options),
-                                   DraftModel::LimitsFor(options.max_sequences), *options.team);
-  return weights.packed_bytes() + scratch.value_or(0) +
-         config.vocab_size * kVocabularyBytesPerToken;
+  const auto scratch_bytes = [&](const KvLayout& layout, const StepLimits& limits) {
+    return CpuModelRunner::ScratchBytes(config, weights, layout, limits, *options.team).value_or(0);
+  };
+  if (!options.draft->needs_windows)
+    return bytes + scratch_bytes(DraftLayout(config, options),
+                                 DraftModel::LimitsFor(options.max_sequences));
+  const WindowSizes windows(config, options.max_sequences);
+  return bytes + scratch_bytes(windows.layout, windows.limits) + windows.kv_bytes();
 }
 
 // With fewer rows for each expert, reading the experts takes longer than multiplying them.

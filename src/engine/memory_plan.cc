@@ -193,6 +193,8 @@ std::string MemoryPlan::Text() const {
   for (const Part& part : parts()) {
     if (part.bytes == 0) continue;
     list += fmt::format("{}{} {}", list.empty() ? "" : ", ", part.name, ShownBytes(part.bytes));
+    if (std::string_view(part.key) == "draft_bytes" && !draft_name.empty())
+      list += " (" + draft_name + ")";
   }
   return fmt::format("{} of {} available: {}", ShownBytes(total_bytes()), ShownBytes(room_bytes),
                      list);

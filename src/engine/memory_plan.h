@@ -43,7 +43,7 @@ struct MemoryNeeds {
   uint64_t image_request_bytes = 0;  // In addition, with an encoder.
   // The model works without these.
   uint64_t encoder_bytes = 0;
-  uint64_t head_bytes = 0;  // Its own draft head.
+  uint64_t head_bytes = 0;  // Its own draft head, or the default draft model.
   // What compact panels of IQ1, IQ2 and IQ3 would save, and the experts' part of that.
   uint64_t compact_saving_bytes = 0;
   uint64_t compact_expert_saving_bytes = 0;
@@ -75,6 +75,7 @@ struct MemoryPlan {
   uint64_t file_weight_bytes = 0;  // Weights that every step reads from a mapped file. Set at load.
   uint64_t reserve_bytes = 0;      // The machine is short if less than this is available.
   uint64_t room_bytes = 0;
+  std::string draft_name = {};  // Set at load, if there is a draft model.
 
   struct Part {
     const char* key;  // In JSON.

@@ -23,7 +23,7 @@ class DraftTest(ProgramTest):
     def folder(self, name, **config):
         """A tiny random model of a family. All of them have one vocabulary."""
         family = json.loads((family_folder.GOLDEN / f"{name}.json").read_text())
-        family["config"].update(config)
+        family["config"].get("text_config", family["config"]).update(config)
         place = pathlib.Path(tempfile.mkdtemp(dir=self.work))
         return str(family_folder.write_folder(family, place / name))
 
@@ -52,6 +52,44 @@ class DraftTest(ProgramTest):
                                       "--draft", self.folder(draft_name))
                 self.assertEqual(drafted["tokens"], plain["tokens"])
                 self.assertGreater(drafted["draft_tokens"], drafted["accepted_draft_tokens"] + 50)
+
+    def with_swapped_tokens(self, model):
+        """A copy that computes the same texts, but has the ids of x and y the other way round."""
+        family = json.loads((family_folder.GOLDEN / f"{pathlib.Path(model).name}.json").read_text())
+        copy = pathlib.Path(self.folder(pathlib.Path(model).name))
+        tokenizer = family_folder.tokenizer()
+        vocab = tokenizer["model"]["vocab"]
+        vocab["x"], vocab["y"] = vocab["y"], vocab["x"]
+        (copy / "tokenizer.json").write_text(json.dumps(tokenizer))
+        tensors = family_folder.tensors_of(family)
+        for name, (shape, data) in tensors.items():
+            if name.endswith(("embed_tokens.weight", "lm_head.weight")):
+                row, at = 2 * shape[1], 2 * shape[1] * vocab["y"]
+                tensors[name] = shape, data[:at] + data[at + row:at + 2 * row] + data[at:at + row] + data[at + 2 * row:]
+        (copy / "model.safetensors").write_bytes(family_folder.safetensors(tensors))
+        return str(copy)
+
+    def test_a_copy_with_other_token_ids_guesses_right_in_windows(self):
+        # Control tokens would not cross, and "a" would merge with "b".
+        plain_text = {"logit_bias": dict.fromkeys("0123", -100), "max_tokens": 90, "logprobs": 1}
+        prompts = ["".join(chr(99 + i * i * step % 23) for i in range(20 + 9 * step)) for step in range(1, 11)]
+        for name in "llama", "gemma3", "qwen3_5":
+            model = self.folder(name)
+            with self.subTest(name), Server(model, "--speculate", "off") as plain, \
+                    Server(model, "--speculate", "ngram", "--draft", self.with_swapped_tokens(model), "--max-batch", 10) as server:
+                server.wait_for_output("in 8 windows of 512 tokens")
+                self.assertEqual(server.complete(prompts, **plain_text)["choices"], plain.complete(prompts, **plain_text)["choices"])
+                metrics = server.metrics()
+                self.assertGreater(metrics["kvasir_draft_right_guesses_total"], max(100, metrics["kvasir_draft_guesses_total"] / 2))
+                server.wait_for_metric('kvasir_draft_kv_bytes{state="reserved"}', lambda size: size == 0)
+
+    def test_a_draft_with_a_shorter_context_follows_a_longer_answer(self):
+        for name in "qwen3", "qwen3_5":
+            with self.subTest(name):
+                model, short = self.folder("llama"), self.folder(name, max_position_embeddings=64)
+                drafted = self.answer(model, "--speculate", "ngram", "--draft", short)
+                self.assertEqual(drafted["tokens"], self.answer(model, "--speculate", "off")["tokens"])
+                self.assertGreater(drafted["draft_tokens"], 70)
 
     def test_the_spellings_of_llama_server(self):
         model = self.folder("llama")
@@ -96,17 +134,7 @@ class DraftTest(ProgramTest):
         self.fails(*run, "--draft", model, "--speculate", "off", says="--draft does not go with --speculate off")
         self.fails(*run, "--draft", str(self.work / "absent.gguf"), says=("--draft", "absent.gguf"))
 
-        other = self.folder("llama")
-        tokenizer = family_folder.tokenizer()
-        vocab = tokenizer["model"]["vocab"]
-        vocab["x"], vocab["y"] = vocab["y"], vocab["x"]
-        pathlib.Path(other, "tokenizer.json").write_text(json.dumps(tokenizer))
-        self.fails(*run, "--draft", other, says=("--draft", f"draft model {other} has another vocabulary", f"token {vocab['y']} "))
-
-        short = self.folder("qwen3", max_position_embeddings=256)
-        self.fails(*run, "--draft", short, says=("--draft", f"{short} has a context of 256 tokens", "give --ctx 256"))
-        self.works(*run, "--draft", short, "--ctx", "256")
-
+        self.fails(*run, "--draft", self.folder("qwen3", max_position_embeddings=32), says=("--draft", "has a context of 32 tokens"))
         error = self.fails(*run, "--draft", model, "--ctx", "1000", "--kv-memory", "1K", says="with its draft")
         self.works(*run, "--draft", model, "--ctx", "1000", "--kv-memory", re.search(r"--kv-memory (\w+)", error)[1])
 

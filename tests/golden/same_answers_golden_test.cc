@@ -101,6 +101,7 @@ struct Reply {
 struct Answers {
   std::vector<Reply> replies;
   SchedulerCounters counters;
+  DraftCounters draft;
 };
 
 Reply ReplyOf(const TokenStream::Batch& batch) {
@@ -133,6 +134,7 @@ Answers Run(LoadedModel& model, KvCache& kv, bool together, Speculation speculat
   options.scheduler.max_batch_tokens = 128;
   options.scheduler.max_logits_rows = 32;
   options.scheduler.speculate = speculate;
+  if (speculate != Speculation::kOff) options.draft = model.DraftForEngine();
   Engine engine(options, model.runner(), kv, model.text().tokenizer(), clock);
   const auto finish = [&] {
     while (engine.RunOnce()) {
@@ -159,6 +161,7 @@ Answers Run(LoadedModel& model, KvCache& kv, bool together, Speculation speculat
   kv.CheckInvariants();
   Answers answers;
   answers.counters = engine.snapshot().scheduler;
+  answers.draft = engine.snapshot().draft;
   for (const Engine::Submitted& one : submitted) {
     answers.replies.push_back(ReplyOf(one.stream->Take()));
   }
@@ -183,13 +186,12 @@ class SameAnswers {
  public:
   SameAnswers(const std::string& path, uint32_t layer_count, KvType type)
       : file_(FirstLayersOf(path, layer_count)) {
-    LoadedModelOptions options;
-    options.thread_count = 2;
-    options.context_tokens = kContext;
-    options.kv_types = {type, type};
-    options.max_sequences = 6;
-    options.limits = {128, 6, 32};
-    auto model = LoadedModel::Load(std::as_bytes(std::span(file_)), options);
+    options_.thread_count = 2;
+    options_.context_tokens = kContext;
+    options_.kv_types = {type, type};
+    options_.max_sequences = 6;
+    options_.limits = {128, 6, 32};
+    auto model = LoadedModel::Load(std::as_bytes(std::span(file_)), options_);
     KV_CHECK(model.ok());
     model_ = std::move(model).value();
     alone_ = Run(*model_, model_->kv(), /*together=*/false, Speculation::kOff);
@@ -246,8 +248,24 @@ class SameAnswers {
     }
   }
 
+  // The first layers of another model draft across the tokenizers.
+  void CheckWindows(const std::string& draft_path) {
+    draft_file_ = FirstLayersOf(draft_path, 2);
+    const GgufFile draft = GgufFile::Parse(std::as_bytes(std::span(draft_file_))).value();
+    options_.draft =
+        std::make_shared<DraftOutline>(DraftOutline::For(draft, model_->file(), kContext).value());
+    ASSERT_EQ(model_->LoadDraft(draft, options_), OkStatus());
+    ASSERT_NE(model_->draft_windows(), nullptr);
+    model_->kv().EvictAll();
+    const Answers found = Run(*model_, model_->kv(), /*together=*/true, Speculation::kNgram);
+    ExpectEqual(found, alone_);
+    EXPECT_GT(found.draft.guesses, 100u);
+  }
+
  private:
   const std::string file_;
+  std::string draft_file_;
+  LoadedModelOptions options_;
   std::unique_ptr<LoadedModel> model_;
   Answers alone_;
 };
@@ -259,6 +277,7 @@ TEST(SameAnswers, SmolLm2) {
   EXPECT_TRUE(same.HasStoppedAnswer());
   same.CheckStrategies();
   same.CheckDrafts();
+  if (const std::optional<std::string> draft = GoldenModelPath(kGemma3)) same.CheckWindows(*draft);
 }
 
 TEST(SameAnswers, Gemma3) {
@@ -268,6 +287,7 @@ TEST(SameAnswers, Gemma3) {
   SameAnswers same(*path, kGemma3LayerCount, KvType::kF16);
   same.CheckStrategies();
   same.CheckDrafts();
+  if (const std::optional<std::string> draft = GoldenModelPath(kSmolLm2)) same.CheckWindows(*draft);
 }
 
 // The newest keys are not in blocks, and only whole blocks are reused.

@@ -5,7 +5,9 @@
 #include <utility>
 
 #include "base/counted.h"
+#include "engine/draft/draft_text.h"
 #include "gguf/tokenizer_fields.h"
+#include "text/tokenizer/vocabulary.h"
 
 namespace kvasir {
 namespace {
@@ -15,31 +17,43 @@ bool IsOrdinaryText(const Vocabulary& vocabulary, TokenId id) {
          (vocabulary.kind(id) == TokenKind::kNormal || vocabulary.kind(id) == TokenKind::kByte);
 }
 
-}  // namespace
-
-StatusOr<DraftOutline> DraftOutline::Read(const GgufFile& file) {
-  KV_ASSIGN_OR_RETURN(ModelConfig draft_config, ReadModelConfig(file, /*context_tokens=*/0));
+StatusOr<Vocabulary> VocabularyOf(const GgufFile& file) {
   KV_ASSIGN_OR_RETURN(const TokenizerFields fields, ReadTokenizerFields(file));
-  KV_ASSIGN_OR_RETURN(Vocabulary tokens, Vocabulary::Create(fields));
-  return DraftOutline{std::move(draft_config), std::move(tokens), ""};
+  return Vocabulary::Create(fields);
 }
 
-Status DraftOutline::CheckFits(const Vocabulary& model, uint32_t context_tokens) const {
-  const Vocabulary& draft = vocabulary;
+// Models of one family often differ in their reserved and padding tokens.
+bool HaveSameOrdinaryTokens(const Vocabulary& model, const Vocabulary& draft) {
   for (size_t i = 0; i < std::max(model.size(), draft.size()); ++i) {
     const TokenId id{static_cast<int32_t>(i)};
     if (!IsOrdinaryText(model, id) && !IsOrdinaryText(draft, id)) continue;
-    if (model.IsValid(id) && draft.IsValid(id) && model.bytes(id) == draft.bytes(id)) continue;
-    return InvalidArgument(
-        "the draft model {} has another vocabulary than this model ({} and {} tokens; token {} is "
-        "the first that differs); give --draft a small model of the same family",
-        path, draft.size(), model.size(), i);
+    if (!model.IsValid(id) || !draft.IsValid(id) || model.bytes(id) != draft.bytes(id))
+      return false;
   }
-  if (config.context_length >= context_tokens) return OkStatus();
-  return InvalidArgument(
-      "the draft model {} has a context of {}, shorter than this model's {}; give --ctx {} or "
-      "another --draft",
-      path, Counted(config.context_length, "token"), context_tokens, config.context_length);
+  return true;
+}
+
+}  // namespace
+
+StatusOr<DraftOutline> DraftOutline::InWindows(const GgufFile& draft) {
+  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadModelConfig(draft, /*context_tokens=*/0));
+  if (config.context_length >= DraftText::kMinWindowTokens) return DraftOutline{std::move(config)};
+  return InvalidArgument("it has a context of {}, and a draft needs {}; name another model",
+                         Counted(config.context_length, "token"), DraftText::kMinWindowTokens);
+}
+
+StatusOr<DraftOutline> DraftOutline::For(const GgufFile& draft, const GgufFile& model,
+                                         uint32_t context_tokens) {
+  KV_ASSIGN_OR_RETURN(ModelConfig config, ReadModelConfig(draft, /*context_tokens=*/0));
+  KV_ASSIGN_OR_RETURN(const Vocabulary tokens, VocabularyOf(draft));
+  // Loading the model says what is wrong with it.
+  const StatusOr<ModelConfig> model_config = ReadModelConfig(model, context_tokens);
+  const StatusOr<Vocabulary> model_tokens = VocabularyOf(model);
+  const bool fits = model_config.ok() && model_tokens.ok() &&
+                    config.context_length >=
+                        (context_tokens != 0 ? context_tokens : model_config->context_length) &&
+                    HaveSameOrdinaryTokens(*model_tokens, tokens);
+  return fits ? DraftOutline{std::move(config), /*needs_windows=*/false} : InWindows(draft);
 }
 
 uint64_t DraftKvShare::DraftBytes(uint64_t model_bytes) const {

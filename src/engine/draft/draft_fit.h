@@ -1,28 +1,26 @@
-// How a draft model fits to its model: the same vocabulary, enough context, and a share of the KV memory.
+// How a draft model fits to its model: in windows, or with a share of the KV memory.
 // Thread: pure functions.
 #ifndef KVASIR_ENGINE_DRAFT_DRAFT_FIT_H_
 #define KVASIR_ENGINE_DRAFT_DRAFT_FIT_H_
 
 #include <cstdint>
-#include <string>
 
 #include "base/status.h"
 #include "gguf/file.h"
 #include "model/config/model_config.h"
-#include "text/tokenizer/vocabulary.h"
 
 namespace kvasir {
 
 // What a draft's file says without its weights.
 struct DraftOutline {
   ModelConfig config;
-  Vocabulary vocabulary;
-  std::string path;  // For messages. Read leaves it empty.
+  // It has its own tokenizer or too short a context, and so runs as in window_source.h.
+  bool needs_windows = true;
 
-  static StatusOr<DraftOutline> Read(const GgufFile& file);
-  // kInvalidArgument unless the draft has the context, and all tokens of ordinary text have the same
-  // ids as in `model`. Models of one family often differ in their reserved and padding tokens.
-  Status CheckFits(const Vocabulary& model, uint32_t context_tokens) const;
+  static StatusOr<DraftOutline> InWindows(const GgufFile& draft);
+  // Without windows if it can. `context_tokens` is 0 for the model's own context.
+  static StatusOr<DraftOutline> For(const GgufFile& draft, const GgufFile& model,
+                                    uint32_t context_tokens);
 };
 
 // Divides the KV memory so that the parts of a model and of its draft hold equally many tokens.

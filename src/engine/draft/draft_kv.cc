@@ -8,8 +8,8 @@
 
 namespace kvasir {
 
-DraftKv::DraftKv(ModelRunner& runner, KvCache& kv, const BlockHash& root)
-    : runner_(runner), kv_(kv), root_(root) {
+DraftKv::DraftKv(ModelRunner& runner, KvCache& kv, const BlockHash& root, uint32_t vocab_size)
+    : runner_(runner), kv_(kv), root_(root), sampler_(vocab_size, runner.config().vocab_size) {
   batch_.sequences.reserve(runner.limits().max_sequences);
   added_.reserve(runner.limits().max_sequences);
 }
@@ -41,11 +41,14 @@ KvPrompt DraftKv::PromptOf(Text& text, std::span<const TokenId> known) const {
           .is_cleared = text.generation.has_ended()};
 }
 
-uint32_t DraftKv::Computed(Text& text, std::span<const TokenId> known) {
-  return text.id.has_value() ? kv_.computed(*text.id) : kv_.MatchTokens(PromptOf(text, known));
+DraftSource::Unread DraftKv::UnreadOf(Text& text, std::span<const TokenId> known) {
+  const uint32_t computed =
+      text.id.has_value() ? kv_.computed(*text.id) : kv_.MatchTokens(PromptOf(text, known));
+  return {computed, static_cast<uint32_t>(known.size()) - 1 - computed};
 }
 
-std::optional<uint32_t> DraftKv::MaxGuesses(const Text& text, uint32_t known_count) const {
+std::optional<uint32_t> DraftKv::MaxGuesses(Text& text, std::span<const TokenId> known) {
+  const auto known_count = static_cast<uint32_t>(known.size());
   if (known_count > kv_.max_sequence_tokens()) return std::nullopt;
   uint32_t rows = kv_.max_sequence_tokens() - known_count;
   if (kv_.layout().staged() || kv_.layout().has_states()) {

@@ -16,6 +16,7 @@
 
 #include "base/ids.h"
 #include "engine/draft/draft_source.h"
+#include "engine/draft/guess_sampler.h"
 #include "kv/block_hash.h"
 #include "kv/kv_cache.h"
 #include "model/batch.h"
@@ -25,20 +26,22 @@ namespace kvasir {
 
 class DraftKv : public DraftSource {
  public:
-  // `root` names the draft and its KV format. The runner and the cache must outlive this object.
-  DraftKv(ModelRunner& runner, KvCache& kv, const BlockHash& root);
+  // `root` names the draft and its KV format, and `vocab_size` is the model's. The runner and the cache must outlive this object.
+  DraftKv(ModelRunner& runner, KvCache& kv, const BlockHash& root, uint32_t vocab_size);
 
   void AdvanceTo(TimeUs now) override { kv_.AdvanceTo(now); }
   void Begin(Text& text, const Choice& choice) override;
-  uint32_t Computed(Text& text, std::span<const TokenId> known) override;
+  Unread UnreadOf(Text& text, std::span<const TokenId> known) override;
   // REQUIRES: the cache has a free sequence.
   void Open(Text& text, std::span<const TokenId> known) override;
-  std::optional<uint32_t> MaxGuesses(const Text& text, uint32_t known_count) const override;
+  std::optional<uint32_t> MaxGuesses(Text& text, std::span<const TokenId> known) override;
   bool AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) override;
   bool AddGuess(Text& text, std::span<const TokenId> known,
                 std::span<const TokenId> guesses) override;
   uint32_t Run() override;
-  LogitsRow logits_row(uint32_t row) const override { return runner_.logits_row(row); }
+  void Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) override {
+    sampler_.Append(sequence, runner_.logits_row(index), guesses);
+  }
   void Accept(Text& text, std::span<const TokenId> right) override;
   void Close(Text& text) override;
   void DropRoot(const BlockHash& request_root) override { kv_.DropRoot(RootOf(request_root)); }
@@ -61,6 +64,7 @@ class DraftKv : public DraftSource {
   ModelRunner& runner_;
   KvCache& kv_;
   const BlockHash root_;
+  GuessSampler sampler_;
   Batch batch_;
   std::vector<Added> added_;  // By batch sequence.
   std::vector<KvCopy> copies_;

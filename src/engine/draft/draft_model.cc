@@ -1,25 +1,29 @@
 #include "engine/draft/draft_model.h"
 
 #include <algorithm>
-#include <cmath>
+#include <utility>
 
 #include "base/check.h"
 #include "engine/draft/draft_kv.h"
 #include "engine/draft/head_source.h"
+#include "engine/draft/window_source.h"
 
 namespace kvasir {
 namespace {
 
-// The first round of guesses also reads up to so many known tokens of each stream.
-constexpr uint32_t kFirstRoundRows = 4;
 // A guess from repeated text costs nothing. From this chance on, the draft is not asked.
 constexpr float kSureRepetition = 0.8f;
 // A stream leaves the rounds when its next guess would have less than this chance.
 constexpr double kLeastDraftChance = 0.1;
 
 std::unique_ptr<DraftSource> SourceOf(const DraftParts& parts, const DraftModel::Target& target) {
-  if (parts.head == nullptr) return std::make_unique<DraftKv>(*parts.runner, *parts.kv, parts.root);
-  return std::make_unique<HeadSource>(*parts.head, target.kv, target.values);
+  if (parts.head != nullptr)
+    return std::make_unique<HeadSource>(*parts.head, target.kv, target.values);
+  if (parts.windows != nullptr) {
+    return std::make_unique<WindowSource>(*parts.runner, *parts.windows, target.tokenizer,
+                                          *parts.tokenizer);
+  }
+  return std::make_unique<DraftKv>(*parts.runner, *parts.kv, parts.root, target.vocab_size);
 }
 
 }  // namespace
@@ -31,21 +35,19 @@ DraftModel::DraftModel(const DraftParts& parts, const Target& target,
       always_(options.speculate == Speculation::kNgram),
       max_rows_(std::min(options.max_batch_tokens, options.max_logits_rows)),
       source_(SourceOf(parts, target)),
-      policy_(target.cost, max_rows_, target.size, parts.cost),
-      scratch_(target.vocab_size) {
+      policy_(target.cost, max_rows_, target.size, parts.cost) {
   KV_CHECK(options.speculate != Speculation::kOff);
   guessing_.reserve(options.max_batch);
   outlooks_.reserve(options.max_batch);
   if (parts.head != nullptr) return;
   max_read_rows_ = parts.runner->limits().max_rows;
-  KV_CHECK_GE(max_read_rows_, kFirstRoundRows * options.max_batch);
+  if (parts.windows != nullptr) return;
+  KV_CHECK_GE(max_read_rows_, DraftSource::kFirstRoundRows * options.max_batch);
   KV_CHECK_GE(parts.runner->limits().max_logits_rows, options.max_batch);
-  if (parts.runner->config().vocab_size < target.vocab_size)
-    padded_.assign(target.vocab_size, -INFINITY);
 }
 
 StepLimits DraftModel::LimitsFor(uint32_t max_batch) {
-  return {std::max(256u, kFirstRoundRows * max_batch), max_batch, max_batch};
+  return {std::max(256u, DraftSource::kFirstRoundRows * max_batch), max_batch, max_batch};
 }
 
 // The life of a stream.
@@ -118,20 +120,24 @@ void DraftModel::Drop(Stream& stream) {
 
 // Compares the last guesses with the tokens that have come, whether or not they were verified.
 void DraftModel::Judge(Stream& stream) {
-  if (stream.guesses.count == 0) return;
+  if (stream.rounds == 0) return;
   const std::span<const TokenId> came = stream.sequence().known().subspan(stream.guessed_after);
   if (came.empty()) return;
+  // Rounds that gave none of the model's tokens were as useless as a wrong guess.
+  if (stream.guesses.count == 0) stream.acceptance.Observe(0);
   size_t right = 0;
   for (; right < std::min<size_t>(came.size(), stream.guesses.count); ++right) {
     const bool is_right = came[right] == stream.guesses.tokens[right];
-    policy_.ObserveGuess(stream.sampled, stream.confidences[right], is_right);
+    policy_.ObserveGuess(stream.sampled, stream.guesses.confidences[right], is_right);
     stream.acceptance.Observe(is_right ? 1 : 0);
     if (!is_right) break;
   }
   counters_.right_guesses += right;
   // The last known token is computed again, for its logits.
   source_->Accept(stream.text, came.first(std::min(right, came.size() - 1)));
-  stream.guesses.count = 0;
+  stream.guesses = {};
+  stream.rounds = 0;
+  stream.chance = 1;
 }
 
 // Guessing.
@@ -166,7 +172,7 @@ void DraftModel::Guess(std::span<Choice* const> running) {
   if (rate == 0) return;
   uint32_t rows = stream_count;
   do {
-    rows += GuessRound();
+    GuessRound(&rows);
   } while (!guessing_.empty() && rows < max_rows_ &&
            (always_ || policy_.PaysToGuessMore(Outlooks(), stream_count, rows, rate)));
 }
@@ -178,8 +184,9 @@ void DraftModel::ChooseStreams(std::span<Choice* const> running) {
     if (choice->is_deferred) continue;
     Stream& stream = streams_[Index(choice->kv)];
     // The first token of an answer never waits for the draft.
-    if (stream.dropped || stream.generated == 0 || stream.guesses.count > 0) continue;
-    const std::optional<uint32_t> most = source_->MaxGuesses(stream.text, choice->known_tokens());
+    if (stream.dropped || stream.generated == 0 || stream.rounds > 0) continue;
+    const std::optional<uint32_t> most =
+        source_->MaxGuesses(stream.text, choice->sequence->known());
     stream.max_guesses =
         std::min({MaxGuesses(*choice->sequence, target_.kv, choice->kv), most.value_or(0),
                   always_ ? kForcedDraftTokens : kMaxDraftTokens});
@@ -195,9 +202,8 @@ void DraftModel::ChooseStreams(std::span<Choice* const> running) {
 std::span<const DraftPolicy::Outlook> DraftModel::Outlooks() {
   outlooks_.clear();
   for (const Stream* stream : guessing_) {
-    const uint32_t count = stream->guesses.count;
-    outlooks_.push_back({stream->acceptance.value(), stream->max_guesses - count,
-                         count == 0 ? 1.0 : double{stream->guesses.chances[count - 1]}});
+    outlooks_.push_back({stream->acceptance.value(), stream->max_guesses - stream->guesses.count,
+                         stream->chance, source_->RoundsPerGuess(stream->text)});
   }
   return outlooks_;
 }
@@ -214,14 +220,13 @@ bool DraftModel::Read(uint32_t stream_count, double rate) {
   bool has_read = false;
   std::erase_if(guessing_, [&](Stream* stream) {
     const std::span<const TokenId> known = stream->sequence().known();
-    const auto end = static_cast<uint32_t>(known.size()) - 1;
-    const uint32_t computed = source_->Computed(stream->text, known);
-    if (end - computed < kFirstRoundRows) {
+    const auto [computed, unread_rows] = source_->UnreadOf(stream->text, known);
+    if (unread_rows < source_->first_round_rows()) {
       // Once it is open, reading other texts cannot evict what it has found.
       source_->Open(stream->text, known);
       return false;
     }
-    const DraftPolicy::Unread text{computed, end - computed, stream->generated,
+    const DraftPolicy::Unread text{computed, unread_rows, stream->generated,
                                    stream->sequence().room()};
     if (has_read || !(always_ || policy_.PaysToRead(text, stream_count, rate))) return true;
     const uint32_t rows = std::min(
@@ -239,57 +244,53 @@ bool DraftModel::Read(uint32_t stream_count, double rate) {
   return has_read;
 }
 
-// One step of the draft: one more guess for each stream of guessing_. Takes out the streams that
-// need no further guess. Returns the number of guesses.
-uint32_t DraftModel::GuessRound() {
+// One step of the draft for the streams of guessing_. Adds their new guesses to `rows`, and takes out
+// the streams that need no further guess.
+void DraftModel::GuessRound(uint32_t* rows) {
   const TimeUs start = clock_.Now();
   std::erase_if(guessing_, [this](Stream* stream) {
-    const bool added =
-        stream->guesses.count == 0
-            ? source_->AddKnown(stream->text, stream->sequence().known(), kFirstRoundRows)
-            : source_->AddGuess(stream->text, stream->sequence().known(), stream->guessed());
+    const std::span<const TokenId> known = stream->sequence().known();
+    const bool added = stream->rounds == 0
+                           ? source_->AddKnown(stream->text, known, source_->first_round_rows())
+                           : source_->AddGuess(stream->text, known, stream->guesses.all());
     if (!added) Drop(*stream);
     return !added;
   });
   counters_.computed_tokens += source_->Run();
   const auto count = static_cast<uint32_t>(guessing_.size());
-  for (uint32_t row = 0; row < count; ++row) TakeGuess(*guessing_[row], LogitsOf(row));
-  std::erase_if(guessing_,
-                [](const Stream* stream) { return stream->guesses.count >= stream->max_guesses; });
-  counters_.guesses += count;
+  for (uint32_t index = 0; index < count; ++index) {
+    Stream& stream = *guessing_[index];
+    const uint32_t before = stream.guesses.count;
+    source_->Guess(stream.text, index, stream.sequence(), &stream.guesses);
+    OfferGuesses(stream);
+    *rows = *rows - before + stream.guesses.count;
+    counters_.guesses = counters_.guesses - before + stream.guesses.count;
+  }
+  std::erase_if(guessing_, [](const Stream* stream) { return stream->guesses.is_final; });
   counters_.incomplete_guesses = source_->incomplete_guesses();
   policy_.ObserveRound(count, clock_.Now() - start);
-  return count;
 }
 
-void DraftModel::TakeGuess(Stream& stream, const LogitsRow& logits) {
+// Gives the guesses of a round their chances, and decides whether they are final.
+void DraftModel::OfferGuesses(Stream& stream) {
   const Sequence& sequence = stream.sequence();
-  Draft& guesses = stream.guesses;
-  const TokenId token = sequence.Choose(logits, scratch_, stream.guessed());
-  const float confidence =
-      std::exp(logits.values[static_cast<size_t>(Index(token))] - LogSumExp(logits));
-  const uint32_t at = guesses.count++;
-  const double chance = (at == 0 ? 1.0 : double{guesses.chances[at - 1]}) *
-                        policy_.ChanceOf(stream.sampled, confidence);
-  guesses.tokens[at] = token;
-  guesses.chances[at] = static_cast<float>(chance);
-  stream.confidences[at] = confidence;
-  stream.guessed_after = static_cast<uint32_t>(sequence.known().size());
-  stream.choice->drafter->OfferModelled(guesses);
-  // If the grammar allows no token at all, Choose has returned a forbidden one.
-  const bool ends = sequence.EndsAnswer(token) || sequence.CountAllowed(stream.guessed()) <= at;
-  if (ends || (!always_ && chance * stream.acceptance.value() < kLeastDraftChance)) {
-    stream.max_guesses = guesses.count;
+  Guesses& guesses = stream.guesses;
+  guesses.count = std::min(guesses.count, stream.max_guesses);
+  Draft offered = {.tokens = guesses.tokens, .count = guesses.count};
+  double chance = 1;
+  for (uint32_t i = 0; i < guesses.count; ++i) {
+    chance *= policy_.ChanceOf(stream.sampled, guesses.confidences[i]);
+    offered.chances[i] = static_cast<float>(chance);
   }
-}
-
-// A row of the draft's logits in the length of the model's. Embeddings differ in their padding.
-LogitsRow DraftModel::LogitsOf(uint32_t row) {
-  const LogitsRow logits = source_->logits_row(row);
-  if (logits.values.size() == target_.vocab_size) return logits;
-  if (padded_.empty()) return logits.values.first(target_.vocab_size);
-  std::copy(logits.values.begin(), logits.values.end(), padded_.begin());
-  return padded_;
+  stream.choice->drafter->OfferModelled(offered);
+  ++stream.rounds;
+  stream.guessed_after = static_cast<uint32_t>(sequence.known().size());
+  stream.chance = chance * guesses.open_confidence;
+  const bool is_unlikely =
+      !always_ && stream.chance * stream.acceptance.value() < kLeastDraftChance;
+  // A draft in windows ignores the grammar, and the others get a forbidden token if it allows none.
+  const bool is_forbidden = sequence.CountAllowed(guesses.all()) < guesses.count;
+  guesses.is_final |= guesses.count == stream.max_guesses || is_unlikely || is_forbidden;
 }
 
 }  // namespace kvasir

@@ -1,20 +1,16 @@
-// DraftModel: guesses the next tokens of running answers with a small model of the same vocabulary, or
-// with a draft head.
+// DraftModel: guesses the next tokens of running answers with a small model, or with a draft head.
 //
 // The engine calls Guess before it plans a step. The guesses go to each answer's Drafter, so the
 // planner verifies them like guesses from repeated text (speculation.h), and no answer can change.
-// A guess is what the answer's own Sequence chooses from the draft's logits: with the same grammar,
-// penalties and random number as it will use for the model's logits.
 //
 // DraftPolicy decides whether and how far the draft guesses, and a DraftSource runs it. The model's
 // blocks and their names do not depend on it.
 //
-// Thread: engine thread. A steady step allocates nothing.
+// Thread: engine thread. A steady step allocates nothing, except to tokenize for windows.
 // Source: Leviathan et al. 2023, arXiv:2211.17192, here without its rejection sampling.
 #ifndef KVASIR_ENGINE_DRAFT_DRAFT_MODEL_H_
 #define KVASIR_ENGINE_DRAFT_DRAFT_MODEL_H_
 
-#include <array>
 #include <cstdint>
 #include <memory>
 #include <span>
@@ -35,6 +31,7 @@ namespace kvasir {
 
 class DraftHead;
 class StoredValues;
+struct WindowSizes;
 
 // The parts of a loaded draft. The runner and the cache must outlive the engine.
 struct DraftParts {
@@ -43,6 +40,9 @@ struct DraftParts {
   BlockHash root;
   StepCost::Options cost;
   DraftHead* head = nullptr;  // In place of the first three. It must also be the engine's runner.
+  // In place of `kv` and `root`, if the draft runs in windows. The runner is then made for those.
+  const WindowSizes* windows = nullptr;
+  const Tokenizer* tokenizer = nullptr;
 };
 
 class DraftModel {
@@ -53,6 +53,7 @@ class DraftModel {
     const StepCost& cost;
     StepCost::Options size;
     uint32_t vocab_size = 0;
+    const Tokenizer& tokenizer;
     StoredValues& values;
   };
   // REQUIRES: options.speculate is not kOff. With kNgram the draft guesses whatever it costs.
@@ -87,13 +88,13 @@ class DraftModel {
     DraftSource::Text text;
     FadingMean acceptance{0, 0, 1};
     // The last guesses, until they are judged. They follow `guessed_after` known tokens.
-    Draft guesses;
-    std::array<float, kMaxDraftTokens> confidences{};
+    Guesses guesses;
     uint32_t guessed_after = 0;
+    uint32_t rounds = 0;       // That have made them.
+    double chance = 1;         // That all of them are right.
     uint32_t max_guesses = 0;  // In this step.
 
     const Sequence& sequence() const { return *choice->sequence; }
-    std::span<const TokenId> guessed() const { return {guesses.tokens.data(), guesses.count}; }
   };
 
   void Begin(Stream& stream, Choice& choice);
@@ -104,9 +105,8 @@ class DraftModel {
   std::span<const DraftPolicy::Outlook> Outlooks();
   double Rate(uint32_t stream_count);
   bool Read(uint32_t stream_count, double rate);
-  uint32_t GuessRound();
-  void TakeGuess(Stream& stream, const LogitsRow& logits);
-  LogitsRow LogitsOf(uint32_t row);
+  void GuessRound(uint32_t* rows);
+  void OfferGuesses(Stream& stream);
 
   const Target target_;
   const Clock& clock_;
@@ -119,8 +119,6 @@ class DraftModel {
   std::vector<Stream*> guessing_;  // Those for which the next round guesses.
   std::vector<DraftPolicy::Outlook> outlooks_;
   uint64_t turn_ = 0;
-  SamplerScratch scratch_;
-  std::vector<float> padded_;  // A row of logits, if the draft's are shorter than the model's.
   DraftCounters counters_;
 };
 

@@ -49,14 +49,16 @@ void DraftPolicy::ForEachDepth(std::span<const Outlook> guessing, uint32_t strea
   double draft_us = 0;
   for (uint32_t depth = 1; depth <= kMaxDraftTokens; ++depth) {
     uint32_t count = 0;
+    double rounds = 0;
     for (const Outlook& stream : guessing) {
       if (stream.room < depth) continue;
       tokens += stream.chance * std::pow(stream.acceptance, depth);
+      rounds = std::max(rounds, stream.rounds_per_guess);
       ++count;
     }
     rows += count;
     if (count == 0 || rows > max_rows_) return;
-    draft_us += RoundUs(count);
+    draft_us += rounds * RoundUs(count);
     const double step_us = model_.PredictDecode(rows);
     // Noise can make more rows look faster than fewer.
     if (step_us <= max_us) visit(Gain{tokens, draft_us + std::max(0.0, step_us - before_us)});

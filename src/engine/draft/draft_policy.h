@@ -48,6 +48,7 @@ class DraftPolicy {
     double acceptance = 0;  // The chance of a guess if all before it are right.
     uint32_t room = 0;      // Further guesses that would be of use.
     double chance = 1;      // That its guesses so far are all right.
+    double rounds_per_guess = 1;
   };
   // A stream whose text the draft has not read to its end.
   struct Unread {
@@ -106,7 +107,7 @@ class DraftPolicy {
     double us = 0;
   };
 
-  // Calls visit(gain) with what one more round adds, then with what two add, and so on.
+  // Calls visit(gain) with what one more guess adds, then with what two add, and so on.
   template <typename Visit>
   void ForEachDepth(std::span<const Outlook> guessing, uint32_t stream_count, uint32_t rows,
                     const Visit& visit) const;

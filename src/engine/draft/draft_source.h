@@ -1,5 +1,5 @@
-// DraftSource: what computes the logits of a DraftModel's guesses: a small model (draft_kv.h), or a
-// head of the model itself (head_source.h).
+// DraftSource: what computes a DraftModel's guesses: a small model with the same vocabulary
+// (draft_kv.h), one with its own (window_source.h), or a head of the model itself (head_source.h).
 // Thread: engine thread.
 #ifndef KVASIR_ENGINE_DRAFT_DRAFT_SOURCE_H_
 #define KVASIR_ENGINE_DRAFT_DRAFT_SOURCE_H_
@@ -12,8 +12,8 @@
 
 #include "base/clock.h"
 #include "base/ids.h"
+#include "engine/draft/guesses.h"
 #include "engine/scheduler/active_request.h"
-#include "kernels/rows/logits_row.h"
 #include "kv/block_hash.h"
 #include "kv/kv_cache.h"
 
@@ -21,6 +21,8 @@ namespace kvasir {
 
 class DraftSource {
  public:
+  static constexpr uint32_t kFirstRoundRows = 4;
+
   // The draft's view of one answer. Below, `known` are the answer's prompt and tokens so far.
   struct Text {
     BlockHash request_root;
@@ -32,6 +34,11 @@ class DraftSource {
     std::optional<SequenceId> id;  // Set from Open until Close.
     uint32_t guessed_rows = 0;     // Computed after the committed tokens.
 
+    // For a small model in windows.
+    static constexpr uint32_t kNoWindow = UINT32_MAX;
+    uint32_t window = kNoWindow;
+    uint32_t first_token = 0;
+
     // For a head.
     SequenceId in_model{};
     // The numbers of blocks after which later hits may end; empty: the stores get nothing.
@@ -42,6 +49,12 @@ class DraftSource {
     std::shared_ptr<const void> loading;  // Each load from the stores has a copy until it ends.
   };
 
+  // In the draft's own tokens.
+  struct Unread {
+    uint32_t computed = 0;
+    uint32_t rows = 0;  // Those after them that need no logits.
+  };
+
   virtual ~DraftSource() = default;
 
   virtual void AdvanceTo(TimeUs now) = 0;
@@ -49,12 +62,16 @@ class DraftSource {
   virtual void Begin(Text& text, const Choice& choice) {}
   virtual void Follow(Text& text, const Choice& choice) {}
 
-  // How many of the known tokens the draft need not read; fewer than all.
-  virtual uint32_t Computed(Text& text, std::span<const TokenId> known) = 0;
-  // Keeps those tokens for the text, until Close.
+  // How many tokens the draft can guess now. nullopt: none for the rest of the answer. In each step,
+  // the methods up to Guess are called only after this one has returned more than 0.
+  virtual std::optional<uint32_t> MaxGuesses(Text& text, std::span<const TokenId> known) = 0;
+  // How many Runs it takes on average to guess one of the model's tokens.
+  virtual double RoundsPerGuess(const Text& text) const { return 1; }
+  // With fewer unread rows, the Run of the first guess reads them too.
+  virtual uint32_t first_round_rows() const { return kFirstRoundRows; }
+  virtual Unread UnreadOf(Text& text, std::span<const TokenId> known) = 0;
+  // Keeps the computed tokens for the text, until Close.
   virtual void Open(Text& text, std::span<const TokenId> known) {}
-  // How many tokens the draft can guess now. nullopt: none for the rest of the answer.
-  virtual std::optional<uint32_t> MaxGuesses(const Text& text, uint32_t known_count) const = 0;
 
   // These two add rows to the next Run, at most once for each text. False if the draft lacks the
   // memory or a token; the caller then closes the text. The tokens must stay valid until Run.
@@ -66,7 +83,9 @@ class DraftSource {
                                       std::span<const TokenId> guesses) = 0;
   // Computes what was added. Returns the number of rows.
   virtual uint32_t Run() = 0;
-  virtual LogitsRow logits_row(uint32_t row) const = 0;
+  // Continues `guesses` after a Run, to which the text was added with logits as number `index`. The
+  // last guesses may change, and their number may stay the same.
+  virtual void Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) = 0;
 
   // The first guesses have become known tokens, and are followed by another known token.
   virtual void Accept(Text& text, std::span<const TokenId> right) {}

@@ -27,7 +27,11 @@ uint32_t HeadRunBlocks(const DraftHead& head, const StoredValues& values) {
 }  // namespace
 
 HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
-    : head_(head), kv_(kv), values_(values), run_blocks_(HeadRunBlocks(head, values)) {}
+    : head_(head),
+      kv_(kv),
+      values_(values),
+      run_blocks_(HeadRunBlocks(head, values)),
+      sampler_(head.config().vocab_size, head.config().vocab_size) {}
 
 void HeadSource::Begin(Text& text, const Choice& choice) {
   text.in_model = choice.kv;
@@ -80,7 +84,8 @@ void HeadSource::Follow(Text& text, const Choice& choice) {
                 MarksWithin(choice.request->want.marks, begin, block_tokens));
 }
 
-std::optional<uint32_t> HeadSource::MaxGuesses(const Text& text, uint32_t known_count) const {
+std::optional<uint32_t> HeadSource::MaxGuesses(Text& text, std::span<const TokenId> known) {
+  const auto known_count = static_cast<uint32_t>(known.size());
   const bool can =
       text.loading.use_count() <= 1 && head_.CanGuess(kv_.view(text.in_model), known_count - 1);
   return can ? std::min(kMaxDraftTokens, kv_.max_sequence_tokens() + 1 - known_count) : 0;
@@ -94,7 +99,9 @@ bool HeadSource::AddGuess(Text& text, std::span<const TokenId> known,
 
 uint32_t HeadSource::Run() { return head_.Guess(); }
 
-LogitsRow HeadSource::logits_row(uint32_t row) const { return head_.guess_logits(row); }
+void HeadSource::Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) {
+  sampler_.Append(sequence, head_.guess_logits(index), guesses);
+}
 
 void HeadSource::Close(Text& text) {
   std::vector<uint32_t> ends = std::exchange(text.saved_ends, {});

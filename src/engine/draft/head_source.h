@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "engine/draft/draft_source.h"
+#include "engine/draft/guess_sampler.h"
 #include "engine/stores/stored_values.h"
 #include "kv/kv_cache.h"
 
@@ -32,17 +33,17 @@ class HeadSource : public DraftSource {
   void AdvanceTo(TimeUs now) override { now_ = now; }
   void Begin(Text& text, const Choice& choice) override;
   void Follow(Text& text, const Choice& choice) override;
-  uint32_t Computed(Text& text, std::span<const TokenId> known) override {
-    return static_cast<uint32_t>(known.size()) - 1;
+  Unread UnreadOf(Text& text, std::span<const TokenId> known) override {
+    return {static_cast<uint32_t>(known.size()) - 1, 0};
   }
-  std::optional<uint32_t> MaxGuesses(const Text& text, uint32_t known_count) const override;
+  std::optional<uint32_t> MaxGuesses(Text& text, std::span<const TokenId> known) override;
   bool AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) override {
     return AddGuess(text, known, {});
   }
   bool AddGuess(Text& text, std::span<const TokenId> known,
                 std::span<const TokenId> guesses) override;
   uint32_t Run() override;
-  LogitsRow logits_row(uint32_t row) const override;
+  void Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) override;
   void Close(Text& text) override;
   KvUsage usage() const override;
   uint64_t incomplete_guesses() const override { return incomplete_guesses_; }
@@ -58,6 +59,7 @@ class HeadSource : public DraftSource {
   const KvCache& kv_;
   StoredValues& values_;
   const uint32_t run_blocks_;  // 0: nothing is stored.
+  GuessSampler sampler_;
   TimeUs now_ = 0;
   std::vector<TokenId> next_tokens_;  // Scratch.
   uint64_t incomplete_guesses_ = 0;

@@ -40,6 +40,14 @@ class Tokenizer::Pass {
   // Appends the tokens of `text`, which `runs` cover.
   Status Whole(std::string_view text, Runs runs) { return Encode({text, true, false}, runs); }
 
+  void Continuation(std::string_view text) {
+    const TracedText::Run all{text.size(), false};
+    Split({text, false, false}, std::span(&all, 1), parts_.specials, [this](Stretch plain) {
+      if (!plain.text.empty()) parts_.encoder->Encode(plain.text, &scratch_, out_);
+      prefix_due_ = false;
+    });
+  }
+
   // Appends the certain tokens of a window (text_window.h).
   Status Window(std::string_view window, Runs runs, KeptEnd kept, size_t spare_bytes) {
     kept_ = kept;
@@ -261,6 +269,11 @@ StatusOr<std::vector<TokenId>> Tokenizer::EncodeUpTo(std::string_view text, bool
   const auto count = static_cast<ptrdiff_t>(std::min(out.size(), limit.max_tokens));
   const auto first = limit.kept == KeptEnd::kStart ? out.begin() : out.end() - count;
   return std::vector<TokenId>(first, first + count);
+}
+
+void Tokenizer::EncodeContinuation(std::string_view text, std::vector<TokenId>* out) const {
+  const StopCheck never;
+  Pass(*this, never, out).Continuation(text);
 }
 
 std::string Tokenizer::Decode(std::span<const TokenId> tokens, DecodeOptions options) const {

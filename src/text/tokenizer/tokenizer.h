@@ -88,6 +88,10 @@ class Tokenizer {
   StatusOr<std::vector<TokenId>> EncodeUpTo(std::string_view text, bool parse_special,
                                             TokenLimit limit, const StopCheck& stop) const;
 
+  // Appends the tokens of bytes that continue a text: without BOS, a space in front, normalizing or
+  // control tokens. REQUIRES: text.size() <= kMaxTextBytes.
+  void EncodeContinuation(std::string_view text, std::vector<TokenId>* out) const;
+
   // The bytes of a whole text. Undoes Encode: the space that the model's rule put in front is taken
   // off again. Pieces of a text cannot be decoded apart and joined; for that there is Detokenizer.
   std::string Decode(std::span<const TokenId> tokens, DecodeOptions options = {}) const;

@@ -1,0 +1,179 @@
+#include "engine/draft/window_source.h"
+
+#include <algorithm>
+#include <functional>
+
+#include "base/check.h"
+#include "model/kv_memory.h"
+
+namespace kvasir {
+namespace {
+
+// With more streams, the model's rows are no longer cheap enough for guesses.
+constexpr uint32_t kMaxWindows = 8;
+// A small model guesses hardly better with more text, and reads this much in about one of the model's
+// steps. Repeats of earlier text are left to the n-grams.
+constexpr uint32_t kMaxWindowTokens = 512;
+constexpr uint32_t kMaxWindowRows = 256;
+// The first round needs the logits of the last two tokens, because a guess may replace the last one.
+constexpr uint32_t kFirstLogitsRows = 2;
+
+}  // namespace
+
+WindowSizes::WindowSizes(const ModelConfig& draft, uint32_t max_batch)
+    : count(std::min(max_batch, kMaxWindows)),
+      tokens(std::min(draft.context_length, kMaxWindowTokens)),
+      layout(KvLayoutFor(draft, kUnitTokens)),
+      block_counts(layout.group_count(), count * layout.BlocksFor(tokens)),
+      state_count(layout.has_states() ? count * WindowSource::kStatesOfWindow : 0),
+      limits{kMaxWindowRows, count, count * kFirstLogitsRows} {}
+
+uint64_t WindowSizes::kv_bytes() const {
+  const uint64_t states = layout.has_states() ? StateBytes(layout, {state_count, count}) : 0;
+  return uint64_t{count} * layout.BlocksFor(tokens) * layout.block_bytes() + states;
+}
+
+WindowSource::WindowSource(ModelRunner& runner, const WindowSizes& sizes,
+                           const Tokenizer& model_tokenizer, const Tokenizer& draft_tokenizer)
+    : runner_(runner),
+      sizes_(sizes),
+      model_tokenizer_(model_tokenizer),
+      draft_tokenizer_(draft_tokenizer),
+      windows_(sizes.count) {
+  for (uint32_t i = 0; i < sizes.count * sizes.layout.BlocksFor(sizes.tokens); ++i)
+    blocks_.push_back(BlockId{i});
+}
+
+// The tokens in an image's place may be ordinary ones, so the text begins behind the last image.
+void WindowSource::Begin(Text& text, const Choice& choice) {
+  const std::vector<PromptImage>& images = choice.request->want.prompt.images;
+  text.first_token = images.empty() ? 0 : images.back().end();
+}
+
+std::optional<uint32_t> WindowSource::MaxGuesses(Text& text, std::span<const TokenId> known) {
+  if (text.window == Text::kNoWindow) {
+    const auto free = std::ranges::find_if(windows_, std::logical_not<>());
+    if (free == windows_.end()) return 0;
+    *free = std::make_unique<Window>(
+        Window{{model_tokenizer_, draft_tokenizer_, sizes_.tokens, text.first_token}});
+    text.window = static_cast<uint32_t>(free - windows_.begin());
+  }
+  Window& window = WindowOf(text);
+  window.text.Follow(known);
+  const size_t count = window.text.tokens().size();
+  if (count < kFirstLogitsRows) return 0;
+  CutBack(window, count - kFirstLogitsRows);
+  return kMaxDraftTokens;
+}
+
+double WindowSource::RoundsPerGuess(const Text& text) const {
+  constexpr double kLeastRounds = 0.5;
+  return std::max(kLeastRounds, WindowOf(text).text.tokens_per_model_token());
+}
+
+void WindowSource::CutBack(Window& window, size_t max_count) const {
+  const std::span<const TokenId> tokens = window.text.tokens().first(max_count);
+  auto count =
+      static_cast<uint32_t>(std::ranges::mismatch(tokens, window.computed).in1 - tokens.begin());
+  // The inputs since the newest state are kept, so only a cut before that state loses more.
+  if (sizes_.layout.has_states() && count < std::ranges::max(window.state_ends)) {
+    std::ranges::replace_if(
+        window.state_ends, [count](uint32_t end) { return end > count; }, 0);
+    count = std::ranges::max(window.state_ends);
+  }
+  window.computed.resize(count);
+}
+
+DraftSource::Unread WindowSource::UnreadOf(Text& text, std::span<const TokenId> known) {
+  const Window& window = WindowOf(text);
+  const auto computed = static_cast<uint32_t>(window.computed.size());
+  return {computed,
+          static_cast<uint32_t>(window.text.tokens().size()) - kFirstLogitsRows - computed};
+}
+
+bool WindowSource::AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) {
+  const Unread unread = UnreadOf(text, known);
+  if (unread.rows >= max_rows) {
+    Add(text, unread.computed + max_rows, /*logits_count=*/0);
+  } else {
+    Add(text, WindowOf(text).text.tokens().size(), kFirstLogitsRows);
+  }
+  return true;
+}
+
+bool WindowSource::AddGuess(Text& text, std::span<const TokenId> known,
+                            std::span<const TokenId> guesses) {
+  Window& window = WindowOf(text);
+  const size_t count = window.text.tokens().size();
+  CutBack(window, count - 1);
+  Add(text, count, /*logits_count=*/1);
+  return true;
+}
+
+// Adds the rows from the computed ones up to `end`.
+void WindowSource::Add(const Text& text, size_t end, uint32_t logits_count) {
+  Window& window = WindowOf(text);
+  window.logits_begin = batch_.logits_row_count();
+  window.logits_count = logits_count;
+  BatchSequence& sequence = batch_.sequences.emplace_back();
+  sequence.start = static_cast<uint32_t>(window.computed.size());
+  sequence.tokens = window.text.tokens().subspan(sequence.start, end - sequence.start);
+  sequence.logits_begin = static_cast<uint32_t>(sequence.tokens.size()) - logits_count;
+  sequence.wants_log_sums = true;
+  const size_t block_count = sizes_.layout.BlocksFor(sizes_.tokens);
+  sequence.kv.blocks.fill(std::span(blocks_).subspan(text.window * block_count, block_count));
+  sequence.kv.sequence = SequenceId{text.window};
+  if (sizes_.layout.has_states())
+    sequence.kv.state = PlanStates(window, text.window, sequence.start, static_cast<uint32_t>(end));
+  window.computed.insert(window.computed.end(), sequence.tokens.begin(), sequence.tokens.end());
+}
+
+// The step begins with the newest state, and writes its last ones over the oldest.
+StateView WindowSource::PlanStates(Window& window, uint32_t index, uint32_t start, uint32_t end) {
+  std::array<uint32_t, kStatesOfWindow>& ends = window.state_ends;
+  const auto slot_of = [&](const uint32_t* place) {
+    return BlockId{index * kStatesOfWindow + static_cast<uint32_t>(place - ends.data())};
+  };
+  const uint32_t* const newest = &*std::ranges::max_element(ends);
+  const uint32_t at = *newest;
+  KV_CHECK_LE(start - at, kUnitTokens);
+  std::vector<BlockId>& targets = window.state_targets;
+  targets.assign((end - 1 - at) / kUnitTokens, kNoBlock);
+  const size_t kept_count = std::min<size_t>(targets.size(), kStatesOfWindow - 1);
+  for (size_t k = targets.size() - kept_count; k < targets.size(); ++k) {
+    uint32_t* const oldest = &*std::ranges::min_element(ends);
+    *oldest = at + kUnitTokens * static_cast<uint32_t>(k + 1);
+    targets[k] = slot_of(oldest);
+  }
+  return {at, at == 0 ? kNoBlock : slot_of(newest), targets, index};
+}
+
+uint32_t WindowSource::Run() {
+  const uint32_t rows = batch_.row_count();
+  if (rows > 0) runner_.Run(batch_);
+  batch_.sequences.clear();
+  return rows;
+}
+
+void WindowSource::Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) {
+  Window& window = WindowOf(text);
+  const LogitsRow before =
+      window.logits_count > 1 ? runner_.logits_row(window.logits_begin) : LogitsRow();
+  window.text.Guess(before, runner_.logits_row(window.logits_begin + window.logits_count - 1),
+                    guesses);
+}
+
+void WindowSource::Close(Text& text) {
+  if (text.window != Text::kNoWindow) windows_[text.window] = nullptr;
+  text.window = Text::kNoWindow;
+}
+
+KvUsage WindowSource::usage() const {
+  const auto free_count = static_cast<uint64_t>(std::ranges::count_if(windows_, std::logical_not<>()));
+  KvUsage usage;
+  usage.total = sizes_.kv_bytes();
+  usage.reserved = usage.total / sizes_.count * (sizes_.count - free_count);
+  return usage;
+}
+
+}  // namespace kvasir

@@ -1,0 +1,95 @@
+// WindowSource: runs a draft model that has its own tokenizer or a short context, over windows of text.
+//
+// There is a fixed number of windows, each with fixed blocks. A running answer takes a free one, and
+// gives it back at its end. So the memory does not depend on the model's context, and no KV is cached,
+// shared or saved.
+//
+// Invariant: a window's KV is that of its `computed` tokens. Before each step, these are cut back to
+//            what the text still begins with, and later rows overwrite the others.
+// Thread:    engine thread.
+#ifndef KVASIR_ENGINE_DRAFT_WINDOW_SOURCE_H_
+#define KVASIR_ENGINE_DRAFT_WINDOW_SOURCE_H_
+
+#include <array>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "engine/draft/draft_source.h"
+#include "engine/draft/draft_text.h"
+#include "kv/layout.h"
+#include "kv/sizing.h"
+#include "model/batch.h"
+#include "model/config/model_config.h"
+#include "model/runner.h"
+
+namespace kvasir {
+
+// What the runner of a WindowSource needs.
+struct WindowSizes {
+  // `max_batch` is the most answers that the model runs at once.
+  WindowSizes(const ModelConfig& draft, uint32_t max_batch);
+
+  uint64_t kv_bytes() const;
+
+  uint32_t count;
+  uint32_t tokens;  // In each window.
+  KvLayout layout;
+  std::vector<uint32_t> block_counts;
+  uint32_t state_count;
+  StepLimits limits;
+};
+
+class WindowSource : public DraftSource {
+ public:
+  // A recurrent state cannot be cut back, so a window keeps those at its last borders.
+  static constexpr uint32_t kStatesOfWindow = 3;
+
+  // The references must outlive this object. REQUIRES: `runner` was made for `sizes`.
+  WindowSource(ModelRunner& runner, const WindowSizes& sizes, const Tokenizer& model_tokenizer,
+               const Tokenizer& draft_tokenizer);
+
+  void AdvanceTo(TimeUs now) override {}
+  void Begin(Text& text, const Choice& choice) override;
+  std::optional<uint32_t> MaxGuesses(Text& text, std::span<const TokenId> known) override;
+  double RoundsPerGuess(const Text& text) const override;
+  uint32_t first_round_rows() const override { return kUnitTokens; }
+  Unread UnreadOf(Text& text, std::span<const TokenId> known) override;
+  bool AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) override;
+  bool AddGuess(Text& text, std::span<const TokenId> known,
+                std::span<const TokenId> guesses) override;
+  uint32_t Run() override;
+  void Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) override;
+  void Close(Text& text) override;
+  KvUsage usage() const override;
+
+ private:
+  struct Window {
+    DraftText text;
+    std::vector<TokenId> computed = {};
+    // The number of tokens after which each slot has the state; 0: it has none.
+    std::array<uint32_t, kStatesOfWindow> state_ends = {};
+    std::vector<BlockId> state_targets = {};  // For StateView::to.
+    uint32_t logits_begin = 0;                // These two are about the last Run.
+    uint32_t logits_count = 0;
+  };
+
+  Window& WindowOf(const Text& text) const { return *windows_[text.window]; }
+  void CutBack(Window& window, size_t max_count) const;
+  void Add(const Text& text, size_t end, uint32_t logits_count);
+  static StateView PlanStates(Window& window, uint32_t index, uint32_t start, uint32_t end);
+
+  ModelRunner& runner_;
+  const WindowSizes sizes_;
+  const Tokenizer& model_tokenizer_;
+  const Tokenizer& draft_tokenizer_;
+  std::vector<BlockId> blocks_;                   // Those of all windows, in order.
+  std::vector<std::unique_ptr<Window>> windows_;  // Null: it is free.
+  Batch batch_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_ENGINE_DRAFT_WINDOW_SOURCE_H_
