@@ -8,6 +8,7 @@
 #include "cli/command.h"
 #include "cli/model_options.h"
 #include "cli/output.h"
+#include "server/model/default_draft.h"
 #include "server/model/model_path.h"
 
 namespace kvasir {
@@ -55,6 +56,7 @@ class PullCommand : public Command {
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
     KV_ASSIGN_OR_RETURN(const ModelPath model, PullModel(options_, quiet_, WithoutType::kQuantized,
                                                          {.encoder = !no_encoder_, .head = true}));
+    KV_RETURN_IF_ERROR(FetchDefaultDraft(model, models_dir_, quiet_));
     PrintOut("{}\n", model.path);
     return kExitOk;
   }

@@ -116,6 +116,10 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
     engine = served->any_engine().snapshot();
     engine->unsaved_values += responses_->unsaved_count();
     stores = StatesOf(served->any_engine());
+    if (!served->draft_name.empty()) {
+      more.Begin("kvasir_draft_model_info", MetricType::kGauge, "The draft model; always 1");
+      more.Sample(1, {{"draft", served->draft_name}});
+    }
     if (served->append_stage_metrics) served->append_stage_metrics(&more);
   }
   metrics_.keys().AppendTo("kvasir_api_key", keys_.ListedNames(), only_key, &more);

@@ -60,6 +60,7 @@ struct ModelPath {
   // The earlier versions of a repository's model that need no download or conversion, the newest
   // first. They stand in if this one does not load.
   std::vector<ModelPath> earlier = {};
+  int64_t download_us = 0;  // How long this process took to get it from the hub; 0: it was there.
 
   const std::string& shown() const { return typed.empty() ? path : typed; }
 };

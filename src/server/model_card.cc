@@ -32,7 +32,8 @@ std::string_view QuantizationOf(const GgufFile& file) {
 }
 
 // "embed" or "rerank" if the file is made for that; otherwise empty.
-std::string_view VectorTaskOf(const GgufFile& file, const std::string& family) {
+std::string_view VectorTaskOf(const GgufFile& file) {
+  const std::string family(file.FindString("general.architecture").value_or(""));
   const uint64_t pooling = file.FindUint(family + std::string(kPoolingTypeKey)).value_or(0);
   if (pooling == Index(PoolingType::kRank)) return "rerank";
   const bool pools = pooling > 0 || file.FindString(kOwnPoolingKey).has_value();
@@ -55,10 +56,9 @@ bool PlacesSuffix(const ChatTemplate* parsed) {
          parsed->go_template()->Mentions("Suffix");
 }
 
-Json CapabilitiesOf(const GgufFile& file, const std::string& family,
-                    const std::optional<ChatTemplate>& chat_template,
+Json CapabilitiesOf(const GgufFile& file, const std::optional<ChatTemplate>& chat_template,
                     const ChatTemplate* spare_template) {
-  if (IsTextEncoder(file) || !VectorTaskOf(file, family).empty()) return Json::array({"embedding"});
+  if (IsMadeForVectors(file)) return Json::array({"embedding"});
   Json capabilities = Json::array({"completion"});
   if (HasInfillMarks(file) || PlacesSuffix(spare_template) ||
       (chat_template.has_value() && PlacesSuffix(&*chat_template)))
@@ -71,6 +71,10 @@ Json CapabilitiesOf(const GgufFile& file, const std::string& family,
 }
 
 }  // namespace
+
+bool IsMadeForVectors(const GgufFile& file) {
+  return IsTextEncoder(file) || !VectorTaskOf(file).empty();
+}
 
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
                    const ChatTemplate* spare_template, const ServerConfig& config,
@@ -88,7 +92,7 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
                {"quantization", QuantizationOf(file)},
                {"parameter_count", parameter_count},
                {"embedding_length", file.FindUint(family + ".embedding_length").value_or(0)},
-               {"capabilities", CapabilitiesOf(file, family, chat_template, spare_template)}};
+               {"capabilities", CapabilitiesOf(file, chat_template, spare_template)}};
   if (preset.is_ollamas()) card["digest"] = preset.digest;
   if (!preset.system.empty()) card["system"] = preset.system;
   if (chat_template.has_value() && chat_template->source() == preset.go_template)
@@ -96,7 +100,7 @@ std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>&
   if (!preset.parameters.empty()) card["parameters"] = ReadJson(preset.parameters);
   if (IsTextEncoder(file)) return DumpJson(card);
   // An embedder with an output matrix of its own, such as GritLM, also chats.
-  const std::string_view task = VectorTaskOf(file, family);
+  const std::string_view task = VectorTaskOf(file);
   if (!task.empty() && file.FindTensor(kOwnHeadTensor) == nullptr) card["decoder_task"] = task;
   const SamplingOptions sampling =
       recommended != nullptr ? *recommended : RecommendedSampling(file);

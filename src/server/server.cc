@@ -33,6 +33,7 @@
 #include "server/unused_stores.h"
 #include "text/chat/template_choice.h"
 #include "text/jinja/json.h"
+#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -242,6 +243,7 @@ Status Server::stage_failure() const {
 void Server::FinishDescription(ServedModel* served) const {
   served->card = CardOf(*opened_.source, served->chat_template, served->spare_template.get(),
                         config_, &served->text->sampling());
+  served->draft_name = RepairUtf8(opened_.plan.draft_name);
   served->fingerprint =
       fmt::format("kvasir-{}-{}", KVASIR_VERSION, ToHex(served->root("")).substr(0, 8));
   served->truncates = config_.truncation == "auto";

@@ -9,6 +9,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/strings.h"
 #include "base/worker_team.h"
 #include "catalog/ollama_store.h"
@@ -28,6 +29,7 @@
 #include "io/terminal.h"
 #include "io/text_file.h"
 #include "model/config/encoders.h"
+#include "server/model/default_draft.h"
 #include "server/model/earlier_versions.h"
 #include "server/model/encoder_flags.h"
 #include "server/model/fetch_adapters.h"
@@ -239,15 +241,21 @@ StatusOr<ModelPath> PullUrlOrName(PullOptions options, bool quiet, WithoutType w
   CatchInterrupts();
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
   options.url = WithoutHubPage(options.url);
+  const TimeUs start = SteadyClock().Now();
+  ModelPath model;
   const std::optional<RepoName> name = ParseRepoName(options.url);
-  if (!name) {
-    KV_ASSIGN_OR_RETURN(std::string file, PullUrl(options, quiet));
-    return ModelPath{std::move(file), ""};
+  if (name) {
+    StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with);
+    if (!path.ok()) return WithNameAtHub(path.status(), *name, options.url);
+    model = *std::move(path);
+    if (QuantizedCopy::IsKept(model.path, options.folder))
+      QuantizedCopy::NoteRevision(model.path, name->revision);
+  } else {
+    KV_ASSIGN_OR_RETURN(model.path, PullUrl(options, quiet));
   }
-  StatusOr<ModelPath> path = PullName(*name, options, quiet, without_type, with);
-  if (path.ok() && QuantizedCopy::IsKept(path->path, options.folder))
-    QuantizedCopy::NoteRevision(path->path, name->revision);
-  return path.ok() ? path : WithNameAtHub(path.status(), *name, options.url);
+  if (options.has_begun->load() && (name || RepoFileAt(options.url)))
+    model.download_us = SteadyClock().Now() - start;
+  return model;
 }
 
 // For text that is no file, folder, name or URL: an error if its form shows what the user meant.
@@ -591,8 +599,13 @@ Status FetchWithEncoder(ModelFlags& model, bool with_head) {
 
 Status FetchWithDraft(ModelFlags& model, SpeculationFlag& speculate) {
   ModelPath& draft = speculate.draft;
-  if (draft.path.empty())
-    return FetchWithEncoder(model, speculate.value() != Speculation::kOff && model.device == "cpu");
+  if (!speculate.names_draft()) {
+    const OpenNeeds needs = speculate.Needs();
+    const bool is_on_cpu = model.device == "cpu";
+    KV_RETURN_IF_ERROR(FetchWithEncoder(model, needs.own_head && is_on_cpu));
+    if (!needs.default_draft || !is_on_cpu) return OkStatus();
+    return FetchDefaultDraft(model, model.models_dir, /*quiet=*/false);
+  }
   if (speculate.value() == Speculation::kOff) {
     return InvalidArgument("--draft does not go with --speculate off; leave one of them out");
   }

@@ -8,6 +8,7 @@
 
 #include "api/served_model.h"
 #include "base/byte_size.h"
+#include "base/counted.h"
 #include "base/machine_share.h"
 #include "catalog/replacement.h"
 #include "catalog/shard_set.h"
@@ -25,6 +26,7 @@
 #include "model/config/kv_support.h"
 #include "server/flags/option_values.h"
 #include "server/model/adapter_plan.h"
+#include "server/model/default_draft.h"
 #include "server/model/earlier_versions.h"
 #include "server/model/head_plan.h"
 #include "server/model/large_biases.h"
@@ -41,6 +43,8 @@ namespace {
 
 // Under `ulimit -v`, their stacks need room: ten for a disk, and one for a remote store.
 constexpr uint32_t kStoreThreadCount = 11;
+constexpr const char* kNoRoomForDraft =
+    "the memory has no room for it beside the weights and the KV cache";
 
 StatusOr<LoadedModelOptions> LoadOptions(const ModelFlags& flags, const OpenNeeds& needs) {
   LoadedModelOptions options;
@@ -155,8 +159,8 @@ Status ProbeEncoder(TextEncoder& encoder) {
                     "the file may be damaged: its weights are too large or not numbers");
 }
 
-// Plan, then Load. The model works without its own draft head and its encoder, so their problems are
-// only logged, unless the user has named one that is wrong.
+// Plan, then Load. The model works without its own draft head, the default draft and its encoder, so
+// their problems are only logged, unless the user has named one that is wrong.
 class ModelOpener {
  public:
   ModelOpener(const ModelFlags& flags, const OpenNeeds& needs, const ModelSource& source,
@@ -190,13 +194,11 @@ class ModelOpener {
     KV_RETURN_IF_ERROR(Explain(SizeTeam()));
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
     KV_RETURN_IF_ERROR(Explain(Divide()));
-    if (options_.head != nullptr && opened_.plan.draft_bytes == 0) {
-      no_head_ =
-          ResourceExhausted("the memory has no room for it beside the weights and the KV cache");
-      options_.head = nullptr;
-      head_ = {};  // This frees the addresses of a folder that was mapped a second time.
+    if (has_unnamed_draft() && opened_.plan.draft_bytes == 0) {
+      LeaveOutDraft(ResourceExhausted("{}", kNoRoomForDraft));
       KV_RETURN_IF_ERROR(Explain(Divide()));
     }
+    if (has_default_draft()) KV_RETURN_IF_ERROR(Explain(KeepContextBeforeDraft()));
     if (encoder_.has_value() && opened_.plan.encoder_bytes == 0) {
       no_images_ = ResourceExhausted(
           "its encoder needs {} of memory, which the weights and the KV cache do not leave; "
@@ -272,10 +274,9 @@ class ModelOpener {
                        no_images_.ok() && encoder_.has_value() && encoder_->layer_count > 0);
     WarnOfNoImages(no_images_);
     KV_RETURN_IF_ERROR(WithPrefix(LoadDraft(), "--draft"));
-    if (!no_head_.ok())
-      LogLine(fmt::format("the model's draft head is left out: {}", MessageOf(no_head_)));
+    if (!no_draft_.ok()) LogWhyNoDraft();
     if (!no_images_.ok()) plan.encoder_bytes = 0;
-    if (!no_head_.ok()) plan.draft_bytes = 0;
+    if (!no_draft_.ok()) plan.draft_bytes = 0;
     if (plan.maps_experts && !opened_.model->weights().paging().has_value()) {
       plan.weight_bytes = opened_.model->weights().packed_bytes();
       plan.expert_cache_bytes = 0;
@@ -293,6 +294,8 @@ class ModelOpener {
   }
   bool is_compact() const { return opened_.plan.compact_saving_bytes != 0; }
   bool names_draft() const { return !needs_.draft.path.empty(); }
+  bool has_default_draft() const { return wants_default_draft_ && options_.draft != nullptr; }
+  bool has_unnamed_draft() const { return options_.head != nullptr || has_default_draft(); }
   Status Explain(const Status& status) const { return source_.Explain(WithAddressLimit(status)); }
 
   // Tells the catalog if the probe has failed. To the user, such weights are bad input.
@@ -343,19 +346,75 @@ class ModelOpener {
       PrintWarnings(*draft);
     }
     if (draft != nullptr && !DraftHeadFile::IsAloneIn(draft->gguf())) {
-      StatusOr<DraftOutline> outline = DraftOutline::Read(draft->gguf());
-      if (!outline.ok()) return draft->Explain(outline.status());
-      outline->path = needs_.draft.shown();
-      options_.draft = std::make_shared<const DraftOutline>(*std::move(outline));
-      opened_.draft_source = std::move(draft);
-    } else if (names_draft() || needs_.own_head) {
+      StatusOr<DraftOutline> outline =
+          DraftOutline::For(draft->gguf(), source_.gguf(), options_.context_tokens);
+      return UseDraftModel(std::move(draft), std::move(outline));
+    }
+    if (names_draft() || needs_.own_head) {
       StatusOr<HeadPlan> head =
           HeadPlan::Find(flags_, source_, std::move(draft), options_.context_tokens);
-      no_head_ = head.status();
+      no_draft_ = head.status();
       if (head.ok()) head_ = *std::move(head);
       options_.head = head_.file;
     }
-    return names_draft() ? no_head_ : OkStatus();
+    wants_default_draft_ = needs_.default_draft && no_draft_.ok() && options_.head == nullptr &&
+                           !options_.gpu.has_value() && GainsFromDefaultDraft(flags_, source_);
+    if (wants_default_draft_) no_draft_ = FindDefaultDraft();
+    return names_draft() ? no_draft_ : OkStatus();
+  }
+
+  Status FindDefaultDraft() {
+    KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> draft, OpenDefaultDraft(flags_.models_dir));
+    StatusOr<DraftOutline> outline = DraftOutline::InWindows(draft->gguf());
+    return UseDraftModel(std::move(draft), std::move(outline));
+  }
+
+  Status UseDraftModel(std::unique_ptr<ModelSource> draft, StatusOr<DraftOutline> outline) {
+    if (!outline.ok()) return draft->Explain(outline.status());
+    options_.draft = std::make_shared<const DraftOutline>(*std::move(outline));
+    opened_.draft_source = std::move(draft);
+    return OkStatus();
+  }
+
+  // This also frees the addresses of their files.
+  void LeaveOutDraft(Status reason) {
+    no_draft_ = std::move(reason);
+    options_.head = nullptr;
+    options_.draft = nullptr;
+    opened_.draft_source = nullptr;
+    head_ = {};
+  }
+
+  // Plans without the default draft too, and leaves it out if the context is longer then.
+  Status KeepContextBeforeDraft() {
+    KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                        ReadModelConfig(source_.gguf(), options_.context_tokens));
+    const auto planned_context = [&] {
+      return SizePlannedKv(OptionsWithEncoder(), config).value_or(KvSize()).context_tokens;
+    };
+    const MemoryPlan plan_with_draft = opened_.plan;
+    const uint32_t context_with_draft = planned_context();
+    std::shared_ptr<const DraftOutline> draft = std::exchange(options_.draft, nullptr);
+    KV_RETURN_IF_ERROR(Divide());
+    if (const uint32_t context = planned_context(); context > context_with_draft) {
+      LeaveOutDraft(
+          ResourceExhausted("it would shorten the context of {}; with --ctx {}, it has room",
+                            Counted(context, "token"), context_with_draft));
+      return OkStatus();
+    }
+    options_.draft = std::move(draft);
+    opened_.plan = plan_with_draft;
+    return OkStatus();
+  }
+
+  void LogWhyNoDraft() const {
+    if (!wants_default_draft_)
+      return LogLine(fmt::format("the model's draft head is left out: {}", MessageOf(no_draft_)));
+    const std::string advice =
+        absl::IsResourceExhausted(no_draft_)
+            ? ""
+            : fmt::format("; for faster decode, run `kvasir pull {}`", kDefaultDraft);
+    LogLine(fmt::format("the default draft model is left out: {}{}", MessageOf(no_draft_), advice));
   }
 
   // Fails if the start must end.
@@ -389,10 +448,9 @@ class ModelOpener {
     }
     KV_RETURN_IF_ERROR(WithPrefix(FindDraft(), "--draft"));
     if (options_.head != nullptr) {
-      no_head_ = Unimplemented("stages do not support MTP heads; --draft can name a small model");
-      if (names_draft()) return WithPrefix(no_head_, "--draft");
-      options_.head = nullptr;
-      head_ = {};
+      LeaveOutDraft(
+          Unimplemented("stages do not support MTP heads; --draft can name a small model"));
+      if (names_draft()) return WithPrefix(no_draft_, "--draft");
     }
     const StatusOr<std::optional<EncoderPlan>> encoder =
         PlanEncoder(flags_.encoder_flags, flags_, source_, options_.thread_count);
@@ -408,8 +466,10 @@ class ModelOpener {
       options_.thread_count = ThreadCountFor(WeightCountOf(source_.gguf()), options_.thread_count);
     }
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
-    const StatusOr<MemoryNeeds> memory = Needs();
+    StatusOr<MemoryNeeds> memory = Needs();
     KV_RETURN_IF_ERROR(Explain(memory.status()));
+    // The default draft gets only the memory that the plan leaves over.
+    const uint64_t draft_bytes = std::exchange(memory->head_bytes, 0);
     SayLoading();
     KV_ASSIGN_OR_RETURN(StageChain* const chain, needs_.connect_stages());
     LoadedModelOptions probing = options_;
@@ -427,7 +487,13 @@ class ModelOpener {
                                       const KvCache::Options& cache, const StepLimits& limits) {
       return StagedRunner::Create(config, weights, cache, limits, *team, *chain);
     };
-    return opened_.plan = plan.server;
+    opened_.plan = plan.server;
+    if (plan.server.total_bytes() + draft_bytes <= plan.server.room_bytes) {
+      opened_.plan.draft_bytes += draft_bytes;
+    } else if (has_default_draft()) {
+      LeaveOutDraft(ResourceExhausted("{}", kNoRoomForDraft));
+    }
+    return opened_.plan;
   }
 
   Status Divide() {
@@ -439,10 +505,11 @@ class ModelOpener {
   }
 
   StatusOr<MemoryNeeds> Needs() {
-    const GgufFile* draft = opened_.draft_source ? &opened_.draft_source->gguf() : nullptr;
+    const GgufFile* draft = options_.draft != nullptr ? &opened_.draft_source->gguf() : nullptr;
     KV_ASSIGN_OR_RETURN(MemoryNeeds memory,
                         MeasureNeeds(source_.gguf(), draft, OptionsWithEncoder()));
     if (names_draft()) memory.draft_bytes += std::exchange(memory.head_bytes, 0);
+    if (has_default_draft()) memory.head_bytes = std::exchange(memory.draft_bytes, 0);
     if (encoder_.has_value()) memory.encoder_bytes = encoder_->bytes;
     if (!needs_.scores_prompts) memory.scoring_row_bytes = 0;
     if (!needs_.takes_long_steps) memory.long_step_bytes = memory.long_step_rows = 0;
@@ -563,12 +630,20 @@ class ModelOpener {
   }
 
   Status LoadDraft() {
-    if (head_.file != nullptr) no_head_ = head_.Load(*opened_.model);
-    if (opened_.draft_source == nullptr) return names_draft() ? no_head_ : OkStatus();
+    if (head_.file != nullptr) no_draft_ = head_.Load(*opened_.model);
+    if (opened_.draft_source == nullptr) return names_draft() ? no_draft_ : OkStatus();
     const ModelSource& draft = *opened_.draft_source;
     ProgressBar bar("loading");
     LoadedModelOptions options = options_;
+    if (has_default_draft()) {
+      // It is read into memory, because damage in a mapped file of weights would end the process.
+      draft.Connect(options.loading);
+      no_draft_ = draft.Explain(opened_.model->LoadDraft(draft.gguf(), options));
+      if (no_draft_.ok()) opened_.plan.draft_name = kDefaultDraft;
+      return OkStatus();
+    }
     Connect(draft, bar, options.loading);
+    opened_.plan.draft_name = needs_.draft.shown();
     const Status loaded = opened_.model->LoadDraft(draft.gguf(), options);
     return draft.Explain(WithAddressLimit(NoteProbe(loaded, needs_.draft)));
   }
@@ -580,10 +655,11 @@ class ModelOpener {
   AdapterPlan adapters_;
   LoadedModelOptions options_;
   std::optional<EncoderPlan> encoder_;
-  Status no_head_;  // Why these are left out.
+  Status no_draft_;  // Why these are left out.
   Status no_images_;
   std::optional<MemoryRoom> room_;  // Read once, so that plans can be compared.
   LayerRange own_layers_;
+  bool wants_default_draft_ = false;
   bool is_quiet_ = false;
   bool said_loading_ = false;
   OpenedModel opened_;
@@ -632,7 +708,8 @@ StatusOr<OpenedModel> OpenModel(const ModelFlags& flags, const OpenNeeds& needs)
     return copy == nullptr || LockReachOf(copy->get()) == LockReach::kLocalDisk;
   });
   NoteGoodLoad(flags, ModelsFolder(flags.models_dir));
-  if (opened.draft_source != nullptr) NoteGoodLoad(needs.draft, ModelsFolder(flags.models_dir));
+  if (opened.draft_source != nullptr && !needs.draft.path.empty())
+    NoteGoodLoad(needs.draft, ModelsFolder(flags.models_dir));
   return opened;
 }
 

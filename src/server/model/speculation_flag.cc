@@ -14,8 +14,9 @@ Speculation SpeculationFlag::value() const {
 OpenNeeds SpeculationFlag::Needs() const {
   OpenNeeds needs;
   if (value() != Speculation::kOff) needs.max_logits_rows = 1 + kMaxDraftTokens;
-  needs.draft = draft;
-  needs.own_head = value() != Speculation::kOff;
+  if (names_draft()) needs.draft = draft;
+  needs.own_head = value() != Speculation::kOff && draft.path.empty();
+  needs.default_draft = value() == Speculation::kAuto && draft.path.empty();
   return needs;
 }
 

@@ -12,8 +12,9 @@ namespace kvasir {
 
 struct SpeculationFlag {
   std::string name = "auto";
-  ModelPath draft;  // Without a path: no draft model.
+  ModelPath draft;  // Without a path: the model's head or the default draft. "off": neither.
 
+  bool names_draft() const { return !draft.path.empty() && draft.path != "off"; }
   Speculation value() const;
   // The needs of one sequence. With speculation, they include logits for the guessed tokens,
   // and the draft.

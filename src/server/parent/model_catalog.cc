@@ -160,6 +160,7 @@ ExpectedModel Preview(const ParentLink& link, const ModelPath& files, std::strin
     if (!std::filesystem::exists(*path, error)) path->clear();
   }
   OpenNeeds needs = config.Needs(/*has_parent=*/true);
+  needs.default_draft &= link.config.speculate.draft.path.empty();
   needs.shared_room = link.room();
   ExpectedModel model = ExpectModel(flags, needs, **source).value_or(ExpectedModel());
   if (card != nullptr) *card = PreviewCard(**source, config);

@@ -1,0 +1,115 @@
+#include "server/model/default_draft.h"
+
+#include <chrono>
+#include <filesystem>
+#include <utility>
+
+#include "base/clock.h"
+#include "base/worker_team.h"
+#include "catalog/catalog.h"
+#include "hub/file_names.h"
+#include "hub/quantize.h"
+#include "hub/repo_files.h"
+#include "hub/repo_model.h"
+#include "io/log.h"
+#include "io/signals.h"
+#include "io/terminal.h"
+#include "server/model/head_plan.h"
+#include "server/model/model_flags.h"
+#include "server/model/pull_progress.h"
+#include "server/model_card.h"
+
+namespace kvasir {
+namespace {
+
+constexpr const char* kDefaultDraftType = "Q8_0";
+// Smaller weights are read so fast that the draft's steps take most of the gain (docs/DRAFT.md).
+constexpr uint64_t kMinDraftedBytes = uint64_t{900} << 20;
+constexpr double kDraftDownloadBytes = 270e6;
+constexpr std::chrono::seconds kDraftPatience{3};
+
+std::string UnaskedDraftFolder(const std::string& models_dir) {
+  return ModelsFolder(models_dir) + "/.draft";
+}
+
+std::string UnaskedDraftPath(const std::string& models_dir) {
+  return UnaskedDraftFolder(models_dir) + "/SmolLM2-135M-Instruct-Q8_0.gguf";
+}
+
+// The user's copy comes first, so that `kvasir pull` also replaces a damaged file.
+std::string DefaultDraftPath(const std::string& models_dir) {
+  for (const LocalModel& model : ScanCatalog({ModelsFolder(models_dir), ""})) {
+    const bool is_it = model.kind == LocalModel::Kind::kCopy && model.source == kDefaultDraft &&
+                       model.type == kDefaultDraftType;
+    if (is_it && model.is_finished && !model.is_superseded && !model.has_failed) return model.place;
+  }
+  return UnaskedDraftPath(models_dir);
+}
+
+bool WouldUseDefaultDraft(const ModelPath& path) {
+  const StatusOr<std::unique_ptr<ModelSource>> model = ModelSource::Open(path);
+  if (!model.ok() || !GainsFromDefaultDraft(path, **model)) return false;
+  const StatusOr<HeadPlan> head = HeadPlan::Find(path, **model, nullptr, /*context_tokens=*/0);
+  return head.ok() && head->file == nullptr;
+}
+
+// The download has a hub cache of its own, in which an unfinished one waits for the next try.
+// After the first seconds, it must keep a pace at which it ends within `max_us`.
+Status DownloadDefaultDraft(const std::string& models_dir, TimeUs max_us, bool quiet) {
+  FetchOptions options;
+  KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
+  options.hub.cache = UnaskedDraftFolder(models_dir) + "/hub";
+  options.retries = 0;
+  options.idle_timeout = kDraftPatience;
+  PullProgress shown(quiet);
+  const TimeUs start = SteadyClock().Now() + std::chrono::microseconds(kDraftPatience).count();
+  options.progress = [&](const FetchProgress& now) {
+    const double share = static_cast<double>(now.bytes) / kDraftDownloadBytes;
+    shown.Update(now);
+    const bool keeps_pace =
+        static_cast<double>(SteadyClock().Now() - start) <= share * static_cast<double>(max_us);
+    return !Interrupted().load() && (keeps_pace || now.checking);
+  };
+  KV_ASSIGN_OR_RETURN(const RepoFiles repo,
+                      RepoFiles::AtHub({.repo = kDefaultDraft, .type = ""}, options, Fetch));
+  KV_ASSIGN_OR_RETURN(const std::string folder, GetRepoModel(repo, std::string(kSafetensorsType)));
+  const Status written =
+      QuantizeModel(folder, *FindQuantizeType(kDefaultDraftType), UnaskedDraftPath(models_dir),
+                    WorkerTeam::UsableCores(), [](double) { return !Interrupted().load(); });
+  std::error_code ignored;
+  std::filesystem::remove_all(options.hub.cache, ignored);
+  return written;
+}
+
+}  // namespace
+
+bool GainsFromDefaultDraft(const ModelPath& path, const ModelSource& model) {
+  const GgufFile& file = model.gguf();
+  const bool can_chat =
+      file.FindString("tokenizer.chat_template").has_value() || !path.preset.go_template.empty();
+  return can_chat && !IsMadeForVectors(file) && file.tensor_bytes() >= kMinDraftedBytes;
+}
+
+StatusOr<std::unique_ptr<ModelSource>> OpenDefaultDraft(const std::string& models_dir) {
+  const std::string path = DefaultDraftPath(models_dir);
+  if (std::error_code ignored; !std::filesystem::exists(path, ignored))
+    return NotFound("it is not on this machine");
+  return ModelSource::Open(path);
+}
+
+Status FetchDefaultDraft(const ModelPath& model, const std::string& models_dir, bool quiet) {
+  if (model.download_us == 0 || !WouldUseDefaultDraft(model) || OpenDefaultDraft(models_dir).ok())
+    return OkStatus();
+  if (!quiet) {
+    PrintError("also downloading {} ({:.0f} MB), a draft model that makes this one decode faster\n",
+               kDefaultDraft, kDraftDownloadBytes / 1e6);
+  }
+  const Status fetched = DownloadDefaultDraft(models_dir, model.download_us, quiet);
+  if (fetched.ok() || Interrupted().load()) return fetched;
+  LogLine(fmt::format("the draft model is not fetched: {}; to try again, run `kvasir pull {}`",
+                      absl::IsCancelled(fetched) ? "the download is too slow" : MessageOf(fetched),
+                      kDefaultDraft));
+  return OkStatus();
+}
+
+}  // namespace kvasir

@@ -1,0 +1,107 @@
+"""The default draft: it comes only with a download of a large chat model, and never gets in the way."""
+
+import functools
+import json
+import math
+import pathlib
+import struct
+import tempfile
+import threading
+import unittest
+from unittest import mock
+
+from cli_harness import ProgramTest, clean_environment
+from server_harness import Server
+from support import hub_mock
+
+DRAFT = "HuggingFaceTB/SmolLM2-135M-Instruct"
+LARGE = "acme/large:BF16"
+ADVICE = f"kvasir pull {DRAFT}"
+CHATS = {"tokenizer_config.json": json.dumps({"chat_template": "{{ messages[0].content }}"}).encode()}
+
+
+class Weights(bytes):
+    def __repr__(self):  # The hub derives each commit from this.
+        return f"{len(self)} bytes"
+
+
+@functools.cache
+def large_folder():
+    """A chat model with 910 MiB of zeros."""
+    width, inner, layers = 2048, 7360, 8
+    shapes = {"embed_tokens": [256, width], "norm": [width]}
+    for layer in range(layers):
+        own = {"input_layernorm": [width], "post_attention_layernorm": [width], "mlp.down_proj": [width, inner]}
+        own |= {f"self_attn.{name}_proj": [width, width] for name in "qkvo"}
+        own |= {f"mlp.{name}_proj": [inner, width] for name in ("gate", "up")}
+        shapes |= {f"layers.{layer}.{name}": shape for name, shape in own.items()}
+    header, end = {}, 0
+    for name, shape in shapes.items():
+        header[f"model.{name}.weight"] = {"dtype": "BF16", "shape": shape, "data_offsets": [end, end := end + 2 * math.prod(shape)]}
+    text = json.dumps(header).encode()
+    text += b" " * (-len(text) % 8)
+    small = hub_mock.tiny_folder(hidden_size=width, intermediate_size=inner, num_hidden_layers=layers, num_attention_heads=16,
+                                 num_key_value_heads=16, max_position_embeddings=32768)
+    weights = Weights((struct.pack("<Q", len(text)) + text).ljust(8 + len(text) + end, b"\0"))
+    return {name: small[name] for name in ("config.json", "tokenizer.json")} | CHATS | {"model.safetensors": weights}
+
+
+class DefaultDraftTest(ProgramTest):
+    def setUp(self):
+        self.enterContext(mock.patch.object(hub_mock, "entry", functools.cache(hub_mock.entry)))
+        self.hub = hub_mock.Hub()
+        self.addCleanup(self.hub.close)
+        self.hub.repos = {("acme/large", "main"): large_folder(), ("acme/small", "main"): hub_mock.tiny_folder() | CHATS,
+                          (DRAFT, "main"): hub_mock.tiny_folder(seed=2) | CHATS}
+        self.home = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.env = clean_environment(HF_ENDPOINT=self.hub.url(""), HF_HOME=f"{self.home}/hf", XDG_CACHE_HOME=str(self.home))
+
+    def says(self, *args):
+        result = self.works(*args, env=self.env)
+        return (result.stdout + result.stderr).decode()
+
+    def serve(self, *options):
+        return Server(LARGE, "--threads", 2, *options, env=self.env)
+
+    def draft_requests(self):
+        return sum(DRAFT in path for path, _ in self.hub.seen)
+
+    def test_it_comes_with_a_large_model_and_is_no_model_itself(self):
+        self.says("pull", "acme/small")
+        self.assertEqual(self.draft_requests(), 0)
+        with self.serve("--ctx", 512) as server:
+            self.assertIn(f"also downloading {DRAFT}", server.log_text())
+            server.wait_for_output(f"draft model {DRAFT}, in 8 windows")
+            self.assertRegex(server.output(), rf"memory plan: .*draft \d+ MiB \({DRAFT}\)")
+            self.assertIn(DRAFT, self.says("ps", "--url", f"http://127.0.0.1:{server.port}"))
+        self.assertNotIn("SmolLM2", self.says("list"))
+        with Server("--all", env=self.env) as parent:
+            self.assertNotIn("SmolLM2", json.dumps(parent.request("GET", "/v1/models")[2]))
+
+        asked = self.draft_requests()
+        for options, line in ((("--draft", "off"), None), (("--speculate", "ngram"), None),
+                              (("--available-memory", "2G"), "it would shorten the context")):
+            with self.subTest(options), self.serve(*options) as server:
+                self.assertNotIn("kvasir_draft_guesses_total", server.metrics())
+                self.assertIn(line or "", server.log_text())
+        for file in self.home.glob("kvasir/models/.draft/*.gguf"):
+            file.write_bytes(file.read_bytes()[:5000])
+        self.assertIn(ADVICE, self.says("run", LARGE, "Hi", "-n", "2"))
+        self.assertEqual(self.draft_requests(), asked)
+
+    def test_a_silent_hub_fails_no_pull_and_the_advised_pull_helps(self):
+        ended = threading.Event()
+        self.addCleanup(ended.set)
+        self.hub.meddle = lambda handler, file: DRAFT in handler.path and file.endswith(".safetensors") and ended.wait()
+        self.assertIn(ADVICE, self.says("pull", LARGE))
+        self.hub.meddle = lambda handler, file: False
+        asked = self.draft_requests()
+        self.assertIn(ADVICE, self.says("run", LARGE, "Hi", "-n", "2"))
+        self.assertEqual(self.draft_requests(), asked)
+        self.says("pull", DRAFT)
+        with self.serve("--ctx", 512) as server:
+            self.assertEqual(server.metrics()[f'kvasir_draft_model_info{{draft="{DRAFT}"}}'], 1)
+
+
+if __name__ == "__main__":
+    unittest.main()
