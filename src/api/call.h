@@ -47,7 +47,7 @@ struct ApiCall {
   // The key's place while images are fetched. The reply or the start of generation ends it.
   std::shared_ptr<KeyUse> fetch_use = nullptr;
   ClearGeneration generation = {};  // Set if the request waits before it is submitted.
-  CacheGroup group = {};            // As of its arrival, even if the key file is reloaded.
+  KeyGroup key_group = {};          // As of its arrival, even if the key file is reloaded.
   AdapterChoice adapter = {};       // `model` has its tokenizer, template and sampling.
 
   const HttpRequest& request() const { return exchange->request(); }

@@ -114,7 +114,7 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
   const bool may_route = !tenant.has_value() || service.keys().account(*tenant).may_route;
   if (tenant.has_value()) {
     call->tenant = *tenant;
-    call->group = service.keys().GroupOf(*tenant, request);
+    call->key_group = service.keys().KeyGroupOf(*tenant, request);
     call->key_name =
         may_route ? service.KeyNameOf(*tenant, request) : service.keys().account(*tenant).name;
   }

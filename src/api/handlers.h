@@ -58,7 +58,7 @@ void HandlePage(const ApiCall& call);
 ClearGeneration NoteUseOfRoot(const ApiCall& call, const std::string& cache_salt);
 // The same for the root of the call's group, whose generation also ends when any member clears its own
 // root. REQUIRES: the call has a group.
-ClearGeneration NoteUseOfGroup(const ApiCall& call);
+ClearGeneration NoteUseOfKeyGroup(const ApiCall& call);
 
 // The call as stored responses need it.
 ResponseCall ResponsesOf(const ApiCall& call);

@@ -58,23 +58,23 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     account.meter->SetLimits(entry.limits);
     account.may_route = entry.is_router || !marks_routers;
     account.min_priority = entry.min_priority;
-    account.group = entry.group;
+    account.key_group = entry.key_group;
   }
-  std::set<uint32_t> groups;
+  std::set<uint32_t> key_groups;
   for (const uint32_t number : listed_) {
-    const std::string group = accounts_[number].group;
-    if (group.empty()) continue;
-    const uint32_t group_number = NumberOfGroup(group);
-    accounts_[number].group_number = group_number;
-    groups.insert(group_number);
+    const std::string key_group = accounts_[number].key_group;
+    if (key_group.empty()) continue;
+    const uint32_t key_group_number = NumberOfKeyGroup(key_group);
+    accounts_[number].key_group_number = key_group_number;
+    key_groups.insert(key_group_number);
   }
-  owner_count_ = entries.size() + groups.size();
+  owner_count_ = entries.size() + key_groups.size();
 }
 
 // A new group takes the number of an empty account, which is never listed.
-uint32_t ApiKeys::NumberOfGroup(const std::string& group) {
+uint32_t ApiKeys::NumberOfKeyGroup(const std::string& key_group) {
   const auto [known, is_new] =
-      group_numbers_.emplace(group, static_cast<uint32_t>(accounts_.size()));
+      key_group_numbers_.emplace(key_group, static_cast<uint32_t>(accounts_.size()));
   if (is_new) accounts_.emplace_back();
   return known->second;
 }
@@ -84,11 +84,11 @@ HttpHeaders ApiKeys::IdentityOf(const HttpRequest& request, std::optional<uint32
   if (number.has_value()) {
     const Account key = account(*number);
     identity.Add(kKeyField, FormatCheckedKey({*number, static_cast<uint32_t>(owner_count()),
-                                              key.name, key.group_number, key.group}));
+                                              key.name, key.key_group_number, key.key_group}));
   }
   if (const std::string* client = request.headers.Find(kClientField))
     identity.Add(kClientField, *client);
-  AddRouterGroup(RouterClientOf(request).group, &identity);
+  AddRouterKeyGroup(RouterClientOf(request).key_group, &identity);
   return identity;
 }
 
@@ -96,8 +96,8 @@ void ApiKeys::Adopt(const CheckedKey& checked, std::string_view key) {
   MutexLock lock(mutex_);
   if (checked.number >= accounts_.size()) accounts_.resize(size_t{checked.number} + 1);
   accounts_[checked.number] = {DigestOfText(key), checked.name, nullptr};
-  accounts_[checked.number].group = checked.group;
-  accounts_[checked.number].group_number = checked.group_number;
+  accounts_[checked.number].key_group = checked.key_group;
+  accounts_[checked.number].key_group_number = checked.key_group_number;
   owner_count_ = checked.key_count;
 }
 
@@ -111,16 +111,17 @@ std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) cons
 
 // The salt of a key is empty, or begins with a hexadecimal digit or a slash. So none is that of a group.
 // And a group's name has no slash, so a router's group is never one of this server's own.
-CacheGroup ApiKeys::GroupOf(uint32_t number, const HttpRequest& request) const {
+KeyGroup ApiKeys::KeyGroupOf(uint32_t number, const HttpRequest& request) const {
   const Account key = account(number);
   const RouterClient client = RouterClientOf(request);
   if (client.id.empty()) {
-    return key.group.empty() ? CacheGroup() : CacheGroup{"group " + key.group, key.group_number};
+    return key.key_group.empty() ? KeyGroup()
+                                 : KeyGroup{"group " + key.key_group, key.key_group_number};
   }
   // The group of the router's own key does not count, or each of its clients could clear that.
-  if (client.group.empty()) return {};
+  if (client.key_group.empty()) return {};
   // The pins of all a router's clients count towards the router's key.
-  return {"group " + SaltOf(number, client.group), number, client.id};
+  return {"group " + SaltOf(number, client.key_group), number, client.id};
 }
 
 std::vector<std::string> ApiKeys::ListedNames() const {

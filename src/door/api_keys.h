@@ -30,11 +30,11 @@ struct KeyEntry {
   KeyLimits limits = {};
   bool is_router = false;
   std::optional<int32_t> min_priority = {};
-  std::string group = {};  // Its members share the KV of system prompts and tools. Empty: none.
+  std::string key_group = {};  // Its members share the KV of system prompts and tools. Empty: none.
 };
 
 // The group of a request's sender. The default value means that it has none.
-struct CacheGroup {
+struct KeyGroup {
   // Names the group's root. Stored KV is named after it, so it must stay the same in all releases.
   std::string salt;
   uint32_t pin_owner = 0;
@@ -55,8 +55,8 @@ class ApiKeys {
     std::shared_ptr<KeyMeter> meter;
     bool may_route = true;  // False if the list marks routers, and this key is none.
     std::optional<int32_t> min_priority = {};
-    std::string group = {};
-    uint32_t group_number = 0;
+    std::string key_group = {};
+    uint32_t key_group_number = 0;
   };
 
   explicit ApiKeys(const std::vector<KeyEntry>& entries);
@@ -81,16 +81,16 @@ class ApiKeys {
   // The salt of a key's KV names, divided further by the request's own salt.
   std::string SaltOf(uint32_t number, const std::string& cache_salt) const KV_EXCLUDES(mutex_);
   // The group of a request with this key. That of a router's client is the one that the router names.
-  CacheGroup GroupOf(uint32_t number, const HttpRequest& request) const KV_EXCLUDES(mutex_);
+  KeyGroup KeyGroupOf(uint32_t number, const HttpRequest& request) const KV_EXCLUDES(mutex_);
 
  private:
-  uint32_t NumberOfGroup(const std::string& group) KV_REQUIRES(mutex_);
+  uint32_t NumberOfKeyGroup(const std::string& key_group) KV_REQUIRES(mutex_);
 
   const bool empty_;
   mutable Mutex mutex_;
   std::vector<Account> accounts_ KV_GUARDED_BY(mutex_);  // [number]
   std::vector<uint32_t> listed_ KV_GUARDED_BY(mutex_);
-  std::map<std::string, uint32_t> group_numbers_ KV_GUARDED_BY(mutex_);
+  std::map<std::string, uint32_t> key_group_numbers_ KV_GUARDED_BY(mutex_);
   size_t owner_count_ KV_GUARDED_BY(mutex_) = 0;
 };
 

@@ -68,7 +68,7 @@ bool IsShortWithoutDigit(std::string_view line) {
 // Whether the line has had this setting already; nullopt if `name` is none.
 std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
   if (name == "name=") return !entry.name.empty();
-  if (name == "cache=") return !entry.group.empty();
+  if (name == "cache=") return !entry.key_group.empty();
   if (name == "role=") return entry.is_router;
   if (name == "min-priority=") return entry.min_priority.has_value();
   if (name == "max-requests=") return entry.limits.max_requests != 0;
@@ -166,7 +166,7 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
     return InvalidArgument("name= needs 1 to 64 letters (A to Z, a to z), digits or . _ - @");
   }
   if (name == "cache=") {
-    entry->group = value;
+    entry->key_group = value;
     if (IsKeyName(value) && !IsLikeSwitch(value)) return OkStatus();
     return InvalidArgument(
         "cache= needs the name of a group, with 1 to 64 letters (A to Z, a to z), digits or "
@@ -218,7 +218,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   std::ranges::transform(plain_lines, lines.begin(), WithoutComment);
   const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
   const size_t keys_before = keys->size();
-  std::map<std::string_view, std::string> group_by_key;
+  std::map<std::string_view, std::string> key_group_by_key;
   for (size_t i = 0; i < lines.size(); ++i) {
     if (lines[i].empty()) continue;
     const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
@@ -249,7 +249,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
     }
     entry.key = key;
     // Otherwise the last line would decide in silence with whom the key shares its prompts.
-    if (group_by_key.emplace(key, entry.group).first->second != entry.group) {
+    if (key_group_by_key.emplace(key, entry.key_group).first->second != entry.key_group) {
       return InvalidArgument(
           "{}: an earlier line has this key, but not the same cache=; keep one of the two", where);
     }

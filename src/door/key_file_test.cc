@@ -42,8 +42,8 @@ TEST(KeyFile, SettingsBelongToTheKeyOfTheirLine) {
   ASSERT_EQ(keys.status(), OkStatus());
   ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("sk-2")));
   EXPECT_EQ(keys->front().name, "bob");
-  EXPECT_EQ(keys->front().group, "r.and-d");
-  EXPECT_EQ(keys->back().group, "");
+  EXPECT_EQ(keys->front().key_group, "r.and-d");
+  EXPECT_EQ(keys->back().key_group, "");
   EXPECT_TRUE(keys->front().is_router);
   EXPECT_EQ(keys->front().limits.max_requests, 2U);
   EXPECT_EQ(keys->front().limits.tokens_per_minute, 30U);

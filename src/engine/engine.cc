@@ -102,12 +102,12 @@ Status Engine::Identify(GenerateRequest& request) {
   if (!FindsBlocksOfOthers(kv_.strategy())) request.no_store = true;
   if (request.no_store) {
     request.root = PrivateRoot(request.root, number);
-    prompt.group.reset();
+    prompt.key_group.reset();
   }
-  if (prompt.group.has_value()) {
+  if (prompt.key_group.has_value()) {
     request.member_root = request.root;
     // The other members leave the prompt there, which is earlier if the template left a doubt.
-    const uint32_t shared = prompt.group->shared_tokens;
+    const uint32_t shared = prompt.key_group->shared_tokens;
     if (shared != prompt.places.system_tokens && !prompt.places.one_off)
       prompt.places.AddMark(shared);
   }

@@ -25,12 +25,12 @@ bool KvListing::EndsPin(NodeId node) const {
 }
 
 KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out,
-                       const std::optional<BlockHash>& group_root) const {
+                       const std::optional<BlockHash>& key_group_root) const {
   KvPage page;
   const std::optional<NodeId> root_node = tree_.FindRoot(root);
-  const std::optional<NodeId> group_node =
-      group_root.has_value() ? tree_.FindRoot(*group_root) : std::nullopt;
-  if ((!root_node.has_value() && !group_node.has_value()) || out.empty()) return page;
+  const std::optional<NodeId> key_group_node =
+      key_group_root.has_value() ? tree_.FindRoot(*key_group_root) : std::nullopt;
+  if ((!root_node.has_value() && !key_group_node.has_value()) || out.empty()) return page;
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0;
@@ -38,8 +38,8 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
        ++place, ++looked_at) {
     const std::optional<NodeId> node = tree_.node_at(place);
     if (!node.has_value() || tree_.is_cleared(*node)) continue;
-    const bool in_group = tree_.root(*node) == group_node;
-    if (!in_group && tree_.root(*node) != root_node) continue;
+    const bool in_key_group = tree_.root(*node) == key_group_node;
+    if (!in_key_group && tree_.root(*node) != root_node) continue;
     const bool is_veiled = IsOfOtherMember(root, *node);
     if (is_veiled && !EndsPin(*node)) continue;
     KvCachedEntry& entry = out[page.count++];
@@ -54,7 +54,7 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
     }
     entry.depth = tree_.depth(*node);
     entry.tokens = static_cast<uint32_t>(tree_.tokens(*node).size());
-    entry.in_group = in_group;
+    entry.in_key_group = in_key_group;
     entry.uses = tree_.uses(*node);
     entry.last_use = tree_.last_use(*node);
     entry.pinned = pins > 0;

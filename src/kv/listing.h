@@ -23,17 +23,17 @@ namespace kvasir {
 // A cached block, as listed. All of these are names and counts, no text.
 struct KvCachedEntry {
   BlockHash hash;
-  BlockHash parent;         // Name of the block before it, or the root's.
-  uint32_t depth = 0;       // Tokens before it.
-  uint32_t tokens = 0;      // Tokens in this block.
-  uint64_t bytes = 0;       // In all groups.
-  bool in_group = false;    // It lies under the root of the tenant's group.
-  bool has_state = false;   // A checkpoint lies at its end, and counts in `bytes`.
-  uint32_t uses = 0;        // Sequences that had it, including the one that computed it.
-  TimeUs last_use = 0;      // When a sequence last began or ended to use it.
-  bool in_use = false;      // A running sequence has it.
-  bool pinned = false;      // It lies on the path of a pin.
-  TimeUs pinned_until = 0;  // Expiry of the pin that ends in this block; 0: no such pin.
+  BlockHash parent;           // Name of the block before it, or the root's.
+  uint32_t depth = 0;         // Tokens before it.
+  uint32_t tokens = 0;        // Tokens in this block.
+  uint64_t bytes = 0;         // In all groups.
+  bool in_key_group = false;  // It lies under the root of the tenant's group.
+  bool has_state = false;     // A checkpoint lies at its end, and counts in `bytes`.
+  uint32_t uses = 0;          // Sequences that had it, including the one that computed it.
+  TimeUs last_use = 0;        // When a sequence last began or ended to use it.
+  bool in_use = false;        // A running sequence has it.
+  bool pinned = false;        // It lies on the path of a pin.
+  TimeUs pinned_until = 0;    // Expiry of the pin that ends in this block; 0: no such pin.
 };
 
 // How far a listing or a clearing has come. Begin with {}.
@@ -65,7 +65,7 @@ class KvListing {
   // `root`, and the last block of each pin, so that any member can end that pin. Behind another
   // member's mark, such a block and its parent have their VeiledName.
   KvPage List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out,
-              const std::optional<BlockHash>& group_root = std::nullopt) const;
+              const std::optional<BlockHash>& key_group_root = std::nullopt) const;
   // The member mark that lies in a cached block or before it.
   std::optional<KvMark> MemberOf(const BlockHash& root, const BlockHash& hash) const;
   // Copies the tokens of a cached block, at most out.size(); 0 if it is not cached any more.

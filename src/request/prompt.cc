@@ -36,13 +36,13 @@ std::vector<KvMark> MarksOf(const Prompt& prompt) {
 
 KvChain ChainOf(const BlockHash& own_root, const Prompt& prompt) {
   std::vector<KvMark> marks = MarksOf(prompt);
-  if (!prompt.group.has_value()) return {own_root, std::move(marks)};
+  if (!prompt.key_group.has_value()) return {own_root, std::move(marks)};
   // If the prompt was cut before the mark, its answer must still lie behind it.
-  const auto offset =
-      static_cast<uint32_t>(std::min<size_t>(prompt.group->shared_tokens, prompt.tokens.size()));
+  const auto offset = static_cast<uint32_t>(
+      std::min<size_t>(prompt.key_group->shared_tokens, prompt.tokens.size()));
   marks.insert(std::ranges::lower_bound(marks, offset, {}, &KvMark::offset),
                {offset, own_root, KvMark::Kind::kMember});
-  return {prompt.group->root, std::move(marks)};
+  return {prompt.key_group->root, std::move(marks)};
 }
 
 }  // namespace kvasir

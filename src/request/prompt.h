@@ -41,7 +41,7 @@ struct PromptAdapter {
 };
 
 // The group of keys that shares the beginning of a chat's prompt.
-struct PromptGroup {
+struct PromptKeyGroup {
   BlockHash root;
   uint32_t shared_tokens = 0;  // The later ones, and the answer, are the sender's own.
 };
@@ -59,7 +59,7 @@ struct Prompt {
   // For a text encoder, `tokens` is a series of independent texts. A decoder that embeds has one.
   std::vector<Text> texts = {};
   std::optional<PromptAdapter> adapter = {};
-  std::optional<PromptGroup> group = {};
+  std::optional<PromptKeyGroup> key_group = {};
 };
 
 // The name of a unit's content. `encoder` is ImageSettings::digest. Decoders that disagree about a

@@ -70,14 +70,14 @@ std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearReque
   return error;
 }
 
-void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& group) {
+void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& key_group) {
   Order order;
   order.given_at = UnixTimeUs();
   order.client_key = ShownKey(exchange->request());
-  order.group = group;
+  order.key_group = key_group;
   const RouterClient outer = RouterClientOf(exchange->request());
   order.outer_client = outer.id;
-  order.outer_group = outer.group;
+  order.outer_key_group = outer.key_group;
   if (const std::optional<uint64_t> at = NumberIn(exchange->request().headers, kClearTimeField)) {
     order.given_at = static_cast<TimeUs>(std::min(*at, static_cast<uint64_t>(order.given_at)));
     order.is_repeated = true;
@@ -183,9 +183,9 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   HttpClientRequest request = {"POST", "/v1/kv/clear", {}, ""};
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
-  const RouterClient outer = {order.outer_client, "", order.outer_group};
+  const RouterClient outer = {order.outer_client, "", order.outer_key_group};
   const ToldClient client =
-      ToldClient::For(fleet_, engine, order.client_key, outer, /*name=*/"", order.group);
+      ToldClient::For(fleet_, engine, order.client_key, outer, /*name=*/"", order.key_group);
   client.AddTo(&request.headers);
   if (order.is_repeated) request.headers.Add(kClearTimeField, std::to_string(order.given_at));
   Json body = {

@@ -33,7 +33,7 @@ class Clears {
 
   // Replies when each engine has answered or failed. The reply names those that have failed.
   // `group` is that of the client's key, or empty.
-  void Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& group);
+  void Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& key_group);
   // Any engine may have the response, so each gets the deletion after its next health check.
   void KeepDeletion(const HttpRequest& request, const std::string& id);
   // For a router that stops.
@@ -56,14 +56,14 @@ class Clears {
     std::string query = {};         // this is from the request for that.
     std::string outer_client = {};  // The id of the client of a router in front of this one.
     // These two are the groups as they were when the client asked.
-    std::string group = {};
-    std::string outer_group = {};
+    std::string key_group = {};
+    std::string outer_key_group = {};
 
     friend bool operator<(const Order& a, const Order& b) {
       return std::tie(a.response_id, a.client_key, a.cache_salt, a.model, a.all_salts,
-                      a.outer_client, a.group, a.outer_group) <
+                      a.outer_client, a.key_group, a.outer_key_group) <
              std::tie(b.response_id, b.client_key, b.cache_salt, b.model, b.all_salts,
-                      b.outer_client, b.group, b.outer_group);
+                      b.outer_client, b.key_group, b.outer_key_group);
     }
   };
   struct Missed {

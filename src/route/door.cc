@@ -182,7 +182,7 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
     if (!is_metered) routed->load_meter = account.meter;
   }
-  routed->group = account.group;
+  routed->key_group = account.key_group;
   if (account.min_priority.has_value())
     routed->identity.Add(kMinPriorityField, std::to_string(*account.min_priority));
   if (!routed->error.has_value())
@@ -254,7 +254,7 @@ void RouteDoor::Close() {
 
 void RouteDoor::HandleClear(const Exchange& exchange) {
   const std::optional<uint32_t> key = keys_.Find(exchange->request());
-  clears_.Handle(exchange, key.has_value() ? keys_.account(*key).group : "");
+  clears_.Handle(exchange, key.has_value() ? keys_.account(*key).key_group : "");
 }
 
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
@@ -266,7 +266,7 @@ void RouteDoor::HandleModels(const Exchange& exchange) {
     exchange->reply_headers().Add(kServersField, std::to_string(std::max<size_t>(count, 1)));
   }
   if (exchange->request().headers.Find(kRouterField) != nullptr)
-    exchange->reply_headers().Add(kGroupField, "1");
+    exchange->reply_headers().Add(kKeyGroupField, "1");
   if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
     const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
     // From a profile at the top, `kvasir batch` learns that there is one model.

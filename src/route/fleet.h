@@ -52,7 +52,7 @@ class Fleet {
     std::string setup_tag;  // See wire/setup_tag.h. Empty: it sends none.
     bool checks_keys = false;
     bool is_kvasir = false;
-    bool knows_groups = false;  // It lets the keys of a group share KV.
+    bool knows_key_groups = false;  // It lets the keys of a group share KV.
     Salt cache_salt = Salt::kUnknown;
     std::string accepted_key;  // For the router's own questions, if the list names no key.
     std::vector<ModelState> models = std::vector<ModelState>(1);  // Never empty.
@@ -86,7 +86,7 @@ class Fleet {
     // Its last health check was answered by Kvasir, or its connection was refused. Neither counts
     // against a hosted service's quota.
     bool is_free_to_check = false;
-    bool was_warned_of_groups = false;  // The log has said that it keeps members apart.
+    bool was_warned_of_key_groups = false;  // The log has said that it keeps members apart.
 
     bool is_hosted() const { return address.url.tls && !traits.is_kvasir; }
     // Between two health checks. Hosted services count requests.

@@ -117,7 +117,7 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
 
   Fleet::Traits& traits = fleet_.engine(engine).traits;
   traits.is_kvasir = !traits.setup_tag.empty() || AreOwnedBy(models, "kvasir");
-  traits.knows_groups = response.headers.Find(kGroupField) != nullptr;
+  traits.knows_key_groups = response.headers.Find(kKeyGroupField) != nullptr;
   const Json whole = models.empty() ? Json() : ReadJson(list.reply);
   traits.models.assign(std::max<size_t>(1, models.size()), {});
   for (size_t i = 0; i < models.size(); ++i) traits.models[i] = ReadModelState(whole, models[i]);

@@ -200,7 +200,7 @@ RoutePrompt NameChunks(std::string_view text, uint64_t root, uint32_t chunk_byte
 
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
                               bool streams_by_default, const std::string& kv_owner,
-                              uint32_t chunk_bytes, std::string_view group) {
+                              uint32_t chunk_bytes, std::string_view key_group) {
   RouteRequest request;
   const std::string shorter = WithImagesAsHashes(body);
   if (!shorter.empty()) body = shorter;
@@ -233,7 +233,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
     const auto found = json.find(key);
     if (found != json.end()) AppendText(*found, &text);
   }
-  const size_t shared_bytes = group.empty() ? 0 : CountSharedBytes(json, text.size());
+  const size_t shared_bytes = key_group.empty() ? 0 : CountSharedBytes(json, text.size());
   if (json.contains("messages") && json.contains("documents")) AppendText(json["documents"], &text);
   size_t recognised = 0;
   for (const char* key : {"messages", "prompt", "inputs", "input", "query", "state"}) {
@@ -255,7 +255,7 @@ RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
   // a control character, and so none has the seed of a group.
   const RoutePrompt shared =
       NameChunks(std::string_view(text).substr(0, shared_bytes),
-                 SeedOf(kEndOfString + std::string(group), root), chunk_bytes);
+                 SeedOf(kEndOfString + std::string(key_group), root), chunk_bytes);
   std::ranges::copy(shared.chunks, request.prompt.chunks.begin());
   request.prompt.conversation = XXH3_64bits_withSeed(text.data(), recognised, seed);
   request.is_next_turn = IsNextTurn(json);

@@ -51,7 +51,8 @@ struct RouteRequest {
 // share the chunks of a chat's leading system messages and tools.
 RouteRequest ReadRouteRequest(std::string_view body, std::string_view client,
                               bool streams_by_default = false, const std::string& kv_owner = "",
-                              uint32_t chunk_bytes = kRouteChunkBytes, std::string_view group = "");
+                              uint32_t chunk_bytes = kRouteChunkBytes,
+                              std::string_view key_group = "");
 
 // Whether a server may have to fetch an image for this body.
 bool MayLinkImage(std::string_view body);

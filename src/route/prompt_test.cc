@@ -43,10 +43,12 @@ TEST(RoutePrompt, TheNextTurnBeginsWithAllChunksOfTheTurnBefore) {
 }
 
 TEST(RoutePrompt, MembersOfAGroupShareOnlyTheChunksOfAnUnsaltedSystemPrompt) {
-  const auto prompt = [](std::string_view key, std::string_view group, const std::string& more) {
+  const auto prompt = [](std::string_view key, std::string_view key_group,
+                         const std::string& more) {
     const std::string messages =
         Message("system", Words("rule", 200)) + "," + Message("user", Words("secret", 400));
-    return ReadRouteRequest(Chat(messages, more), key, false, "", kRouteChunkBytes, group).prompt;
+    return ReadRouteRequest(Chat(messages, more), key, false, "", kRouteChunkBytes, key_group)
+        .prompt;
   };
   const RoutePrompt ann = prompt("ann", "team", ""), ben = prompt("ben", "team", "");
   EXPECT_EQ(SharedChunks(ann, ben), Words("rule", 200).size() / kRouteChunkBytes);

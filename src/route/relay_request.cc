@@ -12,11 +12,11 @@ namespace kvasir {
 namespace {
 
 // Called for a member's request, so that a group from a reloaded key file gets the warning too.
-void WarnIfGroupIsIgnored(Fleet& fleet, uint32_t number) {
+void WarnIfKeyGroupIsIgnored(Fleet& fleet, uint32_t number) {
   Fleet::Engine& engine = fleet.engine(number);
   const bool is_known = fleet.state(number).models.has_value();
-  if (!is_known || engine.traits.knows_groups || engine.was_warned_of_groups) return;
-  engine.was_warned_of_groups = true;
+  if (!is_known || engine.traits.knows_key_groups || engine.was_warned_of_key_groups) return;
+  engine.was_warned_of_key_groups = true;
   fleet.options().log(fmt::format(
       "warning: {} does not know groups of keys (cache= in the key file), so their members share "
       "no KV there",
@@ -50,7 +50,7 @@ bool IsOfConnection(std::string_view name) {
                                      kRetryField,
                                      kWaitedField,
                                      kClientField,
-                                     kGroupField,
+                                     kKeyGroupField,
                                      kReplyField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
@@ -72,7 +72,7 @@ void RelayRequest::Read(const Fleet& fleet) {
     response_id = fields->previous_response_id;
     if (!Has(kNoPrompt))
       route = ReadRouteRequest(body, client_key, /*streams_by_default=*/generates,
-                               fleet.KvOwnerOf(model), kRouteChunkBytes, routed->group);
+                               fleet.KvOwnerOf(model), kRouteChunkBytes, routed->key_group);
   }
   const std::string& parameter = http.path_parameter;
   if (model.empty()) model = Has(kModelInPath) ? parameter : QueryValue(http.query, "model");
@@ -101,8 +101,8 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
   const Fleet::Traits& traits = fleet.engine(engine).traits;
   *target = {engine, traits.is_kvasir, traits.setup_tag};
   target->client = ToldClient::For(fleet, engine, client_key, RouterClientOf(http),
-                                   routed->key_name, routed->group);
-  if (!routed->group.empty()) WarnIfGroupIsIgnored(fleet, engine);
+                                   routed->key_name, routed->key_group);
+  if (!routed->key_group.empty()) WarnIfKeyGroupIsIgnored(fleet, engine);
   if (!fleet.KeysOf(engine).NeedsMark(client_key)) return std::nullopt;
   if (traits.cache_salt == Fleet::Traits::Salt::kRefused) return std::nullopt;
   if (Has(kSaltInQuery)) {

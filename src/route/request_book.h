@@ -26,7 +26,7 @@ namespace kvasir {
 // What becomes of one request. The relay adds to it as the request goes on.
 struct RoutedRequest {
   std::string key_name;         // Empty: the router checks no keys, or this one is wrong.
-  std::string group;            // That of its key in the router's key file, or empty.
+  std::string key_group;        // That of its key in the router's key file, or empty.
   bool is_below_share = false;  // Other keys have more requests running.
   std::string server;           // The one that was tried last.
   uint32_t attempts = 0;

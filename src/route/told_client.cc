@@ -6,26 +6,27 @@ namespace kvasir {
 
 ToldClient ToldClient::For(const Fleet& fleet, uint32_t engine, std::string_view key,
                            const RouterClient& outer, std::string_view name,
-                           const std::string& group) {
+                           const std::string& key_group) {
   if (!fleet.options().parent_pass.empty()) return {};  // ApiKeys::IdentityOf tells the children.
   const std::string outer_name = outer.name.empty() ? "" : " " + outer.name;
-  if (!fleet.KeysOf(engine).NeedsMark(key)) return {outer.id + outer_name, false, outer.group};
+  if (!fleet.KeysOf(engine).NeedsMark(key)) return {outer.id + outer_name, false, outer.key_group};
   const auto is_this_router = [key](const KeyEntry& entry) {
     return entry.is_router && DigestOfText(entry.key) == DigestOfText(key);
   };
   if (!outer.id.empty() && std::ranges::any_of(fleet.options().api_keys, is_this_router)) {
     // Two outer routers may give different groups one name, so the group is nested like the client.
-    const std::string nested = outer.group.empty() ? "" : ClientMark(key, "group " + outer.group);
+    const std::string nested =
+        outer.key_group.empty() ? "" : ClientMark(key, "group " + outer.key_group);
     return {ClientMark(key, outer.id) + outer_name, false, nested};
   }
   if (!outer.id.empty()) return {FormatRouterClient(key, name), /*is_shared=*/true};
-  return {FormatRouterClient(key, name), false, group};
+  return {FormatRouterClient(key, name), false, key_group};
 }
 
 void ToldClient::AddTo(HttpHeaders* headers) const {
   if (field.empty()) return;
   headers->Add(kClientField, field);
-  AddRouterGroup(group, headers);
+  AddRouterKeyGroup(key_group, headers);
 }
 
 }  // namespace kvasir

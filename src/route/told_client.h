@@ -23,13 +23,13 @@ struct ToldClient {
   // `key`, its `name` and its `group` are this router's client. `outer` is the one that the request names.
   static ToldClient For(const Fleet& fleet, uint32_t engine, std::string_view key,
                         const RouterClient& outer, std::string_view name = "",
-                        const std::string& group = "");
+                        const std::string& key_group = "");
 
   void AddTo(HttpHeaders* headers) const;
 
-  std::string field;       // The value of kClientField. Empty: the engine needs none.
-  bool is_shared = false;  // It also stands for the outer router's other clients.
-  std::string group = {};  // As in RouterClient.
+  std::string field;           // The value of kClientField. Empty: the engine needs none.
+  bool is_shared = false;      // It also stands for the outer router's other clients.
+  std::string key_group = {};  // As in RouterClient.
 };
 
 }  // namespace kvasir

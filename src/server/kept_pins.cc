@@ -97,7 +97,7 @@ void RestoreOwners(const SavedPin& saved, RootOwners& root_owners) {
 BlockHash RestoreMember(const KvPinEntry& pin, const std::optional<KvMark>& member,
                         Prompt* prompt) {
   if (!member.has_value()) return pin.root;
-  prompt->group = {pin.root, member->offset};
+  prompt->key_group = {pin.root, member->offset};
   return member->name;
 }
 

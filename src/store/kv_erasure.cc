@@ -28,8 +28,8 @@ std::string ReasonOf(Finding finding, bool is_bucket) {
 }  // namespace
 
 std::vector<std::string> KvClearOrder::Salts() const {
-  if (group_salt.empty()) return {salt};
-  return {salt, group_salt};
+  if (key_group_salt.empty()) return {salt};
+  return {salt, key_group_salt};
 }
 
 std::vector<BlockHash> KvClearOrder::Owners() const {

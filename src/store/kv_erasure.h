@@ -27,7 +27,7 @@ struct KvClearOrder {
   bool all_salts = false;
   std::string model = {};  // The only model whose KV goes. Empty: every model.
   // The salt of the client's group, if the clear covers that. The group is an owner of its own.
-  std::string group_salt = {};
+  std::string key_group_salt = {};
 
   // `salt`, and that of the group if there is one. The order means the same for each.
   std::vector<std::string> Salts() const;

@@ -61,11 +61,12 @@ std::optional<BlockHash> RootOwners::AddClient(const Origin& origin, const RootO
   return forgotten;
 }
 
-std::optional<BlockHash> RootOwners::AddMember(const BlockHash& group, const BlockHash& member) {
+std::optional<BlockHash> RootOwners::AddMember(const BlockHash& key_group,
+                                               const BlockHash& member) {
   MutexLock lock(mutex_);
-  const auto found = by_root_.find(group);
+  const auto found = by_root_.find(key_group);
   if (found == by_root_.end()) return std::nullopt;  // Another thread has just displaced it.
-  return AddFurther(group, found->second, member);
+  return AddFurther(key_group, found->second, member);
 }
 
 std::optional<BlockHash> RootOwners::AddFurther(const BlockHash& root, Place& place,

@@ -67,8 +67,8 @@ class RootOwners {
   [[nodiscard]] std::optional<BlockHash> AddClient(const Origin& origin,
                                                    const RootOfSalt& root_of_salt, uint32_t tenant);
   // Makes a member's own root a further owner of its group's. The result is as above.
-  [[nodiscard]] std::optional<BlockHash> AddMember(const BlockHash& group, const BlockHash& member)
-      KV_EXCLUDES(mutex_);
+  [[nodiscard]] std::optional<BlockHash> AddMember(const BlockHash& key_group,
+                                                   const BlockHash& member) KV_EXCLUDES(mutex_);
   // The root has been cleared, so later clears of its former members leave it alone.
   void ForgetMembers(const BlockHash& root) KV_EXCLUDES(mutex_);
 

@@ -29,7 +29,7 @@ inline constexpr const char* kBatchField = "X-Kvasir-Batch";
 // In both directions.
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
 // In a request, RouterClient::group. With a list of models, it says that the sender knows groups.
-inline constexpr const char* kGroupField = "X-Kvasir-Group";
+inline constexpr const char* kKeyGroupField = "X-Kvasir-Group";
 
 // In replies.
 inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers

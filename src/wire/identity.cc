@@ -25,15 +25,16 @@ RouterClient RouterClientOf(const HttpRequest& request) {
   if (!BlockHashFromHex(client.id).has_value()) return {};
   const std::string name = value->substr(std::min(client.id.size() + 1, value->size()));
   if (IsKeyName(name)) client.name = name;
-  const std::string* group = request.headers.Find(kGroupField);
+  const std::string* key_group = request.headers.Find(kKeyGroupField);
   const bool is_vouched_for = request.headers.Find(kKeyField) != nullptr;
-  if (group != nullptr && is_vouched_for && IsKeyName(*group)) client.group = *group;
+  if (key_group != nullptr && is_vouched_for && IsKeyName(*key_group))
+    client.key_group = *key_group;
   return client;
 }
 
-void AddRouterGroup(const std::string& group, HttpHeaders* headers) {
-  if (group.empty()) return;
-  headers->Add(kGroupField, group);
+void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers) {
+  if (key_group.empty()) return;
+  headers->Add(kKeyGroupField, key_group);
   // A parent with keys has already told its child which one it has checked.
   if (headers->Find(kKeyField) == nullptr) headers->Add(kKeyField, kKeyOfRouter);
 }
@@ -52,7 +53,8 @@ std::string NameWithClient(const std::string& key_name, const HttpRequest& reque
 
 std::string FormatCheckedKey(const CheckedKey& key) {
   const std::string own = fmt::format("{} {} {}", key.number, key.key_count, key.name);
-  return key.group.empty() ? own : fmt::format("{} {} {}", own, key.group_number, key.group);
+  return key.key_group.empty() ? own
+                               : fmt::format("{} {} {}", own, key.key_group_number, key.key_group);
 }
 
 std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request) {
@@ -64,9 +66,9 @@ std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request) {
   CheckedKey key = {static_cast<uint32_t>(*number), static_cast<uint32_t>(*count),
                     std::string(rest.substr(0, rest.find(' ')))};
   rest.remove_prefix(std::min(key.name.size() + 1, rest.size()));
-  if (const std::optional<uint64_t> group_number = TakeDecimal(&rest)) {
-    key.group_number = static_cast<uint32_t>(*group_number);
-    key.group = rest;
+  if (const std::optional<uint64_t> key_group_number = TakeDecimal(&rest)) {
+    key.key_group_number = static_cast<uint32_t>(*key_group_number);
+    key.key_group = rest;
   }
   return key;
 }

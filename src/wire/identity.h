@@ -25,16 +25,16 @@ std::string ClientMark(std::string_view key, std::string_view cache_salt);
 struct RouterClient {
   std::string id;  // ClientMark of its key without a salt. Empty: the request has no valid header.
   std::string name;  // May be empty.
-  // From kGroupField: the group with which it shares system prompts. May be empty. It too only counts
+  // From kKeyGroupField: the group with which it shares system prompts. May be empty. It too only counts
   // within the request's own key.
-  std::string group = {};
+  std::string key_group = {};
 };
 std::string FormatRouterClient(std::string_view key, std::string_view name);
 RouterClient RouterClientOf(const HttpRequest& request);
 // Adds the headers that name a client's group, unless `group` is empty. A group counts only in a
 // request whose kKeyField has this value.
 inline constexpr const char* kKeyOfRouter = "router";
-void AddRouterGroup(const std::string& group, HttpHeaders* headers);
+void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers);
 // The name in log and metrics: that of the key, followed by that of a router's client.
 std::string NameWithClient(const std::string& key_name, const HttpRequest& request);
 
@@ -44,8 +44,8 @@ struct CheckedKey {
   uint32_t number = 0;
   uint32_t key_count = 0;  // ApiKeys::owner_count.
   std::string name;
-  uint32_t group_number = 0;
-  std::string group = {};
+  uint32_t key_group_number = 0;
+  std::string key_group = {};
 };
 std::string FormatCheckedKey(const CheckedKey& key);
 // REQUIRES: IsFromParent.

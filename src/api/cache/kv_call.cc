@@ -28,9 +28,9 @@ std::optional<ApiError> NamedPrompt(const KvCall& pending, KvPrefixRequest& requ
     }
     if (chat.too_many_tokens.has_value())
       return model.TooLong(*chat.too_many_tokens, 0, "messages");
-    if (pending.group.Covers(request.cache_salt))
-      ShareWithGroup(model, model.root(pending.group.salt), *request.chat, &chat.prompt);
-    out->group = chat.prompt.group;
+    if (pending.key_group.Covers(request.cache_salt))
+      ShareWithKeyGroup(model, model.root(pending.key_group.salt), *request.chat, &chat.prompt);
+    out->key_group = chat.prompt.key_group;
     tokens = std::move(chat.prompt.tokens);
     out->images = std::move(chat.prompt.images);
   } else if (std::optional<ApiError> too_large = pending.CheckBodyBytes(0)) {
@@ -87,7 +87,7 @@ void AskCache(const std::shared_ptr<KvCall>& pending, KvWork work, KvFormatter f
 VisibleRoots RootsFor(const KvCall& pending, const std::string& cache_salt) {
   const RootOfSalt& root = pending.model->root;
   VisibleRoots roots = {root(pending.service.SaltOf(pending.tenant, cache_salt)), std::nullopt};
-  if (pending.group.Covers(cache_salt)) roots.group = root(pending.group.salt);
+  if (pending.key_group.Covers(cache_salt)) roots.key_group = root(pending.key_group.salt);
   return roots;
 }
 

@@ -43,7 +43,7 @@ void AskCache(const std::shared_ptr<KvCall>& pending, KvWork work, KvFormatter f
 // The roots under which all blocks are cached that a request may see.
 struct VisibleRoots {
   BlockHash own;
-  std::optional<BlockHash> group;
+  std::optional<BlockHash> key_group;
 };
 VisibleRoots RootsFor(const KvCall& pending, const std::string& cache_salt);
 
@@ -57,7 +57,7 @@ struct WantedPrefix {
   std::vector<BlockHash> names;
 
   KvPrompt prompt() const { return {root, content.tokens, names, {}, marks}; }
-  bool is_in_group() const { return root == visible.group; }
+  bool is_in_key_group() const { return root == visible.key_group; }
 };
 
 // nullptr, having replied, if the request is wrong.

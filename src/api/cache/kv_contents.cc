@@ -45,8 +45,8 @@ bool ListPage(const KvCache& cache, const VisibleRoots& roots, uint32_t limit, b
               Listing* list) {
   const size_t before = list->entries.size();
   list->entries.resize(before + std::min<size_t>(limit - before, kPageEntries));
-  const KvPage page = cache.listing().List(roots.own, *list->next,
-                                           std::span(list->entries).subspan(before), roots.group);
+  const KvPage page = cache.listing().List(
+      roots.own, *list->next, std::span(list->entries).subspan(before), roots.key_group);
   list->entries.resize(before + page.count);
   list->next = page.next;
   for (size_t i = before; with_tokens && i < list->entries.size(); ++i) {
@@ -74,8 +74,8 @@ Json EntryJson(const KvCall& pending, const Listing& list, size_t index) {
   if (entry.pinned_until != 0) {
     json["pin_expires_at"] = pending.service.UnixTimeOf(entry.pinned_until, list.now);
   }
-  if (entry.in_group) json["group"] = true;
-  if (index < list.tokens.size() && !entry.in_group) {
+  if (entry.in_key_group) json["group"] = true;
+  if (index < list.tokens.size() && !entry.in_key_group) {
     json["text"] =
         RepairUtf8(pending.model->text->tokenizer().Decode(list.tokens[index], {.special = true}));
   }
@@ -198,7 +198,7 @@ void HandleKvClear(const ApiCall& call) {
   const auto clearing = std::make_shared<KvClearing>();
   const std::string& name = call.service.options().served_names.front();
   clearing->order =
-      ClearOrderOf(ResponsesOf(call), call.group, request, request.model.empty() ? "" : name);
+      ClearOrderOf(ResponsesOf(call), call.key_group, request, request.model.empty() ? "" : name);
   const auto reply = [clearing, pending](const Json& not_reached) {
     ReplyWhenDropped(*pending, clearing, not_reached);
   };
@@ -209,7 +209,7 @@ void HandleKvClear(const ApiCall& call) {
   }
   // So the stores know whose turn this clear takes.
   if (!request.all_salts) NoteUseOfRoot(call, request.cache_salt);
-  if (!request.all_salts && !clearing->order.group_salt.empty()) NoteUseOfGroup(call);
+  if (!request.all_salts && !clearing->order.key_group_salt.empty()) NoteUseOfKeyGroup(call);
   const auto roots =
       std::make_shared<const std::vector<BlockHash>>(RootsToClear(*call.model, clearing->order));
   AskCacheThen(

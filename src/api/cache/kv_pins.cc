@@ -70,18 +70,18 @@ std::optional<ApiError> PinError(const KvPin& pin, std::string_view owner) {
 void LocateBlock(const KvCache& cache, WantedPrefix* wanted) {
   const std::optional<BlockHash>& hash = wanted->hash;
   const VisibleRoots& visible = wanted->visible;
-  if (!hash.has_value() || !visible.group.has_value()) return;
-  const std::optional<KvMark> member = cache.listing().MemberOf(*visible.group, *hash);
+  if (!hash.has_value() || !visible.key_group.has_value()) return;
+  const std::optional<KvMark> member = cache.listing().MemberOf(*visible.key_group, *hash);
   const bool is_found = member.has_value() ? member->name == visible.own
-                                           : cache.FindBlock(*visible.group, *hash).has_value();
-  wanted->root = is_found ? *visible.group : visible.own;
+                                           : cache.FindBlock(*visible.key_group, *hash).has_value();
+  wanted->root = is_found ? *visible.key_group : visible.own;
 }
 
 // Any member may end a pin of its group, also by the name that its list shows.
 bool UnpinByName(KvPins& pins, const VisibleRoots& roots, const BlockHash& name) {
   if (pins.Unpin(roots.own, name)) return true;
   for (const KvPinEntry& pin : pins.List()) {
-    if (pin.root == roots.group && (pin.hash == name || VeiledName(pin.hash) == name))
+    if (pin.root == roots.key_group && (pin.hash == name || VeiledName(pin.hash) == name))
       return pins.Unpin(pin.root, pin.hash);
   }
   return false;
@@ -94,10 +94,10 @@ GenerateRequest RequestForBlocks(const KvCache& cache, const WantedPrefix& wante
   Prompt& prompt = request.prompt = wanted.content;
   if (!wanted.hash.has_value()) return request;
   prompt.tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
-  if (!wanted.is_in_group()) return request;
+  if (!wanted.is_in_key_group()) return request;
   const std::optional<KvMark> mark = cache.listing().MemberOf(wanted.root, *wanted.hash);
-  prompt.group = {wanted.root,
-                  mark.has_value() ? mark->offset : static_cast<uint32_t>(prompt.tokens.size())};
+  prompt.key_group = {
+      wanted.root, mark.has_value() ? mark->offset : static_cast<uint32_t>(prompt.tokens.size())};
   return request;
 }
 
@@ -169,10 +169,10 @@ void MakePin(const std::shared_ptr<KvCall>& pending, const std::shared_ptr<Wante
       static_cast<uint32_t>(std::max<size_t>(1, pending->service.keys().owner_count()));
   AskCache(
       pending,
-      [wanted, made, owners, key = pending->tenant, group = pending->group.pin_owner, ttl](
+      [wanted, made, owners, key = pending->tenant, key_group = pending->key_group.pin_owner, ttl](
           KvCache& cache, TimeUs now) {
         LocateBlock(cache, wanted.get());
-        const uint32_t owner = wanted->is_in_group() ? group : key;
+        const uint32_t owner = wanted->is_in_key_group() ? key_group : key;
         const KvPinTerms terms{now + ttl, owner, owners};
         made->now = now;
         made->strategy = cache.strategy();
@@ -189,7 +189,7 @@ void MakePin(const std::shared_ptr<KvCall>& pending, const std::shared_ptr<Wante
                           "nothing to pin; use shared or paged",
                           KvStrategyName(made->strategy))));
         }
-        const char* const owner = wanted->is_in_group() ? "group" : "key";
+        const char* const owner = wanted->is_in_key_group() ? "group" : "key";
         if (std::optional<ApiError> error = PinError(pin, owner)) return error;
         *reply = {{"object", "kv.pin"},
                   {"hash", ToHex(pin.hash)},
@@ -216,7 +216,7 @@ void HandleKvPin(const ApiCall& call) {
   const auto pin = [pending, wanted, ttl = request.ttl_us] { MakePin(pending, wanted, ttl); };
   if (!call.model->engine->has_states()) return pin();
   pending->generation = NoteUseOfRoot(call, request.cache_salt);
-  if (wanted->visible.group.has_value()) pending->generation = NoteUseOfGroup(call);
+  if (wanted->visible.key_group.has_value()) pending->generation = NoteUseOfKeyGroup(call);
   auto missing = std::make_shared<GenerateRequest>();
   AskCacheThen(
       pending,

@@ -144,7 +144,7 @@ std::shared_ptr<OpenTurn> BeginTurn(const ApiCall& call, const Generation& gener
   turn->text = prompt_text;
   turn->answer_at = prompt_text.size();
   turn->places = generation.prompts.front().places;
-  turn->group = generation.prompts.front().group;
+  turn->key_group = generation.prompts.front().key_group;
   Prediction& prediction = turn->prediction;
   prediction.request.root =
       call.model->root(call.service.SaltOf(call.tenant, parameters.cache_salt));
@@ -218,8 +218,8 @@ void NextTurns::Predict(OpenTurn& turn) const {
     }
     if (turn.adapter.is_plain()) rendered.prompt.adapter = turn.adapter.From(0);
     // Some templates move the system prompt with each turn, so the shared part is found anew.
-    if (turn.group.has_value() && !text_only)
-      ShareWithGroup(model, turn.group->root, turn.input, &rendered.prompt);
+    if (turn.key_group.has_value() && !text_only)
+      ShareWithKeyGroup(model, turn.key_group->root, turn.input, &rendered.prompt);
     return rendered;
   };
   // The next prompt invokes an activated adapter anew, and needs the base's KV of this answer.

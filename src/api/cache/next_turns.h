@@ -31,7 +31,7 @@ struct OpenTurn {
   std::string text;  // The prompt's, and then the answer's.
   size_t answer_at = 0;
   PromptPlaces places;
-  std::optional<PromptGroup> group;
+  std::optional<PromptKeyGroup> key_group;
   AdapterChoice adapter;
   size_t input_bytes = 0;
   Prediction prediction;  // Without its prompt.

@@ -51,29 +51,30 @@ ClearGeneration NoteUseOfRoot(const ApiCall& call, const std::string& cache_salt
   return GenerationOf(call, call.model->root(salt));
 }
 
-ClearGeneration NoteUseOfGroup(const ApiCall& call) {
+ClearGeneration NoteUseOfKeyGroup(const ApiCall& call) {
   const ServedModel& model = *call.model;
   if (model.engine == nullptr) return {};
-  NoteOwners(call, call.group.salt, call.group.salt);
-  const BlockHash group = model.root(call.group.salt);
+  NoteOwners(call, call.key_group.salt, call.key_group.salt);
+  const BlockHash key_group = model.root(call.key_group.salt);
   const BlockHash member =
-      model.root(call.service.SaltOf(call.tenant, call.group.unset_cache_salt));
+      model.root(call.service.SaltOf(call.tenant, call.key_group.unset_cache_salt));
   // The generation comes first, so that a clear which forgets this member also ends it.
-  ClearGeneration generation = GenerationOf(call, group);
-  if (model.owners->AddMember(group, member).has_value()) RemoveFromMemory(*model.engine, group);
+  ClearGeneration generation = GenerationOf(call, key_group);
+  if (model.owners->AddMember(key_group, member).has_value())
+    RemoveFromMemory(*model.engine, key_group);
   return generation;
 }
 
 // Stores cannot tell the blocks of one member from those of the others, so a clear takes all of them.
-KvClearOrder ClearOrderOf(const ResponseCall& call, const CacheGroup& group,
+KvClearOrder ClearOrderOf(const ResponseCall& call, const KeyGroup& key_group,
                           const KvClearRequest& request, const std::string& model) {
   if (request.all_salts) {
     return {SaltOfClient(call.keys, call.tenant, call.request()), /*all_salts=*/true, model,
-            group.salt};
+            key_group.salt};
   }
   return {.salt = call.keys.SaltOf(call.tenant, request.cache_salt),
           .model = model,
-          .group_salt = group.Covers(request.cache_salt) ? group.salt : ""};
+          .key_group_salt = key_group.Covers(request.cache_salt) ? key_group.salt : ""};
 }
 
 std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order) {

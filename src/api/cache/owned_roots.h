@@ -16,7 +16,7 @@ namespace kvasir {
 
 // What stores must drop for a clear. `model` is the first name of the model that the request names,
 // or empty. This needs no model.
-KvClearOrder ClearOrderOf(const ResponseCall& call, const CacheGroup& group,
+KvClearOrder ClearOrderOf(const ResponseCall& call, const KeyGroup& key_group,
                           const KvClearRequest& request, const std::string& model);
 
 // The order's roots, with those that this process knows as owned by them. Sorted.

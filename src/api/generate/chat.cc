@@ -217,8 +217,8 @@ void HandleChat(const ApiCall& call) {
       !generation.adapter.is_activated()) {
     generation.comparison = CompareWithEarlier(call, input, generation);
   }
-  if (is_chat && !parameters.no_store && call.group.Covers(parameters.cache_salt))
-    ShareWithGroup(model, model.root(call.group.salt), input, &generation.prompts.front());
+  if (is_chat && !parameters.no_store && call.key_group.Covers(parameters.cache_salt))
+    ShareWithKeyGroup(model, model.root(call.key_group.salt), input, &generation.prompts.front());
   if (is_chat)
     generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);

@@ -159,9 +159,9 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (refusal.has_value()) return call.Fail(*refusal);
   if (!self->parameters_.no_store)
     self->clear_generation_ = NoteUseOfRoot(call, self->parameters_.cache_salt);
-  const auto has_group = [](const Prompt& prompt) { return prompt.group.has_value(); };
-  if (std::ranges::any_of(self->generation_.prompts, has_group))
-    self->clear_generation_ = NoteUseOfGroup(call);
+  const auto has_key_group = [](const Prompt& prompt) { return prompt.key_group.has_value(); };
+  if (std::ranges::any_of(self->generation_.prompts, has_key_group))
+    self->clear_generation_ = NoteUseOfKeyGroup(call);
   self->delivery_ = Delivery::For(self->call_, self->generation_, *self->writer_, self->events_,
                                   self->FramesForRouter());
   if (!self->HoldMemory()) return;

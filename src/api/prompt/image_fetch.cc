@@ -108,7 +108,8 @@ bool FetchImagesFirst(const ApiCall& call, void (*handler)(const ApiCall&), Chat
   ApiCall noted = call;
   if (!request.generation.no_store) {
     noted.generation = NoteUseOfRoot(call, request.generation.cache_salt);
-    if (call.group.Covers(request.generation.cache_salt)) noted.generation = NoteUseOfGroup(call);
+    if (call.key_group.Covers(request.generation.cache_salt))
+      noted.generation = NoteUseOfKeyGroup(call);
   }
   std::make_shared<ImageFetch>(noted, handler, std::move(request.prompt.unfetched_urls),
                                request.generation.timeout_s)

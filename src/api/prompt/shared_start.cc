@@ -50,9 +50,10 @@ size_t CountSharedTokens(const ServedModel& model, const ChatPromptInput& input,
 
 }  // namespace
 
-void ShareWithGroup(const ServedModel& model, const BlockHash& group_root,
-                    const ChatPromptInput& input, Prompt* prompt) {
-  prompt->group = {group_root, static_cast<uint32_t>(CountSharedTokens(model, input, *prompt))};
+void ShareWithKeyGroup(const ServedModel& model, const BlockHash& key_group_root,
+                       const ChatPromptInput& input, Prompt* prompt) {
+  prompt->key_group = {key_group_root,
+                       static_cast<uint32_t>(CountSharedTokens(model, input, *prompt))};
 }
 
 }  // namespace kvasir

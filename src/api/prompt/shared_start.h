@@ -18,8 +18,8 @@ namespace kvasir {
 
 // Sets prompt->group. It costs two renderings of the system messages and tools.
 // REQUIRES: MakePrompt has made `prompt` of `input`. It may have been truncated since.
-void ShareWithGroup(const ServedModel& model, const BlockHash& group_root,
-                    const ChatPromptInput& input, Prompt* prompt);
+void ShareWithKeyGroup(const ServedModel& model, const BlockHash& key_group_root,
+                       const ChatPromptInput& input, Prompt* prompt);
 
 }  // namespace kvasir
 

@@ -64,7 +64,7 @@ void HandleModels(const ApiCall& call) {
   if (call.request().headers.Find(kBatchField) != nullptr)
     call.exchange->reply_headers().Add(kServersField, "1");
   if (call.request().headers.Find(kRouterField) != nullptr)
-    call.exchange->reply_headers().Add(kGroupField, "1");
+    call.exchange->reply_headers().Add(kKeyGroupField, "1");
   const Json entries = ModelEntries(call);
   if (call.model == nullptr || call.request().headers.Find(kRouterField) == nullptr) {
     return call.Reply(FormatModelList(call.request(), entries));

@@ -87,7 +87,7 @@ void ParentRequests::Clear(const ResponseCall& call) {
   };
   const auto add_responses = [add](const Json& places) { add("", {{"not_reached", places}}); };
   if (is_for_all) call.Clear(request, add_responses);
-  const CacheGroup group = keys_->GroupOf(call.tenant, call.request());
+  const KeyGroup key_group = keys_->KeyGroupOf(call.tenant, call.request());
   for (const uint32_t engine : engines) {
     if (!is_for_all) {
       request.model = host_->name(engine);
@@ -99,7 +99,7 @@ void ParentRequests::Clear(const ResponseCall& call) {
                                         {"all_salts", request.all_salts}})};
     if (const std::string* time = call.request().headers.Find(kClearTimeField))
       sent.headers.Add(kClearTimeField, *time);
-    clears_.Add({engine, call.tenant, sent, ClearOrderOf(call, group, request, request.model),
+    clears_.Add({engine, call.tenant, sent, ClearOrderOf(call, key_group, request, request.model),
                  std::bind_front(add, host_->name(engine))});
   }
 }
