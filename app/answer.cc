@@ -8,7 +8,7 @@
 
 #include "base/counted.h"
 #include "cli/output.h"
-#include "engine/assembly.h"
+#include "engine/loading/assembly.h"
 #include "engine/stores/store_loader.h"
 #include "io/terminal.h"
 #include "protocol/ollama/schema.h"

@@ -15,7 +15,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "engine/engine.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "engine/scheduler/sequence.h"
 #include "server/flags/sampling_flags.h"
 #include "server/model/open_model.h"

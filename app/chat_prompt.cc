@@ -6,8 +6,8 @@
 #include <optional>
 #include <utility>
 
-#include "engine/prompt_of_chat.h"
-#include "engine/truncation.h"
+#include "engine/prompts/prompt_of_chat.h"
+#include "engine/prompts/truncation.h"
 #include "gguf/file.h"
 #include "image/decode.h"
 #include "io/text_file.h"

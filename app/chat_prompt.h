@@ -15,8 +15,8 @@
 
 #include "base/status.h"
 #include "engine/ahead/next_prompt.h"
+#include "engine/loading/text_model.h"
 #include "engine/scheduler/sequence.h"
-#include "engine/text_model.h"
 #include "hub/model_source.h"
 #include "request/chat_images.h"
 #include "request/prompt.h"

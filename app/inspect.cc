@@ -9,7 +9,7 @@
 #include "cli/command.h"
 #include "cli/model_options.h"
 #include "cli/output.h"
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "gguf/file.h"
 #include "hub/model_source.h"
 #include "io/terminal.h"

@@ -1,10 +1,12 @@
 // kvasir ps: shows the models of a running server or router, and the requests and savings of one key.
 #include <algorithm>
 #include <array>
+#include <iomanip>
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <sstream>
 #include <string>
 #include <vector>
 
@@ -84,13 +86,24 @@ Json EntriesOfList(const Json& list) {
   return entries;
 }
 
-// The value of a sample's only label, which is quoted like a string of JSON. Empty if it has none.
-std::string LabelOfSample(const GaugeSample& sample) {
-  const size_t begin = sample.labels.find('"');
-  if (begin == std::string_view::npos) return "";
-  const Json name = Json::parse(sample.labels.substr(begin, sample.labels.size() - 1 - begin),
-                                nullptr, /*allow_exceptions=*/false);
-  return name.is_string() ? name.get<std::string>() : "";
+// The value of one of a sample's labels. Empty if it has none of that name.
+std::string LabelOfSample(const GaugeSample& sample, std::string_view name) {
+  std::istringstream labels{std::string(sample.labels)};
+  std::string found, value;
+  // Each label follows a brace or a comma.
+  while (std::getline(labels.ignore(), found, '=') && labels >> std::quoted(value)) {
+    if (found == name) return value;
+  }
+  return "";
+}
+
+Json DraftsIn(std::string_view metrics) {
+  Json entries = Json::array();
+  for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_draft_model_info")) {
+    entries.push_back(
+        {{"name", LabelOfSample(sample, "model")}, {"draft", LabelOfSample(sample, "draft")}});
+  }
+  return entries;
 }
 
 // The server itself comes first. Empty if it has no stages.
@@ -99,7 +112,7 @@ Json StagesIn(std::string_view metrics) {
   uint64_t first_layer = 0;
   for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_stage_layers")) {
     const auto count = static_cast<uint64_t>(sample.value);
-    entries.push_back({{"name", LabelOfSample(sample)},
+    entries.push_back({{"name", LabelOfSample(sample, "stage")},
                        {"first_layer", first_layer},
                        {"last_layer", first_layer + count - 1}});
     first_layer += count;
@@ -120,16 +133,17 @@ void PrintStages(const Json& entries) {
 }
 
 // A gauge by model on a server with several, and by server on a router. A single server's has no name.
-Json EntriesOfGauge(std::string_view metrics, std::string_view gauge) {
+Json EntriesOfGauge(std::string_view metrics, std::string_view gauge,
+                    std::string_view label = "model") {
   Json entries = Json::array();
   for (const GaugeSample& sample : SamplesOf(metrics, gauge)) {
-    entries.push_back({{"name", LabelOfSample(sample)}, {"value", sample.value}});
+    entries.push_back({{"name", LabelOfSample(sample, label)}, {"value", sample.value}});
   }
   return entries;
 }
 
 Json UtilizationsIn(std::string_view metrics) {
-  const Json of_servers = EntriesOfGauge(metrics, "kvasir_route_utilization");
+  const Json of_servers = EntriesOfGauge(metrics, "kvasir_route_utilization", "server");
   return of_servers.empty() ? EntriesOfGauge(metrics, "kvasir_engine_utilization") : of_servers;
 }
 
@@ -161,13 +175,17 @@ uint64_t CountRefusals(std::string_view metrics) {
   return count;
 }
 
-// Prints the lines that say how full the server is.
-void PrintFullness(std::string_view metrics) {
+// Prints the lines that name the draft models, and say how full the server is.
+void PrintCondition(std::string_view metrics) {
   const auto whose = [](const Json& entry) {
     const std::string name = TextMember(entry, "name");
     return name.empty() ? "" : " of " + WithEscapedControls(name);
   };
   std::string lines;
+  for (const Json& entry : DraftsIn(metrics)) {
+    lines += fmt::format("draft model{}: {}\n", whose(entry),
+                         WithEscapedControls(TextMember(entry, "draft")));
+  }
   for (const Json& entry : UtilizationsIn(metrics)) {
     lines +=
         fmt::format("utilization{}: {:.0f} %\n", whose(entry), 100 * entry["value"].get<double>());
@@ -232,13 +250,14 @@ class PsCommand : public Command {
                                  {"utilization", UtilizationsIn(metrics)},
                                  {"speed_goals", SpeedGoalsIn(metrics)},
                                  {"refused", CountRefusals(metrics)},
+                                 {"drafts", DraftsIn(metrics)},
                                  {"stages", StagesIn(metrics)},
                                  {"recent", request_list->value("recent", Json::array())}}));
       return OkStatus();
     }
     PrintColumns(RowsOfModels(models));
     PrintStages(StagesIn(metrics));
-    PrintFullness(metrics);
+    PrintCondition(metrics);
     const EngineLoad load = ReadEngineLoad(metrics).value_or(EngineLoad());
     const bool has_others = load.running + load.waiting > requests.size();
     PrintOut("\n{}", !requests.empty()                     ? ""

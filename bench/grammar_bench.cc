@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "gguf/file.h"
 #include "io/mapped_parts.h"
 #include "text/grammar/grammar.h"

@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "gguf/file.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"

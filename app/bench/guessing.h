@@ -8,7 +8,7 @@
 #include <optional>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 
 namespace kvasir {
 

@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 #include "bench/timing.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 
 namespace kvasir {
 

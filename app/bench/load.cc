@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "base/counted.h"
-#include "engine/assembly.h"
+#include "engine/loading/assembly.h"
 #include "io/terminal.h"
 
 namespace kvasir {

@@ -11,7 +11,7 @@
 #include "base/rng.h"
 #include "base/status.h"
 #include "engine/engine.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 
 namespace kvasir {
 

@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "bench/load_client.h"
-#include "engine/assembly.h"
 #include "engine/engine.h"
+#include "engine/loading/assembly.h"
 #include "io/terminal.h"
 #include "model/cpu/runner.h"
 #include "server/model/model_flags.h"

@@ -17,7 +17,7 @@
 #include "base/status.h"
 #include "bench/load_run.h"
 #include "bench/strategies_load.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "engine/scheduler/scheduler_options.h"
 #include "request/scheduler_counters.h"
 

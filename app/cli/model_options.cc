@@ -250,12 +250,10 @@ void AddSpeculationOptions(Options& options, SpeculationFlag& flags) {
       .ShowDefault()
       .Group("Speculative decoding");
   options
-      .Add(
-          "--draft", &flags.draft.path,
-          "Draft model for speculative decoding: any small model or a Gemma 4 assistant, given "
-          "like "
-          "MODEL (default: the model's MTP head, or else SmolLM2 135M for a large chat model); the "
-          "output is the same")
+      .Add("--draft", &flags.draft.path,
+           "Draft model for speculative decoding: any small model or a Gemma 4 assistant, "
+           "given like MODEL (default: the model's MTP head, or else SmolLM2 135M for a large chat "
+           "model); the output is the same")
       .Type("MODEL|off")
       .Group("Speculative decoding");
 }

@@ -17,10 +17,10 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "engine/prompt_of_chat.h"
+#include "engine/loading/text_model.h"
+#include "engine/prompts/prompt_of_chat.h"
 #include "engine/request_engine.h"
 #include "engine/scheduler/step_cost.h"
-#include "engine/text_model.h"
 #include "kv/block_hash.h"
 #include "protocol/chat_request.h"
 #include "protocol/error.h"

@@ -15,8 +15,8 @@
 
 #include "base/manual_clock_for_test.h"
 #include "engine/engine.h"
+#include "engine/loading/text_model.h"
 #include "engine/stores/store_loader.h"
-#include "engine/text_model.h"
 #include "gguf/writer_for_test.h"
 #include "model/testing/fake_runner.h"
 

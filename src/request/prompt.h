@@ -1,5 +1,5 @@
 // Prompt: all that the model reads before it answers. A value, which is moved from where it is made
-// (engine/prompt_of_chat.h) into the scheduler. The cache sees it through a KvPrompt.
+// (engine/prompts/prompt_of_chat.h) into the scheduler. The cache sees it through a KvPrompt.
 #ifndef KVASIR_REQUEST_PROMPT_H_
 #define KVASIR_REQUEST_PROMPT_H_
 

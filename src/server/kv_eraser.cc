@@ -9,7 +9,7 @@
 
 #include "api/cache/kv_clear_reply.h"
 #include "base/json.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "hub/source_digest.h"
 #include "model/kv_memory.h"
 #include "server/model/large_biases.h"

@@ -4,7 +4,7 @@
 
 #include <vector>
 
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "server/parent_link.h"
 
 namespace kvasir {

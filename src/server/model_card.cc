@@ -9,10 +9,10 @@
 
 #include "base/json.h"
 #include "engine/sampling/recommended_sampling.h"
-#include "gguf/vector_keys.h"
 #include "model/config/model_config.h"
 #include "model/config/quantize_plan.h"
 #include "model/encoder/text_settings.h"
+#include "server/model/vector_task.h"
 #include "text/go_template/parser.h"
 #include "text/infill.h"
 
@@ -29,15 +29,6 @@ std::string_view QuantizationOf(const GgufFile& file) {
   const auto most =
       std::ranges::max_element(bytes, {}, [](const auto& format) { return format.second; });
   return kWeightFormats[static_cast<size_t>(most->first)].name;
-}
-
-// "embed" or "rerank" if the file is made for that; otherwise empty.
-std::string_view VectorTaskOf(const GgufFile& file) {
-  const std::string family(file.FindString("general.architecture").value_or(""));
-  const uint64_t pooling = file.FindUint(family + std::string(kPoolingTypeKey)).value_or(0);
-  if (pooling == Index(PoolingType::kRank)) return "rerank";
-  const bool pools = pooling > 0 || file.FindString(kOwnPoolingKey).has_value();
-  return pools || file.FindBool(kHeadlessKey) == true ? "embed" : "";
 }
 
 // The fields that a request may leave out, with the values that it then gets.
@@ -71,10 +62,6 @@ Json CapabilitiesOf(const GgufFile& file, const std::optional<ChatTemplate>& cha
 }
 
 }  // namespace
-
-bool IsMadeForVectors(const GgufFile& file) {
-  return IsTextEncoder(file) || !VectorTaskOf(file).empty();
-}
 
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,
                    const ChatTemplate* spare_template, const ServerConfig& config,

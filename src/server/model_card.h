@@ -12,9 +12,6 @@
 
 namespace kvasir {
 
-// Whether the file is an encoder, or a decoder that is made to embed or to rank.
-bool IsMadeForVectors(const GgufFile& file);
-
 // Reads no weights.
 // `recommended` takes the place of the file's sampling.
 std::string CardOf(const ModelSource& source, const std::optional<ChatTemplate>& chat_template,

@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 #include "door/savings.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/memory_plan.h"
 #include "server/server_config.h"
 #include "store/kv_erasure.h"
 

@@ -6,7 +6,7 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
-#include "engine/kv_size.h"
+#include "engine/loading/kv_size.h"
 #include "stages/range_runner.h"
 #include "stages/ranges.h"
 #include "stages/support.h"

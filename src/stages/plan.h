@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/loaded_model.h"
+#include "engine/loading/memory_plan.h"
 #include "stages/chain.h"
 
 namespace kvasir {

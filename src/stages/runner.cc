@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "io/log.h"
 
 namespace kvasir {

@@ -7,7 +7,7 @@
 
 #include "base/byte_size.h"
 #include "base/clock.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "io/log.h"
 #include "stages/link.h"
 #include "stages/support.h"

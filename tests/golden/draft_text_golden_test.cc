@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "engine/draft/draft_text.h"
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "tests/golden/golden_model.h"
 
 namespace kvasir {

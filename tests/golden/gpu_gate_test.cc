@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "gpu/driver.h"
 #include "tests/golden/both_runners.h"
 

@@ -11,7 +11,7 @@
 
 #include "base/clock.h"
 #include "engine/engine.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "tests/golden/golden_model.h"
 
 namespace kvasir {

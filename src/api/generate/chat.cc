@@ -14,7 +14,7 @@
 #include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
 #include "api/prompt/shared_start.h"
-#include "engine/truncation.h"
+#include "engine/prompts/truncation.h"
 #include "text/chat/members.h"
 #include "wire/fields.h"
 

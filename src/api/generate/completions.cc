@@ -11,7 +11,7 @@
 #include "api/prompt/cut_texts.h"
 #include "api/prompt/make_prompt.h"
 #include "api/prompt/request_template.h"
-#include "engine/document_end.h"
+#include "engine/prompts/document_end.h"
 #include "engine/request_engine.h"
 #include "protocol/ollama/ollama.h"
 #include "protocol/ollama/reply.h"

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "engine/truncation.h"
+#include "engine/prompts/truncation.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"
 

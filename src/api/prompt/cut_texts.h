@@ -16,7 +16,7 @@
 #include "api/served_model.h"
 #include "base/status.h"
 #include "base/stop_check.h"
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 
 namespace kvasir {
 

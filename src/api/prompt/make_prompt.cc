@@ -10,7 +10,7 @@
 #include "api/prompt/request_template.h"
 #include "base/counted.h"
 #include "base/strings.h"
-#include "engine/truncation.h"
+#include "engine/prompts/truncation.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/members.h"
 #include "text/chat/template_choice.h"

@@ -8,7 +8,7 @@
 #include <string>
 
 #include "api/call.h"
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 #include "protocol/chat_request.h"
 
 namespace kvasir {

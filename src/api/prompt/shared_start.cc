@@ -6,7 +6,7 @@
 #include <span>
 #include <string_view>
 
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 #include "text/chat/effort.h"
 
 namespace kvasir {

@@ -11,7 +11,7 @@
 #include <span>
 #include <string_view>
 
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 #include "request/prompt.h"
 
 namespace kvasir {

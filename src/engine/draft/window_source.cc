@@ -169,7 +169,8 @@ void WindowSource::Close(Text& text) {
 }
 
 KvUsage WindowSource::usage() const {
-  const auto free_count = static_cast<uint64_t>(std::ranges::count_if(windows_, std::logical_not<>()));
+  const auto free_count =
+      static_cast<uint64_t>(std::ranges::count_if(windows_, std::logical_not<>()));
   KvUsage usage;
   usage.total = sizes_.kv_bytes();
   usage.reserved = usage.total / sizes_.count * (sizes_.count - free_count);

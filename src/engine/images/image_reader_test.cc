@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "engine/letters_for_test.h"
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 #include "text/chat/members.h"
 
 namespace kvasir {

@@ -13,8 +13,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/loaded_model.h"
+#include "engine/loading/memory_plan.h"
 #include "hub/adapter_text.h"
 #include "model/adapter_source.h"
 #include "request/adapter.h"

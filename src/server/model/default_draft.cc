@@ -17,7 +17,7 @@
 #include "server/model/head_plan.h"
 #include "server/model/model_flags.h"
 #include "server/model/pull_progress.h"
-#include "server/model_card.h"
+#include "server/model/vector_task.h"
 
 namespace kvasir {
 namespace {

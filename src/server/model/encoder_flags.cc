@@ -4,7 +4,7 @@
 #include <memory>
 #include <utility>
 
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "hub/companions.h"
 #include "io/log.h"
 #include "model/vision/cpu_encoder.h"

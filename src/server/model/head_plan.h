@@ -6,7 +6,7 @@
 #include <memory>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "hub/model_source.h"
 #include "model/draft/head_file.h"
 

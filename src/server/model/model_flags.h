@@ -9,7 +9,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 #include "hub/model_source.h"
 #include "server/flags/option_values.h"
 #include "server/model/adapter_flags.h"

@@ -5,7 +5,7 @@
 #include <optional>
 #include <vector>
 
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "hub/adapted_folder.h"
 #include "hub/file_names.h"
 #include "hub/folder_weights.h"

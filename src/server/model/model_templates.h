@@ -10,7 +10,7 @@
 #include <string>
 
 #include "base/status.h"
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "gguf/file.h"
 #include "hub/model_source.h"
 #include "text/chat/chat_template.h"

@@ -4,7 +4,7 @@
 
 #include "catalog/ollama_advice.h"
 #include "catalog/ollama_store.h"
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 #include "gguf/quoted_text.h"
 #include "model/config/architecture.h"
 #include "model/encoder/text_settings.h"

@@ -10,8 +10,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/loaded_model.h"
+#include "engine/loading/memory_plan.h"
 #include "io/descriptor.h"
 #include "model/encoder/text_encoder.h"
 #include "request/adapter.h"
@@ -66,8 +66,8 @@ struct OpenNeeds {
   uint32_t thread_count = 0;  // Threads that start after the loading, besides those of stores.
   ModelPath draft;            // A draft model on this machine; without a path: none.
   bool own_head = false;      // Without that, the model's draft head is loaded if it has one.
-  bool default_draft =
-      false;  // Without both, the default draft is loaded if the model gains by it.
+  // Without both, the default draft is loaded if the model gains by it.
+  bool default_draft = false;
   // Connects to the stages that compute the later layers. They must outlive the model. Empty: none.
   std::function<StatusOr<StageChain*>()> connect_stages;
   std::vector<uint32_t> stage_layer_counts;  // As in PlanStages.

@@ -9,7 +9,7 @@
 #include <functional>
 
 #include "base/status.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/memory_plan.h"
 #include "model/runner.h"
 
 namespace kvasir {

@@ -1,7 +1,7 @@
 // PromptOfChat: the one way from a chat to a Prompt, for the server and for the terminal.
 // Thread: any.
-#ifndef KVASIR_ENGINE_PROMPT_OF_CHAT_H_
-#define KVASIR_ENGINE_PROMPT_OF_CHAT_H_
+#ifndef KVASIR_ENGINE_PROMPTS_PROMPT_OF_CHAT_H_
+#define KVASIR_ENGINE_PROMPTS_PROMPT_OF_CHAT_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -65,4 +65,4 @@ uint64_t LeastTokens(const Tokenizer& tokenizer, std::string_view text, uint32_t
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_PROMPT_OF_CHAT_H_
+#endif  // KVASIR_ENGINE_PROMPTS_PROMPT_OF_CHAT_H_

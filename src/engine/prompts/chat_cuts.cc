@@ -1,4 +1,4 @@
-#include "engine/chat_cuts.h"
+#include "engine/prompts/chat_cuts.h"
 
 #include <algorithm>
 #include <iterator>

@@ -1,4 +1,4 @@
-#include "engine/truncation.h"
+#include "engine/prompts/truncation.h"
 
 #include <algorithm>
 #include <numeric>
@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "engine/chat_cuts.h"
+#include "engine/prompts/chat_cuts.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"
 #include "text/chat/members.h"

@@ -1,13 +1,13 @@
 // Assembles the engine of a loaded model, for all commands. Thread: the one that owns the model.
-#ifndef KVASIR_ENGINE_ASSEMBLY_H_
-#define KVASIR_ENGINE_ASSEMBLY_H_
+#ifndef KVASIR_ENGINE_LOADING_ASSEMBLY_H_
+#define KVASIR_ENGINE_LOADING_ASSEMBLY_H_
 
 #include <memory>
 #include <vector>
 
 #include "engine/engine.h"
-#include "engine/loaded_model.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/loaded_model.h"
+#include "engine/loading/memory_plan.h"
 
 namespace kvasir {
 
@@ -28,4 +28,4 @@ std::unique_ptr<Engine> AssembleBareEngine(const LoadedModel& model, ModelRunner
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_ASSEMBLY_H_
+#endif  // KVASIR_ENGINE_LOADING_ASSEMBLY_H_

@@ -1,6 +1,6 @@
 // Takes the rows of a RelevanceHead from a model's weights. Thread: any.
-#ifndef KVASIR_ENGINE_LOAD_HEADS_H_
-#define KVASIR_ENGINE_LOAD_HEADS_H_
+#ifndef KVASIR_ENGINE_LOADING_LOAD_HEADS_H_
+#define KVASIR_ENGINE_LOADING_LOAD_HEADS_H_
 
 #include "base/status.h"
 #include "engine/vector_settings.h"
@@ -21,4 +21,4 @@ StatusOr<DecisionHead> LoadDecisionHead(const GgufFile& file, const ModelConfig&
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_LOAD_HEADS_H_
+#endif  // KVASIR_ENGINE_LOADING_LOAD_HEADS_H_

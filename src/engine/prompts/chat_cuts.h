@@ -3,8 +3,8 @@
 // A cut is the index of the first message that stays. A cut within a turn also keeps that turn's
 // question. No cut separates a tool call from its results.
 // Thread: an immutable value. Cost: about linear in the number of messages.
-#ifndef KVASIR_ENGINE_CHAT_CUTS_H_
-#define KVASIR_ENGINE_CHAT_CUTS_H_
+#ifndef KVASIR_ENGINE_PROMPTS_CHAT_CUTS_H_
+#define KVASIR_ENGINE_PROMPTS_CHAT_CUTS_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -61,4 +61,4 @@ class ChatCuts {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_CHAT_CUTS_H_
+#endif  // KVASIR_ENGINE_PROMPTS_CHAT_CUTS_H_

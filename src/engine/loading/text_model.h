@@ -1,8 +1,8 @@
 // TextModel: what a model file says about text: the tokenizer, the source of the chat template, and
 // how to choose tokens. The file may hold a vocabulary without weights.
 // Thread: immutable.
-#ifndef KVASIR_ENGINE_TEXT_MODEL_H_
-#define KVASIR_ENGINE_TEXT_MODEL_H_
+#ifndef KVASIR_ENGINE_LOADING_TEXT_MODEL_H_
+#define KVASIR_ENGINE_LOADING_TEXT_MODEL_H_
 
 #include <memory>
 #include <optional>
@@ -78,4 +78,4 @@ class TextModel {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_TEXT_MODEL_H_
+#endif  // KVASIR_ENGINE_LOADING_TEXT_MODEL_H_

@@ -1,5 +1,5 @@
 // Random chats grow request by request, and each request is truncated. A letter is a token.
-#include "engine/truncation.h"
+#include "engine/prompts/truncation.h"
 
 #include <absl/strings/escaping.h>
 #include <gtest/gtest.h>

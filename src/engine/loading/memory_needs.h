@@ -1,10 +1,10 @@
 // Measures what a model will need, for the memory plan. Reads no weights. Thread: any.
-#ifndef KVASIR_ENGINE_MEMORY_NEEDS_H_
-#define KVASIR_ENGINE_MEMORY_NEEDS_H_
+#ifndef KVASIR_ENGINE_LOADING_MEMORY_NEEDS_H_
+#define KVASIR_ENGINE_LOADING_MEMORY_NEEDS_H_
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/loaded_model.h"
+#include "engine/loading/memory_plan.h"
 
 namespace kvasir {
 
@@ -16,4 +16,4 @@ StatusOr<MemoryNeeds> MeasureNeeds(const GgufFile& file, const GgufFile* draft,
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_MEMORY_NEEDS_H_
+#endif  // KVASIR_ENGINE_LOADING_MEMORY_NEEDS_H_

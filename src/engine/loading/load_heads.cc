@@ -1,4 +1,4 @@
-#include "engine/load_heads.h"
+#include "engine/loading/load_heads.h"
 
 #include <algorithm>
 #include <cmath>

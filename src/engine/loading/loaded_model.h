@@ -4,8 +4,8 @@
 // It owns the parts and hands them out; an Engine decides what to compute. The file's bytes must
 // stay mapped as long as it lives: names and templates are views into them.
 // Thread: one thread uses the runner and the cache; the rest is immutable.
-#ifndef KVASIR_ENGINE_LOADED_MODEL_H_
-#define KVASIR_ENGINE_LOADED_MODEL_H_
+#ifndef KVASIR_ENGINE_LOADING_LOADED_MODEL_H_
+#define KVASIR_ENGINE_LOADING_LOADED_MODEL_H_
 
 #include <cstddef>
 #include <cstdint>
@@ -19,8 +19,8 @@
 #include "base/worker_team.h"
 #include "engine/draft/draft_fit.h"
 #include "engine/draft/draft_model.h"
+#include "engine/loading/text_model.h"
 #include "engine/scheduler/step_cost.h"
-#include "engine/text_model.h"
 #include "gguf/file.h"
 #include "gpu/device.h"
 #include "kv/kv_cache.h"
@@ -197,4 +197,4 @@ BlockHash KvRootOf(const Digest& digest, const ModelConfig& config, const KvLayo
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_LOADED_MODEL_H_
+#endif  // KVASIR_ENGINE_LOADING_LOADED_MODEL_H_

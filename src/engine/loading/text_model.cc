@@ -1,4 +1,4 @@
-#include "engine/text_model.h"
+#include "engine/loading/text_model.h"
 
 #include <algorithm>
 

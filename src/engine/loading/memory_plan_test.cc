@@ -1,4 +1,4 @@
-#include "engine/memory_plan.h"
+#include "engine/loading/memory_plan.h"
 
 #include <gtest/gtest.h>
 

@@ -8,15 +8,15 @@
 // turn allows that, and later requests make the same cut while it leaves room. Nothing is remembered:
 // the cuts follow from the messages (chat_cuts.h).
 // Thread: any. Cost: tokenizes all messages once, and renders about a context a few times.
-#ifndef KVASIR_ENGINE_TRUNCATION_H_
-#define KVASIR_ENGINE_TRUNCATION_H_
+#ifndef KVASIR_ENGINE_PROMPTS_TRUNCATION_H_
+#define KVASIR_ENGINE_PROMPTS_TRUNCATION_H_
 
 #include <cstddef>
 #include <cstdint>
 #include <optional>
 
 #include "base/status.h"
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 
 namespace kvasir {
 
@@ -39,4 +39,4 @@ StatusOr<TruncatedChat> TruncateChat(const ChatTemplate& chat_template, const To
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_TRUNCATION_H_
+#endif  // KVASIR_ENGINE_PROMPTS_TRUNCATION_H_

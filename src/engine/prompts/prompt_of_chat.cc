@@ -1,4 +1,4 @@
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 
 #include <algorithm>
 #include <array>
@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "engine/document_end.h"
+#include "engine/prompts/document_end.h"
 #include "text/chat/begun_answer.h"
 #include "text/chat/history_fit.h"
 #include "text/chat/image_marks.h"

@@ -3,8 +3,8 @@
 // docs/MEMORY.md gives the order in which the parts are served.
 // Invariant: unless missing_bytes says otherwise, total_bytes() is at most room_bytes.
 // Thread: pure functions.
-#ifndef KVASIR_ENGINE_MEMORY_PLAN_H_
-#define KVASIR_ENGINE_MEMORY_PLAN_H_
+#ifndef KVASIR_ENGINE_LOADING_MEMORY_PLAN_H_
+#define KVASIR_ENGINE_LOADING_MEMORY_PLAN_H_
 
 #include <cstdint>
 #include <string>
@@ -93,4 +93,4 @@ MemoryPlan PlanMemory(const MemoryNeeds& needs, const MemoryRoom& room);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_MEMORY_PLAN_H_
+#endif  // KVASIR_ENGINE_LOADING_MEMORY_PLAN_H_

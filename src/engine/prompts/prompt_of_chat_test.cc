@@ -1,4 +1,4 @@
-#include "engine/prompt_of_chat.h"
+#include "engine/prompts/prompt_of_chat.h"
 
 #include <gtest/gtest.h>
 

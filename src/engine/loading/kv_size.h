@@ -1,14 +1,14 @@
 // How many bytes of KV memory a model wants, and how the bytes that it gets are divided into blocks.
 // Thread: pure functions. All REQUIRE a valid layout.
-#ifndef KVASIR_ENGINE_KV_SIZE_H_
-#define KVASIR_ENGINE_KV_SIZE_H_
+#ifndef KVASIR_ENGINE_LOADING_KV_SIZE_H_
+#define KVASIR_ENGINE_LOADING_KV_SIZE_H_
 
 #include <cstdint>
 #include <vector>
 
 #include "base/status.h"
-#include "engine/loaded_model.h"
-#include "engine/memory_plan.h"
+#include "engine/loading/loaded_model.h"
+#include "engine/loading/memory_plan.h"
 #include "kv/sizing.h"
 
 namespace kvasir {
@@ -38,4 +38,4 @@ Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const 
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_KV_SIZE_H_
+#endif  // KVASIR_ENGINE_LOADING_KV_SIZE_H_

@@ -1,4 +1,4 @@
-#include "engine/assembly.h"
+#include "engine/loading/assembly.h"
 
 #include <algorithm>
 #include <fstream>

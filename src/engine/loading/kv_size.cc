@@ -1,4 +1,4 @@
-#include "engine/kv_size.h"
+#include "engine/loading/kv_size.h"
 
 #include <algorithm>
 #include <string>

@@ -1,4 +1,4 @@
-#include "engine/document_end.h"
+#include "engine/prompts/document_end.h"
 
 #include <algorithm>
 #include <string>

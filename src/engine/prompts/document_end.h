@@ -4,8 +4,8 @@
 // line, or else a last sentence that asks. A wrong guess changes no token; it only makes
 // the next question compute more.
 // Thread: any. Cost: reads a few hundred tokens.
-#ifndef KVASIR_ENGINE_DOCUMENT_END_H_
-#define KVASIR_ENGINE_DOCUMENT_END_H_
+#ifndef KVASIR_ENGINE_PROMPTS_DOCUMENT_END_H_
+#define KVASIR_ENGINE_PROMPTS_DOCUMENT_END_H_
 
 #include <cstdint>
 
@@ -20,4 +20,4 @@ uint32_t FindDocumentEnd(const Tokenizer& tokenizer, const Prompt& prompt);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_ENGINE_DOCUMENT_END_H_
+#endif  // KVASIR_ENGINE_PROMPTS_DOCUMENT_END_H_

@@ -1,4 +1,4 @@
-#include "engine/loaded_model.h"
+#include "engine/loading/loaded_model.h"
 
 #include <algorithm>
 #include <cmath>
@@ -10,8 +10,8 @@
 #include "base/byte_size.h"
 #include "base/check.h"
 #include "engine/draft/window_source.h"
-#include "engine/kv_size.h"
-#include "engine/load_heads.h"
+#include "engine/loading/kv_size.h"
+#include "engine/loading/load_heads.h"
 #include "kv/sizing.h"
 #include "model/config/model_settings.h"
 #include "model/draft/draft_head.h"

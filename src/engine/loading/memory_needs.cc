@@ -1,11 +1,11 @@
-#include "engine/memory_needs.h"
+#include "engine/loading/memory_needs.h"
 
 #include <algorithm>
 #include <optional>
 
 #include "engine/draft/response_tables.h"
 #include "engine/draft/window_source.h"
-#include "engine/kv_size.h"
+#include "engine/loading/kv_size.h"
 #include "engine/sampling/step_sampler.h"
 #include "model/draft/head_file.h"
 #include "model/encoder/text_encoder.h"
