@@ -143,7 +143,7 @@ Json EntriesOfGauge(std::string_view metrics, std::string_view gauge,
 }
 
 Json UtilizationsIn(std::string_view metrics) {
-  const Json of_servers = EntriesOfGauge(metrics, "kvasir_route_utilization", "server");
+  const Json of_servers = EntriesOfGauge(metrics, "kvasir_route_utilization", "engine");
   return of_servers.empty() ? EntriesOfGauge(metrics, "kvasir_engine_utilization") : of_servers;
 }
 

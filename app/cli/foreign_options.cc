@@ -237,7 +237,7 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--draft-max --draft-min --draft-n --draft-n-min --draft-p-min --spec-draft-n-max "
              "--spec-draft-n-min --spec-draft-p-min --num-speculative-tokens",
              "--speculate auto chooses the number of draft tokens"),
-    Needless("--spec-ngram-*", kAboutDrafting),
+    Needless("--spec-ngram-mod-n-max --spec-ngram-*", kAboutDrafting),
     NeedlessFlag("--spec-default", kAboutDrafting),
     Needless("-ngld --gpu-layers-draft --n-gpu-layers-draft --spec-draft-ngl -devd --device-draft "
              "-cd --ctx-size-draft -td --threads-draft",

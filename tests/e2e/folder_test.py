@@ -100,12 +100,12 @@ class Folder(ProgramTest):
                 status, _, reply = router.request("POST", "/v1/completions", {"prompt": [5, 63], **fields})
                 self.assertEqual((status, "not finite" in str(reply)), (500, True), reply)
             for fields in {}, {"encoding_format": "base64"}, {"input": [[5, 6], [63, 5], [7]]}:
-                status, _, reply = router.request("POST", "/v1/embeddings", {"input": [5, 63], **fields})
+                status, _, reply = router.request("POST", "/v1/embeddings", {"input": [5, 63], "add_special_tokens": False, **fields})
                 self.assertEqual((status, "not finite" in str(reply)), (500, True), reply)
             self.assertEqual(router.requests_of(server) + router.requests_of(other), 15)
             self.assertEqual(sum(n for name, n in router.metrics().items() if name.startswith("kvasir_route_failures")), 0)
             self.assertEqual(router.complete([5, 6], max_tokens=1)["usage"]["completion_tokens"], 1)
-            self.assertEqual(len(router.post("/v1/embeddings", {"input": [5, 6]})["data"]), 1)
+            self.assertEqual(len(router.post("/v1/embeddings", {"input": [5, 6], "add_special_tokens": False})["data"]), 1)
 
     def test_text_files_may_be_saved_as_on_windows(self) -> None:
         folder = self.make()

@@ -118,12 +118,12 @@ class TwoKeysTest(KvApiTest):
         self.assertFalse({e["hash"] for e in salted} & {e["hash"] for e in self.entries(ALPHA)})
         self.post("/v1/kv/pin", {"prompt": prompt}, ALPHA, 404, "not_cached")
         self.post("/v1/kv/pin", {"prompt": prompt, "cache_salt": "a b&c"}, ALPHA)
-        # A clearing leaves pins alone.
-        self.post("/v1/kv/clear", {"cache_salt": "a b&c"}, ALPHA)
+        self.post("/v1/kv/clear", {}, ALPHA)
         kept = self.entries(ALPHA, query="&cache_salt=a%20b%26c")
-        self.assertGreater(len(kept), 1)
-        self.assertTrue(all(e["pinned"] for e in kept))
-        self.post("/v1/kv/unpin", {"prompt": prompt, "cache_salt": "a b&c"}, ALPHA)
+        self.assertGreater(sum(e["pinned"] for e in kept), 1)
+        self.post("/v1/kv/clear", {"cache_salt": "a b&c"}, ALPHA)
+        self.assertEqual(self.entries(ALPHA, query="&cache_salt=a%20b%26c"), [])
+        self.post("/v1/kv/unpin", {"prompt": prompt, "cache_salt": "a b&c"}, ALPHA, 404, "not_pinned")
 
     def test_wrong_requests(self):
         for query, param in [("limit=0", "limit"), ("limit=1001", "limit"), ("limit=x", "limit"),
@@ -291,7 +291,8 @@ class SharedStrategyTest(KvApiTest):
         prompt = words("shared", 30)
         self.ask(prompt)
         pin = self.post("/v1/kv/pin", {"prompt": prompt})
-        self.post("/v1/kv/clear", "")
+        for i in range(12):
+            self.ask(words(f"other{i}", 60))
         self.assertEqual(self.ask(prompt)[0], pin["tokens"] - 1)
 
 

@@ -242,7 +242,7 @@ class BucketTest(FleetTest):
         self.front.rule = lambda request: error(403, "AccessDenied") if request.kind == "delete" else None
         for fields in ({"cache_salt": "0"}, {"all_salts": True}):  # The second time, the model sleeps.
             places = parent.post("/v1/kv/clear", {"model": "red", **fields})["not_reached"]
-            self.assertEqual({place["will_retry"] for place in places}, {True})
+            self.assertEqual({place["will_retry"] for place in places}, {False}, "a restart would forget the order")
             self.cached(parent, "Hi", model="blue")
         self.front.pass_all()
         wait_until(lambda: not self.bucket.packs(), "the end of the clears")

@@ -306,7 +306,7 @@ class ServerTest(unittest.TestCase):
             responses.create(model="m", input="a", include=["reasoning.encrypted_content", "message.output_text.logprobs"])
         self.assertEqual((caught.exception.param, caught.exception.code), ("include", "unsupported_parameter"))
         client = cohere.ClientV2(base_url=self.reranker.url, api_key="none")
-        ranking = {"model": "m", "query": "a", "documents": ["b"]}
+        ranking = {"model": self.reranker.request("GET", "/v1/models")[2]["data"][0]["id"], "query": "a", "documents": ["b"]}
         self.assertEqual(len(client.rerank(**ranking, relevant_spans={"mode": "disabled"}).results), 1)
         with self.assertRaisesRegex(cohere.BadRequestError, "relevant_spans"):
             client.rerank(**ranking, relevant_spans={"mode": "enabled"})

@@ -291,7 +291,7 @@ class LimitsTest(ClusterCase):
         model, limit = self.model(), after("ulimit -s 128")
         (model / "chat_template.jinja").write_text(
             "{% macro down(n) %}{{ (down(n - 1) if n else 'a') | trim | trim | trim | trim }}{% endmacro %}"
-            "{{ down(messages[-1].content | int) }}")
+            "{{ down(messages[-1].content | int) }}{{ messages[-1].content }}")
         self.under(limit, "run", model, "95", "-n", "1", "--threads", "1")
         schema = {"type": "string", "pattern": "(" * 63 + "a" + ")" * 63}
         for _ in range(60):

@@ -89,7 +89,7 @@ class Families(StagesCase):
         def answers(server: Server) -> list[Any]:
             return [ask(server, first)[0], ask(server, second, n=2, temperature=1)[0],
                     ask(server, tokens(3, 50), echo=True, max_tokens=1)[0],
-                    server.post("/v1/embeddings", {"input": [tokens(4, 50)]})["data"]]
+                    server.post("/v1/embeddings", {"input": [tokens(4, 50)], "add_special_tokens": False})["data"]]
 
         with self.serve(model, [], *options("one")) as server:
             expected = answers(server)

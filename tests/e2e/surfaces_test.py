@@ -207,7 +207,7 @@ class EmbeddingsTest(SurfacesTest):
         for number, same in zip(reply.data[0].embedding, whole):
             self.assertAlmostEqual(number, same, places=7)
         ids = self.server.post("/tokenize", {"content": text}, {"Authorization": "Bearer secret"})["tokens"]
-        self.assertEqual(self.embed([ids]), [whole])
+        self.assertEqual(self.embed([ids], extra_body={"add_special_tokens": False}), [whole])
         self.assertEqual(reply.usage.prompt_tokens, len(ids))
         short, = self.embed(text, dimensions=64)
         self.assertEqual(len(short), 64)
@@ -382,7 +382,7 @@ class ModelFileTest(unittest.TestCase):
             scripted_model.write(path, {"": "Nothing to say."}, "-#}{{ date_string }}{#-", [mean])
             with Server(path, "--kv-memory", "64M") as server:
                 # The hidden states of this model have the same length, and each depends on one token only.
-                reply = server.post("/v1/embeddings", {"input": [[65], [66], [67], [65, 66, 67]]})
+                reply = server.post("/v1/embeddings", {"input": [[65], [66], [67], [65, 66, 67]], "add_special_tokens": False})
                 *single, together = [item["embedding"] for item in reply["data"]]
                 total = [sum(numbers) for numbers in zip(*single)]
                 length = sum(x * x for x in total) ** 0.5

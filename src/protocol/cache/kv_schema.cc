@@ -52,7 +52,7 @@ std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::
   for (const auto& [key, value] : fields.body().dict().entries) {
     const std::string_view name = key.view();
     if (name != "model" && name != "cache_salt" && name != "all_salts")
-      return refuse(Excerpt(name), "body");
+      return refuse(RepairUtf8(name.substr(0, kMaxKvNameBytes)), "body");
   }
   return std::nullopt;
 }
