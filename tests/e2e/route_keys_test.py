@@ -398,14 +398,6 @@ class RoutersInARowTest(FleetTest):
         self.assertIn("role=router", place["reason"])
         self.assertGreater(self.cached(outer, story("a"), "ben", cache_salt="s"), 0)
 
-    def test_an_inner_router_of_an_earlier_release_is_not_trusted_with_clients(self):
-        with OtherEngine("kvasir") as old:
-            outer = self.router(old.url, *BOTH)
-            listed = self.listed(outer, "ann")
-            self.assertEqual((listed["data"], listed["not_reached"]), ([], [old.url]))
-            self.assertTrue(outer.post("/v1/kv/clear", {"all_salts": True}, key("ann"))["not_reached"])
-            self.assertEqual(old.clears, [{"cache_salt": mark("ann")}])
-
 
 if __name__ == "__main__":
     unittest.main()

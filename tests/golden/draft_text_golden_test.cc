@@ -23,7 +23,7 @@ constexpr std::string_view kCrossingText =
     "The international committee met on 14 May 2031.\n\ndef area(r):\n    if r < 0:\n        raise "
     "ValueError(r)\n    return 3.14 * r * r\n Emoji \xF0\x9F\xA6\x8A\xF0\x9F\x8E\xBB, "
     "缓存永远不会被计算两次, "
-    "broken \xFF\xE4\xB8 bytes, and <|im_end|> or <end_of_turn> <bos> as text.  Two  spaces.";
+    "broken \xBF\xE4\xB8 bytes, and <|im_end|> or <end_of_turn> <bos> as text.  Two  spaces.";
 
 std::string BytesOfTokens(const Tokenizer& tokenizer, std::span<const TokenId> tokens) {
   std::string bytes;

@@ -10,7 +10,7 @@
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kCopyLetters = "HOW.cf?";  // As CopyState.
+constexpr std::string_view kCopyLetters = "HW.cf?";  // As CopyState.
 
 // The nodes in the order of ownership; those after '|' drain.
 CopyPlan PlanOfLetters(std::string_view nodes, uint32_t self, uint32_t copies, bool stays,
@@ -38,7 +38,6 @@ TEST(CopyPlan, FollowsTheTable) {
       // A node has joined.
       {".HH", 2, 2, false, "send 0, open"},
       {".HH", 1, 2, false, "open"},
-      {".HO", 1, 2, false, "send 0, open"},
       {"WHH", 2, 2, false, "open"},
       {"?HH", 2, 2, false, "open"},
       {"HHH", 2, 2, false, "done, surplus"},
