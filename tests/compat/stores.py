@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import resp
-from harness import Node, Process, Redis, Server, cli, free_port
+from harness import LASTING, Node, Process, Redis, Server, cli, free_port
 
 STORE_KEY = "0123456789abcdef" * 4
 FORMS = ("plain", "encrypted")
@@ -72,7 +72,7 @@ def redis_store(contents: Contents) -> Iterator[Store]:
         values = {key[1:]: ask(["GET", key[1:]]) for key in ask(["KEYS", "*"])}
         return {key: value[1:].encode("latin-1") for key, value in values.items() if value is not None}
 
-    with Redis() as redis, resp.connected(redis.port) as ask:
+    with Redis(*LASTING) as redis, resp.connected(redis.port) as ask:
         for key, data in contents.items():
             assert ask(["SET", key, data.decode("latin-1")]) == "+OK"
         yield ["--kv-remote", f"redis://127.0.0.1:{redis.port}"], read

@@ -118,13 +118,13 @@ class Meaning(SavedTest):
 
     def test_the_terminal_follows_the_adapter_on_a_gguf_base(self):
         def run(base):
-            reply = json.loads(self.works("run", str(base), "?", "--lora", str(self.plain), "--json", "-n", "4", *self.small).stdout)
+            reply = json.loads(self.works("run", str(base), "hi", "--lora", str(self.plain), "--json", "-n", "4", *self.small).stdout)
             return reply["prompt_tokens"], reply["tokens"]
 
         fill(self.plain, {"chat_template.jinja": "template{{ messages[0].content }}"})
         first = run(self.base)[1][0]
         fill(self.plain, {"generation_config.json": {"eos_token_id": first}})
-        self.assertEqual([run(self.base), run(self.as_gguf())], [(len("template?"), [first])] * 2)
+        self.assertEqual([run(self.base), run(self.as_gguf())], [(len("templatehi"), [first])] * 2)
 
 
 class Requests(SavedTest):

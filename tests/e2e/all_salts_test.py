@@ -57,7 +57,8 @@ class AllSaltsTest(FleetTest):
                 self.fill(store, model="blue")
                 with self.started(store, *KEYS, "--kv-type", "int8") as server:
                     self.assertEqual(self.clear(server, "alice", model="red"), [])
-                    self.assertEqual(self.clear(self.router(server.url), "alice", model="another name"), [])
+                    unknown = {"all_salts": True, "model": "another name"}
+                    self.assertEqual(self.router(server.url).request("POST", "/v1/kv/clear", unknown, key("alice"))[0], 404)
                     self.check_left(store, BOBS)
                     self.check_left(store, ALL, model="blue")
                     self.assertEqual(self.clear(server, "alice"), [])
@@ -94,12 +95,12 @@ class AllSaltsTest(FleetTest):
             for query, body, field in (("?cache_salt=one", None, "cache_salt"), ("?api-version=1&all_salts=true", {}, "all_salts"),
                                        ("?salt=one", None, "salt"), ("", {"extra_body": {"cache_salt": "one"}}, "extra_body"),
                                        ("", {"cache_salt": "", "user": "one"}, "user"), ("", {"key": None}, "key"),
-                                       *(("", {name: "one"}, name) for name in ("cache_slat", "Salt", "user_id", "key", "name", "reason")),
-                                       ("?dry_run=true", {}, "dry_run"), ("", {"all_salts": True, "key": "bob"}, "key"),
+                                       *(("", {name: "one"}, name) for name in ("cache_slat", "Salt", "user_id", "name", "reason")),
+                                       ("?dry_run=true", {}, "dry_run"), ("", {"cache_salt": "one", "user": None}, "user"),
                                        ("", {"cache_salt": "one", "dry_run": True}, "dry_run")):
                 status, _, reply = front.request("POST", f"/v1/kv/clear{query}", body, key("alice"))
                 self.assertEqual((status, reply["error"]["param"]), (400, field))
-            front.post("/v1/kv/clear", {"cache_salt": "one", "user": None}, key("alice"))
+            self.assertEqual(front.request("POST", "/v1/kv/clear", {"all_salts": True, "key": "bob"}, key("alice"))[0], 403)
             self.assertGreater(self.cached(front, story("c"), "alice"), 0)
             front.post("/v1/kv/clear?api-version=1", {}, key("alice"))
             self.assertEqual(self.cached(front, story("c"), "alice"), 0)

@@ -54,7 +54,8 @@ class DefaultDraftTest(ProgramTest):
         self.hub.repos = {("acme/large", "main"): large_folder(), ("acme/small", "main"): hub_mock.tiny_folder() | CHATS,
                           (DRAFT, "main"): hub_mock.tiny_folder(seed=2) | CHATS}
         self.home = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.env = clean_environment(HF_ENDPOINT=self.hub.url(""), HF_HOME=f"{self.home}/hf", XDG_CACHE_HOME=str(self.home))
+        self.env = clean_environment(HF_ENDPOINT=self.hub.url(""), HF_HOME=f"{self.home}/hf", XDG_CACHE_HOME=str(self.home),
+                                     KVASIR_MODELS_DIR=f"{self.home}/kvasir/models")
 
     def says(self, *args):
         result = self.works(*args, env=self.env)
@@ -72,7 +73,7 @@ class DefaultDraftTest(ProgramTest):
         with self.serve("--ctx", 512) as server:
             self.assertIn(f"also downloading {DRAFT}", server.log_text())
             server.wait_for_output(f"draft model {DRAFT}, in 8 windows")
-            self.assertRegex(server.output(), rf"memory plan: .*draft \d+ MiB \({DRAFT}\)")
+            self.assertRegex(server.output(), rf"memory plan: .*draft [\d.]+ MiB \({DRAFT}\)")
             self.assertIn(DRAFT, self.says("ps", "--url", f"http://127.0.0.1:{server.port}"))
         self.assertNotIn("SmolLM2", self.says("list"))
         with Server("--all", env=self.env) as parent:

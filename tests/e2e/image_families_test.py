@@ -44,7 +44,9 @@ class ImageFamiliesTest(ProgramTest):
 
     def assert_blind(self, server, why):
         self.assertRegex(server.log_text(), "image input is disabled: .*" + why)
-        self.ask(server, ["a", [8, 8]])
+        self.ask(server, ["a"])
+        with self.assertRaisesRegex(AssertionError, "^400: "):
+            self.ask(server, ["a", [8, 8]])
         self.assertEqual(server.metrics().get(ENCODED, 0), 0)
 
     def test_each_family_answers_like_transformers_from_its_folder_and_from_gguf(self):

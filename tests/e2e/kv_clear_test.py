@@ -136,12 +136,12 @@ class ClearTest(FleetTest):
         url = f"redis://127.0.0.1:{redis.port}"
         server = self.server("--kv-remote", url)
         self.cached(server, PROMPT)
-        wait_until(lambda: len(redis.data_keys()) == BLOCKS + 3, "the saved prompt")
+        wait_until(lambda: len(redis.data_keys()) == BLOCKS + 5, "the saved prompt")
         redis.cli("ACL", "SETUSER", "default", "-unlink")
         [missed] = self.clear(self.router(server.url))
         self.assertEqual((missed["server"], missed["store"], missed["address"]), (server.url, "remote", url))
         wait_until(lambda: "NOPERM" in server.request("GET", "/health")[2]["stores"]["remote"], "the problem")
-        self.assertEqual(len(redis.data_keys()), BLOCKS + 3)  # The blocks, and the notes of three owners.
+        self.assertEqual(len(redis.data_keys()), BLOCKS + 5)  # The blocks, and the notes of five owners.
         self.assertEqual(self.found(server, PROMPT), NOWHERE)
         redis.cli("ACL", "SETUSER", "default", "+unlink")
         wait_until(lambda: server.request("GET", "/health")[2]["stores"]["remote"] == "ok", "the late clear")

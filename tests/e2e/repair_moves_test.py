@@ -150,7 +150,7 @@ class MovesTest(unittest.TestCase):
 
     def test_a_drain_displaces_no_response(self):
         nodes = self.enterContext(Nodes())
-        target, source = nodes.add(disk=False), nodes.add(disk=False)
+        target, source = nodes.add(size="16M"), nodes.add(size="16M")
         nodes.settle()
         names = [digest(i)[:32] for i in range(20)]
         for i, name in enumerate(names):

@@ -155,7 +155,7 @@ class RouteDrillsTest(unittest.TestCase):
 
         Returns that engine, the router, and how many answers are not complete.
         """
-        first, second = (self.start_engine("--max-batch", max_batch, model=model)
+        first, second = (self.start_engine("--max-batch", max_batch, "--served-model-name", "ship", model=model)
                          for model in (self.endless_model, self.model))
         router = self.start_router(first.url, second.url, "--policy", "round-robin", *router_args)
         router.request("GET", "/v1/models")  # Until the router knows the models of both, it prefers the known one.

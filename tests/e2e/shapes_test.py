@@ -77,7 +77,7 @@ class Shape:
             seen = "route_answer_tokens_total" if self.routed else "engine_generated_tokens_total"
             wait_until(lambda: total(door, seen, "cat") > 1500, "tokens")
         counted = "route_key_generated_tokens_total" if self.routed else "api_key_generated_tokens_total"
-        wait_until(lambda: total(door, counted, "cat") > 500, "the charge")
+        wait_until(lambda: total(door, counted, "ben") > 500, "the charge")
         self.assertEqual(status_of(door, "ben"), 429)
         streams = [self.stream(door, "ann") for _ in range(4)]
         self.assertEqual(sorted(stream.open() for stream in streams), [200, 429, 429, 429])
@@ -221,7 +221,7 @@ class ParentTest(Direct, FleetTest):
     def test_children_get_the_last_good_settings(self):
         config, template, secret = (pathlib.Path(self.folder, name) for name in ("config.ini", "template", "store.key"))
         config.write_text("[model blue]\nctx = 256\n")
-        template.write_text("abc")
+        template.write_text("{{ messages[0].content }}")
         secret.write_text("ab" * 32)
         door = self.door(self.keys("ann"), "--config", config, "--chat-template", template, "--store-key", secret, disk="disk")
         self.keys("ann", "ben max-request=4")

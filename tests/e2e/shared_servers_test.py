@@ -291,15 +291,16 @@ class LimitsTest(ClusterCase):
         model, limit = self.model(), after("ulimit -s 128")
         (model / "chat_template.jinja").write_text(
             "{% macro down(n) %}{{ (down(n - 1) if n else 'a') | trim | trim | trim | trim }}{% endmacro %}"
-            "{{ down(messages[-1].content | int) }}{{ messages[-1].content }}")
-        self.under(limit, "run", model, "95", "-n", "1", "--threads", "1")
+            "{{ down(depth | default(0)) }}{{ messages[-1].content }}")
+        self.under(limit, "run", model, "hi", "--chat-template-kwargs", '{"depth": 95}', "-n", "1", "--threads", "1")
         schema = {"type": "string", "pattern": "(" * 63 + "a" + ")" * 63}
         for _ in range(60):
             schema = {"type": "array", "items": schema}
         with LimitedServer(limit, model, "--threads", 1) as server:
             def status(depth, schema):
                 form = {"type": "json_schema", "json_schema": {"name": "deep", "schema": schema}}
-                body = {"messages": [{"role": "user", "content": str(depth)}], "max_tokens": 2, "response_format": form}
+                body = {"messages": [{"role": "user", "content": "hi"}], "chat_template_kwargs": {"depth": depth},
+                        "max_tokens": 2, "response_format": form}
                 return server.request("POST", "/v1/chat/completions", body)[0]
             self.assertEqual([status(1000, schema), status(95, {"items": schema}), status(95, schema)], [400, 400, 200])
 

@@ -23,7 +23,7 @@ class ServerOfLetters {
   ServerOfLetters() {
     auto model = std::make_shared<ServedModel>();
     model->text = &fake_.text();
-    model->chat_template.emplace(ChatTemplate::Parse("abc").value());
+    model->chat_template.emplace(ChatTemplate::Parse("{{ messages[-1].content }}").value());
     model->engine = &fake_.engine();
     model->request_engine = &fake_.engine();
     model->clock = &clock_;
@@ -83,9 +83,9 @@ void TryBookmarks(const std::string& input) {
       {"/v1/completions",
        R"({"prompt":["abc","de"],"n":2,"echo":true,"logprobs":1,"max_tokens":3})"},
       {"/v1/chat/completions",
-       R"({"messages":[{"role":"user","content":"a"}],"max_tokens":3,"stream":true,"kvasir":true})"},
+       R"({"messages":[{"role":"user","content":"abc"}],"max_tokens":3,"stream":true,"kvasir":true})"},
       {"/v1/messages",
-       R"({"messages":[{"role":"user","content":"a"}],"max_tokens":3,"stop_sequences":["ab"]})"},
+       R"({"messages":[{"role":"user","content":"abc"}],"max_tokens":3,"stop_sequences":["ab"]})"},
       {"/v1/responses", R"({"input":"a","max_output_tokens":16,"stream":true,"store":false})"}};
   static ServerOfLetters server;
   for (const auto& [path, body] : kRequests)
