@@ -12,6 +12,7 @@
 #include "engine/stores/store_loader.h"
 #include "io/terminal.h"
 #include "protocol/ollama/schema.h"
+#include "server/flags/http_flags.h"
 #include "server/model/model_path.h"
 #include "server/model/model_room.h"
 
@@ -78,6 +79,7 @@ void Show(const PromptProgress& progress, ProgressBar& bar) {
 
 StatusOr<std::unique_ptr<Answerer>> Answerer::Open(ModelFlags& flags, SpeculationFlag& speculate,
                                                    const StoreFlags& disk) {
+  ShareOneHeap();
   StoreOpener stores(disk);
   stores.host_memory = "off";
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));

@@ -191,7 +191,9 @@ StatusOr<RecordTable::Options> NamedTable(const std::string& place) {
 Status OpenNamedPlace(const StoreFlags& flags, const std::string& place, RecordStore::Options usual,
                       RecordChain::Options* chain) {
   RecordStore::Options named = {.local = {}, .remote = {}, .key = usual.key, .log = usual.log};
-  NoteResponseFolder(usual.local.directory);  // It may have texts of a release that left no notes.
+  // It may have texts of a release that left no notes. Without any, responses must not depend on it.
+  if (usual.local.absent_disk.has_value() || !RecordTable({usual.local.directory}).IsSpent())
+    NoteResponseFolder(usual.local.directory);
   if (IsPostgresUrl(place)) {
     KV_RETURN_IF_ERROR(WithPrefix(OpenResponseDatabase(place, usual, chain), "--responses"));
   } else {

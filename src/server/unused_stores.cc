@@ -2,14 +2,18 @@
 
 #include <filesystem>
 #include <memory>
+#include <optional>
 #include <system_error>
 #include <utility>
 
+#include "io/disk_calls.h"
 #include "io/home_path.h"
 #include "store/records/folder_notes.h"
 
 namespace kvasir {
 namespace {
+
+constexpr TimeUs kFolderPatienceUs = 10'000'000;
 
 // Any will do, because no block is read or written.
 KvLayout LayoutForErasing() {
@@ -19,12 +23,16 @@ KvLayout LayoutForErasing() {
 }
 
 Status AddFolderToErase(const std::string& folder, const StoreFlags& flags, OpenedStores* opened) {
-  std::error_code ignored;
-  const bool is_in_use = flags.disk_at_start.path == folder ||
-                         std::filesystem::equivalent(flags.DiskDirectory(), folder, ignored);
-  const bool may_have_kv =
-      std::filesystem::is_directory(folder, ignored) || FolderDisk::Of(folder).IsUnmounted();
-  if (is_in_use || !may_have_kv) return OkStatus();
+  if (flags.disk_at_start.path == folder) return OkStatus();
+  const std::optional<bool> may_have_kv =
+      DiskCalls(kFolderPatienceUs).Ask([folder, own = flags.DiskDirectory()] {
+        std::error_code ignored;
+        if (!std::filesystem::is_directory(folder, ignored))
+          return FolderDisk::Of(folder).IsUnmounted();
+        return !std::filesystem::equivalent(own, folder, ignored);
+      });
+  if (!may_have_kv.has_value()) return Internal("{} does not answer", folder);
+  if (!*may_have_kv) return OkStatus();
   DiskStore::Options options;
   options.directory = folder;
   options.keeps_clears = options.only_erases = true;
