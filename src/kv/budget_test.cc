@@ -184,6 +184,20 @@ TEST(KvBudget, AKeyAmongThousandsCanPinAPromptAndTheOthersKeepTheirSmallShares) 
   EXPECT_TRUE(pins(0, 1024)) << "a pin can always be renewed";
 }
 
+TEST(KvBudget, AGroupPinsWithTheSharesOfItsMembersAndLeavesThoseOfOthers) {
+  CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/false, /*states=*/false), 2 << 20));
+  const auto pins = [&](int seed, uint32_t share_count) {
+    cache.Serve(Prompt(seed, 1024));
+    return cache.Pin(Prompt(seed, 1024), {kNever, 0, /*owner_count=*/32, share_count}).outcome ==
+           KvPinOutcome::kPinned;
+  };
+  int count = 0;
+  while (pins(count, /*share_count=*/1)) ++count;
+  EXPECT_EQ(count, 1);
+  while (pins(count, /*share_count=*/16)) ++count;
+  EXPECT_EQ(count, 8) << "half of the room, which is 16 of these prompts";
+}
+
 TEST(SharedBudget, DocumentsEvictOnlyEachOther) {
   for (const KvEvict evict : kAllKvEvicts) {
     for (const int kind : {0, 1, 2, 3}) {

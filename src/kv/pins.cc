@@ -1,6 +1,7 @@
 #include "kv/pins.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/check.h"
 
@@ -94,20 +95,31 @@ uint32_t KvPins::CountShares(uint32_t owner_count) const {
   return few && bytes <= budget.total_bytes() / 4 ? std::min(owner_count, kFewOwners) : owner_count;
 }
 
+// A key's owner changes when it joins or leaves a group, but pins that share blocks need the same one.
+uint32_t KvPins::OwnerUnder(NodeId root, uint32_t owner) const {
+  const auto root_of = [this](const Record& pin) { return tree_.root(pin.node); };
+  const auto earlier = std::ranges::find(pins_, root, root_of);
+  return earlier != pins_.end() ? earlier->owner : owner;
+}
+
 // Pins the longest hit within the first `cached_tokens` tokens of the nodes in path_.
 KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   if (cached_tokens == 0) return {};
   const NodeId last = path_[layout_.BlocksFor(cached_tokens) - 1];
   const uint32_t token_count = CutToHit(tree_, layout_, cached_tokens, &path_);
   if (token_count == 0) return {};
+  terms.owner = OwnerUnder(tree_.root(last), terms.owner);
   // Few blocks have a state. The pin still has the name that was asked for, by which it is ended.
   Record pin{layout_.has_states() ? last : path_.back(), token_count, terms.until, terms.owner};
   if (terms.owner >= pinned_by_owner_.size()) pinned_by_owner_.resize(terms.owner + 1);
   const ByGroup& own = pinned_by_owner_[terms.owner];
   const uint32_t shares = CountShares(terms.owner_count);
+  const auto share_of = [&](uint64_t room) {
+    return std::max(room / shares, room * terms.share_count / terms.owner_count);
+  };
   const auto limit = [&](uint32_t group) {
     const uint32_t half = blocks_.block_count(group) / 2;
-    return std::min(half / shares, half - (pinned_[group] - own[group]));
+    return std::min(static_cast<uint32_t>(share_of(half)), half - (pinned_[group] - own[group]));
   };
   KvPin result{KvPinOutcome::kPinned, tree_.hash(pin.node), token_count,
                layout_.BlocksFor(tree_.end(pin.node)), limit(0)};
@@ -119,7 +131,8 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   const auto own_pins = std::count_if(
       pins_.begin(), pins_.end(), [&](const Record& each) { return each.owner == terms.owner; });
   if (!known.has_value() &&
-      (pins_.size() == kMaxPins || own_pins >= std::max(1U, kMaxPins / shares))) {
+      (pins_.size() == kMaxPins ||
+       std::cmp_greater_equal(own_pins, std::max<uint64_t>(1, share_of(kMaxPins))))) {
     result.outcome = KvPinOutcome::kTooMany;
     return result;
   }
@@ -142,7 +155,7 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
     return result;
   }
   const uint64_t half = budget.total_bytes() / 2;
-  if (held != own && held_bytes > std::min(half / shares, half - others_bytes)) {
+  if (held != own && held_bytes > std::min(share_of(half), half - others_bytes)) {
     result.outcome = KvPinOutcome::kOverLimit;
     result.blocks = static_cast<uint32_t>((own_bytes - 1) / budget.block_bytes(0) + 1);
     return result;

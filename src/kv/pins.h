@@ -22,17 +22,11 @@
 #include "kv/block_hash.h"
 #include "kv/cached_blocks.h"
 #include "kv/layout.h"
+#include "kv/pin_terms.h"
 #include "kv/prefix_search.h"
 
 namespace kvasir {
 
-// The expiry and the owner of a pin. Owners have equal shares of the limit on all pins. While
-// pins are few, each counts as one of at most 16 owners: most of 10,000 keys never pin.
-struct KvPinTerms {
-  TimeUs until = 0;
-  uint32_t owner = 0;  // The number of an API key, or of a group of keys.
-  uint32_t owner_count = 1;
-};
 enum class KvPinOutcome : uint8_t {
   kPinned,
   kNotCached,  // Nothing of the prefix is cached.
@@ -67,7 +61,7 @@ class KvPins {
 
   // Keeps the longest cached prefix of the prompt, or the block `hash` and all before it, until a
   // time; for a pin that exists already, changes that time.
-  // REQUIRES: all pins under one root have one owner.
+  // All pins under one root count towards the owner of the first.
   KvPin Pin(const KvPrompt& prompt, KvPinTerms terms);
   KvPin Pin(const BlockHash& root, const BlockHash& hash, KvPinTerms terms);
   // Ends the pin of that name. False if there is none.
@@ -106,6 +100,7 @@ class KvPins {
   using ByGroup = std::array<uint32_t, kMaxKvGroups>;
 
   uint32_t CountShares(uint32_t owner_count) const;
+  uint32_t OwnerUnder(NodeId root, uint32_t owner) const;
   KvPin PinPath(uint32_t cached_tokens, KvPinTerms terms);
   template <typename Visit>
   void ForEachBlock(const Record& pin, const Visit& visit) const;

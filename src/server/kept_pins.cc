@@ -179,7 +179,7 @@ void DropSavedPins(int file, std::span<const BlockHash> owners) {
 }
 
 void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
-                 std::span<const Adapter> adapters, const Clock& clock, uint32_t owner_count) {
+                 std::span<const Adapter> adapters, const Clock& clock) {
   for (auto& [saved, tokens] : ReadPins(kPinsFile)) {
     const KvPinEntry& pin = saved.pin;
     if (pin.until <= clock.Now() || tokens.empty()) continue;
@@ -191,7 +191,7 @@ void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
     Prompt prompt = {.tokens = std::move(tokens), .adapter = saved.adapter};
     const BlockHash own_root = RestoreMember(pin, saved.member, &prompt);
     FillCache(engine, own_root, std::move(prompt));
-    const KvPinTerms terms = {pin.until, pin.owner, std::max(owner_count, pin.owner + 1)};
+    const KvPinTerms terms = {pin.until, pin.owner};
     if (cache.pins().Pin(pin.root, pin.hash, terms).outcome != KvPinOutcome::kPinned) {
       LogLine(fmt::format("the pin {} ends, because it has no room", ToHex(pin.hash)));
     }

@@ -15,9 +15,9 @@
 namespace kvasir {
 
 void SavePins(KvCache& cache, const RootOwners& root_owners, std::span<const Adapter> adapters);
-// Loads or computes the KV of each saved pin, and pins it again. `owner_count` is as in KvPinTerms.
+// Loads or computes the KV of each saved pin, and pins it again. They were within their owners' shares.
 void RestorePins(Engine& engine, KvCache& cache, RootOwners& root_owners,
-                 std::span<const Adapter> adapters, const Clock& clock, uint32_t owner_count);
+                 std::span<const Adapter> adapters, const Clock& clock);
 // For the parent of a model that sleeps: removes the pins that these owners own from its `file`.
 void DropSavedPins(int file, std::span<const BlockHash> owners);
 

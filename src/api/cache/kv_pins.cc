@@ -165,22 +165,19 @@ void MakePin(const std::shared_ptr<KvCall>& pending, const std::shared_ptr<Wante
     KvStrategy strategy{};
   };
   auto made = std::make_shared<Made>();
-  const uint32_t owners =
-      static_cast<uint32_t>(std::max<size_t>(1, pending->service.keys().owner_count()));
+  const KvPinTerms share = pending->service.keys().PinShareOf(pending->tenant);
   AskCache(
       pending,
-      [wanted, made, owners, key = pending->tenant, key_group = pending->key_group.pin_owner, ttl](
-          KvCache& cache, TimeUs now) {
+      [wanted, made, terms = share, ttl](KvCache& cache, TimeUs now) mutable {
         LocateBlock(cache, wanted.get());
-        const uint32_t owner = wanted->is_in_key_group() ? key_group : key;
-        const KvPinTerms terms{now + ttl, owner, owners};
+        terms.until = now + ttl;
         made->now = now;
         made->strategy = cache.strategy();
         made->pin = wanted->hash.has_value() ? cache.pins().Pin(wanted->root, *wanted->hash, terms)
                                              : cache.pins().Pin(wanted->prompt(), terms);
         return true;
       },
-      [pending, wanted, made, ttl](Json* reply) {
+      [pending, wanted, made, share, ttl](Json* reply) {
         const KvPin& pin = made->pin;
         if (!FindsBlocksOfOthers(made->strategy)) {
           return std::optional<ApiError>(Refused(
@@ -189,7 +186,7 @@ void MakePin(const std::shared_ptr<KvCall>& pending, const std::shared_ptr<Wante
                           "nothing to pin; use shared or paged",
                           KvStrategyName(made->strategy))));
         }
-        const char* const owner = wanted->is_in_key_group() ? "group" : "key";
+        const char* const owner = share.share_count > 1 ? "group" : "key";
         if (std::optional<ApiError> error = PinError(pin, owner)) return error;
         *reply = {{"object", "kv.pin"},
                   {"hash", ToHex(pin.hash)},
