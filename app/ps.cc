@@ -25,7 +25,7 @@
 namespace kvasir {
 namespace {
 
-bool IsAdapterOfListed(const Json& entry, const Json& models) {
+bool IsPartOfListed(const Json& entry, const Json& models) {
   const std::string parent = TextMember(entry, "parent");
   return !parent.empty() && std::any_of(models.begin(), models.end(), [&](const Json& base) {
     return TextMember(base, "id") == parent && TextMember(base, "parent").empty();
@@ -35,13 +35,15 @@ bool IsAdapterOfListed(const Json& entry, const Json& models) {
 TableRows RowsOfModels(const Json& models) {
   TableRows rows = {{"MODEL", "STATE", "TASK", "CONTEXT"}};
   for (const Json& entry : models) {
-    if (IsAdapterOfListed(entry, models)) continue;
+    if (IsPartOfListed(entry, models)) continue;
     const ModelState model = ReadModelState(Json::object(), entry);
     const char* const awake = model.is_loaded ? "loaded" : "loading";
     rows.push_back({model.name, model.sleeps ? "unloaded" : awake, model.task,
                     model.context_tokens == 0 ? "" : std::to_string(model.context_tokens)});
     for (const Json& other : models) {
-      if (TextMember(other, "parent") != model.name || !IsAdapterOfListed(other, models)) continue;
+      if (TextMember(other, "parent") != model.name || !IsPartOfListed(other, models) ||
+          other.contains("prompt"))
+        continue;
       const ModelState adapter = ReadModelState(Json::object(), other);
       rows.push_back(
           {"  " + adapter.name,
@@ -52,10 +54,26 @@ TableRows RowsOfModels(const Json& models) {
   return rows;
 }
 
+void PrintPrompts(const Json& models) {
+  TableRows rows = {{"PROMPT", "MODEL", "TOKENS", "STATE"}};
+  for (const Json& entry : models) {
+    const Json prompt = entry.value("prompt", Json());
+    if (!prompt.is_object()) continue;
+    const Json tokens = prompt.value("tokens", Json());
+    rows.push_back(
+        {TextMember(entry, "id"), TextMember(entry, "parent"),
+         tokens.is_number() && tokens != 0 ? DumpJson(tokens) : "",
+         TextMember(prompt, "state") + (prompt.value("pinned", Json()) == true ? ", pinned" : "")});
+  }
+  if (rows.size() == 1) return;
+  PrintOut("\n");
+  PrintColumns(rows);
+}
+
 // Queued requests beyond the oldest few get one row for each model and reason to wait.
 TableRows RowsOfRequests(const Json& requests) {
   constexpr size_t kMaxQueuedRows = 10;
-  TableRows rows = {{"REQUEST", "MODEL", "SERVER", "AGE", "STATE", "WAITS FOR", "PROGRESS"}};
+  TableRows rows = {{"REQUEST", "KEY", "MODEL", "SERVER", "AGE", "STATE", "WAITS FOR", "PROGRESS"}};
   std::map<std::array<std::string, 3>, size_t> further;
   size_t queued_count = 0;
   for (const Json& entry : requests) {
@@ -65,14 +83,14 @@ TableRows RowsOfRequests(const Json& requests) {
       continue;
     }
     const Json age_ms = entry.value("age_ms", Json());
-    rows.push_back({TextMember(entry, "id"), TextMember(entry, "model"),
+    rows.push_back({TextMember(entry, "id"), TextMember(entry, "key"), TextMember(entry, "model"),
                     TextMember(entry, "server"),
                     age_ms.is_number() ? ShowSeconds(age_ms.get<double>() / 1000) : "", state,
                     TextMember(entry, "waits_for"), DescribeProgress(entry)});
   }
   for (const auto& [kind, count] : further) {
     const auto& [model, state, waits_for] = kind;
-    rows.push_back({fmt::format("{} more", count), model, "", "", state, waits_for, ""});
+    rows.push_back({fmt::format("{} more", count), "", model, "", "", state, waits_for, ""});
   }
   return rows;
 }
@@ -256,6 +274,7 @@ class PsCommand : public Command {
       return OkStatus();
     }
     PrintColumns(RowsOfModels(models));
+    PrintPrompts(models);
     PrintStages(StagesIn(metrics));
     PrintCondition(metrics);
     const EngineLoad load = ReadEngineLoad(metrics).value_or(EngineLoad());

@@ -15,7 +15,8 @@ void KeyFlags::Register(Options& options, const char* group) {
       .Group(group);
   options
       .Add("--api-key-file", &file,
-           "File with one API key per line, optionally followed by name=NAME, role=router and the "
+           "File with one API key per line, optionally followed by name=NAME, cache=GROUP, "
+           "role=router|admin, id=OLD_KEY, disabled and the "
            "rate limits max-requests=N, tokens-per-minute=N and computed-tokens-per-minute=N; # "
            "begins a comment. It is reloaded when it changes")
       .Type("FILE")

@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cstdlib>
 #include <filesystem>
+#include <iterator>
 #include <string_view>
 #include <utility>
 
@@ -271,6 +272,8 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, size_t command, const Args
   CLI::App& app = tree.app(command);
   const std::vector<std::string> path = tree.path(command);
   KV_ASSIGN_OR_RETURN(std::vector<Setting> file, FileSettings(args));
+  std::ranges::copy_if(file, std::back_inserter(sections->of_prompts), IsOfPrompt);
+  std::erase_if(file, IsOfPrompt);
   DropRetiredSettings(tree, &file);
   KV_RETURN_IF_ERROR(CheckSettingNames(tree, file));
   // A command's own section outranks what is set for all.

@@ -20,6 +20,7 @@ namespace kvasir {
 // The sections [model NAME] of the configuration file, which outrank all other settings of `serve`.
 struct ModelSections {
   std::vector<Setting> settings;
+  std::vector<Setting> of_prompts;  // Those of the sections [prompt NAME].
   // The values of the command line's repeatable options, to which a section adds its own.
   std::map<std::string, std::vector<std::string>> lists;
 

@@ -174,10 +174,10 @@ std::string SectionCalled(std::string_view heading) {
   return section;
 }
 
-std::string ModelInHeading(std::string_view heading) {
-  constexpr std::string_view kStart = "model ";
-  if (!SectionCalled(heading).starts_with(kStart)) return "";
-  const std::string_view name = WithoutBlanks(WithoutBlanks(heading).substr(kStart.size()));
+std::string NameInHeading(std::string_view heading) {
+  const std::string section = SectionCalled(heading);
+  if (!section.starts_with("model ") && !section.starts_with("prompt ")) return "";
+  const std::string_view name = WithoutBlanks(WithoutBlanks(heading).substr(section.find(' ') + 1));
   const bool is_quoted = name.size() > 2 && name.front() == name.back() &&
                          (name.front() == '"' || name.front() == '\'');
   return std::string(is_quoted ? name.substr(1, name.size() - 2) : name);
@@ -202,6 +202,10 @@ StatusOr<std::string> ParseHeading(std::string_view line) {
 }
 
 }  // namespace
+
+bool IsOfPrompt(const Setting& setting) {
+  return setting.section == "prompt" || setting.section.starts_with("prompt ");
+}
 
 size_t FitOfSection(const std::string& name, const std::string& typed) {
   if (name.empty() || typed.empty()) return 0;
@@ -232,7 +236,9 @@ StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::s
       StatusOr<std::string> heading = ParseHeading(line);
       if (!heading.ok()) return WithPrefix(WithWideSignOf(line, heading.status()), source);
       section = SectionCalled(*heading);
-      model = ModelInHeading(*heading);
+      model = NameInHeading(*heading);
+      if (const Setting begun = {section, "", {}, source, model}; IsOfPrompt(begun))
+        settings.push_back(begun);
       continue;
     }
     StatusOr<Setting> setting = ParseLine(line, source);

@@ -18,13 +18,17 @@ struct Setting {
   std::string section;  // The command that it applies to ("bench model"); empty: all commands.
   std::string name;     // Long option name without dashes: "top-p". '_' counts as '-'.
   std::vector<std::string> values;
-  std::string source;      // For messages: "/etc/k.ini:12", "KVASIR_TOP_P".
-  std::string model = {};  // The NAME of a section [model NAME], as written, but without quotes.
+  std::string source;  // For messages: "/etc/k.ini:12", "KVASIR_TOP_P".
+  std::string model =
+      {};  // The NAME of [model NAME] or [prompt NAME], as written, but without quotes.
 };
 
 // 0 if [model `name`] is not for the model that was given as `typed`; more for a more exact name.
 // It may be another path to the same file, and may lack leading folders, the type and ".gguf".
 size_t FitOfSection(const std::string& name, const std::string& typed);
+
+// The heading of a section [prompt NAME] counts as a setting without a name.
+bool IsOfPrompt(const Setting& setting);
 
 // Reads settings from `text`, the content of the file `path`. kInvalidArgument names path and line.
 StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::string& path);

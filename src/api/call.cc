@@ -47,6 +47,16 @@ std::string ApiCall::TakeBody() const {
   return all;
 }
 
+std::optional<ApiError> ApiCall::CheckModelName(const std::string& name) const {
+  return named_prompt != nullptr ? std::nullopt : service.CheckModelName(name);
+}
+
+std::string ApiCall::ReplyName(const std::string& name) const {
+  if (named_prompt == nullptr) return service.ReplyName(name);
+  return IsSameModelName(named_prompt->name, name, /*is_ollamas=*/false) ? name
+                                                                         : named_prompt->name;
+}
+
 bool ApiCall::is_from_router() const {
   return request().headers.Find(kRouterField) != nullptr &&
          service.keys().account(tenant).may_route;

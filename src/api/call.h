@@ -49,11 +49,16 @@ struct ApiCall {
   ClearGeneration generation = {};  // Set if the request waits before it is submitted.
   KeyGroup key_group = {};          // As of its arrival, even if the key file is reloaded.
   AdapterChoice adapter = {};       // `model` has its tokenizer, template and sampling.
+  NamedPrompts::Prompt named_prompt = nullptr;  // The one that the request names as its model.
 
   const HttpRequest& request() const { return exchange->request(); }
   // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.
   std::string_view body() const;
   std::string TakeBody() const;
+
+  // Those of ApiService, which also know the request's named prompt.
+  std::optional<ApiError> CheckModelName(const std::string& name) const;
+  std::string ReplyName(const std::string& name) const;
 
   // Whether a router or a parent asks for frames (wire/frames.h), and its key may.
   bool is_from_router() const;

@@ -106,19 +106,20 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
     if (!IsFromParent(request, pass)) {
       return Forbidden("Use the address of the `kvasir serve` that has started this server");
     }
-    if (const auto key = CheckedKeyOf(request)) service.keys().Adopt(*key, ShownKey(request));
+    if (const auto key = CheckedKeyOf(request)) service.keys().Adopt(*key);
     needs_key &= call->route.endpoint != ApiEndpoint::kModels &&
                  call->route.endpoint != ApiEndpoint::kMetrics;
   }
   const std::optional<uint32_t> tenant = service.TenantOf(request);
-  const bool may_route = !tenant.has_value() || service.keys().account(*tenant).may_route;
+  const ApiKeys::Account key =
+      tenant.has_value() ? service.keys().account(*tenant) : ApiKeys::Account();
+  if (!key.page_mark.empty()) call->exchange->reply_headers().Add(kChatsField, key.page_mark);
   if (tenant.has_value()) {
     call->tenant = *tenant;
     call->key_group = service.keys().KeyGroupOf(*tenant, request);
-    call->key_name =
-        may_route ? service.KeyNameOf(*tenant, request) : service.keys().account(*tenant).name;
+    call->key_name = key.may_route ? service.KeyNameOf(*tenant, request) : key.name;
   }
-  if (auto error = CheckRouterFields(request, service.setup_tag(), may_route)) return error;
+  if (auto error = CheckRouterFields(request, service.setup_tag(), key.may_route)) return error;
   if (needs_key && !tenant.has_value()) return InvalidApiKey();
   return std::nullopt;
 }
@@ -144,6 +145,35 @@ bool MayUseAdapter(const ApiRoute& route) {
   return std::string_view(route.method) == "POST" || route.endpoint == ApiEndpoint::kTokenizerInfo;
 }
 
+std::string ModelNamedBy(const ApiCall& call) {
+  return call.request().method == "GET" ? QueryValue(call.request().query, "model")
+                                        : ReadBodyFields(call.body()).value_or(BodyFields()).model;
+}
+
+// These would have to go without the prompt's text.
+bool RefusesNamedPrompts(const ApiCall& call) {
+  using enum ApiEndpoint;
+  const ApiEndpoint endpoint = call.route.endpoint;
+  return endpoint == kCompletion || endpoint == kInfill || endpoint == kDecision ||
+         endpoint == kKvClear || !TaskOfPath(call.route.path).empty() ||
+         OllamaAskOf(call.route.path, call.body()) == OllamaAsk::kCompletion;
+}
+
+// A forbidden name gets the reply of an unknown one.
+std::optional<ApiError> ChooseNamedPrompt(ApiCall* call) {
+  ApiService& service = call->service;
+  if (service.prompts().empty() || !(MayUseAdapter(call->route) || RefusesNamedPrompts(*call)))
+    return std::nullopt;
+  const std::string name = ModelNamedBy(*call);
+  const NamedPrompts::Prompt prompt = service.prompts().Find(name);
+  if (prompt == nullptr) return service.CheckKnownModel(name);
+  if (!service.keys().PromptAccessOf(call->tenant, call->request()).Allows(prompt->key_group))
+    return ModelNotFound(Excerpt(name), service.names());
+  if (RefusesNamedPrompts(*call)) return OnlyForChats(prompt->name, prompt->model);
+  call->named_prompt = prompt;
+  return std::nullopt;
+}
+
 // Another model's vectors or scores would look right, and a clear would erase the wrong model's data.
 std::optional<ApiError> CheckMeantModel(const ApiCall& call) {
   const bool is_clear = call.route.endpoint == ApiEndpoint::kKvClear;
@@ -154,9 +184,7 @@ std::optional<ApiError> CheckMeantModel(const ApiCall& call) {
         "This server has other weights than those that the router uses for this model's name; give "
         "each version a name of its own with --served-model-name");
   }
-  return call.service.CheckKnownModel(
-      call.request().method == "GET" ? QueryValue(call.request().query, "model")
-                                     : ReadBodyFields(call.body()).value_or(BodyFields()).model);
+  return call.service.CheckKnownModel(ModelNamedBy(call));
 }
 
 // REQUIRES: the call has a model, and has chosen its adapter.
@@ -164,6 +192,7 @@ void TellBatchTheModel(const ApiCall& call) {
   if (call.request().headers.Find(kBatchField) == nullptr) return;
   std::string tags = AnswersTag(*call.service.model());
   if (const Adapter* const adapter = call.adapter.adapter) tags += " " + adapter->Tag();
+  if (call.named_prompt != nullptr) tags += " " + call.named_prompt->Tag();
   call.exchange->reply_headers().Add(kModelField, tags);
 }
 
@@ -179,6 +208,7 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
   if (const std::optional<ApiError> error = ReadBegunAnswer(&call)) return call.Fail(*error);
   const std::optional<ApiError> too_large = call.CheckBodyBytes(0);
   if (too_large.has_value() && !route.has(kImages)) return call.Fail(*too_large);
+  if (const std::optional<ApiError> error = ChooseNamedPrompt(&call)) return call.Fail(*error);
   if (const std::optional<ApiError> error = CheckMeantModel(call)) return call.Fail(*error);
   if (call.model != nullptr && MayUseAdapter(route)) {
     if (const std::optional<ApiError> error = ChooseAdapter(&call)) return call.Fail(*error);

@@ -15,8 +15,8 @@ void HandleOllamaPrompt(const ApiCall& call) {
   if (auto error = call.CheckBodyBytes(0)) return call.Fail(*error);
   if (ask == OllamaAsk::kCompletion) return HandleCompletion(call);
   const std::string name = OllamaModelOf(call.body());
-  if (auto error = call.service.CheckModelName(name)) return call.Fail(*error);
-  call.Reply(FormatOllamaLoad(call.route.path, call.service.ReplyName(name), ask));
+  if (auto error = call.CheckModelName(name)) return call.Fail(*error);
+  call.Reply(FormatOllamaLoad(call.route.path, call.ReplyName(name), ask));
 }
 
 void HandleOllamaModels(const ApiCall& call) {

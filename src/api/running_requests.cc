@@ -119,11 +119,16 @@ std::vector<std::shared_ptr<RunningRequest>> RunningRequests::Live() const {
   return live;
 }
 
-Json RunningRequests::Entries(uint32_t tenant, const std::string& client, TimeUs now) const {
+Json RunningRequests::Entries(std::optional<uint32_t> tenant,
+                              const std::optional<std::string>& client, TimeUs now) const {
   Json entries = Json::array();
   for (const auto& request : Live()) {
     const RunningRequest::Origin& origin = request->origin();
-    if (origin.tenant == tenant && origin.client == client) entries.push_back(request->Entry(now));
+    if (origin.tenant != tenant.value_or(origin.tenant) ||
+        origin.client != client.value_or(origin.client))
+      continue;
+    entries.push_back(request->Entry(now));
+    if (!client.has_value()) entries.back()["key"] = origin.key_name;
   }
   return entries;
 }

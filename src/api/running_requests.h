@@ -31,6 +31,7 @@ class RunningRequest {
     std::string client;  // RouterClient::id.
     TimeUs received_at = 0;
     uint64_t prompt_tokens = 0;  // Summed over its prompts.
+    std::string key_name = {};
   };
   RunningRequest(Origin origin, size_t prompt_count)
       : origin_(std::move(origin)), prompts_(prompt_count), reasons_(prompt_count) {}
@@ -65,8 +66,10 @@ class RunningRequests {
   // Lists the request for as long as the result lives.
   std::shared_ptr<RunningRequest> Add(RunningRequest::Origin origin, size_t prompt_count)
       KV_EXCLUDES(mutex_);
-  // An array with the entries of one client of one key, the oldest first.
-  Json Entries(uint32_t tenant, const std::string& client, TimeUs now) const KV_EXCLUDES(mutex_);
+  // An array with the entries of one client of one key, the oldest first. nullopt stands for all, and
+  // each entry then names its key.
+  Json Entries(std::optional<uint32_t> tenant, const std::optional<std::string>& client,
+               TimeUs now) const KV_EXCLUDES(mutex_);
   // The messages about long prefills that are due.
   std::vector<std::string> TakeLogLines(TimeUs now) KV_EXCLUDES(mutex_);
 

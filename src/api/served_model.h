@@ -92,6 +92,11 @@ struct ServedModel {
   std::shared_ptr<GrammarCache> grammars = std::make_shared<GrammarCache>();
   std::shared_ptr<KnownImages> known_images = std::make_shared<KnownImages>();
 
+  // The model with this adapter's tokenizer, template and sampling. `adapter` may be null.
+  const ServedModel& ViewOf(const Adapter* adapter) const {
+    const auto found = adapted.find(adapter != nullptr ? adapter->text_digest : "");
+    return found != adapted.end() ? *found->second : *this;
+  }
   RequestEngine& any_engine() const { return *request_engine; }
   bool sees_images() const {
     return chat_template.has_value() &&

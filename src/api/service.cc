@@ -26,7 +26,8 @@ ApiService::ApiService(Options options)
       names_(NamesWithAdapters(options_)),
       started_at_(options_.wall_clock()),
       keys_(options_.api_keys),
-      setup_tag_(SetupTag(names_, !keys_.empty())),
+      prompts_(options_.prompts),
+      setup_tag_(SetupTag(names_, !keys_.empty(), prompts_.NamesForTag())),
       responses_(options_.responses ? options_.responses : std::make_shared<ResponseShelf>()) {
   KV_CHECK(!options_.served_names.empty());
   KV_CHECK(options_.log);
@@ -88,8 +89,8 @@ std::optional<ApiError> ApiService::CheckKnownModel(const std::string& name) con
 }
 
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {
-  // An adapter's misspelt name must not reach the base.
-  const bool is_strict = options_.strict_model || !options_.adapters.empty();
+  // The misspelt name of an adapter or a prompt must not reach the base.
+  const bool is_strict = options_.strict_model || !options_.adapters.empty() || !prompts_.empty();
   return is_strict ? CheckKnownModel(name) : std::nullopt;
 }
 

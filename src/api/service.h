@@ -27,6 +27,7 @@
 #include "base/mutex.h"
 #include "door/abandoned_answers.h"
 #include "door/api_keys.h"
+#include "door/named_prompts.h"
 #include "door/request_log.h"
 #include "door/savings.h"
 #include "http/server.h"
@@ -41,6 +42,7 @@ class ApiService {
   struct Options {
     std::vector<std::string> served_names;  // At least one; the first stands in replies.
     std::vector<NamedAdapter> adapters;
+    std::vector<NamedPrompt> prompts;
     bool strict_model = false;                 // Chats must name a known model too.
     bool is_ollamas = false;                   // The model is from Ollama's store.
     std::vector<KeyEntry> api_keys;            // Those of the start. Empty: no key is asked for.
@@ -84,6 +86,7 @@ class ApiService {
   const Options& options() const { return options_; }
   ApiMetrics& metrics() { return metrics_; }
   ApiKeys& keys() { return keys_; }
+  NamedPrompts& prompts() { return prompts_; }
   Handovers& handovers() { return handovers_; }
   RunningRequests& running() { return running_; }
   const SavingsBook& savings() const { return savings_; }
@@ -133,6 +136,7 @@ class ApiService {
   const std::vector<std::string> names_;
   const int64_t started_at_;
   ApiKeys keys_;
+  NamedPrompts prompts_;
   const std::string setup_tag_;
   std::atomic<bool> draining_{false};
   std::atomic<const HttpServer*> http_server_{nullptr};

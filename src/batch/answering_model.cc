@@ -22,7 +22,8 @@ std::string DifferenceOf(const AnsweringModel& own, const AnsweringModel& served
   if (!own.answers.empty() && !served.answers.empty()) {
     for (const auto& [lora, tag] : served.adapters) {
       const auto known = own.adapters.find(lora);
-      if (known != own.adapters.end() && known->second != tag) return "another adapter";
+      if (known != own.adapters.end() && known->second != tag)
+        return "another adapter or named prompt";
     }
     if (own.answers == served.answers) return "";
     return has_other_name ? served.name

@@ -21,7 +21,17 @@ bool EqualInConstantTime(const BlockHash& a, const BlockHash& b) {
   return difference == 0;
 }
 
+// The page derives this from a key without an id (page/server.js). It is too short to give a key away.
+std::string PageMarkOf(std::string_view id) {
+  uint32_t hash = 0x811c9dc5;  // FNV-1a.
+  for (const unsigned char letter : id) hash = (hash ^ letter) * 0x01000193;
+  return fmt::format("{:x}", hash >> 8);
+}
+
 }  // namespace
+
+// The salt of a key is empty, or begins with a hexadecimal digit or a slash. So none is that of a group.
+KeyGroup KeyGroup::Named(const std::string& name) { return {name.empty() ? "" : "group " + name}; }
 
 int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpRequest& request) {
   int32_t priority = std::max(wanted, key.min_priority.value_or(wanted));
@@ -35,7 +45,8 @@ int32_t AllowedPriority(int32_t wanted, const ApiKeys::Account& key, const HttpR
 }
 
 ApiKeys::ApiKeys(const std::vector<KeyEntry>& entries) : empty_(entries.empty()) {
-  for (const KeyEntry& entry : entries) accounts_.push_back({DigestOfText(entry.key), "", nullptr});
+  for (const KeyEntry& entry : entries)
+    accounts_.push_back({DigestOfText(entry.identity()), "", nullptr});
   if (!empty_) Replace(entries);
 }
 
@@ -47,28 +58,52 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
     numbers[accounts_[number].digest] = number;
   }
   listed_.clear();
-  const bool marks_routers = std::ranges::any_of(entries, &KeyEntry::is_router);
+  logins_.clear();
+  const bool marks_routers = std::ranges::count(entries, KeyRole::kRouter, &KeyEntry::role) > 0;
   for (const KeyEntry& entry : entries) {
-    const BlockHash digest = DigestOfText(entry.key);
+    const BlockHash digest = DigestOfText(entry.identity());
     const auto [known, is_new] = numbers.emplace(digest, static_cast<uint32_t>(accounts_.size()));
     if (is_new) accounts_.push_back({digest, "", nullptr});
-    Account& account = accounts_[listed_.emplace_back(known->second)];
-    account.name = entry.name.empty() ? fmt::format("key-{}", known->second) : entry.name;
+    const uint32_t number = known->second;
+    listed_.insert(number);
+    logins_[DigestOfText(entry.key)] = number;
+    if (entry.is_disabled) logins_.erase(DigestOfText(entry.key));
+    Account& account = accounts_[number];
+    account.has_given_name = !entry.name.empty();
+    account.name = account.has_given_name ? entry.name : fmt::format("key-{}", number);
     if (account.meter == nullptr) account.meter = std::make_shared<KeyMeter>();
     account.meter->SetLimits(entry.limits);
-    account.may_route = entry.is_router || !marks_routers;
+    account.role = entry.role;
+    account.may_route = entry.role == KeyRole::kRouter || !marks_routers;
     account.min_priority = entry.min_priority;
     account.key_group = entry.key_group;
+    account.identity = entry.identity();
+    if (!entry.id.empty()) account.page_mark = PageMarkOf(entry.id);
   }
-  std::set<uint32_t> key_groups;
-  for (const uint32_t number : listed_) {
-    const std::string key_group = accounts_[number].key_group;
+  DividePinRoom();
+}
+
+// Each usable account and each group has an equal share. A group and its members pool theirs.
+void ApiKeys::DividePinRoom() {
+  std::set<uint32_t> usable;
+  for (const auto& [digest, number] : logins_) usable.insert(number);
+  std::map<std::string, uint32_t> member_counts;
+  members_.clear();
+  for (const uint32_t number : usable) {
+    const std::string& key_group = accounts_[number].key_group;
     if (key_group.empty()) continue;
-    const uint32_t key_group_number = NumberOfKeyGroup(key_group);
-    accounts_[number].key_group_number = key_group_number;
-    key_groups.insert(key_group_number);
+    ++member_counts[key_group];
+    members_.emplace(key_group, number);
   }
-  owner_count_ = entries.size() + key_groups.size();
+  const auto owner_count = static_cast<uint32_t>(usable.size() + member_counts.size());
+  for (const uint32_t number : usable) {
+    KvPinTerms share = {.owner = number, .owner_count = owner_count};
+    if (const std::string key_group = accounts_[number].key_group; !key_group.empty()) {
+      share.owner = NumberOfKeyGroup(key_group);
+      share.share_count += member_counts[key_group];
+    }
+    accounts_[number].pin_share = share;
+  }
 }
 
 // A new group takes the number of an empty account, which is never listed.
@@ -81,24 +116,33 @@ uint32_t ApiKeys::NumberOfKeyGroup(const std::string& key_group) {
 
 HttpHeaders ApiKeys::IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const {
   HttpHeaders identity;
-  if (number.has_value()) {
-    const Account key = account(*number);
-    identity.Add(kKeyField, FormatCheckedKey({*number, static_cast<uint32_t>(owner_count()),
-                                              key.name, key.key_group_number, key.key_group}));
-  }
+  if (number.has_value()) identity.Add(kKeyField, FormatCheckedKey(AsChecked(*number)));
   if (const std::string* client = request.headers.Find(kClientField))
     identity.Add(kClientField, *client);
   AddRouterKeyGroup(RouterClientOf(request).key_group, &identity);
   return identity;
 }
 
-void ApiKeys::Adopt(const CheckedKey& checked, std::string_view key) {
+CheckedKey ApiKeys::AsChecked(uint32_t number) const {
+  const Account key = account(number);
+  const KvPinTerms& share = key.pin_share;
+  return {
+      number,   key.role,     share.owner, share.owner_count, share.share_count, ToHex(key.digest),
+      key.name, key.key_group};
+}
+
+void ApiKeys::Adopt(const CheckedKey& checked) {
   MutexLock lock(mutex_);
   if (checked.number >= accounts_.size()) accounts_.resize(size_t{checked.number} + 1);
-  accounts_[checked.number] = {DigestOfText(key), checked.name, nullptr};
-  accounts_[checked.number].key_group = checked.key_group;
-  accounts_[checked.number].key_group_number = checked.key_group_number;
-  owner_count_ = checked.key_count;
+  Account& account = accounts_[checked.number];
+  if (account.key_group != checked.key_group) {
+    std::erase_if(members_, [&](const auto& member) { return member.second == checked.number; });
+  }
+  account = {BlockHashFromHex(checked.digest).value(), checked.name, nullptr};
+  account.key_group = checked.key_group;
+  account.role = checked.role;
+  account.pin_share = {0, checked.pin_owner, checked.owner_count, checked.share_count};
+  if (!checked.key_group.empty()) members_[checked.key_group] = checked.number;
 }
 
 std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) const {
@@ -109,19 +153,26 @@ std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) cons
   return salt;
 }
 
-// The salt of a key is empty, or begins with a hexadecimal digit or a slash. So none is that of a group.
-// And a group's name has no slash, so a router's group is never one of this server's own.
 KeyGroup ApiKeys::KeyGroupOf(uint32_t number, const HttpRequest& request) const {
-  const Account key = account(number);
   const RouterClient client = RouterClientOf(request);
-  if (client.id.empty()) {
-    return key.key_group.empty() ? KeyGroup()
-                                 : KeyGroup{"group " + key.key_group, key.key_group_number};
-  }
+  if (client.id.empty()) return KeyGroup::Named(account(number).key_group);
   // The group of the router's own key does not count, or each of its clients could clear that.
   if (client.key_group.empty()) return {};
-  // The pins of all a router's clients count towards the router's key.
-  return {"group " + SaltOf(number, client.key_group), number, client.id};
+  // A group's name has no slash, so a router's group is never one of this server's own.
+  return {KeyGroup::Named(SaltOf(number, client.key_group)).salt, client.id};
+}
+
+bool ApiKeys::IsAdmin(uint32_t number, const HttpRequest& request) const {
+  return account(number).role == KeyRole::kAdmin && RouterClientOf(request).id.empty();
+}
+
+PromptAccess ApiKeys::PromptAccessOf(uint32_t number, const HttpRequest& request) const {
+  const Account key = account(number);
+  const RouterClient client = RouterClientOf(request);
+  if (client.id.empty()) return {/*is_unlimited=*/empty_, key.key_group};
+  // Any other key could name any group.
+  const bool is_believed = empty_ || key.role == KeyRole::kRouter;
+  return {.key_group = is_believed ? client.key_group : ""};
 }
 
 std::vector<std::string> ApiKeys::ListedNames() const {
@@ -132,9 +183,20 @@ std::vector<std::string> ApiKeys::ListedNames() const {
   return names;
 }
 
-size_t ApiKeys::owner_count() const {
+std::vector<uint32_t> ApiKeys::FindNamed(const std::string& name) const {
   MutexLock lock(mutex_);
-  return owner_count_;
+  std::vector<uint32_t> numbers;
+  for (const uint32_t number : listed_) {
+    if (accounts_[number].has_given_name && accounts_[number].name == name)
+      numbers.push_back(number);
+  }
+  return numbers;
+}
+
+std::optional<uint32_t> ApiKeys::FindMember(const std::string& key_group) const {
+  MutexLock lock(mutex_);
+  const auto found = members_.find(key_group);
+  return found != members_.end() ? std::optional(found->second) : std::nullopt;
 }
 
 ApiKeys::Account ApiKeys::account(uint32_t number) const {
@@ -149,8 +211,8 @@ std::optional<uint32_t> ApiKeys::Find(const HttpRequest& request) const {
   const BlockHash digest = DigestOfText(shown);
   std::optional<uint32_t> found;
   MutexLock lock(mutex_);
-  for (const uint32_t number : listed_) {
-    if (EqualInConstantTime(digest, accounts_[number].digest)) found = number;
+  for (const auto& [known, number] : logins_) {
+    if (EqualInConstantTime(digest, known)) found = number;
   }
   return found;
 }

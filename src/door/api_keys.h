@@ -2,6 +2,7 @@
 //
 // Each key has a number, which is at first its position in the list. The list can be replaced while
 // requests run. A key keeps its number as long as the process lives, also if it leaves the list.
+// Keys with one identity are one account, and have one number.
 // A group of keys owns pins as a key does, so it gets a number from the same series.
 // Thread: any.
 #ifndef KVASIR_DOOR_API_KEYS_H_
@@ -12,6 +13,7 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -20,6 +22,7 @@
 #include "door/key_meter.h"
 #include "http/parser.h"
 #include "kv/block_hash.h"
+#include "kv/pin_terms.h"
 #include "wire/identity.h"
 
 namespace kvasir {
@@ -28,16 +31,32 @@ struct KeyEntry {
   std::string key;
   std::string name = {};  // For logs and metrics. Empty: "key-" and its number.
   KeyLimits limits = {};
-  bool is_router = false;
+  KeyRole role = KeyRole::kClient;
   std::optional<int32_t> min_priority = {};
   std::string key_group = {};  // Its members share the KV of system prompts and tools. Empty: none.
+  std::string id = {};         // Takes the key's place in all names that are derived from it.
+  bool is_disabled = false;
+
+  const std::string& identity() const { return id.empty() ? key : id; }
+};
+
+// Which named prompts a request may see and use.
+struct PromptAccess {
+  bool is_unlimited = false;
+  std::string key_group = {};
+
+  // `prompts_group` is empty if the prompt is for every key.
+  bool Allows(const std::string& prompts_group) const {
+    return is_unlimited || prompts_group.empty() || prompts_group == key_group;
+  }
 };
 
 // The group of a request's sender. The default value means that it has none.
 struct KeyGroup {
+  static KeyGroup Named(const std::string& name);
+
   // Names the group's root. Stored KV is named after it, so it must stay the same in all releases.
   std::string salt;
-  uint32_t pin_owner = 0;
   // The `cache_salt` with which a request arrives if its sender has set none: a router's mark, or empty.
   std::string unset_cache_salt = {};
 
@@ -50,13 +69,17 @@ struct KeyGroup {
 class ApiKeys {
  public:
   struct Account {
-    BlockHash digest;
+    BlockHash digest;  // Of its identity.
     std::string name;
     std::shared_ptr<KeyMeter> meter;
     bool may_route = true;  // False if the list marks routers, and this key is none.
     std::optional<int32_t> min_priority = {};
     std::string key_group = {};
-    uint32_t key_group_number = 0;
+    KeyRole role = KeyRole::kClient;
+    KvPinTerms pin_share = {};  // Without a time. A member has that of its group.
+    bool has_given_name = false;
+    std::string identity = {};   // A child does not know it.
+    std::string page_mark = {};  // For kChatsField; empty unless a key of the account has an id.
   };
 
   explicit ApiKeys(const std::vector<KeyEntry>& entries);
@@ -65,14 +88,18 @@ class ApiKeys {
   void Replace(const std::vector<KeyEntry>& entries) KV_EXCLUDES(mutex_);
   // For a parent: the headers that tell a child whose request this is. `number` is from Find.
   HttpHeaders IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const;
+  CheckedKey AsChecked(uint32_t number) const;
   // For a child, which has no list: opens the account of a key that its parent has checked.
-  void Adopt(const CheckedKey& checked, std::string_view key) KV_EXCLUDES(mutex_);
+  void Adopt(const CheckedKey& checked) KV_EXCLUDES(mutex_);
 
   bool empty() const { return empty_; }  // Then no key is asked for.
   std::vector<std::string> ListedNames() const KV_EXCLUDES(mutex_);
-  // The listed keys and their groups. Each has an equal share of the room for pins.
-  size_t owner_count() const KV_EXCLUDES(mutex_);
-  // The number of the key in the header Authorization or X-Api-Key; nullopt: it is not in the list.
+  // The listed accounts to which name= gives this name, also disabled ones.
+  std::vector<uint32_t> FindNamed(const std::string& name) const KV_EXCLUDES(mutex_);
+  // An account of this group that can be used; nullopt if it has none.
+  std::optional<uint32_t> FindMember(const std::string& key_group) const KV_EXCLUDES(mutex_);
+  KvPinTerms PinShareOf(uint32_t number) const { return account(number).pin_share; }
+  // The number of the key in the header Authorization or X-Api-Key; nullopt: it is unknown or disabled.
   // The running time does not reveal where a wrong key differs from a right one.
   std::optional<uint32_t> Find(const HttpRequest& request) const KV_EXCLUDES(mutex_);
   bool Admits(const HttpRequest& request) const { return empty_ || Find(request).has_value(); }
@@ -82,16 +109,22 @@ class ApiKeys {
   std::string SaltOf(uint32_t number, const std::string& cache_salt) const KV_EXCLUDES(mutex_);
   // The group of a request with this key. That of a router's client is the one that the router names.
   KeyGroup KeyGroupOf(uint32_t number, const HttpRequest& request) const KV_EXCLUDES(mutex_);
+  // A request that names a router's client never has the rights of the router's key.
+  bool IsAdmin(uint32_t number, const HttpRequest& request) const;
+  PromptAccess PromptAccessOf(uint32_t number, const HttpRequest& request) const;
 
  private:
+  void DividePinRoom() KV_REQUIRES(mutex_);
   uint32_t NumberOfKeyGroup(const std::string& key_group) KV_REQUIRES(mutex_);
 
   const bool empty_;
   mutable Mutex mutex_;
   std::vector<Account> accounts_ KV_GUARDED_BY(mutex_);  // [number]
-  std::vector<uint32_t> listed_ KV_GUARDED_BY(mutex_);
+  std::set<uint32_t> listed_ KV_GUARDED_BY(mutex_);
+  std::map<BlockHash, uint32_t> logins_
+      KV_GUARDED_BY(mutex_);  // By the digest of a key that works.
+  std::map<std::string, uint32_t> members_ KV_GUARDED_BY(mutex_);  // One for each group.
   std::map<std::string, uint32_t> key_group_numbers_ KV_GUARDED_BY(mutex_);
-  size_t owner_count_ KV_GUARDED_BY(mutex_) = 0;
 };
 
 // The priority of a request that asks for `wanted`, within the limits of its key and of its routers.

@@ -3,6 +3,7 @@
 #include <gtest/gtest.h>
 
 #include <string>
+#include <vector>
 
 #include "wire/fields.h"
 #include "wire/identity.h"
@@ -41,14 +42,42 @@ TEST(ApiKeys, AGroupThatAnOlderRouterHasPassedOnDoesNotCount) {
 
 TEST(ApiKeys, AGroupKeepsItsPinsWhenTheListChanges) {
   ApiKeys keys({{.key = "ann", .key_group = "team"}, {.key = "ben", .key_group = "team"}});
-  const uint32_t owner = keys.KeyGroupOf(0, HttpRequest()).pin_owner;
+  const uint32_t owner = keys.PinShareOf(0).owner;
   EXPECT_GT(owner, 1U);
-  EXPECT_EQ(keys.owner_count(), 3U);
+  EXPECT_EQ(keys.PinShareOf(0).owner_count, 3U);
+  EXPECT_EQ(keys.PinShareOf(0).share_count, 3U);
   keys.Replace(
       {{.key = "new"}, {.key = "ben", .key_group = "team"}, {.key = "ann", .key_group = "other"}});
-  EXPECT_EQ(keys.KeyGroupOf(1, HttpRequest()).pin_owner, owner);
-  EXPECT_NE(keys.KeyGroupOf(0, HttpRequest()).pin_owner, owner);
-  EXPECT_EQ(keys.owner_count(), 5U);
+  EXPECT_EQ(keys.PinShareOf(1).owner, owner);
+  EXPECT_NE(keys.PinShareOf(0).owner, owner);
+  EXPECT_EQ(keys.PinShareOf(1).owner_count, 5U);
+  EXPECT_EQ(keys.PinShareOf(1).share_count, 2U);
+}
+
+HttpRequest SentWith(const std::string& key) {
+  HttpRequest request;
+  request.headers.Add("Authorization", "Bearer " + key);
+  return request;
+}
+
+TEST(ApiKeys, AnIdTakesTheSecretsPlaceButDoesNotLogIn) {
+  ApiKeys keys({{.key = "old"}});
+  const std::string salt = keys.SaltOf(0, "s");
+  keys.Replace({{.key = "other"}, {.key = "new", .id = "old"}});
+  EXPECT_EQ(keys.Find(SentWith("new")), 0U);
+  EXPECT_EQ(keys.Find(SentWith("old")), std::nullopt);
+  EXPECT_EQ(ApiKeys({KeyEntry{.key = "new", .id = "old"}}).SaltOf(0, "s"), salt);
+}
+
+TEST(ApiKeys, OnlyARoutersKeyOrAnOpenServerIsBelievedAboutAGroup) {
+  const ApiKeys keys(
+      {{.key = "plain", .key_group = "own"}, {.key = "router", .role = KeyRole::kRouter}});
+  EXPECT_FALSE(keys.PromptAccessOf(0, RoutedForKeyGroup("team")).Allows("team"));
+  EXPECT_FALSE(keys.PromptAccessOf(0, RoutedForKeyGroup("team")).Allows("own"));
+  EXPECT_TRUE(keys.PromptAccessOf(1, RoutedForKeyGroup("team")).Allows("team"));
+  const ApiKeys open{std::vector<KeyEntry>()};
+  EXPECT_TRUE(open.PromptAccessOf(0, RoutedForKeyGroup("team")).Allows("team"));
+  EXPECT_FALSE(open.PromptAccessOf(0, RoutedForKeyGroup("")).Allows("team"));
 }
 
 }  // namespace

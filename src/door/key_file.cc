@@ -69,7 +69,9 @@ bool IsShortWithoutDigit(std::string_view line) {
 std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) {
   if (name == "name=") return !entry.name.empty();
   if (name == "cache=") return !entry.key_group.empty();
-  if (name == "role=") return entry.is_router;
+  if (name == "role=") return entry.role != KeyRole::kClient;
+  if (name == "id=") return !entry.id.empty();
+  if (name == "disabled") return entry.is_disabled;
   if (name == "min-priority=") return entry.min_priority.has_value();
   if (name == "max-requests=") return entry.limits.max_requests != 0;
   if (name == "tokens-per-minute=") return entry.limits.tokens_per_minute != 0;
@@ -89,8 +91,8 @@ const char* KeyLineProblem(std::string_view line, bool may_be_title) {
   const size_t blank = std::min(line.find_first_of(" \t"), line.find("\xC2\xA0"));
   if (line.find('=', blank) != line.npos) {
     return "has a setting that is unknown, or has a blank in or after it; only name=, cache=, "
-           "role=, min-priority=, max-requests=, tokens-per-minute= and "
-           "computed-tokens-per-minute= may follow a key, and # goes before a note";
+           "role=, id=, min-priority=, max-requests=, tokens-per-minute=, "
+           "computed-tokens-per-minute= and disabled may follow a key, and # goes before a note";
   }
   if (blank != line.npos) {
     return "has several words; write one key in each line, with settings such as name=bob after "
@@ -153,12 +155,31 @@ bool IsLikeSwitch(std::string_view value) {
   return std::ranges::count(words, LowerCase(value)) > 0;
 }
 
+// An id is as secret as a key, and so it follows the same rules.
+Status SetKeyId(std::string_view value, KeyEntry* entry) {
+  const bool quoted = IsInQuotes(value);
+  entry->id = quoted ? value.substr(1, value.size() - 2) : value;
+  if (!quoted && value.find_first_of("\"'") == 0)
+    return InvalidArgument("id= has no closing quote");
+  const char* const problem = quoted || value.empty()
+                                  ? KeyProblem(entry->id)
+                                  : KeyLineProblem(value, /*may_be_title=*/false);
+  if (problem == nullptr) return OkStatus();
+  return InvalidArgument("id= follows the rules for keys, and its value {}{}", problem,
+                         quoted ? "" : " (if it was a key, put it in quotes)");
+}
+
 // REQUIRES: HasKeySetting knows `name`.
 Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* entry) {
+  if (name == "id=") return SetKeyId(value, entry);
+  if (name == "disabled") {
+    entry->is_disabled = true;
+    return OkStatus();
+  }
   if (name == "role=") {
-    entry->is_router = true;
-    if (value == "router") return OkStatus();
-    return InvalidArgument("role= must be router; for a client, leave it out");
+    entry->role = value == "admin" ? KeyRole::kAdmin : KeyRole::kRouter;
+    if (value == "router" || value == "admin") return OkStatus();
+    return InvalidArgument("role= must be router or admin; for a client, leave it out");
   }
   if (name == "name=") {
     entry->name = value;
@@ -188,16 +209,23 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
   return InvalidArgument("{} needs a whole number above 0; for no limit, leave it out", name);
 }
 
+// Where the line's last word begins. The blanks in a quoted id do not count.
+size_t LastWordOf(std::string_view line) {
+  const size_t id = line.rfind(fmt::format("id={}", line.back()));
+  const bool ends_with_id = id != line.npos && IsInQuotes(line.substr(id + 3));
+  return line.find_last_of(" \t", ends_with_id ? id : line.npos) + 1;
+}
+
 // Moves the settings at the end of a line, such as "name=bob", into `entry`.
 Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
   for (bool took = false; !IsInQuotes(*line); took = true) {
-    const size_t start = line->find_last_of(" \t") + 1;
+    const size_t start = LastWordOf(*line);
     const std::string_view word = line->substr(start);
     const size_t wide = word.find("＝");
     if (wide != word.npos &&
         HasKeySetting(fmt::format("{}=", word.substr(0, wide)), *entry).has_value())
       return InvalidArgument("a setting has the full-width sign ＝; write =");
-    const std::string_view name = word.substr(0, word.find('=') + 1);
+    const std::string_view name = word == "disabled" ? word : word.substr(0, word.find('=') + 1);
     const std::optional<bool> is_repeated = HasKeySetting(name, *entry);
     // KeyLineProblem judges a line with a single word.
     if (!is_repeated.has_value() || (start == 0 && !took)) break;
@@ -209,6 +237,47 @@ Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
   return OkStatus();
 }
 
+// Finds lines that contradict each other. Otherwise the last one would decide in silence.
+class EarlierKeys {
+ public:
+  // A line may give settings to a key of the command line.
+  explicit EarlierKeys(const std::vector<KeyEntry>& of_command_line) {
+    for (const KeyEntry& entry : of_command_line) by_identity_.emplace(entry.key, entry);
+  }
+
+  Status Add(const KeyEntry& entry) {
+    const KeyEntry& same_key = by_key_.emplace(entry.key, entry).first->second;
+    if (same_key.key_group != entry.key_group || same_key.identity() != entry.identity() ||
+        same_key.is_disabled != entry.is_disabled) {
+      return InvalidArgument(
+          "an earlier line has this key, but not the same cache=, id= or disabled; keep one of the "
+          "two");
+    }
+    KeyEntry& same_id = by_identity_.emplace(entry.identity(), entry).first->second;
+    const bool is_alike = same_id.name == entry.name && same_id.key_group == entry.key_group &&
+                          same_id.role == entry.role;
+    if (same_id.key != entry.key && !is_alike) {
+      return InvalidArgument(
+          "this key and an earlier one are one account through id=, so give both the same name=, "
+          "cache= and role=");
+    }
+    if (same_id.key == entry.key) same_id = entry;
+    if (!HasOtherId(entry.id) && !(HasOtherId(entry.key) && by_identity_.contains(entry.key)))
+      return OkStatus();
+    return InvalidArgument(
+        "an id= names a key that has an id= itself; give both keys the oldest id");
+  }
+
+ private:
+  bool HasOtherId(const std::string& key) const {
+    const auto found = by_key_.find(key);
+    return found != by_key_.end() && found->second.identity() != key;
+  }
+
+  std::map<std::string, KeyEntry> by_key_;
+  std::map<std::string, KeyEntry> by_identity_;
+};
+
 // Messages name the line but never show it, because logs are less secret than keys.
 Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
@@ -218,7 +287,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
   std::ranges::transform(plain_lines, lines.begin(), WithoutComment);
   const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
   const size_t keys_before = keys->size();
-  std::map<std::string_view, std::string> key_group_by_key;
+  EarlierKeys earlier(*keys);
   for (size_t i = 0; i < lines.size(); ++i) {
     if (lines[i].empty()) continue;
     const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
@@ -231,7 +300,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
           ": the line has characters beyond Latin-1, so it is taken for a heading; put # before "
           "it, or if it is a key, put it in \"quotes\"";
       // Without the routers' keys, every key may act as a router.
-      if (entry.is_router) return InvalidArgument("{}", problem);
+      if (entry.role == KeyRole::kRouter) return InvalidArgument("{}", problem);
       LogLine("warning: " + problem);
       continue;
     }
@@ -248,11 +317,7 @@ Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
       LogLine(where + ": the whole line is one key, with its comma or semicolon");
     }
     entry.key = key;
-    // Otherwise the last line would decide in silence with whom the key shares its prompts.
-    if (key_group_by_key.emplace(key, entry.key_group).first->second != entry.key_group) {
-      return InvalidArgument(
-          "{}: an earlier line has this key, but not the same cache=; keep one of the two", where);
-    }
+    KV_RETURN_IF_ERROR(WithPrefix(earlier.Add(entry), where));
     keys->push_back(std::move(entry));
   }
   if (keys->size() == keys_before) return InvalidArgument("{}: contains no key", InputName(path));

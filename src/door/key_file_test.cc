@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <fstream>
 #include <string>
@@ -44,12 +45,34 @@ TEST(KeyFile, SettingsBelongToTheKeyOfTheirLine) {
   EXPECT_EQ(keys->front().name, "bob");
   EXPECT_EQ(keys->front().key_group, "r.and-d");
   EXPECT_EQ(keys->back().key_group, "");
-  EXPECT_TRUE(keys->front().is_router);
+  EXPECT_EQ(keys->front().role, KeyRole::kRouter);
   EXPECT_EQ(keys->front().limits.max_requests, 2U);
   EXPECT_EQ(keys->front().limits.tokens_per_minute, 30U);
   EXPECT_EQ(keys->front().limits.computed_tokens_per_minute, 400U);
-  EXPECT_FALSE(keys->back().is_router);
+  EXPECT_EQ(keys->back().role, KeyRole::kClient);
   EXPECT_EQ(keys->back().limits.max_requests, 0U);
+}
+
+TEST(KeyFile, AnIdMayBeAnyEarlierKey) {
+  const auto keys = KeysOfFile(
+      "sk-1 id=sk-0 role=admin\n\"new key\" id=\"old key\" disabled\n\"sk-new\" disabled "
+      "id='sk-master'\n");
+  ASSERT_EQ(keys.status(), OkStatus());
+  ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1"), IsKey("new key"), IsKey("sk-new")));
+  EXPECT_THAT(*keys, ElementsAre(Field(&KeyEntry::id, "sk-0"), Field(&KeyEntry::id, "old key"),
+                                 Field(&KeyEntry::id, "sk-master")));
+  EXPECT_EQ(keys->front().role, KeyRole::kAdmin);
+  EXPECT_EQ(std::ranges::count(*keys, true, &KeyEntry::is_disabled), 2);
+}
+
+TEST(KeyFile, TheLinesOfOneAccountMustAgree) {
+  EXPECT_EQ(KeysOfFile("sk-1 name=a disabled\nsk-2 id=sk-1 name=a\n").status(), OkStatus());
+  for (const char* text : {"sk-1 name=a\nsk-2 id=sk-1 name=b", "sk-2 id=sk-1 role=admin\nsk-1",
+                           "sk-2 id=sk-1 cache=a\nsk-3 id=sk-1", "sk-1\nsk-1 disabled",
+                           "sk-2 id=sk-1\nsk-3 id=sk-2", "sk-3 id=sk-2\nsk-2 id=sk-1"}) {
+    EXPECT_THAT(std::string(MessageOf(KeysOfFile(text).status())), HasSubstr(":2: ")) << text;
+  }
+  EXPECT_FALSE(KeysOfFile("sk-2 id=sk-1 role=admin", {"sk-1"}).ok());
 }
 
 TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
@@ -63,6 +86,9 @@ TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
                                       {"sk-hidden max-requests=0", "above 0"},
                                       {"sk-hidden max-requests=99999999999999999999", "above 0"},
                                       {"sk-hidden name=a name=b", "twice"},
+                                      {"sk-1 id=hidden", "put it in quotes"},
+                                      {"sk-1 id=${hidden}", "placeholder"},
+                                      {"sk-hidden id=", "is empty"},
                                       {"sk-hidden cache=a cache=b", "twice"},
                                       {"sk-hidden cache=", "name of a group"},
                                       {"sk-hidden cache=a/b", "name of a group"},

@@ -40,6 +40,13 @@ bool IsOfAnthropicClient(const HttpRequest& request) {
   return request.headers.Find("Anthropic-Version") != nullptr;
 }
 
+void TellRouterFeatures(const HttpRequest& request, bool has_prompts, HttpHeaders* reply) {
+  if (request.headers.Find(kRouterField) == nullptr) return;
+  reply->Add(kKeyGroupField, "1");
+  reply->Add(kAdminsField, "1");
+  if (has_prompts) reply->Add(kPromptsField, "1");
+}
+
 const Json* FindModelEntry(const Json& entries, std::string_view name) {
   for (const std::string& spelling : {std::string(name), OtherSpelling(name)}) {
     for (const Json& entry : entries) {

@@ -152,6 +152,8 @@ struct ChatPromptInput {
   // have the model's system text and examples.
   std::shared_ptr<const ChatTemplate> own_template;
   bool has_preset = false;
+  // The text of a named prompt, once it is the first message. Truncation never cuts it.
+  std::shared_ptr<const std::string> named_text;
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };
 

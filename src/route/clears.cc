@@ -11,8 +11,8 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "base/unix_time.h"
-#include "door/adapter_clears.h"
 #include "door/api_keys.h"
+#include "door/clear_checks.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
 #include "route/error_reply.h"
@@ -33,19 +33,32 @@ struct Clears::Result {
   enum class Kind : uint8_t {
     kCleared,
     kOtherModel,
-    kWrongKey,     // The engine refuses the client's key.
+    kRefused,      // The engine refuses the client's key, or an admin's `key`.
     kUnsupported,  // The engine cannot clear.
     kFailed,       // Another attempt may succeed.
   };
   Kind kind;
-  std::string text;  // The engine's reply if it has cleared, else the reason.
+  std::string text;                      // The engine's reply if it has cleared, else the reason.
+  std::optional<ApiError> refusal = {};  // For the client, unless another engine has cleared.
+
+  static Result Of(const StatusOr<HttpResponse>& response, bool deletes, bool names_key) {
+    if (!response.ok()) return {Kind::kFailed, std::string(MessageOf(response.status()))};
+    const int status = response->status;
+    if (status == 200 || (deletes && status == 404)) return {Kind::kCleared, response->body};
+    if (status == 429 || status == kMisdirectedRequest || (status >= 500 && status != 501))
+      return {Kind::kFailed, fmt::format("it answers with status {}", status)};
+    if (!names_key)
+      return {Kind::kUnsupported, fmt::format("it cannot clear its cache (status {})", status)};
+    const ApiError error = ReadError(status, response->body);
+    return {Kind::kRefused, error.message, error};
+  }
 };
 
 // The reply to a client, as far as the engines have answered.
 struct Clears::Summary {
   size_t awaited = 0;
   bool any_cleared = false;
-  bool any_wrong_key = false;
+  std::optional<ApiError> refusal;
   uint64_t blocks = 0;
   Json not_reached = Json::array();
 
@@ -70,11 +83,12 @@ std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearReque
   return error;
 }
 
-void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& key_group) {
-  Order order;
+void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const KvClearRequest& clear,
+                    const ApiKeys::Account& owner) {
+  Order order = {clear, owner.identity, std::string(ShownKey(exchange->request()))};
+  if (order.owner.empty() && order.key.empty()) order.owner = order.client_key;
   order.given_at = UnixTimeUs();
-  order.client_key = ShownKey(exchange->request());
-  order.key_group = key_group;
+  order.key_group = owner.key_group;
   const RouterClient outer = RouterClientOf(exchange->request());
   order.outer_client = outer.id;
   order.outer_key_group = outer.key_group;
@@ -82,31 +96,31 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const std::st
     order.given_at = static_cast<TimeUs>(std::min(*at, static_cast<uint64_t>(order.given_at)));
     order.is_repeated = true;
   }
-  if (const std::optional<ApiError> error = ReadRoutedClear(exchange->request(), &order)) {
-    return ReplyRouteError(*exchange, *error);
-  }
-  lists_.Resolve(order.model, order.client_key, [=, this](const std::optional<ApiError>& error) {
+  const auto client = PromptLists::Client::Of(exchange->request(), order.key_group);
+  prompts_.Resolve(order.model, client, [=, this](const std::optional<ApiError>& error) {
     if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
     resolved.model = fleet_.roster().ListedSpelling(order.model);
-    // A wrong name must not clear another model.
-    const std::vector<EngineRoster::Engine>& engines = fleet_.roster().engines();
-    const auto may_have = [&](const auto& one) {
-      return one.listed && one.MayHave(resolved.model);
-    };
-    if (!order.model.empty() && std::ranges::any_of(engines, &EngineRoster::Engine::listed) &&
-        std::ranges::none_of(engines, may_have)) {
-      return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
-    }
-    const bool may_be_adapter =
+    const bool may_be_part =
         !resolved.model.empty() &&
-        std::ranges::any_of(fleet_.roster().engines(), &EngineRoster::Engine::has_adapters);
-    if (!may_be_adapter) return SendToAll(resolved, exchange);
-    lists_.Collect(order.client_key, [=, this](const Json& entries) {
-      const std::optional<ApiError> refusal = RefuseClearOfAdapter(entries, resolved.model);
-      refusal.has_value() ? ReplyRouteError(*exchange, *refusal) : SendToAll(resolved, exchange);
+        std::ranges::any_of(fleet_.roster().engines(), &EngineRoster::Engine::has_parts);
+    if (!may_be_part) return Check(resolved, exchange);
+    prompts_.Collect(client, [=, this](const Json& entries) {
+      const std::optional<ApiError> refusal = RefuseClearOfPart(entries, resolved.model);
+      refusal.has_value() ? ReplyRouteError(*exchange, *refusal) : Check(resolved, exchange);
     });
   });
+}
+
+// A wrong name must not clear another model.
+void Clears::Check(const Order& order, const std::shared_ptr<HttpExchange>& exchange) {
+  const std::vector<EngineRoster::Engine>& engines = fleet_.roster().engines();
+  const auto may_have = [&](const auto& one) { return one.listed && one.MayHave(order.model); };
+  if (!order.model.empty() && std::ranges::any_of(engines, &EngineRoster::Engine::listed) &&
+      std::ranges::none_of(engines, may_have)) {
+    return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
+  }
+  SendToAll(order, exchange);
 }
 
 void Clears::KeepDeletion(const HttpRequest& request, const std::string& id) {
@@ -114,6 +128,7 @@ void Clears::KeepDeletion(const HttpRequest& request, const std::string& id) {
   if (!IsResponseId(id) || ParseKvListRequest(request.query, &salted).has_value()) return;
   Order order;
   order.client_key = ShownKey(request);
+  order.owner = fleet_.IdentityOf(order.client_key);
   order.outer_client = RouterClientOf(request).id;
   order.cache_salt = salted.cache_salt;
   order.response_id = id;
@@ -137,7 +152,7 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
   for (const uint32_t engine : engines) {
     const std::string server = fleet_.url(engine);
     Send(engine, order, [=, this](const Result& result) {
-      summary->any_wrong_key |= result.kind == Result::Kind::kWrongKey;
+      if (result.refusal.has_value()) summary->refusal = result.refusal;
       if (result.kind == Result::Kind::kCleared) {
         summary->AddReply(server, result.text);
       } else if (result.kind != Result::Kind::kOtherModel) {
@@ -147,13 +162,13 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
             {{"server", server}, {"reason", result.text}, {"will_retry", false}});
       }
       if (--summary->awaited > 0) return;
-      if (summary->any_wrong_key && !summary->any_cleared) {
-        return ReplyRouteError(*exchange, InvalidApiKey());
-      }
+      if (summary->refusal.has_value() && !summary->any_cleared)
+        return ReplyRouteError(*exchange, *summary->refusal);
       Json reply = {{"object", "kv.clear"},
                     {"blocks", summary->blocks},
                     {"not_reached", summary->not_reached}};
       if (order.all_salts) reply["all_salts"] = true;
+      if (!order.key.empty()) reply["key"] = order.key;
       exchange->Reply(200, "application/json", DumpJson(reply));
     });
   }
@@ -167,29 +182,47 @@ void Clears::Send(uint32_t engine, const Order& order, const OnResult& done) {
     }
     if (outcome == ModelLists::Outcome::kRefused) {
       const bool is_clients = fleet_.engine(engine).address.key.empty();
-      return done(
-          {is_clients ? Result::Kind::kWrongKey : Result::Kind::kFailed, "it refuses the key"});
+      if (!is_clients) return done({Result::Kind::kFailed, "it refuses the key"});
+      return done({Result::Kind::kRefused, "it refuses the key", InvalidApiKey()});
     }
     if (!order.model.empty() && !fleet_.state(engine).MayHave(order.model)) {
       return done({Result::Kind::kOtherModel, ""});
     }
+    if (!FindsKeyItself(engine, order)) return Post(engine, order, done);
+    // The router's own key must not lend its rights to a client that no one has checked.
+    if (!fleet_.engine(engine).address.key.empty())
+      return done({Result::Kind::kRefused, "neither it nor the router checks the client's key",
+                   OnlyForAdmins()});
+    if (!fleet_.engine(engine).traits.knows_admins)
+      return done({Result::Kind::kUnsupported,
+                   "it does not know 'key', and would erase the sender's data; upgrade it"});
     Post(engine, order, done);
   });
 }
 
+// Whether an admin's `key` must be passed on. Otherwise the router sends what that key's own clear would be.
+bool Clears::FindsKeyItself(uint32_t engine, const Order& order) const {
+  if (order.key.empty()) return false;
+  const KeyArrangement keys = fleet_.KeysOf(engine);
+  return order.owner.empty() || (keys.engine_key.empty() && !keys.NeedsMark(order.owner));
+}
+
 void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
-  const bool marked = fleet_.KeysOf(engine).NeedsMark(order.client_key);
+  const bool names_key = FindsKeyItself(engine, order);
+  const std::string& owners_key = order.key.empty() ? order.client_key : order.owner;
+  const bool marked = fleet_.KeysOf(engine).NeedsMark(owners_key);
+  const std::string mark = ClientMark(order.owner, order.cache_salt);
   const std::string& tag = fleet_.engine(engine).traits.setup_tag;
   HttpClientRequest request = {"POST", "/v1/kv/clear", {}, ""};
   request.headers.Add("Content-Type", "application/json");
   if (!tag.empty()) request.headers.Add(kSetupField, tag);
   const RouterClient outer = {order.outer_client, "", order.outer_key_group};
   const ToldClient client =
-      ToldClient::For(fleet_, engine, order.client_key, outer, /*name=*/"", order.key_group);
+      ToldClient::For(fleet_, engine, owners_key, outer, /*name=*/"", order.key_group);
   client.AddTo(&request.headers);
   if (order.is_repeated) request.headers.Add(kClearTimeField, std::to_string(order.given_at));
-  Json body = {
-      {"cache_salt", marked ? ClientMark(order.client_key, order.cache_salt) : order.cache_salt}};
+  Json body = {{"cache_salt", marked ? mark : order.cache_salt}};
+  if (names_key) body["key"] = order.key;
   // Another engine may not tell a router's clients apart, and would clear them all.
   const bool spares_others =
       client.field.empty() || !tag.empty() || fleet_.engine(engine).traits.is_kvasir;
@@ -204,26 +237,16 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   if (deletes) {
     request = {"DELETE",
                fmt::format("/v1/responses/{}?{}", order.response_id,
-                           marked ? "cache_salt=" + ClientMark(order.client_key, order.cache_salt)
-                                  : order.query),
+                           marked ? "cache_salt=" + mark : order.query),
                request.headers, ""};
   }
-  const auto on_end = [done, deletes, why_one_salt,
+  const auto on_end = [done, deletes, names_key, why_one_salt,
                        all_salts = order.all_salts](const StatusOr<HttpResponse>& response) {
-    if (!response.ok()) {
-      return done({Result::Kind::kFailed, std::string(MessageOf(response.status()))});
-    }
-    const int status = response->status;
-    if (status == 200 && all_salts && response->body.find("\"all_salts\"") == std::string::npos) {
-      return done({Result::Kind::kUnsupported, why_one_salt});
-    }
-    if (status == 200 || (deletes && status == 404))
-      return done({Result::Kind::kCleared, response->body});
-    if (status == 429 || status == kMisdirectedRequest || (status >= 500 && status != 501)) {
-      return done({Result::Kind::kFailed, fmt::format("it answers with status {}", status)});
-    }
-    done(
-        {Result::Kind::kUnsupported, fmt::format("it cannot clear its cache (status {})", status)});
+    Result result = Result::Of(response, deletes, names_key);
+    if (result.kind == Result::Kind::kCleared && all_salts &&
+        result.text.find("\"all_salts\"") == std::string::npos)
+      result = {Result::Kind::kUnsupported, why_one_salt};
+    done(result);
   };
   fleet_.Ask(engine, request, fleet_.KeyFor(engine, order.client_key), kClearTimeout, on_end);
 }
@@ -258,7 +281,7 @@ void Clears::SendMissed(uint32_t engine) {
     if (result.kind == Result::Kind::kFailed) return;
     if (missed.orders.find(order)->given_at == order.given_at) missed.orders.erase(order);
     missed.deletion_count -= order.response_id.empty() ? 0U : 1U;
-    if (result.kind == Result::Kind::kWrongKey || result.kind == Result::Kind::kUnsupported) {
+    if (result.kind == Result::Kind::kRefused || result.kind == Result::Kind::kUnsupported) {
       fleet_.options().log(fmt::format(
           "warning: a clear that {} has missed is given up, because {}; the data may remain "
           "there, so repeat the request once the server accepts it",
@@ -282,8 +305,14 @@ bool Clears::HasMissed(uint32_t engine, const std::string& client_key) const {
     return false;
   if (!fleet_.KeysOf(engine).TellsClientsApart()) return true;
   const std::set<Order>& orders = missed_.at(engine).orders;
-  const auto first = orders.lower_bound({{}, client_key});
-  return first != orders.end() && first->response_id.empty() && first->client_key == client_key;
+  // An order without an owner may be about any client.
+  for (const std::string& owner : {fleet_.IdentityOf(client_key), std::string()}) {
+    for (auto order = orders.lower_bound({{}, owner});
+         order != orders.end() && order->owner == owner; ++order) {
+      if (order->response_id.empty() && (!owner.empty() || !order->key.empty())) return true;
+    }
+  }
+  return false;
 }
 
 size_t Clears::missed_count(uint32_t engine) const {

@@ -21,6 +21,7 @@
 #include "protocol/cache/kv_schema.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
+#include "route/prompt_lists.h"
 
 namespace kvasir {
 
@@ -29,11 +30,13 @@ std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearReque
 
 class Clears {
  public:
-  Clears(Fleet& fleet, ModelLists& lists) : fleet_(fleet), lists_(lists) {}
+  Clears(Fleet& fleet, ModelLists& lists, PromptLists& prompts)
+      : fleet_(fleet), lists_(lists), prompts_(prompts) {}
 
   // Replies when each engine has answered or failed. The reply names those that have failed.
-  // `group` is that of the client's key, or empty.
-  void Handle(const std::shared_ptr<HttpExchange>& exchange, const std::string& key_group);
+  // `owner` is the account whose data goes; it is empty if the router checks no keys.
+  void Handle(const std::shared_ptr<HttpExchange>& exchange, const KvClearRequest& clear,
+              const ApiKeys::Account& owner);
   // Any engine may have the response, so each gets the deletion after its next health check.
   void KeepDeletion(const HttpRequest& request, const std::string& id);
   // For a router that stops.
@@ -49,7 +52,9 @@ class Clears {
  private:
   // Engines that list other models than its own are left alone. With an empty model, none is.
   struct Order : KvClearRequest {
-    std::string client_key;
+    // The identity of the key whose data goes. Empty if only the engines can find an admin's `key`.
+    std::string owner;
+    std::string client_key = {};  // The sender's.
     mutable TimeUs given_at = 0;  // The Unix time at which the client last asked.
     bool is_repeated = false;
     std::string response_id = {};   // If set, it deletes only this response, and
@@ -60,10 +65,10 @@ class Clears {
     std::string outer_key_group = {};
 
     friend bool operator<(const Order& a, const Order& b) {
-      return std::tie(a.response_id, a.client_key, a.cache_salt, a.model, a.all_salts,
-                      a.outer_client, a.key_group, a.outer_key_group) <
-             std::tie(b.response_id, b.client_key, b.cache_salt, b.model, b.all_salts,
-                      b.outer_client, b.key_group, b.outer_key_group);
+      return std::tie(a.response_id, a.owner, a.key, a.client_key, a.cache_salt, a.model,
+                      a.all_salts, a.outer_client, a.key_group, a.outer_key_group) <
+             std::tie(b.response_id, b.owner, b.key, b.client_key, b.cache_salt, b.model,
+                      b.all_salts, b.outer_client, b.key_group, b.outer_key_group);
     }
   };
   struct Missed {
@@ -75,13 +80,16 @@ class Clears {
   struct Summary;
   using OnResult = std::function<void(const Result& result)>;
 
+  void Check(const Order& order, const std::shared_ptr<HttpExchange>& exchange);
   void SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& exchange);
   void Send(uint32_t engine, const Order& order, const OnResult& done);
+  bool FindsKeyItself(uint32_t engine, const Order& order) const;
   void Post(uint32_t engine, const Order& order, const OnResult& done);
   void Keep(uint32_t engine, const Order& order);
 
   Fleet& fleet_;
   ModelLists& lists_;
+  PromptLists& prompts_;
   std::map<uint32_t, Missed> missed_;  // By engine.
 };
 

@@ -15,9 +15,11 @@ bool IsComment(std::string_view piece) {
          piece.find("\nevent:") == std::string_view::npos;
 }
 
-HttpHeaders HeadersOf(const HttpResponse& head) {
+HttpHeaders HeadersOf(const HttpResponse& head, const RoutedRequest& routed) {
   HttpHeaders headers;
   for (const auto& [name, value] : head.headers) {
+    // A router that checks the keys gives this mark itself.
+    if (!routed.key_name.empty() && EqualsIgnoreCase(name, kChatsField)) continue;
     if (!IsOfConnection(name) && !IsDecidedByServer(name)) headers.Add(name, value);
   }
   return headers;
@@ -34,7 +36,7 @@ void ClientReply::Open(const HttpResponse& head) {
   if (is_open()) return;
   has_begun_ = is_framed_ = routed_.is_from_router && head.headers.Find(kAnswersField) != nullptr;
   is_whole_ = ContentTypeOf(head) == kWholeFramesType;
-  exchange_.StartStream(head.status, ContentTypeOf(head), HeadersOf(head));
+  exchange_.StartStream(head.status, ContentTypeOf(head), HeadersOf(head, routed_));
 }
 
 void ClientReply::Write(std::string_view data, int status, std::string_view bookmarks) {
@@ -67,7 +69,7 @@ void ClientReply::WriteEmptyEvent(std::string_view model, const ReplyOrigin& ori
 
 void ClientReply::KeepAlive(const HttpResponse& head) {
   if (is_framed_) return exchange_.Write(FormatFrame(kMoreFrames, "", "", routed_.tokens));
-  exchange_.KeepAlive(HeadersOf(head));
+  exchange_.KeepAlive(HeadersOf(head, routed_));
 }
 
 void ClientReply::Finish(HttpResponse response) {
@@ -80,7 +82,7 @@ void ClientReply::Finish(HttpResponse response) {
   }
   (void)exchange_.Hold(0);  // The reply is charged instead.
   exchange_.Reply(response.status, ContentTypeOf(response), std::move(response.body),
-                  HeadersOf(response));
+                  HeadersOf(response, routed_));
 }
 
 void ClientReply::Fail(const ApiError& error) {

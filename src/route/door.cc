@@ -7,6 +7,7 @@
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "base/standard_streams.h"
+#include "door/clear_checks.h"
 #include "door/metrics.h"
 #include "door/model_list.h"
 #include "door/ollama_routes.h"
@@ -33,7 +34,7 @@ std::string TagOfParent(const RouteDoor::Options& options) {
     names.insert(names.end(), model.names.begin(), model.names.end());
     for (const NamedAdapter& adapter : model.adapters) names.push_back(adapter.name);
   }
-  return SetupTag(names, !options.api_keys.empty());
+  return SetupTag(names, !options.api_keys.empty(), options.host.prompts->NamesForTag());
 }
 
 // A parent knows aliases that its list does not show. `host` may be null.
@@ -75,8 +76,8 @@ RouteDoor::RouteDoor(const Options& options, const Clock& clock)
       setup_tag_(TagOfParent(options)),
       before_relay_(options.before_relay),
       before_list_(options.before_list),
-      clears_(fleet_, lists_),
-      relays_(fleet_, lists_, clears_, options.first_token_limit_us, host_.get()),
+      clears_(fleet_, lists_, prompts_),
+      relays_(fleet_, lists_, prompts_, clears_, options.first_token_limit_us, host_.get()),
       health_(fleet_, lists_, clears_, relays_),
       loads_(fleet_) {}
 
@@ -95,7 +96,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"POST", "/v1/kv/find", nullptr, kOnlyLooks},
       {"POST", "/v1/kv/pin", nullptr, kOnOneEngine | kOnlyLooks},
       {"POST", "/v1/kv/unpin", nullptr, kOnOneEngine | kOnlyLooks},
-      {"POST", "/v1/kv/clear", host_ == nullptr ? &RouteDoor::HandleClear : nullptr, kNoPrompt},
+      {"POST", "/v1/kv/clear", nullptr, kNoPrompt},
       {"GET", "/v1/models", &RouteDoor::HandleModels},
       {"GET", "/models", &RouteDoor::HandleModels},
       {"GET", "/v1/models/{id}", &RouteDoor::HandleModel},
@@ -180,15 +181,19 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
     routed->identity = keys_.IdentityOf(request, key);
     routed->tenant = key.value_or(0);
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
+    routed->prompt_access = keys_.PromptAccessOf(routed->tenant, request);
     if (!is_metered) routed->load_meter = account.meter;
   }
+  if (!account.page_mark.empty()) exchange->reply_headers().Add(kChatsField, account.page_mark);
   routed->key_group = account.key_group;
   if (account.min_priority.has_value())
     routed->identity.Add(kMinPriorityField, std::to_string(*account.min_priority));
   if (!routed->error.has_value())
     routed->error = RefusalOf(route, request, has_key, account.may_route);
   if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);
-  if (std::string_view(route.path) == "/v1/kv/clear") relays_.ClearAbandoned(request);
+  if (std::string_view(route.path) == "/v1/kv/clear" &&
+      !BeginClear(exchange, key.value_or(0), routed.get()))
+    return;
   if (before_list_ &&
       (route.handler == &RouteDoor::HandleModels || route.handler == &RouteDoor::HandleModel ||
        (route.handler == &RouteDoor::HandleOllamaModels && request.path != "/api/ps"))) {
@@ -252,9 +257,47 @@ void RouteDoor::Close() {
   fleet_.upstream().Post([this] { fleet_.upstream().Close(); });
 }
 
-void RouteDoor::HandleClear(const Exchange& exchange) {
-  const std::optional<uint32_t> key = keys_.Find(exchange->request());
-  clears_.Handle(exchange, key.has_value() ? keys_.account(*key).key_group : "");
+bool RouteDoor::BeginClear(const Exchange& exchange, uint32_t sender, RoutedRequest* routed) {
+  const HttpRequest& request = exchange->request();
+  KvClearRequest clear;
+  std::optional<ApiError> error = ReadRoutedClear(request, &clear);
+  // A router without keys leaves an admin's clear to its servers.
+  const bool knows_owner = clear.key.empty() || !keys_.empty() || host_ != nullptr;
+  routed->tenant = sender;
+  if (!error.has_value() && !clear.key.empty() && knows_owner)
+    error = FindClearedKey(keys_, request, clear.key, &routed->tenant);
+  if (error.has_value()) {
+    ReplyRouteError(*exchange, *error);
+    return false;
+  }
+  const ApiKeys::Account owner = keys_.account(routed->tenant);
+  if (knows_owner)
+    relays_.ClearAbandoned(request, clear, keys_.empty() ? ShownKey(request) : owner.identity);
+  if (host_ == nullptr) clears_.Handle(exchange, clear, owner);
+  return host_ != nullptr;
+}
+
+bool RouteDoor::IsAdmin(const HttpRequest& request) const {
+  const std::optional<uint32_t> key = keys_.Find(request);
+  return key.has_value() && keys_.IsAdmin(*key, request);
+}
+
+void RouteDoor::CollectModels(const HttpRequest& request, bool with_other_names,
+                              const PromptLists::OnEntries& done) {
+  const std::optional<uint32_t> key = keys_.Find(request);
+  if (host_ == nullptr) {
+    const auto client =
+        PromptLists::Client::Of(request, key.has_value() ? keys_.account(*key).key_group : "");
+    return WantsPromptsListed(request) ? prompts_.Collect(client, done)
+                                       : lists_.Collect(client.key, done);
+  }
+  Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr, with_other_names);
+  // The key may have been removed while the parent has searched for models.
+  const PromptAccess access = key.has_value() || keys_.empty()
+                                  ? keys_.PromptAccessOf(key.value_or(0), request)
+                                  : PromptAccess();
+  host_->prompts().AppendEntries(request, access, &entries);
+  done(entries);
 }
 
 // If there is no entry to show, an engine or the relay says why: a wrong key, no server, no such model.
@@ -265,21 +308,18 @@ void RouteDoor::HandleModels(const Exchange& exchange) {
     const size_t count = host_ != nullptr ? 1 : fleet_.roster().Candidates(model, {}).size();
     exchange->reply_headers().Add(kServersField, std::to_string(std::max<size_t>(count, 1)));
   }
-  if (exchange->request().headers.Find(kRouterField) != nullptr)
-    exchange->reply_headers().Add(kKeyGroupField, "1");
-  if (const HttpRequest& request = exchange->request(); host_ != nullptr) {
-    const Json entries = host_->Entries(request.headers.Find(kRouterField) != nullptr);
-    // From a profile at the top, `kvasir batch` learns that there is one model.
-    const bool has_one =
-        !entries.empty() && entries[0].contains("kvasir") && host_->Engines().size() == 1;
-    return exchange->Reply(
-        200, "application/json",
-        FormatModelList(request, entries, has_one ? &entries[0]["kvasir"] : nullptr));
-  }
-  lists_.Collect(std::string(ShownKey(exchange->request())), [this, exchange](const Json& entries) {
-    if (entries.empty()) return relays_.Pass(exchange, 0);
-    exchange->Reply(200, "application/json", FormatModelList(exchange->request(), entries));
-  });
+  CollectModels(
+      exchange->request(), /*with_other_names=*/false, [this, exchange](const Json& entries) {
+        if (host_ == nullptr && entries.empty()) return relays_.Pass(exchange, 0);
+        const bool has_prompts = host_ != nullptr ? !host_->prompts().empty() : prompts_.exist();
+        TellRouterFeatures(exchange->request(), has_prompts, &exchange->reply_headers());
+        // From a parent's profile at the top, `kvasir batch` learns that there is one model.
+        const bool has_one = host_ != nullptr && !entries.empty() &&
+                             entries[0].contains("kvasir") && host_->Engines().size() == 1;
+        exchange->Reply(200, "application/json",
+                        FormatModelList(exchange->request(), entries,
+                                        has_one ? &entries[0]["kvasir"] : nullptr));
+      });
 }
 
 void RouteDoor::HandleModel(const Exchange& exchange) {
@@ -291,9 +331,7 @@ void RouteDoor::HandleModel(const Exchange& exchange) {
     ReplyRouteError(*exchange, ModelNotFound(Excerpt(exchange->request().path_parameter),
                                              host_->OfferedNames()));
   };
-  if (host_ != nullptr)
-    return reply(host_->Entries(/*for_router=*/false, /*with_other_names=*/true));
-  lists_.Collect(std::string(ShownKey(exchange->request())), reply);
+  CollectModels(exchange->request(), /*with_other_names=*/true, reply);
 }
 
 // Engines without cards may be Ollama itself, so they answer for themselves.
@@ -312,15 +350,14 @@ void RouteDoor::HandleOllamaModels(const Exchange& exchange) {
     ReplyRouteError(*exchange, refusal.value_or(*answer.error));
   };
   const bool names_model = exchange->request().method == "POST";
-  if (host_ != nullptr) return reply(host_->Entries(/*for_router=*/false, names_model));
-  lists_.Collect(std::string(ShownKey(exchange->request())), reply);
+  CollectModels(exchange->request(), /*with_other_names=*/names_model, reply);
 }
 
 bool RouteDoor::UnloadIfAsked(HttpExchange& exchange, const RoutedRequest& routed) {
   const HttpRequest& request = exchange.request();
   if (OllamaAskOf(request.path, request.body) != OllamaAsk::kUnload) return false;
   const std::string name = OllamaModelOf(request.body);
-  const std::optional<uint32_t> engine = host_->Find(name);
+  const std::optional<uint32_t> engine = host_->Find(host_->ModelOf(name, routed.prompt_access));
   if (!engine.has_value() || host_->WhyRefused(name).has_value()) return false;
   host_->SleepWhenIdle(*engine, routed);
   exchange.Reply(
@@ -340,7 +377,8 @@ void RouteDoor::HandleRequests(const Exchange& exchange) {
   if (host_ != nullptr) return ListRequestsOfChildren(*host_, keys_, exchange);
   lists_.FindVisible(std::string(ShownKey(exchange->request())),
                      [this, exchange](const auto& visible, const auto& silent) {
-                       ListRequestsOfServers(fleet_, visible, silent, exchange);
+                       ListRequestsOfServers(fleet_, visible, silent, IsAdmin(exchange->request()),
+                                             exchange);
                      });
 }
 
@@ -386,14 +424,16 @@ void RouteDoor::HandlePage(const Exchange& exchange) {
 
 void RouteDoor::HandleMetrics(const Exchange& exchange) {
   const std::optional<uint32_t> key = keys_.Find(exchange->request());
-  const std::string only_key =
+  std::optional<std::string> only_key =
       key.has_value() ? NameWithClient(keys_.account(*key).name, exchange->request()) : "";
+  if (IsAdmin(exchange->request())) only_key.reset();
   const auto reply = [exchange](std::string text) {
     exchange->Reply(200, PrometheusText::kContentType, std::move(text));
   };
   const std::string model = QueryValue(exchange->request().query, "model");
   if (host_ == nullptr || model.empty()) return CollectMetrics(only_key, reply);
-  const std::optional<uint32_t> engine = host_->Find(model);
+  const std::optional<uint32_t> engine = host_->Find(
+      host_->ModelOf(model, keys_.PromptAccessOf(key.value_or(0), exchange->request())));
   if (!engine.has_value()) return ReplyRouteError(*exchange, ModelNotFound(Excerpt(model)));
   ReadChildMetrics(*host_, fleet_, engine, reply);
 }

@@ -95,7 +95,13 @@ class RouteDoor {
   void Dispatch(const Route& route, const Exchange& exchange);
   std::optional<ApiError> RefusalOf(const Route& route, const HttpRequest& request, bool has_key,
                                     bool may_route) const;
-  void HandleClear(const Exchange& exchange);
+  // Sets the tenant to the key whose data goes. True if the request goes on to the parent; otherwise
+  // it is refused, or the router has begun to clear.
+  bool BeginClear(const Exchange& exchange, uint32_t sender, RoutedRequest* routed);
+  // The entries of GET /v1/models that the request's client may see.
+  void CollectModels(const HttpRequest& request, bool with_other_names,
+                     const PromptLists::OnEntries& done);
+  bool IsAdmin(const HttpRequest& request) const;
   void HandleModels(const Exchange& exchange);
   void HandleModel(const Exchange& exchange);
   void HandleOllamaModels(const Exchange& exchange);
@@ -120,6 +126,7 @@ class RouteDoor {
   const HttpServer* server_ = nullptr;
   Fleet fleet_;
   ModelLists lists_;
+  PromptLists prompts_{fleet_, lists_};
   const bool page_;
   const bool greets_as_ollama_;
   const std::unique_ptr<ModelHost> host_;  // Null if the engines run by themselves.

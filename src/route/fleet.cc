@@ -21,6 +21,9 @@ constexpr size_t kMaxAskedBytes = 4 << 20;
 bool IsRefusedConnection(const Status& status) { return status.code() == StatusCode::kNotFound; }
 
 ModelState& Fleet::Traits::Of(std::string_view model) {
+  for (const auto& [prompt, its_model] : models_of_prompts) {
+    if (IsSameModelName(prompt, model, /*is_ollamas=*/false)) model = its_model;
+  }
   auto found = std::ranges::find(models, model, &ModelState::name);
   if (found == models.end())
     found = std::ranges::find(models, OtherSpelling(model), &ModelState::name);
@@ -51,7 +54,22 @@ Fleet::Fleet(Options options, const Clock& clock)
     : options_(std::move(options)),
       clock_(clock),
       via_(fmt::format("1.1 kvasir-{:08x}", std::random_device()())),
-      chooser_(options_.chooser) {}
+      chooser_(options_.chooser) {
+  SetKeys(options_.api_keys);
+}
+
+void Fleet::SetKeys(std::vector<KeyEntry> keys) {
+  ids_.clear();
+  for (const KeyEntry& entry : keys) {
+    if (!entry.id.empty()) ids_[entry.key] = entry.id;
+  }
+  options_.api_keys = std::move(keys);
+}
+
+std::string Fleet::IdentityOf(std::string_view client_key) const {
+  const auto found = ids_.find(client_key);
+  return found != ids_.end() ? found->second : std::string(client_key);
+}
 
 void Fleet::SetEngines(const std::vector<EngineAddress>& addresses) {
   std::vector<std::string> urls;

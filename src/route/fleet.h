@@ -53,6 +53,9 @@ class Fleet {
     bool checks_keys = false;
     bool is_kvasir = false;
     bool knows_key_groups = false;  // It lets the keys of a group share KV.
+    bool knows_admins = false;
+    bool has_prompts = false;
+    std::map<std::string, std::string> models_of_prompts;  // Those that clients were shown.
     Salt cache_salt = Salt::kUnknown;
     std::string accepted_key;  // For the router's own questions, if the list names no key.
     std::vector<ModelState> models = std::vector<ModelState>(1);  // Never empty.
@@ -103,7 +106,7 @@ class Fleet {
 
   // Replaces the list of engines. Engines that are no longer in it complete their requests.
   void SetEngines(const std::vector<EngineAddress>& addresses);
-  void SetKeys(std::vector<KeyEntry> keys) { options_.api_keys = std::move(keys); }
+  void SetKeys(std::vector<KeyEntry> keys);
   // Drops the models and traits of an engine, because it may be another program now.
   void Forget(uint32_t number);
 
@@ -117,6 +120,8 @@ class Fleet {
   // The base of an activated adapter, whose KV that uses. Empty for any other model.
   std::string KvOwnerOf(std::string_view model) const;
 
+  // KeyEntry::identity, from which the client's marks are made. Any other text stands for itself.
+  std::string IdentityOf(std::string_view client_key) const;
   KeyArrangement KeysOf(uint32_t number) const;
   // The key that an engine gets on behalf of a client with `client_key`.
   std::string KeyFor(uint32_t number, std::string_view client_key) const;
@@ -157,7 +162,8 @@ class Fleet {
   EngineChooser chooser_;
   EngineRoster roster_;
   std::vector<Engine> engines_;
-  std::map<std::string, std::string> chosen_weights_;  // By model.
+  std::map<std::string, std::string, std::less<>> ids_;  // By key, for those that have one.
+  std::map<std::string, std::string> chosen_weights_;    // By model.
   std::unique_ptr<HttpUpstream> upstream_;
 };
 

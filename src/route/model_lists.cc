@@ -14,20 +14,6 @@
 namespace kvasir {
 namespace {
 
-// The entries of a reply to GET /v1/models. Each has an id.
-std::vector<Json> ModelsIn(const std::string& reply) {
-  std::vector<Json> models;
-  if (!HasSaneShape(reply)) return models;
-  const Json json = ReadJson(reply);
-  if (!json.is_object() || !json.contains("data")) return models;
-  for (const Json& model : json["data"]) {
-    if (model.is_object() && model.contains("id") && model["id"].is_string()) {
-      models.push_back(model);
-    }
-  }
-  return models;
-}
-
 // Engines name themselves as the owner of their models.
 bool AreOwnedBy(const std::vector<Json>& models, const char* program) {
   return !models.empty() && std::all_of(models.begin(), models.end(), [&](const Json& model) {
@@ -41,6 +27,19 @@ std::string SetupTagOf(const HttpResponse& response) {
 }
 
 }  // namespace
+
+std::vector<Json> ModelsIn(const std::string& reply) {
+  std::vector<Json> models;
+  if (!HasSaneShape(reply)) return models;
+  const Json json = ReadJson(reply);
+  if (!json.is_object() || !json.contains("data")) return models;
+  for (const Json& model : json["data"]) {
+    if (model.is_object() && model.contains("id") && model["id"].is_string()) {
+      models.push_back(model);
+    }
+  }
+  return models;
+}
 
 void ModelLists::Ask(uint32_t engine, const std::string& client_key, OnOutcome done) {
   const Question question = {engine, fleet_.KeyFor(engine, client_key)};
@@ -59,7 +58,8 @@ void ModelLists::Refresh(uint32_t engine, OnOutcome done) {
   std::string key = fleet_.engine(engine).traits.accepted_key;
   const std::vector<KeyEntry>& router_keys = fleet_.options().api_keys;
   if (key.empty() && !router_keys.empty()) {
-    key = router_keys[lists_[engine].next_router_key++ % router_keys.size()].key;
+    const KeyEntry& entry = router_keys[lists_[engine].next_router_key++ % router_keys.size()];
+    if (!entry.is_disabled) key = entry.key;
   }
   Ask(engine, key, std::move(done));
 }
@@ -112,12 +112,16 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
         fleet_.url(engine)));
   }
   const auto is_adapter = [](const Json& model) { return model.contains("adapter"); };
-  fleet_.roster().SetModels(engine, std::move(names), std::ranges::any_of(models, is_adapter));
+  const bool has_prompts = response.headers.Find(kPromptsField) != nullptr;
+  fleet_.roster().SetModels(engine, std::move(names),
+                            has_prompts || std::ranges::any_of(models, is_adapter));
   fleet_.roster().OnReply(engine, fleet_.Now());
 
   Fleet::Traits& traits = fleet_.engine(engine).traits;
   traits.is_kvasir = !traits.setup_tag.empty() || AreOwnedBy(models, "kvasir");
   traits.knows_key_groups = response.headers.Find(kKeyGroupField) != nullptr;
+  traits.knows_admins = response.headers.Find(kAdminsField) != nullptr;
+  traits.has_prompts = has_prompts;
   const Json whole = models.empty() ? Json() : ReadJson(list.reply);
   traits.models.assign(std::max<size_t>(1, models.size()), {});
   for (size_t i = 0; i < models.size(); ++i) traits.models[i] = ReadModelState(whole, models[i]);

@@ -21,6 +21,9 @@
 
 namespace kvasir {
 
+// The entries of a reply to GET /v1/models. Each has an id.
+std::vector<Json> ModelsIn(const std::string& reply);
+
 class ModelLists {
  public:
   enum class Outcome : uint8_t {

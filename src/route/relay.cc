@@ -62,9 +62,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     }
     if (all_->host_ == nullptr) return Resolve();
     const bool needs_known_name = !task_.empty() && !request_.model.empty();
-    const std::optional<uint32_t> named = needs_known_name
-                                              ? all_->host_->FindNamed(request_.model)
-                                              : all_->host_->Find(request_.model, task_);
+    const std::string model = all_->host_->ModelOf(request_.model, request_.routed->prompt_access);
+    const std::optional<uint32_t> named =
+        needs_known_name ? all_->host_->FindNamed(model) : all_->host_->Find(model, task_);
     if (const auto refusal = all_->host_->WhyRefused(request_.model)) return Fail(*refusal);
     if (!named.has_value())
       return Fail(ModelNotFound(Excerpt(request_.model), all_->host_->OfferedNames()));
@@ -92,7 +92,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       ShowLife(loads, now);
       if (is_waiting_) history_.search.declined.clear();
       // A new engine may show its models only to a client's key.
-      if (!loads) all_->lists_.Resolve(request_.model, request_.client_key, [](const auto&) {});
+      if (!loads) all_->prompts_.Resolve(request_.model, client(), [](const auto&) {});
     }
     if (std::exchange(is_waiting_, false)) Resolve();
     WatchQueue(now);
@@ -128,6 +128,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
 
  private:
   bool is_open() const { return all_->open_.contains(number_); }
+  PromptLists::Client client() const {
+    return PromptLists::Client::Of(http(), request_.routed->key_group);
+  }
   TimeUs time_limit_us() const {
     return std::min(request_.route.timeout_us, fleet_.options().request_timeout_us);
   }
@@ -136,7 +139,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const bool checks_keys =
         !fleet_.options().api_keys.empty() ||
         (last_engine_.has_value() && fleet_.KeysOf(*last_engine_).TellsClientsApart());
-    return AnswerScopes::Of(checks_keys ? request_.client_key : "", http(),
+    return AnswerScopes::Of(checks_keys ? fleet_.IdentityOf(request_.client_key) : "", http(),
                             request_.fields.value_or(BodyFields()).cache_salt.value_or(""));
   }
 
@@ -298,10 +301,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       return;
     }
     if (ticket_ != nullptr || (answer_.frames.possible() && !is_retry())) return Act();
-    all_->lists_.Resolve(request_.model, request_.client_key,
-                         [self = shared_from_this()](const std::optional<ApiError>& error) {
-                           self->OnResolved(error);
-                         });
+    all_->prompts_.Resolve(request_.model, client(),
+                           [self = shared_from_this()](const std::optional<ApiError>& error) {
+                             self->OnResolved(error);
+                           });
   }
 
   void OnResolved(std::optional<ApiError> error) {
@@ -453,7 +456,9 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
         !request_.Has(kResponseInPath) && fleet_.engine(choice.engine).traits.Wake(request_.model);
     const ModelState& model = fleet_.engine(choice.engine).traits.Of(request_.model);
     asks_parent_ = model.has_parent;
-    if (ticket_ == nullptr) reply_name_ = model.name.empty() ? request_.model : model.name;
+    const bool is_prompt = fleet_.state(choice.engine).prompts.contains(ListedModel());
+    if (ticket_ == nullptr)
+      reply_name_ = model.name.empty() || is_prompt ? request_.model : model.name;
     const auto self = shared_from_this();
     last_engine_ = choice.engine;
     const auto attempt = std::make_shared<Attempt>(
@@ -585,11 +590,10 @@ std::vector<std::shared_ptr<Relays::Relay>> Relays::Snapshot() const {
   return relays;
 }
 
-void Relays::ClearAbandoned(const HttpRequest& request) {
-  KvClearRequest clear;
-  if (ReadRoutedClear(request, &clear).has_value()) return;
+void Relays::ClearAbandoned(const HttpRequest& request, const KvClearRequest& clear,
+                            std::string_view identity) {
   // Where no key is checked, every client may clear the cache.
-  for (const std::string_view key : {ShownKey(request), std::string_view()}) {
+  for (const std::string_view key : {identity, std::string_view()}) {
     abandoned_.Clear(AnswerScopes::Of(key, request, clear.cache_salt), clear.all_salts);
   }
 }

@@ -24,6 +24,7 @@
 #include "route/clears.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
+#include "route/prompt_lists.h"
 #include "route/relay_request.h"
 #include "route/response_homes.h"
 
@@ -33,10 +34,11 @@ class Relays {
  public:
   // Requests get 429 if every engine would need longer than `first_token_limit_us`; 0: no limit.
   // With a `host`, a request waits until that has started the server of its model.
-  Relays(Fleet& fleet, ModelLists& lists, Clears& clears, TimeUs first_token_limit_us,
-         ModelHost* host = nullptr)
+  Relays(Fleet& fleet, ModelLists& lists, PromptLists& prompts, Clears& clears,
+         TimeUs first_token_limit_us, ModelHost* host = nullptr)
       : fleet_(fleet),
         lists_(lists),
+        prompts_(prompts),
         clears_(clears),
         first_token_limit_us_(first_token_limit_us),
         host_(host) {}
@@ -46,8 +48,9 @@ class Relays {
             std::shared_ptr<RoutedRequest> routed = std::make_shared<RoutedRequest>());
 
   AbandonedAnswers& abandoned() { return abandoned_; }
-  // Erases the abandoned answers that `request`, a clear, names.
-  void ClearAbandoned(const HttpRequest& request);
+  // Erases the abandoned answers that `clear`, the content of `request`, names for the key with this `identity`.
+  void ClearAbandoned(const HttpRequest& request, const KvClearRequest& clear,
+                      std::string_view identity);
 
   // Moves the requests of a silent engine to others, as far as these can answer or continue them. If
   // the engine `hangs`, its other requests end too.
@@ -71,6 +74,7 @@ class Relays {
 
   Fleet& fleet_;
   ModelLists& lists_;
+  PromptLists& prompts_;
   Clears& clears_;
   const TimeUs first_token_limit_us_;
   ModelHost* const host_;

@@ -51,6 +51,8 @@ bool IsOfConnection(std::string_view name) {
                                      kWaitedField,
                                      kClientField,
                                      kKeyGroupField,
+                                     kAllClientsField,
+                                     kPromptsField,
                                      kReplyField}) {
     if (EqualsIgnoreCase(name, own)) return true;
   }
@@ -71,7 +73,7 @@ void RelayRequest::Read(const Fleet& fleet) {
     model = fields->model;
     response_id = fields->previous_response_id;
     if (!Has(kNoPrompt))
-      route = ReadRouteRequest(body, client_key, /*streams_by_default=*/generates,
+      route = ReadRouteRequest(body, fleet.IdentityOf(client_key), /*streams_by_default=*/generates,
                                fleet.KvOwnerOf(model), kRouteChunkBytes, routed->key_group);
   }
   const std::string& parameter = http.path_parameter;
@@ -108,7 +110,7 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
   if (Has(kSaltInQuery)) {
     KvListRequest list;
     std::optional<ApiError> error = ParseKvListRequest(http.query, &list);
-    target->mark = ClientMark(client_key, list.cache_salt);
+    target->mark = ClientMark(fleet.IdentityOf(client_key), list.cache_salt);
     return error;
   }
   if (!fields.has_value()) {
@@ -118,7 +120,7 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
   }
   const std::optional<std::string>& salt = fields->cache_salt;
   if (!salt.has_value()) return BadField("cache_salt", "'cache_salt' must be a string");
-  target->mark = ClientMark(client_key, *salt);
+  target->mark = ClientMark(fleet.IdentityOf(client_key), *salt);
   return std::nullopt;
 }
 
@@ -146,8 +148,10 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
   headers.Add("X-Request-Id", http.request_id);
   fleet.Sign(&headers);
   if (!target.setup_tag.empty()) headers.Add(kSetupField, target.setup_tag);
-  if (target.is_kvasir) {
+  // An open server that the router does not know yet would give a nameless client every named prompt.
+  if (target.is_kvasir || !fleet.state(target.engine).models.has_value())
     target.client.AddTo(&headers);
+  if (target.is_kvasir) {
     if (http.method == "POST") headers.Add(kRouterField, std::to_string(bookmarks.size()));
     const auto waited_us = static_cast<uint64_t>(SteadyClock().Now() - http.received_us);
     if (retry_age_us.has_value())

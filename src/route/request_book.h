@@ -14,6 +14,7 @@
 
 #include "base/clock.h"
 #include "base/prometheus_text.h"
+#include "door/api_keys.h"
 #include "door/key_counts.h"
 #include "door/key_meter.h"
 #include "http/server.h"
@@ -45,6 +46,7 @@ struct RoutedRequest {
   std::optional<BodyFields> fields;  // nullopt also if bookmarks precede the body.
   uint32_t tenant = 0;               // These two are as for FairShare.
   uint64_t client = 0;
+  PromptAccess prompt_access;
   std::optional<TimeUs> keep_us;         // How long its model is to stay loaded afterwards.
   std::shared_ptr<KeyMeter> load_meter;  // Set if the limits apply only to loading a model.
 

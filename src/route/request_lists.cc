@@ -65,7 +65,7 @@ void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, cons
 }  // namespace
 
 void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
-                           const std::vector<uint32_t>& silent,
+                           const std::vector<uint32_t>& silent, bool is_admin,
                            const std::shared_ptr<HttpExchange>& exchange) {
   const std::string_view key = ShownKey(exchange->request());
   const RouterClient outer = RouterClientOf(exchange->request());
@@ -85,6 +85,11 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
     // A server that has come back with other keys may need another identity, and then refuses.
     if (!traits.setup_tag.empty()) identity.Add(kSetupField, traits.setup_tag);
     client.AddTo(&identity);
+    if (is_admin) identity.Add(kAllClientsField, "1");
+    // An inner router and an older server list only the admin's own.
+    const bool lists_all =
+        traits.knows_admins && (client.field.empty() || !traits.setup_tag.empty());
+    if (is_admin && !lists_all) own_list["not_reached"].push_back(fleet.url(engine));
     sources.push_back({engine, fleet.url(engine), identity});
   }
   // A client learns the address of a hidden server only if the router or a server has accepted its key.
@@ -103,13 +108,18 @@ void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,
   const HttpRequest& request = exchange->request();
   const std::optional<uint32_t> key = keys.Find(request);
   std::vector<ListSource> sources;
+  const bool is_admin = keys.IsAdmin(key.value_or(0), request);
+  const bool sees_all_clients = is_admin || request.headers.Find(kAllClientsField) != nullptr;
+  HttpHeaders identity = keys.IdentityOf(request, key);
+  if (sees_all_clients) identity.Add(kAllClientsField, "1");
   for (const uint32_t engine : host.Engines()) {
-    if (host.is_ready(engine))
-      sources.push_back({engine, host.name(engine), keys.IdentityOf(request, key)});
+    if (host.is_ready(engine)) sources.push_back({engine, host.name(engine), identity});
   }
   const std::string client = RouterClientOf(request).id;
   Json own_list = EmptyRequestList();
-  own_list["data"] = host.Waiting(key.value_or(0), std::hash<std::string>()(client));
+  own_list["data"] = host.Waiting(
+      is_admin ? std::nullopt : std::optional(key.value_or(0)),
+      sees_all_clients ? std::nullopt : std::optional<uint64_t>(std::hash<std::string>()(client)));
   host.CurrentSavings().Show(key.value_or(0), client, &own_list);  // Children keep none.
   JoinRequestLists(host.fleet(), sources, "model", own_list, exchange);
 }

@@ -16,9 +16,9 @@ namespace kvasir {
 
 // Both ask under the identity with which the client's requests are relayed, so that the servers list
 // only those. Servers that do not answer are listed in "not_reached". `visible` and `silent` come from
-// ModelLists::FindVisible.
+// ModelLists::FindVisible. An admin gets the requests of all clients.
 void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
-                           const std::vector<uint32_t>& silent,
+                           const std::vector<uint32_t>& silent, bool is_admin,
                            const std::shared_ptr<HttpExchange>& exchange);
 void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,
                             const std::shared_ptr<HttpExchange>& exchange);

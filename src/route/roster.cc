@@ -17,7 +17,7 @@ bool HaveOneModel(const std::vector<const EngineRoster::Engine*>& engines) {
   std::map<std::string_view, size_t> counts;
   size_t longest = 0;
   for (const EngineRoster::Engine* engine : engines) {
-    if (engine->has_adapters) return false;
+    if (engine->has_parts) return false;
     for (const std::string& name : *engine->models) ++counts[name];
     longest = std::max(longest, engine->models->size());
   }
@@ -47,10 +47,16 @@ bool EngineRoster::Engine::Lists(std::string_view model) const {
 }
 
 void EngineRoster::SetModels(uint32_t engine, std::optional<std::vector<std::string>> models,
-                             bool has_adapters) {
+                             bool has_parts) {
   if (models.has_value()) ever_listed_.insert(models->begin(), models->end());
   engines_[engine].models = std::move(models);
-  engines_[engine].has_adapters = has_adapters;
+  engines_[engine].has_parts = has_parts;
+  if (!has_parts) engines_[engine].prompts.clear();
+}
+
+void EngineRoster::AddPrompt(uint32_t engine, const std::string& name) {
+  ever_listed_.insert(name);
+  engines_[engine].prompts.insert(name);
 }
 
 std::string_view EngineRoster::ListedSpelling(std::string_view model) const {
@@ -72,7 +78,7 @@ EngineRoster::Match EngineRoster::MatchOf(std::string_view model) const {
   bool without_list = false;
   for (const Engine& engine : engines_) {
     if (!engine.listed) continue;
-    if (engine.Lists(model)) return Match::kListed;
+    if (engine.Serves(model)) return Match::kListed;
     listed.push_back(&engine);
     unknown |= !engine.models.has_value();
     without_list |= engine.models.has_value() && engine.models->empty();
@@ -90,7 +96,7 @@ std::vector<uint32_t> EngineRoster::Candidates(std::string_view model,
   const Match match = MatchOf(model);
   const auto may_have = [&](const Engine& engine) {
     if (match == Match::kUnlisted) return engine.models.has_value() && engine.models->empty();
-    return match == Match::kAny || engine.Lists(model);
+    return match == Match::kAny || engine.Serves(model);
   };
   std::vector<uint32_t> known;
   std::vector<uint32_t> working;

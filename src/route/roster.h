@@ -40,9 +40,12 @@ class EngineRoster {
     GrowingPause rest{2'000'000, 60'000'000};
     // nullopt: not known yet. Empty: the engine has no list of its models.
     std::optional<std::vector<std::string>> models;
-    bool has_adapters = false;  // Among those.
+    // It has adapters or named prompts, and so takes no unknown name.
+    bool has_parts = false;
+    std::set<std::string, std::less<>> prompts;  // The named ones that clients were shown.
 
     bool Lists(std::string_view model) const;
+    bool Serves(std::string_view name) const { return Lists(name) || prompts.contains(name); }
     bool MayHave(std::string_view model) const {
       return !models.has_value() || models->empty() || Lists(model);
     }
@@ -85,7 +88,8 @@ class EngineRoster {
   // It has answered one well.
   void OnGoodAnswer(uint32_t engine);
   void SetModels(uint32_t engine, std::optional<std::vector<std::string>> models,
-                 bool has_adapters = false);
+                 bool has_parts = false);
+  void AddPrompt(uint32_t engine, const std::string& name);
 
   // The engines to check now. Each is returned once; OnFailure or OnSuccess must follow.
   std::vector<uint32_t> TakeChecks(TimeUs now);

@@ -138,8 +138,9 @@ struct OpenRouter {
 
   Fleet fleet;
   ModelLists lists{fleet};
-  Clears clears{fleet, lists};
-  Relays relays{fleet, lists, clears, /*first_token_limit_us=*/0};
+  PromptLists prompts{fleet, lists};
+  Clears clears{fleet, lists, prompts};
+  Relays relays{fleet, lists, prompts, clears, /*first_token_limit_us=*/0};
   HealthChecks health{fleet, lists, clears, relays};
   std::unique_ptr<HttpServer> server;
 };

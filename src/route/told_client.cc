@@ -10,17 +10,18 @@ ToldClient ToldClient::For(const Fleet& fleet, uint32_t engine, std::string_view
   if (!fleet.options().parent_pass.empty()) return {};  // ApiKeys::IdentityOf tells the children.
   const std::string outer_name = outer.name.empty() ? "" : " " + outer.name;
   if (!fleet.KeysOf(engine).NeedsMark(key)) return {outer.id + outer_name, false, outer.key_group};
-  const auto is_this_router = [key](const KeyEntry& entry) {
-    return entry.is_router && DigestOfText(entry.key) == DigestOfText(key);
+  const std::string id = fleet.IdentityOf(key);
+  const auto is_this_router = [&id](const KeyEntry& entry) {
+    return entry.role == KeyRole::kRouter && DigestOfText(entry.identity()) == DigestOfText(id);
   };
   if (!outer.id.empty() && std::ranges::any_of(fleet.options().api_keys, is_this_router)) {
     // Two outer routers may give different groups one name, so the group is nested like the client.
     const std::string nested =
-        outer.key_group.empty() ? "" : ClientMark(key, "group " + outer.key_group);
-    return {ClientMark(key, outer.id) + outer_name, false, nested};
+        outer.key_group.empty() ? "" : ClientMark(id, "group " + outer.key_group);
+    return {ClientMark(id, outer.id) + outer_name, false, nested};
   }
-  if (!outer.id.empty()) return {FormatRouterClient(key, name), /*is_shared=*/true};
-  return {FormatRouterClient(key, name), false, key_group};
+  if (!outer.id.empty()) return {FormatRouterClient(id, name), /*is_shared=*/true};
+  return {FormatRouterClient(id, name), false, key_group};
 }
 
 void ToldClient::AddTo(HttpHeaders* headers) const {

@@ -77,6 +77,10 @@ void ParentLink::SayEnded(const EndedRequest& request) {
   SendToParent("ended " + FormatEndedRequest(request));
 }
 
+void ParentLink::SayStatus(const PromptStatus& status) {
+  SendToParent("prompt " + FormatPromptStatus(status));
+}
+
 void ParentLink::SayMissed(const std::string& place) { SendToParent("missed " + place); }
 
 void ParentLink::SayError(const Status& status) {

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "api/dispatch.h"
+#include "api/prompt/named_start.h"
 #include "base/counted.h"
 #include "catalog/replacement.h"
 #include "cluster/announcement.h"
@@ -29,6 +30,7 @@
 #include "server/model/model_templates.h"
 #include "server/model/weight_cache.h"
 #include "server/model_card.h"
+#include "server/prompt_files.h"
 #include "server/shelf_link.h"
 #include "server/unused_stores.h"
 #include "text/chat/template_choice.h"
@@ -155,6 +157,7 @@ Status Server::Listen(const ClientAccess& access) {
   ApiService& service = service_.emplace(std::move(api));
   if (parent_ != nullptr) {
     service.abandoned().LeaveEarlierClearsToParent();
+    for (const CheckedKey& member : parent_->members) service.keys().Adopt(member);
   } else {
     service.abandoned().KeepClearsIn(opener_.ClearTimesPath());
   }
@@ -170,27 +173,55 @@ Status Server::Listen(const ClientAccess& access) {
 }
 
 Status Server::Load() {
-  const auto served = std::make_shared<ServedModel>();
   // The threads here are noexcept, so that a lack of memory ends the process where it happens.
-  auto loader = std::async(std::launch::async, [&]() noexcept { return LoadEngine(served.get()); });
+  auto loader =
+      std::async(std::launch::async, [&]() noexcept { return LoadEngine(served_.get()); });
   while (loader.wait_for(kPoll) != std::future_status::ready) {
     if (!SignalWithin(std::chrono::milliseconds(0))) continue;
     PrintError("kvasir: stopped while loading\n");
     std::quick_exit(kExitOk);  // No request has been accepted yet.
   }
   KV_RETURN_IF_ERROR(loader.get());
-  if (served->sees_images() && !config_.http.request_memory.has_value())
+  KV_RETURN_IF_ERROR(OpenPrompts());
+  if (served_->sees_images() && !config_.http.request_memory.has_value())
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
-  const auto owner_count = static_cast<uint32_t>(service_->keys().owner_count());
   if (parent_ != nullptr && opened_.model != nullptr)
-    RestorePins(*served->engine, opened_.model->kv(), *stores_.owners, opened_.adapters, clock_,
-                owner_count);
-  service_->SetReady(served);
+    RestorePins(*served_->engine, opened_.model->kv(), *stores_.owners, opened_.adapters, clock_);
+  service_->SetReady(served_);
   if (opened_.model != nullptr) WarnOfShortContext();
   if (parent_ == nullptr) return OkStatus();
   LogLine(fmt::format("memory plan of {}: {}", config_.served_names.front(), opened_.plan.Text()));
   parent_->SayReady(opened_.plan);
   return OkStatus();
+}
+
+Status Server::CheckPrompt(const NamedPrompt& prompt) const {
+  return StartOfNamedPrompt(*served_, prompt.text, service_->LocalTime()).status();
+}
+
+Status Server::OpenPrompts() {
+  NamedPrompts& prompts = service_->prompts();
+  for (const NamedPrompts::Prompt& prompt : prompts.all()) {
+    if (parent_ == nullptr) {
+      KV_RETURN_IF_ERROR(AboutPrompt(*prompt, CheckPrompt(*prompt)));
+    } else {  // The parent's text may be a moment behind the files. It reports their faults itself.
+      ReloadPrompt(prompts, prompt->name, std::bind_front(&Server::CheckPrompt, this))
+          .IgnoreError();
+    }
+    prompt_keepers_.emplace_back(*service_, served_, prompt->name,
+                                 FindsBlocksOfOthers(config_.model.strategy()));
+  }
+  return OkStatus();
+}
+
+void Server::PollPrompts() {
+  for (PromptKeeper& keeper : prompt_keepers_) {
+    keeper.Poll(clock_.Now());
+    const PromptStatus& status = keeper.status();
+    if (status == service_->prompts().StatusOf(status.name)) continue;
+    service_->prompts().SetStatus(status);
+    if (parent_ != nullptr) ParentLink::SayStatus(status);
+  }
 }
 
 Status Server::LoadEngine(ServedModel* served) {
@@ -353,6 +384,8 @@ void Server::WarnOfShortContext() const {
 void Server::Run(FileWatch& files) {
   opener_.login.WatchClient(files);
   opener_.etcd.Watch(files);
+  WatchPrompts(files, service_->prompts(), std::bind_front(&Server::CheckPrompt, this));
+  PollPrompts();
   std::optional<Announcement> announcement;
   if (!advertised_host_.empty()) {
     const std::string url =
@@ -366,6 +399,7 @@ void Server::Run(FileWatch& files) {
   SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
     files.Poll();
+    PollPrompts();
     StoreReplies none;
     for (const auto& store : unused_stores_.stores) store->Poll(&none);  // It takes new maps.
     source.Poll(std::chrono::steady_clock::now());
@@ -377,7 +411,13 @@ void Server::Run(FileWatch& files) {
     LogLine(FastHint(config_.served_names.front(), config_.model,
                      IsConvertibleToR8(config_.model, opened_.model->config())));
   }
+  Drain(announcement, engine);
+}
+
+// `engine` is ready when the engine has stopped.
+void Server::Drain(std::optional<Announcement>& announcement, const std::future<void>& engine) {
   service_->BeginDrain();
+  for (PromptKeeper& keeper : prompt_keepers_) keeper.Cancel();
   if (media_ != nullptr) media_->Stop();
   announcement.reset();
   if (const Status failure = stage_failure(); !failure.ok()) {
@@ -429,6 +469,8 @@ void Server::FlushReplies() {
 }
 
 void Server::Close() {
+  // They are made again for the text of the next start, and must not delay it.
+  for (const PromptKeeper& keeper : prompt_keepers_) keeper.Unpin(opened_.model->kv());
   if (parent_ != nullptr && opened_.model != nullptr)
     SavePins(opened_.model->kv(), *stores_.owners, opened_.adapters);
   // On another thread, because a disk may hang.

@@ -5,11 +5,15 @@
 #ifndef KVASIR_SERVER_SERVER_H_
 #define KVASIR_SERVER_SERVER_H_
 
+#include <future>
+#include <list>
 #include <memory>
 #include <optional>
 #include <string>
 
 #include "api/cache/next_turns.h"
+#include "api/cache/prompt_keeper.h"
+#include "cluster/announcement.h"
 #include "io/media_fetcher.h"
 #include "server/parent_link.h"
 #include "server/store_opener.h"
@@ -48,6 +52,10 @@ class Server {
   Status DescribeDecoder(Engine& engine, const AdapterChoice& choice, ServedModel* served);
   void FinishDescription(ServedModel* served) const;  // For both kinds of model.
   void WarnOfShortContext() const;
+  Status CheckPrompt(const NamedPrompt& prompt) const;
+  Status OpenPrompts();
+  void PollPrompts();
+  void Drain(std::optional<Announcement>& announcement, const std::future<void>& engine);
   [[noreturn]] void EndAtOnce();
   void FlushReplies();
 
@@ -60,9 +68,11 @@ class Server {
   std::optional<ApiService> service_;
   std::unique_ptr<StageChain> stages_;  // Null without --stages.
   OpenedModel opened_;
+  const std::shared_ptr<ServedModel> served_ = std::make_shared<ServedModel>();  // Load fills it.
   OpenedStores stores_;
   OpenedStores unused_stores_;  // Only clears use these.
   std::unique_ptr<RequestEngine> engine_;
+  std::list<PromptKeeper> prompt_keepers_;
   std::unique_ptr<NextTurns> next_turns_;  // Null with --read-ahead off.
   std::unique_ptr<MediaFetcher> media_;    // Null without --allowed-media-domains.
   std::unique_ptr<HttpServer> http_;       // Last, because its handlers use the others.

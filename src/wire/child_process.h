@@ -6,6 +6,7 @@
 //   needs BYTES   the memory for weights and KV; it loads when the parent sends any message back
 //   ready BYTES   it answers requests, and has taken this much
 //   ended JSON    a request has ended, with these counts (door/savings.h)
+//   prompt JSON   a named prompt has this status (door/named_prompts.h)
 //   error TEXT    it ends, for this reason
 //   missed JSON   it was started to erase KV, and has not reached this store
 //

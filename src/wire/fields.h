@@ -25,13 +25,21 @@ inline constexpr const char* kMinPriorityField = "X-Kvasir-Min-Priority";
 inline constexpr const char* kWeightsField = "X-Kvasir-Weights";
 // From `kvasir batch`: no next turn follows, and the reply is to have kModelField or kServersField.
 inline constexpr const char* kBatchField = "X-Kvasir-Batch";
+// A router's admin asks: GET /v1/requests is to list those of all the router's clients.
+inline constexpr const char* kAllClientsField = "X-Kvasir-All-Clients";
 
 // In both directions.
+// A router asks for a list of models with its client's named prompts. In a reply: the sender has some.
+inline constexpr const char* kPromptsField = "X-Kvasir-Prompts";
 inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
 // In a request, RouterClient::group. With a list of models, it says that the sender knows groups.
 inline constexpr const char* kKeyGroupField = "X-Kvasir-Group";
 
 // In replies.
+// With a list of models: the sender knows "key" in a clear, and kAllClientsField.
+inline constexpr const char* kAdminsField = "X-Kvasir-Admins";
+// For a key with an id: the mark under which the page saves its chats.
+inline constexpr const char* kChatsField = "X-Kvasir-Chats";
 inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers
 // ServerProfile::answers. If the request has an adapter, a space and its ModelState::adapter_tag follow.
 inline constexpr const char* kModelField = "X-Kvasir-Model";

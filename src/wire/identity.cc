@@ -2,9 +2,10 @@
 
 #include <algorithm>
 #include <cctype>
+#include <sstream>
 
+#include "base/status.h"
 #include "kv/block_hash.h"
-#include "wire/frames.h"
 
 namespace kvasir {
 
@@ -52,24 +53,22 @@ std::string NameWithClient(const std::string& key_name, const HttpRequest& reque
 }
 
 std::string FormatCheckedKey(const CheckedKey& key) {
-  const std::string own = fmt::format("{} {} {}", key.number, key.key_count, key.name);
-  return key.key_group.empty() ? own
-                               : fmt::format("{} {} {}", own, key.key_group_number, key.key_group);
+  return fmt::format("{} {} {} {} {} {} {} {}", key.number, static_cast<uint32_t>(key.role),
+                     key.pin_owner, key.owner_count, key.share_count, key.digest, key.name,
+                     key.key_group);
 }
 
 std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request) {
   const std::string* value = request.headers.Find(kKeyField);
   if (value == nullptr) return std::nullopt;
-  std::string_view rest = *value;
-  const std::optional<uint64_t> number = TakeDecimal(&rest), count = TakeDecimal(&rest);
-  if (!number.has_value() || !count.has_value()) return std::nullopt;
-  CheckedKey key = {static_cast<uint32_t>(*number), static_cast<uint32_t>(*count),
-                    std::string(rest.substr(0, rest.find(' ')))};
-  rest.remove_prefix(std::min(key.name.size() + 1, rest.size()));
-  if (const std::optional<uint64_t> key_group_number = TakeDecimal(&rest)) {
-    key.key_group_number = static_cast<uint32_t>(*key_group_number);
-    key.key_group = rest;
-  }
+  std::istringstream words(*value);
+  CheckedKey key;
+  uint32_t role = 0;
+  words >> key.number >> role >> key.pin_owner >> key.owner_count >> key.share_count >>
+      key.digest >> key.name;
+  if (words.fail()) return std::nullopt;
+  key.role = static_cast<KeyRole>(role);
+  words >> key.key_group;
   return key;
 }
 

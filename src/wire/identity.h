@@ -15,7 +15,7 @@ namespace kvasir {
 // Whether `name` has 1 to 64 letters, digits and the characters . _ - @.
 bool IsKeyName(std::string_view name);
 
-// The `cache_salt` that a router sends for a client with this key and this salt of its own. It can
+// The `cache_salt` that a router sends for a client with this key, or the key's id, and this salt of its own. It can
 // only be computed with the key, and does not reveal it. Stored KV is named after it, so it must
 // stay the same in all releases.
 std::string ClientMark(std::string_view key, std::string_view cache_salt);
@@ -38,14 +38,18 @@ void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers);
 // The name in log and metrics: that of the key, followed by that of a router's client.
 std::string NameWithClient(const std::string& key_name, const HttpRequest& request);
 
-// A parent checks keys for its children, and sends the result in kKeyField: "NUMBER COUNT NAME", and
-// for a member of a group also " GROUP_NUMBER GROUP".
+enum class KeyRole : uint8_t { kClient, kRouter, kAdmin };
+
+// A parent checks keys for its children, and sends the result in kKeyField, in this order.
 struct CheckedKey {
   uint32_t number = 0;
-  uint32_t key_count = 0;  // ApiKeys::owner_count.
+  KeyRole role = KeyRole::kClient;
+  uint32_t pin_owner = 0;  // These three are as in KvPinTerms.
+  uint32_t owner_count = 1;
+  uint32_t share_count = 1;
+  std::string digest;  // In hexadecimal.
   std::string name;
-  uint32_t key_group_number = 0;
-  std::string key_group = {};
+  std::string key_group;
 };
 std::string FormatCheckedKey(const CheckedKey& key);
 // REQUIRES: IsFromParent.

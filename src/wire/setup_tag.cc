@@ -12,9 +12,11 @@ constexpr size_t kTagDigits = 16;
 
 }  // namespace
 
-std::string SetupTag(std::span<const std::string> model_names, bool checks_keys) {
+std::string SetupTag(std::span<const std::string> model_names, bool checks_keys,
+                     std::span<const std::string> prompts) {
   std::string names;
   for (const std::string& name : model_names) names += fmt::format("{}:{}", name.size(), name);
+  for (const std::string& prompt : prompts) names += "\n" + prompt;
   return std::string(checks_keys ? kKeyedTagStart : kOpenTagStart) +
          ToHex(DigestOf(std::as_bytes(std::span(names)))).substr(0, kTagDigits);
 }

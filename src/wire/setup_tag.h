@@ -16,7 +16,8 @@
 
 namespace kvasir {
 
-std::string SetupTag(std::span<const std::string> model_names, bool checks_keys);
+std::string SetupTag(std::span<const std::string> model_names, bool checks_keys,
+                     std::span<const std::string> prompts = {});
 
 // Whether this is the tag of a server that checks no keys. False for an empty text.
 bool IsTagOfOpenServer(std::string_view tag);

@@ -15,7 +15,8 @@ namespace {
 constexpr std::chrono::milliseconds kAnswerTime{10'000};
 
 // The prompt that a request names. A text is cut to the longest context.
-std::optional<ApiError> NamedPrompt(const KvCall& pending, KvPrefixRequest& request, Prompt* out) {
+std::optional<ApiError> PromptOfRequest(const KvCall& pending, KvPrefixRequest& request,
+                                        Prompt* out) {
   const ServedModel& model = *pending.model;
   const StopCheck stop = pending.stop_check();
   StatusOr<std::vector<TokenId>> tokens = std::vector<TokenId>();
@@ -95,8 +96,8 @@ std::shared_ptr<WantedPrefix> ReadWanted(KvCall& pending, KvPrefixRequest* reque
   auto wanted = std::make_shared<WantedPrefix>();
   std::optional<ApiError> error =
       ParseKvPrefixRequest(pending.exchange->TakeBody(), pending.schema_context(), request);
-  if (!error.has_value()) error = pending.service.CheckModelName(request->model);
-  if (!error.has_value()) error = NamedPrompt(pending, *request, &wanted->content);
+  if (!error.has_value()) error = pending.CheckModelName(request->model);
+  if (!error.has_value()) error = PromptOfRequest(pending, *request, &wanted->content);
   if (error.has_value()) {
     pending.Fail(*error);
     return nullptr;

@@ -47,6 +47,7 @@ void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& cl
   }
   Json reply = {{"object", "kv.clear"}, {"blocks", clearing->blocks}, {"not_reached", places}};
   if (clearing->order.all_salts) reply["all_salts"] = true;
+  if (!clearing->key.empty()) reply["key"] = clearing->key;
   call.Reply(DumpJson(reply));
 }
 

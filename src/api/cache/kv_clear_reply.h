@@ -16,6 +16,7 @@ namespace kvasir {
 
 struct KvClearing {
   KvClearOrder order;
+  std::string key;                   // As in KvClearRequest.
   uint64_t blocks = 0;               // Removed from the KV memory.
   std::optional<KvErasure> erasure;  // Set once the memory is cleared.
 };

@@ -8,7 +8,7 @@
 #include "api/cache/owned_roots.h"
 #include "api/handlers.h"
 #include "api/prompt/image_fetch.h"
-#include "door/adapter_clears.h"
+#include "door/clear_checks.h"
 #include "engine/engine.h"
 #include "text/utf8.h"
 
@@ -102,7 +102,7 @@ std::optional<ApiError> CheckClearedModel(const ApiService& service, const std::
     if (adapter.name != *name) continue;
     entries.push_back(adapter.EntryFrom({{"id", service.options().served_names.front()}}));
   }
-  return RefuseClearOfAdapter(entries, *name);
+  return RefuseClearOfPart(entries, *name);
 }
 
 // Takes as many of `roots` as fit into the turn that began at `now`. True if none is left.
@@ -187,15 +187,21 @@ void HandleKvFind(const ApiCall& call) {
       });
 }
 
-void HandleKvClear(const ApiCall& call) {
-  const auto pending = std::make_shared<KvCall>(call);
+void HandleKvClear(const ApiCall& sent) {
+  const auto pending = std::make_shared<KvCall>(sent);
+  ApiCall& call = *pending;
   KvClearRequest request;
   std::optional<ApiError> error =
       ParseKvClearRequest(call.request().body, call.request().query, &request);
   if (!error.has_value()) error = CheckClearedModel(call.service, request.model);
+  if (!error.has_value() && !request.key.empty()) {
+    error = FindClearedKey(call.service.keys(), call.request(), request.key, &call.tenant);
+    call.key_group = call.service.keys().KeyGroupOf(call.tenant, call.request());
+  }
   if (error.has_value()) return pending->Fail(*error);
   call.service.abandoned().Clear(call.ScopesOf(request.cache_salt), request.all_salts);
   const auto clearing = std::make_shared<KvClearing>();
+  clearing->key = request.key;
   const std::string& name = call.service.options().served_names.front();
   clearing->order =
       ClearOrderOf(ResponsesOf(call), call.key_group, request, request.model.empty() ? "" : name);

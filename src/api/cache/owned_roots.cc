@@ -30,12 +30,14 @@ void RemoveFromMemory(Engine& engine, const BlockHash& root) {
   });
 }
 
-void NoteOwners(const ApiCall& call, const std::string& salt, const std::string& client_salt) {
-  const ServedModel& model = *call.model;
-  const RootOwners::Origin origin = {salt, client_salt,
-                                     call.service.options().served_names.front()};
-  if (const auto forgotten = model.owners->AddClient(origin, model.root, call.tenant))
+void NoteOwners(const ServedModel& model, const RootOwners::Origin& origin, uint32_t tenant) {
+  if (const auto forgotten = model.owners->AddClient(origin, model.root, tenant))
     RemoveFromMemory(*model.engine, *forgotten);
+}
+
+void NoteOwners(const ApiCall& call, const std::string& salt, const std::string& client_salt) {
+  NoteOwners(*call.model, {salt, client_salt, call.service.options().served_names.front()},
+             call.tenant);
 }
 
 ClearGeneration GenerationOf(const ApiCall& call, const BlockHash& root) {
@@ -63,6 +65,12 @@ ClearGeneration NoteUseOfKeyGroup(const ApiCall& call) {
   if (model.owners->AddMember(key_group, member).has_value())
     RemoveFromMemory(*model.engine, key_group);
   return generation;
+}
+
+ClearGeneration NoteServersUse(const ApiService& service, const ServedModel& model,
+                               const std::string& salt, uint32_t tenant) {
+  NoteOwners(model, {salt, salt, service.options().served_names.front()}, tenant);
+  return model.engine->NoteGeneration(model.root(salt));
 }
 
 // Stores cannot tell the blocks of one member from those of the others, so a clear takes all of them.

@@ -19,6 +19,10 @@ namespace kvasir {
 KvClearOrder ClearOrderOf(const ResponseCall& call, const KeyGroup& key_group,
                           const KvClearRequest& request, const std::string& model);
 
+// As NoteUseOfRoot, for KV that the server computes by itself under `salt`.
+ClearGeneration NoteServersUse(const ApiService& service, const ServedModel& model,
+                               const std::string& salt, uint32_t tenant);
+
 // The order's roots, with those that this process knows as owned by them. Sorted.
 std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order);
 

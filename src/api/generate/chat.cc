@@ -48,7 +48,7 @@ void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, Prom
 std::optional<ApiError> ReadChat(const ApiCall& call, ChatRequest* request) {
   if (auto error = call.route.protocol->read(call.TakeBody(), call.schema_context(), request))
     return error;
-  return call.service.CheckModelName(request->generation.model);
+  return call.CheckModelName(request->generation.model);
 }
 
 // Adds the model's system text and examples to the request's messages, and makes the prompt.
@@ -75,7 +75,15 @@ std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRe
     whole = call.adapter.InvocationsIn(both);
   }
   PrependEarlierTokens(model, request->prompt, &chat->prompt);
-  TruncatePrompt(model, request->generation, &chat->prompt);
+  if (TruncatePrompt(model, request->generation, &chat->prompt) && call.named_prompt != nullptr) {
+    ApiError refusal =
+        BadField("truncate_prompt_tokens",
+                 "The prompt is too long, and cutting its tokens could remove the text of '{}'; "
+                 R"(send "truncation": "auto" instead, which drops old turns)",
+                 call.named_prompt->name);
+    refusal.code = "context_length_exceeded";
+    return refusal;
+  }
   return CheckInvocationKept(call, whole, chat->prompt.tokens, request->prompt.field);
 }
 
@@ -217,7 +225,8 @@ void HandleChat(const ApiCall& call) {
       !generation.adapter.is_activated()) {
     generation.comparison = CompareWithEarlier(call, input, generation);
   }
-  if (is_chat && !parameters.no_store && call.key_group.Covers(parameters.cache_salt))
+  const bool may_share = is_chat || call.named_prompt != nullptr;
+  if (may_share && !parameters.no_store && call.key_group.Covers(parameters.cache_salt))
     ShareWithKeyGroup(model, model.root(call.key_group.salt), input, &generation.prompts.front());
   if (is_chat)
     generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());

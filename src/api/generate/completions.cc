@@ -88,7 +88,7 @@ std::optional<ApiError> ReadPrompts(const ApiCall& call, const PromptForm& form,
                                     std::vector<PromptInput> inputs, Generation* out) {
   const ServedModel& model = *call.model;
   const GenerationParameters& parameters = out->parameters;
-  if (auto error = call.service.CheckModelName(parameters.model)) return error;
+  if (auto error = call.CheckModelName(parameters.model)) return error;
   const StopCheck stop = call.stop_check(parameters.timeout_s);
   size_t text_bytes = 0;
   for (size_t i = 0; i < inputs.size(); ++i) {

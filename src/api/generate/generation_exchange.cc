@@ -89,7 +89,7 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   generation.parameters.priority = AllowedPriority(
       generation.parameters.priority, call.service.keys().account(call.tenant), call.request());
   generation.prompts.resize(prompt_count);
-  generation.model_name = call.service.ReplyName(generation.parameters.model);
+  generation.model_name = call.ReplyName(generation.parameters.model);
   generation.adapter = call.adapter;
   generation.fingerprint = call.model->fingerprint;
   if (const Adapter* const adapter = generation.adapter.adapter)
@@ -170,7 +170,8 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   });
   self->shown_ = call.service.running().Add(
       {call.request().request_id, call.route.path, call.service.options().served_names.front(),
-       call.tenant, RouterClientOf(call.request()).id, call.request().received_us, expected.prompt},
+       call.tenant, RouterClientOf(call.request()).id, call.request().received_us, expected.prompt,
+       call.key_name},
       self->parts_.size());
   self->unaccepted_count_ = self->has_documents_ ? 1 : self->unsent_.size();
   self->unsent_.empty() ? self->OpenReply() : self->Tick(self->delivery_->pause());

@@ -98,7 +98,7 @@ void HandleInfill(const ApiCall& call) {
   InfillRequest request;
   std::optional<ApiError> error =
       ParseInfillRequest(call.TakeBody(), call.schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
+  if (!error.has_value()) error = call.CheckModelName(request.generation.model);
   if (!error.has_value()) error = CheckInfill(model, "input_suffix");
   if (error.has_value()) return call.Fail(*error);
   InfillPrompt infill(model, call.stop_check(request.generation.timeout_s));

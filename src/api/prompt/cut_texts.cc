@@ -93,14 +93,16 @@ std::string_view CuttablePart(std::string_view content) {
 }  // namespace
 
 StatusOr<size_t> CutLongMessages(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
-                                 const PromptOptions& options, ChatInput* chat) {
+                                 const PromptOptions& options, std::string_view kept_text,
+                                 ChatInput* chat) {
   const StatusOr<uint64_t> whole = CountChatTokens(chat_template, tokenizer, *chat, options);
   if (whole.value_or(0) < options.context_tokens) return size_t{0};
   const jinja::ValueList messages = chat->messages.items();
   std::vector<MeasuredText> texts;
   texts.reserve(messages.size());
   for (const jinja::Value& message : messages) {
-    texts.push_back({CuttablePart(StringMember(message, "content"))});
+    const std::string_view content = StringMember(message, "content");
+    texts.push_back({content == kept_text ? "" : CuttablePart(content)});
     KV_RETURN_IF_ERROR(texts.back().Measure(tokenizer, false, options.context_tokens, chat->stop));
   }
   const auto cut_to = [&](size_t length) {

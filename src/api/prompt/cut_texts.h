@@ -20,10 +20,11 @@
 
 namespace kvasir {
 
-// Messages keep their ends. Returns how many were cut: 0 also if no cut makes the chat fit, or the
+// Messages keep their ends, and one with `kept_text` stays whole. Returns how many were cut: 0 also if no cut makes the chat fit, or the
 // template refuses it. Fails only with kCancelled. REQUIRES: `chat->messages` is a list.
 StatusOr<size_t> CutLongMessages(const ChatTemplate& chat_template, const Tokenizer& tokenizer,
-                                 const PromptOptions& options, ChatInput* chat);
+                                 const PromptOptions& options, std::string_view kept_text,
+                                 ChatInput* chat);
 
 // The tokens of the whole prompt that has these texts. Beyond the context, it may be a lower bound.
 using CountOfCompletion = std::function<uint64_t(std::string_view prompt, std::string_view suffix)>;

@@ -21,13 +21,10 @@ namespace {
 
 constexpr int64_t kUsualBytesPerToken = 4;
 
-void AddDefaultSystem(const std::string& system, ChatInput* chat) {
+void PrependSystem(const std::string& system, ChatInput* chat) {
   if (system.empty() || !chat->messages.is(jinja::Kind::kSequence)) return;
   jinja::ValueList messages = chat->messages.items();
-  const std::string_view first = messages.empty() ? "" : StringMember(messages.front(), "role");
-  if (first == "system" || first == "developer") return;
-  messages.insert(messages.begin(), jinja::Value::Dict({{"role", UntrustedString("system")},
-                                                        {"content", UntrustedString(system)}}));
+  messages.insert(messages.begin(), PlainMessage("system", system));
   chat->messages = jinja::Value::Sequence(std::move(messages));
 }
 
@@ -75,7 +72,10 @@ StatusOr<RenderedChat> RenderShown(const ServedModel& model, const ChatTemplate&
     chat.messages = rest.messages;
     size_t cut_count = 0;
     if (input.cuts_messages) {
-      KV_ASSIGN_OR_RETURN(cut_count, CutLongMessages(chat_template, tokenizer, limited, &chat));
+      const std::string_view kept =
+          input.named_text != nullptr ? *input.named_text : std::string_view();
+      KV_ASSIGN_OR_RETURN(cut_count,
+                          CutLongMessages(chat_template, tokenizer, limited, kept, &chat));
     }
     NoteTruncation(rest.dropped_count, cut_count, &input);
   }
@@ -101,7 +101,7 @@ void AddPreset(const ServedModel& model, ChatPromptInput* input) {
   if (!messages.is(jinja::Kind::kSequence)) return;
   const bool is_chat = !input->earlier_tokens.has_value();
   const bool has_system = !messages.items().empty() && IsInstruction(messages.items().front());
-  AddDefaultSystem(model.system, &input->chat);
+  if (!has_system) PrependSystem(model.system, &input->chat);
   if (!is_chat && !input->earlier_tokens->empty()) return;  // Those have the examples.
   // Ollama puts them before a chat's own system message, but Jinja templates expect that one first.
   const bool is_go = model.TemplateOf(*input).go_template() != nullptr;
@@ -173,6 +173,10 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, 
                                    const std::optional<std::string>& cache_salt,
                                    RenderedChat* out) {
   if (auto error = call.CheckBodyBytes(input.image_bytes)) return error;
+  if (call.named_prompt != nullptr && input.named_text == nullptr) {
+    input.named_text = {call.named_prompt, &call.named_prompt->text};
+    PrependSystem(*input.named_text, &input.chat);
+  }
   const ServedModel& model = *call.model;
   ImageReader::Options images;
   if (cache_salt.has_value() && !input.images.empty()) {

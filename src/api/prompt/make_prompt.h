@@ -29,7 +29,7 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out);
 
-// The same within the memory budget of a call, which then holds out->pixel_bytes. Without `cache_salt`,
+// The same with the call's named prompt, and within its memory budget, which then holds out->pixel_bytes. Without `cache_salt`,
 // it neither uses nor leaves knowledge of its images. A header of the reply names what was omitted.
 // Thread: the exchange's strand.
 std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, PromptUse use,

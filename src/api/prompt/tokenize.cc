@@ -68,7 +68,7 @@ std::optional<ApiError> ReadAndEncode(const ApiCall& call, std::vector<TokenId>*
   TokenizeRequest request;
   std::optional<ApiError> error =
       ParseTokenizeRequest(call.exchange->TakeBody(), call.schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.model);
+  if (!error.has_value()) error = call.CheckModelName(request.model);
   if (error.has_value()) return error;
   *with_pieces = request.with_pieces;
   if (request.chat.has_value()) {
@@ -131,7 +131,7 @@ void HandleDetokenize(const ApiCall& call) {
   DetokenizeRequest request;
   std::optional<ApiError> error =
       ParseDetokenizeRequest(call.exchange->TakeBody(), call.schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.model);
+  if (!error.has_value()) error = call.CheckModelName(request.model);
   if (error.has_value()) return call.Fail(*error);
   const Tokenizer& tokenizer = call.model->text->tokenizer();
   // Joining tokens never makes their JSON longer, and drops the quotes between them.
@@ -156,7 +156,7 @@ void HandleApplyTemplate(const ApiCall& call) {
   RenderedChat chat;
   std::optional<ApiError> error =
       ParseApplyTemplateRequest(call.exchange->TakeBody(), call.schema_context(), &name, &input);
-  if (!error.has_value()) error = call.service.CheckModelName(name);
+  if (!error.has_value()) error = call.CheckModelName(name);
   input.chat.stop = call.stop_check();
   if (!error.has_value()) error = MakePrompt(call, input, PromptUse::kText, std::nullopt, &chat);
   if (error.has_value()) return call.Fail(*error);

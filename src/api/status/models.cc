@@ -15,12 +15,6 @@
 namespace kvasir {
 namespace {
 
-// `adapter` may be null.
-const ServedModel& ViewOfAdapter(const ServedModel& base, const Adapter* adapter) {
-  const auto found = base.adapted.find(adapter != nullptr ? adapter->text_digest : "");
-  return found != base.adapted.end() ? *found->second : base;
-}
-
 Json ModelJson(const ApiCall& call, const std::string& id, const Adapter* adapter) {
   Json json;
   json["id"] = id;
@@ -28,7 +22,7 @@ Json ModelJson(const ApiCall& call, const std::string& id, const Adapter* adapte
   json["created"] = call.service.started_at();
   json["owned_by"] = "kvasir";
   if (call.model != nullptr) {
-    const ServedModel& view = ViewOfAdapter(*call.model, adapter);
+    const ServedModel& view = call.model->ViewOf(adapter);
     json["max_model_len"] = call.model->context_tokens;
     json["architecture"] = ArchitectureJson(view.sees_images());
     json["status"]["value"] = "loaded";
@@ -57,14 +51,16 @@ Json ModelEntries(const ApiCall& call) {
     if (loaded != nullptr && !named.has_failed) named.tag = loaded->Tag();
     entries.push_back(named.EntryFrom(ModelJson(call, options.served_names.front(), loaded)));
   }
+  call.service.prompts().AppendEntries(
+      call.request(), call.service.keys().PromptAccessOf(call.tenant, call.request()), &entries);
   return entries;
 }
 
 void HandleModels(const ApiCall& call) {
   if (call.request().headers.Find(kBatchField) != nullptr)
     call.exchange->reply_headers().Add(kServersField, "1");
-  if (call.request().headers.Find(kRouterField) != nullptr)
-    call.exchange->reply_headers().Add(kKeyGroupField, "1");
+  TellRouterFeatures(call.request(), !call.service.prompts().empty(),
+                     &call.exchange->reply_headers());
   const Json entries = ModelEntries(call);
   if (call.model == nullptr || call.request().headers.Find(kRouterField) == nullptr) {
     return call.Reply(FormatModelList(call.request(), entries));
@@ -107,12 +103,19 @@ void HandleAdapters(const ApiCall& call) {
 }
 
 void HandleMetrics(const ApiCall& call) {
-  call.Reply(call.service.MetricsText(call.key_name), PrometheusText::kContentType);
+  const bool is_admin = call.service.keys().IsAdmin(call.tenant, call.request());
+  call.Reply(call.service.MetricsText(is_admin ? std::nullopt : std::optional(call.key_name)),
+             PrometheusText::kContentType);
 }
 
 void HandleRequests(const ApiCall& call) {
   const std::string client = RouterClientOf(call.request()).id;
-  const Json entries = call.service.running().Entries(call.tenant, client, SteadyClock().Now());
+  const bool is_admin = call.service.keys().IsAdmin(call.tenant, call.request());
+  const bool sees_all_clients =
+      is_admin || call.request().headers.Find(kAllClientsField) != nullptr;
+  const Json entries = call.service.running().Entries(
+      is_admin ? std::nullopt : std::optional(call.tenant),
+      sees_all_clients ? std::nullopt : std::optional(client), SteadyClock().Now());
   Json list = {{"object", "list"}, {"data", entries}, {"not_reached", Json::array()}};
   call.service.savings().Show(call.tenant, client, &list);
   call.Reply(DumpJson(list));

@@ -58,7 +58,7 @@ void HandleClassify(const ApiCall& call) {
   EmbeddingRequest request;
   std::optional<ApiError> error =
       ParseEmbeddingRequest(call.exchange->TakeBody(), call.schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
+  if (!error.has_value()) error = call.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
   request.generation.pooling = call.model->text->vectors().pooling;
   Generation generation = BeginGeneration(call, request.generation, 0);

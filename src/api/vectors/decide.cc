@@ -137,7 +137,7 @@ void HandleDecision(const ApiCall& call) {
   DecisionRequest request;
   request.system_one = std::string_view(call.route.path).ends_with("systemone");
   auto error = ParseDecisionRequest(call.body(), call.schema_context(), *head, &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
+  if (!error.has_value()) error = call.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
   if (FetchImagesFirst(call, HandleDecision, &request)) return;
   call.TakeBody();  // Frees it.

@@ -40,7 +40,7 @@ void HandleEmbeddings(const ApiCall& call) {
   std::optional<ApiError> error =
       is_ollama ? ParseOllamaEmbedding(call.TakeBody(), call.schema_context(), is_single, &request)
                 : ParseEmbeddingRequest(call.TakeBody(), call.schema_context(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
+  if (!error.has_value()) error = call.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
   const TextEncoderSettings* const encoder = call.model->encoder;
   if (encoder && encoder->kind != EncoderKind::kEmbedder) return call.Fail(call.WrongModel());

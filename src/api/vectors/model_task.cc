@@ -36,10 +36,10 @@ Json ModelTypeJson(const ServedModel& model) {
 
 void HandleInfo(const ApiCall& call) {
   const std::string name = QueryValue(call.request().query, "model");
-  if (const auto error = call.service.CheckModelName(name)) return call.Fail(*error);
+  if (const auto error = call.CheckModelName(name)) return call.Fail(*error);
   const TextLimit limit(*call.model, {}, {});
-  call.Reply(DumpJson(Json{{"model_id", call.service.ReplyName(name)},
-                           {"served_model_name", call.service.ReplyName(name)},
+  call.Reply(DumpJson(Json{{"model_id", call.ReplyName(name)},
+                           {"served_model_name", call.ReplyName(name)},
                            {"model_type", ModelTypeJson(*call.model)},
                            {"max_input_length", limit.tokens},
                            {"max_batch_tokens", uint64_t{limit.tokens} * kMaxEmbeddingInputs},

@@ -19,7 +19,7 @@ void HandleRerank(const ApiCall& call) {
   // Cohere's API cuts long documents, and its clients have no field to ask for that.
   if (std::string_view(call.route.path) == "/v2/rerank") request.texts.cuts = true;
   std::optional<ApiError> error = ParseRerankRequest(call.exchange->TakeBody(), &request);
-  if (!error.has_value()) error = call.service.CheckModelName(request.generation.model);
+  if (!error.has_value()) error = call.CheckModelName(request.generation.model);
   if (error.has_value()) return call.Fail(*error);
   const StatusOr<RelevanceHead>& head = call.model->relevance;
   const TextEncoderSettings* const encoder = call.model->encoder;

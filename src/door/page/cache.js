@@ -6,7 +6,7 @@ import { Traffic, barOf, counted, number, rate, showFacts, showNotice } from './
 import { prefillSpeed, watchRequests } from './requests.js';
 import { chats, requestOf } from './saved.js';
 import { getJson, getMetrics, request } from './server.js';
-import { canChat, plainAdapterOf } from './settings.js';
+import { canChat, plainAdapterOf, promptOf } from './settings.js';
 
 const panel = $('cache');
 
@@ -142,7 +142,7 @@ function pathsOf(blocks) {
 async function findChats() {
   const found = new Map();
   for (const chat of chats.slice(-MAX_FOUND)) {
-    const reply = await request('v1/kv/find', { ...requestOf(chat), model: view.hosted() ?? plainAdapterOf(chat), truncation: 'auto' });
+    const reply = await request('v1/kv/find', { ...requestOf(chat), model: view.hosted() ?? plainAdapterOf(chat) ?? promptOf(chat), truncation: 'auto' });
     if (reply.ok) found.set(chat, (await reply.json()).cached_tokens);
   }
   return found;

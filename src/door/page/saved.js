@@ -9,6 +9,7 @@
 
 import { $, button, isComposing, make } from './elements.js';
 import { newId, owner } from './server.js';
+import { promptOf } from './settings.js';
 import { otherVersions } from './versions.js';
 
 const PREFIX = 'kvasir-chat-';
@@ -79,7 +80,9 @@ export function requestOf({ settings: { system, ...fields }, model, day, message
     ...(thinking && { reasoning_content: thinking }),
     content: urls.length ? [...urls.map((url) => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text,
   }));
-  return { model, ...fields, template_date: day, messages: sent };
+  // The server keeps a named prompt ready for today's date.
+  const date = promptOf({ settings: fields, model }) ? undefined : day;
+  return { model, ...fields, template_date: date, messages: sent };
 }
 
 // The request of the shown version, the messages of the others, and a title that the user has chosen.

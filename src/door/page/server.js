@@ -35,10 +35,15 @@ let asking = null;
 // the earlier mark.
 export const owner = { mark: '', onchange: () => {} };
 
-function accept(used) {
+// A key with an id gets its mark from the server: that of the secret which it has replaced. A router
+// without keys leaves it out of its own replies.
+const givenMarks = new Map();
+
+function accept(used, reply) {
   let hash = 0x811c9dc5;  // FNV-1a.
   for (const letter of used) hash = Math.imul(hash ^ letter.codePointAt(0), 0x01000193);
-  const mark = (hash >>> 8).toString(16);
+  if (reply.headers.has('X-Kvasir-Chats')) givenMarks.set(used, reply.headers.get('X-Kvasir-Chats'));
+  const mark = givenMarks.get(used) ?? (hash >>> 8).toString(16);
   if (!used || used !== key || mark === owner.mark) return;
   const before = owner.mark;
   owner.mark = mark;
@@ -80,7 +85,7 @@ export async function request(path, body, signal) {
       method: body ? 'POST' : 'GET', headers, body: body && JSON.stringify(body), signal,
       cache: 'no-store',
     });
-    if (reply.ok) accept(used);
+    if (reply.ok) accept(used, reply);
     if (reply.status !== 401) return reply;
     if (used === key) await askForKey();
   }

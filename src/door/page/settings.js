@@ -7,8 +7,8 @@ const form = $('settings');
 const fields = [...form.elements].filter((field) => field.name);
 
 // A router also lists the models of other programs, so each member but the id may be missing.
-function labelOf({ id, max_model_len: tokens, architecture, status, parent }) {
-  const facts = [parent && `adapter of ${parent}`, tokens && `context ${tokens.toLocaleString('en')}`,
+function labelOf({ id, max_model_len: tokens, architecture, status, parent, prompt }) {
+  const facts = [parent && `${prompt ? 'prompt' : 'adapter'} of ${parent}`, tokens && `context ${tokens.toLocaleString('en')}`,
                  architecture?.input_modalities?.includes('image') && 'vision', status?.value].filter(Boolean);
   return facts.length ? `${id} (${facts.join(', ')})` : id;
 }
@@ -58,6 +58,9 @@ export function modelOf({ settings, model }) {
 
 // The chat's model if that is an adapter with KV of its own. An activated one uses the base's.
 export const plainAdapterOf = (chat) => models.find(({ id, adapter }) => id === modelOf(chat) && adapter === 'plain')?.id;
+
+// The chat's model if that is a named prompt.
+export const promptOf = (chat) => models.find(({ id, prompt }) => id === modelOf(chat) && prompt)?.id;
 
 // The name of the model, or a choice if there are several.
 export function modelChoice(chat, choose) {

@@ -17,10 +17,6 @@
 namespace kvasir {
 namespace {
 
-jinja::Value PlainMessage(std::string_view role, std::string_view text) {
-  return jinja::Value::Dict({{"role", UntrustedString(role)}, {"content", UntrustedString(text)}});
-}
-
 // Estimated lengths place the cuts (chat_cuts.h), and rendering decides whether one makes room.
 class ChatCutter {
  public:

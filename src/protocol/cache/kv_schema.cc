@@ -39,7 +39,8 @@ std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::
   const auto refuse = [](std::string_view name, std::string_view place) {
     return BadField(name,
                     "'{}' in the {} does not choose what to clear, so nothing was erased. Remove "
-                    "it; a clear takes only 'cache_salt', 'all_salts' and 'model' in its JSON body",
+                    "it; a clear takes only 'cache_salt', 'all_salts', 'model' and an admin's "
+                    "'key' in its JSON body",
                     name, place);
   };
   for (const std::string_view pair : SplitWords(query, "&")) {
@@ -51,7 +52,9 @@ std::optional<ApiError> CheckNothingIsIgnored(const RequestFields& fields, std::
   // A null counts too: it is what a script sends whose lookup of the user has failed.
   for (const auto& [key, value] : fields.body().dict().entries) {
     const std::string_view name = key.view();
-    if (name != "model" && name != "cache_salt" && name != "all_salts")
+    if (name == "key" && (!value.is(jinja::Kind::kString) || value.view().empty()))
+      return BadField("key", "'key' must be the name of a key; nothing was erased");
+    if (name != "model" && name != "cache_salt" && name != "all_salts" && name != "key")
       return refuse(RepairUtf8(name.substr(0, kMaxKvNameBytes)), "body");
   }
   return std::nullopt;
@@ -124,6 +127,7 @@ std::optional<ApiError> ParseKvClearRequest(std::string_view body, std::string_v
   fields.ReadString("model", kMaxKvNameBytes, &out->model);
   fields.ReadString("cache_salt", kMaxKvNameBytes, &out->cache_salt);
   fields.ReadBool("all_salts", &out->all_salts);
+  fields.ReadString("key", kMaxKvNameBytes, &out->key);
   fields.Fail(CheckNothingIsIgnored(fields, query));
   return fields.error();
 }

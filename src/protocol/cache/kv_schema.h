@@ -40,6 +40,7 @@ struct KvClearRequest {
   std::string model;
   std::string cache_salt;
   bool all_salts = false;  // Then `cache_salt` means nothing.
+  std::string key = {};  // The name of the key whose data an admin erases. Empty: the sender's own.
 };
 
 // Each function returns an error, or fills `out` and returns nullopt. `query` is as sent.

@@ -33,8 +33,10 @@ ModelHost::ModelHost(Options options, Fleet& fleet, ModelLists& lists)
     : limits_(options),
       sleep_after_us_(options.sleep_after_us),
       first_takes_unknown_names_(options.first_takes_unknown_names),
-      refuses_unknown_names_(options.refuses_unknown_names),
+      refuses_unknown_names_(options.refuses_unknown_names || !options.prompts->empty()),
       on_time_(options.on_time),
+      prompts_(options.prompts),
+      instruct_(options.instruct),
       fleet_(fleet),
       lists_(lists) {
   for (HostedModel& offer : options.models) Offer(std::move(offer));
@@ -143,6 +145,11 @@ std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view 
   return matches.front();
 }
 
+std::string ModelHost::ModelOf(const std::string& name, const PromptAccess& access) const {
+  const NamedPrompts::Prompt prompt = prompts_->Find(name);
+  return prompt != nullptr && access.Allows(prompt->key_group) ? prompt->model : name;
+}
+
 std::string ModelHost::ReplyName(uint32_t engine, const std::string& asked) const {
   const HostedModel& model = offer(engine);
   const auto is_same = [&](const std::string& own) {
@@ -150,7 +157,7 @@ std::string ModelHost::ReplyName(uint32_t engine, const std::string& asked) cons
   };
   const bool is_own = std::ranges::any_of(model.names, is_same) ||
                       std::ranges::any_of(model.adapters, is_same, &NamedAdapter::name);
-  return is_own ? asked : name(engine);
+  return is_own || prompts_->Find(asked) != nullptr ? asked : name(engine);
 }
 
 std::vector<uint32_t> ModelHost::Engines() const {
@@ -208,6 +215,7 @@ std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
   if (request != nullptr) {
     ticket->tenant = request->tenant;
     ticket->client = request->client;
+    ticket->key_name = request->key_name;
     ticket->keep_us = request->keep_us;
     ticket->is_next_turn = route.is_next_turn && !ticket->is_flex;
     ticket->error = RefusalOf(*ticket, request);
@@ -215,6 +223,15 @@ std::shared_ptr<ModelTicket> ModelHost::Enter(uint32_t engine, bool is_use,
   if (is_use) models_[engine].wants_sleep = false;
   tickets_.push_back(ticket);
   Plan();
+  return ticket;
+}
+
+std::shared_ptr<ModelTicket> ModelHost::EnterIfRoom(uint32_t engine) {
+  auto ticket = std::make_shared<ModelTicket>();
+  ticket->engine = engine;
+  ticket->is_use = false;
+  ticket->is_flex = ticket->yields = true;
+  tickets_.push_back(ticket);
   return ticket;
 }
 
@@ -271,6 +288,7 @@ ModelHost::Tickets ModelHost::LiveTickets() {
 void ModelHost::Plan() {
   const TimeUs now = fleet_.Now();
   Tickets tickets = LiveTickets();
+  std::ranges::stable_partition(tickets, std::logical_not<>(), &ModelTicket::yields);
   std::vector<SwapTicket> wishes;
   for (const auto& ticket : tickets) {
     Model& model = models_[ticket->engine];
@@ -310,8 +328,14 @@ void ModelHost::Plan() {
     }
     ticket.ready = ticket.admitted && is_ready(ticket.engine);
   }
-  if (!plan.wanted.has_value()) return;
-  const uint32_t wanted = *plan.wanted;
+  for (const auto& ticket : tickets) {
+    if (plan.gives_up && ticket->engine == plan.wanted)
+      ticket->error = NotAvailable("it does not fit beside the loaded models");
+  }
+  if (plan.wanted.has_value()) Load(*plan.wanted, plan);
+}
+
+void ModelHost::Load(uint32_t wanted, const SwapPlan& plan) {
   if (models_[wanted].state == State::kAsleep) Start(wanted);
   for (const uint32_t engine : plan.displaced) Displace(engine, wanted);
   if (!plan.may_load || !models_[wanted].kept_asleep.expired()) return;
@@ -361,6 +385,8 @@ void ModelHost::ReadMessages(uint32_t engine) {
     const std::string text = message->substr(message->find(' ') + 1);
     if (message->starts_with("ended ")) {
       savings_.Add(ReadEndedRequest(text));
+    } else if (message->starts_with("prompt ")) {
+      prompts_->SetStatus(ReadPromptStatus(text));
     } else if (message->starts_with("error ")) {
       model.problem = text;
     } else if (model.state != State::kStopping) {
@@ -440,7 +466,8 @@ void ModelHost::Start(uint32_t engine) {
   model.drain_time.Reset();
   model.long_tickets.clear();
   model.problem.clear();
-  auto process = ChildProcess::Start(name(engine), model.offer.instructions,
+  auto process = ChildProcess::Start(name(engine),
+                                     instruct_ ? instruct_(model.offer) : model.offer.instructions,
                                      model.offer.descriptors->pins.get());
   if (!process.ok()) return NoteFailedStart(engine, std::string(MessageOf(process.status())));
   model.process = *std::move(process);
@@ -542,12 +569,15 @@ Json ModelHost::Entries(bool for_router, bool with_other_names) const {
   return entries;
 }
 
-Json ModelHost::Waiting(uint32_t tenant, uint64_t client) {
+Json ModelHost::Waiting(std::optional<uint32_t> tenant, std::optional<uint64_t> client) {
   Json entries = Json::array();
   for (const auto& ticket : LiveTickets()) {
     const bool waits = ticket->is_use && !ticket->ready && !ticket->error.has_value();
-    if (waits && ticket->tenant == tenant && ticket->client == client)
-      entries.push_back({{"model", name(ticket->engine)}, {"state", "loading"}});
+    if (!waits || ticket->tenant != tenant.value_or(ticket->tenant) ||
+        ticket->client != client.value_or(ticket->client))
+      continue;
+    entries.push_back({{"model", name(ticket->engine)}, {"state", "loading"}});
+    if (!client.has_value()) entries.back()["key"] = ticket->key_name;
   }
   return entries;
 }

@@ -21,6 +21,7 @@
 #include "base/json.h"
 #include "base/prometheus_text.h"
 #include "base/queue_bound.h"
+#include "door/named_prompts.h"
 #include "door/savings.h"
 #include "protocol/error.h"
 #include "route/children/keep_times.h"
@@ -65,6 +66,7 @@ struct HostedModel {
 struct ModelTicket : SwapTicket {
   uint32_t tenant = 0;
   uint64_t client = 0;
+  std::string key_name;
   bool is_next_turn = false;
   std::optional<TimeUs> keep_us;  // As in RoutedRequest.
   bool is_use = true;  // Otherwise it only looks at the model, and does not keep it from sleeping.
@@ -82,6 +84,9 @@ class ModelHost {
     bool refuses_unknown_names = false;      // Even if there is only one.
     std::vector<HostedModel> models;
     std::function<void()> on_time;  // Called by OnTime, after the host has acted.
+    std::shared_ptr<NamedPrompts> prompts = std::make_shared<NamedPrompts>();
+    // If set, it makes the instructions for each start from those of the offer.
+    std::function<std::string(const HostedModel& offer)> instruct;
   };
 
   ModelHost(Options options, Fleet& fleet, ModelLists& lists);
@@ -102,6 +107,9 @@ class ModelHost {
   std::optional<uint32_t> Find(std::string_view name, std::string_view task = "") const;
   // The same, but nullopt for a name that no model has in any spelling.
   std::optional<uint32_t> FindNamed(std::string_view name) const;
+  // The model of the named prompt `name`, if `access` allows that. Otherwise `name` itself.
+  std::string ModelOf(const std::string& name, const PromptAccess& access) const;
+  const NamedPrompts& prompts() const { return *prompts_; }
   // The name that the replies of `engine` have, if the request names `asked`.
   std::string ReplyName(uint32_t engine, const std::string& asked) const;
   bool Lists(std::string_view name) const;
@@ -129,6 +137,8 @@ class ModelHost {
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,
                                      const RoutedRequest* request = nullptr,
                                      const RouteRequest& route = {});
+  // Loads the model, and keeps it loaded, as long as no other one needs its room.
+  std::shared_ptr<ModelTicket> EnterIfRoom(uint32_t engine);
   // Unloads the model when its requests have ended, unless a new one uses it. Does nothing if another
   // key, or another client of a router, still keeps it (keep_times.h).
   void SleepWhenIdle(uint32_t engine, const RoutedRequest& request);
@@ -141,8 +151,9 @@ class ModelHost {
 
   // For GET /v1/models. Routers always get the other names, and so do users for Ollama's models.
   Json Entries(bool for_router, bool with_other_names = false) const;
-  Json Stores(bool with_problems) const;           // For GET /health.
-  Json Waiting(uint32_t tenant, uint64_t client);  // For GET /v1/requests.
+  Json Stores(bool with_problems) const;  // For GET /health.
+  // For GET /v1/requests. nullopt stands for all.
+  Json Waiting(std::optional<uint32_t> tenant, std::optional<uint64_t> client);
   // The savings with all models, including the requests that ready children have just reported.
   const SavingsBook& CurrentSavings();
   void AppendMetrics(PrometheusText* out) const;
@@ -177,6 +188,7 @@ class ModelHost {
   std::vector<uint32_t> MatchesOf(std::string_view name) const;
   Tickets LiveTickets();
   void Plan();
+  void Load(uint32_t wanted, const SwapPlan& plan);
   bool Drains(uint32_t engine, const Tickets& tickets);
   std::optional<ApiError> RefusalOf(const ModelTicket& ticket, const RoutedRequest* request);
   void Displace(uint32_t engine, uint32_t wanted);
@@ -195,6 +207,8 @@ class ModelHost {
   const bool first_takes_unknown_names_;
   const bool refuses_unknown_names_;
   const std::function<void()> on_time_;
+  const std::shared_ptr<NamedPrompts> prompts_;
+  const decltype(Options::instruct) instruct_;
   const int64_t created_ = std::time(nullptr);
   Fleet& fleet_;
   ModelLists& lists_;

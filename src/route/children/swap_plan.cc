@@ -31,7 +31,7 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
     const SwapTicket& ticket = tickets[i];
     const SwapModel& model = models[ticket.engine];
     const bool pauses = chat_waits && ticket.may_pause && now - kJobTurnUs >= model.first_token_at;
-    if (((i < first || ticket.admitted) && !pauses) || model.state != kReady)
+    if (((i < first || ticket.admitted) && !pauses && !ticket.yields) || model.state != kReady)
       is_busy[ticket.engine] = true;
   }
   std::vector<uint32_t> running;
@@ -66,6 +66,8 @@ SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
       plan.may_load &= !closes[engine];
       if (closes[engine] && !is_busy[engine]) plan.displaced.push_back(engine);
     }
+    plan.gives_up = !plan.may_load && tickets[first].yields;
+    if (plan.gives_up) plan.displaced.clear();
   }
   for (size_t i = 0; i < tickets.size(); ++i) {
     const uint32_t engine = tickets[i].engine;

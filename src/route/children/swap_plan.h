@@ -49,6 +49,8 @@ struct SwapTicket {
   bool admitted = false;
   bool is_flex = false;
   bool may_pause = false;  // It is flex, and its answer can be continued.
+  // No request stands behind it. Its model loads only if it fits beside the others, and stops for any of them.
+  bool yields = false;
 };
 
 struct SwapPlan {
@@ -56,10 +58,11 @@ struct SwapPlan {
   std::optional<uint32_t> wanted;   // It starts if it sleeps.
   std::vector<uint32_t> displaced;  // These stop for it.
   bool may_load = false;
+  bool gives_up = false;       // Only tickets that yield want it, and it does not fit.
   std::vector<bool> admitted;  // By ticket.
 };
 
-// `tickets`: the oldest first.
+// `tickets`: the oldest first, and those that yield behind all others.
 SwapPlan PlanSwaps(const SwapLimits& limits, std::span<const SwapModel> models,
                    std::span<const SwapTicket> tickets, TimeUs now);
 

@@ -32,6 +32,18 @@ TEST(SwapPlan, AnEncoderUnloadsNoChatModelThatFitsBesideIt) {
   EXPECT_EQ(displaced(10), std::vector{0U});
 }
 
+TEST(SwapPlan, ATicketThatYieldsDisplacesNoModelAndKeepsNone) {
+  const std::vector<SwapModel> models = {{kReady, 4}, {kMeasured, 4}};
+  const auto plan = [&](uint64_t bytes, const std::vector<SwapTicket>& tickets) {
+    return PlanSwaps({bytes}, models, tickets, 0);
+  };
+  EXPECT_TRUE(plan(8, {{.engine = 1, .yields = true}}).may_load);
+  const SwapPlan crowded = plan(7, {{.engine = 1, .yields = true}});
+  EXPECT_TRUE(crowded.gives_up && crowded.displaced.empty());
+  EXPECT_EQ(plan(7, {{1}, {.engine = 0, .admitted = true, .yields = true}}).displaced,
+            std::vector{0U});
+}
+
 TEST(SwapPlan, AJobGivesWayToAChatForAnotherModelAfterItsTurn) {
   std::vector<SwapModel> models = {{kReady}, {kMeasured}};
   const auto gives_way = [&](const std::vector<SwapTicket>& tickets, TimeUs seconds) {

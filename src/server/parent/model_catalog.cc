@@ -216,6 +216,11 @@ Status ModelCatalog::Add(const ServerConfig& config, const ModelPath& files) {
   return OkStatus();
 }
 
+const ModelPath& ModelCatalog::FilesOf(const std::string& name) const {
+  const auto first_name = [](const Entry& entry) { return entry.offer.names.front(); };
+  return std::ranges::find(entries_, name, first_name)->files;
+}
+
 StatusOr<HostedModel> ModelCatalog::OfferOf(Entry& entry) {
   ParentLink& link = entry.link;
   const bool is_gone = entry.offer.preview.is_gone;

@@ -44,6 +44,8 @@ class ModelCatalog {
   explicit ModelCatalog(Options options) : options_(std::move(options)) {}
 
   Status Add(const ServerConfig& config, const ModelPath& files);
+  // REQUIRES: a model with this first name is offered.
+  const ModelPath& FilesOf(const std::string& name) const;
   // Searches again, and returns what has changed since the last call. Logs why a file is left out.
   // The models in `loaded` keep their version until the new files are whole and have stopped changing.
   Changes Update(const std::set<std::string>& loaded = {}, Date now = {});

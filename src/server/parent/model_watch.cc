@@ -45,6 +45,7 @@ void ModelWatch::BeforeRequest(const HttpRequest& request, const std::optional<B
                                const GoOn& go_on) {
   std::string name = fields.has_value() ? fields->model : "";
   if (name.empty()) name = QueryValue(request.query, "model");
+  name = host_.ModelOf(name, {.is_unlimited = true});
   // A sleeping model's files may be gone. Polling, as for metrics, must not wake the disk.
   const std::optional<uint32_t> engine = host_.Find(name, TaskOfPath(request.path));
   const bool may_load = request.method == "POST" && engine.has_value() && host_.is_asleep(*engine);

@@ -19,6 +19,7 @@
 #include "io/log.h"
 #include "io/signals.h"
 #include "server/parent/router_drain.h"
+#include "server/prompt_files.h"
 #include "server/shelf_link.h"
 
 namespace kvasir {
@@ -83,8 +84,11 @@ RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
     door.host.max_running = most;
   if (options_.sleep_idle_s > 0)
     door.host.sleep_after_us = static_cast<TimeUs>(options_.sleep_idle_s * 1e6);
+  door.host.prompts = named_prompts_;
+  door.host.instruct = [this](const HostedModel& offer) { return prompts_->Instruct(offer); };
   door.host.on_time = [this] {
     requests_->OnTime();
+    prompts_->OnTime();
     if (watch_.has_value()) watch_->OnTime();
   };
   door.before_relay = [this](const auto& exchange, const RoutedRequest& routed, const auto& relay) {
@@ -128,7 +132,6 @@ Status Parent::Listen(const ClientAccess& access) {
   http.on_rejection = [this](const HttpRejection& rejection) { door_->NoteRejection(rejection); };
   http.has_right_key = [this](const HttpRequest& request) { return door_->keys().Admits(request); };
   MakeRoomForConnections(http.max_connections);
-  ShareOneHeap();
   BlockSignals();
   ::signal(SIGCHLD, SIG_DFL);  // If it were ignored, how a child has ended would be lost.
 
@@ -152,6 +155,7 @@ Status Parent::Listen(const ClientAccess& access) {
   door_->abandoned().KeepClearsIn(opener_.ClearTimesPath());
   host.SetAliases(offers.aliases);
   host.SetRefusals(offers.refusals);
+  KV_RETURN_IF_ERROR(prompts_.emplace(*named_prompts_, host, door_->keys()).Open(*catalog_));
   requests_->Attach(host, door_->keys());
   KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), door_->Routes()));
   door_->Attach(*http_);
@@ -173,6 +177,7 @@ void Parent::Start() {
 void Parent::Run(FileWatch& files) {
   opener_.login.WatchClient(files);
   opener_.etcd.Watch(files);
+  WatchPrompts(files, *named_prompts_, std::bind_front(&ParentPrompts::Check, &*prompts_));
   for (int64_t turn = 1; !SignalWithin(kParentTurn); ++turn) {
     door_->OnTime();
     if (turn % (FileWatch::kTurn / kParentTurn) == 0 && files.Poll()) door_->SignalChildren(SIGHUP);

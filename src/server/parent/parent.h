@@ -12,6 +12,7 @@
 
 #include "route/door.h"
 #include "server/parent/model_watch.h"
+#include "server/parent/parent_prompts.h"
 #include "server/parent/parent_requests.h"
 #include "server/store_opener.h"
 
@@ -22,6 +23,7 @@ class Parent {
   struct Options {
     // The settings of each model that the operator has named, and its files on this machine.
     std::vector<std::pair<ServerConfig, ModelPath>> named;
+    std::vector<NamedPrompt> prompts;
     bool offers_all = false;
     bool is_ollama = false;  // It offers Ollama's models too, and greets as Ollama does.
     decltype(ModelCatalog::Options::configure) configure;  // If it searches.
@@ -58,7 +60,10 @@ class Parent {
   std::shared_ptr<ResponseShelf> shelf_;
   std::optional<ParentRequests> requests_;
   std::unique_ptr<HttpServer> shelf_server_;
+  const std::shared_ptr<NamedPrompts> named_prompts_ =
+      std::make_shared<NamedPrompts>(options_.prompts);
   std::optional<RouteDoor> door_;
+  std::optional<ParentPrompts> prompts_;
   std::unique_ptr<HttpServer> http_;
   std::optional<ModelWatch> watch_;  // If it searches. Its thread posts to http_.
 };

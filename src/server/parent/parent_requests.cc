@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "api/cache/owned_roots.h"
-#include "door/adapter_clears.h"
+#include "door/clear_checks.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/responses.h"
 #include "route/error_reply.h"
@@ -37,7 +37,7 @@ void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
   const ResponseCall call = CallOf(exchange, routed.tenant);
   const std::string account = keys_->SaltOf(call.tenant, "");
   if (clears || request.method == "DELETE") read_.BeginErasure(exchange, account);
-  if (clears) return Clear(call);
+  if (clears) return Clear(call, routed.prompt_access);
   if (request.method == "DELETE") return call.Delete();
   if (request.method != "POST") return call.Get();
   if (!request.path_parameter.empty()) return call.RefusePath();
@@ -51,19 +51,19 @@ void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
 }
 
 HttpHeaders ParentRequests::HeadersFor(const ResponseCall& call) const {
-  if (keys_->empty()) return keys_->IdentityOf(call.request(), std::nullopt);
-  HttpHeaders headers = keys_->IdentityOf(call.request(), call.tenant);
-  headers.Add("Authorization", fmt::format("Bearer {}", ShownKey(call.request())));
-  return headers;
+  return keys_->IdentityOf(call.request(),
+                           keys_->empty() ? std::nullopt : std::optional(call.tenant));
 }
 
-void ParentRequests::Clear(const ResponseCall& call) {
+void ParentRequests::Clear(const ResponseCall& call, const PromptAccess& access) {
   KvClearRequest request;
   if (const auto error = ParseKvClearRequest(call.request().body, call.request().query, &request))
     return call.fail(*error);
   const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->FindNamed(request.model);
+  if (const std::string model = host_->ModelOf(request.model, access); model != request.model)
+    return call.fail(OnlyForChats(request.model, model));
   if (!named.has_value()) return call.fail(ModelNotFound(Excerpt(request.model)));
-  if (const auto error = RefuseClearOfAdapter(host_->Entries(/*for_router=*/true), request.model))
+  if (const auto error = RefuseClearOfPart(host_->Entries(/*for_router=*/true), request.model))
     return call.fail(*error);
   // A name that has become another model's alias still has the data of its former model.
   std::vector<uint32_t> engines = host_->Engines();
@@ -75,6 +75,7 @@ void ParentRequests::Clear(const ResponseCall& call) {
   const auto reply = std::make_shared<Json>(
       Json{{"object", "kv.clear"}, {"blocks", 0}, {"not_reached", Json::array()}});
   if (request.all_salts) (*reply)["all_salts"] = true;
+  if (!request.key.empty()) (*reply)["key"] = request.key;
   const auto add = [call, reply, awaited = std::make_shared<size_t>(part_count)](
                        const std::string& model, const Json& part) {
     (*reply)["blocks"] = reply->value("blocks", uint64_t{0}) + part.value("blocks", uint64_t{0});

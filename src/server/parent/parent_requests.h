@@ -41,7 +41,8 @@ class ParentRequests {
 
   ResponseCall CallOf(const std::shared_ptr<HttpExchange>& exchange, uint32_t tenant);
   HttpHeaders HeadersFor(const ResponseCall& call) const;
-  void Clear(const ResponseCall& call);
+  // The call is that of the key whose data goes, also if an admin has sent it.
+  void Clear(const ResponseCall& call, const PromptAccess& access);
   // Asks the models in turn, until one has the response.
   void AskModels(const ResponseCall& call, const ModelsQuestion& question,
                  std::vector<uint32_t> engines, const OnAnswer& done);

@@ -47,6 +47,10 @@ inline jinja::Value UntrustedString(std::string_view text) {
   return jinja::Value::String(text, /*trusted=*/false);
 }
 
+inline jinja::Value PlainMessage(std::string_view role, std::string_view text) {
+  return jinja::Value::Dict({{"role", UntrustedString(role)}, {"content", UntrustedString(text)}});
+}
+
 }  // namespace kvasir
 
 #endif  // KVASIR_TEXT_CHAT_MEMBERS_H_

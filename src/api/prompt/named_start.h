@@ -1,0 +1,28 @@
+// The tokens with which every chat of a named prompt begins. Thread: any.
+#ifndef KVASIR_API_PROMPT_NAMED_START_H_
+#define KVASIR_API_PROMPT_NAMED_START_H_
+
+#include <ctime>
+#include <string>
+
+#include "api/served_model.h"
+#include "base/status.h"
+#include "request/prompt.h"
+
+namespace kvasir {
+
+// Control tokens in the text count as the text that they spell.
+uint32_t CountTextTokens(const Tokenizer& tokenizer, const std::string& text);
+
+// Fails if a chat of so many tokens leaves no room for an answer.
+Status CheckPromptFits(uint64_t tokens, uint64_t context_tokens);
+
+// Whole blocks and one more token, so that a recurrent state is kept at the end of those blocks. It
+// has no tokens if the start is shorter. Fails if the model cannot chat, or if `text` leaves no room
+// for a question. `now` is local time.
+StatusOr<Prompt> StartOfNamedPrompt(const ServedModel& base, const std::string& text,
+                                    const std::tm& now);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_API_PROMPT_NAMED_START_H_

@@ -1,0 +1,119 @@
+#include "door/named_prompts.h"
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "base/check.h"
+#include "base/ids.h"
+#include "base/strings.h"
+#include "door/model_list.h"
+#include "wire/fields.h"
+#include "wire/profile.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kPromptTagDigits = 16;
+constexpr const char* kPromptStateNames[] = {"prefill", "ready", "on demand"};
+
+Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json base) {
+  const bool is_loaded = TextMember(base.value("status", Json()), "value") == "loaded";
+  // The status lags behind a new text.
+  const auto state = status.tag == prompt.Tag() ? status.state : PromptStatus::State::kPrefill;
+  base["id"] = prompt.name;
+  base["parent"] = prompt.model;
+  base["prompt"] = {
+      {"tokens", status.tokens},
+      {"state", is_loaded ? kPromptStateNames[Index(state)] : "unloaded"},
+      {"pinned", is_loaded && state == PromptStatus::State::kReady && status.is_pinned}};
+  if (!prompt.key_group.empty()) base["prompt"]["cache"] = prompt.key_group;
+  base[kCardMember]["system"] = prompt.text;
+  return base;
+}
+
+}  // namespace
+
+std::string NamedPrompt::Tag() const {
+  return ToHex(DigestOfText(text)).substr(0, kPromptTagDigits);
+}
+
+std::string FormatPromptStatus(const PromptStatus& status) {
+  return DumpJson(
+      Json::array({status.name, status.tag, status.tokens, Index(status.state), status.is_pinned}));
+}
+
+PromptStatus ReadPromptStatus(std::string_view text) {
+  const Json members = ReadJson(text);
+  return {members[0], members[1], members[2], members[3], members[4]};
+}
+
+ApiError OnlyForChats(const std::string& prompt, const std::string& model) {
+  return BadField(
+      "model",
+      "'{}' is a named prompt, which only chats can use; for this request, name its model '{}'",
+      prompt, model);
+}
+
+bool WantsPromptsListed(const HttpRequest& request) {
+  const HttpHeaders& headers = request.headers;
+  return headers.Find(kRouterField) == nullptr || headers.Find(kPromptsField) != nullptr ||
+         headers.Find(kBatchField) != nullptr;
+}
+
+NamedPrompts::NamedPrompts(const std::vector<NamedPrompt>& prompts) : empty_(prompts.empty()) {
+  for (const NamedPrompt& prompt : prompts)
+    prompts_.push_back(std::make_shared<NamedPrompt>(prompt));
+}
+
+std::vector<NamedPrompts::Prompt> NamedPrompts::all() const {
+  MutexLock lock(mutex_);
+  return prompts_;
+}
+
+NamedPrompts::Prompt NamedPrompts::Find(std::string_view name) const {
+  for (const Prompt& prompt : all()) {
+    if (IsSameModelName(prompt->name, name, /*is_ollamas=*/false)) return prompt;
+  }
+  return nullptr;
+}
+
+std::vector<std::string> NamedPrompts::NamesForTag() const {
+  std::vector<std::string> names;
+  for (const Prompt& prompt : all()) {
+    names.push_back(
+        fmt::format("{} {} {}", prompt->name, prompt->key_group, JoinTexts(prompt->files, " ")));
+  }
+  return names;
+}
+
+void NamedPrompts::Replace(NamedPrompt prompt) {
+  MutexLock lock(mutex_);
+  const auto found = std::ranges::find(prompts_, prompt.name, &NamedPrompt::name);
+  KV_CHECK(found != prompts_.end());
+  *found = std::make_shared<NamedPrompt>(std::move(prompt));
+}
+
+PromptStatus NamedPrompts::StatusOf(const std::string& name) const {
+  MutexLock lock(mutex_);
+  const auto found = statuses_.find(name);
+  return found != statuses_.end() ? found->second : PromptStatus{name};
+}
+
+void NamedPrompts::SetStatus(PromptStatus status) {
+  MutexLock lock(mutex_);
+  PromptStatus& kept = statuses_[status.name];
+  kept = std::move(status);
+}
+
+void NamedPrompts::AppendEntries(const HttpRequest& request, const PromptAccess& access,
+                                 Json* entries) const {
+  if (!WantsPromptsListed(request)) return;
+  for (const Prompt& prompt : all()) {
+    const Json* const base = FindModelEntry(*entries, prompt->model);
+    if (base != nullptr && access.Allows(prompt->key_group))
+      entries->push_back(EntryOfPrompt(*prompt, StatusOf(prompt->name), *base));
+  }
+}
+
+}  // namespace kvasir
