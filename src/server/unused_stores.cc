@@ -13,7 +13,7 @@
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kFolderPatienceUs = 10'000'000;
+constexpr TimeUs kFolderPatienceUs = 5'000'000;
 
 // Any will do, because no block is read or written.
 KvLayout LayoutForErasing() {

@@ -8,6 +8,7 @@
 #include <filesystem>
 #include <span>
 
+#include "io/disk_calls.h"
 #include "io/file_lock.h"
 #include "io/log.h"
 #include "io/private_folder.h"
@@ -24,6 +25,18 @@ bool IsOldNote(const std::string& note) {
   const auto age =
       std::filesystem::file_time_type::clock::now() - std::filesystem::last_write_time(note, error);
   return !error && age >= std::chrono::microseconds(kRecordLifeUs) && !IsFolderNoteClaimed(note);
+}
+
+enum class FolderState : uint8_t { kThere, kMissing, kUnmounted };
+
+// A folder on a disk that hangs counts as there, so that its note stays.
+FolderState StateOfFolder(const std::string& folder) {
+  constexpr TimeUs kPatienceUs = 2'000'000;
+  const auto look = [folder] {
+    if (FolderDisk::Of(folder).IsUnmounted()) return FolderState::kUnmounted;
+    return ::access(folder.c_str(), F_OK) == 0 ? FolderState::kThere : FolderState::kMissing;
+  };
+  return DiskCalls(kPatienceUs).Ask(look).value_or(FolderState::kThere);
 }
 
 }  // namespace
@@ -64,14 +77,15 @@ std::map<std::string, std::string> ReadFolderNotes(const std::string& notes) {
     const std::string note = file->path();
     const std::string folder = ReadBinary(note, kMaxPathBytes).value_or("");
     if (!folder.starts_with('/')) continue;
-    const bool is_unmounted = FolderDisk::Of(folder).IsUnmounted();
-    if (!is_unmounted && ::access(folder.c_str(), F_OK) == 0) {
+    const FolderState state =
+        IsFolderNoteClaimed(note) ? FolderState::kThere : StateOfFolder(folder);
+    if (state == FolderState::kThere) {
       ::utimensat(AT_FDCWD, note.c_str(), nullptr, 0);
     } else if (IsOldNote(note)) {
       ::unlink(note.c_str());
       continue;
     }
-    if (is_unmounted)
+    if (state == FolderState::kUnmounted)
       LogOnce(fmt::format("{} was used earlier, and {}. If it is gone for good, delete {}", folder,
                           kUnmountedDisk, note));
     found[folder] = note;
