@@ -211,6 +211,13 @@ KV_INLINE void StartSums(const unsigned char* records, int slot, Sums<R, B, C>* 
   }
 }
 
+// How the weights get from memory into the cache.
+enum class Fetching : uint8_t {
+  kTwoStages,  // By PrefetchWeights.
+  kOneStage,   // By one prefetch for each line, straight into the first-level cache.
+  kInOrder,    // They are read from front to back, and hardly prefetched.
+};
+
 // The bytes of the blocks that are being multiplied, and how far ahead of them to prefetch.
 struct Stream {
   const unsigned char* lines;
@@ -218,11 +225,12 @@ struct Stream {
 };
 
 // Adds lines 2j and 2j + 1 of blocks [begin, end) of B. The first of the B begins at `codes`.
-template <WeightFormat F, bool kInOrder, int j, int R, int B, int C>
+template <WeightFormat F, Fetching kFetching, int j, int R, int B, int C>
 KV_INLINE void DotLines(const unsigned char* codes, const unsigned char* planes,
                         const unsigned char* records, int begin, int end, Stream ahead,
                         Sums<R, B, C>* sums) {
-  constexpr int kLines = kInOrder ? 0 : (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
+  constexpr int kLines =
+      kFetching == Fetching::kInOrder ? 0 : (kLayout<F>.pair_bytes * B / 2 + 63) / 64;
   __m512i lines[2][B];
 #pragma GCC unroll 16
   for (int b = begin; b < end; ++b) {
@@ -236,7 +244,11 @@ KV_INLINE void DotLines(const unsigned char* codes, const unsigned char* planes,
       const int step = (2 * j + i) * B + b;
 #pragma GCC unroll 2
       for (int line = step * kLines / (8 * B); line < (step + 1) * kLines / (8 * B); ++line) {
-        PrefetchWeights(ahead.lines + 64 * line, ahead.far);
+        if constexpr (kFetching == Fetching::kOneStage) {
+          __builtin_prefetch(ahead.lines + 64 * line + ahead.far, 0, 3);
+        } else {
+          PrefetchWeights(ahead.lines + 64 * line, ahead.far);
+        }
       }
 #pragma GCC unroll 16
       for (int r = 0; r < R; ++r) {
@@ -261,9 +273,10 @@ KV_INLINE void AddSums(const Sums<R, B, C>& sums, int b, __m512 scale, const uns
 
 // Blocks [half, half + B) of the pair at `pair`: their dot products side by side, then their scales in
 // order. `records` are the first one's activations.
-template <WeightFormat F, bool kInOrder, int R, int B>
+template <WeightFormat F, Fetching kFetching, int R, int B>
 KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigned char* header,
                          const unsigned char* records, size_t far, __m512* acc) {
+  constexpr bool kInOrder = kFetching == Fetching::kInOrder;
   const Stream ahead = {pair + half * kLayout<F>.pair_bytes / 2, far};
   constexpr int kChains = R * B * kTraits<F>.scales < 8 ? 2 : 1;
   constexpr bool kShiftedHalves = kHasHalves<F> && kTraits<F>.minima == 0;
@@ -278,12 +291,12 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   constexpr int kSideBySide = kInOrder ? 1 : B;
 #pragma GCC unroll 2
   for (int b = 0; b < B; b += kSideBySide) {
-    DotLines<F, kInOrder, 0>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
-    DotLines<F, kInOrder, 1>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
+    DotLines<F, kFetching, 0>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
+    DotLines<F, kFetching, 1>(codes, planes, records, b, b + kSideBySide, ahead, &sums);
     if constexpr (kHasHalves<F>)
       StartSums<kDoublesSlots<F>>(records, kShiftedHalves ? kSlotZero32High : -1, &second);
-    DotLines<F, kInOrder, 2>(codes, planes, records, b, b + kSideBySide, ahead, upper);
-    DotLines<F, kInOrder, 3>(codes, planes, records, b, b + kSideBySide, ahead, upper);
+    DotLines<F, kFetching, 2>(codes, planes, records, b, b + kSideBySide, ahead, upper);
+    DotLines<F, kFetching, 3>(codes, planes, records, b, b + kSideBySide, ahead, upper);
     if constexpr (kInOrder) asm volatile("" ::: "memory");  // Keeps that order.
   }
   SuperScale super = {_mm512_setzero_ps(), _mm512_setzero_ps()};
@@ -315,10 +328,11 @@ KV_INLINE void AddBlocks(const unsigned char* pair, uint32_t half, const unsigne
   }
 }
 
-// A DirectFn for R rows. With kInOrder, it reads from front to back and hardly prefetches.
-template <WeightFormat F, int R, bool kInOrder = false>
+// A DirectFn for R rows.
+template <WeightFormat F, int R, Fetching kFetching = Fetching::kTwoStages>
 void TileDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
                 const unsigned char* prefetch_end, float* acc_out) {
+  constexpr bool kInOrder = kFetching == Fetching::kInOrder;
   constexpr size_t kStep = R * kRecordBytes;
   // Both blocks of a pair side by side as far as the registers hold the sums.
   constexpr int kBlocks = R <= (kHasHalves<F> ? 4 : 8) ? 2 : 1;
@@ -337,10 +351,10 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
     // Some prefetchers stop at the end of a page of 4 KiB, and begin again at the first miss.
     if constexpr (kInOrder) __builtin_prefetch(p + far, 0, 2);
     if constexpr (kBlocks == 2) {
-      AddBlocks<F, kInOrder, R, 2>(p, 0, header, records, far, acc);
+      AddBlocks<F, kFetching, R, 2>(p, 0, header, records, far, acc);
     } else {
       for (uint32_t half = 0; half < 2; ++half) {
-        AddBlocks<F, kInOrder, R, 1>(p, half, header, records + half * kStep, far, acc);
+        AddBlocks<F, kFetching, R, 1>(p, half, header, records + half * kStep, far, acc);
       }
     }
     records += 2 * kStep;
@@ -351,12 +365,15 @@ void TileDirect(const unsigned char* panel, const unsigned char* records, uint32
 }
 
 // If one row reads a format without planes in order, AMD's own prefetcher keeps more lines under way
-// than prefetch instructions can. Intel's keeps far fewer.
-template <WeightFormat F>
-void OneRowDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
-                  const unsigned char* prefetch_end, float* acc) {
-  constexpr bool kInOrder = kLayout<F>.plane_bits == 0 && !kHasHalves<F>;
-  const DirectFn tile = __builtin_cpu_is("amd") ? TileDirect<F, 1, kInOrder> : TileDirect<F, 1>;
+// than prefetch instructions can. Intel's keeps far fewer. The few rows that verify draft tokens are
+// too slow for that prefetcher, but AMD's first-level cache has enough line buffers for one stage.
+template <WeightFormat F, int R>
+void FewRowsDirect(const unsigned char* panel, const unsigned char* records, uint32_t block_count,
+                   const unsigned char* prefetch_end, float* acc) {
+  constexpr bool kIsPlain = kLayout<F>.plane_bits == 0 && !kHasHalves<F>;
+  constexpr Fetching kOfPlain = R == 1 ? Fetching::kInOrder : Fetching::kOneStage;
+  constexpr Fetching kOnAmd = kIsPlain ? kOfPlain : Fetching::kTwoStages;
+  const DirectFn tile = __builtin_cpu_is("amd") ? TileDirect<F, R, kOnAmd> : TileDirect<F, R>;
   tile(panel, records, block_count, prefetch_end, acc);
 }
 
@@ -393,9 +410,9 @@ constexpr QuantizedKernels KernelsOf() {
       kZeroSlot<F>,
       ExpandChunk<F>,
       TilesExpanded<kScales, kMinima, kDoublesSlots<F>>,
-      {OneRowDirect<F>, TileDirect<F, 2>, TileDirect<F, 3>, TileDirect<F, 4>, TileDirect<F, 5>,
-       TileDirect<F, 6>, TileDirect<F, 7>, TileDirect<F, 8>, TileDirect<F, 9>, TileDirect<F, 10>,
-       TileDirect<F, 11>, TileDirect<F, 12>},
+      {FewRowsDirect<F, 1>, FewRowsDirect<F, 2>, FewRowsDirect<F, 3>, FewRowsDirect<F, 4>,
+       FewRowsDirect<F, 5>, TileDirect<F, 6>, TileDirect<F, 7>, TileDirect<F, 8>, TileDirect<F, 9>,
+       TileDirect<F, 10>, TileDirect<F, 11>, TileDirect<F, 12>},
       nullptr};
   if constexpr (!kIsSuper<F>) kernels.last_block = AddLastBlock<F>;
   return kernels;
