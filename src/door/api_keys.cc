@@ -142,7 +142,7 @@ void ApiKeys::Adopt(const CheckedKey& checked) {
   account.key_group = checked.key_group;
   account.role = checked.role;
   account.pin_share = {0, checked.pin_owner, checked.owner_count, checked.share_count};
-  if (!checked.key_group.empty()) members_[checked.key_group] = checked.number;
+  if (!checked.key_group.empty()) members_.try_emplace(checked.key_group, checked.number);
 }
 
 std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) const {

@@ -111,8 +111,11 @@ void NamedPrompts::AppendEntries(const HttpRequest& request, const PromptAccess&
   if (!WantsPromptsListed(request)) return;
   for (const Prompt& prompt : all()) {
     const Json* const base = FindModelEntry(*entries, prompt->model);
-    if (base != nullptr && access.Allows(prompt->key_group))
-      entries->push_back(EntryOfPrompt(*prompt, StatusOf(prompt->name), *base));
+    if (base == nullptr || !access.Allows(prompt->key_group)) continue;
+    PromptStatus status = StatusOf(prompt->name);
+    // A router's clients have their own KV, and not the one that is prefilled here.
+    if (!RouterClientOf(request).id.empty()) status.state = PromptStatus::State::kOnDemand;
+    entries->push_back(EntryOfPrompt(*prompt, status, *base));
   }
 }
 

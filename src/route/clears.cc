@@ -210,7 +210,7 @@ bool Clears::FindsKeyItself(uint32_t engine, const Order& order) const {
 void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
   const bool names_key = FindsKeyItself(engine, order);
   const std::string& owners_key = order.key.empty() ? order.client_key : order.owner;
-  const bool marked = fleet_.KeysOf(engine).NeedsMark(owners_key);
+  const bool marked = fleet_.NeedsMark(engine, owners_key);
   const std::string mark = ClientMark(order.owner, order.cache_salt);
   const std::string& tag = fleet_.engine(engine).traits.setup_tag;
   HttpClientRequest request = {"POST", "/v1/kv/clear", {}, ""};
@@ -306,7 +306,7 @@ bool Clears::HasMissed(uint32_t engine, const std::string& client_key) const {
   if (!fleet_.KeysOf(engine).TellsClientsApart()) return true;
   const std::set<Order>& orders = missed_.at(engine).orders;
   // An order without an owner may be about any client.
-  for (const std::string& owner : {fleet_.IdentityOf(client_key), std::string()}) {
+  for (const std::string& owner : {std::string(fleet_.IdentityOf(client_key)), std::string()}) {
     for (auto order = orders.lower_bound({{}, owner});
          order != orders.end() && order->owner == owner; ++order) {
       if (order->response_id.empty() && (!owner.empty() || !order->key.empty())) return true;

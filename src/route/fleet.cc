@@ -66,9 +66,9 @@ void Fleet::SetKeys(std::vector<KeyEntry> keys) {
   options_.api_keys = std::move(keys);
 }
 
-std::string Fleet::IdentityOf(std::string_view client_key) const {
+std::string_view Fleet::IdentityOf(std::string_view client_key) const {
   const auto found = ids_.find(client_key);
-  return found != ids_.end() ? found->second : std::string(client_key);
+  return found != ids_.end() ? found->second : client_key;
 }
 
 void Fleet::SetEngines(const std::vector<EngineAddress>& addresses) {
@@ -138,12 +138,16 @@ KeyArrangement Fleet::KeysOf(uint32_t number) const {
   KeyArrangement keys;
   if (!options_.parent_pass.empty()) return keys;  // Children keep their parent's keys apart.
   keys.router_checks_keys = !options_.api_keys.empty();
-  keys.engine_key = engine.address.key;
+  keys.engine_key = IdentityOf(engine.address.key);
   keys.engine_checks_keys = engine.traits.checks_keys;
   // The keys may be checked by a proxy in front of an open server.
   keys.engine_has_cache_for_each_key = engine.traits.is_kvasir && engine.traits.checks_keys &&
                                        !IsTagOfOpenServer(engine.traits.setup_tag);
   return keys;
+}
+
+bool Fleet::NeedsMark(uint32_t number, std::string_view client_key) const {
+  return KeysOf(number).NeedsMark(IdentityOf(client_key));
 }
 
 std::string Fleet::KeyFor(uint32_t number, std::string_view client_key) const {

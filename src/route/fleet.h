@@ -121,8 +121,10 @@ class Fleet {
   std::string KvOwnerOf(std::string_view model) const;
 
   // KeyEntry::identity, from which the client's marks are made. Any other text stands for itself.
-  std::string IdentityOf(std::string_view client_key) const;
+  std::string_view IdentityOf(std::string_view client_key) const;
+  // Its keys are identities, so that a new secret changes no mark.
   KeyArrangement KeysOf(uint32_t number) const;
+  bool NeedsMark(uint32_t number, std::string_view client_key) const;
   // The key that an engine gets on behalf of a client with `client_key`.
   std::string KeyFor(uint32_t number, std::string_view client_key) const;
 

@@ -105,7 +105,7 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
   target->client = ToldClient::For(fleet, engine, client_key, RouterClientOf(http),
                                    routed->key_name, routed->key_group);
   if (!routed->key_group.empty()) WarnIfKeyGroupIsIgnored(fleet, engine);
-  if (!fleet.KeysOf(engine).NeedsMark(client_key)) return std::nullopt;
+  if (!fleet.NeedsMark(engine, client_key)) return std::nullopt;
   if (traits.cache_salt == Fleet::Traits::Salt::kRefused) return std::nullopt;
   if (Has(kSaltInQuery)) {
     KvListRequest list;

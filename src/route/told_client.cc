@@ -9,8 +9,8 @@ ToldClient ToldClient::For(const Fleet& fleet, uint32_t engine, std::string_view
                            const std::string& key_group) {
   if (!fleet.options().parent_pass.empty()) return {};  // ApiKeys::IdentityOf tells the children.
   const std::string outer_name = outer.name.empty() ? "" : " " + outer.name;
-  if (!fleet.KeysOf(engine).NeedsMark(key)) return {outer.id + outer_name, false, outer.key_group};
-  const std::string id = fleet.IdentityOf(key);
+  if (!fleet.NeedsMark(engine, key)) return {outer.id + outer_name, false, outer.key_group};
+  const std::string_view id = fleet.IdentityOf(key);
   const auto is_this_router = [&id](const KeyEntry& entry) {
     return entry.role == KeyRole::kRouter && DigestOfText(entry.identity()) == DigestOfText(id);
   };

@@ -169,7 +169,7 @@ class HangingDiskTest(DiskTest):
             with urllib.request.urlopen(f"http://127.0.0.1:{metrics_port}/health", timeout=120) as reply:
                 return json.load(reply)["disk"]
 
-        for command in ("kv.drop", "1" * 64), ("del", SOME_KEY):
+        for command in ("kv.drop", "1" * 64, "0"), ("del", SOME_KEY):
             self.assertIn("disk", redis_cli(node.port, *command))
         self.assertEqual(redis_cli(node.port, "ping"), "PONG")
         wait_until(lambda: "has not answered" in health(), "the problem")

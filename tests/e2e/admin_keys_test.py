@@ -95,6 +95,13 @@ class KeysTest(AdminCase):
 
         self.at_each_door(check)
 
+    def test_a_key_that_the_router_also_shows_to_its_server_keeps_its_data_until_an_admin_erases_it(self):
+        self.write("keys", f"{OLD} name=carol", f"{NEW} id={OLD} name=carol", *OTHERS)
+        router = self.router("--engines", self.write("engines", f"{self.server(*self.keys).url} {NEW}"), *self.keys)
+        self.assertEqual([cached(ask(router, who, chat("Why?"))) > 0 for who in (OLD, NEW)], [False, True])
+        self.assertEqual(router.post("/v1/kv/clear", {"key": "carol"}, key(ADMIN))["not_reached"], [])
+        self.assertEqual(cached(ask(router, NEW, chat("Why?"))), 0)
+
     def test_a_server_that_would_ignore_the_name_gets_no_clear(self):
         def as_before(request):
             reply = forward(request, server.port)

@@ -82,7 +82,8 @@ class OneServerTest(PromptCase):
         self.assertEqual((generated["model"], generated["prompt_eval_count"]), ("handbook:latest", count))
         self.assertRegex(self.works("ps", "--url", server.url).stdout.decode(), rf"handbook +dense +{len(HANDBOOK)} +ready, pinned")
         for path, body in (("/v1/completions", {"prompt": "a"}), ("/infill", {"input_prefix": "a"}), ("/v1/embeddings", {"input": "a"}),
-                           ("/v1/kv/clear", {"all_salts": True}), ("/api/generate", {"prompt": "a", "raw": True})):
+                           ("/v1/kv/clear", {"all_salts": True}), ("/api/generate", {"prompt": "a", "raw": True}),
+                           ("/api/generate", {"prompt": "a", "template": "{{ .Prompt }}"})):
             self.assertEqual(status_of(server, "", path, **body), 400, path)
         self.assertEqual(status_of(server, "", model="handbok"), 404)
 
@@ -205,6 +206,7 @@ class RouterTest(PromptCase):
                     self.assertEqual(status_of(router, RIVAL, headers=FORGED), 404)
                     self.assertEqual(ask(router, ANN, QUESTION, model="handbook")["choices"], ask(router, ANN, chat("Why?", HANDBOOK))["choices"])
                     self.assertEqual([list(prompts(router, who)) for who in (ANN, RIVAL, LONER)], [["handbook"], [], []])
+                self.assertEqual(prompts(router, ANN)["handbook"]["state"] == "on demand", server_keys != self.keys)
                 self.assertNotIn("handbook", json.dumps(router.request("GET", "/servers", headers=key(RIVAL))[2]))
                 self.assertEqual([status_of(router, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [400, 404])
                 self.assertEqual(status_of(router, ANN, model="handbok"), 404)

@@ -28,6 +28,11 @@ void PrependSystem(const std::string& system, ChatInput* chat) {
   chat->messages = jinja::Value::Sequence(std::move(messages));
 }
 
+// For a Jinja template without system messages, the text moves into the first question.
+bool DropsSystemText(const ChatTemplate& chat_template) {
+  return chat_template.go_template() != nullptr && !chat_template.shown_by_template().system_message;
+}
+
 void NoteTruncation(size_t dropped_count, size_t cut_count, ChatPromptInput* input) {
   std::vector<std::string> steps;
   if (dropped_count > 0) steps.push_back("dropped " + Counted(dropped_count, "old message"));
@@ -132,6 +137,11 @@ std::optional<ApiError> MakePrompt(const ServedModel& model, ChatPromptInput& in
                                    const std::tm& now, PromptUse use, ImageReader::Options images,
                                    RenderedChat* out) {
   if (auto error = ChooseChatTemplate(model, &input)) return error;
+  if (input.named_text != nullptr && DropsSystemText(model.TemplateOf(input))) {
+    return BadField("model",
+                    "The chat template has no place for a named prompt's text; use one that "
+                    "prints .System");
+  }
   // Counting or looking up a prompt gives no answer that could be wrong.
   if (use == PromptUse::kCompute) {
     if (model.TemplateOf(input).ignores_user())

@@ -1,6 +1,7 @@
 #include "api/prompt/named_start.h"
 
 #include <algorithm>
+#include <memory>
 #include <utility>
 #include <vector>
 
@@ -15,6 +16,7 @@ StatusOr<std::vector<TokenId>> TokensOfShortestChat(const ServedModel& model,
   ChatPromptInput input;
   input.chat.messages =
       jinja::Value::Sequence({PlainMessage("system", system), PlainMessage("user", "?")});
+  input.named_text = std::make_shared<const std::string>(system);
   RenderedChat chat;
   if (const auto error = MakePrompt(model, input, now, PromptUse::kTokens, {}, &chat))
     return InvalidArgument("{}", error->message);
