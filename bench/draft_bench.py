@@ -67,8 +67,9 @@ def body_of(case: str, number: int, tokens: int) -> dict[str, Any]:
         messages.insert(0, {"role": "system", "content": pages[:LONG_CHARACTERS]})
     series = number // len(KINDS)
     reasons = series % 4 < 2 and case not in ("japanese", "long")
-    return {"messages": messages, "max_tokens": 10 if case == "short" else tokens, "seed": number,
-            "temperature": 5 if case == "random" else 0.6 * ((number + series) % 2), "top_p": 1 if case == "random" else 0.95,
+    salt = f"{case} {number // len(prompts)}"  # Otherwise a server would guess from its earlier answer to the same prompt.
+    return {"messages": messages, "cache_salt": salt, "max_tokens": 10 if case == "short" else tokens, "seed": number,
+            "temperature": 2 if case == "random" else 0.6 * ((number + series) % 2), "top_p": 1 if case == "random" else 0.95,
             "chat_template_kwargs": {"enable_thinking": reasons}, "stream": True, "stream_options": {"include_usage": True}}
 
 
