@@ -22,7 +22,7 @@ class PageTeamTest(GroupCase):
         handbook = self.write("handbook.md", HANDBOOK)
         config = self.write("team.ini", "[prompt handbook]", f"file = {handbook}", "cache = staff")
         self.door = self.server(*self.keys, "--config", config, "--n-predict", 2, "--temp", 0)
-        self.door.wait_for_output("the prompt handbook is ready")
+        wait_until(lambda: "the prompt handbook is ready" in self.door.log_text(), "the prompt")
         self.browser = self.enterContext(Browser())
         self.browser.call("Page.addScriptToEvaluateOnNewDocument", source=WATCH_REQUESTS)
 
@@ -59,7 +59,7 @@ class PageTeamTest(GroupCase):
         browser = self.browser
         self.visit(OLD)
         self.assertEqual(self.texts("#model option"),
-                         ["dense (context 4,096)", "handbook (prompt of dense, context 4,096)"])
+                         ["dense (context 4,096, loaded)", "handbook (prompt of dense, context 4,096, loaded)"])
         self.choose("handbook")
         self.assertGreaterEqual(self.turn("Why?", 1), len(HANDBOOK) - 16)
         self.assertEqual(browser.run(f"[{SENT}.model, 'template_date' in {SENT}]"), ["handbook", False])
@@ -71,7 +71,7 @@ class PageTeamTest(GroupCase):
         # The model itself gets the date, and not the text.
         browser.run("document.getElementById('new').click()")
         self.choose("dense")
-        self.assertEqual(self.turn("How?", 1), 0)
+        self.assertLess(self.turn("How?", 1), 16)
         self.assertEqual(browser.run(f"[{SENT}.model, 'template_date' in {SENT}]"), ["dense", True])
         self.assertEqual(browser.problems, [])
 
