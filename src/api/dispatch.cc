@@ -168,7 +168,7 @@ std::optional<ApiError> ChooseNamedPrompt(ApiCall* call) {
   const NamedPrompts::Prompt prompt = service.prompts().Find(name);
   if (prompt == nullptr) return service.CheckKnownModel(name);
   if (!service.keys().PromptAccessOf(call->tenant, call->request()).Allows(prompt->key_group))
-    return ModelNotFound(Excerpt(name), service.names());
+    return ModelNotFound(Excerpt(name));
   if (RefusesNamedPrompts(*call)) return OnlyForChats(prompt->name, prompt->model);
   call->named_prompt = prompt;
   return std::nullopt;

@@ -153,6 +153,7 @@ struct ChatPromptInput {
   std::shared_ptr<const ChatTemplate> own_template;
   bool has_preset = false;
   // The text of a named prompt, once it is the first message. Truncation never cuts it.
+  // Empty if `earlier_tokens` have it.
   std::shared_ptr<const std::string> named_text;
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };

@@ -328,8 +328,7 @@ void RouteDoor::HandleModel(const Exchange& exchange) {
     if (const Json* const entry = FindModelEntry(entries, name))
       return exchange->Reply(200, "application/json", FormatModel(exchange->request(), *entry));
     if (host_ == nullptr) return relays_.Pass(exchange, kModelInPath);
-    ReplyRouteError(*exchange, ModelNotFound(Excerpt(exchange->request().path_parameter),
-                                             host_->OfferedNames()));
+    ReplyRouteError(*exchange, host_->UnknownModel(exchange->request().path_parameter));
   };
   CollectModels(exchange->request(), /*with_other_names=*/true, reply);
 }

@@ -66,8 +66,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     const std::optional<uint32_t> named =
         needs_known_name ? all_->host_->FindNamed(model) : all_->host_->Find(model, task_);
     if (const auto refusal = all_->host_->WhyRefused(request_.model)) return Fail(*refusal);
-    if (!named.has_value())
-      return Fail(ModelNotFound(Excerpt(request_.model), all_->host_->OfferedNames()));
+    if (!named.has_value()) return Fail(all_->host_->UnknownModel(request_.model));
     const bool has_only_hash =
         request_.Has(kOnOneEngine) && request_.model.empty() && request_.route.prompt.size == 0;
     if (has_only_hash) models_left_ = all_->host_->EnginesWithKv();

@@ -80,6 +80,11 @@ class OneServerTest(PromptCase):
         self.assertEqual(server.post("/api/show", {"model": "handbook"})["system"], HANDBOOK)
         generated = server.post("/api/generate", {"model": "handbook:latest", "prompt": "Why?", "stream": False, "options": {"num_predict": 1}})
         self.assertEqual((generated["model"], generated["prompt_eval_count"]), ("handbook:latest", count))
+        for prompt, most_tokens in (("And?", count + 60), (text("long", 2000), 4096), (text("longer", 2000), 4096)):
+            generated = server.post("/api/generate", {"model": "handbook", "prompt": prompt, "context": generated["context"],
+                                                      "stream": False, "options": {"num_predict": 1}})
+            self.assertLess(generated["prompt_eval_count"], most_tokens)
+            self.assertEqual(server.post("/detokenize", {"tokens": generated["context"]})["content"].count(HANDBOOK), 1)
         self.assertRegex(self.works("ps", "--url", server.url).stdout.decode(), rf"handbook +dense +{len(HANDBOOK)} +ready, pinned")
         for path, body in (("/v1/completions", {"prompt": "a"}), ("/infill", {"input_prefix": "a"}), ("/v1/embeddings", {"input": "a"}),
                            ("/v1/kv/clear", {"all_salts": True}), ("/api/generate", {"prompt": "a", "raw": True}),
@@ -149,7 +154,7 @@ class OneServerTest(PromptCase):
                             ([], "add file"), ([good, "cache = taem"], "cache=taem"), ([good, 'cache = ""'], "one name"),
                             ([good, "group = team"], "unknown key"), ([good, "model = nothing"], "nothing"),
                             ([good, "[prompt dense]", good], "has this name"),
-                            ([f"file = {self.write('long', text(1, 600))}"], "context has only 512")):
+                            ([f"file = {self.write('long', text(1, 505))}"], "context has only 512")):
             for more in ([], [f"{self.models}/deeper.gguf"]):
                 with self.subTest(lines, more=more):
                     result = kvasir("serve", model, *more, "--port", "0", "--ctx", "512", "--kv-disk", "off", *self.keys,

@@ -13,6 +13,7 @@
 #include "api/handlers.h"
 #include "api/prompt/image_fetch.h"
 #include "api/prompt/make_prompt.h"
+#include "api/prompt/named_start.h"
 #include "api/prompt/shared_start.h"
 #include "engine/prompts/truncation.h"
 #include "text/chat/members.h"
@@ -21,9 +22,23 @@
 namespace kvasir {
 namespace {
 
-// If they leave no room for the answer, the older half of the earlier tokens goes. The client returns the
-// rest with its next request, whose KV is then found again.
-void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, Prompt* prompt) {
+// How many of the earlier tokens cover the text of the call's named prompt; 0 unless they begin with it.
+size_t CountEarlierNamedTokens(const ApiCall& call, const ChatPromptInput& input) {
+  if (call.named_prompt == nullptr || !input.earlier_tokens.has_value()) return 0;
+  const std::vector<TokenId>& earlier = *input.earlier_tokens;
+  const std::vector<TokenId> start =
+      StartOfNamedPrompt(*call.model, call.named_prompt->text, call.local_time)
+          .value_or(Prompt())
+          .tokens;
+  if (start.empty() || std::ranges::mismatch(start, earlier).in1 != start.end()) return 0;
+  return start.size() +
+         call.model->block_tokens;  // The start ends within a block of the text's end.
+}
+
+// If they leave no room for the answer, the older half of the earlier tokens goes, apart from the first
+// `kept_count`. The client returns the rest with its next request, whose KV is then found again.
+void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, size_t kept_count,
+                          Prompt* prompt) {
   if (!input.earlier_tokens.has_value() || input.earlier_tokens->empty()) return;
   std::vector<TokenId>& tokens = prompt->tokens;
   const std::optional<TokenId> bos = model.text->tokenizer().bos();
@@ -31,17 +46,22 @@ void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, Prom
       model.text->tokenizer().adds_bos() && !tokens.empty() && tokens.front() == bos;
   std::span<const TokenId> earlier = *input.earlier_tokens;
   if (has_bos && earlier.front() == bos) earlier = earlier.subspan(1);
-  const size_t needed = tokens.size() + RoomForAnswer(model.context_tokens, std::nullopt);
+  const std::span<const TokenId> kept = earlier.first(std::min(kept_count, earlier.size()));
+  earlier = earlier.subspan(kept.size());
+  const size_t needed =
+      kept.size() + tokens.size() + RoomForAnswer(model.context_tokens, std::nullopt);
   const size_t given = earlier.size();
-  const bool cuts = input.truncates && given + tokens.size() >= model.context_tokens;
+  const bool cuts = input.truncates && kept.size() + given + tokens.size() >= model.context_tokens;
   while (cuts && !earlier.empty() && earlier.size() + needed > model.context_tokens)
     earlier = earlier.last(earlier.size() / 2);
   if (earlier.size() < given) {
     input.adjustments.Omit(Adjustments::kTruncated, "context",
                            "Truncation dropped the oldest tokens to fit the context");
   }
-  tokens.insert(tokens.begin() + (has_bos ? 1 : 0), earlier.begin(), earlier.end());
-  for (PromptImage& image : prompt->images) image.offset += static_cast<uint32_t>(earlier.size());
+  for (const std::span<const TokenId> part : {earlier, kept}) {
+    tokens.insert(tokens.begin() + (has_bos ? 1 : 0), part.begin(), part.end());
+    for (PromptImage& image : prompt->images) image.offset += static_cast<uint32_t>(part.size());
+  }
   prompt->places = {};
 }
 
@@ -61,6 +81,8 @@ std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRe
   // Finding marks takes time. Without states or windows, they only say what a job's row saves.
   if (!request->generation.flex && model.any_engine().wanted_places() == WantedPlaces::kNone)
     request->prompt.cache_marks = {};
+  const size_t named_count = CountEarlierNamedTokens(call, request->prompt);
+  if (named_count > 0) request->prompt.named_text = std::make_shared<const std::string>();
   std::optional<ApiError> error = MakePrompt(call, request->prompt, use, salt, chat);
   const bool too_long = error.has_value() && error->overflow.has_value();
   if (too_long && request->generation.truncate_prompt_tokens != 0) {
@@ -74,7 +96,7 @@ std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRe
     both.insert(both.end(), chat->prompt.tokens.begin(), chat->prompt.tokens.end());
     whole = call.adapter.InvocationsIn(both);
   }
-  PrependEarlierTokens(model, request->prompt, &chat->prompt);
+  PrependEarlierTokens(model, request->prompt, named_count, &chat->prompt);
   if (TruncatePrompt(model, request->generation, &chat->prompt) && call.named_prompt != nullptr) {
     ApiError refusal =
         BadField("truncate_prompt_tokens",

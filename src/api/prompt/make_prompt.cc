@@ -30,7 +30,8 @@ void PrependSystem(const std::string& system, ChatInput* chat) {
 
 // For a Jinja template without system messages, the text moves into the first question.
 bool DropsSystemText(const ChatTemplate& chat_template) {
-  return chat_template.go_template() != nullptr && !chat_template.shown_by_template().system_message;
+  return chat_template.go_template() != nullptr &&
+         !chat_template.shown_by_template().system_message;
 }
 
 void NoteTruncation(size_t dropped_count, size_t cut_count, ChatPromptInput* input) {

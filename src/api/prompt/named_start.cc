@@ -34,7 +34,8 @@ uint32_t CountTextTokens(const Tokenizer& tokenizer, const std::string& text) {
 Status CheckPromptFits(uint64_t tokens, uint64_t context_tokens) {
   if (tokens < context_tokens) return OkStatus();
   return InvalidArgument(
-      "its text takes {} tokens, but the context has only {}; shorten the text, or raise --ctx and "
+      "with the chat template, its text takes about {} tokens, but the context has only {}; "
+      "shorten the text, or raise --ctx and "
       "--kv-memory",
       tokens, context_tokens);
 }

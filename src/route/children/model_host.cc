@@ -150,6 +150,12 @@ std::string ModelHost::ModelOf(const std::string& name, const PromptAccess& acce
   return prompt != nullptr && access.Allows(prompt->key_group) ? prompt->model : name;
 }
 
+// Only GET /v1/models knows which prompts a client may see. Models alone would lead away from them.
+ApiError ModelHost::UnknownModel(const std::string& name) const {
+  return prompts_->empty() ? ModelNotFound(Excerpt(name), OfferedNames())
+                           : ModelNotFound(Excerpt(name));
+}
+
 std::string ModelHost::ReplyName(uint32_t engine, const std::string& asked) const {
   const HostedModel& model = offer(engine);
   const auto is_same = [&](const std::string& own) {

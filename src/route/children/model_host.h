@@ -132,6 +132,7 @@ class ModelHost {
   // Those of them that are ready, or sleep with pins.
   std::vector<uint32_t> EnginesWithKv() const;
   std::vector<std::string> OfferedNames() const;
+  ApiError UnknownModel(const std::string& name) const;
 
   // A `request` that would wait is refused if the model's queue is full, or its key is over a limit.
   std::shared_ptr<ModelTicket> Enter(uint32_t engine, bool is_use,

@@ -38,12 +38,15 @@ Status ParentPrompts::Open(NamedPrompt prompt, const ModelCatalog& catalog) {
   return OkStatus();
 }
 
-// The child also counts the template's tokens, and warns if only those are too many.
+// Only the child knows the chat template, and it must not refuse a text that passes here.
 Status ParentPrompts::Check(const NamedPrompt& prompt) const {
   const auto limit = limits_.find(prompt.model);
   if (limit == limits_.end()) return OkStatus();
-  return CheckPromptFits(CountTextTokens(limit->second.text->tokenizer(), prompt.text),
-                         limit->second.context_tokens);
+  constexpr uint64_t kMaxTemplateTokens = 256;
+  const auto& [text, context_tokens] = limit->second;
+  const uint64_t template_tokens = std::min(kMaxTemplateTokens, context_tokens / 8);
+  return CheckPromptFits(CountTextTokens(text->tokenizer(), prompt.text) + template_tokens,
+                         context_tokens);
 }
 
 std::string ParentPrompts::Instruct(const HostedModel& offer) {
