@@ -27,8 +27,8 @@ class Weights(bytes):
 
 @functools.cache
 def large_folder():
-    """A chat model with 910 MiB of zeros."""
-    width, inner, layers = 2048, 7360, 8
+    """A chat model with 615 MiB of zeros."""
+    width, inner, layers = 2048, 7776, 5
     shapes = {"embed_tokens": [256, width], "norm": [width]}
     for layer in range(layers):
         own = {"input_layernorm": [width], "post_attention_layernorm": [width], "mlp.down_proj": [width, inner]}

@@ -90,6 +90,9 @@ double DraftPolicy::ReadingUs(const Unread& text) const {
 }
 
 bool DraftPolicy::PaysToRead(const Unread& text, uint32_t stream_count, double rate) const {
+  // The first tokens may only open the reasoning, so reading before them would delay the first text.
+  constexpr uint32_t kOpeningTokens = 3;
+  if (text.generated < kOpeningTokens) return false;
   // An answer that is longer than usual is expected to double its length.
   const double generated = text.generated;
   const double expected =

@@ -23,8 +23,9 @@ namespace kvasir {
 namespace {
 
 constexpr const char* kDefaultDraftType = "Q8_0";
-// Smaller weights are read so fast that the draft's steps take most of the gain (docs/DRAFT.md).
-constexpr uint64_t kMinDraftedBytes = uint64_t{900} << 20;
+// Fewer weights are read so fast that the draft's steps take the gain (docs/dev/BENCH_METHODS.md).
+// Experts do not count, because each guess reads further ones.
+constexpr uint64_t kMinDraftedBytes = uint64_t{600} << 20;
 constexpr double kDraftDownloadBytes = 270e6;
 constexpr std::chrono::seconds kDraftPatience{3};
 
@@ -87,7 +88,9 @@ bool GainsFromDefaultDraft(const ModelPath& path, const ModelSource& model) {
   const GgufFile& file = model.gguf();
   const bool can_chat =
       file.FindString("tokenizer.chat_template").has_value() || !path.preset.go_template.empty();
-  return can_chat && !IsMadeForVectors(file) && file.tensor_bytes() >= kMinDraftedBytes;
+  if (!can_chat || IsMadeForVectors(file)) return false;
+  const StatusOr<ModelConfig> config = ReadModelConfig(file);
+  return config.ok() && Weights::Outline(file, *config).step_bytes(/*rows=*/0) >= kMinDraftedBytes;
 }
 
 StatusOr<std::unique_ptr<ModelSource>> OpenDefaultDraft(const std::string& models_dir) {
