@@ -1,5 +1,7 @@
 #include "io/job_thread.h"
 
+#include <algorithm>
+#include <atomic>
 #include <chrono>
 #include <deque>
 #include <utility>
@@ -22,7 +24,9 @@ struct JobThread::Queue {
     constexpr TimeUs kNoUpkeepUs = 3'600'000'000;
     for (steady_clock::time_point upkeep_at;;) {
       if (steady_clock::now() >= upkeep_at) {
+        busy_since = SteadyClock().Now();
         const std::chrono::microseconds pause(upkeep ? upkeep() : kNoUpkeepUs);
+        busy_since = kNever;
         upkeep_at = steady_clock::now() + pause;
       }
       std::function<void()> job;
@@ -34,10 +38,13 @@ struct JobThread::Queue {
         job = std::move(jobs.front());
         jobs.pop_front();
       }
+      busy_since = SteadyClock().Now();
       job();
+      busy_since = kNever;
     }
   }
 
+  std::atomic<TimeUs> busy_since{kNever};
   Mutex mutex;
   CondVar changed;
   std::deque<std::function<void()>> jobs KV_GUARDED_BY(mutex);
@@ -59,6 +66,11 @@ void JobThread::Post(std::function<void()> job) {
 void JobThread::Stop() {
   queue_->Close();
   if (thread_.joinable()) thread_.join();
+}
+
+TimeUs JobThread::busy_us() const {
+  const TimeUs now = SteadyClock().Now();
+  return now - std::min(now, queue_->busy_since.load());
 }
 
 void JobThread::Detach() {

@@ -24,6 +24,9 @@ class JobThread {
   // Like Stop, but does not wait. The remaining jobs still run, so they must own what they use.
   void Detach();
 
+  // How long the running job or upkeep has lasted; 0 if there is none.
+  TimeUs busy_us() const;
+
  private:
   struct Queue;
 

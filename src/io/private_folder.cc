@@ -3,18 +3,23 @@
 #include <fmt/ranges.h>
 #include <openssl/sha.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 
 #include <array>
 #include <cerrno>
 #include <filesystem>
 #include <fstream>
+#include <map>
 #include <span>
 #include <system_error>
 #include <utility>
 #include <vector>
 
+#include "base/mutex.h"
 #include "base/status.h"
+#include "io/disk_calls.h"
 #include "io/home_path.h"
+#include "io/log.h"
 #include "io/mount_points.h"
 #include "io/save_file.h"
 
@@ -66,7 +71,44 @@ std::vector<std::string> RecordedMounts(const std::string& folder) {
   return mount_points;
 }
 
+struct DiskProbes {
+  Mutex mutex;
+  std::map<std::string, DiskCalls> by_folder KV_GUARDED_BY(mutex);
+};
+
+// Those that have not come back in time. They are never destroyed, because that would wait for them.
+DiskProbes& OpenProbes() {
+  static auto* const probes = new DiskProbes;
+  return *probes;
+}
+
 }  // namespace
+
+bool IsKnownToHang(const std::string& folder) {
+  DiskProbes& probes = OpenProbes();
+  MutexLock lock(probes.mutex);
+  const auto found = probes.by_folder.find(folder);
+  return found != probes.by_folder.end() && found->second.is_stalled();
+}
+
+bool DiskAnswers(const std::string& folder) {
+  constexpr TimeUs kPatienceUs = 5'000'000;
+  DiskProbes& probes = OpenProbes();
+  MutexLock lock(probes.mutex);
+  DiskCalls& calls = probes.by_folder.try_emplace(folder, kPatienceUs).first->second;
+  if (calls.is_stalled()) return false;
+  calls.Post([folder] {
+    struct statvfs ignored {};
+    ::statvfs(folder.c_str(), &ignored);  // NFS answers a stat from its cache, but not this.
+    FindMissingFolders(folder);
+  });
+  if (calls.Wait()) {
+    probes.by_folder.erase(folder);
+    return true;
+  }
+  LogLine(fmt::format("warning: {}: {}", folder, kHangingDisk));
+  return false;
+}
 
 FolderDisk FolderDisk::Of(const std::string& path) {
   if (path.empty()) return {};
@@ -76,8 +118,12 @@ FolderDisk FolderDisk::Of(const std::string& path) {
   return {path, device, AreMounted(recorded) ? MountPointsAbove(path) : std::move(recorded)};
 }
 
+FolderDisk FolderDisk::Probe(const std::string& path) {
+  return path.empty() || DiskAnswers(path) ? Of(path) : FolderDisk{path, 0, RecordedMounts(path)};
+}
+
 FolderDisk FolderDisk::AtStart(const std::string& path) {
-  FolderDisk disk = Of(path);
+  FolderDisk disk = Probe(path);
   const std::string record = path.empty() ? "" : RecordOfMounts(path);
   if (record.empty() || disk.mount_points == RecordedMounts(path)) return disk;
   // A process without a writable state folder still notices an unmount while it runs.
@@ -87,6 +133,7 @@ FolderDisk FolderDisk::AtStart(const std::string& path) {
 }
 
 std::string FolderDisk::Advice() const {
+  if (!DiskAnswers(path)) return fmt::format("{} cannot be used until its disk answers", path);
   return fmt::format("{}: {}. If that disk is gone for good, delete {} and restart", path,
                      kUnmountedDisk, RecordOfMounts(path));
 }

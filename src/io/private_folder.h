@@ -12,17 +12,29 @@ namespace kvasir {
 
 inline constexpr const char* kUnmountedDisk = "its disk seems to be unmounted; mount it again";
 
+inline constexpr const char* kHangingDisk = "the disk does not answer";
+
+// Waits a few seconds at most for the folder's disk, and logs a hang. That is remembered until it ends,
+// so a start waits only once.
+bool DiskAnswers(const std::string& folder);
+// Whether such a hang is remembered. It does not touch the disk.
+bool IsKnownToHang(const std::string& folder);
+
 // The disk that a folder is on, or was on at an earlier start.
 struct FolderDisk {
   static FolderDisk Of(const std::string& path);
-  // The same, for a folder that this process will write to. It leaves a record in the state folder,
+  // The same, but a disk that hangs is known only by its record.
+  static FolderDisk Probe(const std::string& path);
+  // Probe, for a folder that this process will write to. It leaves a record in the state folder,
   // without which a later start could not tell an empty mount point from a new folder.
   static FolderDisk AtStart(const std::string& path);
 
   // True if one of its mount points is none any more, or if the folder is missing and its nearest
   // existing parent is on another device. A disk that is mounted again may have another number.
   bool IsUnmounted() const;
-  // What the operator can do about a disk that is unmounted at the start.
+  // Whether a start must go on without it: it is unmounted, or hangs. Waits as DiskAnswers does.
+  bool IsAbsent() const { return !path.empty() && (!DiskAnswers(path) || IsUnmounted()); }
+  // What the operator can do about a disk that is absent at the start.
   std::string Advice() const;
 
   std::string path = {};

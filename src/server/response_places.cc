@@ -47,10 +47,10 @@ Status MakeWritableFolder(const std::string& directory) {
   return InvalidArgument("{} is not writable; change its owner, or name another", directory);
 }
 
-// Creates the table's folder, unless its disk is unmounted. The table then fails until that is back.
+// Creates the table's folder, unless its disk is absent. The table then fails until that is back.
 StatusOr<RecordTable::Options> PrepareTable(const std::string& directory, uint64_t max_bytes) {
   if (directory.empty()) return InvalidArgument("neither HOME nor XDG_STATE_HOME is set");
-  if (const FolderDisk disk = FolderDisk::AtStart(directory); disk.IsUnmounted()) {
+  if (const FolderDisk disk = FolderDisk::AtStart(directory); disk.IsAbsent()) {
     LogLine(disk.Advice());
     return RecordTable::Options{directory, max_bytes, disk};
   }
@@ -65,18 +65,18 @@ StatusOr<RecordTable::Options> UsualTable(const StoreFlags& flags,
   if (flags.disk == "off" && !flags.remote.has_value() && !flags.responses.has_value())
     return RecordTable::Options();
   const FolderDisk disk =
-      flags.has_noted_disk() ? flags.disk_at_start : FolderDisk::Of(flags.DiskDirectory());
-  const bool is_unmounted = !disk.path.empty() && disk.IsUnmounted();
+      flags.has_noted_disk() ? flags.disk_at_start : FolderDisk::Probe(flags.DiskDirectory());
+  const bool is_absent = disk.IsAbsent();
   if (flags.disk != "off" && !flags.has_default_disk()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseKvDisk(flags.disk));
     RecordTable::Options table = {folder.directory, RecordQuotaBeside(folder.max_bytes)};
-    if (is_unmounted) table.absent_disk = disk;
+    if (is_absent) table.absent_disk = disk;
     // If the directory cannot be made, StoreOpener::Prepare ends the start.
-    return is_unmounted || DiskStore::MakeDirectory(folder).ok() ? table : RecordTable::Options();
+    return is_absent || DiskStore::MakeDirectory(folder).ok() ? table : RecordTable::Options();
   }
   StatusOr<RecordTable::Options> state = PrepareTable(DefaultResponseFolder(), /*max_bytes=*/0);
   if (state.ok()) return state;
-  const bool has_cache = !disk.path.empty() && !is_unmounted && MakeWritableFolder(disk.path).ok();
+  const bool has_cache = !disk.path.empty() && !is_absent && MakeWritableFolder(disk.path).ok();
   if (options.remote.name.empty() && !flags.responses.has_value()) {
     options.log(fmt::format(
         "warning: stored responses {}, because {}; give --responses DIR",
@@ -87,6 +87,12 @@ StatusOr<RecordTable::Options> UsualTable(const StoreFlags& flags,
   return has_cache ? RecordTable::Options{disk.path, /*max_bytes=*/0} : RecordTable::Options();
 }
 
+// Whether a folder has texts, which a release that left no notes may have put there. Every start notes
+// such a folder, so one that hangs is known by its note.
+bool MayHaveUnnotedTexts(const std::string& directory) {
+  return !directory.empty() && DiskAnswers(directory) && !RecordTable({directory}).IsSpent();
+}
+
 // All folders but those `in_use` in which this user's servers may have left responses.
 std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
                                                      std::vector<std::string> in_use) {
@@ -94,15 +100,18 @@ std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
   const auto add = [&](const std::string& directory, const std::string& note) {
     const auto is_same = [&](const std::string& other) {
       std::error_code ignored;
-      return directory == other || std::filesystem::equivalent(directory, other, ignored);
+      return directory == other ||
+             (!other.empty() && DiskAnswers(other) && DiskAnswers(directory) &&
+              std::filesystem::equivalent(directory, other, ignored));
     };
     if (directory.empty() || std::ranges::any_of(in_use, is_same)) return;
     in_use.push_back(directory);
     folders.push_back({directory, note});
+    if (!DiskAnswers(directory)) folders.back().absent_disk = FolderDisk::Probe(directory);
   };
   // A home that this user cannot enter is another user's.
   const auto is_barred = [](const std::string& directory) {
-    return ::access(directory.c_str(), F_OK) != 0 && errno == EACCES;
+    return DiskAnswers(directory) && ::access(directory.c_str(), F_OK) != 0 && errno == EACCES;
   };
   if (!is_barred(DefaultResponseFolder())) add(DefaultResponseFolder(), "");
   std::vector<std::string> others = {flags.DiskDirectory(), DefaultKvDirectory()};
@@ -111,7 +120,7 @@ std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
     others.push_back(given + "/kvasir/responses");
   for (const std::string& directory : others) {
     // Responses must not depend on the disk of the KV, which may hang, unless it has some.
-    if (!is_barred(directory) && !RecordTable({directory}).IsSpent()) add(directory, "");
+    if (MayHaveUnnotedTexts(directory) && !is_barred(directory)) add(directory, "");
   }
   for (const auto& [directory, note] : ReadFolderNotes(ResponseNotesFolder())) add(directory, note);
   return folders;
@@ -120,7 +129,8 @@ std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
 // Makes the chain's current store, with its new responses in `options.local`.
 void OpenResponseTables(const RecordStore::Options& options, RecordChain::Options* chain) {
   const std::string& directory = options.local.directory;
-  const Descriptor folder(::open(directory.c_str(), O_RDONLY | O_CLOEXEC));
+  const Descriptor folder(
+      options.local.absent_disk.has_value() ? -1 : ::open(directory.c_str(), O_RDONLY | O_CLOEXEC));
   if (folder.get() >= 0 && LockReachOf(folder.get()) == LockReach::kUncertain) {
     options.log(fmt::format(
         "warning: the locks of {} may not reach other machines; if several store responses there, "
@@ -140,8 +150,9 @@ std::string DatabaseOutboxFolder(const RecordStore::Options& usual, const std::s
     folders.push_back(folder);
   const std::string outbox = RecordCodec(usual.key).Name("outbox", address);
   for (const std::string& folder : folders) {
+    if (folder.empty() || !DiskAnswers(folder)) continue;
     RecordTable table({folder + kName});
-    if (!folder.empty() && !table.IsUnused() && std::ranges::count(table.Outboxes(), outbox) > 0)
+    if (!table.IsUnused() && std::ranges::count(table.Outboxes(), outbox) > 0)
       return folder + kName;
   }
   const std::string own = usual.local.directory + kName;
@@ -191,8 +202,10 @@ StatusOr<RecordTable::Options> NamedTable(const std::string& place) {
 Status OpenNamedPlace(const StoreFlags& flags, const std::string& place, RecordStore::Options usual,
                       RecordChain::Options* chain) {
   RecordStore::Options named = {.local = {}, .remote = {}, .key = usual.key, .log = usual.log};
-  // It may have texts of a release that left no notes. Without any, responses must not depend on it.
-  if (usual.local.absent_disk.has_value() || !RecordTable({usual.local.directory}).IsSpent())
+  // Without any texts there, responses must not depend on it.
+  const bool is_unmounted =
+      usual.local.absent_disk.has_value() && DiskAnswers(usual.local.directory);
+  if (is_unmounted || MayHaveUnnotedTexts(usual.local.directory))
     NoteResponseFolder(usual.local.directory);
   if (IsPostgresUrl(place)) {
     KV_RETURN_IF_ERROR(WithPrefix(OpenResponseDatabase(place, usual, chain), "--responses"));

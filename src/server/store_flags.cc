@@ -93,7 +93,7 @@ std::string StoreFlags::DiskDirectory() const {
 void StoreFlags::NoteDisk() {
   if (has_noted_disk()) return;
   disk_at_start = FolderDisk::AtStart(DiskDirectory());
-  if (disk_at_start.IsUnmounted()) LogLine(disk_at_start.Advice());
+  if (disk_at_start.IsAbsent()) LogLine(disk_at_start.Advice());
 }
 
 std::string StoreFlags::ClearTimesPath() const {

@@ -1,7 +1,5 @@
 #include "server/store_opener.h"
 
-#include <sys/statvfs.h>
-
 #include <algorithm>
 #include <future>
 #include <map>
@@ -16,7 +14,6 @@
 #include "catalog/catalog.h"
 #include "cluster/dns_members.h"
 #include "cluster/membership.h"
-#include "io/disk_calls.h"
 #include "io/hub_access.h"
 #include "io/log.h"
 #include "server/flags/option_values.h"
@@ -77,13 +74,8 @@ void WarnOfClearsForOtherStores(const std::string& directory,
 
 // Empty if the disk is mounted and answers.
 std::string AbsenceOf(const FolderDisk& disk) {
-  constexpr TimeUs kProbePatienceUs = 5'000'000;
-  const auto probe = [disk] {
-    struct statvfs ignored {};
-    ::statvfs(disk.path.c_str(), &ignored);  // NFS answers a stat from its cache, but not this.
-    return std::string(disk.IsUnmounted() ? kUnmountedDisk : "");
-  };
-  return DiskCalls(kProbePatienceUs).Ask(probe).value_or("the disk does not answer");
+  if (!DiskAnswers(disk.path)) return kHangingDisk;
+  return disk.IsUnmounted() ? kUnmountedDisk : "";
 }
 
 }  // namespace

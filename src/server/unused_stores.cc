@@ -2,18 +2,15 @@
 
 #include <filesystem>
 #include <memory>
-#include <optional>
 #include <system_error>
 #include <utility>
 
-#include "io/disk_calls.h"
 #include "io/home_path.h"
+#include "io/private_folder.h"
 #include "store/records/folder_notes.h"
 
 namespace kvasir {
 namespace {
-
-constexpr TimeUs kFolderPatienceUs = 5'000'000;
 
 // Any will do, because no block is read or written.
 KvLayout LayoutForErasing() {
@@ -24,16 +21,15 @@ KvLayout LayoutForErasing() {
 
 Status AddFolderToErase(const std::string& folder, const StoreFlags& flags, OpenedStores* opened) {
   if (flags.disk_at_start.path == folder) return OkStatus();
-  const std::optional<bool> may_have_kv =
-      DiskCalls(kFolderPatienceUs).Ask([folder, own = flags.DiskDirectory()] {
-        std::error_code ignored;
-        if (!std::filesystem::is_directory(folder, ignored))
-          return FolderDisk::Of(folder).IsUnmounted();
-        return !std::filesystem::equivalent(own, folder, ignored);
-      });
-  if (!may_have_kv.has_value()) return Internal("{} does not answer", folder);
-  if (!*may_have_kv) return OkStatus();
   DiskStore::Options options;
+  const std::string own = flags.DiskDirectory();
+  std::error_code ignored;
+  if (const FolderDisk disk = FolderDisk::Probe(folder); disk.IsAbsent()) {
+    options.absent_disk = disk;
+  } else if (!std::filesystem::is_directory(folder, ignored) ||
+             (DiskAnswers(own) && std::filesystem::equivalent(own, folder, ignored))) {
+    return OkStatus();
+  }
   options.directory = folder;
   options.keeps_clears = options.only_erases = true;
   KV_ASSIGN_OR_RETURN(std::unique_ptr<DiskStore> store,

@@ -12,6 +12,10 @@ namespace {
 
 constexpr std::chrono::seconds kShelfPatience{12};  // Less than a router waits for a clear.
 
+bool RunsWithoutCaller(RecordRequest::Kind kind) {
+  return kind != RecordRequest::Kind::kGet && kind != RecordRequest::Kind::kPut;
+}
+
 // The caller of one request. It gets the keeper's result, or else what is known at its deadline.
 // Thread: End and GiveUp on the exchange's strand, and the others on the keeper's thread.
 class ShelfCaller {
@@ -22,8 +26,7 @@ class ShelfCaller {
   // False if the request must not run. An erasure runs even if its caller has given up.
   bool Begin() {
     has_begun_ = true;  // Either GiveUp sees this, or the next line sees its flag.
-    return !has_ended_ ||
-           (kind_ != RecordRequest::Kind::kGet && kind_ != RecordRequest::Kind::kPut);
+    return !has_ended_ || RunsWithoutCaller(kind_);
   }
   void set_saved(bool is_saved) { is_saved_ = is_saved; }
 
@@ -66,8 +69,11 @@ void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordReq
   const std::string owner = request.owner;
   request.deadline = UnixTimeUs() + std::chrono::microseconds(kShelfPatience).count();
   const auto caller = std::make_shared<ShelfCaller>(request.kind, std::move(then));
-  exchange->OnDeadline(kShelfPatience,
-                       [caller, address = keeper_->address()] { caller->GiveUp(address); });
+  const auto give_up = [caller, address = keeper_->address()] { caller->GiveUp(address); };
+  const bool is_stalled = std::chrono::microseconds(thread_.busy_us()) >= kShelfPatience;
+  if (is_stalled && !RunsWithoutCaller(request.kind))
+    return exchange->OnDeadline(std::chrono::seconds(0), give_up);
+  exchange->OnDeadline(kShelfPatience, give_up);
   Job job;
   job.step = [this, caller, request = std::move(request)](TimeUs now) mutable -> RecordResult {
     if (!caller->Begin()) return {};

@@ -26,7 +26,8 @@ class ResponseShelf {
   ~ResponseShelf() { Close(); }
 
   // Calls `then` once, later, on the exchange's strand: with a failure if the keeper hangs. The
-  // failure promises a retry only if the keeper has saved the erasure. Replaces the exchange's
+  // failure promises a retry only if the keeper has saved the erasure. Once it has hung for as long
+  // as a caller waits, only erasures are queued, and other requests fail at once. Replaces the exchange's
   // OnDeadline. REQUIRES: called on that strand.
   void Run(const std::shared_ptr<HttpExchange>& exchange, RecordRequest request,
            std::function<void(RecordResult)> then);

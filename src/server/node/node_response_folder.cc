@@ -69,7 +69,7 @@ std::string NodeResponseFolder::FindExisting() const {
 
 RecordTable::Options NodeResponseFolder::Use() {
   const FolderDisk disk = FolderDisk::AtStart(path_);
-  if (!path_.empty() && disk.IsUnmounted()) {
+  if (disk.IsAbsent()) {
     LogLine(disk.Advice());
     return {path_, /*max_bytes=*/0, disk};
   }

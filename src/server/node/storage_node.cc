@@ -161,7 +161,7 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--disk", *config.disk));
     // In the empty mount point, the node would confirm erasures that its disk never sees.
-    if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.IsUnmounted())
+    if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.IsAbsent())
       return Internal("--disk {}", place.Advice());
     options.records = {disk.directory, RecordQuotaBeside(disk.max_bytes)};
   }

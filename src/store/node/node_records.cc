@@ -17,7 +17,14 @@ NodeRecords::NodeRecords(RecordTable::Options table, const RecordService::Option
 
 std::shared_ptr<const NodeRecords::Answer> NodeRecords::Begin(std::string command,
                                                               std::string argument) {
+  // Less than a server waits for a reply, so that it waits only once.
+  constexpr TimeUs kStalledUs = 4'000'000;
   auto answer = std::make_shared<Answer>();
+  if (thread_.busy_us() >= kStalledUs) {
+    answer->resp = "-ERR its disk does not answer\r\n";
+    answer->ready.store(true);
+    return answer;
+  }
   thread_.Post([this, answer, command = std::move(command), argument = std::move(argument)] {
     answer->resp = service_.Answer(command, argument);
     numbers_.Set(service_.numbers());

@@ -24,6 +24,7 @@ class NodeRecords {
   // Each answer signals the eventfd `wake`, which must outlive this object.
   NodeRecords(RecordTable::Options table, const RecordService::Options& service, int wake);
 
+  // While the disk hangs, the answer is an error, so that servers use the other copies at once.
   // REQUIRES: RecordService::Knows(command).
   std::shared_ptr<const Answer> Begin(std::string command, std::string argument);
   // Runs `job` on the table's thread, and waits for it.

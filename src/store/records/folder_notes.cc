@@ -8,7 +8,6 @@
 #include <filesystem>
 #include <span>
 
-#include "io/disk_calls.h"
 #include "io/file_lock.h"
 #include "io/log.h"
 #include "io/private_folder.h"
@@ -31,12 +30,9 @@ enum class FolderState : uint8_t { kThere, kMissing, kUnmounted };
 
 // A folder on a disk that hangs counts as there, so that its note stays.
 FolderState StateOfFolder(const std::string& folder) {
-  constexpr TimeUs kPatienceUs = 2'000'000;
-  const auto look = [folder] {
-    if (FolderDisk::Of(folder).IsUnmounted()) return FolderState::kUnmounted;
-    return ::access(folder.c_str(), F_OK) == 0 ? FolderState::kThere : FolderState::kMissing;
-  };
-  return DiskCalls(kPatienceUs).Ask(look).value_or(FolderState::kThere);
+  if (!DiskAnswers(folder)) return FolderState::kThere;
+  if (FolderDisk::Of(folder).IsUnmounted()) return FolderState::kUnmounted;
+  return ::access(folder.c_str(), F_OK) == 0 ? FolderState::kThere : FolderState::kMissing;
 }
 
 }  // namespace

@@ -34,6 +34,7 @@ class RecordStore final : public RecordKeeper {
     std::string directory;
     std::string note =
         {};  // While another process claims this note (folder_notes.h), it is left alone.
+    std::optional<FolderDisk> absent_disk = {};  // As in RecordTable::Options.
   };
   struct Options {
     RecordTable::Options local;
@@ -65,7 +66,7 @@ class RecordStore final : public RecordKeeper {
   struct Former {
     Former(const FormerFolder& folder, RecordTable& cache, RemoteRecords& remote)
         : note(folder.note),
-          table({folder.directory, /*max_bytes=*/0}),
+          table({folder.directory, /*max_bytes=*/0, folder.absent_disk}),
           places{table, cache, remote, folder.directory, ""} {}
 
     const std::string note;

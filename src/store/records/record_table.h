@@ -33,9 +33,10 @@ uint64_t RecordQuotaWithin(uint64_t free_bytes, uint64_t used_bytes);
 class RecordTable {
  public:
   struct Options {
-    std::string directory = {};                  // Empty: in memory.
-    uint64_t max_bytes = kMemoryRecordsBytes;    // 0: it follows the disk's free space.
-    std::optional<FolderDisk> absent_disk = {};  // Set if the directory's disk is unmounted.
+    std::string directory = {};                // Empty: in memory.
+    uint64_t max_bytes = kMemoryRecordsBytes;  // 0: it follows the disk's free space.
+    std::optional<FolderDisk> absent_disk =
+        {};  // Set if the directory's disk is unmounted or hangs.
   };
   static constexpr int64_t kRowBytes = 512;  // Charged for each text, besides its bytes.
 
@@ -100,7 +101,8 @@ class RecordTable {
   uint64_t MeasureQuota(int64_t used_bytes);
 
   const Options options_;
-  RecordDatabase database_{options_.absent_disk.value_or(FolderDisk::Of(options_.directory))};
+  RecordDatabase database_{options_.absent_disk.has_value() ? *options_.absent_disk
+                                                            : FolderDisk::Of(options_.directory)};
   RecordNumbers numbers_ = {.limit_bytes = options_.max_bytes};
   std::string store_problem_;
   int64_t last_id_ = 0;

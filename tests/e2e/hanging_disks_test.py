@@ -1,0 +1,68 @@
+"""A disk that hangs costs only what is on it, and no erasure is confirmed that has not happened."""
+
+import pathlib
+import unittest
+
+from cli_harness import ROOT, clean_environment, wait_until
+from server_harness import Server
+from support.route_harness import FleetTest
+from support.stored_turns import status, turn
+from support.stores import StorageNode, redis_cli
+from support.stories import story
+
+FILE_SYSTEM = f"{ROOT}/build/release/tests/libcluster_file_system.so"  # Build that target first.
+
+
+def not_reached(server):
+    return {place["address"] for place in server.post("/v1/kv/clear", {"all_salts": True}, timeout=120)["not_reached"]}
+
+
+class HangingDisksTest(FleetTest):
+    def setUp(self):
+        super().setUp()
+        self.disk = f"{self.folder}/disk"
+        self.hang = pathlib.Path(f"{self.disk}.hangs")
+        self.env = clean_environment(LD_PRELOAD=FILE_SYSTEM, KVASIR_TEST_HANG=self.disk, KVASIR_STORE_WAIT_MS="0",
+                                     XDG_STATE_HOME=f"{self.folder}/state")
+
+    def serve(self, *args):
+        return self.enterContext(Server(self.models["red"], *args, "--kv-memory", "32M", "--ctx", "8192", "--threads", "1", env=self.env))
+
+    def test_responses_go_on_with_the_copies_of_the_other_nodes(self):
+        nodes = [self.enterContext(StorageNode("--disk", f"{self.folder}/{name}", env=self.env)) for name in ("disk", "second", "third")]
+        server = self.serve("--kv-remote", ",".join(node.url for node in nodes), "--copies", 2, "--kv-disk", f"{self.folder}/own")
+        earlier = [turn(server) for _ in range(6)]
+        self.hang.touch()
+        wait_until(lambda: "does not answer" in redis_cli(nodes[0].port, "rec.epoch", "0") or turn(server) is None, "the refusal")
+        later = [turn(server, previous) for previous in earlier]
+        self.assertEqual([(one["store"], status(server, one)) for one in later], [(True, 200)] * 6)
+        self.assertEqual(status(server, later[0], "DELETE"), 503)
+        self.hang.unlink()
+
+    def test_a_start_names_the_folder_and_goes_on_without_it(self):
+        with self.serve("--kv-disk", f"{self.disk}/kv") as server:
+            kept = turn(server)
+        self.hang.touch()
+        single = self.serve("--kv-disk", f"{self.disk}/kv")
+        parent = self.serve(self.models["blue"], "--kv-disk", f"{self.disk}/kv")
+        for server in (single, parent):
+            self.assertIn(f"{self.disk}/kv: the disk does not answer", server.log_text())
+            self.cached(server, story(1, 5), model="red")
+            self.assertEqual((turn(server)["store"], status(server, kept)), (False, 503))
+        self.hang.unlink()
+        wait_until(lambda: status(single, kept) == 200, "the responses")
+
+    def test_an_earlier_folder_that_hangs_costs_no_new_response_and_confirms_no_clear(self):
+        with self.serve("--kv-disk", f"{self.disk}/kv") as server:
+            kept = turn(server)
+        self.hang.touch()
+        server = self.serve("--kv-disk", f"{self.folder}/new")
+        self.assertEqual((turn(server)["store"], status(server, kept)), (True, 503))
+        self.assertEqual(not_reached(server), {f"{self.disk}/kv"})
+        self.hang.unlink()
+        wait_until(lambda: not not_reached(server), "the erasure")
+        self.assertEqual(status(server, kept), 404)
+
+
+if __name__ == "__main__":
+    unittest.main()
