@@ -232,6 +232,14 @@ Slice WorkerTeam::NodeOf(int worker) const {
 
 // Two counters take turns, and the barrier after a Claim resets the one that was used. So a fast
 // worker never sees an old count.
+uint64_t WorkerTeam::progress() const {
+  uint64_t sum = phase_.load(std::memory_order_relaxed);
+  for (const ClaimCounter& claims : claims_) sum += claims.next.load(std::memory_order_relaxed);
+  for (const NearCounter& near : std::span(near_.get(), static_cast<size_t>(worker_count_)))
+    sum += near.taken.load(std::memory_order_relaxed);
+  return sum;
+}
+
 uint32_t WorkerTeam::Take(uint32_t count, uint32_t grain) {
   const uint32_t phase = phase_.load(std::memory_order_relaxed);
   return std::min(claims_[phase & 1].next.fetch_add(grain, std::memory_order_relaxed), count);

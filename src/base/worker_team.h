@@ -130,6 +130,9 @@ class WorkerTeam {
   // Barriers passed since construction, modulo 2^32. For the caller of Run, outside of it.
   uint32_t barrier_count() const { return phase_.load(std::memory_order_relaxed); }
 
+  // Changes with every claim and barrier. Any thread may call it.
+  uint64_t progress() const;
+
   // How many physical cores this process may use (machine_share.h), at least 1.
   static int UsableCores();
 

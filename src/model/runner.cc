@@ -4,7 +4,7 @@
 
 namespace kvasir {
 
-void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config) {
+void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config, bool embeds) {
   const size_t end = sequence.start + sequence.tokens.size();
   uint32_t free_from = 0;
   for (const BatchImage& image : sequence.images) {
@@ -12,14 +12,14 @@ void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config) {
     KV_CHECK(image.rows > 0 && image.columns > 0 && image.rows % image.columns == 0);
     free_from = image.end();
     if (image.end() <= sequence.start || image.begin >= end) continue;
-    KV_CHECK(!image.values.empty());
+    KV_CHECK(!embeds || !image.values.empty());
     KV_CHECK_EQ(image.values.size() % (size_t{image.rows} * config.d_model), 0u);
     KV_CHECK(!config.images.whole_images() || image.end() <= end);
   }
 }
 
 void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& layout,
-                const StepLimits& limits) {
+                const StepLimits& limits, bool embeds) {
   KV_CHECK_LE(batch.sequences.size(), limits.max_sequences);
   KV_CHECK_LE(batch.row_count(), limits.max_rows);
   KV_CHECK_LE(batch.logits_row_count(), limits.max_logits_rows);
@@ -38,7 +38,7 @@ void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& l
       KV_CHECK_EQ(state.to.size(), (end - 1 - state.at) / kUnitTokens);
       KV_CHECK(state.to.empty() || state.to.back() != kNoBlock);
     }
-    CheckImageRows(sequence, config);
+    CheckImageRows(sequence, config, embeds);
     for (const TokenId token : sequence.tokens) {
       KV_CHECK_GE(Index(token), 0);
       KV_CHECK_LT(static_cast<uint32_t>(Index(token)), config.vocab_size);

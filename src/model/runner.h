@@ -36,11 +36,12 @@ struct StepLimits {
   uint64_t team_attention_bytes = uint64_t{8} << 20;
 };
 
-// Stops the process if a batch breaks what ModelRunner::Run REQUIRES.
+// Stops the process if a batch breaks what ModelRunner::Run REQUIRES. Only a runner that `embeds`
+// the rows needs the values of images.
 void CheckBatch(const Batch& batch, const ModelConfig& config, const KvLayout& layout,
-                const StepLimits& limits);
+                const StepLimits& limits, bool embeds = true);
 // The part of CheckBatch that concerns a sequence's images.
-void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config);
+void CheckImageRows(const BatchSequence& sequence, const ModelConfig& config, bool embeds = true);
 
 class ModelRunner {
  public:

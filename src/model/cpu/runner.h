@@ -38,6 +38,9 @@
 
 namespace kvasir {
 
+// The floats of a row between two ranges of layers.
+uint32_t CutWidthOf(const ModelConfig& config);
+
 class CpuModelRunner : public ModelRunner {
  public:
   // Allocates the working memory for `limits`; kResourceExhausted if it cannot be had. `weights`
@@ -87,10 +90,12 @@ class CpuModelRunner : public ModelRunner {
 
   // These two take the place of Run if the weights have only some layers, and the KV memory has
   // their KvLayoutOfRange. Passing a batch through all ranges and then the head gives Run's bits.
-  // REQUIRES: as Run; no images, adapters or hidden_out; the model passes ReadStagedConfig.
+  // REQUIRES: as Run; no adapters or hidden_out; the model passes ReadStagedConfig. The first range
+  // has the n-gram table and all layers to which images add rows. Only it needs the images' values.
   //
-  // `in` is x before these layers, [rows, d_model], or empty for the first range. `out` gets x
-  // after them. For the last range, it has only the rows that need logits.
+  // `in` has the residual streams before these layers, [rows, CutWidthOf(config)], or is empty for the
+  // first range. `out` gets them after these layers. For the last range, it gets x of the rows that
+  // need logits, [rows, d_model].
   void RunLayers(const Batch& batch, std::span<const float> in, std::span<float> out);
   // Computes the logits from the last range's `out`. REQUIRES: the first range; `in` is not empty.
   void RunHead(const Batch& batch, std::span<const float> in);

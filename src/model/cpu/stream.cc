@@ -44,10 +44,15 @@ void CpuStream::LayOutWorker(int worker, ScratchLayout& scratch) {
   own.normed = TakeNormed(kRows, scratch);
 }
 
+std::span<const float> CpuStream::StartOf(uint32_t row, uint32_t stream) const {
+  if (input_.empty()) return x(row);
+  return input_.subspan(input_.size() / step_.rows() * row + size_t{stream} * width_, width_);
+}
+
 void CpuStream::LookUp(uint32_t row, float* x) const {
   const std::span<float> values(RowOf(x, row, width_), width_);
   if (!input_.empty()) {
-    std::copy_n(&input_[size_t{row} * width_], width_, values.begin());
+    std::ranges::copy(StartOf(row, 0), values.begin());
     return;
   }
   if (const std::span<const float> image = step_.image_row(row); !image.empty()) {

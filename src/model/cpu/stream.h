@@ -29,8 +29,10 @@ class CpuStream {
   // x begins as the embeddings. Every worker calls EmbedOwnRows, and one worker EmbedRow for each row.
   void EmbedOwnRows(int worker);
   void EmbedRow(int worker, uint32_t row);
-  // From now on, x begins as these rows [rows, d_model] instead. Empty, as at first: it does not.
+  // From now on, x begins as these rows [rows, streams, d_model] instead. Empty, as at first: it does not.
   void set_input(std::span<const float> rows) { input_ = rows; }
+  // What one of several residual streams begins as. REQUIRES: no part has run in this step.
+  std::span<const float> StartOf(uint32_t row, uint32_t stream) const;
   // The last phase if later layers run elsewhere: copies x to `out`, with the result of `last` added.
   // `out` has all rows of the step, or else only those that need logits.
   void CopyOut(int worker, const BoundPart& last, std::span<float> out);

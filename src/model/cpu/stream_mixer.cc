@@ -43,7 +43,7 @@ std::span<float> CpuStreamMixer::CatchUp(uint32_t row, uint32_t stream,
                                          const BoundPart* before) const {
   const std::span<float> values = StreamOf(row, stream);
   if (before == nullptr) {
-    std::ranges::copy(stream_.x(row), values.begin());
+    std::ranges::copy(stream_.StartOf(row, stream), values.begin());
   } else if (!std::holds_alternative<NgramTable>(before->part.operation)) {
     AddScaled(values, numbers_[SlotOf(row, stream)].weight, stream_.result(row));
   }
@@ -60,6 +60,12 @@ void CpuStreamMixer::Run(int worker, const StreamMixer& mixer, const BoundPart& 
                                  mixer.down_rows()};
   step_.Multiply(worker, StepPhase::kNorm, Normed(), {&down, 1});
   MixAll(site);
+}
+
+void CpuStreamMixer::CopyOut(int worker, const BoundPart& last, std::span<float> out) {
+  ShareStreams(worker, StepPhase::kNorm, [&](uint32_t row, uint32_t stream) {
+    std::ranges::copy(CatchUp(row, stream, &last), RowOf(out.data(), SlotOf(row, stream), width_));
+  });
 }
 
 void CpuStreamMixer::Normalize(const Site& site, uint32_t row, uint32_t stream,

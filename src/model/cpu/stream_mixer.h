@@ -28,6 +28,9 @@ class CpuStreamMixer {
 
   // Sets x. `before` is the part before, or null.
   void Run(int worker, const StreamMixer& mixer, const BoundPart& part, const BoundPart* before);
+  // The last phase if later layers run elsewhere: copies all streams to `out`, with the result of `last` added.
+  void CopyOut(int worker, const BoundPart& last, std::span<float> out);
+  bool has_streams() const { return count_ != 0; }
 
   // A phase that calls body(row, stream) for all of them.
   template <typename Body>
