@@ -110,9 +110,17 @@ void FindSystemCertificates() {
   }
 }
 
+// Makes gRPC find names and trust certificates as Kvasir's own connections do. REQUIRES: as above.
+void AlignGrpc() {
+  ::setenv("GRPC_DNS_RESOLVER", "native", /*replace=*/0);  // Its default ignores nsswitch.conf.
+  if (const char* file = std::getenv("SSL_CERT_FILE"))
+    ::setenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", file, /*replace=*/0);
+}
+
 int Main(const std::vector<std::string>& args) {
   ReportRefusalsOfTheSystem();
   FindSystemCertificates();
+  AlignGrpc();
   if (std::optional<ParentLink> link = ParentLink::OfThisProcess()) {
     const Status status = ServeForParent(*std::move(link));
     if (!status.ok()) ParentLink::SayError(status);

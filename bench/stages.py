@@ -14,6 +14,7 @@ import collections
 import concurrent.futures
 import contextlib
 import functools
+import itertools
 import json
 import os
 import pathlib
@@ -94,6 +95,20 @@ def decode_rate(server: Service, streams: int) -> float:
     return sum(begin < moment <= end for own in times for moment in own) / (end - begin)
 
 
+def beside_stream(server: Service, prompt: list[int]) -> tuple[float, float]:
+    """The prompt's TTFT while one stream runs, and the stream's tokens/s meanwhile."""
+    body = {"prompt": prompt_of(1, 4), "max_tokens": len(prompt), "seed": 1, "temperature": 1.5, "ignore_eos": True, "logprobs": 0,
+            "stream": True}
+    with open_reply(server.port, "POST", "/v1/completions", body) as reply, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        tokens = (line for line in reply if b'"token_logprobs"' in line)
+        for _ in range(DECODED_TOKENS):
+            next(tokens)
+        asked = pool.submit(first_token, server, prompt)
+        count = sum(1 for _ in itertools.takewhile(lambda _: not asked.done(), tokens))
+        seconds = asked.result()[0]
+    return seconds, count / seconds
+
+
 def peak_mib(process: Service) -> float:
     status = pathlib.Path(f"/proc/{process.process.pid}/status").read_text(encoding="ascii")
     return int(status.split("VmHWM:")[1].split()[0]) / 1024
@@ -120,6 +135,8 @@ def measure(options: argparse.Namespace, count: int) -> tuple[dict[str, float], 
             if "decode" in options.also:
                 figures["one stream, tokens/s"] = decode_rate(server, 1)
                 figures["eight streams, tokens/s"] = decode_rate(server, 8)
+            if "stream" in options.also:
+                figures["cold TTFT beside a stream, s"], figures["that stream, tokens/s"] = beside_stream(server, prompt_of(2, options.tokens))
             figures["largest peak memory, MiB"] = max(map(peak_mib, processes))
             print(*re.findall(r"layers 0 to .*", server.log_text()), figures, flush=True)
         if "restart" in options.also:
@@ -165,7 +182,7 @@ def main() -> None:
     parser.add_argument("--processes", type=int, default=2)
     parser.add_argument("--tokens", type=int, default=4000)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--also", default="decode,restart", help="what is measured besides the cold prompt")
+    parser.add_argument("--also", default="decode,restart", help="what is measured besides the cold prompt: decode, restart, stream")
     parser.add_argument("--gigabit", action="store_true", help="a proxy adds 1 ms each way, and limits replies to 1 Gbit/s")
     parser.add_argument("--slowdown", type=int, default=0)
     parser.add_argument("--slow-cpu", default="build/release/bench/cores/libslow_cpu.so", help="./dev build release slow_cpu")

@@ -55,6 +55,8 @@ struct ControlLogin {
   std::string ca;
   std::string certificate;
   std::string key;
+
+  friend bool operator==(const ControlLogin&, const ControlLogin&) = default;
 };
 
 class ControlServer {

@@ -116,6 +116,10 @@ Status WhyNotAdmitted(const grpc::Status& status) {
         "--store-ca must verify that",
         text);
   }
+  if (text.find("DNS resolution failed") != std::string::npos ||
+      text.find("errors resolving") != std::string::npos) {
+    return MakeStatus(StatusCode::kUnavailable, "its name is unknown ({}); check --stages", text);
+  }
   return MakeStatus(StatusCode::kUnavailable,
                     "it does not answer ({}). Start `kvasir stage` there; if it runs with "
                     "--tls-cert, give --store-tls or --store-ca here",
@@ -186,6 +190,10 @@ StatusOr<std::unique_ptr<StageListener>> StageListener::Listen(const std::string
   builder.AddChannelArgument(GRPC_ARG_ALLOW_REUSEPORT, 0);
   builder.AddChannelArgument(GRPC_ARG_HTTP2_BDP_PROBE, 0);
   builder.AddChannelArgument(GRPC_ARG_HTTP2_STREAM_LOOKAHEAD_BYTES, kStageWindowBytes);
+  // It is also TCP's limit for unanswered packets, which must not end a connection before the silence does.
+  builder.AddChannelArgument(
+      GRPC_ARG_KEEPALIVE_TIMEOUT_MS,
+      static_cast<int>(std::chrono::milliseconds(2 * kStageSilence).count()));
   builder.SetSyncServerOption(grpc::ServerBuilder::NUM_CQS, 1);
   builder.SetMaxReceiveMessageSize(kMaxStageFrameBytes);
   int bound_port = 0;
@@ -203,6 +211,8 @@ StatusOr<std::unique_ptr<StageListener>> StageListener::Listen(const std::string
 }
 
 StageListener::StageListener(std::unique_ptr<Service> service) : service_(std::move(service)) {}
+
+bool StageListener::Retire() { return !service_->has_server.exchange(true); }
 
 StageListener::~StageListener() {
   service_->server->Shutdown(std::chrono::system_clock::now());

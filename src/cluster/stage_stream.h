@@ -57,6 +57,9 @@ class StageListener {
                                                          uint32_t version, Serve serve);
   ~StageListener();  // Ends the stream, and waits for `serve`.
 
+  // False if it has a server. Otherwise it admits none any more, so it can be replaced.
+  bool Retire();
+
  private:
   struct Service;
   explicit StageListener(std::unique_ptr<Service> service);

@@ -253,16 +253,17 @@ Status Server::LoadEngine(ServedModel* served) {
   return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
 }
 
-// No earlier version of the model stands in, because the stages would not have it.
+// Each version of the model that is tried gets new connections, and the stages follow it.
 StatusOr<OpenedModel> Server::OpenWithStages(OpenNeeds needs) {
   KV_ASSIGN_OR_RETURN(const std::vector<std::string> addresses, config_.stages.Addresses());
   KV_ASSIGN_OR_RETURN(const ControlLogin login, opener_.login.Control());
   KV_ASSIGN_OR_RETURN(needs.stage_layer_counts, config_.stages.LayerCounts());
   needs.connect_stages = [&]() -> StatusOr<StageChain*> {
+    stages_.reset();
     KV_ASSIGN_OR_RETURN(stages_, StageChain::Connect(addresses, login));
     return stages_.get();
   };
-  StatusOr<OpenedModel> opened = OpenModel(config_.model, needs);
+  StatusOr<OpenedModel> opened = OpenModelOrEarlier(config_.model, needs);
   KV_RETURN_IF_ERROR(stage_failure());
   return opened;
 }

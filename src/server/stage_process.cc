@@ -10,15 +10,19 @@
 #include "base/counted.h"
 #include "base/machine_share.h"
 #include "hub/quantized_copy.h"
+#include "hub/repo_files.h"
 #include "io/address_limits.h"
+#include "io/file_watch.h"
 #include "io/log.h"
 #include "io/signals.h"
 #include "io/url.h"
 #include "server/flags/listen_access.h"
+#include "server/model/earlier_versions.h"
 #include "server/model/model_path.h"
 #include "server/model/model_room.h"
+#include "server/model/model_text.h"
 #include "server/model/open_model.h"
-#include "stages/session.h"
+#include "stages/serve.h"
 #include "stages/support.h"
 
 namespace kvasir {
@@ -34,23 +38,99 @@ Status CheckStageAccess(const ServerAddress& address, const ControlLogin& login)
   return OkStatus();
 }
 
-void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags& flags,
+// Debian maps a machine's own name to 127.0.1.1.
+void WarnIfNameMeansLoopback(const ServerAddress& address) {
+  const std::string& host = address.host;
+  const bool says_so = host == "localhost" || host.starts_with("127.") || host == "::1";
+  if (says_so || !IsLoopbackHost(host)) return;
+  LogLine(fmt::format(
+      "warning: {} means loopback here, so no other machine can connect; give --listen 0.0.0.0:{}",
+      host, address.port));
+}
+
+// A stage's MODEL, as it is now.
+struct StageModel {
+  // `typed` has the options as they were given. The server's `commit` can only choose among the
+  // versions of the repository that they name.
+  static StatusOr<StageModel> Open(const ModelFlags& typed, const std::string& commit);
+  static StatusOr<StageModel> OpenFetched(const ModelPath& model, const std::string& models_dir);
+
+  std::unique_ptr<Descriptor> held;
+  std::unique_ptr<ModelSource> source;
+};
+
+StatusOr<StageModel> StageModel::OpenFetched(const ModelPath& model,
+                                             const std::string& models_dir) {
+  StageModel opened = {QuantizedCopy::Hold(model.path), nullptr};
+  KV_ASSIGN_OR_RETURN(opened.source, OpenWhole(model, models_dir));
+  KV_RETURN_IF_ERROR(opened.source->Explain(ReadStagedConfig(opened.source->gguf()).status()));
+  return opened;
+}
+
+StatusOr<StageModel> StageModel::Open(const ModelFlags& typed, const std::string& commit) {
+  ModelFlags flags = typed;
+  const std::optional<RepoName> name = ParseRepoName(typed.path);
+  const bool is_local = PathExists(typed.path.substr(0, typed.path.rfind(':')));
+  if (name.has_value() && !is_local && IsCommit(commit) && !IsCommit(name->revision)) {
+    flags.path =
+        fmt::format("hf:{}@{}{}{}", name->repo, commit, name->type.empty() ? "" : ":", name->type);
+    const Status fetched = FetchModelToLoad(flags);
+    if (fetched.ok()) return OpenFetched(flags, flags.models_dir);
+    // Another commit may have the same weights, which the server checks.
+    LogLine(fmt::format("cannot get the server's version of the model: {}", MessageOf(fetched)));
+    flags = typed;
+  }
+  KV_RETURN_IF_ERROR(FetchModelToLoad(flags));
+  StatusOr<StageModel> newest = OpenFetched(flags, flags.models_dir);
+  if (newest.ok()) return newest;
+  for (const ModelPath& earlier :
+       StandInsAfter(newest.status(), flags.earlier, ModelsFolder(flags.models_dir))) {
+    if (StatusOr<StageModel> opened = OpenFetched(earlier, flags.models_dir); opened.ok())
+      return opened;
+  }
+  return newest;
+}
+
+void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags& typed,
                   WorkerTeam& team) {
   LogLine(fmt::format("a server has connected from {}", peer));
-  // Opened for each server, which may have restarted because the model's files were replaced.
-  const StatusOr<std::unique_ptr<ModelSource>> opened = OpenWhole(flags, flags.models_dir);
-  if (!opened.ok()) return LogLine(fmt::format("cannot serve it: {}", MessageOf(opened.status())));
-  const ModelSource& source = **opened;
-  const auto read_config = [&source](uint32_t context_tokens) {
-    return ReadStagedConfig(source.gguf(), context_tokens);
+  StageModel model;
+  StageHost host;
+  host.open = [&](const std::string& commit) -> StatusOr<StageMachine> {
+    KV_ASSIGN_OR_RETURN(model, StageModel::Open(typed, commit));
+    const GgufFile& file = model.source->gguf();
+    const auto read_config = [&file](uint32_t context_tokens) {
+      return ReadStagedConfig(file, context_tokens);
+    };
+    StageMachine machine = {file, read_config, {}, team};
+    model.source->Connect(machine.loading);
+    machine.available_bytes = std::min(
+        {typed.StatedBytesOr(AvailableMemoryBytes()), FreeAddressBytes(), FreeDataBytes()});
+    return machine;
   };
-  StageMachine machine = {source.gguf(), read_config, {}, team};
-  source.Connect(machine.loading);
-  machine.available_bytes =
-      std::min({flags.StatedBytesOr(AvailableMemoryBytes()), FreeAddressBytes(), FreeDataBytes()});
-  const Status end = ServeOneServer(stream, std::move(machine));
+  host.on_stall = [] {
+    LogLine(fmt::format(
+        "its computation has made no progress for {} seconds, so this stage ends; check its disks "
+        "and memory, and start it again",
+        kStageStall.count()));
+    std::_Exit(kExitFailure);
+  };
+  const Status end = ServeOneServer(stream, host);
   LogLine(fmt::format("the server is gone: {}. Its KV is forgotten; waiting for the next server",
                       MessageOf(end)));
+}
+
+// Also checks the model, so that a mistake shows before any server comes.
+StatusOr<std::unique_ptr<WorkerTeam>> StartStageTeam(const ModelFlags& typed) {
+  KV_ASSIGN_OR_RETURN(const StageModel model, StageModel::Open(typed, /*commit=*/""));
+  PrintWarnings(*model.source);
+  BlockSignals();
+  // glibc would reserve 64 MiB of addresses for each thread that allocates.
+  if (AreAddressesLimited()) mallopt(M_ARENA_MAX, 1);
+  KV_ASSIGN_OR_RETURN(int thread_count, ApplyMachineFlags(typed));
+  if (typed.threads == 0)
+    thread_count = ThreadCountFor(WeightCountOf(model.source->gguf()), thread_count);
+  return StartTeam(typed, thread_count);
 }
 
 }  // namespace
@@ -62,34 +142,33 @@ Status RunStage(StageConfig config) {
     return InvalidArgument("--listen {}: write HOST:PORT, such as 0.0.0.0:{}", config.listen,
                            kStagePort);
   }
+  FileWatch files;
   KV_RETURN_IF_ERROR(config.login.Door().status());  // It checks the certificate.
-  KV_ASSIGN_OR_RETURN(const ControlLogin login, config.login.Control());
+  KV_ASSIGN_OR_RETURN(ControlLogin login, config.login.Control());
   KV_RETURN_IF_ERROR(CheckStageAccess(*address, login));
+  config.login.WatchNode(files, &login, /*seat=*/nullptr);
+  WarnIfNameMeansLoopback(*address);
 
-  ModelFlags& flags = config.model;
-  flags.is_staged = true;
-  KV_RETURN_IF_ERROR(FetchModelToLoad(flags));
-  BlockSignals();
-  // glibc would reserve 64 MiB of addresses for each thread that allocates.
-  if (AreAddressesLimited()) mallopt(M_ARENA_MAX, 1);
-  const std::unique_ptr<Descriptor> held = QuantizedCopy::Hold(flags.path);
-  KV_ASSIGN_OR_RETURN(auto source, OpenWhole(flags, flags.models_dir));
-  PrintWarnings(*source);
-  KV_RETURN_IF_ERROR(source->Explain(ReadStagedConfig(source->gguf()).status()));
-  KV_ASSIGN_OR_RETURN(int thread_count, ApplyMachineFlags(flags));
-  if (flags.threads == 0)
-    thread_count = ThreadCountFor(WeightCountOf(source->gguf()), thread_count);
-  KV_ASSIGN_OR_RETURN(const auto team, StartTeam(flags, thread_count));
-  source.reset();
-
-  const auto serve = [&](StageStream& stream, const std::string& peer) {
-    ServeAsStage(stream, peer, flags, *team);
+  config.model.is_staged = true;
+  KV_ASSIGN_OR_RETURN(const auto team, StartStageTeam(config.model));
+  ControlLogin login_in_use;
+  const auto listen = [&] {
+    login_in_use = login;
+    return StageListener::Listen(address->Text(), login, stages::kVersion,
+                                 [&](StageStream& stream, const std::string& peer) {
+                                   ServeAsStage(stream, peer, config.model, *team);
+                                 });
   };
-  KV_ASSIGN_OR_RETURN(const auto listener,
-                      StageListener::Listen(address->Text(), login, stages::kVersion, serve));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<StageListener> listener, listen());
   Announce(fmt::format("kvasir {}: stage of {} waiting for a server at {} ({})", KVASIR_VERSION,
-                       flags.shown(), address->Text(), Counted(team->worker_count(), "thread")));
-  while (!SignalWithin(std::chrono::seconds(1))) continue;
+                       ShownName(config.model.path), address->Text(),
+                       Counted(team->worker_count(), "thread")));
+  while (!SignalWithin(FileWatch::kTurn)) {
+    files.Poll();
+    if (login == login_in_use || !listener->Retire()) continue;
+    listener.reset();
+    KV_ASSIGN_OR_RETURN(listener, listen());
+  }
   // A stage has nothing to save, so it need not wait for a load or a step.
   LogLine("stopped");
   std::quick_exit(kExitOk);

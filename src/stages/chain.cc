@@ -20,12 +20,17 @@ StatusOr<std::unique_ptr<StageStream>> AwaitStage(const std::string& address,
                                                   const ControlLogin& login) {
   constexpr std::chrono::milliseconds kPause{250};
   constexpr std::chrono::seconds kLogPause{30};
+  // A stage needs a moment to notice that its password or certificate has changed.
+  constexpr std::chrono::seconds kRefusalPause{2};
   auto next_log = std::chrono::steady_clock::now();
+  bool was_refused = false;
   while (true) {
     StatusOr<std::unique_ptr<StageStream>> stream = DialStage(address, login, stages::kVersion);
     if (stream.ok()) return stream;
     if (!absl::IsUnavailable(stream.status())) {
-      return WithPrefix(stream.status(), "stage " + address);
+      if (std::exchange(was_refused, true)) return WithPrefix(stream.status(), "stage " + address);
+      std::this_thread::sleep_for(kRefusalPause);
+      continue;
     }
     if (const auto now = std::chrono::steady_clock::now(); now >= next_log) {
       LogLine(fmt::format("waiting for stage {}: {}", address, MessageOf(stream.status())));
@@ -111,7 +116,7 @@ void StageChain::AwaitSteps(size_t max_count) {
   while (failure_.ok() && steps_.size() > max_count) changed_.Wait(mutex_);
 }
 
-StageChain::StepState StageChain::TakeEndedStep() {
+StageChain::StepState StageChain::TakeResult() {
   MutexLock lock(mutex_);
   return std::exchange(ended_step_, {});
 }
@@ -200,7 +205,7 @@ void StageChain::EndStep(size_t stage, StepState& step, TimeUs computed_us, std:
   recent_server_us_ = kKept * recent_server_us_ + static_cast<double>(step.server_us);
   recent_stages_us_ = kKept * recent_stages_us_ + static_cast<double>(step.stages_us);
   step.result = std::move(rows);
-  ended_step_ = std::move(step);
+  if (!step.result.empty()) ended_step_ = std::move(step);
   steps_.pop_front();
 }
 

@@ -70,7 +70,7 @@ class StageChain {
   size_t steps_in_flight() const;
   // Returns when at most so many steps are in flight.
   void AwaitSteps(size_t max_count);
-  StepState TakeEndedStep();  // The latest one that has ended.
+  StepState TakeResult();  // The latest step that has ended with a result.
   // How many times as long as the server the stages have lately taken for a step.
   double stages_per_server() const;
 

@@ -24,7 +24,7 @@
 
 namespace kvasir::stages {
 
-inline constexpr uint32_t kVersion = 1;
+inline constexpr uint32_t kVersion = 2;
 inline constexpr uint32_t kMaxSequences = 1024;  // In one step.
 
 // Either side sends it after a second without another message.
@@ -37,6 +37,7 @@ struct Refusal {
 struct Hello {
   uint32_t context_tokens = 0;  // As in ReadModelConfig.
   uint8_t wants_speed = 0;
+  std::string commit = {};  // That of the server's model, if it comes from a hub.
 };
 struct Offer {
   std::string outline_hash;
@@ -63,6 +64,12 @@ struct Ready {
   std::string kv_root;  // It covers the weights, the settings, the layout and the numerics.
 };
 
+// A BatchImage without its values.
+struct Image {
+  uint32_t begin = 0;
+  uint32_t rows = 0;
+  uint32_t columns = 0;
+};
 // A BatchSequence with its KvView. A stage needs no token ids.
 struct Sequence {
   uint32_t start = 0;
@@ -75,6 +82,7 @@ struct Sequence {
   BlockId state_from = kNoBlock;
   std::vector<BlockId> state_to;
   uint32_t state_inputs = 0;
+  std::vector<Image> images = {};
 };
 // The payloads of these two are `in` and `out` of CpuModelRunner::RunLayers.
 struct Step {
@@ -88,15 +96,21 @@ struct Copy {
   std::vector<KvCopy> copies;
 };
 
-// ReadResult and Write have the stage's slice of the block as their payload.
-struct Read {
+// A range of layers has one slice of each section of a block.
+enum class Section : uint8_t { kKv, kIndexKeys };
+inline constexpr Section kSections[] = {Section::kKv, Section::kIndexKeys};
+struct SliceId {
   uint32_t group = 0;
-  BlockId block{};
+  BlockId block{};  // In the group of states, a piece.
+  Section section = Section::kKv;
+};
+// ReadResult and Write have the stage's slice as their payload.
+struct Read {
+  SliceId slice;
 };
 struct ReadResult {};
 struct Write {
-  uint32_t group = 0;
-  BlockId block{};
+  SliceId slice;
 };
 
 using Message = std::variant<Alive, Refusal, Hello, Offer, Load, Allocate, Ready, Step, StepResult,

@@ -8,7 +8,6 @@
 #include "base/counted.h"
 #include "engine/loading/kv_size.h"
 #include "stages/range_runner.h"
-#include "stages/ranges.h"
 #include "stages/support.h"
 
 namespace kvasir {
@@ -42,51 +41,51 @@ std::vector<LayerNeeds> NeedsByLayer(const GgufFile& file, const ModelConfig& co
   return layers;
 }
 
-Status CheckLayerCounts(std::span<const uint32_t> counts, size_t process_count,
-                        uint32_t layer_count) {
-  if (process_count > layer_count) {
-    return InvalidArgument("the model has only {} for {} processes; name fewer in --stages",
-                           Counted(layer_count, "layer"), process_count);
+Status CheckLayerCounts(std::span<const uint32_t> counts, size_t stage_count, uint32_t layer_count,
+                        uint32_t min_server_layers) {
+  if (min_server_layers + stage_count > layer_count) {
+    return InvalidArgument(
+        "the model has only {} for {} processes, and the server needs {}; name fewer in --stages",
+        Counted(layer_count, "layer"), stage_count + 1, min_server_layers);
+  }
+  if (counts.empty()) return OkStatus();
+  if (counts.front() < min_server_layers) {
+    return InvalidArgument("the server needs the first {} layers; give it those in --stage-layers",
+                           min_server_layers);
   }
   const uint64_t sum = std::accumulate(counts.begin(), counts.end(), uint64_t{0});
-  if (counts.empty() || sum == layer_count) return OkStatus();
+  if (sum == layer_count) return OkStatus();
   return InvalidArgument("--stage-layers adds up to {}, but the model has {}; make them equal", sum,
                          Counted(layer_count, "layer"));
 }
 
+// Small differences are noise, and would give equal machines other ranges at each start.
+void MakeSpeedsRelative(std::vector<StageRoom>& machines) {
+  constexpr double kEqualSpeedShare = 0.85;
+  const double fastest = std::ranges::max(machines, {}, &StageRoom::speed).speed;
+  for (StageRoom& machine : machines) {
+    machine.speed = machine.speed >= kEqualSpeedShare * fastest ? 1 : machine.speed / fastest;
+  }
+}
+
 class StagePlanner {
  public:
-  StagePlanner(StageChain& chain, const MemoryNeeds& needs, const MemoryRoom& room,
-               std::vector<LayerNeeds> layers)
-      : chain_(chain), needs_(needs), room_(room), layers_(std::move(layers)) {}
-
-  void AddServer(double speed, double draft_ratio) {
-    machines_.push_back({speed, std::min(room_.available_bytes, room_.address_bytes),
-                         needs_.working_bytes + needs_.least_buffer_bytes + needs_.draft_bytes,
-                         draft_ratio / (1 + draft_ratio)});
-  }
-
-  // One after another, because stages that share a machine would disturb each other's speed.
-  Status AddStages(const stages::Hello& hello, const std::string& outline_hash) {
-    for (size_t stage = 0; stage < chain_.size(); ++stage) {
-      KV_ASSIGN_OR_RETURN(const stages::Offer offer, chain_.Ask<stages::Offer>(stage, hello));
-      if (offer.outline_hash != outline_hash) {
-        return InvalidArgument(
-            "{} has another model, or another type of it; give it the same MODEL, and --fast if "
-            "the server has it, and restart it",
-            chain_.NameOf(stage));
-      }
-      // The server's working memory is an upper estimate. The stage checks its own need later.
-      machines_.push_back({std::isnormal(offer.speed) ? std::abs(offer.speed) : 1,
-                           offer.available_bytes, needs_.working_bytes + needs_.long_step_bytes});
-    }
-    // Small differences are noise, and would give equal machines other ranges at each start.
-    constexpr double kEqualSpeedShare = 0.85;
-    const double fastest = std::ranges::max(machines_, {}, &StageRoom::speed).speed;
-    for (StageRoom& machine : machines_) {
-      machine.speed = machine.speed >= kEqualSpeedShare * fastest ? 1 : machine.speed / fastest;
-    }
-    return OkStatus();
+  StagePlanner(const StageSurvey& survey, const MemoryNeeds& needs, const MemoryRoom& room,
+               double draft_ratio, uint32_t min_server_layers)
+      : names_(survey.names),
+        needs_(needs),
+        room_(room),
+        layers_(survey.layers),
+        machines_(survey.machines) {
+    // The server's working memory is an upper estimate. A stage checks its own need later.
+    for (StageRoom& stage : machines_)
+      stage.fixed_bytes = needs.working_bytes + needs.long_step_bytes;
+    StageRoom& server = machines_.front();
+    server.available_bytes = std::min(room.available_bytes, room.address_bytes);
+    server.fixed_bytes =
+        needs.working_bytes + needs.least_buffer_bytes + needs.draft_bytes + needs.encoder_bytes;
+    server.extra_kv_share = draft_ratio / (1 + draft_ratio);
+    server.min_layers = min_server_layers;
   }
 
   StatusOr<StagedPlan> Plan(std::span<const uint32_t> layer_counts) const {
@@ -104,7 +103,7 @@ class StagePlanner {
         plan.kv_bytes = std::min(plan.kv_bytes, std::max(held, needs_.kv.least_bytes));
       }
       plan.text += fmt::format("{}{} to {} on {}", m == 0 ? "layers " : ", ", range.begin,
-                               range.end - 1, NameOf(m));
+                               range.end - 1, names_[m]);
       if (machines_[m].speed < 1) {
         plan.text += fmt::format(" ({:.0f} % as fast)", 100 * machines_[m].speed);
       }
@@ -118,7 +117,6 @@ class StagePlanner {
   static uint64_t Scaled(uint64_t bytes, double share) {
     return static_cast<uint64_t>(std::ceil(static_cast<double>(bytes) * share));
   }
-  std::string NameOf(size_t m) const { return m == 0 ? "this server" : chain_.NameOf(m - 1); }
   double KvShareOf(size_t m, LayerRange range) const {
     return machines_[m].KvShareFor(NeedsOfRange(layers_, range));
   }
@@ -150,7 +148,7 @@ class StagePlanner {
       return ResourceExhausted(
           "{} has {} of memory, but needs {} for layers {} to {}, whose weights take {}; {}, "
           "lower --kv-memory or --ctx, or use a smaller type of the model",
-          NameOf(m), ShownBytes(machines_[m].available_bytes), ShownBytes(bytes), ranges[m].begin,
+          names_[m], ShownBytes(machines_[m].available_bytes), ShownBytes(bytes), ranges[m].begin,
           ranges[m].end - 1, ShownBytes(own.weight_bytes),
           are_given ? "change --stage-layers" : "give it more memory, add a stage");
     }
@@ -169,32 +167,64 @@ class StagePlanner {
     return PlanMemory(own, m == 0 ? room_ : MemoryRoom{available, available});
   }
 
-  StageChain& chain_;
+  const std::vector<std::string>& names_;
   const MemoryNeeds& needs_;
   const MemoryRoom& room_;
-  const std::vector<LayerNeeds> layers_;
+  const std::vector<LayerNeeds>& layers_;
   std::vector<StageRoom> machines_;  // The server, and then the stages.
 };
 
 }  // namespace
 
-StatusOr<StagedPlan> PlanStages(StageChain& chain, const GgufFile& file,
-                                const LoadedModelOptions& options, const MemoryNeeds& needs,
-                                const MemoryRoom& room, std::span<const uint32_t> layer_counts) {
+StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
+                                   const std::string& commit, const LoadedModelOptions& options,
+                                   std::span<const uint32_t> layer_counts) {
   KV_ASSIGN_OR_RETURN(const ModelConfig config, ReadStagedConfig(file, options.context_tokens));
-  const size_t process_count = chain.size() + 1;
-  KV_RETURN_IF_ERROR(CheckLayerCounts(layer_counts, process_count, config.layer_count()));
+  const uint32_t min_server_layers = MinServerLayersOf(config);
+  KV_RETURN_IF_ERROR(
+      CheckLayerCounts(layer_counts, chain.size(), config.layer_count(), min_server_layers));
   const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
-  const bool wants_speed = layer_counts.empty() && process_count < config.layer_count();
-  double speed = 1;
+  StageSurvey survey = {config,
+                        NeedsByLayer(file, config, layout),
+                        {layer_counts.begin(), layer_counts.end()},
+                        {"this server"},
+                        {StageRoom()}};
+  const bool wants_speed =
+      layer_counts.empty() && min_server_layers + chain.size() < config.layer_count();
   if (wants_speed) {
-    KV_ASSIGN_OR_RETURN(speed, MeasureSpeed(file, config, options.loading, *options.team));
+    KV_ASSIGN_OR_RETURN(survey.machines.front().speed,
+                        MeasureSpeed(file, config, options.loading, *options.team));
   }
-  StagePlanner planner(chain, needs, room, NeedsByLayer(file, config, layout));
-  planner.AddServer(speed, ShareOfDraft(options, config, layout).ratio);
-  KV_RETURN_IF_ERROR(planner.AddStages({options.context_tokens, static_cast<uint8_t>(wants_speed)},
-                                       OutlineHashOf(file, config)));
-  return planner.Plan(layer_counts);
+  const stages::Hello hello = {options.context_tokens, static_cast<uint8_t>(wants_speed), commit};
+  const std::string outline_hash = OutlineHashOf(file, config);
+  // One after another, because stages that share a machine would disturb each other's speed.
+  for (size_t stage = 0; stage < chain.size(); ++stage) {
+    KV_ASSIGN_OR_RETURN(const stages::Offer offer, chain.Ask<stages::Offer>(stage, hello));
+    if (offer.outline_hash != outline_hash) {
+      return InvalidArgument(
+          "{} has another model, or another type of it; give it the same MODEL, and --fast if the "
+          "server has it, and restart it",
+          chain.NameOf(stage));
+    }
+    survey.names.push_back(chain.NameOf(stage));
+    survey.machines.push_back(
+        {std::isnormal(offer.speed) ? std::abs(offer.speed) : 1, offer.available_bytes});
+  }
+  MakeSpeedsRelative(survey.machines);
+  return survey;
+}
+
+StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const LoadedModelOptions& options,
+                                const MemoryNeeds& needs, const MemoryRoom& room,
+                                uint32_t image_layer_count) {
+  const ModelConfig& config = survey.config;
+  const uint32_t min_server_layers = std::max(MinServerLayersOf(config), image_layer_count);
+  KV_RETURN_IF_ERROR(CheckLayerCounts(survey.layer_counts, survey.machines.size() - 1,
+                                      config.layer_count(), min_server_layers));
+  const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
+  const double draft_ratio = ShareOfDraft(options, config, layout).ratio;
+  return StagePlanner(survey, needs, room, draft_ratio, min_server_layers)
+      .Plan(survey.layer_counts);
 }
 
 }  // namespace kvasir

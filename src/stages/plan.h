@@ -14,6 +14,7 @@
 #include "engine/loading/loaded_model.h"
 #include "engine/loading/memory_plan.h"
 #include "stages/chain.h"
+#include "stages/ranges.h"
 
 namespace kvasir {
 
@@ -24,13 +25,27 @@ struct StagedPlan {
   std::string text;  // For the log.
 };
 
-// Asks the stages for their memory and speed. `needs` are those of the whole model on one machine,
-// and `room` is the server's. `layer_counts` has one count for each process, or is empty.
-// An error names the machine that has another model or too little memory.
+// What the plan is made for.
+struct StageSurvey {
+  ModelConfig config;
+  std::vector<LayerNeeds> layers;
+  std::vector<uint32_t> layer_counts;  // One for each process, or empty if the plan chooses them.
+  std::vector<std::string> names;      // These two for the server, and then for the stages.
+  std::vector<StageRoom> machines;     // With their speeds, and the memory of the stages.
+};
+
+// Asks the stages for their memory and speed. `commit` is that of the model, or empty.
+// An error names the machine that has another model.
 // REQUIRES: options.team is set, and options.loading can read `file`.
-StatusOr<StagedPlan> PlanStages(StageChain& chain, const GgufFile& file,
-                                const LoadedModelOptions& options, const MemoryNeeds& needs,
-                                const MemoryRoom& room, std::span<const uint32_t> layer_counts);
+StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
+                                   const std::string& commit, const LoadedModelOptions& options,
+                                   std::span<const uint32_t> layer_counts);
+
+// `needs` are those of the whole model on one machine, and `room` is the server's. The server gets the
+// layers to which images add rows. An error names the machine that has too little memory.
+StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const LoadedModelOptions& options,
+                                const MemoryNeeds& needs, const MemoryRoom& room,
+                                uint32_t image_layer_count);
 
 }  // namespace kvasir
 

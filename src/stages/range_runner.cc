@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "kv/sizing.h"
+#include "stages/support.h"
 
 namespace kvasir {
 namespace {
@@ -28,7 +29,11 @@ KvSlicer::KvSlicer(const ModelConfig& config, const KvLayout& whole, LayerRange 
   const KvLayout before = KvLayoutOfRange(config, whole, {0, layers.begin});
   const KvLayout own = KvLayoutOfRange(config, whole, layers);
   for (uint32_t group = 0; group < whole.group_count(); ++group) {
-    groups_.push_back({UsedBytes(before, group), UsedBytes(own, group)});
+    kv_.push_back({UsedBytes(before, group), UsedBytes(own, group)});
+    const auto first_slot = static_cast<uint32_t>(before.groups[group].layers.size());
+    const size_t own_offset = own.index_offset(group, 0);
+    index_keys_.push_back(
+        {whole.index_offset(group, first_slot), own.block_bytes(group) - own_offset, own_offset});
   }
   if (!whole.has_states()) return;
   state_ = {before.state.bytes, own.state.bytes};
@@ -36,9 +41,11 @@ KvSlicer::KvSlicer(const ModelConfig& config, const KvLayout& whole, LayerRange 
   piece_count_ = whole.state_pieces();
 }
 
-KvSlicer::Slice KvSlicer::Of(uint32_t group, BlockId block) const {
-  if (group < groups_.size()) return groups_[group];
-  const size_t piece_begin = Index(block) % piece_count_ * piece_bytes_;
+KvSlicer::Slice KvSlicer::Of(const stages::SliceId& id) const {
+  const bool is_kv = id.section == stages::Section::kKv;
+  if (id.group < kv_.size()) return is_kv ? kv_[id.group] : index_keys_[id.group];
+  if (!is_kv) return {};
+  const size_t piece_begin = Index(id.block) % piece_count_ * piece_bytes_;
   const size_t begin = std::max(piece_begin, state_.offset);
   const size_t end = std::min(piece_begin + piece_bytes_, state_.offset + state_.bytes);
   if (begin >= end) return {};
@@ -93,11 +100,11 @@ void RangeRunner::CopyKv(std::span<const KvCopy> copies) {
   cpu_->CopyKv(own_copies_);
 }
 
-std::span<std::byte> RangeRunner::SliceOf(uint32_t group, BlockId block) const {
-  const KvSlicer::Slice slice = slicer_.Of(group, block);
+std::span<std::byte> RangeRunner::SliceOf(const stages::SliceId& id) const {
+  const KvSlicer::Slice slice = slicer_.Of(id);
   if (slice.bytes == 0) return {};
-  const uint32_t pieces = group == whole_.state_group() ? whole_.state_pieces() : 1;
-  return {cpu_->kv_memory().block(group, BlockId{Index(block) / pieces}) + slice.own_offset,
+  const uint32_t pieces = id.group == whole_.state_group() ? whole_.state_pieces() : 1;
+  return {cpu_->kv_memory().block(id.group, BlockId{Index(id.block) / pieces}) + slice.own_offset,
           slice.bytes};
 }
 
@@ -106,7 +113,9 @@ StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
   constexpr uint32_t kRows = 64;
   constexpr int kMinRuns = 3, kMaxRuns = 40;
   constexpr TimeUs kEnoughUs = 400'000;
-  loading.layers = {1, 2};
+  const uint32_t layer = MinServerLayersOf(config);
+  if (layer + 1 >= config.layer_count()) return 1.0;
+  loading.layers = {layer, layer + 1};
   loading.known_digest = Digest();  // So nothing else of the file is read.
   KV_ASSIGN_OR_RETURN(const Weights weights, Weights::Load(file, config, team, loading));
   const KvLayout layout = KvLayoutFor(config, kUnitTokens);
@@ -129,7 +138,7 @@ StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
   sequence.kv.blocks.fill(blocks);
   sequence.kv.state.to = std::span(blocks).first((rows - 1) / kUnitTokens);
   // Equal rows would all choose the same experts.
-  std::vector<float> in(size_t{rows} * config.d_model), out(in.size());
+  std::vector<float> in(size_t{rows} * CutWidthOf(config)), out(in.size());
   std::minstd_rand noise;
   for (float& value : in) value = static_cast<float>(noise() % 2001) / 1000.0f - 1.0f;
 

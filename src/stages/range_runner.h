@@ -28,11 +28,12 @@ class KvSlicer {
   };
 
   KvSlicer(const ModelConfig& config, const KvLayout& whole, LayerRange layers);
-  // In the group of states, `block` is a piece. REQUIRES: group < whole.stored_group_count().
-  Slice Of(uint32_t group, BlockId block) const;
+  // REQUIRES: id.group < whole.stored_group_count().
+  Slice Of(const stages::SliceId& id) const;
 
  private:
-  std::vector<Slice> groups_;
+  std::vector<Slice> kv_;  // These two by group.
+  std::vector<Slice> index_keys_;
   Slice state_;
   size_t piece_bytes_ = 0;
   uint32_t piece_count_ = 0;
@@ -55,7 +56,7 @@ class RangeRunner {
   CpuModelRunner& cpu() const { return *cpu_; }
   void CopyKv(std::span<const KvCopy> copies);
   // This range's slice of a block, in its KV memory.
-  std::span<std::byte> SliceOf(uint32_t group, BlockId block) const;
+  std::span<std::byte> SliceOf(const stages::SliceId& id) const;
 
  private:
   RangeRunner(const KvLayout& whole, KvSlicer slicer, std::unique_ptr<CpuModelRunner> cpu);
@@ -66,8 +67,9 @@ class RangeRunner {
   std::vector<KvCopy> own_copies_;
 };
 
-// How fast `team` prefills the model's second layer, in rows a second. Only ratios between machines
-// mean something. It loads that layer for a moment. REQUIRES: the model has at least three layers.
+// How fast `team` prefills the first layer that a stage can have, in rows a second. Only ratios
+// between machines mean something, and a model with no layer after that one gives 1. It loads the
+// layer for a moment.
 StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
                               WeightsLoadOptions loading, WorkerTeam& team);
 

@@ -60,6 +60,7 @@ std::vector<LayerRange> ChooseRanges(std::span<const LayerNeeds> layers,
       LayerNeeds needs;
       for (uint32_t end = begin + 1; end <= layer_count; ++end) {
         needs += layers[end - 1];
+        if (end - begin < machines[m].min_layers) continue;
         const Burden worst = std::max(best[m][begin].worst, BurdenOf(machines[m], needs, kv_bytes));
         if (worst < best[m + 1][end].worst) best[m + 1][end] = {worst, begin};
       }

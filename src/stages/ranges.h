@@ -35,14 +35,15 @@ struct StageRoom {
   uint64_t available_bytes = 0;
   uint64_t fixed_bytes = 0;   // What the process needs besides its layers.
   double extra_kv_share = 0;  // That of a draft model.
+  uint32_t min_layers = 1;
 
   double KvShareFor(const LayerNeeds& needs) const;
   // `kv_bytes` is the KV memory of all machines together, here and below.
   uint64_t BytesFor(const LayerNeeds& needs, uint64_t kv_bytes) const;
 };
 
-// One range for each machine, none of them empty. If no ranges fit, the result is the one that
-// exceeds the memory by the smallest factor. REQUIRES: at least as many layers as machines.
+// One range for each machine, with at least its min_layers. If no ranges fit, the result is the one that
+// exceeds the memory by the smallest factor. REQUIRES: there are enough layers for that.
 std::vector<LayerRange> ChooseRanges(std::span<const LayerNeeds> layers,
                                      std::span<const StageRoom> machines, uint64_t kv_bytes);
 

@@ -1,7 +1,6 @@
 #include "stages/runner.h"
 
 #include <algorithm>
-#include <cstring>
 #include <string>
 #include <utility>
 
@@ -15,7 +14,7 @@ namespace {
 stages::Step StepOf(const Batch& batch, const KvLayout& layout) {
   stages::Step step;
   for (const BatchSequence& sequence : batch.sequences) {
-    KV_CHECK(sequence.images.empty() && !sequence.adapter && sequence.hidden_out.empty());
+    KV_CHECK(!sequence.adapter && sequence.hidden_out.empty());
     const KvView& kv = sequence.kv;
     stages::Sequence& sent = step.sequences.emplace_back();
     sent.start = sequence.start;
@@ -31,6 +30,10 @@ stages::Step StepOf(const Batch& batch, const KvLayout& layout) {
     sent.state_from = kv.state.from;
     sent.state_to.assign(kv.state.to.begin(), kv.state.to.end());
     sent.state_inputs = kv.state.inputs;
+    for (const BatchImage& image : sequence.images) {
+      if (image.begin >= sent.start + sent.token_count) break;
+      sent.images.push_back({image.begin, image.rows, image.columns});
+    }
   }
   return step;
 }
@@ -43,7 +46,7 @@ StatusOr<std::unique_ptr<ModelRunner>> StagedRunner::Create(const ModelConfig& c
                                                             const StepLimits& limits,
                                                             WorkerTeam& team, StageChain& chain) {
   // The other half of a frame is for the block tables.
-  const size_t most_rows = kMaxStageFrameBytes / 2 / (config.d_model * sizeof(float));
+  const size_t most_rows = kMaxStageFrameBytes / 2 / (CutWidthOf(config) * sizeof(float));
   if (limits.max_rows > most_rows) {
     return InvalidArgument(
         "steps of {} tokens are too large for stages; give --max-batch-tokens {}", limits.max_rows,
@@ -77,9 +80,23 @@ StagedRunner::StagedRunner(const KvLayout& layout, std::unique_ptr<RangeRunner> 
       own_(std::move(own)),
       chain_(chain),
       all_layers_(own_->cpu().config(), layout, {}) {
-  for (const LayerRange layers : chain.ranges()) {
-    if (!layers.has_head()) slicers_.emplace_back(own_->cpu().config(), layout, layers);
-  }
+  for (const LayerRange layers : chain.ranges())
+    slicers_.emplace_back(own_->cpu().config(), layout, layers);
+}
+
+TimeUs StagedRunner::Start(const Batch& batch) {
+  const SteadyClock clock;
+  const TimeUs start = clock.Now();
+  std::string rows(size_t{batch.row_count()} * CutWidthOf(config()) * sizeof(float), '\0');
+  own_->cpu().RunLayers(batch, {}, stages::FloatsOf(rows));
+  totals_ = own_->cpu().totals();
+  const TimeUs server_us = clock.Now() - start;
+
+  // One step more than there are stages evens out their times. Further ones would only delay others.
+  chain_.AwaitSteps(chain_.size());
+  const size_t result_bytes = size_t{batch.logits_row_count()} * config().d_model * sizeof(float);
+  chain_.StartStep(StepOf(batch, layout_), std::move(rows), result_bytes, server_us);
+  return server_us;
 }
 
 void StagedRunner::Run(const Batch& batch) {
@@ -87,27 +104,27 @@ void StagedRunner::Run(const Batch& batch) {
   if (has_failed() || batch.sequences.empty()) return;
   const SteadyClock clock;
   const TimeUs start = clock.Now();
-  const bool runs_alone = chain_.steps_in_flight() == 0;
-  const size_t row_bytes = config().d_model * sizeof(float);
-  std::string rows(batch.row_count() * row_bytes, '\0');
-  own_->cpu().RunLayers(batch, {}, stages::FloatsOf(rows));
-  totals_ = own_->cpu().totals();
-  const TimeUs server_us = clock.Now() - start;
-
-  // One step more than there are stages evens out their times. Further ones would only delay others.
-  chain_.AwaitSteps(chain_.size());
-  const size_t result_bytes = batch.logits_row_count() * row_bytes;
-  chain_.StartStep(StepOf(batch, layout_), std::move(rows), result_bytes, server_us);
-  if (result_bytes == 0) {
+  Batch with_logits, without_logits;
+  for (const BatchSequence& sequence : batch.sequences) {
+    const bool has_logits = sequence.logits_begin < sequence.tokens.size();
+    (has_logits ? with_logits : without_logits).sequences.push_back(sequence);
+  }
+  if (with_logits.sequences.empty()) {
+    const TimeUs server_us = Start(without_logits);
     const double stages_us = static_cast<double>(server_us) * chain_.stages_per_server();
     overlap_us_ = server_us + static_cast<TimeUs>(stages_us) - (clock.Now() - start);
     return;
   }
-  chain_.AwaitSteps(0);
+  const bool follows_others = chain_.steps_in_flight() > 0;
+  const bool is_mixed = !without_logits.sequences.empty();
+  const TimeUs server_us = Start(with_logits);
+  if (is_mixed) Start(without_logits);
+  chain_.AwaitSteps(is_mixed ? 1 : 0);
   if (has_failed()) return;
-  StageChain::StepState step = chain_.TakeEndedStep();
-  if (!runs_alone) overlap_us_ = server_us + step.stages_us - (clock.Now() - start);
-  own_->cpu().RunHead(batch, stages::FloatsOf(step.result));
+  StageChain::StepState step = chain_.TakeResult();
+  // The time of a mixed step stands as it is, because streams do wait behind the prompts' rows.
+  if (follows_others && !is_mixed) overlap_us_ = server_us + step.stages_us - (clock.Now() - start);
+  own_->cpu().RunHead(with_logits, stages::FloatsOf(step.result));
 }
 
 void StagedRunner::CopyKv(std::span<const KvCopy> copies) {
@@ -120,15 +137,17 @@ void StagedRunner::CopyKv(std::span<const KvCopy> copies) {
 
 void StagedRunner::ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) {
   KV_CHECK_EQ(to.size(), layout_.block_bytes(group));
-  // No layer has the padding. It is zero on one server too.
-  std::ranges::fill(to.subspan(all_layers_.Of(group, block).bytes), std::byte{0});
-  if (const std::span<const std::byte> own = own_->SliceOf(group, block); !own.empty()) {
-    std::memcpy(to.data(), own.data(), own.size());
-  }
-  for (size_t stage = 0; stage < chain_.size(); ++stage) {
-    const KvSlicer::Slice slice = slicers_[stage].Of(group, block);
-    if (slice.bytes == 0) continue;
-    chain_.StartRead(stage, {group, block}, to.subspan(slice.offset, slice.bytes), copy_count_);
+  // No layer has the padding after the KV. It is zero on one server too.
+  std::ranges::fill(to.subspan(all_layers_.Of({group, block}).bytes), std::byte{0});
+  for (const stages::Section section : stages::kSections) {
+    const stages::SliceId id = {group, block, section};
+    const std::span<const std::byte> own = own_->SliceOf(id);
+    std::copy_n(own.data(), own.size(), to.data() + slicers_[0].Of(id).offset);
+    for (size_t stage = 0; stage < chain_.size(); ++stage) {
+      const KvSlicer::Slice slice = slicers_[stage + 1].Of(id);
+      if (slice.bytes == 0) continue;
+      chain_.StartRead(stage, {id}, to.subspan(slice.offset, slice.bytes), copy_count_);
+    }
   }
   ++copy_count_;
 }
@@ -136,14 +155,16 @@ void StagedRunner::ReadKv(uint32_t group, BlockId block, std::span<std::byte> to
 // It ends at once, because the messages have copies of the slices.
 void StagedRunner::WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) {
   KV_CHECK_EQ(from.size(), layout_.block_bytes(group));
-  for (size_t stage = 0; stage < chain_.size(); ++stage) {
-    const KvSlicer::Slice slice = slicers_[stage].Of(group, block);
-    if (slice.bytes == 0) continue;
-    const char* const bytes = reinterpret_cast<const char*>(from.data()) + slice.offset;
-    chain_.Send(stage, {stages::Write{group, block}, std::string(bytes, slice.bytes)});
-  }
-  if (const std::span<std::byte> own = own_->SliceOf(group, block); !own.empty()) {
-    std::memcpy(own.data(), from.data(), own.size());
+  for (const stages::Section section : stages::kSections) {
+    const stages::SliceId id = {group, block, section};
+    for (size_t stage = 0; stage < chain_.size(); ++stage) {
+      const KvSlicer::Slice slice = slicers_[stage + 1].Of(id);
+      if (slice.bytes == 0) continue;
+      const char* const bytes = reinterpret_cast<const char*>(from.data()) + slice.offset;
+      chain_.Send(stage, {stages::Write{id}, std::string(bytes, slice.bytes)});
+    }
+    const KvSlicer::Slice own = slicers_[0].Of(id);
+    std::copy_n(from.data() + own.offset, own.bytes, own_->SliceOf(id).data());
   }
   ++copy_count_;
 }

@@ -2,7 +2,8 @@
 //
 // The server computes the embedding, the first layers and the head, and its stages the other layers.
 // A step without logits returns as soon as the server has done its part. So the steps of a long
-// prompt fill the pipeline, and every stage sees the batches that one server would.
+// prompt fill the pipeline. A step with both kinds of sequences is cut in two: those with logits go
+// first, and the server computes the others while it waits for them.
 //
 // The engine commits such a step before the stages have run it. That is safe because every later
 // use of its blocks is queued behind it, and a read ends only when all of its slices have arrived.
@@ -39,6 +40,7 @@ class StagedRunner final : public ModelRunner {
   void Run(const Batch& batch) override;
   bool has_failed() const override { return chain_.has_failed(); }
   TimeUs overlap_us() const override { return overlap_us_; }
+  Status CheckImages() const override { return own_->cpu().CheckImages(); }
   void CopyKv(std::span<const KvCopy> copies) override;
   void ReadKv(uint32_t group, BlockId block, std::span<std::byte> to) override;
   void WriteKv(uint32_t group, BlockId block, std::span<const std::byte> from) override;
@@ -49,11 +51,13 @@ class StagedRunner final : public ModelRunner {
 
  private:
   StagedRunner(const KvLayout& layout, std::unique_ptr<RangeRunner> own, StageChain& chain);
+  // Computes the server's layers, and sends the rows on their way. Returns the time of the former.
+  TimeUs Start(const Batch& batch);
 
   const KvLayout layout_;
   const std::unique_ptr<RangeRunner> own_;
   StageChain& chain_;
-  std::vector<KvSlicer> slicers_;  // By stage.
+  std::vector<KvSlicer> slicers_;  // The server's, and then those of the stages.
   const KvSlicer all_layers_;
   uint64_t copy_count_ = 0;  // Calls of ReadKv and WriteKv.
   TimeUs overlap_us_ = 0;

@@ -4,6 +4,8 @@
 #include <gtest/gtest.h>
 
 #include <cstring>
+#include <future>
+#include <set>
 #include <thread>
 
 #include "stages/stages_for_test.h"
@@ -26,7 +28,8 @@ class Pipeline {
       StageStream& stream = *streams_.emplace_back(std::move(far));
       threads_.emplace_back([&theirs, &stream, i] {
         WorkerTeam team(static_cast<int>(i));
-        (void)ServeOneServer(stream, theirs.MachineWith(team));
+        (void)ServeOneServer(stream,
+                             {[&](const std::string&) { return theirs.MachineWith(team); }});
       });
       chain_.Add(std::to_string(i), std::move(near));
       EXPECT_TRUE(chain_.Ask<stages::Offer>(i - 1, stages::Hello()).ok());
@@ -48,13 +51,14 @@ class Pipeline {
   }
 
   void Cut(size_t stage) { streams_[stage]->Cancel(); }
+  MemoryStream& stream(size_t stage) { return *streams_[stage]; }
   StageChain& chain() { return chain_; }
 
  private:
   WorkerTeam team_{1};
   std::optional<Weights> weights_;
   StageChain chain_;
-  std::vector<std::unique_ptr<StageStream>> streams_;
+  std::vector<std::unique_ptr<MemoryStream>> streams_;
   std::vector<std::thread> threads_;
 
  public:
@@ -198,6 +202,47 @@ TEST(StagedRunner, EveryCutGivesTheLogitsAndBlocksOfOneRunner) {
       }
     }
   }
+}
+
+TEST(StagedRunner, AStreamGetsItsLogitsWhileThePromptBesideItIsUnderWay) {
+  const StagedModel model = StagedModels()[0];
+  Pipeline pipeline(model, model.layouts[0], {{0, 1}, {1, 3}});
+  pipeline.stream(0).max_payload_bytes = model.config.d_model * sizeof(float);
+  Script script(**pipeline.runner);
+  script.Step({{0, 0, 32, 0}, {1, 0, 1, 1}});
+  EXPECT_EQ(script.Finish().size(), 1u);
+  EXPECT_EQ(pipeline.chain().steps_in_flight(), 1u);
+}
+
+TEST(ServeOneServer, NoticesAComputationThatHangsAlthoughHeartbeatsGoOn) {
+  const StagedModel model = StagedModels()[0];
+  WorkerTeam team(1);
+  std::promise<void> stalled;
+  StageMachine machine = model.MachineWith(team);
+  machine.read_config = [&](uint32_t) -> StatusOr<ModelConfig> {
+    stalled.get_future().wait();
+    return Internal("it has hung");
+  };
+  auto [near, far] = MemoryStream::MakePair();
+  const std::jthread stage([&, &stream = *far] {
+    (void)ServeOneServer(stream, {[&](const std::string&) { return machine; },
+                                  [&] { stalled.set_value(); }, std::chrono::milliseconds(1)});
+  });
+  StageChain chain(1);
+  chain.Add("1", std::move(near));
+  EXPECT_EQ(MessageOf(chain.Ask<stages::Offer>(0, stages::Hello()).status()),
+            "stage 1: it has hung");
+}
+
+TEST(WorkerTeam, ALongPhaseShowsProgressWithEachClaim) {
+  WorkerTeam team(1);
+  std::set<uint64_t> seen, seen_near;
+  team.Run([&](int worker) {
+    team.For(10, 1, [&](uint32_t, uint32_t) { seen.insert(team.progress()); });
+    team.ClaimNear(worker, 10, 1, [&](uint32_t, uint32_t) { seen_near.insert(team.progress()); });
+  });
+  EXPECT_EQ(seen.size(), 10u);
+  EXPECT_EQ(seen_near.size(), 10u);
 }
 
 TEST(StagedRunner, AReadThatLacksAPartNeverEnds) {

@@ -2,14 +2,13 @@
 
 #include <algorithm>
 #include <cstring>
-#include <future>
+#include <deque>
 #include <utility>
 
 #include "base/byte_size.h"
 #include "base/clock.h"
 #include "engine/loading/loaded_model.h"
 #include "io/log.h"
-#include "stages/link.h"
 #include "stages/support.h"
 
 namespace kvasir {
@@ -33,8 +32,13 @@ bool AreValid(const stages::Allocate& sizes, const KvLayout& layout) {
          is_within(sizes.max_logits_rows, kMaxOthers) && is_within(sizes.sequence_ids, kMaxOthers);
 }
 
-BatchSequence BatchSequenceOf(const stages::Sequence& sent, std::span<const TokenId> tokens) {
+// The result refers to all arguments.
+BatchSequence BatchSequenceOf(const stages::Sequence& sent, std::span<const TokenId> tokens,
+                              std::vector<BatchImage>& images) {
+  for (const stages::Image& image : sent.images)
+    images.push_back({image.begin, image.rows, image.columns});
   BatchSequence sequence;
+  sequence.images = images;
   sequence.tokens = tokens.first(sent.token_count);
   sequence.start = sent.start;
   sequence.logits_begin = sent.logits_begin;
@@ -60,12 +64,12 @@ StageSession::Answer StageSession::Handle(stages::Packet packet) {
   } else if (const auto* copy = std::get_if<stages::Copy>(message)) {
     return Copy(*copy);
   } else if (const auto* read = std::get_if<stages::Read>(message)) {
-    const auto slice = SliceOf(read->group, read->block);
+    const auto slice = SliceOf(read->slice);
     if (!slice.has_value()) return Invalid("an invalid read");
     return stages::Packet{stages::ReadResult(),
                           {reinterpret_cast<const char*>(slice->data()), slice->size()}};
   } else if (const auto* write = std::get_if<stages::Write>(message)) {
-    const auto slice = SliceOf(write->group, write->block);
+    const auto slice = SliceOf(write->slice);
     if (!slice.has_value() || slice->size() != packet.payload.size()) {
       return Invalid("an invalid write");
     }
@@ -78,7 +82,7 @@ StageSession::Answer StageSession::Handle(stages::Packet packet) {
 StageSession::Answer StageSession::Greet(const stages::Hello& hello) {
   KV_ASSIGN_OR_RETURN(config_, machine_.read_config(hello.context_tokens));
   stages::Offer offer = {OutlineHashOf(machine_.file, *config_), machine_.available_bytes, 1};
-  if (hello.wants_speed != 0 && config_->layer_count() >= 3) {
+  if (hello.wants_speed != 0) {
     KV_ASSIGN_OR_RETURN(offer.speed,
                         MeasureSpeed(machine_.file, *config_, machine_.loading, machine_.team));
   }
@@ -87,7 +91,8 @@ StageSession::Answer StageSession::Greet(const stages::Hello& hello) {
 }
 
 StageSession::Answer StageSession::Load(LayerRange layers) {
-  if (layers.has_head() || layers.begin >= layers.end || layers.end > config_->layer_count()) {
+  if (layers.begin < MinServerLayersOf(*config_) || layers.begin >= layers.end ||
+      layers.end > config_->layer_count()) {
     return Invalid("an invalid range of layers");
   }
   KV_RETURN_IF_ERROR(CheckRoom(
@@ -124,17 +129,18 @@ StageSession::Answer StageSession::Step(const stages::Step& step, std::string& r
     return Invalid("a step with an invalid number of sequences");
   }
   Batch batch;
+  std::deque<std::vector<BatchImage>> images;
   for (const stages::Sequence& sequence : step.sequences) {
     if (!IsValid(sequence)) return Invalid("an invalid sequence");
-    batch.sequences.push_back(BatchSequenceOf(sequence, tokens_));
+    batch.sequences.push_back(BatchSequenceOf(sequence, tokens_, images.emplace_back()));
   }
-  const size_t row_bytes = config_->d_model * sizeof(float);
   if (batch.row_count() > sizes_.max_rows || batch.logits_row_count() > sizes_.max_logits_rows ||
-      rows.size() != batch.row_count() * row_bytes) {
+      rows.size() != size_t{batch.row_count()} * CutWidthOf(*config_) * sizeof(float)) {
     return Invalid("a step with an invalid number of rows");
   }
   const bool is_last = weights_->layers().end == config_->layer_count();
-  std::string out(is_last ? batch.logits_row_count() * row_bytes : rows.size(), '\0');
+  const size_t result_bytes = size_t{batch.logits_row_count()} * config_->d_model * sizeof(float);
+  std::string out(is_last ? result_bytes : rows.size(), '\0');
   const SteadyClock clock;
   const TimeUs start = clock.Now();
   runner_->cpu().RunLayers(batch, stages::FloatsOf(rows), stages::FloatsOf(out));
@@ -176,7 +182,19 @@ bool StageSession::IsValid(const stages::Sequence& sequence) const {
       if (Index(blocks[i]) >= sizes_.block_counts[group]) return false;
     }
   }
-  return !layout_.has_states() || HasValidState(sequence);
+  return HasValidImages(sequence) && (!layout_.has_states() || HasValidState(sequence));
+}
+
+bool StageSession::HasValidImages(const stages::Sequence& sequence) const {
+  const uint32_t end = sequence.start + sequence.token_count;
+  const uint32_t limit = config_->images.whole_images() ? end : config_->context_length;
+  uint32_t free_from = 0;
+  for (const auto& [begin, rows, columns] : sequence.images) {
+    if (begin < free_from || begin >= end || rows == 0 || rows > limit - begin) return false;
+    if (columns == 0 || rows % columns != 0) return false;
+    free_from = begin + rows;
+  }
+  return sequence.images.empty() || runner_->cpu().CheckImages().ok();
 }
 
 bool StageSession::HasValidState(const stages::Sequence& sequence) const {
@@ -204,35 +222,13 @@ bool StageSession::IsValid(const KvCopy& copy) const {
   return false;
 }
 
-std::optional<std::span<std::byte>> StageSession::SliceOf(uint32_t group, BlockId block) const {
-  if (group >= layout_.stored_group_count()) return std::nullopt;
-  const uint32_t count = group == layout_.state_group()
+std::optional<std::span<std::byte>> StageSession::SliceOf(const stages::SliceId& id) const {
+  if (id.group >= layout_.stored_group_count()) return std::nullopt;
+  const uint32_t count = id.group == layout_.state_group()
                              ? sizes_.state_count * layout_.state_pieces()
-                             : sizes_.block_counts[group];
-  if (Index(block) >= count) return std::nullopt;
-  return runner_->SliceOf(group, block);
-}
-
-Status ServeOneServer(StageStream& stream, StageMachine machine) {
-  constexpr std::chrono::seconds kRefusalTime{5};
-  StageLink link(stream);
-  StageSession session(std::move(machine));
-  while (true) {
-    KV_ASSIGN_OR_RETURN(stages::Packet packet, link.Receive());
-    StageSession::Answer answer = session.Handle(std::move(packet));
-    if (answer.ok()) {
-      if (answer->has_value()) link.Send(**std::move(answer));
-      continue;
-    }
-    // The server hangs up when it has read the reason. Closing before that could drop it.
-    link.Send({stages::Refusal{std::string(MessageOf(answer.status()))}});
-    const auto hung_up = std::async(std::launch::async, [&link]() noexcept {
-      while (link.Receive().ok()) continue;
-    });
-    (void)hung_up.wait_for(kRefusalTime);
-    link.Close();
-    return answer.status();
-  }
+                             : sizes_.block_counts[id.group];
+  if (Index(id.block) >= count) return std::nullopt;
+  return runner_->SliceOf(id);
 }
 
 }  // namespace kvasir

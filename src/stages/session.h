@@ -20,7 +20,6 @@
 #include <vector>
 
 #include "base/status.h"
-#include "cluster/stage_stream.h"
 #include "stages/messages.h"
 #include "stages/range_runner.h"
 
@@ -56,9 +55,10 @@ class StageSession {
   Status CheckRoom(uint64_t bytes, const char* purpose) const;
   bool IsValid(const stages::Sequence& sequence) const;
   bool HasValidState(const stages::Sequence& sequence) const;
+  bool HasValidImages(const stages::Sequence& sequence) const;
   bool IsValid(const KvCopy& copy) const;
   // Nullopt if there is no such block.
-  std::optional<std::span<std::byte>> SliceOf(uint32_t group, BlockId block) const;
+  std::optional<std::span<std::byte>> SliceOf(const stages::SliceId& id) const;
 
   const StageMachine machine_;
   Phase phase_ = Phase::kNew;
@@ -69,9 +69,6 @@ class StageSession {
   std::unique_ptr<RangeRunner> runner_;
   std::vector<TokenId> tokens_;  // Zeros, in place of those that the server keeps.
 };
-
-// Runs a session until its server goes or is refused. Returns the reason.
-Status ServeOneServer(StageStream& stream, StageMachine machine);
 
 }  // namespace kvasir
 

@@ -25,9 +25,10 @@ std::vector<stages::Packet> ValidSession(const StagedModel& model, const KvLayou
   const stages::Sequence next = {
       48, 1, 0, {groups, ids({0, 1, 2, 3})}, SequenceId{0}, 1, 32, BlockId{1}, ids({1}), 0};
   const stages::Sequence other = {
-      32, 9, 2, {groups, ids({0, 1, 4})}, SequenceId{1}, 0, 16, BlockId{0}, ids({2}), 1};
+      32,         9,        2, {groups, ids({0, 1, 4})}, SequenceId{1}, 0, 16,
+      BlockId{0}, ids({2}), 1, {{4, 6, 3}, {30, 8, 2}}};
   const size_t slice_bytes =
-      KvSlicer(model.config, layout, layers).Of(last_group, BlockId{1}).bytes;
+      KvSlicer(model.config, layout, layers).Of({last_group, BlockId{1}}).bytes;
   return {{stages::Hello{0, 0}},
           {stages::Load{layers}},
           {stages::Allocate{KvTypesName(layout.types), std::vector<uint32_t>(groups, 6),
@@ -36,9 +37,9 @@ std::vector<stages::Packet> ValidSession(const StagedModel& model, const KvLayou
           {stages::Copy{{{KvCopy::What::kBlock, last_group, 0, 3},
                          {KvCopy::What::kNewestKeys, 0, 0, 1},
                          {KvCopy::What::kNewestInputs, 0, 0, 1}}}},
-          {stages::Read{last_group, BlockId{2}}},
+          {stages::Read{{last_group, BlockId{2}}}},
           // As floats, such bytes include infinities and NaN.
-          {stages::Write{last_group, BlockId{1}},
+          {stages::Write{{last_group, BlockId{1}}},
            std::string(slice_bytes, static_cast<char>(rng.Next()))},
           {stages::Step{{next, other}}, rows(10)}};
 }

@@ -3,6 +3,7 @@
 #define KVASIR_STAGES_STAGES_FOR_TEST_H_
 
 #include <array>
+#include <atomic>
 #include <deque>
 #include <memory>
 #include <optional>
@@ -14,7 +15,7 @@
 #include "cluster/stage_stream.h"
 #include "gguf/tiny_model_for_test.h"
 #include "model/hybrid_for_test.h"
-#include "stages/session.h"
+#include "stages/serve.h"
 
 namespace kvasir {
 
@@ -29,7 +30,10 @@ class MemoryStream final : public StageStream {
   bool Read(StageFrame* frame) override {
     MutexLock lock(shared_->mutex);
     std::deque<StageFrame>& frames = shared_->frames[side_];
-    while (frames.empty() && !shared_->has_ended) shared_->changed.Wait(shared_->mutex);
+    const auto has_next = [&] {
+      return !frames.empty() && frames.front().payload.size() <= max_payload_bytes;
+    };
+    while (!has_next() && !shared_->has_ended) shared_->changed.Wait(shared_->mutex);
     if (shared_->has_ended) return false;
     *frame = std::move(frames.front());
     frames.pop_front();
@@ -46,6 +50,8 @@ class MemoryStream final : public StageStream {
     shared_->has_ended = true;
     shared_->changed.NotifyAll();
   }
+
+  std::atomic<size_t> max_payload_bytes{SIZE_MAX};  // Read waits for ever at a larger one.
 
  private:
   struct Shared {

@@ -11,11 +11,11 @@
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kStagedKinds[] = {Attention::kKind, FeedForward::kKind,
-                                             Experts::kKind,   DeltaRule::kKind,
-                                             Mamba2::kKind,    ShortConvolution::kKind};
+constexpr std::string_view kStagedKinds[] = {
+    Attention::kKind,        FeedForward::kKind, Experts::kKind,  DeltaRule::kKind, Mamba2::kKind,
+    ShortConvolution::kKind, StreamMixer::kKind, KeyIndex::kKind, NgramTable::kKind};
 
-// Empty if the part can run on any stage.
+// Empty if a model with this part can be cut.
 std::string ObstacleIn(const Part& part) {
   if (std::ranges::count(kStagedKinds, part.kind()) == 0) {
     return fmt::format("a part of the kind '{}'", part.kind());
@@ -23,8 +23,7 @@ std::string ObstacleIn(const Part& part) {
   const Attention* attention = std::get_if<Attention>(&part.operation);
   if (attention == nullptr) return "";
   if (attention->kv_layer.has_value()) return "the KV of another layer";
-  if (attention->is_relative()) return "relative attention";
-  return attention->chosen_groups != 0 ? "sparse attention" : "";
+  return attention->is_relative() ? "relative attention" : "";
 }
 
 }  // namespace
@@ -44,6 +43,14 @@ StatusOr<ModelConfig> ReadStagedConfig(const GgufFile& file, uint32_t context_to
     }
   }
   return config;
+}
+
+uint32_t MinServerLayersOf(const ModelConfig& config) {
+  uint32_t count = 1;
+  for (uint32_t i = 0; i < config.layer_count(); ++i) {
+    if (config.layers[i].Find<NgramTable>() != nullptr) count = i + 1;
+  }
+  return count;
 }
 
 std::string OutlineHashOf(const GgufFile& file, const ModelConfig& config) {

@@ -4,83 +4,29 @@ import concurrent.futures
 import contextlib
 import http.client
 import json
-import pathlib
 import random
 import signal
-import tempfile
 import time
 import unittest
-from collections.abc import Iterator
 from typing import Any
 
-from cli_harness import BINARY, ProgramTest, clean_environment, freeze, make_certificate
+from cli_harness import freeze, make_certificate
 from server_harness import Router, Server, Stream
 from support.family_logits import golden_family
 from support.fault_proxy import TcpProxy
-from support.launcher import Service
-from support.models import family_folder
+from support.models import family_folder, image_folder
 from support.ports import free_port
+from support.stages import Stage, StagesCase, addresses, ask, tokens
 
-REFUSED = {"gemma4_e": "gemma4", "inkling2_loop": "inkling2", "qwen4": "qwen4", "qwen4_exp": "qwen4"}
+REFUSED = {"gemma4_e": "gemma4", "inkling2_loop": "inkling2"}
+ONE_STAGE = {"qwen4_exp"}  # The server keeps three of its four layers, up to the n-gram table.
 KV_TYPES = ("f16", "int8", "int4", "r8", "k=int8,v=int4")
-
-
-class Stage(Service):
-    def __init__(self, model: pathlib.Path, *options: object, listen: str = "") -> None:
-        listen = listen or f"127.0.0.1:{free_port()}"
-        super().__init__([BINARY, "stage", model, "--listen", listen, "--threads", 1, *options],
-                         r"waiting for a server at \S+:(?P<port>\d+)", env=clean_environment())
-
-    def wait_for_log(self, text: str, count: int = 1) -> None:
-        self.wait_for(lambda: self.log_text().count(text) >= count, text)
-
-
-def tokens(seed: int, count: int = 150) -> list[int]:
-    return random.Random(seed).choices(range(3, family_folder.VOCAB), k=count)
-
-
-def ask(server: Server, prompt: list[int] | list[list[int]], **fields: Any) -> tuple[Any, dict[str, int]]:
-    """(what must never change, cached tokens by origin)"""
-    reply = server.complete(prompt, **{"max_tokens": 20, "ignore_eos": True, "logprobs": 5, "kvasir": True, **fields})
-    return reply["choices"], reply["kvasir"]["cached_tokens"]
-
-
-def addresses(*stages: Stage | TcpProxy) -> str:
-    return ",".join(f"127.0.0.1:{stage.port}" for stage in stages)
-
-
-class StagesCase(ProgramTest):
-    def setUp(self) -> None:
-        self.work = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-
-    def model(self, family: str) -> pathlib.Path:
-        return family_folder.write_folder(golden_family(family), self.work / family)
-
-    def stage(self, model: pathlib.Path, *options: object, **more: str) -> Stage:
-        return self.enterContext(Stage(model, *options, **more))
-
-    @contextlib.contextmanager
-    def serve(self, model: pathlib.Path, stages: list[Any], *options: object, wait: bool = True) -> Iterator[Server]:
-        """The server saves its KV before it ends."""
-        staged = ["--stages", addresses(*stages)] if stages else []
-        with Server(str(model), "--threads", 1, *staged, *options, wait=wait) as server:
-            yield server
-            if server.process.poll() is None:
-                self.assertEqual(server.kill(signal.SIGTERM), 0, server.log_text())
-
-    def refused(self, model: pathlib.Path, *options: object, says: list[str], code: int = 2) -> None:
-        """For a server that has begun to listen."""
-        with Server(str(model), "--threads", 1, *options, wait=False) as server:
-            self.assertEqual(server.process.wait(120), code, server.log_text())
-            for part in says:
-                self.assertIn(part, server.log_lines()[-1])
-            self.reads_well(("serve",), server.log_lines()[-1])
 
 
 class Families(StagesCase):
     def check(self, family: str, kv_type: str) -> None:
         model = self.model(family)
-        stages = [self.stage(model), self.stage(model)]
+        stages = [self.stage(model) for _ in range(1 if family in ONE_STAGE else 2)]
         first, second = tokens(1), tokens(1)[:70] + tokens(2, 60)
 
         def options(disk: str) -> list[object]:
@@ -118,6 +64,42 @@ for number, golden in enumerate(sorted(family_folder.GOLDEN.glob("*.json"))):
     if golden.stem not in REFUSED:
         is_latent = golden_family(golden.stem)["config"].get("kv_lora_rank") or golden.stem == "mistral4"
         add_test(golden.stem, "f16" if is_latent else KV_TYPES[number % len(KV_TYPES)])
+
+
+def saved_blocks(folder):
+    return {path.name: path.read_bytes() for path in folder.rglob("*") if len(path.name) == 64 and path.is_file()}
+
+
+class Cuts(StagesCase):
+    def check_each_cut(self, model, cuts, answers, *options):
+        """The judge of the answers and of the saved bytes is one server."""
+        stage = self.stage(model)
+        results = []
+        for cut in ("", *cuts):
+            disk = self.work / f"{model.name}.kv{cut}".replace(",", "-")
+            with self.serve(model, [stage] * bool(cut), *["--stage-layers", cut] * bool(cut), "--kv-disk", disk, *options) as server:
+                found = answers(server)
+            results.append((found, saved_blocks(disk)))
+            self.assertTrue(results[-1][1])
+            self.assertEqual(results[-1], results[0], f"{model.name}, {cut}")
+
+    def test_qwen4_has_the_logits_and_the_saved_bytes_of_one_server(self):
+        for family, cuts in (("qwen4", ("1,3", "2,2", "3,1")), ("qwen4_exp", ("3,1",))):
+            model = self.model(family)
+            self.check_each_cut(model, cuts, lambda server: ask(server, tokens(1))[0], "--max-batch-tokens", 40)
+        self.refused(model, "--stages", addresses(self.stage(model)), "--stage-layers", "2,2", says=["needs the first 3 layers"])
+
+    def test_images_have_the_logits_and_the_saved_bytes_of_one_server(self):
+        def answers(server):
+            parts = [[90, 60], "abcdefghij" * 4, [40, 70], "Why?"]
+            return [server.chat(image_folder.messages(parts + more), max_tokens=20, ignore_eos=True, logprobs=True, top_logprobs=5)["choices"]
+                    for more in ([], ["And?"])]
+
+        for name in sorted({path.stem for path in image_folder.GOLDEN.glob("*.json")} - set(REFUSED)):
+            family = image_folder.load(name)
+            count = family["config"]["text_config"]["num_hidden_layers"]
+            cuts = [f"{own},{count - own}" for own in range(3 if name in ONE_STAGE else 1, count)]
+            self.check_each_cut(image_folder.write_folder(family, self.work / name), cuts, answers, "--max-batch-tokens", 40)
 
 
 class Features(StagesCase):
@@ -159,7 +141,7 @@ class Features(StagesCase):
                 with self.serve(model, stages, *disk) as server:
                     answer = ask(server, prompt)[0]
                 with self.serve(model, [], *disk) as server:
-                    blocks = server.metrics()['kvasir_store_blocks{store="disk"}']
+                    blocks = len(saved_blocks(disk[1]))
                     again, cached = ask(server, prompt)
                 self.assertEqual(again, answer, name)
                 self.assertGreater(cached["disk"], 15_900, name)

@@ -51,6 +51,7 @@ StatusOr<std::optional<EncoderPlan>> PlanEncoder(const EncoderFlags& flags, cons
                CpuImageEncoder::MaxJobBytes(*config, plan.type, workers);
   if (text_config->images.whole_images()) plan.whole_rows = MaxUnitRows(config->images);
   plan.family = config->family;
+  plan.deep_layer_count = config->row_floats() / config->text_width - 1;
   plan.layer_count = static_cast<uint32_t>(config->layers.size());
   return std::optional(std::move(plan));
 }

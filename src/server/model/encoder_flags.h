@@ -34,6 +34,7 @@ struct EncoderPlan {
   uint32_t whole_rows = 0;  // The model must compute so many rows in one step; 0: any number.
   std::string family;
   uint32_t layer_count = 0;
+  uint32_t deep_layer_count = 0;  // The first layers of the model, after which images add rows.
 };
 
 // nullopt if the flags leave it out, or if the model has none. `text` is the opened `model`.

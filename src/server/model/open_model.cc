@@ -16,6 +16,7 @@
 #include "engine/loading/memory_needs.h"
 #include "engine/stores/stored_values.h"
 #include "hub/quantized_copy.h"
+#include "hub/repo_files.h"
 #include "hub/repo_version.h"
 #include "hub/source_digest.h"
 #include "io/address_limits.h"
@@ -187,10 +188,7 @@ class ModelOpener {
       return opened_.plan;
     }
     KV_RETURN_IF_ERROR(WithPrefix(FindDraft(), "--draft"));
-    StatusOr<std::optional<EncoderPlan>> encoder =
-        PlanEncoder(flags_.encoder_flags, flags_, source_, options_.thread_count);
-    KV_RETURN_IF_ERROR(NoteEncoder(encoder.status()));
-    encoder_ = std::move(encoder).value_or(std::nullopt);
+    KV_RETURN_IF_ERROR(FindEncoder());
     KV_RETURN_IF_ERROR(Explain(SizeTeam()));
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
     KV_RETURN_IF_ERROR(Explain(Divide()));
@@ -199,13 +197,7 @@ class ModelOpener {
       KV_RETURN_IF_ERROR(Explain(Divide()));
     }
     if (has_default_draft()) KV_RETURN_IF_ERROR(Explain(KeepContextBeforeDraft()));
-    if (encoder_.has_value() && opened_.plan.encoder_bytes == 0) {
-      no_images_ = ResourceExhausted(
-          "its encoder needs {} of memory, which the weights and the KV cache do not leave; "
-          "free some memory, or give a smaller --kv-memory",
-          ShownBytes(encoder_->bytes));
-      encoder_.reset();
-    }
+    LeaveOutUnplannedEncoder();
     return opened_.plan;
   }
 
@@ -417,6 +409,23 @@ class ModelOpener {
     LogLine(fmt::format("the default draft model is left out: {}{}", MessageOf(no_draft_), advice));
   }
 
+  Status FindEncoder() {
+    StatusOr<std::optional<EncoderPlan>> encoder =
+        PlanEncoder(flags_.encoder_flags, flags_, source_, options_.thread_count);
+    KV_RETURN_IF_ERROR(NoteEncoder(encoder.status()));
+    encoder_ = std::move(encoder).value_or(std::nullopt);
+    return OkStatus();
+  }
+
+  void LeaveOutUnplannedEncoder() {
+    if (!encoder_.has_value() || opened_.plan.encoder_bytes != 0) return;
+    no_images_ = ResourceExhausted(
+        "its encoder needs {} of memory, which the weights and the KV cache do not leave; free "
+        "some memory, or give a smaller --kv-memory",
+        ShownBytes(encoder_->bytes));
+    encoder_.reset();
+  }
+
   // Fails if the start must end.
   Status NoteEncoder(const Status& status) {
     no_images_ = status;
@@ -452,31 +461,48 @@ class ModelOpener {
           Unimplemented("stages do not support MTP heads; --draft can name a small model"));
       if (names_draft()) return WithPrefix(no_draft_, "--draft");
     }
-    const StatusOr<std::optional<EncoderPlan>> encoder =
-        PlanEncoder(flags_.encoder_flags, flags_, source_, options_.thread_count);
-    if (encoder.ok() && !encoder->has_value()) return OkStatus();
-    return NoteEncoder(Unimplemented("stages do not support image input"));
+    return OkStatus();
+  }
+
+  // The default draft gets only the memory that the plan leaves over.
+  StatusOr<StagedPlan> DivideAmongStages(const StageSurvey& survey) {
+    KV_ASSIGN_OR_RETURN(MemoryNeeds memory, Needs());
+    const uint64_t draft_bytes = std::exchange(memory.head_bytes, 0);
+    KV_ASSIGN_OR_RETURN(StagedPlan plan,
+                        PlanStages(survey, options_, memory, RoomFor(memory),
+                                   encoder_.has_value() ? encoder_->deep_layer_count : 0));
+    if (plan.server.total_bytes() + draft_bytes <= plan.server.room_bytes) {
+      plan.server.draft_bytes += draft_bytes;
+    } else if (has_default_draft()) {
+      LeaveOutDraft(ResourceExhausted("{}", kNoRoomForDraft));
+    }
+    return plan;
   }
 
   // In place of the rest of Plan. The stages then begin to load.
   StatusOr<MemoryPlan> PlanWithStages() {
     KV_RETURN_IF_ERROR(Explain(ReadStagedConfig(source_.gguf(), options_.context_tokens).status()));
     KV_RETURN_IF_ERROR(LeaveOutForStages());
+    KV_RETURN_IF_ERROR(FindEncoder());
     if (flags_.threads == 0) {
       options_.thread_count = ThreadCountFor(WeightCountOf(source_.gguf()), options_.thread_count);
     }
     KV_RETURN_IF_ERROR(Explain(StartWorkers()));
-    StatusOr<MemoryNeeds> memory = Needs();
-    KV_RETURN_IF_ERROR(Explain(memory.status()));
-    // The default draft gets only the memory that the plan leaves over.
-    const uint64_t draft_bytes = std::exchange(memory->head_bytes, 0);
+    KV_RETURN_IF_ERROR(Explain(Needs().status()));  // Before it waits for the stages.
     SayLoading();
     KV_ASSIGN_OR_RETURN(StageChain* const chain, needs_.connect_stages());
     LoadedModelOptions probing = options_;
     source_.Connect(probing.loading);
-    KV_ASSIGN_OR_RETURN(const StagedPlan plan,
-                        PlanStages(*chain, source_.gguf(), probing, *memory, RoomFor(*memory),
-                                   needs_.stage_layer_counts));
+    KV_ASSIGN_OR_RETURN(const StageSurvey survey,
+                        SurveyStages(*chain, source_.gguf(), CommitInPath(SourceOfModel(flags_)),
+                                     probing, needs_.stage_layer_counts));
+    StatusOr<StagedPlan> divided = DivideAmongStages(survey);
+    if (!divided.ok() && encoder_.has_value()) {
+      KV_RETURN_IF_ERROR(NoteEncoder(divided.status()));
+      encoder_.reset();
+      divided = DivideAmongStages(survey);
+    }
+    KV_ASSIGN_OR_RETURN(const StagedPlan plan, std::move(divided));
     LogLine(plan.text);
     if (NamesWeightFolder(flags_)) LogLine("--cache-weights has no effect with --stages");
     chain->Assign(plan.ranges);
@@ -488,11 +514,7 @@ class ModelOpener {
       return StagedRunner::Create(config, weights, cache, limits, *team, *chain);
     };
     opened_.plan = plan.server;
-    if (plan.server.total_bytes() + draft_bytes <= plan.server.room_bytes) {
-      opened_.plan.draft_bytes += draft_bytes;
-    } else if (has_default_draft()) {
-      LeaveOutDraft(ResourceExhausted("{}", kNoRoomForDraft));
-    }
+    LeaveOutUnplannedEncoder();
     return opened_.plan;
   }
 
