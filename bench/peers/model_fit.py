@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints the table of docs/MEMORY.md: which models fit which machine, by the memory plans of `kvasir inspect`.
+"""Prints the table of docs/SPEED.md: which models fit which machine, by the memory plans of `kvasir inspect`.
 
 usage: model_fit.py KVASIR
 

@@ -1,6 +1,6 @@
 // The memory plan: how a process divides the available memory, before it reads any weights.
 //
-// docs/MEMORY.md gives the order in which the parts are served.
+// docs/SPEED.md gives the order in which the parts are served.
 // Invariant: unless missing_bytes says otherwise, total_bytes() is at most room_bytes.
 // Thread: pure functions.
 #ifndef KVASIR_ENGINE_LOADING_MEMORY_PLAN_H_
