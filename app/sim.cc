@@ -260,8 +260,8 @@ class SimCommand : public Command {
   // A simulation that is too large would take the memory of other processes before it fails.
   static Status CheckMemory(const std::vector<TraceEntry>& trace,
                             const std::vector<SimVariant>& variants) {
-    constexpr double kEngineBytes = 5e6, kBlockBytes = 1300;  // docs/SIMULATION.md
-    uint64_t trace_tokens = 0;                                // A cache never has more.
+    constexpr double kEngineBytes = 5e6, kBlockBytes = 1300;
+    uint64_t trace_tokens = 0;  // A cache never has more.
     for (const TraceEntry& entry : trace) trace_tokens += entry.input_tokens + entry.output_tokens;
     std::vector<double> sizes;
     for (const SimVariant& variant : variants) {

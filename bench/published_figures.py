@@ -3,7 +3,7 @@
 
     bench/published_figures.py KVASIR DIRECTORY
 
-DIRECTORY has conversation_trace.jsonl and synthetic_trace.jsonl (docs/SIMULATION.md says where they are published).
+DIRECTORY has conversation_trace.jsonl and synthetic_trace.jsonl (docs/ROUTING.md says where they are published).
 The exit code is 1 if a figure differs.
 """
 

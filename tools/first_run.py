@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = ("docs/ADAPTERS.md", "docs/DRAFT.md", "docs/KV.md")  # The questions are about the last one.
+PAGE = "docs/KV.md"  # After another page, the small model answered from that one.
 QUESTIONS = ("What is the default eviction policy? Answer in one sentence.",
              "Why does Kvasir cache the KV of prompts? Answer in one sentence.")
 MAX_TOKENS = 64
@@ -36,8 +36,7 @@ def ask(kvasir: str, model: str, question: str, folder: str, is_repeat: bool) ->
 
     Kvasir's notices and progress bar precede the question. A repeat has the same ones, and shows them only if it goes wrong.
     """
-    pages = [word for page in PAGES for word in ("--file", str(ROOT / page))]
-    command = [kvasir, "run", model, *pages, f"Question: {question}", "--fast", "--kv-disk", folder,
+    command = [kvasir, "run", model, "--file", str(ROOT / PAGE), f"Question: {question}", "--fast", "--kv-disk", folder,
                "--temp", "0", "--max-tokens", str(MAX_TOKENS), "--json"]
     began = time.monotonic()
     done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
@@ -58,7 +57,7 @@ def ask(kvasir: str, model: str, question: str, folder: str, is_repeat: bool) ->
 def main(kvasir: str, model: str) -> None:
     path = pull(kvasir, model)  # Downloading and quantizing are no part of the times.
     with tempfile.TemporaryDirectory(prefix="kvasir-first-run-") as folder:
-        print(f"\n1. {model} reads {', '.join(PAGES)}, with an empty cache.", flush=True)
+        print(f"\n1. {model} reads {PAGE}, with an empty cache.", flush=True)
         first = ask(kvasir, path, QUESTIONS[0], folder, is_repeat=False)
         print("2. That process has ended. A new one gets the same text, and another question.", flush=True)
         second = ask(kvasir, path, QUESTIONS[1], folder, is_repeat=True)

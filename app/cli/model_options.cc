@@ -206,7 +206,7 @@ void AddModelOptions(Options& options, ModelFlags& flags, uint32_t least_context
   options
       .Add("--kv-strategy", &flags.kv_strategy,
            "KV allocation strategy: static, dynamic, shared or paged; the last two have prefix "
-           "caching (docs/STRATEGIES.md)")
+           "caching (docs/TOUR.md)")
       .Type("NAME")
       .Check(StrategyProblem)
       .ShowDefault()

@@ -13,7 +13,7 @@ spec:
     - type: Pods
       pods:
         metric: {name: kvasir_engine_utilization}
-        # At 1, --min-speed allows no further chat (docs/guides/CAPACITY.md).
+        # At 1, --min-speed allows no further chat (docs/api/MONITORING.md).
         target: {type: AverageValue, averageValue: 700m}
     # The utilization counts only chats. These two keep servers that are busy with jobs or embeddings.
     - type: Pods

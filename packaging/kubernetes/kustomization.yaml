@@ -1,4 +1,4 @@
-# Kvasir on Kubernetes: kubectl apply -k packaging/kubernetes. docs/KUBERNETES.md says what to prepare.
+# Kvasir on Kubernetes: kubectl apply -k packaging/kubernetes. docs/ROUTING.md#kubernetes says what to prepare.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
 # One model on three pods: a server and two stages (docs/guides/STAGES.md). It needs only the secret of
-# docs/KUBERNETES.md. Name your image below, and run: kubectl apply -f packaging/kubernetes/stages.yaml
+# docs/ROUTING.md#kubernetes. Name your image below, and run: kubectl apply -f packaging/kubernetes/stages.yaml
 # Clients use http://kvasir-pipeline:8080.
 apiVersion: v1
 kind: ConfigMap

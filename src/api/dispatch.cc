@@ -124,7 +124,7 @@ std::optional<ApiError> Authenticate(ApiCall* call) {
   return std::nullopt;
 }
 
-// Ollama refuses such a request, but docs/api/OLLAMA.md promises an answer.
+// Ollama refuses such a request, but docs/guides/OLLAMA.md promises an answer.
 void WarnOfMalformedKeepAlive(const ApiCall& call) {
   const std::string_view path = call.route.path;
   if (!path.starts_with("/api/")) return;

@@ -1,4 +1,4 @@
-// The endpoints, one function each, as in docs/HTTP_API.md. Each replies exactly once, now or
+// The endpoints, one function each, as in docs/api/CHAT.md. Each replies exactly once, now or
 // later. dispatch.cc says what has been checked before.
 #ifndef KVASIR_API_HANDLERS_H_
 #define KVASIR_API_HANDLERS_H_

@@ -1,4 +1,5 @@
-// Reads the API keys of a server or router. docs/api/ACCESS.md has the format of key files. Thread: any.
+// Reads the API keys of a server or router. docs/guides/TEAM.md has the format of key files.
+// Thread: any.
 #ifndef KVASIR_DOOR_KEY_FILE_H_
 #define KVASIR_DOOR_KEY_FILE_H_
 

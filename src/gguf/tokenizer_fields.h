@@ -52,7 +52,8 @@ struct TokenizerFields {
 
   std::optional<std::string_view> chat_template;  // Jinja source.
 
-  // tokenizer.kvasir.*: what a tokenizer.json can say and GGUF has no key for (docs/TEXT.md).
+  // tokenizer.kvasir.*: what a tokenizer.json can say and GGUF has no key for
+  // (docs/dev/TEXT_DESIGN.md).
   std::vector<std::string_view> expressions;  // They cut the text, if `pre` is kOwnPretokenizer.
   bool nfc = false;
   bool by_merges = false;                 // The model "llama" follows its merges, not its scores.

@@ -1,4 +1,4 @@
-// The fields of a request that constrain its answer, as one grammar. docs/HTTP_API.md lists them.
+// The fields of a request that constrain its answer, as one grammar. docs/api/TOOLS.md lists them.
 // Thread: pure functions.
 #ifndef KVASIR_PROTOCOL_ANSWER_GRAMMAR_H_
 #define KVASIR_PROTOCOL_ANSWER_GRAMMAR_H_

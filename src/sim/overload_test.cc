@@ -1,4 +1,4 @@
-// New chats arrive at random at a simulated server, with the settings of docs/guides/CAPACITY.md.
+// New chats arrive at random at a simulated server, with the settings of docs/api/MONITORING.md.
 #include <gtest/gtest.h>
 
 #include "sim/chat_load_for_test.h"

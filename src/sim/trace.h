@@ -3,7 +3,7 @@
 // or is a JSON array of such objects, or a CSV table with such columns. An id names a block of the
 // prompt together with everything before it. The last block may be partial. In a trace without ids,
 // requests share nothing. Timestamps in Unix time, and those of the Qwen Bailian traces, may count
-// seconds. Other members are ignored. docs/SIMULATION.md lists all accepted spellings.
+// seconds. Other members are ignored. docs/ROUTING.md lists all accepted spellings.
 // Source: the formats of kvcache-ai/Mooncake (Qin et al., FAST'25) and Azure/AzurePublicDataset.
 #ifndef KVASIR_SIM_TRACE_H_
 #define KVASIR_SIM_TRACE_H_

@@ -1,4 +1,4 @@
-"""The program of docs/guides/RAG.md, with the guide's encoders and a scripted chat model."""
+"""The program of docs/CLIENTS.md#questions-about-your-documents, with the guide's encoders and a scripted chat model."""
 
 import pathlib
 import subprocess

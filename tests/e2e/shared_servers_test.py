@@ -17,6 +17,7 @@ from support.file_server import Server as FileServer
 from support.hub_mock import Hub, tiny_folder
 from support.memory_limits import LimitedServer, MemoryCase, after
 from support.models import adapter_folder
+from support.pasted_pages import section_of
 
 LOGITS = ["--tokens", "5,9", "--threads", "1"]
 PLENTY = 1 << 40
@@ -321,7 +322,7 @@ class OfflineTest(ClusterCase):
 
     def test_the_guides_job_runs_offline_and_without_locks(self):
         self.move_to("scratch", KVASIR_TEST_LOCKS="none")
-        guide = pathlib.Path(ROOT, "docs/guides/SLURM.md").read_text().replace("ibm-granite/granite-4.0-350m", "o/m")
+        guide = section_of(pathlib.Path(ROOT, "docs/cli/BATCH.md").read_text(), "Under Slurm").replace("ibm-granite/granite-4.0-350m", "o/m")
         download, job = re.findall(r"```sh\n(.*?)```", guide, re.S)[:2]
         (self.work / "kvasir").symlink_to(os.path.abspath(BINARY))
         row = {"custom_id": "1", "method": "POST", "url": "/v1/completions", "body": {"prompt": "a" * 40, "max_tokens": 1}}

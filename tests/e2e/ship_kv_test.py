@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/SHIP_KV.md, with a folder for each machine and tiny models."""
+"""Runs the commands of docs/KV.md#ship-a-documents-kv, with a folder for each machine and tiny models."""
 
 import json
 import pathlib
@@ -13,9 +13,10 @@ from contextlib import chdir
 
 from cli_harness import ROOT, clean_environment, slim_model
 from server_harness import WAIT_LIMIT_S, Server, words
+from support.pasted_pages import section_of
 import hybrid_model
 
-GUIDE = pathlib.Path(ROOT, "docs/guides/SHIP_KV.md").read_text()
+GUIDE = section_of(pathlib.Path(ROOT, "docs/KV.md").read_text(), "Ship a document's KV")
 SERVE_LARGE, PREFILL, PACK, UNPACK, SERVE_SMALL, ASK = "".join(re.findall(r"(?s)```sh\n(.*?) *```", GUIDE)).replace("|\n", "|").splitlines()
 DOCUMENT = words("rule", 150) + '\n"Quoted", and née.\n'
 PRIVATE = [{"role": "user", "content": words("secret", 30)}]

@@ -26,15 +26,16 @@ from reader import Reader
 import model_fit
 import shapes
 
-README, INSTALLING, FIRST_REQUESTS, CHOOSING, CACHING, SERVICE, FAQ, GLOSSARY = PAGES = (
+README, INSTALLING, FIRST_REQUESTS, CHOOSING, CACHING, SERVICE, HELP = PAGES = (
     "README.md", "docs/INSTALLING.md", "docs/FIRST_REQUESTS.md", "docs/CHOOSING_A_MODEL.md", "docs/KV.md",
-    "docs/guides/SERVICE.md", "docs/FAQ.md", "docs/GLOSSARY.md")
+    "docs/guides/SERVICE.md", "docs/HELP.md")
 PAGES_MODEL = "ibm-granite/granite-4.0-350m"
 # These print times, sizes or versions, so their numbers are not compared.
 HAS_OWN_NUMBERS = re.compile(r"\./dev run|kvasir (inspect|list|version)")
 # The repositories that are too large to download, and the placeholders of shapes.py that have their shapes.
 PLACEHOLDERS = {"unsloth/Qwen3.5-4B-GGUF:Q4_K_M": "qwen3.5-4b-whole", "ggml-org/gpt-oss-20b-GGUF": "gpt-oss-20b-whole",
                 "unsloth/Qwen3.5-35B-A3B-GGUF:Q4_K_M": "qwen3.5-35b-a3b-whole"}
+SHIPPING = "Ship a document's KV"  # tests/e2e/ship_kv_test.py runs this section, with a folder for each machine.
 READY = "ready on"  # The pages quote this from the log.
 # Only compiling could check these. `./dev test install` installs from git, and its packages come from CMake's rules.
 NEED_A_COMPILER = ("pip install git+URL", "cmake --install build/release --prefix /usr/local")
@@ -68,6 +69,8 @@ class PagesTest(unittest.TestCase):
         runners = {"sh": self.reader.run_shell, "python": self.reader.run_python, "js": self.reader.run_javascript}
         if step.language == "text" and step.code.startswith("first request"):  # The sketch of three prompts.
             return
+        if step.heading == SHIPPING:
+            return
         self.assertIn(step.language, runners, f"no rule of the test covers this block:\n{step.code}")
         if size := re.fullmatch(r"(\d+) GB", step.heading):
             self.assert_fits(step.code, int(size[1]))
@@ -91,8 +94,9 @@ class PagesTest(unittest.TestCase):
         self.assertLessEqual(plan["total_bytes"], available_bytes)
         self.assertEqual(plan["disk_bytes"], 0)
 
-    def follow(self, page, has_path=True):
+    def follow(self, page, has_path=True, first=""):
         with self.reader.terminal(has_path):
+            self.reader.run_shell(first)
             for step in steps_of(text_of(page)):
                 with self.subTest(step.heading):
                     self.run_step(step)
@@ -114,9 +118,9 @@ class PagesTest(unittest.TestCase):
         for folder in ("etc/kvasir", "var/cache/kvasir", "var/lib/kvasir", "data/kv", "usr/bin/kvasir"):
             self.assertFalse((self.reader.folder / "system" / folder).exists(), folder)
 
-    def test_questions_and_the_glossary(self):
-        self.follow(FAQ)
-        self.follow(GLOSSARY)
+    def test_help(self):
+        # Its reader has a running server, and a question about it.
+        self.follow(HELP, first=f"kvasir serve {PAGES_MODEL} --fast")
 
     def test_uninstalling_leaves_only_the_models_of_other_programs(self):
         # By its name it runs last, which spares the others a second download of the model that it deletes.

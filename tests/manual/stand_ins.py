@@ -181,6 +181,10 @@ def start_unit():
     lines = settings["Environment"] + pathlib.Path(in_system(*settings["EnvironmentFile"])).read_text().splitlines()
     variables = dict(line.split("=", 1) for line in lines)
     require_permissions(settings, variables)
+    if config := variables.get("KVASIR_CONFIG"):  # The server gets a copy, whose paths lead into the throwaway system.
+        text = pathlib.Path(in_system(config)).read_text()
+        variables["KVASIR_CONFIG"] = "/run/config.ini"
+        (SYSTEM / "run/config.ini").write_text(text.replace(" = /", f" = {SYSTEM}/"))
     environment = {**os.environ, **{name: in_system(value) for name, value in variables.items()},
                    "STATE_DIRECTORY": in_system("/var/lib/kvasir"), "HOME": str(SYSTEM),
                    "KVASIR_HOST": "127.0.0.1", "KVASIR_PORT": "8080"}  # The reader's .curlrc sends port 443 there.

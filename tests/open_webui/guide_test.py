@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides/OPEN_WEBUI.md, and uses the real Open WebUI through its page in Chromium.
+"""Runs the commands of docs/CLIENTS.md#open-webui, and uses the real Open WebUI through its page in Chromium.
 
 Everything runs in a network namespace that has only loopback, so the guide's ports are free. Each test prints its row of the guide's table.
 """
@@ -21,8 +21,9 @@ from browser import Browser  # noqa: E402
 from cli_harness import BINARY, ROOT, clean_environment, wait_until  # noqa: E402
 from plain_environment import USERS_ENVIRONMENT  # noqa: E402
 from server_harness import WAIT_LIMIT_S, Server  # noqa: E402
+from support.pasted_pages import section_of  # noqa: E402
 
-GUIDE = pathlib.Path(ROOT, "docs/guides/OPEN_WEBUI.md").read_text()
+GUIDE = section_of(pathlib.Path(ROOT, "docs/CLIENTS.md").read_text(), "Open WebUI")
 SERVE, CONNECT, KEEP_CACHE, START, WHOLE_FILES = re.findall(r"(?s)```sh\n(.*?) *```", GUIDE)
 ARGUMENTS = shlex.split(SERVE.replace("\\\n", ""))[2:]
 CHAT_MODEL, EMBEDDER, RERANKER = ARGUMENTS[:3]

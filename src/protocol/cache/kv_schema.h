@@ -1,4 +1,4 @@
-// Requests to /v1/kv and its sub-paths, as typed values. docs/HTTP_API.md lists the fields.
+// Requests to /v1/kv and its sub-paths, as typed values. docs/api/CACHE.md lists the fields.
 // Thread: pure functions.
 #ifndef KVASIR_PROTOCOL_CACHE_KV_SCHEMA_H_
 #define KVASIR_PROTOCOL_CACHE_KV_SCHEMA_H_

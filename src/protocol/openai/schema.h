@@ -1,7 +1,7 @@
 // Request bodies of the OpenAI API, with the extensions that vLLM's and llama-server's users know,
 // as typed values. Every 400 that does not need the tokenized prompt is decided here.
 //
-// docs/HTTP_API.md lists the fields, their ranges and defaults. Unknown fields are named.
+// docs/api/CHAT.md lists the fields, their ranges and defaults. Unknown fields are named.
 // protocol/field_table.h says which fields of other servers are refused.
 // Thread: pure functions.
 // Source: OpenAI API reference, "Create chat completion" and "Create completion".

@@ -3,8 +3,8 @@
 //
 // Jinja's result equals that of apply_chat_template of Hugging Face tokenizers: jinja2's immutable
 // sandbox with trim_blocks, lstrip_blocks, loop controls, tojson as json.dumps(ensure_ascii=False),
-// raise_exception, strftime_now and generation blocks. docs/TEXT.md lists the differences. The
-// class does no I/O and reads no clock.
+// raise_exception, strftime_now and generation blocks. docs/dev/TOKENIZERS.md lists the
+// differences. The class does no I/O and reads no clock.
 //
 // The prompt knows where its text comes from (text/traced_text.h). Text of the template and the BOS
 // and EOS strings are trusted: they may become control tokens. Text of messages, tools and other

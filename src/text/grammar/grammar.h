@@ -51,7 +51,7 @@ class Grammar {
   // ResourceExhausted beyond it, and Cancelled once `stop` returns true.
   static constexpr uint64_t kMaxSteps = 20'000'000;
 
-  // The JSON texts that a JSON Schema allows; docs/TEXT.md has the keywords.
+  // The JSON texts that a JSON Schema allows; docs/api/TOOLS.md has the keywords.
   // InvalidArgument names the keyword that cannot be guaranteed, and its path.
   static StatusOr<Shared> FromSchema(const jinja::Value& schema, const StopCheck& stop = {});
   // Any JSON object.

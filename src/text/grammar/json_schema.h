@@ -4,7 +4,7 @@
 // schema_reader.h). The grammar allows less than the schema where that keeps small models on track.
 // Required properties keep the schema's order. Objects have other properties only if the schema asks
 // for them. Between two parts of a text there is nothing, one space, or one line break with
-// indentation. docs/TEXT.md lists the keywords.
+// indentation. docs/api/TOOLS.md lists the keywords.
 //
 // All keywords that apply to one value are compiled together: those of the schema itself, of what
 // its $ref and allOf name, and of the cases that were taken (schema_cases.h).

@@ -1,7 +1,7 @@
 // The tables of filters and methods, one function per topic.
 //
 // Internal to this folder; the interpreter calls ApplyFilter, ApplyTest, GetAttribute and
-// FindGlobal of runtime.h. docs/TEXT.md lists the names.
+// FindGlobal of runtime.h. docs/dev/TOKENIZERS.md says which exist.
 #ifndef KVASIR_TEXT_JINJA_FILTERS_H_
 #define KVASIR_TEXT_JINJA_FILTERS_H_
 

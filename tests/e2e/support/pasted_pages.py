@@ -38,6 +38,11 @@ def steps_of(page):
     return steps
 
 
+def section_of(page: str, title: str) -> str:
+    """The text from the second-level heading `title` to the next such heading."""
+    return page.split(f"\n## {title}\n")[1].split("\n## ")[0]
+
+
 def need_free_port(port):
     socket.create_server(("127.0.0.1", port)).close()  # Fails if another program has it.
 

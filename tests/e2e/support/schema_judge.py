@@ -1,4 +1,4 @@
-"""jsonschema as the judge of structured output. It knows the one exception that docs/TEXT.md names."""
+"""jsonschema as the judge of structured output. It knows the one exception that docs/api/TOOLS.md names."""
 
 import copy
 import functools
