@@ -4,7 +4,8 @@
 Fails on: a path named in a page at the root or under docs/, or a page of docs/ named in any other file, that does
 not exist; a relative link that leads to no file or to no heading; a note to do something later that names no owner in
 parentheses; an absolute path of somebody's machine in any text file; a row of figures in the README that the
-benchmarks lack.
+benchmarks lack; a page that another file names without its folder, or with a "Heading" in front, and that is not
+there; users' pages that are more or longer than the manual may have.
 
 A path is recognised between backticks, by its first folder. `NAME`, `*` and `<...>` stand for anything.
 build/ and files that `./dev` makes are not checked.
@@ -21,6 +22,11 @@ TOPS = ("src", "app", "tests", "bench", "docs", "tools", "cmake", ".ci")
 SKIPPED = (".gguf", ".png", ".bin")
 # Spelled so that this file does not contain what it looks for.
 MACHINE_PATH = re.compile(r"(?<![\w./$}~-])/" + r"(?:root|home|work)/\w")
+# As in `see "Clearing" in BUCKET.md`. Only pages have names in capitals.
+BARE_PAGE = re.compile(r'(?:"([^"]+)" in |(?<![\w/.-]))([A-Z][A-Z_]+\.md)\b(?:#([\w-]+))?')
+USERS_PAGE = re.compile(r"(?:README|CHANGELOG|SECURITY|docs/(?!dev/).*)\.md")
+MAX_USERS_PAGES = 34
+MAX_USERS_WORDS = 52_000
 UNOWNED = re.compile(r"\b(?:TO" + r"DO|FIX" + r"ME|XX" + r"X)\b(?!\([\w.-]+\))")
 
 
@@ -43,13 +49,17 @@ def exists(path):
     return any(glob.glob(os.path.join(ROOT, base, pattern)) for base in ("", "src"))
 
 
+def anchor_of(heading: str) -> str:
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
 def anchors(page: str) -> set[str]:
     """The anchors that GitHub gives to the headings of a page."""
     with open(page, encoding="utf-8") as file:
         text = re.sub(r"(?ms)^ *```.*?^ *```", "", file.read())
     found: set[str] = set()
     for heading in re.findall(r"(?m)^#+ +(.*\S)", text):
-        name = re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+        name = anchor_of(heading)
         found.add(next(a for a in (name, *(f"{name}-{n}" for n in range(1, len(found) + 1))) if a not in found))
     return found
 
@@ -66,6 +76,11 @@ def check_page(path, text, modules, problems):
             word = re.sub(r":\d+$", "", word).removeprefix("./")
             if "/" in word and word.split("/")[0] in TOPS + tuple(modules) and not exists(word):
                 problems.append(f"{path}:{number}: {word} does not exist")
+    check_links(path, text, problems)
+
+
+def check_links(path: str, text: str, problems: list[str]) -> None:
+    for number, line in enumerate(text.splitlines(), 1):
         for target in re.findall(r"\]\(([^)\s]+)[^)]*\)", line):
             if "://" in target or target.startswith("mailto:"):
                 continue
@@ -85,6 +100,26 @@ def check_text(path, text, problems):
             for named in re.finditer(r"(?<!repository, )(?<!\w/)\b(docs/[\w/-]+\.md)\b(?:#([\w-]+))?", line):
                 if not leads_somewhere(named[1], named[2] or ""):
                     problems.append(f"{path}:{number}: {named[0]} does not exist")
+
+
+def check_bare_names(path: str, text: str, pages: list[str], problems: list[str]) -> None:
+    for number, line in enumerate(text.splitlines(), 1):
+        for named in BARE_PAGE.finditer(line):
+            heading, name, anchor = named.groups("")
+            if not any(os.path.basename(page) == name and leads_somewhere(page, anchor or anchor_of(heading)) for page in pages):
+                problems.append(f"{path}:{number}: {named[0]} does not exist")
+
+
+def check_size(pages: list[str], problems: list[str]) -> None:
+    """Counts words as `wc -w` does, so that the manual cannot grow unnoticed."""
+    users_pages = [page for page in pages if USERS_PAGE.fullmatch(page)]
+    words = 0
+    for page in users_pages:
+        with open(os.path.join(ROOT, page), "rb") as file:
+            words += len(file.read().split())
+    for count, limit, unit in ((len(users_pages), MAX_USERS_PAGES, "pages"), (words, MAX_USERS_WORDS, "words")):
+        if count > limit:
+            problems.append(f"docs: the users' manual has {count:,} {unit}, but may have {limit:,}; say each thing once")
 
 
 def check_figures(readme: str, problems: list[str]) -> None:
@@ -108,7 +143,10 @@ def main():
     problems = []
     modules = [m for m in sorted(os.listdir(os.path.join(ROOT, "src")))
                if os.path.isdir(os.path.join(ROOT, "src", m))]
-    for path in tracked_files():
+    files = tracked_files()
+    pages = [path for path in files if path.endswith(".md")]
+    check_size(pages, problems)
+    for path in files:
         if path.endswith(SKIPPED) or path == "LICENSE" or "/corpus/" in path or re.search(r"/golden/.*\.json$", path):
             continue
         with open(os.path.join(ROOT, path), "rb") as file:
@@ -118,6 +156,10 @@ def main():
                 continue
         if path.endswith(".md") and ("/" not in path or path.startswith("docs/")):
             check_page(path, text, modules, problems)
+        elif path.endswith(".md"):
+            check_links(path, text, problems)
+        elif path != "tools/check_docs.py":  # It names the pages that it looks for.
+            check_bare_names(path, text, pages, problems)
         if path == "README.md":
             check_figures(text, problems)
         check_text(path, text, problems)

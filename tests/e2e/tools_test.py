@@ -122,10 +122,10 @@ class Tree(unittest.TestCase):
     def test_docs(self):
         self.write("README.md", "`src/kv/pool.h` `kv/pool.h` `src/MODULE/NAME.h` [a](docs/dev/ARCHITECTURE.md)\n")
         self.assertEqual(self.check("docs"), "")
-        self.write("README.md", "`src/kv/gone.h`, `kv/gone.h`\n[a](docs/" + "GONE.md)\n")
+        self.write("README.md", "`src/kv/gone.h`, `kv/gone.h`\n[a](docs/GONE" + ".md)\n")
         self.assertEqual(self.check("docs").count("README.md"), 3)
         os.remove(os.path.join(self.root, "README.md"))
-        self.write("src/kv/c.cc", "// TO" + "DO: later\n// see docs/" + "GONE.md\n// TO" + "DO(ann): fine\n")
+        self.write("src/kv/c.cc", "// TO" + "DO: later\n// see docs/GONE" + ".md\n// TO" + "DO(ann): fine\n")
         self.assertEqual([line.split(": ")[0] for line in self.check("docs").splitlines()],
                          ["src/kv/c.cc:1", "src/kv/c.cc:2"])
 
@@ -137,6 +137,24 @@ class Tree(unittest.TestCase):
         self.assertIn("README.md:2: the benchmarks have no row", self.check("docs"))
         self.write("README.md", "It takes 6.1 s warm, 1.7 s cold and 36 s at worst.\n")
         self.assertEqual(self.check("docs").splitlines(), ["README.md:1: the benchmarks have no cell with 1.7 seconds"])
+
+    def test_a_message_names_a_page_without_its_folder(self):
+        page = "A_PAGE" + ".md"
+        self.write(f"docs/api/{page}", "# Clearing older KV\n")
+        self.write("src/kv/a.cc", f'// {page}, {page}#clearing-older-kv, "Clearing older KV" in {page}\n')
+        self.assertEqual(self.check("docs"), "")
+        self.write("src/kv/a.cc", f'// NO_{page}\n// {page}#gone\n// "Gone" in {page}\n')
+        self.write("tests/notes.md", f"[a](../docs/{page})\n")
+        self.assertEqual(len(self.check("docs").splitlines()), 4)
+
+    def test_the_size_of_the_users_manual(self):
+        self.write("docs/" + "dev/A.md", "word " * 60_000)
+        for number in range(33):
+            self.write(f"docs/api/{number}.md", "word " * 1_000)
+        self.write("SECURITY.md", "word " * 19_000)
+        self.assertEqual(self.check("docs"), "")
+        self.write("CHANGELOG.md", "word")
+        self.assertRegex(self.check("docs"), r"has 35 pages.*\n.*has 52,001 words")
 
     def test_docs_in_subfolders_and_anchors(self):
         page = "docs/" + "dev/A.md"
