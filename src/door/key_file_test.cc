@@ -96,7 +96,7 @@ TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
                                       {"sk-hidden cache=Off", "leave it out"},
                                       {"sk-1 cache=a", "not the same cache="},
                                       {"sk-hidden max-requests＝4", "＝"},
-                                      {"sk-hidden role=admin", "must be router"},
+                                      {"sk-hidden role=boss", "must be router or admin"},
                                       {"name=hidden role=router", "no key before"},
                                       {"\"\"", "is empty"}}) {
     const std::string message(MessageOf(KeysOfFile(fmt::format("sk-1\n{}\n", line)).status()));

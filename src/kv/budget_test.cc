@@ -174,8 +174,9 @@ TEST(KvBudget, AKeyAmongThousandsCanPinAPromptAndTheOthersKeepTheirSmallShares) 
   CheckedCache cache(SharedOptions(BudgetLayout(/*windows=*/false, /*states=*/false), 2 << 20));
   const auto pins = [&](uint32_t owner, uint32_t tokens) {
     const std::vector<TokenId> prompt = Prompt(static_cast<int>(owner), tokens);
-    cache.Serve(prompt);
-    return cache.Pin(prompt, {kNever, owner, /*owner_count=*/1000}).outcome ==
+    const BlockHash root = DigestOfText(std::to_string(owner));
+    cache.Serve(prompt, root);
+    return cache.Pin(prompt, {kNever, owner, /*owner_count=*/1000}, root).outcome ==
            KvPinOutcome::kPinned;
   };
   for (uint32_t owner = 0; owner < 9; ++owner) EXPECT_TRUE(pins(owner, 1024));

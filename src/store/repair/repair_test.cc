@@ -76,15 +76,17 @@ TEST(CopyPlan, EachZoneGetsACopyAndKeepsIt) {
 }
 
 TEST(CopyPlan, DeletesOnlyBehindEnoughSafeCopies) {
-  for (size_t code = 0; code < size_t{7} * 7 * 7 * 7; ++code) {
+  constexpr size_t kStates = kCopyLetters.size();
+  for (size_t code = 0; code < kStates * kStates * kStates * kStates; ++code) {
     std::string nodes;
-    for (size_t rest = code; nodes.size() < 4; rest /= 7) nodes += kCopyLetters[rest % 7];
+    for (size_t rest = code; nodes.size() < 4; rest /= kStates)
+      nodes += kCopyLetters[rest % kStates];
     for (uint32_t self = 0, safe_before = 0; self < 4; ++self) {
       if (nodes[self] == 'H' && safe_before < 2) {
         EXPECT_FALSE(PlanOfLetters(nodes, self, 2, false).surplus) << nodes << self;
         EXPECT_FALSE(PlanOfLetters(nodes, self, 2, false, {0, 1, 0, 1}).surplus) << nodes << self;
       }
-      safe_before += nodes[self] == 'H' || nodes[self] == 'O' ? 1U : 0U;
+      safe_before += nodes[self] == 'H' ? 1U : 0U;
     }
   }
 }
