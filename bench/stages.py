@@ -97,7 +97,7 @@ def decode_rate(server: Service, streams: int) -> float:
 
 def beside_stream(server: Service, prompt: list[int]) -> tuple[float, float]:
     """The prompt's TTFT while one stream runs, and the stream's tokens/s meanwhile."""
-    body = {"prompt": prompt_of(1, 4), "max_tokens": len(prompt), "seed": 1, "temperature": 1.5, "ignore_eos": True, "logprobs": 0,
+    body = {"prompt": prompt[:4], "max_tokens": len(prompt), "seed": 1, "temperature": 1.5, "ignore_eos": True, "logprobs": 0,
             "stream": True}
     with open_reply(server.port, "POST", "/v1/completions", body) as reply, concurrent.futures.ThreadPoolExecutor(1) as pool:
         tokens = (line for line in reply if b'"token_logprobs"' in line)

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "engine/loading/loaded_model.h"
 #include "io/log.h"
+#include "stages/step_halves.h"
 
 namespace kvasir {
 namespace {
@@ -104,27 +105,23 @@ void StagedRunner::Run(const Batch& batch) {
   if (has_failed() || batch.sequences.empty()) return;
   const SteadyClock clock;
   const TimeUs start = clock.Now();
-  Batch with_logits, without_logits;
-  for (const BatchSequence& sequence : batch.sequences) {
-    const bool has_logits = sequence.logits_begin < sequence.tokens.size();
-    (has_logits ? with_logits : without_logits).sequences.push_back(sequence);
-  }
-  if (with_logits.sequences.empty()) {
-    const TimeUs server_us = Start(without_logits);
+  if (batch.logits_row_count() == 0) {
+    const TimeUs server_us = Start(batch);
     const double stages_us = static_cast<double>(server_us) * chain_.stages_per_server();
     overlap_us_ = server_us + static_cast<TimeUs>(stages_us) - (clock.Now() - start);
     return;
   }
   const bool follows_others = chain_.steps_in_flight() > 0;
-  const bool is_mixed = !without_logits.sequences.empty();
-  const TimeUs server_us = Start(with_logits);
-  if (is_mixed) Start(without_logits);
-  chain_.AwaitSteps(is_mixed ? 1 : 0);
+  const StepHalves halves(batch, config(), layout_);
+  const bool is_cut = !halves.second().sequences.empty();
+  const TimeUs server_us = Start(halves.first());
+  if (is_cut) Start(halves.second());
+  chain_.AwaitSteps(is_cut ? 1 : 0);
   if (has_failed()) return;
   StageChain::StepState step = chain_.TakeResult();
-  // The time of a mixed step stands as it is, because streams do wait behind the prompts' rows.
-  if (follows_others && !is_mixed) overlap_us_ = server_us + step.stages_us - (clock.Now() - start);
-  own_->cpu().RunHead(with_logits, stages::FloatsOf(step.result));
+  // The time of a cut step stands as it is, because streams do wait behind the prompts' rows.
+  if (follows_others && !is_cut) overlap_us_ = server_us + step.stages_us - (clock.Now() - start);
+  own_->cpu().RunHead(halves.first(), stages::FloatsOf(step.result));
 }
 
 void StagedRunner::CopyKv(std::span<const KvCopy> copies) {

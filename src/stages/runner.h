@@ -2,8 +2,8 @@
 //
 // The server computes the embedding, the first layers and the head, and its stages the other layers.
 // A step without logits returns as soon as the server has done its part. So the steps of a long
-// prompt fill the pipeline. A step with both kinds of sequences is cut in two: those with logits go
-// first, and the server computes the others while it waits for them.
+// prompt fill the pipeline. A step with streams and prompts is cut in two (step_halves.h), and the
+// server computes the second half while it waits for the first.
 //
 // The engine commits such a step before the stages have run it. That is safe because every later
 // use of its blocks is queued behind it, and a read ends only when all of its slices have arrived.

@@ -204,10 +204,35 @@ TEST(StagedRunner, EveryCutGivesTheLogitsAndBlocksOfOneRunner) {
   }
 }
 
+TEST(StagedRunner, APromptBesideAStreamMayBeCutAtAnyPosition) {
+  const auto results_of = [](ModelRunner& runner, uint32_t rows) {
+    Script script(runner);
+    for (uint32_t step = 0; (step + 1) * rows < kTokens; ++step)
+      script.Step({{0, step * rows, (step + 1) * rows, 0}, {1, step, step + 1, 1}});
+    const uint32_t end = (kTokens - 1) / rows * rows;
+    script.Step({{0, end, end + 1, 1}});
+    return script.Finish();
+  };
+  for (const StagedModel& model : StagedModels()) {
+    WorkerTeam team(1);
+    const Weights weights = *Weights::Load(model.file, model.config, team, {});
+    for (const KvLayout& layout : model.layouts) {
+      const auto alone = *CpuModelRunner::Create(
+          model.config, weights, PlainMemory(model.config, kSequences, kTokens, 16, layout.types),
+          kLimits, team);
+      Pipeline pipeline(model, layout, {{0, 1}, {1, model.config.layer_count()}});
+      for (const uint32_t rows : {7u, 16u, 21u, 33u, 35u, 90u}) {
+        ASSERT_TRUE(results_of(**pipeline.runner, rows) == results_of(*alone, rows))
+            << model.name << ", " << KvTypesName(layout.types) << ", " << rows;
+      }
+    }
+  }
+}
+
 TEST(StagedRunner, AStreamGetsItsLogitsWhileThePromptBesideItIsUnderWay) {
   const StagedModel model = StagedModels()[0];
   Pipeline pipeline(model, model.layouts[0], {{0, 1}, {1, 3}});
-  pipeline.stream(0).max_payload_bytes = model.config.d_model * sizeof(float);
+  pipeline.stream(0).max_payload_bytes = size_t{16} * model.config.d_model * sizeof(float);
   Script script(**pipeline.runner);
   script.Step({{0, 0, 32, 0}, {1, 0, 1, 1}});
   EXPECT_EQ(script.Finish().size(), 1u);
