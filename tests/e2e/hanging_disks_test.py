@@ -49,6 +49,7 @@ class HangingDisksTest(FleetTest):
             self.assertIn(f"{self.disk}/kv: the disk does not answer", server.log_text())
             self.cached(server, story(1, 5), model="red")
             self.assertEqual((turn(server)["store"], status(server, kept)), (False, 503))
+            self.assertIn("hangs", server.request("GET", f"/v1/responses/{kept['id']}")[2]["error"]["message"])
         self.hang.unlink()
         wait_until(lambda: status(single, kept) == 200, "the responses")
 

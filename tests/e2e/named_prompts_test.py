@@ -5,6 +5,7 @@ import gzip
 import json
 import pathlib
 import re
+import threading
 import unittest
 
 import anthropic
@@ -217,15 +218,25 @@ class RouterTest(PromptCase):
                 self.assertEqual(status_of(router, ANN, model="handbok"), 404)
 
     def test_a_stream_fails_over(self):
-        broken = []
+        broken, has_text = [], threading.Event()
+
+        def first_half(chunks):
+            whole = b"".join(chunks)
+            yield whole[:len(whole) // 2]
+            has_text.wait()
+
+        def noting_text(events):
+            for event in events:
+                if event != "[DONE]" and event["choices"][0]["delta"].get("content"):
+                    has_text.set()
+                yield event
 
         def break_the_first_answer(port, request):
             reply = forward(request, port)
             if request.method != "POST" or broken:
                 return reply
             broken.append(port)
-            whole = b"".join(reply.body)
-            return reply._replace(body=[whole[:len(whole) // 2]])
+            return reply._replace(body=first_half(reply.body))
 
         servers = [self.server(*self.keys, *self.config("cache = team")) for _ in range(2)]
         router = self.router(*(self.enterContext(HttpProxy(functools.partial(break_the_first_answer, one.port))).url for one in servers))
@@ -233,7 +244,7 @@ class RouterTest(PromptCase):
         whole = servers[0].post("/v1/chat/completions", body, key(ANN))["choices"][0]["message"]["content"]
         with Stream(router, "/v1/chat/completions", body, [f"Authorization: Bearer {ANN}"]) as stream:
             self.assertEqual(stream.open(), 200)
-            self.assertEqual(text_of(stream.events()), (whole, "length"))
+            self.assertEqual(text_of(noting_text(stream.events())), (whole, "length"))
         self.assertEqual(router.metrics()["kvasir_route_continued_total"], 1)
 
 

@@ -68,12 +68,15 @@ void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordReq
                         std::function<void(RecordResult)> then) {
   const std::string owner = request.owner;
   request.deadline = UnixTimeUs() + std::chrono::microseconds(kShelfPatience).count();
-  const auto caller = std::make_shared<ShelfCaller>(request.kind, std::move(then));
-  const auto give_up = [caller, address = keeper_->address()] { caller->GiveUp(address); };
   const bool is_stalled = std::chrono::microseconds(thread_.busy_us()) >= kShelfPatience;
-  if (is_stalled && !RunsWithoutCaller(request.kind))
-    return exchange->OnDeadline(std::chrono::seconds(0), give_up);
-  exchange->OnDeadline(kShelfPatience, give_up);
+  if (is_stalled && !RunsWithoutCaller(request.kind)) {
+    const RecordResult refusal = {
+        .failures = {{keeper_->address(), "the store of responses hangs", /*will_retry=*/false}}};
+    return exchange->OnDeadline(std::chrono::seconds(0), std::bind_front(std::move(then), refusal));
+  }
+  const auto caller = std::make_shared<ShelfCaller>(request.kind, std::move(then));
+  exchange->OnDeadline(kShelfPatience,
+                       [caller, address = keeper_->address()] { caller->GiveUp(address); });
   Job job;
   job.step = [this, caller, request = std::move(request)](TimeUs now) mutable -> RecordResult {
     if (!caller->Begin()) return {};
