@@ -113,7 +113,8 @@ void FindSystemCertificates() {
 // Makes gRPC find names and trust certificates as Kvasir's own connections do. REQUIRES: as above.
 void AlignGrpc() {
   ::setenv("GRPC_DNS_RESOLVER", "native", /*replace=*/0);  // Its default ignores nsswitch.conf.
-  if (const char* file = std::getenv("SSL_CERT_FILE"))
+  const char* const file = std::getenv("SSL_CERT_FILE");
+  if (file != nullptr && std::getenv("GRPC_SYSTEM_SSL_ROOTS_DIR") == nullptr)
     ::setenv("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH", file, /*replace=*/0);
 }
 

@@ -37,10 +37,11 @@ std::set<std::string> ReadMountPoints() {
 
 }  // namespace
 
-std::vector<std::string> MountPointsAbove(const std::string& path) {
+std::vector<std::string> MountPointsAbove(const std::string& path, bool follows_links) {
   std::error_code ignored;
+  const std::filesystem::path whole = std::filesystem::absolute(path, ignored);
   const std::filesystem::path resolved =
-      std::filesystem::weakly_canonical(std::filesystem::absolute(path, ignored), ignored);
+      follows_links ? std::filesystem::weakly_canonical(whole, ignored) : whole.lexically_normal();
   const std::string spelled = absl::StrReplaceAll(
       resolved.string() + "/", {{" ", "\\040"}, {"\t", "\\011"}, {"\n", "\\012"}, {"\\", "\\134"}});
   std::vector<std::string> above;

@@ -10,8 +10,9 @@
 namespace kvasir {
 
 // The mount points at or above a path, which need not exist. The top folder is left out, and so is a
-// folder that is bound onto itself, as in systemd's sandbox. It waits for the file system.
-std::vector<std::string> MountPointsAbove(const std::string& path);
+// folder that is bound onto itself, as in systemd's sandbox. It waits for the file system only if
+// it follows links.
+std::vector<std::string> MountPointsAbove(const std::string& path, bool follows_links = true);
 
 bool AreMounted(const std::vector<std::string>& mount_points);
 

@@ -45,7 +45,8 @@ MissingFolders FindMissingFolders(std::filesystem::path path) {
 }
 
 bool HasLeftDisk(const FolderDisk& disk, const MissingFolders& missing) {
-  const bool is_on_other_device = !missing.paths.empty() && missing.device != disk.device;
+  const bool is_on_other_device = !missing.paths.empty() && missing.device != disk.device &&
+                                  disk.device != FolderDisk::kUnknownDevice;
   return is_on_other_device || !AreMounted(disk.mount_points);
 }
 
@@ -119,7 +120,10 @@ FolderDisk FolderDisk::Of(const std::string& path) {
 }
 
 FolderDisk FolderDisk::Probe(const std::string& path) {
-  return path.empty() || DiskAnswers(path) ? Of(path) : FolderDisk{path, 0, RecordedMounts(path)};
+  if (path.empty() || DiskAnswers(path)) return Of(path);
+  const std::vector<std::string> recorded = RecordedMounts(path);
+  return {path, kUnknownDevice,
+          recorded.empty() ? MountPointsAbove(path, /*follows_links=*/false) : recorded};
 }
 
 FolderDisk FolderDisk::AtStart(const std::string& path) {

@@ -22,8 +22,10 @@ bool IsKnownToHang(const std::string& folder);
 
 // The disk that a folder is on, or was on at an earlier start.
 struct FolderDisk {
+  static constexpr uint64_t kUnknownDevice = UINT64_MAX;
+
   static FolderDisk Of(const std::string& path);
-  // The same, but a disk that hangs is known only by its record.
+  // The same, but a disk that hangs is known only by its mount points.
   static FolderDisk Probe(const std::string& path);
   // Probe, for a folder that this process will write to. It leaves a record in the state folder,
   // without which a later start could not tell an empty mount point from a new folder.

@@ -111,7 +111,8 @@ std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
   };
   // A home that this user cannot enter is another user's.
   const auto is_barred = [](const std::string& directory) {
-    return DiskAnswers(directory) && ::access(directory.c_str(), F_OK) != 0 && errno == EACCES;
+    return !directory.empty() && DiskAnswers(directory) && ::access(directory.c_str(), F_OK) != 0 &&
+           errno == EACCES;
   };
   if (!is_barred(DefaultResponseFolder())) add(DefaultResponseFolder(), "");
   std::vector<std::string> others = {flags.DiskDirectory(), DefaultKvDirectory()};
@@ -120,7 +121,9 @@ std::vector<RecordStore::FormerFolder> FormerFolders(const StoreFlags& flags,
     others.push_back(given + "/kvasir/responses");
   for (const std::string& directory : others) {
     // Responses must not depend on the disk of the KV, which may hang, unless it has some.
-    if (MayHaveUnnotedTexts(directory) && !is_barred(directory)) add(directory, "");
+    if (is_barred(directory) || !MayHaveUnnotedTexts(directory)) continue;
+    NoteResponseFolder(directory);
+    add(directory, "");
   }
   for (const auto& [directory, note] : ReadFolderNotes(ResponseNotesFolder())) add(directory, note);
   return folders;

@@ -19,6 +19,7 @@
 #include "engine/loading/assembly.h"
 #include "engine/prompts/prompt_of_chat.h"
 #include "hub/quantize.h"
+#include "io/disk_calls.h"
 #include "io/file_limit.h"
 #include "io/log.h"
 #include "io/signals.h"
@@ -397,13 +398,18 @@ void Server::Run(FileWatch& files) {
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
   bool knows_fast = config_.model.fast || opened_.model == nullptr || opened_.has_large_biases;
   bool knows_goal = config_.min_speed == 0;
-  SourceWatch source(config_.model, ModelsFolder(config_.model.models_dir));
+  // The models' disk may hang, and must delay neither a removed key nor a stop.
+  constexpr TimeUs kModelDiskPatienceUs = 6'000'000;
+  DiskCalls model_disk(kModelDiskPatienceUs);
+  const auto source = std::make_shared<std::optional<SourceWatch>>(
+      std::in_place, config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
     files.Poll();
     PollPrompts();
     StoreReplies none;
     for (const auto& store : unused_stores_.stores) store->Poll(&none);  // It takes new maps.
-    source.Poll(std::chrono::steady_clock::now());
+    if (model_disk.silence_us() == 0)
+      model_disk.Post([source] { source->value().Poll(std::chrono::steady_clock::now()); });
     for (const std::string& line : service_->running().TakeLogLines(SteadyClock().Now()))
       LogLine(line);
     if (!knows_goal) knows_goal = WarnOfUnreachableGoal(config_, engine_->snapshot());
@@ -413,6 +419,7 @@ void Server::Run(FileWatch& files) {
                      IsConvertibleToR8(config_.model, opened_.model->config())));
   }
   Drain(announcement, engine);
+  model_disk.Post([source] { source->reset(); });
 }
 
 // `engine` is ready when the engine has stopped.

@@ -14,6 +14,7 @@
 #include "io/address_limits.h"
 #include "io/file_watch.h"
 #include "io/log.h"
+#include "io/private_folder.h"
 #include "io/signals.h"
 #include "io/url.h"
 #include "server/flags/listen_access.h"
@@ -70,7 +71,8 @@ StatusOr<StageModel> StageModel::OpenFetched(const ModelPath& model,
 StatusOr<StageModel> StageModel::Open(const ModelFlags& typed, const std::string& commit) {
   ModelFlags flags = typed;
   const std::optional<RepoName> name = ParseRepoName(typed.path);
-  const bool is_local = PathExists(typed.path.substr(0, typed.path.rfind(':')));
+  const bool is_local =
+      !typed.path.starts_with("hf:") && PathExists(typed.path.substr(0, typed.path.rfind(':')));
   if (name.has_value() && !is_local && IsCommit(commit) && !IsCommit(name->revision)) {
     flags.path =
         fmt::format("hf:{}@{}{}{}", name->repo, commit, name->type.empty() ? "" : ":", name->type);
@@ -97,6 +99,9 @@ void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags
   StageModel model;
   StageHost host;
   host.open = [&](const std::string& commit) -> StatusOr<StageMachine> {
+    for (const std::string& path : {typed.path, ModelsFolder(typed.models_dir)}) {
+      if (!DiskAnswers(path)) return Internal("{}: {}", ShownName(path), kHangingDisk);
+    }
     KV_ASSIGN_OR_RETURN(model, StageModel::Open(typed, commit));
     const GgufFile& file = model.source->gguf();
     const auto read_config = [&file](uint32_t context_tokens) {

@@ -7,6 +7,7 @@
 #include "base/byte_size.h"
 #include "base/counted.h"
 #include "engine/loading/kv_size.h"
+#include "io/log.h"
 #include "stages/range_runner.h"
 #include "stages/support.h"
 
@@ -199,6 +200,7 @@ StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
   const std::string outline_hash = OutlineHashOf(file, config);
   // One after another, because stages that share a machine would disturb each other's speed.
   for (size_t stage = 0; stage < chain.size(); ++stage) {
+    LogLine(fmt::format("waiting for {} to find its model", chain.NameOf(stage)));
     KV_ASSIGN_OR_RETURN(const stages::Offer offer, chain.Ask<stages::Offer>(stage, hello));
     if (offer.outline_hash != outline_hash) {
       return InvalidArgument(

@@ -1,11 +1,12 @@
 """A disk that hangs costs only what is on it, and no erasure is confirmed that has not happened."""
 
 import pathlib
+import signal
 import unittest
 
 from cli_harness import ROOT, clean_environment, wait_until
 from server_harness import Server
-from support.route_harness import FleetTest
+from support.route_harness import FleetTest, key
 from support.stored_turns import status, turn
 from support.stores import StorageNode, redis_cli
 from support.stories import story
@@ -52,6 +53,17 @@ class HangingDisksTest(FleetTest):
             self.assertIn("hangs", server.request("GET", f"/v1/responses/{kept['id']}")[2]["error"]["message"])
         self.hang.unlink()
         wait_until(lambda: status(single, kept) == 200, "the responses")
+
+    def test_the_disk_of_the_models_delays_neither_a_removed_key_nor_a_stop(self):
+        keys = pathlib.Path(self.folder, "keys")
+        keys.write_text("stays-1\nleaves-1\n")
+        server = self.serve("--api-key-file", keys, "--models-dir", self.disk)
+        self.hang.touch()
+        for count in range(2, 16):  # Each change takes turns of the loop, so the hang begins meanwhile.
+            keys.write_text(f"stays-1\nnew-{count}\n")
+            wait_until(lambda count=count: server.request("GET", "/v1/models", headers=key(f"new-{count}"))[0] == 200, "the new key")
+        self.assertEqual(server.request("GET", "/v1/models", headers=key("leaves-1"))[0], 401)
+        self.assertEqual(server.kill(signal.SIGTERM), 0)
 
     def test_an_earlier_folder_that_hangs_costs_no_new_response_and_confirms_no_clear(self):
         with self.serve("--kv-disk", f"{self.disk}/kv") as server:

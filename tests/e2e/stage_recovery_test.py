@@ -5,7 +5,7 @@ import signal
 import unittest
 import uuid
 
-from cli_harness import clean_environment, make_certificate
+from cli_harness import ROOT, clean_environment, make_certificate
 from server_harness import Server
 from support.family_logits import golden_family
 from support.hub_mock import Hub
@@ -13,6 +13,7 @@ from support.models import family_folder
 from support.ports import free_port
 from support.stages import StagesCase, addresses, ask, tokens
 
+FILE_SYSTEM = f"{ROOT}/build/release/tests/libcluster_file_system.so"  # Build that target first.
 REPO = "o/tiny"
 
 
@@ -66,6 +67,14 @@ class NewVersions(StagesCase):
             self.assertEqual(server.process.wait(120), 2)
             self.assertIn("has other weights", server.log_text())
         self.assertEqual([path.name for path in self.work.glob("stage/hf/hub/models--*")], ["models--o--tiny"])
+
+
+class HangingDisk(StagesCase):
+    def test_a_stage_whose_model_is_on_it_says_so(self):
+        model = self.model("llama")
+        stage = self.stage(model, env=clean_environment(LD_PRELOAD=FILE_SYSTEM, KVASIR_TEST_HANG=str(model)))
+        (self.work / "llama.hangs").touch()
+        self.refused(model, "--stages", addresses(stage), says=["the disk does not answer"], code=1)
 
 
 class NewSecrets(StagesCase):

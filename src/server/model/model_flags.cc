@@ -105,10 +105,11 @@ std::string ModelsFolder(const std::string& models_dir) {
   // Releases that ignored XDG_CACHE_HOME have left their downloads in the usual folder.
   const std::string cache = UserFolder("XDG_CACHE_HOME", ".cache");
   const std::string chosen = cache + "/kvasir/models";
+  if (cache.empty() || chosen == usual) return usual;
   std::error_code error;
   const bool is_in_use =
       std::filesystem::is_directory(usual, error) && !std::filesystem::is_directory(chosen, error);
-  return cache.empty() || is_in_use ? usual : chosen;
+  return is_in_use ? usual : chosen;
 }
 
 }  // namespace kvasir

@@ -3,8 +3,10 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
+#include <thread>
 #include <utility>
 #include <vector>
 
@@ -160,8 +162,10 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
   options.evict_by_uses = config.eviction == "lfu";
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--disk", *config.disk));
+    // Without its tombstones, it could serve what was erased. The other nodes stand in meanwhile.
+    while (!DiskAnswers(disk.directory)) std::this_thread::sleep_for(std::chrono::seconds(1));
     // In the empty mount point, the node would confirm erasures that its disk never sees.
-    if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.IsAbsent())
+    if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.IsUnmounted())
       return Internal("--disk {}", place.Advice());
     options.records = {disk.directory, RecordQuotaBeside(disk.max_bytes)};
   }

@@ -205,6 +205,8 @@ StoreNumbers DiskStore::numbers() const {
 
 std::string DiskStore::problem() const {
   if (watch_.hangs()) return HangProblem();
+  if (IsKnownToHang(options_.directory))
+    return fmt::format("KV is not saved in {}: {}", options_.directory, kHangingDisk);
   if (std::string failure = drops_.problem(); !failure.empty()) return failure;
   MutexLock lock(mutex_);
   return problem_;

@@ -21,7 +21,7 @@ std::shared_ptr<const NodeRecords::Answer> NodeRecords::Begin(std::string comman
   constexpr TimeUs kStalledUs = 4'000'000;
   auto answer = std::make_shared<Answer>();
   if (thread_.busy_us() >= kStalledUs) {
-    answer->resp = "-ERR its disk does not answer\r\n";
+    answer->resp = "-BUSY its disk does not answer\r\n";
     answer->ready.store(true);
     return answer;
   }
