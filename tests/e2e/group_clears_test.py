@@ -168,7 +168,7 @@ class PinsTest(GroupCase):
                 self.assertEqual(shared["tokens"], SHARED_IN_BLOCKS)
                 self.assertEqual(self.pin(server, BEN, "unpin", messages=chat("Bye"))["hash"], shared["hash"])
 
-    def test_a_group_has_one_quota(self):
+    def test_a_group_and_its_members_have_one_quota_and_others_keep_theirs(self):
         server = self.server(*self.keys)
         refusal = None
         for number in range(200):
@@ -178,9 +178,11 @@ class PinsTest(GroupCase):
                 refusal = reply
                 break
         self.assertIn("All pins of a group", refusal["message"])
-        self.assertLess(number, 13, "a member without pins was refused")
-        ask(server, who, messages, cache_salt="own", max_tokens=1)
-        self.assertGreater(self.pin(server, who, messages=messages, cache_salt="own")["tokens"], 3000)
+        self.assertGreater(number, 2 * len(MEMBERS), "each of the 14 shares holds two of these pins")
+        for asker in (who, LONER):
+            ask(server, asker, messages, cache_salt="own", max_tokens=1)
+        self.assertIn("code", self.pin(server, who, messages=messages, cache_salt="own"))
+        self.assertGreater(self.pin(server, LONER, messages=messages, cache_salt="own")["tokens"], 3000)
 
     def test_a_pin_outlasts_the_sleep_of_its_model(self):
         parent = self.server(f"{self.models}/deeper.gguf", *self.keys)

@@ -29,8 +29,8 @@ def prompts(door, who, **headers):
             if "prompt" in entry}
 
 
-def wait_until_ready(door, who, tokens=len(HANDBOOK)):
-    wait_until(lambda: prompts(door, who).get("handbook", {}).items() >= {"state": "ready", "tokens": tokens}.items(), "the prompt")
+def wait_until_ready(door, who, content=HANDBOOK):
+    wait_until(lambda: prompts(door, who).get("handbook", {}).items() >= {"state": "ready", "tokens": len(content)}.items(), "the prompt")
 
 
 def status_of(door, who, path="/v1/chat/completions", model="handbook", headers=None, **body):
@@ -107,7 +107,7 @@ class OneServerTest(PromptCase):
     def test_truncation_spares_the_text(self):
         content = text("long", 3000)
         server = self.server(*self.config(content=content))
-        wait_until_ready(server, "", len(content))
+        wait_until_ready(server, "", content)
         long_chat = [message("user", text(1, 900)), message("assistant", "a"), message("user", text(2, 2000))]
         server.post("/api/chat", {"model": "handbook", "messages": long_chat, "stream": False, "options": {"num_predict": 1}})
         self.assertGreaterEqual(server.request("GET", "/v1/requests")[2]["recent"][0]["cached_tokens"], len(content) - 16)
@@ -118,7 +118,7 @@ class OneServerTest(PromptCase):
         wait_until_ready(server, ANN)
         newer = text("newer", 900)
         self.write("handbook.md", newer)
-        wait_until_ready(server, ANN, len(newer))
+        wait_until_ready(server, ANN, newer)
         self.assert_shares(server, ANN, newer)
         for wrong, count in (("", 1), (text("huge", 5000), 2)):
             self.write("handbook.md", wrong)
@@ -196,7 +196,7 @@ class SeveralModelsTest(PromptCase):
         self.write("handbook.md", "")
         wait_until(lambda: "stay as they are" in parent.log_text(), "the refusal")
         parent.post("/api/chat", {"model": "handbook"}, key(ANN))
-        wait_until_ready(parent, ANN, len(newer))
+        wait_until_ready(parent, ANN, newer)
         self.assert_shares(parent, ANN, newer)
 
 
