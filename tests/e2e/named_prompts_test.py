@@ -1,18 +1,15 @@
 """Named prompts. The judge of each answer is a request that sends the text itself."""
 
-import functools
 import gzip
 import json
 import pathlib
 import re
-import threading
 import unittest
 
 import anthropic
 import openai
 from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, wait_until
-from server_harness import Server, Stream, text_of
-from support.fault_proxy import HttpProxy, forward
+from server_harness import Server, Stream
 from support.groups import ANN, BEN, LONER, MEMBERS, RIVAL, GroupCase, ask, chat
 from support.launcher import Service
 from support.ports import free_port
@@ -218,34 +215,26 @@ class RouterTest(PromptCase):
                 self.assertEqual(status_of(router, ANN, model="handbok"), 404)
 
     def test_a_stream_fails_over(self):
-        broken, has_text = [], threading.Event()
-
-        def first_half(chunks):
-            whole = b"".join(chunks)
-            yield whole[:len(whole) // 2]
-            has_text.wait()
-
-        def noting_text(events):
-            for event in events:
-                if event != "[DONE]" and event["choices"][0]["delta"].get("content"):
-                    has_text.set()
-                yield event
-
-        def break_the_first_answer(port, request):
-            reply = forward(request, port)
-            if request.method != "POST" or broken:
-                return reply
-            broken.append(port)
-            return reply._replace(body=first_half(reply.body))
-
-        servers = [self.server(*self.keys, *self.config("cache = team")) for _ in range(2)]
-        router = self.router(*(self.enterContext(HttpProxy(functools.partial(break_the_first_answer, one.port))).url for one in servers))
-        body = {"model": "handbook", "messages": QUESTION, "max_tokens": 200, "ignore_eos": True, "temperature": 1, "seed": 1}
-        whole = servers[0].post("/v1/chat/completions", body, key(ANN))["choices"][0]["message"]["content"]
+        servers = [self.server(*self.keys, *self.config("cache = team"), context=60000) for _ in range(2)]
+        router = self.router(*(one.url for one in servers))
+        # No token can end this answer, and each has one character.
+        endless = {"name": "numbers", "schema": {"type": "array", "items": {"enum": [1, 22, 333]}, "minItems": 20000}}
+        body = {"model": "handbook", "messages": QUESTION, "temperature": 1, "seed": 1,
+                "response_format": {"type": "json_schema", "json_schema": endless}}
         with Stream(router, "/v1/chat/completions", body, [f"Authorization: Bearer {ANN}"]) as stream:
             self.assertEqual(stream.open(), 200)
-            self.assertEqual(text_of(noting_text(stream.events())), (whole, "length"))
+            pieces = filter(None, (event["choices"][0]["delta"].get("content") for event in stream.events()))
+            answer = next(pieces)
+            first, second = sorted(servers, key=router.requests_of, reverse=True)
+            first.process.kill()
+            # The second server reads the text so far as its prompt.
+            wait_until(lambda: second.metrics(key(ANN))["kvasir_engine_generated_tokens_total"] > 1, "the answer to go on")
+            handed_over = second.metrics(key(ANN))["kvasir_engine_prompt_tokens_total"]
+            while len(answer) < handed_over:
+                answer += next(pieces)
         self.assertEqual(router.metrics()["kvasir_route_continued_total"], 1)
+        judge = second.post("/v1/chat/completions", body | {"max_tokens": len(answer) + 100}, key(ANN))
+        self.assertEqual(judge["choices"][0]["message"]["content"][:len(answer)], answer)
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 import asyncio
 import socket
 import ssl
-import string
 import tempfile
 import threading
 import time
@@ -25,7 +24,8 @@ class RouteTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.engines = [start_engine(), start_engine()]
-        cls.router = Router(*(engine.url for engine in cls.engines))
+        # The default policy leaves an engine that seems slow. src/route/chooser_test.cc gives it a clock.
+        cls.router = Router(*(engine.url for engine in cls.engines), "--policy", "longest-prefix")
         cls.client = openai.OpenAI(base_url=f"{cls.router.url}/v1", api_key="any", max_retries=0)
         # Until the router knows the engines' models, it passes this question on to one of them.
         cls.model = cls.client.models.list().data[0].id
@@ -41,8 +41,7 @@ class RouteTest(unittest.TestCase):
             temperature=0, max_tokens=fields.pop("max_tokens", 4), **fields)
 
     def test_equal_prefixes_land_on_the_same_engine(self):
-        # The engines' ports decide where a new prefix goes, so the first few may all go to the same one.
-        for number, tag in enumerate(string.ascii_lowercase, 1):
+        for tag in "abcd":
             prefix = words(f"{tag}ant", 250)
             before = [self.router.requests_of(engine) for engine in self.engines]
             cached = []
@@ -52,8 +51,6 @@ class RouteTest(unittest.TestCase):
             after = [self.router.requests_of(engine) for engine in self.engines]
             self.assertEqual(sorted(b - a for a, b in zip(before, after)), [0, 3])
             self.assertGreater(min(cached[1:]), 0.9)
-            if number >= 4 and min(after) > 0:
-                break
         self.assertGreater(min(after), 0, "one engine got everything")
 
     def test_answers_are_unchanged(self):

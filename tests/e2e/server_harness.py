@@ -63,9 +63,9 @@ class HttpService(Service):
     def complete(self, prompt, **fields):
         return self.post("/v1/completions", {"prompt": prompt, "temperature": 0, "seed": 1, **fields})
 
-    def metrics(self):
+    def metrics(self, headers=None):
         """{name or name{labels}: value}"""
-        _, _, text = self.request("GET", "/metrics")
+        _, _, text = self.request("GET", "/metrics", headers=headers)
         return {line.rsplit(" ", 1)[0]: float(line.rsplit(" ", 1)[1])
                 for line in text.splitlines() if line and not line.startswith("#")}
 

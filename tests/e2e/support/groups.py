@@ -65,9 +65,9 @@ class GroupCase(unittest.TestCase):
         os.replace(path + ".new", path)
         return path
 
-    def server(self, *args, model="dense", disk=None):
+    def server(self, *args, model="dense", disk=None, context=4096):
         where = os.path.join(self.folder, disk) if disk else "off"
-        return self.enterContext(Server(f"{self.models}/{model}.gguf", *args, "--kv-memory", "64M", "--ctx", 4096, "--threads", 1,
+        return self.enterContext(Server(f"{self.models}/{model}.gguf", *args, "--kv-memory", "64M", "--ctx", context, "--threads", 1,
                                         "--kv-disk", where))
 
     def router(self, *args):
