@@ -12,7 +12,7 @@ the streams from their first to their last token. Every second prompt is sampled
     many      16 at a time
     short     answers of 10 tokens
     japanese  Japanese questions
-    random    answers at a temperature of 5, which no draft can guess
+    random    answers at a temperature of 2, which no draft can guess
 
 Printed for each server: the medians of its speed and TTFT, and of its speed over the first server's in the same
 round, with their quartiles; and how many answers differ from the first server's.
