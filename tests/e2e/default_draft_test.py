@@ -81,7 +81,7 @@ class DefaultDraftTest(ProgramTest):
 
         asked = self.draft_requests()
         for options, line in ((("--draft", "off"), None), (("--speculate", "ngram"), None),
-                              (("--available-memory", "1700M"), "it would shorten the context")):
+                              (("--available-memory", "1500M"), "it would shorten the context")):
             with self.subTest(options), self.serve(*options) as server:
                 self.assertNotIn("kvasir_draft_guesses_total", server.metrics())
                 self.assertIn(line or "", server.log_text())
