@@ -28,7 +28,7 @@ from support.models import family_folder  # noqa: E402
 from support.route_harness import ANSWERS, FleetTest, story  # noqa: E402
 
 MANIFESTS = os.path.join(ROOT, "packaging", "kubernetes")
-KEY = "the-key"
+KEY = "the-key-1"
 SECRET = {"api-key": KEY, "store-password": "secret", "store-key": "5e" * 32}
 
 
