@@ -54,6 +54,7 @@ class BareSystemTest(PackageTest):
     def serves(self, program):
         self.serves_and_remembers([*inside(self.root, USER), program, *SERVE, "/model.gguf"], HOME="/tmp")
         self.runs_a_batch([*inside(self.root, USER), program], "/model.gguf", "/tmp", self.root)
+        self.serves_a_named_prompt([*inside(self.root, USER), program], "/model.gguf", "/tmp", self.root)
         self.embeds([*inside(self.root, USER), program], "/encoder", self.root)
         self.serves_an_adapter([*inside(self.root, USER), program], "/adapter", self.root)
         self.shows_the_page([*inside(self.root, USER), program, *SERVE, "/model.gguf"])
@@ -163,6 +164,7 @@ class SourceTest(PackageTest):
         self.write_model(f"{self.folder}/model.gguf")
         self.serves_and_remembers([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"], HOME=self.folder)
         self.runs_a_batch([f"{self.folder}/bin/kvasir"], f"{self.folder}/model.gguf", self.folder)
+        self.serves_a_named_prompt([f"{self.folder}/bin/kvasir"], f"{self.folder}/model.gguf", self.folder)
         self.embeds([f"{self.folder}/bin/kvasir"], f"{self.folder}/encoder")
         self.serves_an_adapter([f"{self.folder}/bin/kvasir"], f"{self.folder}/adapter")
         self.shows_the_page([f"{self.folder}/bin/kvasir", *SERVE, f"{self.folder}/model.gguf"])

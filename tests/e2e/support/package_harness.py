@@ -97,6 +97,17 @@ class PackageTest(unittest.TestCase):
         self.assertCountEqual([(row["custom_id"], row["response"]["body"]["choices"][0]["message"]["content"]) for row in rows],
                               [(name, ANSWER) for name in names])
 
+    def serves_a_named_prompt(self, program, model, folder, root=""):
+        """`program` runs in `root`, and has prefilled a text in `folder` there before the first question."""
+        pathlib.Path(root + folder, "handbook.md").write_text("This is the handbook. " * 100)
+        pathlib.Path(root + folder, "prompts.ini").write_text(f"[prompt handbook]\nfile = {folder}/handbook.md\n")
+        command = [*program, *SERVE, model, "--config", f"{folder}/prompts.ini"]
+        with InstalledServer(command, {**ENVIRONMENT, "HOME": folder}) as server:
+            wait_until(lambda: "handbook is ready" in server.log_text(), "the prompt")
+            reply = server.chat("Hello", model="handbook")
+        self.assertEqual((reply["model"], reply["choices"][0]["message"]["content"]), ("handbook", ANSWER))
+        self.assertGreater(reply["usage"]["prompt_tokens_details"]["cached_tokens"], 1000)
+
     def embeds(self, program, folder, root=""):
         """`program` runs in `root`, and serves an encoder that is written to `folder` there."""
         encoder_cases.write_tiny(root + folder)
