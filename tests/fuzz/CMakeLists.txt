@@ -17,7 +17,12 @@ else()
   # This target needs a whole server, which takes long to compile with a sanitizer.
   list(FILTER fuzz_sources EXCLUDE REGEX "/bookmarks_fuzz.cc$")
   kvasir_test(api_corpus_test SOURCES corpus_test.cc bookmarks_fuzz.cc LIBS ${api_libraries} WITHOUT tsan)
-  kvasir_test(corpus_test SOURCES corpus_test.cc ${fuzz_sources} LIBS ${fuzz_libraries} WITHOUT tsan)
+  # The targets reach only these sources of the large module `store`.
+  set(store_sources block_codec.cc cipher.cc redis/resp.cc)
+  list(TRANSFORM store_sources PREPEND ${CMAKE_SOURCE_DIR}/src/store/)
+  list(REMOVE_ITEM fuzz_libraries kvasir_store)
+  kvasir_test(corpus_test SOURCES corpus_test.cc ${fuzz_sources} ${store_sources}
+    LIBS ${fuzz_libraries} OpenSSL::Crypto PkgConfig::XXHASH WITHOUT tsan)
   if(TEST release/corpus)  # Without a sanitizer it finds little.
     set_tests_properties(release/corpus PROPERTIES LABELS extra)
   endif()

@@ -7,6 +7,7 @@
 #include <cstdlib>
 #include <new>
 
+#include "base/repeats_for_test.h"
 #include "kernels/rows/logits_row.h"
 #include "kernels/rows/row_ops.h"
 #include "kv/kv_cache.h"

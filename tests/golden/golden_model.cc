@@ -53,12 +53,6 @@ std::optional<std::string> GoldenModelPath(const std::string& file_name) {
   return std::nullopt;
 }
 
-bool SkipsRepeat() {
-  if (std::getenv("KVASIR_SKIP_REPEATS") == nullptr) return false;
-  [] { GTEST_SKIP() << "a repetition, which ./dev test all runs"; }();
-  return true;
-}
-
 const GoldenModel& LoadGoldenModel(const std::string& path) {
   static std::map<std::string, std::unique_ptr<GoldenModel>> loaded;
   std::unique_ptr<GoldenModel>& slot = loaded[path];

@@ -30,10 +30,6 @@ inline constexpr const char* kGemma3 = "gemma-3-270m-q4_k_m.gguf";
 // The model's path, or nullopt after having skipped or failed the running test.
 std::optional<std::string> GoldenModelPath(const std::string& file_name);
 
-// Whether the running test, which repeats a check on a further real model, is left to `./dev test all`.
-// If so, the test has been marked as skipped, and must return.
-bool SkipsRepeat();
-
 struct GoldenModel {
   MappedFile file;
   GgufFile gguf;

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/repeats_for_test.h"
 #include "engine/loading/loaded_model.h"
 #include "gpu/driver.h"
 #include "tests/golden/both_runners.h"

@@ -13,6 +13,7 @@
 #include <functional>
 #include <string_view>
 
+#include "base/repeats_for_test.h"
 #include "base/rng.h"
 #include "kernels/simd/isa.h"
 #include "kernels/weights/random_file_for_test.h"

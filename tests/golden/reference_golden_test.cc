@@ -10,6 +10,7 @@
 #include <cmath>
 #include <thread>
 
+#include "base/repeats_for_test.h"
 #include "gguf/file.h"
 #include "io/mapped_file.h"
 #include "model/config/model_config.h"

@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/repeats_for_test.h"
 #include "engine/engine.h"
 #include "engine/loading/loaded_model.h"
 #include "tests/golden/golden_model.h"

@@ -4,8 +4,8 @@
 
 #include <algorithm>
 #include <array>
-#include <cstdlib>
 
+#include "base/repeats_for_test.h"
 #include "base/rng.h"
 #include "tests/simulation/clients.h"
 #include "tests/simulation/gateways.h"
@@ -295,8 +295,7 @@ using SimulationPart = testing::TestWithParam<uint64_t>;
 INSTANTIATE_TEST_SUITE_P(, SimulationPart, testing::Range(uint64_t{0}, kPartCount));
 
 TEST_P(SimulationPart, ThePromisesHoldWhateverFails) {
-  const bool is_in_ci = std::getenv("KVASIR_SKIP_REPEATS") != nullptr;
-  const std::vector<uint64_t> seeds = TestSeeds(is_in_ci ? 1500 : 4000);
+  const std::vector<uint64_t> seeds = TestSeeds(RunsRepeats() ? 4000 : 1500);
   for (const uint64_t seed : seeds) {
     if (seed % kPartCount != GetParam()) continue;
     const Scenario scenario(seed, /*prints=*/seeds.size() == 1);

@@ -16,6 +16,7 @@
 #include <map>
 #include <optional>
 
+#include "base/repeats_for_test.h"
 #include "base/rng.h"
 #include "engine/scheduler/scheduler.h"
 #include "engine/stores/store_client.h"
@@ -474,7 +475,7 @@ TEST_P(SchedulerProperty, EveryRequestEndsOnceWithItsOwnText) {
   uint64_t largest_only_samples = 0;
   uint64_t disk_tokens = 0, host_tokens = 0;
   const bool paged = GetParam() == KvStrategy::kPaged;
-  const uint32_t seeds = paged ? 1000 : 300;
+  const uint32_t seeds = (paged ? 500 : 150) * (RunsRepeats() ? 2 : 1);
   for (const uint64_t seed : TestSeeds(seeds)) {
     SCOPED_TRACE(fmt::format("KVASIR_TEST_SEED={}", seed));
     Harness harness(GetParam(), seed, *tokenizer);
