@@ -127,7 +127,7 @@ class Fleet(contextlib.ExitStack):
         self.links[0].reply_bytes_per_s = 100_000
 
     def clear_a_key(self):
-        probe = {"messages": [{"role": "user", "content": text_of("ERASING", 0, 1000)}], "cache_salt": "probe"}
+        probe = {"messages": [{"role": "user", "content": text_of("DATA", 0, 1000)}], "cache_salt": "probe"}
 
         def is_cached():
             return any(self.router.post("/v1/kv/find", probe, key(KEYS[1]))["cached_tokens"].values())
