@@ -3,6 +3,7 @@
 Debian's kernel and BusyBox are unpacked in ~/.cache/kvasir/guest.
 """
 
+import fcntl
 import os
 import re
 import shutil
@@ -20,8 +21,11 @@ def fetch_system() -> tuple[Path, str]:
     """The folder with the kernel's and BusyBox's files, and the kernel's version."""
     version = re.findall(r"Depends: linux-image-(\S+)", output("apt-cache", "depends", "linux-image-amd64"))[0]
     system = Path.home() / ".cache/kvasir/guest" / version
-    if not system.exists():
-        system.parent.mkdir(parents=True, exist_ok=True)
+    system.parent.mkdir(parents=True, exist_ok=True)
+    with open(system.parent / "lock", "wb") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # Several tests may need it at once.
+        if system.exists():
+            return system, version
         with tempfile.TemporaryDirectory(dir=system.parent) as folder:
             output("apt-get", "-qq", "download", f"linux-image-{version}", "busybox-static", cwd=folder)
             for package in Path(folder).glob("*.deb"):
