@@ -95,6 +95,9 @@ class RootlessTest(PackageTest):
         for name in ("libcurl", "libstdcxx", "openssl", "nlohmann_json", "katex", "LIBRARIES", "PROGRAM"):
             self.assertGreater(os.path.getsize(f"{self.old}/kvasir/share/doc/kvasir/licenses/{name}.txt"), 500, name)
 
+    def test_root_owns_what_it_unpacks_from_a_users_tarball(self):
+        self.assertEqual(output_of("find", f"{self.old}/kvasir", "!", "-uid", 0, "-o", "!", "-gid", 0), "")
+
     def test_the_deb_and_the_wheel_run_under_the_old_loader(self):
         self.assertEqual(output_of("dpkg-deb", "--field", self.package("*.deb"), "Depends"), "libc6 (>= 2.28)\n")
         output_of("dpkg-deb", "--extract", self.package("*.deb"), f"{self.old}/deb")
