@@ -21,6 +21,7 @@ function(kvasir_install_manuals)
   kvasir_install_output(man/man1/kvasir.1 manual)
   kvasir_install_output(bash-completion/completions/kvasir completion bash)
   kvasir_install_output(zsh/site-functions/_kvasir completion zsh)
+  kvasir_install_output(zsh/vendor-completions/_kvasir completion zsh)  # Where Debian looks below /usr.
 endfunction()
 
 # The paths of the shared libraries that the program loads. glibc must be the system's own.

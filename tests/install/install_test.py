@@ -72,6 +72,8 @@ class BareSystemTest(PackageTest):
                               text=True, check=True)
         self.assertEqual(page.stderr, "")
         self.assertRegex(page.stdout, r"--max-batch N\s+Maximum sequences .*\(default: 32\)")
+        folders_of_zsh = output_of("zsh", "-fc", "print -l $fpath").split()
+        self.assertTrue(any(os.path.exists(f"{self.root}{folder}/_kvasir") for folder in folders_of_zsh))
         self.run_inside("dpkg", "--purge", "kvasir")
         self.assertEqual(output_of("find", f"{self.root}/usr", "-name", "*kvasir*"), "")
 
