@@ -9,17 +9,23 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} does not answer. Read its log."}
       - alert: KvasirNoServer
-        expr: max by (job, instance) (kvasir_route_engine_up) == 0
+        # The second part is for a router whose list is empty. That is normal only for a server whose models all sleep.
+        expr: >-
+          max by (job, instance) (kvasir_route_engine_up) == 0
+          or
+          count by (job, instance) (kvasir_route_retries_total)
+          unless on (job, instance) (kvasir_route_engine_up or kvasir_model_loaded)
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "No server answers the router {{ $labels.instance }}."}
       - alert: KvasirRequestsFail
+        # Probes and the polls of open chat pages do not count.
         expr: >-
-          sum by (job) (rate(kvasir_route_replies_total{status=~"5..", route=~"/v1/.*"}[5m]))
-          / sum by (job) (rate(kvasir_route_replies_total{route=~"/v1/.*"}[5m])) > 0.05
+          sum by (job) (rate(kvasir_route_replies_total{status=~"5..", route!~"(/v1)?/(health|ready|metrics|requests|servers|page/.*)"}[5m]))
+          / sum by (job) (rate(kvasir_route_replies_total{route!~"(/v1)?/(health|ready|metrics|requests|servers|page/.*)"}[5m])) > 0.05
           or
-          sum by (job) (rate(kvasir_api_replies_total{status=~"5..", route=~"/v1/.*"}[5m]))
-          / sum by (job) (rate(kvasir_api_replies_total{route=~"/v1/.*"}[5m])) > 0.05
+          sum by (job) (rate(kvasir_api_replies_total{status=~"5..", route!~"(/v1)?/(health|ready|metrics|requests|servers|page/.*)"}[5m]))
+          / sum by (job) (rate(kvasir_api_replies_total{route!~"(/v1)?/(health|ready|metrics|requests|servers|page/.*)"}[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "More than 5 % of the requests fail. The log says why."}

@@ -39,6 +39,16 @@ SERIES = {
     "KvasirCertificateExpires": [("kvasir_node_certificate_expiry_timestamp_seconds", "86400x60", "8640000x60")],
     "KvasirSecretFileWrong": [("kvasir_files_failing", "1x60", "0x60")],
 }
+# Further cases in the same form. "_" is a missing value.
+FURTHER_SERIES = [
+    ("KvasirNoServer", [("kvasir_route_retries_total", "0x60", "0x60"), (healthy, "_x60", values)])
+    for healthy, values in (('kvasir_route_engine_up{engine="a"}', "1x60"), ('kvasir_model_loaded{model="a"}', "0x60"))
+] + [
+    ("KvasirRequestsFail", [(f'kvasir_{door}_replies_total{{route="{route}",status="503"}}', "0+10x60", "0x60"),
+                            (f'kvasir_{door}_replies_total{{route="/ready",status="503"}}', "0x60", "0+10x60"),
+                            (f'kvasir_{door}_replies_total{{route="/health",status="200"}}', "0+900x60", "0x60")])
+    for door in ("route", "api") for route in ("/v1/messages", "/api/chat", "/chat/completions", "/v2/rerank", "/infill")
+]
 
 
 def packaged(*path):
@@ -60,10 +70,11 @@ class MonitoringTest(FleetTest):
         self.assertEqual(re.findall(r"alert: (\w+)", packaged("monitoring", "alerts.yaml")), list(SERIES))
         alone = [(series.replace("_route_", "_api_"), *values) for series, *values in SERIES["KvasirRequestsFail"]]
         https = [(series.replace("_node_", "_http_"), *values) for series, *values in SERIES["KvasirCertificateExpires"]]
+        cases = [*SERIES.items(), *FURTHER_SERIES, ("KvasirRequestsFail", alone), ("KvasirCertificateExpires", https)]
         tests = [{"interval": "1m", "input_series": [{"series": row[0], "values": row[case]} for row in rows],
                   "promql_expr_test": [{"expr": 'count by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "1h",
                                         "exp_samples": [{"labels": f'{{alertname="{alert}"}}', "value": 1}] * (case == 1)}]}
-                 for alert, rows in [*SERIES.items(), ("KvasirRequestsFail", alone), ("KvasirCertificateExpires", https)] for case in (1, 2)]
+                 for alert, rows in cases for case in (1, 2)]
         code, output = self.promtool("test", "rules", self.write("tests.yaml", {"rule_files": [ALERTS], "tests": tests}))
         self.assertEqual(code, 0, output)
 
