@@ -17,14 +17,13 @@ import urllib.request
 sys.path += [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ("e2e", "compat")]
 from cli_harness import BINARY, MODELS, ROOT, SMOLLM2  # noqa: E402
 from harness import block_files  # noqa: E402
-from support.package_harness import (DOWNLOAD_VARIABLES, ENVIRONMENT, SERVE, InstalledServer, PackageTest,  # noqa: E402
-                                     bare_system, inside, output_of)
+from support.package_harness import (CONDA_CCACHE, CONDA_CCACHE_VARIABLES, DOWNLOAD_VARIABLES, ENVIRONMENT,  # noqa: E402
+                                     SERVE, InstalledServer, PackageTest, bare_system, inside, output_of)
 
 NAME = "user"
 HOME = f"/home/{NAME}"  # In the bare system.
 CHECKOUT = f"{HOME}/kvasir"
 USER = "61234"
-CCACHE = os.path.expanduser("~/.cache/kvasir/conda-ccache")
 TOKENS = list(range(1000, 1200))
 
 
@@ -39,12 +38,12 @@ class RootlessTest(PackageTest):
         os.makedirs(models := f"{cls.root}{HOME}/.cache/kvasir/models")
         for model in glob.glob(f"{MODELS}/*.gguf"):  # Other tests write into the folders beside them.
             shutil.copy(model, models)
-        os.makedirs(CCACHE, exist_ok=True)
-        shutil.copytree(CCACHE, f"{cls.root}{HOME}/ccache")
-        cls.addClassCleanup(shutil.copytree, f"{cls.root}{HOME}/ccache", CCACHE, dirs_exist_ok=True)
+        os.makedirs(CONDA_CCACHE, exist_ok=True)
+        shutil.copytree(CONDA_CCACHE, f"{cls.root}{HOME}/ccache")
+        cls.addClassCleanup(shutil.copytree, f"{cls.root}{HOME}/ccache", CONDA_CCACHE, dirs_exist_ok=True)
         output_of("chown", "-R", f"{USER}:{USER}", cls.root + HOME)
         cls.environment = {**DOWNLOAD_VARIABLES, **ENVIRONMENT, "HOME": HOME, "LANG": "C.UTF-8", "CCACHE_DIR": f"{HOME}/ccache",
-                           "CCACHE_COMPILERCHECK": "%compiler% -dumpversion"}  # Each installation has new times.
+                           **CONDA_CCACHE_VARIABLES}
         cls.dev = [*inside(cls.root, f"--userspec={USER}:{USER}"), f"{CHECKOUT}/dev"]
         cls.without_installer = subprocess.run([*cls.dev, "run"], env=cls.environment, capture_output=True, text=True, check=False)
         shutil.copy(shutil.which("micromamba"), f"{cls.root}/usr/local/bin")

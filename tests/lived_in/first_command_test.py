@@ -13,7 +13,7 @@ import unittest
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "e2e"))
 from cli_harness import ROOT
-from support.package_harness import DOWNLOAD_VARIABLES, ENVIRONMENT, bare_system, inside, output_of
+from support.package_harness import CONDA_CCACHE, CONDA_CCACHE_VARIABLES, DOWNLOAD_VARIABLES, ENVIRONMENT, bare_system, inside, output_of
 from plain_environment import USERS_ENVIRONMENT
 
 CONDA = "/opt/conda"
@@ -70,6 +70,9 @@ class FirstCommandTest(unittest.TestCase):
     def test_an_older_system_that_has_every_package_by_name(self):
         """Debian 11 stands in for Ubuntu 22.04. It lacks only CLI11, and that alone would already lead to conda-forge."""
         self.make_system("bullseye")
+        if os.path.isdir(CONDA_CCACHE):  # This only saves time.
+            shutil.copytree(CONDA_CCACHE, f"{self.root}/root/.cache/ccache")
+        self.environment |= CONDA_CCACHE_VARIABLES
         output_of("apt-get", "download", "libcli11-dev", cwd=f"{self.root}/tmp")
         self.call("sh", "-c", "dpkg --install /tmp/libcli11-dev_*.deb")
         before = self.installed()

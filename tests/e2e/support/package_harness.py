@@ -23,6 +23,9 @@ SERVE = ["serve", "--port", "0", "--threads", "1", "--ctx", "4096"]
 ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/bin:/usr/sbin:/bin:/sbin"}
 DOWNLOAD_VARIABLES = {name: value for name, value in USERS_ENVIRONMENT.items()
                       if re.fullmatch(r"(?i)\w+_proxy|PIP_\w+|HF_\w+|SSL_CERT_\w+|\w+_CA_BUNDLE", name)}
+# What builds with conda-forge's compiler leave for the next. Each installation of that compiler has new times.
+CONDA_CCACHE = os.path.expanduser("~/.cache/kvasir/conda-ccache")
+CONDA_CCACHE_VARIABLES = {"CCACHE_COMPILERCHECK": "%compiler% -dumpversion"}
 
 
 def output_of(*command, **options):
