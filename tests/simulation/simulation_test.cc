@@ -229,9 +229,14 @@ class Scenario {
 
   bool Await(const std::function<bool()>& condition) {
     bool may_extend = true;
+    bool awaits_witness = false;
     for (TimeUs end = World::now() + kRepairLimit; !condition(); world_.Pass(3 * kSecond)) {
+      if (std::exchange(awaits_witness, AwaitsWitness()) && !awaits_witness) {
+        world_.Log("the wait for a witness ends, so repair can begin");
+        end = World::now() + kRepairLimit;
+      }
       if (World::now() <= end) continue;
-      if (!std::exchange(may_extend, false) || !AwaitsWitness()) return false;
+      if (!std::exchange(may_extend, false) || !awaits_witness) return false;
       Skip(kAwaitNodeUs);
       end = World::now() + kRepairLimit;
     }
