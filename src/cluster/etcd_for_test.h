@@ -28,10 +28,11 @@ namespace kvasir {
 // Waits until `done` is true; a bound against hanging, not a measurement.
 template <typename Condition>
 bool AwaitCluster(Condition done) {
-  for (int i = 0; i < 3000 && !done(); ++i) {
+  for (int i = 0; i < 3000; ++i) {
+    if (done()) return true;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
-  return done();
+  return false;
 }
 
 // What a command prints.
