@@ -231,7 +231,8 @@ class Scenario {
     bool may_extend = true;
     bool awaits_witness = false;
     for (TimeUs end = World::now() + kRepairLimit; !condition(); world_.Pass(3 * kSecond)) {
-      if (std::exchange(awaits_witness, AwaitsWitness()) && !awaits_witness) {
+      const bool has_awaited_witness = std::exchange(awaits_witness, AwaitsWitness());
+      if (has_awaited_witness && !awaits_witness) {
         world_.Log("the wait for a witness ends, so repair can begin");
         end = World::now() + kRepairLimit;
       }
