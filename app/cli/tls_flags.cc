@@ -3,6 +3,7 @@
 #include <ctime>
 
 #include "cli/output.h"
+#include "io/hanging_files.h"
 
 namespace kvasir {
 
@@ -30,6 +31,7 @@ void TlsFlags::RegisterServerCa(Options& options, const char* group) {
 Status TlsFlags::Apply(FileWatch& files, const HttpServer::Options& http) const {
   if (certificate_file_.empty() != key_file_.empty())
     return InvalidArgument("--tls-cert and --tls-key must be given together");
+  AwaitFiles({certificate_file_, key_file_, ca_file_});
   if (!certificate_file_.empty()) {
     KV_RETURN_IF_ERROR(ReadCertificate(http.tls));
     files.Add("the HTTPS certificates", {certificate_file_, key_file_},

@@ -91,4 +91,4 @@ groups:
         expr: kvasir_files_failing > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} still uses old keys, passwords or certificates. Its log says why."}
+        annotations: {summary: "{{ $labels.instance }} cannot use a file with keys, passwords, certificates or a named prompt. Its log says why."}

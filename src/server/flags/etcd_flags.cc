@@ -3,6 +3,7 @@
 #include <utility>
 #include <vector>
 
+#include "io/hanging_files.h"
 #include "io/log.h"
 #include "io/text_file.h"
 #include "io/tls_context.h"
@@ -41,6 +42,7 @@ StatusOr<EtcdAccess> EtcdFlags::Access(const std::string& etcd_url, const char* 
   if (certificate_file.has_value() != key_file.has_value()) {
     return InvalidArgument("--etcd-cert and --etcd-key must be given together");
   }
+  AwaitFiles({ca_file.value_or(""), certificate_file.value_or(""), key_file.value_or("")});
   KV_RETURN_IF_ERROR(ReadAllPem(*this));
   access->pem = pem;
   if (etcd_url == url) {
@@ -53,7 +55,7 @@ StatusOr<EtcdAccess> EtcdFlags::Access(const std::string& etcd_url, const char* 
 void EtcdFlags::Watch(FileWatch& files) const {
   const std::vector<std::string> paths = {ca_file.value_or(""), certificate_file.value_or(""),
                                           key_file.value_or("")};
-  files.Add("the certificates for etcd", paths, [this, paths]() -> Status {
+  files.Add("the certificates for etcd", paths, [*this, paths]() -> Status {
     // gRPC would find a wrong file only at its next connection.
     KV_RETURN_IF_ERROR(TlsContext::ForClient(paths[0], paths[1], paths[2]).status());
     return ReadAllPem(*this);

@@ -18,7 +18,7 @@ StatusOr<std::unique_ptr<HttpServer>> MetricsPort::Serve(const std::string& host
                        source = std::move(source)](const std::shared_ptr<HttpExchange>& exchange) {
     PrometheusText own;
     own.Gauge("kvasir_files_failing",
-              "Files of keys, passwords or certificates that are wrong, and whose old values stay",
+              "Files of keys, passwords, certificates or named prompts that are wrong or hang",
               files.failing_count());
     source([exchange, end = own.Take()](const std::string& text) {
       exchange->Post([exchange, all = text + end] {

@@ -4,6 +4,7 @@
 #include <utility>
 #include <vector>
 
+#include "io/hanging_files.h"
 #include "io/home_path.h"
 #include "io/log.h"
 #include "io/secret_text.h"
@@ -94,6 +95,7 @@ StatusOr<std::shared_ptr<Rdma>> StoreLoginFlags::OpenRdma() const {
 }
 
 StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
+  AwaitFiles({password_file.value_or(""), ca_file, client_certificate_file, client_key_file});
   StoreAccess access;
   KV_RETURN_IF_ERROR(ReadPasswords());
   access.passwords = current_passwords;
@@ -113,6 +115,7 @@ StatusOr<StoreAccess> StoreLoginFlags::Access(std::string_view urls) const {
 }
 
 StatusOr<NodeDoor> StoreLoginFlags::Door() const {
+  AwaitFiles({password_file.value_or(""), certificate_file, key_file, peer_ca_file});
   NodeDoor door;
   KV_RETURN_IF_ERROR(ReadPasswords());
   door.passwords = current_passwords;
@@ -147,6 +150,7 @@ StatusOr<StoreAccess> StoreLoginFlags::PeerAccess() const {
 }
 
 StatusOr<ControlLogin> StoreLoginFlags::Control() const {
+  AwaitFiles({password_file.value_or(""), ca_file, certificate_file, key_file});
   ControlLogin login;
   // The file may be a pipe, which has its content only once.
   if (current_passwords.version() == 0) KV_RETURN_IF_ERROR(ReadPasswords());
@@ -162,9 +166,9 @@ StatusOr<ControlLogin> StoreLoginFlags::Control() const {
 }
 
 void StoreLoginFlags::WatchClient(FileWatch& files) const {
-  files.Add("the passwords", {password_file.value_or("")}, [this] { return ReadPasswords(); });
+  files.Add("the passwords", {password_file.value_or("")}, [*this] { return ReadPasswords(); });
   files.Add("the certificates", {ca_file, client_certificate_file, client_key_file},
-            [this] { return ReadClientCertificates(); });
+            [*this] { return ReadClientCertificates(); });
 }
 
 void StoreLoginFlags::WatchNode(FileWatch& files, ControlLogin* control, ClusterSeat* seat) const {
@@ -173,23 +177,31 @@ void StoreLoginFlags::WatchNode(FileWatch& files, ControlLogin* control, Cluster
     if (!status.ok()) LogLine(fmt::format("the control port is closed: {}", MessageOf(status)));
     return OkStatus();
   };
-  files.Add("the passwords", {password_file.value_or("")}, [=, this]() -> Status {
+  const auto read_passwords = [=, *this]() -> StatusOr<FileWatch::Take> {
     KV_RETURN_IF_ERROR(ReadPasswords());
-    control->passwords = current_passwords.get();
-    return tell_seat();
-  });
-  files.Add("the certificates",
-            {certificate_file, key_file, seat == nullptr || key_file.empty() ? "" : peer_ca_file},
-            [=, this]() -> Status {
-              KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
-              if (tls.expires_at() < std::time(nullptr)) {
-                return InvalidArgument("{} has expired", certificate_file);
-              }
-              if (seat != nullptr) KV_RETURN_IF_ERROR(ReadPeerAuthorities());
-              KV_RETURN_IF_ERROR(ReadControlCertificate(control));
-              certificates.Set(std::move(tls));
-              return tell_seat();
-            });
+    return FileWatch::Take([control, tell_seat, passwords = current_passwords.get()] {
+      control->passwords = passwords;
+      return tell_seat();
+    });
+  };
+  files.Add({"the passwords", {password_file.value_or("")}, read_passwords});
+  const auto read_certificates = [=, *this]() -> StatusOr<FileWatch::Take> {
+    KV_ASSIGN_OR_RETURN(TlsContext tls, ReadNodeCertificate());
+    if (tls.expires_at() < std::time(nullptr))
+      return InvalidArgument("{} has expired", certificate_file);
+    if (seat != nullptr) KV_RETURN_IF_ERROR(ReadPeerAuthorities());
+    ControlLogin next;
+    KV_RETURN_IF_ERROR(ReadControlCertificate(&next));
+    certificates.Set(std::move(tls));
+    return FileWatch::Take([control, tell_seat, next] {
+      control->certificate = next.certificate;
+      control->key = next.key;
+      return tell_seat();
+    });
+  };
+  files.Add({"the certificates",
+             {certificate_file, key_file, seat == nullptr || key_file.empty() ? "" : peer_ca_file},
+             read_certificates});
 }
 
 }  // namespace kvasir
