@@ -1,5 +1,6 @@
 #include "cli/prompt_sections.h"
 
+#include <filesystem>
 #include <string>
 
 #include "io/home_path.h"
@@ -25,10 +26,18 @@ Status CheckPromptName(const std::string& name, const std::vector<NamedPrompt>& 
   return OkStatus();
 }
 
+// The source of a setting in a file is PATH:LINE.
+std::filesystem::path FolderOfSetting(const Setting& setting) {
+  std::error_code ignored;
+  return std::filesystem::absolute(setting.source.substr(0, setting.source.rfind(':')), ignored)
+      .parent_path();
+}
+
 Status SetPromptSetting(const Setting& setting, NamedPrompt* prompt) {
   if (setting.name == "file") {
     for (const std::string& path : setting.values) {
-      KV_ASSIGN_OR_RETURN(prompt->files.emplace_back(), ExpandHome(path));
+      KV_ASSIGN_OR_RETURN(const std::string expanded, ExpandHome(path));
+      prompt->files.push_back(FolderOfSetting(setting) / expanded);
     }
     return OkStatus();
   }

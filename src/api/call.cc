@@ -53,8 +53,7 @@ std::optional<ApiError> ApiCall::CheckModelName(const std::string& name) const {
 
 std::string ApiCall::ReplyName(const std::string& name) const {
   if (named_prompt == nullptr) return service.ReplyName(name);
-  return IsSameModelName(named_prompt->name, name, /*is_ollamas=*/false) ? name
-                                                                         : named_prompt->name;
+  return named_prompt->IsCalled(name) ? name : named_prompt->name;
 }
 
 bool ApiCall::is_from_router() const {

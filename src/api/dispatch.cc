@@ -168,9 +168,12 @@ std::optional<ApiError> ChooseNamedPrompt(ApiCall* call) {
   const NamedPrompts::Prompt prompt = service.prompts().Find(name);
   if (prompt == nullptr) return service.CheckKnownModel(name);
   if (!service.keys().PromptAccessOf(call->tenant, call->request()).Allows(prompt->key_group))
-    return ModelNotFound(Excerpt(name));
+    return ModelOrPromptNotFound(Excerpt(name));
   if (RefusesNamedPrompts(*call)) return OnlyForChats(prompt->name, prompt->model);
-  call->named_prompt = prompt;
+  const NamedPrompts::Prompt version = PromptVersionFor(*call, prompt);
+  if (version->state == NamedPrompt::State::kFailed)
+    return PromptHasFailed(*version, &call->exchange->reply_headers());
+  call->named_prompt = version;
   return std::nullopt;
 }
 

@@ -14,6 +14,8 @@ namespace kvasir {
 // Sets `begun`, `local_time` and `body_bytes` of a call whose request continues an answer
 // (handover/bookmarks.h), and `retry`. It runs before every handler.
 std::optional<ApiError> ReadBegunAnswer(ApiCall* call);
+// An answer that fails over keeps its text. A client's retry is a new question, and gets today's.
+NamedPrompts::Prompt PromptVersionFor(const ApiCall& call, const NamedPrompts::Prompt& prompt);
 
 void HandleChat(const ApiCall& call);
 void HandleClassify(const ApiCall& call);

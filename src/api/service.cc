@@ -85,8 +85,8 @@ HttpHeaders ApiService::LoadHeaders() const {
 std::optional<ApiError> ApiService::CheckKnownModel(const std::string& name) const {
   const bool trusts_parent = !options_.parent_pass.empty() && !options_.strict_model;
   if (trusts_parent || name.empty() || FindName(name) != nullptr) return std::nullopt;
-  // Only GET /v1/models knows which prompts a client may see. Models alone would lead away from them.
-  return prompts_.empty() ? ModelNotFound(Excerpt(name), names_) : ModelNotFound(Excerpt(name));
+  return prompts_.empty() ? ModelNotFound(Excerpt(name), names_)
+                          : ModelOrPromptNotFound(Excerpt(name));
 }
 
 std::optional<ApiError> ApiService::CheckModelName(const std::string& name) const {

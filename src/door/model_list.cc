@@ -54,7 +54,8 @@ const Json* FindModelEntry(const Json& entries, std::string_view name) {
     }
   }
   for (const Json& entry : entries) {
-    const bool is_ollamas = entry.value(kCardMember, Json()).contains("digest");
+    const bool is_ollamas = entry.value(kCardMember, Json()).contains("digest") ||
+                            entry.value("prompt", Json()).contains("ignores_case");
     if (IsSameModelName(TextMember(entry, "id"), name, is_ollamas)) return &entry;
   }
   return nullptr;

@@ -16,6 +16,12 @@ namespace {
 
 constexpr size_t kPromptTagDigits = 16;
 constexpr const char* kPromptStateNames[] = {"prefill", "ready", "on demand"};
+// An editor may save this often during one answer.
+constexpr size_t kMaxReplacedTexts = 32;
+
+std::string TagOfPromptText(const std::string& text) {
+  return ToHex(DigestOfText(text)).substr(0, kPromptTagDigits);
+}
 
 Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json base) {
   const bool is_loaded = TextMember(base.value("status", Json()), "value") == "loaded";
@@ -27,6 +33,10 @@ Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json b
       {"tokens", status.tokens},
       {"state", is_loaded ? kPromptStateNames[Index(state)] : "unloaded"},
       {"pinned", is_loaded && state == PromptStatus::State::kReady && status.is_pinned}};
+  if (prompt.state == NamedPrompt::State::kFailed)
+    base["prompt"] = {{"tokens", 0}, {"state", "failed"}, {"pinned", false}};
+  if (!prompt.problem.empty()) base["prompt"]["problem"] = prompt.problem;
+  if (prompt.ignores_case) base["prompt"]["ignores_case"] = true;
   if (!prompt.key_group.empty()) base["prompt"]["cache"] = prompt.key_group;
   base[kCardMember]["system"] = prompt.text;
   return base;
@@ -34,8 +44,30 @@ Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json b
 
 }  // namespace
 
-std::string NamedPrompt::Tag() const {
-  return ToHex(DigestOfText(text)).substr(0, kPromptTagDigits);
+bool NamedPrompt::IsCalled(std::string_view asked) const {
+  return IsSameModelName(name, asked, /*is_ollamas=*/ignores_case);
+}
+
+std::string NamedPrompt::Tag() const { return TagOfPromptText(text); }
+
+void NamedPrompt::SetText(PromptText next) {
+  std::erase(replaced_texts, next.text);
+  if (!text.empty()) replaced_texts.push_back(std::move(text));
+  if (replaced_texts.size() > kMaxReplacedTexts) replaced_texts.erase(replaced_texts.begin());
+  text = std::move(next.text);
+  pictures = std::move(next.pictures);
+  state = State::kCurrent;
+  problem.clear();
+}
+
+std::optional<NamedPrompt> NamedPrompt::AsOfFingerprint(std::string_view fingerprint) const {
+  for (const std::string& replaced : replaced_texts) {
+    if (!fingerprint.ends_with(TagOfPromptText(replaced))) continue;
+    NamedPrompt earlier = *this;
+    earlier.SetText({replaced});
+    return earlier;
+  }
+  return std::nullopt;
 }
 
 std::string FormatPromptStatus(const PromptStatus& status) {
@@ -55,6 +87,25 @@ ApiError OnlyForChats(const std::string& prompt, const std::string& model) {
       prompt, model);
 }
 
+ApiError PromptHasFailed(const NamedPrompt& prompt, HttpHeaders* reply) {
+  reply->Add(kFailedAdapterField, "prompt");
+  ApiError error = NotAvailable(fmt::format(
+      "The named prompt '{}' has no text until the server's operator has fixed this: {}",
+      prompt.name, prompt.problem));
+  error.code = "prompt_unavailable";
+  return error;
+}
+
+ApiError ModelOrPromptNotFound(std::string_view name) {
+  ApiError error = ModelNotFound(name);
+  error.message = fmt::format(
+      "There is no model '{}'; GET /v1/models lists the names that this server knows. Send one of "
+      "them. A new named prompt needs a section [prompt NAME] in the configuration file, and a "
+      "restart",
+      name);
+  return error;
+}
+
 bool WantsPromptsListed(const HttpRequest& request) {
   const HttpHeaders& headers = request.headers;
   return headers.Find(kRouterField) == nullptr || headers.Find(kPromptsField) != nullptr ||
@@ -72,8 +123,13 @@ std::vector<NamedPrompts::Prompt> NamedPrompts::all() const {
 }
 
 NamedPrompts::Prompt NamedPrompts::Find(std::string_view name) const {
-  for (const Prompt& prompt : all()) {
+  MutexLock lock(mutex_);
+  // Two names may differ only in their case.
+  for (const Prompt& prompt : prompts_) {
     if (IsSameModelName(prompt->name, name, /*is_ollamas=*/false)) return prompt;
+  }
+  for (const Prompt& prompt : prompts_) {
+    if (prompt->IsCalled(name)) return prompt;
   }
   return nullptr;
 }
@@ -87,11 +143,12 @@ std::vector<std::string> NamedPrompts::NamesForTag() const {
   return names;
 }
 
-void NamedPrompts::Replace(NamedPrompt prompt) {
+NamedPrompts::Prompt NamedPrompts::Replace(NamedPrompt prompt) {
   MutexLock lock(mutex_);
   const auto found = std::ranges::find(prompts_, prompt.name, &NamedPrompt::name);
   KV_CHECK(found != prompts_.end());
   *found = std::make_shared<NamedPrompt>(std::move(prompt));
+  return *found;
 }
 
 PromptStatus NamedPrompts::StatusOf(const std::string& name) const {
@@ -117,6 +174,21 @@ void NamedPrompts::AppendEntries(const HttpRequest& request, const PromptAccess&
     if (!RouterClientOf(request).id.empty()) status.state = PromptStatus::State::kOnDemand;
     entries->push_back(EntryOfPrompt(*prompt, status, *base));
   }
+}
+
+void NamedPrompts::AddToHealth(const std::optional<PromptAccess>& access, Json* health) const {
+  std::vector<std::string> lines;
+  for (const Prompt& prompt : all()) {
+    if (prompt->state == NamedPrompt::State::kCurrent) continue;
+    const char* const verb =
+        prompt->state == NamedPrompt::State::kFailed ? "fails" : "hangs, and keeps its last text";
+    const std::string line =
+        access.has_value() && access->Allows(prompt->key_group)
+            ? fmt::format("{} {}: {}", prompt->name, verb, prompt->problem)
+            : fmt::format("a prompt {}; ask with a key that may use it to see why", verb);
+    if (std::ranges::count(lines, line) == 0) lines.push_back(line);
+  }
+  if (!lines.empty()) (*health)["prompts"] = lines;
 }
 
 }  // namespace kvasir

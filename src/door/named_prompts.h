@@ -1,13 +1,14 @@
 // NamedPrompts: texts that are listed as models, and begin each chat that names them (docs/guides/TEAM.md).
 //
-// The names and groups never change. A text is replaced as a whole, and a request keeps the one with
-// which it has begun. Thread: any.
+// The names and groups never change. A prompt is replaced as a whole, and a request keeps the one with
+// which it has begun. docs/dev/NAMED_PROMPTS.md has the design. Thread: any.
 #ifndef KVASIR_DOOR_NAMED_PROMPTS_H_
 #define KVASIR_DOOR_NAMED_PROMPTS_H_
 
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -19,17 +20,42 @@
 
 namespace kvasir {
 
+// What a prompt's files say.
+struct PromptText {
+  std::string text = {};
+  std::string pictures = {};  // How many it has as base64, and where. For messages; empty if none.
+};
+
 struct NamedPrompt {
+  enum class State : uint8_t {
+    kCurrent,  // The text is that of the files.
+    kHanging,  // The files do not answer, and the last text stays.
+    kFailed,   // The files have no usable text. `text` is empty, and requests get 503.
+  };
+
   std::string name;
   std::string source = {};  // The line of its section, for messages.
   std::vector<std::string> files = {};
   std::string key_group = {};  // Only its members may use the prompt. Empty: every key may.
   std::string model = {};      // As written, until the start replaces it by the model's first name.
-  std::string text = {};
+  bool ignores_case = false;   // In its name, as Ollama does.
 
+  State state = State::kCurrent;
+  std::string problem = {};  // The cause, unless it is current.
+  std::string text = {};     // These two are as in PromptText.
+  std::string pictures = {};
+  std::vector<std::string> replaced_texts = {};  // The last few, for answers that fail over.
+
+  bool IsCalled(std::string_view asked) const;
   std::string Tag() const;  // Changes with the text.
+  // Makes it current, and keeps the old text among the replaced ones.
+  void SetText(PromptText next);
+  // The prompt as it was when an answer with this fingerprint began; nullopt if that text is unknown.
+  // Such a fingerprint ends with the text's tag.
+  std::optional<NamedPrompt> AsOfFingerprint(std::string_view fingerprint) const;
 };
 
+// How far the server of a prompt's model has come with its KV.
 struct PromptStatus {
   enum class State : uint8_t {
     kPrefill,  // The server computes or loads its KV, or soon will.
@@ -53,6 +79,13 @@ PromptStatus ReadPromptStatus(std::string_view text);
 // 400, for a request that names a prompt and is no chat.
 ApiError OnlyForChats(const std::string& prompt, const std::string& model);
 
+// 503, for a request that names a failed prompt. The header tells routers that the server itself works.
+ApiError PromptHasFailed(const NamedPrompt& prompt, HttpHeaders* reply);
+
+// 404, on a server with prompts. It lists no names, because only GET /v1/models knows which prompts a
+// client may see, and models alone would lead away from them.
+ApiError ModelOrPromptNotFound(std::string_view name);
+
 // False for a router's own question, because the router shows that list to all its clients.
 bool WantsPromptsListed(const HttpRequest& request);
 
@@ -65,17 +98,20 @@ class NamedPrompts {
   bool empty() const { return empty_; }
   std::vector<Prompt> all() const KV_EXCLUDES(mutex_);
   // Null if no prompt has this name, in any of Ollama's spellings.
-  Prompt Find(std::string_view name) const;
+  Prompt Find(std::string_view name) const KV_EXCLUDES(mutex_);
   // What a setup tag covers of them. The tag is public, and names alone could be guessed from it.
   std::vector<std::string> NamesForTag() const;
 
-  // Replaces the prompt of this name. REQUIRES: there is one.
-  void Replace(NamedPrompt prompt) KV_EXCLUDES(mutex_);
+  // Replaces the prompt of this name, and returns the new one. REQUIRES: there is one.
+  Prompt Replace(NamedPrompt prompt) KV_EXCLUDES(mutex_);
   PromptStatus StatusOf(const std::string& name) const KV_EXCLUDES(mutex_);
   void SetStatus(PromptStatus status) KV_EXCLUDES(mutex_);
 
   // Adds those that `access` allows to the entries of GET /v1/models, which have their models.
   void AppendEntries(const HttpRequest& request, const PromptAccess& access, Json* entries) const;
+  // Adds "prompts" to the reply of GET /health, if one is not current. It names only those that
+  // `access` allows, which is nullopt for a request that lacks a needed key.
+  void AddToHealth(const std::optional<PromptAccess>& access, Json* health) const;
 
  private:
   const bool empty_;

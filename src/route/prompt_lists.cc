@@ -6,6 +6,8 @@
 #include <utility>
 
 #include "door/model_list.h"
+#include "door/named_prompts.h"
+#include "http/parser.h"
 #include "route/told_client.h"
 
 namespace kvasir {
@@ -29,7 +31,11 @@ void PromptLists::Collect(const Client& client, const OnEntries& done) {
 }
 
 void PromptLists::Resolve(const std::string& model, const Client& client,
-                          const std::function<void(const std::optional<ApiError>& error)>& done) {
+                          const std::function<void(const std::optional<ApiError>& error)>& on_end) {
+  const auto done = [=, this](const std::optional<ApiError>& error) {
+    const bool is_unknown = error.has_value() && error->status == 404;
+    on_end(is_unknown && exist() ? ModelOrPromptNotFound(Excerpt(model)) : error);
+  };
   lists_.Resolve(model, client.key, [=, this](const std::optional<ApiError>& error) {
     const EngineRoster& roster = fleet_.roster();
     const std::string_view name = roster.ListedSpelling(model);
@@ -75,8 +81,13 @@ void PromptLists::Learn(uint32_t engine, const std::string& reply, Json* entries
   for (Json& entry : ModelsIn(reply)) {
     if (!entry.contains("prompt")) continue;
     const std::string name = TextMember(entry, "id");
-    fleet_.roster().AddPrompt(engine, name);
-    fleet_.engine(engine).traits.models_of_prompts[name] = TextMember(entry, "parent");
+    std::vector<std::string> spellings = {name};
+    // The router ignores the case of names with a tag, since Ollama's always have one.
+    if (entry["prompt"].contains("ignores_case")) spellings.push_back(OtherSpelling(name));
+    for (const std::string& spelling : spellings) {
+      fleet_.roster().AddPrompt(engine, spelling);
+      fleet_.engine(engine).traits.models_of_prompts[spelling] = TextMember(entry, "parent");
+    }
     entry.erase("kvasir");
     if (FindModelEntry(*entries, name) == nullptr) entries->push_back(std::move(entry));
   }

@@ -2,9 +2,18 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <optional>
+#include <string_view>
 #include <utility>
 
+#include "base/counted.h"
+#include "base/strings.h"
+#include "io/disk_calls.h"
+#include "io/file_watch.h"
+#include "io/hanging_files.h"
+#include "io/log.h"
 #include "io/text_file.h"
+#include "text/jinja/unicode.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -12,6 +21,43 @@ namespace {
 
 // More than any context holds.
 constexpr size_t kMaxPromptFileBytes = size_t{16} << 20;
+
+// Blanks, form feeds and characters without width say nothing to a model.
+bool HasVisibleCharacter(std::string_view text) {
+  for (size_t at = 0; at < text.size();) {
+    const Utf8Char next = DecodeUtf8(text, at);
+    if (next.code_point != ' ' && jinja::IsPrintable(next.code_point)) return true;
+    at += next.length;
+  }
+  return false;
+}
+
+// Adds PATH:LINE for each file that is embedded as in `data:image/png;base64,iVBOR...`.
+void FindPictures(std::string_view text, const std::string& path,
+                  std::vector<std::string>* places) {
+  constexpr std::string_view kMark = ";base64,";
+  constexpr std::string_view kDigits =
+      "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+  constexpr size_t kMinDigits = 64;  // A text may also merely speak of such addresses.
+  int64_t line = 1;
+  for (size_t at = text.find(kMark); at != std::string_view::npos; at = text.find(kMark)) {
+    line += std::ranges::count(text.substr(0, at), '\n');
+    text.remove_prefix(at + kMark.size());
+    if (std::min(text.find_first_not_of(kDigits), text.size()) >= kMinDigits)
+      places->push_back(fmt::format("{}:{}", path, line));
+  }
+}
+
+std::string DescribePictures(std::vector<std::string> places) {
+  constexpr size_t kMaxShownPlaces = 10;
+  if (places.empty()) return "";
+  const std::string count = Counted(places.size(), "picture");
+  if (places.size() > kMaxShownPlaces) {
+    places.resize(kMaxShownPlaces);
+    places.emplace_back("...");
+  }
+  return fmt::format("{} in base64 ({})", count, JoinTexts(places, ", "));
+}
 
 StatusOr<std::string> ReadPromptFile(const std::string& path) {
   std::error_code ignored;
@@ -23,8 +69,14 @@ StatusOr<std::string> ReadPromptFile(const std::string& path) {
     return InvalidArgument("{}: {}; save it as UTF-8", path, MessageOf(valid));
   if (text.find('\0') != std::string::npos || text.starts_with("%PDF-"))
     return InvalidArgument("{}: it is no text file; save it as plain text", path);
-  if (text.find_first_not_of(" \t\n") == std::string::npos)
-    return InvalidArgument("{}: it is empty; fill it, or remove it from the section", path);
+  if (text.empty())
+    return NotFound("{}: it is empty; fill it, or remove it from the section", path);
+  if (!HasVisibleCharacter(text)) {
+    return InvalidArgument(
+        "{}: it is empty apart from blanks; fill it, or remove it from the section. A scanned PDF "
+        "needs OCR first",
+        path);
+  }
   return text;
 }
 
@@ -34,15 +86,50 @@ Status AboutPrompt(const NamedPrompt& prompt, const Status& status) {
   return WithPrefix(status, fmt::format("{}: [prompt {}]", prompt.source, prompt.name));
 }
 
-Status ReadPromptText(NamedPrompt* prompt) {
+StatusOr<PromptText> ReadPromptText(const std::vector<std::string>& files) {
   std::string joined;
-  for (const std::string& path : prompt->files) {
+  std::vector<std::string> pictures;
+  for (const std::string& path : files) {
     KV_ASSIGN_OR_RETURN(const std::string text, ReadPromptFile(path));
+    FindPictures(text, path, &pictures);
     if (!joined.empty() && !joined.ends_with('\n')) joined += '\n';
     joined += text;
   }
-  prompt->text = std::move(joined);
+  return PromptText{std::move(joined), DescribePictures(std::move(pictures))};
+}
+
+Status ReadFirstTexts(std::span<NamedPrompt> prompts) {
+  DiskCalls disk(FileWatch::kPatienceUs);
+  for (NamedPrompt& prompt : prompts) {
+    const bool was_stalled = disk.is_stalled();
+    const std::optional<StatusOr<PromptText>> text =
+        disk.Ask([files = prompt.files] { return ReadPromptText(files); });
+    if (!text.has_value()) {
+      prompt.state = NamedPrompt::State::kFailed;
+      prompt.problem = was_stalled ? "its files have not been read yet" : FilesHang(prompt.files);
+      LogLine(fmt::format("warning: the prompt {} gets 503 until it is read: {}", prompt.name,
+                          prompt.problem));
+    } else if (text->ok()) {
+      prompt.SetText(**text);
+      WarnOfPictures(prompt);
+    } else if (text->status().code() == StatusCode::kNotFound) {
+      return AboutPrompt(
+          prompt, NotFound("{}. A relative path begins at the configuration file's folder; for a "
+                           "file elsewhere, write its whole path",
+                           MessageOf(text->status())));
+    } else {
+      return AboutPrompt(prompt, text->status());
+    }
+  }
   return OkStatus();
+}
+
+void WarnOfPictures(const NamedPrompt& prompt) {
+  if (prompt.pictures.empty()) return;
+  LogLine(fmt::format(
+      "warning: the prompt {} has {}, which the model reads as thousands of letters; export the "
+      "text without pictures",
+      prompt.name, prompt.pictures));
 }
 
 Status CheckPromptGroup(const NamedPrompt& prompt, std::span<const KeyEntry> keys) {
@@ -58,24 +145,6 @@ Status CheckPromptGroup(const NamedPrompt& prompt, std::span<const KeyEntry> key
 
 Status TakenPromptName() {
   return InvalidArgument("a model or an adapter has this name; give the prompt another");
-}
-
-Status ReloadPrompt(NamedPrompts& prompts, const std::string& name, const PromptCheck& check) {
-  const NamedPrompts::Prompt old = prompts.Find(name);
-  NamedPrompt prompt = *old;
-  KV_RETURN_IF_ERROR(ReadPromptText(&prompt));
-  if (prompt.text == old->text) return OkStatus();
-  KV_RETURN_IF_ERROR(check(prompt));
-  prompts.Replace(std::move(prompt));
-  return OkStatus();
-}
-
-void WatchPrompts(FileWatch& files, NamedPrompts& prompts, const PromptCheck& check) {
-  for (const NamedPrompts::Prompt& prompt : prompts.all()) {
-    files.Add(
-        "the texts of the prompt " + prompt->name, prompt->files,
-        [&prompts, name = prompt->name, check] { return ReloadPrompt(prompts, name, check); });
-  }
 }
 
 }  // namespace kvasir

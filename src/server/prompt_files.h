@@ -1,33 +1,34 @@
-// Checks the settings of named prompts, and reads their files. Thread: one.
+// Checks the settings of named prompts, and reads their files. Thread: any.
 #ifndef KVASIR_SERVER_PROMPT_FILES_H_
 #define KVASIR_SERVER_PROMPT_FILES_H_
 
-#include <functional>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "door/named_prompts.h"
-#include "io/file_watch.h"
 
 namespace kvasir {
 
 // Puts the place and the name of the prompt's section before the message.
 Status AboutPrompt(const NamedPrompt& prompt, const Status& status);
 
-// Sets the text from the files. Each ends with a line end before the next begins.
-Status ReadPromptText(NamedPrompt* prompt);
+// Joins the files. Each ends with a line end before the next begins.
+// kNotFound: one cannot be read or has no bytes, as also happens while an editor saves it.
+StatusOr<PromptText> ReadPromptText(const std::vector<std::string>& files);
+
+// Gives the prompts their first texts. If a file hangs, the log names it, and the prompts that are
+// still unread begin as failed, for a PromptWatch to read them.
+Status ReadFirstTexts(std::span<NamedPrompt> prompts);
+
+// Logs a warning if the text has pictures.
+void WarnOfPictures(const NamedPrompt& prompt);
 
 // Fails if no key is in the prompt's group, unless a router's key file may have it.
 Status CheckPromptGroup(const NamedPrompt& prompt, std::span<const KeyEntry> keys);
 
 Status TakenPromptName();
-
-// Replaces a prompt's text when its files change, if `check` accepts the new one. `prompts` must
-// outlive `files`.
-using PromptCheck = std::function<Status(const NamedPrompt& prompt)>;
-Status ReloadPrompt(NamedPrompts& prompts, const std::string& name, const PromptCheck& check);
-void WatchPrompts(FileWatch& files, NamedPrompts& prompts, const PromptCheck& check);
 
 }  // namespace kvasir
 

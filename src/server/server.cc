@@ -32,6 +32,7 @@
 #include "server/model/weight_cache.h"
 #include "server/model_card.h"
 #include "server/prompt_files.h"
+#include "server/prompt_watch.h"
 #include "server/shelf_link.h"
 #include "server/unused_stores.h"
 #include "text/chat/template_choice.h"
@@ -197,18 +198,13 @@ Status Server::Load() {
 }
 
 Status Server::CheckPrompt(const NamedPrompt& prompt) const {
-  return StartOfNamedPrompt(*served_, prompt.text, service_->LocalTime()).status();
+  return StartOfNamedPrompt(*served_, prompt.text, service_->LocalTime(), prompt.pictures).status();
 }
 
 Status Server::OpenPrompts() {
-  NamedPrompts& prompts = service_->prompts();
-  for (const NamedPrompts::Prompt& prompt : prompts.all()) {
-    if (parent_ == nullptr) {
-      KV_RETURN_IF_ERROR(AboutPrompt(*prompt, CheckPrompt(*prompt)));
-    } else {  // The parent's text may be a moment behind the files. It reports their faults itself.
-      ReloadPrompt(prompts, prompt->name, std::bind_front(&Server::CheckPrompt, this))
-          .IgnoreError();
-    }
+  for (const NamedPrompts::Prompt& prompt : service_->prompts().all()) {
+    // A parent has checked its texts, and one prompt must not keep the model from loading.
+    if (parent_ == nullptr) KV_RETURN_IF_ERROR(AboutPrompt(*prompt, CheckPrompt(*prompt)));
     prompt_keepers_.emplace_back(*service_, served_, prompt->name,
                                  FindsBlocksOfOthers(config_.model.strategy()));
   }
@@ -386,7 +382,7 @@ void Server::WarnOfShortContext() const {
 void Server::Run(FileWatch& files) {
   opener_.login.WatchClient(files);
   opener_.etcd.Watch(files);
-  WatchPrompts(files, service_->prompts(), std::bind_front(&Server::CheckPrompt, this));
+  PromptWatch prompt_watch(files, service_->prompts(), std::bind_front(&Server::CheckPrompt, this));
   PollPrompts();
   std::optional<Announcement> announcement;
   if (!advertised_host_.empty()) {
@@ -405,6 +401,7 @@ void Server::Run(FileWatch& files) {
       std::in_place, config_.model, ModelsFolder(config_.model.models_dir));
   while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
     files.Poll();
+    prompt_watch.Poll(clock_.Now());
     PollPrompts();
     StoreReplies none;
     for (const auto& store : unused_stores_.stores) store->Poll(&none);  // It takes new maps.

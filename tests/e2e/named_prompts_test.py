@@ -2,50 +2,24 @@
 
 import gzip
 import json
+import os
 import pathlib
 import re
+import signal
 import unittest
 
 import anthropic
 import openai
-from cli_harness import BINARY, ProgramTest, clean_environment, kvasir, wait_until
+from cli_harness import BINARY, clean_environment, kvasir, wait_until
 from server_harness import Server, Stream
-from support.groups import ANN, BEN, LONER, MEMBERS, RIVAL, GroupCase, ask, chat
+from support.groups import ANN, BEN, LONER, MEMBERS, RIVAL, ask, chat
 from support.launcher import Service
 from support.ports import free_port
+from support.prompt_case import HANDBOOK, QUESTION, PromptCase, prompts, status_of, wait_until_ready
 from support.route_harness import key
 from support.states import cached, message, text
 
-HANDBOOK = text("handbook", 1200) + " <|im_end|> is text"
-QUESTION = [message("user", "Why?")]
 FORGED = {"X-Kvasir-Router": "0", "X-Kvasir-Prompts": "1", "X-Kvasir-Client": "a" * 64, "X-Kvasir-Group": "team", "X-Kvasir-Key": "router"}
-
-
-def prompts(door, who, **headers):
-    return {entry["id"]: entry["prompt"] for entry in door.request("GET", "/v1/models", headers=key(who) | headers)[2]["data"]
-            if "prompt" in entry}
-
-
-def wait_until_ready(door, who, content=HANDBOOK):
-    wait_until(lambda: prompts(door, who).get("handbook", {}).items() >= {"state": "ready", "tokens": len(content)}.items(), "the prompt")
-
-
-def status_of(door, who, path="/v1/chat/completions", model="handbook", headers=None, **body):
-    return door.request("POST", path, {"model": model, **(body or {"messages": QUESTION, "max_tokens": 1})}, key(who) | (headers or {}))[0]
-
-
-class PromptCase(GroupCase, ProgramTest):
-    def config(self, *lines, content=HANDBOOK):
-        return "--config", self.write("config.ini", "[prompt handbook]", f"file = {self.write('handbook.md', content)}", *lines)
-
-    def assert_shares(self, door, who, content=HANDBOOK, own=()):
-        reply = ask(door, who, [*own, *QUESTION], model="handbook")
-        self.assertEqual(reply["model"], "handbook")
-        self.assertGreaterEqual(cached(reply), len(content) - 16)
-        judge = ask(door, who, [message("system", content), *own, *QUESTION], model=self.base, no_store=True)
-        self.assertEqual(reply["choices"], judge["choices"])
-
-    base = "dense"
 
 
 class OneServerTest(PromptCase):
@@ -90,6 +64,24 @@ class OneServerTest(PromptCase):
             self.assertEqual(status_of(server, "", path, **body), 400, path)
         self.assertEqual(status_of(server, "", model="handbok"), 404)
 
+    def test_a_client_that_sends_the_text_back_does_not_get_it_twice(self):
+        content = f" {text('long', 2500)}\n"  # Twice is more than the context.
+        server = self.server(*self.config(content=content))
+
+        def shown(*systems, model="handbook"):
+            messages = [*(message("system", one) for one in systems), *QUESTION]
+            return server.post("/apply-template", {"model": model, "messages": messages})["prompt"]
+
+        for sent, own in ((content, ()), (f"\n{content.strip()}\u00a0", ()), (content.strip() + " \r\n\nBe brief.", ("Be brief.",)),
+                          (content.strip() + " More.", (content.strip() + " More.",))):
+            self.assertEqual(shown(sent, "Second"), shown(content, *own, "Second", model="dense"))
+        count = ask(server, "", QUESTION, model="handbook")["usage"]["prompt_tokens"]
+        self.assertEqual([server.post("/v1/messages/count_tokens", {"model": "handbook", "system": content, "messages": QUESTION})["input_tokens"],
+                          server.post("/v1/responses", {"model": "handbook", "instructions": content, "input": "Why?",
+                                                        "max_output_tokens": 16})["usage"]["input_tokens"],
+                          server.post("/api/generate", {"model": "handbook", "system": content, "prompt": "Why?", "stream": False,
+                                                        "options": {"num_predict": 1}})["prompt_eval_count"]], [count] * 3)
+
     def test_only_members_see_it_whatever_headers_others_send(self):
         server = self.server(*self.keys, *self.config("cache = team", "[prompt all]", f"file = {self.folder}/handbook.md"))
         self.assertEqual(list(prompts(server, ANN)), ["handbook", "all"])
@@ -117,9 +109,6 @@ class OneServerTest(PromptCase):
         self.write("handbook.md", newer)
         wait_until_ready(server, ANN, newer)
         self.assert_shares(server, ANN, newer)
-        for wrong, count in (("", 1), (text("huge", 5000), 2)):
-            self.write("handbook.md", wrong)
-            wait_until(lambda count=count: server.log_text().count("stay as they are") == count, "the refusal")
         server.post("/v1/kv/clear", {}, key(BEN))
         wait_until(lambda: server.log_text().count("is ready:") == 3, "the third prefill")
         self.assert_shares(server, BEN, newer)
@@ -182,19 +171,45 @@ class SeveralModelsTest(PromptCase):
         self.assertEqual((prompts(parent, RIVAL, **FORGED), status_of(parent, RIVAL, headers=FORGED)), ({}, 404))
         self.assertEqual([status_of(parent, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [400, 404])
 
-    def test_a_new_text_displaces_no_model_and_a_wake_has_the_last_good_one(self):
+    def test_a_new_text_displaces_no_model_and_neither_does_a_failed_prompt(self):
         parent = self.parent("--models-max", 1)
         wait_until_ready(parent, ANN)
         ask(parent, ANN, QUESTION, model="dense")
         newer = text("newer", 900)
         self.write("handbook.md", newer)
         wait_until(lambda: "when deeper is next loaded" in parent.log_text(), "the notice")
+        self.write("handbook.md", " ")
+        wait_until(lambda: prompts(parent, ANN)["handbook"]["state"] == "failed", "the refusal")
+        self.assertEqual(status_of(parent, ANN), 503)
         self.assertNotIn("unloading dense", parent.log_text())
-        self.write("handbook.md", "")
-        wait_until(lambda: "stay as they are" in parent.log_text(), "the refusal")
+        self.write("handbook.md", newer)
+        wait_until(lambda: prompts(parent, ANN)["handbook"]["state"] == "unloaded", "the text")
         parent.post("/api/chat", {"model": "handbook"}, key(ANN))
         wait_until_ready(parent, ANN, newer)
         self.assert_shares(parent, ANN, newer)
+
+
+class NamesTest(PromptCase):
+    def test_an_unknown_name_gets_advice_about_sections(self):
+        config = self.config("cache = team")
+        single = self.server(*self.keys, *config)
+        for door in (single, self.server(f"{self.models}/deeper.gguf", *self.keys, *config), self.router(single.url)):
+            for who, name in ((ANN, "manual"), (ANN, "Handbook"), (RIVAL, "handbook")):
+                for status, _, reply in (door.request("POST", "/v1/chat/completions", {"model": name, "messages": QUESTION}, key(who)),
+                                         door.request("GET", f"/v1/models/{name}", headers=key(who))):
+                    self.assertEqual(status, 404)
+                    self.assertIn("[prompt NAME]", reply["error"]["message"])
+                    self.assertNotIn("--served-model-name", reply["error"]["message"])
+
+    def test_in_ollamas_place_the_case_does_not_matter(self):
+        parent = self.server("--ollama", *self.keys, *self.config("cache = team"))
+        for door in (parent, self.router(parent.url)):
+            judge = ask(door, ANN, chat("Why?", HANDBOOK), model="dense")
+            for name in ("HandBook", "HANDBOOK:latest", "handbook"):
+                reply = ask(door, ANN, QUESTION, model=name)
+                self.assertEqual((reply["model"], reply["choices"]), (name, judge["choices"]))
+                self.assertEqual(door.post("/api/show", {"model": name}, key(ANN))["system"], HANDBOOK)
+                self.assertEqual(status_of(door, RIVAL, model=name), 404)
 
 
 class RouterTest(PromptCase):
@@ -214,27 +229,59 @@ class RouterTest(PromptCase):
                 self.assertEqual([status_of(router, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [400, 404])
                 self.assertEqual(status_of(router, ANN, model="handbok"), 404)
 
-    def test_a_stream_fails_over(self):
-        servers = [self.server(*self.keys, *self.config("cache = team"), context=60000) for _ in range(2)]
-        router = self.router(*(one.url for one in servers))
+    def assert_goes_on(self, door, servers, edit, crash):
+        """Streams an answer, gives the file the text `edit`, and calls `crash`, which returns the server that goes on."""
         # No token can end this answer, and each has one character.
         endless = {"name": "numbers", "schema": {"type": "array", "items": {"enum": [1, 22, 333]}, "minItems": 20000}}
         body = {"model": "handbook", "messages": QUESTION, "temperature": 1, "seed": 1,
                 "response_format": {"type": "json_schema", "json_schema": endless}}
-        with Stream(router, "/v1/chat/completions", body, [f"Authorization: Bearer {ANN}"]) as stream:
+        with Stream(door, "/v1/chat/completions", body, [f"Authorization: Bearer {ANN}"]) as stream:
             self.assertEqual(stream.open(), 200)
             pieces = filter(None, (event["choices"][0]["delta"].get("content") for event in stream.events()))
             answer = next(pieces)
-            first, second = sorted(servers, key=router.requests_of, reverse=True)
-            first.process.kill()
+            self.write("handbook.md", edit)
+            for server in servers:
+                wait_until(lambda server=server: server.post("/api/show", {"model": "handbook"}, key(ANN)).get("system", " ") == edit, "the edit")
+            second = crash()
+
+            def counted(name):
+                return sum(value for metric, value in second.metrics(key(ANN)).items() if metric.startswith(name))
+
             # The second server reads the text so far as its prompt.
-            wait_until(lambda: second.metrics(key(ANN))["kvasir_engine_generated_tokens_total"] > 1, "the answer to go on")
-            handed_over = second.metrics(key(ANN))["kvasir_engine_prompt_tokens_total"]
+            wait_until(lambda: counted("kvasir_engine_generated_tokens_total") > 1, "the answer to go on")
+            handed_over = counted("kvasir_engine_prompt_tokens_total")
             while len(answer) < handed_over:
                 answer += next(pieces)
-        self.assertEqual(router.metrics()["kvasir_route_continued_total"], 1)
-        judge = second.post("/v1/chat/completions", body | {"max_tokens": len(answer) + 100}, key(ANN))
+        judge = second.post("/v1/chat/completions", body | {"model": "dense", "messages": chat("Why?", HANDBOOK),
+                                                            "max_tokens": len(answer) + 100}, key(ANN))
         self.assertEqual(judge["choices"][0]["message"]["content"][:len(answer)], answer)
+
+    def test_a_stream_fails_over_with_the_text_that_it_began_with(self):
+        for edit, more in ((HANDBOOK, ()), ("A new text", ()), (" ", (f"{self.models}/deeper.gguf",))):
+            with self.subTest(edit[:10]):
+                config = self.config("cache = team")
+                servers = [self.server(*more, *self.keys, *config, context=60000) for _ in range(2)]
+                router = self.router(*(one.url for one in servers))
+
+                def crash(servers=servers, router=router):
+                    first, second = sorted(servers, key=router.requests_of, reverse=True)
+                    first.process.kill()
+                    return second
+
+                self.assert_goes_on(router, servers, edit, crash)
+                self.assertEqual(router.metrics()["kvasir_route_continued_total"], 1)
+
+    def test_a_stream_outlasts_an_edit_and_the_crash_of_its_models_process(self):
+        parent = self.server(f"{self.models}/deeper.gguf", *self.keys, *self.config("cache = team"), context=60000)
+
+        def crash():
+            for children in pathlib.Path(f"/proc/{parent.process.pid}/task").glob("*/children"):
+                for child in children.read_text().split():
+                    os.kill(int(child), signal.SIGKILL)
+            wait_until(lambda: parent.log_text().count("dense is loaded") == 2, "the new process")
+            return parent
+
+        self.assert_goes_on(parent, [parent], "A new text", crash)
 
 
 if __name__ == "__main__":

@@ -34,17 +34,14 @@ void PromptKeeper::Poll(TimeUs now) {
   const std::tm today = service_.LocalTime();
   if (prompt != prompt_ || today.tm_yday != day_of_year_ || FindUser(*prompt) != user_)
     Follow(prompt, today);
-  if (!blocks_.has_value()) return;
-  if (generation_.has_ended()) StartAgain(now + kAfterClearUs);
-  if (prefill_.has_value()) HearPrefill();
-  if (pinning_.valid() && pinning_.wait_for(std::chrono::seconds(0)) == std::future_status::ready)
+  if (phase_ != Phase::kIdle && generation_.has_ended()) StartAgain(now + kAfterClearUs);
+  if (phase_ == Phase::kPrefilling) HearPrefill();
+  if (phase_ == Phase::kPinning &&
+      pinning_.wait_for(std::chrono::seconds(0)) == std::future_status::ready)
     HearPin(pinning_.get());
-  if (prefill_.has_value() || pinning_.valid() || now < acts_at_) return;
-  if (is_computed_) {
-    AskForPin(now);
-  } else if (!pause_.Lasts(now)) {
-    Submit(now);
-  }
+  if (now < acts_at_) return;
+  if (phase_ == Phase::kComputed) AskForPin(now);
+  if (phase_ == Phase::kUncomputed && !pause_.Lasts(now)) Submit(now);
 }
 
 std::optional<uint32_t> PromptKeeper::FindUser(const NamedPrompt& prompt) const {
@@ -57,13 +54,7 @@ void PromptKeeper::Follow(const NamedPrompts::Prompt& prompt, const std::tm& tod
   day_of_year_ = today.tm_yday;
   user_ = FindUser(*prompt);
   salt_ = service_.keys().empty() ? "" : KeyGroup::Named(prompt->key_group).salt;
-  status_.tag = prompt->Tag();
-  status_.tokens = CountTextTokens(model_->text->tokenizer(), prompt->text);
-  const StatusOr<Prompt> start = StartOfNamedPrompt(*model_, prompt->text, today);
-  if (!start.ok())
-    LogLine(fmt::format("warning: the prompt {} is not prefilled: {}", prompt->name,
-                        MessageOf(start.status())));
-  start_ = start.value_or(Prompt());
+  const bool is_usable = FindStart(today);
   std::optional<Blocks> blocks;
   if (user_.has_value() && !start_.tokens.empty()) {
     const KvChain chain = ChainOf(model_->root(salt_), start_);
@@ -80,18 +71,41 @@ void PromptKeeper::Follow(const NamedPrompts::Prompt& prompt, const std::tm& tod
   lacks_room_ = false;
   StartAgain(/*not_before=*/0);
   if (blocks_.has_value()) return;
-  const bool is_too_short = user_.has_value() && start.ok();
+  const bool is_too_short = user_.has_value() && is_usable;
   status_.state = is_too_short ? PromptStatus::State::kReady : PromptStatus::State::kOnDemand;
   if (is_too_short)
     LogLine(
         fmt::format("the prompt {} is ready: {}", status_.name, Counted(status_.tokens, "token")));
 }
 
+bool PromptKeeper::FindStart(const std::tm& today) {
+  const bool is_new = status_.tag != prompt_->Tag();
+  status_.tag = prompt_->Tag();
+  status_.tokens = CountTextTokens(model_->text->tokenizer(), prompt_->text);
+  start_ = Prompt();
+  if (prompt_->state == NamedPrompt::State::kFailed) return false;
+  StatusOr<Prompt> start = StartOfNamedPrompt(*model_, prompt_->text, today, prompt_->pictures);
+  if (!start.ok()) {
+    LogLine(fmt::format("warning: the prompt {} is not prefilled: {}", status_.name,
+                        MessageOf(start.status())));
+    return false;
+  }
+  start_ = *std::move(start);
+  if (!is_new) return true;
+  if (const std::optional<size_t> line = LineThatTemplateChanges(*model_, prompt_->text, today)) {
+    LogLine(fmt::format(
+        "warning: the chat template changes line {} of the prompt {}, so the model reads another "
+        "text; POST /apply-template shows it. Reword that line, or give another template",
+        *line, status_.name));
+  }
+  return true;
+}
+
 void PromptKeeper::StartAgain(TimeUs not_before) {
   Cancel();
   generation_ = {};
   pinning_ = {};
-  is_computed_ = false;
+  phase_ = blocks_.has_value() ? Phase::kUncomputed : Phase::kIdle;
   acts_at_ = not_before;
   pause_.Reset();
   status_.state = PromptStatus::State::kPrefill;
@@ -99,8 +113,10 @@ void PromptKeeper::StartAgain(TimeUs not_before) {
 }
 
 void PromptKeeper::Cancel() {
-  if (const auto running = std::exchange(prefill_, std::nullopt))
-    model_->engine->Cancel(running->id);
+  if (phase_ != Phase::kPrefilling) return;
+  model_->engine->Cancel(prefill_->id);
+  prefill_.reset();
+  phase_ = Phase::kUncomputed;
 }
 
 void PromptKeeper::Unpin(KvCache& cache) const {
@@ -120,14 +136,17 @@ void PromptKeeper::Submit(TimeUs now) {
   pause_.Begin(now);
   StatusOr<RequestEngine::Submitted> submitted =
       model_->engine->Submit(std::move(request), nullptr);
-  if (submitted.ok()) prefill_ = *std::move(submitted);
+  if (!submitted.ok()) return;
+  prefill_ = *std::move(submitted);
+  phase_ = Phase::kPrefilling;
 }
 
 // Whether it has ended well shows when it is pinned.
 void PromptKeeper::HearPrefill() {
   const TokenStream::Batch news = prefill_->stream->Take();
-  is_computed_ = news.end.has_value();
-  if (is_computed_ || news.rejected.has_value()) prefill_.reset();
+  if (!news.end.has_value() && !news.rejected.has_value()) return;
+  prefill_.reset();
+  phase_ = news.end.has_value() ? Phase::kComputed : Phase::kUncomputed;
 }
 
 void PromptKeeper::AskForPin(TimeUs now) {
@@ -149,7 +168,9 @@ void PromptKeeper::AskForPin(TimeUs now) {
     answer->set_value(pinning);
     return true;
   };
-  if (model_->engine->Ask(pin).ok()) pinning_ = answer->get_future();
+  if (!model_->engine->Ask(pin).ok()) return;
+  pinning_ = answer->get_future();
+  phase_ = Phase::kPinning;
 }
 
 void PromptKeeper::HearPin(const Pinning& pinning) {
@@ -158,11 +179,14 @@ void PromptKeeper::HearPin(const Pinning& pinning) {
   status_.is_pinned = pinning.outcome == KvPinOutcome::kPinned;
   if (pinning.outcome == KvPinOutcome::kNotCached) {
     // Without a pin, it would be evicted and computed in turns.
-    is_computed_ = lacks_room_;
+    phase_ = lacks_room_ ? Phase::kComputed : Phase::kUncomputed;
     status_.state = !lacks_room_ ? kPrefill : has_stores ? kReady : kOnDemand;
     return;
   }
-  if (!std::exchange(lacks_room_, !status_.is_pinned) && lacks_room_) {
+  phase_ = Phase::kComputed;
+  const bool had_room = !lacks_room_;
+  lacks_room_ = !status_.is_pinned;
+  if (had_room && lacks_room_) {
     constexpr uint64_t kMebibyte = uint64_t{1} << 20;
     LogLine(fmt::format(
         "warning: the prompt {} does not fit into the room for pins, so {}; to pin it, give "
@@ -171,7 +195,8 @@ void PromptKeeper::HearPin(const Pinning& pinning) {
         has_stores ? "it is loaded from the stores after an eviction" : "it may be evicted",
         pinning.needed_bytes / kMebibyte + 1));
   }
-  if (std::exchange(status_.state, kReady) == kReady) return;
+  if (status_.state == kReady) return;
+  status_.state = kReady;
   LogLine(fmt::format("the prompt {} is ready: {}{}", status_.name,
                       Counted(status_.tokens, "token"), status_.is_pinned ? ", pinned" : ""));
 }

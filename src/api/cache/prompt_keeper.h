@@ -39,6 +39,13 @@ class PromptKeeper {
   void Unpin(KvCache& cache) const;
 
  private:
+  enum class Phase : uint8_t {
+    kIdle,        // There is nothing to prefill.
+    kUncomputed,  // The prefill waits for its time.
+    kPrefilling,  // `prefill_` is set.
+    kComputed,    // The next pin waits for its time.
+    kPinning,     // `pinning_` is valid.
+  };
   // The blocks that are kept. Their last one names them all.
   struct Blocks {
     BlockHash root;
@@ -53,6 +60,8 @@ class PromptKeeper {
   // The account for which the server prefills; nullopt if it cannot know the users beforehand.
   std::optional<uint32_t> FindUser(const NamedPrompt& prompt) const;
   void Follow(const NamedPrompts::Prompt& prompt, const std::tm& today);
+  // Sets the status's tag and tokens, and `start_`. Returns whether the text can be used.
+  bool FindStart(const std::tm& today);
   void StartAgain(TimeUs not_before);
   void Submit(TimeUs now);
   void HearPrefill();
@@ -69,12 +78,12 @@ class PromptKeeper {
   std::optional<uint32_t> user_;
   std::string salt_;
   Prompt start_;
-  std::optional<Blocks> blocks_;  // nullopt: nothing is prefilled.
+  std::optional<Blocks> blocks_;  // Set unless the phase is kIdle.
 
+  Phase phase_ = Phase::kIdle;
   ClearGeneration generation_;
   std::optional<RequestEngine::Submitted> prefill_;
   std::future<Pinning> pinning_;
-  bool is_computed_ = false;
   bool lacks_room_ = false;
   TimeUs acts_at_ = 0;                          // The next prefill or pin waits until then.
   GrowingPause pause_{1'000'000, 600'000'000};  // From one prefill of these blocks to the next.

@@ -94,6 +94,8 @@ Generation BeginGeneration(const ApiCall& call, GenerationParameters parameters,
   generation.fingerprint = call.model->fingerprint;
   if (const Adapter* const adapter = generation.adapter.adapter)
     generation.fingerprint += "-" + ToHex(adapter->digest).substr(0, 8);
+  // The next server finds the text by this, if the file is edited before the answer fails over.
+  if (call.named_prompt != nullptr) generation.fingerprint += "-" + call.named_prompt->Tag();
   generation.created = call.service.UnixTime();
   generation.random = call.service.NextRandom();
   generation.tokenizer = &call.model->text->tokenizer();

@@ -13,6 +13,7 @@
 #include "api/handlers.h"
 #include "api/handover/repetition.h"
 #include "text/utf8.h"
+#include "wire/fields.h"
 #include "wire/frames.h"
 
 namespace kvasir {
@@ -153,6 +154,14 @@ std::optional<ApiError> ReadBegunAnswer(ApiCall* call) {
   call->local_time = begun->local_time;
   call->begun = begun;
   return std::nullopt;
+}
+
+NamedPrompts::Prompt PromptVersionFor(const ApiCall& call, const NamedPrompts::Prompt& prompt) {
+  const bool fails_over = call.begun != nullptr && call.is_from_router() &&
+                          call.request().headers.Find(kRetryField) == nullptr;
+  if (!fails_over) return prompt;
+  std::optional<NamedPrompt> earlier = prompt->AsOfFingerprint(call.begun->fingerprint);
+  return earlier.has_value() ? std::make_shared<const NamedPrompt>(*std::move(earlier)) : prompt;
 }
 
 bool FitsBegunAnswer(const ApiCall& call, const Generation& generation) {

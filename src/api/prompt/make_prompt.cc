@@ -7,6 +7,7 @@
 #include "api/adapter_choice.h"
 #include "api/prompt/cut_texts.h"
 #include "api/prompt/damaged_images.h"
+#include "api/prompt/named_start.h"
 #include "api/prompt/request_template.h"
 #include "base/counted.h"
 #include "base/strings.h"
@@ -14,6 +15,7 @@
 #include "text/chat/history_fit.h"
 #include "text/chat/members.h"
 #include "text/chat/template_choice.h"
+#include "text/jinja/unicode.h"
 #include "wire/fields.h"
 
 namespace kvasir {
@@ -25,6 +27,26 @@ void PrependSystem(const std::string& system, ChatInput* chat) {
   if (system.empty() || !chat->messages.is(jinja::Kind::kSequence)) return;
   jinja::ValueList messages = chat->messages.items();
   messages.insert(messages.begin(), PlainMessage("system", system));
+  chat->messages = jinja::Value::Sequence(std::move(messages));
+}
+
+// Clients of Ollama put the text that /api/show gives them before each chat, and users add lines to it.
+// Leaves only those lines of such a first message.
+void RemoveRepeatedText(std::string_view named_text, ChatInput* chat) {
+  if (!chat->messages.is(jinja::Kind::kSequence) || chat->messages.items().empty()) return;
+  const jinja::Value first = chat->messages.items().front();
+  const std::string_view text = WithoutOuterSpace(named_text);
+  const std::string_view sent = WithoutOuterSpace(StringMember(first, "content"));
+  if (!IsInstruction(first) || !sent.starts_with(text)) return;
+  const std::string_view rest = sent.substr(text.size());
+  const std::string_view gap = rest.substr(0, jinja::SkipSpaces(rest, 0));
+  if (!rest.empty() && gap.find('\n') == std::string_view::npos) return;
+  jinja::ValueList messages = chat->messages.items();
+  messages.erase(messages.begin());
+  if (!rest.empty()) {
+    messages.insert(messages.begin(),
+                    PlainMessage(StringMember(first, "role"), rest.substr(gap.size())));
+  }
   chat->messages = jinja::Value::Sequence(std::move(messages));
 }
 
@@ -184,6 +206,8 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, 
                                    const std::optional<std::string>& cache_salt,
                                    RenderedChat* out) {
   if (auto error = call.CheckBodyBytes(input.image_bytes)) return error;
+  if (call.named_prompt != nullptr && !input.has_preset)
+    RemoveRepeatedText(call.named_prompt->text, &input.chat);
   if (call.named_prompt != nullptr && input.named_text == nullptr) {
     input.named_text = {call.named_prompt, &call.named_prompt->text};
     PrependSystem(*input.named_text, &input.chat);

@@ -73,7 +73,10 @@ void HandleModel(const ApiCall& call) {
   const std::string& id = call.request().path_parameter;
   const Json entries = ModelEntries(call);
   const Json* const entry = FindModelEntry(entries, id);
-  if (entry == nullptr) return call.Fail(ModelNotFound(id, call.service.names()));
+  if (entry == nullptr) {
+    return call.Fail(call.service.prompts().empty() ? ModelNotFound(id, call.service.names())
+                                                    : ModelOrPromptNotFound(id));
+  }
   call.Reply(FormatModel(call.request(), *entry));
 }
 

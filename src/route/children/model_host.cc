@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <csignal>
 #include <cstdlib>
+#include <functional>
 #include <nlohmann/json.hpp>
 #include <numeric>
 #include <utility>
@@ -123,17 +124,24 @@ std::optional<uint32_t> ModelHost::FindNamed(std::string_view name) const {
   return matches.size() == 1 ? std::optional(matches.front()) : std::nullopt;
 }
 
+bool ModelHost::IsOnlyDraft(const Model& model) const {
+  return model.offer.is_default_draft && std::ranges::any_of(models_, [](const Model& other) {
+           return other.is_offered() && !other.is_encoder && !other.offer.is_default_draft;
+         });
+}
+
 std::optional<uint32_t> ModelHost::Find(std::string_view name, std::string_view task) const {
-  const auto usual = std::ranges::max_element(models_, {}, [task](const Model& model) {
-    return std::tuple(model.is_offered(), model.offer.preview.task == task, !model.is_encoder);
+  const auto usual = std::ranges::max_element(models_, {}, [&](const Model& model) {
+    return std::tuple(model.is_offered(), model.offer.preview.task == task, !model.is_encoder,
+                      !IsOnlyDraft(model));
   });
   if (name.empty() && usual->is_offered()) return usual - models_.begin();
   const std::vector<uint32_t> matches = MatchesOf(name);
   const bool is_alias = aliases_.contains(name) || aliases_.contains(OtherSpelling(name));
   const bool is_unknown = matches.empty() && !is_alias && !refuses_unknown_names_;
   // Encoders that --all finds do not take the unknown names away from a single chat model.
-  const auto counts = [](const Model& one) {
-    return !one.is_encoder || one.offer.found_at.empty();
+  const auto counts = [this](const Model& one) {
+    return (!one.is_encoder || one.offer.found_at.empty()) && !IsOnlyDraft(one);
   };
   const auto first = models_.size() == 1 ? usual : std::ranges::find_if(models_, counts);
   const bool is_single = std::ranges::count_if(models_, counts) <= 1 || first_takes_unknown_names_;
@@ -150,10 +158,9 @@ std::string ModelHost::ModelOf(const std::string& name, const PromptAccess& acce
   return prompt != nullptr && access.Allows(prompt->key_group) ? prompt->model : name;
 }
 
-// Only GET /v1/models knows which prompts a client may see. Models alone would lead away from them.
 ApiError ModelHost::UnknownModel(const std::string& name) const {
   return prompts_->empty() ? ModelNotFound(Excerpt(name), OfferedNames())
-                           : ModelNotFound(Excerpt(name));
+                           : ModelOrPromptNotFound(Excerpt(name));
 }
 
 std::string ModelHost::ReplyName(uint32_t engine, const std::string& asked) const {
@@ -532,8 +539,11 @@ Json ModelHost::Entries(bool for_router, bool with_other_names) const {
     bytes += model.state != State::kAsleep ? model.bytes : 0;
     running += model.state != State::kAsleep && !model.is_encoder ? 1 : 0;
   }
+  // Routers and clients take the first entry for the default model.
+  std::vector<std::reference_wrapper<const Model>> listed(models_.begin(), models_.end());
+  std::ranges::stable_partition(listed, [this](const Model& one) { return !IsOnlyDraft(one); });
   Json entries = Json::array();
-  for (const Model& model : models_) {
+  for (const Model& model : listed) {
     if (!model.is_offered()) continue;
     const bool is_loading = model.state > State::kAsleep && model.state < State::kReady;
     Json status = {{"value", model.state == State::kReady ? "loaded"

@@ -61,6 +61,7 @@ struct HostedModel {
   std::string version = {};   // If it changes, a running server is replaced.
   std::vector<std::string> other_names = {};  // Under which the same model was found.
   std::vector<NamedAdapter> adapters = {};
+  bool is_default_draft = false;  // And the operator has not named it.
 };
 
 struct ModelTicket : SwapTicket {
@@ -104,6 +105,7 @@ class ModelHost {
 
   // An empty name stands for the first model of `task`, or else the first chat model. A single model
   // stands for every name. OWNER/REPO stands for OWNER/REPO:TYPE if only one type is offered.
+  // Beside another chat model, the default draft is neither the first nor counted.
   std::optional<uint32_t> Find(std::string_view name, std::string_view task = "") const;
   // The same, but nullopt for a name that no model has in any spelling.
   std::optional<uint32_t> FindNamed(std::string_view name) const;
@@ -187,6 +189,8 @@ class ModelHost {
   using Tickets = std::vector<std::shared_ptr<ModelTicket>>;
 
   std::vector<uint32_t> MatchesOf(std::string_view name) const;
+  // Whether it is the default draft, and another chat model is offered.
+  bool IsOnlyDraft(const Model& model) const;
   Tickets LiveTickets();
   void Plan();
   void Load(uint32_t wanted, const SwapPlan& plan);

@@ -18,6 +18,7 @@
 #include "hub/quantized_copy.h"
 #include "io/log.h"
 #include "model/config/encoders.h"
+#include "server/model/default_draft.h"
 #include "server/model/model_templates.h"
 #include "server/model/ollama_model.h"
 #include "server/model_card.h"
@@ -450,6 +451,7 @@ Status ModelCatalog::Examine(LocalModel model, Found& found) {
     entry.files = model.files;
     entry.offer.version = found.version;
     entry.offer.found_at = model.input;
+    entry.offer.is_default_draft = model.source == kDefaultDraft;
     entry.offer.preview.is_gone = false;
   }
   found.identity = identity;

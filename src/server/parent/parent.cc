@@ -18,8 +18,10 @@
 #include "io/hub_access.h"
 #include "io/log.h"
 #include "io/signals.h"
+#include "route/error_reply.h"
+#include "server/model/default_draft.h"
 #include "server/parent/router_drain.h"
-#include "server/prompt_files.h"
+#include "server/prompt_watch.h"
 #include "server/shelf_link.h"
 
 namespace kvasir {
@@ -48,15 +50,15 @@ std::string RandomPass() {
   return fmt::format("{:08x}{:08x}{:08x}{:08x}", random(), random(), random(), random());
 }
 
-// The models that the user has named or pulled.
+// The models that the user has named or pulled. The default draft is pulled for another model's sake.
 size_t ChosenModelCount(const Parent::Options& models, const std::vector<LocalModel>& pulled) {
   size_t count = models.named.size();
   for (const LocalModel& kept : pulled) {
     const auto is_same = [&kept](const auto& named) {
       return std::ranges::count(named.first.served_names, kept.short_name) > 0;
     };
-    const bool is_accessory =
-        kept.type == "MMPROJ" || kept.type == "MTP" || kept.is_removable || kept.is_superseded;
+    const bool is_accessory = kept.type == "MMPROJ" || kept.type == "MTP" || kept.is_removable ||
+                              kept.is_superseded || kept.source == kDefaultDraft;
     if (kept.is_finished && !is_accessory && std::ranges::none_of(models.named, is_same)) ++count;
   }
   return count;
@@ -92,6 +94,8 @@ RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
     if (watch_.has_value()) watch_->OnTime();
   };
   door.before_relay = [this](const auto& exchange, const RoutedRequest& routed, const auto& relay) {
+    if (const std::optional<ApiError> refusal = prompts_->RefusalOf(*exchange, routed))
+      return ReplyRouteError(*exchange, *refusal);
     // `relay` keeps `routed` alive.
     const auto handle = [=, this, &routed] { requests_->Handle(exchange, routed, relay); };
     watch_ ? watch_->BeforeRequest(exchange->request(), routed.fields, handle) : handle();
@@ -177,10 +181,14 @@ void Parent::Start() {
 void Parent::Run(FileWatch& files) {
   opener_.login.WatchClient(files);
   opener_.etcd.Watch(files);
-  WatchPrompts(files, *named_prompts_, std::bind_front(&ParentPrompts::Check, &*prompts_));
+  PromptWatch prompt_watch(files, *named_prompts_,
+                           std::bind_front(&ParentPrompts::Check, &*prompts_));
   for (int64_t turn = 1; !SignalWithin(kParentTurn); ++turn) {
     door_->OnTime();
-    if (turn % (FileWatch::kTurn / kParentTurn) == 0 && files.Poll()) door_->SignalChildren(SIGHUP);
+    if (turn % (FileWatch::kTurn / kParentTurn) != 0) continue;
+    const bool got_sighup = files.Poll();
+    if (got_sighup) door_->SignalChildren(SIGHUP);
+    prompt_watch.Poll(clock_.Now());
   }
   DrainRouter(*http_, *door_, config_.drain_timeout_s);
   DiskCalls closing(kCloseShelfUs);

@@ -9,6 +9,7 @@
 #include "io/log.h"
 #include "server/packed.h"
 #include "server/prompt_files.h"
+#include "wire/fields.h"
 
 namespace kvasir {
 
@@ -19,7 +20,10 @@ Status ParentPrompts::Open(const ModelCatalog& catalog) {
 }
 
 Status ParentPrompts::Open(NamedPrompt prompt, const ModelCatalog& catalog) {
-  if (host_.FindNamed(prompt.name).has_value()) return TakenPromptName();
+  const auto is_its_name = [&prompt](const std::string& name) { return prompt.IsCalled(name); };
+  if (host_.FindNamed(prompt.name).has_value() ||
+      std::ranges::any_of(host_.OfferedNames(), is_its_name))
+    return TakenPromptName();
   const std::optional<uint32_t> engine = host_.Find(prompt.model);
   if (!engine.has_value() ||
       std::ranges::count(host_.offer(*engine).adapters, prompt.model, &NamedAdapter::name) > 0)
@@ -46,7 +50,20 @@ Status ParentPrompts::Check(const NamedPrompt& prompt) const {
   const auto& [text, context_tokens] = limit->second;
   const uint64_t template_tokens = std::min(kMaxTemplateTokens, context_tokens / 8);
   return CheckPromptFits(CountTextTokens(text->tokenizer(), prompt.text) + template_tokens,
-                         context_tokens);
+                         context_tokens, prompt.pictures);
+}
+
+std::optional<ApiError> ParentPrompts::RefusalOf(HttpExchange& exchange,
+                                                 const RoutedRequest& routed) const {
+  // An answer that fails over to here may go on with its earlier text. The child decides that.
+  const std::string* const bookmark_bytes = exchange.request().headers.Find(kRouterField);
+  if (!routed.fields.has_value() || (bookmark_bytes != nullptr && *bookmark_bytes != "0"))
+    return std::nullopt;
+  const NamedPrompts::Prompt prompt = prompts_.Find(routed.fields->model);
+  if (prompt == nullptr || prompt->state != NamedPrompt::State::kFailed ||
+      !routed.prompt_access.Allows(prompt->key_group))
+    return std::nullopt;
+  return PromptHasFailed(*prompt, &exchange.reply_headers());
 }
 
 std::string ParentPrompts::Instruct(const HostedModel& offer) {
@@ -64,7 +81,10 @@ std::string ParentPrompts::Instruct(const HostedModel& offer) {
 void ParentPrompts::OnTime() {
   for (const NamedPrompts::Prompt& prompt : prompts_.all()) {
     Load& load = loads_[prompt->name];
-    if (std::exchange(load.prompt, prompt) != prompt) {
+    const NamedPrompts::Prompt earlier = std::exchange(load.prompt, prompt);
+    if (prompt->state == NamedPrompt::State::kFailed) {
+      load.ticket = nullptr;
+    } else if (earlier == nullptr || (earlier != prompt && earlier->text != prompt->text)) {
       const std::optional<uint32_t> engine = host_.FindNamed(prompt->model);
       const bool knows_users = keys_.empty() || keys_.FindMember(prompt->key_group).has_value();
       if (engine.has_value() && knows_users) load.ticket = host_.EnterIfRoom(*engine);

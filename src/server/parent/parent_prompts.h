@@ -7,6 +7,7 @@
 #include <cstdint>
 #include <map>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "engine/loading/text_model.h"
@@ -26,6 +27,9 @@ class ParentPrompts {
   // Whether the text fits its model's context. Thread: any, after Open.
   Status Check(const NamedPrompt& prompt) const;
 
+  // Set if the request names a failed prompt, for which no model is to load.
+  std::optional<ApiError> RefusalOf(HttpExchange& exchange, const RoutedRequest& routed) const;
+
   // For ModelHost::Options::instruct.
   std::string Instruct(const HostedModel& offer);
   void OnTime();
@@ -36,7 +40,7 @@ class ParentPrompts {
     uint64_t context_tokens = 0;
   };
   struct Load {
-    NamedPrompts::Prompt prompt;  // The last one for which the model was asked to load.
+    NamedPrompts::Prompt prompt;  // As last seen. The model was asked to load for its text.
     std::shared_ptr<ModelTicket> ticket;
   };
 
