@@ -7,7 +7,6 @@
 
 #include <algorithm>
 #include <chrono>
-#include <filesystem>
 #include <map>
 #include <memory>
 #include <optional>
@@ -30,6 +29,7 @@
 #include "io/dns_watch.h"
 #include "io/file_limit.h"
 #include "io/file_watch.h"
+#include "io/hanging_files.h"
 #include "io/signals.h"
 #include "io/terminal.h"
 #include "route/door.h"
@@ -125,7 +125,10 @@ class RouteCommand : public Command {
       KV_ASSIGN_OR_RETURN(announced, EngineList::Open(access, LogLine));
       announced_ = announced->urls();
     }
-    (void)FileChanged();  // Only later changes count.
+    AwaitFiles({engines_file_.value_or(""), keys_.file});
+    if (engines_file_.has_value()) {
+      KV_ASSIGN_OR_RETURN(engine_lines_, ReadLines(*engines_file_));
+    }
     KV_ASSIGN_OR_RETURN(std::vector<EngineAddress> engines, ReadEngines());
     if (engines.empty() && announced == nullptr && names_.empty()) {
       return InvalidArgument(
@@ -150,19 +153,18 @@ class RouteCommand : public Command {
         metrics_port_.Serve(host_, files, [&door](const auto& done) { door.ReadMetrics(done); }));
     keys_.Watch(files, [&door](const auto& keys) { door.SetKeys(keys); });
     etcd_.Watch(files);
+    WatchEngines(files, &door);
     const size_t count = engines.size();
     door.SetEngines(std::move(engines));
     server->Start();
     Announce(fmt::format("kvasir {}: routing on {} to {} (policy {})", KVASIR_VERSION,
                          server->url(), Counted(count, "server"), policy_));
-    std::error_code ignored;
     while (!SignalWithin(kRouteTurn)) {
       door.OnTime();
-      const bool asked = files.Poll() && engines_file_.has_value() &&
-                         std::filesystem::is_regular_file(*engines_file_, ignored);
-      if (FileChanged() || ListChanged(announced.get()) || NamesChanged() || asked) {
-        RereadEngines(&door);
-      }
+      files.Poll();
+      if (!ListChanged(announced.get()) && !NamesChanged()) continue;
+      if (const Status status = RereadEngines(&door); !status.ok())
+        LogLine(fmt::format("the list of servers stays as it is: {}", MessageOf(status)));
     }
     DrainRouter(*server, door, drain_timeout_s_);
     return kExitOk;
@@ -249,24 +251,24 @@ class RouteCommand : public Command {
         LogLine(fmt::format("etcd has a wrong server: {}", MessageOf(engine.status())));
       }
     }
-    std::vector<std::string> lines;
-    if (engines_file_.has_value()) {
-      KV_ASSIGN_OR_RETURN(lines, ReadLines(*engines_file_));
-    }
-    for (size_t i = 0; i < lines.size(); ++i) {
-      KV_RETURN_IF_ERROR(WithPrefix(AddEngines(lines[i], &names, &engines),
+    for (size_t i = 0; i < engine_lines_.size(); ++i) {
+      KV_RETURN_IF_ERROR(WithPrefix(AddEngines(engine_lines_[i], &names, &engines),
                                     fmt::format("{}: server {}", *engines_file_, i + 1)));
     }
     names_ = std::move(names);
     return engines;
   }
 
-  // Also if the file is gone, so that the log says so.
-  bool FileChanged() {
-    if (!engines_file_.has_value()) return false;
-    std::error_code gone;
-    const auto changed = std::filesystem::last_write_time(*engines_file_, gone);
-    return changed != std::exchange(engines_changed_, changed);
+  void WatchEngines(FileWatch& files, RouteDoor* door) {
+    const std::string path = engines_file_.value_or("");
+    const auto read = [this, door, path]() -> StatusOr<FileWatch::Take> {
+      KV_ASSIGN_OR_RETURN(const std::vector<std::string> lines, ReadLines(path));
+      return FileWatch::Take([this, door, lines] {
+        engine_lines_ = lines;
+        return RereadEngines(door);
+      });
+    };
+    files.Add({"the servers", {path}, read});
   }
 
   bool ListChanged(const EngineList* list) {
@@ -285,15 +287,12 @@ class RouteCommand : public Command {
   }
 
   // A file that is wrong, missing or empty for a moment changes nothing.
-  void RereadEngines(RouteDoor* door) {
-    StatusOr<std::vector<EngineAddress>> engines = ReadEngines();
-    if (engines.ok() && engines->empty()) engines = InvalidArgument("it would be empty");
-    if (!engines.ok()) {
-      LogLine(fmt::format("the list of servers stays as it is: {}", MessageOf(engines.status())));
-      return;
-    }
-    LogLine(fmt::format("{} in the list", Counted(engines->size(), "server")));
-    door->SetEngines(*std::move(engines));
+  Status RereadEngines(RouteDoor* door) {
+    KV_ASSIGN_OR_RETURN(std::vector<EngineAddress> engines, ReadEngines());
+    if (engines.empty()) return InvalidArgument("the list would be empty");
+    LogLine(fmt::format("{} in the list", Counted(engines.size(), "server")));
+    door->SetEngines(std::move(engines));
+    return OkStatus();
   }
 
   // Enough for requests with images. Engines have limits of their own.
@@ -301,7 +300,7 @@ class RouteCommand : public Command {
 
   std::vector<std::string> urls_;
   std::optional<std::string> engines_file_;
-  std::filesystem::file_time_type engines_changed_;
+  std::vector<std::string> engine_lines_;  // As that file last had them.
   HttpFlags http_;
   TlsFlags tls_;
   MetricsPort metrics_port_;

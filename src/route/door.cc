@@ -394,7 +394,13 @@ void RouteDoor::HandleHealth(const Exchange& exchange) {
   const bool works = working > 0 || host_ != nullptr;
   Json health = {{"status", works ? "ok" : "no server answers"}, {"engines", working}};
   const bool has_key = keys_.empty() || keys_.Find(exchange->request()).has_value();
-  if (host_ != nullptr) health["stores"] = host_->Stores(has_key);
+  if (host_ != nullptr) {
+    health["stores"] = host_->Stores(has_key);
+    const HttpRequest& request = exchange->request();
+    std::optional<PromptAccess> access;
+    if (has_key) access = keys_.PromptAccessOf(keys_.Find(request).value_or(0), request);
+    host_->prompts().AddToHealth(access, &health);
+  }
   if (const std::string problem = responses_ ? responses_().problem : ""; !problem.empty())
     health["stores"]["responses"] = HealthOfStore(problem, has_key);
   ReplyJson(*exchange, works ? 200 : 503, health);

@@ -22,7 +22,8 @@ bool IsRefusedConnection(const Status& status) { return status.code() == StatusC
 
 ModelState& Fleet::Traits::Of(std::string_view model) {
   for (const auto& [prompt, its_model] : models_of_prompts) {
-    if (IsSameModelName(prompt, model, /*is_ollamas=*/false)) model = its_model;
+    const bool has_tag = prompt.find(':') != std::string::npos;
+    if (IsSameModelName(prompt, model, /*is_ollamas=*/has_tag)) model = its_model;
   }
   auto found = std::ranges::find(models, model, &ModelState::name);
   if (found == models.end())

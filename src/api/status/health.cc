@@ -17,6 +17,9 @@ void HandleHealth(const ApiCall& call) {
   }
   if (const std::string problem = call.service.responses().numbers().problem; !problem.empty())
     json["stores"]["responses"] = HealthOfStore(problem, has_key);
+  std::optional<PromptAccess> access;
+  if (has_key) access = call.service.keys().PromptAccessOf(call.tenant, call.request());
+  call.service.prompts().AddToHealth(access, &json);
   call.Reply(DumpJson(json));
 }
 
