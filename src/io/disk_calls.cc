@@ -1,7 +1,9 @@
 #include "io/disk_calls.h"
 
+#include <algorithm>
 #include <chrono>
 #include <cstdint>
+#include <set>
 
 #include "base/mutex.h"
 
@@ -14,6 +16,7 @@ struct DiskCalls::State {
   uint64_t posted_count KV_GUARDED_BY(mutex) = 0;
   uint64_t ended_count KV_GUARDED_BY(mutex) = 0;
   TimeUs progress_at KV_GUARDED_BY(mutex) = 0;
+  std::multiset<TimeUs> begun_here_at KV_GUARDED_BY(mutex);  // The calls of RunHere.
 };
 
 DiskCalls::DiskCalls(TimeUs patience_us)
@@ -53,6 +56,17 @@ void DiskCalls::Finish() const {
   while (state_->ended_count < state_->posted_count) state_->ended.Wait(state_->mutex);
 }
 
+void DiskCalls::RunHere(const std::function<void()>& call) {
+  const TimeUs begun_at = SteadyClock().Now();
+  {
+    MutexLock lock(state_->mutex);
+    state_->begun_here_at.insert(begun_at);
+  }
+  call();
+  MutexLock lock(state_->mutex);
+  state_->begun_here_at.extract(begun_at);
+}
+
 void DiskCalls::NoteProgress() {
   MutexLock lock(state_->mutex);
   state_->progress_at = SteadyClock().Now();
@@ -60,8 +74,11 @@ void DiskCalls::NoteProgress() {
 
 TimeUs DiskCalls::silence_us() const {
   MutexLock lock(state_->mutex);
-  if (state_->ended_count == state_->posted_count) return 0;
-  return SteadyClock().Now() - state_->progress_at;
+  const TimeUs now = SteadyClock().Now();
+  TimeUs silent_since = state_->ended_count == state_->posted_count ? now : state_->progress_at;
+  if (!state_->begun_here_at.empty())
+    silent_since = std::min(silent_since, *state_->begun_here_at.begin());
+  return now - silent_since;
 }
 
 }  // namespace kvasir

@@ -45,9 +45,12 @@ class DiskCalls {
     return std::move(*result);
   }
 
+  // Makes a short call on this thread, beside any others. Only silence_us and is_stalled count it.
+  void RunHere(const std::function<void()>& call);
+
   // Renews the patience. A call of many steps does that after each.
   void NoteProgress();
-  // How long the running call has made no progress; 0 if none runs.
+  // The longest time for which a running call has made no progress; 0 if none runs.
   TimeUs silence_us() const;
   bool is_stalled() const { return patience_us_ > 0 && silence_us() >= patience_us_; }
 

@@ -51,6 +51,11 @@ std::string StateFolder() {
   return state.empty() ? state : state + "/kvasir";
 }
 
+std::string InStateFolder(std::string_view name) {
+  const std::string state = StateFolder();
+  return state.empty() ? state : fmt::format("{}/{}", state, name);
+}
+
 Status CheckFolderIsExpanded(std::string_view folder) {
   constexpr const char* kAdvice = "If the folder really has that name, put ./ before it";
   for (const std::string_view quote : {"\"", "'", "`", "\\\"", "“", "”", "„", "‘", "’", "«", "»"}) {

@@ -27,6 +27,8 @@ std::string UserFolder(const char* variable, std::string_view below_home);
 // The folder for data that must outlast a cleaned cache: `kvasir` in XDG_STATE_HOME, or else systemd's
 // STATE_DIRECTORY, or else ~/.local/state/kvasir. Empty if no variable names one. It may not exist yet.
 std::string StateFolder();
+// The path of `name` in it; empty if there is no state folder.
+std::string InStateFolder(std::string_view name);
 
 // Refuses a folder that begins with a quote or a variable, which a shell would have replaced. The
 // error does not show the value, because that may be an address with a password.

@@ -6,56 +6,60 @@
 #include <filesystem>
 #include <fstream>
 #include <map>
-#include <set>
 #include <system_error>
+#include <tuple>
 
 namespace kvasir {
 namespace {
 
 // Leaves out the root, and a folder that is mounted on itself, as systemd's sandboxes have them.
-std::set<std::string> ReadMountPoints() {
-  struct Mount {
-    std::string id, parent, device, source_folder, point;
+std::vector<Mount> ReadMounts() {
+  struct Line {
+    std::string id, parent, device;
+    Mount mount;
   };
-  std::map<std::string, Mount> mounts;
-  std::ifstream lines("/proc/self/mountinfo");
+  std::map<std::string, Line> lines;
+  std::ifstream file("/proc/self/mountinfo");
   std::string rest;
-  for (Mount mount;
-       lines >> mount.id >> mount.parent >> mount.device >> mount.source_folder >> mount.point;
-       std::getline(lines, rest)) {
-    mounts[mount.id] = mount;
+  for (Line line;
+       file >> line.id >> line.parent >> line.device >> line.mount.root >> line.mount.point;
+       std::getline(file, rest)) {
+    lines[line.id] = line;
   }
-  std::set<std::string> mount_points;
-  for (const auto& [id, mount] : mounts) {
-    const auto parent = mounts.find(mount.parent);
-    const bool is_on_itself = mount.point == mount.source_folder && parent != mounts.end() &&
-                              parent->second.device == mount.device;
-    if (mount.point != "/" && !is_on_itself) mount_points.insert(mount.point);
+  std::vector<Mount> mounts;
+  for (const auto& [id, line] : lines) {
+    const auto parent = lines.find(line.parent);
+    const bool is_on_itself = line.mount.point == line.mount.root && parent != lines.end() &&
+                              parent->second.device == line.device;
+    if (line.mount.point != "/" && !is_on_itself) mounts.push_back(line.mount);
   }
-  return mount_points;
+  std::ranges::sort(mounts, {}, [](const Mount& mount) { return std::tie(mount.point, mount.root); });
+  mounts.erase(std::unique(mounts.begin(), mounts.end()), mounts.end());
+  return mounts;
 }
 
 }  // namespace
 
-std::vector<std::string> MountPointsAbove(const std::string& path, bool follows_links) {
+std::vector<Mount> MountsAbove(const std::string& path, bool follows_links) {
   std::error_code ignored;
   const std::filesystem::path whole = std::filesystem::absolute(path, ignored);
   const std::filesystem::path resolved =
       follows_links ? std::filesystem::weakly_canonical(whole, ignored) : whole.lexically_normal();
   const std::string spelled = absl::StrReplaceAll(
       resolved.string() + "/", {{" ", "\\040"}, {"\t", "\\011"}, {"\n", "\\012"}, {"\\", "\\134"}});
-  std::vector<std::string> above;
-  for (const std::string& mount_point : ReadMountPoints()) {
-    if (spelled.starts_with(mount_point + "/")) above.push_back(mount_point);
-  }
-  return above;
+  std::vector<Mount> mounts = ReadMounts();
+  std::erase_if(mounts, [&](const Mount& mount) { return !spelled.starts_with(mount.point + "/"); });
+  return mounts;
 }
 
-bool AreMounted(const std::vector<std::string>& mount_points) {
-  if (mount_points.empty()) return true;
-  const std::set<std::string> mounted = ReadMountPoints();
-  return std::ranges::all_of(mount_points,
-                             [&](const std::string& each) { return mounted.contains(each); });
+bool AreMounted(const std::vector<Mount>& mounts) {
+  if (mounts.empty()) return true;
+  const std::vector<Mount> mounted = ReadMounts();
+  return std::ranges::all_of(mounts, [&mounted](const Mount& wanted) {
+    return std::ranges::any_of(mounted, [&wanted](const Mount& each) {
+      return each.point == wanted.point && (wanted.root.empty() || each.root == wanted.root);
+    });
+  });
 }
 
 }  // namespace kvasir

@@ -1,5 +1,5 @@
-// The mount points of this process, spelled as in /proc/self/mountinfo: a blank is \040.
-// Device numbers would miss a bind mount within one file system.
+// The mounts of this process, spelled as in /proc/self/mountinfo: a blank is \040.
+// Device numbers would miss a bind mount within one file system, and can change with each mount.
 // Thread: any.
 #ifndef KVASIR_IO_MOUNT_POINTS_H_
 #define KVASIR_IO_MOUNT_POINTS_H_
@@ -9,12 +9,19 @@
 
 namespace kvasir {
 
-// The mount points at or above a path, which need not exist. The top folder is left out, and so is a
+struct Mount {
+  bool operator==(const Mount&) const = default;
+
+  std::string point = {};
+  std::string root = {};  // The folder of its file system that appears there. Empty: any.
+};
+
+// The mounts at or above a path, which need not exist. The top folder is left out, and so is a
 // folder that is bound onto itself, as in systemd's sandbox. It waits for the file system only if
 // it follows links.
-std::vector<std::string> MountPointsAbove(const std::string& path, bool follows_links = true);
+std::vector<Mount> MountsAbove(const std::string& path, bool follows_links = true);
 
-bool AreMounted(const std::vector<std::string>& mount_points);
+bool AreMounted(const std::vector<Mount>& mounts);
 
 }  // namespace kvasir
 
