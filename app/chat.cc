@@ -31,6 +31,7 @@
 #include "cli/network_options.h"
 #include "cli/output.h"
 #include "io/home_path.h"
+#include "io/kept_files.h"
 #include "io/save_file.h"
 #include "io/terminal.h"
 #include "io/text_file.h"
@@ -55,7 +56,7 @@ constexpr const char* kHelp =
 
 std::string HistoryPath() {
   const std::string state = UserFolder("XDG_STATE_HOME", ".local/state");
-  return state.empty() ? state : state + "/kvasir/chat_history";
+  return state.empty() ? state : state + "/kvasir/" + kept_files::kChatHistory;
 }
 
 // A line about the conversation, not part of it: on standard error, dimmed on a terminal.

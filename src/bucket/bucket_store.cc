@@ -5,6 +5,7 @@
 #include <string>
 
 #include "base/strings.h"
+#include "io/kept_files.h"
 #include "store/mark_files.h"
 
 namespace kvasir {
@@ -14,7 +15,8 @@ namespace {
 constexpr TimeUs kLateUploadUs = TimeUs{15} * 60 * 1'000'000;
 
 void WarnOfClearsAtOtherEndpoints(const RemoteStoreOptions& remote, const BucketAddress& address) {
-  const MarkFiles marks(remote.drops_directory, kClearMarks, address.url, address.endpoint);
+  const MarkFiles marks(remote.mark_folders, kept_files::kClearMarks, address.url,
+                        address.endpoint);
   for (const std::string& pattern : marks.PatternsOfOtherEndpoints()) {
     remote.log(
         fmt::format("warning: clears wait for {} at another endpoint, and are not sent to {}. If "

@@ -4,13 +4,13 @@
 #include <bit>
 #include <charconv>
 
+#include "io/kept_files.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
 namespace {
 
-constexpr const char* kFirstQuotaFile = "/first-quota";
 constexpr uint64_t kStepsInDoubling = 8;
 
 }  // namespace
@@ -22,14 +22,15 @@ uint32_t DerivedWeight(uint64_t capacity_bytes) {
 }
 
 uint64_t ReadFirstQuota(const std::string& directory) {
-  const std::string text = ReadText(directory + kFirstQuotaFile).value_or("");
+  const std::string text = ReadText(directory + "/" + kept_files::kFirstQuota).value_or("");
   uint64_t bytes = 0;
   const char* const end = std::from_chars(text.data(), text.data() + text.size(), bytes).ptr;
   return *end == '\n' || *end == '\0' ? bytes : 0;
 }
 
 Status SaveFirstQuota(const std::string& directory, uint64_t bytes) {
-  return WriteWholeFile(directory + kFirstQuotaFile, fmt::format("{}\n", bytes), 0600);
+  return WriteWholeFile(directory + "/" + kept_files::kFirstQuota, fmt::format("{}\n", bytes),
+                        0600);
 }
 
 }  // namespace kvasir

@@ -1,13 +1,14 @@
 #include "cluster/saved_map.h"
 
 #include "cluster/cluster_map.h"
+#include "io/kept_files.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
 
 namespace kvasir {
 
 SavedMap::SavedMap(const std::string& directory)
-    : path_(directory.empty() ? "" : directory + "/cluster-map"),
+    : path_(directory.empty() ? "" : directory + "/" + kept_files::kClusterMap),
       map_(MapFromJson(ReadText(path_).value_or("")).value_or(StoreMap())) {}
 
 void SavedMap::Save(const StoreMap& map) {

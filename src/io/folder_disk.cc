@@ -155,7 +155,8 @@ FolderDisk FolderDisk::Of(const std::string& path) {
 FolderDisk FolderDisk::Probe(const std::string& path) {
   if (AnswersProbe(path)) return Of(path);
   FolderDisk disk = ReadRecord(path);
-  if (disk.mounts.empty()) disk = {path, kUnknownDevice, MountsAbove(path, /*follows_links=*/false)};
+  if (disk.mounts.empty())
+    disk = {path, kUnknownDevice, MountsAbove(path, /*follows_links=*/false)};
   disk.state = State::kHanging;
   return disk;
 }

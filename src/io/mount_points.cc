@@ -33,7 +33,8 @@ std::vector<Mount> ReadMounts() {
                               parent->second.device == line.device;
     if (line.mount.point != "/" && !is_on_itself) mounts.push_back(line.mount);
   }
-  std::ranges::sort(mounts, {}, [](const Mount& mount) { return std::tie(mount.point, mount.root); });
+  std::ranges::sort(mounts, {},
+                    [](const Mount& mount) { return std::tie(mount.point, mount.root); });
   mounts.erase(std::unique(mounts.begin(), mounts.end()), mounts.end());
   return mounts;
 }
@@ -48,7 +49,8 @@ std::vector<Mount> MountsAbove(const std::string& path, bool follows_links) {
   const std::string spelled = absl::StrReplaceAll(
       resolved.string() + "/", {{" ", "\\040"}, {"\t", "\\011"}, {"\n", "\\012"}, {"\\", "\\134"}});
   std::vector<Mount> mounts = ReadMounts();
-  std::erase_if(mounts, [&](const Mount& mount) { return !spelled.starts_with(mount.point + "/"); });
+  std::erase_if(mounts,
+                [&](const Mount& mount) { return !spelled.starts_with(mount.point + "/"); });
   return mounts;
 }
 

@@ -13,7 +13,7 @@
 #include "hub/source_digest.h"
 #include "model/kv_memory.h"
 #include "server/model/large_biases.h"
-#include "server/unused_stores.h"
+#include "server/store_opener.h"
 #include "wire/child_process.h"
 
 namespace kvasir {
@@ -88,7 +88,7 @@ Status EraseSavedKv(const ParentLink& link) {
     ParentLink::SayMissed(DumpJson(PlacesAsJson({{BlockStore::Kind::kDisk, drop}}).front()));
     stores.disk = "off";
   }
-  KV_ASSIGN_OR_RETURN(OpenedStores opened, OpenToErase(stores));
+  KV_ASSIGN_OR_RETURN(OpenedStores opened, stores.OpenToErase());
   if (opened.stores.empty()) return OkStatus();
   KV_ASSIGN_OR_RETURN(KvErasure erasure, BeginErasure(link, opened.pointers()));
   while (!erasure.Poll(SteadyClock().Now())) {
@@ -96,7 +96,7 @@ Status EraseSavedKv(const ParentLink& link) {
   }
   for (Json& place : PlacesAsJson(erasure.NotReached())) {
     // This process ends now, and the parent goes on with what is in files.
-    if (CountPendingClears(opened.clears_directory) == 0) place["will_retry"] = false;
+    if (CountPendingClears(opened.mark_folders) == 0) place["will_retry"] = false;
     ParentLink::SayMissed(DumpJson(place));
   }
   opened.Close();
@@ -107,9 +107,8 @@ Status FinishClears(const ParentLink& link) {
   const ModelFlags& flags = link.config.model;
   StoreOpener stores(link.config.stores);
   KV_RETURN_IF_ERROR(stores.Prepare(flags.device, flags.strategy()));
-  if (!stores.disk_absence().empty())
-    return Internal("{}: {}", stores.DiskDirectory(), stores.disk_absence());
-  KV_ASSIGN_OR_RETURN(OpenedStores opened, OpenToErase(stores));
+  if (!stores.disk_absence().empty()) stores.disk = "off";  // Its marks return with it.
+  KV_ASSIGN_OR_RETURN(OpenedStores opened, stores.OpenToErase());
   const auto is_busy = [](BlockStore* store) {
     StoreReplies none;
     store->Poll(&none);  // It takes a new map of the cluster.

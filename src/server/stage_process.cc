@@ -12,9 +12,10 @@
 #include "hub/quantized_copy.h"
 #include "hub/repo_files.h"
 #include "io/address_limits.h"
+#include "io/disk_calls.h"
 #include "io/file_watch.h"
+#include "io/folder_disk.h"
 #include "io/log.h"
-#include "io/private_folder.h"
 #include "io/signals.h"
 #include "io/url.h"
 #include "server/flags/listen_access.h"
@@ -94,13 +95,14 @@ StatusOr<StageModel> StageModel::Open(const ModelFlags& typed, const std::string
 }
 
 void ServeAsStage(StageStream& stream, const std::string& peer, const ModelFlags& typed,
-                  WorkerTeam& team) {
+                  WorkerTeam& team, DiskCalls& disk_calls) {
   LogLine(fmt::format("a server has connected from {}", peer));
   StageModel model;
   StageHost host;
   host.open = [&](const std::string& commit) -> StatusOr<StageMachine> {
     for (const std::string& path : {typed.path, ModelsFolder(typed.models_dir)}) {
-      if (!DiskAnswers(path)) return Internal("{}: {}", ShownName(path), kHangingDisk);
+      if (!FolderDisk::Answers(path, disk_calls))
+        return Internal("{}: {}", ShownName(path), kHangingDisk);
     }
     KV_ASSIGN_OR_RETURN(model, StageModel::Open(typed, commit));
     const GgufFile& file = model.source->gguf();
@@ -156,12 +158,13 @@ Status RunStage(StageConfig config) {
 
   config.model.is_staged = true;
   KV_ASSIGN_OR_RETURN(const auto team, StartStageTeam(config.model));
+  DiskCalls disk_calls(FolderDisk::kProbePatienceUs);
   ControlLogin login_in_use;
   const auto listen = [&] {
     login_in_use = login;
     return StageListener::Listen(address->Text(), login, stages::kVersion,
                                  [&](StageStream& stream, const std::string& peer) {
-                                   ServeAsStage(stream, peer, config.model, *team);
+                                   ServeAsStage(stream, peer, config.model, *team, disk_calls);
                                  });
   };
   KV_ASSIGN_OR_RETURN(std::unique_ptr<StageListener> listener, listen());

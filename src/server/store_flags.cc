@@ -1,6 +1,7 @@
 #include "server/store_flags.h"
 
 #include "io/home_path.h"
+#include "io/kept_files.h"
 #include "io/log.h"
 #include "io/text_file.h"
 #include "server/flags/option_values.h"
@@ -93,12 +94,16 @@ std::string StoreFlags::DiskDirectory() const {
 void StoreFlags::NoteDisk() {
   if (has_noted_disk()) return;
   disk_at_start = FolderDisk::AtStart(DiskDirectory());
-  if (disk_at_start.IsAbsent()) LogLine(disk_at_start.Advice());
+  if (disk_at_start.is_absent()) LogLine(disk_at_start.advice());
+}
+
+MarkFolders StoreFlags::mark_folders() const {
+  return {DiskDirectory(), remote.has_value() ? InStateFolder(kept_files::kMarksFolder) : ""};
 }
 
 std::string StoreFlags::ClearTimesPath() const {
   const std::string directory = DiskDirectory();
-  return directory.empty() ? directory : directory + "/answer-clears";
+  return directory.empty() ? directory : directory + "/" + kept_files::kClearTimes;
 }
 
 bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {

@@ -50,9 +50,7 @@ struct StoreFlags {
   std::optional<BlockCodec::Key> key;  // From ReadKey.
   uint32_t wait_ms = 0;
   std::string available_memory;  // As in ModelSettings.
-  std::string spare_directory;   // For pending clears, if there is no disk. A parent provides it.
   FolderDisk disk_at_start;      // From NoteDisk.
-  bool only_erases = false;      // As in DiskStore::Options.
 
   // Whether --kv-disk is auto, with or without a size.
   bool has_default_disk() const { return disk == "auto" || disk.starts_with("auto,"); }
@@ -64,6 +62,10 @@ struct StoreFlags {
   bool has_noted_disk() const {
     return !disk_at_start.path.empty() && disk_at_start.path == DiskDirectory();
   }
+  // Why that disk could not be reached when it was probed; empty if it could.
+  std::string disk_absence() const { return has_noted_disk() ? disk_at_start.absence() : ""; }
+  // Where the clears wait that a store has not confirmed.
+  MarkFolders mark_folders() const;
   bool has_stores(const std::string& device) const {
     return disk != "off" || remote.has_value() || (device != "cpu" && host_memory != "off");
   }

@@ -15,6 +15,7 @@
 #include "cluster/dns_members.h"
 #include "cluster/membership.h"
 #include "io/hub_access.h"
+#include "io/kept_files.h"
 #include "io/log.h"
 #include "server/flags/option_values.h"
 #include "server/model/model_flags.h"
@@ -55,33 +56,26 @@ Status CheckBucketFlags(const StoreFlags& flags) {
 }
 
 // Kvasir cannot tell a store's new name from another store.
-void WarnOfClearsForOtherStores(const std::string& directory,
-                                const std::vector<std::string>& urls) {
+void WarnOfClearsForOtherStores(const MarkFolders& folders, const std::vector<std::string>& urls) {
   std::vector<BlockHash> roots;
-  for (const MarkFiles::Mark& mark : MarkFiles(directory, kClearMarks, "disk").List()) {
+  for (const MarkFiles::Mark& mark : MarkFiles(folders, kept_files::kClearMarks, "disk").List()) {
     if (!mark.is_own) roots.push_back(mark.root);
   }
   for (const std::string& url : urls) {
-    const MarkFiles marks(directory, kClearMarks, WithoutLogin(url));
+    const MarkFiles marks(folders, kept_files::kClearMarks, WithoutLogin(url));
     std::erase_if(roots, [&marks](const BlockHash& root) { return marks.Has(root); });
   }
   if (roots.empty()) return;
   LogLine(
       fmt::format("warning: clears in {} wait for a store with another address. If only its "
                   "address has changed, repeat them, or the cleared KV can be loaded again",
-                  directory));
-}
-
-// Empty if the disk is mounted and answers.
-std::string AbsenceOf(const FolderDisk& disk) {
-  if (!DiskAnswers(disk.path)) return kHangingDisk;
-  return disk.IsUnmounted() ? kUnmountedDisk : "";
+                  folders.shown()));
 }
 
 }  // namespace
 
-size_t CountPendingClears(const std::string& directory) {
-  return MarkFiles(directory, kClearMarks, /*address=*/"").List().size();
+size_t CountPendingClears(const MarkFolders& folders) {
+  return MarkFiles(folders, kept_files::kClearMarks, /*address=*/"").List().size();
 }
 
 std::vector<BlockStore*> OpenedStores::pointers() const {
@@ -93,9 +87,6 @@ std::vector<BlockStore*> OpenedStores::pointers() const {
 
 void OpenedStores::Close() {
   cluster.reset();
-  for (const std::unique_ptr<BlockStore>& store : stores) {
-    if (clears_directory.empty() && store->numbers().pending_drops > 0) LogLine(kLostClearsWarning);
-  }
   stores.clear();
 }
 
@@ -138,8 +129,7 @@ Status StoreOpener::Prepare(const std::string& device, KvStrategy strategy) {
 Status StoreOpener::PrepareDisk() {
   KV_ASSIGN_OR_RETURN(const DiskStore::Options options, ParseKvDisk(disk));
   NoteDisk();
-  if (has_noted_disk()) disk_absence_ = AbsenceOf(disk_at_start);
-  if (disk == "auto" || options.directory.empty() || !disk_absence_.empty()) return OkStatus();
+  if (disk == "auto" || options.directory.empty() || disk_at_start.is_absent()) return OkStatus();
   return WithPrefix(DiskStore::MakeDirectory(options), "--kv-disk");
 }
 
@@ -278,12 +268,12 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
                              OpenedStores* opened) const {
   const bool wanted = disk != "auto";
   KV_ASSIGN_OR_RETURN(DiskStore::Options options, ParseKvDisk(disk));
-  if (!disk_absence_.empty()) options.absent_disk = disk_at_start;
+  if (disk_at_start.is_absent()) options.absent_disk = disk_at_start;
   options.evict_by_uses = evict_by_uses;
   options.log = LogLine;
   options.owners = opened->owners;
   options.keeps_clears = true;
-  options.only_erases = only_erases;
+  options.only_erases = only_erases_;
   options.writes_a_day = disk_writes_per_day;
   if (!key.has_value()) options.model = model_name_;
   if (options.directory.empty()) {
@@ -297,9 +287,9 @@ Status StoreOpener::OpenDisk(const BlockCodec& codec, bool evict_by_uses,
   if (store.ok()) {
     opened->stores.push_back(*std::move(store));
     opened->places += (opened->places.empty() ? "" : ", ") + directory;
-    if (!disk_absence_.empty()) return OkStatus();
-    opened->directory = directory;
-    if (!only_erases) OldBlocksUntil(directory);  // Before this release adds blocks.
+    if (disk_at_start.is_absent()) return OkStatus();
+    opened->mark_folders.kv = directory;
+    if (!only_erases_) OldBlocksUntil(directory);  // Before this release adds blocks.
     return OkStatus();
   }
   if (wanted) return WithPrefix(store.status(), "--kv-disk");
@@ -337,10 +327,8 @@ void StoreOpener::OpenCluster(const BlockCodec& codec, OpenedStores* opened) {
 
 // All but the URL.
 RemoteStoreOptions StoreOpener::RemoteOptions(const OpenedStores& opened) const {
-  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.clears_directory,
-                                access_};
+  RemoteStoreOptions options = {"", LogLine, /*may_be_down=*/true, opened.mark_folders, access_};
   options.owners = opened.owners;
-  options.has_lasting_drops = !opened.directory.empty();
   return options;
 }
 
@@ -348,7 +336,7 @@ Status StoreOpener::OpenRemote(const BlockCodec& codec, OpenedStores* opened) co
   std::vector<SpreadStore::Member> members;
   const std::vector<std::string> urls = SplitUrls(*remote);
   RemoteStoreOptions options = RemoteOptions(*opened);
-  WarnOfClearsForOtherStores(opened->clears_directory, urls);
+  WarnOfClearsForOtherStores(opened->mark_folders, urls);
   // All at once, because each that is down may take seconds.
   std::vector<std::future<StatusOr<std::unique_ptr<BlockStore>>>> opening;
   for (const std::string& url : urls) {
@@ -403,6 +391,14 @@ StatusOr<OpenedStores> StoreOpener::Open(const KvCache& kv, gpu::Device* gpu, bo
   return Open(kv.layout(), gpu, evict_by_uses, buffer_bytes);
 }
 
+StatusOr<OpenedStores> StoreOpener::OpenToErase() {
+  NoteDisk();
+  only_erases_ = true;
+  KvLayout any_layout;  // No block is read or written.
+  any_layout.groups.push_back({.layers = {0}, .kv_heads = 1, .head_dim = 64});
+  return Open(any_layout, /*gpu=*/nullptr, /*evict_by_uses=*/false, /*buffer_bytes=*/0);
+}
+
 StatusOr<OpenedStores> StoreOpener::Open(const KvLayout& layout, gpu::Device* gpu,
                                          bool evict_by_uses, size_t buffer_bytes) {
   OpenedStores opened;
@@ -419,10 +415,8 @@ StatusOr<OpenedStores> StoreOpener::Open(const KvLayout& layout, gpu::Device* gp
     KV_RETURN_IF_ERROR(OpenHostMemory(layout, allocate, evict_by_uses, &opened));
   }
   if (disk != "off") KV_RETURN_IF_ERROR(OpenDisk(codec, evict_by_uses, &opened));
-  // Once an absent disk is back, no process would look for marks in the spare directory.
-  const bool uses_spare = opened.directory.empty() && disk_absence_.empty();
-  opened.clears_directory = uses_spare ? spare_directory : opened.directory;
-  LateWrites::RemoveExpiredFiles(opened.clears_directory, UnixTimeUs());
+  opened.mark_folders.state = mark_folders().state;
+  LateWrites::RemoveExpiredFiles(opened.mark_folders, UnixTimeUs());
   if (map_source_ != nullptr) {
     OpenCluster(codec, &opened);
   } else if (has_bucket()) {

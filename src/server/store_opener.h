@@ -22,12 +22,8 @@ namespace kvasir {
 
 struct ModelFlags;
 
-inline constexpr const char* kLostClearsWarning =
-    "a store has not confirmed every /v1/kv/clear, and without --kv-disk these orders are lost; "
-    "repeat them after the next start";
-
-// The clears that wait in a directory, for any store.
-size_t CountPendingClears(const std::string& directory);
+// The clears that wait in these folders, for any store.
+size_t CountPendingClears(const MarkFolders& folders);
 
 struct OpenedStores {
   std::unique_ptr<SteadyClock> clock = std::make_unique<SteadyClock>();  // Used by the stores.
@@ -35,11 +31,8 @@ struct OpenedStores {
   std::unique_ptr<ClusterStores> cluster;  // Updates one of `stores`; nullptr without a cluster.
   std::shared_ptr<BlockBuffers> buffers;
   std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // The stores read it.
-  std::string directory;  // The one of --kv-disk; empty: there is none.
-  std::string places;     // Their directories and addresses, for people; empty: there are none.
-
-  std::string clears_directory;              // Where pending clears wait; empty: only in memory.
-  std::shared_ptr<Descriptor> folder_claim;  // From NoteFolder.
+  std::string places;        // Their directories and addresses, for people; empty: there are none.
+  MarkFolders mark_folders;  // Those that can be used.
 
   // As ServedModel::store_key and remote_store.
   std::string key_digest;
@@ -60,8 +53,6 @@ class StoreOpener : public StoreFlags {
   // Does all that needs no model, so that mistakes show before it loads: reads keys and passwords,
   // checks directory and addresses, and asks etcd or DNS. `device` is the value of --device.
   Status Prepare(const std::string& device, KvStrategy strategy);
-  // Why Prepare could not reach the disk; empty if it could.
-  const std::string& disk_absence() const { return disk_absence_; }
   // Refuses a size of memory or disk that holds no block. REQUIRES: Prepare has succeeded.
   Status CheckSizes(const KvLayout& layout) const;
   // Opens the stores for the KV of this cache. `gpu` is null if the CPU computes, and otherwise must
@@ -70,9 +61,8 @@ class StoreOpener : public StoreFlags {
   // REQUIRES: Prepare and CheckSizes have succeeded. Called once.
   StatusOr<OpenedStores> Open(const KvCache& kv, gpu::Device* gpu, bool evict_by_uses,
                               size_t buffer_bytes);
-  // The same without a cache, for erasing.
-  StatusOr<OpenedStores> Open(const KvLayout& layout, gpu::Device* gpu, bool evict_by_uses,
-                              size_t buffer_bytes);
+  // The same for a process that has no KV to save, but must carry out clears.
+  StatusOr<OpenedStores> OpenToErase();
   // Needs no Prepare.
   // REQUIRES: signals are blocked.
   StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent);
@@ -89,6 +79,8 @@ class StoreOpener : public StoreFlags {
   Status CheckUrls() const;
   Status PrepareDisk();
   Status PrepareBucket();
+  StatusOr<OpenedStores> Open(const KvLayout& layout, gpu::Device* gpu, bool evict_by_uses,
+                              size_t buffer_bytes);
   Status OpenHostMemory(const KvLayout& layout, const AllocateMemory& allocate, bool evict_by_uses,
                         OpenedStores* opened) const;
   Status OpenDisk(const BlockCodec& codec, bool evict_by_uses, OpenedStores* opened) const;
@@ -99,7 +91,7 @@ class StoreOpener : public StoreFlags {
   void OpenCluster(const BlockCodec& codec, OpenedStores* opened);
 
   std::string model_name_;
-  std::string disk_absence_;
+  bool only_erases_ = false;  // As in DiskStore::Options.
   bool has_secrets_ = false;
   StoreAccess access_;
   BucketAddress bucket_;  // These two are set by Prepare, if there is a bucket.

@@ -4,17 +4,13 @@
 #include <optional>
 
 #include "base/strings.h"
+#include "io/kept_files.h"
 
 namespace kvasir {
-namespace {
 
-constexpr std::string_view kLateMarks = "late";
-
-}  // namespace
-
-LateWrites::LateWrites(const std::string& directory, std::string_view address, TimeUs horizon_us,
+LateWrites::LateWrites(const MarkFolders& folders, std::string_view address, TimeUs horizon_us,
                        TimeUs now, std::string_view endpoint)
-    : files_(directory, kLateMarks, address, endpoint), horizon_us_(horizon_us) {
+    : files_(folders, kept_files::kLateMarks, address, endpoint), horizon_us_(horizon_us) {
   for (const MarkFiles::Mark& mark : files_.List()) {
     if (!mark.is_own) continue;
     entries_[mark.root].has_mark = true;
@@ -26,8 +22,8 @@ LateWrites::LateWrites(const std::string& directory, std::string_view address, T
   }
 }
 
-void LateWrites::RemoveExpiredFiles(const std::string& directory, TimeUs now) {
-  MarkFiles(directory, kLateMarks, /*address=*/"").RemoveAllUntil(now);
+void LateWrites::RemoveExpiredFiles(const MarkFolders& folders, TimeUs now) {
+  MarkFiles(folders, kept_files::kLateMarks, /*address=*/"").RemoveAllUntil(now);
 }
 
 void LateWrites::Begin(const Write& write) {

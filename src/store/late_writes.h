@@ -1,4 +1,4 @@
-// LateWrites: the writes of the servers on this disk that may still reach a store.
+// LateWrites: the writes of the servers that share its marks, which may still reach a store.
 //
 // A write that has ended without an answer can lie in a proxy or in the store's queue, and arrive
 // after a clear. So a sweep is final only if it begins when no write is in flight, and `horizon_us`
@@ -40,11 +40,11 @@ class LateWrites {
     TimeUs lost_until = 0;  // 0: all of them are in flight in this process.
   };
 
-  // `directory`, `address` and `endpoint` are as for MarkFiles.
-  LateWrites(const std::string& directory, std::string_view address, TimeUs horizon_us, TimeUs now,
+  // `folders`, `address` and `endpoint` are as for MarkFiles.
+  LateWrites(const MarkFolders& folders, std::string_view address, TimeUs horizon_us, TimeUs now,
              std::string_view endpoint = "");
   // Deletes the files of writes that can no longer arrive, also for stores that are no longer used.
-  static void RemoveExpiredFiles(const std::string& directory, TimeUs now);
+  static void RemoveExpiredFiles(const MarkFolders& folders, TimeUs now);
 
   void Begin(const Write& write);
   // An attempt of a write that has begun was sent, and will get no answer.

@@ -16,6 +16,7 @@
 #include <vector>
 
 #include "base/unix_time.h"
+#include "io/kept_files.h"
 #include "store/pending_drops.h"
 
 namespace kvasir {
@@ -29,7 +30,7 @@ class PendingClears : public ::testing::Test {
 
   ~PendingClears() override { std::filesystem::remove_all(folder_); }
 
-  LateWrites Open(TimeUs now) const { return {folder_, "s3://kv", kHorizonUs, now}; }
+  LateWrites Open(TimeUs now) const { return {folders_, "s3://kv", kHorizonUs, now}; }
 
   static void Lose(LateWrites& writes, const LateWrites::Write& write, TimeUs now) {
     writes.Begin(write);
@@ -66,6 +67,7 @@ class PendingClears : public ::testing::Test {
   static inline int folder_count_ = 0;  // A process warns of each path only once.
   const std::string folder_ =
       fmt::format("{}kvasir-clears-{}-{}", testing::TempDir(), ::getpid(), ++folder_count_);
+  const MarkFolders folders_ = {.kv = folder_};
   const BlockHash root_ = DigestOfText("root"), owner_ = DigestOfText("owner");
 };
 
@@ -86,12 +88,12 @@ TEST_F(PendingClears, ALostWriteCountsUntilTheHorizonAlsoAfterARestart) {
 TEST_F(PendingClears, TheFilesOfAStoreThatIsNoLongerUsedGoAtTheHorizon) {
   LateWrites writes = Open(kStartUs);
   Lose(writes, {{root_}, "pack"}, kStartUs);
-  ASSERT_TRUE(PendingDrops(folder_, "s3://kv").Add({root_, owner_, kStartUs}).ok());
-  LateWrites::RemoveExpiredFiles(folder_, kStartUs + kHorizonUs - 1);
+  ASSERT_TRUE(PendingDrops(folders_, "s3://kv").Add({root_, owner_, kStartUs}).ok());
+  LateWrites::RemoveExpiredFiles(folders_, kStartUs + kHorizonUs - 1);
   EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).lost_until, kStartUs + kHorizonUs);
-  LateWrites::RemoveExpiredFiles(folder_, kStartUs + kHorizonUs);
+  LateWrites::RemoveExpiredFiles(folders_, kStartUs + kHorizonUs);
   EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).keys, Keys());
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv").count(), 1u);
 }
 
 TEST_F(PendingClears, AWriteInFlightIsLostOnlyIfItsProcessEnds) {
@@ -112,7 +114,7 @@ TEST_F(PendingClears, AWriteInFlightIsLostOnlyIfItsProcessEnds) {
 TEST_F(PendingClears, TheLastSweepBeginsAtTheHorizon) {
   LateWrites writes = Open(kStartUs);
   Lose(writes, {{root_}, "pack"}, kStartUs);
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
   std::vector<TimeUs> sweeps;
   for (TimeUs now = kStartUs; drops.count() > 0 && sweeps.size() < 100; now = drops.NextDue()) {
@@ -125,11 +127,11 @@ TEST_F(PendingClears, TheLastSweepBeginsAtTheHorizon) {
   }
   EXPECT_EQ(sweeps.back(), kHorizonUs);
   EXPECT_LT(sweeps.size(), 30u);
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 0u);
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv").count(), 0u);
 }
 
 TEST_F(PendingClears, AClientWhoseSweepsHangOrFailHoldsUpNoOther) {
-  PendingDrops drops("", "s3://kv");
+  PendingDrops drops({}, "s3://kv");
   for (int salt = 0; salt < 1000; ++salt) {
     ASSERT_TRUE(drops.Add({DigestOfText(std::to_string(salt)), DigestOfText("ann")}).ok());
   }
@@ -144,11 +146,11 @@ TEST_F(PendingClears, AClientWhoseSweepsHangOrFailHoldsUpNoOther) {
 }
 
 TEST_F(PendingClears, AfterARestartARepeatedClearPassesThoseOfOtherClients) {
-  PendingDrops before(folder_, "s3://kv");
+  PendingDrops before(folders_, "s3://kv");
   for (int salt = 0; salt < 100; ++salt) {
     ASSERT_TRUE(before.Add({DigestOfText(std::to_string(salt)), owner_, kStartUs}).ok());
   }
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   const std::vector<PendingDrops::Order> hanging = drops.Start(0);
   int salt = 0;
   const auto root = [&salt] { return DigestOfText(std::to_string(salt)); };
@@ -161,7 +163,7 @@ TEST_F(PendingClears, AfterARestartARepeatedClearPassesThoseOfOtherClients) {
 
 TEST_F(PendingClears, EachClearThatHasFoundARootWaitsForIt) {
   const BlockHash other_owner = DigestOfText("other owner");
-  PendingDrops drops("", "s3://kv");
+  PendingDrops drops({}, "s3://kv");
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs, owner_}).ok());
   ASSERT_TRUE(drops.Add({root_, other_owner, kStartUs, other_owner}).ok());
   EXPECT_TRUE(drops.ContainsRootOf(owner_));
@@ -171,7 +173,7 @@ TEST_F(PendingClears, EachClearThatHasFoundARootWaitsForIt) {
 }
 
 TEST_F(PendingClears, ALaterClearOutlastsTheSweepOfAnEarlierOne) {
-  PendingDrops drops(folder_, "s3://kv"), of_other_process(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv"), of_other_process(folders_, "s3://kv");
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
   const PendingDrops::Order first = drops.Start(0).at(0);
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs + kSecondUs}).ok());
@@ -181,7 +183,7 @@ TEST_F(PendingClears, ALaterClearOutlastsTheSweepOfAnEarlierOne) {
   ASSERT_TRUE(of_other_process.Add({root_, owner_, kStartUs + 5 * kSecondUs}).ok());
   drops.End(second, /*has_worked=*/true, 0);
   EXPECT_EQ(drops.count(), 0u);
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv").count(), 1u);
 }
 
 TEST_F(PendingClears, ProcessesShareAMarkAndEachLostKeyExpiresByItself) {
@@ -207,19 +209,19 @@ TEST_F(PendingClears, TheKeysOfAnOldMarkOrOfTooManyWritesAreUnknown) {
 }
 
 TEST_F(PendingClears, AfterOneWholeSweepOnlyLateWritesAreLeftAlsoAfterARestart) {
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
   EXPECT_EQ(Sweep(drops, {"lost"}, /*has_worked=*/false), whole_);
   EXPECT_EQ(Sweep(drops, {"lost", "in flight"}), whole_);
   EXPECT_EQ(Sweep(drops, {"lost"}), (Keys{"lost", "in flight"}));
-  PendingDrops restarted(folder_, "s3://kv");
+  PendingDrops restarted(folders_, "s3://kv");
   EXPECT_EQ(Sweep(restarted, {}, /*has_worked=*/false), Keys{"lost"});
   EXPECT_EQ(Sweep(restarted), Keys{"lost"});
   EXPECT_TRUE(std::filesystem::is_empty(folder_));
 }
 
 TEST_F(PendingClears, ANewClearOfAnyProcessNeedsAnotherWholeSweep) {
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   for (const TimeUs at : {kStartUs, kStartUs + kSecondUs}) {
     ASSERT_TRUE(drops.Add({root_, owner_, at}).ok());
     EXPECT_EQ(Sweep(drops, {"lost"}), whole_);
@@ -230,10 +232,10 @@ TEST_F(PendingClears, ANewClearOfAnyProcessNeedsAnotherWholeSweep) {
 }
 
 TEST_F(PendingClears, AMarkBindsOtherProcessesAndOneAdoptsItWhenItsOwnHasEnded) {
-  PendingDrops reader(folder_, "s3://kv", "", /*is_read_only=*/true);
-  PendingDrops heir(folder_, "s3://kv"), third(folder_, "s3://kv");
+  PendingDrops reader(folders_, "s3://kv", "", /*is_read_only=*/true);
+  PendingDrops heir(folders_, "s3://kv"), third(folders_, "s3://kv");
   {
-    PendingDrops drops(folder_, "s3://kv");
+    PendingDrops drops(folders_, "s3://kv");
     ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
     heir.Refresh(root_);
     EXPECT_TRUE(heir.Contains(root_));
@@ -254,10 +256,10 @@ TEST_F(PendingClears, AMarkBindsOtherProcessesAndOneAdoptsItWhenItsOwnHasEnded) 
 
 TEST_F(PendingClears, AfterAnotherProcessesSweepOnlyLateWritesAreLeft) {
   for (Keys late : {Keys{}, Keys{"lost"}}) {
-    PendingDrops drops(folder_, "s3://kv");
+    PendingDrops drops(folders_, "s3://kv");
     ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
     EXPECT_EQ(Sweep(drops, {}, /*has_worked=*/false), whole_);
-    PendingDrops other(folder_, "s3://kv");
+    PendingDrops other(folders_, "s3://kv");
     EXPECT_EQ(Sweep(other, late), whole_);
     TendForAWhile(other);
     drops.NoteWrite(root_, "was in flight");
@@ -270,19 +272,19 @@ TEST_F(PendingClears, AfterAnotherProcessesSweepOnlyLateWritesAreLeft) {
 
 TEST_F(PendingClears, TheSweepOfAnotherContainersLoopbackStoreReplacesNoSweep) {
   const std::string address = "redis://localhost:1";
-  PendingDrops drops(folder_, address);
+  PendingDrops drops(folders_, address);
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
-  MarkFiles(folder_, kClearMarks, address).RemoveAllUntil(kNever);
-  ASSERT_TRUE(MarkFiles(folder_, "swept", address).Put(root_, kStartUs, {"another network"}).ok());
+  MarkFiles(folders_, kept_files::kClearMarks, address).RemoveAllUntil(kNever);
+  ASSERT_TRUE(MarkFiles(folders_, "swept", address).Put(root_, kStartUs, {"another network"}).ok());
   EXPECT_EQ(Sweep(drops), whole_);
 }
 
 TEST_F(PendingClears, OnlyAHostThatBeginsWith127IsALoopbackAddress) {
   const auto sweeps_again = [this](const char* address) {
-    PendingDrops drops(folder_, address);
+    PendingDrops drops(folders_, address);
     EXPECT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
-    MarkFiles(folder_, kClearMarks, address).RemoveAllUntil(kNever);
-    EXPECT_TRUE(MarkFiles(folder_, "swept", address).Put(root_, kStartUs).ok());
+    MarkFiles(folders_, kept_files::kClearMarks, address).RemoveAllUntil(kNever);
+    EXPECT_TRUE(MarkFiles(folders_, "swept", address).Put(root_, kStartUs).ok());
     return Sweep(drops) == whole_;
   };
   EXPECT_FALSE(sweeps_again("redis://10.0.127.5"));
@@ -296,19 +298,19 @@ TEST_F(PendingClears, AnUnfinishedMarkGoesOnceItIsOld) {
   const TimeUs before = UnixTimeUs();
   std::filesystem::create_directory(folder_);
   std::ofstream(folder_ + "/new-mark-abcdef") << "pack";
-  LateWrites::RemoveExpiredFiles(folder_, before + 60 * kSecondUs);
+  LateWrites::RemoveExpiredFiles(folders_, before + 60 * kSecondUs);
   EXPECT_FALSE(std::filesystem::is_empty(folder_));
-  LateWrites::RemoveExpiredFiles(folder_, UnixTimeUs() + 7200 * kSecondUs);
+  LateWrites::RemoveExpiredFiles(folders_, UnixTimeUs() + 7200 * kSecondUs);
   EXPECT_TRUE(std::filesystem::is_empty(folder_));
 }
 
 TEST_F(PendingClears, NeitherADeletedMarkNorTheSweepOfAnEarlierClearReplacesASweep) {
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs}).ok());
-  PendingDrops other(folder_, "s3://kv");
+  PendingDrops other(folders_, "s3://kv");
   EXPECT_EQ(Sweep(other), whole_);
   ASSERT_TRUE(drops.Add({root_, owner_, kStartUs + kSecondUs}).ok());
-  MarkFiles(folder_, kClearMarks, "s3://kv").RemoveAllUntil(kNever);
+  MarkFiles(folders_, kept_files::kClearMarks, "s3://kv").RemoveAllUntil(kNever);
   EXPECT_EQ(Sweep(drops, {}, /*has_worked=*/false), whole_);
   std::filesystem::remove_all(folder_);
   EXPECT_EQ(Sweep(drops), whole_);
@@ -318,9 +320,9 @@ TEST_F(PendingClears, AMarkAppliesToOtherSpellingsOfItsRedisDatabase) {
   const std::array same = {"redis://localhost:1", "redis://localhost:1/0", "redis://127.0.0.1:1"};
   for (const char* before : same) {
     for (const char* after : same) {
-      ASSERT_TRUE(PendingDrops(folder_, before).Add({root_, owner_, kStartUs}).ok());
-      EXPECT_EQ(PendingDrops(folder_, "redis://localhost:1/1").count(), 0u);
-      PendingDrops drops(folder_, after);
+      ASSERT_TRUE(PendingDrops(folders_, before).Add({root_, owner_, kStartUs}).ok());
+      EXPECT_EQ(PendingDrops(folders_, "redis://localhost:1/1").count(), 0u);
+      PendingDrops drops(folders_, after);
       EXPECT_EQ(Sweep(drops, {"lost"}), whole_);
       EXPECT_EQ(Sweep(drops), Keys{"lost"});
       EXPECT_TRUE(std::filesystem::is_empty(folder_));
@@ -329,19 +331,19 @@ TEST_F(PendingClears, AMarkAppliesToOtherSpellingsOfItsRedisDatabase) {
 }
 
 TEST_F(PendingClears, OnlyAMarkWithoutAnEndpointAppliesToAnother) {
-  ASSERT_TRUE(PendingDrops(folder_, "s3://kv", "http://one").Add({root_, owner_, kStartUs}).ok());
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv", "http://two").count(), 0u);
+  ASSERT_TRUE(PendingDrops(folders_, "s3://kv", "http://one").Add({root_, owner_, kStartUs}).ok());
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv", "http://two").count(), 0u);
   PutOldMark("clear", kStartUs);
-  PendingDrops other(folder_, "s3://kv", "http://two");
+  PendingDrops other(folders_, "s3://kv", "http://two");
   EXPECT_EQ(Sweep(other), whole_);
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv", "http://two").count(), 0u);
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv", "http://one").count(), 1u);
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv", "http://two").count(), 0u);
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv", "http://one").count(), 1u);
 }
 
 TEST_F(PendingClears, MarksThatCannotBeWrittenAreWrittenLater) {
   std::ofstream(folder_) << "A file is in the folder's place.";
   LateWrites writes = Open(kStartUs);
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   Lose(writes, {{root_}, "pack"}, kStartUs);
   EXPECT_FALSE(drops.Add({root_, owner_, kStartUs}).ok());
   TendForAWhile(drops);
@@ -350,7 +352,7 @@ TEST_F(PendingClears, MarksThatCannotBeWrittenAreWrittenLater) {
   TendForAWhile(drops);
   writes.UpdateMarks(kStartUs + kSecondUs);
   EXPECT_FALSE(drops.lacks_marks());
-  EXPECT_EQ(PendingDrops(folder_, "s3://kv").count(), 1u);
+  EXPECT_EQ(PendingDrops(folders_, "s3://kv").count(), 1u);
   EXPECT_EQ(Open(kStartUs).BeginSweep(root_, kStartUs).keys, Keys{"pack"});
 }
 
@@ -370,12 +372,52 @@ TEST_F(PendingClears, AMarkThatCannotBeRemovedIsNotAdoptedAgain) {
   std::filesystem::remove(mark);
   std::filesystem::create_directory(mark);  // Not even root can unlink that.
   testing::internal::CaptureStderr();
-  PendingDrops drops(folder_, "s3://kv");
+  PendingDrops drops(folders_, "s3://kv");
   EXPECT_EQ(Sweep(drops), whole_);
   TendForAWhile(drops);
   EXPECT_EQ(drops.count(), 0u);
   EXPECT_THAT(testing::internal::GetCapturedStderr(),
               testing::HasSubstr("every start repeats these clears"));
+}
+
+TEST_F(PendingClears, EitherFolderKeepsAClearUntilItIsFinished) {
+  const MarkFolders both = {folder_ + "/kv", folder_ + "/state"};
+  for (const std::string& deleted : {both.kv, both.state}) {
+    ASSERT_TRUE(PendingDrops(both, "s3://kv").Add({root_, owner_, kStartUs}).ok());
+    std::filesystem::remove_all(deleted);
+    PendingDrops restarted(both, "s3://kv");
+    EXPECT_EQ(Sweep(restarted), whole_);
+    EXPECT_EQ(PendingDrops(both, "s3://kv").count(), 0u);
+  }
+}
+
+TEST_F(PendingClears, OneWritableFolderIsEnough) {
+  for (const MarkFolders& folders : {MarkFolders{"/dev/null/kv", folder_ + "/state"},
+                                     MarkFolders{folder_ + "/kv", "/dev/null/state"}}) {
+    EXPECT_TRUE(PendingDrops(folders, "s3://kv").Add({root_, owner_, kStartUs}).ok());
+    EXPECT_EQ(PendingDrops(folders, "s3://kv").count(), 1u);
+  }
+  PendingDrops nowhere({"/dev/null/kv", "/dev/null/state"}, "s3://kv");
+  EXPECT_FALSE(nowhere.Add({root_, owner_, kStartUs}).ok());
+}
+
+TEST_F(PendingClears, TheStateFolderPassesNoClearToAnotherStore) {
+  const MarkFolders real = {folder_ + "/kv", folder_ + "/state"};
+  ASSERT_TRUE(PendingDrops(real, "node://real").Add({root_, owner_, kStartUs}).ok());
+  const PendingDrops test({folder_ + "/test", real.state}, "node://test");
+  EXPECT_EQ(test.count(), 0u);
+  EXPECT_TRUE(test.of_others().empty());
+  EXPECT_EQ(PendingDrops(real, "node://heir").of_others().size(), 1u);
+}
+
+TEST_F(PendingClears, TheLostWritesOfBothFoldersCount) {
+  const MarkFolders both = {folder_ + "/kv", folder_ + "/state"};
+  LateWrites own(both, "s3://kv", kHorizonUs, kStartUs);
+  LateWrites of_other_user({.kv = both.kv}, "s3://kv", kHorizonUs, kStartUs);
+  Lose(own, {{root_}, "own"}, kStartUs);
+  Lose(of_other_user, {{root_}, "other"}, kStartUs);
+  LateWrites restarted(both, "s3://kv", kHorizonUs, kStartUs);
+  EXPECT_EQ(restarted.BeginSweep(root_, kStartUs).keys, (Keys{"own", "other"}));
 }
 
 }  // namespace

@@ -11,6 +11,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <fstream>
+#include <iterator>
 #include <span>
 #include <system_error>
 #include <utility>
@@ -18,6 +19,7 @@
 #include "base/strings.h"
 #include "base/unix_time.h"
 #include "io/file_lock.h"
+#include "io/kept_files.h"
 #include "io/log.h"
 #include "store/quota_room.h"
 
@@ -28,7 +30,6 @@ constexpr size_t kMarkAddressDigits = 8;
 // The directory also has a folder for each root, and listing those should take under 1 % of the time.
 constexpr TimeUs kMarkPollPauseUs = 1'000'000, kMarkPollPausePerFileUs = 200;
 constexpr TimeUs kCoarsestFileTimeUs = 2'000'000;
-constexpr std::string_view kUnfinishedMarkStart = "new-mark-";
 
 std::string MarkDigits(std::string_view text) {
   return ToHex(DigestOf(std::as_bytes(std::span(text)))).substr(0, 2 * kMarkAddressDigits);
@@ -95,30 +96,84 @@ int64_t ClaimedByteOfMarks(const std::string& name_start) {
   return ParseNumber<int64_t>(MarkDigits(name_start).substr(0, 7), 16).value_or(0);
 }
 
+// Writing changes a file's time, so other processes see the file only when it is complete.
+bool PutMarkWithDetails(const std::string& folder, const std::string& path, TimeUs time,
+                        const MarkFiles::Details& details) {
+  std::string text;
+  for (const std::string& line : details) text += line + "\n";
+  text += fmt::format("@{}\n", time);
+  std::string new_path = fmt::format("{}/{}XXXXXX", folder, kept_files::kUnfinishedMarkStart);
+  const Descriptor file(::mkostemp(new_path.data(), O_CLOEXEC));
+  if (file.get() < 0) return false;
+  const bool is_written =
+      std::cmp_equal(::write(file.get(), text.data(), text.size()), text.size());
+  SetTimeOfMark(file, time);
+  if (is_written && ::rename(new_path.c_str(), path.c_str()) == 0) return true;
+  ::unlink(new_path.c_str());
+  return false;
+}
+
+Status PutMark(const FolderDisk& disk, const std::string& name, TimeUs time,
+               const MarkFiles::Details& details) {
+  // After another failure, the write fails too.
+  if (EnsurePrivateFolder(disk) == ENODEV) return Internal("{}: {}", disk.path, kUnmountedDisk);
+  const std::string path = disk.path + "/" + name;
+  const int error = QuotaRoom::Write(disk.path, [&] {
+    if (!details.empty() && PutMarkWithDetails(disk.path, path, time, details)) return 0;
+    const Descriptor file(
+        ::open(path.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600));
+    if (file.get() < 0) return errno;
+    SetTimeOfMark(file, time);
+    return 0;
+  });
+  return error == 0 ? OkStatus() : Internal("{}: {}", path, std::generic_category().message(error));
+}
+
 }  // namespace
 
-MarkFiles::MarkFiles(const std::string& directory, std::string_view kind, std::string_view address,
-                     std::string_view endpoint)
-    : MarkFiles(FolderDisk::Of(directory), kind, address, endpoint) {}
+std::string MarkFolders::shown() const {
+  if (empty()) return "the state folder";
+  return kv.empty() || state.empty() ? kv + state : kv + " or " + state;
+}
 
-MarkFiles::MarkFiles(FolderDisk disk, std::string_view kind, std::string_view address,
+// The state folder comes first, so that it gets a mark even if the disk of the KV hangs.
+MarkFiles::MarkFiles(const MarkFolders& folders, std::string_view kind, std::string_view address,
                      std::string_view endpoint)
-    : disk_(std::move(disk)),
-      kind_start_(fmt::format("{}-", kind)),
-      name_starts_(MarkNameStarts(kind, address, endpoint)) {}
+    : MarkFiles(std::vector{FolderDisk::Of(folders.state), FolderDisk::Of(folders.kv)}, kind,
+                address, endpoint) {}
 
-std::vector<std::string> MarkFiles::FileNames() const {
-  std::vector<std::string> names;
-  std::error_code error;
-  for (std::filesystem::directory_iterator file(directory_, error), end; !error && file != end;
-       file.increment(error)) {
-    names.push_back(file->path().filename());
+MarkFiles::MarkFiles(const std::vector<FolderDisk>& disks, std::string_view kind,
+                     std::string_view address, std::string_view endpoint)
+    : kind_start_(fmt::format("{}-", kind)), name_starts_(MarkNameStarts(kind, address, endpoint)) {
+  for (const FolderDisk& disk : disks) {
+    if (!disk.path.empty()) folders_.push_back({disk});
+  }
+}
+
+std::set<std::string> MarkFiles::FileNames() const {
+  std::set<std::string> names;
+  for (const Folder& folder : folders_) {
+    std::error_code error;
+    for (std::filesystem::directory_iterator file(folder.disk.path, error), end;
+         !error && file != end; file.increment(error)) {
+      names.insert(file->path().filename());
+    }
   }
   return names;
 }
 
-std::string MarkFiles::PathOf(const std::string& name_start, const BlockHash& root) const {
-  return fmt::format("{}/{}{}", directory_, name_start, ToHex(root));
+std::vector<std::string> MarkFiles::PathsOf(const std::string& name) const {
+  std::vector<std::string> paths;
+  paths.reserve(folders_.size());
+  for (const Folder& folder : folders_) paths.push_back(folder.disk.path + "/" + name);
+  return paths;
+}
+
+std::vector<std::string> MarkFiles::OwnPathsOf(const BlockHash& root) const {
+  std::vector<std::string> paths;
+  for (const std::string& start : name_starts_)
+    std::ranges::move(PathsOf(start + ToHex(root)), std::back_inserter(paths));
+  return paths;
 }
 
 std::optional<BlockHash> MarkFiles::RootOfName(const std::string& name) const {
@@ -137,20 +192,22 @@ std::vector<MarkFiles::Mark> MarkFiles::List() const {
   for (const std::string& name : FileNames()) {
     const std::optional<BlockHash> root = RootOfName(name);
     if (!root.has_value()) continue;
-    if (const std::optional<TimeUs> time = TimeOfMark(fmt::format("{}/{}", directory_, name))) {
-      marks.push_back({*root, *time, IsOwn(name)});
-    }
+    std::optional<TimeUs> time;
+    for (const std::string& path : PathsOf(name)) time = std::max(time, TimeOfMark(path));
+    if (time.has_value()) marks.push_back({*root, *time, IsOwn(name)});
   }
   return marks;
 }
 
 std::optional<std::set<BlockHash>> MarkFiles::PollRoots(TimeUs now) {
-  if (directory_.empty() || now < poll_at_) return std::nullopt;
+  if (folders_.empty() || now < poll_at_) return std::nullopt;
   poll_at_ = now + kMarkPollPauseUs;
-  const TimeUs changed_at = TimeOfMark(directory_).value_or(0);
-  if (changed_at == polled_directory_time_) return std::nullopt;
+  TimeUs changed_at = 0;
+  for (const Folder& folder : folders_)
+    changed_at = std::max(changed_at, TimeOfMark(folder.disk.path).value_or(0));
+  if (changed_at == polled_change_at_) return std::nullopt;
   // A further change may still get the same time.
-  if (changed_at + kCoarsestFileTimeUs < UnixTimeUs()) polled_directory_time_ = changed_at;
+  if (changed_at + kCoarsestFileTimeUs < UnixTimeUs()) polled_change_at_ = changed_at;
   std::set<BlockHash> roots;
   for (const std::string& name : FileNames()) {
     poll_at_ += kMarkPollPausePerFileUs;
@@ -166,7 +223,8 @@ std::set<std::string> MarkFiles::PatternsOfOtherEndpoints() const {
   std::set<std::string> patterns;
   for (const std::string& name : FileNames()) {
     if (!name.starts_with(address_start) || IsOwn(name)) continue;
-    patterns.insert(fmt::format("{}/{}*", directory_, name.substr(0, own_start.size())));
+    for (const std::string& start : PathsOf(name.substr(0, own_start.size())))
+      patterns.insert(start + "*");
   }
   return patterns;
 }
@@ -179,65 +237,46 @@ std::optional<TimeUs> MarkFiles::TimeOf(const std::string& path) const {
   return found != unremoved_.end() && found->second == *time ? std::nullopt : time;
 }
 
+bool MarkFiles::IsUnmounted() const {
+  return std::ranges::any_of(folders_, [](const Folder& each) { return each.disk.IsUnmounted(); });
+}
+
 bool MarkFiles::Has(const BlockHash& root) const {
-  return !directory_.empty() && std::ranges::any_of(name_starts_, [&](const std::string& start) {
-    return TimeOf(PathOf(start, root)).has_value();
-  });
+  return std::ranges::any_of(OwnPathsOf(root),
+                             [this](const std::string& path) { return TimeOf(path).has_value(); });
 }
 
 std::optional<MarkFiles::Mark> MarkFiles::Get(const BlockHash& root) const {
   std::optional<Mark> latest;
-  if (directory_.empty()) return latest;
-  for (const std::string& start : name_starts_) {
-    const std::string path = PathOf(start, root);
+  for (const std::string& path : OwnPathsOf(root)) {
     const std::optional<TimeUs> time = TimeOf(path);
-    if (!time.has_value() || (latest.has_value() && *time <= latest->time)) continue;
-    latest = Mark{root, *time, /*is_own=*/true, DetailsOfMark(path, *time)};
+    if (!time.has_value() || (latest.has_value() && *time < latest->time)) continue;
+    Details details = DetailsOfMark(path, *time);
+    // A process that knows only one of the folders may have changed the details there.
+    if (latest.has_value() && *time == latest->time) details.merge(latest->details);
+    latest = Mark{root, *time, /*is_own=*/true, std::move(details)};
   }
   return latest;
 }
 
 Status MarkFiles::Put(const BlockHash& root, TimeUs time, const Details& details) const {
-  if (directory_.empty()) return OkStatus();
-  // After another failure, the write fails too.
-  if (EnsurePrivateFolder(disk_) == ENODEV) return Internal("{}: {}", directory_, kUnmountedDisk);
-  const std::string path = PathOf(name_starts_.front(), root);
-  const int error = QuotaRoom::Write(directory_, [&] {
-    if (!details.empty() && PutWithDetails(path, time, details)) return 0;
-    const Descriptor file(
-        ::open(path.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600));
-    if (file.get() < 0) return errno;
-    SetTimeOfMark(file, time);
-    return 0;
-  });
-  return error == 0 ? OkStatus() : Internal("{}: {}", path, std::generic_category().message(error));
-}
-
-// Writing changes a file's time, so other processes see the file only when it is complete.
-bool MarkFiles::PutWithDetails(const std::string& path, TimeUs time, const Details& details) const {
-  std::string text;
-  for (const std::string& line : details) text += line + "\n";
-  text += fmt::format("@{}\n", time);
-  std::string new_path = fmt::format("{}/{}XXXXXX", directory_, kUnfinishedMarkStart);
-  const Descriptor file(::mkostemp(new_path.data(), O_CLOEXEC));
-  if (file.get() < 0) return false;
-  const bool is_written =
-      std::cmp_equal(::write(file.get(), text.data(), text.size()), text.size());
-  SetTimeOfMark(file, time);
-  if (is_written && ::rename(new_path.c_str(), path.c_str()) == 0) return true;
-  ::unlink(new_path.c_str());
-  return false;
+  Status failure;
+  bool is_kept = false;
+  for (const Folder& folder : folders_) {
+    const Status put = PutMark(folder.disk, name_starts_.front() + ToHex(root), time, details);
+    is_kept |= put.ok();
+    failure.Update(put);
+  }
+  return is_kept ? OkStatus() : failure;
 }
 
 void MarkFiles::Remove(const BlockHash& root, TimeUs time) const {
-  if (directory_.empty()) return;
-  for (const std::string& start : name_starts_) {
-    const std::string path = PathOf(start, root);
+  for (const std::string& path : OwnPathsOf(root)) {
     const TimeUs marked_at = TimeOfMark(path).value_or(kNever);
     if (marked_at > time || ::unlink(path.c_str()) == 0 || errno == ENOENT) continue;
-    if (kind_start_.starts_with(kClearMarks)) {
-      LogOnce(fmt::format("warning: {}/{}* cannot be deleted, so every start repeats these clears",
-                          directory_, start));
+    if (kind_start_.starts_with(kept_files::kClearMarks)) {
+      LogOnce(fmt::format("warning: {}-* cannot be deleted, so every start repeats these clears",
+                          path.substr(0, path.rfind('-'))));
     }
     MutexLock lock(mutex_);
     unremoved_[path] = marked_at;
@@ -246,27 +285,33 @@ void MarkFiles::Remove(const BlockHash& root, TimeUs time) const {
 
 void MarkFiles::RemoveAllUntil(TimeUs time) const {
   for (const std::string& name : FileNames()) {
-    const std::string path = fmt::format("{}/{}", directory_, name);
-    if (name.starts_with(kUnfinishedMarkStart) && IsAbandonedMark(path, time))
-      ::unlink(path.c_str());
-    if (!RootOfName(name).has_value()) continue;
-    if (TimeOfMark(path).value_or(kNever) <= time) ::unlink(path.c_str());
+    for (const std::string& path : PathsOf(name)) {
+      if (name.starts_with(kept_files::kUnfinishedMarkStart) && IsAbandonedMark(path, time))
+        ::unlink(path.c_str());
+      if (RootOfName(name).has_value() && TimeOfMark(path).value_or(kNever) <= time)
+        ::unlink(path.c_str());
+    }
   }
 }
 
 void MarkFiles::SetClaim(bool claims) {
-  if (!claims) return claim_.reset();
-  if (claim_.has_value() || directory_.empty()) return;
-  claim_.emplace(::open(directory_.c_str(), O_RDONLY | O_CLOEXEC));
-  if (!ClaimByte(claim_->get(), ClaimedByteOfMarks(name_starts_.front()))) claim_.reset();
+  for (auto& [disk, claim] : folders_) {
+    if (!claims) claim.reset();
+    if (!claims || claim != nullptr) continue;
+    claim = std::make_unique<Descriptor>(::open(disk.path.c_str(), O_RDONLY | O_CLOEXEC));
+    if (!ClaimByte(claim->get(), ClaimedByteOfMarks(name_starts_.front()))) claim.reset();
+  }
 }
 
 bool MarkFiles::IsClaimedByOthers() const {
-  const Descriptor directory(claim_.has_value() ? -1
-                                                : ::open(directory_.c_str(), O_RDONLY | O_CLOEXEC));
-  // The locks of the descriptor that asks do not count.
-  const int asking = claim_.has_value() ? claim_->get() : directory.get();
-  return UseOfByte(asking, ClaimedByteOfMarks(name_starts_.front())) == FileUse::kUsed;
+  return std::ranges::any_of(folders_, [this](const Folder& folder) {
+    const auto& [disk, claim] = folder;
+    const Descriptor opened(claim != nullptr ? -1
+                                             : ::open(disk.path.c_str(), O_RDONLY | O_CLOEXEC));
+    // The locks of the descriptor that asks do not count.
+    const int asking = claim != nullptr ? claim->get() : opened.get();
+    return UseOfByte(asking, ClaimedByteOfMarks(name_starts_.front())) == FileUse::kUsed;
+  });
 }
 
 }  // namespace kvasir

@@ -1,6 +1,6 @@
-// MarkFiles: facts about roots that must survive a restart, and that bind all processes on a disk.
+// MarkFiles: facts about roots that must survive a restart, and that bind all processes that see them.
 //
-//   DIRECTORY/<kind>-<store>-<root>
+//   FOLDER/<kind>-<store>-<root>
 //
 // <store> is 16 digits of the SHA-256 of the store's address. For a store with an endpoint, the last
 // eight are those of the endpoint's. <root> is as the store sees it. The file's modification time is
@@ -14,6 +14,7 @@
 #define KVASIR_STORE_MARK_FILES_H_
 
 #include <map>
+#include <memory>
 #include <optional>
 #include <set>
 #include <string>
@@ -24,16 +25,24 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "io/descriptor.h"
-#include "io/private_folder.h"
+#include "io/folder_disk.h"
 #include "kv/block_hash.h"
 
 namespace kvasir {
 
-inline constexpr std::string_view kClearMarks = "clear";  // The kind of pending clears.
-
 // Marks are written by threads that may hang with the disk. After this time without progress, the
 // reply to a clear no longer promises a retry. It is less than kMaxDropWaitUs.
 inline constexpr TimeUs kMarkPatienceUs = 1'500'000;
+
+// Each mark is written to both folders, and holds while either has it. An empty path is left out.
+struct MarkFolders {
+  bool empty() const { return kv.empty() && state.empty(); }
+  std::string shown() const;  // For messages.
+
+  // The folder of KV. Servers that share only this one see the marks too, as do earlier releases.
+  std::string kv = {};
+  std::string state = {};  // In the state folder, which outlasts a cleaned or changed cache.
+};
 
 class MarkFiles {
  public:
@@ -45,28 +54,28 @@ class MarkFiles {
     Details details = {};
   };
 
-  // With an empty `directory`, nothing is kept. A missing one is created for the first mark,
-  // unless its disk was unmounted (io/private_folder.h).
+  // Without folders, nothing is kept. A missing one is created for the first mark,
+  // unless its disk was unmounted (io/folder_disk.h).
   // `endpoint` tells stores with the same address apart.
-  MarkFiles(const std::string& directory, std::string_view kind, std::string_view address,
+  MarkFiles(const MarkFolders& folders, std::string_view kind, std::string_view address,
             std::string_view endpoint = "");
   // The same without a call to the disk.
-  MarkFiles(FolderDisk disk, std::string_view kind, std::string_view address,
+  MarkFiles(const std::vector<FolderDisk>& disks, std::string_view kind, std::string_view address,
             std::string_view endpoint = "");
 
   // The marks of this kind, for all stores, without their details.
   std::vector<Mark> List() const;
-  // The roots that have marks for this store. nullopt if the directory is unchanged, or was listed
-  // too recently: the pause is a second, and grows with its size. `now` is on any steady clock.
+  // The roots that have marks for this store. nullopt if the folders are unchanged, or were listed
+  // too recently: the pause is a second, and grows with their size. `now` is on any steady clock.
   std::optional<std::set<BlockHash>> PollRoots(TimeUs now);
   // A shell pattern for the marks of each other endpoint with this address.
   std::set<std::string> PatternsOfOtherEndpoints() const;
 
   // If so, a missing mark may return.
-  bool IsUnmounted() const { return disk_.IsUnmounted(); }
+  bool IsUnmounted() const;
   bool Has(const BlockHash& root) const;
   std::optional<Mark> Get(const BlockHash& root) const;
-  // Leaves the details out if the disk has no room for them.
+  // Fails if no folder takes it. Leaves the details out where the disk has no room for them.
   Status Put(const BlockHash& root, TimeUs time, const Details& details = {}) const;
   // Keeps a mark that another process has given a later time. One that cannot be removed, as on a
   // read-only disk, no longer counts for Has and Get.
@@ -81,20 +90,23 @@ class MarkFiles {
   bool IsClaimedByOthers() const;  // Not during SetClaim.
 
  private:
-  std::vector<std::string> FileNames() const;
-  std::string PathOf(const std::string& name_start, const BlockHash& root) const;
+  struct Folder {
+    FolderDisk disk;
+    std::unique_ptr<Descriptor> claim = nullptr;
+  };
+
+  std::set<std::string> FileNames() const;
+  std::vector<std::string> PathsOf(const std::string& name) const;
+  std::vector<std::string> OwnPathsOf(const BlockHash& root) const;
   std::optional<BlockHash> RootOfName(const std::string& name) const;  // For any store.
   std::optional<TimeUs> TimeOf(const std::string& path) const;
   bool IsOwn(const std::string& name) const;
-  bool PutWithDetails(const std::string& path, TimeUs time, const Details& details) const;
 
-  const FolderDisk disk_;
-  const std::string directory_ = disk_.path;
+  std::vector<Folder> folders_;
   const std::string kind_start_;
   const std::vector<std::string> name_starts_;  // New marks get the first one.
   TimeUs poll_at_ = 0;
-  std::optional<TimeUs> polled_directory_time_;
-  std::optional<Descriptor> claim_;
+  std::optional<TimeUs> polled_change_at_;
   mutable Mutex mutex_;
   mutable std::map<std::string, TimeUs> unremoved_ KV_GUARDED_BY(mutex_);  // Times, by path.
 };

@@ -5,6 +5,7 @@
 
 #include "base/unix_time.h"
 #include "io/file_lease.h"
+#include "io/kept_files.h"
 #include "store/block_store.h"
 
 namespace kvasir {
@@ -28,10 +29,10 @@ MarkFiles::Details NetworkOfStore(std::string_view address) {
 
 }  // namespace
 
-PendingDrops::PendingDrops(const std::string& directory, std::string_view address,
+PendingDrops::PendingDrops(const MarkFolders& folders, std::string_view address,
                            std::string_view endpoint, bool is_read_only)
-    : files_(directory, kClearMarks, address, endpoint),
-      receipts_(directory, "swept", address, endpoint),
+    : files_(folders, kept_files::kClearMarks, address, endpoint),
+      receipts_(folders, kept_files::kSweptMarks, address, endpoint),
       network_(NetworkOfStore(endpoint.empty() ? address : endpoint)),
       is_read_only_(is_read_only) {
   MutexLock lock(mutex_);
@@ -39,11 +40,11 @@ PendingDrops::PendingDrops(const std::string& directory, std::string_view addres
     if (receipt.is_own) left_receipts_[receipt.root] = receipt.time;
   }
   for (const MarkFiles::Mark& mark : files_.List()) {
-    if (mark.is_own) {
-      Adopt(mark.root);
-    } else {
-      of_others_[mark.root] = std::max(of_others_[mark.root], mark.time);
-    }
+    if (mark.is_own) Adopt(mark.root);
+  }
+  const MarkFiles beside_kv(MarkFolders{folders.kv}, kept_files::kClearMarks, address, endpoint);
+  for (const MarkFiles::Mark& mark : beside_kv.List()) {
+    if (!mark.is_own) of_others_[mark.root] = std::max(of_others_[mark.root], mark.time);
   }
 }
 

@@ -4,7 +4,7 @@
 // at once, so that a large or stuck clear holds up no other client's. After one sweep of the whole
 // root, later ones delete only the writes that may have followed it.
 //
-// With a directory, each order has a mark (store/mark_files.h) with the time of the clear. Its details
+// With a folder, each order has a mark (store/mark_files.h) with the time of the clear. Its details
 // are the keys that are left to delete. The marks of other processes bind this one until they are
 // gone. It adopts them at its start, and later if no other process works on them: a second sweep
 // could delete what was saved after the first. If several do have the order, the first to sweep leaves a
@@ -53,10 +53,10 @@ class PendingDrops {
     bool is_final() const { return late.keys.empty(); }
   };
 
-  // `directory`, `address` and `endpoint` are as for MarkFiles. Other processes leave no order to one
+  // `folders`, `address` and `endpoint` are as for MarkFiles. Other processes leave no order to one
   // that `is_read_only`.
-  PendingDrops(const std::string& directory, std::string_view address,
-               std::string_view endpoint = "", bool is_read_only = false);
+  PendingDrops(const MarkFolders& folders, std::string_view address, std::string_view endpoint = "",
+               bool is_read_only = false);
 
   // kResourceExhausted: there are kMaxCount orders, and this one is not kept. Other errors: it is
   // kept, but has no mark until Tend can write one.
@@ -86,7 +86,8 @@ class PendingDrops {
   bool lacks_marks() const;
   size_t count() const;
   size_t running_count() const;
-  // When the roots were dropped that other stores had not confirmed at the start.
+  // When the roots were dropped that other stores had not confirmed at the start. Only the folder of
+  // KV counts, because unrelated servers share the state folder.
   const std::map<BlockHash, TimeUs>& of_others() const { return of_others_; }
 
  private:

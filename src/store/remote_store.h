@@ -13,6 +13,7 @@
 #include "io/tls_context.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
+#include "store/mark_files.h"
 #include "store/root_owners.h"
 
 namespace kvasir {
@@ -37,12 +38,11 @@ struct RemoteStoreOptions {
   // refuses the login, or is not what the URL says.
   bool may_be_down = false;
   // Where orders to drop a root wait until they are confirmed. Empty: in memory only.
-  std::string drops_directory = {};
+  MarkFolders mark_folders = {};
   StoreAccess access = {};
   // The URL comes from etcd or DNS. Opening hardly waits, and fails only if the URL is malformed.
   bool discovered = false;
   std::shared_ptr<const RootOwners> owners = std::make_shared<RootOwners>();
-  bool has_lasting_drops = false;  // Whether `drops_directory` outlasts a restart.
 };
 
 StatusOr<std::unique_ptr<BlockStore>> OpenRemoteStore(const RemoteStoreOptions& options,

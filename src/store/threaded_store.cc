@@ -29,8 +29,8 @@ ThreadedStore::ThreadedStore(const RemoteStoreOptions& options, const BlockCodec
     : codec_(codec),
       options_(options),
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
-      drops_(options.drops_directory, WithoutLogin(options.url), endpoint, is_read_only),
-      late_writes_(options.drops_directory, WithoutLogin(options.url), late_write_us, UnixTimeUs(),
+      drops_(options.mark_folders, WithoutLogin(options.url), endpoint, is_read_only),
+      late_writes_(options.mark_folders, WithoutLogin(options.url), late_write_us, UnixTimeUs(),
                    endpoint) {
   KV_CHECK(wake_.get() >= 0);
   condition_.problem = WithoutLogin(options.url) + " has not answered yet";
@@ -120,11 +120,11 @@ std::vector<UnconfirmedDrop> ThreadedStore::UnconfirmedDrops(const BlockHash& ro
 std::optional<UnconfirmedDrop> ThreadedStore::UnconfirmedDropOf(const BlockHash& stored) const {
   if (MutexLock lock(mutex_); ordered_drops_.contains(stored)) {
     const bool is_stalled = SteadyClock().Now() >= order_progress_at_ + kMarkPatienceUs;
-    if (!is_stalled || options_.drops_directory.empty())
+    if (!is_stalled || options_.mark_folders.empty())
       return {{.address = address(), .reason = condition_.problem, .is_recorded = false}};
     return {{address(),
              fmt::format("the clear could not be recorded in {}, whose disk may hang",
-                         options_.drops_directory),
+                         options_.mark_folders.shown()),
              /*will_retry=*/false}};
   }
   const bool kept = drops_.Contains(stored) || drops_.ContainsRootOf(stored);
@@ -138,9 +138,9 @@ std::optional<UnconfirmedDrop> ThreadedStore::UnconfirmedDropOf(const BlockHash&
   }
   if (!reason.empty() && drops_.lacks_marks()) {
     reason += fmt::format(". Until a file can be created in {}, a restart would forget the clear",
-                          options_.drops_directory);
+                          options_.mark_folders.shown());
   }
-  const bool is_recorded = options_.has_lasting_drops && !drops_.lacks_marks();
+  const bool is_recorded = !options_.mark_folders.empty() && !drops_.lacks_marks();
   return {{.address = address(), .reason = std::move(reason), .is_recorded = is_recorded}};
 }
 
@@ -203,10 +203,10 @@ void ThreadedStore::Run() {
                     "the restart may miss them: {}",
                     address(), MessageOf(marked)));
   }
-  if (drops_.lacks_marks()) {
+  if (drops_.lacks_marks() || (options_.mark_folders.empty() && drops_.count() > 0)) {
     Log(fmt::format(
         "warning: pending clears of {} are lost, because no file can be created in {}; repeat them",
-        address(), options_.drops_directory));
+        address(), options_.mark_folders.shown()));
   }
   Leave();
 }
@@ -272,7 +272,7 @@ bool ThreadedStore::IsBeingDropped(const BlockHash& root) const {
 // Another server's clear binds this one from its reply on, which is sooner than Tend notices it.
 // Offers need no check of their own, because they follow a search.
 void ThreadedStore::RefreshDrops(const std::vector<Message>& messages) {
-  if (options_.drops_directory.empty()) return;
+  if (options_.mark_folders.empty()) return;
   std::set<BlockHash> roots;
   for (const Message& message : messages) {
     if (const auto* find = std::get_if<StoreFind>(&message)) roots.insert(find->root);

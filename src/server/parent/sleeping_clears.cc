@@ -1,10 +1,7 @@
 #include "server/parent/sleeping_clears.h"
 
 #include <algorithm>
-#include <chrono>
-#include <filesystem>
 #include <optional>
-#include <system_error>
 #include <utility>
 
 #include "io/log.h"
@@ -19,13 +16,6 @@ constexpr TimeUs kWatchMarksPauseUs = 3'000'000;
 constexpr TimeUs kMaxWatchMarksPauseUs = 60'000'000;  // A count may have waited out a hang.
 
 }  // namespace
-
-SleepingClears::~SleepingClears() {
-  finishing_.clear();
-  if (CountPendingClears(spare_directory_) > 0) LogLine(kLostClearsWarning);
-  std::error_code ignored;
-  if (!spare_directory_.empty()) std::filesystem::remove_all(spare_directory_, ignored);
-}
 
 void SleepingClears::OnTime(ModelHost& host) {
   for (const uint32_t engine : host.Engines()) {
@@ -49,14 +39,12 @@ void SleepingClears::OnTime(ModelHost& host) {
 
 // A model that is awake reports its disk itself.
 std::string SleepingClears::DiskProblem() const {
-  constexpr std::chrono::seconds kHangTime = DiskWatch::kHangTurns * DiskWatch::kTurn;
   for (const auto& [stores, finishing] : finishing_) {
     const Disk& disk = *finishing.disk;
-    const bool hangs = std::chrono::microseconds(disk.calls.silence_us()) >= kHangTime;
+    const bool hangs = disk.calls.silence_us() >= FolderDisk::kLongHangUs;
     if (!hangs && !disk.is_unmounted) continue;
     return fmt::format("KV is not saved in {}: {}", finishing.link.config.stores.DiskDirectory(),
-                       hangs ? fmt::format("the disk has not answered for {} s", kHangTime.count())
-                             : std::string(kUnmountedDisk));
+                       hangs ? FolderDisk::kLongHang : kUnmountedDisk);
   }
   return "";
 }
@@ -64,13 +52,13 @@ std::string SleepingClears::DiskProblem() const {
 // Begins a count unless one runs. nullopt: it has not ended yet.
 std::optional<SleepingClears::Count> SleepingClears::TakeCount(Finishing& finishing) {
   if (!finishing.counting.has_value()) {
-    finishing.disk->calls.Post([link = finishing.link, result = finishing.counting.emplace()] {
-      const TimeUs began_at = SteadyClock().Now();
-      const StoreFlags& stores = link.config.stores;
-      const size_t clears = link.CountClears();
-      const bool is_unmounted = stores.has_noted_disk() && stores.disk_at_start.IsUnmounted();
-      result.Set({clears, is_unmounted, SteadyClock().Now() - began_at});
-    });
+    finishing.disk->calls.Post(
+        [stores = finishing.link.config.stores, result = finishing.counting.emplace()] {
+          const TimeUs began_at = SteadyClock().Now();
+          const size_t clears = CountPendingClears(stores.mark_folders());
+          const bool is_unmounted = stores.has_noted_disk() && stores.disk_at_start.IsUnmounted();
+          result.Set({clears, is_unmounted, SteadyClock().Now() - began_at});
+        });
     finishing.disk->calls.Wait();
   }
   if (finishing.counting->version() == 0) return std::nullopt;
@@ -84,7 +72,6 @@ std::optional<SleepingClears::Count> SleepingClears::TakeCount(Finishing& finish
 void SleepingClears::Look(ModelHost& host, uint32_t engine) {
   std::optional<ParentLink> link = UnpackMessage<ParentLink>(host.offer(engine).instructions);
   if (!link.has_value() || !FindsBlocksOfOthers(link->config.model.strategy())) return;
-  spare_directory_ = link->SpareDirectory();
   link->finishes_clears = true;
   const StoreFlags& stores = link->config.stores;
   const auto [entry, is_new] =
@@ -116,7 +103,6 @@ void SleepingClears::Tend(ModelHost& host, Finishing& finishing) {
   const std::optional<Count> counted = TakeCount(finishing);
   if (!counted.has_value()) return;
   finishing.due_at = now + kClearCountPauseUs;
-  if (counted->is_unmounted) return;  // The marks return with the disk.
   const std::optional<ChildEnding> ending =
       finishing.process == nullptr ? std::nullopt : finishing.process->Ending();
   const size_t count = counted->clears;

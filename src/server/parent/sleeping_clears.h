@@ -25,9 +25,6 @@ namespace kvasir {
 
 class SleepingClears {
  public:
-  // Removes ParentLink::SpareDirectory, and logs if clears are lost with it.
-  ~SleepingClears();
-
   // Another process may have left clears for this model's stores.
   void LookAgain(uint32_t engine) { looked_at_.erase(engine); }
   void OnTime(ModelHost& host);
@@ -64,7 +61,6 @@ class SleepingClears {
   std::set<uint32_t> looked_at_;                // Since they fell asleep.
   std::map<std::string, Disk> disks_;           // By directory.
   std::map<std::string, Finishing> finishing_;  // By their stores.
-  std::string spare_directory_;
 };
 
 }  // namespace kvasir

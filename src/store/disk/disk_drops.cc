@@ -11,7 +11,7 @@
 
 #include "base/status.h"
 #include "base/unix_time.h"
-#include "store/disk/disk_watch.h"
+#include "io/kept_files.h"
 
 namespace kvasir {
 namespace {
@@ -28,7 +28,8 @@ std::string ReasonOfDropError(int error) {
 DiskDrops::DiskDrops(DiskFiles& files, SharedIndex& index, bool survives_restart)
     : files_(files),
       index_(index),
-      marks_(survives_restart ? files.disk() : FolderDisk(), kClearMarks, "disk") {}
+      marks_(std::vector{survives_restart ? files.disk() : FolderDisk()}, kept_files::kClearMarks,
+             "disk") {}
 
 void DiskDrops::AdoptEarlierMarks() {
   for (const MarkFiles::Mark& mark : marks_.List()) {
@@ -65,7 +66,6 @@ void DiskDrops::AdoptFolders() {
 
 // The owner comes last, because it hides its roots until they have drops of their own.
 void DiskDrops::RenameWithOwned(const BlockHash& root, const std::function<void()>& on_step) {
-  DiskWatch::BeginStep();
   std::vector<BlockHash> owned_roots;
   const int listing_error = files_.ListRootsOf(root, &owned_roots);
   for (const BlockHash& owned : owned_roots) {
@@ -86,7 +86,6 @@ void DiskDrops::RenameWithOwned(const BlockHash& root, const std::function<void(
 
 // With a `listing_error`, some roots that it owns may be unknown, so the drop is tried again.
 void DiskDrops::Rename(const BlockHash& root, int listing_error) {
-  DiskWatch::BeginStep();
   MutexLock marking(marks_mutex_);
   const std::string from = files_.FolderOf(root);
   const std::string to = files_.NewDroppedFolder();
@@ -124,12 +123,10 @@ void DiskDrops::Rename(const BlockHash& root, int listing_error) {
 }
 
 void DiskDrops::AdoptMarks() {
-  DiskWatch::BeginStep();
   if (auto roots = marks_.PollRoots(SteadyClock().Now())) marked_roots_ = *std::move(roots);
   MutexLock marking(marks_mutex_);
   if (marked_roots_.empty() || marks_.IsClaimedByOthers()) return;
   for (const BlockHash& root : std::exchange(marked_roots_, {})) {
-    DiskWatch::BeginStep();
     const std::optional<MarkFiles::Mark> mark = marks_.Get(root);
     if (!mark.has_value()) continue;
     MutexLock lock(mutex_);
@@ -188,17 +185,14 @@ std::map<BlockHash, DiskDrops::Turn> DiskDrops::NextTurns() {
 void DiskDrops::Delete(const Turn& turn) {
   size_t count = 0;
   for (const auto& [root, folder] : turn) {
-    DiskWatch::BeginStep();
     std::error_code error;
     const bool is_link = std::filesystem::is_symlink(folder, error);  // It is not followed.
     for (std::filesystem::directory_iterator file(folder, error), end;
          !is_link && !error && file != end; file.increment(error)) {
       if (count == kDeletedFilesInTurn) return;
-      DiskWatch::BeginStep();
       std::error_code ignored;  // It recurs below.
       if (std::filesystem::remove(file->path(), ignored)) ++count;
     }
-    DiskWatch::BeginStep();
     std::filesystem::remove_all(folder, error);
     if (files_.disk().IsUnmounted()) error = std::make_error_code(std::errc::no_such_device);
     MutexLock lock(mutex_);

@@ -20,7 +20,7 @@
 
 #include "base/status.h"
 #include "io/descriptor.h"
-#include "store/disk/disk_watch.h"
+#include "io/kept_files.h"
 #include "store/root_owners.h"
 
 namespace kvasir {
@@ -28,10 +28,6 @@ namespace {
 
 // An unfinished file of this age has no writer any more.
 constexpr time_t kAbandonedSeconds = 600;
-constexpr const char* kUnfinished = "writing-";
-constexpr const char* kDropped = "dropped-";
-constexpr std::string_view kOwnerNotes = "owner-";
-constexpr std::string_view kOwnerNote = "of-";
 constexpr const char* kModelAttribute = "user.kvasir.model";
 // Another process may remove a new folder as empty, before its first file is there.
 constexpr int kMaxFolderAttempts = 3;
@@ -48,7 +44,6 @@ using Folder = std::unique_ptr<DIR, CloseFolder>;
 
 // At the end of the folder, errno is 0.
 const dirent* NextFileIn(const Folder& folder) {
-  DiskWatch::BeginStep();
   errno = 0;
   return ::readdir(folder.get());
 }
@@ -90,7 +85,7 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers,
   while (const dirent* file = NextFileIn(folder)) {
     if (const std::optional<BlockHash> name = BlockHashFromHex(file->d_name)) {
       files.push_back({file->d_ino, *name});
-    } else if (std::string_view(file->d_name).starts_with(kUnfinished) &&
+    } else if (std::string_view(file->d_name).starts_with(kept_files::kUnfinishedBlockStart) &&
                (no_writers || IsAbandoned(folder_file, file->d_name))) {
       ::unlinkat(folder_file, file->d_name, 0);
     }
@@ -99,7 +94,6 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers,
   std::sort(files.begin(), files.end(),
             [](const File& a, const File& b) { return a.inode < b.inode; });
   for (const File& file : files) {
-    DiskWatch::BeginStep();
     struct stat status {};
     if (::fstatat(folder_file, ToHex(file.name).c_str(), &status, AT_SYMLINK_NOFOLLOW) != 0 ||
         !S_ISREG(status.st_mode)) {
@@ -114,7 +108,6 @@ void ReadFolder(const std::string& path, const BlockHash& root, bool no_writers,
 ssize_t ReadAll(int file, std::span<std::byte> to) {
   size_t done = 0;
   while (done < to.size()) {
-    DiskWatch::BeginStep();
     const ssize_t got = ::pread(file, to.data() + done, to.size() - done, static_cast<off_t>(done));
     if (got < 0 && errno == EINTR) continue;
     if (got < 0) return -1;
@@ -128,7 +121,6 @@ ssize_t ReadAll(int file, std::span<std::byte> to) {
 int WriteAll(int file, std::span<const std::byte> from) {
   size_t done = 0;
   while (done < from.size()) {
-    DiskWatch::BeginStep();
     const ssize_t put =
         ::pwrite(file, from.data() + done, from.size() - done, static_cast<off_t>(done));
     if (put < 0 && errno == EINTR) continue;
@@ -140,7 +132,6 @@ int WriteAll(int file, std::span<const std::byte> from) {
 
 int FillBlockFile(int file, std::span<const std::byte> pages, TimeUs stamp) {
   if (const int error = WriteAll(file, pages)) return error;
-  DiskWatch::BeginStep();
   struct stat status {};
   if (::fstat(file, &status) == 0 && status.st_size > std::ssize(pages) &&
       ::ftruncate(file, std::ssize(pages)) != 0) {
@@ -152,7 +143,6 @@ int FillBlockFile(int file, std::span<const std::byte> pages, TimeUs stamp) {
 
 // 0 if the folder is there afterwards, or the error.
 int EnsureFolder(const std::string& path) {
-  DiskWatch::BeginStep();
   return ::mkdir(path.c_str(), 0700) == 0 || errno == EEXIST ? 0 : errno;
 }
 
@@ -167,29 +157,20 @@ std::string DiskFiles::PathOf(const Entry& block) const {
 }
 
 std::string DiskFiles::NewDroppedFolder() {
-  return fmt::format("{}/{}{}-{}", directory_, kDropped, ::getpid(), next_dropped_.fetch_add(1));
-}
-
-int DiskFiles::RestoreDirectory() const {
-  DiskWatch::BeginStep();
-  return EnsurePrivateFolder(disk_);
+  return fmt::format("{}/{}{}-{}", directory_, kept_files::kDroppedRootStart, ::getpid(),
+                     next_dropped_.fetch_add(1));
 }
 
 bool DiskFiles::Exists(const Entry& block) const {
-  DiskWatch::BeginStep();
   return ::access(PathOf(block).c_str(), F_OK) == 0;
 }
 
 bool DiskFiles::IsGone(const Entry& block) const {
-  DiskWatch::BeginStep();
   const std::string path = PathOf(block);
   return ::access(path.c_str(), F_OK) != 0 && errno == ENOENT && !disk_.IsUnmounted();
 }
 
-void DiskFiles::Remove(const Entry& block) const {
-  DiskWatch::BeginStep();
-  ::unlink(PathOf(block).c_str());
-}
+void DiskFiles::Remove(const Entry& block) const { ::unlink(PathOf(block).c_str()); }
 
 // If a stamp cannot be set, the block only seems to have been used at another time.
 void DiskFiles::SetStamp(const Entry& block) const {
@@ -235,14 +216,14 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
   // Servers in different containers share a directory, and may have the same process id.
   thread_local std::mt19937_64 random(std::random_device{}());
   const std::string folder = FolderOf(block.root);
-  const std::string unfinished = fmt::format("{}/{}{:016x}", folder, kUnfinished, random());
+  const std::string unfinished =
+      fmt::format("{}/{}{:016x}", folder, kept_files::kUnfinishedBlockStart, random());
   const std::string path = PathOf(block);
   const auto write = [&](int flags) {
     const int file =
         ::open(unfinished.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW | flags, 0600);
     if (file < 0) return errno;
     const int error = FillBlockFile(file, pages, block.stamp);
-    DiskWatch::BeginStep();
     // NFS may report a full quota only when the file is closed.
     if (::close(file) != 0 && error == 0) return errno;
     if (error != 0) return error;
@@ -254,7 +235,7 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
   const int direct = direct_.load() ? O_DIRECT : 0;
   int error = write(direct);
   for (int attempt = 0; error == ENOENT && attempt < kMaxFolderAttempts; ++attempt) {
-    error = RestoreDirectory();
+    error = EnsurePrivateFolder(disk_);
     if (error == 0) error = EnsureFolder(folder);
     if (error == 0) error = write(direct);
   }
@@ -267,11 +248,12 @@ int DiskFiles::Write(const Entry& block, std::span<const std::byte> pages,
 }
 
 std::string DiskFiles::NotesOf(const BlockHash& stored_owner) const {
-  return fmt::format("{}/{}{}", directory_, kOwnerNotes, ToHex(stored_owner));
+  return fmt::format("{}/{}{}", directory_, kept_files::kOwnerFolderStart, ToHex(stored_owner));
 }
 
 std::string DiskFiles::NotePath(const BlockHash& stored_root, const BlockHash& stored_owner) const {
-  return fmt::format("{}/{}{}", NotesOf(stored_owner), kOwnerNote, ToHex(stored_root));
+  return fmt::format("{}/{}{}", NotesOf(stored_owner), kept_files::kOwnerNoteStart,
+                     ToHex(stored_root));
 }
 
 void DiskFiles::MakeFolder(const BlockHash& stored_root) const {
@@ -283,7 +265,6 @@ bool DiskFiles::HasFolder(const BlockHash& stored_root) const {
 }
 
 int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_owner) const {
-  DiskWatch::BeginStep();
   const std::string path = NotePath(stored_root, stored_owner);
   if (::access(path.c_str(), F_OK) == 0 || !HasFolder(stored_root)) return 0;
   int error = ENOENT;
@@ -296,18 +277,18 @@ int DiskFiles::NoteOwner(const BlockHash& stored_root, const BlockHash& stored_o
 }
 
 std::vector<BlockHash> DiskFiles::RootsOf(const BlockHash& stored_owner) const {
-  return HashesIn(NotesOf(stored_owner), kOwnerNote);
+  return HashesIn(NotesOf(stored_owner), kept_files::kOwnerNoteStart);
 }
 
 int DiskFiles::ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const {
-  const int error = ListHashes(NotesOf(stored_owner), kOwnerNote, roots);
+  const int error = ListHashes(NotesOf(stored_owner), kept_files::kOwnerNoteStart, roots);
   if (disk_.IsUnmounted()) return ENODEV;
   return error == ENOENT ? 0 : error;
 }
 
 std::map<BlockHash, std::vector<BlockHash>> DiskFiles::OwnersByRoot() const {
   std::map<BlockHash, std::vector<BlockHash>> owners;
-  for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
+  for (const BlockHash& owner : HashesIn(directory_, kept_files::kOwnerFolderStart)) {
     for (const BlockHash& root : RootsOf(owner)) owners[root].push_back(owner);
   }
   return owners;
@@ -316,7 +297,7 @@ std::map<BlockHash, std::vector<BlockHash>> DiskFiles::OwnersByRoot() const {
 std::vector<BlockHash> DiskFiles::OwnerlessAmong(std::vector<BlockHash> roots) const {
   if (roots.empty()) return roots;
   std::unordered_map<BlockHash, size_t, HashOfName> note_counts;
-  for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
+  for (const BlockHash& owner : HashesIn(directory_, kept_files::kOwnerFolderStart)) {
     for (const BlockHash& root : RootsOf(owner)) ++note_counts[root];
   }
   std::erase_if(roots, [&](const BlockHash& root) { return !IsOwnerless(note_counts[root]); });
@@ -341,7 +322,6 @@ void DiskFiles::NoteModel(const BlockHash& stored_root, const std::string& model
 }
 
 std::optional<std::string> DiskFiles::ModelOf(const BlockHash& stored_root) const {
-  DiskWatch::BeginStep();
   char name[PATH_MAX];
   const ssize_t size =
       ::getxattr(FolderOf(stored_root).c_str(), kModelAttribute, name, sizeof(name));
@@ -353,12 +333,10 @@ std::vector<BlockHash> DiskFiles::Roots() const { return HashesIn(directory_, ""
 size_t DiskFiles::Tidy(const std::function<bool(const BlockHash&)>& has_blocks) const {
   std::unordered_set<BlockHash, HashOfName> kept;
   for (const BlockHash& root : Roots()) {
-    DiskWatch::BeginStep();
     if ((has_blocks && has_blocks(root)) || ::rmdir(FolderOf(root).c_str()) != 0) kept.insert(root);
   }
-  for (const BlockHash& owner : HashesIn(directory_, kOwnerNotes)) {
+  for (const BlockHash& owner : HashesIn(directory_, kept_files::kOwnerFolderStart)) {
     for (const BlockHash& root : RootsOf(owner)) {
-      DiskWatch::BeginStep();
       if (kept.contains(root) || HasFolder(root)) continue;
       ::unlink(NotePath(root, owner).c_str());
       NoteOwner(root, owner);  // A writer may have made the folder meanwhile, and seen the note.
@@ -377,7 +355,8 @@ std::set<std::string> DiskFiles::DroppedFolders() const {
   const Folder top(::opendir(directory_.c_str()));
   if (top == nullptr) return dropped;
   while (const dirent* folder = NextFileIn(top)) {
-    if (std::string_view(folder->d_name).starts_with(kDropped) && folder->d_type != DT_REG)
+    if (std::string_view(folder->d_name).starts_with(kept_files::kDroppedRootStart) &&
+        folder->d_type != DT_REG)
       dropped.insert(directory_ + "/" + folder->d_name);
   }
   return dropped;

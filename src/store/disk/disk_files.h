@@ -1,6 +1,7 @@
 // DiskFiles: the files in the directory of a DiskStore. It names, reads, writes and lists them.
 //
 //   DIRECTORY/lock                  what was written today, and what other processes must know
+//   DIRECTORY/folder-id             tells the directory from an empty mount point
 //   DIRECTORY/<root>/<block>        names in hexadecimal, as BlockCodec gives them
 //   DIRECTORY/<root>/writing-<...>  a file that is not complete yet
 //   DIRECTORY/dropped-<...>         a folder that is being deleted
@@ -8,7 +9,7 @@
 //
 // A file gets its final name when it is complete, so complete files survive a crash of the process.
 // Its modification time is the block's stamp (disk_index.h).
-// Thread: any. Every call but the first four waits for the file system, in steps (disk_watch.h).
+// Thread: any. Every call but the first four waits for the file system.
 #ifndef KVASIR_STORE_DISK_DISK_FILES_H_
 #define KVASIR_STORE_DISK_DISK_FILES_H_
 
@@ -24,7 +25,7 @@
 #include <utility>
 #include <vector>
 
-#include "io/private_folder.h"
+#include "io/folder_disk.h"
 #include "store/disk/disk_index.h"
 
 namespace kvasir {
@@ -41,9 +42,6 @@ class DiskFiles {
   std::string FolderOf(const BlockHash& stored_root) const;
   // A new name for the folder of a dropped root.
   std::string NewDroppedFolder();
-
-  // Creates the directory again if it was deleted. Returns as EnsurePrivateFolder does.
-  int RestoreDirectory() const;
 
   bool Exists(const Entry& block) const;
   // Unlike !Exists, this is false if the folder is unreadable or its disk is unmounted.

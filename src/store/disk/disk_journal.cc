@@ -14,6 +14,7 @@
 
 #include "base/unix_time.h"
 #include "io/file_lock.h"
+#include "io/kept_files.h"
 
 namespace kvasir {
 namespace {
@@ -43,7 +44,7 @@ uint64_t RandomWord() {
 }  // namespace
 
 StatusOr<std::shared_ptr<DiskJournal>> DiskJournal::Open(const std::string& directory) {
-  std::shared_ptr<DiskJournal> journal(new DiskJournal(directory + "/lock"));
+  std::shared_ptr<DiskJournal> journal(new DiskJournal(directory + "/" + kept_files::kJournal));
   const int file = journal->file_.get();
   if (file < 0 || journal->appending_.get() < 0 ||
       (::lseek(file, 0, SEEK_END) < kRecordsAt && ::ftruncate(file, kRecordsAt) != 0)) {

@@ -6,8 +6,6 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "store/disk/disk_watch.h"
-
 namespace kvasir {
 namespace {
 
@@ -48,7 +46,6 @@ uint64_t DiskSpace::evicted_blocks() const {
 }
 
 bool DiskSpace::Measure() {
-  DiskWatch::BeginStep();
   struct statvfs disk {};
   const bool known = ::statvfs(files_.directory().c_str(), &disk) == 0;
   const uint64_t free_bytes = known ? uint64_t{disk.f_bavail} * disk.f_frsize : 0;
@@ -107,9 +104,7 @@ void DiskSpace::Release(const DiskIndex::Entry& block, bool written) {
 }
 
 bool DiskSpace::YieldToQuota(const DiskIndex::Entry& block, int error, uint64_t lowerings) {
-  DiskWatch::Rest();  // Another worker may be evicting many blocks.
   MutexLock lowering(lowering_mutex_);
-  DiskWatch::BeginStep();
   if (lowerings != lowering_count()) return true;  // Writes that fail together count once.
   if (!IsQuotaError(error, files_.directory())) return false;
   return Lower([&](QuotaLimit& quota) {

@@ -21,6 +21,7 @@ namespace {
 constexpr int kWorkers = 8;
 constexpr int kNiceness = 10;
 constexpr std::chrono::seconds kKeeperTurn{1};
+constexpr TimeUs kWatcherTurnUs = 1'000'000;
 constexpr uint32_t kReadEveryTurns = 10;  // By a process that cannot write.
 constexpr uint32_t kAdoptEveryTurns = 60;
 // Tidying lists every root, so it pauses for kTidyPauseUs per kRootsForTidyPause roots.
@@ -76,7 +77,6 @@ DiskStore::DiskStore(Options options, BlockCodec codec)
       drops_(files_, index_, options_.keeps_clears) {
   if (!options_.absent_disk.has_value()) drops_.AdoptEarlierMarks();
   threads_.emplace_back([this] { Keep(); });
-  threads_.emplace_back([this] { Watch(); });
   const int worker_count = options_.only_erases ? 1 : kWorkers;
   for (int i = 0; i < worker_count; ++i) threads_.emplace_back([this] { Work(); });
 }
@@ -85,11 +85,6 @@ DiskStore::~DiskStore() {
   drop_calls_.Finish();
   mailbox_.Close();
   WakeKeeper();
-  {
-    MutexLock lock(mutex_);
-    watcher_ends_ = true;
-    watcher_woken_.NotifyAll();
-  }
   for (std::thread& thread : threads_) thread.join();
 }
 
@@ -204,8 +199,8 @@ StoreNumbers DiskStore::numbers() const {
 }
 
 std::string DiskStore::problem() const {
-  if (watch_.hangs()) return HangProblem();
-  if (IsKnownToHang(options_.directory))
+  if (watched_calls_.is_stalled()) return HangProblem();
+  if (files_.disk().hangs() && !was_read())
     return fmt::format("KV is not saved in {}: {}", options_.directory, kHangingDisk);
   if (std::string failure = drops_.problem(); !failure.empty()) return failure;
   MutexLock lock(mutex_);
@@ -257,11 +252,8 @@ TimeUs DiskStore::StampOf(TimeUs steady_time) {
 
 void DiskStore::Work() {
   ::setpriority(PRIO_PROCESS, 0, kNiceness);  // On Linux, of this thread.
-  const DiskWatch::Thread watched(watch_);
   while (const std::optional<DiskQueue::Job> job = mailbox_.Take()) {
-    DiskWatch::BeginStep();
     std::visit([this](const auto& each) { Do(each); }, *job);
-    DiskWatch::Rest();
   }
 }
 
@@ -358,8 +350,10 @@ bool DiskStore::Read(const BlockHash& root, const StoreLoad::Block& block) {
   const BlockHash name = codec_.StoredName(block.name, block.group);
   const std::span<std::byte> buffer = block.buffer.bytes();
   const size_t bytes = codec_.sealed_bytes(block.group);
-  const std::optional<size_t> got =
-      files_.Read({name, stored_root}, buffer.first(BlockBuffers::WholePages(bytes)));
+  std::optional<size_t> got;
+  watched_calls_.RunHere([&] {
+    got = files_.Read({name, stored_root}, buffer.first(BlockBuffers::WholePages(bytes)));
+  });
   if (got >= bytes && codec_.Open(name, block.group, buffer.first(bytes))) return true;
   FollowOthers();
   // If it was evicted while we read it, its file has another block now.
@@ -411,9 +405,12 @@ void DiskStore::Do(const std::shared_ptr<DiskQueue::Writing>& writing) {
 // Reserves room, which the caller must release. Returns 0 or the errno.
 int DiskStore::Write(const StoreOffer& offer, const DiskIndex::Entry& entry) {
   const auto write = [&](const std::optional<DiskIndex::Entry>& evicted) {
-    files_.MakeFolder(entry.root);
-    NoteOwners(offer.root, offer.member);
-    int error = files_.Write(entry, offer.buffer.bytes().first(entry.bytes), evicted);
+    int error = 0;
+    watched_calls_.RunHere([&] {
+      files_.MakeFolder(entry.root);
+      NoteOwners(offer.root, offer.member);
+      error = files_.Write(entry, offer.buffer.bytes().first(entry.bytes), evicted);
+    });
     // A block without its notes would escape a clear, and the empty folder may have lost them.
     if (error == 0 && (error = NoteOwners(offer.root, offer.member)) != 0) files_.Remove(entry);
     if (error == 0 && !evicted.has_value()) space_.NoteNewFile();
@@ -452,10 +449,8 @@ void DiskStore::WakeKeeper() {
 }
 
 void DiskStore::Keep() {
-  const DiskWatch::Thread watched(watch_);
   std::string logged_drop_problem;
   for (uint32_t turn = 0;; ++turn) {
-    DiskWatch::BeginStep();
     // The first turn has normal priority, because the first requests may need blocks on the disk.
     if (turn == 1) ::setpriority(PRIO_PROCESS, 0, kNiceness);
     const std::shared_ptr<DiskJournal> journal = OpenJournal();
@@ -469,7 +464,6 @@ void DiskStore::Keep() {
     const std::string failure = drops_.problem();
     const bool is_new = failure != std::exchange(logged_drop_problem, failure);
     if (is_new && !failure.empty() && options_.log) options_.log(failure);
-    DiskWatch::Rest();
     if (!WaitForNextTurn()) return;
   }
 }
@@ -517,8 +511,7 @@ std::shared_ptr<DiskJournal> DiskStore::OpenJournal() {
     return journal;
   }
   if (options_.only_erases && ::access(options_.directory.c_str(), F_OK) != 0) return nullptr;
-  const bool is_unmounted = files_.RestoreDirectory() == ENODEV;
-  DiskWatch::BeginStep();
+  const bool is_unmounted = EnsurePrivateFolder(files_.disk()) == ENODEV;
   StatusOr<std::shared_ptr<DiskJournal>> opened = Internal("{}", kUnmountedDisk);
   if (!is_unmounted) opened = DiskJournal::Open(options_.directory);
   SetProblem(std::string(MessageOf(opened.status())));
@@ -593,30 +586,19 @@ void DiskStore::RememberToday(const DiskJournal& journal) {
 
 // The watcher.
 
-void DiskStore::Watch() {
-  while (WaitForWatchTurn()) WatchOneTurn();
-}
-
-// False if the store ends.
-bool DiskStore::WaitForWatchTurn() {
-  const auto wake = std::chrono::steady_clock::now() + DiskWatch::kTurn;
-  MutexLock lock(mutex_);
-  while (!watcher_ends_ && watcher_woken_.WaitUntil(mutex_, wake)) {
-  }
-  return !watcher_ends_;
-}
-
-void DiskStore::WatchOneTurn() {
-  watch_.CountTurn();
-  const bool hangs = watch_.hangs();
-  const bool hung = warned_of_hang_.exchange(hangs);
-  if (hangs == hung || !options_.log) return;
-  options_.log(hangs ? HangProblem() : "the disk of " + options_.directory + " answers again");
+// Returns the pause until its next turn.
+TimeUs DiskStore::Watch() {
+  const bool hangs = watched_calls_.is_stalled();
+  const bool hung = std::exchange(warned_of_hang_, hangs);
+  if (hangs != hung && options_.log)
+    options_.log(hangs ? HangProblem() : "the disk of " + options_.directory + " answers again");
+  if (watched_calls_.silence_us() == 0)
+    watched_calls_.Post([directory = options_.directory] { FolderDisk::WaitFor(directory); });
+  return kWatcherTurnUs;
 }
 
 std::string DiskStore::HangProblem() const {
-  return fmt::format("KV is not saved in {}: the disk has not answered for {} s",
-                     options_.directory, (DiskWatch::kHangTurns * DiskWatch::kTurn).count());
+  return fmt::format("KV is not saved in {}: {}", options_.directory, FolderDisk::kLongHang);
 }
 
 }  // namespace kvasir

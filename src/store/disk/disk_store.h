@@ -10,11 +10,10 @@
 //   DiskSpace     the size limit, and eviction
 //   WriteBudget   how much may be written in a day, and the pause after a failure
 //   DiskDrops     deleting the blocks of dropped roots
-//   DiskWatch     whether the disk hangs
 //
 // Thread: as BlockStore. Eight threads of low priority read and write blocks. One more, the keeper,
-// lists the directory, and keeps it within its size limit. The last one, the watcher, never uses the
-// disk, so it can report that the others hang. The first DropRoot starts another thread for renames.
+// lists the directory, and keeps it within its size limit. The last one, the watcher, never waits for
+// the disk, so it can report a hang. Its probes and the renames of DropRoot have a thread each.
 #ifndef KVASIR_STORE_DISK_DISK_STORE_H_
 #define KVASIR_STORE_DISK_DISK_STORE_H_
 
@@ -30,13 +29,13 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "io/disk_calls.h"
+#include "io/job_thread.h"
 #include "store/block_codec.h"
 #include "store/block_store.h"
 #include "store/disk/disk_drops.h"
 #include "store/disk/disk_files.h"
 #include "store/disk/disk_queue.h"
 #include "store/disk/disk_space.h"
-#include "store/disk/disk_watch.h"
 #include "store/disk/shared_index.h"
 #include "store/disk/write_budget.h"
 #include "store/root_owners.h"
@@ -64,6 +63,7 @@ class DiskStore final : public BlockStore {
     std::optional<FolderDisk> absent_disk = {};
     // The store only carries out clears. It neither creates, lists nor limits the directory.
     bool only_erases = false;
+    TimeUs long_hang_us = FolderDisk::kLongHangUs;  // Tests shorten it.
   };
 
   // Creates the directory. An error says why it cannot be used.
@@ -116,8 +116,6 @@ class DiskStore final : public BlockStore {
 
   // Waits until the directory has been read, for tests and measurements.
   void WaitUntilRead();
-  // One turn of the watcher, which calls it every DiskWatch::kTurn.
-  void WatchOneTurn();
 
  private:
   DiskStore(Options options, BlockCodec codec);
@@ -153,8 +151,7 @@ class DiskStore final : public BlockStore {
   void ReportRoom(bool disk_has_room);
   void RememberToday(const DiskJournal& journal);
 
-  void Watch();
-  bool WaitForWatchTurn();
+  TimeUs Watch();
   std::string HangProblem() const;
 
   const Options options_;
@@ -167,7 +164,7 @@ class DiskStore final : public BlockStore {
   SharedIndex index_;
   DiskSpace space_;
   DiskDrops drops_;
-  DiskWatch watch_;
+  DiskCalls watched_calls_{options_.long_hang_us};  // Probes, and reads and writes of blocks.
   DiskCalls drop_calls_{kMarkPatienceUs};
 
   // Held from the end of a write until the index shows it, and taken before all other locks.
@@ -181,14 +178,12 @@ class DiskStore final : public BlockStore {
   uint64_t tidied_evictions_ = 0;  // The count of evicted blocks at the last Tidy.
   TimeUs next_tidy_at_ = 0;
 
+  bool warned_of_hang_ = false;  // Only the watcher uses it.
   std::atomic<bool> warned_of_quota_{false};
-  std::atomic<bool> warned_of_hang_{false};
   std::atomic<bool> untidy_{true};  // Notes may have lost their folders.
 
   mutable Mutex mutex_;   // No other lock is taken while it is held.
   CondVar keeper_woken_;  // Also when the directory has been read.
-  CondVar watcher_woken_;
-  bool watcher_ends_ KV_GUARDED_BY(mutex_) = false;
   bool keeper_wanted_ KV_GUARDED_BY(mutex_) = false;
   bool was_read_ KV_GUARDED_BY(mutex_) = false;
   WriteBudget budget_ KV_GUARDED_BY(mutex_){options_.writes_a_day};
@@ -202,6 +197,7 @@ class DiskStore final : public BlockStore {
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
 
   std::vector<std::thread> threads_;  // The last members: they use all others.
+  JobThread watcher_{[this] { return Watch(); }};
 };
 
 }  // namespace kvasir

@@ -47,6 +47,7 @@ class DiskStoreTest : public ::testing::Test {
     options.directory = folder_;
     options.max_bytes = max_blocks * FileBytes();
     options.owners = owners_;
+    options.long_hang_us = long_hang_us_;
     options.log = [this](const std::string& line) {
       MutexLock lock(log_mutex_);
       log_ += line + "\n";
@@ -154,6 +155,7 @@ class DiskStoreTest : public ::testing::Test {
 
   const BlockCodec codec_{DiskLayout(), std::nullopt};
   std::string folder_;
+  TimeUs long_hang_us_ = FolderDisk::kLongHangUs;
   std::shared_ptr<BlockBuffers> buffers_;
   const std::shared_ptr<RootOwners> owners_ = std::make_shared<RootOwners>();
   BlockHash offered_root_ = Root();
@@ -337,44 +339,41 @@ TEST_F(DiskStoreTest, GoesOnWhenTheDirectoryIsRemoved) {
 }
 
 TEST_F(DiskStoreTest, AReadThatHangsIsReportedUntilItEnds) {
+  long_hang_us_ = 100'000;
   const auto store = Open();
-  const auto watch_until = [&](const std::string& last_line) {
-    for (int turn = 0; turn < 60'000; ++turn) {
-      store->WatchOneTurn();
+  const auto reports = [&](const std::string& problem, const std::string& last_line) {
+    for (int i = 0; i < 60'000; ++i) {
       std::this_thread::sleep_for(std::chrono::milliseconds(1));
+      if (store->problem() != problem) continue;
       MutexLock lock(log_mutex_);
       if (log_.ends_with(last_line + "\n")) return true;
     }
     return false;
   };
-  // Opening a pipe waits until it has a writer.
-  const std::string pipe = folder_ + "/pipe";
+  Offer(*store, 1, 0);
+  Settle();
+  // Opening a pipe waits until it has a writer. The rest of the disk answers meanwhile.
+  const std::string pipe = FileOf(1, 0);
+  fs::remove(pipe);
   ASSERT_EQ(::mkfifo(pipe.c_str(), 0600), 0);
-  std::promise<void> begun;
-  store->Ask([&] {
-    begun.set_value();
-    const Descriptor reader(::open(pipe.c_str(), O_RDONLY));
-  });
-  begun.get_future().wait();
-  for (int turn = 0; turn < DiskWatch::kHangTurns; ++turn) store->WatchOneTurn();
+  auto loading = std::async(std::launch::async, [&] { return Load(*store, 1, 1); });
   const std::string hang = "KV is not saved in " + folder_ + ": the disk has not answered for 30 s";
-  EXPECT_EQ(store->problem(), hang);
-  EXPECT_TRUE(watch_until(hang));
-  const Descriptor writer(::open(pipe.c_str(), O_WRONLY));
-  EXPECT_TRUE(watch_until("the disk of " + folder_ + " answers again"));
-  EXPECT_EQ(store->problem(), "");
+  EXPECT_TRUE(reports(hang, hang));
+  const Descriptor writer(::open(pipe.c_str(), O_RDWR));
+  EXPECT_EQ(loading.get(), 0u);
+  EXPECT_TRUE(reports("", "the disk of " + folder_ + " answers again"));
 }
 
 TEST_F(DiskStoreTest, AnIdleStoreIsNotTakenForAHangingOne) {
+  long_hang_us_ = 1'000;
   const auto store = Open();
   Offer(*store, 1, 0);
   Settle();
   ASSERT_EQ(Load(*store, 1, 1), 1u);
-  // The keeper has a turn each second, and these turns of the watcher may fall into one of its steps.
+  // The watcher probes the disk each second, and this look may fall into a probe.
   bool was_well = false;
   for (int i = 0; i < 6000 && !was_well; ++i) {
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
-    for (int turn = 0; turn < 2 * DiskWatch::kHangTurns; ++turn) store->WatchOneTurn();
     was_well = store->problem().empty();
   }
   EXPECT_TRUE(was_well);

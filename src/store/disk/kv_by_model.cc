@@ -31,7 +31,7 @@ std::map<std::string, KvOfModel> ListKvByModel(const std::string& directory) {
 
 Status CheckKvIsListable(const std::string& directory) {
   const DiskFiles files(directory);
-  if (files.disk().IsUnmounted()) return Internal("{}", files.disk().Advice());
+  if (files.disk().IsUnmounted()) return Internal("{}", files.disk().advice());
   std::vector<std::string> folders = {directory};
   for (const BlockHash& root : files.Roots()) folders.push_back(files.FolderOf(root));
   for (const std::string& folder : folders) {

@@ -4,8 +4,6 @@
 #include <thread>
 #include <utility>
 
-#include "store/disk/disk_watch.h"
-
 namespace kvasir {
 namespace {
 
@@ -123,14 +121,11 @@ void SharedIndex::SetJournal(std::shared_ptr<DiskJournal> opened) {
 }
 
 void SharedIndex::Tell(std::span<const DiskChange> changes) const {
-  DiskWatch::BeginStep();
   if (const std::shared_ptr<DiskJournal> others = journal()) others->Append(changes);
 }
 
 uint64_t SharedIndex::FollowOthers() {
-  DiskWatch::Rest();  // On a slow disk, all other workers may be ahead of this one.
   MutexLock following(follow_mutex_);
-  DiskWatch::BeginStep();
   const std::shared_ptr<DiskJournal> others = journal();
   if (others == nullptr) return 0;
   std::vector<DiskChange> changes;
