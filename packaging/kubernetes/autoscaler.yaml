@@ -5,7 +5,7 @@ kind: HorizontalPodAutoscaler
 metadata:
   name: kvasir-server
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: kvasir-server}
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: kvasir-server}
   minReplicas: 2
   maxReplicas: 10
   # The one that asks for more servers counts. Processor time says little, because one request can use all of it.

@@ -10,10 +10,12 @@ spec:
     - {name: http, port: 8080}
 ---
 apiVersion: apps/v1
-kind: Deployment
+kind: StatefulSet
 metadata:
   name: kvasir-server
 spec:
+  serviceName: kvasir-servers
+  podManagementPolicy: Parallel
   replicas: 3
   selector:
     matchLabels: {app: kvasir-server}
@@ -60,7 +62,7 @@ spec:
             # OWNER/REPO on Hugging Face, a URL, or the path of a model in a volume that you add.
             - {name: MODEL, value: HuggingFaceTB/SmolLM2-135M-Instruct}
             - {name: XDG_CACHE_HOME, value: /cache}
-            - {name: XDG_STATE_HOME, value: /cache/state}
+            - {name: XDG_STATE_HOME, value: /state}
             - name: STORES
               valueFrom:
                 configMapKeyRef: {name: kvasir-stores, key: url}
@@ -94,6 +96,7 @@ spec:
             limits: {memory: 3Gi}
           volumeMounts:
             - {name: cache, mountPath: /cache}
+            - {name: state, mountPath: /state}
             - {name: secret, mountPath: /secret, readOnly: true}
           securityContext:
             allowPrivilegeEscalation: false
@@ -106,6 +109,14 @@ spec:
         - name: secret
           secret:
             secretName: kvasir
+  # Erasures that a store has not confirmed wait here, and must outlast the pod.
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

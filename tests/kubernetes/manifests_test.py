@@ -155,6 +155,7 @@ class ManifestsTest(FleetTest):
         stores = objects["ConfigMap", "kvasir-stores"]["data"]
         holder = re.search(r"kvasir-\w+", stores.get("responses", stores["url"]))[0]
         self.assertTrue(objects["StatefulSet", holder]["spec"]["volumeClaimTemplates"])
+        self.assertTrue(objects["StatefulSet", "kvasir-server"]["spec"]["volumeClaimTemplates"], "for pending erasures")
 
     @in_private_network
     def test_the_manifests_are_accepted_and_their_processes_share_kv(self):

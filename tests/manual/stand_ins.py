@@ -163,7 +163,7 @@ def groups():
 def require_permissions(settings, variables):
     """What the unit's sandbox would refuse, unless an override allows it."""
     if folder := variables.get("KVASIR_KV_DISK", "").partition(",")[0]:
-        require(folder in settings.get("ReadWritePaths", ()), f"the service may write to {folder}")
+        require(f"-{folder}" in settings.get("ReadWritePaths", ()), f"the service may write to {folder}, and starts without it")
         require(os.stat(in_system(folder)).st_mode & 0o070 == 0o070, f"a group may write to {folder}")
         require(set(settings.get("SupplementaryGroups", ())) & set(groups()), "the service is in that group")
     if int(variables.get("KVASIR_PORT", 8080)) < 1024:
