@@ -133,7 +133,7 @@ class EarlierSettingsTest(GroupCase):
         clear(server, ANN)
         self.assertGreater(kept(server, BEN), SHARED)
 
-    def test_a_server_that_saves_no_kv_there_still_erases_the_default_folder(self):
+    def test_a_server_erases_the_default_folder_only_if_its_options_name_it(self):
         encoder, dense = pathlib.Path(self.folder, "encoder"), f"{self.models}/dense.gguf"
         weights = encoder_folders.weights(json.loads(encoder_folders.GOLDEN.read_text())["bert"]["shapes"])
         vector_folders.write(encoder_folders.MODELS["bert"] | {"model.safetensors": weights}, encoder)
@@ -143,8 +143,8 @@ class EarlierSettingsTest(GroupCase):
             return self.enterContext(Server(*args, "--threads", 1, *self.keys, env=home))
 
         small = ("--kv-memory", "64M", "--ctx", 4096)
-        for args in ((encoder,), (encoder, "--all"), (dense, *small, "--kv-disk", "off"), (dense, *small, "--kv-strategy", "static"),
-                     (dense, *small, "--kv-disk", f"{self.folder}/other")):
+        for args in ((encoder,), (encoder, "--all"), (dense, *small, "--kv-strategy", "static"),
+                     (dense, *small, "--kv-disk", "off"), (dense, *small, "--kv-disk", f"{self.folder}/other")):
             with self.subTest(args[1:]):
                 earlier = serve(dense, *small)
                 save(earlier, LONER, CHAT, "disk")
@@ -153,10 +153,10 @@ class EarlierSettingsTest(GroupCase):
                 clear(server, RIVAL)
                 self.assertTrue(block_files(f"{self.folder}/cache/kvasir/kv"))
                 clear(server, LONER)
-                self.assertEqual(block_files(f"{self.folder}/cache/kvasir/kv"), [])
+                self.assertEqual(bool(block_files(f"{self.folder}/cache/kvasir/kv")), "--kv-disk" in args)
                 self.stop(server)
 
-    def test_an_earlier_kv_disk_is_erased_unless_a_running_server_uses_it(self):
+    def test_the_kv_disks_of_other_servers_are_neither_erased_nor_noted(self):
         home = clean_environment(XDG_STATE_HOME=f"{self.folder}/state")
 
         def serve(disk):
@@ -168,7 +168,8 @@ class EarlierSettingsTest(GroupCase):
             save(server, LONER, CHAT, "disk")
         self.stop(servers["earlier"])
         clear(serve("new"), LONER)
-        self.assertEqual([bool(block_files(f"{self.folder}/{disk}")) for disk in servers], [False, True])
+        self.assertEqual([bool(block_files(f"{self.folder}/{disk}")) for disk in servers], [True, True])
+        self.assertFalse(os.path.exists(f"{self.folder}/state/kvasir/kv-folders"))
 
 
 @unittest.skipIf(subprocess.run(["unshare", "-rm", "true"], capture_output=True, check=False).returncode != 0, "it needs namespaces")
@@ -183,8 +184,9 @@ class MountTest(GroupCase):
         os.makedirs(self.kv)
         self.home = {"XDG_STATE_HOME": f"{self.folder}/state"}
 
-    def serve(self, is_mounted):
-        mounted = ["unshare", "-rm", "sh", "-c", 'mount --bind "$1" "$2" && shift 2 && exec "$@"', "sh", self.disk, self.mount_point]
+    def serve(self, is_mounted, bind=None):
+        """`bind` is a folder and its mount point, instead of those of the disk."""
+        mounted = ["unshare", "-rm", "sh", "-c", 'mount --bind "$1" "$2" && shift 2 && exec "$@"', "sh", *(bind or (self.disk, self.mount_point))]
         return self.enterContext(Server(f"{self.models}/dense.gguf", *self.keys, "--kv-memory", "64M", "--ctx", 4096, "--threads", 1,
                                         "--kv-disk", self.kv, env=self.home, prefix=mounted if is_mounted else ()))
 
@@ -203,6 +205,23 @@ class MountTest(GroupCase):
         subprocess.run(["nsenter", "--target", str(server.process.pid), "--user", "--mount", "--preserve-credentials",
                         "umount", "--lazy", self.mount_point], check=True)
         self.check_confirms_nothing(server, response)
+
+    def test_another_folder_that_is_bound_onto_its_place_confirms_nothing(self):
+        server = self.serve(is_mounted=True)
+        response = self.fill(server)
+        self.stop(server)
+        os.mkdir(stand_in := f"{self.folder}/stand-in")
+        self.check_confirms_nothing(self.serve(is_mounted=True, bind=(stand_in, self.mount_point)), response)
+        self.assertEqual(os.listdir(stand_in), [])
+
+    def test_the_same_folder_is_present_behind_other_mount_points(self):
+        server = self.serve(is_mounted=True)
+        response = self.fill(server)
+        self.stop(server)
+        server = self.serve(is_mounted=True, bind=(f"{self.disk}/kv", self.kv))
+        self.assertEqual(status(server, response, who=LONER), 200)
+        clear(server, LONER)
+        self.assertEqual(block_files(self.disk), [])
 
     def test_a_disk_that_is_missing_at_the_start_confirms_nothing_until_its_record_is_deleted(self):
         server = self.serve(is_mounted=True)

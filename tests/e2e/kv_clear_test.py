@@ -2,9 +2,11 @@
 
 import glob
 import os
+import shutil
 import unittest
 
-from cli_harness import freeze, need_program, wait_until
+from cli_harness import clean_environment, freeze, need_program, wait_until
+from server_harness import Server
 from support.clears import BLOCKS, PROMPT, WHOLE, block_files
 from support.ports import free_port
 from support.route_harness import FleetTest, key, story
@@ -63,7 +65,7 @@ class ClearTest(FleetTest):
         self.save(server, *(node.folder for node in nodes))
         stop(nodes[1].process)
         [missed] = self.clear(server)
-        self.assertEqual((missed["store"], missed["address"], missed["will_retry"]), ("remote", nodes[1].url, False))  # It has no disk.
+        self.assertEqual((missed["store"], missed["address"], missed["will_retry"]), ("remote", nodes[1].url, True))
         self.assertTrue(block_files(nodes[1].folder))
         nodes[1].start()
 
@@ -92,15 +94,40 @@ class ClearTest(FleetTest):
         wait_until(lambda: not block_files(node.folder), "the late clear")
         wait_until(lambda: not glob.glob(os.path.join(self.folder, "kv", "clear-*")), "the end of the order")
 
-    def test_a_server_without_a_disk_says_that_it_loses_an_order(self):
+    def serve_at_home(self, node, *options, **variables):
+        env = clean_environment(**{"KVASIR_KV_DISK": "auto", "XDG_CACHE_HOME": f"{self.folder}/cache",
+                                   "XDG_STATE_HOME": f"{self.folder}/state", **variables})
+        return self.enterContext(Server(self.models["red"], *options, "--kv-memory", "32M", "--ctx", 8192, "--threads", 1,
+                                        "--kv-remote", node.url, "--responses", f"{self.folder}/responses", env=env))
+
+    def test_an_order_outlives_the_cache_and_reaches_only_its_own_store(self):
+        node, other = self.node(), self.node()
+        with self.serve_at_home(other, "--kv-disk", "off") as test:
+            self.save(test, other.folder)
+        for before, after in (((), ()), (("--kv-disk", "off"), (self.models["blue"], "--kv-disk", f"{self.folder}/new"))):
+            with self.serve_at_home(node, *before) as server:
+                self.save(server, node.folder)
+                stop(node.process)
+                wait_until(lambda: {one["will_retry"] for one in self.clear(server)} == {True}, "the promise")
+            shutil.rmtree(f"{self.folder}/cache", ignore_errors=True)
+            with self.serve_at_home(other) as test:
+                wait_until(lambda: self.found(test, PROMPT)["remote"] == WHOLE, "the other store's KV")
+            node.start()
+            self.assertTrue(block_files(node.folder))
+            with self.serve_at_home(node, *after):  # The second time, its models sleep.
+                wait_until(lambda: not block_files(node.folder), "the late clear")
+                wait_until(lambda: not glob.glob(f"{self.folder}/state/kvasir/clears/clear-*"), "the end of the order")
+
+    def test_a_server_without_a_writable_place_says_that_it_loses_an_order(self):
         node = self.node()
-        server = self.server("--kv-remote", node.url)
-        self.save(server, node.folder)
-        stop(node.process)
-        self.assertEqual([one["address"] for one in self.clear(server)], [node.url])
-        server.terminate()
-        server.process.wait(timeout=60)
-        self.assertIn("these orders are lost", server.log_text())
+        for variables in ({"XDG_STATE_HOME": "/dev/null"}, {"XDG_STATE_HOME": "", "HOME": ""}):
+            server = self.serve_at_home(node, "--kv-disk", "off", **variables)
+            self.save(server, node.folder)
+            stop(node.process)
+            self.assertIn((node.url, False), [(one["address"], one["will_retry"]) for one in self.clear(server)])
+            stop(server.process)
+            self.assertIn(f"pending clears of {node.url} are lost", server.log_text())
+            node.start()
 
     def test_a_node_that_has_left_the_cluster_raises_no_alarm_and_is_cleared_when_it_returns(self):
         need_program("etcd")

@@ -8,7 +8,6 @@ A failure prints all that happened.
 
 import concurrent.futures
 import os
-import pathlib
 import random
 import signal
 import unittest
@@ -137,7 +136,7 @@ class KvContractTest(FleetTest):
             fleet.prewarm(a)
             a.server.terminate()
             a.server.process.wait()
-            for mark in pathlib.Path(a.kv).glob("late-*"):  # Those of 0.7.0 are empty.
+            for mark in fleet.marks(a, "late"):  # Those of 0.7.0 are empty.
                 until = mark.stat().st_mtime
                 mark.write_bytes(b"")
                 os.utime(mark, (until, until))
@@ -199,14 +198,14 @@ class KvContractTest(FleetTest):
         def case(fleet, a, b):
             fleet.save(b)
             disk = fleet.enter_context(Disk())
-            a.kv = f"{disk.folder}/kv"
+            a.kv, a.state = f"{disk.folder}/kv", f"{disk.folder}/state"
             fleet.restart(a)
             fleet.save(a, "ben")
             fleet.disturb(a, "cut")
             disk.use_up_inodes()
             self.assertFalse(fleet.clear(a, salt=""))
             disk.add_inodes()
-            wait(lambda: len(fleet.clear_marks(a)) == fleet.pending_count(a), "the marks")
+            wait(lambda: len({mark.name for mark in fleet.clear_marks(a)}) == fleet.pending_count(a), "the marks")
             fleet.restart(a)
         self.on_stores(case, REMOTE)
 

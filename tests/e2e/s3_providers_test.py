@@ -236,19 +236,16 @@ class BucketTest(FleetTest):
         self.assertIn("only reads", self.not_saved(self.serve("--kv-remote-read-only"), text(4, 64))[0]["reason"])
 
     def test_a_model_without_a_disk_keeps_its_clear_while_it_sleeps(self):
-        parent = self.serve(self.models["blue"], "--models-max", 1, TMPDIR=self.folder)
+        parent = self.serve(self.models["blue"], "--models-max", 1)
         for salt in range(3):
             self.prewarm(parent, text(5, 64), model="red", cache_salt=str(salt))
         self.front.rule = lambda request: error(403, "AccessDenied") if request.kind == "delete" else None
         for fields in ({"cache_salt": "0"}, {"all_salts": True}):  # The second time, the model sleeps.
             places = parent.post("/v1/kv/clear", {"model": "red", **fields})["not_reached"]
-            self.assertEqual({place["will_retry"] for place in places}, {False}, "a restart would forget the order")
+            self.assertEqual({place["will_retry"] for place in places}, {True})
             self.cached(parent, "Hi", model="blue")
         self.front.pass_all()
         wait_until(lambda: not self.bucket.packs(), "the end of the clears")
-        parent.terminate()
-        parent.process.wait()
-        self.assertEqual(list(pathlib.Path(self.folder).glob("kvasir-clears-*")), [])
 
     # Long chats.
 

@@ -59,6 +59,7 @@ class Fleet(contextlib.ExitStack):
             member = Member(name, self.enter_context(tempfile.TemporaryDirectory()), relays=None)
             member.link, member.faults = self.enter_context(self.store.Link(self.store)), set()
             member.kv = f"{self.store.shared_disk.folder if self.store.shared_disk else member.disk}/kv"
+            member.state = f"{member.disk}/state"
             self.members.append(member)
             self.start(member)
             self.callback(lambda member=member: member.server.kill())
@@ -75,15 +76,16 @@ class Fleet(contextlib.ExitStack):
             return {"messages": [{"role": "system", "content": SYSTEM}, {"role": "user", "content": text}]}
         return {"prompt": text, "cache_salt": salt}
 
-    def serve(self, link, *options):
+    def serve(self, link, *options, **variables):
         keys = ("--api-key-file", self.key_file)
         return Server(self.models["red"], *options, "--kv-memory", "32M", "--ctx", 1024, "--threads", 1, *keys, *link.options(),
-                      env={**link.environment(), "KVASIR_STORE_WAIT_MS": "0" if link is not self.direct else "20000"})
+                      env={**link.environment(), "KVASIR_STORE_WAIT_MS": "0" if link is not self.direct else "20000", **variables})
 
     def start(self, member, sleeps=False):
         """If it `sleeps`, it is the parent of two models that no request wakes."""
         disk = () if self.store.shared_disk else ("--kv-disk", member.kv)
-        member.server = self.serve(member.link, *[self.models["blue"]] * sleeps, *disk, "--responses", f"{member.disk}/responses")
+        member.server = self.serve(member.link, *[self.models["blue"]] * sleeps, *disk, "--responses", f"{member.disk}/responses",
+                                   XDG_STATE_HOME=member.state)
         member.link.process, member.sleeps, member.must_report_failure = member.server.process, sleeps, False
         if self.store.shared_disk:  # These faults belong to a process.
             member.faults.clear()
@@ -99,8 +101,11 @@ class Fleet(contextlib.ExitStack):
         return sum(self.samples(member, "kvasir_store_pending_clears"))
 
     @staticmethod
-    def clear_marks(member):
-        return set(pathlib.Path(member.kv).glob("clear-*"))
+    def marks(member, kind):
+        return {path for folder in (member.kv, f"{member.state}/kvasir/clears") for path in pathlib.Path(folder).glob(f"{kind}-*")}
+
+    def clear_marks(self, member):
+        return self.marks(member, "clear")
 
     def will_sweep_a_root(self, member):
         """A clear that only waits for lost writes has their names in its mark."""
@@ -214,7 +219,7 @@ class Fleet(contextlib.ExitStack):
             prompt.is_in_memory = False
             prompt.is_known &= not kills or prompt.is_saved or prompt.is_promised
         if time_passes:
-            let_lost_writes_expire(member.kv)
+            let_lost_writes_expire(self.marks(member, "late"))
         self.start(member, sleeps)
 
     def settle(self):
@@ -225,7 +230,7 @@ class Fleet(contextlib.ExitStack):
             self.check_store()
         for member in self.members:
             def has_finished(member=member):
-                if any(pathlib.Path(member.kv).glob("late-*")):
+                if self.marks(member, "late"):
                     self.restart(member, sleeps=member.sleeps, time_passes=True)
                 return self.pending_count(member) == 0 and not self.clear_marks(member)
 

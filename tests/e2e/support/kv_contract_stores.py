@@ -199,7 +199,7 @@ class BucketStore(contract_stores.Store):
 STORES = {"disk": DiskStore, "redis": RedisStore, "nodes": NodeStore, "bucket": BucketStore}
 
 
-def let_lost_writes_expire(folder):
-    """Stands in for the minutes in which a write can arrive. The folder's server must not be running."""
-    for path in pathlib.Path(folder).glob("late-*"):
+def let_lost_writes_expire(marks):
+    """Stands in for the minutes in which a write can arrive. The marks' server must not be running."""
+    for path in marks:
         os.utime(path, (1, 1))
