@@ -8,14 +8,11 @@
 #include <algorithm>
 #include <csignal>
 #include <cstdlib>
-#include <filesystem>
-#include <system_error>
 
 #include "base/byte_size.h"
 #include "io/log.h"
 #include "io/text_file.h"
 #include "server/packed.h"
-#include "server/store_opener.h"
 #include "wire/child_process.h"
 
 namespace kvasir {
@@ -32,7 +29,6 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   if (path == nullptr) return std::nullopt;
   auto link = UnpackMessage<ParentLink>(ReadBinary(path, kMaxTextBytes).value_or(""));
   if (!link.has_value()) return std::nullopt;
-  link->config.stores.spare_directory = link->SpareDirectory();
   StartLog(link->config.log_json);
   ::unsetenv(kParentVariable);
   ::setenv("HF_HUB_OFFLINE", "1", /*replace=*/1);
@@ -41,18 +37,8 @@ std::optional<ParentLink> ParentLink::OfThisProcess() {
   pollfd parent = {kParentSocket, 0, 0};
   if (::poll(&parent, 1, 0) != 0) ::_exit(1);  // It has ended before that line.
   ::signal(SIGTTOU, SIG_IGN);                  // This process is not in the terminal's group.
+  if (link->config.stores.has_noted_disk()) link->config.stores.disk_at_start.ProbeAgain();
   return link;
-}
-
-// Other users cannot guess its name, and the name does not reveal the pass.
-std::string ParentLink::SpareDirectory() const {
-  std::error_code error;
-  const std::string folder = std::filesystem::temp_directory_path(error);
-  return error ? "" : fmt::format("{}/kvasir-clears-{:.32}", folder, ToHex(DigestOfText(pass)));
-}
-
-size_t ParentLink::CountClears() const {
-  return CountPendingClears(config.stores.DiskDirectory()) + CountPendingClears(SpareDirectory());
 }
 
 Status ParentLink::Reserve(const MemoryPlan& plan) const {

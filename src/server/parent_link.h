@@ -32,11 +32,6 @@ struct ParentLink {
   // nothing. REQUIRES: no other thread runs yet.
   static std::optional<ParentLink> OfThisProcess();
 
-  // A temporary one, in which pending clears outlast the sleep of a model that has no disk.
-  std::string SpareDirectory() const;
-  // The pending clears there and on the model's disk. It waits for that disk.
-  size_t CountClears() const;
-
   MemoryRoom room() const {
     return {.available_bytes = memory_bytes, .capacity_bytes = memory_bytes, .sharers = sharers};
   }

@@ -23,11 +23,7 @@
 namespace kvasir {
 namespace {
 
-// Empty if there is no state folder.
-std::string InStateFolder(const char* name) {
-  const std::string state = StateFolder();
-  return state.empty() ? state : state + "/" + name;
-}
+bool DiskAnswers(const std::string& folder) { return !FolderDisk::Probe(folder).hangs(); }
 
 std::string DefaultResponseFolder() { return InStateFolder("responses"); }
 std::string ResponseNotesFolder() { return InStateFolder("response-folders"); }
@@ -50,8 +46,8 @@ Status MakeWritableFolder(const std::string& directory) {
 // Creates the table's folder, unless its disk is absent. The table then fails until that is back.
 StatusOr<RecordTable::Options> PrepareTable(const std::string& directory, uint64_t max_bytes) {
   if (directory.empty()) return InvalidArgument("neither HOME nor XDG_STATE_HOME is set");
-  if (const FolderDisk disk = FolderDisk::AtStart(directory); disk.IsAbsent()) {
-    LogLine(disk.Advice());
+  if (const FolderDisk disk = FolderDisk::AtStart(directory); disk.is_absent()) {
+    LogLine(disk.advice());
     return RecordTable::Options{directory, max_bytes, disk};
   }
   KV_RETURN_IF_ERROR(MakeWritableFolder(directory));
@@ -66,7 +62,7 @@ StatusOr<RecordTable::Options> UsualTable(const StoreFlags& flags,
     return RecordTable::Options();
   const FolderDisk disk =
       flags.has_noted_disk() ? flags.disk_at_start : FolderDisk::Probe(flags.DiskDirectory());
-  const bool is_absent = disk.IsAbsent();
+  const bool is_absent = disk.is_absent();
   if (flags.disk != "off" && !flags.has_default_disk()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options folder, ParseKvDisk(flags.disk));
     RecordTable::Options table = {folder.directory, RecordQuotaBeside(folder.max_bytes)};

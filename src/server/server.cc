@@ -34,7 +34,6 @@
 #include "server/prompt_files.h"
 #include "server/prompt_watch.h"
 #include "server/shelf_link.h"
-#include "server/unused_stores.h"
 #include "text/chat/template_choice.h"
 #include "text/jinja/json.h"
 #include "text/utf8.h"
@@ -242,10 +241,8 @@ Status Server::LoadEngine(ServedModel* served) {
   }
   KV_ASSIGN_OR_RETURN(opened_, config_.stages.given() ? OpenWithStages(std::move(needs))
                                                       : OpenModelOrEarlier(flags, needs));
-  if (opened_.model != nullptr && FindsBlocksOfOthers(flags.strategy())) {
-    KV_RETURN_IF_ERROR(AddEarlierFoldersToErase(opener_, &unused_stores_));
-  } else {
-    KV_ASSIGN_OR_RETURN(unused_stores_, OpenToErase(opener_));
+  if (opened_.model == nullptr || !FindsBlocksOfOthers(flags.strategy())) {
+    KV_ASSIGN_OR_RETURN(unused_stores_, opener_.OpenToErase());
   }
   return opened_.model != nullptr ? ServeDecoder(served) : ServeEncoder(served);
 }

@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "io/file_lock.h"
+#include "io/folder_disk.h"
 #include "io/home_path.h"
 #include "io/log.h"
-#include "io/private_folder.h"
 #include "store/records/record_codec.h"
 
 namespace kvasir {
@@ -69,8 +69,8 @@ std::string NodeResponseFolder::FindExisting() const {
 
 RecordTable::Options NodeResponseFolder::Use() {
   const FolderDisk disk = FolderDisk::AtStart(path_);
-  if (disk.IsAbsent()) {
-    LogLine(disk.Advice());
+  if (disk.is_absent()) {
+    LogLine(disk.advice());
     return {path_, /*max_bytes=*/0, disk};
   }
   std::string folder = FindExisting();

@@ -163,10 +163,10 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--disk", *config.disk));
     // Without its tombstones, it could serve what was erased. The other nodes stand in meanwhile.
-    while (!DiskAnswers(disk.directory)) std::this_thread::sleep_for(std::chrono::seconds(1));
+    if (FolderDisk::Probe(disk.directory).hangs()) FolderDisk::WaitFor(disk.directory);
     // In the empty mount point, the node would confirm erasures that its disk never sees.
-    if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.IsUnmounted())
-      return Internal("--disk {}", place.Advice());
+    if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.is_absent())
+      return Internal("--disk {}", place.advice());
     options.records = {disk.directory, RecordQuotaBeside(disk.max_bytes)};
   }
   KV_ASSIGN_OR_RETURN(options.door, config.login.Door());

@@ -14,6 +14,7 @@
 #include <utility>
 
 #include "io/descriptor.h"
+#include "io/kept_files.h"
 #include "store/records/record.h"
 
 namespace kvasir {
@@ -102,7 +103,7 @@ std::optional<Tombstone> Tombstone::Parse(std::string_view text) {
 Tombstones::Tombstones(const std::string& directory, std::shared_ptr<DiskCalls> calls)
     : calls_(std::move(calls)),
       disk_(FolderDisk::Of(directory)),
-      path_(directory.empty() ? "" : directory + "/tombstones"),
+      path_(directory.empty() ? "" : directory + "/" + kept_files::kTombstones),
       table_(std::make_unique<Table>()) {
   if (path_.empty()) return;
   std::ifstream file(path_);

@@ -19,7 +19,7 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "io/disk_calls.h"
-#include "io/private_folder.h"
+#include "io/folder_disk.h"
 #include "store/node/node_protocol.h"
 
 namespace kvasir {

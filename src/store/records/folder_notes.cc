@@ -9,8 +9,8 @@
 #include <span>
 
 #include "io/file_lock.h"
+#include "io/folder_disk.h"
 #include "io/log.h"
-#include "io/private_folder.h"
 #include "io/text_file.h"
 #include "kv/block_hash.h"
 #include "store/records/record_table.h"
@@ -30,7 +30,7 @@ enum class FolderState : uint8_t { kThere, kMissing, kUnmounted };
 
 // A folder on a disk that hangs counts as there, so that its note stays.
 FolderState StateOfFolder(const std::string& folder) {
-  if (!DiskAnswers(folder)) return FolderState::kThere;
+  if (FolderDisk::Probe(folder).hangs()) return FolderState::kThere;
   if (FolderDisk::Of(folder).IsUnmounted()) return FolderState::kUnmounted;
   return ::access(folder.c_str(), F_OK) == 0 ? FolderState::kThere : FolderState::kMissing;
 }

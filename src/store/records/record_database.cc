@@ -117,7 +117,7 @@ void RecordDatabase::FillReserve() {
 // Reading must not create the database, so that it also works on a full disk.
 bool RecordDatabase::IsUnused() const {
   if (directory_.empty()) return database_ == nullptr;
-  if (IsKnownToHang(directory_)) return false;
+  if (disk_.hangs() && database_ == nullptr) return false;
   struct stat file = {};
   const bool is_unused = ::stat((directory_ + kRecordsFile).c_str(), &file) == 0
                              ? file.st_size == 0
@@ -138,7 +138,6 @@ Status RecordDatabase::Open() {
   const bool on_disk = !directory_.empty();
   const std::string path = on_disk ? directory_ + kRecordsFile : ":memory:";
   if (on_disk) {
-    if (IsKnownToHang(directory_)) return Internal("{}: {}", path, kHangingDisk);
     // After another failure, SQLite fails too.
     if (EnsurePrivateFolder(disk_) == ENODEV) return Internal("{}: {}", path, kUnmountedDisk);
     was_unused_ = false;

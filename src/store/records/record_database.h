@@ -13,7 +13,7 @@
 
 #include "base/status.h"
 #include "io/disk_reserve.h"
-#include "io/private_folder.h"
+#include "io/folder_disk.h"
 
 struct sqlite3;
 struct sqlite3_stmt;

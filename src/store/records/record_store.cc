@@ -427,8 +427,7 @@ RecordNumbers RecordStore::numbers() const {
 bool RecordStore::Tend(TimeUs now) {
   now_ = now;
   AdoptNotedErasures();
-  if (options_.reports_old_blocks && !old_blocks_until_.has_value() &&
-      !IsKnownToHang(options_.kv_directory)) {
+  if (options_.reports_old_blocks && !old_blocks_until_.has_value()) {
     const std::string& directory = options_.kv_directory;
     old_blocks_until_ = !outbox_.empty()    ? OldBlocksUntil(remote_, codec_, now)
                         : directory.empty() ? 0
@@ -437,7 +436,7 @@ bool RecordStore::Tend(TimeUs now) {
   bool has_more = local_->Tend(now) || cache_->Tend(now);
   former_problem_.clear();
   for (Former* former : FormersInUse()) {
-    if (!IsKnownToHang(former->table.directory())) has_more = has_more || TendFormer(former->table);
+    has_more = has_more || TendFormer(former->table);
     if (former_problem_.empty()) former_problem_ = former->table.numbers().problem;
   }
   log_.Note(local_->numbers(), now);
