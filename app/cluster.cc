@@ -203,9 +203,8 @@ void PrintStatus(const ClusterState& state, const std::vector<NodeStatus>& nodes
                                    [](const NodeStatus& node) { return node.report.has_value(); });
   PrintOut("Copies that were not made: {}{}\n", SumOverNodes(nodes, &NodeReport::missed_copies),
            has_all ? "" : " or more, since not all nodes have answered");
-  PrintOut("Lacking a copy: {}, {}\n",
-           Counted(SumOverNodes(nodes, &NodeReport::lacking_blocks), "block"),
-           Counted(SumOverNodes(nodes, &NodeReport::lacking_responses), "stored response"));
+  PrintOut("Lacking a copy: {}\n",
+           Counted(SumOverNodes(nodes, &NodeReport::lacking_blocks), "block"));
   if (std::ranges::any_of(nodes, &NodeStatus::moving))
     PrintOut("The nodes are still checking or making copies; stop only drained ones.\n");
   for (const NodeStatus& node : nodes) {
@@ -227,7 +226,6 @@ std::string StatusJson(const ClusterState& state, const std::vector<NodeStatus>&
   }
   json["missed_copies"] = SumOverNodes(nodes, &NodeReport::missed_copies);
   json["underreplicated_blocks"] = SumOverNodes(nodes, &NodeReport::lacking_blocks);
-  json["underreplicated_responses"] = SumOverNodes(nodes, &NodeReport::lacking_responses);
   json["moving"] = std::ranges::any_of(nodes, &NodeStatus::moving);
   json["warnings"] = PlacementWarnings(state, nodes);
   json["nodes"] = Json::array();
@@ -410,9 +408,8 @@ class ClusterDrainCommand : public ClusterCommand {
       if (turn % kPollsPerLine == 0 && line != std::exchange(shown, line)) LogLine(line);
     }
     if (report.stranded_responses > 0) {
-      return Internal("the other nodes have no room for {} and {}; add a node before {} is stopped",
-                      Counted(report.stranded_responses, "stored response"),
-                      Counted(report.stranded_blocks, "block"), node.address);
+      return Internal("no other node has taken {} of {}; keep its folder for `kvasir import`",
+                      Counted(report.stranded_responses, "stored response"), node.address);
     }
     if (report.stranded_blocks > 0) {
       PrintOut("The other nodes have no room for the {} used least recently.\n",

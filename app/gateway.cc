@@ -80,7 +80,7 @@ class GatewayCommand : public Command {
     // With etcd, this would change the copies of the whole cluster.
     if (!has_etcd && values_.copies != 0) nodes_.copies = values_.copies;
     KV_RETURN_IF_ERROR(nodes_.Prepare("cpu", KvStrategy::kPaged));
-    KV_ASSIGN_OR_RETURN(values_.nodes, nodes_.RemoteRecordOptions());
+    KV_ASSIGN_OR_RETURN(values_.nodes, nodes_.RemoteMembers());
     values_.key = nodes_.key;
     return OkStatus();
   }

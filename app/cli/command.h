@@ -57,6 +57,7 @@ Status ServeForParent(ParentLink link);
 std::unique_ptr<Command> MakeLaunchCommand();
 std::unique_ptr<Command> MakePsCommand();
 std::unique_ptr<Command> MakeBatchCommand();
+std::unique_ptr<Command> MakeImportCommand();
 std::unique_ptr<Command> MakeRouteCommand();
 std::unique_ptr<Command> MakeSimCommand();
 std::unique_ptr<Command> MakeStoreCommand();

@@ -16,6 +16,7 @@ std::vector<std::unique_ptr<Command>> MakeCommands() {
   commands.push_back(MakeLaunchCommand());
   commands.push_back(MakePsCommand());
   commands.push_back(MakeBatchCommand());
+  commands.push_back(MakeImportCommand());
   commands.push_back(MakeRouteCommand());
   commands.push_back(MakeSimCommand());
   commands.push_back(MakeStoreCommand());
@@ -48,7 +49,7 @@ const char* HelpGroupOf(const std::string& name) {
   const auto is_among = [&name](std::initializer_list<const char*> names) {
     return std::ranges::find(names, name) != names.end();
   };
-  if (is_among({"run", "chat", "serve", "ps", "batch", "pull", "list", "rm", "launch"}))
+  if (is_among({"run", "chat", "serve", "ps", "batch", "pull", "list", "rm", "launch", "import"}))
     return "Subcommands";
   if (is_among({"route", "sim", "store", "stage", "gateway", "cluster", "trace"}))
     return "Subcommands for several machines";

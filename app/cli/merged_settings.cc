@@ -285,7 +285,9 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, size_t command, const Args
     if (IsForOneModel(setting)) sections->settings.push_back(setting);
     if (IsForOneModel(setting) && path.front() == "serve") WarnIfCut(tree, app, setting);
     const CLI::Option* option = FindSettable(app, setting.name);
-    const bool ours = setting.section.empty() || setting.section == JoinTexts(path, " ");
+    // An import must find the place that the server uses.
+    const bool ours = setting.section.empty() || setting.section == JoinTexts(path, " ") ||
+                      (setting.section == "serve" && path.front() == "import");
     if (!ours || option == nullptr) continue;  // Another command's.
     setting.name = option->get_lnames().front();
     settings.push_back(std::move(setting));

@@ -235,7 +235,7 @@ void AddStoreOptions(Options& options, StoreFlags& flags) {
       .Group(group);
   options
       .Add("--responses", &flags.responses,
-           "Keep stored responses apart from KV: in this directory, or in PostgreSQL "
+           "Keep stored responses in this directory, or share them through PostgreSQL "
            "(postgresql://USER@HOST/DATABASE). A size after a comma sets their quota")
       .Type("DIR|URL[,SIZE]")
       .NotEmpty()

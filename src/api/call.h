@@ -36,8 +36,7 @@ struct ApiCall {
   size_t body_bytes = exchange->request().body.size();  // Handlers take the body away.
   ResponseHistory* history = nullptr;                   // For use while the handler runs.
   std::tm local_time = {};                              // For the chat template.
-  std::string previous_id = {};  // The stored response that it continues, and
-  TimeUs renewed_at = 0;         // the Unix time at which it has renewed that conversation.
+  TimeUs renewed_at = 0;  // The Unix time at which it has renewed its stored conversation.
   // Set if the request continues the answer of another server (handover/bookmarks.h).
   std::shared_ptr<const BegunAnswer> begun = nullptr;
   // What is kept if the client leaves; null unless the request is a POST. It has bookmarks while a

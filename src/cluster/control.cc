@@ -42,9 +42,7 @@ wire::NumbersReply ToReply(const NodeReport& report) {
   reply.set_moves_blocks(true);  // `kvasir cluster drain --wait` of 0.12.0 fails without it.
   reply.set_settled_epoch(report.settled_epoch);
   reply.set_lacking_blocks(report.lacking_blocks);
-  reply.set_lacking_responses(report.lacking_responses);
   reply.set_stranded_blocks(report.stranded_blocks);
-  reply.set_stranded_responses(report.stranded_responses);
   reply.set_unvisited_blocks(report.unvisited_blocks);
   reply.set_moved_bytes(report.moved_bytes);
   reply.set_move_problem(report.move_problem);
@@ -74,7 +72,6 @@ NodeReport ToReport(const wire::NumbersReply& reply) {
   report.rdma_connections = reply.rdma_connections();
   report.settled_epoch = reply.settled_epoch();
   report.lacking_blocks = reply.lacking_blocks();
-  report.lacking_responses = reply.lacking_responses();
   report.stranded_blocks = reply.stranded_blocks();
   report.stranded_responses = reply.stranded_responses();
   report.unvisited_blocks = reply.unvisited_blocks();

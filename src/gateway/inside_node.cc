@@ -44,7 +44,7 @@ class InsidePeer final : public RespPeer {
   }
 
   static NodeReply Begin(const Call& call, NodeBlocks& blocks, TimeUs now) {
-    NodeCommands commands(blocks, nullptr);
+    NodeCommands commands(blocks);
     if (call.block == nullptr) return commands.Answer(call.words[0], call.words, now);
     const size_t bytes = BlockBuffers::WholePages(call.block->bytes().size());
     if (!blocks.Put(*NodeKey::Parse(call.words[1]), *ExactBuffer(*call.block, bytes), now))

@@ -9,10 +9,11 @@
 #include <atomic>
 
 #include "base/prometheus_text.h"
+#include "base/unix_time.h"
 #include "io/log.h"
 #include "store/node/block_label.h"
 #include "store/node/tombstones.h"
-#include "store/records/remote_records.h"
+#include "store/store_members.h"
 
 namespace kvasir {
 
@@ -21,7 +22,7 @@ class NodeValues {
   using Sealed = std::shared_ptr<const BlockBuffer>;  // Exactly one block.
   using Pause = std::function<bool()>;  // Waits a moment before another try. False: give up.
   struct Options {
-    RemoteRecords::Options nodes;
+    StoreMembers nodes;
     std::function<std::optional<BlockBuffer>(size_t bytes)> allocate;
     std::function<void(const std::string& line)> log = LogLine;
     std::string name_space = "default";

@@ -7,6 +7,7 @@
 #include <sys/sysmacros.h>
 
 #include <cerrno>
+#include <csignal>
 #include <fstream>
 #include <sstream>
 
@@ -92,6 +93,15 @@ FileUse UseOfFile(const std::string& path) {
                          TryLockExclusively(rival.get()) == LockAttempt::kBusy &&
                          LockReachOf(file.get()) != LockReach::kUncertain;
   return is_proven ? FileUse::kUnused : FileUse::kUnknown;
+}
+
+// Linux grants a write lease only for a file that is open once. Should another process open it before
+// the lease ends, the default signal would end this one.
+FileUse UseByOtherProcesses(const std::string& path) {
+  const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  ::fcntl(file.get(), F_SETSIG, SIGURG);
+  if (::fcntl(file.get(), F_SETLEASE, F_WRLCK) == 0) return FileUse::kUnused;
+  return errno == EAGAIN ? FileUse::kUsed : FileUse::kUnknown;
 }
 
 bool ClaimByte(int file, int64_t offset) {

@@ -31,6 +31,9 @@ enum class FileUse { kUnused, kUsed, kUnknown };
 // Makes UseOfFile report the file while it is open.
 void HoldFile(int file);
 FileUse UseOfFile(const std::string& path);
+// Whether any process of this machine has the file open, with or without a lock. Only its owner and
+// root can tell.
+FileUse UseByOtherProcesses(const std::string& path);
 
 // A claim on one byte of a file or folder shows that a process is there, and excludes nothing.
 // False if the file system has no locks.

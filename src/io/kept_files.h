@@ -14,7 +14,9 @@ inline constexpr const char* kUnfinishedBlockStart = "writing-";
 inline constexpr const char* kDroppedRootStart = "dropped-";
 inline constexpr const char* kOwnerFolderStart = "owner-";
 inline constexpr const char* kOwnerNoteStart = "of-";
-inline constexpr const char* kClearTimes = "answer-clears";  // door/clear_times.h
+inline constexpr const char* kClearTimes = "answer-clears";       // door/clear_times.h
+inline constexpr const char* kCheckedForOldBlocks = "since-0.4";  // store/records/old_blocks.h
+inline constexpr const char* kHadOldBlocks = "upgraded";
 
 // The kinds of marks, with which their names begin (store/mark_files.h).
 inline constexpr const char* kClearMarks = "clear";
@@ -29,6 +31,10 @@ inline constexpr const char* kFirstQuota = "first-quota";
 
 // In a folder of stored responses.
 inline constexpr const char* kResponseDatabase = "responses.db";
+inline constexpr const char* kPostgresOutbox = "postgresql";  // A folder with such a database.
+inline constexpr const char* kErasureNoteStart = "erased-";   // store/records/erasure_notes.h
+inline constexpr const char* kErasuresWait = "erasures-wait";
+inline constexpr const char* kImportMark = "imported";  // store/import/import_source.h
 
 // In the state folder (io/home_path.h).
 inline constexpr const char* kResponsesFolder = "responses";
@@ -36,6 +42,12 @@ inline constexpr const char* kMarksFolder = "clears";
 inline constexpr const char* kMountsFolder = "mounts";  // A record for each folder, and its id.
 inline constexpr const char* kIdRecordEnd = ".id";
 inline constexpr const char* kChatHistory = "chat_history";
+
+// Only earlier releases have written these, and the import reads them.
+inline constexpr const char* kRemoteOutbox = "remote";           // In a folder of responses.
+inline constexpr const char* kFolderNotes = "response-folders";  // In the state folder.
+inline constexpr const char* kNodeFolders = "nodes";             // There too.
+inline constexpr const char* kNodeFolderLock = "in-use";         // In each of those.
 
 }  // namespace kvasir::kept_files
 

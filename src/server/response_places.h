@@ -1,19 +1,32 @@
-// Chooses where a server keeps new stored responses, and in which places it looks for earlier ones.
-// Thread: the one that starts the server.
+// The one database in which a server keeps its stored responses, as its options choose it.
+// Thread: the one that starts the process.
 #ifndef KVASIR_SERVER_RESPONSE_PLACES_H_
 #define KVASIR_SERVER_RESPONSE_PLACES_H_
 
 #include <memory>
+#include <optional>
+#include <string>
 
 #include "base/status.h"
 #include "server/store_flags.h"
+#include "store/postgres/postgres_records.h"
 #include "store/records/record_store.h"
+#include "store/store_members.h"
 
 namespace kvasir {
 
-// `options` has all but the folders. Warns if responses will not last.
+struct ResponsePlace {
+  std::optional<PostgresRecords::Options> postgres = {};
+  RecordStore::Options sqlite = {};  // Without `postgres`. It may be in memory, or have a refusal.
+};
+
+// Creates the place's folder, but not its database. REQUIRES: the flags have read their key.
+StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags);
+
+// Opens that place for a server, and logs what its operator must know about it. Fails if a Redis
+// among `remote` awaits its import.
 StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
-                                                           RecordStore::Options options);
+                                                           const StoreMembers& remote);
 
 }  // namespace kvasir
 

@@ -153,7 +153,7 @@ Status Server::Listen(const ClientAccess& access) {
     api.responses =
         std::make_shared<ResponseShelf>(LinkToShelf(parent_->shelf_port, parent_->pass));
   } else {
-    KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/false));
+    KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses());
   }
   ApiService& service = service_.emplace(std::move(api));
   if (parent_ != nullptr) {

@@ -106,18 +106,17 @@ std::string StoreFlags::ClearTimesPath() const {
   return directory.empty() ? directory : directory + "/" + kept_files::kClearTimes;
 }
 
+std::optional<std::string> StoreFlags::UsualResponseFolder() const {
+  // Only without any other store does `off` ask for a server that saves nothing.
+  if (disk == "off" && !remote.has_value()) return std::nullopt;
+  // Cleaners delete cache folders, so `auto` avoids them.
+  return disk == "off" || has_default_disk() ? InStateFolder(kept_files::kResponsesFolder)
+                                             : DiskDirectory();
+}
+
 bool StoreFlags::SharesRecordsWith(const StoreFlags& other) const {
-  if (responses.has_value() || other.responses.has_value())
-    return responses == other.responses && key_file == other.key_file;
-  const auto folder = [](const StoreFlags& flags) {
-    const bool uses_state_folder = flags.disk == "off" && flags.remote.has_value();
-    return uses_state_folder ? "auto" : flags.disk.substr(0, flags.disk.rfind(','));
-  };
-  const auto shared = [](const StoreFlags& flags) {
-    return flags.has_bucket() ? std::nullopt : flags.remote;
-  };
-  return folder(*this) == folder(other) && shared(*this) == shared(other) &&
-         key_file == other.key_file;
+  return responses == other.responses && key_file == other.key_file &&
+         (responses.has_value() || UsualResponseFolder() == other.UsualResponseFolder());
 }
 
 }  // namespace kvasir

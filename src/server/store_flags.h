@@ -75,7 +75,10 @@ struct StoreFlags {
   TimeUs wait_us() const { return TimeUs{wait_ms} * 1000; }
   // The file for ClearTimes; empty without a disk.
   std::string ClearTimesPath() const;
-  // Whether stored responses would be in the same places, under the same key.
+  // The folder of stored responses without --responses. nullopt: they are in memory. It is empty if
+  // there is no state folder.
+  std::optional<std::string> UsualResponseFolder() const;
+  // Whether stored responses would be in the same place, under the same key.
   bool SharesRecordsWith(const StoreFlags& other) const;
   // Reads key_file, unless that has been done.
   Status ReadKey();

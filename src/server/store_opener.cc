@@ -147,22 +147,21 @@ StoreMap StoreOpener::FixedMap() const {
   return map;
 }
 
-StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses(bool for_parent) {
-  KV_RETURN_IF_ERROR(ReadSecrets());
+StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses() {
+  KV_ASSIGN_OR_RETURN(const StoreMembers members, RemoteMembers());
   NoteDisk();
-  RecordStore::Options options;
-  options.log = LogLine;
-  options.key = key;
-  if (remote.has_value() && !has_bucket()) {
-    KV_ASSIGN_OR_RETURN(options.remote, RemoteRecordOptions());
-  }
-  options.reports_old_blocks = for_parent;
-  KV_ASSIGN_OR_RETURN(std::unique_ptr<RecordKeeper> keeper, OpenResponseKeeper(*this, options));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<RecordKeeper> keeper, OpenResponseKeeper(*this, members));
   return std::make_shared<ResponseShelf>(std::move(keeper));
 }
 
-StatusOr<RemoteRecords::Options> StoreOpener::RemoteRecordOptions() const {
-  RemoteRecords::Options options;
+TimeUs StoreOpener::OldResponsesUntil() const {
+  return has_noted_disk() && !disk_at_start.is_absent() ? OldBlocksUntil(DiskDirectory()) : 0;
+}
+
+StatusOr<StoreMembers> StoreOpener::RemoteMembers() {
+  KV_RETURN_IF_ERROR(ReadSecrets());
+  StoreMembers options;
+  if (!remote.has_value() || has_bucket()) return options;
   options.access = access_;
   options.access.rdma = nullptr;
   std::map<std::string, std::string> urls;
@@ -174,7 +173,7 @@ StatusOr<RemoteRecords::Options> StoreOpener::RemoteRecordOptions() const {
     options.url_of = [urls](const std::string& address) { return urls.at(address); };
     return options;
   }
-  // Opened at its first use, and silent, because the stores of KV log the same changes.
+  // Opened at its first use, and silent, because a server's stores of KV log the same changes.
   KV_ASSIGN_OR_RETURN(const OpenMap open, MapOpener([](std::string_view) {}));
   const auto source = std::make_shared<std::unique_ptr<MapSource>>();
   options.map = [open, source, map = StoreMap()]() mutable {

@@ -16,7 +16,7 @@
 #include "gpu/device.h"
 #include "kv/kv_cache.h"
 #include "server/store_flags.h"
-#include "store/records/record_store.h"
+#include "store/store_members.h"
 
 namespace kvasir {
 
@@ -65,9 +65,12 @@ class StoreOpener : public StoreFlags {
   StatusOr<OpenedStores> OpenToErase();
   // Needs no Prepare.
   // REQUIRES: signals are blocked.
-  StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses(bool for_parent);
-  // How blocking calls reach the stores of --kv-remote. REQUIRES: Prepare has succeeded.
-  StatusOr<RemoteRecords::Options> RemoteRecordOptions() const;
+  StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses();
+  // The Unix time until which the disk may have responses of 0.3.0 (store/records/old_blocks.h).
+  TimeUs OldResponsesUntil() const;
+  // The nodes or Redis servers of --kv-remote. The result has no name if there are none.
+  // Needs no Prepare.
+  StatusOr<StoreMembers> RemoteMembers();
 
  private:
   using OpenMap = std::function<StatusOr<std::unique_ptr<MapSource>>()>;

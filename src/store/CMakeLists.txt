@@ -5,5 +5,5 @@ kvasir_module(store ONE_UNIT SANITIZE_TESTS DEPS base io kv LIBS OpenSSL::SSL Op
   RELEASE_ONLY Placement.GivesEachNodeItsShareWhateverTheirOrder Records.OnlyTheKeyWithTheMostTombstonesLosesAny
   TombstonesTest.TheWritesOfGatewaysDisplaceNoClear TombstonesTest.AFullWindowHasTheStatedSize)
 kvasir_separate_unit(node redis)
-kvasir_separate_unit(records postgres repair)
+kvasir_separate_unit(records postgres repair import)
 kvasir_optimize_folders(-O1 records)

@@ -36,7 +36,7 @@ inline constexpr Partitioner kAllPartitioners[] = {Partitioner::kConsistent, Par
 std::string_view PartitionerName(Partitioner partitioner);
 std::optional<Partitioner> PartitionerFromName(std::string_view name);
 
-// A node that has vanished is expected back for this long. Then its responses count as lost.
+// A node that has vanished is expected back for this long. Then no node waits for its tombstones.
 inline constexpr TimeUs kAwaitNodeUs = 600'000'000;
 
 // Which stores form the distributed cache, and how runs of blocks are spread over them.

@@ -16,7 +16,6 @@ void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
       [call, handler](const ResponseCall& loaded, ResponseHistory& history) {
         ApiCall next = call;
         next.history = &history;
-        next.previous_id = loaded.previous_id;
         next.renewed_at = loaded.renewed_at;
         handler(next);
       });
@@ -41,7 +40,6 @@ ResponseCall ResponsesOf(const ApiCall& call) {
                             .model = options.served_names.front(),
                             .is_child = !options.parent_pass.empty(),
                             .warn = options.warn,
-                            .previous_id = call.previous_id,
                             .renewed_at = call.renewed_at};
   if (call.model != nullptr)
     responses.find_old = [shared](const auto&... arguments) {

@@ -65,7 +65,6 @@ void PutResponse(const ResponseCall& call, const std::string& cache_salt, const 
   RecordRequest request = ShelfRequest(call, cache_salt, RecordRequest::Kind::kPut, {id});
   request.text = std::move(record);
   request.used_at = call.renewed_at;
-  request.previous_id = call.previous_id;
   call.shelf.Run(call.exchange, std::move(request),
                  [call, then = std::move(then)](const RecordResult& result) {
                    for (const UnconfirmedDrop& failure : result.failures) {
@@ -198,13 +197,12 @@ void RenewHistory(const std::string& cache_salt, const std::string& previous,
   RecordRequest request =
       ShelfRequest(*call, cache_salt, RecordRequest::Kind::kRenew, history.ids());
   request.used_at = call->renewed_at = UnixTimeUs();
-  call->previous_id = previous;
   call->shelf.Post(std::move(request));
 }
 
 // Whether a parent loads models to look for a response that its shelf lacks.
 bool MayWakeModels(const ResponseCall& call, const RecordResult& result) {
-  return call.models_keep_responses || (result.may_have_old_blocks && result.cleared_at == 0);
+  return call.models_keep_responses || (call.may_have_old_blocks && result.cleared_at == 0);
 }
 
 // The response that the path of a request names.

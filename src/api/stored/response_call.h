@@ -44,8 +44,7 @@ struct ResponseCall {
   std::string model = {};  // Its first name.
   bool is_child = false;
   std::function<void(const std::string& line)> warn = {};
-  std::string previous_id = {};  // The stored response that the request continues, and
-  TimeUs renewed_at = 0;         // the Unix time at which it has renewed that conversation.
+  TimeUs renewed_at = 0;  // The Unix time at which the request has renewed its conversation.
   // As FindOldResponse (api/cache/old_responses.h). Empty while the model loads.
   std::function<void(const std::string& cache_salt, const std::string& id, TimeUs cleared_at,
                      std::function<void(StatusOr<std::string>)> then)>
@@ -54,6 +53,7 @@ struct ResponseCall {
   // These are for a parent. `done` gets the first answer that is not 404, or else 404.
   std::function<void(const ModelsQuestion&, const OnAnswer& done)> ask_models = {};
   bool models_keep_responses = false;  // Some children have a shelf of their own.
+  bool may_have_old_blocks = false;    // See store/records/old_blocks.h.
 
   const HttpRequest& request() const { return exchange->request(); }
 

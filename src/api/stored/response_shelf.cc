@@ -96,6 +96,13 @@ void ResponseShelf::Run(const std::shared_ptr<HttpExchange>& exchange, RecordReq
   Queue(owner, std::move(job));
 }
 
+RecordNumbers ResponseShelf::numbers() const {
+  RecordNumbers numbers = numbers_.get();
+  if (std::chrono::microseconds(thread_.busy_us()) >= kShelfPatience / 2)
+    numbers.problem = keeper_->address() + ": the store of responses does not answer";
+  return numbers;
+}
+
 void ResponseShelf::Post(RecordRequest request) {
   const std::string owner = request.owner;
   Queue(owner, {std::bind_front(&RecordKeeper::Run, keeper_.get(), std::move(request)),

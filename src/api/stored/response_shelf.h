@@ -44,7 +44,7 @@ class ResponseShelf {
   void CountUnsaved() { ++unsaved_count_; }
   uint64_t unsaved_count() const { return unsaved_count_.load(); }
 
-  RecordNumbers numbers() const { return numbers_.get(); }
+  RecordNumbers numbers() const;  // A keeper that hangs shows as their problem.
 
  private:
   struct Job {

@@ -3,10 +3,8 @@
 #include <unistd.h>
 
 #include <algorithm>
-#include <chrono>
 #include <memory>
 #include <nlohmann/json.hpp>
-#include <thread>
 #include <utility>
 #include <vector>
 
@@ -20,8 +18,8 @@
 #include "http/server.h"
 #include "io/file_limit.h"
 #include "io/log.h"
+#include "server/earlier_folders.h"
 #include "server/flags/option_values.h"
-#include "server/node/node_response_folder.h"
 #include "server/store_flags.h"
 #include "store/repair/mover_thread.h"
 
@@ -83,11 +81,7 @@ std::string NodeMetrics(const NodeServer& server, const MoverNumbers& moves, con
                now.refused_blocks);
   text.Gauge("kvasir_node_underreplicated_blocks",
              "Blocks that lack a copy; one of their holders counts them", moves.blocks.lacking);
-  text.Gauge("kvasir_node_underreplicated_responses",
-             "Stored responses that lack a copy; one of their holders counts them",
-             moves.responses.lacking);
   text.Counter("kvasir_node_moved_bytes_total", "Bytes copied to other nodes", moves.sent_bytes);
-  server.record_numbers().AppendTo(&text);
   if (!has_disk) return text.Take();
   text.Gauge("kvasir_node_disk_blocks", "Blocks on the disk", now.disk.blocks);
   text.Gauge("kvasir_node_disk_bytes", "Bytes of blocks on the disk", now.disk.bytes);
@@ -131,9 +125,7 @@ NodeReport ReportOf(const NodeNumbers& now, const MoverNumbers& moves) {
   report.rdma_connections = ConnectionsOver(now, "rdma");
   report.settled_epoch = moves.settled_epoch;
   report.lacking_blocks = moves.blocks.lacking;
-  report.lacking_responses = moves.responses.lacking;
   report.stranded_blocks = moves.blocks.stranded;
-  report.stranded_responses = moves.responses.stranded;
   report.unvisited_blocks = moves.unvisited_blocks;
   report.moved_bytes = moves.sent_bytes;
   report.move_problem = moves.problem;
@@ -160,6 +152,7 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
                            config.memory, ShownBytes(kLeastMemory), ShownBytes(all));
   }
   options.evict_by_uses = config.eviction == "lfu";
+  std::string directory;
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseDirectory("--disk", *config.disk));
     // Without its tombstones, it could serve what was erased. The other nodes stand in meanwhile.
@@ -167,8 +160,9 @@ StatusOr<NodeServer::Options> NodeOptions(const NodeConfig& config) {
     // In the empty mount point, the node would confirm erasures that its disk never sees.
     if (const FolderDisk place = FolderDisk::AtStart(disk.directory); place.is_absent())
       return Internal("--disk {}", place.advice());
-    options.records = {disk.directory, RecordQuotaBeside(disk.max_bytes)};
+    directory = disk.directory;
   }
+  KV_ASSIGN_OR_RETURN(options.has_old_responses, CheckNodeFolders(directory, options.listen.port));
   KV_ASSIGN_OR_RETURN(options.door, config.login.Door());
   options.door.max_connections = config.max_connections;
   return options;
@@ -227,15 +221,13 @@ StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const NodeConfig& config,
                                                    Gateway* gateway,
                                                    const Replaceable<MoverNumbers>& moves) {
   std::vector<HttpRoute> routes;
-  routes.push_back({"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
-                      // With a disk that fails, the node still keeps KV in memory.
-                      const std::string problem = node.problem();
-                      Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
-                      if (const RecordNumbers records = node.record_numbers();
-                          !records.problem.empty())
-                        json["responses"] = records.problem;
-                      exchange->Reply(200, "application/json", DumpJson(json));
-                    }});
+  routes.push_back(
+      {"GET", "/health", [&node](std::shared_ptr<HttpExchange> exchange) {
+         // With a disk that fails, the node still keeps KV in memory.
+         const std::string problem = node.problem();
+         const Json json = {{"status", "ok"}, {"disk", problem.empty() ? "ok" : problem}};
+         exchange->Reply(200, "application/json", DumpJson(json));
+       }});
   const auto source = [&node, &options, gateway, &moves, &config](const auto& done) {
     done(NodeMetrics(node, moves.get(), options.door, config.disk.has_value()) +
          (gateway == nullptr ? "" : gateway->Metrics()));
@@ -248,18 +240,14 @@ StatusOr<std::unique_ptr<HttpServer>> ServeMetrics(const NodeConfig& config,
 Status RunStorageNode(const NodeConfig& config, FileWatch& files,
                       const std::function<bool()>& wait_for_stop) {
   Replaceable<MoverNumbers> moves;
-  KV_ASSIGN_OR_RETURN(NodeServer::Options node, NodeOptions(config));
+  KV_ASSIGN_OR_RETURN(const NodeServer::Options node, NodeOptions(config));
   KV_ASSIGN_OR_RETURN(ControlLogin login, config.login.Control());
   KV_ASSIGN_OR_RETURN(const StoreAccess peers,
                       node.in_cluster ? config.login.PeerAccess() : StoreAccess());
   RaiseFileLimitToServe(config.max_connections);
-  NodeResponseFolder responses(node.listen);
   std::unique_ptr<DiskStore> disk;
   if (config.disk.has_value()) {
     KV_ASSIGN_OR_RETURN(disk, OpenNodeDisk(config));
-    KV_RETURN_IF_ERROR(responses.MoveInto(node.records));
-  } else {
-    node.records = responses.Use();
   }
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<NodeServer> server,
                       NodeServer::Open(node, std::move(disk)));
@@ -267,7 +255,7 @@ Status RunStorageNode(const NodeConfig& config, FileWatch& files,
   KV_ASSIGN_OR_RETURN(const std::unique_ptr<HttpServer> metrics,
                       ServeMetrics(config, node, files, *server, gateway.get(), moves));
   // Without a disk, a restart forgets the tombstones of blocks, so the node is never known to be current.
-  SavedMap saved(config.disk.has_value() ? node.records.directory : "");
+  SavedMap saved(server->disk() == nullptr ? "" : server->disk()->files().directory());
   const auto announce = [&] {
     Announce(fmt::format("kvasir {}: keeping KV at node://{} ({} of memory, {}{}), over {}",
                          KVASIR_VERSION, node.listen.Text(), ShownBytes(node.memory_bytes),
@@ -297,8 +285,8 @@ Status RunStorageNode(const NodeConfig& config, FileWatch& files,
       seat->Update(ReportOf(server->numbers(), moves.get()));
     }
     if (!is_announced) {
-      server->WithRecords(
-          [&](RecordService& own) { is_announced = own.standing().withholds_before == 0; });
+      server->WithBlocks(
+          [&](NodeBlocks& own) { is_announced = own.standing().withholds_before == 0; });
       is_announced |= SteadyClock().Now() >= announce_by;
       if (is_announced) announce();
     }

@@ -140,9 +140,9 @@ Status Parent::Listen(const ClientAccess& access) {
   ::signal(SIGCHLD, SIG_DFL);  // If it were ignored, how a child has ended would be lost.
 
   ApiService::Options api = config_.ApiOptions(access);
-  KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses(/*for_parent=*/true));
+  KV_ASSIGN_OR_RETURN(api.responses, opener_.OpenResponses());
   shelf_ = api.responses;
-  requests_.emplace(api.responses, options_.models_keep_responses);
+  requests_.emplace(api.responses, options_.models_keep_responses, opener_.OldResponsesUntil());
   RouteDoor::Options door = DoorOptions(api);
   KV_ASSIGN_OR_RETURN(shelf_server_,
                       ShareShelf(api.responses, requests_->read_responses(), door.parent_pass));

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "api/cache/owned_roots.h"
+#include "base/unix_time.h"
 #include "door/clear_checks.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/responses.h"
@@ -26,6 +27,7 @@ ResponseCall ParentRequests::CallOf(const std::shared_ptr<HttpExchange>& exchang
     AskModels(call, question, host_->Engines(), done);
   };
   call.models_keep_responses = models_keep_responses_;
+  call.may_have_old_blocks = UnixTimeUs() < old_blocks_until_;
   return call;
 }
 

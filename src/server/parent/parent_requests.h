@@ -18,9 +18,12 @@ namespace kvasir {
 
 class ParentRequests {
  public:
-  // `models_keep_responses` is as in ResponseCall.
-  ParentRequests(std::shared_ptr<ResponseShelf> shelf, bool models_keep_responses)
-      : shelf_(std::move(shelf)), models_keep_responses_(models_keep_responses) {}
+  // `models_keep_responses` is as in ResponseCall, and `old_blocks_until` from OldBlocksUntil.
+  ParentRequests(std::shared_ptr<ResponseShelf> shelf, bool models_keep_responses,
+                 TimeUs old_blocks_until)
+      : shelf_(std::move(shelf)),
+        models_keep_responses_(models_keep_responses),
+        old_blocks_until_(old_blocks_until) {}
   ~ParentRequests() { shelf_->Close(); }
 
   void Attach(ModelHost& host, const ApiKeys& keys) {
@@ -49,6 +52,7 @@ class ParentRequests {
 
   const std::shared_ptr<ResponseShelf> shelf_;
   const bool models_keep_responses_;
+  const TimeUs old_blocks_until_;
   ChildClears clears_;
   ReadResponses read_;
   ModelHost* host_ = nullptr;

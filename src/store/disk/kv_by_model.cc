@@ -10,6 +10,7 @@
 #include "store/disk/disk_files.h"
 #include "store/disk/disk_journal.h"
 #include "store/records/old_blocks.h"
+#include "store/records/record.h"
 
 namespace kvasir {
 

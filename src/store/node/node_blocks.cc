@@ -112,7 +112,8 @@ NodeBlocks::Polled<NodeBlocks::Header> NodeBlocks::HeaderOf(const NodeKey& key, 
     const size_t bytes = table_.SizeOf(key.name).value_or(0);
     if (const auto held = table_.Get(key.name, bytes))
       header = {bytes, BlockLabel::Read(held->bytes())};
-    if (header.label.written_at < withholds_before_ || header.label.HasExpired(UnixTimeUs()))
+    if (header.label.written_at < standing_.withholds_before ||
+        header.label.HasExpired(UnixTimeUs()))
       header.bytes = 0;
     // The file of an earlier value stays while its folder is read-only.
     if (header.label.is_value() && header.label.written_at <= ErasedAt(key)) header.bytes = 0;

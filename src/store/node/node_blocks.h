@@ -65,6 +65,14 @@ struct NodeNumbers {
   StoreNumbers disk;
 };
 
+// A node's place in its cluster, as its Mover knows it (store/repair/catch_up.h).
+struct NodeStanding {
+  uint64_t epoch = 0;          // That of the latest map that it knows.
+  uint64_t current_epoch = 0;  // It has every tombstone that was confirmed up to this map.
+  // Blocks from before this Unix time count as missing, since the node may have missed their erasure.
+  TimeUs withholds_before = 0;
+};
+
 class NodeBlocks {
  public:
   struct Finding {
@@ -152,8 +160,11 @@ class NodeBlocks {
   std::optional<Stock> StockOf(uint64_t epoch, const std::vector<BlockHash>& names,
                                TimeUs now) const;
   void set_epoch(uint64_t epoch) { epoch_ = epoch; }
-  // Blocks that were written earlier count as missing, since the node may have missed their erasure.
-  void WithholdBefore(TimeUs unix_time) { withholds_before_ = unix_time; }
+  const NodeStanding& standing() const { return standing_; }
+  void set_standing(const NodeStanding& standing) { standing_ = standing; }
+  // Whether its folder still has the stored responses of an earlier release.
+  bool has_old_responses() const { return has_old_responses_; }
+  void set_has_old_responses(bool has_any) { has_old_responses_ = has_any; }
   bool serves(TimeUs now) const { return now < serves_until_; }
   TimeUs started_at() const { return started_at_; }  // Unix time.
 
@@ -190,7 +201,7 @@ class NodeBlocks {
   TimeUs WrittenAt(const NodeKey& key) const;
   bool HasLiveFile(const BlockHash& name) const;
   bool IsWithheld(const NodeKey& key) const {
-    return withholds_before_ != 0 && WrittenAt(key) < withholds_before_;
+    return standing_.withholds_before != 0 && WrittenAt(key) < standing_.withholds_before;
   }
 
   NodeTable table_;
@@ -211,7 +222,8 @@ class NodeBlocks {
   const bool in_cluster_;
   const TimeUs started_at_;
   Tombstones tombstones_;
-  TimeUs withholds_before_ = in_cluster_ ? started_at_ : 0;
+  NodeStanding standing_ = {.withholds_before = in_cluster_ ? started_at_ : 0};
+  bool has_old_responses_ = false;
   uint64_t epoch_ = 0;
   TimeUs serves_until_ = 0;
 };

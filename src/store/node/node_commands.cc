@@ -6,11 +6,12 @@
 
 #include "base/strings.h"
 #include "store/node/node_listing.h"
+#include "store/node/record_replies.h"
+#include "store/records/record.h"
 
 namespace kvasir {
 namespace {
 
-constexpr size_t kRecordReplyBytes = size_t{256} << 10;  // Assumed before the size is known.
 constexpr TimeUs kAwaitSearchUs = 10'000;  // The client's later commands wait meanwhile.
 constexpr size_t kMaxSearchesOfClient = 64;
 constexpr const char* kWrongKey =
@@ -73,7 +74,6 @@ std::string WrongArgumentCount(std::string_view name) {
 }
 
 TimeUs NodeReply::wait_to() const {
-  if (record != nullptr) return record->ready.load() ? 0 : kNever;
   if (finding != nullptr) return finding->wait_to;
   return block == nullptr ? 0 : std::min(block->wait_to, send_by);
 }
@@ -93,10 +93,7 @@ std::optional<NodeReply> NodeCommands::AnswerServer(std::string_view name, const
   if (name == "KV.GET") return Get(words);
   if (name == "KV.DROP") return Drop(words);
   if (name == "KV.HAS" && arguments.count() == 1) return AnswerForKeys(name, words);
-  if (RecordService::Knows(name) && arguments.count() == 1) {
-    return NodeReply{.record = begin_record_(std::string(name), words.back()),
-                     .bytes = kRecordReplyBytes};
-  }
+  if (name.starts_with("REC.")) return NodeReply{ReplyAboutRecords(blocks_, name, words.back())};
   if (name == "KV.HELLO") {
     return NodeReply{arguments.Take() == kNodeProtocolVersion
                          ? kRespOk
@@ -263,13 +260,7 @@ NodeCommands::Value NodeCommands::BeginValue(std::string_view name, const RespCo
   const size_t count = NodeArguments(command.words).count();
   if ((name == "KV.SET" && count == 3) || ((name == "KV.PUT" || name == "SET") && count == 1))
     return BeginBlock(name, command);
-  if (RecordService::Knows(name) && count == 0 && command.value_bytes <= kMaxRecordBytes) {
-    const auto value = std::make_shared<std::string>(command.value_bytes, '\0');
-    return {std::as_writable_bytes(std::span(*value)),
-            [this, value, verb = std::string(name), bytes = value->size()](TimeUs) {
-              return NodeReply{.record = begin_record_(verb, std::move(*value)), .bytes = bytes};
-            }};
-  }
+  if (name.starts_with("REC.")) return DiscardedValue(ReplyAboutRecords(blocks_, name, ""));
   // With PING and a value, a client tries the path of its blocks.
   return DiscardedValue(name == "PING" ? "+PONG\r\n" : UnknownCommand(name));
 }

@@ -14,7 +14,6 @@
 #include <vector>
 
 #include "store/node/node_blocks.h"
-#include "store/node/node_records.h"
 #include "store/redis/resp.h"
 
 namespace kvasir {
@@ -33,7 +32,6 @@ struct NodeReply {
   std::string text = {};
   std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
   std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
-  std::shared_ptr<const NodeRecords::Answer> record = nullptr;
   TimeUs send_by = kNever;                           // A later block is of no use.
   size_t bytes = 0;                                  // The memory that it holds.
   NodeBlocks::Polled<NodeReply> deferred = nullptr;  // Gives the reply. Later commands must wait.
@@ -44,17 +42,13 @@ struct NodeReply {
 class NodeCommands {
  public:
   using Words = std::vector<std::string>;
-  // As NodeRecords::Begin.
-  using BeginRecord =
-      std::function<std::shared_ptr<const NodeRecords::Answer>(std::string, std::string)>;
   // A large last argument that is still arriving.
   struct Value {
     std::span<std::byte> place;                   // Empty: it is thrown away.
     std::function<NodeReply(TimeUs now)> finish;  // It also owns the memory of `place`.
   };
 
-  NodeCommands(NodeBlocks& blocks, BeginRecord begin_record)
-      : blocks_(blocks), begin_record_(std::move(begin_record)) {}
+  explicit NodeCommands(NodeBlocks& blocks) : blocks_(blocks) {}
 
   // `name` is the first word in upper case.
   NodeReply Answer(std::string_view name, const Words& words, TimeUs now);
@@ -77,7 +71,6 @@ class NodeCommands {
 
   NodeBlocks& blocks_;
   std::map<uint64_t, std::shared_ptr<const OwnerlessSearch>> searches_;  // Unanswered, by number.
-  const BeginRecord begin_record_;
   TimeUs now_ = 0;
 };
 

@@ -18,13 +18,6 @@
 //                                 Nil: the search goes on; ask again with the same number.
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
-//   REC.MERGE record              RecordTable::Merge; the reply is its number (docs/dev/RECORDS.md).
-//                                 LEAVING: the node is draining.
-//   REC.RENEW "expiry names"      RecordTable::Renew. Nothing separates the names.
-//   REC.SWEEP name                RecordTable::Sweep; 1 or 0.
-//   REC.EPOCH 0                   The epoch of the node's map; 0 if it has none.
-//   REC.TEXT name                 The record with that text, or nil. TRYAGAIN: it is withheld.
-//   REC.TOMBSTONE name            The tombstone of that name, or nil.
 //
 // The nodes of a cluster also know these (docs/dev/REPAIR.md):
 //
@@ -34,10 +27,8 @@
 //                                 a cursor of another one counts as 0.
 //   KV.STOCK epoch names...       NodeBlocks::Stock as an array. Counts no use. TRYAGAIN: the node
 //                                 follows another map, or its disk must catch up.
-//   REC.HAS record                1 or 0, or a tombstone that covers it. Its text may be a placeholder.
-//                                 A corrupt copy gives 0, and a sound one takes a later expiry.
-//   REC.ROOM name                 RecordTable::RoomFor.
-//   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, tombstones...]; see RecordService::Standing.
+//   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, ...], as in NodeStanding.
+//   REC.MERGE note                Notes that a node was drained (store/node/record_replies.h).
 //
 // Gateways add KV.HAS, KV.PUT and a stamp for KV.GET (docs/dev/WIRE.md).
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,

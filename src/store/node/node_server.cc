@@ -39,9 +39,9 @@ NodeServer::NodeServer(const Options& options, Listener listener, BlockMemory me
       wake_(eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)),
       listener_(std::move(listener)),
       blocks_(NodeTable(std::move(memory), options.evict_by_uses), std::move(disk),
-              options.in_cluster, kNodeDiskPatienceUs),
-      records_(options.records, {options.in_cluster, options.log}, wake_.get()) {
+              options.in_cluster, kNodeDiskPatienceUs) {
   KV_CHECK(wake_.get() >= 0);
+  blocks_.set_has_old_responses(options.has_old_responses);
   Publish();
   thread_ = std::thread([this] { Run(); });
 }
@@ -132,7 +132,7 @@ void NodeServer::Accept(TimeUs now) {
       accept_at_ = now + kAcceptPause;
     }
     if (socket < 0) return;
-    clients_.push_back({std::make_unique<NodeSession>(socket, door_, blocks_, records_, now)});
+    clients_.push_back({std::make_unique<NodeSession>(socket, door_, blocks_, now)});
   }
 }
 

@@ -35,8 +35,8 @@ class NodeServer final : public NodeStorage {
     uint64_t memory_bytes = 0;
     bool evict_by_uses = false;  // From memory; else by time.
     NodeDoor door;
-    RecordTable::Options records = {};
-    bool in_cluster = false;  // As in NodeBlocks.
+    bool has_old_responses = false;  // This and the next are as in NodeBlocks.
+    bool in_cluster = false;
     std::function<void(const std::string& line)> log = nullptr;
   };
 
@@ -51,12 +51,10 @@ class NodeServer final : public NodeStorage {
   // Whether only this machine can connect.
   bool is_loopback() const { return listener_.is_loopback; }
   NodeNumbers numbers() const;
-  RecordNumbers record_numbers() const { return records_.numbers(); }
   // What keeps blocks from being saved on the disk; empty: nothing.
   std::string problem() const;
 
   void WithBlocks(const std::function<void(NodeBlocks&)>& job) override;
-  void WithRecords(const std::function<void(RecordService&)>& job) override { records_.With(job); }
   const DiskStore* disk() const override { return blocks_.disk(); }
 
  private:
@@ -83,7 +81,6 @@ class NodeServer final : public NodeStorage {
 
   // Only the node's thread uses these.
   NodeBlocks blocks_;
-  NodeRecords records_;
   std::vector<Client> clients_;  // The oldest first.
   TimeUs accept_at_ = 0;         // When to accept connections; kNever: when poll says so.
   uint64_t logged_refusals_ = 0;

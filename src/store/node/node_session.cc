@@ -22,11 +22,10 @@ constexpr int kSessionReadsAtOnce = 32;
 
 }  // namespace
 
-NodeSession::NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, NodeRecords& records,
-                         TimeUs now)
+NodeSession::NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, TimeUs now)
     : door_(door),
       blocks_(blocks),
-      commands_(blocks, std::bind_front(&NodeRecords::Begin, &records)),
+      commands_(blocks),
       link_(socket),
       now_(now),
       give_up_at_(now + kStuck) {
@@ -197,7 +196,7 @@ Status NodeSession::Send() {
       if (reply.finding != nullptr) {
         link_.Put("+" + reply.finding->held + "\r\n");
       } else if (reply.block == nullptr) {
-        link_.Put(reply.record == nullptr ? reply.text : reply.record->resp);
+        link_.Put(reply.text);
       } else if (reply.block->buffer.has_value() && now_ < reply.send_by) {
         link_.PutValue(reply.block->buffer->bytes().first(reply.block->bytes), reply.block);
         ++totals.sent_blocks;

@@ -41,8 +41,7 @@ struct NodeDoor {
 class NodeSession {
  public:
   // Takes over the socket. The other objects must outlive the session.
-  NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, NodeRecords& records,
-              TimeUs now);
+  NodeSession(int socket, const NodeDoor& door, NodeBlocks& blocks, TimeUs now);
   ~NodeSession();
   NodeSession(const NodeSession&) = delete;
   NodeSession& operator=(const NodeSession&) = delete;

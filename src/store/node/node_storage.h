@@ -5,7 +5,6 @@
 #include <functional>
 
 #include "store/node/node_blocks.h"
-#include "store/node/record_service.h"
 
 namespace kvasir {
 
@@ -13,9 +12,8 @@ class NodeStorage {
  public:
   virtual ~NodeStorage() = default;
 
-  // These run `job` on the thread that owns the data, and wait for it. So do clients: keep it short.
+  // Runs `job` on the thread that owns the data, and waits for it. So do clients: keep it short.
   virtual void WithBlocks(const std::function<void(NodeBlocks&)>& job) = 0;
-  virtual void WithRecords(const std::function<void(RecordService&)>& job) = 0;
   virtual const DiskStore* disk() const = 0;  // nullptr: blocks are only in memory.
 };
 

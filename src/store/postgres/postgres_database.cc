@@ -65,7 +65,7 @@ Status PostgresDatabase::InstallSchema() {
   // The migration of a large table goes on after this side has stopped waiting.
   const Status status =
       connection_.Run(block.c_str(), {}, {.statement_ms = 0, .lock_ms = 4'000}).status();
-  if (status.ok()) may_create_ = false;
+  if (status.ok()) is_new_ = std::exchange(may_create_, false);
   if (may_create_) return WithPrefix(status, "cannot create Kvasir's tables");
   if (absl::IsPermissionDenied(status))
     return WithPrefix(status, "start one server as the owner of Kvasir's tables, to migrate them");

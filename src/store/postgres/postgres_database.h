@@ -41,6 +41,7 @@ class PostgresDatabase {
   void NoteNotStored(const Status& status) { write_problem_ = MessageOf(status); }
   bool refuses_writes() const { return !write_problem_.empty(); }
   const std::string& problem() const { return problem_.empty() ? write_problem_ : problem_; }
+  bool is_new() const { return is_new_; }  // This object has found no tables, and created them.
   void EndPause() { pause_.Reset(); }
 
  private:
@@ -51,6 +52,7 @@ class PostgresDatabase {
   const std::string address_;
   PostgresConnection connection_;
   bool may_create_ = true;
+  bool is_new_ = false;
   // After a failure to reach the database, requests fail at once for a while.
   GrowingPause pause_{100'000, 2'000'000};
   std::string problem_;

@@ -39,9 +39,10 @@ Status PostgresRecords::CheckAccess() {
     options_.log(
         fmt::format("warning: erasures in {} wait for another database address or --store-key; if "
                     "they are meant for {}, repeat them",
-                    options_.outbox.directory, options_.address));
+                    options_.outbox.folder.path, options_.address));
   }
   KV_RETURN_IF_ERROR(database_.CheckAccess());
+  if (database_.is_new()) options_.log(NewDatabaseLine(options_.address));
   if (!database_.problem().empty()) return OkStatus();
   const Status status = SetQuota();
   return absl::IsPermissionDenied(status) ? status : OkStatus();
@@ -53,11 +54,8 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
   using enum RecordRequest::Kind;
   SetTime(now);
   const RecordCodec& codec = request.ignores_key ? unkeyed_codec_ : codec_;
-  Record record = {"", codec.Name("scope", request.scope), codec.Name("owner", request.owner),
-                   codec.Name("account", request.account)};
-  if (!request.model.empty()) record.model = codec.Name("model", request.model);
-  std::vector<std::string> names;
-  for (const std::string& id : request.ids) names.push_back(codec.Name("text", record.scope + id));
+  Record record = codec.ClientOf(request);
+  const std::vector<std::string> names = codec.TextNames(record, request.ids);
   const TimeUs used_at = request.used_at != 0 ? request.used_at : now;
 
   RecordResult result;
@@ -74,16 +72,11 @@ RecordResult PostgresRecords::Run(const RecordRequest& request, TimeUs now) {
                         {SqlList(names), used_at})
                  .status();
   } else {
-    const std::vector<std::string> clears = record.ClearNames();
-    if (request.kind != kDelete) names = {clears[clears.size() - 2]};
-    if (request.kind == kClearOwner) names.push_back(clears.back());
     record.stamp = std::min(now, request.ordered_at);
     record.expires_at = now + kTombstoneLifeUs;
     std::vector<Erasure> erasures;
-    for (const std::string& name : names) {
-      record.name = name;
-      erasures.push_back({record});
-    }
+    for (const Record& tombstone : codec.TombstonesOf(request, record))
+      erasures.push_back({tombstone});
     return Erase(std::move(erasures), now);
   }
   if (!status.ok()) result.failures = {{options_.address, std::string(MessageOf(status)), false}};
@@ -272,7 +265,7 @@ void PostgresRecords::Flush(TimeUs now) {
   SetTime(now);
   database_.EndPause();
   for (bool more = true; more;) more = RepeatErasure();
-  if (options_.outbox.directory.empty() && waiting_.First() != nullptr) {
+  if (options_.outbox.folder.path.empty() && waiting_.First() != nullptr) {
     options_.log(fmt::format(
         "some deletions have not reached {}, and are lost without a writable state folder; "
         "repeat them after the next start",

@@ -11,9 +11,7 @@ constexpr int64_t kMaxWaitingErasures = 100'000;  // Fewer than the table would 
 }  // namespace
 
 void WaitingErasures::Load() {
-  int64_t cursor = 0;
-  for (const Record& tombstone :
-       table_.List(outbox_, kMaxWaitingErasures, &cursor).value_or(std::vector<Record>()))
+  for (const Record& tombstone : table_.List(outbox_).value_or(std::vector<Record>()))
     erasures_[tombstone.name] = {tombstone};
 }
 
@@ -22,13 +20,13 @@ bool WaitingErasures::Add(const Erasure& erasure) {
   if (held == nullptr && std::ssize(erasures_) >= kMaxWaitingErasures) return false;
   if (held == nullptr || held->tombstone.stamp < erasure.tombstone.stamp)
     erasures_[erasure.tombstone.name] = erasure;
-  return table_.Merge(erasure.tombstone, outbox_).ok();
+  return table_.Merge(erasure.tombstone, outbox_).ok() && is_on_disk_;
 }
 
 bool WaitingErasures::Remove(const Record& tombstone) {
   const Erasure* const held = Find(tombstone.name);
   if (held == nullptr || held->tombstone.stamp > tombstone.stamp) return true;
-  const Status status = table_.MarkSent({held->tombstone});
+  const Status status = table_.MarkSent(held->tombstone);
   erasures_.erase(tombstone.name);
   return status.ok();
 }

@@ -23,11 +23,13 @@ class WaitingErasures {
 
   // `outbox` tells this database's erasures from those of others in the same table.
   WaitingErasures(RecordTable::Options table, std::string outbox)
-      : table_(std::move(table)), outbox_(std::move(outbox)) {
+      : is_on_disk_(!table.folder.path.empty()),
+        table_(std::move(table)),
+        outbox_(std::move(outbox)) {
     Load();
   }
 
-  bool Add(const Erasure& erasure);  // True if the table has it.
+  bool Add(const Erasure& erasure);  // True if it survives a restart.
   // Forgets the erasure of this name, unless it is a later one. False if the table still has it.
   bool Remove(const Record& tombstone);
   // These return nullptr if there is none. Add and Remove end the pointer's life.
@@ -40,6 +42,7 @@ class WaitingErasures {
  private:
   void Load();
 
+  const bool is_on_disk_;
   RecordTable table_;
   const std::string outbox_;
   std::map<std::string, Erasure> erasures_;  // By name.

@@ -9,13 +9,16 @@
 #include <utility>
 
 #include "io/descriptor.h"
+#include "io/kept_files.h"
 
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kErasureNoteStart = "erased-";
+constexpr std::string_view kErasureNoteStart = kept_files::kErasureNoteStart;
 
-std::string ErasureFlagPath(const std::string& directory) { return directory + "/erasures-wait"; }
+std::string ErasureFlagPath(const std::string& directory) {
+  return directory + "/" + kept_files::kErasuresWait;
+}
 
 bool HasErasureFlag(const std::string& directory) {
   return !directory.empty() && ::access(ErasureFlagPath(directory).c_str(), F_OK) == 0;

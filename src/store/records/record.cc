@@ -16,7 +16,7 @@ bool IsRecordName(std::string_view name) {
   return name.size() == kRecordNameDigits && name.find_first_not_of(kNameDigits) == name.npos;
 }
 
-// The exclusive or, which a node can compute without the key.
+// The exclusive or, which needs no key.
 std::string CombinedName(std::string name, const std::string& other) {
   for (size_t i = 0; i < name.size(); ++i) {
     name[i] = kNameDigits[(kNameDigits.find(name[i]) ^ kNameDigits.find(other[i])) % 16];
@@ -54,12 +54,6 @@ std::string Record::Encode() const {
          sealed;
 }
 
-std::string Record::EncodeWithChecksum() const {
-  std::string bytes = Encode();
-  if (checksum != 0) bytes.replace(0, bytes.find(' '), fmt::format("KVREC2 {}", checksum));
-  return bytes;
-}
-
 std::optional<Record> Record::Decode(std::string_view bytes) {
   const size_t end = bytes.find('\n');
   if (end == std::string_view::npos) return std::nullopt;
@@ -70,9 +64,7 @@ std::optional<Record> Record::Decode(std::string_view bytes) {
     return word;
   };
   Record record;
-  const std::string_view version = next();
-  if (version == "KVREC2") record.checksum = ParseRecordTime(next()).value_or(0);
-  if (version != "KVREC1" && record.checksum == 0) return std::nullopt;
+  if (next() != "KVREC1") return std::nullopt;
   for (std::string* field : {&record.name, &record.scope, &record.owner, &record.account}) {
     *field = next();
     if (!IsRecordName(*field)) return std::nullopt;
@@ -86,6 +78,17 @@ std::optional<Record> Record::Decode(std::string_view bytes) {
   if (!line.empty() && !IsRecordName(line)) return std::nullopt;
   record.model = line;
   return record;
+}
+
+void KeepLatest(const Record& tombstone, RecordsByName* tombstones) {
+  Record& held = (*tombstones)[tombstone.name];
+  if (held.stamp <= tombstone.stamp) held = tombstone;
+}
+
+bool IsErased(const Record& text, const RecordsByName& tombstones) {
+  return std::ranges::any_of(text.TombstoneNames(), [&](const std::string& name) {
+    return tombstones.contains(name) && tombstones.at(name).Covers(text);
+  });
 }
 
 std::optional<TimeUs> ParseRecordTime(std::string_view digits) {

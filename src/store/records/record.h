@@ -8,6 +8,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -34,9 +35,10 @@ struct Record {
   std::string sealed = {};  // Empty in a tombstone.
   std::string model =
       {};  // A fifth name: the model that wrote the text. Empty in a clear of all models.
-  int64_t checksum = 0;  // From ChecksumOf. 0 in tombstones and in texts of version 1.
 
   bool is_tombstone() const { return sealed.empty(); }
+  // Notes are tombstones that cover nothing, such as that of a drained node.
+  bool is_note() const { return scope == account; }
   // The names of the clears that cover it: scope, owner, and then both limited to its model.
   std::vector<std::string> ClearNames() const;
   // Its own name, followed by ClearNames.
@@ -45,10 +47,15 @@ struct Record {
   std::string cleared() const;
   bool Covers(const Record& text) const;  // REQUIRES: is_tombstone().
 
-  std::string Encode() const;              // As version 1, which every release reads.
-  std::string EncodeWithChecksum() const;  // As version 2, if it has one.
+  std::string Encode() const;
   static std::optional<Record> Decode(std::string_view bytes);  // nullopt: malformed.
 };
+
+using RecordsByName = std::map<std::string, Record>;
+
+// Adds the tombstone, unless `tombstones` has a later one of its name.
+void KeepLatest(const Record& tombstone, RecordsByName* tombstones);
+bool IsErased(const Record& text, const RecordsByName& tombstones);
 
 // The names of the records to look for.
 struct RecordQuery {

@@ -4,107 +4,63 @@
 #include <utility>
 
 namespace kvasir {
+namespace {
 
-RecordResult RecordChain::Place::Run(RecordRequest request, TimeUs now) const {
-  request.ignores_key = ignores_key;
-  return keeper->Run(request, now);
-}
-
-RecordChain::RecordChain(Options options) : options_(std::move(options)) {
-  for (const bool ignores_key : {false, true}) {
-    if (ignores_key && !options_.has_key) break;
-    places_.push_back({options_.current.get(), ignores_key});
-    if (options_.earlier != nullptr) places_.push_back({options_.earlier.get(), ignores_key});
-  }
-}
-
-RecordResult RecordChain::Run(const RecordRequest& request, TimeUs now) {
-  using enum RecordRequest::Kind;
-  if (request.kind == kGet) return Get(request, now);
-  if (request.kind == kPut) return options_.current->Run(request, now);
-  if (request.kind == kRenew) {
-    RecordResult result = options_.current->Run(request, now);
-    if (has_read_earlier_) result.AddFailures(options_.earlier->Run(request, now).failures);
-    return result;
-  }
-  std::vector<RecordResult> results;
-  for (const Place& place : request.kind == kDelete ? PlacesOfDeletion(request, now) : places_)
-    results.push_back(place.Run(request, now));
-  return Combine(std::move(results));
-}
-
-// The first place that has a text or its tombstone decides.
-RecordResult RecordChain::Get(RecordRequest request, TimeUs now) {
-  RecordResult result = options_.current->Run(request, now);
-  for (size_t i = 1; i < places_.size(); ++i) {
-    const Place& place = places_[i];
-    std::erase_if(request.ids, [&](const std::string& id) { return result.texts.contains(id); });
-    if (request.ids.empty() || (place.ignores_key && !request.precedes_deletion)) break;
-    RecordRequest lookup = request;
-    if (!place.ignores_key && result.cleared_at != 0)
-      AddKnownClears(result.cleared_at, now, &lookup);
-    RecordResult more = place.Run(std::move(lookup), now);
-    has_read_earlier_ |= !place.ignores_key && !more.texts.empty();
-    result.texts.merge(more.texts);
-    result.cleared_at = std::max(result.cleared_at, more.cleared_at);
-    result.AddFailures(more.failures);
-  }
-  return result;
-}
-
-// A clear may have missed the earlier store, as one does that a server with other settings has got.
-// `latest` is the stamp of the latest clear of all models or of the request's.
-void RecordChain::AddKnownClears(TimeUs latest, TimeUs now, RecordRequest* request) const {
-  RecordRequest of_all_models = *request;
-  of_all_models.model.clear();
-  request->cleared_at =
-      request->model.empty() ? latest : options_.current->Run(of_all_models, now).cleared_at;
-  request->model_cleared_at = latest;
-}
-
-// An id has one text. So once that is found, the outage of another place must not fail its deletion.
-std::vector<RecordChain::Place> RecordChain::PlacesOfDeletion(RecordRequest request,
-                                                              TimeUs now) const {
-  if (places_.size() == 1) return places_;
-  request.kind = RecordRequest::Kind::kGet;
-  std::vector<Place> places;
-  for (const Place& place : places_) {
-    const RecordResult found = place.Run(request, now);
-    // The first place always gets the tombstone, because a write may still be on its way there.
-    if (places.empty() || !found.texts.empty() || !found.failures.empty()) places.push_back(place);
-    if (!found.texts.empty() && !found.texts.begin()->second.empty()) break;
-  }
-  return places;
-}
-
-// The result of an erasure from those of its places, each of which may be unfinished.
-RecordResult RecordChain::Combine(std::vector<RecordResult> results) const {
+// The result of an erasure from those of its parts, each of which may be unfinished.
+RecordResult CombineErasures(std::vector<RecordResult> parts) {
   RecordResult combined;
-  for (const RecordResult& result : results) combined.AddFailures(result.failures);
-  for (UnconfirmedDrop& failure : combined.failures) failure.will_retry &= options_.saves_erasures;
-  const auto is_unfinished = [](const RecordResult& result) { return result.resume != nullptr; };
-  if (std::ranges::none_of(results, is_unfinished)) return combined;
+  for (const RecordResult& part : parts) combined.AddFailures(part.failures);
+  const auto is_unfinished = [](const RecordResult& part) { return part.resume != nullptr; };
+  if (std::ranges::none_of(parts, is_unfinished)) return combined;
   // Between two steps, a failure means that a restart would forget the erasure.
   std::erase_if(combined.failures, [](const UnconfirmedDrop& each) { return each.will_retry; });
-  if (!options_.saves_erasures)
-    combined.AddFailures({{"", "the erasure could not be saved", /*will_retry=*/false}});
-  combined.resume = [this, results = std::move(results)](TimeUs now) mutable {
-    for (RecordResult& result : results) {
-      if (const auto step = std::exchange(result.resume, nullptr)) result = step(now);
+  combined.resume = [parts = std::move(parts)](TimeUs now) mutable {
+    for (RecordResult& part : parts) {
+      if (const auto step = std::exchange(part.resume, nullptr)) part = step(now);
     }
-    return Combine(std::move(results));
+    return CombineErasures(std::move(parts));
   };
   return combined;
 }
 
-bool RecordChain::Tend(TimeUs now) {
-  const bool has_more = options_.current->Tend(now);
-  return (options_.earlier != nullptr && options_.earlier->Tend(now)) || has_more;
+}  // namespace
+
+RecordResult RecordChain::Run(const RecordRequest& request, TimeUs now) {
+  using enum RecordRequest::Kind;
+  if (request.kind == kGet) return Get(request, now);
+  const bool is_clear = request.kind == kClearScope || request.kind == kClearOwner;
+  const bool erases_without_key =
+      options_.has_key && (is_clear || (request.kind == kDelete && MayBeWithoutKey(request, now)));
+  RecordResult result = options_.database->Run(request, now);
+  if (!erases_without_key) return result;
+  return CombineErasures({std::move(result), RunWithoutKey(request, now)});
 }
 
-void RecordChain::Flush(TimeUs now) {
-  options_.current->Flush(now);
-  if (options_.earlier != nullptr) options_.earlier->Flush(now);
+RecordResult RecordChain::Get(RecordRequest request, TimeUs now) const {
+  RecordResult result = options_.database->Run(request, now);
+  const auto is_known = [&result](const std::string& id) { return result.texts.contains(id); };
+  std::erase_if(request.ids, is_known);
+  if (!request.ids.empty() && options_.has_key && request.precedes_deletion) {
+    RecordResult plain = RunWithoutKey(request, now);
+    result.texts.merge(plain.texts);
+    result.AddFailures(plain.failures);
+    std::erase_if(request.ids, is_known);
+  }
+  if (!request.ids.empty() && options_.find_unimported)
+    result.AddFailures(options_.find_unimported(request, result.cleared_at));
+  return result;
+}
+
+RecordResult RecordChain::RunWithoutKey(RecordRequest request, TimeUs now) const {
+  request.ignores_key = true;
+  return options_.database->Run(request, now);
+}
+
+// A salt can be guessed against a tombstone with a plain name, so a deletion leaves none in vain.
+bool RecordChain::MayBeWithoutKey(RecordRequest deletion, TimeUs now) const {
+  deletion.kind = RecordRequest::Kind::kGet;
+  const RecordResult found = RunWithoutKey(std::move(deletion), now);
+  return !found.texts.empty() || !found.failures.empty();
 }
 
 }  // namespace kvasir

@@ -1,17 +1,18 @@
-// RecordChain: the place of new texts, together with the places in which earlier settings have left some.
+// RecordChain: a server's database of responses, and the two checks before an id counts as unknown.
 //
-// Those are an earlier store, and with a store key, the unkeyed names in both stores. The earlier store
-// is read, renewed and erased. Unkeyed texts are only erased, because the key cannot vouch for them.
-// Invariant: an erasure has no failure only if every place that may have its texts has confirmed it.
-// Thread:    as RecordKeeper.
+// With a store key, the database may still have texts from before that key, under plain names. They are
+// only erased, because the key cannot vouch for them. And a store of KV may have texts that were never
+// imported. Those give a failure that names the import.
+// Thread: as RecordKeeper.
 #ifndef KVASIR_STORE_RECORDS_RECORD_CHAIN_H_
 #define KVASIR_STORE_RECORDS_RECORD_CHAIN_H_
 
+#include <functional>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
-#include "io/descriptor.h"
 #include "store/records/record_keeper.h"
 
 namespace kvasir {
@@ -19,40 +20,28 @@ namespace kvasir {
 class RecordChain final : public RecordKeeper {
  public:
   struct Options {
-    std::unique_ptr<RecordKeeper> current;
-    std::unique_ptr<RecordKeeper> earlier = nullptr;  // May be null.
+    std::unique_ptr<RecordKeeper> database;
     bool has_key = false;
-    bool saves_erasures = true;  // False if they wait only in memory. No retry is promised then.
-    std::vector<std::shared_ptr<Descriptor>> claims =
-        {};  // From NoteFolder; they end with the chain.
+    // As UnimportedTexts::Find. It is empty without a remote store.
+    std::function<std::vector<UnconfirmedDrop>(const RecordRequest&, TimeUs cleared_at)>
+        find_unimported = nullptr;
   };
 
-  explicit RecordChain(Options options);
+  explicit RecordChain(Options options) : options_(std::move(options)) {}
 
   RecordResult Run(const RecordRequest& request, TimeUs now) override;
-  bool Tend(TimeUs now) override;
-  void Flush(TimeUs now) override;
-  RecordNumbers numbers() const override { return options_.current->numbers(); }
-  std::string address() const override { return options_.current->address(); }
-  bool is_shared() const override { return options_.current->is_shared(); }
+  bool Tend(TimeUs now) override { return options_.database->Tend(now); }
+  void Flush(TimeUs now) override { options_.database->Flush(now); }
+  RecordNumbers numbers() const override { return options_.database->numbers(); }
+  std::string address() const override { return options_.database->address(); }
+  bool is_shared() const override { return options_.database->is_shared(); }
 
  private:
-  struct Place {
-    RecordResult Run(RecordRequest request, TimeUs now) const;
-
-    RecordKeeper* keeper;
-    bool ignores_key;
-  };
-
-  RecordResult Get(RecordRequest request, TimeUs now);
-  void AddKnownClears(TimeUs latest, TimeUs now, RecordRequest* request) const;
-  std::vector<Place> PlacesOfDeletion(RecordRequest request, TimeUs now) const;
-  RecordResult Combine(std::vector<RecordResult> results) const;
+  RecordResult Get(RecordRequest request, TimeUs now) const;
+  RecordResult RunWithoutKey(RecordRequest request, TimeUs now) const;
+  bool MayBeWithoutKey(RecordRequest deletion, TimeUs now) const;
 
   const Options options_;
-  std::vector<Place> places_;  // The first one gets the new texts.
-  // A turn reads its history before it renews it. So until this is set, `earlier` has none of it.
-  bool has_read_earlier_ = false;
 };
 
 }  // namespace kvasir

@@ -39,6 +39,33 @@ std::string RecordCodec::Name(std::string_view kind, std::string_view value) con
   return ToHex({Hmac(name_key_, fmt::format("{} {}", kind, value))}).substr(0, kRecordNameDigits);
 }
 
+Record RecordCodec::ClientOf(const RecordRequest& request) const {
+  Record client = {"", Name("scope", request.scope), Name("owner", request.owner),
+                   Name("account", request.account)};
+  if (!request.model.empty()) client.model = Name("model", request.model);
+  return client;
+}
+
+std::vector<std::string> RecordCodec::TextNames(const Record& client,
+                                                const std::vector<std::string>& ids) const {
+  std::vector<std::string> names;
+  names.reserve(ids.size());
+  for (const std::string& id : ids) names.push_back(Name("text", client.scope + id));
+  return names;
+}
+
+std::vector<Record> RecordCodec::TombstonesOf(const RecordRequest& erasure,
+                                              const Record& client) const {
+  using enum RecordRequest::Kind;
+  const std::vector<std::string> clears = client.ClearNames();
+  std::vector<Record> tombstones(erasure.kind == kClearOwner ? 2 : 1, client);
+  // The last two names are those of the scope and the owner, limited to the model if there is one.
+  tombstones[0].name =
+      erasure.kind == kDelete ? TextNames(client, erasure.ids).front() : clears[clears.size() - 2];
+  if (erasure.kind == kClearOwner) tombstones[1].name = clears.back();
+  return tombstones;
+}
+
 void RecordCodec::Seal(std::string_view text, Record* record) const {
   record->sealed = encrypts_ ? std::string(kCipherHeadBytes, 'E') : ChecksumHead(*record, text);
   record->sealed += text;
@@ -55,20 +82,6 @@ std::optional<std::string> RecordCodec::Open(const Record& record) const {
   if (!intact) return std::nullopt;
   text.erase(0, head_bytes);
   return text;
-}
-
-int64_t ChecksumOf(const Record& text) {
-  const std::string fields = BoundFields(text) + text.model;
-  const uint64_t hash = XXH3_64bits_withSeed(text.sealed.data(), text.sealed.size(),
-                                             XXH3_64bits(fields.data(), fields.size()));
-  return static_cast<int64_t>(hash / 8 + 1);
-}
-
-Soundness SoundnessOf(const Record& text) {
-  if (text.checksum == 0 && !text.sealed.starts_with('P')) return Soundness::kUnknown;
-  const bool is_sound = text.checksum != 0 ? text.checksum == ChecksumOf(text)
-                                           : RecordCodec(std::nullopt).Open(text).has_value();
-  return is_sound ? Soundness::kSound : Soundness::kCorrupt;
 }
 
 }  // namespace kvasir

@@ -6,9 +6,11 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "store/block_codec.h"
 #include "store/records/record.h"
+#include "store/records/record_keeper.h"
 
 namespace kvasir {
 
@@ -18,6 +20,12 @@ class RecordCodec {
 
   // REQUIRES: `kind` has no space.
   std::string Name(std::string_view kind, std::string_view value) const;
+  // A record with only the request's scope, owner, account and model.
+  Record ClientOf(const RecordRequest& request) const;
+  std::vector<std::string> TextNames(const Record& client,
+                                     const std::vector<std::string>& ids) const;
+  // The tombstones of a deletion or a clear, with the other fields of `client`.
+  std::vector<Record> TombstonesOf(const RecordRequest& erasure, const Record& client) const;
   // Sets `sealed`, and binds it to the record's names and stamp.
   void Seal(std::string_view text, Record* record) const;
   // nullopt if the record is damaged.
@@ -28,13 +36,6 @@ class RecordCodec {
   BlockCodec::Key name_key_;
   BlockCodec::Key text_key_;
 };
-
-// Covers all fields but the expiry. A server sets it, so that nodes can verify encrypted texts.
-int64_t ChecksumOf(const Record& text);
-
-// What can be told without the store key. A copy replaces one that is less sound.
-enum class Soundness : uint8_t { kCorrupt, kUnknown, kSound };
-Soundness SoundnessOf(const Record& text);
 
 }  // namespace kvasir
 

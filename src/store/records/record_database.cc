@@ -9,12 +9,12 @@
 #include <utility>
 
 #include "io/descriptor.h"
+#include "io/kept_files.h"
 #include "store/quota_room.h"
 
 namespace kvasir {
 namespace {
 
-constexpr const char* kRecordsFile = "/responses.db";
 constexpr int kTableBusyMs = 5'000;
 
 // A write-ahead log would keep deleted text, and cannot be opened on a full disk.
@@ -47,6 +47,7 @@ PRAGMA user_version = 1;
 COMMIT)";
 
 // A file of 0.4.0 lacks these, and gets them when it is opened.
+// Only the nodes of earlier releases have used `checksums`, but the trigger names it.
 // `unfinished` has the tombstones whose texts are not all deleted, and the texts that are only shredded.
 constexpr std::string_view kAddedTables = R"(
 CREATE {0} TABLE IF NOT EXISTS checksums(id INTEGER PRIMARY KEY, checksum);
@@ -83,9 +84,13 @@ DROP INDEX IF EXISTS by_owner)";
 constexpr const char* kRefundTombstones =
     "UPDATE records SET bytes = 0 WHERE is_tombstone = 1 AND bytes > 0";
 
+std::string RecordsFileIn(const std::string& directory) {
+  return directory + "/" + kept_files::kResponseDatabase;
+}
+
 // If SQLite cannot create a file, it tries to read it, which overwrites the errno.
 bool IsQuotaOfFilesFull(const std::string& directory) {
-  const std::string path = directory + kRecordsFile + "-probe";
+  const std::string path = RecordsFileIn(directory) + "-probe";
   const Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC | O_NOFOLLOW, 0600));
   if (file.get() < 0) return errno == EDQUOT;
   ::unlink(path.c_str());
@@ -105,11 +110,6 @@ std::string RecordDatabase::Row::Bytes(int column) const {
   return {data, data + sqlite3_column_bytes(statement, column)};
 }
 
-bool RecordDatabase::ProbeWrite() {
-  return write_problem_.empty() ||
-         Transact(Purpose::kErase, [this] { return Do("PRAGMA user_version = 1"); }).ok();
-}
-
 void RecordDatabase::FillReserve() {
   if (!directory_.empty() && !disk_.IsUnmounted()) reserve_.Fill(directory_);
 }
@@ -119,7 +119,7 @@ bool RecordDatabase::IsUnused() const {
   if (directory_.empty()) return database_ == nullptr;
   if (disk_.hangs() && database_ == nullptr) return false;
   struct stat file = {};
-  const bool is_unused = ::stat((directory_ + kRecordsFile).c_str(), &file) == 0
+  const bool is_unused = ::stat(RecordsFileIn(directory_).c_str(), &file) == 0
                              ? file.st_size == 0
                              : errno == ENOENT || errno == ENOTDIR;
   // The responses on an unmounted disk return with it.
@@ -136,7 +136,7 @@ Status RecordDatabase::Open() {
     Close();
   }
   const bool on_disk = !directory_.empty();
-  const std::string path = on_disk ? directory_ + kRecordsFile : ":memory:";
+  const std::string path = on_disk ? RecordsFileIn(directory_) : ":memory:";
   if (on_disk) {
     // After another failure, SQLite fails too.
     if (EnsurePrivateFolder(disk_) == ENODEV) return Internal("{}: {}", path, kUnmountedDisk);
@@ -294,7 +294,7 @@ Status RecordDatabase::LastError() {
   const bool is_full = code == SQLITE_FULL || is_quota || is_caused_by(ENOSPC);
   return MakeStatus(
       is_full ? kDiskIsFull : StatusCode::kInternal,
-      fmt::format("{}{}: {}{}", directory_, kRecordsFile, sqlite3_errmsg(database_), advice));
+      fmt::format("{}: {}{}", RecordsFileIn(directory_), sqlite3_errmsg(database_), advice));
 }
 
 }  // namespace kvasir

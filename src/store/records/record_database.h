@@ -49,8 +49,6 @@ class RecordDatabase {
   StatusOr<int64_t> Read(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
   // Overwrites the text of a record with zeros, in transactions that need little space.
   Status Shred(std::string_view name);
-  // If the last write has failed, tries one that changes nothing. False if that fails too.
-  bool ProbeWrite();
   void FillReserve();
   // Whether the tables of record_renewal.h are on disk. Otherwise they are to stay empty.
   bool keeps_conversations() const { return keeps_conversations_; }

@@ -1,4 +1,4 @@
-// RecordKeeper: keeps the texts of clients by id. It is a store, a chain of stores, or a link to another process.
+// RecordKeeper: keeps the texts of clients by id. It is a database, or a link to another process.
 // docs/dev/ERASING.md says what its results promise.
 // Thread: one, which must have SIGPIPE blocked. Calls wait for disk and network.
 #ifndef KVASIR_STORE_RECORDS_RECORD_KEEPER_H_
@@ -31,15 +31,11 @@ struct RecordRequest {
   TimeUs ordered_at = kNever;  // A clear that is repeated leaves what was stored since then.
   // A turn first renews its whole history, and later puts its text, both with the same `used_at`.
   // Texts expire 30 days after that time, and those with the same time are displaced together.
-  TimeUs used_at = 0;            // 0: now.
-  std::string previous_id = {};  // For kPut: the text that this one continues.
-  TimeUs deadline = kNever;      // The caller gives up then, so a clear must leave later texts.
+  TimeUs used_at = 0;        // 0: now.
+  TimeUs deadline = kNever;  // The caller gives up then, so a clear must leave later texts.
   // For kGet: the texts are about to be deleted, so those from before the store key count too.
   bool precedes_deletion = false;
   bool ignores_key = false;  // It concerns the texts that were stored without a store key.
-  // For kGet: the stamps of the client's clears that another place knows, of all models and of `model`.
-  TimeUs cleared_at = 0;
-  TimeUs model_cleared_at = 0;
 };
 
 struct RecordResult {
@@ -48,9 +44,8 @@ struct RecordResult {
   TimeUs cleared_at = 0;  // The stamp of the client's last clear.
   // For kGet, the places that may have the other ids. Other requests have succeeded if there is none.
   std::vector<UnconfirmedDrop> failures = {};
-  bool may_have_old_blocks = false;  // See store/records/old_blocks.h.
-  bool is_shared = false;            // ResponseShelf sets it from RecordKeeper::is_shared.
-  bool may_be_stored = false;        // A put has failed, but its text may still reach the store.
+  bool is_shared = false;      // ResponseShelf sets it from RecordKeeper::is_shared.
+  bool may_be_stored = false;  // A put has failed, but its text may still reach the store.
   // If set, the request is not finished. Call it for the next step; other requests may run in between.
   // Without `failures`, the erasure already survives a restart. The other fields mean nothing.
   std::function<RecordResult(TimeUs now)> resume = nullptr;

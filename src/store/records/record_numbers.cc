@@ -23,6 +23,14 @@ void RecordNumbers::AppendTo(PrometheusText* out) const {
                dropped_tombstone_count);
 }
 
+std::string NewDatabaseLine(const std::string& address) {
+  return fmt::format(
+      "created a database for stored responses in {}; `kvasir import` copies those of another "
+      "place "
+      "into it",
+      address);
+}
+
 void RecordLog::Note(const RecordNumbers& numbers, TimeUs now) {
   constexpr TimeUs kQuietUs = 600'000'000;  // A full quota displaces something all the time.
   if (!log_) return;

@@ -25,6 +25,9 @@ struct RecordNumbers {
   void AppendTo(PrometheusText* out) const;
 };
 
+// What a server logs when it has created its database.
+std::string NewDatabaseLine(const std::string& address);
+
 // Logs the problems and losses that a series of RecordNumbers shows. Thread: one.
 class RecordLog {
  public:

@@ -5,7 +5,6 @@
 #include <algorithm>
 
 #include "base/byte_size.h"
-#include "store/records/record_codec.h"
 #include "store/records/record_renewal.h"
 
 namespace kvasir {
@@ -61,39 +60,45 @@ WHERE id IN (SELECT id FROM records WHERE expires_at BETWEEN ? AND ? AND id NOT 
   AND expires_at < (SELECT renewed_until FROM renewed WHERE id = records.id) RETURNING 1)";
 
 Record RecordOfRow(const RecordRow& row) {
-  return {row.Bytes(1),  row.Bytes(2), row.Bytes(3), row.Bytes(4), row.Number(5),
-          row.Number(6), row.Bytes(8), row.Bytes(7), row.Number(9)};
+  return {row.Bytes(1),  row.Bytes(2),  row.Bytes(3), row.Bytes(4),
+          row.Number(5), row.Number(6), row.Bytes(8), row.Bytes(7)};
 }
 
 }  // namespace
 
-uint64_t RecordQuotaBeside(uint64_t kv_bytes) {
-  return std::max(kv_bytes / 10, std::min(kv_bytes, kMemoryRecordsBytes));
-}
-
-uint64_t RecordQuotaWithin(uint64_t free_bytes, uint64_t used_bytes) {
-  return std::max({uint64_t{1} << 30, (free_bytes + used_bytes) / 4, used_bytes});
-}
-
-uint64_t RecordTable::MeasureQuota(int64_t used_bytes) {
-  if (options_.max_bytes != 0) return options_.max_bytes;
+// Without a quota, responses leave the last twentieth of their disk free, or its last GiB. A few always
+// have room, so that a disk that other files have filled can still use the reserve.
+uint64_t RecordTable::MeasureLimit(int64_t used_bytes) {
   struct statvfs disk = {};
-  const bool is_known = ::statvfs(options_.directory.c_str(), &disk) == 0;
-  numbers_.limit_bytes = RecordQuotaWithin(is_known ? uint64_t{disk.f_bavail} * disk.f_frsize : 0,
-                                           static_cast<uint64_t>(std::max<int64_t>(used_bytes, 0)));
+  if (options_.max_bytes != 0) return options_.max_bytes;
+  if (::statvfs(options_.folder.path.c_str(), &disk) != 0) return UINT64_MAX;
+  const uint64_t margin = std::min<uint64_t>(disk.f_blocks * disk.f_frsize / 20, 1 << 30);
+  const uint64_t usable = disk.f_bavail * disk.f_frsize + static_cast<uint64_t>(used_bytes);
+  numbers_.limit_bytes = std::max(usable, margin + kMemoryRecordsBytes) - margin;
   return numbers_.limit_bytes;
+}
+
+StatusOr<bool> RecordTable::HasRoomFor(const Record& text) {
+  KV_ASSIGN_OR_RETURN(const int64_t used, database_.Run(kUsedBytes));
+  return std::cmp_less_equal(used + kRowBytes + std::ssize(text.sealed), MeasureLimit(used));
+}
+
+Status RecordTable::Create() {
+  return database_.Transact(kStore, [] { return OkStatus(); });
 }
 
 StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbox) {
   if (!record.is_tombstone()) {
-    if (SoundnessOf(record) == Soundness::kCorrupt) return InvalidArgument("the record is corrupt");
     uint64_t displaced_count = 0;
-    const int64_t id_before = last_id_;
-    const Status status =
-        database_.Transact(kStore, [&] { return MergeText(record, outbox, &displaced_count); });
-    if (!status.ok() && !absl::IsResourceExhausted(status)) store_problem_ = MessageOf(status);
+    const Status status = database_.Transact(kStore, [&] {
+      KV_ASSIGN_OR_RETURN(const bool has_room, options_.max_bytes != 0 ? true : HasRoomFor(record));
+      if (!has_room)
+        return Internal("{}: its disk is nearly full; make room", options_.folder.path);
+      KV_RETURN_IF_ERROR(MergeText(record));
+      return Displace(record, &displaced_count);
+    });
+    if (!absl::IsResourceExhausted(status)) store_problem_ = MessageOf(status);
     KV_RETURN_IF_ERROR(status);
-    if (last_id_ != id_before) EndStoreProblem();
     numbers_.displaced_count += displaced_count;
     return 0;
   }
@@ -104,28 +109,35 @@ StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbo
   return database_.Read(kLatestSurvivor, {record.cleared(), record.model, record.stamp});
 }
 
-Status RecordTable::MergeTombstones(std::span<const Record> tombstones) {
-  return database_.Transact(kErase, [&] {
-    for (const Record& tombstone : tombstones) KV_RETURN_IF_ERROR(MergeTombstone(tombstone, ""));
+Status RecordTable::MergeWithoutDisplacing(std::span<const Record> records) {
+  return database_.Transact(kStore, [&] {
+    for (const Record& record : records) {
+      if (record.is_tombstone()) {
+        KV_RETURN_IF_ERROR(MergeTombstone(record, ""));
+        continue;
+      }
+      KV_ASSIGN_OR_RETURN(const bool has_room, HasRoomFor(record));
+      if (has_room) KV_RETURN_IF_ERROR(MergeText(record));
+    }
     return OkStatus();
   });
 }
 
-Status RecordTable::MergeText(const Record& text, std::string_view outbox,
-                              uint64_t* displaced_count) {
+Status RecordTable::Remove(std::span<const Record> texts) {
+  return database_.Transact(kErase, [&] {
+    for (const Record& text : texts)
+      KV_RETURN_IF_ERROR(database_.Do(kDeleteRecord, {text.name, 0}));
+    return OkStatus();
+  });
+}
+
+// A name keeps its first text, and takes the later expiry.
+Status RecordTable::MergeText(const Record& text) {
   KV_ASSIGN_OR_RETURN(const bool is_covered, IsCovered(text));
   if (is_covered) return OkStatus();
   KV_ASSIGN_OR_RETURN(const std::optional<Record> held, Held(text.name, /*is_tombstone=*/false));
-  if (held.has_value()) {
-    if (SoundnessOf(*held) >= SoundnessOf(text))
-      return database_.Do(kRenewText, {text.name, text.expires_at, 0});
-    KV_RETURN_IF_ERROR(database_.Do(kDeleteRecord, {text.name, 0}));
-  }
-  KV_RETURN_IF_ERROR(
-      Insert(text, std::max(text.expires_at, held.has_value() ? held->expires_at : 0), outbox));
-  KV_RETURN_IF_ERROR(
-      database_.Do("REPLACE INTO checksums VALUES (?, ?)", {last_id_, text.checksum}));
-  return Displace(text, displaced_count);
+  if (held.has_value()) return database_.Do(kRenewText, {text.name, text.expires_at, 0});
+  return Insert(text, text.expires_at, "").status();
 }
 
 Status RecordTable::MergeTombstone(const Record& tombstone, std::string_view outbox) {
@@ -141,32 +153,31 @@ Status RecordTable::MergeTombstone(const Record& tombstone, std::string_view out
     }
     KV_RETURN_IF_ERROR(database_.Do(kDeleteRecord, {tombstone.name, 1}));
   }
-  KV_RETURN_IF_ERROR(Insert(
-      tombstone, std::max(tombstone.expires_at, held.has_value() ? held->expires_at : 0), outbox));
+  const TimeUs expires_at = std::max(tombstone.expires_at, held.has_value() ? held->expires_at : 0);
+  KV_ASSIGN_OR_RETURN(const int64_t id, Insert(tombstone, expires_at, outbox));
   KV_ASSIGN_OR_RETURN(const int64_t covered,
                       database_.Run(kCoveredTexts, {tombstone.name, tombstone.cleared(),
                                                     tombstone.model, tombstone.stamp}));
-  return covered == 0 ? OkStatus() : database_.Do("REPLACE INTO unfinished VALUES (?)", {last_id_});
+  return covered == 0 ? OkStatus() : database_.Do("REPLACE INTO unfinished VALUES (?)", {id});
 }
 
-// SQLite would reuse the id of a deleted row, and a cursor of TombstonesAfter would miss the new one.
-Status RecordTable::Insert(const Record& record, TimeUs expires_at, std::string_view outbox) {
-  KV_ASSIGN_OR_RETURN(const int64_t largest_id, database_.Run("SELECT max(id) FROM records"));
-  last_id_ = std::max(last_id_, largest_id) + 1;
-  return database_.Do("INSERT INTO records VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-                      {last_id_, record.name, record.scope, record.owner, record.account,
-                       record.stamp, expires_at, record.is_tombstone() ? 1 : 0,
-                       record.is_tombstone() ? 0 : kRowBytes + std::ssize(record.sealed), outbox,
-                       record.model, record.sealed});
+// Returns the row's id.
+StatusOr<int64_t> RecordTable::Insert(const Record& record, TimeUs expires_at,
+                                      std::string_view outbox) {
+  return database_.Run(
+      "INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?) RETURNING id",
+      {record.name, record.scope, record.owner, record.account, record.stamp, expires_at,
+       record.is_tombstone() ? 1 : 0,
+       record.is_tombstone() ? 0 : kRowBytes + std::ssize(record.sealed), outbox, record.model,
+       record.sealed});
 }
 
 // If the new text's own conversation is next, the transaction fails, which brings the others back.
 Status RecordTable::Displace(const Record& added, uint64_t* count) {
-  KV_ASSIGN_OR_RETURN(const int64_t with_added, database_.Run(kUsedBytes));
-  const uint64_t max_bytes = MeasureQuota(with_added - kRowBytes - std::ssize(added.sealed));
+  const uint64_t max_bytes = options_.max_bytes;
   for (*count = 0;;) {
     KV_ASSIGN_OR_RETURN(const int64_t bytes, database_.Run(kUsedBytes));
-    if (std::cmp_less_equal(bytes, max_bytes)) {
+    if (max_bytes == 0 || std::cmp_less_equal(bytes, max_bytes)) {
       numbers_.bytes = static_cast<uint64_t>(bytes);
       return OkStatus();
     }
@@ -198,7 +209,7 @@ StatusOr<bool> RecordTable::Sweep(const std::string& name) {
   KV_ASSIGN_OR_RETURN(
       const int64_t id,
       database_.Read(
-          "SELECT id, name, scope, owner, account, stamp, expires_at, model, '', 0 FROM records "
+          "SELECT id, name, scope, owner, account, stamp, expires_at, model, '' FROM records "
           "WHERE name = ? AND is_tombstone = 1 AND id IN unfinished",
           {name}, [&](const RecordRow& row) { tombstone = RecordOfRow(row); }));
   if (id == 0) return false;
@@ -259,9 +270,8 @@ StatusOr<std::optional<Record>> RecordTable::Held(const std::string& name, bool 
   std::optional<Record> held;
   KV_RETURN_IF_ERROR(database_.Do(
       "SELECT id, name, scope, owner, account, stamp, max(expires_at, ifnull("
-      "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, sealed, "
-      "(SELECT checksum FROM checksums WHERE id = records.id) FROM records WHERE name = ? AND "
-      "is_tombstone = ?",
+      "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, sealed "
+      "FROM records WHERE name = ? AND is_tombstone = ?",
       {name, is_tombstone ? 1 : 0}, [&](const RecordRow& row) { held = RecordOfRow(row); }));
   // A text that has lost its bytes is corrupt, and must not pass for a tombstone.
   if (held.has_value() && !is_tombstone && held->sealed.empty()) held->sealed = "P";
@@ -296,65 +306,27 @@ StatusOr<std::vector<Record>> RecordTable::Find(const RecordQuery& query) {
   return found;
 }
 
-StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox, int64_t count,
-                                                int64_t* cursor) {
+// It reads in pages, because other processes cannot write meanwhile.
+StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox) {
   std::vector<Record> found;
-  KV_ASSIGN_OR_RETURN(
-      const int64_t last,
-      database_.Read("SELECT id, name, scope, owner, account, stamp, max(expires_at, ifnull("
-                     "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, "
-                     "iif(is_tombstone, '', '?'), 0 "
-                     "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT ?",
-                     {outbox, std::exchange(*cursor, 0), count},
-                     [&](const RecordRow& row) { found.push_back(RecordOfRow(row)); }));
-  if (std::ssize(found) == count) *cursor = last;
+  int64_t last_id = 0;
+  do {
+    KV_ASSIGN_OR_RETURN(
+        last_id,
+        database_.Read("SELECT id, name, scope, owner, account, stamp, max(expires_at, ifnull("
+                       "(SELECT renewed_until FROM renewed WHERE id = records.id), 0)), model, "
+                       "iif(is_tombstone, '', bytes) "
+                       "FROM records WHERE outbox = ? AND id > ? ORDER BY id LIMIT 4096",
+                       {outbox, last_id},
+                       [&](const RecordRow& row) { found.push_back(RecordOfRow(row)); }));
+  } while (last_id != 0);
   return found;
 }
 
-StatusOr<std::vector<Record>> RecordTable::TombstonesAfter(int64_t* cursor) {
-  std::vector<Record> found;
-  KV_ASSIGN_OR_RETURN(
-      const int64_t last,
-      database_.Read("SELECT id, name, scope, owner, account, stamp, expires_at, model, '', 0 "
-                     "FROM records WHERE is_tombstone = 1 AND id > ? ORDER BY id LIMIT 256",
-                     {*cursor}, [&](const RecordRow& row) { found.push_back(RecordOfRow(row)); }));
-  *cursor = std::max(*cursor, last);
-  last_id_ = std::max(last_id_, last);
-  return found;
-}
-
-StatusOr<int64_t> RecordTable::RoomFor(const std::string& name) {
-  KV_ASSIGN_OR_RETURN(const int64_t used,
-                      database_.Read("SELECT bytes - (SELECT total(bytes) FROM records WHERE name "
-                                     "= ?) FROM shares WHERE parent = ''",
-                                     {name}));
-  return static_cast<int64_t>(MeasureQuota(used)) - used;
-}
-
-StatusOr<bool> RecordTable::HasTexts() {
-  KV_ASSIGN_OR_RETURN(const int64_t found,
-                      database_.Read("SELECT 1 FROM records WHERE is_tombstone = 0 LIMIT 1"));
-  return found != 0;
-}
-
-Status RecordTable::MarkSent(const std::vector<Record>& records) {
-  if (records.empty()) return OkStatus();
+Status RecordTable::MarkSent(const Record& tombstone) {
   return database_.Transact(kErase, [&] {
-    for (const Record& record : records) {
-      const char* const sql =
-          record.is_tombstone()
-              ? "UPDATE records SET outbox = x'' WHERE name = ? AND stamp = ?"
-              : "DELETE FROM records WHERE name = ? AND stamp = ? AND NOT is_tombstone";
-      KV_RETURN_IF_ERROR(database_.Do(sql, {record.name, record.stamp}));
-    }
-    return OkStatus();
-  });
-}
-
-Status RecordTable::MarkKept(const std::string& name) {
-  return database_.Transact(kErase, [&] {
-    return database_.Do("UPDATE records SET outbox = x'' WHERE name = ? AND is_tombstone = 0",
-                        {name});
+    return database_.Do("UPDATE records SET outbox = x'' WHERE name = ? AND stamp = ?",
+                        {tombstone.name, tombstone.stamp});
   });
 }
 
@@ -363,12 +335,6 @@ std::vector<std::string> RecordTable::Outboxes() {
   const auto add = [&](const RecordRow& row) { names.push_back(row.Bytes(0)); };
   database_.Read("SELECT DISTINCT outbox FROM records WHERE outbox > x''", {}, add).IgnoreError();
   return names;
-}
-
-Status RecordTable::RenameOutbox(std::string_view from, std::string_view to) {
-  return database_.Transact(kStore, [&] {
-    return database_.Do("UPDATE records SET outbox = ? WHERE outbox = ?", {to, from});
-  });
 }
 
 StatusOr<bool> RecordTable::Expire(TimeUs now) {
@@ -424,7 +390,7 @@ bool RecordTable::Tend(TimeUs now) {
   };
   const int64_t used_bytes = database_.Read(kUsedBytes).value_or(0);
   numbers_.bytes = static_cast<uint64_t>(used_bytes);
-  MeasureQuota(used_bytes);
+  MeasureLimit(used_bytes);
   if (std::abs(now - tidied_at_) >= kTidyUs) {
     database_.FillReserve();
     const std::string shredded = unfinished(/*is_tombstone=*/false);

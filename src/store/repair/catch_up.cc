@@ -10,7 +10,6 @@ void CatchUp::NoteMap(const StoreMap& map, TimeUs now) {
   };
   is_in_force_ = has_self(map.nodes);
   is_listed_ = is_in_force_ || has_self(map.leaving);
-  if (is_listed_) standing_.is_leaving = !is_in_force_;
   standing_.epoch = map.epoch;
   // A new term shows an absence even if this node has seen none of the maps without it.
   const uint64_t first_epoch =

@@ -11,7 +11,7 @@
 #include <string>
 #include <utility>
 
-#include "store/node/record_service.h"
+#include "store/node/node_blocks.h"
 #include "store/placement.h"
 
 namespace kvasir {
@@ -33,12 +33,12 @@ class CatchUp {
   void NoteMap(const StoreMap& map, TimeUs now);
   void NoteRound(const StoreMap& map, const Round& round, TimeUs now);  // REQUIRES: is_behind().
 
-  const RecordService::Standing& standing() const { return standing_; }
+  const NodeStanding& standing() const { return standing_; }
   bool is_behind() const { return standing_.withholds_before != 0; }
 
  private:
   const std::string address_;
-  RecordService::Standing standing_;
+  NodeStanding standing_;
   bool is_in_force_ = false;
   bool is_listed_ = false;               // In force or draining.
   std::optional<uint64_t> first_epoch_;  // That of its latest term within this process.

@@ -1,4 +1,4 @@
-// What a node should do with one block or response that it holds (docs/dev/REPAIR.md).
+// What a node should do with one block that it holds (docs/dev/REPAIR.md).
 //
 // Every holder decides alone. With the same map and answers they choose the same keepers and sender.
 // Invariant: a copy is surplus only if enough nodes *earlier* in the order have one. So holders that

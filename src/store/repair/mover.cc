@@ -3,7 +3,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "store/records/node_notes.h"
+#include "base/strings.h"
+#include "store/node/record_replies.h"
 
 namespace kvasir {
 namespace {
@@ -65,9 +66,9 @@ bool Mover::FetchTombstones() {
     if (!wait_(0)) return false;
     const std::string start = peer.start;
     const bool had_failed = !peer.problem.empty();
-    // This order matters: a peer that says it is current has the tombstones of blocks by then.
+    // This order matters: a peer that says it is current has the tombstones by then.
     uint64_t current_epoch = 0;
-    bool has_all = FetchRecordTombstonesOf(peer, &current_epoch);
+    bool has_all = FetchStandingOf(peer, &current_epoch);
     has_all &= FetchTombstonesOf(peer);
     round.has_all_peers &= has_all;
     if (has_all) round.current_epoch = std::max(round.current_epoch, current_epoch);
@@ -91,46 +92,28 @@ bool Mover::FetchTombstones() {
 
 std::set<std::string> Mover::DrainedNodes() {
   std::set<std::string> drained;
-  server_.WithRecords([&](RecordService& own) {
+  server_.WithBlocks([&](NodeBlocks& blocks) {
     for (const auto& [address, term] : map_.terms) {
-      const auto notes = own.table().Find({{}, {NameOfNote(NodeNote::kDrained, address)}});
-      if (notes.ok() && !notes->empty() && std::cmp_greater(notes->front().stamp, term.last_epoch))
-        drained.insert(address);
+      if (DrainedEpoch(blocks, address) > term.last_epoch) drained.insert(address);
     }
   });
   return drained;
 }
 
 void Mover::PublishStanding() {
-  const RecordService::Standing& standing = catch_up_.standing();
-  server_.WithBlocks([&](NodeBlocks& blocks) { blocks.WithholdBefore(standing.withholds_before); });
-  server_.WithRecords([&](RecordService& own) { own.set_standing(standing); });
+  const NodeStanding& standing = catch_up_.standing();
+  server_.WithBlocks([&](NodeBlocks& blocks) { blocks.set_standing(standing); });
   MutexLock lock(mutex_);
   numbers_.current_epoch = standing.current_epoch;
 }
 
-// True if this node now has all of them, and the peer knows this map.
-bool Mover::FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch) {
-  constexpr size_t kHeadWords = 3;
-  for (Status status; status.ok() && wait_(0);) {
-    RespPeer::Call call = {peer.link.get(), {"REC.TOMBSTONES", peer.record_cursor}};
-    RespPeer::Run({&call, 1});
-    const std::vector<RespReply>& words = call.reply.elements;
-    if (words.size() < kHeadWords) return false;
-    *current_epoch = static_cast<uint64_t>(ParseRecordTime(words[2].text).value_or(0));
-    if (words.size() == kHeadWords)
-      return std::cmp_greater_equal(ParseRecordTime(words[1].text).value_or(0), map_.epoch);
-    std::vector<Record> tombstones;
-    for (const RespReply& word : std::span(words).subspan(kHeadWords)) {
-      const std::optional<Record> record = Record::Decode(word.text);
-      if (record.has_value() && record->is_tombstone() && record->expires_at > UnixTimeUs())
-        tombstones.push_back(*record);
-    }
-    server_.WithRecords(
-        [&](RecordService& own) { status = own.table().MergeTombstones(tombstones); });
-    if (status.ok()) peer.record_cursor = words[0].text;
-  }
-  return false;
+// True if the peer knows this map.
+bool Mover::FetchStandingOf(Peer& peer, uint64_t* current_epoch) const {
+  const StatusOr<RespReply> reply = peer.link->Ask({"REC.TOMBSTONES", peer.standing_cursor});
+  if (!reply.ok() || reply->elements.size() < 3) return false;
+  peer.standing_cursor = reply->elements[0].text;
+  *current_epoch = ParseNumber<uint64_t>(reply->elements[2].text).value_or(0);
+  return ParseNumber<uint64_t>(reply->elements[1].text).value_or(0) >= map_.epoch;
 }
 
 // True if this node now has all of them.
@@ -188,6 +171,14 @@ void Mover::HandOverTombstones(Pass& pass) {
   } while (texts.size() == Tombstones::kPageCount && pass.proceed(0));
 }
 
+// A node that misses this only waits longer after its next absence.
+void Mover::TellOfDrain(Pass& pass) const {
+  const std::string note = NoteOfDrain(options_.address, map_.epoch);
+  for (size_t node = 0; node < map_.nodes.size(); ++node) {
+    if (RespPeer* const peer = pass.nodes[node].peer) peer->Ask({"REC.MERGE", note}).IgnoreError();
+  }
+}
+
 void Mover::PassIfDue() {
   const std::vector<std::string> addresses = AddressesIn(map_);
   const auto self =
@@ -197,7 +188,6 @@ void Mover::PassIfDue() {
       self < addresses.size() && (server_.disk() == nullptr || server_.disk()->was_read());
   if (!mode.has_value() || !is_ready || !FetchTombstones()) return;
   Pass pass = {.server = server_, .map = map_, .mode = *mode, .self = self};
-  pass.is_overdue = schedule_.IsOverdue(SteadyClock().Now());
   for (const std::string& address : addresses) {
     pass.nodes.push_back({address});
     if (address == options_.address) continue;
@@ -215,17 +205,13 @@ void Mover::PassIfDue() {
   };
   // Before this node deletes a value, the others must drop earlier ones that would pass for copies.
   if (pass.drains() || *mode == Pass::Mode::kTrim) HandOverTombstones(pass);
-  // Beside a node in a crash loop, long passes never end. Then each continues the one before it.
-  if (!pass.is_overdue) record_cursor_ = 0;
-  const bool is_whole = record_cursor_ == 0;
-  PassOverRecords(pass, &record_cursor_);
   PassOverBlocks(pass);
-  if (!pass.proceed(0) || !is_whole) return;
-  LeaveNote(pass);
-  schedule_.NotePass(*mode,
-                     {pass.blocks.unsettled + pass.responses.unsettled, pass.sent_bytes > 0,
-                      pass.blocks.surplus > 0, !pass.problem.empty(), pass.was_refused},
-                     SteadyClock().Now());
+  if (!pass.proceed(0)) return;
+  if (pass.drains() && pass.problem.empty()) TellOfDrain(pass);
+  schedule_.NotePass(
+      *mode,
+      {pass.blocks.unsettled, pass.sent_bytes > 0, pass.blocks.surplus > 0, !pass.problem.empty()},
+      SteadyClock().Now());
   Publish(pass);
 }
 
@@ -237,7 +223,6 @@ void Mover::Publish(const Pass& pass) {
   MutexLock lock(mutex_);
   numbers_.settled_epoch = schedule_.settled() ? map_.epoch : 0;
   numbers_.blocks = pass.blocks;
-  numbers_.responses = pass.responses;
   numbers_.problem = pass.problem;
 }
 

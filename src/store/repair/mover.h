@@ -24,10 +24,9 @@
 namespace kvasir {
 
 struct MoverNumbers {
-  uint64_t settled_epoch = 0;  // The map for which nothing more can be done; 0: none.
-  uint64_t current_epoch = 0;  // As in RecordService::Standing.
-  PassCounts blocks;           // These two are from the last whole pass.
-  PassCounts responses;
+  uint64_t settled_epoch = 0;     // The map for which nothing more can be done; 0: none.
+  uint64_t current_epoch = 0;     // As in NodeStanding.
+  PassCounts blocks;              // From the last whole pass.
   uint64_t unvisited_blocks = 0;  // By the pass that is under way.
   uint64_t sent_bytes = 0;        // Since the start.
   std::string problem;
@@ -59,18 +58,19 @@ class Mover {
     std::unique_ptr<RespPeer> link;
     std::string start = "0";  // These two as in KV.TOMBSTONES.
     std::string cursor = "0";
-    std::string record_cursor = "0";  // As in REC.TOMBSTONES.
+    std::string standing_cursor = "0";  // As in REC.TOMBSTONES.
     std::string problem = {};
   };
 
   bool FetchTombstones();
   bool FetchTombstonesOf(Peer& peer);
-  bool FetchRecordTombstonesOf(Peer& peer, uint64_t* current_epoch);
+  bool FetchStandingOf(Peer& peer, uint64_t* current_epoch) const;
   void Bury(std::span<const Tombstone> tombstones);
   bool SaveTombstones();
   std::set<std::string> DrainedNodes();
   void PublishStanding();
   void HandOverTombstones(Pass& pass);
+  void TellOfDrain(Pass& pass) const;
   void PassIfDue();
   void Publish(const Pass& pass);
 
@@ -85,7 +85,6 @@ class Mover {
   CatchUp catch_up_{options_.address, options_.current_epoch, UnixTimeUs()};
   TimeUs fetch_at_ = 0;
   GrowingPause fetch_pause_{100'000, 2'000'000};  // While the node is behind.
-  int64_t record_cursor_ = 0;                     // Where the last pass was interrupted.
 
   mutable Mutex mutex_;
   MoverNumbers numbers_ KV_GUARDED_BY(mutex_);

@@ -16,7 +16,6 @@
 
 namespace kvasir {
 
-// Counts of blocks or of responses.
 struct PassCounts {
   uint64_t unsettled = 0;
   uint64_t lacking = 0;   // Only the sender counts one, so the nodes' numbers add up.
@@ -50,13 +49,9 @@ struct Pass {
   Mode mode = Mode::kCount;
   std::vector<Node> nodes = {};  // As CopyFacts::states.
   uint32_t self = 0;
-  bool is_overdue = false;  // Other nodes take the responses of those that do not answer.
   Placement placement = Placement(map.partitioner, map.nodes);
 
   PassCounts blocks = {};
-  PassCounts responses = {};
-  bool was_refused = false;    // A node's disk has not taken a response.
-  bool has_all_copies = true;  // No response of this node lacks one.
   uint64_t unvisited_blocks = 0;
   uint64_t sent_bytes = 0;
   std::string problem = {};
@@ -82,10 +77,6 @@ struct Pass {
   }
 };
 
-// Begins at `cursor`, as in RecordTable::List.
-void PassOverRecords(Pass& pass, int64_t* cursor);
-// After a whole pass, tells the others if this node would not be missed (store/records/node_notes.h).
-void LeaveNote(Pass& pass);
 void PassOverBlocks(Pass& pass);  // The most recently used ones first.
 
 }  // namespace kvasir

@@ -5,7 +5,7 @@
 namespace kvasir {
 namespace {
 
-constexpr TimeUs kVerifyUs = 200'000, kPassAgainUs = 1'000'000, kAfterRefusalUs = 60'000'000;
+constexpr TimeUs kVerifyUs = 200'000, kPassAgainUs = 1'000'000;
 constexpr int kStallsToInsist = 2, kStallsToGiveUp = 5;
 
 }  // namespace
@@ -57,7 +57,7 @@ void PassSchedule::NotePass(Pass::Mode mode, const Outcome& outcome, TimeUs now)
     due_at_ = now;
   } else {
     NoteChange(now);
-    due_at_ = now + (outcome.was_refused ? kAfterRefusalUs : kAuditUs);
+    due_at_ = now + kAuditUs;
     overdue_at_ = kNever;
     settled_ = true;
   }

@@ -29,7 +29,6 @@ class PassSchedule {
     bool has_sent = false;
     bool has_surplus = false;
     bool has_failed = false;
-    bool was_refused = false;  // As in Pass.
   };
 
   void NoteMap(const StoreMap& map, TimeUs now);

@@ -1,0 +1,57 @@
+// The ImportSource for the database in one folder.
+#include <unistd.h>
+
+#include "io/kept_files.h"
+#include "io/save_file.h"
+#include "io/text_file.h"
+#include "store/import/import_source.h"
+#include "store/records/erasure_notes.h"
+#include "store/records/record_table.h"
+
+namespace kvasir {
+namespace {
+
+class FolderSource final : public ImportSource {
+ public:
+  // The folder is taken as it is, so that it gets no id.
+  explicit FolderSource(const std::string& folder) : folder_(folder) {}
+
+  StatusOr<std::vector<ListedRecord>> List() override {
+    std::vector<ListedRecord> listed;
+    std::vector<std::string> outboxes = table_.Outboxes();
+    outboxes.emplace_back();
+    for (const std::string& outbox : outboxes) {
+      KV_ASSIGN_OR_RETURN(std::vector<Record> records, table_.List(outbox));
+      for (Record& record : records) listed.push_back({std::move(record), outbox});
+    }
+    for (const Record& noted : NotedErasures(folder_)) listed.push_back({noted, kUnsavedOutbox});
+    return listed;
+  }
+
+  StatusOr<std::vector<Record>> Read(std::span<const std::string> names) override {
+    return table_.Find({{names.begin(), names.end()}, {}});
+  }
+
+  Status Remove(std::span<const Record> texts) override { return table_.Remove(texts); }
+
+  StatusOr<std::string> ReadMark() override {
+    if (::access(mark_name().c_str(), F_OK) != 0) return "";
+    return ReadBinary(mark_name(), SIZE_MAX / 2);
+  }
+
+  Status WriteMark(const std::string& mark) override { return SaveFile(mark_name(), mark, 0644); }
+
+  std::string mark_name() const override { return folder_ + "/" + kept_files::kImportMark; }
+
+ private:
+  const std::string folder_;
+  RecordTable table_{{{folder_, FolderDisk::kUnknownDevice}, /*max_bytes=*/0}};
+};
+
+}  // namespace
+
+std::unique_ptr<ImportSource> OpenFolderSource(const std::string& folder) {
+  return std::make_unique<FolderSource>(folder);
+}
+
+}  // namespace kvasir

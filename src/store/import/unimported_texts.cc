@@ -1,0 +1,64 @@
+#include "store/import/unimported_texts.h"
+
+#include "store/import/import_source.h"
+#include "store/node/record_replies.h"
+
+namespace kvasir {
+
+Status NeedsImport(const std::string& source, const std::string& argument) {
+  return InvalidArgument(
+      "{} has stored responses or erasures that were not imported, and it now keeps only KV. Stop "
+      "the servers of 0.13.0 that write to it, and run `kvasir import {}` with a server's "
+      "--responses, --kv-remote and --store-key; the changelog has the steps",
+      source, argument);
+}
+
+Status UnimportedTexts::CheckAtStart() {
+  const std::vector<UnconfirmedDrop> stores = Find({}, 0);
+  return stores.empty() ? OkStatus() : InvalidArgument("--kv-remote: {}", stores.front().reason);
+}
+
+std::vector<UnconfirmedDrop> UnimportedTexts::Find(const RecordRequest& lookup, TimeUs cleared_at) {
+  for (const StoreMap::Node& node :
+       members_.has_value() ? members_->map().nodes : StoreMap().nodes) {
+    if (const StatusOr<Url> url = ParseStoreUrl(members_->url_of(node.address)); url.ok())
+      unchecked_[node.address] = members_->open_peer(*url, members_->access);
+  }
+  if (!unchecked_.empty()) members_.reset();
+
+  // All at once, because each store that hangs takes seconds.
+  std::vector<RespPeer::Call> probes;
+  for (const auto& [address, peer] : unchecked_)
+    probes.push_back({peer.get(), {peer->is_node() ? "REC.ROOM" : "GET", "kvasir:probe"}});
+  RespPeer::Run(probes);
+
+  std::vector<UnconfirmedDrop> stores;
+  auto member = unchecked_.begin();
+  for (const RespPeer::Call& probe : probes) {
+    const std::string address = (member++)->first;
+    if (probe.failed()) continue;
+    const StatusOr<bool> has_texts =
+        probe.peer->is_node() ? NodeHasText(*probe.peer, lookup, cleared_at)
+                              : AwaitsImport(*OpenRedisSource(unchecked_[address]), UnixTimeUs());
+    if (has_texts.value_or(false)) {
+      const Status refusal = NeedsImport(address, probe.peer->is_node() ? "ITS_FOLDER" : address);
+      stores.push_back({address, std::string(MessageOf(refusal)), /*will_retry=*/false});
+    } else if (probe.peer->is_node() ? probe.reply.number == kNoRoomForRecords : has_texts.ok()) {
+      unchecked_.erase(address);
+    }
+  }
+  return stores;
+}
+
+bool UnimportedTexts::NodeHasText(RespPeer& node, const RecordRequest& lookup,
+                                  TimeUs cleared_at) const {
+  for (const std::string& name : codec_.TextNames(codec_.ClientOf(lookup), lookup.ids)) {
+    const std::optional<Record> text =
+        Record::Decode(node.Ask({"REC.TEXT", name}).value_or(RespReply()).text);
+    if (text.has_value() && text->stamp > cleared_at && text->expires_at > UnixTimeUs())
+      return true;
+  }
+  return false;
+}
+
+}  // namespace kvasir
