@@ -151,7 +151,8 @@ class RouteCommand : public Command {
     KV_ASSIGN_OR_RETURN(
         const std::unique_ptr<HttpServer> metrics,
         metrics_port_.Serve(host_, files, [&door](const auto& done) { door.ReadMetrics(done); }));
-    keys_.Watch(files, [&door](const auto& keys) { door.SetKeys(keys); });
+    const auto key_watch =
+        keys_.Watch(files, options.api_keys, std::bind_front(&RouteDoor::SetKeys, &door));
     etcd_.Watch(files);
     WatchEngines(files, &door);
     const size_t count = engines.size();

@@ -1,5 +1,6 @@
 #include "cli/key_flags.h"
 
+#include <filesystem>
 #include <utility>
 
 #include "cli/network_options.h"
@@ -25,13 +26,16 @@ void KeyFlags::Register(Options& options, const char* group) {
   AddOpenFlag(options, &is_open).Group(group);
 }
 
-void KeyFlags::Watch(FileWatch& files,
-                     const std::function<void(std::vector<KeyEntry>)>& take) const {
-  files.Add("the keys", {file}, [this, take]() -> Status {
-    KV_ASSIGN_OR_RETURN(std::vector<KeyEntry> all, Read());
-    take(std::move(all));
-    return OkStatus();
-  });
+std::unique_ptr<KeyWatch> KeyFlags::Watch(FileWatch& files, std::vector<KeyEntry> at_start,
+                                          KeyWatch::Take take) const {
+  std::error_code missing;
+  if (file.empty() || file == "-" || std::filesystem::is_other(file, missing)) return nullptr;
+  return std::make_unique<KeyWatch>(
+      keys, file, std::move(at_start),
+      [&files, take = std::move(take)](const auto& in_force, const std::string& problem) {
+        files.SetKeysFailing(!problem.empty());
+        take(in_force, problem);
+      });
 }
 
 }  // namespace kvasir

@@ -2,13 +2,14 @@
 #ifndef KVASIR_APP_CLI_KEY_FLAGS_H_
 #define KVASIR_APP_CLI_KEY_FLAGS_H_
 
-#include <functional>
+#include <memory>
 #include <string>
 #include <vector>
 
 #include "base/status.h"
 #include "cli/options.h"
 #include "door/key_file.h"
+#include "door/key_watch.h"
 #include "io/file_watch.h"
 
 namespace kvasir {
@@ -22,8 +23,11 @@ struct KeyFlags {
   // Whether clients need a key.
   bool given() const { return !keys.empty() || !file.empty(); }
   StatusOr<std::vector<KeyEntry>> Read() const { return ReadKeys(keys, file); }
-  // Passes all keys to `take` whenever the file has changed. This object must outlive `files`.
-  void Watch(FileWatch& files, const std::function<void(std::vector<KeyEntry>)>& take) const;
+  // Calls `take` whenever the keys in force change, until the result is destroyed. `at_start` is from
+  // Read. Null without a file, and for pipes and standard input, which can be read only once.
+  // `files` must outlive the result.
+  [[nodiscard]] std::unique_ptr<KeyWatch> Watch(FileWatch& files, std::vector<KeyEntry> at_start,
+                                                KeyWatch::Take take) const;
 };
 
 }  // namespace kvasir

@@ -28,6 +28,20 @@ std::string PageMarkOf(std::string_view id) {
   return fmt::format("{:x}", hash >> 8);
 }
 
+void SetUpAccount(uint32_t number, const KeyEntry& entry, bool marks_routers,
+                  ApiKeys::Account* account) {
+  account->has_working_key = !entry.is_disabled;
+  account->has_given_name = !entry.name.empty();
+  account->name = account->has_given_name ? entry.name : fmt::format("key-{}", number);
+  if (account->meter == nullptr) account->meter = std::make_shared<KeyMeter>();
+  account->meter->SetLimits(entry.limits);
+  account->role = entry.role;
+  account->may_route = entry.role == KeyRole::kRouter || !marks_routers;
+  account->min_priority = entry.min_priority;
+  account->key_group = entry.key_group;
+  account->identity = entry.identity();
+}
+
 }  // namespace
 
 // The salt of a key is empty, or begins with a hexadecimal digit or a slash. So none is that of a group.
@@ -50,34 +64,31 @@ ApiKeys::ApiKeys(const std::vector<KeyEntry>& entries) : empty_(entries.empty())
   if (!empty_) Replace(entries);
 }
 
-void ApiKeys::Replace(const std::vector<KeyEntry>& entries) {
+void ApiKeys::Replace(const std::vector<KeyEntry>& entries, const std::string& file_problem) {
   KV_CHECK(!empty_ && !entries.empty());
   MutexLock lock(mutex_);
+  file_problem_ = file_problem;
   std::map<BlockHash, uint32_t> numbers;
   for (uint32_t number = 0; number < accounts_.size(); ++number) {
     numbers[accounts_[number].digest] = number;
+    accounts_[number].has_working_key = false;
   }
   listed_.clear();
   logins_.clear();
+  // A disabled router's key counts too, or its end would let all other keys act as routers.
   const bool marks_routers = std::ranges::count(entries, KeyRole::kRouter, &KeyEntry::role) > 0;
   for (const KeyEntry& entry : entries) {
     const BlockHash digest = DigestOfText(entry.identity());
     const auto [known, is_new] = numbers.emplace(digest, static_cast<uint32_t>(accounts_.size()));
     if (is_new) accounts_.push_back({digest, "", nullptr});
     const uint32_t number = known->second;
-    listed_.insert(number);
-    logins_[DigestOfText(entry.key)] = number;
-    if (entry.is_disabled) logins_.erase(DigestOfText(entry.key));
+    const bool is_first = listed_.insert(number).second;
+    if (!entry.is_disabled) logins_[DigestOfText(entry.key)] = number;
     Account& account = accounts_[number];
-    account.has_given_name = !entry.name.empty();
-    account.name = account.has_given_name ? entry.name : fmt::format("key-{}", number);
-    if (account.meter == nullptr) account.meter = std::make_shared<KeyMeter>();
-    account.meter->SetLimits(entry.limits);
-    account.role = entry.role;
-    account.may_route = entry.role == KeyRole::kRouter || !marks_routers;
-    account.min_priority = entry.min_priority;
-    account.key_group = entry.key_group;
-    account.identity = entry.identity();
+    // Among disabled entries, one with a name counts, so that an admin finds the account.
+    const bool lacks_name = !account.has_working_key && !account.has_given_name;
+    if (is_first || !entry.is_disabled || lacks_name)
+      SetUpAccount(number, entry, marks_routers, &account);
     if (!entry.id.empty()) account.page_mark = PageMarkOf(entry.id);
   }
   DividePinRoom();
@@ -173,6 +184,11 @@ PromptAccess ApiKeys::PromptAccessOf(uint32_t number, const HttpRequest& request
   // Any other key could name any group.
   const bool is_believed = empty_ || key.role == KeyRole::kRouter;
   return {.key_group = is_believed ? client.key_group : ""};
+}
+
+std::string ApiKeys::file_problem() const {
+  MutexLock lock(mutex_);
+  return file_problem_;
 }
 
 std::vector<std::string> ApiKeys::ListedNames() const {

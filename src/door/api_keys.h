@@ -38,6 +38,7 @@ struct KeyEntry {
   bool is_disabled = false;
 
   const std::string& identity() const { return id.empty() ? key : id; }
+  bool operator==(const KeyEntry&) const = default;
 };
 
 // Which named prompts a request may see and use.
@@ -80,12 +81,15 @@ class ApiKeys {
     bool has_given_name = false;
     std::string identity = {};   // A child does not know it.
     std::string page_mark = {};  // For kChatsField; empty unless a key of the account has an id.
+    bool has_working_key = true;  // A child does not know it.
   };
 
   explicit ApiKeys(const std::vector<KeyEntry>& entries);
 
-  // If a key is listed twice, its last entry counts. REQUIRES: neither list is empty.
-  void Replace(const std::vector<KeyEntry>& entries) KV_EXCLUDES(mutex_);
+  // A disabled entry only names an account that has no working key. `file_problem` is for /health.
+  // REQUIRES: neither list is empty, and entries with the same key are equal.
+  void Replace(const std::vector<KeyEntry>& entries, const std::string& file_problem = "")
+      KV_EXCLUDES(mutex_);
   // For a parent: the headers that tell a child whose request this is. `number` is from Find.
   HttpHeaders IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const;
   CheckedKey AsChecked(uint32_t number) const;
@@ -93,13 +97,15 @@ class ApiKeys {
   void Adopt(const CheckedKey& checked) KV_EXCLUDES(mutex_);
 
   bool empty() const { return empty_; }  // Then no key is asked for.
+  // Why the key file is not in force as a whole; empty if it is.
+  std::string file_problem() const KV_EXCLUDES(mutex_);
   std::vector<std::string> ListedNames() const KV_EXCLUDES(mutex_);
   // The listed accounts to which name= gives this name, also disabled ones.
   std::vector<uint32_t> FindNamed(const std::string& name) const KV_EXCLUDES(mutex_);
   // An account of this group that can be used; nullopt if it has none.
   std::optional<uint32_t> FindMember(const std::string& key_group) const KV_EXCLUDES(mutex_);
   KvPinTerms PinShareOf(uint32_t number) const { return account(number).pin_share; }
-  // The number of the key in the header Authorization or X-Api-Key; nullopt: it is unknown or disabled.
+  // The number of the key that the request shows; nullopt: it is unknown or disabled.
   // The running time does not reveal where a wrong key differs from a right one.
   std::optional<uint32_t> Find(const HttpRequest& request) const KV_EXCLUDES(mutex_);
   bool Admits(const HttpRequest& request) const { return empty_ || Find(request).has_value(); }
@@ -120,6 +126,7 @@ class ApiKeys {
   const bool empty_;
   mutable Mutex mutex_;
   std::vector<Account> accounts_ KV_GUARDED_BY(mutex_);  // [number]
+  std::string file_problem_ KV_GUARDED_BY(mutex_);
   std::set<uint32_t> listed_ KV_GUARDED_BY(mutex_);
   std::map<BlockHash, uint32_t> logins_
       KV_GUARDED_BY(mutex_);  // By the digest of a key that works.

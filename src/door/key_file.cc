@@ -8,7 +8,6 @@
 #include <utility>
 
 #include "base/strings.h"
-#include "io/charset.h"
 #include "io/log.h"
 #include "io/secret_text.h"
 #include "io/text_file.h"
@@ -16,53 +15,59 @@
 namespace kvasir {
 namespace {
 
-// An unquoted key without a digit needs this many characters, which titles rarely have.
-constexpr size_t kMinKeyCharacters = 20;
+constexpr size_t kMinUnquotedCharacters = 16;
 
-bool IsNameForKeys(std::string_view text) {
-  std::string name = BareName(text);
-  if (name.ends_with('s')) name.pop_back();
-  for (const std::string_view owner : {"kvasir", "openai", "api", "access", "secret"}) {
-    if (name.starts_with(owner) && name != owner) name.erase(0, owner.size());
-  }
-  return name == "key" || name == "token" || name == "secret" || name == "password";
-}
-
-// Why no client could send this key, or why it is probably something else; null: it is fine.
-const char* KeyProblem(std::string_view key) {
+// Why no client could send this key; null if one can.
+const char* WhyUnsendable(std::string_view key) {
   if (key.empty()) return "is empty";
   if (std::any_of(key.begin(), key.end(), [](unsigned char c) { return std::iscntrl(c) != 0; })) {
     return "has a tab, a line end or another control character";
   }
-  if (key.front() == ' ' || key.back() == ' ') return "begins or ends with a blank";
-  const bool is_option = key.starts_with("--") &&
-                         key.find_first_not_of("-abcdefghijklmnopqrstuvwxyz") >= key.find('=');
-  return is_option ? "has an option in place of a key" : nullptr;
+  return key.front() == ' ' || key.back() == ' ' ? "begins or ends with a blank" : nullptr;
 }
 
-// A value that a script or a spreadsheet writes where the key is missing.
-bool IsPlaceholder(std::string_view line) {
-  const std::string word = BareName(line);
-  const bool is_from_example = (line.starts_with('<') && line.ends_with('>')) ||
-                               (word.find("your") != word.npos && word.find("key") != word.npos);
-  return is_from_example || IsOnlyVariable(line) || line.starts_with("${") ||
-         line.starts_with("sep=") || word == "null" || word == "none" || word == "undefined" ||
-         word == "nan" || word == "na";
+// RFC 6750, 2.1.
+bool IsBearerToken(std::string_view word) {
+  const std::string_view unpadded = word.substr(0, word.find_last_not_of('=') + 1);
+  return !unpadded.empty() && std::ranges::all_of(unpadded, [](char c) {
+    return std::isalnum(static_cast<unsigned char>(c)) != 0 ||
+           std::string_view("-._~+/").find(c) != std::string_view::npos;
+  });
 }
 
-// "Column1" or "Schlüssel": a capital, small letters, and perhaps a number below 100.
-bool IsCapitalizedWord(std::string_view line) {
-  const std::string_view word = line.substr(0, line.find_last_not_of("0123456789") + 1);
-  return word.size() > 1 && line.size() <= word.size() + 2 &&
-         std::isupper(static_cast<unsigned char>(word.front())) != 0 &&
-         std::all_of(word.begin() + 1, word.end(),
-                     [](unsigned char c) { return std::islower(c) != 0 || c >= 0x80; });
+std::string_view WithoutQuotes(std::string_view word) {
+  return IsInQuotes(word) ? word.substr(1, word.size() - 2) : word;
 }
 
-bool IsShortWithoutDigit(std::string_view line) {
-  const auto begins_character = [](unsigned char c) { return (c & 0xC0) != 0x80; };  // In UTF-8.
-  return line.find_first_of("0123456789") == line.npos &&
-         std::cmp_less(std::ranges::count_if(line, begins_character), kMinKeyCharacters);
+// The rule for a key and for an id, which keeps titles and placeholders from becoming keys. `what`
+// names the word in an error.
+Status CheckKeyWord(std::string_view what, std::string_view word) {
+  if (IsInQuotes(word)) {
+    const char* const problem = WhyUnsendable(WithoutQuotes(word));
+    return problem == nullptr ? OkStatus() : InvalidArgument("{} {}", what, problem);
+  }
+  const bool has_digit = word.find_first_of("0123456789") != word.npos;
+  if (IsBearerToken(word) && word.size() >= kMinUnquotedCharacters && has_digit) return OkStatus();
+  return InvalidArgument(
+      "{} needs at least {} characters and a digit, and may have only A-Z a-z 0-9 - . _ ~ + / and "
+      "a final =. For any other key, put it in quotes; put # before a title or a note",
+      what, kMinUnquotedCharacters);
+}
+
+// The words of a trimmed line, up to its comment. The full-width space and comment sign count too.
+// Quotes around a key or an id keep its blanks.
+std::vector<std::string_view> WordsOfKeyLine(std::string_view line) {
+  std::vector<std::string_view> words;
+  while (!line.empty() && !line.starts_with('#') && !line.starts_with("＃")) {
+    const size_t value = line.starts_with("id=") ? line.find('=') + 1 : 0;
+    const bool has_quote = line.find_first_of("\"'") == value;
+    const size_t quoted_bytes = has_quote ? line.find(line[value], value + 1) + 1 : 0;
+    const size_t end = std::min(
+        {line.find_first_of(" \t", quoted_bytes), line.find("\u3000", quoted_bytes), line.size()});
+    words.push_back(WithoutBlanks(line.substr(0, end)));
+    line = WithoutBlanks(line.substr(end));
+  }
+  return words;
 }
 
 // Whether the line has had this setting already; nullopt if `name` is none.
@@ -79,75 +84,6 @@ std::optional<bool> HasKeySetting(std::string_view name, const KeyEntry& entry) 
   return std::nullopt;
 }
 
-// Also in a spelling that is not accepted behind a key, such as MAX_REQUESTS=4.
-bool IsLikeKeySetting(std::string_view word) {
-  std::string name = LowerCase(word.substr(0, word.find('=') + 1));
-  std::ranges::replace(name, '_', '-');
-  return HasKeySetting(name, {}).has_value();
-}
-
-// Titles, comments in other styles and the like must not become keys, because anyone can guess them.
-const char* KeyLineProblem(std::string_view line, bool may_be_title) {
-  const size_t blank = std::min(line.find_first_of(" \t"), line.find("\xC2\xA0"));
-  if (line.find('=', blank) != line.npos) {
-    return "has a setting that is unknown, or has a blank in or after it; only name=, cache=, "
-           "role=, id=, min-priority=, max-requests=, tokens-per-minute=, "
-           "computed-tokens-per-minute= and disabled may follow a key, and # goes before a note";
-  }
-  if (blank != line.npos) {
-    return "has several words; write one key in each line, with settings such as name=bob after "
-           "it, and # before a title or a note";
-  }
-  if (line.front() == ';' || (line.starts_with("//") && line.size() < 24)) {
-    return "looks like a comment; begin comments with #";
-  }
-  if (line.starts_with("\xE2\x80") || line.starts_with("«") || line.starts_with("»"))
-    return "begins with a typographic character; remove it";
-  if (BareName(line).empty() || line.front() == '[' || line.front() == '{') {
-    return "does not look like a key; write one key in each line, and # before other lines";
-  }
-  if (const size_t end = line.find_first_of("=:"); end != line.npos) {
-    if (IsNameForKeys(line.substr(0, end))) return "names a variable; write only the key";
-  }
-  if (IsPlaceholder(line)) return "has a variable or a placeholder instead of a key";
-  if (IsLikeKeySetting(line)) return "has a setting, but no key; write the setting behind each key";
-  constexpr const char* kTitle = "looks like a title; remove it, or put # before it";
-  if (IsCapitalizedWord(line) || (may_be_title && line.back() == ':')) return kTitle;
-  for (size_t begin = 0; may_be_title && begin < line.size();) {
-    const std::string_view cell = line.substr(begin, line.find_first_of(",;", begin) - begin);
-    if (IsNameForKeys(cell)) return kTitle;
-    begin += cell.size() + 1;
-  }
-  if (const char* problem = KeyProblem(line)) return problem;
-  if (!IsShortWithoutDigit(line)) return nullptr;
-  return "may be a title, because it has no digit and fewer than 20 characters; put # before a "
-         "title";
-}
-
-// Gives full-width spaces and comment signs their ASCII forms. A quoted key keeps its bytes.
-std::string WithAsciiSyntax(std::string_view line) {
-  const bool has_quote = line.starts_with('"') || line.starts_with('\'');
-  const size_t kept = has_quote ? line.find(line.front(), 1) + 1 : 0;
-  std::string plain(line.substr(0, kept));
-  constexpr std::string_view kWideSpace = "\u3000", kWideHash = "＃";
-  for (line.remove_prefix(kept); !line.empty();) {
-    const bool begins_word = plain.empty() || plain.back() == ' ' || plain.back() == '\t';
-    if (line.starts_with(kWideHash) && begins_word) return plain + '#';
-    const bool is_space = line.starts_with(kWideSpace);
-    plain += is_space ? ' ' : line.front();
-    line.remove_prefix(is_space ? kWideSpace.size() : 1);
-  }
-  return plain;
-}
-
-// Whether it has characters beyond Latin-1. KeyLineProblem cannot tell titles in those scripts, and
-// few clients can send such a key. Curly quotes around a key remain an error.
-bool IsInOtherScript(std::string_view line) {
-  if (line.starts_with("\xE2\x80")) return false;
-  if (!ConvertToUtf8(std::string(line), "UTF-8").ok()) return !LooksWestern(line);
-  return std::ranges::any_of(line, [](unsigned char c) { return c > 0xC3; });
-}
-
 // cache=off is meant to prevent sharing, but all such keys would form a group.
 bool IsLikeSwitch(std::string_view value) {
   const auto words = {"on",    "off",  "yes",  "no",       "true",
@@ -155,23 +91,12 @@ bool IsLikeSwitch(std::string_view value) {
   return std::ranges::count(words, LowerCase(value)) > 0;
 }
 
-// An id is as secret as a key, and so it follows the same rules.
-Status SetKeyId(std::string_view value, KeyEntry* entry) {
-  const bool quoted = IsInQuotes(value);
-  entry->id = quoted ? value.substr(1, value.size() - 2) : value;
-  if (!quoted && value.find_first_of("\"'") == 0)
-    return InvalidArgument("id= has no closing quote");
-  const char* const problem = quoted || value.empty()
-                                  ? KeyProblem(entry->id)
-                                  : KeyLineProblem(value, /*may_be_title=*/false);
-  if (problem == nullptr) return OkStatus();
-  return InvalidArgument("id= follows the rules for keys, and its value {}{}", problem,
-                         quoted ? "" : " (if it was a key, put it in quotes)");
-}
-
 // REQUIRES: HasKeySetting knows `name`.
 Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* entry) {
-  if (name == "id=") return SetKeyId(value, entry);
+  if (name == "id=") {
+    entry->id = WithoutQuotes(value);
+    return CheckKeyWord("the key in id=", value);
+  }
   if (name == "disabled") {
     entry->is_disabled = true;
     return OkStatus();
@@ -209,137 +134,142 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
   return InvalidArgument("{} needs a whole number above 0; for no limit, leave it out", name);
 }
 
-// Where the line's last word begins. The blanks in a quoted id do not count.
-size_t LastWordOf(std::string_view line) {
-  const size_t id = line.rfind(fmt::format("id={}", line.back()));
-  const bool ends_with_id = id != line.npos && IsInQuotes(line.substr(id + 3));
-  return line.find_last_of(" \t", ends_with_id ? id : line.npos) + 1;
-}
-
-// Moves the settings at the end of a line, such as "name=bob", into `entry`.
-Status TakeKeySettings(std::string_view* line, KeyEntry* entry) {
-  for (bool took = false; !IsInQuotes(*line); took = true) {
-    const size_t start = LastWordOf(*line);
-    const std::string_view word = line->substr(start);
-    const size_t wide = word.find("＝");
-    if (wide != word.npos &&
-        HasKeySetting(fmt::format("{}=", word.substr(0, wide)), *entry).has_value())
-      return InvalidArgument("a setting has the full-width sign ＝; write =");
+Status ReadKeyWords(const std::vector<std::string_view>& words, KeyEntry* entry) {
+  entry->key = WithoutQuotes(words.front());
+  KV_RETURN_IF_ERROR(CheckKeyWord("the key", words.front()));
+  for (size_t i = 1; i < words.size(); ++i) {
+    const std::string_view word = words[i];
     const std::string_view name = word == "disabled" ? word : word.substr(0, word.find('=') + 1);
     const std::optional<bool> is_repeated = HasKeySetting(name, *entry);
-    // KeyLineProblem judges a line with a single word.
-    if (!is_repeated.has_value() || (start == 0 && !took)) break;
-    if (start == 0) return InvalidArgument("the line has settings, but no key before them");
+    if (!is_repeated.has_value()) {
+      return InvalidArgument(
+          "word {} is not a setting; only name=, cache=, role=, id=, min-priority=, max-requests=, "
+          "tokens-per-minute=, computed-tokens-per-minute= and disabled may follow a key, in ASCII "
+          "and without a blank around =. Put # before a note; if the key has blanks, put it in "
+          "quotes",
+          i + 1);
+    }
     if (*is_repeated) return InvalidArgument("the line has {} twice", name);
     KV_RETURN_IF_ERROR(SetKeySetting(name, word.substr(name.size()), entry));
-    *line = WithoutBlanks(line->substr(0, start));
   }
   return OkStatus();
 }
 
-// Finds lines that contradict each other. Otherwise the last one would decide in silence.
-class EarlierKeys {
- public:
-  // A line may give settings to a key of the command line.
-  explicit EarlierKeys(const std::vector<KeyEntry>& of_command_line) {
-    for (const KeyEntry& entry : of_command_line) by_identity_.emplace(entry.key, entry);
+// REQUIRES: there is a word.
+KeyLine ReadKeyLine(size_t number, const std::vector<std::string_view>& words) {
+  KeyLine line = {.number = number};
+  line.status = ReadKeyWords(words, &line.entry);
+  // A mistake in the line must not keep its key alive.
+  line.entry.is_disabled = std::any_of(words.begin() + 1, words.end(), [](std::string_view word) {
+    return EqualsIgnoreCase(word, "disabled");
+  });
+  return line;
+}
+
+bool HaveEqualLimits(const KeyEntry& a, const KeyEntry& b) {
+  return a.limits == b.limits && a.min_priority == b.min_priority;
+}
+
+// Why two lines with the same key contradict each other; null if they do not.
+const char* ConflictOfOneKey(const KeyEntry& a, const KeyEntry& b) {
+  if (a.key_group != b.key_group || a.identity() != b.identity() || a.is_disabled != b.is_disabled)
+    return "have one key, but not the same cache=, id= or disabled; keep one of the two";
+  if (a.is_disabled || HaveEqualLimits(a, b)) return nullptr;
+  return "have one key, but not the same limits; keep one of the two";
+}
+
+// The same for two usable lines of one account.
+const char* ConflictOfOneAccount(const KeyEntry& a, const KeyEntry& b) {
+  if (a.name != b.name || a.key_group != b.key_group || a.role != b.role)
+    return "are one account through id=, so give both the same name=, cache= and role=";
+  if (HaveEqualLimits(a, b)) return nullptr;
+  return "are one account through id=, so give both the same limits, or mark one as disabled";
+}
+
+Status ConflictError(const std::string& name, const KeyLine& a, const KeyLine& b,
+                     const char* conflict) {
+  const auto [first, second] = std::minmax(a.number, b.number);
+  const std::string other = first == 0 ? "--api-key" : fmt::format("line {}", first);
+  return InvalidArgument("{}:{}: this line and {} {}", name, second, other, conflict);
+}
+
+StatusOr<std::vector<KeyEntry>> JoinKeyLines(const std::vector<std::string>& given,
+                                             const std::string& name,
+                                             const std::vector<KeyLine>& of_file) {
+  if (of_file.empty()) return InvalidArgument("{}: contains no key", name);
+  std::vector<KeyLine> lines;
+  lines.reserve(given.size() + of_file.size());
+  for (const std::string& key : given) lines.push_back({.entry = {key}});
+  lines.insert(lines.end(), of_file.begin(), of_file.end());
+
+  std::map<std::string_view, const KeyLine*> last_of_key;
+  for (const KeyLine& line : lines) {
+    if (!line.status.ok()) return WithPrefix(line.status, fmt::format("{}:{}", name, line.number));
+    const KeyLine* const earlier = std::exchange(last_of_key[line.entry.key], &line);
+    if (earlier == nullptr || earlier->number == 0) continue;
+    if (const char* conflict = ConflictOfOneKey(earlier->entry, line.entry))
+      return ConflictError(name, *earlier, line, conflict);
   }
 
-  Status Add(const KeyEntry& entry) {
-    const KeyEntry& same_key = by_key_.emplace(entry.key, entry).first->second;
-    if (same_key.key_group != entry.key_group || same_key.identity() != entry.identity() ||
-        same_key.is_disabled != entry.is_disabled) {
-      return InvalidArgument(
-          "an earlier line has this key, but not the same cache=, id= or disabled; keep one of the "
-          "two");
+  std::vector<KeyEntry> keys;
+  std::map<std::string_view, const KeyLine*> first_of_account;
+  for (const KeyLine& listed : lines) {
+    const KeyLine& line = *last_of_key[listed.entry.key];
+    keys.push_back(line.entry);
+    const auto of_id = last_of_key.find(line.entry.id);
+    if (of_id != last_of_key.end() && of_id->second->entry.identity() != line.entry.id) {
+      return ConflictError(name, line, *of_id->second,
+                           "have an id= that names a key with an id= of its own; give both keys "
+                           "the oldest id");
     }
-    KeyEntry& same_id = by_identity_.emplace(entry.identity(), entry).first->second;
-    const bool is_alike = same_id.name == entry.name && same_id.key_group == entry.key_group &&
-                          same_id.role == entry.role;
-    if (same_id.key != entry.key && !is_alike) {
-      return InvalidArgument(
-          "this key and an earlier one are one account through id=, so give both the same name=, "
-          "cache= and role=");
-    }
-    if (same_id.key == entry.key) same_id = entry;
-    if (!HasOtherId(entry.id) && !(HasOtherId(entry.key) && by_identity_.contains(entry.key)))
-      return OkStatus();
-    return InvalidArgument(
-        "an id= names a key that has an id= itself; give both keys the oldest id");
+    if (line.entry.is_disabled) continue;
+    const KeyLine& first = *first_of_account.emplace(line.entry.identity(), &line).first->second;
+    if (const char* conflict = ConflictOfOneAccount(first.entry, line.entry))
+      return ConflictError(name, first, line, conflict);
   }
+  return keys;
+}
 
- private:
-  bool HasOtherId(const std::string& key) const {
-    const auto found = by_key_.find(key);
-    return found != by_key_.end() && found->second.identity() != key;
+Status CheckGivenKey(std::string_view key) {
+  if (const char* problem = WhyUnsendable(key)) return InvalidArgument("--api-key {}", problem);
+  const bool is_option = key.starts_with("--") &&
+                         key.find_first_not_of("-abcdefghijklmnopqrstuvwxyz") >= key.find('=');
+  if (is_option) return InvalidArgument("--api-key has an option in place of a key");
+  if (key.find_first_of(",;") != key.npos) {
+    LogLine(
+        "warning: the value of --api-key is one key, with its comma or semicolon; for several "
+        "keys, repeat the option or give --api-key-file");
   }
-
-  std::map<std::string, KeyEntry> by_key_;
-  std::map<std::string, KeyEntry> by_identity_;
-};
-
-// Messages name the line but never show it, because logs are less secret than keys.
-Status ReadKeyFile(const std::string& path, std::vector<KeyEntry>* keys) {
-  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
-  std::vector<std::string_view> lines = TrimmedLines(text);
-  std::vector<std::string> plain_lines(lines.size());
-  std::ranges::transform(lines, plain_lines.begin(), WithAsciiSyntax);
-  std::ranges::transform(plain_lines, lines.begin(), WithoutComment);
-  const auto count = std::count_if(lines.begin(), lines.end(), [](auto l) { return !l.empty(); });
-  const size_t keys_before = keys->size();
-  EarlierKeys earlier(*keys);
-  for (size_t i = 0; i < lines.size(); ++i) {
-    if (lines[i].empty()) continue;
-    const std::string where = fmt::format("{}:{}", InputName(path), i + 1);
-    KeyEntry entry;
-    KV_RETURN_IF_ERROR(WithPrefix(TakeKeySettings(&lines[i], &entry), where));
-    const bool quoted = IsInQuotes(lines[i]);
-    if (!quoted && IsInOtherScript(lines[i])) {
-      const std::string problem =
-          where +
-          ": the line has characters beyond Latin-1, so it is taken for a heading; put # before "
-          "it, or if it is a key, put it in \"quotes\"";
-      // Without the routers' keys, every key may act as a router.
-      if (entry.role == KeyRole::kRouter) return InvalidArgument("{}", problem);
-      LogLine("warning: " + problem);
-      continue;
-    }
-    const std::string_view key = quoted ? lines[i].substr(1, lines[i].size() - 2) : lines[i];
-    // A spreadsheet may quote its heading too.
-    const bool literal = quoted && (count == 1 || !IsNameForKeys(key));
-    if (const char* problem =
-            literal || key.empty() ? KeyProblem(key) : KeyLineProblem(key, count > 1)) {
-      return InvalidArgument(
-          "{}: the line {}{}", where, problem,
-          !quoted && KeyProblem(key) == nullptr ? " (if it is a key, put it in quotes)" : "");
-    }
-    if (!quoted && key.find_first_of(",;") != key.npos) {
-      LogLine(where + ": the whole line is one key, with its comma or semicolon");
-    }
-    entry.key = key;
-    KV_RETURN_IF_ERROR(WithPrefix(earlier.Add(entry), where));
-    keys->push_back(std::move(entry));
-  }
-  if (keys->size() == keys_before) return InvalidArgument("{}: contains no key", InputName(path));
   return OkStatus();
 }
 
 }  // namespace
 
-StatusOr<std::vector<KeyEntry>> ReadKeys(const std::vector<std::string>& keys,
-                                         const std::string& file) {
-  std::vector<KeyEntry> all;
-  for (const std::string& key : keys) {
-    if (const char* problem = KeyProblem(key)) return InvalidArgument("--api-key {}", problem);
-    if (key.find_first_of(",;") != key.npos) {
-      LogLine(
-          "warning: the value of --api-key is one key, with its comma or semicolon; for several "
-          "keys, repeat the option or give --api-key-file");
-    }
-    all.push_back({key});
+KeyFile ParseKeyFile(const std::vector<std::string>& given, const std::string& name,
+                     std::string bytes) {
+  const StatusOr<std::string> text = DecodeText(std::move(bytes), LineEnds::kUnify);
+  if (!text.ok()) return {{}, WithPrefix(text.status(), name)};
+  KeyFile file;
+  size_t number = 0;
+  for (const std::string_view line : TrimmedLines(*text)) {
+    ++number;
+    const std::vector<std::string_view> words = WordsOfKeyLine(line);
+    if (!words.empty()) file.lines.push_back(ReadKeyLine(number, words));
   }
-  if (!file.empty()) KV_RETURN_IF_ERROR(ReadKeyFile(file, &all));
-  return all;
+  file.keys = JoinKeyLines(given, name, file.lines);
+  return file;
+}
+
+StatusOr<std::vector<KeyEntry>> ReadKeys(const std::vector<std::string>& given,
+                                         const std::string& file) {
+  std::vector<KeyEntry> keys;
+  for (const std::string& key : given) {
+    KV_RETURN_IF_ERROR(CheckGivenKey(key));
+    keys.push_back({key});
+  }
+  if (file.empty()) return keys;
+  KV_ASSIGN_OR_RETURN(std::string bytes, ReadBinary(file, kMaxTextBytes));
+  return ParseKeyFile(given, InputName(file), std::move(bytes)).keys;
 }
 
 }  // namespace kvasir

@@ -25,6 +25,8 @@ struct KeyLimits {
   uint64_t max_requests = 0;  // At the same time. 0: no limit, here and below.
   uint64_t tokens_per_minute = 0;
   uint64_t computed_tokens_per_minute = 0;  // Without cached tokens.
+
+  bool operator==(const KeyLimits&) const = default;
 };
 
 // An answer reserves at most this much in advance, because agents set limits that they never reach.

@@ -346,6 +346,8 @@ void HttpConnection::Dispatch() {
     request.received_us = Now();
     request.path_parameter = std::move(match.parameter);
     const auto& has_right_key = service_->options.has_right_key;
+    if (has_right_key && HasSecondKey(request) && !has_right_key(request))
+      request.headers.Remove("Authorization");
     if (!request.body.empty() && has_right_key && !has_right_key(request)) {
       Release(&request.body);
       return CallHandler(*match.route, std::move(request));

@@ -127,6 +127,7 @@ bool OriginPolicy::IsForeign(std::string_view host) const {
 }
 
 bool OriginPolicy::IsOwnPage(std::string_view origin, const HttpHeaders& request) const {
+  if (IsForeign(FieldOf(request, "Host"))) return false;
   if (!AuthorityOf(origin, "https://").has_value()) {
     const std::optional<Authority> page = AuthorityOf(origin, "http://");
     if (!page.has_value() || IsForeign(origin.substr(origin.find("//") + 2))) return false;
@@ -149,7 +150,7 @@ std::optional<HttpError> OriginPolicy::Check(const HttpHeaders& request) const {
                                  Excerpt(origin))};
   }
   const std::string_view host = FieldOf(request, "Host");
-  if (!IsForeign(host)) return std::nullopt;
+  if (!refuses_foreign_hosts_ || !IsForeign(host)) return std::nullopt;
   return HttpError{403, "host_not_allowed",
                    fmt::format("This server has no API key, so it refuses the host name {0}, which "
                                "a web page may have pointed at it. Use localhost or an IP address, "

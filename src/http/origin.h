@@ -5,9 +5,10 @@
 // server's own. Programs send no Origin and are not concerned.
 //
 // A page can also point its own name at 127.0.0.1 (DNS rebinding). For the browser it is then the
-// server's own page, and its GET requests have no Origin. Only Host gives it away. So if nothing but
-// the loopback address protects the server, it refuses a foreign Host: a name that a stranger's DNS
-// server could answer for.
+// server's own page, and only its name gives it away. So a server without keys never takes a foreign
+// name for its own: one that a stranger's DNS server could answer for. The page's GET requests have no
+// Origin, so a server on loopback also refuses a foreign Host. On other addresses, programs may use
+// any name.
 //
 // Thread: immutable.
 // Source: the WHATWG Fetch standard (Origin, CORS); W3C Fetch Metadata; RFC 6761, 6.3 (localhost).
@@ -37,9 +38,12 @@ class OriginPolicy {
   // kInvalidArgument: an entry that is empty, or cannot stand in a header.
   static StatusOr<OriginPolicy> Create(std::string_view origins);
 
-  // For a server that listens on loopback and asks for no key. Only IP addresses, names outside the
+  // For a server that asks for no key. Only IP addresses, names outside the
   // public DNS, `own_names` and the hosts of listed origins then name this server.
-  void GuardHost(std::vector<std::string> own_names) { own_names_ = std::move(own_names); }
+  void GuardHost(std::vector<std::string> own_names, bool is_on_loopback) {
+    own_names_ = std::move(own_names);
+    refuses_foreign_hosts_ = is_on_loopback;
+  }
 
   // 403 if the request has a foreign Host, or comes from a page that may not use the server.
   std::optional<HttpError> Check(const HttpHeaders& request) const;
@@ -57,6 +61,7 @@ class OriginPolicy {
 
   std::vector<std::string> origins_;
   std::vector<std::string> own_names_;  // Empty: every Host names this server.
+  bool refuses_foreign_hosts_ = false;  // Also in requests without an Origin.
 };
 
 }  // namespace kvasir

@@ -90,10 +90,14 @@ std::string_view ShownKey(const HttpRequest& request) {
     if (text.size() > kBearer.size() && StartsWithIgnoreCase(text, kBearer)) {
       return text.substr(kBearer.size());
     }
-    return {};
   }
   const std::string* value = request.headers.Find("X-Api-Key");
   return value == nullptr ? std::string_view() : std::string_view(*value);
+}
+
+bool HasSecondKey(const HttpRequest& request) {
+  const std::string* value = request.headers.Find("X-Api-Key");
+  return value != nullptr && !value->empty() && *value != ShownKey(request);
 }
 
 bool IsHttpToken(std::string_view text) {
@@ -117,6 +121,10 @@ const std::string* HttpHeaders::Find(std::string_view name) const {
     if (EqualsIgnoreCase(key, name)) return &value;
   }
   return nullptr;
+}
+
+void HttpHeaders::Remove(std::string_view name) {
+  std::erase_if(fields_, [name](const auto& field) { return EqualsIgnoreCase(field.first, name); });
 }
 
 size_t HttpHeaders::Count(std::string_view name) const {

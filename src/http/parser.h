@@ -47,6 +47,8 @@ class HttpHeaders {
     fields_.emplace_back(std::move(name), std::move(value));
   }
 
+  void Remove(std::string_view name);  // All fields with this name.
+
   // The value of the first field called `name`, or nullptr. O(fields), like Count.
   const std::string* Find(std::string_view name) const;
   size_t Count(std::string_view name) const;
@@ -72,8 +74,11 @@ struct HttpRequest {
   TimeUs received_us = 0;  // SteadyClock, when the last byte had arrived.
 };
 
-// The key in the header Authorization or X-Api-Key; empty if the request shows none.
+// The bearer key in the header Authorization, or else X-Api-Key; empty if the request shows none.
 std::string_view ShownKey(const HttpRequest& request);
+// Whether X-Api-Key has another key than the shown one. If the shown key is unknown, removing
+// Authorization makes that one count.
+bool HasSecondKey(const HttpRequest& request);
 
 // An answer that the server gives without calling a handler.
 struct HttpError {

@@ -331,8 +331,9 @@ Status HttpServer::Core::Listen() {
                       "cannot listen on {}: {}; choose another address or port", ToText(tried),
                       error.message());
   }
-  if (Unmapped(endpoint_.address()).is_loopback() && !options.has_keys) {
-    service_->origins.GuardHost({options.host, asio::ip::host_name(error)});
+  if (!options.has_keys) {
+    service_->origins.GuardHost({options.host, asio::ip::host_name(error)},
+                                Unmapped(endpoint_.address()).is_loopback());
   }
   return OkStatus();
 }

@@ -77,6 +77,7 @@ class HttpExchange : public std::enable_shared_from_this<HttpExchange> {
   std::string TakeBody() { return std::move(request_.body); }
   // For changes that keep the body's length.
   std::span<char> mutable_body() { return request_.body; }
+  HttpHeaders& mutable_headers() { return request_.headers; }
 
   // Charges the server's memory budget with what the handler keeps besides the request, until the
   // reply is complete. `bytes` replaces the amount of an earlier call. If the memory is refused,
@@ -239,10 +240,10 @@ class HttpServer {
     Replaceable<std::optional<TlsContext>> upstream_tls;
     // The pages besides its own that may use the server, as OriginPolicy::Create takes them.
     std::optional<std::string> cors_origin;
-    // Whether the handlers ask for a key. If not, a server on loopback distrusts a foreign Host.
+    // Whether the handlers ask for a key. If not, the server distrusts foreign names (http/origin.h).
     bool has_keys = false;
     // Whether a request's key is right. If not, its handler gets it at once and without its body, and
-    // is to refuse it. May be empty. On the strand.
+    // is to refuse it. It also chooses between two keys (HasSecondKey). May be empty. On the strand.
     std::function<bool(const HttpRequest&)> has_right_key;
     // May change a request's path before it is routed, also repeatedly. May be empty. On the strand.
     std::function<void(std::string* path)> rewrite_path;

@@ -13,6 +13,7 @@ namespace kvasir {
 namespace {
 
 std::atomic<bool> got_sighup{false};
+std::atomic<uint64_t> sighup_count{0};
 std::atomic<bool> ends_with_terminal{false};
 
 bool HasTerminal() {
@@ -33,6 +34,7 @@ void OnHangUp(int /*number*/) {
     EndWithTerminal();
   } else {
     got_sighup.store(true);
+    ++sighup_count;
   }
   errno = saved;
 }
@@ -66,6 +68,8 @@ bool TakeReloadSignal() {
   }
   return asked;
 }
+
+uint64_t ReloadSignalCount() { return sighup_count.load(); }
 
 void ObeySignalsAsFirstProcess() {
   if (::getpid() != 1) return;

@@ -3,6 +3,7 @@
 #define KVASIR_IO_SIGNALS_H_
 
 #include <chrono>
+#include <cstdint>
 
 namespace kvasir {
 
@@ -23,6 +24,8 @@ bool SignalWithin(std::chrono::milliseconds time);
 void CatchHangUps();
 // Whether a reload was asked for since the last call. One thread calls it several times a second.
 bool TakeReloadSignal();
+// How often a reload was asked for, for threads that watch a file by themselves.
+uint64_t ReloadSignalCount();
 
 }  // namespace kvasir
 

@@ -189,8 +189,7 @@ void Attempt::OnEnd(StatusOr<HttpResponse> response) {
   if (call_.busy_us == 0 && usage.prompt_tokens > 0 && usage.answer_tokens <= 1)
     fleet_.chooser().OnAnswer(&call_, fleet_.Now());
   const Ending ending = EndingOf(*response);
-  if (ending == Ending::kStaleSetup && engine().traits.setup_tag == target_.setup_tag)
-    fleet_.Forget(target_.engine);
+  if (ending == Ending::kStaleSetup) fleet_.NoteSetup(target_.engine, SetupTagIn(response->headers));
   const bool blames_engine =
       answer_.frames.framed()
           ? answer_.frames.status() == 500 && !answer_.reader.blames_request() &&

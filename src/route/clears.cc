@@ -61,6 +61,17 @@ struct Clears::Summary {
   std::optional<ApiError> refusal;
   uint64_t blocks = 0;
   Json not_reached = Json::array();
+  // For an admin's clear: whether the account's key works at the router or at an engine, and whether an
+  // engine that checks the key itself has not told.
+  bool key_works = false;
+  bool is_key_in_doubt = false;
+
+  void AddKeyState(const Result& result) {
+    if (result.kind == Result::Kind::kRefused || result.kind == Result::Kind::kOtherModel) return;
+    const std::string_view works = MemberText(result.text, "key_works");
+    key_works |= works == "true";
+    is_key_in_doubt |= works != "true" && works != "false";
+  }
 
   void AddReply(const std::string& server, const std::string& text) {
     any_cleared = true;
@@ -77,18 +88,13 @@ struct Clears::Summary {
   }
 };
 
-std::optional<ApiError> ReadRoutedClear(const HttpRequest& request, KvClearRequest* clear) {
-  std::optional<ApiError> error = ParseKvClearRequest(request.body, request.query, clear);
-  clear->all_salts |= request.headers.Find(kAllSaltsField) != nullptr;
-  return error;
-}
-
 void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const KvClearRequest& clear,
                     const ApiKeys::Account& owner) {
   Order order = {clear, owner.identity, std::string(ShownKey(exchange->request()))};
   if (order.owner.empty() && order.key.empty()) order.owner = order.client_key;
   order.given_at = UnixTimeUs();
   order.key_group = owner.key_group;
+  order.key_works = !owner.identity.empty() && owner.has_working_key;
   const RouterClient outer = RouterClientOf(exchange->request());
   order.outer_client = outer.id;
   order.outer_key_group = outer.key_group;
@@ -149,10 +155,12 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
   if (engines.empty()) return ReplyRouteError(*exchange, NoServerAnswers());
   const auto summary = std::make_shared<Summary>();
   summary->awaited = engines.size();
+  summary->key_works = order.key_works;
   for (const uint32_t engine : engines) {
     const std::string server = fleet_.url(engine);
     Send(engine, order, [=, this](const Result& result) {
       if (result.refusal.has_value()) summary->refusal = result.refusal;
+      if (FindsKeyItself(engine, order)) summary->AddKeyState(result);
       if (result.kind == Result::Kind::kCleared) {
         summary->AddReply(server, result.text);
       } else if (result.kind != Result::Kind::kOtherModel) {
@@ -168,7 +176,11 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
                     {"blocks", summary->blocks},
                     {"not_reached", summary->not_reached}};
       if (order.all_salts) reply["all_salts"] = true;
-      if (!order.key.empty()) reply["key"] = order.key;
+      if (!order.key.empty()) {
+        const bool is_known = summary->key_works || !summary->is_key_in_doubt;
+        reply["key"] = order.key;
+        reply["key_works"] = is_known ? Json(summary->key_works) : Json();
+      }
       exchange->Reply(200, "application/json", DumpJson(reply));
     });
   }
@@ -193,9 +205,8 @@ void Clears::Send(uint32_t engine, const Order& order, const OnResult& done) {
     if (!fleet_.engine(engine).address.key.empty())
       return done({Result::Kind::kRefused, "neither it nor the router checks the client's key",
                    OnlyForAdmins()});
-    if (!fleet_.engine(engine).traits.knows_admins)
-      return done({Result::Kind::kUnsupported,
-                   "it does not know 'key', and would erase the sender's data; upgrade it"});
+    if (!fleet_.engine(engine).traits.is_kvasir)
+      return done({Result::Kind::kUnsupported, "it is not Kvasir, and does not know 'key'"});
     Post(engine, order, done);
   });
 }

@@ -139,7 +139,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
   routes.reserve(table.size());
   for (const Route& route : table) {
     routes.push_back({route.method, route.path,
-                      [this, route](const Exchange& exchange) { Dispatch(route, exchange); }});
+                      [this, route](const Exchange& exchange) { Receive(route, exchange); }});
   }
   return routes;
 }
@@ -161,6 +161,18 @@ std::optional<ApiError> RouteDoor::RefusalOf(const Route& route, const HttpReque
   return std::nullopt;
 }
 
+// The HTTP server chooses between two keys that this process checks. If only the engines check keys,
+// they are asked, because the router's questions and marks must use the key that counts there.
+void RouteDoor::Receive(const Route& route, const Exchange& exchange) {
+  const HttpRequest& request = exchange->request();
+  const bool engines_choose = keys_.empty() && host_ == nullptr && route.needs_key;
+  if (!engines_choose || !HasSecondKey(request)) return Dispatch(route, exchange);
+  lists_.CheckKey(std::string(ShownKey(request)), [this, route, exchange](bool is_unknown) {
+    if (is_unknown) exchange->mutable_headers().Remove("Authorization");
+    Dispatch(route, exchange);
+  });
+}
+
 void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   const HttpRequest& request = exchange->request();
   NormalizeOllamaBody(request.path, exchange->mutable_body());
@@ -175,11 +187,11 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   const std::shared_ptr<RoutedRequest> routed = book_.Open(
       *exchange, route.path, serves_router ? NameWithClient(account.name, request) : account.name,
       is_metered && !draining_ ? account.meter : nullptr);
+  routed->tenant = key.value_or(0);
   if (host_ != nullptr) {
     exchange->reply_headers().Add(kSetupField, setup_tag_);
     routed->is_from_router = serves_router && request.headers.Find(kRouterField) != nullptr;
     routed->identity = keys_.IdentityOf(request, key);
-    routed->tenant = key.value_or(0);
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
     routed->prompt_access = keys_.PromptAccessOf(routed->tenant, request);
     if (!is_metered) routed->load_meter = account.meter;
@@ -191,9 +203,7 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   if (!routed->error.has_value())
     routed->error = RefusalOf(route, request, has_key, account.may_route);
   if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);
-  if (std::string_view(route.path) == "/v1/kv/clear" &&
-      !BeginClear(exchange, key.value_or(0), routed.get()))
-    return;
+  if (std::string_view(route.path) == "/v1/kv/clear" && !BeginClear(exchange, routed.get())) return;
   if (before_list_ &&
       (route.handler == &RouteDoor::HandleModels || route.handler == &RouteDoor::HandleModel ||
        (route.handler == &RouteDoor::HandleOllamaModels && request.path != "/api/ps"))) {
@@ -202,6 +212,9 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   if (route.handler != nullptr) return (this->*route.handler)(exchange);
   if (host_ != nullptr && UnloadIfAsked(*exchange, *routed)) return;
   const auto relay = [this, exchange, rule = route.rule, routed] {
+    // The key may have ended while a parent has looked for a model or a response.
+    if (!keys_.empty() && !keys_.Find(exchange->request()).has_value())
+      return ReplyRouteError(*exchange, InvalidApiKey());
     relays_.Pass(exchange, rule, routed);
   };
   if (host_ != nullptr) routed->fields = ReadBodyFields(request.body);
@@ -212,9 +225,13 @@ void RouteDoor::SetEngines(std::vector<EngineAddress> engines) {
   fleet_.upstream().Post([this, engines = std::move(engines)] { fleet_.SetEngines(engines); });
 }
 
-void RouteDoor::SetKeys(std::vector<KeyEntry> keys) {
-  keys_.Replace(keys);
-  fleet_.upstream().Post([this, keys = std::move(keys)] { fleet_.SetKeys(keys); });
+// In one step, so that no request meets a new key whose identity the fleet does not know yet.
+void RouteDoor::SetKeys(const std::vector<KeyEntry>& keys, const std::string& file_problem) {
+  fleet_.upstream().Post([this, keys, file_problem] {
+    keys_.Replace(keys, file_problem);
+    fleet_.SetKeys(keys);
+    relays_.EndResponsesWithoutKey(keys_);
+  });
 }
 
 void RouteDoor::ReadMetrics(std::function<void(std::string text)> done) {
@@ -257,13 +274,12 @@ void RouteDoor::Close() {
   fleet_.upstream().Post([this] { fleet_.upstream().Close(); });
 }
 
-bool RouteDoor::BeginClear(const Exchange& exchange, uint32_t sender, RoutedRequest* routed) {
+bool RouteDoor::BeginClear(const Exchange& exchange, RoutedRequest* routed) {
   const HttpRequest& request = exchange->request();
   KvClearRequest clear;
-  std::optional<ApiError> error = ReadRoutedClear(request, &clear);
+  std::optional<ApiError> error = ParseKvClearRequest(request.body, request.query, &clear);
   // A router without keys leaves an admin's clear to its servers.
   const bool knows_owner = clear.key.empty() || !keys_.empty() || host_ != nullptr;
-  routed->tenant = sender;
   if (!error.has_value() && !clear.key.empty() && knows_owner)
     error = FindClearedKey(keys_, request, clear.key, &routed->tenant);
   if (error.has_value()) {
@@ -403,6 +419,8 @@ void RouteDoor::HandleHealth(const Exchange& exchange) {
   }
   if (const std::string problem = responses_ ? responses_().problem : ""; !problem.empty())
     health["stores"]["responses"] = HealthOfStore(problem, has_key);
+  if (const std::string problem = keys_.file_problem(); !problem.empty())
+    health["key_file"] = problem;
   ReplyJson(*exchange, works ? 200 : 503, health);
 }
 

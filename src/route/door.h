@@ -71,7 +71,7 @@ class RouteDoor {
   // Replaces the list of engines. Engines that are no longer in it complete their requests.
   void SetEngines(std::vector<EngineAddress> engines);
   // As ApiKeys::Replace.
-  void SetKeys(std::vector<KeyEntry> keys);
+  void SetKeys(const std::vector<KeyEntry>& keys, const std::string& file_problem);
   // Calls `done` on the server's worker with all metrics.
   void ReadMetrics(std::function<void(std::string text)> done);
   // Checks engines and times. To be called several times a second.
@@ -92,12 +92,13 @@ class RouteDoor {
   using Exchange = std::shared_ptr<HttpExchange>;
   struct Route;
 
+  void Receive(const Route& route, const Exchange& exchange);
   void Dispatch(const Route& route, const Exchange& exchange);
   std::optional<ApiError> RefusalOf(const Route& route, const HttpRequest& request, bool has_key,
                                     bool may_route) const;
   // Sets the tenant to the key whose data goes. True if the request goes on to the parent; otherwise
   // it is refused, or the router has begun to clear.
-  bool BeginClear(const Exchange& exchange, uint32_t sender, RoutedRequest* routed);
+  bool BeginClear(const Exchange& exchange, RoutedRequest* routed);
   // The entries of GET /v1/models that the request's client may see.
   void CollectModels(const HttpRequest& request, bool with_other_names,
                      const PromptLists::OnEntries& done);

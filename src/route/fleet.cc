@@ -98,6 +98,15 @@ void Fleet::Forget(uint32_t number) {
   if (engines_[number].load_due_at != kNever) engines_[number].load_due_at = 0;
 }
 
+void Fleet::NoteSetup(uint32_t number, const std::string& tag) {
+  Traits& traits = engines_[number].traits;
+  if (tag == traits.setup_tag) return;
+  Forget(number);
+  traits.setup_tag = tag;
+  traits.is_kvasir = !tag.empty();
+  traits.checks_keys = !tag.empty() && !IsTagOfOpenServer(tag);
+}
+
 std::optional<std::string> Fleet::FirstModel(const std::string& task) const {
   std::optional<std::string> name;
   for (uint32_t number = 0; number < size(); ++number) {

@@ -52,8 +52,6 @@ class Fleet {
     std::string setup_tag;  // See wire/setup_tag.h. Empty: it sends none.
     bool checks_keys = false;
     bool is_kvasir = false;
-    bool knows_key_groups = false;  // It lets the keys of a group share KV.
-    bool knows_admins = false;
     bool has_prompts = false;
     std::map<std::string, std::string> models_of_prompts;  // Those that clients were shown.
     Salt cache_salt = Salt::kUnknown;
@@ -109,6 +107,8 @@ class Fleet {
   void SetKeys(std::vector<KeyEntry> keys);
   // Drops the models and traits of an engine, because it may be another program now.
   void Forget(uint32_t number);
+  // Forgets an engine whose reply has another tag, which may be empty, and keeps what the tag tells.
+  void NoteSetup(uint32_t number, const std::string& tag);
 
   // The first model of a task. Engines that have left the list come last.
   std::optional<std::string> FirstModel(const std::string& task) const;

@@ -21,11 +21,6 @@ bool AreOwnedBy(const std::vector<Json>& models, const char* program) {
   });
 }
 
-std::string SetupTagOf(const HttpResponse& response) {
-  const std::string* tag = response.headers.Find(kSetupField);
-  return tag != nullptr ? *tag : std::string();
-}
-
 }  // namespace
 
 std::vector<Json> ModelsIn(const std::string& reply) {
@@ -77,10 +72,9 @@ void ModelLists::Send(const Question& question, bool with_key, bool may_start_ag
     // With a key, 403 means that this key may not read the list.
     const bool refused = status == 401 || (status == 403 && !with_key);
     // A refusal without a tag may come from a proxy in front of the engine.
-    const std::string tag = SetupTagOf(*response);
+    const std::string tag = SetupTagIn(response->headers);
     if (tag != traits.setup_tag && !(refused && tag.empty())) {
-      fleet_.Forget(engine);
-      traits.setup_tag = tag;
+      fleet_.NoteSetup(engine, tag);
       if (with_key && !has_own_key && may_start_again) return Send(question, false, false);
     }
     traits.checks_keys = with_key || refused;
@@ -90,7 +84,8 @@ void ModelLists::Send(const Question& question, bool with_key, bool may_start_ag
       return End(question, Outcome::kLearned, "");
     }
     if (!with_key && !key.empty()) return Send(question, true, false);
-    if (!key.empty() && key == traits.accepted_key) fleet_.Forget(engine);
+    // The end of one key says nothing about the others, whose marks depend on the traits.
+    if (key == traits.accepted_key) traits.accepted_key.clear();
     End(question, Outcome::kRefused,
         has_own_key ? "it refuses the key that the list of servers has for it"
                     : "it needs a key. The keys of clients will be tried; or write one behind its "
@@ -119,8 +114,6 @@ void ModelLists::Learn(uint32_t engine, const HttpResponse& response) {
 
   Fleet::Traits& traits = fleet_.engine(engine).traits;
   traits.is_kvasir = !traits.setup_tag.empty() || AreOwnedBy(models, "kvasir");
-  traits.knows_key_groups = response.headers.Find(kKeyGroupField) != nullptr;
-  traits.knows_admins = response.headers.Find(kAdminsField) != nullptr;
   traits.has_prompts = has_prompts;
   const Json whole = models.empty() ? Json() : ReadJson(list.reply);
   traits.models.assign(std::max<size_t>(1, models.size()), {});
@@ -191,12 +184,19 @@ void ModelLists::AskAll(const std::vector<uint32_t>& engines, const std::string&
   }
 }
 
+// Without an accepted key, health checks cannot renew the list.
+bool ModelLists::IsUnclear(uint32_t engine) const {
+  const Fleet::Traits& traits = fleet_.engine(engine).traits;
+  return !fleet_.state(engine).models.has_value() ||
+         (traits.checks_keys && traits.accepted_key.empty());
+}
+
 void ModelLists::Resolve(const std::string& model, const std::string& client_key,
                          const std::function<void(const std::optional<ApiError>& error)>& done) {
   std::vector<uint32_t> unclear;
   for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
     const EngineRoster::Engine& state = fleet_.state(engine);
-    if (state.listed && !state.models.has_value()) unclear.push_back(engine);
+    if (state.listed && IsUnclear(engine)) unclear.push_back(engine);
   }
   const std::vector<uint32_t> candidates = fleet_.roster().Candidates(model, {});
   const EngineRoster::Engine* first = candidates.empty() ? nullptr : &fleet_.state(candidates[0]);
@@ -208,7 +208,7 @@ void ModelLists::Resolve(const std::string& model, const std::string& client_key
     return done(std::nullopt);
   }
   // An engine that has failed may be back with another model.
-  if (first != nullptr && !first->working && first->models.has_value()) {
+  if (first != nullptr && !first->working && !IsUnclear(candidates[0])) {
     unclear.push_back(candidates[0]);
   }
   AskAll(unclear, client_key, [this, model, done](const Outcomes& outcomes) {
@@ -262,7 +262,7 @@ void ModelLists::FindVisible(const std::string& client_key, const OnVisible& don
   for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
     const EngineRoster::Engine& state = fleet_.state(engine);
     const bool may_answer = state.working || fleet_.engine(engine).traits.checks_keys;
-    if (state.listed && may_answer && (!state.models.has_value() || is_private(engine))) {
+    if (state.listed && may_answer && (IsUnclear(engine) || is_private(engine))) {
       asked.push_back(engine);
     }
   }
@@ -280,6 +280,25 @@ void ModelLists::FindVisible(const std::string& client_key, const OnVisible& don
       }
     }
     done(visible, silent);
+  });
+}
+
+void ModelLists::CheckKey(const std::string& client_key,
+                          const std::function<void(bool is_unknown)>& done) {
+  std::vector<uint32_t> asked;
+  for (uint32_t engine = 0; engine < fleet_.size(); ++engine) {
+    const EngineRoster::Engine& state = fleet_.state(engine);
+    const bool may_check = IsUnclear(engine) || fleet_.KeysOf(engine).TellsClientsApart();
+    if (state.listed && state.working && may_check) asked.push_back(engine);
+  }
+  AskAll(asked, client_key, [this, done](const Outcomes& outcomes) {
+    bool is_refused = false;
+    for (const auto& [engine, outcome] : outcomes) {
+      if (!fleet_.KeysOf(engine).TellsClientsApart()) continue;
+      if (outcome == Outcome::kLearned) return done(false);
+      is_refused |= outcome == Outcome::kRefused;
+    }
+    done(is_refused);
   });
 }
 

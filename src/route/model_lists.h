@@ -53,6 +53,8 @@ class ModelLists {
   using OnVisible = std::function<void(const std::vector<uint32_t>& visible,
                                        const std::vector<uint32_t>& silent)>;
   void FindVisible(const std::string& client_key, const OnVisible& done);
+  // For a router without keys: tells whether engines refuse a client's key, and none accepts it.
+  void CheckKey(const std::string& client_key, const std::function<void(bool is_unknown)>& done);
   // Calls `done` with the entries of all lists that a client may see, each id once.
   void Collect(const std::string& client_key, const std::function<void(const Json& entries)>& done);
 
@@ -67,6 +69,7 @@ class ModelLists {
   using Question = std::pair<uint32_t, std::string>;  // Engine and key.
   using Outcomes = std::map<uint32_t, Outcome>;       // By engine.
 
+  bool IsUnclear(uint32_t engine) const;  // Its list is unknown, or may be outdated.
   void AskAll(const std::vector<uint32_t>& engines, const std::string& client_key,
               const std::function<void(const Outcomes& outcomes)>& done);
   void Send(const Question& question, bool with_key, bool may_start_again);

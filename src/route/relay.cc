@@ -122,6 +122,10 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
   }
 
   const HttpRequest& http() const { return request_.http; }
+  uint32_t tenant() const { return request_.routed->tenant; }
+  bool stores_response() const {
+    return request_.Has(kStoresResponse) && MemberText(request_.body, "store") != "false";
+  }
   bool is_waiting() const { return is_waiting_; }
   bool is_handed_over() const { return request_.routed->error.has_value(); }
 
@@ -622,6 +626,13 @@ bool Relays::TakesBack(const HttpRequest& request) const {
     return relay->is_handed_over() && relay->http().request_id == request.request_id &&
            ShownKey(relay->http()) == ShownKey(request);
   });
+}
+
+void Relays::EndResponsesWithoutKey(const ApiKeys& keys) {
+  for (const auto& relay : Snapshot()) {
+    if (!keys.account(relay->tenant()).has_working_key && relay->stores_response())
+      relay->Fail(InvalidApiKey());
+  }
 }
 
 void Relays::FailAll(const ApiError& error) {

@@ -63,6 +63,9 @@ class Relays {
   void HandOver(const ApiKeys& keys);
   // Whether `request` returns such an answer, because no other server has taken it.
   bool TakesBack(const HttpRequest& request) const;
+  // Ends the requests that would store a response for an account without a working key. Their engines
+  // cannot know of that, and store nothing for a request that has been cut.
+  void EndResponsesWithoutKey(const ApiKeys& keys);
   void FailAll(const ApiError& error);
   bool empty() const { return open_.empty(); }
 

@@ -7,6 +7,7 @@
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
 #include "wire/frames.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 namespace {
@@ -15,7 +16,7 @@ namespace {
 void WarnIfKeyGroupIsIgnored(Fleet& fleet, uint32_t number) {
   Fleet::Engine& engine = fleet.engine(number);
   const bool is_known = fleet.state(number).models.has_value();
-  if (!is_known || engine.traits.knows_key_groups || engine.was_warned_of_key_groups) return;
+  if (!is_known || engine.traits.is_kvasir || engine.was_warned_of_key_groups) return;
   engine.was_warned_of_key_groups = true;
   fleet.options().log(fmt::format(
       "warning: {} does not know groups of keys (cache= in the key file), so their members share "
@@ -106,6 +107,9 @@ std::optional<ApiError> RelayRequest::Aim(Fleet& fleet, uint32_t engine,
                                    routed->key_name, routed->key_group);
   if (!routed->key_group.empty()) WarnIfKeyGroupIsIgnored(fleet, engine);
   if (!fleet.NeedsMark(engine, client_key)) return std::nullopt;
+  // An engine that has not answered yet may need no mark. A Kvasir server then says so with its tag.
+  if (traits.setup_tag.empty() && !fleet.state(engine).models.has_value())
+    target->setup_tag = kUnknownSetupTag;
   if (traits.cache_salt == Fleet::Traits::Salt::kRefused) return std::nullopt;
   if (Has(kSaltInQuery)) {
     KvListRequest list;

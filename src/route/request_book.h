@@ -28,6 +28,7 @@ namespace kvasir {
 struct RoutedRequest {
   std::string key_name;         // Empty: the router checks no keys, or this one is wrong.
   std::string key_group;        // That of its key in the router's key file, or empty.
+  uint32_t tenant = 0;          // The number of its key; 0 without one.
   bool is_below_share = false;  // Other keys have more requests running.
   std::string server;           // The one that was tried last.
   uint32_t attempts = 0;
@@ -44,8 +45,7 @@ struct RoutedRequest {
   // At a parent.
   bool is_from_router = false;
   std::optional<BodyFields> fields;  // nullopt also if bookmarks precede the body.
-  uint32_t tenant = 0;               // These two are as for FairShare.
-  uint64_t client = 0;
+  uint64_t client = 0;               // As for FairShare.
   PromptAccess prompt_access;
   std::optional<TimeUs> keep_us;         // How long its model is to stay loaded afterwards.
   std::shared_ptr<KeyMeter> load_meter;  // Set if the limits apply only to loading a model.

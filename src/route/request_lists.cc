@@ -69,8 +69,6 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
                            const std::shared_ptr<HttpExchange>& exchange) {
   const std::string_view key = ShownKey(exchange->request());
   const RouterClient outer = RouterClientOf(exchange->request());
-  // Without this header, an outer router of 0.12.0 drops the list.
-  if (!outer.id.empty()) exchange->reply_headers().Add(kClientField, outer.id);
   Json own_list = EmptyRequestList();
   std::vector<ListSource> sources;
   for (const uint32_t engine : visible) {
@@ -86,9 +84,8 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
     if (!traits.setup_tag.empty()) identity.Add(kSetupField, traits.setup_tag);
     client.AddTo(&identity);
     if (is_admin) identity.Add(kAllClientsField, "1");
-    // An inner router and an older server list only the admin's own.
-    const bool lists_all =
-        traits.knows_admins && (client.field.empty() || !traits.setup_tag.empty());
+    // An inner router lists only the admin's own.
+    const bool lists_all = client.field.empty() || !traits.setup_tag.empty();
     if (is_admin && !lists_all) own_list["not_reached"].push_back(fleet.url(engine));
     sources.push_back({engine, fleet.url(engine), identity});
   }

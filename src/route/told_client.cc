@@ -12,7 +12,8 @@ ToldClient ToldClient::For(const Fleet& fleet, uint32_t engine, std::string_view
   if (!fleet.NeedsMark(engine, key)) return {outer.id + outer_name, false, outer.key_group};
   const std::string_view id = fleet.IdentityOf(key);
   const auto is_this_router = [&id](const KeyEntry& entry) {
-    return entry.role == KeyRole::kRouter && DigestOfText(entry.identity()) == DigestOfText(id);
+    return entry.role == KeyRole::kRouter && !entry.is_disabled &&
+           DigestOfText(entry.identity()) == DigestOfText(id);
   };
   if (!outer.id.empty() && std::ranges::any_of(fleet.options().api_keys, is_this_router)) {
     // Two outer routers may give different groups one name, so the group is nested like the client.

@@ -16,9 +16,6 @@
 
 namespace kvasir {
 
-// An outer router of 0.12.0 sends this header in place of `all_salts` in the body.
-inline constexpr const char* kAllSaltsField = "X-Kvasir-All-Salts";
-
 struct ToldClient {
   // `key`, its `name` and its `group` are this router's client. `outer` is the one that the request names.
   static ToldClient For(const Fleet& fleet, uint32_t engine, std::string_view key,

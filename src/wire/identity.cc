@@ -27,17 +27,15 @@ RouterClient RouterClientOf(const HttpRequest& request) {
   const std::string name = value->substr(std::min(client.id.size() + 1, value->size()));
   if (IsKeyName(name)) client.name = name;
   const std::string* key_group = request.headers.Find(kKeyGroupField);
-  const bool is_vouched_for = request.headers.Find(kKeyField) != nullptr;
-  if (key_group != nullptr && is_vouched_for && IsKeyName(*key_group))
-    client.key_group = *key_group;
+  if (key_group != nullptr && IsKeyName(*key_group)) client.key_group = *key_group;
   return client;
 }
 
 void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers) {
   if (key_group.empty()) return;
   headers->Add(kKeyGroupField, key_group);
-  // A parent with keys has already told its child which one it has checked.
-  if (headers->Find(kKeyField) == nullptr) headers->Add(kKeyField, kKeyOfRouter);
+  // A server of 0.13.0 ignores a group without this header. A parent with keys has added its own.
+  if (headers->Find(kKeyField) == nullptr) headers->Add(kKeyField, "router");
 }
 
 bool IsKeyName(std::string_view name) {

@@ -31,9 +31,7 @@ struct RouterClient {
 };
 std::string FormatRouterClient(std::string_view key, std::string_view name);
 RouterClient RouterClientOf(const HttpRequest& request);
-// Adds the headers that name a client's group, unless `group` is empty. A group counts only in a
-// request whose kKeyField has this value.
-inline constexpr const char* kKeyOfRouter = "router";
+// Adds the headers that name a client's group, unless `key_group` is empty.
 void AddRouterKeyGroup(const std::string& key_group, HttpHeaders* headers);
 // The name in log and metrics: that of the key, followed by that of a router's client.
 std::string NameWithClient(const std::string& key_name, const HttpRequest& request);

@@ -21,6 +21,11 @@ std::string SetupTag(std::span<const std::string> model_names, bool checks_keys,
          ToHex(DigestOf(std::as_bytes(std::span(names)))).substr(0, kTagDigits);
 }
 
+std::string SetupTagIn(const HttpHeaders& headers) {
+  const std::string* tag = headers.Find(kSetupField);
+  return tag != nullptr ? *tag : std::string();
+}
+
 bool IsTagOfOpenServer(std::string_view tag) { return tag.starts_with(kOpenTagStart); }
 
 }  // namespace kvasir

@@ -12,12 +12,19 @@
 #include <string>
 #include <string_view>
 
+#include "http/parser.h"
 #include "wire/fields.h"
 
 namespace kvasir {
 
+// No server has this tag.
+inline constexpr const char* kUnknownSetupTag = "unknown";
+
 std::string SetupTag(std::span<const std::string> model_names, bool checks_keys,
                      std::span<const std::string> prompts = {});
+
+// The tag of a reply; empty if it has none.
+std::string SetupTagIn(const HttpHeaders& headers);
 
 // Whether this is the tag of a server that checks no keys. False for an empty text.
 bool IsTagOfOpenServer(std::string_view tag);

@@ -47,7 +47,10 @@ void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& cl
   }
   Json reply = {{"object", "kv.clear"}, {"blocks", clearing->blocks}, {"not_reached", places}};
   if (clearing->order.all_salts) reply["all_salts"] = true;
-  if (!clearing->key.empty()) reply["key"] = clearing->key;
+  if (!clearing->key.empty()) {
+    reply["key"] = clearing->key;
+    reply["key_works"] = clearing->key_works;
+  }
   call.Reply(DumpJson(reply));
 }
 

@@ -17,6 +17,7 @@ namespace kvasir {
 struct KvClearing {
   KvClearOrder order;
   std::string key;                   // As in KvClearRequest.
+  bool key_works = false;            // Its account had a working key when the clear began.
   uint64_t blocks = 0;               // Removed from the KV memory.
   std::optional<KvErasure> erasure;  // Set once the memory is cleared.
 };

@@ -202,6 +202,7 @@ void HandleKvClear(const ApiCall& sent) {
   call.service.abandoned().Clear(call.ScopesOf(request.cache_salt), request.all_salts);
   const auto clearing = std::make_shared<KvClearing>();
   clearing->key = request.key;
+  clearing->key_works = call.service.keys().account(call.tenant).has_working_key;
   const std::string& name = call.service.options().served_names.front();
   clearing->order =
       ClearOrderOf(ResponsesOf(call), call.key_group, request, request.model.empty() ? "" : name);

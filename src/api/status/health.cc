@@ -20,6 +20,8 @@ void HandleHealth(const ApiCall& call) {
   std::optional<PromptAccess> access;
   if (has_key) access = call.service.keys().PromptAccessOf(call.tenant, call.request());
   call.service.prompts().AddToHealth(access, &json);
+  if (const std::string problem = call.service.keys().file_problem(); !problem.empty())
+    json["key_file"] = problem;
   call.Reply(DumpJson(json));
 }
 

@@ -366,6 +366,8 @@ void ResponseCall::Delete() const { WithNamedResponse(*this, DeleteResponse); }
 
 void ResponseCall::Store(const std::string& cache_salt, const std::string& id, std::string record,
                          std::function<void(bool stored)> then) const {
+  // An admin may have erased the account's data meanwhile, and is about to remove its line.
+  if (!keys.account(tenant).has_working_key) return then(false);
   PutResponse(
       *this, cache_salt, id, std::move(record),
       [call = *this, cache_salt, id, then = std::move(then)](const RecordResult& result) {

@@ -77,7 +77,10 @@ void ParentRequests::Clear(const ResponseCall& call, const PromptAccess& access)
   const auto reply = std::make_shared<Json>(
       Json{{"object", "kv.clear"}, {"blocks", 0}, {"not_reached", Json::array()}});
   if (request.all_salts) (*reply)["all_salts"] = true;
-  if (!request.key.empty()) (*reply)["key"] = request.key;
+  if (!request.key.empty()) {
+    (*reply)["key"] = request.key;
+    (*reply)["key_works"] = keys_->account(call.tenant).has_working_key;
+  }
   const auto add = [call, reply, awaited = std::make_shared<size_t>(part_count)](
                        const std::string& model, const Json& part) {
     (*reply)["blocks"] = reply->value("blocks", uint64_t{0}) + part.value("blocks", uint64_t{0});
