@@ -182,6 +182,7 @@ LineReader::Event LineReader::Read(std::string* line) {
   if (!std::getline(decoded_, *line) && !(DecodeMore() && std::getline(decoded_, *line))) {
     return Event::kEnd;
   }
+  ++line_count_;
   return Event::kLine;
 }
 
@@ -197,7 +198,7 @@ bool LineReader::DecodeMore() {
   if (!std::cin.eof()) bytes.push_back('\n');
   if (NeedsWholeDecoding(bytes)) bytes.append(std::istreambuf_iterator<char>(std::cin), {});
   StatusOr<std::string> text = DecodeText(std::move(bytes), LineEnds::kUnify);
-  status_ = WithPrefix(text.status(), InputName("-"));
+  status_ = WithPrefix(text.status(), fmt::format("{}:{}", InputName("-"), line_count_ + 1));
   if (text.ok()) decoded_ = std::istringstream(*std::move(text));
   return text.ok();
 }

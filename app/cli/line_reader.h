@@ -9,6 +9,7 @@
 #ifndef KVASIR_APP_CLI_LINE_READER_H_
 #define KVASIR_APP_CLI_LINE_READER_H_
 
+#include <cstdint>
 #include <memory>
 #include <sstream>
 #include <string>
@@ -48,6 +49,7 @@ class LineReader {
   bool DecodeMore();
 
   std::istringstream decoded_;  // Lines of a pipe that have not been returned yet.
+  uint64_t line_count_ = 0;     // Those that have been returned.
   Status status_;
   std::unique_ptr<Editor> editor_;  // Null when standard input or output is not a terminal.
 };

@@ -5,11 +5,11 @@
 #include <filesystem>
 
 #include "base/strings.h"
+#include "io/charset.h"
 #include "io/home_path.h"
 #include "io/log.h"
 #include "io/mapped_parts.h"
 #include "io/text_file.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -201,6 +201,19 @@ StatusOr<std::string> ParseHeading(std::string_view line) {
   return std::string(line.substr(1, close - 1));
 }
 
+// Why a line cannot be parsed. Bytes of another encoding come first, since they can be the cause.
+Status ErrorOfLine(std::string_view line, const Status& error) {
+  KV_RETURN_IF_ERROR(CheckUtf8(line));
+  return WithWideSignOf(line, error);
+}
+
+// Only a comment may have any bytes. It ends the line, so the line's first fault is the setting's.
+Status CheckEncoding(std::string_view line, const Setting& setting) {
+  const auto is_text = [](const std::string& part) { return CheckUtf8(part).ok(); };
+  if (is_text(setting.name) && std::ranges::all_of(setting.values, is_text)) return OkStatus();
+  return CheckUtf8(line);
+}
+
 }  // namespace
 
 bool IsOfPrompt(const Setting& setting) {
@@ -234,7 +247,8 @@ StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::s
     if (line.empty() || line.front() == '#' || line.front() == ';') continue;
     if (line.front() == '[') {
       StatusOr<std::string> heading = ParseHeading(line);
-      if (!heading.ok()) return WithPrefix(WithWideSignOf(line, heading.status()), source);
+      if (!heading.ok()) return WithPrefix(ErrorOfLine(line, heading.status()), source);
+      KV_RETURN_IF_ERROR(WithPrefix(CheckUtf8(*heading), source));
       section = SectionCalled(*heading);
       model = NameInHeading(*heading);
       if (const Setting begun = {section, "", {}, source, model}; IsOfPrompt(begun))
@@ -242,12 +256,8 @@ StatusOr<std::vector<Setting>> ParseSettings(std::string_view text, const std::s
       continue;
     }
     StatusOr<Setting> setting = ParseLine(line, source);
-    if (!setting.ok()) return WithPrefix(WithWideSignOf(line, setting.status()), source);
-    const auto is_garbled = [](const std::string& value) {
-      return FindInvalidUtf8(value).has_value();
-    };
-    if (std::ranges::any_of(setting->values, is_garbled))
-      LogLine(fmt::format("warning: {}: the value is not UTF-8; save the file as UTF-8", source));
+    if (!setting.ok()) return WithPrefix(ErrorOfLine(line, setting.status()), source);
+    KV_RETURN_IF_ERROR(WithPrefix(CheckEncoding(line, *setting), source));
     setting->section = section;
     setting->model = model;
     setting->source = source;
@@ -270,7 +280,7 @@ StatusOr<std::vector<Setting>> ReadSettingsFile(const std::string& path) {
       !std::filesystem::is_regular_file(status) && path != "/dev/null") {
     return InvalidArgument("{}: the configuration file must be a regular file", path);
   }
-  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadCommentedText(path));
   return ParseSettings(text, path);
 }
 

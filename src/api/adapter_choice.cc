@@ -14,6 +14,7 @@
 #include "io/url.h"
 #include "protocol/lora_field.h"
 #include "protocol/request_fields.h"
+#include "protocol/responses/history.h"
 #include "wire/client_mark.h"
 #include "wire/fields.h"
 
@@ -100,9 +101,10 @@ std::optional<ApiError> ChooseAdapter(ApiCall* call) {
   // Only the whole body's error says where it is malformed. Without adapters, the reader finds that.
   if (fields.error().has_value())
     return call->model->adapters.empty() ? std::nullopt : RequestFields(call->body()).error();
-  const std::string model = call->request().method == "GET"
-                                ? QueryValue(call->request().query, "model")
-                                : std::string(StringMember(fields.body(), "model"));
+  std::string model = call->request().method == "GET"
+                          ? QueryValue(call->request().query, "model")
+                          : std::string(StringMember(fields.body(), "model"));
+  if (call->history != nullptr) model = call->history->kept_model;
   std::vector<LoraScale> lora;
   ReadLoraField(fields, &lora);
   if (fields.error().has_value()) return fields.error();

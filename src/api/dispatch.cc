@@ -14,6 +14,7 @@
 #include "door/ollama_spelling.h"
 #include "door/routes.h"
 #include "io/url.h"
+#include "protocol/responses/history.h"
 #include "wire/client_mark.h"
 #include "wire/fields.h"
 
@@ -146,6 +147,7 @@ bool MayUseAdapter(const ApiRoute& route) {
 }
 
 std::string ModelNamedBy(const ApiCall& call) {
+  if (call.history != nullptr) return call.history->kept_model;
   return call.request().method == "GET" ? QueryValue(call.request().query, "model")
                                         : ReadBodyFields(call.body()).value_or(BodyFields()).model;
 }
@@ -222,6 +224,12 @@ void Dispatch(ApiService& service, const ApiRoute& route, std::shared_ptr<HttpEx
 }
 
 }  // namespace
+
+std::optional<ApiError> ChooseKeptModel(ApiCall* call) {
+  call->model = call->service.model();
+  if (auto error = ChooseNamedPrompt(call)) return error;
+  return ChooseAdapter(call);
+}
 
 std::vector<HttpRoute> HttpRoutesOf(ApiService& service) {
   std::vector<HttpRoute> routes;

@@ -16,9 +16,9 @@
 #include "base/json.h"
 #include "base/json_shape.h"
 #include "io/log.h"
+#include "io/charset.h"
 #include "io/text_file.h"
 #include "route/prompt.h"
-#include "text/utf8.h"
 
 namespace kvasir {
 namespace {
@@ -42,10 +42,10 @@ constexpr BatchPath kBatchPaths[] = {{"/v1/chat/completions", true},
                                      {"/classify"}};
 
 StatusOr<Json> ReadRowObject(std::string_view line) {
+  KV_RETURN_IF_ERROR(CheckUtf8(line));
   if (!HasSaneShape(line)) return InvalidArgument("is nested too deeply, or has too many values");
   Json row = ReadJson(line);
   if (row.is_object()) return row;
-  if (RepairUtf8(line) != line) return InvalidArgument("is not UTF-8; save the file as UTF-8");
   const char* const advice = "write each request as one JSON object on one line";
   if (!row.is_discarded()) return InvalidArgument("is not a JSON object; {}", advice);
   return InvalidArgument("has invalid JSON at byte {}; {}", FindJsonError(line).value_or(0) + 1,

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "base/strings.h"
+#include "io/charset.h"
 #include "io/home_path.h"
 #include "io/text_file.h"
 
@@ -20,6 +21,7 @@ class AwsFileReader {
   const char* Add(std::string_view whole_line) {
     const std::string_view line = WithoutBlanks(whole_line);
     if (line.empty() || line.starts_with('#') || line.starts_with(';')) return nullptr;
+    if (!CheckUtf8(line).ok()) return "is not UTF-8; save the file as UTF-8";
     const auto indent = static_cast<size_t>(line.data() - whole_line.data());
     if (!name_.empty() && indent > indent_) return Continue(line);
     indent_ = indent;
@@ -89,7 +91,7 @@ StatusOr<AwsFile> ReadAwsFile(const std::string& given_path, bool is_config) {
     if (path.find('$') == std::string::npos) return AwsFile();
     return InvalidArgument("the path {} has a variable; give its value instead", path);
   }
-  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadCommentedText(path));
   AwsFileReader reader;
   std::istringstream lines(text);
   size_t number = 1;

@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "base/strings.h"
+#include "io/charset.h"
 #include "io/log.h"
 #include "io/secret_text.h"
 #include "io/text_file.h"
@@ -136,6 +137,7 @@ Status SetKeySetting(std::string_view name, std::string_view value, KeyEntry* en
 
 Status ReadKeyWords(const std::vector<std::string_view>& words, KeyEntry* entry) {
   entry->key = WithoutQuotes(words.front());
+  for (const std::string_view word : words) KV_RETURN_IF_ERROR(CheckUtf8(word));
   KV_RETURN_IF_ERROR(CheckKeyWord("the key", words.front()));
   for (size_t i = 1; i < words.size(); ++i) {
     const std::string_view word = words[i];
@@ -247,7 +249,7 @@ Status CheckGivenKey(std::string_view key) {
 
 KeyFile ParseKeyFile(const std::vector<std::string>& given, const std::string& name,
                      std::string bytes) {
-  const StatusOr<std::string> text = DecodeText(std::move(bytes), LineEnds::kUnify);
+  const StatusOr<std::string> text = DecodeCommentedText(std::move(bytes));
   if (!text.ok()) return {{}, WithPrefix(text.status(), name)};
   KeyFile file;
   size_t number = 0;

@@ -432,7 +432,9 @@ Status AdoptClassifier(const std::string& adapter, const std::vector<Safetensor>
                          count);
   // PEFT does not save the names of the labels, but some trainers do.
   const std::string path = adapter + "/config.json";
-  KV_ASSIGN_OR_RETURN(const HubConfig own, HubConfig::Parse(path, ReadText(path).value_or("{}")));
+  const StatusOr<std::string> text = ReadText(path);
+  if (text.status().code() == StatusCode::kInvalidArgument) return text.status();
+  KV_ASSIGN_OR_RETURN(const HubConfig own, HubConfig::Parse(path, text.value_or("{}")));
   const HubConfig names = own.Child("id2label");
   SortedJson config = model.whole.json();
   config["architectures"] = SortedJson::array({"ForSequenceClassification"});

@@ -1,4 +1,8 @@
-// Text in other encodings than UTF-8. Thread: any. Cost: linear.
+// The one rule that turns bytes into text: a byte order mark decides, else the declared charset, else
+// UTF-8. Bytes that do not fit are an error, because any guess would misread some files in silence.
+//
+// Errors are kInvalidArgument. They name the place and the remedy, but not the file.
+// Thread: any. Cost: linear.
 #ifndef KVASIR_IO_CHARSET_H_
 #define KVASIR_IO_CHARSET_H_
 
@@ -10,18 +14,24 @@
 
 namespace kvasir {
 
-// `encoding` is a name of iconv. An error's message continues the name of the file.
+inline constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
+
+// The text in UTF-8, without its mark. `declared` is a name of iconv, or empty.
+StatusOr<std::string> DecodeCharset(std::string bytes, const std::string& declared = "");
+
+// Unless `text` begins with a mark, a zero byte is an error too: UTF-16 is often valid UTF-8.
+Status CheckUtf8(std::string_view text);
+
+// The name for iconv of UTF-16 or UTF-32 if `start` has the mark of one. Otherwise null.
+const char* WideEncodingOf(std::string_view start);
+
+// Only converts from `encoding`, which is a name of iconv. A mark stays.
 StatusOr<std::string> ConvertToUtf8(std::string bytes, const std::string& encoding);
 
 // The same for the piece of a file that begins at byte `offset`. Unless it is the last piece, a
 // character that is cut off stays in `bytes`. REQUIRES: the encoding has no state, as UTF-16LE.
 StatusOr<std::string> ConvertPieceToUtf8(std::string& bytes, const std::string& encoding,
                                          uint64_t offset, bool is_last);
-
-// Whether bytes that are not UTF-8 may be Windows-1252. Any bytes are valid there, so it goes by their
-// look: Western text has accents inside ASCII words, where other scripts have whole words beyond ASCII.
-// door/page/attachments.js has the same rule.
-bool LooksWestern(std::string_view bytes);
 
 }  // namespace kvasir
 

@@ -46,7 +46,7 @@ StatusOr<std::string> FindHubToken(const std::string& home) {
   std::string text = FirstVariable({"HF_TOKEN", "HUGGING_FACE_HUB_TOKEN"});
   if (text.empty()) {
     KV_ASSIGN_OR_RETURN(source, ExpandHome(FirstVariable({"HF_TOKEN_PATH"}, Below(home, "token"))));
-    text = ReadText(source, LineEnds::kUnify, kMaxTokenFileBytes).value_or("");
+    text = ReadCommentedText(source, kMaxTokenFileBytes).value_or("");
   }
   std::string token;
   for (const std::string_view line : TrimmedLines(text)) token += line;

@@ -13,18 +13,10 @@
 namespace kvasir {
 namespace {
 
-using namespace std::string_view_literals;
-
 struct TextSignature {
   std::string_view start;
   const char* meaning;
 };
-
-// UTF-32LE comes first, because its mark begins with that of UTF-16LE.
-constexpr TextSignature kWideMarks[] = {{"\xFF\xFE\0\0"sv, "UTF-32LE"},
-                                        {"\0\0\xFE\xFF"sv, "UTF-32BE"},
-                                        {"\xFF\xFE", "UTF-16LE"},
-                                        {"\xFE\xFF", "UTF-16BE"}};
 
 constexpr TextSignature kNotText[] = {
     {"PK\x03\x04",
@@ -39,20 +31,6 @@ constexpr TextSignature kNotText[] = {
     {"GGUF\x03", "a model file, which is invalid UTF-8; give a text file"}};
 
 }  // namespace
-
-// Without a mark, UTF-16 shows in the zero bytes of its ASCII characters: they are frequent, and most
-// are at even or most at odd offsets.
-const char* WideEncodingOf(std::string_view start) {
-  for (const TextSignature& mark : kWideMarks) {
-    if (start.starts_with(mark.start)) return mark.meaning;
-  }
-  const size_t units = std::min<size_t>(start.size() / 2, 512);
-  std::array<size_t, 2> zeros{};
-  for (size_t i = 0; i < 2 * units; ++i) zeros[i % 2] += start[i] == '\0' ? 1 : 0;
-  const auto [few, many] = std::minmax(zeros[0], zeros[1]);
-  if (many < 2 || 2 * many <= units || 4 * few > many) return nullptr;
-  return zeros[1] > zeros[0] ? "UTF-16LE" : "UTF-16BE";
-}
 
 Status CheckIsText(std::string_view start, bool takes_sources) {
   for (const TextSignature& signature : kNotText) {

@@ -10,9 +10,6 @@
 
 namespace kvasir {
 
-// The encoding's name for iconv, or null for UTF-8.
-const char* WideEncodingOf(std::string_view start);
-
 // kInvalidArgument says what the file is instead, without its name. With `takes_sources`, RTF
 // counts as text.
 Status CheckIsText(std::string_view start, bool takes_sources);

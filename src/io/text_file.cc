@@ -19,7 +19,6 @@
 namespace kvasir {
 namespace {
 
-constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
 constexpr std::string_view kGzipMagic = "\x1F\x8B";
 constexpr size_t kTextChunkBytes = 1 << 16;
 
@@ -36,6 +35,16 @@ StatusOr<std::string> UnpackedText(std::string_view packed, size_t max_bytes) {
                            MessageOf(status));
   if (text.size() > max_bytes) return TooLong(max_bytes);
   return text;
+}
+
+// The bytes of the text that a file holds, which are not decoded yet.
+StatusOr<std::string> ContentOf(std::string bytes, LineEnds line_ends, size_t max_bytes) {
+  if (bytes.starts_with(kGzipMagic)) {
+    KV_ASSIGN_OR_RETURN(bytes, UnpackedText(bytes, max_bytes));
+  }
+  // A model may be asked about the source of a document.
+  KV_RETURN_IF_ERROR(CheckIsText(bytes, /*takes_sources=*/line_ends == LineEnds::kKeep));
+  return bytes;
 }
 
 void UnifyLines(std::string& text) {
@@ -123,6 +132,13 @@ StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends, size
   return text;
 }
 
+StatusOr<std::string> ReadCommentedText(const std::string& path, size_t max_bytes) {
+  KV_ASSIGN_OR_RETURN(std::string bytes, ReadBinary(path, max_bytes));
+  StatusOr<std::string> text = DecodeCommentedText(std::move(bytes), max_bytes);
+  if (!text.ok()) return WithPrefix(text.status(), InputName(path));
+  return text;
+}
+
 Status VisitTextLines(const std::string& path, const LineVisitor& visit) {
   const gzFile file =
       path == "-" ? ::gzdopen(::dup(STDIN_FILENO), "r") : ::gzopen(path.c_str(), "re");
@@ -160,17 +176,19 @@ Status VisitTextLines(const std::string& path, const LineVisitor& visit) {
 }
 
 StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends, size_t max_bytes) {
-  if (bytes.starts_with(kGzipMagic)) {
-    KV_ASSIGN_OR_RETURN(bytes, UnpackedText(bytes, max_bytes));
+  KV_ASSIGN_OR_RETURN(bytes, ContentOf(std::move(bytes), line_ends, max_bytes));
+  KV_ASSIGN_OR_RETURN(std::string text, DecodeCharset(std::move(bytes)));
+  if (line_ends == LineEnds::kUnify) UnifyLines(text);
+  return text;
+}
+
+StatusOr<std::string> DecodeCommentedText(std::string bytes, size_t max_bytes) {
+  KV_ASSIGN_OR_RETURN(std::string text, ContentOf(std::move(bytes), LineEnds::kUnify, max_bytes));
+  if (WideEncodingOf(text) != nullptr) {
+    KV_ASSIGN_OR_RETURN(text, DecodeCharset(std::move(text)));
   }
-  // A model may be asked about the source of a document.
-  KV_RETURN_IF_ERROR(CheckIsText(bytes, /*takes_sources=*/line_ends == LineEnds::kKeep));
-  if (const char* encoding = WideEncodingOf(bytes)) {
-    KV_ASSIGN_OR_RETURN(bytes, ConvertToUtf8(std::move(bytes), encoding));
-  }
-  if (bytes.starts_with(kUtf8Mark)) bytes.erase(0, kUtf8Mark.size());
-  if (line_ends == LineEnds::kUnify) UnifyLines(bytes);
-  return bytes;
+  UnifyLines(text);
+  return text;
 }
 
 bool NeedsWholeDecoding(std::string_view start) {
@@ -211,10 +229,13 @@ std::string_view WithoutComment(std::string_view line) {
 }
 
 StatusOr<std::vector<std::string>> ReadLines(const std::string& path) {
-  KV_ASSIGN_OR_RETURN(const std::string text, ReadText(path));
+  KV_ASSIGN_OR_RETURN(const std::string text, ReadCommentedText(path));
+  const std::vector<std::string_view> lines = TrimmedLines(text);
   std::vector<std::string> items;
-  for (const std::string_view line : TrimmedLines(text)) {
-    if (const std::string_view item = WithoutComment(line); !item.empty()) items.emplace_back(item);
+  for (size_t i = 0; i < lines.size(); ++i) {
+    const std::string_view item = WithoutComment(lines[i]);
+    KV_RETURN_IF_ERROR(WithPrefix(CheckUtf8(item), fmt::format("{}:{}", InputName(path), i + 1)));
+    if (!item.empty()) items.emplace_back(item);
   }
   return items;
 }

@@ -1,9 +1,8 @@
 // The reader of all text files that people write, and of standard input.
 //
-// It returns the same UTF-8 however the file was saved: with a byte order mark, as UTF-16 or UTF-32,
-// or packed by gzip. Files that are no text, such as a spreadsheet, get an error that says what they
-// are. Bytes of other encodings pass unchanged, because they do no harm in a comment; callers that
-// need valid UTF-8 check it. Thread: any.
+// It returns the same UTF-8 whether the file is in UTF-8, has the byte order mark of UTF-16 or UTF-32,
+// or is packed by gzip. Other encodings get an error that names the place (io/charset.h). Files that
+// are no text, such as a spreadsheet, get one that says what they are. Thread: any.
 #ifndef KVASIR_IO_TEXT_FILE_H_
 #define KVASIR_IO_TEXT_FILE_H_
 
@@ -34,7 +33,11 @@ inline constexpr size_t kMaxTextBytes = size_t{256} << 20;
 StatusOr<std::string> ReadText(const std::string& path, LineEnds line_ends = LineEnds::kUnify,
                                size_t max_bytes = kMaxTextBytes);
 
-// It gets a line in UTF-8, without the blanks around it. The first line has the number 1.
+// ReadText for a file whose comments may have any bytes. The caller gives all else to CheckUtf8.
+StatusOr<std::string> ReadCommentedText(const std::string& path, size_t max_bytes = kMaxTextBytes);
+
+// It gets a line without the blanks around it, and gives that to CheckUtf8, so that it can go on after
+// a bad line. The first line has the number 1.
 using LineVisitor = std::function<Status(uint64_t number, std::string_view line)>;
 
 // Reads a file of any size line by line. Visits the lines that are not empty, and stops at the first
@@ -47,6 +50,9 @@ StatusOr<std::string> ReadBinary(const std::string& path, size_t max_bytes);
 // ReadText for bytes that have been read already. Errors do not name a file.
 StatusOr<std::string> DecodeText(std::string bytes, LineEnds line_ends,
                                  size_t max_bytes = kMaxTextBytes);
+
+// The same for ReadCommentedText.
+StatusOr<std::string> DecodeCommentedText(std::string bytes, size_t max_bytes = kMaxTextBytes);
 
 // Whether a file that begins with `start` is packed or has wide characters. Such a file cannot be
 // cut into lines before it is decoded.
@@ -61,7 +67,8 @@ std::vector<std::string_view> TrimmedLines(std::string_view text);
 // A trimmed line without its comment. A # begins one at the start of the line or after a blank.
 std::string_view WithoutComment(std::string_view line);
 
-// The lines of a file without blanks and comments. Empty lines are left out.
+// The lines of a file without blanks and comments. Empty lines are left out, and a comment may
+// have any bytes.
 StatusOr<std::vector<std::string>> ReadLines(const std::string& path);
 
 // How messages name a path: "standard input" for "-".

@@ -23,6 +23,7 @@ struct Constraint {
   std::string path;  // "response_format.json_schema.schema"
   Notation notation;
   Value source;
+  std::string field = path;  // "response_format"
 };
 
 struct ConstraintField {
@@ -53,7 +54,7 @@ void AddFormat(RequestFields& fields, const std::string& name, std::string_view 
   if (type != "json_object" && type != "json_schema") {
     fields.Fail(UnsupportedField(name, fmt::format("the format '{}'", type)));
   } else if (schema != nullptr) {
-    constraints->push_back({std::move(schema_path), Notation::kSchema, *schema});
+    constraints->push_back({std::move(schema_path), Notation::kSchema, *schema, name});
   } else if (type == "json_object") {
     constraints->push_back({name, Notation::kAnyObject, Value::None()});
   } else {
@@ -85,7 +86,7 @@ void AddStructuredOutputs(RequestFields& fields, std::vector<Constraint>* constr
     if (known == std::end(kStructuredOutputs)) {
       return fields.Fail(UnsupportedField(path, fmt::format("'{}'", key.view())));
     }
-    constraints->push_back({path, known->notation, source});
+    constraints->push_back({path, known->notation, source, "structured_outputs"});
   }
   if (constraints->size() == before) {
     fields.Fail(BadField("structured_outputs",
@@ -120,10 +121,6 @@ std::vector<Constraint> ConstraintsOf(RequestFields& fields, FormatField place) 
       fields.Fail(BadField("format", R"('format' must be "json" or a JSON Schema)"));
     }
   } else if (place == FormatField::kText) {
-    const Value* const text = FindMember(fields.body(), "text");
-    if (text != nullptr && !text->is(Kind::kDict)) {
-      fields.Fail(BadField("text", "'text' must be an object"));
-    }
     std::string type;
     if (!fields.ReadTypeOf("text.format", &type)) return constraints;
     const char* const path = "text.format.schema";
@@ -215,17 +212,17 @@ void ReadAnswerGrammar(RequestFields& fields, FormatField own, const SchemaConte
   const bool is_any_object = !given.empty() && given.front().notation == Notation::kAnyObject;
   for (const FormatField other : {kResponseFormat, kText, kOutputConfig, kOutputFormat}) {
     if (other == own) continue;
-    fields.Try([&] {
       const std::vector<Constraint> constraints = ConstraintsOf(fields, other);
-      if (constraints.empty()) return;
+      if (constraints.empty()) continue;
       const bool narrows = is_any_object && out->foreign_format.empty() &&
                            constraints.front().notation == Notation::kSchema;
       if (out->sequence.grammar != nullptr && !narrows) {
-        return fields.Fail(BadField("", "another field gives the answer its format"));
+        for (const Constraint& each : constraints)
+ fields.Ignore(each.field, "another field gives the answer its format");
+ continue;
       }
       Constrain(fields, constraints, context, out);
       if (!fields.error().has_value()) out->foreign_format = constraints.front().path;
-    });
   }
 }
 

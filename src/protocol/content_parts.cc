@@ -8,6 +8,7 @@
 
 #include "image/decode.h"
 #include "io/url.h"
+#include "protocol/guessed_text.h"
 #include "protocol/inline_file.h"
 #include "protocol/shared_fields.h"
 #include "protocol/steady_prompt.h"
@@ -43,6 +44,15 @@ size_t Base64Offset(std::string_view text) {
   const std::string_view head = text.substr(0, text.find(','));
   return head.starts_with("data:") && head.ends_with(";base64") && head != text ? head.size() + 1
                                                                                 : 0;
+}
+
+// The text that declares the charset of `file`: its own head, or else a member of `source` beside it.
+std::string_view MediaTypeOf(const Value& source, std::string_view file) {
+  for (const std::string_view type :
+       {file, StringMember(source, "media_type"), StringMember(source, "mime_type")}) {
+    if (!DeclaredCharset(type).empty()) return type;
+  }
+  return {};
 }
 
 class PartWriter {
@@ -179,11 +189,11 @@ class PartWriter {
     // A text may begin with the letters of a signature.
     if (prompt_.sees_images && HasImageSignature(*bytes) && bytes->find('\0') != std::string::npos)
       return text + Picture(source);
-    if (const auto decoded = TextOfFile(*std::move(bytes), file->view())) return text + *decoded;
-    return text + UnreadableNote(path_, "A file", &prompt_,
-                                 "it is no text in UTF-8, UTF-16, Windows-1252 or a declared "
-                                 "charset; send its text as UTF-8, or name its charset, as in "
-                                 "data:text/csv;charset=gbk;base64");
+    const StatusOr<std::string> decoded =
+        prompt_.guesses_charsets ? GuessTextOfFile(*std::move(bytes), file->view())
+                                 : TextOfFile(*std::move(bytes), MediaTypeOf(source, file->view()));
+    if (decoded.ok()) return text + *decoded;
+    return text + UnreadableNote(path_, "A file", &prompt_, MessageOf(decoded.status()));
   }
 
   void AddField(std::string_view name, const Value& value, std::string* text) {

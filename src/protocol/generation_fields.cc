@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cmath>
-#include <functional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -11,11 +10,13 @@
 #include "base/strings.h"
 #include "protocol/answer_grammar.h"
 #include "protocol/logit_bias.h"
+#include "text/jinja/json.h"
 
 namespace kvasir {
 namespace {
 
 constexpr size_t kMaxStopTokens = 1024;
+constexpr const char* kOnlyPositive = "only a positive value has an effect";
 
 class GenerationReader {
  public:
@@ -39,9 +40,9 @@ class GenerationReader {
     }
     for (const char* name : {"max_tokens", "max_completion_tokens", "max_output_tokens"}) {
       if (IsName(names_.max_tokens, name) || IsName(names_.newer_max_tokens, name)) continue;
-      fields_.Try([&] { ReadOtherLimit(name); });
+      ReadOtherLimit(name);
     }
-    Extension("n_predict", [this](const char* name) { ReadOtherLimit(name); });
+    ReadOtherLimit("n_predict");
     if (!out_.max_tokens.has_value() && context_.max_tokens.has_value()) {
       out_.max_tokens = std::max(*context_.max_tokens, out_.sequence.min_new_tokens);
       out_.fit_max_tokens = true;
@@ -49,9 +50,9 @@ class GenerationReader {
   }
 
   void ReadTruncation() {
-    Extension("truncate_prompt_tokens", [this](const char*) { ReadPromptLimit(fields_, &out_); });
+    ReadPromptLimit(fields_, &out_);
     constexpr const char* kSide = "truncation_side";
-    if (fields_.IsOff(kSide) || out_.truncate_prompt_tokens == 0) return fields_.Accept(kSide);
+    if (fields_.IsOff(kSide)) return;
     std::string side;
     if (fields_.ReadString(kSide, kMaxNameBytes, &side) && side != "left" && side != "right") {
       fields_.Fail(BadField(kSide, R"('{}' is '{}', must be "left" or "right")", kSide, side));
@@ -62,7 +63,7 @@ class GenerationReader {
   // REQUIRES: the grammar has been read. To a grammar, a control token that is shown would be text.
   void ReadShownTokens() {
     bool skips = true;
-    fields_.Try([&] { fields_.ReadBool("skip_special_tokens", &skips); });
+    fields_.ReadBool("skip_special_tokens", &skips);
     const Tokenizer* const tokenizer = context_.tokenizer;
     if (skips || tokenizer == nullptr || out_.sequence.grammar != nullptr) return;
     for (size_t i = 0; i < tokenizer->vocab_size(); ++i) {
@@ -75,10 +76,10 @@ class GenerationReader {
   void ReadEnds() {
     if (names_.stop != nullptr) ReadStopStrings(names_.stop);
     for (const char* name : {"stop", "stop_sequences"}) {
-      if (!IsName(names_.stop, name)) fields_.Try([&] { ReadStopStrings(name); });
+      if (!IsName(names_.stop, name)) ReadStopStrings(name);
     }
     if (out_.sequence.stops.empty() && !fields_.Has("stop")) out_.sequence.stops = context_.stops;
-    Extension("stop_token_ids", [this](const char* name) { ReadStopTokens(name); });
+    ReadStopTokens("stop_token_ids");
     fields_.ReadBool("ignore_eos", &out_.sequence.ignore_eos);
   }
 
@@ -92,32 +93,30 @@ class GenerationReader {
       sampling_.top_k = integer < 0 ? 0 : static_cast<uint32_t>(integer);
     }
     Number("min_p", 0.0, 1.0, &sampling_.min_p);
-    ExtensionNumber("typical_p", 0.001, 1.0, &sampling_.typical_p);
-    ExtensionNumber("xtc_probability", 0.0, 1.0, &sampling_.xtc_probability);
-    fields_.Try([this] { Number("xtc_threshold", 0.0, 1.0, &sampling_.xtc_threshold); });
-    fields_.Try([this] { Number("top_n_sigma", -1.0, 100.0, &sampling_.top_n_sigma); });
+    NumberOrZero("typical_p", 0.001, 1.0, &sampling_.typical_p);
+    Number("xtc_probability", 0.0, 1.0, &sampling_.xtc_probability);
+    Number("xtc_threshold", 0.0, 1.0, &sampling_.xtc_threshold);
+    Number("top_n_sigma", -1.0, 100.0, &sampling_.top_n_sigma);
     ReadSeed();
   }
 
   void ReadPenalties() {
     Number("presence_penalty", -2.0, 2.0, &sampling_.presence_penalty);
     Number("frequency_penalty", -2.0, 2.0, &sampling_.frequency_penalty);
-    ExtensionNumber("repeat_penalty", 0.01, 100.0, &sampling_.repetition_penalty);
+    NumberOrZero("repeat_penalty", 0.01, 100.0, &sampling_.repetition_penalty);
     const float by_other_name = sampling_.repetition_penalty;
     Number("repetition_penalty", 0.01, 100.0, &sampling_.repetition_penalty);
     if (sampling_.repetition_penalty != by_other_name) {
       fields_.Ignore("repeat_penalty", "'repetition_penalty' has another value, which counts");
     }
-    TryCount("repeat_last_n", -1, &sampling_.repeat_last_n);
+    Count("repeat_last_n", -1, &sampling_.repeat_last_n);
     DryOptions& dry = sampling_.dry;
-    ExtensionNumber("dry_multiplier", 0.0, 100.0, &dry.multiplier);
-    fields_.Try([&] { Number("dry_base", 1.0, 100.0, &dry.base); });
-    TryCount("dry_allowed_length", 0, &dry.allowed_length);
-    TryCount("dry_penalty_last_n", -1, &dry.last_n);
-    fields_.Try([this] { ReadBreakers("dry_sequence_breakers"); });
-    Extension("logit_bias", [this](const char* name) {
-      ReadLogitBias(fields_, name, context_, &sampling_.logit_bias);
-    });
+    Number("dry_multiplier", 0.0, 100.0, &dry.multiplier);
+    NumberOrZero("dry_base", 1.0, 100.0, &dry.base);
+    Count("dry_allowed_length", 0, &dry.allowed_length);
+    Count("dry_penalty_last_n", -1, &dry.last_n);
+    ReadBreakers("dry_sequence_breakers");
+    ReadLogitBias(fields_, "logit_bias", context_, &sampling_.logit_bias);
   }
 
  private:
@@ -144,19 +143,12 @@ class GenerationReader {
     out_.seed_given = true;
   }
 
-  // Reads a field that some protocols have always refused unless it was off.
-  void Extension(const char* name, const std::function<void(const char*)>& read) {
-    if (names_.checks_extensions && !fields_.IsOff(name)) return read(name);
-    fields_.Try([&] { read(name); });
-  }
-
   void Number(const char* name, double low, double high, float* out) {
     double number = 0.0;
     const bool clamps = Clamps(name);
     if (!fields_.ReadNumber(name, clamps ? -HUGE_VAL : low, clamps ? HUGE_VAL : high, &number))
       return;
-    // Clients that send every option write 0 for those that they do not mean.
-    if (number <= 0 && low > 0) return fields_.Ignore(name, "only a positive value has an effect");
+    if (number <= 0 && low > 0) return fields_.Ignore(name, kOnlyPositive);
     *out = static_cast<float>(std::clamp(number, low, high));
   }
 
@@ -180,16 +172,19 @@ class GenerationReader {
            (value->is(jinja::Kind::kFloat) && std::isfinite(value->as_double()));
   }
 
-  void ExtensionNumber(const char* name, double low, double high, float* out) {
-    Extension(name, [&](const char*) { Number(name, low, high, out); });
+  // Clients that send every option write 0 for those that they do not mean.
+  void NumberOrZero(const char* name, double low, double high, float* out) {
+    const jinja::Value* const value = fields_.ReadValue(name);
+    const bool is_number =
+        value != nullptr && (value->is(jinja::Kind::kInt) || value->is(jinja::Kind::kFloat));
+    if (is_number && value->as_double() == 0) return fields_.Ignore(name, kOnlyPositive);
+    Number(name, low, high, out);
   }
 
   // -1 becomes kAllTokensSoFar.
-  void TryCount(const char* name, int64_t low, uint32_t* out) {
-    fields_.Try([&] {
-      int64_t count = 0;
-      if (fields_.ReadInteger(name, low, INT32_MAX, &count)) *out = static_cast<uint32_t>(count);
-    });
+  void Count(const char* name, int64_t low, uint32_t* out) {
+    int64_t count = 0;
+    if (Integer(name, low, INT32_MAX, &count)) *out = static_cast<uint32_t>(count);
   }
 
   void CheckMinTokens(const char* limit_name, int64_t limit) {
@@ -249,10 +244,18 @@ class GenerationReader {
     out_.sequence.stop_tokens = std::move(tokens);
   }
 
+  // SillyTavern sends the array as a string of JSON.
   void ReadBreakers(const char* name) {
-    if (fields_.ReadArray(name) == nullptr) return;
+    const jinja::Value* const given = fields_.ReadValue(name);
+    if (given == nullptr || (fields_.IsString(name) && fields_.IsOff(name))) return;
+    const jinja::Value list = fields_.IsString(name)
+        ? jinja::ParseJson(given->view(), jinja::kMaxInnerJsonValues).value_or(*given) : *given;
+    if (!list.is_sequence(jinja::SequenceType::kList))
+      return fields_.Fail(BadField(name, "'{}' must be an array of strings", name));
+    RequestFields parsed = RequestFields::Within(jinja::Value::Dict({}).With(name, list));
     SamplingOptions checked;
-    if (!fields_.ReadStrings(name, kMaxDryBreakers, &checked.dry.breakers)) return;
+    parsed.ReadStrings(name, kMaxDryBreakers, &checked.dry.breakers, /*skips_empty=*/true);
+    if (parsed.error().has_value()) return fields_.Fail(parsed.error());
     const Status status = checked.Validate(context_.vocab_size);
     if (!status.ok()) return fields_.Fail(BadField(name, "{}", MessageOf(status)));
     sampling_.dry.breakers = std::move(checked.dry.breakers);
@@ -271,8 +274,8 @@ class GenerationReader {
 void ReadGenerationFields(RequestFields& fields, const FieldNames& names,
                           const SchemaContext& context, GenerationParameters* out) {
   ReadDelivery(fields, names, out);
-  fields.Try([&] { fields.ReadBool("kvasir", &out->explain); });
-  fields.Try([&] { fields.ReadBool("return_progress", &out->return_progress); });
+  fields.ReadBool("kvasir", &out->explain);
+  fields.ReadBool("return_progress", &out->return_progress);
   out->sequence.sampling = context.sampling;
   GenerationReader reader(fields, names, context, out);
   reader.ReadLength();

@@ -1,8 +1,5 @@
 // The one reader of the fields that say how an answer is generated: its length, how its tokens are
 // chosen, and its format. All protocols use it, so each such field works in each of them.
-//
-// A request that an earlier release has answered rightly is never refused. So a wrong value is an error
-// only where it has always been one. Elsewhere the field is ignored, and named (RequestFields::Try).
 // Thread: pure function.
 #ifndef KVASIR_PROTOCOL_GENERATION_FIELDS_H_
 #define KVASIR_PROTOCOL_GENERATION_FIELDS_H_

@@ -14,15 +14,13 @@ namespace {
 // Reads a field with one word for yes and one for no. Another "auto" leaves the default.
 void ReadEitherWord(RequestFields& fields, const char* name, std::string_view yes,
                     std::string_view no, std::optional<bool>* out) {
-  fields.Try([&] {
-    std::string word;
-    if (!fields.ReadString(name, kMaxNameBytes, &word)) return;
-    if (word == yes || word == no) {
-      *out = word == yes;
-    } else if (word != "auto") {
-      fields.Fail(BadField(name, R"('{}' is '{}', must be "{}" or "{}")", name, word, yes, no));
-    }
-  });
+  std::string word;
+  if (!fields.ReadString(name, kMaxNameBytes, &word)) return;
+  if (word == yes || word == no) {
+    *out = word == yes;
+  } else if (word != "auto") {
+    fields.Fail(BadField(name, R"('{}' is '{}', must be "{}" or "{}")", name, word, yes, no));
+  }
 }
 
 void KeepReasoningOfLast(int64_t turn_count, ChatInput* chat) {
@@ -38,12 +36,16 @@ void KeepReasoningOfLast(int64_t turn_count, ChatInput* chat) {
 }
 
 // Applies one of Anthropic's edits. False: it is not served.
-bool ApplyContextEdit(const jinja::Value& edit, ChatInput* chat) {
+bool ApplyContextEdit(RequestFields& fields, const jinja::Value& edit, ChatInput* chat) {
   const jinja::Value* const keep = FindMember(edit, "keep");
   if (!StringMember(edit, "type").starts_with("clear_thinking") || keep == nullptr) return false;
   if (StringMember(edit, "keep") != "all" && StringMember(*keep, "type") != "all") {
     const jinja::Value* const count = FindMember(*keep, "value");
-    if (count == nullptr || !count->is(jinja::Kind::kInt) || count->as_int() < 1) return false;
+    if (count == nullptr || !count->is(jinja::Kind::kInt) || count->as_int() < 1) {
+      fields.Fail(BadField("context_management.edits",
+                           R"(The 'keep' of clear_thinking must be "all", or have a "value" from 1)"));
+      return false;
+    }
     KeepReasoningOfLast(count->as_int(), chat);
   }
   chat->preserve_reasoning = true;
@@ -53,7 +55,7 @@ bool ApplyContextEdit(const jinja::Value& edit, ChatInput* chat) {
 void ReadPreservation(RequestFields& fields, ChatInput* chat) {
   if (const jinja::Value* const management = FindMember(fields.body(), "context_management")) {
     const auto edits = ArrayMember(*management, "edits");
-    const auto apply = [&](const jinja::Value& edit) { return ApplyContextEdit(edit, chat); };
+    const auto apply = [&](const jinja::Value& edit) { return ApplyContextEdit(fields, edit, chat); };
     if (std::ranges::any_of(edits, apply) && edits.size() == 1) {
       fields.Accept("context_management");
     } else {
@@ -65,10 +67,8 @@ void ReadPreservation(RequestFields& fields, ChatInput* chat) {
   ReadEitherWord(fields, "thinking.keep", "all", "none", &chat->preserve_reasoning);
   for (const std::string_view name :
        {"thinking.clear_thinking", "preserve_thinking", "preserve_reasoning"}) {
-    fields.Try([&] {
-      bool on = false;
-      if (fields.ReadBool(name, &on)) chat->preserve_reasoning = on == name.starts_with("preserve");
-    });
+    if (bool on = false; fields.ReadBool(name, &on))
+      chat->preserve_reasoning = on == name.starts_with("preserve");
   }
 }
 

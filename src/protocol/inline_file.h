@@ -7,14 +7,22 @@
 #include <string>
 #include <string_view>
 
+#include "base/status.h"
+
 namespace kvasir {
+
+inline constexpr const char* kWesternCharset = "CP1252";
 
 // The bytes of a data URL or of bare base64, which may be URL-safe, wrapped or percent-encoded.
 std::optional<std::string> BytesOfInlineFile(std::string_view text);
 
-// A text file as UTF-8; nullopt if it is none. `url` is the text that the bytes came from. Without a
-// charset there, the file must be in UTF-8, UTF-16, UTF-32 or Windows-1252.
-std::optional<std::string> TextOfFile(std::string bytes, std::string_view url);
+// The name for iconv of the charset in a media type or in the head of a data URL. Empty for none, and
+// for UTF-8.
+std::string DeclaredCharset(std::string_view media_type);
+
+// A text file as UTF-8, by the rule of io/charset.h. `media_type` is as above. An error's message
+// continues the word "because".
+StatusOr<std::string> TextOfFile(std::string bytes, std::string_view media_type);
 
 }  // namespace kvasir
 

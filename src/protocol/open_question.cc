@@ -40,11 +40,13 @@ void OpenQuestion::BeginMessage(const jinja::Value& message) {
     *this = {};
     follows_result_ = true;
   } else if (StringMember(message, "role") == "user" && SaysSomething(message)) {
-    const Place place = follows_result_ ? Place::kBehindResult : Place::kQuestion;
-    *this = {};
-    place_ = place;
+    place_ = follows_result_ ? Place::kBehindResult : Place::kQuestion;
+    question_ = {};
+    if (follows_answer_) unanswered_ = {};
+    follows_result_ = follows_answer_ = false;
   } else if (IsGivenAnswer(message)) {
     follows_result_ = false;
+    follows_answer_ = true;
   }
 }
 
@@ -56,16 +58,19 @@ bool OpenQuestion::NoteAttachment() {
 
 void OpenQuestion::AddUnreadable(std::string_view path, std::string_view what,
                                  std::string_view why) {
-  if (!NoteAttachment() || refusal_.has_value()) return;
-  refusal_ = BadField(path,
+  if (!NoteAttachment() || question_.refusal.has_value()) return;
+  question_.refusal = BadField(path,
                       "{} at {}, because {}. Remove it, or send its content as text, or as an "
                       "image to a vision model",
                       what == "An image" ? kImageRefusal : kFileRefusal, path, why);
-  refusal_->code = "unreadable_attachment";
+  question_.refusal->code = "unreadable_attachment";
+  if (!unanswered_.refusal.has_value()) unanswered_.refusal = question_.refusal;
 }
 
 void OpenQuestion::AddImage(std::string_view id) {
-  if (NoteAttachment()) image_ids_.emplace(id);
+  if (!NoteAttachment()) return;
+  question_.image_ids.emplace(id);
+  unanswered_.image_ids.emplace(id);
 }
 
 }  // namespace kvasir

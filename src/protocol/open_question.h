@@ -3,7 +3,8 @@
 // An answer without the question's attachment would be wrong, so such a request is refused. But clients
 // resend their history, and agents cannot take back a tool's result, so no other message is refused.
 // The question is the user's newest message as the client sent it, before neighbours are merged, unless
-// that holds or directly follows a tool's result, or a result follows it.
+// that holds or directly follows a tool's result, or a result follows it. A program that wants structured output
+// shows no note to a person, so there all of the user's messages since the last answer are the question.
 //
 // Thread: a value.
 #ifndef KVASIR_PROTOCOL_OPEN_QUESTION_H_
@@ -34,19 +35,28 @@ class OpenQuestion {
   void AddUnreadable(std::string_view path, std::string_view what, std::string_view why);
   void AddImage(std::string_view id);
 
+  // For structured output. REQUIRES: all messages have been read.
+  void IncludeUnanswered() { question_ = unanswered_; }
+
   // 400 if the model cannot read a part of the question.
-  std::optional<ApiError> CheckReadable() const { return refusal_; }
-  bool HasImage(std::string_view id) const { return image_ids_.contains(id); }
+  std::optional<ApiError> CheckReadable() const { return question_.refusal; }
+  bool HasImage(std::string_view id) const { return question_.image_ids.contains(id); }
 
  private:
+  struct Attachments {
+    std::optional<ApiError> refusal;  // For the first unreadable part.
+    std::set<std::string, std::less<>> image_ids;
+  };
+
   // Returns whether the attachment is the question's.
   bool NoteAttachment();
 
   enum class Place : uint8_t { kElsewhere, kQuestion, kBehindResult };
   Place place_ = Place::kElsewhere;  // Where the reader is.
   bool follows_result_ = false;      // For the user's next message.
-  std::optional<ApiError> refusal_;  // For the first unreadable part.
-  std::set<std::string, std::less<>> image_ids_;
+  bool follows_answer_ = false;  // The same.
+  Attachments question_;
+  Attachments unanswered_;  // Those of the question, and of the user's messages directly before it.
 };
 
 }  // namespace kvasir

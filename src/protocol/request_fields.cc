@@ -16,7 +16,6 @@ using jinja::Value;
 
 constexpr size_t kMaxIgnoredFields = 256;
 constexpr size_t kMaxIgnoredNameBytes = 64;
-constexpr size_t kMaxIgnoredReasonBytes = 300;  // A reason may quote the request.
 // Doubles count every whole number up to here.
 constexpr double kMaxWholeDouble = 9007199254740992.0;
 
@@ -114,18 +113,6 @@ void RequestFields::Fail(std::optional<ApiError> error) {
   if (!error_.has_value()) error_ = std::move(error);
 }
 
-void RequestFields::Try(const std::function<void()>& read) {
-  if (error_.has_value()) return;
-  const size_t first = marks_.size();
-  read();
-  // A request that has run out of time still ends.
-  if (!error_.has_value() || error_->status != ApiError().status) return;
-  for (size_t i = first; i < marks_.size(); ++i) {
-    if (marks_[i].whole) marks_[i].reason = error_->message.substr(0, kMaxIgnoredReasonBytes);
-  }
-  error_.reset();
-}
-
 void RequestFields::Inside(std::string_view name, const std::function<void()>& read) {
   const Value absent = Value::None();
   const Value* const object = ReadObject(name);
@@ -193,6 +180,16 @@ const Value* RequestFields::FindUnlessFailed(std::string_view name) const {
   return error_.has_value() ? nullptr : Find(name);
 }
 
+const Value* RequestFields::FindInObjects(std::string_view name) {
+  for (size_t dot = name.find('.'); dot != name.npos; dot = name.find('.', dot + 1)) {
+    const std::string_view path = name.substr(0, dot);
+    const Value* const outer = Peek(path);
+    if (outer != nullptr && !outer->is(Kind::kDict))
+      Fail(BadField(path, "'{}' must be an object, not {}", path, JsonTypeName(*outer)));
+  }
+  return FindUnlessFailed(name);
+}
+
 bool RequestFields::Has(std::string_view name) const { return Peek(name) != nullptr; }
 
 bool RequestFields::IsString(std::string_view name) const {
@@ -208,7 +205,7 @@ bool RequestFields::IsOff(std::string_view name) const {
 }
 
 bool RequestFields::ReadBool(std::string_view name, bool* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   if (!value->is(Kind::kBool)) {
     Fail(BadField(name, "'{}' must be true or false, not {}", name, JsonTypeName(*value)));
@@ -219,7 +216,7 @@ bool RequestFields::ReadBool(std::string_view name, bool* out) {
 }
 
 bool RequestFields::ReadString(std::string_view name, size_t max_bytes, std::string* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   if (!value->is(Kind::kString)) {
     Fail(BadField(name, "'{}' must be a string, not {}", name, JsonTypeName(*value)));
@@ -235,7 +232,7 @@ bool RequestFields::ReadString(std::string_view name, size_t max_bytes, std::str
 }
 
 bool RequestFields::ReadInteger(std::string_view name, int64_t low, int64_t high, int64_t* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   const std::optional<int64_t> number = AsInteger(*value, low, high);
   if (!number.has_value()) {
@@ -248,7 +245,7 @@ bool RequestFields::ReadInteger(std::string_view name, int64_t low, int64_t high
 }
 
 bool RequestFields::ReadBits64(std::string_view name, uint64_t* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   std::optional<uint64_t> bits = ParseNumber<uint64_t>(value->long_digits());
   if (const std::optional<int64_t> number = AsInteger(*value, INT64_MIN, INT64_MAX))
@@ -263,7 +260,7 @@ bool RequestFields::ReadBits64(std::string_view name, uint64_t* out) {
 }
 
 bool RequestFields::ReadNumber(std::string_view name, double low, double high, double* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   const double number = AsNumber(*value);
   if (!(number >= low && number <= high)) {
@@ -277,7 +274,7 @@ bool RequestFields::ReadNumber(std::string_view name, double low, double high, d
 
 bool RequestFields::ReadStrings(std::string_view name, size_t max_count,
                                 std::vector<std::string>* out, bool skips_empty) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   const Value list = value->is(Kind::kString) ? Value::Sequence({*value}) : *value;
   if (!IsArray(list)) {
@@ -305,7 +302,7 @@ bool RequestFields::ReadStrings(std::string_view name, size_t max_count,
 
 bool RequestFields::ReadTokens(std::string_view name, uint32_t vocab_size,
                                std::vector<TokenId>* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   if (!IsArray(*value)) {
     Fail(BadField(name, "'{}' must be an array of token ids, not {}", name, JsonTypeName(*value)));
@@ -319,7 +316,7 @@ bool RequestFields::ReadTokens(std::string_view name, uint32_t vocab_size,
 
 bool RequestFields::ReadPrompts(std::string_view name, uint32_t vocab_size, size_t max_count,
                                 std::vector<PromptInput>* out) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr) return false;
   // One prompt is a list of one; a list that begins with a number is one prompt of ids.
   const bool one = value->is(Kind::kString) || (IsArray(*value) && !value->items().empty() &&
@@ -356,17 +353,8 @@ bool RequestFields::ReadPrompts(std::string_view name, uint32_t vocab_size, size
   return true;
 }
 
-bool RequestFields::ReadBoolIn(std::string_view object, std::string_view name, bool* out) {
-  const Value* value = Peek(object);
-  if (value == nullptr) return false;
-  if (!value->is(Kind::kDict)) {
-    Fail(BadField(object, "'{}' must be an object, not {}", object, JsonTypeName(*value)));
-  }
-  return ReadBool(fmt::format("{}.{}", object, name), out);
-}
-
 bool RequestFields::ReadTypeOf(std::string_view object, std::string* out) {
-  const Value* value = FindUnlessFailed(object);
+  const Value* value = FindInObjects(object);
   if (value == nullptr) return false;
   const Value* type = FindMember(*value, "type");
   if (type == nullptr || !type->is(Kind::kString)) {
@@ -378,14 +366,14 @@ bool RequestFields::ReadTypeOf(std::string_view object, std::string* out) {
 }
 
 const Value* RequestFields::ReadArray(std::string_view name) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr || IsArray(*value)) return value;
   Fail(BadField(name, "'{}' must be an array, not {}", name, JsonTypeName(*value)));
   return nullptr;
 }
 
 const Value* RequestFields::ReadObject(std::string_view name) {
-  const Value* value = FindUnlessFailed(name);
+  const Value* value = FindInObjects(name);
   if (value == nullptr || value->is(Kind::kDict)) return value;
   Fail(BadField(name, "'{}' must be an object, not {}", name, JsonTypeName(*value)));
   return nullptr;

@@ -4,7 +4,8 @@
 // The body is parsed once, into the values that chat templates read, so messages and tools go on
 // from here as they are. The first thing that is wrong becomes error(), naming the field; reads
 // after it do nothing. A field that is absent or null leaves its output as it was. If a key comes
-// twice, the last one counts. A name may be a path into objects, such as "metadata.user_id".
+// twice, the last one counts. A name may be a path into objects, such as "metadata.user_id". A read with a type
+// refuses anything but objects on its way.
 // The reads leave marks, so that Ignored() can name the fields that nothing has read.
 // The HTTP server limits the size of a body. Thread: one.
 #ifndef KVASIR_PROTOCOL_REQUEST_FIELDS_H_
@@ -53,9 +54,6 @@ class RequestFields {
   const std::optional<ApiError>& error() const { return error_; }
   void Fail(std::optional<ApiError> error);  // Kept if it is the first.
 
-  // Calls `read`. If that finds a wrong value, the request goes on, and the fields that `read` has
-  // looked at are ignored. It must then leave its outputs as they were.
-  void Try(const std::function<void()>& read);
   // Calls `read` with the members of the object `name` as the fields. It may be absent.
   void Inside(std::string_view name, const std::function<void()>& read);
   void Ignore(std::string_view name, std::string reason);  // If the field is present.
@@ -87,8 +85,6 @@ class RequestFields {
   // A string, an array of strings, of token ids, or of arrays of token ids; at most `max_count`.
   bool ReadPrompts(std::string_view name, uint32_t vocab_size, size_t max_count,
                    std::vector<PromptInput>* out);
-  // The bool inside an object: {"stream_options": {"include_usage": true}}.
-  bool ReadBoolIn(std::string_view object, std::string_view name, bool* out);
   // The "type" of an object such as response_format; true when `out` was set.
   bool ReadTypeOf(std::string_view object, std::string* out);
 
@@ -114,6 +110,8 @@ class RequestFields {
                   std::vector<IgnoredField>* out) const;
   // The field as FindMember finds it, or nullptr after an error.
   const jinja::Value* FindUnlessFailed(std::string_view name) const;
+  // The same, but it is an error if the path leads through something that is no object.
+  const jinja::Value* FindInObjects(std::string_view name);
 
   jinja::Value body_;
   const jinja::Value* inside_ = nullptr;  // Takes the place of the body.

@@ -70,6 +70,18 @@ std::optional<ApiError> ReadAllowedTools(const jinja::Value& choice, ChatPromptI
   return BadField("tool_choice", "'tool_choice' asks for a call, but allows none of 'tools'");
 }
 
+void ReadThinkingType(RequestFields& fields, Effort* out) {
+  constexpr const char* kName = "thinking.type";
+  constexpr std::string_view kTypes[] = {"enabled", "disabled", "adaptive", "between_tools", "auto"};
+  std::string type;
+  if (!fields.ReadString(kName, kMaxNameBytes, &type)) return;
+  if (std::ranges::count(kTypes, type) == 0) {
+    return fields.Fail(
+        BadField(kName, "'{}' is '{}', must be one of {}", kName, type, fmt::join(kTypes, ", ")));
+  }
+  out->thinks = type != "disabled";
+}
+
 // Proxies pass these fields from one protocol to another, so each protocol reads all of them.
 void ReadEffort(RequestFields& fields, Effort* out) {
   for (const char* name : {"output_config.effort", "reasoning.effort", "reasoning_effort"}) {
@@ -88,24 +100,18 @@ void ReadEffort(RequestFields& fields, Effort* out) {
   if (fields.ReadInteger("thinking.budget_tokens", -1, kMaxTokenCount, &budget)) {
     out->budget_tokens = budget;
   }
-  // As llama-server, vLLM, Qwen's API and OpenRouter call it. Earlier releases took any value here.
+  // As llama-server, vLLM, Qwen's API and OpenRouter call it.
   for (const char* name : {"reasoning_budget_tokens", "thinking_budget_tokens", "reasoning_budget",
                            "thinking_token_budget", "thinking_budget", "reasoning.max_tokens"}) {
-    fields.Try([&] {
-      if (fields.ReadInteger(name, INT64_MIN, INT64_MAX, &budget)) out->budget_tokens = budget;
-    });
+    if (fields.ReadInteger(name, INT64_MIN, INT64_MAX, &budget)) out->budget_tokens = budget;
   }
   // To OpenRouter's clients, a budget switches thoughts on.
   if (fields.Has("reasoning.max_tokens") && out->budget_tokens > 0)
     out->thinks = out->thinks.value_or(true);
   // A switch wins over a level.
-  std::string type;
-  if (fields.ReadString("thinking.type", kMaxNameBytes, &type)) out->thinks = type != "disabled";
+  ReadThinkingType(fields, out);
   for (const char* name : {"reasoning.enabled", "enable_thinking"}) {
-    fields.Try([&] {
-      bool on = false;
-      if (fields.ReadBool(name, &on)) out->thinks = on;
-    });
+    if (bool on = false; fields.ReadBool(name, &on)) out->thinks = on;
   }
   if (out->level == 0U) out->level.reset();
 }
@@ -142,9 +148,17 @@ std::optional<ApiError> CheckFunction(const std::string& path, const jinja::Valu
   if (type != nullptr && type->is(jinja::Kind::kString) && type->view() != "object") {
     return WrongMember(fmt::format("{}.{}.type", path, schema), type, "\"object\"");
   }
+  if (auto error = CheckBoolMember(path, function, "strict")) return error;
   const jinja::Value* const description = FindMember(function, "description");
   if (description == nullptr || description->is(jinja::Kind::kString)) return std::nullopt;
   return BadField(path + ".description", "{}.description must be a string", path);
+}
+
+std::optional<ApiError> CheckBoolMember(const std::string& path, const jinja::Value& object,
+                                        std::string_view name) {
+  const jinja::Value* const member = FindMember(object, name);
+  if (member == nullptr || member->is(jinja::Kind::kBool)) return std::nullopt;
+  return WrongMember(fmt::format("{}.{}", path, name), member, "true or false");
 }
 
 void RequireAnyCall(RequestFields& fields, ChatPromptInput* out) {

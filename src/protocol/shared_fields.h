@@ -23,8 +23,6 @@ struct FieldNames {
   const char* user = "user";
   int64_t least_max_tokens = 1;
   FormatField format = FormatField::kResponseFormat;
-  // Whether a wrong value of such fields as "typical_p" and "logit_bias" is an error.
-  bool checks_extensions = true;
 };
 
 // The model, streaming, the user, the cache, priority and timeout.
@@ -34,6 +32,10 @@ void ReadDelivery(RequestFields& fields, const FieldNames& names, GenerationPara
 // `schema`. Templates print whatever they find, so a mistake would silently enter the prompt.
 std::optional<ApiError> CheckFunction(const std::string& path, const jinja::Value& function,
                                       std::string_view schema);
+
+// 400 if `object`, which is at `path`, has this member, and it is not true or false.
+std::optional<ApiError> CheckBoolMember(const std::string& path, const jinja::Value& object,
+ std::string_view name);
 
 // Both make the answer a call: of any tool, or of the one with this name. REQUIRES: `out` has its
 // tools.

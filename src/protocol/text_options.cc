@@ -36,7 +36,7 @@ void ReadTruncate(RequestFields& fields, TextOptions* out) {
 void ReadTextOptions(RequestFields& fields, TextOptions* out) {
   if (bool parses = false; fields.ReadBool("parse_special", &parses)) out->parse_special = parses;
   fields.ReadString("prompt_name", kMaxNameBytes, &out->prompt_name);
-  fields.Try([&] { ReadTruncate(fields, out); });
+  ReadTruncate(fields, out);
   for (const char* name : {"truncation_direction", "truncation_side"}) {
     const std::string side = ReadLowercase(fields, name);
     if (side == "left" || side == "right") {

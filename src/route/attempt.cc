@@ -209,6 +209,8 @@ Ending Attempt::EndingOf(const HttpResponse& response) const {
        (status == 400 && (target_.is_kvasir ? ReadError(status, response.body).code == kNoPrevious
                                             : Mentions(response, kNoPrevious)))))
     return kNoResponse;
+  // With a shared store, another engine may have both the response and its model.
+  if (status == 400 && ReadError(status, response.body).code == kNoPreviousModel) return kNoResponse;
   if (status == 404 && request_.Has(kOnOneEngine)) return kNoPrefix;
   // In the middle of an update, another engine may know the client's key or have a larger context.
   if (status == 401 && engine().address.key.empty() && !request_.client_key.empty())

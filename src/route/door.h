@@ -39,7 +39,7 @@ class RouteDoor {
     // With models, the engines are children of this process, and the page is that of a server.
     ModelHost::Options host;
     // A parent answers some requests without a child. For the others it calls `relay`.
-    std::function<void(const std::shared_ptr<HttpExchange>&, const RoutedRequest&,
+    std::function<void(const std::shared_ptr<HttpExchange>&, RoutedRequest&,
                        const std::function<void()>& relay)>
         before_relay;
     // A parent may look for new models first. Then it calls `go_on`.

@@ -406,7 +406,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
     if (!decision.engines.empty()) return Start(decision.engines);
     const bool is_not_found =
         decision.step == kPassRefusal && history_.refusal->ending == Ending::kNoResponse;
-    if (is_not_found && std::exchange(request_.needs_item, false)) {  // The item becomes a note.
+    if (is_not_found && std::exchange(request_.needs_item, false)) {  // Reasoning may be missing.
       request_.response_id.clear();
       history_ = {};
       return Act();

@@ -64,7 +64,7 @@ struct RelayRequest {
   std::string model = {};
   std::string weights = {};      // For kWeightsField; empty: any may answer.
   std::string response_id = {};  // A stored response that it refers to.
-  bool needs_item = false;       // It refers only to an item of that response, and can do without.
+  bool needs_item = false;       // It refers only to an item of that response, and may do without.
   bool generates = false;
   std::optional<uint64_t> retry_age_us = {};  // For kRetryField, until an engine has decided on it.
   std::optional<ReplyOrigin> origin = {};     // For a stream that generates.

@@ -65,10 +65,6 @@ StatusOr<std::string> ReadPromptFile(const std::string& path) {
   if (path == "-" || std::filesystem::is_other(path, ignored))
     return InvalidArgument("{}: it must be a regular file", InputName(path));
   KV_ASSIGN_OR_RETURN(std::string text, ReadText(path, LineEnds::kUnify, kMaxPromptFileBytes));
-  if (const Status valid = ValidateUtf8(text); !valid.ok())
-    return InvalidArgument("{}: {}; save it as UTF-8", path, MessageOf(valid));
-  if (text.find('\0') != std::string::npos || text.starts_with("%PDF-"))
-    return InvalidArgument("{}: it is no text file; save it as plain text", path);
   if (text.empty())
     return NotFound("{}: it is empty; fill it, or remove it from the section", path);
   if (!HasVisibleCharacter(text)) {

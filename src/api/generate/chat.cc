@@ -68,6 +68,9 @@ void PrependEarlierTokens(const ServedModel& model, ChatPromptInput& input, size
 std::optional<ApiError> ReadChat(const ApiCall& call, ChatRequest* request) {
   if (auto error = call.route.protocol->read(call.TakeBody(), call.schema_context(), request))
     return error;
+  // Libraries also get structured output from a call that they force.
+  if (request->generation.sequence.grammar != nullptr || request->prompt.tool_choice.required)
+    request->prompt.question.IncludeUnanswered();
   return call.CheckModelName(request->generation.model);
 }
 

@@ -1,13 +1,32 @@
 // The handlers of the Responses API. api/stored does their work.
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 
 #include "api/cache/old_responses.h"
+#include "api/dispatch.h"
 #include "api/handlers.h"
+#include "text/chat/members.h"
 
 namespace kvasir {
 namespace {
+
+// A request that names no model goes on with that of its previous response.
+std::optional<ApiError> KeepPreviousModel(ApiCall* call) {
+  ResponseHistory& history = *call->history;
+  if (!history.parsed_body.has_value() || !history.parsed_body->ok()) return std::nullopt;
+  const jinja::Value& body = **history.parsed_body;
+  const StoredResponse* const previous = history.Find(StringMember(body, "previous_response_id"));
+  if (previous == nullptr || !NamesNoModel(body)) return std::nullopt;
+  history.kept_model = StringMember(previous->response, "model");
+  const std::optional<ApiError> error = ChooseKeptModel(call);
+  if (error.has_value() && error->status != 404) return error;
+  const bool is_served =
+      call->named_prompt != nullptr || call->service.FindName(history.kept_model) != nullptr;
+  if (error.has_value() || !is_served) return PreviousModelNotFound(history.kept_model);
+  return std::nullopt;
+}
 
 // Calls `handler` with the responses that the body names.
 void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
@@ -17,6 +36,7 @@ void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
         ApiCall next = call;
         next.history = &history;
         next.renewed_at = loaded.renewed_at;
+        if (const std::optional<ApiError> error = KeepPreviousModel(&next)) return next.Fail(*error);
         handler(next);
       });
 }

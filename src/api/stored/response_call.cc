@@ -55,8 +55,8 @@ void TellAbsence(const ResponseCall& call, const RecordResult& lookup, const std
 }
 
 void FailAsUnknown(const ResponseCall& call, const std::string& id) {
-  jinja::ValueList items, ids;
-  call.fail(ResponseHistory().Continue(id, &items, &ids).value_or(ApiError()));
+  jinja::ValueList ids;
+  call.fail(ResponseHistory().Continue(id, &ids).value_or(ApiError()));
 }
 
 // Logs and counts a failure.
@@ -192,8 +192,8 @@ class ResponseLoad : public std::enable_shared_from_this<ResponseLoad> {
 // displace them while the answer is generated.
 void RenewHistory(const std::string& cache_salt, const std::string& previous,
                   const ResponseHistory& history, ResponseCall* call) {
-  jinja::ValueList items, ids;
-  if (history.size() == 0 || history.Continue(previous, &items, &ids).has_value()) return;
+  jinja::ValueList ids;
+  if (history.size() == 0 || history.Continue(previous, &ids).has_value()) return;
   RecordRequest request =
       ShelfRequest(*call, cache_salt, RecordRequest::Kind::kRenew, history.ids());
   request.used_at = call->renewed_at = UnixTimeUs();

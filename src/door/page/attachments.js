@@ -60,46 +60,26 @@ async function urlOf(file) {
   return pen.canvas.toDataURL('image/jpeg', 0.9);
 }
 
-// These three follow io/charset.cc, which explains them. `text` has one character for each byte.
-const WITHIN_PUNCTUATION = /[^\x80\x84\x85\x91-\x97\xa0\xa1\xab\xbb\xbf](.*[^\x80\x84\x85\x91-\x97\xa0\xa1\xab\xbb\xbf])?/;
+class EncodingProblem extends Error {}
 
-function isRunOfOtherScript({ 0: run, index, input: text }) {
-  if (run.length > 40 && run.includes('\xff')) return false;
-  const start = text.slice(index, index + 4);
-  if (/^[\x81\x83\x8d\x8f\x90][\x40-\xfc]/.test(start)) return true;
-  const hasTwoPairs = /([\x81-\x9f][\x40-\xfc]){2}/.test(start) && WITHIN_PUNCTUATION.test(start[3]);
-  if (hasTwoPairs && !/[\x92\x96\x97\x9a\x9c\x9e][A-Za-z]$/.test(start)) return true;
-  const neighbours = text.charAt(index - 1) + text.charAt(index + run.length);
-  if (/^[\xb0-\xb3\xbc-\xbe\xd7\xf7]{1,3}$/.test(run) && (/\d/.test(neighbours) || run.length === 3 || run[0] === '\xb1')) return false;
-  if (/^[\xa2-\xa8\xac\xaf\xb6\xb8\xbc-\xbe]{2}$/.test(run) && run[0] !== run[1]) return true;
-  const isInWord = /[A-Za-z]/.test(neighbours);
-  const word = run.match(WITHIN_PUNCTUATION)?.[0] ?? '';
-  return new Set(run).size > 1 && word.replaceAll('\xa0', '').length >= (isInWord ? 4 : 2);
+// A byte order mark decides, else the declared charset, else UTF-8.
+function encodingOf(bytes, mediaType) {
+  const marked = { '255,254': 'UTF-16LE', '254,255': 'UTF-16BE', '239,187': 'UTF-8' }[bytes.slice(0, 2)];
+  return marked ?? /charset="?([^";]+)/.exec(mediaType)?.[1] ?? 'UTF-8';
 }
 
-function looksWestern(bytes) {
-  const runs = [...Array.from(bytes, (byte) => String.fromCharCode(byte)).join('').matchAll(/[\x80-\xff]+/g)];
-  const asciiCount = bytes.filter((byte) => byte < 128).length;
-  return 2 * asciiCount >= bytes.length && 5 * runs.filter(isRunOfOtherScript).length <= runs.length;
-}
-
-function decoded(bytes, encoding) {
-  try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
-  } catch (error) {
-    if (bytes.some((byte) => byte <= 8) || !looksWestern(bytes)) throw error;
-    return new TextDecoder('windows-1252').decode(bytes);
-  }
-}
-
-// Throws unless the file is text in UTF-8, or in UTF-16 or Windows-1252 as Windows saves it.
 async function textOf(file) {
   if (file.size > MAX_FILE_BYTES) throw new RangeError();
   const bytes = new Uint8Array(await file.arrayBuffer());
-  const encoding = { '255,254': 'utf-16le', '254,255': 'utf-16be' }[bytes.slice(0, 2)] ?? 'utf-8';
-  const text = decoded(bytes, encoding);
-  if (text.includes('\0')) throw new TypeError();
-  return { name: file.name, text };
+  const encoding = encodingOf(bytes, file.type);
+  const marked = new TextDecoder(encoding).decode(bytes);  // U+FFFD marks the bytes that do not fit.
+  if (marked.includes('\0')) throw new TypeError();
+  try {
+    return { name: file.name, text: new TextDecoder(encoding, { fatal: true }).decode(bytes) };
+  } catch {
+    const line = marked.split('\ufffd')[0].split(/\r\n?|\n/).length;
+    throw new EncodingProblem(`is not valid ${encoding} in line ${line}. Save it as UTF-8.`);
+  }
 }
 
 function report(file, problem) {
@@ -109,7 +89,9 @@ function report(file, problem) {
 
 async function read(file, warn) {
   if (await isPdf(file)) return { name: file.name, text: await textOfPdf(file, warn) };
-  return /^image\/(?!svg)/.test(file.type) ? urlOf(file) : textOf(file).catch(() => urlOf(file));
+  if (/^image\/(?!svg)/.test(file.type)) return urlOf(file);
+  // A picture may lack its type. If it is none either, the problem of the text counts.
+  return textOf(file).catch((problem) => urlOf(file).catch(() => Promise.reject(problem)));
 }
 
 async function fill(entry, file) {
@@ -119,7 +101,7 @@ async function fill(entry, file) {
     if (isWanted()) entry.content = await read(file, warn);
     showWaiting();
   } catch (error) {
-    warn(error instanceof PdfProblem ? error.message
+    warn(error instanceof PdfProblem || error instanceof EncodingProblem ? error.message
       : 'is no picture that this browser can read, no PDF, and no text file of at most 1 MiB. If it is text, save it as UTF-8.');
     if (isWanted()) remove(entry);
   }

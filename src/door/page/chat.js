@@ -7,7 +7,7 @@ import { duration } from './figures.js';
 import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
-import { baseOf, editSettings, firstEncoder, hasChoice, modelChoice, modelOf, offerModels } from './settings.js';
+import { baseOf, editSettings, firstEncoder, hasChoice, lacksModel, modelChoice, modelOf, offerModels, settingsAfter } from './settings.js';
 import { keep, recall } from './tab.js';
 import { addVersion, showVersion } from './versions.js';
 
@@ -28,7 +28,7 @@ export const view = {
   findModels,
   stateOf: (model) => states.get(model),
   onDemand: false,  // The server loads its models on demand, as its metrics show.
-  hosted: () => (view.onDemand ? modelOf(chat) ?? firstEncoder() : undefined),  // The model to watch there.
+  hosted: () => (view.onDemand && !lacksModel(chat) ? modelOf(chat) ?? firstEncoder() : undefined),  // The model to watch there.
   reading: () => (running.has(chat) && !chat.messages.at(-1)?.reuse ? chat : null),  // Its prompt is being read.
   onchange: () => {},
 };
@@ -185,7 +185,7 @@ async function answerFrom(index) {
   const sent = { ...requestOf({ ...own, messages: own.messages.slice(0, index) }), truncation: 'auto' };
   const message = { role: 'assistant', content: '', thinking: '' };
   addVersion(own, index, message);
-  own.model = modelOf(own) ?? own.model;  // The chat stays with it when other models load.
+  own.model = modelOf(own);  // The chat stays with it when other models load.
   save(own);
   keepDraft();
   const control = new AbortController();
@@ -206,8 +206,9 @@ async function answerFrom(index) {
     if (follow) scroll.scrollTop = scroll.scrollHeight;
   };
   try {
-    if (!modelOf(own) || states.size) await findModels();
+    await findModels();  // After a restart, a server with one model would answer under any name.
     const model = own.model = modelOf(own);
+    if (lacksModel(own)) throw new Error(`The server no longer offers ${model}. Try again later, or first choose another model at the top.`);
     const loading = progressLine(`Loading ${model}`);
     if (states.size && states.get(model) !== 'loaded') shown()?.lastChild.append(loading);
     for await (const event of streamChat({ ...sent, model }, control.signal)) {
@@ -385,10 +386,10 @@ document.onkeydown = (event) => {
   const closesOther = document.querySelector('dialog[open]') || event.defaultPrevented || isComposing(event);
   if (event.key === 'Escape' && isBusy() && !closesOther) stop();
 };
-$('new').onclick = () => openChat(newChat(chat.settings));
+$('new').onclick = () => openChat(newChat(settingsAfter(chat)));
 $('show-saved').onclick = () => showSaved(openChat, (changed) => {
   if (changed.deleted) stop(changed);
-  if (chat.deleted) openChat(newChat(chat.settings));
+  if (chat.deleted) openChat(newChat(settingsAfter(chat)));
   view.onchange();
 });
 $('show-settings').onclick = () => {

@@ -43,17 +43,28 @@ export function offerModels(entries) {
   models = entries.filter((entry) => !taskOf(entry));
   encoders = entries.filter(taskOf);
   const chosen = form.elements.model.value;  // The dialog may be open.
-  form.elements.model.replaceChildren(...models.map((model) => new Option(labelOf(model), model.id, false, model.id === chosen)));
+  form.elements.model.replaceChildren(...models.map((model) => new Option(labelOf(model), model.id)));
+  form.elements.model.value = chosen;  // None if it is gone, so that saving chooses no other.
   form.elements.model.parentElement.hidden = models.length < 2;
   showDefaults();
   showEncoders();
 }
 
-// The model to ask: the chat's own, unless the server has it no longer. Otherwise the one that can answer soonest.
+const isGone = (name) => Boolean(name) && models.length > 0 && !models.some(({ id }) => id === name);
+
+// The model to ask: the chat's own. A chat without one gets the model that can answer soonest.
 export function modelOf({ settings, model }) {
-  const named = (name) => models.find(({ id }) => id === name);
   const inState = (state) => models.find(({ status }) => (status?.value ?? 'loaded') === state);
-  return (named(settings.model) ?? named(model) ?? inState('loaded') ?? inState('loading') ?? models[0])?.id;
+  return settings.model ?? model ?? (inState('loaded') ?? inState('loading') ?? models[0])?.id;
+}
+
+// Whether the server no longer offers the chat's model. Only the user may then choose another.
+export const lacksModel = (chat) => isGone(modelOf(chat));
+
+// The settings with which a new chat follows `chat`.
+export function settingsAfter({ settings }) {
+  const { model, ...others } = settings;
+  return isGone(model) ? others : settings;
 }
 
 // The chat's model if that is an adapter with KV of its own. An activated one uses the base's.
@@ -62,11 +73,12 @@ export const plainAdapterOf = (chat) => models.find(({ id, adapter }) => id === 
 // The chat's model if that is a named prompt.
 export const promptOf = (chat) => models.find(({ id, prompt }) => id === modelOf(chat) && prompt)?.id;
 
-// The name of the model, or a choice if there are several.
+// The name of the model, or a choice if there are several or the chat's own is gone.
 export function modelChoice(chat, choose) {
   if (!canChat()) return encoders.map(({ id }) => id).join(', ');
-  if (form.elements.model.length < 2) return form.elements.model.options[0]?.text || '';
+  if (!hasChoice() && !lacksModel(chat)) return form.elements.model.options[0]?.text || '';
   const choice = form.elements.model.cloneNode(true);
+  if (lacksModel(chat)) choice.prepend(Object.assign(new Option(`${modelOf(chat)} (not available)`, modelOf(chat)), { disabled: true }));
   choice.value = modelOf(chat);
   choice.setAttribute('aria-label', 'Model');
   choice.onchange = () => choose(choice.value);

@@ -86,7 +86,7 @@ std::optional<ApiError> ParseKvPrefixRequest(std::string_view body, const Schema
     out->ttl_us = static_cast<TimeUs>(seconds * 1e6);
   }
   fields.ReadBool("parse_special", &out->parse_special);
-  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
+  fields.ReadBool("add_special_tokens", &out->add_special);
   const bool messages = fields.Has("messages");
   const int given = int{messages} + int{fields.Has("prompt")} + int{fields.Has("hash")};
   if (given != 1) {

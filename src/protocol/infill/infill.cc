@@ -117,7 +117,7 @@ std::optional<ApiError> ParseInfillRequest(std::string_view body, const SchemaCo
   }
   fields.ReadString("prompt", Tokenizer::kMaxTextBytes, &out->begun);
   int64_t indent = 0;
-  fields.Try([&] { fields.ReadInteger("n_indent", 0, INT32_MAX, &indent); });
+  fields.ReadInteger("n_indent", 0, INT32_MAX, &indent);
   out->generation.sequence.min_indent = static_cast<uint32_t>(indent);
   ReadInfillFiles(fields, &out->files);
   out->generation.ignored = fields.Ignored();

@@ -27,6 +27,7 @@ using jinja::Value;
 
 std::optional<ApiError> ReadResult(const std::string& path, const Value& block,
                                    ChatPromptInput* prompt, std::vector<Turn>* turns) {
+  if (auto error = CheckBoolMember(path, block, "is_error")) return error;
   turns->push_back({.role = Turn::Role::kTool, .call_id = StringMember(block, "tool_use_id")});
   std::vector<std::string>& texts = turns->back().texts;
   std::optional<ApiError> error =
@@ -241,8 +242,8 @@ void ReadChoiceOfTool(RequestFields& fields, ChatPromptInput* out) {
     fields.Fail(BadField("tool_choice",
                          "'tool_choice' must be an object whose type is auto, any, tool or none"));
   }
-  const Value* const serial = FindMember(*choice, "disable_parallel_tool_use");
-  if (serial != nullptr && serial->is(Kind::kBool)) out->tool_choice.parallel = !serial->as_bool();
+  if (bool serial = false; fields.ReadBool("tool_choice.disable_parallel_tool_use", &serial))
+    out->tool_choice.parallel = !serial;
 }
 
 }  // namespace
@@ -252,8 +253,7 @@ std::optional<ApiError> ParseMessagesRequest(std::string_view body, const Schema
   constexpr FieldNames kNames = {.stop = "stop_sequences",
                                  .user = "metadata.user_id",
                                  .least_max_tokens = 0,
-                                 .format = FormatField::kOutputConfig,
-                                 .checks_extensions = false};
+                                 .format = FormatField::kOutputConfig};
   const std::optional<std::string> shallow = WithDeepInputsAsText(body);
   RequestFields fields(shallow.has_value() ? *shallow : body,
                        context.only_counts ? "count_tokens" : "messages");

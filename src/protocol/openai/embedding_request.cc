@@ -19,7 +19,7 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
       fields.Ignore(name, "another field chooses the prompt");
       continue;
     }
-    fields.Try([&] { fields.ReadString(name, kMaxNameBytes, &out->role); });
+    fields.ReadString(name, kMaxNameBytes, &out->role);
     out->role_field = name;
   }
   // To vLLM, an embedding's activation is its normalization.
@@ -43,8 +43,8 @@ std::optional<ApiError> ParseEmbeddingRequest(std::string_view body, const Schem
   if (fields.ReadInteger("dimensions", 1, context.embedding_size, &dimensions)) {
     out->form.dimensions = static_cast<uint32_t>(dimensions);
   }
-  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->texts.add_special); });
-  fields.Try([&] { ReadPromptLimit(fields, &out->generation); });
+  fields.ReadBool("add_special_tokens", &out->texts.add_special);
+  ReadPromptLimit(fields, &out->generation);
   out->generation.ignored = fields.Ignored();
   return fields.error();
 }

@@ -35,15 +35,17 @@ void ReadGeneration(RequestFields& fields, const FieldNames& names, const Schema
 }
 
 // The APIs of DeepSeek and Mistral call the mark "prefix", those of Kimi and Qwen "partial".
-bool IsMarkedAsBegun(const jinja::Value& messages) {
+bool ReadMarkAsBegun(RequestFields& fields, const jinja::Value& messages) {
   if (!messages.is(jinja::Kind::kSequence)) return false;  // An error is pending.
   const jinja::Value& last = messages.items().back();
-  const auto says = [&](std::string_view name) {
+  if (StringMember(last, "role") != "assistant") return false;
+  bool is_marked = false;
+  for (const char* name : {"prefix", "partial"}) {
+    fields.Fail(CheckBoolMember(fmt::format("messages[{}]", messages.items().size() - 1), last, name));
     const jinja::Value* const mark = FindMember(last, name);
-    return mark != nullptr && mark->is(jinja::Kind::kBool) && mark->as_bool();
-  };
-  return StringMember(last, "role") == "assistant" && ArrayMember(last, "tool_calls").empty() &&
-         (says("prefix") || says("partial"));
+    is_marked |= mark != nullptr && IsTruthy(*mark);
+  }
+  return is_marked && ArrayMember(last, "tool_calls").empty();
 }
 
 // vLLM's field for retrieved documents, which Transformers gives to the template.
@@ -81,7 +83,7 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   if (tools != nullptr) fields.Fail(ReadChatTools(*tools, out));
   ReadToolChoice(fields, out);
   ReadTemplateVariables(fields, out);
-  fields.Try([&] { fields.ReadBool("add_special_tokens", &chat.adds_bos); });
+  fields.ReadBool("add_special_tokens", &chat.adds_bos);
   if (is_openais) ReadTemplateDocuments(fields, context, &chat);
   ReadHistoryFields(fields, context, out);
   // A proxy may pass on "defer_loading" and drop the references, which this protocol does not have.
@@ -92,8 +94,8 @@ void ReadChatPrompt(RequestFields& fields, const SchemaContext& context, ChatPro
   bool continues = false;
   fields.ReadBool("continue_final_message", &continues);
   const bool given = fields.ReadBool("add_generation_prompt", &chat.add_generation_prompt);
-  if (!continues &&
-      (IsMarkedAsBegun(chat.messages) || ContinuesUnasked(fields, context, chat.messages))) {
+  const bool is_marked = ReadMarkAsBegun(fields, chat.messages);
+  if (!continues && (is_marked || ContinuesUnasked(fields, context, chat.messages))) {
     return ContinueFinalMessage(fields, "messages", out);
   }
   if (!continues) return;
@@ -147,7 +149,7 @@ std::optional<ApiError> ParseCompletionRequest(std::string_view body, const Sche
       fields.Fail(BadField("echo", "'echo' and 'suffix' exclude each other"));
   }
   fields.ReadBool("parse_special", &out->parse_special);
-  fields.Try([&] { fields.ReadBool("add_special_tokens", &out->add_special); });
+  fields.ReadBool("add_special_tokens", &out->add_special);
   // A template takes only text, and keeps it as text.
   const bool is_text = std::ranges::none_of(out->prompts, &PromptInput::is_tokens);
   if (!out->suffix.empty() && is_text && !out->parse_special) out->go_template.emplace();
@@ -199,8 +201,8 @@ std::optional<ApiError> ParseApplyTemplateRequest(std::string_view body,
 }
 
 void ReadReplyOptions(RequestFields& fields, GenerationParameters* out) {
-  fields.ReadBoolIn("stream_options", "include_usage", &out->include_usage);
-  fields.ReadBoolIn("stream_options", "continuous_usage_stats", &out->continuous_usage);
+  fields.ReadBool("stream_options.include_usage", &out->include_usage);
+  fields.ReadBool("stream_options.continuous_usage_stats", &out->continuous_usage);
   if (fields.Has("stream_options") && !out->stream) {
     fields.Fail(
         BadField("stream_options", "'stream_options' is only allowed with \"stream\": true"));

@@ -73,7 +73,7 @@ void ReadRerankForm(RequestFields& fields, RerankForm* out) {
   fields.ReadBool("use_activation", &out->probabilities);
   if (bool raw = false; fields.ReadBool("raw_scores", &raw)) out->probabilities = !raw;
   int64_t count = 0;
-  fields.Try([&] { fields.ReadInteger("top_k", 0, INT32_MAX, &count); });
+  fields.ReadInteger("top_k", 0, INT32_MAX, &count);
   fields.ReadInteger("top_n", 0, INT32_MAX, &count);
   out->top_count = static_cast<size_t>(count);
 }
@@ -93,8 +93,6 @@ std::optional<ApiError> ParseRerankRequest(std::string_view body, RerankRequest*
     if (std::string text; fields.ReadString(name, SIZE_MAX, &text))
       out->instruction = std::move(text);
   }
-  // Here, unlike in embeddings, a value of another type has always been an error.
-  if (bool unused = false; !fields.IsString("truncate")) fields.ReadBool("truncate", &unused);
   ReadTextOptions(fields, &out->texts);
   if (int64_t count = 0; fields.ReadInteger("max_tokens_per_doc", -1, INT64_MAX, &count)) {
     out->max_document_tokens = count > 0 && count <= INT32_MAX ? static_cast<uint32_t>(count) : 0;

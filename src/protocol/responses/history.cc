@@ -22,6 +22,16 @@ std::string_view StoredResponse::previous() const {
   return !earlier.empty() && earlier.back().is(jinja::Kind::kString) ? earlier.back().view() : "";
 }
 
+jinja::ValueList StoredResponse::Items() const {
+  jinja::ValueList items;
+  for (const auto list : {ArrayMember(request, "input"), ArrayMember(response, "output")}) {
+    items.insert(items.end(), list.begin(), list.end());
+  }
+  return items;
+}
+
+bool StoredResponse::has_strict_text() const { return FindMember(request, "strict_text") != nullptr; }
+
 std::optional<StoredResponse> ParseStoredResponse(std::string_view record) {
   if (!IsOldRecord(record) && !record.starts_with(R"({"version":2,)")) return std::nullopt;
   StatusOr<jinja::Value> request = jinja::ParseJson(record.substr(0, record.find('\n')));
@@ -41,7 +51,8 @@ jinja::Value RequestOfRecord(jinja::ValueList earlier_ids, jinja::ValueList inpu
   earlier_ids.erase(earlier_ids.begin(), earlier_ids.end() - static_cast<ptrdiff_t>(kept));
   return Value::Dict({{"version", Value::Int(2)},
                       {"earlier", Value::Sequence(std::move(earlier_ids))},
-                      {"input", Value::Sequence(std::move(input))}});
+                      {"input", Value::Sequence(std::move(input))},
+{"strict_text", Value::Bool(true)}});
 }
 
 StatusOr<TracedText> CompactJson(const jinja::Value& value) {
@@ -82,6 +93,20 @@ std::vector<std::string> ReferredResponses(const jinja::Value& body) {
   return ids;
 }
 
+bool NamesNoModel(const jinja::Value& body) {
+  const jinja::Value* const model = FindMember(body, "model");
+  return model == nullptr || (model->is(jinja::Kind::kString) && model->view().empty());
+}
+
+ApiError PreviousModelNotFound(std::string_view model) {
+  ApiError error = BadField("model",
+                            "The previous response is from '{}', which is not served here. To go on "
+                            "with another model, name it in 'model'; GET /v1/models lists the names",
+                            model);
+  error.code = kNoPreviousModel;
+  return error;
+}
+
 void ResponseHistory::Add(std::string id, StoredResponse found) {
   responses_.emplace(std::move(id), std::move(found));
 }
@@ -98,13 +123,10 @@ const StoredResponse* ResponseHistory::Find(std::string_view id) const {
 }
 
 std::optional<ApiError> ResponseHistory::Continue(std::string_view previous,
-                                                  jinja::ValueList* items,
                                                   jinja::ValueList* ids) const {
-  std::vector<const StoredResponse*> chain;  // The latest first.
-  for (std::string_view id = previous; !id.empty(); id = chain.back()->previous()) {
+  for (std::string_view id = previous; !id.empty(); id = Find(id)->previous()) {
     ids->push_back(UntrustedString(id));
-    chain.push_back(Find(id));
-    if (chain.back() == nullptr || chain.size() > size()) {  // The second would be a cycle.
+    if (Find(id) == nullptr || ids->size() > size()) {  // The second would be a cycle.
       ApiError error = BadField(
           "previous_response_id",
           "Previous response with id '{}' not found. {} was not stored, or was deleted or evicted; "
@@ -116,12 +138,6 @@ std::optional<ApiError> ResponseHistory::Continue(std::string_view previous,
     }
   }
   std::reverse(ids->begin(), ids->end());
-  for (; !chain.empty(); chain.pop_back()) {
-    for (const auto list : {ArrayMember(chain.back()->request, "input"),
-                            ArrayMember(chain.back()->response, "output")}) {
-      items->insert(items->end(), list.begin(), list.end());
-    }
-  }
   return std::nullopt;
 }
 

@@ -2,11 +2,13 @@
 //
 // A record has two lines of JSON. The second is the response as its client got it. The first is
 //
-//   {"version":2,"earlier":[IDS],"input":[ITEMS]}
+//   {"version":2,"earlier":[IDS],"input":[ITEMS],"strict_text":true}
 //
 // with the items of its own request, so each item of a conversation is stored once. IDS are the last
 // few responses that it continues, the oldest first, so that a chain is fetched in batches. Version 1
-// lists all of them. Thread: pure functions, and values.
+// lists all of them. Records from before 0.14.0 lack "strict_text", and the encodings of their
+// attachments are guessed as they were then (protocol/guessed_text.h).
+// Thread: pure functions, and values.
 #ifndef KVASIR_PROTOCOL_RESPONSES_HISTORY_H_
 #define KVASIR_PROTOCOL_RESPONSES_HISTORY_H_
 
@@ -30,6 +32,8 @@ struct StoredResponse {
   jinja::Value response;  // Its second.
 
   std::string_view previous() const;  // Empty in the first of a chain.
+  jinja::ValueList Items() const;     // Its input, and then its output.
+  bool has_strict_text() const;
 };
 
 // nullopt if the record has another version.
@@ -50,6 +54,12 @@ std::string ResponseOfItem(std::string_view item_id);
 // The ids of the responses whose items the input of a request refers to.
 std::vector<std::string> ReferredResponses(const jinja::Value& body);
 
+// Whether the body of a request leaves out "model". A value of a wrong type does not.
+bool NamesNoModel(const jinja::Value& body);
+inline constexpr std::string_view kNoPreviousModel = "previous_model_not_found";
+// 400 with that code for such a request, if `model` has written its previous response and is not served to the client.
+ApiError PreviousModelNotFound(std::string_view model);
+
 // The stored responses that one request names, as far as they were found.
 class ResponseHistory {
  public:
@@ -58,14 +68,15 @@ class ResponseHistory {
   std::vector<std::string> ids() const;
   size_t size() const { return responses_.size(); }
 
-  // The input and output of `previous` and of all responses before it, and their ids. If one of them
-  // is missing, the result is OpenAI's error.
-  std::optional<ApiError> Continue(std::string_view previous, jinja::ValueList* items,
-                                   jinja::ValueList* ids) const;
+  // The ids of `previous` and of all responses before it, the oldest first. If one of them is missing,
+  // the result is OpenAI's error.
+  std::optional<ApiError> Continue(std::string_view previous, jinja::ValueList* ids) const;
   const jinja::Value* FindItem(std::string_view id) const;  // nullptr if it is unknown.
 
   // The request's body, which was parsed to find the ids. The protocol's reader takes it away.
   std::optional<StatusOr<jinja::Value>> parsed_body;
+  // If the request names no model: the model, adapter or named prompt of its previous response.
+  std::string kept_model;
 
  private:
   std::map<std::string, StoredResponse, std::less<>> responses_;

@@ -27,6 +27,8 @@ using jinja::Kind;
 using jinja::SequenceType;
 using jinja::Value;
 
+bool IsIdOfReasoning(std::string_view id) { return id.starts_with("rs_"); }
+
 // Sorts the items of the input into turns. An assistant's thoughts, words and calls are items of
 // their own. They belong to one turn if they come in this order, or in any order after a call.
 class InputItems {
@@ -134,12 +136,11 @@ class InputItems {
     return custom ? std::nullopt : CheckArgumentText(path + ".arguments", arguments.view());
   }
 
-  // The item was not found, so the model learns only that one is missing. The ids of thoughts begin
-  // with "rs_".
+  // The item was not found. A request may lack only reasoning, but responses that were stored before
+  // 0.14.0 may lack any item. The model then learns that one is missing.
   std::optional<ApiError> AddReference(const std::string& path, std::string_view id) {
-    if (id.empty()) return BadField(path + ".id", "{}.id must be a string that is not empty", path);
     prompt_.adjustments.made.set(Adjustments::kStoredItem);
-    if (!id.starts_with("rs_")) {
+    if (!IsIdOfReasoning(id)) {
       prompt_.adjustments.Omit(Adjustments::kStoredItem, path,
                                "An item was left out, because it is not stored");
       Answer(Last::kWords)
@@ -207,6 +208,19 @@ class InputItems {
   Last last_ = Last::kNone;
 };
 
+// Why the reference at `path` stands for no item. Its code is that of a missing previous response.
+ApiError UnresolvedReference(const std::string& path, std::string_view id, bool is_repeated) {
+  constexpr size_t kShownIdBytes = 200;
+  if (id.empty()) return BadField(path, "{} must be a string that is not empty", path);
+  if (is_repeated) return BadField(path, "{} repeats an earlier reference; remove it", path);
+  ApiError error = BadField(path,
+                            "Item with id '{}' not found. Its response was not stored, or was "
+                            "deleted or evicted; send the item itself in 'input'.",
+                            id.substr(0, kShownIdBytes));
+  error.code = "previous_response_not_found";
+  return error;
+}
+
 // The items of the request's input, with the stored ones in place of references to them.
 std::optional<ApiError> ReadOwnItems(const RequestFields& fields, const ResponseHistory& history,
                                      jinja::ValueList* out) {
@@ -227,25 +241,45 @@ std::optional<ApiError> ReadOwnItems(const RequestFields& fields, const Response
                               "compaction by a 'compaction_trigger' item");
     }
     const std::optional<std::string_view> id = ReferenceOf(item);
-    const Value* const stored =
-        id.has_value() && resolved.insert(*id).second ? history.FindItem(*id) : nullptr;
+    if (!id.has_value()) {
+      out->push_back(item);
+      continue;
+    }
+    const bool is_repeated = !resolved.insert(*id).second;
+    const Value* const stored = is_repeated ? nullptr : history.FindItem(*id);
+    if (stored == nullptr && !IsIdOfReasoning(*id))
+      return UnresolvedReference(fmt::format("input[{}].id", out->size()), *id, is_repeated);
     out->push_back(stored == nullptr ? item : *stored);
   }
+  return std::nullopt;
+}
+
+// Adds the items of the stored responses with these ids. REQUIRES: `history` has them.
+std::optional<ApiError> AddEarlierItems(const ResponseHistory& history, const jinja::ValueList& ids,
+                                        ChatPromptInput* prompt, InputItems* items) {
+  size_t index = 0;
+  for (const Value& id : ids) {
+    const StoredResponse& earlier = *history.Find(id.view());
+    prompt->guesses_charsets = !earlier.has_strict_text();
+    for (const Value& item : earlier.Items()) {
+      const std::string path = fmt::format("previous_response_id[{}]", index++);
+      if (auto error = items->Add(path, item)) return error;
+    }
+  }
+  prompt->guesses_charsets = false;
   return std::nullopt;
 }
 
 // `stored` gets the first line of the response's record.
 std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHistory& history,
                                   ChatPromptInput* out, Value* stored) {
-  jinja::ValueList earlier_items, earlier_ids, own_items;
+  jinja::ValueList earlier_ids, own_items;
   if (!fields.IsOff("previous_response_id")) {
     const Value* const previous = fields.ReadValue("previous_response_id");
     if (previous == nullptr || !previous->is(Kind::kString)) {
       return BadField("previous_response_id", "'previous_response_id' must be a string");
     }
-    if (auto error = history.Continue(previous->view(), &earlier_items, &earlier_ids)) {
-      return error;
-    }
+    if (auto error = history.Continue(previous->view(), &earlier_ids)) return error;
   }
   std::vector<Turn> turns;
   if (const Value* const instructions = fields.ReadValue("instructions")) {
@@ -257,10 +291,7 @@ std::optional<ApiError> ReadInput(const RequestFields& fields, const ResponseHis
   }
   if (auto error = ReadOwnItems(fields, history, &own_items)) return error;
   InputItems items(out, &turns);
-  for (size_t i = 0; i < earlier_items.size(); ++i) {
-    if (auto error = items.Add(fmt::format("previous_response_id[{}]", i), earlier_items[i]))
-      return error;
-  }
+  if (auto error = AddEarlierItems(history, earlier_ids, out, &items)) return error;
   for (size_t i = 0; i < own_items.size(); ++i) {
     if (auto error = items.Add(fmt::format("input[{}]", i), own_items[i])) return error;
   }
@@ -307,6 +338,7 @@ Value ReadResponsesPrompt(RequestFields& fields, const SchemaContext& context,
   Value stored;
   fields.Fail(ReadInput(fields, context.history ? *context.history : none, out, &stored));
   ReadToolChoice(fields, out);
+  if (!fields.error().has_value()) fields.Fail(CheckHasOwnTool(fields.body(), *out));
   ReadTemplateVariables(fields, out);
   ReadHistoryFields(fields, context, out);
   if (!fields.error().has_value()) SteadyPrompt(context.sort_tools, out);
@@ -317,28 +349,32 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
                                               ChatRequest* out) {
   constexpr FieldNames kNames = {.max_tokens = "max_output_tokens",
                                  .stop = nullptr,
-                                 .format = FormatField::kText,
-                                 .checks_extensions = false};
+                                 .format = FormatField::kText};
   RequestFields fields = RequestFields::Parsed(TakeParsedBody(body, context.history), "responses");
   const Value stored = ReadResponsesPrompt(fields, context, &out->prompt);
   bool store = true;
-  fields.Try([&] { fields.ReadBool("store", &store); });
+  fields.ReadBool("store", &store);
   ReadGenerationFields(fields, kNames, context, &out->generation);
+  if (out->generation.model.empty() && context.history != nullptr)
+    out->generation.model = context.history->kept_model;
   ReadFormatUpdate(fields, context, out);
   out->generation.fit_max_tokens = true;
   bool prewarm = false;
-  fields.ReadBoolIn("prompt_cache_options", "prewarm", &prewarm);
+  fields.ReadBool("prompt_cache_options.prewarm", &prewarm);
   if (prewarm) out->generation.max_tokens = 0;
+  bool continues = false;
+  fields.ReadBool("continue_final_message", &continues);
+  fields.ReadObject("metadata");  // It is only meant to be repeated.
   if (fields.error().has_value()) return fields.error();
   out->prompt.cache_marks = ReadCacheMarks(fields.body());
   const jinja::ValueList& messages = out->prompt.chat.messages.items();
   if (!messages.empty() && StringMember(messages.back(), "role") == "assistant" &&
-      ArrayMember(messages.back(), "tool_calls").empty() &&
-      !fields.IsOff("continue_final_message")) {
-    fields.Accept("continue_final_message");
+      ArrayMember(messages.back(), "tool_calls").empty() && continues) {
     ContinueFinalMessage(fields, "continue_final_message", &out->prompt);
   } else if (ContinuesUnasked(fields, context, out->prompt.chat.messages)) {
     ContinueFinalMessage(fields, "input", &out->prompt);
+  } else if (continues) {
+    fields.Ignore("continue_final_message", "the input does not end with the words of an assistant");
   }
   if (store && !out->generation.no_store) {
     // An input that is too large to print is still answered, with "store": false.
@@ -352,7 +388,6 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
                     MessageOf(repeated.status()));
   }
   out->generation.repeated_json = repeated->bytes();
-  fields.Accept("metadata");  // It is only meant to be repeated.
   out->generation.ignored = fields.Ignored();
   return std::nullopt;
 }

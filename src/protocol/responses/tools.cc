@@ -17,6 +17,10 @@ namespace {
 
 using jinja::Value;
 
+bool IsHostedToolType(std::string_view type) {
+  return type != "function" && type != "custom" && type != "namespace";
+}
+
 class OfferedTools {
  public:
   explicit OfferedTools(ChatPromptInput* out) : out_(*out) {}
@@ -105,7 +109,7 @@ class OfferedTools {
     const std::string_view type = StringMember(tool, "type");
     if (type.empty()) return BadField(path + ".type", "{}.type must be a string", path);
     if (type == "namespace") return Add(path + '.', tool);
-    if (type != "function" && type != "custom") {
+    if (IsHostedToolType(type)) {
       out_.adjustments.made.set(Adjustments::kHostedTool);
       return std::nullopt;
     }
@@ -156,6 +160,24 @@ std::optional<ApiError> ReadResponsesTools(const Value& body, ChatPromptInput* o
     if (error.has_value()) return error;
   }
   tools.Finish(own_count);
+  return std::nullopt;
+}
+
+std::optional<ApiError> CheckHasOwnTool(const Value& body, const ChatPromptInput& prompt) {
+  if (!prompt.chat.tools.is(jinja::Kind::kNone)) return std::nullopt;
+  if (!prompt.chat.messages.is(jinja::Kind::kSequence)) return std::nullopt;  // It is too large.
+  for (const Value& message : prompt.chat.messages.items()) {
+    if (StringMember(message, "role") == "assistant") return std::nullopt;
+  }
+  const std::span<const Value> tools = ArrayMember(body, "tools");
+  for (size_t i = 0; i < tools.size(); ++i) {
+    const std::string_view type = StringMember(tools[i], "type");
+    if (!IsHostedToolType(type)) continue;
+    ApiError error = UnsupportedField(fmt::format("tools[{}].type", i),
+                                      fmt::format("the hosted tool '{}'", type));
+    error.message += "; put its results into 'input', or offer it as a function";
+    return error;
+  }
   return std::nullopt;
 }
 

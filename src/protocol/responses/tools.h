@@ -14,6 +14,10 @@ namespace kvasir {
 
 std::optional<ApiError> ReadResponsesTools(const jinja::Value& body, ChatPromptInput* out);
 
+// 400 for a new conversation that has only hosted tools. It exists for them, and its client would take
+// the model's invention for the result of a search. REQUIRES: `prompt` has its tools and messages.
+std::optional<ApiError> CheckHasOwnTool(const jinja::Value& body, const ChatPromptInput& prompt);
+
 }  // namespace kvasir
 
 #endif  // KVASIR_PROTOCOL_RESPONSES_TOOLS_H_

@@ -13,7 +13,7 @@ namespace {
 
 Status ReadPem(const std::optional<std::string>& file, const char* option, std::string* text) {
   if (!file.has_value()) return OkStatus();
-  StatusOr<std::string> content = ReadText(*file);
+  StatusOr<std::string> content = ReadCommentedText(*file);
   if (!content.ok()) return WithPrefix(content.status(), option);
   if (content->find("-----BEGIN ") == std::string::npos) {
     return InvalidArgument("{} {}: is not a PEM file", option, *file);

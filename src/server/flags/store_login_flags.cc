@@ -66,8 +66,8 @@ StatusOr<TlsContext> StoreLoginFlags::ReadNodeCertificate() const {
 }
 
 Status StoreLoginFlags::ReadControlCertificate(ControlLogin* login) const {
-  KV_ASSIGN_OR_RETURN(std::string certificate, ReadText(certificate_file));
-  KV_ASSIGN_OR_RETURN(login->key, ReadText(key_file));
+  KV_ASSIGN_OR_RETURN(std::string certificate, ReadCommentedText(certificate_file));
+  KV_ASSIGN_OR_RETURN(login->key, ReadCommentedText(key_file));
   login->certificate = std::move(certificate);
   return OkStatus();
 }
@@ -157,7 +157,7 @@ StatusOr<ControlLogin> StoreLoginFlags::Control() const {
   login.passwords = current_passwords.get();
   login.tls = uses_tls || !ca_file.empty() || !certificate_file.empty();
   if (!ca_file.empty()) {
-    StatusOr<std::string> text = ReadText(ca_file);
+    StatusOr<std::string> text = ReadCommentedText(ca_file);
     if (!text.ok()) return WithPrefix(text.status(), "--store-ca");
     login.ca = *std::move(text);
   }

@@ -93,7 +93,7 @@ RouteDoor::Options Parent::DoorOptions(const ApiService::Options& api) {
     prompts_->OnTime();
     if (watch_.has_value()) watch_->OnTime();
   };
-  door.before_relay = [this](const auto& exchange, const RoutedRequest& routed, const auto& relay) {
+  door.before_relay = [this](const auto& exchange, RoutedRequest& routed, const auto& relay) {
     if (const std::optional<ApiError> refusal = prompts_->RefusalOf(*exchange, routed))
       return ReplyRouteError(*exchange, *refusal);
     // `relay` keeps `routed` alive.

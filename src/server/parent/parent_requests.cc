@@ -32,7 +32,7 @@ ResponseCall ParentRequests::CallOf(const std::shared_ptr<HttpExchange>& exchang
 }
 
 void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
-                            const RoutedRequest& routed, const std::function<void()>& relay) {
+                            RoutedRequest& routed, const std::function<void()>& relay) {
   const HttpRequest& request = exchange->request();
   const bool clears = request.path == "/v1/kv/clear";
   if (!clears && &ProtocolOf(request.path) != &kResponsesProtocol) return relay();
@@ -46,10 +46,24 @@ void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
   const std::optional<BodyFields>& fields = routed.fields;
   if (!fields.has_value() || fields->previous_response_id.empty()) return relay();
   const std::string salt = fields->cache_salt.value_or("");
-  call.FetchOld(fields->previous_response_id, salt, [=, this](const RecordResult& found) {
+  // `relay` keeps `routed` alive.
+  call.FetchOld(fields->previous_response_id, salt, [=, this, &routed](const RecordResult& found) {
+    if (const auto error = KeepPreviousModel(found, &routed)) return call.fail(*error);
     read_.Keep(exchange, account, keys_->SaltOf(call.tenant, salt), found);
     relay();
   });
+}
+
+std::optional<ApiError> ParentRequests::KeepPreviousModel(const RecordResult& found,
+                                                          RoutedRequest* routed) const {
+  std::optional<BodyFields>& fields = routed->fields;
+  if (!fields.has_value() || !fields->model.empty()) return std::nullopt;
+  const auto record = found.texts.find(fields->previous_response_id);
+  if (record == found.texts.end()) return std::nullopt;
+  fields->model = UnquotedMember(ResponseOfRecord(record->second), "model");
+  if (host_->FindNamed(host_->ModelOf(fields->model, routed->prompt_access)).has_value())
+    return std::nullopt;
+  return PreviousModelNotFound(fields->model);
 }
 
 HttpHeaders ParentRequests::HeadersFor(const ResponseCall& call) const {

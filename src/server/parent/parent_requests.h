@@ -36,7 +36,7 @@ class ParentRequests {
   }
   ReadResponses& read_responses() { return read_; }
   // For RouteDoor::Options::before_relay.
-  void Handle(const std::shared_ptr<HttpExchange>& exchange, const RoutedRequest& routed,
+  void Handle(const std::shared_ptr<HttpExchange>& exchange, RoutedRequest& routed,
               const std::function<void()>& relay);
 
  private:
@@ -44,6 +44,9 @@ class ParentRequests {
 
   ResponseCall CallOf(const std::shared_ptr<HttpExchange>& exchange, uint32_t tenant);
   HttpHeaders HeadersFor(const ResponseCall& call) const;
+  // Sends a request that names no model to the child that has written its previous response. That child
+  // finds the prompt or adapter itself.
+  std::optional<ApiError> KeepPreviousModel(const RecordResult& found, RoutedRequest* routed) const;
   // The call is that of the key whose data goes, also if an admin has sent it.
   void Clear(const ResponseCall& call, const PromptAccess& access);
   // Asks the models in turn, until one has the response.
