@@ -39,7 +39,6 @@ wire::NumbersReply ToReply(const NodeReport& report) {
   reply.set_tcp_connections(report.tcp_connections);
   reply.set_tls_connections(report.tls_connections);
   reply.set_rdma_connections(report.rdma_connections);
-  reply.set_moves_blocks(true);  // `kvasir cluster drain --wait` of 0.12.0 fails without it.
   reply.set_settled_epoch(report.settled_epoch);
   reply.set_lacking_blocks(report.lacking_blocks);
   reply.set_stranded_blocks(report.stranded_blocks);

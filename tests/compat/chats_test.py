@@ -14,6 +14,7 @@ from support.page import IDLE, WATCH_REQUESTS, ask
 
 OPTIONS = ("--threads", "1", "--kv-memory", "4M", "--temp", "0")
 PAGE_DAY = "2020-01-31"
+OLD_KEY, NEW_KEY = "sk-old-secret-of-carol-1", "sk-new-secret-of-carol-2"
 
 
 @functools.cache
@@ -38,18 +39,25 @@ def saved_after(typed, loaded=None, environment=None):
 
 
 class Page(contextlib.ExitStack):
-    def __init__(self):
+    def __init__(self, *options):
         super().__init__()
-        self.server = self.enter_context(Server(model(), *OPTIONS))
+        self.server = self.enter_context(Server(model(), *OPTIONS, *options))
         self.browser = self.enter_context(Browser())
         self.browser.call("Page.addScriptToEvaluateOnNewDocument", source=WATCH_REQUESTS)
         self.visits = 0
-        self.visit()
+        self.open()
 
-    def visit(self):
+    def open(self):
         self.visits += 1  # Another address, so that the earlier page is never taken for the new one.
         self.browser.open(f"{self.server.url}/?{self.visits}")
+
+    def wait_for_model(self):
         self.browser.wait("!document.getElementById('opening') && !!document.getElementById('model').textContent")
+
+    def visit(self, storage=None):
+        self.browser.run(f"Object.assign(localStorage, {json.dumps(storage or {})}); null")
+        self.open()
+        self.wait_for_model()
 
     def request_for(self, question):
         """Asks, and waits for the end of the answer."""
@@ -62,6 +70,7 @@ class Page(contextlib.ExitStack):
 
 def observe_page():
     with Page() as page:
+        page.wait_for_model()
         page.browser.run(f"Date.now = () => Date.parse('{PAGE_DAY}T12:00')")
         statuses = [page.request_for(question)["status"] for question in ("Grüße", "word " * 2000)]
         assert statuses == [200, 400], statuses
@@ -70,8 +79,30 @@ def observe_page():
         return {"storage": storage, "next": page.request_for("More")}
 
 
+def page_with_key():
+    """The key has an id, which decides the mark of its chats."""
+    keys = pathlib.Path(cli.HOME.name, "page.keys")
+    keys.write_text(f"{NEW_KEY} id={OLD_KEY}\n")
+    page = Page("--api-key-file", keys)
+    page.browser.wait("document.getElementById('key-dialog')?.open")
+    return page
+
+
+def observe_page_with_key():
+    with page_with_key() as page:
+        page.browser.run("document.getElementById('key-remember').checked = true; document.getElementById('key').focus()")
+        page.browser.type(NEW_KEY)
+        page.browser.press("Enter")
+        page.wait_for_model()
+        page.request_for("Grüße")
+        storage = page.browser.run("({...localStorage})")
+        page.visit()
+        return {"storage": storage, "next": page.request_for("More")}
+
+
 def observe():
-    return {"file": saved_after("/system Be brief.\nGrüße", environment=postdating_environment()), "page": observe_page()}
+    return {"file": saved_after("/system Be brief.\nGrüße", environment=postdating_environment()), "page": observe_page(),
+            "page with a key": observe_page_with_key()}
 
 
 class ChatsTest(unittest.TestCase):
@@ -87,10 +118,17 @@ class ChatsTest(unittest.TestCase):
         for record in entries("chats", "page"):
             self.assertEqual(record["next"]["template_date"], PAGE_DAY)
             with Page() as page:
-                page.browser.run(f"Object.assign(localStorage, {json.dumps(record['storage'])}); null")
-                page.visit()
+                page.wait_for_model()
+                page.visit(record["storage"])
                 self.assertEqual(page.request_for("More"), record["next"])
                 self.assertEqual(page.browser.problems, [])
+
+    def test_a_remembered_key_opens_the_chats_of_its_id(self):
+        for record in entries("chats", "page with a key"):
+            self.assertEqual(len(record["next"]["messages"]), 3)
+            with page_with_key() as page:
+                page.visit(record["storage"])
+                self.assertEqual(page.request_for("More"), record["next"])
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """A cluster can be upgraded one process at a time.
 
 A record has what two servers said to a node, that node's folder, and what it said to another node while it drained.
-Today's node opens every such folder, and gets the commands of 0.12.0.
+Today's node opens every such folder, and gets the commands of 0.13.0.
 """
 
 import contextlib
@@ -174,10 +174,16 @@ class FolderWithMapTest(FolderTest):
     RELEASE = "23c1876"
 
 
-class LastReleaseTest(FolderTest):
-    """Servers and nodes of 0.12.0 may also run beside today's node."""
+class FolderWithQuotaTest(FolderTest):
+    """That of 0.12.0 also has the quota from which the node derives its weight."""
 
     RELEASE = "50da974"
+
+
+class LastReleaseTest(FolderTest):
+    """Servers and nodes of 0.13.0 may also run beside today's node."""
+
+    RELEASE = "b452e08"
 
     def replay(self, exchanges, ask, epoch=1):
         for command, recorded in self.record[exchanges]:

@@ -85,9 +85,18 @@ def observe_form(postgres, form):
                 "erasures": observe_erasures(postgres, form, responses)}
 
 
+def observe_without_quota(postgres):
+    """Since 0.13.0, a URL without a size leaves a number that means no quota."""
+    url = new_database(postgres)
+    with serve("plain", "--responses", url) as server:
+        responses = {"first": create(server)}
+        wait_until(lambda: usage(server)[0] > 0, "the usage")
+        return {"usage": usage(server), "responses": responses, **packed({"dump": dump(postgres, url)})}
+
+
 def observe():
     with Postgres() as postgres:
-        return {form: observe_form(postgres, form) for form in FORMS}
+        return {form: observe_form(postgres, form) for form in FORMS} | {"no quota": observe_without_quota(postgres)}
 
 
 def cases():
@@ -156,6 +165,16 @@ class PostgresTest(unittest.TestCase):
                 for _ in range(QUOTA_BYTES // 1000):
                     self.assertTrue(create(server, max_output_tokens=1)["store"])
                 self.assertEqual([send(server, "GET", self.responses, name)[0] for name in RESPONSES], [404] * 4 + [200])
+
+    def test_a_database_without_a_quota_has_none_until_it_gets_a_size(self):
+        for record in entries("postgres", "no quota"):
+            with self.restored("plain", record) as start:
+                with start() as server:
+                    self.check_has_only(server, "first")
+                    wait_until(lambda: usage(server) == record["usage"], "the recorded usage")
+                with serve("plain", "--responses", f"{self.url},{QUOTA_BYTES >> 10}K") as server:
+                    wait_until(lambda: usage(server)[1:] == [QUOTA_BYTES], "the new quota")
+                    self.check_has_only(server, "first")
 
 
 if __name__ == "__main__":

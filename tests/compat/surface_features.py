@@ -7,6 +7,8 @@ import urllib.request
 from typing import Any
 
 import adapter_kv_test
+import identities_test
+import prompts_test
 import tiny_models
 from harness import Node, Router, Server, Stream, bearer, cli, decision_folders, free_port, image_folder, vector_folders, wait_until
 from memory_bucket import bucket_store
@@ -167,6 +169,15 @@ def observe_keys() -> Surface:
     return surface
 
 
+def observe_prompts_and_admins() -> Surface:
+    with prompts_test.serving(prompts_test.FILES) as server:
+        server.wait_for_output("the prompt handbook is ready")
+        surface = {"prompts: GET /v1/models": ask(server, "/v1/models", None, bearer(prompts_test.MEMBER))}
+    with identities_test.serve(identities_test.FILE) as server:
+        body = {"key": "dave", "all_salts": True}
+        return surface | {"admins: POST /v1/kv/clear": ask(server, "/v1/kv/clear", body, bearer(identities_test.ADMIN))}
+
+
 def observe_several_models() -> Surface:
     with Server(tiny_models.chat_path(), tiny_models.chat_path(32), *SMALL) as server:
         ask(server, "/v1/chat/completions", TALK)
@@ -189,4 +200,5 @@ def observe_commands() -> Surface:
 def observe() -> Surface:
     return (observe_requests() | observe_reranking() | observe_images() | observe_keys() | observe_several_models()
             | observe_commands() | observe_encoders() | observe_decisions() | observe_gateway()
-            | observe_running_request_and_bucket() | observe_adapters_and_savings() | observe_several_nodes())
+            | observe_running_request_and_bucket() | observe_adapters_and_savings() | observe_several_nodes()
+            | observe_prompts_and_admins())

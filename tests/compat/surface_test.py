@@ -1,6 +1,6 @@
-"""Every command, option, route, field and metric of 0.12.0 is still there. Additions are free.
+"""Every command, option, route, field and metric of 0.13.0 is still there. Additions are free.
 
-The record of 50da974 lacks only what CHANGELOG.md names as removed. Later ones list only their additions.
+The record of b452e08 lacks only what CHANGELOG.md names as removed.
 """
 
 import functools
