@@ -2,10 +2,12 @@
 
 #include <algorithm>
 
+#include "protocol/responses/history.h"
 #include "protocol/sse.h"
 #include "route/error_reply.h"
 #include "route/load_watch.h"
 #include "wire/fields.h"
+#include "wire/setup_tag.h"
 
 namespace kvasir {
 namespace {
@@ -189,7 +191,8 @@ void Attempt::OnEnd(StatusOr<HttpResponse> response) {
   if (call_.busy_us == 0 && usage.prompt_tokens > 0 && usage.answer_tokens <= 1)
     fleet_.chooser().OnAnswer(&call_, fleet_.Now());
   const Ending ending = EndingOf(*response);
-  if (ending == Ending::kStaleSetup) fleet_.NoteSetup(target_.engine, SetupTagIn(response->headers));
+  if (ending == Ending::kStaleSetup)
+    fleet_.NoteSetup(target_.engine, SetupTagIn(response->headers));
   const bool blames_engine =
       answer_.frames.framed()
           ? answer_.frames.status() == 500 && !answer_.reader.blames_request() &&
@@ -210,7 +213,8 @@ Ending Attempt::EndingOf(const HttpResponse& response) const {
                                             : Mentions(response, kNoPrevious)))))
     return kNoResponse;
   // With a shared store, another engine may have both the response and its model.
-  if (status == 400 && ReadError(status, response.body).code == kNoPreviousModel) return kNoResponse;
+  if (status == 400 && ReadError(status, response.body).code == kNoPreviousModel)
+    return kNoResponse;
   if (status == 404 && request_.Has(kOnOneEngine)) return kNoPrefix;
   // In the middle of an update, another engine may know the client's key or have a larger context.
   if (status == 401 && engine().address.key.empty() && !request_.client_key.empty())
