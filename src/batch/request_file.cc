@@ -15,8 +15,8 @@
 #include "base/counted.h"
 #include "base/json.h"
 #include "base/json_shape.h"
-#include "io/log.h"
 #include "io/charset.h"
+#include "io/log.h"
 #include "io/text_file.h"
 #include "route/prompt.h"
 

@@ -79,8 +79,8 @@ class ApiKeys {
     KeyRole role = KeyRole::kClient;
     KvPinTerms pin_share = {};  // Without a time. A member has that of its group.
     bool has_given_name = false;
-    std::string identity = {};   // A child does not know it.
-    std::string page_mark = {};  // For kChatsField; empty unless a key of the account has an id.
+    std::string identity = {};    // A child does not know it.
+    std::string page_mark = {};   // For kChatsField; empty unless a key of the account has an id.
     bool has_working_key = true;  // A child does not know it.
   };
 

@@ -14,7 +14,7 @@ namespace kvasir {
 
 // A line of a key file that is neither empty nor a comment.
 struct KeyLine {
-  size_t number = 0;  // The first line has 1. 0 stands for --api-key.
+  size_t number = 0;    // The first line has 1. 0 stands for --api-key.
   KeyEntry entry = {};  // If the line is invalid, only `key` and `is_disabled` have a meaning.
   Status status = {};   // Why the line is invalid.
 };

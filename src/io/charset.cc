@@ -86,8 +86,9 @@ StatusOr<std::string> ConvertPieceToUtf8(std::string& bytes, const std::string& 
   size_t room = text.size();
   const size_t result = ::iconv(converter.get(), &from, &unread, &to, &room);
   if (result == static_cast<size_t>(-1) && (is_last || errno != EINVAL)) {
-    return InvalidArgument("the encoding is {}, but byte {} does not fit that; save the file as UTF-8",
-                           encoding, offset + bytes.size() - unread);
+    return InvalidArgument(
+        "the encoding is {}, but byte {} does not fit that; save the file as UTF-8", encoding,
+        offset + bytes.size() - unread);
   }
   bytes.erase(0, bytes.size() - unread);
   // For Hebrew and Vietnamese, iconv holds the last letter back, because an accent may follow.

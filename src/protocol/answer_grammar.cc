@@ -212,17 +212,17 @@ void ReadAnswerGrammar(RequestFields& fields, FormatField own, const SchemaConte
   const bool is_any_object = !given.empty() && given.front().notation == Notation::kAnyObject;
   for (const FormatField other : {kResponseFormat, kText, kOutputConfig, kOutputFormat}) {
     if (other == own) continue;
-      const std::vector<Constraint> constraints = ConstraintsOf(fields, other);
-      if (constraints.empty()) continue;
-      const bool narrows = is_any_object && out->foreign_format.empty() &&
-                           constraints.front().notation == Notation::kSchema;
-      if (out->sequence.grammar != nullptr && !narrows) {
-        for (const Constraint& each : constraints)
- fields.Ignore(each.field, "another field gives the answer its format");
- continue;
-      }
-      Constrain(fields, constraints, context, out);
-      if (!fields.error().has_value()) out->foreign_format = constraints.front().path;
+    const std::vector<Constraint> constraints = ConstraintsOf(fields, other);
+    if (constraints.empty()) continue;
+    const bool narrows = is_any_object && out->foreign_format.empty() &&
+                         constraints.front().notation == Notation::kSchema;
+    if (out->sequence.grammar != nullptr && !narrows) {
+      for (const Constraint& each : constraints)
+        fields.Ignore(each.field, "another field gives the answer its format");
+      continue;
+    }
+    Constrain(fields, constraints, context, out);
+    if (!fields.error().has_value()) out->foreign_format = constraints.front().path;
   }
 }
 

@@ -126,8 +126,8 @@ struct ChatPromptInput {
   ChatImages images;
   OpenQuestion question;
   bool guesses_charsets = false;  // While the reader is in a stored response from before 0.14.0.
-  size_t image_bytes = 0;                  // How much of the request's body is images, seen or not.
-  const FetchedImages* fetched = nullptr;  // As in SchemaContext. Only for the protocol's reader.
+  size_t image_bytes = 0;         // How much of the request's body is images, seen or not.
+  const FetchedImages* fetched = nullptr;   // As in SchemaContext. Only for the protocol's reader.
   std::vector<std::string> unfetched_urls;  // Images that have become notes for lack of that.
   // By name, the tools that are defined where the history loads them, and not at the prompt's beginning.
   // The value is the client's definition, or none once a message shows it.

@@ -248,8 +248,10 @@ class GenerationReader {
   void ReadBreakers(const char* name) {
     const jinja::Value* const given = fields_.ReadValue(name);
     if (given == nullptr || (fields_.IsString(name) && fields_.IsOff(name))) return;
-    const jinja::Value list = fields_.IsString(name)
-        ? jinja::ParseJson(given->view(), jinja::kMaxInnerJsonValues).value_or(*given) : *given;
+    const jinja::Value list =
+        fields_.IsString(name)
+            ? jinja::ParseJson(given->view(), jinja::kMaxInnerJsonValues).value_or(*given)
+            : *given;
     if (!list.is_sequence(jinja::SequenceType::kList))
       return fields_.Fail(BadField(name, "'{}' must be an array of strings", name));
     RequestFields parsed = RequestFields::Within(jinja::Value::Dict({}).With(name, list));

@@ -42,8 +42,9 @@ bool ApplyContextEdit(RequestFields& fields, const jinja::Value& edit, ChatInput
   if (StringMember(edit, "keep") != "all" && StringMember(*keep, "type") != "all") {
     const jinja::Value* const count = FindMember(*keep, "value");
     if (count == nullptr || !count->is(jinja::Kind::kInt) || count->as_int() < 1) {
-      fields.Fail(BadField("context_management.edits",
-                           R"(The 'keep' of clear_thinking must be "all", or have a "value" from 1)"));
+      fields.Fail(
+          BadField("context_management.edits",
+                   R"(The 'keep' of clear_thinking must be "all", or have a "value" from 1)"));
       return false;
     }
     KeepReasoningOfLast(count->as_int(), chat);
@@ -55,7 +56,9 @@ bool ApplyContextEdit(RequestFields& fields, const jinja::Value& edit, ChatInput
 void ReadPreservation(RequestFields& fields, ChatInput* chat) {
   if (const jinja::Value* const management = FindMember(fields.body(), "context_management")) {
     const auto edits = ArrayMember(*management, "edits");
-    const auto apply = [&](const jinja::Value& edit) { return ApplyContextEdit(fields, edit, chat); };
+    const auto apply = [&](const jinja::Value& edit) {
+      return ApplyContextEdit(fields, edit, chat);
+    };
     if (std::ranges::any_of(edits, apply) && edits.size() == 1) {
       fields.Accept("context_management");
     } else {

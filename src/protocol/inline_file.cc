@@ -38,7 +38,8 @@ constexpr std::pair<std::string_view, const char*> kCharsetAliases[] = {
 std::string DeclaredCharset(std::string_view media_type) {
   constexpr size_t kMaxHeadBytes = 512;
   constexpr std::string_view kKey = "charset=";
-  const std::string head = LowerCase(media_type.substr(0, std::min(media_type.find(','), kMaxHeadBytes)));
+  const std::string head =
+      LowerCase(media_type.substr(0, std::min(media_type.find(','), kMaxHeadBytes)));
   const size_t at = head.find(kKey);
   if (at == std::string::npos) return "";
   std::string name = PercentDecoded(head.substr(0, head.find(';', at)).substr(at + kKey.size()));

@@ -59,10 +59,11 @@ bool OpenQuestion::NoteAttachment() {
 void OpenQuestion::AddUnreadable(std::string_view path, std::string_view what,
                                  std::string_view why) {
   if (!NoteAttachment() || question_.refusal.has_value()) return;
-  question_.refusal = BadField(path,
-                      "{} at {}, because {}. Remove it, or send its content as text, or as an "
-                      "image to a vision model",
-                      what == "An image" ? kImageRefusal : kFileRefusal, path, why);
+  question_.refusal =
+      BadField(path,
+               "{} at {}, because {}. Remove it, or send its content as text, or as an "
+               "image to a vision model",
+               what == "An image" ? kImageRefusal : kFileRefusal, path, why);
   question_.refusal->code = "unreadable_attachment";
   if (!unanswered_.refusal.has_value()) unanswered_.refusal = question_.refusal;
 }

@@ -54,7 +54,7 @@ class OpenQuestion {
   enum class Place : uint8_t { kElsewhere, kQuestion, kBehindResult };
   Place place_ = Place::kElsewhere;  // Where the reader is.
   bool follows_result_ = false;      // For the user's next message.
-  bool follows_answer_ = false;  // The same.
+  bool follows_answer_ = false;      // The same.
   Attachments question_;
   Attachments unanswered_;  // Those of the question, and of the user's messages directly before it.
 };

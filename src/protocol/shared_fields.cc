@@ -72,7 +72,8 @@ std::optional<ApiError> ReadAllowedTools(const jinja::Value& choice, ChatPromptI
 
 void ReadThinkingType(RequestFields& fields, Effort* out) {
   constexpr const char* kName = "thinking.type";
-  constexpr std::string_view kTypes[] = {"enabled", "disabled", "adaptive", "between_tools", "auto"};
+  constexpr std::string_view kTypes[] = {"enabled", "disabled", "adaptive", "between_tools",
+                                         "auto"};
   std::string type;
   if (!fields.ReadString(kName, kMaxNameBytes, &type)) return;
   if (std::ranges::count(kTypes, type) == 0) {

@@ -35,7 +35,7 @@ std::optional<ApiError> CheckFunction(const std::string& path, const jinja::Valu
 
 // 400 if `object`, which is at `path`, has this member, and it is not true or false.
 std::optional<ApiError> CheckBoolMember(const std::string& path, const jinja::Value& object,
- std::string_view name);
+                                        std::string_view name);
 
 // Both make the answer a call: of any tool, or of the one with this name. REQUIRES: `out` has its
 // tools.

@@ -54,7 +54,7 @@ class Clears {
     std::string client_key = {};  // The sender's.
     mutable TimeUs given_at = 0;  // The Unix time at which the client last asked.
     bool is_repeated = false;
-    bool key_works = false;  // The router's own list has a working key of `owner`.
+    bool key_works = false;         // The router's own list has a working key of `owner`.
     std::string response_id = {};   // If set, it deletes only this response, and
     std::string query = {};         // this is from the request for that.
     std::string outer_client = {};  // The id of the client of a router in front of this one.

@@ -36,7 +36,8 @@ void WithHistory(const ApiCall& call, void (*handler)(const ApiCall&)) {
         ApiCall next = call;
         next.history = &history;
         next.renewed_at = loaded.renewed_at;
-        if (const std::optional<ApiError> error = KeepPreviousModel(&next)) return next.Fail(*error);
+        if (const std::optional<ApiError> error = KeepPreviousModel(&next))
+          return next.Fail(*error);
         handler(next);
       });
 }

@@ -41,7 +41,8 @@ bool ReadMarkAsBegun(RequestFields& fields, const jinja::Value& messages) {
   if (StringMember(last, "role") != "assistant") return false;
   bool is_marked = false;
   for (const char* name : {"prefix", "partial"}) {
-    fields.Fail(CheckBoolMember(fmt::format("messages[{}]", messages.items().size() - 1), last, name));
+    fields.Fail(
+        CheckBoolMember(fmt::format("messages[{}]", messages.items().size() - 1), last, name));
     const jinja::Value* const mark = FindMember(last, name);
     is_marked |= mark != nullptr && IsTruthy(*mark);
   }

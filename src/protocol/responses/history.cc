@@ -30,7 +30,9 @@ jinja::ValueList StoredResponse::Items() const {
   return items;
 }
 
-bool StoredResponse::has_strict_text() const { return FindMember(request, "strict_text") != nullptr; }
+bool StoredResponse::has_strict_text() const {
+  return FindMember(request, "strict_text") != nullptr;
+}
 
 std::optional<StoredResponse> ParseStoredResponse(std::string_view record) {
   if (!IsOldRecord(record) && !record.starts_with(R"({"version":2,)")) return std::nullopt;
@@ -52,7 +54,7 @@ jinja::Value RequestOfRecord(jinja::ValueList earlier_ids, jinja::ValueList inpu
   return Value::Dict({{"version", Value::Int(2)},
                       {"earlier", Value::Sequence(std::move(earlier_ids))},
                       {"input", Value::Sequence(std::move(input))},
-{"strict_text", Value::Bool(true)}});
+                      {"strict_text", Value::Bool(true)}});
 }
 
 StatusOr<TracedText> CompactJson(const jinja::Value& value) {
@@ -99,10 +101,11 @@ bool NamesNoModel(const jinja::Value& body) {
 }
 
 ApiError PreviousModelNotFound(std::string_view model) {
-  ApiError error = BadField("model",
-                            "The previous response is from '{}', which is not served here. To go on "
-                            "with another model, name it in 'model'; GET /v1/models lists the names",
-                            model);
+  ApiError error =
+      BadField("model",
+               "The previous response is from '{}', which is not served here. To go on "
+               "with another model, name it in 'model'; GET /v1/models lists the names",
+               model);
   error.code = kNoPreviousModel;
   return error;
 }

@@ -347,9 +347,8 @@ Value ReadResponsesPrompt(RequestFields& fields, const SchemaContext& context,
 
 std::optional<ApiError> ParseResponsesRequest(std::string_view body, const SchemaContext& context,
                                               ChatRequest* out) {
-  constexpr FieldNames kNames = {.max_tokens = "max_output_tokens",
-                                 .stop = nullptr,
-                                 .format = FormatField::kText};
+  constexpr FieldNames kNames = {
+      .max_tokens = "max_output_tokens", .stop = nullptr, .format = FormatField::kText};
   RequestFields fields = RequestFields::Parsed(TakeParsedBody(body, context.history), "responses");
   const Value stored = ReadResponsesPrompt(fields, context, &out->prompt);
   bool store = true;
@@ -374,7 +373,8 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   } else if (ContinuesUnasked(fields, context, out->prompt.chat.messages)) {
     ContinueFinalMessage(fields, "input", &out->prompt);
   } else if (continues) {
-    fields.Ignore("continue_final_message", "the input does not end with the words of an assistant");
+    fields.Ignore("continue_final_message",
+                  "the input does not end with the words of an assistant");
   }
   if (store && !out->generation.no_store) {
     // An input that is too large to print is still answered, with "store": false.

@@ -31,8 +31,8 @@ ResponseCall ParentRequests::CallOf(const std::shared_ptr<HttpExchange>& exchang
   return call;
 }
 
-void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange,
-                            RoutedRequest& routed, const std::function<void()>& relay) {
+void ParentRequests::Handle(const std::shared_ptr<HttpExchange>& exchange, RoutedRequest& routed,
+                            const std::function<void()>& relay) {
   const HttpRequest& request = exchange->request();
   const bool clears = request.path == "/v1/kv/clear";
   if (!clears && &ProtocolOf(request.path) != &kResponsesProtocol) return relay();
