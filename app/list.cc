@@ -21,6 +21,7 @@
 #include "cli/output.h"
 #include "io/hub_access.h"
 #include "io/terminal.h"
+#include "server/model/default_draft.h"
 #include "server/model/model_flags.h"
 #include "server/model/ollama_model.h"
 #include "server/store_flags.h"
@@ -75,6 +76,8 @@ struct KeptFiles {
   Status Read() {
     KV_ASSIGN_OR_RETURN(const HubAccess hub, HubAccess::FromEnvironment());
     models = ScanCatalog({ModelsFolder(models_dir), hub.cache, OllamaStores()});
+    if (const std::optional<LocalModel> draft = ListedDefaultDraft(models_dir))
+      models.insert(std::ranges::find_if(models, IsOllamas), *draft);
     KV_ASSIGN_OR_RETURN(const DiskStore::Options disk, ParseKvDisk(kv_disk));
     kv_directory = disk.directory;
     if (kv_directory.empty()) return OkStatus();

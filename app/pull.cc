@@ -37,6 +37,12 @@ class PullCommand : public Command {
     AddModelsDir(options, &models_dir_);
     options.AddFlag("--force", &options_.force, "Download again and replace a file that is there");
     options.AddFlag("--no-mmproj", &no_encoder_, "Leave out the repository's vision encoder");
+    options.Add("--draft", &draft_, "With off, leave out the default draft model")
+        .Type("off")
+        .Check([](const std::string& value) -> std::string {
+          return value == "off" ? "" : "give off; to download another draft model, pull it by name";
+        })
+        .CommandLineOnly();
     options.AddFlag("--quiet", &quiet_, "No progress, only errors");
     options
         .Add("--retries", &retries_,
@@ -56,7 +62,7 @@ class PullCommand : public Command {
     options_.idle_timeout = std::chrono::seconds(timeout_s_);
     KV_ASSIGN_OR_RETURN(const ModelPath model, PullModel(options_, quiet_, WithoutType::kQuantized,
                                                          {.encoder = !no_encoder_, .head = true}));
-    KV_RETURN_IF_ERROR(FetchDefaultDraft(model, models_dir_, quiet_));
+    if (draft_ != "off") KV_RETURN_IF_ERROR(FetchDefaultDraft(model, models_dir_, quiet_));
     PrintOut("{}\n", model.path);
     return kExitOk;
   }
@@ -64,6 +70,7 @@ class PullCommand : public Command {
  private:
   FetchOptions options_;
   std::string models_dir_;
+  std::string draft_;
   bool quiet_ = false;
   bool no_encoder_ = false;
   std::optional<uint32_t> retries_;

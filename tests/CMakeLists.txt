@@ -33,8 +33,7 @@ kvasir_test(allocation_test SOURCES golden/allocation_test.cc LIBS kvasir_golden
 # Storage nodes and servers under random faults. A program of its own, since it replaces clocks, threads and
 # the calls that change files.
 file(GLOB simulation_sources CONFIGURE_DEPENDS simulation/*.cc)
-kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kvasir_gateway kvasir_route PkgConfig::SQLITE
-  WITHOUT asan tsan)
+kvasir_test(simulation_test SOURCES ${simulation_sources} LIBS kvasir_cluster kvasir_gateway WITHOUT asan tsan)
 foreach(symbol _ZNSt6chrono3_V212steady_clock3nowEv _ZNSt6chrono3_V212system_clock3nowEv
     _ZNSt6thread15_M_start_threadESt10unique_ptrINS_6_StateESt14default_deleteIS1_EEPFvvE _ZNSt6thread4joinEv
     _ZNSt18condition_variable4waitERSt11unique_lockISt5mutexE pthread_cond_clockwait

@@ -240,8 +240,12 @@ constexpr ForeignOption kForeignOptions[] = {
     Needless("--spec-ngram-mod-n-max --spec-ngram-*", kAboutDrafting),
     NeedlessFlag("--spec-default", kAboutDrafting),
     Needless("-ngld --gpu-layers-draft --n-gpu-layers-draft --spec-draft-ngl -devd --device-draft "
-             "-cd --ctx-size-draft -td --threads-draft",
+             "--spec-draft-device -cd --ctx-size-draft -td --threads-draft --spec-draft-threads "
+             "-tbd --threads-batch-draft --spec-draft-threads-batch",
              "the draft model runs on the CPU, with the model's threads and context"),
+    Needless("-ctkd -ctvd --cache-type-k-draft --cache-type-v-draft --spec-draft-type-k "
+             "--spec-draft-type-v",
+             "Kvasir chooses the type of the draft model's KV"),
     NeedlessFlag("--enable-lora", "a server's --lora-modules is enough"),
     Needless("--max-lora-rank --max-loras --max-cpu-loras",
              "all adapters of --lora-modules stay loaded, with their own ranks"),
@@ -296,6 +300,9 @@ constexpr ForeignOption kForeignOptions[] = {
     Lacking(
         "--speculative-config --speculative-* --spec-*",
         "--draft names a draft model, and --speculate chooses the mode of speculative decoding"),
+    Lacking("-sys --system-prompt -sysf --system-prompt-file",
+            "for a server, write a named prompt: [prompt NAME] with `file = PATH` in the "
+            "configuration file; run and chat take --system TEXT"),
     Lacking("-nkvo --no-kv-offload", "KV lies where the model runs; see --kv-host-memory"),
     Lacking("--kv-transfer-config", "servers share KV through --kv-remote"),
     Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),

@@ -5,7 +5,6 @@
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #
 # Other providers than AWS also need AWS_ENDPOINT_URL. With EKS Pod Identity, leave out the two keys.
-# A bucket holds no stored responses, so they go to the database of postgres.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -5,9 +5,11 @@ resources:
   - router.yaml
   - servers.yaml
   - nodes.yaml  # Or valkey.yaml, or bucket.yaml.
-  # - postgres.yaml  # Those two need it, for stored responses.
+  - postgres.yaml
   # - autoscaler.yaml
-# patches: [{path: with-etcd.yaml}]  # Nodes that repair themselves, and scale down without loss.
+patches:
+  # - path: with-etcd.yaml  # Nodes that repair themselves, and scale down without loss.
+  # - path: import.yaml  # Only for the upgrade of nodes from 0.13.0.
 images:
   # No image of Kvasir is published. Build the Containerfile, and name your image here.
   - name: your-kvasir-image

@@ -6,6 +6,7 @@ metadata:
   name: kvasir-stores
 data:
   url: dnssrv+node://_resp._tcp.kvasir-node
+  responses: postgresql://kvasir@kvasir-postgres/kvasir,15G
 ---
 apiVersion: v1
 kind: Service

@@ -1,5 +1,5 @@
-# PostgreSQL for stored responses, beside valkey.yaml or bucket.yaml. It is one pod without a replica.
-# To use a database of your own instead, name it in that file's `responses`.
+# PostgreSQL for stored responses. It is one pod without a replica.
+# To use a database of your own instead, name it in `responses` of nodes.yaml, valkey.yaml or bucket.yaml.
 # The database takes postgres-password only when it creates its volume's files.
 apiVersion: v1
 kind: Service

@@ -66,13 +66,12 @@ spec:
             - name: STORES
               valueFrom:
                 configMapKeyRef: {name: kvasir-stores, key: url}
-            # Without these two, stored responses go to the disks of the storage nodes.
             - name: KVASIR_RESPONSES
               valueFrom:
-                configMapKeyRef: {name: kvasir-stores, key: responses, optional: true}
+                configMapKeyRef: {name: kvasir-stores, key: responses}
             - name: PGPASSWORD
               valueFrom:
-                secretKeyRef: {name: kvasir, key: postgres-password, optional: true}
+                secretKeyRef: {name: kvasir, key: postgres-password}
           envFrom:
             - secretRef: {name: kvasir-bucket, optional: true}  # Only for bucket.yaml.
           ports:

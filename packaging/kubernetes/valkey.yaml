@@ -1,7 +1,6 @@
 # Valkey servers. Servers find them by the SRV records of a headless Service, and place blocks by the
 # pods' names. So a pod that gets another address keeps its share of the blocks.
 # Valkey takes the password only at its start, and only one: keep a single line in store-password.
-# It evicts and forgets, so stored responses go to the database of postgres.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -70,7 +70,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The node {{ $labels.instance }} keeps new KV only in memory. Read its log."}
       - alert: KvasirCopiesLack
-        expr: kvasir_node_underreplicated_blocks + kvasir_node_underreplicated_responses > 0
+        expr: kvasir_node_underreplicated_blocks > 0
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Data on the node {{ $labels.instance }} lacks a copy. See kvasir cluster status."}

@@ -271,6 +271,6 @@ bool WorkerTeam::IsDrained(uint32_t crew) const {
          phase_.load(std::memory_order_relaxed);
 }
 
-int WorkerTeam::UsableCores() { return CoreCount(AllowedCpus()); }
+int WorkerTeam::UsableCores() { return std::min(CoreCount(AllowedCpus()), kMaxThreads); }
 
 }  // namespace kvasir

@@ -31,6 +31,8 @@
 
 namespace kvasir {
 
+inline constexpr int kMaxThreads = 1024;
+
 class WorkerTeam {
  public:
   // kResourceExhausted if the system refuses so many threads.
@@ -133,7 +135,7 @@ class WorkerTeam {
   // Changes with every claim and barrier. Any thread may call it.
   uint64_t progress() const;
 
-  // How many physical cores this process may use (machine_share.h), at least 1.
+  // How many physical cores this process may use (machine_share.h), from 1 to kMaxThreads.
   static int UsableCores();
 
  private:

@@ -33,13 +33,6 @@ TEST(ApiKeys, TheClientsOfARouterDoNotGetTheGroupOfItsKey) {
   EXPECT_EQ(keys.KeyGroupOf(0, RoutedForKeyGroup("")).salt, "");
 }
 
-// Routers up to 0.11.0 pass a client's X-Kvasir-Group on, but remove its X-Kvasir-Key.
-TEST(ApiKeys, AGroupThatAnOlderRouterHasPassedOnDoesNotCount) {
-  HttpRequest request = RoutedForKeyGroup("");
-  request.headers.Add(kKeyGroupField, "team");
-  EXPECT_EQ(ApiKeys({{.key = "router"}}).KeyGroupOf(0, request).salt, "");
-}
-
 TEST(ApiKeys, AGroupKeepsItsPinsWhenTheListChanges) {
   ApiKeys keys({{.key = "ann", .key_group = "team"}, {.key = "ben", .key_group = "team"}});
   const uint32_t owner = keys.PinShareOf(0).owner;
@@ -67,6 +60,18 @@ TEST(ApiKeys, AnIdTakesTheSecretsPlaceButDoesNotLogIn) {
   EXPECT_EQ(keys.Find(SentWith("new")), 0U);
   EXPECT_EQ(keys.Find(SentWith("old")), std::nullopt);
   EXPECT_EQ(ApiKeys({KeyEntry{.key = "new", .id = "old"}}).SaltOf(0, "s"), salt);
+}
+
+TEST(ApiKeys, ADisabledEntrySetsNothingInEitherOrder) {
+  const KeyEntry old = {.key = "old", .role = KeyRole::kAdmin, .is_disabled = true};
+  const KeyEntry renewed = {.key = "new", .min_priority = 5, .id = "old"};
+  for (const auto& entries : {std::vector{old, renewed}, std::vector{renewed, old}}) {
+    const ApiKeys::Account account = ApiKeys(entries).account(0);
+    EXPECT_TRUE(account.has_working_key);
+    EXPECT_EQ(account.role, KeyRole::kClient);
+    EXPECT_EQ(account.min_priority, 5);
+  }
+  EXPECT_FALSE(ApiKeys({old}).account(0).has_working_key);
 }
 
 TEST(ApiKeys, OnlyARoutersKeyOrAnOpenServerIsBelievedAboutAGroup) {

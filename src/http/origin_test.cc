@@ -19,7 +19,7 @@ using ::testing::StartsWith;
 
 OriginPolicy PolicyOf(std::string_view origins, bool guarded) {
   OriginPolicy policy = origins.empty() ? OriginPolicy() : OriginPolicy::Create(origins).value();
-  if (guarded) policy.GuardHost({"box.example"});
+  if (guarded) policy.GuardHost({"box.example"}, /*is_on_loopback=*/true);
   return policy;
 }
 
@@ -80,6 +80,16 @@ TEST(OriginPolicy, ANameThatPointsToLoopbackIsNotTheServersOwn) {
     EXPECT_FALSE(listed.Check({{"Host", host}}).has_value()) << host;
   }
   EXPECT_FALSE(PolicyOf("https://*.a.example", true).Check({{"Host", "b.a.example"}}).has_value());
+}
+
+TEST(OriginPolicy, BeyondLoopbackAForeignNameServesProgramsButIsNoOwnPage) {
+  OriginPolicy policy;
+  policy.GuardHost({"box.example"}, /*is_on_loopback=*/false);
+  EXPECT_FALSE(policy.Check({{"Host", "other.example"}}).has_value());
+  EXPECT_FALSE(Serves(policy, "http://other.example", "other.example",
+                      {{"Sec-Fetch-Site", "same-origin"}}));
+  EXPECT_TRUE(Serves(policy, "http://box.example", "box.example"));
+  EXPECT_TRUE(Serves(policy, "http://10.0.0.7:8080", "10.0.0.7:8080"));
 }
 
 TEST(OriginPolicy, PagesBehindAProxyWithTlsAreOwnPages) {

@@ -1,7 +1,7 @@
 // CopySource: one line of the note that says which paths give a quantized copy.
 //
-// Its form is "WEIGHTS CONFIG [CONTENT][@FIRST@NOTED[@STATE[,kept][,EARLIER]...]] FOLDER". Release
-// 0.7.0 added the times, and passes over the part behind them. Thread: any.
+// Its form is "WEIGHTS CONFIG [CONTENT][@FIRST@NOTED[@STATE[,kept][,EARLIER]...]] FOLDER".
+// Older notes lack the parts in brackets. Thread: any.
 #ifndef KVASIR_HUB_COPY_SOURCE_H_
 #define KVASIR_HUB_COPY_SOURCE_H_
 

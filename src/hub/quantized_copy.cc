@@ -43,9 +43,8 @@ constexpr std::string_view kFingerprintedFiles[] = {
 
 // The whole note of a copy without a source. An empty note may be that of an interrupted release 0.6.0.
 constexpr const char* kUnusedNote = "unused";
-// Follows the version in the checksum note of a new copy on a network file system. Without it,
-// release 0.12.0 never deletes the copy.
-constexpr const char* kAlwaysHeldMark = " held";
+// Follows the version in the checksum notes that 0.13.0 has written on a network file system.
+constexpr const char* kHeldMark = " held";
 
 std::string Fingerprint(std::string_view facts) {
   return fmt::format("{:016x}", XXH3_64bits(facts.data(), facts.size()));
@@ -161,18 +160,13 @@ bool HasWritableFolder(const std::filesystem::path& file) {
   return ::access(file.parent_path().c_str(), W_OK) == 0;
 }
 
-bool IsOnLocalDisk(const std::string& path) {
-  const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
-  return LockReachOf(file.get()) == LockReach::kLocalDisk;
-}
-
 // Notes the checksum of the copy as it is now. Fails if that is not `expected`, unless that is empty.
-bool SealCopy(const std::string& copy, const std::string& expected, const char* mark = "") {
+bool SealCopy(const std::string& copy, const std::string& expected) {
   const std::string version = VersionOfFile(copy), sums = PiecewiseFingerprints(copy);
   const std::string sum = Fingerprint(sums);
   if (sums.empty() || (!expected.empty() && sum != expected)) return false;
   // Without the note, the next start reads the copy again.
-  KeepText(ChecksumPath(copy), fmt::format("{}\n{}\n{}\n", sum, Fingerprint(sum), version + mark))
+  KeepText(ChecksumPath(copy), fmt::format("{}\n{}\n{}\n", sum, Fingerprint(sum), version))
       .IgnoreError();
   return true;
 }
@@ -347,7 +341,7 @@ StatusOr<std::string> QuantizedCopy::Write(const std::string& path, const Writer
   if (has_lost_lock()) return MakeStatus(StatusCode::kCancelled, "stopped");
   if (!written.ok() && is_new) discard();
   KV_RETURN_IF_ERROR(written);
-  SealCopy(path, "", IsOnLocalDisk(path) ? "" : kAlwaysHeldMark);
+  SealCopy(path, "");
   if (!is_new || is_file_) return path;
   for (const std::string& copy : Siblings()) {
     if (copy == path || !HaveSameTensors(path, copy) || !IsIntact(copy)) continue;
@@ -430,8 +424,8 @@ std::string QuantizedCopy::SettingsPath(const std::string& copy, const std::stri
 bool QuantizedCopy::IsIntact(const std::string& copy) {
   const std::vector<std::string> note = LinesOfNote(ChecksumPath(copy));
   if (note.size() == 3 && note[1] == Fingerprint(note[0])) {
-    const char* const mark = note[2].ends_with(kAlwaysHeldMark) ? kAlwaysHeldMark : "";
-    return note[2] == VersionOfFile(copy) + mark || SealCopy(copy, note[0], mark);
+    const std::string version = VersionOfFile(copy);
+    return note[2] == version || note[2] == version + kHeldMark || SealCopy(copy, note[0]);
   }
   return HasItsFirstTensors(copy) && (!HasWritableFolder(copy) || SealCopy(copy, ""));
 }

@@ -17,7 +17,7 @@ OTHERS = [f"{ADMIN} name=it role=admin", f"{BOB} name=bob", "twin-1 name=twin", 
 class AdminCase(GroupCase):
     def front_door(self, kind):
         """The process that clients ask, and those that check their keys."""
-        self.write("keys", f"{OLD} name=carol", *OTHERS)
+        self.write_keys("keys", f"{OLD} name=carol", *OTHERS)
         if kind in ("server", "parent"):
             door = self.server(*[f"{self.models}/deeper.gguf"] * (kind == "parent"), *self.keys, disk=kind)
             return door, [door]
@@ -35,7 +35,7 @@ class AdminCase(GroupCase):
 
     def change_keys(self, checkers, *lines):
         counts = [one.log_text().count("keys were read again") for one in checkers]
-        self.write("keys", *lines, *OTHERS)
+        self.write_keys("keys", *lines, *OTHERS)
         for one, count in zip(checkers, counts, strict=True):
             wait_until(lambda one=one, count=count: one.log_text().count("keys were read again") > count, "the new keys")
 
@@ -69,7 +69,8 @@ class KeysTest(AdminCase):
                                       (ADMIN, "key-5", 404), (ADMIN, "", 400), (ADMIN, None, 400)):
                 self.assertEqual(door.request("POST", "/v1/kv/clear", {"key": name}, key(who))[0], status, (who, name))
             reply = door.post("/v1/kv/clear", {"key": "carol", "all_salts": True}, key(ADMIN))
-            self.assertEqual((reply["key"], reply["not_reached"]), ("carol", []))
+            self.assertEqual((reply["key"], reply["key_works"], reply["not_reached"]), ("carol", False, []))
+            self.assertTrue(door.post("/v1/kv/clear", {"key": "bob", "cache_salt": "unused"}, key(ADMIN))["key_works"])
 
             self.change_keys(checkers, f"{OLD} name=carol")
             self.assertEqual([status_of(door, who, path) for who, path in stored.items()], [404, 200, 200])
@@ -96,24 +97,31 @@ class KeysTest(AdminCase):
         self.at_each_door(check)
 
     def test_a_key_that_the_router_also_shows_to_its_server_keeps_its_data_until_an_admin_erases_it(self):
-        self.write("keys", f"{OLD} name=carol", f"{NEW} id={OLD} name=carol", *OTHERS)
+        self.write_keys("keys", f"{OLD} name=carol", f"{NEW} id={OLD} name=carol", *OTHERS)
         router = self.router("--engines", self.write("engines", f"{self.server(*self.keys).url} {NEW}"), *self.keys)
         self.assertEqual([cached(ask(router, who, chat("Why?"))) > 0 for who in (OLD, NEW)], [False, True])
         self.assertEqual(router.post("/v1/kv/clear", {"key": "carol"}, key(ADMIN))["not_reached"], [])
         self.assertEqual(cached(ask(router, NEW, chat("Why?"))), 0)
 
-    def test_a_server_that_would_ignore_the_name_gets_no_clear(self):
-        def as_before(request):
-            reply = forward(request, server.port)
-            return reply._replace(headers={name: value for name, value in reply.headers.items() if name.lower() != "x-kvasir-admins"})
+    def test_a_running_request_of_a_disabled_key_stores_no_response(self):
+        body = {"input": "Hi", "max_output_tokens": 4000, "ignore_eos": True}
+        for kind in ("server", "parent"):
+            door, checkers = self.front_door(kind)
+            with self.subTest(kind), Stream(door, "/v1/responses", body, [f"Authorization: Bearer {OLD}"]) as stream:
+                self.assertEqual(stream.open(), 200)
+                self.change_keys(checkers, f"{OLD} name=carol disabled")
+                self.assertFalse(list(stream.events())[-1]["response"]["store"])
 
-        self.write("keys", f"{OLD} name=carol", *OTHERS)
-        server = self.server(*self.keys)
-        router = self.router(self.enterContext(HttpProxy(as_before)).url)
-        stored = store(router, OLD)
-        [place] = router.post("/v1/kv/clear", {"key": "carol"}, key(ADMIN))["not_reached"]
-        self.assertIn("upgrade it", place["reason"])
-        self.assertEqual(status_of(router, OLD, stored), 200)
+    def test_a_key_that_one_server_refuses_hides_no_other_keys_responses(self):
+        lines = [f"{OLD} name=carol", *OTHERS]
+        server = self.server("--api-key-file", self.write_keys("own", *lines))
+        router = self.router(server.url, "--api-key-file", self.write_keys("keys", *lines))
+        stored = store(router, BOB)
+        self.write_keys("own", *OTHERS)
+        wait_until(lambda: status_of(router, OLD, stored) == 401, "the end of the first key")
+        probes = server.log_text().count("/v1/models")
+        for _ in range(200):
+            self.assertEqual(status_of(router, BOB, stored), 200, probes)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The contract of docs/dev/ERASING.md, with real processes and every store of responses.
 
-    KVASIR_CONTRACT_SEEDS=1-40 KVASIR_CONTRACT_STORES=redis,pgbouncer tests/e2e/contract_test.py -k seeds
+    KVASIR_CONTRACT_SEEDS=1-40 KVASIR_CONTRACT_STORES=sqlite,pgbouncer tests/e2e/contract_test.py -k seeds
 
 By default, each store runs one seed of its own.
 A seed fixes the requests and faults, but not the timing of background work. A failure prints all that happened.
@@ -206,9 +206,8 @@ class ContractTest(FleetTest):
             with concurrent.futures.ThreadPoolExecutor(4) as pool:
                 next(concurrent.futures.as_completed([pool.submit(create) for _ in range(4)]))
                 fleet.clear(a)
-                if not fleet.store.has_outbox:  # In Redis and on nodes, reads wait behind the writes.
-                    wait(lambda: fleet.read(a, kept) == 200, "a read")
-                    fleet.read(a, cleared)
+                wait(lambda: fleet.read(a, kept) == 200, "a read")
+                fleet.read(a, cleared)
                 a.server.process.kill()
             fleet.repair()
             fleet.restart(a)

@@ -5,6 +5,7 @@ import json
 import pathlib
 import tempfile
 import threading
+import time
 import unittest
 from unittest import mock
 
@@ -46,7 +47,6 @@ class DefaultDraftTest(ProgramTest):
             server.wait_for_output(f"draft model {DRAFT}, in 8 windows")
             self.assertRegex(server.output(), rf"memory plan: .*draft [\d.]+ MiB \({DRAFT}\)")
             self.assertIn(DRAFT, self.says("ps", "--url", f"http://127.0.0.1:{server.port}"))
-        self.assertNotIn("SmolLM2", self.says("list"))
         with Server("--all", env=self.env) as parent:
             self.assertNotIn("SmolLM2", json.dumps(parent.request("GET", "/v1/models")[2]))
 
@@ -60,6 +60,23 @@ class DefaultDraftTest(ProgramTest):
             file.write_bytes(file.read_bytes()[:5000])
         self.assertIn(ADVICE, self.says("run", LARGE, "Hi", "-n", "2"))
         self.assertEqual(self.draft_requests(), asked)
+
+    def test_pull_can_leave_it_out_list_shows_it_and_rm_removes_it(self):
+        self.says("pull", LARGE, "--draft", "off")
+        self.assertEqual(self.draft_requests(), 0)
+        self.says("pull", LARGE, "--force")
+        (file,) = self.home.glob("kvasir/models/.draft/*.gguf")
+        listed = {model["name"]: model["bytes"] for model in json.loads(self.says("list", "--json"))["models"]}
+        self.assertEqual(listed[f"{DRAFT}:DRAFT"], file.stat().st_size)
+        self.says("rm", f"{DRAFT}:DRAFT")
+        self.assertFalse(file.parent.exists())
+        self.assertNotIn("SmolLM2", self.says("list"))
+
+    def test_a_distant_hub_does_not_cost_it(self):
+        self.hub.meddle = lambda handler, file: DRAFT in handler.path and time.sleep(0.8)
+        self.assertNotIn(ADVICE, self.says("pull", LARGE))
+        self.assertGreater(self.draft_requests() * 0.8, 3, "the requests must outlast the patience")
+        self.assertIn(f"{DRAFT}:DRAFT", self.says("list"))
 
     def test_a_silent_hub_fails_no_pull_and_the_advised_pull_helps(self):
         ended = threading.Event()

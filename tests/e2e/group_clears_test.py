@@ -86,9 +86,9 @@ class ClearsTest(GroupCase):
     def test_a_key_keeps_its_responses_when_it_joins_or_leaves(self):
         def restart(*lines):
             self.stop(server)
-            return self.server("--api-key-file", self.write("keys", *lines), disk="kv")
+            return self.server("--api-key-file", self.write_keys("keys", *lines), disk="kv")
 
-        server = self.server("--api-key-file", self.write("keys", ANN), disk="kv")
+        server = self.server("--api-key-file", self.write_keys("keys", ANN), disk="kv")
         before = respond(server, ANN)
         server = restart(*KEY_LINES)
         within = respond(server, ANN, previous_response_id=before["id"])
@@ -114,15 +114,15 @@ class ClearsTest(GroupCase):
             return found(server, BEN, chat("Hello", system))["memory"] > len(system)
 
         for more_models in ((), (f"{self.models}/deeper.gguf",)):
-            self.write("keys", *KEY_LINES)
+            self.write_keys("keys", *KEY_LINES)
             server, done = self.server(*more_models, *self.keys), threading.Event()
             with concurrent.futures.ThreadPoolExecutor(2) as pool:
                 askers = [pool.submit(keep_asking, who) for who in (ANN, BEN)]
                 try:
-                    self.write("keys", f"{BEN} cache=rivals", f"{RIVAL} cache=rivals", f"{ANN} cache=team")
+                    self.write_keys("keys", f"{BEN} cache=rivals", f"{RIVAL} cache=rivals", f"{ANN} cache=team")
                     wait_until(lambda: ben_shares_with(RIVAL), "the new group")
                     self.assertFalse(ben_shares_with(ANN))
-                    self.write("keys", BEN, f"{RIVAL} cache=rivals", ANN)
+                    self.write_keys("keys", BEN, f"{RIVAL} cache=rivals", ANN)
                     wait_until(lambda: not ben_shares_with(RIVAL), "the end of the group")
                 finally:
                     done.set()

@@ -51,7 +51,7 @@ class ReachTest(GroupCase):
                 server = self.server(*self.keys, model=model)
                 together, alone = turns(server, MEMBERS, self.CHATS), turns(server, self.ONE_KEY, self.CHATS)
                 self.check_first_turns(together, alone)
-                apart = self.server("--api-key-file", self.write("apart", *MEMBERS), model=model)
+                apart = self.server("--api-key-file", self.write_keys("apart", *MEMBERS), model=model)
                 self.assertEqual(sum(map(cached, turns(apart, MEMBERS, self.CHATS))), 0)
                 later, later_apart = (turns(each, MEMBERS, continued(self.CHATS, together)) for each in (server, apart))
                 self.assertEqual(choices_of(later), choices_of(later_apart))
@@ -185,7 +185,7 @@ class PrivacyTest(GroupCase):
             self.assertLessEqual(cached(ask(server, BEN, [*start, *history])), SHARED if start else len("<system\n"))
 
     def test_salted_requests_and_those_that_are_no_chats_keep_their_names(self):
-        server = self.server("--api-key-file", self.write("apart", ANN, BEN), disk="kv")
+        server = self.server("--api-key-file", self.write_keys("apart", ANN, BEN), disk="kv")
         requests = [("/v1/chat/completions", {"messages": chat("Hello"), "cache_salt": "team"}),
                     ("/v1/completions", {"prompt": f"<|im_start|>system\n{SYSTEM}<|im_end|>\n"})]
         for path, body in requests:
@@ -198,7 +198,7 @@ class PrivacyTest(GroupCase):
             self.assertEqual((ann >= len(SYSTEM), ben), (True, 0))
 
     def test_no_name_or_salt_leads_to_a_group(self):
-        server = self.server("--api-key-file", self.write("names", *KEY_LINES, '"team"', '"group team"'))
+        server = self.server("--api-key-file", self.write_keys("names", *KEY_LINES, '"team"', '"group team"'))
         ask(server, ANN, chat("Hello"))
         for who in (LONER, RIVAL, "team", "group team"):
             for salt in ("", "team", "group team"):
@@ -269,13 +269,13 @@ class RoutersTest(GroupCase):
             self.assertGreater(self.hits(door, ANN), SHARED)
 
     def test_a_routers_group_counts_only_within_its_key(self):
-        server = self.server("--api-key-file", self.write("inner", '"one" role=router cache=team', '"two" role=router', '"direct" cache=team'))
+        server = self.server("--api-key-file", self.write_keys("inner", '"one" role=router cache=team', '"two" role=router', '"direct" cache=team'))
         one, two = (self.behind(server, own_key, *self.keys) for own_key in ("one", "two"))
         asked = [(one, ANN), (two, BEN), (server, "direct"), (one, LONER), (one, BEN), (two, CARL)]
         self.assertEqual([self.hits(*pair) for pair in asked], [0, 0, 0, 0, SHARED, SHARED])
 
     def test_routers_in_a_row_pass_a_group_on(self):
-        inner = self.router(self.server().url, "--api-key-file", self.write("inner", '"outer" role=router', '"direct" cache=team'))
+        inner = self.router(self.server().url, "--api-key-file", self.write_keys("inner", '"outer" role=router', '"direct" cache=team'))
         outer = self.behind(inner, "outer", *self.keys)
         asked = [(outer, ANN), (inner, "direct"), (outer, LONER), (outer, BEN)]
         self.assertEqual([self.hits(*pair) for pair in asked], [0, 0, 0, SHARED])
@@ -288,21 +288,6 @@ class RoutersTest(GroupCase):
         system = text("long", 3000)
         hits = [cached(ask(router, who, chat(question, system))) for who, question in zip(MEMBERS, QUESTIONS, strict=True)]
         self.assertEqual([hit > 3000 for hit in hits], [False] + [True] * 12)
-
-    def test_members_stay_apart_on_an_older_server_with_one_warning(self):
-        def without_groups(request):
-            del request.headers["X-Kvasir-Group"]
-            reply = forward(request, server.port)
-            reply.headers.pop("X-Kvasir-Group", None)
-            return reply
-
-        server = self.server()
-        router = self.router(self.enterContext(HttpProxy(without_groups)).url, *self.keys)
-        self.assertEqual([self.hits(router, who) for who in (ANN, BEN, CARL)], [0, 0, 0])
-        self.assertEqual(router.log_text().count("does not know groups of keys"), 1)
-        current = self.router(server.url, *self.keys)
-        self.hits(current, ANN)
-        self.assertNotIn("groups of keys", current.log_text())
 
 
 if __name__ == "__main__":

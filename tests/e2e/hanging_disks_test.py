@@ -29,17 +29,6 @@ class HangingDisksTest(FleetTest):
     def serve(self, *args):
         return self.enterContext(Server(self.models["red"], *args, "--kv-memory", "32M", "--ctx", "8192", "--threads", "1", env=self.env))
 
-    def test_responses_go_on_with_the_copies_of_the_other_nodes(self):
-        nodes = [self.enterContext(StorageNode("--disk", f"{self.folder}/{name}", env=self.env)) for name in ("disk", "second", "third")]
-        server = self.serve("--kv-remote", ",".join(node.url for node in nodes), "--copies", 2, "--kv-disk", f"{self.folder}/own")
-        earlier = [turn(server) for _ in range(6)]
-        self.hang.touch()
-        wait_until(lambda: "does not answer" in redis_cli(nodes[0].port, "rec.epoch", "0") or turn(server) is None, "the refusal")
-        later = [turn(server, previous) for previous in earlier]
-        self.assertEqual([(one["store"], status(server, one)) for one in later], [(True, 200)] * 6)
-        self.assertEqual(status(server, later[0], "DELETE"), 503)
-        self.hang.unlink()
-
     def test_a_start_names_the_folder_and_goes_on_without_it(self):
         with self.serve("--kv-disk", f"{self.disk}/kv") as server:
             kept = turn(server)
@@ -56,25 +45,31 @@ class HangingDisksTest(FleetTest):
 
     def test_the_disk_of_the_models_delays_neither_a_removed_key_nor_a_stop(self):
         keys = pathlib.Path(self.folder, "keys")
-        keys.write_text("stays-1\nleaves-1\n")
+        keys.write_text("'stays-1'\n'leaves-1'\n")
         server = self.serve("--api-key-file", keys, "--models-dir", self.disk)
         self.hang.touch()
         for count in range(2, 16):  # Each change takes turns of the loop, so the hang begins meanwhile.
-            keys.write_text(f"stays-1\nnew-{count}\n")
+            keys.write_text(f"'stays-1'\n'new-{count}'\n")
             wait_until(lambda count=count: server.request("GET", "/v1/models", headers=key(f"new-{count}"))[0] == 200, "the new key")
         self.assertEqual(server.request("GET", "/v1/models", headers=key("leaves-1"))[0], 401)
         self.assertEqual(server.kill(signal.SIGTERM), 0)
 
-    def test_an_earlier_folder_that_hangs_costs_no_new_response_and_confirms_no_clear(self):
+    def test_an_earlier_folder_that_hangs_costs_nothing(self):
         with self.serve("--kv-disk", f"{self.disk}/kv") as server:
             kept = turn(server)
         self.hang.touch()
         server = self.serve("--kv-disk", f"{self.folder}/new")
-        self.assertEqual((turn(server)["store"], status(server, kept)), (True, 503))
-        self.assertEqual(not_reached(server), {f"{self.disk}/kv"})
+        self.assertEqual((turn(server)["store"], status(server, kept), not_reached(server)), (True, 404, set()))
         self.hang.unlink()
-        wait_until(lambda: not not_reached(server), "the erasure")
-        self.assertEqual(status(server, kept), 404)
+
+    def test_health_and_metrics_show_a_database_that_hangs(self):
+        server = self.serve("--kv-disk", f"{self.folder}/kv", "--responses", f"{self.disk}/responses")
+        kept = turn(server)
+        self.hang.touch()
+        self.assertEqual(server.wait_for_metric("kvasir_responses_up", lambda up: up == 0), 0)
+        self.assertIn("responses", server.request("GET", "/health")[2]["stores"])
+        self.hang.unlink()
+        self.assertEqual((server.wait_for_metric("kvasir_responses_up", bool), status(server, kept)), (1, 200))
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from support.metrics import scrape
 from support.key_files import with_quoted_keys
 from support.ports import free_port
 from support.route_harness import FleetTest, key, story
-from support.stores import LASTING, Node, Redis
+from support.stores import Node, Redis
 
 # An idle server waits for more requests, so those that it has accepted stay in its queue.
 WAITING = ("--batch-wait-ms", 10000, "--max-batch", 16, "--max-queue", 0)
@@ -89,11 +89,11 @@ class KeysTest(FleetTest, ProgramTest):
         requests = server.log_lines()
         self.assertEqual(sorted(line.split(" key=")[1].split()[0] for line in requests), ["h", "key-0", "key-1", "key-2"])
         for line, says in (("sk-1 name=a/b", "name= needs"), ("sk-1 max-requests=0", "above 0"), ("sk-1 max-requests=2k", "above 0"),
-                           ("sk-1 name=a name=b", "twice"), (" name=a max-requests=1", "no key"), ("sk-1 rpm=5", "may follow a key")):
+                           ("sk-1 name=a name=b", "twice"), (" name=a max-requests=1", "put it in quotes"), ("sk-1 rpm=5", "may follow a key")):
             error = self.fails("route", "http://127.0.0.1:1", "--api-key-file", self.key_file("other", line), says=("keys:2:", says))
             self.assertNotIn("sk-1", error)
 
-    def test_keys_are_read_again_and_a_wrong_file_changes_nothing(self):
+    def test_keys_are_read_again_and_a_wrong_file_can_only_end_keys(self):
         for door in self.doors(["alice", "bob"]):
             def status(who, door=door):
                 return door.request("POST", "/v1/completions", PROMPT, key(who))[0]
@@ -103,12 +103,25 @@ class KeysTest(FleetTest, ProgramTest):
             wait_until(lambda: status("carol") == 200, "the new key")
             self.assertEqual(status("alice"), 401)
             self.assertGreater(self.cached(door, story("r"), "bob"), 300)
-            self.key_file()
-            wait_until(lambda door=door: "the keys stay as they are" in door.log_text(), "the complaint")
+            self.key_file("bob", "dave", "erin rpm=5")
+            wait_until(lambda: status("carol") == 401, "the end of the withdrawn key")
+            self.assertEqual((status("bob"), status("dave")), (200, 401))
+            self.assertRegex(door.request("GET", "/health")[2]["key_file"], "^keys:3: ")
             door.process.send_signal(signal.SIGHUP)
-            wait_until(lambda door=door: door.log_text().count("the keys stay as they are") == 2, "the second one")
-            self.assertEqual((status("carol"), status("")), (200, 401))
+            wait_until(lambda door=door: door.log_text().count("keys:3: ") == 2, "the second complaint")
+            self.key_file("# bob")
+            wait_until(lambda: status("bob") == 401, "the end of the last key")
+            self.assertEqual(status(""), 401)
             self.key_file("alice", "bob")
+            wait_until(lambda: status("bob") == 200, "the mended file")
+            self.assertNotIn("key_file", door.request("GET", "/health")[2])
+
+    def test_x_api_key_counts_if_authorization_has_no_known_key(self):
+        for door in self.doors(["alice", "bob"]):
+            stored = "/v1/responses/" + door.post("/v1/responses", {"input": "Hi"}, key("alice"))["id"]
+            for authorization, second, status in (("Bearer foreign", "alice", 200), ("Basic YTpi", "alice", 200), ("Bearer ", "alice", 200),
+                                                  ("Bearer bob", "alice", 404), ("Bearer foreign", "other", 401)):
+                self.assertEqual(door.request("GET", stored, headers={"Authorization": authorization, "X-Api-Key": second})[0], status)
 
     def test_log_and_metrics_name_the_key(self):
         ports = free_port(), free_port()
@@ -182,13 +195,13 @@ class KeysTest(FleetTest, ProgramTest):
             file.write("ab" * 32)
         keys = ("--api-key", "alice", "--api-key", "bob")
         uses = [(who, salt) for who in ("alice", "bob") for salt in ("", "one", "two")]
-        node, redis = self.enterContext(Node()), self.enterContext(Redis(*LASTING))
+        node, redis = self.enterContext(Node()), self.enterContext(Redis())
         for place, options, routed in (("disk", ("--kv-disk", f"{self.folder}/kv"), False),
                                        ("remote", ("--kv-remote", f"node://127.0.0.1:{node.port}"), True),
                                        ("remote", ("--kv-remote", f"redis://127.0.0.1:{redis.port}"), False)):
             @contextlib.contextmanager
             def started(options=options, routed=routed):
-                server = self.server(*options, "--store-key", secret, *(() if routed else keys))
+                server = self.server(*options, "--responses", f"{self.folder}/responses", "--store-key", secret, *(() if routed else keys))
                 yield self.router(server.url, *keys) if routed else server
                 server.terminate()
                 server.process.wait()

@@ -9,7 +9,7 @@ import subprocess
 import unittest
 
 from cli_harness import BINARY, ROOT, clean_environment, freeze, slim_model, wait_until
-from support.stores import LASTING, Node, Redis, check_outages_are_logged_once
+from support.stores import Node, Redis, check_outages_are_logged_once
 from support.stories import ask, story, wait_saved
 from server_harness import Server, ask_as_printed
 
@@ -77,7 +77,7 @@ class KvRemoteTest(unittest.TestCase):
             self.assertIn("allkeys-lru", said[0])
 
     def test_bad_addresses_name_the_remedy(self):
-        with Redis(*LASTING, "--requirepass", "secret") as redis:
+        with Redis("--requirepass", "secret") as redis:
             for url, wanted in [("http://x", "redis://"), ("node://127.0.0.1:1/0", "node://HOST:PORT"),
                                 (f"redis://:secret@127.0.0.1:{redis.port},redis://:secret@127.0.0.1:{redis.port}", "twice"),
                                 (f"redis://127.0.0.1:{redis.port}", "redis://:PASSWORD@HOST"),

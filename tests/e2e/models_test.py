@@ -294,22 +294,6 @@ class ModelsTest(FleetTest):
             reply = server.post("/apply-template", {"model": model, "messages": [{"role": "user", "content": "Hi"}]})
             self.assertEqual(reply["prompt"], start + "Hi")
 
-    def test_a_previous_response_is_read_from_the_store_once(self):
-        redis = self.enterContext(Redis(*LASTING, "--slowlog-log-slower-than", "0", "--slowlog-max-len", "100000"))
-        server = self.server(self.models["blue"], "--kv-remote", f"redis://127.0.0.1:{redis.port}")
-        first = server.post("/v1/responses", {"input": "Hi"})["id"]
-        server.post("/v1/responses", {"input": "Hi", "previous_response_id": first})  # Its hourly renewal rewrites it.
-
-        def reads_of(*request):
-            slowlog = ["redis-cli", "-p", str(redis.port), "slowlog"]
-            subprocess.check_output([*slowlog, "reset"])
-            self.assertEqual(server.request(*request)[0], 200)
-            return len(re.findall(rb"\nM?GET\n.*:text\n", subprocess.check_output([*slowlog, "get", "-1"])))
-
-        self.assertEqual(reads_of("GET", f"/v1/responses/{first}"), 1)
-        for model in ("red", "blue"):  # One is loaded, and one sleeps.
-            self.assertEqual(reads_of("POST", "/v1/responses", {"model": model, "input": "Hi", "previous_response_id": first, "store": False}), 1)
-
     def test_the_service_links_of_kubernetes_are_no_settings(self):
         links = clean_environment(KVASIR_PORT="tcp://127.0.0.1:1", KVASIR_SERVICE_PORT="1")
         with Server(self.models["red"], "--ctx", 512, "--kv-disk", "off", env=links) as server:

@@ -33,7 +33,7 @@ SERIES = {
     "KvasirStoreDown": [('kvasir_store_up{store="remote"}', "0x60", "1x60")],
     "KvasirClearWaits": [("kvasir_store_pending_clears", "1x60", "0x60")],
     "KvasirNodeDiskFails": [("kvasir_node_disk_up", "0x60", "1x60")],
-    "KvasirCopiesLack": [("kvasir_node_underreplicated_blocks", "0x60", "0x60"), ("kvasir_node_underreplicated_responses", "1x60", "0x60")],
+    "KvasirCopiesLack": [("kvasir_node_underreplicated_blocks", "1x60", "0x60")],
     "KvasirResponsesFail": [("kvasir_responses_up", "0 0 1 " * 21, "1x57 0 1 1")],
     "KvasirResponsesDisplaced": [("kvasir_responses_displaced_total", "0+1x60", "7x60")],
     "KvasirCertificateExpires": [("kvasir_node_certificate_expiry_timestamp_seconds", "86400x60", "8640000x60")],

@@ -214,7 +214,7 @@ class NamesTest(PromptCase):
 
 class RouterTest(PromptCase):
     def test_each_client_gets_only_its_own_prompts_wherever_keys_are_checked(self):
-        routers_key = ("--api-key-file", self.write("servers-keys", "router-1 role=router"))
+        routers_key = ("--api-key-file", self.write_keys("servers-keys", "router-1 role=router"))
         for name, server_keys, own_key, router_keys in (("servers", self.keys, "", ()), ("both", self.keys, "", self.keys),
                                                         ("router", (), "", self.keys), ("router's key", routers_key, "router-1", self.keys)):
             with self.subTest(name):

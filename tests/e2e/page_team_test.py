@@ -18,7 +18,7 @@ SENT = "sent['v1/chat/completions']"
 class PageTeamTest(GroupCase):
     def setUp(self):
         super().setUp()
-        self.write("keys", f"{OLD} name=carol cache=staff", OUTSIDER)
+        self.write_keys("keys", f"{OLD} name=carol cache=staff", OUTSIDER)
         handbook = self.write("handbook.md", HANDBOOK)
         config = self.write("team.ini", "[prompt handbook]", f"file = {handbook}", "cache = staff")
         self.door = self.server(*self.keys, "--config", config, "--n-predict", 2, "--temp", 0)
@@ -81,7 +81,7 @@ class PageTeamTest(GroupCase):
         shared = self.turn("Why? " + text("question", 100), 1)
         titles = self.saved_titles()
         self.assertEqual(len(titles), 1)
-        self.write("keys", f"{NEW} id={OLD} name=carol cache=staff", OUTSIDER)
+        self.write_keys("keys", f"{NEW} id={OLD} name=carol cache=staff", OUTSIDER)
         wait_until(lambda: self.door.request("GET", "/v1/models", headers=key(OLD))[0] == 401, "the old key's end")
         # The open page asks for a key, and goes on with the chat and its KV.
         self.enter_key(NEW)

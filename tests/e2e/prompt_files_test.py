@@ -110,7 +110,7 @@ class HangingFilesTest(PromptCase):
 
     def assert_key_ends(self, who, *doors):
         lines = pathlib.Path(self.keys[1]).read_text(encoding="utf-8").splitlines()
-        self.write("keys", *(line for line in lines if who not in line))
+        self.write_keys("keys", *(line for line in lines if who not in line))
         for door in doors:
             wait_until(lambda door=door: door.request("GET", "/v1/models", headers=key(who))[0] == 401, "the end of the key")
 

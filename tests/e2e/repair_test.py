@@ -1,4 +1,4 @@
-"""What servers find after storage nodes were replaced: all KV and responses, and nothing that was cleared."""
+"""What servers find after storage nodes were replaced: all KV, and nothing that was cleared."""
 
 import signal
 import unittest
@@ -31,9 +31,6 @@ class RepairTest(FleetTest):
         writer = self.server(*options)
         nodes.settle()
         self.fill(writer)
-        responses = [writer.post("/v1/responses", {"input": f"Hi {i}", "max_output_tokens": 16}) for i in range(9)]
-        deleted = f"/v1/responses/{responses.pop()['id']}"
-        self.assertEqual(writer.request("DELETE", deleted)[0], 200)
         writer.process.terminate()
         writer.process.wait()
         nodes.change_map()
@@ -41,11 +38,7 @@ class RepairTest(FleetTest):
         self.assertEqual(nodes.moved_bytes(), 0, "servers and nodes disagree on the owners")
         for node in first:
             remove(node)
-        reader = self.server(*options)
-        self.assertGreaterEqual(self.reused(reader), 1)
-        for response in responses:
-            self.assertEqual(reader.request("GET", f"/v1/responses/{response['id']}")[2]["output"], response["output"])
-        self.assertNotEqual(reader.request("GET", deleted)[0], 200)
+        self.assertGreaterEqual(self.reused(self.server(*options)), 1)
 
     def test_drains_lose_nothing_with_a_password_tls_and_a_store_key(self):
         certificate, key = make_certificate(self.folder, "localhost")
@@ -64,10 +57,10 @@ class RepairTest(FleetTest):
 
         def kill(node):
             nodes.kill(node)
-            nodes.wait(lambda status: status["underreplicated_blocks"] > 0 and status["underreplicated_responses"] == 8)
+            nodes.wait(lambda status: status["underreplicated_blocks"] > 0)
             nodes.add()
             nodes.settle()
-            self.assertIn("Lacking a copy: 0 blocks, 0 stored responses", nodes.command("status"))
+            self.assertIn("Lacking a copy: 0 blocks", nodes.command("status"))
 
         self.replace_all(nodes, 2, kill, "--copies", "2", "--placement", "hash", "--replication", "multi-primary")
 

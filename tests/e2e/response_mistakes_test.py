@@ -65,13 +65,10 @@ class ResponseMistakesTest(FleetTest):
         subprocess.run(["chmod", "-R", "u+w", f"{self.folder}/{name}"], check=True)
 
     def test_a_read_only_folder_is_read_and_its_deletions_hold(self):
-        for name, variables in (("cache", {"XDG_STATE_HOME": "/dev/null"}), ("state", {})):
-            with self.automatic(**variables) as server:
-                first = turn(server)
-            with self.read_only(name), self.automatic() as server:
-                self.assertEqual([status(server, first, method) for method in ("GET", "DELETE", "GET")], [200, 503, 404])
-            with self.automatic() as server:
-                self.assertEqual(status(server, first), 404)
+        with self.automatic() as server:
+            first = turn(server)
+        with self.read_only("state"), self.automatic() as server:
+            self.assertEqual([status(server, first, method) for method in ("GET", "DELETE", "GET")], [200, 503, 404])
 
     def test_a_deleted_state_folder_is_created_again(self):
         server = self.automatic()

@@ -1,10 +1,11 @@
 """Stored responses, with OpenAI's library: they are continued, fetched and deleted, on any server of their key."""
 
+import contextlib
 import hmac
 import os
 import pathlib
 import resource
-import shutil
+import sqlite3
 import subprocess
 import unittest
 
@@ -55,11 +56,6 @@ class StoredResponsesTest(FleetTest):
                          ("previous_response_id", "previous_response_not_found"))
         for call in (api.retrieve, api.delete):
             self.assertRaises(openai.NotFoundError, call, response_id)
-
-    def check_unavailable(self, call, *args):
-        with self.assertRaises(openai.InternalServerError) as caught:
-            call(*args)
-        self.assertEqual((caught.exception.status_code, caught.exception.code), (503, "store_unavailable"))
 
     def files_with_the_name(self):
         return [path for path in pathlib.Path(self.folder).glob("*/responses.db*") if b"Quillfeather" in path.read_bytes()]
@@ -140,24 +136,21 @@ class StoredResponsesTest(FleetTest):
         self.assertEqual((server.process.wait(), response.usage.output_tokens), (0, 1000))
         self.assertEqual(self.api(self.server(disk="disk")).retrieve(response.id), response)
 
-    def test_servers_with_one_store_share_responses_and_their_deletion(self):
-        for store in (self.enterContext(Redis(*LASTING)), self.enterContext(StorageNode(disk_in=self.folder))):
-            with self.subTest(type(store).__name__):
-                url = getattr(store, "url", None) or f"redis://127.0.0.1:{store.port}"
-                one, other = (self.api(self.server("--kv-remote", url, disk=name)) for name in "ab")
-                [first] = self.talk(one, QUESTIONS[:1])
-                [second] = self.talk(other, QUESTIONS[1:2], first.id)
-                self.check_whole(one, second.id, QUESTIONS[:2])
-                [large] = self.talk(one, QUESTIONS[2:], second.id, metadata={"long": "x" * 2_000_000})
-                self.assertEqual(other.retrieve(large.id), large)
-                one.delete(second.id)
-                self.assertRaisesRegex(openai.BadRequestError, "A response before it", self.talk, other, ["On."], large.id)
-                self.check_gone(one, second.id)
-                self.check_gone(other, second.id)
+    def test_servers_with_one_folder_share_responses_and_their_deletion(self):
+        one, other = (self.api(self.server("--responses", f"{self.folder}/shared")) for _ in range(2))
+        [first] = self.talk(one, QUESTIONS[:1])
+        [second] = self.talk(other, QUESTIONS[1:2], first.id)
+        self.check_whole(one, second.id, QUESTIONS[:2])
+        [large] = self.talk(one, QUESTIONS[2:], second.id, metadata={"long": "x" * 2_000_000})
+        self.assertEqual(other.retrieve(large.id), large)
+        one.delete(second.id)
+        self.assertRaisesRegex(openai.BadRequestError, "A response before it", self.talk, other, ["On."], large.id)
+        self.check_gone(one, second.id)
+        self.check_gone(other, second.id)
 
     def test_a_long_chain_is_small_and_outlasts_kv_another_key_and_another_model(self):
-        keys = ("--api-key", "ann", "--api-key", "ben")
-        server = self.server(*keys, disk="disk,1M")
+        options = ("--api-key", "ann", "--api-key", "ben", "--responses", f"{self.folder}/disk,1M")
+        server = self.server(*options, disk="disk")
         questions = [QUESTIONS[0], *map(str, range(49))]
         last = self.talk(self.api(server, "ann"), questions)[-1]
         file = pathlib.Path(self.folder, "disk", "responses.db").stat()
@@ -167,7 +160,7 @@ class StoredResponsesTest(FleetTest):
         flood = [self.talk(ben, [story(tag)], metadata={"long": "x" * 200_000})[0] for tag in "abcdefgh"]
         self.check_gone(ben, flood[0].id)
         server.kill()
-        server = self.server(*keys, "--kv-type", "int8", model="blue", disk="disk,1M")
+        server = self.server(*options, "--kv-type", "int8", model="blue", disk="disk")
         self.check_whole(self.api(server, "ann"), last.id, questions)
         self.assertTrue(self.files_with_the_name())
         self.assertEqual(server.post("/v1/kv/clear", {"all_salts": True}, key("ann"))["not_reached"], [])
@@ -188,82 +181,29 @@ class StoredResponsesTest(FleetTest):
         resource.prlimit(server.process.pid, resource.RLIMIT_FSIZE, before)
         self.check_whole(api, first.id, QUESTIONS[:1])
 
-    def test_a_conversation_outlasts_an_outage_of_redis_and_a_kill_during_it(self):
-        redis = self.enterContext(Redis(*LASTING))
-        remote = ("--kv-remote", f"redis://127.0.0.1:{redis.port}", "--store-wait-ms", 0)
-        server = self.server(*remote, disk="disk")
-        one, other = self.api(server), self.api(self.server(*remote))
-        [first] = self.talk(one, QUESTIONS[:1])
-        freeze(redis.process)
-        [second] = self.talk(one, QUESTIONS[1:2], first.id)
-        stop(redis)
-        for call in (other.retrieve, lambda previous: self.talk(other, ["On."], previous)):
-            self.check_unavailable(call, first.id)
-        self.check_unavailable(other.delete, "resp_" + "0" * 16)
-        shutil.rmtree(f"{redis.folder.name}/appendonlydir")
-        redis.start()
-        self.check_whole(one, second.id, QUESTIONS[:2])
-        self.assertEqual([other.retrieve(each.id) for each in (first, second)], [first, second])
-        stop(redis)
-        [third] = self.talk(one, QUESTIONS[:1])
-        server.kill()
-        redis.start()
-        self.server(*remote, disk="disk")
-        wait_until(lambda: not self.files_with_the_name(), "the delivery")
-        self.assertEqual(other.retrieve(third.id), third)
-
-    def test_a_clean_stop_delivers_what_waited_in_the_documented_format(self):
+    def test_a_response_is_stored_in_the_documented_format(self):
         def name(text):
             return hmac.new(bytes(32), text.encode(), "sha256").hexdigest()[:32]
 
-        redis = self.enterContext(Redis(*LASTING))
-        server = self.server("--kv-remote", f"redis://127.0.0.1:{redis.port}")
-        stop(redis)
-        [response] = self.talk(self.api(server), QUESTIONS[:1], extra_body={"cache_salt": "s"})
-        redis.start()
-        server.terminate()
-        self.assertEqual(server.process.wait(), 0)
+        [response] = self.talk(self.api(self.server(disk="disk")), QUESTIONS[:1], extra_body={"cache_salt": "s"})
+        with contextlib.closing(sqlite3.connect(f"{self.folder}/disk/responses.db")) as database:
+            [(*names, sealed)] = database.execute("SELECT name, scope, owner, account, model, sealed FROM records")
         scope = name("scope /s")
-        text = name(f"text {scope}{response.id}")
-        self.assertRegex(redis.cli("get", f"kvasir:{{{text}}}:text"),
-                         rf'^KVREC1 {text} {scope} {name("owner ")} {name("account ")} \d+ \d+ text {name("model red")}\nP\w{{16}}{{"version":2,')
-
-    def test_what_was_erased_does_not_come_back_with_a_node(self):
-        nodes = [self.enterContext(StorageNode(disk_in=self.folder)) for _ in range(3)]
-        remote = ("--kv-remote", ",".join(node.url for node in nodes), "--copies", 2)
-        server = self.server(*remote)
-        api, reader = self.api(server), self.api(self.server(*remote))
-        deleted, kept = self.talk(api, QUESTIONS[:1] * 12), self.talk(api, QUESTIONS[1:])
-        cleared = self.talk(api, QUESTIONS[:1] * 12, extra_body={"cache_salt": "s"})
-        stop(nodes[0])
-        for response in deleted:
-            self.assertEqual(reader.retrieve(response.id), response)
-            self.check_unavailable(api.delete, response.id)
-        self.assertEqual([place["address"] for place in server.post("/v1/kv/clear", {"cache_salt": "s"})["not_reached"]],
-                         [nodes[0].url])
-        server.kill()  # No other server has its orders for that node.
-        nodes[0].start()
-        for response in deleted:
-            self.check_gone(reader, response.id)
-        for response in cleared:
-            self.assertRaises(openai.NotFoundError, reader.retrieve, response.id, extra_query={"cache_salt": "s"})
-        self.assertEqual(self.files_with_the_name(), [])
-        self.check_whole(reader, kept[-1].id, QUESTIONS[1:])
+        self.assertEqual([each.decode() for each in names],
+                         [name(f"text {scope}{response.id}"), scope, name("owner "), name("account "), name("model red")])
+        self.assertRegex(sealed, rb'^P\w{16}{"version":2,')
 
     def test_a_clear_that_names_a_model_leaves_the_responses_of_others(self):
-        node, redis = self.enterContext(StorageNode(disk_in=self.folder)), self.enterContext(Redis(*LASTING))
-        for number, remote in enumerate([(), ("--kv-remote", node.url), ("--kv-remote", f"redis://127.0.0.1:{redis.port}")]):
-            door = self.router(self.server(self.models["blue"], *remote, disk=f"disk{number}").url)
-            api = self.api(door)
-            for all_salts in (False, True):
-                with self.subTest(remote=remote, all_salts=all_salts):
-                    red, blue = api.create(model="red", input=QUESTIONS[0]), api.create(model="blue", input="Hi")
-                    self.assertEqual(door.request("POST", "/v1/kv/clear", {"model": "nope"})[0], 404)
-                    self.assertEqual(door.post("/v1/kv/clear", {"model": "red", "all_salts": all_salts})["not_reached"], [])
-                    self.assertEqual(self.files_with_the_name(), [])
-                    self.assertNotIn("Quillfeather", "".join(redis.cli("get", name) for name in redis.cli("keys", "*:text").split()))
-                    self.check_gone(api, red.id)
-                    self.assertEqual(api.retrieve(blue.id), blue)
+        door = self.router(self.server(self.models["blue"], disk="disk").url)
+        api = self.api(door)
+        for all_salts in (False, True):
+            with self.subTest(all_salts=all_salts):
+                red, blue = api.create(model="red", input=QUESTIONS[0]), api.create(model="blue", input="Hi")
+                self.assertEqual(door.request("POST", "/v1/kv/clear", {"model": "nope"})[0], 404)
+                self.assertEqual(door.post("/v1/kv/clear", {"model": "red", "all_salts": all_salts})["not_reached"], [])
+                self.assertEqual(self.files_with_the_name(), [])
+                self.check_gone(api, red.id)
+                self.assertEqual(api.retrieve(blue.id), blue)
 
     def test_a_clear_that_a_server_missed_leaves_later_responses(self):
         for others in ([], [self.models["blue"]]):

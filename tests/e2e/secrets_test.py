@@ -79,7 +79,7 @@ class SecretsTest(FleetTest, ProgramTest):
         trust = ("--store-ca", self.write("ca.pem", old_certificate))
         tls = ("--tls-cert", self.write("node.pem", old_certificate), "--tls-key", self.write("node.key", old_key))
         nodes = [self.enterContext(StorageNode("--etcd", etcd.url, *password, *tls, host="localhost")) for _ in range(2)]
-        self.write("server.keys", "inner-1 name=router")
+        self.write("server.keys", "'inner-1' name=router")
 
         def serve(store_key):
             return self.server("--kv-remote", etcd.url, *password, *trust, "--api-key-file", self.path("server.keys"),
@@ -87,21 +87,21 @@ class SecretsTest(FleetTest, ProgramTest):
 
         servers = [serve("aa"), serve("aa")]
         router = self.router("--engines", self.write("engines", *(f"{server.url} inner-1" for server in servers)),
-                             "--api-key-file", self.write("router.keys", "outer-1 name=alice"))
+                             "--api-key-file", self.write("router.keys", "'outer-1' name=alice"))
         self.client_key = "outer-1"
         go_on = self.load(router)
         go_on()
 
-        self.change([router], ("router.keys", "outer-1 name=alice", "outer-2 name=alice"))
+        self.change([router], ("router.keys", "'outer-1' name=alice", "'outer-2' name=alice"))
         self.client_key = "outer-2"
         go_on()
-        self.change([router], ("router.keys", "outer-2 name=alice"))
+        self.change([router], ("router.keys", "'outer-2' name=alice"))
         self.assertEqual(router.request("GET", "/v1/models", headers=key("outer-1"))[0], 401)
 
-        self.change(servers, ("server.keys", "inner-1 name=router", "inner-2 name=router"))
+        self.change(servers, ("server.keys", "'inner-1' name=router", "'inner-2' name=router"))
         self.change([router], ("engines", *(f"{server.url} inner-2" for server in servers)), logged="in the list")
         go_on()
-        self.change(servers, ("server.keys", "inner-2 name=router"))
+        self.change(servers, ("server.keys", "'inner-2' name=router"))
 
         self.change(servers, ("ca.pem", old_certificate, new_certificate))
         self.change(nodes, ("node.pem", new_certificate), logged="stay as they are")  # Its key is still the old one.

@@ -132,7 +132,6 @@ class LocksTest(ClusterCase):
         self.files("*.gguf")[0].with_suffix(".gguf.sources.0a.part").touch()
         self.retrain(3)
         self.assertEqual((len(self.files("*.gguf")), self.files("*.part")), (1, []))
-        self.assertTrue(self.files("*.checksum")[0].read_text().endswith(" held\n"))  # Or 0.12.0 never deletes the copy.
 
     def test_a_resumed_quantizer_uses_its_successors_copy(self):
         self.move_to("none", KVASIR_TEST_LOCKS="none", KVASIR_TEST_SUSPEND="1")

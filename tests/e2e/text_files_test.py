@@ -14,7 +14,8 @@ import scripted_model
 ENCODINGS = {
     "mark": lambda text: codecs.BOM_UTF8 + text.encode(),
     "UTF-16": lambda text: text.encode("utf-16"),
-    "UTF-16BE without a mark": lambda text: text.encode("utf-16-be"),
+    "UTF-16BE": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
+    "UTF-32": lambda text: text.encode("utf-32"),
     "gzip": lambda text: gzip.compress(text.encode()),
 }
 FORMS = {
@@ -72,8 +73,16 @@ class SameResultTest(FilesTest):
     def test_a_full_width_sign_and_another_encoding_are_named(self):
         for line, sign in (('stop = ["a"，"b"]', "，"), ("api-key＝hidden", "＝")):
             self.assertNotIn("hidden", self.fails("run", self.model, "a", "--config", self.file(line), says=f"has {sign}"))
-        done = self.works("tokenize", self.model, "--config", self.file("[serve]\nserved-model-name = 中文".encode("gbk")), stdin="a")
-        self.assertIn(b"file:2: the value is not UTF-8", done.stderr)
+        self.fails("serve", self.model, "--config", self.file("[serve]\nserved-model-name = 中文".encode("gbk")), says=("file:2: ", "UTF-8"))
+
+    def test_no_encoding_is_guessed(self):
+        commands = (["tokenize", self.model], ["run", self.model, *SMALL, "-f", "FILE"], ["grammar", "--gbnf", "FILE"],
+                    ["template", self.model, "--messages", "FILE"], ["chat", self.model, *SMALL], ["route", "--engines", "FILE"])
+        for content in ("Łukasz Wałęsa".encode("cp1250"), "café".encode("cp1252"), "中文".encode("gbk"), "tea".encode("utf-16-le")):
+            for command in commands:
+                with self.subTest(content=content, command=command[0]):
+                    path = self.file(content)
+                    self.fails(*(path if word == "FILE" else word for word in command), stdin=content, says="UTF-8")
 
     def test_templates_and_messages(self):
         messages = '[{"role": "user",\n "content": "café"}]\n'
@@ -140,12 +149,12 @@ class KeysTest(FilesTest):
                 self.assertNotIn("sk-", error.replace(str(self.folder), ""))
 
     def test_only_the_keys_of_a_file_are_accepted(self):
-        text = '# staff\nsk-alice1 # Alice\n\n\t sk-b#b2\u00a0\n\ufeff# joined\n"two words"\n'
+        text = '# staff\nsk-alice-of-2027 # Alice\n\n\t "sk-b#b2"\u00a0\n\ufeff# joined\n"two words"\n'
         for name, saved in FORMS.items():
             with self.subTest(form=name), Server(self.model, *SMALL, "--api-key-file", self.file(saved(text))) as server:
-                for key in ("sk-alice1", "sk-b#b2", "two words", "", "# staff", "\ufeff# staff", "\ufeff# joined", "sk-b"):
+                for key in ("sk-alice-of-2027", "sk-b#b2", "two words", "", "# staff", "\ufeff# staff", "\ufeff# joined", "sk-b"):
                     status = server.request("GET", "/v1/models", headers={"Authorization": f"Bearer {key}".encode()})[0]
-                    self.assertEqual(status, 200 if key in ("sk-alice1", "sk-b#b2", "two words") else 401, key)
+                    self.assertEqual(status, 200 if key in ("sk-alice-of-2027", "sk-b#b2", "two words") else 401, key)
 
     def test_an_empty_option_variable_or_setting_is_refused(self):
         for option in ("api-key", "api-key-file"):
@@ -208,11 +217,11 @@ class KeysTest(FilesTest):
             self.refused("--api-key-file", self.file(content), says="contains no key")
 
     def test_a_line_that_anyone_could_guess_is_no_key(self):
-        for line in ("API keys of the team", "key", '"API_Key"', "name,key", "; staff", ";staff", "//staff", "[keys]", ",,",
+        for line in ("API keys of the team", "key", "name,key", "; staff", ";staff", "//staff", "[keys]", ",,",
                      "-----", '""', "API_KEY=", "KVASIR_API_KEY=sk-bob", "sk-bob Bob", "sk-bob\tBob", "\u201csk-bob\u201d",
                      "Name", "Column1", "Schlüssel", "staff:", "null", "N/A", "sep=,", "$API_KEY", "${key}", "%KEY%"):
             path = self.file(f"# first\n{line}\nsk-alice\n")
-            self.refused("--api-key-file", path, says=f"{path}:2: the line")
+            self.refused("--api-key-file", path, says=f"{path}:2: the key")
 
 
 if __name__ == "__main__":

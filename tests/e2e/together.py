@@ -84,7 +84,7 @@ class Fleet(contextlib.ExitStack):
         self.write_keys(KEYS)
 
     def write_keys(self, keys):
-        (self.home / "new").write_text("".join(f"{key} name={key[3:]} max-requests=900\n" for key in [*keys, STRANGER]))
+        (self.home / "new").write_text("".join(f"'{key}' name={key[3:]} max-requests=900\n" for key in [*keys, STRANGER]))
         (self.home / "new").replace(self.home / "keys")
 
     def run(self, *words):

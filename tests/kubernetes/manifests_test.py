@@ -25,11 +25,12 @@ from support.dns_harness import GATEWAY, NameServer, in_private_network  # noqa:
 from support.family_logits import golden_family  # noqa: E402
 from support.launcher import Service  # noqa: E402
 from support.models import family_folder  # noqa: E402
+from support.postgres_harness import PASSWORD, Postgres  # noqa: E402
 from support.route_harness import ANSWERS, FleetTest, story  # noqa: E402
 
 MANIFESTS = os.path.join(ROOT, "packaging", "kubernetes")
-KEY = "the-key-1"
-SECRET = {"api-key": KEY, "store-password": "secret", "store-key": "5e" * 32}
+KEY = "the-key-of-2027-1"
+SECRET = {"api-key": KEY, "store-password": "secret", "store-key": "5e" * 32, "postgres-password": PASSWORD}
 
 
 def in_url(host):
@@ -85,26 +86,27 @@ class ManifestsTest(FleetTest):
         applied = self.kubectl("apply", "-n", namespace, *source, "--validate=strict", "-o", "json")
         return {(item["kind"], item["metadata"]["name"]): item for item in json.loads(applied)["items"]}
 
-    def deploy(self, store):
+    def deploy(self, store, optional="autoscaler"):
         manifests = shutil.copytree(MANIFESTS, f"{self.folder}/{store}")
-        optional = "autoscaler" if store == "nodes" else "autoscaler|postgres"
         subprocess.run(["sed", "-Ei", f"s/- nodes.yaml/- {store}.yaml/; s/# - ({optional})/- \\1/",
                         f"{manifests}/kustomization.yaml"], check=True)
         return self.apply(store, "-k", manifests)
 
-    def start_pod(self, objects, template, host):
-        """Returns a function that waits until the pod has passed its probes."""
-        container, = template["spec"]["containers"]
-        if ":" in host:
-            subprocess.run(["ip", "address", "add", f"{host}/128", "dev", "lo", "nodad"], check=True)
+    def start_database(self, objects):
+        """It stands in for the pod of postgres.yaml."""
+        postgres = self.enterContext(Postgres(prefix=("unshare", "--map-user=1")))
+        postgres.sql("postgres", "CREATE DATABASE kvasir OWNER kvasir")
+        stores = objects["ConfigMap", "kvasir-stores"]["data"]
+        stores["responses"] = stores["responses"].replace("kvasir-postgres", f"127.0.0.1:{postgres.port}")
+
+    def process_of(self, objects, container, host):
+        """Its command line and its variables."""
         values = {}
         for source in container.get("envFrom", []):
             if "configMapRef" in source:  # The only secret here is the bucket's, which is optional.
                 values |= objects["ConfigMap", source["configMapRef"]["name"]]["data"]
         for variable in container.get("env", []):
             source = variable.get("valueFrom", {})
-            if any(entry.get("optional") for entry in source.values()):
-                continue  # These name the database, whose pod does not run here.
             if "secretKeyRef" in source:
                 values[variable["name"]] = SECRET[source["secretKeyRef"]["key"]]
             elif "configMapKeyRef" in source:
@@ -119,7 +121,7 @@ class ManifestsTest(FleetTest):
             for mount in container.get("volumeMounts", []):
                 volume = f"{self.folder}/{host}{mount['mountPath']}"
                 os.makedirs(volume, exist_ok=True)
-                for name, value in SECRET.items() if mount["name"] == "secret" else ():
+                for name, value in SECRET.items() if mount["name"].endswith("secret") else ():
                     with open(f"{volume}/{name}", "w", encoding="utf-8") as file:
                         file.write(value)
                 text = re.sub(f"(^|=){mount['mountPath']}", rf"\1{volume}", text)
@@ -127,7 +129,18 @@ class ManifestsTest(FleetTest):
 
         program, *args = map(local, container["command"] + container["args"])
         command = [BINARY, *args] if program == "kvasir" else [program, *args, "--bind", host]
-        pod = self.start(command, **{name: local(value) for name, value in values.items()})
+        return command, {name: local(value) for name, value in values.items()}
+
+    def start_pod(self, objects, template, host):
+        """Returns a function that waits until the pod has passed its probes."""
+        if ":" in host:
+            subprocess.run(["ip", "address", "add", f"{host}/128", "dev", "lo", "nodad"], check=True)
+        for first in template["spec"].get("initContainers", []):
+            command, variables = self.process_of(objects, first, host)
+            subprocess.run(command, env=clean_environment(HOME="/nonexistent", XDG_STATE_HOME="", **variables), check=True)
+        container, = template["spec"]["containers"]
+        command, variables = self.process_of(objects, container, host)
+        pod = self.start(command, **variables)
         probes = [container[name] for name in container if name.endswith("Probe")]
         return lambda: pod.wait_for(lambda: all(passes(probe, host, container) for probe in probes), str(probes))
 
@@ -153,7 +166,7 @@ class ManifestsTest(FleetTest):
 
     def check_responses_have_a_volume(self, objects):
         stores = objects["ConfigMap", "kvasir-stores"]["data"]
-        holder = re.search(r"kvasir-\w+", stores.get("responses", stores["url"]))[0]
+        holder = re.search(r"kvasir-\w+", stores["responses"])[0]
         self.assertTrue(objects["StatefulSet", holder]["spec"]["volumeClaimTemplates"])
         self.assertTrue(objects["StatefulSet", "kvasir-server"]["spec"]["volumeClaimTemplates"], "for pending erasures")
 
@@ -169,6 +182,7 @@ class ManifestsTest(FleetTest):
         for network, store in (("fd77::{}:{}", "nodes"), ("127.2.{}.{}", "valkey")):
             objects = self.deploy(store)
             self.check_responses_have_a_volume(objects)
+            self.start_database(objects)
             pods = self.run_pods(objects, dns, network)
             addresses = {name: list(map(in_url, hosts)) for name, hosts in pods.items()}
             body = {"messages": [{"role": "user", "content": story(store)}], "temperature": 0}
@@ -180,6 +194,23 @@ class ManifestsTest(FleetTest):
                 find, wanted = (f"http://{server}:8080/v1/kv/find", {"messages": body["messages"]}), len(story(store))
                 wait_until(lambda find=find, wanted=wanted: max(json.loads(fetch(*find))["cached_tokens"].values()) > wanted - 16,
                            f"the KV at {server}")
+
+    @in_private_network
+    def test_the_patch_moves_the_nodes_responses_into_the_database(self):
+        dns = NameServer()
+        self.start_api_server()
+        objects = self.deploy("nodes", "path: import")
+        self.start_database(objects)
+        key = pathlib.Path(self.folder, "store.key")
+        key.write_text(SECRET["store-key"])
+        folders = [pathlib.Path(self.folder, f"fd77::1:{number}/data/kv") for number in (1, 2, 3)]
+        responses = []
+        for folder in folders:  # A node of 0.13.0 has kept its responses as a server does.
+            with self.server("--responses", folder, "--store-key", key, "--api-key", KEY) as server:
+                responses.append(json.loads(fetch(f"{server.url}/v1/responses", {"input": "Hi"})))
+            (folder / "tombstones").touch()
+        for host in self.run_pods(objects, dns, "fd77::{}:{}")["kvasir-servers"]:
+            self.assertEqual([json.loads(fetch(f"http://[{host}]:8080/v1/responses/{each['id']}")) for each in responses], responses)
 
     @in_private_network
     def test_a_server_waits_for_the_names_of_its_stages_and_answers_as_one_server_does(self):

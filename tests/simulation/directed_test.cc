@@ -8,14 +8,13 @@
 namespace kvasir {
 namespace {
 
-// Three nodes. The first server writes one response and one value.
+// Three nodes. The first server writes one value.
 class Directed : public testing::Test {
  protected:
   explicit Directed(uint32_t copies = 3)
       : world_(World::Layout{.node_count = 3, .copies = copies}) {
     world_.Pass(20 * kSecond);
     EXPECT_TRUE(Set("old").ok());
-    EXPECT_TRUE(Request(RecordRequest::Kind::kPut).failures.empty());
   }
 
   Status Set(std::string_view value) {
@@ -23,15 +22,7 @@ class Directed : public testing::Test {
     std::ranges::copy(std::as_bytes(std::span(value)), NodeValues::ValueIn(sealed).begin());
     return gateway_.Set(key_, sealed, kNever, GiveUp);
   }
-  RecordResult Request(RecordRequest::Kind kind) {
-    RecordRequest request = {kind, "client", "client", "client", {"id"}};
-    request.text = "text";
-    return world_.Run(server_, request);
-  }
-  void EraseBoth() {
-    EXPECT_TRUE(gateway_.Delete(key_).ok());
-    EXPECT_TRUE(Request(RecordRequest::Kind::kDelete).failures.empty());
-  }
+  void Erase() { EXPECT_TRUE(gateway_.Delete(key_).ok()); }
   RespReply Ask(NodeProcess& node, std::vector<std::string> words) {
     return world_.Send(node, node.address, {nullptr, std::move(words)});
   }
@@ -39,12 +30,6 @@ class Directed : public testing::Test {
 
   bool ServesValue(NodeProcess& node) {
     return !Ask(node, {"KV.HAS", key_.Text()}).text.starts_with("0 ");
-  }
-  bool ServesResponse(NodeProcess& node) {
-    return Ask(node, {"REC.TEXT", name_}).type == RespReply::Type::kText;
-  }
-  bool HasTombstoneOfResponse(NodeProcess& node) {
-    return Ask(node, {"REC.TOMBSTONE", name_}).type == RespReply::Type::kText;
   }
 
   // Neither node can call the other.
@@ -82,8 +67,6 @@ class Directed : public testing::Test {
   NodeProcess& first_ = world_.nodes[0];
   NodeValues gateway_{OptionsOfGateway(world_, server_)};
   const NodeKey key_ = gateway_.KeyOf("key");
-  const RecordCodec codec_{std::nullopt};
-  const std::string name_ = codec_.Name("text", codec_.Name("scope", "client") + "id");
 };
 
 class DirectedOneCopy : public Directed {
@@ -143,20 +126,14 @@ TEST_F(Directed, AGatewayWhoseClockIsBehindStillReplacesTheValue) {
   EXPECT_EQ(gateway_.SizeOf(key_).value(), 6U);
 }
 
-TEST_F(Directed, ADeletionOfAResponseFailsIfANodeCannotRecordIt) {
-  first_.drive->is_full = true;
-  EXPECT_FALSE(Request(RecordRequest::Kind::kDelete).failures.empty());
-}
-
 TEST_F(Directed, ANodeWithholdsItsDataAfterARestartUntilItHasCaughtUp) {
-  ASSERT_TRUE(ServesValue(first_) && ServesResponse(first_));
+  ASSERT_TRUE(ServesValue(first_));
   StopFirst();
-  EraseBoth();
+  Erase();
   Separate(first_);
   world_.Start(first_);
   world_.Pass(20 * kSecond);
   EXPECT_FALSE(ServesValue(first_));
-  EXPECT_FALSE(ServesResponse(first_));
 }
 
 TEST_F(Directed, ARunningNodeWithholdsItsDataOnceItLearnsOfItsAbsence) {
@@ -164,28 +141,25 @@ TEST_F(Directed, ARunningNodeWithholdsItsDataOnceItLearnsOfItsAbsence) {
   server_.cut_from = {first_.address};
   first_.has_etcd = false;
   world_.Pass(20 * kSecond);
-  EraseBoth();
+  Erase();
   ASSERT_TRUE(ServesValue(first_));
-  ASSERT_TRUE(ServesResponse(first_));
   first_.has_etcd = true;
   world_.Pass(20 * kSecond);
   EXPECT_FALSE(ServesValue(first_));
-  EXPECT_FALSE(ServesResponse(first_));
 }
 
 TEST_F(Directed, ANodeObeysTheTombstonesThatItFetchesBeforeItServesAgain) {
   StopFirst();
-  EraseBoth();
+  Erase();
   ReturnAndFetch();
   ASSERT_TRUE(IsCurrent(first_));
   EXPECT_FALSE(ServesValue(first_));
-  EXPECT_FALSE(ServesResponse(first_));
 }
 
 TEST_F(Directed, ANodeIsNotCurrentUntilItsDiskHasTheFetchedTombstones) {
   const TimeUs stamp = World::now();
   StopFirst();
-  EraseBoth();
+  Erase();
   first_.block_disk.fault = BlockDisk::Fault::kReserveSpent;
   ReturnAndFetch();
   EXPECT_FALSE(IsCurrent(first_));
@@ -209,20 +183,17 @@ TEST_F(Directed, ANodeRepeatsAFetchedClearThatItsDiskHasRefused) {
 }
 
 TEST_F(Directed, ADrainingNodeHandsOverTombstonesThatNoOtherHasFetched) {
-  // The others get neither erasure, and cannot fetch them.
+  // The others do not get the erasure, and cannot fetch it.
   for (NodeProcess& other : world_.nodes) {
     if (&other == &first_) continue;
     other.cut_from = {first_.address};
     server_.cut_from.insert(other.address);
   }
   ASSERT_TRUE(gateway_.Delete(key_).ok());
-  Request(RecordRequest::Kind::kDelete);
-  ASSERT_TRUE(HasTombstoneOfResponse(first_));
   first_.drains = true;
   world_.Pass(kMinute);
   ASSERT_EQ(first_.mover->numbers().settled_epoch, world_.map().epoch);
   EXPECT_FALSE(ServesValue(world_.nodes[1]));
-  EXPECT_TRUE(HasTombstoneOfResponse(world_.nodes[1]));
 }
 
 TEST_F(Directed, NoChangeIsConfirmedWhileTheEarlierFileOrNoTombstoneWouldStay) {

@@ -45,9 +45,7 @@ class Scenario {
     kJoin,
     kDrain,
     kCrashLoop,
-    kFillDisk,
     kBreakBlockDisk,
-    kCorrupt,
     kDestroy,
     kFaultCount,
   };
@@ -72,7 +70,7 @@ class Scenario {
       if (kind < 3) {
         Inject(world_.OneIn(5) ? kStopNode : faults_[world_.Below(faults_.size())]);
         if (world_.OneIn(3)) world_.Pass(7 * kSecond);  // The map follows.
-        if (world_.OneIn(6)) clients_.ReadAll(/*is_calm=*/false);
+        if (world_.OneIn(6)) clients_.ReadAll();
       } else if (kind < 4) {
         world_.Pass(static_cast<TimeUs>(1 + world_.Below(world_.OneIn(8) ? 25 : 7)) * kSecond);
         if (world_.OneIn(2)) StopDrainedNodes();
@@ -86,7 +84,7 @@ class Scenario {
 
   void Inject(Fault fault) {
     ServerProcess& server = world_.servers[world_.Below(world_.servers.size())];
-    if (fault == kStopServer || !world_.has_nodes)
+    if (fault == kStopServer)
       return server.runs && world_.OneIn(2) ? Toggle(server.runs, "runs: " + server.address)
                                             : world_.Start(server);
     NodeProcess& node = AnyNode();
@@ -114,12 +112,8 @@ class Scenario {
         if (!node.drains && HasSuccessor(node)) Toggle(node.drains, "drains: " + node.address);
         if (world_.OneIn(3)) Inject(kCutServerFromEtcd);
         return;
-      case kFillDisk:
-        return Toggle(node.drive->is_full, "is full: " + node.address);
       case kBreakBlockDisk:
         return BreakBlockDisk(node);
-      case kCorrupt:
-        return clients_.Corrupt(node);
       default:
         return Destroy(node);
     }
@@ -156,7 +150,9 @@ class Scenario {
     node.runs = node.crashes = false;
     has_lost_a_node_ |= node.is_gone = world_.OneIn(2);
     world_.Log((node.is_gone ? "destroy " : "wipe ") + node.address);
-    clients_.Wipe(node);
+    node.blocks.reset();
+    node.block_disk.Wipe();
+    node.saved_map = {};
     gateways_.NoteWipe(node);
   }
 
@@ -165,7 +161,6 @@ class Scenario {
     for (NodeProcess& node : world_.nodes) {
       const MoverNumbers moves = node.mover->numbers();
       if (!node.runs || !node.drains || moves.settled_epoch != node.map.epoch ||
-          moves.responses.stranded > 0 ||
           std::ranges::count(node.map.leaving, node.address, &StoreMap::Node::address) == 0)
         continue;
       world_.Log("drained " + node.address);
@@ -180,7 +175,6 @@ class Scenario {
     const auto mend = [this](auto& process) {
       process.has_etcd = true;
       process.cut_from.clear();
-      process.drive->is_full = false;
       if (!process.runs) world_.Start(process);
     };
     StopDrainedNodes();
@@ -190,28 +184,22 @@ class Scenario {
       if (!node.is_gone) mend(node);
     }
     std::ranges::for_each(world_.servers, mend);
-    if (world_.OneIn(3)) clients_.ReadAll(/*is_calm=*/false);
+    if (world_.OneIn(3)) clients_.ReadAll();
     if (world_.OneIn(2)) gateways_.ReadAll(/*is_calm=*/false);
-    // Corruption is found by the hourly audit. Everything else is repaired even beside a crash loop.
-    if (!clients_.has_corrupted && !Await([this] { return !clients_.LacksCopies(); }))
-      clients_.Report("copies are not restored");
     for (NodeProcess& node : world_.nodes) {
       if (std::exchange(node.crashes, false) && !node.is_gone) mend(node);
     }
     world_.Pass(6 * kSecond);
     if (!Await([this] { return IsSettled(); })) clients_.Report("repair does not end");
-    if (!Await([this] { return !clients_.AwaitsErasures(); }))
-      clients_.Report("an erased text stays on a disk");
-    if (has_lost_a_node_ || clients_.LacksCopies() || clients_.LacksBlocks() ||
+    if (has_lost_a_node_ || clients_.LacksCopies() ||
         gateways_.LacksCopies()) {
       Skip(60 * kMinute);
-      if (!Await([this] { return !clients_.LacksCopies() && !clients_.LacksBlocks(); }))
+      if (!Await([this] { return !clients_.LacksCopies(); }))
         clients_.Report("the audit does not restore copies");
       if (!Await([this] { return !gateways_.LacksCopies(); }))
         clients_.Report("a value lacks copies");
     }
-    clients_.ReadAll(/*is_calm=*/true);
-    clients_.ReadUnknown();
+    clients_.ReadAll();
     gateways_.ReadAll(/*is_calm=*/true);
   }
 
@@ -248,12 +236,11 @@ class Scenario {
   bool AwaitsWitness() const {
     return (has_lost_a_node_ || std::ranges::any_of(world_.nodes, &NodeProcess::crashes)) &&
            std::ranges::all_of(world_.nodes, [](const NodeProcess& node) {
-             return node.is_gone || node.crashes || node.records->Withholds("");
+             return node.is_gone || node.crashes || node.blocks->standing().withholds_before != 0;
            });
   }
 
   void Skip(TimeUs duration) {
-    for (ServerProcess& server : world_.servers) world_.Run(server, {});  // It follows the map.
     MachineClock::true_time += duration;
     for (NodeProcess& node : world_.nodes) world_.Turn(node);
     world_.Pass(3 * kSecond);

@@ -52,15 +52,12 @@ class World::Peer final : public RespPeer {
 World::World(uint64_t seed, bool prints, std::optional<Layout> layout)
     : random_(seed), layout_(layout), prints_(prints) {
   MachineClock::true_time = kFirstTime;
-  reader_.KeepLargeValues(kMaxRecordBytes);
-  Log(fmt::format("copies {}, small quotas {}, skew {}, store key {}", copies, has_small_quotas,
-                  has_skew, key.has_value()));
+  Log(fmt::format("copies {}, skew {}, store key {}", copies, has_skew, key.has_value()));
   const size_t node_count = layout.has_value() ? layout->node_count : 1 + Below(3);
-  while (has_nodes && nodes.size() < node_count) AddNode();
+  while (nodes.size() < node_count) AddNode();
   for (const char* name : {"server0", "server1"}) {
     ServerProcess& server = servers.emplace_back();
     server.address = name;
-    server.drive = RecordDisk::Take(kMemoryRecordsBytes);
     Start(server);
   }
 }
@@ -80,7 +77,6 @@ NodeProcess& World::AddNode() {
   NodeProcess& node = nodes.emplace_back();
   node.address = fmt::format("node://n{}:1", nodes.size() - 1);
   node.clock.disk = &node.block_disk;
-  node.drive = RecordDisk::Take(has_small_quotas && !OneIn(4) ? 2500 : kMemoryRecordsBytes);
   Start(node);
   return node;
 }
@@ -100,8 +96,6 @@ void World::Start(NodeProcess& node) {
       std::make_unique<NodeBlocks>(NodeTable(*BlockMemory::Create(120 << 10, allocate), false),
                                    node.block_disk.Open(), /*in_cluster=*/true);
   AwaitDisk(node);
-  node.records = std::make_unique<RecordService>(*node.drive->table,
-                                                 RecordService::Options{.in_cluster = true});
   const auto wait = [this, &node](TimeUs pause) {
     if (pause > 0) node.clock.waited += std::max(pause, kSecond);
     return node.runs && !(node.has_etcd && node.mover->epoch() < map().epoch && OneIn(2));
@@ -119,15 +113,6 @@ void World::Start(NodeProcess& node) {
 void World::Start(ServerProcess& server) {
   Log("start " + server.address);
   server.clock.skew = has_skew ? static_cast<TimeUs>(Below(kMaxSkew)) : 0;
-  RecordStore::Options options;
-  options.key = key;
-  options.log = [](const std::string&) {};
-  options.remote.name = has_nodes ? "etcd://etcd" : "";
-  options.remote.map = [&server] { return server.map; };
-  options.remote.url_of = [](const std::string& address) { return address; };
-  options.remote.open_peer = NetworkOf(server);
-  server.cache = RecordDisk::Take(kMemoryRecordsBytes);
-  server.store = std::make_unique<RecordStore>(options, server.drive->table, server.cache->table);
   server.runs = true;
   server.map = {};
   FollowEtcd(server);
@@ -190,8 +175,8 @@ void World::Turn(NodeProcess& node) {
   if (node.saved_map.epoch != node.map.epoch && node.block_disk.fault == BlockDisk::Fault::kNone &&
       node.mover->numbers().current_epoch == node.map.epoch)
     node.saved_map = node.map;
-  if (now() >= node.tend_at) {
-    node.tend_at = now() + 10 * node.records->Tend();
+  if (now() >= node.wake_disk_at) {
+    node.wake_disk_at = now() + 10 * kSecond;
     WakeSleepingThreads(node.clock);
   }
   if (SteadyClock().Now() >= node.mover->due_at()) node.mover->Turn();
@@ -212,27 +197,9 @@ void World::Pass(TimeUs duration) {
       if (!OneIn(5)) Turn(node);
     }
     for (ServerProcess& server : servers) {
-      if (server.runs && server.has_etcd)
-        server.lease_ends_at = now() + kNodeLeaseSeconds * kSecond;
-      if (!server.runs || OneIn(5)) continue;
-      FollowEtcd(server);
-      if (now() < server.tend_at) continue;
-      // Less often than a real server, which widens every race and saves time.
-      server.tend_at = now() + static_cast<TimeUs>(Below(30 * kSecond));
-      const MachineClock::Use use(server.clock);
-      for (bool more = true; more;) more = server.store->Tend(UnixTimeUs());
+      if (server.runs && !OneIn(5)) FollowEtcd(server);
     }
   }
-}
-
-RecordResult World::Run(ServerProcess& server, const RecordRequest& request) {
-  MachineClock::true_time += 1000;
-  const MachineClock::Use use(server.clock);
-  RecordResult result = server.store->Run(request, UnixTimeUs());
-  while (result.resume != nullptr) result = result.resume(UnixTimeUs());
-  for (const UnconfirmedDrop& failure : result.failures)
-    Log("  " + failure.address + ": " + failure.reason);
-  return result;
 }
 
 RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call& call) {
@@ -242,8 +209,6 @@ RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call
   const std::string bytes = Answer(node, call);
   digest = 31 * digest + std::hash<std::string>()(to) + call.words[0].size() +
            static_cast<uint8_t>(bytes[0]);
-  if (prints_ && call.value != nullptr && call.words[0] == "REC.MERGE")
-    fmt::print("{:15}{} to {}: {:.60} {}", "", from.address, to, *call.value, bytes);
   if (bytes[0] == '+') after_ok(from, node, call);
   if (call.place != nullptr && bytes == kRespOk) return {RespReply::Type::kPlaced, "", 0, {}};
   for (std::string_view rest = bytes;;) {
@@ -259,12 +224,7 @@ RespReply World::Send(Process& from, const std::string& to, const RespPeer::Call
 
 std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
   const MachineClock::Use use(node.clock);
-  NodeCommands commands(*node.blocks,
-                        [&node](const std::string& command, const std::string& argument) {
-                          auto answer = std::make_shared<NodeRecords::Answer>();
-                          answer->resp = node.records->Answer(command, argument);
-                          return answer;
-                        });
+  NodeCommands commands(*node.blocks);
   std::span<const std::byte> value;
   if (call.value != nullptr) value = std::as_bytes(std::span(*call.value));
   if (call.block != nullptr) value = call.block->bytes();
@@ -285,7 +245,7 @@ std::string World::Answer(NodeProcess& node, const RespPeer::Call& call) {
                       call.place->bytes().begin());
   if (reply.finding != nullptr) return "+" + reply.finding->held + "\r\n";
   if (reply.block != nullptr) return reply.block->buffer.has_value() ? kRespOk : kRespNil;
-  return reply.record != nullptr ? reply.record->resp : reply.text;
+  return reply.text;
 }
 
 }  // namespace kvasir

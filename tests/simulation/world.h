@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "cluster/map_agreement.h"
-#include "store/records/record_store.h"
+#include "store/block_codec.h"
 #include "store/repair/mover.h"
 #include "tests/simulation/block_disk.h"
 #include "tests/simulation/machine.h"
@@ -25,18 +25,14 @@ namespace kvasir {
 struct Process {
   std::string address;
   MachineClock clock;
-  std::shared_ptr<RecordDisk> drive;
   StoreMap map;  // As it has last heard from etcd.
   bool runs = false;
   bool has_etcd = true;
   std::set<std::string> cut_from;  // It cannot call these addresses.
-  TimeUs lease_ends_at = 0;
-  TimeUs tend_at = 0;
 };
 
 struct NodeProcess final : Process, NodeStorage {
   void WithBlocks(const std::function<void(NodeBlocks&)>& job) override { job(*blocks); }
-  void WithRecords(const std::function<void(RecordService&)>& job) override { job(*records); }
   const DiskStore* disk() const override { return blocks->disk(); }
   bool Holds(const BlockHash& name) const {
     return blocks->table().Contains(name) || disk()->index().Contains(name);
@@ -44,9 +40,10 @@ struct NodeProcess final : Process, NodeStorage {
 
   BlockDisk block_disk;
   std::unique_ptr<NodeBlocks> blocks;
-  std::unique_ptr<RecordService> records;
   std::unique_ptr<Mover> mover;
   StoreMap saved_map;
+  TimeUs lease_ends_at = 0;
+  TimeUs wake_disk_at = 0;
   bool drains = false;
   bool is_gone = false;  // For good.
   bool crashes = false;  // In a loop.
@@ -54,10 +51,7 @@ struct NodeProcess final : Process, NodeStorage {
   bool is_unaware = false;
 };
 
-struct ServerProcess : Process {
-  std::shared_ptr<RecordDisk> cache;
-  std::unique_ptr<RecordStore> store;
-};
+struct ServerProcess : Process {};
 
 class World {
  public:
@@ -84,13 +78,12 @@ class World {
   void Pass(TimeUs duration);
   // Lets one process do its background work, unless it is in the middle of a call.
   void Turn(NodeProcess& node);
-  RecordResult Run(ServerProcess& server, const RecordRequest& request);
   RespReply Send(Process& from, const std::string& to, const RespPeer::Call& call);
   RespPeer::Open NetworkOf(Process& from);
 
   const StoreMap& map() const { return agreement_.map(); }
   static bool IsIn(const StoreMap& map, const NodeProcess& node);
-  // Whether its map is current, or an upgraded node can tell it that the map is not.
+  // Whether its map is current, or a node can tell it that the map is not.
   bool CanCheckMap(const Process& server) const;
   static bool Reaches(const Process& from, const Process& to) {
     return to.runs && !from.cut_from.contains(to.address);
@@ -104,9 +97,7 @@ class World {
 
  public:
   // The seed's set-up.
-  const bool has_nodes = !Varies(12);  // Otherwise each server keeps its own responses.
   const uint32_t copies = layout_.has_value() ? layout_->copies : OneIn(4) ? 1 : OneIn(6) ? 3 : 2;
-  const bool has_small_quotas = Varies(5);
   const bool has_skew = Varies(3);
   const std::optional<BlockCodec::Key> key =
       Varies(2) ? std::optional(BlockCodec::Key{1}) : std::nullopt;

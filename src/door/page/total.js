@@ -64,7 +64,7 @@ function showRecent(recent = []) {
 
 let shown = '';
 
-// A server of an earlier release has neither member. Unchanged figures stay, so that they can be selected.
+// Another engine behind a router has neither member. Unchanged figures stay, so that they can be selected.
 export function showSavings({ total, recent, not_reached: silent = [] }) {
   if (silent.length && !total?.prompt_tokens) return;  // The last figures are better than none.
   const state = JSON.stringify([total, recent, silent, new Date().toDateString()]);

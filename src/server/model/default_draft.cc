@@ -2,6 +2,7 @@
 
 #include <chrono>
 #include <filesystem>
+#include <optional>
 #include <utility>
 
 #include "base/clock.h"
@@ -55,7 +56,8 @@ bool WouldUseDefaultDraft(const ModelPath& path) {
 }
 
 // The download has a hub cache of its own, in which an unfinished one waits for the next try.
-// After the first seconds, it must keep a pace at which it ends within `max_us`.
+// From some seconds after a file's first byte, it must keep a pace at which it ends within `max_us`.
+// The time before that byte only shows the hub's distance, and the idle timeout bounds it.
 Status DownloadDefaultDraft(const std::string& models_dir, TimeUs max_us, bool quiet) {
   FetchOptions options;
   KV_ASSIGN_OR_RETURN(options.hub, HubAccess::FromEnvironment());
@@ -63,8 +65,12 @@ Status DownloadDefaultDraft(const std::string& models_dir, TimeUs max_us, bool q
   options.retries = 0;
   options.idle_timeout = kDraftPatience;
   PullProgress shown(quiet);
-  const TimeUs start = SteadyClock().Now() + std::chrono::microseconds(kDraftPatience).count();
+  TimeUs start = 0;
+  std::optional<uint64_t> file_bytes;
   options.progress = [&](const FetchProgress& now) {
+    const bool is_new_file = start == 0 || now.bytes == 0 || now.total != file_bytes;
+    if (is_new_file) start = SteadyClock().Now() + std::chrono::microseconds(kDraftPatience).count();
+    file_bytes = now.total;
     const double share = static_cast<double>(now.bytes) / kDraftDownloadBytes;
     shown.Update(now);
     const bool keeps_pace =
@@ -98,6 +104,22 @@ StatusOr<std::unique_ptr<ModelSource>> OpenDefaultDraft(const std::string& model
   if (std::error_code ignored; !std::filesystem::exists(path, ignored))
     return NotFound("it is not on this machine");
   return ModelSource::Open(path);
+}
+
+std::optional<LocalModel> ListedDefaultDraft(const std::string& models_dir) {
+  LocalModel draft = {.kind = LocalModel::Kind::kDownload};
+  draft.source = kDefaultDraft;
+  draft.type = "DRAFT";
+  draft.name = draft.short_name = draft.source + ":" + draft.type;
+  draft.place = UnaskedDraftFolder(models_dir);
+  std::error_code ignored;
+  for (const auto& entry : std::filesystem::recursive_directory_iterator(draft.place, ignored)) {
+    if (std::filesystem::is_regular_file(entry.symlink_status(ignored)))
+      draft.bytes += entry.file_size(ignored);
+  }
+  if (draft.bytes == 0) return std::nullopt;
+  draft.is_finished = std::filesystem::exists(UnaskedDraftPath(models_dir), ignored);
+  return draft;
 }
 
 Status FetchDefaultDraft(const ModelPath& model, const std::string& models_dir, bool quiet) {

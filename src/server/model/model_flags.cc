@@ -68,7 +68,7 @@ StatusOr<int> ApplyMachineFlags(const ModelFlags& flags) {
         "`./dev build` adds it",
         IsaName(left_out.back()), IsaName(ActiveIsa())));
   }
-  return flags.threads > 0 ? flags.threads : std::min(WorkerTeam::UsableCores(), kMaxThreads);
+  return flags.threads > 0 ? flags.threads : WorkerTeam::UsableCores();
 }
 
 StatusOr<std::unique_ptr<WorkerTeam>> StartTeam(const ModelFlags& flags, int thread_count) {

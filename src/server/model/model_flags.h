@@ -9,6 +9,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "base/worker_team.h"
 #include "engine/loading/loaded_model.h"
 #include "hub/model_source.h"
 #include "server/flags/option_values.h"
@@ -16,8 +17,6 @@
 #include "server/model/encoder_flags.h"
 
 namespace kvasir {
-
-inline constexpr int kMaxThreads = 1024;
 
 // For the value of --device; nullopt for the CPU.
 std::optional<gpu::DeviceKind> DeviceFromName(std::string_view name);

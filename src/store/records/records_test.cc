@@ -9,7 +9,6 @@
 #include <set>
 
 #include "store/records/record_chain.h"
-#include "store/records/record_commands.h"
 #include "store/records/record_store.h"
 #include "store/root_owners.h"
 
@@ -76,34 +75,6 @@ TEST(Records, MergingInAnyOrderGivesTheSameTexts) {
   }
 }
 
-class NodeThatLacks final : public RespPeer {
- public:
-  explicit NodeThatLacks(std::string command)
-      : RespPeer(*ParseStoreUrl("node://a:1"), {}), command_(std::move(command)) {}
-
- private:
-  void Exchange(std::span<Call> calls) override {
-    for (Call& call : calls) {
-      if (call.words[0] == command_)
-        call.reply = {
-            RespReply::Type::kError, fmt::format("ERR unknown command '{}'", command_), 0, {}};
-    }
-  }
-
-  const std::string command_;
-};
-
-TEST(Records, ANodeThatLacksACommandHasNotConfirmedAClear) {
-  Record clear = TextRecord(1000, 0, 0, 1);
-  clear.sealed.clear();
-  for (const char* command : {"REC.MERGE", "REC.SWEEP"}) {
-    NodeThatLacks node(command);
-    RemoteSweep sweep;
-    EXPECT_FALSE(sweep.Step(node, clear, 1));
-    EXPECT_FALSE(sweep.status().ok()) << command;
-  }
-}
-
 TEST(Records, DamageIsNoticedEverywhereButInTheExpiry) {
   for (const RecordCodec& codec : {RecordCodec(std::nullopt), RecordCodec(BlockCodec::Key{7})}) {
     Record record = TextRecord(1, 2, 3, 4);
@@ -141,7 +112,7 @@ TEST(Records, OnlyTheKeyWithTheMostTombstonesLosesAny) {
     const int key = std::min(i, 1);
     tombstones.emplace_back(TextRecord(i < 10 ? i : 10'000 + i, key, key, i)).sealed.clear();
   }
-  ASSERT_TRUE(table.MergeTombstones(tombstones).ok());
+  ASSERT_TRUE(table.MergeWithoutDisplacing(tombstones).ok());
   EXPECT_TRUE(table.Tend(60'000'000));
   EXPECT_EQ(table.numbers().dropped_tombstone_count, 3);
   for (int name = 0; name < 10; ++name)
@@ -162,7 +133,7 @@ TEST(Records, AClockThatIsFarAheadDeletesNothingForAnHour) {
 TEST(Records, AFullDiskQuotaSpendsTheReserve) {
   std::string folder = testing::TempDir() + "records-XXXXXX";
   ASSERT_NE(::mkdtemp(folder.data()), nullptr);
-  RecordTable table({folder});
+  RecordTable table({FolderDisk::Of(folder)});
   table.Tend(60'000'000);
   static int writes_until_failure = 0;
   const auto write = +[](int file, const void* bytes, size_t count, off_t at) -> ssize_t {
@@ -229,7 +200,7 @@ class RecordsOnDisk : public testing::Test {
 };
 
 TEST_F(RecordsOnDisk, ATurnWritesNoMoreInALongConversation) {
-  RecordTable table({folder_});
+  RecordTable table({FolderDisk::Of(folder_)});
   WatchWrites();
   std::vector<std::string> history;
   std::vector<size_t> bytes;
@@ -243,14 +214,14 @@ TEST_F(RecordsOnDisk, ATurnWritesNoMoreInALongConversation) {
   // The indexes gain a level, and sometimes split a page.
   EXPECT_LT(std::reduce(bytes.end() - 20, bytes.end()),
             std::reduce(bytes.begin() + 10, bytes.begin() + 30) * 3 / 2);
-  EXPECT_EQ(RecordTable({folder_}).Find({{Digits(0)}, {}})->at(0).expires_at, 1299);
+  EXPECT_EQ(RecordTable({FolderDisk::Of(folder_)}).Find({{Digits(0)}, {}})->at(0).expires_at, 1299);
 }
 
 // The judge is the table in memory, which rewrites every text that it renews.
 TEST_F(RecordsOnDisk, BranchingConversationsExpireAndAreDisplacedAsInMemory) {
   for (const uint64_t quota : {uint64_t{25'000}, uint64_t{1'000'000}}) {
     std::filesystem::remove_all(folder_);
-    RecordTable disk({folder_, quota}), memory({"", quota});
+    RecordTable disk({FolderDisk::Of(folder_), quota}), memory({"", quota});
     std::mt19937 random(1);
     std::vector<std::vector<std::string>> chains = {{}};
     RecordQuery all;
@@ -285,26 +256,26 @@ TEST_F(RecordsOnDisk, BranchingConversationsExpireAndAreDisplacedAsInMemory) {
 TEST_F(RecordsOnDisk, TheTombstonesOfAnEarlierReleaseLeaveTheQuotaToTexts) {
   Record deletion = TextRecord(0, 0, 0, 0);
   deletion.sealed.clear();
-  ASSERT_TRUE(RecordTable({folder_}).Merge(deletion).ok());
+  ASSERT_TRUE(RecordTable({FolderDisk::Of(folder_)}).Merge(deletion).ok());
   Sql("UPDATE records SET bytes = 1000");
-  RecordTable table({folder_, 1500});
+  RecordTable table({FolderDisk::Of(folder_), 1500});
   EXPECT_EQ(table.Merge(TextRecord(1, 0, 0, 1)).status(), OkStatus());
 }
 
 TEST_F(RecordsOnDisk, AnEarlierReleasesFileOpensWhileNothingCanBeWritten) {
-  ASSERT_TRUE(RecordTable({folder_}).Merge(TextRecord(0, 0, 0, 0)).ok());
+  ASSERT_TRUE(RecordTable({FolderDisk::Of(folder_)}).Merge(TextRecord(0, 0, 0, 0)).ok());
   Sql("DROP TRIGGER forget_turn; DROP VIEW renewed; DROP TABLE turns; DROP TABLE conversations");
   WatchWrites();
   refuses_writes = true;
-  RecordTable table({folder_});
+  RecordTable table({FolderDisk::Of(folder_)});
   EXPECT_EQ(HeldTexts(table), std::set{0});
   refuses_writes = false;
   ASSERT_TRUE(table.Renew({Digits(0)}, 2000, 1).ok());
-  EXPECT_EQ(RecordTable({folder_}).Find({{Digits(0)}, {}})->at(0).expires_at, 2000);
+  EXPECT_EQ(RecordTable({FolderDisk::Of(folder_)}).Find({{Digits(0)}, {}})->at(0).expires_at, 2000);
 }
 
 TEST_F(RecordsOnDisk, OnlyAStoredTextEndsTheProblemOfOneThatFailed) {
-  RecordTable table({folder_});
+  RecordTable table({FolderDisk::Of(folder_)});
   Record first = TextRecord(0, 0, 0, 0);
   ASSERT_TRUE(table.Merge(first).ok());
   WatchWrites();
@@ -319,49 +290,36 @@ TEST_F(RecordsOnDisk, OnlyAStoredTextEndsTheProblemOfOneThatFailed) {
   EXPECT_EQ(table.numbers().problem, "");
 }
 
-TEST(Records, WithoutASizeTheQuotaFollowsTheFreeSpaceButOtherFilesDisplaceNothing) {
-  constexpr uint64_t kGiB = uint64_t{1} << 30;
-  EXPECT_EQ(RecordQuotaWithin(38 * kGiB, 2 * kGiB), 10 * kGiB);
-  EXPECT_EQ(RecordQuotaWithin(kGiB, 0), kGiB);
-  EXPECT_EQ(RecordQuotaWithin(0, 5 * kGiB), 5 * kGiB);
+TEST_F(RecordsOnDisk, AnImportLeavesOutWhatHasNoRoomAndDisplacesNothing) {
+  RecordTable table({FolderDisk::Of(folder_), 2500});
+  ASSERT_TRUE(table.Merge(TextRecord(0, 0, 0, 0)).ok());
+  const std::vector<Record> texts = {TextRecord(1, 0, 0, 1), TextRecord(2, 0, 0, 2)};
+  ASSERT_EQ(table.MergeWithoutDisplacing(texts), OkStatus());
+  EXPECT_EQ(HeldTexts(table), (std::set{0, 1}));
 }
 
-TEST(RecordChain, AClearTakesAllStepsInEveryPlaceAndPromisesNoRetryFromMemory) {
-  using enum RecordRequest::Kind;
-  auto earlier = std::make_unique<RecordStore>(RecordStore::Options());
-  RecordStore& old = *earlier;
-  for (int id = 0; id < 600; ++id) old.Run({kPut, "key", "client", "salt", {Digits(id)}, "old"}, 1);
-  RecordChain chain({.current = std::make_unique<RecordStore>(RecordStore::Options()),
-                     .earlier = std::move(earlier),
-                     .saves_erasures = false});
-  EXPECT_EQ(chain.Run({kGet, "key", "client", "salt", {Digits(7)}}, 2).texts[Digits(7)], "old");
-  RecordResult result = chain.Run({kClearScope, "key", "client", "salt"}, 3);
+TEST(RecordStore, WithoutAWritablePlaceItStoresNothingAndSaysWhy) {
+  RecordStore store({.refusal = "no folder"});
+  const RecordResult result =
+      store.Run({RecordRequest::Kind::kPut, "key", "client", "salt", {"a"}, "text"}, 1);
   ASSERT_EQ(result.failures.size(), 1U);
-  EXPECT_FALSE(result.failures.front().will_retry);
-  while (result.resume != nullptr) result = result.resume(4);
-  EXPECT_TRUE(result.failures.empty());
-  old.Tend(5);
-  EXPECT_EQ(old.numbers().bytes, 0U);
+  EXPECT_EQ(result.failures.front().reason, "no folder");
+  EXPECT_EQ(store.numbers().problem, "no folder");
 }
 
-TEST(RecordChain, AClearThatHasMissedTheEarlierStoreStillHidesExactlyItsTexts) {
+TEST(RecordChain, OnlyAnUnknownIdIsSoughtAmongTheUnimportedTexts) {
   using enum RecordRequest::Kind;
-  auto current = std::make_unique<RecordStore>(RecordStore::Options());
-  auto earlier = std::make_unique<RecordStore>(RecordStore::Options());
-  const auto put = [&](const char* id, const char* model, TimeUs now) {
-    earlier->Run({kPut, "key", "client", "salt", {id}, "text", model}, now);
-  };
-  put("first", "blue", 1);
-  current->Run({kClearOwner, "key", "client", "other salt"}, 2);
-  put("red", "red", 3);
-  put("blue", "blue", 3);
-  current->Run({kClearScope, "key", "client", "salt", {}, "", "red"}, 4);
-  put("last", "red", 5);
-  RecordChain chain({.current = std::move(current), .earlier = std::move(earlier)});
-  const std::map<std::string, std::string> wanted = {
-      {"first", ""}, {"red", ""}, {"blue", "text"}, {"last", "text"}};
-  const std::vector<std::string> ids = {"first", "red", "blue", "last"};
-  EXPECT_EQ(chain.Run({kGet, "key", "client", "salt", ids, "", "red"}, 6).texts, wanted);
+  std::vector<std::string> sought;
+  RecordChain chain({.database = std::make_unique<RecordStore>(RecordStore::Options()),
+                     .find_unimported = [&sought](const RecordRequest& lookup, TimeUs) {
+                       sought = lookup.ids;
+                       return std::vector<UnconfirmedDrop>{{"node", "import it", false}};
+                     }});
+  chain.Run({kPut, "key", "client", "salt", {"known"}, "text"}, 1);
+  chain.Run({kDelete, "key", "client", "salt", {"deleted"}}, 2);
+  EXPECT_TRUE(chain.Run({kGet, "key", "client", "salt", {"known", "deleted"}}, 3).failures.empty());
+  EXPECT_EQ(chain.Run({kGet, "key", "client", "salt", {"known", "other"}}, 3).failures.size(), 1U);
+  EXPECT_EQ(sought, std::vector<std::string>{"other"});
 }
 
 class RecordStoreTest : public testing::Test {

@@ -660,7 +660,7 @@ void RedisStore::SweepKey(const ServerAddress& address, const std::string& key) 
   std::optional<BlockHash> owned;
   if (const std::string_view rest = text.substr(kNameAt - 1); rest.starts_with(kOwnsMark)) {
     owned = BlockHashFromHex(rest.substr(kOwnsMark.size()));
-    // The root's own notes go too. Otherwise blocks that 0.5.0 saves later would seem to be owned.
+    // The root's own notes go too. Otherwise ownerless blocks under it would seem to be owned.
     for (auto [each, end] = sweeps_of_name_at(kKeyPrefix.size()); each != end; ++each)
       each->second->own_notes.emplace_back(address, key);
   }

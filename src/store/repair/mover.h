@@ -17,6 +17,7 @@
 
 #include "base/growing_pause.h"
 #include "base/mutex.h"
+#include "base/unix_time.h"
 #include "store/repair/catch_up.h"
 #include "store/repair/pass.h"
 #include "store/repair/pass_schedule.h"

@@ -3,7 +3,7 @@
 import contextlib
 import time
 
-from cli_harness import wait_until
+from cli_harness import clean_environment, wait_until
 from server_harness import Server
 from support.contract_faults import Disk, Relay, Trap, refuse_writes
 from support.contract_model import Response
@@ -36,7 +36,6 @@ class Fleet(contextlib.ExitStack):
         super().__init__()
         self.model, self.store = model, store
         self.members, self.responses, self.unreached, self.trace = [], [], [], []
-        self.is_calm = True
         self.store_is_down = self.store_refuses = False
         self.filler = None  # The response that the store's fillers copy.
 
@@ -60,12 +59,13 @@ class Fleet(contextlib.ExitStack):
     def start(self, member):
         member.server = Server(self.model, "--kv-memory", "32M", "--ctx", 1024, "--threads", 1, "--store-wait-ms", 0,
                                "--kv-disk", f"{member.disk.folder}/kv", "--api-key", KEYS[0], "--api-key", KEYS[1],
-                               *self.store.option([relay.port for relay in member.relays]))
+                               *self.store.option([relay.port for relay in member.relays]),
+                               env=clean_environment(XDG_STATE_HOME=f"{member.disk.folder}/state"))
 
     # Requests.
 
     def judge(self, member, response, status):
-        broken = response.broken_by(member.name, status, self.store.has_outbox and member.may_lack_store)
+        broken = response.broken_by(member.name, status)
         assert not broken, f"{broken}: {status} from {member.name} for {response}"
 
     def create(self, member, who="ann", salt="", previous=None, size=0):
@@ -81,7 +81,7 @@ class Fleet(contextlib.ExitStack):
         if previous and status != 200:
             return None
         assert status == 200, reply
-        response = Response(reply["id"], who, salt, member.name, not previous, self.store.has_outbox and not self.is_calm)
+        response = Response(reply["id"], who, salt, not previous)
         if not reply["store"] and member.may_lack_store:  # Its statement may be on its way.
             response.promise_erasure(member.name, member.can_note())
         elif not reply["store"]:
@@ -138,7 +138,6 @@ class Fleet(contextlib.ExitStack):
 
     def disturb(self, *words, cuts_off=()):
         self.log(*words)
-        self.is_calm = False
         for member in cuts_off:
             member.may_lack_store = True
 
@@ -247,11 +246,9 @@ class Fleet(contextlib.ExitStack):
             self.filler = None
         for response in self.responses:
             # A server that knows more is asked last, so that its read cannot deliver anything.
-            for member in sorted(self.members, key=lambda each: (each.name in response.erasers, each.name == response.writer)):
+            for member in sorted(self.members, key=lambda each: each.name in response.erasers):
                 wait(lambda: self.read(member, response) in response.final_statuses(),  # noqa: B023
                      f"the final status from {member.name} for {response}")
-            response.may_wait = False
         for member in self.members:
             wait(lambda: self.create(member, "ben", "probe") and self.is_up(member), f"the health of {member.name}")  # noqa: B023
             member.may_lack_store = False
-        self.is_calm = True

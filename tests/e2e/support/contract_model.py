@@ -8,9 +8,7 @@ class Response:
     id: str
     who: str
     salt: str
-    writer: str
     is_first: bool = True  # Of its conversation.
-    may_wait: bool = False  # In its writer's outbox, where other servers do not find it.
     is_erased: bool = False  # A server has confirmed that.
     may_be_erased: bool = False
     # The servers that have promised or confirmed its erasure, and whether each had a writable place to note it.
@@ -28,13 +26,13 @@ class Response:
         if not self.erasers.get(server, True):
             del self.erasers[server]
 
-    def broken_by(self, server, status, trusts_own_copy):
-        """The promise that a read breaks, or None. A server without its store `trusts_own_copy` of what it wrote."""
+    def broken_by(self, server, status):
+        """The promise that a read breaks, or None."""
         if status == 200 and server in self.erasers:
             return "a server serves what it has erased, promised to erase, or declared not stored"
-        if status == 200 and self.is_erased and not (server == self.writer and trusts_own_copy):
+        if status == 200 and self.is_erased:
             return "an erased response has returned"
-        if status == 404 and not self.may_be_erased and not (self.may_wait and server != self.writer):
+        if status == 404 and not self.may_be_erased:
             return "an acknowledged response is lost"
         return None if status in (200, 404, 503) else "a read has an unknown status"
 

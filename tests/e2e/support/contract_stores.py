@@ -16,16 +16,14 @@ import os
 import sqlite3
 
 from cli_harness import wait_until
-from support.contract_faults import Disk, refuse_writes
+from support.contract_faults import Disk
 from support.postgres_harness import Postgres
-from support.stores import LASTING, Redis, StorageNode
 
 FILLER, FILLER_COUNT = "f111e700", 4000  # How their names begin.
 
 
 class Store(contextlib.ExitStack):
     ports = ()
-    has_outbox = False  # Responses wait at their server while it fails.
     shared_disk = None  # If set, the servers have no disks of their own.
 
     def renew(self):
@@ -34,8 +32,8 @@ class Store(contextlib.ExitStack):
         self.open()
 
 
-class Tables(Store):
-    """What SQLite's files have in common, on a server's disk or on nodes."""
+class SqliteStore(Store):
+    """Both servers have the same --kv-disk. Its writes are refused at their processes."""
 
     def __init__(self):
         super().__init__()
@@ -75,10 +73,6 @@ class Tables(Store):
     def filler_count(self):
         return sum(row[0] for row in self.sql(f"SELECT count(*) FROM records WHERE CAST(name AS TEXT) LIKE '{FILLER}%'"))
 
-
-class SqliteStore(Tables):
-    """Both servers have the same --kv-disk. Its writes are refused at their processes."""
-
     def open(self):
         self.shared_disk = self.enter_context(Disk())
         self.disks, self.files = [self.shared_disk], [f"{self.shared_disk.folder}/kv/responses.db"]
@@ -90,81 +84,6 @@ class SqliteStore(Tables):
         pass
 
     kill = start = refuse_writes
-
-
-class NodeStore(Tables):
-    """A list of two nodes, with a copy on each. They take turns to be killed."""
-
-    has_outbox = True
-
-    def open(self):
-        self.disks = [self.enter_context(Disk()) for _ in range(2)]
-        self.nodes = [self.enter_context(StorageNode(disk_in=disk.folder)) for disk in self.disks]
-        self.files = [f"{node.folder}/responses.db" for node in self.nodes]
-        self.ports = [int(node.url.rsplit(":", 1)[1]) for node in self.nodes]
-        self.victims = itertools.cycle(self.nodes)
-
-    def option(self, ports):
-        return "--kv-remote", ",".join(f"node://127.0.0.1:{port}" for port in ports), "--copies", 2
-
-    def refuse_writes(self):
-        for node in self.nodes:
-            refuse_writes(node.process, True)
-
-    def repair(self):
-        super().repair()
-        for node in self.nodes:
-            refuse_writes(node.process, False)
-
-    def kill(self):
-        process = next(self.victims).process
-        process.kill()
-        process.wait()
-
-    def start(self):
-        for node in self.nodes:
-            if node.process.poll() is not None:
-                node.start()
-
-
-class RedisStore(Store):
-    has_outbox = True
-
-    def open(self):
-        self.redis = self.enter_context(Redis(*LASTING))
-        self.ports = [self.redis.port]
-
-    def option(self, ports):
-        return "--kv-remote", f"redis://127.0.0.1:{ports[0]}"
-
-    def fill(self):
-        self.redis.cli("config", "set", "maxmemory", "1")
-
-    def refuse_writes(self):
-        self.redis.cli("config", "set", "min-replicas-to-write", "1")
-
-    def block_writes(self):
-        self.redis.cli("client", "pause", "600000", "write")
-
-    def repair(self):
-        self.redis.cli("client", "unpause")
-        self.redis.cli("config", "set", "maxmemory", "0", "min-replicas-to-write", "0")
-
-    def kill(self):
-        self.redis.process.kill()
-        self.redis.process.wait()
-
-    def start(self):
-        self.redis.start()
-        wait_until(lambda: "PONG" in self.redis.cli("ping"), "the end of its loading")
-
-    def add_fillers(self):
-        latest = max(self.redis.cli("keys", "*:of:*").split(), key=lambda key: int(key.rsplit(":", 1)[1]))
-        self.redis.cli("eval", f"for n = 1, {FILLER_COUNT} do local name = string.format('kvasir:{{{FILLER}%024d}}', n) "
-                       "redis.call('set', name .. ':text', 'P') redis.call('set', name .. ARGV[1], '') end", "0", latest.split("}")[1])
-
-    def filler_count(self):
-        return int(self.redis.cli("eval_ro", f"return #redis.call('keys', 'kvasir:{{{FILLER}*')", "0"))
 
 
 class PostgresStore(Store):
@@ -239,4 +158,4 @@ class PooledStore(PostgresStore):
         self.ports = [self.enter_context(self.postgres.pooler())]
 
 
-STORES = {"sqlite": SqliteStore, "redis": RedisStore, "nodes": NodeStore, "postgres": PostgresStore, "pgbouncer": PooledStore}
+STORES = {"sqlite": SqliteStore, "postgres": PostgresStore, "pgbouncer": PooledStore}

@@ -6,6 +6,7 @@ import unittest
 
 from cli_harness import wait_until
 from server_harness import Router, Server
+from support.key_files import with_quoted_keys
 from support.route_harness import key
 from support.states import message, text
 import hybrid_model
@@ -55,7 +56,7 @@ class GroupCase(unittest.TestCase):
 
     def setUp(self):
         self.folder = self.enterContext(tempfile.TemporaryDirectory())
-        self.keys = ("--api-key-file", self.write("keys", *KEY_LINES))
+        self.keys = ("--api-key-file", self.write_keys("keys", *KEY_LINES))
 
     def write(self, name, *lines):
         """Replaces a file in one step, and returns its path."""
@@ -64,6 +65,9 @@ class GroupCase(unittest.TestCase):
             file.write("\n".join(lines))
         os.replace(path + ".new", path)
         return path
+
+    def write_keys(self, name, *lines):
+        return self.write(name, *map(with_quoted_keys, lines))
 
     def server(self, *args, model="dense", disk=None, context=4096):
         where = os.path.join(self.folder, disk) if disk else "off"

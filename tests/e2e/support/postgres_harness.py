@@ -18,16 +18,18 @@ PASSWORD = "Moon@lit/Sesame"
 
 
 class Postgres:
-    def __init__(self):
+    def __init__(self, prefix=()):
+        """`prefix` is a command that runs it as another user, where there is no user postgres."""
+        self.prefix = prefix
         self.programs = pathlib.Path(need_program(max(glob.glob("/usr/lib/postgresql/*/bin/postgres"), default="postgres"))).parent
         self.folder = tempfile.mkdtemp()
         self.port = free_port()
         self.certificate = f"{self.folder}/server.crt"
         self.as_owner = {"cwd": self.folder, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-        if os.getuid() == 0:  # PostgreSQL refuses to run as root.
+        if os.getuid() == 0 and not prefix:  # PostgreSQL refuses to run as root.
             shutil.chown(self.folder, "postgres")
             self.as_owner["user"] = "postgres"
-        subprocess.run([self.programs / "initdb", "--no-sync", "--no-locale", "-U", "admin", "--auth-local=trust",
+        subprocess.run([*prefix, self.programs / "initdb", "--no-sync", "--no-locale", "-U", "admin", "--auth-local=trust",
                         "--auth-host=scram-sha-256", "."], check=True, **self.as_owner)
         subprocess.run(["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
                         "-subj", "/CN=localhost", "-keyout", "server.key", "-out", "server.crt"], check=True, **self.as_owner)
@@ -48,7 +50,7 @@ class Postgres:
             # It refuses to start while killed processes still hold its shared memory.
             if self.process is None or self.process.poll() is not None:
                 self.process = subprocess.Popen(
-                    [self.programs / "postgres", "-D", ".", "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder,
+                    [*self.prefix, self.programs / "postgres", "-D", ".", "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder,
                      "--ssl=on", "--shared-buffers=16MB", "--dynamic-shared-memory-type=mmap", "--fsync=off"], **self.as_owner)
             probe = [self.programs / "pg_isready", "-q", "-h", self.folder, "-p", str(self.port)]
             return subprocess.run(probe, check=False).returncode == 0
