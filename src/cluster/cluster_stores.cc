@@ -20,6 +20,7 @@ ClusterStores::ClusterStores(std::unique_ptr<MapSource> membership, SpreadStore&
       spread_(spread),
       codec_(codec),
       common_(std::move(common)) {
+  spread_.set_map_problem([this] { return membership_->problem(); });
   uint64_t epoch = 0;
   if (const auto map = membership_->WaitForMap(0, SteadyClock().Now() + kFirstMapLimit)) {
     Adopt(*map);
@@ -34,6 +35,7 @@ ClusterStores::ClusterStores(std::unique_ptr<MapSource> membership, SpreadStore&
 }
 
 ClusterStores::~ClusterStores() {
+  spread_.set_map_problem(nullptr);
   membership_->StopWaiting();
   thread_.join();
 }

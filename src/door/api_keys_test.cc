@@ -66,7 +66,8 @@ TEST(ApiKeys, ADisabledEntrySetsNothingInEitherOrder) {
   const KeyEntry old = {.key = "old", .role = KeyRole::kAdmin, .is_disabled = true};
   const KeyEntry renewed = {.key = "new", .min_priority = 5, .id = "old"};
   for (const auto& entries : {std::vector{old, renewed}, std::vector{renewed, old}}) {
-    const ApiKeys::Account account = ApiKeys(entries).account(0);
+    const ApiKeys keys(entries);
+    const ApiKeys::Account account = keys.account(0);
     EXPECT_TRUE(account.has_working_key);
     EXPECT_EQ(account.role, KeyRole::kClient);
     EXPECT_EQ(account.min_priority, 5);

@@ -35,9 +35,12 @@ std::string ProblemOf(const std::string& text) {
 auto IsKey(const std::string& key) { return Field(&KeyEntry::key, key); }
 
 TEST(KeyFile, ItsKeysFollowThoseOfTheOption) {
-  const auto keys = KeysOfFile("# team\r\nsk-1-of-16-chars\r\n\r\n  sk-2-of-16-chars  # Bob\n\"two words\"\n", {"sk-0-of-16-chars"});
+  const auto keys =
+      KeysOfFile("# team\r\nsk-1-of-16-chars\r\n\r\n  sk-2-of-16-chars  # Bob\n\"two words\"\n",
+                 {"sk-0-of-16-chars"});
   ASSERT_EQ(keys.status(), OkStatus());
-  EXPECT_THAT(*keys, ElementsAre(IsKey("sk-0-of-16-chars"), IsKey("sk-1-of-16-chars"), IsKey("sk-2-of-16-chars"), IsKey("two words")));
+  EXPECT_THAT(*keys, ElementsAre(IsKey("sk-0-of-16-chars"), IsKey("sk-1-of-16-chars"),
+                                 IsKey("sk-2-of-16-chars"), IsKey("two words")));
 }
 
 TEST(KeyFile, SettingsBelongToTheKeyOfTheirLine) {
@@ -59,32 +62,48 @@ TEST(KeyFile, SettingsBelongToTheKeyOfTheirLine) {
 
 TEST(KeyFile, AnIdMayBeAnyEarlierKey) {
   const auto keys = KeysOfFile(
-      "sk-1-of-16-chars id=sk-0-of-16-chars role=admin\n\"new key\" id=\"old key\" disabled\n\"sk-new\" disabled "
+      "sk-1-of-16-chars id=sk-0-of-16-chars role=admin\n\"new key\" id=\"old key\" "
+      "disabled\n\"sk-new\" disabled "
       "id='sk-master'\n");
   ASSERT_EQ(keys.status(), OkStatus());
   ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1-of-16-chars"), IsKey("new key"), IsKey("sk-new")));
-  EXPECT_THAT(*keys, ElementsAre(Field(&KeyEntry::id, "sk-0-of-16-chars"), Field(&KeyEntry::id, "old key"),
-                                 Field(&KeyEntry::id, "sk-master")));
+  EXPECT_THAT(*keys,
+              ElementsAre(Field(&KeyEntry::id, "sk-0-of-16-chars"), Field(&KeyEntry::id, "old key"),
+                          Field(&KeyEntry::id, "sk-master")));
   EXPECT_EQ(keys->front().role, KeyRole::kAdmin);
   EXPECT_EQ(std::ranges::count(*keys, true, &KeyEntry::is_disabled), 2);
 }
 
 TEST(KeyFile, TheLinesOfOneAccountMustAgree) {
-  EXPECT_EQ(KeysOfFile("sk-1-of-16-chars name=a disabled\nsk-2-of-16-chars id=sk-1-of-16-chars name=a\n").status(), OkStatus());
-  for (const char* text : {"sk-1-of-16-chars name=a\nsk-2-of-16-chars id=sk-1-of-16-chars name=b", "sk-2-of-16-chars id=sk-1-of-16-chars role=admin\nsk-1-of-16-chars",
-                           "sk-2-of-16-chars id=sk-1-of-16-chars cache=a\nsk-3-of-16-chars id=sk-1-of-16-chars", "sk-1-of-16-chars\nsk-1-of-16-chars disabled",
-                           "sk-2-of-16-chars id=sk-1-of-16-chars\nsk-3-of-16-chars id=sk-2-of-16-chars", "sk-3-of-16-chars id=sk-2-of-16-chars\nsk-2-of-16-chars id=sk-1-of-16-chars"}) {
+  EXPECT_EQ(
+      KeysOfFile("sk-1-of-16-chars name=a disabled\nsk-2-of-16-chars id=sk-1-of-16-chars name=a\n")
+          .status(),
+      OkStatus());
+  for (const char* text :
+       {"sk-1-of-16-chars name=a\nsk-2-of-16-chars id=sk-1-of-16-chars name=b",
+        "sk-2-of-16-chars id=sk-1-of-16-chars role=admin\nsk-1-of-16-chars",
+        "sk-2-of-16-chars id=sk-1-of-16-chars cache=a\nsk-3-of-16-chars id=sk-1-of-16-chars",
+        "sk-1-of-16-chars\nsk-1-of-16-chars disabled",
+        "sk-2-of-16-chars id=sk-1-of-16-chars\nsk-3-of-16-chars id=sk-2-of-16-chars",
+        "sk-3-of-16-chars id=sk-2-of-16-chars\nsk-2-of-16-chars id=sk-1-of-16-chars"}) {
     EXPECT_THAT(ProblemOf(text), HasSubstr(":2: ")) << text;
   }
-  EXPECT_FALSE(KeysOfFile("sk-2-of-16-chars id=sk-1-of-16-chars role=admin", {"sk-1-of-16-chars"}).ok());
+  EXPECT_FALSE(
+      KeysOfFile("sk-2-of-16-chars id=sk-1-of-16-chars role=admin", {"sk-1-of-16-chars"}).ok());
 }
 
 TEST(KeyFile, TheUsableLinesOfOneAccountHaveEqualLimits) {
-  for (const char* limit :
-       {"max-requests=2", "tokens-per-minute=5", "computed-tokens-per-minute=5", "min-priority=1"}) {
-    EXPECT_THAT(ProblemOf(fmt::format("sk-1-of-16-chars {}\nsk-2-of-16-chars id=sk-1-of-16-chars", limit)), HasSubstr("same limits"));
-    EXPECT_EQ(ProblemOf(fmt::format("sk-1-of-16-chars {0}\nsk-2-of-16-chars id=sk-1-of-16-chars {0}", limit)), "");
-    EXPECT_EQ(ProblemOf(fmt::format("sk-2-of-16-chars id=sk-1-of-16-chars {}\nsk-1-of-16-chars disabled", limit)), "");
+  for (const char* limit : {"max-requests=2", "tokens-per-minute=5", "computed-tokens-per-minute=5",
+                            "min-priority=1"}) {
+    EXPECT_THAT(
+        ProblemOf(fmt::format("sk-1-of-16-chars {}\nsk-2-of-16-chars id=sk-1-of-16-chars", limit)),
+        HasSubstr("same limits"));
+    EXPECT_EQ(ProblemOf(fmt::format(
+                  "sk-1-of-16-chars {0}\nsk-2-of-16-chars id=sk-1-of-16-chars {0}", limit)),
+              "");
+    EXPECT_EQ(ProblemOf(fmt::format(
+                  "sk-2-of-16-chars id=sk-1-of-16-chars {}\nsk-1-of-16-chars disabled", limit)),
+              "");
   }
 }
 
@@ -119,9 +138,11 @@ TEST(KeyFile, AnErrorNamesTheLineButNeverShowsIt) {
 
 TEST(KeyFile, FullWidthSpacesAndCommentSignsAreSyntaxOutsideQuotes) {
   const auto keys = KeysOfFile(
-      "＃team\nsk-1-of-16-chars\u3000#研发\nsk-2-of-16-chars\u3000name=bob\u3000＃ x\n\"密\u3000＃钥\"\u3000＃x\n");
+      "＃team\nsk-1-of-16-chars\u3000#研发\nsk-2-of-16-chars\u3000name=bob\u3000＃ "
+      "x\n\"密\u3000＃钥\"\u3000＃x\n");
   ASSERT_EQ(keys.status(), OkStatus());
-  ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1-of-16-chars"), IsKey("sk-2-of-16-chars"), IsKey("密\u3000＃钥")));
+  ASSERT_THAT(*keys, ElementsAre(IsKey("sk-1-of-16-chars"), IsKey("sk-2-of-16-chars"),
+                                 IsKey("密\u3000＃钥")));
   EXPECT_EQ((*keys)[1].name, "bob");
 }
 
@@ -133,9 +154,11 @@ TEST(KeyFile, NoOtherWordThanALongBearerTokenWithADigitIsAKeyOnAnyLine) {
   for (const char* line :
        {"Sales", "alice name=alice", "API-Schlüssel-2027", "API密钥：", "fifteen-chars-1",
         "many-characters-but-no-digit", "Column1", "cache=team-of-2027", "Tokens_Per_Minute=4",
-        "«sk-2-of-16-chars»", "<THE_API_KEY_NUMBER_1>", "sk-1-of-16-chars,sk-2-of-16-chars", "=1234567890123456"}) {
+        "«sk-2-of-16-chars»", "<THE_API_KEY_NUMBER_1>", "sk-1-of-16-chars,sk-2-of-16-chars",
+        "=1234567890123456"}) {
     for (const std::string& text :
-         {fmt::format("{}\nsk-1-of-16-chars\n", line), fmt::format("sk-1-of-16-chars\n{}\n", line), std::string(line)}) {
+         {fmt::format("{}\nsk-1-of-16-chars\n", line), fmt::format("sk-1-of-16-chars\n{}\n", line),
+          std::string(line)}) {
       EXPECT_THAT(ProblemOf(text), HasSubstr("put it in quotes")) << text;
     }
   }
@@ -156,7 +179,8 @@ TEST(KeyFile, NoSourceWithoutKeysOpensTheServer) {
 
 // The address sanitizer judges the reads at the ends of these texts.
 TEST(KeyFile, AFileThatIsCutAnywhereGivesKeysOrAnError) {
-  const std::string text = "# Key\n'sk 1' name=bob max-requests=2 # x\n\"sk-2-of-16-chars\" role=router\n";
+  const std::string text =
+      "# Key\n'sk 1' name=bob max-requests=2 # x\n\"sk-2-of-16-chars\" role=router\n";
   for (size_t begin = 0; begin < text.size(); ++begin) {
     for (const std::string& part : {text.substr(0, begin), text.substr(begin)}) {
       const auto keys = KeysOfFile(part);

@@ -86,8 +86,8 @@ TEST(OriginPolicy, BeyondLoopbackAForeignNameServesProgramsButIsNoOwnPage) {
   OriginPolicy policy;
   policy.GuardHost({"box.example"}, /*is_on_loopback=*/false);
   EXPECT_FALSE(policy.Check({{"Host", "other.example"}}).has_value());
-  EXPECT_FALSE(Serves(policy, "http://other.example", "other.example",
-                      {{"Sec-Fetch-Site", "same-origin"}}));
+  EXPECT_FALSE(
+      Serves(policy, "http://other.example", "other.example", {{"Sec-Fetch-Site", "same-origin"}}));
   EXPECT_TRUE(Serves(policy, "http://box.example", "box.example"));
   EXPECT_TRUE(Serves(policy, "http://10.0.0.7:8080", "10.0.0.7:8080"));
 }

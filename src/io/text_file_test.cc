@@ -42,8 +42,16 @@ TEST(TextFile, EveryEncodingGivesTheSameText) {
   EXPECT_EQ(Decoded("\uFEFF" + wanted), wanted);
   for (const bool big_endian : {false, true}) {
     EXPECT_EQ(Decoded(BytesOf(utf16, big_endian)), wanted);
-    EXPECT_EQ(Decoded(BytesOf(utf16.substr(1), big_endian)), wanted);
+    EXPECT_THAT(Decoded(BytesOf(utf16.substr(1), big_endian)),
+                testing::HasSubstr("without a byte order mark"));
     EXPECT_EQ(Decoded(BytesOf(utf32, big_endian)), wanted);
+  }
+}
+
+TEST(TextFile, BytesThatAreNoUtf8AreRefusedWithTheirPlace) {
+  for (const LineEnds line_ends : {LineEnds::kKeep, LineEnds::kUnify}) {
+    EXPECT_EQ(Decoded("a\n\xA3ukasz", line_ends),
+              "error: invalid UTF-8 at byte 2 (0xA3) in line 2; save the file as UTF-8");
   }
 }
 
@@ -52,7 +60,7 @@ TEST(TextFile, JoinedFilesOfAllSystemsBecomePlainLines) {
 }
 
 TEST(TextFile, APromptLosesOnlyItsFirstMark) {
-  const std::string prompt = "a\r\n\uFEFFb\rc\0d \xE9\x1A"s;
+  const std::string prompt = "a\r\n\uFEFFb\rc\0d \u00E9\x1A"s;
   EXPECT_EQ(Decoded("\uFEFF" + prompt, LineEnds::kKeep), prompt);
   EXPECT_EQ(Decoded("{\\rtf1 x}", LineEnds::kKeep), "{\\rtf1 x}");
 }

@@ -87,6 +87,11 @@ std::vector<SpreadStore::Member> SpreadStore::Adopt(StoreMap map, std::vector<Me
   return unused;
 }
 
+void SpreadStore::set_map_problem(std::function<std::string()> problem) {
+  MutexLock lock(mutex_);
+  map_problem_ = std::move(problem);
+}
+
 void SpreadStore::TakeMap() {
   // If another thread holds the lock, the map waits for the next Poll.
   if (!mutex_.TryLock()) return;
@@ -569,6 +574,11 @@ std::vector<UnconfirmedDrop> SpreadStore::UnconfirmedDrops(const BlockHash& root
   if (stores_.empty())
     return {{.address = "", .reason = "no storage node is known yet", .is_recorded = false}};
   std::vector<UnconfirmedDrop> all;
+  if (const std::string problem = map_problem_ ? map_problem_() : ""; !problem.empty()) {
+    all.push_back({.address = "",
+                   .reason = "further storage nodes may have joined: " + problem,
+                   .is_recorded = false});
+  }
   for (const auto& [address, owned] : stores_) {
     for (UnconfirmedDrop& drop : owned.store->UnconfirmedDrops(root))
       all.push_back(std::move(drop));

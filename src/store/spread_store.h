@@ -29,6 +29,7 @@
 #include <atomic>
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -71,6 +72,10 @@ class SpreadStore final : public BlockStore {
   // loads in flight is kept until a later call.
   [[nodiscard]] std::vector<Member> Adopt(StoreMap map, std::vector<Member> added)
       KV_EXCLUDES(mutex_);
+
+  // `problem` tells why the map may be out of date. No drop is confirmed meanwhile, because an unknown
+  // store may have copies. Any thread may call both. Null ends its use.
+  void set_map_problem(std::function<std::string()> problem) KV_EXCLUDES(mutex_);
 
   Kind kind() const override { return Kind::kRemote; }
   bool is_sharded() const override { return is_sharded_; }
@@ -187,6 +192,7 @@ class SpreadStore final : public BlockStore {
 
   mutable Mutex mutex_;
   std::map<std::string, Owned> stores_ KV_GUARDED_BY(mutex_);  // By address.
+  std::function<std::string()> map_problem_ KV_GUARDED_BY(mutex_);
   std::optional<StoreMap> next_map_ KV_GUARDED_BY(mutex_);
   std::atomic<bool> has_next_map_ = false;
   std::atomic<bool> is_sharded_ = false;

@@ -21,12 +21,12 @@ from support.models import (adapter_folder, decision_folders, encoder_folders, f
                             image_folder, narrow_files, quantized_folders, vector_folders)
 from support.ports import free_port  # noqa: E402
 from support.postgres_harness import Postgres  # noqa: E402
-from support.stores import LASTING, Etcd, Node, Redis  # noqa: E402
+from support.stores import Etcd, Node, Redis  # noqa: E402
 import gguf_file  # noqa: E402
 import hybrid_model  # noqa: E402
 import scripted_model as gguf  # noqa: E402
 
-__all__ = ["LASTING", "Etcd", "Node", "Postgres", "Process", "Redis", "Router", "Server", "Stream", "adapter_folder", "cli",
+__all__ = ["Etcd", "Node", "Postgres", "Process", "Redis", "Router", "Server", "Stream", "adapter_folder", "cli",
            "decision_folders", "encoder_folders", "family_folder", "fault_proxy", "free_port", "gguf", "gguf_file", "hybrid_model",
            "image_folder", "is_idle", "narrow_files", "quantized_folders", "vector_folders", "wait_until"]
 

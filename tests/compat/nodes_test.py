@@ -1,7 +1,7 @@
 """A cluster can be upgraded one process at a time.
 
 A record has what two servers said to a node, that node's folder, and what it said to another node while it drained.
-Today's node opens every such folder, and gets the commands of 0.13.0.
+Today's node opens every such folder once its responses are imported, and gets the commands of 0.13.0.
 """
 
 import contextlib
@@ -12,14 +12,15 @@ import tempfile
 import unittest
 
 import resp
-from harness import Etcd, Process, bearer, cli, free_port, packed, postdating_environment, records, unpacked, wait_until
+from harness import Etcd, Process, bearer, cli, free_port, packed, records, unpacked, wait_until
 from responses_test import ALICE, BOB, serve
-from stores import read_files, stop, write_files
+from stores import read_files, run_import, stop, write_files
 from surface_names import paths_in
-from tombstones_test import RESPONSES, create_all, erase_all_but_one, has_only
+from tombstones_test import has_only
 
 FORM = "encrypted"
 PROMPT, STORED_TOKENS = {"prompt": "This prompt fills two blocks of KV.", "cache_salt": "pepper"}, 32
+ABOUT_RESPONSES = ("REC.MERGE", "REC.TEXT", "REC.TOMBSTONE", "REC.HAS", "REC.ROOM", "REC.SWEEP", "REC.RENEW")
 LABEL = slice(96, 112)  # In a block: its run, and then the time at which it was written.
 
 
@@ -27,12 +28,15 @@ class Cluster(contextlib.ExitStack):
     def __init__(self):
         super().__init__()
         self.etcd = self.enter_context(Etcd())
+        self.place = ("--responses", self.enter_context(tempfile.TemporaryDirectory()), "--kv-remote", self.etcd.url)
 
     def add_node(self, files=None, host="127.0.0.1"):
         folder, port = self.enter_context(tempfile.TemporaryDirectory()), free_port()
         # Under another address, the node would count as one that was away.
         write_files(f"{folder}/kv", {name: re.sub(rb"node://[\d.:]+", f"node://{host}:{port}".encode(), data) if name == "cluster-map" else data
                                      for name, data in (files or {}).items()})
+        if "responses.db" in (files or {}):
+            run_import(FORM, f"{folder}/kv", *self.place)
         node = Process(folder, "node", [cli.BINARY, "store", "--listen", f"127.0.0.1:{port}", "--advertise", host, "--memory", "16M",
                                         "--disk", f"{folder}/kv,1G", "--etcd", self.etcd.url], "keeping KV at ")
         self.callback(node.kill)
@@ -56,8 +60,8 @@ class Cluster(contextlib.ExitStack):
         text = wait_until(lambda: url in (text := self.etcd.ctl("get", "kvasir/map", "--print-value-only")) and text, "the map")
         return json.loads(text)["epoch"]
 
-    def server(self, env=None):
-        return self.enter_context(serve(FORM, "--kv-remote", self.etcd.url, env=env))
+    def server(self):
+        return self.enter_context(serve(FORM, *self.place))
 
     def command(self, *words):
         done = cli.kvasir("cluster", *words, "--etcd", self.etcd.url)
@@ -76,20 +80,16 @@ def stored_tokens(server, key=ALICE):
 
 
 def fill(server):
-    """Leaves Alice's KV, one response, and tombstones of every kind. Returns the responses."""
+    """Leaves Alice's KV, and the tombstone of Bob's."""
     for key in (ALICE, BOB):
         wait_until(lambda: complete(server, key) and stored_tokens(server, key) == STORED_TOKENS, "saved KV")
-    responses = create_all(server)
-    assert has_only(server, responses, *RESPONSES)
-    erase_all_but_one(server, responses)
+    server.post("/v1/kv/clear", {"all_salts": True}, bearer(BOB))
     stop(server)
-    return responses
 
 
-def read_back(server, responses):
+def read_back(server):
     wait_until(lambda: stored_tokens(server) == STORED_TOKENS, "the stored KV")
     assert stored_tokens(server, BOB) == 0
-    assert has_only(server, responses, "kept")
     return complete(server)
 
 
@@ -105,8 +105,8 @@ def observe():
     record = {"from servers": [], "from a node": []}
     with Cluster() as cluster:
         node = cluster.add_tapped_node(record["from servers"])
-        record["responses"] = fill(cluster.server(postdating_environment()))
-        record["answer"] = read_back(reader := cluster.server(postdating_environment()), record["responses"])
+        fill(cluster.server())
+        record["answer"] = read_back(reader := cluster.server())
         stop(reader)
         node.kill(signal.SIGTERM)
         files = read_files(f"{node.folder}/kv")
@@ -115,8 +115,7 @@ def observe():
         record["status"] = sorted(paths_in(json.loads(cluster.command("status", "--json"))))
         cluster.add_tapped_node(record["from a node"])
         cluster.command("drain", node.url, "--wait")
-        # A stale node asks for a text that was erased, and a server reports a clear that another node has missed.
-        rare = [["REC.HAS", raw] for _, raw in sent(record["from servers"], "REC.MERGE")] + [["KV.CLEARED", "1" * 64, "5"]]
+        rare = [["KV.CLEARED", "1" * 64, "5"]]  # A server reports a clear that another node has missed.
         record["from a node"] += [[command, node.ask(command)] for command in rare]
     return {"cluster": {"folder": packed(files), **packed({"traffic": json.dumps(record).encode()})}}
 
@@ -128,10 +127,8 @@ def meaning_of(command, reply):
             return held.replace("w", "1"), room > 0
         case "KV.TOMBSTONES", [str(), str(), *tombstones]:
             return all(re.fullmatch(r"\$\w{64}:\w{64}@\d+", text) for text in tombstones)
-        case "REC.TOMBSTONES", [str(), str(), str(), *tombstones]:
-            return all(text.startswith("$KVREC1 ") for text in tombstones)
-        case "REC.ROOM", int(room):
-            return room > 0
+        case "REC.TOMBSTONES", [str(), str(), str(), *_]:
+            return "a cursor and two epochs"
         case "KV.GET", str(block):
             return block[1:][:LABEL.start] + block[1:][LABEL.stop:]
     return reply
@@ -154,7 +151,7 @@ class FolderTest(unittest.TestCase):
         self.tombstones = set(self.files["tombstones"].decode().split())
 
     def check_serves(self, cluster):
-        self.assertEqual(read_back(cluster.server(), self.record["responses"]), self.record["answer"])
+        self.assertEqual(read_back(cluster.server()), self.record["answer"])
 
     def check_has_labels_and_tombstones(self, ask):
         self.assertEqual({key: ask(["GET", key])[1:] for key in self.blocks}, self.blocks)
@@ -165,7 +162,8 @@ class FolderTest(unittest.TestCase):
             node = cluster.add_node(self.files)
             self.check_serves(cluster)
             self.check_has_labels_and_tombstones(node.ask)
-            self.assertLessEqual(set(self.record["status"]), paths_in(json.loads(cluster.command("status", "--json"))))
+            self.assertTrue(has_only(cluster.server(), self.record["responses"], "kept"))
+            self.assertLessEqual({path for path in self.record["status"] if "responses" not in path}, paths_in(json.loads(cluster.command("status", "--json"))))
 
 
 class FolderWithMapTest(FolderTest):
@@ -185,9 +183,16 @@ class LastReleaseTest(FolderTest):
 
     RELEASE = "b452e08"
 
+    def check_confirms_no_text(self, command, reply):
+        """So the sender keeps it."""
+        if command[0] == "REC.MERGE" and " text" in command[1].partition("\n")[0]:
+            self.assertIn("kvasir import", reply)
+
     def replay(self, exchanges, ask, epoch=1):
         for command, recorded in self.record[exchanges]:
-            if not is_busy(recorded):
+            if command[0] in ABOUT_RESPONSES:
+                self.check_confirms_no_text(command, ask(command))
+            elif not is_busy(recorded):
                 words = [command[0], str(epoch), *command[2:]] if command[0] == "KV.STOCK" else command
                 [reply] = wait_until(lambda: not is_busy(reply := ask(words)) and [reply], "an idle node")
                 self.assertEqual(meaning_of(command, reply), meaning_of(command, recorded), ascii(command)[:400])
@@ -204,10 +209,6 @@ class LastReleaseTest(FolderTest):
     def test_a_node_takes_over_from_a_recorded_node(self):
         with Cluster() as cluster:
             node = cluster.add_node()
-            # A new node fetches the tombstones of responses itself, which the relay does not see.
-            for command in sent(self.record["from servers"], "REC.MERGE"):
-                if " tombstone" in command[1].partition("\n")[0]:
-                    self.assertEqual(node.ask(command), 0)
             self.replay("from a node", node.ask, node.epoch)
             self.check_serves(cluster)
             self.check_has_labels_and_tombstones(node.ask)

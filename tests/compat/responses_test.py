@@ -1,6 +1,6 @@
 """Responses that earlier releases stored can be read, continued and erased, in every store, plain or encrypted.
 
-The API is the judge, so a server may convert them to another format. They are postdated and therefore never expire.
+Those in nodes and Redis are imported first. The API is the judge, so a server may convert them to another format. They are postdated and therefore never expire.
 """
 
 import contextlib
@@ -9,7 +9,7 @@ import unittest
 
 import tiny_models
 from harness import Server, bearer, cli, entries, packed, postdating_environment, restricted, unpacked, wait_until
-from stores import FORMS, STORES, blocks_in, form_options, left_by, stop
+from stores import FORMS, STORES, blocks_in, disk_store, form_options, left_by, run_import, stop
 
 ALICE, BOB = "sk-alice", "sk-bob"
 KV_TYPES = {"plain": "f16", "encrypted": "int8"}
@@ -55,7 +55,7 @@ def observe_store(kind, form):
 
 
 def observe():
-    return {f"{kind} {form}": observe_store(kind, form) for kind in STORES for form in FORMS}
+    return {f"{kind} {form}": observe_store(kind, form) for kind in ["disk"] for form in FORMS}
 
 
 class ResponsesTest(unittest.TestCase):
@@ -65,8 +65,10 @@ class ResponsesTest(unittest.TestCase):
     def restored(self, kind, form, record):
         """Yields the options of a server, and a function that reads its store."""
         self.responses, contents = record["responses"], unpacked(record["store"])
-        with self.subTest(kind=kind, form=form), STORES[kind](contents) as (options, read):
-            yield options, read
+        with self.subTest(kind=kind, form=form), disk_store({}) as ((_, folder), read_imported):
+            place = [] if kind == "disk" else ["--responses", folder]
+            with STORES[kind](contents, lambda source, _: run_import(form, source, *place, "--remove")) as (options, read):
+                yield options + place, lambda: read() | {f"imported/{name}": data for name, data in read_imported().items()}
 
     def cases(self, kinds=STORES):
         return [(kind, form, record) for kind in kinds for form in FORMS for record in entries("responses", f"{kind} {form}")]

@@ -71,12 +71,12 @@ def digest_of_address(address):
 
 
 def observe_clear(scheme, form):
-    """The file that a clear leaves while its store is down, with STORE in place of the digest of the store's address."""
+    """The files that a clear leaves while its store is down, with STORE in place of the digest of the store's address."""
     address = f"{scheme}://127.0.0.1:{free_port()}"
     with tempfile.TemporaryDirectory() as disk, serve(form, "--kv-disk", disk, "--kv-remote", address) as server:
         server.post("/v1/kv/clear", {})
-        [order] = pathlib.Path(disk).glob(f"clear-{digest_of_address(address)}-*")
-        return packed({order.name.replace(digest_of_address(address), "STORE"): order.read_bytes()})
+        orders = pathlib.Path(disk).glob(f"clear-{digest_of_address(address)}-*")
+        return packed({order.name.replace(digest_of_address(address), "STORE"): order.read_bytes() for order in orders})
 
 
 def observe():

@@ -8,13 +8,14 @@ import time
 from collections.abc import Callable, Iterator
 
 import resp
-from harness import LASTING, Node, Process, Redis, Server, cli, free_port
+from harness import Node, Process, Redis, Server, cli, free_port
 
 STORE_KEY = "0123456789abcdef" * 4
 FORMS = ("plain", "encrypted")
 
 Contents = dict[str, bytes]  # By path in the store's folder, or by key in Redis. An empty folder's path ends with a slash.
 Store = tuple[list[str], Callable[[], Contents]]  # The options of a server, and a function that reads the store.
+Upgrade = Callable[[str, str], None]  # Gets a store's source for `kvasir import` and its URL, before any process uses it.
 
 
 def form_options(form: str) -> list[str]:
@@ -23,6 +24,12 @@ def form_options(form: str) -> list[str]:
     key = pathlib.Path(cli.HOME.name, "store.key")
     key.write_text(STORE_KEY + "\n")
     return ["--store-key", str(key)]
+
+
+def run_import(form: str, *words: str, env: dict[str, str] | None = None) -> str:
+    done = cli.kvasir("import", *words, *form_options(form), env=env)
+    assert done.returncode == 0, (done.stdout + done.stderr).decode()
+    return done.stdout.decode()
 
 
 def blocks_in(contents: Contents) -> Contents:
@@ -49,17 +56,19 @@ def read_files(folder: str) -> Contents:
 
 
 @contextlib.contextmanager
-def disk_store(contents: Contents) -> Iterator[Store]:
+def disk_store(contents: Contents, _upgrade: Upgrade | None = None) -> Iterator[Store]:
     with tempfile.TemporaryDirectory() as folder:
         write_files(folder, contents)
         yield ["--kv-disk", folder], lambda: read_files(folder)
 
 
 @contextlib.contextmanager
-def node_store(contents: Contents) -> Iterator[Store]:
+def node_store(contents: Contents, upgrade: Upgrade | None = None) -> Iterator[Store]:
     class RecordedNode(Node):
         def start(self) -> None:  # As in an upgrade, the program's first start finds the files.
             write_files(self.folder.name + "/kv", contents)
+            if upgrade:
+                upgrade(self.folder.name + "/kv", self.url)
             super().start()
 
     with RecordedNode() as node:
@@ -67,15 +76,18 @@ def node_store(contents: Contents) -> Iterator[Store]:
 
 
 @contextlib.contextmanager
-def redis_store(contents: Contents) -> Iterator[Store]:
+def redis_store(contents: Contents, upgrade: Upgrade | None = None) -> Iterator[Store]:
     def read() -> Contents:
         values = {key[1:]: ask(["GET", key[1:]]) for key in ask(["KEYS", "*"])}
         return {key: value[1:].encode("latin-1") for key, value in values.items() if value is not None}
 
-    with Redis(*LASTING) as redis, resp.connected(redis.port) as ask:
+    with Redis() as redis, resp.connected(redis.port) as ask:
         for key, data in contents.items():
             assert ask(["SET", key, data.decode("latin-1")]) == "+OK"
-        yield ["--kv-remote", f"redis://127.0.0.1:{redis.port}"], read
+        url = f"redis://127.0.0.1:{redis.port}"
+        if upgrade:
+            upgrade(url, url)
+        yield ["--kv-remote", url], read
 
 
 STORES = {"disk": disk_store, "node": node_store, "redis": redis_store}

@@ -171,7 +171,7 @@ def observe_keys() -> Surface:
 
 def observe_prompts_and_admins() -> Surface:
     with prompts_test.serving(prompts_test.FILES) as server:
-        server.wait_for_output("the prompt handbook is ready")
+        wait_until(lambda: "the prompt handbook is ready" in server.log_text(), "the prefill")
         surface = {"prompts: GET /v1/models": ask(server, "/v1/models", None, bearer(prompts_test.MEMBER))}
     with identities_test.serve(identities_test.FILE) as server:
         body = {"key": "dave", "all_salts": True}

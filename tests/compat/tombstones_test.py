@@ -1,15 +1,16 @@
-"""What earlier releases erased stays erased, and the responses and erasures that waited for a store are delivered.
+"""What earlier releases erased stays erased, and the responses and erasures that waited for a store count in its import.
 
 A record follows the same responses through five states. Each test combines two of them, as an outage does.
 """
 
 import hashlib
 import hmac
+import itertools
 import unittest
 
-from harness import bearer, entries, free_port, packed, postdating_environment, restricted, unpacked, wait_until
+from harness import bearer, entries, restricted, unpacked
 from responses_test import ALICE, BOB, create, serve
-from stores import FORMS, STORE_KEY, STORES, disk_store, left_by
+from stores import FORMS, STORE_KEY, STORES, disk_store, run_import, write_files
 
 KINDS = ("node", "redis")
 # By name: the key, the salt, and the body of the clear that erases it.
@@ -50,52 +51,37 @@ def readdressed(files, form, old, new):
     return {name.replace(*clears): data.replace(*outboxes) for name, data in files.items()}
 
 
-def observe_states(kind, form):
-    states, later, down = {}, postdating_environment(), f"{kind}://127.0.0.1:{free_port()}"
-    with disk_store({}) as (disk, read), serve(form, *disk, "--kv-remote", down, env=later) as server:
-        responses = create_all(server)
-        waiting = left_by(server, read)
-        states["waiting texts"] = readdressed(waiting, form, down, RECORDED_ADDRESS)
-    with (STORES[kind]({}) as (remote, read), disk_store(readdressed(waiting, form, down, remote[1])) as (disk, _),
-          serve(form, *disk, *remote, env=later) as server):
-        states["texts"] = left_by(server, read)
-    for state, store, more in [("tombstones", STORES[kind](states["texts"]), []), ("tombstones on disk", disk_store(waiting), []),
-                               ("waiting tombstones", disk_store(waiting), ["--kv-remote", down])]:
-        with store as (options, read), serve(form, *options, *more, env=later) as server:
-            assert has_only(server, responses, *RESPONSES)
-            erase_all_but_one(server, responses)
-            files = left_by(server, read)
-            states[state] = files if state == "tombstones" else readdressed(files, form, down, RECORDED_ADDRESS)
-    return {"responses": responses, **{state: packed(files) for state, files in states.items()}}
-
-
 def observe():
-    return {f"{kind} {form}": observe_states(kind, form) for kind in KINDS for form in FORMS}
+    return {}  # No store of KV gets responses any more.
 
 
 class TombstonesTest(unittest.TestCase):
     def check(self, on_disk, in_store, *survivors):
-        for kind, form in ((kind, form) for kind in KINDS for form in FORMS):
+        """The store is imported into the server's own folder. What waits there also counts if both go to a new one."""
+        for kind, form, is_new in itertools.product(KINDS, FORMS, (False, True) if on_disk.startswith("waiting") else (False,)):
             for record in entries("tombstones", f"{kind} {form}"):
-                with self.subTest(kind=kind, form=form), STORES[kind](unpacked(record[in_store]) if in_store else {}) as (remote, _):
-                    files = readdressed(unpacked(record[on_disk]), form, RECORDED_ADDRESS, remote[1])
-                    with disk_store(files) as (disk, _), serve(form, *disk, *remote) as server:
-                        # A read would repair the store, so a second server looks first.
-                        if on_disk.startswith("waiting"):
-                            with serve(form, *remote) as other:
-                                wait_until(lambda: has_only(other, record["responses"], *survivors), "the delivery")
+                with self.subTest(kind=kind, form=form, is_new=is_new), disk_store({}) as ((_, own), _), disk_store({}) as ((_, new), _):
+                    place = ["--responses", new] if is_new else ["--kv-disk", own]
+
+                    def upgrade(source, url, record=record, form=form, own=own, place=place, is_new=is_new):
+                        write_files(own, readdressed(unpacked(record[on_disk]), form, RECORDED_ADDRESS, url))
+                        if sources := [source] * bool(in_store) + [own] * is_new:
+                            run_import(form, *sources, *place, "--kv-remote", url)
+
+                    with (STORES[kind](unpacked(record[in_store]) if in_store else {}, upgrade) as (remote, _),
+                          serve(form, *place, *remote) as server):
                         self.assertTrue(has_only(server, record["responses"], *survivors))
 
-    def test_waiting_responses_are_delivered(self):
+    def test_waiting_responses_are_kept(self):
         self.check("waiting texts", None, *RESPONSES)
 
-    def test_waiting_erasures_are_delivered(self):
+    def test_waiting_erasures_cover_the_responses_in_their_store(self):
         self.check("waiting tombstones", "texts", "kept")
 
     def test_tombstones_in_a_store_cover_late_responses(self):
         self.check("waiting texts", "tombstones", "kept")
 
-    def test_tombstones_on_a_disk_cover_the_responses_in_a_store(self):
+    def test_tombstones_in_the_destination_cover_the_responses_in_a_store(self):
         self.check("tombstones on disk", "texts", "kept")
 
 

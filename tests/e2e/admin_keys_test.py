@@ -5,7 +5,6 @@ import unittest
 
 from cli_harness import wait_until
 from server_harness import Stream
-from support.fault_proxy import HttpProxy, forward
 from support.groups import GroupCase, ask, chat
 from support.route_harness import key
 from support.states import cached

@@ -8,7 +8,6 @@ import unittest
 
 from cli_harness import wait_until
 from server_harness import Server
-from support.fault_proxy import HttpProxy, forward
 from support.groups import (ANN, BEN, CARL, FULL_TEMPLATE, KEY_LINES, LONER, MEMBERS, RIVAL, SECRET, SHARED, SHARED_IN_BLOCKS, SYSTEM,
                             GroupCase, ask, chat, found, save)
 from support.models import image_folder

@@ -8,7 +8,6 @@ from cli_harness import ROOT, clean_environment, wait_until
 from server_harness import Server
 from support.route_harness import FleetTest, key
 from support.stored_turns import status, turn
-from support.stores import StorageNode, redis_cli
 from support.stories import story
 
 FILE_SYSTEM = f"{ROOT}/build/release/tests/libcluster_file_system.so"  # Build that target first.

@@ -6,7 +6,6 @@ import pathlib
 import re
 import shutil
 import signal
-import subprocess
 import unittest
 import urllib.error
 import urllib.request
@@ -16,7 +15,6 @@ from cli_harness import SMOLLM2, clean_environment, gguf_file, kvasir, need, wai
 from server_harness import Server, Stream
 from support.metrics import states_of
 from support.route_harness import ANSWERS, FleetTest, children_of, key, story
-from support.stores import LASTING, Redis
 
 PROMPT = story("kept")
 WHOLE = len(PROMPT) // 16 * 16

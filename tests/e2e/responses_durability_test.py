@@ -1,6 +1,5 @@
 """Stored responses on a full disk, under a quota and behind a router, and storage nodes that return."""
 
-import concurrent.futures
 import contextlib
 import json
 import os
@@ -8,7 +7,6 @@ import pathlib
 import signal
 import sqlite3
 import subprocess
-import time
 import unittest
 
 from cli_harness import wait_until
@@ -18,7 +16,7 @@ from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.ports import free_port
 from support.repair_harness import Nodes, call, digest, held, set_command
 from support.route_harness import FleetTest, key
-from support.stores import LASTING, Etcd, Redis, StorageNode
+from support.stores import Etcd
 
 
 def create(server, count, who=None, **fields):
@@ -57,6 +55,16 @@ class DurabilityTest(FleetTest):
             node.disk = pathlib.Path(nodes.folder, str(node.port))
         nodes.wait()
         return nodes, *nodes.live
+
+    def test_a_server_that_has_lost_etcd_confirms_no_clear(self):
+        nodes, _ = self.cluster(1)
+        link = self.enterContext(TcpProxy(int(nodes.etcd.server.split(":")[1])))
+        server = self.server("--kv-remote", f"etcd://127.0.0.1:{link.port}", disk="disk")
+        self.assertEqual(server.post("/v1/kv/clear", {})["not_reached"], [])
+        link.stop()
+        wait_until(lambda: "the storage nodes known so far stay in use" in server.log_text(), "the loss of etcd")
+        [place] = server.post("/v1/kv/clear", {})["not_reached"]
+        self.assertEqual(("may have joined" in place["reason"], place["will_retry"]), (True, False))
 
     def test_a_deleted_block_returns_neither_from_a_pending_write_nor_with_a_restart(self):
         nodes, away, other = self.cluster(2)

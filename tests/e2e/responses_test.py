@@ -10,11 +10,9 @@ import subprocess
 import unittest
 
 import openai
-from cli_harness import freeze, wait_until
 from support.memory_limits import PRIVATE_MOUNTS, LimitedServer, after
 from support.ports import free_port
 from support.route_harness import ANSWERS, FleetTest, key, story
-from support.stores import LASTING, Redis, StorageNode
 
 QUESTIONS = ["My name is Quillfeather.", "A second question.", "And a third."]
 

@@ -20,9 +20,8 @@ void Clients::Report(const std::string& promise) {
   broken.insert(promise);
 }
 
-// The assumption that a server with an old map reaches a node with the current one.
-bool Clients::CanServe(const ServerProcess& server) const {
-  return server.runs && server.clock.use_count == 0 && world_.CanCheckMap(server);
+bool Clients::CanServe(const ServerProcess& server) {
+  return server.runs && server.clock.use_count == 0;
 }
 
 void Clients::SendAny() {
@@ -36,7 +35,8 @@ void Clients::ReadAll() {
   for (const Block& block : blocks_) Read(block);
 }
 
-// As POST /v1/kv/clear, it succeeds if every node of the server's map has confirmed it.
+// As POST /v1/kv/clear, it succeeds if every node of the server's map has confirmed it. A server
+// without etcd confirms none. The assumption about etcd: one that has it knows the current map.
 void Clients::Clear() {
   ServerProcess& server = world_.servers[world_.Below(world_.servers.size())];
   if (!CanServe(server)) return;
@@ -52,7 +52,7 @@ void Clients::Clear() {
     block.state = std::max(block.state, Block::State::kUncertain);
     if (block.stored_at + margin <= began) covered.push_back(&block);
   }
-  bool has_succeeded = true;
+  bool has_succeeded = server.has_etcd && server.map.epoch == world_.map().epoch;
   for (const auto* nodes : {&server.map.nodes, &server.map.leaving}) {
     for (const StoreMap::Node& node : *nodes)
       has_succeeded &=

@@ -36,7 +36,7 @@ class Clients {
     TimeUs stored_at = 0;
   };
 
-  bool CanServe(const ServerProcess& server) const;
+  static bool CanServe(const ServerProcess& server);
   void Clear();
   void Write();
   void Read(const Block& block);

@@ -191,8 +191,7 @@ class Scenario {
     }
     world_.Pass(6 * kSecond);
     if (!Await([this] { return IsSettled(); })) clients_.Report("repair does not end");
-    if (has_lost_a_node_ || clients_.LacksCopies() ||
-        gateways_.LacksCopies()) {
+    if (has_lost_a_node_ || clients_.LacksCopies() || gateways_.LacksCopies()) {
       Skip(60 * kMinute);
       if (!Await([this] { return !clients_.LacksCopies(); }))
         clients_.Report("the audit does not restore copies");

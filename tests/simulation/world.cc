@@ -122,14 +122,6 @@ bool World::IsIn(const StoreMap& map, const NodeProcess& node) {
   return std::ranges::count(map.nodes, node.address, &StoreMap::Node::address) > 0;
 }
 
-bool World::CanCheckMap(const Process& server) const {
-  const uint64_t epoch = map().epoch;
-  return server.map.epoch == epoch || server.map.epoch == 0 ||
-         std::ranges::any_of(nodes, [&](const NodeProcess& node) {
-           return IsIn(server.map, node) && Reaches(server, node) && node.map.epoch == epoch;
-         });
-}
-
 // One MapAgreement stands for those of all processes; cluster_map_test.cc lets several compete.
 void World::TurnEtcd() {
   bool has_changed = false;

@@ -83,8 +83,6 @@ class World {
 
   const StoreMap& map() const { return agreement_.map(); }
   static bool IsIn(const StoreMap& map, const NodeProcess& node);
-  // Whether its map is current, or a node can tell it that the map is not.
-  bool CanCheckMap(const Process& server) const;
   static bool Reaches(const Process& from, const Process& to) {
     return to.runs && !from.cut_from.contains(to.address);
   }

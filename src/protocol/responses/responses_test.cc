@@ -88,7 +88,13 @@ TEST(ResponsesSchema, WhatIsNotStoredCannotBeContinued) {
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "previous_response_id": "resp_1"})"),
             "previous_response_id");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "background": true})"), "background");
-  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "x"}]})"), "(ok)");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "x"}]})"),
+            "input[0].id");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "rs_x"}]})"), "(ok)");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "store": "false"})"), "store");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "store": 0})"), "store");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "tools": [{"type": "file_search"}]})"),
+            "tools[0].type");
   EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference"}]})"), "input[0].id");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "store": true, "background": false})"), "(ok)");
   EXPECT_EQ(ResponsesParamOf(R"({"input": 5})"), "input");

@@ -69,7 +69,8 @@ Status DownloadDefaultDraft(const std::string& models_dir, TimeUs max_us, bool q
   std::optional<uint64_t> file_bytes;
   options.progress = [&](const FetchProgress& now) {
     const bool is_new_file = start == 0 || now.bytes == 0 || now.total != file_bytes;
-    if (is_new_file) start = SteadyClock().Now() + std::chrono::microseconds(kDraftPatience).count();
+    if (is_new_file)
+      start = SteadyClock().Now() + std::chrono::microseconds(kDraftPatience).count();
     file_bytes = now.total;
     const double share = static_cast<double>(now.bytes) / kDraftDownloadBytes;
     shown.Update(now);

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/byte_size.h"
+#include "base/unix_time.h"
 #include "store/records/erasure_notes.h"
 
 namespace kvasir {
@@ -54,7 +55,8 @@ RecordResult RecordStore::Run(const RecordRequest& request, TimeUs now) {
   if (request.kind == kDelete && texts.contains(names.front()))
     record.expires_at = std::max(record.expires_at, texts[names.front()].expires_at);
   record.stamp = std::min(record.stamp, request.ordered_at);
-  return Erase(codec.TombstonesOf(request, record), /*is_new=*/record.stamp >= now);
+  return Erase(codec.TombstonesOf(request, record), /*is_new=*/record.stamp >= now,
+               request.deadline);
 }
 
 // Finds the live records, of which the unsaved tombstones are known even if the table fails.
@@ -92,14 +94,16 @@ Status RecordStore::Put(Record record, const std::string& text) {
 }
 
 // A clock that was set back leaves texts that seem later than a clear. A new clear then takes their
-// stamp, but one that is repeated leaves them.
-RecordResult RecordStore::Erase(std::vector<Record> tombstones, bool is_new) {
+// stamp, but one that is repeated leaves them. Texts from after its caller's deadline may really be later.
+RecordResult RecordStore::Erase(std::vector<Record> tombstones, bool is_new, TimeUs deadline) {
   Status status;
   for (Record& tombstone : tombstones) {
     StatusOr<TimeUs> survivor = Save(tombstone);
-    if (is_new && survivor.value_or(0) > tombstone.stamp) {
-      tombstone.stamp = *survivor;
-      tombstone.expires_at = *survivor + kTombstoneLifeUs;
+    const bool is_late = UnixTimeUs() > deadline;
+    const TimeUs latest = std::min(survivor.value_or(0), is_late ? deadline : kNever);
+    if (is_new && latest > tombstone.stamp) {
+      tombstone.stamp = latest;
+      tombstone.expires_at = latest + kTombstoneLifeUs;
       survivor = Save(tombstone);
     }
     status.Update(survivor.status());

@@ -42,7 +42,7 @@ class RecordStore final : public RecordKeeper {
   void Open(const RecordCodec& codec, const Record& text, const std::string& id,
             RecordResult* result);
   Status Put(Record record, const std::string& text);
-  RecordResult Erase(std::vector<Record> tombstones, bool is_new);
+  RecordResult Erase(std::vector<Record> tombstones, bool is_new, TimeUs deadline);
   StatusOr<TimeUs> Save(const Record& tombstone);
   RecordResult Sweep(std::vector<Record> tombstones);
   void KeepUnsaved(const Record& tombstone);

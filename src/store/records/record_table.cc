@@ -90,14 +90,16 @@ Status RecordTable::Create() {
 StatusOr<TimeUs> RecordTable::Merge(const Record& record, std::string_view outbox) {
   if (!record.is_tombstone()) {
     uint64_t displaced_count = 0;
+    bool is_added = false;
     const Status status = database_.Transact(kStore, [&] {
       KV_ASSIGN_OR_RETURN(const bool has_room, options_.max_bytes != 0 ? true : HasRoomFor(record));
       if (!has_room)
         return Internal("{}: its disk is nearly full; make room", options_.folder.path);
-      KV_RETURN_IF_ERROR(MergeText(record));
+      KV_ASSIGN_OR_RETURN(is_added, MergeText(record));
       return Displace(record, &displaced_count);
     });
-    if (!absl::IsResourceExhausted(status)) store_problem_ = MessageOf(status);
+    const bool shows_health = status.ok() ? is_added : !absl::IsResourceExhausted(status);
+    if (shows_health) store_problem_ = MessageOf(status);
     KV_RETURN_IF_ERROR(status);
     numbers_.displaced_count += displaced_count;
     return 0;
@@ -117,7 +119,7 @@ Status RecordTable::MergeWithoutDisplacing(std::span<const Record> records) {
         continue;
       }
       KV_ASSIGN_OR_RETURN(const bool has_room, HasRoomFor(record));
-      if (has_room) KV_RETURN_IF_ERROR(MergeText(record));
+      if (has_room) KV_RETURN_IF_ERROR(MergeText(record).status());
     }
     return OkStatus();
   });
@@ -131,13 +133,14 @@ Status RecordTable::Remove(std::span<const Record> texts) {
   });
 }
 
-// A name keeps its first text, and takes the later expiry.
-Status RecordTable::MergeText(const Record& text) {
+// A name keeps its first text, and takes the later expiry. True if the text is added.
+StatusOr<bool> RecordTable::MergeText(const Record& text) {
   KV_ASSIGN_OR_RETURN(const bool is_covered, IsCovered(text));
-  if (is_covered) return OkStatus();
+  if (is_covered) return false;
   KV_ASSIGN_OR_RETURN(const std::optional<Record> held, Held(text.name, /*is_tombstone=*/false));
-  if (held.has_value()) return database_.Do(kRenewText, {text.name, text.expires_at, 0});
-  return Insert(text, text.expires_at, "").status();
+  KV_RETURN_IF_ERROR(held.has_value() ? database_.Do(kRenewText, {text.name, text.expires_at, 0})
+                                      : Insert(text, text.expires_at, "").status());
+  return !held.has_value();
 }
 
 Status RecordTable::MergeTombstone(const Record& tombstone, std::string_view outbox) {

@@ -73,7 +73,7 @@ class RecordTable {
   StatusOr<std::optional<Record>> Held(const std::string& name, bool is_tombstone);
   StatusOr<bool> IsCovered(const Record& text);
   StatusOr<int64_t> Insert(const Record& record, TimeUs expires_at, std::string_view outbox);
-  Status MergeText(const Record& text);
+  StatusOr<bool> MergeText(const Record& text);
   Status MergeTombstone(const Record& tombstone, std::string_view outbox);
   Status Displace(const Record& added, uint64_t* count);
   StatusOr<bool> DeleteBatch(std::string_view select, RecordDatabase::Values values,

@@ -37,7 +37,7 @@ std::set<int> HeldTexts(RecordTable& table) {
 }
 
 TEST(Records, NoKeyAndNoClientDisplacesOneThatIsBelowItsShare) {
-  RecordTable table({"", 6000});
+  RecordTable table({{}, 6000});
   for (const int name : {0, 1}) ASSERT_TRUE(table.Merge(TextRecord(name, 0, 0, name)).ok());
   ASSERT_TRUE(table.Merge(TextRecord(2, 1, 1, 2)).ok());
   for (int name = 3; name < 50; ++name) ASSERT_TRUE(table.Merge(TextRecord(name, 2, 1, name)).ok());
@@ -65,7 +65,7 @@ TEST(Records, MergingInAnyOrderGivesTheSameTexts) {
     records.emplace_back(TextRecord(name, name % 1000 % 3, 0, stamp)).sealed.clear();
   }
   for (uint32_t seed = 0; seed < 20; ++seed) {
-    RecordTable table({"", 100'000});
+    RecordTable table({{}, 100'000});
     std::mt19937 random(seed);
     for (int round = 0; round < 2; ++round) {
       std::shuffle(records.begin(), records.end(), random);
@@ -93,7 +93,7 @@ TEST(Records, DamageIsNoticedEverywhereButInTheExpiry) {
 }
 
 TEST(Records, TheQuotaDisplacesTheLeastRecentlyUsedConversationAsAWhole) {
-  RecordTable table({"", 6000});
+  RecordTable table({{}, 6000});
   for (int name = 0; name < 6; ++name) ASSERT_TRUE(table.Merge(TextRecord(name, 0, 0, name)).ok());
   ASSERT_TRUE(table.Renew({Digits(3), Digits(4), Digits(5)}, 1006, 6).ok());
   ASSERT_TRUE(table.Renew({Digits(0), Digits(1), Digits(2)}, 1007, 7).ok());
@@ -106,7 +106,7 @@ TEST(Records, TheQuotaDisplacesTheLeastRecentlyUsedConversationAsAWhole) {
 }
 
 TEST(Records, OnlyTheKeyWithTheMostTombstonesLosesAny) {
-  RecordTable table({"", 2000});
+  RecordTable table({{}, 2000});
   std::vector<Record> tombstones;
   for (int i = 0; i < (1 << 17) + 3; ++i) {
     const int key = std::min(i, 1);
@@ -121,7 +121,7 @@ TEST(Records, OnlyTheKeyWithTheMostTombstonesLosesAny) {
 
 TEST(Records, AClockThatIsFarAheadDeletesNothingForAnHour) {
   constexpr TimeUs kYear = 12 * kRecordLifeUs, kHour = 3'600'000'000;
-  RecordTable table({"", 6000});
+  RecordTable table({{}, 6000});
   ASSERT_TRUE(table.Merge(TextRecord(0, 0, 0, 0)).ok());
   for (const TimeUs now : {kYear, kYear + kHour - 1, TimeUs{5}, kYear + kHour}) table.Tend(now);
   EXPECT_EQ(HeldTexts(table), std::set{0});
@@ -221,7 +221,7 @@ TEST_F(RecordsOnDisk, ATurnWritesNoMoreInALongConversation) {
 TEST_F(RecordsOnDisk, BranchingConversationsExpireAndAreDisplacedAsInMemory) {
   for (const uint64_t quota : {uint64_t{25'000}, uint64_t{1'000'000}}) {
     std::filesystem::remove_all(folder_);
-    RecordTable disk({FolderDisk::Of(folder_), quota}), memory({"", quota});
+    RecordTable disk({FolderDisk::Of(folder_), quota}), memory({{}, quota});
     std::mt19937 random(1);
     std::vector<std::vector<std::string>> chains = {{}};
     RecordQuery all;
