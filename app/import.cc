@@ -30,9 +30,8 @@ class ImportCommand : public Command {
   std::vector<std::string> path() const override { return {"import"}; }
   std::string description() const override {
     return "Copy stored responses from a server's or a node's folder, or from a Redis URL, to "
-           "where "
-           "`kvasir serve` keeps them with the same options. Without a source, list the folders "
-           "that 0.13.0 has used";
+           "where `kvasir serve` keeps them with the same options. Without a source, list the "
+           "folders that 0.13.0 has used";
   }
   std::vector<std::string> usual_options() const override {
     return {"--responses", "--kv-disk", "--kv-remote", "--store-key", "--remove"};

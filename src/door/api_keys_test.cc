@@ -67,7 +67,7 @@ TEST(ApiKeys, ADisabledEntrySetsNothingInEitherOrder) {
   const KeyEntry renewed = {.key = "new", .min_priority = 5, .id = "old"};
   for (const auto& entries : {std::vector{old, renewed}, std::vector{renewed, old}}) {
     const ApiKeys keys(entries);
-    const ApiKeys::Account account = keys.account(0);
+    const ApiKeys::Account account = keys.account(keys.Find(SentWith("new")).value());
     EXPECT_TRUE(account.has_working_key);
     EXPECT_EQ(account.role, KeyRole::kClient);
     EXPECT_EQ(account.min_priority, 5);

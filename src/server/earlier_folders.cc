@@ -55,8 +55,7 @@ void LogUnimportedFolders(const FolderDisk& own) {
       if (!awaits_import.value_or(true)) continue;
       LogLine(fmt::format(
           "warning: this server does not read the stored responses in {0}{1}; to go on with them, "
-          "run "
-          "`kvasir import {0}` with its options",
+          "run `kvasir import {0}` with its options",
           disk.path,
           awaits_import.ok() ? "" : fmt::format(" ({})", MessageOf(awaits_import.status()))));
     }

@@ -119,11 +119,10 @@ class ImportPlanner {
     if (FolderHas(folder, kept_files::kHadOldBlocks) ||
         (!is_node && FolderHas(folder, kept_files::kJournal) &&
          !FolderHas(folder, kept_files::kCheckedForOldBlocks))) {
-      LogLine(
-          fmt::format("{} may have responses of release 0.3.0. Those are KV that only their model "
-                      "finds, so they "
-                      "stay there, and servers read them while --kv-disk names that folder",
-                      folder));
+      LogLine(fmt::format(
+          "{} may have responses of release 0.3.0. Those are KV that only their model finds, so "
+          "they stay there, and servers read them while --kv-disk names that folder",
+          folder));
     }
     AddDatabasesIn(folder, /*gives_texts=*/true, is_node);
     return OkStatus();

@@ -122,7 +122,7 @@ class FoldersTest(cli.ProgramTest):
                 folder = f"{home.name}/disk/kv"
                 home.write(name_of_mounts(folder), text.replace(OTHER_DISK, f"{home.name}/disk").encode())
                 self.fails("store", "--listen", f"127.0.0.1:{free_port()}", "--disk", folder, env=home.environment(),
-                           says=("unmounted", name_of_mounts(folder)))
+                           code=1, says=("unmounted", name_of_mounts(folder)))
 
 
 if __name__ == "__main__":

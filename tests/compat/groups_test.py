@@ -7,6 +7,7 @@ import unittest
 import tiny_models
 from harness import Router, Server, bearer, cli, entries, packed, unpacked, wait_until
 from stores import STORES, form_options, left_by
+from support.key_files import with_quoted_keys  # harness has put tests/e2e on the path.
 
 SYSTEM = "You answer questions about the handbook."
 SERVER_KEYS = "sk-alice-1 cache=team\nsk-bob-2 cache=team\nsk-eve-3 cache=others\nsk-router-4 role=router\n"
@@ -20,8 +21,8 @@ CHAT = {"messages": [{"role": "system", "content": SYSTEM}, {"role": "user", "co
 def fleet(form, options):
     """Yields the process that each key asks. The router's group is another than the server's of the same name."""
     own, routed, engines = (pathlib.Path(cli.HOME.name, name) for name in ("server.keys", "router.keys", "engines"))
-    own.write_text(SERVER_KEYS)
-    routed.write_text(ROUTER_KEYS)
+    own.write_text(with_quoted_keys(SERVER_KEYS))
+    routed.write_text(with_quoted_keys(ROUTER_KEYS))
     with Server(tiny_models.chat_path(), "--threads", 1, "--ctx", 256, "--kv-memory", "16M", "--kv-type", "int8",
                 "--api-key-file", own, *form_options(form), *options) as server:
         engines.write_text(f"{server.url} sk-router-4\n")

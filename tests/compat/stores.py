@@ -68,6 +68,8 @@ def node_store(contents: Contents, upgrade: Upgrade | None = None) -> Iterator[S
         def start(self) -> None:  # As in an upgrade, the program's first start finds the files.
             write_files(self.folder.name + "/kv", contents)
             if upgrade:
+                pathlib.Path(self.folder.name, "kv").mkdir(exist_ok=True)
+                pathlib.Path(self.folder.name, "kv/tombstones").touch()  # The changelog's step for early releases.
                 upgrade(self.folder.name + "/kv", self.url)
             super().start()
 

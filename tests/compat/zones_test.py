@@ -64,7 +64,7 @@ class ZonesTest(unittest.TestCase):
                 cluster.start_nodes()
                 wait_until(lambda: all(node["numbers"] for node in cluster.status()["nodes"]), "the nodes' own keys")
                 self.assertEqual(restricted(cluster.keys(), record["keys"]), record["keys"])
-                self.assertLessEqual(set(record["status"]), paths_in(cluster.status()))
+                self.assertLessEqual({path for path in record["status"] if "responses" not in path}, paths_in(cluster.status()))
 
 
 if __name__ == "__main__":

@@ -103,12 +103,15 @@ class KeysTest(AdminCase):
         self.assertEqual(cached(ask(router, NEW, chat("Why?"))), 0)
 
     def test_a_running_request_of_a_disabled_key_stores_no_response(self):
-        body = {"input": "Hi", "max_output_tokens": 4000, "ignore_eos": True}
-        for kind in ("server", "parent"):
-            door, checkers = self.front_door(kind)
-            with self.subTest(kind), Stream(door, "/v1/responses", body, [f"Authorization: Bearer {OLD}"]) as stream:
+        for others in [], [f"{self.models}/deeper.gguf"]:
+            self.write_keys("keys", f"{OLD} name=carol", *OTHERS)
+            # The first request waits until the second one fills the batch.
+            door = self.server(*others, *self.keys, "--batch-wait-ms", 10000, "--max-batch", 2)
+            with Stream(door, "/v1/responses", {"input": "Hi", "max_output_tokens": 16}, [f"Authorization: Bearer {OLD}"]) as stream:
+                wait_until(lambda door=door: door.request("GET", "/v1/requests", headers=key(OLD))[2]["data"], "the request")
+                self.change_keys([door], f"{OLD} name=carol disabled")
+                store(door, BOB)
                 self.assertEqual(stream.open(), 200)
-                self.change_keys(checkers, f"{OLD} name=carol disabled")
                 self.assertFalse(list(stream.events())[-1]["response"]["store"])
 
     def test_a_key_that_one_server_refuses_hides_no_other_keys_responses(self):
@@ -118,9 +121,8 @@ class KeysTest(AdminCase):
         stored = store(router, BOB)
         self.write_keys("own", *OTHERS)
         wait_until(lambda: status_of(router, OLD, stored) == 401, "the end of the first key")
-        probes = server.log_text().count("/v1/models")
         for _ in range(200):
-            self.assertEqual(status_of(router, BOB, stored), 200, probes)
+            self.assertEqual(status_of(router, BOB, stored), 200)
 
 
 if __name__ == "__main__":

@@ -57,7 +57,7 @@ class ImportCase(FleetTest, ProgramTest):
     def imports(self, *words, code=0):
         done = kvasir("import", *words, *self.place)
         self.assertEqual(done.returncode, code, done.stdout + done.stderr)
-        return done.stdout.decode()
+        return (done.stdout + done.stderr).decode()
 
     def statuses(self, responses, *options, query=""):
         with self.server(*self.place, *options) as server:
@@ -172,8 +172,9 @@ class SqliteTest(BothDestinations, ImportCase):
         turn(writer)
         for words, says in (((self.old, "--kv-disk", "off"), "only in memory"), ((self.old, "--responses", self.old), "destination itself"),
                             ((self.folder, *self.place), "has no readable responses.db"), (("node://127.0.0.1:1", *self.place), "their folders"),
-                            ((f"redis://127.0.0.1:{free_port()}", *self.place), "redis://"), ((self.old, *self.place, "--remove"), "is in use")):
+                            ((self.old, *self.place, "--remove"), "is in use")):
             self.fails("import", *words, says=says)
+        self.assertIn("Connection refused", self.imports(f"redis://127.0.0.1:{free_port()}", code=1))
         self.assertEqual(text_count(self.old), 1)
 
     def test_a_node_starts_only_after_its_import_into_exactly_one_server(self):
@@ -182,7 +183,8 @@ class SqliteTest(BothDestinations, ImportCase):
         self.fails("store", "--listen", f"127.0.0.1:{free_port()}", "--disk", as_node(self.old), says=f"kvasir import {self.old}")
         self.imports(self.old)
         self.enterContext(StorageNode("--disk", self.old))
-        self.fails("import", self.old, "--responses", self.other, says="another database")
+        self.place = ("--responses", self.other)
+        self.assertIn("another database", self.imports(self.old, code=2))
 
     def test_a_clear_that_waits_for_the_nodes_covers_only_their_texts(self):
         with self.writer(self.old) as writer:
@@ -194,7 +196,7 @@ class SqliteTest(BothDestinations, ImportCase):
         url = f"node://127.0.0.1:{free_port()}"
         sql(self.other, "UPDATE records SET outbox = ?", hmac.new(bytes(32), f"outbox {url}".encode(), "sha256").hexdigest()[:32].encode())
         sources = as_node(self.old), self.other, third
-        self.fails("import", *sources, *self.place, says="give --kv-remote")
+        self.assertIn("give --kv-remote", self.imports(*sources, code=2))
         self.imports(*sources, "--kv-remote", url)
         self.assertEqual(self.statuses([cleared, kept]), [404, 200])
 

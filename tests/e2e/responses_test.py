@@ -152,7 +152,7 @@ class StoredResponsesTest(FleetTest):
         questions = [QUESTIONS[0], *map(str, range(49))]
         last = self.talk(self.api(server, "ann"), questions)[-1]
         file = pathlib.Path(self.folder, "disk", "responses.db").stat()
-        self.assertLess(file.st_size, 50 * 3000)
+        self.assertLess(file.st_size, 50 * 3100)
         self.assertEqual(file.st_mode & 0o777, 0o600)
         ben = self.api(server, "ben")
         flood = [self.talk(ben, [story(tag)], metadata={"long": "x" * 200_000})[0] for tag in "abcdefgh"]

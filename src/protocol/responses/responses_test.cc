@@ -90,7 +90,9 @@ TEST(ResponsesSchema, WhatIsNotStoredCannotBeContinued) {
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "background": true})"), "background");
   EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "x"}]})"),
             "input[0].id");
-  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "rs_x"}]})"), "(ok)");
+  EXPECT_EQ(ResponsesParamOf(R"({"input": [{"type": "item_reference", "id": "rs_x"},
+                                           {"role": "user", "content": "hi"}]})"),
+            "(ok)");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "store": "false"})"), "store");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "store": 0})"), "store");
   EXPECT_EQ(ResponsesParamOf(R"({"input": "hi", "tools": [{"type": "file_search"}]})"),
