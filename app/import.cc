@@ -61,8 +61,10 @@ class ImportCommand : public Command {
     PrintOut("Imported {}, and left out {} that had been erased.\n",
              Counted(counts.imported, "response"), counts.erased);
     if (counts.unreadable > 0) {
-      PrintOut("Left in the source: {}, damaged or under another --store-key.\n",
-               Counted(counts.unreadable, "response"));
+      PrintOut(
+          "Left in the source: {}, damaged or under another --store-key. Give the key under which "
+          "they were stored, or none for those from before a key.\n",
+          Counted(counts.unreadable, "response"));
     }
     if (counts.without_room > 0) {
       PrintOut(
@@ -73,7 +75,7 @@ class ImportCommand : public Command {
     if (!removes_)
       PrintOut(
           "The source keeps its copies, and clear requests no longer reach them; --remove deletes "
-          "them.\n");
+          "those that were imported.\n");
     return counts.unreadable + counts.without_room == 0 ? kExitOk : kExitFailure;
   }
 

@@ -11,7 +11,15 @@ spec:
       initContainers:
         - name: import
           image: your-kvasir-image
-          command: [kvasir, import]
+          # A damaged text stays on the volume, and must not keep the node down. Any other failure is tried again.
+          command:
+            - sh
+            - -c
+            - |
+              said=`kvasir import "$@"`
+              echo "$said"
+              echo "$said" | grep -q '^Imported' && ! echo "$said" | grep -q 'lack of room'
+            - import
           args:
             - /data/kv
             - --responses=$(RESPONSES)

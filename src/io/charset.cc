@@ -43,7 +43,6 @@ StatusOr<std::string> DecodeCharset(std::string bytes, const std::string& declar
 // iconv would copy the text, and let numbers beyond Unicode pass.
 Status CheckUtf8(std::string_view text) {
   namespace utf = boost::locale::utf;
-  const bool has_mark = text.starts_with(kUtf8Mark);
   for (const char* next = text.begin(); next != text.end();) {
     const auto at = static_cast<size_t>(next - text.begin());
     const utf::code_point character = utf::utf_traits<char>::decode(next, text.end());
@@ -51,7 +50,7 @@ Status CheckUtf8(std::string_view text) {
       return InvalidArgument("invalid UTF-8 at byte {} (0x{:02X}){}; save the file as UTF-8", at,
                              static_cast<uint8_t>(text[at]), LineOfByte(text, at));
     }
-    if (character == 0 && !has_mark) {
+    if (character == 0) {
       return InvalidArgument(
           "a zero at byte {}{}, as in binary data or in UTF-16 without a byte order mark; save the "
           "file as UTF-8",

@@ -19,7 +19,7 @@ inline constexpr std::string_view kUtf8Mark = "\xEF\xBB\xBF";
 // The text in UTF-8, without its mark. `declared` is a name of iconv, or empty.
 StatusOr<std::string> DecodeCharset(std::string bytes, const std::string& declared = "");
 
-// Unless `text` begins with a mark, a zero byte is an error too: UTF-16 is often valid UTF-8.
+// A zero byte is an error too: UTF-16 is often valid UTF-8.
 Status CheckUtf8(std::string_view text);
 
 // The name for iconv of UTF-16 or UTF-32 if `start` has the mark of one. Otherwise null.

@@ -52,6 +52,8 @@ TEST(TextFile, BytesThatAreNoUtf8AreRefusedWithTheirPlace) {
   for (const LineEnds line_ends : {LineEnds::kKeep, LineEnds::kUnify}) {
     EXPECT_EQ(Decoded("a\n\xA3ukasz", line_ends),
               "error: invalid UTF-8 at byte 2 (0xA3) in line 2; save the file as UTF-8");
+    // PowerShell's >> appends UTF-16 to any file.
+    EXPECT_THAT(Decoded("\uFEFFa\nh\0i\0"s, line_ends), testing::HasSubstr("a zero at byte"));
   }
 }
 
@@ -60,7 +62,7 @@ TEST(TextFile, JoinedFilesOfAllSystemsBecomePlainLines) {
 }
 
 TEST(TextFile, APromptLosesOnlyItsFirstMark) {
-  const std::string prompt = "a\r\n\uFEFFb\rc\0d \u00E9\x1A"s;
+  const std::string prompt = "a\r\n\uFEFFb\rcd \u00E9\x1A"s;
   EXPECT_EQ(Decoded("\uFEFF" + prompt, LineEnds::kKeep), prompt);
   EXPECT_EQ(Decoded("{\\rtf1 x}", LineEnds::kKeep), "{\\rtf1 x}");
 }

@@ -21,6 +21,10 @@ namespace {
 constexpr std::pair<std::string_view, const char*> kCharsetAliases[] = {
     {"iso88591", kWesternCharset},
     {"latin1", kWesternCharset},
+    {"iso88599", "CP1254"},
+    {"latin5", "CP1254"},
+    {"iso885911", "CP874"},
+    {"tis620", "CP874"},
     {"gb2312", "GBK"},
     {"xgbk", "GBK"},
     {"shiftjis", "CP932"},

@@ -26,8 +26,10 @@ Status RefuseIfInUse(const std::string& folder) {
        {kept_files::kResponseDatabase, kept_files::kJournal, kept_files::kNodeFolderLock}) {
     if (FolderHas(folder, name) && UseByOtherProcesses(folder + "/" + name) != FileUse::kUnused) {
       return InvalidArgument(
-          "--remove: {} is in use, or belongs to another user; stop its server or node, and run "
-          "the import as the folder's owner",
+          "--remove: {} is in use, belongs to another user, or is on a network's disk, which "
+          "cannot "
+          "tell. Stop its server or node, and run the import as the folder's owner, or without "
+          "--remove",
           folder);
     }
   }
@@ -81,6 +83,10 @@ class ImportPlanner {
     return InvalidArgument("with --kv-disk off, responses are only in memory; give --responses");
   }
 
+  bool IsMemberOfRemote(const std::string& address) const {
+    return std::ranges::count(remote_.map().nodes, address, &StoreMap::Node::address) > 0;
+  }
+
   Status AddRedis(const std::string& text) {
     const std::string address = WithoutLogin(text);
     if (!text.starts_with("redis")) {
@@ -89,9 +95,13 @@ class ImportPlanner {
     }
     KV_ASSIGN_OR_RETURN(const Url url, ParseStoreUrl(text));
     KV_ASSIGN_OR_RETURN(const StoreAccess access, stores_.login.Access(text));
-    const std::vector<std::string> members = SplitUrls(remote_.name);
-    const std::string place =
-        std::ranges::count(members, address) > 0 ? remote_place_ : OutboxOf(address);
+    if (!remote_.name.empty() && !IsMemberOfRemote(address)) {
+      return InvalidArgument(
+          "{} is not among the addresses of --kv-remote; write both as the servers that have used "
+          "this Redis had it",
+          address);
+    }
+    const std::string place = remote_.name.empty() ? OutboxOf(address) : remote_place_;
     plan_.places_of_outboxes.emplace(OutboxOf(address), place);
     plan_.sources.push_back(
         {address, place, OpenRedisSource(RespPeer::OverTcp(url, access)), /*is_shared=*/true});
@@ -109,13 +119,11 @@ class ImportPlanner {
     if (!is_node && !FolderHas(folder, kept_files::kResponseDatabase) &&
         !FolderHas(folder, kept_files::kJournal)) {
       return NotFound(
-          "{} has no readable {}; name the folder of a server's responses or KV, or a node's",
+          "{} is no folder with a readable {}; name the folder of a server's responses or KV, or a "
+          "node's",
           folder, kept_files::kResponseDatabase);
     }
     if (plan_.removes) KV_RETURN_IF_ERROR(RefuseIfInUse(folder));
-    if (is_node && remote_place_ != kPlaceOfNodes)
-      plan_.unknown_outbox_advice =
-          "give --kv-remote as your servers have it, so that it reaches the right texts";
     if (FolderHas(folder, kept_files::kHadOldBlocks) ||
         (!is_node && FolderHas(folder, kept_files::kJournal) &&
          !FolderHas(folder, kept_files::kCheckedForOldBlocks))) {
@@ -130,14 +138,16 @@ class ImportPlanner {
 
   // Adds the folder's own database, and those of its outboxes.
   void AddDatabasesIn(const std::string& folder, bool gives_texts, bool is_node) {
-    for (const char* name : {"", kept_files::kRemoteOutbox, kept_files::kPostgresOutbox}) {
+    for (const std::string_view name :
+         {"", kept_files::kRemoteOutbox, kept_files::kPostgresOutbox}) {
       std::error_code error;
       const std::string path =
           std::filesystem::canonical(std::filesystem::path(folder) / name, error);
       if (folder.empty() || error || !added_.insert(path).second) continue;
       const std::string place = IsTarget(path) ? plan_.target_place : is_node ? kPlaceOfNodes : "";
-      plan_.sources.push_back(
-          {path, place, OpenFolderSource(path), is_node, gives_texts && !IsTarget(path)});
+      plan_.sources.push_back({path, place, OpenFolderSource(path), is_node,
+                               gives_texts && !IsTarget(path),
+                               /*waits_for_postgres=*/name == kept_files::kPostgresOutbox});
     }
   }
 

@@ -45,7 +45,8 @@ RecordTable::Options PostgresOutbox(const StoreFlags& flags, const std::string& 
   if (flags.has_noted_disk() && !flags.disk_at_start.is_absent()) {
     outbox.folder = FolderDisk::Of(flags.DiskDirectory() + name);
     const std::string own = RecordCodec(flags.key).Name("outbox", address);
-    if (std::ranges::count(RecordTable(outbox).Outboxes(), own) > 0) return outbox;
+    const StatusOr<std::vector<std::string>> waiting = RecordTable(outbox).Outboxes();
+    if (waiting.ok() && std::ranges::count(*waiting, own) > 0) return outbox;
   }
   const std::string state = InStateFolder(kept_files::kResponsesFolder);
   RecordTable::Options usual;
@@ -125,9 +126,9 @@ StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags) {
   return ResponsePlace{.sqlite = std::move(sqlite)};
 }
 
-StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
+StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const ResponsePlace& place,
+                                                           const StoreFlags& flags,
                                                            const StoreMembers& remote) {
-  KV_ASSIGN_OR_RETURN(const ResponsePlace place, PrepareResponsePlace(flags));
   RecordChain::Options chain = {.database = nullptr, .has_key = flags.key.has_value()};
   if (!remote.name.empty()) {
     const auto unimported = std::make_shared<UnimportedTexts>(remote, flags.key);
@@ -139,16 +140,19 @@ StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& fla
     KV_RETURN_IF_ERROR(WithPrefix(records->CheckAccess(), "--responses"));
     chain.database = std::move(records);
   } else {
-    AnnounceTable(place.sqlite);
     chain.database = std::make_unique<RecordStore>(place.sqlite);
   }
+  return std::make_unique<RecordChain>(std::move(chain));
+}
+
+void AnnounceResponsePlace(const ResponsePlace& place, const StoreFlags& flags) {
+  if (!place.postgres.has_value()) AnnounceTable(place.sqlite);
   if (flags.remote.has_value() && !flags.responses.has_value()) {
     LogLine(
         "stored responses stay on this server, so their conversations need a router and a lasting "
         "state folder; to share them among servers, give --responses postgresql://...");
   }
   LogUnimportedFolders(place.sqlite.table.folder);
-  return std::make_unique<RecordChain>(std::move(chain));
 }
 
 }  // namespace kvasir

@@ -23,10 +23,14 @@ struct ResponsePlace {
 // Creates the place's folder, but not its database. REQUIRES: the flags have read their key.
 StatusOr<ResponsePlace> PrepareResponsePlace(const StoreFlags& flags);
 
-// Opens that place for a server, and logs what its operator must know about it. Fails if a Redis
-// among `remote` awaits its import.
-StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const StoreFlags& flags,
+// Opens that place for a server. Fails if a Redis among `remote` awaits its import.
+StatusOr<std::unique_ptr<RecordKeeper>> OpenResponseKeeper(const ResponsePlace& place,
+                                                           const StoreFlags& flags,
                                                            const StoreMembers& remote);
+
+// Creates a missing database, and logs what the operator must know about the place. Only one start
+// says that a database is new, so call it when nothing else can fail that start.
+void AnnounceResponsePlace(const ResponsePlace& place, const StoreFlags& flags);
 
 }  // namespace kvasir
 

@@ -188,6 +188,7 @@ Status Server::Load() {
     http_->GrowMemoryTo(kRequestMemoryWithImagesBytes);
   if (parent_ != nullptr && opened_.model != nullptr)
     RestorePins(*served_->engine, opened_.model->kv(), *stores_.owners, opened_.adapters, clock_);
+  opener_.AnnounceResponses();
   service_->SetReady(served_);
   if (opened_.model != nullptr) WarnOfShortContext();
   if (parent_ == nullptr) return OkStatus();

@@ -19,7 +19,6 @@
 #include "io/log.h"
 #include "server/flags/option_values.h"
 #include "server/model/model_flags.h"
-#include "server/response_places.h"
 #include "store/late_writes.h"
 #include "store/mark_files.h"
 #include "store/memory_store.h"
@@ -150,8 +149,14 @@ StoreMap StoreOpener::FixedMap() const {
 StatusOr<std::shared_ptr<ResponseShelf>> StoreOpener::OpenResponses() {
   KV_ASSIGN_OR_RETURN(const StoreMembers members, RemoteMembers());
   NoteDisk();
-  KV_ASSIGN_OR_RETURN(std::unique_ptr<RecordKeeper> keeper, OpenResponseKeeper(*this, members));
+  KV_ASSIGN_OR_RETURN(response_place_, PrepareResponsePlace(*this));
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<RecordKeeper> keeper,
+                      OpenResponseKeeper(*response_place_, *this, members));
   return std::make_shared<ResponseShelf>(std::move(keeper));
+}
+
+void StoreOpener::AnnounceResponses() const {
+  if (response_place_.has_value()) AnnounceResponsePlace(*response_place_, *this);
 }
 
 TimeUs StoreOpener::OldResponsesUntil() const {

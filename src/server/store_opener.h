@@ -15,6 +15,7 @@
 #include "cluster/cluster_stores.h"
 #include "gpu/device.h"
 #include "kv/kv_cache.h"
+#include "server/response_places.h"
 #include "server/store_flags.h"
 #include "store/store_members.h"
 
@@ -66,6 +67,8 @@ class StoreOpener : public StoreFlags {
   // Needs no Prepare.
   // REQUIRES: signals are blocked.
   StatusOr<std::shared_ptr<ResponseShelf>> OpenResponses();
+  // AnnounceResponsePlace, if OpenResponses was called.
+  void AnnounceResponses() const;
   // The Unix time until which the disk may have responses of 0.3.0 (store/records/old_blocks.h).
   TimeUs OldResponsesUntil() const;
   // The nodes or Redis servers of --kv-remote. The result has no name if there are none.
@@ -95,6 +98,7 @@ class StoreOpener : public StoreFlags {
 
   std::string model_name_;
   bool only_erases_ = false;  // As in DiskStore::Options.
+  std::optional<ResponsePlace> response_place_;
   bool has_secrets_ = false;
   StoreAccess access_;
   BucketAddress bucket_;  // These two are set by Prepare, if there is a bucket.

@@ -206,7 +206,7 @@ class BlockStore {
 
   virtual ~BlockStore() = default;
   virtual Kind kind() const = 0;
-  // Whether each request costs money. Such a store is not used for partial blocks or responses.
+  // Whether each request costs money. Such a store is not used for partial blocks.
   virtual bool is_bucket() const { return false; }
   virtual bool is_read_only() const { return false; }
   // Whether loads of different runs may be served by different machines.

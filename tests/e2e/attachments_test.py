@@ -115,15 +115,15 @@ class AttachmentsTest(ProgramTest):
     def test_the_size_of_a_phones_photo_is_accepted(self):
         self.assertIn("<|image_pad|>", self.server.post("/apply-template", {"messages": [user(png((9248, 6936), 1, 0, []))]})["prompt"])
 
-    def test_text_is_read_in_the_encodings_of_windows_and_other_files_are_named(self):
+    def test_text_is_read_as_utf_8_or_by_its_mark_and_other_files_are_named(self):
         def attached(file):
             return asking({"type": "file", "file": {"file_data": base64.b64encode(file).decode()}})
 
         text = "Disk 2 has failed\r\n" * 9 + bytes(range(128, 256)).decode("cp1252", "ignore")
-        for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "cp1252"):
+        for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
             prompt = self.server.post("/apply-template", {"messages": attached(text.encode(encoding))})["prompt"]
             self.assertEqual(prompt, f"<s>{text}\n{QUESTION}</s>", encoding)
-        for file in (b"%PDF-1.4", gzip.compress(b"text"), bytes(range(1, 256)), b"\1\0\2\0\3\0", "Диск отказал".encode("cp1251")):
+        for file in (b"%PDF-1.4", gzip.compress(b"text"), bytes(range(1, 256)), b"\1\0\2\0\3\0", text.encode("utf-16-le")):
             self.refuses(attached(file), "no text")
 
     def test_a_declared_charset_decides_how_a_file_is_read(self):
@@ -131,29 +131,25 @@ class AttachmentsTest(ProgramTest):
             return asking({"type": "file", "file": {"file_data": f"data:text/csv;charset={charset};base64,{base64.b64encode(file).decode()}"}})
 
         for text, encoding, charset in (("été", "cp1252", "Windows-1252"), ("été", "cp1252", '"ISO-8859-1"'),
-                                        ("café", "cp1252", "utf-8"), ("Омск", "utf-8", "windows-1251"),
+                                        ("café", "utf-8", "utf-8"), ("Омск", "utf-8-sig", "windows-1251"), ("Wałęsa", "cp1250", "windows-1250"),
                                         ("朱镕基", "gbk", "GB2312"), ("①東京\\~", "cp932", "Shift_JIS"), ("東京", "iso2022_jp", "iso-2022-jp"),
                                         ("Омск", "cp1251", "windows-1251"), ("Омск", "utf-16-le", "UTF-16LE"), ("Łódź", "latin2", "iso-8859-2"),
-                                        ("서울", "cp949", "ks_c_5601-1987"), ("שלום", "cp1255", "windows-1255"),
-                                        ("only “5 €”", "cp1252", "us-ascii")):
+                                        ("서울", "cp949", "ks_c_5601-1987"), ("שלום", "cp1255", "windows-1255"), ("“İş”", "cp1254", "iso-8859-9"),
+                                        ("only “5 €”", "utf-8", "us-ascii")):
             prompt = self.server.post("/apply-template", {"messages": attached(text.encode(encoding), charset)})["prompt"]
             self.assertEqual(prompt, f"<s>{text}\n{QUESTION}</s>", charset)
-        for charset in ("gbk", "gbk//IGNORE", "no-such-charset"):
+        for charset in ("utf-8", "gbk", "gbk//IGNORE", "no-such-charset"):
             self.refuses(attached(b"number,city\n1,\xb1\xb1\xff", charset), "no text")
 
-    def test_without_a_charset_only_western_text_is_taken_for_windows_1252(self):
+    def test_without_a_charset_no_encoding_is_guessed(self):
         def attached(cell, encoding):
             file = f"number,date,amount,name\n1,2026-01-05,1200.50,{cell}".encode(encoding)
             return asking({"type": "file", "file": {"file_data": base64.b64encode(file).decode()}})
 
         for encoding, cells in {"gbk": "北京 男 甲 A级 iPhone手机", "cp932": "東京 山田 田中 テスト さくら", "cp1251": "Омск да", "koi8-r": "Омск",
-                                "cp866": "Москва", "cp949": "서울"}.items():
+                                "cp866": "Москва", "cp949": "서울", "cp1250": "Łukasz Wałęsa", "cp1252": "Größe ação"}.items():
             for cell in cells.split():
                 self.refuses(attached(cell, encoding), "name its charset")
-        for cell in ("Größe", "ação", "«\u00a0à\u00a0»", "“I’m”—rock’n’roll…", "Žižek", "§§ 5", "20\u00a0°C", "jäääär", "¿Él?",
-                     "1½×2", "±½", "½×¾", "W/m²·K"):
-            self.assertIn(cell, self.server.post("/apply-template", {"messages": attached(cell, "cp1252")})["prompt"])
-        self.assertIn("東京", self.server.post("/apply-template", {"messages": attached("東京", "iso2022_jp")})["prompt"])
 
     def test_a_host_that_no_url_can_have_is_refused(self):
         for host in (".localhost", '["localhost"]', "'localhost'", "localhost;127.0.0.1"):

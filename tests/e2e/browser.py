@@ -133,7 +133,12 @@ class Browser:
         """Waits until the expression is true; its value."""
         deadline = time.monotonic() + timeout
         while True:
-            value = self.run(script)
+            try:
+                value = self.run(script)
+            except AssertionError as error:
+                if "navigated" not in str(error):  # The page may load itself again meanwhile.
+                    raise
+                value = None
             if value:
                 return value
             if time.monotonic() > deadline:

@@ -125,7 +125,7 @@ class EarlierSettingsTest(GroupCase):
     def test_a_leaver_clears_the_memory_of_its_old_group_only_once(self):
         server = self.server(*self.keys)
         ask(server, ANN, CHAT)
-        self.write("keys", ANN, *KEY_LINES[1:])
+        self.write_keys("keys", ANN, *KEY_LINES[1:])
         wait_until(lambda: kept(server, ANN) == 0, "the new key file")
         clear(server, ANN)
         self.assertEqual(kept(server, BEN), 0)

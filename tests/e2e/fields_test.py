@@ -132,29 +132,30 @@ class FieldsTest(unittest.TestCase):
         self.assertEqual(status, 400)
         self.assertIn("configuration_update", reply["error"]["message"])
 
-    def test_a_wrong_value_that_was_never_refused_is_ignored_and_named(self):
-        plain = self.everywhere()
-        anywhere = [("dry_base", 0), ("dry_sequence_breakers", '["a"]'), ("dry_sequence_breakers", ["a" * 99]),
-                    ("xtc_threshold", "x"), ("top_n_sigma", []), ("repeat_last_n", -7), ("dry_allowed_length", 0.5),
-                    ("typical_p", 0), ("repeat_penalty", 0), ("n_predict", 0), ("truncate_prompt_tokens", 0),
-                    ("stop_token_ids", ""), ("output_format", 5)]
-        refused_in_chat = [("typical_p", 7), ("logit_bias", [[97, 9], [999, 1]]), ("logit_bias", {"a": 1}), ("mirostat", 2),
-                           ("stop_token_ids", [*range(97, 123), -1]), ("guided_regex", "("), ("n_predict", "many"),
-                           ("dry_multiplier", -1), ("suffix", ["x"]), ("truncate_prompt_tokens", -5), ("kvasir", 1)]
-        for name, value in anywhere + refused_in_chat:
+    def test_a_wrong_value_is_refused_in_every_protocol(self):
+        for name, value in [("dry_sequence_breakers", ["a" * 99]), ("xtc_threshold", "x"), ("top_n_sigma", []), ("repeat_last_n", -7),
+                            ("dry_allowed_length", 0.5), ("output_format", 5), ("typical_p", 7), ("logit_bias", [[97, 9], [999, 1]]),
+                            ("logit_bias", {"a": 1}), ("stop_token_ids", [*range(97, 123), -1]), ("guided_regex", "("),
+                            ("n_predict", "many"), ("dry_multiplier", -1), ("truncate_prompt_tokens", -5), ("kvasir", 1), ("stop_token_ids", "")]:
             for path in PATHS:
                 with self.subTest(path=path, name=name, value=value):
-                    status, _, reply = self.server.request("POST", path, body_of(path, **{name: value}), {"X-Kvasir-Explain": "1"})
-                    if (name, value) in refused_in_chat and path in (CHAT, COMPLETIONS):
-                        self.assertEqual(status, 400)
-                        self.assertTrue(reply["error"]["param"].startswith(name))
-                    else:
-                        self.assertEqual((text_in(path, reply), ignored_in(reply)), (plain, [name]))
+                    status, _, reply = self.server.request("POST", path, body_of(path, **{name: value}))
+                    self.assertEqual(status, 400)
+                    self.assertIn(name, reply["error"].get("param") or reply["error"]["message"])
+
+    def test_a_zero_that_stands_for_no_value_is_ignored_and_named(self):
+        plain = self.everywhere()
+        for name in ("dry_base", "typical_p", "repeat_penalty", "n_predict", "truncate_prompt_tokens"):
+            for path in PATHS:
+                with self.subTest(path=path, name=name):
+                    reply = self.server.post(path, body_of(path, **{name: 0}), {"X-Kvasir-Explain": "1"})
+                    self.assertEqual((text_in(path, reply), ignored_in(reply)), (plain, [name]))
+        self.assertEqual(self.everywhere(dry_sequence_breakers='["a"]'), plain)
 
     def test_a_field_that_conflicts_with_the_protocols_own_is_ignored_and_named(self):
         own = {"output_config": {"format": {"type": "json_schema", "schema": {"const": 1}}}}
         server = self.enterContext(serve(model(context=1024)))
-        for fields, name in [({**own, "guided_choice": ["a"]}, "guided_choice"), ({"min_tokens": 9, "n_predict": 3}, "n_predict"),
+        for fields, name in [({**own, "guided_choice": ["a"]}, "guided_choice"),
                              ({"tools": [TOOL], "tool_choice": {"type": "any"}, "max_tokens": 9, "guided_choice": ["a"]}, "guided_choice"),
                              ({"repetition_penalty": 1.2, "repeat_penalty": 1.1}, "repeat_penalty")]:
             reply = server.post(MESSAGES, body_of(MESSAGES, kvasir=True, **fields))

@@ -167,11 +167,19 @@ class SqliteTest(BothDestinations, ImportCase):
         self.imports(self.old)
         self.assertEqual(*(sql(folder, f"SELECT {HEADER}, sealed FROM records ORDER BY name") for folder in (self.old, self.place[1])))
 
+    def test_an_expired_text_is_removed_and_not_copied(self):
+        with self.writer(self.old) as writer:
+            turn(writer)
+        sql(self.old, "UPDATE records SET expires_at = stamp")
+        self.assertIn("Imported 0", self.imports(self.old, "--remove"))
+        self.assertEqual(text_count(self.old), 0)
+
     def test_mistakes_are_refused_and_change_nothing(self):
         writer = self.writer(self.old)
         turn(writer)
         for words, says in (((self.old, "--kv-disk", "off"), "only in memory"), ((self.old, "--responses", self.old), "destination itself"),
-                            ((self.folder, *self.place), "has no readable responses.db"), (("node://127.0.0.1:1", *self.place), "their folders"),
+                            ((self.folder, *self.place), "no folder with a readable responses.db"), (("node://127.0.0.1:1", *self.place), "their folders"),
+                            (("redis://127.0.0.1:1", *self.place, "--kv-remote", "redis://localhost:1"), "not among"),
                             ((self.old, *self.place, "--remove"), "is in use")):
             self.fails("import", *words, says=says)
         self.assertIn("Connection refused", self.imports(f"redis://127.0.0.1:{free_port()}", code=1))
@@ -196,7 +204,8 @@ class SqliteTest(BothDestinations, ImportCase):
         url = f"node://127.0.0.1:{free_port()}"
         sql(self.other, "UPDATE records SET outbox = ?", hmac.new(bytes(32), f"outbox {url}".encode(), "sha256").hexdigest()[:32].encode())
         sources = as_node(self.old), self.other, third
-        self.assertIn("give --kv-remote", self.imports(*sources, code=2))
+        for words in sources, [self.other]:
+            self.assertIn("give --kv-remote", self.imports(*words, code=2))
         self.imports(*sources, "--kv-remote", url)
         self.assertEqual(self.statuses([cleared, kept]), [404, 200])
 

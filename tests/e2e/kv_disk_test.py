@@ -26,7 +26,7 @@ class KvDiskTest(unittest.TestCase):
         return Server(model or slim_model(), "--kv-disk", self.folder, *args)
 
     def files(self):
-        return [os.path.join(root, name) for root, _, names in os.walk(self.folder) for name in names if name not in ("lock", "folder-id")]
+        return [os.path.join(root, name) for root, _, names in os.walk(self.folder) for name in names if name not in ("lock", "folder-id") and not name.startswith("responses.db")]
 
     def wait_stored(self, server, blocks):
         name = 'kvasir_store_stored_blocks_total{store="disk"}'

@@ -5,7 +5,7 @@ import unittest
 
 from cli_harness import ProgramTest, wait_until
 from support.repair_harness import Nodes, call, digest, held, set_command
-from support.repair_moves import record, settle_and_catch_up
+from support.repair_moves import settle_and_catch_up
 
 
 def weights(nodes):
@@ -19,8 +19,7 @@ class NodeSharesTest(ProgramTest):
         first = [nodes.add(disk=False), nodes.add(disk=False)]
         nodes.change_map(copies=2)
         keys = [f"{digest('root')}:{digest(i)}" for i in range(400)]
-        responses = [digest(i)[:32] for i in range(8)]
-        commands = [*(set_command(key, key) for key in keys), *(record(name, 0, "text") for name in responses)]
+        commands = [set_command(key, key) for key in keys]
         for node in first:
             call(node, *commands)
         large, small = (nodes.add(memory, disk=False, host="127.0.0.1") for memory in ("128M", "16M"))
@@ -29,7 +28,6 @@ class NodeSharesTest(ProgramTest):
         self.assertEqual(nodes.status()["warnings"], [])
         for one, other in (first, (large, small)):
             self.assertEqual(held(one, keys) ^ held(other, keys), set(keys))
-            self.assertEqual(held(one, responses) | held(other, responses), set(responses))
         self.assertAlmostEqual(len(held(small, keys)), len(keys) / 9, delta=35)
         more = (f"{digest('root')}:{digest('more', i)}" for i in range(8))
         own_run = min(held(first[0], keys))  # So that the node keeps them.

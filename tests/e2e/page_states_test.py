@@ -117,15 +117,14 @@ class AuthorTest(PageCase):
 
 
 class CharsetTest(PageCase):
-    def test_western_arithmetic_is_read_and_chinese_that_looks_like_signs_is_not(self):
+    def test_a_mark_or_utf_8_decides_and_no_encoding_is_guessed(self):
         self.visit(self.server())
-        western = ["1½×2", "±½", "½×¾", "§§ 5"]
-        for encoding, cells in {"cp1252": western, "gbk": ["A级", "甲"]}.items():
-            for cell in cells:
-                self.drop(cell, f"name,size,{cell}".encode(encoding))
-        self.browser.wait("document.getElementById('unread').children.length >= 2")
+        for encoding in ("utf-8", "utf-8-sig", "utf-16", "cp1250"):
+            self.drop(encoding, "name\nŁukasz Wałęsa".encode(encoding))
+        self.browser.wait("document.getElementById('unread').children.length >= 1")
         self.wait_until_read()
-        self.assertEqual([text.removesuffix("Remove") for text in self.texts("#waiting .chip")], western)
+        self.assertEqual([text.removesuffix("Remove") for text in self.texts("#waiting .chip")], ["utf-8", "utf-8-sig", "utf-16"])
+        self.assertIn("line 2. Save it as UTF-8", self.browser.run("document.getElementById('unread').innerText"))
 
 
 class TableTest(PageCase):

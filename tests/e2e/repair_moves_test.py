@@ -9,7 +9,7 @@ from collections import Counter
 
 from cli_harness import freeze, wait_until
 from support.repair_harness import Nodes, call, digest, held, set_command
-from support.repair_moves import record, settle_and_catch_up
+from support.repair_moves import settle_and_catch_up
 
 
 def fill(node, count, size=4096):
@@ -29,12 +29,11 @@ class History:
     def write(self):
         for client in range(4):
             run, root = self.random.random(), digest("salt", client)
-            keys, response = [f"{root}:{digest(run, i)}" for i in range(4)], digest(run)[:32]
+            keys = [f"{root}:{digest(run, i)}" for i in range(4)]
             told = self.random.choice([run, None])
             for node in self.random.sample(self.nodes.live, 2):
-                call(node, ("KV.OWN", digest(client), root), *[set_command(key, told) for key in keys],
-                     record(response, client, "text"))
-            self.live.update(dict.fromkeys([*keys, response], client))
+                call(node, ("KV.OWN", digest(client), root), *[set_command(key, told) for key in keys])
+            self.live.update(dict.fromkeys(keys, client))
 
     def erase(self, keys, *commands):
         for node in self.nodes.live:
@@ -45,10 +44,9 @@ class History:
     def clear(self):
         client = self.random.randrange(4)
         root = self.random.choice([digest(client), digest("salt", client)])
-        self.erase([key for key, owner in self.live.items() if owner == client], ("KV.DROP", root, 0),
-                   record(digest(client)[:32], client, ""))
+        self.erase([key for key, owner in self.live.items() if owner == client], ("KV.DROP", root, 0))
         for key in self.random.sample(list(self.live), len(self.live) // 4):
-            self.erase([key], ("UNLINK", key) if ":" in key else record(key, self.live[key], ""))
+            self.erase([key], ("UNLINK", key))
 
     def join(self):
         self.nodes.add()
@@ -147,17 +145,6 @@ class MovesTest(unittest.TestCase):
         nodes.settle()
         nodes.drain(source)
         self.assertEqual(held(target, keys), set(keys[1:]))
-
-    def test_a_drain_displaces_no_response(self):
-        nodes = self.enterContext(Nodes())
-        target, source = nodes.add(size="16M"), nodes.add(size="16M")
-        nodes.settle()
-        names = [digest(i)[:32] for i in range(20)]
-        for i, name in enumerate(names):
-            call(target if i < 10 else source, record(name, 0, "x" * 10**6))
-        with self.assertRaisesRegex(AssertionError, "no room for 4 stored responses"):
-            nodes.drain(source)
-        self.assertEqual(held(target, names[:10]), set(names[:10]))
 
     def test_a_drain_outlasts_a_kill_of_either_side_and_an_outage_of_etcd(self):
         nodes = self.enterContext(Nodes())

@@ -203,7 +203,7 @@ class TagsTest(EachForm, Case):
                 self.assertEqual([block[block["type"]] for block in blocks], [first_thoughts(2), ANSWER])
                 items = self.server.post("/v1/responses", {"input": [QUESTION], **fields})["output"]
                 self.assertEqual([item["content"][0]["text"] for item in items], [first_thoughts(2), ANSWER])
-        self.assertEqual(self.ask(thinking_budget="much"), (THOUGHTS, ANSWER))
+        self.assertRaisesRegex(AssertionError, "^400: .*thinking_budget", self.ask, thinking_budget="much")
 
     def test_every_protocol_continues(self):
         for mark in ("prefix", "partial"):

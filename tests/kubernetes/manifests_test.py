@@ -128,7 +128,7 @@ class ManifestsTest(FleetTest):
             return text
 
         program, *args = map(local, container["command"] + container["args"])
-        command = [BINARY, *args] if program == "kvasir" else [program, *args, "--bind", host]
+        command = {"kvasir": [BINARY, *args], "sh": [program, *args]}.get(program, [program, *args, "--bind", host])
         return command, {name: local(value) for name, value in values.items()}
 
     def start_pod(self, objects, template, host):
@@ -137,7 +137,8 @@ class ManifestsTest(FleetTest):
             subprocess.run(["ip", "address", "add", f"{host}/128", "dev", "lo", "nodad"], check=True)
         for first in template["spec"].get("initContainers", []):
             command, variables = self.process_of(objects, first, host)
-            subprocess.run(command, env=clean_environment(HOME="/nonexistent", XDG_STATE_HOME="", **variables), check=True)
+            variables |= {"HOME": "/proc/none", "XDG_STATE_HOME": "", "PATH": f"{os.path.dirname(BINARY)}:{os.environ['PATH']}"}
+            subprocess.run(command, env=clean_environment(**variables), check=True)
         container, = template["spec"]["containers"]
         command, variables = self.process_of(objects, container, host)
         pod = self.start(command, **variables)

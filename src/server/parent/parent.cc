@@ -164,6 +164,7 @@ Status Parent::Listen(const ClientAccess& access) {
   KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), door_->Routes()));
   door_->Attach(*http_);
   if (options_.searches()) watch_.emplace(*catalog_, host);
+  opener_.AnnounceResponses();
   return OkStatus();
 }
 

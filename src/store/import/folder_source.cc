@@ -18,7 +18,7 @@ class FolderSource final : public ImportSource {
 
   StatusOr<std::vector<ListedRecord>> List() override {
     std::vector<ListedRecord> listed;
-    std::vector<std::string> outboxes = table_.Outboxes();
+    KV_ASSIGN_OR_RETURN(std::vector<std::string> outboxes, table_.Outboxes());
     outboxes.emplace_back();
     for (const std::string& outbox : outboxes) {
       KV_ASSIGN_OR_RETURN(std::vector<Record> records, table_.List(outbox));

@@ -57,6 +57,7 @@ class ResponseImport {
     bool is_marked;
     std::vector<ListedRecord> records;
     std::vector<Record> texts = {};  // The live ones.
+    std::vector<Record> expired_texts = {};
   };
 
   Status List(const ImportPlan::Source& source) {
@@ -76,9 +77,11 @@ class ResponseImport {
       head.place = codec_.Name("place", fmt::format("{} {}", now_, source.address));
     Listing listing = {source, {plan_.target_place, head.place}, !mark.empty(), std::move(records)};
     for (const ListedRecord& record : listing.records) {
-      if (record.expires_at <= now_ || (!source.gives_texts && record.outbox.empty())) continue;
+      const bool has_expired = record.expires_at <= now_;
+      if (has_expired && !record.is_tombstone()) listing.expired_texts.push_back(record);
+      if (has_expired || (!source.gives_texts && record.outbox.empty())) continue;
       if (!record.is_tombstone()) listing.texts.push_back(record);
-      if (HasSoundHeader(record) && !record.is_note()) KV_RETURN_IF_ERROR(File(head.place, record));
+      if (HasSoundHeader(record) && !record.is_note()) KV_RETURN_IF_ERROR(File(listing, record));
     }
     if (!source.gives_texts) return OkStatus();
     // A mark without records lifts no refusal, but fixes target and place for a repeated import.
@@ -92,18 +95,21 @@ class ResponseImport {
   }
 
   // Files a record under its places, or among the erasures for the target.
-  Status File(const std::string& source_place, const ListedRecord& record) {
+  Status File(const Listing& listing, const ListedRecord& record) {
     if (record.is_tombstone() && record.cleared().empty()) {
       KeepLatest(record, &erasures_);
       return OkStatus();
     }
-    std::vector<std::string> places = {source_place};
+    std::vector<std::string> places = {listing.head.place};
     if (plan_.places_of_outboxes.contains(record.outbox)) {
       places.push_back(plan_.places_of_outboxes.at(record.outbox));
-    } else if (!record.outbox.empty()) {
-      if (record.is_tombstone() && !plan_.unknown_outbox_advice.empty())
-        return InvalidArgument("a clear waits here for a store; {}", plan_.unknown_outbox_advice);
+    } else if (listing.source.waits_for_postgres) {
       places.push_back(record.outbox);
+    } else if (record.is_tombstone() && !record.outbox.empty() && record.outbox != kUnsavedOutbox) {
+      return InvalidArgument(
+          "a clear waits here for a store; give --kv-remote exactly as this folder's server had "
+          "it, "
+          "so that the clear reaches the right texts");
     }
     for (const std::string& place : places) {
       if (place != plan_.target_place) {
@@ -197,15 +203,20 @@ class ResponseImport {
   }
 
   Status Finish(const Listing& listing) {
-    ImportSource& source = *listing.source.records;
-    std::vector<Record> removable;
+    if (plan_.removes) KV_RETURN_IF_ERROR(RemoveTexts(listing));
+    return listing.is_marked ? Mark(listing, listing.records) : OkStatus();
+  }
+
+  Status RemoveTexts(const Listing& listing) {
+    std::vector<Record> removable = listing.expired_texts;
     for (const Record& text : listing.texts) {
       const auto outcome = outcomes_.find(text.name);
-      if (plan_.removes && outcome != outcomes_.end() && outcome->second >= Outcome::kErased)
+      if (outcome != outcomes_.end() && outcome->second >= Outcome::kErased)
         removable.push_back(text);
     }
-    for (const auto batch : InBatches(removable)) KV_RETURN_IF_ERROR(source.Remove(batch));
-    return listing.is_marked ? Mark(listing, listing.records) : OkStatus();
+    for (const auto batch : InBatches(removable))
+      KV_RETURN_IF_ERROR(listing.source.records->Remove(batch));
+    return OkStatus();
   }
 
   // A server's folder may be a read-only backup.

@@ -25,8 +25,9 @@ struct ImportPlan {
     std::string address;  // For messages.
     std::string place;    // Empty: a place of its own, which its mark names.
     std::unique_ptr<ImportSource> records;
-    bool is_shared = false;   // By a fleet's servers, which a missing mark would stop.
-    bool gives_texts = true;  // False: it is read only for the erasures that wait there.
+    bool is_shared = false;           // By a fleet's servers, which a missing mark would stop.
+    bool gives_texts = true;          // False: it is read only for the erasures that wait there.
+    bool waits_for_postgres = false;  // Otherwise its outboxes are those of a --kv-remote.
   };
 
   std::vector<Source> sources;
@@ -34,10 +35,8 @@ struct ImportPlan {
   std::string target_address;
   std::string target_place;
   bool is_target_shared = false;
-  // The places of the outboxes whose name is not that of their place.
+  // By the outboxes of --kv-remote. A clear that waits for another store of KV is an error.
   std::map<std::string, std::string> places_of_outboxes;
-  // If it is set, a clear in the outbox of an unknown place is an error, with this advice.
-  std::string unknown_outbox_advice;
   std::optional<BlockCodec::Key> key;
   bool removes = false;
 };

@@ -9,7 +9,8 @@ Status NeedsImport(const std::string& source, const std::string& argument) {
   return InvalidArgument(
       "{} has stored responses or erasures that were not imported, and it now keeps only KV. Stop "
       "the servers of 0.13.0 that write to it, and run `kvasir import {}` with a server's "
-      "options; the changelog has the steps",
+      "options. Import every node of a fleet, and every server's folder; the changelog has the "
+      "steps",
       source, argument);
 }
 

@@ -46,7 +46,9 @@ bool WaitingErasures::Tend(TimeUs now) {
 }
 
 bool WaitingErasures::HasOtherOutboxes() {
-  return std::ranges::any_of(table_.Outboxes(), [&](const auto& name) { return name != outbox_; });
+  const StatusOr<std::vector<std::string>> names = table_.Outboxes();
+  return names.ok() &&
+         std::ranges::any_of(*names, [&](const auto& name) { return name != outbox_; });
 }
 
 }  // namespace kvasir

@@ -1,7 +1,7 @@
 // Record: a text that cannot be recomputed, such as a stored response, or a tombstone for such texts.
 //
 // Only its expiry changes, and only to a later one. A tombstone wins over the texts that it covers. So
-// stores can be merged by copying records in any order, without the store key (docs/dev/RECORDS.md).
+// records can be imported in any order (docs/dev/RECORDS.md).
 // Thread: values and pure functions.
 #ifndef KVASIR_STORE_RECORDS_RECORD_H_
 #define KVASIR_STORE_RECORDS_RECORD_H_

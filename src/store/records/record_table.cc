@@ -333,10 +333,11 @@ Status RecordTable::MarkSent(const Record& tombstone) {
   });
 }
 
-std::vector<std::string> RecordTable::Outboxes() {
+StatusOr<std::vector<std::string>> RecordTable::Outboxes() {
   std::vector<std::string> names;
   const auto add = [&](const RecordRow& row) { names.push_back(row.Bytes(0)); };
-  database_.Read("SELECT DISTINCT outbox FROM records WHERE outbox > x''", {}, add).IgnoreError();
+  KV_RETURN_IF_ERROR(
+      database_.Read("SELECT DISTINCT outbox FROM records WHERE outbox > x''", {}, add).status());
   return names;
 }
 

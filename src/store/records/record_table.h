@@ -55,7 +55,7 @@ class RecordTable {
   // All records of an outbox ("": of none), with the decimal size of each text in its place.
   StatusOr<std::vector<Record>> List(std::string_view outbox);
   Status MarkSent(const Record& tombstone);  // Takes it out of its outbox.
-  std::vector<std::string> Outboxes();
+  StatusOr<std::vector<std::string>> Outboxes();
 
   // Deletes a batch of expired records. True if more may be left.
   StatusOr<bool> Expire(TimeUs now);

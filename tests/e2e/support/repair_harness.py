@@ -40,8 +40,8 @@ def call(node, *commands):
 
 
 def held(node, keys):
-    """Those that the node has. The key of a response has no colon."""
-    replies = call(node, *[("EXISTS" if ":" in key else "REC.TEXT", key) for key in keys])
+    """Those that the node has."""
+    replies = call(node, *[("EXISTS", key) for key in keys])
     return {key for key, reply in zip(keys, replies, strict=True) if reply not in (b":0", b"$-1")}
 
 

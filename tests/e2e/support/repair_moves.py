@@ -1,15 +1,8 @@
 """Waiting for a cluster's repair."""
 
 import subprocess
-import time
 
 from cli_harness import wait_until
-from support.repair_harness import digest
-
-
-def record(name, client, text):
-    scope, now = digest(client)[:32], time.time_ns() // 1000
-    return "REC.MERGE", f"KVREC1 {name} {scope} {scope} {scope} {now} {now + 10**11} {'text' if text else 'tombstone'}\n{text}"
 
 
 def settle_and_catch_up(nodes):
