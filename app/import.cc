@@ -20,7 +20,7 @@ void PrintEarlierFolders() {
   for (const auto& [disk, awaits_import] : folders) {
     PrintOut("{}: {}\n", disk.path,
              !awaits_import.ok() ? MessageOf(awaits_import.status())
-             : *awaits_import    ? "has responses to import"
+             : *awaits_import    ? "has responses or erasures to import"
                                  : "nothing to import");
   }
 }

@@ -3,6 +3,7 @@
 #include <sys/stat.h>
 
 #include <algorithm>
+#include <filesystem>
 #include <utility>
 
 #include "io/log.h"
@@ -59,7 +60,12 @@ KeyWatch::Stamp KeyWatch::CurrentStamp() {
 }
 
 StatusOr<std::string> KeyWatch::ReadFile() {
-  const auto read = [path = path_] { return ReadBinary(path, kMaxTextBytes); };
+  const auto read = [path = path_]() -> StatusOr<std::string> {
+    // Opening a pipe could wait forever, also after a file has taken its place.
+    if (std::error_code ignored; std::filesystem::is_other(path, ignored))
+      return NotFound("{}: is no regular file", path);
+    return ReadBinary(path, kMaxTextBytes);
+  };
   return disk_.Ask(read).value_or(NotFound("{}: its disk does not answer", path_));
 }
 

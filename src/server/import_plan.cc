@@ -54,6 +54,13 @@ class ImportPlanner {
     for (const std::string& source : sources)
       KV_RETURN_IF_ERROR(source.find("://") != std::string::npos ? AddRedis(source)
                                                                  : AddFolder(source));
+    if (!plan_.is_target_shared &&
+        std::ranges::any_of(plan_.sources, &ImportPlan::Source::is_shared)) {
+      LogLine(
+          fmt::format("warning: only a server with the folder {} will have this fleet's responses; "
+                      "for all servers, give --responses postgresql://...",
+                      target_folder_));
+    }
     // Erasures for a source or for the target may wait in the server's own folders.
     for (const std::string& own :
          {target_folder_, stores_.DiskDirectory(), InStateFolder(kept_files::kResponsesFolder)})

@@ -33,26 +33,25 @@ Status PrepareTable(const StoreFlags& flags, const std::string& directory,
   DiskStore::Options folder;
   folder.directory = directory;
   KV_RETURN_IF_ERROR(DiskStore::MakeDirectory(folder));
+  EnsurePrivateFolder(table->folder);  // A new folder gets its id, by which an import knows it.
   if (::access(directory.c_str(), W_OK) == 0) return OkStatus();
   return InvalidArgument("{} is not writable; change its owner, or name another", directory);
 }
 
-// Erasures wait for PostgreSQL in the state folder, which no change of --kv-disk moves. Release 0.13.0
-// has kept them beside the KV, and that folder stays in use until they are done.
-RecordTable::Options PostgresOutbox(const StoreFlags& flags, const std::string& address) {
+// Like the marks of KV, erasures wait for PostgreSQL in two folders. The state folder outlasts a cleaned
+// or changed cache, and --kv-disk may be a container's only lasting volume.
+std::vector<RecordTable::Options> PostgresOutboxes(const StoreFlags& flags) {
   const std::string name = std::string("/") + kept_files::kPostgresOutbox;
-  RecordTable::Options outbox;
-  if (flags.has_noted_disk() && !flags.disk_at_start.is_absent()) {
-    outbox.folder = FolderDisk::Of(flags.DiskDirectory() + name);
-    const std::string own = RecordCodec(flags.key).Name("outbox", address);
-    const StatusOr<std::vector<std::string>> waiting = RecordTable(outbox).Outboxes();
-    if (waiting.ok() && std::ranges::count(*waiting, own) > 0) return outbox;
+  std::vector<RecordTable::Options> outboxes;
+  if (const std::string state = InStateFolder(kept_files::kResponsesFolder); !state.empty()) {
+    RecordTable::Options outbox;
+    const bool is_writable = PrepareTable(flags, state + name, &outbox).ok();
+    if (!outbox.folder.is_absent() && (is_writable || !RecordTable(outbox).IsUnused()))
+      outboxes.push_back(outbox);
   }
-  const std::string state = InStateFolder(kept_files::kResponsesFolder);
-  RecordTable::Options usual;
-  const bool is_writable = !state.empty() && PrepareTable(flags, state + name, &usual).ok();
-  if (usual.folder.is_absent()) return outbox;
-  return is_writable || !RecordTable(usual).IsUnused() ? usual : outbox;
+  if (flags.has_noted_disk() && !flags.disk_at_start.is_absent())
+    outboxes.push_back({FolderDisk::Of(flags.DiskDirectory() + name)});
+  return outboxes;
 }
 
 StatusOr<ResponsePlace> PostgresPlace(const StoreFlags& flags) {
@@ -66,7 +65,7 @@ StatusOr<ResponsePlace> PostgresPlace(const StoreFlags& flags) {
   }
   KV_ASSIGN_OR_RETURN(options.address, PostgresAddress(url));
   options.url = std::move(url);
-  options.outbox = PostgresOutbox(flags, options.address);
+  options.outboxes = PostgresOutboxes(flags);
   options.key = flags.key;
   options.log = LogLine;
   return ResponsePlace{std::move(options)};

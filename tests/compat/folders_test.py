@@ -84,7 +84,7 @@ class FoldersTest(cli.ProgramTest):
                 home.restore(record["files"])
                 folders = [f"{home.name}/{folder}" for folder in PLACES]
                 listed = self.works("import", env=home.environment()).stdout.decode().splitlines()
-                self.assertEqual(sorted(listed), sorted(f"{folder}: has responses to import" for folder in folders))
+                self.assertEqual(sorted(listed), sorted(f"{folder}: has responses or erasures to import" for folder in folders))
                 with home.serve("--responses", "HOME/new") as server:
                     self.assertEqual([folder for folder in folders if f"kvasir import {folder}`" not in server.log_text()], [])
                     server.post("/v1/kv/clear", {"cache_salt": PROMPT["cache_salt"]}, bearer(ALICE))

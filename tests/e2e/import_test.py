@@ -203,6 +203,10 @@ class SqliteTest(BothDestinations, ImportCase):
             writer.post("/v1/kv/clear", {"all_salts": True})
         url = f"node://127.0.0.1:{free_port()}"
         sql(self.other, "UPDATE records SET outbox = ?", hmac.new(bytes(32), f"outbox {url}".encode(), "sha256").hexdigest()[:32].encode())
+        notes = pathlib.Path(self.folder, "state/kvasir/response-folders")
+        notes.mkdir(parents=True)
+        (notes / "note").write_text(self.other)
+        self.assertIn(b"erasures to import", self.works("import", env=clean_environment(XDG_STATE_HOME=f"{self.folder}/state")).stdout)
         sources = as_node(self.old), self.other, third
         for words in sources, [self.other]:
             self.assertIn("give --kv-remote", self.imports(*words, code=2))

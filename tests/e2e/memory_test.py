@@ -17,7 +17,7 @@ class PlanTest(MemoryCase):
     def test_run_fits_a_small_address_space(self):
         need(SMOLLM2)
         for disk in ("off", self.work / "kv"):
-            result = self.under(after("ulimit -v 460000"), "run", SMOLLM2, "Hi", "-n", "2", "--threads", "2", "--kv-disk", disk)
+            result = self.under(after("ulimit -v 450000"), "run", SMOLLM2, "Hi", "-n", "2", "--threads", "2", "--kv-disk", disk)
             self.assertNotIn("warning", result.stderr)
 
     def test_a_parent_keeps_the_limits_of_a_single_server(self):

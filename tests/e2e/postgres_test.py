@@ -5,6 +5,7 @@ import contextlib
 import http.client
 import itertools
 import pathlib
+import shutil
 import signal
 import sqlite3
 import subprocess
@@ -57,13 +58,30 @@ class PostgresTest(FleetTest):
     def quota(self):
         return int(self.sql("SELECT max_bytes FROM kvasir_store"))
 
-    def test_without_a_size_nothing_is_displaced_and_earlier_responses_are_still_read_and_erased(self):
+    def test_without_a_size_nothing_is_displaced_and_an_earlier_place_is_left_alone(self):
         with self.server(disk="disk") as earlier:
-            first, deleted = turn(earlier), turn(earlier)
+            first = turn(earlier)
         server = self.server("--responses", self.url, disk="disk")
-        self.assertEqual((status(server, turn(server, first)), status(server, deleted, "DELETE"), self.quota()), (200, 200, 1 << 50))
+        self.assertEqual((status(server, turn(server)), status(server, first), self.quota()), (200, 404, 1 << 50))
         self.assertEqual(server.post("/v1/kv/clear", {})["not_reached"], [])
-        self.assertNotIn(b"Quillfeather", pathlib.Path(self.folder, "disk", "responses.db").read_bytes())
+        self.assertEqual(status(self.server(disk="disk"), first), 200)
+
+    def test_a_waiting_deletion_outlasts_the_loss_of_either_folder(self):
+        other = self.server("--responses", self.url)
+        for number, lost in enumerate(("kv", "state")):
+            deleted, home = turn(other), f"{self.folder}/{number}"
+
+            def start(home=home):
+                return Server(self.models["red"], "--threads", 1, "--responses", self.url, "--kv-disk", f"{home}/kv",
+                              env=clean_environment(XDG_STATE_HOME=f"{home}/state"))
+
+            with start() as server:
+                self.postgres.kill()
+                self.assertEqual(status(server, deleted, "DELETE"), 503)
+            shutil.rmtree(f"{home}/{lost}")
+            self.postgres.start()
+            with start():
+                wait_until(lambda deleted=deleted: status(other, deleted) == 404, "the erasure")
 
     def wait_for_health(self, server, up):
         self.assertEqual(server.wait_for_metric("kvasir_responses_up", lambda value: value == up), up)

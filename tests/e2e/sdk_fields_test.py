@@ -28,7 +28,7 @@ SHORT = {"seed": 1, "temperature": 0, "max_tokens": 2}
 REQUESTS = {
     "chat": ("/v1/chat/completions", {"messages": [QUESTION], **SHORT}),
     "completions": ("/v1/completions", {"prompt": "Why?", **SHORT}),
-    "responses": ("/v1/responses", {"input": [QUESTION], "store": False, **SHORT}),
+    "responses": ("/v1/responses", {"input": [QUESTION, {"role": "assistant", "content": "So."}, QUESTION], "store": False, **SHORT}),
     "messages": ("/v1/messages", {"messages": [QUESTION] * 2, **SHORT}),  # A new conversation must have tools that work.
     "count_tokens": ("/v1/messages/count_tokens", {"messages": [QUESTION]}),
     "decisions": ("/v1/decisions", {"input": [QUESTION], "questions": [{"type": "predicate", "instructions": "So?"}]}),

@@ -42,8 +42,8 @@
 namespace kvasir {
 namespace {
 
-// Under `ulimit -v`, their stacks need room: ten for a disk, and one for a remote store.
-constexpr uint32_t kStoreThreadCount = 11;
+// Under `ulimit -v`, their stacks need room: eleven for a disk, and one for a remote store.
+constexpr uint32_t kStoreThreadCount = 12;
 constexpr const char* kNoRoomForDraft =
     "the memory has no room for it beside the weights and the KV cache";
 

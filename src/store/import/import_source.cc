@@ -33,8 +33,8 @@ StatusOr<bool> AwaitsImport(ImportSource& source, TimeUs now) {
   KV_ASSIGN_OR_RETURN(const std::vector<ListedRecord> records, source.ListNames());
   const std::vector<std::string_view> lines = TrimmedLines(mark);
   const std::set<std::string_view> known(lines.begin(), lines.end());
-  return std::ranges::any_of(records, [&](const Record& record) {
-    const bool counts = !record.is_tombstone() || (!mark.empty() && !record.is_note());
+  return std::ranges::any_of(records, [&](const ListedRecord& record) {
+    const bool counts = record.is_reason_to_import() || (!mark.empty() && !record.is_note());
     return counts && record.expires_at > now && !known.contains(LineInMark(record));
   });
 }

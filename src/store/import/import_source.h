@@ -19,6 +19,9 @@ namespace kvasir {
 
 struct ListedRecord : Record {  // A text has only its size, in decimal digits.
   std::string outbox;           // Names the store for which it waits; empty if there is none.
+
+  // It is a text, or an erasure that its store has not got.
+  bool is_reason_to_import() const { return !is_tombstone() || !outbox.empty(); }
 };
 
 // The outbox of an erasure that a full disk has left in a note. It waits for all places of its server.
@@ -60,8 +63,8 @@ struct MarkHead {
 std::string MarkOf(const MarkHead& head, std::span<const ListedRecord> records);
 MarkHead HeadOfMark(const std::string& mark);
 
-// Whether it has a live text that its mark lacks. If it has a mark, a further erasure counts too,
-// because that may cover a text that was copied.
+// Whether it has a live text or a waiting erasure that its mark lacks. If it has a mark, any further
+// erasure counts too, because that may cover a text that was copied.
 StatusOr<bool> AwaitsImport(ImportSource& source, TimeUs now);
 
 }  // namespace kvasir

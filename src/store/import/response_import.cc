@@ -85,7 +85,8 @@ class ResponseImport {
     }
     if (!source.gives_texts) return OkStatus();
     // A mark without records lifts no refusal, but fixes target and place for a repeated import.
-    if (!listing.is_marked && !listing.texts.empty()) {
+    if (!listing.is_marked &&
+        std::ranges::any_of(listing.records, &ListedRecord::is_reason_to_import)) {
       listing.is_marked = true;
       KV_RETURN_IF_ERROR(Mark(listing, {}));
     }

@@ -39,7 +39,7 @@ Status PostgresRecords::CheckAccess() {
     options_.log(
         fmt::format("warning: erasures in {} wait for another database address or --store-key; if "
                     "they are meant for {}, repeat them",
-                    options_.outbox.folder.path, options_.address));
+                    options_.outboxes.front().folder.path, options_.address));
   }
   KV_RETURN_IF_ERROR(database_.CheckAccess());
   if (database_.is_new()) options_.log(NewDatabaseLine(options_.address));
@@ -265,7 +265,7 @@ void PostgresRecords::Flush(TimeUs now) {
   SetTime(now);
   database_.EndPause();
   for (bool more = true; more;) more = RepeatErasure();
-  if (options_.outbox.folder.path.empty() && waiting_.First() != nullptr) {
+  if (options_.outboxes.empty() && waiting_.First() != nullptr) {
     options_.log(fmt::format(
         "some deletions have not reached {}, and are lost without a writable state folder; "
         "repeat them after the next start",

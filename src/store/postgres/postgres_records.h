@@ -26,7 +26,7 @@ class PostgresRecords final : public RecordKeeper {
     std::string url;
     std::string address;     // From PostgresAddress.
     uint64_t max_bytes = 0;  // Sets the quota for all servers; 0 keeps one that was set.
-    RecordTable::Options outbox;
+    std::vector<RecordTable::Options> outboxes;  // For WaitingErasures.
     std::optional<BlockCodec::Key> key;
     std::function<void(const std::string& line)> log;
   };
@@ -63,7 +63,7 @@ class PostgresRecords final : public RecordKeeper {
   const Options options_;
   const RecordCodec codec_{options_.key};
   const RecordCodec unkeyed_codec_{std::nullopt};
-  WaitingErasures waiting_{options_.outbox, codec_.Name("outbox", options_.address)};
+  WaitingErasures waiting_{options_.outboxes, codec_.Name("outbox", options_.address)};
   PostgresDatabase database_{options_.url, options_.address};
   bool must_set_quota_ = true;
   uint64_t warned_quota_ = 0;     // The lower quota that waits for its hour.

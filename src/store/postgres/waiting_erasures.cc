@@ -10,9 +10,18 @@ constexpr int64_t kMaxWaitingErasures = 100'000;  // Fewer than the table would 
 
 }  // namespace
 
-void WaitingErasures::Load() {
-  for (const Record& tombstone : table_.List(outbox_).value_or(std::vector<Record>()))
-    erasures_[tombstone.name] = {tombstone};
+WaitingErasures::WaitingErasures(const std::vector<RecordTable::Options>& tables,
+                                 std::string outbox)
+    : outbox_(std::move(outbox)) {
+  for (const RecordTable::Options& options : tables) Load(tables_.emplace_back(options));
+}
+
+void WaitingErasures::Load(RecordTable& table) {
+  for (const Record& tombstone : table.List(outbox_).value_or(std::vector<Record>())) {
+    const Erasure* const held = Find(tombstone.name);
+    if (held == nullptr || held->tombstone.stamp < tombstone.stamp)
+      erasures_[tombstone.name] = {tombstone};
+  }
 }
 
 bool WaitingErasures::Add(const Erasure& erasure) {
@@ -20,13 +29,16 @@ bool WaitingErasures::Add(const Erasure& erasure) {
   if (held == nullptr && std::ssize(erasures_) >= kMaxWaitingErasures) return false;
   if (held == nullptr || held->tombstone.stamp < erasure.tombstone.stamp)
     erasures_[erasure.tombstone.name] = erasure;
-  return table_.Merge(erasure.tombstone, outbox_).ok() && is_on_disk_;
+  bool is_saved = false;
+  for (RecordTable& table : tables_) is_saved |= table.Merge(erasure.tombstone, outbox_).ok();
+  return is_saved;
 }
 
 bool WaitingErasures::Remove(const Record& tombstone) {
   const Erasure* const held = Find(tombstone.name);
   if (held == nullptr || held->tombstone.stamp > tombstone.stamp) return true;
-  const Status status = table_.MarkSent(held->tombstone);
+  Status status;
+  for (RecordTable& table : tables_) status.Update(table.MarkSent(held->tombstone));
   erasures_.erase(tombstone.name);
   return status.ok();
 }
@@ -41,14 +53,23 @@ WaitingErasures::Erasure* WaitingErasures::First() {
 }
 
 bool WaitingErasures::Tend(TimeUs now) {
-  if (erasures_.empty()) Load();  // A process that shares the table may have left some.
-  return table_.Tend(now);
+  if (tables_.empty()) return false;
+  if (erasures_.empty()) {
+    Load(tables_.front());  // A process that shares the table may have left some.
+    return tables_.front().Tend(now);
+  }
+  bool has_more = false;
+  for (RecordTable& table : tables_) has_more |= table.Tend(now);
+  return has_more;
 }
 
 bool WaitingErasures::HasOtherOutboxes() {
-  const StatusOr<std::vector<std::string>> names = table_.Outboxes();
-  return names.ok() &&
-         std::ranges::any_of(*names, [&](const auto& name) { return name != outbox_; });
+  for (RecordTable& table : tables_) {
+    for (const std::string& name : table.Outboxes().value_or(std::vector<std::string>())) {
+      if (name != outbox_) return true;
+    }
+  }
+  return false;
 }
 
 }  // namespace kvasir

@@ -1,14 +1,17 @@
 // WaitingErasures: the erasures that one database has not confirmed yet.
 //
-// They are in memory, where each read checks them, and in a local table, for the next start.
+// They are in memory, where each read checks them, and in local tables, for the next start. One
+// that any table has counts. Only the first table is used while nothing waits, so the disks of the
+// others may hang meanwhile.
 // Thread: one at a time; calls wait for the disk.
 #ifndef KVASIR_STORE_POSTGRES_WAITING_ERASURES_H_
 #define KVASIR_STORE_POSTGRES_WAITING_ERASURES_H_
 
+#include <list>
 #include <map>
 #include <optional>
 #include <string>
-#include <utility>
+#include <vector>
 
 #include "store/records/record_table.h"
 
@@ -21,16 +24,11 @@ class WaitingErasures {
     std::optional<TimeUs> database_stamp = {};  // The same moment on the database's clock.
   };
 
-  // `outbox` tells this database's erasures from those of others in the same table.
-  WaitingErasures(RecordTable::Options table, std::string outbox)
-      : is_on_disk_(!table.folder.path.empty()),
-        table_(std::move(table)),
-        outbox_(std::move(outbox)) {
-    Load();
-  }
+  // `outbox` tells this database's erasures from those of others in the same tables.
+  WaitingErasures(const std::vector<RecordTable::Options>& tables, std::string outbox);
 
   bool Add(const Erasure& erasure);  // True if it survives a restart.
-  // Forgets the erasure of this name, unless it is a later one. False if the table still has it.
+  // Forgets the erasure of this name, unless it is a later one. False if a table still has it.
   bool Remove(const Record& tombstone);
   // These return nullptr if there is none. Add and Remove end the pointer's life.
   Erasure* Find(const std::string& name);
@@ -40,10 +38,9 @@ class WaitingErasures {
   bool HasOtherOutboxes();
 
  private:
-  void Load();
+  void Load(RecordTable& table);
 
-  const bool is_on_disk_;
-  RecordTable table_;
+  std::list<RecordTable> tables_;
   const std::string outbox_;
   std::map<std::string, Erasure> erasures_;  // By name.
 };

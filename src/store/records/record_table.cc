@@ -328,7 +328,7 @@ StatusOr<std::vector<Record>> RecordTable::List(std::string_view outbox) {
 
 Status RecordTable::MarkSent(const Record& tombstone) {
   return database_.Transact(kErase, [&] {
-    return database_.Do("UPDATE records SET outbox = x'' WHERE name = ? AND stamp = ?",
+    return database_.Do("UPDATE records SET outbox = x'' WHERE name = ? AND stamp <= ?",
                         {tombstone.name, tombstone.stamp});
   });
 }

@@ -19,6 +19,7 @@ import time
 from cli_harness import clean_environment
 from support import contract_stores, s3_mock
 from support.contract_faults import Disk, Relay, Trap, refuse_writes
+from support.stores import Redis, StorageNode
 
 BLOCK = b"KVBLOCK\n"  # How each begins.
 
@@ -181,12 +182,28 @@ class DiskStore(contract_stores.Store):
         self.shared_disk = self.enter_context(Disk())
 
 
-class RedisStore(contract_stores.RedisStore):
+class RedisStore(contract_stores.Store):
     Link, kind = RespLink, "remote"
 
+    def open(self):
+        self.redis = self.enter_context(Redis())
+        self.ports = [self.redis.port]
 
-class NodeStore(contract_stores.NodeStore):
+    def option(self, ports):
+        return "--kv-remote", f"redis://127.0.0.1:{ports[0]}"
+
+
+class NodeStore(contract_stores.Store):
+    """A list of two nodes, with a copy on each."""
+
     Link, kind = RespLink, "remote"
+
+    def open(self):
+        self.nodes = [self.enter_context(StorageNode(disk_in=self.enter_context(Disk()).folder)) for _ in range(2)]
+        self.ports = [node.port for node in self.nodes]
+
+    def option(self, ports):
+        return "--kv-remote", ",".join(f"node://127.0.0.1:{port}" for port in ports), "--copies", 2
 
 
 class BucketStore(contract_stores.Store):
