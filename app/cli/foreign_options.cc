@@ -301,8 +301,8 @@ constexpr ForeignOption kForeignOptions[] = {
         "--speculative-config --speculative-* --spec-*",
         "--draft names a draft model, and --speculate chooses the mode of speculative decoding"),
     Lacking("-sys --system-prompt -sysf --system-prompt-file",
-            "for a server, write a named prompt: [prompt NAME] with `file = PATH` in the "
-            "configuration file; run and chat take --system TEXT"),
+            "a server offers such a text as a named prompt; write [prompt NAME] and `file = PATH` "
+            "into the configuration file"),
     Lacking("-nkvo --no-kv-offload", "KV lies where the model runs; see --kv-host-memory"),
     Lacking("--kv-transfer-config", "servers share KV through --kv-remote"),
     Lacking("--allowed-origins", "give --cors-origin, with commas between the origins"),

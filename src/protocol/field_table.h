@@ -200,7 +200,7 @@ harmless: the history is never compacted; one that is too long gets 400
 harmless: a note stands for the part, and the reply names it
   <input_image,input_file>.file_id <input_audio,input_video_reference>.*
   input<reasoning>.encrypted_content
-harmless: hosted tools are left out, because agents offer them in every request
+harmless: hosted tools are left out, because agents offer them in every request; a new conversation needs another
   tools<web_search,web_search_2025_08_26,web_search_preview,web_search_preview_2025_03_11>.*
   tools<file_search,computer,computer_use_preview,mcp,code_interpreter,clock,image_generation>.*
   tools<programmatic_tool_calling,local_shell,shell,tool_search,apply_patch,video_read>.*

@@ -231,12 +231,12 @@ class History(AgentTest):
         for path in (CHAT, RESPONSES, MESSAGES):
             self.shows(path, [say("user", parts), say("assistant", "Hi"), say("user", parts[:1])], "Norwegian: Hei;Swedish: Hej;Hi.Norwegian: Hei;")
 
-    def test_a_reference_to_an_item_that_was_not_stored_becomes_a_note(self):
-        output = self.openai.responses.create(model="m", input="ponder", store=False).output
-        prompt = self.prompt(RESPONSES, [ASK, *({"type": "item_reference", "id": item.id} for item in output), {"id": "fc_1"},
-                                         {"type": "function_call_output", "call_id": "c", "output": "Sleet"}])
-        self.assertEqual((len(output), prompt.count("Its text is not available"), prompt.count("Sleet")), (2, 2, 1))
-        self.assertEqual(self.server.metrics()['kvasir_api_adjusted_requests_total{kind="stored_item"}'], 1)
+    def test_a_reference_to_an_item_that_was_not_stored_is_refused_unless_it_is_reasoning(self):
+        reasoning, message = self.openai.responses.create(model="m", input="ponder", store=False).output
+        self.assertNotIn("not available", self.prompt(RESPONSES, [ASK, {"type": "item_reference", "id": reasoning.id}, ASK]))
+        for reference in ({"type": "item_reference", "id": message.id}, {"id": "fc_1"}):
+            status, _, reply = self.server.request("POST", RESPONSES, {"input": [ASK, reference, ASK]})
+            self.assertEqual((status, reply["error"]["param"]), (400, "input[1].id"))
 
     def test_tools_that_the_history_defines_can_be_called(self):
         addition = {"type": "tool_addition", "tool": {"type": "tool_definition", "definition": function("apply_patch", MESSAGES)}}

@@ -55,8 +55,8 @@ class KeysTest(FairCase):
                 line = wait_until(lambda log=log, number=number: [one for one in log() if f" id=r{number} " in one and "priority=" in one],
                                   "the server's line")[0]
                 self.assertIn(f" priority={wanted} ", line)
-        for line, says in (("a min-priority=high", "integer"), ("a min-priority=", "integer"), ("a min-priority=3000000000", "integer"),
-                           ("a min-priority=0 min-priority=1", "twice")):
+        for line, says in (("'a' min-priority=high", "integer"), ("'a' min-priority=", "integer"), ("'a' min-priority=3000000000", "integer"),
+                           ("'a' min-priority=0 min-priority=1", "twice")):
             self.fails("serve", self.plain, "--api-key-file", str(self.file("keys", line)), says=["keys:1", says])
 
     def test_the_body_of_a_wrong_key_is_not_decompressed(self):

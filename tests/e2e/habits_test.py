@@ -68,6 +68,8 @@ class OptionsTest(ProgramTest):
     def test_the_drafting_methods_of_llama_server(self):
         result = self.works("run", MODEL, *SMALL, "--spec-type", "draft-mtp,ngram-mod", "--spec-ngram-mod-n-max", "8", "Hi")
         self.assertEqual(re.findall(rb"(\S+) has no effect: ", result.stderr), [b"--spec-type", b"--spec-ngram-mod-n-max"])
+        for name in ("-ctkd", "--cache-type-v-draft", "--spec-draft-type-k", "--spec-draft-threads", "--spec-draft-device"):
+            self.assertIn(f"{name} has no effect", self.works("run", MODEL, *SMALL, name, "1", "Hi").stderr.decode())
         self.fails("run", MODEL, "--spec-type", "none", "-md", MODEL, "Hi", says="--speculate off")
 
     def test_a_models_own_template_that_leaves_out_the_question_is_unusable(self):
@@ -118,7 +120,8 @@ class OptionsTest(ProgramTest):
                                 ("--root-path k", "reverse proxy"), ("-np", "needs a value"),
                                 ("-ctk q5_1", ("-ctk q5_1", "q8_0")), ("--yarn-beta-fast 1", "config.json"),
                                 ("--spec-type draft-eagle3", "draft-mtp"), ("-ts 3,1", "--stage-layers"),
-                                ("--speculative-config {}", "--speculate"), ("--reasoning much", "on, off or auto"),
+                                ("--speculative-config {}", "--speculate"), ("--system-prompt Hi", "[prompt NAME]"), ("-sysf a", "[prompt NAME]"),
+                                ("--reasoning much", "on, off or auto"),
                                 ("-c many", "--ctx"), ("--revision v2", "OWNER/REPO@REVISION"), (MODEL, "two models are called")):
             with self.subTest(options):
                 self.fails("serve", MODEL, *options.split(), says=advice, timeout=20)

@@ -38,7 +38,7 @@ REQUESTS = {
 NOT_IN_BODY = {"betas", "user_profile_id", "workspace_id", "request_options", "return"}
 # By the end of a type's name: members that make its least object one that a server can answer.
 NEEDED = {r"\.JSONSchema": {"schema": {"type": "object"}}, "anthropic.*MessageParam": {"role": "assistant", "content": "a"},
-          "RerankRelevantSpans": {"mode": "disabled"}}
+          "RerankRelevantSpans": {"mode": "disabled"}, "ItemReference": {"id": "rs_1"}}
 ABSENT = object()
 
 
