@@ -54,11 +54,12 @@ class EmbeddingsTest(FolderTest):
             for fields, text, wanted in (
                     ({"input_type": "search_query"}, "b", "Task: a Query: b"), ({"task": "retrieval.passage"}, "b", "p: b"),
                     ({"input_type": "document"}, "b", "p: b"), ({"input_type": "clustering"}, "b", "c: b"),
-                    ({"input_type": "classification"}, "b", "b"), ({"task": 7}, "b", "b"), ({"input_type": "passage"}, "p: b", "p: b"),
+                    ({"input_type": "classification"}, "b", "b"), ({"input_type": "passage"}, "p: b", "p: b"),
                     ({"input_type": "query"}, "p: b", "p: b"), ({"input_type": "query"}, "Task: z Query: b", "Task: z Query: b"),
                     ({"input_type": "passage"}, "P: b", "P: b"), ({"input_type": "passage"}, " p: b", " p: b"),
                     ({"input_type": "query", "prompt_name": "passage"}, "p: b", "p: p: b")):
                 self.assertEqual(embed(server, text, **fields), embed(server, wanted), (fields, text))
+            self.assertEqual(server.request("POST", "/v1/embeddings", {"input": "b", "task": 7})[0], 400)
             reply = server.post("/v1/embeddings", {"input": "b", "task": "code", "kvasir": True})
             self.assertEqual([each["field"] for each in reply["kvasir"]["ignored_fields"]], ["task"])
             self.assertIn("[Clustering, passage, query]", self.refusal(server, {"input": "b", "prompt_name": "other"}))

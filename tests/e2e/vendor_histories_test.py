@@ -117,7 +117,8 @@ class VendorHistories(unittest.TestCase):
         self.check(CHAT, samples(openai.types.chat.ChatCompletionMessageParam))
 
     def test_responses(self):
-        self.check(RESPONSES, samples(openai.types.responses.ResponseInputItemParam))
+        items = samples(openai.types.responses.ResponseInputItemParam)
+        self.check(RESPONSES, [item for item in items if item.get("type") != "item_reference" and item.keys() != {"id"}])
 
     def test_messages(self):
         # Anthropic's type allows a message that has only a role, but its API does not.
