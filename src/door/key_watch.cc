@@ -33,7 +33,7 @@ std::string LogLineOf(const KeysInForce& in_force) {
 }  // namespace
 
 KeyWatch::KeyWatch(std::vector<std::string> given, const std::string& path,
-                   std::vector<KeyEntry> keys, Take take)
+                   const std::vector<KeyEntry>& keys, Take take)
     : path_(path),
       take_(std::move(take)),
       in_force_(std::move(given), path, keys),

@@ -27,8 +27,8 @@ class KeyWatch {
 
   // `given` has the values of --api-key. `keys` are those of the start, from ReadKeys.
   // REQUIRES: `path` named a regular file then.
-  KeyWatch(std::vector<std::string> given, const std::string& path, std::vector<KeyEntry> keys,
-           Take take);
+  KeyWatch(std::vector<std::string> given, const std::string& path,
+           const std::vector<KeyEntry>& keys, Take take);
 
  private:
   // The inode, the size and the time of the last change. Zeros if the file is missing or hangs.

@@ -168,7 +168,7 @@ class KvContractTest(FleetTest):
     def test_rule_2_a_server_whose_models_sleep_finishes_the_clear_of_a_killed_one(self):
         def case(fleet, a, b):
             prompt = fleet.save(b, "ann", "s")
-            b.kv, b.link = a.kv, a.link
+            b.kv, b.state, b.link = a.kv, a.state, a.link
             fleet.restart(b, sleeps=True)
             fleet.disturb(a, "cut")
             self.assertFalse(fleet.clear(a))
@@ -320,7 +320,7 @@ class KvContractTest(FleetTest):
             a.server.process.send_signal(signal.SIGSTOP)
             os.waitpid(a.server.process.pid, os.WUNTRACED)
             fleet.release(a)
-            b.kv, b.link = a.kv, a.link
+            b.kv, b.state, b.link = a.kv, a.state, a.link
             fleet.restart(b)
             wait(lambda: not fleet.clear_marks(b), "the other server's sweep")
             for salt in SALTS:

@@ -125,6 +125,8 @@ class RemoteStoresTest(PlacesTest):
         made = [turn(one), turn(two)]
         router = self.router(one.url, two.url)
         self.assertEqual({status(router, turn(router, each)) for each in made}, {200})
+        wait_until(lambda: not router.request("GET", "/servers")[2]["servers"][1]["stores"][1]["works"], "the failure of Redis")
+        self.assertEqual(status(two, made[0]), 404)
         self.assertEqual([status(router, made[0], method) for method in ("DELETE", "GET")], [200, 404])
         two.kill()
         self.assertEqual(status(self.router(one.url, two.url), made[1]), 503)

@@ -19,15 +19,6 @@ bool WasCreatedBefore(const std::string& record, TimeUs time) {
          std::strtoll(&record[at + kMember.size()], nullptr, 10) < time / 1'000'000;
 }
 
-Status RemoteStoreStatus(const Engine& engine) {
-  for (const BlockStore* store : engine.stores()) {
-    const std::string problem = store->problem();
-    if (store->kind() == BlockStore::Kind::kRemote && !store->is_bucket() && !problem.empty())
-      return Internal("{}", problem);
-  }
-  return OkStatus();
-}
-
 }  // namespace
 
 void FindOldResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
@@ -41,7 +32,6 @@ void FindOldResponse(const ApiCall& call, const std::string& cache_salt, const s
                                                                        Status status) {
     if (record != nullptr && !WasCreatedBefore(*record, cleared_at)) return then(*record);
     if (record != nullptr) status = engine.RemoveValue(key, record->size());
-    if (cleared_at == 0) status.Update(RemoteStoreStatus(engine));
     status.ok() ? then(std::string()) : then(status);
   };
   const auto post = [exchange = call.exchange, take](const StoredValue& record,

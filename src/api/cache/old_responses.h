@@ -11,7 +11,8 @@
 namespace kvasir {
 
 // `then` gets the record, or an empty string. A response from before `cleared_at`, in Unix time, is
-// removed instead: that clear may have reached only other models.
+// removed instead: that clear may have reached only other models. A store that is down is a miss, as
+// for any block, so that a cache's failure does not put every unknown id in doubt.
 void FindOldResponse(const ApiCall& call, const std::string& cache_salt, const std::string& id,
                      TimeUs cleared_at, std::function<void(StatusOr<std::string>)> then);
 
