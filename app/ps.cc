@@ -16,6 +16,7 @@
 #include "base/json.h"
 #include "cli/command.h"
 #include "cli/output.h"
+#include "door/named_prompts.h"
 #include "door/savings.h"
 #include "io/terminal.h"
 #include "launch/endpoint.h"
@@ -193,13 +194,32 @@ uint64_t CountRefusals(std::string_view metrics) {
   return count;
 }
 
+// A line for each named prompt. An admin gets those of all groups.
+std::string LinesOfDocuments(std::string_view metrics) {
+  using enum PromptStatus::State;
+  std::map<std::string, PromptStatus> statuses;
+  for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_prompt_documents")) {
+    PromptStatus& status = statuses[LabelOfSample(sample, "prompt")];
+    const std::string state = LabelOfSample(sample, "state");
+    const auto kind = state == "ready" ? kReady : state == "waiting" ? kPrefill : kOnDemand;
+    (state == "skipped" ? status.skipped_count : status.document_counts[Index(kind)]) =
+        static_cast<uint32_t>(sample.value);
+  }
+  for (const GaugeSample& sample : SamplesOf(metrics, "kvasir_prompt_prefill_left_seconds"))
+    statuses[LabelOfSample(sample, "prompt")].seconds_left = static_cast<uint32_t>(sample.value);
+  std::string lines;
+  for (const auto& [name, status] : statuses)
+    lines += fmt::format("prompt {}: {}\n", WithEscapedControls(name), DescribeDocuments(status));
+  return lines;
+}
+
 // Prints the lines that name the draft models, and say how full the server is.
 void PrintCondition(std::string_view metrics) {
   const auto whose = [](const Json& entry) {
     const std::string name = TextMember(entry, "name");
     return name.empty() ? "" : " of " + WithEscapedControls(name);
   };
-  std::string lines;
+  std::string lines = LinesOfDocuments(metrics);
   for (const Json& entry : DraftsIn(metrics)) {
     lines += fmt::format("draft model{}: {}\n", whose(entry),
                          WithEscapedControls(TextMember(entry, "draft")));

@@ -171,6 +171,19 @@ StatusOr<std::vector<Setting>> FileSettings(const Args& args) {
   return ReadSettingsFile(path);
 }
 
+void NoteValues(const std::vector<Setting>& file, const std::vector<Setting>& environment,
+                const Args& args, ModelSections* sections) {
+  std::vector<std::string>& values = sections->values = args;
+  for (const std::string& arg : args) {
+    if (arg.starts_with("--")) values.push_back(arg.substr(arg.find('=') + 1));
+  }
+  for (const std::vector<Setting>* settings : {&file, &environment}) {
+    for (const Setting& setting : *settings)
+      values.insert(values.end(), setting.values.begin(), setting.values.end());
+  }
+  values.push_back(ConfigPathGiven(args).value_or(""));
+}
+
 // A stored file must still open, although it has keys and values that no command takes any more.
 void DropRetiredSettings(CommandTree& tree, std::vector<Setting>* file) {
   const auto is_retired = [](const Setting& setting) {
@@ -274,6 +287,7 @@ StatusOr<Args> SettingsAsArguments(CommandTree& tree, size_t command, const Args
   KV_ASSIGN_OR_RETURN(std::vector<Setting> file, FileSettings(args));
   std::ranges::copy_if(file, std::back_inserter(sections->of_prompts), IsOfPrompt);
   std::erase_if(file, IsOfPrompt);
+  NoteValues(file, EnvironmentSettings(app), args, sections);
   DropRetiredSettings(tree, &file);
   KV_RETURN_IF_ERROR(CheckSettingNames(tree, file));
   // A command's own section outranks what is set for all.

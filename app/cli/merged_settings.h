@@ -24,6 +24,9 @@ struct ModelSections {
   // The values of the command line's repeatable options, to which a section adds its own.
   std::map<std::string, std::vector<std::string>> lists;
 
+  // The configuration file's path, and every value in it, in the environment and on the command line.
+  std::vector<std::string> values;
+
   // For each option that is set outside these sections: the command line, a variable or a file's line.
   std::map<std::string, std::string> other_sources;
 

@@ -1,5 +1,6 @@
 #include "cli/prompt_sections.h"
 
+#include <algorithm>
 #include <filesystem>
 #include <string>
 
@@ -41,9 +42,19 @@ Status SetPromptSetting(const Setting& setting, NamedPrompt* prompt) {
     }
     return OkStatus();
   }
+  if (setting.name == "folder") {
+    if (setting.values.size() != 1 || setting.values.front().empty() || !prompt->folder.empty())
+      return InvalidArgument(
+          "folder needs one path; put one with blanks between quotes, and give a second folder a "
+          "section of its own");
+    KV_ASSIGN_OR_RETURN(const std::string expanded, ExpandHome(setting.values.front()));
+    prompt->folder = (FolderOfSetting(setting) / expanded).lexically_normal();
+    return OkStatus();
+  }
   if (setting.name != "cache" && setting.name != "model") {
     return InvalidArgument(
-        "unknown key {}; a prompt has only file, cache and model. Other settings need a heading of "
+        "unknown key {}; a prompt has only file, folder, cache and model. Other settings need a "
+        "heading of "
         "their own, such as [serve]",
         setting.name);
   }
@@ -56,11 +67,39 @@ Status SetPromptSetting(const Setting& setting, NamedPrompt* prompt) {
       "cache needs the name of one group, as it stands behind cache= in the key file");
 }
 
+StatusOr<NamedPrompt> PromptOfLibrary(const std::string& folder) {
+  if (folder.empty()) return InvalidArgument("--library needs a folder");
+  KV_ASSIGN_OR_RETURN(const std::string expanded, ExpandHome(folder));
+  std::error_code ignored;
+  return NamedPrompt{.name = "documents",
+                     .source = "--library",
+                     .folder = std::filesystem::absolute(expanded, ignored).lexically_normal()};
+}
+
+// A key file or another group's handbook may lie among a library's documents.
+void ExcludeNamedFiles(std::vector<std::string> values, std::vector<NamedPrompt>* prompts) {
+  if (std::ranges::all_of(*prompts, &std::string::empty, &NamedPrompt::folder)) return;
+  for (std::string& value : values) value = ExpandHome(value).value_or("");
+  std::error_code ignored;
+  std::erase_if(values, [&](const std::string& value) {
+    return !std::filesystem::is_regular_file(value, ignored);
+  });
+  for (const NamedPrompt& prompt : *prompts)
+    values.insert(values.end(), prompt.files.begin(), prompt.files.end());
+  for (NamedPrompt& prompt : *prompts) {
+    if (!prompt.folder.empty()) prompt.excluded_paths = values;
+  }
+}
+
 }  // namespace
 
-StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const std::vector<Setting>& settings) {
+StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const ModelSections& sections,
+                                                     const std::optional<std::string>& library) {
   std::vector<NamedPrompt> prompts;
-  for (const Setting& setting : settings) {
+  if (library.has_value()) {
+    KV_ASSIGN_OR_RETURN(prompts.emplace_back(), PromptOfLibrary(*library));
+  }
+  for (const Setting& setting : sections.of_prompts) {
     if (setting.name.empty()) {
       KV_RETURN_IF_ERROR(WithPrefix(CheckPromptName(setting.model, prompts), setting.source));
       prompts.push_back({setting.model, setting.source});
@@ -69,9 +108,11 @@ StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const std::vector<Setting>&
     }
   }
   for (const NamedPrompt& prompt : prompts) {
-    if (prompt.files.empty())
-      return AboutPrompt(prompt, InvalidArgument("its text is missing; add file = PATH"));
+    if (prompt.files.empty() && prompt.folder.empty())
+      return AboutPrompt(prompt,
+                         InvalidArgument("its text is missing; add file = PATH, or folder = DIR"));
   }
+  ExcludeNamedFiles(sections.values, &prompts);
   return prompts;
 }
 

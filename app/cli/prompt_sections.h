@@ -2,16 +2,19 @@
 #ifndef KVASIR_APP_CLI_PROMPT_SECTIONS_H_
 #define KVASIR_APP_CLI_PROMPT_SECTIONS_H_
 
+#include <optional>
+#include <string>
 #include <vector>
 
 #include "base/status.h"
-#include "cli/settings.h"
+#include "cli/merged_settings.h"
 #include "door/named_prompts.h"
 
 namespace kvasir {
 
-// The prompts that these settings describe, without their texts. REQUIRES: each of them IsOfPrompt.
-StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const std::vector<Setting>& settings);
+// The prompts of the configuration file, without their texts. `library` is the value of --library.
+StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const ModelSections& sections,
+                                                     const std::optional<std::string>& library);
 
 }  // namespace kvasir
 

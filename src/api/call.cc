@@ -53,7 +53,9 @@ std::optional<ApiError> ApiCall::CheckModelName(const std::string& name) const {
 
 std::string ApiCall::ReplyName(const std::string& name) const {
   if (named_prompt == nullptr) return service.ReplyName(name);
-  return named_prompt->IsCalled(name) ? name : named_prompt->name;
+  return named_prompt->IsCalled(name) || named_prompt->PathIn(name).has_value()
+             ? name
+             : named_prompt->name;
 }
 
 bool ApiCall::is_from_router() const {
@@ -85,6 +87,7 @@ SchemaContext ApiCall::schema_context() const {
   context.only_counts = route.endpoint == ApiEndpoint::kCountTokens;
   context.follows_ollama = service.options().is_ollamas || IsOllama(*route.protocol);
   context.has_parent = !service.options().parent_pass.empty();
+  context.keeps_model_name = documents != nullptr;
   context.history = history;
   context.fetched = fetched.get();
   return context;

@@ -25,6 +25,7 @@
 namespace kvasir {
 
 struct BegunAnswer;
+struct NamedDocuments;
 
 struct ApiCall {
   ApiService& service;
@@ -49,6 +50,7 @@ struct ApiCall {
   KeyGroup key_group = {};          // As of its arrival, even if the key file is reloaded.
   AdapterChoice adapter = {};       // `model` has its tokenizer, template and sampling.
   NamedPrompts::Prompt named_prompt = nullptr;  // The one that the request names as its model.
+  std::shared_ptr<const NamedDocuments> documents = nullptr;  // Set if that is a library.
 
   const HttpRequest& request() const { return exchange->request(); }
   // The request's body without the bookmarks of `begun`. TakeBody leaves it empty.

@@ -9,6 +9,7 @@
 #include "api/adapter_choice.h"
 #include "api/answers_tag.h"
 #include "api/handlers.h"
+#include "api/named/document_choice.h"
 #include "api/profile.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"
@@ -57,6 +58,8 @@ void Handle(const ApiCall& call) {
       return HandleModels(call);
     case ApiEndpoint::kModel:
       return HandleModel(call);
+    case ApiEndpoint::kDocuments:
+      return HandleDocuments(call);
     case ApiEndpoint::kAdapters:
       return HandleAdapters(call);
     case ApiEndpoint::kTokenize:
@@ -157,15 +160,16 @@ bool RefusesNamedPrompts(const ApiCall& call) {
   using enum ApiEndpoint;
   const ApiEndpoint endpoint = call.route.endpoint;
   return endpoint == kCompletion || endpoint == kInfill || endpoint == kDecision ||
-         endpoint == kKvClear || !TaskOfPath(call.route.path).empty() ||
+         !TaskOfPath(call.route.path).empty() ||
          OllamaAskOf(call.route.path, call.body()) == OllamaAsk::kCompletion;
 }
 
 // A forbidden name gets the reply of an unknown one.
 std::optional<ApiError> ChooseNamedPrompt(ApiCall* call) {
   ApiService& service = call->service;
-  if (service.prompts().empty() || !(MayUseAdapter(call->route) || RefusesNamedPrompts(*call)))
-    return std::nullopt;
+  const bool takes_name =
+      MayUseAdapter(call->route) || call->route.endpoint == ApiEndpoint::kDocuments;
+  if (service.prompts().empty() || !(takes_name || RefusesNamedPrompts(*call))) return std::nullopt;
   const std::string name = ModelNamedBy(*call);
   const NamedPrompts::Prompt prompt = service.prompts().Find(name);
   if (prompt == nullptr) return service.CheckKnownModel(name);
@@ -176,13 +180,12 @@ std::optional<ApiError> ChooseNamedPrompt(ApiCall* call) {
   if (version->state == NamedPrompt::State::kFailed)
     return PromptHasFailed(*version, &call->exchange->reply_headers());
   call->named_prompt = version;
-  return std::nullopt;
+  return prompt->folder.empty() ? std::nullopt : FindNamedDocuments(name, call);
 }
 
-// Another model's vectors or scores would look right, and a clear would erase the wrong model's data.
+// Another model's vectors or scores would look right.
 std::optional<ApiError> CheckMeantModel(const ApiCall& call) {
-  const bool is_clear = call.route.endpoint == ApiEndpoint::kKvClear;
-  if (!is_clear && TaskOfPath(call.route.path).empty()) return std::nullopt;
+  if (TaskOfPath(call.route.path).empty()) return std::nullopt;
   const std::string* const weights = call.request().headers.Find(kWeightsField);
   if (weights != nullptr && *weights != ProfileOf(*call.model).weights) {
     return NotAvailable(

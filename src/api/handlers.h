@@ -52,6 +52,8 @@ void HandleKvFind(const ApiCall& call);
 void HandleKvPin(const ApiCall& call);
 void HandleKvUnpin(const ApiCall& call);
 void HandleKvClear(const ApiCall& call);
+
+void HandleDocuments(const ApiCall& call);
 void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 
@@ -61,6 +63,9 @@ ClearGeneration NoteUseOfRoot(const ApiCall& call, const std::string& cache_salt
 // The same for the root of the call's group, whose generation also ends when any member clears its own
 // root. REQUIRES: the call has a group.
 ClearGeneration NoteUseOfKeyGroup(const ApiCall& call);
+// Both of these, as far as the prompt lies under their roots, and the same for a named prompt's root.
+ClearGeneration NoteUseOfRoots(const ApiCall& call, const std::string& cache_salt,
+                               const Prompt& prompt);
 
 // The call as stored responses need it.
 ResponseCall ResponsesOf(const ApiCall& call);

@@ -22,6 +22,7 @@
 #include "engine/request_engine.h"
 #include "engine/scheduler/step_cost.h"
 #include "kv/block_hash.h"
+#include "library/prompt_folder.h"
 #include "protocol/chat_request.h"
 #include "protocol/error.h"
 #include "request/adapter.h"
@@ -67,8 +68,10 @@ struct ServedModel {
   std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // Shared with the stores.
   // The engine does not use these, but they may have KV of earlier runs, which a clear must reach.
   std::vector<BlockStore*> unused_stores;
-  uint32_t vocab_size = 0;      // Rows of logits.
-  uint32_t embedding_size = 0;  // Numbers in a hidden state.
+  std::string kv_folder;         // That of --kv-disk; empty if there is none.
+  StoredPrompts stored_prompts;  // Those that it had at the start.
+  uint32_t vocab_size = 0;       // Rows of logits.
+  uint32_t embedding_size = 0;   // Numbers in a hidden state.
   uint32_t context_tokens = 0;
   // The model's own context, if the KV memory is too small for a sequence of that length; else 0.
   uint32_t unlimited_context_tokens = 0;

@@ -55,6 +55,22 @@ std::shared_ptr<const ServedModel> ApiService::model() const {
   return model_;
 }
 
+void ApiService::AddLibrary(const std::string& prompt, std::shared_ptr<ServedLibrary> library) {
+  MutexLock lock(mutex_);
+  libraries_[prompt] = std::move(library);
+}
+
+std::shared_ptr<ServedLibrary> ApiService::FindLibrary(const std::string& prompt) const {
+  MutexLock lock(mutex_);
+  const auto found = libraries_.find(prompt);
+  return found != libraries_.end() ? found->second : nullptr;
+}
+
+void ApiService::SetPromptStatus(PromptStatus status) {
+  if (options_.tell_prompt_status) options_.tell_prompt_status(status);
+  prompts_.SetStatus(std::move(status));
+}
+
 std::optional<HttpServerCounters> ApiService::http_counters() const {
   const HttpServer* server = http_server_.load();
   if (server == nullptr) return std::nullopt;
@@ -110,7 +126,8 @@ std::string ApiService::KeyNameOf(uint32_t tenant, const HttpRequest& request) c
   return NameWithClient(keys_.account(tenant).name, request);
 }
 
-std::string ApiService::MetricsText(const std::optional<std::string>& only_key) const {
+std::string ApiService::MetricsText(const std::optional<std::string>& only_key,
+                                    const PromptAccess& access) const {
   std::optional<EngineSnapshot> engine;
   std::vector<StoreState> stores;
   PrometheusText more;
@@ -128,7 +145,10 @@ std::string ApiService::MetricsText(const std::optional<std::string>& only_key) 
   abandoned_.AppendMetrics("kvasir_api", &more);
   AppendLogMetrics("kvasir_api", &more);
   if (!options_.tell_parent) savings_.AppendMetrics("kvasir_api", &more);
-  if (options_.parent_pass.empty()) responses_->numbers().AppendTo(&more);
+  if (options_.parent_pass.empty()) {
+    responses_->numbers().AppendTo(&more);
+    prompts_.AppendMetrics(access, &more);
+  }
   return metrics_.Render(options_.served_names.front(), engine, http_counters(), stores) +
          more.Take();
 }

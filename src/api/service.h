@@ -12,6 +12,7 @@
 #include <cstdint>
 #include <ctime>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <string>
@@ -36,6 +37,8 @@
 #include "wire/profile.h"
 
 namespace kvasir {
+
+class ServedLibrary;
 
 class ApiService {
  public:
@@ -62,6 +65,8 @@ class ApiService {
     std::function<void(const std::string& line)> warn = [](const std::string&) {};
     // If set, it gets the ended requests, and the service keeps no savings. Any thread.
     std::function<void(const EndedRequest& request)> tell_parent;
+    std::function<void(const PromptStatus& status)>
+        tell_prompt_status;                    // May be empty. Any thread.
     std::shared_ptr<ResponseShelf> responses;  // Null: in memory. The service closes it.
   };
   explicit ApiService(Options options);
@@ -95,6 +100,13 @@ class ApiService {
   ResponseShelf& responses() { return *responses_; }
   IgnoredFieldLog& ignored_field_log() { return ignored_field_log_; }
 
+  // REQUIRES: each library is added before SetReady.
+  void AddLibrary(const std::string& prompt, std::shared_ptr<ServedLibrary> library)
+      KV_EXCLUDES(mutex_);
+  // Null if the prompt is no library.
+  std::shared_ptr<ServedLibrary> FindLibrary(const std::string& prompt) const KV_EXCLUDES(mutex_);
+  void SetPromptStatus(PromptStatus status);
+
   // The names of the model, and then those of its adapters.
   const std::vector<std::string>& names() const { return names_; }
   // Which of them a request means; null if none.
@@ -115,8 +127,9 @@ class ApiService {
   // The tenant's name in log and metrics, followed by that of a router's client: "router/bob".
   std::string KeyNameOf(uint32_t tenant, const HttpRequest& request) const;
 
-  // All metrics. `only_key` is as for KeyCounts::AppendTo.
-  std::string MetricsText(const std::optional<std::string>& only_key) const;
+  // All metrics. `only_key` is as for KeyCounts::AppendTo, and `access` says which prompts they show.
+  std::string MetricsText(const std::optional<std::string>& only_key,
+                          const PromptAccess& access = {/*is_unlimited=*/true}) const;
 
   uint64_t NextRandom();  // Unpredictable, because an id gives access to a stored response.
   std::tm LocalTime() const;
@@ -152,6 +165,7 @@ class ApiService {
   IgnoredFieldLog ignored_field_log_;
   mutable Mutex mutex_;
   std::shared_ptr<const ServedModel> model_ KV_GUARDED_BY(mutex_);
+  std::map<std::string, std::shared_ptr<ServedLibrary>> libraries_ KV_GUARDED_BY(mutex_);
 };
 
 }  // namespace kvasir

@@ -99,12 +99,10 @@ void ApiKeys::DividePinRoom() {
   std::set<uint32_t> usable;
   for (const auto& [digest, number] : logins_) usable.insert(number);
   std::map<std::string, uint32_t> member_counts;
-  members_.clear();
   for (const uint32_t number : usable) {
     const std::string& key_group = accounts_[number].key_group;
     if (key_group.empty()) continue;
     ++member_counts[key_group];
-    members_.emplace(key_group, number);
   }
   const auto owner_count = static_cast<uint32_t>(usable.size() + member_counts.size());
   for (const uint32_t number : usable) {
@@ -146,14 +144,10 @@ void ApiKeys::Adopt(const CheckedKey& checked) {
   MutexLock lock(mutex_);
   if (checked.number >= accounts_.size()) accounts_.resize(size_t{checked.number} + 1);
   Account& account = accounts_[checked.number];
-  if (account.key_group != checked.key_group) {
-    std::erase_if(members_, [&](const auto& member) { return member.second == checked.number; });
-  }
   account = {BlockHashFromHex(checked.digest).value(), checked.name, nullptr};
   account.key_group = checked.key_group;
   account.role = checked.role;
   account.pin_share = {0, checked.pin_owner, checked.owner_count, checked.share_count};
-  if (!checked.key_group.empty()) members_.try_emplace(checked.key_group, checked.number);
 }
 
 std::string ApiKeys::SaltOf(uint32_t number, const std::string& cache_salt) const {
@@ -207,12 +201,6 @@ std::vector<uint32_t> ApiKeys::FindNamed(const std::string& name) const {
       numbers.push_back(number);
   }
   return numbers;
-}
-
-std::optional<uint32_t> ApiKeys::FindMember(const std::string& key_group) const {
-  MutexLock lock(mutex_);
-  const auto found = members_.find(key_group);
-  return found != members_.end() ? std::optional(found->second) : std::nullopt;
 }
 
 ApiKeys::Account ApiKeys::account(uint32_t number) const {

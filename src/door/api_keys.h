@@ -102,8 +102,6 @@ class ApiKeys {
   std::vector<std::string> ListedNames() const KV_EXCLUDES(mutex_);
   // The listed accounts to which name= gives this name, also disabled ones.
   std::vector<uint32_t> FindNamed(const std::string& name) const KV_EXCLUDES(mutex_);
-  // An account of this group that can be used; nullopt if it has none.
-  std::optional<uint32_t> FindMember(const std::string& key_group) const KV_EXCLUDES(mutex_);
   KvPinTerms PinShareOf(uint32_t number) const { return account(number).pin_share; }
   // The number of the key that the request shows; nullopt: it is unknown or disabled.
   // The running time does not reveal where a wrong key differs from a right one.
@@ -130,7 +128,6 @@ class ApiKeys {
   std::set<uint32_t> listed_ KV_GUARDED_BY(mutex_);
   std::map<BlockHash, uint32_t> logins_
       KV_GUARDED_BY(mutex_);  // By the digest of a key that works.
-  std::map<std::string, uint32_t> members_ KV_GUARDED_BY(mutex_);  // One for each group.
   std::map<std::string, uint32_t> key_group_numbers_ KV_GUARDED_BY(mutex_);
 };
 

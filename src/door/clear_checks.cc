@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-#include "door/named_prompts.h"
 #include "door/routes.h"
+#include "wire/fields.h"
 #include "wire/profile.h"
 
 namespace kvasir {
@@ -17,14 +17,49 @@ std::optional<ApiError> RefuseClearOfPart(const Json& entries, const std::string
   auto found = std::find_if(entries.begin(), entries.end(), is_exact);
   if (found == entries.end()) found = std::find_if(entries.begin(), entries.end(), is_alike);
   if (found == entries.end()) return std::nullopt;
-  if (found->contains("prompt"))
-    return OnlyForChats(TextMember(*found, "id"), TextMember(*found, "parent"));
+  if (found->contains("prompt")) return OnlyAdminsClearPrompts(TextMember(*found, "id"));
   if (!found->contains("adapter")) return std::nullopt;
   return BadField(
       "model",
       "'{}' is an adapter, and cannot be cleared alone. Name its base '{}' to erase the "
       "KV and stored responses of the base and of all its adapters",
       TextMember(*found, "id"), TextMember(*found, "parent"));
+}
+
+bool MayClearPrompts(const ApiKeys& keys, uint32_t number, const HttpRequest& request) {
+  if (!RouterClientOf(request).id.empty()) return false;
+  const KeyRole role = keys.account(number).role;
+  return keys.empty() || role == KeyRole::kAdmin ||
+         (role == KeyRole::kRouter && IsForPromptOnly(request));
+}
+
+std::optional<ApiError> CheckClearOfPrompt(const std::string& prompt, const NamedPrompts& prompts,
+                                           const KvClearRequest& clear, bool may_clear) {
+  if (!may_clear) return OnlyAdminsClearPrompts(prompt);
+  const NamedPrompts::Prompt served = prompts.Find(prompt);
+  if (served != nullptr && served->PathIn(clear.model).has_value()) {
+    return BadField("model",
+                    "A library can only be cleared as a whole, so nothing was erased; name '{}'",
+                    prompt);
+  }
+  if (clear.key.empty()) return std::nullopt;
+  return BadField("key",
+                  "The named prompt '{}' belongs to no key, so nothing was erased; leave out 'key' "
+                  "to erase the prompt's KV, or 'model' to erase the key's data",
+                  prompt);
+}
+
+bool IsForPromptOnly(const HttpRequest& request) {
+  return request.headers.Find(kPromptsField) != nullptr;
+}
+
+ApiError OnlyAdminsClearPrompts(const std::string& prompt) {
+  ApiError error = Forbidden(
+      fmt::format("Only a key with role=admin may clear the named prompt '{}'; nothing was erased. "
+                  "Leave out 'model' to erase your own data, which includes your chats with it",
+                  prompt));
+  error.param = "model";
+  return error;
 }
 
 ApiError OnlyForAdmins() {

@@ -5,9 +5,11 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/counted.h"
 #include "base/ids.h"
 #include "base/strings.h"
 #include "door/model_list.h"
+#include "io/terminal.h"
 #include "wire/fields.h"
 #include "wire/profile.h"
 
@@ -23,6 +25,15 @@ std::string TagOfPromptText(const std::string& text) {
   return ToHex(DigestOfText(text)).substr(0, kPromptTagDigits);
 }
 
+// By their names in JSON and in metrics.
+std::map<std::string, uint32_t> CountsOfDocuments(const PromptStatus& status) {
+  using enum PromptStatus::State;
+  return {{"ready", status.CountOf(kReady)},
+          {"waiting", status.CountOf(kPrefill)},
+          {"on_demand", status.CountOf(kOnDemand)},
+          {"skipped", status.skipped_count}};
+}
+
 Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json base) {
   const bool is_loaded = TextMember(base.value("status", Json()), "value") == "loaded";
   // The status lags behind a new text.
@@ -31,14 +42,15 @@ Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json b
   base["parent"] = prompt.model;
   base["prompt"] = {
       {"tokens", status.tokens},
-      {"state", is_loaded ? kPromptStateNames[Index(state)] : "unloaded"},
+      {"state", is_loaded ? NameOfState(state) : "unloaded"},
       {"pinned", is_loaded && state == PromptStatus::State::kReady && status.is_pinned}};
   if (prompt.state == NamedPrompt::State::kFailed)
     base["prompt"] = {{"tokens", 0}, {"state", "failed"}, {"pinned", false}};
+  if (!prompt.folder.empty()) base["prompt"]["documents"] = CountsOfDocuments(status);
+  if (!status.problem.empty()) base["prompt"]["problem"] = status.problem;
   if (!prompt.problem.empty()) base["prompt"]["problem"] = prompt.problem;
   if (prompt.ignores_case) base["prompt"]["ignores_case"] = true;
   if (!prompt.key_group.empty()) base["prompt"]["cache"] = prompt.key_group;
-  base[kCardMember]["system"] = prompt.text;
   return base;
 }
 
@@ -46,6 +58,14 @@ Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json b
 
 bool NamedPrompt::IsCalled(std::string_view asked) const {
   return IsSameModelName(name, asked, /*is_ollamas=*/ignores_case);
+}
+
+std::optional<std::string_view> NamedPrompt::PathIn(std::string_view asked) const {
+  if (folder.empty() || asked.size() <= name.size() || asked[name.size()] != '/')
+    return std::nullopt;
+  const std::string_view start = asked.substr(0, name.size());
+  if (ignores_case ? !EqualsIgnoreCase(start, name) : start != name) return std::nullopt;
+  return asked.substr(name.size() + 1);
 }
 
 std::string NamedPrompt::Tag() const { return TagOfPromptText(text); }
@@ -70,14 +90,31 @@ std::optional<NamedPrompt> NamedPrompt::AsOfFingerprint(std::string_view fingerp
   return std::nullopt;
 }
 
+const char* NameOfState(PromptStatus::State state) { return kPromptStateNames[Index(state)]; }
+
+std::string DescribeDocuments(const PromptStatus& status) {
+  using enum PromptStatus::State;
+  std::string text =
+      fmt::format("{} ready, {} waiting", Counted(status.CountOf(kReady), "document"),
+                  status.CountOf(kPrefill));
+  if (status.CountOf(kOnDemand) > 0)
+    text += fmt::format(", {} on demand", status.CountOf(kOnDemand));
+  text += fmt::format(" and {} skipped", Counted(status.skipped_count, "file"));
+  if (status.seconds_left > 0)
+    text += fmt::format("; about {} left", ShowSeconds(status.seconds_left));
+  return text;
+}
+
 std::string FormatPromptStatus(const PromptStatus& status) {
-  return DumpJson(
-      Json::array({status.name, status.tag, status.tokens, Index(status.state), status.is_pinned}));
+  return DumpJson(Json::array({status.name, status.tag, status.tokens, Index(status.state),
+                               status.is_pinned, status.document_counts, status.skipped_count,
+                               status.seconds_left, status.problem}));
 }
 
 PromptStatus ReadPromptStatus(std::string_view text) {
   const Json members = ReadJson(text);
-  return {members[0], members[1], members[2], members[3], members[4]};
+  return {members[0], members[1], members[2], members[3], members[4],
+          members[5], members[6], members[7], members[8]};
 }
 
 ApiError OnlyForChats(const std::string& prompt, const std::string& model) {
@@ -92,6 +129,14 @@ ApiError PromptHasFailed(const NamedPrompt& prompt, HttpHeaders* reply) {
   ApiError error = NotAvailable(fmt::format(
       "The named prompt '{}' has no text until the server's operator has fixed this: {}",
       prompt.name, prompt.problem));
+  error.code = "prompt_unavailable";
+  return error;
+}
+
+ApiError LibraryIsUnread(const std::string& name, const std::string& problem, HttpHeaders* reply) {
+  reply->Add(kFailedAdapterField, "prompt");
+  ApiError error =
+      NotAvailable(fmt::format("The library '{}' cannot answer yet: {}", name, problem));
   error.code = "prompt_unavailable";
   return error;
 }
@@ -131,14 +176,22 @@ NamedPrompts::Prompt NamedPrompts::Find(std::string_view name) const {
   for (const Prompt& prompt : prompts_) {
     if (prompt->IsCalled(name)) return prompt;
   }
-  return nullptr;
+  // Of the libraries "hr" and "hr/old", the second has "hr/old/leave.pdf".
+  Prompt library;
+  for (const Prompt& prompt : prompts_) {
+    if (prompt->PathIn(name).has_value() &&
+        (library == nullptr || prompt->name.size() > library->name.size()))
+      library = prompt;
+  }
+  return library;
 }
 
 std::vector<std::string> NamedPrompts::NamesForTag() const {
   std::vector<std::string> names;
   for (const Prompt& prompt : all()) {
     names.push_back(
-        fmt::format("{} {} {}", prompt->name, prompt->key_group, JoinTexts(prompt->files, " ")));
+        fmt::format("{} {} {}", prompt->name, prompt->key_group, JoinTexts(prompt->files, " ")) +
+        prompt->folder);
   }
   return names;
 }
@@ -169,22 +222,44 @@ void NamedPrompts::AppendEntries(const HttpRequest& request, const PromptAccess&
   for (const Prompt& prompt : all()) {
     const Json* const base = FindModelEntry(*entries, prompt->model);
     if (base == nullptr || !access.Allows(prompt->key_group)) continue;
-    PromptStatus status = StatusOf(prompt->name);
-    // A router's clients have their own KV, and not the one that is prefilled here.
-    if (!RouterClientOf(request).id.empty()) status.state = PromptStatus::State::kOnDemand;
-    entries->push_back(EntryOfPrompt(*prompt, status, *base));
+    Json entry = EntryOfPrompt(*prompt, StatusOf(prompt->name), *base);
+    // A router needs no texts, and takes only a few megabytes.
+    if (request.headers.Find(kPromptsField) == nullptr) entry[kCardMember]["system"] = prompt->text;
+    entries->push_back(std::move(entry));
   }
+}
+
+void NamedPrompts::AppendMetrics(const PromptAccess& access, PrometheusText* text) const {
+  std::vector<PromptStatus> statuses;
+  for (const Prompt& prompt : all()) {
+    if (access.Allows(prompt->key_group)) statuses.push_back(StatusOf(prompt->name));
+  }
+  if (statuses.empty()) return;
+  text->Begin("kvasir_prompt_documents", MetricType::kGauge,
+              "Documents of a named prompt, by the state of their KV");
+  for (const PromptStatus& status : statuses) {
+    for (const auto& [state, count] : CountsOfDocuments(status))
+      text->Sample(count, {{"prompt", status.name}, {"state", state}});
+  }
+  text->Begin("kvasir_prompt_prefill_left_seconds", MetricType::kGauge,
+              "Estimated time until a named prompt is prefilled");
+  for (const PromptStatus& status : statuses)
+    text->Sample(status.seconds_left, {{"prompt", status.name}});
 }
 
 void NamedPrompts::AddToHealth(const std::optional<PromptAccess>& access, Json* health) const {
   std::vector<std::string> lines;
   for (const Prompt& prompt : all()) {
-    if (prompt->state == NamedPrompt::State::kCurrent) continue;
-    const char* const verb =
-        prompt->state == NamedPrompt::State::kFailed ? "fails" : "hangs, and keeps its last text";
+    const bool is_current = prompt->state == NamedPrompt::State::kCurrent;
+    const std::string problem = is_current ? StatusOf(prompt->name).problem : prompt->problem;
+    if (is_current && problem.empty()) continue;
+    const char* const verb = is_current ? "cannot answer yet"
+                             : prompt->state == NamedPrompt::State::kFailed
+                                 ? "fails"
+                                 : "hangs, and keeps its last text";
     const std::string line =
         access.has_value() && access->Allows(prompt->key_group)
-            ? fmt::format("{} {}: {}", prompt->name, verb, prompt->problem)
+            ? fmt::format("{} {}: {}", prompt->name, verb, problem)
             : fmt::format("a prompt {}; ask with a key that may use it to see why", verb);
     if (std::ranges::count(lines, line) == 0) lines.push_back(line);
   }

@@ -5,6 +5,7 @@
 #ifndef KVASIR_DOOR_NAMED_PROMPTS_H_
 #define KVASIR_DOOR_NAMED_PROMPTS_H_
 
+#include <array>
 #include <cstdint>
 #include <map>
 #include <memory>
@@ -15,6 +16,7 @@
 
 #include "base/json.h"
 #include "base/mutex.h"
+#include "base/prometheus_text.h"
 #include "door/api_keys.h"
 #include "protocol/error.h"
 
@@ -36,6 +38,9 @@ struct NamedPrompt {
   std::string name;
   std::string source = {};  // The line of its section, for messages.
   std::vector<std::string> files = {};
+  // If it is set, the prompt is a library of these documents, and its text is their instruction.
+  std::string folder = {};
+  std::vector<std::string> excluded_paths = {};  // Files that are never documents.
   std::string key_group = {};  // Only its members may use the prompt. Empty: every key may.
   std::string model = {};      // As written, until the start replaces it by the model's first name.
   bool ignores_case = false;   // In its name, as Ollama does.
@@ -47,6 +52,8 @@ struct NamedPrompt {
   std::vector<std::string> replaced_texts = {};  // The last few, for answers that fail over.
 
   bool IsCalled(std::string_view asked) const;
+  // For a library, what follows its name and a slash in `asked`; else nullopt.
+  std::optional<std::string_view> PathIn(std::string_view asked) const;
   std::string Tag() const;  // Changes with the text.
   // Makes it current, and keeps the old text among the replaced ones.
   void SetText(PromptText next);
@@ -60,7 +67,7 @@ struct PromptStatus {
   enum class State : uint8_t {
     kPrefill,  // The server computes or loads its KV, or soon will.
     kReady,
-    kOnDemand,  // The first question of each user computes it.
+    kOnDemand,  // It has no room, so its first question computes it.
   };
 
   std::string name;
@@ -68,9 +75,18 @@ struct PromptStatus {
   uint32_t tokens = 0;
   State state = State::kPrefill;
   bool is_pinned = false;
+  std::array<uint32_t, 3> document_counts = {};  // By state. A plain prompt is one document.
+  uint32_t skipped_count = 0;                    // Files of a library.
+  uint32_t seconds_left = 0;                     // Of prefill; 0 if that is unknown.
+  std::string problem = {};                      // Why a library cannot answer.
 
+  uint32_t CountOf(State wanted) const { return document_counts[Index(wanted)]; }
   friend bool operator==(const PromptStatus&, const PromptStatus&) = default;
 };
+
+const char* NameOfState(PromptStatus::State state);
+// "12 documents ready, 288 waiting and 3 files skipped; about 14 min left"
+std::string DescribeDocuments(const PromptStatus& status);
 
 // For a child's message to its parent.
 std::string FormatPromptStatus(const PromptStatus& status);
@@ -81,6 +97,9 @@ ApiError OnlyForChats(const std::string& prompt, const std::string& model);
 
 // 503, for a request that names a failed prompt. The header tells routers that the server itself works.
 ApiError PromptHasFailed(const NamedPrompt& prompt, HttpHeaders* reply);
+
+// The same for a library that has no index, with the progress or the cause.
+ApiError LibraryIsUnread(const std::string& name, const std::string& problem, HttpHeaders* reply);
 
 // 404, on a server with prompts. It lists no names, because only GET /v1/models knows which prompts a
 // client may see, and models alone would lead away from them.
@@ -97,7 +116,8 @@ class NamedPrompts {
 
   bool empty() const { return empty_; }
   std::vector<Prompt> all() const KV_EXCLUDES(mutex_);
-  // Null if no prompt has this name, in any of Ollama's spellings.
+  // Null if no prompt has this name, in any of Ollama's spellings. A library also has the names of
+  // all paths within it.
   Prompt Find(std::string_view name) const KV_EXCLUDES(mutex_);
   // What a setup tag covers of them. The tag is public, and names alone could be guessed from it.
   std::vector<std::string> NamesForTag() const;
@@ -109,6 +129,8 @@ class NamedPrompts {
 
   // Adds those that `access` allows to the entries of GET /v1/models, which have their models.
   void AppendEntries(const HttpRequest& request, const PromptAccess& access, Json* entries) const;
+  // The counts of those that `access` allows.
+  void AppendMetrics(const PromptAccess& access, PrometheusText* text) const;
   // Adds "prompts" to the reply of GET /health, if one is not current. It names only those that
   // `access` allows, which is nullopt for a request that lacks a needed key.
   void AddToHealth(const std::optional<PromptAccess>& access, Json* health) const;

@@ -67,6 +67,7 @@ constexpr ApiRoute kRoutes[] = {
     {"POST", "/detokenize", ApiEndpoint::kDetokenize, &kOpenAiProtocol, kEncoders},
     {"POST", "/apply-template", ApiEndpoint::kApplyTemplate, &kOpenAiProtocol},
     {"GET", "/metrics", ApiEndpoint::kMetrics, &kOpenAiProtocol, kWhileLoading | kNotLogged},
+    {"GET", "/v1/documents", ApiEndpoint::kDocuments, &kOpenAiProtocol, kNotLogged},
     {"GET", "/v1/requests", ApiEndpoint::kRequests, &kOpenAiProtocol, kWhileLoading | kNotLogged},
     {"GET", "/v1/kv", ApiEndpoint::kKvList, &kOpenAiProtocol, kNotLogged},
     {"GET", "/v1/kv/losses", ApiEndpoint::kKvLosses, &kOpenAiProtocol, kNotLogged},

@@ -34,6 +34,7 @@ enum class ApiEndpoint : uint8_t {
   kRerank,
   kModels,
   kModel,
+  kDocuments,
   kAdapters,
   kTokenize,
   kTokenizerInfo,

@@ -114,7 +114,9 @@ Status Engine::Identify(GenerateRequest& request) {
   KvChain chain = ChainOf(request.root, prompt);
   request.root = chain.root;
   request.marks = std::move(chain.marks);
-  if (!request.generation.is_noted()) request.generation = generations_.Note(request.root);
+  if (!request.generation.is_noted())
+    request.generation =
+        generations_.Note(request.root).With(generations_.Note(request.own_root()));
   request.names = HashBlocks(request.root, prompt.tokens, kv_.layout().block_tokens, request.marks);
   return OkStatus();
 }

@@ -15,6 +15,7 @@ inline constexpr const char* kDroppedRootStart = "dropped-";
 inline constexpr const char* kOwnerFolderStart = "owner-";
 inline constexpr const char* kOwnerNoteStart = "of-";
 inline constexpr const char* kClearTimes = "answer-clears";       // door/clear_times.h
+inline constexpr const char* kPromptsFolder = "prompts";          // library/prompt_folder.h
 inline constexpr const char* kCheckedForOldBlocks = "since-0.4";  // store/records/old_blocks.h
 inline constexpr const char* kHadOldBlocks = "upgraded";
 

@@ -81,6 +81,9 @@ struct KvMark {
   uint32_t offset = 0;  // In tokens.
   BlockHash name;
   Kind kind = Kind::kImage;
+  // For a member's mark: the root is a named prompt's, which the member's clear spares. So the blocks
+  // from here on count as the member's own root, `name`. It is not part of the hash.
+  bool follows_named_prompt = false;
 };
 
 // The marks in the tokens [begin, begin + count). REQUIRES: `marks` are in order.

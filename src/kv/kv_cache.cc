@@ -394,14 +394,15 @@ void KvCache::DropRoot(const BlockHash& root) {
 }
 
 void KvCache::HideUsed(const BlockHash& root) {
-  const std::optional<NodeId> top = tree_.FindRoot(root);
-  if (!top.has_value()) return;
   for (Sequence& sequence : sequences_) {
-    if (!sequence.open || sequence.root != *top) continue;
+    if (!sequence.open) continue;
+    const KvMark* const mark = FindMemberMark(sequence.marks);
+    const bool is_members = mark != nullptr && mark->follows_named_prompt && mark->name == root;
+    if (!is_members && tree_.hash(sequence.root) != root) continue;
     sequence.is_cleared = true;
     for (const BlockId block : sequence.tables[0].ids()) {
       const NodeId node = tree_.owner(0, block);
-      if (node != kNoNode) tree_.set_cleared(node, true);
+      if (node != kNoNode && tree_.IsUnderAny(node, {&root, 1})) tree_.set_cleared(node, true);
     }
   }
 }

@@ -27,10 +27,9 @@ bool KvListing::EndsPin(NodeId node) const {
 KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedEntry> out,
                        const std::optional<BlockHash>& key_group_root) const {
   KvPage page;
-  const std::optional<NodeId> root_node = tree_.FindRoot(root);
   const std::optional<NodeId> key_group_node =
       key_group_root.has_value() ? tree_.FindRoot(*key_group_root) : std::nullopt;
-  if ((!root_node.has_value() && !key_group_node.has_value()) || out.empty()) return page;
+  if (out.empty()) return page;
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0;
@@ -39,7 +38,7 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
     const std::optional<NodeId> node = tree_.node_at(place);
     if (!node.has_value() || tree_.is_cleared(*node)) continue;
     const bool in_key_group = tree_.root(*node) == key_group_node;
-    if (!in_key_group && tree_.root(*node) != root_node) continue;
+    if (!in_key_group && tree_.owning_root(*node) != root) continue;
     const bool is_veiled = IsOfOtherMember(root, *node);
     if (is_veiled && !EndsPin(*node)) continue;
     KvCachedEntry& entry = out[page.count++];
@@ -73,6 +72,12 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
 std::optional<KvMark> KvListing::MemberOf(const BlockHash& root, const BlockHash& hash) const {
   const std::optional<NodeId> node = tree_.FindNode(root, hash);
   return node.has_value() ? tree_.member(*node) : std::nullopt;
+}
+
+std::optional<BlockHash> KvListing::RootInMemory(const BlockHash& root,
+                                                 const BlockHash& hash) const {
+  const std::optional<NodeId> node = tree_.FindNode(root, hash);
+  return node.has_value() ? std::optional(tree_.hash(tree_.root(*node))) : std::nullopt;
 }
 
 uint32_t KvListing::Tokens(const BlockHash& root, const BlockHash& hash,
@@ -134,16 +139,12 @@ KvCleared KvListing::Clear(std::span<const BlockHash> roots, KvCursor from,
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0; place < places && looked_at < max_looked_at; ++place, ++looked_at) {
-    if (roots.size() == 1 && !tree_.FindRoot(roots[0]).has_value()) return cleared;
     std::optional<NodeId> node = tree_.node_at(place);
-    if (!node.has_value() || tree_.is_root(*node) ||
-        !std::binary_search(roots.begin(), roots.end(), tree_.hash(tree_.root(*node)))) {
-      continue;
-    }
+    if (!node.has_value() || !tree_.IsUnderAny(*node, roots)) continue;
     // Erase from a leaf upwards: the parent may become a leaf, and `place` may be past it already.
     while (node.has_value() && tree_.unreferenced(*node, 0) && !tree_.has_children(*node)) {
       const NodeId parent = tree_.parent(*node);
-      const bool last = tree_.is_root(parent);
+      const bool last = !tree_.IsUnderAny(parent, roots);
       blocks_.Forget(*node);
       ++cleared.blocks;
       node = last ? std::nullopt : std::optional<NodeId>(parent);

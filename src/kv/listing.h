@@ -1,7 +1,7 @@
 // KvListing: lists or clears what one tenant has cached, in pages that fit between two steps.
 //
 // Every call sees and touches only what is cached under the roots that it names. A root stands for
-// the tenant, or for its group.
+// the tenant, or for its group. A tenant also has its chats' blocks behind a named prompt.
 // Thread: engine thread. Nothing allocates.
 #ifndef KVASIR_KV_LISTING_H_
 #define KVASIR_KV_LISTING_H_
@@ -68,6 +68,8 @@ class KvListing {
               const std::optional<BlockHash>& key_group_root = std::nullopt) const;
   // The member mark that lies in a cached block or before it.
   std::optional<KvMark> MemberOf(const BlockHash& root, const BlockHash& hash) const;
+  // The root with which a cached block's prefix begins: `root`, or that of a named prompt.
+  std::optional<BlockHash> RootInMemory(const BlockHash& root, const BlockHash& hash) const;
   // Copies the tokens of a cached block, at most out.size(); 0 if it is not cached any more.
   uint32_t Tokens(const BlockHash& root, const BlockHash& hash, std::span<TokenId> out) const;
   // All tokens up to the end of a cached block; empty if it is not cached. This one allocates.

@@ -8,6 +8,9 @@
 
 namespace kvasir {
 
+// The number under which the server computes and pins its named prompts. No API key has it.
+inline constexpr uint32_t kPromptsOwner = UINT32_MAX;
+
 // Owners have equal shares of the limit on all pins. While
 // pins are few, each counts as one of at most 16 owners: most of 10,000 keys never pin.
 struct KvPinTerms {

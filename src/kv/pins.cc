@@ -8,7 +8,7 @@
 namespace kvasir {
 
 KvPins::KvPins(const KvLayout& layout, CachedBlocks& blocks, uint32_t max_tokens)
-    : layout_(layout), blocks_(blocks), tree_(blocks.tree()), pinned_by_owner_(1) {
+    : layout_(layout), blocks_(blocks), tree_(blocks.tree()) {
   pins_.reserve(kMaxPins);
   path_.reserve(size_t{layout.BlocksFor(max_tokens)} + 1);
   for (uint32_t group = 0; group < blocks.group_count(); ++group) {
@@ -111,7 +111,6 @@ KvPin KvPins::PinPath(uint32_t cached_tokens, KvPinTerms terms) {
   terms.owner = OwnerUnder(tree_.root(last), terms.owner);
   // Few blocks have a state. The pin still has the name that was asked for, by which it is ended.
   Record pin{layout_.has_states() ? last : path_.back(), token_count, terms.until, terms.owner};
-  if (terms.owner >= pinned_by_owner_.size()) pinned_by_owner_.resize(terms.owner + 1);
   const ByGroup& own = pinned_by_owner_[terms.owner];
   const uint32_t shares = CountShares(terms.owner_count);
   const auto share_of = [&](uint64_t room) {
@@ -182,8 +181,7 @@ bool KvPins::Unpin(const BlockHash& root, const BlockHash& hash) {
 
 void KvPins::EndUnder(std::span<const BlockHash> roots) {
   for (size_t i = pins_.size(); i-- > 0;) {
-    const BlockHash& root = tree_.hash(tree_.root(pins_[i].node));
-    if (std::binary_search(roots.begin(), roots.end(), root)) End(i);
+    if (tree_.IsUnderAny(pins_[i].node, roots)) End(i);
   }
 }
 
@@ -256,7 +254,7 @@ void KvPins::CheckInvariants() const {
   KV_CHECK(pinned == pinned_);
   for (uint32_t group = 0; group < layout_.stored_group_count(); ++group) {
     uint32_t by_owners = 0;
-    for (const ByGroup& owner : pinned_by_owner_) by_owners += owner[group];
+    for (const auto& [number, owner] : pinned_by_owner_) by_owners += owner[group];
     KV_CHECK_EQ(by_owners, pinned[group]);
     KV_CHECK_LE(pinned[group], blocks_.block_count(group) / 2);
   }

@@ -13,6 +13,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <span>
 #include <vector>
@@ -115,8 +116,8 @@ class KvPins {
   TimeUs next_expiry_ = kNever;                    // Not later than any pin's.
   std::vector<std::vector<uint16_t>> pin_counts_;  // [group][block]
   ByGroup pinned_{};                               // Blocks with a pin count above 0.
-  std::vector<ByGroup> pinned_by_owner_;           // [owner]
-  std::vector<NodeId> path_;                       // Scratch: the nodes of a prefix.
+  std::map<uint32_t, ByGroup> pinned_by_owner_;
+  std::vector<NodeId> path_;  // Scratch: the nodes of a prefix.
 };
 
 }  // namespace kvasir

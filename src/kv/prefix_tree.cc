@@ -164,8 +164,13 @@ std::optional<NodeId> PrefixTree::FindNode(NodeId root_node, const BlockHash& ha
 }
 
 std::optional<NodeId> PrefixTree::FindNode(const BlockHash& root, const BlockHash& hash) const {
-  const std::optional<NodeId> root_node = FindRoot(root);
-  return root_node.has_value() ? FindNode(*root_node, hash) : std::nullopt;
+  const std::optional<NodeId> node = Lookup(hash);
+  return node.has_value() && IsUnderAny(*node, {&root, 1}) ? node : std::nullopt;
+}
+
+bool PrefixTree::IsUnderAny(NodeId node, std::span<const BlockHash> roots) const {
+  return !is_root(node) && (std::ranges::binary_search(roots, hash(root(node))) ||
+                            std::ranges::binary_search(roots, owning_root(node)));
 }
 
 std::optional<NodeId> PrefixTree::node_at(uint32_t place) const {

@@ -61,7 +61,8 @@ class PrefixTree {
   // tokens.
   std::optional<NodeId> FindChild(NodeId parent, const BlockHash& hash,
                                   std::span<const TokenId> tokens) const;
-  // The node of that name under `root`; not the root itself.
+  // The node of that name under `root`; not the root itself. By its name, a root also finds the nodes
+  // that it owns behind a named prompt.
   std::optional<NodeId> FindNode(NodeId root, const BlockHash& hash) const;
   std::optional<NodeId> FindNode(const BlockHash& root, const BlockHash& hash) const;
 
@@ -146,6 +147,13 @@ class PrefixTree {
   std::span<const TokenId> tokens(NodeId node) const;
   // The member mark that lies in the node or before it.
   const std::optional<KvMark>& member(NodeId node) const { return At(node).member; }
+  // The name of the root whose clear is meant for the node: behind a named prompt, its member's.
+  const BlockHash& owning_root(NodeId node) const {
+    const std::optional<KvMark>& mark = member(node);
+    return mark.has_value() && mark->follows_named_prompt ? mark->name : hash(root(node));
+  }
+  // Whether a clear of these roots takes the node. REQUIRES: they are sorted.
+  bool IsUnderAny(NodeId node, std::span<const BlockHash> roots) const;
   // The node's tokens that belong to every request that has found its parent: all of them, or those
   // before the member mark if that lies in this node.
   std::span<const TokenId> open_tokens(NodeId node) const;

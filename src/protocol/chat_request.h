@@ -56,13 +56,14 @@ struct SchemaContext {
   bool only_counts = false;                // The request goes to /v1/messages/count_tokens.
   bool follows_ollama = false;             // Final answers are continued, and long texts are cut.
   bool is_limit_of_model = false;          // `max_tokens` is the model's, and not the operator's.
-  bool has_parent = false;                 // Another process loads and unloads the model.
-  SamplingOptions ollama_sampling = {};    // In place of `sampling`, for Ollama's API.
-  bool has_seed = false;                   // These two have one for requests without their own.
-  std::vector<std::string> stops = {};     // For requests that have none.
-  bool thinks = false;                     // The chat template has markers for reasoning.
-  bool other_roles = false;                // As in ChatPromptInput.
-  bool shows_documents = false;            // The chat template mentions that variable.
+  bool keeps_model_name = false;  // A stored response notes it, because its reply names a document.
+  bool has_parent = false;        // Another process loads and unloads the model.
+  SamplingOptions ollama_sampling = {};  // In place of `sampling`, for Ollama's API.
+  bool has_seed = false;                 // These two have one for requests without their own.
+  std::vector<std::string> stops = {};   // For requests that have none.
+  bool thinks = false;                   // The chat template has markers for reasoning.
+  bool other_roles = false;              // As in ChatPromptInput.
+  bool shows_documents = false;          // The chat template mentions that variable.
 };
 
 inline constexpr size_t kMaxNameBytes = 1024;
@@ -154,8 +155,9 @@ struct ChatPromptInput {
   std::shared_ptr<const ChatTemplate> own_template;
   bool has_preset = false;
   // The text of a named prompt, once it is the first message. Truncation never cuts it.
-  // Empty if `earlier_tokens` have it.
+  // `earlier_tokens` may have it instead.
   std::shared_ptr<const std::string> named_text;
+  std::string document;  // MakePrompt sets it: the one that it has chosen in a library, or empty.
   const char* field = "messages";  // The request's field with the conversation, for errors.
 };
 

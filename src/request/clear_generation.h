@@ -19,12 +19,22 @@ namespace kvasir {
 class ClearGeneration {
  public:
   bool is_noted() const { return has_ended_ != nullptr; }
-  bool has_ended() const { return is_noted() && has_ended_->load(); }
+  bool has_ended() const {
+    return (is_noted() && has_ended_->load()) ||
+           (other_has_ended_ != nullptr && other_has_ended_->load());
+  }
+  // For a request with blocks under two roots: it ends with the first of the two.
+  ClearGeneration With(const ClearGeneration& other) const {
+    ClearGeneration both = *this;
+    both.other_has_ended_ = other.has_ended_;
+    return both;
+  }
   friend bool operator==(const ClearGeneration&, const ClearGeneration&) = default;
 
  private:
   friend class ClearGenerations;
   std::shared_ptr<std::atomic<bool>> has_ended_;
+  std::shared_ptr<std::atomic<bool>> other_has_ended_;
 };
 
 class ClearGenerations {

@@ -41,7 +41,7 @@ KvChain ChainOf(const BlockHash& own_root, const Prompt& prompt) {
   const auto offset = static_cast<uint32_t>(
       std::min<size_t>(prompt.key_group->shared_tokens, prompt.tokens.size()));
   marks.insert(std::ranges::lower_bound(marks, offset, {}, &KvMark::offset),
-               {offset, own_root, KvMark::Kind::kMember});
+               {offset, own_root, KvMark::Kind::kMember, prompt.key_group->is_named_prompt});
   return {prompt.key_group->root, std::move(marks)};
 }
 

@@ -40,10 +40,11 @@ struct PromptAdapter {
   BlockHash name;      // Covers its weights, `scale` and `start`.
 };
 
-// The group of keys that shares the beginning of a chat's prompt.
+// The keys that share the beginning of a chat's prompt: a group, or all users of a named prompt.
 struct PromptKeyGroup {
   BlockHash root;
-  uint32_t shared_tokens = 0;  // The later ones, and the answer, are the sender's own.
+  uint32_t shared_tokens = 0;    // The later ones, and the answer, are the sender's own.
+  bool is_named_prompt = false;  // Then `shared_tokens` are whole blocks.
 };
 
 struct Prompt {

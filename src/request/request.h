@@ -91,6 +91,8 @@ struct GenerateRequest {
 
   // The root of all that a group does not share: image embeddings, scores and learned n-grams.
   const BlockHash& own_root() const { return member_root.has_value() ? *member_root : root; }
+  // Whether a clear of this root concerns it.
+  bool IsUnder(const BlockHash& cleared) const { return cleared == root || cleared == member_root; }
   // Whether its KV, states and image embeddings may still go to the stores. Every save asks this.
   bool may_save() const { return !no_store && !generation.has_ended(); }
   bool scores() const { return output == Output::kScores || output == Output::kScoresAndTokens; }

@@ -89,7 +89,7 @@ struct Clears::Summary {
 };
 
 void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const KvClearRequest& clear,
-                    const ApiKeys::Account& owner) {
+                    const ApiKeys::Account& owner, bool may_clear_prompts) {
   Order order = {clear, owner.identity, std::string(ShownKey(exchange->request()))};
   if (order.owner.empty() && order.key.empty()) order.owner = order.client_key;
   order.given_at = UnixTimeUs();
@@ -104,9 +104,19 @@ void Clears::Handle(const std::shared_ptr<HttpExchange>& exchange, const KvClear
   }
   const auto client = PromptLists::Client::Of(exchange->request(), order.key_group);
   prompts_.Resolve(order.model, client, [=, this](const std::optional<ApiError>& error) {
-    if (error.has_value()) return ReplyRouteError(*exchange, *error);
     Order resolved = order;
     resolved.model = fleet_.roster().ListedSpelling(order.model);
+    // Only the engines know the prompts whose sections are gone.
+    const auto may_be_model = [&](const auto& one) {
+      return one.listed && one.MayHave(resolved.model);
+    };
+    if (may_clear_prompts && !order.model.empty() && (!error.has_value() || error->status == 404) &&
+        std::ranges::none_of(fleet_.roster().engines(), may_be_model)) {
+      resolved.model = order.model;
+      resolved.is_of_prompt = true;
+      return SendToAll(resolved, exchange);
+    }
+    if (error.has_value()) return ReplyRouteError(*exchange, *error);
     const bool may_be_part =
         !resolved.model.empty() &&
         std::ranges::any_of(fleet_.roster().engines(), &EngineRoster::Engine::has_parts);
@@ -148,7 +158,7 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
     const EngineRoster::Engine& state = fleet_.state(engine);
     if (!state.listed) {
       Keep(engine, order);
-    } else if (order.model.empty() || state.MayHave(order.model)) {
+    } else if (order.model.empty() || order.is_of_prompt || state.MayHave(order.model)) {
       engines.push_back(engine);
     }
   }
@@ -159,7 +169,9 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
   for (const uint32_t engine : engines) {
     const std::string server = fleet_.url(engine);
     Send(engine, order, [=, this](const Result& result) {
-      if (result.refusal.has_value()) summary->refusal = result.refusal;
+      const bool tells_more =
+          result.kind != Result::Kind::kOtherModel || !summary->refusal.has_value();
+      if (result.refusal.has_value() && tells_more) summary->refusal = result.refusal;
       if (FindsKeyItself(engine, order)) summary->AddKeyState(result);
       if (result.kind == Result::Kind::kCleared) {
         summary->AddReply(server, result.text);
@@ -170,7 +182,10 @@ void Clears::SendToAll(const Order& order, const std::shared_ptr<HttpExchange>& 
             {{"server", server}, {"reason", result.text}, {"will_retry", false}});
       }
       if (--summary->awaited > 0) return;
-      if (summary->refusal.has_value() && !summary->any_cleared)
+      // An engine that has not answered may have the prompt.
+      const bool is_in_doubt = summary->refusal.has_value() && order.is_of_prompt &&
+                               summary->refusal->status == 404 && !summary->not_reached.empty();
+      if (summary->refusal.has_value() && !summary->any_cleared && !is_in_doubt)
         return ReplyRouteError(*exchange, *summary->refusal);
       Json reply = {{"object", "kv.clear"},
                     {"blocks", summary->blocks},
@@ -197,6 +212,7 @@ void Clears::Send(uint32_t engine, const Order& order, const OnResult& done) {
       if (!is_clients) return done({Result::Kind::kFailed, "it refuses the key"});
       return done({Result::Kind::kRefused, "it refuses the key", InvalidApiKey()});
     }
+    if (order.is_of_prompt) return PostForPrompt(engine, order, done);
     if (!order.model.empty() && !fleet_.state(engine).MayHave(order.model)) {
       return done({Result::Kind::kOtherModel, ""});
     }
@@ -258,6 +274,27 @@ void Clears::Post(uint32_t engine, const Order& order, const OnResult& done) {
         result.text.find("\"all_salts\"") == std::string::npos)
       result = {Result::Kind::kUnsupported, why_one_salt};
     done(result);
+  };
+  fleet_.Ask(engine, request, fleet_.KeyFor(engine, order.client_key), kClearTimeout, on_end);
+}
+
+void Clears::PostForPrompt(uint32_t engine, const Order& order, const OnResult& done) {
+  const Result unknown = {Result::Kind::kOtherModel, "", ModelNotFound(Excerpt(order.model))};
+  const Fleet::Engine& known = fleet_.engine(engine);
+  // The router's own key must not lend its rights to a client that no one has checked.
+  const bool would_lend = fleet_.options().api_keys.empty() && !known.address.key.empty();
+  if (would_lend && fleet_.state(engine).prompts.contains(order.model))
+    return done({Result::Kind::kRefused, "neither it nor the router checks the client's key",
+                 OnlyAdminsClearPrompts(order.model)});
+  if (!known.traits.is_kvasir || would_lend) return done(unknown);
+  HttpClientRequest request = {
+      "POST", "/v1/kv/clear", {{"Content-Type", "application/json"}, {kPromptsField, "1"}}, ""};
+  Json body = {{"model", order.model}};
+  if (!order.key.empty()) body["key"] = order.key;
+  request.body = DumpJson(body);
+  const auto on_end = [done, unknown](const StatusOr<HttpResponse>& response) {
+    const bool is_unknown = response.ok() && response->status == 404;
+    done(is_unknown ? unknown : Result::Of(response, /*deletes=*/false, /*names_key=*/true));
   };
   fleet_.Ask(engine, request, fleet_.KeyFor(engine, order.client_key), kClearTimeout, on_end);
 }

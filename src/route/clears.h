@@ -33,7 +33,7 @@ class Clears {
   // Replies when each engine has answered or failed. The reply names those that have failed.
   // `owner` is the account whose data goes; it is empty if the router checks no keys.
   void Handle(const std::shared_ptr<HttpExchange>& exchange, const KvClearRequest& clear,
-              const ApiKeys::Account& owner);
+              const ApiKeys::Account& owner, bool may_clear_prompts);
   // Any engine may have the response, so each gets the deletion after its next health check.
   void KeepDeletion(const HttpRequest& request, const std::string& id);
   // For a router that stops.
@@ -54,6 +54,8 @@ class Clears {
     std::string client_key = {};  // The sender's.
     mutable TimeUs given_at = 0;  // The Unix time at which the client last asked.
     bool is_repeated = false;
+    bool is_of_prompt =
+        false;  // `model` can only name a named prompt, and the sender may clear those.
     bool key_works = false;         // The router's own list has a working key of `owner`.
     std::string response_id = {};   // If set, it deletes only this response, and
     std::string query = {};         // this is from the request for that.
@@ -83,6 +85,7 @@ class Clears {
   void Send(uint32_t engine, const Order& order, const OnResult& done);
   bool FindsKeyItself(uint32_t engine, const Order& order) const;
   void Post(uint32_t engine, const Order& order, const OnResult& done);
+  void PostForPrompt(uint32_t engine, const Order& order, const OnResult& done);
   void Keep(uint32_t engine, const Order& order);
 
   Fleet& fleet_;

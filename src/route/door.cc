@@ -93,6 +93,7 @@ std::vector<HttpRoute> RouteDoor::Routes() {
       {"POST", "/v1/messages/count_tokens", nullptr, kNoPrompt},
       {"POST", "/v1/responses/input_tokens", nullptr, kNoPrompt},
       {"GET", "/v1/kv", nullptr, kSaltInQuery | kFirstEngine},
+      {"GET", "/v1/documents", nullptr, kNoPrompt},
       {"POST", "/v1/kv/find", nullptr, kOnlyLooks},
       {"POST", "/v1/kv/pin", nullptr, kOnOneEngine | kOnlyLooks},
       {"POST", "/v1/kv/unpin", nullptr, kOnOneEngine | kOnlyLooks},
@@ -235,7 +236,9 @@ void RouteDoor::SetKeys(const std::vector<KeyEntry>& keys, const std::string& fi
 }
 
 void RouteDoor::ReadMetrics(std::function<void(std::string text)> done) {
-  fleet_.upstream().Post([this, done = std::move(done)] { CollectMetrics(std::nullopt, done); });
+  fleet_.upstream().Post([this, done = std::move(done)] {
+    CollectMetrics(std::nullopt, {/*is_unlimited=*/true}, done);
+  });
 }
 
 void RouteDoor::OnTime() {
@@ -289,7 +292,9 @@ bool RouteDoor::BeginClear(const Exchange& exchange, RoutedRequest* routed) {
   const ApiKeys::Account owner = keys_.account(routed->tenant);
   if (knows_owner)
     relays_.ClearAbandoned(request, clear, keys_.empty() ? ShownKey(request) : owner.identity);
-  if (host_ == nullptr) clears_.Handle(exchange, clear, owner);
+  if (host_ == nullptr)
+    clears_.Handle(exchange, clear, owner,
+                   MayClearPrompts(keys_, keys_.Find(request).value_or(0), request));
   return host_ != nullptr;
 }
 
@@ -454,7 +459,10 @@ void RouteDoor::HandleMetrics(const Exchange& exchange) {
     exchange->Reply(200, PrometheusText::kContentType, std::move(text));
   };
   const std::string model = QueryValue(exchange->request().query, "model");
-  if (host_ == nullptr || model.empty()) return CollectMetrics(only_key, reply);
+  const PromptAccess access = only_key.has_value()
+                                  ? keys_.PromptAccessOf(key.value_or(0), exchange->request())
+                                  : PromptAccess{/*is_unlimited=*/true};
+  if (host_ == nullptr || model.empty()) return CollectMetrics(only_key, access, reply);
   const std::optional<uint32_t> engine = host_->Find(
       host_->ModelOf(model, keys_.PromptAccessOf(key.value_or(0), exchange->request())));
   if (!engine.has_value()) return ReplyRouteError(*exchange, ModelNotFound(Excerpt(model)));
@@ -462,11 +470,15 @@ void RouteDoor::HandleMetrics(const Exchange& exchange) {
 }
 
 void RouteDoor::CollectMetrics(const std::optional<std::string>& only_key,
+                               const PromptAccess& access,
                                const std::function<void(std::string text)>& done) {
   const std::string own = MetricsText(only_key);
   if (host_ == nullptr) return done(own);
-  ReadChildMetrics(*host_, fleet_, std::nullopt,
-                   [own, done](const std::string& text) { done(own + text); });
+  PrometheusText prompts;
+  host_->prompts().AppendMetrics(access, &prompts);
+  ReadChildMetrics(
+      *host_, fleet_, std::nullopt,
+      [all = own + prompts.Take(), done](const std::string& text) { done(all + text); });
 }
 
 std::string RouteDoor::MetricsText(const std::optional<std::string>& only_key) {

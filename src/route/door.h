@@ -115,7 +115,7 @@ class RouteDoor {
   void HandleVersion(const Exchange& exchange);
   void HandleMetrics(const Exchange& exchange);
   void HandlePage(const Exchange& exchange);
-  void CollectMetrics(const std::optional<std::string>& only_key,
+  void CollectMetrics(const std::optional<std::string>& only_key, const PromptAccess& access,
                       const std::function<void(std::string text)>& done);
   std::string MetricsText(const std::optional<std::string>& only_key);
   uint32_t WorkingEngineCount() const;

@@ -23,7 +23,9 @@ bool IsRefusedConnection(const Status& status) { return status.code() == StatusC
 ModelState& Fleet::Traits::Of(std::string_view model) {
   for (const auto& [prompt, its_model] : models_of_prompts) {
     const bool has_tag = prompt.find(':') != std::string::npos;
-    if (IsSameModelName(prompt, model, /*is_ollamas=*/has_tag)) model = its_model;
+    const bool is_document = model.starts_with(prompt + "/") &&
+                             std::ranges::count(models, model, &ModelState::name) == 0;
+    if (is_document || IsSameModelName(prompt, model, /*is_ollamas=*/has_tag)) model = its_model;
   }
   auto found = std::ranges::find(models, model, &ModelState::name);
   if (found == models.end())

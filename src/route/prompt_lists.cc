@@ -85,7 +85,7 @@ void PromptLists::Learn(uint32_t engine, const std::string& reply, Json* entries
     // The router ignores the case of names with a tag, since Ollama's always have one.
     if (entry["prompt"].contains("ignores_case")) spellings.push_back(OtherSpelling(name));
     for (const std::string& spelling : spellings) {
-      fleet_.roster().AddPrompt(engine, spelling);
+      fleet_.roster().AddPrompt(engine, spelling, entry["prompt"].contains("documents"));
       fleet_.engine(engine).traits.models_of_prompts[spelling] = TextMember(entry, "parent");
     }
     entry.erase("kvasir");

@@ -54,8 +54,9 @@ void EngineRoster::SetModels(uint32_t engine, std::optional<std::vector<std::str
   if (!has_parts) engines_[engine].prompts.clear();
 }
 
-void EngineRoster::AddPrompt(uint32_t engine, const std::string& name) {
+void EngineRoster::AddPrompt(uint32_t engine, const std::string& name, bool is_library) {
   ever_listed_.insert(name);
+  if (is_library) libraries_.insert(name);
   engines_[engine].prompts.insert(name);
 }
 
@@ -67,7 +68,12 @@ std::string_view EngineRoster::ListedSpelling(std::string_view model) const {
   const auto other = std::ranges::find_if(ever_listed_, [model](const std::string& listed) {
     return IsSameModelName(listed, model, /*is_ollamas=*/listed.find(':') != listed.npos);
   });
-  return other == ever_listed_.end() ? model : *other;
+  if (other != ever_listed_.end()) return *other;
+  for (std::string_view start = model; start.find('/') != std::string_view::npos;) {
+    start = start.substr(0, start.rfind('/'));
+    if (const auto found = libraries_.find(start); found != libraries_.end()) return *found;
+  }
+  return model;
 }
 
 EngineRoster::Match EngineRoster::MatchOf(std::string_view model) const {

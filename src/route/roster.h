@@ -89,7 +89,7 @@ class EngineRoster {
   void OnGoodAnswer(uint32_t engine);
   void SetModels(uint32_t engine, std::optional<std::vector<std::string>> models,
                  bool has_parts = false);
-  void AddPrompt(uint32_t engine, const std::string& name);
+  void AddPrompt(uint32_t engine, const std::string& name, bool is_library = false);
 
   // The engines to check now. Each is returned once; OnFailure or OnSuccess must follow.
   std::vector<uint32_t> TakeChecks(TimeUs now);
@@ -101,6 +101,8 @@ class EngineRoster {
  private:
   std::vector<Engine> engines_;
   std::set<std::string, std::less<>> ever_listed_;  // Names of models.
+  std::set<std::string, std::less<>>
+      libraries_;  // Those of them that stand for all paths within them.
 };
 
 }  // namespace kvasir

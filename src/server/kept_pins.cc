@@ -90,14 +90,15 @@ void RestoreOwners(const SavedPin& saved, RootOwners& root_owners) {
   if (!saved.member.has_value()) return;
   for (const BlockHash& owner : saved.member_owners.all())
     std::ignore = root_owners.Add(saved.member->name, owner, /*tenant=*/pin.owner);
-  std::ignore = root_owners.AddMember(pin.root, saved.member->name);
+  if (!saved.member->follows_named_prompt)
+    std::ignore = root_owners.AddMember(pin.root, saved.member->name);
 }
 
 // Gives the prompt of a pin its member mark, if it has one, and returns the root of its request.
 BlockHash RestoreMember(const KvPinEntry& pin, const std::optional<KvMark>& member,
                         Prompt* prompt) {
   if (!member.has_value()) return pin.root;
-  prompt->key_group = {pin.root, member->offset};
+  prompt->key_group = {pin.root, member->offset, member->follows_named_prompt};
   return member->name;
 }
 

@@ -11,6 +11,7 @@
 #include "base/json.h"
 #include "engine/loading/loaded_model.h"
 #include "hub/source_digest.h"
+#include "library/prompt_folder.h"
 #include "model/kv_memory.h"
 #include "server/model/large_biases.h"
 #include "server/store_opener.h"
@@ -87,6 +88,11 @@ Status EraseSavedKv(const ParentLink& link) {
                                   /*will_retry=*/false};
     ParentLink::SayMissed(DumpJson(PlacesAsJson({{BlockStore::Kind::kDisk, drop}}).front()));
     stores.disk = "off";
+  }
+  if (link.clear.has_value() && !link.clear->prompt.empty()) {
+    const PromptFolder folder(stores.DiskDirectory(), link.clear->prompt);
+    if (const Status erased = folder.Erase(); !erased.ok())
+      ParentLink::SayMissed(DumpJson(PlaceOfTexts(folder.path(), erased)));
   }
   KV_ASSIGN_OR_RETURN(OpenedStores opened, stores.OpenToErase());
   if (opened.stores.empty()) return OkStatus();

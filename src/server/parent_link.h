@@ -24,7 +24,6 @@ struct ParentLink {
   uint32_t sharers = 1;       // So many of them should fit at a time.
   uint16_t shelf_port = 0;    // For LinkToShelf. 0: the server keeps its own responses.
   bool has_keys = false;
-  std::vector<CheckedKey> members = {};    // A key of each group that has a named prompt.
   std::optional<KvClearOrder> clear = {};  // If set, the process only erases this KV.
   bool finishes_clears = false;            // If so, it only finishes the pending clears.
 

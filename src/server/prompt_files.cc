@@ -13,6 +13,7 @@
 #include "io/hanging_files.h"
 #include "io/log.h"
 #include "io/text_file.h"
+#include "library/document_files.h"
 #include "text/jinja/unicode.h"
 #include "text/utf8.h"
 
@@ -21,6 +22,11 @@ namespace {
 
 // More than any context holds.
 constexpr size_t kMaxPromptFileBytes = size_t{16} << 20;
+
+// For a library without `file`. Stored KV begins with it, so a change makes every library prefill again.
+constexpr const char* kLibraryInstruction =
+    "Answer the user's questions from the following document. If it does not have the answer, say "
+    "so.";
 
 // Blanks, form feeds and characters without width say nothing to a model.
 bool HasVisibleCharacter(std::string_view text) {
@@ -76,6 +82,14 @@ StatusOr<std::string> ReadPromptFile(const std::string& path) {
   return text;
 }
 
+// A folder that hangs is left to the library's own scan.
+Status CheckLibraryFolder(const NamedPrompt& prompt, DiskCalls& disk) {
+  const auto list = [prompt] {
+    return ListDocumentFiles(prompt.folder, prompt.excluded_paths).status();
+  };
+  return disk.Ask(list).value_or(OkStatus());
+}
+
 }  // namespace
 
 Status AboutPrompt(const NamedPrompt& prompt, const Status& status) {
@@ -97,6 +111,12 @@ StatusOr<PromptText> ReadPromptText(const std::vector<std::string>& files) {
 Status ReadFirstTexts(std::span<NamedPrompt> prompts) {
   DiskCalls disk(FileWatch::kPatienceUs);
   for (NamedPrompt& prompt : prompts) {
+    if (!prompt.folder.empty())
+      KV_RETURN_IF_ERROR(AboutPrompt(prompt, CheckLibraryFolder(prompt, disk)));
+    if (prompt.files.empty()) {
+      prompt.SetText({kLibraryInstruction});
+      continue;
+    }
     const bool was_stalled = disk.is_stalled();
     const std::optional<StatusOr<PromptText>> text =
         disk.Ask([files = prompt.files] { return ReadPromptText(files); });
@@ -137,6 +157,25 @@ Status CheckPromptGroup(const NamedPrompt& prompt, std::span<const KeyEntry> key
   return InvalidArgument(
       "no key has cache={}; add that to the members' lines in the key file, or correct the name",
       prompt.key_group);
+}
+
+void WarnOfEmptyGroups(std::span<const NamedPrompt> prompts, std::span<const KeyEntry> keys) {
+  for (const NamedPrompt& prompt : prompts) {
+    const Status status = AboutPrompt(prompt, CheckPromptGroup(prompt, keys));
+    if (!status.ok())
+      LogLine(fmt::format("warning: the next start will fail: {}", MessageOf(status)));
+  }
+}
+
+Status CheckPromptNameIsFree(const NamedPrompt& prompt, std::span<const std::string> model_names) {
+  for (const std::string& name : model_names) {
+    if (prompt.IsCalled(name)) return TakenPromptName();
+    if (prompt.PathIn(name).has_value())
+      return InvalidArgument(
+          "the model {} would be taken for one of its documents; give the library another name",
+          name);
+  }
+  return OkStatus();
 }
 
 Status TakenPromptName() {

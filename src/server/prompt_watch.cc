@@ -19,6 +19,7 @@ constexpr TimeUs kPromptDamageUs = 1'000'000;
 PromptWatch::PromptWatch(FileWatch& files, NamedPrompts& prompts, Check check)
     : prompts_(prompts), check_(std::move(check)) {
   for (const NamedPrompts::Prompt& prompt : prompts.all()) {
+    if (prompt->files.empty()) continue;  // A library with the built-in instruction.
     Watched& watched = watched_.emplace_back();
     watched.prompt = prompt;
     const auto read = [this, &watched, paths = prompt->files]() -> StatusOr<FileWatch::Take> {

@@ -49,6 +49,10 @@ constexpr std::chrono::milliseconds kFlushAtOnce{500};
 // The time for the stores to save the last KV.
 constexpr std::chrono::seconds kCloseStores{10};
 
+// The start waits so long for the libraries' first scans, which spares most first questions a 503. A
+// child waits longer, because it is often started by a question.
+constexpr TimeUs kFirstScanUs = 3'000'000, kChildsFirstScanUs = 20'000'000;
+
 bool HasEnded(const auto& future) {
   return future.wait_for(std::chrono::seconds(0)) == std::future_status::ready;
 }
@@ -148,6 +152,7 @@ Status Server::Listen(const ClientAccess& access) {
   if (parent_ != nullptr) {
     api.parent_pass = parent_->pass;
     api.tell_parent = &ParentLink::SayEnded;
+    api.tell_prompt_status = &ParentLink::SayStatus;
   }
   if (parent_ != nullptr && parent_->shelf_port != 0) {
     api.responses =
@@ -158,7 +163,6 @@ Status Server::Listen(const ClientAccess& access) {
   ApiService& service = service_.emplace(std::move(api));
   if (parent_ != nullptr) {
     service.abandoned().LeaveEarlierClearsToParent();
-    for (const CheckedKey& member : parent_->members) service.keys().Adopt(member);
   } else {
     service.abandoned().KeepClearsIn(opener_.ClearTimesPath());
   }
@@ -205,20 +209,17 @@ Status Server::OpenPrompts() {
   for (const NamedPrompts::Prompt& prompt : service_->prompts().all()) {
     // A parent has checked its texts, and one prompt must not keep the model from loading.
     if (parent_ == nullptr) KV_RETURN_IF_ERROR(AboutPrompt(*prompt, CheckPrompt(*prompt)));
-    prompt_keepers_.emplace_back(*service_, served_, prompt->name,
-                                 FindsBlocksOfOthers(config_.model.strategy()));
   }
+  for (const NamedPrompts::Prompt& prompt : service_->prompts().all()) {
+    const PromptFolder folder(served_->kv_folder, prompt->name, prompt->folder, opener_.key);
+    folder.Create();
+    if (prompt->folder.empty()) continue;
+    libraries_.push_back(std::make_shared<ServedLibrary>(*prompt, *served_, folder));
+    service_->AddLibrary(prompt->name, libraries_.back());
+  }
+  const TimeUs deadline = clock_.Now() + (parent_ != nullptr ? kChildsFirstScanUs : kFirstScanUs);
+  for (const auto& library : libraries_) library->AwaitFirstScan(deadline);
   return OkStatus();
-}
-
-void Server::PollPrompts() {
-  for (PromptKeeper& keeper : prompt_keepers_) {
-    keeper.Poll(clock_.Now());
-    const PromptStatus& status = keeper.status();
-    if (status == service_->prompts().StatusOf(status.name)) continue;
-    service_->prompts().SetStatus(status);
-    if (parent_ != nullptr) ParentLink::SayStatus(status);
-  }
 }
 
 Status Server::LoadEngine(ServedModel* served) {
@@ -276,6 +277,8 @@ void Server::FinishDescription(ServedModel* served) const {
   served->truncates = config_.truncation == "auto";
   served->clock = &clock_;
   served->unused_stores = unused_stores_.pointers();
+  if (opener_.disk_absence().empty()) served->kv_folder = opener_.DiskDirectory();
+  served->stored_prompts.AddThoseIn(served->kv_folder);
 }
 
 Status Server::ServeEncoder(ServedModel* served) {
@@ -381,7 +384,6 @@ void Server::Run(FileWatch& files) {
   opener_.login.WatchClient(files);
   opener_.etcd.Watch(files);
   PromptWatch prompt_watch(files, service_->prompts(), std::bind_front(&Server::CheckPrompt, this));
-  PollPrompts();
   std::optional<Announcement> announcement;
   if (!advertised_host_.empty()) {
     const std::string url =
@@ -390,6 +392,9 @@ void Server::Run(FileWatch& files) {
     Announce(fmt::format("routers that use the same etcd find this server as {}", url));
   }
   const auto engine = std::async(std::launch::async, [this]() noexcept { engine_->Run(); });
+  if (!service_->prompts().empty())
+    prompt_keeper_.emplace(*service_, served_, opened_.model->kv().layout(),
+                           FindsBlocksOfOthers(config_.model.strategy()));
   bool knows_fast = config_.model.fast || opened_.model == nullptr || opened_.has_large_biases;
   bool knows_goal = config_.min_speed == 0;
   // The models' disk may hang, and must delay neither a removed key nor a stop.
@@ -400,7 +405,6 @@ void Server::Run(FileWatch& files) {
   while (!SignalWithin(FileWatch::kTurn) && stage_failure().ok()) {
     files.Poll();
     prompt_watch.Poll(clock_.Now());
-    PollPrompts();
     StoreReplies none;
     for (const auto& store : unused_stores_.stores) store->Poll(&none);  // It takes new maps.
     if (model_disk.silence_us() == 0)
@@ -420,7 +424,8 @@ void Server::Run(FileWatch& files) {
 // `engine` is ready when the engine has stopped.
 void Server::Drain(std::optional<Announcement>& announcement, const std::future<void>& engine) {
   service_->BeginDrain();
-  for (PromptKeeper& keeper : prompt_keepers_) keeper.Cancel();
+  if (prompt_keeper_.has_value()) prompt_keeper_->Stop();
+  for (const auto& library : libraries_) library->Stop();
   if (media_ != nullptr) media_->Stop();
   announcement.reset();
   if (const Status failure = stage_failure(); !failure.ok()) {
@@ -473,7 +478,7 @@ void Server::FlushReplies() {
 
 void Server::Close() {
   // They are made again for the text of the next start, and must not delay it.
-  for (const PromptKeeper& keeper : prompt_keepers_) keeper.Unpin(opened_.model->kv());
+  if (prompt_keeper_.has_value()) prompt_keeper_->Unpin(opened_.model->kv());
   if (parent_ != nullptr && opened_.model != nullptr)
     SavePins(opened_.model->kv(), *stores_.owners, opened_.adapters);
   // On another thread, because a disk may hang.

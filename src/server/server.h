@@ -6,13 +6,13 @@
 #define KVASIR_SERVER_SERVER_H_
 
 #include <future>
-#include <list>
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "api/cache/next_turns.h"
-#include "api/cache/prompt_keeper.h"
+#include "api/named/prompt_keeper.h"
 #include "cluster/announcement.h"
 #include "io/media_fetcher.h"
 #include "server/parent_link.h"
@@ -54,7 +54,6 @@ class Server {
   void WarnOfShortContext() const;
   Status CheckPrompt(const NamedPrompt& prompt) const;
   Status OpenPrompts();
-  void PollPrompts();
   void Drain(std::optional<Announcement>& announcement, const std::future<void>& engine);
   [[noreturn]] void EndAtOnce();
   void FlushReplies();
@@ -72,10 +71,11 @@ class Server {
   OpenedStores stores_;
   OpenedStores unused_stores_;  // Only clears use these.
   std::unique_ptr<RequestEngine> engine_;
-  std::list<PromptKeeper> prompt_keepers_;
-  std::unique_ptr<NextTurns> next_turns_;  // Null with --read-ahead off.
-  std::unique_ptr<MediaFetcher> media_;    // Null without --allowed-media-domains.
-  std::unique_ptr<HttpServer> http_;       // Last, because its handlers use the others.
+  std::vector<std::shared_ptr<ServedLibrary>> libraries_;
+  std::optional<PromptKeeper> prompt_keeper_;  // From Run on, if there are prompts.
+  std::unique_ptr<NextTurns> next_turns_;      // Null with --read-ahead off.
+  std::unique_ptr<MediaFetcher> media_;        // Null without --allowed-media-domains.
+  std::unique_ptr<HttpServer> http_;           // Last, because its handlers use the others.
 };
 
 // The whole life of a parent's child.

@@ -22,12 +22,20 @@
 
 namespace kvasir {
 
+// Names the root of a named prompt. Stored KV is named after it, so it must stay the same in all releases.
+inline std::string SaltOfPrompt(const std::string& name) { return "prompt " + name; }
+
 struct KvClearOrder {
+  static KvClearOrder OfPrompt(const std::string& name) {
+    return {.salt = SaltOfPrompt(name), .prompt = name};
+  }
+
   std::string salt;  // With `all_salts`, that of the client's requests without a cache_salt.
   bool all_salts = false;
   std::string model = {};  // The only model whose KV goes. Empty: every model.
   // The salt of the client's group, if the clear covers that. The group is an owner of its own.
   std::string key_group_salt = {};
+  std::string prompt = {};  // The named prompt whose root goes, with its converted texts; or empty.
 
   // `salt`, and that of the group if there is one. The order means the same for each.
   std::vector<std::string> Salts() const;

@@ -29,8 +29,7 @@ std::optional<ApiError> PromptOfRequest(const KvCall& pending, KvPrefixRequest& 
     }
     if (chat.too_many_tokens.has_value())
       return model.TooLong(*chat.too_many_tokens, 0, "messages");
-    if (pending.key_group.Covers(request.cache_salt))
-      ShareWithKeyGroup(model, model.root(pending.key_group.salt), *request.chat, &chat.prompt);
+    ShareStart(pending, request.cache_salt, *request.chat, &chat.prompt);
     out->key_group = chat.prompt.key_group;
     tokens = std::move(chat.prompt.tokens);
     out->images = std::move(chat.prompt.images);

@@ -50,14 +50,14 @@ VisibleRoots RootsFor(const KvCall& pending, const std::string& cache_salt);
 // What find, pin and unpin ask for: a block by its name, or a prompt.
 struct WantedPrefix {
   VisibleRoots visible;
-  BlockHash root{};  // One of those. For a `hash`, it must first be located.
+  BlockHash root{};  // One of those, or a named prompt's. For a `hash`, it must first be located.
   std::optional<BlockHash> hash;
   Prompt content;
   std::vector<KvMark> marks;
   std::vector<BlockHash> names;
 
   KvPrompt prompt() const { return {root, content.tokens, names, {}, marks}; }
-  bool is_in_key_group() const { return root == visible.key_group; }
+  bool has_shared_start() const { return root != visible.own; }
 };
 
 // nullptr, having replied, if the request is wrong.

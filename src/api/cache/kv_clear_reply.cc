@@ -13,6 +13,13 @@ namespace {
 
 constexpr std::chrono::milliseconds kDropPollTime{5};
 
+// nullopt if it still runs.
+std::optional<Status> ResultOf(const TextErasure& texts, TimeUs now) {
+  if (texts.result.wait_for(std::chrono::seconds(0)) == std::future_status::ready)
+    return texts.result.get();
+  return now < texts.gives_up_at ? std::nullopt : std::optional(Internal("it does not answer"));
+}
+
 }  // namespace
 
 Json PlacesAsJson(const std::vector<KvErasure::Place>& places) {
@@ -26,14 +33,23 @@ Json PlacesAsJson(const std::vector<KvErasure::Place>& places) {
   return list;
 }
 
+Json PlaceOfTexts(const std::string& folder, const Status& failure) {
+  const UnconfirmedDrop drop = {folder, std::string(MessageOf(failure)), /*will_retry=*/false};
+  return PlacesAsJson({{BlockStore::Kind::kDisk, drop}}).front();
+}
+
 void ReplyWhenDropped(const ApiCall& call, const std::shared_ptr<KvClearing>& clearing,
                       const Json& with_responses) {
   std::optional<KvErasure>& erasure = clearing->erasure;
-  if (erasure.has_value() && !erasure->Poll(call.model->clock->Now())) {
+  const TimeUs now = call.model->clock->Now();
+  const std::optional<Status> texts =
+      clearing->texts.has_value() ? ResultOf(*clearing->texts, now) : OkStatus();
+  if ((erasure.has_value() && !erasure->Poll(now)) || !texts.has_value()) {
     return call.exchange->OnDeadline(kDropPollTime,
                                      [=] { ReplyWhenDropped(call, clearing, with_responses); });
   }
   Json places = erasure.has_value() ? PlacesAsJson(erasure->NotReached()) : Json::array();
+  if (!texts->ok()) places.push_back(PlaceOfTexts(clearing->texts->folder, *texts));
   for (const Json& place : with_responses) {
     const auto is_same = [&place](const Json& other) {
       return other["address"] == place["address"];

@@ -7,6 +7,7 @@
 #include "api/cache/kv_clear_reply.h"
 #include "api/cache/owned_roots.h"
 #include "api/handlers.h"
+#include "api/named/prompt_clear.h"
 #include "api/prompt/image_fetch.h"
 #include "door/clear_checks.h"
 #include "engine/engine.h"
@@ -96,7 +97,7 @@ Json ListJson(const KvCall& pending, const Listing& list) {
 
 std::optional<ApiError> CheckClearedModel(const ApiService& service, const std::string& model) {
   const std::string* const name = service.FindName(model);
-  if (name == nullptr) return std::nullopt;
+  if (name == nullptr) return service.CheckKnownModel(model);
   Json entries = Json::array();
   for (const NamedAdapter& adapter : service.options().adapters) {
     if (adapter.name != *name) continue;
@@ -115,6 +116,60 @@ bool StopSomeTransfers(const ServedModel& model, std::span<const BlockHash>* roo
     if (model.clock->Now() >= now + kStopTransfersUs) break;
   }
   return roots->empty();
+}
+
+// Clears the memory, begins the erasure in the stores, and then calls `then`.
+void ClearKv(const std::shared_ptr<KvCall>& pending, const std::shared_ptr<KvClearing>& clearing,
+             std::function<void()> then) {
+  if (pending->model->engine == nullptr) {
+    clearing->erasure.emplace(pending->model->unused_stores, clearing->order.Owners(),
+                              clearing->order.OldRoots({}), kMaxDropWaitUs);
+    return then();
+  }
+  const auto roots = std::make_shared<const std::vector<BlockHash>>(
+      RootsToClear(*pending->model, clearing->order));
+  AskCacheThen(
+      pending,
+      [clearing, roots, pending, next = std::optional(KvCursor()), before = std::span(*roots),
+       after = std::span(*roots)](KvCache& cache, TimeUs now) mutable {
+        if (!StopSomeTransfers(*pending->model, &before, /*is_last_pass=*/false, now)) return false;
+        if (next.has_value()) {
+          const KvCleared page = cache.listing().Clear(*roots, *next, kClearBlocks);
+          clearing->blocks += page.blocks;
+          next = page.next;
+        }
+        return !next.has_value() &&
+               StopSomeTransfers(*pending->model, &after, /*is_last_pass=*/true, now);
+      },
+      [clearing, roots, pending, then = std::move(then)] {
+        const ServedModel& model = *pending->model;
+        std::vector<BlockStore*> stores = model.engine->stores();
+        stores.insert(stores.end(), model.unused_stores.begin(), model.unused_stores.end());
+        clearing->erasure.emplace(stores, *roots, clearing->order.OldRoots(model.other_kv_types),
+                                  kMaxDropWaitUs);
+        then();
+      });
+}
+
+// It erases no key's data.
+void ClearPrompt(const std::shared_ptr<KvCall>& pending, const std::string& name,
+                 const KvClearRequest& request) {
+  ApiService& service = pending->service;
+  const bool may_clear = MayClearPrompts(service.keys(), pending->tenant, pending->request());
+  const NamedPrompts::Prompt prompt = service.prompts().Find(name);
+  const bool is_visible =
+      prompt != nullptr &&
+      service.keys().PromptAccessOf(pending->tenant, pending->request()).Allows(prompt->key_group);
+  // Such a key must not learn that the name exists.
+  if (!may_clear && !is_visible)
+    return pending->Fail(
+        service.CheckKnownModel(request.model).value_or(ModelNotFound(Excerpt(request.model))));
+  if (const auto error = CheckClearOfPrompt(name, service.prompts(), request, may_clear))
+    return pending->Fail(*error);
+  const auto clearing = std::make_shared<KvClearing>();
+  BeginClearOfPrompt(*pending, name, clearing.get());
+  ClearKv(pending, clearing,
+          [pending, clearing] { ReplyWhenDropped(*pending, clearing, Json::array()); });
 }
 
 }  // namespace
@@ -193,7 +248,11 @@ void HandleKvClear(const ApiCall& sent) {
   KvClearRequest request;
   std::optional<ApiError> error =
       ParseKvClearRequest(call.request().body, call.request().query, &request);
-  if (!error.has_value()) error = CheckClearedModel(call.service, request.model);
+  if (error.has_value()) return pending->Fail(*error);
+  if (const std::optional<std::string> prompt = ClearedPrompt(call, request.model))
+    return ClearPrompt(pending, *prompt, request);
+  error = IsForPromptOnly(call.request()) ? ModelOrPromptNotFound(Excerpt(request.model))
+                                          : CheckClearedModel(call.service, request.model);
   if (!error.has_value() && !request.key.empty()) {
     error = FindClearedKey(call.service.keys(), call.request(), request.key, &call.tenant);
     call.key_group = call.service.keys().KeyGroupOf(call.tenant, call.request());
@@ -209,37 +268,11 @@ void HandleKvClear(const ApiCall& sent) {
   const auto reply = [clearing, pending](const Json& not_reached) {
     ReplyWhenDropped(*pending, clearing, not_reached);
   };
-  if (call.model->engine == nullptr) {
-    clearing->erasure.emplace(call.model->unused_stores, clearing->order.Owners(),
-                              clearing->order.OldRoots({}), kMaxDropWaitUs);
-    return ResponsesOf(*pending).Clear(request, reply);
-  }
   // So the stores know whose turn this clear takes.
   if (!request.all_salts) NoteUseOfRoot(call, request.cache_salt);
   if (!request.all_salts && !clearing->order.key_group_salt.empty()) NoteUseOfKeyGroup(call);
-  const auto roots =
-      std::make_shared<const std::vector<BlockHash>>(RootsToClear(*call.model, clearing->order));
-  AskCacheThen(
-      pending,
-      [clearing, roots, pending, next = std::optional(KvCursor()), before = std::span(*roots),
-       after = std::span(*roots)](KvCache& cache, TimeUs now) mutable {
-        if (!StopSomeTransfers(*pending->model, &before, /*is_last_pass=*/false, now)) return false;
-        if (next.has_value()) {
-          const KvCleared page = cache.listing().Clear(*roots, *next, kClearBlocks);
-          clearing->blocks += page.blocks;
-          next = page.next;
-        }
-        return !next.has_value() &&
-               StopSomeTransfers(*pending->model, &after, /*is_last_pass=*/true, now);
-      },
-      [clearing, roots, pending, request, reply] {
-        const ServedModel& model = *pending->model;
-        std::vector<BlockStore*> stores = model.engine->stores();
-        stores.insert(stores.end(), model.unused_stores.begin(), model.unused_stores.end());
-        clearing->erasure.emplace(stores, *roots, clearing->order.OldRoots(model.other_kv_types),
-                                  kMaxDropWaitUs);
-        ResponsesOf(*pending).Clear(request, reply);
-      });
+  ClearKv(pending, clearing,
+          [pending, request, reply] { ResponsesOf(*pending).Clear(request, reply); });
 }
 
 }  // namespace kvasir

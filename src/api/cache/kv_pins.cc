@@ -4,6 +4,7 @@
 #include <nlohmann/json.hpp>
 
 #include "api/cache/kv_call.h"
+#include "api/cache/owned_roots.h"
 #include "api/handlers.h"
 #include "api/prompt/image_fetch.h"
 #include "base/counted.h"
@@ -70,11 +71,13 @@ std::optional<ApiError> PinError(const KvPin& pin, std::string_view owner) {
 void LocateBlock(const KvCache& cache, WantedPrefix* wanted) {
   const std::optional<BlockHash>& hash = wanted->hash;
   const VisibleRoots& visible = wanted->visible;
-  if (!hash.has_value() || !visible.key_group.has_value()) return;
+  if (!hash.has_value()) return;
+  wanted->root = cache.listing().RootInMemory(visible.own, *hash).value_or(visible.own);
+  if (!visible.key_group.has_value()) return;
   const std::optional<KvMark> member = cache.listing().MemberOf(*visible.key_group, *hash);
   const bool is_found = member.has_value() ? member->name == visible.own
                                            : cache.FindBlock(*visible.key_group, *hash).has_value();
-  wanted->root = is_found ? *visible.key_group : visible.own;
+  if (is_found) wanted->root = *visible.key_group;
 }
 
 // Any member may end a pin of its group, also by the name that its list shows.
@@ -94,10 +97,11 @@ GenerateRequest RequestForBlocks(const KvCache& cache, const WantedPrefix& wante
   Prompt& prompt = request.prompt = wanted.content;
   if (!wanted.hash.has_value()) return request;
   prompt.tokens = cache.listing().Prefix(wanted.root, *wanted.hash);
-  if (!wanted.is_in_key_group()) return request;
+  if (!wanted.has_shared_start()) return request;
   const std::optional<KvMark> mark = cache.listing().MemberOf(wanted.root, *wanted.hash);
-  prompt.key_group = {
-      wanted.root, mark.has_value() ? mark->offset : static_cast<uint32_t>(prompt.tokens.size())};
+  prompt.key_group = {wanted.root,
+                      mark.has_value() ? mark->offset : static_cast<uint32_t>(prompt.tokens.size()),
+                      mark.has_value() && mark->follows_named_prompt};
   return request;
 }
 
@@ -214,6 +218,9 @@ void HandleKvPin(const ApiCall& call) {
   if (!call.model->engine->has_states()) return pin();
   pending->generation = NoteUseOfRoot(call, request.cache_salt);
   if (wanted->visible.key_group.has_value()) pending->generation = NoteUseOfKeyGroup(call);
+  if (call.named_prompt != nullptr)
+    pending->generation = pending->generation.With(
+        NoteUseOfPrompt(call.service, *call.model, call.named_prompt->name));
   auto missing = std::make_shared<GenerateRequest>();
   AskCacheThen(
       pending,

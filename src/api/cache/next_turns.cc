@@ -218,8 +218,10 @@ void NextTurns::Predict(OpenTurn& turn) const {
     }
     if (turn.adapter.is_plain()) rendered.prompt.adapter = turn.adapter.From(0);
     // Some templates move the system prompt with each turn, so the shared part is found anew.
-    if (turn.key_group.has_value() && !text_only)
-      ShareWithKeyGroup(model, turn.key_group->root, turn.input, &rendered.prompt);
+    if (turn.key_group.has_value() && !text_only) {
+      const auto share = turn.key_group->is_named_prompt ? ShareWithNamedPrompt : ShareWithKeyGroup;
+      share(model, turn.key_group->root, turn.input, &rendered.prompt);
+    }
     return rendered;
   };
   // The next prompt invokes an activated adapter anew, and needs the base's KV of this answer.

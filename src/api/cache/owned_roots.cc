@@ -67,10 +67,19 @@ ClearGeneration NoteUseOfKeyGroup(const ApiCall& call) {
   return generation;
 }
 
-ClearGeneration NoteServersUse(const ApiService& service, const ServedModel& model,
-                               const std::string& salt, uint32_t tenant) {
-  NoteOwners(model, {salt, salt, service.options().served_names.front()}, tenant);
+ClearGeneration NoteUseOfPrompt(const ApiService& service, const ServedModel& model,
+                                const std::string& prompt) {
+  const std::string salt = SaltOfPrompt(prompt);
+  NoteOwners(model, {salt, salt, service.options().served_names.front()}, kPromptsOwner);
   return model.engine->NoteGeneration(model.root(salt));
+}
+
+ClearGeneration NoteUseOfRoots(const ApiCall& call, const std::string& cache_salt,
+                               const Prompt& prompt) {
+  ClearGeneration own = NoteUseOfRoot(call, cache_salt);
+  if (!prompt.key_group.has_value()) return own;
+  if (!prompt.key_group->is_named_prompt) return NoteUseOfKeyGroup(call);
+  return own.With(NoteUseOfPrompt(call.service, *call.model, call.named_prompt->name));
 }
 
 // Stores cannot tell the blocks of one member from those of the others, so a clear takes all of them.

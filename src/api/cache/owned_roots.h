@@ -1,5 +1,5 @@
 // The roots of all salts that a client has used (store/root_owners.h). A client is a key, or one of a
-// router's clients within that key. A group of clients owns its root itself.
+// router's clients within that key. A group of clients owns its root itself, and so does a named prompt.
 // REQUIRES: the calls have a model. Thread: any.
 #ifndef KVASIR_API_CACHE_OWNED_ROOTS_H_
 #define KVASIR_API_CACHE_OWNED_ROOTS_H_
@@ -19,9 +19,9 @@ namespace kvasir {
 KvClearOrder ClearOrderOf(const ResponseCall& call, const KeyGroup& key_group,
                           const KvClearRequest& request, const std::string& model);
 
-// As NoteUseOfRoot, for KV that the server computes by itself under `salt`.
-ClearGeneration NoteServersUse(const ApiService& service, const ServedModel& model,
-                               const std::string& salt, uint32_t tenant);
+// As NoteUseOfRoot, for the root of a named prompt.
+ClearGeneration NoteUseOfPrompt(const ApiService& service, const ServedModel& model,
+                                const std::string& prompt);
 
 // The order's roots, with those that this process knows as owned by them. Sorted.
 std::vector<BlockHash> RootsToClear(const ServedModel& model, const KvClearOrder& order);

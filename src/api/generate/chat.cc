@@ -24,7 +24,9 @@ namespace {
 
 // How many of the earlier tokens cover the text of the call's named prompt; 0 unless they begin with it.
 size_t CountEarlierNamedTokens(const ApiCall& call, const ChatPromptInput& input) {
-  if (call.named_prompt == nullptr || !input.earlier_tokens.has_value()) return 0;
+  if (call.named_prompt == nullptr || call.documents != nullptr ||
+      !input.earlier_tokens.has_value())
+    return 0;
   const std::vector<TokenId>& earlier = *input.earlier_tokens;
   const std::vector<TokenId> start =
       StartOfNamedPrompt(*call.model, call.named_prompt->text, call.local_time)
@@ -85,7 +87,7 @@ std::optional<ApiError> RenderRequest(const ApiCall& call, PromptUse use, ChatRe
   if (!request->generation.flex && model.any_engine().wanted_places() == WantedPlaces::kNone)
     request->prompt.cache_marks = {};
   const size_t named_count = CountEarlierNamedTokens(call, request->prompt);
-  if (named_count > 0) request->prompt.named_text = std::make_shared<const std::string>();
+  if (named_count > 0) request->prompt.named_text = {call.named_prompt, &call.named_prompt->text};
   std::optional<ApiError> error = MakePrompt(call, request->prompt, use, salt, chat);
   const bool too_long = error.has_value() && error->overflow.has_value();
   if (too_long && request->generation.truncate_prompt_tokens != 0) {
@@ -161,7 +163,8 @@ ChatComparison CompareWithEarlier(const ApiCall& call, const ChatPromptInput& in
   const Prompt& prompt = generation.prompts.front();
   ChatInput shown = input.chat;
   shown.messages = input.shown_messages;
-  if (model.chat_template.has_value() && !model.chat_template->MayPrintToday(shown))
+  if (model.chat_template.has_value() &&
+      (!shown.date_text.empty() || !model.chat_template->MayPrintToday(shown)))
     shown.now.reset();
   BlockHash root = model.root(call.service.SaltOf(call.tenant, generation.parameters.cache_salt));
   // A plain adapter shares no KV with the base.
@@ -220,6 +223,8 @@ void HandleChat(const ApiCall& call) {
   if (auto error = RenderRequest(call, PromptUse::kCompute, &request, &chat))
     return call.Fail(*error);
   Generation generation = BeginGeneration(call, std::move(request.generation), 1);
+  if (!request.prompt.document.empty() && call.begun == nullptr)
+    generation.model_name = fmt::format("{}/{}", call.named_prompt->name, request.prompt.document);
   GenerationParameters& parameters = generation.parameters;
   const size_t tokens = chat.prompt.tokens.size();
   const size_t room = std::max<size_t>(model.context_tokens, tokens + 1) - tokens;
@@ -250,9 +255,8 @@ void HandleChat(const ApiCall& call) {
       !generation.adapter.is_activated()) {
     generation.comparison = CompareWithEarlier(call, input, generation);
   }
-  const bool may_share = is_chat || call.named_prompt != nullptr;
-  if (may_share && !parameters.no_store && call.key_group.Covers(parameters.cache_salt))
-    ShareWithKeyGroup(model, model.root(call.key_group.salt), input, &generation.prompts.front());
+  if (!parameters.no_store)
+    ShareStart(call, parameters.cache_salt, input, &generation.prompts.front());
   if (is_chat)
     generation.turn = BeginTurn(call, generation, std::move(request.prompt), chat.text.view());
   std::unique_ptr<ReplyWriter> writer = call.route.protocol->make_writer(generation);

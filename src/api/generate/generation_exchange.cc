@@ -160,10 +160,8 @@ void GenerationExchange::Start(const ApiCall& call, Generation generation,
   if (draining && self->listing_ == nullptr) refusal = ShuttingDown();
   if (refusal.has_value()) return call.Fail(*refusal);
   if (!self->parameters_.no_store)
-    self->clear_generation_ = NoteUseOfRoot(call, self->parameters_.cache_salt);
-  const auto has_key_group = [](const Prompt& prompt) { return prompt.key_group.has_value(); };
-  if (std::ranges::any_of(self->generation_.prompts, has_key_group))
-    self->clear_generation_ = NoteUseOfKeyGroup(call);
+    self->clear_generation_ =
+        NoteUseOfRoots(call, self->parameters_.cache_salt, self->generation_.prompts.front());
   self->delivery_ = Delivery::For(self->call_, self->generation_, *self->writer_, self->events_,
                                   self->FramesForRouter());
   if (!self->HoldMemory()) return;

@@ -19,7 +19,7 @@ std::optional<ApiError> KeepPreviousModel(ApiCall* call) {
   const jinja::Value& body = **history.parsed_body;
   const StoredResponse* const previous = history.Find(StringMember(body, "previous_response_id"));
   if (previous == nullptr || !NamesNoModel(body)) return std::nullopt;
-  history.kept_model = StringMember(previous->response, "model");
+  history.kept_model = previous->model();
   const std::optional<ApiError> error = ChooseKeptModel(call);
   if (error.has_value() && error->status != 404) return error;
   const bool is_served =

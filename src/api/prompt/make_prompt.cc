@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "api/adapter_choice.h"
+#include "api/named/document_choice.h"
 #include "api/prompt/cut_texts.h"
 #include "api/prompt/damaged_images.h"
 #include "api/prompt/named_start.h"
@@ -48,6 +49,24 @@ void RemoveRepeatedText(std::string_view named_text, ChatInput* chat) {
                     PlainMessage(StringMember(first, "role"), rest.substr(gap.size())));
   }
   chat->messages = jinja::Value::Sequence(std::move(messages));
+}
+
+std::optional<ApiError> PrependNamedText(const ApiCall& call, ChatPromptInput* input) {
+  std::string date;
+  if (call.documents == nullptr) {
+    input->named_text = {call.named_prompt, &call.named_prompt->text};
+  } else if (auto error = ChooseDocument(call, input)) {
+    return error;
+  } else if (!input->date.has_value()) {
+    input->chat.date_text = DateTextOfLibraries(*call.model);
+  }
+  if (!input->chat.date_text.empty()) {
+    const std::tm& day = call.local_time;
+    date =
+        fmt::format("\n\nToday: {}-{:02}-{:02}", day.tm_year + 1900, day.tm_mon + 1, day.tm_mday);
+  }
+  PrependSystem(*input->named_text + date, &input->chat);
+  return std::nullopt;
 }
 
 // For a Jinja template without system messages, the text moves into the first question.
@@ -209,8 +228,7 @@ std::optional<ApiError> MakePrompt(const ApiCall& call, ChatPromptInput& input, 
   if (call.named_prompt != nullptr && !input.has_preset)
     RemoveRepeatedText(call.named_prompt->text, &input.chat);
   if (call.named_prompt != nullptr && input.named_text == nullptr) {
-    input.named_text = {call.named_prompt, &call.named_prompt->text};
-    PrependSystem(*input.named_text, &input.chat);
+    if (auto error = PrependNamedText(call, &input)) return error;
   }
   const ServedModel& model = *call.model;
   ImageReader::Options images;

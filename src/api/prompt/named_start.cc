@@ -13,8 +13,10 @@ namespace kvasir {
 namespace {
 
 StatusOr<RenderedChat> RenderShortestChat(const ServedModel& model, const std::string& system,
-                                          const std::tm& now, PromptUse use) {
+                                          const std::tm& now, PromptUse use,
+                                          std::string_view date_text = {}) {
   ChatPromptInput input;
+  input.chat.date_text = date_text;
   input.chat.messages =
       jinja::Value::Sequence({PlainMessage("system", system), PlainMessage("user", "?")});
   input.named_text = std::make_shared<const std::string>(system);
@@ -25,9 +27,10 @@ StatusOr<RenderedChat> RenderShortestChat(const ServedModel& model, const std::s
 }
 
 StatusOr<std::vector<TokenId>> TokensOfShortestChat(const ServedModel& model,
-                                                    const std::string& system, const std::tm& now) {
+                                                    const std::string& system, const std::tm& now,
+                                                    std::string_view date_text) {
   KV_ASSIGN_OR_RETURN(RenderedChat chat,
-                      RenderShortestChat(model, system, now, PromptUse::kTokens));
+                      RenderShortestChat(model, system, now, PromptUse::kTokens, date_text));
   return std::move(chat.prompt.tokens);
 }
 
@@ -38,7 +41,7 @@ std::string_view WithoutOuterSpace(std::string_view text) {
   return text.substr(begin, jinja::DropTrailingSpaces(text, begin, text.size()) - begin);
 }
 
-uint32_t CountTextTokens(const Tokenizer& tokenizer, const std::string& text) {
+uint32_t CountTextTokens(const Tokenizer& tokenizer, std::string_view text) {
   std::vector<TokenId> tokens;
   tokenizer.EncodeContinuation(text, &tokens);
   return static_cast<uint32_t>(tokens.size());
@@ -54,15 +57,17 @@ Status CheckPromptFits(uint64_t tokens, uint64_t context_tokens, std::string_vie
 }
 
 StatusOr<Prompt> StartOfNamedPrompt(const ServedModel& base, const std::string& text,
-                                    const std::tm& now, std::string_view pictures) {
+                                    const std::tm& now, std::string_view pictures,
+                                    std::string_view date_text) {
   if (base.engine == nullptr) return InvalidArgument("its model is an encoder, which cannot chat");
   const AdapterChoice adapter = DefaultAdapter(base.adapters);
   const ServedModel& model = base.ViewOf(adapter.adapter);
-  KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens, TokensOfShortestChat(model, text, now));
+  KV_ASSIGN_OR_RETURN(std::vector<TokenId> tokens,
+                      TokensOfShortestChat(model, text, now, date_text));
   KV_RETURN_IF_ERROR(CheckPromptFits(tokens.size(), model.context_tokens, pictures));
   // A client's own system message continues the text.
   KV_ASSIGN_OR_RETURN(const std::vector<TokenId> longer,
-                      TokensOfShortestChat(model, text + "\n\n0", now));
+                      TokensOfShortestChat(model, text + "\n\n0", now, date_text));
   const auto common =
       static_cast<uint32_t>(std::ranges::mismatch(tokens, longer).in1 - tokens.begin());
   if (common <= model.block_tokens) return Prompt();

@@ -17,7 +17,7 @@ namespace kvasir {
 std::string_view WithoutOuterSpace(std::string_view text);
 
 // Control tokens in the text count as the text that they spell.
-uint32_t CountTextTokens(const Tokenizer& tokenizer, const std::string& text);
+uint32_t CountTextTokens(const Tokenizer& tokenizer, std::string_view text);
 
 // Fails if a chat of so many tokens leaves no room for an answer. `pictures` is as in PromptText
 // (door/named_prompts.h), here and below.
@@ -25,9 +25,10 @@ Status CheckPromptFits(uint64_t tokens, uint64_t context_tokens, std::string_vie
 
 // Whole blocks and one more token, so that a recurrent state is kept at the end of those blocks. It
 // has no tokens if the start is shorter. Fails if the model cannot chat, or if the text leaves no room
-// for a question. `now` is local time.
+// for a question. `now` is local time, and `date_text` is as in ChatInput.
 StatusOr<Prompt> StartOfNamedPrompt(const ServedModel& base, const std::string& text,
-                                    const std::tm& now, std::string_view pictures = {});
+                                    const std::tm& now, std::string_view pictures = {},
+                                    std::string_view date_text = {});
 
 // The first line of the text, from 1, that the chat template changes by more than trimming it.
 // REQUIRES: StartOfNamedPrompt succeeds.

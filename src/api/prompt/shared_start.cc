@@ -6,7 +6,9 @@
 #include <span>
 #include <string_view>
 
+#include "api/prompt/named_start.h"
 #include "engine/prompts/prompt_of_chat.h"
+#include "store/kv_erasure.h"
 #include "text/chat/effort.h"
 
 namespace kvasir {
@@ -54,6 +56,32 @@ void ShareWithKeyGroup(const ServedModel& model, const BlockHash& key_group_root
                        const ChatPromptInput& input, Prompt* prompt) {
   prompt->key_group = {key_group_root,
                        static_cast<uint32_t>(CountSharedTokens(model, input, *prompt))};
+}
+
+void ShareWithNamedPrompt(const ServedModel& model, const BlockHash& prompt_root,
+                          const ChatPromptInput& input, Prompt* prompt) {
+  const Prompt start = StartOfNamedPrompt(model, *input.named_text, input.chat.now.value(),
+                                          /*pictures=*/{}, input.chat.date_text)
+                           .value_or(Prompt());
+  const uint32_t count = start.places.system_tokens;
+  const bool has_image = !prompt->images.empty() && prompt->images.front().offset < count;
+  if (count == 0 || has_image || prompt->tokens.size() <= count ||
+      !std::equal(start.tokens.begin(), start.tokens.begin() + count, prompt->tokens.begin()))
+    return;
+  prompt->key_group = {prompt_root, count, /*is_named_prompt=*/true};
+}
+
+void ShareStart(const ApiCall& call, const std::string& cache_salt, const ChatPromptInput& input,
+                Prompt* prompt) {
+  const ServedModel& model = *call.model;
+  // A date of the client's own is the client's text.
+  if (call.named_prompt != nullptr && !input.date.has_value()) {
+    ShareWithNamedPrompt(model, model.root(SaltOfPrompt(call.named_prompt->name)), input, prompt);
+    if (prompt->key_group.has_value()) return;
+  }
+  const bool is_chat = !input.earlier_tokens.has_value() || call.named_prompt != nullptr;
+  if (is_chat && call.key_group.Covers(cache_salt))
+    ShareWithKeyGroup(model, model.root(call.key_group.salt), input, prompt);
 }
 
 }  // namespace kvasir

@@ -107,7 +107,9 @@ void HandleAdapters(const ApiCall& call) {
 
 void HandleMetrics(const ApiCall& call) {
   const bool is_admin = call.service.keys().IsAdmin(call.tenant, call.request());
-  call.Reply(call.service.MetricsText(is_admin ? std::nullopt : std::optional(call.key_name)),
+  const PromptAccess access = call.service.keys().PromptAccessOf(call.tenant, call.request());
+  call.Reply(is_admin ? call.service.MetricsText(std::nullopt)
+                      : call.service.MetricsText(call.key_name, access),
              PrometheusText::kContentType);
 }
 

@@ -2,12 +2,13 @@
 
 import { showMarkdown } from './answer.js';
 import { finishReading, namesBeingRead, restoreAttachments, showFile, showPictures, takeAttachments } from './attachments.js';
+import { showDocuments } from './documents.js';
 import { $, button, copyButton, isComposing, make, progressLine } from './elements.js';
 import { duration } from './figures.js';
 import { reuseBar, showCache, showReuse } from './reuse.js';
 import { chats, newChat, reload, requestOf, save, showSaved } from './saved.js';
 import { getJson, owner, streamChat } from './server.js';
-import { baseOf, editSettings, firstEncoder, hasChoice, lacksModel, modelChoice, modelOf, offerModels, settingsAfter } from './settings.js';
+import { baseOf, editSettings, firstEncoder, hasChoice, lacksModel, libraryOf, modelChoice, modelOf, offerModels, settingsAfter } from './settings.js';
 import { keep, recall } from './tab.js';
 import { addVersion, showVersion } from './versions.js';
 
@@ -62,6 +63,11 @@ function reuseLine({ reuse, end }) {
 function authorLine({ model, base, uninvoked }) {
   const note = base ? `${base}, because the adapter ${model} was not invoked` : `${model}, whose adapter was not invoked`;
   return make('span', 'author dim', `Answered by ${uninvoked ? note : model}`);
+}
+
+function documentLine(id) {
+  const show = button(id.slice(id.indexOf('/') + 1), () => libraryOf(id) && showDocuments(libraryOf(id), chooseDocument, id));
+  return make('span', 'author dim', 'Answered from ', show);
 }
 
 // How much of a long prompt has been read. Nothing if that takes only a moment.
@@ -128,7 +134,8 @@ function fillAnswer(element, index) {
   if (message.problem) body.append(make('p', 'problem', message.problem));
   if (message.isTooLong) body.append(make('p', 'dim', 'Your next message is sent without this question and its files.'));
   const isAmbiguous = message.hadChoice || chat.messages.some(({ model }) => model && model !== message.model);
-  if (message.model && (message.uninvoked || isAmbiguous)) actions.append(authorLine(message));
+  if (message.document) actions.append(documentLine(message.document));
+  else if (message.model && (message.uninvoked || isAmbiguous)) actions.append(authorLine(message));
   if (message.reuse) actions.append(reuseLine(message));
   else if (!message.content && !message.problem) actions.append(make('span', 'unanswered dim', 'Stopped before the answer began.'));
   if (message.content) actions.append(copyButton(message.content));
@@ -215,6 +222,7 @@ async function answerFrom(index) {
       if (event.system_fingerprint !== '') loading.remove();  // Empty chunks come while it loads.
       const { delta, finish_reason: end } = event.choices?.[0] || {};
       if (delta && !message.model) Object.assign(message, { model, base: baseOf(model), hadChoice: hasChoice() });
+      if (event.kvasir && libraryOf(model) && event.model !== model) message.document = event.model;
       if (event.kvasir?.adapter?.start === null) message.uninvoked = true;
       if (end === 'length') message.end = 'cut off';
       message.thinking += delta?.reasoning_content || delta?.reasoning || '';
@@ -330,13 +338,26 @@ async function ask(question) {
   answerFrom(chat.messages.length);
 }
 
+function chooseModel(model) {
+  chat.settings = { ...chat.settings, model };
+  save(chat);
+  keepDraft();
+  showLibrary();
+  view.onchange();
+}
+
+function chooseDocument(model) {
+  chooseModel(model);
+  showModel();
+}
+
+function showLibrary() {
+  $('show-documents').hidden = !document.body.classList.toggle('library', Boolean(libraryOf(modelOf(chat))));
+}
+
 function showModel() {
-  $('model').replaceChildren(modelChoice(chat, (model) => {
-    chat.settings = { ...chat.settings, model };
-    save(chat);
-    keepDraft();
-    view.onchange();
-  }));
+  $('model').replaceChildren(modelChoice(chat, chooseModel));
+  showLibrary();
 }
 
 async function findModels() {
@@ -401,6 +422,7 @@ $('show-settings').onclick = () => {
     showModel();
   });
 };
+$('show-documents').onclick = () => showDocuments(libraryOf(modelOf(chat)), chooseDocument);
 $('switch').onclick = () => showCache();
 for (const example of $('examples').children) example.onclick = () => ask(example.textContent);
 
@@ -431,4 +453,9 @@ restoreAttachments(false);
 view.hasModels = findModels().catch(() => { /* The first question asks again. */ }).then(() => {
   isConnected = true;
   opening.replaceWith(welcome);
+  // A link names the model of a new chat. A reload must not begin another.
+  const linked = new URLSearchParams(location.search).get('model');
+  if (!linked) return;
+  history.replaceState(null, '', location.pathname);
+  openChat(newChat({ model: linked }));
 });

@@ -8,7 +8,7 @@ const fields = [...form.elements].filter((field) => field.name);
 
 // A router also lists the models of other programs, so each member but the id may be missing.
 function labelOf({ id, max_model_len: tokens, architecture, status, parent, prompt }) {
-  const facts = [parent && `${prompt ? 'prompt' : 'adapter'} of ${parent}`, tokens && `context ${tokens.toLocaleString('en')}`,
+  const facts = [parent && `${prompt?.documents ? 'library' : prompt ? 'prompt' : 'adapter'} of ${parent}`, tokens && `context ${tokens.toLocaleString('en')}`,
                  architecture?.input_modalities?.includes('image') && 'vision', status?.value].filter(Boolean);
   return facts.length ? `${id} (${facts.join(', ')})` : id;
 }
@@ -21,6 +21,8 @@ const taskOf = (entry) => entry.task ?? entry.decoder_task;
 export const canChat = () => models.length > 0 || !encoders.length;
 export const hasChoice = () => models.length > 1;
 export const baseOf = (model) => models.find(({ id }) => id === model)?.parent;
+// The library that has this name, or a document or folder of this name.
+export const libraryOf = (model) => models.findLast(({ id, prompt }) => prompt?.documents && `${model}/`.startsWith(`${id}/`))?.id;
 export const firstEncoder = () => encoders[0]?.id;
 
 function showEncoders() {
@@ -44,18 +46,19 @@ export function offerModels(entries) {
   encoders = entries.filter(taskOf);
   const chosen = form.elements.model.value;  // The dialog may be open.
   form.elements.model.replaceChildren(...models.map((model) => new Option(labelOf(model), model.id)));
-  form.elements.model.value = chosen;  // None if it is gone, so that saving chooses no other.
+  selectModel(form.elements.model, chosen);  // None if it is gone, so that saving chooses no other.
   form.elements.model.parentElement.hidden = models.length < 2;
   showDefaults();
   showEncoders();
 }
 
-const isGone = (name) => Boolean(name) && models.length > 0 && !models.some(({ id }) => id === name);
+const isGone = (name) => Boolean(name) && models.length > 0 && !models.some(({ id }) => id === name) && !libraryOf(name);
 
-// The model to ask: the chat's own. A chat without one gets the model that can answer soonest.
+// The model to ask: the chat's own. A chat without one gets the first library, or else the model that can
+// answer soonest.
 export function modelOf({ settings, model }) {
   const inState = (state) => models.find(({ status }) => (status?.value ?? 'loaded') === state);
-  return settings.model ?? model ?? (inState('loaded') ?? inState('loading') ?? models[0])?.id;
+  return settings.model ?? model ?? (models.find(({ prompt }) => prompt?.documents) ?? inState('loaded') ?? inState('loading') ?? models[0])?.id;
 }
 
 // Whether the server no longer offers the chat's model. Only the user may then choose another.
@@ -71,7 +74,13 @@ export function settingsAfter({ settings }) {
 export const plainAdapterOf = (chat) => models.find(({ id, adapter }) => id === modelOf(chat) && adapter === 'plain')?.id;
 
 // The chat's model if that is a named prompt.
-export const promptOf = (chat) => models.find(({ id, prompt }) => id === modelOf(chat) && prompt)?.id;
+export const promptOf = (chat) => models.find(({ id, prompt }) => id === modelOf(chat) && prompt)?.id ?? libraryOf(modelOf(chat));
+
+// Lists of models have only the library, and none of its documents.
+function selectModel(choice, model) {
+  if (libraryOf(model) && ![...choice.options].some(({ value }) => value === model)) choice.append(new Option(model, model));
+  choice.value = model;
+}
 
 // The name of the model, or a choice if there are several or the chat's own is gone.
 export function modelChoice(chat, choose) {
@@ -79,7 +88,7 @@ export function modelChoice(chat, choose) {
   if (!hasChoice() && !lacksModel(chat)) return form.elements.model.options[0]?.text || '';
   const choice = form.elements.model.cloneNode(true);
   if (lacksModel(chat)) choice.prepend(Object.assign(new Option(`${modelOf(chat)} (not available)`, modelOf(chat)), { disabled: true }));
-  choice.value = modelOf(chat);
+  selectModel(choice, modelOf(chat));
   choice.setAttribute('aria-label', 'Model');
   choice.onchange = () => choose(choice.value);
   return choice;
@@ -88,7 +97,7 @@ export function modelChoice(chat, choose) {
 // Opens the dialog; `accept` gets the new settings.
 export function editSettings(chat, accept) {
   for (const field of fields) field.value = chat.settings[field.name] ?? '';
-  form.elements.model.value = modelOf(chat);
+  selectModel(form.elements.model, modelOf(chat));
   showDefaults();
   form.onsubmit = () => accept(Object.fromEntries(fields.filter((field) => field.value.trim()).map(
     (field) => [field.name, field.type === 'number' ? field.valueAsNumber : field.value])));

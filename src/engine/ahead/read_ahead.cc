@@ -54,7 +54,7 @@ bool ReadAhead::IsWorthComputing(const GenerateRequest& request) const {
 
 void ReadAhead::DropRoot(const BlockHash& root) {
   std::erase_if(waiting_,
-                [&](const Waiting& each) { return each.prediction.request.root == root; });
+                [&](const Waiting& each) { return each.prediction.request.IsUnder(root); });
 }
 
 // Hits and misses.

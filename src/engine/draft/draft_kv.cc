@@ -124,10 +124,12 @@ void DraftKv::Close(Text& text) {
 }
 
 void DraftKv::Clear(const BlockHash& request_root) {
-  const BlockHash root = RootOf(request_root);
-  kv_.HideUsed(root);
+  // A member's mark has the name of the request's root, and not that of the draft's.
+  std::array roots = {RootOf(request_root), request_root};
+  std::ranges::sort(roots);
+  for (const BlockHash& root : roots) kv_.HideUsed(root);
   for (std::optional<KvCursor> next = KvCursor(); next.has_value();) {
-    next = kv_.listing().Clear(root, *next, /*max_looked_at=*/4096).next;
+    next = kv_.listing().Clear(roots, *next, /*max_looked_at=*/4096).next;
   }
 }
 

@@ -108,7 +108,8 @@ void DraftModel::End(Stream& stream) {
 void DraftModel::Clear(const BlockHash& root) {
   source_->Clear(root);
   for (Stream& stream : streams_) {
-    if (stream.text.request_root == root) stream.text.saved_ends.clear();
+    if (stream.text.request_root == root || stream.text.own.root == root)
+      stream.text.saved_ends.clear();
   }
 }
 

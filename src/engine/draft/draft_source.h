@@ -14,6 +14,7 @@
 #include "base/ids.h"
 #include "engine/draft/guesses.h"
 #include "engine/scheduler/active_request.h"
+#include "engine/stores/own_blocks.h"
 #include "kv/block_hash.h"
 #include "kv/kv_cache.h"
 
@@ -41,6 +42,7 @@ class DraftSource {
 
     // For a head.
     SequenceId in_model{};
+    OwnBlocks own;
     // The numbers of blocks after which later hits may end; empty: the stores get nothing.
     std::vector<uint32_t> saved_ends;
     uint32_t marked_blocks = UINT32_MAX;  // These two are as in Choice.

@@ -35,6 +35,7 @@ HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
 
 void HeadSource::Begin(Text& text, const Choice& choice) {
   text.in_model = choice.kv;
+  text.own = OwnBlocks::Of(choice.request->want.marks, kv_.layout().block_tokens);
   text.marked_blocks = choice.marked_blocks;
   text.shared_blocks = choice.shared_blocks;
   if (run_blocks_ == 0 || !choice.request->want.may_save()) return;
@@ -133,7 +134,8 @@ ValueKey HeadSource::KeyOf(const Text& text, uint32_t end) const {
   std::string name = fmt::format("draft head 1, {} blocks", RunOf(text, end).size());
   for (const std::byte byte : head_.head_digest()) name += static_cast<char>(byte);
   name.append(text.names[end - 1].bytes.begin(), text.names[end - 1].bytes.end());
-  return {text.request_root, DigestOf(std::as_bytes(std::span(name)))};
+  return {text.own.RootOf(end - 1).value_or(text.request_root),
+          DigestOf(std::as_bytes(std::span(name)))};
 }
 
 void HeadSource::Load(const Text& text, uint32_t end) {

@@ -29,7 +29,8 @@ void AddDate(const ChatTemplate& chat_template, ChatInput* chat) {
   if (FindMember(chat_template.defaults().variables, kName) != nullptr) return;
   char text[32];
   const size_t size = std::strftime(text, sizeof text, "%d %b %Y", &*now);
-  const jinja::Value date = jinja::Value::String(std::string_view(text, size), false);
+  const jinja::Value date = jinja::Value::String(
+      chat->date_text.empty() ? std::string_view(text, size) : chat->date_text, false);
   variables = variables.is(jinja::Kind::kDict) ? variables.With(kName, date)
                                                : jinja::Value::Dict({{kName, date}});
 }

@@ -67,7 +67,9 @@ DueStates::Turn& DueStates::TurnOf(const Choice& choice) {
 
 // The cached checkpoints that the choice has passed after `after` blocks.
 DueStates::Prefix DueStates::PrefixOf(const Choice& choice, uint32_t after) const {
-  Prefix prefix = {choice.request->want.root, {}, choice.started_at, {}};
+  const GenerateRequest& want = choice.request->want;
+  Prefix prefix = {
+      want.root, {}, choice.started_at, {}, OwnBlocks::Of(want.marks, kv_.layout().block_tokens)};
   kv_.BlockNames(choice.kv, &prefix.names);
   for (uint32_t end = after + 1; end <= kv_.passed_blocks(choice.kv); ++end) {
     const BlockId slot = kv_.FindState(prefix.root, prefix.names[end - 1]);
@@ -226,7 +228,7 @@ void DueStates::AddDue(const Choice& choice, const Prefix& prefix, bool all_stat
     turn.saved.push_back(state.end);
   }
   if (states.empty()) return;
-  due_.push_back({prefix.root, prefix.names, prefix.used_at, std::move(states)});
+  due_.push_back({prefix.root, prefix.names, prefix.used_at, std::move(states), prefix.own});
 }
 
 // Adds to due_ the unsaved states that serve a chat's next turn, or with `all_states` all those of
@@ -243,7 +245,7 @@ void DueStates::AddWithheld(Chat& chat, bool all_states) {
   }
   chat.waits = false;
   if (states.empty()) return;
-  due_.push_back({prefix.root, prefix.names, prefix.used_at, std::move(states)});
+  due_.push_back({prefix.root, prefix.names, prefix.used_at, std::move(states), prefix.own});
 }
 
 void DueStates::AdvanceTo(TimeUs now) {
@@ -263,7 +265,9 @@ void DueStates::WithholdNothing() {
 }
 
 void DueStates::DropRoot(const BlockHash& root) {
-  std::erase_if(chats_, [&](const Chat& chat) { return chat.prefix.root == root; });
+  std::erase_if(chats_, [&](const Chat& chat) {
+    return chat.prefix.root == root || chat.prefix.own.root == root;
+  });
 }
 
 }  // namespace kvasir

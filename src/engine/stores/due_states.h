@@ -28,6 +28,7 @@
 #include "base/clock.h"
 #include "engine/scheduler/active_request.h"
 #include "engine/scheduler/step_cost.h"
+#include "engine/stores/own_blocks.h"
 #include "kv/kv_cache.h"
 
 namespace kvasir {
@@ -48,6 +49,7 @@ class DueStates {
     std::vector<BlockHash> names;  // At least up to the last state.
     TimeUs used_at = 0;
     std::vector<State> states;
+    OwnBlocks own = {};
   };
 
   // The references must outlive it.

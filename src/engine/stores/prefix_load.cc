@@ -26,8 +26,9 @@ PrefixLoad::PrefixLoad(Choice& choice, const Options& options, KvCache& kv,
   const StateLoad::Options state = {options.store, options.state_ticket,
                                     kv.checkpoints()->SlotForStored(options.held),
                                     options.max_load_blocks, options.deadline};
+  const OwnBlocks own = OwnBlocks::Of(prompt.marks, kv.layout().block_tokens);
   state_ = std::make_unique<StateLoad>(
-      kv.layout(), StoredState(prompt.root, prompt.names.first(options.end)), state, commands);
+      kv.layout(), StoredState(prompt.root, own, prompt.names.first(options.end)), state, commands);
 }
 
 // Requests all missing blocks. No request crosses the end of a run, because a sharded store keeps
@@ -35,16 +36,19 @@ PrefixLoad::PrefixLoad(Choice& choice, const Options& options, KvCache& kv,
 void PrefixLoad::RequestRuns() {
   const KvLayout& layout = kv_.layout();
   const KvPrompt prompt = choice_.prompt();
+  const OwnBlocks own = OwnBlocks::Of(prompt.marks, layout.block_tokens);
   for (uint32_t block = next_block_; block < end();) {
     const uint32_t run = block / kRunBlocks * kRunBlocks;
     StoreCommands::Load& command = commands_.loads.emplace_back();
     command.store = options_.store;
     command.load.ticket = options_.ticket;
     command.load.root = prompt.root;
+    command.own_root = own.RootOf(block);
     command.load.run = prompt.names[run];
     command.load.first = block;
     command.load.deadline = options_.deadline;
-    const uint32_t stop = std::min({end(), run + kRunBlocks, block + options_.max_load_blocks});
+    uint32_t stop = std::min({end(), run + kRunBlocks, block + options_.max_load_blocks});
+    if (block < own.first) stop = std::min(stop, own.first);  // A load has one root.
     for (; block < stop; ++block) {
       for (uint32_t group = 0; group < layout.group_count(); ++group) {
         // A group with a sliding window needs only the blocks of the last window.

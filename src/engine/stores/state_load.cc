@@ -5,8 +5,11 @@
 
 namespace kvasir {
 
-StoredState::StoredState(const BlockHash& root, std::span<const BlockHash> names) : root_(root) {
+StoredState::StoredState(const BlockHash& root, const OwnBlocks& own,
+                         std::span<const BlockHash> names)
+    : root_(root) {
   const auto index = static_cast<uint32_t>(names.size() - 1);
+  own_ = own.Within(index);
   first_ = {names[index - index % kRunBlocks], names[index], index};
 }
 
@@ -35,7 +38,7 @@ StateLoad::StateLoad(const KvLayout& layout, const StoredState& state, const Opt
   } else {
     StoreFind find = state.Question(layout, options.ticket);
     find.needed = layout.state_pieces() - 1;
-    commands_.finds.push_back({options.store, std::move(find)});
+    commands_.finds.push_back({options.store, std::move(find), state.own()});
   }
 }
 
@@ -50,6 +53,7 @@ void StateLoad::RequestPieces() {
       command.store = options_.store;
       command.load.ticket = options_.ticket + (number == 0 ? 1 : 0);
       command.load.root = state_.root();
+      command.own_root = state_.own().root;
       command.load.run = piece.run;
       command.load.first = piece.index;
       command.load.deadline = options_.deadline;

@@ -25,7 +25,7 @@ namespace kvasir {
 class StoredState {
  public:
   // `names` are those of a prefix; the state is at the end of the last one.
-  StoredState(const BlockHash& root, std::span<const BlockHash> names);
+  StoredState(const BlockHash& root, const OwnBlocks& own, std::span<const BlockHash> names);
 
   // As in StoreOffer.
   struct Piece {
@@ -38,10 +38,12 @@ class StoredState {
   StoreFind Question(const KvLayout& layout, uint64_t ticket) const;
 
   const BlockHash& root() const { return root_; }
+  const OwnBlocks& own() const { return own_; }  // For all its pieces.
   const BlockHash& block() const { return first_.name; }
 
  private:
   BlockHash root_;
+  OwnBlocks own_;
   Piece first_;
 };
 

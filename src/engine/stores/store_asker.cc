@@ -5,9 +5,9 @@
 
 namespace kvasir {
 
-void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
-                     std::span<const BlockHash> names, uint32_t cached, TimeUs now) {
-  const auto blocks = static_cast<uint32_t>(names.size());
+void StoreAsker::Ask(StoreQuestion& question, const KvPrompt& prompt, uint32_t blocks,
+                     uint32_t cached, TimeUs now) {
+  const std::span<const BlockHash> names = prompt.names.first(blocks);
   const double extra_us = question.answers.extra_wait_us();
   question.asked_at = now;
   question.deadline = now + static_cast<TimeUs>(prices_.PatienceUs(cached, blocks) + extra_us);
@@ -27,12 +27,13 @@ void StoreAsker::Ask(StoreQuestion& question, const BlockHash& root,
     }
     commands_.finds.push_back({store,
                                {question.ticket,
-                                root,
+                                prompt.root,
                                 {names.begin(), names.end()},
                                 prices_.layout().stored_group_count(),
                                 /*first=*/0,
                                 /*needed=*/blocks - cached,
-                                static_cast<TimeUs>(patience_us)}});
+                                static_cast<TimeUs>(patience_us)},
+                               OwnBlocks::Of(prompt.marks, prices_.layout().block_tokens)});
   }
 }
 

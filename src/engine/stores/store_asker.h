@@ -11,7 +11,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <span>
 #include <vector>
 
 #include "base/clock.h"
@@ -19,6 +18,7 @@
 #include "engine/stores/store_answers.h"
 #include "engine/stores/store_commands.h"
 #include "engine/stores/store_prices.h"
+#include "kv/prefix_search.h"
 
 namespace kvasir {
 
@@ -36,10 +36,10 @@ class StoreAsker {
   StoreAsker(StorePrices& prices, StoreCommands& commands)
       : prices_(prices), commands_(commands), silences_(prices.store_count()) {}
 
-  // Asks for the blocks `names`, of which the first `cached` are not needed.
+  // Asks for the prompt's first `blocks`, of which the first `cached` are not needed.
   // REQUIRES: the question has a ticket.
-  void Ask(StoreQuestion& question, const BlockHash& root, std::span<const BlockHash> names,
-           uint32_t cached, TimeUs now);
+  void Ask(StoreQuestion& question, const KvPrompt& prompt, uint32_t blocks, uint32_t cached,
+           TimeUs now);
   // Call it for every answer, also a late one and one to the saver: each is a sign of life.
   void Hear(size_t store, const StoreReplies::Found& found, TimeUs now);
   // Moves the answer into the question, if the question still waits for it.

@@ -23,6 +23,7 @@ constexpr uint64_t kPreparedBytesATurn = 4 << 20;  // A new request waits for th
 StoreClient::StoreClient(std::vector<BlockStore*> stores, std::shared_ptr<BlockBuffers> buffers,
                          ModelRunner& runner)
     : stores_(std::move(stores)),
+      lookups_(stores_.begin(), stores_.end()),
       buffers_(std::move(buffers)),
       runner_(runner),
       layout_(runner.kv_layout()),
@@ -61,7 +62,7 @@ StoreNews& StoreClient::Collect() {
   const size_t for_saving = buffers_->count() - for_loading;
   const size_t max_copies = stores_.size() == 1 ? for_saving : for_saving - for_saving / 4;
   for (size_t i = 0; i < stores_.size(); ++i) {
-    stores_[i]->Poll(&news_.replies[i]);
+    lookups_[i].Poll(&news_.replies[i]);
     AnswerSearches(i, news_.replies[i].found);
     StoreNews::Saving& saving = news_.saving[i];
     saving.ended.clear();
@@ -102,7 +103,8 @@ void StoreClient::CarryOut(StoreCommands& commands) {
   }
   for (const StoreCommands::Offer& offer : commands.offers) Offer(offer);
   for (const size_t store : commands.lost) stores_[store]->NoteMissedCopies(1);
-  for (StoreCommands::Find& find : commands.finds) stores_[find.store]->Find(std::move(find.find));
+  for (StoreCommands::Find& find : commands.finds)
+    lookups_[find.store].Find(std::move(find.find), find.own);
   EndCopies();
   for (const uint64_t ticket : commands.stopped) {
     std::erase_if(loads_, [ticket](const auto& each) { return each.load.ticket == ticket; });
@@ -135,7 +137,7 @@ void StoreClient::Offer(const StoreCommands::Offer& offer) {
   const auto receipt = std::make_shared<std::atomic<bool>>(offer.holders != 0);
   copies.offered.push_back({copy.key(), offer.root, owner, receipt});
   offers_.push_back({ended_copies_ + in_transfer_.size(), stores_[offer.store],
-                     StoreOffer{.root = offer.root,
+                     StoreOffer{.root = offer.own_root.value_or(offer.root),
                                 .run = offer.run,
                                 .name = offer.name,
                                 .index = offer.index,
@@ -230,7 +232,7 @@ bool StoreClient::StartLoad(StoreCommands::Load& next, uint32_t spare) {
     bytes += layout_.block_bytes(block.group);
   }
   in_flight_.push_back({next.store, next.load.ticket, taken->size(), bytes, taken});
-  stores_[next.store]->Load(std::move(next.load));
+  lookups_[next.store].Load(std::move(next.load), next.own_root);
   return true;
 }
 
@@ -283,14 +285,15 @@ std::shared_ptr<StoreSearch> StoreClient::Search(const KvPrompt& prompt, const S
   search->grace_us = cost.knows_rate() ? 0 : StorePrices::kGraceUs;
   search->answers.resize(stores_.size());
   searches_.push_back(search);
-  for (BlockStore* store : stores_) {
-    store->Find({search->ticket,
-                 prompt.root,
-                 {prompt.names.begin(), prompt.names.end()},
-                 layout_.stored_group_count(),
-                 /*first=*/0,
-                 /*needed=*/search->blocks,
-                 patience_us});
+  for (SplitLookups& store : lookups_) {
+    store.Find({search->ticket,
+                prompt.root,
+                {prompt.names.begin(), prompt.names.end()},
+                layout_.stored_group_count(),
+                /*first=*/0,
+                /*needed=*/search->blocks,
+                patience_us},
+               OwnBlocks::Of(prompt.marks, layout_.block_tokens));
   }
   return search;
 }

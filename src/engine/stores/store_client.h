@@ -22,6 +22,7 @@
 
 #include "base/clock.h"
 #include "engine/scheduler/step_cost.h"
+#include "engine/stores/split_lookups.h"
 #include "engine/stores/store_commands.h"
 #include "kv/kv_cache.h"
 #include "kv/prefix_search.h"
@@ -121,6 +122,7 @@ class StoreClient {
   std::span<std::byte> KvBytes(const BlockBuffer& buffer, uint32_t group) const;
 
   const std::vector<BlockStore*> stores_;
+  std::vector<SplitLookups> lookups_;  // [store]
   const std::shared_ptr<BlockBuffers> buffers_;
   ModelRunner& runner_;
   const KvLayout& layout_;

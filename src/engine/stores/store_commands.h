@@ -13,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/ids.h"
+#include "engine/stores/own_blocks.h"
 #include "kv/block_hash.h"
 #include "store/block_store.h"
 
@@ -38,7 +39,8 @@ struct StoreSetup {
   uint32_t tail_stores = 0;               // One bit for each that keeps tails (kv/tails.h).
 };
 
-// Carried out in the order of the members.
+// Carried out in the order of the members. Each `root` is the one in memory. Behind a named prompt, the
+// store has a block under `own_root` instead.
 struct StoreCommands {
   // Copies a block out of the KV memory. The copy is kept for each store until an Offer or Discard.
   struct CopyOut {
@@ -65,6 +67,7 @@ struct StoreCommands {
     bool repair = false;
     uint32_t holders = 0;
     std::optional<BlockHash> member = {};
+    std::optional<BlockHash> own_root = {};
   };
   struct Discard {
     size_t store = 0;
@@ -73,6 +76,7 @@ struct StoreCommands {
   struct Find {
     size_t store = 0;
     StoreFind find;
+    OwnBlocks own = {};  // It counts from the first name.
   };
   // A load that has no buffers yet. It starts when they are free.
   struct Load {
@@ -83,6 +87,7 @@ struct StoreCommands {
     size_t store = 0;
     StoreLoad load;  // Without its blocks.
     std::vector<Block> blocks;
+    std::optional<BlockHash> own_root = {};
   };
 
   std::vector<Discard> discards;

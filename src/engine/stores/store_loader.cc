@@ -94,7 +94,7 @@ void StoreLoader::Begin(Choice& choice, TimeUs now) {
   restore.choosing_since = now;
   restore.stake_us = prices_.ComputeUs(cached, blocks);
   restore.question.ticket = next_ticket_++;
-  asker_.Ask(restore.question, prompt.root, prompt.names.first(blocks), cached, now);
+  asker_.Ask(restore.question, prompt, blocks, cached, now);
 }
 
 // The prompt's full blocks to which no store can add anything. A hit never includes the prompt's
@@ -369,7 +369,7 @@ bool StoreLoader::GiveUpMemory(TimeUs now) {
 
 void StoreLoader::DropRoot(const BlockHash& root, TimeUs now) {
   for (const std::unique_ptr<Restore>& restore : restores_) {
-    if (restore->choice.request->want.root == root) Release(*restore, now);
+    if (restore->choice.request->want.IsUnder(root)) Release(*restore, now);
   }
 }
 

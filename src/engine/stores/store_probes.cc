@@ -86,8 +86,10 @@ void StoreProbes::AskStores(Probe& probe, TimeUs now) {
     if (is_writing) continue;
     probe.unasked &= ~(1U << store);
     if (probe.unasked == 0) probe.deadline = now + kMaxProbeUs;
-    commands_.finds.push_back(
-        {store, {probe.ticket, probe.choice->request->want.root, probe.names, group_count}});
+    const GenerateRequest& want = probe.choice->request->want;
+    commands_.finds.push_back({store,
+                               {probe.ticket, want.root, probe.names, group_count},
+                               OwnBlocks::Of(want.marks, kv_.layout().block_tokens)});
   }
 }
 

@@ -39,7 +39,7 @@ uint32_t CountMarkedBlocks(const Choice& choice, uint32_t block_tokens) {
 // since a store last listed its contents, so these lookups must not rely on an older listing.
 void AskAfreshIfPrewarming(const ActiveRequest& request, StoreCommands& commands) {
   if (!IsPrewarming(request.want)) return;
-  for (auto& [store, find] : commands.finds) {
+  for (auto& [store, find, own] : commands.finds) {
     if (find.root != request.want.root) continue;
     find.fresh_since = std::max(find.fresh_since, request.submitted_at);
   }
@@ -166,6 +166,15 @@ void StoreSaver::ListSkipped(Choice& choice) {
 
 // Listing.
 
+// REQUIRES: names_ are those of the choice's full blocks, and it has one.
+StoreSaver::Recent StoreSaver::UseOf(const Choice& choice) const {
+  const GenerateRequest& want = choice.request->want;
+  const OwnBlocks own = OwnBlocks::Of(want.marks, kv_.layout().block_tokens);
+  // A member's note would let its clear erase the named prompt.
+  const std::optional<BlockHash> member = own.root.has_value() ? std::nullopt : want.member_root;
+  return {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv), own, member};
+}
+
 void StoreSaver::Start(Choice& choice, TimeUs now) {
   choice.listed_blocks = choice.skipped_stores = 0;
   choice.marked_blocks = CountMarkedBlocks(choice, kv_.layout().block_tokens);
@@ -204,21 +213,17 @@ void StoreSaver::Repair(Choice& choice) {
 void StoreSaver::SaveBorder(Choice& choice) {
   ListSkipped(choice);
   const KvLayout& layout = kv_.layout();
-  const BlockHash& root = choice.request->want.root;
   kv_.BlockNames(choice.kv, &names_);
+  Recent use = UseOf(choice);
   const auto end = static_cast<uint32_t>(names_.size());
   if (layout.max_window() > 0) {
     // The border is passed as the end of a prompt, because the windows there are always saved.
-    const Recent use = {root,
-                        names_.back(),
-                        choice.started_at,
-                        {.places = {}, .prompt = kv_.computed(choice.kv)},
-                        choice.request->want.member_root};
+    use.ends = {.places = {}, .prompt = kv_.computed(choice.kv)};
     ListBlocks(use, end - std::min(end, layout.BlocksFor(layout.max_window())), /*repair=*/false,
                kAllStores);
   }
   if (layout.has_states())
-    ListStates({root, names_, choice.started_at, {{.end = end}}}, kAllStores);
+    ListStates({use.root, names_, choice.started_at, {{.end = end}}, use.own}, kAllStores);
 }
 
 void StoreSaver::SaveAllStates() {
@@ -239,8 +244,7 @@ void StoreSaver::Stop(Choice& choice, bool preempted) {
   kv_.BlockNames(choice.kv, &names_);
   if (!preempted) ListTail(choice);
   if (choice.listed_blocks == 0) return;
-  Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv),
-                want.member_root};
+  Recent use = UseOf(choice);
   use.ends.answer = kv_.computed(choice.kv);
   // SaveAgain ignores the limits for jobs, so only requests that were within them are remembered.
   if (choice.listed_blocks <= choice.shared_blocks) recent_.push_back(use);
@@ -258,7 +262,7 @@ void StoreSaver::Stop(Choice& choice, bool preempted) {
   // store from evicting a prefix's first blocks before the later ones, which are useless alone.
   for (size_t store = 0; store < stores_.size(); ++store) {
     commands_.finds.push_back(
-        {store, {/*ticket=*/0, choice.request->want.root, names_, kv_.layout().group_count()}});
+        {store, {/*ticket=*/0, use.root, names_, kv_.layout().group_count()}, use.own});
   }
 }
 
@@ -275,8 +279,7 @@ void StoreSaver::List(Choice& choice, bool computed) {
   kv_.BlockNames(choice.kv, &names_);
   if (names_.size() <= first) return;  // A staged block gets its name one token later.
   choice.listed_blocks = static_cast<uint32_t>(names_.size());
-  const Recent use = {want.root, names_.back(), choice.started_at, kv_.window_ends(choice.kv),
-                      want.member_root};
+  const Recent use = UseOf(choice);
   const uint32_t end = choice.listed_blocks;
   const uint64_t unmarked = end - std::clamp(choice.marked_blocks, first, end);
   const uint32_t stores = StoresFor(choice, end, unmarked * layout.block_bytes());
@@ -306,7 +309,7 @@ void StoreSaver::SaveAgain(uint32_t stores) {
     if (first == names_.size()) continue;
     ListBlocks(*recent, first, /*repair=*/true, stores);
     if (!kv_.layout().has_states()) continue;
-    DueStates::Prefix prefix = {recent->root, names_, recent->used_at, {}};
+    DueStates::Prefix prefix = {recent->root, names_, recent->used_at, {}, recent->own};
     for (uint32_t end = first + 1; end <= names_.size(); ++end) {
       if (kv_.FindState(prefix.root, names_[end - 1]) == kNoBlock) continue;
       prefix.states.push_back({.end = end, .saved = true});
@@ -331,8 +334,9 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
                       layout.group_count(),
                       first - begin};
     find.member = use.member;
-    stores_[store].questions.push_back({find.ticket, begin, kNever, {}, find});
-    commands_.finds.push_back({store, std::move(find)});
+    const StoreCommands::Find& sent = commands_.finds.emplace_back(
+        StoreCommands::Find{store, std::move(find), use.own.From(begin)});
+    stores_[store].questions.push_back({sent.find.ticket, begin, kNever, {}, sent});
   }
   for (uint32_t i = first; i < names_.size(); ++i) {
     const std::optional<KvBlockPlace> place = kv_.FindBlock(root, names_[i]);
@@ -344,8 +348,8 @@ void StoreSaver::ListBlocks(const Recent& use, uint32_t first, bool repair, uint
         const bool is_new = stores_[store].under_way.insert({names_[i], group}).second;
         if (!is_new) continue;
         stores_[store].questions.back().blocks.push_back(
-            {{store, root, run, names_[i], i, group, use.used_at, repair, /*holders=*/0,
-              use.member}});
+            {{store, root, run, names_[i], i, group, use.used_at, repair, /*holders=*/0, use.member,
+              use.own.RootOf(i)}});
       }
     }
   }
@@ -378,7 +382,8 @@ void StoreSaver::ListTail(Choice& choice) {
          .tail = {tokens.begin(), tokens.end()}});
   }
   const uint32_t reach = was_cached ? choice.shared_blocks : block + 1;
-  Ask({0, want.root, {parent, name}, kv_.layout().group_count(), /*first=*/1}, block, groups,
+  const OwnBlocks own = OwnBlocks::Of(want.marks, kUnitTokens).Within(block);
+  Ask({0, want.root, {parent, name}, kv_.layout().group_count(), /*first=*/1}, own, block, groups,
       tail_stores_ & StoresFor(choice, reach, kv_.layout().block_bytes()));
 }
 
@@ -407,7 +412,7 @@ void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
   const KvLayout& layout = kv_.layout();
   std::vector<Listed> pieces;
   for (auto due = prefix.states.rbegin(); due != prefix.states.rend(); ++due) {
-    const StoredState state(prefix.root, std::span(prefix.names).first(due->end));
+    const StoredState state(prefix.root, prefix.own, std::span(prefix.names).first(due->end));
     pieces.clear();
     for (uint32_t number = 0; number < layout.state_pieces(); ++number) {
       const StoredState::Piece piece = state.piece(number);
@@ -417,7 +422,8 @@ void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
                         state.block(),
                         number});
     }
-    Ask(state.Question(layout, /*ticket=*/0), /*begin=*/0, std::span(pieces).subspan(1), stores);
+    Ask(state.Question(layout, /*ticket=*/0), state.own(), /*begin=*/0,
+        std::span(pieces).subspan(1), stores);
     // A store finds a state by its first piece, so that piece follows the others. Otherwise a crash
     // could leave a state that looks saved, but is mostly unwritten.
     const uint32_t last = due->end - 1;
@@ -427,24 +433,26 @@ void StoreSaver::ListStates(const DueStates::Prefix& prefix, uint32_t stores) {
          {prefix.names.begin() + begin, prefix.names.begin() + due->end},
          layout.stored_group_count(),
          last - begin},
-        begin, std::span(pieces).first(1), stores);
+        state.own(), begin, std::span(pieces).first(1), stores);
   }
 }
 
 // Asks each store which of the blocks it lacks. `begin` is the index of the first name of `find`.
-void StoreSaver::Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks,
-                     uint32_t stores) {
+// REQUIRES: `own` has all of them, or none.
+void StoreSaver::Ask(const StoreFind& find, const OwnBlocks& own, uint32_t begin,
+                     std::span<const Listed> blocks, uint32_t stores) {
   for (size_t store = 0; store < stores_.size() && !blocks.empty(); ++store) {
     if ((stores >> store & 1) == 0) continue;
     const uint64_t ticket = next_ticket_++;
-    commands_.finds.push_back({store, find});
+    commands_.finds.push_back({store, find, own});
     commands_.finds.back().find.ticket = ticket;
-    stores_[store].questions.push_back({ticket, begin, kNever, {}, find});
+    stores_[store].questions.push_back({ticket, begin, kNever, {}, commands_.finds.back()});
     for (Listed block : blocks) {
       const bool is_new =
           stores_[store].under_way.insert({block.offer.name, block.offer.group}).second;
       if (!is_new) continue;
       block.offer.store = store;
+      block.offer.own_root = own.root;
       stores_[store].questions.back().blocks.push_back(block);
     }
   }
@@ -458,12 +466,12 @@ void StoreSaver::RepeatQuestions(const BlockHash& root, TimeUs now) {
     for (Question& question : stores_[store].questions) {
       const bool was_sent = question.deadline != kNever;
       if (!was_sent || question.blocks.empty()) continue;
-      if (!question.to_repeat.has_value() || question.to_repeat->root != root) continue;
+      if (!question.to_repeat.has_value() || question.to_repeat->find.root != root) continue;
       question.ticket = next_ticket_++;
-      question.to_repeat->ticket = question.ticket;
+      question.to_repeat->find.ticket = question.ticket;
       question.deadline = now + kMaxAnswerUs;
       question.answer.reset();
-      commands_.finds.push_back({store, *std::move(question.to_repeat)});
+      commands_.finds.push_back(*std::move(question.to_repeat));
       question.to_repeat.reset();
     }
   }
@@ -471,8 +479,11 @@ void StoreSaver::RepeatQuestions(const BlockHash& root, TimeUs now) {
 
 void StoreSaver::DropRoot(const BlockHash& root) {
   due_states_.DropRoot(root);
-  std::erase_if(recent_, [&](const Recent& each) { return each.root == root; });
-  const auto has_root = [&root](const Listed& block) { return block.offer.root == root; };
+  std::erase_if(recent_,
+                [&](const Recent& each) { return each.root == root || each.own.root == root; });
+  const auto has_root = [&root](const Listed& block) {
+    return block.offer.root == root || block.offer.own_root == root;
+  };
   const auto drop_from = [&](auto& blocks) {
     for (const Listed& block : blocks) {
       if (has_root(block)) Forget(block);

@@ -112,7 +112,7 @@ class StoreSaver {
     uint32_t begin = 0;        // Index in the prefix of the first name that was sent.
     TimeUs deadline = kNever;  // Set by the plan that sends it.
     std::vector<Listed> blocks;
-    std::optional<StoreFind> to_repeat;  // Empty once RepeatQuestions has sent it.
+    std::optional<StoreCommands::Find> to_repeat;  // Empty once RepeatQuestions has sent it.
     std::optional<StoreReplies::Found> answer = {};
   };
   struct Store {
@@ -132,7 +132,8 @@ class StoreSaver {
     BlockHash last_block;
     TimeUs used_at = 0;
     WindowEnds ends;
-    std::optional<BlockHash> member;  // GenerateRequest::member_root.
+    OwnBlocks own;
+    std::optional<BlockHash> member;  // As in StoreOffer.
   };
   // The latest failure to save under one root, for each kind of store.
   struct Failures {
@@ -141,6 +142,7 @@ class StoreSaver {
   };
   static constexpr uint32_t kAllStores = UINT32_MAX;
 
+  Recent UseOf(const Choice& choice) const;
   uint64_t QueuedBytes(const Store& store) const;
   uint32_t CountExemptBlocks(const Choice& choice, size_t store) const;
   uint32_t StoresFor(Choice& choice, uint32_t end, uint64_t bytes);
@@ -150,7 +152,8 @@ class StoreSaver {
   void ListTail(Choice& choice);
   void ListDueStates(Choice* choice = nullptr);
   void ListStates(const DueStates::Prefix& prefix, uint32_t stores);
-  void Ask(const StoreFind& find, uint32_t begin, std::span<const Listed> blocks, uint32_t stores);
+  void Ask(const StoreFind& find, const OwnBlocks& own, uint32_t begin,
+           std::span<const Listed> blocks, uint32_t stores);
   void RepeatQuestions(const BlockHash& root, TimeUs now);
   void CopyNewBlocks(Question& question);
   void TakeAnswer(size_t store, Question& question, const StoreReplies::Found& found);

@@ -11,7 +11,11 @@ namespace kvasir {
 
 TailLoad::TailLoad(const KvPrompt& prompt, const Options& options, KvCache& kv,
                    StoreCommands& commands)
-    : options_(options), kv_(kv), commands_(commands), root_(prompt.root) {
+    : options_(options),
+      kv_(kv),
+      commands_(commands),
+      root_(prompt.root),
+      own_(OwnBlocks::Of(prompt.marks, kUnitTokens).Within(options.block)) {
   const std::span<const TokenId> tokens = TailTokens(prompt, options.block, prompt.tokens.size());
   const uint32_t begin = options.block * kUnitTokens;
   min_rows_ = std::max(kv.MatchTokens(prompt), begin) - begin + 1;
@@ -29,7 +33,8 @@ TailLoad::TailLoad(const KvPrompt& prompt, const Options& options, KvCache& kv,
     if ((stores_ >> store & 1) == 0) continue;
     commands_.finds.push_back({store,
                                {options.ticket, root_, names_, kv.layout().group_count(),
-                                /*first=*/min_rows_, /*needed=*/1, options.patience_us}});
+                                /*first=*/min_rows_, /*needed=*/1, options.patience_us},
+                               own_});
   }
 }
 
@@ -56,6 +61,7 @@ void TailLoad::RequestLongest(size_t store, const StoreReplies::Found& found) {
   command.store = store;
   command.load.ticket = options_.ticket;
   command.load.root = root_;
+  command.own_root = own_.root;
   command.load.run = names_[0];
   command.load.first = rows_;
   command.load.deadline = options_.deadline;

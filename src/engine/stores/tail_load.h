@@ -52,6 +52,7 @@ class TailLoad {
   KvCache& kv_;
   StoreCommands& commands_;
   const BlockHash root_;
+  const OwnBlocks own_;
   std::vector<BlockHash> names_;  // By the tail's length; [0] is the block before it.
   uint32_t min_rows_ = 0;         // Shorter tails add nothing to the cache.
   uint32_t rows_ = 0;             // The length of the tail that is loaded; 0: none was found yet.

@@ -34,6 +34,11 @@ bool StoredResponse::has_strict_text() const {
   return FindMember(request, "strict_text") != nullptr;
 }
 
+std::string_view StoredResponse::model() const {
+  const std::string_view asked = StringMember(request, "model");
+  return asked.empty() ? StringMember(response, "model") : asked;
+}
+
 std::optional<StoredResponse> ParseStoredResponse(std::string_view record) {
   if (!IsOldRecord(record) && !record.starts_with(R"({"version":2,)")) return std::nullopt;
   StatusOr<jinja::Value> request = jinja::ParseJson(record.substr(0, record.find('\n')));

@@ -34,6 +34,7 @@ struct StoredResponse {
   std::string_view previous() const;  // Empty in the first of a chain.
   jinja::ValueList Items() const;     // Its input, and then its output.
   bool has_strict_text() const;
+  std::string_view model() const;  // The name with which its conversation goes on.
 };
 
 // nullopt if the record has another version.

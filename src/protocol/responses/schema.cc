@@ -350,7 +350,7 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
   constexpr FieldNames kNames = {
       .max_tokens = "max_output_tokens", .stop = nullptr, .format = FormatField::kText};
   RequestFields fields = RequestFields::Parsed(TakeParsedBody(body, context.history), "responses");
-  const Value stored = ReadResponsesPrompt(fields, context, &out->prompt);
+  Value stored = ReadResponsesPrompt(fields, context, &out->prompt);
   bool store = true;
   fields.ReadBool("store", &store);
   ReadGenerationFields(fields, kNames, context, &out->generation);
@@ -377,6 +377,8 @@ std::optional<ApiError> ParseResponsesRequest(std::string_view body, const Schem
                   "the input does not end with the words of an assistant");
   }
   if (store && !out->generation.no_store) {
+    if (context.keeps_model_name)
+      stored = stored.With("model", Value::String(out->generation.model, false));
     // An input that is too large to print is still answered, with "store": false.
     if (const StatusOr<TracedText> text = CompactJson(stored); text.ok())
       out->generation.stored_json = text->bytes();

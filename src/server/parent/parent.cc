@@ -159,8 +159,11 @@ Status Parent::Listen(const ClientAccess& access) {
   door_->abandoned().KeepClearsIn(opener_.ClearTimesPath());
   host.SetAliases(offers.aliases);
   host.SetRefusals(offers.refusals);
-  KV_RETURN_IF_ERROR(prompts_.emplace(*named_prompts_, host, door_->keys()).Open(*catalog_));
-  requests_->Attach(host, door_->keys());
+  KV_RETURN_IF_ERROR(prompts_.emplace(*named_prompts_, host).Open(*catalog_));
+  StoredPrompts stored_prompts;
+  if (config_.stores.disk_absence().empty())
+    stored_prompts.AddThoseIn(config_.stores.DiskDirectory());
+  requests_->Attach(host, door_->keys(), std::move(stored_prompts));
   KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), door_->Routes()));
   door_->Attach(*http_);
   if (options_.searches()) watch_.emplace(*catalog_, host);

@@ -20,10 +20,8 @@ Status ParentPrompts::Open(const ModelCatalog& catalog) {
 }
 
 Status ParentPrompts::Open(NamedPrompt prompt, const ModelCatalog& catalog) {
-  const auto is_its_name = [&prompt](const std::string& name) { return prompt.IsCalled(name); };
-  if (host_.FindNamed(prompt.name).has_value() ||
-      std::ranges::any_of(host_.OfferedNames(), is_its_name))
-    return TakenPromptName();
+  if (host_.FindNamed(prompt.name).has_value()) return TakenPromptName();
+  KV_RETURN_IF_ERROR(CheckPromptNameIsFree(prompt, host_.OfferedNames()));
   const std::optional<uint32_t> engine = host_.Find(prompt.model);
   if (!engine.has_value() ||
       std::ranges::count(host_.offer(*engine).adapters, prompt.model, &NamedAdapter::name) > 0)
@@ -72,8 +70,6 @@ std::string ParentPrompts::Instruct(const HostedModel& offer) {
     if (prompt->model != offer.names.front()) continue;
     link.config.prompts.push_back(*prompt);
     prompts_.SetStatus({.name = prompt->name, .tokens = prompts_.StatusOf(prompt->name).tokens});
-    if (const std::optional<uint32_t> member = keys_.FindMember(prompt->key_group))
-      link.members.push_back(keys_.AsChecked(*member));
   }
   return PackMessage(link);
 }
@@ -86,8 +82,7 @@ void ParentPrompts::OnTime() {
       load.ticket = nullptr;
     } else if (earlier == nullptr || (earlier != prompt && earlier->text != prompt->text)) {
       const std::optional<uint32_t> engine = host_.FindNamed(prompt->model);
-      const bool knows_users = keys_.empty() || keys_.FindMember(prompt->key_group).has_value();
-      if (engine.has_value() && knows_users) load.ticket = host_.EnterIfRoom(*engine);
+      if (engine.has_value()) load.ticket = host_.EnterIfRoom(*engine);
     }
     if (load.ticket == nullptr) continue;
     if (const std::optional<ApiError>& error = load.ticket->error) {

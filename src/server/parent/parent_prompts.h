@@ -19,8 +19,7 @@ namespace kvasir {
 class ParentPrompts {
  public:
   // The references must outlive it.
-  ParentPrompts(NamedPrompts& prompts, ModelHost& host, const ApiKeys& keys)
-      : prompts_(prompts), host_(host), keys_(keys) {}
+  ParentPrompts(NamedPrompts& prompts, ModelHost& host) : prompts_(prompts), host_(host) {}
 
   // Finds each prompt's model, and checks the prompt. REQUIRES: no other thread runs yet.
   Status Open(const ModelCatalog& catalog);
@@ -48,7 +47,6 @@ class ParentPrompts {
 
   NamedPrompts& prompts_;
   ModelHost& host_;
-  const ApiKeys& keys_;
   std::map<std::string, Limit> limits_;  // By model. One that cannot be read has none.
   std::map<std::string, Load> loads_;    // By prompt.
 };

@@ -14,6 +14,29 @@
 #include "wire/fields.h"
 
 namespace kvasir {
+namespace {
+
+// Returns a function that adds one model's part to `reply`, and sends that with the last part.
+auto JoinClearReplies(const ResponseCall& call, const std::shared_ptr<Json>& reply,
+                      size_t part_count) {
+  return [call, reply, awaited = std::make_shared<size_t>(part_count)](const std::string& model,
+                                                                       const Json& part) {
+    (*reply)["blocks"] = reply->value("blocks", uint64_t{0}) + part.value("blocks", uint64_t{0});
+    Json& places = (*reply)["not_reached"];
+    for (Json place : part["not_reached"]) {
+      if (!model.empty()) place["server"] = model;
+      if (std::count(places.begin(), places.end(), place) == 0) places.push_back(place);
+    }
+    if (--*awaited == 0) call.reply(200, DumpJson(*reply));
+  };
+}
+
+std::shared_ptr<Json> EmptyClearReply() {
+  return std::make_shared<Json>(
+      Json{{"object", "kv.clear"}, {"blocks", 0}, {"not_reached", Json::array()}});
+}
+
+}  // namespace
 
 // The door logs and counts each request.
 ResponseCall ParentRequests::CallOf(const std::shared_ptr<HttpExchange>& exchange,
@@ -76,9 +99,14 @@ void ParentRequests::Clear(const ResponseCall& call, const PromptAccess& access)
   if (const auto error = ParseKvClearRequest(call.request().body, call.request().query, &request))
     return call.fail(*error);
   const std::optional<uint32_t> named = request.model.empty() ? 0 : host_->FindNamed(request.model);
-  if (const std::string model = host_->ModelOf(request.model, access); model != request.model)
-    return call.fail(OnlyForChats(request.model, model));
-  if (!named.has_value()) return call.fail(ModelNotFound(Excerpt(request.model)));
+  const bool may_clear_prompts = MayClearPrompts(*keys_, call.tenant, call.request());
+  const NamedPrompts::Prompt prompt = host_->prompts().Find(request.model);
+  if (prompt != nullptr && (may_clear_prompts || access.Allows(prompt->key_group)))
+    return ClearPrompt(call, prompt->name, request);
+  if (!named.has_value() && may_clear_prompts && stored_prompts_.Has(request.model))
+    return ClearPrompt(call, request.model, request);
+  if (!named.has_value() || IsForPromptOnly(call.request()))
+    return call.fail(ModelNotFound(Excerpt(request.model)));
   if (const auto error = RefuseClearOfPart(host_->Entries(/*for_router=*/true), request.model))
     return call.fail(*error);
   // A name that has become another model's alias still has the data of its former model.
@@ -88,23 +116,13 @@ void ParentRequests::Clear(const ResponseCall& call, const PromptAccess& access)
     return !is_for_all && engine != *named && host_->name(engine) != request.model;
   });
   const size_t part_count = engines.size() + (is_for_all ? 1 : engines.size());
-  const auto reply = std::make_shared<Json>(
-      Json{{"object", "kv.clear"}, {"blocks", 0}, {"not_reached", Json::array()}});
+  const std::shared_ptr<Json> reply = EmptyClearReply();
   if (request.all_salts) (*reply)["all_salts"] = true;
   if (!request.key.empty()) {
     (*reply)["key"] = request.key;
     (*reply)["key_works"] = keys_->account(call.tenant).has_working_key;
   }
-  const auto add = [call, reply, awaited = std::make_shared<size_t>(part_count)](
-                       const std::string& model, const Json& part) {
-    (*reply)["blocks"] = reply->value("blocks", uint64_t{0}) + part.value("blocks", uint64_t{0});
-    Json& places = (*reply)["not_reached"];
-    for (Json place : part["not_reached"]) {
-      if (!model.empty()) place["server"] = model;
-      if (std::count(places.begin(), places.end(), place) == 0) places.push_back(place);
-    }
-    if (--*awaited == 0) call.reply(200, DumpJson(*reply));
-  };
+  const auto add = JoinClearReplies(call, reply, part_count);
   const auto add_responses = [add](const Json& places) { add("", {{"not_reached", places}}); };
   if (is_for_all) call.Clear(request, add_responses);
   const KeyGroup key_group = keys_->KeyGroupOf(call.tenant, call.request());
@@ -122,6 +140,23 @@ void ParentRequests::Clear(const ResponseCall& call, const PromptAccess& access)
     clears_.Add({engine, call.tenant, sent, ClearOrderOf(call, key_group, request, request.model),
                  std::bind_front(add, host_->name(engine))});
   }
+}
+
+// Every model is asked, because the prompt may once have been another's.
+void ParentRequests::ClearPrompt(const ResponseCall& call, const std::string& prompt,
+                                 const KvClearRequest& request) {
+  const bool may_clear = MayClearPrompts(*keys_, call.tenant, call.request());
+  if (const auto error = CheckClearOfPrompt(prompt, host_->prompts(), request, may_clear))
+    return call.fail(*error);
+  const std::vector<uint32_t> engines = host_->Engines();
+  const auto add = JoinClearReplies(call, EmptyClearReply(), engines.size() + 1);
+  HttpClientRequest sent = {"POST", "/v1/kv/clear", HeadersFor(call),
+                            DumpJson({{"model", prompt}})};
+  sent.headers.Add(kPromptsField, "1");
+  for (const uint32_t engine : engines)
+    clears_.Add({engine, call.tenant, sent, KvClearOrder::OfPrompt(prompt),
+                 std::bind_front(add, host_->name(engine))});
+  add("", {{"not_reached", Json::array()}});  // There may be no model.
 }
 
 void ParentRequests::AskModels(const ResponseCall& call, const ModelsQuestion& question,

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "api/stored/response_call.h"
+#include "library/prompt_folder.h"
 #include "server/parent/child_clears.h"
 #include "server/shelf_link.h"
 
@@ -26,7 +27,8 @@ class ParentRequests {
         old_blocks_until_(old_blocks_until) {}
   ~ParentRequests() { shelf_->Close(); }
 
-  void Attach(ModelHost& host, const ApiKeys& keys) {
+  void Attach(ModelHost& host, const ApiKeys& keys, StoredPrompts stored_prompts) {
+    stored_prompts_ = std::move(stored_prompts);
     host_ = &host;
     keys_ = &keys;
   }
@@ -49,6 +51,8 @@ class ParentRequests {
   std::optional<ApiError> KeepPreviousModel(const RecordResult& found, RoutedRequest* routed) const;
   // The call is that of the key whose data goes, also if an admin has sent it.
   void Clear(const ResponseCall& call, const PromptAccess& access);
+  void ClearPrompt(const ResponseCall& call, const std::string& prompt,
+                   const KvClearRequest& request);
   // Asks the models in turn, until one has the response.
   void AskModels(const ResponseCall& call, const ModelsQuestion& question,
                  std::vector<uint32_t> engines, const OnAnswer& done);
@@ -56,6 +60,7 @@ class ParentRequests {
   const std::shared_ptr<ResponseShelf> shelf_;
   const bool models_keep_responses_;
   const TimeUs old_blocks_until_;
+  StoredPrompts stored_prompts_;
   ChildClears clears_;
   ReadResponses read_;
   ModelHost* host_ = nullptr;

@@ -254,6 +254,7 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
                                                  size_t* last_statement_at) const {
   const std::optional<std::tm>& now = TimeFor(input);
   jinja::Runtime runtime(LimitsFor(input, is_clients_, limits), now, input.stop);
+  runtime.set_date_text(input.date_text);
   if (go_tree_ != nullptr) return RenderGo(input, WithTrustedRoles(messages), tools, runtime);
   // Variables that Hugging Face always defines; a template may test them for none.
   std::vector<std::pair<std::string_view, Value>> variables = {{"documents", Value::None()}};
@@ -280,7 +281,8 @@ StatusOr<TracedText> ChatTemplate::RenderAsGiven(const ChatInput& input, const V
     char date[32] = "";  // Without the time of day, which would change with every request.
     if (now.has_value()) std::strftime(date, sizeof date, "%b %d %Y", &*now);
     variables.emplace_back("functions", Value::String(functions, false));
-    variables.emplace_back("datetime", Value::String(date, false));
+    variables.emplace_back("datetime",
+                           Value::String(input.date_text.empty() ? date : input.date_text, false));
   }
   const std::optional<bool> preserves = PreservesReasoning(input);
   if (preserves.has_value()) AddReasoningSwitches(*preserves, &variables);

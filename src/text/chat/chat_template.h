@@ -69,6 +69,8 @@ struct ChatInput {
   // Whether earlier turns keep their reasoning. A switch in `variables` takes precedence.
   std::optional<bool> preserve_reasoning = {};
   bool adds_bos = true;  // When it is tokenized, if the model has BOS and the text lacks it.
+  std::string_view date_text =
+      {};  // Unless it is empty, the template prints it in place of the date.
 
   bool has_tools() const { return tools.is(jinja::Kind::kSequence) && !tools.items().empty(); }
 };

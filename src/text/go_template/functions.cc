@@ -152,6 +152,8 @@ StatusOr<Value> ToJson(Runtime& runtime, Arguments arguments) {
 // Ollama accepts a format as an argument, and ignores it.
 template <int kDaysAgo>
 StatusOr<Value> Date(Runtime& runtime, Arguments /*arguments*/) {
+  if (!runtime.date_text().empty())
+    return NewString(runtime, {std::string(runtime.date_text()), /*trusted=*/false});
   if (!runtime.now().has_value()) return InvalidArgument("the date is not known");
   std::tm day = *runtime.now();
   day.tm_mday -= kDaysAgo;

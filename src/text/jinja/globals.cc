@@ -129,6 +129,7 @@ StatusOr<Value> RaiseException(Runtime& runtime, const Value&, const Bound& boun
 
 StatusOr<Value> StrftimeNow(Runtime& runtime, const Value&, const Bound& bound) {
   KV_ASSIGN_OR_RETURN(const TracedText format, bound.Text(0, ""));
+  if (!runtime.date_text().empty()) return Value::String(runtime.date_text(), false);
   if (!runtime.now()) return InvalidArgument("the caller gave no time");
   if (format.size() > 1024) return InvalidArgument("a format over 1024 bytes");
   if (format.empty()) return Value::String(TracedText());

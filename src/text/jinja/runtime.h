@@ -75,6 +75,9 @@ class Runtime {
 
   const Limits& limits() const { return limits_; }
   const std::optional<std::tm>& now() const { return now_; }
+  // Unless it is empty, it stands for each date and time. It must outlive the runtime.
+  std::string_view date_text() const { return date_text_; }
+  void set_date_text(std::string_view text) { date_text_ = text; }
   // Namespaces can hold each other in a cycle, so the interpreter empties them at the end.
   void Register(std::shared_ptr<NamespaceObject> space) { spaces_.push_back(std::move(space)); }
   void ClearNamespaces();
@@ -84,6 +87,7 @@ class Runtime {
   WorkBudget budget_;
   int64_t bytes_left_;
   const std::optional<std::tm> now_;
+  std::string_view date_text_;
   std::vector<std::shared_ptr<NamespaceObject>> spaces_;
 };
 

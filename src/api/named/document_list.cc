@@ -1,0 +1,79 @@
+// GET /v1/documents: lists the documents of a library, or shows one with its text.
+#include <algorithm>
+#include <charconv>
+#include <nlohmann/json.hpp>
+
+#include "api/handlers.h"
+#include "api/named/document_choice.h"
+#include "api/named/served_library.h"
+#include "base/strings.h"
+#include "io/url.h"
+
+namespace kvasir {
+namespace {
+
+constexpr size_t kUsualPageDocuments = 100, kMaxPageDocuments = 1000;
+
+std::optional<ApiError> ReadPageSize(const std::string& text, size_t* size) {
+  if (text.empty()) return std::nullopt;
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), *size);
+  if (error == std::errc() && *end == '\0' && *size >= 1 && *size <= kMaxPageDocuments)
+    return std::nullopt;
+  return BadField("limit", "'limit' must be a number from 1 to {}", kMaxPageDocuments);
+}
+
+Json DocumentJson(const std::string& id, const Document& document,
+                  const ServedLibrary::States& states, bool with_text) {
+  Json json = {{"id", id}, {"object", "document"}};
+  if (document.parts.empty()) {
+    json["state"] = "skipped";
+    json["problem"] = document.problem;
+    return json;
+  }
+  const auto state = states.find(document.name);
+  json["state"] =
+      NameOfState(state != states.end() ? state->second : PromptStatus::State::kPrefill);
+  uint64_t tokens = 0;
+  std::string text;
+  for (const Document::Part& part : document.parts) {
+    tokens += part.tokens;
+    if (with_text) text += part.text;
+  }
+  json["tokens"] = tokens;
+  json["parts"] = document.parts.size();
+  if (with_text) json["text"] = text;
+  return json;
+}
+
+}  // namespace
+
+void HandleDocuments(const ApiCall& call) {
+  if (call.documents == nullptr) {
+    return call.Fail(
+        BadField("model", "'model' must name a library, as in /v1/documents?model=documents"));
+  }
+  const std::string& query = call.request().query;
+  size_t limit = kUsualPageDocuments;
+  if (const auto error = ReadPageSize(QueryValue(query, "limit"), &limit)) return call.Fail(*error);
+  const std::string after = QueryValue(query, "after");
+  const std::string search = LowerCase(DocumentName(QueryValue(query, "search")));
+  const std::string& library = call.named_prompt->name;
+  const std::shared_ptr<const ServedLibrary::States> states =
+      call.service.FindLibrary(library)->states();
+  const auto& [view, path] = *call.documents;
+  Json list = {{"object", "list"}, {"data", Json::array()}, {"has_more", false}};
+  for (const std::shared_ptr<const Document>& document : view->Within(path)) {
+    const std::string id = fmt::format("{}/{}", library, document->name);
+    if (id <= after || LowerCase(document->name).find(search) == std::string::npos) continue;
+    if (list["data"].size() == limit) {
+      list["has_more"] = true;
+      break;
+    }
+    list["data"].push_back(
+        DocumentJson(id, *document, *states, /*with_text=*/document->name == path));
+    list["last_id"] = id;
+  }
+  call.Reply(DumpJson(list));
+}
+
+}  // namespace kvasir

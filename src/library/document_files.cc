@@ -1,0 +1,140 @@
+#include "library/document_files.h"
+
+#include <sys/stat.h>
+#include <utf8proc.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+#include <cstring>
+#include <filesystem>
+#include <memory>
+#include <set>
+#include <tuple>
+#include <utility>
+
+#include "library/document_text.h"
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+// Files of other kinds count too, so that a wrong folder, such as a whole disk, is refused quickly.
+constexpr size_t kMaxFolderEntries = 10 * kMaxDocuments;
+
+class FolderWalk {
+ public:
+  FolderWalk(std::filesystem::path root, const std::vector<std::string>& excluded_paths)
+      : root_(std::move(root)) {
+    for (const std::string& path : excluded_paths) {
+      struct stat status = {};
+      if (::stat(path.c_str(), &status) == 0 && S_ISREG(status.st_mode))
+        excluded_.emplace(status.st_dev, status.st_ino);
+    }
+  }
+
+  // `prefix` begins the names of the folder's files.
+  Status Enter(const std::filesystem::path& folder, const std::string& prefix) {
+    std::error_code error;
+    for (std::filesystem::directory_iterator entry(folder, error), end; entry != end;
+         entry.increment(error)) {
+      const std::string name = entry->path().filename();
+      if (name.starts_with('.') || name.starts_with("~$")) continue;
+      KV_RETURN_IF_ERROR(Visit(*entry, prefix + DocumentName(name)));
+    }
+    if (!error) return OkStatus();
+    if (prefix.empty()) return NotFound("{}: {}", folder.string(), error.message());
+    files_.push_back({prefix, folder, "this folder cannot be read: " + error.message()});
+    return OkStatus();
+  }
+
+  std::vector<DocumentFile> TakeFiles() { return std::move(files_); }
+
+ private:
+  using FileId = std::pair<dev_t, ino_t>;
+
+  Status Visit(const std::filesystem::directory_entry& entry, const std::string& name) {
+    if (++entry_count_ > kMaxFolderEntries || document_count_ > kMaxDocuments) return TooLarge();
+    DocumentFile file = {name, entry.path()};
+    struct stat status = {};
+    if (::stat(file.path.c_str(), &status) != 0) {
+      file.problem = std::strerror(errno);
+    } else if (excluded_.contains({status.st_dev, status.st_ino})) {
+      return OkStatus();
+    } else if (LeavesRoot(entry)) {
+      file.problem = "it is a link that leads out of the folder; copy its target instead";
+    } else if (S_ISDIR(status.st_mode)) {
+      return EnterOnce(file, {status.st_dev, status.st_ino});
+    } else if (!S_ISREG(status.st_mode)) {
+      file.problem = "it is no regular file";
+    } else if (const Status kind = CheckDocumentKind(name); !kind.ok()) {
+      file.problem = MessageOf(kind);
+    } else {
+      file.inode = status.st_ino;
+      file.bytes = status.st_size;
+      file.changed_ns = status.st_ctim.tv_sec * 1'000'000'000 + status.st_ctim.tv_nsec;
+      ++document_count_;
+    }
+    files_.push_back(std::move(file));
+    return document_count_ > kMaxDocuments ? TooLarge() : OkStatus();
+  }
+
+  // A link to a folder above would never end.
+  Status EnterOnce(const DocumentFile& folder, const FileId& id) {
+    std::error_code ignored;
+    if (std::filesystem::equivalent(folder.path, root_, ignored) || !entered_.insert(id).second)
+      return OkStatus();
+    const Status status = Enter(folder.path, folder.name + "/");
+    entered_.erase(id);
+    return status;
+  }
+
+  bool LeavesRoot(const std::filesystem::directory_entry& entry) const {
+    std::error_code ignored;
+    if (!entry.is_symlink(ignored)) return false;
+    const std::filesystem::path target = std::filesystem::canonical(entry.path(), ignored);
+    return std::ranges::mismatch(root_, target).in1 != root_.end();
+  }
+
+  Status TooLarge() const {
+    return InvalidArgument(
+        "{} has more than {} documents, or {} files of any kind; divide it into several libraries",
+        root_.string(), kMaxDocuments, kMaxFolderEntries);
+  }
+
+  const std::filesystem::path root_;  // Canonical.
+  std::set<FileId> excluded_;
+  std::set<FileId> entered_;  // The subfolders that lead to the current one.
+  std::vector<DocumentFile> files_;
+  size_t entry_count_ = 0;
+  size_t document_count_ = 0;
+};
+
+}  // namespace
+
+std::string DocumentName(std::string_view path) {
+  std::string valid = RepairUtf8(path);
+  const std::unique_ptr<utf8proc_uint8_t, void (*)(void*)> composed(
+      utf8proc_NFC(reinterpret_cast<const utf8proc_uint8_t*>(valid.c_str())), std::free);
+  const bool has_zero = valid.find('\0') != std::string::npos;  // utf8proc would stop there.
+  return composed == nullptr || has_zero ? valid : reinterpret_cast<const char*>(composed.get());
+}
+
+StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
+    const std::string& folder, const std::vector<std::string>& excluded_paths) {
+  std::error_code error;
+  const std::filesystem::path root = std::filesystem::canonical(folder, error);
+  if (error) return NotFound("{}: {}", folder, error.message());
+  FolderWalk walk(root, excluded_paths);
+  KV_RETURN_IF_ERROR(walk.Enter(root, ""));
+  std::vector<DocumentFile> files = walk.TakeFiles();
+  std::ranges::sort(files, {},
+                    [](const DocumentFile& file) { return std::tie(file.name, file.path); });
+  for (size_t i = 1; i < files.size(); ++i) {
+    if (files[i].name != files[i - 1].name) continue;
+    files[i].problem = "another file has this name in another encoding; rename one of them";
+  }
+  return files;
+}
+
+}  // namespace kvasir

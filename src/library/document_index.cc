@@ -1,0 +1,163 @@
+#include "library/document_index.h"
+
+#include <sqlite3.h>
+
+#include <algorithm>
+#include <cmath>
+#include <set>
+#include <utility>
+
+#include "base/strings.h"
+#include "library/parts.h"
+#include "library/search_words.h"
+
+namespace kvasir {
+namespace {
+
+// The table keeps no text. Thai needs its marks, which are separators by default.
+constexpr const char* kCreatePassages = R"(
+CREATE VIRTUAL TABLE passages USING fts5(words, content = '',
+  tokenize = "porter unicode61 remove_diacritics 2 categories 'L* N* M*'"))";
+
+// About a paragraph. Shorter ones are joined, so that a heading lies with its text.
+constexpr uint32_t kPassageBytes = 1200;
+// These bound the time of one choice. A word in more passages says little, and ranking them is slow.
+constexpr size_t kMaxQuestions = 32, kMaxQuestionWords = 128;
+constexpr int64_t kMaxPassagesOfWord = 1000;
+// A chat moves for a lead of this many words that only one passage has. docs/dev/NAMED_PROMPTS.md has
+// the measurement.
+constexpr double kLeadInRareWords = 1.8;
+
+class IndexStatement {
+ public:
+  IndexStatement(sqlite3* database, const char* sql) : database_(database) {
+    sqlite3_stmt* statement = nullptr;
+    sqlite3_prepare_v2(database, sql, -1, &statement, nullptr);
+    statement_.reset(statement);
+  }
+
+  // ?1 is the text, and the numbers follow. `on_row` may be empty.
+  Status Run(std::string_view text, std::initializer_list<int64_t> numbers,
+             const std::function<void(sqlite3_stmt* row)>& on_row = nullptr) {
+    sqlite3_stmt* const statement = statement_.get();
+    if (statement == nullptr) return Failure();
+    sqlite3_reset(statement);
+    int place = 1;
+    sqlite3_bind_text64(statement, place, text.data(), text.size(), SQLITE_STATIC, SQLITE_UTF8);
+    for (const int64_t number : numbers) sqlite3_bind_int64(statement, ++place, number);
+    int result = sqlite3_step(statement);
+    for (; result == SQLITE_ROW; result = sqlite3_step(statement)) on_row(statement);
+    return result == SQLITE_DONE ? OkStatus() : Failure();
+  }
+
+ private:
+  Status Failure() const { return Internal("the search index: {}", sqlite3_errmsg(database_)); }
+
+  sqlite3* const database_;
+  std::unique_ptr<sqlite3_stmt, int (*)(sqlite3_stmt*)> statement_{nullptr, sqlite3_finalize};
+};
+
+void AppendSearchWords(std::string_view text, std::string* words) {
+  for (const std::string_view word : SearchWords(text)) words->append(word).push_back(' ');
+}
+
+}  // namespace
+
+StatusOr<std::unique_ptr<DocumentIndex>> DocumentIndex::Build(const Documents& documents,
+                                                              const std::atomic<bool>& stops) {
+  std::unique_ptr<DocumentIndex> index(new DocumentIndex());
+  sqlite3_open(":memory:", &index->database_);
+  for (const char* sql : {kCreatePassages, "BEGIN"})
+    KV_RETURN_IF_ERROR(IndexStatement(index->database_, sql).Run("", {}));
+  for (const std::shared_ptr<const Document>& document : documents) {
+    if (stops.load()) return Internal("stopped");
+    for (uint32_t number = 0; number < document->parts.size(); ++number)
+      KV_RETURN_IF_ERROR(index->AddPart({document, number}));
+  }
+  KV_RETURN_IF_ERROR(IndexStatement(index->database_, "COMMIT").Run("", {}));
+  return index;
+}
+
+DocumentIndex::~DocumentIndex() { sqlite3_close(database_); }
+
+// Each passage also has the words of its document's name.
+Status DocumentIndex::AddPart(const ChosenPart& part) {
+  IndexStatement insert(database_, "INSERT INTO passages (words, rowid) VALUES (?1, ?2)");
+  const std::string_view name = part.document->name;
+  const auto bytes_of = [](std::string_view text) { return static_cast<uint32_t>(text.size()); };
+  for (const Document::Part& passage :
+       CutIntoParts(part.document->parts[part.number].text, kPassageBytes, bytes_of)) {
+    std::string words;
+    AppendSearchWords(name.substr(0, name.rfind('.')), &words);
+    AppendSearchWords(passage.text, &words);
+    KV_RETURN_IF_ERROR(insert.Run(words, {std::ssize(part_of_row_)}));
+    part_of_row_.push_back(static_cast<uint32_t>(parts_.size()));
+  }
+  parts_.push_back(part);
+  return OkStatus();
+}
+
+DocumentIndex::Rows DocumentIndex::RowsOf(std::string_view prefix) const {
+  const auto start_of_name = [&](uint32_t part) {
+    return std::string_view(parts_[part].document->name).substr(0, prefix.size());
+  };
+  const auto begin = std::ranges::lower_bound(part_of_row_, prefix, {}, start_of_name);
+  const auto end = std::ranges::upper_bound(part_of_row_, prefix, {}, start_of_name);
+  return {begin - part_of_row_.begin(), end - part_of_row_.begin() - 1};
+}
+
+// The question's rare words, joined by OR. A word has no quote in it, so quoting keeps it text.
+StatusOr<std::string> DocumentIndex::QueryOf(const std::string& question, const Rows& rows) const {
+  std::set<std::string> words;
+  for (const std::string_view word : SearchWords(question, kMaxQuestionWords))
+    words.insert(fmt::format("\"{}\"", LowerCase(word)));
+  IndexStatement count(
+      database_,
+      "SELECT count(*) FROM (SELECT 1 FROM passages(?1) WHERE rowid BETWEEN ?2 AND ?3 "
+      "LIMIT ?4)");
+  std::vector<std::string> rare, common;
+  for (const std::string& word : words) {
+    const auto sort_in = [&](sqlite3_stmt* row) {
+      const int64_t passage_count = sqlite3_column_int64(row, 0);
+      if (passage_count > 0) (passage_count <= kMaxPassagesOfWord ? rare : common).push_back(word);
+    };
+    KV_RETURN_IF_ERROR(count.Run(word, {rows.first, rows.last, kMaxPassagesOfWord + 1}, sort_in));
+  }
+  // With only common words, the passages that have them all are still few.
+  return rare.empty() ? JoinTexts(common, " AND ") : JoinTexts(rare, " OR ");
+}
+
+StatusOr<DocumentIndex::Scores> DocumentIndex::Score(const std::string& question, const Rows& rows,
+                                                     const Filter& allows) const {
+  KV_ASSIGN_OR_RETURN(const std::string query, QueryOf(question, rows));
+  Scores scores;
+  if (query.empty()) return scores;
+  IndexStatement rank(
+      database_, "SELECT rowid, -bm25(passages) FROM passages(?1) WHERE rowid BETWEEN ?2 AND ?3");
+  KV_RETURN_IF_ERROR(rank.Run(query, {rows.first, rows.last}, [&](sqlite3_stmt* row) {
+    double& best = scores[part_of_row_[static_cast<size_t>(sqlite3_column_int64(row, 0))]];
+    best = std::max(best, sqlite3_column_double(row, 1));
+  }));
+  std::erase_if(scores, [&](const auto& score) { return !allows(*parts_[score.first].document); });
+  return scores;
+}
+
+StatusOr<std::optional<ChosenPart>> DocumentIndex::Choose(std::span<const std::string> questions,
+                                                          std::string_view prefix,
+                                                          const Filter& allows) const {
+  const Rows rows = RowsOf(prefix);
+  // BM25 gives a word that only one passage has about the logarithm of their number.
+  const double lead = kLeadInRareWords * std::log(static_cast<double>(part_of_row_.size()));
+  std::optional<uint32_t> chosen;
+  MutexLock lock(mutex_);
+  for (const std::string& question : questions.last(std::min(questions.size(), kMaxQuestions))) {
+    KV_ASSIGN_OR_RETURN(Scores scores, Score(question, rows, allows));
+    if (scores.empty()) continue;
+    // Of equal ones, it takes the first by name.
+    const auto [best, score] = *std::ranges::max_element(scores, {}, &Scores::value_type::second);
+    if (!chosen.has_value() || score > scores[*chosen] + lead) chosen = best;
+  }
+  return chosen.has_value() ? std::optional(parts_[*chosen]) : std::nullopt;
+}
+
+}  // namespace kvasir

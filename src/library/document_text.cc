@@ -1,0 +1,103 @@
+#include "library/document_text.h"
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "base/strings.h"
+#include "io/charset.h"
+#include "io/text_file.h"
+#include "library/converter.h"
+#include "library/search_words.h"
+#include "protocol/inline_file.h"
+
+namespace kvasir {
+namespace {
+
+struct DocumentKind {
+  std::string_view extension;
+  std::string_view format;  // "text", "pdf", or a reader of pandoc.
+};
+
+constexpr DocumentKind kDocumentKinds[] = {{".txt", "text"},  {".md", "text"},  {".pdf", "pdf"},
+                                           {".docx", "docx"}, {".odt", "odt"},  {".html", "html"},
+                                           {".htm", "html"},  {".epub", "epub"}};
+
+// Empty for another kind.
+std::string_view FormatOfDocument(std::string_view name) {
+  const std::string lower = LowerCase(name);
+  for (const auto& [extension, format] : kDocumentKinds) {
+    if (lower.ends_with(extension)) return format;
+  }
+  return {};
+}
+
+// pandoc ignores the charset that a page declares, and takes all but UTF-8 for Latin-1.
+StatusOr<std::string> PageAsUtf8(std::string bytes) {
+  constexpr size_t kHeadBytes = 1024;  // The HTML standard wants the declaration there.
+  constexpr std::string_view kKey = "charset=";
+  std::string declared = LowerCase(std::string_view(bytes).substr(0, kHeadBytes));
+  declared.erase(0, declared.find(kKey));
+  declared.resize(std::min(declared.size(), declared.find_first_of("\"'>/; \n", kKey.size() + 1)));
+  return DecodeCharset(std::move(bytes), DeclaredCharset(declared));
+}
+
+StatusOr<std::string> ConvertDocument(std::string bytes, std::string_view format,
+                                      const std::atomic<bool>& stops) {
+  if (format == "html") {
+    KV_ASSIGN_OR_RETURN(bytes, PageAsUtf8(std::move(bytes)));
+  }
+  const bool is_pdf = format == "pdf";
+  // Without --sandbox, a document could make pandoc read other files and URLs.
+  std::vector<std::string> command = {"pandoc", "--sandbox", fmt::format("--from={}", format),
+                                      "--to=plain", "--wrap=none"};
+  if (is_pdf) command = {"pdftotext", "-enc", "UTF-8", "-", "-"};
+  StatusOr<std::string> text = RunConverter(std::move(command), bytes, stops);
+  if (!absl::IsNotFound(text.status())) return text;
+  return NotFound("{}; install the package {}, and restart the server", MessageOf(text.status()),
+                  is_pdf ? "poppler-utils" : "pandoc");
+}
+
+// Editors export Markdown with pictures in base64, which cost thousands of tokens each.
+std::string WithoutPictures(std::string_view text) {
+  std::string rest;
+  for (size_t at = text.find("data:image/"); at != text.npos; at = text.find("data:image/")) {
+    rest += text.substr(0, at);
+    text.remove_prefix(std::min(text.find_first_of(")>\"' \n", at), text.size()));
+  }
+  return rest += text;
+}
+
+}  // namespace
+
+Status CheckDocumentKind(std::string_view name) {
+  if (!FormatOfDocument(name).empty()) return OkStatus();
+  return InvalidArgument(
+      "its kind is unknown; save it as .txt, .md, .pdf, .docx, .odt, .html or .epub");
+}
+
+StatusOr<std::string> ReadDocumentText(const std::string& path, const std::atomic<bool>& stops,
+                                       const PromptFolder& converted, std::string* converted_name) {
+  StatusOr<std::string> bytes = ReadBinary(path, kMaxTextBytes);
+  // The folder's path is not for every client.
+  if (!bytes.ok())
+    return InvalidArgument("it{}", MessageOf(bytes.status()).substr(path.size() + 1));
+  const std::string_view format = FormatOfDocument(path);
+  if (format != "text") {
+    *converted_name = converted.NameOfText(format, *bytes);
+    if (std::optional<std::string> kept = converted.Find(*converted_name)) {
+      *bytes = *std::move(kept);
+    } else {
+      KV_ASSIGN_OR_RETURN(*bytes, ConvertDocument(*std::move(bytes), format, stops));
+      converted.Keep(*converted_name, *bytes);
+    }
+    std::ranges::replace(*bytes, '\f', '\n');  // Between the pages of a PDF.
+    std::erase(*bytes, '\0');                  // For a glyph without a character.
+  }
+  KV_ASSIGN_OR_RETURN(const std::string whole, DecodeText(*std::move(bytes), LineEnds::kUnify));
+  std::string text = WithoutPictures(whole);
+  if (!SearchWords(text, /*max_count=*/1).empty()) return text;
+  return InvalidArgument("it has no text{}", format == "pdf" ? "; a scan needs OCR first" : "");
+}
+
+}  // namespace kvasir

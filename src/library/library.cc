@@ -1,0 +1,189 @@
+#include "library/library.h"
+
+#include <algorithm>
+#include <set>
+#include <tuple>
+#include <utility>
+
+#include "base/control_characters.h"
+#include "library/document_text.h"
+
+namespace kvasir {
+namespace {
+
+// A library with a thousand pictures must not fill the log. GET /v1/documents has them all.
+constexpr size_t kMaxLoggedProblems = 10;
+constexpr TimeUs kMinScanPauseUs = 1'000'000, kMaxScanPauseUs = 10'000'000;
+constexpr TimeUs kScanPauseFactor = 100;
+
+std::span<const std::shared_ptr<const Document>> WithNamePrefix(const Documents& documents,
+                                                                std::string_view prefix) {
+  const auto start_of_name = [prefix](const std::shared_ptr<const Document>& document) {
+    return std::string_view(document->name).substr(0, prefix.size());
+  };
+  return {std::ranges::lower_bound(documents, prefix, {}, start_of_name),
+          std::ranges::upper_bound(documents, prefix, {}, start_of_name)};
+}
+
+std::string PrefixOfSubfolder(std::string_view path) {
+  return path.empty() || path.ends_with('/') ? std::string(path) : fmt::format("{}/", path);
+}
+
+}  // namespace
+
+std::span<const std::shared_ptr<const Document>> LibraryView::Within(std::string_view path) const {
+  const auto alike = WithNamePrefix(documents, path);
+  if (!alike.empty() && alike.front()->name == path) return alike.first(1);
+  return WithNamePrefix(documents, PrefixOfSubfolder(path));
+}
+
+StatusOr<std::optional<ChosenPart>> LibraryView::Choose(
+    std::string_view path, std::span<const std::string> questions) const {
+  const auto candidates = Within(path);
+  const bool names_one = !candidates.empty() && candidates.front()->name == path;
+  const auto is_candidate = [candidates](const Document& document) {
+    const auto found = std::ranges::lower_bound(candidates, document.name, {}, &Document::name);
+    return found != candidates.end() && found->get() == &document;
+  };
+  KV_ASSIGN_OR_RETURN(
+      std::optional<ChosenPart> chosen,
+      index->Choose(questions, names_one ? std::string(path) : PrefixOfSubfolder(path),
+                    is_candidate));
+  if (!chosen.has_value() && names_one && !candidates.front()->parts.empty())
+    chosen = ChosenPart{candidates.front()};
+  return chosen;
+}
+
+size_t LibraryView::CountSkipped() const {
+  const auto is_skipped = [](const auto& document) { return document->parts.empty(); };
+  return static_cast<size_t>(std::ranges::count_if(documents, is_skipped));
+}
+
+std::shared_ptr<const LibraryView> Library::view() const {
+  MutexLock lock(mutex_);
+  return view_;
+}
+
+void Library::Stop() {
+  MutexLock lock(counting_mutex_);
+  stops_.store(true);
+}
+
+TimeUs Library::Scan() {
+  if (stops_.load()) return kMaxScanPauseUs;
+  if (!disk_.has_value()) disk_ = FolderDisk::Of(options_.folder);
+  const TimeUs start = SteadyClock().Now();
+  StatusOr<std::vector<DocumentFile>> files =
+      ListDocumentFiles(options_.folder, options_.excluded_paths);
+  // An empty mount point must not look like a folder whose documents were deleted.
+  if (disk_->IsUnmounted()) files = Internal("{}: {}", options_.folder, kUnmountedDisk);
+  const TimeUs listing_us = SteadyClock().Now() - start;
+  if (files.ok()) {
+    Take(*std::move(files));
+  } else {
+    is_listed_ = false;
+    Fail(files.status());
+  }
+  return std::clamp(kScanPauseFactor * listing_us, kMinScanPauseUs, kMaxScanPauseUs);
+}
+
+void Library::Take(std::vector<DocumentFile> files) {
+  const bool has_changed = TakeUnchanged(std::move(files));
+  const bool was_listed = std::exchange(is_listed_, true);
+  if (was_listed && !has_changed) return;
+  const std::shared_ptr<const LibraryView> before = view();
+  Publish(before->index, before->problem);
+  if (const Status status = ReadChanged(); !status.ok()) return Fail(status);
+
+  Documents documents;
+  std::set<std::string> converted_names;
+  for (const Entry& entry : entries_) {
+    documents.push_back(entry.document);
+    converted_names.insert(entry.document->converted_name);
+  }
+  options_.converted.EraseTextsBut(converted_names);
+  StatusOr<std::unique_ptr<DocumentIndex>> index = DocumentIndex::Build(documents, stops_);
+  if (!index.ok()) return Fail(index.status());
+  Publish(*std::move(index), "");
+}
+
+// Makes the files the entries, of which the unchanged ones keep their documents. True if any differs.
+bool Library::TakeUnchanged(std::vector<DocumentFile> files) {
+  const auto place_of = [](const Entry& entry) {
+    return std::tie(entry.file.name, entry.file.path);
+  };
+  bool has_changed = files.size() != entries_.size();
+  std::vector<Entry> entries;
+  entries.reserve(files.size());
+  for (DocumentFile& file : files) {
+    Entry& entry = entries.emplace_back(Entry{std::move(file), nullptr});
+    const auto known = std::ranges::lower_bound(entries_, place_of(entry), {}, place_of);
+    const bool is_same = known != entries_.end() && known->file == entry.file;
+    if (is_same) entry.document = known->document;
+    has_changed |= !is_same;
+  }
+  entries_ = std::move(entries);
+  return has_changed;
+}
+
+Status Library::ReadChanged() {
+  uint64_t text_bytes = 0;
+  size_t done_count = 0, problem_count = 0;
+  for (Entry& entry : entries_) {
+    if (entry.document == nullptr) {
+      if (view()->index == nullptr) {
+        MutexLock lock(mutex_);
+        view_ = std::make_shared<LibraryView>(LibraryView{
+            .problem = fmt::format("it has read {} of {} files", done_count, entries_.size())});
+      }
+      entry.document = Read(entry.file);
+      if (stops_.load()) return Internal("stopped");
+      if (entry.document->parts.empty() && ++problem_count <= kMaxLoggedProblems) {
+        options_.log(fmt::format("skips {}: {}", WithEscapedControls(entry.file.name),
+                                 WithEscapedControls(entry.document->problem)));
+      }
+    }
+    ++done_count;
+    for (const Document::Part& part : entry.document->parts) text_bytes += part.text.size();
+    if (text_bytes > kMaxBytes) {
+      return InvalidArgument("{} has more than {} MB of text; divide it into several libraries",
+                             options_.folder, kMaxBytes / 1'000'000);
+    }
+  }
+  return OkStatus();
+}
+
+std::shared_ptr<const Document> Library::Read(const DocumentFile& file) const {
+  const auto document = std::make_shared<Document>(Document{file.name, {}, file.problem});
+  if (!file.problem.empty()) return document;
+  const StatusOr<std::string> text =
+      ReadDocumentText(file.path, stops_, options_.converted, &document->converted_name);
+  document->problem = MessageOf(text.status());
+  const auto count_tokens = [this](std::string_view piece) {
+    MutexLock lock(counting_mutex_);
+    return stops_.load() ? 0 : options_.count_tokens(piece);
+  };
+  if (text.ok()) document->parts = CutIntoParts(*text, options_.max_part_tokens, count_tokens);
+  return document;
+}
+
+void Library::Publish(std::shared_ptr<const DocumentIndex> index, std::string problem) {
+  LibraryView view = {{}, std::move(index), std::move(problem)};
+  for (const Entry& entry : entries_) {
+    if (entry.document != nullptr) view.documents.push_back(entry.document);
+  }
+  MutexLock lock(mutex_);
+  view_ = std::make_shared<const LibraryView>(std::move(view));
+}
+
+void Library::Fail(const Status& status) {
+  const std::string problem(MessageOf(status));
+  if (stops_.load() || problem == view()->problem) return;
+  {
+    MutexLock lock(mutex_);
+    view_ = std::make_shared<LibraryView>(LibraryView{.problem = problem, .has_failed = true});
+  }
+  options_.log("gets 503 until this is fixed: " + problem);
+}
+
+}  // namespace kvasir

@@ -1,0 +1,56 @@
+// PromptFolder: what the folder of --kv-disk has for one named prompt, beside its KV.
+//
+// The folder shows that a prompt of this name was served, so that it can be cleared after its section
+// is gone. It also keeps a library's converted texts, sealed as stored responses are.
+// Thread: any; all but the constructor and `path` wait for the disk. Format: docs/dev/FORMATS.md.
+#ifndef KVASIR_LIBRARY_PROMPT_FOLDER_H_
+#define KVASIR_LIBRARY_PROMPT_FOLDER_H_
+
+#include <filesystem>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "store/records/record_codec.h"
+
+namespace kvasir {
+
+// The prompts that had a folder when this object was made.
+class StoredPrompts {
+ public:
+  void AddThoseIn(const std::string& kv_folder);
+  bool Has(const std::string& prompt) const;
+
+ private:
+  std::set<std::string> folder_names_;
+};
+
+class PromptFolder {
+ public:
+  // With an empty `kv_folder`, it keeps nothing. `documents` is the folder of a library, or empty.
+  PromptFolder(const std::string& kv_folder, const std::string& prompt,
+               const std::string& documents = "", const std::optional<BlockCodec::Key>& key = {});
+
+  std::string path() const { return path_; }
+  // A folder that cannot be written only costs conversions, so this and Keep do not fail.
+  void Create() const;
+  Status Erase() const;
+
+  // Names the text that is converted from these bytes.
+  std::string NameOfText(std::string_view format, std::string_view bytes) const;
+  // nullopt if it is missing, damaged or under another key.
+  std::optional<std::string> Find(const std::string& name) const;
+  void Keep(const std::string& name, std::string_view text) const;
+  void EraseTextsBut(const std::set<std::string>& names) const;
+
+ private:
+  std::filesystem::path path_;
+  std::filesystem::path texts_;  // Servers that share the disk may have other folders of documents.
+  RecordCodec codec_;
+};
+
+}  // namespace kvasir
+
+#endif  // KVASIR_LIBRARY_PROMPT_FOLDER_H_

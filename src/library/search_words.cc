@@ -1,0 +1,68 @@
+#include "library/search_words.h"
+
+#include <utf8proc.h>
+
+#include <algorithm>
+#include <cctype>
+#include <utility>
+
+#include "text/utf8.h"
+
+namespace kvasir {
+namespace {
+
+enum class Writing : uint8_t { kNone, kSpaced, kUnspaced };
+
+constexpr std::pair<uint32_t, uint32_t> kUnspacedScripts[] = {
+    {0x0E00, 0x0EFF},    // Thai, Lao
+    {0x1000, 0x109F},    // Myanmar
+    {0x1780, 0x17FF},    // Khmer
+    {0x3040, 0x30FF},    // Hiragana, Katakana
+    {0x3400, 0x9FFF},    // Han
+    {0xAC00, 0xD7AF},    // Hangul, whose words carry their particles
+    {0x20000, 0x3FFFF},  // Rare Han
+};
+
+Writing WritingOf(uint32_t character) {
+  if (character < 0x80)
+    return std::isalnum(static_cast<int>(character)) != 0 ? Writing::kSpaced : Writing::kNone;
+  const utf8proc_category_t category = utf8proc_category(static_cast<int32_t>(character));
+  // utf8proc numbers the letters, the marks and the digits in this order.
+  if (category < UTF8PROC_CATEGORY_LU || category > UTF8PROC_CATEGORY_NO) return Writing::kNone;
+  const auto has_it = [character](const auto& script) {
+    return script.first <= character && character <= script.second;
+  };
+  return std::ranges::any_of(kUnspacedScripts, has_it) ? Writing::kUnspaced : Writing::kSpaced;
+}
+
+// A single character stays a word.
+void AddPairs(std::string_view run, std::vector<std::string_view>* words) {
+  size_t second = DecodeUtf8(run, 0).length;
+  if (second == run.size()) words->push_back(run);
+  for (size_t first = 0; second < run.size();) {
+    const size_t end = second + DecodeUtf8(run, second).length;
+    words->push_back(run.substr(first, end - first));
+    first = std::exchange(second, end);
+  }
+}
+
+}  // namespace
+
+std::vector<std::string_view> SearchWords(std::string_view text, size_t max_count) {
+  std::vector<std::string_view> words;
+  for (size_t begin = 0, end = 0; begin < text.size() && words.size() < max_count; begin = end) {
+    const Writing writing = WritingOf(DecodeUtf8(text, begin).code_point);
+    while (end < text.size()) {
+      const Utf8Char next = DecodeUtf8(text, end);
+      if (WritingOf(next.code_point) != writing) break;
+      end += next.length;
+    }
+    const std::string_view run = text.substr(begin, end - begin);
+    if (writing == Writing::kSpaced) words.push_back(run);
+    if (writing == Writing::kUnspaced) AddPairs(run, &words);
+  }
+  words.resize(std::min(words.size(), max_count));
+  return words;
+}
+
+}  // namespace kvasir

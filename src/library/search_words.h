@@ -1,0 +1,18 @@
+// The words by which questions and documents are compared. Thread: pure functions.
+#ifndef KVASIR_LIBRARY_SEARCH_WORDS_H_
+#define KVASIR_LIBRARY_SEARCH_WORDS_H_
+
+#include <cstddef>
+#include <cstdint>
+#include <string_view>
+#include <vector>
+
+namespace kvasir {
+
+// The runs of letters, digits and marks, as views of `text`. In scripts that have no blanks between
+// words, such as Chinese and Thai, each pair of neighbouring characters counts as a word.
+std::vector<std::string_view> SearchWords(std::string_view text, size_t max_count = SIZE_MAX);
+
+}  // namespace kvasir
+
+#endif  // KVASIR_LIBRARY_SEARCH_WORDS_H_
