@@ -13,8 +13,6 @@
 namespace kvasir {
 namespace {
 
-constexpr size_t kMaxPromptNameBytes = 200;
-
 Status CheckPromptName(const std::string& name, const std::vector<NamedPrompt>& earlier) {
   if (name.empty() || name.size() > kMaxPromptNameBytes || FindInvalidUtf8(name).has_value())
     return InvalidArgument(

@@ -10,6 +10,7 @@
 #include "base/strings.h"
 #include "door/model_list.h"
 #include "io/terminal.h"
+#include "io/url.h"
 #include "wire/fields.h"
 #include "wire/profile.h"
 
@@ -219,12 +220,13 @@ void NamedPrompts::SetStatus(PromptStatus status) {
 void NamedPrompts::AppendEntries(const HttpRequest& request, const PromptAccess& access,
                                  Json* entries) const {
   if (!WantsPromptsListed(request)) return;
+  const bool has_all_texts = QueryValue(request.query, "texts") != "one";
+  const std::string shown = QueryValue(request.query, "text_of");
   for (const Prompt& prompt : all()) {
     const Json* const base = FindModelEntry(*entries, prompt->model);
     if (base == nullptr || !access.Allows(prompt->key_group)) continue;
     Json entry = EntryOfPrompt(*prompt, StatusOf(prompt->name), *base);
-    // A router needs no texts, and takes only a few megabytes.
-    if (request.headers.Find(kPromptsField) == nullptr) entry[kCardMember]["system"] = prompt->text;
+    if (has_all_texts || prompt->IsCalled(shown)) entry[kCardMember]["system"] = prompt->text;
     entries->push_back(std::move(entry));
   }
 }

@@ -22,6 +22,8 @@
 
 namespace kvasir {
 
+inline constexpr size_t kMaxPromptNameBytes = 200;
+
 // What a prompt's files say.
 struct PromptText {
   std::string text = {};
@@ -128,6 +130,7 @@ class NamedPrompts {
   void SetStatus(PromptStatus status) KV_EXCLUDES(mutex_);
 
   // Adds those that `access` allows to the entries of GET /v1/models, which have their models.
+  // A router takes only a few megabytes, so it asks for at most one text: ?texts=one&text_of=NAME.
   void AppendEntries(const HttpRequest& request, const PromptAccess& access, Json* entries) const;
   // The counts of those that `access` allows.
   void AppendMetrics(const PromptAccess& access, PrometheusText* text) const;

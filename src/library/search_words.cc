@@ -35,6 +35,19 @@ Writing WritingOf(uint32_t character) {
   return std::ranges::any_of(kUnspacedScripts, has_it) ? Writing::kUnspaced : Writing::kSpaced;
 }
 
+// Greek and Cyrillic words have many endings, and the index stems only English. So their first letters
+// stand for them. Each letter has two bytes.
+std::string_view StemOf(std::string_view word) {
+  constexpr size_t kStemLetters = 6;
+  const auto is_letter = [word](size_t at) {
+    const uint32_t character = at < word.size() ? DecodeUtf8(word, at).code_point : 0;
+    return character >= 0x0370 && character <= 0x052F;
+  };
+  size_t bytes = 0;
+  while (bytes < 2 * kStemLetters && is_letter(bytes)) bytes += 2;
+  return bytes == 2 * kStemLetters ? word.substr(0, bytes) : word;
+}
+
 // A single character stays a word.
 void AddPairs(std::string_view run, std::vector<std::string_view>* words) {
   size_t second = DecodeUtf8(run, 0).length;
@@ -58,7 +71,7 @@ std::vector<std::string_view> SearchWords(std::string_view text, size_t max_coun
       end += next.length;
     }
     const std::string_view run = text.substr(begin, end - begin);
-    if (writing == Writing::kSpaced) words.push_back(run);
+    if (writing == Writing::kSpaced) words.push_back(StemOf(run));
     if (writing == Writing::kUnspaced) AddPairs(run, &words);
   }
   words.resize(std::min(words.size(), max_count));

@@ -307,8 +307,12 @@ void RouteDoor::CollectModels(const HttpRequest& request, bool with_other_names,
                               const PromptLists::OnEntries& done) {
   const std::optional<uint32_t> key = keys_.Find(request);
   if (host_ == nullptr) {
-    const auto client =
+    auto client =
         PromptLists::Client::Of(request, key.has_value() ? keys_.account(*key).key_group : "");
+    client.shown_prompt = request.method == "POST" ? OllamaModelOf(request.body)
+                                                   : QueryValue(request.query, "text_of");
+    client.shown_prompt.resize(
+        std::min(client.shown_prompt.size(), kMaxPromptNameBytes + sizeof ":latest"));
     return WantsPromptsListed(request) ? prompts_.Collect(client, done)
                                        : lists_.Collect(client.key, done);
   }

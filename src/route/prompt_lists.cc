@@ -59,6 +59,8 @@ void PromptLists::Resolve(const std::string& model, const Client& client,
 void PromptLists::AskAll(const std::vector<uint32_t>& engines, const Client& client, Json entries,
                          const OnEntries& done) {
   if (engines.empty()) return done(entries);
+  std::string target = "/v1/models?texts=one&text_of=";
+  for (const unsigned char byte : client.shown_prompt) target += fmt::format("%{:02x}", byte);
   const auto all = std::make_shared<Json>(std::move(entries));
   const auto awaited = std::make_shared<size_t>(engines.size());
   for (const uint32_t engine : engines) {
@@ -72,7 +74,7 @@ void PromptLists::AskAll(const std::vector<uint32_t>& engines, const Client& cli
       if (response.ok() && response->status == 200) Learn(engine, response->body, all.get());
       if (--*awaited == 0) done(*all);
     };
-    fleet_.Ask(engine, {"GET", "/v1/models", headers, ""}, fleet_.KeyFor(engine, client.key),
+    fleet_.Ask(engine, {"GET", target, headers, ""}, fleet_.KeyFor(engine, client.key),
                fleet_.options().check_timeout, on_end);
   }
 }

@@ -30,6 +30,7 @@ class PromptLists {
     std::string key;
     RouterClient outer;
     std::string key_group;
+    std::string shown_prompt = {};  // Only this one's entry needs its text.
   };
   using OnEntries = std::function<void(const Json& entries)>;
 

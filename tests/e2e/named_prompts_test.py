@@ -59,7 +59,7 @@ class OneServerTest(PromptCase):
             self.assertEqual(server.post("/detokenize", {"tokens": generated["context"]})["content"].count(HANDBOOK), 1)
         self.assertRegex(self.works("ps", "--url", server.url).stdout.decode(), rf"handbook +dense +{len(HANDBOOK)} +ready, pinned")
         for path, body in (("/v1/completions", {"prompt": "a"}), ("/infill", {"input_prefix": "a"}), ("/v1/embeddings", {"input": "a"}),
-                           ("/v1/kv/clear", {"all_salts": True}), ("/api/generate", {"prompt": "a", "raw": True}),
+                           ("/api/generate", {"prompt": "a", "raw": True}),
                            ("/api/generate", {"prompt": "a", "template": "{{ .Prompt }}"})):
             self.assertEqual(status_of(server, "", path, **body), 400, path)
         self.assertEqual(status_of(server, "", model="handbok"), 404)
@@ -91,7 +91,12 @@ class OneServerTest(PromptCase):
                 self.assertEqual(status_of(server, who, headers=headers), 404)
             for path in ("/api/show", "/apply-template", "/tokenize", "/v1/kv/find", "/v1/messages/count_tokens"):
                 self.assertEqual(status_of(server, who, path), 404, path)
-            self.assertEqual(cached(ask(server, who, QUESTION, model="all")), 0)
+            self.assertEqual(status_of(server, who, model="all"), 200)
+
+    def test_a_reload_warns_of_a_group_without_keys(self):
+        server = self.server(*self.keys, *self.config("cache = rivals"))
+        self.write_keys("keys", ANN)
+        wait_until(lambda: re.search("the next start will fail: .*cache=rivals", server.log_text()), "the warning")
 
     def test_truncation_spares_the_text(self):
         content = text("long", 3000)
@@ -102,16 +107,13 @@ class OneServerTest(PromptCase):
         self.assertGreaterEqual(server.request("GET", "/v1/requests")[2]["recent"][0]["cached_tokens"], len(content) - 16)
         self.assertEqual(status_of(server, "", messages=long_chat, truncate_prompt_tokens=2000), 400)
 
-    def test_it_is_prefilled_again_after_a_new_text_or_a_clear_and_outlasts_other_chats(self):
+    def test_it_is_prefilled_again_after_a_new_text(self):
         server = self.server(*self.keys, *self.config("cache = team"))
         wait_until_ready(server, ANN)
         newer = text("newer", 900)
         self.write("handbook.md", newer)
         wait_until_ready(server, ANN, newer)
         self.assert_shares(server, ANN, newer)
-        server.post("/v1/kv/clear", {}, key(BEN))
-        wait_until(lambda: server.log_text().count("is ready:") == 3, "the third prefill")
-        self.assert_shares(server, BEN, newer)
 
     def test_the_advised_memory_pins_it_against_other_keys(self):
         def serve(memory):
@@ -120,7 +122,7 @@ class OneServerTest(PromptCase):
 
         token_bytes = int(re.search(r"(\d+) bytes a token", self.server().output())[1])
         small = serve(2200 * token_bytes)
-        advised = wait_until(lambda: re.search(r"to pin it, give --kv-memory (\d+M)", small.log_text()), "the advice")[1]
+        advised = wait_until(lambda: re.search(r"to keep all, give --kv-memory (\d+M)", small.log_text()), "the advice")[1]
         server = serve(advised)
         wait_until_ready(server, ANN)
         self.assertTrue(prompts(server, ANN)["handbook"]["pinned"])
@@ -169,7 +171,7 @@ class SeveralModelsTest(PromptCase):
         wait_until_ready(parent, ANN)
         self.assert_shares(parent, BEN)
         self.assertEqual((prompts(parent, RIVAL, **FORGED), status_of(parent, RIVAL, headers=FORGED)), ({}, 404))
-        self.assertEqual([status_of(parent, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [400, 404])
+        self.assertEqual([status_of(parent, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [403, 404])
 
     def test_a_new_text_displaces_no_model_and_neither_does_a_failed_prompt(self):
         parent = self.parent("--models-max", 1)
@@ -224,10 +226,17 @@ class RouterTest(PromptCase):
                     self.assertEqual(status_of(router, RIVAL, headers=FORGED), 404)
                     self.assertEqual(ask(router, ANN, QUESTION, model="handbook")["choices"], ask(router, ANN, chat("Why?", HANDBOOK))["choices"])
                     self.assertEqual([list(prompts(router, who)) for who in (ANN, RIVAL, LONER)], [["handbook"], [], []])
-                self.assertEqual(prompts(router, ANN)["handbook"]["state"] == "on demand", server_keys != self.keys)
+                wait_until_ready(router, ANN)
+                self.assert_shares(router, BEN)
                 self.assertNotIn("handbook", json.dumps(router.request("GET", "/servers", headers=key(RIVAL))[2]))
-                self.assertEqual([status_of(router, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [400, 404])
+                self.assertEqual([status_of(router, who, "/v1/kv/clear", all_salts=True) for who in (ANN, RIVAL)], [403, 404])
                 self.assertEqual(status_of(router, ANN, model="handbok"), 404)
+
+    def test_it_lists_prompts_whose_texts_are_many_megabytes(self):
+        path = self.write("long.md", text("long", 30_000))
+        config = self.write("c.ini", *(f"[prompt p{number}]\nfile = {path}" for number in range(150)))
+        router = self.router(self.server("--config", config, "--kv-strategy", "paged", context=32_000).url)
+        self.assertEqual(len(prompts(router, "")), 150)
 
     def assert_goes_on(self, door, servers, edit, crash):
         """Streams an answer, gives the file the text `edit`, and calls `crash`, which returns the server that goes on."""

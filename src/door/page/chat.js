@@ -455,7 +455,6 @@ view.hasModels = findModels().catch(() => { /* The first question asks again. */
   opening.replaceWith(welcome);
   // A link names the model of a new chat. A reload must not begin another.
   const linked = new URLSearchParams(location.search).get('model');
-  if (!linked) return;
-  history.replaceState(null, '', location.pathname);
+  if (!linked || performance.getEntriesByType('navigation')[0]?.type === 'reload') return;
   openChat(newChat({ model: linked }));
 });

@@ -69,10 +69,10 @@ class GroupCase(unittest.TestCase):
     def write_keys(self, name, *lines):
         return self.write(name, *map(with_quoted_keys, lines))
 
-    def server(self, *args, model="dense", disk=None, context=4096):
+    def server(self, *args, model="dense", disk=None, context=4096, env=None):
         where = os.path.join(self.folder, disk) if disk else "off"
-        return self.enterContext(Server(f"{self.models}/{model}.gguf", *args, "--kv-memory", "64M", "--ctx", context, "--threads", 1,
-                                        "--kv-disk", where))
+        return self.enterContext(Server(f"{self.models}/{model}.gguf", "--kv-memory", "64M", *args, "--ctx", context, "--threads", 1,
+                                        "--kv-disk", where, env=env))
 
     def router(self, *args):
         return self.enterContext(Router(*args))

@@ -1,0 +1,104 @@
+"""A library's files as people have them, and as they change."""
+
+import os
+import pathlib
+import shutil
+import subprocess
+import unicodedata
+import unittest
+
+from cli_harness import wait_until
+from support.groups import ANN, ask
+from support.library_case import DOCUMENTS, LibraryCase, documents, states, user
+from support.prompt_case import status_of
+
+
+def pdf_of(words):
+    """One page, without the table of offsets, which readers rebuild."""
+    stream = f"BT /F 12 Tf 20 100 Td ({words}) Tj ET"
+    objects = ("<</Type/Catalog/Pages 2 0 R>>", "<</Type/Pages/Kids[3 0 R]/Count 1>>",
+               "<</Type/Page/Parent 2 0 R/MediaBox[0 0 600 200]/Contents 4 0 R/Resources<</Font<</F<</Type/Font/Subtype/Type1/BaseFont/Helvetica>>>>>>>>",
+               f"<</Length {len(stream)}>>stream\n{stream}\nendstream")
+    return "%PDF-1.4\n" + "".join(f"{number} 0 obj{body}\nendobj\n" for number, body in enumerate(objects, 1)) + "trailer<</Root 1 0 R>>\n%%EOF"
+
+
+def text_of(door, name, who=""):
+    return documents(door, who, model=f"kb/{name}")["data"][0]["text"].strip()
+
+
+def settled(door, count, who=""):
+    return wait_until(lambda: len(found := states(door, who)) == count and found, f"{count} files")
+
+
+class LibraryFilesTest(LibraryCase):
+    def test_each_kind_gives_its_text_and_other_files_are_listed_with_their_cause(self):
+        wanted = {"a.PDF": "Quinces are hard", "-rf #1?.txt": "Grüße", "café.md": "A ![plum]() picture", "page.htm": "Zażółć"}
+        self.put("a.PDF", pdf_of("Quinces are hard"))
+        self.put("-rf #1?.txt", "Grüße\r\n".encode("utf-16"))
+        self.put(unicodedata.normalize("NFD", "café.md"), "A ![plum](data:image/png;base64,AAAA) picture")
+        secret = self.write("secret.txt", "hidden")
+        self.put("page.htm", f'<meta charset="iso-8859-2"><p>Zażółć</p><iframe src="file://{secret}"></iframe>'.encode("iso-8859-2"))
+        for kind in ("docx", "odt", "epub"):
+            subprocess.run(["pandoc", "-o", self.root / f"b.{kind}", "--quiet"], input=f"Größe *{kind}*".encode(), check=True)
+            wanted[f"b.{kind}"] = f"Größe {kind}"
+        skipped = {"scan.pdf": "OCR", "cut.docx": "pandoc cannot read it", "old.txt": "UTF-8", "photo.jpg": "kind is unknown", "out.txt": "leads out",
+                   "pipe.txt": "no regular file"}
+        for name, content in (("scan.pdf", pdf_of("")), ("cut.docx", "PK"), ("old.txt", b"Gr\xfc\xdfe"), ("photo.jpg", "x"), (".hidden.txt", "x"), ("~$b.docx", "x")):
+            self.put(name, content)
+        (self.root / "out.txt").symlink_to(secret)
+        os.mkfifo(self.root / "pipe.txt")
+        server = self.server(*self.library(), "--api-key-file", self.write_keys("papers/keys.txt", ANN))
+        found = settled(server, len(DOCUMENTS) + len(wanted) + len(skipped), ANN)
+        self.assertEqual({name: text_of(server, name, ANN) for name in wanted}, wanted)
+        for name, cause in skipped.items():
+            self.assertIn(cause, found[name])
+            self.assertEqual(status_of(server, ANN, model=f"kb/{name}"), 404)
+
+    def test_documents_appear_change_and_vanish(self):
+        server = self.server(*self.library())
+        settled(server, 3)
+
+        def chosen(question):
+            return ask(server, "", user(question), model="kb")["model"]
+
+        self.put("new/moon.txt", "Craters")
+        wait_until(lambda: chosen("Craters?") == "kb/new/moon.txt", "the new document")
+        self.put("hr/pay.md", b"Salaries \xff")
+        (self.root / "it/wifi.TXT").unlink()
+        wait_until(lambda: chosen("Salaries or routers?") == "kb", "the end of the old texts")
+        self.root.rename(self.root.with_name("away"))
+        wait_until(lambda: status_of(server, "", model="kb") == 503, "the refusal")
+        wait_until(lambda: "No such file" in str(server.request("GET", "/health")[2].get("prompts")), "the cause")
+        self.root.with_name("away").rename(self.root)
+        wait_until(lambda: status_of(server, "", model="kb/hr/leave.txt") == 200, "the folder")
+
+    def test_a_converted_text_is_kept_sealed_until_its_document_or_a_clear_ends_it(self):
+        def kept():
+            return [path.read_bytes() for path in pathlib.Path(self.folder, "kv/prompts").rglob("*") if path.is_file()]
+
+        for name in ("quinces", "medlars"):
+            self.put(f"{name}.pdf", pdf_of(f"Of {name}"))
+        for options in ((), ("--store-key", self.write("store.key", "ab" * 32))):
+            with self.server(*self.library(), *options, disk="kv") as server:
+                settled(server, 5)
+            self.assertEqual(sorted(b"Of quinces" in one for one in kept()), [False, not options])
+        (self.root / "medlars.pdf").unlink()
+        self.put("later.pdf", pdf_of("Later"))
+        server = self.server(*self.library(), *options, disk="kv", env={"PATH": self.folder})
+        self.assertIn("install the package poppler-utils", settled(server, 5)["later.pdf"])
+        self.assertEqual((text_of(server, "quinces.pdf"), len(kept())), ("Of quinces", 1))
+        self.assertEqual(server.post("/v1/kv/clear", {"model": "kb"})["not_reached"], [])
+        self.assertEqual(kept(), [])
+
+    def test_a_converter_that_hangs_delays_neither_the_model_nor_a_stop(self):
+        self.put("slow.pdf", "x")
+        os.chmod(self.write("pdftotext", "#!/bin/sh", f"exec {shutil.which('sleep')} 1000"), 0o755)
+        server = self.server(*self.library(), env={"PATH": self.folder})
+        self.assertIn("has read 3 of 4 files", server.request("POST", "/v1/chat/completions", {"model": "kb", "messages": user("?")})[2]["error"]["message"])
+        self.assertEqual(status_of(server, "", model="dense"), 200)
+        self.stop(server)
+        self.assertEqual(server.process.returncode, 0)
+
+
+if __name__ == "__main__":
+    unittest.main()
