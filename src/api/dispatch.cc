@@ -9,7 +9,6 @@
 #include "api/adapter_choice.h"
 #include "api/answers_tag.h"
 #include "api/handlers.h"
-#include "api/named/document_choice.h"
 #include "api/profile.h"
 #include "door/ollama_routes.h"
 #include "door/ollama_spelling.h"

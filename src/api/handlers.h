@@ -54,6 +54,9 @@ void HandleKvUnpin(const ApiCall& call);
 void HandleKvClear(const ApiCall& call);
 
 void HandleDocuments(const ApiCall& call);
+// Sets call->documents for the model `asked`. 503 while the library has no index, and 404 for a path
+// that it lacks. REQUIRES: the call's named prompt is a library.
+std::optional<ApiError> FindNamedDocuments(const std::string& asked, ApiCall* call);
 void HandleKvLosses(const ApiCall& call);
 void HandlePage(const ApiCall& call);
 

@@ -109,4 +109,10 @@ std::optional<ApiError> CheckTextLength(const ServedModel& model, std::string_vi
   return model.TooLong(least, completion, where, /*at_least=*/true);
 }
 
+uint32_t CountTextTokens(const Tokenizer& tokenizer, std::string_view text) {
+  std::vector<TokenId> tokens;
+  tokenizer.EncodeContinuation(text, &tokens);
+  return static_cast<uint32_t>(tokens.size());
+}
+
 }  // namespace kvasir

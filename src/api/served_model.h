@@ -139,6 +139,9 @@ void AddInfillEnds(const ServedModel& model, SequenceOptions* sequence);
 bool TruncatePrompt(const ServedModel& model, const GenerationParameters& parameters,
                     Prompt* prompt);
 
+// Control tokens in the text count as the text that they spell.
+uint32_t CountTextTokens(const Tokenizer& tokenizer, std::string_view text);
+
 // 400 when a text is so long that it exceeds the context whatever its tokens are.
 std::optional<ApiError> CheckTextLength(const ServedModel& model, std::string_view text,
                                         std::optional<uint32_t> max_tokens, std::string_view where);

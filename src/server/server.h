@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "api/cache/next_turns.h"
-#include "api/named/prompt_keeper.h"
+#include "api/cache/prompt_keeper.h"
 #include "cluster/announcement.h"
 #include "io/media_fetcher.h"
 #include "server/parent_link.h"

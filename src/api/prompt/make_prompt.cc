@@ -5,9 +5,9 @@
 #include <vector>
 
 #include "api/adapter_choice.h"
-#include "api/named/document_choice.h"
 #include "api/prompt/cut_texts.h"
 #include "api/prompt/damaged_images.h"
+#include "api/prompt/document_choice.h"
 #include "api/prompt/named_start.h"
 #include "api/prompt/request_template.h"
 #include "base/counted.h"

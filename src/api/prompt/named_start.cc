@@ -41,12 +41,6 @@ std::string_view WithoutOuterSpace(std::string_view text) {
   return text.substr(begin, jinja::DropTrailingSpaces(text, begin, text.size()) - begin);
 }
 
-uint32_t CountTextTokens(const Tokenizer& tokenizer, std::string_view text) {
-  std::vector<TokenId> tokens;
-  tokenizer.EncodeContinuation(text, &tokens);
-  return static_cast<uint32_t>(tokens.size());
-}
-
 Status CheckPromptFits(uint64_t tokens, uint64_t context_tokens, std::string_view pictures) {
   if (tokens < context_tokens) return OkStatus();
   return InvalidArgument(

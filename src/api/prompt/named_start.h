@@ -16,9 +16,6 @@ namespace kvasir {
 // Without the white space that a template's `trim` removes.
 std::string_view WithoutOuterSpace(std::string_view text);
 
-// Control tokens in the text count as the text that they spell.
-uint32_t CountTextTokens(const Tokenizer& tokenizer, std::string_view text);
-
 // Fails if a chat of so many tokens leaves no room for an answer. `pictures` is as in PromptText
 // (door/named_prompts.h), here and below.
 Status CheckPromptFits(uint64_t tokens, uint64_t context_tokens, std::string_view pictures);

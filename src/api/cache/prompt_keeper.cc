@@ -1,4 +1,4 @@
-#include "api/named/prompt_keeper.h"
+#include "api/cache/prompt_keeper.h"
 
 #include <algorithm>
 #include <utility>

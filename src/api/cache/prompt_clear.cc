@@ -1,4 +1,4 @@
-#include "api/named/prompt_clear.h"
+#include "api/cache/prompt_clear.h"
 
 #include <future>
 #include <thread>

@@ -4,8 +4,8 @@
 // texts. That keeps them from being evicted, and shows a loss. Plain prompts are also pinned.
 // docs/dev/NAMED_PROMPTS.md has the phases.
 // Thread: any one. It works on a thread of its own.
-#ifndef KVASIR_API_NAMED_PROMPT_KEEPER_H_
-#define KVASIR_API_NAMED_PROMPT_KEEPER_H_
+#ifndef KVASIR_API_CACHE_PROMPT_KEEPER_H_
+#define KVASIR_API_CACHE_PROMPT_KEEPER_H_
 
 #include <atomic>
 #include <cstdint>
@@ -15,7 +15,7 @@
 #include <random>
 #include <vector>
 
-#include "api/named/kept_prompt.h"
+#include "api/cache/kept_prompt.h"
 #include "base/growing_pause.h"
 #include "io/job_thread.h"
 
@@ -79,4 +79,4 @@ class PromptKeeper {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_NAMED_PROMPT_KEEPER_H_
+#endif  // KVASIR_API_CACHE_PROMPT_KEEPER_H_

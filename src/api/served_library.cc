@@ -1,11 +1,10 @@
-#include "api/named/served_library.h"
+#include "api/served_library.h"
 
 #include <algorithm>
 #include <chrono>
 #include <thread>
 #include <utility>
 
-#include "api/prompt/named_start.h"
 #include "io/log.h"
 
 namespace kvasir {

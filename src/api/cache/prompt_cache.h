@@ -1,7 +1,7 @@
 // PromptCache: finds, computes and pins the KV of named prompts, and waits for the engine's answers.
 // Thread: the PromptKeeper's.
-#ifndef KVASIR_API_NAMED_PROMPT_CACHE_H_
-#define KVASIR_API_NAMED_PROMPT_CACHE_H_
+#ifndef KVASIR_API_CACHE_PROMPT_CACHE_H_
+#define KVASIR_API_CACHE_PROMPT_CACHE_H_
 
 #include <cstdint>
 #include <memory>
@@ -70,4 +70,4 @@ class PromptCache {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_NAMED_PROMPT_CACHE_H_
+#endif  // KVASIR_API_CACHE_PROMPT_CACHE_H_

@@ -1,12 +1,13 @@
-#include "api/named/document_choice.h"
+#include "api/prompt/document_choice.h"
 
 #include <algorithm>
 #include <utility>
 #include <vector>
 
+#include "api/handlers.h"
 #include "api/handover/bookmarks.h"
-#include "api/named/served_library.h"
 #include "api/prompt/named_start.h"
+#include "api/served_library.h"
 #include "text/chat/members.h"
 
 namespace kvasir {

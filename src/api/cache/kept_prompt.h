@@ -1,7 +1,7 @@
 // KeptPrompt: the texts of one named prompt, and how far their KV has come. A plain prompt has one text,
 // and a library has one for each part of a document. Thread: the PromptKeeper's.
-#ifndef KVASIR_API_NAMED_KEPT_PROMPT_H_
-#define KVASIR_API_NAMED_KEPT_PROMPT_H_
+#ifndef KVASIR_API_CACHE_KEPT_PROMPT_H_
+#define KVASIR_API_CACHE_KEPT_PROMPT_H_
 
 #include <cstdint>
 #include <ctime>
@@ -10,8 +10,8 @@
 #include <optional>
 #include <string>
 
-#include "api/named/prompt_cache.h"
-#include "api/named/served_library.h"
+#include "api/cache/prompt_cache.h"
+#include "api/served_library.h"
 #include "api/service.h"
 
 namespace kvasir {
@@ -84,4 +84,4 @@ class KeptPrompt {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_NAMED_KEPT_PROMPT_H_
+#endif  // KVASIR_API_CACHE_KEPT_PROMPT_H_

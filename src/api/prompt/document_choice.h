@@ -1,7 +1,7 @@
 // Chooses the document of a library for a chat, and makes the system text that has it.
 // Thread: the exchange's strand, unless noted otherwise.
-#ifndef KVASIR_API_NAMED_DOCUMENT_CHOICE_H_
-#define KVASIR_API_NAMED_DOCUMENT_CHOICE_H_
+#ifndef KVASIR_API_PROMPT_DOCUMENT_CHOICE_H_
+#define KVASIR_API_PROMPT_DOCUMENT_CHOICE_H_
 
 #include <memory>
 #include <optional>
@@ -19,10 +19,6 @@ struct NamedDocuments {
   std::string path;                         // As for LibraryView::Within.
 };
 
-// Sets call->documents for the model `asked`. 503 while the library has no index, and 404 for a path
-// that it lacks. REQUIRES: the call's named prompt is a library.
-std::optional<ApiError> FindNamedDocuments(const std::string& asked, ApiCall* call);
-
 // Sets the `named_text` and `document` of `input`. REQUIRES: the call has documents.
 std::optional<ApiError> ChooseDocument(const ApiCall& call, ChatPromptInput* input);
 
@@ -36,4 +32,4 @@ std::string_view DateTextOfLibraries(const ServedModel& model);
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_NAMED_DOCUMENT_CHOICE_H_
+#endif  // KVASIR_API_PROMPT_DOCUMENT_CHOICE_H_

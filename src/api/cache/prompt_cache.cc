@@ -1,4 +1,4 @@
-#include "api/named/prompt_cache.h"
+#include "api/cache/prompt_cache.h"
 
 #include <algorithm>
 #include <chrono>

@@ -1,6 +1,6 @@
 // What a clear of a named prompt does beyond that of its KV. Thread: the exchange's strand.
-#ifndef KVASIR_API_NAMED_PROMPT_CLEAR_H_
-#define KVASIR_API_NAMED_PROMPT_CLEAR_H_
+#ifndef KVASIR_API_CACHE_PROMPT_CLEAR_H_
+#define KVASIR_API_CACHE_PROMPT_CLEAR_H_
 
 #include <optional>
 #include <string>
@@ -18,4 +18,4 @@ void BeginClearOfPrompt(const ApiCall& call, const std::string& prompt, KvCleari
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_NAMED_PROMPT_CLEAR_H_
+#endif  // KVASIR_API_CACHE_PROMPT_CLEAR_H_

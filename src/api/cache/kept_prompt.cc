@@ -1,11 +1,11 @@
-#include "api/named/kept_prompt.h"
+#include "api/cache/kept_prompt.h"
 
 #include <algorithm>
 #include <map>
 #include <utility>
 
 #include "api/cache/owned_roots.h"
-#include "api/named/document_choice.h"
+#include "api/prompt/document_choice.h"
 #include "api/prompt/named_start.h"
 #include "base/control_characters.h"
 #include "base/counted.h"

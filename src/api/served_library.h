@@ -1,7 +1,7 @@
 // ServedLibrary: a named prompt's folder of documents, which it scans on a thread of its own.
 // Thread: any.
-#ifndef KVASIR_API_NAMED_SERVED_LIBRARY_H_
-#define KVASIR_API_NAMED_SERVED_LIBRARY_H_
+#ifndef KVASIR_API_SERVED_LIBRARY_H_
+#define KVASIR_API_SERVED_LIBRARY_H_
 
 #include <atomic>
 #include <map>
@@ -44,4 +44,4 @@ class ServedLibrary {
 
 }  // namespace kvasir
 
-#endif  // KVASIR_API_NAMED_SERVED_LIBRARY_H_
+#endif  // KVASIR_API_SERVED_LIBRARY_H_

@@ -4,8 +4,8 @@
 #include <nlohmann/json.hpp>
 
 #include "api/handlers.h"
-#include "api/named/document_choice.h"
-#include "api/named/served_library.h"
+#include "api/prompt/document_choice.h"
+#include "api/served_library.h"
 #include "base/strings.h"
 #include "io/url.h"
 
