@@ -61,10 +61,12 @@ void PrintPrompts(const Json& models) {
     const Json prompt = entry.value("prompt", Json());
     if (!prompt.is_object()) continue;
     const Json tokens = prompt.value("tokens", Json());
-    rows.push_back(
-        {TextMember(entry, "id"), TextMember(entry, "parent"),
-         tokens.is_number() && tokens != 0 ? DumpJson(tokens) : "",
-         TextMember(prompt, "state") + (prompt.value("pinned", Json()) == true ? ", pinned" : "")});
+    const std::string problem = TextMember(prompt, "problem");
+    rows.push_back({TextMember(entry, "id"), TextMember(entry, "parent"),
+                    tokens.is_number() && tokens != 0 ? DumpJson(tokens) : "",
+                    TextMember(prompt, "state") +
+                        (prompt.value("pinned", Json()) == true ? ", pinned" : "") +
+                        (problem.empty() ? "" : ": " + problem)});
   }
   if (rows.size() == 1) return;
   PrintOut("\n");

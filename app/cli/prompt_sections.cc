@@ -74,7 +74,7 @@ StatusOr<NamedPrompt> PromptOfLibrary(const std::string& folder) {
                      .folder = std::filesystem::absolute(expanded, ignored).lexically_normal()};
 }
 
-// A key file or another group's handbook may lie among a library's documents.
+// A key file, or another group's handbook or library, may lie among a library's documents.
 void ExcludeNamedFiles(std::vector<std::string> values, std::vector<NamedPrompt>* prompts) {
   if (std::ranges::all_of(*prompts, &std::string::empty, &NamedPrompt::folder)) return;
   for (std::string& value : values) value = ExpandHome(value).value_or("");
@@ -85,7 +85,12 @@ void ExcludeNamedFiles(std::vector<std::string> values, std::vector<NamedPrompt>
   for (const NamedPrompt& prompt : *prompts)
     values.insert(values.end(), prompt.files.begin(), prompt.files.end());
   for (NamedPrompt& prompt : *prompts) {
-    if (!prompt.folder.empty()) prompt.excluded_paths = values;
+    if (prompt.folder.empty()) continue;
+    prompt.excluded_paths = values;
+    for (const NamedPrompt& other : *prompts) {
+      const bool is_closed = !other.key_group.empty() && other.key_group != prompt.key_group;
+      if (is_closed && !other.folder.empty()) prompt.excluded_paths.push_back(other.folder);
+    }
   }
 }
 

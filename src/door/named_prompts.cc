@@ -49,6 +49,8 @@ Json EntryOfPrompt(const NamedPrompt& prompt, const PromptStatus& status, Json b
     base["prompt"] = {{"tokens", 0}, {"state", "failed"}, {"pinned", false}};
   if (!prompt.folder.empty()) base["prompt"]["documents"] = CountsOfDocuments(status);
   if (!status.problem.empty()) base["prompt"]["problem"] = status.problem;
+  if (!status.problem.empty() && is_loaded && state != PromptStatus::State::kPrefill)
+    base["prompt"]["state"] = "failed";
   if (!prompt.problem.empty()) base["prompt"]["problem"] = prompt.problem;
   if (prompt.ignores_case) base["prompt"]["ignores_case"] = true;
   if (!prompt.key_group.empty()) base["prompt"]["cache"] = prompt.key_group;
@@ -137,7 +139,7 @@ ApiError PromptHasFailed(const NamedPrompt& prompt, HttpHeaders* reply) {
 ApiError LibraryIsUnread(const std::string& name, const std::string& problem, HttpHeaders* reply) {
   reply->Add(kFailedAdapterField, "prompt");
   ApiError error =
-      NotAvailable(fmt::format("The library '{}' cannot answer yet: {}", name, problem));
+      NotAvailable(fmt::format("The library '{}' cannot answer now: {}", name, problem));
   error.code = "prompt_unavailable";
   return error;
 }
@@ -255,7 +257,7 @@ void NamedPrompts::AddToHealth(const std::optional<PromptAccess>& access, Json* 
     const bool is_current = prompt->state == NamedPrompt::State::kCurrent;
     const std::string problem = is_current ? StatusOf(prompt->name).problem : prompt->problem;
     if (is_current && problem.empty()) continue;
-    const char* const verb = is_current ? "cannot answer yet"
+    const char* const verb = is_current ? "cannot answer now"
                              : prompt->state == NamedPrompt::State::kFailed
                                  ? "fails"
                                  : "hangs, and keeps its last text";

@@ -29,7 +29,7 @@ KvPage KvListing::List(const BlockHash& root, KvCursor from, std::span<KvCachedE
   KvPage page;
   const std::optional<NodeId> key_group_node =
       key_group_root.has_value() ? tree_.FindRoot(*key_group_root) : std::nullopt;
-  if (out.empty()) return page;
+  if ((!tree_.MayOwnNodes(root) && !key_group_node.has_value()) || out.empty()) return page;
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0;
@@ -139,6 +139,7 @@ KvCleared KvListing::Clear(std::span<const BlockHash> roots, KvCursor from,
   const uint32_t places = tree_.place_count();
   uint32_t place = static_cast<uint32_t>(std::min<uint64_t>(from.at, places));
   for (uint32_t looked_at = 0; place < places && looked_at < max_looked_at; ++place, ++looked_at) {
+    if (roots.size() == 1 && !tree_.MayOwnNodes(roots[0])) return cleared;
     std::optional<NodeId> node = tree_.node_at(place);
     if (!node.has_value() || !tree_.IsUnderAny(*node, roots)) continue;
     // Erase from a leaf upwards: the parent may become a leaf, and `place` may be past it already.

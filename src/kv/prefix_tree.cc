@@ -250,6 +250,7 @@ void PrefixTree::SetMarks(NodeId id, std::span<const KvMark> marks) {
   if (marks.empty()) return;
   node.comparable_tokens = marks.front().offset - node.depth;
   if (const KvMark* const mark = FindMemberMark(marks)) node.member = *mark;
+  has_named_prompts_ |= node.member.has_value() && node.member->follows_named_prompt;
 }
 
 void PrefixTree::Erase(NodeId id) {

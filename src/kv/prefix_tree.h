@@ -152,6 +152,10 @@ class PrefixTree {
     const std::optional<KvMark>& mark = member(node);
     return mark.has_value() && mark->follows_named_prompt ? mark->name : hash(root(node));
   }
+  // False only if the root certainly owns no node.
+  bool MayOwnNodes(const BlockHash& root) const {
+    return has_named_prompts_ || FindRoot(root).has_value();
+  }
   // Whether a clear of these roots takes the node. REQUIRES: they are sorted.
   bool IsUnderAny(NodeId node, std::span<const BlockHash> roots) const;
   // The node's tokens that belong to every request that has found its parent: all of them, or those
@@ -223,6 +227,7 @@ class PrefixTree {
   EvictionHeap leaves_by_age_;              // The same as evictable_[0], by their stamps alone.
   std::array<uint32_t, kMaxKvGroups> unreferenced_count_{};
   std::array<uint64_t, kMaxKvGroups> empty_slots_{};
+  bool has_named_prompts_ = false;  // A node has ever followed one.
 };
 
 }  // namespace kvasir

@@ -125,10 +125,11 @@ StatusOr<std::string> RunConverter(std::vector<std::string> command, std::string
   if (WIFSIGNALED(*status) && WTERMSIG(*status) == SIGXFSZ)
     return InvalidArgument("its text is longer than {}", ShownBytes(limits.output_bytes));
   constexpr size_t kMaxComplaintBytes = 200;
-  const std::string said = complaints.Read().value_or("").substr(0, kMaxComplaintBytes);
+  const std::string all = complaints.Read().value_or("");
+  const std::string_view lines = std::string_view(all).substr(0, all.find_last_not_of('\n') + 1);
+  const std::string_view said = lines.substr(lines.rfind('\n') + 1, kMaxComplaintBytes);
   return InvalidArgument("{} cannot read it: {}", program,
-                         said.empty() ? "it has failed without a message"
-                                      : RepairUtf8(said.substr(0, said.find('\n'))));
+                         said.empty() ? "it has failed without a message" : RepairUtf8(said));
 }
 
 }  // namespace kvasir

@@ -23,7 +23,7 @@ struct ConverterLimits {
 };
 
 // Returns what the program writes for `input`. It is killed once `stops` is set.
-// kNotFound: it is not in PATH. Other errors have its first complaint.
+// kNotFound: it is not in PATH. Other errors have its last complaint.
 StatusOr<std::string> RunConverter(std::vector<std::string> command, std::string_view input,
                                    const std::atomic<bool>& stops,
                                    const ConverterLimits& limits = {});

@@ -1,5 +1,6 @@
 #include "library/document_files.h"
 
+#include <fcntl.h>
 #include <sys/stat.h>
 #include <utf8proc.h>
 
@@ -13,6 +14,8 @@
 #include <tuple>
 #include <utility>
 
+#include "io/descriptor.h"
+#include "io/text_file.h"
 #include "library/document_text.h"
 #include "text/utf8.h"
 
@@ -28,8 +31,9 @@ class FolderWalk {
       : root_(std::move(root)) {
     for (const std::string& path : excluded_paths) {
       struct stat status = {};
-      if (::stat(path.c_str(), &status) == 0 && S_ISREG(status.st_mode))
-        excluded_.emplace(status.st_dev, status.st_ino);
+      if (::stat(path.c_str(), &status) == 0) excluded_.emplace(status.st_dev, status.st_ino);
+      std::error_code ignored;
+      excluded_paths_.insert(std::filesystem::canonical(path, ignored));
     }
   }
 
@@ -59,7 +63,8 @@ class FolderWalk {
     struct stat status = {};
     if (::stat(file.path.c_str(), &status) != 0) {
       file.problem = std::strerror(errno);
-    } else if (excluded_.contains({status.st_dev, status.st_ino})) {
+    } else if (excluded_.contains({status.st_dev, status.st_ino}) ||
+               excluded_paths_.contains(entry.path())) {
       return OkStatus();
     } else if (LeavesRoot(entry)) {
       file.problem = "it is a link that leads out of the folder; copy its target instead";
@@ -89,11 +94,18 @@ class FolderWalk {
     return status;
   }
 
+  // An excluded subfolder counts as outside.
   bool LeavesRoot(const std::filesystem::directory_entry& entry) const {
     std::error_code ignored;
     if (!entry.is_symlink(ignored)) return false;
     const std::filesystem::path target = std::filesystem::canonical(entry.path(), ignored);
-    return std::ranges::mismatch(root_, target).in1 != root_.end();
+    const auto has_target = [&target](const std::filesystem::path& folder) {
+      return !folder.empty() && std::ranges::mismatch(folder, target).in1 == folder.end();
+    };
+    const auto is_hidden_folder = [&](const std::filesystem::path& excluded) {
+      return has_target(excluded) && std::ranges::mismatch(excluded, root_).in1 != excluded.end();
+    };
+    return !has_target(root_) || std::ranges::any_of(excluded_paths_, is_hidden_folder);
   }
 
   Status TooLarge() const {
@@ -104,20 +116,27 @@ class FolderWalk {
 
   const std::filesystem::path root_;  // Canonical.
   std::set<FileId> excluded_;
-  std::set<FileId> entered_;  // The subfolders that lead to the current one.
+  std::set<std::filesystem::path> excluded_paths_;  // An editor may replace a file during the walk.
+  std::set<FileId> entered_;                        // The subfolders that lead to the current one.
   std::vector<DocumentFile> files_;
   size_t entry_count_ = 0;
   size_t document_count_ = 0;
 };
 
-}  // namespace
-
-std::string DocumentName(std::string_view path) {
+std::string NormalizedName(std::string_view path, decltype(&utf8proc_NFC) normalize) {
   std::string valid = RepairUtf8(path);
   const std::unique_ptr<utf8proc_uint8_t, void (*)(void*)> composed(
-      utf8proc_NFC(reinterpret_cast<const utf8proc_uint8_t*>(valid.c_str())), std::free);
+      normalize(reinterpret_cast<const utf8proc_uint8_t*>(valid.c_str())), std::free);
   const bool has_zero = valid.find('\0') != std::string::npos;  // utf8proc would stop there.
   return composed == nullptr || has_zero ? valid : reinterpret_cast<const char*>(composed.get());
+}
+
+}  // namespace
+
+std::string DocumentName(std::string_view path) { return NormalizedName(path, utf8proc_NFC); }
+
+std::string FoldedName(std::string_view path) {
+  return NormalizedName(path, utf8proc_NFKC_Casefold);
 }
 
 StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
@@ -135,6 +154,19 @@ StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
     files[i].problem = "another file has this name in another encoding; rename one of them";
   }
   return files;
+}
+
+StatusOr<std::string> ReadDocumentFile(const DocumentFile& file) {
+  const Descriptor opened(::open(file.path.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
+  struct stat status = {};
+  if (opened.get() < 0 || ::fstat(opened.get(), &status) != 0)
+    return Internal("it cannot be read: {}", std::strerror(errno));
+  if (!S_ISREG(status.st_mode) || status.st_ino != file.inode)
+    return Internal("it has just been replaced");
+  const std::string path = fmt::format("/proc/self/fd/{}", opened.get());
+  StatusOr<std::string> bytes = ReadBinary(path, kMaxTextBytes);
+  if (bytes.ok()) return bytes;
+  return MakeStatus(bytes.status().code(), "{}", MessageOf(bytes.status()).substr(path.size() + 2));
 }
 
 }  // namespace kvasir

@@ -28,12 +28,18 @@ struct DocumentFile {
 
 // A path as valid UTF-8 in normal form C, so that clients can write it whichever system has named it.
 std::string DocumentName(std::string_view path);
+// The same without case, for a search.
+std::string FoldedName(std::string_view path);
 
 // The files in the folder and its subfolders, sorted by name. It leaves out hidden files, Word's lock
-// files, and the files of `excluded_paths` under any name. Links must stay within the folder.
+// files, and the files and folders of `excluded_paths` under any name. Links must stay within the folder.
 // Fails if the folder cannot be read, or has more than kMaxDocuments.
 StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
     const std::string& folder, const std::vector<std::string>& excluded_paths);
+
+// Fails unless the path still leads to the file that was listed, and not, say, through a new link to a key
+// file. The error does not name the path, which is not for every client.
+StatusOr<std::string> ReadDocumentFile(const DocumentFile& file);
 
 }  // namespace kvasir
 

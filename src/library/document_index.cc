@@ -26,7 +26,15 @@ constexpr size_t kMaxQuestions = 32, kMaxQuestionWords = 128;
 constexpr int64_t kMaxPassagesOfWord = 1000;
 // A chat moves for a lead of this many words that only one passage has. docs/dev/NAMED_PROMPTS.md has
 // the measurement.
-constexpr double kLeadInRareWords = 1.8;
+constexpr double kLeadInRareWords = 1.5;
+
+// Questions abound in these, but a small library may have them in only a few passages.
+constexpr std::string_view kFillerWords =
+    " a about an and any are as at be been but by can could did do does for from had has have how "
+    "i if in is it "
+    "its me my of on or our please s should so tell than that the their them there these they this "
+    "those to "
+    "was we were what when where which who whom whose why will with would you your ";
 
 class IndexStatement {
  public:
@@ -109,8 +117,11 @@ DocumentIndex::Rows DocumentIndex::RowsOf(std::string_view prefix) const {
 // The question's rare words, joined by OR. A word has no quote in it, so quoting keeps it text.
 StatusOr<std::string> DocumentIndex::QueryOf(const std::string& question, const Rows& rows) const {
   std::set<std::string> words;
-  for (const std::string_view word : SearchWords(question, kMaxQuestionWords))
-    words.insert(fmt::format("\"{}\"", LowerCase(word)));
+  for (const std::string_view word : SearchWords(question, kMaxQuestionWords)) {
+    const std::string lower = LowerCase(word);
+    if (kFillerWords.find(fmt::format(" {} ", lower)) == std::string_view::npos)
+      words.insert(fmt::format("\"{}\"", lower));
+  }
   IndexStatement count(
       database_,
       "SELECT count(*) FROM (SELECT 1 FROM passages(?1) WHERE rowid BETWEEN ?2 AND ?3 "

@@ -54,7 +54,7 @@ StatusOr<std::string> ConvertDocument(std::string bytes, std::string_view format
   if (is_pdf) command = {"pdftotext", "-enc", "UTF-8", "-", "-"};
   StatusOr<std::string> text = RunConverter(std::move(command), bytes, stops);
   if (!absl::IsNotFound(text.status())) return text;
-  return NotFound("{}; install the package {}, and restart the server", MessageOf(text.status()),
+  return NotFound("{}; install the package {}", MessageOf(text.status()),
                   is_pdf ? "poppler-utils" : "pandoc");
 }
 
@@ -76,25 +76,22 @@ Status CheckDocumentKind(std::string_view name) {
       "its kind is unknown; save it as .txt, .md, .pdf, .docx, .odt, .html or .epub");
 }
 
-StatusOr<std::string> ReadDocumentText(const std::string& path, const std::atomic<bool>& stops,
+StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,
                                        const PromptFolder& converted, std::string* converted_name) {
-  StatusOr<std::string> bytes = ReadBinary(path, kMaxTextBytes);
-  // The folder's path is not for every client.
-  if (!bytes.ok())
-    return InvalidArgument("it{}", MessageOf(bytes.status()).substr(path.size() + 1));
-  const std::string_view format = FormatOfDocument(path);
+  KV_ASSIGN_OR_RETURN(std::string bytes, ReadDocumentFile(file));
+  const std::string_view format = FormatOfDocument(file.name);
   if (format != "text") {
-    *converted_name = converted.NameOfText(format, *bytes);
+    *converted_name = converted.NameOfText(format, bytes);
     if (std::optional<std::string> kept = converted.Find(*converted_name)) {
-      *bytes = *std::move(kept);
+      bytes = *std::move(kept);
     } else {
-      KV_ASSIGN_OR_RETURN(*bytes, ConvertDocument(*std::move(bytes), format, stops));
-      converted.Keep(*converted_name, *bytes);
+      KV_ASSIGN_OR_RETURN(bytes, ConvertDocument(std::move(bytes), format, stops));
+      converted.Keep(*converted_name, bytes);
     }
-    std::ranges::replace(*bytes, '\f', '\n');  // Between the pages of a PDF.
-    std::erase(*bytes, '\0');                  // For a glyph without a character.
+    std::ranges::replace(bytes, '\f', '\n');  // Between the pages of a PDF.
+    std::erase(bytes, '\0');                  // For a glyph without a character.
   }
-  KV_ASSIGN_OR_RETURN(const std::string whole, DecodeText(*std::move(bytes), LineEnds::kUnify));
+  KV_ASSIGN_OR_RETURN(const std::string whole, DecodeText(std::move(bytes), LineEnds::kUnify));
   std::string text = WithoutPictures(whole);
   if (!SearchWords(text, /*max_count=*/1).empty()) return text;
   return InvalidArgument("it has no text{}", format == "pdf" ? "; a scan needs OCR first" : "");

@@ -8,6 +8,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "library/document_files.h"
 #include "library/prompt_folder.h"
 
 namespace kvasir {
@@ -17,8 +18,8 @@ Status CheckDocumentKind(std::string_view name);
 
 // The text has a visible character, and no pictures. `stops` ends a conversion.
 // A converted text is kept in `converted`, under the name that `converted_name` gets.
-// REQUIRES: CheckDocumentKind(path) succeeds.
-StatusOr<std::string> ReadDocumentText(const std::string& path, const std::atomic<bool>& stops,
+// kInvalidArgument: the fault is in the file. Other faults may pass. REQUIRES: `file` has no problem.
+StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atomic<bool>& stops,
                                        const PromptFolder& converted, std::string* converted_name);
 
 }  // namespace kvasir

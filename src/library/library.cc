@@ -15,6 +15,8 @@ namespace {
 constexpr size_t kMaxLoggedProblems = 10;
 constexpr TimeUs kMinScanPauseUs = 1'000'000, kMaxScanPauseUs = 10'000'000;
 constexpr TimeUs kScanPauseFactor = 100;
+// After so much reading, the folder is listed again, so that a deleted document soon stops answering.
+constexpr TimeUs kMaxReadingUs = 2'000'000;
 
 std::span<const std::shared_ptr<const Document>> WithNamePrefix(const Documents& documents,
                                                                 std::string_view prefix) {
@@ -78,23 +80,29 @@ TimeUs Library::Scan() {
   // An empty mount point must not look like a folder whose documents were deleted.
   if (disk_->IsUnmounted()) files = Internal("{}: {}", options_.folder, kUnmountedDisk);
   const TimeUs listing_us = SteadyClock().Now() - start;
-  if (files.ok()) {
-    Take(*std::move(files));
-  } else {
-    is_listed_ = false;
+  if (!files.ok()) {
+    is_indexed_ = false;
     Fail(files.status());
+  } else if (!Take(*std::move(files))) {
+    return 0;
   }
   return std::clamp(kScanPauseFactor * listing_us, kMinScanPauseUs, kMaxScanPauseUs);
 }
 
-void Library::Take(std::vector<DocumentFile> files) {
-  const bool has_changed = TakeUnchanged(std::move(files));
-  const bool was_listed = std::exchange(is_listed_, true);
-  if (was_listed && !has_changed) return;
-  const std::shared_ptr<const LibraryView> before = view();
-  Publish(before->index, before->problem);
-  if (const Status status = ReadChanged(); !status.ok()) return Fail(status);
+// False if more files are to be read.
+bool Library::Take(std::vector<DocumentFile> files) {
+  if (!TakeUnchanged(std::move(files)) && is_indexed_) return true;
+  if (const std::shared_ptr<const DocumentIndex> index = view()->index) Publish(index);
+  const StatusOr<bool> has_read_all = ReadChanged();
+  is_indexed_ = has_read_all.value_or(true);
+  if (!is_indexed_) return false;
+  problem_count_ = 0;
+  if (const Status status = has_read_all.ok() ? Index() : has_read_all.status(); !status.ok())
+    Fail(status);
+  return true;
+}
 
+Status Library::Index() {
   Documents documents;
   std::set<std::string> converted_names;
   for (const Entry& entry : entries_) {
@@ -102,9 +110,10 @@ void Library::Take(std::vector<DocumentFile> files) {
     converted_names.insert(entry.document->converted_name);
   }
   options_.converted.EraseTextsBut(converted_names);
-  StatusOr<std::unique_ptr<DocumentIndex>> index = DocumentIndex::Build(documents, stops_);
-  if (!index.ok()) return Fail(index.status());
-  Publish(*std::move(index), "");
+  KV_ASSIGN_OR_RETURN(std::unique_ptr<DocumentIndex> index,
+                      DocumentIndex::Build(documents, stops_));
+  Publish(std::move(index));
+  return OkStatus();
 }
 
 // Makes the files the entries, of which the unchanged ones keep their documents. True if any differs.
@@ -112,6 +121,7 @@ bool Library::TakeUnchanged(std::vector<DocumentFile> files) {
   const auto place_of = [](const Entry& entry) {
     return std::tie(entry.file.name, entry.file.path);
   };
+  const TimeUs now = SteadyClock().Now();
   bool has_changed = files.size() != entries_.size();
   std::vector<Entry> entries;
   entries.reserve(files.size());
@@ -119,26 +129,32 @@ bool Library::TakeUnchanged(std::vector<DocumentFile> files) {
     Entry& entry = entries.emplace_back(Entry{std::move(file), nullptr});
     const auto known = std::ranges::lower_bound(entries_, place_of(entry), {}, place_of);
     const bool is_same = known != entries_.end() && known->file == entry.file;
-    if (is_same) entry.document = known->document;
-    has_changed |= !is_same;
+    if (is_same) entry = *known;
+    const bool is_retried = entry.retry_at <= now;
+    if (is_retried) entry.document = nullptr;
+    has_changed |= !is_same || is_retried;
   }
   entries_ = std::move(entries);
   return has_changed;
 }
 
-Status Library::ReadChanged() {
+// Returns whether all files have been read.
+StatusOr<bool> Library::ReadChanged() {
+  const TimeUs deadline = SteadyClock().Now() + kMaxReadingUs;
   uint64_t text_bytes = 0;
-  size_t done_count = 0, problem_count = 0;
+  size_t done_count = 0;
   for (Entry& entry : entries_) {
     if (entry.document == nullptr) {
+      if (SteadyClock().Now() > deadline) return false;
       if (view()->index == nullptr) {
         MutexLock lock(mutex_);
         view_ = std::make_shared<LibraryView>(LibraryView{
             .problem = fmt::format("it has read {} of {} files", done_count, entries_.size())});
       }
-      entry.document = Read(entry.file);
+      const bool is_retried = entry.retry_at != kNever;
+      Read(entry);
       if (stops_.load()) return Internal("stopped");
-      if (entry.document->parts.empty() && ++problem_count <= kMaxLoggedProblems) {
+      if (entry.document->parts.empty() && !is_retried && ++problem_count_ <= kMaxLoggedProblems) {
         options_.log(fmt::format("skips {}: {}", WithEscapedControls(entry.file.name),
                                  WithEscapedControls(entry.document->problem)));
       }
@@ -150,25 +166,28 @@ Status Library::ReadChanged() {
                              options_.folder, kMaxBytes / 1'000'000);
     }
   }
-  return OkStatus();
+  return true;
 }
 
-std::shared_ptr<const Document> Library::Read(const DocumentFile& file) const {
+void Library::Read(Entry& entry) const {
+  const DocumentFile& file = entry.file;
   const auto document = std::make_shared<Document>(Document{file.name, {}, file.problem});
-  if (!file.problem.empty()) return document;
+  entry.document = document;
+  if (!file.problem.empty()) return;
   const StatusOr<std::string> text =
-      ReadDocumentText(file.path, stops_, options_.converted, &document->converted_name);
+      ReadDocumentText(file, stops_, options_.converted, &document->converted_name);
   document->problem = MessageOf(text.status());
+  const bool may_pass = !text.ok() && text.status().code() != StatusCode::kInvalidArgument;
+  entry.retry_at = may_pass ? SteadyClock().Now() + entry.pause.Next() : kNever;
   const auto count_tokens = [this](std::string_view piece) {
     MutexLock lock(counting_mutex_);
     return stops_.load() ? 0 : options_.count_tokens(piece);
   };
   if (text.ok()) document->parts = CutIntoParts(*text, options_.max_part_tokens, count_tokens);
-  return document;
 }
 
-void Library::Publish(std::shared_ptr<const DocumentIndex> index, std::string problem) {
-  LibraryView view = {{}, std::move(index), std::move(problem)};
+void Library::Publish(std::shared_ptr<const DocumentIndex> index) {
+  LibraryView view = {{}, std::move(index), ""};
   for (const Entry& entry : entries_) {
     if (entry.document != nullptr) view.documents.push_back(entry.document);
   }

@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/growing_pause.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "io/folder_disk.h"
@@ -60,7 +61,7 @@ class Library {
 
   explicit Library(Options options) : options_(std::move(options)) {}
 
-  // Reads what has changed, which may take minutes. Only one thread may call it at a time.
+  // Lists the folder, and reads some of what has changed. Only one thread may call it at a time.
   // Returns the pause until the next scan, which keeps an idle library below a hundredth of a core.
   TimeUs Scan() KV_EXCLUDES(mutex_);
   // Ends a running Scan soon, unless its disk hangs. Later ones do nothing, and none calls
@@ -73,21 +74,25 @@ class Library {
   struct Entry {
     DocumentFile file;
     std::shared_ptr<const Document> document;  // Null until the file is read.
+    TimeUs retry_at = kNever;  // After a fault that may pass, such as a missing converter.
+    GrowingPause pause{10'000'000, 86'400'000'000};
   };
 
-  void Take(std::vector<DocumentFile> files);
+  bool Take(std::vector<DocumentFile> files);
   bool TakeUnchanged(std::vector<DocumentFile> files);
-  Status ReadChanged();
-  std::shared_ptr<const Document> Read(const DocumentFile& file) const;
-  void Publish(std::shared_ptr<const DocumentIndex> index, std::string problem) KV_EXCLUDES(mutex_);
+  StatusOr<bool> ReadChanged();
+  Status Index();
+  void Read(Entry& entry) const;
+  void Publish(std::shared_ptr<const DocumentIndex> index) KV_EXCLUDES(mutex_);
   void Fail(const Status& status);
 
   const Options options_;
   std::atomic<bool> stops_{false};
   mutable Mutex counting_mutex_;    // Held during `count_tokens`.
-  std::optional<FolderDisk> disk_;  // These three belong to Scan.
+  std::optional<FolderDisk> disk_;  // These four belong to Scan.
   std::vector<Entry> entries_;      // Sorted by name.
-  bool is_listed_ = false;          // The view is that of the last listing.
+  size_t problem_count_ = 0;        // Among the files that were read for the next index.
+  bool is_indexed_ = false;         // The view has the outcome for all files of the last listing.
   mutable Mutex mutex_;
   std::shared_ptr<const LibraryView> view_ KV_GUARDED_BY(mutex_) = std::make_shared<LibraryView>();
 };

@@ -2,6 +2,10 @@
 
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
+#include <unistd.h>
+
+#include <filesystem>
+#include <fstream>
 
 #include "library/converter.h"
 #include "library/search_words.h"
@@ -37,7 +41,7 @@ TEST(DocumentIndex, AChatMovesOnlyForAClearLeadAndTiesGoByName) {
   const auto add = [&documents](const std::string& name, const std::string& text) {
     documents.push_back(std::make_shared<Document>(Document{name, {{text}}}));
   };
-  add("a.txt", "otters swim rivers");
+  add("a.txt", "otters swim in the rivers");
   add("b.txt", "eagles soar mountains");
   add("c.txt", "eagles soar mountains");
   for (int number = 10; number < 90; ++number)
@@ -48,10 +52,22 @@ TEST(DocumentIndex, AChatMovesOnlyForAClearLeadAndTiesGoByName) {
     const std::optional<ChosenPart> part = view.Choose("", questions).value();
     return part.has_value() ? part->document->name : "";
   };
-  EXPECT_EQ(chosen({"Zebras?"}), "");
+  EXPECT_EQ(chosen({"What is in the zoo?"}), "");
   EXPECT_EQ(chosen({"Zebras?", "An eagle?"}), "b.txt");
   EXPECT_EQ(chosen({"Otters?", "Do they soar?"}), "a.txt");
   EXPECT_EQ(chosen({"Otters?", "Do eagles soar in mountains?"}), "b.txt");
+}
+
+TEST(DocumentFiles, APathThatLeadsElsewhereSinceTheListingIsNotRead) {
+  const std::filesystem::path folder = testing::TempDir() + fmt::format("library-{}", ::getpid());
+  std::filesystem::create_directory(folder);
+  std::ofstream(folder / "a.txt") << "public";
+  std::ofstream(folder / ".keys") << "secret";
+  const DocumentFile file = ListDocumentFiles(folder, {}).value().at(0);
+  EXPECT_EQ(ReadDocumentFile(file).value(), "public");
+  std::filesystem::rename(folder / ".keys", folder / "a.txt");
+  EXPECT_FALSE(ReadDocumentFile(file).ok());
+  std::filesystem::remove_all(folder);
 }
 
 TEST(Converter, GetsNoVariablesAndIsEndedAtItsLimits) {

@@ -134,7 +134,9 @@ void Clears::Check(const Order& order, const std::shared_ptr<HttpExchange>& exch
   const auto may_have = [&](const auto& one) { return one.listed && one.MayHave(order.model); };
   if (!order.model.empty() && std::ranges::any_of(engines, &EngineRoster::Engine::listed) &&
       std::ranges::none_of(engines, may_have)) {
-    return ReplyRouteError(*exchange, ModelNotFound(Excerpt(order.model)));
+    const std::string name = Excerpt(order.model);
+    return ReplyRouteError(*exchange,
+                           prompts_.exist() ? ModelOrPromptNotFound(name) : ModelNotFound(name));
   }
   SendToAll(order, exchange);
 }

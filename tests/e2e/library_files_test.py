@@ -54,6 +54,27 @@ class LibraryFilesTest(LibraryCase):
             self.assertIn(cause, found[name])
             self.assertEqual(status_of(server, ANN, model=f"kb/{name}"), 404)
 
+    def test_another_groups_library_within_the_folder_stays_closed(self):
+        (self.root / "link.txt").symlink_to("hr/leave.txt")
+        server = self.server(*self.keys, *self.library("[prompt hr]", "folder = papers/hr/", "cache = rivals"))
+        found = settled(server, 2, ANN)
+        self.assertEqual(list(found), ["it/wifi.TXT", "link.txt"])
+        self.assertIn("leads out", found["link.txt"])
+
+    def test_while_files_are_converted_a_deleted_one_stops_answering(self):
+        begun = pathlib.Path(self.folder, "begun")
+        os.chmod(self.write("pdftotext", "#!/bin/sh", f"touch {begun}; sleep 0.5; cat"), 0o755)
+        server = self.server(*self.library(), env={"PATH": self.folder})
+        settled(server, 3)
+        batch = pathlib.Path(self.folder, "batch")
+        batch.mkdir()
+        for name in (f"{number}.pdf" for number in range(1000)):
+            (batch / name).write_text(name)
+        batch.rename(self.root / "batch")
+        wait_until(begun.exists, "the first conversion")
+        (self.root / "hr/leave.txt").unlink()
+        wait_until(lambda: status_of(server, "", model="kb/hr/leave.txt") == 404, "the end of the deleted document")
+
     def test_documents_appear_change_and_vanish(self):
         server = self.server(*self.library())
         settled(server, 3)

@@ -81,6 +81,7 @@ class ChoiceTest(LibraryCase):
         self.assertEqual(first["data"] + rest["data"], [{"id": f"kb/{name}", "object": "document", "state": "ready", "tokens": len(content), "parts": 1}
                                                         for name, content in DOCUMENTS.items()])
         self.assertEqual([entry["id"] for entry in documents(server, search="txt")["data"]], ["kb/hr/leave.txt", "kb/it/wifi.TXT"])
+        self.assertEqual(len(documents(server, search="ＰＡＹ")["data"]), 1)
         self.assertEqual(documents(server, model="kb/hr/pay.md")["data"][0]["text"], DOCUMENTS["hr/pay.md"])
         for query in ({"limit": 0}, {"limit": "2x"}, {"model": "dense"}):
             self.assertEqual(documents(server, **query)["error"]["param"], next(iter(query)))

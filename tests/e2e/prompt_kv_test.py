@@ -118,8 +118,8 @@ class ClearTest(PromptKvCase):
 class RoomTest(PromptKvCase):
     def small_server(self, disk):
         token_bytes = int(re.search(r"(\d+) bytes a token", self.server().output())[1])
-        self.block_bytes = 4096 + -(-16 * token_bytes // 4096) * 4096
-        return self.server(*self.library(), "--kv-memory", 2200 * token_bytes, context=2048, disk=f"kv,{disk * self.block_bytes // 16}")
+        block_bytes = 4096 + -(-16 * token_bytes // 4096) * 4096
+        return self.server(*self.library(), "--kv-memory", 2200 * token_bytes, context=2048, disk=f"kv,{disk * block_bytes // 16}")
 
     def test_chats_that_fill_the_disk_twice_do_not_evict_it_for_good(self):
         server = self.small_server(disk=8000)
@@ -128,6 +128,16 @@ class RoomTest(PromptKvCase):
             save(server, "", user(text(seed, 1800)), "disk", model="dense", max_tokens=1)
         for name in DOCUMENTS:
             wait_until(lambda name=name: found(server, "", user("?"), model=f"kb/{name}")["disk"] > 700, name)
+
+    def test_it_waits_for_a_store_that_is_down(self):
+        node = self.enterContext(StorageNode())
+        node.kill()
+        server = self.server(*self.library(), "--kv-remote", node.url)
+        wait_until(lambda: prompts(server, "")["kb"]["documents"]["waiting"] == 3, "the scan")
+        node.start()
+        for name in DOCUMENTS:
+            wait_until(lambda name=name: found(server, "", user("?"), model=f"kb/{name}")["remote"] > 700, name)
+        self.assertNotIn("keep losing", server.log_text())
 
     def test_a_library_beyond_the_stores_gets_one_line_with_a_size_that_suffices(self):
         server = self.small_server(disk=2400)

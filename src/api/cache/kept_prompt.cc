@@ -28,7 +28,8 @@ bool KeptPrompt::Follow() {
       std::exchange(prompt_, service_.prompts().Find(status_.name));
   const bool has_new_text =
       earlier == nullptr || (earlier != prompt_ && earlier->text != prompt_->text);
-  const bool has_new_day = std::exchange(today_, service_.LocalTime()).tm_yday != today_.tm_yday;
+  const std::tm earlier_day = std::exchange(today_, service_.LocalTime());
+  const bool has_new_day = earlier_day.tm_yday != today_.tm_yday;
   const bool is_cleared = !generation_.is_noted() || generation_.has_ended();
   if (is_cleared) generation_ = NoteUseOfPrompt(service_, model_, status_.name);
   if (!is_library()) {

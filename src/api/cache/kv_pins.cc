@@ -175,6 +175,9 @@ void MakePin(const std::shared_ptr<KvCall>& pending, const std::shared_ptr<Wante
       [wanted, made, terms = share, ttl](KvCache& cache, TimeUs now) mutable {
         LocateBlock(cache, wanted.get());
         terms.until = now + ttl;
+        // Pins that share blocks have one owner, so no key is charged for those of another.
+        if (wanted->has_shared_start() && wanted->root != wanted->visible.key_group)
+          terms.owner = kPromptsOwner;
         made->now = now;
         made->strategy = cache.strategy();
         made->pin = wanted->hash.has_value() ? cache.pins().Pin(wanted->root, *wanted->hash, terms)

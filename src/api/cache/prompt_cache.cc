@@ -159,6 +159,12 @@ uint64_t PromptCache::store_bytes() const {
   return most;
 }
 
+bool PromptCache::has_working_store() const {
+  return std::ranges::any_of(model_.engine->stores(), [](const BlockStore* store) {
+    return !store->is_read_only() && store->problem().empty();
+  });
+}
+
 uint64_t PromptCache::traffic_mark() const {
   constexpr uint64_t kPartsOfStore = 16;
   if (model_.engine->stores().empty()) return model_.engine->snapshot().scheduler.submitted;

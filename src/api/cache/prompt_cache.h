@@ -57,6 +57,7 @@ class PromptCache {
   uint64_t memory_bytes() const;
   // The size of the largest store; 0 if there is none, and UINT64_MAX if a remote one tells none.
   uint64_t store_bytes() const;
+  bool has_working_store() const;
   // It changes when this server's traffic may have evicted KV, or has filled another part of a store.
   uint64_t traffic_mark() const;
 

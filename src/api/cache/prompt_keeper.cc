@@ -75,7 +75,9 @@ TimeUs PromptKeeper::Turn() {
     Report();
   }
   if (is_cleared) return kAfterClearUs;
-  if (IsAuditDue(SteadyClock().Now())) Audit();
+  const bool has_awaited =
+      std::exchange(awaits_stores_, uses_stores_ && !cache_.has_working_store());
+  if (IsAuditDue(SteadyClock().Now()) || (has_awaited && !awaits_stores_)) Audit();
   const std::optional<Entry> next = ChooseWork();
   if (!next.has_value()) return kKeeperTurnUs;
   Work(*next);
@@ -191,6 +193,9 @@ std::optional<PromptKeeper::Entry> PromptKeeper::ChooseWork() {
     if (entry.text->phase == Phase::kMissing) missing.push_back(entry);
     if (NeedsRepair(*entry.text)) lost.push_back(entry);
   }
+  if (awaits_stores_) return std::nullopt;
+  // The last of a round may have evicted the first.
+  if (missing.size() == 1) audited_at_ = 0;
   if (!missing.empty()) return missing[random_() % missing.size()];
   const TimeUs now = SteadyClock().Now();
   if (lost.empty() || now < repairs_at_) return std::nullopt;
@@ -203,13 +208,14 @@ std::optional<PromptKeeper::Entry> PromptKeeper::ChooseWork() {
 void PromptKeeper::EndRound(TimeUs now) {
   constexpr uint32_t kMaxRoundsInVain = 3;
   constexpr TimeUs kFullStorePauseUs = 3'600'000'000;
+  audited_at_ = 0;
   repairs_at_ = now + repair_pause_.Next();
   if (++round_count_ < kMaxRoundsInVain || cache_.store_bytes() != UINT64_MAX) return;
   if (std::ranges::none_of(entries_,
                            [](const Entry& entry) { return entry.text->phase == Phase::kLost; }))
     return;
   repairs_at_ = now + kFullStorePauseUs * (round_count_ - kMaxRoundsInVain + 1);
-  if (round_count_ > kMaxRoundsInVain) return;
+  if (std::exchange(has_warned_of_losses_, true)) return;
   LogLine(
       fmt::format("warning: the stores keep losing the KV of the named prompts, which needs {} "
                   "there; it is prefilled again only after a pause of hours",

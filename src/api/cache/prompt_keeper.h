@@ -60,7 +60,9 @@ class PromptKeeper {
   std::vector<Entry> entries_;  // The texts of plain prompts, and then those of libraries.
   uint64_t stored_bytes_ = 0;   // What they all take in a store.
   bool uses_stores_ = false;
+  bool awaits_stores_ = false;  // They are all down, so KV that is computed now would soon be lost.
   bool has_warned_of_room_ = false;
+  bool has_warned_of_losses_ = false;
 
   TimeUs audited_at_ = 0;
   TimeUs audit_us_ = 0;           // How long the last audit took.

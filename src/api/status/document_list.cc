@@ -6,7 +6,6 @@
 #include "api/handlers.h"
 #include "api/prompt/document_choice.h"
 #include "api/served_library.h"
-#include "base/strings.h"
 #include "io/url.h"
 
 namespace kvasir {
@@ -56,7 +55,7 @@ void HandleDocuments(const ApiCall& call) {
   size_t limit = kUsualPageDocuments;
   if (const auto error = ReadPageSize(QueryValue(query, "limit"), &limit)) return call.Fail(*error);
   const std::string after = QueryValue(query, "after");
-  const std::string search = LowerCase(DocumentName(QueryValue(query, "search")));
+  const std::string search = FoldedName(QueryValue(query, "search"));
   const std::string& library = call.named_prompt->name;
   const std::shared_ptr<const ServedLibrary::States> states =
       call.service.FindLibrary(library)->states();
@@ -64,7 +63,7 @@ void HandleDocuments(const ApiCall& call) {
   Json list = {{"object", "list"}, {"data", Json::array()}, {"has_more", false}};
   for (const std::shared_ptr<const Document>& document : view->Within(path)) {
     const std::string id = fmt::format("{}/{}", library, document->name);
-    if (id <= after || LowerCase(document->name).find(search) == std::string::npos) continue;
+    if (id <= after || FoldedName(document->name).find(search) == std::string::npos) continue;
     if (list["data"].size() == limit) {
       list["has_more"] = true;
       break;

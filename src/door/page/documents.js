@@ -28,9 +28,11 @@ async function showText(id) {
   shown.scrollTop = 0;
 }
 
+const isSkipped = ({ state }) => state === 'skipped';
+
 function rowOf({ id, state, problem }) {
   const name = id.slice(library.length + 1);
-  if (state === 'skipped') return make('li', 'dim', `${name}: skipped, because ${problem}`);
+  if (state === 'skipped') return make('li', 'dim skipped', `${name}: skipped, because ${problem}`);
   const ask = button('Ask only this', () => {
     dialog.close();
     choose(id);
@@ -41,7 +43,7 @@ function rowOf({ id, state, problem }) {
 async function showList() {
   const page = await fetchDocuments({ model: library, search: search.value.trim() });
   if (!page) return;
-  list.replaceChildren(...page.data.map(rowOf));
+  list.replaceChildren(...page.data.sort((a, b) => isSkipped(a) - isSkipped(b)).map(rowOf));
   if (page.has_more) note.textContent = 'There are more; type a part of the name.';
   if (!page.data.length) note.textContent = 'No document has such a name.';
 }
