@@ -17,7 +17,7 @@ from support.launcher import Service
 from support.ports import free_port
 from support.prompt_case import HANDBOOK, QUESTION, PromptCase, prompts, status_of, wait_until_ready
 from support.route_harness import key
-from support.states import cached, message, text
+from support.states import message, text
 
 FORGED = {"X-Kvasir-Router": "0", "X-Kvasir-Prompts": "1", "X-Kvasir-Client": "a" * 64, "X-Kvasir-Group": "team", "X-Kvasir-Key": "router"}
 
@@ -257,7 +257,9 @@ class RouterTest(PromptCase):
                 return sum(value for metric, value in second.metrics(key(ANN)).items() if metric.startswith(name))
 
             # The second server reads the text so far as its prompt.
-            wait_until(lambda: counted("kvasir_engine_generated_tokens_total") > 1, "the answer to go on")
+            while counted("kvasir_engine_generated_tokens_total") <= 1:
+                # A router notices the crash only after its client has taken what lies before it.
+                answer += "".join([next(pieces) for _ in range(200)])
             handed_over = counted("kvasir_engine_prompt_tokens_total")
             while len(answer) < handed_over:
                 answer += next(pieces)

@@ -34,7 +34,8 @@ class OwnersTest(PromptKvCase):
                 ("dense", "remote", ("--kv-remote", f"redis://127.0.0.1:{self.enterContext(Redis()).port}")), ("hybrid", "remote", ("--kv-remote", node.url)))
 
     def test_a_keys_clear_takes_its_turns_and_spares_the_prompt_and_the_others(self):
-        for self.base, place, remote in self.places():
+        places = self.places()
+        for self.base, place, remote in places:
             with self.subTest(self.base, place=place):
                 def start(place=place, remote=remote):
                     server = self.server(*self.keys, *self.config(), *remote, model=self.base, disk="kv" if place == "disk" else None)

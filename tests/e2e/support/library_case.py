@@ -29,7 +29,7 @@ def states(door, who="", model="kb"):
     return {entry["id"].split("/", 1)[1]: entry.get("problem", entry["state"]) for entry in listed}
 
 
-def wait_for_library(door, who="", count=len(DOCUMENTS)):
+def wait_for_library(door, who="", count=3):
     wait_until(lambda: prompts(door, who)["kb"]["state"] == "ready" and prompts(door, who)["kb"]["documents"]["ready"] == count, "the library")
 
 
