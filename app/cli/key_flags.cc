@@ -26,12 +26,12 @@ void KeyFlags::Register(Options& options, const char* group) {
   AddOpenFlag(options, &is_open).Group(group);
 }
 
-std::unique_ptr<KeyWatch> KeyFlags::Watch(FileWatch& files, std::vector<KeyEntry> at_start,
+std::unique_ptr<KeyWatch> KeyFlags::Watch(FileWatch& files, const std::vector<KeyEntry>& at_start,
                                           KeyWatch::Take take) const {
   std::error_code missing;
   if (file.empty() || file == "-" || std::filesystem::is_other(file, missing)) return nullptr;
   return std::make_unique<KeyWatch>(
-      keys, file, std::move(at_start),
+      keys, file, at_start,
       [&files, take = std::move(take)](const auto& in_force, const std::string& problem) {
         files.SetKeysFailing(!problem.empty());
         take(in_force, problem);

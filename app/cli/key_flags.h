@@ -26,7 +26,8 @@ struct KeyFlags {
   // Calls `take` whenever the keys in force change, until the result is destroyed. `at_start` is from
   // Read. Null without a file, and for pipes and standard input, which can be read only once.
   // `files` must outlive the result.
-  [[nodiscard]] std::unique_ptr<KeyWatch> Watch(FileWatch& files, std::vector<KeyEntry> at_start,
+  [[nodiscard]] std::unique_ptr<KeyWatch> Watch(FileWatch& files,
+                                                const std::vector<KeyEntry>& at_start,
                                                 KeyWatch::Take take) const;
 };
 
