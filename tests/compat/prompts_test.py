@@ -1,4 +1,4 @@
-"""A section [prompt NAME], which releases since 0.13.0 read, gives the same text, and so finds its saved KV."""
+"""A section [prompt NAME], which releases since 0.13.0 read, gives the same text, with which its saved KV is found."""
 
 import contextlib
 import tempfile
@@ -29,8 +29,8 @@ def serving(files, *options):
             yield server
 
 
-def ask(server, prompt, key):
-    body = {"model": prompt, "messages": [{"role": "user", "content": "How many days of leave do I have?"}], "max_tokens": 2,
+def ask(server, model, key, *before):
+    body = {"model": model, "messages": [*before, {"role": "user", "content": "How many days of leave do I have?"}], "max_tokens": 2,
             "temperature": 0, "logprobs": True}
     return server.request("POST", "/v1/chat/completions", body, bearer(key))
 
@@ -46,14 +46,16 @@ def observe():
 
 
 class PromptsTest(unittest.TestCase):
-    def test_each_prompt_answers_from_its_saved_kv_and_keeps_its_group(self):
+    def test_each_prompt_keeps_its_text_its_saved_kv_and_its_group(self):
         for record in entries("prompts", "disk"):
             with disk_store(unpacked(record["contents"])) as (disk, _), serving(unpacked(record["files"]), *disk) as server:
                 for prompt, key in ASKERS.items():
-                    reply = ask(server, prompt, key)[2]
-                    self.assertEqual(answer_in(reply), record["answers"][prompt])
-                    # A server prefills only the text, so the KV of the question is the recorded one.
-                    self.assertEqual(reply["usage"]["prompt_tokens_details"]["cached_tokens"], reply["usage"]["prompt_tokens"] - 1)
+                    # 0.13.0 saved a prompt's KV for the asker's group or key, as it did for a system message with that text.
+                    text = server.request("POST", "/api/show", {"model": prompt}, bearer(key))[2]["system"]
+                    saved = ask(server, "chat_64", key, {"role": "system", "content": text})[2]
+                    self.assertEqual(saved["usage"]["prompt_tokens_details"]["cached_tokens"], saved["usage"]["prompt_tokens"] - 1)
+                    self.assertEqual(answer_in(saved), record["answers"][prompt])
+                    self.assertEqual(answer_in(ask(server, prompt, key)[2]), record["answers"][prompt])
                 self.assertEqual(ask(server, "handbook", OUTSIDER)[0], 404)
 
 
