@@ -68,7 +68,7 @@ struct ServedModel {
   std::shared_ptr<RootOwners> owners = std::make_shared<RootOwners>();  // Shared with the stores.
   // The engine does not use these, but they may have KV of earlier runs, which a clear must reach.
   std::vector<BlockStore*> unused_stores;
-  std::string kv_folder;         // That of --kv-disk; empty if there is none.
+  std::string home_of_prompts;   // Has their PromptFolders; empty if there is none.
   StoredPrompts stored_prompts;  // Those that it had at the start.
   uint32_t vocab_size = 0;       // Rows of logits.
   uint32_t embedding_size = 0;   // Numbers in a hidden state.

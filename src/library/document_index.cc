@@ -19,6 +19,8 @@ constexpr const char* kCreatePassages = R"(
 CREATE VIRTUAL TABLE passages USING fts5(words, content = '',
   tokenize = "porter unicode61 remove_diacritics 2 categories 'L* N* M*'"))";
 
+constexpr const char* kInsertPassage = "INSERT INTO passages (words, rowid) VALUES (?1, ?2)";
+
 // About a paragraph. Shorter ones are joined, so that a heading lies with its text.
 constexpr uint32_t kPassageBytes = 1200;
 // These bound the time of one choice. A word in more passages says little, and ranking them is slow.
@@ -26,15 +28,14 @@ constexpr size_t kMaxQuestions = 32, kMaxQuestionWords = 128;
 constexpr int64_t kMaxPassagesOfWord = 1000;
 // A chat moves for a lead of this many words that only one passage has. docs/dev/NAMED_PROMPTS.md has
 // the measurement.
-constexpr double kLeadInRareWords = 1.5;
+constexpr double kLeadInRareWords = 1.3;
 
 // Questions abound in these, but a small library may have them in only a few passages.
 constexpr std::string_view kFillerWords =
     " a about an and any are as at be been but by can could did do does for from had has have how "
-    "i if in is it "
-    "its me my of on or our please s should so tell than that the their them there these they this "
-    "those to "
-    "was we were what when where which who whom whose why will with would you your ";
+    "i if in is it its me my of on or our please s should so tell than that the their them there "
+    "these they this those to was we were what when where which who whom whose why will with "
+    "would you your ";
 
 class IndexStatement {
  public:
@@ -66,7 +67,15 @@ class IndexStatement {
 };
 
 void AppendSearchWords(std::string_view text, std::string* words) {
-  for (const std::string_view word : SearchWords(text)) words->append(word).push_back(' ');
+  for (const std::string& word : SearchWords(text)) words->append(word).push_back(' ');
+}
+
+// In a long message, the question stands before or after the pasted text.
+std::vector<std::string> WordsOfQuestion(std::string_view question) {
+  std::vector<std::string> words = SearchWords(question);
+  if (words.size() > kMaxQuestionWords)
+    words.erase(words.begin() + kMaxQuestionWords / 2, words.end() - kMaxQuestionWords / 2);
+  return words;
 }
 
 }  // namespace
@@ -82,6 +91,7 @@ StatusOr<std::unique_ptr<DocumentIndex>> DocumentIndex::Build(const Documents& d
     for (uint32_t number = 0; number < document->parts.size(); ++number)
       KV_RETURN_IF_ERROR(index->AddPart({document, number}));
   }
+  KV_RETURN_IF_ERROR(index->AddEmptyRows());
   KV_RETURN_IF_ERROR(IndexStatement(index->database_, "COMMIT").Run("", {}));
   return index;
 }
@@ -90,7 +100,7 @@ DocumentIndex::~DocumentIndex() { sqlite3_close(database_); }
 
 // Each passage also has the words of its document's name.
 Status DocumentIndex::AddPart(const ChosenPart& part) {
-  IndexStatement insert(database_, "INSERT INTO passages (words, rowid) VALUES (?1, ?2)");
+  IndexStatement insert(database_, kInsertPassage);
   const std::string_view name = part.document->name;
   const auto bytes_of = [](std::string_view text) { return static_cast<uint32_t>(text.size()); };
   for (const Document::Part& passage :
@@ -102,6 +112,16 @@ Status DocumentIndex::AddPart(const ChosenPart& part) {
     part_of_row_.push_back(static_cast<uint32_t>(parts_.size()));
   }
   parts_.push_back(part);
+  return OkStatus();
+}
+
+// FTS5 gives no weight to a word that half of all rows have. In a library of two documents, that is the
+// very subject of one. So the passages are only half of the rows.
+Status DocumentIndex::AddEmptyRows() {
+  IndexStatement insert(database_, kInsertPassage);
+  const int64_t passage_count = std::ssize(part_of_row_);
+  for (int64_t row = passage_count; row < 2 * passage_count; ++row)
+    KV_RETURN_IF_ERROR(insert.Run("", {row}));
   return OkStatus();
 }
 
@@ -117,10 +137,9 @@ DocumentIndex::Rows DocumentIndex::RowsOf(std::string_view prefix) const {
 // The question's rare words, joined by OR. A word has no quote in it, so quoting keeps it text.
 StatusOr<std::string> DocumentIndex::QueryOf(const std::string& question, const Rows& rows) const {
   std::set<std::string> words;
-  for (const std::string_view word : SearchWords(question, kMaxQuestionWords)) {
-    const std::string lower = LowerCase(word);
-    if (kFillerWords.find(fmt::format(" {} ", lower)) == std::string_view::npos)
-      words.insert(fmt::format("\"{}\"", lower));
+  for (const std::string& word : WordsOfQuestion(question)) {
+    if (kFillerWords.find(fmt::format(" {} ", word)) == std::string_view::npos)
+      words.insert(fmt::format("\"{}\"", word));
   }
   IndexStatement count(
       database_,
@@ -157,8 +176,9 @@ StatusOr<std::optional<ChosenPart>> DocumentIndex::Choose(std::span<const std::s
                                                           std::string_view prefix,
                                                           const Filter& allows) const {
   const Rows rows = RowsOf(prefix);
-  // BM25 gives a word that only one passage has about the logarithm of their number.
-  const double lead = kLeadInRareWords * std::log(static_cast<double>(part_of_row_.size()));
+  // BM25 weighs a word that n of N rows have by ln((N - n + 0.5) / (n + 0.5)).
+  const double row_count = 2.0 * static_cast<double>(part_of_row_.size());
+  const double lead = kLeadInRareWords * std::log((row_count - 0.5) / 1.5);
   std::optional<uint32_t> chosen;
   MutexLock lock(mutex_);
   for (const std::string& question : questions.last(std::min(questions.size(), kMaxQuestions))) {

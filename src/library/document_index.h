@@ -56,6 +56,7 @@ class DocumentIndex {
   DocumentIndex() = default;
 
   Status AddPart(const ChosenPart& part);
+  Status AddEmptyRows();
   Rows RowsOf(std::string_view prefix) const;
   StatusOr<std::string> QueryOf(const std::string& question, const Rows& rows) const;
   StatusOr<Scores> Score(const std::string& question, const Rows& rows, const Filter& allows) const;

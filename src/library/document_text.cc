@@ -39,7 +39,17 @@ StatusOr<std::string> PageAsUtf8(std::string bytes) {
   std::string declared = LowerCase(std::string_view(bytes).substr(0, kHeadBytes));
   declared.erase(0, declared.find(kKey));
   declared.resize(std::min(declared.size(), declared.find_first_of("\"'>/; \n", kKey.size() + 1)));
+  // A declaration that can be read as ASCII is not in UTF-16, so the standard takes that for UTF-8.
+  if (declared.find("utf-16") != std::string::npos) declared.clear();
   return DecodeCharset(std::move(bytes), DeclaredCharset(declared));
+}
+
+std::vector<std::string> ConverterFor(std::string_view format) {
+  if (format == "pdf") return {"pdftotext", "-enc", "UTF-8", "-", "-"};
+  // Without --sandbox, a document could make pandoc read other files and URLs. Without raw_html, a wide
+  // table would become the word [TABLE], and without --standalone, the title would be lost.
+  return {"pandoc",       "--sandbox",  fmt::format("--from={}", format), "--to=plain+raw_html",
+          "--standalone", "--wrap=none"};
 }
 
 StatusOr<std::string> ConvertDocument(std::string bytes, std::string_view format,
@@ -47,15 +57,10 @@ StatusOr<std::string> ConvertDocument(std::string bytes, std::string_view format
   if (format == "html") {
     KV_ASSIGN_OR_RETURN(bytes, PageAsUtf8(std::move(bytes)));
   }
-  const bool is_pdf = format == "pdf";
-  // Without --sandbox, a document could make pandoc read other files and URLs.
-  std::vector<std::string> command = {"pandoc", "--sandbox", fmt::format("--from={}", format),
-                                      "--to=plain", "--wrap=none"};
-  if (is_pdf) command = {"pdftotext", "-enc", "UTF-8", "-", "-"};
-  StatusOr<std::string> text = RunConverter(std::move(command), bytes, stops);
+  StatusOr<std::string> text = RunConverter(ConverterFor(format), bytes, stops);
   if (!absl::IsNotFound(text.status())) return text;
   return NotFound("{}; install the package {}", MessageOf(text.status()),
-                  is_pdf ? "poppler-utils" : "pandoc");
+                  format == "pdf" ? "poppler-utils" : "pandoc");
 }
 
 // Editors export Markdown with pictures in base64, which cost thousands of tokens each.
@@ -81,7 +86,7 @@ StatusOr<std::string> ReadDocumentText(const DocumentFile& file, const std::atom
   KV_ASSIGN_OR_RETURN(std::string bytes, ReadDocumentFile(file));
   const std::string_view format = FormatOfDocument(file.name);
   if (format != "text") {
-    *converted_name = converted.NameOfText(format, bytes);
+    *converted_name = converted.NameOfText(JoinTexts(ConverterFor(format), " "), bytes);
     if (std::optional<std::string> kept = converted.Find(*converted_name)) {
       bytes = *std::move(kept);
     } else {

@@ -7,6 +7,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "base/strings.h"
 #include "library/converter.h"
 #include "library/search_words.h"
 
@@ -31,31 +32,62 @@ TEST(Parts, EndAtTheLargestUnitThatFits) {
 }
 
 TEST(SearchWords, FollowTheScript) {
-  EXPECT_THAT(SearchWords("It's 5G!"), ElementsAre("It", "s", "5G"));
+  EXPECT_THAT(SearchWords("It's 5G!"), ElementsAre("it", "s", "5g"));
+  EXPECT_THAT(SearchWords("Beneﬁts, Straße, ＡＢ１"), ElementsAre("benefits", "strasse", "ab1"));
   EXPECT_THAT(SearchWords("东京都x"), ElementsAre("东京", "京都", "x"));
   EXPECT_THAT(SearchWords("библиотеками дом"), ElementsAre("библио", "дом"));
 }
 
-TEST(DocumentIndex, AChatMovesOnlyForAClearLeadAndTiesGoByName) {
-  Documents documents;
-  const auto add = [&documents](const std::string& name, const std::string& text) {
-    documents.push_back(std::make_shared<Document>(Document{name, {{text}}}));
-  };
-  add("a.txt", "otters swim in the rivers");
-  add("b.txt", "eagles soar mountains");
-  add("c.txt", "eagles soar mountains");
-  for (int number = 10; number < 90; ++number)
-    add(fmt::format("d{}.txt", number), "some other words");
-  const std::atomic<bool> stops = false;
-  const LibraryView view = {documents, DocumentIndex::Build(documents, stops).value()};
-  const auto chosen = [&view](const std::vector<std::string>& questions) {
+class DocumentChoice : public testing::Test {
+ protected:
+  void Add(const std::string& name, const std::string& text) {
+    documents_.push_back(std::make_shared<Document>(Document{name, {{text}}}));
+  }
+
+  std::string Chosen(const std::vector<std::string>& questions) const {
+    const std::atomic<bool> stops = false;
+    const LibraryView view = {documents_, DocumentIndex::Build(documents_, stops).value()};
     const std::optional<ChosenPart> part = view.Choose("", questions).value();
     return part.has_value() ? part->document->name : "";
-  };
-  EXPECT_EQ(chosen({"What is in the zoo?"}), "");
-  EXPECT_EQ(chosen({"Zebras?", "An eagle?"}), "b.txt");
-  EXPECT_EQ(chosen({"Otters?", "Do they soar?"}), "a.txt");
-  EXPECT_EQ(chosen({"Otters?", "Do eagles soar in mountains?"}), "b.txt");
+  }
+
+ private:
+  Documents documents_;
+};
+
+std::string Repeated(std::string_view text, size_t count) {
+  return JoinTexts(std::vector<std::string>(count, std::string(text)), " ");
+}
+
+TEST_F(DocumentChoice, AChatMovesOnlyForAClearLeadAndTiesGoByName) {
+  Add("a.txt", "otters swim in the rivers");
+  Add("b.txt", "eagles soar mountains");
+  Add("c.txt", "eagles soar mountains");
+  for (int number = 10; number < 90; ++number)
+    Add(fmt::format("d{}.txt", number), "some other words");
+  EXPECT_EQ(Chosen({"What is in the zoo?"}), "");
+  EXPECT_EQ(Chosen({"Zebras?", "An eagle?"}), "b.txt");
+  EXPECT_EQ(Chosen({"Otters?", "Do they soar?"}), "a.txt");
+  EXPECT_EQ(Chosen({"Otters?", "Do eagles soar in mountains?"}), "b.txt");
+}
+
+TEST_F(DocumentChoice, AChatCanMoveInALibraryOfTwoDocuments) {
+  Add("leave.txt", "Everyone has thirty days of leave.");
+  Add("vpn.txt", "To reset the password, call the desk.");
+  EXPECT_EQ(Chosen({"How much leave do I have?", "How do I reset the VPN password?"}), "vpn.txt");
+}
+
+TEST_F(DocumentChoice, TheSubjectOfHalfOfTheLibraryOutweighsAChanceWord) {
+  Add("leave.txt", Repeated("Paid leave is counted in days.", 120));
+  Add("vpn.txt", Repeated("The tunnel needs a password.", 120) + " That is not much.");
+  EXPECT_EQ(Chosen({"How much paid leave do I have?"}), "leave.txt");
+}
+
+TEST_F(DocumentChoice, AQuestionCountsBeforeAndAfterAPastedText) {
+  Add("a.txt", "otters");
+  Add("b.txt", "eagles");
+  EXPECT_EQ(Chosen({Repeated("pasted", 500) + " Eagles?"}), "b.txt");
+  EXPECT_EQ(Chosen({"Eagles? " + Repeated("pasted", 500)}), "b.txt");
 }
 
 TEST(DocumentFiles, APathThatLeadsElsewhereSinceTheListingIsNotRead) {

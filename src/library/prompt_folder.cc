@@ -28,24 +28,24 @@ std::set<std::string> NamesInFolder(const std::filesystem::path& folder) {
 
 }  // namespace
 
-void StoredPrompts::AddThoseIn(const std::string& kv_folder) {
-  if (kv_folder.empty()) return;
-  folder_names_.merge(NamesInFolder(std::filesystem::path(kv_folder) / kept_files::kPromptsFolder));
+void StoredPrompts::AddThoseIn(const std::string& home) {
+  if (home.empty()) return;
+  folder_names_.merge(NamesInFolder(std::filesystem::path(home) / kept_files::kPromptsFolder));
 }
 
 bool StoredPrompts::Has(const std::string& prompt) const {
   return folder_names_.contains(FolderNameFor(prompt));
 }
 
-PromptFolder::PromptFolder(const std::string& kv_folder, const std::string& prompt,
+PromptFolder::PromptFolder(const std::string& home, const std::string& prompt,
                            const std::string& documents, const std::optional<BlockCodec::Key>& key)
     : codec_(key) {
-  if (kv_folder.empty()) return;
-  path_ = std::filesystem::path(kv_folder) / kept_files::kPromptsFolder / FolderNameFor(prompt);
+  if (home.empty()) return;
+  path_ = std::filesystem::path(home) / kept_files::kPromptsFolder / FolderNameFor(prompt);
   if (!documents.empty()) texts_ = path_ / FolderNameFor(documents);
 }
 
-// It never makes the folder of KV itself, which may be missing because its disk is not mounted.
+// It never makes the home itself, which may be missing because its disk is not mounted.
 void PromptFolder::Create() const {
   for (const std::filesystem::path& folder : {path_.parent_path(), path_, texts_})
     ::mkdir(folder.c_str(), S_IRWXU);
@@ -57,8 +57,8 @@ Status PromptFolder::Erase() const {
   return error ? Internal("{}", error.message()) : OkStatus();
 }
 
-std::string PromptFolder::NameOfText(std::string_view format, std::string_view bytes) const {
-  return codec_.Name("document", fmt::format("{} {}", format, ToHex(DigestOfText(bytes))));
+std::string PromptFolder::NameOfText(std::string_view command, std::string_view bytes) const {
+  return codec_.Name("document", fmt::format("{} {}", command, ToHex(DigestOfText(bytes))));
 }
 
 std::optional<std::string> PromptFolder::Find(const std::string& name) const {

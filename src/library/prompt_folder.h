@@ -1,4 +1,4 @@
-// PromptFolder: what the folder of --kv-disk has for one named prompt, beside its KV.
+// PromptFolder: what a server keeps on disk for one named prompt, beside its KV.
 //
 // The folder shows that a prompt of this name was served, so that it can be cleared after its section
 // is gone. It also keeps a library's converted texts, sealed as stored responses are.
@@ -20,7 +20,7 @@ namespace kvasir {
 // The prompts that had a folder when this object was made.
 class StoredPrompts {
  public:
-  void AddThoseIn(const std::string& kv_folder);
+  void AddThoseIn(const std::string& home);
   bool Has(const std::string& prompt) const;
 
  private:
@@ -29,8 +29,8 @@ class StoredPrompts {
 
 class PromptFolder {
  public:
-  // With an empty `kv_folder`, it keeps nothing. `documents` is the folder of a library, or empty.
-  PromptFolder(const std::string& kv_folder, const std::string& prompt,
+  // With an empty `home`, it keeps nothing. `documents` is the folder of a library whose texts it keeps, or empty.
+  PromptFolder(const std::string& home, const std::string& prompt,
                const std::string& documents = "", const std::optional<BlockCodec::Key>& key = {});
 
   std::string path() const { return path_; }
@@ -38,8 +38,8 @@ class PromptFolder {
   void Create() const;
   Status Erase() const;
 
-  // Names the text that is converted from these bytes.
-  std::string NameOfText(std::string_view format, std::string_view bytes) const;
+  // Names the text that this command converts from these bytes.
+  std::string NameOfText(std::string_view command, std::string_view bytes) const;
   // nullopt if it is missing, damaged or under another key.
   std::optional<std::string> Find(const std::string& name) const;
   void Keep(const std::string& name, std::string_view text) const;

@@ -6,6 +6,8 @@
 #include <cctype>
 #include <utility>
 
+#include "base/strings.h"
+#include "library/document_files.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -48,21 +50,26 @@ std::string_view StemOf(std::string_view word) {
   return bytes == 2 * kStemLetters ? word.substr(0, bytes) : word;
 }
 
+std::string FoldedRun(std::string_view run) {
+  const auto is_ascii = [](char byte) { return static_cast<unsigned char>(byte) < 0x80; };
+  return std::ranges::all_of(run, is_ascii) ? LowerCase(run) : FoldedName(run);
+}
+
 // A single character stays a word.
-void AddPairs(std::string_view run, std::vector<std::string_view>* words) {
+void AddPairs(std::string_view run, std::vector<std::string>* words) {
   size_t second = DecodeUtf8(run, 0).length;
-  if (second == run.size()) words->push_back(run);
+  if (second == run.size()) words->emplace_back(run);
   for (size_t first = 0; second < run.size();) {
     const size_t end = second + DecodeUtf8(run, second).length;
-    words->push_back(run.substr(first, end - first));
+    words->emplace_back(run.substr(first, end - first));
     first = std::exchange(second, end);
   }
 }
 
 }  // namespace
 
-std::vector<std::string_view> SearchWords(std::string_view text, size_t max_count) {
-  std::vector<std::string_view> words;
+std::vector<std::string> SearchWords(std::string_view text, size_t max_count) {
+  std::vector<std::string> words;
   for (size_t begin = 0, end = 0; begin < text.size() && words.size() < max_count; begin = end) {
     const Writing writing = WritingOf(DecodeUtf8(text, begin).code_point);
     while (end < text.size()) {
@@ -70,8 +77,10 @@ std::vector<std::string_view> SearchWords(std::string_view text, size_t max_coun
       if (WritingOf(next.code_point) != writing) break;
       end += next.length;
     }
-    const std::string_view run = text.substr(begin, end - begin);
-    if (writing == Writing::kSpaced) words.push_back(StemOf(run));
+    if (writing == Writing::kNone) continue;
+    const std::string run = FoldedRun(text.substr(begin, end - begin));
+    if (run.empty()) continue;  // Folding drops invisible characters.
+    if (writing == Writing::kSpaced) words.emplace_back(StemOf(run));
     if (writing == Writing::kUnspaced) AddPairs(run, &words);
   }
   words.resize(std::min(words.size(), max_count));

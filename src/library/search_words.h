@@ -4,15 +4,16 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <string>
 #include <string_view>
 #include <vector>
 
 namespace kvasir {
 
-// The runs of letters, digits and marks, as views of `text`. In scripts that have no blanks between
-// words, such as Chinese and Thai, each pair of neighbouring characters counts as a word.
-// Long Greek and Cyrillic words lose their ends.
-std::vector<std::string_view> SearchWords(std::string_view text, size_t max_count = SIZE_MAX);
+// The runs of letters, digits and marks, without case, ligatures and other variants of their forms. In
+// scripts that have no blanks between words, such as Chinese and Thai, each pair of neighbouring
+// characters counts as a word. Long Greek and Cyrillic words lose their ends.
+std::vector<std::string> SearchWords(std::string_view text, size_t max_count = SIZE_MAX);
 
 }  // namespace kvasir
 

@@ -210,8 +210,11 @@ Status Server::OpenPrompts() {
     // A parent has checked its texts, and one prompt must not keep the model from loading.
     if (parent_ == nullptr) KV_RETURN_IF_ERROR(AboutPrompt(*prompt, CheckPrompt(*prompt)));
   }
+  // Converted texts reveal the documents, so they are saved only where their KV is.
+  const bool keeps_texts = served_->home_of_prompts == opener_.DiskDirectory();
   for (const NamedPrompts::Prompt& prompt : service_->prompts().all()) {
-    const PromptFolder folder(served_->kv_folder, prompt->name, prompt->folder, opener_.key);
+    const PromptFolder folder(served_->home_of_prompts, prompt->name,
+                              keeps_texts ? prompt->folder : "", opener_.key);
     folder.Create();
     if (prompt->folder.empty()) continue;
     libraries_.push_back(std::make_shared<ServedLibrary>(*prompt, *served_, folder));
@@ -277,8 +280,8 @@ void Server::FinishDescription(ServedModel* served) const {
   served->truncates = config_.truncation == "auto";
   served->clock = &clock_;
   served->unused_stores = unused_stores_.pointers();
-  if (opener_.disk_absence().empty()) served->kv_folder = opener_.DiskDirectory();
-  served->stored_prompts.AddThoseIn(served->kv_folder);
+  served->home_of_prompts = opener_.HomeOfPrompts();
+  served->stored_prompts.AddThoseIn(served->home_of_prompts);
 }
 
 Status Server::ServeEncoder(ServedModel* served) {

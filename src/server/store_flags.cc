@@ -101,6 +101,11 @@ MarkFolders StoreFlags::mark_folders() const {
   return {DiskDirectory(), remote.has_value() ? InStateFolder(kept_files::kMarksFolder) : ""};
 }
 
+std::string StoreFlags::HomeOfPrompts() const {
+  if (!DiskDirectory().empty() && disk_absence().empty()) return DiskDirectory();
+  return remote.has_value() ? StateFolder() : "";
+}
+
 std::string StoreFlags::ClearTimesPath() const {
   const std::string directory = DiskDirectory();
   return directory.empty() ? directory : directory + "/" + kept_files::kClearTimes;

@@ -75,6 +75,9 @@ struct StoreFlags {
   TimeUs wait_us() const { return TimeUs{wait_ms} * 1000; }
   // The file for ClearTimes; empty without a disk.
   std::string ClearTimesPath() const;
+  // Where the named prompts have their PromptFolders: beside the KV on disk, or else in the state
+  // folder if their KV is remote. Empty: no KV outlasts the process.
+  std::string HomeOfPrompts() const;
   // The folder of stored responses without --responses. nullopt: they are in memory. It is empty if
   // there is no state folder.
   std::optional<std::string> UsualResponseFolder() const;

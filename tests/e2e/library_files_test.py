@@ -2,6 +2,7 @@
 
 import os
 import pathlib
+import re
 import shutil
 import subprocess
 import unicodedata
@@ -41,6 +42,8 @@ class LibraryFilesTest(LibraryCase):
         for kind in ("docx", "odt", "epub"):
             subprocess.run(["pandoc", "-o", self.root / f"b.{kind}", "--quiet"], input=f"Größe *{kind}*".encode(), check=True)
             wanted[f"b.{kind}"] = f"Größe {kind}"
+        self.put("wrong.html", '<meta charset="utf-16"><p>Sloes</p> ')
+        wanted["wrong.html"] = "Sloes"
         skipped = {"scan.pdf": "OCR", "cut.docx": "pandoc cannot read it", "old.txt": "UTF-8", "photo.jpg": "kind is unknown", "out.txt": "leads out",
                    "pipe.txt": "no regular file"}
         for name, content in (("scan.pdf", pdf_of("")), ("cut.docx", "PK"), ("old.txt", b"Gr\xfc\xdfe"), ("photo.jpg", "x"), (".hidden.txt", "x"), ("~$b.docx", "x")):
@@ -49,10 +52,19 @@ class LibraryFilesTest(LibraryCase):
         os.mkfifo(self.root / "pipe.txt")
         server = self.server(*self.library(), "--api-key-file", self.write_keys("papers/keys.txt", ANN))
         found = settled(server, len(DOCUMENTS) + len(wanted) + len(skipped), ANN)
-        self.assertEqual({name: text_of(server, name, ANN) for name in wanted}, wanted)
+        # An EPUB begins with its date.
+        self.assertEqual({name: re.sub(r"^[-\d]+T[:\d]+Z\s+", "", text_of(server, name, ANN)) for name in wanted}, wanted)
         for name, cause in skipped.items():
             self.assertIn(cause, found[name])
             self.assertEqual(status_of(server, ANN, model=f"kb/{name}"), 404)
+
+    def test_a_word_file_keeps_its_title_and_a_wide_table(self):
+        cells = "".join(f"<td><p>{month}</p><p>{1000 + month} euros</p></td>" for month in range(1, 13))
+        page = f"<title>Budget of Berlin</title><table><tr>{cells}</tr></table>"
+        subprocess.run(["pandoc", "--from=html", "-o", self.root / "b.docx"], input=page.encode(), check=True)
+        server = self.server(*self.library())
+        settled(server, 4)
+        self.assertRegex(text_of(server, "b.docx"), "(?s)^Budget of Berlin.*1001 euros.*1012 euros")
 
     def test_another_groups_library_within_the_folder_stays_closed(self):
         (self.root / "link.txt").symlink_to("hr/leave.txt")

@@ -1,5 +1,6 @@
 """A named prompt's KV belongs to the prompt, and each chat's own turns to its key. `/v1/kv/find` says what is kept."""
 
+import pathlib
 import re
 import unittest
 
@@ -105,6 +106,23 @@ class ClearTest(PromptKvCase):
                 self.assertGreater(blocks(), 0)
                 self.assertEqual(door.post("/v1/kv/clear", {"model": "handbook"}, key(ADMIN))["not_reached"], [])
                 self.assertEqual(blocks(), 0)
+
+    def test_that_needs_no_disk_cache_and_no_converted_text_is_saved_without_one(self):
+        self.put("moon.html", "<p>Craters</p>")
+        state = pathlib.Path(self.folder, "state")
+        redis = self.enterContext(Redis())
+
+        def start(*config):
+            return self.server(*config, "--kv-remote", f"redis://127.0.0.1:{redis.port}", env={"XDG_STATE_HOME": str(state)})
+
+        server = start(*self.library())
+        wait_until(lambda: len(states(server)) == 4, "the scan")
+        wait_until(lambda: found(server, "", user("?"), model="kb/hr/pay.md")["remote"] > 700, "the KV")
+        self.stop(server)
+        self.assertEqual([path for path in state.rglob("*") if path.is_file() and b"Craters" in path.read_bytes()], [])
+        self.assertGreater(len(redis.data_keys()), 700 // 16)
+        self.assertEqual(start().post("/v1/kv/clear", {"model": "kb"})["not_reached"], [])
+        self.assertEqual(len(redis.data_keys()), 0)
 
     def test_it_spares_responses_and_the_prompt_is_prefilled_again(self):
         server = self.server(*self.keys, *self.library(), disk="kv")

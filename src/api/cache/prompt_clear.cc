@@ -22,7 +22,7 @@ std::optional<std::string> ClearedPrompt(const ApiCall& call, const std::string&
 
 void BeginClearOfPrompt(const ApiCall& call, const std::string& prompt, KvClearing* clearing) {
   clearing->order = KvClearOrder::OfPrompt(prompt);
-  const PromptFolder folder(call.model->kv_folder, prompt);
+  const PromptFolder folder(call.model->home_of_prompts, prompt);
   // On a thread of its own, because the disk may hang.
   std::packaged_task<Status()> erase(
       [folder, is_served = call.service.prompts().Find(prompt) != nullptr] {

@@ -161,8 +161,7 @@ Status Parent::Listen(const ClientAccess& access) {
   host.SetRefusals(offers.refusals);
   KV_RETURN_IF_ERROR(prompts_.emplace(*named_prompts_, host).Open(*catalog_));
   StoredPrompts stored_prompts;
-  if (config_.stores.disk_absence().empty())
-    stored_prompts.AddThoseIn(config_.stores.DiskDirectory());
+  stored_prompts.AddThoseIn(config_.stores.HomeOfPrompts());
   requests_->Attach(host, door_->keys(), std::move(stored_prompts));
   KV_ASSIGN_OR_RETURN(http_, HttpServer::Create(std::move(http), door_->Routes()));
   door_->Attach(*http_);
