@@ -72,10 +72,14 @@ class ImportCommand : public Command {
           "import.\n",
           Counted(counts.without_room, "response"));
     }
-    if (!removes_)
+    if (counts.imported + counts.erased + counts.unreadable + counts.without_room == 0) {
+      PrintOut(
+          "The source has no responses. By default, a server keeps them in its state folder.\n");
+    } else if (!removes_) {
       PrintOut(
           "The source keeps its copies, and clear requests no longer reach them; --remove deletes "
           "those that were imported.\n");
+    }
     return counts.unreadable + counts.without_room == 0 ? kExitOk : kExitFailure;
   }
 

@@ -52,8 +52,7 @@ Status SetPromptSetting(const Setting& setting, NamedPrompt* prompt) {
   if (setting.name != "cache" && setting.name != "model") {
     return InvalidArgument(
         "unknown key {}; a prompt has only file, folder, cache and model. Other settings need a "
-        "heading of "
-        "their own, such as [serve]",
+        "heading of their own, such as [serve]",
         setting.name);
   }
   // An empty group would show the text to every key.
@@ -97,10 +96,15 @@ void ExcludeNamedFiles(std::vector<std::string> values, std::vector<NamedPrompt>
 }  // namespace
 
 StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const ModelSections& sections,
-                                                     const std::optional<std::string>& library) {
+                                                     const std::vector<std::string>& libraries) {
   std::vector<NamedPrompt> prompts;
-  if (library.has_value()) {
-    KV_ASSIGN_OR_RETURN(prompts.emplace_back(), PromptOfLibrary(*library));
+  if (libraries.size() > 1) {
+    return InvalidArgument(
+        "--library is given twice; give each further folder a section [prompt NAME] with folder = "
+        "DIR");
+  }
+  if (!libraries.empty()) {
+    KV_ASSIGN_OR_RETURN(prompts.emplace_back(), PromptOfLibrary(libraries.front()));
   }
   for (const Setting& setting : sections.of_prompts) {
     if (setting.name.empty()) {

@@ -2,7 +2,6 @@
 #ifndef KVASIR_APP_CLI_PROMPT_SECTIONS_H_
 #define KVASIR_APP_CLI_PROMPT_SECTIONS_H_
 
-#include <optional>
 #include <string>
 #include <vector>
 
@@ -12,9 +11,9 @@
 
 namespace kvasir {
 
-// The prompts of the configuration file, without their texts. `library` is the value of --library.
+// The prompts of the configuration file, without their texts. `libraries` are the values of --library.
 StatusOr<std::vector<NamedPrompt>> PromptsOfSections(const ModelSections& sections,
-                                                     const std::optional<std::string>& library);
+                                                     const std::vector<std::string>& libraries);
 
 }  // namespace kvasir
 

@@ -19,6 +19,7 @@ Library::Options LibraryOptionsOf(const NamedPrompt& prompt, const ServedModel& 
           .converted = std::move(folder),
           .max_part_tokens = std::min(kMaxPartTokens, model.context_tokens / 2),
           .count_tokens = std::bind_front(CountTextTokens, std::cref(model.text->tokenizer())),
+          .edition = model.fingerprint,
           .log = [name = prompt.name](const std::string& line) {
             LogLine(fmt::format("warning: the library {} {}", name, line));
           }};

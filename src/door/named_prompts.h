@@ -42,7 +42,8 @@ struct NamedPrompt {
   std::vector<std::string> files = {};
   // If it is set, the prompt is a library of these documents, and its text is their instruction.
   std::string folder = {};
-  std::vector<std::string> excluded_paths = {};  // Files and folders that it leaves out.
+  std::vector<std::string> excluded_paths =
+      {};                      // Files to leave out, and folders that it must not have.
   std::string key_group = {};  // Only its members may use the prompt. Empty: every key may.
   std::string model = {};      // As written, until the start replaces it by the model's first name.
   bool ignores_case = false;   // In its name, as Ollama does.

@@ -20,6 +20,7 @@ struct Document {
   std::vector<Part> parts = {};     // Empty: the file is skipped.
   std::string problem = {};         // Why it is skipped.
   std::string converted_name = {};  // In the PromptFolder; empty if it needs no converter.
+  std::string text_digest = {};     // Hexadecimal. It covers the text of all parts.
 };
 
 // Sorted by name, so the documents of a subfolder lie together.

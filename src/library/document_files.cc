@@ -14,6 +14,7 @@
 #include <tuple>
 #include <utility>
 
+#include "base/strings.h"
 #include "io/descriptor.h"
 #include "io/text_file.h"
 #include "library/document_text.h"
@@ -24,6 +25,13 @@ namespace {
 
 // Files of other kinds count too, so that a wrong folder, such as a whole disk, is refused quickly.
 constexpr size_t kMaxFolderEntries = 10 * kMaxDocuments;
+
+// Word's lock files are hidden on Windows, and so are the recycle bins of drives and of network storage.
+bool IsHiddenName(std::string_view name) {
+  const std::string lower = LowerCase(name);
+  return name.starts_with('.') || name.starts_with("~$") || lower == "$recycle.bin" ||
+         lower == "#recycle" || lower == "@recycle";
+}
 
 class FolderWalk {
  public:
@@ -43,7 +51,7 @@ class FolderWalk {
     for (std::filesystem::directory_iterator entry(folder, error), end; entry != end;
          entry.increment(error)) {
       const std::string name = entry->path().filename();
-      if (name.starts_with('.') || name.starts_with("~$")) continue;
+      if (IsHiddenName(name)) continue;
       KV_RETURN_IF_ERROR(Visit(*entry, prefix + DocumentName(name)));
     }
     if (!error) return OkStatus();
@@ -63,11 +71,14 @@ class FolderWalk {
     struct stat status = {};
     if (::stat(file.path.c_str(), &status) != 0) {
       file.problem = std::strerror(errno);
-    } else if (excluded_.contains({status.st_dev, status.st_ino}) ||
-               excluded_paths_.contains(entry.path())) {
-      return OkStatus();
     } else if (LeavesRoot(entry)) {
       file.problem = "it is a link that leads out of the folder; copy its target instead";
+    } else if (excluded_.contains({status.st_dev, status.st_ino}) ||
+               excluded_paths_.contains(entry.path())) {
+      // Under a new name, nothing would tell such a folder from the others.
+      if (!S_ISDIR(status.st_mode)) return OkStatus();
+      return InvalidArgument(
+          "{} has the folder of another group's library within it; move that out", root_.string());
     } else if (S_ISDIR(status.st_mode)) {
       return EnterOnce(file, {status.st_dev, status.st_ino});
     } else if (!S_ISREG(status.st_mode)) {

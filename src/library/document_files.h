@@ -31,9 +31,9 @@ std::string DocumentName(std::string_view path);
 // The same without case, for a search.
 std::string FoldedName(std::string_view path);
 
-// The files in the folder and its subfolders, sorted by name. It leaves out hidden files, Word's lock
-// files, and the files and folders of `excluded_paths` under any name. Links must stay within the folder.
-// Fails if the folder cannot be read, or has more than kMaxDocuments.
+// The files in the folder and its subfolders, sorted by name. It leaves out hidden files, and the files of
+// `excluded_paths` under any name. Links must stay within the folder.
+// Fails if the folder cannot be read, has a folder of `excluded_paths`, or has more than kMaxDocuments.
 StatusOr<std::vector<DocumentFile>> ListDocumentFiles(
     const std::string& folder, const std::vector<std::string>& excluded_paths);
 

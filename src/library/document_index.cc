@@ -19,8 +19,6 @@ constexpr const char* kCreatePassages = R"(
 CREATE VIRTUAL TABLE passages USING fts5(words, content = '',
   tokenize = "porter unicode61 remove_diacritics 2 categories 'L* N* M*'"))";
 
-constexpr const char* kInsertPassage = "INSERT INTO passages (words, rowid) VALUES (?1, ?2)";
-
 // About a paragraph. Shorter ones are joined, so that a heading lies with its text.
 constexpr uint32_t kPassageBytes = 1200;
 // These bound the time of one choice. A word in more passages says little, and ranking them is slow.
@@ -78,52 +76,76 @@ std::vector<std::string> WordsOfQuestion(std::string_view question) {
   return words;
 }
 
-}  // namespace
+std::vector<Document::Part> PassagesOf(const Document::Part& part) {
+  const auto bytes_of = [](std::string_view text) { return static_cast<uint32_t>(text.size()); };
+  return CutIntoParts(part.text, kPassageBytes, bytes_of);
+}
 
-StatusOr<std::unique_ptr<DocumentIndex>> DocumentIndex::Build(const Documents& documents,
-                                                              const std::atomic<bool>& stops) {
-  std::unique_ptr<DocumentIndex> index(new DocumentIndex());
-  sqlite3_open(":memory:", &index->database_);
-  for (const char* sql : {kCreatePassages, "BEGIN"})
-    KV_RETURN_IF_ERROR(IndexStatement(index->database_, sql).Run("", {}));
+Status InsertRows(sqlite3* database, const Documents& documents, const std::atomic<bool>& stops) {
+  IndexStatement insert(database, "INSERT INTO passages (words, rowid) VALUES (?1, ?2)");
+  int64_t passage_count = 0;
   for (const std::shared_ptr<const Document>& document : documents) {
     if (stops.load()) return Internal("stopped");
-    for (uint32_t number = 0; number < document->parts.size(); ++number)
-      KV_RETURN_IF_ERROR(index->AddPart({document, number}));
+    // Each passage also has the words of its document's name.
+    std::string name_words;
+    AppendSearchWords(document->name.substr(0, document->name.rfind('.')), &name_words);
+    for (const Document::Part& part : document->parts) {
+      for (const Document::Part& passage : PassagesOf(part)) {
+        std::string words = name_words;
+        AppendSearchWords(passage.text, &words);
+        KV_RETURN_IF_ERROR(insert.Run(words, {passage_count++}));
+      }
+    }
   }
-  KV_RETURN_IF_ERROR(index->AddEmptyRows());
-  KV_RETURN_IF_ERROR(IndexStatement(index->database_, "COMMIT").Run("", {}));
-  return index;
-}
-
-DocumentIndex::~DocumentIndex() { sqlite3_close(database_); }
-
-// Each passage also has the words of its document's name.
-Status DocumentIndex::AddPart(const ChosenPart& part) {
-  IndexStatement insert(database_, kInsertPassage);
-  const std::string_view name = part.document->name;
-  const auto bytes_of = [](std::string_view text) { return static_cast<uint32_t>(text.size()); };
-  for (const Document::Part& passage :
-       CutIntoParts(part.document->parts[part.number].text, kPassageBytes, bytes_of)) {
-    std::string words;
-    AppendSearchWords(name.substr(0, name.rfind('.')), &words);
-    AppendSearchWords(passage.text, &words);
-    KV_RETURN_IF_ERROR(insert.Run(words, {std::ssize(part_of_row_)}));
-    part_of_row_.push_back(static_cast<uint32_t>(parts_.size()));
-  }
-  parts_.push_back(part);
-  return OkStatus();
-}
-
-// FTS5 gives no weight to a word that half of all rows have. In a library of two documents, that is the
-// very subject of one. So the passages are only half of the rows.
-Status DocumentIndex::AddEmptyRows() {
-  IndexStatement insert(database_, kInsertPassage);
-  const int64_t passage_count = std::ssize(part_of_row_);
+  // FTS5 gives no weight to a word that half of all rows have. In a library of two documents, that is the
+  // very subject of one. So as many empty rows follow.
   for (int64_t row = passage_count; row < 2 * passage_count; ++row)
     KV_RETURN_IF_ERROR(insert.Run("", {row}));
   return OkStatus();
 }
+
+}  // namespace
+
+StatusOr<std::string> DocumentIndex::Write(const Documents& documents,
+                                           const std::atomic<bool>& stops) {
+  sqlite3* database = nullptr;
+  sqlite3_open(":memory:", &database);
+  const std::unique_ptr<sqlite3, int (*)(sqlite3*)> closer(database, sqlite3_close);
+  // The database then lies in one buffer, whose memory returns to the system afterwards.
+  sqlite3_deserialize(database, "main", nullptr, 0, 0,
+                      SQLITE_DESERIALIZE_RESIZEABLE | SQLITE_DESERIALIZE_FREEONCLOSE);
+  for (const char* sql : {kCreatePassages, "BEGIN"})
+    KV_RETURN_IF_ERROR(IndexStatement(database, sql).Run("", {}));
+  KV_RETURN_IF_ERROR(InsertRows(database, documents, stops));
+  KV_RETURN_IF_ERROR(IndexStatement(database, "COMMIT").Run("", {}));
+  sqlite3_int64 size = 0;
+  const unsigned char* bytes = sqlite3_serialize(database, "main", &size, SQLITE_SERIALIZE_NOCOPY);
+  if (bytes == nullptr) return Internal("the search index has no memory");
+  return std::string(bytes, bytes + size);
+}
+
+StatusOr<std::unique_ptr<DocumentIndex>> DocumentIndex::Open(const Documents& documents,
+                                                             std::string bytes) {
+  std::unique_ptr<DocumentIndex> index(new DocumentIndex());
+  for (const std::shared_ptr<const Document>& document : documents) {
+    for (uint32_t number = 0; number < document->parts.size(); ++number) {
+      index->part_of_row_.insert(index->part_of_row_.end(),
+                                 PassagesOf(document->parts[number]).size(),
+                                 static_cast<uint32_t>(index->parts_.size()));
+      index->parts_.push_back({document, number});
+    }
+  }
+  index->bytes_ = std::move(bytes);
+  const int64_t size = std::ssize(index->bytes_);
+  sqlite3_open(":memory:", &index->database_);
+  const int result = sqlite3_deserialize(index->database_, "main",
+                                         reinterpret_cast<unsigned char*>(index->bytes_.data()),
+                                         size, size, SQLITE_DESERIALIZE_READONLY);
+  if (result != SQLITE_OK) return Internal("the search index: {}", sqlite3_errstr(result));
+  return index;
+}
+
+DocumentIndex::~DocumentIndex() { sqlite3_close(database_); }
 
 DocumentIndex::Rows DocumentIndex::RowsOf(std::string_view prefix) const {
   const auto start_of_name = [&](uint32_t part) {

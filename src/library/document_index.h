@@ -34,9 +34,11 @@ class DocumentIndex {
  public:
   using Filter = std::function<bool(const Document&)>;
 
-  // It fails once `stops` is set. Cost: linear in the text.
-  static StatusOr<std::unique_ptr<DocumentIndex>> Build(const Documents& documents,
-                                                        const std::atomic<bool>& stops);
+  // The bytes of a database for these documents. It fails once `stops` is set. Cost: linear in the text.
+  static StatusOr<std::string> Write(const Documents& documents, const std::atomic<bool>& stops);
+  // REQUIRES: `bytes` are from Write, for equal documents.
+  static StatusOr<std::unique_ptr<DocumentIndex>> Open(const Documents& documents,
+                                                       std::string bytes);
   ~DocumentIndex();
 
   // Chooses among the documents whose names begin with `prefix`, and that `allows`. The first question
@@ -55,13 +57,12 @@ class DocumentIndex {
 
   DocumentIndex() = default;
 
-  Status AddPart(const ChosenPart& part);
-  Status AddEmptyRows();
   Rows RowsOf(std::string_view prefix) const;
   StatusOr<std::string> QueryOf(const std::string& question, const Rows& rows) const;
   StatusOr<Scores> Score(const std::string& question, const Rows& rows, const Filter& allows) const;
 
   mutable Mutex mutex_;  // For the use of `database_`.
+  std::string bytes_;    // `database_` reads them in place.
   sqlite3* database_ = nullptr;
   std::vector<ChosenPart> parts_;      // In the order of the documents.
   std::vector<uint32_t> part_of_row_;  // A row is a passage. Ascending.

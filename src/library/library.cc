@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/control_characters.h"
+#include "kv/block_hash.h"
 #include "library/document_text.h"
 
 namespace kvasir {
@@ -73,7 +74,10 @@ void Library::Stop() {
 
 TimeUs Library::Scan() {
   if (stops_.load()) return kMaxScanPauseUs;
-  if (!disk_.has_value()) disk_ = FolderDisk::Of(options_.folder);
+  if (!disk_.has_value()) {
+    disk_ = FolderDisk::Of(options_.folder);
+    known_cuts_ = KnownCuts(options_.converted.Find(NameOfCuts()).value_or(""));
+  }
   const TimeUs start = SteadyClock().Now();
   StatusOr<std::vector<DocumentFile>> files =
       ListDocumentFiles(options_.folder, options_.excluded_paths);
@@ -102,16 +106,34 @@ bool Library::Take(std::vector<DocumentFile> files) {
   return true;
 }
 
+std::string Library::NameOfCuts() const {
+  return options_.converted.NameOfText(
+      "cuts", fmt::format("{} {}", options_.edition, options_.max_part_tokens));
+}
+
+// Keeps the index and the cuts for the next start, and erases all that the documents no longer need.
 Status Library::Index() {
+  const PromptFolder& kept = options_.converted;
   Documents documents;
-  std::set<std::string> converted_names;
+  std::set<std::string> kept_names = {NameOfCuts()};
+  std::string contents = NameOfCuts();
   for (const Entry& entry : entries_) {
     documents.push_back(entry.document);
-    converted_names.insert(entry.document->converted_name);
+    kept_names.insert(entry.document->converted_name);
+    contents += entry.document->name + '\0' + entry.document->text_digest + '\0';
   }
-  options_.converted.EraseTextsBut(converted_names);
+  const std::string index_name = kept.NameOfText("index", contents);
+  kept_names.insert(index_name);
+  kept.EraseTextsBut(kept_names);
+  known_cuts_ = KnownCuts();
+  std::string bytes = kept.Find(index_name).value_or("");
+  if (bytes.empty()) {
+    KV_ASSIGN_OR_RETURN(bytes, DocumentIndex::Write(documents, stops_));
+    kept.Keep(NameOfCuts(), KnownCuts::Write(documents));
+    kept.Keep(index_name, bytes);
+  }
   KV_ASSIGN_OR_RETURN(std::unique_ptr<DocumentIndex> index,
-                      DocumentIndex::Build(documents, stops_));
+                      DocumentIndex::Open(documents, std::move(bytes)));
   Publish(std::move(index));
   return OkStatus();
 }
@@ -183,7 +205,11 @@ void Library::Read(Entry& entry) const {
     MutexLock lock(counting_mutex_);
     return stops_.load() ? 0 : options_.count_tokens(piece);
   };
-  if (text.ok()) document->parts = CutIntoParts(*text, options_.max_part_tokens, count_tokens);
+  if (!text.ok()) return;
+  document->text_digest = ToHex(DigestOfText(*text));
+  document->parts = known_cuts_.PartsOf(*text, document->text_digest);
+  if (document->parts.empty())
+    document->parts = CutIntoParts(*text, options_.max_part_tokens, count_tokens);
 }
 
 void Library::Publish(std::shared_ptr<const DocumentIndex> index) {

@@ -23,6 +23,7 @@
 #include "io/folder_disk.h"
 #include "library/document_files.h"
 #include "library/document_index.h"
+#include "library/known_cuts.h"
 #include "library/parts.h"
 #include "library/prompt_folder.h"
 
@@ -55,6 +56,8 @@ class Library {
     PromptFolder converted = {"", ""};
     uint32_t max_part_tokens = 0;
     SizeOfText count_tokens = nullptr;
+    // Names the release and the tokenizer. What another edition has kept is not used.
+    std::string edition = {};
     // For warnings.
     std::function<void(const std::string& line)> log = [](const std::string&) {};
   };
@@ -82,6 +85,7 @@ class Library {
   bool TakeUnchanged(std::vector<DocumentFile> files);
   StatusOr<bool> ReadChanged();
   Status Index();
+  std::string NameOfCuts() const;
   void Read(Entry& entry) const;
   void Publish(std::shared_ptr<const DocumentIndex> index) KV_EXCLUDES(mutex_);
   void Fail(const Status& status);
@@ -89,7 +93,8 @@ class Library {
   const Options options_;
   std::atomic<bool> stops_{false};
   mutable Mutex counting_mutex_;    // Held during `count_tokens`.
-  std::optional<FolderDisk> disk_;  // These four belong to Scan.
+  std::optional<FolderDisk> disk_;  // These five belong to Scan.
+  KnownCuts known_cuts_;            // From the last start, until the first index.
   std::vector<Entry> entries_;      // Sorted by name.
   size_t problem_count_ = 0;        // Among the files that were read for the next index.
   bool is_indexed_ = false;         // The view has the outcome for all files of the last listing.

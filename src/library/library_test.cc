@@ -6,6 +6,7 @@
 
 #include <filesystem>
 #include <fstream>
+#include <set>
 
 #include "base/strings.h"
 #include "library/converter.h"
@@ -14,8 +15,11 @@
 namespace kvasir {
 namespace {
 
+using testing::Contains;
 using testing::ElementsAre;
 using testing::HasSubstr;
+using testing::IsEmpty;
+using testing::Pair;
 
 std::vector<std::string> PartsOf(std::string_view text, uint32_t max_bytes) {
   const auto bytes_of = [](std::string_view piece) { return static_cast<uint32_t>(piece.size()); };
@@ -46,7 +50,9 @@ class DocumentChoice : public testing::Test {
 
   std::string Chosen(const std::vector<std::string>& questions) const {
     const std::atomic<bool> stops = false;
-    const LibraryView view = {documents_, DocumentIndex::Build(documents_, stops).value()};
+    const LibraryView view = {
+        documents_,
+        DocumentIndex::Open(documents_, DocumentIndex::Write(documents_, stops).value()).value()};
     const std::optional<ChosenPart> part = view.Choose("", questions).value();
     return part.has_value() ? part->document->name : "";
   }
@@ -100,6 +106,38 @@ TEST(DocumentFiles, APathThatLeadsElsewhereSinceTheListingIsNotRead) {
   std::filesystem::rename(folder / ".keys", folder / "a.txt");
   EXPECT_FALSE(ReadDocumentFile(file).ok());
   std::filesystem::remove_all(folder);
+}
+
+TEST(Library, ALaterStartTokenizesOnlyWhatHasChanged) {
+  const std::filesystem::path work = testing::TempDir() + fmt::format("starts-{}", ::getpid());
+  const std::filesystem::path folder = work / "papers";
+  std::filesystem::create_directories(folder);
+  for (const char* name : {"a.txt", "copy.txt"})
+    std::ofstream(folder / name) << "otters swim\n\neagles soar";
+  std::ofstream(folder / "b.txt") << "moles dig";
+  // The texts that a start has tokenized, and the part that it chooses for "Eagles?".
+  const auto start = [&](const std::string& edition) {
+    std::set<std::string> counted;
+    const auto count = [&counted](std::string_view text) {
+      counted.emplace(text);
+      return static_cast<uint32_t>(text.size());
+    };
+    Library library({.folder = folder,
+                     .converted = {work, "kb", folder},
+                     .max_part_tokens = 16,
+                     .count_tokens = count,
+                     .edition = edition});
+    while (library.view()->index == nullptr) library.Scan();
+    const std::vector<std::string> questions = {"Eagles?"};
+    const ChosenPart part = library.view()->Choose("", questions).value().value_or(ChosenPart());
+    return std::pair(counted, part.document->parts.at(part.number).text);
+  };
+  EXPECT_THAT(start("1"), Pair(Contains("eagles soar"), "eagles soar"));
+  EXPECT_THAT(start("1"), Pair(IsEmpty(), "eagles soar"));
+  std::ofstream(folder / "b.txt") << "eagles, eagles";
+  EXPECT_THAT(start("1"), Pair(ElementsAre("eagles, eagles"), "eagles, eagles"));
+  EXPECT_THAT(start("2"), Pair(Contains("eagles soar"), "eagles, eagles"));
+  std::filesystem::remove_all(work);
 }
 
 TEST(Converter, GetsNoVariablesAndIsEndedAtItsLimits) {

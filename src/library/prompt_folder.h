@@ -1,7 +1,7 @@
 // PromptFolder: what a server keeps on disk for one named prompt, beside its KV.
 //
 // The folder shows that a prompt of this name was served, so that it can be cleared after its section
-// is gone. It also keeps a library's converted texts, sealed as stored responses are.
+// is gone. It also keeps a library's converted texts and its index, sealed as stored responses are.
 // Thread: any; all but the constructor and `path` wait for the disk. Format: docs/dev/FORMATS.md.
 #ifndef KVASIR_LIBRARY_PROMPT_FOLDER_H_
 #define KVASIR_LIBRARY_PROMPT_FOLDER_H_
@@ -38,7 +38,7 @@ class PromptFolder {
   void Create() const;
   Status Erase() const;
 
-  // Names the text that this command converts from these bytes.
+  // Names the text that this command, or other step, makes from these bytes.
   std::string NameOfText(std::string_view command, std::string_view bytes) const;
   // nullopt if it is missing, damaged or under another key.
   std::optional<std::string> Find(const std::string& name) const;

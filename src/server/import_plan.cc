@@ -27,8 +27,8 @@ Status RefuseIfInUse(const std::string& folder) {
     if (FolderHas(folder, name) && UseByOtherProcesses(folder + "/" + name) != FileUse::kUnused) {
       return InvalidArgument(
           "--remove: {} is in use, belongs to another user, or is on a network's disk, which "
-          "cannot "
-          "tell. Stop its server or node, and run the import as the folder's owner, or without "
+          "cannot tell. Stop its server or node, and run the import as the folder's owner, or "
+          "without "
           "--remove",
           folder);
     }
@@ -126,9 +126,8 @@ class ImportPlanner {
     if (!is_node && !FolderHas(folder, kept_files::kResponseDatabase) &&
         !FolderHas(folder, kept_files::kJournal)) {
       return NotFound(
-          "{} is no folder with a readable {}; name the folder of a server's responses or KV, or a "
-          "node's",
-          folder, kept_files::kResponseDatabase);
+          "{}: a source must be the folder of a server or a node, with a readable {} in it", folder,
+          kept_files::kResponseDatabase);
     }
     if (plan_.removes) KV_RETURN_IF_ERROR(RefuseIfInUse(folder));
     if (FolderHas(folder, kept_files::kHadOldBlocks) ||

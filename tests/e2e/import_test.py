@@ -178,7 +178,7 @@ class SqliteTest(BothDestinations, ImportCase):
         writer = self.writer(self.old)
         turn(writer)
         for words, says in (((self.old, "--kv-disk", "off"), "only in memory"), ((self.old, "--responses", self.old), "destination itself"),
-                            ((self.folder, *self.place), "no folder with a readable responses.db"), (("node://127.0.0.1:1", *self.place), "their folders"),
+                            ((self.folder, *self.place), "with a readable responses.db in it"), (("node://127.0.0.1:1", *self.place), "their folders"),
                             (("redis://127.0.0.1:1", *self.place, "--kv-remote", "redis://localhost:1"), "not among"),
                             ((self.old, *self.place, "--remove"), "is in use")):
             self.fails("import", *words, says=says)

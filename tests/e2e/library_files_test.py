@@ -46,7 +46,8 @@ class LibraryFilesTest(LibraryCase):
         wanted["wrong.html"] = "Sloes"
         skipped = {"scan.pdf": "OCR", "cut.docx": "pandoc cannot read it", "old.txt": "UTF-8", "photo.jpg": "kind is unknown", "out.txt": "leads out",
                    "pipe.txt": "no regular file"}
-        for name, content in (("scan.pdf", pdf_of("")), ("cut.docx", "PK"), ("old.txt", b"Gr\xfc\xdfe"), ("photo.jpg", "x"), (".hidden.txt", "x"), ("~$b.docx", "x")):
+        for name, content in (("scan.pdf", pdf_of("")), ("cut.docx", "PK"), ("old.txt", b"Gr\xfc\xdfe"), ("photo.jpg", "x"), (".hidden.txt", "x"), ("~$b.docx", "x"),
+                              ("$Recycle.Bin/$R1.txt", "x")):
             self.put(name, content)
         (self.root / "out.txt").symlink_to(secret)
         os.mkfifo(self.root / "pipe.txt")
@@ -66,9 +67,14 @@ class LibraryFilesTest(LibraryCase):
         settled(server, 4)
         self.assertRegex(text_of(server, "b.docx"), "(?s)^Budget of Berlin.*1001 euros.*1012 euros")
 
-    def test_another_groups_library_within_the_folder_stays_closed(self):
-        (self.root / "link.txt").symlink_to("hr/leave.txt")
-        server = self.server(*self.keys, *self.library("[prompt hr]", "folder = papers/hr/", "cache = rivals"))
+    def test_another_groups_library_within_the_folder_stops_the_start(self):
+        options = (*self.keys, *self.library("[prompt hr]", "folder = papers/hr/", "cache = rivals"))
+        self.fails("serve", f"{self.models}/dense.gguf", "--port", "0", "--kv-disk", "off", *options, says="another group's library")
+
+    def test_a_link_into_another_groups_hidden_folder_is_not_followed(self):
+        (self.root / "hr").rename(self.root / ".hr")
+        (self.root / "link.txt").symlink_to(".hr/leave.txt")
+        server = self.server(*self.keys, *self.library("[prompt hr]", "folder = papers/.hr/", "cache = rivals"))
         found = settled(server, 2, ANN)
         self.assertEqual(list(found), ["it/wifi.TXT", "link.txt"])
         self.assertIn("leads out", found["link.txt"])
@@ -114,12 +120,13 @@ class LibraryFilesTest(LibraryCase):
         for options in ((), ("--store-key", self.write("store.key", "ab" * 32))):
             with self.server(*self.library(), *options, disk="kv") as server:
                 settled(server, 5)
-            self.assertEqual(sorted(b"Of quinces" in one for one in kept()), [False, not options])
+            # Beside the two texts, there are the index and the places of the cuts.
+            self.assertEqual(sorted(b"Of quinces" in one for one in kept()), [False, False, False, not options])
         (self.root / "medlars.pdf").unlink()
         self.put("later.pdf", pdf_of("Later"))
         server = self.server(*self.library(), *options, disk="kv", env={"PATH": self.folder})
         self.assertIn("install the package poppler-utils", settled(server, 5)["later.pdf"])
-        self.assertEqual((text_of(server, "quinces.pdf"), len(kept())), ("Of quinces", 1))
+        self.assertEqual((text_of(server, "quinces.pdf"), len(kept())), ("Of quinces", 3))
         self.assertEqual(server.post("/v1/kv/clear", {"model": "kb"})["not_reached"], [])
         self.assertEqual(kept(), [])
 

@@ -95,6 +95,7 @@ class ChoiceTest(LibraryCase):
 
     def test_a_mistake_stops_the_start(self):
         for options, says in ((["--library", "/no/such"], "/no/such"), (["--library", self.root, "--served-model-name", "documents/7b"], "documents/7b"),
+                              (["--library", self.root, "--library", self.root / "hr"], "twice"),
                               (["--library", self.root, "--config", self.write("c.ini", "[prompt documents]", "folder = papers")], "--library")):
             result = kvasir("serve", f"{self.models}/dense.gguf", "--port", "0", "--kv-disk", "off", *options, timeout=60)
             self.assertEqual(result.returncode, 2)

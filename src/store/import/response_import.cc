@@ -109,8 +109,7 @@ class ResponseImport {
     } else if (record.is_tombstone() && !record.outbox.empty() && record.outbox != kUnsavedOutbox) {
       return InvalidArgument(
           "a clear waits here for a store; give --kv-remote exactly as this folder's server had "
-          "it, "
-          "so that the clear reaches the right texts");
+          "it, so that the clear reaches the right texts");
     }
     for (const std::string& place : places) {
       if (place != plan_.target_place) {
