@@ -120,7 +120,8 @@ class ImportPlanner {
     if (const FolderDisk disk = FolderDisk::Probe(folder); disk.is_absent())
       return Internal("{}: {}", folder, disk.absence());
     if (IsTarget(folder))
-      return InvalidArgument("{} is the destination itself; give --responses another", folder);
+      return InvalidArgument(
+          "{} is the destination itself; leave it out, or give --responses another", folder);
     const bool is_node = FolderHas(folder, kept_files::kTombstones) ||
                          FolderHas(folder, kept_files::kNodeFolderLock);
     if (!is_node && !FolderHas(folder, kept_files::kResponseDatabase) &&

@@ -206,6 +206,9 @@ void SpreadStore::Find(StoreFind find) {
   Question question;
   question.asked_at = now;
   for (size_t begin = 0; begin < find.names.size(); begin += kRunBlocks) {
+    question.runs.push_back(find.names[begin]);
+    // Such blocks may lie under another root, and a node that was asked for them would take them for lost.
+    if (begin + kRunBlocks <= find.first) continue;
     const bool needed = find.needed > 0 && begin + kRunBlocks + find.needed > find.names.size();
     for (const NodeId id : NodesToAsk(find.names[begin], needed)) {
       const Node& node = nodes_.at(id);
@@ -218,7 +221,6 @@ void SpreadStore::Find(StoreFind find) {
       }
       part->runs.push_back(static_cast<uint32_t>(begin / kRunBlocks));
     }
-    question.runs.push_back(find.names[begin]);
   }
   const uint64_t number = next_question_++;
   AskParts(find, number, question);
@@ -240,7 +242,7 @@ void SpreadStore::AskParts(const StoreFind& find, uint64_t number, Question& que
     part.root = find.root;
     part.member = find.member;
     part.group_count = find.group_count;
-    part.first = runs[0] == 0 ? std::min(find.first, kRunBlocks) : 0;
+    part.first = find.first - std::min(find.first, runs[0] * kRunBlocks);
     part.names.reserve(runs.size() * kRunBlocks);
     for (const uint32_t run : runs) {
       const auto begin = find.names.begin() + ptrdiff_t{run} * kRunBlocks;

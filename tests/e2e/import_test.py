@@ -194,6 +194,18 @@ class SqliteTest(BothDestinations, ImportCase):
         self.place = ("--responses", self.other)
         self.assertIn("another database", self.imports(self.old, code=2))
 
+    def test_beside_a_node_that_awaits_its_import_no_id_is_unknown_and_a_deletion_counts(self):
+        with self.writer(self.old) as writer:
+            kept, deleted = turn(writer), turn(writer)
+        node = self.enterContext(StorageNode())
+        node.kill()
+        with self.server(*self.place, "--kv-remote", node.url) as server:
+            self.assertEqual([server.request(method, f"/v1/responses/{one['id']}")[0] for method, one in (("GET", kept), ("DELETE", deleted))], [503, 503])
+            self.imports(as_node(self.old))
+            node.command += ["--disk", self.old]
+            node.start()
+            self.assertEqual([server.request("GET", f"/v1/responses/{name}")[0] for name in (kept["id"], deleted["id"], "resp_" + "0" * 32)], [200, 404, 404])
+
     def test_a_clear_that_waits_for_the_nodes_covers_only_their_texts(self):
         with self.writer(self.old) as writer:
             cleared = turn(writer)

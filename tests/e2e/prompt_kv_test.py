@@ -2,6 +2,7 @@
 
 import pathlib
 import re
+import signal
 import unittest
 
 from cli_harness import wait_until
@@ -60,6 +61,20 @@ class OwnersTest(PromptKvCase):
                 for who in (BEN, LONER):
                     self.assertGreater(cached(ask(server, who, CHAT, model="handbook")), SHARED + 480)
                 self.stop(server)
+
+    def test_a_lookup_leaves_a_prompt_on_the_disks_of_several_nodes(self):
+        nodes = [self.enterContext(StorageNode("--disk", f"{self.folder}/node-{name}")) for name in "ab"]
+        options = (*self.library(), "--kv-remote", ",".join(node.url for node in nodes), "--copies", 2)
+        server = self.server(*options)
+        wait_until(lambda: found(server, "", CHAT, model="kb/hr/pay.md")["remote"] > 700, "the KV")
+        self.stop(server)
+        for node in nodes:
+            node.kill(signal.SIGTERM)
+            node.start()
+        server = self.server(*options)
+        wait_for_library(server)
+        for _ in range(3):
+            self.assertGreater(found(server, "", CHAT, model="kb/hr/pay.md")["remote"], 700)
 
     def test_a_key_lists_pins_and_clears_only_its_own_turns(self):
         server = self.server(*self.keys, *self.config(), "--kv-show-text")

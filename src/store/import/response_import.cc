@@ -34,8 +34,11 @@ class ResponseImport {
   StatusOr<ImportCounts> Run() {
     for (const ImportPlan::Source& source : plan_.sources)
       KV_RETURN_IF_ERROR(WithPrefix(List(source), source.address));
-    for (const auto& [place, headers] : headers_by_place_)
+    if (text_count_ >= kTextsPerLine) LogLine(fmt::format("0 of {} responses", text_count_));
+    for (auto& [place, headers] : headers_by_place_) {
+      std::ranges::sort(headers);  // A batch then writes few pages of the ledger's index.
       KV_RETURN_IF_ERROR(ApplyClears(place, headers));
+    }
     std::vector<Record> tombstones;
     for (const auto& [name, tombstone] : erasures_) tombstones.push_back(tombstone);
     for (const auto batch : InBatches(tombstones)) KV_RETURN_IF_ERROR(plan_.target->Erase(batch));

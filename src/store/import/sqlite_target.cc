@@ -1,4 +1,8 @@
 // The ImportTarget for a server's own table.
+#include <chrono>
+#include <thread>
+
+#include "base/clock.h"
 #include "store/import/import_target.h"
 
 namespace kvasir {
@@ -7,11 +11,17 @@ namespace {
 constexpr std::string_view kSqliteLedger =
     "CREATE TABLE IF NOT EXISTS imports(place, header, PRIMARY KEY(place, header)) WITHOUT ROWID";
 
+// SQLite has no queue for its lock: a server that waits tries again every 100 ms. So it would never find
+// a gap between the import's transactions, unless the import pauses for longer than that.
+constexpr TimeUs kImportTurnUs = 500'000;
+constexpr std::chrono::milliseconds kServersTurn{150};
+
 class SqliteTarget final : public ImportTarget {
  public:
   explicit SqliteTarget(const RecordTable::Options& table) : table_(table), ledger_(table.folder) {}
 
   Status AddToLedger(const std::string& place, std::span<const std::string> headers) override {
+    TakeTurns();
     return ledger_.Transact(RecordDatabase::Purpose::kStore, [&] {
       KV_RETURN_IF_ERROR(ledger_.Do(kSqliteLedger));
       for (const std::string& header : headers)
@@ -31,10 +41,12 @@ class SqliteTarget final : public ImportTarget {
 
   // The texts of deletions go first, because a sweep would take a transaction for each.
   Status Erase(std::span<const Record> tombstones) override {
+    TakeTurns();
     KV_RETURN_IF_ERROR(table_.Remove(tombstones));
     KV_RETURN_IF_ERROR(table_.MergeWithoutDisplacing(tombstones));
     for (const Record& tombstone : tombstones) {
       for (bool has_more = true; has_more;) {
+        TakeTurns();
         KV_ASSIGN_OR_RETURN(has_more, table_.Sweep(tombstone.name));
       }
     }
@@ -42,6 +54,7 @@ class SqliteTarget final : public ImportTarget {
   }
 
   Status Add(std::span<const Record> texts) override {
+    TakeTurns();
     return table_.MergeWithoutDisplacing(texts);
   }
 
@@ -50,6 +63,13 @@ class SqliteTarget final : public ImportTarget {
   }
 
  private:
+  void TakeTurns() {
+    if (SteadyClock().Now() < turn_began_at_ + kImportTurnUs) return;
+    std::this_thread::sleep_for(kServersTurn);
+    turn_began_at_ = SteadyClock().Now();
+  }
+
+  TimeUs turn_began_at_ = SteadyClock().Now();
   RecordTable table_;
   RecordDatabase ledger_;  // A second connection to the same file.
 };

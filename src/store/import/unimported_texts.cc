@@ -1,5 +1,8 @@
 #include "store/import/unimported_texts.h"
 
+#include <map>
+#include <memory>
+
 #include "store/import/import_source.h"
 #include "store/node/record_replies.h"
 
@@ -15,37 +18,45 @@ Status NeedsImport(const std::string& source, const std::string& argument) {
 }
 
 Status UnimportedTexts::CheckAtStart() {
-  const std::vector<UnconfirmedDrop> stores = Find({}, 0);
-  return stores.empty() ? OkStatus() : InvalidArgument("--kv-remote: {}", stores.front().reason);
+  for (const UnconfirmedDrop& store : Find({}, 0)) {
+    if (!store.will_retry) return InvalidArgument("--kv-remote: {}", store.reason);
+  }
+  return OkStatus();
 }
 
 std::vector<UnconfirmedDrop> UnimportedTexts::Find(const RecordRequest& lookup, TimeUs cleared_at) {
-  for (const StoreMap::Node& node :
-       members_.has_value() ? members_->map().nodes : StoreMap().nodes) {
-    if (const StatusOr<Url> url = ParseStoreUrl(members_->url_of(node.address)); url.ok())
-      unchecked_[node.address] = members_->open_peer(*url, members_->access);
+  std::map<std::string, std::shared_ptr<RespPeer>> unchecked;  // By address.
+  for (const StoreMap::Node& node : members_.map().nodes) {
+    if (checked_.contains(node.address)) continue;
+    if (const StatusOr<Url> url = ParseStoreUrl(members_.url_of(node.address)); url.ok())
+      unchecked[node.address] = members_.open_peer(*url, members_.access);
   }
-  if (!unchecked_.empty()) members_.reset();
 
   // All at once, because each store that hangs takes seconds.
   std::vector<RespPeer::Call> probes;
-  for (const auto& [address, peer] : unchecked_)
+  for (const auto& [address, peer] : unchecked)
     probes.push_back({peer.get(), {peer->is_node() ? "REC.ROOM" : "GET", "kvasir:probe"}});
   RespPeer::Run(probes);
 
   std::vector<UnconfirmedDrop> stores;
-  auto member = unchecked_.begin();
+  auto member = unchecked.begin();
   for (const RespPeer::Call& probe : probes) {
     const std::string address = (member++)->first;
-    if (probe.failed()) continue;
+    if (probe.failed()) {
+      stores.push_back({address,
+                        "it has not answered since this server's start, and may have responses of "
+                        "0.13.0; start it, and import them if it says so",
+                        /*will_retry=*/true});
+      continue;
+    }
     const StatusOr<bool> has_texts =
         probe.peer->is_node() ? NodeHasText(*probe.peer, lookup, cleared_at)
-                              : AwaitsImport(*OpenRedisSource(unchecked_[address]), UnixTimeUs());
+                              : AwaitsImport(*OpenRedisSource(unchecked[address]), UnixTimeUs());
     if (has_texts.value_or(false)) {
       const Status refusal = NeedsImport(address, probe.peer->is_node() ? "ITS_FOLDER" : address);
       stores.push_back({address, std::string(MessageOf(refusal)), /*will_retry=*/false});
     } else if (probe.peer->is_node() ? probe.reply.number == kNoRoomForRecords : has_texts.ok()) {
-      unchecked_.erase(address);
+      checked_.insert(address);
     }
   }
   return stores;
