@@ -7,11 +7,13 @@ Each round gives the same requests to all servers in turn, and another one goes 
 the streams from their first to their last token. Every second prompt is sampled, and half of them ask for no reasoning.
 
     new       prompts of six kinds: chat, writing, maths, code, a given source, and other languages
-    long      the same behind a system prompt of 8,000 tokens or more
+    long      the same behind a system prompt of --characters, by default about 8,000 tokens
     two       two at a time
     many      16 at a time
     short     answers of 10 tokens
     japanese  Japanese questions
+    edit      a function is to be written again, with a change
+    json      answers that follow a schema
     random    answers at a temperature of 2, which no draft can guess
 
 Printed for each server: the medians of its speed and TTFT, and of its speed over the first server's in the same
@@ -22,6 +24,7 @@ import argparse
 import concurrent.futures
 import json
 import pathlib
+import re
 import statistics
 import time
 from typing import Any, NamedTuple
@@ -29,7 +32,7 @@ from typing import Any, NamedTuple
 from http_client import open_reply
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-LONG_CHARACTERS = 36_000
+SCRIPTS = ROOT / "tools"
 STREAMS = {"two": 2, "many": 16}
 SOURCE = ("The ferry to Holm leaves at 7:40 and 16:15 on weekdays, and only at noon on Sundays. Bicycles travel free, but cars "
           "must be booked two days ahead. In winter, crossings are cancelled when the wind exceeds force eight, and "
@@ -51,6 +54,13 @@ KINDS = [
 PROMPTS = [kind[index] for index in range(4) for kind in KINDS]
 JAPANESE = ["日本の四季について説明してください。", "おいしい味噌汁の作り方を教えてください。", "京都で一日過ごすなら、どこへ行くべきですか。",
             "地震に備えて何を準備すればよいですか。"]
+EDITS = ["Add a comment to each step.", "Give the variables longer names.", "Add a check of the arguments."]
+SUBJECTS = ["a novel", "a hiking trail", "a soup", "a laptop", "a city", "a board game", "a bird", "a museum"]
+SCHEMA = {"type": "object", "additionalProperties": False, "required": ["title", "year", "tags", "summary", "strengths"],
+          "properties": {"title": {"type": "string"}, "year": {"type": "integer"}, "summary": {"type": "string"},
+                         "tags": {"type": "array", "items": {"type": "string"}},
+                         "strengths": {"type": "array", "items": {"type": "object", "required": ["aspect", "reason"],
+                                       "properties": {"aspect": {"type": "string"}, "reason": {"type": "string"}}}}}}
 
 
 class Answer(NamedTuple):
@@ -59,16 +69,32 @@ class Answer(NamedTuple):
     ttft: float
 
 
-def body_of(case: str, number: int, tokens: int) -> dict[str, Any]:
-    prompts = JAPANESE if case == "japanese" else PROMPTS
+def edit_requests() -> list[str]:
+    functions = [match[0] for path in sorted(SCRIPTS.glob("*.py"))
+                 for match in re.finditer(r"^def .*\n(?:    .*\n){8,14}\n", path.read_text(), re.M)]
+    return [f"```python\n{code}```\n{EDITS[place % len(EDITS)]} Reply with the whole function."
+            for place, code in enumerate(functions)]
+
+
+def prompts_of(case: str) -> list[str]:
+    if case == "edit":
+        return edit_requests()
+    if case == "json":
+        return [f"Describe {subject} that you like, as JSON." for subject in SUBJECTS]
+    return JAPANESE if case == "japanese" else PROMPTS
+
+
+def body_of(case: str, number: int, tokens: int, long_characters: int = 0) -> dict[str, Any]:
+    prompts = prompts_of(case)
     messages = [{"role": "user", "content": prompts[number % len(prompts)]}]
     if case == "long":
         pages = "".join(path.read_text() for path in sorted((ROOT / "docs" / "api").glob("*.md")))
-        messages.insert(0, {"role": "system", "content": pages[:LONG_CHARACTERS]})
+        messages.insert(0, {"role": "system", "content": pages[:long_characters]})
     series = number // len(KINDS)
-    reasons = series % 4 < 2 and case not in ("japanese", "long")
+    reasons = series % 4 < 2 and case not in ("japanese", "long", "edit", "json")
     salt = f"{case} {number // len(prompts)}"  # Otherwise a server would guess from its earlier answer to the same prompt.
-    return {"messages": messages, "cache_salt": salt, "max_tokens": 10 if case == "short" else tokens, "seed": number,
+    structured = {"response_format": {"type": "json_schema", "json_schema": {"name": "x", "schema": SCHEMA}}} if case == "json" else {}
+    return {**structured, "messages": messages, "cache_salt": salt, "max_tokens": 10 if case == "short" else tokens, "seed": number,
             "temperature": 2 if case == "random" else 0.6 * ((number + series) % 2), "top_p": 1 if case == "random" else 0.95,
             "chat_template_kwargs": {"enable_thinking": reasons}, "stream": True, "stream_options": {"include_usage": True}}
 
@@ -109,6 +135,7 @@ def main() -> None:
     parser.add_argument("--cases", default="new")
     parser.add_argument("--tokens", type=int, default=120)
     parser.add_argument("--rounds", type=int, default=len(PROMPTS))
+    parser.add_argument("--characters", type=int, default=36_000)
     options = parser.parse_args()
     urls: list[str] = options.urls
     for url in urls:
@@ -117,7 +144,7 @@ def main() -> None:
         answers: dict[str, list[Answer]] = {url: [] for url in urls}
         streams = STREAMS.get(case, 1)
         for number in range(options.rounds):
-            bodies = [body_of(case, number * streams + index, options.tokens) for index in range(streams)]
+            bodies = [body_of(case, number * streams + index, options.tokens, options.characters) for index in range(streams)]
             first = number % len(urls)
             for url in urls[first:] + urls[:first]:
                 answers[url].append(run_round(url, bodies))

@@ -33,7 +33,6 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
                const Clock& clock)
     : runner_(runner),
       kv_(kv),
-      caches_{{&kv, &runner}},
       available_bytes_(options.available_bytes),
       clock_(clock),
       has_head_(options.has_head),
@@ -52,11 +51,8 @@ Engine::Engine(const Options& options, ModelRunner& runner, KvCache& kv, const T
   KV_CHECK_LE(options.scheduler.max_logits_rows + options.scheduler.scoring_rows,
               runner.limits().max_logits_rows);
   if (options.draft.has_value()) {
-    const DraftModel::Target target{
-        kv, scheduler_->cost(), options.cost, runner.config().vocab_size, tokenizer, values_};
+    const DraftModel::Target target{kv, scheduler_->cost(), options.cost, tokenizer, values_};
     draft_.emplace(*options.draft, target, options.scheduler, clock);
-    if (options.draft->kv != nullptr)
-      caches_.emplace_back(options.draft->kv, options.draft->runner);
   }
   if (available_bytes_) cache_limit_.emplace(kv.budget().total_bytes(), options.reserve_bytes);
   if (options.encoder != nullptr) {
@@ -350,11 +346,6 @@ void Engine::FollowMemory(TimeUs now) {
                                               now);
   if (cache_limit_->waits_for_stores()) scheduler_->HurrySaving();
   kv_.SetLimit(limit);
-  if (caches_.size() == 1) return;
-  // A draft model's cache keeps the same share of its budget.
-  KvCache& draft = *caches_.back().first;
-  const double share = static_cast<double>(limit) / static_cast<double>(budget.total_bytes());
-  draft.SetLimit(static_cast<uint64_t>(share * static_cast<double>(draft.budget().total_bytes())));
 }
 
 // Lets the scheduler plan, and carries out all of the plan that comes before its batch.
@@ -367,9 +358,7 @@ const StepPlan& Engine::Plan(TimeUs now) {
   stores_.CarryOut(plan.stores);
   if (scheduler_->waits_for_saves()) stores_.Flush();
   runner_.CopyKv(plan.copies);
-  for (const auto& [cache, runner] : caches_) {
-    while (const std::optional<KvShrink> shrink = cache->Shrink()) runner->ShrinkKv(*shrink);
-  }
+  while (const std::optional<KvShrink> shrink = kv_.Shrink()) runner_.ShrinkKv(*shrink);
   return plan;
 }
 

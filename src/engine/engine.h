@@ -156,7 +156,6 @@ class Engine final : public RequestEngine {
 
   ModelRunner& runner_;
   KvCache& kv_;
-  std::vector<std::pair<KvCache*, ModelRunner*>> caches_;  // Those two, and a draft model's.
   const std::function<uint64_t()> available_bytes_;
   std::optional<CacheLimit> cache_limit_;
   const Clock& clock_;

@@ -32,8 +32,8 @@ struct DraftCounters {
   uint64_t computed_tokens = 0;  // Rows of the draft: prompts, answers and guesses.
   uint64_t guesses = 0;
   uint64_t right_guesses = 0;
-  uint64_t rests = 0;            // Steps of streams alone in which guessing would not have paid.
-  uint64_t dropped_answers = 0;  // Answers that the draft left, for lack of memory or of a token.
+  uint64_t rests = 0;               // Steps of streams alone in which guessing would not have paid.
+  uint64_t dropped_answers = 0;     // Answers that have found no free window.
   uint64_t incomplete_guesses = 0;  // A head lacked its KV of some cached tokens.
 };
 

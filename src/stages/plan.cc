@@ -6,7 +6,6 @@
 
 #include "base/byte_size.h"
 #include "base/counted.h"
-#include "engine/loading/kv_size.h"
 #include "io/log.h"
 #include "stages/range_runner.h"
 #include "stages/support.h"
@@ -72,7 +71,7 @@ void MakeSpeedsRelative(std::vector<StageRoom>& machines) {
 class StagePlanner {
  public:
   StagePlanner(const StageSurvey& survey, const MemoryNeeds& needs, const MemoryRoom& room,
-               double draft_ratio, uint32_t min_server_layers)
+               uint32_t min_server_layers)
       : names_(survey.names),
         needs_(needs),
         room_(room),
@@ -85,7 +84,6 @@ class StagePlanner {
     server.available_bytes = std::min(room.available_bytes, room.address_bytes);
     server.fixed_bytes =
         needs.working_bytes + needs.least_buffer_bytes + needs.draft_bytes + needs.encoder_bytes;
-    server.extra_kv_share = draft_ratio / (1 + draft_ratio);
     server.min_layers = min_server_layers;
   }
 
@@ -96,7 +94,7 @@ class StagePlanner {
     plan.kv_bytes = needs_.kv.given_bytes != 0 ? needs_.kv.given_bytes : needs_.kv.most_bytes;
     for (size_t m = 0; m < machines_.size(); ++m) {
       const LayerRange range = plan.ranges[m];
-      const double share = KvShareOf(m, range);
+      const double share = KvShareOf(range);
       const MemoryPlan own = PlanOf(m, range);
       if (m == 0) plan.server = own;
       if (own.kv_is_default && share > 0) {
@@ -109,7 +107,7 @@ class StagePlanner {
         plan.text += fmt::format(" ({:.0f} % as fast)", 100 * machines_[m].speed);
       }
     }
-    plan.server.kv_bytes = Scaled(plan.kv_bytes, KvShareOf(0, plan.ranges[0]));
+    plan.server.kv_bytes = Scaled(plan.kv_bytes, KvShareOf(plan.ranges[0]));
     plan.server.kv_is_default = false;  // The stages' memory cannot shrink with the server's.
     return plan;
   }
@@ -118,9 +116,7 @@ class StagePlanner {
   static uint64_t Scaled(uint64_t bytes, double share) {
     return static_cast<uint64_t>(std::ceil(static_cast<double>(bytes) * share));
   }
-  double KvShareOf(size_t m, LayerRange range) const {
-    return machines_[m].KvShareFor(NeedsOfRange(layers_, range));
-  }
+  double KvShareOf(LayerRange range) const { return NeedsOfRange(layers_, range).kv_share(); }
   uint64_t least_kv_bytes() const {
     return needs_.kv.given_bytes != 0 ? needs_.kv.given_bytes : needs_.kv.least_bytes;
   }
@@ -161,7 +157,7 @@ class StagePlanner {
     own.weight_bytes = NeedsOfRange(layers_, range).weight_bytes;
     // Experts on the disk and compact weights are for a model that has only one machine.
     own.expert_bytes = own.compact_saving_bytes = own.compact_expert_saving_bytes = 0;
-    const double share = KvShareOf(m, range);
+    const double share = KvShareOf(range);
     own.kv = {Scaled(needs_.kv.given_bytes, share), Scaled(needs_.kv.least_bytes, share),
               Scaled(needs_.kv.usual_bytes, share), Scaled(needs_.kv.most_bytes, share)};
     const uint64_t available = machines_[m].available_bytes;
@@ -216,17 +212,13 @@ StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
   return survey;
 }
 
-StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const LoadedModelOptions& options,
-                                const MemoryNeeds& needs, const MemoryRoom& room,
-                                uint32_t image_layer_count) {
+StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const MemoryNeeds& needs,
+                                const MemoryRoom& room, uint32_t image_layer_count) {
   const ModelConfig& config = survey.config;
   const uint32_t min_server_layers = std::max(MinServerLayersOf(config), image_layer_count);
   KV_RETURN_IF_ERROR(CheckLayerCounts(survey.layer_counts, survey.machines.size() - 1,
                                       config.layer_count(), min_server_layers));
-  const KvLayout layout = KvLayoutFor(config, options.block_tokens, options.kv_types);
-  const double draft_ratio = ShareOfDraft(options, config, layout).ratio;
-  return StagePlanner(survey, needs, room, draft_ratio, min_server_layers)
-      .Plan(survey.layer_counts);
+  return StagePlanner(survey, needs, room, min_server_layers).Plan(survey.layer_counts);
 }
 
 }  // namespace kvasir

@@ -43,9 +43,8 @@ StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
 
 // `needs` are those of the whole model on one machine, and `room` is the server's. The server gets the
 // layers to which images add rows. An error names the machine that has too little memory.
-StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const LoadedModelOptions& options,
-                                const MemoryNeeds& needs, const MemoryRoom& room,
-                                uint32_t image_layer_count);
+StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const MemoryNeeds& needs,
+                                const MemoryRoom& room, uint32_t image_layer_count);
 
 }  // namespace kvasir
 

@@ -28,7 +28,7 @@ LayerNeeds& LayerNeeds::operator+=(const LayerNeeds& other) {
   return *this;
 }
 
-double LayerNeeds::kv_share() const { return std::ranges::max(pool_shares); }
+double LayerNeeds::kv_share() const { return std::min(1.0, std::ranges::max(pool_shares)); }
 
 LayerNeeds NeedsOfRange(std::span<const LayerNeeds> layers, LayerRange range) {
   LayerNeeds sum;
@@ -36,12 +36,8 @@ LayerNeeds NeedsOfRange(std::span<const LayerNeeds> layers, LayerRange range) {
   return sum;
 }
 
-double StageRoom::KvShareFor(const LayerNeeds& needs) const {
-  return std::min(1.0, needs.kv_share() + extra_kv_share);
-}
-
 uint64_t StageRoom::BytesFor(const LayerNeeds& needs, uint64_t kv_bytes) const {
-  const double own_kv_bytes = std::ceil(KvShareFor(needs) * static_cast<double>(kv_bytes));
+  const double own_kv_bytes = std::ceil(needs.kv_share() * static_cast<double>(kv_bytes));
   return fixed_bytes + needs.weight_bytes + static_cast<uint64_t>(own_kv_bytes);
 }
 

@@ -33,11 +33,9 @@ LayerNeeds NeedsOfRange(std::span<const LayerNeeds> layers, LayerRange range);
 struct StageRoom {
   double speed = 1;
   uint64_t available_bytes = 0;
-  uint64_t fixed_bytes = 0;   // What the process needs besides its layers.
-  double extra_kv_share = 0;  // That of a draft model.
+  uint64_t fixed_bytes = 0;  // What the process needs besides its layers.
   uint32_t min_layers = 1;
 
-  double KvShareFor(const LayerNeeds& needs) const;
   // `kv_bytes` is the KV memory of all machines together, here and below.
   uint64_t BytesFor(const LayerNeeds& needs, uint64_t kv_bytes) const;
 };

@@ -253,10 +253,7 @@ class SameAnswers {
   void CheckWindows(const std::string& draft_path) {
     draft_file_ = FirstLayersOf(draft_path, 2);
     const GgufFile draft = GgufFile::Parse(std::as_bytes(std::span(draft_file_))).value();
-    options_.draft =
-        std::make_shared<DraftOutline>(DraftOutline::For(draft, model_->file(), kContext).value());
-    ASSERT_EQ(model_->LoadDraft(draft, options_), OkStatus());
-    ASSERT_NE(model_->draft_windows(), nullptr);
+    ASSERT_EQ(model_->LoadDraft(draft, options_.loading), OkStatus());
     model_->kv().EvictAll();
     const Answers found = Run(*model_, model_->kv(), /*together=*/true, Speculation::kNgram);
     ExpectEqual(found, alone_);

@@ -1,10 +1,8 @@
 #include "engine/draft/draft_model.h"
 
 #include <algorithm>
-#include <utility>
 
 #include "base/check.h"
-#include "engine/draft/draft_kv.h"
 #include "engine/draft/head_source.h"
 #include "engine/draft/window_source.h"
 
@@ -19,11 +17,8 @@ constexpr double kLeastDraftChance = 0.1;
 std::unique_ptr<DraftSource> SourceOf(const DraftParts& parts, const DraftModel::Target& target) {
   if (parts.head != nullptr)
     return std::make_unique<HeadSource>(*parts.head, target.kv, target.values);
-  if (parts.windows != nullptr) {
-    return std::make_unique<WindowSource>(*parts.runner, *parts.windows, target.tokenizer,
-                                          *parts.tokenizer);
-  }
-  return std::make_unique<DraftKv>(*parts.runner, *parts.kv, parts.root, target.vocab_size);
+  return std::make_unique<WindowSource>(*parts.runner, *parts.windows, target.tokenizer,
+                                        *parts.tokenizer);
 }
 
 }  // namespace
@@ -39,27 +34,17 @@ DraftModel::DraftModel(const DraftParts& parts, const Target& target,
   KV_CHECK(options.speculate != Speculation::kOff);
   guessing_.reserve(options.max_batch);
   outlooks_.reserve(options.max_batch);
-  if (parts.head != nullptr) return;
-  max_read_rows_ = parts.runner->limits().max_rows;
-  if (parts.windows != nullptr) return;
-  KV_CHECK_GE(max_read_rows_, DraftSource::kFirstRoundRows * options.max_batch);
-  KV_CHECK_GE(parts.runner->limits().max_logits_rows, options.max_batch);
-}
-
-StepLimits DraftModel::LimitsFor(uint32_t max_batch) {
-  return {std::max(256u, DraftSource::kFirstRoundRows * max_batch), max_batch, max_batch};
 }
 
 // The life of a stream.
 
 void DraftModel::Notice(std::span<Choice* const> running) {
-  source_->AdvanceTo(clock_.Now());
   for (Choice* choice : running) {
     if (Index(choice->kv) >= streams_.size()) streams_.resize(Index(choice->kv) + size_t{1});
     Stream& stream = streams_[Index(choice->kv)];
     if (stream.request != choice->request->want.id || stream.index != choice->index) End(stream);
     if (stream.choice == nullptr) Begin(stream, *choice);
-    source_->Follow(stream.text, *choice);
+    source_->Follow(*choice);
   }
 }
 
@@ -78,17 +63,14 @@ void DraftModel::Follow(std::span<Choice* const> running) {
 }
 
 void DraftModel::Begin(Stream& stream, Choice& choice) {
-  const GenerateRequest& want = choice.request->want;
   stream = {};
   stream.choice = &choice;
-  stream.request = want.id;
+  stream.id = choice.kv;
+  stream.request = choice.request->want.id;
   stream.index = choice.index;
-  stream.no_store = want.no_store;
   stream.sampled = !choice.sequence->greedy();
-  stream.text.request_root = want.root;
-  stream.text.generation = want.generation;
   stream.acceptance = {policy_.acceptance(stream.sampled), /*prior_weight=*/12, /*window=*/32};
-  source_->Begin(stream.text, choice);
+  source_->Begin(choice, clock_.Now());
 }
 
 // The stream's choice may have been destroyed.
@@ -96,32 +78,12 @@ void DraftModel::End(Stream& stream) {
   if (stream.choice == nullptr) return;
   stream.choice = nullptr;
   if (stream.generated > 0) policy_.ObserveAnswer(stream.generated);
-  source_->Close(stream.text);
-  if (stream.text.generation.has_ended()) source_->EvictCleared(stream.text.request_root);
-  if (!stream.no_store) return;
-  const bool has_sibling = std::any_of(streams_.begin(), streams_.end(), [&](const Stream& other) {
-    return other.choice != nullptr && other.request == stream.request;
-  });
-  if (!has_sibling) source_->DropRoot(stream.text.request_root);
-}
-
-void DraftModel::Clear(const BlockHash& root) {
-  source_->Clear(root);
-  for (Stream& stream : streams_) {
-    if (stream.text.request_root == root || stream.text.own.root == root)
-      stream.text.saved_ends.clear();
-  }
-}
-
-void DraftModel::Drop(Stream& stream) {
-  source_->Close(stream.text);
-  stream.dropped = true;
-  ++counters_.dropped_answers;
+  source_->End(stream.id, clock_.Now());
 }
 
 // Compares the last guesses with the tokens that have come, whether or not they were verified.
 void DraftModel::Judge(Stream& stream) {
-  if (stream.rounds == 0) return;
+  if (stream.guesses.round_count == 0) return;
   const std::span<const TokenId> came = stream.sequence().known().subspan(stream.guessed_after);
   if (came.empty()) return;
   // Rounds that gave none of the model's tokens were as useless as a wrong guess.
@@ -134,10 +96,7 @@ void DraftModel::Judge(Stream& stream) {
     if (!is_right) break;
   }
   counters_.right_guesses += right;
-  // The last known token is computed again, for its logits.
-  source_->Accept(stream.text, came.first(std::min(right, came.size() - 1)));
   stream.guesses = {};
-  stream.rounds = 0;
   stream.chance = 1;
 }
 
@@ -185,13 +144,15 @@ void DraftModel::ChooseStreams(std::span<Choice* const> running) {
     if (choice->is_deferred) continue;
     Stream& stream = streams_[Index(choice->kv)];
     // The first token of an answer never waits for the draft.
-    if (stream.dropped || stream.generated == 0 || stream.rounds > 0) continue;
-    const std::optional<uint32_t> most =
-        source_->MaxGuesses(stream.text, choice->sequence->known());
+    if (stream.generated == 0 || stream.guesses.round_count > 0) continue;
+    const std::optional<uint32_t> most = source_->MaxGuesses(*choice);
     stream.max_guesses =
         std::min({MaxGuesses(*choice->sequence, target_.kv, choice->kv), most.value_or(0),
                   always_ ? kForcedDraftTokens : kMaxDraftTokens});
-    if (!most.has_value()) Drop(stream);
+    if (!most.has_value() && !stream.has_lacked_memory) {
+      stream.has_lacked_memory = true;
+      ++counters_.dropped_answers;
+    }
     if (stream.max_guesses == 0) continue;
     Draft repeated;
     const bool repeats =
@@ -204,7 +165,7 @@ std::span<const DraftPolicy::Outlook> DraftModel::Outlooks() {
   outlooks_.clear();
   for (const Stream* stream : guessing_) {
     outlooks_.push_back({stream->acceptance.value(), stream->max_guesses - stream->guesses.count,
-                         stream->chance, source_->RoundsPerGuess(stream->text)});
+                         stream->chance, source_->RoundsPerGuess(*stream->choice)});
   }
   return outlooks_;
 }
@@ -215,29 +176,19 @@ double DraftModel::Rate(uint32_t stream_count) {
 }
 
 // Reads a piece of the first text that is worth it, and takes the streams that are still unread
-// out of guessing_. One text at a time, so that the next finds a prefix that they share in the cache.
-// Returns whether it has read.
+// out of guessing_. Returns whether it has read.
 bool DraftModel::Read(uint32_t stream_count, double rate) {
   bool has_read = false;
   std::erase_if(guessing_, [&](Stream* stream) {
-    const std::span<const TokenId> known = stream->sequence().known();
-    const auto [computed, unread_rows] = source_->UnreadOf(stream->text, known);
-    if (unread_rows < source_->first_round_rows()) {
-      // Once it is open, reading other texts cannot evict what it has found.
-      source_->Open(stream->text, known);
-      return false;
-    }
+    const auto [computed, unread_rows] = source_->UnreadOf(*stream->choice);
+    if (unread_rows == 0) return false;
     const DraftPolicy::Unread text{computed, unread_rows, stream->generated,
                                    stream->sequence().room()};
     if (has_read || !(always_ || policy_.PaysToRead(text, stream_count, rate))) return true;
-    const uint32_t rows = std::min(
-        {text.rows, max_read_rows_, always_ ? UINT32_MAX : policy_.RowsToRead(text, stream_count)});
-    if (!source_->AddKnown(stream->text, known, rows)) {
-      Drop(*stream);
-      return true;
-    }
     const TimeUs start = clock_.Now();
-    counters_.computed_tokens += source_->Run();
+    const uint32_t rows = source_->Read(
+        *stream->choice, always_ ? text.rows : policy_.RowsToRead(text, stream_count));
+    counters_.computed_tokens += rows;
     policy_.ObserveReading(rows, computed, clock_.Now() - start);
     has_read = true;
     return rows < text.rows;
@@ -249,20 +200,13 @@ bool DraftModel::Read(uint32_t stream_count, double rate) {
 // the streams that need no further guess.
 void DraftModel::GuessRound(uint32_t* rows) {
   const TimeUs start = clock_.Now();
-  std::erase_if(guessing_, [this](Stream* stream) {
-    const std::span<const TokenId> known = stream->sequence().known();
-    const bool added = stream->rounds == 0
-                           ? source_->AddKnown(stream->text, known, source_->first_round_rows())
-                           : source_->AddGuess(stream->text, known, stream->guesses.all());
-    if (!added) Drop(*stream);
-    return !added;
-  });
+  for (const Stream* stream : guessing_) source_->Add(*stream->choice, stream->guesses);
   counters_.computed_tokens += source_->Run();
   const auto count = static_cast<uint32_t>(guessing_.size());
   for (uint32_t index = 0; index < count; ++index) {
     Stream& stream = *guessing_[index];
     const uint32_t before = stream.guesses.count;
-    source_->Guess(stream.text, index, stream.sequence(), &stream.guesses);
+    source_->Guess(*stream.choice, index, &stream.guesses);
     OfferGuesses(stream);
     *rows = *rows - before + stream.guesses.count;
     counters_.guesses = counters_.guesses - before + stream.guesses.count;
@@ -284,12 +228,12 @@ void DraftModel::OfferGuesses(Stream& stream) {
     offered.chances[i] = static_cast<float>(chance);
   }
   stream.choice->drafter->OfferModelled(offered);
-  ++stream.rounds;
+  ++guesses.round_count;
   stream.guessed_after = static_cast<uint32_t>(sequence.known().size());
   stream.chance = chance * guesses.open_confidence;
   const bool is_unlikely =
       !always_ && stream.chance * stream.acceptance.value() < kLeastDraftChance;
-  // A draft in windows ignores the grammar, and the others get a forbidden token if it allows none.
+  // A small model ignores the grammar, and a head gets a forbidden token if it allows none.
   const bool is_forbidden = sequence.CountAllowed(guesses.all()) < guesses.count;
   guesses.is_final |= guesses.count == stream.max_guesses || is_unlikely || is_forbidden;
 }

@@ -33,14 +33,11 @@ class DraftHead;
 class StoredValues;
 struct WindowSizes;
 
-// The parts of a loaded draft. The runner and the cache must outlive the engine.
+// The parts of a loaded draft: a head, or else a small model. They must outlive the engine.
 struct DraftParts {
-  ModelRunner* runner = nullptr;  // With limits from DraftModel::LimitsFor.
-  KvCache* kv = nullptr;
-  BlockHash root;
   StepCost::Options cost;
-  DraftHead* head = nullptr;  // In place of the first three. It must also be the engine's runner.
-  // In place of `kv` and `root`, if the draft runs in windows. The runner is then made for those.
+  DraftHead* head = nullptr;      // It must also be the engine's runner.
+  ModelRunner* runner = nullptr;  // The small model's, made for `windows`.
   const WindowSizes* windows = nullptr;
   const Tokenizer* tokenizer = nullptr;
 };
@@ -52,15 +49,12 @@ class DraftModel {
     const KvCache& kv;
     const StepCost& cost;
     StepCost::Options size;
-    uint32_t vocab_size = 0;
     const Tokenizer& tokenizer;
     StoredValues& values;
   };
   // REQUIRES: options.speculate is not kOff. With kNgram the draft guesses whatever it costs.
   DraftModel(const DraftParts& parts, const Target& target, const SchedulerOptions& options,
              const Clock& clock);
-
-  static StepLimits LimitsFor(uint32_t max_batch);
 
   // Learns from the tokens that have come, and releases the KV of answers that no longer run.
   // Call it before each step.
@@ -69,8 +63,7 @@ class DraftModel {
   void Notice(std::span<Choice* const> running);
   // Reads and guesses for the next step, if that pays. REQUIRES: Follow has just got `running`.
   void Guess(std::span<Choice* const> running);
-  // Forgets the texts under a request's root that are not running.
-  void Clear(const BlockHash& root);
+  void Clear(const BlockHash& root) { source_->Clear(root); }
 
   const DraftCounters& counters() const { return counters_; }
   KvUsage kv_usage() const { return source_->usage(); }
@@ -78,19 +71,17 @@ class DraftModel {
  private:
   struct Stream {
     Choice* choice = nullptr;  // Null: the entry is free. Only Notice renews it.
+    SequenceId id{};
     RequestId request{};
     uint32_t index = 0;
     uint64_t turn = 0;  // The last call of Follow in which it ran.
-    bool no_store = false;
     bool sampled = false;
-    bool dropped = false;
+    bool has_lacked_memory = false;
     uint32_t generated = 0;
-    DraftSource::Text text;
     FadingMean acceptance{0, 0, 1};
     // The last guesses, until they are judged. They follow `guessed_after` known tokens.
     Guesses guesses;
     uint32_t guessed_after = 0;
-    uint32_t rounds = 0;       // That have made them.
     double chance = 1;         // That all of them are right.
     uint32_t max_guesses = 0;  // In this step.
 
@@ -99,7 +90,6 @@ class DraftModel {
 
   void Begin(Stream& stream, Choice& choice);
   void End(Stream& stream);
-  void Drop(Stream& stream);
   void Judge(Stream& stream);
   void ChooseStreams(std::span<Choice* const> running);
   std::span<const DraftPolicy::Outlook> Outlooks();
@@ -113,7 +103,6 @@ class DraftModel {
   const bool always_;
   const uint32_t max_rows_;  // In a step of the model.
   const std::unique_ptr<DraftSource> source_;
-  uint32_t max_read_rows_ = 0;  // In a step of the draft.
   DraftPolicy policy_;
   std::vector<Stream> streams_;    // By the id of the sequence in the model's cache.
   std::vector<Stream*> guessing_;  // Those for which the next round guesses.

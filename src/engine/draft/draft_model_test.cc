@@ -14,7 +14,7 @@
 
 #include "base/rng.h"
 #include "base/worker_team.h"
-#include "engine/draft/draft_fit.h"
+#include "engine/draft/window_source.h"
 #include "engine/engine.h"
 #include "engine/letters_for_test.h"
 #include "model/testing/fake_runner.h"
@@ -69,8 +69,6 @@ struct DraftSetup {
   Speculation speculate = Speculation::kAuto;
   uint32_t wrong_percent = 25;
   uint32_t blocks = 400;
-  uint32_t draft_blocks = 400;
-  uint32_t draft_vocab = kLettersVocab;
   uint32_t draft_context = 1024;
   size_t state_bytes = 0;
   int workers = 1;
@@ -90,18 +88,23 @@ class DraftedEngine {
 
   explicit DraftedEngine(const DraftSetup& setup)
       : team_(setup.workers),
-        model_(RunnerOptions(setup, kLettersVocab, {256, kBatch, 64}), clock_, {60'000, 12'000}, 0),
-        draft_(RunnerOptions(setup, setup.draft_vocab, DraftModel::LimitsFor(kBatch)), clock_,
-               {5'000, 1'000}, setup.wrong_percent),
-        kv_(CacheOf(model_, setup.blocks, /*context=*/1024)),
-        draft_kv_(CacheOf(draft_, setup.draft_blocks, setup.draft_context)) {
+        model_(RunnerOptions(setup, {256, kBatch, 64}), clock_, {60'000, 12'000}, 0),
+        draft_(RunnerOptions(setup, {256, kBatch, 2 * kBatch}), clock_, {5'000, 1'000},
+               setup.wrong_percent),
+        kv_(CacheOf(model_, setup.blocks)),
+        windows_(draft_.kv_layout(), setup.draft_context, kBatch) {
     Engine::Options options;
     options.scheduler.max_batch = kBatch;
     options.scheduler.max_batch_tokens = 256;
     options.scheduler.prefill_chunk = 128;
     options.scheduler.speculate = setup.speculate;
     options.team = &team_;
-    if (setup.with_draft) options.draft = {&draft_, draft_kv_.get(), {}, {1e7, 3.5e3}};
+    if (setup.with_draft) {
+      options.draft = {.cost = {1e7, 3.5e3},
+                       .runner = &draft_,
+                       .windows = &windows_,
+                       .tokenizer = tokenizer_.get()};
+    }
     engine_ = std::make_unique<Engine>(options, model_, *kv_, *tokenizer_, clock_);
   }
 
@@ -119,8 +122,8 @@ class DraftedEngine {
       if (disturbing->Below(4) == 0) engine_->Cancel(submitted.id);
       if (disturbing->Below(4) == 0) engine_->StopTransfers(request.root, clock_.Now());
     }
-    while (engine_->RunOnce()) draft_kv_->CheckInvariants();
-    EXPECT_EQ(draft_kv_->open_sequences(), 0u);
+    while (engine_->RunOnce()) kv_->CheckInvariants();
+    EXPECT_EQ(engine_->snapshot().draft_kv_usage.reserved, 0u);
     std::vector<DraftedAnswer> answers(requests.size());
     for (size_t i = 0; i < requests.size(); ++i) {
       const TokenStream::Batch batch = streams[i]->Take();
@@ -138,27 +141,24 @@ class DraftedEngine {
 
   Engine& engine() { return *engine_; }
   DraftCounters counters() const { return engine_->snapshot().draft; }
-  uint64_t draft_bytes() const { return draft_kv_->usage().reserved; }
   double seconds() const { return static_cast<double>(clock_.Now()) * 1e-6; }
 
  private:
-  static FakeModelRunner::Options RunnerOptions(const DraftSetup& setup, uint32_t vocab_size,
-                                                const StepLimits& limits) {
+  static FakeModelRunner::Options RunnerOptions(const DraftSetup& setup, const StepLimits& limits) {
     FakeModelRunner::Options options;
-    options.vocab_size = vocab_size;
+    options.vocab_size = kLettersVocab;
     options.limits = limits;
     options.block_count = 400;
     options.state_bytes = setup.state_bytes;
     options.state_count = 4 * kBatch;
     return options;
   }
-  static std::unique_ptr<KvCache> CacheOf(const ModelRunner& runner, uint32_t blocks,
-                                          uint32_t context) {
+  static std::unique_ptr<KvCache> CacheOf(const ModelRunner& runner, uint32_t blocks) {
     KvCache::Options options;
     options.layout = runner.kv_layout();
     options.block_counts = {blocks, blocks};
     options.max_sequences = kBatch;
-    options.max_sequence_tokens = context;
+    options.max_sequence_tokens = 1024;
     options.states = {4 * kBatch, kBatch};
     return KvCache::Create(options).value();
   }
@@ -169,7 +169,7 @@ class DraftedEngine {
   PricedRunner model_;
   PricedRunner draft_;
   std::unique_ptr<KvCache> kv_;
-  std::unique_ptr<KvCache> draft_kv_;
+  const WindowSizes windows_;
   std::unique_ptr<Engine> engine_;
 };
 
@@ -181,6 +181,8 @@ GenerateRequest LettersRequest(uint64_t seed, uint32_t prompt_tokens, uint32_t n
   }
   request.options.max_new_tokens = new_tokens;
   request.options.ignore_eos = true;
+  // The draft's text would lack a control token, and its scripted logits depend on every token.
+  request.options.min_new_tokens = new_tokens;
   request.options.sampling.seed = seed;
   return request;
 }
@@ -223,8 +225,7 @@ TEST(DraftModel, NeitherADraftNorWorkersChangeAnAnswer) {
         {.with_draft = false, .speculate = Speculation::kOff, .state_bytes = setup.state_bytes});
     setup.speculate = rng.Below(3) == 0 ? Speculation::kAuto : Speculation::kNgram;
     setup.blocks = rng.Below(3) == 0 ? 16 : 400;  // Then answers are preempted.
-    setup.draft_blocks = rng.Below(3) == 0 ? 6 : 400;
-    setup.draft_vocab = kLettersVocab + static_cast<uint32_t>(rng.Below(3)) - 1;
+    setup.draft_context = rng.Below(3) == 0 ? 64 : 1024;
     setup.workers = static_cast<int>(rng.Between(1, 3));
     DraftedEngine drafted(setup);
     for (int round = 0; round < 2; ++round) {
@@ -240,7 +241,7 @@ TEST(DraftModel, NeitherADraftNorWorkersChangeAnAnswer) {
   EXPECT_GT(dropped, 0u);
 }
 
-// Texts also outgrow the draft's context, and its cache is cleared while they run.
+// Texts also outgrow the draft's windows, and their root is cleared while they run.
 TEST(DraftModel, ArrivalsCancellationsAndPreemptionsChangeNoToken) {
   uint64_t right = 0;
   uint64_t preemptions = 0;
@@ -253,7 +254,7 @@ TEST(DraftModel, ArrivalsCancellationsAndPreemptionsChangeNoToken) {
         {.with_draft = false, .speculate = Speculation::kOff, .state_bytes = state_bytes});
     DraftedEngine drafted({.speculate = Speculation::kNgram,
                            .blocks = 12,
-                           .draft_context = static_cast<uint32_t>(rng.Between(20, 120)),
+                           .draft_context = static_cast<uint32_t>(rng.Between(64, 120)),
                            .state_bytes = state_bytes});
     std::vector<GenerateRequest> requests = MixedRequests(rng);
     int32_t priority = 0;
@@ -281,15 +282,13 @@ TEST(DraftModel, ArrivalsCancellationsAndPreemptionsChangeNoToken) {
   EXPECT_GT(cancelled, 10u);
 }
 
-// A stale block, another random number or a forgotten penalty would make a guess wrong.
-TEST(DraftModel, TheModelAsItsOwnDraftIsAlwaysRight) {
+// A stale block or state would make a guess wrong.
+TEST(DraftModel, TheModelAsItsOwnDraftIsAlwaysRightAboutAGreedyAnswer) {
   for (const size_t state_bytes : {size_t{0}, size_t{64}}) {
     DraftedEngine drafted(
         {.speculate = Speculation::kNgram, .wrong_percent = 0, .state_bytes = state_bytes});
     for (uint64_t seed = 0; seed < 4; ++seed) {
       GenerateRequest request = LettersRequest(seed, 40, 100);
-      request.options.sampling.temperature = seed == 0 ? 0.0f : 1.0f;
-      if (seed >= 2) request.options.sampling.frequency_penalty = 0.5f;
       if (seed == 3) request.options.grammar = *Grammar::FromRegex("([a-m][n-z])*");
       drafted.Answer({request});
     }
@@ -337,48 +336,12 @@ TEST(DraftModel, APromptIsReadOnlyIfGuessesWillRepayIt) {
   EXPECT_GT(drafted.counters().rests, before.rests);
 }
 
-TEST(DraftModel, BothModelsReuseAPrefixWithinOneRootOnly) {
-  DraftedEngine plain({.with_draft = false});
+TEST(DraftModel, AnswersWithoutAFreeWindowAreCounted) {
   DraftedEngine drafted({.speculate = Speculation::kNgram});
-  const auto rows_of_draft = [&](uint32_t prompt_tokens, uint8_t root) {
-    GenerateRequest request = LettersRequest(1, prompt_tokens, 12);
-    request.root.bytes[0] = root;
-    const uint64_t before = drafted.counters().computed_tokens;
-    EXPECT_TRUE(drafted.Answer({request}) == plain.Answer({request}));  // With cached_tokens.
-    return drafted.counters().computed_tokens - before;
-  };
-  EXPECT_GT(rows_of_draft(400, 1), 400u);
-  EXPECT_LT(rows_of_draft(410, 1), 100u);
-  EXPECT_GT(rows_of_draft(410, 2), 410u);
-}
-
-TEST(DraftModel, TextsThatAreClearedOrNotToBeStoredLeaveNothing) {
-  DraftedEngine drafted({.speculate = Speculation::kNgram});
-  GenerateRequest request = LettersRequest(1, 100, 30);
-  request.choice_count = 3;
-  drafted.Answer({request});
-  EXPECT_GT(drafted.draft_bytes(), 0u);
-  drafted.engine().StopTransfers(request.root, /*now=*/0);
-  EXPECT_EQ(drafted.draft_bytes(), 0u);
-
-  const uint64_t guesses = drafted.counters().guesses;
-  request.no_store = true;
-  drafted.Answer({request});
-  EXPECT_GT(drafted.counters().guesses, guesses);
-  EXPECT_EQ(drafted.draft_bytes(), 0u);
-}
-
-TEST(DraftKvShare, BothPartsFitAndAdviceIsEnough) {
-  Rng rng(1);
-  for (int i = 0; i < 2000; ++i) {
-    const DraftKvShare share{i == 0 ? 0.0 : 3 * rng.Uniform(), rng.Below(1 << 20)};
-    const uint64_t bytes = rng.Below(uint64_t{1} << rng.Between(10, 40));
-    const uint64_t model = share.ModelBytes(bytes);
-    ASSERT_TRUE(model == 0 || model + share.DraftBytes(model) <= bytes);
-    ASSERT_GE(share.ModelBytes(share.Total(bytes)), bytes);
-  }
-  EXPECT_EQ(DraftKvShare().Total(12345), 12345u);
-  EXPECT_EQ(DraftKvShare().ModelBytes(12345), 12345u);
+  std::vector<GenerateRequest> requests;
+  for (uint64_t seed = 0; seed < 10; ++seed) requests.push_back(LettersRequest(seed, 10, 100));
+  drafted.Answer(requests);
+  EXPECT_EQ(drafted.counters().dropped_answers, 2u);
 }
 
 }  // namespace

@@ -16,7 +16,8 @@ struct Guesses {
   // The draft's probability of each token, if all before it are right.
   std::array<float, kMaxDraftTokens> confidences{};
   uint32_t count = 0;
-  // The same for further guessed bytes, which are no whole character yet.
+  uint32_t round_count = 0;  // The steps of the draft that have made them.
+  // The confidence of further guessed bytes, which are no whole character yet.
   float open_confidence = 1;
   bool is_final = false;  // The draft cannot go on.
 

@@ -1,6 +1,7 @@
 #include "engine/draft/head_source.h"
 
 #include <algorithm>
+#include <cmath>
 #include <memory>
 #include <string>
 #include <utility>
@@ -31,19 +32,21 @@ HeadSource::HeadSource(DraftHead& head, const KvCache& kv, StoredValues& values)
       kv_(kv),
       values_(values),
       run_blocks_(HeadRunBlocks(head, values)),
-      sampler_(head.config().vocab_size, head.config().vocab_size) {}
+      sampler_scratch_(head.config().vocab_size) {}
 
-void HeadSource::Begin(Text& text, const Choice& choice) {
-  text.in_model = choice.kv;
-  text.own = OwnBlocks::Of(choice.request->want.marks, kv_.layout().block_tokens);
-  text.marked_blocks = choice.marked_blocks;
-  text.shared_blocks = choice.shared_blocks;
-  if (run_blocks_ == 0 || !choice.request->want.may_save()) return;
-  if (choice.request->want.prompt.places.transient) return;
-  const KvPrompt prompt = choice.prompt();
+void HeadSource::Begin(const Choice& answer, TimeUs now) {
+  if (Index(answer.kv) >= texts_.size()) texts_.resize(Index(answer.kv) + size_t{1});
+  Text& text = texts_[Index(answer.kv)] = {};
+  text.request_root = answer.request->want.root;
+  text.own = OwnBlocks::Of(answer.request->want.marks, kv_.layout().block_tokens);
+  text.marked_blocks = answer.marked_blocks;
+  text.shared_blocks = answer.shared_blocks;
+  if (run_blocks_ == 0 || !answer.request->want.may_save()) return;
+  if (answer.request->want.prompt.places.transient) return;
+  const KvPrompt prompt = answer.prompt();
   text.names.assign(prompt.names.begin(), prompt.names.end());
   const PromptPlaces& places = prompt.places;
-  text.saved_ends = {choice.sequence->prompt_tokens() - 1, places.system_tokens,
+  text.saved_ends = {answer.sequence->prompt_tokens() - 1, places.system_tokens,
                      places.question_tokens, places.turn_tokens, places.header_tokens};
   text.saved_ends.insert(text.saved_ends.end(), places.marks.begin(), places.marks.end());
   const uint32_t block_tokens = kv_.layout().block_tokens;
@@ -51,8 +54,8 @@ void HeadSource::Begin(Text& text, const Choice& choice) {
 
   text.loading = std::make_shared<char>();
   const auto named = static_cast<uint32_t>(text.names.size());
-  const uint32_t hit = std::min(kv_.computed(choice.kv) / block_tokens, named);
-  const std::span<const BlockId> blocks = kv_.view(choice.kv).blocks[0];
+  const uint32_t hit = std::min(kv_.computed(answer.kv) / block_tokens, named);
+  const std::span<const BlockId> blocks = kv_.view(answer.kv).blocks[0];
   for (uint32_t begin = 0; begin < hit; begin += run_blocks_) {
     const uint32_t end = begin + run_blocks_;
     if (std::all_of(blocks.begin() + begin, blocks.begin() + std::min(end, hit),
@@ -61,50 +64,63 @@ void HeadSource::Begin(Text& text, const Choice& choice) {
     }
     // The last run may have been saved with any length.
     for (uint32_t tried = std::min(end, named); tried > begin; --tried) {
-      Load(text, tried);
+      Load(text, tried, now);
       if (end < hit) break;
     }
   }
 }
 
 // When an answer has ended, its sequence and its tokens are gone. So the names are kept beforehand.
-void HeadSource::Follow(Text& text, const Choice& choice) {
+void HeadSource::Follow(const Choice& answer) {
+  Text& text = texts_[Index(answer.kv)];
   if (text.saved_ends.empty()) return;
   const uint32_t block_tokens = kv_.layout().block_tokens;
-  if (kv_.computed(choice.kv) / block_tokens > text.names.size()) {
-    kv_.BlockNames(choice.kv, &text.names);
+  if (kv_.computed(answer.kv) / block_tokens > text.names.size()) {
+    kv_.BlockNames(answer.kv, &text.names);
   }
   const size_t begin = text.names.size() * block_tokens;
-  const std::span<const TokenId> known = choice.sequence->known().subspan(begin);
+  const std::span<const TokenId> known = answer.sequence->known().subspan(begin);
   next_tokens_.assign(known.begin(), known.end());
   // If the step has no such guesses, or they are wrong, no block gets this name.
-  next_tokens_.insert(next_tokens_.end(), choice.draft_rows.begin() + 1, choice.draft_rows.end());
+  next_tokens_.insert(next_tokens_.end(), answer.draft_rows.begin() + 1, answer.draft_rows.end());
   next_tokens_.resize(block_tokens);
   text.next_name =
       ChildHash(text.names.empty() ? text.request_root : text.names.back(), next_tokens_,
-                MarksWithin(choice.request->want.marks, begin, block_tokens));
+                MarksWithin(answer.request->want.marks, begin, block_tokens));
 }
 
-std::optional<uint32_t> HeadSource::MaxGuesses(Text& text, std::span<const TokenId> known) {
-  const auto known_count = static_cast<uint32_t>(known.size());
-  const bool can =
-      text.loading.use_count() <= 1 && head_.CanGuess(kv_.view(text.in_model), known_count - 1);
-  return can ? std::min(kMaxDraftTokens, kv_.max_sequence_tokens() + 1 - known_count) : 0;
+std::optional<uint32_t> HeadSource::MaxGuesses(const Choice& answer) {
+  const auto known_count = static_cast<uint32_t>(answer.sequence->known().size());
+  const bool is_loading = texts_[Index(answer.kv)].loading.use_count() > 1;
+  if (is_loading || !head_.CanGuess(kv_.view(answer.kv), known_count - 1)) return 0;
+  return std::min(kMaxDraftTokens, kv_.max_sequence_tokens() + 1 - known_count);
 }
 
-bool HeadSource::AddGuess(Text& text, std::span<const TokenId> known,
-                          std::span<const TokenId> guesses) {
-  if (head_.AddGuess(kv_.view(text.in_model), known, guesses) > 0) ++incomplete_guesses_;
-  return true;
+void HeadSource::Add(const Choice& answer, const Guesses& guesses) {
+  if (head_.AddGuess(kv_.view(answer.kv), answer.sequence->known(), guesses.all()) > 0)
+    ++incomplete_guesses_;
 }
 
 uint32_t HeadSource::Run() { return head_.Guess(); }
 
-void HeadSource::Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) {
-  sampler_.Append(sequence, head_.guess_logits(index), guesses);
+void HeadSource::Guess(const Choice& answer, uint32_t index, Guesses* guesses) {
+  const LogitsRow logits = head_.guess_logits(index);
+  const TokenId token = answer.sequence->Choose(logits, sampler_scratch_, guesses->all());
+  guesses->tokens[guesses->count] = token;
+  guesses->confidences[guesses->count] =
+      std::exp(logits.values[static_cast<size_t>(Index(token))] - LogSumExp(logits));
+  ++guesses->count;
+  guesses->is_final = answer.sequence->EndsAnswer(token);
 }
 
-void HeadSource::Close(Text& text) {
+void HeadSource::Clear(const BlockHash& request_root) {
+  for (Text& text : texts_) {
+    if (text.request_root == request_root || text.own.root == request_root) text.saved_ends.clear();
+  }
+}
+
+void HeadSource::End(SequenceId answer, TimeUs now) {
+  Text& text = texts_[Index(answer)];
   std::vector<uint32_t> ends = std::exchange(text.saved_ends, {});
   if (ends.empty()) return;
   if (kv_.FindBlock(text.request_root, text.next_name)) text.names.push_back(text.next_name);
@@ -114,7 +130,7 @@ void HeadSource::Close(Text& text) {
   std::sort(ends.begin(), ends.end());
   ends.erase(std::unique(ends.begin(), ends.end()), ends.end());
   for (const uint32_t end : ends) {
-    if (end > 0 && end <= named) Save(text, end);
+    if (end > 0 && end <= named) Save(text, end, now);
   }
 }
 
@@ -138,7 +154,7 @@ ValueKey HeadSource::KeyOf(const Text& text, uint32_t end) const {
           DigestOf(std::as_bytes(std::span(name)))};
 }
 
-void HeadSource::Load(const Text& text, uint32_t end) {
+void HeadSource::Load(const Text& text, uint32_t end, TimeUs now) {
   const std::span<const BlockHash> run = RunOf(text, end);
   // The answer may have ended by then. Its blocks are still found while they are cached.
   auto take = [&memory = head_.memory(), &kv = kv_, root = text.request_root,
@@ -153,10 +169,10 @@ void HeadSource::Load(const Text& text, uint32_t end) {
       if (i + 1 == names.size()) memory.block(place->blocks[0]).saved = true;
     }
   };
-  values_.Get(KeyOf(text, end), kHeadLoadingUs, std::move(take), now_);
+  values_.Get(KeyOf(text, end), kHeadLoadingUs, std::move(take), now);
 }
 
-void HeadSource::Save(const Text& text, uint32_t end) {
+void HeadSource::Save(const Text& text, uint32_t end, TimeUs now) {
   HeadMemory& memory = head_.memory();
   std::vector<BlockId> blocks;
   for (const BlockHash& name : RunOf(text, end)) {
@@ -175,7 +191,7 @@ void HeadSource::Save(const Text& text, uint32_t end) {
   for (size_t i = 0; i < blocks.size(); ++i) {
     memory.Read(blocks[i], std::as_writable_bytes(std::span(*value)).subspan(i * bytes, bytes));
   }
-  values_.Put(key, std::move(value), {}, now_);
+  values_.Put(key, std::move(value), {}, now);
 }
 
 }  // namespace kvasir

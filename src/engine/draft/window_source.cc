@@ -2,9 +2,10 @@
 
 #include <algorithm>
 #include <functional>
+#include <utility>
 
 #include "base/check.h"
-#include "model/kv_memory.h"
+#include "base/counted.h"
 
 namespace kvasir {
 namespace {
@@ -17,13 +18,21 @@ constexpr uint32_t kMaxWindowTokens = 512;
 constexpr uint32_t kMaxWindowRows = 256;
 // The first round needs the logits of the last two tokens, because a guess may replace the last one.
 constexpr uint32_t kFirstLogitsRows = 2;
+// With fewer unread rows, the Run of the first guess reads them too.
+constexpr uint32_t kFirstRoundRows = kUnitTokens;
 
 }  // namespace
 
-WindowSizes::WindowSizes(const ModelConfig& draft, uint32_t max_batch)
+Status CheckDraftContext(const ModelConfig& draft) {
+  if (draft.context_length >= DraftText::kMinWindowTokens) return OkStatus();
+  return InvalidArgument("it has a context of {}, and a draft needs {}; name another model",
+                         Counted(draft.context_length, "token"), DraftText::kMinWindowTokens);
+}
+
+WindowSizes::WindowSizes(KvLayout draft_layout, uint32_t draft_context, uint32_t max_batch)
     : count(std::min(max_batch, kMaxWindows)),
-      tokens(std::min(draft.context_length, kMaxWindowTokens)),
-      layout(KvLayoutFor(draft, kUnitTokens)),
+      tokens(std::min(draft_context, kMaxWindowTokens)),
+      layout(std::move(draft_layout)),
       block_counts(layout.group_count(), count * layout.BlocksFor(tokens)),
       state_count(layout.has_states() ? count * WindowSource::kStatesOfWindow : 0),
       limits{kMaxWindowRows, count, count * kFirstLogitsRows} {}
@@ -44,31 +53,43 @@ WindowSource::WindowSource(ModelRunner& runner, const WindowSizes& sizes,
     blocks_.push_back(BlockId{i});
 }
 
-// The tokens in an image's place may be ordinary ones, so the text begins behind the last image.
-void WindowSource::Begin(Text& text, const Choice& choice) {
-  const std::vector<PromptImage>& images = choice.request->want.prompt.images;
-  text.first_token = images.empty() ? 0 : images.back().end();
+WindowSource::Window* WindowSource::FindWindow(SequenceId answer) const {
+  for (const std::unique_ptr<Window>& window : windows_) {
+    if (window != nullptr && window->answer == answer) return window.get();
+  }
+  return nullptr;
 }
 
-std::optional<uint32_t> WindowSource::MaxGuesses(Text& text, std::span<const TokenId> known) {
-  if (text.window == Text::kNoWindow) {
-    const auto free = std::ranges::find_if(windows_, std::logical_not<>());
-    if (free == windows_.end()) return 0;
-    *free = std::make_unique<Window>(
-        Window{{model_tokenizer_, draft_tokenizer_, sizes_.tokens, text.first_token}});
-    text.window = static_cast<uint32_t>(free - windows_.begin());
-  }
-  Window& window = WindowOf(text);
-  window.text.Follow(known);
-  const size_t count = window.text.tokens().size();
+WindowSource::Window* WindowSource::TakeFreeWindow(const Choice& answer) {
+  const auto free = std::ranges::find_if(windows_, std::logical_not<>());
+  if (free == windows_.end()) return nullptr;
+  // The tokens in an image's place may be ordinary ones, so the text begins behind the last image.
+  const std::vector<PromptImage>& images = answer.request->want.prompt.images;
+  const uint32_t first_token = images.empty() ? 0 : images.back().end();
+  *free = std::make_unique<Window>(
+      Window{answer.kv, static_cast<uint32_t>(free - windows_.begin()),
+             DraftText(model_tokenizer_, draft_tokenizer_, sizes_.tokens, first_token)});
+  return free->get();
+}
+
+void WindowSource::End(SequenceId answer, TimeUs now) {
+  if (const Window* const window = FindWindow(answer)) windows_[window->index] = nullptr;
+}
+
+std::optional<uint32_t> WindowSource::MaxGuesses(const Choice& answer) {
+  Window* window = FindWindow(answer.kv);
+  if (window == nullptr) window = TakeFreeWindow(answer);
+  if (window == nullptr) return std::nullopt;
+  window->text.Follow(answer.sequence->known());
+  const size_t count = window->text.tokens().size();
   if (count < kFirstLogitsRows) return 0;
-  CutBack(window, count - kFirstLogitsRows);
+  CutBack(*window, count - kFirstLogitsRows);
   return kMaxDraftTokens;
 }
 
-double WindowSource::RoundsPerGuess(const Text& text) const {
+double WindowSource::RoundsPerGuess(const Choice& answer) const {
   constexpr double kLeastRounds = 0.5;
-  return std::max(kLeastRounds, WindowOf(text).text.tokens_per_model_token());
+  return std::max(kLeastRounds, WindowOf(answer).text.tokens_per_model_token());
 }
 
 void WindowSource::CutBack(Window& window, size_t max_count) const {
@@ -84,35 +105,31 @@ void WindowSource::CutBack(Window& window, size_t max_count) const {
   window.computed.resize(count);
 }
 
-DraftSource::Unread WindowSource::UnreadOf(Text& text, std::span<const TokenId> known) {
-  const Window& window = WindowOf(text);
+DraftSource::Unread WindowSource::UnreadOf(const Choice& answer) const {
+  const Window& window = WindowOf(answer);
   const auto computed = static_cast<uint32_t>(window.computed.size());
-  return {computed,
-          static_cast<uint32_t>(window.text.tokens().size()) - kFirstLogitsRows - computed};
+  const auto rows =
+      static_cast<uint32_t>(window.text.tokens().size()) - kFirstLogitsRows - computed;
+  return {computed, rows < kFirstRoundRows ? 0 : rows};
 }
 
-bool WindowSource::AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) {
-  const Unread unread = UnreadOf(text, known);
-  if (unread.rows >= max_rows) {
-    Add(text, unread.computed + max_rows, /*logits_count=*/0);
-  } else {
-    Add(text, WindowOf(text).text.tokens().size(), kFirstLogitsRows);
-  }
-  return true;
+uint32_t WindowSource::Read(const Choice& answer, uint32_t max_rows) {
+  const Unread unread = UnreadOf(answer);
+  AddRows(WindowOf(answer), unread.computed + std::min({unread.rows, max_rows, kMaxWindowRows}),
+          /*logits_count=*/0);
+  return Run();
 }
 
-bool WindowSource::AddGuess(Text& text, std::span<const TokenId> known,
-                            std::span<const TokenId> guesses) {
-  Window& window = WindowOf(text);
+void WindowSource::Add(const Choice& answer, const Guesses& guesses) {
+  Window& window = WindowOf(answer);
   const size_t count = window.text.tokens().size();
-  CutBack(window, count - 1);
-  Add(text, count, /*logits_count=*/1);
-  return true;
+  const uint32_t logits_count = guesses.round_count == 0 ? kFirstLogitsRows : 1;
+  CutBack(window, count - logits_count);
+  AddRows(window, count, logits_count);
 }
 
 // Adds the rows from the computed ones up to `end`.
-void WindowSource::Add(const Text& text, size_t end, uint32_t logits_count) {
-  Window& window = WindowOf(text);
+void WindowSource::AddRows(Window& window, size_t end, uint32_t logits_count) {
   window.logits_begin = batch_.logits_row_count();
   window.logits_count = logits_count;
   BatchSequence& sequence = batch_.sequences.emplace_back();
@@ -121,18 +138,18 @@ void WindowSource::Add(const Text& text, size_t end, uint32_t logits_count) {
   sequence.logits_begin = static_cast<uint32_t>(sequence.tokens.size()) - logits_count;
   sequence.wants_log_sums = true;
   const size_t block_count = sizes_.layout.BlocksFor(sizes_.tokens);
-  sequence.kv.blocks.fill(std::span(blocks_).subspan(text.window * block_count, block_count));
-  sequence.kv.sequence = SequenceId{text.window};
+  sequence.kv.blocks.fill(std::span(blocks_).subspan(window.index * block_count, block_count));
+  sequence.kv.sequence = SequenceId{window.index};
   if (sizes_.layout.has_states())
-    sequence.kv.state = PlanStates(window, text.window, sequence.start, static_cast<uint32_t>(end));
+    sequence.kv.state = PlanStates(window, sequence.start, static_cast<uint32_t>(end));
   window.computed.insert(window.computed.end(), sequence.tokens.begin(), sequence.tokens.end());
 }
 
 // The step begins with the newest state, and writes its last ones over the oldest.
-StateView WindowSource::PlanStates(Window& window, uint32_t index, uint32_t start, uint32_t end) {
+StateView WindowSource::PlanStates(Window& window, uint32_t start, uint32_t end) {
   std::array<uint32_t, kStatesOfWindow>& ends = window.state_ends;
   const auto slot_of = [&](const uint32_t* place) {
-    return BlockId{index * kStatesOfWindow + static_cast<uint32_t>(place - ends.data())};
+    return BlockId{window.index * kStatesOfWindow + static_cast<uint32_t>(place - ends.data())};
   };
   const uint32_t* const newest = &*std::ranges::max_element(ends);
   const uint32_t at = *newest;
@@ -145,7 +162,7 @@ StateView WindowSource::PlanStates(Window& window, uint32_t index, uint32_t star
     *oldest = at + kUnitTokens * static_cast<uint32_t>(k + 1);
     targets[k] = slot_of(oldest);
   }
-  return {at, at == 0 ? kNoBlock : slot_of(newest), targets, index};
+  return {at, at == 0 ? kNoBlock : slot_of(newest), targets, window.index};
 }
 
 uint32_t WindowSource::Run() {
@@ -155,17 +172,12 @@ uint32_t WindowSource::Run() {
   return rows;
 }
 
-void WindowSource::Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) {
-  Window& window = WindowOf(text);
+void WindowSource::Guess(const Choice& answer, uint32_t index, Guesses* guesses) {
+  Window& window = WindowOf(answer);
   const LogitsRow before =
       window.logits_count > 1 ? runner_.logits_row(window.logits_begin) : LogitsRow();
   window.text.Guess(before, runner_.logits_row(window.logits_begin + window.logits_count - 1),
                     guesses);
-}
-
-void WindowSource::Close(Text& text) {
-  if (text.window != Text::kNoWindow) windows_[text.window] = nullptr;
-  text.window = Text::kNoWindow;
 }
 
 KvUsage WindowSource::usage() const {

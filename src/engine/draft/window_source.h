@@ -1,4 +1,4 @@
-// WindowSource: runs a draft model that has its own tokenizer or a short context, over windows of text.
+// WindowSource: runs a draft model over windows of text. Its tokenizer and its context may be any.
 //
 // There is a fixed number of windows, each with fixed blocks. A running answer takes a free one, and
 // gives it back at its end. So the memory does not depend on the model's context, and no KV is cached,
@@ -17,20 +17,27 @@
 #include <span>
 #include <vector>
 
+#include "base/status.h"
 #include "engine/draft/draft_source.h"
 #include "engine/draft/draft_text.h"
 #include "kv/layout.h"
 #include "kv/sizing.h"
 #include "model/batch.h"
 #include "model/config/model_config.h"
+#include "model/kv_memory.h"
 #include "model/runner.h"
 
 namespace kvasir {
 
+// kInvalidArgument, with advice, if the model's context is too short for a window.
+Status CheckDraftContext(const ModelConfig& draft);
+
 // What the runner of a WindowSource needs.
 struct WindowSizes {
   // `max_batch` is the most answers that the model runs at once.
-  WindowSizes(const ModelConfig& draft, uint32_t max_batch);
+  WindowSizes(KvLayout draft_layout, uint32_t draft_context, uint32_t max_batch);
+  WindowSizes(const ModelConfig& draft, uint32_t max_batch)
+      : WindowSizes(KvLayoutFor(draft, kUnitTokens), draft.context_length, max_batch) {}
 
   uint64_t kv_bytes() const;
 
@@ -51,22 +58,20 @@ class WindowSource : public DraftSource {
   WindowSource(ModelRunner& runner, const WindowSizes& sizes, const Tokenizer& model_tokenizer,
                const Tokenizer& draft_tokenizer);
 
-  void AdvanceTo(TimeUs now) override {}
-  void Begin(Text& text, const Choice& choice) override;
-  std::optional<uint32_t> MaxGuesses(Text& text, std::span<const TokenId> known) override;
-  double RoundsPerGuess(const Text& text) const override;
-  uint32_t first_round_rows() const override { return kUnitTokens; }
-  Unread UnreadOf(Text& text, std::span<const TokenId> known) override;
-  bool AddKnown(Text& text, std::span<const TokenId> known, uint32_t max_rows) override;
-  bool AddGuess(Text& text, std::span<const TokenId> known,
-                std::span<const TokenId> guesses) override;
+  void End(SequenceId answer, TimeUs now) override;
+  std::optional<uint32_t> MaxGuesses(const Choice& answer) override;
+  double RoundsPerGuess(const Choice& answer) const override;
+  Unread UnreadOf(const Choice& answer) const override;
+  uint32_t Read(const Choice& answer, uint32_t max_rows) override;
+  void Add(const Choice& answer, const Guesses& guesses) override;
   uint32_t Run() override;
-  void Guess(Text& text, uint32_t index, const Sequence& sequence, Guesses* guesses) override;
-  void Close(Text& text) override;
+  void Guess(const Choice& answer, uint32_t index, Guesses* guesses) override;
   KvUsage usage() const override;
 
  private:
   struct Window {
+    SequenceId answer;
+    uint32_t index;  // In windows_. It also chooses the blocks and the states.
     DraftText text;
     std::vector<TokenId> computed = {};
     // The number of tokens after which each slot has the state; 0: it has none.
@@ -76,10 +81,12 @@ class WindowSource : public DraftSource {
     uint32_t logits_count = 0;
   };
 
-  Window& WindowOf(const Text& text) const { return *windows_[text.window]; }
+  Window* FindWindow(SequenceId answer) const;
+  Window& WindowOf(const Choice& answer) const { return *FindWindow(answer.kv); }
+  Window* TakeFreeWindow(const Choice& answer);
   void CutBack(Window& window, size_t max_count) const;
-  void Add(const Text& text, size_t end, uint32_t logits_count);
-  static StateView PlanStates(Window& window, uint32_t index, uint32_t start, uint32_t end);
+  void AddRows(Window& window, size_t end, uint32_t logits_count);
+  static StateView PlanStates(Window& window, uint32_t start, uint32_t end);
 
   ModelRunner& runner_;
   const WindowSizes sizes_;

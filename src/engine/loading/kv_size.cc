@@ -48,25 +48,6 @@ KvSize DivideOnce(const KvLayout& layout, uint64_t bytes, uint64_t tokens,
 
 }  // namespace
 
-KvLayout DraftLayout(const ModelConfig& draft, const LoadedModelOptions& options) {
-  KvLayout layout = KvLayoutFor(draft, options.block_tokens, options.kv_types);
-  return layout.Validate().ok() ? layout : KvLayoutFor(draft, options.block_tokens);
-}
-
-DraftKvShare ShareOfDraft(const LoadedModelOptions& options, const ModelConfig& config,
-                          const KvLayout& layout) {
-  if (options.draft == nullptr || options.draft->needs_windows) return {};
-  const KvLayout draft = DraftLayout(options.draft->config, options);
-  if (!draft.Validate().ok()) return {};  // LoadDraft will say why.
-  const uint32_t context =
-      options.context_tokens == 0 ? config.context_length : options.context_tokens;
-  const uint32_t step_tokens = DraftModel::LimitsFor(options.max_sequences).max_rows;
-  return {static_cast<double>(WantedKvBytes(draft, context, 1)) /
-              static_cast<double>(WantedKvBytes(layout, context, 1)),
-          KvSequenceBytes(draft, 1, step_tokens) +
-              draft.newest_keys_bytes() * options.max_sequences + StateBytes(draft, kLeastStates)};
-}
-
 StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& config,
                         const KvLayout& layout) {
   if (options.context_tokens > config.context_length) {
@@ -81,19 +62,15 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
   const uint32_t step_tokens = options.limits.max_rows;
   const uint64_t wanted_bytes = WantedKvBytes(layout, wanted_context, options.max_sequences);
   const uint64_t newest_bytes = layout.newest_keys_bytes() * options.max_sequences;
-  const DraftKvShare share = ShareOfDraft(options, config, layout);
-  const uint64_t all_bytes = options.kv_bytes != 0
-                                 ? options.kv_bytes
-                                 : std::min(share.Total(wanted_bytes), options.kv_bytes_cap);
-  const uint64_t bytes = share.ModelBytes(all_bytes);
-  const std::string newest = FixedKvBytesText(layout, options.max_sequences) +
-                             (share.least_bytes != 0 ? " together with its draft" : "");
+  const uint64_t bytes =
+      options.kv_bytes != 0 ? options.kv_bytes : std::min(wanted_bytes, options.kv_bytes_cap);
+  const std::string newest = FixedKvBytesText(layout, options.max_sequences);
   const uint64_t least_states = StateBytes(layout, kLeastStates);
   const uint64_t block_bytes = bytes - std::min(bytes, newest_bytes + least_states);
   // In a fixed division, only a context that was asked for takes memory from the windows.
   const uint64_t least_context = std::max(options.context_tokens, 1u);
   const uint64_t least = KvSequenceBytes(layout, least_context, step_tokens);
-  const uint64_t needed = share.Total(least + newest_bytes + least_states);
+  const uint64_t needed = least + newest_bytes + least_states;
   if (block_bytes < KvSequenceBytes(layout, 1, step_tokens)) {
     // Advise enough for the context that was asked for. Otherwise the next start would fail, too.
     const bool any_context = options.context_tokens == 0;
@@ -108,14 +85,14 @@ StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& co
     }
     return InvalidArgument(
         "KV memory of {} is too small; this model needs at least {}{}{}: give --kv-memory {}{}",
-        Counted(all_bytes, "byte"), needed, newest, purpose, SizeForAtLeast(needed), fewer);
+        Counted(bytes, "byte"), needed, newest, purpose, SizeForAtLeast(needed), fewer);
   }
   if (block_bytes < least) {
     const uint64_t most_context = KvSequenceTokens(layout, block_bytes, step_tokens);
     return InvalidArgument(
         "a context of {} tokens needs {} bytes of KV memory{}, but there are only {}: give "
         "--kv-memory {} or {}",
-        options.context_tokens, needed, newest, all_bytes, SizeForAtLeast(needed),
+        options.context_tokens, needed, newest, bytes, SizeForAtLeast(needed),
         options.context_advice.empty() ? fmt::format("--ctx {}", most_context)
                                        : options.context_advice);
   }
@@ -176,17 +153,15 @@ Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const 
 KvNeeds KvNeedsOf(const LoadedModelOptions& options, const ModelConfig& config,
                   const KvLayout& layout) {
   constexpr uint32_t kLeastTokens = 256, kUsualTokens = 8192, kAgentTokens = 65536;
-  const DraftKvShare share = ShareOfDraft(options, config, layout);
   const uint32_t context =
       options.context_tokens == 0 ? config.context_length : options.context_tokens;
   const auto bytes_for = [&](uint32_t tokens) {
-    return share.Total(KvSequenceBytes(layout, std::min(tokens, context), options.limits.max_rows) +
-                       layout.newest_keys_bytes() * options.max_sequences +
-                       StateBytes(layout, kLeastStates));
+    return KvSequenceBytes(layout, std::min(tokens, context), options.limits.max_rows) +
+           layout.newest_keys_bytes() * options.max_sequences + StateBytes(layout, kLeastStates);
   };
   KvNeeds needs;
   needs.given_bytes = options.kv_bytes;
-  needs.most_bytes = share.Total(WantedKvBytes(layout, context, options.max_sequences));
+  needs.most_bytes = WantedKvBytes(layout, context, options.max_sequences);
   needs.least_bytes = bytes_for(options.context_tokens == 0 ? kLeastTokens : context);
   needs.usual_bytes = bytes_for(kUsualTokens) / 4 * 5;  // A quarter more is for checkpoints.
   needs.agent_bytes = bytes_for(kAgentTokens) / 4 * 5;

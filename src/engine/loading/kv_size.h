@@ -27,11 +27,6 @@ KvNeeds KvNeedsOf(const LoadedModelOptions& options, const ModelConfig& config,
 StatusOr<KvSize> SizeKv(const LoadedModelOptions& options, const ModelConfig& config,
                         const KvLayout& layout);
 
-// The draft stores its KV in the model's types if it can.
-KvLayout DraftLayout(const ModelConfig& draft, const LoadedModelOptions& options);
-DraftKvShare ShareOfDraft(const LoadedModelOptions& options, const ModelConfig& config,
-                          const KvLayout& layout);
-
 // Takes the head's blocks out of a KV memory of given size, unless that shortens the context.
 Status MakeRoomForHead(const ModelConfig& config, const KvLayout& layout, const KvSize& plain,
                        LoadedModelOptions& options);

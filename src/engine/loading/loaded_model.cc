@@ -89,7 +89,6 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   // Check the options before loading the weights, which takes long.
   const KvLayout layout = KvLayoutFor(model->config_, options.block_tokens, options.kv_types);
   KV_RETURN_IF_ERROR(layout.Validate());
-  model->draft_share_ = ShareOfDraft(options, model->config_, layout);
   model->team_ = options.team;
   if (model->team_ == nullptr) {
     KV_ASSIGN_OR_RETURN(model->team_, WorkerTeam::Create(options.thread_count));
@@ -122,34 +121,17 @@ StatusOr<std::unique_ptr<LoadedModel>> LoadedModel::Load(GgufFile gguf,
   return model;
 }
 
-Status LoadedModel::LoadDraft(GgufFile gguf, LoadedModelOptions options) {
-  KV_CHECK(options.draft != nullptr);
-  const std::shared_ptr<const DraftOutline> outline = std::exchange(options.draft, nullptr);
+Status LoadedModel::LoadDraft(GgufFile gguf, const WeightsLoadOptions& loading) {
+  // The draft's own runner and cache only probe its weights, so they are as small as possible.
+  LoadedModelOptions options;
   options.team = team_;
-  options.gpu.reset();
-  options.make_staged_runner = nullptr;
-  options.kv_strategy = KvStrategy::kPaged;
-  options.context_tokens = options.held_prefixes = 0;
-  if (outline->needs_windows)
-    return LoadDraftInWindows(std::move(gguf), std::move(options), outline->config);
-  options.kv_types = DraftLayout(outline->config, options).types;
-  options.kv_bytes = draft_share_.DraftBytes(kv_bytes_);
-  options.limits = DraftModel::LimitsFor(options.max_sequences);
-  KV_ASSIGN_OR_RETURN(draft_, Load(std::move(gguf), options));
-  return OkStatus();
-}
-
-// The draft's own runner and cache only probe its weights, so they are as small as possible.
-Status LoadedModel::LoadDraftInWindows(GgufFile gguf, LoadedModelOptions options,
-                                       const ModelConfig& config) {
-  auto sizes = std::make_unique<const WindowSizes>(config, options.max_sequences);
-  options.kv_types = {};
-  options.kv_bytes = 0;
-  options.kv_bytes_cap = UINT64_MAX;
   options.context_tokens = kUnitTokens;
-  options.max_sequences = 1;
   options.limits = {kUnitTokens, 1, 1};
+  options.loading = loading;
   KV_ASSIGN_OR_RETURN(std::unique_ptr<LoadedModel> draft, Load(std::move(gguf), options));
+  KV_ASSIGN_OR_RETURN(const ModelConfig config,
+                      ReadModelConfig(draft->file_, /*context_tokens=*/0));
+  auto sizes = std::make_unique<const WindowSizes>(config, runner_->limits().max_sequences);
   KV_ASSIGN_OR_RETURN(window_runner_,
                       draft->MakeRunner(sizes->layout, sizes->block_counts, sizes->count,
                                         sizes->limits, sizes->state_count));
@@ -203,18 +185,12 @@ Status LoadedModel::LoadAdapter(const AdapterSource& source) {
 ModelRunner& LoadedModel::runner() { return head_ != nullptr ? *head_ : *runner_; }
 
 std::optional<DraftParts> LoadedModel::DraftForEngine() const {
-  if (head_ != nullptr) {
-    return DraftParts{.root = {}, .cost = CostOfLayers(head_->head_config()), .head = head_.get()};
-  }
+  if (head_ != nullptr) return DraftParts{CostOfLayers(head_->head_config()), head_.get()};
   if (draft_ == nullptr) return std::nullopt;
-  if (windows_ != nullptr) {
-    return DraftParts{.runner = window_runner_.get(),
-                      .root = {},
-                      .cost = draft_->cost(),
-                      .windows = windows_.get(),
-                      .tokenizer = &draft_->text().tokenizer()};
-  }
-  return DraftParts{&draft_->runner(), &draft_->kv(), draft_->Root(""), draft_->cost()};
+  return DraftParts{.cost = draft_->cost(),
+                    .runner = window_runner_.get(),
+                    .windows = windows_.get(),
+                    .tokenizer = &draft_->text().tokenizer()};
 }
 
 Status LoadedModel::RefuseWeightsOfNaN() {
@@ -334,9 +310,8 @@ std::string LoadedModel::AdviceFor(uint64_t tokens) const {
       needs_context && !kv_->budget().shared() ? fmt::format("--ctx {} and ", tokens) : "";
   const bool least = layout.types == KvTypes{KvType::kInt4, KvType::kInt4};
   return fmt::format("give {}--kv-memory {}{} (it is {}; the model's context is {})", context,
-                     SizeForAtLeast(draft_share_.Total(needed)),
-                     least ? "" : ", or a smaller --kv-type",
-                     ShownBytes(kv_bytes_ + draft_share_.DraftBytes(kv_bytes_)), longest);
+                     SizeForAtLeast(needed), least ? "" : ", or a smaller --kv-type",
+                     ShownBytes(kv_bytes_), longest);
 }
 
 BlockHash LoadedModel::Root(const std::string& tenant_salt) const {

@@ -17,7 +17,6 @@
 
 #include "base/status.h"
 #include "base/worker_team.h"
-#include "engine/draft/draft_fit.h"
 #include "engine/draft/draft_model.h"
 #include "engine/loading/text_model.h"
 #include "engine/scheduler/step_cost.h"
@@ -63,8 +62,8 @@ struct LoadedModelOptions {
   // The runner also takes steps of so many rows, but the KV memory is sized for those of `limits`.
   uint32_t long_step_rows = 0;
   uint32_t scoring_rows = 0;  // The runner has so many more rows of logits than `limits`.
-  // A draft model. Unless it runs in windows, a part of the KV memory is left for it.
-  std::shared_ptr<const DraftOutline> draft;
+  // A draft model, for the memory plan. Its KV is not a part of `kv_bytes`.
+  std::shared_ptr<const ModelConfig> draft;
   // In place of that, a draft head. Its blocks are a part of `kv_bytes`, or else come on top of the
   // model's.
   std::shared_ptr<const DraftHeadFile> head;
@@ -93,10 +92,11 @@ class LoadedModel {
   ~LoadedModel();
 
   // Loads the draft model, which computes on this model's workers, on the CPU. Fails as Load does.
-  // REQUIRES: `options` are those of Load, with `draft`; only `loading` is the draft's own.
-  Status LoadDraft(GgufFile gguf, LoadedModelOptions options);
-  LoadedModel* draft() const { return draft_.get(); }                  // Null: there is none.
-  const WindowSizes* draft_windows() const { return windows_.get(); }  // Null: it has none.
+  // REQUIRES: CheckDraftContext has passed.
+  Status LoadDraft(GgufFile gguf, const WeightsLoadOptions& loading);
+  const WindowSizes* draft_windows() const {
+    return windows_.get();
+  }  // Null without a draft model.
   // Loads options.head of Load. After an error the model works as before. It is one if the head
   // would have shortened the context. REQUIRES: the cache was not used yet.
   Status LoadHead(const DraftHeadFile& file, const WeightsLoadOptions& loading);
@@ -139,8 +139,7 @@ class LoadedModel {
   uint32_t step_rows() const { return step_rows_; }  // The KV memory is sized for such steps.
   // True if only the KV memory keeps sequences from being as long as model and options allow.
   bool memory_limits_context() const { return memory_limits_context_; }
-  // All of the KV memory: blocks, states, and the newest keys and inputs of sequences. The part
-  // of the draft model is not included.
+  // All of the KV memory: blocks, states, and the newest keys and inputs of sequences.
   uint64_t kv_bytes() const { return kv_bytes_; }
   // Advice to a user whose sequence of `tokens` does not fit, as the end of a message:
   // "give --ctx 300 (the model's context is 8192)", or why nothing helps.
@@ -152,7 +151,6 @@ class LoadedModel {
 
  private:
   explicit LoadedModel(GgufFile file);
-  Status LoadDraftInWindows(GgufFile gguf, LoadedModelOptions options, const ModelConfig& config);
   // Allocates the KV memory; creates the runner and the cache.
   Status CreateRunner(const LoadedModelOptions& options);
   // Computes one token and fails if a logit is not finite. No size or checksum shows such damage,
@@ -178,7 +176,6 @@ class LoadedModel {
   uint32_t step_rows_ = 0;
   uint64_t kv_bytes_ = 0;
   uint64_t newest_keys_bytes_ = 0;  // Part of kv_bytes_: not in blocks.
-  DraftKvShare draft_share_;
   std::unique_ptr<LoadedModel> draft_;
   std::unique_ptr<const WindowSizes> windows_;
   std::unique_ptr<ModelRunner> window_runner_;   // Refers to draft_.

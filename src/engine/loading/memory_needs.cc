@@ -40,18 +40,15 @@ void MeasureBuffers(const KvLayout& layout, MemoryNeeds& needs) {
 }
 
 uint64_t DraftModelBytes(const GgufFile& file, const LoadedModelOptions& options) {
-  const ModelConfig& config = options.draft->config;
+  const ModelConfig& config = *options.draft;
   const Weights weights = Weights::Outline(file, config);
-  const uint64_t bytes = weights.packed_bytes() + config.vocab_size * kVocabularyBytesPerToken;
-  // LoadDraft reports an invalid layout.
-  const auto scratch_bytes = [&](const KvLayout& layout, const StepLimits& limits) {
-    return CpuModelRunner::ScratchBytes(config, weights, layout, limits, *options.team).value_or(0);
-  };
-  if (!options.draft->needs_windows)
-    return bytes + scratch_bytes(DraftLayout(config, options),
-                                 DraftModel::LimitsFor(options.max_sequences));
   const WindowSizes windows(config, options.max_sequences);
-  return bytes + scratch_bytes(windows.layout, windows.limits) + windows.kv_bytes();
+  // LoadDraft reports an invalid layout.
+  const uint64_t scratch_bytes =
+      CpuModelRunner::ScratchBytes(config, weights, windows.layout, windows.limits, *options.team)
+          .value_or(0);
+  return weights.packed_bytes() + config.vocab_size * kVocabularyBytesPerToken + scratch_bytes +
+         windows.kv_bytes();
 }
 
 // With fewer rows for each expert, reading the experts takes longer than multiplying them.

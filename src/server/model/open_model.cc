@@ -12,6 +12,7 @@
 #include "base/machine_share.h"
 #include "catalog/replacement.h"
 #include "catalog/shard_set.h"
+#include "engine/draft/window_source.h"
 #include "engine/loading/kv_size.h"
 #include "engine/loading/memory_needs.h"
 #include "engine/stores/stored_values.h"
@@ -337,11 +338,8 @@ class ModelOpener {
       KV_ASSIGN_OR_RETURN(draft, OpenWhole(needs_.draft, flags_.models_dir));
       PrintWarnings(*draft);
     }
-    if (draft != nullptr && !DraftHeadFile::IsAloneIn(draft->gguf())) {
-      StatusOr<DraftOutline> outline =
-          DraftOutline::For(draft->gguf(), source_.gguf(), options_.context_tokens);
-      return UseDraftModel(std::move(draft), std::move(outline));
-    }
+    if (draft != nullptr && !DraftHeadFile::IsAloneIn(draft->gguf()))
+      return UseDraftModel(std::move(draft));
     if (names_draft() || needs_.own_head) {
       StatusOr<HeadPlan> head =
           HeadPlan::Find(flags_, source_, std::move(draft), options_.context_tokens);
@@ -357,13 +355,14 @@ class ModelOpener {
 
   Status FindDefaultDraft() {
     KV_ASSIGN_OR_RETURN(std::unique_ptr<ModelSource> draft, OpenDefaultDraft(flags_.models_dir));
-    StatusOr<DraftOutline> outline = DraftOutline::InWindows(draft->gguf());
-    return UseDraftModel(std::move(draft), std::move(outline));
+    return UseDraftModel(std::move(draft));
   }
 
-  Status UseDraftModel(std::unique_ptr<ModelSource> draft, StatusOr<DraftOutline> outline) {
-    if (!outline.ok()) return draft->Explain(outline.status());
-    options_.draft = std::make_shared<const DraftOutline>(*std::move(outline));
+  Status UseDraftModel(std::unique_ptr<ModelSource> draft) {
+    StatusOr<ModelConfig> config = ReadModelConfig(draft->gguf(), /*context_tokens=*/0);
+    const Status status = config.ok() ? CheckDraftContext(*config) : config.status();
+    if (!status.ok()) return draft->Explain(status);
+    options_.draft = std::make_shared<const ModelConfig>(*std::move(config));
     opened_.draft_source = std::move(draft);
     return OkStatus();
   }
@@ -386,7 +385,7 @@ class ModelOpener {
     };
     const MemoryPlan plan_with_draft = opened_.plan;
     const uint32_t context_with_draft = planned_context();
-    std::shared_ptr<const DraftOutline> draft = std::exchange(options_.draft, nullptr);
+    std::shared_ptr<const ModelConfig> draft = std::exchange(options_.draft, nullptr);
     KV_RETURN_IF_ERROR(Divide());
     if (const uint32_t context = planned_context(); context > context_with_draft) {
       LeaveOutDraft(
@@ -469,7 +468,7 @@ class ModelOpener {
     KV_ASSIGN_OR_RETURN(MemoryNeeds memory, Needs());
     const uint64_t draft_bytes = std::exchange(memory.head_bytes, 0);
     KV_ASSIGN_OR_RETURN(StagedPlan plan,
-                        PlanStages(survey, options_, memory, RoomFor(memory),
+                        PlanStages(survey, memory, RoomFor(memory),
                                    encoder_.has_value() ? encoder_->deep_layer_count : 0));
     if (plan.server.total_bytes() + draft_bytes <= plan.server.room_bytes) {
       plan.server.draft_bytes += draft_bytes;
@@ -656,17 +655,17 @@ class ModelOpener {
     if (opened_.draft_source == nullptr) return names_draft() ? no_draft_ : OkStatus();
     const ModelSource& draft = *opened_.draft_source;
     ProgressBar bar("loading");
-    LoadedModelOptions options = options_;
+    WeightsLoadOptions loading = options_.loading;
     if (has_default_draft()) {
       // It is read into memory, because damage in a mapped file of weights would end the process.
-      draft.Connect(options.loading);
-      no_draft_ = draft.Explain(opened_.model->LoadDraft(draft.gguf(), options));
+      draft.Connect(loading);
+      no_draft_ = draft.Explain(opened_.model->LoadDraft(draft.gguf(), loading));
       if (no_draft_.ok()) opened_.plan.draft_name = kDefaultDraft;
       return OkStatus();
     }
-    Connect(draft, bar, options.loading);
+    Connect(draft, bar, loading);
     opened_.plan.draft_name = needs_.draft.shown();
-    const Status loaded = opened_.model->LoadDraft(draft.gguf(), options);
+    const Status loaded = opened_.model->LoadDraft(draft.gguf(), loading);
     return draft.Explain(WithAddressLimit(NoteProbe(loaded, needs_.draft)));
   }
 
