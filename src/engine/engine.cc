@@ -72,7 +72,8 @@ StatusOr<Engine::Submitted> Engine::Submit(GenerateRequest request, std::functio
   submitted.id = request.id;
   submitted.stream = std::make_shared<TokenStream>(std::move(waker));
   if (!request.no_store && !request.names.empty()) submitted.last_block = request.names.back();
-  if (!mailbox_.Push(NewRequest{std::move(request), submitted.stream})) return Refusal();
+  if (!mailbox_.Push(NewRequest{std::move(request), submitted.stream, clock_.Now()}))
+    return Refusal();
   return submitted;
 }
 
@@ -396,7 +397,7 @@ void Engine::TakeCommands(bool wait) {
 
 void Engine::Take(NewRequest submitted) {
   const RequestId id = submitted.request.id;
-  Status status = scheduler_->Submit(std::move(submitted.request), clock_.Now());
+  Status status = scheduler_->Submit(std::move(submitted.request), submitted.arrived_at);
   if (!status.ok()) {
     if (submitted.stream->PushRejected(std::move(status))) submitted.stream->Wake();
     return;

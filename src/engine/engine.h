@@ -127,6 +127,7 @@ class Engine final : public RequestEngine {
   struct NewRequest {
     GenerateRequest request;
     std::shared_ptr<TokenStream> stream;
+    TimeUs arrived_at = 0;  // It may wait in the mailbox for a whole step.
   };
   struct Cancellation {
     RequestId id{};

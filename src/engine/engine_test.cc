@@ -108,6 +108,15 @@ TEST_F(EngineTest, ARequestThatGeneratesNothingMayFillTheContext) {
   EXPECT_EQ(engine_->snapshot().scheduler.generated_tokens, 0u);
 }
 
+TEST_F(EngineTest, TheTimeInTheQueueCountsFromTheArrival) {
+  const std::shared_ptr<TokenStream> stream = engine_->Submit(Request(1), nullptr).value().stream;
+  const TimeUs arrived_at = clock_.Now();
+  std::this_thread::sleep_for(std::chrono::milliseconds(20));  // As if a step were running.
+  const TimeUs waited_us = clock_.Now() - arrived_at;
+  while (engine_->RunOnce()) continue;
+  EXPECT_GE(stream->Take().end.value().queue_us, waited_us);
+}
+
 TEST_F(EngineTest, ManyClientsEachGetTheirOwnAnswer) {
   std::thread thread([&] { engine_->Run(); });
   std::atomic<int> finished{0}, cancelled{0}, refused{0};

@@ -103,7 +103,7 @@ class DraftTest(ProgramTest):
                                                            "json_schema": {"name": "x", "schema": schema}}}]
 
         def ask(server):
-            replies = [server.complete(prompt, max_tokens=16, **body) for body in bodies]
+            replies = [server.complete(prompt, max_tokens=48, **body) for body in bodies]
             blocks = server.request("GET", "/v1/kv")[2]["data"]
             return ([(r["choices"], r["usage"], r["system_fingerprint"]) for r in replies],
                     sorted(block["hash"] for block in blocks))
