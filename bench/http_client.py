@@ -16,15 +16,16 @@ from support.launcher import READY, NotReady, Service
 
 
 @contextlib.contextmanager
-def open_reply(server: int | str, method: str, path: str, body: Any = None,
-               timeout: float = 600) -> Iterator[http.client.HTTPResponse]:
+def open_reply(server: int | str, method: str, path: str, body: Any = None, timeout: float = 600,
+               key: str = "") -> Iterator[http.client.HTTPResponse]:
     """The reply, to be read as it comes. A body is sent as JSON, unless it is bytes."""
     url = urllib.parse.urlsplit(f"http://127.0.0.1:{server}" if isinstance(server, int) else server)
     kind = http.client.HTTPSConnection if url.scheme == "https" else http.client.HTTPConnection
     if body is not None and not isinstance(body, bytes):
         body = json.dumps(body).encode()
     with contextlib.closing(kind(url.netloc, timeout=timeout)) as connection:
-        connection.request(method, url.path + path, body, {"Content-Type": "application/json"})
+        login = {"Authorization": f"Bearer {key}"} if key else {}
+        connection.request(method, url.path + path, body, {"Content-Type": "application/json", **login})
         yield connection.getresponse()
 
 

@@ -1,0 +1,64 @@
+#!/usr/bin/env python3
+"""How often a library of XQuAD's 48 articles chooses the right one. The model only counts tokens, so a small one will do.
+
+    bench/library/choice.py MODEL XQUAD
+
+The files are named by numbers, so that no title helps. In English, it also tries a chat's second question, and those
+questions of whose longer words the article has less than half.
+"""
+
+import pathlib
+import random
+import re
+import tempfile
+from collections.abc import Iterable
+
+import xquad
+from served import Served, parser_of
+
+LANGUAGES = ("en", "zh", "de", "ru", "ar", "th")
+VAGUE = ("Tell me more.", "Why is that?", "Can you explain it in simpler words?", "What else should I know?",
+         "Are you sure?", "Give me an example.", "And what happened after that?", "Summarize it in one sentence.",
+         "Could you give me more details?", "What are the most important points?", "How many people were involved?",
+         "Explain the second part again, in simple terms.")
+
+
+def report(what: str, outcomes: Iterable[bool]) -> None:
+    results = list(outcomes)
+    print(f"{what}: {100 * sum(results) / len(results):.1f} % of {len(results)}", flush=True)
+
+
+def shared_words(question: str, article: str) -> float:
+    words = set(re.findall(r"\w{4,}", question.lower())) - {"what", "when", "where", "which", "were", "does"}
+    return len(words & set(re.findall(r"\w+", article.lower()))) / max(1, len(words))
+
+
+def try_english(server: Served, folder: pathlib.Path) -> None:
+    articles, questions = xquad.read(folder)
+    draw = random.Random(1)
+    report("a vague second question stays",
+           (server.choice(one.text, draw.choice(VAGUE)) == server.choice(one.text) for one in questions))
+    pairs = [(one, draw.choice([other for other in questions if other.article != one.article])) for one in questions]
+    report("a new subject moves", (server.choice(one.text, other.text) == f"{other.article}.txt" for one, other in pairs))
+    report("few shared words", (server.choice(one.text) == f"{one.article}.txt" for one in questions
+                                if shared_words(one.text, articles[one.article].text) < 0.5))
+    report("German questions", (server.choice(one.text) == f"{one.article}.txt" for one in xquad.read(folder, "de")[1]))
+
+
+def main() -> None:
+    options = parser_of(__doc__).parse_args()
+    for language in LANGUAGES:
+        articles, questions = xquad.read(options.xquad, language)
+        with tempfile.TemporaryDirectory() as folder:
+            for place, article in enumerate(articles):
+                pathlib.Path(folder, f"{place}.txt").write_text(article.text, encoding="utf-8")
+            # Without a prefix cache, nothing is prefilled.
+            with Served(options, pathlib.Path(folder), "--kv-disk", "off", "--kv-strategy", "dynamic") as server:
+                server.wait_for_scan()
+                report(language, (server.choice(one.text) == f"{one.article}.txt" for one in questions))
+                if language == "en":
+                    try_english(server, options.xquad)
+
+
+if __name__ == "__main__":
+    main()
