@@ -35,6 +35,9 @@ DOCUMENT, FILE_NAME = "/usr/share/common-licenses/Apache-2.0", "license.txt"
 QUESTIONS = {"What happens to my patent licenses if I start patent litigation?": "such litigation is filed",
              "May I use the trademarks of the Licensor?": "does not grant permission to use the trade",
              "Must modified files carry notices that I changed them?": "carry prominent notices"}
+FILLER = pathlib.Path(DOCUMENT).read_text()[:2500]
+PAPERS = {"leave.txt": f"Everyone gets 28 days of holiday.\n\n{FILLER}", "wifi.txt": f"The wireless password is otter.\n\n{FILLER}"}
+PAPER_TOKENS = 500  # Each has a few more.
 FIRST_QUESTION = next(iter(QUESTIONS))
 INSTRUCTION_TOKENS = 256  # Open WebUI's instructions, which come before the passages, have a few more.
 ANSWER_TOKENS = 40
@@ -111,9 +114,9 @@ class GuideTest(unittest.TestCase):
         self.start_kvasir()
         self.addCleanup(self.stop_kvasir)
 
-    def start_kvasir(self):
+    def start_kvasir(self, *options):
         environment = clean_environment(HF_HUB_OFFLINE="1", KVASIR_KV_DISK=str(self.folder / "kv"))
-        self.kvasir = Server(*ARGUMENTS, "--threads", 1, port=KVASIR_PORT, env=environment)
+        self.kvasir = Server(*ARGUMENTS, *options, "--threads", 1, port=KVASIR_PORT, env=environment)
 
     def stop_kvasir(self):
         with self.kvasir:
@@ -139,7 +142,7 @@ class GuideTest(unittest.TestCase):
 
         wait_until(listens, "Open WebUI", limit_s=600)
 
-    def open_chat_with_the_document(self, settings):
+    def open_chat(self, settings):
         self.start_open_webui(settings)
         self.page = self.enterContext(Page())
         self.page.new_chat()
@@ -148,11 +151,14 @@ class GuideTest(unittest.TestCase):
         wait_until(lambda: '"version"' in json.dumps(self.page.api("v1/users/user/settings")), "the setting of the release notes")
         self.page.api("v1/users/user/settings/update", {"ui": {"showChangelog": False, "params": {"temperature": 0, "max_tokens": ANSWER_TOKENS}}})
         self.page.new_chat()
+
+    def open_chat_with_the_document(self, settings):
+        self.open_chat(settings)
         self.page.upload(shutil.copy(DOCUMENT, self.folder / FILE_NAME))
 
-    def requests(self, path, model):
+    def requests(self, path, model, also=""):
         """The numbers in the log lines of the model's requests."""
-        lines = [line for line in self.kvasir.log_lines() if f" path={path} " in line and f" model={model} " in line]
+        lines = [line for line in self.kvasir.log_lines() if f" path={path} " in line and f" model={model} " in line and also in line]
         return [{name: int(value) for name, value in re.findall(r"(\w+)=(\d+)(?= )", line)} for line in lines]
 
     def chats(self):
@@ -208,6 +214,30 @@ class GuideTest(unittest.TestCase):
         for earlier, later in zip(turns, turns[1:], strict=False):
             self.assertGreaterEqual(later["cached_tokens"], earlier["prompt_tokens"])
         self.report([*turns, self.ask_again_after_a_restart(turns[0])])
+
+    def ask_a_library(self, settings):
+        """The numbers of a first question's request."""
+        papers = self.folder / "papers"
+        papers.mkdir()
+        for name, text in PAPERS.items():
+            (papers / name).write_text(text)
+        self.stop_kvasir()
+        self.start_kvasir("--library", papers)
+        self.open_chat(CONNECT.replace(CHAT_MODEL, "documents") + settings)
+        wait_until(lambda: "2 documents ready" in self.kvasir.log_text(), "the library", limit_s=600)
+        self.assertTrue(self.page.ask("How many days of holiday do I get?")["content"])
+        # Requests for titles and tags are not streamed.
+        turn = wait_until(lambda: self.requests("/v1/chat/completions", "documents/leave.txt", " stream=true "), "the chat")[0]
+        self.report([turn])
+        self.assertGreater(turn["cached_tokens"], PAPER_TOKENS)
+        return turn
+
+    def test_with_its_defaults_the_document_of_a_library_is_cached(self):
+        self.ask_a_library("")
+
+    def test_with_the_guides_settings_a_first_question_to_a_library_computes_little_more_than_itself(self):
+        turn = self.ask_a_library(KEEP_CACHE)
+        self.assertLess(turn["prompt_tokens"] - turn["cached_tokens"], 64)
 
 
 if __name__ == "__main__":
