@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <cmath>
 #include <memory>
 #include <string>
 #include <utility>
@@ -51,16 +52,19 @@ class PricedRunner : public FakeModelRunner {
     for (uint32_t i = 0; i < rows_.size(); ++i) {
       const std::span<const float> row = FakeModelRunner::logits(i);
       rows_[i].assign(row.begin(), row.end());
+      if (!may_end_) rows_[i].back() = -INFINITY;
       if (Mix64(std::bit_cast<uint32_t>(row[0])) % 100 >= wrong_percent_) continue;
       std::rotate(rows_[i].begin(), rows_[i].begin() + 1, rows_[i].end());
     }
   }
   std::span<const float> logits(uint32_t row) const override { return rows_[row]; }
+  void ForbidTheEnd() { may_end_ = false; }
 
  private:
   StepClock& clock_;
   const StepPrice price_;
   const uint32_t wrong_percent_;
+  bool may_end_ = true;
   std::vector<std::vector<float>> rows_;
 };
 
@@ -139,6 +143,10 @@ class DraftedEngine {
     return answers;
   }
 
+  void ForbidTheEnd() {
+    model_.ForbidTheEnd();
+    draft_.ForbidTheEnd();
+  }
   Engine& engine() { return *engine_; }
   DraftCounters counters() const { return engine_->snapshot().draft; }
   double seconds() const { return static_cast<double>(clock_.Now()) * 1e-6; }
@@ -287,6 +295,8 @@ TEST(DraftModel, TheModelAsItsOwnDraftIsAlwaysRightAboutAGreedyAnswer) {
   for (const size_t state_bytes : {size_t{0}, size_t{64}}) {
     DraftedEngine drafted(
         {.speculate = Speculation::kNgram, .wrong_percent = 0, .state_bytes = state_bytes});
+    // Where the draft expects the end, it has no guess, and the n-grams may make a wrong one.
+    drafted.ForbidTheEnd();
     for (uint64_t seed = 0; seed < 5; ++seed) drafted.Answer({LettersRequest(seed, 40, 100)});
     const SchedulerCounters counters = drafted.engine().snapshot().scheduler;
     EXPECT_GT(counters.draft_tokens, 300u);
