@@ -62,6 +62,6 @@ if(CMAKE_SYSTEM_PROCESSOR STREQUAL "x86_64" AND NOT KVASIR_SANITIZE)
   add_subdirectory(avx512)
 endif()
 
-# shared_servers_test.py preloads this.
+# Scripts preload this; cmake/KvasirQueue.cmake must name each of them.
 add_library(cluster_file_system MODULE EXCLUDE_FROM_ALL e2e/cluster_file_system.cc)
 target_link_libraries(cluster_file_system PRIVATE kvasir_plain_flags)
