@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """What a large library costs: its scans, its memory, a choice, a change, and an idle server.
 
-    bench/library/size.py MODEL XQUAD [--documents 10000] [--bytes 100000000]
+    bench/library/size.py MODEL XQUAD [--documents 10000] [--bytes 100000000] [--quota 1G]
 
 The documents are English sentences of XQuAD in random order. A tenth of their words are made up, from a vocabulary that
-follows Zipf's law, so that the index grows as with real text. Use a small model: it prefills what fits into 1 GiB.
+follows Zipf's law, so that the index grows as with real text. Use a small model: it prefills what fits the quota.
 """
 
 import itertools
@@ -62,12 +62,13 @@ def main() -> None:
     parser = parser_of(__doc__)
     parser.add_argument("--documents", type=int, default=10_000)
     parser.add_argument("--bytes", type=int, default=100_000_000)
+    parser.add_argument("--quota", default="1G", help="of the disk cache")
     options = parser.parse_args()
     articles, questions = xquad.read(options.xquad)
     with tempfile.TemporaryDirectory() as work:
         folder = pathlib.Path(work, "documents")
         folder.mkdir()
-        stores = ("--kv-disk", f"{work}/kv,1G", "--kv-memory", "16M", "--ctx", 8192)
+        stores = ("--kv-disk", f"{work}/kv,{options.quota}", "--kv-memory", "16M", "--ctx", 8192)
         with Served(options, folder, *stores) as server:
             server.wait_for_scan()
             server.ask("Hello")
@@ -85,10 +86,10 @@ def main() -> None:
             before = processor_s(server)
             time.sleep(IDLE_S)
             print(f"idle: {100 * (processor_s(server) - before) / IDLE_S:.1f} % of a core", flush=True)
-            (folder / "new.txt").write_text("All about quokkas.")
+            (folder / "0/0.txt").write_text("All about quokkas.")
             start = time.monotonic()
-            server.wait_for(lambda: server.choice("Quokkas?") == "new.txt", "the new document")
-            print(f"a new document answers after {time.monotonic() - start:.1f} s; "
+            server.wait_for(lambda: server.choice("Quokkas?") == "0/0.txt", "the edit")
+            print(f"an edited document answers after {time.monotonic() - start:.1f} s; "
                   f"the peak of memory was {memory_mib(server, 'VmHWM') - empty_mib:.0f} MiB")
 
 

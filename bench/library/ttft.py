@@ -3,10 +3,10 @@
 
     bench/library/ttft.py MODEL XQUAD FOLDER --kv-disk DIR [--parts busy,idle,rag] [--llama 'PROGRAM -m MODEL.gguf ...']
 
-FOLDER is from make_documents.py. Each part starts a server, and asks new questions about the same twelve articles.
+FOLDER is from make_documents.py. Each part restarts a server, and asks new questions about the same twelve articles.
 
     busy   while the other documents are prefilled, so DIR must not have them all yet
-    idle   once all are ready. It also times a restart, up to the first answer
+    idle   once all are ready
     rag    with retrieved passages, whose retrieval is not timed. --llama adds llama-server
 """
 
@@ -56,7 +56,9 @@ def start(options: argparse.Namespace) -> Served:
 
 
 def time_library(name: str, server: Served, questions: list[str]) -> None:
-    report(name, lambda chat: server.ask("", LIBRARY, messages=chat), [chat_of(question) for question in questions])
+    server.ask(questions[0])
+    print(f"{name}, from a restart to the first answer: {time.monotonic() - server.started_at:.1f} s", flush=True)
+    report(name, lambda chat: server.ask("", LIBRARY, messages=chat), [chat_of(question) for question in questions[1:]])
 
 
 def time_busy(options: argparse.Namespace) -> None:
@@ -73,8 +75,6 @@ def time_idle(options: argparse.Namespace) -> None:
     with start(options) as server:
         server.wait_for_prefill()
     with start(options) as server:
-        server.ask(xquad.read(options.xquad)[1][-1].text)
-        print(f"from a restart to the first answer: {time.monotonic() - server.started_at:.1f} s", flush=True)
         time_library("idle", server, new_questions(options.xquad))
 
 
