@@ -15,6 +15,11 @@ the streams from their first to their last token. Every second prompt is sampled
     edit      a function is to be written again, with a change
     json      answers that follow a schema
     random    answers at a temperature of 2, which no draft can guess
+    documents questions about eight documents of 500 to 8,000 tokens, which are made of the articles in --xquad
+    readers   the same, with a question about each document at a time
+
+Each server reads the documents before it is timed. It also guesses from its earlier answers, so give a second run with
+the same servers or the same disk cache another --first-round.
 
 Printed for each server: the medians of its speed and TTFT, and of its speed over the first server's in the same
 round, with their quartiles; and how many answers differ from the first server's.
@@ -24,16 +29,21 @@ import argparse
 import concurrent.futures
 import json
 import pathlib
+import random
 import re
 import statistics
 import time
 from typing import Any, NamedTuple
 
 from http_client import open_reply
+from library import xquad
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 SCRIPTS = ROOT / "tools"
-STREAMS = {"two": 2, "many": 16}
+DOCUMENT_CHARACTERS = [2_200, 2_800, 3_600, 4_600, 6_800, 9_000, 18_000, 36_500]
+DOCUMENT_CASES = ("documents", "readers")
+STREAMS = {"two": 2, "many": 16, "readers": len(DOCUMENT_CHARACTERS)}
+STREAMING = {"stream": True, "stream_options": {"include_usage": True}}
 SOURCE = ("The ferry to Holm leaves at 7:40 and 16:15 on weekdays, and only at noon on Sundays. Bicycles travel free, but cars "
           "must be booked two days ahead. In winter, crossings are cancelled when the wind exceeds force eight, and "
           "passengers then get their fare back or a night at the harbour inn.\n\n")
@@ -69,6 +79,34 @@ class Answer(NamedTuple):
     ttft: float
 
 
+class Document(NamedTuple):
+    text: str
+    questions: list[str]
+
+
+def read_documents(folder: pathlib.Path) -> list[Document]:
+    """Each document begins with the next unused article. It gets the questions whose answers it contains."""
+    articles, questions = xquad.read(folder)
+    documents, end = [], 0
+    for characters in DOCUMENT_CHARACTERS:
+        begin, text = end, ""
+        while len(text) < characters:
+            text += articles[end].text + "\n\n"
+            end += 1
+        text = text[:characters]
+        asked = [one.text for one in questions if begin <= one.article < end and one.answer in text]
+        documents.append(Document(text, random.Random(0).sample(asked, len(asked))))
+    return documents
+
+
+def question_body(documents: list[Document], number: int, tokens: int) -> dict[str, Any]:
+    series, place = divmod(number, len(documents))
+    text, questions = documents[place]
+    messages = [{"role": "system", "content": text}, {"role": "user", "content": questions[series % len(questions)]}]
+    return {"messages": messages, "max_tokens": tokens, "seed": number, "temperature": 0.6 * ((number + series) % 2),
+            "top_p": 0.95, "chat_template_kwargs": {"enable_thinking": False}, **STREAMING}
+
+
 def edit_requests() -> list[str]:
     functions = [match[0] for path in sorted(SCRIPTS.glob("*.py"))
                  for match in re.finditer(r"^def .*\n(?:    .*\n){8,14}\n", path.read_text(), re.M)]
@@ -96,7 +134,7 @@ def body_of(case: str, number: int, tokens: int, long_characters: int = 0) -> di
     structured = {"response_format": {"type": "json_schema", "json_schema": {"name": "x", "schema": SCHEMA}}} if case == "json" else {}
     return {**structured, "messages": messages, "cache_salt": salt, "max_tokens": 10 if case == "short" else tokens, "seed": number,
             "temperature": 2 if case == "random" else 0.6 * ((number + series) % 2), "top_p": 1 if case == "random" else 0.95,
-            "chat_template_kwargs": {"enable_thinking": reasons}, "stream": True, "stream_options": {"include_usage": True}}
+            "chat_template_kwargs": {"enable_thinking": reasons}, **STREAMING}
 
 
 def ask(url: str, body: dict[str, Any]) -> Answer:
@@ -136,15 +174,25 @@ def main() -> None:
     parser.add_argument("--tokens", type=int, default=120)
     parser.add_argument("--rounds", type=int, default=len(PROMPTS))
     parser.add_argument("--characters", type=int, default=36_000)
+    parser.add_argument("--first-round", type=int, default=0)
+    parser.add_argument("--xquad", type=pathlib.Path, help="the folder with xquad.en.json")
     options = parser.parse_args()
     urls: list[str] = options.urls
+    cases: list[str] = options.cases.split(",")
+    if options.xquad is None and set(cases) & set(DOCUMENT_CASES):
+        parser.error("the cases about documents need --xquad")
+    documents = read_documents(options.xquad) if options.xquad else []
     for url in urls:
         ask(url, body_of("new", 0, 24) | {"messages": [{"role": "user", "content": "Describe a meadow."}]})
-    for case in options.cases.split(","):
+        for document in documents:
+            ask(url, question_body([document._replace(questions=["What is this text about?"])], 0, 8))
+    for case in cases:
         answers: dict[str, list[Answer]] = {url: [] for url in urls}
         streams = STREAMS.get(case, 1)
-        for number in range(options.rounds):
-            bodies = [body_of(case, number * streams + index, options.tokens, options.characters) for index in range(streams)]
+        for number in range(options.first_round, options.first_round + options.rounds):
+            bodies = [question_body(documents, request, options.tokens) if case in DOCUMENT_CASES
+                      else body_of(case, request, options.tokens, options.characters)
+                      for request in range(number * streams, (number + 1) * streams)]
             first = number % len(urls)
             for url in urls[first:] + urls[:first]:
                 answers[url].append(run_round(url, bodies))
