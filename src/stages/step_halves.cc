@@ -11,7 +11,8 @@ bool HasLogits(const BatchSequence& sequence) {
   return sequence.logits_begin < sequence.tokens.size();
 }
 
-// The most rows, up to `wanted`, after which a step of this prompt may end.
+// The most rows, up to `wanted`, after which a step of this prompt may end. Some models need all
+// rows of an image in one step, so their cut moves back to the image's beginning.
 uint32_t RowsUpToCut(const BatchSequence& prompt, uint32_t wanted, const ModelConfig& config) {
   if (wanted >= prompt.tokens.size()) return static_cast<uint32_t>(prompt.tokens.size());
   const BatchImage* image = ImageAt(prompt.images, prompt.start + wanted);
@@ -34,7 +35,11 @@ StepHalves::StepHalves(const Batch& whole, const ModelConfig& config, const KvLa
       room -= first_rows;
       continue;
     }
-    first_rows == 0 ? second_.sequences.push_back(prompt) : AddInTwo(prompt, first_rows, layout);
+    if (first_rows == 0) {
+      second_.sequences.push_back(prompt);
+    } else {
+      AddInTwo(prompt, first_rows, layout);
+    }
     room = 0;
   }
 }
@@ -48,13 +53,24 @@ void StepHalves::AddInTwo(const BatchSequence& prompt, uint32_t first_rows,
   tail.tokens = prompt.tokens.subspan(first_rows);
   tail.start += first_rows;
   tail.logits_begin -= first_rows;
+  // If the first half ends with a full unit of 16 keys, the second half has to quantize that unit.
   tail.kv.newest_keys_complete = layout.staged() && tail.start % kUnitTokens == 0;
   if (!layout.has_states()) return;
 
+  // A step writes a recurrent state at every border of 16 tokens that it crosses (StateView), and
+  // each half takes the borders that it crosses itself. For example, a step over the positions
+  // [40, 80) begins with the state at 32, and writes the states at 48 and 64. If it is cut at 52:
+  //
+  //   first half   [40, 52)   begins with the state at 32, and writes the one at 48
+  //   second half  [52, 80)   begins with the state at 48, and writes the one at 64
+  //
+  // A half crosses a border only if it has a token after it, hence the - 1. After a cut at 48, the
+  // second half would begin with the state at 32, and write both.
   const StateView& state = prompt.kv.state;
   const uint32_t border_count = (tail.start - 1 - state.at) / kUnitTokens;
   first_slots_.assign(state.to.begin(), state.to.begin() + border_count);
-  // A state that only the second half needs waits in the slot which that half will overwrite.
+  // The second half needs the first half's last state, even if the whole step did not want it kept.
+  // That state then borrows the slot of the step's last state, which the second half overwrites.
   if (border_count > 0 && first_slots_.back() == kNoBlock) first_slots_.back() = state.to.back();
   head.kv.state.to = first_slots_;
   tail.kv.state.at += border_count * kUnitTokens;

@@ -1,7 +1,11 @@
-// StepHalves: a step with streams and prompts, cut into two steps that give the same bits.
+// StepHalves: cuts a step that mixes decode and prefill into two steps that give the same bits.
 //
-// The first has all rows with logits, and is filled up to half of the rows with those of prompts.
-// So they use the arithmetic that the streams would leave idle while the weights are read.
+// The server can then compute the second half while the stages work on the first. The first half
+// has all sequences that need logits, and is filled up to half of the step's rows (tokens) with
+// prefill. Decode alone is limited by memory bandwidth, so those extra rows cost little.
+//
+// For example, 4 decoding sequences and 60 rows of a prompt become a first half with the 4 and 28
+// rows of the prompt, and a second half with the other 32.
 // Thread: a value. It refers to the tokens and the block tables of the whole step.
 #ifndef KVASIR_STAGES_STEP_HALVES_H_
 #define KVASIR_STAGES_STEP_HALVES_H_
@@ -17,8 +21,9 @@ namespace kvasir {
 
 class StepHalves {
  public:
-  // A smaller step mostly reads weights, so its halves are hardly faster. If processes share a
-  // machine's memory they are slower, and pacing would shrink the steps further and further.
+  // A step with fewer rows is not cut. It mostly reads weights, so its halves are hardly faster.
+  // If the processes share one machine's memory, the halves are even slower, and the scheduler
+  // would answer that with ever smaller prefill chunks.
   static constexpr uint32_t kMinRows = 16;
 
   StepHalves(const Batch& whole, const ModelConfig& config, const KvLayout& layout);
@@ -29,11 +34,14 @@ class StepHalves {
   const Batch& second() const { return second_; }  // It has no logits, and may be empty.
 
  private:
+  // Gives the first `first_rows` rows of `prompt` to the first half, and the others to the second.
   void AddInTwo(const BatchSequence& prompt, uint32_t first_rows, const KvLayout& layout);
 
   Batch first_;
   Batch second_;
-  std::vector<BlockId> first_slots_;  // StateView::to of the prompt that both halves have.
+  // At most one prompt is in both halves. These are the slots to which the first half writes its
+  // recurrent states (StateView::to).
+  std::vector<BlockId> first_slots_;
 };
 
 }  // namespace kvasir
