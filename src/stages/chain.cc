@@ -97,7 +97,7 @@ std::vector<LayerRange> StageChain::ranges() const {
 void StageChain::StartStep(const stages::Step& step, std::string rows, size_t result_bytes,
                            TimeUs server_us) {
   // The step takes its place in every queue now, so that no later command overtakes it.
-  for (size_t stage = 1; stage < size(); ++stage) stages_[stage].link->Hold(step);
+  for (size_t stage = 1; stage < size(); ++stage) stages_[stage].link->QueueWithoutPayload(step);
   {
     MutexLock lock(mutex_);
     steps_.push_back({rows.size(), result_bytes, server_us});
@@ -121,7 +121,7 @@ StageChain::StepState StageChain::TakeResult() {
   return std::exchange(ended_step_, {});
 }
 
-double StageChain::stages_per_server() const {
+double StageChain::stages_to_server_time_ratio() const {
   MutexLock lock(mutex_);
   // The ranges were chosen to take equally long.
   if (recent_server_us_ == 0) return static_cast<double>(size());
@@ -152,7 +152,7 @@ void StageChain::Relay(size_t stage, StageLink& link) {
     StatusOr<stages::Packet> packet = link.Receive();
     MutexLock lock(mutex_);
     if (!failure_.ok()) return;  // The buffers of the reads may be gone.
-    const Status status = packet.ok() ? Take(stage, *std::move(packet)) : packet.status();
+    const Status status = packet.ok() ? HandlePacket(stage, *std::move(packet)) : packet.status();
     changed_.NotifyAll();
     if (status.ok()) continue;
     failure_ = WithPrefix(status, NameOf(stage));
@@ -162,7 +162,7 @@ void StageChain::Relay(size_t stage, StageLink& link) {
   }
 }
 
-Status StageChain::Take(size_t stage, stages::Packet packet) {
+Status StageChain::HandlePacket(size_t stage, stages::Packet packet) {
   Stage& own = stages_[stage];
   if (const auto* refusal = std::get_if<stages::Refusal>(&packet.message)) {
     return Internal("{}", WithEscapedControls(refusal->reason));
@@ -190,7 +190,7 @@ Status StageChain::Take(size_t stage, stages::Packet packet) {
 // that a stage has ended, and the last one has not, are the first ones there.
 StageChain::StepState* StageChain::StepAt(size_t stage) {
   const auto passed_count = [this](size_t each) -> size_t {
-    return stages_[each].step_count - stages_.back().step_count;
+    return stages_[each].ended_step_count - stages_.back().ended_step_count;
   };
   const size_t given_count = stage == 0 ? steps_.size() : passed_count(stage - 1);
   return passed_count(stage) < given_count ? &steps_[passed_count(stage)] : nullptr;
@@ -198,10 +198,10 @@ StageChain::StepState* StageChain::StepAt(size_t stage) {
 
 void StageChain::EndStep(size_t stage, StepState& step, TimeUs computed_us, std::string rows) {
   constexpr double kKept = 0.75;
-  ++stages_[stage].step_count;
+  ++stages_[stage].ended_step_count;
   stages_[stage].busy_us += computed_us;
   step.stages_us += computed_us;
-  if (!IsLast(stage)) return stages_[stage + 1].link->Fill(std::move(rows));
+  if (!IsLast(stage)) return stages_[stage + 1].link->SupplyPayload(std::move(rows));
   recent_server_us_ = kKept * recent_server_us_ + static_cast<double>(step.server_us);
   recent_stages_us_ = kKept * recent_stages_us_ + static_cast<double>(step.stages_us);
   step.result = std::move(rows);

@@ -1,10 +1,13 @@
 // StageChain: a server's connections to its stages, in the order of their layers.
 //
-// Each stage has a thread here, which passes its rows on to the next stage. Every stage gets the
-// commands in the order of the calls, even though a step's rows reach a late stage much later.
+// A stage is a process that computes a range of the model's layers (pipeline parallelism). A step's
+// rows, which are the activations of its tokens, return from each stage to the server. There, one
+// thread for each stage relays them to the next stage. Every stage gets the commands in the order
+// of the calls, even though a step's rows reach a late stage much later.
 //
-// The first fault of any stage ends all connections for good. A new stage would have empty KV under
-// valid names, so there is no reconnecting. From then on no call waits, and no read ends.
+// The first fault of any stage ends all connections for good. There is no reconnecting, because a
+// new stage would lack the KV of blocks that the server counts as cached. After a fault no call
+// waits, and unfinished reads stay unfinished.
 // Thread: one thread gives commands; any may ask for the failure and the metrics.
 #ifndef KVASIR_STAGES_CHAIN_H_
 #define KVASIR_STAGES_CHAIN_H_
@@ -32,8 +35,8 @@ class PrometheusText;
 
 class StageChain {
  public:
-  // Waits for stages that do not listen yet or still have another server, and logs that. Errors
-  // name the stage, here and below.
+  // Connects to all stages. Waits for those that do not listen yet or still serve another server,
+  // and logs that. All errors of this class name the stage.
   static StatusOr<std::unique_ptr<StageChain>> Connect(std::span<const std::string> addresses,
                                                        const ControlLogin& login);
   // A chain with room for so many stages. REQUIRES: Add is called for each before any command.
@@ -48,36 +51,41 @@ class StageChain {
 
   // For commands without an answer.
   void Send(size_t stage, stages::Packet packet) { stages_[stage].link->Send(std::move(packet)); }
-  // Waits for the answer to Hello or Allocate.
+  // Sends Hello or Allocate, and waits for the answer.
   template <typename Answer>
   StatusOr<Answer> Ask(size_t stage, stages::Message question) {
     KV_ASSIGN_OR_RETURN(stages::Message answer, Exchange(stage, std::move(question)));
     if (Answer* expected = std::get_if<Answer>(&answer)) return std::move(*expected);
     return Internal("{}: it has sent a message out of order", NameOf(stage));
   }
-  // Tells each stage to load its range. The first range is the server's.
+  // Tells each stage to load its layers. ranges[0] is the server's, so stage i gets ranges[i + 1].
   void Assign(std::span<const LayerRange> ranges);
   std::vector<LayerRange> ranges() const;
 
+  // A step on its way through the stages.
   struct StepState {
     size_t row_bytes = 0;     // The size of the rows between two stages.
     size_t result_bytes = 0;  // The size of the last stage's rows.
     TimeUs server_us = 0;     // The time that the server's layers took.
     TimeUs stages_us = 0;     // The same for all stages that have ended the step.
-    std::string result = {};
+    std::string result = {};  // The last stage's rows, once it has ended the step.
   };
+  // Queues the step at every stage, and sends `rows`, the output of the server's layers, to the
+  // first.
   void StartStep(const stages::Step& step, std::string rows, size_t result_bytes, TimeUs server_us);
   size_t steps_in_flight() const;
   // Returns when at most so many steps are in flight.
   void AwaitSteps(size_t max_count);
-  StepState TakeResult();  // The latest step that has ended with a result.
-  // How many times as long as the server the stages have lately taken for a step.
-  double stages_per_server() const;
+  // Returns the latest step whose last stage has returned rows. They are empty if there is none.
+  StepState TakeResult();
+  // The time that all stages together took for recent steps, divided by the server's time.
+  double stages_to_server_time_ratio() const;
 
-  // Asks a stage for its slice of a block. `to` must stay valid until the read has ended, or the
-  // chain has failed. `number` must not fall from call to call.
+  // Asks a stage for its layers' slice of a KV block. `to` must stay valid until the read has
+  // ended, or the chain has failed. The caller numbers its reads, to follow them with OldestRead.
+  // REQUIRES: `number` is at least that of the call before.
   void StartRead(size_t stage, stages::Read read, std::span<std::byte> to, uint64_t number);
-  // The number of the oldest read that has not ended.
+  // The lowest number among the reads that have not ended; nullopt if all have.
   std::optional<uint64_t> OldestRead() const;
 
   void AppendMetrics(PrometheusText* text) const;
@@ -93,15 +101,16 @@ class StageChain {
     std::unique_ptr<StageLink> link;
     std::thread relay = {};
     // The others are guarded by mutex_.
-    std::optional<stages::Message> answer = {};
+    std::optional<stages::Message> answer = {};  // For Ask.
     std::deque<OpenRead> reads = {};
-    uint64_t step_count = 0;  // Steps that it has ended.
+    uint64_t ended_step_count = 0;
     TimeUs busy_us = 0;
   };
 
   StatusOr<stages::Message> Exchange(size_t stage, stages::Message question);
+  // The loop of a stage's thread, which passes each of the stage's packets to HandlePacket.
   void Relay(size_t stage, StageLink& link);
-  Status Take(size_t stage, stages::Packet packet) KV_REQUIRES(mutex_);
+  Status HandlePacket(size_t stage, stages::Packet packet) KV_REQUIRES(mutex_);
   bool IsLast(size_t stage) const { return stage + 1 == size(); }
   // The oldest step whose rows the stage has been sent, and has not returned; null if there is none.
   StepState* StepAt(size_t stage) KV_REQUIRES(mutex_);
@@ -118,7 +127,7 @@ class StageChain {
   std::deque<StepState> steps_ KV_GUARDED_BY(mutex_);  // In flight, the oldest first.
   StepState ended_step_ KV_GUARDED_BY(mutex_);
   TimeUs server_busy_us_ KV_GUARDED_BY(mutex_) = 0;
-  // Sums over the steps that have ended, in which the older ones fade.
+  // Exponentially decaying sums of the times of the steps that have ended.
   double recent_server_us_ KV_GUARDED_BY(mutex_) = 0;
   double recent_stages_us_ KV_GUARDED_BY(mutex_) = 0;
 };

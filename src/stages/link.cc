@@ -21,9 +21,9 @@ size_t BytesOf(const StageFrame& frame) { return frame.head.size() + frame.paylo
 
 }  // namespace
 
-StageLink::StageLink(StageStream& stream, std::chrono::milliseconds beat)
+StageLink::StageLink(StageStream& stream, std::chrono::milliseconds heartbeat)
     : stream_(stream),
-      beat_(beat),
+      heartbeat_(heartbeat),
       writer_([this] { WriteFrames(); }),
       watcher_([this] { WatchForSilence(); }) {}
 
@@ -48,14 +48,14 @@ void StageLink::Send(stages::Packet packet) {
   queue_changed_.NotifyAll();
 }
 
-void StageLink::Hold(const stages::Message& message) {
+void StageLink::QueueWithoutPayload(const stages::Message& message) {
   StageFrame frame = {stages::Encode(message), ""};
   MutexLock lock(mutex_);
   queued_bytes_ += BytesOf(frame);
   queue_.push_back({std::move(frame), /*lacks_payload=*/true});
 }
 
-void StageLink::Fill(std::string payload) {
+void StageLink::SupplyPayload(std::string payload) {
   MutexLock lock(mutex_);
   const auto held = std::ranges::find(queue_, true, &Queued::lacks_payload);
   if (held == queue_.end()) return;
@@ -95,7 +95,7 @@ void StageLink::Close() {
 }
 
 std::optional<StageFrame> StageLink::NextFrame() {
-  const auto deadline = std::chrono::steady_clock::now() + beat_;
+  const auto deadline = std::chrono::steady_clock::now() + heartbeat_;
   MutexLock lock(mutex_);
   while (!is_closed_ && (queue_.empty() || queue_.front().lacks_payload)) {
     if (queue_changed_.WaitUntil(mutex_, deadline)) continue;
@@ -123,7 +123,7 @@ void StageLink::WatchForSilence() {
   {
     MutexLock lock(mutex_);
     while (!is_closed_) {
-      if (closed_.WaitUntil(mutex_, std::chrono::steady_clock::now() + beat_)) continue;
+      if (closed_.WaitUntil(mutex_, std::chrono::steady_clock::now() + heartbeat_)) continue;
       if (waiting_count_ > 0 && ++silent_beats_ > kMaxSilentBeats) break;
     }
   }

@@ -1,8 +1,10 @@
-// StageLink: one end of the connection between a server and a stage.
+// StageLink: one end of the connection between a server and a stage, which is a process that
+// computes some of the server's layers.
 //
 // Packets leave in the order in which they were queued, on a thread of the link, each with a
-// checksum. The link sends Alive when it is idle, so a long step is not silence. It ends if Receive
-// hears nothing for kStageSilence, or if Send waits as long without a sign of life from the peer.
+// checksum. An idle link sends a heartbeat (Alive), so a peer that computes a long step is not
+// taken for dead. The link ends if Receive or Send waits for kStageSilence without hearing from the
+// peer.
 // Thread: one thread calls Receive; any may call the other methods.
 #ifndef KVASIR_STAGES_LINK_H_
 #define KVASIR_STAGES_LINK_H_
@@ -25,16 +27,17 @@ namespace kvasir {
 
 class StageLink {
  public:
-  // `stream` must outlive the link. Only tests choose another `beat`, which scales all times.
-  explicit StageLink(StageStream& stream, std::chrono::milliseconds beat = std::chrono::seconds(1));
+  // `stream` must outlive the link. Only tests shorten `heartbeat`; the timeout shrinks with it.
+  explicit StageLink(StageStream& stream,
+                     std::chrono::milliseconds heartbeat = std::chrono::seconds(1));
   ~StageLink();
 
-  // Queues a packet. Waits while the queue is full. Does nothing after the end.
+  // Queues a packet. Waits while the queue is full. Does nothing once the link has ended.
   void Send(stages::Packet packet);
-  // Queues a message whose payload comes later. Nothing overtakes it.
-  void Hold(const stages::Message& message);
+  // Reserves a message's place in the queue. Later packets wait until it has its payload.
+  void QueueWithoutPayload(const stages::Message& message);
   // Gives the oldest such message its payload. Never waits.
-  void Fill(std::string payload);
+  void SupplyPayload(std::string payload);
 
   // The next packet other than Alive. An error says why the link has ended.
   StatusOr<stages::Packet> Receive();
@@ -50,20 +53,20 @@ class StageLink {
     bool lacks_payload = false;
   };
 
-  std::optional<StageFrame> NextFrame();  // nullopt after the end.
+  std::optional<StageFrame> NextFrame();  // nullopt once the link has ended.
   void WriteFrames();
   void WatchForSilence();
 
   StageStream& stream_;
-  const std::chrono::milliseconds beat_;
+  const std::chrono::milliseconds heartbeat_;
   Mutex mutex_;
   CondVar queue_changed_;
   CondVar closed_;
   std::deque<Queued> queue_ KV_GUARDED_BY(mutex_);
   size_t queued_bytes_ KV_GUARDED_BY(mutex_) = 0;
   bool is_closed_ KV_GUARDED_BY(mutex_) = false;
-  std::atomic<int> waiting_count_{0};  // Calls of Receive and Send that wait for the peer.
-  std::atomic<int64_t> silent_beats_{0};
+  std::atomic<int> waiting_count_{0};     // Calls of Receive and Send that wait for the peer.
+  std::atomic<int64_t> silent_beats_{0};  // Heartbeat intervals of waiting since the last frame.
   std::atomic<uint64_t> sent_bytes_{0};
   std::atomic<uint64_t> received_bytes_{0};
   std::thread writer_;

@@ -12,11 +12,11 @@ constexpr std::chrono::milliseconds kShortBeat{1};
 TEST(StageLink, NothingOvertakesAMessageThatWaitsForItsPayload) {
   const auto [near, far] = MemoryStream::MakePair();
   StageLink sender(*near), receiver(*far);
-  sender.Hold(stages::Step());
+  sender.QueueWithoutPayload(stages::Step());
   sender.Send({stages::Write{1, BlockId{2}}, "block"});
-  sender.Hold(stages::Step());
-  sender.Fill("first rows");
-  sender.Fill("second rows");
+  sender.QueueWithoutPayload(stages::Step());
+  sender.SupplyPayload("first rows");
+  sender.SupplyPayload("second rows");
   for (const char* payload : {"first rows", "block", "second rows"}) {
     EXPECT_EQ(receiver.Receive()->payload, payload);
   }
@@ -25,7 +25,7 @@ TEST(StageLink, NothingOvertakesAMessageThatWaitsForItsPayload) {
 TEST(StageLink, ShowsThatItIsAliveWhileItHasNothingToSend) {
   const auto [near, far] = MemoryStream::MakePair();
   StageLink link(*near, kShortBeat);
-  link.Hold(stages::Step());
+  link.QueueWithoutPayload(stages::Step());
   // So many beats would be too long a silence if the link listened.
   for (int beat = 0; beat < 3 * kStageSilence.count(); ++beat) {
     StageFrame frame;
@@ -43,7 +43,8 @@ TEST(StageLink, EndsIfItsPeerIsSilent) {
 TEST(StageLink, EndsIfItsQueueStaysFullWhileItsPeerIsSilent) {
   const auto [near, far] = MemoryStream::MakePair();
   StageLink link(*near, kShortBeat);
-  link.Hold(stages::Step());  // So nothing leaves, as with a peer that does not read.
+  // So nothing leaves, as with a peer that does not read.
+  link.QueueWithoutPayload(stages::Step());
   link.Send({stages::ReadResult(), std::string(size_t{17} << 20, 'x')});
   link.Send({stages::ReadResult()});
   EXPECT_EQ(MessageOf(link.Receive().status()), "it was silent for 30 seconds");

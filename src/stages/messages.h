@@ -1,11 +1,12 @@
-// The messages between a server and a stage.
+// The messages between a server and a stage, which is a process that computes some of its layers.
 //
 // The server sends Hello, Load and Allocate once each, and then any number of Step, Copy, Read and
-// Write. A stage carries them out in that order. Instead of any answer it may send a Refusal, which
-// ends the connection.
+// Write. A stage carries them out in that order. It answers Hello with Offer, Allocate with Ready,
+// Step with StepResult, and Read with ReadResult. Instead of any answer it may send a Refusal,
+// which ends the connection.
 //
 // A message is encoded as its index in Message and then its fields, with numbers in little-endian
-// order. Rows and KV follow it as a payload. Any change needs a new kVersion.
+// order. Activations and KV follow it as a payload. Any change needs a new kVersion.
 // Thread: values and pure functions.
 #ifndef KVASIR_STAGES_MESSAGES_H_
 #define KVASIR_STAGES_MESSAGES_H_
@@ -27,7 +28,7 @@ namespace kvasir::stages {
 inline constexpr uint32_t kVersion = 2;
 inline constexpr uint32_t kMaxSequences = 1024;  // In one step.
 
-// Either side sends it after a second without another message.
+// A heartbeat. Either side sends it after a second without another message.
 struct Alive {};
 
 struct Refusal {
@@ -35,25 +36,28 @@ struct Refusal {
 };
 
 struct Hello {
-  uint32_t context_tokens = 0;  // As in ReadModelConfig.
-  uint8_t wants_speed = 0;
-  std::string commit = {};  // That of the server's model, if it comes from a hub.
+  uint32_t context_tokens = 0;  // The context length to pass to ReadModelConfig.
+  uint8_t wants_speed = 0;      // 1 if the stage should measure its speed, else 0.
+  std::string commit = {};  // The revision of the server's model; empty if it is not from a hub.
 };
+// What a stage has, so that the server can choose its layers.
 struct Offer {
-  std::string outline_hash;
+  std::string outline_hash;  // OutlineHashOf the stage's model, which must equal the server's.
   uint64_t available_bytes = 0;
-  double speed = 0;  // As in MeasureSpeed.
+  double speed = 0;  // The result of MeasureSpeed, or 1 if the server did not want it.
 };
 
-// It has no answer, so that all machines load at the same time.
+// Makes the stage load the weights of these layers. It has no answer, so that all machines load at
+// the same time.
 struct Load {
   LayerRange layers;
 };
 
-// Every stage has the same numbers of blocks and states as the server's cache.
+// Makes the stage allocate its KV and working memory. Every stage has as many KV blocks and
+// recurrent states as the server's cache, so their numbers mean the same everywhere.
 struct Allocate {
-  std::string kv_types;
-  std::vector<uint32_t> block_counts;  // By group.
+  std::string kv_types;                // As ParseKvTypes reads them.
+  std::vector<uint32_t> block_counts;  // By KV group.
   uint32_t state_count = 0;
   uint32_t sequence_ids = 0;  // The ids of sequences are below it.
   uint32_t max_rows = 0;      // These three are as in StepLimits.
@@ -61,7 +65,9 @@ struct Allocate {
   uint32_t max_logits_rows = 0;
 };
 struct Ready {
-  std::string kv_root;  // It covers the weights, the settings, the layout and the numerics.
+  // A hash of the weights, the settings, the KV layout and the numerics (KvRootOf). If it equals
+  // the server's, both compute the same KV.
+  std::string kv_root;
 };
 
 // A BatchImage without its values.
@@ -70,12 +76,13 @@ struct Image {
   uint32_t rows = 0;
   uint32_t columns = 0;
 };
-// A BatchSequence with its KvView. A stage needs no token ids.
+// One sequence of a step. The fields are those of BatchSequence (model/batch.h), and of its KvView
+// and StateView (kv/kv_view.h). A stage needs no token ids.
 struct Sequence {
   uint32_t start = 0;
   uint32_t token_count = 0;
   uint32_t logits_begin = 0;
-  std::vector<std::vector<BlockId>> blocks;  // By group.
+  std::vector<std::vector<BlockId>> blocks;  // The block table of each KV group.
   SequenceId id{};
   uint8_t newest_keys_complete = 0;
   uint32_t state_at = 0;
@@ -84,7 +91,8 @@ struct Sequence {
   uint32_t state_inputs = 0;
   std::vector<Image> images = {};
 };
-// The payloads of these two are `in` and `out` of CpuModelRunner::RunLayers.
+// One forward pass. Its payload has the activations that enter the stage's layers, and the payload
+// of its result has those that leave them (`in` and `out` of CpuModelRunner::RunLayers).
 struct Step {
   std::vector<Sequence> sequences;
 };
@@ -92,16 +100,20 @@ struct StepResult {
   uint64_t computed_us = 0;
 };
 
+// Copies within the stage's own KV memory.
 struct Copy {
   std::vector<KvCopy> copies;
 };
 
-// A range of layers has one slice of each section of a block.
+// A KV block has the KV of all layers, and then their index keys if attention is sparse. The layers
+// of one stage have a contiguous slice of each of these sections.
 enum class Section : uint8_t { kKv, kIndexKeys };
 inline constexpr Section kSections[] = {Section::kKv, Section::kIndexKeys};
 struct SliceId {
-  uint32_t group = 0;
-  BlockId block{};  // In the group of states, a piece.
+  uint32_t group = 0;  // A KV group, or KvLayout::state_group().
+  // Recurrent states are read and written in pieces of a block's size. In their group, this number
+  // is slot * KvLayout::state_pieces() + piece.
+  BlockId block{};
   Section section = Section::kKv;
 };
 // ReadResult and Write have the stage's slice as their payload.
@@ -125,7 +137,7 @@ std::string Encode(const Message& message);
 // nullopt unless `bytes` are exactly one message. Its values are not checked.
 std::optional<Message> Decode(std::string_view bytes);
 
-// The rows in a payload.
+// The activations in the payload of a Step or a StepResult.
 inline std::span<float> FloatsOf(std::string& payload) {
   return {reinterpret_cast<float*>(payload.data()), payload.size() / sizeof(float)};
 }

@@ -60,10 +60,10 @@ Status CheckLayerCounts(std::span<const uint32_t> counts, size_t stage_count, ui
 }
 
 // Small differences are noise, and would give equal machines other ranges at each start.
-void MakeSpeedsRelative(std::vector<StageRoom>& machines) {
+void MakeSpeedsRelative(std::vector<MachineCapacity>& machines) {
   constexpr double kEqualSpeedShare = 0.85;
-  const double fastest = std::ranges::max(machines, {}, &StageRoom::speed).speed;
-  for (StageRoom& machine : machines) {
+  const double fastest = std::ranges::max(machines, {}, &MachineCapacity::speed).speed;
+  for (MachineCapacity& machine : machines) {
     machine.speed = machine.speed >= kEqualSpeedShare * fastest ? 1 : machine.speed / fastest;
   }
 }
@@ -78,9 +78,9 @@ class StagePlanner {
         layers_(survey.layers),
         machines_(survey.machines) {
     // The server's working memory is an upper estimate. A stage checks its own need later.
-    for (StageRoom& stage : machines_)
+    for (MachineCapacity& stage : machines_)
       stage.fixed_bytes = needs.working_bytes + needs.long_step_bytes;
-    StageRoom& server = machines_.front();
+    MachineCapacity& server = machines_.front();
     server.available_bytes = std::min(room.available_bytes, room.address_bytes);
     server.fixed_bytes =
         needs.working_bytes + needs.least_buffer_bytes + needs.draft_bytes + needs.encoder_bytes;
@@ -168,7 +168,7 @@ class StagePlanner {
   const MemoryNeeds& needs_;
   const MemoryRoom& room_;
   const std::vector<LayerNeeds>& layers_;
-  std::vector<StageRoom> machines_;  // The server, and then the stages.
+  std::vector<MachineCapacity> machines_;  // The server, and then the stages.
 };
 
 }  // namespace
@@ -185,7 +185,7 @@ StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
                         NeedsByLayer(file, config, layout),
                         {layer_counts.begin(), layer_counts.end()},
                         {"this server"},
-                        {StageRoom()}};
+                        {MachineCapacity()}};
   const bool wants_speed =
       layer_counts.empty() && min_server_layers + chain.size() < config.layer_count();
   if (wants_speed) {

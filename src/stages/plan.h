@@ -1,6 +1,8 @@
-// The memory plan of a server with stages: the ranges of layers, and the size of the KV cache.
+// The memory plan of a server with stages, which are processes that compute some of its layers. The
+// plan gives each machine a range of layers, and sets the size of the KV cache.
 //
-// Each machine gets the usual plan for its range. The cache is the largest that all of them hold.
+// Each machine's memory is planned for its range as that of a single server (PlanMemory). All
+// machines hold a slice of every block, so the cache is the largest one that fits on all of them.
 // Thread: one at a time.
 #ifndef KVASIR_STAGES_PLAN_H_
 #define KVASIR_STAGES_PLAN_H_
@@ -21,28 +23,30 @@ namespace kvasir {
 struct StagedPlan {
   std::vector<LayerRange> ranges;  // The server's, and then those of the stages.
   uint64_t kv_bytes = 0;           // On all machines together.
-  MemoryPlan server;
-  std::string text;  // For the log.
+  MemoryPlan server;               // For the server's own machine.
+  std::string text;                // For the log.
 };
 
-// What the plan is made for.
+// The input of the plan: what the layers need, and what the machines have.
 struct StageSurvey {
   ModelConfig config;
   std::vector<LayerNeeds> layers;
-  std::vector<uint32_t> layer_counts;  // One for each process, or empty if the plan chooses them.
-  std::vector<std::string> names;      // These two for the server, and then for the stages.
-  std::vector<StageRoom> machines;     // With their speeds, and the memory of the stages.
+  // These three have an entry for the server, and then one for each stage.
+  std::vector<uint32_t> layer_counts;     // From --stage-layers; empty if the plan chooses them.
+  std::vector<std::string> names;         // For messages.
+  std::vector<MachineCapacity> machines;  // The server's memory is missing; PlanStages is given it.
 };
 
-// Asks the stages for their memory and speed. `commit` is that of the model, or empty.
+// Asks the stages for their memory and speed. `commit` is the model's revision on a hub, or empty.
 // An error names the machine that has another model.
 // REQUIRES: options.team is set, and options.loading can read `file`.
 StatusOr<StageSurvey> SurveyStages(StageChain& chain, const GgufFile& file,
                                    const std::string& commit, const LoadedModelOptions& options,
                                    std::span<const uint32_t> layer_counts);
 
-// `needs` are those of the whole model on one machine, and `room` is the server's. The server gets the
-// layers to which images add rows. An error names the machine that has too little memory.
+// `needs` are those of the whole model on one machine, and `room` is the server's memory. The
+// server gets at least the first `image_layer_count` layers, because image embeddings are added
+// after them. An error names the machine that has too little memory.
 StatusOr<StagedPlan> PlanStages(const StageSurvey& survey, const MemoryNeeds& needs,
                                 const MemoryRoom& room, uint32_t image_layer_count);
 

@@ -1,7 +1,8 @@
 // RangeRunner: computes a range of a model's layers, and keeps their slice of every KV block.
 //
-// The server has one for the first layers, and each stage has one for its own. All of them use the
-// groups and block numbers of the whole model.
+// In pipeline parallelism, the server has one for the first layers, and each stage has one for its
+// own. All of them use the KV groups and block numbers of the whole model. Here, `whole` is always
+// the KV layout of the whole model.
 // Thread: one at a time.
 #ifndef KVASIR_STAGES_RANGE_RUNNER_H_
 #define KVASIR_STAGES_RANGE_RUNNER_H_
@@ -24,7 +25,7 @@ class KvSlicer {
   struct Slice {
     size_t offset = 0;      // In the whole block.
     size_t bytes = 0;       // May be 0.
-    size_t own_offset = 0;  // In the range's own block, or in its own state.
+    size_t own_offset = 0;  // In the smaller block, or recurrent state, that has only these layers.
   };
 
   KvSlicer(const ModelConfig& config, const KvLayout& whole, LayerRange layers);
@@ -32,9 +33,10 @@ class KvSlicer {
   Slice Of(const stages::SliceId& id) const;
 
  private:
-  std::vector<Slice> kv_;  // These two by group.
-  std::vector<Slice> index_keys_;
-  Slice state_;
+  std::vector<Slice> kv_;          // By KV group.
+  std::vector<Slice> index_keys_;  // By KV group; only sparse attention has them.
+  Slice state_;                    // Within a whole recurrent state.
+  // The stores keep a state as several pieces of a block's size.
   size_t piece_bytes_ = 0;
   uint32_t piece_count_ = 0;
 };
@@ -48,7 +50,7 @@ class RangeRunner {
                                                        const KvLayout& whole,
                                                        const stages::Allocate& sizes,
                                                        WorkerTeam& team);
-  // The memory that it would take if all blocks were used.
+  // The KV and working memory that such a runner takes once all of its blocks are in use.
   static StatusOr<uint64_t> BytesFor(const ModelConfig& config, const Weights& weights,
                                      const KvLayout& whole, const stages::Allocate& sizes,
                                      WorkerTeam& team);
@@ -64,12 +66,12 @@ class RangeRunner {
   const KvLayout whole_;
   const KvSlicer slicer_;
   const std::unique_ptr<CpuModelRunner> cpu_;
-  std::vector<KvCopy> own_copies_;
+  std::vector<KvCopy> own_copies_;  // CopyKv's buffer for the copies that concern these layers.
 };
 
-// How fast `team` prefills the first layer that a stage can have, in rows a second. Only ratios
-// between machines mean something, and a model with no layer after that one gives 1. It loads the
-// layer for a moment.
+// Measures the tokens/s with which `team` prefills the first layer that a stage can have. It loads
+// that layer for a moment. Only the ratios between machines mean something. If the model has no
+// further layer, there are no ranges to choose, and it returns 1 without measuring.
 StatusOr<double> MeasureSpeed(const GgufFile& file, const ModelConfig& config,
                               WeightsLoadOptions loading, WorkerTeam& team);
 

@@ -10,7 +10,7 @@ namespace {
 // Compared in this order: by which factor the memory is exceeded (0 if it is not), and the time.
 using Burden = std::pair<double, double>;
 
-Burden BurdenOf(const StageRoom& machine, const LayerNeeds& needs, uint64_t kv_bytes) {
+Burden BurdenOf(const MachineCapacity& machine, const LayerNeeds& needs, uint64_t kv_bytes) {
   const uint64_t bytes = machine.BytesFor(needs, kv_bytes);
   const double factor = static_cast<double>(bytes) /
                         static_cast<double>(std::max<uint64_t>(machine.available_bytes, 1));
@@ -36,13 +36,13 @@ LayerNeeds NeedsOfRange(std::span<const LayerNeeds> layers, LayerRange range) {
   return sum;
 }
 
-uint64_t StageRoom::BytesFor(const LayerNeeds& needs, uint64_t kv_bytes) const {
+uint64_t MachineCapacity::BytesFor(const LayerNeeds& needs, uint64_t kv_bytes) const {
   const double own_kv_bytes = std::ceil(needs.kv_share() * static_cast<double>(kv_bytes));
   return fixed_bytes + needs.weight_bytes + static_cast<uint64_t>(own_kv_bytes);
 }
 
 std::vector<LayerRange> ChooseRanges(std::span<const LayerNeeds> layers,
-                                     std::span<const StageRoom> machines, uint64_t kv_bytes) {
+                                     std::span<const MachineCapacity> machines, uint64_t kv_bytes) {
   struct Best {
     Burden worst = {HUGE_VAL, HUGE_VAL};
     uint32_t begin = 0;  // The first layer of the last range.

@@ -1,4 +1,4 @@
-// Chooses which machine computes which layers.
+// Chooses which machine computes which layers in pipeline parallelism.
 //
 // A pipeline is as fast as its slowest stage. So the ranges make the longest time as short as the
 // machines' memory allows. It is a linear partition, solved by dynamic programming.
@@ -18,9 +18,10 @@ namespace kvasir {
 
 // What one layer needs, or several together.
 struct LayerNeeds {
-  double work = 0;
+  double work = 0;  // Multiply-accumulates for one token of a prefill.
   uint64_t weight_bytes = 0;
-  // The share of a block of each group, of a state, and of the newest inputs.
+  // The KV memory is divided into pools: one for each KV group, and two more for the states and the
+  // newest inputs of recurrent layers. This is the fraction of each pool that these layers hold.
   std::array<double, kMaxKvGroups + 2> pool_shares = {};
 
   LayerNeeds& operator+=(const LayerNeeds& other);
@@ -30,20 +31,24 @@ struct LayerNeeds {
 
 LayerNeeds NeedsOfRange(std::span<const LayerNeeds> layers, LayerRange range);
 
-struct StageRoom {
-  double speed = 1;
+// What one machine can take on.
+struct MachineCapacity {
+  double speed = 1;  // Relative to the other machines. Layers take the time work / speed.
   uint64_t available_bytes = 0;
   uint64_t fixed_bytes = 0;  // What the process needs besides its layers.
   uint32_t min_layers = 1;
 
-  // `kv_bytes` is the KV memory of all machines together, here and below.
+  // The memory that the machine needs for these layers, if the KV cache has `kv_bytes` on all
+  // machines together.
   uint64_t BytesFor(const LayerNeeds& needs, uint64_t kv_bytes) const;
 };
 
-// One range for each machine, with at least its min_layers. If no ranges fit, the result is the one that
-// exceeds the memory by the smallest factor. REQUIRES: there are enough layers for that.
+// Returns one range for each machine, in order and with at least its min_layers. `kv_bytes` is as
+// in BytesFor. If no ranges fit, the result is the one that exceeds the memory by the smallest
+// factor.
+// REQUIRES: there are enough layers for the min_layers of all machines.
 std::vector<LayerRange> ChooseRanges(std::span<const LayerNeeds> layers,
-                                     std::span<const StageRoom> machines, uint64_t kv_bytes);
+                                     std::span<const MachineCapacity> machines, uint64_t kv_bytes);
 
 }  // namespace kvasir
 

@@ -11,7 +11,8 @@ namespace kvasir {
 namespace {
 
 // Infinite if a machine lacks memory. Each layer has 10 bytes of KV.
-double SlowestTime(const std::vector<LayerNeeds>& layers, const std::vector<StageRoom>& machines,
+double SlowestTime(const std::vector<LayerNeeds>& layers,
+                   const std::vector<MachineCapacity>& machines,
                    const std::vector<LayerRange>& ranges) {
   double slowest = 0;
   for (size_t m = 0; m < machines.size(); ++m) {
@@ -36,8 +37,8 @@ TEST(ChooseRangesProperty, NoOtherRangesThatFitAreFaster) {
     for (uint32_t i = 0; i < kLayers; ++i) {
       layers.push_back({static_cast<double>(rng.Between(1, 9)), rng.Below(50), {1.0 / kLayers}});
     }
-    std::vector<StageRoom> machines(3);
-    for (StageRoom& machine : machines) {
+    std::vector<MachineCapacity> machines(3);
+    for (MachineCapacity& machine : machines) {
       machine = {0.2 + rng.Uniform(), 100 + rng.Below(400), rng.Below(50)};
     }
     double best = HUGE_VAL;

@@ -100,15 +100,28 @@ TimeUs StagedRunner::Start(const Batch& batch) {
   return server_us;
 }
 
+// The scheduler learns from the duration of Run how long a step takes. In a pipeline the two
+// differ, so the engine adds overlap_us_ to that duration. Alone, a step would pass the server's
+// layers and then those of each stage without a wait. Therefore:
+//
+//   overlap = (time in the server's layers + time in the stages' layers) - time spent in Run
+//
+// The head is in neither term, because it runs after the overlap is computed.
 void StagedRunner::Run(const Batch& batch) {
   overlap_us_ = 0;
   if (has_failed() || batch.sequences.empty()) return;
   const SteadyClock clock;
   const TimeUs start = clock.Now();
+  const auto overlap_of = [&](TimeUs server_us, TimeUs stages_us) -> TimeUs {
+    return server_us + stages_us - (clock.Now() - start);
+  };
   if (batch.logits_row_count() == 0) {
+    // Run returns before the stages have computed this step, so their time is estimated from recent
+    // steps. If the server takes 10 ms, the stages twice as long, and Run 12 ms, the overlap is 18
+    // ms.
     const TimeUs server_us = Start(batch);
-    const double stages_us = static_cast<double>(server_us) * chain_.stages_per_server();
-    overlap_us_ = server_us + static_cast<TimeUs>(stages_us) - (clock.Now() - start);
+    const double stages_us = static_cast<double>(server_us) * chain_.stages_to_server_time_ratio();
+    overlap_us_ = overlap_of(server_us, static_cast<TimeUs>(stages_us));
     return;
   }
   const bool follows_others = chain_.steps_in_flight() > 0;
@@ -119,8 +132,11 @@ void StagedRunner::Run(const Batch& batch) {
   chain_.AwaitSteps(is_cut ? 1 : 0);
   if (has_failed()) return;
   StageChain::StepState step = chain_.TakeResult();
-  // The time of a cut step stands as it is, because streams do wait behind the prompts' rows.
-  if (follows_others && !is_cut) overlap_us_ = server_us + step.stages_us - (clock.Now() - start);
+  // Here the stages have reported their time. If the step has queued behind earlier ones, the
+  // overlap is negative, and takes that wait out. A step that found the pipeline empty needs no
+  // correction. Nor does a cut step: its duration, with the wait, is the pause that decoding
+  // sequences see.
+  if (follows_others && !is_cut) overlap_us_ = overlap_of(server_us, step.stages_us);
   own_->cpu().RunHead(halves.first(), stages::FloatsOf(step.result));
 }
 

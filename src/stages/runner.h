@@ -1,13 +1,16 @@
-// StagedRunner: the forward pass on several machines.
+// StagedRunner: the forward pass on several machines (pipeline parallelism).
 //
-// The server computes the embedding, the first layers and the head, and its stages the other layers.
-// A step without logits returns as soon as the server has done its part. So the steps of a long
-// prompt fill the pipeline. A step with streams and prompts is cut in two (step_halves.h), and the
-// server computes the second half while it waits for the first.
+// The server computes the embedding, the first layers and the output head. Each stage is another
+// process that computes a range of the other layers. A step that needs no logits returns as soon as
+// the server has done its part, so the prefill chunks of a long prompt fill the pipeline. A step
+// that mixes decode and prefill is cut in two (step_halves.h), and the server computes the second
+// half while it waits for the first.
 //
-// The engine commits such a step before the stages have run it. That is safe because every later
-// use of its blocks is queued behind it, and a read ends only when all of its slices have arrived.
-// Unlike other runners, it allocates its messages in each step.
+// So the engine may treat a step's KV as computed before the stages have run the step. That is
+// safe, because every later use of its blocks is queued behind it, and a ReadKv ends only when all
+// stages have sent their slices of the block.
+//
+// Unlike other runners, this one allocates in each step, for its messages.
 // Thread: one at a time.
 #ifndef KVASIR_STAGES_RUNNER_H_
 #define KVASIR_STAGES_RUNNER_H_
@@ -51,16 +54,17 @@ class StagedRunner final : public ModelRunner {
 
  private:
   StagedRunner(const KvLayout& layout, std::unique_ptr<RangeRunner> own, StageChain& chain);
-  // Computes the server's layers, and sends the rows on their way. Returns the time of the former.
+  // Computes the server's layers, and sends their output to the first stage. Waits if the pipeline
+  // is full. Returns the time that the server's layers took.
   TimeUs Start(const Batch& batch);
 
   const KvLayout layout_;
-  const std::unique_ptr<RangeRunner> own_;
+  const std::unique_ptr<RangeRunner> own_;  // For the server's layers and the head.
   StageChain& chain_;
   std::vector<KvSlicer> slicers_;  // The server's, and then those of the stages.
-  const KvSlicer all_layers_;
-  uint64_t copy_count_ = 0;  // Calls of ReadKv and WriteKv.
-  TimeUs overlap_us_ = 0;
+  const KvSlicer all_layers_;      // Tells where a block's KV ends and its padding begins.
+  uint64_t copy_count_ = 0;        // Calls of ReadKv and WriteKv.
+  TimeUs overlap_us_ = 0;          // For the last Run; runner.cc derives it.
 };
 
 }  // namespace kvasir

@@ -20,7 +20,7 @@ class StallWatch {
       : thread_([&host, progress = std::move(progress), ended = ended_.get_future()] {
           uint64_t last = progress();
           int64_t idle_beats = 0;
-          while (ended.wait_for(host.stall_beat) == std::future_status::timeout) {
+          while (ended.wait_for(host.stall_check_interval) == std::future_status::timeout) {
             const uint64_t now = progress();
             idle_beats = now == std::exchange(last, now) ? idle_beats + 1 : 0;
             if (idle_beats > kStageStall.count()) return host.on_stall();

@@ -1,4 +1,6 @@
-// Runs a StageSession over one server's connection, and notices if it hangs.
+// The main loop of a stage, which is a process that computes some layers for a server. It passes
+// the messages of one server's connection to a StageSession, and a watchdog notices if that session
+// hangs.
 // Thread: one at a time.
 #ifndef KVASIR_STAGES_SERVE_H_
 #define KVASIR_STAGES_SERVE_H_
@@ -13,19 +15,24 @@
 
 namespace kvasir {
 
-// A session hangs if for so long it takes no message, computes nothing and reads nothing from a disk.
-// A healthy one that waits gives its server up sooner.
+// A session counts as stalled if for this long it takes no message, computes nothing and reads
+// nothing from a disk. Waiting for a silent server never counts, because that ends after
+// kStageSilence.
 inline constexpr std::chrono::seconds kStageStall = 2 * kStageSilence;
 
+// What the stage's process provides for a session.
 struct StageHost {
   // Opens the model at the server's Hello::commit. The result must stay valid during the session.
   std::function<StatusOr<StageMachine>(const std::string& commit)> open;
-  // Is called on another thread. Nothing can wake the session, so it should end the process.
+  // The watchdog calls this on its own thread. A stalled session cannot be woken, so this function
+  // should end the process.
   std::function<void()> on_stall = [] {};
-  std::chrono::milliseconds stall_beat = std::chrono::seconds(1);  // Only tests choose another.
+  // How often the watchdog looks. Only tests shorten it; the timeout shrinks with it.
+  std::chrono::milliseconds stall_check_interval = std::chrono::seconds(1);
 };
 
-// Returns when the server has gone or was refused, with the reason.
+// Returns the reason once the server has disconnected, or the stage has refused one of its
+// messages.
 Status ServeOneServer(StageStream& stream, const StageHost& host);
 
 }  // namespace kvasir

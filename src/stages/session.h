@@ -1,4 +1,5 @@
-// StageSession: what a stage does for one server: it loads its layers, and carries out commands.
+// StageSession: what a stage does for one server. A stage is a process that computes a range of the
+// server's layers: it loads their weights, keeps their KV, and carries out commands (messages.h).
 //
 // Every value of every message is checked before it reaches the runner. The weights and the KV end
 // with the session, so no later server can find KV that it has not written.
@@ -25,7 +26,7 @@
 
 namespace kvasir {
 
-// What a process has for computing layers. The references must outlive its users.
+// What the stage's process provides for computing layers. The references must outlive the session.
 struct StageMachine {
   const GgufFile& file;
   std::function<StatusOr<ModelConfig>(uint32_t context_tokens)> read_config;
@@ -52,12 +53,13 @@ class StageSession {
   Answer Step(const stages::Step& step, std::string& rows);
   Answer Copy(const stages::Copy& copy);
 
+  // Fails if the machine has less memory than `bytes`. The error names `purpose`.
   Status CheckRoom(uint64_t bytes, const char* purpose) const;
   bool IsValid(const stages::Sequence& sequence) const;
   bool HasValidState(const stages::Sequence& sequence) const;
   bool HasValidImages(const stages::Sequence& sequence) const;
   bool IsValid(const KvCopy& copy) const;
-  // Nullopt if there is no such block.
+  // The bytes that this stage's layers have in a block; nullopt if there is no such block.
   std::optional<std::span<std::byte>> SliceOf(const stages::SliceId& id) const;
 
   const StageMachine machine_;
@@ -67,7 +69,9 @@ class StageSession {
   KvLayout layout_;  // The whole model's.
   stages::Allocate sizes_;
   std::unique_ptr<RangeRunner> runner_;
-  std::vector<TokenId> tokens_;  // Zeros, in place of those that the server keeps.
+  // A Batch needs token ids, but a stage neither gets nor reads them. These zeros stand in for
+  // them.
+  std::vector<TokenId> tokens_;
 };
 
 }  // namespace kvasir

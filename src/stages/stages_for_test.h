@@ -1,4 +1,4 @@
-// Stages as threads of the test, with streams in memory.
+// For tests that run stages as threads: a connection in memory, and tiny models that can be cut.
 #ifndef KVASIR_STAGES_STAGES_FOR_TEST_H_
 #define KVASIR_STAGES_STAGES_FOR_TEST_H_
 
@@ -19,6 +19,7 @@
 
 namespace kvasir {
 
+// One end of a connection between a server and a stage. It reads what the other end has written.
 class MemoryStream final : public StageStream {
  public:
   static std::pair<std::unique_ptr<MemoryStream>, std::unique_ptr<MemoryStream>> MakePair() {
@@ -51,7 +52,8 @@ class MemoryStream final : public StageStream {
     shared_->changed.NotifyAll();
   }
 
-  std::atomic<size_t> max_payload_bytes{SIZE_MAX};  // Read waits for ever at a larger one.
+  // Imitates a peer that hangs: Read blocks at a frame with a larger payload, until Cancel.
+  std::atomic<size_t> max_payload_bytes{SIZE_MAX};
 
  private:
   struct Shared {
@@ -64,7 +66,7 @@ class MemoryStream final : public StageStream {
       : shared_(std::move(shared)), side_(side) {}
 
   const std::shared_ptr<Shared> shared_;
-  const size_t side_;
+  const size_t side_;  // 0 or 1.
 };
 
 // A model's file and configuration, with each KV type that it can have.
@@ -80,7 +82,8 @@ struct StagedModel {
   }
 };
 
-// A dense model, one with windows and norms after its parts, hybrids, and one with experts.
+// A dense model, one with sliding windows and post-norms, three hybrids of attention and a
+// recurrent layer, and a mixture of experts.
 inline std::vector<StagedModel> StagedModels() {
   std::vector<StagedModel> models;
   const auto add = [&](const std::string& name, const std::string& text,

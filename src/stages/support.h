@@ -1,7 +1,8 @@
-// Which models can be cut into stages.
+// Which models can be cut into stages: ranges of layers that run in different processes.
 //
-// Only the residual streams cross a cut. A part that needs anything else from an earlier layer would give
-// wrong answers silently. So the kinds of parts that are allowed are listed, and others are refused.
+// Only the residual streams pass from one stage to the next. A part (sublayer) that needs anything
+// else from an earlier layer, such as its KV, would give wrong answers silently. So the kinds of
+// parts that are allowed are listed, and others are refused.
 #ifndef KVASIR_STAGES_SUPPORT_H_
 #define KVASIR_STAGES_SUPPORT_H_
 
@@ -17,11 +18,12 @@ namespace kvasir {
 // ReadModelConfig, but kUnimplemented with the family and the reason if the model cannot be cut.
 StatusOr<ModelConfig> ReadStagedConfig(const GgufFile& file, uint32_t context_tokens = 0);
 
-// The server keeps at least so many layers, because an n-gram table needs the tokens.
+// How many of the first layers must stay on the server: at least one, and all up to an n-gram
+// table. Such a table needs the token ids, which stages do not get.
 uint32_t MinServerLayersOf(const ModelConfig& config);
 
-// A hash of the settings, and of the tensors' types and shapes. It tells most other models apart
-// before any weights are read.
+// A hash of the model's outline: its settings, and the names, types and shapes of its tensors. It
+// tells most other models apart before any weights are read.
 std::string OutlineHashOf(const GgufFile& file, const ModelConfig& config);
 
 }  // namespace kvasir
