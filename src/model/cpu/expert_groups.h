@@ -1,8 +1,10 @@
-// ExpertGroups: the rows of a step, sorted by the experts that they chose.
+// ExpertGroups: the rows (tokens) of a step in a mixture of experts, sorted by the experts that the
+// router chose for them.
 //
-// A group is one expert with some of its rows: the input of one matrix product. Groups are in the
-// order of their experts, the shared one last, and rows ascend. Allocates nothing. Thread: each
-// worker sorts for itself, which costs less than a barrier.
+// A group is one expert with its rows: the input of one matrix multiplication. Groups are in the
+// order of their experts, with the shared expert last, and the rows of a group ascend. Allocates
+// nothing.
+// Thread: each worker sorts for itself, which costs less than a barrier.
 #ifndef KVASIR_MODEL_CPU_EXPERT_GROUPS_H_
 #define KVASIR_MODEL_CPU_EXPERT_GROUPS_H_
 
@@ -23,11 +25,11 @@ class ExpertGroups {
 
   struct Group {
     uint32_t expert;
-    uint32_t first;  // Its place among the sorted choices.
+    uint32_t first;  // How many rows the groups before it have.
     uint32_t row_count;
   };
 
-  // For up to `max_choices` choices of experts below `expert_count`.
+  // Takes the buffers. `max_choices` limits rows * per_row in Sort.
   void LayOut(size_t max_choices, uint32_t expert_count, ScratchLayout& scratch);
 
   // `choices` is [rows, per_row]. REQUIRES: the experts of a row differ and are below expert_count.
@@ -37,12 +39,13 @@ class ExpertGroups {
   std::span<const uint32_t> rows(const Group& group) const {
     return {rows_ + group.first, group.row_count};
   }
+  // The router's weight for each of these rows.
   std::span<const float> weights(const Group& group) const {
     return {weights_ + group.first, group.row_count};
   }
 
  private:
-  uint32_t* next_ = nullptr;  // [experts]
+  uint32_t* next_ = nullptr;  // [experts] During Sort, where each expert's next row goes.
   uint32_t* rows_ = nullptr;  // [choices]
   float* weights_ = nullptr;  // [choices]
   Group* groups_ = nullptr;

@@ -63,7 +63,7 @@ const ExpertGroups& CpuExpertRouter::Run(int worker, const Experts& experts,
   return own.groups;
 }
 
-// A unit is a panel for a tile of rows. A worker's claims are neighbours, so it seldom normalizes
+// A unit is a panel for a tile of rows. A worker's tasks are neighbours, so it seldom normalizes
 // another tile. Routers have few panels, so a large team gets smaller tiles.
 void CpuExpertRouter::Multiply(int worker, const Experts& experts, const BoundPart& part) {
   constexpr uint32_t kMinTileRows = 4;

@@ -1,7 +1,10 @@
-// CpuExpertRouter: the phase in which each row of a step chooses its experts.
+// CpuExpertRouter: the router of a mixture of experts, which chooses the experts for each row
+// (token).
 //
-// Workers share the router's product by panels and by tiles of rows. With few rows, each then chooses
-// for all of them. With many, choosing is a second phase. Thread: as CpuStep.
+// First the workers share the matrix multiplication that gives the router's logits. If the step has
+// few rows, each worker then chooses the experts of all rows itself, which saves a barrier.
+// Otherwise they share the rows in a second phase.
+// Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_EXPERT_ROUTER_H_
 #define KVASIR_MODEL_CPU_EXPERT_ROUTER_H_
 
@@ -28,23 +31,23 @@ class CpuExpertRouter {
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Every row also chooses the shared expert, if there is one. The result is the worker's own, and
-  // the same for all workers.
+  // Returns the rows sorted by their experts. Every row also chooses the shared expert, if there is
+  // one. Each worker gets its own copy of the same result, which is valid until its next Run.
   const ExpertGroups& Run(int worker, const Experts& experts, const BoundPart& part);
 
  private:
-  static constexpr uint32_t kRowsAtOnce = 12;
+  static constexpr uint32_t kRowsAtOnce = 12;  // The most rows of one matrix multiplication.
 
   struct WorkerBuffers {
     float* input = nullptr;           // [kRowsAtOnce, d_model]
     std::byte* input_q = nullptr;     // Its int8 form.
     float* logits = nullptr;          // [experts]
-    ExpertChoice* choices = nullptr;  // [kRedundantRows, choices of a row]
+    ExpertChoice* choices = nullptr;  // [CpuStep::kRedundantRows, choices of a row] For few rows.
     ExpertGroups groups;
   };
 
   void Multiply(int worker, const Experts& experts, const BoundPart& part);
-  // What the router reads of rows [begin, end), in the worker's buffer.
+  // Normalizes the rows [begin, end) of the residual stream into the worker's buffer.
   Activations Input(int worker, const Experts& experts, const BoundPart& part, uint32_t begin,
                     uint32_t end);
   void Choose(int worker, const Experts& experts, const BoundPart& part, uint32_t row,

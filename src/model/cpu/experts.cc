@@ -10,17 +10,17 @@
 namespace kvasir {
 namespace {
 
-// The columns of a claim of down, at most. A worker's sums for all rows of a prompt must stay in its
-// second-level cache; with few rows, wider claims read the weights in longer runs.
+// The columns of a task of down, at most. A worker's sums for all rows of a prompt must stay in its
+// second-level cache; with few rows, wider tasks read the weights in longer runs.
 constexpr uint32_t kFewRowsDownFloats = 16384;
 constexpr uint32_t kPromptDownCols = 128;
 constexpr uint32_t MaxDownCols(uint32_t rows) {
   return std::clamp(std::bit_floor(kFewRowsDownFloats / rows), kPromptDownCols, 1024U);
 }
 
-// Narrow claims read each expert in runs that are too short for the memory. Up to kPieceRows rows and
-// kNarrowCols columns for each worker, down is cut into strips instead, and these by experts. Wider
-// strips would leave their last worker more to add while the others wait.
+// Narrow tasks read each expert in runs that are too short for the memory. Up to kPieceRows rows
+// and kNarrowCols columns for each worker, down is cut into strips instead, and these by experts.
+// Wider strips would leave their last worker more to add while the others wait.
 constexpr uint32_t kPieceRows = 8, kNarrowCols = 128;
 constexpr uint32_t kStripCols = 512, kPieceCols = 4 * kPanelRows;
 
@@ -199,9 +199,9 @@ void CpuExperts::Verify(const PackedMatrix& matrix) const {
   if (paging_.has_value() && matrix.rows != 0) paging_->verify({matrix.bytes, PackedBytes(matrix)});
 }
 
-// Calls body(group, begin, end) for blocks of 32 columns. The units that workers claim are a measure
-// of time, so that the experts with many rows do not all fall to a few workers. A claim has the blocks
-// that begin within its units.
+// Calls body(group, begin, end) for blocks of 32 columns. The units that workers take are a measure
+// of time, so that the experts with many rows do not all fall to a few workers. A task has the
+// blocks that begin within its units.
 template <typename Body>
 void CpuExperts::ShareBlocks(const Job& job, Body body) {
   const Experts& experts = job.experts;
@@ -219,7 +219,8 @@ void CpuExperts::ShareBlocks(const Job& job, Body body) {
   const uint32_t usual_rows = std::clamp(
       step_.rows() * experts.routing.used / experts.routing.count, 1u, ExpertGroups::kMaxRows);
   const uint32_t usual_cost = BlockCost(usual_rows);
-  const uint32_t grain = CpuGateUp::Grain(units / usual_cost, usual_rows, node.size()) * usual_cost;
+  const uint32_t grain =
+      CpuGateUp::BlocksPerTask(units / usual_cost, usual_rows, node.size()) * usual_cost;
   const Group* at = job.groups.groups().data();
   uint32_t first_unit = 0;  // Where that group begins.
   const auto block_at = [&](uint32_t unit) {
@@ -229,7 +230,7 @@ void CpuExperts::ShareBlocks(const Job& job, Body body) {
     const uint32_t runs = (unit - first_unit + run * cost - 1) / (run * cost);
     return std::min(blocks_of(*at).begin + runs * run, blocks_of(*at).end);
   };
-  const auto claim = [&](uint32_t begin, uint32_t end) {
+  const auto compute = [&](uint32_t begin, uint32_t end) {
     while (begin < end) {
       while (begin < first_unit) first_unit -= units_of(*--at);
       while (begin >= first_unit + units_of(*at)) first_unit += units_of(*at++);
@@ -238,10 +239,10 @@ void CpuExperts::ShareBlocks(const Job& job, Body body) {
       if (const uint32_t to = block_at(begin); from < to) body(*at, from, to);
     }
   };
-  step_.ShareAmong(node, job.worker, StepPhase::kGateUp, units, grain, claim);
+  step_.ShareAmong(node, job.worker, StepPhase::kGateUp, units, grain, compute);
 }
 
-// A worker's claims are neighbours, so it gathers each group once, and few workers gather the same.
+// A worker's tasks are neighbours, so it gathers each group once, and few workers gather the same.
 void CpuExperts::GateUp(const Job& job, const Activations& routed_input,
                         const Activations& shared_input) {
   const Experts& experts = job.experts;
@@ -278,29 +279,28 @@ void CpuExperts::RotateActivated(const Job& job) {
   });
 }
 
-// Claims are equally expensive, so there are equally many for each worker. With many rows there are
+// Tasks are equally expensive, so there are equally many for each worker. With many rows there are
 // several, so that fast cores can take more.
 void CpuExperts::Down(const Job& job) {
   const Slice node = step_.team().NodeOf(job.worker);
   const Slice cols = node.Of(d_model_, kActivationBlock);
   const uint32_t rows = step_.rows();
   const bool is_narrow = node.size() > 1 && cols.size() <= kNarrowCols * node.size();
-  if (rows <= kPieceRows && (is_narrow || node.size() > CpuStep::kSmallCrew)) {
+  if (rows <= kPieceRows && (is_narrow || node.size() > CpuStep::kSmallNodeWorkers)) {
     return DownInPieces(job, node);
   }
   const bool is_prompt = MaxDownCols(rows) == kPromptDownCols;
-  // Each claim of a prompt reads megabytes of activations, which a single panel is not worth.
+  // Each task of a prompt reads megabytes of activations, which a single panel is not worth.
   const uint32_t min_cols = is_prompt ? kActivationBlock : MinPanelGrain(rows) * kPanelRows;
   const uint32_t round = node.size() * MaxDownCols(rows);
   const uint32_t rounds = std::max((cols.size() + round - 1) / round, is_prompt ? 3u : 1u);
-  // No claim should be twice as large as another: a slow core might get it last.
-  const uint32_t max_claims = cols.size() / min_cols;
-  const uint32_t claims = max_claims < 2 * rounds * node.size() ? max_claims : rounds * node.size();
-  step_.ShareAmong(node, job.worker, StepPhase::kDown, claims, 1,
-                   [&](uint32_t begin, uint32_t end) {
-                     const Slice own = Slice{begin, end, claims}.Of(cols.size(), min_cols);
-                     DownColumns(job, cols.begin + own.begin, own.size());
-                   });
+  // No task should be twice as large as another: a slow core might get it last.
+  const uint32_t max_tasks = cols.size() / min_cols;
+  const uint32_t tasks = max_tasks < 2 * rounds * node.size() ? max_tasks : rounds * node.size();
+  step_.ShareAmong(node, job.worker, StepPhase::kDown, tasks, 1, [&](uint32_t begin, uint32_t end) {
+    const Slice own = Slice{begin, end, tasks}.Of(cols.size(), min_cols);
+    DownColumns(job, cols.begin + own.begin, own.size());
+  });
 }
 
 PackedMatrix CpuExperts::DownMatrix(const Job& job, const Group& group, uint32_t first_col,
@@ -331,27 +331,26 @@ uint32_t CpuExperts::DownCost(const Job& job, const Group& group) const {
          BlockCost(group.row_count);
 }
 
-// The groups of the first strip, then those of the next one, make a line. Claims are equally
-// expensive parts of it. A large crew has several for each worker, if each still has two pieces.
+// The groups of the first strip, then those of the next one, make a line. Tasks are equally
+// expensive parts of it. A large node has several for each worker, if each still has two pieces.
 void CpuExperts::DownInPieces(const Job& job, Slice node) {
   const Slice cols = node.Of(d_model_, kActivationBlock);
   const uint32_t strips = (cols.size() + kStripCols - 1) / kStripCols;
   uint32_t strip_cost = 0;
   for (const Group& group : job.groups.groups()) strip_cost += DownCost(job, group);
   const auto pieces = static_cast<uint32_t>(job.groups.groups().size()) * cols.size() / kPieceCols;
-  const uint32_t max_rounds = node.size() > CpuStep::kSmallCrew ? 8 : 1;
-  const uint32_t claims = node.size() * std::clamp(pieces / (2 * node.size()), 1u, max_rounds);
-  step_.ShareAmong(
-      node, job.worker, StepPhase::kDown, claims, 1, [&](uint32_t begin, uint32_t end) {
-        const Slice part = Slice{begin, end, claims}.Of(strips * strip_cost);
-        for (uint32_t at = part.begin; at < part.end;) {
-          const uint32_t strip = at / strip_cost, first = strip * strip_cost;
-          const Slice own = Slice{strip, strip + 1, strips}.Of(cols.size(), kActivationBlock);
-          const Slice cost = {at - first, std::min(part.end - first, strip_cost), strip_cost};
-          DownPiece(job, cols.begin + own.begin, own.size(), cost);
-          at += cost.size();
-        }
-      });
+  const uint32_t max_rounds = node.size() > CpuStep::kSmallNodeWorkers ? 8 : 1;
+  const uint32_t tasks = node.size() * std::clamp(pieces / (2 * node.size()), 1u, max_rounds);
+  step_.ShareAmong(node, job.worker, StepPhase::kDown, tasks, 1, [&](uint32_t begin, uint32_t end) {
+    const Slice part = Slice{begin, end, tasks}.Of(strips * strip_cost);
+    for (uint32_t at = part.begin; at < part.end;) {
+      const uint32_t strip = at / strip_cost, first = strip * strip_cost;
+      const Slice own = Slice{strip, strip + 1, strips}.Of(cols.size(), kActivationBlock);
+      const Slice cost = {at - first, std::min(part.end - first, strip_cost), strip_cost};
+      DownPiece(job, cols.begin + own.begin, own.size(), cost);
+      at += cost.size();
+    }
+  });
 }
 
 // Multiplies a share of a strip, which is measured in DownCost. The last share adds up the strip.

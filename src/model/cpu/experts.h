@@ -1,12 +1,19 @@
-// CpuExperts: computes the Experts parts of a model (model/layers/experts.h).
+// CpuExperts: computes the mixture-of-experts sublayers ("parts") of a model.
+// model/layers/experts.h has the formulas.
 //
-// Three phases, which all experts share: the router, gate and up, then down. R8 adds one before down,
-// which rotates its input. For gate and up a worker copies the rows of a group (cpu/expert_groups.h)
-// into its own cache. For down it takes some columns of all experts, and adds their results in the
-// order of the experts. With few rows and many workers it takes wider pieces of a few experts, and the
-// last worker of a strip of columns adds them in that order. So no sum crosses workers, and a row's
-// bits do not depend on the other rows.
-// Thread: as CpuStep.
+// All experts go through three phases together, with a barrier after each:
+//   1. The router sorts the step's rows (tokens) into groups, by expert (expert_groups.h).
+//   2. The gate and up projections. A worker first gathers the rows of a group into its own buffer.
+//   3. The down projection. A worker takes some output columns of all experts, and adds them up.
+// Weights of the type R8 need a phase before the third, which rotates its input.
+//
+// With few rows and many workers, phase 3 would leave each worker too few columns to read the
+// weights fast. The columns are then cut into wide strips, and several workers share the experts of
+// a strip. The worker that finishes a strip adds up its results.
+//
+// Invariant: one worker adds all results for a column, in the order of the experts. So a row's bits
+// depend neither on the workers nor on the other rows.
+// Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_EXPERTS_H_
 #define KVASIR_MODEL_CPU_EXPERTS_H_
 
@@ -30,20 +37,20 @@ namespace kvasir {
 
 class CpuExperts {
  public:
-  static constexpr StepPhase kNormPhase = StepPhase::kFfnNorm;
+  static constexpr StepPhase kNormPhase = StepPhase::kFfnNorm;  // Profiles count the norm here.
 
   // `step` and `stream` must outlive this object.
   CpuExperts(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Adds the part's result for `input` to the stream.
+  // Adds the part's result for `input` to the residual stream.
   void Run(int worker, const Experts& experts, const BoundPart& part, const Activations& input);
 
  private:
   using Group = ExpertGroups::Group;
 
-  // Rows in the forms that the experts need; the others are null.
+  // Rows in the three forms of Activations. A form that no expert's weights need is null.
   struct Buffer {
     float* values = nullptr;
     std::byte* quantized = nullptr;
@@ -56,13 +63,14 @@ class CpuExperts {
   struct WorkerBuffers {
     Buffer gathered;  // [rows of a group, d_model]
     CpuGateUp gate_up;
-    float* product = nullptr;  // [rows of a group, columns of a claim]
-    float* sums = nullptr;     // [rows, columns of a claim]
+    float* product = nullptr;  // [rows of a group, columns of a task] One expert's down projection.
+    float* sums = nullptr;     // [rows, columns of a task] The weighted sum over the experts.
   };
   struct alignas(64) StripProgress {
-    std::atomic<uint32_t> done_cost{0};  // 0 between phases.
+    // The finished work, as DownCost counts it; 0 between phases.
+    std::atomic<uint32_t> done_cost{0};
   };
-  // One worker's view of the part that is being computed.
+  // The arguments that the private methods share while one worker computes one part.
   struct Job {
     int worker;
     const WorkerBuffers& own;
@@ -73,11 +81,13 @@ class CpuExperts {
 
   Buffer TakeInput(size_t rows, ScratchLayout& scratch) const;
   Activations NormalizeForRouted(int worker, const BoundPart& part);
+  // Phase 2. If experts are paged in from a file, RequestFrom reads ahead, and Verify checks them.
   template <typename Body>
   void ShareBlocks(const Job& job, Body body);
   void GateUp(const Job& job, const Activations& routed_input, const Activations& shared_input);
   void RequestFrom(const Job& job, const Group& first);
   void Verify(const PackedMatrix& matrix) const;
+  // Phase 3. DownInPieces and DownPiece compute it in strips.
   Buffer ActivatedOf(const Experts& experts, const Group& group) const;
   Activations DownInput(const Job& job, const Group& group) const;
   void RotateActivated(const Job& job);
@@ -100,21 +110,25 @@ class CpuExperts {
   CpuExpertRouter router_;
   const uint32_t d_model_;
   const float norm_eps_;
-  const uint32_t max_active_width_;  // 0: the model has no experts.
-  const uint32_t max_choices_;       // Experts for one row, including the shared one.
-  const bool has_branches_;          // Some experts are beside a dense network.
-  const bool float_inputs_;          // Which forms some expert multiplies.
-  const bool block_inputs_;
-  const bool rotated_inputs_;
-  Buffer activated_;                   // The groups in order, each [rows, its expert's width].
-  Buffer routed_input_;                // [rows, d_model], if has_branches_
-  float* routed_result_ = nullptr;     // likewise
-  float* dense_result_ = nullptr;      // likewise
-  float* products_ = nullptr;          // [sorted choices of a few rows, d_model]
-  std::vector<StripProgress> strips_;  // By the strip's first block of columns.
-  std::vector<WorkerBuffers> own_;     // [workers]
-  const std::optional<ExpertPaging> paging_;
-  std::vector<std::atomic<bool>> requested_;  // [experts] in this part, if paging_
+  // The sum of the widths of one row's experts, at most; 0 if the model has no experts.
+  const uint32_t max_active_width_;
+  const uint32_t max_choices_;  // Experts for one row, including the shared one.
+  // Some part has two branches with their own norms: the routed experts, and a dense network.
+  const bool has_branches_;
+  const bool float_inputs_;    // Some expert's weights multiply floats.
+  const bool block_inputs_;    // Some multiply int8 in blocks of 32.
+  const bool rotated_inputs_;  // Some multiply rotated int8.
+  // The output of phase 2: the groups in order, each [rows, its expert's width].
+  Buffer activated_;
+  // These three are [rows, d_model], and exist only if has_branches_.
+  Buffer routed_input_;
+  float* routed_result_ = nullptr;
+  float* dense_result_ = nullptr;
+  float* products_ = nullptr;  // [rows of all groups, d_model] The down projections, with strips.
+  std::vector<StripProgress> strips_;         // By the strip's first column / 32.
+  std::vector<WorkerBuffers> own_;            // [workers]
+  const std::optional<ExpertPaging> paging_;  // Set if experts are paged in from a file.
+  std::vector<std::atomic<bool>> requested_;  // [experts] This part has asked the disk for it.
 };
 
 }  // namespace kvasir

@@ -164,7 +164,7 @@ TEST(CpuExperts, R8StaysNearTheReferenceInEveryKind) {
   }
 }
 
-// A wide model has several claims of down for each worker. A row that rounding sends to another
+// A wide model has several tasks of down for each worker. A row that rounding sends to another
 // expert differs much, so the median judges.
 TEST(CpuExperts, WideQuantizedExpertsStayNearTheReference) {
   const RandomHybrid model(Experts{.routing = {4, 2}, .width = 256}, WeightFormat::kQ4_K, 512);

@@ -24,7 +24,7 @@ void CpuFeedForward::Run(int worker, const FeedForward& network, const BoundPart
                          const Activations& input) {
   const Slice node = step_.team().NodeOf(worker);
   const Slice blocks = node.Of(network.width / kActivationBlock);
-  const uint32_t grain = CpuGateUp::Grain(blocks.size(), input.rows, node.size());
+  const uint32_t grain = CpuGateUp::BlocksPerTask(blocks.size(), input.rows, node.size());
   CpuGateUp::Network matrices = {network.activation, part.matrix(FeedForward::kGate),
                                  part.matrix(FeedForward::kUp)};
   const CpuStep::Product products[] = {{&matrices.gate, nullptr, 0}, {&matrices.up, nullptr, 0}};

@@ -1,6 +1,9 @@
-// CpuFeedForward: computes the FeedForward parts of a model (model/layers/feed_forward.h).
+// CpuFeedForward: computes the dense feed-forward sublayers ("parts") of a model.
+// model/layers/feed_forward.h has the formulas.
 //
-// Two phases: gate and up together with the activation, then down. Thread: as CpuStep.
+// A part runs in two phases, with a barrier after each: the gate and up projections together with
+// the activation, and then the down projection.
+// Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_FEED_FORWARD_H_
 #define KVASIR_MODEL_CPU_FEED_FORWARD_H_
 
@@ -20,7 +23,7 @@ namespace kvasir {
 
 class CpuFeedForward {
  public:
-  static constexpr StepPhase kNormPhase = StepPhase::kFfnNorm;
+  static constexpr StepPhase kNormPhase = StepPhase::kFfnNorm;  // Profiles count the norm here.
 
   // `step` and `stream` must outlive this object.
   CpuFeedForward(const ModelConfig& config, const Weights& weights, CpuStep& step,
@@ -28,15 +31,15 @@ class CpuFeedForward {
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Adds the part's result for `input` to the stream.
+  // Adds the part's result for `input` to the residual stream.
   void Run(int worker, const FeedForward& network, const BoundPart& part, const Activations& input);
 
  private:
   CpuStep& step_;
   CpuStream& stream_;
   const uint32_t max_width_;
-  const bool float_inputs_;           // Some matrix multiplies floats, or rotates them.
-  float* activated_ = nullptr;        // [rows, width], if float_inputs_
+  const bool float_inputs_;     // Some matrix needs its input as floats, not only as int8.
+  float* activated_ = nullptr;  // [rows, width] The down projection's input, if float_inputs_.
   std::byte* activated_q_ = nullptr;  // Its int8 form.
   std::vector<CpuGateUp> own_;        // [workers]
 };

@@ -25,7 +25,7 @@ void ActivateInGate(const CpuGateUp::Network& network, std::span<float> gate, st
 
 }  // namespace
 
-uint32_t CpuGateUp::Grain(uint32_t blocks, uint32_t rows, uint32_t workers) {
+uint32_t CpuGateUp::BlocksPerTask(uint32_t blocks, uint32_t rows, uint32_t workers) {
   return std::clamp(blocks / (workers * 8), 1u, MaxPieceBlocks(rows));
 }
 
@@ -35,20 +35,20 @@ void CpuGateUp::LayOut(uint32_t max_rows, ScratchLayout& scratch) {
   up_ = scratch.Take<float>(blocks * kActivationBlock);
 }
 
-size_t CpuGateUp::Compute(const Network& network, const Activations& input, Claim claim,
+size_t CpuGateUp::Compute(const Network& network, const Activations& input, Task task,
                           const Activations& output, float* floats) const {
   const uint32_t step = MaxPieceBlocks(input.rows);
   size_t adapter_bytes = 0;
-  for (uint32_t begin = claim.begin; begin < claim.end; begin += step) {
-    const Claim piece = {claim.row_block, begin, std::min(begin + step, claim.end)};
+  for (uint32_t begin = task.begin; begin < task.end; begin += step) {
+    const Task piece = {task.row_block, begin, std::min(begin + step, task.end)};
     adapter_bytes += ComputePiece(network, input, piece, output, floats);
   }
   size_t panel_bytes = PackedPanelBytes(network.up);
   if (HasGate(network.activation)) panel_bytes += PackedPanelBytes(network.gate);
-  return adapter_bytes + panel_bytes * (claim.end - claim.begin) * (kActivationBlock / kPanelRows);
+  return adapter_bytes + panel_bytes * (task.end - task.begin) * (kActivationBlock / kPanelRows);
 }
 
-size_t CpuGateUp::ComputePiece(const Network& network, const Activations& input, Claim piece,
+size_t CpuGateUp::ComputePiece(const Network& network, const Activations& input, Task piece,
                                const Activations& output, float* floats) const {
   const uint32_t first_col = piece.begin * kActivationBlock;
   const uint32_t width = (piece.end - piece.begin) * kActivationBlock;

@@ -1,7 +1,9 @@
-// CpuGateUp: the first half of a feed-forward network, for the dense one and for experts.
+// CpuGateUp: the first half of a feed-forward network, activation(x Wgate) * (x Wup), for dense
+// networks and for experts.
 //
-// It computes the products with gate and up, the activation and its int8 form for a few columns at
-// a time, while all of it is in the nearest cache. Thread: each worker has its own.
+// It fuses the two matrix multiplications, the activation and the quantization to int8. It does so
+// for a few output columns at a time, which stay in the nearest cache. Thread: each worker has its
+// own.
 #ifndef KVASIR_MODEL_CPU_GATE_UP_H_
 #define KVASIR_MODEL_CPU_GATE_UP_H_
 
@@ -25,34 +27,36 @@ class CpuGateUp {
     PackedMatrix up;
     std::span<const float> gate_bias = {};  // Empty: none.
     std::span<const float> up_bias = {};
-    float gate_cap = 0.0f;  // As in Experts.
+    float gate_cap = 0.0f;  // Soft caps for the two products, as in Experts; 0: none.
     float up_cap = 0.0f;
-    float scale = 1.0f;                     // For both products.
-    const CpuAdapters* adapters = nullptr;  // If set, their slot 0 is for gate, and 1 for up.
+    float scale = 1.0f;                     // Multiplies both products.
+    const CpuAdapters* adapters = nullptr;  // LoRA, or null. Slot 0 is for gate, and 1 for up.
   };
-  // Some blocks of 32 columns, in one block of rows.
-  struct Claim {
-    uint32_t row_block;
-    uint32_t begin;
+  // A rectangle of the output, which one worker computes.
+  struct Task {
+    uint32_t row_block;  // The rows, as RowBlockStart divides the input.
+    uint32_t begin;      // The columns [begin, end), counted in blocks of 32.
     uint32_t end;
   };
 
-  // How many of `blocks` blocks of columns a worker should claim at once.
-  static uint32_t Grain(uint32_t blocks, uint32_t rows, uint32_t workers);
+  // How many blocks of columns a task should have, if `workers` share `blocks` of them.
+  static uint32_t BlocksPerTask(uint32_t blocks, uint32_t rows, uint32_t workers);
 
+  // Takes this worker's buffers from `scratch`.
   void LayOut(uint32_t max_rows, ScratchLayout& scratch);
 
-  // Fills the claim's part of output.quantized and of `floats` [rows, output.cols], unless they are null.
-  // Returns the bytes of the weights that it read.
-  size_t Compute(const Network& network, const Activations& input, Claim claim,
+  // Writes the task's rectangle as int8 to output.quantized, and as floats to `floats`
+  // [rows, output.cols]. Either may be null. Returns the bytes of the weights that it read.
+  size_t Compute(const Network& network, const Activations& input, Task task,
                  const Activations& output, float* floats) const;
 
  private:
-  // Returns the bytes that it read of adapters.
-  size_t ComputePiece(const Network& network, const Activations& input, Claim piece,
+  // Computes a piece of a task that fits the buffers. Returns the bytes of LoRA weights that it
+  // read.
+  size_t ComputePiece(const Network& network, const Activations& input, Task piece,
                       const Activations& output, float* floats) const;
 
-  float* gate_ = nullptr;
+  float* gate_ = nullptr;  // The two products of a piece.
   float* up_ = nullptr;
 };
 

@@ -1,4 +1,4 @@
-// Large teams: each phase has claims for many workers, and no cut changes a bit.
+// Large teams: each phase has tasks for many workers, and no cut changes a bit.
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -119,21 +119,21 @@ TEST(LargeTeam, ExpertsHaveTheBitsOfOneWorker) {
   }
 }
 
-// With few rows, down has two strips of unequal width, and a claim for each worker.
+// With few rows, down has two strips of unequal width, and a task for each worker.
 TEST(LargeTeam, PiecesOfExpertsHaveTheBitsOfOneWorker) {
   const Experts experts = {.routing = {5, 3}, .width = 32, .biases = true, .shared_width = 96};
   const RandomHybrid model(experts, WeightFormat::kQ8_0, 544);
   ExpectTheBitsOfOneWorker(model, 2);
-  EXPECT_EQ(TeamSteps(model).Run(64, 1, 1).ClaimCount(StepPhase::kDown), 2 * 64u);
+  EXPECT_EQ(TeamSteps(model).Run(64, 1, 1).TaskCount(StepPhase::kDown), 2 * 64u);
 }
 
-TEST(LargeTeam, SeveralClaimsOfExpertsForEachWorkerHaveTheBitsOfOneWorker) {
+TEST(LargeTeam, SeveralTasksOfExpertsForEachWorkerHaveTheBitsOfOneWorker) {
   const RandomHybrid model(Experts{.routing = {16, 14}, .width = 32}, WeightFormat::kQ8_0, 256);
   TeamSteps one(model);
   TeamSteps nine(model);
   for (const uint32_t sequences : {1u, 3u}) {
     one.Run(1, sequences, 1);
-    EXPECT_EQ(nine.Run(9, sequences, 1).ClaimCount(StepPhase::kDown), 2 * 3 * 9u);
+    EXPECT_EQ(nine.Run(9, sequences, 1).TaskCount(StepPhase::kDown), 2 * 3 * 9u);
   }
   EXPECT_TRUE(nine.logits() == one.logits());
 }
@@ -169,9 +169,9 @@ TEST(LargeTeam, OneRowOfARecurrentLayerIsCutIntoSlices) {
   TeamSteps steps(model);
   for (const auto& [workers, slices] : {std::pair(1, 1u), {7, 7u}, {64, 16u}}) {
     const CpuStep& step = steps.Run(workers, 1, 1);
-    EXPECT_EQ(step.ClaimCount(StepPhase::kConvolve), 2 * slices);
-    EXPECT_EQ(step.ClaimCount(StepPhase::kScan), 2 * 24u);
-    EXPECT_EQ(step.ClaimCount(StepPhase::kCollect), 2 * slices);
+    EXPECT_EQ(step.TaskCount(StepPhase::kConvolve), 2 * slices);
+    EXPECT_EQ(step.TaskCount(StepPhase::kScan), 2 * 24u);
+    EXPECT_EQ(step.TaskCount(StepPhase::kCollect), 2 * slices);
   }
 }
 
@@ -180,8 +180,8 @@ TEST(LargeTeam, SixteenSequencesOccupyEveryWorkerInTheRouterAndTheExperts) {
   TeamSteps steps(model);
   const CpuStep& step = steps.Run(64, kTeamSequences, 1);
   // 16 panels for each of 4 tiles, and then a choice for each row.
-  EXPECT_EQ(step.ClaimCount(StepPhase::kRoute), 2 * (16 * 4 + kTeamSequences));
-  EXPECT_GE(step.ClaimCount(StepPhase::kGateUp), 2 * 64u);
+  EXPECT_EQ(step.TaskCount(StepPhase::kRoute), 2 * (16 * 4 + kTeamSequences));
+  EXPECT_GE(step.TaskCount(StepPhase::kGateUp), 2 * 64u);
 }
 
 TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
@@ -189,9 +189,9 @@ TEST(LargeTeam, OneRowOfAttentionIsCutByChunksAndThenByQueryHeads) {
   TeamSteps steps(model);
   steps.Run(1, 1, 520);
   // There are three chunks, and the middle layer has two heads with keys of their own.
-  EXPECT_EQ(steps.Run(1, 1, 1).ClaimCount(StepPhase::kAttention), 1 + 2 + 1u);
-  EXPECT_EQ(steps.Run(7, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (1 + 2 + 1u));
-  EXPECT_EQ(steps.Run(64, 1, 1).ClaimCount(StepPhase::kAttention), 3 * (8 + 2 + 8u));
+  EXPECT_EQ(steps.Run(1, 1, 1).TaskCount(StepPhase::kAttention), 1 + 2 + 1u);
+  EXPECT_EQ(steps.Run(7, 1, 1).TaskCount(StepPhase::kAttention), 3 * (1 + 2 + 1u));
+  EXPECT_EQ(steps.Run(64, 1, 1).TaskCount(StepPhase::kAttention), 3 * (8 + 2 + 8u));
 }
 
 TEST(LargeTeam, AnAdaptersFirstProductIsCutByPanelsAndRowsWithTheBitsOfOneWorker) {
@@ -207,10 +207,10 @@ TEST(LargeTeam, AnAdaptersFirstProductIsCutByPanelsAndRowsWithTheBitsOfOneWorker
   const auto adapter = AdapterWeights::Load(source, model.config(), model.weights(), loader);
   ASSERT_TRUE(adapter.ok()) << adapter.status();
   std::vector<float> expected;
-  for (const auto& [workers, claims] : {std::pair(1, 3u), {9, 3 * 3u}, {64, 8 * 3u}}) {
+  for (const auto& [workers, tasks] : {std::pair(1, 3u), {9, 3 * 3u}, {64, 8 * 3u}}) {
     TeamSteps plain(model), adapted(model);
-    EXPECT_EQ(adapted.Run(workers, kTeamSequences, 1, &*adapter).ClaimCount(StepPhase::kDown),
-              plain.Run(workers, kTeamSequences, 1).ClaimCount(StepPhase::kDown) + claims);
+    EXPECT_EQ(adapted.Run(workers, kTeamSequences, 1, &*adapter).TaskCount(StepPhase::kDown),
+              plain.Run(workers, kTeamSequences, 1).TaskCount(StepPhase::kDown) + tasks);
     if (workers == 1) expected = adapted.logits();
     EXPECT_TRUE(adapted.logits() == expected && plain.logits() != expected) << workers;
   }
@@ -237,11 +237,11 @@ TEST(LargeTeam, TheTeamMergesALongContextByHeadsWithTheBitsOfOneWorker) {
     }
   }
   std::vector<float> expected;
-  for (const auto& [workers, claims] : {std::pair(1, 0u), {7, 3 + 2 + 3u}, {64, 8 + 2 + 8u}}) {
+  for (const auto& [workers, tasks] : {std::pair(1, 0u), {7, 3 + 2 + 3u}, {64, 8 + 2 + 8u}}) {
     WorkerTeam team(workers);
     const auto runner = *CpuModelRunner::Create(config, model.weights(), memory, {2, 1, 2}, team);
     runner->Run(batch);
-    EXPECT_EQ(runner->step().ClaimCount(StepPhase::kCollect), tokens.size() * claims);
+    EXPECT_EQ(runner->step().TaskCount(StepPhase::kCollect), tokens.size() * tasks);
     if (workers == 1) expected.assign(runner->logits(1).begin(), runner->logits(1).end());
     EXPECT_TRUE(std::ranges::equal(runner->logits(1), expected)) << workers;
   }

@@ -1,7 +1,11 @@
-// CpuStep: the rows of the step that is being computed, and the phases in which workers share it.
+// CpuStep: the step (forward pass) that is being computed, and how worker threads share its work.
 //
-// The units of the CPU's forward pass (stream.h, attention.h, feed_forward.h, head.h) all work on
-// one CpuStep. Thread: one thread calls Begin and End. Between them every active worker calls the
+// A step has one row of activations for each token of its batch. It runs as a series of phases,
+// each a parallel loop that ends with a barrier. The loop's iterations are its units, such as rows
+// or panels (16 outputs of a matrix). A task is a range of units that a worker takes at once.
+//
+// The classes of the CPU's forward pass (stream.h, attention.h, feed_forward.h, head.h) all work on
+// one CpuStep. Thread: one thread calls Begin and End. Between them every running worker calls the
 // methods that take its number, all in the same order.
 #ifndef KVASIR_MODEL_CPU_STEP_H_
 #define KVASIR_MODEL_CPU_STEP_H_
@@ -29,37 +33,40 @@ inline float* RowOf(float* base, uint32_t row, uint32_t width) {
   return base + static_cast<size_t>(row) * width;
 }
 
-// Fills a share of one row of x.rotated from x.values.
+// For R8 weights, which multiply rotated activations: fills a share of one row of x.rotated from
+// x.values.
 void RotateSlice(const Activations& x, uint32_t row, Slice share);
 
 class CpuStep {
  public:
+  // The token that a row stands for.
   struct RowPlace {
-    uint32_t sequence;
+    uint32_t sequence;  // An index into Batch::sequences.
     uint32_t position;
     bool needs_logits;
     uint32_t batch_row;  // The row's number before KeepLogitsRows.
   };
+  // One matrix multiplication: out = input * matrix + bias.
   struct Product {
     const PackedMatrix* matrix;
     float* out;
     uint32_t out_stride;
     Store store = Store::kAssign;
     std::span<const float> bias = {};    // [matrix->rows] Added to each row of `out`; empty: none.
-    const Activations* input = nullptr;  // In place of the phase's input, and of the same shape.
+    const Activations* input = nullptr;  // If set, replaces Multiply's input, and has its shape.
   };
 
   // Up to this many rows every worker normalizes and quantizes all of them itself, which costs less
   // than a barrier. Measured on two cores.
   static constexpr uint32_t kRedundantRows = 8;
-  // A larger crew gets smaller claims in decode. Its cores often differ in speed, and together they
-  // keep the memory busy with shorter streams.
-  static constexpr uint32_t kSmallCrew = 8;
+  // A NUMA node with more workers than this gets smaller tasks in decode. Its cores often differ in
+  // speed, and so many of them use the memory's bandwidth even with short sequential reads.
+  static constexpr uint32_t kSmallNodeWorkers = 8;
 
   CpuStep(const StepLimits& limits, WorkerTeam& team);
 
-  // `batch` must stay until End, which returns what the step has counted.
-  // With `keeps_rows`, rows without logits pass all layers too.
+  // `batch` must stay valid until End, which returns the step's counters. `keeps_rows` takes the
+  // rows that need no logits through all layers too (see drops_rows).
   void Begin(const Batch& batch, bool keeps_rows);
   StepCounters End();
   StepCounters Counted() const;  // So far. REQUIRES: no worker is computing.
@@ -68,7 +75,8 @@ class CpuStep {
 
   const StepLimits& limits() const { return limits_; }
   WorkerTeam& team() const { return team_; }
-  // Memory is laid out for all workers. Work is cut for those that run this step.
+  // Memory is laid out for all workers of the team. A step may run on fewer, if other processes use
+  // the cores, and its work is divided among those that run.
   uint32_t worker_count() const { return static_cast<uint32_t>(team_.worker_count()); }
   uint32_t running_count() const { return running_count_; }
   const Batch& batch() const { return *batch_; }
@@ -80,7 +88,7 @@ class CpuStep {
   TokenId token(uint32_t row) const {
     return sequence(row).tokens[places_[row].position - sequence(row).start];
   }
-  // The vectors that an image has for this row; empty for text.
+  // The image embeddings of this row; empty for text.
   std::span<const float> image_row(uint32_t row) const {
     return ImageRowAt(sequence(row).images, places_[row].position);
   }
@@ -89,45 +97,55 @@ class CpuStep {
   // The rows that need logits, in order.
   std::span<const uint32_t> logits_sources() const { return {sources_.data(), logits_rows_}; }
   uint32_t logits_rows() const { return logits_rows_; }
-  // The step began with at most kRedundantRows rows.
+  // Whether every worker normalizes all rows itself, because the step began with at most
+  // kRedundantRows rows.
   bool redundant() const { return redundant_; }
-  // Rows without logits end once the last part that keeps something has stored it.
+  // Whether the rows that need no logits are dropped as soon as the model's last KV or recurrent
+  // state is stored. Nothing would read their later results.
   bool drops_rows() const { return drops_rows_; }
-  // Makes the rows that need logits the only ones, after MoveLogitsRows for every buffer that is
-  // still needed. One worker calls both while the others wait.
+  // These two drop them. MoveLogitsRows moves the rows that need logits to the front of a buffer,
+  // and is called for every buffer that is still needed. Then KeepLogitsRows makes them the step's
+  // only rows. One worker calls both while the others wait.
   void MoveLogitsRows(float* values, uint32_t width) const;
   void KeepLogitsRows();
 
   CpuAdapters& adapters() { return adapters_; }
 
+  // The worker's counters of the bytes of weights and KV that it has read and written.
   MovedBytes& moved(int worker) { return counts_[static_cast<size_t>(worker)].moved; }
-  // The claims of the last step in all phases of a kind. They do not depend on timing.
-  uint32_t ClaimCount(StepPhase phase) const;
+  // The tasks of the last step in all phases of a kind. Their number does not depend on timing.
+  uint32_t TaskCount(StepPhase phase) const;
 
-  // Claims units until none is left, then ends the phase.
+  // A phase over [0, units). Workers take tasks of `units_per_task` until none is left, and call
+  // body(begin, end) for each.
   template <typename Body>
-  void Share(int worker, StepPhase phase, uint32_t units, uint32_t grain, Body&& body) {
-    team_.Claim(units, grain, Counting(worker, phase, body));
+  void Share(int worker, StepPhase phase, uint32_t units, uint32_t units_per_task, Body&& body) {
+    team_.Claim(units, units_per_task, CountingTasks(worker, phase, body));
     EndPhase(worker, phase);
   }
-  // The same for units that each worker of `crew` should take in one run (WorkerTeam::ClaimAmong).
-  // In phases that read weights, the crew is a NUMA node, which has its slice of every matrix.
+  // The same with work stealing: each of `workers` begins with a contiguous range of tasks, and
+  // then helps the others. In phases that read weights, `workers` are those of the caller's NUMA
+  // node, and the units are that node's slice of the matrices.
   template <typename Body>
-  void ShareAmong(Slice crew, int worker, StepPhase phase, uint32_t units, uint32_t grain,
-                  Body&& body) {
-    // Stealing from all workers pays only if a slow worker has a second claim.
-    const bool all = units / grain > crew.size();
-    team_.ClaimAmong(crew, worker, all ? WorkerTeam::Help::kAll : WorkerTeam::Help::kNeighbours,
-                     units, grain, Counting(worker, phase, body));
+  void ShareAmong(Slice workers, int worker, StepPhase phase, uint32_t units,
+                  uint32_t units_per_task, Body&& body) {
+    // Stealing from all workers pays only if a slow worker has a second task.
+    const bool all = units / units_per_task > workers.size();
+    team_.ClaimAmong(workers, worker, all ? WorkerTeam::Help::kAll : WorkerTeam::Help::kNeighbours,
+                     units, units_per_task, CountingTasks(worker, phase, body));
     EndPhase(worker, phase);
   }
-  // Claims are even shares of neighbours, since rows of one tile of activations lie in common cache
-  // lines.
+  // A phase over rows. Neighbouring rows of quantized activations share cache lines, so a task has
+  // several rows, but few enough that a fast worker can take over from a slow one.
   template <typename Body>
   void ShareRows(int worker, StepPhase phase, uint32_t rows, Body&& body) {
-    Share(worker, phase, rows, std::clamp(rows / (running_count_ * 2), 1u, 16u), body);
+    constexpr uint32_t kTasksPerWorker = 2;
+    constexpr uint32_t kMaxTaskRows = 16;
+    const uint32_t task_rows = rows / (running_count_ * kTasksPerWorker);
+    Share(worker, phase, rows, std::clamp(task_rows, 1u, kMaxTaskRows), body);
   }
-  // Calls body(row, slice) for all rows. If workers outnumber them, rows are cut into equal slices.
+  // A phase that calls body(row, slice) for all rows. The slice is a fraction of the row's columns:
+  // the whole row, unless workers outnumber the rows.
   template <typename Body>
   void ShareRowSlices(int worker, StepPhase phase, Body&& body) {
     ShareRowSlices(worker, phase, rows_, body);
@@ -142,21 +160,24 @@ class CpuStep {
       }
     });
   }
-  // A phase of products with the same input.
+  // A phase that computes several products of the same input, with their LoRA updates.
   void Multiply(int worker, StepPhase phase, const Activations& input,
                 std::span<const Product> products);
-  // The phase before it, if adapters change any of the products. Product i gets their slot i.
-  // Returns null if there was none.
+  // The phase before Multiply's, which applies the first LoRA factor (CpuAdapters::Shrink). Product
+  // i uses the adapters' slot i. Returns null, without a phase, if no adapter changes these
+  // products.
   const CpuAdapters* Shrink(int worker, StepPhase phase, const Activations& input,
                             std::span<const Product> products);
-  // The pieces of Multiply. A node's panels of all products are numbered side by side. MultiplyPanels computes
-  // some of them for one row block, and returns the bytes of their weights.
+  // For callers that run such a phase themselves. `node` is the workers of a NUMA node, which
+  // compute a slice of each matrix. The panels of these slices are numbered through all products,
+  // from 0 to PanelCount. MultiplyPanels computes the panels [begin, end) for one block of the
+  // input's rows, and returns the bytes of their weights.
   static uint32_t PanelCount(Slice node, std::span<const Product> products);
   static size_t MultiplyPanels(Slice node, const Activations& input,
                                std::span<const Product> products, uint32_t row_block,
                                uint32_t begin, uint32_t end, const CpuAdapters* adapters = nullptr);
 
-  // Ends the worker's work of a phase, without or with a barrier.
+  // Both add the phase's time to the profile. EndPhase also waits at the barrier.
   void EndWork(int worker, StepPhase phase) {
     if (worker == 0 && profile_ != nullptr) Mark(phase, /*waited=*/false);
   }
@@ -169,19 +190,20 @@ class CpuStep {
  private:
   struct WorkerCounts {
     MovedBytes moved;
-    std::array<uint32_t, kStepPhaseCount> claims{};
+    std::array<uint32_t, kStepPhaseCount> tasks{};
   };
 
   template <typename Body>
-  auto Counting(int worker, StepPhase phase, Body& body) {
-    uint32_t& claims = counts_[static_cast<size_t>(worker)].claims[static_cast<size_t>(phase)];
-    return [&claims, &body](uint32_t begin, uint32_t end) {
-      ++claims;
+  auto CountingTasks(int worker, StepPhase phase, Body& body) {
+    uint32_t& tasks = counts_[static_cast<size_t>(worker)].tasks[static_cast<size_t>(phase)];
+    return [&tasks, &body](uint32_t begin, uint32_t end) {
+      ++tasks;
       body(begin, end);
     };
   }
+  // Adds the time since the last call to the profile, as the phase's wait or as its work.
   void Mark(StepPhase phase, bool waited);
-  void FindAdaptedRows();
+  void FindAdaptedRows();  // Tells adapters_ which rows use an adapter.
 
   const StepLimits limits_;
   WorkerTeam& team_;
@@ -196,7 +218,7 @@ class CpuStep {
   std::vector<uint32_t> sources_;     // [max_logits_rows]
   std::vector<WorkerCounts> counts_;  // [workers]
   CpuAdapters adapters_;
-  uint32_t barriers_before_ = 0;
+  uint32_t barriers_before_ = 0;  // The team's count at Begin.
   StepProfile* profile_ = nullptr;
   uint64_t last_mark_ = 0;
 };
