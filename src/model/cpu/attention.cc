@@ -140,13 +140,13 @@ void CpuAttention::LayOut(ScratchLayout& scratch) {
   attended_ = scratch.Take<float>(rows * attended_width);
   attended_q_ = scratch.Take<std::byte>(ActivationBytes(limits.max_rows, attended_width));
   latent_.LayOut(scratch);
-  records_ = scratch.Take<float>(rows * record_stride_);
+  position_records_ = scratch.Take<float>(rows * record_stride_);
   staging_.set_scratch(scratch.Take<std::byte>(staging_.scratch_bytes()));
   size_t state_floats = 0;
   for (const Tiling& tiling : tilings_) {
     state_floats = std::max(state_floats, size_t{tiling.plan.max_states()} * tiling.state_floats);
   }
-  states_ = scratch.Take<float>(state_floats);
+  partial_results_ = scratch.Take<float>(state_floats);
   block_addresses_ =
       scratch.Take<const std::byte*>(layout_.groups.size() * limits.max_sequences * max_blocks_);
 }
@@ -231,7 +231,7 @@ void CpuAttention::BuildPlans(const Batch& batch) {
 void CpuAttention::PrepareRow(uint32_t row) {
   const BatchSequence& sequence = step_.sequence(row);
   positions_.Fill(step_.place(row).position + sequence.angle_offset,
-                  RowOf(records_, row, record_stride_), sequence.images);
+                  RowOf(position_records_, row, record_stride_), sequence.images);
 }
 
 CpuAttention::Site CpuAttention::SiteOf(int worker, const Attention& shape, const BoundPart& part) {
@@ -291,7 +291,7 @@ void CpuAttention::Project(const Site& site, const Activations& input, bool only
   if (shape.is_latent()) return latent_.Project(site.worker, shape, site.part, input, q_, k_);
   if (shape.is_relative()) {
     const float* growth =
-        shape.query_growth.rate == 0.0 ? nullptr : records_ + site.numbers.query_factor;
+        shape.query_growth.rate == 0.0 ? nullptr : position_records_ + site.numbers.query_factor;
     return relative_.Project(site.worker, shape, site.part, input,
                              {q_, k_, v_, gates_, growth, record_stride_});
   }
@@ -322,7 +322,7 @@ void CpuAttention::KeepLogitsRows(const Site& site) {
   stream_.MoveLogitsRows();
   step_.MoveLogitsRows(attended_, site.shape.attended_width());
   if (shares_kv_) {
-    step_.MoveLogitsRows(records_, record_stride_);
+    step_.MoveLogitsRows(position_records_, record_stride_);
     PlanLogitsRows();
   }
   step_.KeepLogitsRows();
@@ -342,7 +342,7 @@ void CpuAttention::PrepareHead(const Site& site, std::span<float> head, std::spa
   if (!norm.empty()) RmsNorm(head, norm, config_.norm_eps, head);
   if (const RopeConfig& rope = site.shape.rope; rope.dim != 0) {
     const uint32_t half = rope.dim / 2;
-    const float* const cosine = RowOf(records_, row, record_stride_) + site.numbers.angles;
+    const float* const cosine = RowOf(position_records_, row, record_stride_) + site.numbers.angles;
     Rope(head.subspan(site.shape.rope_begin(), rope.dim), {cosine, half}, {cosine + half, half},
          rope.pairing);
   }
@@ -363,7 +363,7 @@ void CpuAttention::PrepareQueries(const Site& site, float* queries, uint32_t row
     PrepareHead(site, head, HeadBias(site.part.vector(Attention::kQBias), index, dim),
                 HeadNorm(shape, site.part, Attention::kQNorm), row);
     if (shape.query_growth.rate != 0.0) {
-      Scale(head, RowOf(records_, row, record_stride_)[site.numbers.query_factor]);
+      Scale(head, RowOf(position_records_, row, record_stride_)[site.numbers.query_factor]);
     }
     if (SpreadsK(layout_.types.k)) SpreadHead(layout_.types.k, head);
   }
@@ -461,8 +461,8 @@ void CpuAttention::AttendAll(const Site& site) {
   const AttentionPlan& plan = site.tiling.plan;
   const std::vector<AttentionPiece>& pieces = plan.pieces();
   const uint32_t count = static_cast<uint32_t>(pieces.size());
-  // Workers claim several pieces at once, so that one's keys are prefetched during the one before.
-  // Long pieces are claimed one by one; a worker's next one is then likely `workers` pieces further
+  // Workers take several pieces at once, so that one's keys are prefetched during the one before.
+  // Long pieces are taken one by one; a worker's next one is then likely `workers` pieces further
   // on.
   const uint32_t workers = step_.running_count();
   const bool single = plan.cuts() || !plan.one_tile_each();
@@ -551,7 +551,7 @@ void CpuAttention::AttendPiece(const Site& site, const AttentionPiece& piece,
                  own.gathered};
   CpuRelative::TileRows relative_rows;
   if (site.shape.is_relative()) {
-    relative_.Complete(site.part, rows, band * tile.group, relative_rows, tile);
+    relative_.AddBiasAndSinks(site.part, rows, band * tile.group, relative_rows, tile);
   }
   AttentionTile after_tile;
   AttentionNext next;
@@ -670,7 +670,7 @@ void CpuAttention::MergeHeads(const Site& site, AttentionPlan::CutRow cut, uint3
 }
 
 AttentionState CpuAttention::StateAt(const Site& site, uint32_t slot, uint32_t rows) const {
-  float* const o = RowOf(states_, slot, site.tiling.state_floats);
+  float* const o = RowOf(partial_results_, slot, site.tiling.state_floats);
   float* const max = RowOf(o, rows, site.result_floats);
   return {o, max, max + rows * site.tiling.band_heads};
 }

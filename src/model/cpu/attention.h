@@ -1,12 +1,21 @@
-// CpuAttention: computes the Attention parts of a model (model/layers/attention.h) and stores their
-// KV.
+// CpuAttention: computes the attention sublayers ("parts") of a model, and stores their KV.
+// model/layers/attention.h has the formulas.
 //
-// Three phases: the products for q, k and v; the pieces of an AttentionPlan, which also apply RoPE
-// and store the new KV; the output product. Where a sequence has so many rows that it is cut into
-// several tiles, storing becomes a phase of its own. So does merging, where tiles are cut into
-// many chunks. The scratch memory suits the widest layer. The "KV heads" of a plan are bands: the query
-// heads of one KV head, or an equal share of them if a tile cannot hold them all or if most workers
-// would be idle. Thread: as CpuStep.
+// A part runs in three phases, with a barrier after each:
+//   1. The projections to q, k and v.
+//   2. Attention itself, which also applies RoPE and stores the new KV.
+//   3. The output projection.
+//
+// An AttentionPlan divides phase 2. It puts the step's rows (tokens) into tiles, which read the KV
+// together, and gives a worker one piece at a time: a tile and a band of query heads. A band is all
+// query heads of one KV head. It is an equal share of them if a tile cannot hold them all, or if
+// most workers would be idle. The plan calls the bands "KV heads".
+//
+// Two more phases are sometimes needed. If a piece reads the new KV of another piece, all KV is
+// stored first. If a long context is split into many chunks for several workers, their partial
+// results are merged afterwards.
+//
+// Thread: all workers call Run and KeepKv together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_ATTENTION_H_
 #define KVASIR_MODEL_CPU_ATTENTION_H_
 
@@ -35,66 +44,73 @@ namespace kvasir {
 
 class CpuAttention {
  public:
-  static constexpr StepPhase kNormPhase = StepPhase::kNorm;
+  static constexpr StepPhase kNormPhase = StepPhase::kNorm;  // Profiles count the part's norm here.
 
   // All references must outlive this object.
   CpuAttention(const ModelConfig& config, LayerRange layers, const KvMemory& kv,
                const CpuKeyIndex& index, CpuRelative& relative, CpuStep& step, CpuStream& stream);
+  // These take the shared buffers and one worker's own, in sizes that suit the widest layer.
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Once a step, for all layers: one thread calls Plan before the workers start, and one worker calls
-  // PrepareRow for each row in the first phase.
+  // Once a step, for all layers. One thread calls Plan before the workers start. In the step's
+  // first phase, one worker calls PrepareRow for each row, which computes its RoPE angles.
   void Plan();
   void PrepareRow(uint32_t row);
 
-  // Stores the KV of `input`, and adds the part's result to the stream. The last part that keeps
-  // something may drop rows from the step before it adds (CpuStep::drops_rows).
+  // Stores the KV of `input`, and adds the part's result to the residual stream. If the part is the
+  // last one with KV or a state, it may first drop the rows without logits (CpuStep::drops_rows).
   void Run(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
   // Only stores the KV.
   void KeepKv(int worker, const Attention& shape, const BoundPart& part, const Activations& input);
 
  private:
-  // What the layers share that have one KV group and as many query heads for each KV head.
+  // How phase 2 is divided. Layers share a Tiling if they have the same KV group and the same
+  // number of query heads for each KV head.
   struct Tiling {
     uint32_t kv_group;
     uint32_t query_group;  // Query heads for each KV head.
-    uint32_t head_count;
+    uint32_t head_count;   // All query heads.
     uint32_t max_band_heads;
-    uint32_t state_floats;  // The size of one row's AttentionState, at most.
+    uint32_t state_floats;  // The size of one row's partial result (AttentionState), at most.
     AttentionPlan plan;
-    std::vector<std::atomic<uint32_t>> chunks_left;  // [counters]
-    uint32_t band_heads = 0;                         // Query heads in a band, in this step.
+    // For each band of a split tile, the chunks that are not computed yet.
+    std::vector<std::atomic<uint32_t>> chunks_left;
+    uint32_t band_heads = 0;  // Query heads in a band, in this step.
     uint32_t band_count = 0;
-    bool team_merges = false;  // In a phase; otherwise the worker that finishes a tile does.
+    // Whether all workers merge the chunks in a phase. If not, the worker with a tile's last chunk
+    // does.
+    bool team_merges = false;
   };
   struct LayerPlace {
     KvLayout::LayerPlace kv;
-    uint32_t tiling = 0;
+    uint32_t tiling = 0;  // An index into tilings_.
   };
-  // A worker at work on one part.
+  // The arguments that the private methods share while one worker computes one part.
   struct Site {
     int worker;
     const Attention& shape;
     const BoundPart& part;
     KvLayout::LayerPlace kv;
+    // Where the layer's RoPE angles lie in a row of position_records_.
     PositionTable::Place numbers;
     Tiling& tiling;
-    uint32_t query_floats;   // The size of one band's queries,
-    uint32_t result_floats;  // and of its results.
-    bool drops_rows;
-    // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise that is a
-    // phase of its own.
+    uint32_t query_floats;   // The size of one band's queries.
+    uint32_t result_floats;  // The size of one band's results.
+    bool drops_rows;         // This part drops the rows without logits.
+    // Each piece stores the new KV that it reads, because no other piece reads it. Otherwise
+    // storing is a phase of its own.
     bool pieces_store;
-    bool team_merges;  // A copy, since KeepLogitsRows may plan anew before a slow worker asks.
-    bool adapts_output;
+    // Copied from `tiling`, which KeepLogitsRows may change before a slow worker has read it.
+    bool team_merges;
+    bool adapts_output;  // A LoRA adapter changes the output projection.
 
     uint32_t KvHeadOf(uint32_t band) const {
       return tiling.band_count == shape.kv_head_count
                  ? band
                  : band * tiling.band_heads / tiling.query_group;
     }
-    // A band's results are whole blocks of the output product's input.
+    // A piece can quantize its own results to int8 if they are whole blocks of 32 values.
     bool pieces_quantize() const {
       return !shape.is_latent() && result_floats % kActivationBlock == 0;
     }
@@ -106,16 +122,18 @@ class CpuAttention {
   };
   struct WorkerBuffers {
     float* q = nullptr;             // [kMaxAttentionRows, head_dim] queries after RoPE
-    float* attend = nullptr;        // Attend's scratch.
-    std::byte* gathered = nullptr;  // ChosenGroups::scratch
+    float* attend = nullptr;        // Scratch memory for the kernel Attend.
+    std::byte* gathered = nullptr;  // Sparse attention gathers the chosen KV here.
   };
 
+  // Planning.
   uint32_t FindOrAddTiling(const Attention& shape, uint32_t kv_group);
   void ResolveBlocks();
   void BuildPlans(const Batch& batch);
   void PlanLogitsRows();
   const std::byte** BlockAddresses(uint32_t kv_group, size_t sequence) const;
 
+  // The projections, RoPE, and storing the KV.
   Site SiteOf(int worker, const Attention& shape, const BoundPart& part);
   void Project(const Site& site, const Activations& input, bool only_kv);
   void NormalizeAcrossHeads(const Site& site);
@@ -128,6 +146,7 @@ class CpuAttention {
   void StoreSequence(const Site& site, uint32_t sequence, uint32_t kv_head);
   void StoreAll(const Site& site);
 
+  // Attention, merging, and the input of the output projection.
   void AttendAll(const Site& site);
   bool IsNeeded(const Site& site, const AttentionPiece& piece) const;
   AttentionTile TileOf(const Site& site, const AttentionPiece& piece) const;
@@ -154,25 +173,26 @@ class CpuAttention {
   CpuStep& step_;
   CpuStream& stream_;
   const PositionTable positions_;
-  const uint32_t record_stride_;  // Floats from one row's record of positions_ to the next.
+  const uint32_t record_stride_;  // Floats in a row of position_records_.
   const size_t max_blocks_;       // The longest sequence has so many blocks.
   KeyStaging staging_;
   CpuLatent latent_;
   std::vector<Tiling> tilings_;
   std::vector<LayerPlace> places_;  // [layers]
-  std::vector<uint32_t> order_;     // [sequences] by prefix
+  std::vector<uint32_t> order_;  // The batch's sequences, with those that share a prefix adjacent.
   // Some layers read the KV of others, so attention goes on after rows have been dropped.
   bool shares_kv_ = false;
-  Batch logits_batch_;  // The rows that are then left.
+  Batch logits_batch_;  // If shares_kv_: the batch without the dropped rows.
 
-  float* q_ = nullptr;               // [rows, heads * head_dim]
-  float* k_ = nullptr;               // [rows, kv_heads * head_dim]
-  float* v_ = nullptr;               // likewise
-  float* gates_ = nullptr;           // [rows, heads * head_dim], or twice that with the queries.
-  float* attended_ = nullptr;        // [rows, heads * value_dim]
-  std::byte* attended_q_ = nullptr;  // Its int8 form.
-  float* records_ = nullptr;         // [rows, record_stride_]
-  float* states_ = nullptr;          // [states, Tiling::state_floats]
+  float* q_ = nullptr;  // [rows, heads * head_dim]
+  float* k_ = nullptr;  // [rows, kv_heads * head_dim]
+  float* v_ = nullptr;  // [rows, kv_heads * head_dim]
+  // [rows, heads * head_dim] Output gates. With AttentionGate::kInQueries it has the queries too.
+  float* gates_ = nullptr;
+  float* attended_ = nullptr;          // [rows, heads * value_dim] The results of attention.
+  std::byte* attended_q_ = nullptr;    // Its int8 form.
+  float* position_records_ = nullptr;  // [rows, record_stride_] What positions_ computes for a row.
+  float* partial_results_ = nullptr;   // [AttentionPlan::max_states, Tiling::state_floats]
   // [groups][max_sequences][max_blocks_] addresses of the blocks that the step may read.
   const std::byte** block_addresses_ = nullptr;
   std::vector<WorkerBuffers> own_;  // [workers]

@@ -9,11 +9,11 @@
 
 namespace kvasir {
 
-void Blend::Append(std::span<const float> by_channel, uint32_t taps, uint32_t run) {
-  for (size_t first = 0; first * taps < by_channel.size(); first += run) {
+void Blend::Append(std::span<const float> by_channel, uint32_t taps, uint32_t group_width) {
+  for (size_t first = 0; first * taps < by_channel.size(); first += group_width) {
     for (uint32_t tap = 0; tap < taps; ++tap) {
       const float itself = tap + 1 == taps ? 1.0f : 0.0f;
-      for (size_t c = first; c < first + run; ++c)
+      for (size_t c = first; c < first + group_width; ++c)
         weights_.push_back(by_channel[c * taps + tap] + itself);
     }
   }

@@ -1,5 +1,10 @@
-// Blend: a convolution whose input is added to its result (DepthMixer, RelativeShape).
-// Thread: immutable; Apply counts as StateStaging::ConvolveRow.
+// Blend: a short causal convolution over the tokens, for each channel, with a skip connection:
+//
+//   out = (u + convolution(u)) / sqrt(1 + the number of taps)
+//
+// Relative attention applies it to keys and values, and a DepthMixer to the result of a sublayer.
+// Thread: after Append, any number of workers may call Apply. A barrier must separate it from
+// writing the inputs u.
 #ifndef KVASIR_MODEL_CPU_BLEND_H_
 #define KVASIR_MODEL_CPU_BLEND_H_
 
@@ -14,15 +19,19 @@ namespace kvasir {
 
 class Blend {
  public:
-  // Appends channels, which will be computed in runs of `run`. `by_channel` is [channels][taps].
-  void Append(std::span<const float> by_channel, uint32_t taps, uint32_t run);
+  // Appends the weights `by_channel` [channels][taps] of further channels. Apply computes
+  // `group_width` of them at a time, such as one head.
+  void Append(std::span<const float> by_channel, uint32_t taps, uint32_t group_width);
 
-  // One run, from channel `first` on. `token_taps` has the newest first, or is empty.
+  // Computes the group that begins with channel `first`, for the token `at`. `states` has the
+  // inputs u of `part`. `token_taps` are further taps that depend on the token, the newest input's
+  // first. They may be empty.
   void Apply(const StateStaging& states, const BoundPart& part, const CpuStep::RowPlace& at,
              size_t first, std::span<const float> token_taps, std::span<float> out) const;
 
  private:
-  std::vector<float> weights_;  // [runs][taps][run]
+  // [groups][taps][group_width] The skip connection is a 1 that is added to the newest input's tap.
+  std::vector<float> weights_;
 };
 
 }  // namespace kvasir

@@ -59,7 +59,7 @@ void CpuDepthMixer::Run(int worker, const DepthMixer& mixer, const BoundPart& pa
                         const BoundPart* /*before*/) {
   const Site site = {worker, mixer, part};
   step_.ShareRows(worker, StepPhase::kNorm, step_.rows(), [&](uint32_t begin, uint32_t end) {
-    for (uint32_t row = begin; row < end; ++row) TakeUp(site, row);
+    for (uint32_t row = begin; row < end; ++row) AddResultToSum(site, row);
   });
   ShareInputs(site, [&](uint32_t row, uint32_t input) {
     if (mixer.is_first()) {
@@ -68,17 +68,17 @@ void CpuDepthMixer::Run(int worker, const DepthMixer& mixer, const BoundPart& pa
       states_.Keep(worker, states_.PlaceOf(part), row, {input, input + 1, mixer.input_count()});
       MixInput(site, row, input);
     }
-    if (mixer.messages.empty()) Finish(site, row, input);
+    if (mixer.messages.empty()) NormalizeInput(site, row, input);
   });
   if (mixer.messages.empty()) return;
   MultiplyGates(site);
   ShareInputs(site, [&](uint32_t row, uint32_t input) {
     Gate(row, input);
-    Finish(site, row, input);
+    NormalizeInput(site, row, input);
   });
 }
 
-void CpuDepthMixer::TakeUp(const Site& site, uint32_t row) const {
+void CpuDepthMixer::AddResultToSum(const Site& site, uint32_t row) const {
   const std::span<float> sum = Normed(row, site.mixer.sum);
   if (site.mixer.is_first()) {
     RmsNorm(stream_.x(row), site.part.vector(DepthMixer::kIntakeRole), norm_eps_, sum);
@@ -166,7 +166,7 @@ void CpuDepthMixer::Gate(uint32_t row, uint32_t input) const {
   Add(own.mixture[row], gained);
 }
 
-void CpuDepthMixer::Finish(const Site& site, uint32_t row, uint32_t input) const {
+void CpuDepthMixer::NormalizeInput(const Site& site, uint32_t row, uint32_t input) const {
   if (input == 0) return;
   const Buffer& mixture = inputs_[input].mixture;
   RmsNorm(mixture[row], site.part.vector(DepthMixer::role(input, DepthMixer::kNorm)), norm_eps_,

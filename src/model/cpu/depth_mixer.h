@@ -1,8 +1,15 @@
-// CpuDepthMixer: keeps the sums of a step, and computes the DepthMixer parts
-// (model/layers/depth_mixer.h).
+// CpuDepthMixer: computes the DepthMixer sublayers ("parts") of a model with attention residuals.
+// model/layers/depth_mixer.h has the formulas.
 //
-// Two phases: the last result joins its sum; the mixtures. Gates add three: Wdown; Wgain and Wforget;
-// the gating. Parts write their results straight into the convolution's records. Thread: as CpuStep.
+// Such a model has one sum of results for each group of layers, in place of a single residual
+// stream. A mixer adds the last part's result to the newest sum. It then makes each input of the
+// next part as a mixture of the sums. These are two phases, with a barrier after each.
+//
+// In a model that loops over its layers, a gate also lets in a "message", which is a mixture of the
+// sums of the pass before. That adds three phases: the product with Wdown, those with Wgain and
+// Wforget, and the gating.
+//
+// Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_DEPTH_MIXER_H_
 #define KVASIR_MODEL_CPU_DEPTH_MIXER_H_
 
@@ -27,14 +34,18 @@ class CpuDepthMixer {
   // All but `config` must outlive this object.
   CpuDepthMixer(const ModelConfig& config, std::span<const BoundPart> parts, StateStaging& states,
                 CpuStep& step, CpuStream& stream);
-  void LayOut(ScratchLayout& scratch);  // After the stream and the states.
+  // Takes the buffers, and makes all parts write their results where the mixer's convolution reads
+  // them. REQUIRES: `stream` and `states` are laid out.
+  void LayOut(ScratchLayout& scratch);
 
-  // Sets x and the further inputs.
+  // Writes the next part's input to CpuStream::x. If that part has separate inputs for its keys and
+  // values, the two accessors below return them afterwards.
   void Run(int worker, const DepthMixer& mixer, const BoundPart& part, const BoundPart* before);
   Activations key_input() const { return Shaped(inputs_[1].mixture); }
   Activations value_input() const { return Shaped(inputs_[2].mixture); }
 
  private:
+  // [rows, cols] as floats, and in the int8 forms of Activations where a matrix needs them.
   struct Buffer {
     uint32_t cols = 0;
     float* values = nullptr;
@@ -43,12 +54,14 @@ class CpuDepthMixer {
 
     std::span<float> operator[](uint32_t row) const { return {RowOf(values, row, cols), cols}; }
   };
+  // For one input of the next part.
   struct InputBuffers {
     Buffer mixture;  // x itself for the first input.
     Buffer message;
-    Buffer pair;  // The input of Wdown; later the two gates.
-    Buffer low;   // Its output.
+    Buffer pair;  // Mixture and message side by side, for Wdown. Later it has the two gates.
+    Buffer low;   // The low-rank output of Wdown.
   };
+  // The arguments that the private methods share while one worker computes one part.
   struct Site {
     int worker;
     const DepthMixer& mixer;
@@ -62,29 +75,31 @@ class CpuDepthMixer {
   Activations Shaped(const Buffer& buffer) const {
     return {step_.rows(), buffer.cols, buffer.values, buffer.quantized, buffer.rotated};
   }
+  // A row of the sum with this number, normalized.
   std::span<float> Normed(uint32_t row, uint32_t sum) const {
     return normed_[row].subspan(size_t{sum} * width_, width_);
   }
+  // A phase that calls body(row, input) for all rows and inputs.
   template <typename Body>
   void ShareInputs(const Site& site, Body body);
-  void TakeUp(const Site& site, uint32_t row) const;
+  void AddResultToSum(const Site& site, uint32_t row) const;
   void Mix(std::span<const uint32_t> sums, std::span<const float> query, uint32_t row,
            std::span<float> out) const;
   void MixInput(const Site& site, uint32_t row, uint32_t input) const;
   void MultiplyGates(const Site& site);
   void Gate(uint32_t row, uint32_t input) const;
-  void Finish(const Site& site, uint32_t row, uint32_t input) const;
+  void NormalizeInput(const Site& site, uint32_t row, uint32_t input) const;
 
   StateStaging& states_;
   CpuStep& step_;
   CpuStream& stream_;
   const uint32_t sum_count_;  // 0: the model has no such parts.
-  const uint32_t rank_;       // The same in all of them.
-  const uint32_t width_;
+  const uint32_t rank_;       // Outputs of Wdown, which are the same in all mixers.
+  const uint32_t width_;      // d_model
   const float norm_eps_;
-  std::map<const BoundPart*, Blend> blends_;
-  Buffer sum_;     // The newest one.
-  Buffer normed_;  // All of them, side by side.
+  std::map<const BoundPart*, Blend> blends_;  // The convolution of each mixer but the first.
+  Buffer sum_;                                // The newest sum.
+  Buffer normed_;                             // All sums, normalized and side by side.
   std::array<InputBuffers, DepthMixer::kMaxInputs> inputs_;
 };
 

@@ -1,6 +1,9 @@
-// CpuHead: the last norm and the product that gives the logits, which it keeps until the next step.
+// CpuHead: the model's output head, which is the last norm and the projection to the vocabulary.
 //
-// Thread: as CpuStep.
+// It computes the logits of the rows (tokens) that need them, and keeps them until the next step. A
+// sequence may ask for hidden states instead (BatchSequence::hidden_only), which are the output of
+// the norm. Its rows are then not projected.
+// Thread: all workers call Run and ReportOtherRows together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_HEAD_H_
 #define KVASIR_MODEL_CPU_HEAD_H_
 
@@ -23,16 +26,18 @@ class CpuHead {
   CpuHead(const ModelConfig& config, const Weights& weights, CpuStep& step, CpuStream& stream);
   void LayOut(ScratchLayout& scratch);
 
-  // One thread calls Plan before the workers start. `last` is the model's last part, or null
-  // if x includes its result already.
+  // One thread calls this before the workers start.
   void Plan();
+  // `last` is the model's last sublayer, whose result may still have to be added to the residual
+  // stream. It is null if the stream includes that result already.
   void Run(int worker, const BoundPart* last);
-  // Whether a row without logits has a place in BatchSequence::hidden_out. If so, the step must keep
-  // all rows, and every worker calls ReportOtherRows before Run.
+  // Whether a sequence wants the hidden states of rows that need no logits
+  // (BatchSequence::hidden_out). If so, the step must keep all rows, and every worker calls
+  // ReportOtherRows before Run.
   bool ReportsOtherRows(const Batch& batch) const;
   void ReportOtherRows(int worker, const BoundPart& last);
 
-  // As in ModelRunner.
+  // The results, as ModelRunner describes them. `row` counts only the rows that need logits.
   std::span<const float> logits(uint32_t row) const;
   LogitsRow logits_row(uint32_t row) const;
   std::span<const float> hidden(uint32_t row) const;
@@ -42,6 +47,7 @@ class CpuHead {
 
   uint32_t projected_rows() const { return static_cast<uint32_t>(sums_wanted_.size()); }
   uint32_t SlotOf(uint32_t row) const;
+  // Copies a row's hidden state to its sequence's hidden_out, if that has a place for it.
   void Report(uint32_t row, std::span<const float> hidden) const;
   void ProjectAll(int worker, const Activations& input);
   void ProjectBlocks(int worker, const Activations& input, uint32_t begin, uint32_t end);
@@ -50,13 +56,15 @@ class CpuHead {
   const Weights& weights_;
   CpuStep& step_;
   CpuStream& stream_;
-  // [logits rows] The place among the projected rows, or kHiddenOnly.
+  // [logits rows] Each row's index among the projected rows, or kHiddenOnly if it is not projected.
   std::vector<uint32_t> slots_;
   std::vector<uint8_t> sums_wanted_;  // [projected rows] The sequence's wants_log_sums.
   float* logits_ = nullptr;           // [projected rows, vocab]
-  float* maxima_ = nullptr;           // [projected rows, LogitsBlocks(vocab)]
-  float* sums_ = nullptr;             // likewise; only of rows with sums_wanted_
-  float* hidden_ = nullptr;           // [logits rows, d_model], only of rows with kHiddenOnly
+  // Both are [projected rows, LogitsBlocks(vocab)], and summarize each block of logits for the
+  // sampler (LogitsRow). The sums of exponentials are computed only for rows with sums_wanted_.
+  float* maxima_ = nullptr;
+  float* sums_ = nullptr;
+  float* hidden_ = nullptr;  // [logits rows, d_model], only of rows with kHiddenOnly
 };
 
 }  // namespace kvasir

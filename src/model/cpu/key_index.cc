@@ -25,7 +25,7 @@ CpuKeyIndex::CpuKeyIndex(const ModelConfig& config, const KvMemory& kv, CpuStep&
       positions_(config),
       chosen_count_(config.Largest<Attention>(&Attention::chosen_groups)),
       max_groups_(config.context_length / kGroupTokens),
-      wave_rows_(std::max(step.worker_count(), 16u)),
+      rows_at_once_(std::max(step.worker_count(), 16u)),
       angles_(step.worker_count()) {
   KV_CHECK(chosen_count_ == 0 || kv.layout().block_tokens == kUnitTokens);
   choosing_.reserve(step.limits().max_rows);
@@ -35,7 +35,7 @@ void CpuKeyIndex::LayOut(ScratchLayout& scratch) {
   if (chosen_count_ == 0) return;
   const size_t rows = step_.limits().max_rows;
   queries_ = scratch.Take<float>(rows * config_.Largest<KeyIndex>(&KeyIndex::q_width));
-  scores_ = scratch.Take<float>(size_t{wave_rows_} * max_groups_);
+  scores_ = scratch.Take<float>(size_t{rows_at_once_} * max_groups_);
   lists_ = scratch.Take<uint32_t>(rows * (chosen_count_ + 1));
 }
 
@@ -73,9 +73,9 @@ void CpuKeyIndex::Run(int worker, const KeyIndex& index, const BoundPart& part,
   step_.ShareRowSlices(worker, StepPhase::kCollect, [&](uint32_t row, Slice slice) {
     states_.Keep(worker, site.state, row, slice);
   });
-  for (size_t at = 0; at < choosing_.size(); at += wave_rows_) {
-    Choose(site,
-           std::span(choosing_).subspan(at, std::min<size_t>(wave_rows_, choosing_.size() - at)));
+  for (size_t at = 0; at < choosing_.size(); at += rows_at_once_) {
+    Choose(site, std::span(choosing_).subspan(
+                     at, std::min<size_t>(rows_at_once_, choosing_.size() - at)));
   }
 }
 

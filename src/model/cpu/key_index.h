@@ -1,8 +1,14 @@
-// CpuKeyIndex: computes the KeyIndex parts of a model (model/layers/key_index.h).
+// CpuKeyIndex: the indexer of sparse attention, which chooses the tokens that each row (token) of a
+// step attends to. model/layers/key_index.h has the formulas.
 //
-// Three phases make the queries, store the keys of completed groups in their KV blocks, and keep the
-// state. Rows that cannot see all tokens then score and choose in two more. They do so in waves, which
-// bounds the memory for scores. Thread: as CpuStep.
+// Every four tokens form a group with one index key. A row scores the keys of the complete groups
+// before it, and sees the best groups and its own unfinished one. An early row has so few groups
+// that it sees all tokens, and need not choose.
+//
+// Three phases, with a barrier after each, project the queries and keys, store the keys of
+// completed groups in their KV blocks, and save the unfinished group. Two more phases score and
+// choose. These two repeat for a few rows at a time, which bounds the memory for scores.
+// Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_KEY_INDEX_H_
 #define KVASIR_MODEL_CPU_KEY_INDEX_H_
 
@@ -24,7 +30,7 @@ namespace kvasir {
 
 class CpuKeyIndex {
  public:
-  static constexpr StepPhase kNormPhase = StepPhase::kNorm;
+  static constexpr StepPhase kNormPhase = StepPhase::kNorm;  // Profiles count the norm here.
 
   // All references must outlive this object.
   CpuKeyIndex(const ModelConfig& config, const KvMemory& kv, CpuStep& step, StateStaging& states);
@@ -41,13 +47,14 @@ class CpuKeyIndex {
   }
 
  private:
+  // The arguments that the private methods share while one worker computes one layer's index.
   struct Site {
     int worker;
     const KeyIndex& index;
     const BoundPart& part;
     const StateStaging::Place& state;
-    uint32_t kv_group;
-    size_t offset;  // Where the layer's keys begin in a block.
+    uint32_t kv_group;  // The layer's group in the KV cache, which is not a group of tokens.
+    size_t offset;      // Where the layer's index keys begin in a KV block.
   };
 
   uint32_t CompleteGroups(uint32_t row) const {
@@ -56,6 +63,7 @@ class CpuKeyIndex {
   bool Chooses(uint32_t row) const {
     return step_.place(row).position >= DenseTokens(chosen_count_);
   }
+  // The groups that the row has chosen, followed by its unfinished one.
   std::span<uint32_t> ListOf(uint32_t row) const {
     return {lists_ + size_t{row} * (chosen_count_ + 1), chosen_count_ + 1};
   }
@@ -71,14 +79,15 @@ class CpuKeyIndex {
   CpuStep& step_;
   StateStaging& states_;
   const PositionTable positions_;
-  const uint32_t chosen_count_;  // 0: the model has no such parts.
-  const uint32_t max_groups_;
-  const uint32_t wave_rows_;
+  const uint32_t
+      chosen_count_;           // Groups that a row chooses; 0 if the model has no sparse attention.
+  const uint32_t max_groups_;  // In the longest context.
+  const uint32_t rows_at_once_;     // Rows that score and choose at a time.
   std::vector<uint32_t> choosing_;  // The rows that choose.
   float* queries_ = nullptr;        // [rows, heads * dim]
-  float* scores_ = nullptr;         // [wave_rows_, max_groups_]
+  float* scores_ = nullptr;         // [rows_at_once_, max_groups_]
   uint32_t* lists_ = nullptr;       // [rows, chosen_count_ + 1]
-  std::vector<float*> angles_;      // [workers] A record of positions_.
+  std::vector<float*> angles_;      // [workers] The RoPE angles of one position.
 };
 
 }  // namespace kvasir

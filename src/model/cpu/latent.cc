@@ -58,14 +58,14 @@ void CpuLatent::MultiplyHeads(int worker, StepPhase phase, const HeadProducts& p
                                         .OnlyFor(matrix);
           for (uint32_t i = 0; i < input.rows; ++i) {
             const float* const from =
-                RowOf(products.in, (first + i) * heads + head, products.in_head);
+                RowOf(products.in, (first + i) * heads + head, products.in_head_stride);
             std::copy_n(from, input.cols, RowOf(own.head, i, input.cols));
             QuantizeRow({from, input.cols}, i, input);
           }
           matrix.bytes = products.matrix.bytes + head * head_bytes;
           MatMulPanels(matrix, input, 0, matrix.panel_count(), Store::kAssign,
-                       RowOf(products.out, first * heads + head, products.out_head),
-                       size_t{heads} * products.out_head);
+                       RowOf(products.out, first * heads + head, products.out_head_stride),
+                       size_t{heads} * products.out_head_stride);
           if (first == 0) step_.moved(worker).weights += head_bytes;
           for (uint32_t i = 0; i < input.rows; ++i) finish(first + i, head);
         }

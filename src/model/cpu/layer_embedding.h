@@ -1,7 +1,10 @@
-// CpuLayerEmbedding: computes the LayerEmbedding parts of a model (model/layers/layer_embedding.h).
+// CpuLayerEmbedding: computes per-layer embeddings (Gemma 4 E2B), with which each layer gets its
+// own embedding of the token. model/layers/layer_embedding.h has the formulas.
 //
-// The embeddings of all layers are made once, at the beginning of a step. A part then has three
-// phases: the gate, its activation, and the output product. Thread: as CpuStep.
+// Embed makes the embeddings of all layers once, at the beginning of a step. Each layer then has a
+// sublayer ("part") with three phases: the gate's projection, its activation times the layer's
+// embedding, and the output projection.
+// Thread: all workers call Embed and Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_LAYER_EMBEDDING_H_
 #define KVASIR_MODEL_CPU_LAYER_EMBEDDING_H_
 
@@ -20,7 +23,7 @@ namespace kvasir {
 
 class CpuLayerEmbedding {
  public:
-  static constexpr StepPhase kNormPhase = StepPhase::kFfnNorm;
+  static constexpr StepPhase kNormPhase = StepPhase::kFfnNorm;  // Profiles count the norm here.
 
   // All references must outlive this object.
   CpuLayerEmbedding(const ModelConfig& config, const Weights& weights, CpuStep& step,
@@ -28,9 +31,10 @@ class CpuLayerEmbedding {
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Every worker calls this while the stream holds the embeddings. Does nothing without such parts.
+  // Does nothing if the model has no such parts. REQUIRES: no layer has run in this step, so the
+  // residual stream still holds the token embeddings.
   void Embed(int worker);
-  // Adds the part's result for `input` to the stream.
+  // Adds the part's result for `input` to the residual stream.
   void Run(int worker, const LayerEmbedding& shape, const BoundPart& part,
            const Activations& input);
 
@@ -41,11 +45,11 @@ class CpuLayerEmbedding {
   const LayerEmbeddingWeights& weights_;
   CpuStep& step_;
   CpuStream& stream_;
-  const uint32_t width_;           // 0: the model has no such parts.
-  float* embeddings_ = nullptr;    // [batch rows, layers * width]
-  float* gated_ = nullptr;         // [rows, width]
+  const uint32_t width_;           // The width of one layer's embedding; 0 if the model has none.
+  float* embeddings_ = nullptr;    // [rows, layers * width] Indexed by RowPlace::batch_row.
+  float* gated_ = nullptr;         // [rows, width] The input of the output projection.
   std::byte* gated_q_ = nullptr;   // Its int8 form.
-  std::vector<float*> looked_up_;  // [workers][layers * width] A row of the table.
+  std::vector<float*> looked_up_;  // [workers][layers * width] One token's entry in the table.
 };
 
 }  // namespace kvasir

@@ -90,7 +90,7 @@ void CpuNgramTable::Run(int worker, const NgramTable& table, const BoundPart& pa
       {&part.matrix(NgramTable::kValue), values_, width_}};
   step_.Multiply(worker, StepPhase::kEmbed, embeddings, products);
   streams_.ShareStreams(worker, StepPhase::kEmbed, [&](uint32_t row, uint32_t stream) {
-    streams_.CatchUp(row, stream, before);
+    streams_.AddLastResult(row, stream, before);
     AddGated(worker, part, row, stream);
   });
   streams_.ShareStreams(worker, StepPhase::kConvolve,

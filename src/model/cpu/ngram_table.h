@@ -1,9 +1,15 @@
-// CpuNgramTable: computes the NgramTable part of a model (model/layers/ngram_table.h), which has at
-// most one.
+// CpuNgramTable: adds an embedding of each token's last few tokens (n-grams) to the residual
+// streams. A model has at most one such sublayer ("part"). model/layers/ngram_table.h has the
+// formulas.
 //
-// A step requests its rows of the table at its beginning, so the disk reads them together while the
-// layers before compute. The part has five phases: the rows; their products; the gates; the convolution;
-// keeping the state. Thread: as CpuStep.
+// The table of embeddings stays on the disk, and the hashes of the n-grams select its entries. A
+// step requests all of its entries at its beginning, so the disk reads them while the earlier
+// layers compute.
+//
+// The part has five phases, with a barrier after each: reading the entries, projecting them to keys
+// and values, adding the gated values, adding their convolution, and saving the convolution's
+// state.
+// Thread: all workers call Run together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_NGRAM_TABLE_H_
 #define KVASIR_MODEL_CPU_NGRAM_TABLE_H_
 
@@ -29,12 +35,14 @@ class CpuNgramTable {
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
+  // Hashes the n-grams that end at a row (token) of the step, and asks the disk for their entries.
   // One worker calls this for each row in the step's first phase.
   void RequestRow(uint32_t row) const;
-  // Adds to all streams. `before` is the part before, or null.
+  // Adds the part's result to all residual streams. `before` is the preceding part, or null.
   void Run(int worker, const NgramTable& table, const BoundPart& part, const BoundPart* before);
 
  private:
+  // The id of the token `back` positions before the row's; the end token if the text begins later.
   uint64_t TokenBefore(uint32_t row, uint32_t back) const;
   std::span<uint64_t> EntriesOf(uint32_t row) const {
     return {entries_ + row * table_->heads.size(), table_->heads.size()};
@@ -50,16 +58,16 @@ class CpuNgramTable {
   CpuStep& step_;
   StateStaging& states_;
   CpuStreamMixer& streams_;
-  const uint32_t width_;
+  const uint32_t width_;  // d_model
   const float norm_eps_;
   const NgramTable* table_ = nullptr;  // Null if the model has none.
   const StateStaging::Place* state_ = nullptr;
-  std::vector<float> taps_;            // [streams][taps][d_model]
-  uint64_t* entries_ = nullptr;        // [rows, heads] Rows of the table.
-  float* embeddings_ = nullptr;        // [rows, heads * head_dim]
+  std::vector<float> taps_;      // [streams][taps][d_model] The convolution's weights.
+  uint64_t* entries_ = nullptr;  // [rows, heads] The indices of each row's entries in the table.
+  float* embeddings_ = nullptr;  // [rows, heads * head_dim]
   std::byte* embeddings_q_ = nullptr;  // Its int8 form.
   float* values_ = nullptr;            // [rows, d_model]
-  std::vector<float*> buffers_;        // [workers] A stream, or a row of the table.
+  std::vector<float*> buffers_;        // [workers] Room for one row of a stream, or for one entry.
 };
 
 }  // namespace kvasir

@@ -1,4 +1,5 @@
-// PrefillTimes: notices a long prefill that spends over a third of its time in attention.
+// PrefillTimes: notices a long prefill that spends over a third of its time in attention. The
+// server can then suggest a KV type with faster attention.
 //
 // Thread: one thread calls Add; any thread may call attention_dominated.
 #ifndef KVASIR_MODEL_CPU_PREFILL_TIMES_H_
@@ -13,10 +14,12 @@ namespace kvasir {
 
 class PrefillTimes {
  public:
-  static constexpr uint32_t kMinChunkTokens = 32;  // Shorter chunks may be draft tokens.
-  static constexpr uint32_t kLongTokens = 4096;
+  // Callers do not add steps with shorter chunks, which may be draft tokens instead of a prompt.
+  static constexpr uint32_t kMinChunkTokens = 32;
+  static constexpr uint32_t kLongTokens = 4096;  // A prefill is long from so many tokens on.
 
-  // A step whose longest chunk has `tokens` tokens from position `start` on.
+  // Adds the times of a step whose longest prefill chunk has `tokens` tokens from position `start`
+  // on.
   void Add(uint32_t start, uint32_t tokens, const StepProfile& step) {
     if (start < prompt_.end) prompt_ = {};  // Another prompt has begun.
     const StepProfile::Ticks& attention = step.phases[static_cast<size_t>(StepPhase::kAttention)];
@@ -29,11 +32,13 @@ class PrefillTimes {
     }
   }
 
+  // Whether there has ever been such a prefill.
   bool attention_dominated() const { return attention_dominated_; }
 
  private:
+  // Sums over the steps of the current prompt.
   struct Prompt {
-    uint32_t end = 0;
+    uint32_t end = 0;  // The position after its latest chunk.
     uint32_t tokens = 0;
     uint64_t attention_ticks = 0;
     uint64_t ticks = 0;

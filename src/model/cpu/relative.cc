@@ -120,8 +120,8 @@ void CpuRelative::PrepareHeads(const Attention& shape, const BoundPart& part,
   }
 }
 
-void CpuRelative::Complete(const BoundPart& part, const uint32_t* rows, uint32_t first_head,
-                           TileRows& storage, AttentionTile& tile) const {
+void CpuRelative::AddBiasAndSinks(const BoundPart& part, const uint32_t* rows, uint32_t first_head,
+                                  TileRows& storage, AttentionTile& tile) const {
   const auto& shape = std::get<Attention>(part.part.operation);
   for (uint32_t i = 0; i < tile.row_count; ++i) {
     storage.factors[i] =

@@ -2,10 +2,11 @@
 //
 // Relative attention has no RoPE. It learns the order of the tokens from short convolutions over keys
 // and values, and from a bias of each score that depends on the distance between query and key.
-// RelativeShape has the formulas.
+// RelativeShape in model/layers/attention.h has the formulas.
 //
-// There are two phases: all products; then the convolutions and clips, one KV head of a row at a time.
-// Thread: as CpuStep.
+// There are two phases, with a barrier after each. The first computes all projections. The second
+// applies the convolutions, and clips heads whose norm exceeds a limit.
+// Thread: all workers call Project together (CpuStep). Afterwards any may call the const methods.
 #ifndef KVASIR_MODEL_CPU_RELATIVE_H_
 #define KVASIR_MODEL_CPU_RELATIVE_H_
 
@@ -22,16 +23,16 @@ namespace kvasir {
 
 class CpuRelative {
  public:
-  // The buffers of CpuAttention.
+  // The buffers of CpuAttention, with one row for each token of the step.
   struct Operands {
     float* q;
     float* k;
     float* v;
     float* gates;
-    const float* growth;  // The first row's factor of QueryGrowth, or null.
-    size_t growth_stride;
+    const float* growth;   // The first row's factor of QueryGrowth; null if the model has none.
+    size_t growth_stride;  // Floats from one row's factor to the next.
   };
-  // What a tile points to.
+  // Storage for the pointers that AddBiasAndSinks gives to a tile, by the tile's row.
   struct TileRows {
     std::array<const float*, kMaxAttentionRows> factors;
     std::array<const float*, kMaxAttentionRows> sinks;
@@ -42,20 +43,24 @@ class CpuRelative {
               const CpuDepthMixer& mixer, CpuStep& step);
   void LayOut(ScratchLayout& scratch);
 
-  // Fills q, k, v and the gates. A barrier must follow before the part writes its result.
+  // Fills q, k, v and the gates. It returns while other workers may still save the convolutions'
+  // inputs. So a barrier must follow before the sublayer writes its result, which uses the same
+  // memory.
   void Project(int worker, const Attention& shape, const BoundPart& part, const Activations& input,
                const Operands& operands);
-  // Gives `tile` the bias and the sinks of its `rows` of the batch, from `first_head` on.
-  void Complete(const BoundPart& part, const uint32_t* rows, uint32_t first_head, TileRows& storage,
-                AttentionTile& tile) const;
+  // Points `tile`, the attention kernel's input, to the distance bias and the attention sinks of
+  // its rows, from `first_head` on. `rows` has their numbers in the step. `storage` must outlive
+  // the tile.
+  void AddBiasAndSinks(const BoundPart& part, const uint32_t* rows, uint32_t first_head,
+                       TileRows& storage, AttentionTile& tile) const;
   const float* SinksOf(const Attention& shape, uint32_t row) const {
     return RowOf(sinks_, row, shape.head_count);
   }
 
  private:
   struct LayerWeights {
-    Blend blend;                  // The heads of k, then those of v.
-    std::vector<float> profiles;  // As in DistanceBias, divided by the scale of scores.
+    Blend blend;                  // The convolutions of the heads of k, and then of those of v.
+    std::vector<float> profiles;  // DistanceBias::profiles, divided by Attention::scale.
   };
 
   void Multiply(int worker, const Attention& shape, const BoundPart& part, const Activations& input,
@@ -68,9 +73,9 @@ class CpuRelative {
   const CpuDepthMixer& mixer_;
   CpuStep& step_;
   std::vector<LayerWeights> layers_;
-  float* factors_ = nullptr;     // [rows, heads, dim]
-  float* sinks_ = nullptr;       // [rows, heads]
-  float* token_taps_ = nullptr;  // [rows, 2 * kv_heads, taps]
+  float* factors_ = nullptr;  // [rows, heads, dim] A score's bias is factors . profile[distance].
+  float* sinks_ = nullptr;    // [rows, heads]
+  float* token_taps_ = nullptr;  // [rows, 2 * kv_heads, taps] Taps that depend on the token.
 };
 
 }  // namespace kvasir

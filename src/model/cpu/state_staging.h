@@ -1,10 +1,16 @@
-// StateStaging: takes the states of recurrent parts through the rows of a step.
+// StateStaging: reads, advances and saves the states of recurrent sublayers ("parts") during a
+// step.
 //
-// A sequence has its state at the border of a block, and the records of its tokens since then
-// (StateView, StateShape). The rows of the step get records in scratch, which holds only the current
-// part. A strip of a matrix is rebuilt in a worker's own buffer from the state and the older
-// records, and then advanced through the rows. It is written only at borders. So a row's result
-// follows from the tokens alone, however they were cut into steps, and a wrong guess leaves no trace.
+// A state has the last inputs of a convolution, and in most parts a matrix for each head
+// (StateShape). It is saved only at block borders, every 16 tokens. For each token since the last
+// border, the sequence keeps a record: the values that are needed to apply that token to the state
+// again. The rows (tokens) of the step get their records in scratch memory, which holds only the
+// current part.
+//
+// A worker takes one strip at a time, which is up to 32 columns of a matrix. It rebuilds the strip
+// in its own buffer from the saved state and the older records, and then advances it through the
+// step's rows. So a row's result follows from the tokens alone, however they were cut into steps,
+// and a rejected draft token needs no rollback.
 //
 // Thread: for each part, a barrier must separate writing the inputs, ConvolveRow, Scan and Keep.
 // Within each of them, any worker may take any strip, or any slice of a row.
@@ -28,19 +34,20 @@ namespace kvasir {
 
 class StateStaging {
  public:
-  // One recurrent part.
+  // One part's share of the states and records, which hold all parts one after another.
   struct Place {
     StateShape shape;
-    size_t state_offset = 0;    // In floats, within a state,
-    size_t records_offset = 0;  // and within a sequence's newest inputs.
-    std::vector<float>
-        weights;  // The convolution's: [groups of channels][taps][channels of a group].
+    size_t state_offset = 0;    // In floats, within a state.
+    size_t records_offset = 0;  // In floats, within the records that a sequence keeps.
+    // The convolution's weights: [groups of channels][taps][channels of a group].
+    std::vector<float> weights;
   };
   // The operands of Scan that are not in the records. Each points to the step's first row.
   struct ScanRows {
     UpdateRule rule;
-    bool grouped;        // Neighbouring heads share their keys; else head i has i % key_count.
-    StripInputs inputs;  // Those of all heads.
+    // If heads share keys: whether neighbouring heads do. Otherwise head i has key i % key_count.
+    bool grouped;
+    StripInputs inputs;  // The queries, values and strengths of all heads.
     float* out;          // [rows][heads.width()]
   };
 
@@ -56,27 +63,31 @@ class StateStaging {
   const Place& PlaceOf(const BoundPart& part) const {
     return places_[static_cast<size_t>(&part - first_part_)];
   }
+  // The records of the step's rows. A part writes the convolution's input to the beginning of each.
   float* records() const { return records_; }
   float* record(const Place& place, uint32_t row) const {
     return RowOf(records_, row, place.shape.record_floats());
   }
-  // The convolution's input at a position up to taps - 1 before the sequence's state.
+  // The convolution's input at `position`, from the step's records, the sequence's records or its
+  // saved state. REQUIRES: the position is at most taps - 1 before the border of that state.
   const float* InputAt(const Place& place, uint32_t sequence, uint32_t position) const;
 
-  // The convolution of a slice of a row, from the inputs in its record and in those before it.
-  // `bias` and `out` are whole rows. Returns the slice's channels, which divide no head of keys at
-  // the row's beginning.
+  // Convolves a fraction `slice` of a row's channels, and returns which channels those are. They
+  // are cut at multiples of key_dim, so a head of keys at the row's beginning is never divided.
+  // `bias` and `out` have all channels; `bias` may be empty.
   Slice ConvolveRow(const Place& place, uint32_t row, Slice slice, std::span<const float> bias,
                     bool silu, std::span<float> out) const;
 
-  // A sequence has so many strips.
+  // The strips of one sequence's state in one part.
   static uint32_t StripCount(const StateHeads& heads) { return heads.count * StripsOfHead(heads); }
-  // Takes one strip through the rows of a sequence, whose records have their keys and decays.
+  // Advances one strip through the rows of a sequence, writes its columns of rows.out, and saves it
+  // at the borders. REQUIRES: the rows' records have their keys and decays.
   void Scan(int worker, const Place& place, const ScanRows& rows, uint32_t sequence,
             uint32_t strip_index);
 
-  // Completes the states that the step writes, and keeps the records of the sequence's last block.
-  // Each of the sequence's rows does an equal share of that, and this call a slice of the share.
+  // Saves the rest of what later steps need: the convolution's inputs in the states at the borders,
+  // and the records since the last border. The copying is spread evenly over the sequence's rows,
+  // so this must be called for every slice of every row.
   void Keep(int worker, const Place& place, uint32_t row, Slice slice);
 
  private:
@@ -89,8 +100,8 @@ class StateStaging {
   const BoundPart* first_part_;
   const KvMemory& memory_;
   CpuStep& step_;
-  std::vector<Place> places_;
-  std::vector<uint32_t> first_rows_;  // [sequences]
+  std::vector<Place> places_;         // [parts]
+  std::vector<uint32_t> first_rows_;  // [sequences] Each one's first row in the step.
   float* records_ = nullptr;          // [rows][record_floats]
   std::vector<float*> strips_;        // [workers]
 };

@@ -1,8 +1,16 @@
-// CpuStream: the residual stream x of a step, which every part reads through its norm and adds to.
+// CpuStream: the residual stream x of a step, with one row for each token. Every sublayer ("part")
+// reads norm(x), and adds its result to x.
 //
-// Where all parts of a model add plainly, a part's last product adds to x. Otherwise that product
-// is kept as a branch, and the next norm adds it, which saves a phase. Workers that normalize for
-// themselves then also keep an x of their own. Thread: as CpuStep.
+// In most models, a part's last matrix multiplication adds straight to x. Some models first
+// normalize or scale the result. It is then kept in a buffer, the branch, and the next part's
+// Normalize adds it, which saves a barrier. That is why several methods take `before`, the
+// preceding part.
+//
+// In a step with few rows, every worker normalizes all rows itself (CpuStep::redundant). If that
+// includes adding a branch, each worker has its own copy of x.
+//
+// Thread: all workers call CopyOut, AddImageRows, Normalize and AddProduct together (CpuStep).
+// Methods for a single row may run in parallel.
 #ifndef KVASIR_MODEL_CPU_STREAM_H_
 #define KVASIR_MODEL_CPU_STREAM_H_
 
@@ -26,52 +34,60 @@ class CpuStream {
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // x begins as the embeddings. Every worker calls EmbedOwnRows, and one worker EmbedRow for each row.
+  // These set x to the token embeddings. Every worker calls EmbedOwnRows, for its own copy of x if
+  // it has one. One worker calls EmbedRow for each row.
   void EmbedOwnRows(int worker);
   void EmbedRow(int worker, uint32_t row);
-  // From now on, x begins as these rows [rows, streams, d_model] instead. Empty, as at first: it does not.
+  // For a process that runs later layers: from now on, x begins as `rows` [rows, streams, d_model]
+  // instead of the embeddings. An empty span, which is the default, returns to the embeddings.
   void set_input(std::span<const float> rows) { input_ = rows; }
-  // What one of several residual streams begins as. REQUIRES: no part has run in this step.
+  // The initial value of one of several residual streams. REQUIRES: no part has run in this step.
   std::span<const float> StartOf(uint32_t row, uint32_t stream) const;
   // The last phase if later layers run elsewhere: copies x to `out`, with the result of `last` added.
   // `out` has all rows of the step, or else only those that need logits.
   void CopyOut(int worker, const BoundPart& last, std::span<float> out);
-  // The phase after a layer, if images have a further vector for it (DeepStack).
+  // After a layer: adds the further image embeddings that some vision models have for it
+  // (DeepStack).
   void AddImageRows(int worker, uint32_t layer);
 
-  // The phase before a part: norm(x) of all rows. `before` is the part before, or null. An
-  // empty `norm` leaves x as it is.
+  // Returns norm(x) of all rows, which is a part's input. `before` is null for the first part.
+  // `norm` has the weights of the RMSNorm; if it is empty, x is returned without a norm.
   Activations Normalize(int worker, StepPhase phase, const BoundPart* before,
                         std::span<const float> norm);
-  // The last phase of a part: the product that joins x. For R8, a phase before it rotates
-  // input.values into the memory of input.quantized.
+  // Ends a part whose result is input * matrix + bias: adds that to x, or keeps it as the branch.
+  // Weights of the type R8 multiply rotated inputs, so for them input.quantized is overwritten
+  // first.
   void AddProduct(int worker, StepPhase phase, const PackedMatrix& matrix, const Activations& input,
                   std::span<const float> bias = {});
-  // In place of AddProduct: some columns of the part's result for one row.
+  // The same for a part that computes its result itself: takes some columns of it for one row.
   void Join(uint32_t row, uint32_t first_col, std::span<const float> values);
 
-  // The pieces of Normalize, for the head. NormalizeRow returns the worker's own buffer, which its next call
-  // overwrites. SetNormed makes `values` a row of Normed.
+  // Normalize in three steps, for callers that need only some rows. NormalizeRow returns the
+  // worker's own buffer, which its next call overwrites. SetNormed quantizes `values` as one of
+  // `rows` rows, and Normed returns those rows.
   std::span<float> NormalizeRow(int worker, uint32_t row, const BoundPart* before,
                                 std::span<const float> norm);
   void SetNormed(int worker, uint32_t row, uint32_t rows, std::span<const float> values);
   Activations Normed(int worker, uint32_t rows) const;
 
-  // Some part multiplies the rotated form of its input.
+  // Whether some part has R8 weights, which multiply a rotated form of their input.
   bool rotates() const { return rotates_; }
 
-  // In a model with several streams, a mixer sets x and takes up the results of parts.
+  // For models in which a mixer (stream_mixer.h, depth_mixer.h) makes x. The mixer reads the last
+  // part's result, and writes x itself.
   std::span<float> x(uint32_t row) const { return {RowOf(x_, row, width_), width_}; }
   std::span<const float> result(uint32_t row) const {
     return {RowOf(branch_, row, width_), width_};
   }
 
-  // After LayOut: parts leave their results in `rows` [rows, d_model].
+  // Makes `rows` [rows, d_model] the buffer for the parts' results. REQUIRES: LayOut was called.
   void set_results(float* rows) { branch_ = rows; }
 
+  // Moves the rows of x that need logits to the front, before CpuStep::KeepLogitsRows.
   void MoveLogitsRows() const { step_.MoveLogitsRows(x_, width_); }
 
  private:
+  // The three forms of Activations.
   struct NormedRows {
     float* values = nullptr;
     std::byte* quantized = nullptr;
@@ -95,16 +111,16 @@ class CpuStream {
   const ModelConfig& config_;
   const PackedMatrix& embedding_;
   CpuStep& step_;
-  const uint32_t width_;
-  const bool adds_branches_;
-  const bool keeps_branches_;
-  const bool float_inputs_;  // Some matrix multiplies floats, not their int8 form.
-  const bool quantizes_;     // Some part multiplies int8 blocks.
+  const uint32_t width_;       // d_model
+  const bool adds_branches_;   // Normalize adds the branch to x.
+  const bool keeps_branches_;  // Results go to the branch, for Normalize or for a mixer.
+  const bool float_inputs_;    // Some matrix multiplies floats, not their int8 form.
+  const bool quantizes_;       // Some part multiplies int8 blocks.
   const bool rotates_;
   std::span<const float> input_;
   float* x_ = nullptr;              // [rows, d_model]
-  float* branch_ = nullptr;         // likewise
-  NormedRows normed_;               // likewise
+  float* branch_ = nullptr;         // [rows, d_model]
+  NormedRows normed_;               // [rows, d_model]
   std::vector<WorkerBuffers> own_;  // [workers]
 };
 

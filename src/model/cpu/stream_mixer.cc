@@ -39,8 +39,8 @@ void CpuStreamMixer::LayOutWorker(int worker, ScratchLayout& scratch) {
   own.gates = scratch.Take<float>(size_t{kTileRows} * kTileColumns);
 }
 
-std::span<float> CpuStreamMixer::CatchUp(uint32_t row, uint32_t stream,
-                                         const BoundPart* before) const {
+std::span<float> CpuStreamMixer::AddLastResult(uint32_t row, uint32_t stream,
+                                               const BoundPart* before) const {
   const std::span<float> values = StreamOf(row, stream);
   if (before == nullptr) {
     std::ranges::copy(stream_.StartOf(row, stream), values.begin());
@@ -54,7 +54,7 @@ void CpuStreamMixer::Run(int worker, const StreamMixer& mixer, const BoundPart& 
                          const BoundPart* before) {
   const Site site = {worker, mixer, part, own_[static_cast<size_t>(worker)]};
   ShareStreams(worker, StepPhase::kNorm, [&](uint32_t row, uint32_t stream) {
-    Normalize(site, row, stream, CatchUp(row, stream, before));
+    Normalize(site, row, stream, AddLastResult(row, stream, before));
   });
   const CpuStep::Product down = {&part.matrix(mixer.role(StreamMixer::kDown)), low_,
                                  mixer.down_rows()};
@@ -64,7 +64,8 @@ void CpuStreamMixer::Run(int worker, const StreamMixer& mixer, const BoundPart& 
 
 void CpuStreamMixer::CopyOut(int worker, const BoundPart& last, std::span<float> out) {
   ShareStreams(worker, StepPhase::kNorm, [&](uint32_t row, uint32_t stream) {
-    std::ranges::copy(CatchUp(row, stream, &last), RowOf(out.data(), SlotOf(row, stream), width_));
+    std::ranges::copy(AddLastResult(row, stream, &last),
+                      RowOf(out.data(), SlotOf(row, stream), width_));
   });
 }
 
@@ -90,8 +91,8 @@ void CpuStreamMixer::Normalize(const Site& site, uint32_t row, uint32_t stream,
   }
 }
 
-// A unit is a panel's columns of x for a tile of rows. A worker's claims are neighbours, so it seldom
-// activates another tile.
+// A unit is a panel's columns of x for a tile of rows. A worker's tasks are neighbours, so it
+// seldom activates another tile.
 void CpuStreamMixer::MixAll(const Site& site) {
   const Slice node = step_.team().NodeOf(site.worker);
   const Slice panels = PanelsOf(node, width_ / kPanelRows);

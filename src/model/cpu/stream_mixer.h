@@ -1,8 +1,13 @@
-// CpuStreamMixer: keeps the residual streams of a step, and computes the StreamMixer parts
-// (model/layers/stream_mixer.h).
+// CpuStreamMixer: keeps the residual streams of a model that has several (hyper-connections), and
+// computes its StreamMixer sublayers ("parts"). model/layers/stream_mixer.h has the formulas.
 //
-// Three phases: each stream takes up the last result and is normalized; Wdown; Wup together with the
-// mixture, so that the gates never leave a core's cache. Thread: as CpuStep.
+// A mixer makes the next part's input x as a gated mean of the streams. The gates come from a
+// low-rank network, Wdown and then Wup. There are three phases, with a barrier after each:
+//   1. Each stream gets the last part's result added, and is normalized.
+//   2. The product with Wdown.
+//   3. The product with Wup, fused with the mean, so that the gates never leave a core's cache.
+//
+// Thread: all workers call Run, CopyOut and ShareStreams together (CpuStep).
 #ifndef KVASIR_MODEL_CPU_STREAM_MIXER_H_
 #define KVASIR_MODEL_CPU_STREAM_MIXER_H_
 
@@ -26,40 +31,46 @@ class CpuStreamMixer {
   void LayOut(ScratchLayout& scratch);
   void LayOutWorker(int worker, ScratchLayout& scratch);
 
-  // Sets x. `before` is the part before, or null.
+  // Writes the next part's input to CpuStream::x. `before` is the preceding part, or null.
   void Run(int worker, const StreamMixer& mixer, const BoundPart& part, const BoundPart* before);
-  // The last phase if later layers run elsewhere: copies all streams to `out`, with the result of `last` added.
+  // The last phase if later layers run in another process: copies all streams to `out`, with the
+  // result of `last` added.
   void CopyOut(int worker, const BoundPart& last, std::span<float> out);
   bool has_streams() const { return count_ != 0; }
 
-  // A phase that calls body(row, stream) for all of them.
+  // A phase that calls body(row, stream) for every stream of every row (token).
   template <typename Body>
   void ShareStreams(int worker, StepPhase phase, Body body) {
     step_.ShareRows(worker, phase, step_.rows() * count_, [&](uint32_t begin, uint32_t end) {
       for (uint32_t i = begin; i < end; ++i) body(i / count_, i % count_);
     });
   }
-  // A part that reads the streams first calls CatchUp, once for each: it adds the result of `before`.
-  std::span<float> CatchUp(uint32_t row, uint32_t stream, const BoundPart* before) const;
+  // Adds the result of the preceding part `before` to a stream, and returns the stream. If `before`
+  // is null, the stream gets its initial value. A part calls this once for each stream before
+  // reading it.
+  std::span<float> AddLastResult(uint32_t row, uint32_t stream, const BoundPart* before) const;
   std::span<float> StreamOf(uint32_t row, uint32_t stream) const {
     return {RowOf(streams_, SlotOf(row, stream), width_), width_};
   }
 
  private:
+  // Phase 3 computes at most so many rows and columns of x at a time.
   static constexpr uint32_t kTileRows = 48;
   static constexpr uint32_t kTileColumns = 640;
 
+  // The scalars of one stream of one row.
   struct alignas(64) StreamNumbers {
-    float weight;  // For the next result.
+    float weight;  // The factor with which the next part's result is added to the stream.
     float inverse_rms;
-    float joins[StreamMixer::kMaxStreams];  // This stream's terms of n Wjoin.
+    float joins[StreamMixer::kMaxStreams];  // This stream's terms in the weights of all streams.
   };
   struct WorkerBuffers {
     float* row = nullptr;        // [d_model]
-    float* low = nullptr;        // [kTileRows, rank] The input of Wup,
-    std::byte* low_q = nullptr;  // and its int8 form.
+    float* low = nullptr;        // [kTileRows, rank] The input of Wup.
+    std::byte* low_q = nullptr;  // Its int8 form.
     float* gates = nullptr;      // [kTileRows, kTileColumns]
   };
+  // The arguments that the private methods share while one worker computes one part.
   struct Site {
     int worker;
     const StreamMixer& mixer;
@@ -67,7 +78,7 @@ class CpuStreamMixer {
     const WorkerBuffers& own;
   };
 
-  // Slots stay where they are when rows are dropped.
+  // A stream's index in streams_ and numbers_. It stays the same when the step drops other rows.
   uint32_t SlotOf(uint32_t row, uint32_t stream) const {
     return step_.place(row).batch_row * count_ + stream;
   }
@@ -81,15 +92,15 @@ class CpuStreamMixer {
 
   CpuStep& step_;
   CpuStream& stream_;
-  const uint32_t count_;  // 0: the model has no such parts.
+  const uint32_t count_;  // The number of streams; 0 if the model has no mixers.
   const uint32_t max_rank_;
-  const uint32_t width_;
+  const uint32_t width_;  // d_model
   const float norm_eps_;
   float* streams_ = nullptr;          // [slots, d_model]
   StreamNumbers* numbers_ = nullptr;  // [slots]
   float* normed_ = nullptr;           // [rows, count * d_model], if Wdown multiplies floats.
   std::byte* normed_q_ = nullptr;     // Otherwise its int8 form.
-  float* low_ = nullptr;              // [rows, down_rows]
+  float* low_ = nullptr;              // [rows, StreamMixer::down_rows] The output of Wdown.
   std::vector<WorkerBuffers> own_;    // [workers]
 };
 
