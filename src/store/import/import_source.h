@@ -1,7 +1,12 @@
-// ImportSource: an earlier place of stored responses: a folder, or a Redis.
+// ImportSource: a folder or a Redis from which `kvasir import` copies stored responses.
 //
-// An import leaves a *mark* there, which lists the records that it has read. A source that has other
-// records still awaits its import. Thread: one; calls wait for disk and network.
+// A source has *records* (store/records/record.h). Each is the *text* of a response, or a
+// *tombstone* that records an erasure. A record that a server has not yet sent on to its remote
+// store is in that store's *outbox*, in the server's folder.
+//
+// An import leaves a *mark* in the source: a file or key that lists the records that it has read. A
+// source with records that its mark lacks still awaits its import.
+// Thread: one; calls wait for disk and network.
 #ifndef KVASIR_STORE_IMPORT_IMPORT_SOURCE_H_
 #define KVASIR_STORE_IMPORT_IMPORT_SOURCE_H_
 
@@ -17,14 +22,18 @@
 
 namespace kvasir {
 
-struct ListedRecord : Record {  // A text has only its size, in decimal digits.
-  std::string outbox;           // Names the store for which it waits; empty if there is none.
+// A record without its content. In a text, `sealed` has only the content's size, in decimal digits.
+struct ListedRecord : Record {
+  // Identifies the store to which it must still be sent; empty if there is none.
+  std::string outbox;
 
-  // It is a text, or an erasure that its store has not got.
+  // True for a text, and for a tombstone that has not reached its store.
   bool is_reason_to_import() const { return !is_tombstone() || !outbox.empty(); }
 };
 
-// The outbox of an erasure that a full disk has left in a note. It waits for all places of its server.
+// The outbox of a tombstone that a full disk has kept out of the database, so that it is only a
+// file (store/records/erasure_notes.h). It applies both to its folder and to the server's remote
+// store.
 inline constexpr const char* kUnsavedOutbox = "unsaved";
 
 // Cuts items into the batches of one transaction or round trip each.
@@ -42,9 +51,9 @@ class ImportSource {
   virtual ~ImportSource() = default;
 
   virtual StatusOr<std::vector<ListedRecord>> List() = 0;
-  // The same, but a text needs only its name. That can be much faster.
+  // As List, but a text may lack all fields other than its name. That can be much faster.
   virtual StatusOr<std::vector<ListedRecord>> ListNames() { return List(); }
-  // Leaves out the texts that have gone meanwhile.
+  // Reads the texts with these names, and leaves out those that have gone meanwhile.
   virtual StatusOr<std::vector<Record>> Read(std::span<const std::string> names) = 0;
   virtual Status Remove(std::span<const Record> texts) = 0;
   virtual StatusOr<std::string> ReadMark() = 0;  // Empty if there is none.
@@ -57,14 +66,15 @@ std::unique_ptr<ImportSource> OpenRedisSource(std::shared_ptr<RespPeer> redis);
 
 // A mark's first line has these two words, and each further line names a record.
 struct MarkHead {
-  std::string target;  // As ImportPlan::target_place; empty if there is no mark.
-  std::string place;
+  std::string target;  // Identifies the database that got the records; empty if there is no mark.
+  std::string place;   // Identifies the store to which the source belongs (response_import.h).
 };
 std::string MarkOf(const MarkHead& head, std::span<const ListedRecord> records);
 MarkHead HeadOfMark(const std::string& mark);
 
-// Whether it has a live text or a waiting erasure that its mark lacks. If it has a mark, any further
-// erasure counts too, because that may cover a text that was copied.
+// Whether the source has an unexpired record that its mark lacks, and that is a reason to import.
+// After a first import, every new tombstone counts too, because it may erase a text that was
+// copied.
 StatusOr<bool> AwaitsImport(ImportSource& source, TimeUs now);
 
 }  // namespace kvasir

@@ -1,7 +1,10 @@
-// ImportTarget: the database into which an import copies. Servers may use it meanwhile.
+// ImportTarget: the database into which `kvasir import` copies stored responses. Servers may use it
+// meanwhile.
 //
-// It also keeps a *ledger* with the headers of each source's texts and clears. So a clear reaches the
-// copies of its own source and no other text, even if the two come in different runs.
+// A *text* is a stored response, and a *tombstone* records an erasure (store/records/record.h). A
+// *clear* is a tombstone for all earlier texts of a client, but it must erase only those from its
+// own source. So the target also keeps a *ledger*, which lists the texts and clears of each source.
+// That works even if a text and its clear are imported in different runs.
 // Thread: one; calls wait for disk and network.
 #ifndef KVASIR_STORE_IMPORT_IMPORT_TARGET_H_
 #define KVASIR_STORE_IMPORT_IMPORT_TARGET_H_
@@ -21,16 +24,19 @@ class ImportTarget {
  public:
   virtual ~ImportTarget() = default;
 
-  // A header is from Record::Encode, and `place` stands for its source.
+  // A header is Record::Encode of a ListedRecord, which has no content. `place` identifies the
+  // source.
   virtual Status AddToLedger(const std::string& place, std::span<const std::string> headers) = 0;
   // REQUIRES: AddToLedger has succeeded.
   virtual StatusOr<std::vector<std::string>> ReadLedger(const std::string& place) = 0;
   // Adds the tombstones, and deletes their texts.
   virtual Status Erase(std::span<const Record> tombstones) = 0;
-  // Leaves out the texts that are erased or have no room. A known text takes the later expiry.
-  // REQUIRES: the store key opens them.
+  // Adds the texts, except those that are erased or have no room. A text that the database has
+  // already takes the later expiry.
+  // REQUIRES: RecordCodec::Open succeeds for them with the target's store key.
   virtual Status Add(std::span<const Record> texts) = 0;
-  // The store key opens a sound text of the result. Its stamp may differ from the original's.
+  // Returns the records that exist. RecordCodec::Open succeeds for a text unless it is damaged, but
+  // its `stamp` may differ from the original's.
   virtual StatusOr<std::vector<Record>> Find(const RecordQuery& query) = 0;
 };
 

@@ -1,10 +1,15 @@
-// Copies the stored responses of earlier places into one database (docs/dev/RECORDS.md).
+// Copies stored responses from folders and Redis servers into one database, for `kvasir import`.
 //
-// Erasures go first, then the texts, and a source's mark last. Each step can be repeated, so an import
-// may be killed at any time.
-// Invariant: a deletion covers its text everywhere, but a clear only the texts of its own *place*. A
-//            record belongs to the place of its source, and to the one for which it waits in an outbox.
-// Thread:    one, which must have SIGPIPE ignored.
+// It copies the erasures first, then the responses, and last writes a *mark* into each source,
+// which says that it was imported. Each step can be repeated, so an import may be killed at any
+// time.
+//
+// A *place* is one store that servers have used: a folder, a Redis, or all storage nodes together.
+// A record belongs to the place of its source. If it is in an *outbox*, where a server has queued
+// it for a remote store, it also belongs to the place of that store.
+// Invariant: the deletion of one response erases it in all places, but the clear of a client's
+//            responses erases only those of its own places.
+// Thread:    one, which must have SIGPIPE ignored. Design: docs/dev/RECORDS.md.
 #ifndef KVASIR_STORE_IMPORT_RESPONSE_IMPORT_H_
 #define KVASIR_STORE_IMPORT_RESPONSE_IMPORT_H_
 
@@ -23,30 +28,33 @@ namespace kvasir {
 struct ImportPlan {
   struct Source {
     std::string address;  // For messages.
-    std::string place;    // Empty: a place of its own, which its mark names.
+    // The id of its place. Empty: it is a place of its own, whose id is kept in its mark.
+    std::string place;
     std::unique_ptr<ImportSource> records;
-    bool is_shared = false;           // By a fleet's servers, which a missing mark would stop.
-    bool gives_texts = true;          // False: it is read only for the erasures that wait there.
-    bool waits_for_postgres = false;  // Otherwise its outboxes are those of a --kv-remote.
+    // Several servers use it. They do not start until it has a mark, so writing that must succeed.
+    bool is_shared = false;
+    bool gives_texts = true;          // False: it is read only for the erasures in its outboxes.
+    bool waits_for_postgres = false;  // Its outboxes are for PostgreSQL, and not for a --kv-remote.
   };
 
   std::vector<Source> sources;
   std::unique_ptr<ImportTarget> target;
   std::string target_address;
   std::string target_place;
-  bool is_target_shared = false;
-  // By the outboxes of --kv-remote. A clear that waits for another store of KV is an error.
+  bool is_target_shared = false;  // The target is PostgreSQL, which all servers of a fleet can use.
+  // The place of each known outbox for a --kv-remote. A clear in another such outbox fails the
+  // import.
   std::map<std::string, std::string> places_of_outboxes;
-  std::optional<BlockCodec::Key> key;
-  bool removes = false;
+  std::optional<BlockCodec::Key> key;  // The store key, with which the responses are encrypted.
+  bool removes = false;  // Deletes the imported, erased and expired responses from their sources.
 };
 
 // Each response counts once, however many sources have it.
 struct ImportCounts {
-  uint64_t imported = 0;  // The target has them, perhaps from an earlier run.
-  uint64_t erased = 0;
-  uint64_t unreadable = 0;  // Damaged, or under another store key.
-  uint64_t without_room = 0;
+  uint64_t imported = 0;      // The target has them, perhaps from an earlier run.
+  uint64_t erased = 0;        // Not imported, because a deletion or a clear covers them.
+  uint64_t unreadable = 0;    // Damaged, or under another store key.
+  uint64_t without_room = 0;  // They did not fit into the target.
 };
 
 // Logs its progress.

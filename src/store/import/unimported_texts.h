@@ -1,8 +1,14 @@
-// UnimportedTexts: keeps a server from calling a response unknown while `--kv-remote` still has it.
+// UnimportedTexts: keeps a server from calling a stored response unknown while `--kv-remote` still
+// has it.
 //
-// A Redis can be searched, so one that awaits its import stops the start. A node of 0.13.0 cannot, so
-// it is asked for each unknown id until it is upgraded. A store that has not answered since the start
-// may be a node that refuses to run before its import, so no id counts as unknown beside it.
+// Release 0.13.0 kept responses in the Redis servers or storage nodes of that option. They now
+// belong in a database, into which `kvasir import` copies them. Until that is done:
+//
+// - A Redis can be listed, so one with responses to import stops the server's start.
+// - A node of 0.13.0 cannot be listed, so it is asked for each unknown id until it is upgraded.
+// - A store that has not answered since the start may be an upgraded node, which refuses to run
+//   before its import. So the lookup of an unknown id fails until that store has answered.
+//
 // Thread: one at a time, which must have SIGPIPE blocked. Calls wait for the network.
 #ifndef KVASIR_STORE_IMPORT_UNIMPORTED_TEXTS_H_
 #define KVASIR_STORE_IMPORT_UNIMPORTED_TEXTS_H_
@@ -18,7 +24,8 @@
 
 namespace kvasir {
 
-// The refusal to run beside such a source. `argument` stands for it on the command line.
+// The error which says that `source` must be imported first. It suggests the command
+// `kvasir import <argument>`.
 Status NeedsImport(const std::string& source, const std::string& argument);
 
 class UnimportedTexts {
@@ -26,9 +33,11 @@ class UnimportedTexts {
   UnimportedTexts(StoreMembers members, const std::optional<BlockCodec::Key>& key)
       : members_(std::move(members)), codec_(key) {}
 
-  Status CheckAtStart();  // A store that is down is no error.
-  // The stores that may have one of the ids of a lookup, from after `cleared_at`. Those that
-  // have not answered have `will_retry`.
+  // Fails if a store has responses to import. A store that is down is no error.
+  Status CheckAtStart();
+  // Returns the stores that may have one of the responses `lookup.ids`, each with a reason.
+  // Responses up to `cleared_at`, the time of the client's last clear, do not count. `will_retry`
+  // is set for the stores that have not answered.
   std::vector<UnconfirmedDrop> Find(const RecordRequest& lookup, TimeUs cleared_at);
 
  private:

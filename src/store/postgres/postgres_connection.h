@@ -49,11 +49,17 @@ class PostgresConnection {
   // It may connect once more. REQUIRES: Open has just failed.
   bool IsMisconfigured();
 
-  // Runs one statement as one transaction. It leaves no setting behind, so poolers may lie between.
-  // kUnavailable: the connection broke. kDeadlineExceeded: the server is silent. In both cases the
-  // statement may have been committed, and the caller must Close. With other errors it had no effect.
-  // kAborted: it has reached a limit. kResourceExhausted: it raised `configuration_limit_exceeded`.
-  // kPermissionDenied: the role lacks a privilege, or a schema.
+  // Runs one statement as one transaction. It changes no setting of the session, so it also works
+  // through a connection pooler. The errors are:
+  //
+  //   kUnavailable        the connection broke
+  //   kDeadlineExceeded   the server is silent
+  //   kAborted            the statement has reached one of `limits`
+  //   kResourceExhausted  it raised `configuration_limit_exceeded`
+  //   kPermissionDenied   the role lacks a privilege, or a schema
+  //
+  // After the first two, the statement may have been committed, and the caller must Close. After
+  // any other error, it had no effect.
   // REQUIRES: is_open(); string parameters and all result columns are `text` or `bytea`.
   StatusOr<Rows> Run(const char* sql, Values values = {}, Limits limits = kUsualLimits);
 

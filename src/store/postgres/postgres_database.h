@@ -1,7 +1,9 @@
-// PostgresDatabase: Kvasir's tables behind a connection that may break. It reconnects, creates or
-// migrates the tables, reads the database's clock, and knows what is failing.
+// PostgresDatabase: access to the tables of stored responses, over a connection that may break. It
+// reconnects, creates or migrates the tables, reads the database's clock, and remembers what is
+// failing.
 //
-// Invariant: once it has seen the tables, it never creates them, because a restore may be under way.
+// Invariant: once it has seen the tables, it never creates them again. If they are missing later,
+//            an operator may be restoring a backup.
 // Thread:    one at a time; calls wait for the network.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_DATABASE_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_DATABASE_H_
@@ -27,22 +29,26 @@ class PostgresDatabase {
   // Fails for a wrong login, database, setting or privilege. An outage is no error.
   Status CheckAccess();
 
-  // For a statement that may run twice, or late. After an error, it tries a new connection.
+  // For a statement that does no harm if it runs twice or late, such as a read. After an error, it
+  // tries once more on a new connection.
   StatusOr<Rows> Query(const char* sql, Values values = {});
   // Sends the statement once. Its errors are those of PostgresConnection::Run.
   StatusOr<Rows> Write(const char* sql, Values values);
-  // The database's time at a `moment` of the steady clock. It is never too early, and too late by at
-  // most the shortest round trip of `tries`.
+  // Converts a `moment` of this machine's steady clock into the database's Unix time, by asking for
+  // that `tries` times. The result is never too early, and too late by at most the shortest round
+  // trip.
   StatusOr<TimeUs> TimeAt(TimeUs moment, int tries);
 
-  // Reads and deletions work on a full disk, so only a stored text ends a failure of writes.
+  // A response was stored. Only that ends a failure of writes, since other statements also work on
+  // a full disk.
   void NoteStored() { write_problem_.clear(); }
-  // For a write that an outage has kept from being sent.
+  // A response was not stored. This counts as a failure of writes even if no Write was sent.
   void NoteNotStored(const Status& status) { write_problem_ = MessageOf(status); }
   bool refuses_writes() const { return !write_problem_.empty(); }
+  // Why the database cannot be reached or written; empty if it works.
   const std::string& problem() const { return problem_.empty() ? write_problem_ : problem_; }
   bool is_new() const { return is_new_; }  // This object has found no tables, and created them.
-  void EndPause() { pause_.Reset(); }
+  void EndPause() { pause_.Reset(); }      // Lets the next Query try at once, even after a failure.
 
  private:
   Status PrepareTables();

@@ -1,9 +1,27 @@
-// The functions through which servers write to the tables of postgres_schema.h.
+// The SQL functions through which servers write stored responses to the tables of
+// postgres_schema.h.
+//
+// That file defines the terms. In short, a row is the *text* of a response, or a *tombstone* that
+// records an erasure. It belongs to an `account` (an API key), an `owner` (a client of that key)
+// and a `scope` (a cache salt). The latest text of a conversation *keeps* the earlier ones, which
+// expire with it. The open *batch* has the recent changes of each owner's size, which are not in
+// the sums yet.
 //
 // Each write is one call, so a server that freezes holds no lock. A lock on the only row of
 // `kvasir_store` orders all writes, which makes the quota exact. Reads take no lock.
-// A write brings a stamp that its server took from the database's clock beforehand. So it keeps its
-// place in the order however late it arrives, and a server with a wrong clock erases nothing.
+//
+// A write brings a *stamp*: a time that its server has read from the database's clock beforehand.
+// So it keeps its place in the order however late it arrives, and a server with a wrong clock
+// erases nothing.
+//
+// The numbers in the SQL:
+//
+//   6                    the triggers that postgres_schema.h creates
+//   9223372036854775807  the largest bigint: a kept text is never the least recently used one
+//   max_bytes / 2048     the most tombstones: a quarter of the quota, at 512 bytes for each
+//   131072               the same for small quotas: 64 MiB of tombstones
+//   size / 32            the SHA-256 digests that make `size` incompressible bytes
+//   100, 1000, 16 << 20  the rows or bytes of one step, which keep the lock short
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_FUNCTIONS_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_FUNCTIONS_H_
 

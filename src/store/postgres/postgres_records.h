@@ -1,8 +1,9 @@
 // PostgresRecords: stored responses in a PostgreSQL database, which any number of servers share.
 //
-// The database's transactions decide (postgres_functions.h). No text is cached or queued here, so an
-// acknowledged text is committed, and an outage is a failure, never a miss. Only unfinished erasures
-// wait here. They are repeated, and hide their texts meanwhile.
+// The database's transactions order all changes (postgres_functions.h). No response is cached or
+// queued here. So a response that was acknowledged is committed, and a lookup during an outage
+// fails, and does not report "not found". Only unfinished erasures wait in this process. They are
+// retried, and their responses are hidden meanwhile.
 // Thread: as RecordKeeper.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_RECORDS_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_RECORDS_H_
@@ -26,8 +27,9 @@ class PostgresRecords final : public RecordKeeper {
     std::string url;
     std::string address;     // From PostgresAddress.
     uint64_t max_bytes = 0;  // Sets the quota for all servers; 0 keeps one that was set.
-    std::vector<RecordTable::Options> outboxes;  // For WaitingErasures.
-    std::optional<BlockCodec::Key> key;
+    // The local SQLite tables in which unfinished erasures survive a restart.
+    std::vector<RecordTable::Options> outboxes;
+    std::optional<BlockCodec::Key> key;  // The store key, with which responses are encrypted.
     std::function<void(const std::string& line)> log;
   };
 
@@ -49,27 +51,32 @@ class PostgresRecords final : public RecordKeeper {
 
   Status Get(const RecordCodec& codec, const Record& client, const std::vector<std::string>& ids,
              RecordResult* result);
+  // The database's time of the unfinished clear with this name; 0 if there is none.
   StatusOr<TimeUs> WaitingStamp(const std::string& name);
   Status Put(Record record, const std::string& text, TimeUs used_at, RecordResult* result);
   RecordResult Erase(std::vector<Erasure> erasures, TimeUs now);
-  StatusOr<TimeUs> DatabaseStamp(Erasure* erasure);
-  StatusOr<bool> EraseSome(Erasure* erasure);
-  bool RepeatErasure();
+  StatusOr<TimeUs> DatabaseStamp(Erasure* erasure);  // Its time on the database's clock.
+  StatusOr<bool> EraseSome(Erasure* erasure);  // Deletes one batch. True once nothing is left.
+  bool RepeatErasure();  // Retries one unfinished erasure. True if it made progress.
   Status SetQuota();
   bool TendDatabase();
+  // After a failed write, inserts and deletes a row to see if writes work again.
   void ProbeWrites();
   void SetTime(TimeUs now);
 
   const Options options_;
   const RecordCodec codec_{options_.key};
-  const RecordCodec unkeyed_codec_{std::nullopt};
+  const RecordCodec unkeyed_codec_{std::nullopt};  // For responses from before the store key.
   WaitingErasures waiting_{options_.outboxes, codec_.Name("outbox", options_.address)};
   PostgresDatabase database_{options_.url, options_.address};
   bool must_set_quota_ = true;
-  uint64_t warned_quota_ = 0;     // The lower quota that waits for its hour.
-  Record probe_;                  // The names of the last text.
-  int64_t probe_bytes_ = 0;       // Its size, up to a limit.
-  TimeUs steady_minus_unix_ = 0;  // As of the current call.
+  // A lower quota takes effect only after an hour. This is the one of which the log has warned, or
+  // 0.
+  uint64_t warned_quota_ = 0;
+  // ProbeWrites imitates the last response: its hashes, and its size up to a limit.
+  Record probe_;
+  int64_t probe_bytes_ = 0;
+  TimeUs steady_minus_unix_ = 0;  // The offset between the two clocks, which SetTime updates.
   RecordNumbers numbers_;
   RecordLog log_{options_.log};
 };

@@ -1,8 +1,20 @@
 // The tables in which PostgreSQL keeps stored responses, and the triggers that keep their sums.
-// See docs/dev/RECORDS.md.
+//
+//   kvasir_responses  A row is the *text* of a response, or a *tombstone* that records an erasure.
+//                     It belongs to an `account` (an API key), an `owner` (a client of that key)
+//                     and a `scope` (a cache salt). `sealed` is the text with a checksum, or
+//                     encrypted. `stamp` orders texts and erasures.
+//   kvasir_shares     The bytes and tombstones of each owner, for the quota. A text counts with its
+//                     size plus 512 bytes for its row.
+//   kvasir_store      One row with the schema's version, the quota, and the sums of all owners.
+//
+// A write does not update the sums themselves. It adds its change to rows of kvasir_shares with the
+// present *batch* number, the open batch. About once a second, kvasir_close_batch
+// (postgres_functions.h) adds those rows to the sums, and opens the next batch.
 //
 // A dump of 0.5.0 must still be restored, and `pg_restore --clean` drops its objects by name. So no
-// table, index or trigger of 0.5.0 is renamed, and no table or view is added.
+// table, index or trigger of 0.5.0 is renamed, and no table or view is added. See
+// docs/dev/RECORDS.md.
 #ifndef KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 #define KVASIR_STORE_POSTGRES_POSTGRES_SCHEMA_H_
 

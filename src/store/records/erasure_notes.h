@@ -1,7 +1,12 @@
-// Tombstones that the database has refused, as empty files, which even a full quota of bytes allows.
+// Remembers erasures of stored responses while the SQLite database has no room for their
+// tombstones.
+//
+// Each such tombstone becomes a *note*: an empty file whose name has all the tombstone's fields. An
+// empty file can be created even if a quota of bytes is full.
 //
 //   DIRECTORY/erased-<the line of Record::Encode, with - for each space>
-//   DIRECTORY/erasures-wait    is there while such files are, and spares listing the directory
+//   DIRECTORY/erasures-wait    exists while there are notes, so that the directory is listed only
+//                              then
 //
 // Thread: any.
 #ifndef KVASIR_STORE_RECORDS_ERASURE_NOTES_H_
@@ -14,10 +19,11 @@
 
 namespace kvasir {
 
-// It may fail too, so the erasure still counts as unsaved.
+// Writes the note. That may fail silently, so the caller must still report the erasure as
+// unsaved.
 void NoteErasure(const std::string& directory, const Record& tombstone);
 std::vector<Record> NotedErasures(const std::string& directory);
-// Also removes the notes of earlier tombstones with its name.
+// Removes the tombstone's note, and those of earlier tombstones with the same name.
 void RemoveErasureNote(const std::string& directory, const Record& tombstone);
 
 }  // namespace kvasir

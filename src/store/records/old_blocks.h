@@ -1,7 +1,10 @@
-// Whether a folder of KV may hold responses of release 0.3.0, which are blocks that only their model finds.
+// Whether a folder of KV may still hold stored responses of release 0.3.0.
 //
-// A multi-model server loads models to look for them, but only for 30 days, and only if the folder
-// was not empty when a later release first used it. Thread: any.
+// That release saved responses as KV blocks, which can be found only after loading their model. So
+// a server with several models loads them to look for an unknown response. It does that only if the
+// folder had blocks when a later release first used it, and only for the 30 days until those
+// responses expire.
+// Thread: any.
 #ifndef KVASIR_STORE_RECORDS_OLD_BLOCKS_H_
 #define KVASIR_STORE_RECORDS_OLD_BLOCKS_H_
 
@@ -11,7 +14,8 @@
 
 namespace kvasir {
 
-// Notes that first use, and returns the Unix time at which the search ends.
+// Returns the Unix time until which the folder may hold such responses; 0 if it never had any. The
+// first call for a folder checks whether it has blocks, and records the result there.
 TimeUs OldBlocksUntil(const std::string& directory);
 
 }  // namespace kvasir

@@ -1,7 +1,12 @@
-// Record: a text that cannot be recomputed, such as a stored response, or a tombstone for such texts.
+// Record: one row of the database of stored responses. It is either a *text*, which is the content
+// of one response, or a *tombstone*, which records an erasure. There are two kinds of erasure:
 //
-// Only its expiry changes, and only to a later one. A tombstone wins over the texts that it covers. So
-// records can be imported in any order (docs/dev/RECORDS.md).
+//   deletion  covers one text. Its tombstone has the name of that text.
+//   clear     covers the texts of a scope or an owner up to its time, in one model or in all. Its
+//             tombstone has one of the ClearNames of those texts.
+//
+// Only a record's expiry changes, and only to a later one. A tombstone wins over the texts that it
+// covers. So records can be imported in any order (docs/dev/RECORDS.md).
 // Thread: values and pure functions.
 #ifndef KVASIR_STORE_RECORDS_RECORD_H_
 #define KVASIR_STORE_RECORDS_RECORD_H_
@@ -25,23 +30,27 @@ inline constexpr TimeUs kRecordLifeUs = TimeUs{30} * 86'400 * 1'000'000;
 inline constexpr TimeUs kTombstoneLifeUs = kRecordLifeUs + TimeUs{86'400} * 1'000'000;
 
 struct Record {
-  // Four names from RecordCodec::Name. A tombstone has one of the TombstoneNames of its texts.
-  std::string name;
-  std::string scope;    // An API key with one cache salt.
-  std::string owner;    // An API key, or one of a router's clients within it.
-  std::string account;  // An API key.
-  TimeUs stamp = 0;     // Unix time, like the next; it orders texts and clears.
-  TimeUs expires_at = 0;
-  std::string sealed = {};  // Empty in a tombstone.
-  std::string model =
-      {};  // A fifth name: the model that wrote the text. Empty in a clear of all models.
+  // These four and `model` are hashes from RecordCodec::Name, of kRecordNameDigits hexadecimal
+  // digits.
+  std::string name;       // The record's key. For a text, it is the hash of its scope and its id.
+  std::string scope;      // An API key with one cache salt.
+  std::string owner;      // An API key, or one of the clients that a router serves with that key.
+  std::string account;    // An API key.
+  TimeUs stamp = 0;       // When the text was stored or the erasure was ordered, in Unix time.
+  TimeUs expires_at = 0;  // Unix time.
+  // The content, with a checksum or encrypted (RecordCodec::Seal). Empty in a tombstone.
+  std::string sealed = {};
+  // The model that wrote the text. Empty in a clear of all models.
+  std::string model = {};
 
   bool is_tombstone() const { return sealed.empty(); }
-  // Notes are tombstones that cover nothing, such as that of a drained node.
+  // A *note* is a message between storage nodes in the form of a tombstone, such as "this node was
+  // drained". It erases nothing. Only a note has the same hash as its scope and its account.
   bool is_note() const { return scope == account; }
-  // The names of the clears that cover it: scope, owner, and then both limited to its model.
+  // The names of the clears that would cover it: that of its scope and that of its owner. If it has
+  // a model, those of the same two clears limited to that model follow.
   std::vector<std::string> ClearNames() const;
-  // Its own name, followed by ClearNames.
+  // The names of all tombstones that would cover it: its own name, followed by ClearNames.
   std::vector<std::string> TombstoneNames() const;
   // The scope or owner whose texts a tombstone clears; empty if it deletes one text.
   std::string cleared() const;

@@ -1,8 +1,12 @@
-// RecordChain: a server's database of responses, and the two checks before an id counts as unknown.
+// RecordChain: wraps a server's database of stored responses, and looks in two older places for
+// them.
 //
-// With a store key, the database may still have texts from before that key, under plain names. They are
-// only erased, because the key cannot vouch for them. And a store of KV may have texts that were never
-// imported. Those give a failure that names the import.
+// 1. With `--store-key`, responses are encrypted. The database may still have plain ones from
+//    before that key was set. Those are never served, because the key cannot authenticate them, but
+//    deletions and clears erase them too.
+// 2. A remote store of KV may still have responses that `kvasir import` has not copied. Looking up
+//    one of those gives a failure that asks for the import, and not "unknown id".
+//
 // Thread: as RecordKeeper.
 #ifndef KVASIR_STORE_RECORDS_RECORD_CHAIN_H_
 #define KVASIR_STORE_RECORDS_RECORD_CHAIN_H_
@@ -21,8 +25,9 @@ class RecordChain final : public RecordKeeper {
  public:
   struct Options {
     std::unique_ptr<RecordKeeper> database;
-    bool has_key = false;
-    // As UnimportedTexts::Find. It is empty without a remote store.
+    bool has_key = false;  // The server has a store key.
+    // Returns the remote stores that may have the request's ids (UnimportedTexts::Find). It is
+    // empty without a remote store.
     std::function<std::vector<UnconfirmedDrop>(const RecordRequest&, TimeUs cleared_at)>
         find_unimported = nullptr;
   };
@@ -39,6 +44,7 @@ class RecordChain final : public RecordKeeper {
  private:
   RecordResult Get(RecordRequest request, TimeUs now) const;
   RecordResult RunWithoutKey(RecordRequest request, TimeUs now) const;
+  // Whether the response to delete may be a plain one from before the store key.
   bool MayBeWithoutKey(RecordRequest deletion, TimeUs now) const;
 
   const Options options_;

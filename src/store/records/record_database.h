@@ -1,4 +1,8 @@
-// RecordDatabase: the SQLite file of a RecordTable: its schema, transactions, and reserve of disk space.
+// RecordDatabase: the SQLite file in which a RecordTable keeps stored responses. It creates the
+// schema, and runs statements and transactions.
+//
+// SQLite needs space for its journal even to delete. So some disk space is set aside as a
+// *reserve*, and is given up when a transaction finds the disk full.
 // Thread: one at a time; calls wait for the disk.
 #ifndef KVASIR_STORE_RECORDS_RECORD_DATABASE_H_
 #define KVASIR_STORE_RECORDS_RECORD_DATABASE_H_
@@ -38,19 +42,24 @@ class RecordDatabase {
   explicit RecordDatabase(FolderDisk disk);
   ~RecordDatabase() { Close(); }
 
-  // `work` is repeated if the disk is full. A read skips it while nothing was ever written.
+  // Runs `work` in a transaction. If the disk is full, it frees space and runs `work` again. With
+  // kRead, it skips `work` while the database IsUnused.
   Status Transact(Purpose purpose, const std::function<Status()>& work);
-  // Returns the first column of the last row, or 0. REQUIRES: within Transact; `sql` is a constant.
+  // Runs one statement, and returns the first column of its last row, or 0 if it has no rows.
+  // REQUIRES: within Transact; `sql` is a constant, because statements are cached by its address.
   StatusOr<int64_t> Run(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
+  // As Run, without the result.
   Status Do(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr) {
     return Run(sql, values, on_row).status();
   }
   // As Run, but as a transaction of its own.
   StatusOr<int64_t> Read(std::string_view sql, Values values = {}, const OnRow& on_row = nullptr);
-  // Overwrites the text of a record with zeros, in transactions that need little space.
+  // Overwrites the content of a response with zeros, in transactions that need little space. This
+  // erases a response that is too large to delete on a full disk.
   Status Shred(std::string_view name);
   void FillReserve();
-  // Whether the tables of record_renewal.h are on disk. Otherwise they are to stay empty.
+  // Whether the tables that group responses into conversations (record_renewal.h) are on the disk.
+  // If not, they exist only in memory, and the caller must leave them empty.
   bool keeps_conversations() const { return keeps_conversations_; }
   bool IsUnused() const;  // True while nothing was ever written.
 
@@ -67,11 +76,11 @@ class RecordDatabase {
 
   const FolderDisk disk_;
   const std::string directory_ = disk_.path;
-  mutable bool was_unused_ = false;  // When its disk was last seen mounted.
+  mutable bool was_unused_ = false;  // The result of IsUnused when the disk was last seen mounted.
   DiskReserve reserve_;
   sqlite3* database_ = nullptr;
   bool keeps_conversations_ = false;
-  bool met_quota_ = false;  // In this transaction.
+  bool met_quota_ = false;  // The file system's quota has refused a write of this transaction.
   std::map<const char*, sqlite3_stmt*> statements_;
   std::string read_problem_;
   std::string write_problem_;

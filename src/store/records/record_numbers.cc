@@ -34,15 +34,15 @@ std::string NewDatabaseLine(const std::string& address) {
 void RecordLog::Note(const RecordNumbers& numbers, TimeUs now) {
   constexpr TimeUs kQuietUs = 600'000'000;  // A full quota displaces something all the time.
   if (!log_) return;
-  if (std::exchange(told_.problem, numbers.problem).empty() != numbers.problem.empty()) {
+  if (std::exchange(logged_.problem, numbers.problem).empty() != numbers.problem.empty()) {
     log_(numbers.problem.empty() ? "responses are stored again"
                                  : "warning: responses cannot be stored in " + numbers.problem);
   }
-  if (now < quiet_until_ || numbers.displaced_count == told_.displaced_count) return;
+  if (now < quiet_until_ || numbers.displaced_count == logged_.displaced_count) return;
   log_(fmt::format("the quota of {} for stored responses is full, and has displaced {}",
                    ShownBytes(numbers.limit_bytes),
-                   Counted(numbers.displaced_count - told_.displaced_count, "response")));
-  told_.displaced_count = numbers.displaced_count;
+                   Counted(numbers.displaced_count - logged_.displaced_count, "response")));
+  logged_.displaced_count = numbers.displaced_count;
   quiet_until_ = now + kQuietUs;
 }
 

@@ -17,9 +17,10 @@ struct RecordNumbers {
   uint64_t bytes = 0;
   uint64_t limit_bytes = 0;
   // The rest are totals since this process started.
-  uint64_t displaced_count = 0;
+  uint64_t displaced_count = 0;  // Responses that were evicted because the quota was full.
   uint64_t expired_count = 0;
-  uint64_t corrupt_count = 0;  // Times that a corrupt copy was read.
+  uint64_t corrupt_count = 0;  // Times that a corrupt response was read.
+  // Records of erasures that were forgotten for lack of room.
   uint64_t dropped_tombstone_count = 0;
 
   void AppendTo(PrometheusText* out) const;
@@ -36,8 +37,8 @@ class RecordLog {
 
  private:
   const std::function<void(const std::string& line)> log_;  // May be empty.
-  RecordNumbers told_;
-  TimeUs quiet_until_ = 0;
+  RecordNumbers logged_;                                    // What the log has reported so far.
+  TimeUs quiet_until_ = 0;  // No further evictions are logged before this time.
 };
 
 }  // namespace kvasir

@@ -1,7 +1,9 @@
-// Renews the texts of a conversation without rewriting them, which would cost more with every turn.
+// Postpones the expiry of all stored responses of a conversation, as each new turn must.
 //
-// The table `turns` assigns texts to a row of `conversations`. A text expires at the later of its own
-// time and that row's. RecordTable copies the later time into a text before it displaces or expires it.
+// Updating every response would cost more with every turn. So the SQLite table `turns` assigns
+// responses to a row of the table `conversations`, and a renewal updates only that row. A response
+// expires at the later of its own time and that row's. RecordTable copies the later time into the
+// response before it decides to evict or expire it.
 // Thread: that of the database.
 #ifndef KVASIR_STORE_RECORDS_RECORD_RENEWAL_H_
 #define KVASIR_STORE_RECORDS_RECORD_RENEWAL_H_
@@ -14,8 +16,10 @@
 
 namespace kvasir {
 
-// As RecordTable::Renew. Where a conversation branches, it also writes the shorter one of the common
-// part and the other branch. REQUIRES: within Transact; database.keeps_conversations().
+// Lets the responses with these names expire at `expires_at`, unless they have expired by `now`.
+// If a client has continued from an earlier turn, the conversation has two branches, and must be
+// split. That rewrites either the common turns or those of the other branch, whichever are fewer.
+// REQUIRES: within Transact; database.keeps_conversations().
 Status RenewConversation(RecordDatabase& database, const std::vector<std::string>& names,
                          TimeUs expires_at, TimeUs now);
 

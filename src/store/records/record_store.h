@@ -1,7 +1,9 @@
 // RecordStore: a server's stored responses in its own SQLite table.
 //
-// Invariant: an erasure hides its texts from its first step on. If the table refuses the tombstone, that
-//            waits in memory and, on a full disk, in a note (erasure_notes.h), and is tried again.
+// An erasure first saves a *tombstone*, a row that hides the erased responses (record.h). It then
+// deletes them in batches. If the table refuses the tombstone, that is kept in memory and is tried
+// again. On a full disk, it is also kept as an empty file (erasure_notes.h).
+// Invariant: an erasure hides its responses from its first step on.
 // Thread:    as RecordKeeper. Design: docs/dev/RECORDS.md.
 #ifndef KVASIR_STORE_RECORDS_RECORD_STORE_H_
 #define KVASIR_STORE_RECORDS_RECORD_STORE_H_
@@ -23,9 +25,9 @@ class RecordStore final : public RecordKeeper {
  public:
   struct Options {
     RecordTable::Options table = {};
-    std::optional<BlockCodec::Key> key = {};
+    std::optional<BlockCodec::Key> key = {};  // The store key, with which responses are encrypted.
     std::function<void(const std::string& line)> log = [](const std::string&) {};
-    std::string refusal = {};  // If it is set, no text is stored, for this reason.
+    std::string refusal = {};  // If it is set, storing a response fails with this message.
   };
 
   explicit RecordStore(Options options) : options_(std::move(options)) {}
@@ -37,21 +39,24 @@ class RecordStore final : public RecordKeeper {
   std::string address() const override { return options_.table.folder.path; }
 
  private:
+  // Finds the unexpired records of the query.
   Status Look(const RecordQuery& query, TimeUs now, RecordsByName* texts,
               RecordsByName* tombstones);
+  // Decodes a response into `result`, or adds a failure if it is corrupt.
   void Open(const RecordCodec& codec, const Record& text, const std::string& id,
             RecordResult* result);
   Status Put(Record record, const std::string& text);
+  // `is_new`: the erasure was ordered just now, and is not the repetition of an earlier one.
   RecordResult Erase(std::vector<Record> tombstones, bool is_new, TimeUs deadline);
   StatusOr<TimeUs> Save(const Record& tombstone);
-  RecordResult Sweep(std::vector<Record> tombstones);
+  RecordResult Sweep(std::vector<Record> tombstones);  // Deletes one batch of their responses.
   void KeepUnsaved(const Record& tombstone);
   bool SaveOneUnsaved(TimeUs now);
   RecordResult Failure(const Status& status, bool will_retry = false) const;
 
   const Options options_;
   const RecordCodec codec_{options_.key};
-  const RecordCodec unkeyed_codec_{std::nullopt};
+  const RecordCodec unkeyed_codec_{std::nullopt};  // For responses from before the store key.
   RecordTable table_{options_.table};
   RecordsByName unsaved_;  // The tombstones that the table has refused.
   GrowingPause unsaved_pause_{1'000'000, 60'000'000};

@@ -1,9 +1,17 @@
-// RecordTable: the records of one disk directory or of one process's memory, in SQLite.
+// RecordTable: stored responses in SQLite, in a directory or in one process's memory.
 //
-// Without a quota it displaces nothing, and refuses texts on a nearly full disk.
-// Above a quota it displaces texts of the largest account, there of the largest owner. So an account
-// below an equal share never loses a text to another. All texts with the earliest expiry go together:
-// they are the least recently used conversation. Tombstones have a bound of their own.
+// A record is a *text*, which is one response, or a *tombstone*, which erases one text or, as a
+// *clear*, all earlier texts of a client (record.h). A tombstone hides its texts at once, and Sweep
+// deletes them. A tombstone that must still be sent to another database is in that database's
+// *outbox*.
+//
+// Above its quota, the table *displaces* (evicts) texts. It takes the account (API key) with the
+// most bytes, and within that the owner (client) with the most. So an account below an equal share
+// never loses a text to another. All of that owner's texts with the earliest expiry go together:
+// they are its least recently used conversation. Tombstones do not count for the quota, and have a
+// limit of their own. Without a quota, the table displaces nothing, and refuses texts on a nearly
+// full disk.
+//
 // Invariant: it returns no text that one of its tombstones covers. Once Sweep is done, it holds none,
 //            not even in free pages.
 // Thread:    one at a time; calls wait for the disk. Processes may share a directory.
@@ -24,6 +32,7 @@
 
 namespace kvasir {
 
+// The quota of a table in memory.
 inline constexpr uint64_t kMemoryRecordsBytes = uint64_t{64} << 20;
 
 class RecordTable {
@@ -32,15 +41,18 @@ class RecordTable {
     FolderDisk folder = {};                    // Without a path: in memory.
     uint64_t max_bytes = kMemoryRecordsBytes;  // The quota; 0: none.
   };
-  static constexpr int64_t kRowBytes = 512;  // Charged for each text, besides its bytes.
+  static constexpr int64_t kRowBytes = 512;  // The quota counts this overhead for each text.
 
   explicit RecordTable(Options options) : options_(std::move(options)) {}
 
-  // Durably merges a record, and begins the Sweep of a tombstone. `outbox` names the database that
-  // still needs it. For a clear, returns the latest stamp of the texts that outlive it; otherwise 0.
+  // Durably adds a record. If the table has it already, the later stamp of a tombstone and the
+  // later expiry win. For a tombstone, it also does the first Sweep, and `outbox` puts it into that
+  // outbox. For a clear, returns the latest stamp among the client's texts that are too new for it
+  // to cover. By that, the caller notices a clock that was set back. Returns 0 in all other cases.
   // kResourceExhausted: the text's conversation is larger than its owner's share.
   StatusOr<TimeUs> Merge(const Record& record, std::string_view outbox = "");
-  // The same in one transaction. It leaves out the texts that have no room, and begins no Sweep.
+  // Merges many records in one transaction. It leaves out the texts that have no room, and does no
+  // Sweep.
   Status MergeWithoutDisplacing(std::span<const Record> records);
   // Deletes the texts with these names, and leaves no tombstone.
   Status Remove(std::span<const Record> texts);
@@ -50,12 +62,13 @@ class RecordTable {
   // the same few pages for any length of conversation (record_renewal.h).
   Status Renew(const std::vector<std::string>& names, TimeUs expires_at, TimeUs now);
 
-  // Also returns expired records that Expire has not removed yet.
+  // Returns the records of the query that exist, also expired ones that Expire has not removed yet.
   StatusOr<std::vector<Record>> Find(const RecordQuery& query);
-  // All records of an outbox ("": of none), with the decimal size of each text in its place.
+  // All records in an outbox, or with "" all that are in none. The contents are not read: in a
+  // text, `sealed` has only its size, in decimal digits.
   StatusOr<std::vector<Record>> List(std::string_view outbox);
-  Status MarkSent(const Record& tombstone);  // Takes it out of its outbox.
-  StatusOr<std::vector<std::string>> Outboxes();
+  Status MarkSent(const Record& tombstone);       // Takes it out of its outbox.
+  StatusOr<std::vector<std::string>> Outboxes();  // The names of those that are not empty.
 
   // Deletes a batch of expired records. True if more may be left.
   StatusOr<bool> Expire(TimeUs now);
@@ -65,7 +78,7 @@ class RecordTable {
   RecordNumbers numbers() const;  // Never waits.
   // Creates the database's file, which otherwise comes with the first write.
   Status Create();
-  bool IsUnused() const { return database_.IsUnused(); }
+  bool IsUnused() const { return database_.IsUnused(); }  // True while nothing was ever written.
 
  private:
   using enum RecordDatabase::Purpose;
@@ -86,7 +99,9 @@ class RecordTable {
   RecordDatabase database_{options_.folder};
   RecordNumbers numbers_ = {.limit_bytes = options_.max_bytes};
   std::string store_problem_;  // Why the last text was not stored, until another one is.
-  TimeUs tidied_at_ = 0;
+  TimeUs tidied_at_ = 0;       // When Tend last did the work that is due once a minute.
+  // Since when Expire has seen records that expired over a week ago. Those suggest a wrong clock,
+  // so it waits for an hour before it deletes them.
   std::optional<TimeUs> overdue_since_;
 };
 
