@@ -104,7 +104,7 @@ void DiskDrops::Rename(const BlockHash& root, int listing_error) {
   }
   const DiskChange change = {DiskChange::Kind::kRootErased, {{}, root}};
   index_.Apply(change);
-  if (error == 0 || before.order_count > 0) index_.Tell({&change, 1});
+  if (error == 0 || before.order_count > 0) index_.TellOthers({&change, 1});
   TimeUs marked_at = before.marked_at;
   if (error == 0 && marked_at != 0) {
     marks_.Remove(root, std::exchange(marked_at, 0));

@@ -1,12 +1,16 @@
-// DiskDrops: deletes the blocks of dropped roots from the directory of a DiskStore.
+// DiskDrops: carries out clears of KV in the directory of a DiskStore.
 //
-// A root's folder is renamed first, after which no process finds its blocks. The files are deleted
-// later, because that takes long. Clients take turns at that. What fails is tried again. A missing
-// folder counts as deleted only if its disk is still mounted.
-// Invariant: from its order until its folder is renamed, a root is hidden. Its mark hides it from
-//            other processes, which adopt it if this one ends.
+// The directory has a folder for each *root*, which is the hash that groups a client's KV blocks.
+// To *drop* a root is to delete its blocks, in two steps. Its folder is renamed first, after which
+// no process finds them. The files are deleted later, because that takes long, and the clients'
+// folders take turns. Failures are retried. A missing folder counts as deleted only if its disk is
+// mounted.
+//
+// If a folder cannot be renamed, its root gets a marker file, called a *mark* (store/mark_files.h).
+// Other processes then hide the root too, and take the drop over if this process ends.
+// Invariant: from Order until its folder is renamed, a root is hidden: no block of it is served.
 // Thread:    any, but only one may call DeleteFolders. Order and the const methods other than
-//            IsHidden never wait for the disk. Roots are named as the codec gives them.
+//            IsHidden never wait for the disk. Roots are from BlockCodec::StoredRoot.
 #ifndef KVASIR_STORE_DISK_DISK_DROPS_H_
 #define KVASIR_STORE_DISK_DISK_DROPS_H_
 
@@ -35,21 +39,26 @@ class DiskDrops {
   // Takes over the marks that the directory has at the start.
   void AdoptEarlierMarks();
 
-  // `client` is as RootOwners::ClientOf. One call of CarryOut must follow.
+  // Begins a drop, and hides the root at once. One call of CarryOut must follow. `client` is any
+  // hash that the roots of one API key share.
   void Order(const BlockHash& root, const BlockHash& client);
-  // Renames the folders of the root and of the roots that it owns, and calls `on_step` after each.
-  // The drop stays unconfirmed until the files of all are deleted.
+  // Renames the root's folder. If `root` is an owner, which stands for several roots
+  // (root_owners.h), it renames their folders. It calls `on_step` after each one. The drop stays
+  // unconfirmed until all their files are deleted.
   void CarryOut(const BlockHash& root, const std::function<void()>& on_step);
-  // Takes over the dropped folders of other processes, which may have been killed. If not, both delete.
+  // Takes over the renamed folders of other processes, which may have been killed. If such a
+  // process still runs, both delete the files, which does no harm.
   void AdoptFolders();
+  // Retries the renames that have failed, and deletes the renamed folders. Call it regularly.
   void DeleteFolders();
 
   // Nothing under a hidden root may be found or loaded.
   bool IsHidden(const BlockHash& root) const;
   // The same without the marks of other processes.
   bool AwaitsRename(const BlockHash& root) const;
+  // The state of the root's drop; nullopt if it is complete, or if there is none.
   std::optional<UnconfirmedDrop> Unconfirmed(const BlockHash& root) const;
-  size_t count() const;
+  size_t count() const;  // The drops that are not complete.
   // Why a drop has failed; empty if none has.
   std::string problem() const;
 
@@ -61,10 +70,11 @@ class DiskDrops {
     std::vector<std::string> folders;  // The new names of its folder.
     std::string error;                 // Why the last attempt has failed.
     BlockHash client;
-    bool has_failed = false;  // In the running DeleteFolders.
-    TimeUs marked_at = 0;     // 0: it has no mark.
+    bool has_failed = false;  // The running DeleteFolders has failed on it, and skips it.
+    TimeUs marked_at = 0;     // The time of its mark; 0: it has none.
   };
-  using Turn = std::vector<std::pair<BlockHash, std::string>>;  // Roots, each with a folder.
+  // The renamed folders, each with its root, that are deleted before the next client's.
+  using Turn = std::vector<std::pair<BlockHash, std::string>>;
 
   void RenameWithOwned(const BlockHash& root, const std::function<void()>& on_step);
   void Rename(const BlockHash& root, int listing_error);
@@ -79,9 +89,10 @@ class DiskDrops {
   std::set<BlockHash> marked_roots_;  // As last listed. Only DeleteFolders uses it.
   Mutex marks_mutex_;                 // Keeps a rename and its mark together. It is taken first.
   mutable Mutex mutex_;               // Never held during a call to the disk.
-  // By root. Adopted folders are under the empty name.
+  // By root. The roots of adopted folders are unknown, so those share the hash of all zeros.
   std::map<BlockHash, Drop> drops_ KV_GUARDED_BY(mutex_);
-  // Owner and root, for roots in `drops_`. The notes on the disk may go before the files do.
+  // Pairs of an owner and one of its roots in `drops_`. The disk may lose the files that record
+  // this relation before the root's blocks are deleted.
   std::set<std::pair<BlockHash, BlockHash>> owned_ KV_GUARDED_BY(mutex_);
 };
 

@@ -1,15 +1,22 @@
 // DiskFiles: the files in the directory of a DiskStore. It names, reads, writes and lists them.
 //
-//   DIRECTORY/lock                  what was written today, and what other processes must know
-//   DIRECTORY/folder-id             tells the directory from an empty mount point
-//   DIRECTORY/<root>/<block>        names in hexadecimal, as BlockCodec gives them
-//   DIRECTORY/<root>/writing-<...>  a file that is not complete yet
-//   DIRECTORY/dropped-<...>         a folder that is being deleted
-//   DIRECTORY/owner-<...>/of-<root> an empty file, the note of store/root_owners.h
+// Each KV block is a file, in the folder of its *root*: the hash that groups the blocks of one
+// client, model and salt. An *owner* is a hash that stands for several roots, such as all those of
+// an API key. An empty file, called a *note*, records that a root belongs to an owner
+// (store/root_owners.h).
 //
-// A file gets its final name when it is complete, so complete files survive a crash of the process.
-// Its modification time is the block's stamp (disk_index.h).
-// Thread: any. Every call but the first four waits for the file system.
+//   DIRECTORY/lock                     the journal that processes share (disk_journal.h)
+//   DIRECTORY/folder-id                tells the directory from an empty mount point
+//   DIRECTORY/<root>/<block>           a block
+//   DIRECTORY/<root>/writing-<...>     a block that is not complete yet
+//   DIRECTORY/dropped-<...>            the folder of a cleared root, while it is being deleted
+//   DIRECTORY/owner-<owner>/of-<root>  a note
+//
+// Hashes are in hexadecimal, and in their *stored* form, which BlockCodec derives with the store
+// key. A file gets its final name when it is complete, so complete files survive a crash of the
+// process. Its modification time is the block's *stamp*: the time of its last use, which orders
+// evictions.
+// Thread: any. Only disk, directory, FolderOf and NewDroppedFolder never wait for the file system.
 #ifndef KVASIR_STORE_DISK_DISK_FILES_H_
 #define KVASIR_STORE_DISK_DISK_FILES_H_
 
@@ -40,7 +47,7 @@ class DiskFiles {
   const FolderDisk& disk() const { return disk_; }
   const std::string& directory() const { return directory_; }
   std::string FolderOf(const BlockHash& stored_root) const;
-  // A new name for the folder of a dropped root.
+  // Returns an unused path to which the folder of a cleared root can be renamed.
   std::string NewDroppedFolder();
 
   bool Exists(const Entry& block) const;
@@ -55,8 +62,8 @@ class DiskFiles {
                 const std::function<bool(const BlockHash&)>& test) const;
   // Reads until `pages` is full or the file ends. Returns the number of bytes; nullopt: an error.
   std::optional<size_t> Read(const Entry& block, std::span<std::byte> pages);
-  // Writes a block, over the file of `evicted` if that is given. That is twice as fast as deleting
-  // and creating files, and the file system need not find new space. Returns 0 or the errno.
+  // Writes a block, and returns 0 or the errno. If `evicted` is given, it reuses that block's file,
+  // which is twice as fast as deleting one file and creating another.
   int Write(const Entry& block, std::span<const std::byte> pages,
             const std::optional<Entry>& evicted);
 
@@ -67,7 +74,8 @@ class DiskFiles {
   // The same, but returns the errno if roots may be missing: ENODEV if the disk is unmounted.
   int ListRootsOf(const BlockHash& stored_owner, std::vector<BlockHash>* roots) const;
   std::map<BlockHash, std::vector<BlockHash>> OwnersByRoot() const;
-  // Those of `roots` that are ownerless by their notes (store/root_owners.h). It lists all notes.
+  // Those of `roots` that have too few notes for every clear to find them (IsOwnerless in
+  // store/root_owners.h). It lists all notes.
   std::vector<BlockHash> OwnerlessAmong(std::vector<BlockHash> roots) const;
   // The ownerless roots that have blocks.
   std::vector<BlockHash> OwnerlessRoots() const;
@@ -78,11 +86,11 @@ class DiskFiles {
   // The roots that have a folder.
   std::vector<BlockHash> Roots() const;
   // Removes empty folders, and the notes of roots without a folder. Returns how many roots are left.
-  // `has_blocks` spares it the visit of folders that are known to be in use.
+  // To save time, it skips the folders of the roots for which `has_blocks` is true.
   size_t Tidy(const std::function<bool(const BlockHash&)>& has_blocks = nullptr) const;
 
-  // Adds all blocks to `index`, and deletes abandoned unfinished files. With `alone` set, no process is
-  // at work here, so all of these are abandoned.
+  // Adds all blocks to `index`, and deletes unfinished files that are too old to have a writer.
+  // With `alone` set, no process is writing here, so it deletes all unfinished files.
   void List(bool alone, DiskIndex* index) const;
   std::set<std::string> DroppedFolders() const;
 

@@ -1,18 +1,19 @@
-// DiskJournal: tells the processes that use one directory what each of them changes there.
+// DiskJournal: a log in which the processes that share a directory of KV blocks announce their
+// changes.
 //
-// It is the directory's file `lock`:
+// It is the directory's file `lock`. Its header also keeps counters that must survive a restart:
 //
 //   offset  bytes
-//        0      8  when the present day of writing began, in microseconds of the wall clock
-//        8      8  bytes written on that day
-//       16      8  generation; it changes when the records are removed
-//       24      4  a day, counted from 1970
-//       28      4  the vain count of quota_limit.h, which holds on that day
-//       32         records, each appended with one write
+//        0      8  when the present 24 hours of the write limit (write_budget.h) began, in Unix
+//        time 8      8  bytes written since then
+//       16      8  generation; it changes whenever records are removed or could not be appended
+//       24      4  the day, counted from 1970, for which the next field holds
+//       28      4  how often the cache has shrunk without getting below a quota (quota_limit.h)
+//       32         records, one for each DiskChange
 //
-// The files of the blocks are the truth, and the journal only spares listing them again. A reader
-// that has missed records, or finds a damaged one, is told to list them. A process that is alone
-// appends nothing. No process ever waits for another, so one that is stopped holds up none.
+// The blocks' files are authoritative, and the journal only saves listing the directory again. A
+// reader that has missed records, or finds a damaged one, is told to list it. A process that is
+// alone appends nothing. No process ever waits for another, so one that is stopped holds up none.
 // Thread: any, but only one at a time may call Read.
 #ifndef KVASIR_STORE_DISK_DISK_JOURNAL_H_
 #define KVASIR_STORE_DISK_DISK_JOURNAL_H_
@@ -30,6 +31,7 @@
 
 namespace kvasir {
 
+// What has happened to one block. kRootErased is for all blocks in the folder of `entry.root`.
 struct DiskChange {
   enum class Kind : uint64_t { kWritten, kUsed, kErased, kRootErased };
   Kind kind{};
@@ -38,13 +40,15 @@ struct DiskChange {
 
 class DiskJournal {
  public:
+  // The first two fields of the header.
   struct Day {
     TimeUs began = 0;
     uint64_t written_bytes = 0;
     friend bool operator==(const Day&, const Day&) = default;
   };
 
-  // Read begins after the records that are there. The error's message is the system's.
+  // Opens or creates the file. Read skips the records that it has now. An error has the errno's
+  // text.
   static StatusOr<std::shared_ptr<DiskJournal>> Open(const std::string& directory);
 
   bool IsShared() const;    // Another process has it open, or locks cannot rule that out.
@@ -58,6 +62,7 @@ class DiskJournal {
 
   Day ReadDay() const;
   void WriteDay(const Day& day) const;
+  // The count at offset 28. It reads as 0 if it was written on another day.
   int ReadFailedShrinkCount() const;
   void WriteFailedShrinkCount(int count) const;
 
@@ -69,8 +74,8 @@ class DiskJournal {
   const std::string path_;
   const uint64_t writer_;  // Random; marks the records of this object.
   const Descriptor file_;
-  const Descriptor appending_;
-  bool sees_others_ = false;  // Locks show every process that has it open.
+  const Descriptor appending_;  // The same file with O_APPEND.
+  bool sees_others_ = false;    // Locks show every process that has it open.
   uint64_t generation_ = 0;
   uint64_t offset_ = 0;  // Where the next record begins.
 };

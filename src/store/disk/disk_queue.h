@@ -1,8 +1,9 @@
 // DiskQueue: the work that waits for the threads of a DiskStore, and the order in which it starts.
 //
-// Deletions go first, then questions, loads, and writes, for which no request waits. The blocks of a
-// load are separate jobs, so that several threads read them at once. Searches list the whole
-// directory, so they get one thread, and those that have waited share a listing.
+// The order is: deletions, searches, lookups, loads, and last writes, because no request waits for
+// a write. The blocks of a load are separate jobs, so that several threads read them at once.
+// A *search* looks for KV that a clear may have missed. It lists the whole directory, so only one
+// thread searches at a time, and all searches that have waited share one listing.
 // Thread: one at a time; it is the queue of a StoreMailbox.
 #ifndef KVASIR_STORE_DISK_DISK_QUEUE_H_
 #define KVASIR_STORE_DISK_DISK_QUEUE_H_
@@ -25,21 +26,23 @@ class DiskQueue {
   // A load whose blocks several threads read. Only the queue uses the counts.
   struct Reading {
     StoreLoad load;
-    size_t started = 0;
-    size_t ended = 0;
+    size_t started = 0;  // Blocks that were handed to a thread.
+    size_t ended = 0;    // Blocks for which EndRead was called.
   };
   struct BlockRead {
     std::shared_ptr<Reading> reading;
-    size_t block = 0;
-    bool wanted = false;  // Blocks after a missing one are of no use.
+    size_t block = 0;     // Index in `reading->load.blocks`.
+    bool wanted = false;  // False: an earlier block is missing, so this one need not be read.
   };
   struct Writing {
     StoreOffer offer;
-    bool dropped = false;  // Only the queue uses it.
+    bool dropped = false;  // DropRoot has come meanwhile. Only the queue uses it.
   };
+  // Any other short read of the disk, which is queued with the lookups.
   using Question = std::function<void()>;
   struct Search {
-    std::weak_ptr<OwnerlessSearch> awaited;
+    std::weak_ptr<OwnerlessSearch> awaited;  // Gets the result. It expires if the caller gives up.
+    // Computes the result from the listing: the roots whose owner is unknown (store/root_owners.h).
     std::function<bool(const std::vector<BlockHash>& ownerless_roots)> finds_some;
   };
   using Searches = std::vector<Search>;
@@ -52,19 +55,23 @@ class DiskQueue {
   void Add(Search search);
   void Add(StoreLoad load);
   void Add(StoreOffer offer);
+  // Takes the next job; nullopt if none can start now.
   std::optional<Job> Next();
+  // Whether it has jobs that must be done even if the store is closing.
   bool MustFinish() const { return !offers_.empty() || !erases_.empty(); }
 
   // No write starts before this call.
   void AllowWrites() { writes_allowed_ = true; }
+  // Each job of the types Searches, BlockRead and Writing ends with one of the next three calls.
   void EndSearches() { is_searching_ = false; }
   // Returns the load, with `loaded` set, when its last block has ended.
   std::optional<StoreLoad> EndRead(const BlockRead& job, bool read);
-  // Returns whether the block's root was dropped while it was written.
+  // Returns whether DropRoot was called for the block while it was written.
   bool EndWrite(const std::shared_ptr<Writing>& writing);
-  // Removes the root's offers, and marks those that are being written.
+  // Cancels the waiting writes under a root, the hash that groups a client's blocks. For the writes
+  // that have started, EndWrite will return true.
   void DropRoot(const BlockHash& root);
-  // Removes the block's offers. True if it is being written.
+  // Cancels the waiting writes of one block. True if a write of it has already started.
   bool Cancel(const BlockHash& name);
 
  private:

@@ -76,7 +76,7 @@ void DiskSpace::EvictToLimit() {
     MutexLock lock(mutex_);
     evicted = Evict(0);
   }
-  index_.Tell(evicted);
+  index_.TellOthers(evicted);
   RemoveFiles(evicted);
 }
 
@@ -88,14 +88,14 @@ std::optional<DiskIndex::Entry> DiskSpace::Reserve(const DiskIndex::Entry& block
     evicted = Evict(reserved_bytes_);
   }
   if (evicted.empty()) return std::nullopt;
-  index_.Tell(evicted);
+  index_.TellOthers(evicted);
   RemoveFiles(std::span(evicted).subspan(1));
   return evicted[0].entry;
 }
 
 void DiskSpace::Release(const DiskIndex::Entry& block, bool written) {
   const DiskChange change = {DiskChange::Kind::kWritten, block};
-  if (written) index_.Tell({&change, 1});
+  if (written) index_.TellOthers({&change, 1});
   // Both happen under one lock, so that Reserve counts the block exactly once.
   MutexLock lock(mutex_);
   reserved_bytes_ -= block.bytes;
@@ -132,7 +132,7 @@ bool DiskSpace::Lower(const std::function<bool(QuotaLimit&)>& note_refusal) {
     failed_shrink_count = quota_.failed_shrink_count();
     evicted = Evict(reserved_bytes_);
   }
-  index_.Tell(evicted);
+  index_.TellOthers(evicted);
   RemoveFiles(evicted);
   journal->WriteFailedShrinkCount(failed_shrink_count);
   ++lowering_count_;

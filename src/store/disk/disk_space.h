@@ -1,7 +1,7 @@
 // DiskSpace: keeps the directory of a DiskStore within its size limit, by evicting blocks.
 //
-// The limit follows the disk's free space, and the file system's quota (quota_limit.h). Files that
-// are being written count towards it.
+// The limit follows the disk's free space. It is *lowered* for a while when the file system's quota
+// refuses a write (quota_limit.h). Files that are being written count towards it.
 // Thread: any.
 #ifndef KVASIR_STORE_DISK_DISK_SPACE_H_
 #define KVASIR_STORE_DISK_DISK_SPACE_H_
@@ -23,16 +23,19 @@ namespace kvasir {
 
 class DiskSpace {
  public:
-  // `max_bytes` is as in DiskStore::Options. The references must outlive it.
+  // `max_bytes` is the configured limit. With 0, the limit is a quarter of the space that is free
+  // or used by this cache. The references must outlive it.
   DiskSpace(uint64_t max_bytes, const DiskFiles& files, SharedIndex& index)
       : max_bytes_(max_bytes), files_(files), index_(index) {}
 
   uint64_t limit_bytes() const;   // 0 until the first Measure.
   uint64_t usable_bytes() const;  // The same, or less at a full quota.
-  // Until both the fill and `written_bytes` reach half the limit, as of the last write or Measure.
-  // It takes no lock.
+  // Half the usable bytes, less the smaller of the cache's size and `written_bytes`; at least 0.
+  // This is the budget for the KV of batch jobs, which ends once the cache is half full and as much
+  // was also written today. It takes no lock, and uses the sizes from the last write or Measure.
   uint64_t BytesToHalf(uint64_t written_bytes) const;
   uint64_t evicted_blocks() const;
+  // How often a full quota has lowered the limit.
   uint64_t lowering_count() const { return lowering_count_.load(); }
 
   // Sets the limit from the free space. Returns whether the disk has room for more files.
@@ -47,10 +50,12 @@ class DiskSpace {
   // The write of a reserved block has failed with the errno `error`. If a quota is the cause, evicts
   // blocks. Returns whether to write again. `lowerings` is lowering_count() from before the write.
   bool YieldToQuota(const DiskIndex::Entry& block, int error, uint64_t lowerings);
-  void NoteNewFile();  // As in QuotaLimit.
+  // A new file was written, which shows that the quota has room.
+  void NoteNewFile();
 
  private:
-  void NoteFill() KV_REQUIRES(mutex_);
+  void NoteFill() KV_REQUIRES(mutex_);  // Updates `half_bytes_` and `filled_bytes_`.
+  // The quota has refused a file that is not KV (store/quota_room.h). False if it evicts no more.
   bool YieldToRecord();
   // Evicts if `note_refusal` lowers the limit.
   bool Lower(const std::function<bool(QuotaLimit&)>& note_refusal) KV_REQUIRES(lowering_mutex_);
@@ -63,12 +68,13 @@ class DiskSpace {
 
   Mutex lowering_mutex_;  // Held until the evicted files are gone. Taken before mutex_.
   std::atomic<uint64_t> lowering_count_{0};
-  std::atomic<uint64_t> half_bytes_{0};
+  std::atomic<uint64_t> half_bytes_{0};  // This and the next are copies for BytesToHalf.
   std::atomic<uint64_t> filled_bytes_{0};
 
   mutable Mutex mutex_;  // Taken before the index's.
   uint64_t limit_bytes_ KV_GUARDED_BY(mutex_) = 0;
-  uint64_t max_default_bytes_ KV_GUARDED_BY(mutex_) = 0;  // Set by the first Measure.
+  // An upper bound for the limit if `max_bytes_` is 0. The first Measure sets it.
+  uint64_t max_default_bytes_ KV_GUARDED_BY(mutex_) = 0;
   QuotaLimit quota_ KV_GUARDED_BY(mutex_);
   uint64_t reserved_bytes_ KV_GUARDED_BY(mutex_) = 0;
   uint64_t evicted_blocks_ KV_GUARDED_BY(mutex_) = 0;

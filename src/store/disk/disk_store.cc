@@ -158,7 +158,7 @@ void DiskStore::CancelWrites(const BlockHash& name) {
 void DiskStore::Erase(const BlockHash& stored_root, const BlockHash& stored_name) {
   const DiskChange change = {DiskChange::Kind::kErased, {stored_name, stored_root}};
   index_.Apply(change);
-  index_.Tell({&change, 1});
+  index_.TellOthers({&change, 1});
   files_.Remove(change.entry);
 }
 
@@ -299,7 +299,7 @@ void DiskStore::Do(const StoreFind& find) {
       }
     }
   }
-  index_.Tell(changes);
+  index_.TellOthers(changes);
   // An earlier release may have saved them.
   if (!found.groups.empty()) NoteOwners(find.root, find.member);
   if (find.ticket == 0) return;

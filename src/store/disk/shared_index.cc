@@ -87,7 +87,7 @@ void SharedIndex::Apply(const DiskChange& change) {
 
 void SharedIndex::ApplyLocked(const DiskChange& change) {
   ApplyTo(&index_, change);
-  if (listing_) meanwhile_.push_back(change);
+  if (listing_) changes_while_listing_.push_back(change);
 }
 
 std::vector<DiskChange> SharedIndex::Evict(uint64_t room_bytes, uint64_t limit_bytes) {
@@ -120,7 +120,7 @@ void SharedIndex::SetJournal(std::shared_ptr<DiskJournal> opened) {
   journal_ = std::move(opened);
 }
 
-void SharedIndex::Tell(std::span<const DiskChange> changes) const {
+void SharedIndex::TellOthers(std::span<const DiskChange> changes) const {
   if (const std::shared_ptr<DiskJournal> others = journal()) others->Append(changes);
 }
 
@@ -153,7 +153,8 @@ void SharedIndex::BeginListing() {
 
 void SharedIndex::EndListing(DiskIndex listed) {
   MutexLock lock(mutex_);
-  for (const DiskChange& change : std::exchange(meanwhile_, {})) ApplyTo(&listed, change);
+  for (const DiskChange& change : std::exchange(changes_while_listing_, {}))
+    ApplyTo(&listed, change);
   listing_ = false;
   std::swap(index_, listed);  // The old index is freed after the lock.
 }

@@ -1,9 +1,13 @@
-// SharedIndex: the DiskIndex of a directory that other processes change too.
+// SharedIndex: the index of the KV blocks in a directory (DiskIndex) that other processes change
+// too.
 //
-// Each process applies its own changes and tells them to the others through the journal
+// Each process applies its own changes and tells them to the others through a log file, the journal
 // (disk_journal.h). If changes were lost, the directory must be listed again. Changes go on while it
 // is listed, and are applied to the listing before that replaces the index.
-// Thread: any. Only Tell and FollowOthers wait for the file system.
+//
+// A block's *name* is its hash, its *root* is the hash that groups one client's blocks, and its
+// *stamp* is the time of its last use.
+// Thread: any. Only TellOthers and FollowOthers wait for the file system.
 #ifndef KVASIR_STORE_DISK_SHARED_INDEX_H_
 #define KVASIR_STORE_DISK_SHARED_INDEX_H_
 
@@ -22,6 +26,8 @@ namespace kvasir {
 
 class SharedIndex {
  public:
+  // With `evict_by_uses`, the least frequently used block is evicted first, else the least recently
+  // used.
   explicit SharedIndex(bool evict_by_uses) : index_(evict_by_uses) {}
 
   uint64_t bytes() const;
@@ -31,28 +37,30 @@ class SharedIndex {
   bool HasRoot(const BlockHash& root) const;
   // Other threads go on meanwhile, so blocks that they add or erase may or may not be listed.
   std::vector<DiskIndex::Entry> List() const;
-  TimeUs victim_stamp() const;
+  TimeUs victim_stamp() const;  // The stamp of the block that is evicted next; 0 if there is none.
 
   struct Use {
-    std::optional<TimeUs> before;  // The block's stamp; nullopt if the index lacks it.
-    bool listed = false;           // The index is believed to have every block.
+    std::optional<TimeUs> before;  // The block's previous stamp; nullopt if the index lacks it.
+    bool listed = false;           // The index is complete: no listing is due or running.
   };
-  // Counts a use in this process.
+  // Counts a use of a block, only in the index of this process.
   Use NoteUse(const BlockHash& name, TimeUs stamp);
-  // Changes the index of this process. Tell does so for the others.
+  // Changes the index of this process. TellOthers does so for the other processes.
   void Apply(const DiskChange& change);
   // Takes out the least valuable blocks until `room_bytes` more fit, and returns these changes.
   std::vector<DiskChange> Evict(uint64_t room_bytes, uint64_t limit_bytes);
-  // Frees the entries of all erased roots. Other threads go on meanwhile.
+  // An erased root's blocks vanish at once, but their entries stay in memory until this call frees
+  // them. Other threads go on meanwhile.
   void FreeErased();
 
   // nullptr: the directory cannot be written.
   std::shared_ptr<DiskJournal> journal() const;
   void SetJournal(std::shared_ptr<DiskJournal> opened);
-  void Tell(std::span<const DiskChange> changes) const;
+  void TellOthers(std::span<const DiskChange> changes) const;
   // Applies the new changes of other processes, and returns how many bytes these have written.
   uint64_t FollowOthers();
 
+  // Whether the index may lack changes, so that the directory must be listed.
   bool must_list() const;
   // One thread calls these two around a listing of the directory.
   void BeginListing();
@@ -67,7 +75,8 @@ class SharedIndex {
   std::shared_ptr<DiskJournal> journal_ KV_GUARDED_BY(mutex_);
   bool must_list_ KV_GUARDED_BY(mutex_) = true;
   bool listing_ KV_GUARDED_BY(mutex_) = false;
-  std::vector<DiskChange> meanwhile_ KV_GUARDED_BY(mutex_);  // The listing may miss these.
+  // The listing may miss these.
+  std::vector<DiskChange> changes_while_listing_ KV_GUARDED_BY(mutex_);
 };
 
 }  // namespace kvasir

@@ -1,7 +1,8 @@
 // WriteBudget: decides whether a DiskStore may write a block now.
 //
-// To spare the drive, all processes together write only a multiple of the directory's size limit in
-// a day. After a write has failed, none is tried for a growing pause.
+// To limit the wear of an SSD, all processes together write at most `writes_a_day` times the
+// directory's size limit in 24 hours, as in a drive's rating of "drive writes per day". After a
+// write has failed, none is tried for a growing pause.
 // Thread: a value; it reads no clock.
 #ifndef KVASIR_STORE_DISK_WRITE_BUDGET_H_
 #define KVASIR_STORE_DISK_WRITE_BUDGET_H_
@@ -19,9 +20,11 @@ class WriteBudget {
  public:
   static constexpr uint32_t kUsualWritesADay = 10;
 
+  // With 0, there is no daily limit.
   explicit WriteBudget(uint32_t writes_a_day = kUsualWritesADay) : writes_a_day_(writes_a_day) {}
 
-  // Why a block of `bytes` has no room in a directory of `limit_bytes`; empty if it has.
+  // Why a block of `bytes` exceeds the size limit `limit_bytes` or today's budget; empty if it
+  // fits.
   std::string WhyNoRoom(uint64_t bytes, uint64_t limit_bytes) const;
   bool Allows(uint64_t bytes, uint64_t limit_bytes, TimeUs now) const {
     return !pause_.Lasts(now) && WhyNoRoom(bytes, limit_bytes).empty();
@@ -34,13 +37,13 @@ class WriteBudget {
   bool NoteFreeSpace();
 
   uint64_t written_bytes() const { return today_.written_bytes; }
-  // Continues the day that the journal has recorded, if it has one.
+  // Continues with the count that an earlier process has saved in the directory's journal, if any.
   void Resume(const DiskJournal::Day& day);
-  // Begins a new day if the last one is over.
+  // Returns the present day's count, after beginning a new day if 24 hours have passed.
   DiskJournal::Day Today(TimeUs wall_now);
 
  private:
-  uint32_t writes_a_day_;  // That multiple; 0: no limit.
+  uint32_t writes_a_day_;
   DiskJournal::Day today_;
   GrowingPause pause_{1'000'000, 60'000'000};
   bool disk_was_full_ = false;  // At the last write.
