@@ -14,7 +14,7 @@ class InsidePeer final : public RespPeer {
     if (call.block != nullptr && !CopyIntoNode(call)) return;  // The reply is nil.
     std::optional<NodeReply> reply;
     for (bool is_ready = false; !is_ready;) {
-      if (reply.has_value()) std::this_thread::sleep_for(std::chrono::microseconds(kDiskTurn));
+      if (reply.has_value()) std::this_thread::sleep_for(std::chrono::microseconds(kDiskPollUs));
       node_.WithBlocks([&](NodeBlocks& blocks) {
         const TimeUs now = SteadyClock().Now();
         if (!reply.has_value()) reply = Begin(call, blocks, now);

@@ -1,7 +1,11 @@
-// BlockLabel: what a node of a cluster notes in a block's header, so that it travels with each copy.
+// BlockLabel: what a storage node of a cluster writes into a block's header, so that it travels
+// with each copy. It tells other nodes where the block belongs, and whether a later erasure covers
+// it.
 //
-// It lies at offset 96 (store/block_codec.h), which no checksum covers and no server reads.
-// Thread: a value.
+// A block is either KV from an inference server, or a *value* that a Redis client has stored
+// through a gateway (src/gateway). The label lies in a part of the header (store/block_codec.h)
+// that no checksum covers and no inference server reads.
+// Thread: a plain struct.
 #ifndef KVASIR_STORE_NODE_BLOCK_LABEL_H_
 #define KVASIR_STORE_NODE_BLOCK_LABEL_H_
 
@@ -17,11 +21,15 @@ namespace kvasir {
 struct BlockLabel {
   static constexpr size_t kOffset = 96;
 
-  uint64_t run = 0;       // The first eight bytes of its run's stored name; 0: unknown.
-  TimeUs written_at = 0;  // The Unix time at which a server stored it; 0: before every tombstone.
-  // A gateway labels its values itself, and only they have these two.
+  // A *run* is 16 consecutive blocks that are kept on the same nodes. This is the first eight bytes
+  // of the hash that chooses those nodes; 0: unknown.
+  uint64_t run = 0;
+  // The Unix time at which the block was stored. 0: unknown, so it counts as older than every
+  // erasure.
+  TimeUs written_at = 0;
+  // A gateway labels its values itself. KV has 0 in these two fields.
   TimeUs expires_at = 0;  // Unix time, or kNever.
-  uint64_t copies = 0;    // 0: as many as the map says.
+  uint64_t copies = 0;    // How many nodes should keep it; 0: the cluster's usual number.
 
   bool is_value() const { return expires_at != 0; }
   bool HasExpired(TimeUs now) const { return is_value() && expires_at <= now; }

@@ -1,13 +1,26 @@
 // NodeBlocks: the blocks of a storage node, in memory and on a disk.
 //
-// Servers seal blocks before they send them (store/block_codec.h), so the node knows neither models
-// nor keys. Each block is in memory only once: the table, the disk and the transfers in flight
-// share it. Blocks that were evicted from memory are read from the disk again.
+// Inference servers *seal* KV blocks before they send them: they add a header, and a checksum or
+// encryption (store/block_codec.h). So the node knows neither models nor keys. The other terms are:
+//
+//   name       a block's hash
+//   root       the hash that groups the blocks of one client, model and salt
+//   owner      a hash that stands for several roots, as for an API key (store/root_owners.h)
+//   value      a block that a Redis client has stored through a gateway; it can be overwritten
+//   label      the part of a block's header with the time of its writing (block_label.h)
+//   tombstone  the record of an erasure, which keeps other nodes' copies from returning
+//              (tombstones.h)
+//   epoch      the version of the cluster's map, which is its list of nodes
+//
+// Each block is in memory only once: the table, the disk's writer and the transfers in flight share
+// it. Blocks that were evicted from memory are read from the disk again.
 //
 // Find and Get do not wait for the disk. They return an object that is ready now, or after a later Turn.
-// Changes wait for it through DiskCalls. While the disk hangs they fail, and memory is still served.
-// Invariant: a change succeeds only if a restart cannot undo it: the earlier block's file is gone,
-//            and the tombstone is saved. A change that fails may still hide the earlier block.
+// Erasures and overwrites do wait for it. While the disk hangs they fail, and memory is still
+// served.
+// Invariant: an erasure or overwrite succeeds only if a restart cannot undo it: the earlier block's
+//            file is gone, and the tombstone is saved. One that fails may still hide the earlier
+//            block.
 // Thread:    one; any may call disk().
 #ifndef KVASIR_STORE_NODE_NODE_BLOCKS_H_
 #define KVASIR_STORE_NODE_NODE_BLOCKS_H_
@@ -60,98 +73,111 @@ struct NodeNumbers {
   uint64_t not_written_blocks = 0;  // Evicted from memory before the disk took them.
   uint64_t closed_connections = 0;  // Because the client broke a rule or did not read.
   uint64_t refused_logins = 0;
-  uint64_t refused_changes = 0;  // The disk could not record them.
+  uint64_t refused_changes = 0;  // Erasures and overwrites that the disk could not record.
   std::string change_problem;    // Why the last change was refused; empty if it was not.
   StoreNumbers disk;
 };
 
-// A node's place in its cluster, as its Mover knows it (store/repair/catch_up.h).
+// Whether a node may have missed erasures while it was absent from its cluster
+// (store/repair/catch_up.h).
 struct NodeStanding {
   uint64_t epoch = 0;          // That of the latest map that it knows.
-  uint64_t current_epoch = 0;  // It has every tombstone that was confirmed up to this map.
-  // Blocks from before this Unix time count as missing, since the node may have missed their erasure.
+  uint64_t current_epoch = 0;  // It has every tombstone that was confirmed up to this epoch.
+  // Blocks from before this Unix time are *withheld*: they count as missing, since the node may
+  // have missed their erasure. 0: the node has caught up, and withholds nothing.
   TimeUs withholds_before = 0;
 };
 
 class NodeBlocks {
  public:
+  // The answer to Find.
   struct Finding {
     std::string held;    // '1' or '0' for each name.
-    TimeUs wait_to = 0;  // The disk may add to `held` until then.
+    TimeUs wait_to = 0;  // The disk may add to `held` until this time; 0: the answer is complete.
   };
   // A block that comes from a client or from the disk, or goes to a client.
   struct Transfer {
     NodeKey key;
     size_t bytes = 0;
-    bool replaces = false;
+    bool replaces = false;  // It overwrites a block of that name.
     std::optional<BlockBuffer> buffer = std::nullopt;
-    TimeUs wait_to = 0;    // The disk may fill `buffer` until then.
-    bool dropped = false;  // Its root was dropped meanwhile.
+    // The disk may fill `buffer` until this time; 0: there is nothing to wait for.
+    TimeUs wait_to = 0;
+    bool dropped = false;  // The block or its root was erased meanwhile.
   };
   struct Header {
     size_t bytes = 0;  // The sealed block's; 0: it is missing, withheld or expired.
     BlockLabel label = {};
   };
-  // The caller polls it on this thread, until the disk has answered or is given up.
+  // A result that may need the disk. The caller calls it on this thread until it returns a value,
+  // which it does once the disk has answered or has timed out.
   template <typename Result>
   using Polled = std::function<std::optional<Result>(TimeUs now)>;
+  // kNo: there was no memory, or the block was erased meanwhile.
   enum class Stored : uint8_t { kYes, kNo, kDamaged, kDiskFails };
+  // Why a block arrives.
   struct Origin {
-    bool repair = false;
-    bool moved = false;  // It comes from another node, and keeps its label.
-    uint64_t run = 0;    // As in BlockLabel.
+    bool repair = false;  // A server sends it because this node lacked its copy.
+    bool moved = false;   // It comes from another node, and keeps its label.
+    uint64_t run = 0;     // For BlockLabel::run.
   };
-  // What another node must know before it copies blocks here. The disk counts if there is one.
+  // What another node must know before it copies blocks here. With a disk, the space is the disk's.
   struct Stock {
     std::string held;  // For each name '1', '0', or 'w' while it waits for the disk.
     int64_t free_bytes = 0;
     TimeUs victim_age_us = 0;  // How long the block that is evicted next was not used.
-    bool serves = false;       // Servers are loading blocks.
+    // Servers are loading blocks from here, so the other node should go slowly.
+    bool serves = false;
   };
 
   // `disk` has the codec BlockCodec::ForNode(); nullptr: blocks are only in memory.
   // Only a node `in_cluster` labels its blocks and keeps their tombstones.
-  // `disk_patience_us` is as for DiskCalls.
+  // A call to the disk that takes `disk_patience_us` counts as a hang. With 0, there is no timeout.
   NodeBlocks(NodeTable table, std::unique_ptr<DiskStore> disk, bool in_cluster,
              TimeUs disk_patience_us = 0);
   ~NodeBlocks() { disk_calls_->Finish(); }
 
+  // Says which of the blocks are held, and marks those as used.
   std::shared_ptr<const Finding> Find(const BlockHash& root, std::vector<BlockHash> names,
                                       TimeUs now);
   bool Contains(const NodeKey& key) const;
-  void Use(const NodeKey& key, TimeUs now);
+  void Use(const NodeKey& key, TimeUs now);  // Marks the block as used, which delays its eviction.
   Polled<Header> HeaderOf(const NodeKey& key, TimeUs now);
   // The result gets no buffer if there is no such block of that size.
   std::shared_ptr<const Transfer> Get(const NodeKey& key, size_t bytes, TimeUs now);
 
-  // The result has a buffer for the block, unless the node has no memory, or keeps the copy that it has.
+  // To store a block, the caller fills the buffer from BeginSet and calls EndSet. There is no
+  // buffer if the node has no memory, or keeps the copy that it has.
   std::shared_ptr<Transfer> BeginSet(const NodeKey& key, size_t bytes, bool replaces = false);
   Stored EndSet(const Transfer& transfer, TimeUs used_at, const Origin& origin);
   // Stores a gateway's value, unless a later write is known. False: the disk fails.
-  // REQUIRES: it is sound and labelled.
+  // REQUIRES: IsSoundBlock is true for it, and it has a label.
   bool Put(const NodeKey& key, const BlockBuffer& sealed, TimeUs used_at);
   // Ends when the disk has the value of the last Put, so that writers cannot outrun the disk.
   Polled<bool> AwaitWrite(TimeUs now);
 
   Status Erase(const NodeKey& key);  // Fails if the block's file stays.
-  // False: the disk has failed to delete the blocks, and tries again.
+  // Erases all blocks of a root or an owner. False: the disk has failed to delete them, and tries
+  // again.
   bool DropRoot(const BlockHash& root);
-  void Own(const BlockHash& owner, const BlockHash& root);
+  void Own(const BlockHash& owner, const BlockHash& root);  // Notes that the root has this owner.
 
-  // The next four also keep a tombstone. They may read and write the disk, and are false if it fails.
+  // Delete, Clear, RepeatClear and Bury also keep a tombstone. They may read and write the disk,
+  // and return false if it fails.
   bool Delete(const NodeKey& key);
-  // For a clear that a client asked for `age_us` ago.
+  // Erases all blocks of a root or an owner, as a client has asked `age_us` ago.
   bool Clear(const BlockHash& root, TimeUs age_us);
-  // Drops a few of the roots that Clear would, since each costs a rename on the disk. False if so
-  // few are left that Clear is quick.
+  // Does a part of the work of Clear, since each root costs a rename on the disk. Call it until it
+  // returns false. Then so few roots are left that Clear is quick.
   bool ClearSlice(const BlockHash& owner, TimeUs age_us);
-  // For a clear that the node may know already.
+  // As Clear, for a clear that the node may have carried out already.
   bool RepeatClear(const BlockHash& root, TimeUs age_us);
-  // Erases what the tombstone covers, and perhaps other blocks of the same roots.
+  // Adds a tombstone. Erases the blocks that it covers, and perhaps later blocks of the same roots.
   bool Bury(const Tombstone& tombstone);
   // Saves the tombstones that the disk has refused so far.
   Status SaveTombstones() { return tombstones_.Save(); }
-  // The time of the latest tombstone of the block, its root or its owner; -1: there is none.
+  // The time of the latest tombstone of the block, its root or an owner; kNoTombstone if there is
+  // none.
   TimeUs ErasedAt(const NodeKey& key) const;
   const Tombstones& tombstones() const { return tombstones_; }
   const RootOwners& owners() const { return *owners_; }
@@ -165,6 +191,7 @@ class NodeBlocks {
   // Whether its folder still has the stored responses of an earlier release.
   bool has_old_responses() const { return has_old_responses_; }
   void set_has_old_responses(bool has_any) { has_old_responses_ = has_any; }
+  // Whether a client has loaded a block within the last second.
   bool serves(TimeUs now) const { return now < serves_until_; }
   TimeUs started_at() const { return started_at_; }  // Unix time.
 
@@ -179,19 +206,20 @@ class NodeBlocks {
   const NodeTable& table() const { return table_; }
   const DiskStore* disk() const { return disk_.get(); }
   DiskStore* disk() { return disk_.get(); }
-  // The owner counts its part here too.
+  // The node's sessions add their own counts here.
   NodeNumbers& totals() { return totals_; }
   NodeNumbers numbers() const;  // Without those of the disk.
 
  private:
-  bool Confirm(Status erasure = OkStatus());
+  bool Confirm(Status erasure = OkStatus());  // Saves the tombstones. True if nothing has failed.
   bool IsOnDisk(const NodeKey& key) const;
-  std::vector<BlockHash> NotedRootsOf(const BlockHash& owner) const;
+  std::vector<BlockHash> NotedRootsOf(const BlockHash& owner) const;  // As the disk records them.
   bool DropFromDisk(const BlockHash& root);
   std::set<BlockHash> WithOwnedRoots(const BlockHash& root) const;
   void EraseFromMemory(const std::set<BlockHash>& roots);
+  // Whether a clear of that age is older than this process.
   bool PrecedesStart(TimeUs age_us) const;
-  void Follow(const std::shared_ptr<Transfer>& transfer);
+  void Follow(const std::shared_ptr<Transfer>& transfer);  // Adds it to `arriving_`.
   void TakeFromDisk(StoreLoad load, TimeUs now);
   void WriteToDisk();
   void OfferToDisk(const DiskIndex::Entry& entry);
@@ -211,11 +239,15 @@ class NodeBlocks {
       disk_ != nullptr ? disk_->owners() : std::make_shared<RootOwners>();
   // Bytes of blocks that the disk has not written yet. Shared with their buffers.
   const std::shared_ptr<std::atomic<size_t>> writing_bytes_;
+  // Blocks in memory that were not handed to the disk yet.
   std::deque<DiskIndex::Entry> unwritten_;
-  std::weak_ptr<const void> last_write_, overdue_write_;  // They expire when the disk is done.
-  std::vector<std::weak_ptr<Transfer>> arriving_;         // For DropRoot.
+  // The last write that was handed to the disk, and one for which AwaitWrite has timed out. Each
+  // pointer expires when the disk has finished that write.
+  std::weak_ptr<const void> last_write_, overdue_write_;
+  std::vector<std::weak_ptr<Transfer>> arriving_;  // Blocks on their way into memory, for DropRoot.
   uint64_t next_ticket_ = 1;
-  std::unordered_map<uint64_t, std::shared_ptr<Finding>> findings_;  // By ticket.
+  // The lookups and reads that the disk has not answered, by the ids of their requests.
+  std::unordered_map<uint64_t, std::shared_ptr<Finding>> findings_;
   std::unordered_map<uint64_t, std::shared_ptr<Transfer>> readings_;
   NodeNumbers totals_;
 

@@ -1,5 +1,9 @@
-// NodeCommands: carries out the commands of store/node/node_protocol.h for a client that has logged in.
-// It knows no connection. Thread: the node's.
+// NodeCommands: carries out the commands of a storage node's client that has logged in.
+//
+// store/node/node_protocol.h lists the commands. They and their replies are in RESP, the protocol
+// of Redis. This class only computes the replies; NodeSession reads from and writes to the
+// connection.
+// Thread: the node's.
 #ifndef KVASIR_STORE_NODE_NODE_COMMANDS_H_
 #define KVASIR_STORE_NODE_NODE_COMMANDS_H_
 
@@ -22,20 +26,25 @@ inline constexpr const char* kRespOk = "+OK\r\n";
 inline constexpr const char* kRespNil = "$-1\r\n";
 inline constexpr const char* kRespDiskFails = "-ERR its disk fails; see its log\r\n";
 
-// A client's word for an error message: short, and without a line end, which would begin a reply.
+// Makes a word from a client safe to quote in an error reply. It shortens the word, and replaces
+// unprintable characters, since a line end would begin another reply.
 std::string ShownWord(std::string_view word);
-std::string UnknownCommand(std::string_view name);      // The encoded error.
-std::string WrongArgumentCount(std::string_view name);  // The same, only for commands of Redis.
+// These two return an encoded error reply. The second is only for the commands that Redis has too.
+std::string UnknownCommand(std::string_view name);
+std::string WrongArgumentCount(std::string_view name);
 
-// A text, or an answer for which the disk may still be working.
+// The reply to one command. One of `text`, `finding`, `block` and `deferred` is set. For the last
+// three, the disk may still be working.
 struct NodeReply {
-  std::string text = {};
-  std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;
+  std::string text = {};                                         // Encoded, and ready to send.
+  std::shared_ptr<const NodeBlocks::Finding> finding = nullptr;  // Which blocks are held.
   std::shared_ptr<const NodeBlocks::Transfer> block = nullptr;
-  TimeUs send_by = kNever;                           // A later block is of no use.
-  size_t bytes = 0;                                  // The memory that it holds.
-  NodeBlocks::Polled<NodeReply> deferred = nullptr;  // Gives the reply. Later commands must wait.
+  TimeUs send_by = kNever;  // After this time, nil is sent in place of `block`.
+  size_t bytes = 0;         // The memory that the reply holds.
+  // Returns the real reply once that is ready. The client's later commands must wait until then.
+  NodeBlocks::Polled<NodeReply> deferred = nullptr;
 
+  // Until when the reply waits for the disk; 0 if it can be sent now.
   TimeUs wait_to() const;
 };
 
@@ -44,19 +53,23 @@ class NodeCommands {
   using Words = std::vector<std::string>;
   // A large last argument that is still arriving.
   struct Value {
-    std::span<std::byte> place;                   // Empty: it is thrown away.
-    std::function<NodeReply(TimeUs now)> finish;  // It also owns the memory of `place`.
+    std::span<std::byte> place;  // Receives its bytes. Empty: they are thrown away.
+    // Carries the command out once all bytes have arrived. It also owns the memory of `place`.
+    std::function<NodeReply(TimeUs now)> finish;
   };
 
   explicit NodeCommands(NodeBlocks& blocks) : blocks_(blocks) {}
 
   // `name` is the first word in upper case.
   NodeReply Answer(std::string_view name, const Words& words, TimeUs now);
+  // Used in place of Answer for a command whose last argument is a Value.
   Value BeginValue(std::string_view name, const RespCommand& command);
+  // Returns an OK that is deferred until the disk has written the last block of NodeBlocks::Put.
   NodeReply ConfirmPut(TimeUs now);
 
  private:
-  // These give nullopt for a command that is not theirs, or whose arguments are wrong.
+  // The first three handle the commands of inference servers, of other nodes, and of people with
+  // redis-cli. All six give nullopt for a command that is not theirs, or whose arguments are wrong.
   std::optional<NodeReply> AnswerServer(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerNode(std::string_view name, const Words& words);
   std::optional<NodeReply> AnswerPerson(std::string_view name, const Words& words);
@@ -70,7 +83,8 @@ class NodeCommands {
   NodeReply AnswerForKeys(std::string_view name, const Words& words);
 
   NodeBlocks& blocks_;
-  std::map<uint64_t, std::shared_ptr<const OwnerlessSearch>> searches_;  // Unanswered, by number.
+  // The unfinished searches of KV.OWNERLESS, by the number that the client has given each.
+  std::map<uint64_t, std::shared_ptr<const OwnerlessSearch>> searches_;
   TimeUs now_ = 0;
 };
 

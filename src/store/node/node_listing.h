@@ -1,4 +1,5 @@
-// What a storage node says of its contents, mostly to people with redis-cli. Thread: the node's.
+// A storage node's replies to the commands that describe its contents. INFO, DBSIZE and SCAN are
+// those of Redis, so that people can inspect a node with redis-cli. Thread: the node's.
 #ifndef KVASIR_STORE_NODE_NODE_LISTING_H_
 #define KVASIR_STORE_NODE_NODE_LISTING_H_
 
@@ -14,9 +15,12 @@ namespace kvasir {
 
 // The text of INFO.
 std::string NodeSummary(const NodeBlocks& blocks);
-// The answer to DBSIZE. With a disk, the blocks in memory are on the disk too.
+// The answer to DBSIZE: the larger of the counts in memory and on the disk, because the disk also
+// has the blocks that are in memory.
 uint64_t NodeBlockCount(const NodeBlocks& blocks);
-// Begins the search for KV.OWNERLESS. A thread of the disk finishes it, because it lists all roots.
+// Begins the search of KV.OWNERLESS: for KV whose API key is unknown, so that a clear may have
+// missed it (store/root_owners.h). With a disk, one of its threads finishes the search, which lists
+// all folders.
 std::shared_ptr<const OwnerlessSearch> SearchOwnerlessKv(NodeBlocks& blocks);
 // The encoded reply to SCAN CURSOR [MATCH PATTERN] [COUNT N], which lists the blocks in memory.
 // REQUIRES: at least two words.

@@ -1,36 +1,47 @@
-// What servers and storage nodes say to each other: RESP (store/redis/resp.h), with these commands.
+// What inference servers and storage nodes say to each other: the protocol of Redis (RESP), with
+// the commands below.
 //
-// A block's key is ROOT:NAME. Both have 64 hexadecimal digits and come from the codec
-// (store/block_codec.h), so a node never learns which blocks belong to which text.
+// A KV block's key is ROOT:NAME. NAME is the block's hash, and ROOT is a hash that groups the
+// blocks of one client, model and salt. Both have 64 hexadecimal digits and come from
+// store/block_codec.h, so a node never learns which blocks belong to which text. An *owner* is a
+// hash that stands for several roots, such as all those of an API key (store/root_owners.h).
 //
 //   KV.HELLO version              Fails if the node speaks another version.
 //   KV.FIND root names...         A digit for each name, 1 if the block is held. It counts as used.
 //                                 Each argument has up to 128 names of 32 bytes.
 //   KV.GET key bytes ms           The block; nil if it has another size or is not ready within `ms`.
-//   KV.SET key age_ms kind block  OK; nil if there is no memory. `kind` is NEW, or REPAIR if another
-//                                 node had the block and this one lacked it; ":RUN" may follow
-//                                 (BlockLabel::run). With MOVE, a node sends it with its label.
-//   KV.DROP root age_us [SLICE]   Deletes all blocks of the root, and of the roots that it owns.
-//                                 The client asked for that `age_us` ago. With SLICE, nil means
-//                                 that only some roots are gone; send it again.
-//   KV.OWN owner root             Notes an owner of a root (store/root_owners.h).
-//   KV.OWNERLESS number           1 if an ownerless root has blocks, else 0. Values do not count.
+//   KV.SET key age_ms kind block  Stores a block that was last used `age_ms` ago. OK; nil if there
+//                                 is no memory. `kind` is NEW, REPAIR if another node had the block
+//                                 and this one lacked it, or MOVE if another node sends it. The
+//                                 first two may end in ":RUN", the number for BlockLabel::run.
+//   KV.DROP root age_us [SLICE]   Deletes all blocks of a root or an owner, as a client has asked
+//                                 `age_us` ago. With SLICE, the node may do only a part and answer
+//                                 nil; then send it again.
+//   KV.OWN owner root             Notes that the root has this owner.
+//   KV.OWNERLESS number           1 if there is KV whose owners are unknown, so that a clear may
+//                                 miss it; else 0. `number` is an id for this search.
 //                                 Nil: the search goes on; ask again with the same number.
 //   KV.MISSED count               So many blocks were meant for this node and were not stored.
 //   KV.RDMA address               The node's own address. Blocks then travel over RDMA (store/redis/rdma.h).
 //
-// The nodes of a cluster also know these (docs/dev/REPAIR.md):
+// The nodes of a cluster also know these (docs/dev/REPAIR.md). A *tombstone* records an erasure,
+// and the *epoch* is the version of the cluster's map, which is its list of nodes.
 //
 //   KV.CLEARED root age_us        Adds the tombstone of a clear that another node has not confirmed.
 //   KV.BURY tombstone             Adds a tombstone (store/node/tombstones.h).
-//   KV.TOMBSTONES start cursor    [start, cursor, tombstones...]. `start` identifies the node's process;
-//                                 a cursor of another one counts as 0.
-//   KV.STOCK epoch names...       NodeBlocks::Stock as an array. Counts no use. TRYAGAIN: the node
-//                                 follows another map, or its disk must catch up.
-//   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, ...], as in NodeStanding.
-//   REC.MERGE note                Notes that a node was drained (store/node/record_replies.h).
+//   KV.TOMBSTONES start cursor    [start, cursor, tombstones...]: the next page after `cursor`.
+//                                 Both arguments come from the last reply. `start` identifies the
+//                                 node's process, so after its restart the list begins anew.
+//   KV.STOCK epoch names...       Which of the blocks are held, and the free space
+//                                 (NodeBlocks::Stock). No block counts as used. TRYAGAIN: the node
+//                                 follows another map, or its disk is busy.
+//   REC.TOMBSTONES cursor         [cursor, epoch, current_epoch, ...]: the node's epoch, and the
+//                                 one up to which it has all tombstones.
+//   REC.MERGE note                Notes that a node has handed its data over and left
+//                                 (store/node/record_replies.h).
 //
-// Gateways add KV.HAS, KV.PUT and a stamp for KV.GET (docs/dev/WIRE.md).
+// Gateways, which store the values of Redis clients on nodes, also use KV.HAS, KV.PUT and a further
+// argument of KV.GET (docs/dev/WIRE.md).
 // For people and their tools, a node also knows Redis's AUTH, PING, ECHO, QUIT, INFO, DBSIZE, SCAN,
 // EXISTS, TOUCH, TYPE, STRLEN, GET, SET, UNLINK and DEL. Replies come in the order of the commands.
 // Thread: any.
@@ -51,7 +62,8 @@ namespace kvasir {
 inline constexpr uint16_t kNodePort = 7400;
 inline constexpr std::string_view kNodeProtocolVersion = "4";
 
-// The longest sealed block: a gateway's value. Those of the largest models have 10 MiB.
+// The longest block with its header. It fits a gateway's value of 512 MiB, which is the limit of
+// Redis. The KV blocks of the largest models have 10 MiB.
 inline constexpr size_t kMaxNodeBlockBytes = size_t{513} << 20;
 inline constexpr size_t kMaxNodeFindNames = 16384;  // In one KV.FIND.
 // A client begins to send another block only while fewer bytes of its blocks await their replies.

@@ -143,7 +143,7 @@ void NodeServer::WaitForEvents() {
       {accept_at_ == kNever ? listener_.descriptor->get() : -1, POLLIN, 0}};
   std::vector<TimeUs*> due_of_event = {nullptr, &accept_at_};
   const TimeUs now = SteadyClock().Now();
-  TimeUs until = std::min(accept_at_, now + (blocks_.needs_turn() ? kDiskTurn : kServerTurn));
+  TimeUs until = std::min(accept_at_, now + (blocks_.needs_turn() ? kDiskPollUs : kServerTurn));
   for (Client& client : clients_) {
     client.due_at = client.session->AddEvents(&events);
     due_of_event.resize(events.size(), &client.due_at);

@@ -55,7 +55,7 @@ bool NodeSession::is_backed_up() const {
 
 TimeUs NodeSession::AddEvents(std::vector<pollfd>* events) {
   if (!link_.AddEvents(!is_backed_up(), events) || more_to_do_) return 0;
-  if (deferred_ != nullptr) return now_ + kDiskTurn;
+  if (deferred_ != nullptr) return now_ + kDiskPollUs;
   return awaits_disk() ? std::min(give_up_at_, replies_.front().wait_to()) : give_up_at_;
 }
 

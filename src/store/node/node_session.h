@@ -28,13 +28,14 @@
 
 namespace kvasir {
 
-inline constexpr TimeUs kDiskTurn = 200;  // Between two polls of the disk.
+// The disk's answers wake no thread. So while the node waits for one, it polls at this interval.
+inline constexpr TimeUs kDiskPollUs = 200;
 
-// What a node demands of its clients, and offers them.
+// A node's settings for the connections of its clients.
 struct NodeDoor {
   Replaceable<std::vector<std::string>> passwords;  // None: every client is let in.
   Replaceable<std::optional<TlsContext>> tls;       // A new one applies to new connections.
-  std::shared_ptr<Rdma> rdma;
+  std::shared_ptr<Rdma> rdma;                       // nullptr: the node offers no RDMA.
   size_t max_connections = 1024;
 };
 
@@ -54,6 +55,8 @@ class NodeSession {
   bool logged_in() const { return logged_in_; }
   // Whether the client has logged in with a password that the node no longer has.
   bool has_old_password() const;
+  // Whether a reply is queued for which the connection has room, so that only the disk can hold it
+  // up.
   bool awaits_disk() const;
 
  private:
@@ -67,25 +70,25 @@ class NodeSession {
   void Queue(NodeReply reply);
   void StopCounting();
   Status Send();
-  bool is_backed_up() const;
+  bool is_backed_up() const;  // Whether no further command may be read for now.
 
   const NodeDoor& door_;
   NodeBlocks& blocks_;
   NodeCommands commands_;
   std::deque<NodeReply> replies_;
   size_t reply_bytes_ = 0;
-  NodeCommands::Value value_;
-  NodeBlocks::Polled<NodeReply> deferred_;
+  NodeCommands::Value value_;               // The large argument that is arriving, if any.
+  NodeBlocks::Polled<NodeReply> deferred_;  // A reply for which later commands must wait, if any.
   RespLink link_;
 
   TimeUs now_;
-  TimeUs give_up_at_;  // If the client has not logged in, or a transfer does not move.
+  TimeUs give_up_at_;  // The session ends then, unless the client logs in or its transfer moves on.
   bool logged_in_ = false;
-  bool counted_ = false;  // Among the connections; those of other nodes are not.
+  bool counted_ = false;  // It counts in NodeNumbers::connections, unlike those of other nodes.
   std::string password_;  // That of the login.
-  int refusals_ = 0;      // Before the login.
+  int refusals_ = 0;      // Commands that were refused for a wrong or missing password.
   bool quitting_ = false;
-  bool more_to_do_ = false;
+  bool more_to_do_ = false;  // Work has stopped early, so that other sessions get their turn.
 };
 
 }  // namespace kvasir

@@ -1,4 +1,5 @@
-// NodeStorage: the data of a real or simulated storage node, as its repair sees it. Thread: any.
+// NodeStorage: gives the repair thread (store/repair) access to the blocks of a storage node, which
+// may be a real or a simulated one. Thread: any.
 #ifndef KVASIR_STORE_NODE_NODE_STORAGE_H_
 #define KVASIR_STORE_NODE_NODE_STORAGE_H_
 
@@ -12,7 +13,8 @@ class NodeStorage {
  public:
   virtual ~NodeStorage() = default;
 
-  // Runs `job` on the thread that owns the data, and waits for it. So do clients: keep it short.
+  // Runs `job` on the thread that owns the blocks, and waits for it. Keep the job short, because
+  // the node's clients wait meanwhile.
   virtual void WithBlocks(const std::function<void(NodeBlocks&)>& job) = 0;
   virtual const DiskStore* disk() const = 0;  // nullptr: blocks are only in memory.
 };

@@ -1,8 +1,14 @@
-// A storage node's replies to the REC commands, with which nodes of 0.13.0 exchanged stored responses.
+// A storage node's replies to the REC commands (store/node/node_protocol.h).
 //
-// A node has no responses, and takes none. But those nodes move no KV to a peer that does not know the
-// commands. Two of them also carry what every node needs to catch up: a peer's standing, and the note
-// that a node was drained. Thread: the node's.
+// In release 0.13.0, nodes also kept stored responses, called *records*, and exchanged them with
+// these commands. A node now has no responses, and accepts none. It still answers for two reasons:
+//
+// - A node of 0.13.0 moves no KV to a peer that does not know the commands.
+// - A node that was absent needs two of them to learn whether it has missed erasures
+//   (store/repair/catch_up.h). REC.TOMBSTONES tells it how up to date a peer is. REC.MERGE tells it
+//   that a peer was *drained*: it has handed all its data over before leaving the cluster.
+//
+// Thread: the node's.
 #ifndef KVASIR_STORE_NODE_RECORD_REPLIES_H_
 #define KVASIR_STORE_NODE_RECORD_REPLIES_H_
 
@@ -21,9 +27,10 @@ inline constexpr int64_t kNoRoomForRecords = -1;
 std::string ReplyAboutRecords(NodeBlocks& blocks, std::string_view command,
                               const std::string& argument);
 
-// The argument of REC.MERGE by which a node says that it has handed everything over under this map.
+// The argument of REC.MERGE by which the node at `address` says that it was drained. `epoch` is the
+// version of the cluster's list of nodes at that time.
 std::string NoteOfDrain(const std::string& address, uint64_t epoch);
-// The epoch of the latest such note; 0 if there is none.
+// The epoch of the latest such note that `blocks` has from that node; 0 if there is none.
 uint64_t DrainedEpoch(const NodeBlocks& blocks, const std::string& address);
 
 }  // namespace kvasir

@@ -118,7 +118,7 @@ Tombstones::~Tombstones() = default;
 
 TimeUs Tombstones::TimeOf(const NodeKey& key) const {
   const Table::Row* const row = table_->Find(key);
-  return row == nullptr ? -1 : row->at;
+  return row == nullptr ? kNoTombstone : row->at;
 }
 
 void Tombstones::Add(const Tombstone& tombstone) {
@@ -154,7 +154,7 @@ Status Tombstones::AppendRows(const std::string& path, uint64_t* last_written, s
   auto row = table_->FirstAfter(*last_written);
   do {
     std::vector<std::string> lines;
-    for (auto next = row; next != table_->by_number.end() && lines.size() < kPageCount; ++next)
+    for (auto next = row; next != table_->by_number.end() && lines.size() < kCountPerPage; ++next)
       lines.push_back(LineOf(**next));
     const std::optional<AppendedLines> appended = calls_->Ask(
         [disk = disk_, path, lines = std::move(lines)] { return AppendLines(disk, path, lines); });
@@ -187,7 +187,7 @@ void Tombstones::Compact() {
 std::vector<std::string> Tombstones::After(uint64_t* cursor) const {
   std::vector<std::string> texts;
   for (auto row = table_->FirstAfter(*cursor);
-       row != table_->by_number.end() && texts.size() < kPageCount; ++row) {
+       row != table_->by_number.end() && texts.size() < kCountPerPage; ++row) {
     texts.push_back((*row)->Text());
     *cursor = (*row)->number;
   }

@@ -1,10 +1,14 @@
-// Tombstones: when roots were cleared and blocks deleted, as far as one node knows.
+// Tombstones: the erasures that one storage node knows of, so that other nodes' copies cannot
+// return.
 //
-// A tombstone covers the blocks that were written until its time (store/node/block_label.h). Of two
+// A tombstone is for one block, or for a whole *root*: the hash that groups a client's blocks. It
+// covers the blocks that were written until its time (store/node/block_label.h). Of two tombstones
 // for one key the later wins, so nodes can exchange them in any order.
-// Invariant: it has the latest kMaxCount for roots and as many for blocks, so a gateway's writes
-//            displace no clear. Each saved one is a line of DIRECTORY/tombstones. Space behind the
-//            file's end is allocated in advance, so that lines can be added on a full disk.
+//
+// Each saved tombstone is a line of DIRECTORY/tombstones. Space behind the file's end is allocated
+// in advance, so that lines can be added on a full disk.
+// Invariant: it has the latest kMaxCount tombstones of roots, and as many of single blocks. So the
+//            many that come from overwritten blocks never displace that of a root.
 // Thread:    one.
 #ifndef KVASIR_STORE_NODE_TOMBSTONES_H_
 #define KVASIR_STORE_NODE_TOMBSTONES_H_
@@ -24,8 +28,13 @@
 
 namespace kvasir {
 
+// In place of a tombstone's time if there is no tombstone. It is earlier than every write.
+inline constexpr TimeUs kNoTombstone = -1;
+
 struct Tombstone {
-  NodeKey key;    // With a name of zeros: the whole root, and the roots that it owns.
+  // If `key.name` is all zeros, it covers all blocks of `key.root`. That may also be an owner,
+  // which stands for several roots (store/root_owners.h).
+  NodeKey key;
   TimeUs at = 0;  // Unix time.
 
   std::string Text() const { return key.Text() + "@" + std::to_string(at); }
@@ -35,7 +44,7 @@ struct Tombstone {
 class Tombstones {
  public:
   static constexpr size_t kMaxCount = size_t{1} << 18;
-  static constexpr size_t kPageCount = 256;
+  static constexpr size_t kCountPerPage = 256;
 
   // With an empty `directory`, they are only in memory. The file is written through `calls`.
   explicit Tombstones(
@@ -43,11 +52,12 @@ class Tombstones {
       std::shared_ptr<DiskCalls> calls = std::make_shared<DiskCalls>(/*patience_us=*/0));
   ~Tombstones();
 
-  TimeUs TimeOf(const NodeKey& key) const;  // -1: there is none.
+  TimeUs TimeOf(const NodeKey& key) const;  // kNoTombstone if there is none.
   void Add(const Tombstone& tombstone);     // It takes effect at once, but only in memory.
   // Succeeds if all tombstones now survive a restart, or if there is no directory.
   Status Save();
-  // The next kPageCount texts that were added after `cursor`, which starts at 0 and is advanced.
+  // Returns Tombstone::Text of the next kCountPerPage tombstones, in the order in which they were
+  // added. `cursor` starts at 0, and is advanced past them.
   std::vector<std::string> After(uint64_t* cursor) const;
 
  private:
@@ -61,8 +71,8 @@ class Tombstones {
   const FolderDisk disk_;
   const std::string path_;
   const std::unique_ptr<Table> table_;
-  size_t line_count_ = 0;
-  uint64_t last_number_ = 0;
+  size_t line_count_ = 0;      // In the file, with the obsolete lines.
+  uint64_t last_number_ = 0;   // Tombstones are numbered as they are added.
   uint64_t saved_number_ = 0;  // The file lacks the tombstones with higher numbers.
 };
 

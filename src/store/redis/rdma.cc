@@ -355,7 +355,7 @@ Status RdmaStream::Work() {
   return Internal("RDMA: {}", state.ucx->ucs_status_string(state.failure));
 }
 
-std::optional<int> RdmaStream::Rest() {
+std::optional<int> RdmaStream::PrepareToWait() {
   if (!state_->idle || state_->ucx->ucp_worker_arm(state_->worker) != UCS_OK) return std::nullopt;
   return state_->descriptor;
 }

@@ -1,9 +1,11 @@
-// Rdma and RdmaStream: an ordered stream of bytes between two processes, over RDMA, through UCX.
+// Rdma and RdmaStream: an ordered stream of bytes between two processes, over RDMA, through the
+// library UCX. An Rdma is the process's UCX context, from which its streams are created.
 //
-// Nothing listens. Each side creates a stream, and gives its address to the other over a connection
-// that has a login. UCX only sends and receives: no key to this process's memory leaves it, and a
-// late transfer cannot write into memory that has been reused. Each stream has a UCX worker of its
-// own, so destroying it ends all its transfers and no others.
+// No port is opened. Each side creates a stream, and gives its address to the other over an
+// existing, authenticated connection. Only two-sided sends and receives are used. So the peer gets
+// no key to this process's memory, and a late transfer cannot write into memory that has been
+// reused. Each stream has a UCX worker of its own, so destroying it ends all its transfers and no
+// others.
 //
 // UCX is loaded by the first Rdma::Open, because loading it would cost every command several
 // milliseconds. The signal handlers that it installs are removed.
@@ -22,9 +24,9 @@
 namespace kvasir {
 
 struct RdmaSettings {
-  std::string transports;  // As UCX_TLS. Empty: RDMA is not wanted.
-  std::string devices;     // As UCX_NET_DEVICES.
-  std::string ignored;     // What the variables name that is not RDMA, for a warning.
+  std::string transports;  // In the syntax of the variable UCX_TLS. Empty: RDMA is not wanted.
+  std::string devices;     // In the syntax of UCX_NET_DEVICES.
+  std::string ignored;     // The entries of those variables that are not for RDMA, for a warning.
 };
 
 // Combines --rdma with the values of UCX_TLS and UCX_NET_DEVICES. Each may be empty. The result has
@@ -35,7 +37,7 @@ RdmaSettings ChooseRdma(std::string_view option, std::string_view ucx_tls,
 // Fails if one of the devices is not in this machine, or its port is not active.
 Status CheckRdmaDevices(std::string_view devices);
 
-// Thread: Open before other threads read the environment; the rest any.
+// Thread: any, but Open sets environment variables, so no other thread may read those meanwhile.
 class Rdma {
  public:
   // Fails if no stream can be created with these settings.
@@ -72,8 +74,9 @@ class RdmaStream {
 
   // Does what can be done without waiting. After an error the stream is of no use.
   Status Work();
-  // The descriptor that becomes readable when there is work again; nullopt: there is work now.
-  std::optional<int> Rest();
+  // Call it before waiting. Returns the descriptor that becomes readable when Work has something to
+  // do again; nullopt if it has now.
+  std::optional<int> PrepareToWait();
 
  private:
   struct State;

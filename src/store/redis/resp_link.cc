@@ -163,7 +163,7 @@ bool RespLink::AddEvents(bool reading, std::vector<pollfd>* events) {
   if (reading) wanted |= reader_.awaits_beside() ? POLLRDHUP : POLLIN;
   if (wanted != 0) events->push_back({socket(), static_cast<int16_t>(wanted), 0});
   if (rdma_ == nullptr) return true;
-  const std::optional<int> descriptor = rdma_->Rest();
+  const std::optional<int> descriptor = rdma_->PrepareToWait();
   if (descriptor.has_value()) events->push_back({*descriptor, POLLIN, 0});
   return descriptor.has_value();
 }

@@ -1,6 +1,8 @@
-// RespLink: moves the bytes of one RESP connection, for clients and for storage nodes alike.
+// RespLink: sends and receives the bytes of one connection in the protocol of Redis (RESP), for
+// clients and for storage nodes alike.
 //
-// It is a socket, perhaps with TLS, and perhaps with an RDMA stream beside it for the large values.
+// It is a socket, perhaps with TLS. A *value* is a large string, such as a KV block. If the link
+// also has an RDMA stream, values travel through that, and the socket carries only their lengths.
 // Nothing here blocks. After an error the link is of no use.
 // Thread: one, which must have SIGPIPE blocked.
 #ifndef KVASIR_STORE_REDIS_RESP_LINK_H_
@@ -36,22 +38,24 @@ class RespLink {
   // How values travel: "tcp", "tls" or "rdma".
   std::string_view transport() const;
 
+  // Queues text that is already encoded. Flush sends it.
   void Put(std::string_view text);
-  // Puts a string of RESP without copying it. `owner` keeps it alive until it is sent.
+  // Queues a value as a bulk string, without copying it. `owner` keeps it alive until it is sent.
   void PutValue(std::span<const std::byte> value, std::shared_ptr<const void> owner);
   size_t unsent_bytes() const;
-  void DropUnsent();  // Frees what was put. Nothing may be sent afterwards.
+  void DropUnsent();  // Frees what is queued. Nothing may be sent afterwards.
   // Sends as much as the network takes now, and returns how many bytes that were.
   // Like Receive, it fails with kUnauthenticated if the peer's certificate is not accepted.
   StatusOr<size_t> Flush();
 
+  // The parser of the received bytes.
   RespReader& reader() { return reader_; }
   // Gives the reader some of the bytes that have arrived, and returns their number.
   // REQUIRES: the reader has just said that it needs more.
   StatusOr<size_t> Receive();
 
-  // Adds what poll must wait for. `reading`: the owner wants to Receive. Returns false if there is
-  // work already.
+  // Adds the events that poll() must wait for. `reading`: the caller wants to Receive. Returns
+  // false if there is work already, so that the caller must not wait.
   bool AddEvents(bool reading, std::vector<pollfd>* events);
 
  private:
@@ -67,7 +71,7 @@ class RespLink {
   };
 
   StatusOr<size_t> WriteSome();
-  StatusOr<size_t> ReceiveBeside();
+  StatusOr<size_t> ReceiveBeside();  // From the RDMA stream.
   StatusOr<size_t> TlsResult(int result);
 
   const Descriptor socket_;
@@ -75,9 +79,9 @@ class RespLink {
   std::unique_ptr<RdmaStream> rdma_;
   RespReader reader_;
   std::deque<Piece> output_;
-  size_t front_sent_ = 0;    // Bytes of the first piece.
-  size_t output_bytes_ = 0;  // Not sent yet.
-  bool awaits_room_ = false;
+  size_t front_sent_ = 0;     // The bytes of the first piece that were sent already.
+  size_t output_bytes_ = 0;   // Not sent yet.
+  bool awaits_room_ = false;  // The socket's send buffer is full.
 };
 
 }  // namespace kvasir

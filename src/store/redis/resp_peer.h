@@ -17,7 +17,8 @@
 
 namespace kvasir {
 
-// Shares the memory of `pages` as a buffer of that size, as calls take it.
+// Returns a buffer that shares the first `bytes` of `pages`. Buffers are allocated in whole pages,
+// but Call::block and Call::place need the exact size.
 inline std::shared_ptr<const BlockBuffer> ExactBuffer(const BlockBuffer& pages, size_t bytes) {
   return std::make_shared<BlockBuffer>(std::span(pages.bytes().data(), bytes),
                                        std::make_shared<BlockBuffer>(pages.Share()));
@@ -25,19 +26,23 @@ inline std::shared_ptr<const BlockBuffer> ExactBuffer(const BlockBuffer& pages, 
 
 class RespPeer {
  public:
+  // One command and its reply. The command is `words`, then `value` or `block` if one is set, and
+  // then `last_words`.
   struct Call {
     RespPeer* peer = nullptr;
     std::vector<std::string> words;
-    std::shared_ptr<const std::string> value = nullptr;  // An argument after `words`,
-    std::vector<std::string> last_words = {};            // and those after it.
-    ServerAddress server = {};                           // Without a host: any of the peer's.
-    RespReply reply = {};                                // An error also if there was no reply.
-    std::shared_ptr<const BlockBuffer> block = nullptr;  // In place of `value`.
-    std::shared_ptr<const BlockBuffer> place = nullptr;  // Gets a reply of exactly its size.
+    std::shared_ptr<const std::string> value = nullptr;  // A large argument, which is not copied.
+    std::vector<std::string> last_words = {};
+    ServerAddress server = {};  // Where to send it. With an empty host, any of the peer's servers.
+    RespReply reply = {};       // Run sets it. It is an error also if no reply came.
+    std::shared_ptr<const BlockBuffer> block = nullptr;  // As `value`, for a KV block.
+    // If the reply is a string of exactly this buffer's size, it is received into this buffer.
+    std::shared_ptr<const BlockBuffer> place = nullptr;
 
     bool failed() const { return reply.type == RespReply::Type::kError; }
   };
 
+  // Creates a peer: OverTcp, or a stand-in for tests.
   using Open = std::function<std::unique_ptr<RespPeer>(const Url&, const StoreAccess&)>;
 
   RespPeer(Url url, StoreAccess access);
@@ -48,6 +53,7 @@ class RespPeer {
 
   // Sends all calls at once, and waits for their replies.
   static void Run(std::span<Call> calls);
+  // Runs one command. An error reply becomes an error.
   StatusOr<RespReply> Ask(std::vector<std::string> words, const ServerAddress& server = {});
   // The servers that together have all keys.
   StatusOr<std::vector<ServerAddress>> Masters();
@@ -55,7 +61,8 @@ class RespPeer {
   bool is_node() const { return IsStorageNode(url_); }
 
  private:
-  // Carries the calls of all peers on this one's network. The simulation has another network.
+  // Does the work of Run, for the calls of any peers. The simulation overrides it with its own
+  // network.
   virtual void Exchange(std::span<Call> calls);
   RedisConnection& ConnectionFor(Call& call);
   bool Redirect(Call& call);
@@ -64,7 +71,7 @@ class RespPeer {
   const StoreAccess access_;
   bool is_cluster_;
   std::map<ServerAddress, RedisConnection> connections_;
-  size_t next_seed_ = 0;
+  size_t next_seed_ = 0;  // Chooses among the URL's servers in turn, while no connection works.
 };
 
 }  // namespace kvasir

@@ -159,8 +159,8 @@ class BlockPass {
   static CopyState StateOf(const Block& block, char held, const NodeBlocks::Stock& stock) {
     if (held == '1') return CopyState::kHeld;
     if (held == 'w') return CopyState::kWriting;
-    if (std::cmp_greater_equal(stock.free_bytes, block.bytes)) return CopyState::kRoom;
-    return block.age_us + kClearlyOlderUs < stock.victim_age_us ? CopyState::kCrowded
+    if (std::cmp_greater_equal(stock.free_bytes, block.bytes)) return CopyState::kHasRoom;
+    return block.age_us + kClearlyOlderUs < stock.victim_age_us ? CopyState::kMustEvict
                                                                 : CopyState::kFull;
   }
 

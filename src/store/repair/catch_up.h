@@ -1,8 +1,16 @@
-// CatchUp: whether a node has the tombstones that were confirmed while it was away (docs/dev/REPAIR.md).
+// CatchUp: decides when a storage node that was absent from its cluster may serve its old blocks
+// again.
 //
-// An erasure succeeds once all nodes in force have it. So a node is *current* while it stays in force.
-// After an absence it withholds its older data, until it has fetched the tombstones of one current
-// node, or of all nodes that may have any. There is no I/O here, and times are Unix times. Thread: one.
+// The cluster's *map* lists its nodes, and each version of it has a number, the *epoch*. A node is
+// *in force* while the map gives it data. A *tombstone* records an erasure, which is confirmed to
+// the client once all nodes in force have it.
+//
+// So a node that stays in force has every confirmed tombstone, and is called *current*. A node that
+// was absent is *behind*: it may have blocks that were erased meanwhile, so it withholds its older
+// ones. It has caught up once it has fetched the tombstones of one current node, or of all nodes
+// that may have any. It waits at most kAwaitNodeUs for them. See "Absent nodes" in
+// docs/dev/REPAIR.md.
+// Thread: one. There is no I/O here, and times are Unix times.
 #ifndef KVASIR_STORE_REPAIR_CATCH_UP_H_
 #define KVASIR_STORE_REPAIR_CATCH_UP_H_
 
@@ -18,14 +26,17 @@ namespace kvasir {
 
 class CatchUp {
  public:
-  // What one round of fetching has achieved. Only peers that follow the same map or a later one count.
+  // The result of asking each peer once for its tombstones. A peer counts only if it has sent them
+  // all, and follows the same map or a later one.
   struct Round {
-    uint64_t current_epoch = 0;  // The latest one among those peers.
-    bool has_all_peers = true;
-    std::set<std::string> drained;  // These nodes have handed their tombstones over.
+    uint64_t current_epoch = 0;  // The latest epoch up to which one of those peers is current.
+    bool has_all_peers = true;   // Every peer counts.
+    // The addresses of nodes that have left in an orderly way, and handed their tombstones over.
+    std::set<std::string> drained;
   };
 
-  // `current_epoch` is that of the node's previous process, or 0.
+  // A node starts as behind. `current_epoch` is the last epoch in which it was current before this
+  // start; 0 if there is none.
   CatchUp(std::string address, uint64_t current_epoch, TimeUs now)
       : address_(std::move(address)),
         standing_{.current_epoch = current_epoch, .withholds_before = now} {}
@@ -40,8 +51,9 @@ class CatchUp {
   const std::string address_;
   NodeStanding standing_;
   bool is_in_force_ = false;
-  bool is_listed_ = false;               // In force or draining.
-  std::optional<uint64_t> first_epoch_;  // That of its latest term within this process.
+  bool is_listed_ = false;  // In force, or still handing its data over before it leaves.
+  // The epoch in which the node last came into force; nullopt until a map has listed it.
+  std::optional<uint64_t> first_epoch_;
 };
 
 }  // namespace kvasir

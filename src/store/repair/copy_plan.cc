@@ -13,7 +13,7 @@ std::vector<uint32_t> KeepersOf(const CopyFacts& facts) {
   std::vector<uint32_t> keepers = facts.order;
   std::erase_if(keepers, [&](uint32_t node) { return facts.states[node] == CopyState::kFull; });
   std::ranges::stable_sort(keepers, {}, [&](uint32_t node) {
-    if (facts.states[node] == CopyState::kCrowded) return 2;
+    if (facts.states[node] == CopyState::kMustEvict) return 2;
     return facts.stays && !IsHolder(facts.states[node]) ? 1 : 0;
   });
   SpreadOverZones(facts.zones, &keepers);
@@ -39,7 +39,8 @@ CopyPlan PlanCopies(const CopyFacts& facts) {
   const std::vector<uint32_t> keepers = KeepersOf(facts);
   for (const uint32_t node : keepers) {
     const CopyState state = facts.states[node];
-    if (state == CopyState::kRoom || state == CopyState::kCrowded) plan.targets.push_back(node);
+    if (state == CopyState::kHasRoom || state == CopyState::kMustEvict)
+      plan.targets.push_back(node);
     plan.settled &= state == CopyState::kHeld;
   }
   for (const uint32_t node : facts.order)

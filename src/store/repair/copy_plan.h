@@ -1,9 +1,15 @@
-// What a node should do with one block that it holds (docs/dev/REPAIR.md).
+// Decides what a storage node should do with one KV block that it holds: copy it, keep it or delete
+// it.
 //
-// Every holder decides alone. With the same map and answers they choose the same keepers and sender.
-// Invariant: a copy is surplus only if enough nodes *earlier* in the order have one. So holders that
-//            follow one map never delete in reliance on each other, whatever else they disagree on.
-// Thread:    a pure function.
+// The cluster's *map* lists its nodes, and gives each block an *order* of preference among them
+// (store/placement.h). The *keepers* are the first nodes in that order that have the block or can
+// take it. The *holders* are the nodes that have it now, and one of them, the *sender*, makes the
+// missing copies. A *draining* node has left the map, and still hands its blocks over.
+//
+// Every holder decides alone. With the same facts, they choose the same keepers and sender.
+// Invariant: a copy is surplus only if enough nodes earlier in the order have one. So two holders
+//            with the same map never each delete their copy because the other has one.
+// Thread:    a pure function. Design: docs/dev/REPAIR.md.
 #ifndef KVASIR_STORE_REPAIR_COPY_PLAN_H_
 #define KVASIR_STORE_REPAIR_COPY_PLAN_H_
 
@@ -13,31 +19,36 @@
 
 namespace kvasir {
 
+// What a node has answered about the block.
 enum class CopyState : uint8_t {
   kHeld,
-  kWriting,  // Held, but not on the node's disk yet.
-  kRoom,     // Not held, like the next two.
-  kCrowded,  // It would displace blocks that were used less recently.
-  kFull,
-  kUnknown,  // The node has not answered.
+  kWriting,    // Held, but not on the node's disk yet.
+  kHasRoom,    // Not held, and the node has free space.
+  kMustEvict,  // Not held. The node could take it by evicting blocks that were used less recently.
+  kFull,       // Not held, and the node is full of blocks that it would rather keep.
+  kUnknown,    // The node has not answered.
 };
 
+// Nodes are identified by their indices in `states`.
 struct CopyFacts {
   std::vector<CopyState> states;  // The map's nodes, and then the draining ones.
-  std::vector<uint32_t> order;    // The map's nodes, from Placement::Owners.
-  uint32_t self = 0;
-  uint32_t copies = 1;
-  bool stays = false;                    // It has no owners: any nodes of the map may keep it.
-  std::span<const uint32_t> zones = {};  // As in Placement.
+  std::vector<uint32_t> order;    // The map's nodes, the preferred one first.
+  uint32_t self = 0;              // This node.
+  uint32_t copies = 1;            // How many nodes should keep the block.
+  // The block's proper nodes are unknown. So the holders are preferred as keepers, and none deletes
+  // it.
+  bool stays = false;
+  // Each node's failure zone, over which the keepers are spread. Empty if the nodes have no zones.
+  std::span<const uint32_t> zones = {};
 };
 
 struct CopyPlan {
   std::vector<uint32_t> targets;  // The nodes that should get a copy.
-  bool is_sender = false;         // It is this node's turn among the holders.
-  bool settled = true;            // All nodes that should keep it do.
+  bool is_sender = false;         // This node is the sender.
+  bool settled = true;            // Every keeper is in the state kHeld.
   bool surplus = false;           // This node may delete its copy.
-  bool lacks_copy = false;        // For another reason than that all nodes have newer blocks.
-  uint32_t holder_count = 0;      // Within the map.
+  bool lacks_copy = false;        // There are too few copies, and not just because nodes are kFull.
+  uint32_t holder_count = 0;      // Draining nodes do not count.
 };
 
 CopyPlan PlanCopies(const CopyFacts& facts);

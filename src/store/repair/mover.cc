@@ -131,7 +131,7 @@ bool Mover::FetchTombstonesOf(Peer& peer) {
     }
     Bury(tombstones);
     // While gateways write, no page is empty.
-    if (page.size() < Tombstones::kPageCount) return true;
+    if (page.size() < Tombstones::kCountPerPage) return true;
   }
   return false;
 }
@@ -168,7 +168,7 @@ void Mover::HandOverTombstones(Pass& pass) {
       const auto failed = std::ranges::find_if(calls, &RespPeer::Call::failed);
       if (failed != calls.end()) pass.Fail(node, failed->reply.text);
     }
-  } while (texts.size() == Tombstones::kPageCount && pass.proceed(0));
+  } while (texts.size() == Tombstones::kCountPerPage && pass.proceed(0));
 }
 
 // A node that misses this only waits longer after its next absence.

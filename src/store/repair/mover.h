@@ -1,7 +1,14 @@
-// Mover: drains, repairs and rebalances one storage node of a cluster (docs/dev/REPAIR.md).
+// Mover: moves the KV blocks of one storage node to the nodes of its cluster that should have them.
 //
-// It fetches the tombstones of the other nodes, and makes the passes that PassSchedule asks for.
-// Thread: one; any may call numbers().
+// That restores lost replicas, rebalances the cluster, and *drains* a node that is to leave. The
+// cluster's *map* lists its nodes, and each version of it has a number, the *epoch*. The mover has
+// two tasks:
+//
+// - It fetches the other nodes' *tombstones*, which record erasures, so that no erased block
+//   returns.
+// - It makes *passes* through the node's blocks (pass.h), whenever PassSchedule asks for one.
+//
+// Thread: one; any may call numbers(). Design: docs/dev/REPAIR.md.
 #ifndef KVASIR_STORE_REPAIR_MOVER_H_
 #define KVASIR_STORE_REPAIR_MOVER_H_
 
@@ -25,12 +32,12 @@
 namespace kvasir {
 
 struct MoverNumbers {
-  uint64_t settled_epoch = 0;     // The map for which nothing more can be done; 0: none.
-  uint64_t current_epoch = 0;     // As in NodeStanding.
-  PassCounts blocks;              // From the last whole pass.
-  uint64_t unvisited_blocks = 0;  // By the pass that is under way.
+  uint64_t settled_epoch = 0;  // The map's epoch if more passes would change nothing; otherwise 0.
+  uint64_t current_epoch = 0;  // The node has every tombstone that was confirmed up to this epoch.
+  PassCounts blocks;           // From the last whole pass.
+  uint64_t unvisited_blocks = 0;  // The blocks that the running pass has not reached yet.
   uint64_t sent_bytes = 0;        // Since the start.
-  std::string problem;
+  std::string problem;            // Why a peer has failed in the last pass; empty if none has.
 };
 
 class Mover {
@@ -47,8 +54,8 @@ class Mover {
   Mover(Options options, NodeStorage& server, std::function<bool(TimeUs pause)> wait)
       : options_(std::move(options)), server_(server), wait_(std::move(wait)) {}
 
-  void Adopt(StoreMap map);
-  void Turn();  // Does the work that is due.
+  void Adopt(StoreMap map);  // Follows this map from now on.
+  void Turn();               // Does the work that is due.
 
   TimeUs due_at() const { return std::min(fetch_at_, schedule_.due_at()); }
   uint64_t epoch() const { return map_.epoch; }
@@ -57,16 +64,19 @@ class Mover {
  private:
   struct Peer {
     std::unique_ptr<RespPeer> link;
-    std::string start = "0";  // These two as in KV.TOMBSTONES.
+    // The arguments of the next KV.TOMBSTONES (node_protocol.h): when the peer's process has
+    // started, and how far its tombstones were fetched.
+    std::string start = "0";
     std::string cursor = "0";
-    std::string standing_cursor = "0";  // As in REC.TOMBSTONES.
+    std::string standing_cursor = "0";  // The argument of the next REC.TOMBSTONES.
     std::string problem = {};
   };
 
   bool FetchTombstones();
   bool FetchTombstonesOf(Peer& peer);
+  // A node's standing says up to which epoch it has all tombstones (NodeStanding).
   bool FetchStandingOf(Peer& peer, uint64_t* current_epoch) const;
-  void Bury(std::span<const Tombstone> tombstones);
+  void Bury(std::span<const Tombstone> tombstones);  // Adds them, and erases the blocks they cover.
   bool SaveTombstones();
   std::set<std::string> DrainedNodes();
   void PublishStanding();
@@ -81,11 +91,11 @@ class Mover {
 
   StoreMap map_;
   std::map<std::string, Peer> peers_;     // By address.
-  std::vector<Tombstone> failed_clears_;  // Fetched, but the disk has kept their blocks.
+  std::vector<Tombstone> failed_clears_;  // Their blocks could not be deleted from the disk yet.
   PassSchedule schedule_;
   CatchUp catch_up_{options_.address, options_.current_epoch, UnixTimeUs()};
-  TimeUs fetch_at_ = 0;
-  GrowingPause fetch_pause_{100'000, 2'000'000};  // While the node is behind.
+  TimeUs fetch_at_ = 0;                           // When tombstones are fetched next.
+  GrowingPause fetch_pause_{100'000, 2'000'000};  // Between fetches, until the node has caught up.
 
   mutable Mutex mutex_;
   MoverNumbers numbers_ KV_GUARDED_BY(mutex_);

@@ -1,4 +1,5 @@
-// MoverThread: runs a Mover on a thread of low priority. Thread: any.
+// MoverThread: runs a storage node's Mover, which copies KV blocks to the other nodes of its
+// cluster, on a thread of low priority. Thread: any.
 #ifndef KVASIR_STORE_REPAIR_MOVER_THREAD_H_
 #define KVASIR_STORE_REPAIR_MOVER_THREAD_H_
 
@@ -15,7 +16,8 @@ class MoverThread {
   MoverThread(Mover::Options options, NodeStorage& server);
   ~MoverThread();
 
-  void Follow(const StoreMap& map);  // Never waits.
+  // Hands the cluster's latest list of nodes to the mover, which breaks off its work. Never waits.
+  void Follow(const StoreMap& map);
   MoverNumbers numbers() const { return mover_.numbers(); }
 
  private:

@@ -1,6 +1,13 @@
-// A pass: a node goes once through what it holds, asks the others what they hold, and sends what
-// PlanCopies says. Only a later pass sees that the copies are safe.
-// Thread: the mover's.
+// Pass: the state of one repair pass of a storage node (docs/dev/REPAIR.md).
+//
+// In a pass, the node goes once through its KV blocks, asks the other nodes which of them they
+// hold, and sends the missing copies. PlanCopies (copy_plan.h) decides which nodes should keep a
+// block, and which one is its sender. Only a later pass sees that the copies have reached the other
+// nodes' disks.
+//
+// The *map* lists the cluster's nodes. A *draining* node has left it, and still hands its blocks
+// over.
+// Thread: that of the node's Mover.
 #ifndef KVASIR_STORE_REPAIR_PASS_H_
 #define KVASIR_STORE_REPAIR_PASS_H_
 
@@ -16,11 +23,13 @@
 
 namespace kvasir {
 
+// Counts of this node's blocks.
 struct PassCounts {
-  uint64_t unsettled = 0;
-  uint64_t lacking = 0;   // Only the sender counts one, so the nodes' numbers add up.
-  uint64_t stranded = 0;  // No node of the map has them.
-  uint64_t surplus = 0;
+  uint64_t unsettled = 0;  // A node that should keep the block does not have it safely yet.
+  // The block has too few copies. Only its sender counts it, so that the nodes' numbers add up.
+  uint64_t lacking = 0;
+  uint64_t stranded = 0;  // No node of the map has the block.
+  uint64_t surplus = 0;   // Enough other nodes have the block, so this one may delete it.
 
   void Add(const CopyPlan& plan) {
     unsettled += plan.settled ? 0 : 1;
@@ -32,25 +41,26 @@ struct PassCounts {
 
 struct Pass {
   enum class Mode : uint8_t {
-    kCount,
-    kSend,
-    kInsist,  // Also sends what another holder should have sent.
-    kTrim,    // Sends, and deletes surplus copies.
+    kCount,   // Only counts.
+    kSend,    // Sends the blocks whose sender this node is.
+    kInsist,  // Also sends the blocks that another node should have sent.
+    kTrim,    // As kSend, and deletes surplus copies.
   };
   struct Node {
     std::string address;
     RespPeer* peer = nullptr;  // nullptr for this node, and for one that has failed.
   };
 
-  NodeStorage& server;
+  NodeStorage& server;  // This node's blocks.
   const StoreMap& map;
   // Waits so long, and returns false if the pass is to end.
   std::function<bool(TimeUs pause)> proceed = {};
   Mode mode = Mode::kCount;
-  std::vector<Node> nodes = {};  // As CopyFacts::states.
-  uint32_t self = 0;
+  std::vector<Node> nodes = {};  // The map's nodes, and then the draining ones.
+  uint32_t self = 0;             // This node's index in `nodes`.
   Placement placement = Placement(map.partitioner, map.nodes);
 
+  // The results so far.
   PassCounts blocks = {};
   uint64_t unvisited_blocks = 0;
   uint64_t sent_bytes = 0;
@@ -60,10 +70,12 @@ struct Pass {
   bool Sends(const CopyPlan& plan) const {
     return mode == Mode::kInsist || (mode != Mode::kCount && plan.is_sender);
   }
-  // The states of the other nodes are kUnknown.
+  // The facts for a block before the other nodes were asked, so their states are kUnknown. `place`
+  // is the hash by which the block is assigned to nodes, and `stays` goes into CopyFacts::stays.
   CopyFacts FactsOf(const BlockHash& place, bool stays) const {
+    constexpr uint32_t kAllNodes = UINT32_MAX;
     CopyFacts facts = {std::vector(nodes.size(), CopyState::kUnknown),
-                       placement.Owners(place, UINT32_MAX),
+                       placement.Owners(place, kAllNodes),
                        self,
                        map.copies,
                        stays,
@@ -71,13 +83,15 @@ struct Pass {
     facts.states[self] = CopyState::kHeld;
     return facts;
   }
+  // Leaves the node out for the rest of the pass.
   void Fail(size_t node, const std::string& reason) {
     nodes[node].peer = nullptr;
     problem = nodes[node].address + ": " + reason;
   }
 };
 
-void PassOverBlocks(Pass& pass);  // The most recently used ones first.
+// Makes the pass, and begins with the most recently used blocks.
+void PassOverBlocks(Pass& pass);
 
 }  // namespace kvasir
 
