@@ -1,4 +1,4 @@
-// The cryptography that blocks and records share: HMAC-SHA-256 and AES-256-GCM. Thread: any.
+// The cryptography for KV blocks and stored responses: HMAC-SHA-256 and AES-256-GCM. Thread: any.
 #ifndef KVASIR_STORE_CIPHER_H_
 #define KVASIR_STORE_CIPHER_H_
 
@@ -22,9 +22,9 @@ struct GcmMessage {
   std::span<std::byte> text;
 };
 
-// Also writes a random nonce and the tag.
+// Encrypts the message's text, and writes a random nonce and the authentication tag.
 void Encrypt(const CipherKey& key, const GcmMessage& message);
-// False if the tag is wrong.
+// Decrypts the message's text. False if the tag is wrong: the key differs, or a part was changed.
 [[nodiscard]] bool Decrypt(const CipherKey& key, const GcmMessage& message);
 
 }  // namespace kvasir

@@ -1,9 +1,17 @@
-// KvErasure: one clear of saved KV, from the order until every store has answered.
+// KvErasure: carries out one request to clear saved KV, and waits until every store has answered.
 //
-// A clear of all salts drops the client's owners (root_owners.h). KV that a release before 0.6.0 has
-// saved lacks the owners that span models, so each store is then searched for such KV. If it has some,
-// or cannot say, the client's roots in the model's other KV types are dropped too, and the search is
-// repeated. What it still finds is reported.
+// Stores group KV blocks by their *root*: a hash of the model, the KV type and a salt, which keeps
+// clients apart. An *owner* is a hash that stands for several roots, such as all those of one API
+// key (root_owners.h). To *drop* a root or an owner is to delete all blocks under it.
+//
+// A clear of all of a client's salts drops the client's owners. That misses KV that a release
+// before 0.6.0 has saved, because those releases noted no owner that spans models and KV types. So:
+//
+//   1. Each store is searched for such *ownerless* KV.
+//   2. If it has some, or cannot say, the *old roots* are dropped too. Those are the client's roots
+//      in the model's other KV types.
+//   3. The search is repeated, and NotReached reports what it still finds.
+//
 // Thread: one at a time. It reads no clock.
 #ifndef KVASIR_STORE_KV_ERASURE_H_
 #define KVASIR_STORE_KV_ERASURE_H_
@@ -22,34 +30,40 @@
 
 namespace kvasir {
 
-// Names the root of a named prompt. Stored KV is named after it, so it must stay the same in all releases.
+// The salt of the KV of a named prompt, which is a prompt that the server keeps under a name.
+// The roots of stored KV depend on it, so it must stay the same in all releases.
 inline std::string SaltOfPrompt(const std::string& name) { return "prompt " + name; }
 
+// Which KV a clear is to erase.
 struct KvClearOrder {
   static KvClearOrder OfPrompt(const std::string& name) {
     return {.salt = SaltOfPrompt(name), .prompt = name};
   }
 
-  std::string salt;  // With `all_salts`, that of the client's requests without a cache_salt.
+  // The salt whose KV is erased. With `all_salts`, it identifies the client: it is the salt of the
+  // client's requests without a cache_salt.
+  std::string salt;
   bool all_salts = false;
-  std::string model = {};  // The only model whose KV goes. Empty: every model.
-  // The salt of the client's group, if the clear covers that. The group is an owner of its own.
+  std::string model = {};  // Only this model's KV is erased. Empty: that of every model.
+  // API keys in a group share KV under the group's salt. Empty if the clear does not cover that KV.
   std::string key_group_salt = {};
-  std::string prompt = {};  // The named prompt whose root goes, with its converted texts; or empty.
+  // The named prompt whose KV and converted documents are erased. Empty for other clears.
+  std::string prompt = {};
 
-  // `salt`, and that of the group if there is one. The order means the same for each.
+  // `salt`, and `key_group_salt` if there is one. The clear treats both alike.
   std::vector<std::string> Salts() const;
-  // The owners to drop that span models and types. They need no model.
+  // The owners to drop. They can be computed without loading a model.
   std::vector<BlockHash> Owners() const;
-  // Those, and the roots and owners in one model, apart from the roots that only a process's
-  // RootOwners knows.
+  // Owners(), and the roots and owners that depend on the model and KV type of `root`. With
+  // `all_salts`, it lacks the roots of the client's other salts, which RootOwners::RootsOf knows.
   std::vector<BlockHash> Roots(const RootOfSalt& root) const;
-  // What KV without an owner may be under. nullopt unless `all_salts` is set.
+  // The old roots of step 2 above. nullopt unless `all_salts` is set.
   std::optional<std::vector<BlockHash>> OldRoots(std::span<const RootOfSalt> other_kv_types) const;
 };
 
 class KvErasure {
  public:
+  // A disk or server that has not confirmed the clear.
   struct Place {
     BlockStore::Kind kind;
     UnconfirmedDrop drop;
@@ -59,21 +73,22 @@ class KvErasure {
   KvErasure(std::span<BlockStore* const> stores, const std::vector<BlockHash>& roots,
             std::optional<std::vector<BlockHash>> old_roots, TimeUs patience_us);
 
-  // Takes the next steps. True if all stores have answered, or the patience has ended. The patience
-  // counts from the first call, because no search begins before it.
+  // Takes the next steps. True if all stores have answered, or `patience_us` have passed. That
+  // timeout counts from the first call, because no search begins before it.
   bool Poll(TimeUs now);
-  // The places that may still have some of the KV, each with a reason. A retry is promised only if
-  // it outlasts a restart.
+  // The places that may still have some of the KV, each with a reason. `will_retry` is set only if
+  // the retries would also go on after a restart.
   std::vector<Place> NotReached() const;
 
  private:
+  // How far one store has come.
   struct Progress {
     BlockStore* store = nullptr;
-    std::vector<BlockHash> unconfirmed;
+    std::vector<BlockHash> unconfirmed;  // Dropped roots that the store is still working on.
     std::vector<std::shared_ptr<const OwnerlessSearch>> searches = {};
-    std::vector<UnconfirmedDrop> given_up = {};  // Waiting would not change these.
+    std::vector<UnconfirmedDrop> given_up = {};  // Failed drops that the store will not retry.
     bool has_searched = false;                   // Since the last drop.
-    bool has_dropped_old = false;
+    bool has_dropped_old = false;                // Step 2 is done.
   };
 
   bool Advance(Progress& progress, TimeUs waited_us) const;

@@ -1,10 +1,15 @@
-// LateWrites: the writes of the servers that share its marks, which may still reach a store.
+// LateWrites: tracks the writes of KV that may still reach a remote store after a clear.
 //
-// A write that has ended without an answer can lie in a proxy or in the store's queue, and arrive
-// after a clear. So a sweep is final only if it begins when no write is in flight, and `horizon_us`
-// have passed since the last one was lost. Marks of the kind "late" tell that to other processes.
-// Each of their details is the time until which a write may arrive, a space, and its key.
-// Thread: one at a time. Roots are as the store sees them, and all times are Unix times.
+// A clear deletes the blocks under a root, which is the hash that groups one client's KV. One such
+// deletion is a *sweep*. But a write that was *lost*, which means that it was sent and got no
+// answer, can wait in a proxy or in the store's queue and arrive after the sweep. So a sweep is the
+// last one only if no write is in flight when it begins, and `horizon_us` have passed since the
+// last loss.
+//
+// Other servers, and this one after a restart, must know these writes too. So a root with lost
+// writes has a marker file, its *mark* (mark_files.h), with one line "<may arrive until> <key>" for
+// each.
+// Thread: one at a time. Roots are from BlockCodec::StoredRoot, and all times are Unix times.
 #ifndef KVASIR_STORE_LATE_WRITES_H_
 #define KVASIR_STORE_LATE_WRITES_H_
 
@@ -23,38 +28,44 @@
 
 namespace kvasir {
 
-// Stands for keys that are unknown, and so for all under a root.
+// A wildcard in a set of a store's keys. The keys are unknown, so a sweep must delete the whole
+// root.
 inline constexpr const char* kAnyStoreKey = "*";
 
 class LateWrites {
  public:
-  static constexpr size_t kMaxLostKeys = 4096;  // Under one root. Further ones become unknown.
+  // Under one root. Further lost writes are noted as kAnyStoreKey.
+  static constexpr size_t kMaxLostKeys = 4096;
 
   struct Write {
-    std::vector<BlockHash> roots;  // Its root, and the owners of that root.
-    std::string key;               // What it creates in the store.
+    // Its root, and that root's owners (root_owners.h). A clear of any of them covers the write.
+    std::vector<BlockHash> roots;
+    std::string key;  // The key or object that it creates in the store.
   };
-  // The writes that may follow a sweep.
+  // The writes that may still arrive after a sweep has begun.
   struct Expected {
     std::set<std::string> keys = {};
-    TimeUs lost_until = 0;  // 0: all of them are in flight in this process.
+    // Until when a lost write may arrive. 0: none was lost, and all are in flight in this process.
+    TimeUs lost_until = 0;
   };
 
-  // `folders`, `address` and `endpoint` are as for MarkFiles.
+  // A lost write may arrive for `horizon_us`. `folders`, `address` and `endpoint` say where the
+  // marks lie and which store they are for, as in MarkFiles.
   LateWrites(const MarkFolders& folders, std::string_view address, TimeUs horizon_us, TimeUs now,
              std::string_view endpoint = "");
   // Deletes the files of writes that can no longer arrive, also for stores that are no longer used.
   static void RemoveExpiredFiles(const MarkFolders& folders, TimeUs now);
 
+  // Call Begin before a write is sent, and End when it has succeeded or was given up.
   void Begin(const Write& write);
-  // An attempt of a write that has begun was sent, and will get no answer.
+  // One attempt of the write was sent, and will get no answer. Call it between Begin and End.
   void NoteLost(const Write& write, TimeUs now);
   void End(const Write& write);
   // The process ends, so the writes in flight are lost. Fails if a mark cannot be written.
   Status Abandon(TimeUs now);
 
-  // What may follow a sweep that begins now. Other processes count the writes in flight as lost until
-  // they have ended, because this one may be killed.
+  // Returns the writes that may follow a sweep that begins now. The writes in flight go into the
+  // mark until they have ended, because this process may be killed before that.
   Expected BeginSweep(const BlockHash& root, TimeUs now);
   // Writes the marks that have changed. Once a second, it also forgets the writes that can no longer
   // arrive, and restores marks that are missing.
@@ -63,10 +74,10 @@ class LateWrites {
  private:
   using Arrivals = std::set<std::pair<TimeUs, std::string>>;  // Until when, and the key.
   struct Entry {
-    std::multiset<std::string> in_flight;
-    TimeUs in_flight_until = 0;          // 0: those writes are not in the mark.
-    std::map<std::string, TimeUs> lost;  // Until when each key may arrive.
-    Arrivals marked;                     // This process's part of the mark.
+    std::multiset<std::string> in_flight;  // The keys of this process's running writes.
+    TimeUs in_flight_until = 0;            // Their time in the mark; 0: they are not in it.
+    std::map<std::string, TimeUs> lost;    // Until when each key may arrive.
+    Arrivals marked;                       // The lines that this process has put into the mark.
     bool has_mark = false;
   };
 
@@ -75,10 +86,10 @@ class LateWrites {
 
   const MarkFiles files_;
   const TimeUs horizon_us_;
-  std::map<BlockHash, Entry> entries_;
-  std::set<BlockHash> changed_roots_;
-  TimeUs expire_at_ = 0;
-  Status put_status_;  // The first failure to write a mark. Abandon resets it.
+  std::map<BlockHash, Entry> entries_;  // By root.
+  std::set<BlockHash> changed_roots_;   // Their marks must be written again.
+  TimeUs expire_at_ = 0;                // When UpdateMarks next looks at all marks.
+  Status put_status_;                   // The first failure to write a mark. Abandon resets it.
 };
 
 }  // namespace kvasir

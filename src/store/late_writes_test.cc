@@ -406,8 +406,8 @@ TEST_F(PendingClears, TheStateFolderPassesNoClearToAnotherStore) {
   ASSERT_TRUE(PendingDrops(real, "node://real").Add({root_, owner_, kStartUs}).ok());
   const PendingDrops test({folder_ + "/test", real.state}, "node://test");
   EXPECT_EQ(test.count(), 0u);
-  EXPECT_TRUE(test.of_others().empty());
-  EXPECT_EQ(PendingDrops(real, "node://heir").of_others().size(), 1u);
+  EXPECT_TRUE(test.clears_of_other_stores().empty());
+  EXPECT_EQ(PendingDrops(real, "node://heir").clears_of_other_stores().size(), 1u);
 }
 
 TEST_F(PendingClears, TheLostWritesOfBothFoldersCount) {

@@ -1,14 +1,20 @@
-// MarkFiles: facts about roots that must survive a restart, and that bind all processes that see them.
+// MarkFiles: marker files that tell other processes, and this one after a restart, about a store's
+// KV.
+//
+// A *mark* is a file that states one fact about one root, which is the hash that groups a client's
+// KV blocks. For example, a mark of the kind "clear" says that the store must still delete those
+// blocks.
 //
 //   FOLDER/<kind>-<store>-<root>
 //
-// <store> is 16 digits of the SHA-256 of the store's address. For a store with an endpoint, the last
-// eight are those of the endpoint's. <root> is as the store sees it. The file's modification time is
-// the mark's time.
+// <store> is 16 hexadecimal digits of the SHA-256 of the store's address. Buckets with one address
+// can differ in their endpoint, so with an endpoint, the last eight digits are from the endpoint's
+// SHA-256. The marks of releases up to 0.7.0 name no endpoint, and apply to all endpoints.
+// <root> is from BlockCodec::StoredRoot.
 //
-// A mark may be empty, so it needs no room. Otherwise it has lines of details, and its time as the
-// last line. A later modification time makes the details void. The marks of releases up to 0.7.0
-// name no endpoint, and apply to all.
+// The file's modification time is the mark's time, so an empty file is a valid mark, and fits on a
+// full disk. A mark may also have lines of *details*, followed by its time as the last line. If the
+// modification time is later than that line, the details are out of date and are ignored.
 // Thread: any for the const methods, and one at a time for each of the others.
 #ifndef KVASIR_STORE_MARK_FILES_H_
 #define KVASIR_STORE_MARK_FILES_H_
@@ -30,8 +36,9 @@
 
 namespace kvasir {
 
-// Marks are written by threads that may hang with the disk. After this time without progress, the
-// reply to a clear no longer promises a retry. It is less than kMaxDropWaitUs.
+// The thread that writes a clear's mark may hang with its disk. After this time without progress,
+// the reply to the clear says that it will not be retried. That reply waits longer, for
+// kMaxDropWaitUs.
 inline constexpr TimeUs kMarkPatienceUs = 1'500'000;
 
 // Each mark is written to both folders, and holds while either has it. An empty path is left out.
@@ -39,9 +46,11 @@ struct MarkFolders {
   bool empty() const { return kv.empty() && state.empty(); }
   std::string shown() const;  // For messages.
 
-  // The folder of KV. Servers that share only this one see the marks too, as do earlier releases.
+  // The folder of the disk cache. Servers that share only this folder see the marks too, as do
+  // earlier releases.
   std::string kv = {};
-  std::string state = {};  // In the state folder, which outlasts a cleaned or changed cache.
+  // A folder within the server's state folder, which outlasts a deleted or moved cache.
+  std::string state = {};
 };
 
 class MarkFiles {
@@ -50,44 +59,46 @@ class MarkFiles {
   struct Mark {
     BlockHash root;
     TimeUs time = 0;      // Unix time.
-    bool is_own = false;  // Otherwise it is for another store.
+    bool is_own = false;  // It is for this object's store, and not for another one.
     Details details = {};
   };
 
-  // Without folders, nothing is kept. A missing one is created for the first mark,
-  // unless its disk was unmounted (io/folder_disk.h).
-  // `endpoint` tells stores with the same address apart.
+  // Handles the marks of one `kind` for the store with that address and endpoint. Without folders,
+  // nothing is kept. A missing folder is created for the first mark, unless its disk was unmounted
+  // (io/folder_disk.h).
   MarkFiles(const MarkFolders& folders, std::string_view kind, std::string_view address,
             std::string_view endpoint = "");
-  // The same without a call to the disk.
+  // The same for folders that were probed already, so that it makes no call to the disk.
   MarkFiles(const std::vector<FolderDisk>& disks, std::string_view kind, std::string_view address,
             std::string_view endpoint = "");
 
   // The marks of this kind, for all stores, without their details.
   std::vector<Mark> List() const;
   // The roots that have marks for this store. nullopt if the folders are unchanged, or were listed
-  // too recently: the pause is a second, and grows with their size. `now` is on any steady clock.
+  // too recently. Listings are a second apart, and more for large folders. `now` is on a steady
+  // clock.
   std::optional<std::set<BlockHash>> PollRoots(TimeUs now);
   // A shell pattern for the marks of each other endpoint with this address.
   std::set<std::string> PatternsOfOtherEndpoints() const;
 
-  // If so, a missing mark may return.
+  // Whether the disk of a folder is unmounted. A mark that seems missing may then come back.
   bool IsUnmounted() const;
   bool Has(const BlockHash& root) const;
   std::optional<Mark> Get(const BlockHash& root) const;
-  // Fails if no folder takes it. Leaves the details out where the disk has no room for them.
+  // Writes the root's mark. Fails if no folder takes it. Leaves the details out on a full disk.
   Status Put(const BlockHash& root, TimeUs time, const Details& details = {}) const;
-  // Keeps a mark that another process has given a later time. One that cannot be removed, as on a
-  // read-only disk, no longer counts for Has and Get.
+  // Removes the root's mark, unless another process has given it a time after `time`. A mark that
+  // cannot be removed, as on a read-only disk, no longer counts for Has and Get.
   void Remove(const BlockHash& root, TimeUs time) const;
   // Removes the marks of this kind up to that time, for all stores. Also removes the unfinished files
   // that killed processes have left over an hour before it.
   void RemoveAllUntil(TimeUs time) const;
 
-  // A claim tells other processes that this one works on the store's marks. It excludes nothing, and
-  // ends with the process. Where the file system has no locks, no claim is seen.
+  // A *claim* is a shared file lock, which tells other processes that this one is acting on the
+  // store's marks. Several processes can hold one, and it ends with the process. Where the file
+  // system has no locks, no claim is seen.
   void SetClaim(bool claims);
-  bool IsClaimedByOthers() const;  // Not during SetClaim.
+  bool IsClaimedByOthers() const;  // REQUIRES: no call of SetClaim runs meanwhile.
 
  private:
   struct Folder {
@@ -103,12 +114,14 @@ class MarkFiles {
   bool IsOwn(const std::string& name) const;
 
   std::vector<Folder> folders_;
-  const std::string kind_start_;
-  const std::vector<std::string> name_starts_;  // New marks get the first one.
-  TimeUs poll_at_ = 0;
-  std::optional<TimeUs> polled_change_at_;
+  const std::string kind_start_;  // "<kind>-"
+  // "<kind>-<store>-" for each spelling of the store's address. New marks get the first one.
+  const std::vector<std::string> name_starts_;
+  TimeUs poll_at_ = 0;                      // PollRoots lists nothing before this time.
+  std::optional<TimeUs> polled_change_at_;  // The folders' modification time at the last listing.
   mutable Mutex mutex_;
-  mutable std::map<std::string, TimeUs> unremoved_ KV_GUARDED_BY(mutex_);  // Times, by path.
+  // The times of the marks that Remove could not delete, by path.
+  mutable std::map<std::string, TimeUs> unremoved_ KV_GUARDED_BY(mutex_);
 };
 
 }  // namespace kvasir

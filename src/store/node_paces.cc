@@ -19,18 +19,18 @@ constexpr TimeUs kKeptPaceUs = 60'000'000;
 
 void NodePaces::Begin(NodeId id, uint64_t ticket, uint64_t bytes, TimeUs now) {
   Node& node = nodes_.at(id);
-  if (node.owed.empty()) node.working_since = now;
-  node.owed_bytes += bytes;
-  node.owed.push_back({ticket, bytes, node.owed_bytes, now});
+  if (node.in_flight.empty()) node.working_since = now;
+  node.in_flight_bytes += bytes;
+  node.in_flight.push_back({ticket, bytes, node.in_flight_bytes, now});
 }
 
 TimeUs NodePaces::End(NodeId id, const Ended& ended) {
   Node& node = nodes_.at(id);
-  const auto entry = std::ranges::find(node.owed, ended.ticket, &Owed::ticket);
-  KV_CHECK(entry != node.owed.end());
-  const Owed load = *entry;
-  node.owed.erase(entry);
-  node.owed_bytes -= load.bytes;
+  const auto entry = std::ranges::find(node.in_flight, ended.ticket, &LoadInFlight::ticket);
+  KV_CHECK(entry != node.in_flight.end());
+  const LoadInFlight load = *entry;
+  node.in_flight.erase(entry);
+  node.in_flight_bytes -= load.bytes;
   node.working_since = std::max(node.working_since, load.asked_at);
   const bool is_whole = ended.loaded_bytes == load.bytes;
   // A load with missing blocks returns at once, and says nothing about the speed.
@@ -62,13 +62,13 @@ std::optional<double> NodePaces::UsPerByteOfOthers(const Node& node, TimeUs now)
   bool has_company = false;
   for (const auto& [id, other] : nodes_) {
     if (&other == &node || other.lagged_bytes > 0) continue;
-    const bool is_concurrent = !other.owed.empty() || other.measured_at > node.working_since;
+    const bool is_concurrent = !other.in_flight.empty() || other.measured_at > node.working_since;
     has_company |= is_concurrent;
     if (other.mean_us == 0 || now >= other.measured_at + kKeptPaceUs) continue;
     double pace = other.mean_us / other.mean_bytes;
-    if (!other.owed.empty()) {
+    if (!other.in_flight.empty()) {
       pace = std::max(pace, static_cast<double>(now - other.working_since) /
-                                static_cast<double>(other.owed.front().bytes));
+                                static_cast<double>(other.in_flight.front().bytes));
     }
     (is_concurrent ? concurrent : earlier).push_back(pace);
   }
@@ -89,7 +89,7 @@ void NodePaces::MarkIfLagging(Node& node, uint64_t bytes, TimeUs now) {
 
 // The limit is half of that for lagging, so that a node near it does not change back and forth.
 // A small load gets less slack, or it would pass at any speed.
-bool NodePaces::KeptUp(const Node& node, const Owed& load, TimeUs now) const {
+bool NodePaces::KeptUp(const Node& node, const LoadInFlight& load, TimeUs now) const {
   const auto bytes = static_cast<double>(load.queued_bytes);
   const double share = std::min(1.0, bytes / static_cast<double>(node.lagged_bytes));
   const double usual_us = UsPerByteOfOthers(node, now).value_or(0) * bytes;
@@ -99,7 +99,7 @@ bool NodePaces::KeptUp(const Node& node, const Owed& load, TimeUs now) const {
 
 void NodePaces::FindSlow(TimeUs now) {
   for (auto& [id, node] : nodes_) {
-    if (!node.owed.empty()) MarkIfLagging(node, node.owed.front().bytes, now);
+    if (!node.in_flight.empty()) MarkIfLagging(node, node.in_flight.front().bytes, now);
   }
 }
 

@@ -44,7 +44,8 @@ PendingDrops::PendingDrops(const MarkFolders& folders, std::string_view address,
   }
   const MarkFiles beside_kv(MarkFolders{folders.kv}, kept_files::kClearMarks, address, endpoint);
   for (const MarkFiles::Mark& mark : beside_kv.List()) {
-    if (!mark.is_own) of_others_[mark.root] = std::max(of_others_[mark.root], mark.time);
+    if (!mark.is_own)
+      clears_of_other_stores_[mark.root] = std::max(clears_of_other_stores_[mark.root], mark.time);
   }
 }
 
@@ -79,7 +80,7 @@ Status PendingDrops::Add(const Order& order) {
 
 PendingDrops::Entry& PendingDrops::Keep(const Order& order) {
   SetClaim(!is_read_only_);
-  watched_.erase(order.root);
+  marked_by_others_.erase(order.root);
   Entry& entry = entries_.try_emplace(order.root, Entry{order}).first->second;
   entry.is_adopted = entry.was_swept = false;
   entry.order.keys = order.keys;
@@ -176,9 +177,9 @@ void PendingDrops::Refresh(const BlockHash& root) {
   if (const auto found = entries_.find(root); found != entries_.end()) {
     if (!is_marked && found->second.is_adopted && found->second.due_at.has_value()) Erase(root);
   } else if (is_marked) {
-    watched_.insert(root);
+    marked_by_others_.insert(root);
   } else {
-    watched_.erase(root);
+    marked_by_others_.erase(root);
   }
 }
 
@@ -194,18 +195,18 @@ void PendingDrops::Tend(TimeUs now) {
         Remove(receipts_, root, time);
     }
     if (!roots.has_value()) return;
-    roots->insert(watched_.begin(), watched_.end());
+    roots->insert(marked_by_others_.begin(), marked_by_others_.end());
     for (const auto& [root, entry] : entries_) roots->insert(root);
   }
   for (const BlockHash& root : *roots) Refresh(root);
 }
 
 void PendingDrops::AdoptUnclaimed(TimeUs now) {
-  if (watched_.empty() || now < adopt_at_) return;
+  if (marked_by_others_.empty() || now < adopt_at_) return;
   adopt_at_ = now + kAdoptionPauseUs;
   if (IsClaimedByOthers()) return;
-  // Adopt erases from `watched_`, so this goes through a copy.
-  for (const BlockHash& root : std::set(watched_)) Adopt(root);
+  // Adopt erases from `marked_by_others_`, so this goes through a copy.
+  for (const BlockHash& root : std::set(marked_by_others_)) Adopt(root);
 }
 
 void PendingDrops::SetSweepsInBatch(size_t count) {
@@ -289,7 +290,7 @@ TimeUs PendingDrops::NextDue() const {
 
 bool PendingDrops::Contains(const BlockHash& root) const {
   MutexLock lock(mutex_);
-  return entries_.contains(root) || watched_.contains(root);
+  return entries_.contains(root) || marked_by_others_.contains(root);
 }
 
 bool PendingDrops::ContainsRootOf(const BlockHash& owner) const {
@@ -311,7 +312,7 @@ bool PendingDrops::lacks_marks() const {
 
 size_t PendingDrops::count() const {
   MutexLock lock(mutex_);
-  return entries_.size() + watched_.size();
+  return entries_.size() + marked_by_others_.size();
 }
 
 size_t PendingDrops::running_count() const {

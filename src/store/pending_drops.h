@@ -1,14 +1,29 @@
-// PendingDrops: the roots that a store on another machine must drop, until it has confirmed them.
+// PendingDrops: the deletions of KV that a remote store has not confirmed yet, and when to try
+// each.
 //
-// It decides which are swept when. Each client has a queue and an equal share of the sweeps that run
-// at once, so that a large or stuck clear holds up no other client's. After one sweep of the whole
-// root, later ones delete only the writes that may have followed it.
+//   root   the hash that groups the KV blocks of one client, model and salt
+//   order  the request to *drop* a root, which is to delete its blocks; a client's clear makes
+//          several
+//   sweep  one attempt to carry out an order
+//   mark   a marker file that keeps an order across a restart (store/mark_files.h)
 //
-// With a folder, each order has a mark (store/mark_files.h) with the time of the clear. Its details
-// are the keys that are left to delete. The marks of other processes bind this one until they are
-// gone. It adopts them at its start, and later if no other process works on them: a second sweep
-// could delete what was saved after the first. If several do have the order, the first to sweep leaves a
-// receipt, and the others delete only late writes. A missing mark proves nothing: users delete caches.
+// Each client has a queue and an equal share of the sweeps that run at once, so that a large or
+// stuck clear holds up no other client's. The first sweep deletes the whole root. Later sweeps
+// delete only the keys of writes that were under way, and may have arrived after it
+// (store/late_writes.h).
+//
+// A mark has the time of the clear, and lists the keys that are left to delete. Processes that
+// share the marks' folders work together:
+//
+// - A root counts as pending here for as long as another process has a mark for it.
+// - This process *adopts* such an order, and so sweeps it itself, at its start or if no other
+//   process works on the marks. It waits for that because a second sweep could delete newly saved
+//   KV.
+// - If several processes do have the order, the first to sweep leaves another file, the *receipt*.
+//   The others then delete only the late writes.
+// - An order that was added here goes on even if its mark vanishes, because users delete cache
+//   folders.
+//
 // Thread: one, but any may call the const methods, which never wait for the disk.
 #ifndef KVASIR_STORE_PENDING_DROPS_H_
 #define KVASIR_STORE_PENDING_DROPS_H_
@@ -39,22 +54,28 @@ class PendingDrops {
 
   struct Order {
     BlockHash root;
-    BlockHash client;                     // Any name that the orders of one API key share.
-    TimeUs at = 0;                        // When the client asked for it, in Unix time.
-    std::optional<BlockHash> owner = {};  // The dropped root that has led to this one.
-    uint64_t number = 0;                  // Tells it from a later order for the same root.
-    // What its sweep deletes, and what may arrive after that sweep has begun.
+    BlockHash client;  // Any name that the orders of one API key share.
+    TimeUs at = 0;     // When the client asked for it, in Unix time.
+    // An owner stands for several roots (store/root_owners.h). Set if its sweep has found this
+    // root.
+    std::optional<BlockHash> owner = {};
+    uint64_t number = 0;  // A serial number, which tells it from a later order for the same root.
+    // The store's keys that its sweep deletes.
     std::set<std::string> keys = {kAnyStoreKey};
+    // The caller of Start sets these two: the writes that may arrive after the sweep has begun, and
+    // the latest time for the next sweep, on the clock of Start.
     LateWrites::Expected late = {};
-    TimeUs next_sweep_by = kNever;  // On the clock of Start.
-    bool is_awaited = false;        // Its sweep begins while the reply to the clear still waits.
+    TimeUs next_sweep_by = kNever;
+    bool is_awaited = false;  // Its sweep begins while the reply to the clear still waits.
 
+    // Whether its sweep deletes the whole root.
     bool is_whole() const { return keys.contains(kAnyStoreKey); }
+    // Whether no write can follow its sweep, so that no further sweep is needed.
     bool is_final() const { return late.keys.empty(); }
   };
 
-  // `folders`, `address` and `endpoint` are as for MarkFiles. Other processes leave no order to one
-  // that `is_read_only`.
+  // `folders`, `address` and `endpoint` say where the marks lie and which store they are for, as in
+  // MarkFiles. A process that `is_read_only` cannot delete, so other processes adopt its orders.
   PendingDrops(const MarkFolders& folders, std::string_view address, std::string_view endpoint = "",
                bool is_read_only = false);
 
@@ -73,32 +94,36 @@ class PendingDrops {
   // Lets `count` times as many sweeps run at once, for a store that does them together.
   void SetSweepsInBatch(size_t count);
 
-  // Writes the marks that are missing, and follows those of other processes.
+  // Call it regularly. Writes the marks that are missing, and notices those of other processes.
   void Tend(TimeUs now);
   // Looks at once whether another process has made or removed the root's mark.
   void Refresh(const BlockHash& root);
 
   // Whether the root has an order here, or a mark of another process.
   bool Contains(const BlockHash& root) const;
+  // Whether a root that the owner's sweep has found still has an order here.
   bool ContainsRootOf(const BlockHash& owner) const;
-  // Whether the root has been swept, and waits for a write that was lost.
+  // Whether the root has been swept, but a write that got no answer may still arrive.
   bool AwaitsLostWrite(const BlockHash& root) const;
-  bool lacks_marks() const;
-  size_t count() const;
-  size_t running_count() const;
-  // When the roots were dropped that other stores had not confirmed at the start. Only the folder of
-  // KV counts, because unrelated servers share the state folder.
-  const std::map<BlockHash, TimeUs>& of_others() const { return of_others_; }
+  bool lacks_marks() const;      // The mark of an order could not be written.
+  size_t count() const;          // The roots for which Contains is true.
+  size_t running_count() const;  // The sweeps between Start and End.
+  // The roots that had marks for other stores when this object was created, with the times of their
+  // clears. Only MarkFolders::kv counts, because unrelated servers share the state folder.
+  const std::map<BlockHash, TimeUs>& clears_of_other_stores() const {
+    return clears_of_other_stores_;
+  }
 
  private:
   struct Entry {
     Order order;
-    std::optional<TimeUs> due_at = 0;        // nullopt: its sweep runs.
+    std::optional<TimeUs> due_at = 0;  // When its next sweep may begin; nullopt: one is running.
     GrowingPause pause{50'000, 60'000'000};  // Between sweeps that are not final.
     std::set<BlockHash> owners = {};         // The owners whose clears wait for this root.
-    bool is_adopted = false;                 // It ends when its mark is gone.
-    bool was_swept = false;                  // As a whole, by any process.
+    bool is_adopted = false;  // It was taken from a mark, and ends when that is gone.
+    bool was_swept = false;   // As a whole, by any process.
   };
+  // One client's orders.
   struct Queue {
     std::set<std::pair<TimeUs, BlockHash>> waiting;  // Entry::due_at and the root.
     size_t running_count = 0;
@@ -113,6 +138,7 @@ class PendingDrops {
     mutex_.Lock();
     return result;
   }
+  // These four call the methods of MarkFiles with the same names, without the lock.
   void SetClaim(bool claims) KV_REQUIRES(mutex_);
   bool IsClaimedByOthers() KV_REQUIRES(mutex_);
   std::optional<MarkFiles::Mark> Get(const MarkFiles& files, const BlockHash& root)
@@ -129,19 +155,22 @@ class PendingDrops {
   TimeUs DueAt(const Queue& queue) const KV_REQUIRES(mutex_);
 
   MarkFiles files_;
-  const MarkFiles receipts_;          // Each has the time of the clear that it answers.
-  const MarkFiles::Details network_;  // The details of receipts that apply to this process.
+  const MarkFiles receipts_;  // Each has the time of the clear that it answers.
+  // For a store at a loopback address, names this machine and container, since the address means
+  // another store elsewhere. Otherwise empty. A receipt counts only if it has these details.
+  const MarkFiles::Details network_;
   const bool is_read_only_;
-  std::map<BlockHash, TimeUs> of_others_;
+  std::map<BlockHash, TimeUs> clears_of_other_stores_;
 
   mutable Mutex mutex_;
   std::map<BlockHash, Entry> entries_ KV_GUARDED_BY(mutex_);  // By root.
   std::map<BlockHash, Queue> queues_ KV_GUARDED_BY(mutex_);   // By client.
-  BlockHash last_client_ KV_GUARDED_BY(mutex_);               // Its sweep has begun last.
+  BlockHash last_client_ KV_GUARDED_BY(mutex_);         // Had the last turn in the round robin.
   std::set<BlockHash> unmarked_ KV_GUARDED_BY(mutex_);  // Entries whose marks could not be written.
-  // Roots that have a mark but no entry.
-  std::set<BlockHash> watched_ KV_GUARDED_BY(mutex_);
-  // The receipts that go once no other process has orders.
+  // Roots with a mark of another process that was not adopted.
+  std::set<BlockHash> marked_by_others_ KV_GUARDED_BY(mutex_);
+  // The times of the receipts on the disk, by root. They are deleted once no other process has
+  // orders.
   std::map<BlockHash, TimeUs> left_receipts_ KV_GUARDED_BY(mutex_);
   TimeUs adopt_at_ KV_GUARDED_BY(mutex_) = 0;
   size_t sweeps_in_batch_ KV_GUARDED_BY(mutex_) = 1;

@@ -26,19 +26,19 @@ std::optional<BlockHash> RootOwners::Add(const BlockHash& root, const BlockHash&
                                          uint32_t tenant) {
   MutexLock lock(mutex_);
   const auto [found, is_new] = by_root_.try_emplace(root);
-  Place& place = found->second;
-  if (!is_new) by_tenant_[place.tenant].erase(place.position);
+  Entry& entry = found->second;
+  if (!is_new) by_tenant_[entry.tenant].erase(entry.position);
   std::list<BlockHash>& own = by_tenant_[tenant];
-  place.tenant = tenant;
-  place.position = own.insert(own.end(), root);
-  const bool was_further = place.further_owners.erase(owner) > 0;
+  entry.tenant = tenant;
+  entry.position = own.insert(own.end(), root);
+  const bool was_further = entry.further_owners.erase(owner) > 0;
   if (was_further) --further_count_;
   const bool is_new_owner = by_owner_.emplace(owner, root).second;
-  if (is_new_owner || was_further) place.owners.push_back(owner);
-  if (place.owners.size() > kMaxOwnersOfRoot) {
-    const BlockHash displaced = place.owners.front();
-    place.owners.erase(place.owners.begin());
-    return AddFurther(root, place, displaced);
+  if (is_new_owner || was_further) entry.owners.push_back(owner);
+  if (entry.owners.size() > kMaxOwnersOfRoot) {
+    const BlockHash displaced = entry.owners.front();
+    entry.owners.erase(entry.owners.begin());
+    return AddFurther(root, entry, displaced);
   }
   if (by_root_.size() <= kMaxCount) return std::nullopt;
   const auto largest =
@@ -69,10 +69,10 @@ std::optional<BlockHash> RootOwners::AddMember(const BlockHash& key_group,
   return AddFurther(key_group, found->second, member);
 }
 
-std::optional<BlockHash> RootOwners::AddFurther(const BlockHash& root, Place& place,
+std::optional<BlockHash> RootOwners::AddFurther(const BlockHash& root, Entry& entry,
                                                 const BlockHash& owner) {
   by_owner_.emplace(owner, root);
-  const bool is_new = place.further_owners.insert(owner).second;
+  const bool is_new = entry.further_owners.insert(owner).second;
   if (is_new) ++further_count_;
   if (further_count_ <= kMaxCount) return std::nullopt;
   Erase(root);
@@ -85,9 +85,9 @@ void RootOwners::ForgetMembers(const BlockHash& root) {
   if (found != by_root_.end()) EraseFurther(root, found->second);
 }
 
-void RootOwners::EraseFurther(const BlockHash& root, Place& place) {
-  further_count_ -= place.further_owners.size();
-  for (const BlockHash& owner : std::exchange(place.further_owners, {}))
+void RootOwners::EraseFurther(const BlockHash& root, Entry& entry) {
+  further_count_ -= entry.further_owners.size();
+  for (const BlockHash& owner : std::exchange(entry.further_owners, {}))
     by_owner_.erase({owner, root});
 }
 
@@ -113,9 +113,9 @@ std::vector<BlockHash> RootOwners::AllOwnersOf(const BlockHash& root) const {
   MutexLock lock(mutex_);
   const auto found = by_root_.find(root);
   if (found == by_root_.end()) return {};
-  const Place& place = found->second;
-  std::vector<BlockHash> owners(place.further_owners.begin(), place.further_owners.end());
-  std::ranges::copy(place.owners, std::back_inserter(owners));
+  const Entry& entry = found->second;
+  std::vector<BlockHash> owners(entry.further_owners.begin(), entry.further_owners.end());
+  std::ranges::copy(entry.owners, std::back_inserter(owners));
   return owners;
 }
 

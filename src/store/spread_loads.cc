@@ -66,7 +66,7 @@ void SpreadLoads::NoteHeld(uint64_t ticket, uint32_t run, NodeId id, const Held&
 }
 
 bool SpreadLoads::IsBackedUp(NodeId id) const {
-  return paces_.is_slow(id) && (OwesLoad(id) || nodes_.at(id).sends_unwanted);
+  return paces_.is_slow(id) && (HasLoadInFlight(id) || nodes_.at(id).sends_unwanted);
 }
 
 bool SpreadLoads::AwaitsSlowNode() const {
@@ -80,11 +80,11 @@ bool SpreadLoads::AwaitsSlowNode() const {
 void SpreadLoads::Start(StoreLoad load, std::vector<Source> sources, TimeUs now) {
   Loading& loading = loadings_.emplace_back(Loading{std::move(load), std::move(sources), now});
   const std::vector<StoreLoad::Block>& blocks = loading.load.blocks;
-  uint32_t place = loading.load.first % kRunBlocks;
+  uint32_t index_in_run = loading.load.first % kRunBlocks;
   for (size_t i = 0; i < blocks.size(); ++i) {
-    if (i > 0 && blocks[i].name != blocks[i - 1].name) ++place;
-    KV_CHECK_LT(place, kRunBlocks);
-    loading.places.push_back(place);
+    if (i > 0 && blocks[i].name != blocks[i - 1].name) ++index_in_run;
+    KV_CHECK_LT(index_in_run, kRunBlocks);
+    loading.indices_in_run.push_back(index_in_run);
   }
   const uint64_t bytes = BufferBytesOf(blocks);
   const uint64_t min_count = bytes >= kMinSharedBytes && loading.sources.size() > 1 ? 2 : 1;
@@ -106,7 +106,7 @@ SpreadLoads::Candidates SpreadLoads::CandidatesFor(const Loading& loading,
       candidates.expects_more |= IsHealthy(id);
       continue;
     }
-    const auto rest = std::span(*held).subspan(loading.places[slice.next]);
+    const auto rest = std::span(*held).subspan(loading.indices_in_run[slice.next]);
     if (std::ranges::max(rest) == 0 || slice.tried.contains(id)) continue;
     // A node with only later blocks may have got this one since its answer.
     const bool lacks_next = (rest[0] >> loading.load.blocks[slice.next].group & 1) == 0;
@@ -144,16 +144,16 @@ void SpreadLoads::TrySend(Loading& loading, Slice& slice, std::set<NodeId>& want
     return;
   }
   const NodeId id = std::ranges::min(candidates.best, {},
-                                     [this](NodeId each) { return paces_.owed_bytes(each); });
+                                     [this](NodeId each) { return paces_.in_flight_bytes(each); });
   // If the first node to answer got all slices, there would be no pace to compare it with.
   const bool would_get_all = loading.slices.size() > 1 && &slice == &loading.slices.back() &&
-                             candidates.best.size() == 1 && OwesLoad(id);
+                             candidates.best.size() == 1 && HasLoadInFlight(id);
   if (awaits_holders && (paces_.is_slow(id) || would_get_all)) return;
   // A slice without a choice gains nothing by waiting, but must not overtake those that wait.
   const bool has_choice =
       candidates.best.size() > 1 || candidates.healthy_count > 1 || candidates.expects_more;
   const bool is_full =
-      paces_.owed_count(id) >= kWindowSlices && paces_.owed_bytes(id) >= kWindowBytes;
+      paces_.in_flight_count(id) >= kWindowSlices && paces_.in_flight_bytes(id) >= kWindowBytes;
   if (is_full && (has_choice || wanted.contains(id))) {
     wanted.insert(candidates.best.begin(), candidates.best.end());
     return;
@@ -230,7 +230,8 @@ void SpreadLoads::Probe(const Loading& loading, const Slice& slice, TimeUs now) 
   const auto source = std::ranges::find_if(loading.sources, [&](const Source& each) {
     const Node& node = nodes_.at(each.node);
     return node.numbers.is_slow && now >= node.probe_at && !IsBackedUp(each.node) &&
-           each.node != slice.node && each.held.value_or(Held())[loading.places[slice.begin]] != 0;
+           each.node != slice.node &&
+           each.held.value_or(Held())[loading.indices_in_run[slice.begin]] != 0;
   });
   if (source == loading.sources.end()) return;
   StoreLoad probe = EmptyLoadLike(loading.load, now + kProbeLimitUs);

@@ -1,15 +1,20 @@
-// SpreadLoads: decides which node of a SpreadStore delivers which blocks.
+// SpreadLoads: decides which node of a distributed cache (SpreadStore) delivers which KV blocks.
 //
-// - A large load is cut into slices. A slice with several holders waits until one of them has room
-//   in its window. So all replicas work at once, and a faster node delivers more.
+// A *load* asks for blocks of one *run*: 16 consecutive blocks that are stored together, with
+// replicas on several nodes. A *holder* is a node that has said that it has them.
+//
+// - A large load is cut into slices. Each node has a window, which limits its slices in flight. A
+//   slice with several holders waits until one of them has room. So all replicas work at once, and
+//   a faster node delivers more.
 // - If a node lacks a block or fails, the next holder is asked for the rest of the slice.
-// - Hedging: the slices of a slow node (store/node_paces.h) are recalled, and another holder fills
-//   the same buffers. That reads at most one window twice. The slow node remains the last resort.
-// - Now and then, a slow node is probed with a slice that another node has delivered. No request
-//   waits for a probe.
+// - Hedging: the slices of a slow node (store/node_paces.h) are *recalled*, that is cancelled, and
+//   another holder fills the same buffers. That reads at most one window twice. The slow node is
+//   still asked if no other one has the blocks.
+// - To see whether a slow node has recovered, it is now and then asked for a slice that another
+//   node has delivered. No request waits for such a *probe*.
 //
-// Invariant: a buffer is with at most one node. Every load comes back once, with its blocks in their
-//            order, unless a node never returns a slice.
+// Invariant: at most one node is writing to a buffer. Every load comes back once, with its blocks
+//            in their order, unless a node never returns a slice.
 // Thread:    the one that polls the SpreadStore. Source: Dean and Barroso 2013, The Tail at Scale.
 #ifndef KVASIR_STORE_SPREAD_LOADS_H_
 #define KVASIR_STORE_SPREAD_LOADS_H_
@@ -37,8 +42,9 @@ class SpreadLoads {
  public:
   using NodeId = NodePaces::NodeId;
   using Log = std::function<void(const std::string& line)>;
-  using Held = std::array<uint8_t, kRunBlocks>;  // [block of a run] As in StoreReplies::Found.
-  // As in StoreMember. Any thread may read them.
+  // What a node has of a run. For each block, bit g is set if it has the KV of the layer group g.
+  using Held = std::array<uint8_t, kRunBlocks>;
+  // A node's metrics, as StoreMember describes them. Any thread may read them.
   struct Numbers {
     std::atomic<bool> is_slow = false;
     std::atomic<TimeUs> load_us = 0;
@@ -53,28 +59,32 @@ class SpreadLoads {
   // `log` may be empty.
   explicit SpreadLoads(Log log) : log_(std::move(log)) {}
 
-  // `store` and `numbers` must live until RemoveNode, which REQUIRES that it owes no load.
+  // `store` and `numbers` must live until RemoveNode, which REQUIRES that no load is in flight
+  // there.
   void AddNode(NodeId id, std::string address, BlockStore& store, Numbers& numbers);
   void RemoveNode(NodeId id);
-  // The node has answered a question, or has been silent for too long.
+  // The node has answered a lookup (StoreFind), or has been silent for too long.
   void NoteAnswer(NodeId id, bool failed);
   void NoteSilence(NodeId id) { nodes_.at(id).works = false; }
-  // Tells the loads of one question and run what a source holds.
+  // Passes a node's late answer to a lookup on to the loads that have its ticket, which is its id.
+  // `run` is the index of the run in the prompt.
   void NoteHeld(uint64_t ticket, uint32_t run, NodeId id, const Held& held);
 
-  // Among equally good sources, the first is preferred.
+  // Begins a load, whose result Advance returns. Among equally good sources, the first is
+  // preferred.
   void Start(StoreLoad load, std::vector<Source> sources, TimeUs now);
   // Takes a reply of a node. Call Advance after the last one.
   void Take(NodeId id, StoreLoad reply, TimeUs now);
   // Hedges, sends the slices that can start, and appends the loads that have ended.
   void Advance(TimeUs now, std::vector<StoreLoad>* ended);
 
+  // NodePaces defines "busy" and "slow".
   void FindBusy(TimeUs now) { paces_.FindBusy(now); }
   bool IsBusyOrSlow(NodeId id) const { return paces_.is_busy(id) || paces_.is_slow(id); }
-  // Whether the node is slow, and its answer to a question would wait behind blocks.
+  // Whether the node is slow, and its answer to a lookup would have to wait behind blocks.
   bool IsBackedUp(NodeId id) const;
-  bool OwesLoad(NodeId id) const { return paces_.owed_count(id) > 0; }
-  bool IsFree(NodeId id) const { return !OwesLoad(id) && !paces_.is_slow(id); }
+  bool HasLoadInFlight(NodeId id) const { return paces_.in_flight_count(id) > 0; }
+  bool IsFree(NodeId id) const { return !HasLoadInFlight(id) && !paces_.is_slow(id); }
   // Whether a slow node has a slice that no replica takes over.
   bool AwaitsSlowNode() const;
   bool idle() const { return loadings_.empty() && probe_ticket_ == 0; }
@@ -84,8 +94,8 @@ class SpreadLoads {
     std::string address;
     BlockStore& store;
     Numbers& numbers;
-    bool works = true;
-    bool sends_unwanted = false;  // Blocks of a slice that was cut may still be on their way.
+    bool works = true;            // Its last lookup has neither failed nor gone unanswered.
+    bool sends_unwanted = false;  // It may still be sending a slice that was recalled or timed out.
     TimeUs probe_at = 0;          // It gets no probe before this.
   };
   // The blocks [begin, end) of a load. Those before `next` have arrived.
@@ -99,13 +109,14 @@ class SpreadLoads {
     NodeId node = 0;  // Where it was sent last, and with which ticket.
     uint64_t ticket = 0;
     size_t recall_count = 0;
-    std::set<NodeId> tried = {};
+    std::set<NodeId> tried = {};  // The nodes that have answered, and are not asked again.
   };
+  // A load in progress.
   struct Loading {
     StoreLoad load;
     std::vector<Source> sources;
     TimeUs began = 0;
-    std::vector<uint32_t> places = {};  // [block of the load] Its index in the run.
+    std::vector<uint32_t> indices_in_run = {};  // For each block of the load.
     std::vector<Slice> slices = {};
   };
   // The sources that may be asked for the rest of a slice.

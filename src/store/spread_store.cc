@@ -142,7 +142,7 @@ SpreadStore::Division SpreadStore::Divide(Partitioner partitioner,
 // Forgets a node that is in no map and has returned all loads. The next Adopt returns its store.
 void SpreadStore::ReleaseIfRemoved(NodeId id) {
   const auto node = nodes_.find(id);
-  if (!node->second.removed || loads_.OwesLoad(id)) return;
+  if (!node->second.removed || loads_.HasLoadInFlight(id)) return;
   loads_.RemoveNode(id);
   awaited_ -= node->second.owned->awaited;
   node->second.owned->in_use = false;  // From now on, Adopt may destroy it.
@@ -539,7 +539,7 @@ void SpreadStore::PollNodes() {
     const NodeId id = each->first;
     Node& node = each->second;
     ++each;  // Before the node may be released.
-    if (node.owned->awaited == 0 && !loads_.OwesLoad(id)) continue;
+    if (node.owned->awaited == 0 && !loads_.HasLoadInFlight(id)) continue;
     from_node_.Clear();
     node.store->Poll(&from_node_);
     const auto count = static_cast<uint32_t>(from_node_.found.size());

@@ -1,7 +1,7 @@
 // StoreMailbox: carries requests from the caller of a store to the store's threads, and replies back.
 //
 // `Queue` holds the waiting requests and decides their order. It needs no lock of its own. It has an
-// `Add` for each kind of request, and for Take these two:
+// method `Add` for each kind of request. If Take is used, it also has these two methods:
 //
 //   std::optional<Job> Next();   // nullopt: no job can start now.
 //   bool MustFinish() const;     // It has work that is done even after Close.
@@ -29,7 +29,8 @@ class StoreMailbox {
     WakeOne();
   }
 
-  // Returns use(queue), which runs under the lock. If that lets a job start, call Wake afterwards.
+  // Returns use(queue), which runs under the lock. If that lets jobs start, call WakeOne or
+  // WakeAll.
   template <typename Use>
   auto With(const Use& use) {
     MutexLock lock(queue_mutex_);
@@ -64,7 +65,8 @@ class StoreMailbox {
     MutexLock lock(reply_mutex_);
     replies->MoveTo(&replies_);
   }
-  // As BlockStore::Poll. If another thread holds the lock, the replies wait for the next call.
+  // Moves the replies out of the mailbox. If another thread holds the lock, they wait for the next
+  // call.
   void Poll(StoreReplies* replies) {
     if (!reply_mutex_.TryLock()) return;
     replies_.MoveTo(replies);

@@ -154,7 +154,7 @@ std::vector<std::shared_ptr<const OwnerlessSearch>> ThreadedStore::SearchOwnerle
 }
 
 bool ThreadedStore::Recover() {
-  hurries_.store(true);
+  must_end_pauses_.store(true);
   Wake();
   MutexLock lock(mutex_);
   return has_failed_;
@@ -188,7 +188,7 @@ void ThreadedStore::Run() {
     for (const uint64_t ticket : taken.recalls) TakeRecall(ticket);
     StartDrops(now);
     if (running_search_count_ < kMaxRunningSearches) TakeSearches();
-    if (hurries_.exchange(false)) EndPauses();
+    if (must_end_pauses_.exchange(false)) EndPauses();
     const Condition condition = Turn(now);
     late_writes_.UpdateMarks(UnixTimeUs());
     new_replies_.Stamp(clock.Now());

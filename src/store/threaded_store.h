@@ -1,12 +1,17 @@
-// ThreadedStore: the thread of a store on another machine.
+// ThreadedStore: the base class of the KV stores on other machines, which runs their thread.
 //
-// Callers leave their requests in the mailbox. One thread of low priority passes them to the subclass,
-// which speaks the protocol, and publishes its replies, totals and problem after each turn.
+// Callers leave their requests in a mailbox. One thread of low priority runs an event loop. In each
+// iteration, called a *turn*, it passes the requests to the subclass, which speaks the protocol. It
+// then publishes the subclass's replies, totals and problem to the other threads.
 //
-// Invariant: from DropRoot until the other side has confirmed it, nothing under that root or the
-//            roots that it owns is found, loaded or offered here. The order is repeated as long
-//            as it fails, or a write of this server may still arrive (store/late_writes.h).
-//            The drops of other servers on this disk hide their roots too (store/pending_drops.h).
+// A *root* is the hash that groups a client's KV blocks, and an *owner* stands for several roots
+// (store/root_owners.h). To *drop* either is to delete all blocks under it.
+//
+// Invariant: from DropRoot until the other side has confirmed it, no block under that root or owner
+//            is found, loaded or saved here. The drop is repeated as long as it fails, or an
+//            earlier write of this server may still arrive (store/late_writes.h). The same holds
+//            for the drops that other servers have recorded in a shared folder
+//            (store/pending_drops.h).
 // Thread:    as store/block_store.h says. The virtual methods of the subclass run on the store's
 //            thread, so its constructor must end with Start and its destructor begin with Stop.
 #ifndef KVASIR_STORE_THREADED_STORE_H_
@@ -59,7 +64,8 @@ class ThreadedStore : public BlockStore {
   void DropRootAsOf(const BlockHash& root, TimeUs at);
   bool IsBeingDropped(const BlockHash& root) const;
 
-  // For the store's thread. Each write of blocks lies between the first and the last of these calls.
+  // For the store's thread. The subclass calls BeginWrite and EndWrite around each write of blocks,
+  // and NoteLostWrite in between if an attempt gets no answer. `key` is what the write creates.
   LateWrites::Write BeginWrite(const BlockHash& root, std::string key);
   void NoteLostWrite(const LateWrites::Write& write);
   void EndWrite(const LateWrites::Write& write);
@@ -73,13 +79,13 @@ class ThreadedStore : public BlockStore {
   struct Condition {
     std::string problem;
     bool usable = false;
-    bool tried = false;    // Every server has answered or failed.
+    bool tried = false;    // The first attempt to connect has ended, for every server.
     bool refused = false;  // The login or the URL is wrong.
     bool idle = false;     // Nothing that was offered waits to be sent or confirmed.
   };
 
-  // A write that gets no answer may still arrive for `late_write_us`. The last two arguments
-  // are as for PendingDrops.
+  // A write that gets no answer may still arrive for `late_write_us`. `endpoint` tells stores with
+  // the same URL apart. A store that `is_read_only` leaves its drops to other processes.
   ThreadedStore(const RemoteStoreOptions& options, const BlockCodec& codec, TimeUs late_write_us,
                 std::string_view endpoint = "", bool is_read_only = false);
 
@@ -94,16 +100,20 @@ class ThreadedStore : public BlockStore {
   void Wake() const;
   bool is_stopping() const { return mailbox_.closed(); }
 
+  // These five hand a caller's request to the subclass, which adds its reply to `new_replies_`.
+  // TakeRecall cancels the load with that ticket.
   virtual void Take(const StoreFind& find, TimeUs now) = 0;
   virtual void Take(StoreLoad load, TimeUs now) = 0;
   virtual void TakeRecall(uint64_t ticket) {}
   virtual void Take(StoreOffer offer, TimeUs now) = 0;
   virtual void Take(const StoreErase& erase, TimeUs now) = 0;
-  // Removes the blocks under a root as the codec names it, and calls EndDrop once, now or later.
-  // Unless the drop is whole, it removes only its keys, and no notes that other blocks need.
+  // Removes the blocks under `drop.root`, which is from BlockCodec::StoredRoot, and calls EndDrop
+  // once, now or later. Unless `drop.is_whole()`, it removes only `drop.keys`, and leaves the notes
+  // of the root's owners, which other blocks need.
   // Several drops run at once, but only one for each root.
   virtual void BeginDrop(const Drop& drop) = 0;
-  // Calls EndSearch once, now or later. Several searches run at once.
+  // Searches for blocks that lack the notes of their owners, and calls EndSearch once, now or
+  // later. Several searches run at once.
   virtual void BeginSearch(const std::shared_ptr<OwnerlessSearch>& search) = 0;
   // Does all that can be done without waiting.
   virtual Condition Turn(TimeUs now) = 0;
@@ -114,10 +124,11 @@ class ThreadedStore : public BlockStore {
   // The last call on the store's thread.
   virtual void Leave() {}
 
-  // `refusal` is what a server has said against the drop; empty if none was reached.
+  // `refusal` is the error with which a server has answered the drop; empty if there was none.
   void EndDrop(const Drop& drop, bool confirmed, std::string refusal = "");
   void EndSearch(OwnerlessSearch& search, OwnerlessSearch::Result result);
-  // `drop` has found a root that its own root owns. Only that root's drop deletes its notes.
+  // The drop of an owner has found one of its roots, which this gives a drop of its own. Only that
+  // second drop may delete the root's notes.
   void DropOwned(const Drop& drop, const BlockHash& stored_root);
   const RootOwners& owners() const { return *options_.owners; }
 
@@ -151,7 +162,7 @@ class ThreadedStore : public BlockStore {
   StoreMailbox<Inbox> mailbox_;
   const Descriptor wake_;  // An eventfd, because the thread also waits for sockets.
   PendingDrops drops_;
-  std::atomic<bool> hurries_{false};  // Recover was called.
+  std::atomic<bool> must_end_pauses_{false};  // The next turn calls EndPauses.
 
   // Only the store's thread uses these.
   LateWrites late_writes_;
@@ -161,15 +172,19 @@ class ThreadedStore : public BlockStore {
   mutable Mutex mutex_;
   CondVar published_;
   Condition condition_ KV_GUARDED_BY(mutex_);
-  bool opened_ KV_GUARDED_BY(mutex_) = false;
-  bool has_failed_ KV_GUARDED_BY(mutex_) = false;
+  bool opened_ KV_GUARDED_BY(mutex_) = false;      // WaitUntilTried has succeeded.
+  bool has_failed_ KV_GUARDED_BY(mutex_) = false;  // At any time since the start.
   bool problem_logged_ KV_GUARDED_BY(mutex_) = false;
   bool refusal_logged_ KV_GUARDED_BY(mutex_) = false;
   StoreNumbers numbers_ KV_GUARDED_BY(mutex_);
-  std::shared_ptr<OwnerlessSearch> next_search_ KV_GUARDED_BY(mutex_);  // Its callers share it.
-  // The drops that wait for the store's thread, which writes their marks. By root.
+  // The search that has not begun yet. All callers of SearchOwnerless share it until then.
+  std::shared_ptr<OwnerlessSearch> next_search_ KV_GUARDED_BY(mutex_);
+  // By root, the drops that the store's thread has not yet added to `drops_`, which writes to a
+  // disk.
   std::map<BlockHash, Drop> ordered_drops_ KV_GUARDED_BY(mutex_);
-  TimeUs order_progress_at_ KV_GUARDED_BY(mutex_) = 0;  // When the first has come or one has left.
+  // When `ordered_drops_` got its first drop or last passed one on. An old time shows a hanging
+  // disk.
+  TimeUs order_progress_at_ KV_GUARDED_BY(mutex_) = 0;
 
   std::thread thread_;
 };

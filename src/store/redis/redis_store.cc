@@ -148,7 +148,7 @@ void RedisStore::TendNode(Node* node) {
 void RedisStore::TellClearsOfOthers() {
   if (!owners_[0]->connection.takes_commands() || std::exchange(told_clears_of_others_, true))
     return;
-  for (const auto& [root, at] : drops().of_others()) {
+  for (const auto& [root, at] : drops().clears_of_other_stores()) {
     RedisCommand command = PlainCommand({"KV.CLEARED", ToHex(root), AgeWord(at)});
     command.done = [this](const RespReply& reply) {
       told_clears_of_others_ &= !reply.text.empty();
@@ -558,7 +558,7 @@ void RedisStore::AdoptMap(const ServerAddress& from, const RespReply& reply) {
     const auto& [address, node] = each;
     const auto& seeds = url_.servers;
     const bool is_unused = !node.is_master && node.connection.idle() &&
-                           paces_.owed_count(node.id) == 0 &&
+                           paces_.in_flight_count(node.id) == 0 &&
                            std::find(seeds.begin(), seeds.end(), address) == seeds.end();
     if (is_unused) paces_.Remove(node.id);
     return is_unused;
