@@ -7,8 +7,8 @@
 #include "io/home_path.h"
 #include "server/prompt_files.h"
 #include "text/utf8.h"
-#include "wire/identity.h"
 #include "wire/profile.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -15,7 +15,7 @@
 #include "protocol/lora_field.h"
 #include "protocol/request_fields.h"
 #include "protocol/responses/history.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 #include "wire/fields.h"
 
 namespace kvasir {

@@ -8,7 +8,7 @@
 #include "protocol/ollama/ollama.h"
 #include "wire/fields.h"
 #include "wire/frames.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

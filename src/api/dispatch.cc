@@ -15,7 +15,8 @@
 #include "door/routes.h"
 #include "io/url.h"
 #include "protocol/responses/history.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
+#include "wire/checked_key.h"
 #include "wire/fields.h"
 
 namespace kvasir {

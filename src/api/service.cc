@@ -7,7 +7,9 @@
 
 #include "base/check.h"
 #include "base/standard_streams.h"
+#include "wire/checked_key.h"
 #include "wire/profile.h"
+#include "wire/router_client.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {

@@ -7,6 +7,7 @@
 
 #include "api/metrics.h"
 #include "door/request_log.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -2,7 +2,7 @@
 
 #include <string>
 
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 
 namespace kvasir {
 namespace {

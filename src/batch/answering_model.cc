@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 #include "wire/profile.h"
 
 namespace kvasir {

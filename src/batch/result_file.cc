@@ -19,7 +19,7 @@
 #include "io/terminal.h"
 #include "io/text_file.h"
 #include "io/whole_file.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 
 namespace kvasir {
 namespace {

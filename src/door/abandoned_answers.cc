@@ -12,7 +12,7 @@
 #include "base/unix_time.h"
 #include "door/api_keys.h"
 #include "wire/frames.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

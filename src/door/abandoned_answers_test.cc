@@ -9,7 +9,7 @@
 
 #include "base/manual_clock_for_test.h"
 #include "wire/fields.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

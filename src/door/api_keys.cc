@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/status.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

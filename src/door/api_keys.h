@@ -23,7 +23,7 @@
 #include "http/parser.h"
 #include "kv/block_hash.h"
 #include "kv/pin_terms.h"
-#include "wire/identity.h"
+#include "wire/checked_key.h"
 
 namespace kvasir {
 

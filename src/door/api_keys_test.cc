@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "wire/fields.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -6,6 +6,7 @@
 #include "door/routes.h"
 #include "wire/fields.h"
 #include "wire/profile.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 

@@ -13,7 +13,7 @@
 #include "protocol/ollama/keep_alive.h"
 #include "protocol/ollama/reply.h"
 #include "protocol/sse.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 #include "wire/profile.h"
 
 namespace kvasir {

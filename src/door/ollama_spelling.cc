@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/strings.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 
 namespace kvasir {
 namespace {

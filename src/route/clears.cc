@@ -17,8 +17,11 @@
 #include "protocol/responses/history.h"
 #include "route/error_reply.h"
 #include "route/told_client.h"
+#include "wire/body_fields.h"
+#include "wire/client_mark.h"
 #include "wire/fields.h"
 #include "wire/frames.h"
+#include "wire/router_client.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {

@@ -19,6 +19,8 @@
 #include "route/error_reply.h"
 #include "route/request_lists.h"
 #include "store/records/record_numbers.h"
+#include "wire/body_fields.h"
+#include "wire/router_client.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {

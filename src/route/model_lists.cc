@@ -9,6 +9,7 @@
 
 #include "base/json_shape.h"
 #include "route/differences.h"
+#include "wire/client_mark.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {

@@ -15,7 +15,7 @@
 #include "base/json.h"
 #include "route/fleet.h"
 #include "route/model_lists.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 

@@ -9,6 +9,7 @@
 #include "protocol/sse.h"
 #include "route/attempt.h"
 #include "route/error_reply.h"
+#include "wire/body_fields.h"
 
 namespace kvasir {
 namespace {

@@ -6,7 +6,9 @@
 #include "io/url.h"
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/history.h"
+#include "wire/client_mark.h"
 #include "wire/frames.h"
+#include "wire/router_client.h"
 #include "wire/setup_tag.h"
 
 namespace kvasir {

@@ -12,6 +12,7 @@
 #include "route/fleet.h"
 #include "route/request_book.h"
 #include "route/told_client.h"
+#include "wire/body_fields.h"
 #include "wire/reply_origin.h"
 
 namespace kvasir {

@@ -19,7 +19,7 @@
 #include "door/key_meter.h"
 #include "http/server.h"
 #include "protocol/error.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 #include "wire/reply_reader.h"
 
 namespace kvasir {

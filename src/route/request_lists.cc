@@ -13,7 +13,7 @@
 #include "door/savings.h"
 #include "route/told_client.h"
 #include "wire/fields.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "wire/client_mark.h"
+
 namespace kvasir {
 
 ToldClient ToldClient::For(const Fleet& fleet, uint32_t engine, std::string_view key,

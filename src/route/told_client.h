@@ -12,7 +12,7 @@
 #include <string_view>
 
 #include "route/fleet.h"
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/strings.h"
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 #include "wire/fields.h"
 
 namespace kvasir {

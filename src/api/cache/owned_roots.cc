@@ -6,6 +6,7 @@
 
 #include "api/handlers.h"
 #include "engine/engine.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -19,6 +19,7 @@
 #include "wire/fields.h"
 #include "wire/frames.h"
 #include "wire/reply_origin.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -9,8 +9,8 @@
 #include "text/utf8.h"
 #include "wire/fields.h"
 #include "wire/frames.h"
-#include "wire/identity.h"
 #include "wire/profile.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

@@ -16,6 +16,7 @@
 #include "text/chat/members.h"
 #include "text/jinja/json.h"
 #include "wire/fields.h"
+#include "wire/router_client.h"
 
 namespace kvasir {
 namespace {

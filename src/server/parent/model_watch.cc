@@ -7,7 +7,6 @@
 
 #include "io/log.h"
 #include "io/url.h"
-#include "wire/client_mark.h"
 #include "wire/frames.h"
 
 namespace kvasir {

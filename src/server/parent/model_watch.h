@@ -14,6 +14,7 @@
 
 #include "io/job_thread.h"
 #include "server/parent/model_catalog.h"
+#include "wire/body_fields.h"
 
 namespace kvasir {
 

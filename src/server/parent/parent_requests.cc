@@ -11,6 +11,7 @@
 #include "protocol/cache/kv_schema.h"
 #include "protocol/responses/responses.h"
 #include "route/error_reply.h"
+#include "wire/body_fields.h"
 #include "wire/fields.h"
 
 namespace kvasir {

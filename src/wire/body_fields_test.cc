@@ -1,4 +1,4 @@
-#include "wire/client_mark.h"
+#include "wire/body_fields.h"
 
 #include <gtest/gtest.h>
 

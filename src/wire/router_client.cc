@@ -1,19 +1,13 @@
-#include "wire/identity.h"
+#include "wire/router_client.h"
 
 #include <algorithm>
 #include <cctype>
-#include <sstream>
 
 #include "base/status.h"
 #include "kv/block_hash.h"
+#include "wire/client_mark.h"
 
 namespace kvasir {
-
-std::string ClientMark(std::string_view key, std::string_view cache_salt) {
-  // With the lengths in front, no mark can be extended to the mark of a longer salt.
-  return ToHex(DigestOfText(
-      fmt::format("kvasir client {} {} {}{}", key.size(), cache_salt.size(), key, cache_salt)));
-}
 
 std::string FormatRouterClient(std::string_view key, std::string_view name) {
   return fmt::format("{}{}{}", ClientMark(key, ""), name.empty() ? "" : " ", name);
@@ -48,31 +42,6 @@ bool IsKeyName(std::string_view name) {
 std::string NameWithClient(const std::string& key_name, const HttpRequest& request) {
   const std::string client = RouterClientOf(request).name;
   return key_name.empty() || client.empty() ? key_name + client : key_name + "/" + client;
-}
-
-std::string FormatCheckedKey(const CheckedKey& key) {
-  return fmt::format("{} {} {} {} {} {} {} {}", key.number, static_cast<uint32_t>(key.role),
-                     key.pin_owner, key.owner_count, key.share_count, key.digest, key.name,
-                     key.key_group);
-}
-
-std::optional<CheckedKey> CheckedKeyOf(const HttpRequest& request) {
-  const std::string* value = request.headers.Find(kKeyField);
-  if (value == nullptr) return std::nullopt;
-  std::istringstream words(*value);
-  CheckedKey key;
-  uint32_t role = 0;
-  words >> key.number >> role >> key.pin_owner >> key.owner_count >> key.share_count >>
-      key.digest >> key.name;
-  if (words.fail()) return std::nullopt;
-  key.role = static_cast<KeyRole>(role);
-  words >> key.key_group;
-  return key;
-}
-
-bool IsFromParent(const HttpRequest& request, std::string_view pass) {
-  const std::string* const shown = request.headers.Find(kParentField);
-  return shown != nullptr && DigestOfText(*shown) == DigestOfText(pass);
 }
 
 }  // namespace kvasir
