@@ -124,13 +124,14 @@ uint32_t ApiKeys::NumberOfKeyGroup(const std::string& key_group) {
   return known->second;
 }
 
-HttpHeaders ApiKeys::IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const {
-  HttpHeaders identity;
-  if (number.has_value()) identity.Add(kKeyField, FormatCheckedKey(AsChecked(*number)));
+HttpHeaders ApiKeys::HeadersForChild(const HttpRequest& request,
+                                     std::optional<uint32_t> number) const {
+  HttpHeaders headers;
+  if (number.has_value()) headers.Add(kKeyField, FormatCheckedKey(AsChecked(*number)));
   if (const std::string* client = request.headers.Find(kClientField))
-    identity.Add(kClientField, *client);
-  AddRouterKeyGroup(RouterClientOf(request).key_group, &identity);
-  return identity;
+    headers.Add(kClientField, *client);
+  AddRouterKeyGroup(RouterClientOf(request).key_group, &headers);
+  return headers;
 }
 
 CheckedKey ApiKeys::AsChecked(uint32_t number) const {

@@ -91,7 +91,7 @@ class ApiKeys {
   void Replace(const std::vector<KeyEntry>& entries, const std::string& file_problem = "")
       KV_EXCLUDES(mutex_);
   // For a parent: the headers that tell a child whose request this is. `number` is from Find.
-  HttpHeaders IdentityOf(const HttpRequest& request, std::optional<uint32_t> number) const;
+  HttpHeaders HeadersForChild(const HttpRequest& request, std::optional<uint32_t> number) const;
   CheckedKey AsChecked(uint32_t number) const;
   // For a child, which has no list: opens the account of a key that its parent has checked.
   void Adopt(const CheckedKey& checked) KV_EXCLUDES(mutex_);

@@ -194,7 +194,7 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   if (host_ != nullptr) {
     exchange->reply_headers().Add(kSetupField, setup_tag_);
     routed->is_from_router = serves_router && request.headers.Find(kRouterField) != nullptr;
-    routed->identity = keys_.IdentityOf(request, key);
+    routed->added_headers = keys_.HeadersForChild(request, key);
     routed->client = std::hash<std::string>()(RouterClientOf(request).id);
     routed->prompt_access = keys_.PromptAccessOf(routed->tenant, request);
     if (!is_metered) routed->load_meter = account.meter;
@@ -202,7 +202,7 @@ void RouteDoor::Dispatch(const Route& route, const Exchange& exchange) {
   if (!account.page_mark.empty()) exchange->reply_headers().Add(kChatsField, account.page_mark);
   routed->key_group = account.key_group;
   if (account.min_priority.has_value())
-    routed->identity.Add(kMinPriorityField, std::to_string(*account.min_priority));
+    routed->added_headers.Add(kMinPriorityField, std::to_string(*account.min_priority));
   if (!routed->error.has_value())
     routed->error = RefusalOf(route, request, has_key, account.may_route);
   if (routed->error.has_value()) return ReplyRouteError(*exchange, *routed->error);

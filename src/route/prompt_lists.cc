@@ -65,7 +65,7 @@ void PromptLists::AskAll(const std::vector<uint32_t>& engines, const Client& cli
   const auto awaited = std::make_shared<size_t>(engines.size());
   for (const uint32_t engine : engines) {
     HttpHeaders headers = {{kPromptsField, "1"}};
-    // A server that has come back with other keys may need another identity, and then refuses.
+    // A server that has come back with other keys may need other headers, and then refuses.
     const std::string& tag = fleet_.engine(engine).traits.setup_tag;
     if (!tag.empty()) headers.Add(kSetupField, tag);
     ToldClient::For(fleet_, engine, client.key, client.outer, /*name=*/"", client.key_group)

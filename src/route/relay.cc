@@ -299,7 +299,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       if (!ticket_->admitted)
         EndSearch();                     // Its model has been displaced, and must not take it back.
       history_.search.ends_at = kNever;  // Only the request's deadline limits a load.
-      if (HttpHeaders& own = request_.routed->identity; own.Find(kQueuedField) == nullptr)
+      if (HttpHeaders& own = request_.routed->added_headers; own.Find(kQueuedField) == nullptr)
         own.Add(kQueuedField, "1");
       is_waiting_ = true;
       return;

@@ -134,7 +134,7 @@ HttpClientRequest RelayRequest::For(Fleet& fleet, const RelayTarget& target,
                                     std::string_view bookmarks) const {
   const EngineAddress& engine = fleet.engine(target.engine).address;
   const bool is_marked = !target.mark.empty();
-  HttpClientRequest sent = {http.method, engine.url.path + http.target, routed->identity,
+  HttpClientRequest sent = {http.method, engine.url.path + http.target, routed->added_headers,
                             is_marked && !Has(kSaltInQuery) && fields.has_value()
                                 ? WithMark(body, *fields, target.mark)
                                 : body};

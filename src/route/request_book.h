@@ -39,8 +39,8 @@ struct RoutedRequest {
   TimeUs first_token_at = kNever;  // On the steady clock.
   std::optional<ApiError> error;   // The router's own, also if a stream has begun with 200.
   KeyUse use;
-  HttpHeaders
-      identity;  // Tells the server the key's limit on priority, and a child whose key it is.
+  // These tell the server the key's limit on priority, and tell a child whose key it is.
+  HttpHeaders added_headers;
 
   // At a parent.
   bool is_from_router = false;

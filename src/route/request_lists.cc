@@ -21,7 +21,7 @@ namespace {
 struct ListSource {
   uint32_t engine = 0;
   std::string name;  // The router's server, or the parent's model.
-  HttpHeaders identity;
+  HttpHeaders headers;
 };
 
 Json EmptyRequestList() {
@@ -55,7 +55,7 @@ void JoinRequestLists(Fleet& fleet, const std::vector<ListSource>& sources, cons
       JoinSavings(list, label, name, joined.get());
       count_down();
     };
-    fleet.Ask(source.engine, {"GET", "/v1/requests", source.identity, ""},
+    fleet.Ask(source.engine, {"GET", "/v1/requests", source.headers, ""},
               fleet.KeyFor(source.engine, ShownKey(exchange->request())),
               fleet.options().check_timeout, add);
   }
@@ -79,15 +79,15 @@ void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
       own_list["not_reached"].push_back(fleet.url(engine));
       continue;
     }
-    HttpHeaders identity;
-    // A server that has come back with other keys may need another identity, and then refuses.
-    if (!traits.setup_tag.empty()) identity.Add(kSetupField, traits.setup_tag);
-    client.AddTo(&identity);
-    if (is_admin) identity.Add(kAllClientsField, "1");
+    HttpHeaders headers;
+    // A server that has come back with other keys may need other headers, and then refuses.
+    if (!traits.setup_tag.empty()) headers.Add(kSetupField, traits.setup_tag);
+    client.AddTo(&headers);
+    if (is_admin) headers.Add(kAllClientsField, "1");
     // An inner router lists only the admin's own.
     const bool lists_all = client.field.empty() || !traits.setup_tag.empty();
     if (is_admin && !lists_all) own_list["not_reached"].push_back(fleet.url(engine));
-    sources.push_back({engine, fleet.url(engine), identity});
+    sources.push_back({engine, fleet.url(engine), headers});
   }
   // A client learns the address of a hidden server only if the router or a server has accepted its key.
   const auto checks_keys = [&](uint32_t engine) {
@@ -107,10 +107,10 @@ void ListRequestsOfChildren(ModelHost& host, const ApiKeys& keys,
   std::vector<ListSource> sources;
   const bool is_admin = keys.IsAdmin(key.value_or(0), request);
   const bool sees_all_clients = is_admin || request.headers.Find(kAllClientsField) != nullptr;
-  HttpHeaders identity = keys.IdentityOf(request, key);
-  if (sees_all_clients) identity.Add(kAllClientsField, "1");
+  HttpHeaders headers = keys.HeadersForChild(request, key);
+  if (sees_all_clients) headers.Add(kAllClientsField, "1");
   for (const uint32_t engine : host.Engines()) {
-    if (host.is_ready(engine)) sources.push_back({engine, host.name(engine), identity});
+    if (host.is_ready(engine)) sources.push_back({engine, host.name(engine), headers});
   }
   const std::string client = RouterClientOf(request).id;
   Json own_list = EmptyRequestList();

@@ -14,8 +14,8 @@
 
 namespace kvasir {
 
-// Both ask under the identity with which the client's requests are relayed, so that the servers list
-// only those. Servers that do not answer are listed in "not_reached". `visible` and `silent` come from
+// Both name the client with the same headers as its relayed requests do, so that the servers list
+// only its requests. Servers that do not answer are listed in "not_reached". `visible` and `silent` come from
 // ModelLists::FindVisible. An admin gets the requests of all clients.
 void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
                            const std::vector<uint32_t>& silent, bool is_admin,

@@ -91,8 +91,8 @@ std::optional<ApiError> ParentRequests::KeepPreviousModel(const RecordResult& fo
 }
 
 HttpHeaders ParentRequests::HeadersFor(const ResponseCall& call) const {
-  return keys_->IdentityOf(call.request(),
-                           keys_->empty() ? std::nullopt : std::optional(call.tenant));
+  return keys_->HeadersForChild(call.request(),
+                                keys_->empty() ? std::nullopt : std::optional(call.tenant));
 }
 
 void ParentRequests::Clear(const ResponseCall& call, const PromptAccess& access) {
