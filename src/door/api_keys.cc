@@ -92,28 +92,18 @@ void ApiKeys::Replace(const std::vector<KeyEntry>& entries, const std::string& f
       SetUpAccount(number, entry, marks_routers, &account);
     if (!entry.id.empty()) account.page_mark = PageMarkOf(entry.id);
   }
-  DividePinRoom();
+  for (const auto& [number, share] : DividePinRoom(NumberGroupsOfWorkingKeys()))
+    accounts_[number].pin_share = share;
 }
 
-// Each usable account and each group has an equal share. A group and its members pool theirs.
-void ApiKeys::DividePinRoom() {
-  std::set<uint32_t> usable;
-  for (const auto& [digest, number] : logins_) usable.insert(number);
-  std::map<std::string, uint32_t> member_counts;
-  for (const uint32_t number : usable) {
-    const std::string& key_group = accounts_[number].key_group;
-    if (key_group.empty()) continue;
-    ++member_counts[key_group];
+GroupByAccount ApiKeys::NumberGroupsOfWorkingKeys() {
+  GroupByAccount groups;
+  for (const auto& [digest, number] : logins_) groups.try_emplace(number);
+  for (auto& [number, group] : groups) {
+    const std::string name = accounts_[number].key_group;  // A copy, because `accounts_` may grow.
+    if (!name.empty()) group = NumberOfKeyGroup(name);
   }
-  const auto owner_count = static_cast<uint32_t>(usable.size() + member_counts.size());
-  for (const uint32_t number : usable) {
-    KvPinTerms share = {.owner = number, .owner_count = owner_count};
-    if (const std::string key_group = accounts_[number].key_group; !key_group.empty()) {
-      share.owner = NumberOfKeyGroup(key_group);
-      share.share_count += member_counts[key_group];
-    }
-    accounts_[number].pin_share = share;
-  }
+  return groups;
 }
 
 // A new group takes the number of an empty account, which is never listed.

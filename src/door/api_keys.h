@@ -20,6 +20,7 @@
 
 #include "base/mutex.h"
 #include "door/key_meter.h"
+#include "door/pin_shares.h"
 #include "http/parser.h"
 #include "kv/block_hash.h"
 #include "kv/pin_terms.h"
@@ -118,7 +119,7 @@ class ApiKeys {
   PromptAccess PromptAccessOf(uint32_t number, const HttpRequest& request) const;
 
  private:
-  void DividePinRoom() KV_REQUIRES(mutex_);
+  GroupByAccount NumberGroupsOfWorkingKeys() KV_REQUIRES(mutex_);
   uint32_t NumberOfKeyGroup(const std::string& key_group) KV_REQUIRES(mutex_);
 
   const bool empty_;
