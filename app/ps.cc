@@ -1,12 +1,10 @@
 // kvasir ps: shows the models of a running server or router, and the requests and savings of one key.
 #include <algorithm>
 #include <array>
-#include <iomanip>
 #include <map>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
-#include <sstream>
 #include <string>
 #include <vector>
 
@@ -21,6 +19,7 @@
 #include "io/terminal.h"
 #include "launch/endpoint.h"
 #include "route/load_watch.h"
+#include "route/metric_samples.h"
 #include "wire/profile.h"
 
 namespace kvasir {
@@ -105,17 +104,6 @@ Json EntriesOfList(const Json& list) {
     if (entry.is_object()) entries.push_back(entry);
   }
   return entries;
-}
-
-// The value of one of a sample's labels. Empty if it has none of that name.
-std::string LabelOfSample(const GaugeSample& sample, std::string_view name) {
-  std::istringstream labels{std::string(sample.labels)};
-  std::string found, value;
-  // Each label follows a brace or a comma.
-  while (std::getline(labels.ignore(), found, '=') && labels >> std::quoted(value)) {
-    if (found == name) return value;
-  }
-  return "";
 }
 
 Json DraftsIn(std::string_view metrics) {

@@ -19,15 +19,6 @@
 
 namespace kvasir {
 
-struct GaugeSample {
-  std::string_view labels;  // As they are written, with their braces; may be empty.
-  double value = 0;
-};
-inline constexpr double kMaxShownRequests = 1e6;  // A gauge that claims more is wrong.
-// The samples of one metric in Prometheus' text format, without those below 0 or above `max_value`.
-std::vector<GaugeSample> SamplesOf(std::string_view metrics, std::string_view name,
-                                   double max_value = kMaxShownRequests);
-
 // The load in a page of Prometheus metrics; nullopt if the page has no known name.
 std::optional<EngineLoad> ReadEngineLoad(std::string_view metrics);
 
