@@ -279,7 +279,7 @@ class RemoveCommand : public Command {
     }
     return NotFound("{}: Kvasir has {}; `kvasir list` shows the names{}", name,
                     removes_kv_ ? "no KV of it" : "not downloaded or quantized it",
-                    SuggestKeptName(name, known));
+                    SuggestModelName(name, known));
   }
 
   Status RemoveModels() const {

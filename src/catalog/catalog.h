@@ -1,5 +1,9 @@
 // The catalog: the models on this machine, with their sources, names and files.
 //
+// Kvasir converts a model such as ./tuned:Q8_0 once, and caches the result as a GGUF file. That file is
+// a "copy", and the folder, file or repository that it was converted from is its "source". A source
+// whose weights have changed can have several copies of one weight type.
+//
 // The files are the only state, so any process may scan them at any time.
 // Invariant: no two entries have the same name, and a name never leads to superseded weights.
 // Thread: any.
@@ -14,85 +18,100 @@
 
 namespace kvasir {
 
+// The name of a Kind::kRepacked entry is that of its model with this suffix.
 inline constexpr const char* kRepackedSuffix = ":REPACKED";
 
+// The folders that a scan searches.
 struct CatalogPlaces {
-  std::string models_folder;
-  std::string hub_cache;
+  std::string models_folder;  // Kvasir's own, with the copies and single downloaded files.
+  std::string hub_cache;      // Hugging Face's cache, which other programs share.
   std::vector<std::string> ollama_stores = {};
 };
 
+// One entry of the catalog.
 struct LocalModel {
-  // An original is a repository's safetensors. A foreign file is the user's or another program's.
-  enum class Kind : uint8_t { kDownload, kOriginal, kCopy, kRepacked, kOllama, kForeign };
+  enum class Kind : uint8_t {
+    kDownload,  // A GGUF file that Kvasir has downloaded.
+    kOriginal,  // The downloaded safetensors of a repository.
+    kCopy,      // A GGUF file that Kvasir has converted from a source.
+    kRepacked,  // Another entry's weights in the kernels' layout, saved by --cache-weights.
+    kOllama,    // A model in one of Ollama's folders.
+    kForeign,   // A file of the user or of another program.
+  };
 
   Kind kind = Kind::kForeign;
   std::string name = {};
   std::string short_name = {};  // Without path and revision, so other entries may have it too.
-  bool owns_short_name = true;  // For running and serving, it means this entry.
+  bool owns_short_name = true;  // Commands that run `short_name` get this entry.
   std::vector<std::string> aliases = {};
 
-  std::string source = {};   // A path, OWNER/REPO, or Ollama's name; `place` if it is not known.
-  std::string type = {};     // Empty if only the file's content tells.
+  std::string source = {};  // A path, OWNER/REPO, or Ollama's name; `place` if it is not known.
+  std::string type = {};  // The weight type, such as Q8_0. Empty if only the file's content tells.
   std::string version = {};  // A copy's fingerprint, or the digest of Ollama's manifest.
-  std::string place = {};    // Its file, or its repository's folder in the hub's cache.
-  std::vector<std::string> downloads = {};  // Without those of other programs.
+  std::string place =
+      {};  // The path of its file, or of its repository's folder in the hub's cache.
+  std::vector<std::string> downloads = {};  // The paths of those files that Kvasir has downloaded.
   uint64_t bytes = 0;
-  int64_t noted_ns = 0;  // When the source of a local copy last got its weights.
+  // For a copy of a local source: when Kvasir recorded that the source has these weights.
+  int64_t noted_ns = 0;
 
-  bool is_finished = true;
-  bool lacks_weights = false;  // Only the settings of an original were downloaded.
-  bool has_namesake = false;   // So its name has its path or version.
-  bool is_shared = false;      // Another source has the same file.
-  bool is_superseded = false;
-  bool is_kept = false;      // Newer weights do not replace this copy.
+  bool is_finished = true;     // False while a download or a written file is incomplete.
+  bool lacks_weights = false;  // It is an original, and only its configuration was downloaded.
+  bool has_namesake = false;  // Another source has its short name, so `name` has a path or version.
+  bool is_shared = false;     // Another source has the same copy.
+  bool is_superseded = false;  // Another copy of this source and type is the current one.
+  bool is_kept = false;      // Newer weights do not replace this copy; only `kvasir rm` deletes it.
   bool is_unproven = false;  // The copy has yet to compute finite logits.
   bool has_failed = false;   // The copy has computed NaN or infinite logits.
-  bool is_of_other_commit = false;
-  bool is_outdated = false;  // Its source has changed, so the next start converts that, if it can.
-  bool lacks_source = false;
+  bool is_of_other_commit = false;  // It belongs to a revision of its repository other than main.
+  bool is_outdated = false;   // Its source has changed, so the next start converts that, if it can.
+  bool lacks_source = false;  // The weights of its source are gone.
   bool is_renamed = false;    // Its source is now at `input`, so this file does not run.
   bool is_removable = false;  // Without it, the model still starts with no download or conversion.
 
-  // The rest is for running it.
-  std::string argument = {};    // As MODEL of a command.
+  // The remaining fields say how to run the model.
+  std::string argument = {};    // The text that selects it as the MODEL argument of a command.
   std::string input = {};       // The file or folder that `argument` reads.
-  std::string conversion = {};  // The type that `input` is converted to, if any.
-  ModelPath files = {};         // `input` itself, until it is converted.
+  std::string conversion = {};  // The weight type that `input` is converted to, if any.
+  ModelPath files = {};         // The files to load: `input` itself, until it is converted.
   Status problem = OkStatus();  // Why it cannot be served.
-  // The same model in the other files that Ollama has of it, for when `files` do not load.
+  // Ollama may have one model in several files. These are tried if `files` do not load.
   std::vector<LocalModel> alternatives = {};
 
+  // Whether the source is a path, and not a repository or a name of Ollama's.
   bool is_local() const { return source.starts_with('/'); }
-  // Unlike `name`, this stays when a second source gets the same short name.
+  // The name in the API. Unlike `name`, it stays when a second source gets the same short name.
   const std::string& served_name() const { return owns_short_name ? short_name : name; }
 };
 
-// What Kvasir has downloaded or made, by name, and then Ollama's models. Reads no weights. It
-// reads headers only to choose among several versions of a repository's model (hub/repo_version.h).
+// Returns the models that Kvasir has downloaded or made, sorted by name, and then Ollama's. Reads no
+// weights, and reads headers only to choose among a repository's versions (hub/repo_version.h).
 std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places);
 
-// The models that `serve --all` can offer without a download, under their served names: those of
-// ScanCatalog, then foreign files, then Ollama's. Some may be unfinished, no models, or the same model.
-// Their aliases are the spellings for requests, which several may share. Without a models folder, only
-// Ollama's count.
+// Returns the models that `serve --all` can offer without a download, under their served names: Kvasir's
+// own, then foreign files, then Ollama's. The caller must check them, because an entry may be
+// unfinished, not a model at all, or a duplicate. Here the aliases are the other names that a request
+// may use, and several entries may share one. Without a models folder, returns only Ollama's models.
 std::vector<LocalModel> ScanOffers(const CatalogPlaces& places);
 
-// An outdated copy as it runs by itself, for while its source is unfinished or broken.
+// Changes the entry of an outdated copy so that it runs the copy itself, and converts nothing. This is
+// the fallback while its source is unfinished or broken.
 LocalModel AsLastCopy(LocalModel model);
 
-// The newest copy that can answer for `model` while the weights of its source have not run. Null if they
-// have, or if there is none.
+// Returns the newest earlier copy that can stand in for `model`, as long as the present weights of its
+// source have not computed finite logits. Returns null once they have, or if there is no such copy.
 const LocalModel* FindLastCopy(const LocalModel& model, const std::vector<LocalModel>& models);
 
-// The name that is saved with the KV of a fetched model. That of a local copy has its source's path,
-// because its short name may pass to another source.
-std::string KeptNameOf(const ModelPath& model, const CatalogPlaces& places);
+// Returns the name that is saved with the model's KV on disk. For a copy of a local source it has that
+// source's path, because the short name may pass to another source. REQUIRES: the files are local.
+std::string SavedNameOf(const ModelPath& model, const CatalogPlaces& places);
 
-// The present name of the entry that a result of KeptNameOf means, or `kept_name` if there is none.
-std::string ListedNameOf(const std::string& kept_name, const std::vector<LocalModel>& models);
+// Returns the present name of the entry that a result of SavedNameOf means, or `saved_name` itself if
+// there is no such entry.
+std::string ListedNameOf(const std::string& saved_name, const std::vector<LocalModel>& models);
 
-// Whether the file is an encoder, a head, an adapter or an importance matrix.
+// Whether the file only accompanies a model: a vision encoder, an MTP head, a LoRA adapter or an
+// importance matrix.
 bool IsAccessory(const GgufFile& file);
 
 }  // namespace kvasir

@@ -257,10 +257,11 @@ const LocalModel* FindLastCopy(const LocalModel& model, const std::vector<LocalM
   return last;
 }
 
-std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const CatalogPlaces& places) {
+std::vector<LocalModel> ScanCopies(const std::filesystem::path& copy_folder,
+                                   const CatalogPlaces& places) {
   std::vector<NotedCopy> copies;
   std::vector<LocalModel> unused;
-  for (const std::filesystem::path& file : EntriesOf(home)) {
+  for (const std::filesystem::path& file : EntriesOf(copy_folder)) {
     if (!file.native().ends_with(".gguf")) continue;
     std::error_code error;
     LocalModel model = {.kind = LocalModel::Kind::kCopy, .name = QuantizedCopy::NameOf(file)};
@@ -280,7 +281,7 @@ std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const Cata
     model.is_superseded = model.is_removable = true;
     NameByVersion(unused.emplace_back(std::move(model)));
   }
-  const std::string repo = RepoOfCacheFolder(home.filename());
+  const std::string repo = RepoOfCacheFolder(copy_folder.filename());
   std::vector<LocalModel> models =
       repo.empty() ? NameLocalCopies(copies) : NameRepoCopies(copies, repo, places);
   for (LocalModel& model : models) FollowRename(model, places.models_folder);

@@ -1,4 +1,7 @@
-// The entries for one folder of Kvasir's copies: which copy is current, and what each is called.
+// Makes the catalog's entries for Kvasir's copies, and decides which is current and what each is called.
+//
+// A "copy" is a GGUF file that Kvasir has converted from a "source": a folder, a file or a repository.
+// The copies of all sources with one name share a folder below MODELS_FOLDER/quantized.
 // Thread: any.
 #ifndef KVASIR_CATALOG_COPIES_H_
 #define KVASIR_CATALOG_COPIES_H_
@@ -10,8 +13,10 @@
 
 namespace kvasir {
 
-// A copy that several local sources share has an entry for each.
-std::vector<LocalModel> ScanCopies(const std::filesystem::path& home, const CatalogPlaces& places);
+// Returns the entries for one such folder. Local sources with equal weights share a copy, which then
+// has an entry for each of them.
+std::vector<LocalModel> ScanCopies(const std::filesystem::path& copy_folder,
+                                   const CatalogPlaces& places);
 
 }  // namespace kvasir
 

@@ -1,5 +1,5 @@
-// The entries for Kvasir's downloads: single files in the models folder, and repositories in the hub's
-// cache. Thread: any.
+// Makes the catalog's entries for Kvasir's downloads: single files in the models folder, and
+// repositories in Hugging Face's cache. Thread: any.
 #ifndef KVASIR_CATALOG_DOWNLOADS_H_
 #define KVASIR_CATALOG_DOWNLOADS_H_
 
@@ -10,8 +10,15 @@
 
 namespace kvasir {
 
-// By name; an original is under its repository's name. A repository's GGUF files that main does not run,
-// and the partial downloads beside a whole model, are entries of other revisions.
+// Returns the entries by these keys:
+//
+//   FILE                       a single file
+//   OWNER/REPO                 a repository's safetensors; the entry's own name also has a type
+//   OWNER/REPO:TYPE            the GGUF files of one weight type that the branch main uses
+//   OWNER/REPO@REVISION:TYPE   GGUF files that main does not use, or a partial download beside a
+//                              complete model
+//
+// REVISION is a branch that uses the files, or else the commit that they were downloaded from.
 std::map<std::string, LocalModel> ScanDownloads(const CatalogPlaces& places);
 
 }  // namespace kvasir

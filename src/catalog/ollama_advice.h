@@ -1,4 +1,5 @@
-// What to use in place of a model whose weights only Ollama can read. Thread: pure function.
+// Words the advice in the error for one of Ollama's models whose weights Kvasir cannot read.
+// Thread: pure function.
 #ifndef KVASIR_CATALOG_OLLAMA_ADVICE_H_
 #define KVASIR_CATALOG_OLLAMA_ADVICE_H_
 
@@ -8,7 +9,8 @@
 
 namespace kvasir {
 
-// Names an ordinary GGUF file of similar size if the model is a common one, and otherwise describes it.
+// For a well-known model, the advice names an ordinary GGUF file of similar size to use instead. For
+// any other, it describes what to look for.
 std::string AdviceOnOllamaVariant(const LocalModel& model);
 
 }  // namespace kvasir

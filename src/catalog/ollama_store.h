@@ -1,11 +1,13 @@
-// The models in Ollama's stores, which are only read.
+// Finds the models that Ollama has downloaded. Kvasir never writes to Ollama's folders ("stores").
 //
-// A store has a JSON file manifests/HOST/NAMESPACE/NAME/TAG for each model. It lists layers, which are
-// the files blobs/sha256-DIGEST. A blob may be a link to a file with its digest, so that programs share
-// weights. The search checks small ones, and CheckLinkedWeights the others.
+// A store has a JSON file manifests/HOST/NAMESPACE/NAME/TAG for each model. This manifest lists the
+// model's parts, such as its weights and its template. They are the "blobs", the files
+// blobs/sha256-DIGEST. A blob may be a symbolic link, so that programs can share weights. The target
+// must then have that digest. FindOllamaModels verifies small targets, and CheckLinkedWeights large ones.
 //
-// Newer releases write manifests-v2/, which goes first. A manifest may then list others instead, one for
-// each runner. Those are blobs too, and need not be on this machine.
+// Newer releases of Ollama write manifests-v2/, which takes precedence. A manifest there may instead
+// list other manifests, one for each of Ollama's inference backends. Those are blobs too, and need not
+// be on this machine.
 // Thread: any.
 #ifndef KVASIR_CATALOG_OLLAMA_STORE_H_
 #define KVASIR_CATALOG_OLLAMA_STORE_H_
@@ -17,17 +19,18 @@
 
 namespace kvasir {
 
-// $OLLAMA_MODELS, the user's store, and those of the system's service. They need not exist.
+// Returns the paths where a store may be: $OLLAMA_MODELS, the user's store, and those of the system's
+// service. They need not exist.
 std::vector<std::string> OllamaStores();
 
-// Logs each of them that the user may not read, and an OLLAMA_MODELS that is no store.
+// Logs a warning for each store that the user may not read, and if $OLLAMA_MODELS is not a store.
 void WarnOfUnreadStores();
 
-// One model for each name; the first store that has it counts. Reads no GGUF file.
+// Returns one model for each name, from the first store that has it. Reads no GGUF file.
 std::vector<LocalModel> FindOllamaModels(const std::vector<std::string>& stores);
 
-// Fails if one of the model's blobs is a link to a file with another digest. It reads each version of
-// such a file once, and notes the result below `models_folder`.
+// Fails if one of the model's blobs is a link to a file with another digest. Hashing reads the
+// whole file, so the result is cached below `models_folder` until that file changes.
 Status CheckLinkedWeights(const LocalModel& model, const std::string& models_folder);
 
 }  // namespace kvasir

@@ -80,44 +80,44 @@ Status RemoveFile(const std::string& file) {
 }
 
 Status RemoveCopy(const LocalModel& model) {
-  const std::filesystem::path home = std::filesystem::path(model.place).parent_path();
-  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(home, /*waits=*/true);
+  const std::filesystem::path copy_folder = std::filesystem::path(model.place).parent_path();
+  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(copy_folder, /*waits=*/true);
   // Another source may have begun to share the copy since the scan.
   const auto is_other = [&model](const CopySource& note) { return note.folder != model.source; };
-  const bool stays = RepoOfCacheFolder(home.filename()).empty() &&
+  const bool stays = RepoOfCacheFolder(copy_folder.filename()).empty() &&
                      std::ranges::any_of(QuantizedCopy::SourcesOf(model.place), is_other);
   return stays ? QuantizedCopy::Release(model.place, model.source) : RemoveFile(model.place);
 }
 
 void ForgetSourceWithLastCopy(const LocalModel& removed) {
-  const std::filesystem::path home = std::filesystem::path(removed.place).parent_path();
-  for (const std::filesystem::path& file : EntriesOf(home)) {
+  const std::filesystem::path copy_folder = std::filesystem::path(removed.place).parent_path();
+  for (const std::filesystem::path& file : EntriesOf(copy_folder)) {
     if (std::ranges::count(QuantizedCopy::SourcesOf(file), removed.source, &CopySource::folder) > 0)
       return;
   }
-  ShardSet(removed.source, home.parent_path().parent_path()).Forget();
-  ForgetMovesTo(removed.source, home.parent_path().parent_path());
+  ShardSet(removed.source, copy_folder.parent_path().parent_path()).Forget();
+  ForgetMovesTo(removed.source, copy_folder.parent_path().parent_path());
 }
 
 }  // namespace
 
 void RemoveDeadFiles(const std::string& copy) {
-  const std::filesystem::path home = std::filesystem::path(copy).parent_path();
-  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(home, /*waits=*/false);
+  const std::filesystem::path copy_folder = std::filesystem::path(copy).parent_path();
+  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(copy_folder, /*waits=*/false);
   std::error_code error;
-  if (lock == nullptr && std::filesystem::exists(home, error)) return;
+  if (lock == nullptr && std::filesystem::exists(copy_folder, error)) return;
   std::map<std::string, std::vector<std::string>> files_of_copy = {{copy, {}}};
-  for (const std::filesystem::path& file : EntriesOf(home)) {
+  for (const std::filesystem::path& file : EntriesOf(copy_folder)) {
     const std::string name = file.filename();
     const size_t end = name.rfind(".gguf");
     if (lock != nullptr && ::fnmatch(kFilesOfCopy, name.c_str(), FNM_EXTMATCH) == 0)
-      files_of_copy[home / name.substr(0, end).append(".gguf")].push_back(file);
+      files_of_copy[copy_folder / name.substr(0, end).append(".gguf")].push_back(file);
   }
   for (auto& [path, files] : files_of_copy) {
     if (!IsMissingCopy(path)) RemoveOldParts(files);
     if (!IsDeadCopy(path)) continue;
     // The notes go last, so that the next call completes an interrupted one.
-    const std::string repacked = RepackedPath(home.parent_path().parent_path(), path);
+    const std::string repacked = RepackedPath(copy_folder.parent_path().parent_path(), path);
     files.insert(files.begin(), {repacked, DigestNotePath(repacked)});
     for (const std::string& file : files) {
       const uint64_t bytes = std::filesystem::file_size(file, error);
@@ -129,13 +129,13 @@ void RemoveDeadFiles(const std::string& copy) {
                       file == path ? "which a newer copy replaces" : "which was never finished"));
     }
   }
-  if (lock != nullptr) ::rmdir(home.c_str());  // Only if it is empty.
+  if (lock != nullptr) ::rmdir(copy_folder.c_str());  // Only if it is empty.
 }
 
-void RemoveEmptyHome(const std::string& copy) {
-  const std::filesystem::path home = std::filesystem::path(copy).parent_path();
-  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(home, /*waits=*/false);
-  if (lock != nullptr) ::rmdir(home.c_str());
+void RemoveEmptyCopyFolder(const std::string& copy) {
+  const std::filesystem::path copy_folder = std::filesystem::path(copy).parent_path();
+  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(copy_folder, /*waits=*/false);
+  if (lock != nullptr) ::rmdir(copy_folder.c_str());
 }
 
 Status RemoveModel(const LocalModel& model) {

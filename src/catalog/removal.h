@@ -1,5 +1,9 @@
 // Deletes Kvasir's models and the files that belong to them.
 //
+// A "copy" is a GGUF file that Kvasir has converted from a "source": a folder, a file or a repository.
+// Small sidecar files beside it record its sources, checksum and settings. One folder holds the copies
+// of all sources with the same name. A parameter `copy` is the path of the GGUF file.
+//
 // Servers that have loaded a model keep answering with it. Thread: any, also in several processes.
 #ifndef KVASIR_CATALOG_REMOVAL_H_
 #define KVASIR_CATALOG_REMOVAL_H_
@@ -10,19 +14,23 @@
 
 namespace kvasir {
 
-// In the folder of `copy`, removes what is no longer live: unused copies that no process holds, their
-// repacked files, and the notes of missing copies. If a process writes there, that one does it later.
-// Logs each copy, and each unfinished file.
+// Collects the garbage in the folder of `copy`. Deletes each copy that lists no source any more and
+// that no process is about to load, with its repacked weights (--cache-weights). Also deletes
+// unfinished files, and the sidecar files of missing copies. Logs the deleted copies. Does nothing if
+// another process is writing to the folder, because that process collects the garbage afterwards.
 void RemoveDeadFiles(const std::string& copy);
-// After a conversion has failed: removes the folder that was made for `copy`, if it is empty.
-void RemoveEmptyHome(const std::string& copy);
 
-// Deletes its files, the links to them, and the folders that are empty afterwards. A copy stays for
-// the other sources that share it. REQUIRES: it is Kvasir's own.
+// Removes the folder that was made for `copy`, if it is empty. Call it after a conversion has failed.
+void RemoveEmptyCopyFolder(const std::string& copy);
+
+// Deletes the model's files, the links to them, and the folders that are empty afterwards. A copy that
+// other sources share stays, and only loses this source.
+// REQUIRES: Kvasir has downloaded or made the model.
 Status RemoveModel(const LocalModel& model);
 
-// Lets a quantized copy outlast the removal of `original`, if it was made of that. Returns whether the
-// copy then loses a vision encoder or an MTP layer.
+// Call it before the download `original` is removed. If `copy` was converted from that, this saves the
+// settings that the copy needs to run alone. Returns true if the copy will lose a vision encoder or an
+// MTP head, which only the original has.
 bool DetachCopy(const std::string& copy, const LocalModel& original);
 
 }  // namespace kvasir

@@ -80,8 +80,8 @@ bool WasRenamedAfter(const std::string& folder, int64_t ns) {
 
 std::map<std::string, FolderCopies> CopiesByFolder(const std::string& models_folder) {
   std::map<std::string, FolderCopies> folders;
-  for (const std::filesystem::path& home : EntriesOf(models_folder + "/quantized")) {
-    for (const std::filesystem::path& copy : EntriesOf(home)) {
+  for (const std::filesystem::path& copy_folder : EntriesOf(models_folder + "/quantized")) {
+    for (const std::filesystem::path& copy : EntriesOf(copy_folder)) {
       if (copy.extension() != ".gguf") continue;
       for (const CopySource& note : QuantizedCopy::SourcesOf(copy)) {
         FolderCopies& own = folders[note.folder];
@@ -166,9 +166,9 @@ std::string LastLinkTargetOf(const std::string& typed, const std::string& models
 }
 
 void ForgetRename(const std::string& copy, const std::string& folder) {
-  const std::filesystem::path home = std::filesystem::path(copy).parent_path();
-  ::unlink(MoveNotePath(folder, home.parent_path().parent_path()).c_str());
-  for (const std::filesystem::path& file : EntriesOf(home)) {
+  const std::filesystem::path copy_folder = std::filesystem::path(copy).parent_path();
+  ::unlink(MoveNotePath(folder, copy_folder.parent_path().parent_path()).c_str());
+  for (const std::filesystem::path& file : EntriesOf(copy_folder)) {
     if (file.extension() == ".gguf") ::unlink(RenameNotePath(file, folder).c_str());
   }
 }

@@ -52,15 +52,15 @@ struct CopyUse {
   }
 };
 
-std::filesystem::path HomeOf(const std::string& copy) {
+std::filesystem::path CopyFolderOf(const std::string& copy) {
   return std::filesystem::path(copy).parent_path();
 }
 
 // Those of all copies in the folder of `copy`. A repository's copies have none.
 std::vector<CopyUse> UsesAround(const std::string& copy) {
   std::vector<CopyUse> uses;
-  if (!RepoOfCacheFolder(HomeOf(copy).filename()).empty()) return uses;
-  for (const std::filesystem::path& file : EntriesOf(HomeOf(copy))) {
+  if (!RepoOfCacheFolder(CopyFolderOf(copy).filename()).empty()) return uses;
+  for (const std::filesystem::path& file : EntriesOf(CopyFolderOf(copy))) {
     if (file.extension() != ".gguf") continue;
     std::map<std::string, std::vector<CopySource>> by_folder;
     for (const CopySource& note : QuantizedCopy::SourcesOf(file))
@@ -75,7 +75,7 @@ std::string CopyOf(const ModelPath& model, const std::string& models_folder) {
   if (!QuantizedCopy::IsKept(model.path, models_folder)) return "";
   std::error_code error;
   const std::filesystem::path file = std::filesystem::canonical(model.path, error);
-  return models_folder / ("quantized" / HomeOf(file).filename()) / file.filename();
+  return models_folder / ("quantized" / CopyFolderOf(file).filename()) / file.filename();
 }
 
 // If the model does not say which source it means, all sources of its copy count.
@@ -192,7 +192,7 @@ void FollowMoves(const CopyUse& next) {
     return use.copy != next.copy && has_content(use) && !use.last().is_unproven();
   };
   if (std::ranges::any_of(by_folder[next.folder()], had_them)) return;
-  const std::string models_folder = HomeOf(next.copy).parent_path().parent_path();
+  const std::string models_folder = CopyFolderOf(next.copy).parent_path().parent_path();
   NoteRenames(next.last(), models_folder);
   const auto date_of = [](const CopyUse& use) { return use.last().noted_ns; };
   for (const auto& [folder, uses] : by_folder) {
@@ -232,7 +232,7 @@ bool MayBeLastWhole(const CopyUse& previous, const CopyUse& next,
 }
 
 void ReplacePrevious(const CopyUse& next) {
-  const ShardSet shards(next.folder(), HomeOf(next.copy).parent_path().parent_path());
+  const ShardSet shards(next.folder(), CopyFolderOf(next.copy).parent_path().parent_path());
   const std::vector<CopyUse> uses = ReplaceableBy(next);
   for (const CopyUse& previous : uses) {
     const bool has_failed = previous.last().state == CopyState::kFailed;
@@ -270,7 +270,7 @@ bool UpdateUses(const ModelPath& model, const std::string& copy,
                 const std::function<bool(const CopyUse&)>& is_due,
                 const std::function<void(const CopyUse&)>& act, bool waits = true) {
   if (std::ranges::none_of(UsesBy(model, copy), is_due)) return true;
-  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(HomeOf(copy), waits);
+  const std::unique_ptr<WriterLock> lock = QuantizedCopy::Lock(CopyFolderOf(copy), waits);
   if (lock == nullptr) return errno != EWOULDBLOCK;
   for (const CopyUse& use : UsesBy(model, copy)) {
     if (is_due(use)) act(use);

@@ -1,8 +1,13 @@
-// Decides when a path's new copy takes the place of its previous ones, and which of those stay.
+// Decides when the conversion of a retrained model replaces the earlier ones.
 //
-// Invariant: a path loses a copy only after a later one of the same architecture has computed finite
-// logits, and never one that is kept (hub/copy_source.h) or that only earlier releases have used.
-// All functions ignore files that are no copies in `models_folder`. Thread: any, in several processes.
+// A "copy" is a GGUF file that Kvasir has converted from a local folder or file, its "source". When the
+// source gets new weights, it gets a new copy. Those weights may be broken, so the earlier copy stays as
+// a fallback until the new one has run. A copy that is marked as "kept" is never replaced.
+//
+// Invariant: a source loses a working copy only after a later one of the same architecture has computed
+// finite logits. It never loses a kept copy, or one that only release 0.7.0 or earlier has used.
+// All functions ignore a model that is not a copy in `models_folder`.
+// Thread: any, also in several processes.
 #ifndef KVASIR_CATALOG_REPLACEMENT_H_
 #define KVASIR_CATALOG_REPLACEMENT_H_
 
@@ -13,19 +18,21 @@
 
 namespace kvasir {
 
-// For a model that has computed finite logits. If its source has moved, the new path gets the name and
-// the copies of the old one. Then the copies that it replaces are deleted.
+// Records that the model has computed finite logits. If its source was moved, the new path takes over
+// the name and the copies of the old one. Then deletes the copies that this one replaces.
 void NoteGoodLoad(const ModelPath& model, const std::string& models_folder);
 
-// For a model that has computed NaN or infinity. It replaces only copies that have failed too.
+// Records that the model has computed NaN or infinity. It replaces only copies that have failed too.
 void NoteFailedLoad(const ModelPath& model, const std::string& models_folder);
 
-// For a copy that is about to run by itself. It is kept, unless its source still has these weights.
+// Marks the copy as kept, unless its source still has these weights, so that it could be made again.
+// Call it before a copy runs without its source.
 void KeepIfWithoutSource(const ModelPath& model, const std::string& models_folder);
 
-// Lives while a copy is served. Keeps it if its source stays away for ShardSet::kMaxPause, or is
-// away at the end. A conversion can lock the folder for minutes, so Poll never waits for that lock,
-// and the destructor waits for five seconds at most.
+// Watches the source of a copy while that is served. Marks the copy as kept if the source is missing for
+// ShardSet::kMaxPause, or when the watch ends. Marking needs the lock of the copy's folder, which a
+// conversion can hold for minutes. So Poll never waits for it, and the destructor waits five seconds
+// at most.
 class SourceWatch {
  public:
   using Time = std::chrono::steady_clock::time_point;
@@ -35,6 +42,7 @@ class SourceWatch {
   SourceWatch& operator=(const SourceWatch&) = delete;
   ~SourceWatch();
 
+  // May be called often: it looks at the source at most every five seconds.
   void Poll(Time now);
 
  private:
@@ -43,8 +51,8 @@ class SourceWatch {
   ModelPath model_;
   std::string models_folder_;
   Time next_look_ = Time::min();
-  Time gone_since_ = Time::max();
-  bool must_retry_ = false;  // The copy is to be kept, but its folder was locked.
+  Time gone_since_ = Time::max();  // The maximum means that the source is there.
+  bool must_retry_ = false;        // The copy is to be kept, but its folder was locked.
 };
 
 }  // namespace kvasir

@@ -184,7 +184,7 @@ std::optional<LocalModel> ResolveToRun(const std::string& text, const std::strin
   return foreign.has_value() ? foreign : model;
 }
 
-std::string SuggestKeptName(const std::string& typed, const std::vector<std::string>& names) {
+std::string SuggestModelName(const std::string& typed, const std::vector<std::string>& names) {
   constexpr size_t kMinPartLength = 3;
   const auto core = [](const std::string& name) {
     const std::string stem = UpperCase(name.substr(0, TypeStart(name)));

@@ -1,4 +1,5 @@
-// Which entries of the catalog a user's text means. Thread: any.
+// Finds the entries of the catalog that a model's name or path, as the user has typed it, refers to.
+// Thread: any.
 #ifndef KVASIR_CATALOG_RESOLVE_H_
 #define KVASIR_CATALOG_RESOLVE_H_
 
@@ -11,24 +12,30 @@
 namespace kvasir {
 
 enum class Naming : uint8_t {
-  kOneModel,  // To run it: the text is a whole name. A shared short name means its first source.
-  kAllParts,  // To remove them: the text may end before a colon, and must mean one source.
+  // To run a model. The text is a whole name. If several entries have it as their short name, it means
+  // the one with `owns_short_name`.
+  kOneModel,
+  // To remove models. The text may end before a colon, so `tuned` means both tuned:Q8_0 and tuned:R8.
+  // All matches must have the same source.
+  kAllParts,
 };
 
-// A path may be spelled in any way, also if it is gone. Kvasir's models go before Ollama's.
-// Empty if there is none. kInvalidArgument: the text is ambiguous, and the message has the candidates.
+// Returns the matching entries, which may be none. A path may be relative or go through links, and need
+// not exist any more. Ollama's models match only if none of Kvasir's does.
+// Fails with kInvalidArgument if the text is ambiguous; the message lists the candidates.
 StatusOr<std::vector<const LocalModel*>> Resolve(const std::string& text,
                                                  const std::vector<LocalModel>& models,
                                                  Naming naming);
 
-// Resolve for MODEL of a command. nullopt if the text leads to the model by itself, as an existing
-// path or a cached repository does, or is not known. `usual_type` is for a repository's name without
-// a type; empty means the default.
+// Scans the catalog and resolves the MODEL argument of a command. Returns nullopt if the caller should
+// use the text as it is: it is an existing path, a URL or a cached repository, or no entry matches.
+// `usual_type` is the weight type for a repository that is named without one; empty means the default.
 std::optional<LocalModel> ResolveToRun(const std::string& text, const std::string& usual_type,
                                        const CatalogPlaces& places);
 
-// "; did you mean NAME?" for the nearest of `names`. Empty if none is near, or if one is `typed`.
-std::string SuggestKeptName(const std::string& typed, const std::vector<std::string>& names);
+// Returns "; did you mean NAME?" with the most similar of `names`, to end an error message. The result
+// is empty if none is similar, or if `typed` is among them.
+std::string SuggestModelName(const std::string& typed, const std::vector<std::string>& names);
 
 }  // namespace kvasir
 

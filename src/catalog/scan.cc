@@ -108,8 +108,8 @@ void MakeNamesUnique(std::vector<LocalModel>& models) {
 }
 
 // `folder` is the source that was asked for, or empty.
-std::string KeptNameOfCopy(const std::filesystem::path& file, const std::string& folder,
-                           const CatalogPlaces& places) {
+std::string SavedNameOfCopy(const std::filesystem::path& file, const std::string& folder,
+                            const CatalogPlaces& places) {
   std::error_code error;
   for (const LocalModel& copy : ScanCatalog(places)) {
     if (copy.kind != LocalModel::Kind::kCopy ||
@@ -121,8 +121,8 @@ std::string KeptNameOfCopy(const std::filesystem::path& file, const std::string&
   return QuantizedCopy::NameOf(file);
 }
 
-std::string KeptNameInRepo(const std::string& path, const std::string& repo,
-                           const CatalogPlaces& places) {
+std::string SavedNameInRepo(const std::string& path, const std::string& repo,
+                            const CatalogPlaces& places) {
   const bool is_file = IsLanguageGguf(path);
   const auto is_it = [&path](const std::string& download) {
     std::error_code error;
@@ -142,8 +142,8 @@ std::string KeptNameInRepo(const std::string& path, const std::string& repo,
 std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
   std::map<std::string, LocalModel> downloads = ScanDownloads(places);
   std::multimap<std::pair<std::string, bool>, LocalModel> sorted;
-  for (const std::filesystem::path& home : EntriesOf(places.models_folder + "/quantized")) {
-    for (LocalModel& copy : ScanCopies(home, places)) {
+  for (const std::filesystem::path& copy_folder : EntriesOf(places.models_folder + "/quantized")) {
+    for (LocalModel& copy : ScanCopies(copy_folder, places)) {
       const auto file = downloads.find(copy.name);
       if (file != downloads.end() && file->second.source == copy.source)
         SeparateNames(file->second, copy, places.hub_cache);
@@ -164,7 +164,7 @@ std::vector<LocalModel> ScanCatalog(const CatalogPlaces& places) {
   return models;
 }
 
-std::string KeptNameOf(const ModelPath& model, const CatalogPlaces& places) {
+std::string SavedNameOf(const ModelPath& model, const CatalogPlaces& places) {
   const std::string& path = model.path;
   if (model.preset.is_ollamas()) return model.shown();
   const std::string adapter = AdapterOf(path);
@@ -176,25 +176,25 @@ std::string KeptNameOf(const ModelPath& model, const CatalogPlaces& places) {
   if (QuantizedCopy::IsKept(whole, places.models_folder)) {
     const std::string folder =
         std::filesystem::weakly_canonical(model.quantized_from + model.lost_folder, error);
-    return KeptNameOfCopy(whole, folder, places);
+    return SavedNameOfCopy(whole, folder, places);
   }
   if (std::filesystem::equivalent(whole.parent_path(), places.models_folder, error))
     return whole.filename();
   for (const std::filesystem::path& folder : whole) {
     const std::string repo = RepoOfCacheFolder(folder);
-    if (!repo.empty()) return KeptNameInRepo(path, repo, places);
+    if (!repo.empty()) return SavedNameInRepo(path, repo, places);
   }
   return whole;
 }
 
-std::string ListedNameOf(const std::string& kept_name, const std::vector<LocalModel>& models) {
-  if (std::ranges::count(models, kept_name, &LocalModel::name) > 0) return kept_name;
+std::string ListedNameOf(const std::string& saved_name, const std::vector<LocalModel>& models) {
+  if (std::ranges::count(models, saved_name, &LocalModel::name) > 0) return saved_name;
   for (const LocalModel& model : models) {
     // Release 0.6.0 saved the short names of local copies.
-    if (std::ranges::count(model.aliases, kept_name) > 0 || model.served_name() == kept_name)
+    if (std::ranges::count(model.aliases, saved_name) > 0 || model.served_name() == saved_name)
       return model.name;
   }
-  return kept_name;
+  return saved_name;
 }
 
 }  // namespace kvasir

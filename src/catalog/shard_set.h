@@ -1,8 +1,14 @@
-// ShardSet: tells whether the shards of a folder, or the parts of a GGUF file, are of one version.
+// ShardSet: detects a half-written model, whose weight files ("shards") come from different saves.
 //
-// While a trainer overwrites them, old and new shards together look like a whole model. So each load
-// notes their dates and samples of their bytes below the models folder, for the next one to compare.
-// A model in one file or in the hub's cache always passes. Thread: any.
+// Shards are the safetensors files of a folder, or the parts of a split GGUF file. While a trainer
+// overwrites them, old and new shards together look like a whole model. There are two kinds of evidence:
+//
+// - Each load writes a "note", a small file below the models folder with the dates of the shards and
+//   hashes of samples of their bytes. The next load compares the shards with it.
+// - Trainers write the shards in order, and then the index (model.safetensors.index.json). Dates in
+//   another order, or far apart, suggest two saves.
+//
+// A model in one file or in Hugging Face's cache always passes. Thread: any.
 #ifndef KVASIR_CATALOG_SHARD_SET_H_
 #define KVASIR_CATALOG_SHARD_SET_H_
 
@@ -18,76 +24,87 @@ namespace kvasir {
 class ShardSet {
  public:
   using Date = std::chrono::system_clock::time_point;
-  // How long a trainer may pause between two shards, where only dates tell.
+  // If only the dates are known, a longer pause between two shards suggests two saves.
   static constexpr std::chrono::seconds kMaxPause{30};
 
-  // The shards as they are now.
+  // Reads the present sizes and dates of the shards. `model` is a folder, or any part of a GGUF file.
   ShardSet(std::string model, const std::string& models_folder);
-  // The same, for a load. Waits while IsBeingSaved, and fails as Check does, or after Ctrl-C.
+  // Does the same before a load, but waits while IsBeingSaved. Fails as Check does, or after Ctrl-C.
   static StatusOr<ShardSet> Await(const std::string& model, const std::string& models_folder);
 
-  // Fails if some shards have other bytes than at the last load, and others were not written since or
-  // are of an earlier save by their dates. It then notes the newer ones, to accept the end of their save.
-  // It also fails if a large part of a shard has become zeros, until all shards are touched.
+  // Fails in three cases:
+  // - Some shards have other bytes than at the last load, while others have not been written since.
+  // - The dates show that some shards belong to an earlier save.
+  // - A large part of a shard has become zeros, as during a parallel copy.
+  // It records each refusal, so that it accepts the set once the save ends or all shards are touched.
   Status Check() const;
   // Whether the dates would fit two saves. A slow save, or a copy in another order, looks the same.
   bool IsInDoubt() const { return !Pauses().empty() || IsOutOfOrder(); }
+  // Whether the set may be a mixture, and its last shard was written within kMaxPause of `now`.
   bool IsBeingSaved(Date now) const;
+  // Whether the note says that the last load may have been of a mixture.
   bool WasNotedInDoubt() const;
 
-  // For when the model has opened. Fails if a shard was written meanwhile, and otherwise notes the set.
+  // Writes the note; call it when the model has opened. Fails if a shard was written meanwhile.
   Status Confirm() const;
-  // Removes the notes.
+  // Deletes the note and the record of the last refusal.
   void Forget() const;
 
-  // Keeps the samples beside a copy of these shards. REQUIRES: Confirm has succeeded.
+  // Saves the hashes of the samples beside `copy`, the GGUF file that was converted from these shards.
+  // REQUIRES: Confirm has succeeded.
   void NoteCopy(const std::string& copy) const;
-  // For each shard, whether two copies were made of different bytes. Empty if they cannot be compared.
+  // For each shard, whether two such files were converted from different bytes. The result is empty if
+  // they cannot be compared.
   static std::vector<bool> ChangesBetween(const std::string& copy, const std::string& other);
 
  private:
   struct Shard {
     std::string path;
-    std::string stamp;  // A hash of its size and date. It outlasts chmod and chown.
+    std::string stamp;  // A hash of its size and date, which chmod and chown do not change.
     Date date;
     uint64_t bytes = 0;
   };
+  // One shard's line in the note.
   struct Noted {
     std::string stamp;
-    std::string sample;
-    // The shard may have begun the next save, if that ends before this date. Otherwise zero.
+    std::string sample;  // A hash of pieces from all over the file.
+    // If the load was in doubt, this shard may already be "ahead": part of a save that had not ended.
+    // Shards that are written before this date may then complete that save. Zero: there was no doubt.
     Date::rep ahead_until = 0;
     double blank_share = 0;  // The share of the sampled pieces that are all zeros.
-    bool is_frozen = false;  // The last save has changed other shards, but not this one.
+    bool is_frozen = false;  // The last save has changed other shards' bytes, but not this one's.
   };
   // The time between two shards that are neighbours by their dates.
   struct Pause {
-    size_t before;
+    size_t before;  // These two are positions in `shards_`.
     size_t after;
     Date::duration length;
-    bool has_index;    // The index was written in it.
-    bool ends_a_save;  // Neither a trainer nor a slow copy explains it.
+    bool has_index;    // The index was written during the pause.
+    bool ends_a_save;  // Neither a slow trainer nor a slow copy explains the pause.
   };
 
   static Shard Stat(const std::string& path);
   static Noted Sample(const Shard& shard);
-  std::vector<Noted> ReadNote() const;  // One for each shard, or none.
-  bool HasNotedSamples() const;
+  std::vector<Noted> ReadNote() const;  // One line for each shard, or none at all.
+  bool HasNotedSamples() const;         // Whether all shards have the bytes of the last load.
   Date LastWrite() const;
-  // Trainers write the shards in order, and then the index. Returns whether the dates show such a save
-  // without its end.
+  // Whether the first shard is newer than the index but the last is not, as in the middle of a save.
   bool IsOutOfOrder() const;
-  std::vector<Pause> Pauses() const;  // Only those that are long or break that order.
-  bool MayBeMixed() const;
+  std::vector<Pause> Pauses() const;  // Only those that are long or break a trainer's order.
+  bool MayBeMixed() const;            // The dates are suspicious, and the bytes are new.
+  // The second and the third case of Check.
   Status CheckDates(const std::vector<Noted>& noted) const;
   Status CheckFilled(const std::vector<Noted>& noted) const;
+  // Sets `ahead_until` and `is_frozen` in the lines of the next note.
   void MarkAhead(const std::vector<Noted>& noted, std::vector<Noted>& next) const;
+  // Records the shards that are newer than `stale`, and `sample` if one was refused for its zeros.
+  // Returns the error.
   Status Refuse(const Shard& stale, const std::string& reason,
                 const std::string& sample = "") const;
 
   std::string model_;
   std::string note_path_;
-  std::vector<Shard> shards_;
+  std::vector<Shard> shards_;  // Empty for a model that always passes.
   Shard index_;
 };
 

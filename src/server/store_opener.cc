@@ -261,7 +261,7 @@ Status StoreOpener::OpenHostMemory(const KvLayout& layout, const AllocateMemory&
 
 void StoreOpener::NameModel(const ModelFlags& model, const std::string& served_name) {
   const StatusOr<HubAccess> hub = HubAccess::FromEnvironment();
-  model_name_ = KeptNameOf(model, {ModelsFolder(model.models_dir), hub.ok() ? hub->cache : ""});
+  model_name_ = SavedNameOf(model, {ModelsFolder(model.models_dir), hub.ok() ? hub->cache : ""});
   // Ollama names its files by their checksums.
   if (!served_name.empty() && model_name_.find("/sha256-") != std::string::npos)
     model_name_ = served_name;

@@ -73,7 +73,7 @@ StatusOr<std::string> GetCopy(
     // An earlier copy is whole, whatever has happened since.
     if (shards.Confirm().ok()) shards.NoteCopy(*kept);
   } else {
-    RemoveEmptyHome(copy.Path());
+    RemoveEmptyCopyFolder(copy.Path());
   }
   return kept;
 }

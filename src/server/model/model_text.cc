@@ -99,7 +99,7 @@ std::string SuggestionFor(const std::string& typed, const std::string& models_di
   for (const LocalModel& model : ScanOffers({ModelsFolder(models_dir), hub->cache, OllamaStores()}))
     names.push_back(model.has_namesake && !model.aliases.empty() ? model.aliases.front()
                                                                  : model.name);
-  return SuggestKeptName(typed, names);
+  return SuggestModelName(typed, names);
 }
 
 Status WithSuggestion(const Status& status, const std::string& typed,
