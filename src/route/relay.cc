@@ -166,7 +166,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
       kept_->scopes = Scopes();
       kept_->max_continuations = frames.max_continuations();
       kept_->engine = *last_engine_;
-      kept_->answers_tag = frames.answers();
+      kept_->answers_tag = frames.answers_tag();
       kept_->context_tokens = frames.context_tokens();
     }
     all_->abandoned_.Keep(*std::exchange(kept_, std::nullopt));
@@ -365,7 +365,7 @@ class Relays::Relay : public std::enable_shared_from_this<Relays::Relay> {
                                          std::ranges::count(*visible_, engine) > 0),
            .has_default_model = HasDefaultModel(known),
            .has_other_weights = HasOtherWeights(known),
-           .answers_alike = model.profile.answers == answer_.frames.answers(),
+           .answers_alike = model.profile.answers == answer_.frames.answers_tag(),
            .in_flight = fleet_.in_flight(engine),
            .context_tokens = model.context_tokens,
            .sleeps = model.sleeps,

@@ -1,17 +1,19 @@
-// ChildProcess: this program, started again as the server of one model.
+// ChildProcess: this program, started again as the server of one model. A server with several models
+// (the parent) has one such child for each loaded model.
 //
-// The child finds its instructions in the file that kParentVariable names, so that no key stands on its command
-// line. It has a socket to its parent, on which it sends these messages:
+// The child reads its configuration from a file, so that no API key stands on its command line. It has a
+// socket to its parent, on which it sends these messages:
 //
-//   needs BYTES   the memory for weights and KV; it loads when the parent sends any message back
-//   ready BYTES   it answers requests, and has taken this much
+//   needs BYTES   it needs this memory for weights and KV, and waits for LetLoad
+//   ready BYTES   it answers requests, and has taken this much memory
 //   ended JSON    a request has ended, with these counts (door/savings.h)
 //   prompt JSON   a named prompt has this status (door/named_prompts.h)
-//   error TEXT    it ends, for this reason
+//   error TEXT    it exits, for this reason
 //   missed JSON   it was started to erase KV, and has not reached this store
 //
-// Its pins lie in a file that the parent keeps from one run to the next. The child ends with the thread
-// that has started it. Thread: one at a time; only the destructor waits.
+// The child lists its pins, the prefixes that clients protect from eviction, in a file that the parent
+// passes on to the model's next process. The child exits when the thread that has started it ends.
+// Thread: one at a time; only the destructor waits.
 #ifndef KVASIR_WIRE_CHILD_PROCESS_H_
 #define KVASIR_WIRE_CHILD_PROCESS_H_
 
@@ -26,11 +28,14 @@
 
 namespace kvasir {
 
+// The environment variable that has the path of the child's configuration.
 inline constexpr const char* kParentVariable = "KVASIR_PARENT";
-inline constexpr int kParentSocket = 3;  // The child's descriptors.
+// The file descriptors that the child inherits.
+inline constexpr int kParentSocket = 3;
 inline constexpr int kPinsFile = 4;
 
-// A new file in memory. Returns its descriptor, which is above those that children get, or -1.
+// Creates a file in memory with this content. Returns its descriptor, or -1 on failure. The number is
+// higher than those that a child inherits, so it cannot collide with them.
 int FileInMemory(const std::string& text);
 
 struct ChildEnding {
@@ -40,7 +45,7 @@ struct ChildEnding {
 
 class ChildProcess {
  public:
-  // `name` is for the list of processes.
+  // `name` only labels the process, as in `ps`. `instructions` is the content of its configuration.
   static StatusOr<std::unique_ptr<ChildProcess>> Start(std::string name,
                                                        const std::string& instructions,
                                                        int pins_file);
@@ -49,10 +54,12 @@ class ChildProcess {
   ChildProcess(const ChildProcess&) = delete;
   ChildProcess& operator=(const ChildProcess&) = delete;
 
+  // Returns nullopt if no message is waiting.
   std::optional<std::string> NextMessage() const;
+  // Answers "needs": the child may now load its model.
   void LetLoad() const;
   void Signal(int number) const;
-  // How it has ended; nullopt while it runs.
+  // Returns how the child has exited, or nullopt while it runs.
   std::optional<ChildEnding> Ending();
 
  private:

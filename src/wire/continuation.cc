@@ -22,8 +22,8 @@ void Continuation::OnHead(const HttpResponse& head, uint64_t context_tokens) {
   const std::string* answers = head.headers.Find(kAnswersField);
   const std::string* type = head.headers.Find("Content-Type");
   if (head.status != 200 || answers == nullptr || type == nullptr) return;
-  if (answers_.empty()) {
-    answers_ = *answers;
+  if (answers_tag_.empty()) {
+    answers_tag_ = *answers;
     context_tokens_ = context_tokens;
   }
   max_continuations_ =

@@ -1,47 +1,71 @@
-// The headers and statuses that routers and servers exchange. docs/dev/WIRE.md describes them.
+// The HTTP headers and statuses that routers and servers exchange. docs/dev/WIRE.md has their values.
+//
+// A "parent" is a server with several models. It acts as a router towards its "children", the processes
+// that serve one model each.
 #ifndef KVASIR_WIRE_FIELDS_H_
 #define KVASIR_WIRE_FIELDS_H_
 
 namespace kvasir {
 
 // In requests.
-inline constexpr const char* kRouterField = "X-Kvasir-Router";         // See frames.h.
-inline constexpr const char* kReplyField = "X-Kvasir-Reply";           // A ReplyOrigin.
-inline constexpr const char* kClearTimeField = "X-Kvasir-Clear-Time";  // Unix microseconds.
-inline constexpr const char* kClientField = "X-Kvasir-Client";         // A RouterClient.
-inline constexpr const char* kParentField = "X-Kvasir-Parent";  // The secret of a child's parent.
-// The request has waited for its model in the parent's queue, so the child counts it as a next turn.
+
+// Asks for the reply in frames, so that another server can continue the answer (frames.h).
+inline constexpr const char* kRouterField = "X-Kvasir-Router";
+// The id and the time that the router has chosen for a streamed reply (reply_origin.h).
+inline constexpr const char* kReplyField = "X-Kvasir-Reply";
+// On a repeated request to clear the cache: when the client first asked, in Unix microseconds.
+inline constexpr const char* kClearTimeField = "X-Kvasir-Clear-Time";
+// Which of the router's clients has sent the request (router_client.h).
+inline constexpr const char* kClientField = "X-Kvasir-Client";
+// The secret by which a child recognizes its parent.
+inline constexpr const char* kParentField = "X-Kvasir-Parent";
+// The request has already waited for its model in the parent's queue. So it may use the room that the
+// child reserves for the next turns of ongoing chats.
 inline constexpr const char* kQueuedField = "X-Kvasir-Queued";
-inline constexpr const char* kKeyField = "X-Kvasir-Key";  // A CheckedKey, or kKeyOfRouter.
-// The bookmarks are those of an abandoned answer, which began so many microseconds ago.
+// From a parent: the API key that it has checked (checked_key.h). From a router: the word "router".
+inline constexpr const char* kKeyField = "X-Kvasir-Key";
+// The request is a client's retry, and continues the answer that this client has abandoned. The value
+// is that answer's age in microseconds.
 inline constexpr const char* kRetryField = "X-Kvasir-Retry";
-// The server is to refuse the request if it lacks the last referenced item, which another may have.
+// The request refers to stored items of the Responses API. The server must refuse it if it lacks the
+// last of them, because another server may have that.
 inline constexpr const char* kNeedsItemField = "X-Kvasir-Needs-Item";
 // Microseconds for which a parent has held the request, mostly to load its model.
 inline constexpr const char* kWaitedField = "X-Kvasir-Waited";
-// The request's priority is at least this. Each router or parent may add one.
+// A lower bound for the request's `priority`, in which lower numbers go first. Each router or parent may
+// add such a header, and the largest counts.
 inline constexpr const char* kMinPriorityField = "X-Kvasir-Min-Priority";
-// The server is to refuse the request unless this is its ServerProfile::weights.
+// The server must refuse the request unless its weights have this digest (ServerProfile::weights).
 inline constexpr const char* kWeightsField = "X-Kvasir-Weights";
-// From `kvasir batch`: no next turn follows, and the reply is to have kModelField or kServersField.
+// The sender is `kvasir batch`, so no further turn of a chat follows. It also asks for kModelField or
+// kServersField in the reply.
 inline constexpr const char* kBatchField = "X-Kvasir-Batch";
-// A router's admin asks: GET /v1/requests is to list those of all the router's clients.
+// On GET /v1/requests: a router's admin asks, so the list must cover all the router's clients.
 inline constexpr const char* kAllClientsField = "X-Kvasir-All-Clients";
 
 // In both directions.
-// A router asks for a list of models with its client's named prompts. In a reply: the sender has some.
+
+// In a request, the list of models must include the named prompts that the router's client may use. In
+// a reply, the sender has named prompts.
 inline constexpr const char* kPromptsField = "X-Kvasir-Prompts";
-inline constexpr const char* kSetupField = "X-Kvasir-Setup";  // See setup_tag.h.
-// In a request, RouterClient::group. With a list of models, it says that the sender knows groups.
+// Lets a router notice that a server has restarted with other models or keys (setup_tag.h).
+inline constexpr const char* kSetupField = "X-Kvasir-Setup";
+// In a request, the client's group of keys (RouterClient::key_group). With a list of models, it says
+// that the sender supports groups.
 inline constexpr const char* kKeyGroupField = "X-Kvasir-Group";
 
 // In replies.
-// With a list of models: the sender knows "key" in a clear, and kAllClientsField.
+
+// With a list of models: the sender supports an admin's requests, namely the member "key" in a request
+// to clear the cache, and kAllClientsField.
 inline constexpr const char* kAdminsField = "X-Kvasir-Admins";
-// For a key with an id: the mark under which the page saves its chats.
+// For an API key with id=: a short hash of that id, under which the chat page saves the user's chats.
 inline constexpr const char* kChatsField = "X-Kvasir-Chats";
-inline constexpr const char* kAnswersField = "X-Kvasir-Answers";  // ServerProfile::answers
-// ServerProfile::answers. If the request has an adapter, a space and its ModelState::adapter_tag follow.
+// Confirms that the reply comes in frames. The value is a digest that is equal on servers that would
+// generate the same output (ServerProfile::answers).
+inline constexpr const char* kAnswersField = "X-Kvasir-Answers";
+// The same digest, for `kvasir batch`. If the request has an adapter, a space and that adapter's digest
+// (ModelState::adapter_tag) follow.
 inline constexpr const char* kModelField = "X-Kvasir-Model";
 // With a list of models: how many working servers have the model that the query names.
 inline constexpr const char* kServersField = "X-Kvasir-Servers";
@@ -49,24 +73,31 @@ inline constexpr const char* kServersField = "X-Kvasir-Servers";
 inline constexpr const char* kOmittedField = "X-Kvasir-Omitted";
 // On an error: the id of an adapter that could not be loaded. The server itself works.
 inline constexpr const char* kFailedAdapterField = "X-Kvasir-Failed-Adapter";
-// On an error with the code context_length_exceeded, since not every protocol has codes.
+// On an error: the request exceeds the context length. Not every protocol has an error code for that.
 inline constexpr const char* kTooLongField = "X-Kvasir-Too-Long";
-inline constexpr const char* kContextField = "X-Kvasir-Context";  // ModelState::context_tokens
-// With frames: how often retries may continue this answer. Without it, the answer is not kept.
+// From a parent: the model's context length in tokens, which is unknown before its first load.
+inline constexpr const char* kContextField = "X-Kvasir-Context";
+// With frames: how often a client's retries may continue this answer. Without the header, the router
+// keeps nothing of an abandoned answer.
 inline constexpr const char* kContinuationsField = "X-Kvasir-Continuations";
+// The estimated time to prefill the prompts that wait on the server.
 inline constexpr const char* kPendingField = "X-Kvasir-Pending-Ms";
-// The flex requests' part of that time, and their running and waiting sequences.
+// For the requests of the service tier `flex`, which give way to others: their part of that time, and
+// the number of their running and waiting sequences.
 inline constexpr const char* kFlexPendingField = "X-Kvasir-Flex-Pending-Ms";
 inline constexpr const char* kFlexSequencesField = "X-Kvasir-Flex-Sequences";
+// The length of the prompt, for a router that cannot read it from the body.
 inline constexpr const char* kPromptTokensField = "X-Kvasir-Prompt-Tokens";
-// Why no other server has a response either: it is "erased", or the store is "shared".
+// On a reply that lacks a stored response: why no other server has it either. The value is "erased", or
+// "shared" if all servers use the same store.
 inline constexpr const char* kAbsenceField = "X-Kvasir-Absence";
 
-// The start of an error that every server with this model would give. Not every protocol has codes.
+// The start of an error message that every server with this model would give, so that a router does not
+// blame the server. The router matches the text, because not every protocol has error codes.
 inline constexpr const char* kNotFiniteMessage =
     "The model has computed logits that are not finite";
 
-inline constexpr int kMisdirectedRequest = 421;  // The request's setup tag is stale.
+inline constexpr int kMisdirectedRequest = 421;  // The request's kSetupField is stale.
 inline constexpr int kLoopDetected = 508;  // A request has come back to the router that sent it.
 
 }  // namespace kvasir

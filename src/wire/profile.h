@@ -1,7 +1,9 @@
-// What a router learns of a server's models from GET /v1/models. Values.
+// What a router learns about a server's models from GET /v1/models, and the parts of that list which
+// both sides must write and read alike.
 //
-// If a router asks, the member "kvasir" has a profile: that of the list for a single model, and that
-// of each entry for a parent.
+// For a router, the list has an extra member "kvasir" with a ServerProfile. A server with one model puts
+// it into the list itself. A "parent", which serves several models and loads them on demand, puts one
+// into each model's entry. Thread: values and pure functions.
 #ifndef KVASIR_WIRE_PROFILE_H_
 #define KVASIR_WIRE_PROFILE_H_
 
@@ -13,7 +15,9 @@
 
 namespace kvasir {
 
+// Tells a router which servers can share KV, and which can continue each other's answers.
 struct ServerProfile {
+  // A place to which the server offloads KV.
   struct Store {
     std::string kind;     // "host", "disk" or "remote".
     std::string address;  // Empty unless it is remote.
@@ -21,56 +25,69 @@ struct ServerProfile {
     std::string problem;
   };
 
-  // Equal for servers whose KV has the same names and bytes. Empty: the server has no profile.
+  // A digest that is equal on servers whose KV blocks have the same hashes and bytes. It is empty if the
+  // server has sent no profile.
   std::string weights;
-  std::string answers;    // AnswersTag.
-  std::string store_key;  // These two are as in ServedModel.
+  // A digest of the weights and of the settings that can change an answer (api/answers_tag.h).
+  std::string answers;
+  // Servers share KV only if these two are equal: a digest of the key that encrypts stored KV, and the
+  // addresses of the remote store. Both may be empty.
+  std::string store_key;
   std::string remote_store;
-  std::vector<Store> stores;  // One for each node.
+  std::vector<Store> stores;  // A remote store with several nodes has an element for each.
 };
 
+// Returns the value of the member "kvasir".
 Json ProfileJson(const ServerProfile& profile);
-// For GET /health. A problem names addresses and paths, which are not for clients without a key.
+// Returns a store's state for GET /health: "ok", or its problem. A problem names addresses and paths, so
+// a client without an API key (`has_key`) learns only that the store fails.
 std::string HealthOfStore(const std::string& problem, bool has_key);
 
-// An adapter that is listed as a model.
+// A LoRA adapter that is listed as a model of its own.
 struct NamedAdapter {
   std::string name;
+  // An activated LoRA (aLoRA) applies only from its invocation tokens on, so it reuses its base's KV.
   bool is_activated = false;
-  std::string tag = {};  // These two are as in ModelState.
-  bool has_failed = false;
+  std::string tag = {};     // The digest in ModelState::adapter_tag.
+  bool has_failed = false;  // It could not be loaded.
 
-  // Turns the entry of its base into its own.
+  // Returns the adapter's entry in the list, given that of its base model.
   Json EntryFrom(Json base) const;
 };
 
+// One entry of the list, as a router reads it.
 struct ModelState {
   std::string name;
-  std::string task;         // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
-  std::string kv_owner;     // For an activated adapter, the base whose KV it uses; otherwise empty.
-  std::string adapter_tag;  // Covers an adapter's weights, invocation and text. Empty: not known.
-  bool has_failed = false;  // It could not be loaded.
+  std::string task;  // "embed", "rerank" or "classify" for a text encoder; otherwise empty.
+  std::string
+      kv_owner;  // For an activated adapter, the base model whose KV it uses; otherwise empty.
+  // A digest of an adapter's weights, invocation tokens and text. Empty: not known.
+  std::string adapter_tag;
+  bool has_failed = false;      // It could not be loaded.
   uint64_t context_tokens = 0;  // 0: not known.
   bool sees_images = false;
   bool is_loaded = true;
   bool sleeps = false;      // It is neither loaded nor loading.
   bool needs_swap = false;  // Loading it would unload another model.
-  bool has_parent = false;  // A parent loads it.
-  bool is_untried = false;  // Its parent has never loaded it, and so lacks its profile.
+  bool has_parent = false;  // Its server is a parent, which loads it on demand.
+  bool is_untried = false;  // That parent has never loaded it, so its profile is still empty.
   ServerProfile profile;
-  std::string default_sampling;  // That member of its entry, as JSON; empty if it has none.
+  std::string
+      default_sampling;  // The JSON text of the member of that name; empty if there is none.
 };
 
-// NAME and NAME:latest are one model, as they are to Ollama, unless both are served. Gives the other one.
+// As in Ollama, NAME and NAME:latest are one model, unless both are served. Given one of these two
+// spellings, returns the other.
 std::string OtherSpelling(std::string_view name);
-// Whether two names are equal without Ollama's default registry, namespace and tag. For one of Ollama's
-// own models, letter case does not count either.
+// Whether two names are equal apart from Ollama's defaults, as in registry.ollama.ai/library/NAME:latest.
+// If the model comes from Ollama's folders (`is_ollamas`), letter case is ignored too.
 bool IsSameModelName(std::string_view a, std::string_view b, bool is_ollamas);
 
-// The ModelState::task of the models that a route prefers.
+// Returns the ModelState::task that suits a request's path, such as "embed" for /v1/embeddings. It is
+// empty for other paths, such as those of chats.
 std::string TaskOfPath(std::string_view path);
 
-// The member "architecture" of an entry, as llama-server has it.
+// Returns the member "architecture" of an entry, which lists the modalities as llama-server does.
 Json ArchitectureJson(bool sees_images);
 
 // Members that are missing or wrong stay empty. REQUIRES: `list` and its `entry` are objects.

@@ -1,9 +1,10 @@
-// The tag of a server's setup: a short text that changes with its model names and with whether it
-// checks keys.
+// The setup tag: a short text that changes with a server's model names, with its named prompts, and with
+// whether it checks API keys. It travels in the header kSetupField.
 //
-// A router chooses a server and marks requests by what it has learned of both. A server may be
-// restarted with another setup between two health checks. So every reply has the tag, the router
-// sends it back with each request, and a server with another tag answers 421 and does nothing.
+// A router relies on these facts to choose a server, and to keep its clients' KV apart (client_mark.h).
+// But a server may be restarted with another setup between two health checks. So every reply has the
+// tag, and the router sends it back with each request. A server with another tag answers 421 and does
+// nothing.
 // Thread: pure functions.
 #ifndef KVASIR_WIRE_SETUP_TAG_H_
 #define KVASIR_WIRE_SETUP_TAG_H_
@@ -17,13 +18,15 @@
 
 namespace kvasir {
 
-// No server has this tag.
+// No server has this tag. A router sends it while it knows nothing of a server's setup, so that a Kvasir
+// server answers 421 with its real tag.
 inline constexpr const char* kUnknownSetupTag = "unknown";
 
+// `prompts` has a text for each named prompt, from NamedPrompts::NamesForTag.
 std::string SetupTag(std::span<const std::string> model_names, bool checks_keys,
                      std::span<const std::string> prompts = {});
 
-// The tag of a reply; empty if it has none.
+// Returns the tag in a reply's headers, or an empty string.
 std::string SetupTagIn(const HttpHeaders& headers);
 
 // Whether this is the tag of a server that checks no keys. False for an empty text.
