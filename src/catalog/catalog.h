@@ -34,7 +34,7 @@ struct LocalModel {
     kDownload,  // A GGUF file that Kvasir has downloaded.
     kOriginal,  // The downloaded safetensors of a repository.
     kCopy,      // A GGUF file that Kvasir has converted from a source.
-    kRepacked,  // Another entry's weights in the kernels' layout, saved by --cache-weights.
+    kRepacked,  // A cache of another entry's weights, in the layout of the kernels.
     kOllama,    // A model in one of Ollama's folders.
     kForeign,   // A file of the user or of another program.
   };

@@ -15,7 +15,7 @@
 namespace kvasir {
 
 // Collects the garbage in the folder of `copy`. Deletes each copy that lists no source any more and
-// that no process is about to load, with its repacked weights (--cache-weights). Also deletes
+// that no process is about to load, with the cache of its repacked weights. Also deletes
 // unfinished files, and the sidecar files of missing copies. Logs the deleted copies. Does nothing if
 // another process is writing to the folder, because that process collects the garbage afterwards.
 void RemoveDeadFiles(const std::string& copy);
