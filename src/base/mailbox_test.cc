@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <chrono>
 #include <thread>
 #include <vector>
 
@@ -31,19 +32,23 @@ TEST(Mailbox, RefusesWhenFullOrClosed) {
 TEST(Mailbox, TryDrainAmongSenders) {
   constexpr int kSenders = 4, kEach = 500;
   Mailbox<int> box(64);
+  // The threads poll without pauses, so that they contend for the lock.
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::minutes(2);
+  const auto has_time = [deadline] { return std::chrono::steady_clock::now() < deadline; };
   std::vector<std::thread> senders;
   for (int s = 0; s < kSenders; ++s) {
-    senders.emplace_back([&box, s] {
+    senders.emplace_back([&box, &has_time, s] {
       for (int i = 0; i < kEach; ++i) {
-        while (!box.Push(s * kEach + i)) std::this_thread::yield();
+        while (!box.Push(s * kEach + i) && has_time()) std::this_thread::yield();
       }
     });
   }
   std::vector<int> out;
-  while (out.size() < kSenders * kEach) {
+  while (out.size() < kSenders * kEach && has_time()) {
     if (!box.TryDrain(&out)) std::this_thread::yield();
   }
   for (std::thread& sender : senders) sender.join();
+  ASSERT_EQ(out.size(), size_t{kSenders * kEach});
   std::vector<int> next(kSenders, 0);
   for (const int message : out) EXPECT_EQ(message % kEach, next[message / kEach]++);
 }

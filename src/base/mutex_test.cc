@@ -98,7 +98,9 @@ TEST(LockWaits, CountTheLocksThatSomebodyElseHeldOfThisThreadOnly) {
   EXPECT_EQ(wait_of_a_thread([] {}).count, 0u);
   const LockWaits before = LockWaits::OfThisThread();
   LockWaits waited;
-  while (waited.count == 0) {  // A thread that starts late finds the lock free.
+  // A thread that starts late finds the lock free.
+  for (int attempt = 0; waited.count == 0; ++attempt) {
+    ASSERT_LT(attempt, 3000) << "no wait is counted";
     std::optional<MutexLock> held(std::in_place, mutex);
     waited = wait_of_a_thread([&] {
       std::this_thread::sleep_for(std::chrono::milliseconds(20));

@@ -9,9 +9,9 @@
 #include <future>
 #include <sstream>
 #include <string>
-#include <thread>
 
 #include "base/check.h"
+#include "base/eventually_for_test.h"
 #include "base/standard_streams.h"
 
 namespace kvasir {
@@ -91,7 +91,7 @@ TEST_P(QueuedPipe, LastWordsPassAFullQueue) {
 TEST_P(QueuedPipe, AReaderThatHasLeftCostsOnlyTheLines) {
   ::close(ends_[0]);
   AddLines(0, 3);
-  while (queue_->dropped_line_count() < 3) std::this_thread::yield();
+  EXPECT_TRUE(Eventually([&] { return queue_->dropped_line_count() >= 3; }));
   EXPECT_EQ(queue_->dropped_line_count(), 3U);
   ::close(ends_[1]);
 }

@@ -165,10 +165,14 @@ TEST(WorkerTeam, ElasticRunsDoWithoutAWorkerThatStalls) {
     EXPECT_EQ(calls[0].load(), 1);
     return calls[worker].load() == 1;
   };
+  // The runs follow each other without a pause, because the team judges its workers by their timing.
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::minutes(5);
   while (takes_part(1)) {
+    ASSERT_TRUE(std::chrono::steady_clock::now() < deadline) << "the stalling worker stays";
   }
   stalls = false;
   while (!takes_part(1)) {
+    ASSERT_TRUE(std::chrono::steady_clock::now() < deadline) << "the worker does not return";
   }
 }
 

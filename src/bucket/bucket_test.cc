@@ -9,10 +9,10 @@
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
-#include <thread>
 #include <utility>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "base/json.h"
 #include "base/strings.h"
 #include "bucket/aws_settings.h"
@@ -159,13 +159,16 @@ TEST_F(AwsSettings, EndpointRegionAndKeyAreThoseOfBotocore) {
 TEST_F(AwsSettings, CredentialsAreRefreshedBeforeTheyExpireAndKeptWhileThatFails) {
   constexpr TimeUs kMinuteUs = 60'000'000;
   RefreshedCredentials credentials({"old", "dummy", "", 60 * kMinuteUs}, /*now=*/0);
-  for (; credentials.problem().empty(); std::this_thread::yield()) credentials.Tend(55 * kMinuteUs);
+  const auto has_problem_at = [&credentials](TimeUs now) {
+    credentials.Tend(now);
+    return !credentials.problem().empty();
+  };
+  ASSERT_TRUE(Eventually([&] { return has_problem_at(55 * kMinuteUs); }));
   EXPECT_EQ(credentials.current().key_id, "old");
   Write("config",
         R"([default]
 credential_process = echo '{"AccessKeyId": "new", "SecretAccessKey": "s", "SessionToken": "t"}')");
-  for (; !credentials.problem().empty(); std::this_thread::yield())
-    credentials.Tend(56 * kMinuteUs);
+  ASSERT_TRUE(Eventually([&] { return !has_problem_at(56 * kMinuteUs); }));
   EXPECT_EQ(credentials.current().key_id, "new");
   EXPECT_EQ(credentials.current().token, "t");
 }

@@ -9,9 +9,9 @@
 #include <future>
 #include <memory>
 #include <string>
-#include <thread>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "http/connection_for_test.h"
 #include "http/raw_client_for_test.h"
 
@@ -202,7 +202,7 @@ TEST_F(HttpBudgetTest, AHandlerThatComputesLearnsThatItsClientHasLeft) {
   const HttpHandler compute = [&](const std::shared_ptr<HttpExchange>& exchange) {
     EXPECT_FALSE(exchange->Abandoned());
     begun.set_value();
-    while (!exchange->Abandoned()) std::this_thread::yield();
+    EXPECT_TRUE(Eventually([&] { return exchange->Abandoned(); }));
     EXPECT_EQ(exchange->disconnect(), HttpDisconnect::kHungUp);
     noticed.set_value();
   };

@@ -15,6 +15,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "base/mutex.h"
 #include "http/client.h"
 #include "http/connection_for_test.h"
@@ -102,16 +103,6 @@ class HttpServerTest : public ::testing::Test {
   }
 
   RawClientForTest Connect() { return RawClientForTest(server->port()); }
-
-  // Until `predicate` holds, at most a minute.
-  template <typename Predicate>
-  static bool Eventually(Predicate predicate) {
-    for (int i = 0; i < 12'000; ++i) {
-      if (predicate()) return true;
-      std::this_thread::sleep_for(milliseconds(5));
-    }
-    return false;
-  }
 
   Waiting waiting;
   std::unique_ptr<HttpServer> server;

@@ -7,6 +7,8 @@
 #include <fstream>
 #include <thread>
 
+#include "base/eventually_for_test.h"
+
 namespace kvasir {
 namespace {
 
@@ -28,9 +30,11 @@ class CheckedMappingTest : public testing::Test {
     const std::string version = MappedFile::Open(path_)->version();
     const auto date = std::filesystem::last_write_time(path_);
     std::fstream(path_).seekp(static_cast<std::streamoff>(at)).put('b');
-    do {
+    const auto has_new_version = [&] {
       std::filesystem::last_write_time(path_, date);
-    } while (MappedFile::Open(path_)->version() == version);
+      return MappedFile::Open(path_)->version() != version;
+    };
+    ASSERT_TRUE(Eventually(has_new_version));
   }
 
   const std::string path_ = fmt::format("{}/checked-{}", testing::TempDir(), ::getpid());

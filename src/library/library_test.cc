@@ -8,6 +8,7 @@
 #include <fstream>
 #include <set>
 
+#include "base/eventually_for_test.h"
 #include "base/strings.h"
 #include "library/converter.h"
 #include "library/search_words.h"
@@ -127,7 +128,11 @@ TEST(Library, ALaterStartTokenizesOnlyWhatHasChanged) {
                      .max_part_tokens = 16,
                      .count_tokens = count,
                      .edition = edition});
-    while (library.view()->index == nullptr) library.Scan();
+    const auto has_index = [&library] {
+      if (library.view()->index == nullptr) library.Scan();
+      return library.view()->index != nullptr;
+    };
+    EXPECT_TRUE(Eventually(has_index));
     const std::vector<std::string> questions = {"Eagles?"};
     const ChosenPart part = library.view()->Choose("", questions).value().value_or(ChosenPart());
     return std::pair(counted, part.document->parts.at(part.number).text);

@@ -9,6 +9,7 @@
 #include <thread>
 
 #include "base/check.h"
+#include "base/eventually_for_test.h"
 #include "base/manual_clock_for_test.h"
 #include "http/client.h"
 
@@ -148,11 +149,14 @@ TEST_F(RouteDoorTest, TheUsageCountsAlsoIfTheClientDoesNotWaitForTheEnd) {
   HttpClient client("127.0.0.1", server_->port(), {});
   HttpClientRequest metrics;
   metrics.target = "/metrics";
+  const std::string sample = "prompt_tokens_total{engine=\"" + engine.url() + "\"} 12";
   std::string text;
-  while (text.find("prompt_tokens_total{engine=\"" + engine.url() + "\"} 12") ==
-         std::string::npos) {
-    text = client.Send(metrics)->body;
-  }
+  const auto is_counted = [&] {
+    const StatusOr<HttpResponse> response = client.Send(metrics);
+    if (response.ok()) text = response->body;
+    return text.find(sample) != std::string::npos;
+  };
+  EXPECT_TRUE(Eventually(is_counted)) << text;
 }
 
 TEST_F(RouteDoorTest, IfNoEngineTakesARequestItsClientHearsWhy) {
@@ -211,11 +215,13 @@ TEST_F(RouteDoorTest, ModelsOfAllEnginesAreListedAndFound) {
   HttpClientRequest models;
   models.target = "/v1/models";
   std::string body;
-  while (body.find("small") == std::string::npos || body.find("large") == std::string::npos) {
+  const auto lists_both = [&] {
     const StatusOr<HttpResponse> response = client.Send(models);
-    ASSERT_TRUE(response.ok());
-    body = response->body;
-  }
+    EXPECT_TRUE(response.ok());
+    if (response.ok()) body = response->body;
+    return body.find("small") != std::string::npos && body.find("large") != std::string::npos;
+  };
+  ASSERT_TRUE(Eventually(lists_both)) << body;
   EXPECT_EQ(body, R"({"object":"list","data":[{"id":"small"},{"id":"large"}]})");
   for (int i = 0; i < 4; ++i) EXPECT_EQ(Ask(R"({"model": "large", "prompt": "a"})").status, 200);
   EXPECT_EQ(small.requests, 0);
@@ -226,8 +232,11 @@ TEST_F(RouteDoorTest, ARouterThatIsItsOwnEngineNoticesIt) {
   Open({});
   door_->SetEngines({*ParseEngineAddress("http://" + server_->address())});
   HttpResponse response;
-  do response = Ask();
-  while (response.status == 503);  // Until the list has arrived.
+  const auto has_list = [&] {
+    response = Ask();
+    return response.status != 503;
+  };
+  ASSERT_TRUE(Eventually(has_list));
   EXPECT_EQ(response.status, 508);
   EXPECT_THAT(response.body, HasSubstr("has itself in its list"));
   EXPECT_LT(server_->counters().connections_accepted, 50u);

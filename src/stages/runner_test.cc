@@ -8,6 +8,7 @@
 #include <set>
 #include <thread>
 
+#include "base/eventually_for_test.h"
 #include "stages/stages_for_test.h"
 
 namespace kvasir {
@@ -127,7 +128,8 @@ class Script {
   }
 
   const std::deque<std::vector<std::byte>>& Finish() {
-    while (runner_.UnfinishedKvCopies() > 0 && !runner_.has_failed()) std::this_thread::yield();
+    EXPECT_TRUE(
+        Eventually([&] { return runner_.UnfinishedKvCopies() == 0 || runner_.has_failed(); }));
     return results_;
   }
 
@@ -309,7 +311,7 @@ TEST(StageChain, ReadsEndOneByOne) {
   chain.StartRead(0, {}, std::span(bytes).last(1), 6);
   EXPECT_EQ(chain.OldestRead(), 5u);
   stage.Send({stages::ReadResult(), "a"});
-  while (chain.OldestRead() == 5u) std::this_thread::yield();
+  ASSERT_TRUE(Eventually([&] { return chain.OldestRead() != 5u; }));
   EXPECT_EQ(chain.OldestRead(), 6u);
   EXPECT_EQ(bytes[0], std::byte{'a'});
 }

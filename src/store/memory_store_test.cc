@@ -7,10 +7,10 @@
 #include <chrono>
 #include <map>
 #include <memory>
-#include <thread>
 #include <utility>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "base/rng.h"
 #include "store/remote_store_for_test.h"
 
@@ -37,7 +37,7 @@ class MemoryStoreTest : public ::testing::Test {
 
   template <typename Condition>
   static void Await(const Condition& done) {
-    while (!done()) std::this_thread::sleep_for(std::chrono::microseconds(20));
+    ASSERT_TRUE(Eventually(done));
   }
 
   static std::byte ByteOf(uint32_t number, uint32_t group) {

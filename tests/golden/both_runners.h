@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "base/rng.h"
 #include "gguf/tiny_model_for_test.h"
 #include "gpu/device_for_test.h"
@@ -207,8 +208,7 @@ class BothRunners {
 
  private:
   void WaitForCopies() {
-    while (gpu_->UnfinishedKvCopies() > 0) {
-    }
+    ASSERT_TRUE(Eventually([&] { return gpu_->UnfinishedKvCopies() == 0; }));
   }
 
   WorkerTeam team_{2};

@@ -8,6 +8,7 @@
 #include <thread>
 
 #include "base/check.h"
+#include "base/eventually_for_test.h"
 #include "store/disk/disk_store.h"
 #include "store/store_for_test.h"
 
@@ -39,7 +40,8 @@ class StoredValuesTest : public ::testing::Test {
   }
   // The clock stands still, unless a turn is given a length.
   void Settle(TimeUs turn_us = 0) {
-    while (values_->busy()) {
+    for (int turn = 0; values_->busy(); ++turn) {
+      ASSERT_LT(turn, 1'000'000) << "the stores do not reply";
       std::vector<StoreReplies> replies(stores_.size());
       for (size_t i = 0; i < stores_.size(); ++i) stores_[i]->Poll(&replies[i]);
       values_->Advance(replies, now_ += turn_us);
@@ -88,7 +90,7 @@ TEST_F(StoredValuesTest, ValuesOfAnyLengthComeBackFromAnEncryptedDiskUntilTheyAr
   }
   EXPECT_EQ(disk->numbers().blocks, 1u + 1 + 2 + 36);
   values_->Remove(key, 35 * kPieceBytes);
-  while (disk->numbers().blocks > 4) std::this_thread::yield();
+  ASSERT_TRUE(Eventually([&] { return disk->numbers().blocks <= 4; }));
   EXPECT_EQ(Get(key), std::nullopt);
   --key.name.bytes[0];
   EXPECT_NE(Get(key), std::nullopt);

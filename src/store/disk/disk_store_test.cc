@@ -16,6 +16,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "base/rng.h"
 #include "io/descriptor.h"
 
@@ -77,11 +78,12 @@ class DiskStoreTest : public ::testing::Test {
   }
 
   void Offer(DiskStore& store, int prefix, uint32_t index, uint32_t group = 0, TimeUs used_at = 1) {
-    std::optional<BlockBuffer> buffer = buffers_->Take();
-    while (!buffer.has_value()) {
-      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    std::optional<BlockBuffer> buffer;
+    const auto gets_buffer = [&] {
       buffer = buffers_->Take();
-    }
+      return buffer.has_value();
+    };
+    ASSERT_TRUE(Eventually(gets_buffer));
     const BlockHash name = Name(prefix, index);
     Fill(buffer->bytes(), name, group);
     store.Offer({offered_root_, Name(prefix, index / 16 * 16), name, index, group, used_at,
@@ -452,7 +454,7 @@ TEST_F(DiskStoreTest, WhatIsBeingWrittenIsDroppedToo) {
     std::this_thread::sleep_for(std::chrono::microseconds(round * 20));
     store->DropRoot(Root());
     Settle();
-    while (!store->UnconfirmedDrops(Root()).empty()) std::this_thread::yield();
+    ASSERT_TRUE(Eventually([&] { return store->UnconfirmedDrops(Root()).empty(); }));
     std::error_code error;  // The store may delete the folder at any moment.
     const bool is_empty = fs::is_empty(FileOf(1, 0).parent_path(), error);
     EXPECT_TRUE(is_empty || error == std::errc::no_such_file_or_directory) << "round " << round;

@@ -14,6 +14,7 @@
 #include <string>
 #include <vector>
 
+#include "base/eventually_for_test.h"
 #include "store/disk/disk_store.h"
 #include "store/node/node_server.h"
 #include "store/redis/rdma.h"
@@ -343,7 +344,11 @@ TEST_F(NodeStoreTest, ASearchOfTheDiskHoldsUpNoCommand) {
   EXPECT_EQ(reply, "$-1\r\n");
   EXPECT_EQ(client.Ask({"PING"}), "+PONG\r\n");
   disk_goes_on.set_value();
-  while (reply == "$-1\r\n") reply = client.Ask({"KV.OWNERLESS", "7"});
+  const auto has_count = [&] {
+    reply = client.Ask({"KV.OWNERLESS", "7"});
+    return reply != "$-1\r\n";
+  };
+  ASSERT_TRUE(Eventually(has_count));
   EXPECT_EQ(reply, ":1\r\n");
 }
 
