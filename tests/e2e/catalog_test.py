@@ -34,10 +34,12 @@ def damage(path, offset=-9000):
     with open(path, "r+b") as file:
         file.seek(offset, os.SEEK_END if offset < 0 else os.SEEK_SET)
         file.write(bytes(64))
-    while True:  # The clock of files is coarse, and may not have moved since the file was written.
+
+    def restore_dates():  # The clock of files is coarse, and may not have moved since the file was written.
         os.utime(path, ns=(dates.st_atime_ns, dates.st_mtime_ns))
-        if os.stat(path).st_ctime_ns != dates.st_ctime_ns:
-            return
+        return os.stat(path).st_ctime_ns != dates.st_ctime_ns
+
+    wait_until(restore_dates, "a new ctime")
 
 
 @dataclasses.dataclass

@@ -8,6 +8,7 @@ import socketserver
 import ssl
 import subprocess
 import threading
+import time
 import types
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -191,8 +192,10 @@ class GatewayTest(ProgramTest):
             readers = [self.all.client(server).socket for _ in range(reader_count)]
             for reader in readers:
                 reader.sendall(encoded("GET", "large"))
+            deadline = time.monotonic() + 120
             while metric(server, "gateway_hits_total") < reader_count:
-                for reader in select.select(readers, [], [])[0]:
+                self.assertLess(time.monotonic(), deadline, "not all readers are served")
+                for reader in select.select(readers, [], [], 1)[0]:
                     reader.recv(4096)  # Too much for a stall.
             self.assertEqual(client("SET", "k", bytes(8 * MIB)), OK)
             wait_until(lambda server=server: metric(server, "gateway_slow_clients_total") > 0, "the count")

@@ -109,7 +109,7 @@ class OneStreamTest(HandoverCase):
         def of(server, name):
             return router.metrics()[f'kvasir_route_{name}{{engine="{server.url}"}}']
 
-        while True:
+        for _ in range(100):
             before = {server: of(server, "answer_tokens_total") for server in servers}
             with Stream(router, "/v1/completions", {**self.BODY, "cache_salt": str(random.random())}) as stream:
                 self.assertEqual(stream.open(), 200)
@@ -130,6 +130,7 @@ class OneStreamTest(HandoverCase):
                 begun += events
             if is_early:
                 return begun, server
+        raise AssertionError("no stream was caught in its first half")
 
     def assert_whole(self, events, judge):
         wanted = judge.post("/v1/completions", {name: value for name, value in self.BODY.items() if name != "stream_options"})
@@ -247,6 +248,7 @@ class DrillTest(HandoverCase):
             router = self.router(servers)
             wanted = functools.cache(lambda kind, stream, seed: comparable(ask_with_library(judge, kind, stream, seed=seed)))
             again = {signal.SIGKILL: [], signal.SIGTERM: []}
+            late = 0
             while sum(map(len, again.values())) < FAULTS / 2:
                 number = min(again, key=lambda each: len(again[each]))
                 rng.shuffle(servers)
@@ -263,6 +265,8 @@ class DrillTest(HandoverCase):
                     self.assertEqual(comparable(reply.result()), wanted(*request), (name, number, request))
                 if moved := router.metrics()[CONTINUED] - continued:  # Otherwise the signal came too late.
                     again[number].append((other.metrics()[RECOMPUTED] - recomputed, moved))
+                late = 0 if moved else late + 1
+                self.assertLess(late, 50, "no answer moves")
                 victim.process.wait()
                 victim.kill()
                 servers[0] = start(victim.port)

@@ -121,8 +121,12 @@ class KvDiskTest(unittest.TestCase):
                     file.write(b"\x5a\xa5\x5a")
         with self.serve() as server:
             self.assertEqual(ask(server, story(3))[0], first)
-            while os.path.exists(self.folder):  # The server may be writing into it.
-                shutil.rmtree(self.folder, ignore_errors=True)
+
+            def remove_folder():
+                shutil.rmtree(self.folder, ignore_errors=True)  # The server may be writing into it.
+                return not os.path.exists(self.folder)
+
+            wait_until(remove_folder, "the removal of the folder")
             self.assertEqual(ask(server, story(3) + " And")[1]["disk"], 0)
             self.assertEqual(ask(server, story(4))[1]["disk"], 0)
             server.wait_for_metric('kvasir_store_up{store="disk"}', lambda value: value == 1)

@@ -106,7 +106,10 @@ class DurabilityTest(FleetTest):
         self.assertFalse(b"Quillfeather" in (inside / "kv/responses.db").read_bytes())
         fill()
         ids = create(server, 3)
+        stored = 0
         while server.post("/v1/responses", {"input": "Hi", "max_output_tokens": 1, "metadata": {"a": "x" * 100_000}})["store"]:
+            stored += 1
+            self.assertLess(stored, 2000, "a full disk still takes responses")
             fill()
         self.assertIn("full", problem(server))
         for each in ids:

@@ -215,7 +215,9 @@ class RouteDrillsTest(unittest.TestCase):
             self.assertEqual((reply.status, reply.headers["Retry-After"]), (503, "1"), reply.events)
         for engine in engines:
             self.start_engine("--port", engine.port)
+        deadline = time.monotonic() + TIMEOUT_S
         while (reply := ask_all(router.port, ["ship?"])[0]).status != 200:
+            self.assertLess(time.monotonic(), deadline, "no engine has come back")
             self.assertEqual(reply.status, 503, reply.events)
             time.sleep(0.1)
         self.assertEqual(self.whole_or_one_error([reply]), 0)

@@ -69,7 +69,10 @@ class ImitationsTest(FleetTest):
                      lambda handler: handler.stream([{"error": {"message": "dead", "code": 500}}])):
             bad, good = self.engine(fail), self.engine()
             router = self.router(bad.url, good.url, "--policy", "least-busy")
+            sent = 0
             while "is ejected for 2 s" not in router.log_text():
+                sent += 1
+                self.assertLess(sent, 10_000, "the engine is not ejected")
                 self.assertEqual(json.loads(router.complete("a", stream=True)), {"usage": USAGE})
             failures = bad.prompts  # More than three if the good engine was late for a health check.
             self.assertGreaterEqual(failures, 3)

@@ -68,8 +68,9 @@ def start_server(command, environment):
     stop_server()
     with SERVER_LOG.open("w") as log:
         server = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+    deadline = time.monotonic() + 600
     while "ready on" not in SERVER_LOG.read_text():
-        require(server.poll() is None, f"the server starts:\n{SERVER_LOG.read_text()}")
+        require(server.poll() is None and time.monotonic() < deadline, f"the server starts:\n{SERVER_LOG.read_text()}")
         time.sleep(0.2)
     SERVER_PID.write_text(str(server.pid))
 

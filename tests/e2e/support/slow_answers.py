@@ -72,8 +72,10 @@ class Setup:
         relays = metric == GENERATED and RELAYED in metrics_of(self.front)
         seen = front.total(RELAYED)
         with self.send(path, body, key):
+            deadline = time.monotonic() + 120
             # A router or parent may lag behind its server, and can keep only what it has read.
             while (self.total(metric) < start + 40 or (relays and front.total(RELAYED) == seen)) and ends() == ended:
+                assert time.monotonic() < deadline, "the answer does not advance"
                 time.sleep(0.005)
         wait_until(lambda: ends() > ended, "the end of the attempt")
         if self.total(REPLIES, route, '"499"') == left:
