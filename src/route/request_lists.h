@@ -14,9 +14,9 @@
 
 namespace kvasir {
 
-// Both name the client with the same headers as its relayed requests do, so that the servers list
-// only its requests. Servers that do not answer are listed in "not_reached". `visible` and `silent` come from
-// ModelLists::FindVisible. An admin gets the requests of all clients.
+// Both name the client with the same headers as its relayed requests do, so that the servers list only
+// its requests. Servers that do not answer are listed in "not_reached". `visible` and `silent` come
+// from ModelLists::FindVisible. An admin gets the requests of all clients.
 void ListRequestsOfServers(Fleet& fleet, const std::vector<uint32_t>& visible,
                            const std::vector<uint32_t>& silent, bool is_admin,
                            const std::shared_ptr<HttpExchange>& exchange);

@@ -9,8 +9,8 @@ namespace kvasir {
 ToldClient ToldClient::For(const Fleet& fleet, uint32_t engine, std::string_view key,
                            const RouterClient& outer, std::string_view name,
                            const std::string& key_group) {
-  if (!fleet.options().parent_pass.empty())
-    return {};  // ApiKeys::HeadersForChild tells the children.
+  // ApiKeys::HeadersForChild tells the children.
+  if (!fleet.options().parent_pass.empty()) return {};
   const std::string outer_name = outer.name.empty() ? "" : " " + outer.name;
   if (!fleet.NeedsMark(engine, key)) return {outer.id + outer_name, false, outer.key_group};
   const std::string_view id = fleet.IdentityOf(key);
