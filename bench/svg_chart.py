@@ -1,8 +1,11 @@
 """The benchmarks' chart writer."""
 
 import html
+from typing import NamedTuple
 
 INK, MUTED, GRID = "#1c2430", "#66707e", "#e3e7ec"
+COLD_COLOUR, CACHED_COLOUR = "#8b95a3", "#0f8a5f"
+BAR_PIXELS = 440  # The longest bar.
 
 
 class Chart:
@@ -32,3 +35,23 @@ class Chart:
 
     def line(self, points: list[tuple[float, float]], colour: str = GRID, **style: object) -> None:
         self.add("polyline", "", points=" ".join(f"{x:.1f},{y:.1f}" for x, y in points), fill="none", stroke=colour, **style)
+
+
+class Bar(NamedTuple):
+    label: str
+    value: float
+    caption: str  # The value as it is shown, with its unit.
+    colour: str
+
+
+def bar_chart(title: str, bars: list[Bar]) -> str:
+    """SVG: horizontal bars on a linear axis."""
+    svg = Chart(700, 48 + 28 * len(bars))
+    svg.text(12, 24, title, font_size=15, font_weight=600)
+    longest = max(bar.value for bar in bars)
+    for number, bar in enumerate(bars):
+        y, width = 56 + 28 * number, max(1, round(BAR_PIXELS * bar.value / longest))
+        svg.text(12, y, bar.label, font_size=14)
+        svg.rect(170, y - 14, width, 18, bar.colour)
+        svg.text(178 + width, y, bar.caption, font_size=14)
+    return str(svg)

@@ -5,15 +5,13 @@ import statistics
 import sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
-from svg_chart import Chart
+from svg_chart import CACHED_COLOUR, COLD_COLOUR, Bar, bar_chart
 
 Figures = dict[str, dict[str, float]]  # "seconds" and "computed" of each row of a case, in one round.
 Runs = dict[str, dict[str, list[Figures]]]  # The rounds, by case and engine.
 
 OURS = ("Kvasir", "Kvasir --fast")
-COLD_COLOUR, CACHED_COLOUR = "#8b95a3", "#0f8a5f"
 BARS = ("cold", "again", "after a restart", "on a second server", "on a busy server")
-BAR_PIXELS = 440  # The longest bar.
 
 
 def rows(runs: Runs, figure: str) -> dict[str, dict[str, list[float]]]:
@@ -58,11 +56,5 @@ def chart(runs: Runs, title: str) -> str:
     engine = names({"prompt": runs["prompt"]})[0]
     seconds_of = {row.rpartition(", ")[2]: values.get(engine, []) for row, values in rows(runs, "seconds").items()}
     medians = {bar: statistics.median(seconds_of[bar]) for bar in BARS if seconds_of.get(bar)}
-    svg = Chart(700, 48 + 28 * len(medians))
-    svg.text(12, 24, title, font_size=15, font_weight=600)
-    for number, (row, seconds) in enumerate(medians.items()):
-        y, width = 56 + 28 * number, max(1, round(BAR_PIXELS * seconds / max(medians.values())))
-        svg.text(12, y, row, font_size=14)
-        svg.rect(170, y - 14, width, 18, CACHED_COLOUR if number else COLD_COLOUR)
-        svg.text(178 + width, y, f"{shown(seconds, 'seconds')} s", font_size=14)
-    return str(svg)
+    return bar_chart(title, [Bar(row, seconds, f"{shown(seconds, 'seconds')} s", CACHED_COLOUR if number else COLD_COLOUR)
+                             for number, (row, seconds) in enumerate(medians.items())])
