@@ -1,11 +1,5 @@
-# Micro-benchmarks. `kvasir bench kernels` measures the kernels. See docs/BENCHMARKS.md for how to report their numbers.
-add_executable(grammar_bench grammar_bench.cc)
-target_link_libraries(grammar_bench PRIVATE kvasir_engine)
+# The benchmarks in C++. See docs/dev/BENCH_METHODS.md for their commands.
 add_executable(schema_bench schema_bench.cc)
 target_link_libraries(schema_bench PRIVATE kvasir_engine)
-add_executable(route_bench route_bench.cc)
-target_link_libraries(route_bench PRIVATE kvasir_route benchmark::benchmark)
-foreach(name grammar schema route)
-  kvasir_use_headers(${name}_bench product)
-endforeach()
+kvasir_use_headers(schema_bench product)
 add_subdirectory(cores)

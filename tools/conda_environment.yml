@@ -46,7 +46,6 @@ dependencies:
 
   - gtest=1
   - gmock=1
-  - benchmark=1
   - curl
   - jq
   - procps-ng
