@@ -90,6 +90,20 @@ TEST_P(CrossingText, TheWindowEndsWithTheTextAndGuessesContinueIt) {
   EXPECT_GT(right_count, all.size() * 9 / 10);
 }
 
+TEST_P(CrossingText, OfALongPromptTheWindowHasTheQuestionAndItsPassage) {
+  constexpr std::string_view kFact = " The ferry to Holm leaves at 7:40 on weekdays.";
+  constexpr std::string_view kQuestion = " When does the ferry to Holm leave?";
+  std::string filler;
+  for (int i = 0; i < 100; ++i) filler += " Nothing else is known about this matter.";
+  DraftText text(model(), draft(), /*window_tokens=*/512, /*first=*/0);
+  text.Follow(
+      ContinuationOf(model(), filler + std::string(kFact) + filler + std::string(kQuestion)));
+  const std::string window = BytesOfTokens(draft(), text.tokens());
+  EXPECT_NE(window.find(kFact), std::string::npos) << window;
+  EXPECT_TRUE(window.ends_with(kQuestion)) << window;
+  EXPECT_LT(text.tokens().size(), 128u);
+}
+
 TEST_P(CrossingText, TheFirstBytesOfACharacterAreNoGuessYet) {
   DraftText text(model(), draft(), kTestWindowTokens, /*first=*/0);
   text.Follow(ContinuationOf(model(), "A fox:"));

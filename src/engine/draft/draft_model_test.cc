@@ -328,17 +328,17 @@ TEST(DraftModel, UnderLoadTheDraftStepsBack) {
   }
 }
 
-// Each prompt fits half a window, so that the scripted draft can be right.
+// Each prompt is read whole, so that the scripted draft can be right.
 TEST(DraftModel, APromptIsReadOnlyIfGuessesWillRepayIt) {
   DraftedEngine drafted({});
-  drafted.Answer({LettersRequest(1, 250, 1)});
-  drafted.Answer({LettersRequest(2, 250, 2)});
+  drafted.Answer({LettersRequest(1, 100, 1)});
+  drafted.Answer({LettersRequest(2, 100, 2)});
   EXPECT_EQ(drafted.counters().computed_tokens, 0u);
-  drafted.Answer({LettersRequest(3, 250, 200)});
+  drafted.Answer({LettersRequest(3, 100, 200)});
   const DraftCounters before = drafted.counters();
-  EXPECT_GT(before.computed_tokens, 250u);
+  EXPECT_GT(before.computed_tokens, 100u);
   EXPECT_GT(before.right_guesses, 50u);
-  drafted.Answer({LettersRequest(4, 250, 8)});
+  drafted.Answer({LettersRequest(4, 100, 6)});
   EXPECT_EQ(drafted.counters().computed_tokens, before.computed_tokens);
   EXPECT_GT(drafted.counters().rests, before.rests);
 }

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
+#include "engine/draft/passage.h"
 #include "text/utf8.h"
 
 namespace kvasir {
@@ -33,7 +34,11 @@ std::string_view WholeCharacters(std::string_view bytes) {
 
 DraftText::DraftText(const Tokenizer& model, const Tokenizer& draft, uint32_t window_tokens,
                      uint32_t first)
-    : model_(model), draft_(draft), window_tokens_(window_tokens), read_count_(first) {
+    : model_(model),
+      draft_(draft),
+      window_tokens_(window_tokens),
+      first_(first),
+      read_count_(first) {
   KV_CHECK_GE(window_tokens, kMinWindowTokens);
   if (const std::optional<TokenId> bos = draft.bos(); bos.has_value() && draft.adds_bos())
     tokens_.push_back(*bos);
@@ -53,9 +58,12 @@ void DraftText::Follow(std::span<const TokenId> known) {
   if (known.size() <= read_count_) return;
   const size_t bos_count = draft_.adds_bos() ? 1 : 0, half = window_tokens_ / 2;
   std::span<const TokenId> fresh = known.subspan(std::exchange(read_count_, known.size()));
-  const bool starts_again = fresh.size() > half;
+  const bool starts_again = fresh.size() > kPassageTokens + kEndTokens;
+  std::span<const TokenId> passage;
   if (starts_again) {
-    fresh = fresh.last(half);
+    fresh = fresh.last(kEndTokens);
+    passage =
+        FindPassage(known.first(known.size() - kEndTokens).subspan(first_), fresh, kPassageTokens);
     tokens_.resize(bos_count);
   }
   last_read_ = fresh.back();
@@ -64,14 +72,15 @@ void DraftText::Follow(std::span<const TokenId> known) {
   scratch_bytes_.clear();
   for (const TokenId token : std::span(tokens_).subspan(tail))
     scratch_bytes_ += draft_.TokenBytes(token);
-  for (const TokenId token : fresh) {
-    if (!model_.IsControl(token)) scratch_bytes_ += model_.TokenBytes(token);
-  }
+  AppendBytesOf(passage);
+  // A blank line marks the gap, if there is one.
+  if (starts_again && passage.data() + passage.size() != fresh.data()) scratch_bytes_ += "\n\n";
+  AppendBytesOf(fresh);
   tokens_.resize(tail);
   draft_.EncodeContinuation(scratch_bytes_, &tokens_);
 
   const double added = static_cast<double>(tokens_.size()) - static_cast<double>(count_before);
-  const auto fresh_count = static_cast<double>(fresh.size());
+  const auto fresh_count = static_cast<double>(passage.size() + fresh.size());
   tokens_per_model_token_ +=
       (added / fresh_count - tokens_per_model_token_) * std::min(1.0, fresh_count / kRatioTokens);
   const size_t most = starts_again ? half : window_tokens_ - kMaxGuessedTokens;
@@ -80,6 +89,12 @@ void DraftText::Follow(std::span<const TokenId> known) {
     tokens_.erase(first, first + static_cast<ptrdiff_t>(tokens_.size() - half));
   }
   known_count_ = tokens_.size();
+}
+
+void DraftText::AppendBytesOf(std::span<const TokenId> model_tokens) {
+  for (const TokenId token : model_tokens) {
+    if (!model_.IsControl(token)) scratch_bytes_ += model_.TokenBytes(token);
+  }
 }
 
 // The bytes of a control token are not those of the text, so the tail begins after the last one.

@@ -2,13 +2,14 @@
 // way back from the draft's guesses to the model's tokens.
 //
 // Only bytes cross. The model's control tokens are left out, and bytes that look like a control token
-// stay text in both directions. When the window is full, it starts again from its newer half.
+// stay text in both directions. If much text is new, such as a long prompt, the window gets only its end
+// and the passage that this end asks about (passage.h). When the window is full, it starts again from its newer half.
 //
 // The text may end inside what is one token to the draft, such as a line feed before its indentation.
 // The draft would take that for a finished token, and rule out the right continuation. So the first
 // guess may replace the last token by a longer one (token healing).
 //
-// Thread: one at a time. Cost of Follow: that of the new tokens, but at most that of a window.
+// Thread: one at a time. Cost of Follow: that of the new tokens, but with many of them linear in the text.
 #ifndef KVASIR_ENGINE_DRAFT_DRAFT_TEXT_H_
 #define KVASIR_ENGINE_DRAFT_DRAFT_TEXT_H_
 
@@ -32,6 +33,9 @@ class DraftText {
   // The draft's tokens that may follow the known ones.
   static constexpr uint32_t kMaxGuessedTokens = 24;
   static constexpr uint32_t kMinWindowTokens = 64;
+  // The model's tokens that are read of a long text. More take longer than their better guesses save.
+  static constexpr size_t kPassageTokens = 64;
+  static constexpr size_t kEndTokens = 40;
 
   // The text begins at the model's token `first`. The tokenizers must outlive this object.
   // REQUIRES: window_tokens >= kMinWindowTokens.
@@ -63,6 +67,7 @@ class DraftText {
 
   void DropGuesses();
   size_t TailBegin() const;
+  void AppendBytesOf(std::span<const TokenId> model_tokens);
   std::optional<Pick> LongerLastToken(const LogitsRow& before);
   bool ModelMayContinueWith(std::string_view bytes);
   void Translate(Guesses* guesses);
@@ -70,7 +75,8 @@ class DraftText {
   const Tokenizer& model_;
   const Tokenizer& draft_;
   const uint32_t window_tokens_;
-  size_t read_count_;  // Of the model's tokens.
+  const size_t first_;  // These two count the model's tokens.
+  size_t read_count_;
   TokenId last_read_{};
   double tokens_per_model_token_ = 1;
   std::vector<TokenId> tokens_;
