@@ -8,9 +8,9 @@
 namespace kvasir {
 namespace {
 
-// Chances and times are estimates. Several streams need a wider margin: their steps change in size
-// all the time, and so are less well measured.
-constexpr double kLeastRateAlone = 1.08;
+// One stream needs no margin, because Rate is cautious: it assumes that unlikely guesses are verified
+// too. The steps of several streams change in size all the time, and so are less well measured.
+constexpr double kLeastRateAlone = 1.0;
 constexpr double kLeastRateTogether = 1.15;
 // A draft of any size is tried, because the formats of the weights matter as much as their number.
 constexpr double kMaxAssumedShare = 0.2;
@@ -31,9 +31,13 @@ DraftPolicy::DraftPolicy(const StepCost& model, uint32_t max_rows,
       assumed_share_(std::min(kMaxAssumedShare, draft_size.linear_macs / model_size.linear_macs)),
       learned_(draft_size) {}
 
+double DraftPolicy::PlainStepUs(uint32_t stream_count) const {
+  return model_.PredictGuessing(stream_count, stream_count);
+}
+
 double DraftPolicy::RoundUs(uint32_t stream_count) const {
   return learned_.rounds.decode_measured() ? learned_.rounds.PredictDecode(stream_count)
-                                           : assumed_share_ * model_.PredictDecode(stream_count);
+                                           : assumed_share_ * PlainStepUs(stream_count);
 }
 
 template <typename Visit>
@@ -43,8 +47,8 @@ void DraftPolicy::ForEachDepth(std::span<const Outlook> guessing, uint32_t strea
   // here are taken to have their guesses.
   const bool all_guess = guessing.size() == stream_count || rows > stream_count;
   const double max_us =
-      (all_guess ? kGuessingStretch : kBystanderStretch) * model_.PredictDecode(stream_count);
-  const double before_us = model_.PredictDecode(rows);
+      (all_guess ? kGuessingStretch : kBystanderStretch) * PlainStepUs(stream_count);
+  const double before_us = model_.PredictGuessing(stream_count, rows);
   double tokens = 0;
   double draft_us = 0;
   for (uint32_t depth = 1; depth <= kMaxDraftTokens; ++depth) {
@@ -59,14 +63,14 @@ void DraftPolicy::ForEachDepth(std::span<const Outlook> guessing, uint32_t strea
     rows += count;
     if (count == 0 || rows > max_rows_) return;
     draft_us += rounds * RoundUs(count);
-    const double step_us = model_.PredictDecode(rows);
+    const double step_us = model_.PredictGuessing(stream_count, rows);
     // Noise can make more rows look faster than fewer.
     if (step_us <= max_us) visit(Gain{tokens, draft_us + std::max(0.0, step_us - before_us)});
   }
 }
 
 double DraftPolicy::Rate(std::span<const Outlook> guessing, uint32_t stream_count) const {
-  const double plain_us = model_.PredictDecode(stream_count);
+  const double plain_us = PlainStepUs(stream_count);
   double best = 0;
   ForEachDepth(guessing, stream_count, stream_count, [&](Gain gain) {
     best = std::max(best, (stream_count + gain.tokens) / (plain_us + gain.us));
@@ -98,13 +102,13 @@ bool DraftPolicy::PaysToRead(const Unread& text, uint32_t stream_count, double r
   const double expected =
       std::max({learned_.answer_tokens.value() - generated, generated, double{kLeastAnswer}});
   const double tokens = std::min<double>(expected, text.room) * learned_.free_steps.value();
-  const double saved_us = model_.PredictDecode(stream_count) / stream_count - 1 / rate;
+  const double saved_us = PlainStepUs(stream_count) / stream_count - 1 / rate;
   return tokens * saved_us > ReadingUs(text);
 }
 
 uint32_t DraftPolicy::RowsToRead(const Unread& text, uint32_t stream_count) const {
   if (learned_.us_per_work.value() == 0) return 2 * kLeastReadRows;
-  const double share = kReadingStretch * model_.PredictDecode(stream_count) / ReadingUs(text);
+  const double share = kReadingStretch * PlainStepUs(stream_count) / ReadingUs(text);
   return std::max(kLeastReadRows, static_cast<uint32_t>(std::min(share, 1.0) * text.rows));
 }
 

@@ -63,7 +63,7 @@ class DraftPolicy {
               const StepCost::Options& draft_size);
 
   // Tokens per microsecond of `stream_count` streams if the draft guesses for some of them; 0 if
-  // that is not clearly better than a step without guesses.
+  // that is not expected to beat a step without guesses.
   double Rate(std::span<const Outlook> guessing, uint32_t stream_count) const;
   // Whether further rounds pay, when the model's step has `rows` rows so far.
   bool PaysToGuessMore(std::span<const Outlook> guessing, uint32_t stream_count, uint32_t rows,
@@ -111,6 +111,7 @@ class DraftPolicy {
   template <typename Visit>
   void ForEachDepth(std::span<const Outlook> guessing, uint32_t stream_count, uint32_t rows,
                     const Visit& visit) const;
+  double PlainStepUs(uint32_t stream_count) const;  // The model's, without guesses.
   double RoundUs(uint32_t stream_count) const;
   double ReadingUs(const Unread& text) const;
   static uint32_t ClassOf(float confidence);

@@ -221,9 +221,12 @@ bool ProposeDraft(const Sequence& sequence, const KvCache& kv, SequenceId id,
 
 namespace {
 
-constexpr double kLeastGain = 1.08;  // Chances and times are estimates: less than this is nothing.
+// Chances and times are estimates, so smaller gains are not believed. One stream is measured best.
+constexpr double kLeastGainAlone = 1.02;
+constexpr double kLeastGainTogether = 1.08;
 constexpr double kLeastChance = 0.05;  // Worse guesses never pay.
 constexpr uint32_t kMaxRows = StepCost::kMaxRows;
+static_assert(1 + kMaxDraftTokens <= LoneStreamCost::kMaxRows);
 
 }  // namespace
 
@@ -234,9 +237,10 @@ uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t ma
   // The gain of guesses is judged against a step without any, so such a step is measured now and
   // then. It costs nothing compared with not guessing at all.
   max_rows = cost.KnowsDecode(stream_count) ? std::min(max_rows, kMaxRows) : 0;
-  const double alone = cost.PredictDecode(stream_count);
+  const double alone = cost.PredictGuessing(stream_count, stream_count);
   max_us = std::max(max_us, kGuessingStretch * alone);
-  double best_rate = kLeastGain * stream_count / alone;
+  const double least_gain = stream_count == 1 ? kLeastGainAlone : kLeastGainTogether;
+  double best_rate = least_gain * stream_count / alone;
   double tokens = stream_count;
   uint32_t best = 0;
   uint32_t picked = 0, with_guess = 0;
@@ -255,7 +259,7 @@ uint32_t GrantDrafts(std::span<Draft> drafts, uint32_t stream_count, uint32_t ma
     if (taken[whose]++ == 0) ++with_guess;
     order[picked++] = static_cast<uint32_t>(whose);
     tokens += chance;
-    const double time = cost.PredictDecode(stream_count + picked);
+    const double time = cost.PredictGuessing(stream_count, stream_count + picked);
     if (cost.decode_measured() && time > max_us) break;
     if (with_guess < stream_count && time > kBystanderStretch * alone) continue;
     if (tokens / time <= best_rate) continue;

@@ -304,6 +304,19 @@ TEST(GrantDrafts, CheapRowsAreUsedDearOnesAreNot) {
   EXPECT_EQ(Granted({Of(15, 0.04f)}, 1, memory_bound), 0u);
 }
 
+TEST(GrantDrafts, OneStreamTakesASmallGain) {
+  // The guess makes the step 25 % longer, and adds 0.3 tokens.
+  EXPECT_EQ(Granted({Of(1, 0.3f)}, 1, Line(3'000, 1'000)), 1u);
+}
+
+TEST(GrantDrafts, OneStreamIsJudgedByItsOwnSteps) {
+  StepCost times = Line(10, 1'000);  // Steps of several streams, with long contexts.
+  times.ObserveLoneStream(1, 1'000);
+  times.ObserveLoneStream(2, 1'100);
+  EXPECT_EQ(Granted({Of(1, 0.5f)}, 1, times), 1u);
+  EXPECT_EQ(Granted({Of(1, 0.5f), Of(1, 0.5f)}, 2, times), 0u);
+}
+
 TEST(GrantDrafts, TheBestGuessesComeFirst) {
   std::vector<Draft> drafts = {Of(15, 0.3f), Of(15, 0.95f)};
   GrantDrafts(drafts, 2, 6, kNoLimit, Line(10'000, 100));

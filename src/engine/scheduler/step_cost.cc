@@ -45,7 +45,7 @@ constexpr double kMaxOff = 8.0;
 }  // namespace
 
 StepCost::StepCost(const Options& options)
-    : options_(options), macs_per_us_(options.initial_macs_per_us) {
+    : options_(options), lone_(ShapeOf(2) - 1.0), macs_per_us_(options.initial_macs_per_us) {
   KV_CHECK_GT(options.linear_macs, 0.0);
   KV_CHECK_GT(options.initial_macs_per_us, 0.0);
 }
@@ -112,6 +112,10 @@ double StepCost::PredictDecode(uint32_t rows) const {
   }
   const double share = static_cast<double>(within - below) / (above - below);
   return average_us_[below] + share * (average_us_[above] - average_us_[below]);
+}
+
+double StepCost::PredictGuessing(uint32_t stream_count, uint32_t rows) const {
+  return stream_count == 1 && lone_.is_measured() ? lone_.Predict(rows) : PredictDecode(rows);
 }
 
 double StepCost::Work(uint32_t rows, uint32_t depth) const {

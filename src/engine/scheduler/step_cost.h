@@ -30,6 +30,7 @@
 #include <cstdint>
 
 #include "base/clock.h"
+#include "engine/scheduler/lone_stream_cost.h"
 
 namespace kvasir {
 
@@ -65,6 +66,10 @@ class StepCost {
   bool KnowsDecode(uint32_t rows) const;
   // Whether a step of so many rows was measured lately. REQUIRES: rows <= kMaxRows.
   bool IsFresh(uint32_t rows) const;
+  // Called beside ObserveDecode for a step of one stream and its guesses.
+  void ObserveLoneStream(uint32_t rows, TimeUs elapsed_us) { lone_.Observe(rows, elapsed_us); }
+  // As PredictDecode, to decide about the guesses of `stream_count` streams. `rows` includes their own.
+  double PredictGuessing(uint32_t stream_count, uint32_t rows) const;
 
   // Prompt rows.
 
@@ -110,6 +115,7 @@ class StepCost {
   void LearnRate(double work, TimeUs elapsed_us);
 
   Options options_;
+  LoneStreamCost lone_;
   std::array<double, kMaxRows + 1> average_us_{};     // By rows; 0: never measured.
   std::array<uint32_t, kMaxRows + 1> count_{};        // By rows: measurements, up to kEnough.
   std::array<uint64_t, kMaxRows + 1> measured_at_{};  // By rows: the last measured step.
